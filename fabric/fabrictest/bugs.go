@@ -24,6 +24,7 @@ type buggyHandler struct {
 func (b *buggyHandler) triggers(name string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.name != name {
 		return false
 	}
@@ -70,6 +71,7 @@ func (b *buggyHandler) Row(from fabric.MemberID, row fabric.Row) {
 	if b.triggers("old row is delivered again") && b.firstRow.Version > 0 {
 		row = b.firstRow
 	}
+
 	if b.firstRow.Version == 0 {
 		b.firstRow = row
 		b.firstRow.Sections = append([]byte(nil), row.Sections...)
@@ -85,9 +87,10 @@ func (b *buggyHandler) Resolve(settled []fabric.Resolution) {
 		return
 	case "a ticket resolves twice":
 		b.Handler.Resolve(settled)
-	}
-	if b.name == "tickets do not time out" && settled[0].Err != nil {
-		return
+	case "tickets do not time out":
+		if settled[0].Err != nil {
+			return
+		}
 	}
 	b.Handler.Resolve(settled)
 }
@@ -102,25 +105,34 @@ func (b *buggyHandler) Link(peer fabric.MemberID, s fabric.LinkState) {
 // RunInjectedBugs is a negative control for [Run]. It injects one bug at a time between the ports
 // of f and their handlers, and fails the test if the suite does not detect the bug.
 func RunInjectedBugs(t *testing.T, f Factory) {
-	f.Slack, f.Timeout = time.Second, 5*time.Second // short, because these waits are expected to time out
-	for _, p := range []struct{ bug, name, want string }{
-		{"acked and dropped", "order/mixed", "F1"},
-		{"frame is delivered twice", "order/mixed", "twice"},
-		{"frames are reordered", "order/mixed", "F1"},
-		{"body is corrupted", "order/sizes", "not what was sent"},
-		{"prefix is missing", "order/mixed", "P6"},
-		{"Link runs concurrently with Deliver", "handler/serial", "same time"},
-		{"gaps are not reported", "order/void", "F1"},
-		{"old row is delivered again", "order/mixed", "must increase"},
-		{"a ticket is forgotten", "tickets/zero", "not resolved"},
-		{"a ticket resolves twice", "order/mixed", "after it was already resolved"},
-		{"tickets do not time out", "tickets/stuck receiver", "not resolved"},
-		{"link failure is not reported", "member/kill", "report the link as down"},
-	} {
+	// These are short, because the waits are expected to time out.
+	f.Slack = time.Second
+	f.Timeout = 5 * time.Second
+
+	bugs := []struct {
+		bug  string
+		name string // the case that must detect the bug
+		want string // part of the violation that it must report
+	}{
+		{bug: "acked and dropped", name: "order/mixed", want: "F1"},
+		{bug: "frame is delivered twice", name: "order/mixed", want: "twice"},
+		{bug: "frames are reordered", name: "order/mixed", want: "F1"},
+		{bug: "body is corrupted", name: "order/sizes", want: "not what was sent"},
+		{bug: "prefix is missing", name: "order/mixed", want: "P6"},
+		{bug: "Link runs concurrently with Deliver", name: "handler/serial", want: "same time"},
+		{bug: "gaps are not reported", name: "order/void", want: "F1"},
+		{bug: "old row is delivered again", name: "order/mixed", want: "must increase"},
+		{bug: "a ticket is forgotten", name: "tickets/zero", want: "not resolved"},
+		{bug: "a ticket resolves twice", name: "order/mixed", want: "after it was already resolved"},
+		{bug: "tickets do not time out", name: "tickets/stuck receiver", want: "not resolved"},
+		{bug: "link failure is not reported", name: "member/kill", want: "report the link as down"},
+	}
+	for _, p := range bugs {
 		f.subtest(t, p.bug, func(t *testing.T) {
 			if !f.Synctest {
 				t.Parallel() // Many of the cases wait for a timeout.
 			}
+
 			violations := Violations(t, f.withBug(p.bug), p.name)
 			for _, v := range violations {
 				if strings.Contains(v.Message, p.want) {
@@ -136,11 +148,14 @@ func RunInjectedBugs(t *testing.T, f Factory) {
 // withBug returns a factory whose ports appear to have the named bug.
 func (f Factory) withBug(name string) Factory {
 	good := f.New
-	f.New = func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options) *Cluster {
+	f.New = func(
+		tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options,
+	) *Cluster {
 		bad := map[fabric.MemberID]fabric.Handler{}
 		for id, h := range handlers {
 			bad[id] = &buggyHandler{Handler: h, name: name}
 		}
+
 		c := good(tb, members, bad, opt)
 		restart := c.Restart
 		c.Restart = func(id fabric.MemberID, h fabric.Handler) { restart(id, &buggyHandler{Handler: h, name: name}) }

@@ -32,9 +32,10 @@ type Sessions struct {
 }
 
 var churnCase = testCase{
-	name:     "churn",
-	contract: "handler calls for one peer are never concurrent; reconnecting does not reset sequence numbers; every ticket resolves",
-	members:  2,
+	name: "churn",
+	contract: "handler calls for one peer are never concurrent; " +
+		"reconnecting does not reset sequence numbers; every ticket resolves",
+	members: 2,
 	// These limits are tight on purpose. Frames time out while a handler is slow, and the largest
 	// frames fill most of a queue.
 	opt: Options{
@@ -45,7 +46,7 @@ var churnCase = testCase{
 	},
 }
 
-// RunChurn runs randomized scenarios in which two members exchange frames and state updates while
+// RunChurn runs randomized scenarios in which two members exchange frames and rows while
 // their sessions are replaced, traffic is temporarily blocked and handlers are slow. [Run] tests
 // these conditions one at a time, whereas RunChurn looks for races between them. The clusters of f
 // must set Sessions.
@@ -77,6 +78,7 @@ type churn struct {
 
 func newChurn(e *env, seed uint64) *churn {
 	e.faultsInjected = true // replacing a session loses its unacknowledged frames
+
 	c := &churn{env: e, rng: rand.New(rand.NewPCG(seed, 0)), version: make(map[fabric.MemberID]uint64)}
 	c.slow.Store(true)
 	for _, id := range e.ids {
@@ -110,6 +112,7 @@ func (c *churn) run() {
 		at := c.ids[c.rng.IntN(2)]
 		c.step(at, c.others(at)[0])
 	}
+
 	c.slow.Store(false)
 	c.settle()
 }
@@ -130,7 +133,8 @@ func (c *churn) step(at, to fabric.MemberID) {
 		s.SetGate(at, to, true)
 	case x < 80:
 		c.version[at]++
-		c.mustPublish(at, c.version[at], one(to)[:c.rng.IntN(2)])
+		prompt := one(to)[:c.rng.IntN(2)] // the peer or nobody
+		c.mustPublish(at, c.version[at], prompt)
 	case x < 200:
 		c.pause(time.Millisecond)
 	case x < 201: // Pause long enough for frames and links to time out.
@@ -158,7 +162,7 @@ func (c *churn) frame(to fabric.MemberID) msg {
 	if c.rng.IntN(20) == 0 {
 		size = c.rng.IntN(c.maxFrame())
 	}
-	return msg{to: one(to), lane: allLanes[c.rng.IntN(fabric.Lanes)], size: size, prefix: -1}
+	return msg{to: one(to), lane: allLanes[c.rng.IntN(fabric.Lanes)], size: size, prefix: noPrefix}
 }
 
 func (c *churn) pause(most time.Duration) { time.Sleep(time.Duration(c.rng.Int64N(int64(most)))) }
@@ -176,6 +180,7 @@ func (c *churn) settle() {
 			c.checkAccounted(id, to, lane)
 		}
 	}
-	c.tb.Logf("%d frames offered, %d acked, %d sessions", len(c.sent),
-		c.count(func(_ *sentFrame, d *destination) bool { return d.state == acked }), c.session+1)
+
+	acks := c.count(func(_ *sentFrame, d *destination) bool { return d.state == acked })
+	c.tb.Logf("%d frames offered, %d acked, %d sessions", len(c.sent), acks, c.session+1)
 }

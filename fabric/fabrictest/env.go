@@ -1,6 +1,7 @@
 package fabrictest
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -35,18 +36,21 @@ type env struct {
 const maxFailures = 20
 
 func newEnv(tb testing.TB, f *Factory, c *testCase) *env {
-	n := c.members
-	if n == 0 {
-		n = 3
-	}
+	n := cmp.Or(c.members, 3)
 	e := &env{
-		tb: tb, f: f, opt: c.options(f), ids: memberIDs(n),
+		tb:      tb,
+		f:       f,
+		opt:     c.options(f),
+		ids:     memberIDs(n),
 		members: make(map[fabric.MemberID]*member),
 	}
+
 	handlers := make(map[fabric.MemberID]fabric.Handler)
 	for _, id := range e.ids {
 		handlers[id] = e.join(id)
 	}
+
+	// Register the cleanup first, because the next two steps may abort the case.
 	e.tb.Cleanup(e.close)
 	e.c = f.New(tb, e.ids, handlers, e.opt)
 	e.awaitLinks()
@@ -57,6 +61,7 @@ func newEnv(tb testing.TB, f *Factory, c *testCase) *env {
 func (e *env) join(id fabric.MemberID) *member {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	m := &member{e: e, id: id, peers: make(map[fabric.MemberID]*peerView)}
 	if old := e.members[id]; old != nil {
 		m.gen = old.gen + 1
@@ -74,6 +79,15 @@ func (e *env) member(id fabric.MemberID) *member {
 
 func (e *env) port(id fabric.MemberID) fabric.Port { return e.c.Port(id) }
 
+// pair returns the first two members.
+func (e *env) pair() (a, b fabric.MemberID) { return e.ids[0], e.ids[1] }
+
+// trio returns the first three members.
+func (e *env) trio() (a, b, c fabric.MemberID) { return e.ids[0], e.ids[1], e.ids[2] }
+
+// virtual reports whether the ports run in virtual time, which only the suite advances.
+func (e *env) virtual() bool { return e.c.Advance != nil }
+
 func (e *env) others(id fabric.MemberID) []fabric.MemberID {
 	return slices.DeleteFunc(slices.Clone(e.ids), func(x fabric.MemberID) bool { return x == id })
 }
@@ -83,9 +97,11 @@ func (e *env) awaitLinks() {
 	e.mustEventually("P4: all links are reported as up", e.f.Timeout, func() bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()
+
 		for _, m := range e.members {
 			for _, p := range e.ids {
-				if p != m.id && !m.stopped && !e.members[p].stopped && !m.peer(p).link.Up {
+				bothRun := !m.stopped && !e.members[p].stopped
+				if p != m.id && bothRun && !m.peer(p).link.Up {
 					return false
 				}
 			}
@@ -102,7 +118,8 @@ func (e *env) violate(format string, args ...any) {
 }
 
 func (e *env) violateLocked(format string, args ...any) {
-	if e.failures++; e.done || e.failures > maxFailures {
+	e.failures++
+	if e.done || e.failures > maxFailures {
 		return
 	}
 	e.tb.Errorf("%s: %s", e.f.Name, fmt.Sprintf(format, args...))
@@ -114,7 +131,7 @@ const virtualStep = 250 * time.Microsecond
 // eventually runs the cluster until cond returns true or the timeout within expires. It reports
 // whether cond became true.
 func (e *env) eventually(within time.Duration, cond func() bool) bool {
-	if e.c != nil && e.c.Advance != nil {
+	if e.c != nil && e.virtual() {
 		for spent := time.Duration(0); !cond(); spent += virtualStep {
 			if spent >= within {
 				return false
@@ -148,6 +165,7 @@ func (e *env) mustNotBlock(what string, f func()) {
 		defer close(done)
 		f()
 	}()
+
 	select {
 	case <-done:
 	case <-time.After(e.f.Timeout):
@@ -158,12 +176,13 @@ func (e *env) mustNotBlock(what string, f func()) {
 // each calls f for 0 through n-1. The calls are concurrent in real time and sequential in virtual
 // time.
 func (e *env) each(n int, f func(i int)) {
-	if e.c.Advance != nil {
+	if e.virtual() {
 		for i := range n {
 			f(i)
 		}
 		return
 	}
+
 	var wg sync.WaitGroup
 	for i := range n {
 		wg.Go(func() { f(i) })
@@ -173,6 +192,7 @@ func (e *env) each(n int, f func(i int)) {
 
 // ticketTime returns how long the suite waits for a frame to be reported as acked or lost.
 func (e *env) ticketTime() time.Duration {
+	// The port may use a lower limit than the case asked for.
 	t := e.opt.TicketTimeout
 	for _, id := range e.ids {
 		if !e.member(id).isStopped() {
@@ -180,7 +200,8 @@ func (e *env) ticketTime() time.Duration {
 			break
 		}
 	}
-	if e.c.Advance == nil {
+
+	if !e.virtual() {
 		t += e.f.Slack
 	} else {
 		t += t / 4 // allow for an ack in flight
@@ -200,6 +221,7 @@ func (e *env) stall(id fabric.MemberID, peers ...fabric.MemberID) {
 		m.stalled = true
 		return
 	}
+
 	m.blockDeliver()
 	for _, p := range peers {
 		e.deliverOne(p, id)
@@ -257,6 +279,7 @@ func (e *env) kill(id fabric.MemberID) {
 	e.mu.Lock()
 	m.crashed = true
 	e.mu.Unlock()
+
 	e.c.Kill(id)
 	m.markStopped()
 }
@@ -264,8 +287,10 @@ func (e *env) kill(id fabric.MemberID) {
 func (e *env) closePort(id fabric.MemberID) {
 	e.tb.Helper()
 	e.faultsInjected = true
-	m, p := e.member(id), e.port(id)
+	m := e.member(id)
+	p := e.port(id)
 	m.unblockDeliver()
+
 	e.mustNotBlock("Close returns", func() {
 		if err := p.Close(); err != nil {
 			e.violate("Close of %s: %v", id, err)
@@ -286,6 +311,7 @@ func (e *env) finish() {
 	for _, id := range e.ids {
 		e.unstall(id)
 	}
+
 	for _, check := range []func(){e.resolveAll, e.awaitAckedDelivered, e.checkLosses, e.checkStats, e.checkFaultless} {
 		if e.failed() {
 			break
@@ -304,14 +330,17 @@ func (e *env) failed() bool {
 // close shuts down the cluster. Violations that are reported afterward are ignored.
 func (e *env) close() {
 	e.closeOnce.Do(func() {
+		// Close waits for running handler calls, so release them first.
 		e.mu.Lock()
 		for _, m := range e.incarnations {
 			m.unblockDeliverLocked()
 		}
 		e.mu.Unlock()
+
 		if e.c != nil && e.c.Close != nil {
 			e.c.Close()
 		}
+
 		e.mu.Lock()
 		e.done = true
 		e.mu.Unlock()

@@ -14,12 +14,14 @@ type Factory struct {
 	// New creates a port with incarnation 1 for each member and connects every pair. Handlers may
 	// be called before New returns. Cluster.Close or tb.Cleanup must release everything that New
 	// creates.
-	New func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options) *Cluster
+	New func(
+		tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options,
+	) *Cluster
 	// Slack is added to TicketTimeout when the suite waits in real time for frames to be reported
 	// as acked or lost. The default is 5s, or 2m with TolerateStalls.
 	Slack time.Duration
 	// Timeout limits the wait for events that have no deadline in the contract, such as a link
-	// coming up or a state update arriving. The default is 15s, or 2m with TolerateStalls.
+	// coming up or a row arriving. The default is 15s, or 2m with TolerateStalls.
 	Timeout time.Duration
 
 	// TolerateStalls makes the result independent of the machine's speed. The ports get long
@@ -46,7 +48,7 @@ type Options struct {
 	// lost and the frames that were received but not delivered. Every frame counts as at least 16
 	// bytes, even if it is empty.
 	QueueBytes int
-	// MaxFrame is the maximum size of a frame's body plus its per-destination payload, in bytes.
+	// MaxFrame is the maximum size of a frame's body plus its prefix, in bytes.
 	MaxFrame int
 	// RowInterval is the maximum delay before a published row is sent to the members for which
 	// Publish did not request immediate delivery.
@@ -69,12 +71,14 @@ type Cluster struct {
 
 	// Cut silently blocks all traffic from one member to another, including acks. Restore reverses
 	// a Cut.
-	Cut, Restore func(from, to fabric.MemberID)
+	Cut     func(from, to fabric.MemberID)
+	Restore func(from, to fabric.MemberID)
 
 	// Stall stops a member's port from calling Deliver, Gap and Row, as if the handler were blocked
 	// in Deliver. Unstall reverses a Stall. Leave both nil for ports that run in real time, and the
 	// suite blocks in Deliver instead.
-	Stall, Unstall func(fabric.MemberID)
+	Stall   func(fabric.MemberID)
+	Unstall func(fabric.MemberID)
 
 	// Arrived reports whether the frames that one member has sent to another in the control and
 	// append lanes have left the network, although the receiver is blocked in Deliver. Set it if

@@ -21,13 +21,15 @@ type msg struct {
 	kind  fabric.Kind
 	stamp fabric.Timestamp
 	size  int // body length in bytes
-	// prefix is the length of the frame prefix for the first destination. Later
-	// destinations get shorter payloads with different contents. A negative value means that there
-	// are none.
+	// prefix is the length of the frame prefix for the first destination, or noPrefix. Later
+	// destinations get shorter prefixes with different contents.
 	prefix   int
 	strand   int // identifies the sending goroutine, whose frames must stay in order
 	noTicket bool
 }
+
+// noPrefix is the value of msg.prefix for a frame that has no prefixes, not even empty ones.
+const noPrefix = -1
 
 // unordered is the value of msg.strand for frames that several goroutines send, so that their order
 // is not checked.
@@ -63,7 +65,8 @@ const (
 
 // pattern is the random data from which all test payloads are sliced.
 var pattern = func() []byte {
-	rng, b := rand.NewPCG(1, 2), make([]byte, 0, 1<<20)
+	rng := rand.NewPCG(1, 2)
+	b := make([]byte, 0, 1<<20)
 	for len(b) < cap(b) {
 		b = binary.LittleEndian.AppendUint64(b, rng.Uint64())
 	}
@@ -112,6 +115,11 @@ func (e *env) frame(id uint64) *sentFrame {
 	return e.sent[id-1]
 }
 
+// sentIn reports whether the given member sent the frame in the given lane.
+func (s *sentFrame) sentIn(from fabric.MemberID, lane fabric.Lane) bool {
+	return s.from == from && s.lane == lane
+}
+
 func (s *sentFrame) to(id fabric.MemberID) *destination {
 	for i := range s.dest {
 		if s.dest[i].to == id {
@@ -126,16 +134,19 @@ func (s *sentFrame) to(id fabric.MemberID) *destination {
 func (e *env) recordFrames(from fabric.MemberID, msgs []msg) []*sentFrame {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	frames := make([]*sentFrame, len(msgs))
 	for i, m := range msgs {
 		s := &sentFrame{msg: m, id: uint64(len(e.sent)) + 1, from: from, gen: e.members[from].gen}
 		for _, to := range m.to {
 			d := destination{to: to}
 			if r := e.members[to]; r != nil {
-				d.gen, d.dead = r.gen, r.stopped
+				d.gen = r.gen
+				d.dead = r.stopped
 			}
 			s.dest = append(s.dest, d)
 		}
+
 		e.sent = append(e.sent, s)
 		frames[i] = s
 	}
@@ -144,8 +155,14 @@ func (e *env) recordFrames(from fabric.MemberID, msgs []msg) []*sentFrame {
 
 func (s *sentFrame) outgoing() fabric.Outgoing {
 	o := fabric.Outgoing{
-		To: slices.Clone(s.msg.to), Body: bytes.Clone(s.body()), Lane: s.lane, Class: s.class, Kind: s.kind,
-		Stream: s.id, Timestamp: s.stamp, Ticket: s.ticket(),
+		To:        slices.Clone(s.msg.to),
+		Body:      bytes.Clone(s.body()),
+		Lane:      s.lane,
+		Class:     s.class,
+		Kind:      s.kind,
+		Stream:    s.id,
+		Timestamp: s.stamp,
+		Ticket:    s.ticket(),
 	}
 	if s.prefix >= 0 {
 		for i := range s.dest {
@@ -164,6 +181,7 @@ func (e *env) send(from fabric.MemberID, msgs ...msg) ([]*sentFrame, error) {
 		batch[i] = s.outgoing()
 	}
 	err := e.port(from).Send(batch)
+
 	for _, o := range batch {
 		scribble(o.Body)
 		for i := range o.Prefix {
@@ -173,6 +191,7 @@ func (e *env) send(from fabric.MemberID, msgs ...msg) ([]*sentFrame, error) {
 		clear(o.To)
 	}
 	clear(batch)
+
 	e.recordRefusals(frames, err)
 	return frames, err
 }
@@ -184,7 +203,8 @@ var garbage = bytes.Repeat([]byte{0xdb}, 4096)
 // the race detector makes a loop over bytes very slow.
 func scribble(b []byte) {
 	for len(b) > 0 {
-		b = b[copy(b, garbage):]
+		n := copy(b, garbage)
+		b = b[n:]
 	}
 }
 
@@ -193,13 +213,16 @@ func (e *env) recordRefusals(frames []*sentFrame, err error) {
 	if err == nil {
 		return
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	var se *fabric.SendError
 	if !errors.As(err, &se) || len(se.Refused) == 0 {
 		e.violateLocked("F3: Send returned %T (%v), want a *fabric.SendError that lists the refusals", err, err)
 		return
 	}
+
 	for _, r := range se.Refused {
 		if r.Index < 0 || r.Index >= len(frames) {
 			e.violateLocked("F3: refusal has index %d, but the batch has %d frames", r.Index, len(frames))
@@ -210,13 +233,15 @@ func (e *env) recordRefusals(frames []*sentFrame, err error) {
 }
 
 var reasons = []error{
-	fabric.ErrNoCredit, fabric.ErrUnknownPeer, fabric.ErrLinkDown, fabric.ErrTooLarge, fabric.ErrClosed, fabric.ErrBadFrame,
+	fabric.ErrNoCredit, fabric.ErrUnknownPeer, fabric.ErrLinkDown,
+	fabric.ErrTooLarge, fabric.ErrClosed, fabric.ErrBadFrame,
 }
 
 func (e *env) recordRefusal(s *sentFrame, r fabric.Refusal) {
 	if !slices.ContainsFunc(reasons, func(want error) bool { return errors.Is(r.Err, want) }) {
 		e.violateLocked("F3: refusal for %s does not wrap an error of package fabric: %v", r.To, r.Err)
 	}
+
 	d := s.to(r.To)
 	switch {
 	case d == nil:
@@ -230,7 +255,8 @@ func (e *env) recordRefusal(s *sentFrame, r fabric.Refusal) {
 	case d.delivered:
 		e.violateLocked("F1: frame %d to %s was both delivered and refused", s.id, r.To)
 	default:
-		d.state, d.err = refused, r.Err
+		d.state = refused
+		d.err = r.Err
 	}
 }
 
@@ -251,11 +277,14 @@ func (e *env) offer(from fabric.MemberID, m msg) *sentFrame {
 	ok := e.eventually(e.ticketTime()+e.f.Timeout, func() bool {
 		frames, _ := e.send(from, m)
 		s = frames[0]
+
+		// Retry only the refused destinations. Each attempt is recorded as a new frame.
 		m.to = e.toRetry(s)
 		return m.to == nil
 	})
 	if !ok {
-		e.violate("F3: credit did not return: frames from %s to %v are still refused: %v", from, m.to, e.reasonOf(s, m.to[0]))
+		e.violate("F3: credit did not return: frames from %s to %v are still refused: %v",
+			from, m.to, e.reasonOf(s, m.to[0]))
 		return nil
 	}
 	return s
@@ -266,6 +295,7 @@ func (e *env) offer(from fabric.MemberID, m msg) *sentFrame {
 func (e *env) toRetry(s *sentFrame) (again []fabric.MemberID) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	for _, d := range s.dest {
 		if d.state != refused {
 			continue
@@ -292,16 +322,20 @@ func (e *env) resolved(m *member, r fabric.Resolution) {
 		}
 		return
 	}
+
 	s := e.frame(r.Ticket ^ ticketBits)
 	var d *destination
 	if s != nil {
 		d = s.to(r.To)
 	}
+
 	switch {
 	case d == nil || s.from != m.id || s.gen != m.gen:
-		e.violateLocked("F2: member %s was told the outcome of a frame with ticket %d to %s, which it never sent", m.id, r.Ticket, r.To)
+		e.violateLocked("F2: member %s was told the outcome of a frame with ticket %d to %s, which it never sent",
+			m.id, r.Ticket, r.To)
 	case d.state != offered:
-		e.violateLocked("F2: ticket of frame %d to %s resolved (%v) after it was already resolved or refused (%v)", s.id, r.To, r.Err, d.err)
+		e.violateLocked("F2: ticket of frame %d to %s resolved (%v) after it was already resolved or refused (%v)",
+			s.id, r.To, r.Err, d.err)
 	case r.Lane != s.lane:
 		e.violateLocked("F2: frame %d was sent in lane %v but resolved in lane %v", s.id, s.lane, r.Lane)
 	case r.Err != nil && !errors.Is(r.Err, fabric.ErrLost):
@@ -311,7 +345,8 @@ func (e *env) resolved(m *member, r fabric.Resolution) {
 	case r.Acked():
 		d.state = acked
 	default:
-		d.state, d.err = lost, r.Err
+		d.state = lost
+		d.err = r.Err
 	}
 }
 
@@ -319,6 +354,7 @@ func (e *env) resolved(m *member, r fabric.Resolution) {
 func (e *env) count(want func(*sentFrame, *destination) bool) int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	n := 0
 	for _, s := range e.sent {
 		for i := range s.dest {
@@ -354,10 +390,19 @@ func (e *env) resolveAll() {
 func (e *env) awaitAckedDelivered() {
 	e.tb.Helper()
 	missing := func(s *sentFrame, d *destination) bool {
-		to, from := e.members[d.to], e.members[s.from]
-		return d.state == acked && !d.delivered && s.kind != fabric.KindVoid &&
-			(to.gen == d.gen || d.dead) && !to.stopped && from.gen == s.gen && !from.crashed
+		// A void frame is acked, but arrives as a gap.
+		if d.state != acked || d.delivered || s.kind == fabric.KindVoid {
+			return false
+		}
+
+		// If the receiver was dead when the frame was sent, the ack came from a later incarnation.
+		to := e.members[d.to]
+		from := e.members[s.from]
+		receiverRuns := (to.gen == d.gen || d.dead) && !to.stopped
+		senderCrashed := from.gen != s.gen || from.crashed
+		return receiverRuns && !senderCrashed
 	}
+
 	if !e.eventually(e.f.Timeout, func() bool { return e.count(missing) == 0 }) {
 		e.tb.Fatalf("%s: F2: %d acked frames were never delivered", e.f.Name, e.count(missing))
 	}
@@ -367,6 +412,7 @@ func (e *env) awaitAckedDelivered() {
 func (e *env) lossReasons() string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	why := make(map[string]bool)
 	for _, s := range e.sent {
 		for i := range s.dest {
@@ -375,6 +421,7 @@ func (e *env) lossReasons() string {
 			}
 		}
 	}
+
 	for _, m := range e.incarnations {
 		for id, p := range m.peers {
 			for _, l := range p.links {
@@ -390,20 +437,24 @@ func (e *env) lossReasons() string {
 // checkLosses checks that no frame was reported lost to its sender or missing to its receiver,
 // unless the case injected faults.
 func (e *env) checkLosses() {
-	if !e.faultsInjected {
-		n := e.count(func(_ *sentFrame, d *destination) bool { return d.state == lost })
-		if n > 0 {
-			e.violate("F1, F2: %d frames were reported as lost although no fault was injected (%s)", n, e.lossReasons())
-		}
+	if e.faultsInjected {
+		return
 	}
+
+	n := e.count(func(_ *sentFrame, d *destination) bool { return d.state == lost })
+	if n > 0 {
+		e.violate("F1, F2: %d frames were reported as lost although no fault was injected (%s)", n, e.lossReasons())
+	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, m := range e.incarnations {
 		for from, p := range m.peers {
 			for l := range p.lanes {
 				voids := e.voids(from, m.id, fabric.Lane(l))
-				if n := p.lanes[l].gapped; n != voids && !e.faultsInjected {
-					e.violateLocked("F1: %d frames from %s to %s reported missing in %v without a fault", n-voids, from, m.id, fabric.Lane(l))
+				if n := p.lanes[l].gapped; n != voids {
+					e.violateLocked("F1: %d frames from %s to %s reported missing in %v without a fault",
+						n-voids, from, m.id, fabric.Lane(l))
 				}
 			}
 		}
@@ -414,19 +465,24 @@ func (e *env) checkLosses() {
 // receiver reports as a gap. The caller must hold env.mu.
 func (e *env) voids(from, to fabric.MemberID, lane fabric.Lane) (n uint64) {
 	for _, s := range e.sent {
-		if d := s.to(to); d != nil && s.kind == fabric.KindVoid && s.from == from && s.lane == lane && d.state != refused {
+		if s.kind != fabric.KindVoid || !s.sentIn(from, lane) {
+			continue
+		}
+		if d := s.to(to); d != nil && d.state != refused {
 			n++
 		}
 	}
 	return n
 }
 
-// accepted counts the frames of one priority lane that Send accepted between the current
+// accepted counts the frames of one lane that Send accepted between the current
 // incarnations of two members.
 func (e *env) accepted(from, to fabric.MemberID, lane fabric.Lane) int {
 	return e.count(func(s *sentFrame, d *destination) bool {
-		return s.from == from && d.to == to && s.lane == lane && d.state != refused &&
-			s.gen == e.members[from].gen && d.gen == e.members[to].gen
+		if !s.sentIn(from, lane) || d.to != to || d.state == refused {
+			return false
+		}
+		return s.gen == e.members[from].gen && d.gen == e.members[to].gen
 	})
 }
 
@@ -435,20 +491,25 @@ func (e *env) accepted(from, to fabric.MemberID, lane fabric.Lane) int {
 // members.
 func (e *env) checkAccounted(from, to fabric.MemberID, lane fabric.Lane) {
 	e.tb.Helper()
+
+	// A receiver may learn of a gap only from a later frame.
 	e.mustEventually("F1: delivery resumes after the fault", e.ticketTime()+e.f.Timeout, func() bool {
-		s := e.push(from, msg{to: one(to), lane: lane, size: 8, prefix: -1})
+		s := e.push(from, msg{to: one(to), lane: lane, size: 8, prefix: noPrefix})
 		if !e.eventually(e.ticketTime(), func() bool { return e.stateOf(s, to) != offered }) {
-			e.tb.Fatalf("%s: F2: a frame's ticket was not resolved (reported as acked or lost) within %v", e.f.Name, e.ticketTime())
+			e.tb.Fatalf("%s: F2: a frame's ticket was not resolved (reported as acked or lost) within %v",
+				e.f.Name, e.ticketTime())
 		}
 		return e.stateOf(s, to) == acked
 	})
 	e.awaitAckedDelivered()
 	want := e.accepted(from, to, lane)
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	v := &e.members[to].peer(from).lanes[lane]
 	if got := int(v.delivered + v.gapped); got != want {
-		e.violateLocked("F1: frames were lost silently: %d accepted from %s to %s in lane %v, but %d delivered and %d reported missing",
+		e.violateLocked("F1: frames were lost silently: %d accepted from %s to %s in lane %v, "+
+			"but %d delivered and %d reported missing",
 			want, from, to, lane, v.delivered, v.gapped)
 	}
 }

@@ -11,13 +11,13 @@ import (
 type member struct {
 	e       *env
 	id      fabric.MemberID
-	gen     int
+	gen     int  // number of earlier incarnations
 	stopped bool // the port was closed or killed and must make no more calls
 	crashed bool // the port was killed
 	peers   map[fabric.MemberID]*peerView
 
-	stalled bool // the test has blocked delivery to this member with Cluster.Stall
-	gate    chan struct{}
+	stalled bool          // the test has blocked delivery to this member with Cluster.Stall
+	gate    chan struct{} // if not nil, Deliver blocks until it is closed
 
 	// These hooks let a case act inside handler calls. They run without locks held. delay runs at
 	// the start of every Deliver, Gap, Row and Link call.
@@ -42,8 +42,10 @@ type laneView struct {
 	next      uint64 // next expected link sequence number
 	delivered uint64
 	gapped    uint64
-	strands   map[int]uint64
+	strands   map[int]uint64 // ID of the last frame delivered, by msg.strand
 }
+
+func (m *member) incarnation() uint64 { return uint64(m.gen) + 1 }
 
 // peer returns the record for one peer, creating it if necessary. The caller must hold env.mu.
 func (m *member) peer(id fabric.MemberID) *peerView {
@@ -109,7 +111,8 @@ func (m *member) isBlockedOn(peer fabric.MemberID) bool {
 func (m *member) begin(call string, peer fabric.MemberID) (end func()) {
 	e := m.e
 	e.mu.Lock()
-	p, linger := m.peer(peer), m.delay
+	p := m.peer(peer)
+	linger := m.delay
 	if m.stopped {
 		e.violateLocked("P9: %s was called at %s for peer %s after Close or Kill had returned", call, m.id, peer)
 	}
@@ -119,9 +122,12 @@ func (m *member) begin(call string, peer fabric.MemberID) (end func()) {
 	}
 	p.inside = call
 	e.mu.Unlock()
+
+	// The delay runs while the call is marked as running, which gives others time to overlap it.
 	if linger != nil {
 		linger()
 	}
+
 	return func() {
 		e.mu.Lock()
 		if !nested {
@@ -134,22 +140,27 @@ func (m *member) begin(call string, peer fabric.MemberID) (end func()) {
 // Deliver implements fabric.Handler.
 func (m *member) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	defer m.begin("Deliver", from)()
+
 	m.e.mu.Lock()
 	for i := range frames {
 		m.delivered(from, &frames[i])
 	}
-	gate, hook := m.gate, m.onDeliver
+	gate := m.gate
+	hook := m.onDeliver
 	m.peer(from).gate = gate
 	m.e.mu.Unlock()
+
 	if hook != nil {
 		hook(from, frames)
 	}
 	if gate == nil {
 		return
 	}
+
 	<-gate
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
+
 	// Check the frames again, because their bytes must stay valid until Deliver returns (rule D2).
 	for i := range frames {
 		if s := m.e.frame(frames[i].Stream); s != nil {
@@ -166,9 +177,11 @@ func (m *member) delivered(from fabric.MemberID, f *fabric.Frame) {
 	if s != nil {
 		d = s.to(m.id)
 	}
+
 	switch {
 	case d == nil:
-		e.violateLocked("F1: %s received a frame (stream %d, %d bytes) that was never sent to it", m.id, f.Stream, len(f.Body))
+		e.violateLocked("F1: %s received a frame (stream %d, %d bytes) that was never sent to it",
+			m.id, f.Stream, len(f.Body))
 		return
 	case s.from != from:
 		e.violateLocked("P4: %s received a frame as coming from %s, but the sender was %s", m.id, from, s.from)
@@ -179,6 +192,7 @@ func (m *member) delivered(from fabric.MemberID, f *fabric.Frame) {
 	case d.state == refused:
 		e.violateLocked("F1: frame %d was refused but still delivered to %s", s.id, m.id)
 	}
+
 	d.delivered = true
 	m.checkHeader(s, f)
 	m.checkBytes(s, f)
@@ -190,7 +204,8 @@ func (m *member) checkHeader(s *sentFrame, f *fabric.Frame) {
 	if kind == 0 {
 		kind = fabric.KindData
 	}
-	if f.Lane != s.lane || f.Class != s.class || f.Kind != kind || f.Timestamp != s.stamp {
+	sameType := f.Kind == kind && f.Class == s.class
+	if !sameType || f.Lane != s.lane || f.Timestamp != s.stamp {
 		m.e.violateLocked("F1: frame %d arrived with lane %v, class %v, kind %d, timestamp %v; want %v, %v, %d, %v",
 			s.id, f.Lane, f.Class, f.Kind, f.Timestamp, s.lane, s.class, kind, s.stamp)
 	}
@@ -198,8 +213,10 @@ func (m *member) checkHeader(s *sentFrame, f *fabric.Frame) {
 
 func (m *member) checkBytes(s *sentFrame, f *fabric.Frame) {
 	if !bytes.Equal(f.Body, s.body()) {
-		m.e.violateLocked("F1, D1, D2: body of frame %d is not what was sent (%d bytes, want %d)", s.id, len(f.Body), s.size)
+		m.e.violateLocked("F1, D1, D2: body of frame %d is not what was sent (%d bytes, want %d)",
+			s.id, len(f.Body), s.size)
 	}
+
 	var want []byte
 	if s.prefix >= 0 {
 		for i := range s.dest {
@@ -209,27 +226,34 @@ func (m *member) checkBytes(s *sentFrame, f *fabric.Frame) {
 		}
 	}
 	if !bytes.Equal(f.Prefix, want) {
-		m.e.violateLocked("F1, P6: frame %d arrived at %s with the wrong prefix (%d bytes, want %d)", s.id, m.id, len(f.Prefix), len(want))
+		m.e.violateLocked("F1, P6: frame %d arrived at %s with the wrong prefix (%d bytes, want %d)",
+			s.id, m.id, len(f.Prefix), len(want))
 	}
 }
 
 func (m *member) checkOrder(s *sentFrame, f *fabric.Frame) {
-	e, p := m.e, m.peer(s.from)
+	e := m.e
+	p := m.peer(s.from)
 	if s.gen < p.gen {
 		e.violateLocked("D4: %s received a frame from an earlier incarnation of %s", m.id, s.from)
 		return
 	}
 	if s.gen > p.gen {
+		// The sender has restarted, so its link sequence numbers begin again.
 		p.gen = s.gen
 		p.reset()
 	}
+
 	v := &p.lanes[s.lane]
 	if f.Link != v.next {
-		e.violateLocked("F1: %s expected link sequence %d from %s in lane %v, got %d (frame %d)", m.id, v.next, s.from, s.lane, f.Link, s.id)
+		e.violateLocked("F1: %s expected link sequence %d from %s in lane %v, got %d (frame %d)",
+			m.id, v.next, s.from, s.lane, f.Link, s.id)
 	}
 	if last := v.strands[s.strand]; last > s.id && s.strand != unordered {
-		e.violateLocked("F1: %s received frame %d from %s in lane %v after the later frame %d", m.id, s.id, s.from, s.lane, last)
+		e.violateLocked("F1: %s received frame %d from %s in lane %v after the later frame %d",
+			m.id, s.id, s.from, s.lane, last)
 	}
+
 	v.strands[s.strand] = s.id
 	v.next = f.Link + 1
 	v.delivered++
@@ -241,14 +265,18 @@ func (m *member) Gap(from fabric.MemberID, gap fabric.Gap) {
 	defer m.begin("Gap", from)()
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
-	e, p := m.e, m.peer(from)
+
+	e := m.e
+	p := m.peer(from)
 	if gap.Lane >= fabric.Lanes || gap.Count == 0 {
 		e.violateLocked("F1: gap %+v is empty or has an invalid lane", gap)
 		return
 	}
+
 	v := &p.lanes[gap.Lane]
 	if gap.First != v.next {
-		e.violateLocked("F1: %s expected link sequence %d from %s in lane %v, got a gap of %d frames starting at %d", m.id, v.next, from, gap.Lane, gap.Count, gap.First)
+		e.violateLocked("F1: %s expected link sequence %d from %s in lane %v, got a gap of %d frames starting at %d",
+			m.id, v.next, from, gap.Lane, gap.Count, gap.First)
 	}
 	v.next = gap.First + gap.Count
 	v.gapped += gap.Count
@@ -259,16 +287,20 @@ func (m *member) Row(from fabric.MemberID, row fabric.Row) {
 	defer m.begin("Row", from)()
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
-	e, p := m.e, m.peer(from)
+
+	e := m.e
+	p := m.peer(from)
 	if row.Owner != from {
 		e.violateLocked("P4: %s received a row from %s that is owned by %s", m.id, from, row.Owner)
 	}
 	if !bytes.Equal(row.Sections, rowSections(row.Incarnation, row.Version)) {
 		e.violateLocked("P5, D1, D2: row %d.%d of %s is not what was published", row.Incarnation, row.Version, from)
 	}
-	row.Sections = nil
+
+	row.Sections = nil // The bytes belong to the port (rule D2).
 	if n := len(p.rows); n > 0 && !row.Newer(&p.rows[n-1]) {
-		e.violateLocked("P5: %s received row %d.%d of %s after %d.%d, but versions must increase", m.id, row.Incarnation, row.Version, from,
+		e.violateLocked("P5: %s received row %d.%d of %s after %d.%d, but versions must increase",
+			m.id, row.Incarnation, row.Version, from,
 			p.rows[n-1].Incarnation, p.rows[n-1].Version)
 	}
 	p.rows = append(p.rows, row)
@@ -285,6 +317,7 @@ func (m *member) Resolve(settled []fabric.Resolution) {
 	}
 	hook := m.onResolve
 	m.e.mu.Unlock()
+
 	if hook != nil {
 		hook(settled)
 	}
@@ -295,6 +328,7 @@ func (m *member) Link(peer fabric.MemberID, state fabric.LinkState) {
 	defer m.begin("Link", peer)()
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
+
 	p := m.peer(peer)
 	if !state.Up && state.Err == nil {
 		m.e.violateLocked("P4: the link from %s to %s was reported down without a reason", m.id, peer)
@@ -303,12 +337,18 @@ func (m *member) Link(peer fabric.MemberID, state fabric.LinkState) {
 		m.e.violateLocked("P4: the link from %s to %s was reported up with an error: %v", m.id, peer, state.Err)
 	}
 	if state.Up && state.Incarnation != 0 && state.Incarnation < p.link.Incarnation {
-		m.e.violateLocked("D4: %s saw incarnation %d of %s after incarnation %d", m.id, state.Incarnation, peer, p.link.Incarnation)
+		m.e.violateLocked("D4: %s saw incarnation %d of %s after incarnation %d",
+			m.id, state.Incarnation, peer, p.link.Incarnation)
 	}
-	if now := m.e.members[peer].gen; state.Up && state.Incarnation > p.link.Incarnation && p.gen < now {
+
+	// After a restart the first call may be Gap, which does not identify the incarnation.
+	restarted := state.Up && state.Incarnation > p.link.Incarnation
+	if now := m.e.members[peer].gen; restarted && p.gen < now {
 		p.gen = now
 		p.reset()
 	}
+
+	// Remember the highest incarnation across reports that may omit it.
 	if state.Incarnation == 0 || !state.Up {
 		state.Incarnation = max(state.Incarnation, p.link.Incarnation)
 	}

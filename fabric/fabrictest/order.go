@@ -43,18 +43,21 @@ var mixedCase = testCase{
 	name:     "order/mixed",
 	contract: "F1: for each sender, receiver and lane, frames arrive in order, intact and once; P4, P6",
 	members:  4,
-	opt:      Options{TicketTimeout: time.Minute, QueueBytes: 1 << 20, MaxFrame: 100_000}, // long enough for a slow machine
-	fn:       orderMixed,
+	// The timeout is long enough for a slow machine.
+	opt: Options{TicketTimeout: time.Minute, QueueBytes: 1 << 20, MaxFrame: 100_000},
+	fn:  orderMixed,
 }
 
 func orderSizes(e *env) {
-	a, b, largest := e.ids[0], e.ids[1], e.maxFrame()
+	a, b := e.pair()
+	largest := e.maxFrame()
 	for _, lane := range allLanes {
 		for _, size := range append([]int{largest - 1, largest}, edgeSizes...) {
 			if size > largest {
 				continue
 			}
-			e.push(a, msg{to: one(b), lane: lane, size: size, prefix: -1})
+
+			e.push(a, msg{to: one(b), lane: lane, size: size, prefix: noPrefix})
 			for _, prefix := range []int{0, 1, 6, 7, fabric.MaxPrefix} {
 				if prefix+size <= largest {
 					e.push(a, msg{to: one(b), lane: lane, size: size, prefix: prefix})
@@ -63,14 +66,16 @@ func orderSizes(e *env) {
 		}
 		e.push(a, msg{to: one(b), lane: lane, size: largest - fabric.MaxPrefix, prefix: fabric.MaxPrefix})
 	}
+
 	e.resolveAll()
 	e.awaitAckedDelivered() // acked frames occupy the receiver's flow-control window until they are delivered
+
 	// An idle link must have enough credit for the largest frame.
-	if e.c.Advance == nil { // The last flow-control update may still be in flight.
-		e.push(a, msg{to: one(b), lane: fabric.LaneBulk, size: largest, prefix: -1})
+	if !e.virtual() { // The last flow-control update may still be in flight.
+		e.push(a, msg{to: one(b), lane: fabric.LaneBulk, size: largest, prefix: noPrefix})
 		return
 	}
-	if _, err := e.send(a, msg{to: one(b), lane: fabric.LaneBulk, size: largest, prefix: -1}); err != nil {
+	if _, err := e.send(a, msg{to: one(b), lane: fabric.LaneBulk, size: largest, prefix: noPrefix}); err != nil {
 		e.violate("F3: an idle link refused a frame of Capabilities.MaxFrame bytes: %v", err)
 	}
 }
@@ -83,13 +88,15 @@ var edgeSizes = []int{0, 1, 7, 8, 9, 31, 255, 256, 1023, 1199, 1200, 1201, 1399,
 // occasionally blocked in Deliver.
 func orderMixed(e *env) {
 	rng := rand.New(rand.NewPCG(7, 7))
-	version, stalled := make(map[fabric.MemberID]uint64), fabric.MemberID(0)
+	version := make(map[fabric.MemberID]uint64)
+	stalled := fabric.MemberID(0)
 	resume := func() {
 		if stalled != 0 {
 			e.unstall(stalled)
 			stalled = 0
 		}
 	}
+
 	for range 150 {
 		id := e.ids[rng.IntN(len(e.ids))]
 		others := e.others(id)
@@ -111,10 +118,13 @@ func orderMixed(e *env) {
 			}
 			e.send(id, batch...) // the handlers check that refused frames are not delivered
 		}
+
+		// While a member is stalled, the frames to it may stay pending.
 		if stalled == 0 {
 			e.drain(64)
 		}
 	}
+
 	resume()
 	for id, v := range version {
 		e.awaitRow(id, v, e.others(id)...)
@@ -123,21 +133,28 @@ func orderMixed(e *env) {
 
 func randomMsg(rng *rand.Rand, to []fabric.MemberID, largest int) msg {
 	m := msg{
-		lane: fabric.Lane(rng.IntN(fabric.Lanes)), class: fabric.Class(rng.IntN(int(fabric.ClassSafe) + 1)),
-		size: rng.IntN(300), prefix: -1, noTicket: rng.IntN(8) == 0,
+		lane:     fabric.Lane(rng.IntN(fabric.Lanes)),
+		class:    fabric.Class(rng.IntN(int(fabric.ClassSafe) + 1)),
+		size:     rng.IntN(300),
+		prefix:   noPrefix,
+		noTicket: rng.IntN(8) == 0,
 	}
-	switch largest -= fabric.MaxPrefix; rng.IntN(16) {
+
+	largest -= fabric.MaxPrefix // Leave room for any prefix.
+	switch rng.IntN(16) {
 	case 0:
 		m.size = rng.IntN(largest)
 	case 1:
 		m.size = min(largest, edgeSizes[rng.IntN(len(edgeSizes))])
 	}
+
 	if rng.IntN(3) == 0 {
 		m.prefix = rng.IntN(64)
 	}
 	if rng.IntN(4) == 0 {
 		m.stamp = fabric.Timestamp{Time: rng.Int64(), Logical: 7}
 	}
+
 	rng.Shuffle(len(to), func(i, j int) { to[i], to[j] = to[j], to[i] })
 	m.to = append(m.to, to[:1+rng.IntN(len(to))]...)
 	return m
@@ -158,7 +175,9 @@ func orderConcurrent(e *env) {
 			if n%3 > 0 {
 				to = to[n%2 : n%2+1]
 			}
-			if e.offer(a, msg{to: to, lane: fabric.Lane(i % 2), size: n, prefix: -1, strand: i}) == nil {
+
+			m := msg{to: to, lane: fabric.Lane(i % 2), size: n, prefix: noPrefix, strand: i}
+			if sent := e.offer(a, m); sent == nil {
 				return
 			}
 		}
@@ -166,11 +185,19 @@ func orderConcurrent(e *env) {
 }
 
 func orderFields(e *env) {
-	a, b := e.ids[0], e.ids[1]
+	a, b := e.pair()
 	for _, kind := range []fabric.Kind{0, fabric.KindData, fabric.KindTrailer} {
 		for class := fabric.ClassUnordered; class <= fabric.ClassSafe; class++ {
 			for _, stamp := range []fabric.Timestamp{{}, {Time: 1}, {Logical: 1}, {Time: -5, Logical: 1<<32 - 1}} {
-				e.push(a, msg{to: one(b), lane: fabric.Lane(class) % fabric.Lanes, kind: kind, class: class, stamp: stamp, size: 100, prefix: 5})
+				e.push(a, msg{
+					to:     one(b),
+					lane:   fabric.Lane(class) % fabric.Lanes,
+					kind:   kind,
+					class:  class,
+					stamp:  stamp,
+					size:   100,
+					prefix: 5,
+				})
 			}
 		}
 	}
@@ -186,21 +213,27 @@ const (
 )
 
 func orderLanes(e *env) {
-	a, b := e.ids[0], e.ids[1]
+	a, b := e.pair()
 	e.stall(b, a)
 	backlog := e.fill(a, b, fabric.LaneBulk, 1024)
 	e.fill(a, b, fabric.LaneBulk, 1) // use up the remaining credit
-	control, err := e.send(a, msg{to: one(b), lane: fabric.LaneControl, size: 32, prefix: -1})
+
+	control, err := e.send(a, msg{to: one(b), lane: fabric.LaneControl, size: 32, prefix: noPrefix})
 	if err != nil {
-		e.violate("F3: each lane must have its own credit, but a control frame was refused behind a bulk backlog: %v", err)
+		e.violate("F3: each lane must have its own credit, but a control frame was refused behind a bulk backlog: %v",
+			err)
 	}
-	appended, err := e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 32, prefix: -1})
+	appended, err := e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 32, prefix: noPrefix})
 	if err != nil {
-		e.violate("F3: each lane must have its own credit, but an append frame was refused behind a bulk backlog: %v", err)
+		e.violate("F3: each lane must have its own credit, but an append frame was refused behind a bulk backlog: %v",
+			err)
 	}
+
 	e.elapse(5 * time.Millisecond)
 	if e.c.Arrived != nil {
-		e.mustEventually("lanes: frames reach a blocked receiver", e.f.Timeout, func() bool { return e.c.Arrived(a, b) })
+		e.mustEventually("lanes: frames reach a blocked receiver", e.f.Timeout, func() bool {
+			return e.c.Arrived(a, b)
+		})
 	}
 	looks := 0
 	e.eventually(readTime, func() bool {
@@ -209,15 +242,19 @@ func orderLanes(e *env) {
 		}
 		return looks >= readPolls
 	})
+
 	e.unstall(b)
 	e.resolveAll()
 	e.awaitAckedDelivered()
+
+	// Part of the backlog may have been too far ahead to be overtaken.
 	for _, s := range []*sentFrame{control[0], appended[0]} {
 		if e.stateOf(s, b) != acked {
 			continue // the frame was lost, which checkLosses reports
 		}
 		if late := e.deliveredAfter(s, b, fabric.LaneBulk); late < backlog/4 {
-			e.violate("lanes: a frame in lane %v overtook only %d of the %d bulk frames queued before it", s.lane, late, backlog)
+			e.violate("lanes: a frame in lane %v overtook only %d of the %d bulk frames queued before it",
+				s.lane, late, backlog)
 		}
 	}
 }
@@ -237,9 +274,11 @@ const fillSends = 16
 // number of frames accepted.
 func (e *env) fill(from, to fabric.MemberID, lane fabric.Lane, size int) (accepted int) {
 	e.tb.Helper()
-	weight := max(size, 16)
+	weight := max(size, 16)              // see Options.QueueBytes
 	bound := 2*e.opt.QueueBytes + weight // the sender and the receiver may each buffer QueueBytes
-	batch := slices.Repeat([]msg{{to: one(to), lane: lane, size: size, prefix: -1}}, max(1, e.opt.QueueBytes/weight/fillSends))
+	frame := msg{to: one(to), lane: lane, size: size, prefix: noPrefix}
+	batch := slices.Repeat([]msg{frame}, max(1, e.opt.QueueBytes/weight/fillSends))
+
 	start := time.Now()
 	for {
 		var frames []*sentFrame
@@ -253,11 +292,14 @@ func (e *env) fill(from, to fabric.MemberID, lane fabric.Lane, size int) (accept
 		if err != nil {
 			return accepted
 		}
+
+		// Expired frames make room for new ones, so the number accepted proves nothing by itself.
 		if accepted*weight > bound && e.buffered(from, to, lane)*weight > bound {
 			if e.f.TolerateStalls && time.Since(start) >= e.opt.TicketTimeout {
 				return accepted // Frames may have expired whose loss has not been reported yet.
 			}
-			e.tb.Fatalf("%s: F3: %d frames of %d bytes were accepted for a stalled receiver, want at most %d bytes buffered on each side",
+			e.tb.Fatalf("%s: F3: %d frames of %d bytes were accepted for a stalled receiver, "+
+				"want at most %d bytes buffered on each side",
 				e.f.Name, accepted, size, e.opt.QueueBytes)
 		}
 	}
@@ -266,14 +308,16 @@ func (e *env) fill(from, to fabric.MemberID, lane fabric.Lane, size int) (accept
 // buffered counts the frames that were accepted but have been neither delivered nor lost.
 func (e *env) buffered(from, to fabric.MemberID, lane fabric.Lane) int {
 	return e.count(func(s *sentFrame, d *destination) bool {
-		return s.from == from && d.to == to && s.lane == lane && !d.delivered && (d.state == offered || d.state == acked)
+		held := !d.delivered && (d.state == offered || d.state == acked)
+		return held && s.sentIn(from, lane) && d.to == to
 	})
 }
 
-// deliveredAfter counts the frames of one priority lane that were delivered after s.
+// deliveredAfter counts the frames of one lane that were delivered after s.
 func (e *env) deliveredAfter(s *sentFrame, at fabric.MemberID, lane fabric.Lane) (n int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	seen := false
 	for _, id := range e.members[at].peer(s.from).order {
 		if seen && e.frame(id).lane == lane {
@@ -285,19 +329,21 @@ func (e *env) deliveredAfter(s *sentFrame, at fabric.MemberID, lane fabric.Lane)
 }
 
 func orderVoid(e *env) {
-	a, b := e.ids[0], e.ids[1]
+	a, b := e.pair()
 	for i := range 30 {
 		kind := fabric.KindData
 		if i%3 == 1 {
 			kind = fabric.KindVoid
 		}
-		s := e.push(a, msg{to: one(b), lane: fabric.LaneAppend, kind: kind, size: 8, prefix: -1})
+
+		s := e.push(a, msg{to: one(b), lane: fabric.LaneAppend, kind: kind, size: 8, prefix: noPrefix})
 		e.resolveAll()
 		if got := e.stateOf(s, b); got != acked {
 			e.violate("F2: frame %d of kind %d: state %d, want acked", i, kind, got)
 		}
 	}
 	e.awaitAckedDelivered()
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if n := e.members[b].peer(a).lanes[fabric.LaneAppend].gapped; n != 10 {

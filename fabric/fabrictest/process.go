@@ -22,7 +22,9 @@ import (
 // Opener opens a port for the tests that use two processes. Both members receive the same place
 // argument, such as a directory or an address. The returned connect function starts a session with
 // the peer, which is [Writer] or [Reader].
-type Opener func(place string, self fabric.MemberID, incarnation uint64, h fabric.Handler) (p fabric.Port, connect func(peer fabric.MemberID, incarnation uint64) error, err error)
+type Opener func(
+	place string, self fabric.MemberID, incarnation uint64, h fabric.Handler,
+) (p fabric.Port, connect func(peer fabric.MemberID, incarnation uint64) error, err error)
 
 // Writer and Reader are the member IDs in tests that use two processes. The writer runs in the
 // child process.
@@ -39,11 +41,15 @@ const writerEnv = "FABRICTEST_WRITER"
 // [RunKilledWriter] or [RunStoppedWriter], it sends frames until the process is killed. In any
 // other process it returns immediately.
 func RunWriterProcess(open Opener) {
-	if text := os.Getenv(writerEnv); text != "" {
-		incarnation, place, _ := strings.Cut(text, "|")
-		fmt.Fprintln(os.Stderr, "writer:", flood(open, place, incarnation))
-		os.Exit(1)
+	text := os.Getenv(writerEnv)
+	if text == "" {
+		return
 	}
+
+	incarnation, place, _ := strings.Cut(text, "|")
+	err := flood(open, place, incarnation)
+	fmt.Fprintln(os.Stderr, "writer:", err)
+	os.Exit(1)
 }
 
 // writer is the child process that sends frames.
@@ -55,7 +61,8 @@ type writer struct {
 func startWriter(t *testing.T, place string, incarnation uint64) *writer {
 	t.Helper()
 	w := &writer{Cmd: exec.Command(os.Args[0])}
-	w.Env, w.Stderr = append(os.Environ(), fmt.Sprintf("%s=%d|%s", writerEnv, incarnation, place)), &w.stderr
+	w.Env = append(os.Environ(), fmt.Sprintf("%s=%d|%s", writerEnv, incarnation, place))
+	w.Stderr = &w.stderr
 	if err := w.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -66,14 +73,15 @@ func startWriter(t *testing.T, place string, incarnation uint64) *writer {
 func (w *writer) kill(t *testing.T) {
 	t.Helper()
 	_ = w.Process.Kill()
+
+	// The exit code is -1 if a signal ended the process.
 	var exit *exec.ExitError
 	if err := w.Wait(); !errors.As(err, &exit) || exit.ExitCode() != -1 {
 		t.Errorf("the writer exited before it was killed: %v: %s", err, &w.stderr)
 	}
 }
 
-// writerBody appends the content of frame or state update n to dst. The content is different for
-// every n.
+// writerBody appends the content of frame or row n to dst. The content is different for every n.
 func writerBody(dst []byte, n uint64, size int) []byte {
 	for start := len(dst); len(dst) < start+8+size; {
 		dst = binary.LittleEndian.AppendUint64(dst, n)
@@ -92,12 +100,13 @@ func writerSize(n uint64) int {
 	return int(n * 31 % 2000)
 }
 
-// flood opens the writer's port and sends frames and state updates as fast as possible.
+// flood opens the writer's port and sends frames and rows as fast as possible.
 func flood(open Opener, place, incarnation string) error {
 	inc, err := strconv.ParseUint(incarnation, 10, 16)
 	if err != nil {
 		return err
 	}
+
 	h := &waker{woken: make(chan struct{}, 1)}
 	p, connect, err := open(place, Writer, inc, h)
 	if err != nil {
@@ -106,12 +115,16 @@ func flood(open Opener, place, incarnation string) error {
 	if err := connect(Reader, 1); err != nil {
 		return err
 	}
-	next, version := [fabric.Lanes]uint64{1, 1, 1}, uint64(1)
+
+	next := [fabric.Lanes]uint64{1, 1, 1}
+	version := uint64(1)
 	var body []byte
 	for lane := fabric.Lane(0); ; lane = (lane + 1) % fabric.Lanes {
+		// The reader derives the expected body from the frame's number and the incarnation.
 		n := next[lane]
 		stream := n<<16 | inc
 		body = writerBody(body[:0], stream, writerSize(n))
+
 		err := p.Send([]fabric.Outgoing{{To: one(Reader), Lane: lane, Stream: stream, Body: body, Ticket: n}})
 		switch {
 		case err == nil:
@@ -121,6 +134,7 @@ func flood(open Opener, place, incarnation string) error {
 		default:
 			return err
 		}
+
 		if n%8 == 0 {
 			if err := p.Publish(writerRow(Writer, inc, version), one(Reader)); err != nil {
 				return err
@@ -132,8 +146,12 @@ func flood(open Opener, place, incarnation string) error {
 
 func writerRow(owner fabric.MemberID, incarnation, version uint64) fabric.Row {
 	value := writerBody(nil, version, int(version%900))
-	return fabric.Row{Owner: owner, Incarnation: incarnation, Version: version,
-		Sections: fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRaft, Version: 1, Value: value})}
+	return fabric.Row{
+		Owner:       owner,
+		Incarnation: incarnation,
+		Version:     version,
+		Sections:    fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRaft, Version: 1, Value: value}),
+	}
 }
 
 // waker is a handler that only signals when it is worth retrying Send.
@@ -144,6 +162,7 @@ func (h *waker) Gap(fabric.MemberID, fabric.Gap)         {}
 func (h *waker) Row(fabric.MemberID, fabric.Row)         {}
 func (h *waker) Resolve([]fabric.Resolution)             { h.wake() }
 func (h *waker) Link(fabric.MemberID, fabric.LinkState)  { h.wake() }
+
 func (h *waker) wake() {
 	select {
 	case h.woken <- struct{}{}:
@@ -179,18 +198,22 @@ func (c *reader) fail(format string, args ...any) {
 func (c *reader) Deliver(_ fabric.MemberID, frames []fabric.Frame) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for i := range frames {
 		f := &frames[i]
 		if !c.up {
 			c.fail("frame %d was delivered while the link was down", f.Link)
 		}
 		if f.Link != c.next[f.Lane] || f.Stream != f.Link<<16|c.inc {
-			c.fail("incarnation %d, %v lane: got frame %d with stream %#x, want frame %d", c.inc, f.Lane, f.Link, f.Stream, c.next[f.Lane])
+			c.fail("incarnation %d, %v lane: got frame %d with stream %#x, want frame %d",
+				c.inc, f.Lane, f.Link, f.Stream, c.next[f.Lane])
 		}
 		c.next[f.Lane] = f.Link + 1
+
 		c.want = writerBody(c.want[:0], f.Stream, writerSize(f.Link))
 		if !bytes.Equal(f.Body, c.want) {
-			c.fail("incarnation %d, %v lane: frame %d is corrupt (%d bytes, want %d)", c.inc, f.Lane, f.Link, len(f.Body), len(c.want))
+			c.fail("incarnation %d, %v lane: frame %d is corrupt (%d bytes, want %d)",
+				c.inc, f.Lane, f.Link, len(f.Body), len(c.want))
 		}
 		c.count++
 	}
@@ -200,6 +223,8 @@ func (c *reader) Deliver(_ fabric.MemberID, frames []fabric.Frame) {
 func (c *reader) Gap(_ fabric.MemberID, g fabric.Gap) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
+	// Frames may be missing only if the link has failed in between.
 	if !c.reconnected || g.First != c.next[g.Lane] {
 		c.fail("unexpected gap %+v: next frame is %d, reconnected is %v", g, c.next[g.Lane], c.reconnected)
 	}
@@ -209,10 +234,12 @@ func (c *reader) Gap(_ fabric.MemberID, g fabric.Gap) {
 func (c *reader) Row(_ fabric.MemberID, row fabric.Row) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if row.Incarnation != c.inc || row.Version <= c.version {
 		c.fail("got row %d.%d after row %d.%d", row.Incarnation, row.Version, c.inc, c.version)
 	}
 	c.version = row.Version
+
 	if !bytes.Equal(row.Sections, writerRow(Writer, row.Incarnation, row.Version).Sections) {
 		c.fail("row %d.%d is corrupt", row.Incarnation, row.Version)
 	}
@@ -232,13 +259,19 @@ func (c *reader) Resolve(settled []fabric.Resolution) {
 func (c *reader) Link(_ fabric.MemberID, s fabric.LinkState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.up = s.Up; c.up {
+
+	c.up = s.Up
+	if c.up {
 		c.links++
-		if c.reconnected = s.Incarnation == c.inc; !c.reconnected {
-			c.inc, c.count, c.version = s.Incarnation, 0, 0
-			c.next = [fabric.Lanes]uint64{1, 1, 1}
-		} else {
+		c.reconnected = s.Incarnation == c.inc
+		if c.reconnected {
 			c.failed = append(c.failed, c.downReason)
+		} else {
+			// This is a new writer, which counts from the beginning.
+			c.inc = s.Incarnation
+			c.count = 0
+			c.version = 0
+			c.next = [fabric.Lanes]uint64{1, 1, 1}
 		}
 	}
 	c.downReason = s.Err
@@ -250,16 +283,20 @@ func (c *reader) await(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	deadline := time.NewTimer(poll.Timeout)
 	defer deadline.Stop()
+
 	for {
 		c.mu.Lock()
-		ok, failures := cond(), c.failures
+		ok := cond()
+		failures := c.failures
 		c.mu.Unlock()
+
 		if len(failures) > 0 {
 			t.Fatal(strings.Join(failures, "; "))
 		}
 		if ok {
 			return
 		}
+
 		select {
 		case <-c.woken:
 		case <-deadline.C:
@@ -270,13 +307,16 @@ func (c *reader) await(t *testing.T, what string, cond func() bool) {
 
 // openReader opens the reader's port. The returned function starts a writer process and waits until
 // the given number of its frames have arrived.
-func openReader(t *testing.T, open Opener, place string) (*reader, fabric.Port, func(incarnation, frames uint64) *writer) {
-	c := &reader{waker: waker{make(chan struct{}, 1)}}
+func openReader(
+	t *testing.T, open Opener, place string,
+) (*reader, fabric.Port, func(incarnation, frames uint64) *writer) {
+	c := &reader{waker: waker{woken: make(chan struct{}, 1)}}
 	p, connect, err := open(place, Reader, 1, c)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { p.Close() })
+
 	return c, p, func(incarnation, frames uint64) *writer {
 		if err := connect(Writer, incarnation); err != nil {
 			t.Fatal(err)
@@ -294,17 +334,24 @@ func openReader(t *testing.T, open Opener, place string) (*reader, fabric.Port, 
 func RunKilledWriter(t *testing.T, open Opener, place string, kills int, most time.Duration, seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	c, p, start := openReader(t, open, place)
-	n, frames, slowest := 0, uint64(0), time.Duration(0)
+
+	n := 0
+	frames := uint64(0)
+	slowest := time.Duration(0)
 	for begin := time.Now(); n < kills && time.Since(begin) < most && !t.Failed(); n++ {
 		w := start(uint64(n+1), 1+rng.Uint64N(800))
 		w.kill(t)
+
 		killed := time.Now()
 		c.await(t, "the link to the killed writer stayed up", func() bool { return !c.up })
 		slowest = max(slowest, time.Since(killed))
 		frames += c.count
 	}
-	t.Logf("killed %d writers and checked %d frames; detecting a kill took at most %v; other link failures: %v", n, frames, slowest, c.failed)
-	if s := p.(fabric.StatsReporter).Stats(nil); !slices.ContainsFunc(s, func(l fabric.LinkStats) bool { return l.Peer == Writer && l.Refused == 0 }) {
+	t.Logf("killed %d writers and checked %d frames; detecting a kill took at most %v; other link failures: %v",
+		n, frames, slowest, c.failed)
+
+	s := p.(fabric.StatsReporter).Stats(nil)
+	if !slices.ContainsFunc(s, func(l fabric.LinkStats) bool { return l.Peer == Writer && l.Refused == 0 }) {
 		t.Errorf("killing a writer was counted as a protocol violation: %+v", s)
 	}
 	p.Close()
@@ -319,16 +366,20 @@ func RunStoppedWriter(t *testing.T, open Opener, place string) {
 	if err := suspendProcess(w.Process); err != nil {
 		t.Fatal(err)
 	}
-	version, refused := uint64(0), 0
+
+	version := uint64(0)
+	refused := 0
 	send := func() {
 		version++
 		if err := p.Publish(writerRow(Reader, 1, version), one(Writer)); err != nil {
 			t.Fatal(err)
 		}
-		if p.Send([]fabric.Outgoing{{To: one(Writer), Lane: fabric.LaneAppend, Ticket: 1, Body: make([]byte, 100)}}) != nil {
+		frame := fabric.Outgoing{To: one(Writer), Lane: fabric.LaneAppend, Ticket: 1, Body: make([]byte, 100)}
+		if err := p.Send([]fabric.Outgoing{frame}); err != nil {
 			refused++
 		}
 	}
+
 	for begin := time.Now(); time.Since(begin) < 2*p.Capabilities().TicketTimeout; {
 		send()
 	}
@@ -338,22 +389,28 @@ func RunStoppedWriter(t *testing.T, open Opener, place string) {
 	if refused == 0 {
 		t.Error("Send never ran out of credit while the peer was suspended")
 	}
+
 	c.mu.Lock()
-	acked, count := c.acked, c.count
+	acked := c.acked
+	count := c.count
 	c.mu.Unlock()
 	if err := resumeProcess(w.Process); err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("sent %d rows and frames; %d frames refused, %d acked", version, refused, acked)
+
 	c.await(t, "no frames arrived after the writer resumed", func() bool { return c.count > count+1000 })
 	c.await(t, "no frames were acked after the writer resumed", func() bool {
 		send()
 		return c.acked > acked
 	})
-	if c.mu.Lock(); c.links > 1 {
+
+	c.mu.Lock()
+	if c.links > 1 {
 		t.Error("the link went down while the peer was suspended")
 	}
 	c.mu.Unlock()
+
 	w.kill(t)
 	p.Close()
 }

@@ -29,7 +29,8 @@ type Proxies struct {
 // proxy forwards the connections that one member opens to another.
 type proxy struct {
 	all      *Proxies
-	from, to fabric.MemberID
+	from     fabric.MemberID
+	to       fabric.MemberID
 	listener net.Listener
 	wg       sync.WaitGroup
 	mu       sync.Mutex // guards the fields below
@@ -39,9 +40,10 @@ type proxy struct {
 
 // proxiedConn is a connection through a proxy.
 type proxiedConn struct {
-	near, far net.Conn
-	gone      chan struct{} // closed when the connection is blackholed
-	once      sync.Once
+	near net.Conn
+	far  net.Conn
+	gone chan struct{} // closed when the connection is blackholed
+	once sync.Once
 }
 
 func (l *proxiedConn) end() { l.once.Do(func() { close(l.gone) }) }
@@ -66,6 +68,7 @@ func (s *Proxies) Add(from, to fabric.MemberID, l net.Listener) {
 	s.mu.Lock()
 	s.proxies[[2]fabric.MemberID{from, to}] = r
 	s.mu.Unlock()
+
 	r.wg.Go(func() {
 		for {
 			near, err := l.Accept()
@@ -105,6 +108,7 @@ func (s *Proxies) Delay(from, to fabric.MemberID, d time.Duration) {
 func (s *Proxies) set(from, to fabric.MemberID, cut bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.cut[[2]fabric.MemberID{from, to}] = cut
 	close(s.changed)
 	s.changed = make(chan struct{})
@@ -141,8 +145,11 @@ func (s *Proxies) list() (list []*proxy) {
 func (s *Proxies) await(from, to fabric.MemberID, gone <-chan struct{}) {
 	for {
 		s.mu.Lock()
-		cut, change, delay := s.cut[[2]fabric.MemberID{from, to}], s.changed, s.delay[[2]fabric.MemberID{from, to}]
+		cut := s.cut[[2]fabric.MemberID{from, to}]
+		change := s.changed
+		delay := s.delay[[2]fabric.MemberID{from, to}]
 		s.mu.Unlock()
+
 		if !cut {
 			time.Sleep(delay)
 			return
@@ -157,12 +164,14 @@ func (s *Proxies) await(from, to fabric.MemberID, gone <-chan struct{}) {
 
 func (r *proxy) connect(near net.Conn) {
 	defer near.Close()
+
 	target := r.all.target(r.to)
 	far, err := r.all.Dial(target.Network(), target.String())
 	if err != nil {
 		return
 	}
 	defer far.Close()
+
 	l := &proxiedConn{near: near, far: far, gone: make(chan struct{})}
 	r.mu.Lock()
 	closed := r.closed
@@ -171,10 +180,12 @@ func (r *proxy) connect(near net.Conn) {
 	if closed { // close ran while dialing and has not seen this connection
 		return
 	}
+
 	var wg sync.WaitGroup
 	wg.Go(func() { r.pump(l, far, near, r.from, r.to) })
 	wg.Go(func() { r.pump(l, near, far, r.to, r.from) })
 	wg.Wait()
+
 	r.mu.Lock()
 	delete(r.conns, l)
 	r.mu.Unlock()
@@ -185,6 +196,8 @@ func (r *proxy) pump(l *proxiedConn, dst, src net.Conn, from, to fabric.MemberID
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := src.Read(buf)
+
+		// Wait even after an error, because a cut also hides the end of the connection.
 		r.all.await(from, to, l.gone)
 		select {
 		case <-l.gone: // blackholed, so discard the data
@@ -194,6 +207,7 @@ func (r *proxy) pump(l *proxiedConn, dst, src net.Conn, from, to fabric.MemberID
 			continue
 		default:
 		}
+
 		if n > 0 {
 			if _, werr := dst.Write(buf[:n]); werr != nil {
 				err = werr
@@ -227,6 +241,7 @@ func (r *proxy) blackhole() {
 
 func (r *proxy) close() {
 	r.listener.Close()
+
 	r.mu.Lock()
 	r.closed = true
 	for l := range r.conns {
@@ -235,5 +250,6 @@ func (r *proxy) close() {
 		l.far.Close()
 	}
 	r.mu.Unlock()
+
 	r.wg.Wait()
 }

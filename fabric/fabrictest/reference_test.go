@@ -54,7 +54,7 @@ type outLink struct {
 		moved int64 // time of the last ack
 	}
 	rowDue   time.Time
-	rowAcked uint64 // last version of the published state that the peer received
+	rowAcked uint64 // last version of the row that the peer received
 	withheld bool   // set by WithholdRow
 }
 
@@ -68,7 +68,7 @@ type refFrame struct {
 
 type inbox struct {
 	links []fabric.LinkState
-	rows  []fabric.Row // holds at most one state update, unless a bug is planted
+	rows  []fabric.Row // holds at most one row, unless a bug is planted
 	lanes [fabric.Lanes]struct {
 		next  uint64
 		queue []fabric.Frame
@@ -469,7 +469,7 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, prefix []byte)
 	}
 }
 
-// pump copies queued frames and state updates to every receiver that has space, and acks them.
+// pump copies queued frames and rows to every receiver that has space, and acks them.
 func (p *refPort) pump() {
 	if p.stopped() {
 		return
@@ -600,7 +600,7 @@ func (p *refPort) WithholdRow(id fabric.MemberID, on bool) {
 	p.pump()
 }
 
-// timer expires old frames and sends state updates that are due.
+// timer expires old frames and sends rows that are due.
 func (p *refPort) timer() {
 	t := time.NewTicker(10 * time.Millisecond)
 	defer t.Stop()

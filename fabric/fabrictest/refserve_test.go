@@ -8,7 +8,7 @@ import (
 )
 
 // serve makes the handler calls for one peer, one at a time. Link changes come first, then the
-// peer's published state, and then frames in order of lane priority.
+// peer's row, and then frames in order of lane priority.
 func (p *refPort) serve(peer fabric.MemberID) {
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()

@@ -15,9 +15,10 @@ var reportCases = []testCase{
 		fn:       reportCapabilities,
 	},
 	{
-		name:     "report/clock",
-		contract: "P7: Now returns the fabric's time with an error bound, or a logical time if clocks are not synchronized",
-		fn:       reportClock,
+		name: "report/clock",
+		contract: "P7: Now returns the fabric's time with an error bound, " +
+			"or a logical time if clocks are not synchronized",
+		fn: reportClock,
 	},
 	{
 		name:     "report/stats",
@@ -28,11 +29,13 @@ var reportCases = []testCase{
 
 func reportCapabilities(e *env) {
 	first := e.port(e.ids[0]).Capabilities()
-	if first.Name == "" || first.MaxFrame <= fabric.MaxPrefix || first.MaxFrame > e.opt.MaxFrame ||
-		first.TicketTimeout <= 0 || first.TicketTimeout > e.opt.TicketTimeout {
+	validFrame := first.MaxFrame > fabric.MaxPrefix && first.MaxFrame <= e.opt.MaxFrame
+	validTimeout := first.TicketTimeout > 0 && first.TicketTimeout <= e.opt.TicketTimeout
+	if first.Name == "" || !validFrame || !validTimeout {
 		e.violate("P8: options %+v resulted in capabilities %+v", e.opt, first)
 	}
-	e.push(e.ids[0], msg{to: e.others(e.ids[0]), lane: fabric.LaneAppend, size: 10, prefix: -1})
+
+	e.push(e.ids[0], msg{to: e.others(e.ids[0]), lane: fabric.LaneAppend, size: 10, prefix: noPrefix})
 	e.resolveAll()
 	for _, id := range e.ids {
 		if got := e.port(id).Capabilities(); got != first {
@@ -51,16 +54,21 @@ func reportClock(e *env) {
 				e.violate("P7: the clock of %s went backward from %d to %d", id, last[id].Nanos, now.Nanos)
 			}
 			last[id] = now
+
+			// Two clocks cannot be read at once, so compare with readings before and after.
 			after := e.port(e.ids[0]).Now()
 			if now.Logical || after.Logical {
 				continue
 			}
 			off := time.Duration(max(before.Nanos-now.Nanos, now.Nanos-after.Nanos))
 			if now.Error < 0 || off > now.Error+after.Error {
-				e.violate("P7: the clock of %s is off by %v, which exceeds the error bounds %v and %v of the two clocks", id, off, now.Error, after.Error)
+				e.violate("P7: the clock of %s is off by %v, "+
+					"which exceeds the error bounds %v and %v of the two clocks", id, off, now.Error, after.Error)
 			}
 		}
-		e.eventually(virtualStep, func() bool { return e.c.Advance == nil })
+
+		// Move virtual time by one step. Real time passes by itself.
+		e.eventually(virtualStep, func() bool { return !e.virtual() })
 	}
 }
 
@@ -68,12 +76,13 @@ func reportStats(e *env) {
 	a := e.ids[0]
 	before := e.stats(a)
 	for i := range 60 {
-		e.push(a, msg{to: e.others(a), lane: fabric.Lane(i % fabric.Lanes), size: 100, prefix: -1})
+		e.push(a, msg{to: e.others(a), lane: fabric.Lane(i % fabric.Lanes), size: 100, prefix: noPrefix})
 		e.mustPublish(a, uint64(i+1), e.ids[1:])
 	}
 	e.resolveAll()
 	e.awaitAckedDelivered()
 	e.awaitRow(a, 60, e.others(a)...)
+
 	after := e.stats(a)
 	if len(after) != len(e.ids)-1 {
 		e.violate("Stats has %d entries for %d peers", len(after), len(e.ids)-1)
@@ -89,14 +98,27 @@ func reportStats(e *env) {
 }
 
 func countersDecreased(old, now fabric.LinkStats) bool {
-	f := now.BytesSent < old.BytesSent || now.BytesReceived < old.BytesReceived || now.DatagramsSent < old.DatagramsSent ||
-		now.DatagramsReceived < old.DatagramsReceived || now.Retransmissions < old.Retransmissions || now.Refused < old.Refused ||
-		now.RowsSent < old.RowsSent || now.RowsReceived < old.RowsReceived
-	for l := range now.Lane {
-		o, n := &old.Lane[l], &now.Lane[l]
-		f = f || n.Sent < o.Sent || n.Delivered < o.Delivered || n.Acked < o.Acked || n.Lost < o.Lost || n.NoCredit < o.NoCredit || n.Gaps < o.Gaps
+	before := counters(old)
+	for i, n := range counters(now) {
+		if n < before[i] {
+			return true
+		}
 	}
-	return f
+	return false
+}
+
+// counters lists the values in s that must never decrease.
+func counters(s fabric.LinkStats) []uint64 {
+	all := []uint64{
+		s.BytesSent, s.BytesReceived,
+		s.DatagramsSent, s.DatagramsReceived,
+		s.RowsSent, s.RowsReceived,
+		s.Retransmissions, s.Refused,
+	}
+	for _, l := range s.Lane {
+		all = append(all, l.Sent, l.Delivered, l.Acked, l.Lost, l.NoCredit, l.Gaps)
+	}
+	return all
 }
 
 func (e *env) stats(id fabric.MemberID) map[fabric.MemberID]fabric.LinkStats {
@@ -113,6 +135,8 @@ func (e *env) checkStats() {
 	if e.faultsInjected {
 		return
 	}
+
+	// A port may update a counter after the handler call that it counts, so allow for some delay.
 	for _, id := range e.ids {
 		for _, peer := range e.others(id) {
 			for _, lane := range allLanes {
@@ -131,6 +155,7 @@ func (e *env) checkFaultless() {
 	if !e.f.faultless {
 		return
 	}
+
 	for _, id := range e.ids {
 		for peer, s := range e.stats(id) {
 			if s.Refused > 0 {
@@ -138,6 +163,7 @@ func (e *env) checkFaultless() {
 			}
 		}
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, m := range e.incarnations {
@@ -151,20 +177,24 @@ func (e *env) checkFaultless() {
 	}
 }
 
-// statsMismatch describes the first counter of a priority lane that disagrees with the suite's
+// statsMismatch describes the first counter of a lane that disagrees with the suite's
 // records. It returns "" if all agree.
 func (e *env) statsMismatch(id, peer fabric.MemberID, lane fabric.Lane) string {
 	got := e.stats(id)[peer].Lane[lane]
-	at := func(want func(*sentFrame, *destination) bool) int {
-		return e.count(func(s *sentFrame, d *destination) bool { return s.lane == lane && want(s, d) })
+
+	countSent := func(want func(*destination) bool) int {
+		return e.count(func(s *sentFrame, d *destination) bool { return s.sentIn(id, lane) && d.to == peer && want(d) })
 	}
-	to := func(d *destination, s *sentFrame) bool { return s.from == id && d.to == peer }
-	sent := at(func(s *sentFrame, d *destination) bool { return to(d, s) && d.state != refused })
-	acks := at(func(s *sentFrame, d *destination) bool { return to(d, s) && d.state == acked })
-	refusals := at(func(s *sentFrame, d *destination) bool {
-		return to(d, s) && d.state == refused && errorIsNoCredit(d.err)
+	sent := countSent(func(d *destination) bool { return d.state != refused })
+	acks := countSent(func(d *destination) bool { return d.state == acked })
+	refusals := countSent(func(d *destination) bool {
+		return d.state == refused && errors.Is(d.err, fabric.ErrNoCredit)
 	})
-	delivered := at(func(s *sentFrame, d *destination) bool { return s.from == peer && d.to == id && d.delivered })
+	delivered := e.count(func(s *sentFrame, d *destination) bool {
+		return s.sentIn(peer, lane) && d.to == id && d.delivered
+	})
+
+	// The suite does not see the acks of frames without a ticket, so acks is only a lower bound.
 	switch {
 	case got.Queued != 0 || got.QueuedBytes != 0:
 		return differs("Queued", got.Queued, 0)
@@ -185,5 +215,3 @@ func (e *env) statsMismatch(id, peer fabric.MemberID, lane fabric.Lane) string {
 func differs(what string, got, want int) string {
 	return fmt.Sprintf("%s is %d, want %d", what, got, want)
 }
-
-func errorIsNoCredit(err error) bool { return errors.Is(err, fabric.ErrNoCredit) }

@@ -16,15 +16,17 @@ var rowCases = []testCase{
 		fn:       rowsPrompt,
 	},
 	{
-		name:     "rows/withheld",
-		contract: "RowWithholder: a withheld row is not sent, and the latest version is sent as soon as withholding ends",
-		opt:      Options{RowInterval: 10 * time.Millisecond},
-		fn:       rowsWithheld,
+		name: "rows/withheld",
+		contract: "RowWithholder: a withheld row is not sent, " +
+			"and the latest version is sent as soon as withholding ends",
+		opt: Options{RowInterval: 10 * time.Millisecond},
+		fn:  rowsWithheld,
 	},
 	{
-		name:     "rows/refused",
-		contract: "Publish returns ErrStaleRow if the version does not increase, and ErrTooLarge if the row is too large",
-		fn:       rowsRefused,
+		name: "rows/refused",
+		contract: "Publish returns ErrStaleRow if the version does not increase, " +
+			"and ErrTooLarge if the row is too large",
+		fn: rowsRefused,
 	},
 	{
 		name:     "rows/latest wins",
@@ -48,20 +50,21 @@ var rowCases = []testCase{
 	},
 }
 
-// hugeRow lets a test choose the size of a member's published state (its row) through its version
-// number. A row with version hugeRow+n has a payload of n bytes.
+// hugeRow lets a test choose the size of a row through its version number. A row with version
+// hugeRow+n has a payload of n bytes.
 const hugeRow = 1 << 40
 
 func rowSections(incarnation, version uint64) []byte {
 	n := int(version % 150)
 	if version >= hugeRow {
-		n = int(version-hugeRow) - 8
+		n = int(version-hugeRow) - 8 // The section's header takes the rest.
 	}
-	return fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRaft, Version: 1, Value: cutPattern(version*31+incarnation, n)})
+	value := cutPattern(version*31+incarnation, n)
+	return fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRaft, Version: 1, Value: value})
 }
 
 func (e *env) publish(id fabric.MemberID, version uint64, prompt []fabric.MemberID) error {
-	inc := uint64(e.member(id).gen) + 1
+	inc := e.member(id).incarnation()
 	row := fabric.Row{Owner: id, Incarnation: inc, Version: version, Sections: rowSections(inc, version)}
 	err := e.port(id).Publish(row, prompt)
 	scribble(row.Sections)
@@ -75,8 +78,8 @@ func (e *env) mustPublish(id fabric.MemberID, version uint64, prompt []fabric.Me
 	}
 }
 
-// newest returns the incarnation and version of the latest published state (row) that member id has
-// received from member of.
+// newest returns the incarnation and version of the latest row that member id has received from
+// member of.
 func (e *env) newest(id, of fabric.MemberID) (incarnation, version uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -88,7 +91,7 @@ func (e *env) newest(id, of fabric.MemberID) (incarnation, version uint64) {
 
 func (e *env) awaitRow(of fabric.MemberID, version uint64, at ...fabric.MemberID) {
 	e.tb.Helper()
-	inc := uint64(e.member(of).gen) + 1
+	inc := e.member(of).incarnation()
 	for _, id := range at {
 		e.mustEventually("P5: the latest row arrives", e.f.Timeout, func() bool {
 			i, v := e.newest(id, of)
@@ -98,37 +101,41 @@ func (e *env) awaitRow(of fabric.MemberID, version uint64, at ...fabric.MemberID
 }
 
 func rowsPrompt(e *env) {
-	a, b, c := e.ids[0], e.ids[1], e.ids[2]
+	// RowInterval is longer than the suite waits, so a new version arrives only if it is sent promptly.
+	a, b, c := e.trio()
 	for version := uint64(1); version <= 50; version++ {
 		e.mustPublish(a, version, one(b))
 		e.awaitRow(a, version, b)
 	}
+
 	e.mustPublish(a, 51, []fabric.MemberID{b, c})
 	e.awaitRow(a, 51, b, c)
 }
 
-// rowsWithheld checks that withholding a member's published state (its row) from one peer affects
-// neither other peers nor frames. It does nothing for ports that do not implement
-// fabric.RowWithholder.
+// rowsWithheld checks that withholding a row from one peer affects neither other peers nor frames.
+// It does nothing for ports that do not implement fabric.RowWithholder.
 func rowsWithheld(e *env) {
-	a, b, c := e.ids[0], e.ids[1], e.ids[2]
+	a, b, c := e.trio()
 	w, ok := e.port(a).(fabric.RowWithholder)
 	if !ok {
 		return
 	}
+
 	e.mustPublish(a, 1, []fabric.MemberID{b, c})
 	e.awaitRow(a, 1, b, c)
+
 	w.WithholdRow(b, true)
 	for version := uint64(2); version <= 20; version++ {
 		e.mustPublish(a, version, []fabric.MemberID{b, c})
 		e.awaitRow(a, version, c)
-		e.push(a, msg{to: one(b), lane: fabric.LaneControl, size: 10, prefix: -1})
+		e.push(a, msg{to: one(b), lane: fabric.LaneControl, size: 10, prefix: noPrefix})
 	}
 	e.resolveAll()
 	e.awaitAckedDelivered()
 	if _, v := e.newest(b, a); v != 1 {
 		e.tb.Errorf("%s: RowWithholder: %s received version %d of a row that was withheld from it", e.f.Name, b, v)
 	}
+
 	w.WithholdRow(b, false)
 	e.awaitRow(a, 20, b)
 	e.mustPublish(a, 21, one(b))
@@ -136,8 +143,10 @@ func rowsWithheld(e *env) {
 }
 
 func rowsRefused(e *env) {
-	a, largest := e.ids[0], fabric.MaxRowSections
+	a := e.ids[0]
+	largest := fabric.MaxRowSections
 	e.mustPublish(a, 5, nil)
+
 	for _, version := range []uint64{5, 4, 0} {
 		if err := e.publish(a, version, nil); !errors.Is(err, fabric.ErrStaleRow) {
 			e.violate("P5: Publish of version %d after version 5 = %v, want ErrStaleRow", version, err)
@@ -146,23 +155,25 @@ func rowsRefused(e *env) {
 	if err := e.publish(a, hugeRow+uint64(largest)+1, nil); !errors.Is(err, fabric.ErrTooLarge) {
 		e.violate("P5: Publish of a %d-byte row = %v, want ErrTooLarge", largest+1, err)
 	}
+
 	// Version 6 is still available, because the Publish call that failed did not use it up.
 	e.mustPublish(a, 6, nil)
 	e.awaitRow(a, 6, e.others(a)...)
+
 	version := hugeRow + uint64(largest)
 	e.mustPublish(a, version, nil)
 	e.awaitRow(a, version, e.others(a)...)
 }
 
-// maxStaleRows is the maximum number of versions of a member's published state (its row) that may
-// be delivered to a receiver once it is unblocked. It allows for the versions in flight and the one
-// that is queued.
+// maxStaleRows is the maximum number of versions of a row that may be delivered to a receiver once
+// it is unblocked. It allows for the versions in flight and the one that is queued.
 const maxStaleRows = 32
 
 func rowsLatestWins(e *env) {
-	a, b := e.ids[0], e.ids[1]
+	a, b := e.pair()
 	e.mustPublish(a, 1, nil)
 	e.awaitRow(a, 1, e.others(a)...)
+
 	e.stall(b, a)
 	const versions = 1500
 	for version := uint64(2); version <= versions; version++ {
@@ -171,12 +182,15 @@ func rowsLatestWins(e *env) {
 			e.elapse(time.Millisecond) // give the port time to transmit
 		}
 	}
+
 	e.unstall(b)
 	e.awaitRow(a, versions, e.others(a)...)
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if n := len(e.members[b].peer(a).rows); n > maxStaleRows {
-		e.violateLocked("P5: %d of %d versions were queued for a blocked receiver, want only the latest and those in flight", n, versions)
+		e.violateLocked("P5: %d of %d versions were queued for a blocked receiver, "+
+			"want only the latest and those in flight", n, versions)
 	}
 }
 
@@ -186,6 +200,7 @@ func rowsConcurrent(e *env) {
 	for range 25 {
 		e.each(4, func(i int) {
 			for range 8 {
+				// Another goroutine may publish a later version first.
 				err := e.publish(a, version.Add(1), e.ids[1:1+i%3])
 				if err != nil && !errors.Is(err, fabric.ErrStaleRow) {
 					e.violate("P5: Publish: %v", err)
@@ -197,9 +212,10 @@ func rowsConcurrent(e *env) {
 }
 
 func rowsCut(e *env) {
-	a, b, c := e.ids[0], e.ids[1], e.ids[2]
+	a, b, c := e.trio()
 	e.mustPublish(a, 1, nil)
 	e.awaitRow(a, 1, b, c)
+
 	e.cut(a, b)
 	for version := uint64(2); version <= 20; version++ {
 		e.mustPublish(a, version, one(b))
@@ -209,20 +225,25 @@ func rowsCut(e *env) {
 	if _, v := e.newest(b, a); v != 1 {
 		e.violate("P5: version %d arrived through a cut link", v)
 	}
+
 	e.restoreLinks()
 	e.awaitRow(a, 20, b)
 }
 
 func rowsRestart(e *env) {
-	a, b, c := e.ids[0], e.ids[1], e.ids[2]
+	a, b, c := e.trio()
 	e.mustPublish(a, 7, nil)
 	e.mustPublish(c, 1000, nil)
 	e.awaitRow(a, 7, b, c)
 	e.awaitRow(c, 1000, a, b)
+
+	// A restarted member gets the row that was published while it was down.
 	e.kill(c)
 	e.mustPublish(a, 8, nil)
 	e.restart(c)
 	e.awaitRow(a, 8, b, c)
+
+	// Its own row is newer than before despite the lower version.
 	e.mustPublish(c, 1, nil)
 	e.awaitRow(c, 1, a, b)
 }

@@ -60,7 +60,8 @@ func (c *testCase) options(f *Factory) Options {
 }
 
 func allCases() []testCase {
-	return slices.Concat(orderCases, ticketCases, creditCases, refusalCases, rowCases, handlerCases, memberCases, closeCases, reportCases)
+	return slices.Concat(orderCases, ticketCases, creditCases, refusalCases, rowCases,
+		handlerCases, memberCases, closeCases, reportCases)
 }
 
 // caseNames returns the names of all cases.
@@ -96,6 +97,7 @@ func named(tb testing.TB, names []string) []testCase {
 	if len(names) == 0 {
 		return all
 	}
+
 	all = slices.DeleteFunc(all, func(c testCase) bool { return !slices.Contains(names, c.name) })
 	if len(all) != len(names) {
 		tb.Fatalf("fabrictest: unknown case name in %q", names)
@@ -119,7 +121,10 @@ func (c *testCase) run(tb testing.TB, f Factory) {
 }
 
 // Violation is a failure that a test case reported.
-type Violation struct{ Case, Message string }
+type Violation struct {
+	Case    string
+	Message string
+}
 
 // Violations is like [Run], but returns the failures instead of reporting them to tb.
 func Violations(tb testing.TB, f Factory, names ...string) []Violation {
@@ -128,13 +133,13 @@ func Violations(tb testing.TB, f Factory, names ...string) []Violation {
 		r := &recorder{TB: tb, name: c.name}
 		r.do(func() { c.run(r, f) })
 		for _, m := range r.messages {
-			found = append(found, Violation{c.name, m})
+			found = append(found, Violation{Case: c.name, Message: m})
 		}
 	}
 	return found
 }
 
-// MixedLoadViolations runs a mixed load of frames and state updates on a cluster of f and returns
+// MixedLoadViolations runs a mixed load of frames and rows on a cluster of f and returns
 // any contract violations. Use it to check that a port's settings do not affect what it delivers.
 //
 // The underlying network must not lose, corrupt or forge data, so a dropped datagram or a failed
@@ -159,7 +164,7 @@ type recorder struct {
 // do runs f and then the cleanup functions, each in a new goroutine because FailNow and SkipNow
 // exit the calling goroutine.
 func (r *recorder) do(f func()) {
-	for _, f := range append([]func(){f}, func() { r.cleanUp() }) {
+	for _, f := range []func(){f, r.cleanUp} {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -180,6 +185,8 @@ func (r *recorder) cleanUp() {
 		f := r.cleanups[n-1]
 		r.cleanups = r.cleanups[:n-1]
 		r.mu.Unlock()
+
+		// The lock is released, because a cleanup function may fail or register another.
 		f()
 	}
 }
@@ -197,11 +204,24 @@ func (r *recorder) Logf(string, ...any)       {}
 func (r *recorder) Error(a ...any)            { r.fail(fmt.Sprintln(a...)) }
 func (r *recorder) Errorf(f string, a ...any) { r.fail(fmt.Sprintf(f, a...)) }
 func (r *recorder) Fail()                     { r.fail("failed") }
-func (r *recorder) FailNow()                  { r.fail("failed"); runtime.Goexit() }
-func (r *recorder) Fatal(a ...any)            { r.Error(a...); runtime.Goexit() }
-func (r *recorder) Fatalf(f string, a ...any) { r.Errorf(f, a...); runtime.Goexit() }
-func (r *recorder) Skip(...any)               { r.SkipNow() }
-func (r *recorder) Skipf(string, ...any)      { r.SkipNow() }
+
+func (r *recorder) FailNow() {
+	r.fail("failed")
+	runtime.Goexit()
+}
+
+func (r *recorder) Fatal(a ...any) {
+	r.Error(a...)
+	runtime.Goexit()
+}
+
+func (r *recorder) Fatalf(f string, a ...any) {
+	r.Errorf(f, a...)
+	runtime.Goexit()
+}
+
+func (r *recorder) Skip(...any)          { r.SkipNow() }
+func (r *recorder) Skipf(string, ...any) { r.SkipNow() }
 
 func (r *recorder) SkipNow() {
 	r.mu.Lock()

@@ -21,8 +21,9 @@ const (
 )
 
 var steadyCase = testCase{
-	name:     "tickets/steady receiver",
-	contract: "F2: a frame expires only when its lane has made no progress for the ticket timeout, even if it has waited longer",
+	name: "tickets/steady receiver",
+	contract: "F2: a frame expires only when its lane has made no progress for the ticket timeout, " +
+		"even if it has waited longer",
 	// The queue is so long that the receiver consumes a batch of frames in a fraction of the timeout.
 	// Otherwise a single lost packet could stop the lane's progress for a whole timeout.
 	opt: Options{TicketTimeout: 300 * time.Millisecond, QueueBytes: 2 << 20},
@@ -35,12 +36,12 @@ func ticketsSteady(e *env) {
 		return
 	}
 
-	if e.c.Advance == nil {
+	if !e.virtual() {
 		longer := e.opt
 		longer.TicketTimeout = steadyLongTimeout
 		e = newEnv(e.tb, e.f, &testCase{opt: longer, members: len(e.ids)})
 	}
-	if e.steady() > 0 {
+	if losses := e.steady(); losses > 0 {
 		e.violate("F2: tickets timed out although the receiver kept consuming frames (%s)", e.lossReasons())
 	}
 }
@@ -49,8 +50,10 @@ func ticketsSteady(e *env) {
 // than the ack timeout. It returns the number of frames that timed out. A port that accepts only as
 // much as its receiver can buffer passes trivially, because no frame has to wait.
 func (e *env) steady() (losses int) {
-	a, b, timeout := e.ids[0], e.ids[1], e.port(e.ids[0]).Capabilities().TicketTimeout
+	a, b := e.pair()
+	timeout := e.port(a).Capabilities().TicketTimeout
 	resolved := func() bool { return e.count(e.pending) == 0 }
+
 	e.faultsInjected = true
 	e.stall(b, a)
 	e.fill(a, b, fabric.LaneAppend, steadyFrame)
@@ -58,31 +61,38 @@ func (e *env) steady() (losses int) {
 	if e.eventually(timeout/steadyFillDivisor, resolved) {
 		e.fill(a, b, fabric.LaneAppend, steadyFrame)
 	}
+
+	// At this pace, consuming a full queue takes two timeouts.
 	each := 2 * timeout / time.Duration(e.opt.QueueBytes/steadyFrame)
 	now := func() time.Duration { return time.Duration(e.port(a).Now().Nanos) }
 	due := now()
 	e.onDeliver(b, func(_ fabric.MemberID, frames []fabric.Frame) {
 		d := time.Duration(len(frames)) * each
-		if e.c.Advance == nil {
+		if !e.virtual() {
 			time.Sleep(d)
 			return
 		}
+
+		// A handler cannot sleep in virtual time. Stall the member instead, until the loop below
+		// finds that the time is up.
 		due = now() + d
 		e.stall(b)
 	})
-	if e.c.Advance == nil {
+	if !e.virtual() {
 		e.unstall(b)
 	}
+
 	limit := fabric.MaxTimeoutFactor * timeout
 	if e.f.TolerateStalls {
 		limit += e.f.Slack
 	}
 	e.mustEventually("F2: tickets resolve in bounded time", limit, func() bool {
-		if e.c.Advance != nil && now() >= due {
+		if e.virtual() && now() >= due {
 			e.unstall(b)
 		}
 		return resolved()
 	})
+
 	e.onDeliver(b, nil)
 	e.unstall(b)
 	return e.count(func(_ *sentFrame, d *destination) bool { return errors.Is(d.err, fabric.ErrTimeout) })

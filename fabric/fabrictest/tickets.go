@@ -55,11 +55,13 @@ var ticketCases = []testCase{
 }
 
 func ticketsZero(e *env) {
-	a, b := e.ids[0], e.ids[1]
+	a, b := e.pair()
 	for range 50 {
-		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, noTicket: true, prefix: -1})
+		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, noTicket: true, prefix: noPrefix})
 	}
-	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, prefix: -1})
+
+	// This frame has a ticket, which gives resolveAll something to wait for.
+	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, prefix: noPrefix})
 	e.resolveAll()
 	e.mustEventually("F1: frames without a ticket arrive", e.f.Timeout, func() bool {
 		return e.count(func(_ *sentFrame, d *destination) bool { return d.delivered }) == 51
@@ -67,18 +69,20 @@ func ticketsZero(e *env) {
 }
 
 func ticketsSlow(e *env) {
-	a, b := e.ids[0], e.ids[1]
+	a, b := e.pair()
+
 	// Stall the receiver so that a backlog forms however slowly this goroutine runs.
 	e.stall(b, a)
 	for range 16 {
-		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 4096, prefix: -1})
+		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 4096, prefix: noPrefix})
 	}
 	e.unstall(b)
-	if e.c.Advance == nil {
+
+	if !e.virtual() {
 		e.slowHandler(b, 300*time.Microsecond)
 	}
 	for range 134 {
-		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 4096, prefix: -1})
+		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 4096, prefix: noPrefix})
 	}
 	e.resolveAll()
 }
@@ -101,16 +105,18 @@ func (e *env) slowHandler(id fabric.MemberID, d time.Duration) {
 }
 
 func ticketsDead(e *env) {
-	a, b, c := e.ids[0], e.ids[1], e.ids[2]
+	a, b, c := e.trio()
 	for range 20 {
-		e.push(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 100, prefix: -1})
+		e.push(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 100, prefix: noPrefix})
 	}
+
 	e.kill(b)
 	for range 40 {
-		e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, prefix: -1})
-		e.push(a, msg{to: one(c), lane: fabric.LaneAppend, size: 100, prefix: -1})
+		e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, prefix: noPrefix})
+		e.push(a, msg{to: one(c), lane: fabric.LaneAppend, size: 100, prefix: noPrefix})
 	}
 	e.resolveAll()
+
 	if e.f.TolerateStalls {
 		return // A stall makes any frame expire. memberUnaffected checks the rest with long timeouts.
 	}
@@ -120,34 +126,38 @@ func ticketsDead(e *env) {
 }
 
 func ticketsStuck(e *env) {
-	a, b, c := e.ids[0], e.ids[1], e.ids[2]
+	a, b, c := e.trio()
 	e.stall(b, a)
 	for range 20 {
 		// Frames that the blocked member sends must be reported as acked or lost too.
-		e.push(b, msg{to: one(c), lane: fabric.LaneAppend, size: 100, prefix: -1})
+		e.push(b, msg{to: one(c), lane: fabric.LaneAppend, size: 100, prefix: noPrefix})
 	}
+
 	e.faultsInjected = true
 	e.fill(a, b, fabric.LaneAppend, 1024) // more than the receiver can buffer
 	e.resolveAll()
+
 	e.unstall(b)
 	e.checkAccounted(a, b, fabric.LaneAppend)
 	e.checkAccounted(b, c, fabric.LaneAppend)
 }
 
 func ticketsLoss(e *env) {
-	a, b, c := e.ids[0], e.ids[1], e.ids[2]
+	a, b, c := e.trio()
 	for _, lane := range allLanes {
 		e.checkAccounted(a, b, lane) // The last frame is acked, so the link is up when it is cut.
 	}
 	e.resolveAll()
+
 	e.cut(a, b)
 	var during []*sentFrame
 	for i := range 30 {
-		frames, _ := e.send(a, msg{to: one(b), lane: fabric.Lane(i % fabric.Lanes), size: 100, prefix: -1})
+		frames, _ := e.send(a, msg{to: one(b), lane: fabric.Lane(i % fabric.Lanes), size: 100, prefix: noPrefix})
 		during = append(during, frames...)
-		e.push(a, msg{to: one(c), lane: fabric.LaneAppend, size: 100, prefix: -1})
+		e.push(a, msg{to: one(c), lane: fabric.LaneAppend, size: 100, prefix: noPrefix})
 	}
 	e.resolveAll()
+
 	losses := 0
 	for _, s := range during {
 		switch e.stateOf(s, b) {
@@ -160,20 +170,24 @@ func ticketsLoss(e *env) {
 	if losses == 0 {
 		e.violate("F2: the case requires lost frames, but none was accepted and then lost on the cut link")
 	}
+
 	e.restoreLinks()
 	for _, lane := range allLanes {
 		e.checkAccounted(a, b, lane)
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	gaps := uint64(0)
 	for l := range allLanes {
 		gaps += e.members[b].peer(a).lanes[l].gapped
 	}
+
 	// Count all losses, because the first frame after the cut may also be lost while the link
 	// recovers.
 	if all, late := e.lossesLocked(a, b); int(gaps) != all-late {
-		e.violateLocked("F1: %d tickets were lost and %d of those frames arrived late, but %d were reported missing", all, late, gaps)
+		e.violateLocked("F1: %d tickets were lost and %d of those frames arrived late, but %d were reported missing",
+			all, late, gaps)
 	}
 }
 
@@ -185,6 +199,7 @@ func (e *env) lossesLocked(from, to fabric.MemberID) (losses, late int) {
 		if s.from != from || d == nil || d.state != lost {
 			continue
 		}
+
 		losses++
 		if d.delivered {
 			late++
@@ -194,13 +209,15 @@ func (e *env) lossesLocked(from, to fabric.MemberID) (losses, late int) {
 }
 
 func ticketsAckLoss(e *env) {
-	a, b := e.ids[0], e.ids[1]
-	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, prefix: -1})
+	a, b := e.pair()
+	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, prefix: noPrefix})
 	e.resolveAll()
+
+	// The acks are lost first briefly, and then for so long that the frames expire.
 	for _, wait := range []time.Duration{5 * time.Millisecond, 2 * e.opt.TicketTimeout} {
 		e.cut(b, a)
 		for range 20 {
-			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, prefix: -1})
+			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, prefix: noPrefix})
 		}
 		e.eventually(wait, func() bool { return e.count(e.pending) == 0 })
 		e.restoreLinks()
@@ -210,18 +227,19 @@ func ticketsAckLoss(e *env) {
 }
 
 func ticketsShortCuts(e *env) {
-	a, b := e.ids[0], e.ids[1]
+	a, b := e.pair()
 	for i := range 6 {
 		for range 10 {
-			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 1000, prefix: -1})
+			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 1000, prefix: noPrefix})
 		}
+
 		if i%2 == 0 {
 			e.cut(a, b)
 		} else {
 			e.cut(b, a)
 		}
 		for range 5 {
-			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 1000, prefix: -1})
+			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 1000, prefix: noPrefix})
 			e.elapse(3 * time.Millisecond)
 		}
 		e.restoreLinks()
@@ -261,7 +279,7 @@ var closeCases = []testCase{
 }
 
 func closeUnderLoad(e *env) {
-	a, b, c := e.ids[0], e.ids[1], e.ids[2]
+	a, b, c := e.trio()
 	e.faultsInjected = true
 	e.stall(c, a) // keep some frames unacknowledged
 	e.fill(a, c, fabric.LaneAppend, 1024)
@@ -270,26 +288,31 @@ func closeUnderLoad(e *env) {
 	var stop atomic.Bool
 	loaded := make(chan struct{})
 	signalLoaded := sync.OnceFunc(func() { close(loaded) })
+
+	// Three senders load one lane each, and the fourth call closes the port. In virtual time they run
+	// one after the other, so the senders have to stop by themselves.
 	load := func(i int) {
 		if i == 3 {
 			<-loaded
-			if e.c.Advance != nil {
+			if e.virtual() {
 				e.elapse(2 * time.Millisecond)
 			}
 			e.closePort(a)
 			stop.Store(true)
 			return
 		}
+
 		for n := range 100_000 {
 			if n == sendsBeforeClose {
 				signalLoaded()
 			}
-			if stop.Load() || (e.c.Advance != nil && n == sendsBeforeClose) {
+			if stop.Load() || (e.virtual() && n == sendsBeforeClose) {
 				return
 			}
-			e.send(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.Lane(i), size: 500, prefix: -1, strand: i})
+			e.send(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.Lane(i), size: 500, prefix: noPrefix, strand: i})
 		}
 	}
+
 	e.each(4, load)
 	e.checkResolvedAtClose(a)
 }
@@ -299,26 +322,31 @@ func closeUnderLoad(e *env) {
 func (e *env) checkResolvedAtClose(id fabric.MemberID) {
 	mine := func(s *sentFrame) bool { return s.from == id && !s.noTicket }
 	if n := e.count(func(s *sentFrame, d *destination) bool { return mine(s) && d.state == offered }); n > 0 {
-		e.violate("F2: %d tickets were not resolved when Close returned, want every sent frame reported as acked or lost", n)
+		e.violate("F2: %d tickets were not resolved when Close returned, "+
+			"want every sent frame reported as acked or lost", n)
 	}
-	if n := e.count(func(s *sentFrame, d *destination) bool {
+
+	n := e.count(func(s *sentFrame, d *destination) bool {
 		return mine(s) && d.state == lost && !errors.Is(d.err, fabric.ErrClosed)
-	}); n > 0 {
+	})
+	if n > 0 {
 		e.violate("F2: %d tickets outstanding at Close were lost with an error other than ErrClosed", n)
 	}
 }
 
 func closeAfterwards(e *env) {
-	a, b, c := e.ids[0], e.ids[1], e.ids[2]
+	a, b, c := e.trio()
 	for range 20 {
-		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, prefix: -1})
+		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, prefix: noPrefix})
 	}
+
 	p := e.port(a)
 	e.closePort(a)
 	e.checkResolvedAtClose(a)
+
 	frames, err := e.send(a,
-		msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 100, prefix: -1},
-		msg{to: one(c), lane: fabric.LaneControl, size: 1, prefix: -1})
+		msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 100, prefix: noPrefix},
+		msg{to: one(c), lane: fabric.LaneControl, size: 1, prefix: noPrefix})
 	if !errors.Is(err, fabric.ErrClosed) {
 		e.violate("Send after Close: %v, want ErrClosed", err)
 	}
@@ -329,9 +357,11 @@ func closeAfterwards(e *env) {
 			}
 		}
 	}
+
 	if err := e.publish(a, 1, nil); !errors.Is(err, fabric.ErrClosed) {
 		e.violate("Publish after Close: %v, want ErrClosed", err)
 	}
+
 	e.mustNotBlock("repeated Close", func() {
 		e.each(4, func(int) {
 			if err := p.Close(); err != nil {
@@ -339,6 +369,8 @@ func closeAfterwards(e *env) {
 			}
 		})
 	})
+
+	// These must not panic on a closed port.
 	p.Capabilities()
 	p.Now()
 }
@@ -350,19 +382,22 @@ func (e *env) linkOf(id, peer fabric.MemberID) fabric.LinkState {
 }
 
 func closeReceiver(e *env) {
-	a, b := e.ids[0], e.ids[1]
-	if e.c.Advance == nil {
+	a, b := e.pair()
+	if !e.virtual() {
 		e.slowHandler(b, 3*time.Millisecond) // build up a backlog
 	}
+
 	for n := range 100 {
-		e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 2000, prefix: -1})
+		e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 2000, prefix: noPrefix})
 		if n == 50 {
 			e.publish(a, 1, one(b))
 		}
 	}
+
+	// From here on, the member's handler reports every call as a violation.
 	e.closePort(b)
 	for v := uint64(2); v < 20; v++ {
-		e.send(a, msg{to: one(b), lane: fabric.LaneControl, size: 20, prefix: -1})
+		e.send(a, msg{to: one(b), lane: fabric.LaneControl, size: 20, prefix: noPrefix})
 		e.publish(a, v, one(b))
 		e.elapse(time.Millisecond)
 	}
@@ -370,28 +405,33 @@ func closeReceiver(e *env) {
 }
 
 func closeWaits(e *env) {
-	if e.c.Advance != nil {
+	if e.virtual() {
 		return // in virtual time, Close cannot overlap with a handler call
 	}
-	a, b := e.ids[0], e.ids[1]
+
+	a, b := e.pair()
 	e.faultsInjected = true
 	e.stall(b, a)
+
 	done := make(chan struct{})
 	p := e.port(b)
 	go func() {
 		defer close(done)
 		p.Close()
 	}()
-	if e.eventually(50*time.Millisecond, func() bool {
+
+	returned := e.eventually(50*time.Millisecond, func() bool {
 		select {
 		case <-done:
 			return true
 		default:
 			return false
 		}
-	}) {
+	})
+	if returned {
 		e.violate("Close returned while a handler call was running")
 	}
+
 	e.unstall(b)
 	e.mustNotBlock("Close returns after the handler does", func() { <-done })
 	e.member(b).markStopped()
