@@ -30,10 +30,15 @@ type stream interface {
 // on the goroutines send and receive. A net.Pipe in each direction connects those to Write and Read,
 // and provides the deadlines.
 type conn struct {
-	local, remote net.Addr
+	local  net.Addr
+	remote net.Addr
 
-	reader, received net.Conn // Read reads what receive writes
-	writer, written  net.Conn // Write writes what send reads
+	// Read reads what receive writes.
+	reader   net.Conn
+	received net.Conn
+	// Write writes what send reads.
+	writer  net.Conn
+	written net.Conn
 
 	failure atomic.Pointer[error] // why the stream ended, unless the other end closed it
 	closed  atomic.Bool
@@ -50,11 +55,17 @@ func newConn(local, remote net.Addr, abort func()) *conn {
 // send copies what is written to s until either is closed.
 func (c *conn) send(s stream) {
 	defer c.written.Close()
+
 	buf := make([]byte, maxChunk)
 	for {
 		n, err := c.written.Read(buf)
+		if err != nil {
+			return
+		}
+
 		// gRPC's tracing may read a message after SendMsg has returned, so buf cannot be passed.
-		if err != nil || s.SendMsg(wrapperspb.Bytes(bytes.Clone(buf[:n]))) != nil {
+		chunk := wrapperspb.Bytes(bytes.Clone(buf[:n]))
+		if err := s.SendMsg(chunk); err != nil {
 			return
 		}
 	}
@@ -62,8 +73,10 @@ func (c *conn) send(s stream) {
 
 // receive passes the data from s to Read until s ends. After Close, it discards the data.
 func (c *conn) receive(s stream) {
+	// Once the stream has ended, neither Read nor Write may block.
 	defer c.received.Close()
 	defer c.written.Close()
+
 	for {
 		var m wrapperspb.BytesValue
 		if err := s.RecvMsg(&m); err != nil {
@@ -93,6 +106,7 @@ func (c *conn) explain(err error) error {
 	if err != io.EOF && !errors.Is(err, io.ErrClosedPipe) {
 		return err
 	}
+
 	if c.closed.Load() {
 		return net.ErrClosed
 	}
@@ -103,9 +117,12 @@ func (c *conn) explain(err error) error {
 }
 
 func (c *conn) Close() error {
-	if c.closed.Swap(true) {
+	wasClosed := c.closed.Swap(true)
+	if wasClosed {
 		return net.ErrClosed
 	}
+
+	// Closing the writer makes send end the stream, unless it is blocked by flow control.
 	time.AfterFunc(linger, c.abort)
 	return errors.Join(c.reader.Close(), c.writer.Close())
 }
@@ -125,7 +142,9 @@ func (c *conn) SetWriteDeadline(t time.Time) error { return c.set(c.writer.SetWr
 
 // set sets a deadline of a pipe. As with a socket, that fails only if this end has been closed.
 func (c *conn) set(deadline func(time.Time) error, t time.Time) error {
-	if deadline(t) != nil && c.closed.Load() {
+	// A pipe also fails if its other end is closed.
+	err := deadline(t)
+	if err != nil && c.closed.Load() {
 		return net.ErrClosed
 	}
 	return nil

@@ -23,7 +23,9 @@ import (
 // addr may have been announced by any client that can call [Method], so clientConn should return an
 // error for a host to which it would not send its credentials. This package never closes the result.
 // opts apply to every call of [Method].
-func Dialer(clientConn func(addr string) (grpc.ClientConnInterface, error), opts ...grpc.CallOption) func(ctx context.Context, addr string) (net.Conn, error) {
+func Dialer(
+	clientConn func(addr string) (grpc.ClientConnInterface, error), opts ...grpc.CallOption,
+) func(ctx context.Context, addr string) (net.Conn, error) {
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		cc, err := clientConn(addr)
 		if err != nil {
@@ -33,6 +35,7 @@ func Dialer(clientConn func(addr string) (grpc.ClientConnInterface, error), opts
 		if err != nil {
 			return nil, fmt.Errorf("grpcconn: dial %s: %w", addr, markRefused(err))
 		}
+
 		c := newConn(unknownAddress, address(addr), cancel)
 		go func() {
 			defer cancel()
@@ -50,7 +53,8 @@ func Dialer(clientConn func(addr string) (grpc.ClientConnInterface, error), opts
 // keeps only the text of a failed connection attempt.
 func markRefused(err error) error {
 	s := status.Convert(err)
-	if s.Code() == codes.Unavailable && (s.Message() == stoppedMessage || strings.Contains(s.Message(), syscall.ECONNREFUSED.Error())) {
+	refused := s.Message() == stoppedMessage || strings.Contains(s.Message(), syscall.ECONNREFUSED.Error())
+	if s.Code() == codes.Unavailable && refused {
 		return fmt.Errorf("%w (%w)", err, syscall.ECONNREFUSED)
 	}
 	return err
@@ -58,14 +62,22 @@ func markRefused(err error) error {
 
 // open starts a call and waits until the server has accepted it. The stream outlives ctx, and must be
 // released with cancel.
-func open(ctx context.Context, cc grpc.ClientConnInterface, opts []grpc.CallOption) (_ grpc.ClientStream, cancel func(), err error) {
+func open(
+	ctx context.Context, cc grpc.ClientConnInterface, opts []grpc.CallOption,
+) (_ grpc.ClientStream, cancel func(), err error) {
 	own, cancel := context.WithCancel(context.Background())
 	detach := context.AfterFunc(ctx, cancel)
-	s, err := cc.NewStream(own, &grpc.StreamDesc{StreamName: methodName, ServerStreams: true, ClientStreams: true}, Method, opts...)
+
+	desc := &grpc.StreamDesc{StreamName: methodName, ServerStreams: true, ClientStreams: true}
+	s, err := cc.NewStream(own, desc, Method, opts...)
 	if err == nil {
+		// NewStream does not wait for the server, whose first message confirms the connection.
 		err = s.RecvMsg(new(wrapperspb.BytesValue))
 	}
-	if !detach() {
+
+	detached := detach()
+	if !detached {
+		// ctx has ended, and cancels the stream even if it was accepted.
 		err = ctx.Err()
 	}
 	if err != nil {

@@ -18,7 +18,10 @@ import (
 // and means that the connection has been accepted.
 const Method = "/" + serviceName + "/" + methodName
 
-const serviceName, methodName = "raftdv.v1.Peer", "Connect"
+const (
+	serviceName = "raftdv.v1.Peer"
+	methodName  = "Connect"
+)
 
 // stoppedMessage is the status message of a call to a closed listener. Dialers recognize it.
 const stoppedMessage = "the raftdv member on this server has stopped"
@@ -34,7 +37,12 @@ func Listen(s grpc.ServiceRegistrar) net.Listener {
 	s.RegisterService(&grpc.ServiceDesc{
 		ServiceName: serviceName,
 		HandlerType: (*net.Listener)(nil),
-		Streams:     []grpc.StreamDesc{{StreamName: methodName, Handler: l.serve, ServerStreams: true, ClientStreams: true}},
+		Streams: []grpc.StreamDesc{{
+			StreamName:    methodName,
+			Handler:       l.serve,
+			ServerStreams: true,
+			ClientStreams: true,
+		}},
 	}, l)
 	return l
 }
@@ -49,8 +57,10 @@ type listener struct {
 func (l *listener) serve(_ any, s grpc.ServerStream) error {
 	var local, remote net.Addr = unknownAddress, unknownAddress
 	if p, ok := peer.FromContext(s.Context()); ok {
-		local, remote = cmp.Or(p.LocalAddr, local), cmp.Or(p.Addr, remote)
+		local = cmp.Or(p.LocalAddr, local)
+		remote = cmp.Or(p.Addr, remote)
 	}
+
 	ctx, end := context.WithCancel(context.Background())
 	defer end()
 	c := newConn(local, remote, end)
@@ -61,12 +71,14 @@ func (l *listener) serve(_ any, s grpc.ServerStream) error {
 	case <-s.Context().Done():
 		return status.FromContextError(s.Context().Err()).Err()
 	}
+
 	go c.receive(s)
 	go func() {
 		defer end()
 		_ = s.SendMsg(new(wrapperspb.BytesValue)) // If the stream is broken, receive reports it.
 		c.send(s)
 	}()
+
 	select {
 	case <-ctx.Done():
 	case <-s.Context().Done():
@@ -75,11 +87,13 @@ func (l *listener) serve(_ any, s grpc.ServerStream) error {
 }
 
 func (l *listener) Accept() (net.Conn, error) {
+	// A select chooses at random among its ready cases, so check for Close first.
 	select {
 	case <-l.closed:
 		return nil, net.ErrClosed
 	default:
 	}
+
 	select {
 	case c := <-l.conns:
 		return c, nil
