@@ -25,10 +25,13 @@ const tempSuffix = ".tmp"
 func Write(file string, data []byte) (err error) {
 	next := file + tempSuffix
 	create := func() (*os.File, error) { return os.OpenFile(next, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) }
+
 	tmp, err := create()
-	// Remove the old temporary file and try again, because it may belong to another user.
-	if err != nil && os.Remove(next) == nil {
-		tmp, err = create()
+	if err != nil {
+		// Remove the old temporary file and try again, because it may belong to another user.
+		if removeErr := os.Remove(next); removeErr == nil {
+			tmp, err = create()
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("%w: make the directory writable", err)
@@ -39,23 +42,32 @@ func Write(file string, data []byte) (err error) {
 			err = fmt.Errorf("write %s: %w", file, err)
 		}
 	}()
-	if _, err = tmp.Write(data); err != nil {
+
+	// Sync before renaming. Otherwise a crash could leave the name with incomplete data.
+	if _, err := tmp.Write(data); err != nil {
 		return err
 	}
-	if err = tmp.Sync(); err != nil {
+	if err := tmp.Sync(); err != nil {
 		return err
 	}
-	if err = tmp.Close(); err != nil {
+	if err := tmp.Close(); err != nil {
 		return err
 	}
-	if err = os.Rename(next, file); err != nil {
+
+	if err := os.Rename(next, file); err != nil {
 		return err
 	}
 	_ = os.WriteFile(next, nil, 0o600) // a failure here does not affect the data
+	return syncDir(filepath.Dir(file))
+}
+
+// syncDir makes the renames in dir durable.
+func syncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil // Windows cannot sync a directory that is open for reading
 	}
-	d, err := os.Open(filepath.Dir(file))
+
+	d, err := os.Open(dir)
 	if err != nil {
 		return err
 	}
@@ -69,8 +81,8 @@ func Remove(file string) error {
 	return os.Remove(file)
 }
 
-// ClockIncarnation returns the incarnation number, which distinguishes successive runs of a member,
-// for a process that starts at now and has no record of earlier runs.
+// ClockIncarnation returns the incarnation of a process that starts at now and has no record of
+// earlier ones.
 func ClockIncarnation(now time.Time) uint64 { return uint64(max(now.UnixMicro(), 1)) }
 
 // NextIncarnation returns an incarnation number greater than any that this member has used, and
@@ -83,17 +95,20 @@ func NextIncarnation(file string, now time.Time) (uint64, error) {
 	if file == "" {
 		return next, nil
 	}
+
 	text, err := os.ReadFile(file)
 	switch {
 	case err == nil:
 		last, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
 		if err != nil {
-			return 0, fmt.Errorf("incarnation file %s contains %q, not a number: if this member's clock has never been set back, move the file to a safe place and restart", file, text)
+			return 0, fmt.Errorf("incarnation file %s contains %q, not a number: "+
+				"if this member's clock has never been set back, move the file to a safe place and restart", file, text)
 		}
 		next = max(next, last+1)
 	case !errors.Is(err, fs.ErrNotExist):
 		return 0, fmt.Errorf("read incarnation file: %w: make the file readable or move it away", err)
 	}
+
 	if err := Write(file, []byte(strconv.FormatUint(next, 10)+"\n")); err != nil {
 		return 0, fmt.Errorf("save the incarnation number of this run: %w", err)
 	}

@@ -12,7 +12,8 @@ type Counter struct {
 	// Name is the plural noun by which errors refer to the uses.
 	Name string
 	// Total and PerClient are the limits.
-	Total, PerClient int
+	Total     int
+	PerClient int
 
 	mu       sync.Mutex // guards the fields below
 	used     int

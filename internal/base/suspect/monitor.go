@@ -65,9 +65,12 @@ func (h *history) pause() (longest time.Duration) {
 		if d <= longest {
 			continue
 		}
+
+		// The interval is 0 if there was no long delay before this one.
 		interval := 1 + slices.IndexFunc(h[age+1:], func(earlier time.Duration) bool { return earlier >= d/2 })
 		periodic := interval > 0 && interval <= maxPeriodSlots && (h[age+interval]-d).Abs() <= d/4
-		if age < recentSlots || periodic && 2*age <= 3*interval {
+		mayRepeat := periodic && 2*age <= 3*interval
+		if age < recentSlots || mayRepeat {
 			longest = d
 		}
 	}
@@ -86,7 +89,8 @@ func (h *history) jitter() time.Duration {
 type Limits struct {
 	// After is the minimum silence after which a member is suspected. Max is the upper limit for
 	// the adapted threshold, and is also the threshold for members that announce no heartbeats.
-	After, Max time.Duration
+	After time.Duration
+	Max   time.Duration
 }
 
 // Monitor tracks the heartbeats of one member. Any message counts as a heartbeat.
@@ -95,14 +99,16 @@ type Monitor struct {
 	Last   time.Duration // arrival time of the last heartbeat
 	Down   bool          // the transport reported that the member has exited
 	DownAt time.Duration
-	Silent bool // Silent is set by the caller while it suspects the member because no heartbeat has arrived.
+	// Silent is set by the caller while it suspects the member because no heartbeat has arrived.
+	Silent bool
 	// SuspectAfter is the current threshold: the silence after which the member should be
 	// suspected.
 	SuspectAfter time.Duration
 
-	delays        history
-	slotStart     time.Duration // start of the second that delays[0] covers
-	pause, jitter time.Duration // cached results of delays.pause and delays.jitter
+	delays    history
+	slotStart time.Duration // start of the second that delays[0] covers
+	pause     time.Duration // cached result of delays.pause
+	jitter    time.Duration // cached result of delays.jitter
 	// until then, delays have a limited effect because the member is recovering from an outage
 	returningUntil time.Duration
 }
@@ -117,19 +123,27 @@ type Monitor struct {
 func (m *Monitor) Alive(now, heartbeatInterval time.Duration, l Limits) (falselySuspected bool) {
 	silence := now - m.Last
 	delay := silence - heartbeatInterval
+	outage := m.Down || (m.Heard && silence > l.Max)
 	switch {
-	case m.Down || m.Heard && silence > l.Max:
-		m.returningUntil, delay = now+returnFactor*l.Max, 0
+	case outage:
+		m.returningUntil = now + returnFactor*l.Max
+		delay = 0
 	case now < m.returningUntil:
 		delay = min(delay, (jitterCap*l.After-heartbeatInterval)/pauseFactor)
 	default:
 		falselySuspected = m.Silent
 	}
+
+	// Without a previous heartbeat and an interval, this one had no time at which it was due.
 	if !m.Heard || heartbeatInterval == 0 {
 		delay = 0
 	}
 	m.observe(now, delay)
-	m.Heard, m.Down, m.Silent, m.Last = true, false, false, now
+
+	m.Heard = true
+	m.Down = false
+	m.Silent = false
+	m.Last = now
 	m.SetBeat(heartbeatInterval, l)
 	return falselySuspected
 }
@@ -140,10 +154,12 @@ func (m *Monitor) observe(now, delay time.Duration) {
 		m.delays.age(int(min(elapsed/slotLength, slots)))
 		m.slotStart = now - elapsed%slotLength
 	} else if delay <= m.delays[0] {
-		return
+		return // The history is unchanged, so the cached results are still valid.
 	}
+
 	m.delays[0] = max(delay, 0)
-	m.pause, m.jitter = m.delays.pause(), m.delays.jitter()
+	m.pause = m.delays.pause()
+	m.jitter = m.delays.jitter()
 }
 
 // SetBeat updates SuspectAfter for a member that has changed its heartbeat interval.
@@ -157,7 +173,9 @@ func (m *Monitor) Threshold(heartbeatInterval time.Duration, l Limits) time.Dura
 	if heartbeatInterval == 0 {
 		return l.Max
 	}
+
 	least := max(l.After, MissedBeats*heartbeatInterval)
-	forPauses, forJitter := heartbeatInterval+pauseFactor*m.pause, min(heartbeatInterval+jitterFactor*m.jitter, jitterCap*least)
+	forPauses := heartbeatInterval + pauseFactor*m.pause
+	forJitter := min(heartbeatInterval+jitterFactor*m.jitter, jitterCap*least)
 	return min(max(least, forPauses, forJitter), l.Max)
 }

@@ -34,13 +34,17 @@ func NewAlarm(begin time.Time) *Alarm {
 // Set arranges for the alarm to fire at due or earlier. A caller that passes every new deadline to
 // Set is never woken late. The value of now may be slightly out of date.
 func (a *Alarm) Set(due, now time.Duration) {
+	// If the timer has fired, the caller is about to wake up and call Set again.
+	canPostpone := a.at > now && now-a.postponed >= minPostponeInterval
 	switch {
 	case due < a.at:
-	case due > a.at && a.at > now && now-a.postponed >= minPostponeInterval:
+	// An earlier deadline always moves the timer.
+	case due > a.at && canPostpone:
 		a.postponed = now
 	default:
 		return
 	}
+
 	a.at = due
 	a.timer.Reset(max(due-time.Since(a.begin), 0))
 }
@@ -58,7 +62,9 @@ type Instant struct{ ns atomic.Int64 } // nanoseconds since origin, or zero if u
 
 var origin = time.Now()
 
-func sinceOrigin(t time.Time) int64 { return cmp.Or(int64(t.Sub(origin)), 1) }
+func sinceOrigin(t time.Time) int64 {
+	return cmp.Or(int64(t.Sub(origin)), 1) // Zero would mean unset.
+}
 
 // Set sets the instant to t.
 func (i *Instant) Set(t time.Time) { i.ns.Store(sinceOrigin(t)) }
@@ -82,12 +88,19 @@ func (i *Instant) Within(d time.Duration) bool {
 // caller gets true.
 func (i *Instant) Due(now time.Time) bool {
 	ns := i.ns.Load()
-	return ns != 0 && sinceOrigin(now) >= ns && i.ns.CompareAndSwap(ns, 0)
+	if ns == 0 || sinceOrigin(now) < ns {
+		return false
+	}
+	return i.ns.CompareAndSwap(ns, 0)
 }
 
 // Every reports whether the instant is unset or at least d before now. If so, Every sets it to now,
 // so that at most one caller gets true in each interval d.
 func (i *Instant) Every(now time.Time, d time.Duration) bool {
-	ns, next := i.ns.Load(), sinceOrigin(now)
-	return (ns == 0 || next-ns >= int64(d)) && i.ns.CompareAndSwap(ns, next)
+	ns := i.ns.Load()
+	next := sinceOrigin(now)
+	if ns != 0 && next-ns < int64(d) {
+		return false
+	}
+	return i.ns.CompareAndSwap(ns, next)
 }

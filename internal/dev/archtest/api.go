@@ -6,7 +6,6 @@ import (
 	"go/token"
 	"go/types"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -16,19 +15,22 @@ import (
 // PublicAPI also checks that the example programs import no internal package.
 func PublicAPI(t Tree) (faults []string, err error) {
 	for _, f := range t.GoFiles() {
-		if strings.HasSuffix(f, "_test.go") || isInternal(f) || within(f, "integration") || within(f, "cmd") {
+		public := !isInternal(f) && !within(f, "integration") && !within(f, "cmd")
+		if !public || strings.HasSuffix(f, "_test.go") {
 			continue
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(t.Root, filepath.FromSlash(f)), nil, parser.SkipObjectResolution)
+		file, err := t.parse(f, parser.SkipObjectResolution)
 		if err != nil {
 			return nil, err
 		}
+
 		internal := map[string]bool{} // by the name under which the file imports the package
 		for _, spec := range file.Imports {
 			imported := strings.Trim(spec.Path.Value, "\"`")
 			if !within(imported, module) || !isInternal(imported) {
 				continue
 			}
+
 			if within(f, "docs/examples") {
 				faults = append(faults, fault(f, "imports %s, which a user's program cannot import", imported))
 			}
@@ -38,9 +40,11 @@ func PublicAPI(t Tree) (faults []string, err error) {
 				internal[path.Base(imported)] = true
 			}
 		}
+
 		for _, expr := range exportedTypes(file) {
 			for _, name := range selectorsOf(expr, internal) {
-				faults = append(faults, fault(f, "the public API mentions the internal type %s: define a public type", name))
+				faults = append(faults, fault(f, "the public API mentions the internal type %s: define a public type",
+					name))
 			}
 		}
 	}
@@ -85,6 +89,7 @@ func selectorsOf(expr ast.Expr, packages map[string]bool) (names []string) {
 		switch n := n.(type) {
 		case *ast.StructType:
 			for _, field := range n.Fields.List {
+				// An embedded field has no names, and may promote exported ones.
 				if len(field.Names) == 0 || slices.ContainsFunc(field.Names, (*ast.Ident).IsExported) {
 					names = append(names, selectorsOf(field.Type, packages)...)
 				}

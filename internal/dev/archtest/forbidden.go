@@ -11,12 +11,14 @@ import (
 // forbidden maps a description to a pattern that must not occur in any text file. The patterns are
 // split so that this file does not match them.
 var forbidden = map[string]*regexp.Regexp{
-	"a machine-specific path":       regexp.MustCompile(`(^|[\s"'=(:` + "`" + `])/(work|root|home/[a-z]+)(/|\b)`),
-	"a temporary path":              regexp.MustCompile(`(^|[\s"'=(` + "`" + `])/t` + `mp/[A-Za-z0-9]`),
-	"a package registry host":       regexp.MustCompile(`\b(proxy|sum)\.gola` + `ng\.org|regis` + `try\.npmjs|pypi\.o` + `rg`),
-	"the name of an authoring tool": regexp.MustCompile(`(?i)\b(cla` + `ude|anthro` + `pic|chat` + `gpt|open` + `ai|copi` + `lot|language mod` + `el)\b`),
-	"an unfinished-work marker":     regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME)\b`),
-	"a merge conflict marker":       regexp.MustCompile(`(?m)^(<{7}|>{7}) `),
+	"a machine-specific path": regexp.MustCompile(`(^|[\s"'=(:` + "`" + `])/(work|root|home/[a-z]+)(/|\b)`),
+	"a temporary path":        regexp.MustCompile(`(^|[\s"'=(` + "`" + `])/t` + `mp/[A-Za-z0-9]`),
+	"a package registry host": regexp.MustCompile(
+		`\b(proxy|sum)\.gola` + `ng\.org|regis` + `try\.npmjs|pypi\.o` + `rg`),
+	"the name of an authoring tool": regexp.MustCompile(
+		`(?i)\b(cla` + `ude|anthro` + `pic|chat` + `gpt|open` + `ai|copi` + `lot|language mod` + `el)\b`),
+	"an unfinished-work marker": regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME)\b`),
+	"a merge conflict marker":   regexp.MustCompile(`(?m)^(<{7}|>{7}) `),
 }
 
 // ForbiddenText checks that no text file except go.sum matches a pattern in forbidden.
@@ -32,6 +34,7 @@ func ForbiddenText(t Tree) (faults []string, err error) {
 		if !isText {
 			continue
 		}
+
 		for _, why := range slices.Sorted(maps.Keys(forbidden)) {
 			if at := forbidden[why].FindStringIndex(text); at != nil {
 				line := 1 + strings.Count(text[:at[0]], "\n")

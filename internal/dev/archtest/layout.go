@@ -31,6 +31,7 @@ func TopLevel(t Tree) (faults []string, err error) {
 		}
 		present[name] = true
 	}
+
 	for name, must := range top {
 		if must && !present[name] {
 			faults = append(faults, fault(name, "is missing"))

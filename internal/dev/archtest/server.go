@@ -2,10 +2,8 @@ package archtest
 
 import (
 	"go/parser"
-	"go/token"
 	"maps"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -27,12 +25,13 @@ func EtcdServer(t Tree) (faults []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	direct := map[string]string{} // by package, a file that imports the server
 	for _, f := range t.GoFiles() {
 		if strings.HasSuffix(f, "_test.go") {
 			continue
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(t.Root, filepath.FromSlash(f)), nil, parser.ImportsOnly)
+		file, err := t.parse(f, parser.ImportsOnly)
 		if err != nil {
 			return nil, err
 		}
@@ -42,13 +41,18 @@ func EtcdServer(t Tree) (faults []string, err error) {
 			}
 		}
 	}
+
 	for _, dir := range slices.Sorted(maps.Keys(imports)) {
 		if !isLibrary(dir) {
 			continue
 		}
-		for deps, i := []string{dir}, 0; i < len(deps); i++ {
+
+		// Search breadth first, so that the nearest offender is reported.
+		deps := []string{dir}
+		for i := 0; i < len(deps); i++ {
 			if f, ok := direct[deps[i]]; ok {
-				faults = append(faults, fault(dir, "depends on etcd's server through %s: move that code to internal/etcd/compat or raftdv/etcdhook", f))
+				faults = append(faults, fault(dir, "depends on etcd's server through %s: "+
+					"move that code to internal/etcd/compat or raftdv/etcdhook", f))
 				break
 			}
 			for _, next := range imports[deps[i]] {

@@ -16,6 +16,7 @@ func Skips(t Tree) (faults []string, err error) {
 		if path.Dir(f) == "internal/dev/testenv" {
 			continue
 		}
+
 		text, err := t.read(f)
 		if err != nil {
 			return nil, err
@@ -25,9 +26,11 @@ func Skips(t Tree) (faults []string, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		ast.Inspect(file, func(n ast.Node) bool {
 			if call, ok := n.(*ast.CallExpr); ok && skips(call) {
-				faults = append(faults, fault(f, "line %d skips a test directly: declare the requirement with internal/dev/testenv", fset.Position(call.Pos()).Line))
+				faults = append(faults, fault(f, "line %d skips a test directly: "+
+					"declare the requirement with internal/dev/testenv", fset.Position(call.Pos()).Line))
 			}
 			return true
 		})

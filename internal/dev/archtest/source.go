@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"go/parser"
-	"go/token"
 	"os/exec"
 	"path"
 	"path/filepath"
@@ -21,20 +20,19 @@ func PackageDocs(t Tree) (faults []string, err error) {
 			dirs[path.Dir(f)] = dirs[path.Dir(f)] || path.Base(f) == "doc.go"
 		}
 	}
+
 	for _, dir := range sortedKeys(dirs) {
 		if !dirs[dir] {
 			faults = append(faults, fault(dir, "has no doc.go"))
 			continue
 		}
+
 		name := path.Join(dir, "doc.go")
-		text, err := t.read(name)
+		file, err := t.parse(name, parser.ParseComments|parser.PackageClauseOnly)
 		if err != nil {
 			return nil, err
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), name, text, parser.ParseComments|parser.PackageClauseOnly)
-		if err != nil {
-			return nil, err
-		}
+
 		starts := docStarts(file.Name.Name, dir)
 		if !slices.ContainsFunc(starts, func(s string) bool { return strings.HasPrefix(file.Doc.Text(), s) }) {
 			faults = append(faults, fault(name, "the package comment does not start with %q", starts))
@@ -62,6 +60,7 @@ func Formatted(t Tree) (faults []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	cmd := exec.Command(gofmt, append([]string{"-s", "-l"}, files...)...)
 	cmd.Dir = t.Root
 	var stderr bytes.Buffer
@@ -70,6 +69,7 @@ func Formatted(t Tree) (faults []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("gofmt: %w: %s", err, stderr.Bytes())
 	}
+
 	for name := range strings.Lines(string(out)) {
 		faults = append(faults, fault(strings.TrimSpace(name), "is not formatted with gofmt -s"))
 	}
@@ -99,17 +99,20 @@ var wallClock = regexp.MustCompile(`\btime\.Unix\(|(?i:now)(\(\))?\.UnixNano\(`)
 // jump.
 func Clocks(t Tree) (faults []string, err error) {
 	for _, f := range t.GoFiles() {
-		checked := slices.Contains([]string{"fabric", "engine", "raftdv"}, layerOf(f)) || within(f, "internal/ops/sidecar")
+		checked := slices.Contains([]string{"fabric", "engine", "raftdv"}, layerOf(f)) ||
+			within(f, "internal/ops/sidecar")
 		if !checked || strings.HasSuffix(f, "_test.go") {
 			continue
 		}
+
 		text, err := t.read(f)
 		if err != nil {
 			return nil, err
 		}
 		for i, line := range strings.Split(string(text), "\n") {
 			if wallClock.MatchString(line) {
-				faults = append(faults, fault(f, "line %d measures time with the wall clock: use a time.Time or a timing.Instant", i+1))
+				faults = append(faults, fault(f, "line %d measures time with the wall clock: "+
+					"use a time.Time or a timing.Instant", i+1))
 			}
 		}
 	}

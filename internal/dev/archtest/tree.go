@@ -2,6 +2,9 @@ package archtest
 
 import (
 	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"io/fs"
 	"os"
 	"path"
@@ -20,7 +23,7 @@ type Tree struct {
 // ignored reports whether git ignores the file or directory. It mirrors .gitignore.
 func ignored(name string, dir bool) bool {
 	if dir {
-		return name == ".git" || name == ".build" || name == "bin" || name == "runs" || name == "store"
+		return slices.Contains([]string{".git", ".build", "bin", "runs", "store"}, name)
 	}
 	// In a linked worktree, .git is a file.
 	return name == ".git" || strings.HasSuffix(name, ".test") || strings.HasSuffix(name, ".prof")
@@ -37,6 +40,7 @@ func Load(root string) (Tree, error) {
 		if err != nil {
 			return err
 		}
+
 		switch name := filepath.ToSlash(rel); {
 		case d.IsDir() && name != "." && ignored(name, true):
 			return fs.SkipDir
@@ -51,11 +55,15 @@ func Load(root string) (Tree, error) {
 // GoFiles returns the Go files that belong to the module. Like the go command, it ignores testdata
 // and directories whose names begin with an underscore.
 func (t Tree) GoFiles() []string {
+	hidden := func(dir string) bool { return dir == "testdata" || strings.HasPrefix(dir, "_") }
 	return slices.DeleteFunc(slices.Clone(t.Files), func(f string) bool {
-		return !strings.HasSuffix(f, ".go") || slices.ContainsFunc(strings.Split(path.Dir(f), "/"), func(dir string) bool {
-			return dir == "testdata" || strings.HasPrefix(dir, "_")
-		})
+		dirs := strings.Split(path.Dir(f), "/")
+		return !strings.HasSuffix(f, ".go") || slices.ContainsFunc(dirs, hidden)
 	})
+}
+
+func (t Tree) parse(name string, mode parser.Mode) (*ast.File, error) {
+	return parser.ParseFile(token.NewFileSet(), filepath.Join(t.Root, filepath.FromSlash(name)), nil, mode)
 }
 
 func (t Tree) read(name string) ([]byte, error) {

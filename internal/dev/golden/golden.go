@@ -29,17 +29,20 @@ func Write(tb testing.TB, path, text string) {
 func Compare(tb testing.TB, path, got string) {
 	tb.Helper()
 	Write(tb, path, got)
+
 	want, err := os.ReadFile(path)
 	if err != nil {
 		tb.Fatalf("%v: run go test -update to create the file", err)
 	}
 	if got != string(want) {
-		tb.Errorf("output differs from %s (run go test -update if the change is intended): %s", path, difference(string(want), got))
+		tb.Errorf("output differs from %s (run go test -update if the change is intended): %s",
+			path, difference(string(want), got))
 	}
 }
 
 func difference(want, got string) string {
-	w, g := strings.Split(want, "\n"), strings.Split(got, "\n")
+	w := strings.Split(want, "\n")
+	g := strings.Split(got, "\n")
 	for i := range min(len(w), len(g)) {
 		if w[i] != g[i] {
 			return fmt.Sprintf("line %d\nwant %s\ngot  %s", i+1, w[i], g[i])

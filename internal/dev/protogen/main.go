@@ -44,6 +44,7 @@ func generateHere(ctx context.Context, file string) error {
 		return err
 	}
 	top := filepath.Dir(strings.TrimSpace(string(mod)))
+
 	here, err := filepath.Abs(file)
 	if err != nil {
 		return err
@@ -65,6 +66,7 @@ func generate(ctx context.Context, top, name string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, plugin := range plugins {
 		if err := run(ctx, top, plugin, in); err != nil {
 			return fmt.Errorf("%s: %w", plugin, err)
@@ -84,6 +86,7 @@ func parse(ctx context.Context, top, name string) (*pluginpb.CodeGeneratorReques
 	if err != nil {
 		return nil, err
 	}
+
 	r := &pluginpb.CodeGeneratorRequest{FileToGenerate: []string{name}, Parameter: new(parameter)}
 	addFile(r, files[0], map[string]bool{})
 	return r, nil
@@ -94,6 +97,7 @@ func addFile(r *pluginpb.CodeGeneratorRequest, f protoreflect.FileDescriptor, se
 		return
 	}
 	seen[f.Path()] = true
+
 	for i := range f.Imports().Len() {
 		addFile(r, f.Imports().Get(i).FileDescriptor, seen)
 	}
@@ -102,12 +106,16 @@ func addFile(r *pluginpb.CodeGeneratorRequest, f protoreflect.FileDescriptor, se
 
 // run sends the request to one plugin and writes the files that the plugin returns.
 func run(ctx context.Context, top, plugin string, in []byte) error {
-	cmd := exec.CommandContext(ctx, "go", "tool", "-modfile="+filepath.Join(top, "internal", "dev", "tools", "go.mod"), plugin)
-	cmd.Stdin, cmd.Stderr = bytes.NewReader(in), os.Stderr
+	modfile := filepath.Join(top, "internal", "dev", "tools", "go.mod")
+	cmd := exec.CommandContext(ctx, "go", "tool", "-modfile="+modfile, plugin)
+	cmd.Stdin = bytes.NewReader(in)
+	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
 		return err
 	}
+
+	// A plugin reports a problem with its input in the response, and still exits with status 0.
 	var answer pluginpb.CodeGeneratorResponse
 	if err := proto.Unmarshal(out, &answer); err != nil {
 		return err
@@ -115,8 +123,10 @@ func run(ctx context.Context, top, plugin string, in []byte) error {
 	if answer.Error != nil {
 		return errors.New(answer.GetError())
 	}
+
 	for _, f := range answer.GetFile() {
-		if err := os.WriteFile(filepath.Join(top, filepath.FromSlash(f.GetName())), []byte(f.GetContent()), 0o644); err != nil {
+		name := filepath.Join(top, filepath.FromSlash(f.GetName()))
+		if err := os.WriteFile(name, []byte(f.GetContent()), 0o644); err != nil {
 			return err
 		}
 	}

@@ -3,7 +3,6 @@
 package testenv
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -17,7 +16,7 @@ import (
 
 // Kernel requires Linux major.minor or later.
 func Kernel(major, minor int) Requirement {
-	return Requirement{fmt.Sprintf("Linux %d.%d", major, minor), func() error {
+	return Requirement{Name: fmt.Sprintf("Linux %d.%d", major, minor), Probe: func() error {
 		var u unix.Utsname
 		if err := unix.Uname(&u); err != nil {
 			return err
@@ -31,7 +30,7 @@ func atLeast(release string, major, minor int) error {
 	if _, err := fmt.Sscanf(release, "%d.%d", &a, &b); err != nil {
 		return fmt.Errorf("parse kernel version %q: %w", release, err)
 	}
-	if a < major || a == major && b < minor {
+	if a < major || (a == major && b < minor) {
 		return fmt.Errorf("the kernel version is %s", release)
 	}
 	return nil
@@ -39,7 +38,7 @@ func atLeast(release string, major, minor int) error {
 
 // NetNS requires permission to create network namespaces.
 func NetNS() Requirement {
-	return Requirement{"network namespaces", func() error {
+	return Requirement{Name: "network namespaces", Probe: func() error {
 		c := exec.Command("/bin/true")
 		c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
 		return c.Run()
@@ -49,40 +48,37 @@ func NetNS() Requirement {
 // Bridges requires network namespaces with bridges and veth pairs, and the commands that create
 // them.
 func Bridges() []Requirement {
-	return append(Programs("unshare", "nsenter", "ip"), Root(), NetNS(), Requirement{"bridges and veth pairs", func() error {
-		out, err := exec.Command("unshare", "--net", "sh", "-c", "ip link add probe0 type bridge && ip link add probe1 type veth peer name probe2").CombinedOutput()
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
-		}
-		return nil
-	}})
+	bridges := Requirement{Name: "bridges and veth pairs", Probe: func() error {
+		const script = "ip link add probe0 type bridge && ip link add probe1 type veth peer name probe2"
+		return runProbe(exec.Command("unshare", "--net", "sh", "-c", script))
+	}}
+	return append(Programs("unshare", "nsenter", "ip"), Root(), NetNS(), bridges)
 }
 
 // TUN requires network namespaces with TUN devices.
 func TUN() []Requirement {
-	return append(Programs("unshare", "nsenter", "ip"), Root(), NetNS(), Requirement{"tun devices", func() error {
-		out, err := exec.Command("unshare", "--net", "ip", "tuntap", "add", "probe0", "mode", "tun").CombinedOutput()
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
-		}
-		return nil
-	}})
+	tun := Requirement{Name: "tun devices", Probe: func() error {
+		return runProbe(exec.Command("unshare", "--net", "ip", "tuntap", "add", "probe0", "mode", "tun"))
+	}}
+	return append(Programs("unshare", "nsenter", "ip"), Root(), NetNS(), tun)
 }
 
 // Disks requires loop devices with file systems that can be frozen.
 func Disks() []Requirement {
-	return append(Programs("mkfs.ext4", "mount", "umount", "fsfreeze"), Root(), Requirement{"ext4 on a loop device", probeDisk})
+	loop := Requirement{Name: "ext4 on a loop device", Probe: probeDisk}
+	return append(Programs("mkfs.ext4", "mount", "umount", "fsfreeze"), Root(), loop)
 }
 
 // SlowDisks requires loop devices, FUSE, and a kernel that lets direct writes to a FUSE file overlap.
 func SlowDisks() []Requirement {
-	return slices.Concat(Disks(), Programs("mountpoint"), []Requirement{Kernel(6, 2), {"FUSE", func() error {
+	fuse := Requirement{Name: "FUSE", Probe: func() error {
 		f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 		if err != nil {
 			return err
 		}
 		return f.Close()
-	}}})
+	}}
+	return slices.Concat(Disks(), Programs("mountpoint"), []Requirement{Kernel(6, 2), fuse})
 }
 
 func probeDisk() (err error) {
@@ -91,13 +87,22 @@ func probeDisk() (err error) {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	at, image := filepath.Join(dir, "at"), filepath.Join(dir, "image")
-	if err := errors.Join(os.Mkdir(at, 0o700), os.WriteFile(image, nil, 0o600), os.Truncate(image, 16<<20)); err != nil {
+
+	at := filepath.Join(dir, "at")
+	image := filepath.Join(dir, "image")
+	if err := os.Mkdir(at, 0o700); err != nil {
 		return err
 	}
+	if err := os.WriteFile(image, nil, 0o600); err != nil {
+		return err
+	}
+	if err := os.Truncate(image, 16<<20); err != nil {
+		return err
+	}
+
 	for _, args := range [][]string{{"mkfs.ext4", "-q", image}, {"mount", "-o", "loop", image, at}, {"umount", at}} {
-		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w: %s", args[0], err, strings.TrimSpace(string(out)))
+		if err := runProbe(exec.Command(args[0], args[1:]...)); err != nil {
+			return fmt.Errorf("%s: %w", args[0], err)
 		}
 	}
 	return nil
@@ -106,45 +111,53 @@ func probeDisk() (err error) {
 // Debian requires access to a Debian package mirror for x86-64. The probe downloads an empty
 // metapackage.
 func Debian() []Requirement {
-	return append(Programs("apt-get", "dpkg-deb"), Requirement{"a Debian mirror for x86-64", func() error {
+	mirror := Requirement{Name: "a Debian mirror for x86-64", Probe: func() error {
 		dir, err := os.MkdirTemp("", "raftdv-needs-")
 		if err != nil {
 			return err
 		}
 		defer os.RemoveAll(dir)
+
 		cmd := exec.Command("apt-get", "-qq", "download", "linux-image-amd64")
 		cmd.Dir = dir
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
-		}
-		return nil
-	}})
+		return runProbe(cmd)
+	}}
+	return append(Programs("apt-get", "dpkg-deb"), mirror)
 }
 
 // CPULimits requires the CPU controller of cgroup v1 or v2.
 func CPULimits() []Requirement {
-	return []Requirement{Root(), {"the cgroup CPU controller", func() error { return probeCgroup("/sys/fs/cgroup") }}}
+	controller := Requirement{Name: "the cgroup CPU controller", Probe: func() error {
+		return probeCgroup("/sys/fs/cgroup")
+	}}
+	return []Requirement{Root(), controller}
 }
 
 func probeCgroup(root string) error {
-	parent, file := filepath.Join(root, "cpu"), "cpu.cfs_quota_us"
-	if list, err := os.ReadFile(filepath.Join(root, "cgroup.controllers")); err == nil && slices.Contains(strings.Fields(string(list)), "cpu") {
-		parent, file = root, "cpu.max"
+	// Assume cgroup v1, unless v2 has the controller.
+	parent := filepath.Join(root, "cpu")
+	file := "cpu.cfs_quota_us"
+	list, err := os.ReadFile(filepath.Join(root, "cgroup.controllers"))
+	if err == nil && slices.Contains(strings.Fields(string(list)), "cpu") {
+		parent = root
+		file = "cpu.max"
 		// If this write fails, the new cgroup has no cpu.max and the Stat below reports it.
 		_ = os.WriteFile(filepath.Join(root, "cgroup.subtree_control"), []byte("+cpu"), 0o644)
 	}
+
 	dir := filepath.Join(parent, fmt.Sprintf("raftdv-needs-%d", os.Getpid()))
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
 	defer os.Remove(dir)
-	_, err := os.Stat(filepath.Join(dir, file))
+
+	_, err = os.Stat(filepath.Join(dir, file))
 	return err
 }
 
 // RDMA requires the given number of active RDMA ports, and the commands that configure them.
 func RDMA(ports int) []Requirement {
-	return append(Programs("rdma", "ip"), Root(), Requirement{fmt.Sprintf("%d active RDMA ports", ports), func() error {
+	activePorts := Requirement{Name: fmt.Sprintf("%d active RDMA ports", ports), Probe: func() error {
 		active := 0
 		states, _ := filepath.Glob("/sys/class/infiniband/*/ports/*/state")
 		for _, file := range states {
@@ -152,9 +165,11 @@ func RDMA(ports int) []Requirement {
 				active++
 			}
 		}
+
 		if active < ports {
 			return fmt.Errorf("found only %d active RDMA ports", active)
 		}
 		return nil
-	}})
+	}}
+	return append(Programs("rdma", "ip"), Root(), activePorts)
 }

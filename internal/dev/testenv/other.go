@@ -10,7 +10,9 @@ import (
 
 var errNotLinux = errors.New("the operating system is " + runtime.GOOS)
 
-func linux(name string) Requirement { return Requirement{name, func() error { return errNotLinux }} }
+func linux(name string) Requirement {
+	return Requirement{Name: name, Probe: func() error { return errNotLinux }}
+}
 
 // Kernel requires Linux major.minor or later.
 func Kernel(major, minor int) Requirement { return linux(fmt.Sprintf("Linux %d.%d", major, minor)) }

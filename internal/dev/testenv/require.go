@@ -57,13 +57,14 @@ func SkipOrFail(tb testing.TB, reason string, all ...Requirement) {
 // missing returns the names of the requirements that are not met, and a description that includes
 // their probes' errors.
 func missing(all []Requirement) (gone []string, why string) {
-	var met []string
+	var reasons []string
 	for _, n := range all {
 		if err := n.Probe(); err != nil {
-			gone, met = append(gone, n.Name), append(met, fmt.Sprintf("%s (%v)", n.Name, err))
+			gone = append(gone, n.Name)
+			reasons = append(reasons, fmt.Sprintf("%s (%v)", n.Name, err))
 		}
 	}
-	return gone, strings.Join(met, ", ")
+	return gone, strings.Join(reasons, ", ")
 }
 
 func names(all []Requirement) string {
@@ -74,9 +75,18 @@ func names(all []Requirement) string {
 	return strings.Join(list, ", ")
 }
 
+// runProbe runs cmd. If it fails, the error includes its output.
+func runProbe(cmd *exec.Cmd) error {
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
+	}
+	return nil
+}
+
 // Root requires that the test runs as root.
 func Root() Requirement {
-	return Requirement{"root", func() error {
+	return Requirement{Name: "root", Probe: func() error {
 		if uid := os.Geteuid(); uid != 0 {
 			return fmt.Errorf("running as uid %d", uid)
 		}
@@ -88,7 +98,7 @@ func Root() Requirement {
 func Programs(names ...string) []Requirement {
 	all := make([]Requirement, len(names))
 	for i, name := range names {
-		all[i] = Requirement{"the command " + name, func() error {
+		all[i] = Requirement{Name: "the command " + name, Probe: func() error {
 			_, err := exec.LookPath(name)
 			return err
 		}}
@@ -99,33 +109,26 @@ func Programs(names ...string) []Requirement {
 // RaceDetector requires that the go command can build programs with -race, for which it needs cgo.
 func RaceDetector() Requirement {
 	return Requirement{Name: "the race detector", Probe: func() error {
-		out, err := exec.Command("go", "build", "-race", "runtime/race").CombinedOutput()
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
-		}
-		return nil
+		return runProbe(exec.Command("go", "build", "-race", "runtime/race"))
 	}}
 }
 
 // Modules requires access to a Go module proxy. The probe lists the versions of a module, which the
 // local module cache cannot answer.
 func Modules() Requirement {
-	return Requirement{"a Go module proxy", func() error {
-		out, err := exec.Command("go", "list", "-m", "-versions", "golang.org/x/sys").CombinedOutput()
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
-		}
-		return nil
+	return Requirement{Name: "a Go module proxy", Probe: func() error {
+		return runProbe(exec.Command("go", "list", "-m", "-versions", "golang.org/x/sys"))
 	}}
 }
 
 // IPv6 requires an IPv6 address on the loopback interface.
 func IPv6() Requirement {
-	return Requirement{"IPv6 on the loopback interface", func() error {
+	return Requirement{Name: "IPv6 on the loopback interface", Probe: func() error {
 		list, err := net.InterfaceAddrs()
 		if err != nil {
 			return err
 		}
+
 		for _, a := range list {
 			if n, ok := a.(*net.IPNet); ok && n.IP.IsLoopback() && n.IP.To4() == nil {
 				return nil
@@ -137,11 +140,12 @@ func IPv6() Requirement {
 
 // LoopbackMTU requires a loopback interface with an MTU of at least the given number of bytes.
 func LoopbackMTU(least int) Requirement {
-	return Requirement{fmt.Sprintf("a loopback MTU of at least %d bytes", least), func() error {
+	return Requirement{Name: fmt.Sprintf("a loopback MTU of at least %d bytes", least), Probe: func() error {
 		list, err := net.Interfaces()
 		if err != nil {
 			return err
 		}
+
 		for _, i := range list {
 			if i.Flags&net.FlagLoopback != 0 && i.MTU >= least {
 				return nil
