@@ -45,8 +45,6 @@ type Medium struct {
 	// loss, duplication or corruption, and LinkTimeout must not exceed TicketTimeout. SetLink can
 	// still inject such faults.
 	Lossless bool
-	// OneSided declares that frames are stored and acked without involving the receiver's CPU.
-	OneSided bool
 	// Unsynchronised declares that members have no common clock, so Now returns a logical time.
 	Unsynchronised bool
 

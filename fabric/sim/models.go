@@ -29,7 +29,6 @@ func Models() []Model {
 				SendCost:       300 * time.Nanosecond,
 				ReceiveCost:    300 * time.Nanosecond,
 				Lossless:       true,
-				OneSided:       true,
 				Unsynchronised: true,
 			},
 			Faults: Faults{
@@ -68,7 +67,6 @@ func Models() []Model {
 				ReceiveCost:    200 * time.Nanosecond,
 				InOrder:        true,
 				Lossless:       true,
-				OneSided:       true,
 				Unsynchronised: true,
 			},
 			Faults: Faults{
@@ -90,7 +88,6 @@ func Models() []Model {
 				Multicast:      true,
 				InOrder:        true,
 				Lossless:       true,
-				OneSided:       true,
 				Unsynchronised: true,
 			},
 			Faults: Faults{

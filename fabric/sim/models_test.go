@@ -93,16 +93,16 @@ func TestNetworkModelsKeepDeliveryGuaranteesUnderAllFaults(t *testing.T) {
 }
 
 func TestCapabilitiesReflectModel(t *testing.T) {
-	const multicast, oneSided, scheduled, lossless, logical = 1, 2, 4, 8, 16
+	const multicast, scheduled, lossless, logical = 1, 2, 4, 8
 	want := map[string]int{
-		"data-vortex": oneSided | lossless | logical, "ethernet": logical, "ib-rc": oneSided | lossless | logical,
-		"rapidio": multicast | oneSided | lossless | logical, "sharp": multicast | logical, "tte": multicast | scheduled, "wan": logical,
+		"data-vortex": lossless | logical, "ethernet": logical, "ib-rc": lossless | logical,
+		"rapidio": multicast | lossless | logical, "sharp": multicast | logical, "tte": multicast | scheduled, "wan": logical,
 	}
 	for _, m := range Models() {
 		n, _ := pair(t, modelConfig(t, m.Name))
 		c, now, got := n.Port(1).Capabilities(), n.Port(1).Now(), 0
 		md := &n.cfg.Medium
-		for bit, is := range map[int]bool{multicast: md.Multicast, oneSided: md.OneSided, scheduled: md.scheduled(), lossless: md.Lossless, logical: now.Logical} {
+		for bit, is := range map[int]bool{multicast: md.Multicast, scheduled: md.scheduled(), lossless: md.Lossless, logical: now.Logical} {
 			if is {
 				got |= bit
 			}
