@@ -3,237 +3,198 @@ package election
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/suspect"
 )
 
-// Roles of the local raft node, as inferred from the messages it sends.
-const (
-	roleFollower = iota
-	roleCampaigner
-	roleLeader
-)
+// This file shows how each input passes through the parts of an Arbiter. An input sets the clock,
+// updates the parts that it concerns, and then calls step, which runs the election.
 
 // Arbiter is one member's state machine for agreeing with its peers on a single candidate when the
 // leader fails. It is not safe for concurrent use. The package comment lists the caller's duties.
+//
+// Each part owns one concern. A part may use those that are listed before it. It knows neither the
+// later ones nor the Arbiter.
 type Arbiter struct {
-	base          Config        // the configuration passed to New
-	cfg           Config        // base, with its timeouts scaled to the measured round-trip time
-	scale         int           // number of times the timeouts have been doubled for a slow network
-	scaleNeededAt time.Duration // when the measured round-trip times last required the current scale
-	scaledAt      time.Duration // when the scale was last computed
-	wantedMode    Mode
-	members       Members
-	peers         []*peer           // all other members, sorted by ID
-	voterIDs      []fabric.MemberID // IDs of the voting peers; the slice is replaced, never modified
-	now           time.Duration
-	deadline      time.Duration
-	output        Output
+	*env
+	wantedMode Mode
+	deadline   time.Duration
 
-	// State of the local raft node.
-	role         int
-	term         uint64
-	position     position
-	progress     uint64
-	own          ownProgress
-	apply        applyState
-	preVoteTerm  uint64 // term of raft's last pre-vote
-	lastCampaign claim  // last candidate and term for which raft received or sent a vote request
+	// What this member knows.
+	roster   *roster     // the members, their rows, and which of them are alive
+	raft     *localRaft  // the role, term and log of the local raft node
+	disk     *diskProbe  // whether the local disk works
+	leader   *leadership // the highest claim, and leadership transfers
+	pledge   *pledge     // the candidate for which raft may have voted
+	preVotes *preVotes   // the best of the members that ask for pre-votes
 
-	// The leader or candidate of the highest known term (the "claim"), and whether this member
-	// suspects that it has failed.
-	claim           claim
-	claimSince      time.Duration
-	leaderLastHeard time.Duration   // when the leader was last heard before it was suspected
-	suspects        bool            // this member suspects that the claimed leader or candidate has failed
-	lastLeaderTerm  uint64          // highest term with a known leader
-	transfer        fabric.MemberID // transfer is the member to which this leader is transferring leadership, or 0.
-	transferAt      time.Duration
-	successor       fabric.MemberID // successor is the target of the last leadership transfer that was observed.
-	// until then, a campaign by successor is expected and is not treated as disruptive
-	successorUntil time.Duration
+	// The election.
+	detector   *detector        // whether the claimant has failed
+	abstention *abstention      // whether this member may endorse
+	endorser   *endorser        // its endorsement, and its own nomination
+	guard      *disruptionGuard // which peers campaign too often
+	contest    *contest         // the beginning and end of an election, and the fence
 
-	// State of the current election.
-	startedAt time.Duration
-	// after it stalls or withdraws its support, this member supports no candidate until this
-	// time
-	abstainUntil      time.Duration
-	backoffUntil      time.Duration // no new election starts until then, after one was abandoned
-	failedCampaigns   int           // campaigns seen since the last leader
-	electionStart     time.Duration // when this member began to withhold the failed leader's messages from raft
-	electing          bool          // electionStart is valid
-	fenced            bool
-	fencedAt          time.Duration
-	abstainReason     string      // the reason passed to Abstain, or empty
-	withheld          bool        // this member must not support further candidates; see Withhold
-	endorsement       endorsement // this member's latest published choice of the next candidate
-	endorsedAt        time.Duration
-	endorsing         bool            // this member's support for its chosen candidate has not expired or been withdrawn
-	pledgedTo         fabric.MemberID // the candidate for which the local raft may have voted, or 0; see pledge
-	pledgedUntil      time.Duration
-	preCandidate      preCandidate // the recent sender of a pre-vote that has the most up-to-date log
-	preCandidateUntil time.Duration
-	ignoreGrants      bool              // discard grants for the local raft's last pre-vote
-	excluded          []fabric.MemberID // candidates that were chosen in this election but failed to win
-	// nominated identifies the last election attempt in which a majority chose this member and the
-	// local raft was told to campaign.
-	nominated       endorsement
-	abstainReported string // reason in the last EventAbstained
-
-	held      []heldMessage
-	heldBytes int
-
-	lastSection section // the election state that this member last published to its peers
-	publishedAt time.Duration
-	// activeUntil is the time until which this member publishes its state to its peers at the short
-	// interval Config.Beat instead of Config.IdleBeat.
-	activeUntil time.Duration
-	// lastWork is when the local raft, as leader, last sent an entry or a snapshot or confirmed a
-	// read with a majority.
-	lastWork time.Duration
+	// What follows from it.
+	gate      *gate      // the messages that are withheld from raft
+	scaler    *scaler    // the timeouts for a slow network
+	handOver  *handOver  // the resignation of a new leader that cannot apply
+	publisher *publisher // when the row is published
 }
 
-// startTimeouts is how long a member waits after it starts before it supports any candidate, in
-// units of AttemptTimeout. It may have supported one before the restart. The longest election
-// attempt lasts four timeouts, and another member may have begun it one timeout later.
-const startTimeouts = 1<<maxTimeoutDoublings + 1
-
 // New returns an arbiter whose clock starts at now, in mode Off and without members. The arbiter
-// supports no candidate for five times Config.AttemptTimeout. By then any support that this member
-// declared before a restart has expired, so it never supports two candidates in one election
-// attempt (invariant E4).
+// abstains for five times Config.AttemptTimeout. By then any endorsement that this member gave
+// before a restart has expired, so it never gives two in one attempt (invariant E4).
 func New(cfg Config, now time.Duration) (*Arbiter, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	return &Arbiter{base: cfg, cfg: cfg, now: now, startedAt: now, claimSince: now, publishedAt: now, deadline: now + cfg.Beat}, nil
-}
 
-// ErrTooMany is returned by SetMembers if the configuration has more than MaxMembers members.
-var ErrTooMany = errors.New("election: too many members")
+	e := &env{cfg: cfg, base: cfg, now: now, startedAt: now}
+	a := &Arbiter{env: e, deadline: now + cfg.Beat}
 
-// mode returns the effective mode, which is Off while there are no voters or a voter runs stock
-// etcd.
-func (a *Arbiter) mode() Mode {
-	if a.members.Stock || len(a.members.Voters) == 0 {
-		return Off
+	a.roster = &roster{env: e}
+	a.raft = &localRaft{env: e}
+	a.disk = &diskProbe{env: e}
+	a.leader = &leadership{env: e, roster: a.roster, since: now}
+	a.pledge = &pledge{env: e, roster: a.roster, raft: a.raft}
+	a.preVotes = &preVotes{env: e, roster: a.roster}
+
+	f := facts{env: e, roster: a.roster, raft: a.raft, leader: a.leader}
+	a.detector = &detector{facts: f, disk: a.disk}
+	a.abstention = &abstention{facts: f, detector: a.detector}
+	a.endorser = &endorser{
+		facts:      f,
+		disk:       a.disk,
+		pledge:     a.pledge,
+		preVotes:   a.preVotes,
+		abstention: a.abstention,
+		chooser:    chooser{facts: f, detector: a.detector, abstention: a.abstention},
 	}
-	return a.wantedMode
-}
-
-// SetMode sets the mode. Any mode other than On immediately releases all held messages.
-func (a *Arbiter) SetMode(now time.Duration, m Mode) {
-	a.setNow(now)
-	a.wantedMode = m
-	a.modeChanged()
-}
-
-// SetMembers sets the current configuration. If it has too many members, SetMembers returns
-// ErrTooMany and disables the arbiter as if Members.Stock were set.
-func (a *Arbiter) SetMembers(now time.Duration, m Members) (err error) {
-	a.setNow(now)
-	m.Voters, m.Outgoing, m.Learners = slices.Clone(m.Voters), slices.Clone(m.Outgoing), slices.Clone(m.Learners)
-	ids := slices.Concat(m.Voters, m.Outgoing, m.Learners)
-	slices.Sort(ids)
-	ids = slices.Compact(ids)
-	if len(ids) > MaxMembers {
-		err = fmt.Errorf("%w: %d exceeds the limit of %d; falling back to raft's own elections", ErrTooMany, len(ids), MaxMembers)
-		m.Stock = true
+	a.guard = &disruptionGuard{facts: f, detector: a.detector, endorser: a.endorser}
+	a.contest = &contest{
+		facts:      f,
+		pledge:     a.pledge,
+		detector:   a.detector,
+		abstention: a.abstention,
+		endorser:   a.endorser,
+		guard:      a.guard,
 	}
-	a.members = m
-	old := a.peers
-	a.peers = nil
-	for _, id := range ids {
-		if id == a.cfg.Self {
-			continue
+
+	a.gate = &gate{
+		facts:      f,
+		pledge:     a.pledge,
+		preVotes:   a.preVotes,
+		detector:   a.detector,
+		abstention: a.abstention,
+		endorser:   a.endorser,
+		guard:      a.guard,
+		contest:    a.contest,
+	}
+	a.scaler = &scaler{facts: f, detector: a.detector, contest: a.contest}
+	a.handOver = &handOver{facts: f, abstention: a.abstention}
+	a.publisher = &publisher{facts: f, publishedAt: now}
+	return a, nil
+}
+
+// maxPasses bounds how often step repeats because it has released a message to raft.
+const maxPasses = 4
+
+// step runs every transition that the inputs so far have enabled, and computes the next deadline.
+func (a *Arbiter) step() {
+	for range maxPasses {
+		if a.mode != Off {
+			a.roster.suspectSilent()
+			a.detector.update()
+			a.contest.updateFence()
+			a.endorser.closeAttempt()
+			a.contest.endorse()
+			a.endorser.nominate()
+			a.handOver.update()
 		}
-		i := slices.IndexFunc(old, func(p *peer) bool { return p.id == id })
-		if i >= 0 {
-			a.peers = append(a.peers, old[i])
-		} else {
-			a.peers = append(a.peers, &peer{Monitor: suspect.Monitor{SuspectAfter: a.cfg.SuspectAfter}, id: id, progressAt: now})
-		}
-	}
-	a.voterIDs = nil
-	for _, p := range a.peers {
-		if a.isVoter(p.id) && !m.Stock {
-			a.voterIDs = append(a.voterIDs, p.id)
-		}
-	}
-	a.modeChanged()
-	return err
-}
 
-// modeChanged resets the state that depends on the mode.
-func (a *Arbiter) modeChanged() {
-	if a.mode() == Off {
-		a.suspects, a.fenced, a.endorsing, a.electing, a.pledgedTo = false, false, false, false, 0
-		a.excluded = nil
-	}
-	if a.mode() != On {
-		a.releaseAll()
-	}
-	a.step()
-}
-
-func (a *Arbiter) peer(id fabric.MemberID) *peer {
-	for _, p := range a.peers {
-		if p.id == id {
-			return p
+		// A released message changes raft's state, which may enable further transitions.
+		if !a.reviewHeld() {
+			break
 		}
 	}
-	return nil
+
+	a.leader.expireTransfer()
+	a.publisher.update(a.section())
+	a.schedule()
 }
 
-// setNow advances the clock at the start of every input, and detects local stalls. A stalled member
-// could not receive anything, so it does not count that time against its peers. Peers' state
-// updates that queued up during the stall look new although the support that they declare for a
-// candidate is old. Therefore a stall of half of AttemptTimeout already makes this member withdraw
-// its own support and stay out of elections for a while.
+func (a *Arbiter) stepIfDue() {
+	if a.now >= a.deadline {
+		a.step()
+	}
+}
+
+// reviewHeld releases or discards the held messages that need no longer be held. It reports whether
+// it released any.
+func (a *Arbiter) reviewHeld() (released bool) {
+	for m := a.gate.releaseNext(); m != nil; m = a.gate.releaseNext() {
+		a.observeDelivered(m)
+		released = true
+	}
+	return released
+}
+
+// schedule sets the deadline to the earliest time at which a timer may expire.
+func (a *Arbiter) schedule() {
+	next := earliest{now: a.now, at: a.publisher.nextBeat()}
+	if a.mode == Off {
+		// No heartbeats are published in this mode.
+		next.at = a.now + a.cfg.MaxSuspectAfter
+	}
+
+	next.add(a.leader.campaignDeadline())
+	next.add(a.pledge.until)
+	next.add(a.preVotes.until)
+	next.add(a.publisher.idleAt())
+	a.roster.addTimers(&next)
+	a.detector.addTimers(&next)
+	a.abstention.addTimers(&next)
+	a.endorser.addTimers(&next)
+	a.contest.addTimers(&next)
+	a.gate.addTimers(&next)
+
+	a.deadline = max(next.at, a.now+1)
+}
+
+// setNow advances the clock at the start of every input, and detects local stalls.
 func (a *Arbiter) setNow(now time.Duration) {
 	now = max(now, a.now)
 	late := now - a.deadline
+
+	// Rows that queued up during a stall look new although their endorsements are old. Even a short
+	// stall therefore keeps this member out of elections for a while.
 	if late > a.cfg.AttemptTimeout/2 {
-		a.abstainUntil = max(a.abstainUntil, now+a.cfg.AttemptTimeout)
-		a.withdrawEndorsement()
-		if a.fenced {
-			a.fencedAt = now
-		}
+		a.abstention.extend(now + a.cfg.AttemptTimeout)
+		a.endorser.withdraw()
+		a.contest.restartFence(now)
 	}
+
+	// A stalled member could not receive anything, so that time does not count against its peers.
 	if late > a.cfg.SuspectAfter/2 {
-		for _, p := range a.peers {
-			p.Last = now
-			// Discount only the lost time. Resetting the timer would keep a busy machine from ever
-			// detecting a stalled leader.
-			if !a.suspects {
-				p.progressAt = min(p.progressAt+late, now)
-			}
-			p.disruption.campaigns = [len(p.disruption.campaigns)]time.Duration{}
-			p.disruption.returnedAt = max(now, 1)
-		}
-		a.claimSince = now
-		if a.mode() != Off {
+		a.roster.discountStall(now)
+		a.leader.discountStall(now)
+		a.detector.discountStall(now, late)
+		a.guard.discountStall(now)
+		if a.mode != Off {
 			a.event(Event{Kind: EventLate, Took: late})
 		}
 	}
+
+	// Not every input sets a new deadline, and the next one must not count the same stall again.
 	if late > min(a.cfg.SuspectAfter, a.cfg.AttemptTimeout)/2 {
 		a.deadline = now
 	}
 	a.now = now
-}
-
-func (a *Arbiter) event(e Event) {
-	e.At = a.now
-	if len(a.output.Events) == maxEvents {
-		a.output.Events = append(a.output.Events[:0], a.output.Events[1:]...)
-	}
-	a.output.Events = append(a.output.Events, e)
 }
 
 // Take returns and clears the output that has accumulated since the last call.
@@ -252,11 +213,396 @@ func (a *Arbiter) Advance(now time.Duration) {
 	a.step()
 }
 
-// Heard records that a peer is alive, for traffic that is neither a state update (see Row) nor a
-// raft message.
+// SetMode sets the mode. Any mode other than On immediately releases all held messages.
+func (a *Arbiter) SetMode(now time.Duration, m Mode) {
+	a.setNow(now)
+	a.wantedMode = m
+	a.modeChanged()
+}
+
+// SetMembers sets the current configuration. If it has more than MaxMembers members, SetMembers
+// returns an error and disables the arbiter as if Members.Stock were set.
+func (a *Arbiter) SetMembers(now time.Duration, m Members) error {
+	a.setNow(now)
+	err := a.roster.setMembers(now, m)
+	a.modeChanged()
+	return err
+}
+
+// modeChanged computes the effective mode, and resets the state that depends on it.
+func (a *Arbiter) modeChanged() {
+	a.mode = a.wantedMode
+	if a.roster.members.Stock || len(a.roster.members.Voters) == 0 {
+		a.mode = Off
+	}
+
+	if a.mode == Off {
+		a.pledge.release()
+		a.detector.reset()
+		a.endorser.reset()
+		a.contest.reset()
+	}
+	if a.mode != On {
+		for _, m := range a.gate.releaseAll() {
+			a.observeDelivered(m)
+		}
+	}
+	a.step()
+}
+
+// Receive decides whether an incoming message is passed to raft, held or discarded. The message
+// also counts as a heartbeat of its sender, so unless it is a forwarded message the caller must
+// have verified that From is the peer it came from.
+func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
+	a.setNow(now)
+	sender := a.roster.peer(fabric.MemberID(m.GetFrom()))
+
+	// Learn what the message shows whatever its verdict will be.
+	if sender != nil && !forwarded(m) {
+		a.noteAlive(sender)
+	}
+	a.scaler.measure(m)
+	switch m.GetType() {
+	case raftpb.MsgPreVote, raftpb.MsgVote:
+		a.detector.noteRaftTimeout()
+	case raftpb.MsgTimeoutNow:
+		a.handOver.noteTransfer(m)
+	}
+
+	// Run the expired timers, so that the verdict rests on the current state of the election.
+	a.stepIfDue()
+	if m.GetType() == raftpb.MsgPreVote && m.GetTerm() > a.raft.term {
+		a.preVotes.note(m)
+	}
+	if m.GetType() == raftpb.MsgVote && sender != nil {
+		a.guard.noteCampaign(sender, m.GetTerm())
+	}
+
+	verdict, heldUntil := a.gate.admit(m)
+	switch verdict {
+	case Hold:
+		a.deadline = min(a.deadline, heldUntil)
+	case Pass:
+		oldClaim := a.leader.claim
+		oldPledge := a.pledge.to
+		a.observeDelivered(m)
+		if a.leader.claim != oldClaim || a.pledge.to != oldPledge {
+			a.step()
+		}
+	}
+	return verdict
+}
+
+// observeDelivered updates the arbiter's model of raft from a message that is being passed to raft.
+func (a *Arbiter) observeDelivered(m *raftpb.Message) {
+	from := fabric.MemberID(m.GetFrom())
+	term := m.GetTerm()
+
+	switch m.GetType() {
+	case raftpb.MsgApp, raftpb.MsgSnap, raftpb.MsgHeartbeat:
+		if term < a.raft.term {
+			return // Raft ignores older leaders.
+		}
+		a.raiseTerm(term)
+		a.raft.receivedFromLeader(m)
+		a.adoptClaim(leaderClaim(term, from))
+
+	case raftpb.MsgVote:
+		if term <= a.raft.term {
+			return
+		}
+		a.noteRound(campaignClaim(term, from))
+		a.pledge.give(from)
+		// Raft may ignore any other campaign, so only its response will show the term.
+		if forced(m) {
+			a.raiseTerm(term)
+		}
+
+	case raftpb.MsgPreVote:
+		if term > a.raft.term {
+			a.pledge.preVoteDelivered(from)
+		}
+
+	case raftpb.MsgTimeoutNow:
+		if term >= a.raft.term && a.raft.role != roleLeader {
+			// Raft will now vote for itself, however long its disk takes.
+			a.pledge.give(a.cfg.Self)
+		}
+
+	default:
+		// Raft adopts the term of any response from a known member, and from then on ignores older
+		// leaders.
+		if raisesTerm(m) && a.roster.peer(from) != nil {
+			a.raiseTerm(term)
+		}
+	}
+}
+
+// Sent records the messages that raft is about to send, in order. They are the only reliable
+// evidence of raft's term, because raft may silently ignore a message that it receives.
+func (a *Arbiter) Sent(now time.Duration, msgs []*raftpb.Message) {
+	a.setNow(now)
+	// Only raft's Ready loop calls Sent, so the counter stops when that loop stalls.
+	a.raft.progress++
+
+	oldClaim := a.leader.claim
+	oldTransfer := a.leader.transfer
+	for _, m := range msgs {
+		if m.GetFrom() == uint64(a.cfg.Self) {
+			a.observeSent(m)
+		}
+	}
+
+	// Ordinary replication needs no step.
+	changed := a.leader.claim != oldClaim || a.leader.transfer != oldTransfer
+	if changed || a.busy() || a.publisher.leftIdle() {
+		a.step()
+		return
+	}
+	a.stepIfDue()
+}
+
+// busy reports whether any input may enable a transition, because an election is in progress or
+// messages are held.
+func (a *Arbiter) busy() bool {
+	return a.contest.inElection() || len(a.gate.held) > 0
+}
+
+// observeSent updates the arbiter's model of raft from one outgoing message.
+func (a *Arbiter) observeSent(m *raftpb.Message) {
+	to := fabric.MemberID(m.GetTo())
+	term := m.GetTerm()
+
+	switch m.GetType() {
+	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
+		a.raiseTerm(term)
+		a.raft.sentAsLeader(m)
+		a.adoptClaim(leaderClaim(term, a.cfg.Self))
+		a.scaler.measure(m)
+		a.detector.expectAnswer(to)
+
+	case raftpb.MsgVote:
+		a.raiseTerm(term)
+		a.raft.campaigned(m)
+		own := campaignClaim(term, a.cfg.Self)
+		a.noteRound(own)
+		a.adoptClaim(own)
+		a.pledge.give(a.cfg.Self)
+
+	case raftpb.MsgPreVote:
+		a.raft.campaigned(m)
+		a.detector.noteRaftTimeout()
+		if a.mode == On && a.contest.inElection() && !a.gate.isPreferred(m) {
+			// The other members will hold this pre-vote back.
+			a.preVotes.supersedeOwn()
+			return
+		}
+		a.preVotes.beginOwn(m)
+		a.pledge.give(a.cfg.Self)
+
+	case raftpb.MsgVoteResp:
+		// A vote request raises raft's term whether or not it is granted.
+		a.raiseTerm(term)
+		a.raft.answeredVote(m)
+		a.pledge.responseSent(m)
+
+	case raftpb.MsgPreVoteResp:
+		// A grant carries the candidate's next term, and does not reveal raft's own.
+		if m.GetReject() {
+			a.raiseTerm(term)
+		}
+		a.pledge.responseSent(m)
+
+	case raftpb.MsgAppResp:
+		a.raiseTerm(term)
+		a.raft.answeredAppend(m, a.roster.leaderLastEntry(to))
+
+	case raftpb.MsgHeartbeatResp:
+		a.raiseTerm(term)
+		a.raft.role = roleFollower
+
+	case raftpb.MsgTimeoutNow:
+		a.raiseTerm(term)
+		a.leader.beginTransfer(to)
+	}
+}
+
+// Appending records that raft has produced entries of the given term, which it may not be allowed to
+// send yet. If this member is campaigning in that term and has heard of no other leader, the entries
+// are its own, so it has won. Without this call, the members would learn that only from its first
+// message, and might give up on the campaign before.
+func (a *Arbiter) Appending(now time.Duration, term uint64) {
+	a.setNow(now)
+	if a.raft.role != roleCampaigner || a.leader.claim != campaignClaim(term, a.cfg.Self) {
+		return
+	}
+
+	a.raft.role = roleLeader
+	a.adoptClaim(leaderClaim(term, a.cfg.Self))
+	a.step()
+}
+
+// Position tells the arbiter what raft's storage contains: the current term (0 if unknown) and the
+// term and index of the last entry. Call it at startup if possible. The log may be longer while
+// raft leads or has unanswered appends.
+func (a *Arbiter) Position(now time.Duration, term, lastTerm, lastIndex uint64) {
+	a.setNow(now)
+	if a.raft.role != roleLeader {
+		a.raft.position.set(entry{term: lastTerm, index: lastIndex})
+	}
+	a.raiseTerm(term)
+	a.step()
+}
+
+// raiseTerm records that raft's term is at least term.
+func (a *Arbiter) raiseTerm(term uint64) {
+	if term <= a.raft.term {
+		return
+	}
+	a.raft.enterTerm(term)
+
+	// A campaign becomes the claim only now that raft has adopted its term.
+	if a.raft.lastCampaign.term == term {
+		a.adoptClaim(a.raft.lastCampaign)
+	}
+	a.adoptClaim(claim{term: term})
+}
+
+// noteRound records that raft has received or started a campaign, which counts as one round of the
+// election.
+func (a *Arbiter) noteRound(c claim) {
+	if c == a.raft.lastCampaign {
+		return
+	}
+	a.raft.lastCampaign = c
+
+	if p := a.roster.peer(c.member); p != nil {
+		p.preVote.ledToCampaign()
+	}
+	if a.mode != Off {
+		a.event(Event{Kind: EventRound, Member: c.member, Term: c.term})
+	}
+}
+
+// adoptClaim makes c the claim if it supersedes the current one.
+// The caller has established that c is trustworthy.
+func (a *Arbiter) adoptClaim(c claim) {
+	if !c.above(a.leader.claim) {
+		return
+	}
+
+	a.leader.adopt(c)
+	a.detector.claimAdopted()
+	a.abstention.claimAdopted(c)
+	a.endorser.claimAdopted(c)
+	a.guard.claimAdopted(c)
+	a.contest.claimAdopted(c)
+	a.scaler.claimAdopted(c)
+}
+
+// ErrRow is returned by Row for a row that no correct member could have published. The row is
+// ignored.
+var ErrRow = errors.New("election: peer published invalid election state")
+
+// Row processes a peer's row. It ignores rows from members outside the configuration. A row without
+// an election section only shows that the peer is alive.
+func (a *Arbiter) Row(now time.Duration, row *fabric.Row) error {
+	a.setNow(now)
+	p := a.roster.peer(row.Owner)
+	if p == nil || !p.isNewer(row) {
+		return nil
+	}
+	restarted := row.Incarnation != p.incarnation
+
+	raw, ok := fabric.FindSection(row.Sections, fabric.SectionElection)
+	if !ok {
+		a.noteAlive(p)
+		if restarted {
+			a.guard.noteRestart(p)
+		}
+		p.forgetRow(row.Incarnation, row.Version)
+		a.step()
+		return nil
+	}
+
+	if err := p.decodeNext(row, &raw); err != nil {
+		return fmt.Errorf("%w: version %d from member %s: %w", ErrRow, row.Version, row.Owner, err)
+	}
+	a.noteAlive(p)
+
+	// Under load, rows in which only acknowledgements have changed arrive many times per
+	// millisecond. They need no step.
+	routine := !restarted && p.nextIsRoutine() && !a.busy()
+	a.applyRow(p, row)
+	if routine {
+		a.stepIfDue()
+	} else {
+		a.step()
+	}
+	return nil
+}
+
+// applyRow installs p.next as the peer's row and reacts to its changes.
+func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
+	// These steps need the previous row.
+	restarted := row.Incarnation != p.incarnation
+	if restarted {
+		a.guard.noteRestart(p)
+		a.abstention.peerRestarted()
+		a.endorser.peerRestarted(p)
+	}
+	a.detector.noteProgress(p, restarted)
+	wantsReply := a.detector.noteUnanswered(p)
+	if wantsReply {
+		a.publisher.replyToLeader()
+	}
+
+	a.roster.installRow(p, row)
+	a.scaler.follow(p)
+
+	c := p.row.claim
+	if c.member == p.id && c.kind == claimCampaign {
+		a.guard.noteCampaign(p, c.term)
+	}
+	if a.leader.isLeaderRow(p) && p.row.transfer != 0 {
+		a.leader.expectSuccessor(p.row.transfer)
+	}
+	if c.above(a.leader.claim) && a.guard.trustsClaim(p) {
+		a.adoptClaim(c)
+	}
+}
+
+// noteAlive records that a row, a raft message or other traffic has arrived from a peer.
+func (a *Arbiter) noteAlive(p *peer) {
+	if p.Down && a.now < p.DownAt+a.cfg.AttemptTimeout {
+		return // This may have been in flight when the link was lost.
+	}
+
+	wasSuspected := p.suspected()
+	silence := a.now - p.Last
+	if !p.Heard || silence >= a.cfg.Backoff/2 {
+		a.guard.noteReturn(p)
+	}
+
+	falselySuspected := a.roster.heardFrom(p)
+	if falselySuspected && a.mode != Off && silence >= a.detector.patience() {
+		a.event(Event{Kind: EventFalseSuspicion, Member: p.id, Took: silence})
+	}
+
+	if wasSuspected {
+		// The response to the timed append would measure the absence, not the network.
+		p.rtt.stopTiming()
+	}
+	if wasSuspected || a.publisher.last.is(flagUnanswered) {
+		// This member's row may change, so make the next call of stepIfDue take a step.
+		a.deadline = a.now
+	}
+}
+
+// Heard records that a peer is alive, for traffic that is neither a row nor a raft message.
 func (a *Arbiter) Heard(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
-	if p := a.peer(id); p != nil {
+	if p := a.roster.peer(id); p != nil {
 		a.noteAlive(p)
 	}
 	a.stepIfDue()
@@ -266,263 +612,85 @@ func (a *Arbiter) Heard(now time.Duration, id fabric.MemberID) {
 // up behind that one, so the peer must not be treated as silent.
 func (a *Arbiter) Pending(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
-	p := a.peer(id)
+	p := a.roster.peer(id)
 	if p == nil {
 		return
 	}
+
 	if !p.Down {
-		p.Last, p.progressAt = now, now
+		p.Last = now
+		p.progressAt = now
 	}
-	// Treat the peer's next messages as delayed, which exempts them from the limit on its campaign
-	// rate. Do this at most once per Backoff, because the peer may be causing the wait
-	// deliberately.
-	if a.now >= p.disruption.returnedAt+a.cfg.Backoff {
-		a.noteReturn(p)
-	}
+	a.guard.notePending(p)
 }
 
-// Receiving records that bytes are arriving from a peer although no complete state update or raft
-// message has. The peer then counts as alive, but for at most MaxSuspectAfter after its last update
-// or message, because the network may still be delivering data from a member that has crashed.
+// Receiving records that bytes are arriving from a peer although no complete row or raft message
+// has. The peer then counts as alive, but for at most MaxSuspectAfter after its last row or
+// message, because the network may still be delivering data from a member that has crashed.
 func (a *Arbiter) Receiving(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
-	if p := a.peer(id); p != nil && p.Heard && !p.Down && !p.Silent && now-p.lastMessageAt < a.cfg.MaxSuspectAfter {
+	p := a.roster.peer(id)
+	if p != nil && !p.suspected() && now-p.lastMessageAt < a.cfg.MaxSuspectAfter {
 		p.Last = now
 	}
 }
-
-// AttemptTimeout returns Config.AttemptTimeout as scaled to the network.
-func (a *Arbiter) AttemptTimeout() time.Duration { return a.cfg.AttemptTimeout }
 
 // Down records that the transport has lost its link to a peer. The peer is suspected immediately.
 // The suspicion ends with Up, or with a heartbeat that arrives at least AttemptTimeout later and so
 // cannot have been in flight when the link was lost.
 func (a *Arbiter) Down(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
-	if p := a.peer(id); p != nil && !p.Down {
-		p.Down, p.DownAt = true, now
-		// Forget the state that the peer published, because the peer may come back as a restarted
-		// process.
-		p.seen = false
+	if p := a.roster.peer(id); p != nil && !p.Down {
+		p.linkDown(now)
 	}
 	a.step()
-}
-
-// Restarted makes the arbiter accept the next state that the peer publishes even if its incarnation
-// is lower than the recorded one. The caller uses it when the recorded incarnation has turned out
-// to be wrong.
-func (a *Arbiter) Restarted(id fabric.MemberID) {
-	if p := a.peer(id); p != nil {
-		p.incarnation, p.version, p.seen = 0, 0, false
-	}
 }
 
 // Up records that the transport can reach a peer again.
 func (a *Arbiter) Up(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
-	if p := a.peer(id); p != nil {
+	if p := a.roster.peer(id); p != nil {
 		p.Down = false
 		a.noteAlive(p)
 	}
 	a.step()
 }
 
-// noteAlive records that a state update, a raft message or other traffic has arrived from a peer.
-func (a *Arbiter) noteAlive(p *peer) {
-	if p.Down && a.now < p.DownAt+a.cfg.AttemptTimeout {
-		return
-	}
-	wasSuspected := p.suspected()
-	p.lastMessageAt = a.now
-	if !p.Heard || a.now-p.Last >= a.cfg.Backoff/2 {
-		a.noteReturn(p)
-	}
-	if silence := a.now - p.Last; p.Alive(a.now, p.beat(&a.cfg), a.cfg.limits()) && a.mode() != Off && silence >= a.patience() {
-		a.event(Event{Kind: EventFalseSuspicion, Member: p.id, Took: silence})
-	}
-	if wasSuspected {
-		p.rtt.timedAt = 0
-	}
-	if wasSuspected || a.lastSection.is(flagUnanswered) {
-		a.deadline = a.now // Make the deadline due, so that the next call to stepIfDue runs the state machine.
+// Restarted makes the arbiter accept the peer's next row even if its incarnation is lower than the
+// recorded one. The caller uses it when the recorded incarnation has turned out to be wrong.
+func (a *Arbiter) Restarted(id fabric.MemberID) {
+	if p := a.roster.peer(id); p != nil {
+		p.forgetRow(0, 0)
 	}
 }
 
-// ErrRow is returned by Row when a peer publishes election state that no correct member could have.
-// That state is ignored.
-var ErrRow = errors.New("election: peer published invalid election state")
-
-// Row processes the state that a peer has published (its row). It ignores rows from members outside
-// the configuration. A row without election data only shows that the peer is alive.
-func (a *Arbiter) Row(now time.Duration, row *fabric.Row) error {
+// DiskProbed reports that the probe requested by Output.ProbeDisk has returned, with or without an
+// error.
+func (a *Arbiter) DiskProbed(now time.Duration) {
 	a.setNow(now)
-	p := a.peer(row.Owner)
-	if p == nil {
-		return nil
-	}
-	if row.Incarnation < p.incarnation || row.Incarnation == p.incarnation && row.Version <= p.version {
-		return nil
-	}
-	raw, ok := fabric.FindSection(row.Sections, fabric.SectionElection)
-	if !ok {
-		a.noteAlive(p)
-		if row.Incarnation != p.incarnation {
-			a.noteRestart(p)
-		}
-		p.incarnation, p.version, p.seen = row.Incarnation, row.Version, false
-		a.step()
-		return nil
-	}
-	s := &p.next
-	err := s.parse(&raw)
-	if err == nil && p.seen && row.Incarnation == p.incarnation {
-		err = s.checkAfter(&p.row)
-	}
-	if err != nil {
-		return fmt.Errorf("%w: version %d from member %s: %w", ErrRow, row.Version, row.Owner, err)
-	}
-	a.noteAlive(p)
-	idle := p.seen && row.Incarnation == p.incarnation && !s.needsPublishing(&p.row) && !s.is(flagUnanswered) && !a.inElection() && len(a.held) == 0
-	a.applyRow(p, row)
-	if idle { // Only acknowledgements have changed, which happens many times per millisecond under load.
-		a.stepIfDue()
-	} else {
-		a.step()
-	}
-	return nil
-}
-
-// applyRow installs p.next as the peer's current published state and reacts to its changes.
-func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
-	s := &p.next
-	if row.Incarnation != p.incarnation {
-		a.noteRestart(p)
-		if a.failedCampaigns < maxFailedCampaigns {
-			// End the backoff, because an election that failed without this peer may succeed with
-			// it.
-			a.backoffUntil = 0
-		}
-		if a.endorsing && a.endorsement.nominee == p.id && p.seen {
-			// The chosen candidate has restarted and will stay out of elections for longer than
-			// this election attempt lasts, so stop supporting it.
-			a.endorsing = false
-			a.excludeNominee(p.id, a.endorsement.attempt, "restarted")
-		}
-	}
-	if row.Incarnation != p.incarnation || !p.seen || s.progress != p.row.progress {
-		p.progressAt = a.now
-	}
-	if s.endorsement.attempt != 0 && s.endorsement != p.endorsements[0] {
-		copy(p.endorsements[1:], p.endorsements[:])
-		p.endorsements[0], p.endorsementAt = s.endorsement, a.now
-	}
-	a.noteUnanswered(p, s)
-	p.incarnation, p.version, p.seen = row.Incarnation, row.Version, true
-	p.row, p.next, s = p.next, p.row, &p.row
-	p.SetBeat(p.beat(&a.cfg), a.cfg.limits())
-	a.followScale(p)
-	if s.claim.member == p.id && s.claim.kind == claimCampaign {
-		a.noteCampaign(p, s.claim.term)
-	}
-	if s.claim == a.claim && s.claim.kind == claimLead && s.claim.member == p.id && s.transfer != 0 {
-		a.successor, a.successorUntil = s.transfer, a.now+a.cfg.Backoff
-	}
-	if s.claim.above(a.claim) && s.is(flagObserves|flagActs) && a.isVoter(p.id) && a.mode() != Off && a.trustsClaim(p.id, s.claim) {
-		a.adoptClaim(s.claim)
-	}
-}
-
-// trustsClaim reports whether the arbiter believes a peer's announcement of the leader or candidate
-// of a term (a claim). It does, with three exceptions:
-//
-//   - While a majority hears the leader, a claim is accepted only if it comes from the leader or
-//     names the target of a leadership transfer. Any other campaign must first reach a raft node,
-//     whose member then reports the new term.
-//   - A member that does not know its own raft's term accepts no claim, because it cannot tell
-//     whether the term is plausible.
-//   - Terms far above the local raft's are refused, as are campaigns of members that campaign too
-//     often.
-func (a *Arbiter) trustsClaim(from fabric.MemberID, c claim) bool {
-	switch {
-	case a.term == 0:
-		return false
-	case c.kind == claimCampaign && from == c.member && a.isUnsolicited(from, c.term):
-		return false
-	case c.term > a.term+MaxTermLift:
-		a.event(Event{Kind: EventRefusedTerm, Member: from, Term: c.term})
-		return false
-	}
-	return a.claim.kind != claimLead || from == a.claim.member || c.member == a.transferee() || !a.leaderHealthy()
-}
-
-// isVoter reports whether id is a voter, including an outgoing voter of a joint configuration.
-func (a *Arbiter) isVoter(id fabric.MemberID) bool {
-	return slices.Contains(a.members.Voters, id) || slices.Contains(a.members.Outgoing, id)
-}
-
-// majority reports whether f holds for a majority of the voters. In a joint configuration it must
-// hold for a majority of both the incoming and the outgoing voters.
-func (a *Arbiter) majority(f func(fabric.MemberID) bool) bool { return a.members.Majority(f) }
-
-// Position tells the arbiter what raft's storage contains: the current term (0 if unknown) and the
-// term and index of the last entry. Call it at startup if possible. The log may be longer while
-// raft leads or has unanswered appends.
-func (a *Arbiter) Position(now time.Duration, term, lastTerm, lastIndex uint64) {
-	a.setNow(now)
-	if a.role != roleLeader {
-		a.position.set(entry{lastTerm, lastIndex})
-	}
-	a.raiseTerm(term)
+	a.disk.finish(a.contest.fenced)
 	a.step()
 }
 
-// AppendSection appends this member's election state to dst, encoded with a header as one section
-// of the state that it publishes to its peers (its row).
-func (a *Arbiter) AppendSection(dst []byte) []byte {
-	// Do not update lastSection. This copy of the state may go to a single peer, and the others
-	// must still be sent the change.
-	s := a.section()
-	return s.append(dst)
+// SetApplyStalled records whether this member is unable to apply committed entries. The peers learn
+// of a change with the next call of Advance.
+func (a *Arbiter) SetApplyStalled(stalled bool) {
+	a.raft.applyStalled = stalled
 }
 
-// updateSection updates lastSection and reports whether peers need to see the change immediately.
-func (a *Arbiter) updateSection() (news bool) {
-	old := a.lastSection
-	a.lastSection = a.section()
-	return a.lastSection.needsPublishing(&old)
+// Abstain withdraws this member's endorsement, and keeps it from giving others for the given
+// reason. An empty reason lets it endorse again.
+func (a *Arbiter) Abstain(now time.Duration, why string) {
+	a.setNow(now)
+	a.abstention.imposed = why
+	if why != "" {
+		a.endorser.withdraw()
+	}
+	a.step()
 }
 
-func (a *Arbiter) section() (s section) {
-	s = section{
-		claim: a.claim, endorsement: a.endorsement, progress: a.progress, transfer: a.transfer,
-		lower: a.position.lower, upper: a.position.highest(), attemptTimeout: a.cfg.AttemptTimeout, ids: a.voterIDs,
-	}
-	set := func(on bool, flag uint32) {
-		if on {
-			s.flags |= flag
-		}
-	}
-	set(a.suspects, flagSuspects)
-	set(a.fenced, flagFenced)
-	set(a.whyAbstaining() == "", flagCanEndorse)
-	set(a.isPledged(), flagPledged)
-	set(a.mode() == Observe, flagObserves)
-	set(a.mode() == On, flagActs)
-	set(a.idle(), flagIdle)
-	set(a.unanswered(), flagUnanswered)
-	set(a.apply.stalled, flagApplyStalled)
-	for i, id := range a.voterIDs {
-		if a.hears(id) {
-			s.heard |= 1 << i
-		}
-	}
-	return s
-}
-
-// messageSize returns the size of a message as counted against MaxHeldBytes.
-func messageSize(m *raftpb.Message) (n int) {
-	for _, e := range m.GetEntries() {
-		n += len(e.GetData())
-	}
-	return n + len(m.GetSnapshot().GetData()) + len(m.GetContext())
+// Withhold prevents further endorsements by this member while on is true. Unlike Abstain, it does
+// not withdraw the current one.
+func (a *Arbiter) Withhold(on bool) {
+	a.endorser.withheld = on
 }

@@ -34,8 +34,8 @@ func acceptMsg(from, to, term, index uint64) *raftpb.Message {
 	return m
 }
 
-// testCluster is a set of arbiters without raft nodes. The state that each one publishes reaches
-// the others instantly.
+// testCluster is a set of arbiters without raft nodes. The row of each reaches the others
+// instantly.
 type testCluster struct {
 	t            testing.TB
 	now          time.Duration
@@ -63,8 +63,8 @@ func newTestCluster(t testing.TB, mode Mode, m Members, self ...fabric.MemberID)
 
 func voters(ids ...fabric.MemberID) Members { return Members{Voters: ids} }
 
-// exchange collects outputs and delivers published state to the peers until no arbiter has anything
-// to publish.
+// exchange collects outputs and delivers rows to the peers until no arbiter has anything to
+// publish.
 func (b *testCluster) exchange() {
 	for range 50 {
 		moved := false
@@ -102,8 +102,8 @@ func (b *testCluster) publish(i int) {
 	}
 }
 
-// advance moves time forward by d in steps of 1ms, letting the members exchange their state after
-// each step.
+// advance moves time forward by d in steps of 1ms, letting the members exchange rows after each
+// step.
 func (b *testCluster) advance(d time.Duration) {
 	for end := b.now + d; b.now < end; {
 		b.now += ms
@@ -190,7 +190,7 @@ func TestLongestLogIsPreferredToLowestID(t *testing.T) {
 	}
 }
 
-// A member must not support a candidate whose log may be behind its own, counting entries that its
+// A member must not endorse a nominee whose log may be behind its own, counting entries that its
 // raft has not acknowledged yet.
 func TestMemberDoesNotSupportCandidateWhoseLogMayBeBehindItsOwn(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
@@ -242,7 +242,7 @@ func TestIsolatedMemberDoesNotSuspectLeader(t *testing.T) {
 	b.arbiters[2].Down(b.now, 2)
 	b.arbiters[2].Down(b.now, 1)
 	b.advance(200 * ms)
-	if b.has(2, EventSuspected) || b.arbiters[2].suspects {
+	if b.has(2, EventSuspected) || b.arbiters[2].detector.suspects {
 		t.Errorf("isolated member 3 suspects the leader: %+v", b.out[2].Events)
 	}
 }
@@ -262,7 +262,7 @@ func TestMemberResumingFromStallDoesNotSuspectLeader(t *testing.T) {
 
 func TestLeaderWithoutProgressIsReplaced(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.advance(900 * ms) // The leader's state updates keep arriving, but the leader's raft sends nothing.
+	b.advance(900 * ms) // The leader's rows keep arriving, but the leader's raft sends nothing.
 	if b.has(1, EventSuspected) {
 		t.Fatal("the leader was suspected before StallAfter")
 	}
@@ -275,7 +275,7 @@ func TestLeaderWithoutProgressIsReplaced(t *testing.T) {
 	}
 }
 
-// A learner neither supports a candidate nor is chosen as one, even if it has the longest log.
+// A learner neither endorses a nominee nor is chosen as one, even if it has the longest log.
 func TestLearnerNeitherSupportsNorBecomesCandidate(t *testing.T) {
 	b := steadyCluster(t, On, Members{Voters: []fabric.MemberID{1, 3, 4}, Learners: []fabric.MemberID{2}}, 1, 2, 3, 4)
 	b.arbiters[1].Position(b.now, 5, 5, 50)
@@ -305,7 +305,7 @@ func TestJointConfigurationNeedsBothMajorities(t *testing.T) {
 	}
 }
 
-// An outgoing voter is not chosen as the candidate if an incoming voter can win.
+// An outgoing voter is not chosen as the nominee if an incoming voter can win.
 func TestOutgoingVoterIsNotChosenAsCandidate(t *testing.T) {
 	b := steadyCluster(t, On, Members{Voters: []fabric.MemberID{1, 3, 4}, Outgoing: []fabric.MemberID{1, 2, 3}}, 1, 2, 3, 4)
 	b.kill(0)
@@ -333,12 +333,12 @@ func TestObserveModeDoesNotInterfereWithRaft(t *testing.T) {
 	if !b.has(1, EventNominated) || b.out[1].Inject != nil {
 		t.Errorf("nominated = %v and injected %v, want a nomination event without an injected message", b.has(1, EventNominated), b.out[1].Inject)
 	}
-	if v := b.arbiters[2].Receive(b.now, msg(raftpb.MsgHeartbeat, 1, 3, 5)); v != Pass || len(b.arbiters[2].held) > 0 {
+	if v := b.arbiters[2].Receive(b.now, msg(raftpb.MsgHeartbeat, 1, 3, 5)); v != Pass || len(b.arbiters[2].gate.held) > 0 {
 		t.Errorf("verdict in mode Observe = %v, want Pass with nothing held", v)
 	}
 }
 
-// A member in mode On must not count members in mode Observe among a candidate's supporters.
+// A member in mode On must not count members in mode Observe among a candidate's endorsers.
 func TestSupportFromMemberInObserveModeDoesNotCountTowardMajority(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[2].SetMode(b.now, Observe)
@@ -413,7 +413,7 @@ func TestChosenCandidateThatDoesNotCampaignIsReplacedByNextMember(t *testing.T) 
 	if e := b.event(2, EventFailed); e.Member != 2 || e.Reason != "timeout" {
 		t.Errorf("failure event = %+v, want member 2 with reason timeout", e)
 	}
-	if got := b.arbiters[2].endorsement; got != (endorsement{5, 2, 3}) {
+	if got := b.arbiters[2].endorser.last; got != (endorsement{5, 2, 3}) {
 		t.Errorf("member 3 endorses %+v, want itself in attempt 2", got)
 	}
 }
@@ -433,7 +433,7 @@ func TestElectionsBackOffAfterThreeFailedCampaigns(t *testing.T) {
 				}
 				n++
 				b.out[i].Inject = nil
-				vote := msg(raftpb.MsgVote, m.GetTo(), 1, max(a.term, m.GetTerm())+1)
+				vote := msg(raftpb.MsgVote, m.GetTo(), 1, max(a.raft.term, m.GetTerm())+1)
 				vote.LogTerm, vote.Index = new(uint64(5)), new(uint64(10))
 				a.Sent(b.now, []*raftpb.Message{vote})
 				b.exchange()
@@ -450,8 +450,8 @@ func TestElectionsBackOffAfterThreeFailedCampaigns(t *testing.T) {
 	if n := campaigns(time.Second); n == 0 {
 		t.Error("the arbiter did not try again after the backoff")
 	}
-	b.lead(2, b.arbiters[1].claim.term+1)
-	if n := b.arbiters[2].failedCampaigns; n != 0 {
+	b.lead(2, b.arbiters[1].leader.claim.term+1)
+	if n := b.arbiters[2].abstention.failedCampaigns; n != 0 {
 		t.Errorf("failedCampaigns = %d after a leader was elected, want 0", n)
 	}
 }
@@ -482,7 +482,7 @@ func TestWinnerThatMayNotSendItsFirstEntriesIsNotReplaced(t *testing.T) {
 	}
 }
 
-// A member that has declared support for a candidate holds back the campaigns of other members.
+// A member that has endorsed a nominee holds back the campaigns of other members.
 func TestCompetingCampaignsAreHeldBack(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(0)
@@ -503,7 +503,7 @@ func TestLocalPreVoteDuringElectionCreatesNoSecondCandidate(t *testing.T) {
 	pre := msg(raftpb.MsgPreVote, 3, 2, 6)
 	pre.LogTerm, pre.Index = new(uint64(5)), new(uint64(10))
 	b.arbiters[2].Sent(b.now, []*raftpb.Message{pre})
-	if b.arbiters[2].isPledged() {
+	if b.arbiters[2].pledge.binds() {
 		t.Error("the member's own pre-vote made it stop supporting other candidates")
 	}
 	grant := msg(raftpb.MsgPreVoteResp, 2, 3, 6)
@@ -562,19 +562,19 @@ func TestChosenCandidatesPendingPreVoteIsEndedBeforeItIsToldToCampaign(t *testin
 
 func TestImplausiblyHighTermAnnouncedByPeerIsIgnored(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	s := b.arbiters[2].lastSection
+	s := b.arbiters[2].publisher.last
 	s.claim = claim{5 + MaxTermLift + 1, 3, claimCampaign}
 	row := fabric.Row{Owner: 3, Incarnation: 1, Version: 1 << 40, Sections: s.append(nil)}
 	must(b.arbiters[1].Row(b.now, &row))
 	b.exchange()
-	if !b.has(1, EventRefusedTerm) || b.arbiters[1].claim.term != 5 {
-		t.Errorf("claim = %+v, want term 5 and an EventRefusedTerm", b.arbiters[1].claim)
+	if !b.has(1, EventRefusedTerm) || b.arbiters[1].leader.claim.term != 5 {
+		t.Errorf("claim = %+v, want term 5 and an EventRefusedTerm", b.arbiters[1].leader.claim)
 	}
 }
 
 func TestElectionIsLeftToRaftWhenMostLastLogIndexesAreUnknown(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbiters[2].position = position{}
+	b.arbiters[2].raft.position = position{}
 	b.arbiters[2].Advance(b.now)
 	b.advance(10 * ms)
 	b.kill(0)
@@ -587,19 +587,19 @@ func TestElectionIsLeftToRaftWhenMostLastLogIndexesAreUnknown(t *testing.T) {
 	}
 }
 
-// A restarted member must wait until any support that it declared before the restart has expired,
-// so that it never supports two candidates in one election attempt (invariant E4).
+// A restarted member must wait until any endorsement that it gave before the restart has expired,
+// so that it never endorses two nominees in one election attempt (invariant E4).
 func TestRestartedMemberWaitsBeforeSupportingCandidates(t *testing.T) {
 	a, err := New(Config{Self: 1}, 0)
 	must(err)
 	must(a.SetMembers(0, voters(1, 2, 3)))
 	a.SetMode(0, On)
 	a.Position(0, 5, 5, 10)
-	if why := a.whyAbstaining(); why != "restarted" {
+	if why := a.abstention.reason(); why != "restarted" {
 		t.Errorf("reason to abstain at startup = %q, want restarted", why)
 	}
 	a.now = 5 * a.cfg.AttemptTimeout
-	if why := a.whyAbstaining(); why != "" {
+	if why := a.abstention.reason(); why != "" {
 		t.Errorf("reason to abstain after five attempt timeouts = %q, want none", why)
 	}
 }
@@ -647,7 +647,7 @@ func TestCampaignAgainstHealthyLeaderIsDroppedOnlyWithPreVoteOrCheckQuorum(t *te
 			t.Fatal(v)
 		}
 		b.advance(101 * ms)
-		if released := slices.Contains(b.out[1].Release, m); released == guarded || b.has(1, EventDiscarded) != guarded || len(a.held) > 0 {
+		if released := slices.Contains(b.out[1].Release, m); released == guarded || b.has(1, EventDiscarded) != guarded || len(a.gate.held) > 0 {
 			t.Errorf("with PreVote and CheckQuorum set to %v, released = %v", guarded, released)
 		}
 	}
@@ -655,7 +655,7 @@ func TestCampaignAgainstHealthyLeaderIsDroppedOnlyWithPreVoteOrCheckQuorum(t *te
 
 func TestInvalidElectionStateFromPeerIsRejected(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	good := b.arbiters[2].lastSection
+	good := b.arbiters[2].publisher.last
 	good.endorsement = endorsement{5, 2, 3}
 	version := uint64(1 << 40)
 	row := func(s section) error {
@@ -681,7 +681,7 @@ func TestInvalidElectionStateFromPeerIsRejected(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if b.arbiters[1].peer(3).row.endorsement != good.endorsement {
+	if b.arbiters[1].roster.peer(3).row.endorsement != good.endorsement {
 		t.Error("an invalid row replaced the peer's last valid row")
 	}
 	if err := b.arbiters[1].Row(b.now, &fabric.Row{Owner: 3, Incarnation: 1, Version: version + 1, Sections: fabric.AppendSection(nil, fabric.Section{ID: 77})}); err != nil {
@@ -723,19 +723,19 @@ func TestTooManyMembersDisableFastElections(t *testing.T) {
 		m.Voters = append(m.Voters, i+1)
 	}
 	a.SetMode(0, On)
-	if err := a.SetMembers(0, m); !errors.Is(err, ErrTooMany) || a.mode() != Off {
-		t.Errorf("%v, %v", err, a.mode())
+	if err := a.SetMembers(0, m); !errors.Is(err, errTooMany) || a.mode != Off {
+		t.Errorf("%v, %v", err, a.mode)
 	}
 }
 
-// After Restarted, the arbiter accepts a peer's state update whose incarnation is lower than the
-// recorded one.
+// After Restarted, the arbiter accepts a peer's row whose incarnation is lower than the recorded
+// one.
 func TestLowerIncarnationIsAcceptedOncePeerIsReportedRestarted(t *testing.T) {
 	b := newTestCluster(t, On, Members{Voters: []fabric.MemberID{1, 2, 3}}, 1, 2, 3)
 	a := b.arbiters[0]
 	counts := func(incarnation uint64) bool {
 		must(a.Row(b.now, &fabric.Row{Owner: 2, Incarnation: incarnation, Version: 1, Sections: b.arbiters[1].AppendSection(nil)}))
-		return a.peer(2).incarnation == incarnation
+		return a.roster.peer(2).incarnation == incarnation
 	}
 	if !counts(math.MaxUint64) || counts(7) {
 		t.Error("the arbiter did not keep the highest incarnation")

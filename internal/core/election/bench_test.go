@@ -40,7 +40,7 @@ func BenchmarkRow(b *testing.B) {
 	row := fabric.Row{Owner: 1, Incarnation: 1, Version: 1 << 40}
 	for b.Loop() {
 		row.Version++
-		t.arbiters[0].progress++
+		t.arbiters[0].raft.progress++
 		row.Sections = t.arbiters[0].AppendSection(row.Sections[:0])
 		if err := t.arbiters[1].Row(t.now, &row); err != nil {
 			b.Fatal(err)
@@ -48,14 +48,14 @@ func BenchmarkRow(b *testing.B) {
 	}
 }
 
-// Peer state updates that carry acknowledgements arrive up to 100,000 times per second, so
-// processing one must not allocate.
+// Rows that carry acknowledgements arrive up to 100,000 times per second, so processing one must
+// not allocate.
 func TestProcessingPeerStateAndHeartbeatsDoesNotAllocate(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	row := fabric.Row{Owner: 1, Incarnation: 1, Version: 1 << 40}
 	version := func() {
 		row.Version++
-		b.arbiters[0].progress++
+		b.arbiters[0].raft.progress++
 		row.Sections = b.arbiters[0].AppendSection(row.Sections[:0])
 		must(b.arbiters[1].Row(b.now, &row))
 	}

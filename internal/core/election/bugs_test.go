@@ -19,8 +19,8 @@ var plantedBugs = []struct {
 	{"treats uncertain log positions as exact", errE1, 5, func(k *electionRun) {
 		k.unequal, k.plan = true, nil
 		k.setup.tamper = func(a *Arbiter) {
-			a.position.lower = entry{a.position.lower.term, 5}
-			a.position.upper, a.position.pending, a.position.overflow = a.position.lower, nil, entry{}
+			a.raft.position.lower = entry{a.raft.position.lower.term, 5}
+			a.raft.position.upper, a.raft.position.pending, a.raft.position.overflow = a.raft.position.lower, nil, entry{}
 		}
 	}},
 	{"does not check whether the nominee's log is behind", errE1, 5, func(k *electionRun) {
@@ -29,9 +29,9 @@ var plantedBugs = []struct {
 	}},
 	{"endorses twice in an attempt", errE4, 5, func(k *electionRun) {
 		k.setup.tamper = func(a *Arbiter) {
-			if a.endorsing && a.endorsement.nominee != a.cfg.Self {
-				a.endorsing, a.excluded = false, append(a.excluded, a.endorsement.nominee)
-				a.endorsement.attempt--
+			if a.endorser.binding && a.endorser.last.nominee != a.cfg.Self {
+				a.endorser.binding, a.endorser.excluded = false, append(a.endorser.excluded, a.endorser.last.nominee)
+				a.endorser.last.attempt--
 			}
 		}
 	}},
@@ -43,8 +43,8 @@ var plantedBugs = []struct {
 	{"campaigns with only its own endorsement", errE1, 5, func(k *electionRun) {
 		k.plan = nil
 		k.setup.tamper = func(a *Arbiter) {
-			if a.fenced {
-				a.members.Voters = []fabric.MemberID{a.cfg.Self}
+			if a.contest.fenced {
+				a.roster.members.Voters = []fabric.MemberID{a.cfg.Self}
 			}
 		}
 	}},
@@ -57,13 +57,13 @@ var plantedBugs = []struct {
 		k.setup.tamper = forgetEndorsement
 	}},
 	{"withdraws its endorsement after every input", errAttempts, 5, func(k *electionRun) {
-		k.setup.tamper = func(a *Arbiter) { a.endorsing = false }
+		k.setup.tamper = func(a *Arbiter) { a.endorser.binding = false }
 	}},
 	{"holds messages forever", errE3, 3, func(k *electionRun) {
 		k.plan, k.slow, k.setup.synchronizedTicks = nil, true, true
 		k.setup.tamper = func(a *Arbiter) {
-			for i := range a.held {
-				a.held[i].until = endless
+			for i := range a.gate.held {
+				a.gate.held[i].until = endless
 			}
 		}
 	}},
@@ -73,24 +73,24 @@ var plantedBugs = []struct {
 	}},
 	{"lets every pre-vote pass", errE1, 7, func(k *electionRun) {
 		k.slow, k.plan, k.setup.neverHold, k.setup.synchronizedTicks = true, nil, true, true
-		k.setup.tamper = func(a *Arbiter) { a.pledgedTo, a.preCandidate = 0, preCandidate{} }
+		k.setup.tamper = func(a *Arbiter) { a.pledge.to, a.preVotes.best = 0, preCandidate{} }
 	}},
 }
 
-// forgetEndorsement plants a bug that makes a member support a new candidate while its support for
-// the last one is still binding.
+// forgetEndorsement plants a bug that makes a member endorse a new nominee while its endorsement
+// for the last one is still binding.
 func forgetEndorsement(a *Arbiter) {
-	if a.endorsing && a.now > a.endorsedAt+time.Millisecond {
-		a.endorsing, a.excluded = false, append(a.excluded, a.endorsement.nominee)
+	if a.endorser.binding && a.now > a.endorser.givenAt+time.Millisecond {
+		a.endorser.binding, a.endorser.excluded = false, append(a.endorser.excluded, a.endorser.last.nominee)
 	}
 }
 
 // forgetLogs plants a bug that makes all logs look equal.
 func forgetLogs(a *Arbiter) {
-	for _, p := range a.peers {
+	for _, p := range a.roster.peers {
 		p.row.lower, p.row.upper = entry{}, entry{}
 	}
-	a.position.lower, a.position.upper, a.position.pending, a.position.overflow = entry{}, entry{}, nil, entry{}
+	a.raft.position.lower, a.raft.position.upper, a.raft.position.pending, a.raft.position.overflow = entry{}, entry{}, nil, entry{}
 }
 
 func TestCheckersCatchPlantedBugs(t *testing.T) {

@@ -85,11 +85,10 @@ type Config struct {
 	// assumed to be responsive unless raft fails to acknowledge entries.
 	ProbesDisk bool
 	// SettleTimeout bounds how long a member waits for all peers to publish the exact end of their
-	// logs before it chooses a candidate. The default is 15ms.
+	// logs before it chooses a nominee. The default is 15ms.
 	SettleTimeout time.Duration
-	// AttemptTimeout bounds the time from when a member announces its support for a candidate until
-	// that candidate campaigns. It must cover three one-way network delays and two fsyncs. The
-	// default is 20ms.
+	// AttemptTimeout bounds the time from an endorsement until its nominee campaigns. It must cover
+	// three one-way network delays and two fsyncs. The default is 20ms.
 	AttemptTimeout time.Duration
 	// Hold bounds how long a message is withheld from raft (invariant E3), and how long an election
 	// may last without a campaign. It must be at least SettleTimeout + 4 × AttemptTimeout. The
@@ -103,8 +102,7 @@ type Config struct {
 	// remembered. The default is 1s, which is etcd's election timeout.
 	Backoff time.Duration
 	// Beat is the heartbeat interval: a leader, a candidate and every member in an election publish
-	// their state to their peers at least this often. It must not exceed a third of SuspectAfter.
-	// The default is 20ms.
+	// their rows at least this often. It must not exceed a third of SuspectAfter. The default is 20ms.
 	Beat time.Duration
 	// IdleBeat is the heartbeat interval of all other members, which are suspected only after
 	// missing three such heartbeats. The default is 5 × Beat.
@@ -119,7 +117,8 @@ type Config struct {
 	// PreVote and CheckQuorum must match raft's settings. With either of them, raft can reintegrate
 	// a member whose term is ahead, so campaigns against a healthy leader can be discarded. With
 	// neither, such campaigns are only delayed.
-	PreVote, CheckQuorum bool
+	PreVote     bool
+	CheckQuorum bool
 }
 
 func orDefault[T comparable](v *T, d T) {
@@ -146,35 +145,58 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
+// limits returns the bounds for the suspicion threshold of a peer.
+func (c *Config) limits() suspect.Limits {
+	return suspect.Limits{After: c.SuspectAfter, Max: c.MaxSuspectAfter}
+}
+
 // Validate applies the defaults and returns an error that lists every invalid setting.
 func (c Config) Validate() error {
 	c = c.withDefaults()
+
 	var errs []error
 	bad := func(wrong bool, format string, args ...any) {
 		if wrong {
 			errs = append(errs, fmt.Errorf("election: "+format, args...))
 		}
 	}
-	bad(c.Self == 0, "Self: must not be 0")
-	for _, d := range []struct {
-		name string
-		d    time.Duration
-	}{
-		{"SuspectAfter", c.SuspectAfter}, {"MaxSuspectAfter", c.MaxSuspectAfter}, {"StallAfter", c.StallAfter}, {"SettleTimeout", c.SettleTimeout},
-		{"AttemptTimeout", c.AttemptTimeout}, {"Hold", c.Hold}, {"MaxHold", c.MaxHold}, {"Backoff", c.Backoff}, {"Beat", c.Beat}, {"IdleBeat", c.IdleBeat}, {"IdleAfter", c.IdleAfter},
-	} {
-		bad(d.d <= 0, "%s: %v is not positive", d.name, d.d)
+	positive := func(name string, d time.Duration) {
+		bad(d <= 0, "%s: %v is not positive", name, d)
 	}
+
+	bad(c.Self == 0, "Self: must not be 0")
+	positive("SuspectAfter", c.SuspectAfter)
+	positive("MaxSuspectAfter", c.MaxSuspectAfter)
+	positive("StallAfter", c.StallAfter)
+	positive("SettleTimeout", c.SettleTimeout)
+	positive("AttemptTimeout", c.AttemptTimeout)
+	positive("Hold", c.Hold)
+	positive("MaxHold", c.MaxHold)
+	positive("Backoff", c.Backoff)
+	positive("Beat", c.Beat)
+	positive("IdleBeat", c.IdleBeat)
+	positive("IdleAfter", c.IdleAfter)
 	bad(c.WarmUp < 0, "WarmUp: %v is negative", c.WarmUp)
 	bad(c.MaxHeld < 1, "MaxHeld: %d is not positive", c.MaxHeld)
 	bad(c.MaxHeldBytes < 1, "MaxHeldBytes: %d is not positive", c.MaxHeldBytes)
-	bad(c.MaxSuspectAfter < c.SuspectAfter, "MaxSuspectAfter: %v is below SuspectAfter %v", c.MaxSuspectAfter, c.SuspectAfter)
-	bad(c.LeaderTimeout < 0 || c.LeaderTimeout > c.StallAfter, "LeaderTimeout: %v is not between 0 and StallAfter %v; a longer timeout would delay raft's own elections", c.LeaderTimeout, c.StallAfter)
+
+	bad(c.MaxSuspectAfter < c.SuspectAfter,
+		"MaxSuspectAfter: %v is below SuspectAfter %v", c.MaxSuspectAfter, c.SuspectAfter)
+	bad(c.LeaderTimeout < 0 || c.LeaderTimeout > c.StallAfter,
+		"LeaderTimeout: %v is not between 0 and StallAfter %v; a longer timeout would delay raft's own elections",
+		c.LeaderTimeout, c.StallAfter)
 	bad(c.MaxHold < c.Hold, "MaxHold: %v is below Hold %v", c.MaxHold, c.Hold)
-	bad(c.Beat > c.SuspectAfter/suspect.MissedBeats, "Beat: %v is more than a third of SuspectAfter %v; a peer must miss three heartbeats before it is suspected", c.Beat, c.SuspectAfter)
+	bad(c.Beat > c.SuspectAfter/suspect.MissedBeats,
+		"Beat: %v is more than a third of SuspectAfter %v; a peer must miss three heartbeats before it is suspected",
+		c.Beat, c.SuspectAfter)
 	bad(c.IdleBeat < c.Beat, "IdleBeat: %v is below Beat %v", c.IdleBeat, c.Beat)
-	bad(c.IdleBeat > c.MaxSuspectAfter/suspect.MissedBeats, "IdleBeat: %v is more than a third of MaxSuspectAfter %v", c.IdleBeat, c.MaxSuspectAfter)
-	bad(c.Hold < c.SettleTimeout+4*c.AttemptTimeout, "Hold: %v is below SettleTimeout + 4 × AttemptTimeout = %v, which leaves no time for a third election attempt", c.Hold, c.SettleTimeout+4*c.AttemptTimeout)
+	bad(c.IdleBeat > c.MaxSuspectAfter/suspect.MissedBeats,
+		"IdleBeat: %v is more than a third of MaxSuspectAfter %v", c.IdleBeat, c.MaxSuspectAfter)
+	minHold := c.SettleTimeout + 4*c.AttemptTimeout
+	bad(c.Hold < minHold,
+		"Hold: %v is below SettleTimeout + 4 × AttemptTimeout = %v, which leaves no time for a third election attempt",
+		c.Hold, minHold)
+
 	return errors.Join(errs...)
 }
 

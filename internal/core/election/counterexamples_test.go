@@ -35,7 +35,7 @@ func forcedVote(from, to, term uint64) *raftpb.Message {
 //	3 > 4 MsgPreVote 6  granted too: 2 and 3 campaign, and 4 can vote for only one
 func TestOnlyOneOfTwoCompetingPreVotesReachesRaftWhenNoCandidateIsChosen(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
-	b.arbiters[3].position = position{} // Member 4 forgets where its log ends, as after a restart.
+	b.arbiters[3].raft.position = position{} // Member 4 forgets where its log ends, as after a restart.
 	b.advance(10 * ms)
 	b.kill(0)
 	b.advance(2 * ms)
@@ -71,8 +71,8 @@ func TestDeclaringSupportForCandidateDiscardsEarlierPreVotes(t *testing.T) {
 	}
 	b.kill(0)
 	b.advance(30 * ms)
-	if b.out[1].Inject == nil || b.arbiters[3].endorsement.nominee != 2 || b.arbiters[2].endorsement.nominee != 2 {
-		t.Fatalf("member 3 endorses %v and member 4 %v, want member 2 from both", b.arbiters[2].endorsement, b.arbiters[3].endorsement)
+	if b.out[1].Inject == nil || b.arbiters[3].endorser.last.nominee != 2 || b.arbiters[2].endorser.last.nominee != 2 {
+		t.Fatalf("member 3 endorses %v and member 4 %v, want member 2 from both", b.arbiters[2].endorser.last, b.arbiters[3].endorser.last)
 	}
 	b.kill(1)
 	b.advance(10 * ms)
@@ -112,13 +112,13 @@ func TestMemberThatGrantedPreVoteDoesNotVoteForCrashedRival(t *testing.T) {
 // own backoff ended, it would always find the other one backing off, and no election would succeed.
 func TestElectionWaitsUntilMajorityHasFinishedBackoff(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbiters[1].backoffUntil = b.now + 60*ms
+	b.arbiters[1].abstention.backoffUntil = b.now + 60*ms
 	// Member 3's backoff outlasts any election that member 2 could start alone.
-	b.arbiters[2].backoffUntil = b.now + 140*ms
+	b.arbiters[2].abstention.backoffUntil = b.now + 140*ms
 	b.advance(10 * ms)
 	b.kill(0)
 	b.advance(120 * ms)
-	if b.has(1, EventEndorsed) || b.arbiters[1].fenced {
+	if b.has(1, EventEndorsed) || b.arbiters[1].contest.fenced {
 		t.Error("member 2 started an election while member 3 was backing off")
 	}
 	b.advance(20 * ms)
@@ -127,8 +127,8 @@ func TestElectionWaitsUntilMajorityHasFinishedBackoff(t *testing.T) {
 	}
 }
 
-// A member stalls for less than the suspicion threshold, while declarations of support
-// (endorsements) from election attempts that have since ended queue up for it.
+// A member stalls for less than the suspicion threshold, while endorsements (endorsements) from
+// election attempts that have since ended queue up for it.
 //
 //	2 stalls; 3 endorses 2, then 3, then 2, and so on.
 //	2 resumes, sees a majority endorsing it, and campaigns at the same time as 3.
@@ -137,7 +137,7 @@ func TestOutdatedSupportReceivedAfterStallDoesNotStartCampaign(t *testing.T) {
 	b.down[1] = true
 	b.kill(0)
 	b.arbiters[1].Down(b.now, 1)
-	s := b.arbiters[2].lastSection
+	s := b.arbiters[2].publisher.last
 	s.flags |= flagSuspects | flagFenced
 	s.endorsement = endorsement{5, 1, 2}
 	b.now = b.arbiters[1].Deadline() + b.arbiters[1].cfg.AttemptTimeout/2 + ms
@@ -145,7 +145,7 @@ func TestOutdatedSupportReceivedAfterStallDoesNotStartCampaign(t *testing.T) {
 	if out := b.arbiters[1].Take(); out.Inject != nil {
 		t.Error("member 2 was nominated with an expired endorsement")
 	}
-	if why := b.arbiters[1].whyAbstaining(); why != "late" {
+	if why := b.arbiters[1].abstention.reason(); why != "late" {
 		t.Errorf("member 2's reason to abstain = %q, want late", why)
 	}
 	if b.has(1, EventLate) {
@@ -153,15 +153,14 @@ func TestOutdatedSupportReceivedAfterStallDoesNotStartCampaign(t *testing.T) {
 	}
 }
 
-// A chosen candidate campaigns after the others have given up on it. It must not depose the next
-// one.
+// A nominee campaigns after the others have given up on it. It must not depose the next one.
 //
 //	2, 3 and 4 endorse 2, which moves to term 6 and stalls before it requests votes for 7.
 //	3, 4 and 5 endorse 3, which wins term 6.
 //	2 resumes, and its requests for term 7 depose 3.
 func TestReplacementCandidateCampaignsForHigherTerm(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-	b.arbiters[1].role = roleCampaigner // A chosen member whose raft is already campaigning must raise its term.
+	b.arbiters[1].raft.role = roleCampaigner // A nominee whose raft is already campaigning must raise its term.
 	b.kill(0)
 	b.advance(25 * ms)
 	first := b.out[1].Inject
@@ -185,8 +184,8 @@ func TestReplacementCandidateOutranksStalledOneAfterTermChange(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(0)
 	b.advance(25 * ms)
-	if m := b.out[2].Inject; m == nil || b.arbiters[3].endorsement != (endorsement{5, 2, 3}) {
-		t.Fatalf("member 3 injected %v and member 4 endorses %+v, want member 3 nominated in attempt 2", m, b.arbiters[3].endorsement)
+	if m := b.out[2].Inject; m == nil || b.arbiters[3].endorser.last != (endorsement{5, 2, 3}) {
+		t.Fatalf("member 3 injected %v and member 4 endorses %+v, want member 3 nominated in attempt 2", m, b.arbiters[3].endorser.last)
 	}
 	reach := b.out[2].Inject.GetTerm() + 1
 	b.arbiters[4].adoptClaim(claim{6, 2, claimCampaign}) // Member 5's raft has received member 2's vote request.
@@ -196,24 +195,23 @@ func TestReplacementCandidateOutranksStalledOneAfterTermChange(t *testing.T) {
 	b.down[2] = true
 	b.advance(100 * ms)
 	if m := b.out[3].Inject; m == nil || m.GetTerm()+1 <= reach {
-		t.Errorf("member 3 may campaign for term %d, but member 4 injected %v in attempt %+v, want a higher term", reach, m, b.arbiters[3].endorsement)
+		t.Errorf("member 3 may campaign for term %d, but member 4 injected %v in attempt %+v, want a higher term", reach, m, b.arbiters[3].endorser.last)
 	}
 }
 
-// A chosen candidate with a slow disk must not support another member before its own vote requests
-// are sent.
+// A nominee with a slow disk must not endorse another member before its own vote requests are sent.
 func TestCandidateSupportsNoOtherMemberWhileItCampaigns(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(2 * ms)
-	if b.out[1].Inject == nil || !b.arbiters[1].isPledged() {
-		t.Errorf("member 2 injected %v and pledged = %v, want a campaign and a pledge", b.out[1].Inject, b.arbiters[1].isPledged())
+	if b.out[1].Inject == nil || !b.arbiters[1].pledge.binds() {
+		t.Errorf("member 2 injected %v and pledged = %v, want a campaign and a pledge", b.out[1].Inject, b.arbiters[1].pledge.binds())
 	}
 }
 
 // etcd sends only the last MsgAppResp of a Ready, so a response to an old leader can replace the
 // response to the new leader's append. The log position would then stay uncertain, and a member
-// that only seems to have the longest log would be chosen as the candidate.
+// that only seems to have the longest log would be chosen as the nominee.
 func TestOldLeaderMessageIsHeldWhileAppendIsPending(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[2]
@@ -227,8 +225,8 @@ func TestOldLeaderMessageIsHeldWhileAppendIsPending(t *testing.T) {
 	reject := acceptMsg(3, 2, 6, 20)
 	reject.Reject = new(true)
 	a.Sent(b.now, []*raftpb.Message{reject})
-	if out := a.Take(); !slices.Contains(out.Release, old) || a.position.highest() != (entry{5, 10}) {
-		t.Errorf("after the response, released %v with position %+v, want the heartbeat released and the log ending at {5 10}", out.Release, a.position)
+	if out := a.Take(); !slices.Contains(out.Release, old) || a.raft.position.highest() != (entry{5, 10}) {
+		t.Errorf("after the response, released %v with position %+v, want the heartbeat released and the log ending at {5 10}", out.Release, a.raft.position)
 	}
 }
 
@@ -254,7 +252,7 @@ func TestDefeatedCandidatesLaterPreVoteGetsNoPriority(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	b.kill(0)
 	for _, a := range b.arbiters[1:] {
-		a.position = position{}
+		a.raft.position = position{}
 		a.adoptClaim(claim{6, 2, claimCampaign})
 	}
 	if v := b.arbiters[2].Receive(b.now, msg(raftpb.MsgVote, 2, 3, 6)); v != Pass {
@@ -291,33 +289,33 @@ func TestAllMembersForgetFailedCandidatesWhenElectionIsAbandoned(t *testing.T) {
 	b.kill(5)
 	b.kill(0)
 	b.advance(20 * ms)
-	b.arbiters[4].fencedAt += 5 * ms
+	b.arbiters[4].contest.fencedAt += 5 * ms
 	b.advance(200 * ms)
-	if !b.has(1, EventGaveUp) || b.has(4, EventGaveUp) || b.arbiters[4].endorsement != (endorsement{5, 3, 4}) {
-		t.Fatalf("member 2 gave up = %v, member 5 gave up = %v with endorsement %+v; want only member 2 to give up", b.has(1, EventGaveUp), b.has(4, EventGaveUp), b.arbiters[4].endorsement)
+	if !b.has(1, EventGaveUp) || b.has(4, EventGaveUp) || b.arbiters[4].endorser.last != (endorsement{5, 3, 4}) {
+		t.Fatalf("member 2 gave up = %v, member 5 gave up = %v with endorsement %+v; want only member 2 to give up", b.has(1, EventGaveUp), b.has(4, EventGaveUp), b.arbiters[4].endorser.last)
 	}
 	b.out[1] = Output{}
 	b.advance(b.arbiters[1].cfg.Backoff - 80*ms)
-	if want := (endorsement{5, 4, 2}); b.out[1].Inject == nil || b.arbiters[4].endorsement != want {
-		t.Errorf("after the backoff, member 5 endorses %+v and member 2 injected %v, want member 2 nominated", b.arbiters[4].endorsement, b.out[1].Inject)
+	if want := (endorsement{5, 4, 2}); b.out[1].Inject == nil || b.arbiters[4].endorser.last != want {
+		t.Errorf("after the backoff, member 5 endorses %+v and member 2 injected %v, want member 2 nominated", b.arbiters[4].endorser.last, b.out[1].Inject)
 	}
 }
 
 // splitCluster returns a cluster of six members of which two have crashed. The other four form two
-// pairs that will support different candidates, because each pair lists the members of the other as
+// pairs that will endorse different nominees, because each pair lists the members of the other as
 // failed candidates.
 func splitCluster(t *testing.T) *testCluster {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
 	for i, a := range b.arbiters[1:5] {
-		a.excluded = [][]fabric.MemberID{{4, 5}, {2, 3}}[i/2]
+		a.endorser.excluded = [][]fabric.MemberID{{4, 5}, {2, 3}}[i/2]
 	}
 	b.kill(5)
 	b.kill(0)
 	return b
 }
 
-// When the members' support is split between two candidates, every member must clear its list of
-// failed candidates, including members that only follow the others to the next election attempt.
+// When the members' endorsements are split between two candidates, every member must clear its list
+// of failed candidates, including members that only follow the others to the next election attempt.
 // The trace shows the failure to avoid:
 //
 //	2 and 3 endorse 2; 4 and 5 endorse 4.
@@ -326,19 +324,19 @@ func splitCluster(t *testing.T) *testCluster {
 func TestSplitVoteResetsFailedCandidateListAtAllMembers(t *testing.T) {
 	b := splitCluster(t)
 	b.advance(2 * ms)
-	if two, four := b.arbiters[2].endorsement.nominee, b.arbiters[4].endorsement.nominee; two != 2 || four != 4 {
+	if two, four := b.arbiters[2].endorser.last.nominee, b.arbiters[4].endorser.last.nominee; two != 2 || four != 4 {
 		t.Fatalf("member 3 endorses %d and member 5 endorses %d, want 2 and 4", two, four)
 	}
 	for _, a := range b.arbiters[1:3] {
-		a.endorsedAt -= 2 * ms
+		a.endorser.givenAt -= 2 * ms
 	}
 	b.advance(b.arbiters[1].cfg.AttemptTimeout)
-	if want := (endorsement{5, 2, 2}); b.out[1].Inject == nil || b.arbiters[3].endorsement != want {
-		t.Errorf("in attempt 2, member 4 endorses %+v and member 2 injected %v, want member 2 nominated", b.arbiters[3].endorsement, b.out[1].Inject)
+	if want := (endorsement{5, 2, 2}); b.out[1].Inject == nil || b.arbiters[3].endorser.last != want {
+		t.Errorf("in attempt 2, member 4 endorses %+v and member 2 injected %v, want member 2 nominated", b.arbiters[3].endorser.last, b.out[1].Inject)
 	}
 }
 
-// A proposed candidate learns of a newer term before it has declared support for (endorsed) itself.
+// A nominee learns of a newer term before it has endorsed itself.
 //
 //	3 is nominated in attempt 1 of term 5 and crashes after its request for 7 reaches only 4.
 //	5 to 9, a majority, endorse 4 in attempt 2 of term 5, but 4's raft is at term 7.
@@ -349,28 +347,28 @@ func TestSupportForCandidateEndsWhenItReachesNewerTerm(t *testing.T) {
 	b.kill(0)
 	b.advance(2 * ms)
 	if b.out[2].Inject == nil {
-		t.Fatalf("member 3 was not nominated; member 5 endorses %+v", b.arbiters[4].endorsement)
+		t.Fatalf("member 3 was not nominated; member 5 endorses %+v", b.arbiters[4].endorser.last)
 	}
 	if v := b.arbiters[3].Receive(b.now, forcedVote(3, 4, 7)); v != Pass {
 		t.Fatalf("verdict for member 3's vote request = %v, want Pass", v)
 	}
 	b.down[2] = true
-	for _, a := range b.arbiters[4:] { // These members choose a candidate before member 4's state update arrives.
+	for _, a := range b.arbiters[4:] { // These members choose a candidate before member 4's row arrives.
 		a.Down(b.now, 3)
-		a.endorsement = endorsement{5, 2, 4}
-		a.endorsing, a.endorsedAt = true, b.now
+		a.endorser.last = endorsement{5, 2, 4}
+		a.endorser.binding, a.endorser.givenAt = true, b.now
 		a.step()
 	}
 	b.arbiters[3].Down(b.now, 3)
 	b.exchange()
 	b.advance(ms)
-	if want := (endorsement{7, 3, 4}); b.out[3].Inject == nil || b.arbiters[8].endorsement != want {
-		t.Errorf("member 9 endorses %+v (binding: %v); member 4 endorses %+v and injected %v; want member 4 nominated in term 7", b.arbiters[8].endorsement, b.arbiters[8].endorsing, b.arbiters[3].endorsement, b.out[3].Inject)
+	if want := (endorsement{7, 3, 4}); b.out[3].Inject == nil || b.arbiters[8].endorser.last != want {
+		t.Errorf("member 9 endorses %+v (binding: %v); member 4 endorses %+v and injected %v; want member 4 nominated in term 7", b.arbiters[8].endorser.last, b.arbiters[8].endorser.binding, b.arbiters[3].endorser.last, b.out[3].Inject)
 	}
 }
 
-// Members must not wait for a member that is stalled, but not yet suspected, to declare support for
-// (endorse) a candidate.
+// Members must not wait for a member that is stalled, but not yet suspected, to endorse (endorse) a
+// candidate.
 //
 //	1 has crashed. 2 was nominated and has stalled silently.
 //	3 and 4 endorse 3 in attempt 2; 5 endorses 4 and learns of a newer term.
@@ -381,36 +379,35 @@ func TestElectionDoesNotWaitForMemberWithOverdueHeartbeat(t *testing.T) {
 	b.kill(0)
 	b.advance(b.arbiters[3].cfg.IdleBeat + b.arbiters[3].cfg.AttemptTimeout + 2*ms)
 	for _, a := range b.arbiters[2:4] {
-		a.endorsement, a.endorsing, a.endorsedAt = endorsement{5, 20, 3}, true, b.now
+		a.endorser.last, a.endorser.binding, a.endorser.givenAt = endorsement{5, 20, 3}, true, b.now
 	}
 	b.publish(2)
-	b.arbiters[4].endorsement = endorsement{5, 20, 4}
+	b.arbiters[4].endorser.last = endorsement{5, 20, 4}
 	b.arbiters[4].adoptClaim(claim{6, 2, claimCampaign})
 	b.publish(4)
-	if a := b.arbiters[3]; !a.hears(2) || a.canStillBeNominated() || a.mayHaveBeenNominated() {
-		t.Errorf("hears(2) = %v, canStillBeNominated = %v, mayHaveBeenNominated = %v; want true, false, false", a.hears(2), a.canStillBeNominated(), a.mayHaveBeenNominated())
+	if a := b.arbiters[3]; !a.roster.hears(2) || a.endorser.canStillBeNominated() || a.endorser.mayHaveBeenNominated() {
+		t.Errorf("hears(2) = %v, canStillBeNominated = %v, mayHaveBeenNominated = %v; want true, false, false", a.roster.hears(2), a.endorser.canStillBeNominated(), a.endorser.mayHaveBeenNominated())
 	}
-	// As a control, give member 2 a fresh heartbeat, so that its support for the candidate may
-	// still arrive.
-	b.arbiters[3].peer(2).Last = b.now
-	if a := b.arbiters[3]; !a.canStillBeNominated() || !a.mayHaveBeenNominated() {
-		t.Errorf("with member 2 present, canStillBeNominated = %v and mayHaveBeenNominated = %v, want both true", a.canStillBeNominated(), a.mayHaveBeenNominated())
+	// As a control, give member 2 a fresh heartbeat, so that its endorsement may still arrive.
+	b.arbiters[3].roster.peer(2).Last = b.now
+	if a := b.arbiters[3]; !a.endorser.canStillBeNominated() || !a.endorser.mayHaveBeenNominated() {
+		t.Errorf("with member 2 present, canStillBeNominated = %v and mayHaveBeenNominated = %v, want both true", a.endorser.canStillBeNominated(), a.endorser.mayHaveBeenNominated())
 	}
 }
 
-// A member must not support a candidate whose majority would depend on a member with an overdue
+// A member must not endorse a nominee whose majority would depend on a member with an overdue
 // heartbeat. Such an election attempt would end immediately, and every further input would start
 // another one.
 func TestNoCandidateIsSupportedIfMajorityNeedsUnresponsiveMember(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	// Member 2 is alive but supports no candidate.
-	b.arbiters[1].pledgedTo, b.arbiters[1].pledgedUntil = 3, b.now+time.Second
+	// Member 2 is alive but endorses no nominee.
+	b.arbiters[1].pledge.to, b.arbiters[1].pledge.until = 3, b.now+time.Second
 	b.kill(0)
 	b.advance(5 * ms)
 	b.down[1] = true
 	b.advance(55 * ms)
-	if a := b.arbiters[2]; !a.hears(2) || !a.fenced || a.endorsement.attempt > 1 || a.endorsing {
-		t.Errorf("hears(2) = %v; member 3 has fenced = %v, endorsement %+v, binding = %v; want no attempt after the first", a.hears(2), a.fenced, a.endorsement, a.endorsing)
+	if a := b.arbiters[2]; !a.roster.hears(2) || !a.contest.fenced || a.endorser.last.attempt > 1 || a.endorser.binding {
+		t.Errorf("hears(2) = %v; member 3 has fenced = %v, endorsement %+v, binding = %v; want no attempt after the first", a.roster.hears(2), a.contest.fenced, a.endorser.last, a.endorser.binding)
 	}
 }
 
@@ -425,12 +422,12 @@ func TestPreVoteGrantBelowHighestKnownTermIsDelayed(t *testing.T) {
 	b.kill(0)
 	b.kill(2)
 	a := b.arbiters[1]
-	a.position = position{}
-	a.backoffUntil = b.now + time.Second
+	a.raft.position = position{}
+	a.abstention.backoffUntil = b.now + time.Second
 	a.adoptClaim(claim{8, 3, claimCampaign})
 	a.Sent(b.now, []*raftpb.Message{preVote(2, 4, 6)})
 	grant := msg(raftpb.MsgPreVoteResp, 4, 2, 6)
-	a.ignoreGrants, a.backoffUntil = false, b.now+time.Second
+	a.preVotes.ignoreGrants, a.abstention.backoffUntil = false, b.now+time.Second
 	if v := a.Receive(b.now, grant); v != Hold {
 		t.Fatalf("verdict for a grant below the claimed term = %v, want Hold", v)
 	}
@@ -445,8 +442,8 @@ func TestPreVoteGrantBelowHighestKnownTermIsDelayed(t *testing.T) {
 	}
 	reject := msg(raftpb.MsgPreVoteResp, 5, 2, 8)
 	reject.Reject = new(true)
-	if v := a.Receive(b.now, reject); v != Pass || a.term != 8 {
-		t.Errorf("verdict for a rejection = %v with raft at term %d, want Pass at term 8", v, a.term)
+	if v := a.Receive(b.now, reject); v != Pass || a.raft.term != 8 {
+		t.Errorf("verdict for a rejection = %v with raft at term %d, want Pass at term 8", v, a.raft.term)
 	}
 }
 
@@ -467,8 +464,8 @@ func TestResponseWithHigherTermUpdatesTrackedRaftTerm(t *testing.T) {
 		if v := a.Receive(b.now, appendMsg(1, 2, 5, 5, 20, 5)); v != Pass {
 			t.Fatalf("verdict for the append = %v, want Pass", v)
 		}
-		if a.term != 8 || a.position.highest() != (entry{5, 10}) {
-			t.Errorf("after %v, term = %d and position = %+v, want 8 and {5 10}", typ, a.term, a.position.highest())
+		if a.raft.term != 8 || a.raft.position.highest() != (entry{5, 10}) {
+			t.Errorf("after %v, term = %d and position = %+v, want 8 and {5 10}", typ, a.raft.term, a.raft.position.highest())
 		}
 	}
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
@@ -476,26 +473,26 @@ func TestResponseWithHigherTermUpdatesTrackedRaftTerm(t *testing.T) {
 	a.Down(b.now, 1)
 	a.Receive(b.now, msg(raftpb.MsgPreVoteResp, 3, 2, 8)) // A grant does not raise raft's term.
 	a.Receive(b.now, msg(raftpb.MsgAppResp, 9, 2, 8))     // Raft ignores a response from an unknown member.
-	if a.term != 5 {
-		t.Errorf("term = %d after a grant and a response from an unknown member, want 5", a.term)
+	if a.raft.term != 5 {
+		t.Errorf("term = %d after a grant and a response from an unknown member, want 5", a.raft.term)
 	}
 }
 
 // Two of six members have crashed. All list member 3 as a failed candidate, but it has the longest
-// log. It therefore supports no other member, and no other member can win without its support, so
-// member 3 must be chosen again.
+// log. It therefore endorses no other member, and no other member can win without its endorsement,
+// so member 3 must be chosen again.
 func TestMemberThatCannotWinIsNotSupportedAsCandidate(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
-	b.arbiters[2].position.set(entry{5, 11})
+	b.arbiters[2].raft.position.set(entry{5, 11})
 	b.publish(2)
 	for _, a := range b.arbiters[1:5] {
-		a.excluded = []fabric.MemberID{3}
+		a.endorser.excluded = []fabric.MemberID{3}
 	}
 	b.kill(5)
 	b.kill(0)
 	b.advance(2 * ms)
-	if want := (endorsement{5, 1, 3}); b.out[2].Inject == nil || b.arbiters[1].endorsement != want || b.arbiters[4].endorsement != want {
-		t.Errorf("member 2 endorses %+v, member 5 endorses %+v and member 3 injected %v, want member 3 nominated", b.arbiters[1].endorsement, b.arbiters[4].endorsement, b.out[2].Inject)
+	if want := (endorsement{5, 1, 3}); b.out[2].Inject == nil || b.arbiters[1].endorser.last != want || b.arbiters[4].endorser.last != want {
+		t.Errorf("member 2 endorses %+v, member 5 endorses %+v and member 3 injected %v, want member 3 nominated", b.arbiters[1].endorser.last, b.arbiters[4].endorser.last, b.out[2].Inject)
 	}
 }
 
@@ -515,15 +512,15 @@ func TestOwnPreVoteShowsThatAppendFromOldTermWasNotAccepted(t *testing.T) {
 		t.Fatalf("verdict for the append = %v, want Pass", v)
 	}
 	a.Sent(b.now, []*raftpb.Message{msg(raftpb.MsgAppResp, 2, 1, 6)})
-	if a.position.highest() != (entry{5, 21}) {
-		t.Errorf("upper bound before the pre-vote = %+v, want {5 21}", a.position.highest())
+	if a.raft.position.highest() != (entry{5, 21}) {
+		t.Errorf("upper bound before the pre-vote = %+v, want {5 21}", a.raft.position.highest())
 	}
 	a.Sent(b.now, []*raftpb.Message{preVote(2, 3, 6)}) // Raft is still at term 5 and may yet accept the append.
-	if a.position.highest() != (entry{5, 21}) {
-		t.Errorf("upper bound after a pre-vote from the append's term = %+v, want {5 21}", a.position.highest())
+	if a.raft.position.highest() != (entry{5, 21}) {
+		t.Errorf("upper bound after a pre-vote from the append's term = %+v, want {5 21}", a.raft.position.highest())
 	}
 	a.Sent(b.now, []*raftpb.Message{preVote(2, 3, 7)})
-	if a.position.highest() != (entry{5, 10}) {
-		t.Errorf("upper bound after a pre-vote from a later term = %+v, want {5 10}", a.position.highest())
+	if a.raft.position.highest() != (entry{5, 10}) {
+		t.Errorf("upper bound after a pre-vote from a later term = %+v, want {5 10}", a.raft.position.highest())
 	}
 }

@@ -3,68 +3,88 @@ package election
 import (
 	"time"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"github.com/raftdv/dv/fabric"
 )
 
 // This file detects a deaf leader: one that can send but does not receive from a majority. Its
 // followers keep hearing it, and raft's own quorum check takes one to two election timeouts.
 //
-// Followers publish their state too rarely for the leader to judge by silence alone. So a leader
-// whose messages go unanswered only sets flagUnanswered in the state that it publishes. Followers
-// reply to that flag with frequent state updates, which need neither raft nor a disk, and the first
-// reply from a majority clears it. A follower suspects the leader if the flag stays although the
-// follower keeps replying.
+// Followers publish their rows too rarely for the leader to judge by silence alone. So a leader
+// whose messages go unanswered only sets flagUnanswered in its row. Followers reply to that flag
+// with frequent rows, which need neither raft nor a disk, and the first reply from a majority clears
+// it. A follower suspects the leader if the flag stays although the follower keeps replying.
 
-// replyBeats is the number of heartbeat intervals for which a follower keeps publishing its state
-// frequently after the leader has reported, with flagUnanswered, that it gets no responses.
+// replyBeats is the number of heartbeat intervals for which a follower keeps publishing its row
+// frequently after it has seen flagUnanswered.
 const replyBeats = 2
+
+// answers tracks the missing responses between this member and one peer.
+type answers struct {
+	// askedAt is when this member, as leader, sent the first message since it last heard from the
+	// peer.
+	askedAt time.Duration
+
+	deafFor   time.Duration // how long the peer, as leader, has had flagUnanswered set
+	flaggedAt time.Duration // when its latest row with that flag arrived
+}
+
+// owesAnswer reports whether the peer has been silent since this member asked it for a response.
+func (p *peer) owesAnswer() bool {
+	return p.answers.askedAt > p.Last
+}
 
 // expectAnswer records that the local raft, as leader, has sent a message that requires a response.
 // Any later traffic from the receiver counts as that response.
-func (a *Arbiter) expectAnswer(m *raftpb.Message) {
-	if p := a.peer(fabric.MemberID(m.GetTo())); p != nil && p.askedAt <= p.Last {
-		p.askedAt = a.now
+func (d *detector) expectAnswer(from fabric.MemberID) {
+	if p := d.roster.peer(from); p != nil && !p.owesAnswer() {
+		p.answers.askedAt = d.now
 	}
 }
 
 // unanswered reports whether this member is the leader and a majority has not responded to its
 // messages for SuspectAfter.
-func (a *Arbiter) unanswered() bool {
-	return a.role == roleLeader && a.claim.member == a.cfg.Self && a.mode() != Off && !a.majority(func(id fabric.MemberID) bool {
-		p := a.peer(id)
-		return p == nil || p.askedAt <= p.Last || a.now < p.askedAt+a.cfg.SuspectAfter
+func (d *detector) unanswered() bool {
+	if d.raft.role != roleLeader || d.leader.claim.member != d.cfg.Self || d.mode == Off {
+		return false
+	}
+
+	return !d.roster.majorityWithSelf(func(p *peer) bool {
+		return !p.owesAnswer() || d.now < p.answers.askedAt+d.cfg.SuspectAfter
 	})
 }
 
-// noteUnanswered handles a state update in which the leader reports that it gets no responses
-// (flagUnanswered). It makes this member reply with frequent updates of its own, and measures for
-// how long the flag has been set. Each update adds at most replyBeats heartbeat intervals, so time
-// in which either member was stalled hardly counts. It must be called before the new state s
-// replaces p.row.
-func (a *Arbiter) noteUnanswered(p *peer, s *section) {
-	if !s.is(flagUnanswered) || s.claim != a.claim || s.claim.member != p.id {
-		p.deafFor = 0
-		return
+// noteUnanswered measures for how long the leader has had flagUnanswered set, and reports whether
+// p.next is a row of the leader with that flag. It must be called before p.next replaces p.row.
+func (d *detector) noteUnanswered(p *peer) bool {
+	fromClaimant := p.next.claim == d.leader.claim && p.next.claim.member == p.id
+	if !fromClaimant || !p.next.is(flagUnanswered) {
+		p.answers.deafFor = 0
+		return false
 	}
-	a.activeUntil = max(a.activeUntil, a.now+replyBeats*a.cfg.Beat)
-	if p.seen && p.row.is(flagUnanswered) {
-		p.deafFor += min(a.now-p.unansweredAt, replyBeats*p.beat(&a.cfg))
+
+	// Each row adds at most replyBeats heartbeat intervals, so time in which either member was
+	// stalled hardly counts.
+	if p.announces(flagUnanswered) {
+		p.answers.deafFor += min(d.now-p.answers.flaggedAt, replyBeats*p.beat(&d.cfg))
 	}
-	p.unansweredAt = a.now
+	p.answers.flaggedAt = d.now
+	return true
 }
 
 // deaf reports whether the leader p can send but not receive, that is, whether it has kept
 // reporting missing responses although this member replies.
-func (a *Arbiter) deaf(p *peer) bool {
-	since, limit := a.deafSince(p), max(p.SuspectAfter, 2*a.cfg.SuspectAfter+a.roundTrip())
-	return p.seen && p.row.claim == a.claim && a.now > since+limit && a.waitedForLeader(since)
+func (d *detector) deaf(p *peer) bool {
+	// The flag must reach this member and the reply must get back, so allow for the longest round
+	// trip that the current timeouts cover.
+	roundTrip := d.cfg.AttemptTimeout / tripsPerAttempt
+	limit := max(p.SuspectAfter, 2*d.cfg.SuspectAfter+roundTrip)
+
+	since := d.deafSince(p)
+	return p.holds(d.leader.claim) && d.now > since+limit && d.waitedForLeader(since)
 }
 
 // deafSince returns when the leader p began to wait for responses, which was SuspectAfter before it
 // set flagUnanswered.
-func (a *Arbiter) deafSince(p *peer) time.Duration { return a.now - p.deafFor - a.cfg.SuspectAfter }
-
-// roundTrip returns the longest round trip that the current timeouts allow for.
-func (a *Arbiter) roundTrip() time.Duration { return a.cfg.AttemptTimeout / tripsPerAttempt }
+func (d *detector) deafSince(p *peer) time.Duration {
+	return d.now - p.answers.deafFor - d.cfg.SuspectAfter
+}

@@ -12,10 +12,10 @@ import (
 // regardless of the leader's lease, so that its term is always the highest. Holding back its vote
 // requests while the leader is healthy is not enough. The member responds to the leader with its
 // higher term, which makes the leader step down. Its vote requests then reset every raft's election
-// timer, and its announced candidacies make every arbiter wait for it to win.
+// timer, and its claims make every arbiter wait for it to win.
 //
 // Raft waits for an election timeout between two campaigns, and an arbiter starts one only with the
-// declared support of a majority. A member that campaigns sooner without such support is therefore
+// endorsements of a majority. A member that campaigns sooner without them is therefore
 // disruptive. The arbiter drops its campaigns, and its responses that carry a higher term, until it
 // has stopped for one Backoff.
 
@@ -33,10 +33,18 @@ const (
 	maxRaises = 8
 )
 
+// A disruptionGuard limits how often each peer may campaign or raise raft's term. Its state is in
+// the field disruption of each peer.
+type disruptionGuard struct {
+	facts
+	detector *detector
+	endorser *endorser
+}
+
 // disruption is the recent history of a peer's campaigns.
 type disruption struct {
-	lastTerm uint64 // term of the newest campaign seen in a vote request or in the peer's published state
-	// campaigns holds the times of the peer's latest campaigns that neither this member's support
+	lastTerm uint64 // term of the newest campaign seen in a vote request or in the peer's row
+	// campaigns holds the times of the peer's latest campaigns that neither an endorsement
 	// nor a leadership transfer justified, newest first. It is cleared when the peer becomes leader
 	// and after a local stall.
 	campaigns    [maxCampaigns - 1]time.Duration
@@ -44,10 +52,12 @@ type disruption struct {
 	tooSoonAt    time.Duration // when a campaign last exceeded the rate limit, or 0
 	restartedAt  time.Duration // when the peer last restarted
 	returnedAt   time.Duration // when the peer last resumed after a silence
+
 	// deposals counts how often the peer's term has deposed a healthy leader without a long pause
 	// in between, most recently at deposedAt.
 	deposals  int
 	deposedAt time.Duration
+
 	// termRaises counts how often the peer's responses have raised the local raft's term since
 	// raisedAt.
 	termRaises int
@@ -55,140 +65,201 @@ type disruption struct {
 	refusedAt  time.Duration // when a dropped response was last reported, or 0
 }
 
-// noteCampaign records a peer's campaign, as seen in its published state or in a vote request.
-func (a *Arbiter) noteCampaign(p *peer, term uint64) {
+// noteCampaign records a peer's campaign, as seen in its row or in a vote request.
+func (g *disruptionGuard) noteCampaign(p *peer, term uint64) {
 	d := &p.disruption
-	if term <= d.lastTerm || term <= a.term || a.term != 0 && term > a.term+MaxTermLift {
+	if term <= d.lastTerm || term <= g.raft.term || g.raft.isTooFar(term) {
 		return
 	}
-	oldest := d.campaigns[len(d.campaigns)-1]
 	d.lastTerm = term
-	if a.mode() == Off || a.isSolicited(p.id, term) || d.returnedAt != 0 && a.now < d.returnedAt+a.cfg.AttemptTimeout {
-		// Exempt this campaign from the rate limit, because it is justified or its start time is
-		// unknown.
+
+	// A campaign is exempt from the rate limit if it is justified, or if its start time is unknown.
+	mayBeOld := g.within(g.cfg.AttemptTimeout, d.returnedAt)
+	if g.mode == Off || g.isSolicited(p.id, term) || mayBeOld {
 		d.acceptedTerm = term
 		return
 	}
-	tooSoon := a.isTooSoon(d.campaigns[0]) || oldest != 0 && a.now < oldest+time.Duration(campaignWindow*float64(a.cfg.Backoff))
+
+	window := time.Duration(campaignWindow * float64(g.cfg.Backoff))
+	oldest := d.campaigns[len(d.campaigns)-1]
+	tooSoon := g.isTooSoon(d.campaigns[0]) || g.within(window, oldest)
+
+	// A refused campaign counts too, so the peer stays disruptive until it pauses.
 	copy(d.campaigns[1:], d.campaigns[:])
-	if d.campaigns[0] = a.now; !tooSoon {
+	d.campaigns[0] = g.now
+	if !tooSoon {
 		d.acceptedTerm = term
 		return
 	}
-	if !a.isDisruptive(p) {
-		a.event(Event{Kind: EventDisruptive, Member: p.id, Term: term})
+
+	if !g.isDisruptive(p) {
+		g.event(Event{Kind: EventDisruptive, Member: p.id, Term: term})
 	}
-	d.tooSoonAt = a.now
+	d.tooSoonAt = g.now
 }
 
-// noteRestart records that a peer has restarted. The new process has a new election timer, so the
-// campaign history is reset, at most once per Backoff.
-func (a *Arbiter) noteRestart(p *peer) {
-	if d := &p.disruption; d.restartedAt == 0 || a.now >= d.restartedAt+a.cfg.Backoff {
-		*d = disruption{restartedAt: a.now, returnedAt: d.returnedAt, tooSoonAt: d.tooSoonAt, deposals: d.deposals, deposedAt: d.deposedAt}
+// noteRestart records that a peer has restarted. The new incarnation has a new election timer, so
+// the campaign history is reset, at most once per Backoff.
+func (g *disruptionGuard) noteRestart(p *peer) {
+	d := &p.disruption
+	if g.within(g.cfg.Backoff, d.restartedAt) {
+		return
 	}
-}
 
-// isDisruptive reports whether the peer has exceeded the limit on its campaign rate within the last
-// Config.Backoff.
-func (a *Arbiter) isDisruptive(p *peer) bool {
-	return p.disruption.tooSoonAt != 0 && a.now < p.disruption.tooSoonAt+a.cfg.Backoff && a.mode() != Off
+	// The penalties remain, or a peer could shed them by announcing a restart.
+	*d = disruption{
+		restartedAt: g.now,
+		returnedAt:  d.returnedAt,
+		tooSoonAt:   d.tooSoonAt,
+		deposals:    d.deposals,
+		deposedAt:   d.deposedAt,
+	}
 }
 
 // noteReturn records that the peer's next messages may be old, because the peer was silent for a
 // while or its messages were queued. Campaigns that were queued together would otherwise seem to
 // follow each other too quickly.
-func (a *Arbiter) noteReturn(p *peer) { p.disruption.returnedAt = max(a.now, 1) }
+func (g *disruptionGuard) noteReturn(p *peer) {
+	p.disruption.returnedAt = max(g.now, 1) // 0 means never.
+}
 
-// isSolicited reports whether a member's campaign is justified. That is so if this member recently
-// declared its support for the candidate, if the leader is transferring leadership to it, or if the
-// arbiter already recognizes it as the candidate of that term.
-func (a *Arbiter) isSolicited(id fabric.MemberID, term uint64) bool {
-	return a.endorsement.nominee == id && a.endorsement.attempt != 0 && a.now < a.endorsedAt+2*a.endorsementTimeout() ||
-		id == a.transferee() || id == a.successor && a.now < a.successorUntil ||
-		a.claim == claim{term, id, claimCampaign}
+// notePending records that the peer's messages are waiting for the local raft. That counts as a
+// return at most once per Backoff, because the peer may be causing the wait deliberately.
+func (g *disruptionGuard) notePending(p *peer) {
+	if g.now >= p.disruption.returnedAt+g.cfg.Backoff {
+		g.noteReturn(p)
+	}
+}
+
+// discountStall treats all peers as returning now, when a local stall has ended.
+func (g *disruptionGuard) discountStall(now time.Duration) {
+	for _, p := range g.roster.peers {
+		clear(p.disruption.campaigns[:])
+		p.disruption.returnedAt = max(now, 1)
+	}
+}
+
+// claimAdopted forgives the campaigns of a peer that has become the leader.
+func (g *disruptionGuard) claimAdopted(c claim) {
+	if p := g.roster.peer(c.member); p != nil && c.kind == claimLead {
+		clear(p.disruption.campaigns[:])
+		p.disruption.tooSoonAt = 0
+	}
+}
+
+// isDisruptive reports whether the peer has exceeded the limit on its campaign rate within the last
+// Config.Backoff.
+func (g *disruptionGuard) isDisruptive(p *peer) bool {
+	return g.mode != Off && g.within(g.cfg.Backoff, p.disruption.tooSoonAt)
+}
+
+// isSolicited reports whether a member's campaign is justified by this member's endorsement or by a
+// leadership transfer, or has already become the claim.
+func (g *disruptionGuard) isSolicited(id fabric.MemberID, term uint64) bool {
+	return g.endorser.recentlyEndorsed(id) || g.leader.isSuccessor(id) || g.leader.claim == campaignClaim(term, id)
 }
 
 // isUnsolicited reports whether a campaign should be kept from raft as disruptive. That is so if
 // nothing justifies the campaign (see isSolicited) and it either came too soon after the same
 // member's previous campaign or has been superseded by that member's campaign for a later term.
-func (a *Arbiter) isUnsolicited(id fabric.MemberID, term uint64) bool {
-	p := a.peer(id)
-	if p == nil || a.mode() == Off {
+func (g *disruptionGuard) isUnsolicited(id fabric.MemberID, term uint64) bool {
+	p := g.roster.peer(id)
+	if p == nil || g.mode == Off {
 		return false
 	}
-	d := &p.disruption
-	return (term < d.lastTerm || a.isDisruptive(p) && term > d.acceptedTerm) && !a.isSolicited(id, term)
+
+	superseded := term < p.disruption.lastTerm
+	tooSoon := g.isDisruptive(p) && term > p.disruption.acceptedTerm
+	return (superseded || tooSoon) && !g.isSolicited(id, term)
 }
 
-// isRefused reports whether a message must be dropped because it would raise raft's term. This
-// applies to messages from
-//
-//   - members that are disruptive or that keep raising the term;
-//   - any member, at a follower of a healthy leader, because the follower learns of relevant terms
-//     from that leader;
-//   - a member that has recently deposed a healthy leader, at a healthy leader. The first time is
-//     allowed, because that is how raft reintegrates a member whose term is ahead.
-func (a *Arbiter) isRefused(m *raftpb.Message) bool {
-	if m.GetTerm() <= a.term || !raisesTerm(m) || a.mode() != On {
+// trustsClaim reports whether the claim in the row of p may be adopted. It emits EventRefusedTerm
+// for an implausible term.
+func (g *disruptionGuard) trustsClaim(p *peer) bool {
+	c := p.row.claim
+	switch {
+	case g.mode == Off || !p.row.is(flagObserves|flagActs) || !g.roster.isVoter(p.id):
+		return false
+	case g.raft.term == 0:
+		// Without its own raft's term, this member cannot tell whether the claim is plausible.
+		return false
+	case c.kind == claimCampaign && c.member == p.id && g.isUnsolicited(p.id, c.term):
+		return false
+	case g.raft.isTooFar(c.term):
+		g.event(Event{Kind: EventRefusedTerm, Member: p.id, Term: c.term})
 		return false
 	}
-	p := a.peer(fabric.MemberID(m.GetFrom()))
+
+	// While the leader is healthy, a claim must come from the leader or name the target of its
+	// transfer. Any other campaign must first reach a raft node, whose member then reports the new
+	// term.
+	return p.id == g.leader.claim.member || c.member == g.leader.transferee() || !g.detector.leaderHealthy()
+}
+
+// admitTerm reports whether the term of m may reach raft. If it may, and if it is higher than any
+// known term, it counts towards the sender's limits. Campaigns and the messages of leaders are left
+// to the gate.
+func (g *disruptionGuard) admitTerm(m *raftpb.Message) bool {
+	if m.GetTerm() <= g.raft.term || !raisesTerm(m) || g.mode != On {
+		return true
+	}
+
+	p := g.roster.peer(fabric.MemberID(m.GetFrom()))
 	switch {
 	case forwarded(m):
-		return true // The sender of a forwarded message cannot be verified.
-	case p == nil || a.isSolicited(p.id, m.GetTerm()):
+		// The sender of a forwarded message cannot be verified.
 		return false
-	case a.isDisruptive(p):
+	case p == nil || g.isSolicited(p.id, m.GetTerm()):
 		return true
-	case m.GetTerm() <= a.claim.term:
-		return false // Other members have already reached this term.
-	}
-	works := a.claim.kind == claimLead && !a.suspects && a.leaderHealthy()
-	if works && a.role == roleFollower {
+	case g.isDisruptive(p):
+		return false
+	case m.GetTerm() <= g.leader.claim.term:
+		// Other members have already reached this term.
 		return true
 	}
+
+	// The follower of a healthy leader learns of relevant terms from that leader.
+	leaderWorks := g.detector.trustsLeader() && g.detector.leaderHealthy()
+	if leaderWorks && g.raft.role == roleFollower {
+		return false
+	}
+
 	d := &p.disruption
-	if a.now >= d.raisedAt+a.cfg.Backoff {
-		d.termRaises, d.raisedAt = 0, a.now
+	if g.now >= d.raisedAt+g.cfg.Backoff {
+		d.termRaises = 0
+		d.raisedAt = g.now
 	}
 	if d.termRaises >= maxRaises {
-		return true
-	}
-	if !works || a.role != roleLeader {
-		d.termRaises++
 		return false
 	}
-	switch pause := a.cfg.Backoff << min(max(d.deposals-1, 0), maxDeposals); {
-	case d.deposals > 0 && a.now < d.deposedAt+pause:
-		return true
-	case a.now >= d.deposedAt+2*pause:
-		d.deposals = 0
+
+	// The message would depose a healthy leader. The first time is allowed, because that is how raft
+	// reintegrates a member whose term is ahead.
+	if leaderWorks && g.raft.role == roleLeader {
+		pause := g.cfg.Backoff << min(max(d.deposals-1, 0), maxDeposals)
+		if d.deposals > 0 && g.now < d.deposedAt+pause {
+			return false
+		}
+
+		if g.now >= d.deposedAt+2*pause {
+			d.deposals = 0
+		}
+		d.deposals++
+		d.deposedAt = g.now
 	}
-	d.deposals, d.deposedAt = d.deposals+1, a.now
+
 	d.termRaises++
-	return false
+	return true
 }
 
 // reportRefused emits EventRefused for a dropped response, at most once per Config.Backoff for each
 // peer.
-func (a *Arbiter) reportRefused(m *raftpb.Message) {
-	p := a.peer(fabric.MemberID(m.GetFrom()))
-	if p == nil || p.disruption.refusedAt != 0 && a.now < p.disruption.refusedAt+a.cfg.Backoff {
+func (g *disruptionGuard) reportRefused(m *raftpb.Message) {
+	p := g.roster.peer(fabric.MemberID(m.GetFrom()))
+	if p == nil || g.within(g.cfg.Backoff, p.disruption.refusedAt) {
 		return
 	}
-	p.disruption.refusedAt = a.now
-	a.event(Event{Kind: EventRefused, Member: p.id, Term: m.GetTerm()})
-}
 
-// raisesTerm reports whether m is a message, other than a campaign or a leader's message, whose
-// term raft adopts. Raft adopts the term of all such messages except granted pre-votes.
-func raisesTerm(m *raftpb.Message) bool {
-	switch m.GetType() {
-	case raftpb.MsgVote, raftpb.MsgPreVote, raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap, raftpb.MsgTimeoutNow:
-		return false
-	case raftpb.MsgPreVoteResp:
-		return m.GetReject()
-	}
-	return true
+	p.disruption.refusedAt = g.now
+	g.event(Event{Kind: EventRefused, Member: p.id, Term: m.GetTerm()})
 }

@@ -29,7 +29,7 @@ func (k *disruptiveMember) play(t *testing.T, seed uint64) (writes, of, leaders 
 	t.Helper()
 	tamper := k.tamper
 	if k.unknownPositions {
-		tamper = func(a *Arbiter) { a.position.known = false }
+		tamper = func(a *Arbiter) { a.raft.position.known = false }
 	}
 	w := newWorld(setup{seed: seed, voters: k.voters, mode: k.mode, preVote: true, checkQuorum: true, tamper: tamper})
 	w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
@@ -151,20 +151,20 @@ func TestWritesContinueDespiteDisruptiveMember(t *testing.T) {
 func TestCandidateChosenByMajorityIsExemptFromCampaignRateLimit(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	a := b.arbiters[3]
-	p := a.peer(2)
-	a.noteCampaign(p, 6) // Member 2 has just campaigned.
+	p := a.roster.peer(2)
+	a.guard.noteCampaign(p, 6) // Member 2 has just campaigned.
 	b.kill(0)
 	b.advance(5 * ms)
-	if a.endorsement.nominee != 2 || !a.endorsing {
-		t.Fatalf("%+v", a.endorsement)
+	if a.endorser.last.nominee != 2 || !a.endorser.binding {
+		t.Fatalf("%+v", a.endorser.last)
 	}
-	s := b.arbiters[2].lastSection
+	s := b.arbiters[2].publisher.last
 	s.claim = claim{7, 2, claimCampaign}
 	if err := a.Row(b.now, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1 << 40, Sections: s.append(nil)}); err != nil {
 		t.Fatal(err)
 	}
 	if v := a.Receive(b.now, forcedVote(2, 4, 7)); v != Pass {
-		t.Errorf("verdict = %v (disruptive: %v, endorsing: %v), want Pass", v, a.isDisruptive(p), a.endorsing)
+		t.Errorf("verdict = %v (disruptive: %v, endorsing: %v), want Pass", v, a.guard.isDisruptive(p), a.endorser.binding)
 	}
 }
 
@@ -172,7 +172,7 @@ func TestCandidateChosenByMajorityIsExemptFromCampaignRateLimit(t *testing.T) {
 // that protection disabled, leaders keep being deposed and most writes fail.
 func TestRepeatedCampaignsBlockMostWritesWithoutCampaignRateLimit(t *testing.T) {
 	forget := func(a *Arbiter) {
-		for _, p := range a.peers {
+		for _, p := range a.roster.peers {
 			p.disruption = disruption{}
 		}
 	}
@@ -222,14 +222,14 @@ func TestCampaignsArrivingTogetherAfterOutageAreNotRateLimited(t *testing.T) {
 			b.advance(600 * ms)
 			b.down[2] = false
 		}
-		s := b.arbiters[2].lastSection
+		s := b.arbiters[2].publisher.last
 		s.claim = claim{9, 3, claimCampaign}
 		if err := a.Row(b.now, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1 << 40, Sections: s.append(nil)}); err != nil {
 			t.Fatal(err)
 		}
 		b.advance(10 * ms)
 		a.Receive(b.now, forcedVote(3, 2, 10))
-		if got := a.isDisruptive(a.peer(3)); got == away {
+		if got := a.guard.isDisruptive(a.roster.peer(3)); got == away {
 			t.Errorf("previously silent = %v, disruptive = %v; want them to differ", away, got)
 		}
 	}
@@ -245,7 +245,7 @@ func TestOnlyLatestVoteRequestPerMemberIsBuffered(t *testing.T) {
 			a.Receive(b.now, msg(typ, 3, 2, 300+i))
 		}
 	}
-	if n := len(a.held); n == 0 || n > 2 {
+	if n := len(a.gate.held); n == 0 || n > 2 {
 		t.Errorf("%d requests of one member are held, want 1 or 2", n)
 	}
 }

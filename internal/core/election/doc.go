@@ -8,14 +8,17 @@
 // node's pre-vote if one is in progress, and MsgTransferLeader if the node was elected although it
 // cannot apply entries. Raft itself is unmodified.
 //
+// An Arbiter consists of parts that each own one concern. Begin with arbiter.go, which lists them
+// and shows how each input passes through them.
+//
 // # Terms
 //
 //   - A claim names the member that leads or campaigns in a term. Members converge on the highest
-//     claim, and an election replaces it.
+//     claim, and an election replaces it. The member that it names is the claimant.
 //   - A member fences a leader that a majority suspects: it withholds the leader's messages from
 //     raft, so that the logs stop growing and can be compared.
-//   - An endorsement is a member's published support for the next candidate. A member gives one per
-//     attempt. The member that a majority endorses is nominated, and its raft is told to campaign.
+//   - An endorsement is a member's support for the next candidate, its nominee. A member gives one
+//     per attempt. When a majority endorses a member, that member's raft is told to campaign.
 //   - A member is pledged when its raft has voted, or may have voted, for a candidate. It endorses
 //     no other member until that campaign is over.
 //

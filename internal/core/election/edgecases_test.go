@@ -26,8 +26,8 @@ func TestLeadershipTransferTargetSupportsNoOtherCandidate(t *testing.T) {
 	}
 	b.kill(0)
 	b.advance(2 * ms)
-	if b.out[1].Inject != nil || b.arbiters[4].endorsement.nominee != 0 {
-		t.Errorf("member 5 endorses %+v and member 2 injected %v, want neither", b.arbiters[4].endorsement, b.out[1].Inject)
+	if b.out[1].Inject != nil || b.arbiters[4].endorser.last.nominee != 0 {
+		t.Errorf("member 5 endorses %+v and member 2 injected %v, want neither", b.arbiters[4].endorser.last, b.out[1].Inject)
 	}
 }
 
@@ -75,7 +75,7 @@ func TestWithheldMsgTimeoutNowIsDiscardedAfterElection(t *testing.T) {
 	b.advance(150 * ms)
 	for _, m := range b.out[3].Release {
 		if m == word {
-			t.Errorf("member 4's raft was told to campaign at term %d while member 2 leads term %d", a.term, a.claim.term)
+			t.Errorf("member 4's raft was told to campaign at term %d while member 2 leads term %d", a.raft.term, a.leader.claim.term)
 		}
 	}
 }
@@ -95,10 +95,10 @@ func TestSingleVoterKeepsItsTerm(t *testing.T) {
 }
 
 // A faulty member announces the highest possible election attempt number. If the others adopted it,
-// their next attempt number would be invalid and their state updates would be rejected forever.
+// their next attempt number would be invalid and their rows would be rejected forever.
 func TestHugeElectionAttemptNumberFromFaultyPeerIsIgnored(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-	s := b.arbiters[4].lastSection
+	s := b.arbiters[4].publisher.last
 	s.endorsement = endorsement{5, math.MaxUint32, 5}
 	b.down[4] = true
 	b.kill(0)
@@ -126,17 +126,17 @@ func TestHugeElectionAttemptNumberFromFaultyPeerIsIgnored(t *testing.T) {
 	}
 }
 
-// Two of six members have crashed, so the other four must agree. Two support member 2 and two
-// support member 4, and all must notice that this election attempt cannot succeed.
+// Two of six members have crashed, so the other four must agree. Two endorse member 2 and two
+// endorse member 4, and all must notice that this election attempt cannot succeed.
 func TestSplitVoteIsRetriedAfterShortTimeout(t *testing.T) {
 	b := splitCluster(t)
 	b.advance(b.arbiters[1].cfg.SettleTimeout + 2*ms)
-	if b.arbiters[1].peer(4).endorsements[0].nominee == 0 || b.arbiters[3].peer(2).endorsements[0].nominee == 0 {
+	if b.arbiters[1].roster.peer(4).endorsements[0].nominee == 0 || b.arbiters[3].roster.peer(2).endorsements[0].nominee == 0 {
 		t.Fatal("the members have not seen each other's endorsements")
 	}
 	for i, a := range b.arbiters[1:5] {
-		if a.endorsing && a.endorsement.attempt == 1 {
-			t.Errorf("member %d still endorses member %d one SettleTimeout after the split", i+2, a.endorsement.nominee)
+		if a.endorser.binding && a.endorser.last.attempt == 1 {
+			t.Errorf("member %d still endorses member %d one SettleTimeout after the split", i+2, a.endorser.last.nominee)
 		}
 	}
 	if b.out[1].Inject == nil {
@@ -144,8 +144,8 @@ func TestSplitVoteIsRetriedAfterShortTimeout(t *testing.T) {
 	}
 }
 
-// A proposed candidate restarts before it has declared support for (endorsed) itself. It then stays
-// out of elections for five times AttemptTimeout, so the others must not keep endorsing it.
+// A nominee restarts before it has endorsed itself. It then stays out of elections for five times
+// AttemptTimeout, so the others must not keep endorsing it.
 //
 //	2 is nominated and crashes; 4, 5, 6 and 7 endorse 3.
 //	3 restarts without its peers seeing a closed connection.
@@ -156,8 +156,8 @@ func TestChosenCandidateThatRestartsIsReplacedByNextMember(t *testing.T) {
 	b.down[2] = true
 	b.kill(1)
 	b.advance(ms)
-	if want := (endorsement{5, 2, 3}); b.arbiters[3].endorsement != want || b.arbiters[6].endorsement != want {
-		t.Fatalf("member 4 endorses %+v, want member 3 in attempt 2", b.arbiters[3].endorsement)
+	if want := (endorsement{5, 2, 3}); b.arbiters[3].endorser.last != want || b.arbiters[6].endorser.last != want {
+		t.Fatalf("member 4 endorses %+v, want member 3 in attempt 2", b.arbiters[3].endorser.last)
 	}
 	a, err := New(Config{Self: 3, PreVote: true, CheckQuorum: true}, b.now)
 	must(err)
@@ -173,21 +173,21 @@ func TestChosenCandidateThatRestartsIsReplacedByNextMember(t *testing.T) {
 	// Wait for SettleTimeout, because the restarted member 3 has not joined the election and the
 	// others wait for its log position.
 	b.advance(15 * ms)
-	if b.arbiters[3].peer(3).incarnation != 2 {
+	if b.arbiters[3].roster.peer(3).incarnation != 2 {
 		t.Fatal("member 4 has not seen the new incarnation of member 3")
 	}
-	if b.arbiters[3].endorsement.nominee == 3 && b.arbiters[3].endorsing || b.out[3].Inject == nil {
-		t.Errorf("member 4 endorses %+v (binding: %v) and injected %v, want member 4 nominated", b.arbiters[3].endorsement, b.arbiters[3].endorsing, b.out[3].Inject)
+	if b.arbiters[3].endorser.last.nominee == 3 && b.arbiters[3].endorser.binding || b.out[3].Inject == nil {
+		t.Errorf("member 4 endorses %+v (binding: %v) and injected %v, want member 4 nominated", b.arbiters[3].endorser.last, b.arbiters[3].endorser.binding, b.out[3].Inject)
 	}
 }
 
 // On a slow network, a member restarts and hears from no peer for more than five times the
-// configured AttemptTimeout. The cluster uses longer timeouts, so support that it declared for a
-// candidate before the restart may still be binding. Once the member learns of those timeouts, it
-// must again refrain from supporting any candidate.
+// configured AttemptTimeout. The cluster uses longer timeouts, so an endorsement that it gave
+// before the restart may still be binding. Once the member learns of those timeouts, it must again
+// refrain from endorsing any nominee.
 func TestMemberIsolatedAtStartupLaterAdoptsPeersElectionTimeouts(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	s := b.arbiters[2].lastSection
+	s := b.arbiters[2].publisher.last
 	s.attemptTimeout = 8 * b.arbiters[2].cfg.AttemptTimeout
 	a, err := New(Config{Self: 2, PreVote: true, CheckQuorum: true}, 0)
 	must(err)
@@ -200,82 +200,82 @@ func TestMemberIsolatedAtStartupLaterAdoptsPeersElectionTimeouts(t *testing.T) {
 		}
 		a.Advance(now)
 	}
-	if why := a.whyAbstaining(); why != "restarted" || a.cfg.AttemptTimeout != s.attemptTimeout {
+	if why := a.abstention.reason(); why != "restarted" || a.cfg.AttemptTimeout != s.attemptTimeout {
 		t.Errorf("200ms after startup, AttemptTimeout = %v, want %v; reason to abstain = %q, want restarted", a.cfg.AttemptTimeout, s.attemptTimeout, why)
 	}
 }
 
-// thirdAttempt kills the leader and lets two chosen candidates fail. It returns once member 5
-// supports member 4 as the third candidate.
+// thirdAttempt kills the leader and lets two nominees fail. It returns once member 5 endorses
+// member 4 as the third candidate.
 func (b *testCluster) thirdAttempt() (giver, nominee *Arbiter) {
 	b.t.Helper()
 	b.kill(0)
 	b.advance(55 * ms)
-	// Silence members 2 and 3, whose support would otherwise make member 4 campaign immediately.
+	// Silence members 2 and 3, whose endorsements would otherwise make member 4 campaign
+	// immediately.
 	b.down[1], b.down[2] = true, true
 	giver, nominee = b.arbiters[4], b.arbiters[3]
 	for range maxHoldOfTests / ms {
-		if giver.endorsement == (endorsement{5, 3, 4}) {
+		if giver.endorser.last == (endorsement{5, 3, 4}) {
 			return giver, nominee
 		}
 		b.advance(ms)
 	}
-	b.t.Fatalf("member 5 endorses %+v, want member 4 in attempt 3", giver.endorsement)
+	b.t.Fatalf("member 5 endorses %+v, want member 4 in attempt 3", giver.endorser.last)
 	return nil, nil
 }
 
 // maxHoldOfTests exceeds the duration of an election with the default settings.
 const maxHoldOfTests = 200 * ms
 
-// A member that stalls for half an AttemptTimeout withdraws its support for a candidate. In the
-// third election attempt the candidate relies on that support for longer than one AttemptTimeout,
-// so the member must abstain for that long too.
+// A member that stalls for half an AttemptTimeout withdraws its endorsement. In the third election
+// attempt the candidate relies on that endorsement for longer than one AttemptTimeout, so the
+// member must abstain for that long too.
 func TestStalledMemberSupportsNoCandidateUntilItsEarlierSupportExpires(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	a, nominee := b.thirdAttempt()
-	was, given := a.endorsement, a.endorsedAt
+	was, given := a.endorser.last, a.endorser.givenAt
 	b.down[4] = true
 	a.deadline = b.now + ms // Make a timer due, so that the stall is noticed.
 	b.now += a.cfg.AttemptTimeout/2 + 2*ms
-	for ; a.endorsement == was && b.now < given+200*ms; b.now += ms {
+	for ; a.endorser.last == was && b.now < given+200*ms; b.now += ms {
 		a.Advance(b.now)
 	}
-	if counts := nominee.peer(5).endorsementAt + nominee.peerEndorsementTimeout(nominee.peer(5))/2; b.now <= counts {
-		t.Errorf("member 5 gave endorsement %+v only %v after its endorsement %+v, which is binding for %v", a.endorsement, b.now-given, was, counts-given)
+	if counts := nominee.roster.peer(5).endorsementAt + nominee.endorser.peerTimeout(nominee.roster.peer(5))/2; b.now <= counts {
+		t.Errorf("member 5 gave endorsement %+v only %v after its endorsement %+v, which is binding for %v", a.endorser.last, b.now-given, was, counts-given)
 	}
 }
 
-// A member abandons an election right after declaring support for a candidate, and a returning peer
-// then ends its backoff. The member must not support another candidate while the first still relies
-// on it.
+// A member abandons an election right after endorsing a nominee, and a returning peer then ends its
+// backoff. The member must not endorse another nominee while the first still relies on it.
 func TestMemberSupportsNoNewCandidateRightAfterAbandoningElection(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(5)
 	b.advance(50 * ms)
 	a, nominee := b.thirdAttempt()
-	was, given := a.endorsement, a.endorsedAt
-	a.fencedAt = b.now - a.cfg.Hold + ms
+	was, given := a.endorser.last, a.endorser.givenAt
+	a.contest.fencedAt = b.now - a.cfg.Hold + ms
 	b.advance(2 * ms)
 	if !b.has(4, EventGaveUp) {
 		t.Fatal("member 5 did not abandon the election")
 	}
-	counts := nominee.peer(5).endorsementAt + nominee.peerEndorsementTimeout(nominee.peer(5))/2
-	s := b.arbiters[5].lastSection
+	counts := nominee.roster.peer(5).endorsementAt + nominee.endorser.peerTimeout(nominee.roster.peer(5))/2
+	s := b.arbiters[5].publisher.last
 	s.endorsement, s.claim, s.flags = endorsement{}, claim{term: 4}, flagActs
 	a.Up(b.now, 6)
 	must(a.Row(b.now, &fabric.Row{Owner: 6, Incarnation: 2, Version: 1, Sections: s.append(nil)}))
 	b.exchange()
-	for a.endorsement == was && b.now < given+200*ms {
+	for a.endorser.last == was && b.now < given+200*ms {
 		b.advance(ms)
 	}
 	if b.now <= counts {
-		t.Errorf("member 5 gave endorsement %+v only %v after its endorsement %+v, which is binding for %v", a.endorsement, b.now-given, was, counts-given)
+		t.Errorf("member 5 gave endorsement %+v only %v after its endorsement %+v, which is binding for %v", a.endorser.last, b.now-given, was, counts-given)
 	}
 }
 
-// A failed member returns, and only the proposed candidate has heard from it. If the candidate
-// waited SettleTimeout for that member, the others' support would expire, and the candidate would
-// be excluded although all support it.
+// A failed member returns, and only the nominee has heard from it. If the candidate waited
+// SettleTimeout for that member, the others' endorsements would expire, and the candidate would be
+// excluded although all endorse it.
 func TestSupportThatCompletesCandidatesMajorityIsNotDelayed(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(4)
@@ -331,10 +331,10 @@ func TestAppendBelowCommitIndexDoesNotAdvanceTrackedLastIndex(t *testing.T) {
 	}
 	last, err := s.LastIndex()
 	must(err)
-	if high := a.position.highest(); high.index != last {
-		t.Errorf("raft's log ends at %d and all appends are answered, but the arbiter's bounds are %d to %d", last, a.position.lower.index, high.index)
+	if high := a.raft.position.highest(); high.index != last {
+		t.Errorf("raft's log ends at %d and all appends are answered, but the arbiter's bounds are %d to %d", last, a.raft.position.lower.index, high.index)
 	}
-	b.arbiters[2].position.set(entry{5, 22})
+	b.arbiters[2].raft.position.set(entry{5, 22})
 	b.kill(0)
 	b.advance(20 * ms)
 	if b.out[1].Inject != nil {
@@ -351,7 +351,7 @@ func TestFalselyAnnouncedCampaignsDoNotDeposeLeader(t *testing.T) {
 	before, led := len(w.committed), len(w.leaders)
 	bad := w.nodes[4]
 	w.crash(bad, true) // Stop the real member; the code below impersonates it.
-	s, term, version := bad.arb.lastSection, bad.arb.claim.term, uint64(1<<40)
+	s, term, version := bad.arb.publisher.last, bad.arb.leader.claim.term, uint64(1<<40)
 	var claims, write func()
 	claims = func() {
 		term, version = term+1, version+1
@@ -383,7 +383,7 @@ func TestFalselyAnnouncedCampaignsDoNotDeposeLeader(t *testing.T) {
 func TestPreVoteFloodDoesNotBlockElection(t *testing.T) {
 	took := func(mode Mode) time.Duration {
 		// Hide the log positions, so that the arbiter leaves the election to raft.
-		unknown := func(a *Arbiter) { a.position.known = false }
+		unknown := func(a *Arbiter) { a.raft.position.known = false }
 		w := newWorld(setup{seed: 1, voters: 5, mode: mode, preVote: true, checkQuorum: true, tamper: unknown})
 		w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
 		w.run(300*time.Millisecond, nil)
@@ -419,23 +419,23 @@ func TestPreVoteFloodDoesNotBlockElection(t *testing.T) {
 func TestOutgoingVoterIsChosenAsCandidateIfNobodyElseCanWin(t *testing.T) {
 	m := Members{Voters: []fabric.MemberID{1, 2, 3}, Outgoing: []fabric.MemberID{4, 5, 6}}
 	b := steadyCluster(t, On, m, 1, 2, 3, 4, 5, 6)
-	b.arbiters[4].position.set(entry{5, 11})
-	b.arbiters[5].position.set(entry{5, 12})
+	b.arbiters[4].raft.position.set(entry{5, 11})
+	b.arbiters[5].raft.position.set(entry{5, 12})
 	b.publish(4)
 	b.publish(5)
 	b.kill(0)
 	b.advance(5 * ms)
 	if b.out[5].Inject == nil {
-		t.Errorf("member 6 was not nominated; member 2 endorses %+v and member 6 endorses %+v", b.arbiters[1].endorsement, b.arbiters[5].endorsement)
+		t.Errorf("member 6 was not nominated; member 2 endorses %+v and member 6 endorses %+v", b.arbiters[1].endorser.last, b.arbiters[5].endorser.last)
 	}
 }
 
 // The limit MaxTermLift is measured from raft's own term and not from the last term that a peer
-// announced. Otherwise two announcements could exceed it together, and no member would support a
-// candidate again until it restarts.
+// announced. Otherwise two announcements could exceed it together, and no member would endorse a
+// nominee again until it restarts.
 func TestLimitOnTermJumpsCannotBeBypassedBySeveralSmallerJumps(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-	s := b.arbiters[4].lastSection
+	s := b.arbiters[4].publisher.last
 	b.down[4] = true
 	for i := range uint64(2) {
 		s.claim = claim{5 + (i+1)*MaxTermLift, 5, claimCampaign}
@@ -444,8 +444,8 @@ func TestLimitOnTermJumpsCannotBeBypassedBySeveralSmallerJumps(t *testing.T) {
 		}
 	}
 	b.exchange()
-	if why := b.arbiters[1].whyAbstaining(); why != "" {
-		t.Errorf("member 2 abstains (%q) with raft at term %d and the announced leader or candidate at term %d", why, b.arbiters[1].term, b.arbiters[1].claim.term)
+	if why := b.arbiters[1].abstention.reason(); why != "" {
+		t.Errorf("member 2 abstains (%q) with raft at term %d and the announced leader or candidate at term %d", why, b.arbiters[1].raft.term, b.arbiters[1].leader.claim.term)
 	}
 }
 
@@ -456,11 +456,11 @@ func TestMemberThatDoesNotKnowItsTermIgnoresAnnouncedLeaders(t *testing.T) {
 	must(err)
 	must(a.SetMembers(0, voters(1, 2, 3)))
 	a.SetMode(0, On)
-	s := b.arbiters[2].lastSection
+	s := b.arbiters[2].publisher.last
 	s.claim = claim{math.MaxUint64, 3, claimLead}
 	err = a.Row(ms, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1, Sections: s.append(nil)})
 	a.Receive(2*ms, msg(raftpb.MsgHeartbeat, 1, 2, 5))
-	if a.claim != (claim{5, 1, claimLead}) && !errors.Is(err, ErrRow) {
-		t.Errorf("member 1 leads term 5, but member 2 still believes that the leader or candidate is %+v", a.claim)
+	if a.leader.claim != (claim{5, 1, claimLead}) && !errors.Is(err, ErrRow) {
+		t.Errorf("member 1 leads term 5, but member 2 still believes that the leader or candidate is %+v", a.leader.claim)
 	}
 }

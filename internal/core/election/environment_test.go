@@ -10,12 +10,11 @@ import (
 
 // This file covers conditions that the random scenarios do not generate. Every test checks that a
 // leader is elected, that raft stays safe (E2), that no message is held too long (E3) and that no
-// member supports two candidates in one election attempt (E4). The bound on the number of campaigns
+// member endorses two nominees in one election attempt (E4). The bound on the number of campaigns
 // (E1) is checked where its assumptions hold.
 
-// A member that declares support for a candidate and then restarts during the election attempt must
-// not declare support again in that attempt (E4), whether it is that candidate, in any phase, or
-// another member.
+// A member that endorses a nominee and then restarts during the election attempt must not endorse
+// again in that attempt (E4), whether it is that candidate, in any phase, or another member.
 func TestRestartedMemberDoesNotSupportTwoCandidatesInOneElectionAttempt(t *testing.T) {
 	for point := range phases + 1 {
 		name := "any endorser"
@@ -40,8 +39,8 @@ func TestRestartedMemberDoesNotSupportTwoCandidatesInOneElectionAttempt(t *testi
 	}
 }
 
-// restarting returns an election in which two chosen candidates restart in the given phase. If
-// point equals phases, two members restart right after they have declared support for a candidate.
+// restarting returns an election in which two nominees restart in the given phase. If point equals
+// phases, two members restart right after they have endorsed a nominee.
 func restarting(seed uint64, point phase) electionRun {
 	k := scenario(seed, []int{3, 4, 5}[seed%3], On)
 	k.skipBoundCheck, k.plan, k.quickRestarts = true, nil, 2
@@ -56,8 +55,8 @@ func restarting(seed uint64, point phase) electionRun {
 	return k
 }
 
-// This is the negative control: without the wait after startup, a restarted member declares support
-// for a candidate twice in one election attempt, and the checker must report that (invariant E4).
+// This is the negative control: without the wait after startup, a restarted member endorses a
+// nominee twice in one election attempt, and the checker must report that (invariant E4).
 func TestCheckerCatchesMemberSupportingTwoCandidatesAcrossRestart(t *testing.T) {
 	for point := range phases + 1 {
 		for seed := range uint64(80) {
@@ -90,8 +89,8 @@ func TestElectionRoundsStayBoundedWithClockSkew(t *testing.T) {
 	}
 }
 
-// One direction of some links fails for three seconds, for both state updates and raft messages,
-// when the leader crashes.
+// One direction of some links fails for three seconds, for both rows and raft messages, when the
+// leader crashes.
 func TestLeaderIsElectedDespiteOneWayLinkFailures(t *testing.T) {
 	var on, off tally
 	cuts := 0

@@ -22,14 +22,14 @@ const (
 	// candidate of Term. Member is that leader or candidate, or 0 if there is none. Took is the
 	// time since Member was last heard.
 	EventStarted
-	// EventEndorsed reports that this member supports Member as the next candidate, in the election
-	// attempt numbered Attempt. Took is the time since the election started at this member.
+	// EventEndorsed reports that this member endorses Member in the attempt numbered Attempt. Took is
+	// the time since the election started at this member.
 	EventEndorsed
-	// EventNominated reports that a majority supports this member as the next candidate, whose raft
-	// is told to campaign. Reason is "own term" if raft campaigns from its current term, and
-	// "raised term" if the arbiter first raises that term.
+	// EventNominated reports that a majority endorses this member, whose raft is told to campaign.
+	// Reason is "own term" if raft campaigns from its current term, and "raised term" if the arbiter
+	// first raises that term.
 	EventNominated
-	// EventFailed reports that Member, the chosen candidate, did not campaign or did not win.
+	// EventFailed reports that the nominee Member did not campaign or did not win.
 	// Reason is "closed", "timeout", "restarted" or "campaign".
 	EventFailed
 	// EventRound reports that the local raft has received or started Member's campaign for Term.
@@ -43,7 +43,7 @@ const (
 	EventHeldBack
 	// EventDiscarded reports that a message of Member's campaign was dropped.
 	EventDiscarded
-	// EventAbstained reports that this member supports no candidate, for the given Reason.
+	// EventAbstained reports that this member endorses nobody, for the given Reason.
 	EventAbstained
 	// EventGaveUp reports that an election was abandoned after Config.Hold without a campaign.
 	EventGaveUp
@@ -67,8 +67,26 @@ const (
 	EventRefused
 )
 
-var eventNames = [...]string{"", "suspected", "false-suspicion", "started", "endorsed", "nominated", "failed", "round", "elected",
-	"held-back", "discarded", "abstained", "gave-up", "refused-term", "late", "overflow", "attempt-timeout", "disruptive", "refused"}
+var eventNames = [...]string{
+	EventSuspected:      "suspected",
+	EventFalseSuspicion: "false-suspicion",
+	EventStarted:        "started",
+	EventEndorsed:       "endorsed",
+	EventNominated:      "nominated",
+	EventFailed:         "failed",
+	EventRound:          "round",
+	EventElected:        "elected",
+	EventHeldBack:       "held-back",
+	EventDiscarded:      "discarded",
+	EventAbstained:      "abstained",
+	EventGaveUp:         "gave-up",
+	EventRefusedTerm:    "refused-term",
+	EventLate:           "late",
+	EventOverflow:       "overflow",
+	EventAttemptTimeout: "attempt-timeout",
+	EventDisruptive:     "disruptive",
+	EventRefused:        "refused",
+}
 
 // String returns the name of the kind as used in logs and metrics.
 func (k EventKind) String() string { return eventNames[k] }
@@ -97,7 +115,7 @@ type Output struct {
 	Rejections []*raftpb.Message
 	// Inject is a MsgTimeoutNow or MsgTransferLeader to step into raft, or nil.
 	Inject *raftpb.Message
-	// Publish asks the caller to send this member's current state (its row) to its peers.
+	// Publish asks the caller to publish this member's row.
 	Publish bool
 	// ProbeDisk asks the caller to write and sync a file on the disk of raft's log, and then to call
 	// DiskProbed. It is set only with Config.ProbesDisk, and never while a probe is outstanding.

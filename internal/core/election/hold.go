@@ -9,6 +9,22 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
+// A gate decides when a received message may be passed to raft, and keeps it until then.
+type gate struct {
+	facts
+	pledge     *pledge
+	preVotes   *preVotes
+	detector   *detector
+	abstention *abstention
+	endorser   *endorser
+	guard      *disruptionGuard
+	contest    *contest
+
+	held      []heldMessage // oldest first
+	heldBytes int
+	reviewed  int // how far releaseNext has come in held; 0 between inputs
+}
+
 // heldMessage is a received message that is being withheld from raft.
 type heldMessage struct {
 	m      *raftpb.Message
@@ -24,376 +40,380 @@ type holdReason uint8
 const (
 	holdNone       holdReason = iota
 	holdFenced                // message from a leader that a majority suspects
-	holdElection              // vote request that competes with the candidate that this member supports
+	holdElection              // vote request that competes with this member's nominee
 	holdLeader                // campaign against a healthy leader
 	holdTerm                  // pre-vote grant for a term that other members have already reached
 	holdDisruptive            // campaign too soon after the same member's previous one
 )
 
 // campaignHoldReasons maps the reasons for holding a campaign to their names in events.
-var campaignHoldReasons = map[holdReason]string{holdElection: "election", holdLeader: "leader", holdDisruptive: "disruptive"}
+var campaignHoldReasons = map[holdReason]string{
+	holdElection:   "election",
+	holdLeader:     "leader",
+	holdDisruptive: "disruptive",
+}
 
-// Receive decides whether an incoming message is passed to raft, held or discarded. The message
-// also counts as a heartbeat of its sender, so unless it is a forwarded message the caller must
-// have verified that From is the peer it came from.
-func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
-	a.setNow(now)
-	if p := a.peer(fabric.MemberID(m.GetFrom())); p != nil && !forwarded(m) {
-		a.noteAlive(p)
+// admit returns the verdict for a message that has just arrived. With Hold, it also returns the time
+// by which the message must be reviewed.
+func (g *gate) admit(m *raftpb.Message) (v Verdict, until time.Duration) {
+	admitted := g.guard.admitTerm(m)
+	if !admitted {
+		g.guard.reportRefused(m)
+		return Discard, 0
 	}
-	a.measureRoundTrip(m)
-	if t := m.GetType(); t == raftpb.MsgPreVote || t == raftpb.MsgVote {
-		a.own.raftTimedOutAt = a.now
+
+	g.noteGrant(m)
+	if g.isOldGrant(m) || g.isOldVote(m) {
+		g.report(EventDiscarded, m, "")
+		return Discard, 0
 	}
-	if m.GetType() == raftpb.MsgTimeoutNow {
-		a.apply.transferTerm = m.GetTerm() + 1
+
+	reason := g.reasonToHold(m)
+	if reason == holdNone {
+		return Pass, 0
 	}
-	a.stepIfDue()
-	if m.GetType() == raftpb.MsgPreVote && m.GetTerm() > a.term {
-		a.notePreVote(m)
-	}
-	if p := a.peer(fabric.MemberID(m.GetFrom())); p != nil && m.GetType() == raftpb.MsgVote {
-		a.noteCampaign(p, m.GetTerm())
-	}
-	if a.isRefused(m) {
-		a.reportRefused(m)
-		return Discard
-	}
-	if a.isOldGrant(m) || a.isOldVote(m) {
-		a.event(Event{Kind: EventDiscarded, Member: fabric.MemberID(m.GetFrom()), Term: m.GetTerm()})
-		return Discard
-	}
-	reason := a.reasonToHold(m)
-	if reason != holdNone && a.replaceHeld(m) {
-		return Discard
-	}
-	if reason == holdNone || !a.hold(m, reason) {
-		before, bound := a.claim, a.pledgedTo
-		a.observeDelivered(m)
-		if a.claim != before || a.pledgedTo != bound {
-			a.step()
+	return g.hold(m, reason)
+}
+
+// hold withholds a message from raft, if the mode and the limits allow that.
+func (g *gate) hold(m *raftpb.Message, reason holdReason) (v Verdict, until time.Duration) {
+	// Of a member's vote requests, and of its pre-votes, hold only the one with the highest term.
+	// Older ones are obsolete, and a peer could send any number of them.
+	if i := g.indexOfRequest(m); i >= 0 {
+		if g.held[i].m.GetTerm() > m.GetTerm() {
+			return Discard, 0
 		}
-		return Pass
+		g.discard(&g.held[i])
+		g.held = slices.Delete(g.held, i, i+1)
 	}
-	return Hold
-}
 
-// isOldGrant reports whether m grants a pre-vote of the local raft that is over. If an election has
-// superseded that pre-vote, the grant would create a second candidate. If raft has already reached
-// the grant's term, raft would wrongly count the grant for its current pre-vote.
-func (a *Arbiter) isOldGrant(m *raftpb.Message) bool {
-	if m.GetType() != raftpb.MsgPreVoteResp || m.GetReject() || a.mode() != On {
-		return false
+	// Mode Observe reports the decision without acting on it.
+	if name := campaignHoldReasons[reason]; name != "" {
+		g.report(EventHeldBack, m, name)
 	}
-	if m.GetTerm() <= a.term {
-		return true
+	if g.mode != On {
+		return Pass, 0
 	}
-	if (a.fenced || a.endorsing) && (a.pledgedTo != a.cfg.Self || a.now >= a.pledgedUntil) {
-		a.ignoreGrants = true
-	}
-	return a.ignoreGrants
-}
 
-// isOldVote reports whether m requests a vote for a term below raft's. Raft would ignore it.
-func (a *Arbiter) isOldVote(m *raftpb.Message) bool {
-	return m.GetType() == raftpb.MsgVote && m.GetTerm() < a.term && a.mode() == On
-}
-
-// isOldTransfer reports whether a MsgTimeoutNow that was held during an election is obsolete. It
-// remains valid only if its sender is still the leader. Otherwise it would start a second campaign.
-func (a *Arbiter) isOldTransfer(h *heldMessage) bool {
-	leads := claim{h.m.GetTerm(), fabric.MemberID(h.m.GetFrom()), claimLead}
-	return h.m.GetType() == raftpb.MsgTimeoutNow && h.reason == holdFenced && a.mode() == On && (a.claim != leads || a.suspects)
-}
-
-// forwarded reports whether m is of a type that raft forwards, in which case From names the
-// original sender and not the last hop.
-func forwarded(m *raftpb.Message) bool {
-	switch m.GetType() {
-	case raftpb.MsgProp, raftpb.MsgReadIndex, raftpb.MsgTransferLeader:
-		return true
-	}
-	return false
-}
-
-// hold withholds a message from raft. It returns false if the mode or the limits do not allow that.
-func (a *Arbiter) hold(m *raftpb.Message, why holdReason) bool {
-	if reason := campaignHoldReasons[why]; reason != "" {
-		a.event(Event{Kind: EventHeldBack, Member: fabric.MemberID(m.GetFrom()), Term: m.GetTerm(), Reason: reason})
-	}
-	if a.mode() != On {
-		return false
-	}
 	size := messageSize(m)
-	if len(a.held) == a.cfg.MaxHeld || a.heldBytes+size > a.cfg.MaxHeldBytes {
-		a.event(Event{Kind: EventOverflow, Member: fabric.MemberID(m.GetFrom()), Term: m.GetTerm()})
-		return false
+	if len(g.held) == g.cfg.MaxHeld || g.heldBytes+size > g.cfg.MaxHeldBytes {
+		g.report(EventOverflow, m, "")
+		return Pass, 0
 	}
-	until := a.now + a.cfg.Hold
-	if why == holdTerm {
-		until = a.now + a.cfg.AttemptTimeout/2
+
+	until = g.now + g.cfg.Hold
+	if reason == holdTerm {
+		// The grant only waits for a rejection, which takes one round trip.
+		until = g.now + g.cfg.AttemptTimeout/2
 	}
-	a.held = append(a.held, heldMessage{m, why, a.now, until, size})
-	a.heldBytes += size
-	a.deadline = min(a.deadline, until)
-	return true
+	g.held = append(g.held, heldMessage{m: m, reason: reason, since: g.now, until: until, size: size})
+	g.heldBytes += size
+	return Hold, until
 }
 
-// replaceHeld ensures that at most one vote request and one pre-vote per member are held, namely
-// those with the highest term. Older ones are obsolete, and a peer could send any number of them.
-// It reports whether m itself is obsolete.
-func (a *Arbiter) replaceHeld(m *raftpb.Message) (over bool) {
-	if m.GetType() != raftpb.MsgVote && m.GetType() != raftpb.MsgPreVote || a.mode() != On {
-		return false
+// indexOfRequest returns the index of a held vote request or pre-vote with the type and sender of m,
+// or -1.
+func (g *gate) indexOfRequest(m *raftpb.Message) int {
+	if m.GetType() != raftpb.MsgVote && m.GetType() != raftpb.MsgPreVote {
+		return -1
 	}
-	i := slices.IndexFunc(a.held, func(h heldMessage) bool { return h.m.GetType() == m.GetType() && h.m.GetFrom() == m.GetFrom() })
-	if i < 0 {
-		return false
+	return slices.IndexFunc(g.held, func(h heldMessage) bool {
+		return h.m.GetType() == m.GetType() && h.m.GetFrom() == m.GetFrom()
+	})
+}
+
+// messageSize returns the size of a message as counted against MaxHeldBytes.
+func messageSize(m *raftpb.Message) (n int) {
+	for _, e := range m.GetEntries() {
+		n += len(e.GetData())
 	}
-	if a.held[i].m.GetTerm() > m.GetTerm() {
-		return true
-	}
-	a.event(Event{Kind: EventDiscarded, Member: fabric.MemberID(m.GetFrom()), Term: a.held[i].m.GetTerm()})
-	a.output.Discard = append(a.output.Discard, a.held[i].m)
-	a.heldBytes -= a.held[i].size
-	a.held = slices.Delete(a.held, i, i+1)
-	return false
+	return n + len(m.GetSnapshot().GetData()) + len(m.GetContext())
 }
 
 // reasonToHold returns why m should be withheld now, or holdNone.
-func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
-	if a.mode() == Off {
+func (g *gate) reasonToHold(m *raftpb.Message) holdReason {
+	if g.mode == Off {
 		return holdNone
 	}
-	from := fabric.MemberID(m.GetFrom())
+
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgSnap, raftpb.MsgHeartbeat:
-		// Hold the messages of a leader that is being replaced. A peer may announce a new term
-		// before raft learns of it. Until then raft would still accept entries from the old leader,
-		// and its log could grow longer than the chosen candidate's. That remains possible after
-		// the vote request has been passed to raft, since other messages can overtake it.
-		//
-		// Messages from an older leader are also held while raft has appends to answer. etcd sends
-		// only the last MsgAppResp of a Ready, so the response to the older leader would replace
-		// the one that shows where the log ends.
-		t := m.GetTerm()
-		if t < a.term && len(a.position.pending) > 0 && a.position.sourceTerm == a.term || t >= a.term && (a.fenced && t <= a.claim.term || a.endorsing && t <= a.endorsement.term) || a.inElection() && t < a.claim.term {
+		if g.isFenced(m.GetTerm()) {
 			return holdFenced
 		}
+
 	case raftpb.MsgVote, raftpb.MsgPreVote:
-		switch {
-		case m.GetTerm() <= a.term:
-		case m.GetType() == raftpb.MsgVote && a.isUnsolicited(from, m.GetTerm()):
-			return holdDisruptive
-		case a.inElection():
-			if !a.isPreferred(m) {
-				return holdElection
-			}
-		case m.GetType() == raftpb.MsgPreVote && a.isOutranked(m):
-			return holdElection
-		case a.claim.kind == claimLead && from != a.transferee() && a.leaderHealthy():
-			return holdLeader
-		}
+		return g.reasonToHoldCampaign(m)
+
 	case raftpb.MsgPreVoteResp:
 		// Delay a pre-vote grant if some member is known to have reached its term already. That
 		// member's rejection should reach raft first, or raft would start a campaign that is
 		// already lost.
-		if !m.GetReject() && m.GetTerm() > a.term && m.GetTerm() <= a.claim.term {
+		if !m.GetReject() && m.GetTerm() > g.raft.term && m.GetTerm() <= g.leader.claim.term {
 			return holdTerm
 		}
+
 	case raftpb.MsgTimeoutNow:
-		switch {
-		case from != a.claim.member && (a.claim.kind == claimLead && a.leaderHealthy() || a.inElection()):
+		// Raft obeys this message whoever sends it, but only the leader may transfer leadership.
+		fromClaimant := fabric.MemberID(m.GetFrom()) == g.leader.claim.member
+		if !fromClaimant && (g.detector.leaderHealthy() || g.contest.inElection()) {
 			return holdLeader
-		case a.fenced:
+		}
+		if g.contest.fenced {
 			return holdFenced
 		}
 	}
 	return holdNone
 }
 
-// AcceptsHeartbeat reports whether a raft heartbeat would be passed to raft now and this member
-// does not suspect the leader. Unlike Receive, it does not update the failure detector.
-func (a *Arbiter) AcceptsHeartbeat(heartbeat *raftpb.Message) bool {
-	return !a.suspects && a.reasonToHold(heartbeat) == holdNone
-}
-
-// inElection reports whether an election is in progress, during which the arbiter holds back all
-// campaigns but one. That period begins when this member withholds the leader's messages, declares
-// support for a candidate or may have voted. It ends when a leader is elected or the campaign times
-// out.
-func (a *Arbiter) inElection() bool {
-	return a.fenced || a.endorsing || a.pledgedTo != 0 && a.now < a.pledgedUntil || a.claim.kind == claimCampaign && !a.suspects && a.now < a.claimSince+campaignTimeouts*a.cfg.AttemptTimeout
-}
-
-// isOutranked reports whether a member with a more up-to-date log than the sender of m, or an equal
-// log and a lower ID, is also asking for pre-votes. Raft grants any number of pre-votes, so two
-// pre-candidates could both get a majority. The arbiter therefore passes a pre-vote only if its
-// sender ranks above the previous one.
-func (a *Arbiter) isOutranked(m *raftpb.Message) bool {
-	is := preCandidateOf(m)
-	return a.preCandidate.id != is.id && a.now < a.preCandidateUntil && a.hears(a.preCandidate.id) && a.preCandidate.outranks(is)
-}
-
-// preCandidate is a member that asks for pre-votes.
-type preCandidate struct {
-	id   fabric.MemberID
-	last entry
-}
-
-func preCandidateOf(m *raftpb.Message) preCandidate {
-	return preCandidate{fabric.MemberID(m.GetFrom()), entry{m.GetLogTerm(), m.GetIndex()}}
-}
-
-func (r preCandidate) outranks(o preCandidate) bool {
-	return o.last.less(r.last) || o.last == r.last && r.id < o.id
-}
-
-// notePreVote records a pre-vote that the local raft received or sent. The pre-candidate is
-// remembered for longer than any competing pre-vote can be held.
-func (a *Arbiter) notePreVote(m *raftpb.Message) {
-	r := preCandidateOf(m)
-	if a.now < a.preCandidateUntil && !r.outranks(a.preCandidate) {
-		return
+// isFenced reports whether messages from the leader of the given term must be withheld.
+func (g *gate) isFenced(term uint64) bool {
+	// A peer may announce a new term before raft learns of it. Until then raft would still accept
+	// entries from the old leader, and its log could grow longer than the nominee's. That remains
+	// possible after the vote request has been passed to raft, since other messages can overtake it.
+	if term < g.leader.claim.term && g.contest.inElection() {
+		return true
 	}
-	if p := a.peer(r.id); p != nil {
-		if a.isTooSoon(p.preVotedAt) {
-			return
+
+	// Messages from an older leader are also held while raft has appends to answer. etcd sends
+	// only the last MsgAppResp of a Ready, so the response to the older leader would replace
+	// the one that shows where the log ends.
+	if term < g.raft.term {
+		position := &g.raft.position
+		return len(position.pending) > 0 && position.sourceTerm == g.raft.term
+	}
+
+	if g.contest.fenced && term <= g.leader.claim.term {
+		return true
+	}
+
+	// An endorsement rests on the end of this member's log, and may outlast the fence.
+	return g.endorser.binding && term <= g.endorser.last.term
+}
+
+// reasonToHoldCampaign is reasonToHold for a vote request or pre-vote.
+func (g *gate) reasonToHoldCampaign(m *raftpb.Message) holdReason {
+	from := fabric.MemberID(m.GetFrom())
+	switch {
+	case m.GetTerm() <= g.raft.term:
+	// The request cannot raise raft's term.
+	case m.GetType() == raftpb.MsgVote && g.guard.isUnsolicited(from, m.GetTerm()):
+		return holdDisruptive
+	case g.contest.inElection():
+		if !g.isPreferred(m) {
+			return holdElection
 		}
-		p.preVotedAt = a.now
+	case m.GetType() == raftpb.MsgPreVote && g.preVotes.isOutranked(m):
+		return holdElection
+	case from != g.leader.transferee() && g.detector.leaderHealthy():
+		return holdLeader
 	}
-	a.preCandidate, a.preCandidateUntil = r, a.now+2*a.cfg.Hold
+	return holdNone
 }
-
-// isTooSoon reports whether less than half a Backoff has passed since a member's previous request
-// at the given time. Raft waits a full election timeout between requests, and a member that floods
-// requests must not block the others.
-func (a *Arbiter) isTooSoon(at time.Duration) bool { return at != 0 && a.now < at+a.cfg.Backoff/2 }
 
 // isPreferred reports whether m belongs to the one campaign that this member lets through during an
-// election. Two kinds of messages do not, even if they come from the right member:
-//
-//   - A pre-vote from the member chosen to campaign. That member needs none, and with grants from
-//     before the election it could become a candidate without the declared support of a majority.
-//   - Requests from a candidate whose campaign is over, although a.claim still names that
-//     candidate.
-func (a *Arbiter) isPreferred(m *raftpb.Message) bool {
-	id := fabric.MemberID(m.GetFrom())
-	if a.endorsing {
-		return id == a.endorsement.nominee && m.GetType() == raftpb.MsgVote
+// election.
+func (g *gate) isPreferred(m *raftpb.Message) bool {
+	from := fabric.MemberID(m.GetFrom())
+	isVote := m.GetType() == raftpb.MsgVote
+
+	// The nominee needs no pre-vote. With grants from before the election, it could become a
+	// candidate without the endorsements of a majority.
+	if g.endorser.binding {
+		return isVote && from == g.endorser.last.nominee
 	}
-	ask := claim{m.GetTerm(), id, claimCampaign}
-	return a.pledgedTo == id && a.now < a.pledgedUntil || a.claim == ask && m.GetType() == raftpb.MsgVote
+	if g.pledge.isTo(from) {
+		return true
+	}
+
+	// The claim still names a candidate after its campaign is over, so the term must match too.
+	return isVote && g.leader.claim == campaignClaim(m.GetTerm(), from)
 }
 
-// transferee returns the member to which the leader is transferring leadership, or 0.
-func (a *Arbiter) transferee() fabric.MemberID {
-	if a.claim.member == a.cfg.Self {
-		return a.transfer
-	}
-	if p := a.peer(a.claim.member); p != nil && p.seen && p.row.claim == a.claim {
-		return p.row.transfer
-	}
-	return 0
+// isGrant reports whether m grants a pre-vote.
+func isGrant(m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject()
 }
 
-// leaderHealthy reports whether a majority of voters, according to the state that they publish,
-// hear the leader and see it make progress.
-func (a *Arbiter) leaderHealthy() bool {
-	return a.majority(func(id fabric.MemberID) bool {
-		if id == a.cfg.Self {
-			return !a.suspects && a.hearsMajority()
-		}
-		p := a.peer(id)
-		return !p.suspected() && p.seen && p.row.claim == a.claim && !p.row.is(flagSuspects)
-	})
+// noteGrant abandons the local raft's pre-vote if m is a grant for it that an election has overtaken.
+func (g *gate) noteGrant(m *raftpb.Message) {
+	if !isGrant(m) || g.mode != On || m.GetTerm() <= g.raft.term {
+		return
+	}
+
+	electing := g.contest.fenced || g.endorser.binding
+	if electing && !g.pledge.isTo(g.cfg.Self) {
+		g.preVotes.supersedeOwn()
+	}
 }
 
-// reviewHeld releases or discards the held messages that need no longer be held. It reports whether
-// it released any.
-func (a *Arbiter) reviewHeld() (released bool) {
-	kept := a.held[:0]
-	for _, h := range a.held {
-		reason := a.reasonToHold(h.m)
-		if reason == holdNone && a.staysHeldBack(&h) {
-			reason = holdLeader
-			if h.reason == holdDisruptive {
-				reason = holdDisruptive
-			}
-		}
-		switch {
-		case reason != holdNone && a.now < h.until:
-			kept = append(kept, h)
-			continue
-		case reason != holdNone && a.isStale(h.m, reason), a.isOldVote(h.m), a.isOldGrant(h.m), a.isOldTransfer(&h):
-			a.event(Event{Kind: EventDiscarded, Member: fabric.MemberID(h.m.GetFrom()), Term: h.m.GetTerm()})
-			a.output.Discard = append(a.output.Discard, h.m)
-		default:
-			a.release(h.m)
-			released = true
-		}
-		a.heldBytes -= h.size
+// isOldGrant reports whether m grants a pre-vote of the local raft that is over. If an election has
+// superseded that pre-vote, the grant would create a second candidate. If raft has already reached
+// the grant's term, raft would wrongly count the grant for its current pre-vote.
+func (g *gate) isOldGrant(m *raftpb.Message) bool {
+	if !isGrant(m) || g.mode != On {
+		return false
 	}
-	clear(a.held[len(kept):])
-	a.held = kept
+	return g.preVotes.ignoreGrants || m.GetTerm() <= g.raft.term
+}
+
+// isOldVote reports whether m requests a vote for a term below raft's. Raft would ignore it.
+func (g *gate) isOldVote(m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgVote && m.GetTerm() < g.raft.term && g.mode == On
+}
+
+// isOldTransfer reports whether a MsgTimeoutNow that was held during an election is obsolete. It
+// remains valid only if its sender is still the leader. Otherwise it would start a second campaign.
+func (g *gate) isOldTransfer(h *heldMessage) bool {
+	if h.m.GetType() != raftpb.MsgTimeoutNow || h.reason != holdFenced || g.mode != On {
+		return false
+	}
+
+	sender := leaderClaim(h.m.GetTerm(), fabric.MemberID(h.m.GetFrom()))
+	return g.leader.claim != sender || g.detector.suspects
+}
+
+// releaseNext reviews the held messages in order until it has released one, which it returns. The
+// caller must record the effect of that message on raft, which matters for the later ones, and must
+// call releaseNext again until it returns nil.
+func (g *gate) releaseNext() *raftpb.Message {
+	for g.reviewed < len(g.held) {
+		h := &g.held[g.reviewed]
+		g.reviewed++
+
+		switch g.review(h) {
+		case Discard:
+			g.discard(h)
+		case Pass:
+			return g.release(h)
+		}
+	}
+
+	g.compact()
+	return nil
+}
+
+// releaseAll releases all held messages and returns them.
+func (g *gate) releaseAll() (released []*raftpb.Message) {
+	for i := range g.held {
+		released = append(released, g.release(&g.held[i]))
+	}
+	g.compact()
 	return released
 }
 
-// staysHeldBack reports whether a held campaign must remain held although an identical new message
-// would pass. This applies to:
-//
-//   - A pre-vote that was held before this member last declared support for a candidate, which
-//     supersedes it.
-//   - A pre-vote that was held because the leader was healthy, once that leader is lost. Members
-//     would release it at different times, and the coming election does not need it.
-//   - A campaign that competed with the winner. Its term may exceed that of the new leader, which a
-//     majority does not follow yet.
-func (a *Arbiter) staysHeldBack(h *heldMessage) bool {
-	if h.reason == holdDisruptive {
-		return !a.isSolicited(fabric.MemberID(h.m.GetFrom()), h.m.GetTerm())
+// review returns the new verdict for a held message.
+func (g *gate) review(h *heldMessage) Verdict {
+	reason := g.reasonToHold(h.m)
+	if reason == holdNone && g.staysHeldBack(h) {
+		reason = holdLeader
+		if h.reason == holdDisruptive {
+			reason = holdDisruptive
+		}
 	}
-	if h.reason == holdFenced || h.m.GetTerm() <= a.term || a.mode() != On || a.isPreferred(h.m) {
+
+	if reason != holdNone {
+		if g.now < h.until {
+			return Hold
+		}
+		// The time is up (invariant E3), although the reason remains.
+		if g.isStale(h.m, reason) {
+			return Discard
+		}
+	}
+
+	// The message may have become obsolete while it was held.
+	g.noteGrant(h.m)
+	if g.isOldVote(h.m) || g.isOldGrant(h.m) || g.isOldTransfer(h) {
+		return Discard
+	}
+	return Pass
+}
+
+// staysHeldBack reports whether a held campaign must remain held although an identical new message
+// would pass.
+func (g *gate) staysHeldBack(h *heldMessage) bool {
+	switch {
+	case h.reason == holdDisruptive:
+		return !g.guard.isSolicited(fabric.MemberID(h.m.GetFrom()), h.m.GetTerm())
+	case h.reason == holdFenced || g.mode != On:
+		return false
+	case h.m.GetTerm() <= g.raft.term || g.isPreferred(h.m):
 		return false
 	}
+
+	// An endorsement supersedes the pre-votes that were held before it.
 	isPreVote := h.m.GetType() == raftpb.MsgPreVote
-	if isPreVote && a.endorsement.attempt != 0 && h.since <= a.endorsedAt {
+	if isPreVote && g.endorser.last.attempt != 0 && h.since <= g.endorser.givenAt {
 		return true
 	}
+
+	// A campaign that competed with the winner may have a higher term than the new leader, which a
+	// majority does not follow yet.
 	if h.reason == holdElection {
-		return a.claim.kind == claimLead && !a.suspects
+		return g.detector.trustsLeader()
 	}
-	return isPreVote && a.majority(a.canEndorse)
+
+	// A pre-vote against a healthy leader stays held once that leader is lost. Members would release
+	// it at different times, and the coming election does not need it.
+	return isPreVote && g.abstention.majorityCanEndorse()
 }
 
 // isStale reports whether a campaign that has been held for the maximum time should be dropped and
-// not released. This applies to:
-//
-//   - A pre-vote. Some members would grant it together with later ones, which creates a second
-//     candidate.
-//   - A campaign against a healthy leader, provided that PreVote or CheckQuorum lets raft
-//     reintegrate the candidate without an election.
-//   - A vote request from a candidate that has failed. The next candidate would lack that vote.
-func (a *Arbiter) isStale(m *raftpb.Message, reason holdReason) bool {
-	switch reason {
-	case holdFenced, holdTerm:
+// not released.
+func (g *gate) isStale(m *raftpb.Message, reason holdReason) bool {
+	switch {
+	case reason == holdFenced || reason == holdTerm:
 		return false
-	case holdDisruptive:
+	case reason == holdDisruptive:
 		return true
-	case holdLeader:
-		return m.GetType() == raftpb.MsgPreVote || a.cfg.PreVote || a.cfg.CheckQuorum
+	case m.GetType() == raftpb.MsgPreVote:
+		// Some members would grant it together with later ones, which creates a second candidate.
+		return true
+	case reason == holdLeader:
+		// With either setting, raft reintegrates the candidate without this campaign.
+		return g.cfg.PreVote || g.cfg.CheckQuorum
 	}
-	return m.GetType() == raftpb.MsgPreVote || !a.hears(fabric.MemberID(m.GetFrom()))
+
+	// The next candidate would lack a vote that went to one that has failed.
+	return !g.roster.hears(fabric.MemberID(m.GetFrom()))
 }
 
-func (a *Arbiter) release(m *raftpb.Message) {
-	a.output.Release = append(a.output.Release, m)
-	a.observeDelivered(m)
+// release moves a held message to Output.Release and returns it.
+func (g *gate) release(h *heldMessage) *raftpb.Message {
+	m := g.take(h)
+	g.output.Release = append(g.output.Release, m)
+	return m
 }
 
-func (a *Arbiter) releaseAll() {
-	for _, h := range a.held {
-		a.release(h.m)
+// discard moves a held message to Output.Discard.
+func (g *gate) discard(h *heldMessage) {
+	m := g.take(h)
+	g.report(EventDiscarded, m, "")
+	g.output.Discard = append(g.output.Discard, m)
+}
+
+// take returns a held message, and leaves its slot empty.
+func (g *gate) take(h *heldMessage) *raftpb.Message {
+	m := h.m
+	h.m = nil
+	g.heldBytes -= h.size
+	return m
+}
+
+// compact ends a review by removing the empty slots.
+func (g *gate) compact() {
+	g.held = slices.DeleteFunc(g.held, func(h heldMessage) bool { return h.m == nil })
+	g.reviewed = 0
+}
+
+// report emits an event about the sender and term of m.
+func (g *gate) report(kind EventKind, m *raftpb.Message, reason string) {
+	g.event(Event{Kind: kind, Member: fabric.MemberID(m.GetFrom()), Term: m.GetTerm(), Reason: reason})
+}
+
+func (g *gate) addTimers(next *earliest) {
+	for _, h := range g.held {
+		next.add(h.until)
 	}
-	clear(a.held)
-	a.held, a.heldBytes = a.held[:0], 0
 }

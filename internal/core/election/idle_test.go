@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// rows returns how many times the i-th member publishes its state to its peers during d, while the
-// leader sends raft heartbeats.
+// rows returns how many times the i-th member publishes its row during d, while the leader sends
+// raft heartbeats.
 func (b *testCluster) rows(i int, d time.Duration) (n int) {
 	for end := b.now + d; b.now < end; {
 		for range 100 {
@@ -49,14 +49,13 @@ func TestIdleLeaderSendsHeartbeatsLessOften(t *testing.T) {
 		t.Errorf("the idle leader published %d rows in a second, want one per IdleBeat", n)
 	}
 	for _, a := range b.arbiters[1:] {
-		if p := a.peer(1); p.suspected() || p.SuspectAfter != 3*cfg.IdleBeat {
+		if p := a.roster.peer(1); p.suspected() || p.SuspectAfter != 3*cfg.IdleBeat {
 			t.Errorf("member %v: leader suspected = %v with threshold %v, want false with three idle beats", a.cfg.Self, p.suspected(), p.SuspectAfter)
 		}
 	}
 }
 
-// Any work ends the idle state, and the leader publishes its state to its peers while handling the
-// same input.
+// Any work ends the idle state, and the leader publishes its row while handling the same input.
 func TestIdleLeaderResumesFastHeartbeatsOnNewWork(t *testing.T) {
 	read := msg(raftpb.MsgHeartbeat, 1, 2, 5)
 	read.Context = []byte("12345678")
@@ -68,15 +67,15 @@ func TestIdleLeaderResumesFastHeartbeatsOnNewWork(t *testing.T) {
 		b, cfg := idleCluster(t)
 		a := b.arbiters[0]
 		a.Sent(b.now, []*raftpb.Message{msg(raftpb.MsgHeartbeat, 1, 2, 5), appendMsg(1, 2, 5, 5, 10)})
-		if a.output.Publish || !a.lastSection.is(flagIdle) {
+		if a.output.Publish || !a.publisher.last.is(flagIdle) {
 			t.Errorf("%s: a heartbeat and a commit update ended the idle state", what)
 		}
 		a.Sent(b.now, []*raftpb.Message{m})
-		if !a.output.Publish || a.lastSection.is(flagIdle) {
+		if !a.output.Publish || a.publisher.last.is(flagIdle) {
 			t.Errorf("%s: the row was not published immediately", what)
 		}
 		b.exchange()
-		if p := b.arbiters[1].peer(1); p.SuspectAfter != cfg.SuspectAfter {
+		if p := b.arbiters[1].roster.peer(1); p.SuspectAfter != cfg.SuspectAfter {
 			t.Errorf("%s: the follower's threshold is %v, want SuspectAfter", what, p.SuspectAfter)
 		}
 		if n := b.rows(0, time.Second); n < int(time.Second/cfg.Beat)*9/10 {
@@ -112,7 +111,7 @@ func TestNewLeaderDoesNotInheritIdleHeartbeatRate(t *testing.T) {
 	b.advance(2 * ms)
 	b.lead(2, 6)
 	b.advance(cfg.Backoff)
-	if b.arbiters[1].lastSection.is(flagIdle) {
+	if b.arbiters[1].publisher.last.is(flagIdle) {
 		t.Error("the leader is idle one second after its election")
 	}
 }

@@ -15,8 +15,10 @@ func MembersOf(c *raftpb.ConfState) Members {
 		}
 		return to
 	}
+
 	return Members{
-		Voters: ids(c.GetVoters()...), Outgoing: ids(c.GetVotersOutgoing()...),
+		Voters:   ids(c.GetVoters()...),
+		Outgoing: ids(c.GetVotersOutgoing()...),
 		Learners: append(ids(c.GetLearners()...), ids(c.GetLearnersNext()...)...),
 	}
 }
@@ -31,6 +33,8 @@ func (m *Members) Majority(f func(fabric.MemberID) bool) bool {
 				n++
 			}
 		}
+
+		// The outgoing half is empty unless the configuration is joint.
 		if len(half) > 0 && n <= len(half)/2 {
 			return false
 		}

@@ -57,7 +57,7 @@ func TestStateChangeSentToOnePeerIsStillBroadcastToAll(t *testing.T) {
 	a.AppendSection(nil) // Encode the member's state for an acknowledgement to the old leader.
 	grant := msg(raftpb.MsgPreVoteResp, 2, 3, 6)
 	a.Sent(b.now, []*raftpb.Message{grant})
-	if !a.lastSection.is(flagPledged) {
+	if !a.publisher.last.is(flagPledged) {
 		t.Fatal("the member is not committed to the candidate whose pre-vote it granted")
 	}
 	if !a.Take().Publish {

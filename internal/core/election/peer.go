@@ -10,45 +10,53 @@ import (
 // peer holds the arbiter's knowledge of another member.
 type peer struct {
 	suspect.Monitor
-	id fabric.MemberID
-	// pledgedAt is when a pre-vote from the peer last made this member stop supporting other
-	// candidates; see Arbiter.pledge. It is reset to 0 when the peer campaigns.
-	pledgedAt time.Duration
-	grantOwed bool // raft has received the peer's pre-vote but has not granted it yet
-	// preVotedAt is when the peer's pre-vote was last recorded as the one with the most up-to-date
-	// log. It is reset to 0 when the peer campaigns.
-	preVotedAt    time.Duration
-	disruption    disruption
-	incarnation   uint64
-	version       uint64
-	seen          bool // the field row holds state published by the peer's current process
-	row           section
-	next          section       // scratch space for decoding the peer's next state update
-	progressAt    time.Duration // when the peer's progress counter last increased
-	lastMessageAt time.Duration // when the peer's last state update or raft message arrived
-	rtt           rttEstimator
-	// askedAt is when this member, as leader, sent the first message since it last heard from the
-	// peer. A response is outstanding only if askedAt is after Last.
-	askedAt time.Duration
-	// deafFor is how long the peer, as leader, has been reporting that it gets no responses from a
-	// majority. unansweredAt is the time of its latest such report.
-	deafFor, unansweredAt time.Duration
-	// endorsements holds the peer's published choices of the next candidate, newest first.
-	// endorsementAt is when the newest was seen.
-	endorsements  [maxEndorsements]endorsement
-	endorsementAt time.Duration
+	id            fabric.MemberID
+	lastMessageAt time.Duration // when the peer's last row or raft message arrived
+
+	incarnation uint64
+	version     uint64
+	seen        bool // row is from the peer's current incarnation
+	row         section
+	next        section // scratch space for decoding the next row
+
+	endorsements  [maxEndorsements]endorsement // the peer's latest endorsements, newest first
+	endorsementAt time.Duration                // when the newest was seen
+
+	// The other parts keep their state for a peer here, so that it is removed with the peer.
+	progressAt time.Duration // detector: when the peer's progress counter last increased
+	answers    answers       // detector
+	preVote    peerPreVote   // pledge and preVotes
+	disruption disruption    // disruptionGuard
+	rtt        rttEstimator  // scaler
 }
 
-// maxEndorsements bounds how many of a peer's past choices of candidate are remembered.
+// maxEndorsements bounds how many of a peer's endorsements are remembered.
 const maxEndorsements = 4
 
-func (p *peer) suspected() bool { return p.Down || p.Silent || !p.Heard }
+func (p *peer) suspected() bool {
+	return p.Down || p.Silent || !p.Heard
+}
 
-// beat returns the heartbeat interval that the peer's published state implies, or 0 if the peer
-// announces no heartbeats.
+// hasLiveRow reports whether the peer is alive and its row is known.
+func (p *peer) hasLiveRow() bool {
+	return p.seen && !p.suspected()
+}
+
+// announces reports whether the peer's row is known and has one of the given flags.
+func (p *peer) announces(flags uint32) bool {
+	return p.seen && p.row.is(flags)
+}
+
+// holds reports whether the peer's row is known and has the claim c.
+func (p *peer) holds(c claim) bool {
+	return p.seen && p.row.claim == c
+}
+
+// beat returns the heartbeat interval that the peer's row implies, or 0 if the peer announces no
+// heartbeats.
 func (p *peer) beat(cfg *Config) time.Duration {
 	switch {
-	case !p.seen || !p.row.is(flagActs|flagObserves):
+	case !p.announces(flagActs | flagObserves):
 		return 0
 	case p.row.isActive(p.id):
 		return cfg.Beat
@@ -56,18 +64,7 @@ func (p *peer) beat(cfg *Config) time.Duration {
 	return cfg.IdleBeat
 }
 
-// isActive reports whether the member that published s sends heartbeats at the short interval
-// Config.Beat. It does while it campaigns, takes part in an election, or leads and is not idle.
-func (s *section) isActive(owner fabric.MemberID) bool {
-	return s.claim.member == owner && !s.is(flagIdle) || s.is(flagSuspects|flagFenced|flagPledged)
-}
-
-func (c *Config) limits() suspect.Limits {
-	return suspect.Limits{After: c.SuspectAfter, Max: c.MaxSuspectAfter}
-}
-
-// endorsementIn returns the candidate that the peer supported in the given election attempt, if
-// that is known.
+// endorsementIn returns the peer's nominee in the given attempt, if that is known.
 func (p *peer) endorsementIn(term uint64, attempt uint32) (fabric.MemberID, bool) {
 	for _, e := range p.endorsements {
 		if e.term == term && e.attempt == attempt {
@@ -75,4 +72,46 @@ func (p *peer) endorsementIn(term uint64, attempt uint32) (fabric.MemberID, bool
 		}
 	}
 	return 0, false
+}
+
+// isNewer reports whether row follows the last one that was received from the peer.
+func (p *peer) isNewer(row *fabric.Row) bool {
+	if row.Incarnation != p.incarnation {
+		return row.Incarnation > p.incarnation
+	}
+	return row.Version > p.version
+}
+
+// decodeNext decodes and checks raw, the election section of row, and leaves it in p.next.
+func (p *peer) decodeNext(row *fabric.Row, raw *fabric.Section) error {
+	if err := p.next.parse(raw); err != nil {
+		return err
+	}
+
+	// A new incarnation does not remember what the old one published.
+	if !p.seen || row.Incarnation != p.incarnation {
+		return nil
+	}
+	return p.next.checkAfter(&p.row)
+}
+
+// nextIsRoutine reports whether p.next has nothing to which this member must react at once.
+func (p *peer) nextIsRoutine() bool {
+	return p.seen && !p.next.needsPublishing(&p.row) && !p.next.is(flagUnanswered)
+}
+
+// forgetRow marks the peer's row as unknown. The next one must follow the given version.
+func (p *peer) forgetRow(incarnation, version uint64) {
+	p.incarnation = incarnation
+	p.version = version
+	p.seen = false
+}
+
+// linkDown records that the transport has lost its link to the peer.
+func (p *peer) linkDown(now time.Duration) {
+	p.Down = true
+	p.DownAt = now
+
+	// The peer may come back as a new incarnation.
+	p.seen = false
 }

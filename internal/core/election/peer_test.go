@@ -47,11 +47,11 @@ func TestFalseSuspicionTemporarilyRaisesSuspicionTimeout(t *testing.T) {
 	}
 	b.down[2] = false
 	b.advance(a.cfg.IdleBeat)
-	if !b.has(1, EventFalseSuspicion) || a.peer(3).SuspectAfter < 6*a.cfg.IdleBeat {
-		t.Errorf("after member 3 resumed, its threshold is %v, want a false suspicion to have doubled it", a.peer(3).SuspectAfter)
+	if !b.has(1, EventFalseSuspicion) || a.roster.peer(3).SuspectAfter < 6*a.cfg.IdleBeat {
+		t.Errorf("after member 3 resumed, its threshold is %v, want a false suspicion to have doubled it", a.roster.peer(3).SuspectAfter)
 	}
 	b.advance(4 * time.Second)
-	if got := a.peer(3).Threshold(a.cfg.IdleBeat, a.cfg.limits()); got != 3*a.cfg.IdleBeat {
+	if got := a.roster.peer(3).Threshold(a.cfg.IdleBeat, a.cfg.limits()); got != 3*a.cfg.IdleBeat {
 		t.Errorf("four seconds later the threshold is %v, want three idle beats", got)
 	}
 }
@@ -65,7 +65,7 @@ func TestLongPeerOutageDoesNotRaiseSuspicionTimeout(t *testing.T) {
 	b.advance(a.cfg.MaxSuspectAfter + 50*ms)
 	b.down[2] = false
 	b.advance(100 * ms)
-	if p := a.peer(3); p.suspected() || p.SuspectAfter != 3*a.cfg.IdleBeat || b.has(1, EventFalseSuspicion) {
+	if p := a.roster.peer(3); p.suspected() || p.SuspectAfter != 3*a.cfg.IdleBeat || b.has(1, EventFalseSuspicion) {
 		t.Errorf("after a long absence, suspected = %v and threshold = %v, want false and three idle beats", p.suspected(), p.SuspectAfter)
 	}
 }
@@ -77,16 +77,16 @@ func TestPeerReportedDownStaysSuspectedDespiteInFlightFrames(t *testing.T) {
 	a.Down(b.now, 1)
 	a.Heard(b.now+ms, 1)
 	a.Receive(b.now+ms, msg(raftpb.MsgHeartbeat, 1, 2, 5))
-	if !a.peer(1).suspected() {
+	if !a.roster.peer(1).suspected() {
 		t.Error("a late frame cleared the suspicion")
 	}
 	a.Up(b.now+2*ms, 1)
-	if a.peer(1).suspected() {
+	if a.roster.peer(1).suspected() {
 		t.Error("the peer is still suspected after Up")
 	}
 	a.Down(b.now+3*ms, 1)
 	a.Heard(b.now+30*ms, 1)
-	if a.peer(1).suspected() {
+	if a.roster.peer(1).suspected() {
 		t.Error("a frame that arrived an attempt timeout after Down did not clear the suspicion")
 	}
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // simEvent is a scheduled event of the simulation, optionally tied to one incarnation of a node. It
-// delivers a raft message, delivers a peer's state update or runs a function. If none of those is
-// set, it wakes the node's arbiter at its deadline.
+// delivers a raft message, delivers a peer's row or runs a function. If none of those is set, it
+// wakes the node's arbiter at its deadline.
 type simEvent struct {
 	n           *node
 	incarnation uint64

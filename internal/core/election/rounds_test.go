@@ -16,7 +16,7 @@ var (
 )
 
 // electionRun describes one simulated election. The cluster runs normally, the leader crashes,
-// chosen candidates fail as planned, and the run ends when a new leader has been elected.
+// nominees fail as planned, and the run ends when a new leader has been elected.
 type electionRun struct {
 	setup          setup
 	unequal        bool
@@ -27,7 +27,7 @@ type electionRun struct {
 	script         []time.Duration
 	check          func(*world, *node) // called after every input to an arbiter
 	skewed         bool                // clocks run at 80 to 120 % of real time
-	quickRestarts  int                 // number of members that restart right after declaring support for a candidate
+	quickRestarts  int                 // number of members that restart right after endorsing a nominee
 	// before schedules additional events around the time of the leader's crash.
 	before       func(w *world, leader *node, at time.Duration)
 	restartDelay time.Duration // minimum time before a crashed member restarts
@@ -149,8 +149,8 @@ func scenario(seed uint64, voters int, mode Mode) electionRun {
 	return k
 }
 
-// batchScenario is like scenario, but in one of four elections it forces two chosen candidates to
-// fail. Half of those stall and the others crash.
+// batchScenario is like scenario, but in one of four elections it forces two nominees to fail. Half
+// of those stall and the others crash.
 func batchScenario(seed uint64, voters int, mode Mode) electionRun {
 	k := scenario(seed, voters, mode)
 	if seed%4 != 0 {

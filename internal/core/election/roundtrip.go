@@ -30,12 +30,14 @@ type rttEstimator struct {
 	timedIndex  uint64           // last index of the timed append
 	lastSent    uint64           // highest index sent so far
 	lastAppends [2]time.Duration // round trips of the last two appends, or 0
-	beatAt      time.Duration    // when the last heartbeat was sent
-	beatGap     time.Duration    // time between the last two heartbeats
-	beatDone    bool             // the last heartbeat was answered
 
-	samples         int
-	mean, deviation time.Duration
+	beatAt   time.Duration // when the last heartbeat was sent
+	beatGap  time.Duration // time between the last two heartbeats
+	beatDone bool          // the last heartbeat was answered
+
+	samples   int
+	mean      time.Duration
+	deviation time.Duration
 }
 
 // appendSent records an append that ends at the given index. Retransmissions are not timed, because
@@ -44,8 +46,12 @@ func (r *rttEstimator) appendSent(now time.Duration, last uint64) {
 	if last <= r.lastSent {
 		return
 	}
-	if r.lastSent = last; r.timedAt == 0 {
-		r.timedAt, r.timedIndex = now, last
+	r.lastSent = last
+
+	// One append is timed at a time.
+	if r.timedAt == 0 {
+		r.timedAt = now
+		r.timedIndex = last
 	}
 }
 
@@ -53,33 +59,47 @@ func (r *rttEstimator) appendAnswered(now time.Duration, index uint64) {
 	if r.timedAt == 0 || index < r.timedIndex {
 		return
 	}
+
 	d := now - r.timedAt
-	r.timedAt, r.lastAppends[0], r.lastAppends[1] = 0, d, r.lastAppends[0]
+	r.stopTiming()
+	r.lastAppends[1] = r.lastAppends[0]
+	r.lastAppends[0] = d
 	r.add(d)
 }
 
+func (r *rttEstimator) stopTiming() {
+	r.timedAt = 0
+}
+
 func (r *rttEstimator) beatSent(now time.Duration) {
-	r.beatGap, r.beatAt, r.beatDone = now-r.beatAt, now, false
+	r.beatGap = now - r.beatAt
+	r.beatAt = now
+	r.beatDone = false
 }
 
 func (r *rttEstimator) beatAnswered(now time.Duration) {
+	// Use the faster of the two appends, because one may have waited for a disk.
 	fast := r.lastAppends[0]
 	if r.lastAppends[1] != 0 {
-		fast = min(fast, r.lastAppends[1]) // Use the faster of the two, because one may have waited for a disk.
+		fast = min(fast, r.lastAppends[1])
 	}
 	if r.beatDone || fast == 0 || fast >= r.beatGap {
 		return
 	}
+
 	r.beatDone = true
 	r.add(now - r.beatAt)
 }
 
 func (r *rttEstimator) add(d time.Duration) {
-	if r.samples++; r.samples == 1 {
-		r.mean, r.deviation = d, d/2
+	r.samples = min(r.samples+1, minSamples)
+	if r.samples == 1 {
+		r.mean = d
+		r.deviation = d / 2
 		return
 	}
-	r.samples = min(r.samples, minSamples)
+
+	// The deviation is measured from the previous mean.
 	r.deviation += (max(d-r.mean, r.mean-d) - r.deviation) / 4
 	r.mean += (d - r.mean) / 8
 }
@@ -90,111 +110,135 @@ func (r *rttEstimator) upperBound() (time.Duration, bool) {
 	return r.mean + 4*r.deviation, r.samples >= minSamples
 }
 
-// measureRoundTrip updates the estimators from a message that the local raft sends or receives as
-// leader.
-func (a *Arbiter) measureRoundTrip(m *raftpb.Message) {
+// A scaler adapts the timeouts in env.cfg to the round-trip times.
+type scaler struct {
+	facts
+	detector *detector
+	contest  *contest
+
+	level      int           // number of times the timeouts have been doubled
+	neededAt   time.Duration // when the round-trip times last required that level
+	computedAt time.Duration // when the level was last computed
+}
+
+// measure updates the estimators from a message that the local raft sends or receives as leader.
+func (s *scaler) measure(m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgHeartbeat:
-		if p := a.peer(fabric.MemberID(m.GetTo())); p != nil {
-			p.rtt.beatSent(a.now)
+		if p := s.roster.peer(fabric.MemberID(m.GetTo())); p != nil {
+			p.rtt.beatSent(s.now)
 		}
+
 	case raftpb.MsgApp:
-		if p := a.peer(fabric.MemberID(m.GetTo())); p != nil {
-			p.rtt.appendSent(a.now, m.GetIndex()+uint64(len(m.GetEntries())))
+		if p := s.roster.peer(fabric.MemberID(m.GetTo())); p != nil {
+			p.rtt.appendSent(s.now, m.GetIndex()+uint64(len(m.GetEntries())))
 		}
+
 	case raftpb.MsgHeartbeatResp, raftpb.MsgAppResp:
-		p := a.peer(fabric.MemberID(m.GetFrom()))
-		if p == nil || a.role != roleLeader || m.GetTerm() != a.term {
+		p := s.roster.peer(fabric.MemberID(m.GetFrom()))
+		if p == nil || s.raft.role != roleLeader || m.GetTerm() != s.raft.term {
 			return
 		}
 		if m.GetType() == raftpb.MsgHeartbeatResp {
-			p.rtt.beatAnswered(a.now)
+			p.rtt.beatAnswered(s.now)
 		} else if !m.GetReject() {
-			p.rtt.appendAnswered(a.now, m.GetIndex())
+			p.rtt.appendAnswered(s.now, m.GetIndex())
 		}
-		if a.now >= a.scaledAt+a.cfg.Beat {
-			a.scaledAt = a.now
-			a.rescale()
+
+		// Under load, responses are too frequent to compute the level for each.
+		if s.now >= s.computedAt+s.cfg.Beat {
+			s.computedAt = s.now
+			s.rescale()
 		}
 	}
 }
 
 // rescale doubles the configured timeouts as few times as needed to cover the round-trip times of a
 // majority.
-func (a *Arbiter) rescale() {
-	if !a.majority(func(id fabric.MemberID) bool {
-		p := a.peer(id)
-		return p == nil || p.rtt.samples >= minSamples
-	}) {
-		return // There are too few samples, so keep the current scale.
-	}
-	enough := func(level int) bool {
-		limit := a.base.AttemptTimeout << level / tripsPerAttempt
-		if level < a.scale {
-			limit -= limit / 8 // Apply hysteresis when scaling down.
-		}
-		return a.majority(func(id fabric.MemberID) bool {
-			p := a.peer(id)
-			if p == nil {
-				return true
-			}
-			b, ok := p.rtt.upperBound()
-			return ok && b <= limit
-		})
-	}
-	level := 0
-	for level < a.maxScale() && !enough(level) {
-		level++
-	}
-	if level < a.scale && a.now < a.scaleNeededAt+a.cfg.Backoff {
-		return // Wait before scaling down, because the improvement may be temporary.
-	}
-	if level >= a.scale {
-		a.scaleNeededAt = a.now
-	}
-	a.setScale(level)
-}
-
-// maxScale returns how many times the timeouts can be doubled without exceeding MaxHold.
-func (a *Arbiter) maxScale() int { return bits.Len64(uint64(a.base.MaxHold/a.base.Hold)) - 1 }
-
-// setScale sets the timeouts to their configured values doubled level times. It does nothing during
-// an election, because they determine how long the support already declared for a candidate is
-// binding.
-func (a *Arbiter) setScale(level int) {
-	if level = min(level, a.maxScale()); level == a.scale || a.suspects || a.inElection() {
+func (s *scaler) rescale() {
+	measured := s.roster.majorityWithSelf(func(p *peer) bool { return p.rtt.samples >= minSamples })
+	if !measured {
 		return
 	}
-	a.scale = level
-	a.cfg.AttemptTimeout, a.cfg.SettleTimeout, a.cfg.Hold = a.base.AttemptTimeout<<level, a.base.SettleTimeout<<level, a.base.Hold<<level
-	if a.mode() != Off {
-		a.event(Event{Kind: EventAttemptTimeout, Took: a.cfg.AttemptTimeout})
-	}
-}
 
-// followScale adopts the timeouts that the leader announces. A member that has just started also
-// adopts longer timeouts from any other peer.
-func (a *Arbiter) followScale(p *peer) {
-	if a.role == roleLeader {
-		return
-	}
-	lead := a.claim.kind == claimLead && a.claim.member == p.id && p.row.claim == a.claim
-	if !lead && !a.justStarted() && a.lastLeaderTerm != 0 {
-		return // A member that has known a leader adopts timeouts only from leaders.
-	}
 	level := 0
-	for level < a.maxScale() && a.base.AttemptTimeout<<level < p.row.attemptTimeout {
+	for level < s.maxLevel() && !s.covers(level) {
 		level++
 	}
-	if lead || level > a.scale {
-		a.setScale(level)
+
+	if level >= s.level {
+		s.neededAt = s.now
+	} else if s.now < s.neededAt+s.cfg.Backoff {
+		// Wait before scaling down, because the improvement may be temporary.
+		return
+	}
+	s.setLevel(level)
+}
+
+// covers reports whether the timeouts of a level suffice for the round trips to a majority.
+func (s *scaler) covers(level int) bool {
+	limit := (s.base.AttemptTimeout << level) / tripsPerAttempt
+	if level < s.level {
+		// Without a margin, round trips near the limit would make the level oscillate.
+		limit -= limit / 8
+	}
+
+	return s.roster.majorityWithSelf(func(p *peer) bool {
+		bound, ok := p.rtt.upperBound()
+		return ok && bound <= limit
+	})
+}
+
+// maxLevel returns how many times the timeouts can be doubled without exceeding MaxHold.
+func (s *scaler) maxLevel() int {
+	return bits.Len64(uint64(s.base.MaxHold/s.base.Hold)) - 1
+}
+
+// setLevel sets the timeouts to their configured values doubled level times. It does nothing during
+// an election, because they determine how long the endorsements already given are binding.
+func (s *scaler) setLevel(level int) {
+	level = min(level, s.maxLevel())
+	if level == s.level || s.detector.suspects || s.contest.inElection() {
+		return
+	}
+
+	s.level = level
+	s.cfg.AttemptTimeout = s.base.AttemptTimeout << level
+	s.cfg.SettleTimeout = s.base.SettleTimeout << level
+	s.cfg.Hold = s.base.Hold << level
+
+	if s.mode != Off {
+		s.event(Event{Kind: EventAttemptTimeout, Took: s.cfg.AttemptTimeout})
 	}
 }
 
-// peerEndorsementTimeout returns how long a peer's support for a candidate is binding in the
-// current election attempt.
-func (a *Arbiter) peerEndorsementTimeout(p *peer) time.Duration {
-	return min(a.cfg.AttemptTimeout, max(p.row.attemptTimeout, a.base.AttemptTimeout)) << doublings(a.endorsement.attempt)
+// follow adopts the timeouts in the row of p if p is the leader. A member that has just started, or
+// has never known a leader, also adopts longer timeouts from any other peer.
+func (s *scaler) follow(p *peer) {
+	if s.raft.role == roleLeader {
+		return
+	}
+	fromLeader := s.leader.isLeaderRow(p)
+	newcomer := s.justStarted() || s.leader.lastLeaderTerm == 0
+	if !fromLeader && !newcomer {
+		return
+	}
+
+	level := 0
+	for level < s.maxLevel() && s.base.AttemptTimeout<<level < p.row.attemptTimeout {
+		level++
+	}
+	if fromLeader || level > s.level {
+		s.setLevel(level)
+	}
 }
 
-func doublings(attempt uint32) uint32 { return min(max(attempt, 1)-1, maxTimeoutDoublings) }
+// claimAdopted discards the measurements of earlier terms when this member becomes the leader.
+func (s *scaler) claimAdopted(c claim) {
+	if !c.isLeader(s.cfg.Self) {
+		return
+	}
+	for _, p := range s.roster.peers {
+		p.rtt = rttEstimator{}
+	}
+}

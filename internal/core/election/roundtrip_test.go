@@ -12,7 +12,7 @@ import (
 // round-trip time trip, except for those whose indexes are given in the last argument.
 func (b *testCluster) write(leader, trip time.Duration, but ...int) {
 	l, index := b.arbiters[leader], uint64(10)
-	for _, p := range l.peers {
+	for _, p := range l.roster.peers {
 		index = max(index, p.rtt.lastSent)
 	}
 	for i := range b.arbiters {
@@ -39,8 +39,8 @@ func TestTimeoutsFollowMeasuredRoundTrip(t *testing.T) {
 	inForce := func(want time.Duration, when string) {
 		t.Helper()
 		for i, a := range b.arbiters {
-			if c := a.cfg; c.AttemptTimeout != want || c.Hold != want*5 || c.SettleTimeout != want*3/4 || a.lastSection.attemptTimeout != want {
-				t.Errorf("%s: member %d has AttemptTimeout %v, Hold %v and SettleTimeout %v, and publishes %v; want AttemptTimeout %v", when, i+1, c.AttemptTimeout, c.Hold, c.SettleTimeout, a.lastSection.attemptTimeout, want)
+			if c := a.cfg; c.AttemptTimeout != want || c.Hold != want*5 || c.SettleTimeout != want*3/4 || a.publisher.last.attemptTimeout != want {
+				t.Errorf("%s: member %d has AttemptTimeout %v, Hold %v and SettleTimeout %v, and publishes %v; want AttemptTimeout %v", when, i+1, c.AttemptTimeout, c.Hold, c.SettleTimeout, a.publisher.last.attemptTimeout, want)
 			}
 		}
 	}
@@ -138,27 +138,26 @@ func TestRoundTripEstimateIsCorrectWithPipelinedMessages(t *testing.T) {
 	}
 }
 
-// A member's support for a candidate must stay binding for the timeout that was in effect when it
-// was declared.
+// A member's endorsement must stay binding for the timeout that was in effect when it was declared.
 func TestTimeoutsDoNotChangeDuringElection(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbiters[1].pledge(3)
-	b.arbiters[1].setScale(2)
+	b.arbiters[1].pledge.give(3)
+	b.arbiters[1].scaler.setLevel(2)
 	if p := b.arbiters[1].cfg.AttemptTimeout; p != 20*ms {
 		t.Errorf("AttemptTimeout changed to %v during an election", p)
 	}
 	b.advance(50 * ms)
-	b.arbiters[1].setScale(2)
+	b.arbiters[1].scaler.setLevel(2)
 	if p := b.arbiters[1].cfg.AttemptTimeout; p != 80*ms {
 		t.Errorf("AttemptTimeout = %v after the election, want 80ms", p)
 	}
 }
 
 // A restarted member adopts the timeouts that its peers announce, because its wait after startup
-// must outlast any support that it declared for a candidate before the restart (invariant E4).
+// must outlast any endorsement that it gave before the restart (invariant E4).
 func TestRestartedMemberAdoptsPeerTimeouts(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbiters[1].setScale(2)
+	b.arbiters[1].scaler.setLevel(2)
 	b.kill(0)
 	fresh, err := New(Config{Self: 3, PreVote: true, CheckQuorum: true}, b.now)
 	must(err)
@@ -168,11 +167,11 @@ func TestRestartedMemberAdoptsPeerTimeouts(t *testing.T) {
 	b.arbiters[2], b.incarnations[2] = fresh, 2
 	b.publish(1)
 	b.advance(399 * ms)
-	if why := fresh.whyAbstaining(); why != "restarted" || fresh.cfg.AttemptTimeout != 80*ms {
+	if why := fresh.abstention.reason(); why != "restarted" || fresh.cfg.AttemptTimeout != 80*ms {
 		t.Errorf("reason to abstain = %q with AttemptTimeout %v, want restarted with 80ms", why, fresh.cfg.AttemptTimeout)
 	}
 	b.advance(2 * ms)
-	if why := fresh.whyAbstaining(); why == "restarted" {
+	if why := fresh.abstention.reason(); why == "restarted" {
 		t.Error("the member abstains for longer than five attempt timeouts")
 	}
 }
@@ -185,9 +184,9 @@ func TestElectionTimeoutsGrowNoFurtherThanConfiguredMaximum(t *testing.T) {
 		a, err := New(c.c, 0)
 		must(err)
 		must(a.SetMembers(0, voters(1, 2, 3)))
-		a.setScale(10)
-		if a.scale != c.level || a.cfg.Hold > a.base.MaxHold {
-			t.Errorf("%+v: scale = %d and Hold = %v, which does not match MaxHold", c.c, a.scale, a.cfg.Hold)
+		a.scaler.setLevel(10)
+		if a.scaler.level != c.level || a.cfg.Hold > a.base.MaxHold {
+			t.Errorf("%+v: scale = %d and Hold = %v, which does not match MaxHold", c.c, a.scaler.level, a.cfg.Hold)
 		}
 	}
 	if err := (Config{Self: 1, MaxHold: ms}).Validate(); err == nil {

@@ -15,8 +15,8 @@ import (
 var depth = flag.Int("depth", 5, "number of frames after the leader's crash whose delays are enumerated")
 
 // This test enumerates every assignment of the shortest and the longest delay to the first frames
-// after the leader's crash. It does so for each phase in which the chosen candidate can crash, with
-// and without the transport reporting that crash, and with equal and unequal logs.
+// after the leader's crash. It does so for each phase in which the nominee can crash, with and
+// without the transport reporting that crash, and with equal and unequal logs.
 func TestElectionRoundsStayBoundedForEveryCombinationOfMessageDelays(t *testing.T) {
 	for _, voters := range []int{3, 5} {
 		d := *depth
@@ -85,8 +85,8 @@ func TestElectionSucceedsWithAnyPreVoteAndCheckQuorumSetting(t *testing.T) {
 
 // This test uses networks and disks that are slower than AttemptTimeout allows, and members that do
 // not know their log positions, so the bound on the number of campaigns does not apply. Raft must
-// still be safe and elect a leader, no message may be held too long, no member may support two
-// candidates in one election attempt, and the results must be no worse than plain raft's.
+// still be safe and elect a leader, no message may be held too long, no member may endorse two
+// nominees in one election attempt, and the results must be no worse than plain raft's.
 func TestElectionsAreNoWorseThanPlainRaftUnderAdverseConditions(t *testing.T) {
 	for _, o := range []struct {
 		name   string
@@ -174,8 +174,8 @@ func TestActualLastLogEntryLiesWithinTrackedBounds(t *testing.T) {
 		k := scenario(seed, 5, On)
 		k.setup.unknownPositions, k.skipBoundCheck = true, true
 		k.check = func(w *world, n *node) {
-			p := &n.arb.position
-			if !p.known || n.busy || n.leads || n.arb.role == roleLeader {
+			p := &n.arb.raft.position
+			if !p.known || n.busy || n.leads || n.arb.raft.role == roleLeader {
 				return
 			}
 			known++
@@ -243,7 +243,7 @@ func attack(mode Mode, typ raftpb.MessageType, seed uint64) (decided int, err er
 	strike()
 	write()
 	w.run(w.now+3*time.Second, nil)
-	if mode == On && w.nodes[0].arb.peer(5) == nil {
+	if mode == On && w.nodes[0].arb.roster.peer(5) == nil {
 		return 0, errors.New("the attacker is not in the configuration")
 	}
 	return len(w.committed) - before, w.err()
@@ -273,7 +273,7 @@ func TestWritesContinueDuringCampaignFlood(t *testing.T) {
 }
 
 // Raft silently refuses to campaign while it has an unapplied configuration change. The next best
-// member must then be chosen as the candidate.
+// member must then be chosen as the nominee.
 func TestNextMemberIsChosenAsCandidateWhenRaftRefusesToCampaign(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
@@ -292,7 +292,7 @@ func TestSimulationIsDeterministic(t *testing.T) {
 		h := fnv.New64a()
 		for seed := range uint64(20) {
 			k := scenario(seed, 5, On)
-			k.check = func(w *world, n *node) { fmt.Fprint(h, w.now, n.id, n.arb.claim, n.arb.endorsement) }
+			k.check = func(w *world, n *node) { fmt.Fprint(h, w.now, n.id, n.arb.leader.claim, n.arb.endorser.last) }
 			if _, err := k.run(); err != nil {
 				t.Fatal(err)
 			}

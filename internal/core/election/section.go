@@ -10,9 +10,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Each member publishes a record of its state (its row) to its peers. The election's part of that
-// record (fabric.SectionElection, version 1) has the following layout. All numbers are
-// little-endian. The last column states how a field may change within one incarnation.
+// The election section of a row (fabric.SectionElection, version 1) has the following layout. All
+// numbers are little-endian. The last column states how a field may change within one incarnation.
 //
 //	offset  size  field                 allowed changes
 //	     0     8  claim term            increases
@@ -68,14 +67,31 @@ type claim struct {
 	kind   uint32
 }
 
+func leaderClaim(term uint64, id fabric.MemberID) claim {
+	return claim{term: term, member: id, kind: claimLead}
+}
+
+func campaignClaim(term uint64, id fabric.MemberID) claim {
+	return claim{term: term, member: id, kind: claimCampaign}
+}
+
+// isLeader reports whether c names id as the leader.
+func (c claim) isLeader(id fabric.MemberID) bool {
+	return c.kind == claimLead && c.member == id
+}
+
 // above reports whether c supersedes o. A leader supersedes a candidate of the same term. Among
 // several candidates of one term, the first one seen is kept.
 func (c claim) above(o claim) bool {
-	return c.term > o.term || c.term == o.term && c.kind > o.kind
+	return c.term > o.term || (c.term == o.term && c.kind > o.kind)
 }
 
-// endorsement records which member a peer wants to campaign next (the nominee), in one attempt of
-// an election.
+// ties reports whether neither claim supersedes the other.
+func (c claim) ties(o claim) bool {
+	return c.term == o.term && c.kind == o.kind
+}
+
+// endorsement names a member's nominee in one attempt of an election.
 type endorsement struct {
 	term    uint64
 	attempt uint32
@@ -83,32 +99,58 @@ type endorsement struct {
 }
 
 func (e endorsement) above(o endorsement) bool {
-	return e.term > o.term || e.term == o.term && e.attempt > o.attempt
+	return e.term > o.term || (e.term == o.term && e.attempt > o.attempt)
 }
 
 // entry identifies a log entry. Entries are ordered by term and then by index, as raft compares
 // logs.
-type entry struct{ term, index uint64 }
-
-func (e entry) less(o entry) bool {
-	return e.term < o.term || e.term == o.term && e.index < o.index
+type entry struct {
+	term  uint64
+	index uint64
 }
 
-// section is the decoded election part of the state that a member publishes to its peers.
+func (e entry) less(o entry) bool {
+	return e.term < o.term || (e.term == o.term && e.index < o.index)
+}
+
+// section is the decoded election section of a row.
 type section struct {
 	claim          claim
 	flags          uint32
 	endorsement    endorsement
 	progress       uint64
 	transfer       fabric.MemberID
-	lower, upper   entry
+	lower          entry
+	upper          entry
 	heard          uint64
 	attemptTimeout time.Duration
 	ids            []fabric.MemberID
 }
 
-func (s *section) is(flag uint32) bool { return s.flags&flag != 0 }
+// is reports whether s has one of the given flags.
+func (s *section) is(flags uint32) bool {
+	return s.flags&flags != 0
+}
 
+func (s *section) setIf(flag uint32, on bool) {
+	if on {
+		s.flags |= flag
+	}
+}
+
+// fences reports whether the owner of s fences the claimant of the given term.
+func (s *section) fences(term uint64) bool {
+	return s.claim.term == term && s.is(flagFenced)
+}
+
+// isActive reports whether the owner of s sends heartbeats at the short interval Config.Beat. It
+// does while it campaigns, takes part in an election, or leads and is not idle.
+func (s *section) isActive(owner fabric.MemberID) bool {
+	busyClaimant := s.claim.member == owner && !s.is(flagIdle)
+	return busyClaimant || s.is(flagSuspects|flagFenced|flagPledged)
+}
+
+// hears reports whether the owner of s hears the voter id.
 func (s *section) hears(id fabric.MemberID) bool {
 	for i, m := range s.ids {
 		if m == id {
@@ -120,7 +162,9 @@ func (s *section) hears(id fabric.MemberID) bool {
 
 func (s *section) append(dst []byte) []byte {
 	var room [sectionFixedLen + 8*MaxMembers]byte
-	le, v := binary.LittleEndian, room[:0]
+	v := room[:0]
+
+	le := binary.LittleEndian
 	v = le.AppendUint64(v, s.claim.term)
 	v = le.AppendUint64(v, uint64(s.claim.member))
 	v = le.AppendUint32(v, s.claim.kind)
@@ -128,38 +172,66 @@ func (s *section) append(dst []byte) []byte {
 	v = le.AppendUint64(v, s.endorsement.term)
 	v = le.AppendUint32(v, s.endorsement.attempt)
 	v = le.AppendUint32(v, uint32(len(s.ids)))
-	for _, x := range [...]uint64{uint64(s.endorsement.nominee), s.progress, uint64(s.transfer),
-		s.lower.term, s.lower.index, s.upper.term, s.upper.index, s.heard, uint64(s.attemptTimeout)} {
-		v = le.AppendUint64(v, x)
-	}
+	v = le.AppendUint64(v, uint64(s.endorsement.nominee))
+	v = le.AppendUint64(v, s.progress)
+	v = le.AppendUint64(v, uint64(s.transfer))
+	v = le.AppendUint64(v, s.lower.term)
+	v = le.AppendUint64(v, s.lower.index)
+	v = le.AppendUint64(v, s.upper.term)
+	v = le.AppendUint64(v, s.upper.index)
+	v = le.AppendUint64(v, s.heard)
+	v = le.AppendUint64(v, uint64(s.attemptTimeout))
 	for _, id := range s.ids {
 		v = le.AppendUint64(v, uint64(id))
 	}
+
 	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionElection, Version: sectionVersion, Value: v})
 }
 
 // parse decodes raw into s, reusing s.ids. After an error, the contents of s are undefined.
 func (s *section) parse(raw *fabric.Section) error {
-	b, le := raw.Value, binary.LittleEndian
+	le := binary.LittleEndian
+	b := raw.Value
 	if raw.Version < sectionVersion || len(b) < sectionFixedLen {
-		return fmt.Errorf("election state is truncated or has an unsupported version: version %d, %d bytes", raw.Version, len(b))
+		return fmt.Errorf("election state is truncated or has an unsupported version: version %d, %d bytes",
+			raw.Version, len(b))
 	}
+
+	// A later version may have more fields and flags.
+	sameVersion := raw.Version == sectionVersion
 	n := le.Uint32(b[36:])
-	if want := sectionFixedLen + 8*int(n); n > MaxMembers || len(b) < want || raw.Version == sectionVersion && len(b) != want {
-		return fmt.Errorf("election state of version %d lists %d members, which does not match its length of %d bytes", raw.Version, n, len(b))
+	want := sectionFixedLen + 8*int(n)
+	tooLong := sameVersion && len(b) > want
+	if n > MaxMembers || len(b) < want || tooLong {
+		return fmt.Errorf("election state of version %d lists %d members, which does not match its length of %d bytes",
+			raw.Version, n, len(b))
 	}
+
 	*s = section{
-		claim:       claim{le.Uint64(b), fabric.MemberID(le.Uint64(b[8:])), le.Uint32(b[16:])},
-		flags:       le.Uint32(b[20:]),
-		endorsement: endorsement{le.Uint64(b[24:]), le.Uint32(b[32:]), fabric.MemberID(le.Uint64(b[40:]))},
-		progress:    le.Uint64(b[48:]), transfer: fabric.MemberID(le.Uint64(b[56:])),
-		lower: entry{le.Uint64(b[64:]), le.Uint64(b[72:])}, upper: entry{le.Uint64(b[80:]), le.Uint64(b[88:])},
-		heard: le.Uint64(b[96:]), attemptTimeout: time.Duration(le.Uint64(b[104:])), ids: s.ids[:0],
+		claim: claim{
+			term:   le.Uint64(b),
+			member: fabric.MemberID(le.Uint64(b[8:])),
+			kind:   le.Uint32(b[16:]),
+		},
+		flags: le.Uint32(b[20:]),
+		endorsement: endorsement{
+			term:    le.Uint64(b[24:]),
+			attempt: le.Uint32(b[32:]),
+			nominee: fabric.MemberID(le.Uint64(b[40:])),
+		},
+		progress:       le.Uint64(b[48:]),
+		transfer:       fabric.MemberID(le.Uint64(b[56:])),
+		lower:          entry{term: le.Uint64(b[64:]), index: le.Uint64(b[72:])},
+		upper:          entry{term: le.Uint64(b[80:]), index: le.Uint64(b[88:])},
+		heard:          le.Uint64(b[96:]),
+		attemptTimeout: time.Duration(le.Uint64(b[104:])),
+		ids:            s.ids[:0],
 	}
 	for i := range int(n) {
 		s.ids = append(s.ids, fabric.MemberID(le.Uint64(b[sectionFixedLen+8*i:])))
 	}
-	if raw.Version == sectionVersion && (s.flags&^knownFlags != 0 || s.heard>>n != 0) {
+
+	if sameVersion && (s.flags&^knownFlags != 0 || s.heard>>n != 0) {
 		return fmt.Errorf("reserved bits are set: flags %#x, mask %#x for %d members", s.flags, s.heard, n)
 	}
 	return s.validate()
@@ -185,22 +257,33 @@ func (s *section) validate() error {
 
 // needsPublishing reports whether s differs from old in a way that peers must see immediately.
 func (s *section) needsPublishing(old *section) bool {
-	return s.claim != old.claim || s.flags != old.flags || s.endorsement != old.endorsement || s.transfer != old.transfer ||
-		s.heard != old.heard || !slices.Equal(s.ids, old.ids) || s.is(flagFenced) && (s.lower != old.lower || s.upper != old.upper)
+	switch {
+	case s.claim != old.claim || s.transfer != old.transfer:
+		return true
+	case s.flags != old.flags || s.endorsement != old.endorsement:
+		return true
+	case s.heard != old.heard || !slices.Equal(s.ids, old.ids):
+		return true
+	}
+
+	// The position changes with every append, but is urgent only while the logs are being compared.
+	return s.is(flagFenced) && (s.lower != old.lower || s.upper != old.upper)
 }
 
 // checkAfter returns an error if a correct member cannot have published s after old.
 func (s *section) checkAfter(old *section) error {
-	same := func(a, b claim) bool { return a.term == b.term && a.kind == b.kind }
 	switch {
 	case old.claim.above(s.claim):
 		return fmt.Errorf("the announced leader or candidate regressed from %v to %v", old.claim, s.claim)
-	case same(s.claim, old.claim) && s.claim.member != old.claim.member:
+	case s.claim.ties(old.claim) && s.claim.member != old.claim.member:
 		return fmt.Errorf("the announced leader or candidate changed within one term from %v to %v", old.claim, s.claim)
 	case old.endorsement.above(s.endorsement):
-		return fmt.Errorf("the peer's endorsement of a candidate regressed to an earlier term or election attempt, from %v to %v", old.endorsement, s.endorsement)
+		return fmt.Errorf(
+			"the peer's endorsement of a candidate regressed to an earlier term or election attempt, from %v to %v",
+			old.endorsement, s.endorsement)
 	case !s.endorsement.above(old.endorsement) && s.endorsement != old.endorsement:
-		return fmt.Errorf("the peer endorsed two candidates in one election attempt: %v and %v", old.endorsement, s.endorsement)
+		return fmt.Errorf("the peer endorsed two candidates in one election attempt: %v and %v",
+			old.endorsement, s.endorsement)
 	case s.progress < old.progress:
 		return fmt.Errorf("the peer's raft progress counter decreased from %d to %d", old.progress, s.progress)
 	}

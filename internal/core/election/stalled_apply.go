@@ -18,66 +18,52 @@ const (
 	handOverTimeouts = 2
 )
 
-// applyState is what an arbiter knows about its member's ability to apply entries.
-type applyState struct {
-	stalled bool
+// handOver transfers leadership, once, if this member was elected although it cannot apply. That
+// happens if it alone had the longest log. Its first entry brings the other logs up to date.
+type handOver struct {
+	facts
+	abstention *abstention
 
 	// transferTerm is the term for which a leader last told this member to campaign.
 	transferTerm uint64
 
 	ledTerm  uint64        // the latest term in which this member has led
 	ledSince time.Duration // when it began to lead that term
-	// mustHandOver is set if the member has been stalled ever since then, and has not yet asked raft
-	// for a transfer.
-	mustHandOver bool
+	// wanted is set if the member has been stalled ever since then, and has not yet asked raft for a
+	// transfer.
+	wanted bool
 }
 
-// SetApplyStalled records whether this member is unable to apply committed entries. The peers learn
-// of a change with the next call of Advance.
-func (a *Arbiter) SetApplyStalled(stalled bool) {
-	a.apply.stalled = stalled
+// noteTransfer records a MsgTimeoutNow from a peer.
+func (h *handOver) noteTransfer(m *raftpb.Message) {
+	h.transferTerm = m.GetTerm() + 1
 }
 
-// leaderMayReturn reports whether the suspected leader may still be alive, and raft by itself would
-// still wait for it.
-func (a *Arbiter) leaderMayReturn() bool {
-	leader := a.peer(a.claim.member)
-	if a.claim.kind != claimLead || leader == nil || leader.Down {
-		return false
-	}
-
-	resigned := leader.seen && leader.row.claim == a.claim && leader.row.is(flagSuspects)
-	raftTimedOut := a.own.raftTimedOutAt > leader.progressAt
-	return !resigned && !raftTimedOut
-}
-
-// handOverIfStalled transfers leadership, once, if this member was elected although it cannot apply.
-// That happens if it alone had the longest log. Its first entry brings the other logs up to date.
-//
-// A leader stays if it stalls only after its election, or if leadership was transferred to it. The
-// cause may be load, which would follow the leadership from member to member.
-func (a *Arbiter) handOverIfStalled() {
-	leads := a.role == roleLeader && a.claim == claim{term: a.term, member: a.cfg.Self, kind: claimLead}
-	if !leads || a.mode() != On {
+// update asks raft for the transfer when it is due and a peer can take over.
+func (h *handOver) update() {
+	term := h.raft.term
+	leads := h.raft.role == roleLeader && h.leader.claim == leaderClaim(term, h.cfg.Self)
+	if !leads || h.mode != On {
 		return
 	}
 
-	s := &a.apply
-	if s.ledTerm != a.term {
-		s.ledTerm = a.term
-		s.ledSince = a.now
-		s.mustHandOver = a.term != s.transferTerm
+	// A leader stays if it stalls only after its election, or if leadership was transferred to it. The
+	// cause may be load, which would follow the leadership from member to member.
+	if h.ledTerm != term {
+		h.ledTerm = term
+		h.ledSince = h.now
+		h.wanted = term != h.transferTerm
 	}
-	if !s.stalled || a.now > s.ledSince+handOverTimeouts*a.cfg.StallAfter {
-		s.mustHandOver = false
+	if !h.raft.applyStalled || h.now > h.ledSince+handOverTimeouts*h.cfg.StallAfter {
+		h.wanted = false
 	}
-	if !s.mustHandOver || a.now < s.ledSince+a.cfg.StallAfter/handOverShare {
+	if !h.wanted || h.now < h.ledSince+h.cfg.StallAfter/handOverShare {
 		return
 	}
 
 	var successor *peer
-	for _, p := range a.peers {
-		if a.canTakeOver(p) && (successor == nil || successor.row.lower.less(p.row.lower)) {
+	for _, p := range h.roster.peers {
+		if h.canTakeOver(p) && (successor == nil || successor.row.lower.less(p.row.lower)) {
 			successor = p
 		}
 	}
@@ -85,19 +71,19 @@ func (a *Arbiter) handOverIfStalled() {
 		return
 	}
 
-	s.mustHandOver = false
-	a.output.Inject = &raftpb.Message{
+	h.wanted = false
+	h.output.Inject = &raftpb.Message{
 		Type: raftpb.MsgTransferLeader.Enum(),
 		From: new(uint64(successor.id)), // Raft takes the successor from this field.
-		To:   new(uint64(a.cfg.Self)),
-		Term: new(a.term), // Raft ignores the request in a later term, instead of forwarding it.
+		To:   new(uint64(h.cfg.Self)),
+		Term: new(term), // Raft ignores the request in a later term, instead of forwarding it.
 	}
 }
 
 // canTakeOver reports whether a peer is a healthy voter that has stored an entry of this leader's term.
-func (a *Arbiter) canTakeOver(p *peer) bool {
-	if !a.isVoter(p.id) || !a.canEndorse(p.id) {
+func (h *handOver) canTakeOver(p *peer) bool {
+	if !h.roster.isVoter(p.id) || !h.abstention.canEndorse(p.id) {
 		return false
 	}
-	return !p.row.is(flagApplyStalled) && p.row.lower.term == a.term
+	return !p.row.is(flagApplyStalled) && p.row.lower.term == h.raft.term
 }

@@ -42,7 +42,7 @@ func TestMemberThatCannotApplyIsElectedOnlyIfNoOtherCanWin(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%+v, seed %d: %v", tc, seed, err)
 			}
-			if w.leader().arb.apply.stalled && !allStalled {
+			if w.leader().arb.raft.applyStalled && !allStalled {
 				t.Errorf("%+v, seed %d: the new leader cannot apply", tc, seed)
 			}
 
@@ -76,11 +76,11 @@ func TestStalledMemberWithLongestLogHandsOverAfterItsElection(t *testing.T) {
 			}
 
 			w.run(w.now+2*time.Second, nil)
-			if w.err() != nil || w.leader().arb.apply.stalled {
+			if w.err() != nil || w.leader().arb.raft.applyStalled {
 				t.Errorf("%d voters, seed %d: the leader cannot apply, or the run failed: %v", voters, seed, w.err())
 			}
 			for _, id := range w.leaders {
-				if w.node(id).arb.apply.stalled {
+				if w.node(id).arb.raft.applyStalled {
 					elected++
 				}
 			}

@@ -10,11 +10,10 @@ import (
 // also have configured a longer timeout for the leader than the failure detector's. See "Elections
 // that cannot help" in docs/decisions/0003-elections.md.
 
-// ownProgress is what an arbiter knows about the progress of its own raft and disk.
-type ownProgress struct {
-	// writeAt is when raft last answered an append, or last received entries while it had no others
-	// waiting to be written.
-	writeAt time.Duration
+// A diskProbe finds out whether this member's own disk works, by asking the caller for test writes.
+type diskProbe struct {
+	*env
+
 	// probing is set while the disk probe that was requested at probeAt is outstanding.
 	probing bool
 	probeAt time.Duration
@@ -23,92 +22,115 @@ type ownProgress struct {
 	// graceUntil is the time before which the leader is not suspected of having stalled, because
 	// this member's own disk was slow too.
 	graceUntil time.Duration
-	// raftTimedOutAt is when this member last observed the election timer of any raft node firing.
-	raftTimedOutAt time.Duration
 }
 
-// writing reports whether raft was given entries that it has not acknowledged yet. A raft that
-// campaigns is running its timer, so it is not waiting for its disk.
-func (a *Arbiter) writing() bool {
-	return a.role == roleFollower && a.position.upper.less(a.position.highest())
+// start asks the caller to probe the disk, unless a probe is outstanding.
+func (d *diskProbe) start() {
+	if d.probing {
+		return
+	}
+	if !d.cfg.ProbesDisk {
+		// The disk is assumed to respond at once.
+		d.probedAt = d.now
+		return
+	}
+
+	d.probing = true
+	d.probeAt = d.now
+	d.output.ProbeDisk = true
 }
 
-// writeOverdue reports whether raft has been waiting for its disk for longer than an election
-// attempt may take, so that it could neither campaign nor vote in time.
-func (a *Arbiter) writeOverdue() bool {
-	return a.writing() && a.now > a.own.writeAt+a.cfg.AttemptTimeout
-}
+// finish records that the outstanding probe has returned.
+func (d *diskProbe) finish(fenced bool) {
+	if !d.probing {
+		return
+	}
+	d.probing = false
+	d.probedAt = d.probeAt
 
-// probeDisk asks the caller to probe the disk, unless a probe is outstanding.
-func (a *Arbiter) probeDisk() {
-	switch {
-	case a.own.probing:
-	case a.cfg.ProbesDisk:
-		a.own.probing, a.own.probeAt, a.output.ProbeDisk = true, a.now, true
-	default:
-		a.own.probeAt = a.now
-		a.finishProbe()
+	// Disks that stalled together do not recover at the same instant, so a stalled leader gets as
+	// much additional time as the probe took. An election that is already in progress continues.
+	if !fenced {
+		grace := min(d.now-d.probeAt, d.cfg.StallAfter)
+		d.graceUntil = max(d.graceUntil, d.now+grace)
 	}
 }
 
-// DiskProbed reports that the probe requested by Output.ProbeDisk has returned, with or without an
-// error.
-func (a *Arbiter) DiskProbed(now time.Duration) {
-	a.setNow(now)
-	if a.own.probing {
-		a.finishProbe()
+// noteProgress restarts the stall timer of p if p.next is its first row or shows progress.
+func (d *detector) noteProgress(p *peer, restarted bool) {
+	if restarted || !p.seen || p.next.progress != p.row.progress {
+		p.progressAt = d.now
 	}
-	a.step()
 }
 
-// finishProbe gives a stalled leader as much additional time as the probe took, up to StallAfter.
-// Disks that stalled together do not recover at the same instant.
-func (a *Arbiter) finishProbe() {
-	o := &a.own
-	o.probing, o.probedAt = false, o.probeAt
-	if !a.fenced { // An election that is already in progress continues.
-		o.graceUntil = max(o.graceUntil, a.now+min(a.now-o.probeAt, a.cfg.StallAfter))
+// claimAdopted restarts the stall timer of the new claimant.
+func (d *detector) claimAdopted() {
+	if p := d.leader.claimant(); p != nil {
+		p.progressAt = d.now
+	}
+}
+
+// discountStall takes a local stall, which lasted for the time lost, out of the stall timers.
+func (d *detector) discountStall(now, lost time.Duration) {
+	if d.suspects {
+		return
+	}
+
+	// Discount only the lost time. Resetting the timer would keep a busy machine from ever
+	// detecting a stalled leader.
+	for _, p := range d.roster.peers {
+		p.progressAt = min(p.progressAt+lost, now)
 	}
 }
 
 // stallDue returns when p will have made no progress for StallAfter. Like raft's own election
 // timer, this timer does not run while this member's raft waits for its disk.
-func (a *Arbiter) stallDue(p *peer) time.Duration {
-	return max(p.progressAt, a.own.writeAt) + a.cfg.StallAfter
+func (d *detector) stallDue(p *peer) time.Duration {
+	return max(p.progressAt, d.raft.writeAt) + d.cfg.StallAfter
 }
 
-// stalled reports whether the leader or candidate p has stopped making progress while this member's
-// own disk works. If it needs a disk probe to decide, it requests one and returns false.
-func (a *Arbiter) stalled(p *peer) bool {
-	due := a.stallDue(p)
-	if a.now <= due || a.writing() {
+// checkStalled reports whether the claimant p has stopped making progress while this member's own
+// disk works. If it needs a disk probe to decide, it requests one and returns false.
+func (d *detector) checkStalled(p *peer) bool {
+	due := d.stallDue(p)
+	if d.now <= due || d.raft.writing() {
 		return false
 	}
-	if a.own.probedAt <= due {
-		a.probeDisk()
+
+	// An earlier probe says nothing about the disk at the time of the stall.
+	if d.disk.probedAt <= due {
+		d.disk.start()
 	}
-	return a.own.probedAt > due && a.now >= a.own.graceUntil && a.waitedForLeader(p.progressAt)
+	diskWorks := d.disk.probedAt > due
+	return diskWorks && d.now >= d.disk.graceUntil && d.waitedForLeader(p.progressAt)
 }
 
 // waitedForLeader reports whether Config.LeaderTimeout and Config.WarmUp allow this member to
 // suspect a leader that has been silent, unable to receive or stalled since the given time. These
 // settings do not apply to candidates.
-func (a *Arbiter) waitedForLeader(since time.Duration) bool {
-	patience := a.patience()
-	if a.claim.kind != claimLead || patience <= a.cfg.SuspectAfter {
+func (d *detector) waitedForLeader(since time.Duration) bool {
+	patience := d.patience()
+	if !d.leader.elected() || patience <= d.cfg.SuspectAfter {
 		return true
 	}
-	since = max(since, a.startedAt)
-	return a.now > since+patience && (a.cfg.LeaderTimeout < a.cfg.StallAfter || a.own.raftTimedOutAt > since)
+
+	since = max(since, d.startedAt)
+	if d.now <= since+patience {
+		return false
+	}
+
+	// With the largest LeaderTimeout, no leader is replaced sooner than raft would replace it.
+	return d.cfg.LeaderTimeout < d.cfg.StallAfter || d.raftTimedOutAt > since
 }
 
 // patience returns the minimum time for which this member waits before it suspects its leader,
-// whatever delays it has observed. During Config.WarmUp it has too few observations to be the first
-// to suspect the leader early, so it waits StallAfter unless another voter already suspects the
-// leader.
-func (a *Arbiter) patience() time.Duration {
-	if a.now < a.startedAt+a.cfg.WarmUp && !slices.ContainsFunc(a.voterIDs, a.sharesSuspicion) {
-		return a.cfg.StallAfter
+// whatever delays it has observed.
+func (d *detector) patience() time.Duration {
+	// While it warms up, a member has too few observations to be the first to suspect the leader
+	// early.
+	warmingUp := d.now < d.startedAt+d.cfg.WarmUp
+	if warmingUp && !slices.ContainsFunc(d.roster.voterIDs, d.sharesSuspicion) {
+		return d.cfg.StallAfter
 	}
-	return a.cfg.LeaderTimeout
+	return d.cfg.LeaderTimeout
 }

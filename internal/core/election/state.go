@@ -3,8 +3,12 @@ package election
 import (
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/raftdv/dv/fabric"
 )
+
+// This file has the methods that read an Arbiter without changing it.
 
 // State is a snapshot of an arbiter, for metrics and status output.
 type State struct {
@@ -15,20 +19,23 @@ type State struct {
 	Term     uint64
 	Claimant fabric.MemberID
 	Leads    bool
-	// Suspects reports whether this member suspects that Claimant has failed, and Electing whether
-	// an election is in progress.
-	Suspects, Electing bool
-	// Abstains is the reason why this member cannot support any candidate now, or empty if it can.
+	// Suspects reports whether this member suspects that Claimant has failed.
+	Suspects bool
+	// Electing reports whether an election is in progress.
+	Electing bool
+	// Abstains is the reason why this member cannot endorse now, or empty if it can.
 	Abstains string
 	// Held is the number of messages being withheld from raft.
 	Held int
 	// AttemptTimeout and Hold are the configured timeouts as scaled to the network.
-	AttemptTimeout, Hold time.Duration
+	AttemptTimeout time.Duration
+	Hold           time.Duration
 	// LeaderSuspectAfter is the silence after which this member would suspect its leader, if that
 	// leader has work to do. It is 0 unless another member leads. MinLeaderSuspectAfter is the value
 	// to which it returns when no delays are observed. Both are StallAfter unless the mode is On.
-	LeaderSuspectAfter, MinLeaderSuspectAfter time.Duration
-	Peers                                     []PeerState
+	LeaderSuspectAfter    time.Duration
+	MinLeaderSuspectAfter time.Duration
+	Peers                 []PeerState
 }
 
 // PeerState is an arbiter's view of another member.
@@ -49,59 +56,115 @@ type PeerState struct {
 // State returns a snapshot of the arbiter's state.
 func (a *Arbiter) State() State {
 	s := State{
-		Mode: a.mode(), Term: a.claim.term, Claimant: a.claim.member, Leads: a.claim.kind == claimLead,
-		Suspects: a.suspects, Electing: a.electing, Abstains: a.whyAbstaining(), Held: len(a.held),
-		AttemptTimeout: a.cfg.AttemptTimeout, Hold: a.cfg.Hold,
+		Mode:           a.mode,
+		Term:           a.leader.claim.term,
+		Claimant:       a.leader.claim.member,
+		Leads:          a.leader.elected(),
+		Suspects:       a.detector.suspects,
+		Electing:       a.contest.electing,
+		Abstains:       a.abstention.reason(),
+		Held:           len(a.gate.held),
+		AttemptTimeout: a.cfg.AttemptTimeout,
+		Hold:           a.cfg.Hold,
 	}
+
 	s.MinLeaderSuspectAfter = max(a.cfg.SuspectAfter, a.cfg.LeaderTimeout)
 	if s.Mode != On {
+		// Only raft's election timer replaces a leader.
 		s.MinLeaderSuspectAfter = a.cfg.StallAfter
 	}
-	if p := a.peer(a.claim.member); p != nil && s.Leads {
+	if p := a.leader.claimant(); p != nil && s.Leads {
 		s.LeaderSuspectAfter = s.MinLeaderSuspectAfter
 		if s.Mode == On {
-			s.LeaderSuspectAfter = max(p.Threshold(a.cfg.Beat, a.cfg.limits()), a.patience())
+			s.LeaderSuspectAfter = max(p.Threshold(a.cfg.Beat, a.cfg.limits()), a.detector.patience())
 		}
 	}
-	for _, p := range a.peers {
-		ps := PeerState{ID: p.id, Suspected: p.suspected(), SuspectAfter: max(p.SuspectAfter, a.cfg.LeaderTimeout), LastHeard: p.Last, Heard: p.Heard}
-		ps.ApplyStalled = p.seen && p.row.is(flagApplyStalled)
-		if p.Silent && !p.Down && a.now < p.lastMessageAt+a.patience() {
-			ps.Suspected = false
-		}
-		switch {
-		case p.seen && p.row.is(flagActs):
-			ps.Mode = On
-		case p.seen && p.row.is(flagObserves):
-			ps.Mode = Observe
-		}
-		s.Peers = append(s.Peers, ps)
+
+	for _, p := range a.roster.peers {
+		s.Peers = append(s.Peers, a.peerState(p))
 	}
 	return s
 }
 
-// Abstain withdraws this member's support for the current candidate, and keeps it from supporting
-// others for the given reason. An empty reason lets it support candidates again.
-func (a *Arbiter) Abstain(now time.Duration, why string) {
-	a.setNow(now)
-	if a.abstainReason = why; why != "" {
-		a.withdrawEndorsement()
+func (a *Arbiter) peerState(p *peer) PeerState {
+	// A silence that would be tolerated in a leader is not reported for any peer.
+	tolerated := p.Silent && !p.Down && a.now < p.lastMessageAt+a.detector.patience()
+
+	s := PeerState{
+		ID:           p.id,
+		Suspected:    p.suspected() && !tolerated,
+		ApplyStalled: p.announces(flagApplyStalled),
+		SuspectAfter: max(p.SuspectAfter, a.cfg.LeaderTimeout),
+		LastHeard:    p.Last,
+		Heard:        p.Heard,
 	}
-	a.step()
+	switch {
+	case p.announces(flagActs):
+		s.Mode = On
+	case p.announces(flagObserves):
+		s.Mode = Observe
+	}
+	return s
 }
 
-// Withhold prevents this member from declaring support for further candidates while on is true.
-// Unlike Abstain, it does not withdraw support that is already declared.
-func (a *Arbiter) Withhold(on bool) { a.withheld = on }
+// AppendSection appends the election section of this member's row to dst, with its header.
+func (a *Arbiter) AppendSection(dst []byte) []byte {
+	// The publisher is not told. This row may go to a single peer, and the others must still be sent
+	// the change.
+	s := a.section()
+	return s.append(dst)
+}
+
+// section collects the election section of this member's row from the parts.
+func (a *Arbiter) section() section {
+	s := section{
+		claim:          a.leader.claim,
+		endorsement:    a.endorser.last,
+		progress:       a.raft.progress,
+		transfer:       a.leader.transfer,
+		lower:          a.raft.position.lower,
+		upper:          a.raft.position.highest(),
+		attemptTimeout: a.cfg.AttemptTimeout,
+		ids:            a.roster.voterIDs,
+	}
+
+	s.setIf(flagSuspects, a.detector.suspects)
+	s.setIf(flagFenced, a.contest.fenced)
+	s.setIf(flagCanEndorse, a.abstention.reason() == "")
+	s.setIf(flagPledged, a.pledge.binds())
+	s.setIf(flagObserves, a.mode == Observe)
+	s.setIf(flagActs, a.mode == On)
+	s.setIf(flagIdle, a.publisher.idle())
+	s.setIf(flagUnanswered, a.detector.unanswered())
+	s.setIf(flagApplyStalled, a.raft.applyStalled)
+
+	for i, id := range s.ids {
+		if a.roster.hears(id) {
+			s.heard |= 1 << i
+		}
+	}
+	return s
+}
+
+// AcceptsHeartbeat reports whether a raft heartbeat would be passed to raft now and this member
+// does not suspect the leader. Unlike Receive, it does not update the failure detector.
+func (a *Arbiter) AcceptsHeartbeat(heartbeat *raftpb.Message) bool {
+	return !a.detector.suspects && a.gate.reasonToHold(heartbeat) == holdNone
+}
+
+// AttemptTimeout returns Config.AttemptTimeout as scaled to the network.
+func (a *Arbiter) AttemptTimeout() time.Duration { return a.cfg.AttemptTimeout }
 
 // Hears reports whether a peer has been heard from and is not suspected.
-func (a *Arbiter) Hears(id fabric.MemberID) bool { return a.hears(id) }
+func (a *Arbiter) Hears(id fabric.MemberID) bool { return a.roster.hears(id) }
 
-// Endorsement returns the candidate that a peer last announced its support for. The result nominee
-// is 0 if there is none.
+// Endorsement returns a peer's latest endorsement. The nominee is 0 if there is none.
 func (a *Arbiter) Endorsement(id fabric.MemberID) (term uint64, attempt uint32, nominee fabric.MemberID) {
-	if p := a.peer(id); p != nil && p.seen {
-		return p.row.endorsement.term, p.row.endorsement.attempt, p.row.endorsement.nominee
+	p := a.roster.peer(id)
+	if p == nil || !p.seen {
+		return 0, 0, 0
 	}
-	return 0, 0, 0
+
+	e := p.row.endorsement
+	return e.term, e.attempt, e.nominee
 }

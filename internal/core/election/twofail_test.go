@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// twoFail returns an election among 4 to 9 members in which two chosen candidates always fail, half
-// of them by stalling. This mix has been the quickest to expose rare bugs.
+// twoFail returns an election among 4 to 9 members in which two nominees always fail, half of them
+// by stalling. This mix has been the quickest to expose rare bugs.
 func twoFail(seed uint64) electionRun {
 	rng := mathrand.New(mathrand.NewPCG(seed, 77))
 	bit := func() bool { return rng.IntN(2) == 0 }

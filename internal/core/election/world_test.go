@@ -20,7 +20,7 @@ import (
 // delays messages, preserves their order between each pair of members, and retransmits lost ones.
 // Disk writes take time. Members crash, lose unsynced state and restart. As it runs, the world
 // counts campaigns and checks raft's safety (E2), the limit on holding messages (E3) and that no
-// member supports two candidates in one election attempt (E4).
+// member endorses two nominees in one election attempt (E4).
 type world struct {
 	setup   setup
 	rng     *mathrand.Rand
@@ -29,7 +29,7 @@ type world struct {
 	events  queue
 	nodes   []*node
 	cut     map[[2]uint64]bool // directed links that drop raft messages
-	severed map[[2]uint64]bool // directed links that drop both raft messages and state updates
+	severed map[[2]uint64]bool // directed links that drop both raft messages and rows
 
 	counting        bool
 	rounds          map[claim]bool
@@ -50,9 +50,9 @@ type world struct {
 	attempts      uint32
 	crashed       int
 	changed       int // number of applied configuration changes
-	quickRestarts int // number of members that must still be restarted right after they support a candidate
+	quickRestarts int // number of members that must still be restarted right after they endorse a nominee
 	phases        map[phase]int
-	targets       []fabric.MemberID // chosen candidates that have crashed
+	targets       []fabric.MemberID // nominees that have crashed
 }
 
 type endorsementKey struct {
@@ -119,19 +119,19 @@ type node struct {
 // holdRecord stores when a message was held and for how long it may be held.
 type holdRecord struct{ at, limit time.Duration }
 
-// phase is a point in an election at which the chosen candidate can fail.
+// phase is a point in an election at which the nominee can fail.
 type phase int
 
 const (
-	atFence       phase = iota // the election has started, but the future candidate has no support yet
-	atEndorsed                 // the proposed candidate has declared support for itself
-	atNominated                // the proposed candidate has seen that a majority supports it
+	atFence       phase = iota // the election has started, but the future candidate has no endorsement yet
+	atEndorsed                 // the nominee has endorsed itself
+	atNominated                // the nominee has seen that a majority endorses it
 	atInjected                 // raft campaigns, but nothing is persisted
 	atPersisted                // the vote is persisted, but nothing is sent
 	atSomeVotes                // some vote requests are sent
 	atAllVotes                 // all vote requests are sent
 	atFirstGrant               // one vote has arrived
-	atElected                  // the chosen candidate leads, but no other member knows
+	atElected                  // the nominee leads, but no other member knows
 	atSomeAppends              // some of the first appends are sent
 	phases
 )
@@ -140,8 +140,8 @@ var phaseNames = [...]string{"fence", "endorsed", "nominated", "injected", "pers
 
 func (p phase) String() string { return phaseNames[p] }
 
-// crash is a planned failure of a chosen candidate. If silent is set, the transport does not report
-// it to the peers. If hang is set, the candidate only stalls and later resumes.
+// crash is a planned failure of a nominee. If silent is set, the transport does not report it to
+// the peers. If hang is set, the candidate only stalls and later resumes.
 type crash struct {
 	at           phase
 	silent, hang bool
@@ -378,8 +378,8 @@ func (w *world) crash(n *node, silent bool) {
 	}
 }
 
-// crashAsPlanned makes a chosen candidate fail if the plan calls for that in the given phase. It
-// reports whether the node has crashed.
+// crashAsPlanned makes a nominee fail if the plan calls for that in the given phase. It reports
+// whether the node has crashed.
 func (w *world) crashAsPlanned(n *node, at phase) bool {
 	if len(w.plan) == 0 || w.plan[0].at != at || !n.up || !w.counting {
 		return false
@@ -625,7 +625,7 @@ func (w *world) act(n *node) {
 			w.checkE4(n, e)
 		}
 	}
-	for _, h := range n.arb.held {
+	for _, h := range n.arb.gate.held {
 		w.checkE3(n, h.m)
 	}
 	for _, m := range out.Release {
@@ -679,7 +679,7 @@ func (w *world) restartAtOnce(n *node) {
 	w.at(w.now+w.between(minDelay, 5*time.Millisecond), func() { w.start(n) })
 }
 
-// best returns the member that will be chosen as the first candidate: the one with the longest log,
+// best returns the member that will be chosen as the first nominee: the one with the longest log,
 // and among those the lowest ID.
 func (w *world) best() (id uint64) {
 	var high entry
@@ -699,9 +699,8 @@ func (n *node) last() entry {
 	return entry{t, i}
 }
 
-// checkE4 fails the run if a member declares support for a candidate twice in one election attempt,
-// even across a restart. An attempt number may be reused only after startTimeouts times
-// AttemptTimeout.
+// checkE4 fails the run if a member endorses a nominee twice in one election attempt, even across a
+// restart. An attempt number may be reused only after startTimeouts times AttemptTimeout.
 func (w *world) checkE4(n *node, e Event) {
 	key := endorsementKey{n.id, e.Term, e.Attempt}
 	if was, ok := w.endorsements[key]; ok && w.now < was.at+startTimeouts*n.arb.cfg.AttemptTimeout*100/n.rate {

@@ -1,0 +1,121 @@
+package election
+
+import (
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// maxFailedCampaigns is the number of consecutive failed campaigns after which the arbiter backs
+// off and leaves the election to raft. An election in which two nominees fail needs at most this
+// many campaigns (invariant E1).
+const maxFailedCampaigns = 3
+
+// abstention decides whether this member may endorse a nominee at all.
+type abstention struct {
+	facts
+	detector *detector
+
+	imposed string        // the reason passed to Abstain, or empty
+	until   time.Duration // the end of the pause after a local stall or a withdrawn endorsement
+
+	backoffUntil    time.Duration // no new election starts until then, after one was abandoned
+	failedCampaigns int           // campaigns seen since the last leader
+
+	reported string // the reason in the last EventAbstained
+}
+
+// reason returns why this member cannot endorse, or "" if it can.
+func (a *abstention) reason() string {
+	switch {
+	case !a.roster.isVoter(a.cfg.Self):
+		return "learner"
+	case a.imposed != "":
+		return a.imposed
+	case a.justStarted():
+		return "restarted"
+	case a.now < a.until:
+		return "late"
+	case a.backingOff():
+		// Report the backoff to the peers as a reason to abstain. Otherwise members whose backoffs
+		// end at different times would never be in an election at the same time.
+		return "backing off"
+	case a.detector.suspects && a.raft.writeOverdue():
+		return "slow disk"
+	case !a.raft.position.known && a.raft.role == roleLeader:
+		return "leads"
+	case !a.raft.position.known:
+		return "position unknown"
+	case a.raft.isTooFar(a.leader.claim.term):
+		return "term too far"
+	}
+	return ""
+}
+
+// canEndorse reports whether a member is able to endorse.
+func (a *abstention) canEndorse(id fabric.MemberID) bool {
+	if id == a.cfg.Self {
+		return a.reason() == ""
+	}
+	p := a.roster.peer(id)
+	return a.roster.participates(p) && p.row.is(flagCanEndorse)
+}
+
+// majorityCanEndorse reports whether the arbiters are able to decide an election.
+func (a *abstention) majorityCanEndorse() bool {
+	return a.roster.majority(a.canEndorse)
+}
+
+// report emits EventAbstained unless the same reason was just reported.
+func (a *abstention) report(reason string) {
+	if reason != a.reported {
+		a.reported = reason
+		a.event(Event{Kind: EventAbstained, Term: a.leader.claim.term, Reason: reason})
+	}
+}
+
+// extend makes this member abstain at least until the given time.
+func (a *abstention) extend(until time.Duration) {
+	a.until = max(a.until, until)
+}
+
+// backOff leaves elections to raft for the duration d.
+func (a *abstention) backOff(d time.Duration) {
+	a.backoffUntil = a.now + d
+}
+
+func (a *abstention) backingOff() bool {
+	return a.now < a.backoffUntil
+}
+
+// claimAdopted ends the backoff, or begins one after repeated failed campaigns.
+func (a *abstention) claimAdopted(c claim) {
+	a.backoffUntil = 0
+	a.reported = ""
+
+	switch c.kind {
+	case claimLead:
+		a.failedCampaigns = 0
+	case claimCampaign:
+		// Each campaign resets the election timer of every raft node. That can starve the only member
+		// able to win if the arbiter does not know its log position. Raft's own timeout is at most two
+		// Backoffs.
+		a.failedCampaigns++
+		if a.failedCampaigns >= maxFailedCampaigns {
+			a.backOff(2 * a.cfg.Backoff)
+		}
+	}
+}
+
+// peerRestarted ends the backoff after an abandoned election, which may succeed with that peer.
+func (a *abstention) peerRestarted() {
+	if a.failedCampaigns < maxFailedCampaigns {
+		a.backoffUntil = 0
+	}
+}
+
+func (a *abstention) addTimers(next *earliest) {
+	next.add(a.until)
+	next.add(a.backoffUntil)
+	next.add(a.startedAt + startTimeouts*a.cfg.AttemptTimeout)
+}

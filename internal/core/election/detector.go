@@ -1,0 +1,174 @@
+package election
+
+import (
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// A detector decides whether the claimant has failed. Silence is the usual sign. The others are in
+// deaf_leader.go and stalled_leader.go.
+type detector struct {
+	facts
+	disk *diskProbe
+
+	suspects  bool          // this member suspects the claimant
+	lastHeard time.Duration // when the claimant was last heard before it was suspected
+	// raftTimedOutAt is when this member last observed the election timer of any raft node firing.
+	raftTimedOutAt time.Duration
+}
+
+// update decides whether this member suspects the claimant.
+func (d *detector) update() {
+	reason := d.suspicionReason()
+	wasSuspected := d.suspects
+	d.suspects = reason != ""
+	if !d.suspects || wasSuspected {
+		return
+	}
+
+	switch p := d.leader.claimant(); {
+	case p == nil || !d.leader.elected():
+		d.lastHeard = d.leader.since
+	case reason == "deaf":
+		// A deaf leader is still heard, so report when it stopped hearing.
+		d.lastHeard = d.deafSince(p)
+	default:
+		d.lastHeard = p.Last
+	}
+
+	c := d.leader.claim
+	d.event(Event{Kind: EventSuspected, Member: c.member, Term: c.term, Reason: reason, Took: d.now - d.lastHeard})
+}
+
+// suspicionReason returns why this member considers the claimant to have failed, or "" if it does
+// not.
+func (d *detector) suspicionReason() string {
+	c := d.leader.claim
+	switch {
+	case len(d.roster.voterIDs) == 0:
+		// A single voter leads without sending any message from which the arbiter could tell.
+		return ""
+	case !d.roster.hearsMajority():
+		// The fault may be this member's own.
+		return ""
+	case c.kind == claimNone:
+		return reasonIf(d.now > d.leader.since+d.cfg.SuspectAfter, "nobody")
+	case c.kind == claimCampaign && d.now >= d.leader.campaignDeadline():
+		return "campaign"
+	case c.member == d.cfg.Self:
+		steppedDown := c.kind == claimLead && d.raft.role != roleLeader
+		return reasonIf(steppedDown || d.raft.role == roleFollower, "lost")
+	}
+
+	p := d.leader.claimant()
+	if p == nil {
+		return "removed"
+	}
+
+	// The claim may have reached this member before anything from the claimant itself.
+	hadTime := d.now > d.leader.since+p.SuspectAfter
+	knowsNoTerm := p.seen && p.row.claim.term == 0
+
+	switch {
+	case p.Down:
+		return "closed"
+	case p.suspected():
+		return reasonIf((p.Heard || hadTime) && d.waitedForLeader(p.lastMessageAt), "silence")
+	case d.hasResigned(p):
+		return "denied"
+	case c.kind == claimLead && knowsNoTerm && hadTime:
+		// The leader has restarted with an empty disk.
+		return "denied"
+	case d.deaf(p):
+		return "deaf"
+	case p.announces(flagActs|flagObserves) && d.checkStalled(p):
+		return "stalled"
+	}
+	return ""
+}
+
+func reasonIf(yes bool, reason string) string {
+	if yes {
+		return reason
+	}
+	return ""
+}
+
+// hasResigned reports whether the claimant p suspects itself, because its raft no longer leads or
+// campaigns.
+func (d *detector) hasResigned(p *peer) bool {
+	return p.holds(d.leader.claim) && p.row.is(flagSuspects)
+}
+
+// sharesSuspicion reports whether member id suspects a claim of the current term and kind.
+func (d *detector) sharesSuspicion(id fabric.MemberID) bool {
+	if id == d.cfg.Self {
+		return d.suspects
+	}
+	p := d.roster.peer(id)
+	return p.hasLiveRow() && p.row.is(flagSuspects) && p.row.claim.ties(d.leader.claim)
+}
+
+// trustsLeader reports whether there is a leader, and this member does not suspect it.
+func (d *detector) trustsLeader() bool {
+	return d.leader.elected() && !d.suspects
+}
+
+// leaderHealthy reports whether there is a leader, and the rows of a majority show that they hear
+// it and see it make progress.
+func (d *detector) leaderHealthy() bool {
+	if !d.leader.elected() {
+		return false
+	}
+
+	return d.roster.majority(func(id fabric.MemberID) bool {
+		if id == d.cfg.Self {
+			// A member that hears no majority suspects nobody, which says nothing about the leader.
+			return !d.suspects && d.roster.hearsMajority()
+		}
+		p := d.roster.peer(id)
+		return !p.suspected() && p.holds(d.leader.claim) && !p.row.is(flagSuspects)
+	})
+}
+
+// leaderMayReturn reports whether the suspected leader may still be alive, and raft by itself would
+// still wait for it.
+func (d *detector) leaderMayReturn() bool {
+	p := d.leader.claimant()
+	if !d.leader.elected() || p == nil || p.Down {
+		return false
+	}
+
+	raftTimedOut := d.raftTimedOutAt > p.progressAt
+	return !d.hasResigned(p) && !raftTimedOut
+}
+
+// noteRaftTimeout records a sign that the election timer of some member's raft has fired.
+func (d *detector) noteRaftTimeout() {
+	d.raftTimedOutAt = d.now
+}
+
+func (d *detector) reset() {
+	d.suspects = false
+}
+
+func (d *detector) addTimers(next *earliest) {
+	// A limit that must be exceeded, and not just reached, expires one nanosecond later.
+	if d.leader.claim.kind == claimNone {
+		next.add(d.leader.since + d.cfg.SuspectAfter + 1)
+	}
+	if p := d.leader.claimant(); p != nil {
+		next.add(d.leader.since + p.SuspectAfter + 1)
+		next.add(max(p.lastMessageAt, d.startedAt) + d.patience() + 1)
+		next.add(d.startedAt + d.cfg.WarmUp)
+		next.add(d.stallDue(p) + 1)
+		next.add(d.disk.graceUntil)
+	}
+
+	for _, p := range d.roster.peers {
+		if p.owesAnswer() {
+			next.add(p.answers.askedAt + d.cfg.SuspectAfter)
+		}
+	}
+}

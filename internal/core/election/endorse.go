@@ -1,0 +1,340 @@
+package election
+
+import (
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// maxTermSkip bounds how many terms a candidate skips. A candidate that replaces a failed one
+// campaigns for a higher term, so that the earlier candidate cannot depose it if it was merely
+// slow.
+const maxTermSkip = 16
+
+// maxTimeoutDoublings bounds the number of times AttemptTimeout is doubled in later attempts of the
+// same election.
+const maxTimeoutDoublings = 2
+
+// An endorser gives this member's endorsements, at most one per attempt (invariant E4), and follows
+// each until its nominee campaigns or fails. If a majority endorses this member, it tells the local
+// raft to campaign.
+type endorser struct {
+	facts
+	disk       *diskProbe
+	pledge     *pledge
+	preVotes   *preVotes
+	abstention *abstention
+	chooser    chooser
+
+	// last is the latest endorsement. It stays in the row after it has ceased to be binding.
+	last    endorsement
+	givenAt time.Duration
+	binding bool
+
+	excluded  []fabric.MemberID // the nominees that have failed in this election
+	nominated endorsement       // the last endorsement of this member that a majority shared
+	withheld  bool              // see Arbiter.Withhold
+}
+
+// ready reports whether the previous attempt is over, and nothing delays the next.
+func (e *endorser) ready() bool {
+	return !e.binding && !e.withheld && !e.disk.probing
+}
+
+// propose returns the endorsement that this member would give now. Its nominee is 0 if no eligible
+// member can win.
+func (e *endorser) propose(settled bool) endorsement {
+	attempt := e.nextAttempt()
+	return endorsement{
+		term:    e.leader.claim.term,
+		attempt: attempt,
+		nominee: e.chooser.choose(attempt, settled, e.excluded),
+	}
+}
+
+// nextAttempt returns the number of the next attempt in which this member can take part. Attempts
+// are counted from the last leader, even if failed campaigns have raised the term since.
+func (e *endorser) nextAttempt() uint32 {
+	n := uint32(1)
+	if e.last.term >= e.leader.lastLeaderTerm {
+		n = e.last.attempt + 1
+	}
+
+	for _, p := range e.roster.peers {
+		if !e.roster.isVoter(p.id) || !e.roster.participates(p) {
+			continue
+		}
+
+		switch theirs := p.row.endorsement; {
+		case theirs.term < e.leader.lastLeaderTerm:
+		// It belongs to an earlier election.
+		case theirs.attempt > maxAttempt/2:
+		// A faulty peer must not make correct members exhaust the range.
+		case theirs.term == e.leader.claim.term:
+			// Join the peer's attempt.
+			n = max(n, theirs.attempt)
+		case theirs.term < e.leader.claim.term:
+			// The peer's attempt ended when the term rose.
+			n = max(n, theirs.attempt+1)
+		}
+	}
+	return n
+}
+
+// isDeciding reports whether this member would complete a majority by giving the endorsement next.
+func (e *endorser) isDeciding(next endorsement) bool {
+	if next.nominee == 0 {
+		return false
+	}
+	return e.roster.majorityWithSelf(func(p *peer) bool {
+		return e.roster.participates(p) && p.row.endorsement == next
+	})
+}
+
+// give makes next this member's endorsement.
+func (e *endorser) give(next endorsement) {
+	e.last = next
+	e.givenAt = e.now
+	e.binding = true
+
+	// A pre-vote that raft has in progress would produce a second candidate.
+	e.preVotes.supersedeOwn()
+}
+
+// withdraw ends the endorsement early. The nominee may rely on it until its original expiry, so
+// this member abstains until then.
+func (e *endorser) withdraw() {
+	if e.binding {
+		e.binding = false
+		e.abstention.extend(e.givenAt + e.timeout())
+	}
+}
+
+// timeout returns how long the endorsement is binding.
+func (e *endorser) timeout() time.Duration {
+	return e.cfg.AttemptTimeout << doublings(e.last.attempt)
+}
+
+// peerTimeout returns how long the endorsement of p is binding in the current attempt. The peer may
+// not have adopted this member's longer timeouts yet.
+func (e *endorser) peerTimeout(p *peer) time.Duration {
+	theirs := max(p.row.attemptTimeout, e.base.AttemptTimeout)
+	return min(e.cfg.AttemptTimeout, theirs) << doublings(e.last.attempt)
+}
+
+// doublings returns how often the timeout of an attempt is doubled. Later attempts get more time,
+// because a failed nominee cannot be distinguished from a slow network.
+func doublings(attempt uint32) uint32 {
+	return min(max(attempt, 1)-1, maxTimeoutDoublings)
+}
+
+// recentlyEndorsed reports whether a campaign of id may be the result of the last endorsement.
+func (e *endorser) recentlyEndorsed(id fabric.MemberID) bool {
+	return e.last.attempt != 0 && e.last.nominee == id && e.now < e.givenAt+2*e.timeout()
+}
+
+// closeAttempt ends the endorsement if its nominee has failed or the time has run out.
+func (e *endorser) closeAttempt() {
+	if !e.binding {
+		return
+	}
+	if !e.roster.hears(e.last.nominee) {
+		e.binding = false
+		e.exclude(e.last.nominee, e.last.attempt, "closed")
+		return
+	}
+
+	possible := e.canStillBeNominated()
+	limit := e.timeout()
+	if e.isSplit() {
+		// Members notice a split at different times, so they wait briefly before the next attempt.
+		limit = min(limit, e.cfg.SettleTimeout)
+	}
+	if possible && e.now < e.givenAt+limit {
+		return
+	}
+
+	e.binding = false
+	switch {
+	case !e.mayHaveBeenNominated():
+		// Members disagree about which of the earlier nominees failed, so start over with all
+		// members eligible.
+		e.readmitAll()
+	case possible:
+		// The nominee may have had a majority, but has not campaigned in time.
+		e.exclude(e.last.nominee, e.last.attempt, "timeout")
+	}
+}
+
+// canStillBeNominated reports whether the nominee can still gain a majority in this attempt.
+func (e *endorser) canStillBeNominated() bool {
+	// The nominee does not campaign unless it has endorsed itself.
+	if nominee := e.roster.peer(e.last.nominee); nominee != nil && !e.canJoin(nominee) {
+		return false
+	}
+	return e.roster.majorityWithSelf(e.canJoin)
+}
+
+// canJoin reports whether p may contribute to a majority in this attempt.
+func (e *endorser) canJoin(p *peer) bool {
+	if p.suspected() {
+		return false
+	}
+	if !p.seen || p.row.endorsement == e.last {
+		return true
+	}
+
+	// A member that has moved on to a later attempt or a newer term never returns to this one.
+	movedOn := p.row.claim.term > e.last.term || p.row.endorsement.above(e.last)
+	return !movedOn && e.roster.isPresent(p)
+}
+
+// isSplit reports whether so many members have endorsed others in this attempt that the nominee
+// cannot win.
+func (e *endorser) isSplit() bool {
+	return !e.roster.majorityWithSelf(func(p *peer) bool {
+		if p.suspected() {
+			return false
+		}
+		nominee, known := p.endorsementIn(e.last.term, e.last.attempt)
+		return !known || nominee == e.last.nominee
+	})
+}
+
+// mayHaveBeenNominated reports whether the nominee may have had a majority. If not, it is not at
+// fault for failing to campaign.
+func (e *endorser) mayHaveBeenNominated() bool {
+	return e.roster.majorityWithSelf(func(p *peer) bool {
+		if p.suspected() {
+			return false
+		}
+		if nominee, known := p.endorsementIn(e.last.term, e.last.attempt); known {
+			return nominee == e.last.nominee
+		}
+
+		// This member may have missed the row with the endorsement.
+		return e.roster.isPresent(p)
+	})
+}
+
+// exclude removes a failed nominee from this election.
+func (e *endorser) exclude(id fabric.MemberID, attempt uint32, reason string) {
+	if !slices.Contains(e.excluded, id) {
+		e.excluded = append(e.excluded, id)
+	}
+
+	// If the nominee merely took too long, all disks may be stalled, and each further campaign would
+	// only raise the term. The next endorsement therefore waits for a test write.
+	if p := e.roster.peer(id); p == nil || !p.suspected() {
+		e.disk.start()
+	}
+
+	e.event(Event{Kind: EventFailed, Member: id, Term: e.leader.claim.term, Attempt: attempt, Reason: reason})
+}
+
+// readmitAll makes the failed nominees eligible again.
+func (e *endorser) readmitAll() {
+	e.excluded = nil
+}
+
+// nominate tells the local raft to campaign once a majority has endorsed this member. It does so at
+// most once per attempt, and never while raft leads.
+func (e *endorser) nominate() {
+	endorsesSelf := e.binding && e.last.nominee == e.cfg.Self
+	if !endorsesSelf || e.nominated == e.last || e.raft.role == roleLeader {
+		return
+	}
+
+	hasMajority := e.roster.majorityWithSelf(func(p *peer) bool {
+		// The author of an old endorsement may give another before the vote request reaches it.
+		fresh := e.now <= p.endorsementAt+e.peerTimeout(p)/2
+		return fresh && e.roster.participates(p) && p.row.endorsement == e.last
+	})
+	if !hasMajority {
+		return
+	}
+
+	e.nominated = e.last
+	term, reason := e.startingTerm()
+	e.event(Event{Kind: EventNominated, Member: e.cfg.Self, Term: term, Attempt: e.last.attempt, Reason: reason})
+	if e.mode != On {
+		return
+	}
+
+	// Raft will now vote for itself, however slow its disk is.
+	e.pledge.give(e.cfg.Self)
+	if e.raft.isPreCandidate() && term == e.raft.term {
+		e.rejectOwnPreVote()
+	}
+
+	self := uint64(e.cfg.Self)
+	e.output.Inject = &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &self, To: &self, Term: &term}
+}
+
+// startingTerm returns the term of the MsgTimeoutNow that starts this member's campaign, which will
+// be for the following term. It also returns the reason for EventNominated.
+func (e *endorser) startingTerm() (term uint64, reason string) {
+	highest := e.leader.claim.term
+	term = e.raft.term
+	reason = "own term"
+
+	// Only a follower obeys MsgTimeoutNow. A pre-candidate can be made one in its own term, but a
+	// candidate needs a higher term.
+	obeys := e.raft.role == roleFollower || e.raft.isPreCandidate()
+	if !obeys || term == 0 || term < highest {
+		term = max(highest, term+1)
+		reason = "raised term"
+	}
+
+	// The nominee of a first attempt campaigns at most two terms above the highest known term,
+	// possibly after the others have given up on it. Later nominees use higher terms, so that such a
+	// late campaign can neither take their votes nor depose the winner.
+	if e.last.attempt > 1 {
+		term = max(term, highest+uint64(min(e.last.attempt, maxTermSkip)))
+		reason = "raised term"
+	}
+	return term, reason
+}
+
+// rejectOwnPreVote makes this member's raft a follower again without raising its term. A
+// pre-candidate ignores MsgTimeoutNow. Losing a pre-vote changes nothing that raft persists.
+func (e *endorser) rejectOwnPreVote() {
+	for _, id := range e.roster.voterIDs {
+		e.output.Rejections = append(e.output.Rejections, &raftpb.Message{
+			Type:   raftpb.MsgPreVoteResp.Enum(),
+			From:   new(uint64(id)),
+			To:     new(uint64(e.cfg.Self)),
+			Term:   new(e.raft.term),
+			Reject: new(true),
+		})
+	}
+}
+
+// claimAdopted ends the endorsement if its nominee is campaigning, or a leader has been elected.
+func (e *endorser) claimAdopted(c claim) {
+	if c.term > e.last.term && (c.member == e.last.nominee || c.kind == claimLead) {
+		e.binding = false
+	}
+}
+
+// peerRestarted ends an endorsement of p, whose new incarnation will abstain for longer than this
+// attempt lasts.
+func (e *endorser) peerRestarted(p *peer) {
+	if e.binding && e.last.nominee == p.id && p.seen {
+		e.binding = false
+		e.exclude(p.id, e.last.attempt, "restarted")
+	}
+}
+
+func (e *endorser) reset() {
+	e.binding = false
+	e.readmitAll()
+}
+
+func (e *endorser) addTimers(next *earliest) {
+	next.add(e.givenAt + e.cfg.SettleTimeout)
+	next.add(e.givenAt + e.timeout())
+}

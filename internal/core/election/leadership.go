@@ -1,0 +1,103 @@
+package election
+
+import (
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// campaignTimeouts is how long a live candidate is given to win, in units of AttemptTimeout. Votes
+// for it are in flight, and a second campaign would only take them away. A candidate that has
+// crashed is suspected by the failure detector without this wait.
+const campaignTimeouts = 4
+
+// leadership holds the highest known claim, and the leadership transfer that may replace it.
+type leadership struct {
+	*env
+	roster *roster
+
+	claim          claim
+	since          time.Duration // when the claim was adopted
+	lastLeaderTerm uint64        // highest term with a known leader
+
+	transfer   fabric.MemberID // the member to which the local raft is transferring leadership, or 0
+	transferAt time.Duration
+
+	// successor is the target of the last transfer by any leader. Until successorUntil, its campaign
+	// is expected and is not treated as disruptive.
+	successor      fabric.MemberID
+	successorUntil time.Duration
+}
+
+// adopt replaces the claim with a higher one.
+func (l *leadership) adopt(c claim) {
+	if c.term > l.claim.term {
+		l.transfer = 0
+	}
+	if c.kind == claimLead {
+		l.lastLeaderTerm = c.term
+	}
+
+	l.claim = c
+	l.since = l.now
+}
+
+// elected reports whether the term of the claim has a leader.
+func (l *leadership) elected() bool {
+	return l.claim.kind == claimLead
+}
+
+// claimant returns the peer that the claim names, or nil if it names none.
+func (l *leadership) claimant() *peer {
+	return l.roster.peer(l.claim.member)
+}
+
+// isLeaderRow reports whether p is the leader, and says so in its row.
+func (l *leadership) isLeaderRow(p *peer) bool {
+	return l.claim.isLeader(p.id) && p.holds(l.claim)
+}
+
+// campaignDeadline returns the time by which the claimant must have won, if it is a candidate.
+func (l *leadership) campaignDeadline() time.Duration {
+	return l.since + campaignTimeouts*l.cfg.AttemptTimeout
+}
+
+// discountStall counts the age of the claim from now, when a local stall has ended.
+func (l *leadership) discountStall(now time.Duration) {
+	l.since = now
+}
+
+// beginTransfer records that the local raft has told another member to campaign.
+func (l *leadership) beginTransfer(to fabric.MemberID) {
+	l.transfer = to
+	l.transferAt = l.now
+	l.expectSuccessor(to)
+}
+
+// expireTransfer forgets a transfer that has not succeeded. Raft abandons it without a message.
+func (l *leadership) expireTransfer() {
+	if l.now >= l.transferAt+l.cfg.Backoff {
+		l.transfer = 0
+	}
+}
+
+func (l *leadership) expectSuccessor(id fabric.MemberID) {
+	l.successor = id
+	l.successorUntil = l.now + l.cfg.Backoff
+}
+
+// transferee returns the member to which the leader is transferring leadership, or 0.
+func (l *leadership) transferee() fabric.MemberID {
+	if l.claim.member == l.cfg.Self {
+		return l.transfer
+	}
+	if p := l.claimant(); p != nil && p.holds(l.claim) {
+		return p.row.transfer
+	}
+	return 0
+}
+
+// isSuccessor reports whether id is the target of a current or recent transfer.
+func (l *leadership) isSuccessor(id fabric.MemberID) bool {
+	return id == l.transferee() || (id == l.successor && l.now < l.successorUntil)
+}

@@ -1,0 +1,92 @@
+package election
+
+import (
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// preVotes keeps pre-votes from producing a second candidate. Raft grants any number of them, so
+// two pre-candidates could both get a majority. A pre-vote therefore passes only if its sender ranks
+// above the previous one.
+type preVotes struct {
+	*env
+	roster *roster
+
+	best  preCandidate  // the recent sender of a pre-vote that has the most up-to-date log
+	until time.Duration // when best is forgotten
+
+	ignoreGrants bool // grants for the local raft's last pre-vote are discarded
+}
+
+// notePreVote records a pre-vote that the local raft received or sent. The pre-candidate is
+// remembered for longer than any competing pre-vote can be held.
+func (v *preVotes) note(m *raftpb.Message) {
+	sender := preCandidateOf(m)
+	if v.now < v.until && !sender.outranks(v.best) {
+		return
+	}
+
+	if p := v.roster.peer(sender.id); p != nil {
+		if v.isTooSoon(p.preVote.bestAt) {
+			return
+		}
+		p.preVote.bestAt = v.now
+	}
+
+	v.best = sender
+	v.until = v.now + 2*v.cfg.Hold
+}
+
+// beginOwn records a pre-vote of the local raft that may go ahead.
+func (v *preVotes) beginOwn(m *raftpb.Message) {
+	v.ignoreGrants = false
+	v.note(m)
+}
+
+// supersedeOwn records that an election has taken the place of the local raft's pre-vote.
+func (v *preVotes) supersedeOwn() {
+	v.ignoreGrants = v.mode == On
+}
+
+// isOutranked reports whether a live member that outranks the sender of m also asks for pre-votes.
+func (v *preVotes) isOutranked(m *raftpb.Message) bool {
+	sender := preCandidateOf(m)
+	if v.best.id == sender.id || v.now >= v.until {
+		return false
+	}
+	return v.roster.hears(v.best.id) && v.best.outranks(sender)
+}
+
+// preCandidate is a member that asks for pre-votes.
+type preCandidate struct {
+	id   fabric.MemberID
+	last entry
+}
+
+func preCandidateOf(m *raftpb.Message) preCandidate {
+	return preCandidate{id: fabric.MemberID(m.GetFrom()), last: namedEntry(m)}
+}
+
+// outranks reports whether c has a more up-to-date log than o, or an equal log and a lower ID.
+func (c preCandidate) outranks(o preCandidate) bool {
+	if c.last != o.last {
+		return o.last.less(c.last)
+	}
+	return c.id < o.id
+}
+
+// peerPreVote limits how often the pre-votes of one peer take effect.
+type peerPreVote struct {
+	bestAt    time.Duration // when one last made the peer the best pre-candidate, or 0
+	pledgedAt time.Duration // when one last led to a pledge, or 0
+	grantOwed bool          // raft has received that one, but has not granted it yet
+}
+
+// ledToCampaign lifts the limit, because the peer's pre-vote has succeeded.
+func (v *peerPreVote) ledToCampaign() {
+	v.bestAt = 0
+	v.pledgedAt = 0
+}
