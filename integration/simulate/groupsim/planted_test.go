@@ -99,7 +99,7 @@ var plantedBugs = []plantedBug{
 		cfg:   Config{faults: only("frame loss everywhere", "exit")},
 		edits: []plant.Edit{{
 			File: coreDir + "election.go",
-			Old:  "e.repeatAt = c.now + c.cfg.TickInterval<<min(e.repeats, maxBackoff)",
+			Old:  "e.repeatAt = c.now + c.backoff(e.repeats)",
 			New:  "e.repeatAt = never",
 		}},
 	},
@@ -141,8 +141,8 @@ var plantedBugs = []plantedBug{
 			New:  "if false {",
 		}, {
 			File: coreDir + "election.go",
-			Old:  "return id == c.cfg.Self || r != nil && r.nominee",
-			New:  "return true || r != nil && r.nominee",
+			Old:  "return id == c.cfg.Self || endorses",
+			New:  "return true || endorses",
 		}},
 	},
 }

@@ -45,7 +45,8 @@ const (
 	// frameOverhead bounds the bytes that a frame adds to the data of one entry.
 	frameOverhead = 1 << 10
 	// minMaxFrame and maxMaxFrame are the limits of Config.MaxFrame.
-	minMaxFrame, maxMaxFrame = 2 * frameTarget, 128 << 20
+	minMaxFrame = 2 * frameTarget
+	maxMaxFrame = 128 << 20
 	// peerWindow limits the unacknowledged bytes in the append lane to one peer. Further messages
 	// wait in the core, where the groups take turns.
 	peerWindow = 2 << 20
@@ -83,8 +84,9 @@ var (
 	ErrUnknownGroup = errors.New("this host has no replica of the group")
 	ErrGroupExists  = errors.New("this host already has a replica of the group")
 	ErrBusy         = errors.New("the group has too many outstanding requests: wait for some to finish")
-	ErrNotLearner   = errors.New("only a learner can become a voter: add the host as a learner, and wait until this host has applied that change")
-	ErrTooLarge     = errors.New("the request is too large for one frame: split it")
+	ErrNotLearner   = errors.New("only a learner can become a voter: " +
+		"add the host as a learner, and wait until this host has applied that change")
+	ErrTooLarge = errors.New("the request is too large for one frame: split it")
 
 	ErrReplicaStopped = errors.New("this host's replica has stopped")
 	ErrLostEntries    = errors.New("the replica has lost entries, and its vote could undo commits: " +
@@ -104,13 +106,16 @@ func (c Config) withDefaults() Config {
 // Validate returns an error that lists every invalid field of c, or nil.
 func (c Config) Validate() error {
 	c = c.withDefaults()
+
 	var f faults
-	f.check(c.Self != 0 && !raft.IsLocalMsgTarget(uint64(c.Self)), "the host ID %v is reserved by raft: choose another", c.Self)
+	f.check(c.Self != 0 && !raft.IsLocalMsgTarget(uint64(c.Self)),
+		"the host ID %v is reserved by raft: choose another", c.Self)
 	f.check(c.Incarnation != 0, "Incarnation is 0: use a number that increases with each start")
 	f.check(c.Heartbeat >= time.Millisecond, "Heartbeat is %v: use at least 1ms", c.Heartbeat)
 	f.check(c.TickInterval >= time.Millisecond, "TickInterval is %v: use at least 1ms", c.TickInterval)
 	f.check(c.StallAfter > 0, "StallAfter is %v: use a positive duration", c.StallAfter)
-	f.check(c.MaxFrame >= minMaxFrame && c.MaxFrame <= maxMaxFrame, "MaxFrame is %d: use %d to %d bytes", c.MaxFrame, minMaxFrame, maxMaxFrame)
+	f.check(c.MaxFrame >= minMaxFrame && c.MaxFrame <= maxMaxFrame,
+		"MaxFrame is %d: use %d to %d bytes", c.MaxFrame, minMaxFrame, maxMaxFrame)
 	f.check(c.SnapshotRate > 0, "SnapshotRate is %d: use a positive number of bytes per second", c.SnapshotRate)
 	f.check(c.MaxSnapshots > 0, "MaxSnapshots is %d: use at least 1", c.MaxSnapshots)
 	return errors.Join(f...)
@@ -122,10 +127,12 @@ func (c *Config) raftConfig(rc raft.Config) (raft.Config, error) {
 	rc.ID = cmp.Or(rc.ID, uint64(c.Self))
 	rc.HeartbeatTick = 1
 	rc.ElectionTick = cmp.Or(rc.ElectionTick, 10) // This limits only the time for a leadership transfer.
+
 	rc.MaxInflightMsgs = cmp.Or(rc.MaxInflightMsgs, 256)
 	// Small entries take up to four times as much room in a frame as raft counts for them.
 	rc.MaxSizePerMsg = min(cmp.Or(rc.MaxSizePerMsg, maxMessage), maxMessage, uint64(c.MaxFrame/5))
 	rc.MaxInflightBytes = max(cmp.Or(rc.MaxInflightBytes, peerWindow), rc.MaxSizePerMsg)
+
 	rc.PreVote = true // With PreVote, a follower tells a deposed leader about the newer term.
 	rc.StepDownOnRemoval = true
 
@@ -133,9 +140,12 @@ func (c *Config) raftConfig(rc raft.Config) (raft.Config, error) {
 	f.check(rc.ID == uint64(c.Self), "raft.Config.ID is %x: use the host's ID, %v", rc.ID, c.Self)
 	f.check(rc.Storage != nil, "raft.Config.Storage is nil: set it")
 	f.check(!rc.CheckQuorum, "CheckQuorum depends on ticks, which a sleeping group does not get: disable it")
-	f.check(rc.ReadOnlyOption == raft.ReadOnlySafe, "lease-based reads depend on ticks, which a sleeping group does not get: use ReadOnlySafe")
-	f.check(!rc.AsyncStorageWrites, "AsyncStorageWrites is not supported, because the host batches the writes of all groups: disable it")
-	f.check(!rc.DisableProposalForwarding, "DisableProposalForwarding is not supported, because proposals are retried at the next leader: leave it false")
+	f.check(rc.ReadOnlyOption == raft.ReadOnlySafe,
+		"lease-based reads depend on ticks, which a sleeping group does not get: use ReadOnlySafe")
+	f.check(!rc.AsyncStorageWrites,
+		"AsyncStorageWrites is not supported, because the host batches the writes of all groups: disable it")
+	f.check(!rc.DisableProposalForwarding,
+		"DisableProposalForwarding is not supported, because proposals are retried at the next leader: leave it false")
 	f.check(rc.ElectionTick > 1, "ElectionTick is %d: use at least 2", rc.ElectionTick)
 	f.check(rc.MaxInflightMsgs > 0, "MaxInflightMsgs is %d: use a positive number", rc.MaxInflightMsgs)
 	return rc, errors.Join(f...)

@@ -30,24 +30,34 @@ type Ready struct {
 type Stats struct {
 	// Groups is the number of replicas on the host, of which Leaders lead their group, Leaderless
 	// have no usable leader, and Awake have a timer.
-	Groups, Leaders, Leaderless, Awake int
+	Groups     int
+	Leaders    int
+	Leaderless int
+	Awake      int
 	// Stopped is the number of replicas that have stopped. They do not count as Groups.
 	Stopped int
 	// Peers is the number of other hosts, and ReachablePeers the number of those that respond.
-	Peers, ReachablePeers int
+	Peers          int
+	ReachablePeers int
+
 	// Elections counts the campaigns for which the host was nominated.
 	Elections uint64
 	// Proposals counts the accepted calls of Propose, and Retries the times that one was proposed
 	// again in a later term.
-	Proposals, Retries uint64
+	Proposals uint64
+	Retries   uint64
 	// Batches counts the batches that Ready has returned.
 	Batches uint64
 	// FramesSent and BytesSent include heartbeats but not snapshots. FramesLost counts only frames
 	// with log entries.
-	FramesSent, BytesSent, FramesLost uint64
+	FramesSent uint64
+	BytesSent  uint64
+	FramesLost uint64
 	// MessagesSent counts the raft messages, statuses and proposals in the frames.
-	MessagesSent                 uint64
-	SnapshotsSent, SnapshotBytes uint64
+	MessagesSent uint64
+	// SnapshotsSent counts the snapshots that the host began to send, and SnapshotBytes their data.
+	SnapshotsSent uint64
+	SnapshotBytes uint64
 }
 
 // never is a deadline that does not occur.
@@ -73,7 +83,8 @@ type Core struct {
 	batchSince time.Duration
 	stalled    bool // the batch has been outstanding for Config.StallAfter
 	// slowest is the duration of the slowest recent batch, which is forgotten at slowestUntil.
-	slowest, slowestUntil time.Duration
+	slowest      time.Duration
+	slowestUntil time.Duration
 
 	nextBeat time.Duration
 	// graceUntil is the time until which no peer is suspected, because this host was paused.
@@ -124,6 +135,7 @@ func (c *Core) AddGroup(now time.Duration, id ID, rc raft.Config) error {
 		return fmt.Errorf("group %d: %w", id, ErrGroupExists)
 	}
 
+	// Raft panics if the storage is inconsistent.
 	var g *group
 	var err error
 	panicked := catch(func() { g, err = c.newGroup(id, rc) })
@@ -132,7 +144,8 @@ func (c *Core) AddGroup(now time.Duration, id ID, rc raft.Config) error {
 	}
 
 	g.slot = len(c.groups)
-	c.byID[id], c.groups = g, append(c.groups, g)
+	c.groups = append(c.groups, g)
+	c.byID[id] = g
 	c.touch(g)
 	return nil
 }
@@ -155,14 +168,22 @@ func (c *Core) RemoveGroup(now time.Duration, id ID) error {
 // detach takes a replica out of service, without calling raft.
 func (c *Core) detach(g *group) {
 	c.resign(g)
+
+	// SnapshotSent is never called for snapshots that have not left the replica.
 	c.snapshots.active -= g.snapshotSlots
+
+	// Move the last group into the free slot.
 	last := c.groups[len(c.groups)-1]
-	c.groups[g.slot], last.slot = last, g.slot
+	last.slot = g.slot
+	c.groups[g.slot] = last
 	c.groups = slices.Delete(c.groups, len(c.groups)-1, len(c.groups))
 	delete(c.byID, g.id)
+
+	// The other lists skip the group when they come to it.
 	g.removed = true
 }
 
+// lookup sets the clock and returns a running replica.
 func (c *Core) lookup(now time.Duration, id ID) (*group, error) {
 	c.now = now
 	if g := c.byID[id]; g != nil {
@@ -186,6 +207,7 @@ func (c *Core) ApplyConfChange(now time.Duration, id ID, cc raftpb.ConfChangeI) 
 	if g.err != nil {
 		return nil, g.err
 	}
+
 	g.members = election.MembersOf(cs)
 	c.touch(g)
 	return cs, nil
@@ -197,6 +219,7 @@ func (c *Core) TransferLeadership(now time.Duration, id ID, to fabric.MemberID) 
 	if err != nil {
 		return err
 	}
+
 	c.touch(g)
 	c.guard(g, func() { g.node.TransferLeader(uint64(to)) })
 	return g.err
@@ -220,8 +243,10 @@ func (c *Core) Awake(id ID) bool {
 // Stats returns the host's statistics. It takes time proportional to the number of groups.
 func (c *Core) Stats() Stats {
 	s := c.stats
-	s.Groups, s.Peers = len(c.groups), len(c.peers)
+	s.Groups = len(c.groups)
+	s.Peers = len(c.peers)
 	s.Stopped = len(c.stopped)
+
 	for _, g := range c.groups {
 		if g.election != nil {
 			s.Leaderless++
@@ -232,6 +257,7 @@ func (c *Core) Stats() Stats {
 			s.Awake++
 		}
 	}
+
 	for _, p := range c.peers {
 		if p.reachable {
 			s.ReachablePeers++
@@ -250,9 +276,12 @@ func (c *Core) touch(g *group) {
 
 // setTimer makes Tick schedule the group at the given time, which may be never.
 func (c *Core) setTimer(g *group, at time.Duration) {
-	if g.wakeAt = at; at == never || g.listed {
+	g.wakeAt = at
+	if at == never || g.listed {
 		return
 	}
+
+	// No scans take place while all groups sleep.
 	if len(c.awake) == 0 {
 		c.nextScan = c.now + c.cfg.TickInterval/scansPerTick
 	}
@@ -279,10 +308,13 @@ func (c *Core) Tick(now time.Duration) {
 	c.now = now
 	c.checkPeers()
 	c.resumeSnapshots()
+
 	if len(c.awake) == 0 || now < c.nextScan {
 		return
 	}
 	c.nextScan = now + c.cfg.TickInterval/scansPerTick
+
+	// Schedule the groups whose timers have expired, and drop those that have gone to sleep.
 	c.awake = slices.DeleteFunc(c.awake, func(g *group) bool {
 		if g.wakeAt <= now {
 			c.touch(g)
@@ -301,7 +333,8 @@ func (c *Core) Ready(now time.Duration) (batch []Ready) {
 		return nil
 	}
 	c.resumeSnapshots()
-	done, size := 0, 0
+
+	var done, size int
 	for ; done < len(c.dirty) && size < maxBatchBytes; done++ {
 		g := c.dirty[done]
 		var rd raft.Ready
@@ -316,6 +349,7 @@ func (c *Core) Ready(now time.Duration) (batch []Ready) {
 			g.dirty = false
 		}
 	}
+
 	c.dirty = slices.Delete(c.dirty, 0, done)
 	batch = c.reportStopped(batch)
 	if len(batch) > 0 {
@@ -335,24 +369,42 @@ func dataSize(entries []*raftpb.Entry) (n int) {
 // Advance records that the outstanding batch is stored and applied, and queues its messages.
 func (c *Core) Advance(now time.Duration) {
 	c.now = now
-	if d := now - c.batchSince; len(c.batch) > 0 && d < c.cfg.StallAfter && (d >= c.slowest || now >= c.slowestUntil) {
-		c.slowest, c.slowestUntil = d, now+lagMemory*d
-	}
+	c.measureBatch()
+
 	for _, s := range c.batch {
 		g := s.group
 		if g.removed {
 			continue
 		}
-		g.applied, g.reconfiguring = cmp.Or(s.applied, g.applied), false
+
+		g.applied = cmp.Or(s.applied, g.applied)
+		g.reconfiguring = false
 		for _, m := range s.messages {
 			c.send(g, m)
 		}
+
+		// Raft remembers the Ready itself, and ignores the argument.
 		c.guard(g, func() { g.node.Advance(raft.Ready{}) })
 		c.dirty = append(c.dirty, g)
 	}
+
 	clear(c.batch)
 	c.batch = c.batch[:0]
 	c.setStalled(false)
+}
+
+// measureBatch records the duration of the batch that has just ended, if it is the slowest recent one.
+func (c *Core) measureBatch() {
+	// A stall counts as a failure, and must not lengthen the timeouts of later elections.
+	took := c.now - c.batchSince
+	if len(c.batch) == 0 || took >= c.cfg.StallAfter {
+		return
+	}
+
+	if took >= c.slowest || c.now >= c.slowestUntil {
+		c.slowest = took
+		c.slowestUntil = c.now + lagMemory*took
+	}
 }
 
 // lag returns how long an input may have to wait for a batch on this host. It is the age of the

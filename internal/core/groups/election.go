@@ -28,7 +28,9 @@ import (
 
 // A status is what a replica without a usable leader tells the others.
 type status struct {
-	term, lastTerm, lastIndex uint64
+	term      uint64
+	lastTerm  uint64
+	lastIndex uint64
 	// nominee is the replica to which the sender is pledged, or zero. nomination is the serial number
 	// that the nominee gave its nomination, or zero if the pledge is a vote.
 	nominee    fabric.MemberID
@@ -39,7 +41,10 @@ type status struct {
 }
 
 // A position identifies a log entry.
-type position struct{ term, index uint64 }
+type position struct {
+	term  uint64
+	index uint64
+}
 
 const (
 	// flagVoter means that the sender is a voter in its own configuration, and so may campaign.
@@ -50,13 +55,30 @@ const (
 
 // append appends the fields as uvarints.
 func (s *status) append(b []byte) []byte {
-	return appendUvarints(b, s.term, s.lastTerm, s.lastIndex, uint64(s.nominee), s.nomination, s.flags, s.final.term, s.final.index)
+	return appendUvarints(b,
+		s.term, s.lastTerm, s.lastIndex, uint64(s.nominee), s.nomination, s.flags, s.final.term, s.final.index)
 }
 
 func parseStatus(b []byte) (status, bool) {
 	r := reader{b: b}
-	s := status{r.uvarint(), r.uvarint(), r.uvarint(), fabric.MemberID(r.uvarint()), r.uvarint(), r.uvarint(), position{r.uvarint(), r.uvarint()}}
+	s := status{
+		term:       r.uvarint(),
+		lastTerm:   r.uvarint(),
+		lastIndex:  r.uvarint(),
+		nominee:    fabric.MemberID(r.uvarint()),
+		nomination: r.uvarint(),
+		flags:      r.uvarint(),
+		final:      position{term: r.uvarint(), index: r.uvarint()},
+	}
 	return s, !r.failed
+}
+
+// deniesLeading reports whether the sender certainly does not lead the given term.
+func (s *status) deniesLeading(term uint64) bool {
+	if s.term != term {
+		return s.term > term
+	}
+	return s.flags&flagCandidate == 0
 }
 
 // standing returns the standing of a host with this status. The rank is the SplitMix64 finalizer of
@@ -75,18 +97,41 @@ type report struct {
 	at   time.Duration
 }
 
+// nominatesItself reports whether the sender asks for endorsements.
+func (r *report) nominatesItself() bool {
+	return r.nominee == r.from && r.nomination != 0
+}
+
+// A pledge is a replica's nomination of itself, its endorsement of another, or its vote.
+type pledge struct {
+	nominee    fabric.MemberID // zero if there is no pledge
+	nomination uint64          // the serial number of the nomination, or zero for a vote
+	term       uint64
+	at         time.Duration
+	campaigned bool // the pledge is a vote, or raft has been told to campaign for this nomination
+}
+
+func (p *pledge) given() bool { return p.nominee != 0 }
+
+func (p *pledge) isVote() bool { return p.nomination == 0 }
+
+// withdrawnBy reports whether r shows that the nominee has given up.
+func (p *pledge) withdrawnBy(r *report) bool {
+	if r.from != p.nominee || r.nominee == r.from || r.term < p.term {
+		return false
+	}
+
+	// A replica that is no longer a candidate may have won with the vote.
+	return !p.isVote() || r.flags&flagCandidate != 0
+}
+
 // A contest is the state of a replica that has no usable leader.
 type contest struct {
 	reports []report
 
-	nominee    fabric.MemberID // the replica to which this one is pledged, or zero
-	nomination uint64
-	pledgeTerm uint64
-	pledgedAt  time.Duration
-	// timeout is the time allowed for an attempt, as of the last call of elect.
-	timeout    time.Duration
-	campaigned bool // raft has been told to campaign for this nomination
-	failures   int  // the pledges that have timed out
+	pledge   pledge
+	timeout  time.Duration // the time allowed for an attempt, as of the last call of elect
+	failures int           // the pledges that have timed out
 
 	winnableSince time.Duration // since when this replica could win, or never
 	nominateAt    time.Duration // when it nominates itself, or never
@@ -96,6 +141,7 @@ type contest struct {
 	repeats  int // the times that sent has been repeated
 }
 
+// contest returns the group's election, which it begins if there is none.
 func (c *Core) contest(g *group) *contest {
 	if g.election == nil {
 		g.election = &contest{winnableSince: never, nominateAt: never}
@@ -106,15 +152,18 @@ func (c *Core) contest(g *group) *contest {
 // fences reports whether the replica ignores the leader of the given term. A leader that was elected
 // with the replica's vote is not ignored.
 func (e *contest) fences(term uint64) bool {
-	return e != nil && e.nominee != 0 && e.nomination != 0 && term <= e.pledgeTerm
+	if e == nil {
+		return false
+	}
+	return e.pledge.given() && !e.pledge.isVote() && term <= e.pledge.term
 }
 
 func (e *contest) deadline() time.Duration {
 	switch {
 	case e == nil:
 		return never
-	case e.nominee != 0:
-		return min(e.repeatAt, e.pledgedAt+e.timeout)
+	case e.pledge.given():
+		return min(e.repeatAt, e.pledge.at+e.timeout)
 	}
 	return min(e.repeatAt, e.nominateAt)
 }
@@ -129,14 +178,22 @@ func (e *contest) report(from fabric.MemberID) *report {
 // peerChanged discards what the replica knows about a peer that has become reachable or unreachable.
 func (e *contest) peerChanged(id fabric.MemberID) {
 	e.reports = slices.DeleteFunc(e.reports, func(r report) bool { return r.from == id })
-	if e.nominee == id {
+	if e.pledge.nominee == id {
 		e.release()
 	}
-	e.repeatAt, e.repeats = 0, 0
+	e.repeatNow()
 }
 
+// repeatNow makes the replica send its status when it next runs.
+func (e *contest) repeatNow() {
+	e.repeatAt = 0
+	e.repeats = 0
+}
+
+// release ends the pledge. The replica then waits anew for its turn to nominate itself.
 func (e *contest) release() {
-	e.nominee, e.nomination, e.campaigned, e.winnableSince = 0, 0, false, never
+	e.pledge = pledge{}
+	e.winnableSince = never
 }
 
 // attemptTimeout returns the time allowed for an attempt after the given number of failed ones. Each
@@ -148,29 +205,47 @@ func (c *Core) attemptTimeout(g *group, failures int) time.Duration {
 			lag = p.lag
 		}
 	}
-	return attemptTicks*c.cfg.TickInterval<<min(failures, maxBackoff) + attemptBatches*lag
+
+	return attemptTicks*c.backoff(failures) + attemptBatches*lag
+}
+
+// backoff returns the tick interval doubled n times, but at most maxBackoff times.
+func (c *Core) backoff(n int) time.Duration {
+	return c.cfg.TickInterval << min(n, maxBackoff)
 }
 
 func (c *Core) pledge(g *group, nominee fabric.MemberID, nomination uint64) {
-	e := c.contest(g)
-	e.nominee, e.nomination, e.pledgeTerm, e.campaigned = nominee, nomination, g.term, nomination == 0
-	e.pledgedAt = c.now
+	c.contest(g).pledge = pledge{
+		nominee:    nominee,
+		nomination: nomination,
+		term:       g.term,
+		at:         c.now,
+		campaigned: nomination == 0,
+	}
 }
 
 func (c *Core) ownStatus(g *group) status {
 	s := status{term: g.term, lastTerm: g.lastTerm, lastIndex: g.lastIndex}
 	if e := g.election; e != nil {
-		s.nominee, s.nomination = e.nominee, e.nomination
+		s.nominee = e.pledge.nominee
+		s.nomination = e.pledge.nomination
 	}
+
 	if g.hasVoter(c.cfg.Self) {
 		s.flags |= flagVoter
 	} else {
+		// The voters may not know yet that this replica's removal is committed; see learnCommit.
 		s.final = g.final
 	}
 	if g.state == raft.StateCandidate {
 		s.flags |= flagCandidate
 	}
 	return s
+}
+
+func (c *Core) ownStanding(g *group) election.Standing {
+	s := c.ownStatus(g)
+	return s.standing(g.id, c.cfg.Self)
 }
 
 // hasLeader reports whether the replica has a usable leader, which may be the replica itself.
@@ -181,31 +256,44 @@ func (c *Core) hasLeader(g *group) bool {
 	return g.lead != 0 && !g.doubt
 }
 
+// receiveStatus processes the status of another replica.
 func (c *Core) receiveStatus(g *group, from fabric.MemberID, s status) {
-	if from == g.follows && (s.term > g.term || s.term == g.term && s.flags&flagCandidate == 0) {
-		g.doubt = true // The leader has restarted, has stepped down or has lost its majority.
+	if from == g.follows && s.deniesLeading(g.term) {
+		// The leader has restarted, has stepped down or has lost its majority.
+		g.doubt = true
 	}
 	if s.lastIndex == 0 {
 		return // The sender has no replica, or an empty one.
 	}
+
+	// A leader answers with a heartbeat, unless the status is left over from its own election.
 	c.checkFollowerLog(g, from, s.lastIndex)
-	if g.state == raft.StateLeader && g.hasMember(from) && (s.term != g.term || s.nominee != c.cfg.Self) {
+	electedUs := s.term == g.term && s.nominee == c.cfg.Self
+	if g.state == raft.StateLeader && g.hasMember(from) && !electedUs {
 		g.unconfirm(from)
 	}
-	if g.election == nil && c.hasLeader(g) || !c.reachable(from) {
+
+	// A replica with a usable leader takes no part, so a minority cannot depose that leader.
+	content := g.election == nil && c.hasLeader(g)
+	if content || !c.reachable(from) {
 		return
 	}
+
 	e := c.contest(g)
-	if r := e.report(from); r != nil {
-		r.status, r.at = s, c.now
+	r := report{status: s, from: from, at: c.now}
+	if previous := e.report(from); previous != nil {
+		*previous = r
 	} else {
-		e.reports = append(e.reports, report{s, from, c.now})
-		e.repeatAt, e.repeats = 0, 0 // The sender may have ignored this replica's status.
+		e.reports = append(e.reports, r)
+		// The sender may have ignored this replica's status while it still had a leader.
+		e.repeatNow()
 	}
-	if e.nominee == from && s.nominee != from && s.term >= e.pledgeTerm && (e.nomination != 0 || s.flags&flagCandidate != 0) {
+	if e.pledge.withdrawnBy(&r) {
 		e.release()
 	}
-	if e.nominee == 0 && g.state != raft.StateLeader && g.commit < s.final.index && s.final.index <= g.lastIndex {
+
+	commitsMore := g.commit < s.final.index && s.final.index <= g.lastIndex
+	if commitsMore && !e.pledge.given() && g.state != raft.StateLeader {
 		c.learnCommit(g, from, s.final)
 	}
 }
@@ -216,8 +304,13 @@ func (c *Core) receiveStatus(g *group, from fabric.MemberID, s status) {
 func (c *Core) learnCommit(g *group, from fabric.MemberID, at position) {
 	// Raft takes a commit index only from a leader. Neither call can fail for these messages.
 	_ = g.node.Step(&raftpb.Message{
-		Type: raftpb.MsgApp.Enum(), From: new(uint64(from)), To: new(uint64(c.cfg.Self)), Term: new(g.term),
-		LogTerm: &at.term, Index: &at.index, Commit: &at.index,
+		Type:    raftpb.MsgApp.Enum(),
+		From:    new(uint64(from)),
+		To:      new(uint64(c.cfg.Self)),
+		Term:    new(g.term),
+		LogTerm: &at.term,
+		Index:   &at.index,
+		Commit:  &at.index,
 	})
 	_ = g.node.ForgetLeader()
 }
@@ -225,25 +318,32 @@ func (c *Core) learnCommit(g *group, from fabric.MemberID, at position) {
 // elect advances a group's election, or ends it if the group has a usable leader. Raft must have no
 // Ready.
 func (c *Core) elect(g *group) {
-	if e := g.election; e != nil && e.nominee != 0 && c.now-e.pledgedAt >= c.attemptTimeout(g, e.failures) {
+	if e := g.election; e != nil && e.pledge.given() && c.now-e.pledge.at >= c.attemptTimeout(g, e.failures) {
 		e.release()
 		e.failures++
 	}
+
+	// The old leader may be back, but others rely on the pledge until it ends.
 	if c.hasLeader(g) && !g.election.fences(g.term) {
 		if g.election != nil && g.state == raft.StateLeader {
+			// The leader has regained its majority, and its followers must hear of that.
 			g.tickNow()
 		}
 		g.election = nil
 		return
 	}
+
 	e := c.contest(g)
 	e.timeout = c.attemptTimeout(g, e.failures)
 	if g.abstains() {
 		e.repeatAt = never // The replica waits for a leader.
 		return
 	}
+
+	// A replica that has found a leader just stops sending its status, so reports must expire.
 	lifetime := 2 * c.attemptTimeout(g, 0)
 	e.reports = slices.DeleteFunc(e.reports, func(r report) bool { return c.now-r.at > lifetime })
+
 	if until := c.awaitsLeaderUntil(g, e); c.now < until {
 		e.nominateAt = until
 	} else {
@@ -257,25 +357,35 @@ func (c *Core) elect(g *group) {
 // endorse pledges the replica to the best of the others that have nominated themselves, if it is free
 // or if that one outranks its own nomination.
 func (c *Core) endorse(g *group, e *contest) {
-	if r := e.report(e.nominee); r != nil && r.nominee == r.from && r.nomination > e.nomination {
-		e.release() // The nominee has begun a new attempt.
+	if r := e.report(e.pledge.nominee); r != nil && r.nominatesItself() && r.nomination > e.pledge.nomination {
+		// The nominee has begun a new attempt.
+		e.release()
 	}
-	self := c.ownStatus(g)
-	own := self.standing(g.id, c.cfg.Self)
-	if e.nominee != 0 && (e.nominee != c.cfg.Self || e.campaigned) {
+
+	// The only pledge that a replica may take back is its own nomination, before it campaigns.
+	nominated := e.pledge.nominee == c.cfg.Self && !e.pledge.campaigned
+	if e.pledge.given() && !nominated {
 		return
 	}
+
+	own := c.ownStanding(g)
 	var best *report
 	for i := range e.reports {
 		r := &e.reports[i]
 		s := r.standing(g.id, r.from)
-		if r.nominee != r.from || r.nomination == 0 || s.Behind(own) || e.nominee == c.cfg.Self && !s.Outranks(own) {
+		if !r.nominatesItself() || s.Behind(own) {
 			continue
 		}
+		if nominated && !s.Outranks(own) {
+			continue
+		}
+
+		// An older nomination has timed out at its nominee.
 		if c.now-r.at < e.timeout && (best == nil || s.Outranks(best.standing(g.id, best.from))) {
 			best = r
 		}
 	}
+
 	if best != nil {
 		c.pledge(g, best.from, best.nomination)
 	}
@@ -284,29 +394,38 @@ func (c *Core) endorse(g *group, e *contest) {
 // nominate nominates the replica if it is free, could win, and has waited for its turn.
 func (c *Core) nominate(g *group, e *contest) {
 	e.nominateAt = never
-	if e.nominee != 0 || g.state == raft.StateLeader || !g.hasVoter(c.cfg.Self) {
+	if e.pledge.given() || g.state == raft.StateLeader || !g.hasVoter(c.cfg.Self) {
 		return
 	}
-	self := c.ownStatus(g)
-	own := self.standing(g.id, c.cfg.Self)
-	if !g.members.Majority(func(id fabric.MemberID) bool {
+
+	own := c.ownStanding(g)
+	winnable := g.members.Majority(func(id fabric.MemberID) bool {
 		r := e.report(id)
-		return id == c.cfg.Self || r != nil && !own.Behind(r.standing(g.id, id))
-	}) {
+		wouldVote := r != nil && !own.Behind(r.standing(g.id, id))
+		return id == c.cfg.Self || wouldVote
+	})
+	if !winnable {
 		e.winnableSince = never
 		return
 	}
+
 	e.winnableSince = min(e.winnableSince, c.now)
 	var wait time.Duration
 	for _, p := range c.peers {
+		if !p.reachable || !g.hasVoter(p.id) {
+			continue
+		}
+
 		switch r := e.report(p.id); {
-		case !p.reachable || !g.hasVoter(p.id):
 		case r == nil:
+			// The voter may be about to report a better log.
 			wait = max(wait, c.cfg.TickInterval)
 		case r.flags&flagVoter != 0 && r.standing(g.id, p.id).Outranks(own):
+			// Each better voter gets one attempt first.
 			wait += e.timeout
 		}
 	}
+
 	if c.now < e.winnableSince+wait {
 		e.nominateAt = e.winnableSince + wait
 		return
@@ -316,16 +435,23 @@ func (c *Core) nominate(g *group, e *contest) {
 
 // campaign tells raft to campaign once a majority has endorsed this replica's nomination.
 func (c *Core) campaign(g *group, e *contest) {
+	if e.pledge.nominee != c.cfg.Self || e.pledge.campaigned {
+		return
+	}
 	// Raft refuses to campaign while a committed configuration change may be unapplied.
-	if e.nominee != c.cfg.Self || e.campaigned || g.applied < g.commit {
+	if g.applied < g.commit {
 		return
 	}
-	if !g.members.Majority(func(id fabric.MemberID) bool {
+
+	endorsed := g.members.Majority(func(id fabric.MemberID) bool {
 		r := e.report(id)
-		return id == c.cfg.Self || r != nil && r.nominee == c.cfg.Self && r.nomination == e.nomination
-	}) {
+		endorses := r != nil && r.nominee == c.cfg.Self && r.nomination == e.pledge.nomination
+		return id == c.cfg.Self || endorses
+	})
+	if !endorsed {
 		return
 	}
+
 	// Raft campaigns for the term after that of the message. Only a follower obeys MsgTimeoutNow, and
 	// a higher term turns any replica into one.
 	term := g.term
@@ -335,35 +461,59 @@ func (c *Core) campaign(g *group, e *contest) {
 	for i := range e.reports {
 		term = max(term, e.reports[i].term)
 	}
-	e.campaigned, g.term = true, term+1
+
+	e.pledge.campaigned = true
+	g.term = term + 1
 	c.stats.Elections++
+
+	// Step cannot fail, because the message is neither local nor a response.
 	self := uint64(c.cfg.Self)
-	_ = g.node.Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &self, To: &self, Term: &term}) // It is neither local nor a response.
+	_ = g.node.Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &self, To: &self, Term: &term})
 }
 
-// publish sends the replica's status if it has changed or is due to be repeated. It goes to the
-// voters, to the last leader, and to the replicas that have sent theirs.
+// publish sends the replica's status if it has changed or is due to be repeated.
 func (c *Core) publish(g *group, e *contest) {
 	if g.node.HasReady() {
 		return // The status is about to change.
 	}
+
 	s := c.ownStatus(g)
 	switch {
 	case s != e.sent:
-		e.sent, e.repeats = s, 0
+		e.sent = s
+		e.repeats = 0
 	case c.now < e.repeatAt:
 		return
 	case len(e.reports) == 0:
 		e.repeats++ // Nobody else wants an election, so back off.
 	}
+
+	// Without a recipient, the replica sleeps until a peer becomes reachable.
 	e.repeatAt = never
 	payload := s.append(make([]byte, 0, 32))
 	for _, p := range c.peers {
-		if p.reachable && (g.hasVoter(p.id) || p.id == g.follows || e.report(p.id) != nil || g.state == raft.StateLeader && g.hasMember(p.id)) {
-			p.control = appendRecord(c.controlFrame(p, len(payload)), kindStatus, g.id, payload)
-			e.repeatAt = c.now + c.cfg.TickInterval<<min(e.repeats, maxBackoff)
+		if p.reachable && g.sendsStatusTo(p.id) {
+			c.sendStatus(p, g.id, payload)
+			e.repeatAt = c.now + c.backoff(e.repeats)
 		}
 	}
+}
+
+// sendsStatusTo reports whether a host needs the status of a replica that is in an election. The
+// voters, the last leader and the replicas that have sent theirs do.
+func (g *group) sendsStatusTo(id fabric.MemberID) bool {
+	if g.hasVoter(id) || id == g.follows || g.election.report(id) != nil {
+		return true
+	}
+
+	// Learners must stop following a leader that has lost its majority.
+	return g.state == raft.StateLeader && g.hasMember(id)
+}
+
+// sendStatus queues an encoded status for a peer.
+func (c *Core) sendStatus(p *peer, id ID, payload []byte) {
+	frame := c.controlFrame(p, len(payload))
+	p.control = appendRecord(frame, kindStatus, id, payload)
 }
 
 // A resignation is the status of a leader that RemoveGroup has stopped. Its followers may be asleep,
@@ -381,7 +531,7 @@ type resignation struct {
 // has stepped down, or has restarted, may still have such followers.
 func (c *Core) resign(g *group) {
 	if g.vote == c.cfg.Self {
-		r := resignation{g.id, g.term, g.members, c.now + 2*c.limits().Max}
+		r := resignation{group: g.id, term: g.term, members: g.members, until: c.now + 2*c.limits().Max}
 		c.resigned = append(c.resigned, r)
 		c.sendResignation(r)
 	}
@@ -395,10 +545,13 @@ func (c *Core) repeatResignations() {
 }
 
 func (c *Core) sendResignation(r resignation) {
-	payload := (&status{term: r.term}).append(nil)
+	s := status{term: r.term}
+	payload := s.append(nil)
+
+	members := slices.Concat(r.members.Voters, r.members.Outgoing, r.members.Learners)
 	for _, p := range c.peers {
-		if p.reachable && slices.Contains(slices.Concat(r.members.Voters, r.members.Outgoing, r.members.Learners), p.id) {
-			p.control = appendRecord(c.controlFrame(p, len(payload)), kindStatus, r.group, payload)
+		if p.reachable && slices.Contains(members, p.id) {
+			c.sendStatus(p, r.group, payload)
 		}
 	}
 }
@@ -406,6 +559,6 @@ func (c *Core) sendResignation(r resignation) {
 // disclaim tells a peer that this host, which has no log of the group, does not lead it in any term.
 // The peer may have received a delayed append after the last resignation.
 func (c *Core) disclaim(p *peer, id ID) {
-	payload := (&status{term: math.MaxUint64}).append(nil)
-	p.control = appendRecord(c.controlFrame(p, len(payload)), kindStatus, id, payload)
+	s := status{term: math.MaxUint64}
+	c.sendStatus(p, id, s.append(nil))
 }

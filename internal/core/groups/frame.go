@@ -34,9 +34,10 @@ const (
 var errMalformed = errors.New("malformed frame: check that all hosts run the same version")
 
 type header struct {
-	lane               fabric.Lane
-	incarnation, hears uint64
-	lag                time.Duration
+	lane        fabric.Lane
+	incarnation uint64
+	hears       uint64
+	lag         time.Duration
 }
 
 // A Frame holds messages of any number of groups for one host. The caller owns Body.
@@ -68,7 +69,9 @@ type sentFrame struct {
 }
 
 func appendRecord(b []byte, kind byte, id ID, payload []byte) []byte {
-	return append(appendUvarints(append(b, kind), uint64(id), uint64(len(payload))), payload...)
+	b = append(b, kind)
+	b = appendUvarints(b, uint64(id), uint64(len(payload)))
+	return append(b, payload...)
 }
 
 // append appends the record. The payload of a message is the length of its prefix (2 bytes), followed
@@ -77,20 +80,33 @@ func (r record) append(b []byte, id ID) []byte {
 	if r.attempt != nil {
 		return appendRecord(b, kindProposal, id, r.attempt.append(nil))
 	}
-	// The lengths are filled in afterwards. That of the payload is a uvarint that is padded to 4 bytes.
-	b = append(binary.AppendUvarint(append(b, kindMessage), uint64(id)), 0, 0, 0, 0, 0, 0)
-	start := len(b) - 2
+
+	b = append(b, kindMessage)
+	b = binary.AppendUvarint(b, uint64(id))
+
+	// The message is encoded in place, so the lengths are filled in afterwards.
+	b = append(b, 0, 0, 0, 0) // the length of the payload
+	start := len(b)
+	b = append(b, 0, 0) // the length of the prefix
 	b = wire.AppendPrefix(b, r.message)
 	binary.LittleEndian.PutUint16(b[start:], uint16(len(b)-start-2))
 	b = wire.AppendBody(b, r.message)
+
+	// The length of the payload is a uvarint that is padded to 4 bytes.
 	n := len(b) - start
-	b[start-4], b[start-3], b[start-2], b[start-1] = byte(n)|0x80, byte(n>>7)|0x80, byte(n>>14)|0x80, byte(n>>21)
+	b[start-4] = byte(n) | 0x80
+	b[start-3] = byte(n>>7) | 0x80
+	b[start-2] = byte(n>>14) | 0x80
+	b[start-1] = byte(n >> 21)
 	return b
 }
 
 // size returns an upper bound for the encoded size of the record.
 func (r record) size() int {
-	const perRecord, perEntry = 128, 32
+	const (
+		perRecord = 128
+		perEntry  = 32
+	)
 	if r.attempt != nil {
 		return perRecord + len(r.attempt.data)
 	}
@@ -103,18 +119,24 @@ func (c *Core) route(g *group, to fabric.MemberID, r record) {
 	if p == nil || !p.reachable {
 		return
 	}
+
+	// Heartbeats, votes and responses must not wait behind entries.
 	if r.attempt == nil && r.message.GetType() != raftpb.MsgApp {
 		p.control = r.append(c.controlFrame(p, r.size()), g.id)
 		return
 	}
+
 	b := p.backlogs[g]
 	if b == nil {
 		b = &backlog{group: g}
-		p.backlogs[g], p.turns = b, append(p.turns, b)
+		p.backlogs[g] = b
+		p.turns = append(p.turns, b)
 	}
+
 	if len(b.records) < maxBacklog {
 		b.records = append(b.records, r)
 	} else {
+		// The record is dropped, and a leader goes back to probing the follower.
 		g.node.ReportUnreachable(uint64(to))
 	}
 }
@@ -131,52 +153,70 @@ func (c *Core) controlFrame(p *peer, size int) []byte {
 	return p.control
 }
 
+// closeControl emits the peer's open control frame, or a heartbeat if there is none.
 func (c *Core) closeControl(p *peer) {
 	if p.control == nil {
 		p.control = make([]byte, headerLen)
 	}
+
 	c.emit(p, fabric.LaneControl, p.control, 0)
-	p.control, p.beatDue = nil, false
+	p.control = nil
+	p.beatDue = false
 }
 
 // emit fills in the header of a frame and queues it for Frames.
 func (c *Core) emit(p *peer, lane fabric.Lane, b []byte, ticket uint64) {
-	b[0], b[1] = frameVersion, byte(lane)
+	b[0] = frameVersion
+	b[1] = byte(lane)
 	binary.LittleEndian.PutUint64(b[2:], c.cfg.Incarnation)
+	// A stalled host claims to hear nobody, so that its peers treat it as failed.
 	if p.heard() && !c.stalled {
 		binary.LittleEndian.PutUint64(b[10:], p.incarnation)
 	}
 	binary.LittleEndian.PutUint16(b[18:], uint16(min(c.lag().Milliseconds(), math.MaxUint16)))
-	c.frames = append(c.frames, Frame{p.id, lane, b, ticket})
+
+	c.frames = append(c.frames, Frame{To: p.id, Lane: lane, Body: b, Ticket: ticket})
 	c.stats.FramesSent++
 	c.stats.BytesSent += uint64(len(b))
 }
 
 // appendFrame builds one frame for the append lane. The groups contribute one record each in turn.
 func (c *Core) appendFrame(p *peer) {
+	// The first turn of each group gives an estimate of the size.
 	size := headerLen
 	for i := 0; i < len(p.turns) && size < frameTarget; i++ {
 		size += p.turns[i].records[0].size()
 	}
-	b, sent := make([]byte, headerLen, size), sentFrame{ticket: c.nextSerial()}
+	b := make([]byte, headerLen, size)
+
+	sent := sentFrame{ticket: c.nextSerial()}
 	for len(p.turns) > 0 {
+		// The first record is taken whatever its size.
 		q := p.turns[0]
 		if len(b) > headerLen && len(b)+q.records[0].size() > frameTarget {
 			break
 		}
+
 		b = q.records[0].append(b, q.group.id)
 		sent.groups = append(sent.groups, q.group)
 		c.stats.MessagesSent++
-		q.records[0], p.turns[0] = record{}, nil
-		q.records, p.turns = q.records[1:], p.turns[1:]
+
+		// Clear the slots, so that the arrays do not keep the entries alive.
+		q.records[0] = record{}
+		q.records = q.records[1:]
+		p.turns[0] = nil
+		p.turns = p.turns[1:]
+
 		if len(q.records) > 0 {
 			p.turns = append(p.turns, q)
 		} else {
 			delete(p.backlogs, q.group)
 		}
 	}
+
 	sent.size = len(b)
-	p.inFlight, p.unacked = append(p.inFlight, sent), p.unacked+len(b)
+	p.inFlight = append(p.inFlight, sent)
+	p.unacked += sent.size
 	c.emit(p, fabric.LaneAppend, b, sent.ticket)
 }
 
@@ -191,6 +231,7 @@ func (c *Core) Frames(now time.Duration) []Frame {
 			c.appendFrame(p)
 		}
 	}
+
 	frames := c.frames
 	c.frames = nil
 	return frames
@@ -208,11 +249,14 @@ func (c *Core) Settled(now time.Duration, to fabric.MemberID, ticket uint64, ack
 	if i < 0 {
 		return
 	}
+
 	f := p.inFlight[i]
-	p.inFlight, p.unacked = slices.Delete(p.inFlight, i, i+1), p.unacked-f.size
+	p.inFlight = slices.Delete(p.inFlight, i, i+1)
+	p.unacked -= f.size
 	if acked {
 		return
 	}
+
 	c.stats.FramesLost++
 	for _, g := range f.groups {
 		if !g.removed {
@@ -234,27 +278,36 @@ func (c *Core) Receive(now time.Duration, from fabric.MemberID, body []byte) err
 		hears:       binary.LittleEndian.Uint64(body[10:]),
 		lag:         time.Duration(binary.LittleEndian.Uint16(body[18:])) * time.Millisecond,
 	}
+
 	p := c.peer(from)
 	if p == nil || h.incarnation < p.incarnation {
 		return nil
 	}
 	c.heardFrom(p, h)
+
 	var first error
-	for r := (reader{b: body[headerLen:]}); len(r.b) > 0; {
+	r := reader{b: body[headerLen:]}
+	for len(r.b) > 0 {
 		kind := r.bytes(1)
 		id := ID(r.uvarint())
 		payload := r.bytes(r.uvarint())
 		if r.failed {
 			return errMalformed
 		}
+
+		// A status gets no disclaimer, or two hosts without the group would answer each other forever.
 		g := c.byID[id]
 		if kind[0] != kindStatus && (g == nil || g.lastIndex == 0) {
 			c.disclaim(p, id)
 		}
-		if g != nil {
-			if err := c.receiveRecord(g, p, kind[0], payload); err != nil && first == nil {
-				first = fmt.Errorf("group %d: %w", id, err)
-			}
+		if g == nil {
+			continue
+		}
+
+		// A bad record of one group must not cost the other groups theirs.
+		err := c.receiveRecord(g, p, kind[0], payload)
+		if err != nil && first == nil {
+			first = fmt.Errorf("group %d: %w", id, err)
 		}
 	}
 	return first
@@ -272,17 +325,20 @@ func (c *Core) receiveRecord(g *group, p *peer, kind byte, payload []byte) error
 		if err != nil {
 			return err
 		}
+
 		if m.GetType() == raftpb.MsgSnap {
 			return errMalformed // Snapshots must pass the checks of ReceiveSnapshot.
 		}
 		c.guard(g, func() { err = c.step(g, p.id, m) })
 		return err
+
 	case kindStatus:
 		s, ok := parseStatus(payload)
 		if !ok {
 			return errMalformed
 		}
 		c.guard(g, func() { c.receiveStatus(g, p.id, s) })
+
 	case kindProposal:
 		a, ok := parseAttempt(payload)
 		if !ok {
@@ -301,21 +357,28 @@ type reader struct {
 	failed bool
 }
 
+func (r *reader) fail() {
+	r.b = nil
+	r.failed = true
+}
+
 func (r *reader) uvarint() uint64 {
 	v, n := binary.Uvarint(r.b)
 	if n <= 0 {
-		r.b, r.failed = nil, true
+		r.fail()
 		return 0
 	}
+
 	r.b = r.b[n:]
 	return v
 }
 
 func (r *reader) bytes(n uint64) []byte {
 	if n > uint64(len(r.b)) {
-		r.b, r.failed = nil, true
+		r.fail()
 		return nil
 	}
+
 	b := r.b[:n]
 	r.b = r.b[n:]
 	return b

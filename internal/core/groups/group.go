@@ -24,12 +24,14 @@ type group struct {
 	startingUntil time.Duration // see startTicks
 
 	// These fields mirror raft as of its last Ready. Only term may be newer.
-	members             election.Members
-	state               raft.StateType
-	lead                fabric.MemberID
-	term, commit        uint64
-	lastTerm, lastIndex uint64
-	applied             uint64 // as of the last Advance
+	members   election.Members
+	state     raft.StateType
+	lead      fabric.MemberID
+	term      uint64
+	commit    uint64
+	lastTerm  uint64
+	lastIndex uint64
+	applied   uint64 // as of the last Advance
 	// final is the last entry that a Ready has given the program to apply.
 	final position
 	// vote is the replica's vote in voteTerm.
@@ -81,47 +83,80 @@ func (c *Core) newGroup(id ID, rc raft.Config) (*group, error) {
 	if err != nil {
 		return nil, err
 	}
-	hs, cs, err := rc.Storage.InitialState()
-	if err != nil {
-		return nil, fmt.Errorf("read initial state: %w", err)
+
+	g := &group{
+		id:            id,
+		startingUntil: c.now + startTicks*c.cfg.TickInterval,
+		tickAt:        never,
+		wakeAt:        never,
 	}
-	g := &group{id: id, term: hs.GetTerm(), vote: fabric.MemberID(hs.GetVote()), voteTerm: hs.GetTerm(), tickAt: never, wakeAt: never}
-	g.startingUntil = c.now + startTicks*c.cfg.TickInterval
-	first, err1 := rc.Storage.FirstIndex()
-	last, err2 := rc.Storage.LastIndex()
-	lastTerm, err3 := rc.Storage.Term(last)
-	if err := errors.Join(err1, err2, err3); err != nil {
-		return nil, fmt.Errorf("read log bounds: %w", err)
-	}
-	g.lastTerm, g.lastIndex = lastTerm, last
-	g.commit, g.applied = max(hs.GetCommit(), first-1), max(rc.Applied, first-1)
-	switch {
-	case !raft.IsEmptyHardState(hs) && (hs.GetCommit() < first-1 || hs.GetCommit() > last):
-		return nil, fmt.Errorf("the stored commit index %d is outside the log [%d, %d]: store the hard state together with the log", hs.GetCommit(), first-1, last)
-	case rc.Applied != 0 && (rc.Applied < first-1 || rc.Applied > g.commit):
-		return nil, fmt.Errorf("raft.Config.Applied is %d: use an index from %d to the commit index, %d", rc.Applied, first-1, g.commit)
-	case g.term < lastTerm:
-		return nil, fmt.Errorf("the stored term %d is below that of the last entry, %d: store a hard state with the snapshot's term and index", g.term, lastTerm)
-	case len(cs.GetVoters()) > 0 && last == 0:
-		return nil, errors.New("the storage has voters but an empty log: start a new group from a snapshot at index 1 or above")
-	}
-	g.final.index = g.applied
-	if g.final.term, err = rc.Storage.Term(g.applied); err != nil {
-		return nil, fmt.Errorf("read the term of the applied index %d: %w", g.applied, err)
-	}
-	g.members = election.MembersOf(cs)
-	rc.Storage = limitedStorage{rc.Storage, c, g}
-	if g.node, err = raft.NewRawNode(&rc); err != nil {
+	if err := g.load(rc.Storage, rc.Applied); err != nil {
 		return nil, err
 	}
-	if last == 0 && g.term > 0 {
+
+	rc.Storage = limitedStorage{Storage: rc.Storage, core: c, group: g}
+	g.node, err = raft.NewRawNode(&rc)
+	if err != nil {
+		return nil, err
+	}
+
+	if g.lastIndex == 0 && g.term > 0 {
 		// The replica needs a snapshot of a later term (see step), so it makes the group leave this one.
 		// Raft adopts the term of any message, and a replica without a configuration cannot campaign.
 		g.forgottenTerm = g.term
 		g.term++
-		err = g.node.Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &rc.ID, To: &rc.ID, Term: new(g.term)})
+		m := &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &rc.ID, To: &rc.ID, Term: new(g.term)}
+		err = g.node.Step(m)
 	}
 	return g, err
+}
+
+// load initializes the fields that mirror raft, and checks that the storage is consistent.
+func (g *group) load(storage raft.Storage, applied uint64) error {
+	hs, cs, err := storage.InitialState()
+	if err != nil {
+		return fmt.Errorf("read initial state: %w", err)
+	}
+	g.members = election.MembersOf(cs)
+	g.term = hs.GetTerm()
+	g.vote = fabric.MemberID(hs.GetVote())
+	g.voteTerm = hs.GetTerm()
+
+	first, firstErr := storage.FirstIndex()
+	last, lastErr := storage.LastIndex()
+	lastTerm, termErr := storage.Term(last)
+	if err := errors.Join(firstErr, lastErr, termErr); err != nil {
+		return fmt.Errorf("read log bounds: %w", err)
+	}
+	g.lastTerm = lastTerm
+	g.lastIndex = last
+
+	// Everything before the first entry is in a snapshot, and so is committed and applied.
+	compacted := first - 1
+	g.commit = max(hs.GetCommit(), compacted)
+	g.applied = max(applied, compacted)
+
+	switch {
+	case !raft.IsEmptyHardState(hs) && (hs.GetCommit() < compacted || hs.GetCommit() > last):
+		return fmt.Errorf("the stored commit index %d is outside the log [%d, %d]: "+
+			"store the hard state together with the log", hs.GetCommit(), compacted, last)
+	case applied != 0 && (applied < compacted || applied > g.commit):
+		return fmt.Errorf("raft.Config.Applied is %d: use an index from %d to the commit index, %d",
+			applied, compacted, g.commit)
+	case g.term < lastTerm:
+		return fmt.Errorf("the stored term %d is below that of the last entry, %d: "+
+			"store a hard state with the snapshot's term and index", g.term, lastTerm)
+	case len(cs.GetVoters()) > 0 && last == 0:
+		return errors.New("the storage has voters but an empty log: " +
+			"start a new group from a snapshot at index 1 or above")
+	}
+
+	appliedTerm, err := storage.Term(g.applied)
+	if err != nil {
+		return fmt.Errorf("read the term of the applied index %d: %w", g.applied, err)
+	}
+	g.final = position{term: appliedTerm, index: g.applied}
+	return nil
 }
 
 func (g *group) hasVoter(id fabric.MemberID) bool {
@@ -136,13 +171,16 @@ func (g *group) hasMember(id fabric.MemberID) bool {
 func (g *group) follower(id fabric.MemberID) *follower {
 	i := slices.IndexFunc(g.followers, func(f follower) bool { return f.id == id })
 	if i < 0 {
-		i, g.followers = len(g.followers), append(g.followers, follower{id: id})
+		i = len(g.followers)
+		g.followers = append(g.followers, follower{id: id})
 	}
 	return &g.followers[i]
 }
 
 // match returns the last index that the leader believes a replica to have.
-func (g *group) match(id fabric.MemberID) uint64 { return g.node.Status().Progress[uint64(id)].Match }
+func (g *group) match(id fabric.MemberID) uint64 {
+	return g.node.Status().Progress[uint64(id)].Match
+}
 
 // unconfirm makes the leader send a heartbeat to a replica, which may have lost its leader or its
 // commit index.
@@ -152,33 +190,47 @@ func (g *group) unconfirm(id fabric.MemberID) {
 }
 
 // tickNow makes a leader that waits for a follower tick when it next runs.
-func (g *group) tickNow() { g.tickAt, g.ticks = 0, 0 }
+func (g *group) tickNow() {
+	g.tickAt = 0
+	g.ticks = 0
+}
 
 // step passes a peer's message to raft.
 func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
-	h := wire.MessageHeader{Type: m.GetType(), From: fabric.MemberID(m.GetFrom()), To: fabric.MemberID(m.GetTo()), Term: m.GetTerm()}
+	h := wire.MessageHeader{
+		Type: m.GetType(),
+		From: fabric.MemberID(m.GetFrom()),
+		To:   fabric.MemberID(m.GetTo()),
+		Term: m.GetTerm(),
+	}
 	if err := errors.Join(wire.CheckHeader(&h, from, c.cfg.Self), wire.CheckMessage(m, from)); err != nil {
 		return err
 	}
+
 	fromLeader := false
 	switch h.Type {
 	case raftpb.MsgProp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp:
 		return fmt.Errorf("received %v, which no host sends", h.Type)
+
 	case raftpb.MsgVote, raftpb.MsgTimeoutNow:
 		if g.abstains() {
 			return nil
 		}
+
 	case raftpb.MsgReadIndex:
 		if !c.readable(g) {
 			return nil // The sender repeats the request.
 		}
+
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
 		if err := g.checkLeaderMessage(m); err != nil {
 			c.stop(g, err)
 			return nil
 		}
+
 		fromLeader = h.Term >= g.term
 		if fromLeader && g.election.fences(h.Term) {
+			// The log must not change while others rely on the replica's status.
 			return nil
 		}
 		if h.Type == raftpb.MsgSnap && m.GetSnapshot().GetMetadata().GetTerm() <= g.forgottenTerm {
@@ -186,32 +238,44 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 			// could vote for a candidate that lacks them too.
 			return nil
 		}
+
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 		if g.state == raft.StateLeader && h.Term == g.term && g.hasMember(from) {
-			f := g.follower(from)
-			f.commit = max(f.commit, m.GetCommit())
-			if h.Type == raftpb.MsgAppResp {
-				g.ticks = 0
-			}
-			if m.GetReject() && m.GetRejectHint() == 0 && g.match(from) > 0 {
-				// The follower's log is empty although its match index is positive, which means that the
-				// index belongs to a deleted replica on the same host. Raft resets match indexes only in a
-				// new term, so the response is given a higher term, which makes the leader step down.
-				// The follower first learns how much of the log it needs in order to vote.
-				c.checkFollowerLog(g, from, 0)
-				h.Term++
-				m.Term = new(h.Term)
-			}
+			c.noteResponse(g, from, m)
+			h.Term = m.GetTerm()
 		}
 	}
-	if g.node.Step(m) != nil {
+
+	if err := g.node.Step(m); err != nil {
 		return nil // Raft ignores responses from replicas outside its configuration.
 	}
+
+	// The next Ready may be a whole batch away, and later messages must be judged by the new term.
 	g.term = max(g.term, h.Term)
 	if fromLeader {
-		g.follows, g.doubt = from, !c.reachable(from)
+		g.follows = from
+		g.doubt = !c.reachable(from)
 	}
 	return nil
+}
+
+// noteResponse records a follower's response to this leader. It may raise the term of m.
+func (c *Core) noteResponse(g *group, from fabric.MemberID, m *raftpb.Message) {
+	f := g.follower(from)
+	f.commit = max(f.commit, m.GetCommit())
+	if m.GetType() == raftpb.MsgAppResp {
+		g.ticks = 0
+	}
+
+	// If the follower's log is empty although its match index is positive, that index belongs to a
+	// deleted replica on the same host. Raft resets match indexes only in a new term, so the response
+	// is given a higher term, which makes the leader step down. The follower first learns how much of
+	// the log it needs in order to vote.
+	logIsEmpty := m.GetReject() && m.GetRejectHint() == 0
+	if logIsEmpty && g.match(from) > 0 {
+		c.checkFollowerLog(g, from, 0)
+		m.Term = new(m.GetTerm() + 1)
+	}
 }
 
 // checkLeaderMessage returns an error if the replica must stop because of m.
@@ -234,12 +298,15 @@ func (c *Core) send(g *group, m *raftpb.Message) {
 		c.sendSnapshot(g, m)
 		return
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
-		m.Commit = new(g.commit) // Raft ignores this field in responses.
+		// The leader sleeps only when its followers have confirmed the commit index. Raft ignores
+		// this field in responses.
+		m.Commit = new(g.commit)
 	case raftpb.MsgApp, raftpb.MsgHeartbeat:
 		if !g.members.Majority(c.reachable) && g.hasVoter(c.cfg.Self) && g.state == raft.StateLeader {
 			return // The followers that still hear this leader must help to replace it.
 		}
 	}
+
 	c.route(g, fabric.MemberID(m.GetTo()), record{message: m})
 }
 
@@ -248,6 +315,7 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 	if g.removed {
 		return raft.Ready{}, false
 	}
+
 	for {
 		// Elections need the exact end of the log, which is known only if raft has no Ready.
 		if !g.node.HasReady() {
@@ -259,14 +327,16 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 			c.setTimer(g, min(g.tickAt, g.election.deadline(), g.requests.deadline()))
 			return raft.Ready{}, false
 		}
+
 		rd := g.node.Ready()
 		voted := c.observe(g, &rd)
 		s := stored{group: g, applied: rd.Snapshot.GetMetadata().GetIndex()}
 		if n := len(rd.CommittedEntries); n > 0 {
 			s.applied = rd.CommittedEntries[n-1].GetIndex()
-			g.reconfiguring = slices.ContainsFunc(rd.CommittedEntries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
+			g.reconfiguring = slices.ContainsFunc(rd.CommittedEntries, isConfChange)
 		}
-		idle := rd.SoftState == nil && raft.IsEmptyHardState(rd.HardState) && s.applied == 0 && len(rd.Entries)+len(rd.ReadStates) == 0
+
+		idle := hasOnlyMessages(&rd)
 		for _, m := range c.merger.Merge(rd.Messages) {
 			// A leader may replicate entries while it writes them (Ongaro's thesis, section 10.2.1).
 			replicates := !voted && (m.GetType() == raftpb.MsgApp || m.GetType() == raftpb.MsgHeartbeat)
@@ -277,46 +347,77 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 			}
 		}
 		c.merger.Release()
-		if rd.Messages = nil; !idle {
+		rd.Messages = nil
+
+		if !idle {
 			g.ticks = 0
 			c.batch = append(c.batch, s)
 			return rd, true
 		}
+
+		// The program has nothing to store or apply, so the group need not wait for a batch.
 		g.node.Advance(rd)
 	}
+}
+
+func isConfChange(e *raftpb.Entry) bool {
+	return e.GetType() != raftpb.EntryNormal
+}
+
+// hasOnlyMessages reports whether a Ready has nothing for the program.
+func hasOnlyMessages(rd *raft.Ready) bool {
+	stores := !raft.IsEmptyHardState(rd.HardState) || len(rd.Entries) > 0
+	applies := !raft.IsEmptySnap(rd.Snapshot) || len(rd.CommittedEntries) > 0
+	informs := rd.SoftState != nil || len(rd.ReadStates) > 0
+	return !stores && !applies && !informs
 }
 
 // observe updates the group from a Ready. It reports whether the Ready changes the term or the vote.
 func (c *Core) observe(g *group, rd *raft.Ready) (voted bool) {
 	if rd.SoftState != nil {
-		g.state, g.lead = rd.RaftState, fabric.MemberID(rd.Lead)
+		g.state = rd.RaftState
+		g.lead = fabric.MemberID(rd.Lead)
 	}
+
+	// The snapshot comes first, because the entries of the same Ready follow it.
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		meta := rd.Snapshot.GetMetadata()
-		g.lastTerm, g.lastIndex = meta.GetTerm(), meta.GetIndex()
-		g.final = position{g.lastTerm, g.lastIndex}
+		g.lastTerm = meta.GetTerm()
+		g.lastIndex = meta.GetIndex()
+		g.final = position{term: g.lastTerm, index: g.lastIndex}
 		g.members = election.MembersOf(meta.GetConfState())
 	}
 	if n := len(rd.Entries); n > 0 {
-		g.lastTerm, g.lastIndex = rd.Entries[n-1].GetTerm(), rd.Entries[n-1].GetIndex()
+		g.lastTerm = rd.Entries[n-1].GetTerm()
+		g.lastIndex = rd.Entries[n-1].GetIndex()
 	}
 	if n := len(rd.CommittedEntries); n > 0 {
-		g.final = position{rd.CommittedEntries[n-1].GetTerm(), rd.CommittedEntries[n-1].GetIndex()}
+		last := rd.CommittedEntries[n-1]
+		g.final = position{term: last.GetTerm(), index: last.GetIndex()}
 	}
+
 	if hs := rd.HardState; !raft.IsEmptyHardState(hs) {
 		vote := fabric.MemberID(hs.GetVote())
 		voted = hs.GetTerm() != g.voteTerm || vote != g.vote
-		g.term, g.commit, g.vote, g.voteTerm = hs.GetTerm(), hs.GetCommit(), vote, hs.GetTerm()
+		g.term = hs.GetTerm()
+		g.commit = hs.GetCommit()
+		g.vote = vote
+		g.voteTerm = hs.GetTerm()
 	}
+
 	if voted {
+		// The records of followers are valid for one term.
 		g.followers = nil
 		if g.vote != 0 && g.lead == 0 {
 			c.pledge(g, g.vote, 0)
 		}
 	}
-	if g.lead != 0 && (voted || rd.SoftState != nil) && !g.election.fences(g.term) {
+
+	newLeader := g.lead != 0 && (voted || rd.SoftState != nil)
+	if newLeader && !g.election.fences(g.term) {
 		g.election = nil
 	}
+
 	c.settleRequests(g, rd)
 	return voted
 }
@@ -324,15 +425,20 @@ func (c *Core) observe(g *group, rd *raft.Ready) (voted bool) {
 // tickLeader ticks a leader that waits for a follower, and lets any other replica sleep. The ticks
 // back off if nothing changes, for example because the follower's host does not have the replica.
 func (c *Core) tickLeader(g *group) {
-	switch {
-	case g.state != raft.StateLeader || g.election != nil || c.replicated(g):
-		g.tickAt, g.ticks = never, 0
+	if g.state != raft.StateLeader || g.election != nil || c.replicated(g) {
+		g.tickAt = never
+		g.ticks = 0
 		return
-	case g.tickAt <= c.now:
+	}
+
+	if g.tickAt <= c.now {
 		g.tickAt = never
 		tick(g)
 	}
-	g.tickAt = min(g.tickAt, c.now+c.cfg.TickInterval<<min(max(g.ticks-eagerTicks, 0), maxBackoff))
+
+	// Progress may bring the next tick forward, but no input postpones it.
+	interval := c.backoff(max(g.ticks-eagerTicks, 0))
+	g.tickAt = min(g.tickAt, c.now+interval)
 }
 
 // tick ticks the group if it leads. The group's own state may be out of date, and ticking a follower
@@ -342,8 +448,11 @@ func tick(g *group) {
 	if s.RaftState != raft.StateLeader {
 		return
 	}
+
 	g.node.Tick()
-	if s.LeadTransferee == raft.None { // Raft measures the timeout of a transfer in ticks.
+
+	// Raft measures the timeout of a transfer in ticks, so they must not back off during one.
+	if s.LeadTransferee == raft.None {
 		g.ticks++
 	}
 }
@@ -353,11 +462,14 @@ func (c *Core) replicated(g *group) bool {
 	if g.commit < g.lastIndex {
 		return false
 	}
+
 	done := true
 	g.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if id := fabric.MemberID(id); id != c.cfg.Self && c.reachable(id) {
 			done = done && pr.Match >= g.lastIndex && g.follower(id).commit >= g.commit
 		}
 	})
+
+	// Without ticks, a transfer that fails would never time out.
 	return done && g.node.BasicStatus().LeadTransferee == raft.None
 }

@@ -30,10 +30,15 @@ type peer struct {
 	unacked  int // the total size of inFlight
 }
 
-func (p *peer) heard() bool { return p.monitor.Heard && !p.monitor.Silent && !p.monitor.Down }
+// heard reports whether this host hears the peer, which need not hear this host.
+func (p *peer) heard() bool {
+	return p.monitor.Heard && !p.monitor.Silent && !p.monitor.Down
+}
 
 func (c *Core) findPeer(id fabric.MemberID) (int, bool) {
-	return slices.BinarySearchFunc(c.peers, id, func(p *peer, id fabric.MemberID) int { return cmp.Compare(p.id, id) })
+	return slices.BinarySearchFunc(c.peers, id, func(p *peer, id fabric.MemberID) int {
+		return cmp.Compare(p.id, id)
+	})
 }
 
 func (c *Core) peer(id fabric.MemberID) *peer {
@@ -45,8 +50,11 @@ func (c *Core) peer(id fabric.MemberID) *peer {
 
 // reachable reports whether id is this host or a reachable peer.
 func (c *Core) reachable(id fabric.MemberID) bool {
+	if id == c.cfg.Self {
+		return true
+	}
 	p := c.peer(id)
-	return id == c.cfg.Self || p != nil && p.reachable
+	return p != nil && p.reachable
 }
 
 // AddPeer adds another host, unless it is known.
@@ -73,7 +81,8 @@ func (c *Core) RemovePeer(now time.Duration, id fabric.MemberID) {
 func (c *Core) PeerExited(now time.Duration, id fabric.MemberID) {
 	c.now = now
 	if p := c.peer(id); p != nil && p.heard() {
-		p.monitor.Down, p.beatDue = true, true
+		p.monitor.Down = true
+		p.beatDue = true
 		c.updatePeer(p)
 	}
 }
@@ -90,35 +99,45 @@ func (c *Core) suspectAt(p *peer) time.Duration {
 // heartbeat and arrive in order, show that the peer is alive and whether it hears this host.
 func (c *Core) heardFrom(p *peer, h header) {
 	if h.incarnation > p.incarnation {
+		// The old incarnation has exited, so the groups that it led need new leaders.
 		p.monitor.Down = p.monitor.Heard
-		c.updatePeer(p) // The old process has exited.
+		c.updatePeer(p)
 		p.incarnation = h.incarnation
 	}
 	if h.lane != fabric.LaneControl {
 		return
 	}
-	p.beatDue = p.beatDue || !p.heard()
-	if c.pausedItself() {
-		p.monitor.Last = c.now // The delay says nothing about the peer.
+
+	// The peer cannot use the link until it knows that it is heard, so tell it at once.
+	if !p.heard() {
+		p.beatDue = true
+	}
+
+	c.detectPause()
+	if c.now < c.graceUntil {
+		// The delay says nothing about the peer.
+		p.monitor.Last = c.now
 	}
 	p.monitor.Alive(c.now, c.cfg.Heartbeat, c.limits())
-	p.hearsUs, p.lag = h.hears == c.cfg.Incarnation, h.lag
+
+	p.hearsUs = h.hears == c.cfg.Incarnation
+	p.lag = h.lag
 	c.updatePeer(p)
 }
 
-// pausedItself reports whether this host has recently missed a heartbeat of its own. The frames
+// detectPause begins a period of grace if this host has missed a heartbeat of its own. The frames
 // that arrived in the meantime may not have been read yet.
-func (c *Core) pausedItself() bool {
+func (c *Core) detectPause() {
 	if c.now > c.nextBeat+c.cfg.Heartbeat {
 		c.graceUntil = c.now + c.cfg.Heartbeat
 	}
-	return c.now < c.graceUntil
 }
 
 // checkPeers suspects silent peers and schedules heartbeats.
 func (c *Core) checkPeers() {
-	c.pausedItself()
+	c.detectPause()
 	c.setStalled(len(c.batch) > 0 && c.now-c.batchSince >= c.cfg.StallAfter)
+
 	beat := c.now >= c.nextBeat
 	if beat {
 		// Heartbeats fall on multiples of the interval. Hosts whose clocks agree then send and receive
@@ -126,10 +145,14 @@ func (c *Core) checkPeers() {
 		c.nextBeat = c.now.Truncate(c.cfg.Heartbeat) + c.cfg.Heartbeat
 		c.repeatResignations()
 	}
+
 	for _, p := range c.peers {
-		p.beatDue = p.beatDue || beat
+		if beat {
+			p.beatDue = true
+		}
 		if p.heard() && c.now >= c.suspectAt(p) {
-			p.monitor.Silent, p.beatDue = true, true
+			p.monitor.Silent = true
+			p.beatDue = true
 			c.updatePeer(p)
 		}
 	}
@@ -140,6 +163,8 @@ func (c *Core) setStalled(stalled bool) {
 		return
 	}
 	c.stalled = stalled
+
+	// The peers learn of the change from the header of the next control frame.
 	for _, p := range c.peers {
 		p.beatDue = true
 	}
@@ -151,19 +176,29 @@ func (c *Core) updatePeer(p *peer) {
 	if reachable == p.reachable {
 		return
 	}
-	if p.reachable = reachable; !reachable {
+
+	p.reachable = reachable
+	if !reachable {
+		// Raft and the proposers repeat whatever is still needed when the peer returns.
 		clear(p.backlogs)
 		p.turns = nil
 	}
+
 	for _, g := range c.groups {
 		if g.follows == p.id {
-			g.doubt = g.doubt || !reachable
+			// The doubt outlasts the peer's return. Only a message from a leader ends it.
+			if !reachable {
+				g.doubt = true
+			}
 			c.touch(g)
 		}
+
 		if g.election != nil {
 			g.election.peerChanged(p.id)
 			c.touch(g)
 		}
+
+		// In either case, messages to the follower may have been dropped.
 		if g.state == raft.StateLeader && g.hasMember(p.id) {
 			g.node.ReportUnreachable(uint64(p.id))
 			g.unconfirm(p.id)

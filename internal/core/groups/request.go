@@ -32,7 +32,9 @@ import (
 
 // An attempt is one try to get an entry into the log.
 type attempt struct {
-	term, serial uint64 // both zero until the attempt is made
+	// term and serial are zero until the attempt is made.
+	term   uint64
+	serial uint64
 	// after is the serial number of the proposer's previous outstanding attempt of the same term and
 	// class, or zero. The leader waits for that attempt, since it could not accept it after this one.
 	after     uint64
@@ -70,6 +72,7 @@ func (a *attempt) changes() []*raftpb.ConfChangeSingle {
 	default:
 		return nil
 	}
+
 	_ = proto.Unmarshal(a.data, cc)
 	return cc.AsV2().GetChanges()
 }
@@ -97,7 +100,8 @@ func (a *attempt) removesAllVoters(g *group) bool {
 // newVoters returns the hosts that the attempt would add to the group's voters.
 func (a *attempt) newVoters(g *group) (ids []fabric.MemberID) {
 	for _, change := range a.changes() {
-		if id := fabric.MemberID(change.GetNodeId()); change.GetType() == raftpb.ConfChangeAddNode && id != 0 && !g.hasVoter(id) {
+		id := fabric.MemberID(change.GetNodeId())
+		if change.GetType() == raftpb.ConfChangeAddNode && id != 0 && !g.hasVoter(id) {
 			ids = append(ids, id)
 		}
 	}
@@ -106,22 +110,33 @@ func (a *attempt) newVoters(g *group) (ids []fabric.MemberID) {
 
 // append appends the numbers as uvarints, followed by the entry's data.
 func (a *attempt) append(b []byte) []byte {
-	return append(appendUvarints(b, a.term, a.serial, a.after, uint64(a.entryType)), a.data...)
+	b = appendUvarints(b, a.term, a.serial, a.after, uint64(a.entryType))
+	return append(b, a.data...)
 }
 
 func parseAttempt(b []byte) (attempt, bool) {
 	r := reader{b: b}
-	a := attempt{term: r.uvarint(), serial: r.uvarint(), after: r.uvarint(), entryType: raftpb.EntryType(r.uvarint())}
+	a := attempt{
+		term:      r.uvarint(),
+		serial:    r.uvarint(),
+		after:     r.uvarint(),
+		entryType: raftpb.EntryType(r.uvarint()),
+	}
+
+	// The data goes into the log, and outlives the frame.
 	a.data = bytes.Clone(r.b)
 	return a, !r.failed
 }
 
-func (a *attempt) entry() *raftpb.Entry { return &raftpb.Entry{Type: a.entryType.Enum(), Data: a.data} }
+func (a *attempt) entry() *raftpb.Entry {
+	return &raftpb.Entry{Type: a.entryType.Enum(), Data: a.data}
+}
 
 func proposalOf(from fabric.MemberID, entries ...*raftpb.Entry) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(from)), Entries: entries}
 }
 
+// A proposal is a call of Propose, with its current attempt.
 type proposal struct {
 	attempt
 	until time.Duration
@@ -144,6 +159,10 @@ type requests struct {
 	backoff   int
 	term      uint64 // the term in which the requests were last sent; zero while there is no leader
 	unsent    bool   // some request has not been sent
+}
+
+func (q *requests) len() int {
+	return len(q.proposals) + len(q.reads)
 }
 
 func (q *requests) deadline() time.Duration {
@@ -171,10 +190,12 @@ func (c *Core) Propose(now time.Duration, id ID, e *raftpb.Entry, until time.Dur
 	if err != nil {
 		return err
 	}
+
 	a := attempt{entryType: e.GetType(), data: e.GetData()}
 	switch limit := c.MaxEntry(); {
 	case len(a.data) > limit:
-		return fmt.Errorf("group %d: entry of %d bytes exceeds the limit of %d: %w", id, len(a.data), limit, ErrTooLarge)
+		return fmt.Errorf("group %d: entry of %d bytes exceeds the limit of %d: %w",
+			id, len(a.data), limit, ErrTooLarge)
 	case g.requests != nil && len(g.requests.proposals) >= MaxRequests:
 		return fmt.Errorf("group %d: %w", id, ErrBusy)
 	case a.entryType != raftpb.EntryNormal:
@@ -187,8 +208,9 @@ func (c *Core) Propose(now time.Duration, id ID, e *raftpb.Entry, until time.Dur
 			}
 		}
 	}
+
 	q := c.addRequest(g)
-	q.proposals = append(q.proposals, proposal{a, until})
+	q.proposals = append(q.proposals, proposal{attempt: a, until: until})
 	c.stats.Proposals++
 	return nil
 }
@@ -215,6 +237,7 @@ func (c *Core) ReadIndex(now time.Duration, id ID, rctx []byte, until time.Durat
 	if g.requests != nil && len(g.requests.reads) >= MaxRequests {
 		return fmt.Errorf("group %d: %w", id, ErrBusy)
 	}
+
 	q := c.addRequest(g)
 	q.reads = append(q.reads, read{serial: c.nextSerial(), context: rctx, until: until})
 	return nil
@@ -223,7 +246,8 @@ func (c *Core) ReadIndex(now time.Duration, id ID, rctx []byte, until time.Durat
 // readContext returns raft's context for a read. It differs from those of all other hosts and
 // incarnations.
 func (c *Core) readContext(serial uint64) []byte {
-	return binary.LittleEndian.AppendUint64(appendUvarints(nil, uint64(c.cfg.Self), c.cfg.Incarnation), serial)
+	b := appendUvarints(nil, uint64(c.cfg.Self), c.cfg.Incarnation)
+	return binary.LittleEndian.AppendUint64(b, serial)
 }
 
 // submit sends a group's new requests to its leader, and repeats the others when that is due.
@@ -232,64 +256,102 @@ func (c *Core) submit(g *group) {
 	if q == nil {
 		return
 	}
+
 	repeat := c.now >= q.repeatAt
 	if repeat {
 		q.backoff = min(q.backoff+1, maxBackoff)
 	}
-	term := g.voteTerm // the term in which g.lead leads
-	if g.lead == 0 || g.election != nil || g.doubt && g.lead != c.cfg.Self {
-		term = 0
-	}
-	if term != q.term {
-		q.term, q.backoff, repeat = term, 0, true
+	if term := c.leaderTerm(g); term != q.term {
+		// A new leader gets the requests at once.
+		q.term = term
+		q.backoff = 0
+		repeat = true
 	}
 	if !repeat && !q.unsent {
 		return
 	}
+
+	q.unsent = false
 	if repeat {
-		q.repeatAt = c.now + c.cfg.TickInterval<<q.backoff
+		q.repeatAt = c.now + c.backoff(q.backoff)
 	}
+
 	q.proposals = slices.DeleteFunc(q.proposals, func(p proposal) bool { return p.until < c.now })
 	q.reads = slices.DeleteFunc(q.reads, func(r read) bool { return r.until < c.now })
-	if q.unsent = false; len(q.proposals)+len(q.reads) == 0 {
+	if q.len() == 0 {
 		g.requests = nil
-	} else if term != 0 {
-		c.sendRequests(g, q, repeat)
+		return
+	}
+
+	if q.term != 0 {
+		c.sendProposals(g, q, repeat)
+		c.sendReads(g, q, repeat)
 	}
 }
 
-func (c *Core) sendRequests(g *group, q *requests, repeat bool) {
+// leaderTerm returns the term in which g.lead leads, or zero if requests must wait for a leader.
+func (c *Core) leaderTerm(g *group) uint64 {
+	doubted := g.doubt && g.lead != c.cfg.Self
+	if g.lead == 0 || g.election != nil || doubted {
+		return 0
+	}
+
+	// Unlike g.term, this is from the same Ready as g.lead.
+	return g.voteTerm
+}
+
+// sendProposals makes an attempt for each proposal that has none. With repeat, it also sends the
+// earlier attempts of this term again.
+func (c *Core) sendProposals(g *group, q *requests, repeat bool) {
 	// A proposal that is retried keeps its place, so the order of serial numbers is restored here.
 	slices.SortStableFunc(q.proposals, func(a, b proposal) int { return compareSerials(a.serial, b.serial) })
+
 	var after [classes]uint64
 	local := make([]*attempt, 0, 16) // normal entries for this replica, which raft appends in one step
 	for i := range q.proposals {
 		a := &q.proposals[i].attempt
 		fresh := a.term == 0
 		if fresh {
-			a.term, a.serial = q.term, c.nextSerial()
+			a.term = q.term
+			a.serial = c.nextSerial()
 		}
 		if a.term != q.term {
 			continue // Its outcome in the old term is not known yet.
 		}
-		a.after, after[a.class()] = after[a.class()], a.serial
+
+		// The chain is built anew each time, so that the leader does not wait for an expired attempt.
+		a.after = after[a.class()]
+		after[a.class()] = a.serial
+		if !fresh && !repeat {
+			continue
+		}
+
 		switch {
-		case !fresh && !repeat:
 		case g.lead == c.cfg.Self && a.class() == classNormal:
 			local = append(local, a)
 		case g.lead == c.cfg.Self:
 			_ = c.accept(g, c.cfg.Self, c.cfg.Incarnation, a) // Propose has checked the entry.
 		default:
+			// The record may wait in a backlog while the proposal changes or moves, so it gets a copy.
 			c.route(g, g.lead, record{attempt: new(*a)})
 		}
 	}
+
 	if len(local) > 0 {
 		_ = c.accept(g, c.cfg.Self, c.cfg.Incarnation, local...) // Normal entries are always valid.
 	}
+}
+
+// sendReads passes raft the reads that it has not had in this term, or all of them with repeat.
+func (c *Core) sendReads(g *group, q *requests, repeat bool) {
+	if len(q.reads) > 0 && !c.readable(g) {
+		// Try again when the group next runs.
+		q.unsent = true
+		return
+	}
+
 	for i := range q.reads {
-		if r := &q.reads[i]; !c.readable(g) {
-			q.unsent = true
-		} else if r.term != q.term || repeat {
+		if r := &q.reads[i]; r.term != q.term || repeat {
 			r.term = q.term
 			g.node.ReadIndex(c.readContext(r.serial))
 		}
@@ -304,7 +366,10 @@ func (c *Core) readable(g *group) bool {
 }
 
 // compareSerials orders serial numbers, with zero after all others.
-func compareSerials(a, b uint64) int { return cmp.Compare(a-1, b-1) }
+func compareSerials(a, b uint64) int {
+	// Zero wraps around to the largest number.
+	return cmp.Compare(a-1, b-1)
+}
 
 // accept appends the attempts that this replica has not appended yet, if it leads their term. They are
 // either normal entries of one term, in order, or a single configuration change.
@@ -312,37 +377,50 @@ func (c *Core) accept(g *group, from fabric.MemberID, incarnation uint64, attemp
 	// g.term is never below raft's term, so raft still leads if it did in its last Ready, unless it has
 	// been removed from the group. It drops the proposal in that case.
 	first := attempts[0]
-	if g.state != raft.StateLeader || first.term != g.voteTerm || first.term != g.term || !g.hasMember(from) {
+	leadsTerm := g.state == raft.StateLeader && first.term == g.voteTerm && first.term == g.term
+	if !leadsTerm || !g.hasMember(from) {
 		return nil
 	}
+
 	f := g.follower(from)
 	if incarnation > f.incarnation {
-		f.incarnation, f.serials = incarnation, [classes]uint64{}
+		// Each incarnation numbers its attempts from the start.
+		f.incarnation = incarnation
+		clear(f.serials[:])
 	}
-	last, entries := f.serials[first.class()], make([]*raftpb.Entry, 0, len(attempts))
+
+	// Skip the attempts that are in the log already, and those that have overtaken their predecessor.
+	last := f.serials[first.class()]
+	entries := make([]*raftpb.Entry, 0, len(attempts))
 	for _, a := range attempts {
 		if a.serial > last && a.after <= last {
-			last, entries = max(last, a.serial), append(entries, a.entry())
+			last = max(last, a.serial)
+			entries = append(entries, a.entry())
 		}
 	}
 	if len(entries) == 0 {
 		return nil
 	}
+
 	m := proposalOf(from, entries...)
 	if err := wire.CheckMessage(m, from); err != nil {
 		return err
 	}
+
 	// An empty replica never votes, so a group that needed its vote could not elect a leader.
 	if slices.ContainsFunc(first.newVoters(g), func(id fabric.MemberID) bool { return g.match(id) == 0 }) {
 		return nil
 	}
+
 	// A removal that has waited for another one may now concern the last voter. No replica could apply it.
 	if first.removesAllVoters(g) {
 		return nil
 	}
+
 	// Raft replaces a configuration change with an empty entry while another change is pending. The
 	// attempt has not entered the log in that case, and the proposer repeats it.
-	if g.node.Step(m) == nil && m.Entries[0].GetType() == first.entryType {
+	err := g.node.Step(m)
+	if err == nil && m.Entries[0].GetType() == first.entryType {
 		f.serials[first.class()] = last
 	}
 	return nil
@@ -351,49 +429,79 @@ func (c *Core) accept(g *group, from fabric.MemberID, incarnation uint64, attemp
 // settleRequests removes the requests that a Ready completes, and schedules the proposals that it
 // shows to be lost. It gives the ReadStates the program's contexts.
 func (c *Core) settleRequests(g *group, rd *raft.Ready) {
+	// Raft answers every repetition of a read, and the program must see only the first answer.
 	states := rd.ReadStates
 	rd.ReadStates = nil
 	q := g.requests
 	if q == nil {
 		return
 	}
-	before := len(q.proposals) + len(q.reads)
+
+	before := q.len()
+	rd.ReadStates = c.settleReads(q, states)
+	c.settleProposals(q, rd)
+
+	switch left := q.len(); {
+	case left == 0:
+		g.requests = nil
+	case left < before:
+		// Under steady load, a lost request is repeated only at the time that was already set.
+		q.backoff = 0
+		q.repeatAt = min(q.repeatAt, c.now+c.cfg.TickInterval)
+	}
+}
+
+// settleReads removes the reads that raft has answered, and returns the answers for the program.
+func (c *Core) settleReads(q *requests, states []raft.ReadState) (answers []raft.ReadState) {
 	for _, s := range states {
 		if len(s.RequestCtx) < 8 {
 			continue
 		}
 		serial := binary.LittleEndian.Uint64(s.RequestCtx[len(s.RequestCtx)-8:])
-		if i := slices.IndexFunc(q.reads, func(r read) bool { return r.serial == serial }); i >= 0 && bytes.Equal(s.RequestCtx, c.readContext(serial)) {
-			rd.ReadStates = append(rd.ReadStates, raft.ReadState{Index: s.Index, RequestCtx: q.reads[i].context})
-			q.reads = slices.Delete(q.reads, i, i+1)
+
+		// The whole context must match, because an earlier incarnation used the same serial numbers.
+		i := slices.IndexFunc(q.reads, func(r read) bool { return r.serial == serial })
+		if i < 0 || !bytes.Equal(s.RequestCtx, c.readContext(serial)) {
+			continue
 		}
+
+		answers = append(answers, raft.ReadState{Index: s.Index, RequestCtx: q.reads[i].context})
+		q.reads = slices.Delete(q.reads, i, i+1)
 	}
+	return answers
+}
+
+// settleProposals removes the proposals that a Ready commits, and clears the attempts that are lost.
+func (c *Core) settleProposals(q *requests, rd *raft.Ready) {
+	// An attempt that may be hidden in a snapshot cannot be retried safely.
 	if term := rd.Snapshot.GetMetadata().GetTerm(); term != 0 {
 		q.proposals = slices.DeleteFunc(q.proposals, func(p proposal) bool { return p.term != 0 && p.term <= term })
 	}
+	if len(rd.CommittedEntries) == 0 {
+		return
+	}
+
 	for _, e := range rd.CommittedEntries {
 		i := slices.IndexFunc(q.proposals, func(p proposal) bool {
 			return p.term == e.GetTerm() && p.entryType == e.GetType() && bytes.Equal(p.data, e.GetData())
 		})
 		if i == 0 {
-			q.proposals[0], q.proposals = proposal{}, q.proposals[1:]
+			// Proposals usually commit in order, so avoid moving the others.
+			q.proposals[0] = proposal{}
+			q.proposals = q.proposals[1:]
 		} else if i > 0 {
 			q.proposals = slices.Delete(q.proposals, i, i+1)
 		}
 	}
-	if n := len(rd.CommittedEntries); n > 0 {
-		for i := range q.proposals {
-			if p := &q.proposals[i]; p.term != 0 && p.term < rd.CommittedEntries[n-1].GetTerm() {
-				p.term, p.serial, q.unsent = 0, 0, true
-				c.stats.Retries++
-			}
+
+	// Terms never decrease along a log, so the remaining attempts of earlier terms cannot commit.
+	committedTerm := rd.CommittedEntries[len(rd.CommittedEntries)-1].GetTerm()
+	for i := range q.proposals {
+		if p := &q.proposals[i]; p.term != 0 && p.term < committedTerm {
+			p.term = 0
+			p.serial = 0
+			q.unsent = true
+			c.stats.Retries++
 		}
-	}
-	switch left := len(q.proposals) + len(q.reads); {
-	case left == 0:
-		g.requests = nil
-	case left < before:
-		// Under steady load, a lost request is repeated only at the time that was already set.
-		q.backoff, q.repeatAt = 0, min(q.repeatAt, c.now+c.cfg.TickInterval)
 	}
 }

@@ -42,20 +42,29 @@ type limitedStorage struct {
 }
 
 func (l limitedStorage) Snapshot() (*raftpb.Snapshot, error) {
-	c, g, s := l.core, l.group, &l.core.snapshots
+	c := l.core
+	g := l.group
+	s := &c.snapshots
+
 	if s.active >= c.cfg.MaxSnapshots || c.now < s.nextAt {
 		if !g.wantsSnapshot {
-			g.wantsSnapshot, s.waiting = true, append(s.waiting, g)
+			g.wantsSnapshot = true
+			s.waiting = append(s.waiting, g)
 		}
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
+
 	snap, err := l.Storage.Snapshot()
-	if err == nil {
-		s.active++
-		g.snapshotSlots++
-		s.nextAt = c.now + time.Duration(float64(len(snap.GetData()))/float64(c.cfg.SnapshotRate)*float64(time.Second))
+	if err != nil {
+		return snap, err
 	}
-	return snap, err
+	s.active++
+	g.snapshotSlots++
+
+	// The transfer itself is not paced. The next one waits until the average is within the limit.
+	seconds := float64(len(snap.GetData())) / float64(c.cfg.SnapshotRate)
+	s.nextAt = c.now + time.Duration(seconds*float64(time.Second))
+	return snap, nil
 }
 
 // resumeSnapshots wakes the leaders that have waited longest to send a snapshot, as many as
@@ -67,10 +76,15 @@ func (c *Core) resumeSnapshots() {
 		return
 	}
 	s.resumeAt = c.now + c.cfg.TickInterval
-	for free := c.cfg.MaxSnapshots - s.active; free > 0 && len(s.waiting) > 0; {
+
+	free := c.cfg.MaxSnapshots - s.active
+	for free > 0 && len(s.waiting) > 0 {
 		g := s.waiting[0]
-		s.waiting[0], s.waiting = nil, s.waiting[1:]
-		if g.wantsSnapshot = false; !g.removed {
+		s.waiting[0] = nil
+		s.waiting = s.waiting[1:]
+		g.wantsSnapshot = false
+
+		if !g.removed {
 			free--
 			g.tickAt = 0
 			c.touch(g)
@@ -80,7 +94,7 @@ func (c *Core) resumeSnapshots() {
 
 func (c *Core) sendSnapshot(g *group, m *raftpb.Message) {
 	g.snapshotSlots--
-	c.snapshots.out = append(c.snapshots.out, Snapshot{g.id, m})
+	c.snapshots.out = append(c.snapshots.out, Snapshot{Group: g.id, Message: m})
 	c.stats.SnapshotsSent++
 	c.stats.SnapshotBytes += uint64(len(m.GetSnapshot().GetData()))
 }
@@ -94,12 +108,15 @@ func (c *Core) Snapshots() []Snapshot {
 
 // SnapshotSent reports the end of a snapshot's transfer, and whether the peer has received it.
 func (c *Core) SnapshotSent(now time.Duration, id ID, to fabric.MemberID, ok bool) {
+	// The transfer counted towards the limit even if its group has been removed since.
 	c.snapshots.active--
 	c.snapshots.resumeAt = 0
+
 	g, err := c.lookup(now, id)
 	if err != nil {
 		return
 	}
+
 	status := raft.SnapshotFailure
 	if ok {
 		status = raft.SnapshotFinish
@@ -117,11 +134,13 @@ func (c *Core) ReceiveSnapshot(now time.Duration, from fabric.MemberID, id ID, m
 	if m.GetType() != raftpb.MsgSnap {
 		return fmt.Errorf("group %d: received %v in place of a snapshot", id, m.GetType())
 	}
+
 	if g.reconfiguring {
 		// Raft would adopt the snapshot's configuration at once, and the program would then apply an
 		// older change to it. The leader sends another snapshot if the replica still needs one.
 		return nil
 	}
+
 	c.touch(g)
 	c.guard(g, func() { err = c.step(g, from, m) })
 	return cmp.Or(g.err, err)
