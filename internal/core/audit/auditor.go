@@ -15,8 +15,8 @@ type Config struct {
 	// true if that member sent the key itself, without a relay. If Owns is nil, only keys that were
 	// received first hand are accepted.
 	Owns func(k *Key, firstHand bool) bool
-	// Quarantine enables the exclusion of members that are proven to have signed contradictory
-	// statements; see Output.Quarantined. Otherwise such members are only reported.
+	// Quarantine enables the exclusion of exposed members; see Output.Quarantined. Otherwise they are
+	// only reported.
 	Quarantine bool
 	// Evidence is the evidence against other members that this member found before it restarted.
 	Evidence []*Evidence
@@ -68,11 +68,12 @@ type Packet struct {
 type Peer struct {
 	ID          fabric.MemberID
 	Incarnation uint64
-	// Signs is true if the peer has auditing enabled. Reachable is true if the transport has a
-	// route to the peer.
-	Signs, Reachable bool
-	// LastReceived is when the peer's last state update or message arrived. Summary is the audit
-	// data in that update.
+	// Signs is true if the peer has auditing enabled.
+	Signs bool
+	// Reachable is true if the transport has a route to the peer.
+	Reachable bool
+	// LastReceived is when the peer's last row or message arrived. Summary is the audit section of
+	// that row.
 	LastReceived time.Duration
 	Summary      []byte
 }
@@ -80,13 +81,11 @@ type Peer struct {
 // Output is the result of a step.
 type Output struct {
 	Packets []Packet
-	// Summary is the audit data to include in the state that this member publishes to its peers.
-	// Its length is a multiple of 8 bytes.
+	// Summary is the audit section of this member's row. Its length is a multiple of 8 bytes.
 	Summary  []byte
 	Findings []Finding
-	// Quarantined lists the members that are proven to have signed contradictory statements and
-	// that a majority of the voters agrees to exclude. The caller must ignore their election and
-	// ordering messages.
+	// Quarantined lists the exposed members that a majority of the voters agrees to exclude. The
+	// caller must ignore their election and ordering messages.
 	Quarantined []fabric.MemberID
 	// Next is the latest time at which Step must be called again.
 	Next time.Duration
@@ -141,7 +140,7 @@ const (
 	// suspicionInterval bounds how often a suspicion is reported.
 	suspicionInterval = time.Minute
 	// quarantineSupportTimeout is how long a peer's support for a quarantine counts after its last
-	// state update or message.
+	// row or message.
 	quarantineSupportTimeout = 3 * idleStep / 2
 	// forgetAfter is how long the state of a removed peer is kept. etcd removes and re-adds all
 	// peers when it applies a snapshot.
@@ -190,17 +189,29 @@ func New(cfg Config) *Auditor {
 	if cfg.Owns == nil {
 		cfg.Owns = func(_ *Key, firstHand bool) bool { return firstHand }
 	}
-	a := &Auditor{cfg: cfg, keyLogs: []*keyLog{{key: cfg.Signer.Key, authenticated: true}}, requested: map[uint64]time.Duration{}}
+
+	a := &Auditor{
+		cfg:       cfg,
+		keyLogs:   []*keyLog{{key: cfg.Signer.Key, authenticated: true}},
+		requested: map[uint64]time.Duration{},
+	}
 	a.self = a.addMember(cfg.Signer.Key.Member)
 	a.self.Signs = true
 	return a
 }
 
 func (a *Auditor) addMember(id fabric.MemberID) *member {
-	m := &member{Peer: Peer{ID: id}, suspectedAt: map[Verdict]time.Duration{}, exchange: exchange{budget: maxBudget}}
+	m := &member{
+		Peer:        Peer{ID: id},
+		suspectedAt: map[Verdict]time.Duration{},
+		exchange:    exchange{budget: maxBudget},
+	}
+
+	// A member that was exposed before this process started stays exposed.
 	if i := slices.IndexFunc(a.cfg.Evidence, func(e *Evidence) bool { return e.Key.Member == id }); i >= 0 {
 		m.evidence = a.cfg.Evidence[i]
 	}
+
 	a.members = append(a.members, m)
 	return m
 }
@@ -217,8 +228,11 @@ func (a *Auditor) peers() []*member { return a.members[1:] }
 // Step processes in and returns the packets to send and the findings. It does not modify in.
 func (a *Auditor) Step(in *Input) Output {
 	elapsed := in.Now - a.now
-	a.now, a.voters, a.out = in.Now, in.Voters, Output{Next: in.Now + idleStep}
+	a.now = in.Now
+	a.voters = in.Voters
+	a.out = Output{Next: in.Now + idleStep}
 	a.updatePeers(in.Peers)
+
 	for i := range in.Facts {
 		a.handleFact(&in.Facts[i])
 	}
@@ -229,12 +243,15 @@ func (a *Auditor) Step(in *Input) Output {
 	if len(a.builder.unsigned) > 0 {
 		a.stepBy(a.builder.signAt)
 	}
+
 	for _, p := range a.peers() {
 		p.exchange.budget = min(p.exchange.budget+elapsed, maxBudget)
 	}
 	for i := range in.Packets {
 		a.handlePacket(&in.Packets[i])
 	}
+
+	// The summary comes first, because the checks of the peers read it.
 	a.summarize(in.CannotVote)
 	for _, p := range a.peers() {
 		a.compare(p)
@@ -244,29 +261,45 @@ func (a *Auditor) Step(in *Input) Output {
 	return a.out
 }
 
-func (a *Auditor) stepBy(t time.Duration) { a.out.Next = min(a.out.Next, t) }
+// stepBy asks for another step no later than t.
+func (a *Auditor) stepBy(t time.Duration) {
+	a.out.Next = min(a.out.Next, t)
+}
 
+// updatePeers records the state of the listed peers, and forgets those that have long been unlisted.
 func (a *Auditor) updatePeers(peers []Peer) {
 	for _, p := range peers {
 		m := a.member(p.ID)
 		if m == nil {
 			m = a.addMember(p.ID)
 		}
-		// The peer has restarted. Its new process cannot sign for the actions of the old one, so
-		// stop expecting that.
+
+		// A new incarnation cannot sign for the actions of the old one, so stop expecting that. The
+		// budget stays, or a peer could refill it by announcing restarts.
 		if m.Incarnation != 0 && p.Incarnation != m.Incarnation {
-			m.obligations, m.summary, m.exchange = obligations{}, summary{}, exchange{budget: m.exchange.budget}
+			m.obligations = obligations{}
+			m.summary = summary{}
+			m.exchange = exchange{budget: m.exchange.budget}
 		}
+
 		if p.LastReceived > m.LastReceived {
+			// A long silence counts as one step, because the peer may have been cut off.
 			m.obligations.activeTime += min(p.LastReceived-m.LastReceived, idleStep)
+
 			before := m.summary.key()
-			if m.summary.parse(p.Summary); before != 0 && m.summary.key() != before {
+			m.summary.parse(p.Summary)
+			if before != 0 && m.summary.key() != before {
 				a.suspect(m, TwoProcesses, "changed its key without a restart: its disk may have been copied")
 			}
 		}
-		m.Peer, m.listedAt = p, a.now
+
+		m.Peer = p
+		m.listedAt = a.now
 	}
-	a.members = slices.DeleteFunc(a.members, func(m *member) bool { return m != a.self && a.now-m.listedAt > forgetAfter })
+
+	a.members = slices.DeleteFunc(a.members, func(m *member) bool {
+		return m != a.self && a.now-m.listedAt > forgetAfter
+	})
 	a.keyLogs = slices.DeleteFunc(a.keyLogs, func(b *keyLog) bool { return a.member(b.key.Member) == nil })
 }
 
@@ -280,14 +313,20 @@ func (a *Auditor) send(m *Message, to ...*member) {
 }
 
 func (a *Auditor) report(m *member, v Verdict, format string, args ...any) {
-	a.out.Findings = append(a.out.Findings, Finding{Member: m.ID, Verdict: v, Text: fmt.Sprintf("member %s ", m.ID) + fmt.Sprintf(format, args...)})
+	text := fmt.Sprintf("member %s ", m.ID) + fmt.Sprintf(format, args...)
+	a.out.Findings = append(a.out.Findings, Finding{Member: m.ID, Verdict: v, Text: text})
 }
 
+// suspect reports a suspicion, unless it was reported recently or the member is exposed anyway.
 func (a *Auditor) suspect(m *member, v Verdict, format string, args ...any) {
-	if at, ever := m.suspectedAt[v]; m.evidence == nil && (!ever || a.now-at >= suspicionInterval) {
-		m.suspectedAt[v] = a.now
-		a.report(m, v, format, args...)
+	at, reported := m.suspectedAt[v]
+	recent := reported && a.now-at < suspicionInterval
+	if recent || m.evidence != nil {
+		return
 	}
+
+	m.suspectedAt[v] = a.now
+	a.report(m, v, format, args...)
 }
 
 // isMajority reports whether f is true for a majority of the voters, and in a joint configuration
@@ -300,6 +339,7 @@ func (a *Auditor) isMajority(f func(*member) bool) bool {
 				n++
 			}
 		}
+
 		if len(half) > 0 && n <= len(half)/2 {
 			return false
 		}
@@ -314,18 +354,35 @@ func (a *Auditor) updateQuarantine(p *member) {
 	if p.evidence == nil || !a.cfg.Quarantine || p.listedAt != a.now {
 		return
 	}
+
+	// The quarantine must end soon if the cluster cannot do without p.
 	a.stepBy(a.now + busyStep)
-	held := a.isMajority(func(v *member) bool {
-		return v != nil && v.evidence == nil && v.summary.quarantine && slices.Contains(v.summary.exposed, p.ID) &&
-			(v == a.self || v.Reachable && a.now-v.LastReceived < quarantineSupportTimeout)
-	})
+	held := a.isMajority(func(v *member) bool { return a.supportsQuarantine(v, p.ID) })
+
 	switch {
 	case held && !p.quarantined:
 		a.report(p, Quarantined, "is quarantined: it can neither lead nor vote")
 	case !held && p.quarantined:
 		a.report(p, Released, "is no longer quarantined: there is no majority without it")
 	}
-	if p.quarantined = held; held {
+
+	p.quarantined = held
+	if held {
 		a.out.Quarantined = append(a.out.Quarantined, p.ID)
 	}
+}
+
+// supportsQuarantine reports whether the voter v, which may be nil, counts towards the quarantine of
+// a member.
+func (a *Auditor) supportsQuarantine(v *member, id fabric.MemberID) bool {
+	if v == nil || v.evidence != nil {
+		return false
+	}
+	if !v.summary.quarantine || !slices.Contains(v.summary.exposed, id) {
+		return false
+	}
+
+	// The supporters must be able to elect a leader by themselves.
+	present := v.Reachable && a.now-v.LastReceived < quarantineSupportTimeout
+	return v == a.self || present
 }

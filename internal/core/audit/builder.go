@@ -28,22 +28,30 @@ type statementBuilder struct {
 // that it will sign. For a log entry or a frame, item is its hash.
 func (n *statementBuilder) claim(c Claim, item Hash) {
 	newest := &n.newest[c.Kind]
-	same := newest.Kind != 0 && c.Term == newest.Term
-	if c.Term < newest.Term || same && c.First <= newest.Last || len(n.unsigned) == maxUnsigned {
+	sameTerm := newest.Kind != 0 && c.Term == newest.Term
+	overlaps := sameTerm && c.First <= newest.Last
+	if c.Term < newest.Term || overlaps || len(n.unsigned) == maxUnsigned {
 		return
 	}
-	if c.Kind.isRange() && same && c.First-1 == newest.Last {
+
+	if c.Kind.isRange() && sameTerm && c.First-1 == newest.Last {
+		// A range can grow until it is signed or full.
 		if i := slices.Index(n.unsigned, *newest); i >= 0 && c.Last-newest.First < maxRange {
-			newest.Last, newest.Digest = c.Last, extend(newest.Digest, item)
+			newest.Last = c.Last
+			newest.Digest = extend(newest.Digest, item)
 			n.unsigned[i] = *newest
 			return
 		}
+
+		// Adjacent ranges contradict each other unless the second continues the hash chain.
 		c.Before = newest.Digest
 	}
 	if c.Kind.isRange() {
 		c.Digest = extend(c.Before, item)
 	}
-	*newest, n.unsigned = c, append(n.unsigned, c)
+
+	*newest = c
+	n.unsigned = append(n.unsigned, c)
 }
 
 // sign returns the statement that is due, or nil.
@@ -51,7 +59,10 @@ func (n *statementBuilder) sign(now time.Duration, s *Signer) *Statement {
 	if len(n.unsigned) == 0 || now < n.signAt {
 		return nil
 	}
+
 	claims := slices.Clone(n.unsigned[:min(len(n.unsigned), maxClaims)])
-	n.unsigned, n.number, n.signAt = slices.Delete(n.unsigned, 0, len(claims)), n.number+1, now+SignInterval
+	n.unsigned = slices.Delete(n.unsigned, 0, len(claims))
+	n.number++
+	n.signAt = now + SignInterval
 	return s.Sign(n.number, claims...)
 }

@@ -13,8 +13,8 @@ type Kind uint8
 const (
 	// Vote claims that the signer voted for Choice in Term.
 	Vote Kind = iota + 1
-	// Endorsement claims that the signer supported Choice as the next candidate, in attempt number
-	// First of the election that followed Term.
+	// Endorsement claims that the signer endorsed Choice in attempt number First of the election that
+	// followed Term.
 	Endorsement
 	// Log claims that the signer is the leader of Term and appended the entries First to Last. The
 	// hash chain over its entries has the value Before ahead of that range and Digest after it.
@@ -26,7 +26,10 @@ const (
 	Leads
 )
 
-func (k Kind) isRange() bool { return k == Log || k == Frames }
+// isRange reports whether a claim of this kind covers a range of entries or frames.
+func (k Kind) isRange() bool {
+	return k == Log || k == Frames
+}
 
 // A Hash is a SHA-256 sum.
 type Hash = [sha256.Size]byte
@@ -35,11 +38,13 @@ type Hash = [sha256.Size]byte
 // does not use are zero, except that Last then equals First. The fields are encoded in this order,
 // little-endian.
 type Claim struct {
-	Kind           Kind
-	Term           uint64
-	First, Last    uint64
-	Choice         fabric.MemberID
-	Before, Digest Hash
+	Kind   Kind
+	Term   uint64
+	First  uint64
+	Last   uint64
+	Choice fabric.MemberID
+	Before Hash
+	Digest Hash
 }
 
 // maxRange bounds the number of entries or frames that one claim covers.
@@ -49,7 +54,12 @@ func (c *Claim) isValid() bool {
 	if c.Kind.isRange() {
 		return c.Choice == 0 && c.First <= c.Last && c.Last-c.First < maxRange
 	}
-	return (c.Kind == Endorsement || c.Kind == Vote && c.First == 0) && c.Last == c.First && c.Before == Hash{} && c.Digest == Hash{}
+
+	// Claims are compared as a whole, so the unused fields must have their fixed values.
+	if c.Last != c.First || c.Before != (Hash{}) || c.Digest != (Hash{}) {
+		return false
+	}
+	return c.Kind == Endorsement || (c.Kind == Vote && c.First == 0)
 }
 
 // Contradicts reports whether a single process that follows the protocol cannot have made both
@@ -61,9 +71,13 @@ func (c *Claim) Contradicts(o *Claim) bool {
 	if o.First < c.First {
 		c, o = o, c
 	}
+
+	// An honest process covers each number with one claim only.
 	if o.First <= c.Last {
 		return *c != *o
 	}
+
+	// It also continues the hash chain from one range to the next.
 	return c.Kind.isRange() && o.First-1 == c.Last && o.Before != c.Digest
 }
 
@@ -71,7 +85,8 @@ func (c *Claim) Contradicts(o *Claim) bool {
 // is appended.
 func extend(digest, item Hash) Hash {
 	var both [2 * sha256.Size]byte
-	copy(both[copy(both[:], digest[:]):], item[:])
+	copy(both[:sha256.Size], digest[:])
+	copy(both[sha256.Size:], item[:])
 	return sha256.Sum256(both[:])
 }
 

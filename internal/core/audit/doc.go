@@ -1,11 +1,12 @@
 // Package audit identifies a member of a raft cluster that equivocates, that is, sends conflicting
 // information to its peers.
 //
-// A [Claim] is an assertion that a member makes about itself: its vote, the candidate that it
-// supports, the entries that it appended as leader, or the frames that it sent in the agreed order.
+// A [Claim] is an assertion that a member makes about itself: its vote, its endorsement, the
+// entries that it appended as leader, or the frames that it sent in the agreed order.
 // A process signs its claims in numbered [Statement]s with a [Key] that lasts only as long as the
 // process. Two contradicting statements under one key are [Evidence]. Evidence is self-contained,
 // so it can be checked offline with [ParseEvidence] and [Key.Verify].
+// A member against which there is evidence is exposed.
 //
 // An [Auditor] runs the protocol for one member. It signs claims, compares statements with its
 // peers, and reports [Finding]s. It is a deterministic state machine without goroutines, clocks or

@@ -9,8 +9,9 @@ import (
 // Evidence proves that a member misbehaved. It consists of two statements that are signed with the
 // same key and cannot both be true.
 type Evidence struct {
-	Key  *Key
-	A, B *Statement
+	Key *Key
+	A   *Statement
+	B   *Statement
 }
 
 // equivocation describes how the two statements conflict, or returns "" if they do not.
@@ -50,34 +51,42 @@ const (
 // Bytes returns the content of an evidence file, which is a magic line followed by the key and the
 // two statements, each prefixed with its length.
 func (e *Evidence) Bytes() []byte {
-	return appendBytes(appendBytes(appendBytes([]byte(evidenceMagic), e.Key.encoded), e.A.encoded), e.B.encoded)
+	b := appendBytes([]byte(evidenceMagic), e.Key.encoded)
+	b = appendBytes(b, e.A.encoded)
+	return appendBytes(b, e.B.encoded)
 }
 
 // ParseEvidence decodes the output of Evidence.Bytes. It fails unless both statements are signed by
 // the key and contradict each other. The caller must use Key.Verify to establish who owns the key.
 func ParseEvidence(b []byte) (*Evidence, error) {
 	e, err := decodeEvidence(b)
-	if err == nil {
-		err = e.check()
-	}
 	if err != nil {
+		return nil, err
+	}
+	if err := e.check(); err != nil {
 		return nil, err
 	}
 	return e, nil
 }
 
+// decodeEvidence decodes evidence without checking it.
 func decodeEvidence(b []byte) (e *Evidence, err error) {
 	b, ok := bytes.CutPrefix(b, []byte(evidenceMagic))
 	r := reader{b: b}
-	key, first, second := r.bytes(), r.bytes(), r.bytes()
+	key := r.bytes()
+	first := r.bytes()
+	second := r.bytes()
 	if !ok || !r.done() {
 		return nil, fmt.Errorf("%w: not an evidence file of version 1", ErrMalformed)
 	}
+
 	e = new(Evidence)
-	if e.Key, err = parseKey(key); err != nil {
+	e.Key, err = parseKey(key)
+	if err != nil {
 		return nil, err
 	}
-	if e.A, err = parseStatement(first); err != nil {
+	e.A, err = parseStatement(first)
+	if err != nil {
 		return nil, err
 	}
 	e.B, err = parseStatement(second)

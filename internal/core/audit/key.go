@@ -19,8 +19,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// An Owner identifies the process to which a key belongs. Incarnation distinguishes the processes
-// of a member across restarts.
+// An Owner identifies the incarnation to which a key belongs.
 type Owner struct {
 	Cluster     uint64
 	Member      fabric.MemberID
@@ -51,12 +50,18 @@ const maxKey = 16 << 10
 // chooses (RFC 5246 section 7.4.3, RFC 8446 section 4.4.3).
 const bindingDomain = "raftdv claims, version 1: the owner of this certificate signs its claims with this key\x00"
 
-func (b *binding) message() []byte { return appendFixed([]byte(bindingDomain), b) }
+// message returns the bytes that the certificate signs.
+func (b *binding) message() []byte {
+	return appendFixed([]byte(bindingDomain), b)
+}
 
 func parseKey(b []byte) (*Key, error) {
-	r, k := reader{b: b}, &Key{encoded: b, id: sha256.Sum256(b)}
+	k := &Key{encoded: b, id: sha256.Sum256(b)}
+
+	r := reader{b: b}
 	r.fixed(&k.binding)
-	k.chain, k.signature = r.bytes(), r.bytes()
+	k.chain = r.bytes()
+	k.signature = r.bytes()
 	if !r.done() || len(b) > maxKey {
 		return nil, fmt.Errorf("%w: key of %d bytes (the limit is %d)", ErrMalformed, len(b), maxKey)
 	}
@@ -76,25 +81,35 @@ type Signer struct {
 // NewSigner never fails if cert is nil.
 func NewSigner(o Owner, seed [ed25519.SeedSize]byte, cert *tls.Certificate) (*Signer, error) {
 	private := ed25519.NewKeyFromSeed(seed[:])
-	b := binding{o, [ed25519.PublicKeySize]byte(private.Public().(ed25519.PublicKey))}
+	public := private.Public().(ed25519.PublicKey)
+	b := binding{Owner: o, Public: [ed25519.PublicKeySize]byte(public)}
+
 	var chain, signature []byte
 	if cert != nil {
 		signer, ok := cert.PrivateKey.(crypto.Signer)
 		if !ok {
 			return nil, fmt.Errorf("a private key of type %T cannot sign", cert.PrivateKey)
 		}
+
 		_, opts := algorithm(signer.Public())
 		var err error
-		if signature, err = crypto.SignMessage(signer, rand.Reader, b.message(), opts); err != nil {
+		signature, err = crypto.SignMessage(signer, rand.Reader, b.message(), opts)
+		if err != nil {
 			return nil, fmt.Errorf("sign with the peer certificate: %w", err)
 		}
 		chain = slices.Concat(cert.Certificate...)
 	}
-	k, err := parseKey(appendBytes(appendBytes(appendFixed(nil, &b), chain), signature))
+
+	encoded := appendFixed(nil, &b)
+	encoded = appendBytes(encoded, chain)
+	encoded = appendBytes(encoded, signature)
+
+	// Parsing applies the size limit that the peers will apply.
+	k, err := parseKey(encoded)
 	if err != nil {
 		return nil, err
 	}
-	return &Signer{k, private}, nil
+	return &Signer{Key: k, private: private}, nil
 }
 
 func algorithm(public crypto.PublicKey) (x509.SignatureAlgorithm, crypto.SignerOpts) {
@@ -131,14 +146,17 @@ var ErrUndecided = errors.New("ownership of the signing key cannot be decided")
 func (k *Key) Verify(r *Roster) error {
 	switch {
 	case len(k.chain) == 0:
-		return fmt.Errorf("%w: the key has no certificate, as in a cluster without peer TLS, so anyone could have created it", ErrUndecided)
+		return fmt.Errorf("%w: the key has no certificate, as in a cluster without peer TLS, "+
+			"so anyone could have created it", ErrUndecided)
 	case r.Roots == nil:
 		return fmt.Errorf("%w without the CA certificate", ErrUndecided)
 	case k.Cluster != r.Cluster:
 		return fmt.Errorf("the key belongs to cluster %x, but the member list is for cluster %x", k.Cluster, r.Cluster)
 	case len(r.URLs[k.Member]) == 0:
-		return fmt.Errorf("%w: member %s is not in the member list: use a member list from before its removal", ErrUndecided, k.Member)
+		return fmt.Errorf("%w: member %s is not in the member list: use a member list from before its removal",
+			ErrUndecided, k.Member)
 	}
+
 	leaf, err := k.certificate(r)
 	if err != nil {
 		return err
@@ -146,16 +164,21 @@ func (k *Key) Verify(r *Roster) error {
 	if r.Allows != nil && !r.Allows(leaf) {
 		return fmt.Errorf("the key's certificate (%s) has none of the names that are allowed for peers", leaf.Subject)
 	}
+
 	fits := func(peerURL string) bool {
 		u, err := url.Parse(peerURL)
 		return err == nil && leaf.VerifyHostname(u.Hostname()) == nil
 	}
 	if !slices.ContainsFunc(r.URLs[k.Member], fits) {
-		return fmt.Errorf("the key's certificate (%s) is not for member %s at %v", leaf.Subject, k.Member, r.URLs[k.Member])
+		return fmt.Errorf("the key's certificate (%s) is not for member %s at %v",
+			leaf.Subject, k.Member, r.URLs[k.Member])
 	}
+
+	// Members that share a certificate can create keys in each other's names.
 	for _, id := range slices.Sorted(maps.Keys(r.URLs)) {
 		if id != k.Member && slices.ContainsFunc(r.URLs[id], fits) {
-			return fmt.Errorf("%w: the key's certificate is valid for both member %s and member %s", ErrUndecided, id, k.Member)
+			return fmt.Errorf("%w: the key's certificate is valid for both member %s and member %s",
+				ErrUndecided, id, k.Member)
 		}
 	}
 	return nil
@@ -167,18 +190,25 @@ func (k *Key) certificate(r *Roster) (*x509.Certificate, error) {
 	if err != nil {
 		return nil, fmt.Errorf("invalid certificate for the signing key: %w", err)
 	}
-	leaf, between := chain[0], x509.NewCertPool()
+
+	leaf := chain[0]
+	between := x509.NewCertPool()
 	for _, c := range chain[1:] {
 		between.AddCert(c)
 	}
+
 	kind, _ := algorithm(leaf.PublicKey)
 	if err := leaf.CheckSignature(kind, k.message(), k.signature); err != nil {
 		return nil, fmt.Errorf("the key is not signed by its certificate: %w", err)
 	}
+
 	_, err = leaf.Verify(x509.VerifyOptions{Roots: r.Roots, Intermediates: between, CurrentTime: r.At})
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
-		return nil, fmt.Errorf("%w: %w: repeat the verification for an earlier time at which the evidence is known to have existed", ErrUndecided, err)
-	} else if err != nil {
+		// The certificate may have been valid when it signed the key.
+		return nil, fmt.Errorf("%w: %w: repeat the verification for an earlier time "+
+			"at which the evidence is known to have existed", ErrUndecided, err)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("invalid certificate for the signing key: %w", err)
 	}
 	return leaf, nil

@@ -26,7 +26,8 @@ type keyLog struct {
 
 // upTo returns the statements whose number is at most number.
 func (b *keyLog) upTo(number uint64) []*Statement {
-	return b.statements[:sort.Search(len(b.statements), func(i int) bool { return b.statements[i].Number > number })]
+	n := sort.Search(len(b.statements), func(i int) bool { return b.statements[i].Number > number })
+	return b.statements[:n]
 }
 
 func (b *keyLog) has(s *Statement) bool {
@@ -35,7 +36,8 @@ func (b *keyLog) has(s *Statement) bool {
 }
 
 func (b *keyLog) add(s *Statement) {
-	if b.statements = slices.Insert(b.statements, len(b.upTo(s.Number)), s); len(b.statements) > maxStatements {
+	b.statements = slices.Insert(b.statements, len(b.upTo(s.Number)), s)
+	if len(b.statements) > maxStatements {
 		b.statements = slices.Delete(b.statements, 0, 1)
 	}
 }
@@ -52,11 +54,16 @@ func (b *keyLog) last() uint64 {
 // discarded.
 func (b *keyLog) head(last uint64) (h head, ok bool) {
 	const covered = maxStatements / 2
-	all, hashes := b.upTo(last), make([]byte, 0, covered*sha256.Size)
+	all := b.upTo(last)
+
+	hashes := make([]byte, 0, covered*sha256.Size)
 	for _, s := range all[max(0, len(all)-covered):] {
 		hashes = append(hashes, s.hash[:]...)
 	}
-	return head{short(b.key.id), last, short(sha256.Sum256(hashes))}, len(all) >= covered || len(b.statements) < maxStatements
+	h = head{key: short(b.key.id), last: last, digest: short(sha256.Sum256(hashes))}
+
+	// A log that is not full has discarded nothing.
+	return h, len(all) >= covered || len(b.statements) < maxStatements
 }
 
 // claims iterates over the claims of the given kind and term. b may be nil.
@@ -67,7 +74,11 @@ func (b *keyLog) claims(kind Kind, term uint64) iter.Seq[*Claim] {
 		}
 		for _, s := range b.statements {
 			for i := range s.Claims {
-				if c := &s.Claims[i]; c.Kind == kind && c.Term == term && !yield(c) {
+				c := &s.Claims[i]
+				if c.Kind != kind || c.Term != term {
+					continue
+				}
+				if !yield(c) {
 					return
 				}
 			}
@@ -87,26 +98,55 @@ func (a *Auditor) keyLog(key uint64) *keyLog {
 // is authenticated as m's or m announces that key as its own. That is enough to suspect m, although
 // only an authenticated key can prove misbehavior.
 func (m *member) isAccountableFor(b *keyLog) bool {
-	return b.key.Member == m.ID && (b.authenticated || short(b.key.id) == m.summary.key())
+	return b.key.Member == m.ID && (b.authenticated || m.announces(b.key))
+}
+
+// announces reports whether the summary of m names k as its current key.
+func (m *member) announces(k *Key) bool {
+	return short(k.id) == m.summary.key()
 }
 
 // handleKey processes a key from a peer. Keys that name the local member are discarded, because
 // passing them on would make them appear authentic.
 func (a *Auditor) handleKey(from *member, k *Key, direct bool) {
-	b, m := a.keyLog(short(k.id)), a.member(k.Member)
-	if m == nil || m == a.self || k.Cluster != a.cfg.Signer.Key.Cluster || b != nil && (b.authenticated || b.key.id != k.id) || !from.exchange.pay(keyCost) {
+	m := a.member(k.Member)
+	if m == nil || m == a.self || k.Cluster != a.cfg.Signer.Key.Cluster {
 		return
 	}
+
+	// A known key matters only if it may be authenticated now. Another key with the same short hash
+	// must not authenticate it.
+	b := a.keyLog(short(k.id))
+	if b != nil && (b.authenticated || b.key.id != k.id) {
+		return
+	}
+
+	if !from.exchange.canAfford(keyCost) {
+		return
+	}
+	from.exchange.pay(keyCost)
+
 	if b == nil {
 		b = &keyLog{key: k}
 		a.keyLogs = append(a.keyLogs, b)
 	}
 	b.authenticated = a.cfg.Owns(k, direct && m == from)
-	like := slices.DeleteFunc(slices.Clone(a.keyLogs), func(o *keyLog) bool {
-		return o == b || o.key.Member != k.Member || o.authenticated != b.authenticated || short(o.key.id) == m.summary.key()
-	})
-	if len(like) >= maxKeysPerMember {
-		a.keyLogs = slices.DeleteFunc(a.keyLogs, func(o *keyLog) bool { return o == like[0] })
+	a.evictKey(m, b)
+}
+
+// evictKey drops the oldest key of m if the key of added is one too many.
+func (a *Auditor) evictKey(m *member, added *keyLog) {
+	var rivals []*keyLog
+	for _, b := range a.keyLogs {
+		// Anyone can create unauthenticated keys, so they must not displace authenticated ones.
+		sameKind := b.key.Member == m.ID && b.authenticated == added.authenticated
+		if sameKind && b != added && !m.announces(b.key) {
+			rivals = append(rivals, b)
+		}
+	}
+
+	if len(rivals) >= maxKeysPerMember {
+		a.keyLogs = slices.DeleteFunc(a.keyLogs, func(b *keyLog) bool { return b == rivals[0] })
 	}
 }
 
@@ -117,32 +157,42 @@ func (a *Auditor) handleStatement(from *member, s *Statement) {
 		return
 	}
 	m := a.member(b.key.Member)
-	if m == a.self || m.evidence != nil || !from.exchange.pay(signatureCost) {
+	if m == a.self || m.evidence != nil || !from.exchange.canAfford(signatureCost) {
 		return
 	}
+
+	from.exchange.pay(signatureCost)
 	if !b.key.signed(s) {
 		a.suspect(from, Unproven, "sent a statement with an invalid signature")
 		return
 	}
+
 	for _, other := range a.keyLogs {
 		if other.key.Member != m.ID {
 			continue
 		}
+
 		for _, o := range other.statements {
 			x, y := contradicting(o, s)
 			switch {
 			case other == b && (x != nil || o.Number == s.Number):
-				a.accuse(from, &Evidence{b.key, o, s}, b.authenticated)
+				// Only a conflict under one key is evidence. An honest member whose disk was rolled back
+				// may contradict its earlier incarnation (invariant A2).
+				a.accuse(from, &Evidence{Key: b.key, A: o, B: s}, b.authenticated)
 				return
 			case x == nil || !m.isAccountableFor(b) || !m.isAccountableFor(other):
+				// There is no conflict, or someone else may have created one of the keys.
 			case x.Kind == Vote || x.Kind == Log:
 				// Only votes and log entries can conflict across two keys, because election attempts
 				// and frames are numbered afresh after a restart.
-				a.suspect(m, TwoProcesses, "signed %s under two keys: its disk was rolled back or copied", contradiction(x, y))
+				a.suspect(m, TwoProcesses, "signed %s under two keys: its disk was rolled back or copied",
+					contradiction(x, y))
 			}
 		}
 	}
-	if b.add(s); b.authenticated {
+
+	b.add(s)
+	if b.authenticated {
 		a.changed = b
 	}
 }
@@ -150,15 +200,24 @@ func (a *Auditor) handleStatement(from *member, s *Statement) {
 // handleEvidence verifies evidence received from a peer.
 func (a *Auditor) handleEvidence(from *member, e *Evidence) {
 	m := a.member(e.Key.Member)
-	if m == nil || m.evidence != nil || e.Key.Cluster != a.cfg.Signer.Key.Cluster || !from.exchange.pay(keyCost) {
+	if m == nil || m.evidence != nil || e.Key.Cluster != a.cfg.Signer.Key.Cluster {
 		return
 	}
+	if !from.exchange.canAfford(keyCost) {
+		return
+	}
+
+	from.exchange.pay(keyCost)
 	if err := e.check(); err != nil {
 		a.suspect(from, Unproven, "sent invalid evidence: %v", err)
 		return
 	}
+
+	// The accuser could have created the key itself, so it never counts as received first hand.
 	b := a.keyLog(short(e.Key.id))
-	a.accuse(from, e, b != nil && b.authenticated && b.key.id == e.Key.id || a.cfg.Owns(e.Key, false))
+	known := b != nil && b.authenticated && b.key.id == e.Key.id
+	owned := known || a.cfg.Owns(e.Key, false)
+	a.accuse(from, e, owned)
 }
 
 // accuse handles evidence against a member. If owned is true, the key in the evidence is
@@ -167,17 +226,22 @@ func (a *Auditor) handleEvidence(from *member, e *Evidence) {
 func (a *Auditor) accuse(from *member, e *Evidence, owned bool) {
 	m := a.member(e.Key.Member)
 	if !owned {
-		if short(e.Key.id) == m.summary.key() {
-			a.suspect(m, Unproven, "seems to have signed %s, but its key came by a relay or from a new address", e.equivocation())
+		if m.announces(e.Key) {
+			a.suspect(m, Unproven, "seems to have signed %s, but its key came by a relay or from a new address",
+				e.equivocation())
 		} else if m.unverifiedKey != e.Key.id {
 			a.suspect(from, Unproven, "accuses member %s with a key that is not authenticated as that member's", m.ID)
 		}
 		m.unverifiedKey = e.Key.id
 		return
 	}
+
 	m.evidence = e
-	a.out.Findings = append(a.out.Findings, Finding{e.Key.Member, Exposed, e.String(), e})
+	a.out.Findings = append(a.out.Findings, Finding{Member: m.ID, Verdict: Exposed, Text: e.String(), Evidence: e})
+
+	// Pass the evidence on in this step (invariant A1).
 	for _, p := range a.peers() {
-		p.exchange.evidenceAt, p.exchange.evidenceWait = 0, 0
+		p.exchange.evidenceAt = 0
+		p.exchange.evidenceWait = 0
 	}
 }

@@ -20,8 +20,8 @@ var plantedBugs = map[string]plant.Edit{
 	},
 	"a member signs whatever its raft does": {
 		File: "builder.go",
-		Old:  "same && c.First <= newest.Last ||",
-		New:  "",
+		Old:  "|| overlaps ||",
+		New:  "|| (overlaps && false) ||",
 	},
 	"relayed key is trusted": {
 		File: "keylog.go",

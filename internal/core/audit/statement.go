@@ -25,27 +25,36 @@ const maxClaims = 16
 
 // Sign makes a statement of up to 16 claims.
 func (s *Signer) Sign(number uint64, claims ...Claim) *Statement {
-	h := header{s.Key.id, number}
-	b := appendFixed(appendFixed(nil, &h), claims)
-	return &Statement{h, claims, append(b, ed25519.Sign(s.private, b)...), sha256.Sum256(b)}
+	h := header{KeyID: s.Key.id, Number: number}
+	b := appendFixed(nil, &h)
+	b = appendFixed(b, claims)
+
+	signature := ed25519.Sign(s.private, b)
+	return &Statement{header: h, Claims: claims, encoded: append(b, signature...), hash: sha256.Sum256(b)}
 }
 
 func parseStatement(b []byte) (*Statement, error) {
+	// The hash leaves out the signature, so that two signatures of one statement are no evidence.
 	r := reader{b: b[:max(0, len(b)-ed25519.SignatureSize)]}
 	s := &Statement{encoded: b, hash: sha256.Sum256(r.b)}
-	for r.fixed(&s.header); len(r.b) > 0 && len(s.Claims) < maxClaims; {
+
+	r.fixed(&s.header)
+	for len(r.b) > 0 && len(s.Claims) < maxClaims {
 		var c Claim
-		if r.fixed(&c); !c.isValid() {
+		r.fixed(&c)
+		if !c.isValid() {
 			r.fail()
 		}
 		s.Claims = append(s.Claims, c)
 	}
+
 	if !r.done() {
 		return nil, fmt.Errorf("%w: cannot decode signed statement of %d bytes", ErrMalformed, len(b))
 	}
 	return s, nil
 }
 
+// signed reports whether s has a valid signature by k.
 func (k *Key) signed(s *Statement) bool {
 	n := len(s.encoded) - ed25519.SignatureSize
 	return s.KeyID == k.id && ed25519.Verify(k.Public[:], s.encoded[:n], s.encoded[n:])

@@ -75,18 +75,19 @@ func ParseMessage(b []byte) (m Message, err error) {
 		case partEvidence:
 			m.Evidence, err = decodeEvidence(content)
 		case partRequest:
+			// An honest request lists one key and at most maxStatements hashes. Ignore any more.
 			m.Request = make([]uint64, min(len(content)/8, 1+maxStatements))
 			_, err = binary.Decode(content, le, m.Request)
 		}
 	}
+
 	if err == nil && !r.done() {
 		err = fmt.Errorf("%w: cannot decode audit message of %d bytes", ErrMalformed, len(b))
 	}
 	return m, err
 }
 
-// summary is the audit data (fabric.SectionAudit) in the state that a member publishes to its
-// peers.
+// summary is the audit section of a row (fabric.SectionAudit).
 //
 //	offset  size  field
 //	     0     1  1 if the member supports quarantining exposed members
@@ -103,10 +104,13 @@ type summary struct {
 
 // A head is a digest of the most recent statements under one key, up to the statement number last.
 // Members compare heads to detect that they hold different statements.
-type head struct{ key, last, digest uint64 }
+type head struct {
+	key    uint64
+	last   uint64
+	digest uint64
+}
 
-// maxHeads bounds the statement digests in a summary, and maxExposed bounds the members that it
-// lists as proven to have misbehaved.
+// maxHeads bounds the heads in a summary, and maxExposed the exposed members.
 const (
 	maxHeads   = 3
 	maxExposed = 16
@@ -121,13 +125,25 @@ func (s *summary) key() uint64 {
 	return s.heads[0].key
 }
 
+// reset empties the lists of s and sets its flag.
+func (s *summary) reset(quarantine bool) {
+	s.quarantine = quarantine
+	s.heads = s.heads[:0]
+	s.exposed = s.exposed[:0]
+}
+
 func (s *summary) bytes() []byte {
 	b := make([]byte, 8, 8+24*len(s.heads)+8*len(s.exposed))
-	if b[1], b[2] = byte(len(s.heads)), byte(len(s.exposed)); s.quarantine {
+	if s.quarantine {
 		b[0] = 1
 	}
+	b[1] = byte(len(s.heads))
+	b[2] = byte(len(s.exposed))
+
 	for _, h := range s.heads {
-		b = le.AppendUint64(le.AppendUint64(le.AppendUint64(b, h.key), h.last), h.digest)
+		b = le.AppendUint64(b, h.key)
+		b = le.AppendUint64(b, h.last)
+		b = le.AppendUint64(b, h.digest)
 	}
 	for _, id := range s.exposed {
 		b = le.AppendUint64(b, uint64(id))
@@ -136,18 +152,27 @@ func (s *summary) bytes() []byte {
 }
 
 // parse decodes b into s. It leaves s unchanged if b is not a valid summary, because the peer's
-// state update may have had no space for one.
+// row may have had no space for one.
 func (s *summary) parse(b []byte) {
-	if len(b) < 8 || b[1] == 0 || b[1] > maxHeads || b[2] > maxExposed || len(b) < 8+24*int(b[1])+8*int(b[2]) {
+	if len(b) < 8 {
 		return
 	}
-	*s = summary{b[0]&1 != 0, s.heads[:0], s.exposed[:0]}
-	rest := b[8:]
-	for range b[1] {
-		s.heads, rest = append(s.heads, head{le.Uint64(rest), le.Uint64(rest[8:]), le.Uint64(rest[16:])}), rest[24:]
+	heads := int(b[1])
+	exposed := int(b[2])
+	validCounts := heads > 0 && heads <= maxHeads && exposed <= maxExposed
+	if !validCounts || len(b) < 8+24*heads+8*exposed {
+		return
 	}
-	for range b[2] {
-		s.exposed, rest = append(s.exposed, fabric.MemberID(le.Uint64(rest))), rest[8:]
+
+	s.reset(b[0]&1 != 0)
+	rest := b[8:]
+	for range heads {
+		s.heads = append(s.heads, head{key: le.Uint64(rest), last: le.Uint64(rest[8:]), digest: le.Uint64(rest[16:])})
+		rest = rest[24:]
+	}
+	for range exposed {
+		s.exposed = append(s.exposed, fabric.MemberID(le.Uint64(rest)))
+		rest = rest[8:]
 	}
 }
 
@@ -160,7 +185,8 @@ func appendFixed(b []byte, v any) []byte {
 }
 
 func appendBytes(b, content []byte) []byte {
-	return append(le.AppendUint32(b, uint32(len(content))), content...)
+	b = le.AppendUint32(b, uint32(len(content)))
+	return append(b, content...)
 }
 
 // A reader decodes a byte slice. After an error it returns no more data, and done returns false.
@@ -169,24 +195,36 @@ type reader struct {
 	failed bool
 }
 
-func (r *reader) fail()      { r.b, r.failed = nil, true }
-func (r *reader) done() bool { return !r.failed && len(r.b) == 0 }
+func (r *reader) fail() {
+	r.b = nil
+	r.failed = true
+}
+
+// done reports whether all data has been decoded without an error.
+func (r *reader) done() bool {
+	return !r.failed && len(r.b) == 0
+}
 
 func (r *reader) fixed(v any) {
 	n, err := binary.Decode(r.b, le, v)
-	if r.b = r.b[n:]; err != nil {
+	if err != nil {
 		r.fail()
+		return
 	}
+	r.b = r.b[n:]
 }
 
 // bytes reads a length-prefixed field. It returns a copy, so that a retained field does not keep
 // the whole message alive.
 func (r *reader) bytes() (content []byte) {
 	var n uint32
-	if r.fixed(&n); uint64(n) > uint64(len(r.b)) {
+	r.fixed(&n)
+	if uint64(n) > uint64(len(r.b)) {
 		r.fail()
 		return nil
 	}
-	content, r.b = bytes.Clone(r.b[:n]), r.b[n:]
+
+	content = bytes.Clone(r.b[:n])
+	r.b = r.b[n:]
 	return content
 }

@@ -20,8 +20,9 @@ const (
 	// Env is the environment variable that selects the attack of a real process. The attack begins
 	// on SIGUSR1. In the log entries sent to the deceived follower, the text Original is replaced
 	// with Forged.
-	Env              = "RAFTDV_ATTACK"
-	Original, Forged = "what was written", "what a liar sent"
+	Env      = "RAFTDV_ATTACK"
+	Original = "what was written"
+	Forged   = "what a liar sent"
 )
 
 // A Member is a Byzantine member. It behaves honestly until Begin is called.
@@ -32,9 +33,10 @@ type Member struct {
 
 	peers []fabric.MemberID // sorted by ID
 	// term and index are the member's term as leader and its last log index when the attack began.
-	term, index uint64
-	begun       bool
-	sends       int // calls of Send since the attack began
+	term  uint64
+	index uint64
+	begun bool
+	sends int // calls of Send since the attack began
 
 	// The attacker has two signers and two auditors. Index 1 is used toward the deceived follower
 	// (the victim), and index 0 toward all other peers.
@@ -60,10 +62,12 @@ func New(a *Attack, self fabric.MemberID, change func([]byte) []byte) *Member {
 // SetSigner must be called before the first Step. newSigner creates an additional key for any
 // member ID, using this member's certificate.
 func (l *Member) SetSigner(s *audit.Signer, newSigner func(fabric.MemberID) *audit.Signer) {
-	l.signers, l.newSigner = [2]*audit.Signer{s, s}, newSigner
+	l.newSigner = newSigner
+	l.signers = [2]*audit.Signer{s, s}
 	if l.attack.twoKeys {
 		l.signers[1] = newSigner(l.self)
 	}
+
 	for i, s := range l.signers {
 		l.auditors[i] = audit.New(audit.Config{Signer: s})
 	}
@@ -71,7 +75,9 @@ func (l *Member) SetSigner(s *audit.Signer, newSigner func(fabric.MemberID) *aud
 
 // Begin starts the attack. It does nothing unless the member has been the leader of at least two
 // followers.
-func (l *Member) Begin() { l.begun = len(l.peers) >= 2 }
+func (l *Member) Begin() {
+	l.begun = len(l.peers) >= 2
+}
 
 // Send returns the messages to send in place of raft's messages msgs.
 func (l *Member) Send(msgs []*raftpb.Message) []*raftpb.Message {
@@ -82,11 +88,15 @@ func (l *Member) Send(msgs []*raftpb.Message) []*raftpb.Message {
 		}
 		return msgs
 	}
+
+	// Until the attack begins, learn the term, the end of the log and the followers.
 	for _, m := range msgs {
 		if m.GetType() != raftpb.MsgApp || m.GetTo() == 0 {
 			continue
 		}
-		l.term, l.index = m.GetTerm(), max(l.index, m.GetIndex()+uint64(len(m.Entries)))
+
+		l.term = m.GetTerm()
+		l.index = max(l.index, m.GetIndex()+uint64(len(m.Entries)))
 		if i, known := slices.BinarySearch(l.peers, fabric.MemberID(m.GetTo())); !known {
 			l.peers = slices.Insert(l.peers, i, fabric.MemberID(m.GetTo()))
 		}
@@ -94,6 +104,7 @@ func (l *Member) Send(msgs []*raftpb.Message) []*raftpb.Message {
 	return msgs
 }
 
+// alter returns the victim's version of an entry's data. Entries from before the attack stay intact.
 func (l *Member) alter(index uint64, data []byte) []byte {
 	if index <= l.index || len(data) == 0 {
 		return data
@@ -112,21 +123,30 @@ func (l *Member) forge(kind raftpb.MessageType, term uint64, to []fabric.MemberI
 // the packets of one to the victim and those of the other to the remaining peers.
 func (l *Member) Step(in *audit.Input) (out audit.Output) {
 	requests := l.requests(in.Packets)
+
+	// The victim's auditor runs first, so that the other one's summary ends up in the row.
 	for i, a := range slices.Backward(l.auditors[:]) {
-		own, victim := *in, i == 1
-		if own.Packets = requests; l.begun && l.attack.facts != nil {
+		victim := i == 1
+		own := *in
+		own.Packets = requests
+		if l.begun && l.attack.facts != nil {
 			own.Facts = l.attack.facts(l, slices.Clone(in.Facts), victim)
 		}
+
 		said := a.Step(&own)
-		out.Summary, out.Next = said.Summary, min(said.Next, in.Now+audit.SignInterval)
+		out.Summary = said.Summary
+		out.Next = min(said.Next, in.Now+audit.SignInterval)
 		for _, p := range said.Packets {
-			if victim == (l.begun && p.Peer == l.peers[0]) {
+			toVictim := l.begun && p.Peer == l.peers[0]
+			if toVictim == victim {
 				l.enqueue(in.Now, p, victim)
 			}
 		}
 	}
-	for ; len(l.delayed) > 0 && l.delayed[0].until <= in.Now; l.delayed = l.delayed[1:] {
+
+	for len(l.delayed) > 0 && l.delayed[0].until <= in.Now {
 		out.Packets = append(out.Packets, l.delayed[0].Packet)
+		l.delayed = l.delayed[1:]
 	}
 	return out
 }
@@ -139,24 +159,35 @@ func (l *Member) requests(packets []audit.Packet) (requests []audit.Packet) {
 		if err != nil {
 			continue
 		}
-		if l.old = append(l.old, m.Statements[:min(len(m.Statements), maxOld-len(l.old))]...); len(m.Request) > 0 {
+
+		// Keep the first few statements for the replay attack.
+		keep := min(len(m.Statements), maxOld-len(l.old))
+		l.old = append(l.old, m.Statements[:keep]...)
+
+		if len(m.Request) > 0 {
 			requests = append(requests, p)
 		}
 	}
 	return requests
 }
 
+// enqueue applies the attack to an outgoing packet and queues the result. It drops requests.
 func (l *Member) enqueue(now time.Duration, p audit.Packet, victim bool) {
 	m, err := audit.ParseMessage(p.Body)
 	if err != nil || len(m.Request) > 0 {
 		return
 	}
+
+	until := now
 	if l.begun {
-		if now += l.attack.delay; l.attack.message != nil {
+		until += l.attack.delay
+		if l.attack.message != nil {
 			l.attack.message(l, &m, victim)
 		}
 	}
-	if p.Body = m.Bytes(); len(p.Body) > 0 {
-		l.delayed = append(l.delayed, delayed{p, now})
+
+	p.Body = m.Bytes()
+	if len(p.Body) > 0 {
+		l.delayed = append(l.delayed, delayed{Packet: p, until: until})
 	}
 }

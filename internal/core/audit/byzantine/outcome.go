@@ -29,6 +29,7 @@ func (o *Outcome) Add(v audit.Verdict, onLiar bool, at time.Duration) {
 	if o.Found == nil {
 		o.Found = map[audit.Verdict][]time.Duration{}
 	}
+
 	if onLiar {
 		o.Found[v] = append(o.Found[v], at)
 	} else if v == audit.Exposed {
@@ -63,6 +64,7 @@ func (o *Outcome) String() string {
 	case len(at) > 0:
 		return fmt.Sprintf("exposed to %d of %d", len(at), o.Honest)
 	}
+
 	var all []string
 	for _, v := range slices.Sorted(maps.Keys(o.Found)) {
 		all = append(all, fmt.Sprintf("%s, %d ms", v, slices.Min(o.Found[v]).Milliseconds()))
