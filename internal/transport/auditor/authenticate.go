@@ -38,15 +38,22 @@ func (s *Service) SetPeer(id fabric.MemberID, urls []string) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if delete(s.members, id); len(urls) == 0 {
+
+	if len(urls) == 0 {
+		// The first address stays, or removing and adding a member would launder a move.
+		delete(s.members, id)
 		return
 	}
 	s.members[id] = slices.Clone(urls)
+
 	if s.firstAddrs[id] == nil {
-		if s.firstAddrs[id], s.unsaved = slices.Clone(urls), true; len(s.firstAddrs) > maxAddresses {
+		s.firstAddrs[id] = slices.Clone(urls)
+		s.unsaved = true
+		if len(s.firstAddrs) > maxAddresses {
 			maps.DeleteFunc(s.firstAddrs, func(id fabric.MemberID, _ []string) bool { return s.members[id] == nil })
 		}
 	}
+
 	for _, u := range urls {
 		s.noteURL(id, u)
 	}
@@ -75,6 +82,7 @@ func (s *Service) noteURL(id fabric.MemberID, u string) {
 	s.unsaved = true
 }
 
+// owns implements audit.Config.Owns.
 func (s *Service) owns(k *audit.Key, firstHand bool) bool {
 	s.mu.Lock()
 	firstHand = firstHand && !s.moved[k.Member]
@@ -86,6 +94,7 @@ func (s *Service) owns(k *audit.Key, firstHand bool) bool {
 		}
 	}
 	s.mu.Unlock()
+
 	// A key that came directly from its member is accepted. A forwarded key needs a certificate
 	// check.
 	if firstHand {
@@ -116,6 +125,7 @@ func (s *Service) roots() *x509.CertPool {
 		}
 		return c.RootCAs
 	}
+
 	if s.cfg.TLS.TrustedCAFile == "" || s.cfg.TLS.CRLFile != "" {
 		return nil
 	}
@@ -126,6 +136,7 @@ func (s *Service) roots() *x509.CertPool {
 	return roots
 }
 
+// loadAddresses returns the saved first addresses. The map is not nil.
 func (s *Service) loadAddresses() map[fabric.MemberID][]string {
 	var homes map[fabric.MemberID][]string
 	if s.cfg.Dir != "" {
@@ -137,12 +148,14 @@ func (s *Service) loadAddresses() map[fabric.MemberID][]string {
 			s.cfg.Logger.Warn("cannot read the saved peer addresses that authenticate members' signing keys; trusting the current addresses", zap.String("dir", s.cfg.Dir), zap.Error(err))
 		}
 	}
+
 	if homes == nil {
 		homes = map[fabric.MemberID][]string{}
 	}
 	return homes
 }
 
+// saveAddresses saves the first addresses if they have changed and include a peer's.
 func (s *Service) saveAddresses() {
 	s.mu.Lock()
 	var b []byte
@@ -151,6 +164,7 @@ func (s *Service) saveAddresses() {
 		s.unsaved = false
 	}
 	s.mu.Unlock()
+
 	if b == nil {
 		return
 	}

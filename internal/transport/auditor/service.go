@@ -57,27 +57,45 @@ type Service struct {
 // New creates the key of this process and loads stored evidence. Errors are logged and otherwise
 // ignored.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, inputs: make(chan *audit.Input, 1), members: map[fabric.MemberID][]string{}, moved: map[fabric.MemberID]bool{}}
-	s.status.Quarantine, s.firstAddrs = cfg.Quarantine, s.loadAddresses()
+	s := &Service{
+		cfg:     cfg,
+		inputs:  make(chan *audit.Input, 1),
+		members: map[fabric.MemberID][]string{},
+		moved:   map[fabric.MemberID]bool{},
+	}
+	s.status.Quarantine = cfg.Quarantine
+
+	// The saved addresses come first, or the current ones would count as the first known.
+	s.firstAddrs = s.loadAddresses()
 	s.SetPeer(cfg.Owner.Member, cfg.URLs)
-	s.step = s.newAuditor(audit.Config{Signer: s.newSigner(cfg.Owner.Member), Owns: s.owns, Quarantine: cfg.Quarantine, Evidence: s.load()})
+
+	s.step = s.newAuditor(audit.Config{
+		Signer:     s.newSigner(cfg.Owner.Member),
+		Owns:       s.owns,
+		Quarantine: cfg.Quarantine,
+		Evidence:   s.load(),
+	})
 	return s
 }
 
+// newSigner creates a key in the name of id, and signs it with the peer certificate if possible.
 func (s *Service) newSigner(id fabric.MemberID) (signer *audit.Signer) {
 	var seed [32]byte
 	rand.Read(seed[:])
 	owner := s.cfg.Owner
 	owner.Member = id
-	if cert, err := s.certificate(); cert != nil || err != nil {
-		if err == nil {
-			signer, err = audit.NewSigner(owner, seed, cert)
-		}
-		if s.status.Certified = err == nil; err == nil {
-			return signer
-		}
-		s.cfg.Logger.Warn("cannot sign the audit key with the peer certificate; evidence against this member cannot be verified offline", zap.Error(err))
+
+	cert, err := s.certificate()
+	if err == nil {
+		signer, err = audit.NewSigner(owner, seed, cert)
 	}
+	s.status.Certified = cert != nil && err == nil
+	if err == nil {
+		return signer
+	}
+
+	// The peers still accept a key without a certificate if they receive it first hand.
+	s.cfg.Logger.Warn("cannot sign the audit key with the peer certificate; evidence against this member cannot be verified offline", zap.Error(err))
 	signer, _ = audit.NewSigner(owner, seed, nil) // cannot fail without a certificate
 	return signer
 }
@@ -90,6 +108,7 @@ func (s *Service) certificate() (*tls.Certificate, error) {
 	case s.cfg.TLS.CertFile == "":
 		return nil, nil
 	}
+
 	cert, err := tls.LoadX509KeyPair(s.cfg.TLS.CertFile, s.cfg.TLS.KeyFile)
 	return &cert, err
 }
@@ -98,14 +117,15 @@ func (s *Service) certificate() (*tls.Certificate, error) {
 // not block, because the engine produces no further input until Config.Audited has been called.
 func (s *Service) Queue(in *audit.Input) { s.inputs <- in }
 
-// reminderInterval is how often the log message about a provably faulty member is repeated until
-// that member is removed.
+// reminderInterval is how often the log message about an exposed member is repeated until that member
+// is removed.
 const reminderInterval = time.Minute
 
 // Run processes queued input until ctx is done.
 func (s *Service) Run(ctx context.Context) {
 	remind := time.NewTicker(reminderInterval)
 	defer remind.Stop()
+
 	for {
 		select {
 		case <-remind.C:
@@ -115,13 +135,24 @@ func (s *Service) Run(ctx context.Context) {
 					s.log(&r)
 				}
 			}
+
 		case in := <-s.inputs:
+			// The engine gets the output before anything waits for the disk.
 			out := s.step(in)
 			s.cfg.Audited(&out)
+
 			s.saveAddresses()
 			for _, f := range out.Findings {
-				s.report(status.AuditReport{Member: f.Member.String(), Verdict: status.Verdict(f.Verdict), Text: f.Text, Time: time.Now(), File: s.save(f.Evidence)})
+				file := s.save(f.Evidence)
+				s.report(status.AuditReport{
+					Member:  f.Member.String(),
+					Verdict: status.Verdict(f.Verdict),
+					Text:    f.Text,
+					Time:    time.Now(),
+					File:    file,
+				})
 			}
+
 		case <-ctx.Done():
 			return
 		}
@@ -142,8 +173,7 @@ func (s *Service) log(r *status.AuditReport) {
 	}
 }
 
-// maxReports bounds the retained reports. The oldest report without proof (a suspicion) is dropped
-// first.
+// maxReports bounds the retained reports. The oldest suspicion is dropped first.
 const maxReports = 256
 
 // record stores r in place of the previous report for the same member and verdict, and sets
@@ -151,20 +181,40 @@ const maxReports = 256
 func (s *Service) record(r *status.AuditReport) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	reports := s.status.Reports
+
+	// A release is not kept. It only removes the report of the quarantine.
+	if r.Verdict == status.VerdictReleased {
+		r.Count = 1
+		s.status.Reports = slices.DeleteFunc(reports, isReport(r.Member, status.VerdictQuarantined))
+		return
+	}
+
 	r.Count = 1
-	all := slices.DeleteFunc(s.status.Reports, func(o status.AuditReport) bool {
-		if o.Member == r.Member && o.Verdict == r.Verdict {
-			r.Count += o.Count
-		}
-		return o.Member == r.Member && (o.Verdict == r.Verdict || o.Verdict == status.VerdictQuarantined && r.Verdict == status.VerdictReleased)
-	})
-	if r.Verdict != status.VerdictReleased {
-		all = append(all, *r)
+	if i := slices.IndexFunc(reports, isReport(r.Member, r.Verdict)); i >= 0 {
+		r.Count += reports[i].Count
+		reports = slices.Delete(reports, i, i+1)
 	}
-	if i := slices.IndexFunc(all, func(o status.AuditReport) bool { return slices.Contains(audit.Suspicions, audit.Verdict(o.Verdict)) }); len(all) > maxReports {
-		all = slices.Delete(all, max(i, 0), max(i, 0)+1)
+	reports = append(reports, *r)
+
+	if len(reports) > maxReports {
+		// If there is no suspicion, the oldest report goes.
+		i := max(slices.IndexFunc(reports, isSuspicion), 0)
+		reports = slices.Delete(reports, i, i+1)
 	}
-	s.status.Reports = all
+	s.status.Reports = reports
+}
+
+// isReport returns a predicate for the report with the given member and verdict.
+func isReport(member string, v status.Verdict) func(status.AuditReport) bool {
+	return func(r status.AuditReport) bool {
+		return r.Member == member && r.Verdict == v
+	}
+}
+
+func isSuspicion(r status.AuditReport) bool {
+	return slices.Contains(audit.Suspicions, audit.Verdict(r.Verdict))
 }
 
 // Status returns a copy of the status and the IDs of the current members.
@@ -174,9 +224,13 @@ func (s *Service) Status() (state *status.Audit, members []string) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for id := range s.members {
 		members = append(members, id.String())
 	}
+
+	// Reports about removed members are hidden but kept, because etcd removes and re-adds all peers
+	// when it applies a snapshot.
 	state = &status.Audit{Certified: s.status.Certified, Quarantine: s.status.Quarantine}
 	for _, r := range s.status.Reports {
 		if slices.Contains(members, r.Member) {

@@ -14,8 +14,8 @@ import (
 	"github.com/raftdv/dv/raftdv/status"
 )
 
-// maxFiles bounds the number of evidence files, of which there is one for each member that was
-// proven faulty. The oldest file is deleted first.
+// maxFiles bounds the number of evidence files, of which there is one for each exposed member. The
+// oldest file is deleted first.
 const maxFiles = 64
 
 // files lists the evidence files, oldest first.
@@ -24,11 +24,13 @@ func (s *Service) files() (files []fs.FileInfo) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.cfg.Logger.Warn("cannot list evidence files; make the directory readable", zap.Error(err))
 	}
+
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil && filepath.Ext(e.Name()) == audit.Extension {
 			files = append(files, info)
 		}
 	}
+
 	slices.SortStableFunc(files, func(a, b fs.FileInfo) int { return a.ModTime().Compare(b.ModTime()) })
 	return files
 }
@@ -37,20 +39,44 @@ func (s *Service) files() (files []fs.FileInfo) {
 // further check, because those runs authenticated them.
 func (s *Service) load() (all []*audit.Evidence) {
 	for _, info := range s.files() {
-		var e *audit.Evidence
 		file := filepath.Join(s.cfg.Dir, info.Name())
-		b, err := os.ReadFile(file)
-		if err == nil {
-			e, err = audit.ParseEvidence(b)
-		}
+		e, err := readEvidence(file)
 		if err != nil {
 			s.cfg.Logger.Warn("ignoring unreadable evidence file; other members may have a copy", zap.String("file", file), zap.Error(err))
-		} else if e.Key.Cluster == s.cfg.Owner.Cluster {
-			all = append(all, e)
-			s.record(&status.AuditReport{Member: e.Key.Member.String(), Verdict: status.VerdictExposed, Text: e.String(), Time: info.ModTime(), File: file})
+			continue
 		}
+		if e.Key.Cluster != s.cfg.Owner.Cluster {
+			continue
+		}
+
+		all = append(all, e)
+		s.record(&status.AuditReport{
+			Member:  e.Key.Member.String(),
+			Verdict: status.VerdictExposed,
+			Text:    e.String(),
+			Time:    info.ModTime(),
+			File:    file,
+		})
 	}
 	return all
+}
+
+func readEvidence(file string) (*audit.Evidence, error) {
+	b, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	return audit.ParseEvidence(b)
+}
+
+// makeRoom deletes the oldest evidence files until there is room for another.
+func (s *Service) makeRoom() error {
+	for files := s.files(); len(files) >= maxFiles; files = files[1:] {
+		if err := durable.Remove(filepath.Join(s.cfg.Dir, files[0].Name())); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // save writes e to disk and returns the path of the file, or "" if nothing was written.
@@ -58,11 +84,9 @@ func (s *Service) save(e *audit.Evidence) string {
 	if e == nil || s.cfg.Dir == "" {
 		return ""
 	}
+
 	name := e.Key.Member.String() + audit.Extension
-	var err error
-	for old := s.files(); err == nil && len(old) >= maxFiles; old = old[1:] {
-		err = durable.Remove(filepath.Join(s.cfg.Dir, old[0].Name()))
-	}
+	err := s.makeRoom()
 	if err == nil {
 		err = s.write(name, e.Bytes())
 	}
