@@ -78,7 +78,7 @@ var plantedBugs = []struct {
 }
 
 // forgetEndorsement plants a bug that makes a member endorse a new nominee while its endorsement
-// for the last one is still binding.
+// of the last one is still binding.
 func forgetEndorsement(a *Arbiter) {
 	if a.endorser.binding && a.now > a.endorser.givenAt+time.Millisecond {
 		a.endorser.binding, a.endorser.excluded = false, append(a.endorser.excluded, a.endorser.last.nominee)

@@ -127,7 +127,7 @@ func TestElectionWaitsUntilMajorityHasFinishedBackoff(t *testing.T) {
 	}
 }
 
-// A member stalls for less than the suspicion threshold, while endorsements (endorsements) from
+// A member stalls for less than the suspicion threshold, while endorsements from
 // election attempts that have since ended queue up for it.
 //
 //	2 stalls; 3 endorses 2, then 3, then 2, and so on.
@@ -367,8 +367,7 @@ func TestSupportForCandidateEndsWhenItReachesNewerTerm(t *testing.T) {
 	}
 }
 
-// Members must not wait for a member that is stalled, but not yet suspected, to endorse (endorse) a
-// candidate.
+// Members must not wait for a member that is stalled, but not yet suspected, to endorse.
 //
 //	1 has crashed. 2 was nominated and has stalled silently.
 //	3 and 4 endorse 3 in attempt 2; 5 endorses 4 and learns of a newer term.
