@@ -62,9 +62,9 @@ func (c *Claim) isValid() bool {
 	return c.Kind == Endorsement || (c.Kind == Vote && c.First == 0)
 }
 
-// Contradicts reports whether a single process that follows the protocol cannot have made both
+// contradicts reports whether a single process that follows the protocol cannot have made both
 // claims. The relation is symmetric.
-func (c *Claim) Contradicts(o *Claim) bool {
+func (c *Claim) contradicts(o *Claim) bool {
 	if c.Kind != o.Kind || c.Term != o.Term {
 		return false
 	}

@@ -77,7 +77,7 @@ func decodeEvidence(b []byte) (e *Evidence, err error) {
 	first := r.bytes()
 	second := r.bytes()
 	if !ok || !r.done() {
-		return nil, fmt.Errorf("%w: not an evidence file of version 1", ErrMalformed)
+		return nil, fmt.Errorf("%w: not an evidence file of version 1", errMalformed)
 	}
 
 	e = new(Evidence)

@@ -61,8 +61,8 @@ func TestContradictsDetectsOnlyConflictingClaims(t *testing.T) {
 		{"a later range", log(5, 1, 9, 0, 1), log(5, 11, 12, 3, 2), false},
 		{"new term after log truncation", log(5, 1, 9, 0, 1), log(7, 5, 9, 0, 2), false},
 	} {
-		if c.a.Contradicts(&c.b) != c.want || c.b.Contradicts(&c.a) != c.want {
-			t.Errorf("%s: want Contradicts() = %v in both directions", c.name, c.want)
+		if c.a.contradicts(&c.b) != c.want || c.b.contradicts(&c.a) != c.want {
+			t.Errorf("%s: want contradicts() = %v in both directions", c.name, c.want)
 		}
 	}
 }

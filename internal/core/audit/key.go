@@ -63,7 +63,7 @@ func parseKey(b []byte) (*Key, error) {
 	k.chain = r.bytes()
 	k.signature = r.bytes()
 	if !r.done() || len(b) > maxKey {
-		return nil, fmt.Errorf("%w: key of %d bytes (the limit is %d)", ErrMalformed, len(b), maxKey)
+		return nil, fmt.Errorf("%w: key of %d bytes (the limit is %d)", errMalformed, len(b), maxKey)
 	}
 	return k, nil
 }

@@ -49,7 +49,7 @@ func parseStatement(b []byte) (*Statement, error) {
 	}
 
 	if !r.done() {
-		return nil, fmt.Errorf("%w: cannot decode signed statement of %d bytes", ErrMalformed, len(b))
+		return nil, fmt.Errorf("%w: cannot decode signed statement of %d bytes", errMalformed, len(b))
 	}
 	return s, nil
 }
@@ -65,7 +65,7 @@ func (k *Key) signed(s *Statement) bool {
 func contradicting(s, o *Statement) (a, b *Claim) {
 	for i := range s.Claims {
 		for j := range o.Claims {
-			if s.Claims[i].Contradicts(&o.Claims[j]) {
+			if s.Claims[i].contradicts(&o.Claims[j]) {
 				return &s.Claims[i], &o.Claims[j]
 			}
 		}

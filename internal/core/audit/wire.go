@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// ErrMalformed means that a message, key, statement or evidence file cannot be decoded.
-var ErrMalformed = errors.New("malformed")
+// errMalformed means that a message, key, statement or evidence file cannot be decoded.
+var errMalformed = errors.New("malformed")
 
 var le = binary.LittleEndian
 
@@ -82,7 +82,7 @@ func ParseMessage(b []byte) (m Message, err error) {
 	}
 
 	if err == nil && !r.done() {
-		err = fmt.Errorf("%w: cannot decode audit message of %d bytes", ErrMalformed, len(b))
+		err = fmt.Errorf("%w: cannot decode audit message of %d bytes", errMalformed, len(b))
 	}
 	return m, err
 }

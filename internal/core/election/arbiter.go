@@ -572,7 +572,7 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	}
 }
 
-// noteAlive records that a row, a raft message or other traffic has arrived from a peer.
+// noteAlive records that a peer has sent a row or a raft message, or is reachable again.
 func (a *Arbiter) noteAlive(p *peer) {
 	if p.Down && a.now < p.DownAt+a.cfg.AttemptTimeout {
 		return // This may have been in flight when the link was lost.
@@ -597,15 +597,6 @@ func (a *Arbiter) noteAlive(p *peer) {
 		// This member's row may change, so make the next call of stepIfDue take a step.
 		a.deadline = a.now
 	}
-}
-
-// Heard records that a peer is alive, for traffic that is neither a row nor a raft message.
-func (a *Arbiter) Heard(now time.Duration, id fabric.MemberID) {
-	a.setNow(now)
-	if p := a.roster.peer(id); p != nil {
-		a.noteAlive(p)
-	}
-	a.stepIfDue()
 }
 
 // Pending records that a message from the peer is waiting for the local raft. Later messages queue

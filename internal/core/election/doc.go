@@ -33,8 +33,8 @@
 //     and Inject, and then publish the row if Publish is set. With several goroutines, hold one
 //     lock across the input and Take. The output may be processed without the lock, because raft
 //     tolerates reordering.
-//  5. Pass every peer's row to Row, and report other traffic to Heard. Call Down when a peer has
-//     certainly exited, after delivering everything that was received from it.
+//  5. Pass every peer's row to Row. Call Down when a peer has certainly exited, after delivering
+//     everything that was received from it.
 //  6. Call Advance at Deadline. If a call is late by more than half of Config.SuspectAfter, the
 //     arbiter assumes that the local process was stalled and does not count that time against its
 //     peers.

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
 )
 
 func TestSuspicionTimeoutFollowsPeersHeartbeatInterval(t *testing.T) {
@@ -75,7 +77,7 @@ func TestPeerReportedDownStaysSuspectedDespiteInFlightFrames(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[1]
 	a.Down(b.now, 1)
-	a.Heard(b.now+ms, 1)
+	must(a.Row(b.now+ms, &fabric.Row{Owner: 1, Incarnation: 1, Version: b.rowNum + 1}))
 	a.Receive(b.now+ms, msg(raftpb.MsgHeartbeat, 1, 2, 5))
 	if !a.roster.peer(1).suspected() {
 		t.Error("a late frame cleared the suspicion")
@@ -85,7 +87,7 @@ func TestPeerReportedDownStaysSuspectedDespiteInFlightFrames(t *testing.T) {
 		t.Error("the peer is still suspected after Up")
 	}
 	a.Down(b.now+3*ms, 1)
-	a.Heard(b.now+30*ms, 1)
+	a.Receive(b.now+30*ms, msg(raftpb.MsgHeartbeat, 1, 2, 5))
 	if a.roster.peer(1).suspected() {
 		t.Error("a frame that arrived an attempt timeout after Down did not clear the suspicion")
 	}
