@@ -97,7 +97,7 @@ func Check(ctx context.Context, dir string, limits Limits) (Entry, error) {
 	if e.Results = analyze(limited, e.Test, ops); ctx.Err() != nil {
 		return e, context.Cause(ctx)
 	}
-	return e, errors.Join(writeJSON(filepath.Join(dir, resultsFile), e.Results), writeReport(e, ops))
+	return e, errors.Join(WriteJSON(filepath.Join(dir, resultsFile), e.Results), writeReport(e, ops))
 }
 
 // A limitedReader returns io.EOF once its context is done. The checkers then report the cause of

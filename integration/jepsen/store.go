@@ -43,7 +43,7 @@ func (s Store) Create(t *Test, at time.Time) (dir string, err error) {
 	// The link is optional. Another command may have created it, or the file system may not support
 	// links.
 	_ = os.Symlink(within, link)
-	return dir, writeJSON(filepath.Join(dir, testFile), t)
+	return dir, WriteJSON(filepath.Join(dir, testFile), t)
 }
 
 // An Entry is a test in a store. Results is nil if the test has not been checked.
@@ -62,7 +62,7 @@ func (s Store) Entries() (entries []Entry) {
 		if e.Test, err = ReadTest(e.Dir); err != nil {
 			continue
 		}
-		if readJSON(filepath.Join(e.Dir, resultsFile), e.Results) != nil {
+		if ReadJSON(filepath.Join(e.Dir, resultsFile), e.Results) != nil {
 			e.Results = nil
 		}
 		entries = append(entries, e)
@@ -97,7 +97,7 @@ func (t *Test) sameAs(o *Test) bool {
 // ReadTest reads and validates the description of the test in dir.
 func ReadTest(dir string) (*Test, error) {
 	t := new(Test)
-	if err := readJSON(filepath.Join(dir, testFile), t); err != nil {
+	if err := ReadJSON(filepath.Join(dir, testFile), t); err != nil {
 		return nil, fmt.Errorf("%w: specify the directory of one test, such as store/%s", err, latest)
 	}
 	if err := t.Validate(); err != nil {
@@ -106,7 +106,8 @@ func ReadTest(dir string) (*Test, error) {
 	return t, nil
 }
 
-func readJSON(path string, v any) error {
+// ReadJSON decodes a stored file into v.
+func ReadJSON(path string, v any) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -117,7 +118,8 @@ func readJSON(path string, v any) error {
 	return nil
 }
 
-func writeJSON(path string, v any) error {
+// WriteJSON stores v in a file, indented so that people can read it.
+func WriteJSON(path string, v any) error {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		return err

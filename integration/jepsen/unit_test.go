@@ -145,7 +145,7 @@ func TestResultStoreReusesOnlyIdenticalTestsAndServesOnlyItsOwnFiles(t *testing.
 		t.Fatal(err)
 	}
 	for _, complete := range []bool{false, true} {
-		if err := writeJSON(filepath.Join(dir, resultsFile), Results{Complete: complete}); err != nil {
+		if err := WriteJSON(filepath.Join(dir, resultsFile), Results{Complete: complete}); err != nil {
 			t.Fatal(err)
 		}
 		if _, done := s.FindCompleted(test); done != complete {

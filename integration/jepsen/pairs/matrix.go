@@ -139,7 +139,7 @@ func (m *Matrix) round(ctx context.Context, o *Outcome, number int) (Round, erro
 // result returns the result in dir. If there is none, it performs the run first.
 func (m *Matrix) result(ctx context.Context, dir string, spec runSpec) (*Result, error) {
 	result := new(Result)
-	if readJSON(filepath.Join(dir, resultFile), result) == nil {
+	if jepsen.ReadJSON(filepath.Join(dir, resultFile), result) == nil {
 		return result, nil
 	}
 	if ctx.Err() != nil {
@@ -153,7 +153,7 @@ func (m *Matrix) result(ctx context.Context, dir string, spec runSpec) (*Result,
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
-	if err := writeJSON(filepath.Join(dir, specFile), spec); err != nil {
+	if err := jepsen.WriteJSON(filepath.Join(dir, specFile), spec); err != nil {
 		return nil, err
 	}
 
@@ -162,5 +162,5 @@ func (m *Matrix) result(ctx context.Context, dir string, spec runSpec) (*Result,
 	if err := jepsen.Run(ctx, dir, m.Inside, io.Discard); err != nil {
 		return nil, err
 	}
-	return result, readJSON(filepath.Join(dir, resultFile), result)
+	return result, jepsen.ReadJSON(filepath.Join(dir, resultFile), result)
 }

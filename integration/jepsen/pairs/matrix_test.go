@@ -51,7 +51,7 @@ func TestResumeReusesOnlyRunsOfTheSameBinaries(t *testing.T) {
 	stored := filepath.Join(filepath.Dir(m.dir(someCell)), timeFormat)
 	for run, lost := range map[string]int{"1-dv": 7, "1-stock": 0, "2-dv": 8, "2-stock": 0, "3-dv": 9, "3-stock": 1} {
 		os.MkdirAll(filepath.Join(stored, run), 0o755)
-		writeJSON(filepath.Join(stored, run, resultFile), figures(lost, 0))
+		jepsen.WriteJSON(filepath.Join(stored, run, resultFile), figures(lost, 0))
 	}
 
 	outcomes, err := m.Run(t.Context(), []Cell{someCell})

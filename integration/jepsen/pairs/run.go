@@ -63,7 +63,7 @@ func RunInNamespace(ctx context.Context, dir string, loadGenerator []string, out
 		log:     log.New(out, "", log.Lmicroseconds|log.LUTC),
 		crashes: workload.Result{Checker: "crashes"},
 	}
-	if err := readJSON(filepath.Join(dir, specFile), &r.spec); err != nil {
+	if err := jepsen.ReadJSON(filepath.Join(dir, specFile), &r.spec); err != nil {
 		return err
 	}
 
@@ -81,7 +81,7 @@ func RunInNamespace(ctx context.Context, dir string, loadGenerator []string, out
 		return ctx.Err()
 	}
 	r.log.Print("done")
-	return writeJSON(filepath.Join(dir, resultFile), &r.result)
+	return jepsen.WriteJSON(filepath.Join(dir, resultFile), &r.result)
 }
 
 // perform runs the workloads around the measurement, and then checks safety.
