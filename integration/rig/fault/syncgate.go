@@ -38,7 +38,8 @@ type SyncGate struct {
 func (g *SyncGate) SlowDown(delay time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.delay, g.delayed = delay, 0
+	g.delay = delay
+	g.delayed = 0
 }
 
 // Stall makes every sync block until Resume is called.
@@ -82,9 +83,13 @@ func (g *SyncGate) Resume() {
 	for _, release := range g.held {
 		release()
 	}
-	g.stalled, g.held, g.delay, g.delayed = false, nil, 0, 0
+
+	g.held = nil
+	g.stalled = false
 	g.databaseStalled = false
 	g.defragStalled = false
+	g.delay = 0
+	g.delayed = 0
 }
 
 // Intercept installs a seccomp filter on the calling thread, which must then start the member. All
@@ -212,15 +217,30 @@ func (g *SyncGate) serve(listener *os.File) {
 	}
 }
 
+// blocks reports whether an intercepted call is on a file whose syncs are stalled. g.mu must be held.
+func (g *SyncGate) blocks(n *notification) bool {
+	if g.stalled {
+		return true
+	}
+
+	// The flags are tested first, because looking up the name of the file costs a system call.
+	if g.databaseStalled && n.syncsDatabase() {
+		return true
+	}
+	return g.defragStalled && n.syncsDefragmentation()
+}
+
 // admit returns the delay of an intercepted call. If the gate is stalled, admit instead keeps
 // release for Resume.
 func (g *SyncGate) admit(n *notification, release func()) (delay time.Duration, held bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.stalled || (g.databaseStalled && n.syncsDatabase()) || (g.defragStalled && n.syncsDefragmentation()) {
+
+	if g.blocks(n) {
 		g.held = append(g.held, release)
 		return 0, true
 	}
+
 	if g.Latency != nil {
 		delay = g.Latency()
 	}
