@@ -25,7 +25,7 @@ jobs:
             packages: prometheus chromium
             run: make test-long
           - name: long tests with the race detector
-            run: make test-long PKG=./internal/transport TESTFLAGS=-race && make test-long PKG=./integration/failover TESTFLAGS=-race
+            run: make test-long PKG=./internal/transport TESTFLAGS=-race && make test-long PKG=./integration/bench/clusterbench TESTFLAGS=-race
           - name: property tests with random seeds
             run: RAPID_SEED=0 make test
           - name: view exploration

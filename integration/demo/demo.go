@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/internal/ops/dashboard"
@@ -66,7 +66,7 @@ func (c Config) withDefaults() Config {
 		c.Load = defaultLoad
 	}
 	if c.Deadline == 0 {
-		c.Deadline = failover.DefaultDeadline
+		c.Deadline = clusterbench.DefaultDeadline
 	}
 	if c.Listen == "" {
 		c.Listen = "127.0.0.1:0"
@@ -109,10 +109,10 @@ type run struct {
 	pulse   sync.WaitGroup
 	enter   chan struct{} // nil without Config.Keys
 
-	recovery failover.Recovery
-	election *status.LastElection // as reported by the new leader; nil if it reports none
-	stock    *failover.Recovery   // recovery of stock etcd; nil if it was not measured
-	rate     float64              // acknowledged puts per second before the failover
+	recovery clusterbench.Recovery
+	election *status.LastElection   // as reported by the new leader; nil if it reports none
+	stock    *clusterbench.Recovery // recovery of stock etcd; nil if it was not measured
+	rate     float64                // acknowledged puts per second before the failover
 }
 
 // Run runs the demo and prints its progress to w. It returns nil if every acknowledged write was
@@ -122,7 +122,7 @@ func Run(ctx context.Context, cfg Config, w io.Writer) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	r := &run{cfg: cfg, out: newPrinter(w), acked: ledger.New(failover.Prefix)}
+	r := &run{cfg: cfg, out: newPrinter(w), acked: ledger.New(clusterbench.Prefix)}
 	defer r.close()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -179,7 +179,7 @@ func (r *run) write(ctx context.Context) error {
 	r.out.step("writing for %v from %d writers", r.cfg.Load, writers)
 	loadCtx, cancel := context.WithTimeout(ctx, r.cfg.Load)
 	defer cancel()
-	if err := errors.Join(failover.Write(loadCtx, r.cluster, writers, r.acked), context.Cause(ctx)); err != nil {
+	if err := errors.Join(clusterbench.Write(loadCtx, r.cluster, writers, r.acked), context.Cause(ctx)); err != nil {
 		return err
 	}
 	r.rate = float64(r.acked.Writes()) / r.cfg.Load.Seconds()
@@ -207,7 +207,7 @@ func (r *run) verifyAt(ctx context.Context, members ...*cluster.Member) error {
 }
 
 func (r *run) killLeader(ctx context.Context) (err error) {
-	r.recovery, err = failover.KillLeader(ctx, r.cluster, r.acked, r.cfg.Deadline, func(m *cluster.Member) {
+	r.recovery, err = clusterbench.KillLeader(ctx, r.cluster, r.acked, r.cfg.Deadline, func(m *cluster.Member) {
 		r.out.step("kill -9 of the leader %s (pid %d)", m.Name, m.Pid())
 	})
 	if err != nil {
@@ -239,10 +239,10 @@ func (r *run) compare(ctx context.Context) error {
 	defer c.Close()
 	loadCtx, cancel := context.WithTimeout(ctx, r.cfg.Load)
 	defer cancel()
-	if err := errors.Join(failover.Write(loadCtx, c, writers, ledger.New(failover.Prefix)), context.Cause(ctx)); err != nil {
+	if err := errors.Join(clusterbench.Write(loadCtx, c, writers, ledger.New(clusterbench.Prefix)), context.Cause(ctx)); err != nil {
 		return err
 	}
-	stock, err := failover.KillLeader(ctx, c, ledger.New(failover.Prefix), r.cfg.Deadline, func(m *cluster.Member) {
+	stock, err := clusterbench.KillLeader(ctx, c, ledger.New(clusterbench.Prefix), r.cfg.Deadline, func(m *cluster.Member) {
 		r.out.detail("kill -9 of the leader %s (pid %d)", m.Name, m.Pid())
 	})
 	if err != nil {
@@ -260,7 +260,7 @@ func (r *run) restart(ctx context.Context) error {
 	before := r.acked.Writes()
 	loadCtx, stop := context.WithCancel(ctx)
 	written := make(chan error, 1)
-	go func() { written <- failover.Write(loadCtx, r.cluster, writers, r.acked) }()
+	go func() { written <- clusterbench.Write(loadCtx, r.cluster, writers, r.acked) }()
 	err := killed.Restart(ctx)
 	stop()
 	if err := errors.Join(err, <-written); err != nil {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/raftdv"
@@ -48,7 +48,7 @@ func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 	if cfg.Duration == 0 {
 		cfg.Duration = defaultCut
 	}
-	systems := []string{failover.DV, failover.Stock}
+	systems := []string{clusterbench.DV, clusterbench.Stock}
 	if cfg.Stock == "" {
 		out.step("no stock etcd to compare with (make stock builds one)")
 		cfg.Stock = cfg.Binary // validation requires a path, although it is not used
@@ -57,11 +57,11 @@ func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 	var errs []error
 	for _, story := range linkDemos {
 		out.step("%s", story.what)
-		partition := failover.PartitionConfig{
-			Programs:  failover.Programs{Stock: cfg.Stock, DV: cfg.Binary, DVArgs: cfg.Args},
+		partition := clusterbench.PartitionConfig{
+			Programs:  clusterbench.Programs{Stock: cfg.Stock, DV: cfg.Binary, DVArgs: cfg.Args},
 			Scenarios: []string{story.scenario}, Duration: cfg.Duration, Trials: 1, Systems: systems,
 			During: func(ctx context.Context, system string, members []*cluster.Member) {
-				if system == failover.DV {
+				if system == clusterbench.DV {
 					out.detail("etcd-dv, halfway through:")
 					for _, l := range indirectRoutes(ctx, members) {
 						out.detail("  %s", l)
@@ -69,7 +69,7 @@ func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 				}
 			},
 		}
-		err := failover.RunPartitions(ctx, partition, func(r measure.Result) {
+		err := clusterbench.RunPartitions(ctx, partition, func(r measure.Result) {
 			if r.Skipped != "" {
 				out.step("SKIPPED: %s", r.Skipped)
 				return
@@ -79,10 +79,10 @@ func Links(ctx context.Context, cfg LinksConfig, w io.Writer) error {
 				out.detail("stock:   %s", describePartition(r.Base))
 			}
 			if r.Ours["available_percent"] < minAvailablePercent {
-				errs = append(errs, fmt.Errorf("%w: %s: etcd-dv accepted writes for %.0f%% of the time, want %d%%", failover.ErrMissed, story.scenario, r.Ours["available_percent"], minAvailablePercent))
+				errs = append(errs, fmt.Errorf("%w: %s: etcd-dv accepted writes for %.0f%% of the time, want %d%%", clusterbench.ErrMissed, story.scenario, r.Ours["available_percent"], minAvailablePercent))
 			}
 			if r.Ours["changes_max"] > maxChanges {
-				errs = append(errs, fmt.Errorf("%w: %s: etcd-dv changed its leader %.0f times, want at most %d", failover.ErrMissed, story.scenario, r.Ours["changes_max"], maxChanges))
+				errs = append(errs, fmt.Errorf("%w: %s: etcd-dv changed its leader %.0f times, want at most %d", clusterbench.ErrMissed, story.scenario, r.Ours["changes_max"], maxChanges))
 			}
 		})
 		if err != nil {

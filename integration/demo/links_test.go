@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
@@ -17,7 +17,7 @@ import (
 func TestCutLinkDemoShowsRelayedRoutes(t *testing.T) {
 	var out strings.Builder
 	err := Links(t.Context(), LinksConfig{Binary: etcdDV(t), Duration: 4 * time.Second}, &out)
-	if err != nil && !errors.Is(err, failover.ErrMissed) {
+	if err != nil && !errors.Is(err, clusterbench.ErrMissed) {
 		t.Fatalf("%v\n%s", err, out.String())
 	}
 	if strings.Contains(out.String(), "SKIPPED") {
@@ -35,7 +35,7 @@ func TestCutLinkDemoShowsRelayedRoutes(t *testing.T) {
 func TestCutLinkDemoShowsUnreachablePeersWhenRelayingIsDisabled(t *testing.T) {
 	var out strings.Builder
 	err := Links(t.Context(), LinksConfig{Binary: etcdDV(t), Duration: 4 * time.Second, Args: []string{"--dv-relays=off"}}, &out)
-	if err != nil && !errors.Is(err, failover.ErrMissed) {
+	if err != nil && !errors.Is(err, clusterbench.ErrMissed) {
 		t.Fatalf("%v\n%s", err, out.String())
 	}
 	if strings.Contains(out.String(), "SKIPPED") {

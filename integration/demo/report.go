@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 )
 
 // A printer writes lines of output and prefixes each step with the elapsed time.
@@ -77,7 +77,7 @@ func (r *run) printManualCommands() {
 		ctl = r.cfg.Etcdctl
 		r.out.say("  # %s was not found: build it with make etcdctl", ctl)
 	}
-	for _, c := range []string{"endpoint status -w table", "put greeting hello", "get greeting", "get " + failover.Prefix + " --prefix --limit 5", "check perf"} {
+	for _, c := range []string{"endpoint status -w table", "put greeting hello", "get greeting", "get " + clusterbench.Prefix + " --prefix --limit 5", "check perf"} {
 		r.out.say("  %s %s", ctl, c)
 	}
 	r.out.say("  %s", status.String())

@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
@@ -18,16 +18,16 @@ func Sidecar(ctx context.Context, stock, tool string, members int, deadline time
 	if stock == "" {
 		return errors.New("no stock etcd binary: build it with make stock, or specify one with --stock")
 	}
-	out, cfg := newPrinter(w), failover.DefaultConfig()
-	cfg.Programs, cfg.Members, cfg.Trials = failover.Programs{Stock: stock, DV: stock, Sidecar: tool}, []int{members}, 1
+	out, cfg := newPrinter(w), clusterbench.DefaultFailover()
+	cfg.Programs, cfg.Members, cfg.Trials = clusterbench.Programs{Stock: stock, DV: stock, Sidecar: tool}, []int{members}, 1
 	cfg.Deadline = deadline
 	out.step("%d members of stock etcd, with and without a raftdv sidecar each", members)
 	for _, story := range [][2]string{
-		{failover.Kill, "the leader is killed"}, {failover.Stop, "the leader is stopped"}, {failover.Stall, "the leader's disk is frozen"},
+		{clusterbench.Kill, "the leader is killed"}, {clusterbench.Stop, "the leader is stopped"}, {clusterbench.Stall, "the leader's disk is frozen"},
 	} {
 		out.step("%s", story[1])
 		cfg.Faults = story[:1]
-		err := failover.Run(ctx, cfg, func(r measure.Result) {
+		err := clusterbench.RunFailover(ctx, cfg, func(r measure.Result) {
 			if r.Skipped != "" {
 				out.detail("skipped: %s", r.Skipped)
 				return

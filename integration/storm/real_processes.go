@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 )
 
 // This file runs an experiment on real etcd-dv and stock etcd processes instead of the simulator.
@@ -21,11 +21,11 @@ var realTransports = map[string]struct {
 	system string
 	args   []string
 }{
-	"stock":         {failover.Stock, nil},
-	"stock-lan":     {failover.Stock, nil},
-	"dv":            {failover.DV, nil},
-	"dv-no-arbiter": {failover.DV, []string{"--dv-elections=off"}},
-	"dv-no-relays":  {failover.DV, []string{"--dv-relays=off"}},
+	"stock":         {clusterbench.Stock, nil},
+	"stock-lan":     {clusterbench.Stock, nil},
+	"dv":            {clusterbench.DV, nil},
+	"dv-no-arbiter": {clusterbench.DV, []string{"--dv-elections=off"}},
+	"dv-no-relays":  {clusterbench.DV, []string{"--dv-relays=off"}},
 }
 
 // maxRealMembers limits the number of processes on one machine, and maxReal limits how long one
@@ -43,7 +43,7 @@ func (s *Spec) unsupportedReason(c *Cell) string {
 		return "transport=" + c.Value("transport")
 	case c.int("members") > maxRealMembers:
 		return fmt.Sprintf("members=%s (at most %d)", c.Value("members"), maxRealMembers)
-	case !slices.Contains(failover.TrialFaults(), c.Value("fault")):
+	case !slices.Contains(clusterbench.TrialFaults(), c.Value("fault")):
 		return "fault=" + c.Value("fault")
 	case strings.HasPrefix(c.Value("fault"), "crash-") && c.int("crashes") != 1:
 		return "crashes=" + c.Value("crashes")
@@ -111,7 +111,7 @@ func (s *Spec) ForReal(seeds uint64) (left []string, err error) {
 
 // RealRunner returns a Runner that uses real processes instead of the simulator. ForReal must have
 // been called.
-func (s *Spec) RealRunner(ctx context.Context, programs failover.Programs) (Runner, error) {
+func (s *Spec) RealRunner(ctx context.Context, programs clusterbench.Programs) (Runner, error) {
 	if !s.Real {
 		return nil, errors.New("cannot run the experiment with real processes: call Spec.ForReal first")
 	}
@@ -121,14 +121,14 @@ func (s *Spec) RealRunner(ctx context.Context, programs failover.Programs) (Runn
 type realRunner struct {
 	ctx      context.Context
 	spec     *Spec
-	programs failover.Programs
+	programs clusterbench.Programs
 }
 
 func (t *realRunner) Close() error { return nil }
 
 // real returns the configuration, including the seed and binaries, for one execution of the
 // experiment on real processes. trial is the number of the execution.
-func (s *Spec) real(trial uint64, programs failover.Programs) failover.TrialConfig {
+func (s *Spec) real(trial uint64, programs clusterbench.Programs) clusterbench.TrialConfig {
 	c, seed := s.trial(trial)
 	cfg := s.ofCell(c)
 	cfg.Programs, cfg.Seed = programs, seed
@@ -137,9 +137,9 @@ func (s *Spec) real(trial uint64, programs failover.Programs) failover.TrialConf
 
 // ofCell returns the real-process configuration for the parameter combination c, without the seed
 // and the binaries.
-func (s *Spec) ofCell(c *Cell) failover.TrialConfig {
+func (s *Spec) ofCell(c *Cell) clusterbench.TrialConfig {
 	transport := realTransports[c.Value("transport")]
-	cfg := failover.TrialConfig{
+	cfg := clusterbench.TrialConfig{
 		System: transport.system, Args: transport.args, Members: c.int("members"), Fault: c.Value("fault"),
 		Heartbeat: c.time("heartbeat"), Election: c.time("election"), PreVote: c.bool("prevote"),
 		WarmUp: s.WarmUp, Duration: s.Duration, Rate: s.Rate,
@@ -151,13 +151,13 @@ func (s *Spec) ofCell(c *Cell) failover.TrialConfig {
 }
 
 func (t *realRunner) Try(trial uint64) (Result, error) {
-	r, err := failover.RunTrial(t.ctx, t.spec.real(trial, t.programs))
+	r, err := clusterbench.RunTrial(t.ctx, t.spec.real(trial, t.programs))
 	switch {
 	case err == nil:
 		return t.spec.realResult(trial, &r), nil
 	case t.ctx.Err() != nil:
 		return Result{}, ErrInterrupted
-	case errors.Is(err, failover.ErrUnavailable):
+	case errors.Is(err, clusterbench.ErrUnavailable):
 		return Result{}, fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
 	// The failure is recorded as a result and not returned as an error, because the experiment may
@@ -165,7 +165,7 @@ func (t *realRunner) Try(trial uint64) (Result, error) {
 	return failed(trial, err.Error()), nil
 }
 
-func (s *Spec) realResult(trial uint64, r *failover.TrialResult) Result {
+func (s *Spec) realResult(trial uint64, r *clusterbench.TrialResult) Result {
 	res := failed(trial, "")
 	set := func(name string, v float64) { res.Values[metricIndex(name)] = v }
 	set("failed", 0)

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/simulate"
 )
 
@@ -46,16 +46,16 @@ func TestRealProcessRunOmitsUnsupportedParameterCombinations(t *testing.T) {
 		}
 	}
 	for i := range s.Cells {
-		cfg := s.real(uint64(i)*s.Seeds+1, failover.Programs{Stock: "/bin/true", DV: "/bin/true"})
+		cfg := s.real(uint64(i)*s.Seeds+1, clusterbench.Programs{Stock: "/bin/true", DV: "/bin/true"})
 		if err := cfg.Validate(); err != nil {
 			t.Errorf("%s: %v", s.Cells[i].String(), err)
 		}
-		wantSystem, wantElection := failover.DV, time.Second
+		wantSystem, wantElection := clusterbench.DV, time.Second
 		switch s.Cells[i].Value("transport") {
 		case "stock":
-			wantSystem = failover.Stock
+			wantSystem = clusterbench.Stock
 		case "stock-lan":
-			wantSystem, wantElection = failover.Stock, 100*time.Millisecond
+			wantSystem, wantElection = clusterbench.Stock, 100*time.Millisecond
 		}
 		if cfg.System != wantSystem || cfg.Election != wantElection || cfg.Seed != 8 || cfg.Duration != 2*time.Second {
 			t.Errorf("%s: %+v", s.Cells[i].String(), cfg)
@@ -69,7 +69,7 @@ func TestRealProcessRunOmitsUnsupportedParameterCombinations(t *testing.T) {
 		t.Errorf("ForReal() with only unsupported parameter combinations = %v, want ErrNoRealCells", err)
 	}
 	// Every fault for real processes must have the same name in the simulator.
-	for _, f := range failover.TrialFaults() {
+	for _, f := range clusterbench.TrialFaults() {
 		if !slices.Contains(simulate.LabFaults(), f) || !slices.Contains(FaultNames(), f) {
 			t.Errorf("fault %q exists only for real processes", f)
 		}
@@ -95,7 +95,7 @@ func TestRealProcessResultsAreNeverMixedWithSimulatedResults(t *testing.T) {
 		t.Fatal(err)
 	}
 	try := func(i uint64) (Result, error) {
-		return s.realResult(i, &failover.TrialResult{Elections: 1, Terms: 1, TimeToLeader: time.Second, Unavailable: 2 * time.Second, Acked: 100, Led: i != 3}), nil
+		return s.realResult(i, &clusterbench.TrialResult{Elections: 1, Terms: 1, TimeToLeader: time.Second, Unavailable: 2 * time.Second, Acked: 100, Led: i != 3}), nil
 	}
 	if err := s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Runner, error) { return tryFunc(try), nil }}); err != nil {
 		t.Fatal(err)

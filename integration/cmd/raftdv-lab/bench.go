@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/bench"
-	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
@@ -81,8 +81,8 @@ func processBench(cmd *cobra.Command, goals func(measure.Result) error, serve fu
 
 // clusterBench adds the common flags and the run function to a benchmark that starts clusters of
 // etcd-dv and stock etcd.
-func clusterBench(cmd *cobra.Command, p *failover.Programs, run measurement) *cobra.Command {
-	o := benchOutput{goals: failover.Check}
+func clusterBench(cmd *cobra.Command, p *clusterbench.Programs, run measurement) *cobra.Command {
+	o := benchOutput{goals: clusterbench.Check}
 	o.flags(cmd)
 	binaries := addBinaryFlags(cmd, p)
 	cmd.Flags().BoolVar(&o.check, "assert", false, "fail if a goal in docs/operators/performance.md is missed or etcd-dv is worse than stock etcd")
@@ -98,7 +98,7 @@ func clusterBench(cmd *cobra.Command, p *failover.Programs, run measurement) *co
 
 // addBinaryFlags adds the flags that select and configure the two servers. The returned function
 // locates or builds the binaries that the flags leave unset.
-func addBinaryFlags(cmd *cobra.Command, p *failover.Programs) func() error {
+func addBinaryFlags(cmd *cobra.Command, p *clusterbench.Programs) func() error {
 	var dvFlags, stockFlags string
 	f := cmd.Flags()
 	f.StringVar(&p.Stock, "stock", "", "path of stock etcd (default: next to this binary, or else built from source)")
@@ -114,7 +114,7 @@ func addBinaryFlags(cmd *cobra.Command, p *failover.Programs) func() error {
 	}
 }
 
-func findBinaries(ctx context.Context, p *failover.Programs) (err error) {
+func findBinaries(ctx context.Context, p *clusterbench.Programs) (err error) {
 	if p.DV == "" {
 		if p.DV, err = siblingBinary("etcd-dv"); err != nil {
 			return err

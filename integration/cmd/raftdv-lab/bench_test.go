@@ -18,7 +18,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/golden"
 
 	"github.com/raftdv/dv/integration/bench"
-	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
@@ -191,7 +191,7 @@ func TestFailedBenchPrintsPartialResults(t *testing.T) {
 	}
 	// A missed performance target is an error only with --assert.
 	for _, check := range []bool{false, true} {
-		if err := run(io.Discard, benchOutput{check: check, goals: failover.Check}, nil); errors.Is(err, failover.ErrMissed) != check || !check && err != nil {
+		if err := run(io.Discard, benchOutput{check: check, goals: clusterbench.Check}, nil); errors.Is(err, clusterbench.ErrMissed) != check || !check && err != nil {
 			t.Errorf("with assert=%v: unexpected error %v", check, err)
 		}
 	}
@@ -212,8 +212,8 @@ func undocumentedFields(text string) (faults []string) {
 			names = append(names, name)
 		}
 	}
-	for _, m := range slices.Concat(bench.TransportMetrics, bench.RaftMetrics, failover.EtcdMetrics, failover.DiskMetrics, failover.LatencyMetrics, failover.Metrics, failover.QuietMetrics, failover.AttackMetrics,
-		failover.PartitionMetrics, failover.LinkMetrics, failover.JoinMetrics, failover.MessagesMetrics) {
+	for _, m := range slices.Concat(bench.TransportMetrics, bench.RaftMetrics, clusterbench.EtcdMetrics, clusterbench.DiskMetrics, clusterbench.LatencyMetrics, clusterbench.FailoverMetrics, clusterbench.QuietMetrics, clusterbench.AttackMetrics,
+		clusterbench.PartitionMetrics, clusterbench.LinkMetrics, clusterbench.JoinMetrics, clusterbench.MessagesMetrics) {
 		names = append(names, m.Name)
 	}
 	for _, name := range names {

@@ -7,14 +7,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 const turnsUsage = "keep both clusters of a pair running and alternate between them this many times, which narrows the intervals"
 
 func newBenchEtcdCmd() *cobra.Command {
-	cfg := failover.DefaultEtcd()
+	cfg := clusterbench.DefaultEtcd()
 	cmd := &cobra.Command{
 		Use:   "etcd",
 		Short: "Compare put throughput and latency with stock etcd",
@@ -38,14 +38,14 @@ acknowledged write is read back from all members.`,
 	f.BoolVar(&cfg.Namespaces, "namespaces", cfg.Namespaces, "run each member in its own network namespace, with an MTU of 1500 as between hosts; needs root")
 	f.StringVar(&cfg.Cut, "cut", cfg.Cut, "cut one link in both clusters: followers (between two followers) or leader (between the leader and a follower, which clients then avoid); needs --namespaces")
 	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return failover.RunEtcd(ctx, cfg, report)
+		return clusterbench.RunEtcd(ctx, cfg, report)
 	})
 }
 
 func newBenchDiskCmd() *cobra.Command {
-	cfg := failover.DefaultDisk()
+	cfg := clusterbench.DefaultDisk()
 	var list strings.Builder
-	for _, l := range failover.DiskLoads() {
+	for _, l := range clusterbench.DiskLoads() {
 		fmt.Fprintf(&list, "  %-12s %s\n", l.Name, l.What)
 	}
 	cmd := &cobra.Command{
@@ -84,12 +84,12 @@ is reported as skipped.`,
 	f.IntVar(&cfg.Turns, "turns", cfg.Turns, "number of measurements of each cluster under each load")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
 	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return failover.RunDisk(ctx, cfg, report)
+		return clusterbench.RunDisk(ctx, cfg, report)
 	})
 }
 
 func newBenchLatencyCmd() *cobra.Command {
-	cfg := failover.DefaultLatency()
+	cfg := clusterbench.DefaultLatency()
 	cmd := &cobra.Command{
 		Use:   "latency",
 		Short: "Measure put and get latency through the leader and followers of distant members",
@@ -116,12 +116,12 @@ This benchmark needs root. Without root, it is reported as skipped.`,
 	f.IntVar(&cfg.Turns, "turns", cfg.Turns, turnsUsage)
 	f.StringVar(&cfg.Results, "results", "", "file that records each measurement, so that an interrupted run can be resumed")
 	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return failover.RunLatency(ctx, cfg, report)
+		return clusterbench.RunLatency(ctx, cfg, report)
 	})
 }
 
 func newBenchFailoverCmd() *cobra.Command {
-	cfg := failover.DefaultConfig()
+	cfg := clusterbench.DefaultFailover()
 	cmd := &cobra.Command{
 		Use:   "failover",
 		Short: "Measure what clients see when the leader fails",
@@ -159,12 +159,12 @@ The faults cut and stall need root. Without root, they are reported as skipped.`
 	f.DurationVar(&cfg.RTT, "rtt", cfg.RTT, "round-trip time between members; only for kill and stop, and needs root (default: loopback)")
 	f.BoolVar(&cfg.Together, "together", false, "run both clusters at once and inject their faults back to back, to resolve differences of a few percent; only for kill and stop")
 	return clusterBench(cmd, &cfg.Programs, withSidecarFlag(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return failover.Run(ctx, cfg, report)
+		return clusterbench.RunFailover(ctx, cfg, report)
 	}))
 }
 
 func newBenchQuietCmd() *cobra.Command {
-	cfg := failover.DefaultQuiet()
+	cfg := clusterbench.DefaultQuiet()
 	cmd := &cobra.Command{
 		Use:   "quiet",
 		Short: "Count leader changes under load when there is no fault",
@@ -181,12 +181,12 @@ is limited to 20% of a CPU, which needs root.`,
 	f.BoolVar(&cfg.Alone, "alone", false, "skip stock etcd, which halves the time but leaves no baseline")
 	f.IntVar(&cfg.Throttle, "throttle", cfg.Throttle, "CPU limit of each member, in percent of one CPU (default: no limit)")
 	return clusterBench(cmd, &cfg.Programs, withSidecarFlag(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return failover.RunQuiet(ctx, cfg, report)
+		return clusterbench.RunQuiet(ctx, cfg, report)
 	}))
 }
 
 // withSidecarFlag adds the --sidecar flag, which replaces etcd-dv with stock etcd and sidecars.
-func withSidecarFlag(cmd *cobra.Command, p *failover.Programs, run measurement) measurement {
+func withSidecarFlag(cmd *cobra.Command, p *clusterbench.Programs, run measurement) measurement {
 	sidecar := cmd.Flags().Bool("sidecar", false, "measure stock etcd with \"raftdv sidecar\" instead of etcd-dv")
 	return func(ctx context.Context, report func(measure.Result)) (err error) {
 		if *sidecar {
@@ -200,7 +200,7 @@ func withSidecarFlag(cmd *cobra.Command, p *failover.Programs, run measurement) 
 }
 
 func newBenchAttackCmd() *cobra.Command {
-	cfg := failover.DefaultAttack()
+	cfg := clusterbench.DefaultAttack()
 	cmd := &cobra.Command{
 		Use:   "attack",
 		Short: "Measure write throughput while one member campaigns continuously",
@@ -215,14 +215,14 @@ two members still complete.`,
 	f.DurationVar(&cfg.Every, "every", cfg.Every, "interval between campaigns")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of attacks on each system")
 	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return failover.RunAttack(ctx, cfg, report)
+		return clusterbench.RunAttack(ctx, cfg, report)
 	})
 }
 
 func newBenchPartitionCmd() *cobra.Command {
-	cfg := failover.DefaultPartition()
+	cfg := clusterbench.DefaultPartition()
 	var list strings.Builder
-	for _, s := range failover.Scenarios() {
+	for _, s := range clusterbench.PartitionScenarios() {
 		fmt.Fprintf(&list, "  %-16s %d members: %s\n", s.Name, s.Members, s.What)
 	}
 	cmd := &cobra.Command{
@@ -250,14 +250,14 @@ This benchmark needs root. Without root, it is reported as skipped.`,
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of each partition")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of partitions for each system")
 	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return failover.RunPartitions(ctx, cfg, report)
+		return clusterbench.RunPartitions(ctx, cfg, report)
 	})
 }
 
 func newBenchLinksCmd() *cobra.Command {
-	cfg := failover.DefaultLinks()
+	cfg := clusterbench.DefaultLinks()
 	var list strings.Builder
-	for _, s := range failover.LinkScenarios() {
+	for _, s := range clusterbench.LinkScenarios() {
 		fmt.Fprintf(&list, "  %-16s %s\n", s.Name, s.What)
 	}
 	cmd := &cobra.Command{
@@ -284,12 +284,12 @@ This benchmark needs root. Without root, it is reported as skipped.`,
 	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "number of measurements of each system")
 	f.StringVar(&cfg.Results, "results", "", "file that records each measurement, so that an interrupted run can be resumed")
 	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return failover.RunLinks(ctx, cfg, report)
+		return clusterbench.RunLinks(ctx, cfg, report)
 	})
 }
 
 func newBenchJoinCmd() *cobra.Command {
-	cfg := failover.DefaultJoin()
+	cfg := clusterbench.DefaultJoin()
 	cmd := &cobra.Command{
 		Use:   "join",
 		Short: "Measure how long it takes to replace a member",
@@ -311,12 +311,12 @@ when it retries after 7 s.`,
 	f.IntVar(&cfg.Writers, "writers", cfg.Writers, "number of clients that write during the replacement")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of members to replace in each system")
 	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return failover.RunJoins(ctx, cfg, report)
+		return clusterbench.RunJoins(ctx, cfg, report)
 	})
 }
 
 func newBenchMessagesCmd() *cobra.Command {
-	cfg := failover.DefaultMessages()
+	cfg := clusterbench.DefaultMessages()
 	cmd := &cobra.Command{
 		Use:   "messages",
 		Short: "Count the packets that members exchange per write and while idle",
@@ -337,6 +337,6 @@ This benchmark needs root. Without root, it is reported as skipped.`,
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of clusters of each system")
 	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return failover.RunMessages(ctx, cfg, report)
+		return clusterbench.RunMessages(ctx, cfg, report)
 	})
 }

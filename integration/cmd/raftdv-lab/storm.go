@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/storm"
 	"github.com/raftdv/dv/internal/ops/cli"
@@ -169,7 +169,7 @@ func (o *stormOptions) prepare(cmd *cobra.Command, s *storm.Spec) error {
 // realWorkers returns a constructor for workers that run the experiment on real etcd processes
 // instead of the simulator.
 func (o *stormOptions) realWorkers(cmd *cobra.Command, s *storm.Spec) (func() (storm.Runner, error), error) {
-	p := failover.Programs{Stock: o.stock, DV: o.dv, Progress: measure.Progress(cmd.ErrOrStderr())}
+	p := clusterbench.Programs{Stock: o.stock, DV: o.dv, Progress: measure.Progress(cmd.ErrOrStderr())}
 	if err := findBinaries(cmd.Context(), &p); err != nil {
 		return nil, err
 	}

@@ -1,0 +1,173 @@
+//go:build long
+
+package clusterbench
+
+import (
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/internal/dev/testenv"
+)
+
+// This test measures failover after the leader is paused, is cut off from the network, or has a
+// stalled disk.
+func TestRunMeasuresFailoverAfterPauseNetworkCutAndDiskStall(t *testing.T) {
+	p := programs(t)
+	for _, fault := range Faults() {
+		if fault != Kill {
+			t.Run(fault, func(t *testing.T) { runFault(t, p, fault, false) })
+		}
+	}
+}
+
+// A write through a follower takes two round trips, so a failover cannot be faster.
+func TestFailoverTakesAtLeastTwoRoundTrips(t *testing.T) {
+	const rtt = 50 * time.Millisecond
+	cfg := DefaultFailover()
+	cfg.Programs, cfg.Faults, cfg.Members, cfg.Trials, cfg.RTT = programs(t), []string{Kill}, []int{3}, 1, rtt
+	r := results(t, RunFailover, cfg)[0]
+	if r.Skipped != "" {
+		testenv.SkipOrFail(t, r.Skipped, testenv.TUN()...)
+	}
+	for _, n := range []measure.Numbers{r.Base, r.Ours} {
+		if n["not_within"] > 0 || n["min_ms"] < 2*measure.Millis(rtt) || r.Setting["rtt_ms"] != measure.Millis(rtt) {
+			t.Errorf("%+v", r)
+		}
+	}
+}
+
+// RunJoins must work without writers, and must create the log directory.
+func TestMemberReplacementBenchmarkWorksWithoutWriters(t *testing.T) {
+	p := programs(t)
+	p.Logs = filepath.Join(t.TempDir(), "new", "logs")
+	if got := results(t, RunJoins, JoinConfig{Programs: p, Members: 3, Size: 64, Trials: 1}); len(got) != 1 {
+		t.Errorf("%+v", got)
+	}
+	if logs, err := filepath.Glob(filepath.Join(p.Logs, "*", "*.log")); err != nil || len(logs) < 6 {
+		t.Errorf("got %d log files (error %v), want at least 6", len(logs), err)
+	}
+}
+
+// This is the negative control for RunAttack. On stock etcd, the attack must drive the term up and
+// at least halve the write rate.
+func TestContinuousVoteRequestsDisruptStockEtcd(t *testing.T) {
+	p := programs(t)
+	cfg := DefaultAttack()
+	cfg.Programs, cfg.Duration = p, 4*time.Second
+	all := p.comparison("attack", "on stock", AttackMetrics, nil)
+	if err := all.attack(t.Context(), cfg, Stock); err != nil {
+		t.Fatal(err)
+	}
+	n := all.stock.Pairs[0]
+	if n["terms"] < 10 || n["during_per_s"] > n["before_per_s"]/2 || n["longest_gap_ms"] < 100 || n["sent"] == 0 || n["refused"] == 2*n["sent"] {
+		t.Errorf("%+v", n)
+	}
+	checkCleanedUp(t, p.Dir)
+}
+
+func TestFaultFreeBenchmarkWritesWithAndWithoutCPULimit(t *testing.T) {
+	p := programs(t)
+	for _, throttle := range []int{0, 50} {
+		got := results(t, RunQuiet, QuietConfig{Programs: p, Members: 3, Writers: 4, Duration: 2 * time.Second, Throttle: throttle})
+		if len(got) != 1 || got[0].Skipped == "" && (got[0].Base["writes"] == 0 || got[0].Ours["writes"] == 0) {
+			t.Errorf("%+v", got)
+		}
+		checkCleanedUp(t, p.Dir)
+	}
+}
+
+func TestAttackBenchmarkMeasuresStockEtcdAndEtcdDV(t *testing.T) {
+	p := programs(t)
+	cfg := DefaultAttack()
+	cfg.Programs, cfg.Duration = p, time.Second
+	got := results(t, RunAttack, cfg)
+	if len(got) != 1 || got[0].Base["sent"] == 0 || got[0].Ours["sent"] == 0 || got[0].Ours["writes"] == 0 || got[0].Fabrics == "" {
+		t.Errorf("%+v", got)
+	}
+	checkCleanedUp(t, p.Dir)
+}
+
+// On real clusters, the link delay must limit the number of writes.
+func TestBadLinkBenchmarkThroughputIsLimitedByLinkDelay(t *testing.T) {
+	p := programs(t)
+	r := result(t, p, RunLinks, LinkConfig{Programs: p, Scenarios: []string{"delay-50ms"}, Duration: minLinkDuration, Pairs: 1}, testenv.TUN()...)
+	// at most 16 clients per member, and each write takes at least one round trip
+	most := 3 * 16 * minLinkDuration.Seconds() / 0.1
+	for _, n := range []measure.Numbers{r.Base, r.Ours} {
+		if n["writes"] == 0 || n["writes"] > most || n["longest_gap_ms"] <= 0 {
+			t.Errorf("%+v", r)
+		}
+	}
+}
+
+// Each cluster must replace a member without losing a write.
+func TestMemberReplacementBenchmarkMeasuresSnapshotTransfer(t *testing.T) {
+	p := programs(t)
+	got := results(t, RunJoins, JoinConfig{Programs: p, Members: 3, Size: 16, Writers: 2, Trials: 1})
+	if len(got) != 1 {
+		t.Fatalf("got %d results, want 1", len(got))
+	}
+	r := got[0]
+	for _, n := range []measure.Numbers{r.Base, r.Ours} {
+		if n["snapshot_p50_ms"] <= 0 || n["ready_p50_ms"] < n["snapshot_p50_ms"] || n["writes"] == 0 {
+			t.Errorf("%+v", r)
+		}
+	}
+	checkCleanedUp(t, p.Dir)
+}
+
+// On real clusters, every request takes at least one round trip, and at least two through a
+// follower of stock etcd.
+func TestRunLatencyReflectsRoundTripTime(t *testing.T) {
+	const rtt = 20 * time.Millisecond
+	p := programs(t)
+	r := result(t, p, RunLatency, LatencyConfig{Programs: p, Members: []int{3}, Clients: []int{2}, RTTs: []time.Duration{rtt}, Pairs: 1, Turns: 2, Duration: 100 * time.Millisecond}, testenv.TUN()...)
+	trip := measure.Millis(rtt)
+	for _, kind := range []string{"put", "get"} {
+		for _, n := range []measure.Numbers{r.Ours, r.Base} {
+			if n[kind+"_leader_ms"] < trip || n[kind+"_followers_ms"] < trip || n[kind+"_slowdown"] <= 0 {
+				t.Errorf("%s: %+v", kind, n)
+			}
+			for _, name := range []string{kind + "_leader_per_s", kind + "_followers_per_s"} {
+				if most := 2 / rtt.Seconds(); n[name] < 1 || n[name] > most {
+					t.Errorf("%s is %v, want up to %v", name, n[name], most)
+				}
+			}
+		}
+		if r.Base[kind+"_followers_ms"] < 2*trip {
+			t.Errorf("%s through a stock follower took less than two round trips: %+v", kind, r.Base)
+		}
+	}
+}
+
+func TestTrafficBenchmarkCountsPacketsPerWrite(t *testing.T) {
+	p := programs(t)
+	cfg := MessagesConfig{Programs: p, Members: []int{3}, Writers: []int{0, 1}, Duration: time.Second, Trials: 1}
+	got := results(t, RunMessages, cfg)
+	checkCleanedUp(t, p.Dir)
+	if len(got) > 0 && got[0].Skipped != "" {
+		testenv.SkipOrFail(t, got[0].Skipped, testenv.Bridges()...)
+	}
+	if len(got) != 2 {
+		t.Fatalf("%+v", got)
+	}
+	for _, n := range []measure.Numbers{got[1].Base, got[1].Ours} {
+		// A write needs at least one message to a follower and one response.
+		if x := n["packets_per_write"]; n["writes_per_s"] <= 0 || x < 2 || n["packets_per_write_min"] != x || n["packets_per_write_max"] != x || n["bytes_per_write"] < 100 {
+			t.Errorf("%+v", n)
+		}
+	}
+	for _, n := range []measure.Numbers{got[0].Base, got[0].Ours} {
+		if n["packets_per_s"] <= 0 || n["writes_per_s"] != 0 || n["packets_per_write"] != 0 {
+			t.Errorf("without load: %+v", n)
+		}
+	}
+	cfg.Writers = []int{0} // a run without any writes must pass verification
+	if got := results(t, RunMessages, cfg); len(got) != 1 {
+		t.Errorf("want one result for an idle cluster, got %+v", got)
+	}
+}
+
+func TestRunMeasuresConcurrentClusters(t *testing.T) { runFault(t, programs(t), Kill, true) }

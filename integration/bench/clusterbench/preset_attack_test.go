@@ -1,0 +1,80 @@
+//go:build e2e
+
+package clusterbench
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// The simulated attacker must post, in rafthttp's format, a vote request that voters grant even
+// while they have a live leader.
+func TestAttackerPostsVoteRequestThatBypassesLeaderLease(t *testing.T) {
+	var got raftpb.Message
+	var header http.Header
+	status := http.StatusNoContent
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(r.Body)
+		if err != nil || r.Method != http.MethodPost || r.URL.Path != "/raft" || proto.Unmarshal(body, &got) != nil {
+			t.Errorf("%s %s: %v", r.Method, r.URL, err)
+		}
+		header = r.Header
+		w.WriteHeader(status)
+	}))
+	defer srv.Close()
+	c := &campaigner{id: 0xa1, cluster: 0xc1, peerURL: "http://127.0.0.1:1", last: 9, http: srv.Client()}
+	m := c.vote(0xb2, nil)
+	if err := c.post(t.Context(), srv.URL, m); err != nil {
+		t.Fatal(err)
+	}
+	if !proto.Equal(&got, m) || got.GetType() != raftpb.MsgVote || got.GetTerm() != 9 || string(got.GetContext()) != "CampaignTransfer" || got.GetFrom() != 0xa1 || got.GetTo() != 0xb2 {
+		t.Errorf("%v", &got)
+	}
+	if header.Get("X-Server-From") != "a1" || header.Get("X-Etcd-Cluster-ID") != "c1" || header.Get("X-PeerURLs") != c.peerURL {
+		t.Errorf("%v", header)
+	}
+	status = http.StatusPreconditionFailed
+	if err := c.post(t.Context(), srv.URL, m); err == nil {
+		t.Error("post() = nil after the server refused the message, want an error")
+	}
+}
+
+// RunQuiet expects to count no leader changes. This negative control shows that a leader change
+// during an experiment would be counted.
+func TestExperimentCountsLeaderChange(t *testing.T) {
+	p := programs(t)
+	s, err := openSystem(t.Context(), Stock, p, 3, loopback{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.close()
+	moved := make(chan error, 1)
+	go func() {
+		to := s.statuses(t.Context(), s.others(s.view.leader))[0]
+		if to == nil {
+			moved <- errors.New("the follower did not report its status")
+			return
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		_, err := s.clients[s.view.leader].MoveLeader(ctx, to.Header.MemberId)
+		moved <- err
+	}()
+	x := experiment{duration: 3 * time.Second, clients: 1, through: []int{0, 1}, timeout: quietTimeout, repair: func(context.Context) error { return nil }}
+	r, err := s.runExperiment(t.Context(), &x)
+	if err := errors.Join(err, r.warmUpErr, <-moved); err != nil {
+		t.Fatal(err)
+	}
+	if r.changes != 1 || r.terms != 1 {
+		t.Errorf("want one leader change and one term after a leadership transfer, got %+v", r)
+	}
+}

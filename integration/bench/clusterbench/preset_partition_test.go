@@ -1,0 +1,130 @@
+//go:build e2e
+
+package clusterbench
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/internal/dev/testenv"
+)
+
+// reachable returns the members that are connected to from, directly or indirectly, by links that
+// work in both directions.
+func reachable(from, n int, cut []netns.Link) (all []int) {
+	seen := map[int]bool{from: true}
+	for next := []int{from}; len(next) > 0; {
+		i := next[0]
+		next = next[1:]
+		for j := range n {
+			if !seen[j] && !slices.Contains(cut, netns.Link{From: i, To: j}) && !slices.Contains(cut, netns.Link{From: j, To: i}) {
+				seen[j] = true
+				next = append(next, j)
+			}
+		}
+	}
+	for i := range n {
+		if seen[i] {
+			all = append(all, i)
+		}
+	}
+	return all
+}
+
+func countLinks(i, n int, cut []netns.Link) (k int) {
+	for j := range n {
+		if j != i && !slices.Contains(cut, netns.Link{From: i, To: j}) && !slices.Contains(cut, netns.Link{From: j, To: i}) {
+			k++
+		}
+	}
+	return k
+}
+
+func TestScenariosCutExpectedLinks(t *testing.T) {
+	type shape struct {
+		steps   int
+		direct  []int // number of working links per member in the last step
+		reaches int   // number of members reachable from the best-connected member
+	}
+	want := map[string]shape{
+		"whole":           {1, []int{2, 2, 2}, 3},
+		"whole-of-five":   {1, []int{4, 4, 4, 4, 4}, 5},
+		"leader-follower": {1, []int{1, 1, 2}, 3},
+		"followers":       {1, []int{2, 1, 1}, 3},
+		"from-leader":     {1, []int{1, 1, 2}, 3},
+		"to-leader":       {1, []int{1, 1, 2}, 3},
+		"flapping":        {34, []int{2, 2, 2}, 3},
+		"chain-of-four":   {1, []int{2, 1, 2, 1}, 4},
+		"quorum-loss":     {1, []int{1, 4, 1, 1, 1}, 5},
+		"constrained":     {2, []int{0, 3, 1, 1, 1}, 4},
+		"rotating-hub":    {5, []int{4, 1, 1, 1, 1}, 5},
+		"bridge":          {1, []int{2, 2, 4, 2, 2}, 5},
+		"leader-alone":    {1, []int{0, 3, 3, 3, 3}, 4},
+		"minority":        {1, []int{1, 1, 2, 2, 2}, 3},
+	}
+	for _, s := range PartitionScenarios() {
+		w, ok := want[s.Name]
+		if !ok {
+			t.Errorf("scenario %s has no expectation in this test", s.Name)
+			continue
+		}
+		steps := stepsWithin(s, 10*time.Second)
+		last := steps[len(steps)-1].Cut
+		var direct []int
+		hub := 0
+		for i := range s.Members {
+			direct = append(direct, countLinks(i, s.Members, last))
+			if direct[i] > direct[hub] {
+				hub = i
+			}
+		}
+		if len(steps) != w.steps || !slices.Equal(direct, w.direct) || len(reachable(hub, s.Members, last)) != w.reaches {
+			t.Errorf("%s: got %d steps, working links per member %v and %d reachable members, want %+v", s.Name, len(steps), direct, len(reachable(hub, s.Members, last)), w)
+		}
+	}
+}
+
+// stepsWithin returns the steps of a scenario that begin within d, if the first member leads.
+func stepsWithin(s PartitionScenario, d time.Duration) (steps []nemesis.Step) {
+	if s.fault.Steps == nil {
+		return []nemesis.Step{{Cut: nil}}
+	}
+
+	scene := new(nemesis.Scene)
+	for i := range s.Members {
+		scene.Hosts = append(scene.Hosts, nemesis.Host{Index: i})
+	}
+	for step := range s.fault.Steps(scene) {
+		steps = append(steps, step)
+		d -= step.For
+		if d <= 0 {
+			break
+		}
+	}
+	return steps
+}
+
+// This test runs, on real clusters, the quickest partition scenario in which members must relay
+// messages for each other.
+func TestRunPartitionsMeasuresAvailability(t *testing.T) {
+	p := programs(t)
+	cfg := DefaultPartition()
+	cfg.Programs, cfg.Scenarios, cfg.Duration, cfg.Trials = p, []string{"chain-of-four"}, 3*time.Second, 1
+	r := result(t, p, RunPartitions, cfg, testenv.Bridges()...)
+	if r.Ours["writes"] == 0 || r.Base["writes"] == 0 || r.Ours["available_percent"] <= 0 || r.Ours["reach_percent"] <= 0 || r.Ours["reach_percent"] > 100 {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestPartitionConfigReportsAllErrors(t *testing.T) {
+	err := PartitionConfig{Scenarios: []string{"nonsense"}, Duration: time.Second, Trials: -1}.Validate()
+	for _, want := range []string{"nonsense", "invalid duration 1s", "-1 trials", "stock etcd", "etcd-dv"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("want %q in the error, got %v", want, err)
+		}
+	}
+}
