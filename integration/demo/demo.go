@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/internal/ops/dashboard"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -66,7 +66,7 @@ func (c Config) withDefaults() Config {
 		c.Load = defaultLoad
 	}
 	if c.Deadline == 0 {
-		c.Deadline = clusterbench.DefaultDeadline
+		c.Deadline = load.DefaultDeadline
 	}
 	if c.Listen == "" {
 		c.Listen = "127.0.0.1:0"
@@ -109,10 +109,10 @@ type run struct {
 	pulse   sync.WaitGroup
 	enter   chan struct{} // nil without Config.Keys
 
-	recovery clusterbench.Recovery
-	election *status.LastElection   // as reported by the new leader; nil if it reports none
-	stock    *clusterbench.Recovery // recovery of stock etcd; nil if it was not measured
-	rate     float64                // acknowledged puts per second before the failover
+	recovery recovery
+	election *status.LastElection // as reported by the new leader; nil if it reports none
+	stock    *recovery            // recovery of stock etcd; nil if it was not measured
+	rate     float64              // acknowledged puts per second before the failover
 }
 
 // Run runs the demo and prints its progress to w. It returns nil if every acknowledged write was
@@ -122,7 +122,7 @@ func Run(ctx context.Context, cfg Config, w io.Writer) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	r := &run{cfg: cfg, out: newPrinter(w), acked: ledger.New(clusterbench.Prefix)}
+	r := &run{cfg: cfg, out: newPrinter(w), acked: ledger.New(load.Prefix)}
 	defer r.close()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -177,9 +177,7 @@ func (r *run) start(ctx context.Context) (err error) {
 
 func (r *run) write(ctx context.Context) error {
 	r.out.step("writing for %v from %d writers", r.cfg.Load, writers)
-	loadCtx, cancel := context.WithTimeout(ctx, r.cfg.Load)
-	defer cancel()
-	if err := errors.Join(clusterbench.Write(loadCtx, r.cluster, writers, r.acked), context.Cause(ctx)); err != nil {
+	if err := writeFor(ctx, r.cluster, r.acked, r.cfg.Load); err != nil {
 		return err
 	}
 	r.rate = float64(r.acked.Writes()) / r.cfg.Load.Seconds()
@@ -207,7 +205,7 @@ func (r *run) verifyAt(ctx context.Context, members ...*cluster.Member) error {
 }
 
 func (r *run) killLeader(ctx context.Context) (err error) {
-	r.recovery, err = clusterbench.KillLeader(ctx, r.cluster, r.acked, r.cfg.Deadline, func(m *cluster.Member) {
+	r.recovery, err = measureFailover(ctx, r.cluster, r.acked, r.cfg.Deadline, func(m *cluster.Member) {
 		r.out.step("kill -9 of the leader %s (pid %d)", m.Name, m.Pid())
 	})
 	if err != nil {
@@ -217,8 +215,8 @@ func (r *run) killLeader(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	r.out.detail("first put acknowledged %v after the kill; %s leads", r.recovery.FirstWrite.Round(time.Millisecond), next.Name)
-	r.out.detail("sequential clients of the other members: %v", r.recovery.Requests)
+	r.out.detail("first put acknowledged %v after the kill; %s leads", r.recovery.firstWrite.Round(time.Millisecond), next.Name)
+	r.out.detail("sequential clients of the other members: %v", r.recovery.requests)
 	if r.election = lastElection(ctx, next); r.election != nil {
 		r.out.detail("the election: %s", describe(r.election))
 	}
@@ -237,33 +235,26 @@ func (r *run) compare(ctx context.Context) error {
 		return err
 	}
 	defer c.Close()
-	loadCtx, cancel := context.WithTimeout(ctx, r.cfg.Load)
-	defer cancel()
-	if err := errors.Join(clusterbench.Write(loadCtx, c, writers, ledger.New(clusterbench.Prefix)), context.Cause(ctx)); err != nil {
+	if err := writeFor(ctx, c, ledger.New(load.Prefix), r.cfg.Load); err != nil {
 		return err
 	}
-	stock, err := clusterbench.KillLeader(ctx, c, ledger.New(clusterbench.Prefix), r.cfg.Deadline, func(m *cluster.Member) {
+	stock, err := measureFailover(ctx, c, ledger.New(load.Prefix), r.cfg.Deadline, func(m *cluster.Member) {
 		r.out.detail("kill -9 of the leader %s (pid %d)", m.Name, m.Pid())
 	})
 	if err != nil {
 		return err
 	}
 	r.stock = &stock
-	r.out.detail("first put acknowledged %v after the kill of %s", stock.FirstWrite.Round(time.Millisecond), stock.Killed.Name)
-	r.out.detail("sequential clients of the other members: %v", stock.Requests)
+	r.out.detail("first put acknowledged %v after the kill of %s", stock.firstWrite.Round(time.Millisecond), stock.killed.Name)
+	r.out.detail("sequential clients of the other members: %v", stock.requests)
 	return nil
 }
 
 func (r *run) restart(ctx context.Context) error {
-	killed := r.recovery.Killed
+	killed := r.recovery.killed
 	r.out.step("starting %s again, under load", killed.Name)
 	before := r.acked.Writes()
-	loadCtx, stop := context.WithCancel(ctx)
-	written := make(chan error, 1)
-	go func() { written <- clusterbench.Write(loadCtx, r.cluster, writers, r.acked) }()
-	err := killed.Restart(ctx)
-	stop()
-	if err := errors.Join(err, <-written); err != nil {
+	if err := writeDuring(ctx, r.cluster, r.acked, killed.Restart); err != nil {
 		return err
 	}
 	r.out.detail("%s is back (pid %d); %d puts acknowledged meanwhile", killed.Name, killed.Pid(), r.acked.Writes()-before)

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/integration/bench/clusterbench"
+	"github.com/raftdv/dv/integration/rig/load"
 )
 
 // A printer writes lines of output and prefixes each step with the elapsed time.
@@ -40,13 +40,13 @@ func (r *run) summary(ctx context.Context) {
 	r.out.say("\nSummary")
 	r.out.say("  acknowledged puts   %d, none lost", r.acked.Writes())
 	r.out.say("  put/s               %.0f (%d writers)", r.rate, writers)
-	r.out.say("  recovery            %v from kill -9 of the leader to the next acknowledged put", r.recovery.FirstWrite.Round(time.Millisecond))
+	r.out.say("  recovery            %v from kill -9 of the leader to the next acknowledged put", r.recovery.firstWrite.Round(time.Millisecond))
 	if r.stock != nil {
-		r.out.say("  stock etcd          %v for the same: %.0f times as long", r.stock.FirstWrite.Round(time.Millisecond), float64(r.stock.FirstWrite)/float64(r.recovery.FirstWrite))
+		r.out.say("  stock etcd          %v for the same: %.0f times as long", r.stock.firstWrite.Round(time.Millisecond), float64(r.stock.firstWrite)/float64(r.recovery.firstWrite))
 	}
-	r.out.say("  sequential clients  %v", r.recovery.Requests)
+	r.out.say("  sequential clients  %v", r.recovery.requests)
 	if r.stock != nil {
-		r.out.say("  stock etcd          %v", r.stock.Requests)
+		r.out.say("  stock etcd          %v", r.stock.requests)
 	}
 	if r.election != nil {
 		r.out.say("  election            %s", describe(r.election))
@@ -77,7 +77,7 @@ func (r *run) printManualCommands() {
 		ctl = r.cfg.Etcdctl
 		r.out.say("  # %s was not found: build it with make etcdctl", ctl)
 	}
-	for _, c := range []string{"endpoint status -w table", "put greeting hello", "get greeting", "get " + clusterbench.Prefix + " --prefix --limit 5", "check perf"} {
+	for _, c := range []string{"endpoint status -w table", "put greeting hello", "get greeting", "get " + load.Prefix + " --prefix --limit 5", "check perf"} {
 		r.out.say("  %s %s", ctl, c)
 	}
 	r.out.say("  %s", status.String())

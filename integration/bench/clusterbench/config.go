@@ -3,9 +3,29 @@ package clusterbench
 import (
 	"fmt"
 	"os"
+	"slices"
+	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/load"
 )
+
+// Names under which the systems appear in results.
+const (
+	Stock = "stock"
+	DV    = "dv"
+	// withPipeline is etcd-dv with --dv-pipeline=on.
+	withPipeline = "pipeline"
+	// withSidecars replaces DV in results when the system under test is stock etcd with a "raftdv
+	// sidecar" process next to each member.
+	withSidecars = "beside"
+)
+
+// bothSystems lists the systems that a benchmark compares by default.
+var bothSystems = []string{Stock, DV}
 
 const (
 	// memoryDir is the standard tmpfs mount on Linux.
@@ -13,22 +33,33 @@ const (
 	// minMembers is the smallest cluster that survives the loss of a member.
 	minMembers = 3
 	maxWriters = 1024
+	maxRTT     = time.Second
+
+	// putBytes is the usual size of a value.
+	putBytes = 256
+	// warmUp is the usual time that a load runs before it is measured.
+	warmUp = 300 * time.Millisecond
+	// requestTimeout bounds a request that is expected to succeed.
+	requestTimeout = load.DefaultDeadline
+	// tripsOfPut is the number of round trips allowed for a put: one to the leader and one to a
+	// majority, doubled for margin.
+	tripsOfPut = 4
+	// clusterTime is the estimated time to start and stop a cluster.
+	clusterTime = 7 * time.Second
 )
 
 // Programs specifies the binaries to compare and how to run them. Stock and DV are required. The
 // zero value of every other field selects its default.
 type Programs struct {
 	// Stock and DV are the paths of the etcd and etcd-dv binaries.
-	Stock, DV string
+	Stock string
+	DV    string
 	// Sidecar is the path of the raftdv binary if the system under test is stock etcd with
 	// sidecars. In that case DV must name the stock etcd binary too.
 	Sidecar string
 	// StockArgs and DVArgs are additional arguments for the members of each system.
-	StockArgs, DVArgs []string
-	// routesChange is set if network faults may make members switch permanently to another peer
-	// transport, for example from UDP to TCP. The cluster then counts as recovered regardless of
-	// which transports it uses.
-	routesChange bool
+	StockArgs []string
+	DVArgs    []string
 	// TLS enables TLS for peers and clients. It works only on loopback.
 	TLS bool
 	// Dir is the parent of the data directories. The default is a tmpfs if there is one, and
@@ -47,25 +78,54 @@ func (p *Programs) logf(format string, args ...any) {
 	}
 }
 
+// command returns a configuration that runs the named system. The user's arguments follow args, so
+// that they take precedence.
+func (p *Programs) command(system string, args []string) cluster.Config {
+	if system == Stock {
+		return cluster.Config{Binary: p.Stock, Args: slices.Concat(args, p.StockArgs), TLS: p.TLS}
+	}
+
+	cfg := cluster.Config{Binary: p.DV, Args: slices.Concat(args, p.DVArgs), TLS: p.TLS}
+	if system == withPipeline {
+		cfg.Args = append(cfg.Args, "--dv-pipeline=on")
+	}
+	if p.Sidecar != "" {
+		cfg.Sidecar = []string{p.Sidecar, "sidecar"}
+	}
+	return cfg
+}
+
+// dir returns the parent of the data directories.
 func (p *Programs) dir() string {
-	if p.Dir == "" && inMemory(memoryDir) {
+	if p.Dir != "" {
+		return p.Dir
+	}
+	if inMemory(memoryDir) {
 		return memoryDir
 	}
-	return p.Dir
+	return os.TempDir()
 }
 
 // inMemory reports whether dir is on a tmpfs.
 func inMemory(dir string) bool {
 	var s unix.Statfs_t
-	return unix.Statfs(dir, &s) == nil && s.Type == unix.TMPFS_MAGIC
+	err := unix.Statfs(dir, &s)
+	return err == nil && s.Type == unix.TMPFS_MAGIC
 }
 
 // storage returns "memory" or "disk", depending on where the data directories are.
 func (p *Programs) storage() string {
-	if dir := p.dir(); inMemory(dir) || dir == "" && inMemory(os.TempDir()) {
+	if inMemory(p.dir()) {
 		return "memory"
 	}
 	return "disk"
+}
+
+// validate returns an error for each binary that does not exist.
+func (p *Programs) validate() (errs configErrors) {
+	errs.binary("stock etcd", p.Stock)
+	errs.binary("etcd-dv", p.DV)
+	return errs
 }
 
 // configErrors collects the errors in a configuration.
@@ -77,19 +137,60 @@ func (f *configErrors) add(is bool, format string, args ...any) {
 	}
 }
 
-// validate returns an error for each binary that does not exist.
-func (p *Programs) validate() (all configErrors) {
-	for _, b := range []struct{ what, path string }{{"stock etcd", p.Stock}, {"etcd-dv", p.DV}} {
-		_, err := os.Stat(b.path)
-		all.add(err != nil, "%s: %w: build the binary or specify its path", b.what, err)
-	}
-	return all
-}
-
 func (f *configErrors) trials(n int) {
 	f.add(n < 1, "invalid number of repetitions (%d trials): use 1 or more", n)
 }
 
 func (f *configErrors) writers(n, least int) {
 	f.add(n < least || n > maxWriters, "cannot run %d writers: use %d to %d", n, least, maxWriters)
+}
+
+func (f *configErrors) binary(what, path string) {
+	_, err := os.Stat(path)
+	f.add(err != nil, "%s: %w: build the binary or specify its path", what, err)
+}
+
+func (f *configErrors) clients(counts []int) {
+	for _, n := range counts {
+		f.add(n < 1, "cannot run %d clients: use 1 or more", n)
+	}
+}
+
+func (f *configErrors) pairs(n int) {
+	f.add(n < 1, "invalid number of measurement pairs (%d pairs): use 1 or more", n)
+}
+
+func (f *configErrors) turns(n int) {
+	f.add(n < 1, "invalid number of measurements per cluster (%d turns): use 1 or more", n)
+}
+
+func (f *configErrors) duration(d, least time.Duration) {
+	f.add(d < least, "invalid duration %v: must be at least %v", d, least)
+}
+
+func (f *configErrors) positive(what string, d time.Duration) {
+	f.add(d <= 0, "invalid %s %v: must be positive", what, d)
+}
+
+// selectByName returns the elements of all that have the given names, or every element if names is
+// empty. It returns one error for each unknown name.
+func selectByName[S fmt.Stringer](all []S, names []string) (picked []S, errs []error) {
+	if len(names) == 0 {
+		return all, nil
+	}
+
+	var known []string
+	for _, s := range all {
+		known = append(known, s.String())
+		if slices.Contains(names, s.String()) {
+			picked = append(picked, s)
+		}
+	}
+
+	for _, name := range names {
+		if !slices.Contains(known, name) {
+			errs = append(errs, fmt.Errorf("%q is unknown: use any of %s", name, strings.Join(known, ", ")))
+		}
+	}
+	return picked, errs
 }

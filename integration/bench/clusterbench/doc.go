@@ -1,22 +1,32 @@
 // Package clusterbench compares stock etcd with etcd-dv on clusters of real processes.
 //
-//   - [RunFailover] measures the time from a leader fault to the first acknowledged write, and the effect
-//     on sequential clients.
-//   - [RunQuiet] counts leader changes under load without any fault.
-//   - [RunPartitions] and [RunLinks] measure writes during network partitions and over bad links.
+// Every benchmark is a preset of one of two runners. The steady runner (runner_steady.go) measures a
+// cluster under a constant load:
+//
+//   - [RunEtcd] and [RunDisk] measure throughput and latency, in memory and on disks.
 //   - [RunLatency] compares request latency through followers and through the leader.
+//   - [RunMessages] counts packets.
+//
+// The fault runner (runner_fault.go) disturbs a cluster under load, and records what clients see:
+//
+//   - [RunFailover] measures the time from a leader fault to the first acknowledged write.
+//   - [RunPartitions] and [RunLinks] measure writes during network partitions and over bad links.
+//   - [RunQuiet] counts leader changes while other processes compete for the CPUs.
 //   - [RunAttack] measures writes while a malicious member campaigns continuously.
-//   - [RunEtcd], [RunJoins] and [RunMessages] measure throughput, member replacement and packet
-//     counts.
-//   - [RunDisk] measures throughput and latency on emulated and real disks.
+//   - [RunJoins] measures the replacement of a member.
+//   - [RunTrial] repeats a trial of the simulator on a single real cluster.
 //
-// The faults come from the catalog in package nemesis.
+// The loads come from package load, and the faults from the catalog in package nemesis.
 //
-// Each run treats both systems identically, and alternates which of them goes first. A write counts
-// as the first write after a fault only if it started after the fault and was acknowledged in a
-// later term. Finally, every acknowledged write is read back from every member. A missing write
-// fails the run with ledger.ErrLost.
+// A preset describes its clusters and measurements, and leaves the rest to benchmark.go. That treats
+// both systems identically, and alternates which of them goes first. Finally, every acknowledged
+// write is read back from every member. A missing write fails the run with ledger.ErrLost.
 //
 // A run always removes its clusters, namespaces, disks and cgroups before it returns. If the
 // process is killed, guard processes remove the resources that the kernel does not reclaim.
+//
+// # Adding a benchmark
+//
+// Start from preset_messages.go for a steady load, or from preset_partition.go for a fault. Add its
+// goals to goals.go, its command to raftdv-lab, and its metrics to docs/operators/performance.md.
 package clusterbench

@@ -2,98 +2,179 @@ package clusterbench
 
 import (
 	"context"
-	"slices"
-	"time"
+	"errors"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/guard"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/slowdisk"
 )
 
 // ErrUnavailable is returned if this machine or user cannot inject the requested fault.
 var ErrUnavailable = guard.ErrUnavailable
 
-// An environment hosts the members of a cluster, and provides the equipment that faults need.
-type environment interface {
-	place(i int, dir string) (cluster.Placement, error)
-	// equip adds the environment's equipment to a scene that has its hosts.
-	equip(*nemesis.Scene)
-	// release unblocks the members so that they can exit. close frees the remaining resources after
-	// they have exited.
-	release() error
-	close() error
+// An environment hosts the members of a cluster, and provides the equipment that faults need. The
+// fields for equipment that the clusterSpec does not ask for are zero. Without any, the members run
+// on loopback.
+type environment struct {
+	// At most one of the networks is set.
+	links    *netns.Network
+	emulated *netns.Emulated
+
+	// If freezable is set, each member has its data on a file system of its own, which can be
+	// frozen to simulate a stalled disk. The members' logs are stored elsewhere.
+	freezable      bool
+	freezableDisks []*fault.FreezableDisk
+	slowDisks      *slowdisk.Set
+
+	limits limits
+	// impairment is the injection of clusterSpec.impairment.
+	impairment *nemesis.Injection
 }
 
-// newEnvironment returns an environment with the given equipment, or ErrUnavailable if this machine
-// does not support it. rtt is the round-trip time between members.
-func newEnvironment(
-	ctx context.Context, needs nemesis.Equipment, dir string, members int, rtt time.Duration,
-) (environment, error) {
-	switch {
-	case rtt > 0:
-		n, err := netns.NewEmulated(ctx, members)
-		if err != nil {
-			return nil, err
+// open creates the equipment for a cluster below dir, or returns ErrUnavailable if this machine does
+// not support it. The environment must be closed even if open fails.
+func (e *environment) open(ctx context.Context, spec clusterSpec, dir string) error {
+	if err := e.openNetwork(ctx, spec); err != nil {
+		return err
+	}
+
+	if spec.needs.Has(nemesis.FreezableDisks) {
+		if err := fault.ProbeFreezableDisk(dir); err != nil {
+			return err
 		}
-		n.Set(netns.Shape{Delay: rtt / 2})
-		return emulatedNetwork{network: n}, nil
-	case needs.Has(nemesis.Links):
-		n, err := netns.New(ctx, members)
-		return network{Network: n}, err
-	case needs.Has(nemesis.FreezableDisks):
-		return newDisks(dir)
+		e.freezable = true
 	}
-	return loopback{}, nil
+	if spec.disk != nil {
+		disks, err := slowdisk.New(*spec.disk)
+		if err != nil {
+			return err
+		}
+		e.slowDisks = disks
+	}
+
+	var err error
+	e.limits, err = newLimits(spec.cpuPercent, spec.members)
+	if err != nil {
+		return err
+	}
+
+	if spec.impairment != nil {
+		// The hosts have no members yet.
+		hosts := make([]nemesis.Host, spec.members)
+		for i := range hosts {
+			hosts[i].Index = i
+		}
+		e.impairment, err = spec.impairment.Inject(ctx, e.scene(hosts))
+	}
+	return err
 }
 
-// scene describes the system for a fault, with the leader that its members last agreed on.
-func (s *system) scene() *nemesis.Scene {
-	scene := &nemesis.Scene{Cluster: s.cluster}
-	leader, rest := s.memberIndexes()
-	members := s.cluster.Members()
-	for _, i := range slices.Insert(rest, 0, leader) {
-		scene.Hosts = append(scene.Hosts, nemesis.Host{Index: i, Member: members[i]})
+func (e *environment) openNetwork(ctx context.Context, spec clusterSpec) error {
+	switch {
+	case spec.rtt > 0:
+		network, err := netns.NewEmulated(ctx, spec.members)
+		if err != nil {
+			return err
+		}
+		network.Set(netns.Shape{Delay: spec.rtt / 2})
+		e.emulated = network
+
+	case spec.needs.Has(nemesis.Links):
+		network, err := netns.New(ctx, spec.members)
+		if err != nil {
+			return err
+		}
+		e.links = network
+		if spec.countPackets {
+			return network.NoSegments(ctx)
+		}
+	}
+	return nil
+}
+
+// place gives member i, whose directory is dir, its disk and its network.
+func (e *environment) place(i int, dir string) (cluster.Placement, error) {
+	if e.slowDisks != nil {
+		return e.slowDisks.Place(e.placeInNetwork)(i, dir)
 	}
 
-	s.env.equip(scene)
+	if e.freezable {
+		disk, err := fault.NewFreezableDisk(context.Background(), filepath.Join(dir, "data"))
+		if err != nil {
+			return cluster.Placement{}, err
+		}
+		e.freezableDisks = append(e.freezableDisks, disk)
+	}
+	return e.placeInNetwork(i, dir)
+}
+
+func (e *environment) placeInNetwork(i int, dir string) (cluster.Placement, error) {
+	switch {
+	case e.links != nil:
+		return e.links.Placement(i, dir)
+	case e.emulated != nil:
+		return e.emulated.Placement(i, dir)
+	}
+	return cluster.Placement{}, nil
+}
+
+// scene returns a scene with the given hosts and the environment's equipment.
+func (e *environment) scene(hosts []nemesis.Host) *nemesis.Scene {
+	scene := &nemesis.Scene{Hosts: hosts}
+	if e.links != nil {
+		scene.Links = e
+	}
+	if e.emulated != nil {
+		scene.Emulated = e.emulated
+		scene.Namespaces = &e.emulated.Hosts
+	}
+	if e.freezable {
+		for i, h := range hosts {
+			scene.Hosts[i].FreezableDisk = e.freezableDisks[h.Index]
+		}
+	}
 	return scene
 }
 
-// loopback is an environment without equipment, in which the members run on loopback.
-type loopback struct{}
-
-func (loopback) place(int, string) (cluster.Placement, error) { return cluster.Placement{}, nil }
-func (loopback) equip(*nemesis.Scene)                         {}
-func (loopback) release() error                               { return nil }
-func (loopback) close() error                                 { return nil }
-
-// network is an environment of network namespaces, whose links can be cut.
-type network struct {
-	loopback
-	*netns.Network
-}
-
-func (l network) place(i int, dir string) (cluster.Placement, error) { return l.Placement(i, dir) }
-func (l network) equip(s *nemesis.Scene)                             { s.Links = l }
-func (l network) close() error                                       { return l.Close() }
-
 // Cut implements [nemesis.Cutter]. It sends no probes, which would disturb the measurement.
-func (l network) Cut(_ context.Context, links []netns.Link) error { return l.Only(links) }
-
-// emulatedNetwork is an environment with emulated links.
-type emulatedNetwork struct {
-	loopback
-	network *netns.Emulated
+func (e *environment) Cut(_ context.Context, links []netns.Link) error {
+	return e.links.Only(links)
 }
 
-func (f emulatedNetwork) place(i int, dir string) (cluster.Placement, error) {
-	return f.network.Placement(i, dir)
+// thaw thaws all disks that are frozen.
+func (e *environment) thaw() error {
+	var errs []error
+	for _, disk := range e.freezableDisks {
+		// EINVAL means that the disk was not frozen.
+		if err := disk.Thaw(); !errors.Is(err, unix.EINVAL) {
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
 }
 
-func (f emulatedNetwork) equip(s *nemesis.Scene) {
-	s.Emulated = f.network
-	s.Namespaces = &f.network.Hosts
-}
+// close removes the equipment. The members must have exited.
+func (e *environment) close() error {
+	errs := []error{e.limits.close()}
 
-func (f emulatedNetwork) close() error { return f.network.Close() }
+	for _, disk := range e.freezableDisks {
+		errs = append(errs, disk.Close())
+	}
+	if e.slowDisks != nil {
+		errs = append(errs, e.slowDisks.Close())
+	}
+
+	if e.links != nil {
+		errs = append(errs, e.links.Close())
+	}
+	if e.emulated != nil {
+		errs = append(errs, e.emulated.Close())
+	}
+	return errors.Join(errs...)
+}

@@ -24,8 +24,8 @@ const (
 	minKeptPercent = 50
 )
 
-// goals holds the upper bounds on etcd-dv's failover metrics with one writer, by fault.
-var goals = map[any]measure.Numbers{
+// failoverGoals holds the upper bounds on etcd-dv's failover metrics with one writer, by fault.
+var failoverGoals = map[any]measure.Numbers{
 	Kill:  {"p50_ms": 15, "p99_ms": 50, "not_within": 0, "failed": 0},
 	Stop:  {"p50_ms": 60, "p99_ms": 120, "not_within": 0, "failed": 0},
 	Cut:   {"p50_ms": 60, "p99_ms": 120, "not_within": 0, "failed": 0},
@@ -50,11 +50,11 @@ type diskGoal struct {
 
 // diskGoals holds the goals for the disk and the round-trip time of DefaultDisk, by load and mode.
 var diskGoals = map[[2]any]diskGoal{
-	{loadClients32, ModeDefault}:   {opsPerSecond, 1.3},
-	{loadClients32, ModePipeline}:  {opsPerSecond, 1.5},
-	{loadKubernetes, ModeDefault}:  {"p50_ms", 0.6},
-	{loadKubernetes, ModePipeline}: {"p50_ms", 0.45},
-	{loadSlowLeader, ModePipeline}: {opsPerSecond, 2},
+	{loadClients32, ModeDefault}:   {metric: opsPerSecond, bound: 1.3},
+	{loadClients32, ModePipeline}:  {metric: opsPerSecond, bound: 1.5},
+	{loadKubernetes, ModeDefault}:  {metric: "p50_ms", bound: 0.6},
+	{loadKubernetes, ModePipeline}: {metric: "p50_ms", bound: 0.45},
+	{loadSlowLeader, ModePipeline}: {metric: opsPerSecond, bound: 2},
 }
 
 // ErrMissed is returned when a goal is missed.
@@ -66,89 +66,150 @@ func Check(r measure.Result) error {
 	if r.Skipped != "" {
 		return fmt.Errorf("%w: %s: was not measured: %s", ErrMissed, r.Name, r.Skipped)
 	}
-	var errs []error
-	missed := func(is bool, name, want string, bound float64) {
-		if is {
-			errs = append(errs, fmt.Errorf("%w: %s: %s is %s, want at %s %s; with stock etcd it is %s", ErrMissed, r.Name, name, measure.Format(r.Ours[name]), want, measure.Format(bound), measure.Format(r.Base[name])))
-		}
-	}
-	most := func(name string, bound float64) { missed(r.Ours[name] > bound, name, "most", bound) }
-	least := func(name string, bound float64) { missed(r.Ours[name] < bound, name, "least", bound) }
-	switch observed := slices.Contains(r.Systems[:], Sidecar); r.Bench {
-	case "quiet":
-		// With sidecars, only the elections that they trigger count, and not those that raft starts
-		// itself.
-		if observed {
-			most("posts", 0)
-			break
-		}
-		if most("changes", r.Base["changes"]); r.Setting["throttle_percent"] == 0 {
-			most("changes", 0)
-		}
+
+	v := &verdict{Result: r}
+	switch r.Bench {
 	case "attack":
-		least("kept_percent", minKeptPercent)
-	case "failover":
-		if share, ok := sidecarGoals[r.Setting["fault"]]; observed {
-			if ok {
-				most("p50_ms", share*r.Base["p50_ms"])
-			}
-			break
-		}
-		if r.Setting["writers"] != 1 {
-			break
-		}
-		for name, bound := range goals[r.Setting["fault"]] {
-			most(name, bound)
-		}
-	case "join": // fail only if the whole confidence interval shows etcd-dv to be slower
-		for name, i := range r.Ratio {
-			if i.Lo > 1 {
-				errs = append(errs, fmt.Errorf("%w: %s: %s is %v times that of stock etcd", ErrMissed, r.Name, name, i))
-			}
-		}
-	case "partition":
-		least("available_percent", r.Base["available_percent"]-slack)
-		least("reach_percent", r.Base["reach_percent"]-slack)
-	case "links":
-		if least("writes", 1); r.Base["writes"] >= fewWrites {
-			least("writes", minWriteRatio*r.Base["writes"])
-		}
-		if r.Setting["stalls"] == true {
-			most("longest_gap_ms", r.Base["longest_gap_ms"]+gapSlackMs)
-		} else if r.Setting["cuts"] != true {
-			most("changes", 0)
-		}
-		most("back_ms", r.Base["back_ms"]/minWriteRatio)
+		v.atLeast("kept_percent", minKeptPercent)
 	case "disk":
-		errs = checkDisk(r)
+		v.checkDisk()
+	case "failover":
+		v.checkFailover()
+	case "join":
+		v.checkJoin()
 	case "latency":
-		if bound, ok := latencyGoals[[3]any{r.Setting["members"], r.Setting["clients"], r.Setting["rtt_ms"]}]; ok {
-			most("put_slowdown", bound)
-			most("get_slowdown", bound)
-		}
+		v.checkLatency()
+	case "links":
+		v.checkLinks()
+	case "partition":
+		v.atLeast("available_percent", r.Base["available_percent"]-slack)
+		v.atLeast("reach_percent", r.Base["reach_percent"]-slack)
+	case "quiet":
+		v.checkQuiet()
 	}
-	return errors.Join(errs...)
+	return errors.Join(v.missed...)
 }
 
-// checkDisk returns the goals that a result of RunDisk misses.
-func checkDisk(r measure.Result) []error {
-	missed := func(metric, want string, bound float64) []error {
-		return []error{fmt.Errorf("%w: %s: in the %v mode, %s is %v times that of the baseline, want at %s %v", ErrMissed, r.Name, r.Setting["mode"], metric, r.Ratio[metric], want, bound)}
+// A verdict collects the goals that a result misses.
+type verdict struct {
+	measure.Result
+	missed []error
+}
+
+func (v *verdict) missf(format string, args ...any) {
+	v.missed = append(v.missed, fmt.Errorf("%w: %s: %s", ErrMissed, v.Name, fmt.Sprintf(format, args...)))
+}
+
+func (v *verdict) atMost(metric string, bound float64) {
+	if v.Ours[metric] > bound {
+		v.missValue(metric, "at most", bound)
 	}
-	load, mode, defaults := r.Setting["load"], r.Setting["mode"], DefaultDisk()
-	if g, ok := diskGoals[[2]any{load, mode}]; ok && r.Setting["disk"] == defaults.Disk && r.Setting["rtt_ms"] == measure.Millis(defaults.RTT) {
-		switch ratio, ok := r.Ratio[g.metric]; {
-		case !ok:
-			return []error{fmt.Errorf("%w: %s: %s was not measured", ErrMissed, r.Name, g.metric)}
-		case g.metric == opsPerSecond && ratio.Median < g.bound:
-			return missed(g.metric, "least", g.bound)
-		case g.metric != opsPerSecond && ratio.Median > g.bound:
-			return missed(g.metric, "most", g.bound)
+}
+
+func (v *verdict) atLeast(metric string, bound float64) {
+	if v.Ours[metric] < bound {
+		v.missValue(metric, "at least", bound)
+	}
+}
+
+func (v *verdict) missValue(metric, want string, bound float64) {
+	v.missf("%s is %s, want %s %s; with stock etcd it is %s",
+		metric, measure.Format(v.Ours[metric]), want, measure.Format(bound), measure.Format(v.Base[metric]))
+}
+
+func (v *verdict) missRatio(metric, want string, bound float64) {
+	v.missf("in the %v mode, %s is %v times that of the baseline, want %s %v",
+		v.Setting["mode"], metric, v.Ratio[metric], want, bound)
+}
+
+func (v *verdict) hasSidecars() bool {
+	return slices.Contains(v.Systems[:], withSidecars)
+}
+
+func (v *verdict) checkDisk() {
+	defaults := DefaultDisk()
+	onDefaultDisk := v.Setting["disk"] == defaults.Disk && v.Setting["rtt_ms"] == measure.Millis(defaults.RTT)
+	goal, hasGoal := diskGoals[[2]any{v.Setting["load"], v.Setting["mode"]}]
+	if hasGoal && onDefaultDisk {
+		ratio, measured := v.Ratio[goal.metric]
+		switch {
+		case !measured:
+			v.missf("%s was not measured", goal.metric)
+		case goal.metric == opsPerSecond && ratio.Median < goal.bound:
+			v.missRatio(goal.metric, "at least", goal.bound)
+		case goal.metric != opsPerSecond && ratio.Median > goal.bound:
+			v.missRatio(goal.metric, "at most", goal.bound)
 		}
 	}
-	// On any disk, the default mode fails if the whole confidence interval shows it to be slower.
-	if mode == ModeDefault && (load == loadClients1 || load == loadClients32 || load == loadClients256) && r.Ratio[opsPerSecond].Hi < 1 {
-		return missed(opsPerSecond, "least", 1)
+	if len(v.missed) > 0 {
+		return
 	}
-	return nil
+
+	// On any disk, the default mode fails if the whole confidence interval shows it to be slower.
+	plainPuts := slices.Contains([]any{loadClients1, loadClients32, loadClients256}, v.Setting["load"])
+	if plainPuts && v.Setting["mode"] == ModeDefault && v.Ratio[opsPerSecond].Hi < 1 {
+		v.missRatio(opsPerSecond, "at least", 1)
+	}
+}
+
+func (v *verdict) checkFailover() {
+	fault := v.Setting["fault"]
+	if v.hasSidecars() {
+		if share, ok := sidecarGoals[fault]; ok {
+			v.atMost("p50_ms", share*v.Base["p50_ms"])
+		}
+		return
+	}
+
+	if v.Setting["writers"] == 1 {
+		for metric, bound := range failoverGoals[fault] {
+			v.atMost(metric, bound)
+		}
+	}
+}
+
+func (v *verdict) checkJoin() {
+	// The goal is missed only if the whole confidence interval shows etcd-dv to be slower.
+	for metric, ratio := range v.Ratio {
+		if ratio.Lo > 1 {
+			v.missf("%s is %v times that of stock etcd", metric, ratio)
+		}
+	}
+}
+
+func (v *verdict) checkLatency() {
+	key := [3]any{v.Setting["members"], v.Setting["clients"], v.Setting["rtt_ms"]}
+	if bound, ok := latencyGoals[key]; ok {
+		v.atMost("put_slowdown", bound)
+		v.atMost("get_slowdown", bound)
+	}
+}
+
+func (v *verdict) checkLinks() {
+	v.atLeast("writes", 1)
+	if v.Base["writes"] >= fewWrites {
+		v.atLeast("writes", minWriteRatio*v.Base["writes"])
+	}
+
+	// A link that stalls or is cut looks like a failed member, so the leader may change.
+	if v.Setting["stalls"] == true {
+		v.atMost("longest_gap_ms", v.Base["longest_gap_ms"]+gapSlackMs)
+	} else if v.Setting["cuts"] != true {
+		v.atMost("changes", 0)
+	}
+
+	v.atMost("back_ms", v.Base["back_ms"]/minWriteRatio)
+}
+
+func (v *verdict) checkQuiet() {
+	// With sidecars, only the elections that they trigger count, and not those that raft starts.
+	if v.hasSidecars() {
+		v.atMost("posts", 0)
+		return
+	}
+
+	v.atMost("changes", v.Base["changes"])
+	if v.Setting["throttle_percent"] == 0 {
+		v.atMost("changes", 0)
+	}
 }

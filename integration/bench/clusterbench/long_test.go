@@ -56,11 +56,14 @@ func TestContinuousVoteRequestsDisruptStockEtcd(t *testing.T) {
 	p := programs(t)
 	cfg := DefaultAttack()
 	cfg.Programs, cfg.Duration = p, 4*time.Second
-	all := p.comparison("attack", "on stock", AttackMetrics, nil)
-	if err := all.attack(t.Context(), cfg, Stock); err != nil {
+	var n measure.Numbers
+	err := p.withClusters(t.Context(), clusterSpec{members: 3}, []string{Stock}, func(systems []*system) (err error) {
+		n, err = cfg.measure(t.Context(), systems[0])
+		return err
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
-	n := all.stock.Pairs[0]
 	if n["terms"] < 10 || n["during_per_s"] > n["before_per_s"]/2 || n["longest_gap_ms"] < 100 || n["sent"] == 0 || n["refused"] == 2*n["sent"] {
 		t.Errorf("%+v", n)
 	}

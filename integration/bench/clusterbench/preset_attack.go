@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"sync"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -58,7 +58,8 @@ func DefaultAttack() AttackConfig {
 func (c AttackConfig) Validate() error {
 	errs := c.Programs.validate()
 	errs.writers(c.Writers, 1)
-	errs.add(c.Duration <= 0 || c.Every <= 0, "invalid attack duration %v or interval %v: both must be positive", c.Duration, c.Every)
+	errs.positive("attack duration", c.Duration)
+	errs.positive("interval", c.Every)
 	errs.trials(c.Trials)
 	return errors.Join(errs...)
 }
@@ -68,8 +69,15 @@ func (c AttackConfig) Validate() error {
 // number of leader changes, the number of elections that the attacker started, and the number of
 // its vote requests that were rejected.
 var AttackMetrics = []measure.Metric{
-	{Name: "before_per_s"}, {Name: "during_per_s"}, {Name: "kept_percent", Stat: "min"}, {Name: "longest_gap_ms", Stat: "max"}, {Name: "terms"}, {Name: "changes"},
-	{Name: "sent", Stat: "sum"}, {Name: "refused", Stat: "sum"}, {Name: "writes", Stat: "sum"},
+	{Name: "before_per_s"},
+	{Name: "during_per_s"},
+	{Name: "kept_percent", Stat: "min"},
+	{Name: "longest_gap_ms", Stat: "max"},
+	{Name: "terms"},
+	{Name: "changes"},
+	{Name: "sent", Stat: "sum"},
+	{Name: "refused", Stat: "sum"},
+	{Name: "writes", Stat: "sum"},
 }
 
 // RunAttack stops one follower of a three-member cluster and impersonates it. The impostor
@@ -79,89 +87,65 @@ func RunAttack(ctx context.Context, cfg AttackConfig, report func(measure.Result
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	return measure.Each(ctx, cfg.run(report), []string{"endless campaigns"}, func(name string) ([]measure.Result, error) {
-		all := cfg.comparison("attack", name, AttackMetrics, map[string]any{
-			"members": minMembers, "writers": cfg.Writers, "every_ms": measure.Millis(cfg.Every), "seconds": cfg.Duration.Seconds(),
-		})
-		return all.results(measure.InTurn(cfg.Trials, bothSystems, func(_ int, system string) error { return all.attack(ctx, cfg, system) }))
-	})
+
+	p := plan{
+		cluster: clusterSpec{members: minMembers},
+		rounds:  cfg.Trials,
+		cases: []benchCase{{
+			name: "endless campaigns",
+			setting: map[string]any{
+				"members":  minMembers,
+				"writers":  cfg.Writers,
+				"every_ms": measure.Millis(cfg.Every),
+				"seconds":  cfg.Duration.Seconds(),
+			},
+			measure: once(cfg.measure),
+		}},
+	}
+	b := benchmark{Programs: cfg.Programs, name: "attack", metrics: AttackMetrics, plans: []plan{p}}
+	return b.run(ctx, report)
 }
 
-func (all *comparison) attack(ctx context.Context, cfg AttackConfig, name string) (err error) {
-	s, err := openSystem(ctx, name, cfg.Programs, minMembers, loopback{})
+// measure measures the write rate first without and then with the attack.
+func (c AttackConfig) measure(ctx context.Context, s *system) (measure.Numbers, error) {
+	victim := s.followers()[0]
+	attacker, err := newCampaigner(ctx, s, victim)
 	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, s.close()) }()
-	attacker := s.others(s.view.leader)[0]
-	c, err := s.newCampaigner(ctx, attacker, s.others(attacker))
-	if err != nil {
-		return err
-	}
-	defer c.http.CloseIdleConnections()
-	attacker.Stop()
-	n, err := s.underAttack(ctx, cfg, c)
-	if err != nil {
-		return err
-	}
-	if err := attacker.Restart(ctx); err != nil {
-		return err
-	}
-	// The members must be able to converge again, even if the attack drove the term up.
-	if _, err := s.settle(ctx); err != nil {
-		return err
-	}
-	return all.verified(ctx, s, n)
-}
-
-// underAttack measures the write rate first without and then with the attack.
-func (s *system) underAttack(ctx context.Context, cfg AttackConfig, c *campaigner) (measure.Numbers, error) {
-	var g gaps
-	load := startWriters(ctx, cfg.Writers, s.kvs(c.honest), attackTimeout, s.ledger, func(a ack) { g.note(a.done) })
-	defer load.stop()
-	pause(ctx, beforeAttack/3) // let the clients connect and the leader notice the stopped follower
-	begin, first := time.Now(), s.ledger.Writes()
-	if err := s.warm(ctx, beforeAttack); err != nil {
 		return nil, err
 	}
-	attacked, second := time.Now(), s.ledger.Writes()
-	g.start(attacked)
-	c.run(ctx, cfg.Every, cfg.Duration)
-	end := time.Now()
-	before, during := float64(second-first)/attacked.Sub(begin).Seconds(), float64(s.ledger.Writes()-second)/end.Sub(attacked).Seconds()
-	return measure.Numbers{
-		"before_per_s": before, "during_per_s": during, "kept_percent": 100 * during / before, "longest_gap_ms": measure.Millis(g.end(end)),
-		"terms": float64(c.last - s.view.term), "changes": float64(c.seen.changes()), "sent": float64(c.sent), "refused": float64(c.refused),
-	}, context.Cause(ctx)
-}
+	defer attacker.http.CloseIdleConnections()
+	victim.Stop()
 
-// gaps tracks the longest interval between two writes since the call of start.
-type gaps struct {
-	mu      sync.Mutex
-	last    time.Time
-	longest time.Duration
-}
+	o, err := faultRun{
+		load:   s.writers(c.Writers, attackTimeout, attacker.honest...),
+		leadIn: beforeAttack / 3, // The clients connect, and the leader notices the stopped follower.
+		warmUp: beforeAttack,
+		disturb: func(ctx context.Context, o *outage) error {
+			o.undo = victim.Restart
 
-func (g *gaps) start(at time.Time) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.last, g.longest = at, 0
-}
-
-func (g *gaps) note(at time.Time) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if at.After(g.last) {
-		g.longest, g.last = max(g.longest, at.Sub(g.last)), at
+			ctx, cancel := context.WithTimeout(ctx, c.Duration)
+			defer cancel()
+			every(ctx, c.Every, func() { attacker.campaign(ctx) })
+			return nil
+		},
+	}.run(ctx, s)
+	if err != nil {
+		return nil, err
 	}
-}
 
-// end returns the longest gap, including the interval between the last write and at.
-func (g *gaps) end(at time.Time) time.Duration {
-	g.note(at)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.longest
+	// The terms and the leader changes are those that the attacker saw, without the recovery.
+	rate := float64(o.writes) / o.end.Sub(o.begin).Seconds()
+	return measure.Numbers{
+		"before_per_s":   o.rateBefore,
+		"during_per_s":   rate,
+		"kept_percent":   100 * rate / o.rateBefore,
+		"longest_gap_ms": measure.Millis(o.longestGap),
+		"terms":          float64(attacker.last - o.before.term),
+		"changes":        float64(attacker.seen.changes()),
+		"sent":           float64(attacker.sent),
+		"refused":        float64(attacker.refused),
+		"writes":         float64(s.ledger.Writes()),
+	}, nil
 }
 
 // A campaigner is an attacker that impersonates a member and keeps starting elections. It posts
@@ -180,55 +164,45 @@ type campaigner struct {
 	refused int
 }
 
-// newCampaigner returns an attacker that impersonates the member given by the parameter as. All
-// members must be running, because it queries their IDs.
-func (s *system) newCampaigner(ctx context.Context, as *cluster.Member, honest []*cluster.Member) (*campaigner, error) {
-	c := &campaigner{system: s, honest: honest, peerURL: as.PeerURL, last: s.view.term, seen: leaders{s.view.term: 1}, http: &http.Client{Timeout: postTimeout, Transport: &http.Transport{}}}
-	answers := s.statuses(ctx, append([]*cluster.Member{as}, honest...))
-	for i, st := range answers {
-		if st == nil {
-			return nil, errors.New("query member IDs: a member did not respond")
-		}
-		if i == 0 {
-			c.id, c.cluster = st.Header.MemberId, st.Header.ClusterId
-		} else {
-			c.ids = append(c.ids, st.Header.MemberId)
-		}
+// newCampaigner returns an attacker that impersonates victim. All members must be running, because
+// it queries their IDs.
+func newCampaigner(ctx context.Context, s *system, victim *cluster.Member) (*campaigner, error) {
+	honest := s.others(victim)
+	answers := s.statuses(ctx, append([]*cluster.Member{victim}, honest...))
+	if slices.Contains(answers, nil) {
+		return nil, errors.New("query member IDs: a member did not respond")
+	}
+
+	c := &campaigner{
+		system:  s,
+		honest:  honest,
+		id:      answers[0].Header.MemberId,
+		cluster: answers[0].Header.ClusterId,
+		peerURL: victim.PeerURL,
+		http:    &http.Client{Timeout: postTimeout, Transport: &http.Transport{}},
+		last:    s.term,
+		seen:    leaders{s.term: true},
+	}
+	for _, st := range answers[1:] {
+		c.ids = append(c.ids, st.Header.MemberId)
 	}
 	return c, nil
-}
-
-// run starts a campaign at the given interval until d has elapsed.
-func (c *campaigner) run(ctx context.Context, every, d time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, d)
-	defer cancel()
-	t := time.NewTicker(every)
-	defer t.Stop()
-	for ctx.Err() == nil {
-		c.campaign(ctx)
-		select {
-		case <-ctx.Done():
-		case <-t.C:
-		}
-	}
 }
 
 // campaign requests the votes of all honest members for the next term.
 func (c *campaigner) campaign(ctx context.Context) {
 	answers := c.system.statuses(ctx, c.honest)
 	c.seen.note(answers)
-	if term, ok := maxTerm(answers); ok {
-		c.last = max(c.last, term)
-	}
-	c.last++
+
+	term, _ := maxTerm(answers)
+	c.last = max(c.last, term) + 1
 	c.sent++
-	errs := make([]error, len(c.honest))
-	var wg sync.WaitGroup
-	for i, m := range c.honest {
-		wg.Go(func() { errs[i] = c.post(ctx, m.PeerURL, c.vote(c.ids[i], answers[i])) })
-	}
-	wg.Wait()
+
+	errs := inParallel(len(c.honest), func(i int) error {
+		return c.post(ctx, c.honest[i].PeerURL, c.vote(c.ids[i], answers[i]))
+	})
 	for _, err := range errs {
+		// A request that the end of the attack interrupted was not refused.
 		if err != nil && ctx.Err() == nil {
 			c.refused++
 		}
@@ -241,9 +215,15 @@ func (c *campaigner) vote(to uint64, voter *clientv3.StatusResponse) *raftpb.Mes
 	if voter != nil {
 		index += voter.RaftIndex
 	}
+
 	return &raftpb.Message{
-		Type: raftpb.MsgVote.Enum(), From: new(c.id), To: new(to), Term: new(c.last),
-		Index: new(index), LogTerm: new(c.last - 1), Context: []byte(transferContext),
+		Type:    raftpb.MsgVote.Enum(),
+		From:    new(c.id),
+		To:      new(to),
+		Term:    new(c.last),
+		Index:   new(index),
+		LogTerm: new(c.last - 1),
+		Context: []byte(transferContext),
 	}
 }
 
@@ -256,17 +236,20 @@ func (c *campaigner) post(ctx context.Context, peerURL string, m *raftpb.Message
 	if err != nil {
 		return err
 	}
-	for name, value := range map[string]string{
-		"Content-Type": "application/protobuf", "X-Server-From": types.ID(c.id).String(), "X-Server-Version": version.Version,
-		"X-Min-Cluster-Version": version.MinClusterVersion, "X-Etcd-Cluster-ID": types.ID(c.cluster).String(), "X-PeerURLs": c.peerURL,
-	} {
-		req.Header.Set(name, value)
-	}
+
+	req.Header.Set("Content-Type", "application/protobuf")
+	req.Header.Set("X-Server-From", types.ID(c.id).String())
+	req.Header.Set("X-Server-Version", version.Version)
+	req.Header.Set("X-Min-Cluster-Version", version.MinClusterVersion)
+	req.Header.Set("X-Etcd-Cluster-ID", types.ID(c.cluster).String())
+	req.Header.Set("X-PeerURLs", c.peerURL)
+
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	_, _ = io.Copy(io.Discard, resp.Body)
 	if resp.StatusCode != http.StatusNoContent {
 		return fmt.Errorf("%s: %s", peerURL, resp.Status)

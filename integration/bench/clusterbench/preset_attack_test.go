@@ -49,32 +49,35 @@ func TestAttackerPostsVoteRequestThatBypassesLeaderLease(t *testing.T) {
 }
 
 // RunQuiet expects to count no leader changes. This negative control shows that a leader change
-// during an experiment would be counted.
-func TestExperimentCountsLeaderChange(t *testing.T) {
+// during a run would be counted.
+func TestFaultRunCountsLeaderChange(t *testing.T) {
 	p := programs(t)
-	s, err := openSystem(t.Context(), Stock, p, 3, loopback{})
+	s, err := openSystem(t.Context(), Stock, p, clusterSpec{members: 3})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.close()
-	moved := make(chan error, 1)
-	go func() {
-		to := s.statuses(t.Context(), s.others(s.view.leader))[0]
+	transfer := func(ctx context.Context, _ *outage) error {
+		to := s.statuses(ctx, s.followers())[0]
 		if to == nil {
-			moved <- errors.New("the follower did not report its status")
-			return
+			return errors.New("the follower did not report its status")
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		_, err := s.clients[s.view.leader].MoveLeader(ctx, to.Header.MemberId)
-		moved <- err
-	}()
-	x := experiment{duration: 3 * time.Second, clients: 1, through: []int{0, 1}, timeout: quietTimeout, repair: func(context.Context) error { return nil }}
-	r, err := s.runExperiment(t.Context(), &x)
-	if err := errors.Join(err, r.warmUpErr, <-moved); err != nil {
+		_, err := s.clients[s.leader].MoveLeader(ctx, to.Header.MemberId)
+		return err
+	}
+	o, err := faultRun{
+		load:     s.writers(2, requestTimeout, s.cluster.Members()...),
+		warmUp:   warmUp,
+		disturb:  transfer,
+		duration: 3 * time.Second,
+		poll:     true,
+	}.run(t.Context(), s)
+	if err != nil {
 		t.Fatal(err)
 	}
-	if r.changes != 1 || r.terms != 1 {
-		t.Errorf("want one leader change and one term after a leadership transfer, got %+v", r)
+	if o.leaders.changes() != 1 || o.terms() != 1 {
+		t.Errorf("got %d leader changes and %d terms after a transfer, want one of each", o.leaders.changes(), o.terms())
 	}
 }

@@ -6,12 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/slowdisk"
 )
@@ -27,6 +26,9 @@ const (
 	ModeDefault  = "default"
 	ModePipeline = "pipeline" // --dv-pipeline=on
 )
+
+// systemOfMode maps each mode to the system that runs etcd-dv in it.
+var systemOfMode = map[string]string{ModeDefault: DV, ModePipeline: withPipeline}
 
 const (
 	opsPerSecond = "ops_per_s"
@@ -56,10 +58,18 @@ type DiskConfig struct {
 
 // DefaultDisk returns the default configuration of RunDisk.
 func DefaultDisk() DiskConfig {
-	return DiskConfig{Disk: "block:1ms", RTT: time.Millisecond, Modes: []string{ModeDefault, ModePipeline}, Turns: 5, Duration: 2 * time.Second}
+	return DiskConfig{
+		Disk:     "block:1ms",
+		RTT:      time.Millisecond,
+		Modes:    []string{ModeDefault, ModePipeline},
+		Turns:    5,
+		Duration: 2 * time.Second,
+	}
 }
 
-func (c DiskConfig) emulated() bool { return c.Disk != DiskTmpfs && c.Disk != DiskReal }
+func (c DiskConfig) emulated() bool {
+	return c.Disk != DiskTmpfs && c.Disk != DiskReal
+}
 
 func (c DiskConfig) loads() ([]DiskLoad, []error) {
 	names := c.Loads
@@ -75,36 +85,46 @@ func (c DiskConfig) loads() ([]DiskLoad, []error) {
 // Validate reports all errors in the configuration.
 func (c DiskConfig) Validate() error {
 	errs := c.Programs.validate()
-	if c.emulated() {
+	switch c.Disk {
+	case DiskTmpfs:
+		errs.add(!inMemory(c.dir()), "the data directories would not be on a tmpfs: pass one with --dir")
+	case DiskReal:
+		errs.add(c.Dir == "" || inMemory(c.Dir),
+			"the data directories would not be on a real disk: pass a directory on one with --dir")
+	default:
 		_, err := slowdisk.ParseModel(c.Disk)
 		errs.add(err != nil, "the disk is neither %s nor %s: %w", DiskTmpfs, DiskReal, err)
 	}
-	errs.add(c.Disk == DiskTmpfs && c.storage() != "memory", "the data directories would not be on a tmpfs: pass one with --dir")
-	errs.add(c.Disk == DiskReal && (c.Dir == "" || inMemory(c.Dir)), "the data directories would not be on a real disk: pass a directory on one with --dir")
-	errs.add(!c.emulated() && slices.Contains(c.Loads, loadSlowLeader), "the load %s cannot slow down the disk %q: use an emulated disk", loadSlowLeader, c.Disk)
+	errs.add(!c.emulated() && slices.Contains(c.Loads, loadSlowLeader),
+		"the load %s cannot slow down the disk %q: use an emulated disk", loadSlowLeader, c.Disk)
+
 	errs.add(len(c.Modes) == 0, "no mode is selected: use %s, %s or both", ModeDefault, ModePipeline)
 	for _, m := range c.Modes {
-		errs.add(m != ModeDefault && m != ModePipeline, "mode %q is unknown: use %s or %s", m, ModeDefault, ModePipeline)
+		errs.add(systemOfMode[m] == "", "mode %q is unknown: use %s or %s", m, ModeDefault, ModePipeline)
 	}
+
 	errs.add(c.Conns < 0, "cannot use %d connections: use 1 or more, or 0 for one per client", c.Conns)
-	errs.add(c.Turns < 1, "invalid number of measurements per cluster (%d turns): use 1 or more", c.Turns)
-	errs.add(c.Duration <= 0 || c.RTT < 0, "invalid duration %v or round-trip time %v: the duration must be positive and the round-trip time must not be negative", c.Duration, c.RTT)
+	errs.turns(c.Turns)
+	errs.positive("duration", c.Duration)
+	errs.add(c.RTT < 0, "invalid round-trip time %v: must not be negative", c.RTT)
+
 	_, unknown := c.loads()
 	return errors.Join(append(errs, unknown...)...)
 }
 
 // String describes the disk and the network, and says which of them are emulated.
 func (c DiskConfig) String() string {
-	disk, network := c.Disk+" disk", "loopback"
+	disk := c.Disk
 	if c.emulated() {
 		disk = "emulated " + c.Disk
-	} else if c.Disk == DiskTmpfs {
-		disk = DiskTmpfs
+	} else if c.Disk == DiskReal {
+		disk = "real disk"
 	}
+
 	if c.RTT > 0 {
-		network = fmt.Sprintf("emulated RTT %v", c.RTT)
+		return fmt.Sprintf("%s, emulated RTT %v", disk, c.RTT)
 	}
-	return disk + ", " + network
+	return disk + ", loopback"
 }
 
 // DiskMetrics lists the metrics of RunDisk. The CPU time per operation is summed over all members.
@@ -120,168 +140,132 @@ var DiskMetrics = []measure.Metric{
 
 // RunDisk starts a cluster of stock etcd and one for each mode of etcd-dv, and measures them in
 // alternating turns. It calls report for each combination of load and mode.
-func RunDisk(ctx context.Context, cfg DiskConfig, report func(measure.Result)) (err error) {
+func RunDisk(ctx context.Context, cfg DiskConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
+
+	p := plan{name: cfg.String(), cluster: cfg.cluster()}
+	modeOf := map[string]string{}
+	for _, mode := range cfg.Modes {
+		p.systems = append(p.systems, systemOfMode[mode])
+		modeOf[systemOfMode[mode]] = mode
+	}
 	// Stock etcd is second, so that its turn is next to that of each mode.
-	var systems []*diskSystem
-	for _, mode := range slices.Insert(slices.Clone(cfg.Modes), 1, Stock) {
-		cfg.logf("starting the %s cluster: %v", mode, cfg)
-		s, openErr := openDisk(ctx, cfg, mode)
-		if errors.Is(openErr, ErrUnavailable) {
-			report(measure.Result{Name: cfg.String(), Skipped: openErr.Error(), Origin: measure.Here()})
-			return nil
-		}
-		if openErr != nil {
-			return openErr
-		}
-		defer func() { err = errors.Join(err, s.close()) }()
-		systems = append(systems, s)
-	}
+	p.systems = slices.Insert(p.systems, 1, Stock)
+
 	loads, _ := cfg.loads()
-	err = measure.Each(ctx, cfg.run(report), loads, func(l DiskLoad) ([]measure.Result, error) { return compareOnDisk(ctx, cfg, l, systems) })
-	for _, s := range systems {
-		if ctx.Err() == nil {
-			err = errors.Join(err, s.verify(ctx))
-		}
+	for _, l := range loads {
+		p.cases = append(p.cases, benchCase{
+			name: fmt.Sprintf("%v, %v", l, cfg),
+			setting: map[string]any{
+				"disk":        cfg.Disk,
+				"rtt_ms":      measure.Millis(cfg.RTT),
+				"load":        l.Name,
+				"conns":       cfg.Conns,
+				"turns":       cfg.Turns,
+				"duration_ms": measure.Millis(cfg.Duration),
+			},
+			measure: func(ctx context.Context, r round) error { return cfg.measure(ctx, r, l) },
+		})
 	}
-	return err
+
+	b := benchmark{Programs: cfg.Programs, name: "disk", metrics: DiskMetrics}
+	return b.runCases(ctx, p, func(r measure.Result) {
+		if r.Skipped == "" {
+			r.Setting["mode"] = modeOf[r.Systems[0]]
+		}
+		report(r)
+	})
 }
 
-// compareOnDisk measures all systems under one load, and compares each mode with stock etcd.
-func compareOnDisk(ctx context.Context, cfg DiskConfig, l DiskLoad, systems []*diskSystem) (results []measure.Result, err error) {
+func (c DiskConfig) cluster() clusterSpec {
+	spec := clusterSpec{members: minMembers, args: etcdArgs, valueSize: putBytes, rtt: c.RTT}
+	if c.emulated() {
+		model, _ := slowdisk.ParseModel(c.Disk) // Validate has checked it.
+		spec.disk = &model
+	}
+
+	spec.prepare = func(ctx context.Context, s *system) error {
+		write := load.Put(s.clients[s.leader], s.ledger, existingKey, 1).Do(ctx, requestTimeout)
+		if write.Err != nil {
+			return fmt.Errorf("the %s cluster did not acknowledge its first write: %w", s.name, write.Err)
+		}
+		return nil
+	}
+	return spec
+}
+
+// measure records every turn of every cluster under one load.
+func (c DiskConfig) measure(ctx context.Context, r round, l DiskLoad) error {
 	var pids []int
-	all := map[string]*comparison{}
-	for _, s := range systems {
+	for _, s := range r.systems {
 		for _, m := range s.cluster.Members() {
 			pids = append(pids, m.Pid())
 		}
-		all[s.mode] = cfg.comparison("disk", fmt.Sprintf("%v, %v", l, cfg), DiskMetrics, map[string]any{
-			"disk": cfg.Disk, "rtt_ms": measure.Millis(cfg.RTT), "load": l.Name, "mode": s.mode, "conns": cfg.Conns, "turns": cfg.Turns, "duration_ms": measure.Millis(cfg.Duration),
-		})
-		if s.mode == ModePipeline {
-			all[s.mode].dv.Name = ModePipeline
-		}
 	}
-	err = measure.InTurn(cfg.Turns, systems, func(_ int, s *diskSystem) error {
-		n, err := s.turn(ctx, cfg, l, pids)
-		if err == nil {
-			all[s.mode].add(s.name, s.fabricNames(), n)
-		}
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	for _, mode := range cfg.Modes {
-		all[mode].stock = all[Stock].stock
-		one, _ := all[mode].results(nil)
-		results = append(results, one...)
-	}
-	return results, nil
-}
 
-// A diskSystem is one of the clusters that RunDisk compares.
-type diskSystem struct {
-	*system
-	mode  string        // Stock, or a mode of etcd-dv
-	disks *slowdisk.Set // nil if the disks are not emulated
-	delay time.Duration // normal delay of the emulated disks
-	key   string        // a key that exists
-}
-
-func (s *diskSystem) String() string { return s.mode }
-
-// emulatedDisks is an environment that adds an emulated disk to each member of another one.
-type emulatedDisks struct {
-	environment
-	disks *slowdisk.Set
-}
-
-func (e emulatedDisks) place(i int, dir string) (cluster.Placement, error) {
-	return e.disks.Place(e.environment.place)(i, dir)
-}
-
-func (e emulatedDisks) close() error { return errors.Join(e.disks.Close(), e.environment.close()) }
-
-func openDisk(ctx context.Context, cfg DiskConfig, mode string) (*diskSystem, error) {
-	s := &diskSystem{mode: mode, key: newKey()}
-	env, err := newEnvironment(ctx, 0, cfg.dir(), minMembers, cfg.RTT)
-	if err != nil {
-		return nil, err
-	}
-	if cfg.emulated() {
-		model, _ := slowdisk.ParseModel(cfg.Disk) // Validate has checked it
-		if s.disks, err = slowdisk.New(model); err != nil {
-			return nil, errors.Join(err, env.close())
-		}
-		env, s.delay = emulatedDisks{env, s.disks}, model.Delay
-	}
-	name := DV
-	switch mode {
-	case Stock:
-		name = Stock
-	case ModePipeline:
-		cfg.DVArgs = append(slices.Clone(cfg.DVArgs), "--dv-pipeline=on")
-	}
-	if s.system, err = openSystem(ctx, name, cfg.Programs, minMembers, env, etcdArgs...); err != nil {
-		return nil, err
-	}
-	s.ledger.ValueSize = putBytes
-	if _, ok := put(ctx, s.clients[s.view.leader], quietTimeout, s.ledger, s.key, 1); !ok {
-		return nil, errors.Join(fmt.Errorf("the %s cluster did not acknowledge its first write within %v", mode, quietTimeout), s.close())
-	}
-	return s, nil
+	turn := func(ctx context.Context, s *system) (measure.Numbers, error) { return c.turn(ctx, s, l, pids) }
+	return inTurns(c.Turns, turn)(ctx, r)
 }
 
 // turn measures a load once, after the processes in pids have finished their background writes. It
 // repeats the measurement if the leader has changed.
-func (s *diskSystem) turn(ctx context.Context, cfg DiskConfig, l DiskLoad, pids []int) (measure.Numbers, error) {
-	for repeats := 0; ; repeats++ {
+func (c DiskConfig) turn(ctx context.Context, s *system, l DiskLoad, pids []int) (measure.Numbers, error) {
+	var w window
+	var firstSegment int
+	attempt := func() (err error) {
 		if err := measure.AwaitIdle(ctx, pids...); err != nil {
-			return nil, err
+			return err
 		}
-		first := s.segment()
-		t, err := s.runLoad(ctx, cfg, l)
-		if term, ok := maxTerm(s.statuses(ctx, s.cluster.Members())); !ok || term == s.view.term {
-			if err != nil {
-				return nil, err
-			}
-			n := t.numbers(opsPerSecond, "operations")
-			n["segments"], n["repeats"] = float64(s.segment()-first), float64(repeats)
-			return n, nil
+		firstSegment = s.segment()
+		w, err = c.runLoad(ctx, s, l)
+
+		// A leader change invalidates the measurement, and also explains an error of the load.
+		term, ok := maxTerm(s.statuses(ctx, s.cluster.Members()))
+		if ok && term != s.term {
+			return errLeaderChanged
 		}
-		if _, err := s.settle(ctx); err != nil {
-			return nil, err
-		}
-		if repeats == maxTurnRepeats {
-			return nil, fmt.Errorf("the leader changed during %d turns in a row: check whether the machine is overloaded", repeats+1)
-		}
+		return err
 	}
+	settle := func(error) error {
+		_, err := s.settle(ctx)
+		return err
+	}
+
+	repeats, err := retryUntilStable(maxTurnRepeats, attempt, settle)
+	if err != nil {
+		return nil, err
+	}
+
+	n := w.numbers(opsPerSecond, "operations")
+	n["segments"] = float64(s.segment() - firstSegment)
+	n["repeats"] = float64(repeats)
+	return n, nil
 }
 
 // runLoad connects the clients of a load to the leader, and measures the load.
-func (s *diskSystem) runLoad(ctx context.Context, cfg DiskConfig, l DiskLoad) (timing, error) {
-	conns, err := s.connect(min(l.clients, cmp.Or(cfg.Conns, l.clients)), s.view.leader)
+func (c DiskConfig) runLoad(ctx context.Context, s *system, l DiskLoad) (window, error) {
+	conns, err := s.connect(min(l.clients, cmp.Or(c.Conns, l.clients)), s.leader)
 	if err != nil {
-		return timing{}, err
+		return window{}, err
 	}
 	defer conns.close()
-	dialCtx, cancel := context.WithTimeout(ctx, quietTimeout)
+
+	// A client connects on first use, which must not be part of the measurement.
+	dialCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	var wg sync.WaitGroup
-	errs := make([]error, len(conns))
-	for i, cli := range conns { // a client connects on first use
-		wg.Go(func() { _, errs[i] = cli.Get(dialCtx, s.key, clientv3.WithSerializable()) })
-	}
-	wg.Wait()
+	errs := inParallel(len(conns), func(i int) error {
+		_, err := conns[i].Get(dialCtx, existingKey, clientv3.WithSerializable())
+		return err
+	})
 	if err := cmp.Or(errs...); err != nil {
-		return timing{}, fmt.Errorf("connect to the leader: %w", err)
+		return window{}, fmt.Errorf("connect to the leader: %w", err)
 	}
-	clients := make(connections, l.clients)
-	for i := range clients {
-		clients[i] = conns[i%len(conns)]
+
+	turn := diskTurn{system: s, duration: c.Duration}
+	for i := range l.clients {
+		turn.conns = append(turn.conns, conns[i%len(conns)])
 	}
-	return l.run(s, ctx, clients, cfg.Duration)
+	return l.run(turn, ctx)
 }

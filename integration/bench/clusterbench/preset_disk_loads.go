@@ -11,6 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
@@ -25,8 +26,9 @@ const (
 )
 
 const (
-	// putBytes and objectBytes are the sizes of the values of puts and of transactions.
-	putBytes    = 256
+	// existingKey is written when a cluster has started.
+	existingKey = load.Prefix + "existing-key"
+	// objectBytes is the size of the values of transactions.
 	objectBytes = 2000
 	// slowFactor is how many times slower the leader's disk is under the load slow-leader.
 	slowFactor = 10
@@ -39,15 +41,16 @@ const (
 )
 
 // transactions is the open loop of the load kubernetes. Each slot updates its own key.
-var transactions = measure.OpenLoop{Rate: 500, Slots: 256}
+var transactions = load.FixedRate{Rate: 500, Slots: 256}
 
 // A DiskLoad is a load that RunDisk can measure.
 type DiskLoad struct {
 	// Name selects the load in DiskConfig.Loads, and What describes it.
-	Name, What string
-	// clients is the number of clients of the leader that run receives.
-	clients int
-	run     func(s *diskSystem, ctx context.Context, conns connections, d time.Duration) (timing, error)
+	Name string
+	What string
+
+	clients int // the length of diskTurn.conns
+	run     func(diskTurn, context.Context) (window, error)
 }
 
 func (l DiskLoad) String() string { return l.Name }
@@ -56,51 +59,113 @@ func (l DiskLoad) String() string { return l.Name }
 // it enlarges the members' heaps.
 func DiskLoads() []DiskLoad {
 	return []DiskLoad{
-		{loadClients1, "one client puts 256-byte values at the leader, one at a time", 1, (*diskSystem).puts},
-		{loadClients32, "the same with 32 clients", 32, (*diskSystem).puts},
-		{loadClients256, "the same with 256 clients", 256, (*diskSystem).puts},
-		{loadKubernetes, "500 transactions per second of 2 kB through all members, in an open loop", 0, (*diskSystem).updates},
-		{loadSlowLeader, "clients-32 while the leader's emulated disk is ten times slower", 32, (*diskSystem).putsAtSlowLeader},
-		{"leases", "32 clients at the leader grant a lease and revoke it", 32, (*diskSystem).revocations},
-		{"reads", "eight clients at the leader read linearizably", 8, (*diskSystem).reads},
-		{loadNewSegment, "clients-32, beginning when the WAL moves to a new segment", 32, (*diskSystem).putsInNewSegment},
+		{
+			Name: loadClients1, clients: 1, run: diskTurn.puts,
+			What: "one client puts 256-byte values at the leader, one at a time",
+		},
+		{
+			Name: loadClients32, clients: 32, run: diskTurn.puts,
+			What: "the same with 32 clients",
+		},
+		{
+			Name: loadClients256, clients: 256, run: diskTurn.puts,
+			What: "the same with 256 clients",
+		},
+		{
+			Name: loadKubernetes, clients: 0, run: diskTurn.updates,
+			What: "500 transactions per second of 2 kB through all members, in an open loop",
+		},
+		{
+			Name: loadSlowLeader, clients: 32, run: diskTurn.putsAtSlowLeader,
+			What: "clients-32 while the leader's emulated disk is ten times slower",
+		},
+		{
+			Name: "leases", clients: 32, run: diskTurn.revocations,
+			What: "32 clients at the leader grant a lease and revoke it",
+		},
+		{
+			Name: "reads", clients: 8, run: diskTurn.reads,
+			What: "eight clients at the leader read linearizably",
+		},
+		{
+			Name: loadNewSegment, clients: 32, run: diskTurn.putsInNewSegment,
+			What: "clients-32, beginning when the WAL moves to a new segment",
+		},
 	}
 }
 
-func (s *diskSystem) puts(ctx context.Context, conns connections, d time.Duration) (timing, error) {
-	return s.timePuts(ctx, conns, warmUpFor(d), d)
+// A diskTurn is one measurement of a DiskLoad.
+type diskTurn struct {
+	*system
+	conns    connections // to the leader
+	duration time.Duration
 }
 
-func (s *diskSystem) putsAtSlowLeader(ctx context.Context, conns connections, d time.Duration) (timing, error) {
-	leader, _ := s.memberIndexes()
-	disk := s.disks.Disk(leader)
-	disk.SetDelay(slowFactor * s.delay)
-	defer disk.SetDelay(s.delay)
-	return s.puts(ctx, conns, d)
+func (t diskTurn) steady(what string, loop load.Closed) steadyRun {
+	return steadyRun{load: loop, what: what, warmUp: warmUpFor(t.duration), duration: t.duration}
 }
 
-// putsInNewSegment measures puts in a WAL segment that has not been filled with zeros yet. It has no
-// warm-up, which would give the filling a head start.
-func (s *diskSystem) putsInNewSegment(ctx context.Context, conns connections, d time.Duration) (timing, error) {
+// repeat returns a load in which each client repeats op until it fails.
+func (t diskTurn) repeat(op func(context.Context, *clientv3.Client) error) load.Closed {
+	loop := load.Closed{
+		Timeout: requestTimeout,
+		Drain:   true, // An interrupted operation could leave a lease behind.
+		Until:   func(r load.Result) bool { return r.Err != nil },
+	}
+	for _, cli := range t.conns {
+		loop.Clients = append(loop.Clients, func(ctx context.Context) (uint64, error) { return 0, op(ctx, cli) })
+	}
+	return loop
+}
+
+func (t diskTurn) puts(ctx context.Context) (window, error) {
+	return t.steady("puts", t.conns.writers(t.ledger)).run(ctx, t.system)
+}
+
+func (t diskTurn) putsAtSlowLeader(ctx context.Context) (window, error) {
+	disk := t.env.slowDisks.Disk(t.index(t.leader))
+	disk.SetDelay(slowFactor * t.spec.disk.Delay)
+	defer disk.SetDelay(t.spec.disk.Delay)
+
+	return t.puts(ctx)
+}
+
+// putsInNewSegment measures puts in a WAL segment that has not been filled with zeros yet.
+func (t diskTurn) putsInNewSegment(ctx context.Context) (window, error) {
+	run := t.steady("puts", t.conns.writers(t.ledger))
+	run.warmUp = 0 // It would give the filling a head start.
+
+	if err := t.advanceSegment(ctx); err != nil {
+		return window{}, err
+	}
+	return run.run(ctx, t.system)
+}
+
+// advanceSegment writes to the leader's WAL until that moves to a new segment.
+func (t diskTurn) advanceSegment(ctx context.Context) error {
 	// The comparison fails, so the transaction is written to the WAL but not to the backend.
-	never, padding := clientv3.Compare(clientv3.Version(s.key), "=", 0), clientv3.OpPut(s.key, strings.Repeat(".", paddingBytes))
-	first := s.segment()
-	for i := 0; s.segment() == first; i++ {
-		if i == maxPaddings {
-			return timing{}, fmt.Errorf("the leader's WAL did not move to a new segment within %d MiB", maxPaddings*paddingBytes>>20)
+	never := clientv3.Compare(clientv3.Version(existingKey), "=", 0)
+	padding := clientv3.OpPut(existingKey, strings.Repeat(".", paddingBytes))
+
+	first := t.segment()
+	for range maxPaddings {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		_, err := t.conns[0].Txn(ctx).If(never).Then(padding).Commit()
+		cancel()
+		if err != nil {
+			return fmt.Errorf("advance the WAL to its next segment: %w", err)
 		}
-		ctx, cancel := context.WithTimeout(ctx, quietTimeout)
-		_, err := conns[0].Txn(ctx).If(never).Then(padding).Commit()
-		if cancel(); err != nil {
-			return timing{}, fmt.Errorf("advance the WAL to its next segment: %w", err)
+
+		if t.segment() != first {
+			return nil
 		}
 	}
-	return s.timePuts(ctx, conns, 0, d)
+	return fmt.Errorf("the leader's WAL did not move to a new segment within %d MiB", maxPaddings*paddingBytes>>20)
 }
 
 // segment returns the sequence number of the leader's current WAL segment, or 0 if it has none.
-func (s *diskSystem) segment() (sequence int) {
-	names, _ := filepath.Glob(filepath.Join(s.view.leader.DataDir(), "member", "wal", "*.wal"))
+func (s *system) segment() (sequence int) {
+	names, _ := filepath.Glob(filepath.Join(s.leader.DataDir(), "member", "wal", "*.wal"))
 	if len(names) > 0 {
 		_, _ = fmt.Sscanf(filepath.Base(slices.Max(names)), "%x-", &sequence)
 	}
@@ -108,54 +173,61 @@ func (s *diskSystem) segment() (sequence int) {
 }
 
 // updates measures transactions like those of Kubernetes, which has one client for each member.
-func (s *diskSystem) updates(ctx context.Context, _ connections, d time.Duration) (timing, error) {
-	s.ledger.ValueSize = objectBytes
-	defer func() { s.ledger.ValueSize = putBytes }()
-	objects := make([]struct {
+func (t diskTurn) updates(ctx context.Context) (window, error) {
+	t.ledger.ValueSize = objectBytes
+	defer func() { t.ledger.ValueSize = putBytes }()
+
+	type object struct {
 		key      string
 		number   uint64
 		revision int64
-	}, transactions.Slots)
-	for i := range objects {
-		objects[i].key = newKey()
 	}
-	kvs := s.kvs(s.cluster.Members())
+	objects := make([]object, transactions.Slots)
+	for i := range objects {
+		objects[i].key = load.NewKey()
+	}
+
+	kvs := t.kvs(t.cluster.Members())
 	update := func(ctx context.Context, i, slot int) (err error) {
-		ctx, cancel := context.WithTimeout(ctx, quietTimeout)
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
+
 		o := &objects[slot]
 		o.number++
-		o.revision, err = s.ledger.Update(ctx, kvs[i%len(kvs)], o.key, o.number, o.revision)
+		o.revision, err = t.ledger.Update(ctx, kvs[i%len(kvs)], o.key, o.number, o.revision)
 		return err
 	}
-	if _, err := transactions.Run(ctx, warmUpFor(d), update); err != nil {
-		return timing{}, err
+
+	if _, err := transactions.Run(ctx, warmUpFor(t.duration), update); err != nil {
+		return window{}, err
 	}
-	return s.timed(func() (measure.Values, error) { return transactions.Run(ctx, d, update) })
+	return t.meter(func() (measure.Values, error) { return transactions.Run(ctx, t.duration, update) })
 }
 
 // revocations measures pairs of a grant and a revocation, and then checks that no lease is left.
-func (s *diskSystem) revocations(ctx context.Context, conns connections, d time.Duration) (timing, error) {
-	t, err := s.timeClosedLoop(ctx, "revocations", warmUpFor(d), d, func(acked func(ack)) *writers {
-		return startLoop(ctx, conns, func(ctx context.Context, cli *clientv3.Client) error {
-			lease, err := cli.Grant(ctx, leaseSeconds)
-			if err == nil {
-				_, err = cli.Revoke(ctx, lease.ID)
-			}
-			return err
-		}, acked)
-	})
+func (t diskTurn) revocations(ctx context.Context) (window, error) {
+	w, err := t.steady("revocations", t.repeat(grantAndRevoke)).run(ctx, t.system)
 	if err != nil {
-		return t, err
+		return w, err
 	}
-	return t, s.verifyNoLeases(ctx)
+	return w, t.verifyNoLeases(ctx)
 }
 
-func (s *diskSystem) verifyNoLeases(ctx context.Context) error {
+func grantAndRevoke(ctx context.Context, cli *clientv3.Client) error {
+	lease, err := cli.Grant(ctx, leaseSeconds)
+	if err != nil {
+		return err
+	}
+	_, err = cli.Revoke(ctx, lease.ID)
+	return err
+}
+
+func (s *system) verifyNoLeases(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
+
 	for m, cli := range s.clients {
-		readErr := s.read(ctx, cli) // the member has applied all revocations when this returns
+		readErr := readExisting(ctx, cli) // the member has applied all revocations when this returns
 		left, err := cli.Leases(ctx)
 		if err := errors.Join(readErr, err); err != nil {
 			return fmt.Errorf("list the leases of %s: %w", m.Name, err)
@@ -167,17 +239,18 @@ func (s *diskSystem) verifyNoLeases(ctx context.Context) error {
 	return nil
 }
 
-func (s *diskSystem) reads(ctx context.Context, conns connections, d time.Duration) (timing, error) {
-	return s.timeClosedLoop(ctx, "reads", warmUpFor(d), d, func(acked func(ack)) *writers { return startLoop(ctx, conns, s.read, acked) })
+func (t diskTurn) reads(ctx context.Context) (window, error) {
+	return t.steady("reads", t.repeat(readExisting)).run(ctx, t.system)
 }
 
-// read reads s.key linearizably, and returns an error if the key is missing.
-func (s *diskSystem) read(ctx context.Context, cli *clientv3.Client) error {
-	ctx, cancel := context.WithTimeout(ctx, quietTimeout)
-	defer cancel()
-	resp, err := cli.Get(ctx, s.key)
-	if err == nil && len(resp.Kvs) == 0 {
-		err = fmt.Errorf("the acknowledged write of %s is missing", s.key)
+// readExisting reads existingKey linearizably, and returns an error if the key is missing.
+func readExisting(ctx context.Context, cli *clientv3.Client) error {
+	resp, err := cli.Get(ctx, existingKey)
+	if err != nil {
+		return err
 	}
-	return err
+	if len(resp.Kvs) == 0 {
+		return fmt.Errorf("the acknowledged write of %s is missing", existingKey)
+	}
+	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
@@ -40,14 +41,14 @@ func TestDiskBenchmarkMeasuresEachLoadInBothModes(t *testing.T) {
 
 func TestDiskBenchmarkDetectsWrongState(t *testing.T) {
 	ctx, cfg := t.Context(), DiskConfig{Programs: programs(t), Disk: DiskReal}
-	s, err := openDisk(ctx, cfg, Stock)
+	s, err := openSystem(ctx, Stock, cfg.Programs, cfg.cluster())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.close()
-	cli, key := s.clients[s.view.leader], newKey()
+	cli, key := s.clients[s.leader], load.NewKey()
 	revision, err := s.ledger.Update(ctx, cli, key, 1, 0)
-	if err := errors.Join(err, s.verify(ctx), s.verifyNoLeases(ctx), s.read(ctx, cli)); err != nil {
+	if err := errors.Join(err, s.verify(ctx), s.verifyNoLeases(ctx), readExisting(ctx, cli)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.ledger.Update(ctx, cli, key, 2, revision-1); err == nil {
@@ -56,10 +57,10 @@ func TestDiskBenchmarkDetectsWrongState(t *testing.T) {
 	if _, err := cli.Delete(ctx, key); err != nil || !errors.Is(s.verify(ctx), ledger.ErrLost) {
 		t.Errorf("a lost update was not detected (the deletion returned %v)", err)
 	}
-	if _, err := cli.Delete(ctx, s.key); err != nil || s.read(ctx, cli) == nil {
+	if _, err := cli.Delete(ctx, existingKey); err != nil || readExisting(ctx, cli) == nil {
 		t.Errorf("a read of a lost key succeeded (the deletion returned %v)", err)
 	}
-	if _, err := s.ledger.Put(ctx, cli, s.key, 2); err != nil {
+	if _, err := s.ledger.Put(ctx, cli, existingKey, 2); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := cli.Grant(ctx, leaseSeconds); err != nil || s.verifyNoLeases(ctx) == nil {

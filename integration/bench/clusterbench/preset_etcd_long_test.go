@@ -81,7 +81,7 @@ func TestThroughputBenchmarkRelaysThroughFollowerWhenLinkIsCut(t *testing.T) {
 	}
 }
 
-// The peer transports (fabrics) that the benchmark reports must be the ones that the members really
+// The fabrics that the benchmark reports must be the ones that the members really
 // use.
 func TestBenchmarkReportsPeerTransportsInUse(t *testing.T) {
 	p := programs(t)
@@ -92,7 +92,7 @@ func TestBenchmarkReportsPeerTransportsInUse(t *testing.T) {
 		{Stock, rafthttp, nil}, {DV, rafthttp, []string{"--dv-mode=off"}}, {DV, "stream", []string{"--dv-fabrics=stream"}},
 	} {
 		t.Run(tc.system+" on "+tc.want, func(t *testing.T) {
-			s, err := openSystem(t.Context(), tc.system, p, 2, loopback{}, tc.args...)
+			s, err := openSystem(t.Context(), tc.system, p, clusterSpec{members: 2, args: tc.args})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -107,22 +107,22 @@ func TestBenchmarkReportsPeerTransportsInUse(t *testing.T) {
 // A cluster that stops responding must produce an error and not a measurement.
 func TestPutFailsOnUnresponsiveCluster(t *testing.T) {
 	cfg := etcdOf(t, 1, 1)
-	s, err := openPut(t.Context(), cfg, 1, Stock)
+	s, err := openSystem(t.Context(), Stock, cfg.Programs, cfg.cluster(1))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.close()
-	if _, err := s.put(t.Context(), 1, cfg.Duration); err != nil {
+	if _, err := cfg.turn(t.Context(), s, 1); err != nil {
 		t.Fatal(err)
 	}
-	member := s.served[0]
+	member := s.leader
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := member.Pause(); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := s.put(ctx, 1, cfg.Duration); err == nil || !strings.Contains(err.Error(), "0 puts were acknowledged") {
-		t.Errorf("put() on a paused cluster = %v, %v, want an error", n, err)
+	if n, err := cfg.turn(ctx, s, 1); err == nil || !strings.Contains(err.Error(), "0 puts were acknowledged") {
+		t.Errorf("turn() on a paused cluster = %v, %v, want an error", n, err)
 	}
 	if err := member.Resume(); err != nil {
 		t.Error(err)

@@ -4,15 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 )
@@ -37,26 +35,24 @@ var leaderFaults = map[string]nemesis.Fault{
 func Faults() []string { return []string{Kill, Stop, Cut, Stall} }
 
 const (
-	maxRTT = time.Second
 	// startTime is the estimated time to start one cluster each of stock etcd and etcd-dv.
 	// trialTime is the estimated time to measure one failover on both.
 	startTime = 15 * time.Second
 	trialTime = 15 * time.Second
-	// warmUp is how long the writers run before the fault. The constant phase is the maximum random
-	// delay that is added, so that the fault can fall anywhere between two heartbeats.
-	warmUp = 300 * time.Millisecond
-	phase  = 200 * time.Millisecond
-	// afterwards is how long the writers keep running after the cluster has recovered from the
-	// fault and acknowledged a write.
+	// writeTimeout bounds each write attempt, because a put blocks while there is no leader, and
+	// never completes if it was forwarded to a dead leader.
+	writeTimeout = 100 * time.Millisecond
+	// maxPhase bounds the random time that is added to the warm-up, so that the fault can fall
+	// anywhere between two heartbeats.
+	maxPhase = 200 * time.Millisecond
+	// afterwards is how long the writers keep running after the first acknowledged write.
 	afterwards = 100 * time.Millisecond
 	// minFaultDuration is the minimum length of a fault. If the leader returned sooner, etcd-dv's
 	// failure detector would conclude that it had raised a false alarm, and would use a longer
 	// timeout in the next measurement.
 	minFaultDuration = 2 * time.Second
-	// block is the number of failovers that are measured on one cluster before it is replaced.
-	// Unless FailoverConfig.Together is set, only one cluster runs at a time, because ten etcd processes on
-	// a few CPUs would distort each other's results.
-	block = 5
+	// trialsPerCluster is the number of failovers after which a cluster is replaced.
+	trialsPerCluster = 5
 )
 
 // FailoverConfig configures RunFailover. Start from DefaultFailover.
@@ -86,7 +82,14 @@ type FailoverConfig struct {
 
 // DefaultFailover returns the default configuration of RunFailover.
 func DefaultFailover() FailoverConfig {
-	return FailoverConfig{Faults: Faults(), Members: []int{3, 5}, Writers: []int{1}, Trials: 30, Bound: 15 * time.Second, Deadline: DefaultDeadline}
+	return FailoverConfig{
+		Faults:   Faults(),
+		Members:  []int{3, 5},
+		Writers:  []int{1},
+		Trials:   30,
+		Bound:    15 * time.Second,
+		Deadline: load.DefaultDeadline,
+	}
 }
 
 // Validate reports all errors in the configuration.
@@ -103,44 +106,14 @@ func (c FailoverConfig) Validate() error {
 	}
 	errs.trials(c.Trials)
 	errs.add(c.Bound <= 0, "invalid bound %v on the failover time: must be positive", c.Bound)
-	errs.add(c.Deadline <= 0, "invalid deadline %v: must be positive", c.Deadline)
+	errs.positive("deadline", c.Deadline)
 	errs.add(c.RTT < 0 || c.RTT > maxRTT, "invalid round-trip time %v: must be between 0 and %v", c.RTT, maxRTT)
-	ownLab := slices.Contains(c.Faults, Cut) || slices.Contains(c.Faults, Stall)
-	errs.add(c.RTT > 0 && ownLab, "an emulated round-trip time supports only the faults %s and %s", Kill, Stop)
-	errs.add(c.Together && ownLab, "when the stock etcd and etcd-dv clusters run together, only the faults %s and %s are supported", Kill, Stop)
+
+	cutOrStall := slices.Contains(c.Faults, Cut) || slices.Contains(c.Faults, Stall)
+	errs.add(c.RTT > 0 && cutOrStall, "an emulated round-trip time supports only the faults %s and %s", Kill, Stop)
+	errs.add(c.Together && cutOrStall,
+		"when the stock etcd and etcd-dv clusters run together, only the faults %s and %s are supported", Kill, Stop)
 	return errors.Join(errs...)
-}
-
-// A cell is one combination of fault, cluster size and writer count for which the two systems are
-// compared.
-type cell struct {
-	fault            string
-	members, writers int
-}
-
-func (c cell) String() string {
-	return fmt.Sprintf("%s, %d members, %d writers", c.fault, c.members, c.writers)
-}
-
-func (c FailoverConfig) cells() (all []cell) {
-	for _, f := range c.Faults {
-		for _, n := range c.Members {
-			for _, w := range c.Writers {
-				all = append(all, cell{f, n, w})
-			}
-		}
-	}
-	return all
-}
-
-// Estimate returns the approximate running time of RunFailover.
-func (c FailoverConfig) Estimate() time.Duration {
-	blocks := (c.Trials + block - 1) / block
-	each := trialTime
-	if c.Together {
-		each /= 2
-	}
-	return time.Duration(len(c.cells())) * (time.Duration(blocks)*startTime + time.Duration(c.Trials)*each)
 }
 
 // FailoverMetrics lists the metrics of RunFailover. Times are measured from the fault to the first acknowledged
@@ -165,186 +138,196 @@ var FailoverMetrics = []measure.Metric{
 	{Name: "writes", Stat: "sum"},
 }
 
-// RunFailover measures leader failover, and calls report as soon as each comparison is complete.
+// RunFailover measures leader failover, and calls report as soon as each comparison is complete. A
+// write ends the failover only if it started after the fault and was acknowledged in a later term.
 func RunFailover(ctx context.Context, cfg FailoverConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	run := cfg.run(report)
-	run.Estimate = cfg.Estimate()
-	return measure.Each(ctx, run, cfg.cells(), func(c cell) ([]measure.Result, error) {
-		all := cfg.comparison("failover", c.String(), FailoverMetrics, map[string]any{
-			"fault": c.fault, "members": c.members, "writers": c.writers, "bound_ms": measure.Millis(cfg.Bound), "rtt_ms": measure.Millis(cfg.RTT),
-			"deadline_ms": measure.Millis(cfg.Deadline), "together": cfg.Together, "storage": cfg.storage(),
-		})
-		rng := rand.New(rand.NewPCG(uint64(c.members), uint64(c.writers)))
-		// stock etcd and etcd-dv get the same random delays before their faults
-		waits := make([]time.Duration, cfg.Trials)
-		for i := range waits {
-			waits[i] = warmUp + time.Duration(rng.Int64N(int64(phase)))
-		}
-		return all.results(measure.InTurn((cfg.Trials+block-1)/block, together(cfg.Together), func(i int, names []string) error {
-			return all.runBlock(ctx, cfg, c, names, i*block, waits[i*block:min((i+1)*block, cfg.Trials)])
-		}))
-	})
+	return cfg.benchmark().run(ctx, report)
 }
 
-// runBlock starts a cluster for each named system and measures a series of failovers on it. The
-// slice waits holds the delay before each fault. The parameter first is the number of failovers
-// that earlier calls have measured.
-func (all *comparison) runBlock(ctx context.Context, cfg FailoverConfig, c cell, names []string, first int, waits []time.Duration) (err error) {
-	dir := cfg.dir()
-	if dir == "" {
-		dir = os.TempDir()
+func (c FailoverConfig) benchmark() *benchmark {
+	perTrial := trialTime
+	if c.Together {
+		perTrial /= 2
 	}
-	var systems []*system
-	for _, name := range names {
-		l, failed := newEnvironment(ctx, leaderFaults[c.fault].Needs, dir, c.members, cfg.RTT)
-		if failed != nil {
-			return failed
+
+	b := &benchmark{Programs: c.Programs, name: "failover", metrics: FailoverMetrics}
+	for _, fault := range c.Faults {
+		for _, members := range c.Members {
+			for _, writers := range c.Writers {
+				p := c.plan(fault, members, writers)
+				b.plans = append(b.plans, p)
+				b.estimate += time.Duration(p.rounds)*startTime + time.Duration(c.Trials)*perTrial
+			}
 		}
-		s, failed := openSystem(ctx, name, cfg.Programs, c.members, l)
-		if failed != nil {
-			return failed
-		}
-		defer func() { err = errors.Join(err, s.close()) }()
-		s.rtt = cfg.RTT
-		s.failLeader = leaderFaults[c.fault].Inject
-		systems = append(systems, s)
 	}
-	for i, wait := range waits {
-		order := slices.Clone(systems)
-		if (first+i)%2 == 1 {
-			slices.Reverse(order)
+	return b
+}
+
+func (c FailoverConfig) plan(fault string, members, writers int) plan {
+	f := failoverCase{FailoverConfig: c, fault: leaderFaults[fault].Inject, writers: writers}
+
+	// Both systems get the same random delays before their faults.
+	rng := rand.New(rand.NewPCG(uint64(members), uint64(writers)))
+	for range c.Trials {
+		f.warmUps = append(f.warmUps, warmUp+time.Duration(rng.Int64N(int64(maxPhase))))
+	}
+
+	return plan{
+		cluster: clusterSpec{members: members, needs: leaderFaults[fault].Needs, rtt: c.RTT},
+		rounds:  (c.Trials + trialsPerCluster - 1) / trialsPerCluster,
+		// By default only one cluster runs at a time, because ten etcd processes on a few CPUs
+		// would distort each other's results.
+		schedule: sideBySideIf(c.Together),
+		cases: []benchCase{{
+			name: fmt.Sprintf("%s, %d members, %d writers", fault, members, writers),
+			setting: map[string]any{
+				"fault":       fault,
+				"members":     members,
+				"writers":     writers,
+				"bound_ms":    measure.Millis(c.Bound),
+				"rtt_ms":      measure.Millis(c.RTT),
+				"deadline_ms": measure.Millis(c.Deadline),
+				"together":    c.Together,
+				"storage":     c.storage(),
+			},
+			measure: f.measure,
+		}},
+	}
+}
+
+// A failoverCase is one combination of fault, cluster size and writer count.
+type failoverCase struct {
+	FailoverConfig
+	fault   injector
+	writers int
+	warmUps []time.Duration // of each trial
+}
+
+// measure measures the failovers that belong to a round.
+func (c failoverCase) measure(ctx context.Context, r round) error {
+	first := r.number * trialsPerCluster
+	end := min(first+trialsPerCluster, c.Trials)
+	for trial := first; trial < end; trial++ {
+		systems := slices.Clone(r.systems)
+		if trial%2 == 1 {
+			slices.Reverse(systems)
 		}
-		numbers, err := trial(ctx, cfg, order, c.writers, wait)
+
+		numbers, err := c.trial(ctx, systems, c.warmUps[trial])
 		if err != nil {
-			return fmt.Errorf("measure failover number %d: %w", i+1, err)
+			return fmt.Errorf("measure failover number %d: %w", trial+1, err)
 		}
-		for i, s := range order {
-			all.add(s.name, s.fabricNames(), numbers[i])
-		}
-	}
-	for _, s := range systems {
-		if err := s.verify(ctx); err != nil {
-			return err
+		for i, s := range systems {
+			r.record(s, numbers[i])
 		}
 	}
 	return nil
 }
 
-// trial measures one failover on each system. It injects the fault into each leader in turn under
-// load, and then repairs all systems concurrently. The members of each system must agree on the
-// leader and the log before the call, and do so again when it returns.
-func trial(ctx context.Context, cfg FailoverConfig, systems []*system, writers int, wait time.Duration) ([]measure.Numbers, error) {
-	loadFor := minFaultDuration
-	if len(systems) > 1 { // stop the load early, so that it does not disturb the next system's measurement
-		loadFor = 0
-	}
-	var outages []outage
+// A failover is the outage of a leader.
+type failover struct {
+	*outage
+	sequential *load.Load
+	allWrites  uint64 // acknowledged during the warm-up and the fault
+}
+
+// trial measures one failover on each system. It injects the fault into each leader in turn, and
+// then repairs all systems concurrently.
+func (c failoverCase) trial(ctx context.Context, systems []*system, warm time.Duration) ([]measure.Numbers, error) {
+	var failovers []failover
 	for _, s := range systems {
-		clients := startSequential(ctx, s.kvs(s.others(s.view.leader)), cfg.Deadline, s.ledger)
-		defer clients.finish()
-		o, err := s.inject(ctx, writers, wait, cfg.Bound, loadFor)
+		// The leader has no clients, because they would measure their own failure detection.
+		sequential := load.StartSequential(ctx, s.kvs(s.followers()), c.Deadline, s.ledger)
+		defer sequential.Finish()
+
+		run := faultRun{
+			load:     s.writers(c.writers, writeTimeout+tripsOfPut*c.RTT, s.followers()...),
+			warmUp:   warm,
+			disturb:  c.failLeader,
+			duration: minFaultDuration,
+		}
+		if len(systems) > 1 {
+			// Stop the load early, so that the next system's fault follows closely.
+			run.duration = 0
+		}
+
+		before := s.ledger.Writes()
+		o, err := run.strike(ctx, s)
 		if err != nil {
 			return nil, err
 		}
-		clients.stop()
-		o.clients = clients
-		outages = append(outages, o)
+		sequential.Stop()
+
+		writes := s.ledger.Writes() - before
+		failovers = append(failovers, failover{outage: o, sequential: sequential, allWrites: writes})
 	}
-	pause(ctx, minFaultDuration-time.Since(outages[len(outages)-1].first.since))
-	numbers, errs := make([]measure.Numbers, len(systems)), make([]error, len(systems))
-	var wg sync.WaitGroup
-	for i, s := range systems {
-		wg.Go(func() { numbers[i], errs[i] = s.repair(ctx, outages[i], cfg.Bound) })
-	}
-	wg.Wait()
+	failovers[len(failovers)-1].sleepUntil(ctx, minFaultDuration)
+
+	numbers := make([]measure.Numbers, len(systems))
+	errs := inParallel(len(systems), func(i int) (err error) {
+		numbers[i], err = failovers[i].finish(ctx, c.Bound)
+		return err
+	})
 	return numbers, errors.Join(errs...)
 }
 
-// An outage is a leader fault that has not been repaired yet.
-type outage struct {
-	before  view
-	fault   *nemesis.Injection
-	first   *firstWrite
-	writes  float64 // writes acknowledged before and during the fault
-	clients *sequentialClients
+// failLeader injects the fault, and probes the other members until they accept a write.
+func (c failoverCase) failLeader(ctx context.Context, o *outage) error {
+	// The probes start first, because the cluster may recover before the injection returns.
+	s := o.system
+	probes := load.StartProbes(ctx, s.kvs(s.followers()), load.ProbeTimeout+tripsOfPut*c.RTT, s.ledger, o.first)
+	defer probes.Finish()
+
+	if err := o.inject(ctx, c.fault); err != nil {
+		return err
+	}
+	o.first.Await(ctx, c.Bound)
+	probes.Finish()
+
+	load.Sleep(ctx, afterwards)
+	return nil
 }
 
-// inject runs the writers for the duration wait and then injects the fault into the leader. The
-// writers continue until the first acknowledged write, and for at least loadFor after the fault.
-func (s *system) inject(ctx context.Context, writers int, wait, bound, loadFor time.Duration) (outage, error) {
-	o := outage{before: s.view}
-	scene := s.scene()
-	writes := s.ledger.Writes()
-	load := s.startLoad(ctx, writers)
-	defer load.stop()
-	if err := s.warm(ctx, wait); err != nil {
-		return o, err
-	}
-	probing, done := context.WithCancel(ctx)
-	defer done()
-	o.first = newFirstWrite(time.Now(), o.before.term)
-	load.to(o.first)
-	probes := make(chan struct{})
-	go func() {
-		defer close(probes)
-		probe(probing, s.kvs(s.others(o.before.leader)), probeTimeout+tripsOfPut*s.rtt, s.ledger, o.first.add)
-	}()
-	var err error
-	o.fault, err = s.failLeader(ctx, scene)
-	if err == nil {
-		await(ctx, o.first.found, bound)
-	}
-	done()
-	<-probes
-	pause(ctx, max(afterwards, loadFor-time.Since(o.first.since)))
-	load.stop()
-	o.writes = float64(s.ledger.Writes() - writes)
-	return o, err
-}
-
-// repair undoes the leader fault, waits until the cluster is stable again, and returns the
-// measurements.
-func (s *system) repair(ctx context.Context, o outage, bound time.Duration) (measure.Numbers, error) {
+// finish repairs the cluster and returns the measurements.
+func (f failover) finish(ctx context.Context, bound time.Duration) (measure.Numbers, error) {
 	// Wait for the clients before repairing the fault. Otherwise the recovered leader would
 	// complete requests that would have failed if it had stayed down.
-	requests := o.clients.finish()
-	answers := s.statuses(ctx, s.others(o.before.leader))
-	_, err := o.fault.Heal(ctx)
-	if err := errors.Join(err, context.Cause(ctx)); err != nil {
+	requests := f.sequential.Finish()
+
+	survivors := f.system.statuses(ctx, f.system.followers())
+	f.leaders.note(survivors)
+	if err := f.repair(ctx); err != nil {
 		return nil, err
 	}
-	seen := leaders{o.before.term: 1}
-	seen.note(answers)
-	later, err := s.settle(ctx)
-	maps.Copy(seen, later)
-	n := measured(o.first, o.before.term, answers, seen, bound)
-	n["writes"] = o.writes
-	n["requests"], n["failed"], n["slowest_ms"] = float64(requests.Sent), float64(requests.Failed), measure.Millis(requests.Slowest)
-	return n, err
+
+	n := f.numbers(survivors, bound)
+	n["requests"] = float64(requests.Sent)
+	n["failed"] = float64(requests.Failed)
+	n["slowest_ms"] = measure.Millis(requests.Slowest)
+	return n, nil
 }
 
-func measured(f *firstWrite, before uint64, answers []*clientv3.StatusResponse, seen leaders, bound time.Duration) measure.Numbers {
-	n := measure.Numbers{"changes": float64(seen.changes()), "terms": 0, "not_within": 0}
-	took, within := f.took()
-	if !within || took > bound {
-		took, n["not_within"] = bound, 1
+// numbers returns the metrics of the failover, given the survivors' statuses before the repair.
+func (f failover) numbers(survivors []*clientv3.StatusResponse, bound time.Duration) measure.Numbers {
+	n := measure.Numbers{
+		"changes":    float64(f.leaders.changes()),
+		"writes":     float64(f.allWrites),
+		"terms":      0,
+		"not_within": 0,
+	}
+
+	took, ok := f.first.Took()
+	if !ok || took > bound {
+		took = bound
+		n["not_within"] = 1
 	}
 	n["ms"] = measure.Millis(took)
-	if term, ok := maxTerm(answers); ok && term > before {
-		n["terms"] = float64(term - before)
+
+	if term, _ := maxTerm(survivors); term > f.before.term {
+		n["terms"] = float64(term - f.before.term)
 	}
 	return n
-}
-
-func await(ctx context.Context, found <-chan struct{}, bound time.Duration) {
-	t := time.NewTimer(bound)
-	defer t.Stop()
-	select {
-	case <-found:
-	case <-ctx.Done():
-	case <-t.C:
-	}
 }

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
@@ -52,7 +51,8 @@ func DefaultJoin() JoinConfig { return JoinConfig{Members: 3, Size: 64, Writers:
 // Validate reports all errors in the configuration.
 func (c JoinConfig) Validate() error {
 	errs := c.Programs.validate()
-	errs.add(c.Members < minMembers, "%d members cannot keep a quorum while one is replaced: use %d or more", c.Members, minMembers)
+	errs.add(c.Members < minMembers,
+		"%d members cannot keep a quorum while one is replaced: use %d or more", c.Members, minMembers)
 	errs.add(c.Size < 1 || c.Size > 1024, "invalid database size %d MiB: use 1 to 1024", c.Size)
 	errs.writers(c.Writers, 0)
 	errs.trials(c.Trials)
@@ -76,94 +76,94 @@ func RunJoins(ctx context.Context, cfg JoinConfig, report func(measure.Result)) 
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	return measure.Each(ctx, cfg.run(report), []string{fmt.Sprintf("%d members, %d MiB, %d writers", cfg.Members, cfg.Size, cfg.Writers)}, func(name string) (_ []measure.Result, err error) {
-		all := cfg.comparison("join", name, JoinMetrics, map[string]any{"members": cfg.Members, "size_mib": cfg.Size, "writers": cfg.Writers})
-		systems := map[string]*system{}
-		defer func() {
-			for _, s := range systems {
-				err = errors.Join(err, s.close())
-			}
-		}()
-		for _, name := range bothSystems {
-			if systems[name], err = openFull(ctx, name, cfg); err != nil {
-				delete(systems, name)
-				return nil, err
-			}
-		}
-		err = measure.InTurn(cfg.Trials, bothSystems, func(_ int, name string) error {
-			s := systems[name]
-			before := s.ledger.Writes()
-			n, err := s.replace(ctx, cfg.Writers)
-			if err == nil {
-				n["writes"] = float64(s.ledger.Writes() - before)
-				all.add(name, s.fabricNames(), n)
-			}
-			return err
-		})
-		for _, s := range systems {
-			if err == nil && cfg.Writers > 0 { // without writers there is nothing to read back
-				err = s.verify(ctx)
-			}
-		}
-		return all.results(err)
-	})
+
+	p := plan{
+		cluster:  clusterSpec{members: cfg.Members, args: joinArgs, noWriters: cfg.Writers == 0, prepare: cfg.fill},
+		rounds:   1,
+		schedule: sideBySide,
+		cases: []benchCase{{
+			name:    fmt.Sprintf("%d members, %d MiB, %d writers", cfg.Members, cfg.Size, cfg.Writers),
+			setting: map[string]any{"members": cfg.Members, "size_mib": cfg.Size, "writers": cfg.Writers},
+			measure: inTurns(cfg.Trials, cfg.measure),
+		}},
+	}
+	b := benchmark{Programs: cfg.Programs, name: "join", metrics: JoinMetrics, plans: []plan{p}}
+	return b.run(ctx, report)
 }
 
-// openFull starts a cluster and fills its database.
-func openFull(ctx context.Context, name string, cfg JoinConfig) (*system, error) {
-	s, err := openSystem(ctx, name, cfg.Programs, cfg.Members, loopback{}, joinArgs...)
-	if err != nil {
-		return nil, err
-	}
+// fill fills the database of a new cluster.
+func (c JoinConfig) fill(ctx context.Context, s *system) error {
 	value := strings.Repeat("x", fillValue)
-	for i := range cfg.Size << 20 / fillValue {
-		put, cancel := context.WithTimeout(ctx, fillTimeout)
-		_, err := s.clients[s.view.leader].Put(put, fmt.Sprintf("fill/%06d", i), value)
+	for i := range (c.Size << 20) / fillValue {
+		ctx, cancel := context.WithTimeout(ctx, fillTimeout)
+		_, err := s.clients[s.leader].Put(ctx, fmt.Sprintf("fill/%06d", i), value)
 		cancel()
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("fill the database of the %s cluster with test data: %w", name, err), s.close())
+			return fmt.Errorf("fill the database of the %s cluster with test data: %w", s.name, err)
 		}
 	}
-	return s, nil
+	return nil
 }
 
-// replace removes a follower and adds a new member under write load, and returns the timings of the
-// join.
-func (s *system) replace(ctx context.Context, writers int) (measure.Numbers, error) {
+// measure replaces a follower under write load.
+func (c JoinConfig) measure(ctx context.Context, s *system) (measure.Numbers, error) {
+	writesBefore := s.ledger.Writes()
+
+	// A replacement leaves nothing to heal, so the cluster settles before each one and not after it.
 	if _, err := s.settle(ctx); err != nil {
 		return nil, err
 	}
-	gone := s.others(s.view.leader)[0]
-	stay := slices.DeleteFunc(s.cluster.Members(), func(m *cluster.Member) bool { return m == gone })
-	load := startWriters(ctx, writers, s.kvs(stay), quietTimeout, s.ledger, func(ack) {})
-	defer load.stop()
-	pause(ctx, joinWarm)
-	if err := s.cluster.Remove(ctx, gone); err != nil {
+
+	var n measure.Numbers
+	leaving := s.followers()[0]
+	_, err := faultRun{
+		load:   s.writers(c.Writers, requestTimeout, s.others(leaving)...),
+		leadIn: joinWarm,
+		disturb: func(ctx context.Context, _ *outage) (err error) {
+			n, err = s.replace(ctx, leaving)
+			return err
+		},
+	}.strike(ctx, s)
+	if err != nil {
 		return nil, err
 	}
-	s.clients[gone].Close()
-	delete(s.clients, gone)
+
+	n["writes"] = float64(s.ledger.Writes() - writesBefore)
+	return n, nil
+}
+
+// replace removes a member, adds a new one, and returns the timings of the join.
+func (s *system) replace(ctx context.Context, leaving *cluster.Member) (measure.Numbers, error) {
+	if err := s.cluster.Remove(ctx, leaving); err != nil {
+		return nil, err
+	}
+	s.clients[leaving].Close()
+	delete(s.clients, leaving)
+
 	w := newJoinWatch(s.cluster.Dir())
-	watching, stop := context.WithCancel(ctx)
-	var watched sync.WaitGroup
-	watched.Go(func() { w.run(watching) })
+	stopWatching := inBackground(ctx, w.run)
 	m, err := s.cluster.Add(ctx)
 	ready := time.Now()
-	stop()
-	watched.Wait()
+	stopWatching()
 	if err != nil {
 		return nil, err
 	}
-	cli, err := m.Client()
-	if err != nil {
+
+	if err := s.addClient(m); err != nil {
 		return nil, err
 	}
-	s.clients[m] = cli
-	if w.begun.IsZero() || w.saved.IsZero() {
-		return nil, fmt.Errorf("member %s joined the %s cluster, but no snapshot transfer was observed in its data directory: use a larger database", m.Name, s.name)
+	if w.saved.IsZero() {
+		return nil, fmt.Errorf("member %s joined the %s cluster, but no snapshot transfer was observed "+
+			"in its data directory: use a larger database", m.Name, s.name)
 	}
-	n := measure.Numbers{"snapshot_ms": measure.Millis(w.saved.Sub(w.opened)), "ready_ms": measure.Millis(ready.Sub(w.begun)), "late": 0}
-	if n["ready_ms"] > measure.Millis(lateAfter) {
+
+	startup := ready.Sub(w.begun)
+	n := measure.Numbers{
+		"snapshot_ms": measure.Millis(w.saved.Sub(w.opened)),
+		"ready_ms":    measure.Millis(startup),
+		"late":        0,
+	}
+	if startup > lateAfter {
 		n["late"] = 1
 	}
 	return n, nil
@@ -176,7 +176,9 @@ type joinWatch struct {
 	old   []string // data directories that existed before the join
 	snaps string
 
-	begun, opened, saved time.Time
+	begun  time.Time
+	opened time.Time
+	saved  time.Time
 }
 
 func newJoinWatch(dir string) *joinWatch {
@@ -192,30 +194,25 @@ func (w *joinWatch) dataDirs() []string {
 
 // run polls until ctx is done.
 func (w *joinWatch) run(ctx context.Context) {
-	t := time.NewTicker(snapEvery)
-	defer t.Stop()
-	for {
-		w.poll(time.Now())
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
-	}
+	every(ctx, snapEvery, func() { w.poll(time.Now()) })
 }
 
 func (w *joinWatch) poll(now time.Time) {
 	if w.begun.IsZero() {
 		all := w.dataDirs()
 		if i := slices.IndexFunc(all, func(f string) bool { return !slices.Contains(w.old, f) }); i >= 0 {
-			w.begun, w.snaps = now, filepath.Join(all[i], "member", "snap")
+			w.begun = now
+			w.snaps = filepath.Join(all[i], "member", "snap")
 		}
 		return
 	}
+
 	files, err := os.ReadDir(w.snaps)
 	if err != nil || !w.saved.IsZero() {
 		return // the directory does not exist yet, or the snapshot is already complete
 	}
+
+	// The snapshot is received into a temporary file, which is renamed when it is complete.
 	partial := slices.ContainsFunc(files, func(f os.DirEntry) bool { return strings.HasPrefix(f.Name(), "tmp") })
 	switch {
 	case partial && w.opened.IsZero():

@@ -3,6 +3,7 @@
 package clusterbench
 
 import (
+	"context"
 	"errors"
 	"os"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
@@ -30,17 +32,24 @@ func TestLatencySamplingIgnoresWarmUpAndDetectsLeaderChange(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				number := 0
-				got, err := calls(1, 100*ms, 100*ms, 7, func(int) (ack, bool) {
-					a := ack{begun: time.Now(), term: 7}
+				request := func(context.Context) (uint64, error) {
 					time.Sleep(tc.takes[min(number, len(tc.takes)-1)])
-					if number++; number == 3 {
-						a.term = tc.term
+					number++
+					if number != 3 {
+						return 7, nil
 					}
-					a.done = time.Now()
-					return a, a.term != 0
-				})
+					if tc.term == 0 {
+						return 7, errors.New("refused")
+					}
+					return tc.term, nil
+				}
+				got, err := steadyRun{
+					load:     load.Closed{Clients: []load.Op{request}, Timeout: requestTimeout},
+					warmUp:   100 * ms,
+					duration: 100 * ms,
+				}.sample(t.Context(), 7)
 				if !slices.Equal(got, tc.want) || errors.Is(err, errLeaderChanged) != (tc.want == nil) {
-					t.Errorf("calls() = %v, %v, want %v", got, err, tc.want)
+					t.Errorf("sample() = %v, %v, want %v", got, err, tc.want)
 				}
 			})
 		})
@@ -63,8 +72,8 @@ func TestMeasurementIsRetriedOnlyAfterLeaderChange(t *testing.T) {
 		"cluster never settles":  {[]error{errLeaderChanged, nil}, broken, broken, 1},
 	} {
 		tries := 0
-		n, err := retryUntilStable(func() ([]measure.Numbers, error) { tries++; return []measure.Numbers{{}}, tc.errs[tries-1] }, func(error) error { return tc.waits })
-		if !errors.Is(err, tc.want) || tries != tc.tries || err == nil && n[0]["repeats"] != float64(tries-1) {
+		n, err := retryUntilStable(maxRepeats, func() error { tries++; return tc.errs[tries-1] }, func(error) error { return tc.waits })
+		if !errors.Is(err, tc.want) || tries != tc.tries || n != tries-1 {
 			t.Errorf("%s: got %v, %v after %d attempts", name, n, err, tries)
 		}
 	}

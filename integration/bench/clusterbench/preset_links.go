@@ -4,17 +4,16 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"path/filepath"
-	"slices"
-	"sync"
+	"fmt"
 	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/nemesis"
-	"github.com/raftdv/dv/integration/rig/netns"
 )
 
 const (
@@ -45,8 +44,8 @@ func DefaultLinks() LinkConfig { return LinkConfig{Duration: 30 * time.Second, P
 func (c LinkConfig) Validate() error {
 	_, unknown := selectByName(LinkScenarios(), c.Scenarios)
 	errs := append(c.Programs.validate(), unknown...)
-	errs.add(c.Duration < minLinkDuration, "invalid duration %v: must be at least %v", c.Duration, minLinkDuration)
-	errs.add(c.Pairs < 1, "invalid number of measurement pairs (%d pairs): use 1 or more", c.Pairs)
+	errs.duration(c.Duration, minLinkDuration)
+	errs.pairs(c.Pairs)
 	return errors.Join(errs...)
 }
 
@@ -55,7 +54,11 @@ func (c LinkConfig) Validate() error {
 // repaired), and the time that a restarted follower needed to catch up. If the follower never
 // caught up, that time is the length of the measurement.
 var LinkMetrics = []measure.Metric{
-	{Name: "writes", Title: "Acknowledged writes"}, {Name: "failed"}, {Name: "longest_gap_ms"}, {Name: "changes"}, {Name: "back_ms"},
+	{Name: "writes", Title: "Acknowledged writes"},
+	{Name: "failed"},
+	{Name: "longest_gap_ms"},
+	{Name: "changes"},
+	{Name: "back_ms"},
 }
 
 // RunLinks measures write throughput over links with high latency, low bandwidth, packet loss or
@@ -64,147 +67,157 @@ func RunLinks(ctx context.Context, cfg LinkConfig, report func(measure.Result)) 
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	log, err := openLinkLog(cfg.Results, cfg.Duration, &cfg.Programs)
-	if err != nil {
-		return err
-	}
+
+	b := benchmark{Programs: cfg.Programs, name: "links", metrics: LinkMetrics}
 	scenarios, _ := selectByName(LinkScenarios(), cfg.Scenarios)
-	err = measure.Each(ctx, cfg.run(report), scenarios, func(sc LinkScenario) ([]measure.Result, error) {
-		cfg := cfg
-		cfg.Duration *= time.Duration(max(1, sc.Longer))
-		all := cfg.comparison("links", sc.Name, LinkMetrics, map[string]any{
-			"scenario": sc.Name, "what": sc.What, "seconds": cfg.Duration.Seconds(), "stalls": sc.stalls(), "cuts": sc.cuts(),
+	for _, sc := range scenarios {
+		duration := cfg.Duration * time.Duration(max(1, sc.Longer))
+		b.plans = append(b.plans, plan{
+			cluster: sc.cluster(),
+			rounds:  cfg.Pairs,
+			// Background load then affects both systems equally. They do not disturb each other,
+			// because the links are the bottleneck and the CPUs are mostly idle.
+			schedule: concurrently,
+			cases: []benchCase{{
+				name: sc.Name,
+				setting: map[string]any{
+					"scenario": sc.Name,
+					"what":     sc.What,
+					"seconds":  duration.Seconds(),
+					"stalls":   sc.stalls(),
+					"cuts":     sc.cuts(),
+				},
+				measure: once(func(ctx context.Context, s *system) (measure.Numbers, error) {
+					return sc.measure(ctx, s, duration)
+				}),
+			}},
 		})
-		for pair := 1; pair <= cfg.Pairs; pair++ {
-			if err := cfg.measurePair(ctx, &sc, pair, log); err != nil {
-				return all.results(err)
-			}
-			for _, system := range bothSystems {
-				all.add(system, "", log.done[linkTrial{sc.Name, pair, system}])
-			}
-		}
-		return all.results(nil)
-	})
-	return errors.Join(err, log.Close())
+	}
+	return b.resume(ctx, cfg.Results, cfg.Duration, report)
 }
 
-// measurePair measures stock etcd and etcd-dv once each, skipping a measurement that log already
-// contains. Both run concurrently, so that background load affects them equally. They do not
-// disturb each other, because the links are the bottleneck and the CPUs are mostly idle.
-func (c LinkConfig) measurePair(ctx context.Context, s *LinkScenario, pair int, log *linkLog) error {
-	errs := make([]error, len(bothSystems))
-	var wg sync.WaitGroup
-	for i, system := range bothSystems {
-		t := linkTrial{s.Name, pair, system}
-		if _, known := log.get(t); !known {
-			wg.Go(func() {
-				n, err := runLink(ctx, c, s, system)
-				if err == nil {
-					err = log.add(t, n)
-				}
-				errs[i] = err
-			})
-		}
+func (sc LinkScenario) cluster() clusterSpec {
+	spec := clusterSpec{
+		members:      linkMembers,
+		valueSize:    cmp.Or(sc.Value, putBytes),
+		logDir:       sc.Name,
+		rtt:          2 * nemesis.UsualDelay,
+		routesChange: true,
 	}
-	wg.Wait()
-	return errors.Join(errs...)
-}
-
-// runLink starts a cluster of the named system and measures its writes under the network
-// impairments of sc.
-func runLink(ctx context.Context, cfg LinkConfig, sc *LinkScenario, name string) (n measure.Numbers, err error) {
-	e, err := netns.NewEmulated(ctx, linkMembers)
-	if err != nil {
-		return n, err
-	}
-	e.Set(netns.Shape{Delay: nemesis.UsualDelay})
-	env := emulatedNetwork{network: e}
-	x := experiment{duration: cfg.Duration, clients: cmp.Or(sc.Clients, defaultLinkClients), timeout: quietTimeout}
 	if sc.from == atStart {
-		injection, err := sc.fault.Inject(ctx, sceneBeforeStart(env))
-		if err != nil {
-			return n, errors.Join(err, e.Close())
-		}
-		x.heals(injection)
+		spec.impairment = &sc.fault
 	}
-	if cfg.Logs != "" {
-		cfg.Logs = filepath.Join(cfg.Logs, sc.Name)
-	}
-	cfg.routesChange = true
-	s, err := openSystem(ctx, name, cfg.Programs, linkMembers, env)
-	if err != nil {
-		return n, err
-	}
-	defer func() { err = errors.Join(err, s.close()) }()
-	leader, rest := s.memberIndexes()
-	x.through = sc.through(leader, rest)
-	if sc.from != atStart {
-		x.inject(time.Duration(sc.from*float64(cfg.Duration)), sc.fault, s.scene())
-	}
-	var back time.Duration
-	if sc.Missed > 0 {
-		if err := s.makeFollowerLag(ctx, sc.Missed, rest[0], &x, &back); err != nil {
-			return n, err
-		}
-	}
-	s.ledger.ValueSize = cmp.Or(sc.Value, defaultLinkValue)
-	r, err := s.runExperiment(ctx, &x)
-	if err != nil {
-		return n, err
-	}
-	n = measure.Numbers{"writes": float64(r.writes), "failed": float64(r.failed), "longest_gap_ms": measure.Millis(r.longest), "changes": float64(r.changes)}
-	if sc.Missed > 0 {
-		n["back_ms"] = measure.Millis(back)
-	}
-	return n, s.verify(ctx)
+	return spec
 }
 
-// makeFollowerLag stops a follower and writes the given number of bytes without it. It then adds a
-// step to x that restarts the follower, and arranges for *back to be set to the time that the
-// follower needs to catch up.
-func (s *system) makeFollowerLag(ctx context.Context, bytes, follower int, x *experiment, back *time.Duration) error {
-	m := s.cluster.Members()[follower]
-	m.Stop()
+// measure measures the writes of a cluster under the scenario's impairment.
+func (sc LinkScenario) measure(ctx context.Context, s *system, d time.Duration) (measure.Numbers, error) {
+	run := faultRun{
+		load:          sc.writers(s),
+		warmUp:        warmUp,
+		mayStarve:     true, // The links may be impaired already, and no writes are a result too.
+		disturb:       func(ctx context.Context, o *outage) error { return sc.impair(ctx, o, d) },
+		duration:      d,
+		poll:          true,
+		healUnderLoad: true,
+	}
+
+	lagging := &laggard{member: s.followers()[0]}
+	if sc.Missed > 0 {
+		if err := lagging.miss(ctx, s, sc.Missed); err != nil {
+			return nil, err
+		}
+		lagging.returnDuring(&run, s)
+	}
+
+	o, err := run.run(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+
+	n := measure.Numbers{
+		"writes":         float64(o.writes),
+		"failed":         float64(o.failed),
+		"longest_gap_ms": measure.Millis(o.longestGap),
+		"changes":        float64(o.leaders.changes()),
+	}
+	if sc.Missed > 0 {
+		n["back_ms"] = measure.Millis(cmp.Or(lagging.caughtUpAfter, d))
+	}
+	return n, nil
+}
+
+func (sc LinkScenario) writers(s *system) load.Closed {
+	through := s.cluster.Members()
+	switch sc.Through {
+	case throughLeader:
+		through = []*cluster.Member{s.leader}
+	case throughFollowers:
+		through = s.followers()
+	}
+
+	perMember := cmp.Or(sc.Clients, defaultLinkClients)
+	return s.writers(perMember*len(through), requestTimeout, through...)
+}
+
+// impair injects the scenario's fault when it is due in a measurement of length d.
+func (sc LinkScenario) impair(ctx context.Context, o *outage, d time.Duration) error {
+	if sc.from == atStart {
+		o.adopt(o.system.env.impairment)
+		return nil
+	}
+
+	o.sleepUntil(ctx, time.Duration(sc.from*float64(d)))
+	return o.inject(ctx, sc.fault.Inject)
+}
+
+// A laggard is a follower that misses writes, and has to catch up over the impaired links.
+type laggard struct {
+	member        *cluster.Member
+	target        uint64 // the applied index at which it has caught up
+	restarted     atomic.Pointer[time.Time]
+	caughtUpAfter time.Duration // 0 until it has
+}
+
+// miss stops the follower, and writes the given number of bytes without it.
+func (l *laggard) miss(ctx context.Context, s *system, size int) error {
+	l.member.Stop()
+
 	s.ledger.ValueSize = missedValue
-	for range bytes / missedValue {
-		if _, ok := put(ctx, s.clients[s.view.leader], quietTimeout, s.ledger, newKey(), 1); !ok {
-			return errors.New("write failed while one follower was stopped: the cluster is unhealthy")
+	for range size / missedValue {
+		write := load.Insert(s.clients[s.leader], s.ledger).Do(ctx, requestTimeout)
+		if write.Err != nil {
+			return fmt.Errorf("write while one follower is stopped: %w: the cluster is unhealthy", write.Err)
 		}
 	}
-	st, err := s.view.leader.Status(ctx)
+	s.ledger.ValueSize = s.spec.valueSize
+
+	st, err := s.leader.Status(ctx)
 	if err != nil {
 		return err
 	}
-	var began atomic.Pointer[time.Time]
-	*back = x.duration
-	x.steps = append(x.steps, timedStep{0, func(context.Context) error {
-		began.Store(new(time.Now()))
-		return m.Start()
-	}})
-	x.seen = func(answers []*clientv3.StatusResponse) {
-		if a, at := answers[follower], began.Load(); a != nil && at != nil && *back == x.duration && a.RaftAppliedIndex >= st.RaftAppliedIndex {
-			*back = time.Since(*at)
-		}
-	}
+	l.target = st.RaftAppliedIndex
 	return nil
 }
 
-// sceneBeforeStart returns a scene whose hosts have no members yet.
-func sceneBeforeStart(env environment) *nemesis.Scene {
-	scene := new(nemesis.Scene)
-	for i := range linkMembers {
-		scene.Hosts = append(scene.Hosts, nemesis.Host{Index: i})
+// returnDuring makes run restart the follower once the fault is injected, and watch it catch up.
+func (l *laggard) returnDuring(run *faultRun, s *system) {
+	impair := run.disturb
+	run.disturb = func(ctx context.Context, o *outage) error {
+		if err := impair(ctx, o); err != nil {
+			return err
+		}
+		l.restarted.Store(new(time.Now()))
+		return l.member.Start()
 	}
-	env.equip(scene)
-	return scene
-}
 
-func (s *LinkScenario) through(leader int, rest []int) []int {
-	switch s.Through {
-	case throughLeader:
-		return []int{leader}
-	case throughFollowers:
-		return rest
+	run.polled = func(answers []*clientv3.StatusResponse) {
+		restarted := l.restarted.Load()
+		if restarted == nil || l.caughtUpAfter > 0 {
+			return
+		}
+		if st := answers[s.index(l.member)]; st != nil && st.RaftAppliedIndex >= l.target {
+			l.caughtUpAfter = time.Since(*restarted)
+		}
 	}
-	return append(slices.Clone(rest), leader)
 }

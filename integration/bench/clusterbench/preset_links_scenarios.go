@@ -13,7 +13,8 @@ type LinkScenario struct {
 	What string
 	// Clients is the number of clients per member (default 2), and Value is the size in bytes of
 	// the values that they write (default 256).
-	Clients, Value int
+	Clients int
+	Value   int
 	// Through selects the members that have clients. The default is all members.
 	Through string
 	// Missed is the number of bytes written while one follower is down. The follower restarts when
@@ -28,7 +29,9 @@ type LinkScenario struct {
 	from float64
 }
 
-func (s LinkScenario) String() string { return s.Name }
+func (sc LinkScenario) String() string {
+	return sc.Name
+}
 
 // Values of LinkScenario.Through.
 const (
@@ -43,7 +46,6 @@ const (
 	later = 0.25
 
 	defaultLinkClients = 2
-	defaultLinkValue   = 256
 	severalPackets     = 4000 // a value size that needs more than one packet
 )
 
@@ -119,6 +121,7 @@ func LinkScenarios() []LinkScenario {
 			fault: nemesis.Named("rate-5 all"),
 		},
 	}
+
 	for _, mtu := range []int{576, 1000, 1200} {
 		fault := nemesis.Named(fmt.Sprintf("mtu-%d all", mtu))
 		all = append(all, LinkScenario{
@@ -129,6 +132,7 @@ func LinkScenarios() []LinkScenario {
 			Value: severalPackets, fault: fault, from: later,
 		})
 	}
+
 	return append(all,
 		LinkScenario{
 			Name: "mtu-on-the-way", What: "a router's MTU drops to 1200, with ICMP errors",
@@ -168,6 +172,10 @@ func LinkScenarios() []LinkScenario {
 }
 
 // stalls reports whether the scenario periodically stalls a link.
-func (s *LinkScenario) stalls() bool { return s.fault.Shape.StallFor > 0 }
+func (sc LinkScenario) stalls() bool {
+	return sc.fault.Shape.StallFor > 0
+}
 
-func (s *LinkScenario) cuts() bool { return s.fault.Shape.UDPCut }
+func (sc LinkScenario) cuts() bool {
+	return sc.fault.Shape.UDPCut
+}

@@ -75,19 +75,19 @@ func TestBadLinkBenchmarkReusesRecordedResults(t *testing.T) {
 	}
 	cfg := DefaultLinks()
 	cfg.Stock, cfg.DV, cfg.Scenarios, cfg.Results = program, program, []string{"rate-10", "mtu-1200"}, filepath.Join(t.TempDir(), "results")
-	log, err := openLinkLog(cfg.Results, cfg.Duration, &cfg.Programs)
+	log, err := openResultsFile(cfg.Results, cfg.Duration, &cfg.Programs)
 	if err != nil {
 		t.Fatal(err)
 	}
 	// one good measurement out of three must not hide the regression
 	for pair, writes := range []float64{900, 500, 400} {
 		for links, n := range map[string]measure.Numbers{"rate-10": {"writes": writes}, "mtu-1200": {"writes": 1000}} {
-			if err := errors.Join(log.add(linkTrial{links, pair + 1, Stock}, measure.Numbers{"writes": 1000}), log.add(linkTrial{links, pair + 1, DV}, n)); err != nil {
+			if err := errors.Join(log.add(resultKey{Case: links, Pair: pair + 1, System: Stock}, measure.Numbers{"writes": 1000}), log.add(resultKey{Case: links, Pair: pair + 1, System: DV}, n)); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	if err := log.Close(); err != nil {
+	if err := log.close(); err != nil {
 		t.Fatal(err)
 	}
 	var found []string

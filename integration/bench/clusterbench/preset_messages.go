@@ -7,10 +7,8 @@ import (
 	"slices"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
 	"github.com/raftdv/dv/integration/rig/measure"
-	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
 // MessagesConfig configures RunMessages. Start from DefaultMessages.
@@ -42,7 +40,7 @@ func (c MessagesConfig) Validate() error {
 	for _, n := range c.Writers {
 		errs.writers(n, 0)
 	}
-	errs.add(c.Duration < time.Second, "invalid duration %v: must be at least 1s", c.Duration)
+	errs.duration(c.Duration, time.Second)
 	errs.trials(c.Trials)
 	return errors.Join(errs...)
 }
@@ -67,73 +65,55 @@ func RunMessages(ctx context.Context, cfg MessagesConfig, report func(measure.Re
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	return measure.Each(ctx, cfg.run(report), cfg.Members, func(members int) (results []measure.Result, err error) {
-		all := make([]*comparison, len(cfg.Writers))
-		for i, w := range cfg.Writers {
-			all[i] = cfg.comparison("messages", fmt.Sprintf("%d members, %d writers", members, w), MessagesMetrics, map[string]any{
-				"members": members, "writers": w, "seconds": cfg.Duration.Seconds(),
+
+	b := benchmark{Programs: cfg.Programs, name: "messages", metrics: MessagesMetrics}
+	for _, members := range cfg.Members {
+		p := plan{
+			name: fmt.Sprintf("%d members", members),
+			cluster: clusterSpec{
+				members:      members,
+				needs:        nemesis.Links,
+				countPackets: true,
+				noWriters:    slices.Max(cfg.Writers) == 0,
+			},
+			rounds: cfg.Trials,
+		}
+		for _, writers := range cfg.Writers {
+			p.cases = append(p.cases, benchCase{
+				name:    fmt.Sprintf("%d members, %d writers", members, writers),
+				setting: map[string]any{"members": members, "writers": writers, "seconds": cfg.Duration.Seconds()},
+				measure: once(func(ctx context.Context, s *system) (measure.Numbers, error) {
+					return cfg.measure(ctx, s, writers)
+				}),
 			})
 		}
-		err = measure.InTurn(cfg.Trials, bothSystems, func(_ int, system string) error { return countSystem(ctx, cfg, members, system, all) })
-		for _, c := range all {
-			one, _ := c.results(nil)
-			results = append(results, one...)
-		}
-		return results, err
-	})
+		b.plans = append(b.plans, p)
+	}
+	return b.run(ctx, report)
 }
 
-// countSystem starts one cluster and measures it with each writer count.
-func countSystem(ctx context.Context, cfg MessagesConfig, members int, name string, all []*comparison) (err error) {
-	l, err := netns.New(ctx, members)
-	if err != nil {
-		return err
-	}
-	if err := l.NoSegments(ctx); err != nil {
-		return errors.Join(err, l.Close())
-	}
-	s, err := openSystem(ctx, name, cfg.Programs, members, network{Network: l})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, s.close()) }()
-	for i, w := range cfg.Writers {
-		n, err := s.count(ctx, cfg.Duration, w, l)
-		if err != nil {
-			return err
-		}
-		all[i].add(name, s.fabricNames(), n)
-	}
-	if slices.Max(cfg.Writers) > 0 { // without writers there is nothing to read back
-		err = s.verify(ctx)
-	}
-	return err
-}
-
-// count measures the traffic while clients write through the leader for the duration d.
-func (s *system) count(ctx context.Context, d time.Duration, clients int, l *netns.Network) (measure.Numbers, error) {
-	load := startWriters(ctx, clients, []clientv3.KV{s.clients[s.view.leader]}, quietTimeout, s.ledger, func(ack) {})
-	defer load.stop()
-	pause(ctx, warmUp)
-	written, begin := s.ledger.Writes(), time.Now()
-	before, err := l.Sent()
+// measure counts the traffic while clients write through the leader.
+func (c MessagesConfig) measure(ctx context.Context, s *system, writers int) (measure.Numbers, error) {
+	w, err := steadyRun{
+		load:     s.writers(writers, requestTimeout, s.leader),
+		what:     "puts",
+		warmUp:   warmUp,
+		duration: c.Duration,
+		mayFail:  true,
+	}.run(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	pause(ctx, d)
-	after, err := l.Sent()
-	took := time.Since(begin).Seconds()
-	writes := float64(s.ledger.Writes() - written)
-	if err = errors.Join(err, context.Cause(ctx)); err != nil {
-		return nil, err
+
+	writes := float64(len(w.latencies))
+	n := measure.Numbers{
+		"packets_per_s": w.packets / w.length.Seconds(),
+		"bytes_per_s":   w.bytes / w.length.Seconds(),
+		"writes_per_s":  writes / w.length.Seconds(),
 	}
-	if clients > 0 && writes == 0 {
-		return nil, fmt.Errorf("%d writers completed no write in %v: the cluster is unhealthy", clients, d)
-	}
-	packets, octets := float64(after.Packets-before.Packets), float64(after.Bytes-before.Bytes)
-	n := measure.Numbers{"packets_per_s": packets / took, "bytes_per_s": octets / took, "writes_per_s": writes / took}
-	if clients > 0 {
-		n["packets_per_write"], n["bytes_per_write"] = packets/writes, octets/writes
+	if writers > 0 {
+		n["packets_per_write"] = w.packets / writes
+		n["bytes_per_write"] = w.bytes / writes
 	}
 	return n, nil
 }

@@ -3,16 +3,20 @@ package clusterbench
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/nemesis"
-	"github.com/raftdv/dv/integration/rig/netns"
 )
 
 // partitionTimeout bounds each write attempt, because a member without a leader blocks writes.
 const partitionTimeout = 500 * time.Millisecond
+
+// slotLen is the length of the time slots over which availability is computed. The cluster counts
+// as available in a slot if it acknowledged a write during that slot.
+const slotLen = 100 * time.Millisecond
 
 // PartitionConfig configures RunPartitions. Start from DefaultPartition.
 type PartitionConfig struct {
@@ -23,7 +27,7 @@ type PartitionConfig struct {
 	Duration time.Duration
 	// Trials is the number of times that each scenario is run on each system.
 	Trials int
-	// Systems lists the systems to measure.
+	// Systems lists the systems to measure. It must include DV.
 	Systems []string
 	// During, if not nil, is called halfway through each partition with the name and the members of
 	// the system.
@@ -39,7 +43,7 @@ func DefaultPartition() PartitionConfig {
 func (c PartitionConfig) Validate() error {
 	_, unknown := selectByName(PartitionScenarios(), c.Scenarios)
 	errs := append(c.Programs.validate(), unknown...)
-	errs.add(c.Duration < 2*nemesis.HubLag, "invalid duration %v: must be at least %v", c.Duration, 2*nemesis.HubLag)
+	errs.duration(c.Duration, 2*nemesis.HubLag)
 	errs.trials(c.Trials)
 	return errors.Join(errs...)
 }
@@ -64,43 +68,108 @@ func RunPartitions(ctx context.Context, cfg PartitionConfig, report func(measure
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
+
+	b := benchmark{Programs: cfg.Programs, name: "partition", metrics: PartitionMetrics}
 	scenarios, _ := selectByName(PartitionScenarios(), cfg.Scenarios)
-	return measure.Each(ctx, cfg.run(report), scenarios, func(sc PartitionScenario) ([]measure.Result, error) {
-		all := cfg.comparison("partition", sc.Name, PartitionMetrics, map[string]any{
-			"scenario": sc.Name, "what": sc.What, "members": sc.Members, "seconds": cfg.Duration.Seconds(),
+	for _, sc := range scenarios {
+		b.plans = append(b.plans, plan{
+			cluster: clusterSpec{members: sc.Members, needs: nemesis.Links},
+			systems: cfg.Systems,
+			rounds:  cfg.Trials,
+			cases: []benchCase{{
+				name: sc.Name,
+				setting: map[string]any{
+					"scenario": sc.Name,
+					"what":     sc.What,
+					"members":  sc.Members,
+					"seconds":  cfg.Duration.Seconds(),
+				},
+				measure: once(func(ctx context.Context, s *system) (measure.Numbers, error) {
+					return cfg.measure(ctx, s, sc)
+				}),
+			}},
 		})
-		return all.results(measure.InTurn(cfg.Trials, cfg.Systems, func(_ int, name string) error { return all.partition(ctx, cfg, &sc, name) }))
-	})
+	}
+	return b.run(ctx, report)
 }
 
-// partition runs one scenario while a client writes through each member.
-func (all *comparison) partition(ctx context.Context, cfg PartitionConfig, sc *PartitionScenario, name string) (err error) {
-	l, err := netns.New(ctx, sc.Members)
+// measure runs one scenario while a client writes through each member.
+func (c PartitionConfig) measure(ctx context.Context, s *system, sc PartitionScenario) (measure.Numbers, error) {
+	members := s.cluster.Members()
+	ofCluster := newAvailability(c.Duration)
+	var ofMember []availability
+	for range members {
+		ofMember = append(ofMember, newAvailability(c.Duration))
+	}
+
+	o, err := faultRun{
+		load:     s.writers(len(members), partitionTimeout, members...),
+		warmUp:   warmUp,
+		disturb:  func(ctx context.Context, o *outage) error { return c.partition(ctx, o, sc) },
+		duration: c.Duration,
+		acked: func(client int, elapsed time.Duration) {
+			ofCluster.note(elapsed)
+			ofMember[client].note(elapsed)
+		},
+		poll:          true,
+		healUnderLoad: true,
+	}.run(ctx, s)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	s, err := openSystem(ctx, name, cfg.Programs, sc.Members, network{Network: l})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, s.close()) }()
-	leader, rest := s.memberIndexes()
-	x := experiment{
-		duration: cfg.Duration, clients: 1, through: append(rest, leader), timeout: partitionTimeout,
-	}
-	x.inject(0, sc.fault, s.scene())
-	if cfg.During != nil {
-		x.during = func(ctx context.Context) { cfg.During(ctx, s.name, s.cluster.Members()) }
-	}
-	r, err := s.runExperiment(ctx, &x)
-	if err = errors.Join(err, r.warmUpErr); err != nil {
-		return err
-	}
+
 	n := measure.Numbers{
-		"available_percent": r.all.percent(), "longest_gap_ms": measure.Millis(r.longest), "changes": float64(r.changes), "terms": float64(r.terms),
+		"available_percent": ofCluster.percent(),
+		"longest_gap_ms":    measure.Millis(o.longestGap),
+		"changes":           float64(o.leaders.changes()),
+		"terms":             float64(o.terms()),
+		"writes":            float64(s.ledger.Writes()),
 	}
-	for _, e := range r.each {
-		n["reach_percent"] += e.percent() / float64(len(r.each))
+	for _, a := range ofMember {
+		n["reach_percent"] += a.percent() / float64(len(members))
 	}
-	return all.verified(ctx, s, n)
+	return n, nil
+}
+
+// partition cuts the links of a scenario, and calls c.During.
+func (c PartitionConfig) partition(ctx context.Context, o *outage, sc PartitionScenario) error {
+	if err := o.inject(ctx, sc.fault.Inject); err != nil {
+		return err
+	}
+	if c.During == nil {
+		return nil
+	}
+
+	// The callback must not prolong the partition.
+	ctx, cancel := context.WithDeadline(ctx, o.begin.Add(c.Duration))
+	defer cancel()
+	o.sleepUntil(ctx, c.Duration/2)
+	if ctx.Err() == nil {
+		c.During(ctx, o.system.name, o.system.cluster.Members())
+	}
+	return nil
+}
+
+// availability records the time slots in which a write was acknowledged.
+type availability []atomic.Bool
+
+func newAvailability(d time.Duration) availability {
+	return make(availability, d/slotLen)
+}
+
+func (a availability) note(elapsed time.Duration) {
+	slot := int(elapsed / slotLen)
+	if elapsed > 0 && slot < len(a) {
+		a[slot].Store(true)
+	}
+}
+
+func (a availability) percent() float64 {
+	available := 0
+	for i := range a {
+		if a[i].Load() {
+			available++
+		}
+	}
+	return 100 * float64(available) / float64(len(a))
 }

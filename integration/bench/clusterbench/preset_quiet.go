@@ -4,23 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"runtime"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/guard"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/internal/ops/sidecar"
 )
 
-const (
-	// quietTimeout bounds each write attempt when no fault is injected.
-	quietTimeout = 10 * time.Second
-	// watchEvery is the interval at which all members are polled for their leader.
-	watchEvery = 100 * time.Millisecond
-	// burn is a shell script that keeps one CPU busy until its standard input is closed.
-	burn = `while :; do :; done >/dev/null 2>&1 & echo ready; cat >/dev/null; kill $!`
-)
+// burn is a shell script that keeps one CPU busy until its standard input is closed.
+const burn = `while :; do :; done >/dev/null 2>&1 & echo ready; cat >/dev/null; kill $!`
 
 // quietArgs enable compaction on both systems, so that a long run does not fill the database.
 var quietArgs = []string{"--auto-compaction-mode=revision", "--auto-compaction-retention=10000"}
@@ -50,7 +47,7 @@ func (c QuietConfig) Validate() error {
 	errs := c.Programs.validate()
 	errs.add(c.Members < 1, "cannot run %d members: use 1 or more", c.Members)
 	errs.writers(c.Writers, 1)
-	errs.add(c.Duration <= 0, "invalid duration %v: must be positive", c.Duration)
+	errs.positive("duration", c.Duration)
 	errs.add(c.Throttle < 0 || c.Throttle > 100, "invalid CPU limit %d%%: use 1 to 100, or 0 for no limit", c.Throttle)
 	return errors.Join(errs...)
 }
@@ -58,7 +55,14 @@ func (c QuietConfig) Validate() error {
 // QuietMetrics lists the metrics of RunQuiet: the number of leader changes (polled every 100 ms),
 // the increase of the Raft term, the number of writes, the number of status polls that no member
 // answered, and the number of elections that sidecar processes triggered.
-var QuietMetrics = []measure.Metric{{Name: "changes"}, {Name: "terms"}, {Name: "writes"}, {Name: "writes_per_s"}, {Name: "deaf_polls"}, {Name: "posts"}}
+var QuietMetrics = []measure.Metric{
+	{Name: "changes"},
+	{Name: "terms"},
+	{Name: "writes"},
+	{Name: "writes_per_s"},
+	{Name: "deaf_polls"},
+	{Name: "posts"},
+}
 
 // RunQuiet counts spurious leader changes. It runs stock etcd and then etcd-dv under full write
 // load, while one busy-looping process per CPU competes with the members.
@@ -66,68 +70,86 @@ func RunQuiet(ctx context.Context, cfg QuietConfig, report func(measure.Result))
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	return measure.Each(ctx, cfg.run(report), []string{"no fault"}, func(name string) ([]measure.Result, error) {
-		all := cfg.comparison("quiet", name, QuietMetrics, map[string]any{
-			"members": cfg.Members, "writers": cfg.Writers, "throttle_percent": cfg.Throttle, "neighbours": runtime.NumCPU(), "seconds": cfg.Duration.Seconds(),
-		})
-		systems := bothSystems
-		if cfg.Alone {
-			systems = []string{DV}
-		}
-		return all.results(measure.InTurn(1, systems, func(_ int, system string) error { return all.quiet(ctx, cfg, system) }))
-	})
+
+	p := plan{
+		cluster: clusterSpec{members: cfg.Members, args: quietArgs, cpuPercent: cfg.Throttle},
+		rounds:  1,
+		cases: []benchCase{{
+			name: "no fault",
+			setting: map[string]any{
+				"members":          cfg.Members,
+				"writers":          cfg.Writers,
+				"throttle_percent": cfg.Throttle,
+				"neighbours":       runtime.NumCPU(),
+				"seconds":          cfg.Duration.Seconds(),
+			},
+			measure: once(cfg.measure),
+		}},
+	}
+	if cfg.Alone {
+		p.systems = []string{DV}
+	}
+
+	b := benchmark{Programs: cfg.Programs, name: "quiet", metrics: QuietMetrics, plans: []plan{p}}
+	return b.run(ctx, report)
 }
 
-func (all *comparison) quiet(ctx context.Context, cfg QuietConfig, name string) (err error) {
-	limits, err := newLimits(cfg.Throttle, cfg.Members)
+func (c QuietConfig) measure(ctx context.Context, s *system) (measure.Numbers, error) {
+	stopHogs, err := startCPUHogs(runtime.NumCPU())
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer func() { err = errors.Join(err, limits.close()) }()
-	s, err := openSystem(ctx, name, cfg.Programs, cfg.Members, loopback{}, quietArgs...)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, s.close()) }()
-	for i, m := range s.cluster.Members() {
-		if err = limits.apply(i, m.Pid()); err == nil && s.hasSidecars {
-			err = limits.apply(i, m.SidecarPid())
-		}
-		if err != nil {
-			return err
-		}
-	}
-	stop, err := startCPUHogs(runtime.NumCPU())
-	if err != nil {
-		return err
-	}
-	defer stop()
-	deaf := 0
-	x := experiment{
-		duration: cfg.Duration, clients: 1, timeout: quietTimeout,
-		repair: func(context.Context) error { stop(); return limits.lift() },
-		seen: func(answers []*clientv3.StatusResponse) {
-			if _, ok := maxTerm(answers); !ok {
-				deaf++
+	defer stopHogs()
+
+	deafPolls := 0
+	o, err := faultRun{
+		load:   s.writers(c.Writers, requestTimeout, s.cluster.Members()...),
+		warmUp: warmUp,
+		disturb: func(_ context.Context, o *outage) error {
+			// The members have been short of CPU time since before the warm-up.
+			o.undo = func(context.Context) error {
+				stopHogs()
+				return s.env.limits.lift()
+			}
+			return nil
+		},
+		duration: c.Duration,
+		poll:     true,
+		polled: func(answers []*clientv3.StatusResponse) {
+			if _, answered := maxTerm(answers); !answered {
+				deafPolls++
 			}
 		},
+		healUnderLoad: true,
+	}.run(ctx, s)
+	if err != nil {
+		return nil, err
 	}
-	for i := range cfg.Writers {
-		x.through = append(x.through, i%cfg.Members)
-	}
-	r, err := s.runExperiment(ctx, &x)
-	if err = errors.Join(err, r.warmUpErr); err != nil {
-		return err
-	}
+
 	n := measure.Numbers{
-		"changes": float64(r.changes), "terms": float64(r.terms), "writes_per_s": float64(r.writes) / cfg.Duration.Seconds(), "deaf_polls": float64(deaf),
+		"changes":      float64(o.leaders.changes()),
+		"terms":        float64(o.terms()),
+		"writes":       float64(s.ledger.Writes()),
+		"writes_per_s": float64(o.writes) / c.Duration.Seconds(),
+		"deaf_polls":   float64(deafPolls),
 	}
 	if s.hasSidecars {
-		if n["posts"], err = s.posts(); err != nil {
-			return err
-		}
+		n["posts"], err = s.posts()
 	}
-	return all.verified(ctx, s, n)
+	return n, err
+}
+
+// posts returns how many times the sidecar processes have asked their etcd members to start an
+// election.
+func (s *system) posts() (n float64, err error) {
+	for _, m := range s.cluster.Members() {
+		log, err := os.ReadFile(m.SidecarLogPath())
+		if err != nil || m.SidecarPid() == 0 {
+			return 0, fmt.Errorf("the sidecar of %s has exited: %w", m.Name, errors.Join(err, errors.New(string(log))))
+		}
+		n += float64(strings.Count(string(log), sidecar.LogCampaignRequested))
+	}
+	return n, nil
 }
 
 // startCPUHogs starts n processes that each keep one CPU busy. The returned function is idempotent.
@@ -139,6 +161,7 @@ func startCPUHogs(n int) (stop func(), err error) {
 		}
 		all = nil
 	}
+
 	for range n {
 		g, err := guard.New("sh", "-c", burn)
 		if err != nil {

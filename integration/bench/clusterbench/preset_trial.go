@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/raftdv"
 )
@@ -26,8 +28,6 @@ const (
 	// in flight, beyond which new writes are skipped.
 	openTimeout = 2 * time.Second
 	maxOpen     = 256
-	// leaderLookupTries bounds the attempts to find the leader before the fault.
-	leaderLookupTries = 50
 	// maxRate, maxTrial and maxTrialMembers bound the write rate, the duration and the cluster size
 	// that a TrialConfig may specify.
 	maxRate         = 10_000
@@ -48,10 +48,12 @@ type TrialConfig struct {
 	Fault string
 	// Heartbeat and Election are etcd's heartbeat interval and election timeout. Both must be whole
 	// milliseconds.
-	Heartbeat, Election time.Duration
-	PreVote             bool
+	Heartbeat time.Duration
+	Election  time.Duration
+	PreVote   bool
 	// WarmUp and Duration are how long clients write before and after the fault.
-	WarmUp, Duration time.Duration
+	WarmUp   time.Duration
+	Duration time.Duration
 	// Rate is the mean number of writes started per second. Each goes to a random member.
 	Rate int
 	// Seed seeds the load and the fault schedule. It does not make the processes deterministic.
@@ -91,12 +93,8 @@ var trialFaults = map[string]nemesis.Fault{
 }
 
 // TrialFaults returns the sorted names of the faults that RunTrial supports.
-func TrialFaults() (names []string) {
-	for name := range trialFaults {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names
+func TrialFaults() []string {
+	return slices.Sorted(maps.Keys(trialFaults))
 }
 
 // Validate reports all errors in the configuration.
@@ -105,19 +103,21 @@ func (c TrialConfig) Validate() error {
 	f, known := trialFaults[c.Fault]
 	errs.add(!known, "unknown fault %q: use one of %v", c.Fault, TrialFaults())
 	errs.add(c.System != Stock && c.System != DV, "unknown system %q: use %s or %s", c.System, Stock, DV)
-	errs.add(c.Members < max(1, f.MinMembers) || c.Members > maxTrialMembers, "cannot run %d members: fault %s requires %d to %d", c.Members, c.Fault, max(1, f.MinMembers), maxTrialMembers)
-	errs.add(c.Heartbeat < time.Millisecond || c.Heartbeat%time.Millisecond != 0 || c.Election%time.Millisecond != 0 || c.Election < 5*c.Heartbeat,
-		"invalid heartbeat %v or election timeout %v: both must be whole milliseconds, and the timeout at least five heartbeats", c.Heartbeat, c.Election)
-	errs.add(c.WarmUp < 0 || c.Duration <= 0 || c.WarmUp+c.Duration > maxTrial, "invalid warm-up %v or duration %v: the duration must be positive, and the sum at most %v", c.WarmUp, c.Duration, maxTrial)
+
+	least := max(1, f.MinMembers)
+	errs.add(c.Members < least || c.Members > maxTrialMembers,
+		"cannot run %d members: fault %s requires %d to %d", c.Members, c.Fault, least, maxTrialMembers)
+
+	whole := c.Heartbeat%time.Millisecond == 0 && c.Election%time.Millisecond == 0
+	errs.add(!whole || c.Heartbeat <= 0 || c.Election < 5*c.Heartbeat,
+		"invalid heartbeat %v or election timeout %v: "+
+			"both must be whole milliseconds, and the timeout at least five heartbeats", c.Heartbeat, c.Election)
+
+	errs.add(c.WarmUp < 0 || c.Duration <= 0 || c.WarmUp+c.Duration > maxTrial,
+		"invalid warm-up %v or duration %v: the duration must be positive, and the sum at most %v",
+		c.WarmUp, c.Duration, maxTrial)
 	errs.add(c.Rate < 1 || c.Rate > maxRate, "invalid rate of %d writes per second: use 1 to %d", c.Rate, maxRate)
 	return errors.Join(errs...)
-}
-
-// A realTrial holds the state of one fault-injection experiment on a cluster of real processes.
-type realTrial struct {
-	TrialConfig
-	system *system
-	fault  *nemesis.Injection // set by measure
 }
 
 // RunTrial starts a cluster, injects the fault under write load, and measures the recovery. It then
@@ -126,33 +126,50 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 	if err := cfg.Validate(); err != nil {
 		return r, err
 	}
-	t := &realTrial{TrialConfig: cfg}
-	l, err := newEnvironment(ctx, trialFaults[cfg.Fault].Needs, cfg.dir(), cfg.Members, 0)
-	if err != nil {
-		return r, err
-	}
-	args := append([]string{
-		fmt.Sprintf("--heartbeat-interval=%d", cfg.Heartbeat.Milliseconds()), fmt.Sprintf("--election-timeout=%d", cfg.Election.Milliseconds()),
-		fmt.Sprintf("--pre-vote=%v", cfg.PreVote),
-	}, cfg.Args...)
-	if cfg.System == DV && cfg.Election > electionMs*time.Millisecond {
+
+	spec := clusterSpec{members: cfg.Members, args: cfg.args(), needs: trialFaults[cfg.Fault].Needs}
+	err = cfg.withClusters(ctx, spec, []string{cfg.System}, func(systems []*system) (err error) {
+		r, err = cfg.measure(ctx, systems[0])
+		return err
+	})
+	return r, err
+}
+
+func (c TrialConfig) args() (args []string) {
+	if c.System == DV && c.Election > electionMs*time.Millisecond {
 		// Only raft's timers are meant to vary between runs, so fix the timeout of etcd-dv's
 		// failure detector, as the simulator does.
-		args = slices.Insert(args, 0, "--dv-suspect-after="+raftdv.MinSuspectAfter.String())
+		args = append(args, "--dv-suspect-after="+raftdv.MinSuspectAfter.String())
 	}
-	if t.system, err = openSystem(ctx, cfg.System, cfg.Programs, cfg.Members, l, args...); err != nil {
-		return r, err
-	}
-	defer func() { err = errors.Join(err, t.system.close()) }()
-	r, err = t.measure(ctx)
-	if t.fault != nil {
-		_, healErr := t.fault.Heal(ctx)
-		err = errors.Join(err, healErr)
-	}
+
+	args = append(args,
+		fmt.Sprintf("--heartbeat-interval=%d", c.Heartbeat.Milliseconds()),
+		fmt.Sprintf("--election-timeout=%d", c.Election.Milliseconds()),
+		fmt.Sprintf("--pre-vote=%v", c.PreVote),
+	)
+	return append(args, c.Args...)
+}
+
+func (c TrialConfig) measure(ctx context.Context, s *system) (r TrialResult, err error) {
+	o, err := faultRun{
+		load:       c.randomWrites(s),
+		warmUp:     c.WarmUp,
+		findLeader: true,
+		disturb: func(ctx context.Context, o *outage) (err error) {
+			r, err = c.disturb(ctx, o)
+			return err
+		},
+	}.strike(ctx, s)
 	if err != nil {
 		return r, err
 	}
-	for _, m := range t.system.cluster.Members() {
+
+	if err := o.heal(ctx); err != nil {
+		return r, err
+	}
+
+	// The end of the measurement may have interrupted a fault that restarts members.
+	for _, m := range s.cluster.Members() {
 		if m.Pid() == 0 {
 			err = errors.Join(err, m.Restart(ctx))
 		}
@@ -160,145 +177,118 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 	if err != nil {
 		return r, err
 	}
-	if _, err := t.system.settle(ctx); err != nil {
-		return r, err
-	}
-	return r, t.system.verify(ctx)
+	return r, o.repair(ctx)
 }
 
-// measure runs the load, injects the fault and collects the result.
-func (t *realTrial) measure(ctx context.Context) (r TrialResult, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	var all sync.WaitGroup
-	defer all.Wait()
-	defer cancel()
-	var g gaps
-	all.Go(func() { t.load(ctx, &g) })
-	if t.WarmUp > 0 {
-		if err := t.system.warm(ctx, t.WarmUp); err != nil {
-			return r, err
+// randomWrites returns a load that starts writes at random times through random members.
+func (c TrialConfig) randomWrites(s *system) load.Open {
+	loop := load.Open{Timeout: openTimeout, MaxInFlight: maxOpen}
+	for _, m := range s.cluster.Members() {
+		loop.Clients = append(loop.Clients, load.Insert(s.clients[m], s.ledger))
+	}
+
+	rng := rand.New(rand.NewPCG(c.Seed, 2))
+	loop.Next = func() (int, time.Duration) {
+		wait := time.Duration(rng.ExpFloat64() * float64(time.Second) / float64(c.Rate))
+		return rng.IntN(c.Members), wait
+	}
+	return loop
+}
+
+// disturb injects the fault, and watches the members for the duration of the trial.
+func (c TrialConfig) disturb(ctx context.Context, o *outage) (TrialResult, error) {
+	w := newWatcher(o.system)
+	for _, m := range o.system.cluster.Members() {
+		stop := inBackground(ctx, func(ctx context.Context) { w.watch(ctx, m) })
+		defer stop()
+	}
+
+	o.scene.Duration = c.Duration
+	o.scene.ElectionTimeout = c.Election
+	o.scene.Seed = c.Seed
+
+	// An injection can take longer than the trial. It is then interrupted, which is not an error.
+	var injectErr error
+	stopInjecting := inBackground(ctx, func(ctx context.Context) {
+		err := o.inject(ctx, trialFaults[c.Fault].Inject)
+		if ctx.Err() == nil {
+			injectErr = err
 		}
-	}
-	written := t.system.ledger.Writes()
-	if err := t.findLeader(ctx); err != nil {
-		return r, err
-	}
-	w := newWatcher(t.system)
-	struck := time.Now()
-	g.start(struck)
-	for _, m := range t.system.cluster.Members() {
-		all.Go(func() { w.watch(ctx, m) })
-	}
-	inflicted := make(chan error, 1)
-	all.Go(func() { inflicted <- t.inject(ctx) })
-	pause(ctx, t.Duration)
-	end := time.Now()
-	r.Unavailable, r.Acked = g.end(end), t.system.ledger.Writes()-written
-	r.Elections, r.Terms, r.TimeToLeader, r.Led = w.result(struck)
-	err = context.Cause(ctx)
-	cancel()
-	return r, errors.Join(err, <-inflicted)
+	})
+
+	o.sleepUntil(ctx, c.Duration)
+	o.endMeasurement()
+	r := w.result(o.begin)
+	r.Unavailable = o.longestGap
+	r.Acked = o.writes
+
+	stopInjecting()
+	return r, injectErr
 }
 
-// findLeader looks up the current leader, which may have changed since the cluster started.
-func (t *realTrial) findLeader(ctx context.Context) error {
-	members := t.system.cluster.Members()
-	for range leaderLookupTries {
-		answers := t.system.statuses(ctx, members)
-		term, _ := maxTerm(answers)
-		for i, st := range answers {
-			if st != nil && st.RaftTerm == term && st.Leader == st.Header.MemberId {
-				t.system.view = view{members[i], term}
-				return nil
-			}
-		}
-		pause(ctx, pollEvery)
-	}
-	return errors.New("no leader before the fault: the cluster is unhealthy or this machine is overloaded")
-}
-
-// load starts writes at random times through random members.
-func (t *realTrial) load(ctx context.Context, g *gaps) {
-	rng, kvs := rand.New(rand.NewPCG(t.Seed, 2)), t.system.kvs(t.system.cluster.Members())
-	wait := func() time.Duration { return time.Duration(rng.ExpFloat64() * float64(time.Second) / float64(t.Rate)) }
-	begin := openLoad{maxOpen, openTimeout, wait, func() clientv3.KV { return kvs[rng.IntN(len(kvs))] }}
-	begin.run(ctx, t.system.ledger, func(a ack) { g.note(a.done) })
-}
-
-// A watcher collects the leaders that the members report.
+// A watcher collects the leaders that the members report. Unlike faultRun.poll, it polls each member
+// separately, so that one that does not respond does not delay the others.
 type watcher struct {
 	system *system
-	term   uint64 // term before the fault
+	term   uint64 // before the fault
 
-	mu     sync.Mutex
-	seen   leaders
-	first  time.Time // when a member first reported a leader in a later term
-	last   uint64    // highest term observed
-	latest map[*cluster.Member]*clientv3.StatusResponse
+	mu      sync.Mutex
+	elected leaders   // in later terms
+	first   time.Time // when a member first reported a leader in a later term
+	last    uint64    // highest term observed
+	latest  map[*cluster.Member]*clientv3.StatusResponse
 }
 
 func newWatcher(s *system) *watcher {
-	return &watcher{system: s, term: s.view.term, last: s.view.term, seen: leaders{}, latest: map[*cluster.Member]*clientv3.StatusResponse{}}
+	return &watcher{
+		system:  s,
+		term:    s.term,
+		elected: leaders{},
+		last:    s.term,
+		latest:  map[*cluster.Member]*clientv3.StatusResponse{},
+	}
 }
 
 func (w *watcher) watch(ctx context.Context, m *cluster.Member) {
 	for ctx.Err() == nil {
-		asked, cancel := context.WithTimeout(ctx, pollTimeout)
-		st, err := w.system.clients[m].Status(asked, m.ClientURL)
-		cancel()
-		w.note(m, st, err == nil, time.Now())
-		pause(ctx, leaderEvery)
+		st := w.system.status(ctx, m, pollTimeout)
+		w.note(m, st, time.Now())
+		load.Sleep(ctx, leaderEvery)
 	}
 }
 
-func (w *watcher) note(m *cluster.Member, st *clientv3.StatusResponse, ok bool, now time.Time) {
+// note records the status of a member, which is nil if the member did not respond.
+func (w *watcher) note(m *cluster.Member, st *clientv3.StatusResponse, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.latest, m)
-	if !ok {
-		return
-	}
+
 	w.latest[m] = st
-	w.last = max(w.last, st.RaftTerm)
-	if st.Leader == 0 || st.RaftTerm <= w.term {
+	if st == nil {
 		return
 	}
-	w.seen[st.RaftTerm] = st.Leader
-	if w.first.IsZero() {
-		w.first = now
+	w.last = max(w.last, st.RaftTerm)
+
+	if st.Leader != 0 && st.RaftTerm > w.term {
+		w.elected[st.RaftTerm] = true
+		if w.first.IsZero() {
+			w.first = now
+		}
 	}
 }
 
-// result summarizes the observations since the fault.
-func (w *watcher) result(since time.Time) (elections int, terms uint64, took time.Duration, led bool) {
+// result summarizes the elections since the fault.
+func (w *watcher) result(since time.Time) TrialResult {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	took = -1
+
+	r := TrialResult{Elections: len(w.elected), Terms: w.last - w.term, TimeToLeader: -1}
 	if !w.first.IsZero() {
-		took = w.first.Sub(since)
+		r.TimeToLeader = w.first.Sub(since)
 	}
 	for _, st := range w.latest {
-		led = led || st.Leader != 0 && st.Leader == st.Header.MemberId
+		if leads(st) {
+			r.Led = true
+		}
 	}
-	return len(w.seen), w.last - w.term, took, led
-}
-
-// inject injects the fault, which may take until ctx is done.
-func (t *realTrial) inject(ctx context.Context) (err error) {
-	scene := t.system.scene()
-	scene.Duration = t.Duration
-	scene.ElectionTimeout = t.Election
-	scene.Seed = t.Seed
-
-	t.fault, err = trialFaults[t.Fault].Inject(ctx, scene)
-	return ignoreIfCanceled(ctx, err)
-}
-
-// ignoreIfCanceled returns nil if ctx is done, because err is then only a consequence of the
-// measurement having ended. Otherwise it returns err.
-func ignoreIfCanceled(ctx context.Context, err error) error {
-	if ctx.Err() != nil {
-		return nil
-	}
-	return err
+	return r
 }

@@ -57,25 +57,25 @@ func TestFaultInjectionConfigReportsAllErrors(t *testing.T) {
 }
 
 func TestWatcherCountsEachNewLeaderOnce(t *testing.T) {
-	w := newWatcher(&system{view: view{term: 3}})
+	w := newWatcher(&system{leadership: leadership{term: 3}})
 	a, b := &cluster.Member{}, &cluster.Member{}
 	begin := time.Now()
 	say := func(m *cluster.Member, self, term, leader uint64, after time.Duration) {
 		st := &clientv3.StatusResponse{Header: &etcdserverpb.ResponseHeader{MemberId: self}, Leader: leader, RaftTerm: term}
-		w.note(m, st, true, begin.Add(after))
+		w.note(m, st, begin.Add(after))
 	}
 	say(a, 1, 3, 1, time.Second) // the leader from before the fault
-	if n, terms, took, led := w.result(begin); n != 0 || terms != 0 || took != -1 || !led {
-		t.Errorf("result() before the election = %d, %d, %v, %v", n, terms, took, led)
+	if r := w.result(begin); r != (TrialResult{Elections: 0, Terms: 0, TimeToLeader: -1, Led: true}) {
+		t.Errorf("result() before the election = %+v", r)
 	}
 	say(b, 2, 4, 0, 2*time.Second) // a campaign without a winner
 	say(b, 2, 5, 2, 3*time.Second)
 	say(a, 1, 5, 2, 4*time.Second)
-	if n, terms, took, led := w.result(begin); n != 1 || terms != 2 || took != 3*time.Second || !led {
-		t.Errorf("result() after the election = %d, %d, %v, %v", n, terms, took, led)
+	if r := w.result(begin); r != (TrialResult{Elections: 1, Terms: 2, TimeToLeader: 3 * time.Second, Led: true}) {
+		t.Errorf("result() after the election = %+v", r)
 	}
-	w.note(b, nil, false, begin.Add(5*time.Second))
-	if _, _, _, led := w.result(begin); led {
+	w.note(b, nil, begin.Add(5*time.Second))
+	if w.result(begin).Led {
 		t.Error("the watcher reports that the cluster has a leader, although the leader does not respond")
 	}
 }

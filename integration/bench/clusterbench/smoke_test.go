@@ -14,6 +14,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
@@ -127,15 +128,11 @@ func TestCloseDuringFaultCleansUp(t *testing.T) {
 	p := programs(t)
 	for _, fault := range []string{Cut, Stall} {
 		t.Run(fault, func(t *testing.T) {
-			l, err := newEnvironment(t.Context(), leaderFaults[fault].Needs, t.TempDir(), 3, 0)
+			p.Dir = testenv.ShortTempDir(t)
+			s, err := openSystem(t.Context(), Stock, p, clusterSpec{members: 3, needs: leaderFaults[fault].Needs})
 			if errors.Is(err, ErrUnavailable) {
 				testenv.SkipOrFail(t, err.Error(), needsOf(fault)...)
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			p.Dir = testenv.ShortTempDir(t)
-			s, err := openSystem(t.Context(), Stock, p, 3, l)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -167,14 +164,14 @@ func TestCloseDuringFaultCleansUp(t *testing.T) {
 // This is the negative control for verify, which must notice a deleted key.
 func TestVerifyDetectsLostWrite(t *testing.T) {
 	p := programs(t)
-	s, err := openSystem(t.Context(), Stock, p, 3, loopback{})
+	s, err := openSystem(t.Context(), Stock, p, clusterSpec{members: 3})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.close()
-	cli, key := s.clients[s.view.leader], newKey()
-	if _, ok := put(t.Context(), cli, 5*time.Second, s.ledger, key, 1); !ok {
-		t.Fatal("put failed")
+	cli, key := s.clients[s.leader], load.NewKey()
+	if r := load.Put(cli, s.ledger, key, 1).Do(t.Context(), 5*time.Second); r.Err != nil {
+		t.Fatal(r.Err)
 	}
 	if err := s.verify(t.Context()); err != nil {
 		t.Fatal(err)
@@ -184,20 +181,5 @@ func TestVerifyDetectsLostWrite(t *testing.T) {
 	}
 	if err := s.verify(t.Context()); !errors.Is(err, ledger.ErrLost) {
 		t.Errorf("verify() = %v, want ErrLost", err)
-	}
-}
-
-// If no majority survives, KillLeader must return an error and not a recovery time.
-func TestKillLeaderFailsWithoutQuorum(t *testing.T) {
-	p := programs(t)
-	c, err := cluster.New(t.Context(), cluster.Config{Binary: p.Stock, Size: 2, Dir: p.Dir})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-	defer cancel()
-	if r, err := KillLeader(ctx, c, ledger.New(Prefix), DefaultDeadline, func(*cluster.Member) {}); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("KillLeader() = %v, %v, want a deadline error", r.FirstWrite, err)
 	}
 }

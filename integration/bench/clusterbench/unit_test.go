@@ -19,47 +19,28 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/guard"
 	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
-func TestFailoverEndsAtEarliestWriteAcknowledgedInNewTerm(t *testing.T) {
-	since := time.Unix(100, 0)
-	at := func(ms int) time.Time { return since.Add(time.Duration(ms) * time.Millisecond) }
-	f := newFirstWrite(since, 7)
-	for _, a := range []ack{
-		{at(-1), at(5), 8}, // begun before the fault
-		{at(1), at(2), 7},  // acknowledged by the old leader
-	} {
-		f.add(a)
-		if _, ok := f.took(); ok {
-			t.Fatalf("write %+v was wrongly counted as the first write after the failover", a)
-		}
-	}
-	f.add(ack{at(1), at(9), 8})
-	f.add(ack{at(2), at(8), 8}) // reported later, acknowledged earlier
-	f.add(ack{at(3), at(20), 9})
-	if took, ok := f.took(); !ok || took != 8*time.Millisecond {
-		t.Errorf("%v, %v", took, ok)
-	}
-	select {
-	case <-f.found:
-	default:
-		t.Error("the found channel was not closed")
-	}
-}
-
 func TestReportedFailoverTimeIsCappedAtTimeLimit(t *testing.T) {
-	f := newFirstWrite(time.Unix(100, 0), 3)
+	since := time.Unix(100, 0)
+	f := load.NewFirstWrite(since, 3)
+	measured := func(survivors []*clientv3.StatusResponse, seen leaders, bound time.Duration) measure.Numbers {
+		o := &outage{first: f, before: leadership{term: 3}, leaders: seen}
+		return failover{outage: o}.numbers(survivors, bound)
+	}
 	answers := []*clientv3.StatusResponse{nil, {RaftTerm: 5}}
-	if got := measured(f, 3, answers, leaders{3: 1, 5: 2}, time.Second); got["not_within"] != 1 || got["ms"] != 1000 || got["terms"] != 2 || got["changes"] != 1 {
+	if got := measured(answers, leaders{3: true, 5: true}, time.Second); got["not_within"] != 1 || got["ms"] != 1000 || got["terms"] != 2 || got["changes"] != 1 {
 		t.Errorf("no write: %+v", got)
 	}
-	f.add(ack{f.since, f.since.Add(2 * time.Second), 5})
-	if got := measured(f, 3, nil, leaders{3: 1}, time.Second); got["not_within"] != 1 || got["ms"] != 1000 || got["terms"] != 0 {
+	f.Observe(load.Result{Begun: since, Done: since.Add(2 * time.Second), Term: 5})
+	if got := measured(nil, leaders{3: true}, time.Second); got["not_within"] != 1 || got["ms"] != 1000 || got["terms"] != 0 {
 		t.Errorf("a write after the bound: %+v", got)
 	}
-	f.add(ack{f.since, f.since.Add(time.Millisecond), 5})
-	if got := measured(f, 3, answers, leaders{3: 1, 4: 2, 5: 3}, time.Second); got["not_within"] != 0 || got["ms"] != 1 || got["changes"] != 2 {
+	f.Observe(load.Result{Begun: since, Done: since.Add(time.Millisecond), Term: 5})
+	if got := measured(answers, leaders{3: true, 4: true, 5: true}, time.Second); got["not_within"] != 0 || got["ms"] != 1 || got["changes"] != 2 {
 		t.Errorf("%+v", got)
 	}
 }
@@ -99,24 +80,24 @@ func (acceptingKV) Put(context.Context, string, string, ...clientv3.OpOption) (*
 // The warm-up must wait for a slow first write, but must give up if no write succeeds.
 func TestWarmUpWaitsForFirstAcknowledgedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &system{ledger: ledger.New(Prefix)}
+		s := &system{ledger: ledger.New(load.Prefix)}
 		var writer sync.WaitGroup
 		writer.Go(func() {
 			time.Sleep(10 * warmUp)
-			s.ledger.Put(t.Context(), acceptingKV{}, newKey(), 1)
+			s.ledger.Put(t.Context(), acceptingKV{}, load.NewKey(), 1)
 		})
-		if err := s.warm(t.Context(), warmUp); err != nil || s.ledger.Writes() != 1 {
+		if _, err := s.warm(t.Context(), warmUp); err != nil || s.ledger.Writes() != 1 {
 			t.Errorf("warm() = %v with %d writes, want nil with 1 write", err, s.ledger.Writes())
 		}
 		writer.Wait()
-		if err := s.warm(t.Context(), warmUp); err == nil {
+		if _, err := s.warm(t.Context(), warmUp); err == nil {
 			t.Error("warm() = nil although no write was acknowledged")
 		}
 	})
 }
 
 func TestLeaderChangeCountIgnoresTermsWithoutLeader(t *testing.T) {
-	l := leaders{4: 1}
+	l := leaders{4: true}
 	l.note([]*clientv3.StatusResponse{nil, status(1, 0, 5, 0, 0), status(2, 1, 4, 0, 0)})
 	if l.changes() != 0 {
 		t.Errorf("a term without a leader counted as a change: %v", l)
@@ -130,22 +111,6 @@ func TestLeaderChangeCountIgnoresTermsWithoutLeader(t *testing.T) {
 	}
 	if _, ok := maxTerm([]*clientv3.StatusResponse{nil}); ok {
 		t.Error("maxTerm() returned a term although no member responded")
-	}
-}
-
-func TestLongestGapBetweenWritesIsTracked(t *testing.T) {
-	at := func(ms int) time.Time { return time.Unix(100, 0).Add(time.Duration(ms) * time.Millisecond) }
-	var g gaps
-	g.note(at(-500))
-	g.start(at(0))
-	for _, ms := range []int{10, 50, 40, 60} { // the write at 40 ms is reported out of order
-		g.note(at(ms))
-	}
-	if got := g.end(at(70)); got != 40*time.Millisecond {
-		t.Errorf("longest gap = %v, want 40ms", got)
-	}
-	if got := g.end(at(200)); got != 130*time.Millisecond {
-		t.Errorf("longest gap including the end = %v, want 130ms", got)
 	}
 }
 
@@ -190,14 +155,14 @@ func TestConfigsReportAllErrors(t *testing.T) {
 
 func TestConfigListsParameterCombinationsAndEstimatesDuration(t *testing.T) {
 	c := FailoverConfig{Faults: []string{Kill, Cut}, Members: []int{3, 5}, Writers: []int{1, 16}, Trials: 2}
-	got := c.cells()
-	if len(got) != 8 || got[0] != (cell{Kill, 3, 1}) || got[1] != (cell{Kill, 3, 16}) || got[7] != (cell{Cut, 5, 16}) {
+	got := c.benchmark().plans
+	if len(got) != 8 || got[0].String() != "kill, 3 members, 1 writers" || got[1].String() != "kill, 3 members, 16 writers" || got[7].String() != "cut, 5 members, 16 writers" {
 		t.Errorf("%+v", got)
 	}
-	if c.Estimate() != 8*(startTime+2*trialTime) || (FailoverConfig{Faults: []string{Kill}, Members: []int{3}, Writers: []int{1}, Trials: block + 1}).Estimate() != 2*startTime+(block+1)*trialTime {
-		t.Errorf("%v", c.Estimate())
+	if c.benchmark().estimate != 8*(startTime+2*trialTime) || (FailoverConfig{Faults: []string{Kill}, Members: []int{3}, Writers: []int{1}, Trials: trialsPerCluster + 1}).benchmark().estimate != 2*startTime+(trialsPerCluster+1)*trialTime {
+		t.Errorf("%v", c.benchmark().estimate)
 	}
-	if d := DefaultFailover(); len(d.cells()) != 8 || d.Trials != 30 || d.Bound != 15*time.Second {
+	if d := DefaultFailover(); len(d.benchmark().plans) != 8 || d.Trials != 30 || d.Bound != 15*time.Second {
 		t.Errorf("unexpected default configuration: %+v", d)
 	}
 }
@@ -243,16 +208,9 @@ func TestCPUHogsExitWhenStopped(t *testing.T) {
 }
 
 func TestKillFaultNeedsNoPrivileges(t *testing.T) {
-	if _, err := newEnvironment(t.Context(), leaderFaults[Kill].Needs, t.TempDir(), 3, 0); err != nil {
-		t.Errorf("newEnvironment(Kill) = %v, want nil", err)
+	if err := new(environment).open(t.Context(), clusterSpec{members: 3, needs: leaderFaults[Kill].Needs}, t.TempDir()); err != nil {
+		t.Errorf("open() = %v, want nil", err)
 	}
-}
-
-func TestPauseReturnsOnCancel(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	pause(ctx, time.Hour)
-	await(ctx, nil, time.Hour)
 }
 
 func TestEtcdConfigReportsAllErrors(t *testing.T) {

@@ -32,8 +32,19 @@ limits.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
-		newBenchTransportCmd(), newBenchRaftCmd(), newBenchEtcdCmd(), newBenchDiskCmd(), newBenchLatencyCmd(), newBenchFailoverCmd(), newBenchQuietCmd(),
-		newBenchAttackCmd(), newBenchPartitionCmd(), newBenchLinksCmd(), newBenchJoinCmd(), newBenchMessagesCmd(), newBenchGroupsCmd(),
+		newBenchTransportCmd(),
+		newBenchRaftCmd(),
+		newBenchEtcdCmd(),
+		newBenchDiskCmd(),
+		newBenchLatencyCmd(),
+		newBenchFailoverCmd(),
+		newBenchQuietCmd(),
+		newBenchAttackCmd(),
+		newBenchPartitionCmd(),
+		newBenchLinksCmd(),
+		newBenchJoinCmd(),
+		newBenchMessagesCmd(),
+		newBenchGroupsCmd(),
 		newBenchOrderedCmd(),
 	)
 	return cmd
@@ -46,6 +57,7 @@ type measurement func(ctx context.Context, report func(measure.Result)) error
 func benchCommand(cmd *cobra.Command, progress *func(string, ...any), run measurement) *cobra.Command {
 	var o benchOutput
 	o.flags(cmd)
+
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		*progress = measure.Progress(cmd.ErrOrStderr())
@@ -56,13 +68,17 @@ func benchCommand(cmd *cobra.Command, progress *func(string, ...any), run measur
 
 // processBench adds the common flags and the run function to a benchmark that starts copies of this
 // binary. Such a copy is started with the command line that run receives, and calls serve.
-func processBench(cmd *cobra.Command, goals func(measure.Result) error, serve func(io.Reader, io.Writer) error, run func(command []string, report func(measure.Result)) error) *cobra.Command {
+func processBench(
+	cmd *cobra.Command, goals func(measure.Result) error, serve func(io.Reader, io.Writer) error,
+	run func(command []string, report func(measure.Result)) error,
+) *cobra.Command {
 	o := benchOutput{goals: goals}
 	o.flags(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&o.check, "assert", false, "fail if a goal is missed")
 	asHost := f.Bool("as-host", false, "run as one of the benchmark's host processes")
 	f.Lookup("as-host").Hidden = true
+
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *asHost {
@@ -85,7 +101,9 @@ func clusterBench(cmd *cobra.Command, p *clusterbench.Programs, run measurement)
 	o := benchOutput{goals: clusterbench.Check}
 	o.flags(cmd)
 	binaries := addBinaryFlags(cmd, p)
-	cmd.Flags().BoolVar(&o.check, "assert", false, "fail if a goal in docs/operators/performance.md is missed or etcd-dv is worse than stock etcd")
+	cmd.Flags().BoolVar(&o.check, "assert", false,
+		"fail if a goal in docs/operators/performance.md is missed or etcd-dv is worse than stock etcd")
+
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := binaries(); err != nil {
@@ -106,28 +124,36 @@ func addBinaryFlags(cmd *cobra.Command, p *clusterbench.Programs) func() error {
 	f.StringVar(&dvFlags, "dv-flags", "", "additional space-separated flags for every etcd-dv member")
 	f.StringVar(&stockFlags, "stock-flags", "", "additional space-separated flags for every stock etcd member")
 	f.StringVar(&p.Dir, "dir", "", "parent of the members' data directories (default: a tmpfs if available)")
-	f.StringVar(&p.Logs, "logs", "", "directory in which to save the members' logs, with a subdirectory for each cluster")
+	f.StringVar(&p.Logs, "logs", "",
+		"directory in which to save the members' logs, with a subdirectory for each cluster")
+
 	return func() error {
 		p.Progress = measure.Progress(cmd.ErrOrStderr())
-		p.DVArgs, p.StockArgs = strings.Fields(dvFlags), strings.Fields(stockFlags)
+		p.DVArgs = strings.Fields(dvFlags)
+		p.StockArgs = strings.Fields(stockFlags)
 		return findBinaries(cmd.Context(), p)
 	}
 }
 
 func findBinaries(ctx context.Context, p *clusterbench.Programs) (err error) {
 	if p.DV == "" {
-		if p.DV, err = siblingBinary("etcd-dv"); err != nil {
+		p.DV, err = siblingBinary("etcd-dv")
+		if err != nil {
 			return err
 		}
 	}
+
 	if p.Stock != "" {
 		return nil
 	}
-	if p.Stock, err = siblingBinary("etcd"); err == nil {
+	p.Stock, err = siblingBinary("etcd")
+	if err == nil {
 		return nil
 	}
+
 	p.Progress("building stock etcd (the first build takes several minutes)")
-	if p.Stock, err = cluster.Build(ctx, cluster.Etcd); err != nil {
+	p.Stock, err = cluster.Build(ctx, cluster.Etcd)
+	if err != nil {
 		return fmt.Errorf("%w: pass a stock etcd of the same version with --stock", err)
 	}
 	return nil
@@ -135,14 +161,17 @@ func findBinaries(ctx context.Context, p *clusterbench.Programs) (err error) {
 
 // benchOutput holds the flags that control how results are written.
 type benchOutput struct {
-	asJSON, check bool
-	svg, csv      string
-	goals         func(measure.Result) error // checks a result for --assert
+	asJSON bool
+	check  bool
+	svg    string
+	csv    string
+	goals  func(measure.Result) error // checks a result for --assert
 }
 
 func (o *benchOutput) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.BoolVar(&o.asJSON, "json", false, "print a JSON object as each comparison finishes (see docs/operators/performance.md for the fields)")
+	f.BoolVar(&o.asJSON, "json", false,
+		"print a JSON object as each comparison finishes (see docs/operators/performance.md for the fields)")
 	f.StringVar(&o.svg, "svg", "", "directory for plots of the ratios and their intervals, one SVG file per metric")
 	f.StringVar(&o.csv, "csv", "", "CSV file to write, with one line per measurement of a system")
 }
@@ -156,6 +185,7 @@ func (o *benchOutput) run(cmd *cobra.Command, run measurement) error {
 			return fmt.Errorf("--svg: %w: pass a writable directory", err)
 		}
 	}
+
 	lines := io.Discard
 	if o.csv != "" {
 		f, err := os.Create(o.csv)
@@ -165,6 +195,7 @@ func (o *benchOutput) run(cmd *cobra.Command, run measurement) error {
 		defer f.Close()
 		lines = f
 	}
+
 	var all []measure.Result
 	var errs []error
 	out := json.NewEncoder(cmd.OutOrStdout())
@@ -178,6 +209,7 @@ func (o *benchOutput) run(cmd *cobra.Command, run measurement) error {
 			errs = append(errs, o.goals(r))
 		}
 	})
+
 	errs = append(errs, err)
 	if !o.asJSON && len(all) > 0 {
 		errs = append(errs, measure.Write(cmd.OutOrStdout(), all))
@@ -213,7 +245,8 @@ rafthttp compares rafthttp with itself, which shows the measurement noise of thi
 	f := cmd.Flags()
 	f.IntVar(&cfg.Window, "window", cfg.Window, "maximum number of entries in flight")
 	f.BoolVar(&cfg.Acks, "acks", cfg.Acks, "make followers respond, and advance the window with their responses")
-	f.DurationVar(&cfg.Spin, "spin", cfg.Spin, "busy-polling time of receivers in the polling measurement, for ports that support it")
+	f.DurationVar(&cfg.Spin, "spin", cfg.Spin,
+		"busy-polling time of receivers in the polling measurement, for ports that support it")
 	return benchCommand(cmd, &cfg.Progress, func(ctx context.Context, report func(measure.Result)) error {
 		return bench.RunTransport(ctx, cfg, report)
 	})
@@ -248,6 +281,7 @@ JSON output.`,
   raftdv-lab bench raft --ports=udp,stream --in-flight=1,8,64,512 --scheme=both --json`,
 	}
 	benchFlags(cmd, &cfg.Config, bench.Ports())
-	cmd.Flags().IntSliceVar(&cfg.InFlight, "in-flight", cfg.InFlight, "numbers of clients, each with one proposal in flight")
+	cmd.Flags().IntSliceVar(&cfg.InFlight, "in-flight", cfg.InFlight,
+		"numbers of clients, each with one proposal in flight")
 	return benchCommand(cmd, &cfg.Progress, func(ctx context.Context, report func(measure.Result)) error { return bench.RunRaft(ctx, cfg, report) })
 }

@@ -11,7 +11,15 @@ import (
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
-const turnsUsage = "keep both clusters of a pair running and alternate between them this many times, which narrows the intervals"
+const turnsUsage = "keep both clusters of a pair running and alternate between them this many times, " +
+	"which narrows the intervals"
+
+// preset binds a cluster benchmark to its configuration, which is read after the flags are parsed.
+func preset[C any](run func(context.Context, C, func(measure.Result)) error, cfg *C) measurement {
+	return func(ctx context.Context, report func(measure.Result)) error {
+		return run(ctx, *cfg, report)
+	}
+}
 
 func newBenchEtcdCmd() *cobra.Command {
 	cfg := clusterbench.DefaultEtcd()
@@ -27,6 +35,7 @@ acknowledged write is read back from all members.`,
   raftdv-lab bench etcd --pairs=6 --turns=12 --duration=500ms
   raftdv-lab bench etcd --namespaces --cut=followers --members=3 --turns=12 --duration=500ms`,
 	}
+
 	f := cmd.Flags()
 	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "cluster sizes")
 	f.IntSliceVar(&cfg.Clients, "clients", cfg.Clients, "numbers of clients")
@@ -35,11 +44,13 @@ acknowledged write is read back from all members.`,
 	f.IntVar(&cfg.Value, "value", cfg.Value, "value size in bytes")
 	f.BoolVar(&cfg.TLS, "tls", cfg.TLS, "use mutual TLS for peers and clients")
 	f.IntVar(&cfg.Turns, "turns", cfg.Turns, turnsUsage)
-	f.BoolVar(&cfg.Namespaces, "namespaces", cfg.Namespaces, "run each member in its own network namespace, with an MTU of 1500 as between hosts; needs root")
-	f.StringVar(&cfg.Cut, "cut", cfg.Cut, "cut one link in both clusters: followers (between two followers) or leader (between the leader and a follower, which clients then avoid); needs --namespaces")
-	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return clusterbench.RunEtcd(ctx, cfg, report)
-	})
+	f.BoolVar(&cfg.Namespaces, "namespaces", cfg.Namespaces,
+		"run each member in its own network namespace, with an MTU of 1500 as between hosts; needs root")
+	f.StringVar(&cfg.Cut, "cut", cfg.Cut,
+		"cut one link in both clusters: followers (between two followers) or "+
+			"leader (between the leader and a follower, which clients then avoid); needs --namespaces")
+
+	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunEtcd, &cfg))
 }
 
 func newBenchDiskCmd() *cobra.Command {
@@ -48,6 +59,7 @@ func newBenchDiskCmd() *cobra.Command {
 	for _, l := range clusterbench.DiskLoads() {
 		fmt.Fprintf(&list, "  %-12s %s\n", l.Name, l.What)
 	}
+
 	cmd := &cobra.Command{
 		Use:   "disk",
 		Short: "Compare throughput and latency with stock etcd on emulated and real disks",
@@ -75,17 +87,18 @@ is reported as skipped.`,
   raftdv-lab bench disk --disk=tmpfs --rtt=50ms --load=reads
   raftdv-lab bench disk --disk=tmpfs --rtt=0 --modes=default --stock=old/etcd-dv`,
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&cfg.Disk, "disk", cfg.Disk, "disk of each member: block:DELAY, sync:DELAY, tmpfs or real")
 	f.DurationVar(&cfg.RTT, "rtt", cfg.RTT, "emulated round-trip time between members; 0 selects loopback")
 	f.StringSliceVar(&cfg.Loads, "load", nil, "comma-separated loads to run (default: depends on --disk)")
 	f.StringSliceVar(&cfg.Modes, "modes", cfg.Modes, "modes of etcd-dv to compare with stock etcd")
-	f.IntVar(&cfg.Conns, "conns", cfg.Conns, "number of connections that the clients share (default: one for each client)")
+	f.IntVar(&cfg.Conns, "conns", cfg.Conns,
+		"number of connections that the clients share (default: one for each client)")
 	f.IntVar(&cfg.Turns, "turns", cfg.Turns, "number of measurements of each cluster under each load")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
-	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return clusterbench.RunDisk(ctx, cfg, report)
-	})
+
+	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunDisk, &cfg))
 }
 
 func newBenchLatencyCmd() *cobra.Command {
@@ -107,6 +120,7 @@ This benchmark needs root. Without root, it is reported as skipped.`,
   raftdv-lab bench latency --members=3 --rtt=50ms --pairs=1 --csv=latency.csv
   raftdv-lab bench latency --stock=bin/etcd-dv --stock-flags=--dv-fabrics=stream  # compare two etcd-dv setups`,
 	}
+
 	f := cmd.Flags()
 	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "cluster sizes")
 	f.IntSliceVar(&cfg.Clients, "clients", cfg.Clients, "numbers of clients")
@@ -114,10 +128,10 @@ This benchmark needs root. Without root, it is reported as skipped.`,
 	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "number of clusters of each system")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of the puts, and of the gets, through each member")
 	f.IntVar(&cfg.Turns, "turns", cfg.Turns, turnsUsage)
-	f.StringVar(&cfg.Results, "results", "", "file that records each measurement, so that an interrupted run can be resumed")
-	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return clusterbench.RunLatency(ctx, cfg, report)
-	})
+	f.StringVar(&cfg.Results, "results", "",
+		"file that records each measurement, so that an interrupted run can be resumed")
+
+	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunLatency, &cfg))
 }
 
 func newBenchFailoverCmd() *cobra.Command {
@@ -149,6 +163,7 @@ The faults cut and stall need root. Without root, they are reported as skipped.`
   raftdv-lab bench failover --fault=kill --rtt=100ms     # members on different continents
   raftdv-lab bench failover --fault=stop --dv-flags="--dv-fabrics=stream" --svg=plots`,
 	}
+
 	f := cmd.Flags()
 	f.StringSliceVar(&cfg.Faults, "fault", cfg.Faults, "faults to inject into the leader")
 	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "cluster sizes")
@@ -156,11 +171,13 @@ The faults cut and stall need root. Without root, they are reported as skipped.`
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of trials for each system")
 	f.DurationVar(&cfg.Bound, "bound", cfg.Bound, "fail a trial if no write succeeds within this time")
 	f.DurationVar(&cfg.Deadline, "deadline", cfg.Deadline, "deadline of the sequential clients' requests")
-	f.DurationVar(&cfg.RTT, "rtt", cfg.RTT, "round-trip time between members; only for kill and stop, and needs root (default: loopback)")
-	f.BoolVar(&cfg.Together, "together", false, "run both clusters at once and inject their faults back to back, to resolve differences of a few percent; only for kill and stop")
-	return clusterBench(cmd, &cfg.Programs, withSidecarFlag(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return clusterbench.RunFailover(ctx, cfg, report)
-	}))
+	f.DurationVar(&cfg.RTT, "rtt", cfg.RTT,
+		"round-trip time between members; only for kill and stop, and needs root (default: loopback)")
+	f.BoolVar(&cfg.Together, "together", false,
+		"run both clusters at once and inject their faults back to back, "+
+			"to resolve differences of a few percent; only for kill and stop")
+
+	return clusterBench(cmd, &cfg.Programs, withSidecarFlag(cmd, &cfg.Programs, preset(clusterbench.RunFailover, &cfg)))
 }
 
 func newBenchQuietCmd() *cobra.Command {
@@ -174,15 +191,16 @@ is limited to 20% of a CPU, which needs root.`,
 		Example: `  raftdv-lab bench quiet                        # one hour for both systems
   raftdv-lab bench quiet --duration=5m --throttle=20`,
 	}
+
 	f := cmd.Flags()
 	f.IntVar(&cfg.Members, "members", cfg.Members, "cluster size")
 	f.IntVar(&cfg.Writers, "writers", cfg.Writers, "number of clients that write continuously")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration for each system")
 	f.BoolVar(&cfg.Alone, "alone", false, "skip stock etcd, which halves the time but leaves no baseline")
-	f.IntVar(&cfg.Throttle, "throttle", cfg.Throttle, "CPU limit of each member, in percent of one CPU (default: no limit)")
-	return clusterBench(cmd, &cfg.Programs, withSidecarFlag(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return clusterbench.RunQuiet(ctx, cfg, report)
-	}))
+	f.IntVar(&cfg.Throttle, "throttle", cfg.Throttle,
+		"CPU limit of each member, in percent of one CPU (default: no limit)")
+
+	return clusterBench(cmd, &cfg.Programs, withSidecarFlag(cmd, &cfg.Programs, preset(clusterbench.RunQuiet, &cfg)))
 }
 
 // withSidecarFlag adds the --sidecar flag, which replaces etcd-dv with stock etcd and sidecars.
@@ -190,8 +208,10 @@ func withSidecarFlag(cmd *cobra.Command, p *clusterbench.Programs, run measureme
 	sidecar := cmd.Flags().Bool("sidecar", false, "measure stock etcd with \"raftdv sidecar\" instead of etcd-dv")
 	return func(ctx context.Context, report func(measure.Result)) (err error) {
 		if *sidecar {
-			p.DV, p.DVArgs = p.Stock, p.StockArgs
-			if p.Sidecar, err = siblingBinary("raftdv"); err != nil {
+			p.DV = p.Stock
+			p.DVArgs = p.StockArgs
+			p.Sidecar, err = siblingBinary("raftdv")
+			if err != nil {
 				return err
 			}
 		}
@@ -209,14 +229,14 @@ using vote requests that bypass the leader's lease. It measures how many writes 
 two members still complete.`,
 		Example: `  raftdv-lab bench attack --trials=3   # about five minutes`,
 	}
+
 	f := cmd.Flags()
 	f.IntVar(&cfg.Writers, "writers", cfg.Writers, "number of clients that write during the attack")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of an attack")
 	f.DurationVar(&cfg.Every, "every", cfg.Every, "interval between campaigns")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of attacks on each system")
-	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return clusterbench.RunAttack(ctx, cfg, report)
-	})
+
+	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunAttack, &cfg))
 }
 
 func newBenchPartitionCmd() *cobra.Command {
@@ -225,6 +245,7 @@ func newBenchPartitionCmd() *cobra.Command {
 	for _, s := range clusterbench.PartitionScenarios() {
 		fmt.Fprintf(&list, "  %-16s %d members: %s\n", s.Name, s.Members, s.What)
 	}
+
 	cmd := &cobra.Command{
 		Use:   "partition",
 		Short: "Measure availability during partial network partitions",
@@ -245,13 +266,13 @@ This benchmark needs root. Without root, it is reported as skipped.`,
   raftdv-lab bench partition --scenario=constrained --dv-flags="--dv-relays=off"
   raftdv-lab bench partition --scenario=quorum-loss --stock-flags="--pre-vote=false"`,
 	}
+
 	f := cmd.Flags()
 	f.StringSliceVar(&cfg.Scenarios, "scenario", nil, "comma-separated scenarios to run (default all)")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of each partition")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of partitions for each system")
-	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return clusterbench.RunPartitions(ctx, cfg, report)
-	})
+
+	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunPartitions, &cfg))
 }
 
 func newBenchLinksCmd() *cobra.Command {
@@ -260,6 +281,7 @@ func newBenchLinksCmd() *cobra.Command {
 	for _, s := range clusterbench.LinkScenarios() {
 		fmt.Fprintf(&list, "  %-16s %s\n", s.Name, s.What)
 	}
+
 	cmd := &cobra.Command{
 		Use:   "links",
 		Short: "Measure write throughput on slow, rate-limited, lossy or stalling links",
@@ -278,14 +300,15 @@ This benchmark needs root. Without root, it is reported as skipped.`,
 		Example: `  raftdv-lab bench links --assert # an hour
   raftdv-lab bench links --links=rate-10,udp-policed --pairs=1 --duration=10s --logs=logs`,
 	}
+
 	f := cmd.Flags()
 	f.StringSliceVar(&cfg.Scenarios, "links", nil, "comma-separated kinds of links to measure (default all)")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
 	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "number of measurements of each system")
-	f.StringVar(&cfg.Results, "results", "", "file that records each measurement, so that an interrupted run can be resumed")
-	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return clusterbench.RunLinks(ctx, cfg, report)
-	})
+	f.StringVar(&cfg.Results, "results", "",
+		"file that records each measurement, so that an interrupted run can be resumed")
+
+	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunLinks, &cfg))
 }
 
 func newBenchJoinCmd() *cobra.Command {
@@ -305,14 +328,14 @@ when it retries after 7 s.`,
 		Example: `  raftdv-lab bench join # about 4 minutes
   raftdv-lab bench join --size=256 --writers=0 --trials=20`,
 	}
+
 	f := cmd.Flags()
 	f.IntVar(&cfg.Members, "members", cfg.Members, "cluster size")
 	f.IntVar(&cfg.Size, "size", cfg.Size, "size of the database in MiB")
 	f.IntVar(&cfg.Writers, "writers", cfg.Writers, "number of clients that write during the replacement")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of members to replace in each system")
-	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return clusterbench.RunJoins(ctx, cfg, report)
-	})
+
+	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunJoins, &cfg))
 }
 
 func newBenchMessagesCmd() *cobra.Command {
@@ -331,12 +354,12 @@ This benchmark needs root. Without root, it is reported as skipped.`,
 		Example: `  raftdv-lab bench messages # about 15 minutes
   raftdv-lab bench messages --members=5 --writers=1,32 --dv-flags="--dv-relays=off"`,
 	}
+
 	f := cmd.Flags()
 	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "cluster sizes")
 	f.IntSliceVar(&cfg.Writers, "writers", cfg.Writers, "numbers of clients; 0 measures an idle cluster")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of clusters of each system")
-	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
-		return clusterbench.RunMessages(ctx, cfg, report)
-	})
+
+	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunMessages, &cfg))
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/demo"
+	"github.com/raftdv/dv/integration/rig/load"
 )
 
 const demoHelp = `Demo starts an etcd-dv cluster on loopback in a temporary directory, writes to it, and
@@ -77,7 +77,7 @@ func newDemoCmd() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&cfg.Binary, "binary", "", "path of the etcd-dv or etcd binary to run (default: etcd-dv next to this binary)")
-	f.DurationVar(&cfg.Deadline, "deadline", clusterbench.DefaultDeadline, "request deadline of the sequential clients that run while the leader is killed")
+	f.DurationVar(&cfg.Deadline, "deadline", load.DefaultDeadline, "request deadline of the sequential clients that run while the leader is killed")
 	f.StringVar(&cfg.Stock, "stock", "", "path of stock etcd to compare with, or empty to skip it (default: next to this binary, if present)")
 	f.IntVar(&cfg.Members, "members", 3, "number of members")
 	f.BoolVar(&cfg.TLS, "tls", false, "use mutual TLS for peers and clients")

@@ -106,7 +106,7 @@ func choose(t *testing.T, list string, known ...string) []string {
 type experiment struct {
 	*site
 	topology string
-	loads    []*load
+	loads    []*apiLoad
 	results  *report
 }
 

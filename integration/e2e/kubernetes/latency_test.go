@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/slowdisk"
 	"github.com/raftdv/dv/internal/dev/testenv"
@@ -115,7 +116,7 @@ func isCreate(number int) bool { return number%2 == 0 }
 // were due.
 func (w *writer) run(ctx context.Context, d time.Duration) (measure.Values, error) {
 	w.runs++
-	return measure.OpenLoop{Rate: *writeRate, Slots: maxInFlight}.Run(ctx, d, func(ctx context.Context, number, slot int) (err error) {
+	return load.FixedRate{Rate: *writeRate, Slots: maxInFlight}.Run(ctx, d, func(ctx context.Context, number, slot int) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
 		s := w.servers[number%len(w.servers)]

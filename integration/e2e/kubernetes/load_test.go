@@ -38,8 +38,8 @@ type request struct {
 	err        error
 }
 
-// A load sends requests to an API server and records their outcome.
-type load struct {
+// An apiLoad sends requests to an API server and records their outcome.
+type apiLoad struct {
 	*server
 
 	mu       sync.Mutex
@@ -48,8 +48,8 @@ type load struct {
 
 // startLoad creates the Kubernetes objects to operate on, and sends requests to s until the test
 // ends.
-func startLoad(s *server) *load {
-	l := &load{server: s}
+func startLoad(s *server) *apiLoad {
+	l := &apiLoad{server: s}
 	free := make(chan string, maxInFlight)
 	for i := range maxInFlight {
 		name := fmt.Sprint(s.name, "-", i)
@@ -85,7 +85,7 @@ func object(name string) string {
 
 // operate performs the i'th operation on the objects of the given name. No
 // operation depends on another one, so one failure does not cause more.
-func (l *load) operate(ctx context.Context, i int, name string) {
+func (l *apiLoad) operate(ctx context.Context, i int, name string) {
 	switch i % 10 {
 	case 0, 2, 4, 6:
 		l.send(ctx, http.MethodPatch, leases+"/"+name, object(name))
@@ -103,7 +103,7 @@ func (l *load) operate(ctx context.Context, i int, name string) {
 	}
 }
 
-func (l *load) send(ctx context.Context, method, path, body string) error {
+func (l *apiLoad) send(ctx context.Context, method, path, body string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	l.mu.Lock()
@@ -118,7 +118,7 @@ func (l *load) send(ctx context.Context, method, path, body string) error {
 }
 
 // during returns the requests that were in flight at some time between from and to.
-func (l *load) during(from, to time.Time) (found []request) {
+func (l *apiLoad) during(from, to time.Time) (found []request) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range l.requests {
@@ -131,7 +131,7 @@ func (l *load) during(from, to time.Time) (found []request) {
 
 // healthy returns nil if, during the given period up to now, at least one request has succeeded and
 // none has failed or been slow.
-func (l *load) healthy(period time.Duration) error {
+func (l *apiLoad) healthy(period time.Duration) error {
 	now := time.Now()
 	var t tally
 	for _, r := range l.during(now.Add(-period), now) {
@@ -145,7 +145,7 @@ func (l *load) healthy(period time.Duration) error {
 }
 
 // count waits for the requests that were in flight between from and to, and adds them to t.
-func (l *load) count(t *tally, from, to time.Time) {
+func (l *apiLoad) count(t *tally, from, to time.Time) {
 	l.t.Helper()
 	var found []request
 	poll.NoError(l.t, "all requests have ended", func() error {

@@ -13,6 +13,8 @@ import (
 	"go.uber.org/zap"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/rig/load"
 )
 
 const (
@@ -84,23 +86,19 @@ func newCrowd(endpoints []string) (*crowd, error) {
 
 func (c *crowd) client(i int) *clientv3.Client { return c.clients[i%len(c.clients)] }
 
-// repeat sends one request at a time until ctx is done, with the given pause between two.
-func (c *crowd) repeat(ctx context.Context, pause time.Duration, send func(context.Context) error) {
-	for ctx.Err() == nil {
-		request, cancel := context.WithTimeout(ctx, loadTimeout)
-		err := send(request)
-		cancel()
-
-		c.mu.Lock()
-		c.requests.Record(err)
-		c.mu.Unlock()
-
-		if err != nil {
-			sleep(ctx, errorPause)
-		} else if pause > 0 {
-			sleep(ctx, pause)
-		}
+// repeat starts callers that each send one request at a time until ctx is done, with the given pause
+// between two.
+func (c *crowd) repeat(ctx context.Context, callers int, pause time.Duration, send func(context.Context, int) error) {
+	loop := load.Closed{Timeout: loadTimeout, Think: pause, Backoff: errorPause}
+	for i := range callers {
+		loop.Clients = append(loop.Clients, func(ctx context.Context) (uint64, error) { return 0, send(ctx, i) })
 	}
+
+	loop.Start(ctx, func(r load.Result) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.requests.Record(r.Err)
+	})
 }
 
 // served returns nil once a request has succeeded.
@@ -137,7 +135,7 @@ func (c *crowd) watch(ctx context.Context) (observed string, err error) {
 	}
 
 	value := strings.Repeat("x", watchedBytes)
-	go c.repeat(ctx, watchedInterval, func(ctx context.Context) error {
+	c.repeat(ctx, 1, watchedInterval, func(ctx context.Context, _ int) error {
 		_, err := c.client(0).Put(ctx, watchedKey, value)
 		return err
 	})
@@ -147,24 +145,20 @@ func (c *crowd) watch(ctx context.Context) (observed string, err error) {
 // hashPasswords keeps the members' CPUs busy with bcrypt, as a wave of logins does. It adds users,
 // which costs the same and works without authentication.
 func (c *crowd) hashPasswords(ctx context.Context) (observed string, err error) {
-	for i := range passwordCallers {
-		go c.repeat(ctx, 0, func(ctx context.Context) error {
-			name := fmt.Sprintf("nemesis-%d-%d", i, time.Now().UnixNano())
-			_, err := c.client(i).UserAdd(ctx, name, name)
-			return err
-		})
-	}
+	c.repeat(ctx, passwordCallers, 0, func(ctx context.Context, i int) error {
+		name := fmt.Sprintf("nemesis-%d-%d", i, time.Now().UnixNano())
+		_, err := c.client(i).UserAdd(ctx, name, name)
+		return err
+	})
 	return fmt.Sprintf("%d callers are setting passwords", passwordCallers), nil
 }
 
 // put keeps thousands of puts in flight.
 func (c *crowd) put(ctx context.Context) (observed string, err error) {
-	for i := range overloadCallers {
+	c.repeat(ctx, overloadCallers, 0, func(ctx context.Context, i int) error {
 		key := "nemesis/overload/" + strconv.Itoa(i)
-		go c.repeat(ctx, 0, func(ctx context.Context) error {
-			_, err := c.client(i).Put(ctx, key, key)
-			return err
-		})
-	}
+		_, err := c.client(i).Put(ctx, key, key)
+		return err
+	})
 	return fmt.Sprintf("%d callers are writing", overloadCallers), nil
 }

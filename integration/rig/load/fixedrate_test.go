@@ -1,4 +1,4 @@
-package measure
+package load
 
 import (
 	"context"
@@ -7,14 +7,16 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
-func TestOpenLoopCountsLatencyFromDueTime(t *testing.T) {
+func TestFixedRateCountsLatencyFromDueTime(t *testing.T) {
 	// An operation is due every 10 ms. The first takes 35 ms, and the others take 1 ms.
-	for slots, want := range map[int]Values{1: {35, 26, 17, 8, 1}, 2: {35, 1, 1, 1, 1}} {
+	for slots, want := range map[int]measure.Values{1: {35, 26, 17, 8, 1}, 2: {35, 1, 1, 1, 1}} {
 		synctest.Test(t, func(t *testing.T) {
 			busy := make([]bool, slots)
-			got, err := OpenLoop{Rate: 100, Slots: slots}.Run(t.Context(), 50*time.Millisecond, func(_ context.Context, number, slot int) error {
+			got, err := FixedRate{Rate: 100, Slots: slots}.Run(t.Context(), 50*time.Millisecond, func(_ context.Context, number, slot int) error {
 				if busy[slot] {
 					return errors.New("the slot is in use")
 				}
@@ -32,10 +34,10 @@ func TestOpenLoopCountsLatencyFromDueTime(t *testing.T) {
 	}
 }
 
-func TestOpenLoopStopsAtFirstError(t *testing.T) {
+func TestFixedRateStopsAtFirstError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		refused, calls := errors.New("refused"), 0
-		_, err := OpenLoop{Rate: 100, Slots: 1}.Run(t.Context(), time.Second, func(context.Context, int, int) error {
+		_, err := FixedRate{Rate: 100, Slots: 1}.Run(t.Context(), time.Second, func(context.Context, int, int) error {
 			calls++
 			return refused
 		})

@@ -1,6 +1,4 @@
-//go:build e2e
-
-package clusterbench
+package load
 
 import (
 	"context"
@@ -41,7 +39,7 @@ func (kv *faultyKV) Get(ctx context.Context, _ string, _ ...clientv3.OpOption) (
 func TestRequestsStillInFlightWhenClientsStopAreCounted(t *testing.T) {
 	after := func(d time.Duration, err error) func(context.Context) error {
 		return func(ctx context.Context) error {
-			if pause(ctx, d); ctx.Err() != nil {
+			if Sleep(ctx, d); ctx.Err() != nil {
 				return ctx.Err()
 			}
 			return err
@@ -60,10 +58,10 @@ func TestRequestsStillInFlightWhenClientsStopAreCounted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				kv := &faultyKV{put: tc.put, get: tc.get}
-				clients := startSequential(t.Context(), []clientv3.KV{kv, &faultyKV{}}, DefaultDeadline, ledger.New(Prefix))
+				clients := StartSequential(t.Context(), []clientv3.KV{kv, &faultyKV{}}, DefaultDeadline, ledger.New(Prefix))
 				kv.faulty.Store(true)
-				pause(t.Context(), time.Second)
-				if got := clients.finish(); got.Failed != tc.failed || got.Slowest != tc.slowest || got.Sent < 400 {
+				Sleep(t.Context(), time.Second)
+				if got := clients.Finish(); got.Failed != tc.failed || got.Slowest != tc.slowest || got.Sent < 400 {
 					t.Errorf("%v; want %d failures and %v", got, tc.failed, tc.slowest)
 				}
 			})

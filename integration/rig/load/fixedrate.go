@@ -1,15 +1,17 @@
-package measure
+package load
 
 import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
-// An OpenLoop is a load that starts operations at a fixed rate, whether or not earlier ones have
+// A FixedRate is an open loop that starts operations at a fixed rate, whether or not earlier ones have
 // completed. The latency of an operation counts from the time at which it was due, so a stall
 // affects all operations that it delays, including those that could not be started.
-type OpenLoop struct {
+type FixedRate struct {
 	// Rate is the number of operations per second.
 	Rate float64
 	// Slots is the maximum number of operations in flight.
@@ -21,14 +23,18 @@ type OpenLoop struct {
 //
 // The function op is called concurrently, with the number of the operation and a slot below
 // l.Slots. No two operations in flight have the same slot.
-func (l OpenLoop) Run(ctx context.Context, d time.Duration, op func(ctx context.Context, number, slot int) error) (Values, error) {
+func (l FixedRate) Run(
+	ctx context.Context, d time.Duration, op func(ctx context.Context, number, slot int) error,
+) (measure.Values, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+
 	free := make(chan int, l.Slots)
 	for slot := range l.Slots {
 		free <- slot
 	}
-	latencies := make(Values, max(1, int(l.Rate*d.Seconds())))
+
+	latencies := make(measure.Values, max(1, int(l.Rate*d.Seconds())))
 	var wg sync.WaitGroup
 	begin := time.Now()
 	for i := 0; i < len(latencies) && ctx.Err() == nil; i++ {
@@ -38,15 +44,17 @@ func (l OpenLoop) Run(ctx context.Context, d time.Duration, op func(ctx context.
 			continue
 		case <-time.After(time.Until(due)):
 		}
+
 		slot := <-free
 		wg.Go(func() {
 			if err := op(ctx, i, slot); err != nil {
 				fail(err)
 			}
-			latencies[i] = Millis(time.Since(due))
+			latencies[i] = measure.Millis(time.Since(due))
 			free <- slot
 		})
 	}
+
 	wg.Wait()
 	if err := context.Cause(ctx); err != nil {
 		return nil, err

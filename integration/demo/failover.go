@@ -1,0 +1,96 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/integration/rig/load"
+)
+
+const (
+	// maxRecovery is how long measureFailover waits for the first acknowledged write after the kill.
+	maxRecovery = time.Minute
+	// afterRecovery is how long the sequential clients keep running after that write.
+	afterRecovery = 100 * time.Millisecond
+)
+
+// writeDuring lets the writers write to the cluster while f runs.
+func writeDuring(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, f func(context.Context) error) error {
+	cli, err := c.Client()
+	if err != nil {
+		return err
+	}
+	defer cli.Close()
+
+	running := load.Writers(writers, []clientv3.KV{cli}, load.DefaultDeadline, l).Start(ctx, nil)
+	defer running.Finish()
+	return f(ctx)
+}
+
+// writeFor lets the writers write to the cluster for the duration d.
+func writeFor(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, d time.Duration) error {
+	return writeDuring(ctx, c, l, func(ctx context.Context) error {
+		load.Sleep(ctx, d)
+		return context.Cause(ctx)
+	})
+}
+
+// A recovery describes how clients of the surviving members experienced the death of the leader.
+type recovery struct {
+	killed *cluster.Member
+	// firstWrite is the time from the kill until a write that began after it was acknowledged.
+	firstWrite time.Duration
+	// requests summarizes the requests of the sequential clients.
+	requests load.Requests
+}
+
+// measureFailover kills the cluster's leader and measures the recovery. It calls announce just before
+// the kill. The deadline applies to the requests of the sequential clients.
+func measureFailover(
+	ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, deadline time.Duration, announce func(*cluster.Member),
+) (recovery, error) {
+	leader, err := c.Leader(ctx)
+	if err != nil {
+		return recovery{}, err
+	}
+	st, err := leader.Status(ctx)
+	if err != nil {
+		return recovery{}, err
+	}
+
+	var survivors []clientv3.KV
+	for _, m := range c.Members() {
+		if m == leader {
+			continue
+		}
+		cli, err := m.Client()
+		if err != nil {
+			return recovery{}, err
+		}
+		defer cli.Close()
+		survivors = append(survivors, cli)
+	}
+	sequential := load.StartSequential(ctx, survivors, deadline, l)
+
+	announce(leader)
+	first := load.NewFirstWrite(time.Now(), st.RaftTerm)
+	leader.Kill()
+
+	probes := load.StartProbes(ctx, survivors, load.ProbeTimeout, l, first)
+	first.Await(ctx, maxRecovery)
+	probes.Finish()
+	load.Sleep(ctx, afterRecovery)
+
+	took, ok := first.Took()
+	if !ok {
+		err = fmt.Errorf("no write was acknowledged within %v of killing the leader", maxRecovery)
+	}
+	r := recovery{killed: leader, firstWrite: took, requests: sequential.Finish()}
+	return r, errors.Join(err, context.Cause(ctx))
+}
