@@ -1,6 +1,7 @@
 package barrier
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -19,27 +20,14 @@ type DetectorConfig struct {
 	// members that announce no heartbeat interval or have never been heard from. The default is 1s
 	// or SuspectAfter, whichever is longer.
 	MaxSuspectAfter time.Duration
-	// RelayWait is how long suspicion is deferred for a member whose link is down while other
-	// members still receive from it. The default is two thirds of SuspectAfter.
-	RelayWait time.Duration
-	// Grace is how long heartbeats are ignored after a port reports a member down, because they may
-	// have been in flight already. The default is 20ms.
-	Grace time.Duration
 }
 
 // ErrDetector is returned for an invalid DetectorConfig.
 var ErrDetector = errors.New("barrier: invalid detector configuration")
 
 func (c DetectorConfig) withDefaults() DetectorConfig {
-	def := func(v *time.Duration, d time.Duration) {
-		if *v == 0 {
-			*v = d
-		}
-	}
-	def(&c.SuspectAfter, 60*time.Millisecond)
-	def(&c.MaxSuspectAfter, max(time.Second, c.SuspectAfter))
-	def(&c.RelayWait, 2*c.SuspectAfter/3)
-	def(&c.Grace, suspect.DefaultGrace)
+	c.SuspectAfter = cmp.Or(c.SuspectAfter, 60*time.Millisecond)
+	c.MaxSuspectAfter = cmp.Or(c.MaxSuspectAfter, max(time.Second, c.SuspectAfter))
 	return c
 }
 
@@ -47,19 +35,27 @@ func (c DetectorConfig) withDefaults() DetectorConfig {
 // wraps ErrDetector.
 func (c DetectorConfig) Validate() error {
 	c = c.withDefaults()
+
 	var errs []error
-	for _, d := range []struct {
-		name string
-		v    time.Duration
-	}{{"SuspectAfter", c.SuspectAfter}, {"MaxSuspectAfter", c.MaxSuspectAfter}, {"RelayWait", c.RelayWait}, {"Grace", c.Grace}} {
-		if d.v < 0 {
-			errs = append(errs, fmt.Errorf("%w: %s is %v: must not be negative", ErrDetector, d.name, d.v))
+	checkSign := func(name string, d time.Duration) {
+		if d < 0 {
+			errs = append(errs, fmt.Errorf("%w: %s is %v: must not be negative", ErrDetector, name, d))
 		}
 	}
+	checkSign("SuspectAfter", c.SuspectAfter)
+	checkSign("MaxSuspectAfter", c.MaxSuspectAfter)
+
 	if c.MaxSuspectAfter < c.SuspectAfter {
-		errs = append(errs, fmt.Errorf("%w: MaxSuspectAfter %v is below SuspectAfter %v", ErrDetector, c.MaxSuspectAfter, c.SuspectAfter))
+		errs = append(errs, fmt.Errorf("%w: MaxSuspectAfter %v is below SuspectAfter %v",
+			ErrDetector, c.MaxSuspectAfter, c.SuspectAfter))
 	}
 	return errors.Join(errs...)
+}
+
+// relayWait returns how long suspicion is deferred for a member whose link is down while other
+// members still receive from it.
+func (c *DetectorConfig) relayWait() time.Duration {
+	return 2 * c.SuspectAfter / 3
 }
 
 func (c *DetectorConfig) limits() suspect.Limits {
@@ -86,8 +82,9 @@ func NewDetector(cfg DetectorConfig, self fabric.MemberID, members Config, now t
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+
 	d := &Detector{cfg: cfg.withDefaults(), self: self, config: members.sorted()}
-	d.peers = suspect.NewDetector(now, d.cfg.limits(), d.cfg.Grace, d.withoutSelf(members.ids()))
+	d.peers = suspect.NewDetector(now, d.cfg.limits(), suspect.DefaultGrace, d.withoutSelf(members.ids()))
 	return d, nil
 }
 
@@ -102,8 +99,8 @@ func (d *Detector) withoutSelf(ids []fabric.MemberID) []fabric.MemberID {
 	return slices.DeleteFunc(ids, func(id fabric.MemberID) bool { return id == d.self })
 }
 
-// Heard records a heartbeat from a member. Any state update or frame that is newer than all earlier
-// ones counts as a heartbeat. direct is true if it did not pass through a relay.
+// Heard records a heartbeat from a member. Any row or frame that is newer than all earlier ones
+// counts as a heartbeat. direct is true if it did not pass through a relay.
 func (d *Detector) Heard(now time.Duration, id fabric.MemberID, direct bool) {
 	d.peers.Heard(now, id, direct)
 }
@@ -120,7 +117,7 @@ func (d *Detector) SetHeartbeat(id fabric.MemberID, every time.Duration) {
 }
 
 // Down records that a port has lost its link to a member. The member is suspected immediately,
-// unless RelayWait applies (see Suspects).
+// unless others still hear it (see Suspects).
 func (d *Detector) Down(now time.Duration, id fabric.MemberID) {
 	d.peers.Down(now, id)
 }
@@ -147,29 +144,43 @@ func (d *Detector) Changes() uint64 { return d.peers.Changes() }
 //
 // hears reports whether member has announced that it receives directly from id. If a member's link
 // is down but an unsuspected member still receives from it, only that one link may have failed.
-// Suspicion is then deferred for RelayWait so that relaying can start. The result does not depend
-// on earlier results, because members could otherwise make each other's suspicions oscillate
-// forever.
+// Suspicion is then deferred for two thirds of SuspectAfter, so that relaying can start. The result
+// does not depend on earlier results, because members could otherwise make each other's suspicions
+// oscillate forever.
 func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []fabric.MemberID) {
 	for _, id := range d.peers.Peers() {
 		if m := d.peers.Monitor(id); m.Down || m.Silent {
 			ids = append(ids, id)
 		}
 	}
-	for i := 0; i < len(ids); i++ {
-		id, m := ids[i], d.peers.Monitor(ids[i])
-		if m.Down && !m.Silent && d.peers.Now()-m.DownAt < d.cfg.RelayWait && slices.ContainsFunc(d.peers.Peers(), func(by fabric.MemberID) bool {
-			return !slices.Contains(ids, by) && hears(by, id)
-		}) {
-			// Rescan the list, because the member that was just cleared may receive from other
-			// suspects, which clears them too.
-			ids, i = slices.Delete(ids, i, i+1), -1
-		}
+
+	trusted := func(id fabric.MemberID) bool { return !slices.Contains(ids, id) }
+	mayBeRelayed := func(id fabric.MemberID) bool {
+		witness := func(by fabric.MemberID) bool { return trusted(by) && hears(by, id) }
+		return d.justWentDown(id) && slices.ContainsFunc(d.peers.Peers(), witness)
 	}
-	if !d.config.majority(func(id fabric.MemberID) bool { return !slices.Contains(ids, id) }) {
+
+	// Search from the start each time, because a member that was just cleared may receive from other
+	// suspects, which clears them too.
+	for {
+		i := slices.IndexFunc(ids, mayBeRelayed)
+		if i < 0 {
+			break
+		}
+		ids = slices.Delete(ids, i, i+1)
+	}
+
+	if !d.config.majority(trusted) {
 		return []fabric.MemberID{d.self}
 	}
 	return ids
+}
+
+// justWentDown reports whether the only evidence against a member is that its link failed less than
+// relayWait ago.
+func (d *Detector) justWentDown(id fabric.MemberID) bool {
+	m := d.peers.Monitor(id)
+	return m.Down && !m.Silent && d.peers.Now()-m.DownAt < d.cfg.relayWait()
 }
 
 // Hears returns the members whose heartbeats arrive directly and on time. The limit is a third of
@@ -177,15 +188,3 @@ func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []
 // however late the member has been, because relays must be ready soon after a leader is suspected.
 // It is never below one and a half heartbeat intervals.
 func (d *Detector) Hears() []fabric.MemberID { return d.peers.Hears() }
-
-// SuspectAfter returns the current timeout for a member, or zero if the member is not monitored.
-func (d *Detector) SuspectAfter(id fabric.MemberID) time.Duration {
-	if m := d.peers.Monitor(id); m != nil {
-		return m.SuspectAfter
-	}
-	return 0
-}
-
-// Counts returns the number of timeouts that turned out to be false suspicions, and the number of
-// stalls of the caller's event loop.
-func (d *Detector) Counts() (falsely, late uint64) { return d.peers.Counts() }

@@ -8,14 +8,17 @@
 // node's pre-vote if one is in progress, and MsgTransferLeader if the node was elected although it
 // cannot apply entries. Raft itself is unmodified.
 //
+// An Arbiter consists of parts that each own one concern. Begin with arbiter.go, which lists them
+// and shows how each input passes through them.
+//
 // # Terms
 //
 //   - A claim names the member that leads or campaigns in a term. Members converge on the highest
-//     claim, and an election replaces it.
+//     claim, and an election replaces it. The member that it names is the claimant.
 //   - A member fences a leader that a majority suspects: it withholds the leader's messages from
 //     raft, so that the logs stop growing and can be compared.
-//   - An endorsement is a member's published support for the next candidate. A member gives one per
-//     attempt. The member that a majority endorses is nominated, and its raft is told to campaign.
+//   - An endorsement is a member's support for the next candidate, its nominee. A member gives one
+//     per attempt. When a majority endorses a member, that member's raft is told to campaign.
 //   - A member is pledged when its raft has voted, or may have voted, for a candidate. It endorses
 //     no other member until that campaign is over.
 //
@@ -30,8 +33,8 @@
 //     and Inject, and then publish the row if Publish is set. With several goroutines, hold one
 //     lock across the input and Take. The output may be processed without the lock, because raft
 //     tolerates reordering.
-//  5. Pass every peer's row to Row, and report other traffic to Heard. Call Down when a peer has
-//     certainly exited, after delivering everything that was received from it.
+//  5. Pass every peer's row to Row. Call Down when a peer has certainly exited, after delivering
+//     everything that was received from it.
 //  6. Call Advance at Deadline. If a call is late by more than half of Config.SuspectAfter, the
 //     arbiter assumes that the local process was stalled and does not count that time against its
 //     peers.

@@ -1,0 +1,180 @@
+package clusterbench
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/integration/rig/guard"
+	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/slowdisk"
+)
+
+// ErrUnavailable is returned if this machine or user cannot inject the requested fault.
+var ErrUnavailable = guard.ErrUnavailable
+
+// An environment hosts the members of a cluster, and provides the equipment that faults need. The
+// fields for equipment that the clusterSpec does not ask for are zero. Without any, the members run
+// on loopback.
+type environment struct {
+	// At most one of the networks is set.
+	links    *netns.Network
+	emulated *netns.Emulated
+
+	// If freezable is set, each member has its data on a file system of its own, which can be
+	// frozen to simulate a stalled disk. The members' logs are stored elsewhere.
+	freezable      bool
+	freezableDisks []*fault.FreezableDisk
+	slowDisks      *slowdisk.Set
+
+	limits limits
+	// impairment is the injection of clusterSpec.impairment.
+	impairment *nemesis.Injection
+}
+
+// open creates the equipment for a cluster below dir, or returns ErrUnavailable if this machine does
+// not support it. The environment must be closed even if open fails.
+func (e *environment) open(ctx context.Context, spec clusterSpec, dir string) error {
+	if err := e.openNetwork(ctx, spec); err != nil {
+		return err
+	}
+
+	if spec.needs.Has(nemesis.FreezableDisks) {
+		if err := fault.ProbeFreezableDisk(dir); err != nil {
+			return err
+		}
+		e.freezable = true
+	}
+	if spec.disk != nil {
+		disks, err := slowdisk.New(*spec.disk)
+		if err != nil {
+			return err
+		}
+		e.slowDisks = disks
+	}
+
+	var err error
+	e.limits, err = newLimits(spec.cpuPercent, spec.members)
+	if err != nil {
+		return err
+	}
+
+	if spec.impairment != nil {
+		// The hosts have no members yet.
+		hosts := make([]nemesis.Host, spec.members)
+		for i := range hosts {
+			hosts[i].Index = i
+		}
+		e.impairment, err = spec.impairment.Inject(ctx, e.scene(hosts))
+	}
+	return err
+}
+
+func (e *environment) openNetwork(ctx context.Context, spec clusterSpec) error {
+	switch {
+	case spec.rtt > 0:
+		network, err := netns.NewEmulated(ctx, spec.members)
+		if err != nil {
+			return err
+		}
+		network.Set(netns.Shape{Delay: spec.rtt / 2})
+		e.emulated = network
+
+	case spec.needs.Has(nemesis.Links):
+		network, err := netns.New(ctx, spec.members)
+		if err != nil {
+			return err
+		}
+		e.links = network
+		if spec.countPackets {
+			return network.NoSegments(ctx)
+		}
+	}
+	return nil
+}
+
+// place gives member i, whose directory is dir, its disk and its network.
+func (e *environment) place(i int, dir string) (cluster.Placement, error) {
+	if e.slowDisks != nil {
+		return e.slowDisks.Place(e.placeInNetwork)(i, dir)
+	}
+
+	if e.freezable {
+		disk, err := fault.NewFreezableDisk(context.Background(), filepath.Join(dir, "data"))
+		if err != nil {
+			return cluster.Placement{}, err
+		}
+		e.freezableDisks = append(e.freezableDisks, disk)
+	}
+	return e.placeInNetwork(i, dir)
+}
+
+func (e *environment) placeInNetwork(i int, dir string) (cluster.Placement, error) {
+	switch {
+	case e.links != nil:
+		return e.links.Placement(i, dir)
+	case e.emulated != nil:
+		return e.emulated.Placement(i, dir)
+	}
+	return cluster.Placement{}, nil
+}
+
+// scene returns a scene with the given hosts and the environment's equipment.
+func (e *environment) scene(hosts []nemesis.Host) *nemesis.Scene {
+	scene := &nemesis.Scene{Hosts: hosts}
+	if e.links != nil {
+		scene.Links = e
+	}
+	if e.emulated != nil {
+		scene.Emulated = e.emulated
+		scene.Namespaces = &e.emulated.Hosts
+	}
+	if e.freezable {
+		for i, h := range hosts {
+			scene.Hosts[i].FreezableDisk = e.freezableDisks[h.Index]
+		}
+	}
+	return scene
+}
+
+// Cut implements [nemesis.Cutter]. It sends no probes, which would disturb the measurement.
+func (e *environment) Cut(_ context.Context, links []netns.Link) error {
+	return e.links.Only(links)
+}
+
+// thaw thaws all disks that are frozen.
+func (e *environment) thaw() error {
+	var errs []error
+	for _, disk := range e.freezableDisks {
+		// EINVAL means that the disk was not frozen.
+		if err := disk.Thaw(); !errors.Is(err, unix.EINVAL) {
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// close removes the equipment. The members must have exited.
+func (e *environment) close() error {
+	errs := []error{e.limits.close()}
+
+	for _, disk := range e.freezableDisks {
+		errs = append(errs, disk.Close())
+	}
+	if e.slowDisks != nil {
+		errs = append(errs, e.slowDisks.Close())
+	}
+
+	if e.links != nil {
+		errs = append(errs, e.links.Close())
+	}
+	if e.emulated != nil {
+		errs = append(errs, e.emulated.Close())
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,215 @@
+package clusterbench
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/raftdv/dv/integration/rig/measure"
+)
+
+const (
+	// electionMs is etcd's default election timeout.
+	electionMs = 1000
+	// slack is the tolerated run-to-run variation of availability, in percentage points.
+	slack = 5
+	// minWriteRatio is the fraction of stock etcd's writes that etcd-dv must reach. If stock etcd
+	// completes fewer than fewWrites, a single write is enough.
+	minWriteRatio = 0.8
+	fewWrites     = 100
+	// gapSlackMs is the tolerated run-to-run variation of the longest gap between writes.
+	gapSlackMs = 50
+	// minKeptPercent is the percentage of its normal write rate that etcd-dv must keep while a
+	// malicious member campaigns continuously.
+	minKeptPercent = 50
+)
+
+// failoverGoals holds the upper bounds on etcd-dv's failover metrics with one writer, by fault.
+var failoverGoals = map[any]measure.Numbers{
+	Kill:  {"p50_ms": 15, "p99_ms": 50, "not_within": 0, "failed": 0},
+	Stop:  {"p50_ms": 60, "p99_ms": 120, "not_within": 0, "failed": 0},
+	Cut:   {"p50_ms": 60, "p99_ms": 120, "not_within": 0, "failed": 0},
+	Stall: {"max_ms": 1.2 * electionMs, "not_within": 0, "failed": 0},
+}
+
+// sidecarGoals holds the upper bounds on the failover time of stock etcd with sidecars, as a
+// fraction of the time without them.
+var sidecarGoals = map[any]float64{Kill: 0.1, Stop: 0.1, Stall: 0.7}
+
+// latencyGoals holds the upper bounds on the latency of requests through a follower, as a multiple
+// of the latency through the leader. The key is the cluster size, the client count and the
+// round-trip time in milliseconds.
+var latencyGoals = map[[3]any]float64{{3, 1, 50.0}: 1.15, {3, 1, 2.0}: 1.35, {5, 1, 50.0}: 1.6}
+
+// A diskGoal bounds the median ratio of a metric to that of stock etcd. The bound is an upper one
+// for latency, and a lower one for throughput.
+type diskGoal struct {
+	metric string
+	bound  float64
+}
+
+// diskGoals holds the goals for the disk and the round-trip time of DefaultDisk, by load and mode.
+var diskGoals = map[[2]any]diskGoal{
+	{loadClients32, ModeDefault}:   {metric: opsPerSecond, bound: 1.3},
+	{loadClients32, ModePipeline}:  {metric: opsPerSecond, bound: 1.5},
+	{loadKubernetes, ModeDefault}:  {metric: "p50_ms", bound: 0.6},
+	{loadKubernetes, ModePipeline}: {metric: "p50_ms", bound: 0.45},
+	{loadSlowLeader, ModePipeline}: {metric: opsPerSecond, bound: 2},
+}
+
+// ErrMissed is returned when a goal is missed.
+var ErrMissed = errors.New("performance goal missed")
+
+// Check compares a benchmark result with the project's performance goals. It returns an error that
+// wraps ErrMissed if r misses a goal or was skipped. A result for which no goal is defined passes.
+func Check(r measure.Result) error {
+	if r.Skipped != "" {
+		return fmt.Errorf("%w: %s: was not measured: %s", ErrMissed, r.Name, r.Skipped)
+	}
+
+	v := &verdict{Result: r}
+	switch r.Bench {
+	case "attack":
+		v.atLeast("kept_percent", minKeptPercent)
+	case "disk":
+		v.checkDisk()
+	case "failover":
+		v.checkFailover()
+	case "join":
+		v.checkJoin()
+	case "latency":
+		v.checkLatency()
+	case "links":
+		v.checkLinks()
+	case "partition":
+		v.atLeast("available_percent", r.Base["available_percent"]-slack)
+		v.atLeast("reach_percent", r.Base["reach_percent"]-slack)
+	case "quiet":
+		v.checkQuiet()
+	}
+	return errors.Join(v.missed...)
+}
+
+// A verdict collects the goals that a result misses.
+type verdict struct {
+	measure.Result
+	missed []error
+}
+
+func (v *verdict) missf(format string, args ...any) {
+	v.missed = append(v.missed, fmt.Errorf("%w: %s: %s", ErrMissed, v.Name, fmt.Sprintf(format, args...)))
+}
+
+func (v *verdict) atMost(metric string, bound float64) {
+	if v.Ours[metric] > bound {
+		v.missValue(metric, "at most", bound)
+	}
+}
+
+func (v *verdict) atLeast(metric string, bound float64) {
+	if v.Ours[metric] < bound {
+		v.missValue(metric, "at least", bound)
+	}
+}
+
+func (v *verdict) missValue(metric, want string, bound float64) {
+	v.missf("%s is %s, want %s %s; with stock etcd it is %s",
+		metric, measure.Format(v.Ours[metric]), want, measure.Format(bound), measure.Format(v.Base[metric]))
+}
+
+func (v *verdict) missRatio(metric, want string, bound float64) {
+	v.missf("in the %v mode, %s is %v times that of the baseline, want %s %v",
+		v.Setting["mode"], metric, v.Ratio[metric], want, bound)
+}
+
+func (v *verdict) hasSidecars() bool {
+	return slices.Contains(v.Systems[:], withSidecars)
+}
+
+func (v *verdict) checkDisk() {
+	defaults := DefaultDisk()
+	onDefaultDisk := v.Setting["disk"] == defaults.Disk && v.Setting["rtt_ms"] == measure.Millis(defaults.RTT)
+	goal, hasGoal := diskGoals[[2]any{v.Setting["load"], v.Setting["mode"]}]
+	if hasGoal && onDefaultDisk {
+		ratio, measured := v.Ratio[goal.metric]
+		switch {
+		case !measured:
+			v.missf("%s was not measured", goal.metric)
+		case goal.metric == opsPerSecond && ratio.Median < goal.bound:
+			v.missRatio(goal.metric, "at least", goal.bound)
+		case goal.metric != opsPerSecond && ratio.Median > goal.bound:
+			v.missRatio(goal.metric, "at most", goal.bound)
+		}
+	}
+	if len(v.missed) > 0 {
+		return
+	}
+
+	// On any disk, the default mode fails if the whole confidence interval shows it to be slower.
+	plainPuts := slices.Contains([]any{loadClients1, loadClients32, loadClients256}, v.Setting["load"])
+	if plainPuts && v.Setting["mode"] == ModeDefault && v.Ratio[opsPerSecond].Hi < 1 {
+		v.missRatio(opsPerSecond, "at least", 1)
+	}
+}
+
+func (v *verdict) checkFailover() {
+	fault := v.Setting["fault"]
+	if v.hasSidecars() {
+		if share, ok := sidecarGoals[fault]; ok {
+			v.atMost("p50_ms", share*v.Base["p50_ms"])
+		}
+		return
+	}
+
+	if v.Setting["writers"] == 1 {
+		for metric, bound := range failoverGoals[fault] {
+			v.atMost(metric, bound)
+		}
+	}
+}
+
+func (v *verdict) checkJoin() {
+	// The goal is missed only if the whole confidence interval shows etcd-dv to be slower.
+	for metric, ratio := range v.Ratio {
+		if ratio.Lo > 1 {
+			v.missf("%s is %v times that of stock etcd", metric, ratio)
+		}
+	}
+}
+
+func (v *verdict) checkLatency() {
+	key := [3]any{v.Setting["members"], v.Setting["clients"], v.Setting["rtt_ms"]}
+	if bound, ok := latencyGoals[key]; ok {
+		v.atMost("put_slowdown", bound)
+		v.atMost("get_slowdown", bound)
+	}
+}
+
+func (v *verdict) checkLinks() {
+	v.atLeast("writes", 1)
+	if v.Base["writes"] >= fewWrites {
+		v.atLeast("writes", minWriteRatio*v.Base["writes"])
+	}
+
+	// A link that stalls or is cut looks like a failed member, so the leader may change.
+	if v.Setting["stalls"] == true {
+		v.atMost("longest_gap_ms", v.Base["longest_gap_ms"]+gapSlackMs)
+	} else if v.Setting["cuts"] != true {
+		v.atMost("changes", 0)
+	}
+
+	v.atMost("back_ms", v.Base["back_ms"]/minWriteRatio)
+}
+
+func (v *verdict) checkQuiet() {
+	// With sidecars, only the elections that they trigger count, and not those that raft starts.
+	if v.hasSidecars() {
+		v.atMost("posts", 0)
+		return
+	}
+
+	v.atMost("changes", v.Base["changes"])
+	if v.Setting["throttle_percent"] == 0 {
+		v.atMost("changes", 0)
+	}
+}
