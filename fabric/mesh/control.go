@@ -6,7 +6,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
-	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 )
 
 // A PeerHandler receives the events of one [Peer], and connects it to the program's router. Its

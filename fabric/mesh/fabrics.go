@@ -12,8 +12,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
 	"github.com/raftdv/dv/fabric/mesh/internal/session"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/fabric/stream"
-	"github.com/raftdv/dv/internal/core/reach"
 )
 
 const (

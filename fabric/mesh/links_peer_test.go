@@ -18,8 +18,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
 	"github.com/raftdv/dv/fabric/mesh/internal/session"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/fabric/shm"
-	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
 )

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/fabric/shm"
-	"github.com/raftdv/dv/internal/core/reach"
 )
 
 // The monitor checks the control streams checksPerTimeout times per Config.ControlTimeout, and at

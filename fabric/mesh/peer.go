@@ -12,7 +12,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
-	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 )
 
 // A Peer holds the links to one other member, for a program that uses [Links]. It is safe for

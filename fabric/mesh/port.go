@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/base/timing"
-	"github.com/raftdv/dv/internal/core/reach"
 )
 
 // A Port is a [fabric.Port] that reaches each peer over the best fabric that works, or through

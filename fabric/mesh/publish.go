@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 )
 
 // On the fabrics, a Port's row has two sections: fabric.SectionLinks for the router, and

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 )
 
 // heardInterval limits how often a peer's frames are reported to the router as a sign of life.

@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 )
 
 // This file runs a Port's router, which is a pure state machine, with a lock, a clock and a timer.

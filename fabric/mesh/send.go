@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/reach"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 )
 
 // MaxTicket is the largest ticket that [Port.Send] accepts. The port uses the others itself.

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/etcd/pipeline"
+	"github.com/raftdv/dv/internal/core/pipeline"
 )
 
 // This file drives the write pipeline as etcd-dv does (see package internal/etcd/raftnode). The

@@ -7,7 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/etcd/pipeline"
+	"github.com/raftdv/dv/internal/core/pipeline"
 )
 
 // pipelinePlants are injected bugs in the write pipeline.

@@ -8,9 +8,9 @@ import (
 
 	"go.etcd.io/raft/v3"
 
+	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/core/reach"
 )
 
 // stallSeeds is how many seeds each scenario of this file runs with.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/ordered"
 )

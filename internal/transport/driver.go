@@ -7,9 +7,9 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/ordered"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/core/reach"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/ordered"
 )

@@ -18,7 +18,6 @@ var rank = map[string]int{
 // internalLayers assigns the directories below internal to layers. The first match counts. The
 // remaining directories hold helpers, which form the lowest layer, "internal".
 var internalLayers = []struct{ dir, layer string }{
-	{dir: "internal/core/reach", layer: "fabric"},
 	{dir: "internal/core", layer: "engine"},
 	{dir: "internal/transport", layer: "raftdv"},
 	{dir: "internal/etcd/patch", layer: "internal"},

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/etcd/pipeline"
+	"github.com/raftdv/dv/internal/core/pipeline"
 )
 
 // A Log is the write-ahead log of a Node. Its functions are never called concurrently.

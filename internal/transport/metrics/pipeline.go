@@ -3,7 +3,7 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/raftdv/dv/internal/etcd/pipeline"
+	"github.com/raftdv/dv/internal/core/pipeline"
 )
 
 var (
