@@ -62,9 +62,6 @@ const (
 	maxFactBytes   = 256 << 20
 	maxPacketBytes = 8 * audit.MaxMessage
 	auditOverhead  = 256
-	// auditTicket is the ID under which audit packets are sent. It matches no tracked frame, so the
-	// engine ignores whether such a packet was acknowledged or lost.
-	auditTicket = orderTicket
 )
 
 func (a *Audit) resetPeer(id fabric.MemberID) { a.byPeer.remove(id) }
@@ -293,7 +290,7 @@ func (a *Audit) finishBatch(out *audit.Output) {
 		}
 
 		frame := wire.AuditFrame(packet.Peer, packet.Body)
-		frame.Ticket = auditTicket
+		frame.Ticket = wire.AuditTickets.Ticket(0) // Settled ignores it, because peers ask for what they miss.
 		frame.Stream, frame.Timestamp = a.number(frame.Class)
 		a.outbox.queue(Action{Audit: &frame, Port: port})
 	}

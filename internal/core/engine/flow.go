@@ -9,6 +9,10 @@ import (
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
+// appendTicket is the ticket of all large appends. They can share one because the engine only counts
+// how many are in flight.
+var appendTicket = wire.AppendTickets.Ticket(0)
+
 // reportEvery is the minimum interval between reports to raft that a peer is unreachable. One
 // report is enough to make raft probe, and the last loss of a burst is always reported.
 const reportEvery = 50 * time.Millisecond

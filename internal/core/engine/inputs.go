@@ -706,17 +706,17 @@ func (e *Engine) Settled(now ordered.Instant, to fabric.MemberID, ticket uint64,
 	e.begin(now)
 	p := e.peers.get(to)
 
-	switch {
-	case ticket == appendTicket || ticket == 0:
+	switch owner, _ := wire.SplitTicket(ticket); owner {
+	case wire.AppendTickets, wire.NoTicket:
 		if p != nil {
 			e.flow.settled(p, ticket, lost)
 		}
-	case ticket&orderTicket != 0:
+	case wire.OrderTickets:
 		if known := e.Order.settled(to, ticket, lost); known && lost {
 			e.takeOrder()
 		}
 		return false
-	case ticket&proposalTicket != 0:
+	case wire.ProposalTickets:
 		e.Proposals.settled(ticket, lost)
 	default:
 		return false

@@ -69,19 +69,6 @@ type flight struct {
 	left int
 }
 
-// A ticket is the ID under which a port reports a frame as acknowledged or lost. Its two high bits
-// encode the kind of frame. The caller's own tickets, such as those of snapshots, have neither bit
-// set.
-const (
-	orderTicket    = 1 << 63
-	proposalTicket = 1 << 62
-	// appendTicket is the frame ID of all large appends. They can share one ID because the engine
-	// only counts how many are in flight.
-	appendTicket = orderTicket | proposalTicket
-	// MaxTicket is the highest ID that the caller may give to a frame of its own.
-	MaxTicket = proposalTicket - 1
-)
-
 func newOrder(env *env) *Order {
 	return &Order{env: env, flights: map[uint64]*flight{}, notSent: map[string]uint64{}}
 }
@@ -292,7 +279,7 @@ func (o *Order) confirmProposals(events []ordered.Event) []proposalOutcome {
 // returns the destinations that no port reaches.
 func (o *Order) assignPorts(a *Action) (unreachable []fabric.MemberID) {
 	o.lastTicket++
-	a.Ticket = o.lastTicket | orderTicket
+	a.Ticket = wire.OrderTickets.Ticket(o.lastTicket)
 	o.flights[a.Ticket] = &flight{send: *a.Order, left: len(a.Order.To)}
 
 	byPort := make([][]fabric.MemberID, len(o.cfg.Ports))

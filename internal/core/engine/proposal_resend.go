@@ -117,7 +117,7 @@ func (q *Proposals) header(prop *proposal) wire.ProposalHeader {
 // addCopy registers a new copy of a proposal as in flight.
 func (q *Proposals) addCopy(prop *proposal) (ticket uint64) {
 	q.last++
-	ticket = q.last | proposalTicket
+	ticket = wire.ProposalTickets.Ticket(q.last)
 	q.inFlight[ticket] = prop
 	prop.copies++
 	return ticket

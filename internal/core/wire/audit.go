@@ -2,15 +2,11 @@ package wire
 
 import "github.com/raftdv/dv/fabric"
 
-// prefixAudit is the one-byte per-destination prefix (fabric.Frame.Prefix) that marks a frame whose
-// body is an audit.Message.
-const prefixAudit = 0x83
-
 // AuditFrame returns a frame that carries an encoded audit.Message to a peer.
 func AuditFrame(to fabric.MemberID, body []byte) fabric.Outgoing {
 	return fabric.Outgoing{
 		To:     []fabric.MemberID{to},
-		Prefix: [][]byte{{prefixAudit}},
+		Prefix: [][]byte{{MarkerAudit}},
 		Body:   body,
 		Class:  fabric.ClassUnordered,
 		Lane:   fabric.LaneControl,
@@ -20,5 +16,5 @@ func AuditFrame(to fabric.MemberID, body []byte) fabric.Outgoing {
 // IsAuditFrame reports whether f was created by AuditFrame. It returns false for ordered frames,
 // because those may have been forwarded on behalf of another member.
 func IsAuditFrame(f *fabric.Frame) bool {
-	return len(f.Prefix) == 1 && f.Prefix[0] == prefixAudit && f.Class == fabric.ClassUnordered
+	return len(f.Prefix) == 1 && f.Prefix[0] == MarkerAudit && f.Class == fabric.ClassUnordered
 }

@@ -12,10 +12,3 @@
 //
 // The package uses no goroutines, clocks or locks. docs/protocol.md specifies the formats.
 package wire
-
-// VersionMin and VersionMax are the oldest and newest versions of the peer protocol that this
-// package supports.
-const (
-	VersionMin = 2
-	VersionMax = 2
-)

@@ -9,15 +9,12 @@ import (
 // header. The encoded MessageHeader follows it.
 //
 //	offset  size  field
-//	     0     1  prefixProposal, or prefixReturned if Returned is set
+//	     0     1  MarkerProposal, or MarkerReturned if Returned is set
 //	     1     8  Receiver
 //	     9     8  Sender
 //	    17     8  Number
 //	    25     8  Until, in nanoseconds
 const (
-	prefixProposal = 0x81
-	prefixReturned = 0x82
-
 	// ProposalHeaderLen is the encoded size of a ProposalHeader in bytes.
 	ProposalHeaderLen = 33
 )
@@ -46,9 +43,9 @@ func (h *ProposalHeader) present() bool { return h.Number != 0 || h.Returned }
 // Append appends the header to dst. The caller must append the encoded MessageHeader after it, with
 // AppendPrefix.
 func (h ProposalHeader) Append(dst []byte) []byte {
-	kind := byte(prefixProposal)
+	kind := byte(MarkerProposal)
 	if h.Returned {
-		kind = prefixReturned
+		kind = MarkerReturned
 	}
 
 	dst = append(dst, kind)
@@ -61,7 +58,7 @@ func (h ProposalHeader) Append(dst []byte) []byte {
 // parseProposal splits a frame prefix into the ProposalHeader and the raft message's own header. If
 // there is no ProposalHeader, has is false and rest is the whole prefix.
 func parseProposal(prefix []byte) (h ProposalHeader, rest []byte, has bool, err error) {
-	if len(prefix) == 0 || (prefix[0] != prefixProposal && prefix[0] != prefixReturned) {
+	if len(prefix) == 0 || (prefix[0] != MarkerProposal && prefix[0] != MarkerReturned) {
 		return h, prefix, false, nil
 	}
 	if len(prefix) < ProposalHeaderLen {
@@ -74,7 +71,7 @@ func parseProposal(prefix []byte) (h ProposalHeader, rest []byte, has bool, err 
 		Sender:   le.Uint64(prefix[9:]),
 		Number:   le.Uint64(prefix[17:]),
 		Until:    time.Duration(le.Uint64(prefix[25:])),
-		Returned: prefix[0] == prefixReturned,
+		Returned: prefix[0] == MarkerReturned,
 	}
 	return h, prefix[ProposalHeaderLen:], true, nil
 }
