@@ -78,6 +78,7 @@ type Server interface {
 type Member struct {
 	// New sets these fields, unless the mode is ModeOff.
 	server    Server
+	cfg       config.ServerConfig // a copy, because etcd writes to its own while the transport runs
 	settings  Settings
 	transport *compat.Transport
 	checker   *dbcheck.Checker // nil with RollbackOff
@@ -97,6 +98,7 @@ type Member struct {
 // init creates the transport. s must have its defaults filled in.
 func (m *Member) init(server Server, s Settings, stock *rafthttp.Transport) {
 	m.server = server
+	m.cfg = server.Config()
 	m.settings = s
 	m.transport = newTransport(s, server, stock)
 	m.admin = admin.NewServer(adminMember{Transport: m.transport})

@@ -22,14 +22,13 @@ type Pipeline struct {
 }
 
 func (m *Member) startPipeline(n *raftnode.Node, save func(*raftpb.HardState, []*raftpb.Entry) error) *Pipeline {
-	cfg := m.server.Config()
 	id := m.server.MemberID()
 
 	n.Start(raftnode.Log{
 		Save: func(hard *raftpb.HardState, entries []*raftpb.Entry) {
 			// etcd's raft loop treats a failed write in the same way.
 			if err := save(hard, entries); err != nil {
-				cfg.Logger.Fatal("failed to save Raft hard state and entries", zap.Error(err))
+				m.cfg.Logger.Fatal("failed to save Raft hard state and entries", zap.Error(err))
 			}
 		},
 		Synced: m.transport.Synced,
@@ -37,12 +36,12 @@ func (m *Member) startPipeline(n *raftnode.Node, save func(*raftpb.HardState, []
 
 	unregister, err := metrics.RegisterPipeline(prometheus.DefaultRegisterer, id.String(), n.Stats)
 	if err != nil {
-		cfg.Logger.Warn("failed to register the metrics of the write pipeline", zap.Error(err))
+		m.cfg.Logger.Warn("failed to register the metrics of the write pipeline", zap.Error(err))
 	}
 
-	cfg.Logger.Info("the write pipeline is enabled: raft continues while the WAL syncs",
+	m.cfg.Logger.Info("the write pipeline is enabled: raft continues while the WAL syncs",
 		zap.Stringer("local-member-id", id))
-	return &Pipeline{node: n, electionTimeout: cfg.ElectionTimeout(), unregister: unregister}
+	return &Pipeline{node: n, electionTimeout: m.cfg.ElectionTimeout(), unregister: unregister}
 }
 
 // Save is called by the raft loop with the hard state and entries of each Ready. It may return

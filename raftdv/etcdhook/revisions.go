@@ -24,7 +24,6 @@ func (m *Member) RecordRevisions(ctx context.Context) {
 		return
 	}
 
-	cfg := m.server.Config()
 	revindex.Record(ctx, revindex.Config{
 		Cluster: uint64(m.server.Cluster().ID()),
 		Member:  uint64(m.server.MemberID()),
@@ -33,8 +32,8 @@ func (m *Member) RecordRevisions(ctx context.Context) {
 			Transport: m.transport.Transport,
 			ReadIndex: func(ctx context.Context) error { return m.revisionReader.Read(ctx, m.server, m.node.ReadIndex) },
 		},
-		File:       filepath.Join(cfg.MemberDir(), revisionsFile),
-		Logger:     cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
+		File:       filepath.Join(m.cfg.MemberDir(), revisionsFile),
+		Logger:     m.cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
 		Registerer: prometheus.DefaultRegisterer,
 		Admin:      m.admin,
 	})

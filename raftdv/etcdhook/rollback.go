@@ -44,20 +44,19 @@ func (m *Member) configureRollback() {
 	}
 
 	// The transport detects a log that has lost entries, and a second process with this member's ID.
-	cfg := m.server.Config()
-	c.PeerPositionsFile = filepath.Join(cfg.MemberDir(), peersFile)
+	c.PeerPositionsFile = filepath.Join(m.cfg.MemberDir(), peersFile)
 	c.LogPosition = m.server.DVLogPosition
 	c.OnFatal = m.exitRolledBack
-	c.KnownURLs = knownURLs(m.server, cfg.ForceNewCluster)
+	c.KnownURLs = knownURLs(m.server, m.cfg.ForceNewCluster)
 	c.OnDuplicate = m.reportDuplicate
 
 	// The checker detects a database that does not belong to the log.
 	m.checker = dbcheck.New(dbcheck.Config{
-		Logger:        cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
+		Logger:        m.cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
 		Path:          transport.StatePath,
-		SuspectFile:   filepath.Join(cfg.MemberDir(), unverifiedFile),
+		SuspectFile:   filepath.Join(m.cfg.MemberDir(), unverifiedFile),
 		Strict:        m.settings.Rollback == RollbackRecover,
-		Forced:        cfg.ForceNewCluster,
+		Forced:        m.cfg.ForceNewCluster,
 		RolledBack:    m.transport.RolledBack,
 		SetUnverified: m.transport.SetUnverified,
 		SetDifference: m.transport.SetDatabaseDifference,
@@ -99,21 +98,21 @@ func (m *Member) exitDiverged(evidence string) {
 func (m *Member) reportDuplicate(url string) {
 	const text = "another process is running with this member's ID, " +
 		"and this process was started from a copy of its data directory: stop one of them"
-	cfg := m.server.Config()
-	fields := []zap.Field{zap.String("answers-at", url), zap.Strings("this-one-at", cfg.PeerURLs.StringSlice())}
+	fields := []zap.Field{zap.String("answers-at", url), zap.Strings("this-one-at", m.cfg.PeerURLs.StringSlice())}
 
 	if m.settings.Rollback == RollbackRecover {
 		m.exit(text, fields...)
 	}
-	cfg.Logger.Warn(text, fields...)
+	m.cfg.Logger.Warn(text, fields...)
 }
 
 // exit logs one message and exits with status 1. It does not use the transport's ErrorC, because
 // etcd would then ask for the data directory to be deleted and exit with status 0.
 func (m *Member) exit(message string, fields ...zap.Field) {
-	cfg := m.server.Config()
-	fields = append(fields, zap.Stringer("local-member-id", m.server.MemberID()), zap.String("data-dir", cfg.DataDir))
+	fields = append(fields,
+		zap.Stringer("local-member-id", m.server.MemberID()),
+		zap.String("data-dir", m.cfg.DataDir))
 
 	// A stack trace would make the exit look like a crash.
-	cfg.Logger.WithOptions(zap.AddStacktrace(zapcore.InvalidLevel)).Fatal(message, fields...)
+	m.cfg.Logger.WithOptions(zap.AddStacktrace(zapcore.InvalidLevel)).Fatal(message, fields...)
 }

@@ -27,8 +27,7 @@ func (m *Member) HandOver(ctx context.Context, voters func() []types.ID, stock f
 		return stock() // etcd logs why no transfer is needed.
 	}
 
-	cfg := m.server.Config()
-	ctx, cancel := context.WithTimeout(ctx, cfg.ReqTimeout())
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.ReqTimeout())
 	defer cancel()
 
 	handOver := shutdown.HandOver{
