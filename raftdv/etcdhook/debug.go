@@ -31,10 +31,6 @@ var (
 // The admin API must not be served here. These listeners often need no credentials, and gRPC buffers a
 // request without limit if it arrives through an HTTP handler.
 func (m *Member) HandleDebug(mux *http.ServeMux) {
-	if m.isZero() {
-		return
-	}
-
 	page := &debugPage{
 		server:   m.server,
 		state:    status.DebugHandler(m.transport.State),

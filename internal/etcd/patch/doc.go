@@ -18,8 +18,9 @@
 // which are added to the copy. They reach all other code through package raftdv/etcdhook. The -diff
 // flag prints the result.
 //
-// No hook makes a type assertion. Where etcd hides a type behind an interface, the patch adds a method
-// to that interface, so that a change in etcd is a compile error.
+// No hook makes a type assertion, so that a change in etcd is a compile error. Where etcd hides a type
+// behind an interface, the hook belongs in a constructor or a caller that still knows the type. Failing
+// that, the patch adds a method to the interface, which all its implementations must then have.
 //
 // With --dv-mode=off the patched server executes the same statements as etcd does. The kinds of
 // edits in edit.go guarantee this, and TestPatchedServerEqualsStockEtcdInModeOff checks it.

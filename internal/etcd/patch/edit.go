@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"go/ast"
+	"go/format"
 	"go/token"
 	"go/types"
 	"strings"
@@ -165,6 +166,27 @@ func (e wrapLiteral) match(n ast.Node, _ []ast.Node) []splice {
 	}
 	before, after, _ := strings.Cut(e.call, "%s")
 	return []splice{insertAt(addr.Pos(), before), insertAt(addr.End(), after)}
+}
+
+// A wrapResult makes a constructor return a wrapper around its result. The result takes the place of
+// %s in with.
+type wrapResult struct{ with string }
+
+func (e wrapResult) String() string { return "returns of one result" }
+
+func (e wrapResult) match(n ast.Node, _ []ast.Node) []splice {
+	r, ok := n.(*ast.ReturnStmt)
+	if !ok || len(r.Results) != 1 {
+		return nil
+	}
+
+	// types.ExprString would abbreviate a composite literal.
+	var result strings.Builder
+	if err := format.Node(&result, token.NewFileSet(), r.Results[0]); err != nil {
+		return nil
+	}
+	wrapped := strings.Replace(e.with, "%s", result.String(), 1)
+	return []splice{insertAt(r.Pos(), guarded("return "+wrapped)+"\n")}
 }
 
 // A widenAssertion replaces the type in a type assertion with an interface that the type

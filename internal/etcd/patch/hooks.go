@@ -25,9 +25,6 @@ const (
 	pipelineOff = "--dv-pipeline=off"
 )
 
-// memberMethod is added to the interfaces behind which etcd hides its server from a hook.
-const memberMethod = "DVMember() *etcdhook.Member"
-
 // hooks lists every change to etcd's server. Functions and methods whose names begin with dv are
 // declared in the _overlay directory.
 var hooks = []hook{
@@ -176,20 +173,12 @@ var hooks = []hook{
 		edit:    redirect{call: "h.server.read.LinearizableReadNotify", to: "h.server.dvReadNotify"},
 	},
 	{
-		name:    "snapshot-floor-method",
-		purpose: "The maintenance service can reach the hooks of its server.",
-		flag:    modeOff,
-		pkg:     "etcdserver/api/v3rpc",
-		in:      "BackendGetter",
-		edit:    addMethod{signature: memberMethod},
-	},
-	{
 		name:    "snapshot-floor",
 		purpose: "A backup from the leader contains the writes that followers have acknowledged early.",
 		flag:    "--dv-early-commit=off",
 		pkg:     "etcdserver/api/v3rpc",
-		in:      "maintenanceServer.Snapshot",
-		edit:    insertBefore{call: "schema.ReadStorageVersion", stmt: "ms.bg.DVMember().AwaitFloor(srv.Context())"},
+		in:      "NewMaintenanceServer",
+		edit:    wrapResult{with: "dvMaintenanceServer{MaintenanceServer: %s, member: s.DVMember()}"},
 	},
 	{
 		name:    "lessor",
@@ -218,14 +207,6 @@ var hooks = []hook{
 		edit: redirect{call: "s.ensureLeadership", to: "s.dvMayRenew"},
 	},
 	{
-		name:    "lease-batches-method",
-		purpose: "The lease service can reach the hooks of its server.",
-		flag:    modeOff,
-		pkg:     "etcdserver",
-		in:      "Lessor",
-		edit:    addMethod{signature: memberMethod},
-	},
-	{
 		name:    "lease-revision-method",
 		purpose: "A renewal can read the revision during a defragmentation.",
 		flag:    modeOff,
@@ -239,8 +220,8 @@ var hooks = []hook{
 			"of leases.",
 		flag: modeOff,
 		pkg:  "etcdserver/api/v3rpc",
-		in:   "LeaseServer.LeaseKeepAlive",
-		edit: redirect{call: "ls.leaseKeepAlive", to: "ls.dvKeepAlive"},
+		in:   "NewLeaseServer",
+		edit: wrapResult{with: "dvLeaseServer{LeaseServer: %s, member: s.DVMember()}"},
 	},
 	{
 		name:    "lease-time-to-live",
@@ -290,7 +271,7 @@ var hooks = []hook{
 		flag:    modeOff,
 		pkg:     "etcdserver",
 		in:      "ServerPeerV2",
-		edit:    addMethod{signature: memberMethod},
+		edit:    addMethod{signature: "DVMember() *etcdhook.Member"},
 	},
 	{
 		name:    "peer-handler",
@@ -488,21 +469,13 @@ var hooks = []hook{
 		},
 	},
 	{
-		name:    "debug-handler-method",
-		purpose: "The health endpoints can reach the hooks of their server.",
-		flag:    modeOff,
-		pkg:     "etcdserver/api/etcdhttp",
-		in:      "ServerHealth",
-		edit:    addMethod{signature: memberMethod},
-	},
-	{
 		name: "debug-handler",
 		purpose: "Every listener that serves the health endpoints also serves /debug/dv, to callers that may list " +
 			"the members.",
-		flag: modeOff,
-		pkg:  "etcdserver/api/etcdhttp",
-		in:   "HandleHealth",
-		edit: insertAfter{call: "installReadyzEndpoints", stmt: "srv.DVMember().HandleDebug(mux)"},
+		flag:   modeOff,
+		pkg:    "embed",
+		places: 2,
+		edit:   redirect{call: "etcdhttp.HandleHealth", to: "e.dvHandleHealth"},
 	},
 	{
 		name:    "admin-service",

@@ -10,15 +10,21 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// dvKeepAlive runs etcd's own loop on a stream that renews leases in batches.
-func (ls *LeaseServer) dvKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
-	batches := ls.le.DVMember().BatchRenewals(stream)
+// A dvLeaseServer is etcd's lease service with renewals in batches.
+type dvLeaseServer struct {
+	*LeaseServer
+	member *etcdhook.Member
+}
 
-	// All streams share ls, so this one gets a copy.
-	server := *ls
+// LeaseKeepAlive runs etcd's own loop on a stream that renews leases in batches.
+func (ls dvLeaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
+	batches := ls.member.BatchRenewals(stream)
+
+	// All streams share etcd's server, so this one gets a copy.
+	server := *ls.LeaseServer
 	server.le = dvBatchLessor{Lessor: ls.le, batches: batches}
 	server.hdr.rev = batches.Revision
-	return server.leaseKeepAlive(batches)
+	return server.LeaseKeepAlive(batches)
 }
 
 // A dvBatchLessor takes the results of renewals from one stream's batches.

@@ -1,0 +1,19 @@
+package v3rpc
+
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/raftdv/dv/raftdv/etcdhook"
+)
+
+// A dvMaintenanceServer is etcd's maintenance service with backups that include early commits.
+type dvMaintenanceServer struct {
+	pb.MaintenanceServer
+	member *etcdhook.Member
+}
+
+// Snapshot waits before etcd checks the client's permission, as a linearizable read does.
+func (ms dvMaintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
+	ms.member.AwaitFloor(stream.Context())
+	return ms.MaintenanceServer.Snapshot(r, stream)
+}
