@@ -45,12 +45,12 @@ func (m *authMember) SetElections(ctx context.Context, r *adminpb.SetElectionsRe
 	return &adminpb.SetElectionsResponse{Member: m.member}, nil
 }
 
-func (m *authMember) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
+func (m *authMember) State(ctx context.Context, _ *adminpb.StateRequest) (*adminpb.StateResponse, error) {
 	if md, _ := metadata.FromIncomingContext(ctx); len(md.Get("token")) == 0 {
 		return nil, status.Error(codes.Unauthenticated, "user name is empty")
 	}
 	state := healthy()
-	return &adminpb.StatusResponse{MemberJson: toJSON(state)}, nil
+	return &adminpb.StateResponse{MemberJson: toJSON(state)}, nil
 }
 
 func (m *authMember) serve(t *testing.T) string {

@@ -35,11 +35,11 @@ func newFakeAdmin() *fakeAdmin {
 	return &fakeAdmin{state: healthy(), events: make(chan *adminpb.WatchResponse), disconnect: make(chan struct{}), after: make(chan uint64, 16)}
 }
 
-func (f *fakeAdmin) Status(context.Context, *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
+func (f *fakeAdmin) State(context.Context, *adminpb.StateRequest) (*adminpb.StateResponse, error) {
 	if f.fail != nil {
 		return nil, f.fail
 	}
-	return &adminpb.StatusResponse{MemberJson: toJSON(f.state), LastEvent: 41}, nil
+	return &adminpb.StateResponse{MemberJson: toJSON(f.state), LastEvent: 41}, nil
 }
 
 func (f *fakeAdmin) Watch(r *adminpb.WatchRequest, s grpc.ServerStreamingServer[adminpb.WatchResponse]) error {

@@ -73,13 +73,13 @@ func startServer(t *testing.T, id types.ID) *Server {
 
 func TestEachServerReportsItsOwnMember(t *testing.T) {
 	for id, server := range map[string]*Server{"a": startServer(t, 0xa), "b": startServer(t, 0xb)} {
-		r, err := adminpb.NewAdminClient(serve(t, server, Authorizer{})).Status(t.Context(), &adminpb.StatusRequest{})
+		r, err := adminpb.NewAdminClient(serve(t, server, Authorizer{})).State(t.Context(), &adminpb.StateRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		var got status.Member
 		if err := json.Unmarshal([]byte(r.GetMemberJson()), &got); err != nil || got.Member != id || got.Cluster != "7" {
-			t.Errorf("Status() = %v, %v, want member %s of cluster 7", r, err, id)
+			t.Errorf("State() = %v, %v, want member %s of cluster 7", r, err, id)
 		}
 	}
 }
@@ -90,7 +90,7 @@ func TestWatchStreamsEventsInOrder(t *testing.T) {
 	a, urlOfA := startMember(t, 0xa)
 	client := adminpb.NewAdminClient(serve(t, NewServer(transportMember{a}), Authorizer{}))
 	b, urlOfB := startMember(t, 0xb)
-	before, err := client.Status(ctx, &adminpb.StatusRequest{})
+	before, err := client.State(ctx, &adminpb.StateRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -206,8 +206,8 @@ func TestQueriesRequireReadPermission(t *testing.T) {
 	client := adminpb.NewAdminClient(serve(t, startServer(t, 0xa), Authorizer{Read: func(context.Context) (string, error) {
 		return "", grpcstatus.Error(codes.Unauthenticated, "no credentials")
 	}}))
-	if _, err := client.Status(t.Context(), &adminpb.StatusRequest{}); grpcstatus.Code(err) != codes.Unauthenticated {
-		t.Errorf("Status() = %v, want Unauthenticated", err)
+	if _, err := client.State(t.Context(), &adminpb.StateRequest{}); grpcstatus.Code(err) != codes.Unauthenticated {
+		t.Errorf("State() = %v, want Unauthenticated", err)
 	}
 	if _, err := client.Revisions(t.Context(), &adminpb.RevisionsRequest{}); grpcstatus.Code(err) != codes.Unauthenticated {
 		t.Errorf("Revisions() = %v, want Unauthenticated", err)
@@ -273,8 +273,8 @@ func TestConcurrentQueriesAreLimited(t *testing.T) {
 		t.Cleanup(func() { server.queries.Release("127.0.0.1") })
 	}
 
-	if _, err := client.Status(t.Context(), &adminpb.StatusRequest{}); grpcstatus.Code(err) != codes.ResourceExhausted {
-		t.Errorf("Status() = %v, want ResourceExhausted", err)
+	if _, err := client.State(t.Context(), &adminpb.StateRequest{}); grpcstatus.Code(err) != codes.ResourceExhausted {
+		t.Errorf("State() = %v, want ResourceExhausted", err)
 	}
 }
 
@@ -295,5 +295,15 @@ func TestAnonymousWatchEndsWhenAuthenticationIsEnabled(t *testing.T) {
 	}
 	if _, err := stream.Recv(); grpcstatus.Code(err) != codes.Unauthenticated {
 		t.Errorf("Watch() = %v, want Unauthenticated", err)
+	}
+}
+
+// A client that calls Status expects the state as protobuf, and would take any other answer for a
+// member without a transport.
+func TestNoCallIsNamedStatus(t *testing.T) {
+	for _, m := range adminpb.Admin_ServiceDesc.Methods {
+		if m.MethodName == "Status" {
+			t.Error("the service has a call named Status")
+		}
 	}
 }

@@ -50,7 +50,7 @@ func ExampleServer() {
 		log.Fatal(err)
 	}
 	defer conn.Close()
-	r, err := adminpb.NewAdminClient(conn).Status(context.Background(), &adminpb.StatusRequest{})
+	r, err := adminpb.NewAdminClient(conn).State(context.Background(), &adminpb.StateRequest{})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/internal/base/limit"
 )
 
-// Limits on concurrent calls, for the member and for each client. A query is a call of Status
+// Limits on concurrent calls, for the member and for each client. A query is a call of State
 // or Revisions.
 const (
 	maxWatchers          = 128

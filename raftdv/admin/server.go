@@ -27,7 +27,7 @@ type Member interface {
 // An Authorizer decides which callers may use the API. An error from one of its functions is
 // returned to the caller unchanged, so it should be a gRPC status error.
 type Authorizer struct {
-	// Read authorizes Status, Watch and Revisions. It returns the caller's user name, or "" if
+	// Read authorizes State, Watch and Revisions. It returns the caller's user name, or "" if
 	// authentication is disabled. If Read is nil, all callers may read.
 	Read func(context.Context) (user string, err error)
 	// Write authorizes SetElections. If Write is nil, all changes are denied.
@@ -87,7 +87,7 @@ type service struct {
 	auth Authorizer
 }
 
-func (s *service) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
+func (s *service) State(ctx context.Context, _ *adminpb.StateRequest) (*adminpb.StateResponse, error) {
 	_, release, err := s.admit(ctx, &s.queries)
 	if err != nil {
 		return nil, err
@@ -101,7 +101,7 @@ func (s *service) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminp
 	if err != nil {
 		return nil, grpcstatus.Errorf(codes.Internal, "encode the state: %v", err)
 	}
-	return &adminpb.StatusResponse{MemberJson: string(state), LastEvent: last}, nil
+	return &adminpb.StateResponse{MemberJson: string(state), LastEvent: last}, nil
 }
 
 func (s *service) Watch(r *adminpb.WatchRequest, stream adminpb.Admin_WatchServer) error {
@@ -115,7 +115,7 @@ func (s *service) Watch(r *adminpb.WatchRequest, stream adminpb.Admin_WatchServe
 	after := r.GetAfter()
 	if last := s.member.LastEvent(); after > last {
 		return grpcstatus.Errorf(codes.OutOfRange,
-			"cannot watch from event %d because the latest event is %d: the process was restarted; call Status again",
+			"cannot watch from event %d because the latest event is %d: the process was restarted; call State again",
 			after, last)
 	}
 

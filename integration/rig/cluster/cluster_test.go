@@ -458,7 +458,7 @@ func TestAdminAPIRequiresAuthentication(t *testing.T) {
 		if token != "" {
 			ctx = metadata.AppendToOutgoingContext(ctx, "token", token)
 		}
-		_, err = adminpb.NewAdminClient(conn).Status(ctx, &adminpb.StatusRequest{})
+		_, err = adminpb.NewAdminClient(conn).State(ctx, &adminpb.StateRequest{})
 		return grpcstatus.Code(err)
 	}
 	clients := strings.TrimPrefix(c.Members()[0].ClientURL, "http://")

@@ -241,7 +241,7 @@ func (c *Client) AdminStatus(ctx context.Context, endpoint string) (members []st
 	}
 	defer conn.Close()
 
-	r, err := client.Status(ctx, &adminpb.StatusRequest{})
+	r, err := client.State(ctx, &adminpb.StateRequest{})
 	if err != nil {
 		return nil, 0, err
 	}

@@ -11,7 +11,7 @@ import (
 
 // DecodeState returns the state in a response of the admin API. Its times are in UTC, so that those
 // of members in different time zones can be compared as text.
-func DecodeState(r *adminpb.StatusResponse) (status.Member, error) {
+func DecodeState(r *adminpb.StateResponse) (status.Member, error) {
 	var m status.Member
 	if err := json.Unmarshal([]byte(r.GetMemberJson()), &m); err != nil {
 		return status.Member{}, decodeError("transport state", err)

@@ -15,7 +15,7 @@ const zonedState = `{"started": "2026-01-01T02:00:00+02:00", "unknown_field": 1,
 	"audit": {"reports": [{"time": "2026-01-01T02:00:00+02:00"}]}}`
 
 func TestDecodedTimesAreInUTC(t *testing.T) {
-	m, err := DecodeState(&adminpb.StatusResponse{MemberJson: zonedState})
+	m, err := DecodeState(&adminpb.StateResponse{MemberJson: zonedState})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func FuzzResponses(f *testing.F) {
 	f.Add("null")
 
 	f.Fuzz(func(_ *testing.T, text string) {
-		_, _ = DecodeState(&adminpb.StatusResponse{MemberJson: text})
+		_, _ = DecodeState(&adminpb.StateResponse{MemberJson: text})
 		if e, _ := DecodeEvent(&adminpb.WatchResponse{What: &adminpb.WatchResponse_EventJson{EventJson: text}}); e != nil {
 			_ = e.String()
 		}

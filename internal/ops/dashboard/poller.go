@@ -176,7 +176,7 @@ func (c *session) pollMetrics(ctx context.Context) *writes {
 // endpoint can stream events.
 func (c *session) pollTransport(ctx context.Context, r *report) (events bool) {
 	var states []status.Member
-	answer, err := adminpb.NewAdminClient(c.conn).Status(ctx, &adminpb.StatusRequest{})
+	answer, err := adminpb.NewAdminClient(c.conn).State(ctx, &adminpb.StateRequest{})
 	if err == nil {
 		var m status.Member
 		m, err = adminclient.DecodeState(answer)

@@ -29,26 +29,26 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type StatusRequest struct {
+type StateRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *StatusRequest) Reset() {
-	*x = StatusRequest{}
+func (x *StateRequest) Reset() {
+	*x = StateRequest{}
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *StatusRequest) String() string {
+func (x *StateRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*StatusRequest) ProtoMessage() {}
+func (*StateRequest) ProtoMessage() {}
 
-func (x *StatusRequest) ProtoReflect() protoreflect.Message {
+func (x *StateRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -60,35 +60,35 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
-func (*StatusRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use StateRequest.ProtoReflect.Descriptor instead.
+func (*StateRequest) Descriptor() ([]byte, []int) {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{0}
 }
 
-type StatusResponse struct {
+type StateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A status.Member.
-	MemberJson string `protobuf:"bytes,3,opt,name=member_json,json=memberJson,proto3" json:"member_json,omitempty"`
+	MemberJson string `protobuf:"bytes,1,opt,name=member_json,json=memberJson,proto3" json:"member_json,omitempty"`
 	// The number of the last event before the state was read. Pass it as WatchRequest.after.
 	LastEvent     uint64 `protobuf:"varint,2,opt,name=last_event,json=lastEvent,proto3" json:"last_event,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *StatusResponse) Reset() {
-	*x = StatusResponse{}
+func (x *StateResponse) Reset() {
+	*x = StateResponse{}
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *StatusResponse) String() string {
+func (x *StateResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*StatusResponse) ProtoMessage() {}
+func (*StateResponse) ProtoMessage() {}
 
-func (x *StatusResponse) ProtoReflect() protoreflect.Message {
+func (x *StateResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -100,19 +100,19 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
-func (*StatusResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use StateResponse.ProtoReflect.Descriptor instead.
+func (*StateResponse) Descriptor() ([]byte, []int) {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{1}
 }
 
-func (x *StatusResponse) GetMemberJson() string {
+func (x *StateResponse) GetMemberJson() string {
 	if x != nil {
 		return x.MemberJson
 	}
 	return ""
 }
 
-func (x *StatusResponse) GetLastEvent() uint64 {
+func (x *StateResponse) GetLastEvent() uint64 {
 	if x != nil {
 		return x.LastEvent
 	}
@@ -568,13 +568,13 @@ var File_raftdv_admin_adminpb_admin_proto protoreflect.FileDescriptor
 
 const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\n" +
-	" raftdv/admin/adminpb/admin.proto\x12\traftdv.v1\"\x0f\n" +
-	"\rStatusRequest\"V\n" +
-	"\x0eStatusResponse\x12\x1f\n" +
-	"\vmember_json\x18\x03 \x01(\tR\n" +
+	" raftdv/admin/adminpb/admin.proto\x12\traftdv.v1\"\x0e\n" +
+	"\fStateRequest\"O\n" +
+	"\rStateResponse\x12\x1f\n" +
+	"\vmember_json\x18\x01 \x01(\tR\n" +
 	"memberJson\x12\x1d\n" +
 	"\n" +
-	"last_event\x18\x02 \x01(\x04R\tlastEventJ\x04\b\x01\x10\x02\")\n" +
+	"last_event\x18\x02 \x01(\x04R\tlastEvent\")\n" +
 	"\x13SetElectionsRequest\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\".\n" +
 	"\x14SetElectionsResponse\x12\x16\n" +
@@ -598,9 +598,9 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\rRevisionEntry\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12&\n" +
 	"\x0ffrom_unix_nanos\x18\x02 \x01(\x03R\rfromUnixNanos\x12(\n" +
-	"\x10until_unix_nanos\x18\x03 \x01(\x03R\x0euntilUnixNanos2\x9d\x02\n" +
-	"\x05Admin\x12=\n" +
-	"\x06Status\x12\x18.raftdv.v1.StatusRequest\x1a\x19.raftdv.v1.StatusResponse\x12<\n" +
+	"\x10until_unix_nanos\x18\x03 \x01(\x03R\x0euntilUnixNanos2\x9a\x02\n" +
+	"\x05Admin\x12:\n" +
+	"\x05State\x12\x17.raftdv.v1.StateRequest\x1a\x18.raftdv.v1.StateResponse\x12<\n" +
 	"\x05Watch\x12\x17.raftdv.v1.WatchRequest\x1a\x18.raftdv.v1.WatchResponse0\x01\x12O\n" +
 	"\fSetElections\x12\x1e.raftdv.v1.SetElectionsRequest\x1a\x1f.raftdv.v1.SetElectionsResponse\x12F\n" +
 	"\tRevisions\x12\x1b.raftdv.v1.RevisionsRequest\x1a\x1c.raftdv.v1.RevisionsResponseB+Z)github.com/raftdv/dv/raftdv/admin/adminpbb\x06proto3"
@@ -619,8 +619,8 @@ func file_raftdv_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 
 var file_raftdv_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_raftdv_admin_adminpb_admin_proto_goTypes = []any{
-	(*StatusRequest)(nil),        // 0: raftdv.v1.StatusRequest
-	(*StatusResponse)(nil),       // 1: raftdv.v1.StatusResponse
+	(*StateRequest)(nil),         // 0: raftdv.v1.StateRequest
+	(*StateResponse)(nil),        // 1: raftdv.v1.StateResponse
 	(*SetElectionsRequest)(nil),  // 2: raftdv.v1.SetElectionsRequest
 	(*SetElectionsResponse)(nil), // 3: raftdv.v1.SetElectionsResponse
 	(*WatchRequest)(nil),         // 4: raftdv.v1.WatchRequest
@@ -633,11 +633,11 @@ var file_raftdv_admin_adminpb_admin_proto_goTypes = []any{
 var file_raftdv_admin_adminpb_admin_proto_depIdxs = []int32{
 	8, // 0: raftdv.v1.RevisionsResponse.index:type_name -> raftdv.v1.RevisionIndex
 	9, // 1: raftdv.v1.RevisionIndex.entries:type_name -> raftdv.v1.RevisionEntry
-	0, // 2: raftdv.v1.Admin.Status:input_type -> raftdv.v1.StatusRequest
+	0, // 2: raftdv.v1.Admin.State:input_type -> raftdv.v1.StateRequest
 	4, // 3: raftdv.v1.Admin.Watch:input_type -> raftdv.v1.WatchRequest
 	2, // 4: raftdv.v1.Admin.SetElections:input_type -> raftdv.v1.SetElectionsRequest
 	6, // 5: raftdv.v1.Admin.Revisions:input_type -> raftdv.v1.RevisionsRequest
-	1, // 6: raftdv.v1.Admin.Status:output_type -> raftdv.v1.StatusResponse
+	1, // 6: raftdv.v1.Admin.State:output_type -> raftdv.v1.StateResponse
 	5, // 7: raftdv.v1.Admin.Watch:output_type -> raftdv.v1.WatchResponse
 	3, // 8: raftdv.v1.Admin.SetElections:output_type -> raftdv.v1.SetElectionsResponse
 	7, // 9: raftdv.v1.Admin.Revisions:output_type -> raftdv.v1.RevisionsResponse

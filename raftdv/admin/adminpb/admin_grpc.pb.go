@@ -27,7 +27,7 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Admin_Status_FullMethodName       = "/raftdv.v1.Admin/Status"
+	Admin_State_FullMethodName        = "/raftdv.v1.Admin/State"
 	Admin_Watch_FullMethodName        = "/raftdv.v1.Admin/Watch"
 	Admin_SetElections_FullMethodName = "/raftdv.v1.Admin/SetElections"
 	Admin_Revisions_FullMethodName    = "/raftdv.v1.Admin/Revisions"
@@ -39,13 +39,13 @@ const (
 //
 // Admin reports the state of one member.
 type AdminClient interface {
-	// Status returns the current state of the member. It is not available with
-	// --dv-mode=off. Status and Watch fail with UNAUTHENTICATED if etcd's authentication is enabled
+	// State returns the current state of the member. It is not available with
+	// --dv-mode=off. State and Watch fail with UNAUTHENTICATED if etcd's authentication is enabled
 	// and the caller is not a user.
-	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
+	State(ctx context.Context, in *StateRequest, opts ...grpc.CallOption) (*StateResponse, error)
 	// Watch streams events until the caller cancels it. A slow watcher never blocks the transport; it
 	// is told how many events it has missed. Watch fails with OUT_OF_RANGE if the requested event has
-	// not occurred, which means that the process was restarted and the caller should call Status
+	// not occurred, which means that the process was restarted and the caller should call State
 	// again. It fails with RESOURCE_EXHAUSTED if there are too many watchers.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 	// SetElections changes the election mode of the member until it restarts with
@@ -55,7 +55,7 @@ type AdminClient interface {
 	// the cluster's membership.
 	SetElections(ctx context.Context, in *SetElectionsRequest, opts ...grpc.CallOption) (*SetElectionsResponse, error)
 	// Revisions returns the member's index from time to etcd revision, if it keeps one.
-	// It is authorized like Status.
+	// It is authorized like State.
 	Revisions(ctx context.Context, in *RevisionsRequest, opts ...grpc.CallOption) (*RevisionsResponse, error)
 }
 
@@ -67,10 +67,10 @@ func NewAdminClient(cc grpc.ClientConnInterface) AdminClient {
 	return &adminClient{cc}
 }
 
-func (c *adminClient) Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error) {
+func (c *adminClient) State(ctx context.Context, in *StateRequest, opts ...grpc.CallOption) (*StateResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(StatusResponse)
-	err := c.cc.Invoke(ctx, Admin_Status_FullMethodName, in, out, cOpts...)
+	out := new(StateResponse)
+	err := c.cc.Invoke(ctx, Admin_State_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -122,13 +122,13 @@ func (c *adminClient) Revisions(ctx context.Context, in *RevisionsRequest, opts 
 //
 // Admin reports the state of one member.
 type AdminServer interface {
-	// Status returns the current state of the member. It is not available with
-	// --dv-mode=off. Status and Watch fail with UNAUTHENTICATED if etcd's authentication is enabled
+	// State returns the current state of the member. It is not available with
+	// --dv-mode=off. State and Watch fail with UNAUTHENTICATED if etcd's authentication is enabled
 	// and the caller is not a user.
-	Status(context.Context, *StatusRequest) (*StatusResponse, error)
+	State(context.Context, *StateRequest) (*StateResponse, error)
 	// Watch streams events until the caller cancels it. A slow watcher never blocks the transport; it
 	// is told how many events it has missed. Watch fails with OUT_OF_RANGE if the requested event has
-	// not occurred, which means that the process was restarted and the caller should call Status
+	// not occurred, which means that the process was restarted and the caller should call State
 	// again. It fails with RESOURCE_EXHAUSTED if there are too many watchers.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	// SetElections changes the election mode of the member until it restarts with
@@ -138,7 +138,7 @@ type AdminServer interface {
 	// the cluster's membership.
 	SetElections(context.Context, *SetElectionsRequest) (*SetElectionsResponse, error)
 	// Revisions returns the member's index from time to etcd revision, if it keeps one.
-	// It is authorized like Status.
+	// It is authorized like State.
 	Revisions(context.Context, *RevisionsRequest) (*RevisionsResponse, error)
 	mustEmbedUnimplementedAdminServer()
 }
@@ -150,8 +150,8 @@ type AdminServer interface {
 // pointer dereference when methods are called.
 type UnimplementedAdminServer struct{}
 
-func (UnimplementedAdminServer) Status(context.Context, *StatusRequest) (*StatusResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Status not implemented")
+func (UnimplementedAdminServer) State(context.Context, *StateRequest) (*StateResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method State not implemented")
 }
 func (UnimplementedAdminServer) Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error {
 	return status.Error(codes.Unimplemented, "method Watch not implemented")
@@ -183,20 +183,20 @@ func RegisterAdminServer(s grpc.ServiceRegistrar, srv AdminServer) {
 	s.RegisterService(&Admin_ServiceDesc, srv)
 }
 
-func _Admin_Status_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(StatusRequest)
+func _Admin_State_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StateRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(AdminServer).Status(ctx, in)
+		return srv.(AdminServer).State(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Admin_Status_FullMethodName,
+		FullMethod: Admin_State_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(AdminServer).Status(ctx, req.(*StatusRequest))
+		return srv.(AdminServer).State(ctx, req.(*StateRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -256,8 +256,8 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*AdminServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
-			MethodName: "Status",
-			Handler:    _Admin_Status_Handler,
+			MethodName: "State",
+			Handler:    _Admin_State_Handler,
 		},
 		{
 			MethodName: "SetElections",
