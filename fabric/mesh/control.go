@@ -55,7 +55,7 @@ type Process struct {
 // PeerHandler.Failed may report errors that wrap these.
 var (
 	// ErrNoMesh means that the server at the peer's URL does not run a mesh.
-	ErrNoMesh = bootstrap.ErrNotDV
+	ErrNoMesh = bootstrap.ErrNoMesh
 	// ErrUnknownMember means that the peer has not added this member yet.
 	ErrUnknownMember = bootstrap.ErrUnknownMember
 	// ErrRemoved means that the peer reports that this member was removed from the cluster.

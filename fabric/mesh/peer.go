@@ -113,10 +113,10 @@ func (p *Peer) SetURLs(urls []url.URL) { p.control.Update(urls) }
 
 // SetProvisional records whether the peer is known only from its own dial. Such a peer takes no part
 // in relays, and is not believed if it reports that this member was removed.
-func (p *Peer) SetProvisional(on bool) { p.control.SetRemote(on) }
+func (p *Peer) SetProvisional(on bool) { p.control.SetProvisional(on) }
 
 // Provisional returns the value last passed to SetProvisional, or false.
-func (p *Peer) Provisional() bool { return p.control.IsRemote() }
+func (p *Peer) Provisional() bool { return p.control.Provisional() }
 
 // Pause stops or resumes sending rows to the peer and relaying for it. A program that emulates a cut
 // link calls Pause, and drops the peer's frames itself.

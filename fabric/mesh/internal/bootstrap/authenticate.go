@@ -22,19 +22,23 @@ const (
 func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
 	proven, err := p.checkProof(theirs)
 	if err != nil {
-		return &refusal{http.StatusForbidden, err}
+		return &refusal{status: http.StatusForbidden, err: err}
 	}
 
 	p.outboundMu.Lock()
 	defer p.outboundMu.Unlock()
+
 	p.mu.Lock()
-	if !proven || p.out == nil || !bytes.Equal(p.out.theirs.Key, theirs.Key) {
+	current := p.out != nil && bytes.Equal(p.out.theirs.Key, theirs.Key)
+	if !proven || !current {
 		p.mu.Unlock()
-		return refuse(http.StatusConflict, "the authentication proof from member %s does not belong to its current control connection", p.id)
+		return refuse(http.StatusConflict,
+			"the authentication proof from member %s does not belong to its current control connection", p.id)
 	}
 	p.out.authenticated = true
 	p.verified = max(p.verified, theirs.Incarnation)
 	p.mu.Unlock()
+
 	p.Go(func() { p.h.Connected(false) }) // Use a new goroutine, because the handler may block.
 	w.WriteHeader(http.StatusNoContent)
 	return nil
@@ -45,14 +49,18 @@ func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
 func (p *Peer) pendingProof() (*controlStream, *hello) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	// Only a token from the process at the other end of the stream is of any use.
 	s := p.in
 	if !s.isOpen() || p.theirs.token == nil || p.theirs.incarnation != s.theirs.Incarnation {
 		return nil, nil
 	}
+
 	h := *s.ours
 	h.Token = nil
-	if h.addProof(p.theirs); bytes.Equal(h.Proof, s.sentProof) {
-		return nil, nil
+	h.addProof(p.theirs)
+	if bytes.Equal(h.Proof, s.sentProof) {
+		return nil, nil // The peer has accepted this proof already.
 	}
 	return s, &h
 }
@@ -61,19 +69,25 @@ func (p *Peer) pendingProof() (*controlStream, *hello) {
 // does not block, and it does not retry, so the caller should call it periodically.
 func (p *Peer) Authenticate() {
 	s, h := p.pendingProof()
-	if s == nil || !p.authenticating.CompareAndSwap(false, true) {
+	if s == nil {
 		return
 	}
-	if !p.Go(func() {
+	if p.authenticating.Swap(true) {
+		return // One request at a time is enough.
+	}
+
+	started := p.Go(func() {
 		defer p.authenticating.Store(false)
 		if err := p.sendProof(h); err != nil {
 			p.lg.Debug("failed to authenticate control stream", slog.Any("error", err))
 			return
 		}
+
 		p.mu.Lock()
 		s.sentProof = h.Proof
 		p.mu.Unlock()
-	}) {
+	})
+	if !started {
 		p.authenticating.Store(false)
 	}
 }
@@ -81,11 +95,13 @@ func (p *Peer) Authenticate() {
 func (p *Peer) sendProof(h *hello) error {
 	ctx, cancel := context.WithTimeout(p.ctx, proveTimeout)
 	defer cancel()
+
 	resp, _, err := p.roundTrip(ctx, p.l.dialer, p.urls.pick(), h, http.Header{proveHeader: {"1"}})
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode != http.StatusNoContent {
 		return fmt.Errorf("peer %s responded with %s", p.id, resp.Status)
 	}

@@ -25,11 +25,13 @@ func (p *Peer) dialLoop() {
 	limit := rate.NewLimiter(p.l.cfg.DialLimit, 1)
 	var current *controlStream
 	for p.ctx.Err() == nil {
+		// If current is set, this dial is to replace it, and it stays in use until that succeeds.
 		next, err := p.dial()
 		if current != nil && err != nil && !current.isOpen() {
 			p.probe.streamEnded()
 			current = nil
 		}
+
 		switch {
 		case err == nil:
 			current = next
@@ -43,6 +45,7 @@ func (p *Peer) dialLoop() {
 		if err == nil || Incompatible(err) {
 			p.h.Responded()
 		}
+
 		if current != nil {
 			if p.awaitClose(current) {
 				p.probe.streamEnded()
@@ -51,6 +54,8 @@ func (p *Peer) dialLoop() {
 		} else if Incompatible(err) {
 			p.waitForUpgrade()
 		}
+
+		// A probe bypasses the rate limit, because the failover waits for its result.
 		if err != nil && p.probe.immediate {
 			p.pauseBetweenProbes()
 			continue
@@ -66,10 +71,12 @@ func (p *Peer) dialLoop() {
 // changed, or if the peer is stopped.
 func (p *Peer) awaitClose(s *controlStream) bool {
 	for {
+		// While the stream leads to a former URL, the new ones are tried periodically.
 		var again <-chan time.Time
 		if !p.urls.has(s.url) {
 			again = time.After(p.l.cfg.RetryInterval)
 		}
+
 		select {
 		case <-s.done:
 			return true
@@ -86,12 +93,13 @@ func (p *Peer) awaitClose(s *controlStream) bool {
 }
 
 // pauseBetweenProbes pauses briefly between dials to a peer that may have died. The pause ends
-// early when the connection that the peer dialed closes, because any delay in detecting a dead
-// leader prolongs the outage.
+// early when the connection that the peer dialed closes, because any delay in detecting a death
+// prolongs the outage.
 func (p *Peer) pauseBetweenProbes() {
 	p.mu.Lock()
 	out := p.out
 	p.mu.Unlock()
+
 	switch {
 	case p.Relayed():
 		time.Sleep(probePause)
@@ -103,11 +111,12 @@ func (p *Peer) pauseBetweenProbes() {
 	}
 }
 
-// waitForUpgrade pauses before redialing a peer that lacks this transport. The pause ends early if
+// waitForUpgrade pauses before redialing an incompatible peer. The pause ends early if
 // the peer dials this member.
 func (p *Peer) waitForUpgrade() {
 	timer := time.NewTimer(p.l.cfg.RetryInterval)
 	defer timer.Stop()
+
 	select {
 	case <-timer.C:
 	case <-p.redial:
@@ -118,6 +127,7 @@ func (p *Peer) waitForUpgrade() {
 // dial opens one control stream and attaches it to the stream port.
 func (p *Peer) dial() (s *controlStream, err error) {
 	ctx, cancel := context.WithCancelCause(p.ctx)
+
 	// Register the dial before picking a URL, so that a concurrent Update cancels the dial if it
 	// replaces that URL.
 	over := p.beginDial(cancel)
@@ -128,12 +138,16 @@ func (p *Peer) dial() (s *controlStream, err error) {
 			p.urls.unreachable(u)
 		}
 	}()
+
 	s, err = p.open(ctx, func() { cancel(nil) }, p.l.dialer, u, 0)
 	over(err)
 	if err != nil {
 		return nil, err
 	}
+
 	s.remote = remoteIP(s.conn)
+
+	// The death of the previous process is reported before the new one is introduced.
 	if p.probe.answered(s.theirs.Incarnation) {
 		p.h.Died()
 	}
@@ -143,11 +157,14 @@ func (p *Peer) dial() (s *controlStream, err error) {
 // open dials a control stream to the peer. If via is not zero, the stream goes through that member
 // as a relay. The stream stays open until ctx is done. The callback "closed" is called when the
 // stream is closed.
-func (p *Peer) open(ctx context.Context, closed func(), by http.RoundTripper, u url.URL, via fabric.MemberID) (*controlStream, error) {
+func (p *Peer) open(
+	ctx context.Context, closed func(), by http.RoundTripper, u url.URL, via fabric.MemberID,
+) (*controlStream, error) {
 	ours, priv, err := p.dialHello()
 	if err != nil {
 		return nil, err
 	}
+
 	var more http.Header
 	if via != 0 {
 		ours.Token = nil // without TLS, the relay could read the token
@@ -157,14 +174,22 @@ func (p *Peer) open(ctx context.Context, closed func(), by http.RoundTripper, u 
 	if err != nil {
 		return nil, err
 	}
+
 	theirs, err := p.readResponse(resp)
 	if err != nil {
 		resp.Body.Close()
-		return nil, &responseError{err}
+		return nil, &responseError{error: err}
 	}
+
 	s := &controlStream{
-		conn: &upgradedConn{resp.Body.(io.ReadWriteCloser), nc, closed}, url: u, via: via, ours: ours, theirs: theirs,
-		token: ours.Token, sentProof: ours.Proof, tls: usesTLS(u),
+		conn:      &upgradedConn{ReadWriteCloser: resp.Body.(io.ReadWriteCloser), nc: nc, closed: closed},
+		theirs:    theirs,
+		url:       u,
+		via:       via,
+		ours:      ours,
+		token:     ours.Token,
+		sentProof: ours.Proof,
+		tls:       usesTLS(u),
 	}
 	s.agree(priv, resp.TLS, ours.encode(), resp.Header.Get(helloHeader))
 	return s, nil
@@ -198,14 +223,19 @@ func (p *Peer) beginDial(cancel context.CancelCauseFunc) (over func(error)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.pending = d
+
 	return func(err error) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
+
 		p.pending = nil
 		if d.limit != nil {
 			d.limit.Stop()
 		}
-		if _, answered := errors.AsType[*responseError](err); err == nil || answered {
+
+		// Any response shows that dials no longer hang.
+		_, answered := errors.AsType[*responseError](err)
+		if err == nil || answered {
 			p.hungFor = 0
 		}
 	}
@@ -216,10 +246,12 @@ func (p *Peer) beginDial(cancel context.CancelCauseFunc) (over func(error)) {
 func (p *Peer) limitDial() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	d := p.pending
 	if d == nil || d.limit != nil {
 		return
 	}
+
 	limit := min(max(hungDial, 2*p.hungFor), maxHungDial)
 	d.limit = time.AfterFunc(limit, func() {
 		p.mu.Lock()
@@ -237,22 +269,32 @@ func (p *Peer) hello() (*hello, *ecdh.PrivateKey, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	cfg := &p.l.cfg
 	h := &hello{
-		Cluster: cfg.Cluster, From: uint64(cfg.ID), To: uint64(p.id),
-		Incarnation: cfg.Incarnation, Instance: p.l.instance, WireMin: WireMin, WireMax: WireMax,
-		Protocol: cfg.Protocol, Features: cfg.Features, Fabrics: cfg.Offers, Key: priv.PublicKey().Bytes(),
+		Cluster:     cfg.Cluster,
+		From:        uint64(cfg.ID),
+		To:          uint64(p.id),
+		Incarnation: cfg.Incarnation,
+		Instance:    p.l.instance,
+		WireMin:     WireMin,
+		WireMax:     WireMax,
+		Protocol:    cfg.Protocol,
+		Features:    cfg.Features,
+		Fabrics:     cfg.Offers,
+		Key:         priv.PublicKey().Bytes(),
 	}
 	return h, priv, nil
 }
 
-// dialHello returns the handshake message for a dial. It carries this member's secret token and, if
-// the peer has issued a token, an HMAC that authenticates this member.
+// dialHello returns the hello for a dial. It carries this member's token and, if the peer has issued
+// one too, a proof.
 func (p *Peer) dialHello() (*hello, *ecdh.PrivateKey, error) {
 	h, priv, err := p.hello()
 	if err != nil {
 		return nil, nil, err
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	h.Token = p.token
@@ -264,7 +306,9 @@ func (p *Peer) dialHello() (*hello, *ecdh.PrivateKey, error) {
 
 // roundTrip sends a request with the handshake message h and the given extra headers. It also
 // returns the connection that carried the request.
-func (p *Peer) roundTrip(ctx context.Context, by http.RoundTripper, u url.URL, h *hello, more http.Header) (*http.Response, net.Conn, error) {
+func (p *Peer) roundTrip(
+	ctx context.Context, by http.RoundTripper, u url.URL, h *hello, more http.Header,
+) (*http.Response, net.Conn, error) {
 	var nc net.Conn
 	var unverified error
 	gotConn := func(info httptrace.GotConnInfo) {
@@ -281,6 +325,7 @@ func (p *Peer) roundTrip(ctx context.Context, by http.RoundTripper, u url.URL, h
 	if err != nil {
 		return nil, nil, err
 	}
+
 	resp, err := by.RoundTrip(req)
 	if unverified != nil {
 		if err == nil {
@@ -300,13 +345,15 @@ func (p *Peer) readResponse(resp *http.Response) (*hello, error) {
 		}
 		return p.l.cfg.parseHello(resp.Header.Get(helloHeader), p.id)
 	}
+
 	reason := responseText(resp)
 	switch {
-	case resp.StatusCode == http.StatusGone && !p.IsRemote():
+	case resp.StatusCode == http.StatusGone && !p.Provisional():
 		p.l.cfg.Membership.ReportedRemoved()
 		return nil, ErrRemoved
 	case resp.Header.Get(versionHeader) == "" && resp.StatusCode == http.StatusNotFound:
-		return nil, ErrNotDV
+		// A mesh sets that header in every response.
+		return nil, ErrNoMesh
 	case resp.StatusCode == http.StatusConflict:
 		return nil, fmt.Errorf("%w: %s", errConnected, reason)
 	case resp.StatusCode == http.StatusNotFound:
@@ -330,17 +377,20 @@ func responseText(resp *http.Response) string {
 // dialFailed handles a failed dial while there is no control stream to the peer's URL.
 func (p *Peer) dialFailed(err error) {
 	if p.ctx.Err() != nil {
-		return
+		return // Stop has canceled the dial, which says nothing about the peer.
 	}
+
 	alive := p.connectedOtherwise()
 	if p.probe.failed(err, alive) {
 		p.h.Died()
 	}
-	if errors.Is(err, ErrNotDV) {
+
+	if errors.Is(err, ErrNoMesh) {
 		p.mu.Lock()
 		p.greeted = false
 		p.mu.Unlock()
 	}
+
 	p.h.Failed(err, p.probe.noProcess(err) && !alive)
 	if p.noteDialError(err) {
 		p.lg.Info("no control stream to peer", slog.Any("error", err))
@@ -349,8 +399,13 @@ func (p *Peer) dialFailed(err error) {
 
 // newURLFailed handles a failed dial while the peer is still connected at a former URL.
 func (p *Peer) newURLFailed(err error) {
-	if p.ctx.Err() == nil && p.noteDialError(err) {
-		p.lg.Warn("peer does not answer under its new URLs, the connection to the former one is kept", slog.Any("error", err))
+	if p.ctx.Err() != nil {
+		return
+	}
+
+	if p.noteDialError(err) {
+		p.lg.Warn("peer does not answer under its new URLs, the connection to the former one is kept",
+			slog.Any("error", err))
 	}
 }
 

@@ -58,12 +58,14 @@ func (c *deadlineConn) Write(b []byte) (int, error) {
 func (cfg *Config) newDialer() *http.Transport {
 	dialer := cfg.Client
 	dialer.ResponseHeaderTimeout = cfg.ReadTimeout
+
 	if cfg.Dial != nil {
 		dialer.DialContext = cfg.customDial
 	}
 	if dialer.DialContext == nil {
 		dialer.DialContext = new(net.Dialer).DialContext
 	}
+	// Peer.connect calls Proxy, so it must not be nil.
 	if cfg.Dial != nil || dialer.Proxy == nil {
 		dialer.Proxy = http.ProxyURL(nil)
 	}
@@ -80,9 +82,9 @@ func (cfg *Config) customDial(ctx context.Context, _, addr string) (net.Conn, er
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return nil, err
 	case err != nil:
-		return nil, &customDialError{err}
+		return nil, &customDialError{error: err}
 	case socketUnder(conn) != nil:
-		return conn, nil
+		return conn, nil // The probe understands the errors of a socket.
 	}
 	return &customConn{Conn: conn}, nil
 }
@@ -99,8 +101,12 @@ func (e *customDialError) Unwrap() error { return e.error }
 // not what did, so it starts the probe.
 func asReset(err error) error {
 	var timeout interface{ Timeout() bool }
+	if errors.As(err, &timeout) && timeout.Timeout() {
+		return err
+	}
+
 	_, system := errors.AsType[syscall.Errno](err)
-	if err == io.EOF || system || errors.Is(err, context.Canceled) || errors.As(err, &timeout) && timeout.Timeout() {
+	if system || err == io.EOF || errors.Is(err, context.Canceled) {
 		return err
 	}
 	return fmt.Errorf("%w (%w)", err, syscall.ECONNRESET)

@@ -5,7 +5,7 @@
 // [Local] represents this member. It dials its peers, and serves their requests as an http.Handler
 // at [Path]. [Peer] represents one peer. It attaches connections to the ports of package
 // fabric/stream, and notifies a [Handler] of the peer's identity and of its death. The Handler in
-// turn reports the state of the link. The package knows nothing about messages, routes or Raft.
+// turn reports the state of the link. The package knows nothing about frames or routes.
 //
 // # Handshake
 //
@@ -24,12 +24,12 @@
 //	b:             204
 //
 // The last request is needed because a dialed first, when it had no token from b yet. A hello also
-// lists the member's wire versions, features and fabrics.
+// lists the member's protocol, wire versions, features and fabrics.
 //
 // # Authentication
 //
-//   - TLS authenticates the owner of a URL, as in rafthttp. It does not identify the dialer,
-//     because any holder of a peer certificate can dial in another member's name.
+//   - TLS authenticates the owner of a URL. Without [Config].Verify it does not identify the
+//     dialer, because any holder of a peer certificate can dial in another member's name.
 //   - A member sends a secret token to the peer's URL. The peer authenticates its own dials with a
 //     proof, which is an HMAC with that token over both member IDs, their incarnations and the
 //     public key of one stream. While an authenticated stream is open, dials without a proof are
@@ -50,11 +50,12 @@
 //
 // # Error responses
 //
-//   - 404 without X-Dv-Wire: the peer is stock etcd. It is redialed every [Config].RetryInterval, and
+//   - 403: the proof is wrong, or the certificate fails [Config].Verify.
+//   - 404 without X-Dv-Wire: the peer runs no mesh. It is redialed every [Config].RetryInterval, and
 //     as soon as it dials this member.
 //   - 404 with X-Dv-Wire: the peer does not know this member yet.
 //   - 410: this member was removed from the cluster.
-//   - 412: the cluster ID, versions or required features do not match.
+//   - 412: the cluster ID, protocol, versions or required features do not match.
 //   - 503: the relay has reached its connection limit.
 //
 // # Relays

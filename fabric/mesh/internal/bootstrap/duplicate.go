@@ -23,11 +23,13 @@ func (l *Local) FindDuplicate(urls URLs) string {
 		req.Header.Set(clusterHeader, formatID(l.cfg.Cluster))
 		req.Header.Set(toHeader, l.cfg.ID.String())
 		req.Header.Set(instanceHeader, own)
+
 		resp, err := l.dialer.RoundTrip(req)
 		if err != nil {
 			continue
 		}
 		resp.Body.Close()
+
 		if other := resp.Header.Get(instanceHeader); other != "" && other != own {
 			u.Path = ""
 			return u.String()
@@ -42,6 +44,8 @@ func (l *Local) serveDuplicateProbe(w http.ResponseWriter, r *http.Request) bool
 	if r.Header.Get(instanceHeader) == "" {
 		return false
 	}
+
+	// Another member may have taken over the URL, and is no duplicate.
 	if r.Header.Get(clusterHeader) == formatID(l.cfg.Cluster) && r.Header.Get(toHeader) == l.cfg.ID.String() {
 		w.Header().Set(instanceHeader, hex.EncodeToString(l.instance))
 	}

@@ -25,15 +25,23 @@ var errNoRelay = errors.New("no directly connected member can reach the peer")
 // The context passed to try is canceled when firstRelay returns, and try must then return promptly.
 // Results that arrive too late are closed. The attempts are added to wg, on which the caller must
 // not be waiting yet.
-func firstRelay[T io.Closer](ctx context.Context, wg *sync.WaitGroup, relays []*Peer, try func(ctx context.Context, via *Peer) (T, error)) (first T, err error) {
+func firstRelay[T io.Closer](
+	ctx context.Context, wg *sync.WaitGroup, relays []*Peer, try func(ctx context.Context, via *Peer) (T, error),
+) (first T, err error) {
 	if len(relays) == 0 {
 		return first, errNoRelay
 	}
 	relays = relays[:min(len(relays), maxRelays)]
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	won, failed, over := make(chan T), make(chan error), make(chan struct{})
+
+	// The channels have no buffer, so every result is either returned or closed by its attempt.
+	won := make(chan T)
+	failed := make(chan error)
+	over := make(chan struct{})
 	defer close(over)
+
 	start := func(via *Peer) {
 		wg.Go(func() {
 			c, err := try(ctx, via)
@@ -44,6 +52,7 @@ func firstRelay[T io.Closer](ctx context.Context, wg *sync.WaitGroup, relays []*
 				}
 				return
 			}
+
 			select {
 			case won <- c:
 			case <-over:
@@ -51,8 +60,10 @@ func firstRelay[T io.Closer](ctx context.Context, wg *sync.WaitGroup, relays []*
 			}
 		})
 	}
+
 	next := time.NewTimer(relayAfter)
 	defer next.Stop()
+
 	var faults []error
 	start(relays[0])
 	started := 1
@@ -61,11 +72,13 @@ func firstRelay[T io.Closer](ctx context.Context, wg *sync.WaitGroup, relays []*
 		case first = <-won:
 			return first, nil
 		case err := <-failed:
-			if faults = append(faults, err); len(faults) == len(relays) {
+			faults = append(faults, err)
+			if len(faults) == len(relays) {
 				return first, errors.Join(faults...)
 			}
 		case <-next.C:
 		}
+
 		if started < len(relays) {
 			start(relays[started])
 			started++

@@ -274,7 +274,7 @@ func startMembers(t *testing.T, options ...options) (members []*member) {
 		for _, other := range members {
 			if m != other {
 				poll.Until(t, "the members are authenticated", func() bool {
-					other.peer(m.id).Authenticate() // In production, the transport calls this periodically.
+					other.peer(m.id).Authenticate() // In production, package mesh calls this periodically.
 					return m.peer(other.id).State().Authenticated
 				})
 			}

@@ -38,26 +38,32 @@ func hedgedDial(dial dialFunc) dialFunc {
 		conn net.Conn
 		err  error
 	}
+
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(requestOf(ctx), cancel)()
+
 		results := make(chan result)
 		attempt := func(own context.Context) {
 			conn, err := dial(own, network, addr)
 			if err != nil && own.Err() != nil {
 				return // this attempt was canceled
 			}
+
 			select {
-			case results <- result{conn, err}:
+			case results <- result{conn: conn, err: err}:
 			case <-ctx.Done():
 				if err == nil {
 					conn.Close()
 				}
 			}
 		}
+
 		again := time.NewTicker(hedgeInterval)
 		defer again.Stop()
+
+		// The first attempt has no timeout of its own, so that a very slow link still connects.
 		go attempt(ctx)
 		for {
 			select {

@@ -16,12 +16,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Path is the path of the handshake endpoint under a peer URL. A member without this transport
-// responds with 404.
+// Path is the path of the handshake endpoint under a peer URL. A server without a mesh responds with
+// 404.
 const Path = "/raft/dv"
 
 // These headers identify the two ends of a request. Their names and Path are part of the wire format,
-// and were chosen so that proxies and logs treat the request like the others at a peer URL.
+// and follow etcd's so that proxies and logs treat the request like the others at its peer URLs.
 const (
 	clusterHeader = "X-Etcd-Cluster-ID"
 	fromHeader    = "X-Server-From"
@@ -43,10 +43,11 @@ const (
 	versionHeader = "X-Dv-Wire"
 	upgradeToken  = "raftdv"
 	maxHello      = 16 << 10
+	instanceLen   = 16
 
 	// upgradeBody is the body of an upgrade request, and exists to work around a race. Once
 	// net/http has read a whole request, it starts a background read, which Hijack must interrupt.
-	// On connections that set a deadline for every read, as etcd's do, the interruption can be
+	// On connections that set a deadline for every read, the interruption can be
 	// lost, and the upgrade then stalls until the 5 s deadline. The background read does not start
 	// while the body is unread.
 	upgradeBody = "raftdv\n"
@@ -77,8 +78,8 @@ type hello struct {
 	// Token is the dialer's secret for the dialed member. Knowing the token proves ownership of
 	// that member's peer URL.
 	Token []byte `json:"token,omitempty"`
-	// Proof is an HMAC that authenticates the dialer. Its key is the secret token that the dialed
-	// member issued, and ProofFor is the incarnation (run number) of the process that issued it.
+	// Proof is an HMAC that authenticates the dialer. Its key is the token that the dialed member
+	// issued, and ProofFor is the incarnation that issued it.
 	Proof    []byte `json:"proof,omitempty"`
 	ProofFor uint64 `json:"proof_for,omitempty"`
 	// Fabrics lists the offered fabrics other than stream, by name.
@@ -114,8 +115,8 @@ func (h *hello) encode() string {
 
 // Errors of the handshake.
 var (
-	// ErrNotDV means that the peer responded like a member without this transport.
-	ErrNotDV = errors.New("peer does not run the raftdv transport")
+	// ErrNoMesh means that the server at the peer's URL does not run a mesh.
+	ErrNoMesh = errors.New("peer does not run the raftdv transport")
 	// ErrWireVersion means that the two members have no wire version in common.
 	ErrWireVersion = errors.New("no wire version in common")
 	// ErrFeature means that the peer requires a feature that this version does not support.
@@ -124,8 +125,8 @@ var (
 	ErrProtocol = errors.New("the members run different protocols")
 	// ErrIdentity means that the remote member is not the one that the cluster membership lists.
 	ErrIdentity = errors.New("identity does not match the membership")
-	// ErrClusterID means that the peer belongs to another cluster. Its text is sent to the dialer,
-	// and is the same as in rafthttp.
+	// ErrClusterID means that the peer belongs to another cluster. The dialer recognizes it by its
+	// text, as it does ErrWireVersion and ErrFeature.
 	ErrClusterID = errors.New("cluster ID mismatch")
 	// ErrUnknownMember means that the peer does not know this member yet.
 	ErrUnknownMember = errors.New("failed to find local node")
@@ -136,21 +137,22 @@ var (
 	errConnected = errors.New("the peer considers this member already connected")
 )
 
-// Incompatible reports whether a dial failed because the peer has no compatible version of this
-// transport.
+// Incompatible reports whether a dial failed because the peer runs no compatible mesh.
 func Incompatible(err error) bool {
-	return errors.Is(err, ErrNotDV) || errors.Is(err, ErrWireVersion) || errors.Is(err, ErrFeature)
+	return errors.Is(err, ErrNoMesh) || errors.Is(err, ErrWireVersion) || errors.Is(err, ErrFeature)
 }
 
 // parseHello decodes and validates a hello, which must be from peer to the local member.
 // It does not check the proof.
 func (cfg *Config) parseHello(text string, peer fabric.MemberID) (*hello, error) {
 	if text == "" {
-		return nil, fmt.Errorf("%w: no %s header", ErrNotDV, helloHeader)
+		return nil, fmt.Errorf("%w: no %s header", ErrNoMesh, helloHeader)
 	}
 	if len(text) > maxHello {
-		return nil, fmt.Errorf("%w: the handshake message has %d bytes, the limit is %d", ErrIdentity, len(text), maxHello)
+		return nil, fmt.Errorf("%w: the handshake message has %d bytes, the limit is %d",
+			ErrIdentity, len(text), maxHello)
 	}
+
 	b, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
 		return nil, fmt.Errorf("invalid handshake message from member %s: %w", peer, err)
@@ -159,22 +161,39 @@ func (cfg *Config) parseHello(text string, peer fabric.MemberID) (*hello, error)
 	if err := json.Unmarshal(b, h); err != nil {
 		return nil, fmt.Errorf("invalid handshake message from member %s: %w", peer, err)
 	}
-	switch {
-	case h.Cluster != cfg.Cluster || h.From != uint64(peer) || h.To != uint64(cfg.ID):
-		return nil, fmt.Errorf("%w: the handshake message is from %x to %x in cluster %x, want from %s to %s in cluster %x",
-			ErrIdentity, h.From, h.To, h.Cluster, peer, cfg.ID, cfg.Cluster)
-	case h.Protocol != "" && cfg.Protocol != "" && h.Protocol != cfg.Protocol:
-		return nil, fmt.Errorf("%w: member %s runs %.64q, member %s runs %q: give each cluster its own URLs and ID",
-			ErrProtocol, peer, h.Protocol, cfg.ID, cfg.Protocol)
-	case h.WireMax < WireMin || h.WireMin > WireMax:
-		return nil, fmt.Errorf("%w: member %s supports versions %d to %d, this member %d to %d: upgrade the older member",
-			ErrWireVersion, peer, h.WireMin, h.WireMax, WireMin, WireMax)
-	case h.Require&^cfg.Features != 0:
-		return nil, fmt.Errorf("%w: member %s requires the feature bits %#x: upgrade this member", ErrFeature, peer, h.Require&^cfg.Features)
-	case h.Incarnation == 0 || len(h.Key) != publicKeyLen || len(h.Instance) != 16:
-		return nil, fmt.Errorf("%w: the handshake message from member %s is incomplete", ErrIdentity, peer)
+
+	if err := cfg.checkHello(h, peer); err != nil {
+		return nil, err
 	}
 	return h, nil
+}
+
+// checkHello returns an error unless h is a complete hello from peer, with whom this member can talk.
+func (cfg *Config) checkHello(h *hello, peer fabric.MemberID) error {
+	if h.Cluster != cfg.Cluster || h.From != uint64(peer) || h.To != uint64(cfg.ID) {
+		return fmt.Errorf("%w: the handshake message is from %x to %x in cluster %x, want from %s to %s in cluster %x",
+			ErrIdentity, h.From, h.To, h.Cluster, peer, cfg.ID, cfg.Cluster)
+	}
+
+	bothNamed := h.Protocol != "" && cfg.Protocol != ""
+	if bothNamed && h.Protocol != cfg.Protocol {
+		return fmt.Errorf("%w: member %s runs %.64q, member %s runs %q: give each cluster its own URLs and ID",
+			ErrProtocol, peer, h.Protocol, cfg.ID, cfg.Protocol)
+	}
+
+	if h.WireMax < WireMin || h.WireMin > WireMax {
+		return fmt.Errorf("%w: member %s supports versions %d to %d, this member %d to %d: upgrade the older member",
+			ErrWireVersion, peer, h.WireMin, h.WireMax, WireMin, WireMax)
+	}
+	if missing := h.Require &^ cfg.Features; missing != 0 {
+		return fmt.Errorf("%w: member %s requires the feature bits %#x: upgrade this member", ErrFeature, peer, missing)
+	}
+
+	// This check comes last, because another wire version may have other sizes.
+	if h.Incarnation == 0 || len(h.Key) != publicKeyLen || len(h.Instance) != instanceLen {
+		return fmt.Errorf("%w: the handshake message from member %s is incomplete", ErrIdentity, peer)
+	}
+	return nil
 }
 
 // wireVersion returns the highest wire version that both members support.
@@ -194,10 +213,12 @@ func (h *hello) request(ctx context.Context, u url.URL, cfg *Config, more http.H
 	if err != nil {
 		return nil, fmt.Errorf("peer URL %s: %w", u.Redacted(), err)
 	}
+
 	if more.Get(proveHeader) == "" {
 		req.Header.Set("Connection", "Upgrade")
 		req.Header.Set("Upgrade", upgradeToken)
 	}
+
 	maps.Copy(req.Header, cfg.Header)
 	req.Header.Set(fromHeader, formatID(h.From))
 	req.Header.Set(clusterHeader, formatID(h.Cluster))

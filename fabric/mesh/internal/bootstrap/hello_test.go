@@ -69,8 +69,8 @@ func TestInvalidHelloIsRejected(t *testing.T) {
 			t.Errorf("bad %s accepted", name)
 		}
 	}
-	if _, err := addressee.parseHello("", 1); !errors.Is(err, ErrNotDV) {
-		t.Errorf("no hello: got %v, want %v", err, ErrNotDV)
+	if _, err := addressee.parseHello("", 1); !errors.Is(err, ErrNoMesh) {
+		t.Errorf("no hello: got %v, want %v", err, ErrNoMesh)
 	}
 }
 

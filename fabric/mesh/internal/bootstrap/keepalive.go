@@ -8,9 +8,10 @@ const (
 	keepAlivesPerTimeout = 5
 	// If the control timeout is relaxedTimeout or more, keep-alives are sent at most once per
 	// relaxedKeepAlive, because wake-ups dominate the CPU cost of an idle member.
-	relaxedKeepAlive, relaxedTimeout = time.Second / 3, time.Second
-	// maxKeepAlive is the longest keep-alive interval. Peer listeners close connections that are
-	// idle for 5 s.
+	relaxedKeepAlive = time.Second / 3
+	relaxedTimeout   = time.Second
+	// maxKeepAlive is the longest keep-alive interval. A connection that is idle for the read timeout,
+	// by default 5 s, is closed.
 	maxKeepAlive = time.Second
 	// redialAfter is how long the direct connection to a peer must be silent before it is redialed,
 	// while that peer is reached through a relay. It is one and a half keep-alive intervals. TCP
@@ -29,7 +30,7 @@ func KeepAlive(timeout time.Duration) time.Duration {
 
 // On a congested link, the control timeout grows to one keep-alive interval plus controlRTTs round
 // trips, which allows for a retransmission. The growth is capped at maxControlTimeout, which is
-// etcd's own read timeout.
+// the default read timeout.
 const (
 	controlRTTs       = 4
 	maxControlTimeout = 5 * time.Second

@@ -51,6 +51,7 @@ func streamSecret(own *ecdh.PrivateKey, peerKey, exporter []byte, request, answe
 	if err != nil {
 		return nil, fmt.Errorf("peer's session key: %w", err)
 	}
+
 	transcript := hashHellos(request, answer)
 	return hkdf.Extract(sha256.New, append(shared, exporter...), transcript[:])
 }
@@ -63,8 +64,10 @@ func hashHellos(request, answer string) [sha256.Size]byte {
 
 // Keys holds the session keys of one fabric between two members.
 type Keys struct {
-	Send, Recv           []byte // 32 bytes
-	SendIndex, RecvIndex uint64
+	Send      []byte // 32 bytes
+	Recv      []byte // 32 bytes
+	SendIndex uint64
+	RecvIndex uint64
 }
 
 // deriveKeys derives a fabric's session keys from two inputs: the secret of the stream that the
@@ -76,20 +79,27 @@ func deriveKeys(secret, salt []byte, name string, self, peer fabric.MemberID) (K
 	if err != nil {
 		return Keys{}, err
 	}
+
 	var k Keys
-	for _, d := range []struct {
-		from, to fabric.MemberID
-		key      *[]byte
-		index    *uint64
-	}{{self, peer, &k.Send, &k.SendIndex}, {peer, self, &k.Recv, &k.RecvIndex}} {
-		info := fmt.Sprintf("raftdv v1 %s from %x to %x", name, uint64(d.from), uint64(d.to))
-		out, err := hkdf.Expand(sha256.New, prk, info, keyLen+8)
-		if err != nil {
-			return Keys{}, err
-		}
-		*d.key, *d.index = out[:keyLen:keyLen], binary.LittleEndian.Uint64(out[keyLen:])
+	k.Send, k.SendIndex, err = expandKey(prk, name, self, peer)
+	if err != nil {
+		return Keys{}, err
+	}
+	k.Recv, k.RecvIndex, err = expandKey(prk, name, peer, self)
+	if err != nil {
+		return Keys{}, err
 	}
 	return k, nil
+}
+
+// expandKey derives the key and the index for one direction of the named fabric.
+func expandKey(prk []byte, name string, from, to fabric.MemberID) (key []byte, index uint64, err error) {
+	info := fmt.Sprintf("raftdv v1 %s from %x to %x", name, uint64(from), uint64(to))
+	out, err := hkdf.Expand(sha256.New, prk, info, keyLen+8)
+	if err != nil {
+		return nil, 0, err
+	}
+	return out[:keyLen:keyLen], binary.LittleEndian.Uint64(out[keyLen:]), nil
 }
 
 // Agreed is the key material for udp, shm and verbs sessions that the two control streams with a
@@ -131,9 +141,17 @@ func (a Agreed) Session(name string) (Session, error) {
 	if !ok {
 		return Session{}, errNotOffered
 	}
+
+	// The token is the same in every dial. The transcript makes a new reverse stream yield new keys.
 	salt := slices.Concat([]byte(a.token), a.reverse.transcript[:])
 	keys, err := deriveKeys(s.secret, salt, name, fabric.MemberID(s.theirs.To), fabric.MemberID(s.theirs.From))
-	return Session{Incarnation: s.theirs.Incarnation, Offer: offer, Host: a.url.Hostname(), Reached: a.reached, Keys: keys}, err
+	return Session{
+		Incarnation: s.theirs.Incarnation,
+		Offer:       offer,
+		Host:        a.url.Hostname(),
+		Reached:     a.reached,
+		Keys:        keys,
+	}, err
 }
 
 // Agreed returns the current key material, or the zero value while the handshake is incomplete. The
@@ -143,22 +161,34 @@ func (a Agreed) Session(name string) (Session, error) {
 func (p *Peer) Agreed() Agreed {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.in == nil || p.out == nil {
 		return Agreed{}
 	}
+
+	// Both members must pick the same connection, which is p.in for one and p.out for the other.
 	dialed := p.l.cfg.ID < p.id
-	if in, out := p.in.secure(), p.out.secure(); in != out {
-		dialed = in
+	if p.in.secure() != p.out.secure() {
+		dialed = p.in.secure()
 	}
+
+	a := Agreed{url: p.in.url, reached: p.in.remote}
+	sameProcess := p.out.theirs.Incarnation == p.in.theirs.Incarnation
 	switch {
 	case !dialed && p.out.authenticated:
 		// Use a stream that the peer dialed only after it has been authenticated. Otherwise the
 		// udp, shm and verbs sessions could record an incarnation number that an impostor made up.
-		return Agreed{url: p.in.url, reached: p.in.remote, stream: p.out, reverse: p.in, token: string(p.in.token)}
-	case dialed && len(p.out.theirs.Token) == tokenLen && p.out.theirs.Incarnation == p.in.theirs.Incarnation:
-		return Agreed{url: p.in.url, reached: p.in.remote, stream: p.in, reverse: p.out, token: string(p.out.theirs.Token)}
+		a.stream = p.out
+		a.reverse = p.in
+		a.token = string(p.in.token)
+	case dialed && sameProcess && len(p.out.theirs.Token) == tokenLen:
+		a.stream = p.in
+		a.reverse = p.out
+		a.token = string(p.out.theirs.Token)
+	default:
+		return Agreed{}
 	}
-	return Agreed{}
+	return a
 }
 
 func randomBytes(n int) []byte {

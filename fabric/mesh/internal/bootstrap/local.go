@@ -48,7 +48,7 @@ type Config struct {
 	ReadTimeout time.Duration
 	// DialLimit limits the rate of dials to each peer.
 	DialLimit rate.Limit
-	// RetryInterval is the pause before redialing a peer that lacks this transport.
+	// RetryInterval is the pause before redialing an incompatible peer.
 	RetryInterval time.Duration
 	// ControlTimeout is how long a control stream may be silent before it is considered dead.
 	ControlTimeout time.Duration
@@ -57,8 +57,9 @@ type Config struct {
 	Offers map[string]Offer
 	// Stream carries the frames of direct control streams, and Relay those of relayed control
 	// streams. If Relay is nil, this member neither uses relays nor acts as one.
-	Stream, Relay *stream.Port
-	Logger        *slog.Logger
+	Stream *stream.Port
+	Relay  *stream.Port
+	Logger *slog.Logger
 
 	// Membership, if not nil, decides about members that are not peers.
 	Membership Membership
@@ -104,7 +105,7 @@ func (l *Local) Start(cfg Config) {
 	l.cfg = cfg
 	l.lg = cfg.Logger
 	l.dialer = cfg.newDialer()
-	l.instance = randomBytes(16)
+	l.instance = randomBytes(instanceLen)
 	l.peers = map[fabric.MemberID]*Peer{}
 	l.refused.Interval = refuseLogEvery
 	l.ctx, l.cancel = context.WithCancel(context.Background())
@@ -117,6 +118,7 @@ func (l *Local) Stop() {
 	peers := l.peers
 	l.peers = nil
 	l.mu.Unlock()
+
 	l.cancel()
 	l.relayConns.stop()
 	for _, p := range peers {
@@ -136,10 +138,14 @@ func (l *Local) peer(id fabric.MemberID) *Peer {
 type RelayStats struct {
 	Open  int
 	Made  uint64 // connections opened since Start
-	Bytes uint64 // bytes forwarded since Start
+	Bytes uint64 // bytes forwarded by connections that have closed
 }
 
 // RelayStats returns the statistics of the connections that this member relays.
 func (l *Local) RelayStats() RelayStats {
-	return RelayStats{l.relayConns.count(), l.relayConns.opened.Load(), l.relayConns.bytes.Load()}
+	return RelayStats{
+		Open:  l.relayConns.count(),
+		Made:  l.relayConns.opened.Load(),
+		Bytes: l.relayConns.bytes.Load(),
+	}
 }

@@ -23,10 +23,10 @@ type Handler interface {
 	// frame is exchanged on the new connection. Calls to Handshake are serialized.
 	Handshake(Process)
 	// Connected reports that a control stream was established or authenticated, so the result of
-	// Peer.Agreed may have changed. The argument is true for a new stream that this member dialed.
-	Connected(heard bool)
+	// Peer.Agreed may have changed. dialed is true for a new stream that this member dialed.
+	Connected(dialed bool)
 	// Responded reports that a server responded at one of the peer's current URLs, with or without
-	// this transport.
+	// a compatible mesh.
 	Responded()
 	// Failed reports a dial that failed while no control stream to the peer's URL was open.
 	// noProcess is true if no process serves that URL and the peer is not connected in any other
@@ -34,7 +34,7 @@ type Handler interface {
 	Failed(err error, noProcess bool)
 	// Died reports that the process that last responded has exited. It is called once per process.
 	Died()
-	// Link returns the transport's current assessment of whether the peer is reachable directly or
+	// Link returns the router's current assessment of whether the peer is reachable directly or
 	// needs a relay.
 	Link() Link
 	// Relays reports whether the direct link to the peer works in both directions, and lists the
@@ -42,20 +42,13 @@ type Handler interface {
 	Relays() (direct bool, relays []fabric.MemberID)
 }
 
-// Process describes one run (incarnation) of a peer, as it announced itself in the handshake.
+// Process is described in package mesh.
 type Process struct {
 	Incarnation uint64
 	Features    uint64
-	// Answered is true if the process responded at the peer's URL, directly or through a relay.
-	// Otherwise it dialed this member, which any client can do in the peer's name.
-	Answered bool
-	// Newest is the peer's newest incarnation. It equals Incarnation unless a newer process is
-	// connected or has dialed this member.
-	Newest uint64
-	// Disowned is true if an earlier dialer that claimed to be a newer run (incarnation) of the
-	// peer turned out to be an impostor or to have exited. The handler must discard any state from
-	// that dialer.
-	Disowned bool
+	Answered    bool
+	Newest      uint64
+	Disowned    bool
 }
 
 // A Peer manages the control streams between this member and one other member. It is safe for
@@ -69,7 +62,7 @@ type Peer struct {
 	redial         chan struct{}  // signaled when the peer dials this member, its URLs change, or its stream is silent
 	refused        rate.Sometimes // limits log messages about rejected dials, which recur ten times a second
 	paused         atomic.Bool
-	remote         atomic.Bool
+	provisional    atomic.Bool
 	authenticating atomic.Bool
 	probe          livenessProbe
 	relay          relay
@@ -83,25 +76,33 @@ type Peer struct {
 
 	mu      sync.Mutex // guards the fields below
 	stopped bool
-	// the secret that this member sends to the peer's URL, with which the peer authenticates its
-	// own dials
-	token    []byte
-	moving   bool        // the peer's URLs have changed, and the peer has not yet received the new token
-	theirs   issuedToken // the secret received from the peer, with which this member authenticates its own dials
-	greeted  bool        // the peer has sent a hello, and has not since responded without this transport
-	newest   uint64      // highest incarnation that the peer has announced
-	verified uint64      // highest incarnation that responded at the peer's URL or authenticated its dial
-	in, out  *controlStream
-	dialErr  string
-	pending  *pendingDial  // nil if no dial is pending
-	hungFor  time.Duration // the timeout after which the last unanswered dial was canceled, or 0
+
+	token  []byte      // sent to the peer's URL; the peer authenticates its dials with it
+	moving bool        // the peer's URLs have changed, and the peer has not yet received the new token
+	theirs issuedToken // received from the peer; this member authenticates its dials with it
+
+	greeted  bool   // the peer has sent a hello, and has not since responded without a mesh
+	newest   uint64 // highest incarnation that the peer has announced
+	verified uint64 // highest incarnation that responded at the peer's URL or authenticated its dial
+
+	in  *controlStream // dialed by this member; carries the peer's frames
+	out *controlStream // dialed by the peer; carries this member's frames
+
+	dialErr string
+	pending *pendingDial  // nil if no dial is pending
+	hungFor time.Duration // the timeout after which the last unanswered dial was canceled, or 0
 }
 
 // NewPeer returns a new peer. The peer is not dialed until Start is called.
 func (l *Local) NewPeer(id fabric.MemberID, urls URLs, h Handler) *Peer {
 	p := &Peer{
-		l: l, id: id, h: h, lg: l.lg.With(slog.String("remote-peer-id", id.String())),
-		redial: make(chan struct{}, 1), refused: rate.Sometimes{Interval: refuseLogEvery}, token: randomBytes(tokenLen),
+		l:       l,
+		id:      id,
+		h:       h,
+		lg:      l.lg.With(slog.String("remote-peer-id", id.String())),
+		redial:  make(chan struct{}, 1),
+		refused: rate.Sometimes{Interval: refuseLogEvery},
+		token:   randomBytes(tokenLen),
 	}
 	p.relay.changed = make(chan struct{}, 1)
 	p.urls.update(urls)
@@ -117,6 +118,7 @@ func (p *Peer) Start() {
 	p.l.mu.Lock()
 	p.l.peers[p.id] = p
 	p.l.mu.Unlock()
+
 	p.wg.Go(p.dialLoop)
 	if p.l.cfg.Relay != nil {
 		p.wg.Go(p.relayLoop)
@@ -132,9 +134,12 @@ func (p *Peer) Stop() {
 		delete(p.l.peers, p.id)
 	}
 	p.l.mu.Unlock()
+
+	// From here on, enter adds nothing to the wait group.
 	p.mu.Lock()
 	p.stopped = true
 	p.mu.Unlock()
+
 	p.cancel()
 	p.l.relayConns.cut(p.id)
 	p.wg.Wait()
@@ -157,6 +162,7 @@ func (p *Peer) Go(f func()) bool {
 	if !p.enter() {
 		return false
 	}
+
 	go func() {
 		defer p.wg.Done()
 		f()
@@ -173,12 +179,12 @@ func (p *Peer) Pause(on bool) {
 	}
 }
 
-// SetRemote records whether the peer is known only from its own dial. Such a peer cannot request
-// relay connections, and is not believed if it reports that this member was removed.
-func (p *Peer) SetRemote(on bool) { p.remote.Store(on) }
+// SetProvisional records whether the peer is known only from its own dial. Such a peer cannot
+// request relay connections, and is not believed if it reports that this member was removed.
+func (p *Peer) SetProvisional(on bool) { p.provisional.Store(on) }
 
-// IsRemote returns the value last passed to SetRemote, or false.
-func (p *Peer) IsRemote() bool { return p.remote.Load() }
+// Provisional returns the value last passed to SetProvisional, or false.
+func (p *Peer) Provisional() bool { return p.provisional.Load() }
 
 // Update replaces the peer's URLs. Connections and keys from a former URL remain in use until the
 // peer responds at a new URL, because an operator usually restarts the peer only afterwards, for
@@ -188,15 +194,20 @@ func (p *Peer) IsRemote() bool { return p.remote.Load() }
 // an eavesdropper on its traffic, cannot authenticate as the peer.
 func (p *Peer) Update(urls URLs) {
 	kept := urls.Strings()
+	removed := func(u string) bool { return !slices.Contains(kept, u) }
+
 	p.mu.Lock()
-	if slices.ContainsFunc(p.urls.all(), func(u string) bool { return !slices.Contains(kept, u) }) {
-		p.token, p.moving, p.verified = randomBytes(tokenLen), true, 0
+	if slices.ContainsFunc(p.urls.all(), removed) {
+		p.token = randomBytes(tokenLen)
+		p.moving = true
+		p.verified = 0
 	}
 	p.urls.update(urls)
 	if p.pending != nil { // the pending dial must not send the new token to a former URL
 		p.pending.cancel(errMoved)
 	}
 	p.mu.Unlock()
+
 	p.LinkChanged()
 	signal(p.redial)
 }
@@ -228,7 +239,7 @@ type Tokens struct {
 func (p *Peer) Tokens() Tokens {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return Tokens{p.urls.all(), p.token, p.theirs, p.moving}
+	return Tokens{urls: p.urls.all(), ours: p.token, theirs: p.theirs, moving: p.moving}
 }
 
 // Restore installs previously saved tokens, and must be called before Start. It returns false and
@@ -238,9 +249,12 @@ func (p *Peer) Restore(was Tokens) bool {
 	if !slices.Equal(was.urls, p.urls.all()) {
 		return false
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.token, p.theirs, p.moving = was.ours, was.theirs, was.moving
+	p.token = was.ours
+	p.theirs = was.theirs
+	p.moving = was.moving
 	return true
 }
 
@@ -250,6 +264,7 @@ func (p *Peer) Proof(purpose string) []byte {
 	p.mu.Lock()
 	t := p.theirs
 	p.mu.Unlock()
+
 	if t.token == nil {
 		return nil
 	}
@@ -262,10 +277,12 @@ func (p *Peer) Proof(purpose string) []byte {
 func (p *Peer) ExpectedProof(purpose string, feature uint64) []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.in == nil || p.in.theirs.Features&feature == 0 {
+
+	s := p.in
+	if s == nil || s.theirs.Features&feature == 0 {
 		return nil
 	}
-	return proof(p.in.token, uint64(p.id), uint64(p.l.cfg.ID), p.in.theirs.Incarnation, p.l.cfg.Incarnation, []byte(purpose))
+	return proof(s.token, uint64(p.id), uint64(p.l.cfg.ID), s.theirs.Incarnation, p.l.cfg.Incarnation, []byte(purpose))
 }
 
 // recordHello records the peer's handshake message and passes it to the handler. answered is true
@@ -273,6 +290,7 @@ func (p *Peer) ExpectedProof(purpose string, feature uint64) []byte {
 func (p *Peer) recordHello(h *hello, answered bool) {
 	p.helloMu.Lock()
 	defer p.helloMu.Unlock()
+
 	p.mu.Lock()
 	m := Process{Incarnation: h.Incarnation, Features: h.Features, Answered: answered}
 	p.greeted = true
@@ -282,6 +300,7 @@ func (p *Peer) recordHello(h *hello, answered bool) {
 	}
 	m.Newest = p.newest
 	p.mu.Unlock()
+
 	p.h.Handshake(m)
 }
 
@@ -291,10 +310,15 @@ func (p *Peer) recordHello(h *hello, answered bool) {
 // and because a process that really had too high an incarnation may have exited. The token of a
 // discarded incarnation is dropped too. p.mu must be held.
 func (p *Peer) disown(answered uint64) bool {
-	if max(p.newest, p.theirs.incarnation) <= answered || p.verified > answered && p.isConnected(p.verified) {
+	if max(p.newest, p.theirs.incarnation) <= answered {
 		return false
 	}
-	p.newest, p.verified = answered, min(p.verified, answered)
+	if p.verified > answered && p.isConnected(p.verified) {
+		return false
+	}
+
+	p.newest = answered
+	p.verified = min(p.verified, answered)
 	if p.theirs.incarnation > answered {
 		p.theirs = issuedToken{}
 	}
@@ -304,27 +328,36 @@ func (p *Peer) disown(answered uint64) bool {
 // isConnected reports whether the given incarnation has an open, authenticated stream. p.mu must be
 // held.
 func (p *Peer) isConnected(incarnation uint64) bool {
-	return p.in.isOpen() && p.in.theirs.Incarnation == incarnation || p.out.isOpen() && p.out.authenticated && p.out.theirs.Incarnation == incarnation
+	dialed := p.in.isOpen() && p.in.theirs.Incarnation == incarnation
+	accepted := p.out.isOpen() && p.out.authenticated && p.out.theirs.Incarnation == incarnation
+	return dialed || accepted
 }
 
 // attachInbound installs a control stream that this member dialed, on which the peer's frames
 // arrive.
 func (p *Peer) attachInbound(s *controlStream) error {
+	// The handler must know the process before its first frame arrives.
 	p.recordHello(s.theirs, true)
 	if err := s.receive(p.l.cfg.Stream); err != nil {
 		return err
 	}
+
 	p.mu.Lock()
 	moved := p.moving && bytes.Equal(s.token, p.token)
-	p.moving = p.moving && !moved
-	p.in, p.dialErr = s, ""
+	if moved {
+		p.moving = false
+	}
+	p.in = s
+	p.dialErr = ""
 	p.verified = max(p.verified, s.theirs.Incarnation)
 	p.mu.Unlock()
+
 	if moved {
 		// Close the relayed connections, because they were authorized with the old token or lead to
 		// a former URL.
 		p.l.relayConns.cut(p.id)
 	}
+
 	p.h.Connected(true)
 	p.lg.Info("established control stream with peer", slog.Uint64("remote-incarnation", s.theirs.Incarnation),
 		slog.Int("wire-version", s.theirs.wireVersion()), slog.Bool("tls", s.encrypted))
@@ -335,11 +368,14 @@ var errOvertaken = errors.New("the dial is not authenticated, and the peer has m
 
 // attachOutbound installs a control stream that the peer dialed, on which this member sends frames.
 func (p *Peer) attachOutbound(s *controlStream, buffered []byte) error {
+	// The peer is evidently running, so this member's own dial should not wait any longer.
 	p.limitDial()
 	signal(p.redial)
+
 	if err := p.replaceOutbound(s, buffered); err != nil {
 		return err
 	}
+
 	p.h.Connected(false)
 	p.Authenticate()
 	return nil
@@ -371,6 +407,7 @@ func (p *Peer) replaceOutbound(s *controlStream, buffered []byte) error {
 func (p *Peer) setOutbound(s *controlStream) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.out = s
 	if s.authenticated {
 		p.verified = max(p.verified, s.theirs.Incarnation)
@@ -387,9 +424,10 @@ func (p *Peer) keepToken(theirs *hello) {
 	p.takeToken(theirs)
 }
 
+// takeToken stores the token of a hello, unless a newer process has issued one. p.mu must be held.
 func (p *Peer) takeToken(theirs *hello) {
 	if len(theirs.Token) == tokenLen && theirs.Incarnation >= p.theirs.incarnation {
-		p.theirs = issuedToken{theirs.Token, theirs.Incarnation}
+		p.theirs = issuedToken{token: theirs.Token, incarnation: theirs.Incarnation}
 	}
 }
 
@@ -423,6 +461,7 @@ func (p *Peer) connectedOtherwise() bool {
 	p.mu.Lock()
 	here := p.out.isOpen()
 	p.mu.Unlock()
+
 	return here || p.Relayed()
 }
 
@@ -433,6 +472,7 @@ func (p *Peer) noteDialError(err error) (changed bool) {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		reason = op.Err.Error() // omit the local port, which differs for every dial
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	changed = p.dialErr != reason
@@ -463,18 +503,21 @@ type State struct {
 // State returns the current state of the connection to the peer.
 func (p *Peer) State() (s State) {
 	s.Authenticated = p.authenticated()
+
 	p.relay.mu.Lock()
 	if p.relay.stream.isOpen() {
 		s.Relay = p.relay.stream.via
 	}
 	s.RelayError = p.relay.err
 	p.relay.mu.Unlock()
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s.Incarnation = p.newest
 	s.DialError = p.dialErr
 	if p.in != nil {
-		s.Wire, s.TLS = p.in.theirs.wireVersion(), p.in.encrypted && (p.out == nil || p.out.encrypted)
+		s.Wire = p.in.theirs.wireVersion()
+		s.TLS = p.in.encrypted && (p.out == nil || p.out.encrypted)
 	}
 	return s
 }

@@ -20,6 +20,7 @@ import (
 type livenessProbe struct {
 	// closed is set when the remote end closes the stream, before dialLoop sees the stream end.
 	closed atomic.Bool
+
 	// The remaining fields are owned by dialLoop.
 	active    bool   // the peer's liveness is being probed
 	dials     int    // failed dials since the stream closed
@@ -42,15 +43,23 @@ const (
 
 // streamEnded records that the control stream ended, and starts probing if the remote end closed
 // it.
-func (d *livenessProbe) streamEnded() { d.active, d.dials = d.closed.Swap(false), 0 }
+func (d *livenessProbe) streamEnded() {
+	d.active = d.closed.Swap(false)
+	d.dials = 0
+}
 
 // answered ends the probe after a successful dial. It reports whether the peer has restarted, which
 // means that its previous process died. It returns false if that death has already been reported,
 // because the new process may be the leader by now and a second report would make this member
 // suspect it.
 func (d *livenessProbe) answered(incarnation uint64) (died bool) {
-	died = d.last != 0 && d.last != incarnation && !d.reported
-	d.active, d.immediate, d.reported, d.last = false, false, false, incarnation
+	restarted := d.last != 0 && d.last != incarnation
+	died = restarted && !d.reported
+
+	d.active = false
+	d.immediate = false
+	d.reported = false
+	d.last = incarnation
 	d.closed.Store(false) // The peer closes the stream that the new one replaces.
 	return died
 }
@@ -59,9 +68,15 @@ func (d *livenessProbe) answered(incarnation uint64) (died bool) {
 // peer is still connected in another way.
 func (d *livenessProbe) failed(err error, alive bool) (died bool) {
 	d.dials++
+
 	sign := d.active && (isDeath(err) || isCustom(err)) // A refusal may follow either.
 	died = sign && !alive && d.noProcess(err)
-	d.active, d.reported = d.active && !died, d.reported || died
+	if died {
+		d.active = false
+		d.reported = true
+	}
+
+	// An inconclusive sign is worth another dial at once.
 	d.immediate = sign && !died && d.dials < probeDials
 	return died
 }
@@ -84,8 +99,10 @@ func isDeath(err error) bool {
 	if errors.Is(err, errConnected) || errors.Is(err, ErrRemoved) || isCustom(err) {
 		return false
 	}
-	var answer *responseError
-	return errors.As(err, &answer) || isCutShort(err) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist)
+
+	_, rejected := errors.AsType[*responseError](err)
+	noListener := errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist) // TCP or Unix socket
+	return rejected || noListener || isCutShort(err)
 }
 
 func isCustom(err error) bool {

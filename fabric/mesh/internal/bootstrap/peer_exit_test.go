@@ -38,7 +38,7 @@ func TestDialErrorsAreClassifiedAsPeerExitOrInconclusive(t *testing.T) {
 		{dial(os.NewSyscallError("read", syscall.ECONNRESET)), true},
 		{fmt.Errorf("dial: %w", io.EOF), true}, // a proxy without a backend
 		{&responseError{errors.New("502 Bad Gateway")}, true},
-		{&responseError{ErrNotDV}, true}, // a different server now listens on the port
+		{&responseError{ErrNoMesh}, true}, // a different server now listens on the port
 		{&responseError{fmt.Errorf("%w: dial again", errConnected)}, false},
 		{&responseError{ErrRemoved}, false},
 		{dial(os.NewSyscallError("connect", syscall.ETIMEDOUT)), false},

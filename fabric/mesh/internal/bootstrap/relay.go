@@ -25,7 +25,7 @@ const (
 	relayCheckEvery = 50 * time.Millisecond
 )
 
-// Link is the transport's assessment of whether a peer is reachable directly or needs a relay.
+// Link is the router's assessment of whether a peer is reachable directly or needs a relay.
 type Link struct {
 	// NeedsRelay is true if the peer must be reached through a relay.
 	NeedsRelay bool
@@ -53,6 +53,7 @@ func (p *Peer) relayLoop() {
 	limit := rate.NewLimiter(rate.Every(relayEvery), relayBurst)
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
+
 	for {
 		wait, done := p.relayStep(limit)
 		timer.Reset(wait)
@@ -73,44 +74,65 @@ func (p *Peer) relayStep(limit *rate.Limiter) (wait time.Duration, done <-chan s
 	if link.NeedsRelay {
 		p.replaceIfSilent()
 	}
+
 	r := &p.relay
 	r.mu.Lock()
 	s := r.stream
 	isOpen := s.isOpen()
-	// Also keep a relay if the peer has recently dialed through one, because the peer may detect
-	// the broken link first.
-	need := link.NeedsRelay || link.Relayed && !link.Direct || !r.asked.IsZero() && time.Since(r.asked) < relayLinger || isOpen && link.For < relayLinger
+	need := r.needed(link, isOpen)
 	if !need {
 		r.stream = nil
 	}
 	r.mu.Unlock()
+
 	if !need {
 		if isOpen {
 			s.conn.Close()
 		}
 		return time.Hour, nil
 	}
-	if isOpen {
-		done = s.done
-	}
+
 	_, relays := p.h.Relays()
 	if isOpen {
-		leads := p.urls.has(s.url) && (!link.NeedsRelay || slices.Contains(relays, s.via) && !p.relayIsSilent(s))
-		isOpen = !r.shouldReplace(leads, time.Now())
+		done = s.done
+		leads := p.urls.has(s.url)
+		if leads && link.NeedsRelay {
+			leads = slices.Contains(relays, s.via) && !p.relayIsSilent(s)
+		}
+		if !r.shouldReplace(leads, time.Now()) {
+			return relayCheckEvery, done
+		}
 	}
-	if isOpen || len(relays) == 0 {
+
+	// A doubtful stream is better than none, so it stays open until another one replaces it.
+	if len(relays) == 0 {
 		return relayCheckEvery, done
 	}
+
 	if !limit.Allow() {
 		return relayEvery, nil
 	}
 	return p.dialRelayed(relays), nil
 }
 
+// needed reports whether a relayed stream should be open. r.mu must be held.
+func (r *relay) needed(link Link, isOpen bool) bool {
+	inUse := link.Relayed && !link.Direct
+	if link.NeedsRelay || inUse {
+		return true
+	}
+
+	// The peer may detect a broken link first, and a link that has just recovered may fail again.
+	peerAsked := !r.asked.IsZero() && time.Since(r.asked) < relayLinger
+	lingers := isOpen && link.For < relayLinger
+	return peerAsked || lingers
+}
+
 // relayIsSilent reports whether keep-alives have stopped arriving on s. The relay may still reach
 // the peer, but over a different path than the one that s takes.
 func (p *Peer) relayIsSilent(s *controlStream) bool {
-	heard, limit := p.l.cfg.Relay.LastKeepAlive(p.id), max(redialAfter, p.l.cfg.ControlTimeout/2)
+	heard := p.l.cfg.Relay.LastKeepAlive(p.id)
+	limit := max(redialAfter, p.l.cfg.ControlTimeout/2)
 	return time.Since(heard) >= limit && time.Since(s.opened) >= limit
 }
 
@@ -120,6 +142,7 @@ func (p *Peer) relayIsSilent(s *controlStream) bool {
 func (r *relay) shouldReplace(leads bool, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	switch {
 	case leads:
 		r.unusableSince = time.Time{}
@@ -160,15 +183,17 @@ func (p *Peer) dialRelayed(relays []fabric.MemberID) (wait time.Duration) {
 			through = append(through, via)
 		}
 	}
+
 	s, err := firstRelay(p.ctx, &p.wg, through, p.dialVia)
 	if err == nil {
 		err = p.attachRelayedInbound(s)
 	}
+	isNew := p.relay.failed(err)
 	if err == nil {
-		p.relay.failed(nil)
 		return 0
 	}
-	if p.relay.failed(err) && p.ctx.Err() == nil {
+
+	if isNew && p.ctx.Err() == nil {
 		p.lg.Info("no relay to peer", slog.Any("error", err))
 	}
 	return relayEvery
@@ -178,6 +203,7 @@ func (p *Peer) dialRelayed(relays []fabric.MemberID) (wait time.Duration) {
 func (r *relay) failed(err error) (news bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	news = err != nil && (r.err == nil || r.err.Error() != err.Error())
 	r.err = err
 	return news
@@ -193,12 +219,15 @@ func (p *Peer) dialVia(ctx context.Context, via *Peer) (s *controlStream, err er
 	if err != nil {
 		return nil, err
 	}
-	own, cancel := context.WithCancel(p.ctx) // the stream outlives ctx
+
+	// The stream outlives ctx, so ctx is tied to it only for the duration of the dial.
+	own, cancel := context.WithCancel(p.ctx)
 	stop := context.AfterFunc(ctx, cancel)
 	late := time.AfterFunc(2*relayConnTimeout, cancel)
 	defer func() {
 		late.Stop()
-		if !stop() && err == nil {
+		canceled := !stop()
+		if canceled && err == nil {
 			s.Close()
 			err = context.Cause(ctx)
 		}
@@ -206,6 +235,7 @@ func (p *Peer) dialVia(ctx context.Context, via *Peer) (s *controlStream, err er
 			cancel()
 		}
 	}()
+
 	s, err = p.open(own, cancel, through, u, via.id)
 	if err == nil && s.noSession != nil {
 		s.Close()
@@ -223,10 +253,13 @@ func (p *Peer) attachRelayedInbound(s *controlStream) error {
 	if err := s.receive(p.l.cfg.Relay); err != nil {
 		return err
 	}
+
 	r := &p.relay
 	r.mu.Lock()
-	r.stream, r.unusableSince = s, time.Time{}
+	r.stream = s
+	r.unusableSince = time.Time{}
 	r.mu.Unlock()
+
 	p.lg.Info("established relayed control stream with peer", slog.String("relay", s.via.String()))
 	return nil
 }
@@ -244,6 +277,7 @@ func (p *Peer) attachRelayedOutbound(s *controlStream, buffered []byte) error {
 	if err := s.send(p.l.cfg.Relay, buffered); err != nil {
 		return err
 	}
+
 	r := &p.relay
 	r.mu.Lock()
 	// Record the peer's request only if this member has no relayed stream yet. Otherwise the peer
@@ -252,6 +286,7 @@ func (p *Peer) attachRelayedOutbound(s *controlStream, buffered []byte) error {
 		r.asked = time.Now()
 	}
 	r.mu.Unlock()
+
 	p.LinkChanged()
 	return nil
 }
@@ -261,6 +296,7 @@ func (p *Peer) Relayed() bool {
 	if p.l.cfg.Relay == nil {
 		return false
 	}
+
 	heard := p.l.cfg.Relay.LastKeepAlive(p.id)
 	p.relay.mu.Lock()
 	defer p.relay.mu.Unlock()

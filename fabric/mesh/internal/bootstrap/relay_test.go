@@ -41,7 +41,7 @@ func TestRelayIsUsedOnlyWhileNeeded(t *testing.T) {
 		}
 		set(false)
 		poll.Until(t, "all relay connections are closed", func() bool {
-			a.peer(b.id).LinkChanged() // In production, the transport calls this when a link goes up or down.
+			a.peer(b.id).LinkChanged() // In production, package mesh calls this when a link goes up or down.
 			b.peer(a.id).LinkChanged()
 			return c.RelayStats().Open == 0 && !a.peer(b.id).Relayed()
 		})

@@ -42,8 +42,8 @@ const (
 
 // relayConns is the set of connections that this member relays for other members.
 type relayConns struct {
-	// opened counts relayed connections, and bytes counts forwarded bytes.
-	opened, bytes atomic.Uint64
+	opened atomic.Uint64 // connections
+	bytes  atomic.Uint64 // forwarded by connections that have closed
 
 	wg      sync.WaitGroup
 	mu      sync.Mutex // guards the fields below
@@ -53,19 +53,21 @@ type relayConns struct {
 
 // A relayConn connects two other members through this member.
 type relayConn struct {
-	from, to  fabric.MemberID
-	near, far net.Conn
-	cut       bool // the connection was aborted, possibly while the destination was still being dialed
+	from fabric.MemberID
+	to   fabric.MemberID
+	near net.Conn // to the requester
+	far  net.Conn // toward the destination
+	cut  bool     // the connection was aborted, possibly while the destination was still being dialed
 }
 
 // end aborts the connection. relayConns.mu must be held.
-func (t *relayConn) end() {
-	t.cut = true
-	t.close()
+func (rc *relayConn) end() {
+	rc.cut = true
+	rc.close()
 }
 
-func (t *relayConn) close() {
-	for _, c := range []net.Conn{t.near, t.far} {
+func (rc *relayConn) close() {
+	for _, c := range []net.Conn{rc.near, rc.far} {
 		if c != nil {
 			c.Close()
 		}
@@ -76,42 +78,53 @@ func (t *relayConn) close() {
 func (p *Peer) serveVia(w http.ResponseWriter, r *http.Request, theirs *hello) *refusal {
 	id, hops, err := parseVia(r.Header.Get(viaHeader))
 	if err != nil {
-		return &refusal{http.StatusBadRequest, err}
+		return &refusal{status: http.StatusBadRequest, err: err}
 	}
+
 	self := p.l.cfg.ID
-	to, here := p.l.peer(id), id == self
-	switch proven, err := p.checkProof(theirs); {
+	to := p.l.peer(id)
+	proven, err := p.checkProof(theirs)
+	switch {
 	case p.l.cfg.Relay == nil:
 		return refuse(http.StatusNotImplemented, "member %s has relays disabled", self)
 	case err != nil:
-		return &refusal{http.StatusForbidden, err}
+		return &refusal{status: http.StatusForbidden, err: err}
 	case !proven:
-		return refuse(http.StatusForbidden, "relay request of member %s is not authenticated: retry after this member has dialed it", p.id)
-	case p.IsRemote():
-		return refuse(http.StatusForbidden, "member %s is not in the configuration of member %s: retry after that member has caught up", p.id, self)
-	case here && !p.paused.Load():
+		return refuse(http.StatusForbidden,
+			"relay request of member %s is not authenticated: retry after this member has dialed it", p.id)
+	case p.Provisional():
+		return refuse(http.StatusForbidden,
+			"member %s is not in the configuration of member %s: retry after that member has caught up", p.id, self)
+	case id == self && !p.paused.Load():
 		return p.serveInner(w, r)
 	case to == nil || to == p:
 		return refuse(http.StatusNotFound, "member %s is not a peer of member %s", id, self)
 	case to.paused.Load() || p.paused.Load():
-		return refuse(http.StatusServiceUnavailable, "member %s has paused traffic to the source or the destination", self)
+		return refuse(http.StatusServiceUnavailable,
+			"member %s has paused traffic to the source or the destination", self)
 	}
-	rc, no := p.l.admitRelayConn(p.id, id)
-	if no != nil {
-		return no
+
+	// The connection is registered before the dial, so that pending dials count toward the limits.
+	rc, bad := p.l.admitRelayConn(p.id, id)
+	if bad != nil {
+		return bad
 	}
-	ts := &p.l.relayConns
+
+	conns := &p.l.relayConns
 	ctx, cancel := context.WithTimeout(p.l.ctx, relayConnTimeout)
 	defer cancel()
 	far, err := to.reach(ctx, p, hops)
-	ts.mu.Lock()
+
+	// A cut during the dial could not close far yet.
+	conns.mu.Lock()
 	rc.far = far
 	if err == nil && rc.cut {
 		err = errors.New("the peer was paused or removed, or this member is stopping")
 	}
-	ts.mu.Unlock()
+	conns.mu.Unlock()
+
 	if err != nil {
-		ts.end(rc)
+		conns.end(rc)
 		return refuse(http.StatusBadGateway, "member %s cannot reach member %s: %w", self, id, err)
 	}
 	return p.l.join(w, r, rc)
@@ -133,59 +146,68 @@ func parseVia(text string) (to fabric.MemberID, hops int, err error) {
 // the cluster. Membership is checked under the lock, because a concurrent removal may already have
 // closed that member's connections and would miss this one.
 func (l *Local) admitRelayConn(from, to fabric.MemberID) (*relayConn, *refusal) {
-	ts := &l.relayConns
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
+	conns := &l.relayConns
+	conns.mu.Lock()
+	defer conns.mu.Unlock()
+
 	same := 0
-	for o := range ts.open {
+	for o := range conns.open {
 		if o.from == from {
 			same++
 		}
 	}
-	here := l.peer(from) != nil && (to == l.cfg.ID || l.peer(to) != nil)
-	if !here || ts.stopped || len(ts.open) >= maxRelayConns || same >= maxRelayConnsEach {
-		return nil, refuse(http.StatusServiceUnavailable, "member %s has reached its limit on relayed connections (%d in total, %d per member)", l.cfg.ID, maxRelayConns, maxRelayConnsEach)
+
+	arePeers := l.peer(from) != nil && (to == l.cfg.ID || l.peer(to) != nil)
+	full := len(conns.open) >= maxRelayConns || same >= maxRelayConnsEach
+	if !arePeers || conns.stopped || full {
+		return nil, refuse(http.StatusServiceUnavailable,
+			"member %s has reached its limit on relayed connections (%d in total, %d per member)",
+			l.cfg.ID, maxRelayConns, maxRelayConnsEach)
 	}
-	if ts.open == nil {
-		ts.open = map[*relayConn]bool{}
+
+	if conns.open == nil {
+		conns.open = map[*relayConn]bool{}
 	}
 	rc := &relayConn{from: from, to: to}
-	ts.open[rc] = true
-	ts.wg.Add(1)
+	conns.open[rc] = true
+	conns.wg.Add(1)
 	return rc, nil
 }
 
 // takeOver hijacks the requester's connection and completes the upgrade. It returns the connection
 // and its buffered reader. On failure it ends the relay connection and returns a nil connection.
 func (l *Local) takeOver(w http.ResponseWriter, r *http.Request, rc *relayConn) (net.Conn, *bufio.Reader, *refusal) {
-	ts := &l.relayConns
-	conn, rw, no := hijack(w)
-	if no != nil {
-		ts.end(rc)
-		return nil, nil, no
+	conns := &l.relayConns
+	conn, rw, bad := hijack(w)
+	if bad != nil {
+		conns.end(rc)
+		return nil, nil, bad
 	}
-	ts.mu.Lock()
-	if rc.near = conn; rc.cut {
-		conn.Close()
+
+	conns.mu.Lock()
+	rc.near = conn
+	if rc.cut {
+		conn.Close() // The upgrade fails then, and cleans up.
 	}
-	ts.mu.Unlock()
+	conns.mu.Unlock()
+
 	if !l.answerUpgrade(conn, rw, r, nil) {
-		ts.end(rc)
+		conns.end(rc)
 		return nil, nil, nil
 	}
 	return conn, rw.Reader, nil
 }
 
-func (ts *relayConns) end(rc *relayConn) {
+func (conns *relayConns) end(rc *relayConn) {
 	rc.close()
-	ts.forget(rc)
+	conns.forget(rc)
 }
 
-func (ts *relayConns) forget(rc *relayConn) {
-	ts.mu.Lock()
-	delete(ts.open, rc)
-	ts.mu.Unlock()
-	ts.wg.Done()
+func (conns *relayConns) forget(rc *relayConn) {
+	conns.mu.Lock()
+	delete(conns.open, rc)
+	conns.mu.Unlock()
+	conns.wg.Done()
 }
 
 // reach connects to the peer on behalf of the member from, either directly or through a further
@@ -193,13 +215,16 @@ func (ts *relayConns) forget(rc *relayConn) {
 func (p *Peer) reach(ctx context.Context, from *Peer, hops int) (net.Conn, error) {
 	direct, members := p.h.Relays()
 	if direct {
+		// With TLS, ask the destination to serve the inner connection itself; see serveInner. If
+		// that fails, its listener may still accept the requester's certificate from this address.
 		if u := p.urls.pick(); u.Scheme == "https" {
 			if conn, err := p.openRelayConn(ctx, p.id, 0); err == nil {
 				return conn, nil
-			} // Fall back to a plain connection for a destination that runs an older release. It accepts the connection only if the requester's certificate names this member's address.
+			}
 		}
 		return p.connect(ctx)
 	}
+
 	var relays []*Peer
 	for _, id := range members {
 		if via := p.l.peer(id); via != nil && via != from && hops > 0 {
@@ -207,9 +232,13 @@ func (p *Peer) reach(ctx context.Context, from *Peer, hops int) (net.Conn, error
 		}
 	}
 	if len(relays) == 0 {
-		return nil, errors.New("this member has no direct link to the destination and cannot forward through another relay")
+		return nil, errors.New(
+			"this member has no direct link to the destination and cannot forward through another relay")
 	}
-	return firstRelay(ctx, &p.l.relayConns.wg, relays, func(ctx context.Context, via *Peer) (net.Conn, error) { return via.openRelayConn(ctx, p.id, hops-1) })
+
+	return firstRelay(ctx, &p.l.relayConns.wg, relays, func(ctx context.Context, via *Peer) (net.Conn, error) {
+		return via.openRelayConn(ctx, p.id, hops-1)
+	})
 }
 
 // connect opens a plain connection to the peer's URL. TLS, if any, runs end to end inside it.
@@ -220,8 +249,10 @@ func (p *Peer) connect(ctx context.Context) (net.Conn, error) {
 	}
 	if proxy, err := p.l.dialer.Proxy(&http.Request{URL: &u}); err != nil || proxy != nil {
 		// The proxy may be what encrypts the traffic between members.
-		return nil, fmt.Errorf("peer URL %s is reached through an HTTP proxy, which a relay must not bypass: use peer TLS, or name the members in NO_PROXY", u.Redacted())
+		return nil, fmt.Errorf("peer URL %s is reached through an HTTP proxy, which a relay must not bypass: "+
+			"use peer TLS, or name the members in NO_PROXY", u.Redacted())
 	}
+
 	var d net.Dialer
 	if local := p.l.cfg.LocalHost; local != "" {
 		a, err := net.ResolveTCPAddr("tcp", net.JoinHostPort(local, "0"))
@@ -234,6 +265,7 @@ func (p *Peer) connect(ctx context.Context) (net.Conn, error) {
 	if p.l.cfg.Dial != nil {
 		dial = p.l.cfg.customDial
 	}
+
 	conn, err := hedgedDial(dial)(ctx, "tcp", u.Host)
 	if err != nil {
 		p.urls.unreachable(u)
@@ -252,42 +284,46 @@ func relayable(u *url.URL) error {
 
 // join hijacks the requester's connection and starts forwarding bytes in both directions.
 func (l *Local) join(w http.ResponseWriter, r *http.Request, rc *relayConn) *refusal {
-	conn, rest, no := l.takeOver(w, r, rc)
+	conn, rest, bad := l.takeOver(w, r, rc)
 	if conn == nil {
-		return no
+		return bad
 	}
-	ts := &l.relayConns
-	ts.opened.Add(1)
+
+	conns := &l.relayConns
+	conns.opened.Add(1)
 	l.lg.Info("relaying a connection", slog.String("from", rc.from.String()), slog.String("to", rc.to.String()))
+
 	early := buffered(rest)
 	go func() {
-		defer ts.end(rc)
+		defer conns.end(rc)
+
+		// The direction that ends first closes both connections, which ends the other one.
 		var both sync.WaitGroup
 		both.Go(func() {
 			defer rc.close()
 			if _, err := rc.far.Write(early); err == nil {
-				ts.pass(rc.far, conn)
+				conns.pass(rc.far, conn)
 			}
 		})
 		both.Go(func() {
 			defer rc.close()
-			ts.pass(conn, rc.far)
+			conns.pass(conn, rc.far)
 		})
 		both.Wait()
 	}()
 	return nil
 }
 
-func (ts *relayConns) pass(dst, src net.Conn) {
+func (conns *relayConns) pass(dst, src net.Conn) {
 	n, _ := io.Copy(dst, src) // either end may disconnect at any time
-	ts.bytes.Add(uint64(n))
+	conns.bytes.Add(uint64(n))
 }
 
 // cut closes the relay connections from or to the given member.
-func (ts *relayConns) cut(id fabric.MemberID) {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	for rc := range ts.open {
+func (conns *relayConns) cut(id fabric.MemberID) {
+	conns.mu.Lock()
+	defer conns.mu.Unlock()
+	for rc := range conns.open {
 		if rc.from == id || rc.to == id {
 			rc.end()
 		}
@@ -295,21 +331,22 @@ func (ts *relayConns) cut(id fabric.MemberID) {
 }
 
 // stop closes all relay connections and waits for their goroutines.
-func (ts *relayConns) stop() {
-	ts.mu.Lock()
-	ts.stopped = true
-	for rc := range ts.open {
+func (conns *relayConns) stop() {
+	conns.mu.Lock()
+	conns.stopped = true
+	for rc := range conns.open {
 		rc.end()
 	}
-	ts.mu.Unlock()
-	ts.wg.Wait()
+	conns.mu.Unlock()
+
+	conns.wg.Wait()
 }
 
 // count returns the number of open relay connections.
-func (ts *relayConns) count() int {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	return len(ts.open)
+func (conns *relayConns) count() int {
+	conns.mu.Lock()
+	defer conns.mu.Unlock()
+	return len(conns.open)
 }
 
 // openRelayConn asks this peer to relay a connection to another member.
@@ -320,21 +357,25 @@ func (p *Peer) openRelayConn(ctx context.Context, to fabric.MemberID, hops int) 
 	if !greeted {
 		return nil, fmt.Errorf("member %s cannot relay, because it has not completed a handshake", p.id)
 	}
+
 	ours, _, err := p.dialHello()
 	if err != nil {
 		return nil, err
 	}
-	ours.Token = nil
-	resp, nc, err := p.roundTrip(ctx, p.l.dialer, p.urls.pick(), ours, http.Header{viaHeader: {fmt.Sprintf("%s %d", to, hops)}})
+	ours.Token = nil // Only the dial of a direct control stream delivers the token.
+
+	via := http.Header{viaHeader: {fmt.Sprintf("%s %d", to, hops)}}
+	resp, nc, err := p.roundTrip(ctx, p.l.dialer, p.urls.pick(), ours, via)
 	if err != nil {
 		return nil, err
 	}
+
 	conn, ok := resp.Body.(io.ReadWriteCloser)
 	if resp.StatusCode != http.StatusSwitchingProtocols || !ok {
 		defer resp.Body.Close()
 		return nil, fmt.Errorf("member %s responded with %s: %s", p.id, resp.Status, responseText(resp))
 	}
-	return &upgradedConn{conn, nc, func() {}}, nil
+	return &upgradedConn{ReadWriteCloser: conn, nc: nc, closed: func() {}}, nil
 }
 
 // through returns a RoundTripper that sends requests to the given member, using this peer as the
@@ -344,6 +385,7 @@ func (p *Peer) through(to fabric.MemberID) (http.RoundTripper, error) {
 	if err != nil {
 		return nil, fmt.Errorf("peer TLS: %w", err)
 	}
+
 	return &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return p.openRelayConn(requestOf(ctx), to, maxHops-1)

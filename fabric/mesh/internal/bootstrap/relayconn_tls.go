@@ -11,7 +11,7 @@ import (
 )
 
 // serveInner accepts a relay connection whose destination is this member, and serves the TLS
-// connection inside it. The ordinary peer listener cannot do that, because it checks the client's
+// connection inside it. The program's listener cannot do that, because it may check the client's
 // certificate against the source address, which is the relay's. The address check is not lost: the
 // listener has applied it to the relay's own certificate on the outer connection.
 //
@@ -22,14 +22,16 @@ func (p *Peer) serveInner(w http.ResponseWriter, r *http.Request) *refusal {
 	if err != nil {
 		return refuse(http.StatusInternalServerError, "peer TLS: %w", err)
 	}
-	rc, no := l.admitRelayConn(p.id, l.cfg.ID)
-	if no != nil {
-		return no
+
+	rc, bad := l.admitRelayConn(p.id, l.cfg.ID)
+	if bad != nil {
+		return bad
 	}
-	conn, rest, no := l.takeOver(w, r, rc)
+	conn, rest, bad := l.takeOver(w, r, rc)
 	if conn == nil {
-		return no
+		return bad
 	}
+
 	mux := http.NewServeMux()
 	mux.Handle(Path, l)
 	s := limit.Server(mux)
@@ -44,20 +46,26 @@ func (p *Peer) serveInner(w http.ResponseWriter, r *http.Request) *refusal {
 		}
 	}
 	s.SetKeepAlivesEnabled(false)
-	// Serve returns immediately, and the connection is served in the background
-	_ = s.Serve(&oneConn{conn: tls.Server(&readAhead{conn, rest}, cfg)})
+
+	// Serve returns immediately, and the connection is served in the background.
+	inner := tls.Server(&readAhead{Conn: conn, r: rest}, cfg)
+	_ = s.Serve(&oneConn{conn: inner})
 	return nil
 }
 
 // oneConn is a net.Listener that yields a single connection.
 type oneConn struct{ conn net.Conn }
 
-func (l *oneConn) Accept() (conn net.Conn, err error) {
-	if conn, l.conn = l.conn, nil; conn == nil {
-		err = net.ErrClosed
+func (l *oneConn) Accept() (net.Conn, error) {
+	conn := l.conn
+	if conn == nil {
+		return nil, net.ErrClosed
 	}
-	return conn, err
+
+	l.conn = nil
+	return conn, nil
 }
+
 func (l *oneConn) Close() error   { return nil }
 func (l *oneConn) Addr() net.Addr { return &net.TCPAddr{} }
 

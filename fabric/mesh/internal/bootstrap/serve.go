@@ -3,7 +3,6 @@ package bootstrap
 import (
 	"bufio"
 	"crypto/hmac"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -29,7 +28,7 @@ type refusal struct {
 }
 
 func refuse(status int, format string, args ...any) *refusal {
-	return &refusal{status, fmt.Errorf(format, args...)}
+	return &refusal{status: status, err: fmt.Errorf(format, args...)}
 }
 
 // ServeHTTP serves the bootstrap requests of peers: control stream upgrades, authentication, relay
@@ -37,13 +36,14 @@ func refuse(status int, format string, args ...any) *refusal {
 func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	maps.Copy(w.Header(), l.header())
 	if headerSize(r.Header) > limit.MaxHeaderBytes {
-		// etcd's server allows far larger headers, parts of which would be stored and logged.
+		// The program's server may allow far larger headers, parts of which would be stored and logged.
 		http.Error(w, "the request's header is too large", http.StatusRequestHeaderFieldsTooLarge)
 		return
 	}
 	if l.serveDuplicateProbe(w, r) {
 		return
 	}
+
 	p, theirs, bad := l.admit(r)
 	switch {
 	case bad != nil:
@@ -54,22 +54,33 @@ func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		bad = p.upgrade(w, r, theirs)
 	}
-	if bad == nil {
-		return
+
+	if bad != nil {
+		l.logRefusal(p, r, bad.err)
+		http.Error(w, bad.err.Error(), bad.status)
 	}
-	lg := l.lg.With(slog.String("remote-peer-id", r.Header.Get(fromHeader)), slog.String("remote-addr", r.RemoteAddr), slog.Any("error", bad.err))
-	limiter := &l.refused
-	if p != nil {
-		limiter = &p.refused
-	}
+}
+
+// logRefusal logs why r was refused. p is nil unless r has passed admit.
+func (l *Local) logRefusal(p *Peer, r *http.Request, why error) {
+	lg := l.lg.With(
+		slog.String("remote-peer-id", r.Header.Get(fromHeader)),
+		slog.String("remote-addr", r.RemoteAddr),
+		slog.Any("error", why))
+
 	// A rejected relay request is routine, because the peer tries several relays and not all of
 	// them reach the destination.
 	if p != nil && r.Header.Get(viaHeader) != "" {
 		lg.Info("rejected a peer's relay request")
-	} else {
-		limiter.Do(func() { lg.Warn("refused a peer's control stream") })
+		return
 	}
-	http.Error(w, bad.err.Error(), bad.status)
+
+	// Each peer has its own limit, so that strangers cannot drown out its refusals.
+	limiter := &l.refused
+	if p != nil {
+		limiter = &p.refused
+	}
+	limiter.Do(func() { lg.Warn("refused a peer's control stream") })
 }
 
 // headerSize returns the total length of the names and values in h.
@@ -83,8 +94,8 @@ func headerSize(h http.Header) int {
 	return size
 }
 
-// admit validates a peer's connection request with the checks that rafthttp applies to its stream
-// requests, and then parses the handshake message.
+// admit checks that a request comes in the name of a peer and is meant for this member, and parses its
+// hello.
 func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
 	if r.Method != http.MethodGet {
 		return nil, nil, refuse(http.StatusMethodNotAllowed, "Method Not Allowed")
@@ -95,8 +106,10 @@ func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
 		}
 	}
 	if r.Header.Get(clusterHeader) != formatID(l.cfg.Cluster) {
-		return nil, nil, &refusal{http.StatusPreconditionFailed, ErrClusterID}
+		return nil, nil, &refusal{status: http.StatusPreconditionFailed, err: ErrClusterID}
 	}
+
+	// The certificate is checked before the program learns of the ID that the dialer claims.
 	from, err := parseID(r.Header.Get(fromHeader))
 	if err != nil {
 		return nil, nil, refuse(http.StatusNotFound, "invalid from")
@@ -104,22 +117,26 @@ func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
 	if err := l.cfg.verify(from, r.TLS); err != nil {
 		return nil, nil, &refusal{status: http.StatusForbidden, err: err}
 	}
+
 	if l.cfg.Membership.IsRemoved(from) {
 		return nil, nil, refuse(http.StatusGone, "removed member")
 	}
+
 	p := l.peer(from)
 	if p == nil {
 		if urls := r.Header.Get(urlsHeader); urls != "" {
 			l.cfg.Membership.DialedByUnknown(from, strings.Split(urls, ","))
 		}
-		return nil, nil, refuse(http.StatusNotFound, "sender not found: this member has not applied the sender's membership change yet; the sender will retry")
+		return nil, nil, refuse(http.StatusNotFound,
+			"sender not found: this member has not applied the sender's membership change yet; the sender will retry")
 	}
+
 	if r.Header.Get(toHeader) != l.cfg.ID.String() {
 		return nil, nil, refuse(http.StatusPreconditionFailed, "to field mismatch")
 	}
 	theirs, err := l.cfg.parseHello(r.Header.Get(helloHeader), from)
 	if err != nil {
-		return nil, nil, &refusal{http.StatusPreconditionFailed, err}
+		return nil, nil, &refusal{status: http.StatusPreconditionFailed, err: err}
 	}
 	return p, theirs, nil
 }
@@ -129,39 +146,50 @@ func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
 func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *refusal {
 	proven, err := p.checkProof(theirs)
 	if err != nil {
-		return &refusal{http.StatusForbidden, err}
+		return &refusal{status: http.StatusForbidden, err: err}
 	}
 	if !proven && p.authenticated() {
-		return refuse(http.StatusConflict, "member %s is already connected and this dial is not authenticated: retry after this member has dialed it", p.id)
+		// Anybody can dial in the peer's name, and must not displace the peer itself.
+		return refuse(http.StatusConflict,
+			"member %s is already connected and this dial is not authenticated: retry after this member has dialed it",
+			p.id)
 	}
+
 	relayed := r.Header.Get(relayedHeader) != ""
 	if relayed && p.l.cfg.Relay == nil {
-		return refuse(http.StatusNotImplemented, "member %s does not accept relayed connections: relays are disabled", p.l.cfg.ID)
+		return refuse(http.StatusNotImplemented,
+			"member %s does not accept relayed connections: relays are disabled", p.l.cfg.ID)
 	}
+
 	ours, priv, err := p.hello()
 	if err != nil {
-		return &refusal{http.StatusInternalServerError, err}
+		return &refusal{status: http.StatusInternalServerError, err: err}
 	}
 	conn, rw, bad := hijack(w)
 	if bad != nil {
 		return bad
 	}
+
+	// From here on, no refusal can be written, and a failure closes the connection.
 	p.keepToken(theirs)
 	if !p.l.answerUpgrade(conn, rw, r, ours) {
 		return nil
 	}
+
 	s := &controlStream{conn: conn, theirs: theirs, authenticated: proven, tls: usesTLS(p.l.cfg.URLs...)}
 	s.agree(priv, tlsState(conn), r.Header.Get(helloHeader), ours.encode())
+
 	if !p.enter() {
 		conn.Close()
 		return nil
 	}
 	defer p.wg.Done()
-	take := p.attachOutbound
+
+	attach := p.attachOutbound
 	if relayed {
-		take = p.attachRelayedOutbound
+		attach = p.attachRelayedOutbound
 	}
-	if err := take(s, buffered(rw.Reader)); err != nil {
+	if err := attach(s, buffered(rw.Reader)); err != nil {
 		p.lg.Warn("failed to set up the control connection that the peer dialed", slog.Any("error", err))
 	}
 	return nil
@@ -171,8 +199,10 @@ func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *r
 func hijack(w http.ResponseWriter) (net.Conn, *bufio.ReadWriter, *refusal) {
 	hj, ok := w.(http.Hijacker)
 	if !ok {
-		return nil, nil, refuse(http.StatusInternalServerError, "the HTTP server does not support hijacking: serve peers over HTTP/1.1")
+		return nil, nil, refuse(http.StatusInternalServerError,
+			"the HTTP server does not support hijacking: serve peers over HTTP/1.1")
 	}
+
 	conn, rw, err := hj.Hijack()
 	if err != nil {
 		return nil, nil, refuse(http.StatusInternalServerError, "hijack: %w", err)
@@ -185,6 +215,7 @@ func dropBody(conn net.Conn, r *bufio.Reader, length int64) error {
 	if length < 0 || length > int64(len(upgradeBody)) {
 		return fmt.Errorf("upgrade request has an unexpected body of %d bytes", length)
 	}
+
 	if err := conn.SetReadDeadline(time.Now().Add(upgradeTimeout)); err != nil {
 		return err
 	}
@@ -204,15 +235,31 @@ func (l *Local) answerUpgrade(conn net.Conn, rw *bufio.ReadWriter, r *http.Reque
 	if ours != nil {
 		answer.Header.Set(helloHeader, ours.encode())
 	}
+
 	err := dropBody(conn, rw.Reader, r.ContentLength)
 	if err == nil {
-		err = errors.Join(conn.SetWriteDeadline(time.Now().Add(upgradeTimeout)), answer.Write(rw), rw.Flush(), conn.SetWriteDeadline(time.Time{}))
+		err = writeResponse(conn, rw.Writer, &answer)
 	}
 	if err != nil {
 		conn.Close()
-		l.lg.Debug("failed to send the upgrade response", slog.String("remote-peer-id", r.Header.Get(fromHeader)), slog.Any("error", err))
+		l.lg.Debug("failed to send the upgrade response",
+			slog.String("remote-peer-id", r.Header.Get(fromHeader)), slog.Any("error", err))
 	}
 	return err == nil
+}
+
+// writeResponse writes resp to a hijacked connection, whose buffer is w.
+func writeResponse(conn net.Conn, w *bufio.Writer, resp *http.Response) error {
+	if err := conn.SetWriteDeadline(time.Now().Add(upgradeTimeout)); err != nil {
+		return err
+	}
+	if err := resp.Write(w); err != nil {
+		return err
+	}
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	return conn.SetWriteDeadline(time.Time{})
 }
 
 // header returns the headers that every response carries.
@@ -238,9 +285,12 @@ func (p *Peer) checkProof(theirs *hello) (bool, error) {
 	if len(theirs.Proof) == 0 || theirs.ProofFor != p.l.cfg.Incarnation {
 		return false, nil
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if hmac.Equal(theirs.Proof, proof(p.token, theirs.From, theirs.To, theirs.Incarnation, theirs.ProofFor, theirs.Key)) {
+
+	want := proof(p.token, theirs.From, theirs.To, theirs.Incarnation, theirs.ProofFor, theirs.Key)
+	if hmac.Equal(theirs.Proof, want) {
 		return true, nil
 	}
 	if p.moving {

@@ -95,7 +95,7 @@ func TestInvalidDialsAreRejected(t *testing.T) {
 				t.Errorf("got %s %q, want %d with %q", resp.Status, text, c.status, c.text)
 			}
 			if resp.Header.Get(versionHeader) == "" {
-				t.Error("response lacks the wire version header, so the dialer would mistake this member for stock etcd")
+				t.Error("response lacks the wire version header, so the dialer would mistake this member for one without a mesh")
 			}
 			if resp := dialRaw(t, m, 2, func(*http.Request, *hello) {}); resp.StatusCode != http.StatusSwitchingProtocols {
 				t.Errorf("negative control: a valid dial got %s", resp.Status)

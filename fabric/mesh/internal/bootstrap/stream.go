@@ -18,19 +18,24 @@ import (
 // A controlStream is a connection to a peer after the HTTP upgrade and the handshake have
 // completed.
 type controlStream struct {
-	conn          net.Conn
-	url           url.URL         // the URL that this member dialed
-	via           fabric.MemberID // the relay, or 0 for a direct stream
-	ours          *hello          // the handshake message that this member sent when it dialed
-	theirs        *hello
-	token         []byte            // the authentication secret that this member sent when it dialed
-	sentProof     []byte            // the last authentication HMAC sent for this stream; guarded by Peer.mu
-	authenticated bool              // the peer dialed this stream and proved that it owns its URL; guarded by Peer.mu
-	tls           bool              // the peer URL has a TLS scheme
-	encrypted     bool              // the connection actually uses TLS
-	transcript    [sha256.Size]byte // the hash of both handshake messages
-	secret        []byte
-	noSession     error // why no session keys can be derived, or nil
+	conn   net.Conn
+	theirs *hello
+
+	// These fields are set if this member dialed.
+	url       url.URL
+	via       fabric.MemberID // the relay, or 0 for a direct stream
+	ours      *hello
+	token     []byte // the token in ours
+	sentProof []byte // the last proof sent for this stream; guarded by Peer.mu
+
+	// authenticated means that the peer dialed, and proved that it owns its URL. Peer.mu guards it.
+	authenticated bool
+
+	tls        bool              // the peer URL has a TLS scheme
+	encrypted  bool              // the connection actually uses TLS
+	transcript [sha256.Size]byte // the hash of both hellos
+	secret     []byte
+	noSession  error // why no session keys can be derived, or nil
 
 	remote netip.Addr      // the address that this member reached, if it dialed directly
 	opened time.Time       // when the stream was attached to its port
@@ -43,6 +48,7 @@ func (s *controlStream) isOpen() bool {
 	if s == nil || s.done == nil {
 		return false
 	}
+
 	select {
 	case <-s.done:
 		return false
@@ -66,14 +72,19 @@ func (s *controlStream) secure() bool { return s.tls || s.encrypted }
 // they were sent. session is the TLS session, or nil.
 func (s *controlStream) agree(own *ecdh.PrivateKey, session *tls.ConnectionState, request, answer string) {
 	s.transcript = hashHellos(request, answer)
+	s.encrypted = session != nil
 
+	// If TLS is expected, keys that are not bound to it would be weaker than the user assumes.
 	var keying []byte
-	if s.encrypted = session != nil; s.secure() {
-		if keying, s.noSession = exporter(session); s.noSession != nil {
-			s.noSession = fmt.Errorf("cannot derive session keys for UDP, shared memory and RDMA: %w", s.noSession)
+	if s.secure() {
+		var err error
+		keying, err = exporter(session)
+		if err != nil {
+			s.noSession = fmt.Errorf("cannot derive session keys for UDP, shared memory and RDMA: %w", err)
 			return
 		}
 	}
+
 	s.secret, s.noSession = streamSecret(own, s.theirs.Key, keying, request, answer)
 }
 
@@ -90,20 +101,25 @@ func (s *controlStream) send(port *stream.Port, buffered []byte) error {
 	return s.taken(done, err)
 }
 
+// taken records the result of attaching the stream to a port.
 func (s *controlStream) taken(done <-chan struct{}, err error) error {
 	if err != nil {
 		s.conn.Close()
 		return err
 	}
-	s.opened, s.done = time.Now(), done
+
+	s.opened = time.Now()
+	s.done = done
 	return nil
 }
 
 // session returns the parameters that the stream fabric needs for this connection.
 func (s *controlStream) session() stream.Session {
 	return stream.Session{
-		PeerIncarnation: s.theirs.Incarnation, Checksum: !s.encrypted,
-		Socket: socketUnder(s.conn), Direct: !s.encrypted,
+		PeerIncarnation: s.theirs.Incarnation,
+		Checksum:        !s.encrypted, // TLS detects corruption itself.
+		Socket:          socketUnder(s.conn),
+		Direct:          !s.encrypted,
 	}
 }
 

@@ -36,13 +36,18 @@ func under(c net.Conn, wanted func(net.Conn) bool) net.Conn {
 }
 
 // tlsState returns the TLS session under a hijacked connection, or nil if there is none or it is
-// inaccessible. net/http does not report the session, because etcd serves peers through a
+// inaccessible. net/http does not report the session if the program serves peers through a
 // connection multiplexer.
 func tlsState(c net.Conn) *tls.ConnectionState {
-	t, ok := under(c, func(c net.Conn) bool { _, ok := c.(*tls.Conn); return ok }).(*tls.Conn)
+	isTLS := func(c net.Conn) bool {
+		_, ok := c.(*tls.Conn)
+		return ok
+	}
+	t, ok := under(c, isTLS).(*tls.Conn)
 	if !ok {
 		return nil
 	}
+
 	s := t.ConnectionState()
 	return &s
 }
@@ -58,12 +63,13 @@ func socketUnder(c net.Conn) net.Conn {
 	})
 }
 
-// unwrap returns the connection that c embeds as an exported field Conn, as
-// cmux.MuxConn and etcd's timeout connections do.
+// unwrap returns the connection that c returns from NetConn, or embeds as an exported field Conn as
+// cmux.MuxConn and deadlineConn do.
 func unwrap(c net.Conn) (net.Conn, bool) {
 	if n, ok := c.(interface{ NetConn() net.Conn }); ok {
 		return n.NetConn(), true
 	}
+
 	v := reflect.Indirect(reflect.ValueOf(c))
 	if v.Kind() != reflect.Struct {
 		return nil, false
@@ -72,6 +78,7 @@ func unwrap(c net.Conn) (net.Conn, bool) {
 	if !f.IsValid() || !f.CanInterface() {
 		return nil, false
 	}
+
 	inner, ok := reflect.TypeAssert[net.Conn](f)
 	return inner, ok && inner != nil
 }

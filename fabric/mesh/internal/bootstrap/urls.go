@@ -32,7 +32,9 @@ type urlPicker struct {
 func (u *urlPicker) update(urls URLs) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.urls, u.picked = urls, 0
+
+	u.urls = urls
+	u.picked = 0
 }
 
 func (u *urlPicker) pick() url.URL {
@@ -44,6 +46,8 @@ func (u *urlPicker) pick() url.URL {
 func (u *urlPicker) unreachable(bad url.URL) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
+	// Concurrent dials may report the same URL, and must not skip the next one.
 	if u.urls[u.picked] == bad {
 		u.picked = (u.picked + 1) % len(u.urls)
 	}

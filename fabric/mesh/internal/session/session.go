@@ -13,8 +13,8 @@ import (
 )
 
 // A Port is this member's endpoint for udp, shared memory or RDMA. These fabrics need a session
-// with each peer, whose keys and addresses are negotiated over the TCP connections to the peer
-// URLs. A Port is safe for concurrent use.
+// with each peer, whose keys and addresses are negotiated over the control streams.
+// A Port is safe for concurrent use.
 type Port interface {
 	fabric.Port
 	// Address returns the port's local address, for display.
@@ -48,7 +48,8 @@ type Config struct {
 	RDMA verbs.Device
 
 	// ListenUDP and AdvertiseUDP are empty unless they were configured.
-	ListenUDP, AdvertiseUDP string
+	ListenUDP    string
+	AdvertiseUDP string
 	// PeerListeners holds the host:port of each TCP listener for peers. It is nil if they are unknown.
 	PeerListeners []string
 	URLs          bootstrap.URLs
@@ -62,6 +63,15 @@ type Config struct {
 
 // setting returns the name by which the user knows a field of mesh.Config.
 func (cfg *Config) setting(field string) string { return cmp.Or(cfg.SettingNames[field], field) }
+
+// sharedKey returns the key of a shm or verbs session. Both members need the same one, and take that
+// of the direction from the lower ID to the higher.
+func (cfg *Config) sharedKey(peer fabric.MemberID, keys bootstrap.Keys) []byte {
+	if cfg.Self < peer {
+		return keys.Send
+	}
+	return keys.Recv
+}
 
 // ErrOtherHost means that shared memory is unavailable because the peer runs on another host. It
 // does not indicate a fault.

@@ -28,15 +28,26 @@ func OpenShm(cfg Config, h fabric.Handler) (Port, error) {
 	if host == "" {
 		return nil, shm.ErrUnsupported
 	}
-	port, err := shm.New(shm.Config{Dir: cfg.ShmDir, Options: shm.Options{
-		Self: cfg.Self, Incarnation: cfg.Incarnation, TicketTimeout: cfg.TicketTimeout, Spin: cfg.Spin, RowInterval: cfg.RowInterval,
-	}}, h)
+
+	options := shm.Options{
+		Self:          cfg.Self,
+		Incarnation:   cfg.Incarnation,
+		TicketTimeout: cfg.TicketTimeout,
+		Spin:          cfg.Spin,
+		RowInterval:   cfg.RowInterval,
+	}
+	port, err := shm.New(shm.Config{Dir: cfg.ShmDir, Options: options}, h)
 	if err != nil {
 		return nil, err
 	}
-	return &shmPort{port, cfg, bootstrap.Offer{
-		Addr: port.Socket(), Host: host, User: os.Getuid(), MaxFrame: port.Capabilities().MaxFrame,
-	}}, nil
+
+	mine := bootstrap.Offer{
+		Addr:     port.Socket(),
+		Host:     host,
+		User:     os.Getuid(),
+		MaxFrame: port.Capabilities().MaxFrame,
+	}
+	return &shmPort{Port: port, cfg: cfg, mine: mine}, nil
 }
 
 func (s *shmPort) Address() string { return s.Socket() }
@@ -52,17 +63,18 @@ func (s *shmPort) Connect(_ context.Context, peer fabric.MemberID, with bootstra
 	case theirs.Host != s.mine.Host:
 		return ErrOtherHost
 	case theirs.User != s.mine.User:
-		return fmt.Errorf("cannot share memory: the peer runs as user %d, this member as user %d: run both as one user, or remove shm from %s", theirs.User, s.mine.User, s.cfg.setting("Fabrics"))
+		return fmt.Errorf("cannot share memory: the peer runs as user %d, this member as user %d: "+
+			"run both as one user, or remove shm from %s", theirs.User, s.mine.User, s.cfg.setting("Fabrics"))
 	case filepath.Dir(theirs.Addr) != filepath.Dir(s.mine.Addr):
 		// Accept only a socket in the configured directory, so that a peer cannot direct this
 		// member to arbitrary sockets.
-		return fmt.Errorf("the peer uses the shm directory %q, this member uses %q: give both the same %s", filepath.Dir(theirs.Addr), filepath.Dir(s.mine.Addr), s.cfg.setting("ShmDir"))
+		return fmt.Errorf("the peer uses the shm directory %q, this member uses %q: give both the same %s",
+			filepath.Dir(theirs.Addr), filepath.Dir(s.mine.Addr), s.cfg.setting("ShmDir"))
 	case theirs.MaxFrame < s.mine.MaxFrame:
-		return fmt.Errorf("the peer accepts frames of at most %d bytes, but this member sends up to %d", theirs.MaxFrame, s.mine.MaxFrame)
+		return fmt.Errorf("the peer accepts frames of at most %d bytes, but this member sends up to %d",
+			theirs.MaxFrame, s.mine.MaxFrame)
 	}
-	key := with.Recv
-	if s.cfg.Self < peer {
-		key = with.Send
-	}
+
+	key := s.cfg.sharedKey(peer, with.Keys)
 	return s.Port.Connect(peer, shm.Session{PeerIncarnation: with.Incarnation, Address: theirs.Addr, Key: key})
 }

@@ -10,9 +10,6 @@ import (
 	"github.com/raftdv/dv/fabric/udp"
 )
 
-// MaxUDPPriority is the largest valid Config.UDPPriority.
-const MaxUDPPriority = udp.MaxPriority
-
 type udpPort struct {
 	*udp.Port
 	cfg Config
@@ -27,8 +24,12 @@ func OpenUDP(cfg Config, h fabric.Handler) (Port, error) {
 	}
 
 	port, err := udp.New(udp.Config{
-		Self: cfg.Self, Listen: addr, Priority: cfg.UDPPriority,
-		TicketTimeout: cfg.TicketTimeout, Spin: max(cfg.Spin, 0), RowInterval: cfg.RowInterval,
+		Self:          cfg.Self,
+		Listen:        addr,
+		Priority:      cfg.UDPPriority,
+		TicketTimeout: cfg.TicketTimeout,
+		Spin:          max(cfg.Spin, 0), // For udp, 0 already disables polling.
+		RowInterval:   cfg.RowInterval,
 	}, h)
 	switch {
 	case errors.Is(err, udp.ErrPriority):
@@ -36,9 +37,10 @@ func OpenUDP(cfg Config, h fabric.Handler) (Port, error) {
 	case errors.Is(err, udp.ErrFIPS):
 		return nil, err
 	case err != nil:
-		return nil, fmt.Errorf("bind udp %s: %w: set %s to an address of this host", addr, err, cfg.setting("ListenUDP"))
+		return nil, fmt.Errorf("bind udp %s: %w: set %s to an address of this host",
+			addr, err, cfg.setting("ListenUDP"))
 	}
-	return &udpPort{port, cfg}, nil
+	return &udpPort{Port: port, cfg: cfg}, nil
 }
 
 func (s *udpPort) Address() string { return s.LocalAddr().String() }
@@ -53,14 +55,21 @@ func (s *udpPort) Offer() bootstrap.Offer {
 
 func (s *udpPort) Connect(ctx context.Context, peer fabric.MemberID, with bootstrap.Session) error {
 	if with.Offer.Wire != udp.WireVersion {
-		return fmt.Errorf("the peer uses udp wire version %d, this member version %d: the %s fabric is used until both run the same release", with.Offer.Wire, udp.WireVersion, "stream")
+		return fmt.Errorf("the peer uses udp wire version %d, this member version %d: "+
+			"the stream fabric is used until both run the same release", with.Offer.Wire, udp.WireVersion)
 	}
+
 	addr, err := s.cfg.resolve(ctx, s.LocalAddr().Addr(), with)
 	if err != nil {
 		return err
 	}
+
 	return s.Port.Connect(peer, udp.Session{
-		Addr: addr, PeerIncarnation: with.Incarnation, SendKey: with.Send, RecvKey: with.Recv,
-		SendIndex: with.SendIndex, RecvIndex: with.RecvIndex,
+		Addr:            addr,
+		PeerIncarnation: with.Incarnation,
+		SendKey:         with.Send,
+		RecvKey:         with.Recv,
+		SendIndex:       with.SendIndex,
+		RecvIndex:       with.RecvIndex,
 	})
 }

@@ -32,8 +32,9 @@ var ErrForwarded = errors.New("peers reach this member through a proxy or port m
 
 // A listener is an address at which this member accepts TCP connections from its peers.
 type listener struct {
-	host, port string
-	ip         netip.Addr // the zero value if host is empty or a name
+	host string
+	port string
+	ip   netip.Addr // the zero value if host is empty or a name
 }
 
 func (l listener) wildcard() bool { return l.host == "" || l.ip.IsUnspecified() }
@@ -55,8 +56,9 @@ func (cfg *Config) listeners() []listener {
 		if err != nil {
 			continue
 		}
+
 		ip, _ := netip.ParseAddr(host)
-		if host == "localhost" { // the only name on which etcd listens
+		if host == "localhost" { // the only name whose address is known without a lookup
 			ip = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 		}
 		all = append(all, listener{host: host, port: port, ip: canonical(ip)})
@@ -75,6 +77,7 @@ func (cfg *Config) listenAddress() (string, error) {
 	if len(candidates) == 0 {
 		return "", fmt.Errorf("no peer listener of this member has a host and port: set %s", cfg.setting("ListenUDP"))
 	}
+
 	hasAdvertisedPort := func(l listener) bool {
 		return slices.ContainsFunc(cfg.URLs, func(u url.URL) bool { return u.Port() == l.port })
 	}
@@ -87,8 +90,8 @@ func (cfg *Config) listenAddress() (string, error) {
 		candidates = prefer(candidates, hasAdvertisedPort)
 	}
 
-	// Loopback comes last even if it is advertised, because etcd advertises localhost to its
-	// transport when it is restarted without --initial-advertise-peer-urls.
+	// Loopback comes last even if it is advertised. A program may fall back to a URL on localhost
+	// when it restarts, although its peers still know it by another one.
 	candidates = prefer(candidates, func(l listener) bool { return !l.ip.IsLoopback() })
 	candidates = prefer(candidates, func(l listener) bool { return strings.HasSuffix(cfg.AdvertiseUDP, ":"+l.port) })
 	candidates = prefer(candidates, listener.wildcard)
@@ -116,6 +119,7 @@ func (cfg *Config) advertisedIPs() []netip.Addr {
 
 	ctx, cancel := context.WithTimeout(context.Background(), startLookupTimeout)
 	defer cancel()
+
 	var all []netip.Addr
 	for _, host := range hosts {
 		ips, _ := cfg.Lookup(ctx, "ip", host)
@@ -161,8 +165,9 @@ func (cfg *Config) resolve(ctx context.Context, local netip.Addr, peer bootstrap
 	defer cancel()
 	ips, err := cfg.Lookup(ctx, "ip", cmp.Or(host, peer.Host))
 	if err != nil {
-		return netip.AddrPort{}, TemporaryError{fmt.Errorf(
-			"peer offers address %q: %w: fix name resolution, or set %s on the peer", offered, err, cfg.setting("AdvertiseUDP"))}
+		err = fmt.Errorf("peer offers address %q: %w: fix name resolution, or set %s on the peer",
+			offered, err, cfg.setting("AdvertiseUDP"))
+		return netip.AddrPort{}, TemporaryError{error: err}
 	}
 
 	ip := destination(ips, local, peer)

@@ -18,22 +18,25 @@ type verbsPort struct {
 
 // OpenVerbs opens the RDMA fabric.
 func OpenVerbs(cfg Config, h fabric.Handler) (Port, error) {
-	port, err := verbs.New(verbs.Config{
-		Options: verbs.Options{
-			Self: cfg.Self, Incarnation: cfg.Incarnation, TicketTimeout: cfg.TicketTimeout, Spin: cfg.Spin, RowInterval: cfg.RowInterval,
-		},
-		Device: cfg.RDMA, Addresses: cfg.addresses(),
-	}, h)
+	options := verbs.Options{
+		Self:          cfg.Self,
+		Incarnation:   cfg.Incarnation,
+		TicketTimeout: cfg.TicketTimeout,
+		Spin:          cfg.Spin,
+		RowInterval:   cfg.RowInterval,
+	}
+	port, err := verbs.New(verbs.Config{Options: options, Device: cfg.RDMA, Addresses: cfg.addresses()}, h)
 	if err != nil {
 		return nil, err
 	}
-	return &verbsPort{port, cfg}, nil
+	return &verbsPort{Port: port, cfg: cfg}, nil
 }
 
 // addresses returns the IP addresses to which this member's peer URLs resolve.
 func (cfg *Config) addresses() (all []netip.Addr) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
+
 	for _, u := range cfg.URLs {
 		found, err := cfg.Lookup(ctx, "ip", u.Hostname())
 		// A failed lookup is ignored, because any RDMA device is acceptable if no address is known.
@@ -62,9 +65,7 @@ func (s *verbsPort) Connect(ctx context.Context, peer fabric.MemberID, with boot
 	if err != nil {
 		return err
 	}
-	key := with.Recv
-	if s.cfg.Self < peer {
-		key = with.Send
-	}
+
+	key := s.cfg.sharedKey(peer, with.Keys)
 	return s.Port.Connect(peer, verbs.Session{PeerIncarnation: with.Incarnation, Address: addr.String(), Key: key})
 }
