@@ -46,6 +46,7 @@ func (p *peer) activeSince() time.Time {
 	p.mu.Lock()
 	since := p.activeFrom
 	p.mu.Unlock()
+
 	if !since.IsZero() || p.env.cfg.RequireFabric {
 		return since
 	}
@@ -59,6 +60,8 @@ func (p *peer) activate() {
 	if over := p.inner.ActiveSince(p.id); !over.IsZero() && over.Before(since) {
 		since = over
 	}
+
+	// A late call must not revive a removed peer, whose metrics are gone.
 	p.mu.Lock()
 	changed := p.activeFrom.IsZero() && p.ctx.Err() == nil
 	if changed {
@@ -66,6 +69,7 @@ func (p *peer) activate() {
 		p.metrics.Active(true)
 	}
 	p.mu.Unlock()
+
 	if changed {
 		p.publish(status.Event{Activity: &status.ActivityEvent{Active: true}})
 	}
@@ -76,12 +80,14 @@ func (p *peer) deactivate(why error) {
 	was := p.activeFrom
 	p.activeFrom = time.Time{}
 	p.mu.Unlock()
-	if !was.IsZero() {
-		p.metrics.Active(false)
-		p.publish(status.Event{Activity: &status.ActivityEvent{Reason: errorText(why)}})
-		p.env.lg.Info("peer became inactive", slog.String("remote-peer-id", p.id.String()),
-			slog.Duration("was-heard-for", time.Since(was)), slog.Any("error", why))
+	if was.IsZero() {
+		return
 	}
+
+	p.metrics.Active(false)
+	p.publish(status.Event{Activity: &status.ActivityEvent{Reason: errorText(why)}})
+	p.env.lg.Info("peer became inactive", slog.String("remote-peer-id", p.id.String()),
+		slog.Duration("was-heard-for", time.Since(was)), slog.Any("error", why))
 }
 
 // deactivateIfSilent marks the peer inactive if its control stream has been silent for longer than

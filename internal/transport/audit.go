@@ -19,7 +19,7 @@ func (t *Transport) newAudit() *auditor.Service {
 		Quarantine:   t.cfg.Quarantine,
 		Logger:       t.lg.With(t.idField()),
 		Audited: func(out *audit.Output) {
-			t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Audited(now, out) })
+			t.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Audited(now, out) })
 		},
 		Found: func(r status.AuditReport) {
 			t.events.add(status.Event{Time: r.Time, Member: t.ID.String(), Peer: r.Member, Audit: &r})

@@ -14,9 +14,8 @@ import (
 //
 //  1. A receiver calls Raft.Process on the port's goroutine (step.go). While raft is busy, the port
 //     delivers nothing more from that peer and returns no flow-control credit.
-//  2. The sending port queues frames up to a limit per traffic class (streamQueueFrames and
-//     streamQueueBytes in ports.go, for the stream fabric). It then rejects them with
-//     fabric.ErrNoCredit.
+//  2. The sending port queues frames up to a limit per lane, which package mesh sets for the stream
+//     fabric. It then rejects them with fabric.ErrNoCredit.
 //  3. The sender passes rejected frames to the engine (sender.refused), and the receiver does the
 //     same for frames that were not acknowledged in time (receiver.Resolve).
 //  4. The engine decides which losses raft must learn of, and an unreachableReporter calls
@@ -26,7 +25,8 @@ import (
 // in a bounded queue for each peer (stepper.enqueue), and are returned to their sender when that
 // queue is full. Ordered delivery has a separate limit, maxOrderedQueue in order.go.
 
-var errProposalsFull = errors.New("forwarded proposal queue is full, probably because there is no leader; the sender will retry")
+var errProposalsFull = errors.New(
+	"forwarded proposal queue is full, probably because there is no leader; the sender will retry")
 
 // An unreachableReporter calls Raft.ReportUnreachable on its own goroutine, because a loss may be
 // detected on raft's goroutine. It coalesces the reports for each peer.
@@ -48,6 +48,7 @@ func (r *unreachableReporter) add(ids []fabric.MemberID) {
 		}
 	}
 	r.mu.Unlock()
+
 	signal(r.wake)
 }
 
@@ -59,10 +60,12 @@ func (r *unreachableReporter) run() {
 		case <-r.ctx.Done():
 			return
 		}
+
 		r.mu.Lock()
 		ids := r.pending
 		r.pending = nil
 		r.mu.Unlock()
+
 		for _, id := range ids {
 			if r.peers.get(types.ID(id)) != nil && r.ctx.Err() == nil {
 				r.raft.ReportUnreachable(uint64(id))

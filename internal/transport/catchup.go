@@ -44,6 +44,7 @@ func (w *writeGate) wait(ctx context.Context) {
 			})
 		}
 	}()
+
 	select {
 	case <-w.driver.writable:
 	default:
@@ -56,6 +57,7 @@ func (w *writeGate) wait(ctx context.Context) {
 		case <-w.ctx.Done():
 		}
 	}
+
 	w.driver.waitAfterStall(ctx, w.driver.lockForRequest)
 }
 
@@ -69,6 +71,7 @@ func (d *driver) waitAfterStall(ctx context.Context, lock func()) bool {
 	if wait <= 0 {
 		return ctx.Err() == nil
 	}
+
 	t := time.NewTimer(wait)
 	defer t.Stop()
 	select {

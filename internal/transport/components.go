@@ -43,7 +43,7 @@ type components struct {
 	sender      sender              // send.go: passes outgoing messages to ports
 	fallback    fallback            // rafthttp.go: decides when etcd's transport is used, and validates its input
 	requests    requestRouter       // requests.go: HTTP requests between members
-	router      router              // route.go: tracks which fabric (udp, TCP stream, ...) carries each peer's messages
+	router      router              // route.go: follows the route to each peer
 	monitor     monitor             // activity.go: detects peers whose keep-alives have stopped
 
 	elections  electionTracker // elections.go: election statistics and events
@@ -58,7 +58,11 @@ type components struct {
 
 // assemble connects the components to each other. It performs no I/O and starts no goroutines.
 func (t *Transport) assemble() {
-	e, ports, peers, driver := &t.env, &t.ports, &t.peers, &t.driver
+	e := &t.env
+	ports := &t.ports
+	peers := &t.peers
+	driver := &t.driver
+
 	e.cfg = t.Config.withDefaults()
 	e.cfg.Network.ClusterID = uint64(t.ClusterID)
 	e.lg = e.cfg.Network.Logger
@@ -69,7 +73,8 @@ func (t *Transport) assemble() {
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 
 	t.inner = t.Fallback
-	if e.hasFallback = t.Fallback != nil; !e.hasFallback {
+	e.hasFallback = t.Fallback != nil
+	if !e.hasFallback {
 		t.inner = noFallback{}
 		e.cfg.RequireFabric = true
 	}
@@ -100,7 +105,14 @@ func (t *Transport) assemble() {
 
 	t.elections = electionTracker{env: e, notifier: &t.notifier}
 	t.elections.record.init()
-	t.orderer = orderer{env: e, peers: peers, driver: driver, notifier: &t.notifier, files: &t.files, stepper: &t.stepper}
+	t.orderer = orderer{
+		env:      e,
+		peers:    peers,
+		driver:   driver,
+		notifier: &t.notifier,
+		files:    &t.files,
+		stepper:  &t.stepper,
+	}
 	t.orderer.init()
 	t.rollbacks = rollbackTracker{
 		env:      e,
@@ -119,7 +131,13 @@ func (t *Transport) assemble() {
 		wake:      newSignal(),
 		wanted:    e.cfg.Elections,
 	}
-	t.writeGate = writeGate{env: e, driver: driver, membership: &t.membership, slowLog: rate.Sometimes{Interval: logInterval}}
+
+	t.writeGate = writeGate{
+		env:        e,
+		driver:     driver,
+		membership: &t.membership,
+		slowLog:    rate.Sometimes{Interval: logInterval},
+	}
 	t.proposer = proposer{env: e, driver: driver, stepper: &t.stepper, sender: &t.sender, wake: newSignal()}
 	t.reads = quorumReads{env: e, driver: driver}
 	t.confirmer = confirmer{env: e, driver: driver}
@@ -128,13 +146,14 @@ func (t *Transport) assemble() {
 // startWorkers starts the goroutines that act on the engine's output. The ports must be open.
 func (t *Transport) startWorkers() {
 	if t.cfg.Members != nil {
-		t.membership.refresh()
+		t.membership.refresh() // The engine knows the members before Start returns.
 		t.wg.Go(t.membership.run)
 		t.wg.Go(t.files.runProbes)
 	}
 	if t.audit != nil {
 		t.wg.Go(func() { t.audit.Run(t.ctx) })
 	}
+
 	t.wg.Go(t.driver.run)
 	t.wg.Go(t.driver.runPublisher)
 	t.wg.Go(t.notifier.run)

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,8 +33,9 @@ type Config struct {
 	PeerListeners []string
 	// SettingNames is mesh.Server.SettingNames.
 	SettingNames map[string]string
-	// IncarnationFile is the file that stores the incarnation, a number that increases with every
-	// start of the member. Without a file, the incarnation is derived from the wall clock.
+
+	// IncarnationFile is the file that stores the incarnation. Without a file, the incarnation is
+	// derived from the wall clock.
 	IncarnationFile string
 	// SnapshotWindow limits the snapshot bytes in flight to one receiver. Both ends buffer that
 	// much in memory. The default is 8 MiB.
@@ -41,6 +43,7 @@ type Config struct {
 	// SnapshotStallTimeout is how long a snapshot transfer may make no progress, including time
 	// spent reconnecting, before it fails. The default is 15s.
 	SnapshotStallTimeout time.Duration
+
 	// Elections selects whether the members agree on one candidate before it campaigns, so that an
 	// election finishes in at most three rounds. It requires Members. Raft must use ReadOnlySafe,
 	// because such a campaign ignores leader leases. The default is ElectionsOff.
@@ -91,6 +94,7 @@ type Config struct {
 	//  3. Raft computes a Ready only after the previous one was passed to the transport. That is
 	//     always so if raft.Config.AsyncStorageWrites is off.
 	ProposalID func(*raftpb.Entry) uint64
+
 	// Rollback selects what happens when a member restarts with a log that lacks entries it had
 	// acknowledged, for example after a restore from backup. It has no effect without LogPosition.
 	// The default is RollbackDetect.
@@ -103,6 +107,7 @@ type Config struct {
 	// OnFatal is called with a *RollbackError when this member must stop because raft would panic
 	// on its rolled-back log. If it is nil, the error is sent to Transport.ErrorC.
 	OnFatal func(error)
+
 	// Registerer, if not nil, exports the transport's metrics until Stop. Start fails if they cannot be
 	// registered, except with a Fallback, where it only logs the error.
 	Registerer prometheus.Registerer
@@ -117,11 +122,13 @@ type Config struct {
 	// default is Transport.URLs.
 	OnDuplicate func(url string)
 	KnownURLs   func() types.URLs
+
 	// ElectionTimeout, PreVote and CheckQuorum must match raft.Config. ElectionTimeout is
 	// ElectionTick times the tick interval, and defaults to 1s. Elections are not arbitrated if it
 	// is below 300ms.
-	ElectionTimeout      time.Duration
-	PreVote, CheckQuorum bool
+	ElectionTimeout time.Duration
+	PreVote         bool
+	CheckQuorum     bool
 	// SuspectAfter is the minimum silence after which this member suspects the leader. It must be
 	// at least MinSuspectAfter. With a value of ElectionTimeout or more, a silent or stalled leader
 	// is detected only by raft's own timers. A leader whose process has exited is always replaced
@@ -132,32 +139,34 @@ type Config struct {
 	// a stalled leader, it checks its own disk by writing a temporary file there. If LogDir is
 	// empty, a member notices that its disk is stalled only while raft has entries to write.
 	LogDir string
-	// ViewFile is the file that stores this member's votes on views (the agreed lists of members
-	// that take part in ordered delivery) across restarts. It is used only with DeliveryOrdered,
-	// and is created when the cluster has a second member. Do not delete it, even while
-	// DeliveryDirect is in use: a member without it is treated as new and may vote twice.
+
+	// ViewFile is the file that stores this member's votes on views across restarts. It is used only
+	// with DeliveryOrdered, and is created when the cluster has a second member. Do not delete it, even
+	// while DeliveryDirect is in use: a member without it is treated as new and may vote twice.
 	ViewFile string
 	// PeerPositionsFile is the file that stores the last known log positions of the other members,
 	// so that a disk rollback is detected even if all members restart. Without it, only members
 	// that kept running can detect that a peer's disk was rolled back.
 	PeerPositionsFile string
+
 	// Audit makes members sign their votes and log contents, and expose any member that sends
 	// conflicting statements to different peers. It requires Members, and the program must call
 	// Transport.Stored for every Ready. Quarantine additionally excludes an exposed member from
 	// elections and ordering, as long as a majority remains without it. Both default to false.
 	// EvidenceDir, if set, is the directory that stores evidence across restarts.
-	Audit, Quarantine bool
-	EvidenceDir       string
+	Audit       bool
+	Quarantine  bool
+	EvidenceDir string
+
 	// Delivery selects how raft messages are delivered. The default is DeliveryDirect.
 	// DeliveryOrdered requires ViewFile, and Members with an Epoch.
 	Delivery Delivery
 	// OnOrdered, if not nil, is called with each message that is delivered with DeliveryOrdered,
 	// whatever its destination. Calls are sequential, and delivery stalls until each one returns.
 	OnOrdered func(OrderedMessage)
-	// Heartbeat is the longest interval between two broadcasts of this member's state (its row)
-	// while the cluster is active, that is, for one second after a member was suspected or an
-	// election message or ordered message was seen. It must be between 1ms and 16ms. The default is
-	// 10ms.
+	// Heartbeat is the longest interval between two broadcasts of this member's row while the cluster
+	// is active, that is, for one second after a member was suspected or an election message or ordered
+	// message was seen. It must be between 1ms and 16ms. The default is 10ms.
 	Heartbeat time.Duration
 	// ProposalQueue limits how many forwarded proposals from one peer may wait for raft. The
 	// default is 4096, as in rafthttp.
@@ -179,7 +188,8 @@ const (
 	// defaultElectionTimeout is etcd's default.
 	defaultElectionTimeout = time.Second
 	defaultBeat            = 10 * time.Millisecond
-	minBeat, maxBeat       = time.Millisecond, 16 * time.Millisecond
+	minBeat                = time.Millisecond
+	maxBeat                = 16 * time.Millisecond
 )
 
 func (c Config) withDefaults() Config {
@@ -187,21 +197,17 @@ func (c Config) withDefaults() Config {
 	if c.Rollback == RollbackOff {
 		c.LogPosition = nil
 	}
-	orDuration(&c.SnapshotStallTimeout, snapshot.DefaultStall)
-	orDuration(&c.ElectionTimeout, defaultElectionTimeout)
-	orDuration(&c.Heartbeat, defaultBeat)
-	if c.SnapshotWindow == 0 {
-		c.SnapshotWindow = snapshot.DefaultWindow
-	}
-	if c.ProposalQueue == 0 {
-		c.ProposalQueue = defaultProposalQueue
-	}
+
+	c.SnapshotStallTimeout = cmp.Or(c.SnapshotStallTimeout, snapshot.DefaultStall)
+	c.SnapshotWindow = cmp.Or(c.SnapshotWindow, snapshot.DefaultWindow)
+	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, defaultElectionTimeout)
+	c.Heartbeat = cmp.Or(c.Heartbeat, defaultBeat)
+	c.ProposalQueue = cmp.Or(c.ProposalQueue, defaultProposalQueue)
 	return c
 }
 
-// leaderTimeout returns the LeaderTimeout setting of the election state machine. Unless
-// SuspectAfter is set, an election timeout above etcd's default is taken to mean that the operator
-// wants slower failure detection.
+// leaderTimeout returns the arbiter's LeaderTimeout. Unless SuspectAfter is set, an election timeout
+// above etcd's default is taken to mean that the operator wants slower failure detection.
 func (c *Config) leaderTimeout() time.Duration {
 	if c.SuspectAfter == 0 && c.ElectionTimeout > defaultElectionTimeout {
 		return c.ElectionTimeout
@@ -209,62 +215,78 @@ func (c *Config) leaderTimeout() time.Duration {
 	return min(c.SuspectAfter, c.ElectionTimeout)
 }
 
-func orDuration(d *time.Duration, def time.Duration) {
-	if *d == 0 {
-		*d = def
-	}
-}
-
 // Validate checks the configuration. The returned error lists every problem and how to fix it.
 func (c Config) Validate() error {
 	c = c.withDefaults()
-	errs := []error{c.Network.Validate()}
-	for _, d := range []struct {
-		name string
-		got  time.Duration
-	}{
-		{"SnapshotStallTimeout", c.SnapshotStallTimeout},
-		{"ElectionTimeout", c.ElectionTimeout},
-	} {
-		if d.got < 0 {
-			errs = append(errs, fmt.Errorf("%s is %v: use a positive duration, or 0 for the default", d.name, d.got))
+	return errors.Join(c.Network.Validate(), c.checkLimits(), c.checkFeatures())
+}
+
+// checkLimits checks the durations and sizes.
+func (c *Config) checkLimits() error {
+	var errs []error
+	checkTimeout := func(name string, d time.Duration) {
+		if d < 0 {
+			errs = append(errs, fmt.Errorf("%s is %v: use a positive duration, or 0 for the default", name, d))
 		}
 	}
+	checkTimeout("SnapshotStallTimeout", c.SnapshotStallTimeout)
+	checkTimeout("ElectionTimeout", c.ElectionTimeout)
+
 	if c.Heartbeat < minBeat || c.Heartbeat > maxBeat {
 		errs = append(errs, fmt.Errorf("Heartbeat is %v: use %v to %v", c.Heartbeat, minBeat, maxBeat))
 	}
 	if c.SuspectAfter != 0 && c.SuspectAfter < MinSuspectAfter {
-		errs = append(errs, fmt.Errorf("SuspectAfter is %v: use at least %v, or 0 for the default", c.SuspectAfter, MinSuspectAfter))
+		errs = append(errs, fmt.Errorf("SuspectAfter is %v: use at least %v, or 0 for the default",
+			c.SuspectAfter, MinSuspectAfter))
 	}
-	if c.Delivery > DeliveryOrdered {
-		errs = append(errs, fmt.Errorf("Delivery is %v: use direct or ordered", c.Delivery))
-	}
-	if c.Delivery == DeliveryOrdered && (c.Members == nil || c.ViewFile == "") {
-		errs = append(errs, errors.New("DeliveryOrdered requires the group membership protocol: set Members and ViewFile"))
-	}
+
 	if c.SnapshotWindow < minSnapshotWindow {
-		errs = append(errs, fmt.Errorf("SnapshotWindow is %d: use at least %d bytes", c.SnapshotWindow, minSnapshotWindow))
+		errs = append(errs, fmt.Errorf("SnapshotWindow is %d: use at least %d bytes",
+			c.SnapshotWindow, minSnapshotWindow))
 	}
 	if c.ProposalQueue < 1 {
 		errs = append(errs, fmt.Errorf("ProposalQueue is %d: use at least 1", c.ProposalQueue))
 	}
+	return errors.Join(errs...)
+}
+
+// checkFeatures checks the modes, and that each enabled feature has what it requires.
+func (c *Config) checkFeatures() error {
+	var errs []error
+	if c.Delivery > DeliveryOrdered {
+		errs = append(errs, fmt.Errorf("Delivery is %v: use direct or ordered", c.Delivery))
+	}
+	if c.Delivery == DeliveryOrdered && (c.Members == nil || c.ViewFile == "") {
+		errs = append(errs, errors.New(
+			"DeliveryOrdered requires the group membership protocol: set Members and ViewFile"))
+	}
+
 	if c.Elections > ElectionsOn {
 		errs = append(errs, fmt.Errorf("Elections is %v: use off, observe or on", c.Elections))
 	}
 	if c.Elections != ElectionsOff && c.Members == nil {
 		errs = append(errs, errNoMembers)
 	}
-	if (c.QuorumReads || c.EarlyCommit || c.ConfirmLeader) && c.Members == nil {
-		errs = append(errs, errors.New("the options QuorumReads, EarlyCommit and ConfirmLeader require Config.Members to be set"))
+
+	countsVoters := c.QuorumReads || c.EarlyCommit || c.ConfirmLeader
+	if countsVoters && c.Members == nil {
+		errs = append(errs, errors.New(
+			"the options QuorumReads, EarlyCommit and ConfirmLeader require Config.Members to be set"))
 	}
+
 	if c.Rollback > RollbackOff {
-		errs = append(errs, fmt.Errorf("Rollback is %d: use RollbackDetect, RollbackRecover or RollbackOff", c.Rollback))
+		errs = append(errs, fmt.Errorf("Rollback is %d: use RollbackDetect, RollbackRecover or RollbackOff",
+			c.Rollback))
 	}
 	if c.Rollback == RollbackRecover && c.LogPosition == nil {
 		errs = append(errs, errors.New("RollbackRecover requires Config.LogPosition to be set"))
 	}
-	if c.Audit && c.Members == nil || c.Quarantine && !c.Audit {
-		errs = append(errs, errors.New("the option Quarantine requires Config.Audit, and Audit requires Config.Members"))
+
+	auditLacksMembers := c.Audit && c.Members == nil
+	quarantineLacksAudit := c.Quarantine && !c.Audit
+	if auditLacksMembers || quarantineLacksAudit {
+		errs = append(errs, errors.New(
+			"the option Quarantine requires Config.Audit, and Audit requires Config.Members"))
 	}
 	return errors.Join(errs...)
 }

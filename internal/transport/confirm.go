@@ -12,7 +12,8 @@ import (
 
 // ErrCannotConfirm is returned by Transport.ConfirmLeader if some voter does not have
 // Config.ConfirmLeader enabled, or if a majority is reached only through rafthttp.
-var ErrCannotConfirm = errors.New("raftdv: ConfirmLeader is unavailable because it is not enabled on every voter: use a read index instead")
+var ErrCannotConfirm = errors.New(
+	"raftdv: ConfirmLeader is unavailable because it is not enabled on every voter: use a read index instead")
 
 // A confirmer holds the callers that are waiting in ConfirmLeader. driver.mu guards its state.
 type confirmer struct {
@@ -46,12 +47,15 @@ func (c *confirmer) confirm(ctx context.Context, fresh bool) error {
 	for first := true; ; first = false {
 		var result engine.ConfirmResult
 		var changed <-chan struct{}
-		c.driver.request(func(m *engine.Engine, now ordered.Instant) {
+		c.driver.request(func(e *engine.Engine, now ordered.Instant) {
 			if first {
 				since = now.Mono
 			}
-			switch result = m.Confirmer.Confirm(now, since, fresh); {
+
+			result = e.Confirmer.Confirm(now, since, fresh)
+			switch {
 			case result == engine.ConfirmPending:
+				// The channel is taken under the same lock as the result, so no change is missed.
 				if c.changed == nil {
 					c.changed = make(chan struct{})
 				}
@@ -62,12 +66,14 @@ func (c *confirmer) confirm(ctx context.Context, fresh bool) error {
 				c.counts.Waited++
 			}
 		})
+
 		switch result {
 		case engine.Confirmed:
 			return nil
 		case engine.ConfirmUnavailable:
 			return ErrCannotConfirm
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -114,10 +120,11 @@ func (t *Transport) CanConfirmLeader() bool {
 // trips, and never for longer than Config.ElectionTimeout.
 func (t *Transport) Fence(term uint64) {
 	var wait time.Duration
-	t.driver.input(func(m *engine.Engine, now ordered.Instant) { wait = m.Fence(now, term) - now.Mono })
+	t.driver.input(func(e *engine.Engine, now ordered.Instant) { wait = e.Fence(now, term) - now.Mono })
 	if wait <= 0 {
 		return
 	}
+
 	select {
 	case <-time.After(wait):
 	case <-t.ctx.Done():

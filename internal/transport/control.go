@@ -31,9 +31,12 @@ type controlHandler struct {
 func (h *controlHandler) Handshake(m mesh.Process) {
 	p := h.peer
 	h.setProcess(m)
+
 	if m.Disowned {
 		h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Restarted(now, p.member, m.Incarnation) })
 	}
+
+	// Anybody can dial in the peer's name, so only a response from its URL settles who the peer is.
 	if m.Answered {
 		h.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Proposals.Authenticated(p.member, m.Incarnation) })
 		h.snapshots.transfers.CancelSends(p.member, m.Newest, fmt.Errorf("member %s was restarted", p.id))
@@ -43,10 +46,11 @@ func (h *controlHandler) Handshake(m mesh.Process) {
 // setProcess stores what a peer announced and passes its features to the engine.
 func (h *controlHandler) setProcess(m mesh.Process) {
 	p := h.peer
-	was := p.isStock()
+	wasStock := p.isStock()
 	p.newest.Store(&m)
 	h.passFeatures()
-	if was != p.isStock() {
+
+	if wasStock != p.isStock() {
 		h.membership.refreshSoon()
 	}
 }
@@ -79,10 +83,9 @@ func engineFeatures(m *mesh.Process) engine.Features {
 }
 
 // Connected is called when a control stream has been established or authenticated.
-func (h *controlHandler) Connected(heard bool) {
-	p := h.peer
-	if heard {
-		p.activate()
+func (h *controlHandler) Connected(dialed bool) {
+	if dialed {
+		h.peer.activate()
 	}
 	signal(h.requests.rerouted)
 }
@@ -92,30 +95,35 @@ func (h *controlHandler) Connected(heard bool) {
 func (h *controlHandler) Failed(err error, notRunning bool) {
 	p := h.peer
 	stranger := errors.Is(err, mesh.ErrUnknownMember)
+
+	// A peer that does not know this member can learn of it only over rafthttp.
 	if h.hasFallback && h.cfg.RequireFabric && stranger {
 		h.inner.AddPeer(p.id, p.links.URLs()) // Repeated calls have no effect.
 		p.rafthttp.unknownToPeer.Store(true)
 	}
+
+	// Raft sends the peer nothing else until it learns that its snapshot has failed.
 	if mesh.Incompatible(err) || stranger || notRunning {
 		h.snapshots.transfers.CancelSends(p.member, 0, fmt.Errorf("member %s exited or was restarted: %w", p.id, err))
 	}
 	if notRunning {
-		h.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Absent(now, p.member) })
+		h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Absent(now, p.member) })
 	}
+
 	if !p.links.Relayed() {
 		p.deactivate(err)
 	}
 	if errors.Is(err, mesh.ErrNoMesh) {
-		h.setProcess(mesh.Process{})
+		h.setProcess(mesh.Process{}) // The peer runs stock etcd now.
 	}
 }
 
 // Died reports the peer's exit to the engine, which would otherwise have to wait for a timeout.
 func (h *controlHandler) Died() {
 	p := h.peer
-	h.driver.input(func(m *engine.Engine, now ordered.Instant) {
+	h.driver.input(func(e *engine.Engine, now ordered.Instant) {
 		h.driver.checkApply()
-		m.Gone(now, p.member)
+		e.Gone(now, p.member)
 	})
 }
 
@@ -124,6 +132,7 @@ func (h *controlHandler) Died() {
 // to a former URL of the peer, it reconnects.
 func (h *controlHandler) Responded() {
 	p := h.peer
+
 	// The peer now knows this member, or has restarted with another transport.
 	if p.rafthttp.unknownToPeer.Swap(false) {
 		h.wg.Go(func() { h.fallback.disconnect(p) })

@@ -55,6 +55,8 @@ func replace(c chan []byte, b []byte) {
 	if b == nil {
 		return
 	}
+
+	// The send cannot block, because driver.mu admits one sender at a time.
 	select {
 	case <-c:
 	default:
@@ -83,16 +85,20 @@ func (sf *stateFiles) readViewState(cfg barrier.Config) ([]byte, error) {
 	if cfg.Epoch == 0 {
 		return nil, errNoEpoch
 	}
+
 	saved, err := os.ReadFile(file)
 	if err == nil {
 		return saved, nil
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read view state (this member's votes on group membership): %w: make the file readable", err)
+		return nil, fmt.Errorf(
+			"read view state (this member's votes on group membership): %w: make the file readable", err)
 	}
+
 	if len(cfg.Voters)+len(cfg.Outgoing)+len(cfg.Learners) == 1 {
 		return nil, errAlone
 	}
+
 	saved, err = barrier.InitialState(barrier.Settings{
 		Self:           sf.self(),
 		Incarnation:    sf.incarnation,
@@ -103,23 +109,28 @@ func (sf *stateFiles) readViewState(cfg barrier.Config) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := durable.Write(file, saved); err != nil {
 		return nil, fmt.Errorf("persist initial view state: %w", err)
 	}
 	return saved, nil
 }
 
+// writeViewState writes Config.ViewFile, and retries until that succeeds or the transport stops. The
+// engine publishes no vote that has not been saved.
 func (sf *stateFiles) writeViewState(b []byte) {
 	for {
 		err := durable.Write(sf.cfg.ViewFile, b)
-		sf.driver.input(func(m *engine.Engine, now ordered.Instant) {
-			if sf.viewErr = err; err == nil {
-				m.Saved(now)
+		sf.driver.input(func(e *engine.Engine, now ordered.Instant) {
+			sf.viewErr = err
+			if err == nil {
+				e.Saved(now)
 			}
 		})
 		if err == nil {
 			return
 		}
+
 		sf.lg.Error("failed to write the view state; this member cannot take part in view changes",
 			sf.idField(), slog.Any("error", err), slog.Duration("again-in", viewRetry))
 		select {
@@ -133,15 +144,19 @@ func (sf *stateFiles) writeViewState(b []byte) {
 // readPeerPositions reads the peers' last known log positions from Config.PeerPositionsFile and
 // passes them to the newly created engine.
 func (sf *stateFiles) readPeerPositions() {
-	if file := sf.cfg.PeerPositionsFile; file != "" {
-		saved, err := os.ReadFile(file)
-		if err == nil {
-			err = sf.driver.engine.Rollback.RestorePeerPositions(saved)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			sf.lg.Warn("failed to read the saved log positions of peers; only running members can detect that a peer's disk was rolled back",
-				sf.idField(), slog.String("file", file), slog.Any("error", err))
-		}
+	file := sf.cfg.PeerPositionsFile
+	if file == "" {
+		return
+	}
+
+	saved, err := os.ReadFile(file)
+	if err == nil {
+		err = sf.driver.engine.Rollback.RestorePeerPositions(saved)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		sf.lg.Warn("failed to read the saved log positions of peers; "+
+			"only running members can detect that a peer's disk was rolled back",
+			sf.idField(), slog.String("file", file), slog.Any("error", err))
 	}
 }
 
@@ -160,6 +175,7 @@ func (sf *stateFiles) flush() {
 	sf.driver.mu.Lock()
 	b := sf.driver.engine.Rollback.PeerPositions()
 	sf.driver.mu.Unlock()
+
 	sf.writePeerPositions(b)
 }
 
@@ -167,9 +183,8 @@ func (sf *stateFiles) flush() {
 // its WAL directory.
 const probeFile = "dv-probe.tmp"
 
-// runProbes writes a small file whenever the election state machine asks whether the local disk
-// still responds. It has its own goroutine because such a probe blocks for as long as the disk
-// does.
+// runProbes writes a small file whenever the arbiter asks whether the local disk still responds. It
+// has its own goroutine because such a probe blocks for as long as the disk does.
 func (sf *stateFiles) runProbes() {
 	for {
 		select {
@@ -177,10 +192,13 @@ func (sf *stateFiles) runProbes() {
 		case <-sf.ctx.Done():
 			return
 		}
+
+		// An error is a response too. The arbiter asks only whether the disk hangs.
 		err := writeAndSync(filepath.Join(sf.cfg.LogDir, probeFile))
-		sf.driver.input(func(m *engine.Engine, now ordered.Instant) { m.DiskProbed(now) })
+		sf.driver.input(func(e *engine.Engine, now ordered.Instant) { e.DiskProbed(now) })
 		if err != nil {
-			sf.lg.Warn("disk probe failed, so this member assumes that its disk is responsive; check the directory's free space and permissions",
+			sf.lg.Warn("disk probe failed, so this member assumes that its disk is responsive; "+
+				"check the directory's free space and permissions",
 				sf.idField(), slog.Any("error", err))
 		}
 	}
@@ -193,7 +211,9 @@ func writeAndSync(path string) error {
 	if err != nil {
 		return err
 	}
-	if _, err = f.Write([]byte{0}); err == nil {
+
+	_, err = f.Write([]byte{0})
+	if err == nil {
 		err = fileutil.Fdatasync(f)
 	}
 	return errors.Join(err, f.Close(), os.Remove(path))

@@ -17,6 +17,7 @@ func (t *Transport) dispatch(out engine.Output) {
 	if out.ProbeDisk {
 		signal(t.files.probes)
 	}
+
 	if out.Confirm {
 		t.confirmer.wakeWaiters()
 	}
@@ -26,25 +27,31 @@ func (t *Transport) dispatch(out engine.Output) {
 	if out.Audit != nil {
 		t.audit.Queue(out.Audit)
 	}
+
 	if len(out.Raft) > 0 {
 		t.stepper.released.add(out.Raft, time.Since(t.started))
 	}
 	if len(out.Unreachable) > 0 {
 		t.unreachable.add(out.Unreachable)
 	}
+
 	for i := range out.Elections {
 		t.elections.handle(&out.Elections[i])
 	}
 	for i := range out.Rollbacks {
 		t.rollbacks.handle(&out.Rollbacks[i])
 	}
+
 	full := false
 	for i := range out.Order {
-		full = t.orderer.handle(&out.Order[i]) || full
+		if t.orderer.handle(&out.Order[i]) {
+			full = true
+		}
 	}
 	for _, f := range out.Faults {
 		t.orderer.handleFault(f)
 	}
+
 	for _, r := range out.Routes {
 		if p := t.peers.get(types.ID(r.Peer)); p != nil {
 			t.router.follow(p, r)
@@ -55,6 +62,8 @@ func (t *Transport) dispatch(out engine.Output) {
 			p.links.ConnectivityChanged()
 		}
 	}
+
+	// This comes last, because it is another input, whose output must not overtake this one's.
 	if full {
 		t.driver.engine.SetFull(t.driver.now(), true)
 		t.driver.take()

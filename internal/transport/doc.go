@@ -1,10 +1,10 @@
-// Package transport is a peer transport for go.etcd.io/raft. The public packages raftdv and
-// raftdv/multiraft start it with [Open]. etcd-dv starts it through package compat, which adds
-// etcd's own transport, rafthttp, as a [Fallback] for peers that run unmodified etcd ("stock" peers).
-// This package does not depend on etcd's server.
+// Package transport is a peer transport for one group of go.etcd.io/raft. The public package raftdv
+// starts it with [Open]. etcd-dv starts it through package compat, which adds etcd's own transport,
+// rafthttp, as a [Fallback] for peers that run unmodified etcd ("stock" peers). This package does not
+// depend on etcd's server.
 //
-// Messages travel over fabrics: UDP, TCP streams, shared memory or RDMA. For each peer, the
-// transport uses the best fabric that works, and relays through other members if none does.
+// Messages travel over the links of package mesh: UDP, TCP streams, shared memory or RDMA. For each
+// peer, the transport uses the best fabric that works, and relays through other members if none does.
 // Optional features speed up elections, reads and writes, and detect rolled-back or Byzantine
 // members; see [Config]. The program's own HTTP requests between members can use the same routes as
 // raft's messages; see [Transport.RoundTripper].

@@ -14,8 +14,8 @@ import (
 )
 
 // A driver runs the member's protocol engine, which is a pure state machine. The driver supplies
-// the lock, the clock and the timer, and broadcasts the engine's state record, called its row
-// (publish.go). Every message, peer row and port event reaches the engine through the input method.
+// the lock, the clock and the timer, and publishes the engine's row (publish.go). Every message, row
+// and port event reaches the engine through the input method.
 //
 // The engine's output is queued while mu is held and acted on by other goroutines. This is
 // necessary because the caller of Send may be the goroutine that Raft.Process is waiting for, and
@@ -54,26 +54,27 @@ func (d *driver) init(cfg engine.Config) (err error) {
 	d.actions = newSignal()
 	d.writable = make(chan struct{})
 	d.rows.handoff = newSignal()
+
 	d.engine, err = engine.New(cfg, ordered.Instant{Clock: d.clock.Now()})
 	return err
 }
 
 // input calls f with the engine and the current time under mu, and then handles the engine's
 // output.
-func (d *driver) input(f func(m *engine.Engine, now ordered.Instant)) {
+func (d *driver) input(f func(e *engine.Engine, now ordered.Instant)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.inputLocked(f)
 }
 
 // request is like input, for a goroutine that serves one of the program's requests.
-func (d *driver) request(f func(m *engine.Engine, now ordered.Instant)) {
+func (d *driver) request(f func(e *engine.Engine, now ordered.Instant)) {
 	d.lockForRequest()
 	defer d.mu.Unlock()
 	d.inputLocked(f)
 }
 
-func (d *driver) inputLocked(f func(m *engine.Engine, now ordered.Instant)) {
+func (d *driver) inputLocked(f func(e *engine.Engine, now ordered.Instant)) {
 	now := d.begin()
 	f(d.engine, now)
 	d.finish(now)
@@ -127,6 +128,7 @@ func (d *driver) take() {
 	if !d.engine.Idle() {
 		d.output(d.engine.Take())
 	}
+
 	if d.engine.Outbox.Waiting() {
 		signal(d.actions)
 	}
@@ -145,12 +147,14 @@ func (d *driver) run() {
 		case <-d.ctx.Done():
 			return
 		}
+
+		// The ports are asked before mu is taken, because they have locks of their own.
 		signs := d.peers.contacts()
-		d.input(func(m *engine.Engine, now ordered.Instant) {
+		d.input(func(e *engine.Engine, now ordered.Instant) {
 			d.alarm.Fired()
 			d.checkApply()
-			m.Observe(now, signs)
-			m.Advance(now)
+			e.Observe(now, signs)
+			e.Advance(now)
 		})
 	}
 }
@@ -175,6 +179,7 @@ func (d *driver) reach(p *peer) reach.Status {
 func (d *driver) port(p *peer, choose func(e *engine.Engine, id fabric.MemberID) int) *mesh.Fabric {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if i := choose(d.engine, p.member); i != reach.None {
 		return d.ports.list[i]
 	}

@@ -51,7 +51,7 @@ func startAloneWith(t *testing.T, mode ElectionMode, members func() Members) *no
 	return nodes[0]
 }
 
-// simulatedPeer is the election state machine of a peer that the test simulates.
+// simulatedPeer is the arbiter of a peer that the test simulates.
 type simulatedPeer struct {
 	*election.Arbiter
 	id      fabric.MemberID
@@ -103,7 +103,7 @@ func (g *driver) row(row *fabric.Row) (err error) {
 	return err
 }
 
-// deadline returns the next deadline of the election state machine and the time remaining until
+// deadline returns the next deadline of the arbiter and the time remaining until
 // then.
 func (g *driver) deadline() (at, in time.Duration) {
 	g.mu.Lock()
@@ -214,7 +214,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 	return wrong
 }
 
-// The election state machine must not withhold a message from raft for longer than holdLimit, even
+// The arbiter must not withhold a message from raft for longer than holdLimit, even
 // if the timer loop was waiting for a later deadline (invariant E3).
 func TestWithheldMessageReachesRaftWithinTimeLimit(t *testing.T) {
 	virtual(t, func(t *testing.T) {
@@ -314,7 +314,7 @@ func TestMetricsCanBeGatheredDuringStart(t *testing.T) {
 	wg.Wait()
 }
 
-// A message that the election state machine has withheld must reach raft before later messages from
+// A message that the arbiter has withheld must reach raft before later messages from
 // the same peer.
 func TestWithheldMessagesReachRaftBeforeLaterOnes(t *testing.T) {
 	virtual(t, func(t *testing.T) {
@@ -486,7 +486,7 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 	}
 }
 
-// A message that raft rejects must not affect the transport's election state machine. Otherwise a
+// A message that raft rejects must not affect the transport's arbiter. Otherwise a
 // removed member could raise that state machine's term and make it suspect a healthy leader.
 func TestRemovedMemberCannotRaiseElectionStateMachineTerm(t *testing.T) {
 	virtual(t, func(t *testing.T) {
@@ -573,7 +573,7 @@ type stuckPort struct {
 	fabric.Port
 	entered chan struct{} // signaled when Publish is called
 	free    chan struct{}
-	rows    chan fabric.Row // if not nil, receives each published state record, with Sections removed
+	rows    chan fabric.Row // if not nil, receives each row record, with Sections removed
 }
 
 func newStuckPort() *stuckPort {
@@ -662,7 +662,7 @@ func mustReturn(t *testing.T, what string, f func()) {
 }
 
 // Send must not block while a port is blocked in Publish. Raft acks that are sent in the meantime
-// are included in the next state record that Publish broadcasts.
+// are included in the next row that Publish broadcasts.
 func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		port := newStuckPort()

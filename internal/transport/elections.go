@@ -31,7 +31,7 @@ const (
 // ParseElectionMode returns the mode named "off", "observe" or "on".
 func ParseElectionMode(s string) (ElectionMode, error) { return election.ParseMode(s) }
 
-// An electionTracker counts, logs and publishes the events of the election state machine.
+// An electionTracker counts, logs and publishes the arbiter's events.
 type electionTracker struct {
 	*env
 	notifier *notifier
@@ -62,11 +62,13 @@ func (et *electionTracker) report(at time.Time, v *election.Event) {
 	if v.Kind != election.EventHeldBack && v.Kind != election.EventDiscarded {
 		et.events.add(event)
 	}
+
 	level := slog.LevelInfo
 	switch v.Kind {
 	case election.EventRefusedTerm, election.EventOverflow, election.EventGaveUp, election.EventDisruptive:
 		level = slog.LevelWarn
-	case election.EventHeldBack, election.EventDiscarded, election.EventLate, election.EventRound, election.EventRefused, election.EventAttemptTimeout:
+	case election.EventHeldBack, election.EventDiscarded, election.EventLate,
+		election.EventRound, election.EventRefused, election.EventAttemptTimeout:
 		level = slog.LevelDebug // These events can be very frequent.
 	}
 	if et.lg.Enabled(et.ctx, level) {
@@ -92,14 +94,16 @@ type eventCount struct {
 // electionRecord accumulates election statistics and the details of the current election.
 type electionRecord struct {
 	counts   map[eventCount]uint64
-	nominees map[fabric.MemberID]uint64 // how often this member has supported each member as the next candidate
-	rounds   map[campaign]struct{}      // campaigns in the current election
+	nominees map[fabric.MemberID]uint64 // how often this member has endorsed each member
 	led      uint64                     // highest term known to have had a leader
-	previous fabric.MemberID
-	reason   string
-	nominee  fabric.MemberID
-	ended    uint64
+	ended    uint64                     // completed elections
 	last     *status.LastElection
+
+	// These fields describe the current election.
+	rounds   map[campaign]struct{}
+	previous fabric.MemberID // the leader that is being replaced
+	reason   string          // why it was suspected
+	nominee  fabric.MemberID
 }
 
 func (r *electionRecord) init() {
@@ -117,7 +121,8 @@ func (r *electionRecord) forget(m *election.Members) {
 
 // add records an event. If the event completes an election, add returns its summary.
 func (r *electionRecord) add(v *election.Event, now time.Time) (ended *status.LastElection) {
-	r.counts[eventCount{v.Kind, v.Reason}]++
+	r.counts[eventCount{kind: v.Kind, reason: v.Reason}]++
+
 	switch v.Kind {
 	case election.EventSuspected:
 		r.reason = v.Reason
@@ -128,10 +133,10 @@ func (r *electionRecord) add(v *election.Event, now time.Time) (ended *status.La
 		r.nominee = v.Member
 		r.nominees[v.Member]++
 	case election.EventRound:
-		// Ignore campaigns for terms that already have a leader. A peer's published state can
-		// announce the new leader before the vote requests of that campaign arrive.
+		// Ignore campaigns for terms that already have a leader. A peer's row can announce the new
+		// leader before the vote requests of that campaign arrive.
 		if v.Term > r.led && len(r.rounds) < maxRoundsCounted {
-			r.rounds[campaign{v.Term, v.Member}] = struct{}{}
+			r.rounds[campaign{term: v.Term, member: v.Member}] = struct{}{}
 		}
 	case election.EventElected:
 		if v.Took > 0 || v.Detection > 0 {
@@ -149,6 +154,7 @@ func (r *electionRecord) add(v *election.Event, now time.Time) (ended *status.La
 			r.ended++
 			r.last = ended
 		}
+
 		r.led = max(r.led, v.Term)
 		r.reset()
 	}
@@ -169,12 +175,13 @@ func (r *electionRecord) countedEvents() (events []metrics.EventCount) {
 	all := maps.Clone(r.counts)
 	for kind := election.EventSuspected; kind <= election.EventRefused; kind++ {
 		for _, reason := range knownReasons[kind] {
-			all[eventCount{kind, reason}] += 0
+			all[eventCount{kind: kind, reason: reason}] += 0 // creates the entry if it is missing
 		}
 		if knownReasons[kind] == nil {
-			all[eventCount{kind, ""}] += 0
+			all[eventCount{kind: kind}] += 0
 		}
 	}
+
 	for c, n := range all {
 		events = append(events, metrics.EventCount{Kind: c.kind, Reason: c.reason, Count: n})
 	}
@@ -187,9 +194,14 @@ func (r *electionRecord) countedEvents() (events []metrics.EventCount) {
 // knownReasons lists the "reason" label values for each kind of event. Their counters are exported
 // as 0 from the start, because a Prometheus rate query would otherwise miss their first event.
 var knownReasons = map[election.EventKind][]string{
-	election.EventSuspected: {"silence", "closed", "deaf", "stalled", "nobody", "campaign", "lost", "removed", "denied"},
+	election.EventSuspected: {
+		"silence", "closed", "deaf", "stalled", "nobody", "campaign", "lost", "removed", "denied",
+	},
 	election.EventNominated: {"own term", "raised term"},
 	election.EventFailed:    {"closed", "timeout", "restarted", "campaign"},
 	election.EventHeldBack:  {"election", "leader", "disruptive"},
-	election.EventAbstained: {"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted", "backing off", "slow disk", "term too far", "rolled back", "rollback check", "database not verified"},
+	election.EventAbstained: {
+		"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted",
+		"backing off", "slow disk", "term too far", "rolled back", "rollback check", "database not verified",
+	},
 }

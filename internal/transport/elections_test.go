@@ -427,7 +427,7 @@ func TestLongerElectionTimeoutSlowsLeaderFailureDetection(t *testing.T) {
 	}
 }
 
-// Pause must also stop the member's periodic state broadcasts, which would show that the leader is
+// Pause must also stop the member's rows, which would show that the leader is
 // alive. Only the leader is paused, so the followers would still accept them.
 func TestPausedLeaderIsReplaced(t *testing.T) {
 	t.Parallel()

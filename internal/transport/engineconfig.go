@@ -19,8 +19,7 @@ const (
 	// because every heartbeat wakes all peers. Such a member is suspected after three missed
 	// heartbeats.
 	idleBeat = 10 * reach.SuspectAfter / 3
-	// holdLimit is the longest time for which the election state machine withholds a received
-	// message from raft.
+	// holdLimit is the longest time for which the arbiter withholds a received message from raft.
 	holdLimit = 100 * time.Millisecond
 	// warmUp is the period after startup during which this member is slower to suspect its leader.
 	warmUp = 3 * time.Second
@@ -28,15 +27,42 @@ const (
 
 // initEngine creates the engine and loads its saved state. The ports must be open.
 func (t *Transport) initEngine() error {
+	if t.cfg.Audit {
+		t.audit = t.newAudit()
+	}
+	if err := t.driver.init(t.engineConfig()); err != nil {
+		return err
+	}
+
+	t.files.readPeerPositions()
+	t.rollbacks.setPosition()
+	return nil
+}
+
+func (t *Transport) engineConfig() engine.Config {
+	views := barrier.Settings{
+		Self:           t.self(),
+		Incarnation:    t.incarnation,
+		ExternalConfig: true, // Raft decides who the members are.
+		NewMember:      true,
+	}
+
 	cfg := engine.Config{
 		Self:            t.self(),
 		Incarnation:     t.incarnation,
+		Ports:           t.links.RouterPorts(),
 		Rafthttp:        !t.cfg.RequireFabric,
 		WarmUp:          warmUp,
 		ElectionTimeout: t.cfg.ElectionTimeout,
+		RaftTimeout:     t.cfg.ElectionTimeout,
+		ProposalID:      t.cfg.ProposalID,
+		QuorumReads:     t.cfg.QuorumReads,
+		EarlyCommit:     t.cfg.EarlyCommit,
+		Confirm:         t.cfg.ConfirmLeader,
+		Audit:           t.cfg.Audit,
 		Recover:         t.cfg.Rollback == RollbackRecover,
 		Order: ordered.EndpointConfig{
-			Settings:      ordered.Settings{Settings: barrier.Settings{Self: t.self(), Incarnation: t.incarnation, ExternalConfig: true, NewMember: true}},
+			Settings:      ordered.Settings{Settings: views},
 			Detector:      barrier.DetectorConfig{SuspectAfter: reach.SuspectAfter},
 			Heartbeat:     t.cfg.Heartbeat,
 			IdleHeartbeat: max(orderIdleBeat, t.cfg.Heartbeat),
@@ -44,22 +70,17 @@ func (t *Transport) initEngine() error {
 			StallAfter:    t.cfg.ElectionTimeout,
 		},
 	}
-	cfg.Ports = t.links.RouterPorts()
 	if t.cfg.skipWarmUp {
 		cfg.WarmUp = 0
 	}
-	cfg.RaftTimeout = t.cfg.ElectionTimeout
-	cfg.ProposalID = t.cfg.ProposalID
-	cfg.QuorumReads = t.cfg.QuorumReads
-	cfg.EarlyCommit = t.cfg.EarlyCommit
-	cfg.Confirm = t.cfg.ConfirmLeader
-	if cfg.Audit = t.cfg.Audit; cfg.Audit {
-		t.audit = t.newAudit()
-	}
+
+	// The arbiter exists even with ElectionsOff, because SetElections can turn it on.
 	if t.cfg.Members != nil {
-		cfg.Links = &reach.LinkConfig{SuspectAfter: reach.SuspectAfter, Heartbeat: t.cfg.Heartbeat, IdleHeartbeat: orderIdleBeat}
-	}
-	if t.cfg.Members != nil {
+		cfg.Links = &reach.LinkConfig{
+			SuspectAfter:  reach.SuspectAfter,
+			Heartbeat:     t.cfg.Heartbeat,
+			IdleHeartbeat: orderIdleBeat,
+		}
 		cfg.Elections = &election.Config{
 			Self:          t.self(),
 			SuspectAfter:  reach.SuspectAfter,
@@ -73,10 +94,5 @@ func (t *Transport) initEngine() error {
 			CheckQuorum:   t.cfg.CheckQuorum,
 		}
 	}
-	if err := t.driver.init(cfg); err != nil {
-		return err
-	}
-	t.files.readPeerPositions()
-	t.rollbacks.setPosition()
-	return nil
+	return cfg
 }

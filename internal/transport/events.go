@@ -20,6 +20,7 @@ type eventLog struct {
 func (l *eventLog) add(e status.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.last++
 	e.Number = l.last
 	if len(l.ring) < maxEvents {
@@ -27,6 +28,7 @@ func (l *eventLog) add(e status.Event) {
 	} else {
 		l.ring[(e.Number-1)%maxEvents] = e
 	}
+
 	if l.changed != nil {
 		close(l.changed)
 		l.changed = nil
@@ -37,6 +39,7 @@ func (l *eventLog) add(e status.Event) {
 func (l *eventLog) after(number uint64) (events []status.Event, missed uint64, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if oldest := l.last - uint64(len(l.ring)); number < oldest {
 		missed = oldest - number
 		number = oldest
@@ -44,6 +47,7 @@ func (l *eventLog) after(number uint64) (events []status.Event, missed uint64, c
 	for n := number + 1; n <= l.last; n++ {
 		events = append(events, l.ring[(n-1)%maxEvents])
 	}
+
 	if l.changed == nil {
 		l.changed = make(chan struct{})
 	}

@@ -5,15 +5,14 @@ import "fmt"
 // These are the features of the protocol, which members exchange in the handshake. Bits are never
 // reused.
 const (
-	// featureRowAcks means that the member accepts Raft acknowledgments as part of a peer's row,
-	// the state record that each member broadcasts, instead of as messages.
+	// featureRowAcks means that the member accepts raft's acknowledgments in a peer's row instead of as
+	// messages.
 	featureRowAcks uint64 = 1 << iota
-	// featureSnapshots means that the member accepts snapshots in chunks, sent as bulk traffic.
+	// featureSnapshots means that the member accepts snapshots in chunks, in the bulk lane.
 	featureSnapshots
-	// featureElections means that the member broadcasts its election state, and so can take part in
-	// arbitrated elections.
+	// featureElections means that the member runs an arbiter, whose state is in its row.
 	featureElections
-	// featureRelays means that the member acts as a relay and accepts relayed connections.
+	// featureRelays is always announced. Relaying is up to the mesh, which does not read this bit.
 	featureRelays
 	// formerProposals is the retired bit of an earlier featureProposals, which had a shorter
 	// header.
@@ -49,7 +48,11 @@ const (
 	allFeatures uint64 = (1<<iota - 1) &^ formerProposals
 )
 
-var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "authenticated-posts", "proposals", "quorum-reads", "rollback", "audit", "early-commit", "confirmations", "requests", "attempts", "ordered"}
+// featureNames holds the name of each bit, from the lowest.
+var featureNames = []string{
+	"row-acks", "snapshots", "elections", "relays", "former-proposals", "authenticated-posts", "proposals",
+	"quorum-reads", "rollback", "audit", "early-commit", "confirmations", "requests", "attempts", "ordered",
+}
 
 // describeFeatures returns the names of the features in f. Unknown bits are appended as one hexadecimal
 // number.
@@ -61,6 +64,7 @@ func describeFeatures(f uint64) []string {
 			f &^= bit
 		}
 	}
+
 	if f != 0 {
 		names = append(names, fmt.Sprintf("%#x", f))
 	}

@@ -55,7 +55,7 @@ func TestRemovedPeerHistoryIsBounded(t *testing.T) {
 }
 
 // A process claims the highest possible incarnation number. When the member restarts with an
-// ordinary, lower number, its peers must still accept its connections, its published state and its
+// ordinary, lower number, its peers must still accept its connections, its row and its
 // forwarded proposals, and admit it to views.
 func TestMaximumIncarnationNumberDoesNotLockOutRestartedMember(t *testing.T) {
 	options := func(name string) nodeOptions {

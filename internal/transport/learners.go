@@ -13,9 +13,9 @@ import (
 // snapshots. It learns who is a learner from Members.Learners. Learners differ from voters as
 // follows:
 //
-//   - Elections: a learner never declares support for a candidate and counts toward no majority
-//     (internal/core/election). A learner that runs stock rafthttp does not disable the transport's
-//     election state machine, whereas such a voter does (unsupportedVoter below).
+//   - Elections: a learner endorses no nominee and counts toward no majority
+//     (internal/core/election). A learner that runs stock rafthttp does not disable the arbiter,
+//     whereas such a voter does (unsupportedVoter below).
 //   - Quorum reads and early commit: a learner takes no part. It reads through the leader and waits
 //     for the leader's commit index (internal/core/engine).
 //   - Leader confirmation: the leader asks only voters (internal/core/engine).
@@ -29,17 +29,19 @@ func (s *membership) unsupportedVoter(m *election.Members) string {
 	if len(m.Voters) == 0 {
 		return "the voters are not known yet"
 	}
+
 	for _, id := range slices.Concat(m.Voters, m.Outgoing) {
 		if id == s.self() {
 			continue
 		}
+
 		p := s.peers.get(types.ID(id))
 		switch {
 		case p == nil:
 			return fmt.Sprintf("voter %s is not a peer of this transport", id)
 		case p.isStock():
 			return fmt.Sprintf("voter %s speaks rafthttp only", id)
-		case p.process().Features != 0 && p.process().Features&featureElections == 0:
+		case p.lacks(featureElections):
 			return fmt.Sprintf("voter %s runs a version without fast elections", id)
 		case p.isRafthttpOnly():
 			return fmt.Sprintf("voter %s is reached over rafthttp only", id)

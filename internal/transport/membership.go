@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -47,7 +48,13 @@ func MembersOf(c *raftpb.ConfState) Members {
 
 // internal converts m to the engine's type.
 func (m Members) internal() election.Members {
-	return election.Members{Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners, Epoch: m.Epoch, Applied: m.Applied}
+	return election.Members{
+		Voters:   m.Voters,
+		Outgoing: m.Outgoing,
+		Learners: m.Learners,
+		Epoch:    m.Epoch,
+		Applied:  m.Applied,
+	}
 }
 
 const (
@@ -60,8 +67,10 @@ const (
 
 var (
 	errNoMembers = errors.New("elections require the cluster membership: set Config.Members")
-	errAlone     = errors.New("this is the only member: the group membership protocol starts when a second one is added")
-	errNoEpoch   = errors.New("the version number (epoch) of the cluster configuration is unknown: a new etcd member learns it when it catches up, and other programs must set Members.Epoch")
+	errAlone     = errors.New(
+		"this is the only member: the group membership protocol starts when a second one is added")
+	errNoEpoch = errors.New("the version number (epoch) of the cluster configuration is unknown: " +
+		"a new etcd member learns it when it catches up, and other programs must set Members.Epoch")
 )
 
 // membership polls Config.Members and passes the cluster configuration to the engine. It also
@@ -79,9 +88,9 @@ type membership struct {
 
 	// driver.mu guards the fields below.
 	wanted  election.Mode // the configured mode
-	mode    election.Mode // the mode in effect in the election state machine
+	mode    election.Mode // the arbiter's mode
 	members election.Members
-	refused error  // why the election state machine rejected the configuration, or nil
+	refused error  // why the arbiter rejected the configuration, or nil
 	reason  string // why arbitrated elections are off although they are configured
 }
 
@@ -96,6 +105,7 @@ func (s *membership) refreshSoon() { signal(s.wake) }
 func (s *membership) run() {
 	tick := time.NewTicker(membersInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-tick.C:
@@ -112,38 +122,53 @@ func (s *membership) run() {
 func (s *membership) refresh() {
 	s.refreshMu.Lock()
 	defer s.refreshMu.Unlock()
+
 	m := s.cfg.Members().internal() // Call the program without holding driver.mu.
 	stock := s.unsupportedVoter(&m)
 	m.Stock = stock != ""
 	s.orderer.configure(&m, stock)
-	log := func() {}
+
+	var log func()
 	s.driver.input(func(e *engine.Engine, now ordered.Instant) {
-		e.Configured(now, m)
-		if !sameMembers(&m, &s.members) {
-			if m.Stock != s.members.Stock {
-				s.elections.record.reset()
-			}
-			s.members = m
-			s.elections.record.forget(&m)
-			s.refused = e.SetMembers(now, m)
-		}
-		why := stock
-		if s.refused != nil {
-			why = s.refused.Error()
-		}
-		mode := s.wanted
-		if s.cfg.ElectionTimeout < MinElectionTimeout && mode != election.Off {
-			mode = election.Off
-			why = fmt.Sprintf("raft's election timeout %v is below %v, so raft would start its own elections first", s.cfg.ElectionTimeout, MinElectionTimeout)
-		}
-		if s.mode != mode {
-			s.mode = mode
-			s.elections.record.reset() // Events seen in the old mode do not belong to the next election.
-			e.SetMode(now, mode)
-		}
-		log = s.explain(why)
+		s.applyMembers(e, now, m)
+		tooFast := s.applyMode(e, now)
+		log = s.explain(cmp.Or(tooFast, errorText(s.refused), stock))
 	})
 	log()
+}
+
+// applyMembers passes a configuration to the engine. The caller must hold driver.mu.
+func (s *membership) applyMembers(e *engine.Engine, now ordered.Instant, m election.Members) {
+	// The applied index advances even while the members stay the same.
+	e.Configured(now, m)
+	if sameMembers(&m, &s.members) {
+		return
+	}
+
+	if m.Stock != s.members.Stock {
+		s.elections.record.reset()
+	}
+	s.members = m
+	s.elections.record.forget(&m)
+	s.refused = e.SetMembers(now, m)
+}
+
+// applyMode puts the arbiter into the wanted mode, or turns it off and returns the reason. The caller
+// must hold driver.mu.
+func (s *membership) applyMode(e *engine.Engine, now ordered.Instant) (whyOff string) {
+	mode := s.wanted
+	if s.cfg.ElectionTimeout < MinElectionTimeout && mode != election.Off {
+		mode = election.Off
+		whyOff = fmt.Sprintf("raft's election timeout %v is below %v, so raft would start its own elections first",
+			s.cfg.ElectionTimeout, MinElectionTimeout)
+	}
+
+	if s.mode != mode {
+		s.mode = mode
+		s.elections.record.reset() // Events seen in the old mode do not belong to the next election.
+		e.SetMode(now, mode)
+	}
+	return whyOff
 }
 
 // explain records why the transport leaves elections to raft. It returns a function that logs the
@@ -156,11 +181,13 @@ func (s *membership) explain(why string) (log func()) {
 	if why == s.reason {
 		return func() {}
 	}
+
 	s.reason = why
 	wanted := s.wanted
 	return func() {
 		if why != "" {
-			s.lg.Info("fast elections are disabled, so raft uses its own timers", s.idField(), slog.String("reason", why))
+			s.lg.Info("fast elections are disabled, so raft uses its own timers",
+				s.idField(), slog.String("reason", why))
 		} else {
 			s.lg.Info("fast elections are enabled", s.idField(), slog.String("mode", wanted.String()))
 		}
@@ -168,7 +195,12 @@ func (s *membership) explain(why string) (log func()) {
 }
 
 func sameMembers(a, b *election.Members) bool {
-	return a.Stock == b.Stock && a.Epoch == b.Epoch && slices.Equal(a.Voters, b.Voters) && slices.Equal(a.Outgoing, b.Outgoing) && slices.Equal(a.Learners, b.Learners)
+	if a.Stock != b.Stock || a.Epoch != b.Epoch {
+		return false
+	}
+	return slices.Equal(a.Voters, b.Voters) &&
+		slices.Equal(a.Outgoing, b.Outgoing) &&
+		slices.Equal(a.Learners, b.Learners)
 }
 
 // SetElections changes this member's election mode until the next start. It returns an error if the
@@ -177,15 +209,21 @@ func (t *Transport) SetElections(m ElectionMode) error { return t.membership.set
 
 // setMode implements Transport.SetElections.
 func (s *membership) setMode(m ElectionMode) error {
-	if err := s.checkMode(m); err != nil || s.cfg.Members == nil {
+	if err := s.checkMode(m); err != nil {
 		return err
 	}
+	if s.cfg.Members == nil {
+		return nil // There is no arbiter to turn off.
+	}
+
 	s.driver.mu.Lock()
 	was := s.wanted
 	s.wanted = m
 	s.driver.mu.Unlock()
+
 	if was != m {
-		s.lg.Info("election mode changed", s.idField(), slog.String("from", was.String()), slog.String("to", m.String()))
+		s.lg.Info("election mode changed", s.idField(),
+			slog.String("from", was.String()), slog.String("to", m.String()))
 	}
 	s.refresh()
 	return nil
@@ -206,8 +244,10 @@ func (s *membership) describeElections(state *status.Member) {
 	if s.cfg.Members == nil {
 		return
 	}
+
 	s.driver.mu.Lock()
-	a, r := s.driver.engine.Arbiter().State(), &s.elections.record
+	a := s.driver.engine.Arbiter().State()
+	r := &s.elections.record
 	state.Elections = &status.Elections{
 		Mode:               a.Mode.String(),
 		ConfiguredMode:     s.wanted.String(),
@@ -221,10 +261,11 @@ func (s *membership) describeElections(state *status.Member) {
 		HeldMessages:       a.Held,
 		LeaderSuspectAfter: milliseconds(a.LeaderSuspectAfter),
 		Elections:          r.ended,
-		FalseSuspicions:    r.counts[eventCount{election.EventFalseSuspicion, ""}],
+		FalseSuspicions:    r.counts[eventCount{kind: election.EventFalseSuspicion}],
 		Last:               r.last,
 	}
 	s.driver.mu.Unlock()
+
 	byID := map[string]election.PeerState{}
 	for _, p := range a.Peers {
 		byID[p.ID.String()] = p

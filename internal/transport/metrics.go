@@ -38,6 +38,7 @@ func (t *Transport) electionMetrics() (f metrics.Elections, ok bool) {
 	if t.cfg.Members == nil {
 		return f, false
 	}
+
 	t.driver.mu.Lock()
 	defer t.driver.mu.Unlock()
 	return metrics.Elections{

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/http"
@@ -61,9 +62,9 @@ func runVirtual(t *testing.T, name string, f func(*testing.T)) {
 func withTestDefaults(c Config) Config {
 	if memory == nil {
 		// A busy machine must not look like a failure of the peer.
-		orDuration(&c.Network.ControlTimeout, poll.Timeout)
-		orDuration(&c.Network.AckTimeout, poll.Timeout/4)
-		orDuration(&c.SnapshotStallTimeout, poll.Timeout/4) // A lost response costs an eighth of this.
+		c.Network.ControlTimeout = cmp.Or(c.Network.ControlTimeout, poll.Timeout)
+		c.Network.AckTimeout = cmp.Or(c.Network.AckTimeout, poll.Timeout/4)
+		c.SnapshotStallTimeout = cmp.Or(c.SnapshotStallTimeout, poll.Timeout/4) // A lost response costs an eighth of this.
 		return c
 	}
 

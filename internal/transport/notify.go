@@ -25,7 +25,7 @@ type notification struct {
 
 // post schedules a call of report. The caller must hold driver.mu.
 func (n *notifier) post(report func(at time.Time)) {
-	n.queue = append(n.queue, notification{time.Now(), report})
+	n.queue = append(n.queue, notification{at: time.Now(), report: report})
 	if excess := len(n.queue) - maxNotifications; excess > 0 {
 		n.queue = slices.Delete(n.queue, 0, excess)
 	}
@@ -40,10 +40,12 @@ func (n *notifier) run() {
 		case <-n.ctx.Done():
 			return
 		}
+
 		n.driver.mu.Lock()
 		queue := n.queue
 		n.queue = nil
 		n.driver.mu.Unlock()
+
 		for _, item := range queue {
 			item.report(item.at)
 		}

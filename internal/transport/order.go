@@ -35,7 +35,7 @@ const (
 	// DeliveryOrdered delivers all raft messages except snapshots to all voters in one global order,
 	// which costs at least one more round trip for each message. It takes effect when all voters have
 	// it enabled. Messages bypass the order while there is no view or the view is changing, and when
-	// they are sent to or by a learner. OrderState.NotSent counts them.
+	// they are sent to or by a learner. status.Order.NotSent counts them.
 	DeliveryOrdered
 )
 
@@ -57,9 +57,8 @@ func ParseDelivery(s string) (Delivery, error) {
 	return 0, fmt.Errorf("unknown delivery mode %q: use one of %v", s, deliveryNames)
 }
 
-// An OrderedMessage is a raft message that was delivered with DeliveryOrdered. Messages are
-// delivered within a view, an agreed list of participating members. Members that stay from one view
-// to the next deliver the same messages in that view, in the same order.
+// An OrderedMessage is a raft message that was delivered with DeliveryOrdered. Members that stay from
+// one view to the next deliver the same messages in that view, in the same order.
 type OrderedMessage struct {
 	// View is the view's number. Origin is the configuration epoch in which views began; view
 	// numbers are reused when views restart with a new origin.
@@ -104,41 +103,47 @@ func (od *orderer) configure(m *election.Members, stock string) {
 	if stock == "" {
 		stock = od.directVoter(slices.Concat(m.Voters, m.Outgoing))
 	}
+
 	cfg := barrier.Config{Epoch: m.Epoch, Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners}
 	began := false
 	od.driver.input(func(e *engine.Engine, now ordered.Instant) {
 		od.stock = stock
-		began, od.record.configErr = e.Endpoint() != nil, e.SetVoters(now, cfg, stock != "")
+		began = e.Endpoint() != nil
+		od.record.configErr = e.SetVoters(now, cfg, stock != "")
 	})
-	if began {
-		return
+	if !began {
+		od.beginViews(cfg)
 	}
-	saved, err := od.files.readViewState(cfg)
+}
+
+// beginViews starts the group membership protocol, or records why that is not possible yet.
+func (od *orderer) beginViews(cfg barrier.Config) {
+	saved, err := od.files.readViewState(cfg) // This may wait for the disk, so driver.mu is not held.
+
 	changed := false
 	od.driver.input(func(e *engine.Engine, now ordered.Instant) {
 		if err == nil {
-			if err = e.BeginViews(now, cfg, saved); err != nil {
-				err = fmt.Errorf("%s: %w", od.cfg.ViewFile, err)
+			if refused := e.BeginViews(now, cfg, saved); refused != nil {
+				err = fmt.Errorf("%s: %w", od.cfg.ViewFile, refused)
 			}
 		}
-		if why := errorText(err); why != od.noViews {
-			od.noViews = why
-			changed = err != nil && !errors.Is(err, errNoEpoch) && !errors.Is(err, errAlone)
-		}
+
+		why := errorText(err)
+		changed = why != od.noViews
+		od.noViews = why
 	})
-	if changed {
-		od.lg.Warn("cannot take part in views (the membership groups for ordered delivery)", od.idField(), slog.Any("error", err))
+
+	normal := err == nil || errors.Is(err, errNoEpoch) || errors.Is(err, errAlone)
+	if changed && !normal {
+		od.lg.Warn("cannot take part in views (the membership groups for ordered delivery)",
+			od.idField(), slog.Any("error", err))
 	}
 }
 
 // directVoter returns a message that names a voter without ordered delivery, or "" if there is none.
 func (od *orderer) directVoter(voters []fabric.MemberID) string {
 	for _, id := range voters {
-		p := od.peers.get(types.ID(id))
-		if p == nil {
-			continue
-		}
-		if f := p.process().Features; f != 0 && f&featureOrdered == 0 {
+		if p := od.peers.get(types.ID(id)); p != nil && p.lacks(featureOrdered) {
 			return fmt.Sprintf("voter %s does not have ordered delivery enabled", id)
 		}
 	}
@@ -153,16 +158,19 @@ func (od *orderer) handle(e *ordered.Event) (full bool) {
 		r.delivered++
 		r.inView++
 		r.digest = digestOf(r.digest, e)
-		return od.queue.add(delivery{*e, r.last})
+		return od.queue.add(delivery{event: *e, view: r.last})
 	}
+
 	r.views++
 	if r.member && !e.View.Stayed {
 		r.left++
 	}
+
 	r.member = e.View.Member
 	r.last = e.View.View
 	r.inView = 0
 	r.digest = 0
+
 	view := e.View
 	od.notifier.post(func(at time.Time) { od.reportView(at, view) })
 	return false
@@ -173,6 +181,7 @@ func (od *orderer) reportView(at time.Time, installed *barrier.Installed) {
 	names := instanceNames(v.Members)
 	od.lg.Info("view changed", od.idField(), slog.Uint64("origin", v.Origin), slog.Uint64("number", v.Number),
 		slog.Any("members", names), slog.Bool("member", installed.Member), slog.Bool("stayed", installed.Stayed))
+
 	od.events.add(status.Event{
 		Time:   at,
 		Member: od.localID.String(),
@@ -206,14 +215,17 @@ func (od *orderer) run() {
 		case <-od.ctx.Done():
 			return
 		}
+
 		for {
 			it, room, ok := od.queue.next()
 			if !ok {
 				break
 			}
 			if room {
-				od.driver.input(func(m *engine.Engine, now ordered.Instant) { m.SetFull(now, od.queue.isFull()) })
+				// The queue is asked again under the lock, because it may have filled up since.
+				od.driver.input(func(e *engine.Engine, now ordered.Instant) { e.SetFull(now, od.queue.isFull()) })
 			}
+
 			if err := od.deliver(&d, &it); err != nil {
 				if p := od.peers.get(types.ID(it.event.From.Member)); p != nil {
 					p.refuse(err)
@@ -226,12 +238,14 @@ func (od *orderer) run() {
 	}
 }
 
+// deliver passes one ordered message to Config.OnOrdered, and to raft if it is for this member.
 func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 	from := it.event.From.Member
 	a, err := wire.ParseOrdered(from, it.event.Body)
 	if err != nil {
 		return err
 	}
+
 	// A message that another member forwarded on behalf of its sender keeps its position in the
 	// delivery order, but is not passed to raft, because the forwarder could have forged it. Raft
 	// treats the message as lost.
@@ -239,6 +253,7 @@ func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 	if !mine && od.cfg.OnOrdered == nil {
 		return nil
 	}
+
 	m, err := a.Message(d)
 	if err != nil {
 		return err
@@ -253,6 +268,7 @@ func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 			Message:   m,
 		})
 	}
+
 	p := od.peers.get(types.ID(from))
 	if !mine || p == nil || p.links.Paused() {
 		return nil
@@ -260,32 +276,33 @@ func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 	if err := wire.CheckMessage(m, from); err != nil {
 		return err
 	}
+
 	h := a.Proposal
 	if h.Number != 0 && !od.stepper.isNewProposal(from, &h) {
 		return nil
 	}
+
 	p.metrics.Received(a.Header.Type, metrics.FormOrdered)
-	err = od.stepper.enqueue(p, m)
-	if h.Number != 0 && errors.Is(err, errProposalsFull) {
-		od.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Proposals.Return(now, from, m, h) })
-	}
-	return err
+	return od.stepper.enqueueOrReturn(p, m, h)
 }
 
 // describe fills in the fields of s that concern views and ordering.
 func (od *orderer) describe(s *status.Member) {
 	od.driver.mu.Lock()
 	defer od.driver.mu.Unlock()
+
 	for i := range s.Peers {
 		if id, err := types.IDFromString(s.Peers[i].Member); err == nil {
 			r, _ := od.driver.engine.Router().Status(fabric.MemberID(id))
 			s.Peers[i].Direct = r.Direct
 		}
 	}
+
 	if od.cfg.Delivery == DeliveryDirect {
 		s.Order = &status.Order{Delivery: DeliveryDirect.String(), Members: []string{}}
 		return
 	}
+
 	r := &od.record
 	sent, notSent, ahead := od.driver.engine.Order.Counts()
 	s.Order = &status.Order{
@@ -307,6 +324,7 @@ func (od *orderer) describe(s *status.Member) {
 	if od.driver.engine.Endpoint() == nil {
 		return
 	}
+
 	b := od.driver.engine.Endpoint().Barrier()
 	v, is := b.View()
 	s.Order.View = v.Number
@@ -321,8 +339,12 @@ func (od *orderer) describe(s *status.Member) {
 
 // orderRecord holds the statistics of views and ordered delivery.
 type orderRecord struct {
-	views, left, delivered, faults uint64
-	configErr                      error
+	views     uint64
+	left      uint64 // how often this member was excluded from a view
+	delivered uint64
+	faults    uint64
+	configErr error
+
 	// The remaining fields describe the most recently delivered view: whether this member belongs
 	// to it, and the count and digest of the frames delivered in it.
 	last   *barrier.View
@@ -333,12 +355,20 @@ type orderRecord struct {
 
 // digestOf returns the running checksum d of the delivered messages, updated with the message in e.
 func digestOf(d uint64, e *ordered.Event) uint64 {
-	h := fnv.New64a()
-	var b [48]byte
-	le := binary.LittleEndian
-	for i, v := range [...]uint64{d, uint64(e.From.Member), e.From.Incarnation, e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical)} {
-		le.PutUint64(b[8*i:], v)
+	fields := [...]uint64{
+		d,
+		uint64(e.From.Member),
+		e.From.Incarnation,
+		e.Seq,
+		uint64(e.Timestamp.Time),
+		uint64(e.Timestamp.Logical),
 	}
+	var b [8 * len(fields)]byte
+	for i, v := range fields {
+		binary.LittleEndian.PutUint64(b[8*i:], v)
+	}
+
+	h := fnv.New64a()
 	h.Write(b[:])
 	h.Write(e.Body)
 	return h.Sum64()
@@ -375,8 +405,11 @@ func (q *deliveries) add(it delivery) (full bool) {
 	q.mu.Lock()
 	q.items = append(q.items, it)
 	full = !q.full && len(q.items) >= maxOrderedQueue
-	q.full = q.full || full
+	if full {
+		q.full = true
+	}
 	q.mu.Unlock()
+
 	signal(q.queued)
 	return full
 }
@@ -387,12 +420,17 @@ func (q *deliveries) next() (it delivery, room, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.items) == 0 {
-		q.items = nil
+		q.items = nil // Release the array, which still refers to the delivered messages.
 		return it, false, false
 	}
-	it, q.items = q.items[0], q.items[1:]
+
+	it = q.items[0]
+	q.items = q.items[1:]
+
 	room = q.full && len(q.items) <= maxOrderedQueue/2
-	q.full = q.full && !room
+	if room {
+		q.full = false
+	}
 	return it, room, true
 }
 

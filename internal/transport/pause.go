@@ -41,9 +41,9 @@ func (t *Transport) MendPeer(id types.ID) {
 	}
 }
 
-// pause starts or stops dropping the traffic of one peer. The periodic state broadcasts are dropped
-// too, because they would show that the member is alive.
+// pause starts or stops dropping the traffic of one peer. Rows are dropped too, because they would
+// show that the member is alive.
 func (t *Transport) pause(p *peer, on bool) {
 	p.links.Pause(on)
-	t.driver.input(func(m *engine.Engine, _ ordered.Instant) { m.Pause(p.member, on) })
+	t.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Pause(p.member, on) })
 }

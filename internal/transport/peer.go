@@ -29,18 +29,20 @@ type peer struct {
 	ports *portSet
 	inner Fallback
 
-	id                 types.ID
-	member             fabric.MemberID
-	links              *mesh.Peer
-	requests           *peerhttp.Link
-	metrics            *metrics.Peer
+	id       types.ID
+	member   fabric.MemberID
+	links    *mesh.Peer
+	requests *peerhttp.Link
+	metrics  *metrics.Peer
+
 	snapshotUnanswered atomic.Bool // the peer did not respond to the last snapshot
 	proposals          chan *raftpb.Message
 	route              atomic.Int32 // an index into ports.list, routeRafthttp or routeNone
 	// newest is the peer's most recent handshake, or nil before the first one. Its Incarnation is
 	// zero if the peer runs unmodified etcd.
-	newest    atomic.Pointer[mesh.Process]
-	rafthttp  rafthttpPeer
+	newest   atomic.Pointer[mesh.Process]
+	rafthttp rafthttpPeer
+
 	refusedAt timing.Instant // when a rejected message was last logged
 	inboxes   []inbox        // receive buffers, one for each port; only that port's receiver uses its entry
 	// inRaft counts the peer's messages that are waiting for raft to accept them.
@@ -65,6 +67,21 @@ func (p *peer) process() (m mesh.Process) {
 	}
 	return m
 }
+
+// supports reports whether the peer has announced a feature.
+func (p *peer) supports(feature uint64) bool { return p.process().Features&feature != 0 }
+
+// lacks reports whether the peer has announced its features, and the given one is not among them.
+func (p *peer) lacks(feature uint64) bool {
+	announced := p.process().Features
+	return announced != 0 && announced&feature == 0
+}
+
+// onFabric reports whether the peer's route is a fabric, which may be the relay fabric.
+func (p *peer) onFabric() bool { return p.route.Load() >= 0 }
+
+// responds reports whether a control stream that this member dialed to p is open.
+func (p *peer) responds() bool { return p.links.Dialed() || p.links.Relayed() }
 
 // isStock reports whether a dial has shown that the peer does not run this transport.
 func (p *peer) isStock() bool {
@@ -97,6 +114,7 @@ func (p *peer) refuse(err error) {
 	if !p.refusedAt.Every(time.Now(), logInterval) {
 		return
 	}
+
 	p.env.lg.Warn("rejected a message from peer", p.env.idField(),
 		slog.String("remote-peer-id", p.id.String()), slog.Any("error", err))
 }

@@ -58,7 +58,9 @@ func (s *peerSet) add(p *peer) {
 }
 
 func (s *peerSet) remove(p *peer) {
-	s.replace(func(list []*peer) []*peer { return slices.DeleteFunc(list, func(o *peer) bool { return o == p }) })
+	s.replace(func(list []*peer) []*peer {
+		return slices.DeleteFunc(list, func(o *peer) bool { return o == p })
+	})
 }
 
 // unlistRemote removes p from remotes, if it is there. The caller must hold mu.
@@ -74,6 +76,7 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 	if t.peers.stopped {
 		panic("transport stopped")
 	}
+
 	p := t.peers.get(id)
 	if p != nil && !p.links.Provisional() {
 		return
@@ -82,6 +85,8 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 	if err != nil {
 		panic(fmt.Sprintf("invalid peer URLs %q: %v", us, err))
 	}
+
+	// The member has dialed before the program added it; see remotes.go.
 	if p != nil {
 		if slices.Equal(p.links.URLs(), urls.StringSlice()) {
 			t.promoteRemote(p)
@@ -89,10 +94,12 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 		}
 		t.dropRemote(p) // Whoever is at the other URL must not keep its connections.
 	}
+
 	t.trimRemotes(maxRemotes)
 	if !t.cfg.RequireFabric {
 		t.inner.AddPeer(id, us)
 	}
+
 	p = t.newPeer(id, urls)
 	t.audit.SetPeer(p.member, us)
 	t.addPeer(p)
@@ -101,7 +108,9 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 // addPeer adds and starts a new peer. The caller must hold peers.mu.
 func (t *Transport) addPeer(p *peer) {
 	t.peers.removed.drop(p.id)
-	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AddPeer(now, p.member, p.links.Restored()) })
+
+	// The engine must know the peer before its links can report anything.
+	t.driver.input(func(e *engine.Engine, now ordered.Instant) { e.AddPeer(now, p.member, p.links.Restored()) })
 	t.peers.add(p)
 	t.startPeer(p)
 	t.membership.refreshSoon()
@@ -118,6 +127,7 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 		proposals: make(chan *raftpb.Message, t.cfg.ProposalQueue),
 		inboxes:   make([]inbox, len(t.ports.list)),
 	}
+
 	p.links = t.links.NewPeer(p.member, urls, t.newControlHandler(p))
 	p.ctx = p.links.Context()
 	p.metrics = t.metrics.AddPeer(p.member, p.links.Wire, t.cfg.RequireFabric)
@@ -127,6 +137,8 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 		Handler: &t.requests,
 		Sent:    p.metrics.RequestSent,
 	})
+
+	// No fabric reaches the peer until its handshake is complete.
 	p.route.Store(t.ports.lastResort())
 	p.rafthttp.noFabricSince.Set(time.Now())
 	return p
@@ -135,6 +147,7 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 func (t *Transport) startPeer(p *peer) {
 	p.metrics.Route(p.routeName())
 	p.links.Start()
+
 	// This goroutine calls raft, which may wait for a lock that the caller of RemovePeer holds.
 	// Therefore only Stop waits for it, and RemovePeer does not.
 	t.wg.Go(func() { t.stepper.runProposals(p) })
@@ -169,11 +182,14 @@ func (t *Transport) removePeer(id types.ID) {
 
 // disconnect reverses addPeer. The caller must hold peers.mu.
 func (t *Transport) disconnect(p *peer) {
+	// Unlist the peer first, so that the receivers drop what still arrives from it.
 	t.peers.remove(p)
 	t.peers.unlistRemote(p)
+
 	p.links.Remove()
 	p.stop()
-	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.RemovePeer(now, p.member) })
+
+	t.driver.input(func(e *engine.Engine, now ordered.Instant) { e.RemovePeer(now, p.member) })
 	t.membership.refreshSoon()
 }
 
@@ -190,6 +206,7 @@ func (t *Transport) RemoveAllPeers() {
 func (t *Transport) UpdatePeer(id types.ID, us []string) {
 	t.peers.mu.Lock()
 	defer t.peers.mu.Unlock()
+
 	p := t.peers.get(id)
 	if p == nil {
 		return
@@ -198,6 +215,7 @@ func (t *Transport) UpdatePeer(id types.ID, us []string) {
 	if err != nil {
 		panic(fmt.Sprintf("invalid peer URLs %q: %v", us, err))
 	}
+
 	t.audit.SetPeer(p.member, us)
 	t.inner.UpdatePeer(id, us)
 	p.updateURLs(urls)

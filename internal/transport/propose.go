@@ -36,7 +36,8 @@ type Proposal struct {
 }
 
 // Propose proposes an entry, and proposes it again whenever it is lost for certain, until it is
-// committed or ctx is done. The entry is committed at most once (invariant X1 in docs/contributing/invariants.md).
+// committed or ctx is done. The entry is committed at most once (invariant X1 in
+// docs/contributing/invariants.md).
 //
 // As with raft.Node.Propose, the caller waits for the entry to be applied after the call has returned.
 // Retries, and the wait for a leader, happen in the background, so ctx must stay alive until then.
@@ -49,7 +50,7 @@ type Proposal struct {
 // Do not use Propose for entries that are only valid while this member leads: they would be retried
 // at its successor.
 func (t *Transport) Propose(ctx context.Context, p Proposal) error {
-	return t.proposer.attempt(ctx, &proposeCall{ctx, p})
+	return t.proposer.attempt(ctx, &proposeCall{ctx: ctx, Proposal: p})
 }
 
 // RetriesEnabled reports whether Config.ProposalID is set, without which Propose never retries.
@@ -88,23 +89,27 @@ func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	window := maxRetryWindow
 	if !p.Until.IsZero() {
 		window = time.Until(p.Until)
 	} else if deadline, ok := ctx.Deadline(); ok {
 		window = time.Until(deadline)
 	}
+
 	var own *raftpb.Message
 	var bound bool
 	s := scratches.Get().(*scratch)
-	pr.driver.request(func(m *engine.Engine, now ordered.Instant) {
-		own, s.frames, bound = m.Propose(now, p.Entry, now.Mono+window, p, s.frames)
+	pr.driver.request(func(e *engine.Engine, now ordered.Instant) {
+		own, s.frames, bound = e.Propose(now, p.Entry, now.Mono+window, p, s.frames)
 	})
 	pr.sender.transmit(s)
+
 	switch {
 	case !bound:
 		return p.Unbound(ctx)
 	case own != nil:
+		// This member leads, so the attempt goes to its own raft.
 		defer pr.stepped(own)
 		return pr.raft.Process(ctx, own)
 	}
@@ -133,10 +138,12 @@ func (pr *proposer) run() {
 		case <-pr.ctx.Done():
 			return
 		}
+
 		pr.driver.mu.Lock()
 		lost := pr.lost
 		pr.lost = nil
 		pr.driver.mu.Unlock()
+
 		for _, l := range lost {
 			pr.wg.Go(func() { pr.retry(l) })
 		}
@@ -145,10 +152,15 @@ func (pr *proposer) run() {
 
 func (pr *proposer) retry(lost engine.LostAttempt) {
 	p := lost.Tag.(*proposeCall)
-	if p.Lost != nil && lost.Reason != engine.RetryNotSent {
+
+	// An attempt that never left this member is still the first try as far as the caller knows.
+	wasSent := lost.Reason != engine.RetryNotSent
+	if wasSent && p.Lost != nil {
 		p.Lost()
 		return
 	}
+
+	// A leader that has just dropped a proposal would probably drop it again.
 	if lost.Reason == engine.RetryDropped {
 		select {
 		case <-time.After(engine.RetryPause):
@@ -156,6 +168,7 @@ func (pr *proposer) retry(lost engine.LostAttempt) {
 			return
 		}
 	}
+
 	// Stop waits for this goroutine, so it must not stay blocked in raft.
 	ctx, cancel := p.retryContext()
 	defer cancel()
@@ -163,9 +176,10 @@ func (pr *proposer) retry(lost engine.LostAttempt) {
 	if ctx.Err() != nil {
 		return
 	}
-	if p.MayRetry != nil && lost.Reason != engine.RetryNotSent && !p.MayRetry(ctx) {
+	if wasSent && p.MayRetry != nil && !p.MayRetry(ctx) {
 		return
 	}
+
 	pr.driver.lockForRequest()
 	switch lost.Reason {
 	case engine.RetryTermEnded:
@@ -174,6 +188,7 @@ func (pr *proposer) retry(lost engine.LostAttempt) {
 		pr.counts.Dropped++
 	}
 	pr.driver.mu.Unlock()
+
 	_ = pr.attempt(ctx, p) // Propose has already returned, so an error surfaces only as the caller's timeout.
 }
 

@@ -34,8 +34,9 @@ func (fb *fallback) Process(ctx context.Context, m *raftpb.Message) error {
 		if p != nil {
 			p.refuse(err)
 		}
-		return RefusedError{err}
+		return RefusedError{error: err}
 	}
+
 	if p != nil {
 		p.metrics.Received(m.GetType(), metrics.FormRafthttp)
 		p.rafthttp.lastMessage.Set(time.Now())
@@ -86,13 +87,21 @@ func (p *peer) mayUseRafthttp() bool {
 }
 
 // isRafthttpOnly reports whether rafthttp reaches the peer although no fabric has reached it for
-// Config.Network.RetryInterval. The delay is needed because rafthttp may be the last to notice that a
-// process has exited. The peer must also have sent a message recently, because rafthttp considers a
-// partitioned or hung peer active for minutes.
+// Config.Network.RetryInterval.
 func (p *peer) isRafthttpOnly() bool {
-	_, off := p.rafthttp.noFabricSince.Get()
-	return off && !p.rafthttp.noFabricSince.Within(p.env.cfg.Network.RetryInterval) && !p.inner.ActiveSince(p.id).IsZero() &&
-		(p.links.Connected() || p.rafthttp.lastMessage.Within(p.env.cfg.Network.RetryInterval))
+	interval := p.env.cfg.Network.RetryInterval
+
+	// The delay is needed because rafthttp may be the last to notice that a process has exited.
+	_, noFabric := p.rafthttp.noFabricSince.Get()
+	if !noFabric || p.rafthttp.noFabricSince.Within(interval) {
+		return false
+	}
+	if p.inner.ActiveSince(p.id).IsZero() {
+		return false
+	}
+
+	// rafthttp considers a partitioned or hung peer active for minutes, so look for a sign of life.
+	return p.links.Connected() || p.rafthttp.lastMessage.Within(interval)
 }
 
 // settleTime is how long rafthttp stays connected to a peer that has just learned of this member,
@@ -107,6 +116,7 @@ func (fb *fallback) disconnect(p *peer) {
 	case <-p.ctx.Done(): // RemovePeer or Stop cleans up rafthttp.
 		return
 	}
+
 	if !p.rafthttp.unknownToPeer.Load() {
 		fb.inner.RemovePeer(p.id)
 	}
@@ -119,10 +129,12 @@ func (fb *fallback) reconnect(p *peer) {
 	if !behind || !p.mayUseRafthttp() {
 		return
 	}
+
 	p.rafthttp.urlChanged.Clear()
 	if since := fb.inner.ActiveSince(p.id); since.IsZero() || since.After(at) {
-		return
+		return // No stream from before the change is left.
 	}
+
 	// Use a new goroutine to avoid a deadlock: RemovePeer holds the lock needed below while it
 	// waits for the calling goroutine.
 	fb.wg.Go(func() {
@@ -131,6 +143,7 @@ func (fb *fallback) reconnect(p *peer) {
 		if fb.peers.stopped || fb.peers.get(p.id) != p {
 			return
 		}
+
 		fb.inner.RemovePeer(p.id)
 		fb.inner.AddPeer(p.id, p.links.URLs())
 		if p.links.Paused() {

@@ -39,17 +39,20 @@ const proofPurpose = "post"
 // disconnected. It equals rafthttp's default timeout for one post.
 const postGrace = 5 * time.Second
 
-// withProof returns a copy of m that includes an HMAC that authenticates this member as its sender.
-// The HMAC is empty if the peer has not issued the key (token) for it yet. withProof returns m itself
-// for a stock peer. It does not modify m, which belongs to raft.
+// withProof returns a copy of m with a proof that this member is its sender. The proof is empty if the
+// peer has not issued a token yet. withProof returns m itself for a stock peer. It does not modify m,
+// which belongs to raft.
 func (p *peer) withProof(m *raftpb.Message) *raftpb.Message {
 	shown := p.links.Proof(proofPurpose)
 	if shown == nil && p.isStock() {
 		return m
 	}
+
 	_, rest := splitProof(m)
 	own := protowire.AppendTag(nil, proofField, protowire.BytesType)
 	own = protowire.AppendBytes(own, shown)
+
+	// The copy is shallow, because entries and snapshots can be large.
 	c := new(raftpb.Message)
 	m.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		c.ProtoReflect().Set(field, v)
@@ -59,15 +62,16 @@ func (p *peer) withProof(m *raftpb.Message) *raftpb.Message {
 	return c
 }
 
-// splitProof separates the sender's authentication code (see withProof) from the other unknown
-// protobuf fields of m.
+// splitProof separates the sender's proof from the other unknown protobuf fields of m.
 func splitProof(m *raftpb.Message) (proof, rest []byte) {
 	for b := []byte(m.ProtoReflect().GetUnknown()); len(b) > 0; {
 		number, typ, n := protowire.ConsumeField(b)
 		if n < 0 { // This cannot happen, because the message was decoded successfully.
 			return nil, nil
 		}
-		if _, _, tag := protowire.ConsumeTag(b); number == proofField && typ == protowire.BytesType {
+
+		if number == proofField && typ == protowire.BytesType {
+			_, _, tag := protowire.ConsumeTag(b)
 			proof, _ = protowire.ConsumeBytes(b[tag:])
 		} else {
 			rest = append(rest, b[:n]...)
@@ -84,19 +88,28 @@ func (fb *fallback) CheckPost(m *raftpb.Message, from types.ID, addr string) err
 	if err == nil {
 		return nil
 	}
+
 	if p := fb.peers.get(from); p != nil {
 		p.refuse(fmt.Errorf("raft message in an HTTP POST from %s: %w", addr, err))
 	} else {
-		fb.lg.Debug("rejected a raft message that arrived by HTTP POST", slog.String("remote-addr", addr), slog.Any("error", err))
+		fb.lg.Debug("rejected a raft message that arrived by HTTP POST",
+			slog.String("remote-addr", addr), slog.Any("error", err))
 	}
 	return err
 }
 
 func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
-	h := wire.MessageHeader{Type: m.GetType(), From: fabric.MemberID(m.GetFrom()), To: fabric.MemberID(m.GetTo()), Term: m.GetTerm()}
+	h := wire.MessageHeader{
+		Type: m.GetType(),
+		From: fabric.MemberID(m.GetFrom()),
+		To:   fabric.MemberID(m.GetTo()),
+		Term: m.GetTerm(),
+	}
 	if err := wire.CheckHeader(&h, from, fb.self()); err != nil {
 		return err
 	}
+
+	// The comment on proofField explains these exceptions.
 	p := fb.peers.get(types.ID(from))
 	if p == nil {
 		return nil
@@ -105,6 +118,7 @@ func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
 		p.rafthttp.lastTrustedPost.Set(time.Now())
 		return nil
 	}
+
 	isWrite := m.GetType() == raftpb.MsgProp && !IsConfChange(m)
 	if isWrite && p.rafthttp.lastTrustedPost.Within(postGrace) {
 		return nil
@@ -112,7 +126,9 @@ func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
 
 	want := p.links.ExpectedProof(proofPurpose, featureAuthenticatedPosts)
 	if shown, _ := splitProof(m); want != nil && !hmac.Equal(shown, want) {
-		return wire.Refused(from, wire.RefusedSender, "%v sent by HTTP POST is not authenticated, which is required while the claimed sender is connected", m.GetType())
+		return wire.Refused(from, wire.RefusedSender,
+			"%v sent by HTTP POST is not authenticated, which is required while the claimed sender is connected",
+			m.GetType())
 	}
 	return nil
 }

@@ -42,6 +42,7 @@ func (t *Transport) Floor() uint64 {
 	if !t.cfg.EarlyCommit {
 		return 0
 	}
+
 	t.driver.lockForRequest()
 	defer t.driver.mu.Unlock()
 	return t.driver.engine.Reads.Floor()
@@ -62,9 +63,10 @@ func (t *Transport) Read(ctx context.Context, p StateMachine, readIndex func(con
 
 // read implements Transport.Read.
 func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(context.Context) error) error {
-	var applied uint64
 	r := q.begin(p.Lead() == uint64(q.localID))
 	defer q.end(r)
+
+	var applied uint64
 	var byRaft chan error
 	for {
 		applied = max(applied, p.AppliedIndex())
@@ -72,7 +74,9 @@ func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(c
 		if s.Done {
 			return nil
 		}
+
 		if s.AskRaft && r.Question == 0 {
+			// No quorum was asked, so there is nothing else to wait for.
 			if err := readIndex(ctx); err != nil {
 				return err
 			}
@@ -80,11 +84,14 @@ func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(c
 			continue
 		}
 		if s.AskRaft {
+			// Raft races the quorum, whose response may still come first.
 			asking, cancel := context.WithCancel(ctx)
 			defer cancel()
 			byRaft = make(chan error, 1)
 			go func(done chan<- error) { done <- readIndex(asking) }(byRaft)
 		}
+
+		// A channel stays nil, and thus blocks, unless this step waits for it.
 		var reached <-chan struct{}
 		if s.Applied != 0 {
 			reached = p.ApplyWait(s.Applied)
@@ -93,6 +100,7 @@ func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(c
 		if s.Until != 0 {
 			again = time.After(in)
 		}
+
 		select {
 		case index := <-r.answer:
 			r.answered = true
@@ -115,8 +123,9 @@ func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(c
 
 func (q *quorumReads) begin(leads bool) *reader {
 	r := new(reader)
-	q.driver.request(func(m *engine.Engine, now ordered.Instant) {
-		if r.Read = m.Reads.Begin(now, leads); r.Question != 0 {
+	q.driver.request(func(e *engine.Engine, now ordered.Instant) {
+		r.Read = e.Reads.Begin(now, leads)
+		if r.Question != 0 {
 			r.answer = make(chan uint64, 1)
 			q.waiting = append(q.waiting, r)
 		}
@@ -129,6 +138,7 @@ func (q *quorumReads) begin(leads bool) *reader {
 func (q *quorumReads) step(r *reader, applied uint64) (s engine.ReadStep, in time.Duration) {
 	q.driver.lockForRequest()
 	defer q.driver.mu.Unlock()
+
 	now := q.driver.now()
 	s = q.driver.engine.Reads.Step(now, &r.Read, applied)
 	return s, s.Until - now.Mono
@@ -138,6 +148,7 @@ func (q *quorumReads) end(r *reader) {
 	if r.Question == 0 || r.answered {
 		return
 	}
+
 	q.driver.lockForRequest()
 	defer q.driver.mu.Unlock()
 	q.waiting = slices.DeleteFunc(q.waiting, func(o *reader) bool { return o == r })
@@ -148,9 +159,10 @@ func (q *quorumReads) answer(a engine.ReadIndex) {
 	if a.Question == 0 {
 		return
 	}
+
 	q.waiting = slices.DeleteFunc(q.waiting, func(r *reader) bool {
 		if r.Question > a.Question {
-			return false
+			return false // The read began after the question was sent, so the index may be too old.
 		}
 		r.answer <- a.Index // This cannot block, because each read is answered once.
 		return true

@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"errors"
 	"slices"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -42,60 +41,80 @@ func (r *receiver) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	if p == nil || p.links.Paused() {
 		return
 	}
-	in, direct := &p.inboxes[r.port.Index], r.port.Name != mesh.FabricRelay
+
+	direct := r.port.Name != mesh.FabricRelay
+	in := &p.inboxes[r.port.Index]
 	in.msgs = in.msgs[:0]
+
 	var latest fabric.Timestamp
 	size := 0
 	for i := range frames {
 		f := &frames[i]
 		size += len(f.Prefix) + len(f.Body)
 		if f.Class >= fabric.ClassAgreed {
+			// The engine keeps an ordered frame until its turn, but the port reuses the buffer.
 			own := fabric.Frame{Header: f.Header, Body: slices.Clone(f.Body)}
-			r.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AgreedFrame(now, from, &own) })
+			r.driver.input(func(e *engine.Engine, now ordered.Instant) { e.AgreedFrame(now, from, &own) })
 			continue
 		}
+
 		if f.Has&fabric.HasTimestamp != 0 && latest.Before(f.Timestamp) {
 			latest = f.Timestamp
 		}
 		if wire.IsAuditFrame(f) {
 			if !p.links.Provisional() {
-				r.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Audit.Frame(now, from, f.Body, direct) })
+				r.driver.input(func(e *engine.Engine, now ordered.Instant) {
+					e.Audit.Frame(now, from, f.Body, direct)
+				})
 			}
-		} else if m, err := r.decode(p, &in.Decoder, f); err != nil {
+			continue
+		}
+
+		m, err := r.decode(p, &in.Decoder, f)
+		if err != nil {
 			p.refuse(err)
 		} else if m != nil {
 			in.msgs = append(in.msgs, m)
 		}
 	}
 	p.metrics.ReceivedBytes(size)
-	r.driver.input(func(m *engine.Engine, now ordered.Instant) {
-		m.Heard(now, from, latest, direct)
-		in.msgs = slices.DeleteFunc(in.msgs, func(msg *raftpb.Message) bool { return !m.Receive(now, from, msg) })
+
+	// The whole batch shares one input, and thus one lock and one reading of the clock.
+	r.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		e.Heard(now, from, latest, direct)
+		in.msgs = slices.DeleteFunc(in.msgs, func(msg *raftpb.Message) bool { return !e.Receive(now, from, msg) })
 	})
+
 	r.stepper.stepBatch(p, in.msgs)
-	clear(in.msgs)
+	clear(in.msgs) // The inbox must not keep the entries alive.
 }
 
 // decode processes one frame. It returns the message to pass to raft, or nil if the frame was a
 // duplicate or has been passed to another component.
 func (r *receiver) decode(p *peer, d *wire.Decoder, f *fabric.Frame) (*raftpb.Message, error) {
 	if snapshot.IsFrame(f) {
-		return nil, r.snapshots.transfers.Receive(snapshotPeer{p, r.driver}, f)
+		return nil, r.snapshots.transfers.Receive(snapshotPeer{peer: p, driver: r.driver}, f)
 	}
 	if peerhttp.IsFrame(f) {
 		return nil, p.receiveHTTP(f)
 	}
+
 	m, h, err := d.Receive(f, p.member, r.self())
 	if err != nil {
 		return nil, err
 	}
+
 	if h.Returned {
 		if h.Sender != r.incarnation {
-			return nil, wire.Refused(p.member, wire.RefusedUnsafe, "the peer sent back a forwarded proposal of another run of this member (incarnation %d, current incarnation %d)", h.Sender, r.incarnation)
+			return nil, wire.Refused(p.member, wire.RefusedUnsafe,
+				"the peer sent back a forwarded proposal of another run of this member "+
+					"(incarnation %d, current incarnation %d)", h.Sender, r.incarnation)
 		}
 		r.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Returned(now, p.member, m, h.Until) })
 		return nil, nil
 	}
+
+	// A numbered proposal is resent if its ack is lost, and raft would append it twice.
 	if h.Number != 0 && !r.stepper.isNewProposal(p.member, &h) {
 		return nil, nil
 	}
@@ -103,11 +122,7 @@ func (r *receiver) decode(p *peer, d *wire.Decoder, f *fabric.Frame) (*raftpb.Me
 	if m.GetType() != raftpb.MsgProp {
 		return m, nil
 	}
-	err = r.stepper.enqueue(p, m)
-	if h.Number != 0 && errors.Is(err, errProposalsFull) {
-		r.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Proposals.Return(now, p.member, m, h) })
-	}
-	return nil, err
+	return nil, r.stepper.enqueueOrReturn(p, m, h)
 }
 
 // Gap counts lost frames. No other action is needed, because the sender learns of the loss too and
@@ -118,18 +133,20 @@ func (r *receiver) Gap(from fabric.MemberID, gap fabric.Gap) {
 	}
 }
 
-// Row handles an update of a peer's row, the state record that the peer broadcasts. It reconstructs
-// the raft messages that the update stands for, such as append responses, and passes them to raft.
+// Row handles a new version of a peer's row. It reconstructs the raft messages that the change stands
+// for, such as append responses, and passes them to raft.
 func (r *receiver) Row(from fabric.MemberID, row fabric.Row) {
 	p := r.peers.get(types.ID(from))
 	if p == nil || p.links.Paused() {
 		return
 	}
+
 	in := &p.inboxes[r.port.Index]
 	var err error
-	r.driver.input(func(m *engine.Engine, now ordered.Instant) {
-		in.msgs, err = m.Row(now, &row, r.port.Index, in.msgs[:0])
+	r.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		in.msgs, err = e.Row(now, &row, r.port.Index, in.msgs[:0])
 	})
+
 	for _, m := range in.msgs {
 		p.metrics.Received(m.GetType(), metrics.FormRow)
 	}
@@ -144,10 +161,11 @@ func (r *receiver) Row(from fabric.MemberID, row fabric.Row) {
 // reported. Acks are reported only if the sender asked for them, which it does for snapshots, HTTP
 // requests, totally ordered messages, proposals and large appends.
 func (r *receiver) Resolve(settled []fabric.Resolution) {
-	r.driver.input(func(m *engine.Engine, now ordered.Instant) {
+	r.driver.input(func(e *engine.Engine, now ordered.Instant) {
 		for i := range settled {
 			s := &settled[i]
-			if message := m.Settled(now, s.To, s.Ticket, !s.Acked()); !message || s.Acked() {
+			wasMessage := e.Settled(now, s.To, s.Ticket, !s.Acked())
+			if !wasMessage || s.Acked() {
 				continue
 			}
 			if p := r.peers.get(types.ID(s.To)); p != nil {
@@ -156,6 +174,8 @@ func (r *receiver) Resolve(settled []fabric.Resolution) {
 			}
 		}
 	})
+
+	// The other owners of tickets are told without driver.mu, which they may need themselves.
 	for i := range settled {
 		s := &settled[i]
 		switch owner, _ := wire.SplitTicket(s.Ticket); owner {

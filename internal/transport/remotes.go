@@ -39,11 +39,13 @@ func (t *Transport) addRemote(id types.ID, us []string) {
 	if err != nil || urls[0].Scheme != t.URLs[0].Scheme {
 		return
 	}
+
 	t.peers.mu.Lock()
 	defer t.peers.mu.Unlock()
 	if t.peers.stopped || t.peers.get(id) != nil || t.peers.removed.has(id) {
 		return
 	}
+
 	t.trimRemotes(maxRemotes - 1)
 	p := t.newPeer(id, urls)
 	p.links.SetProvisional(true)
@@ -64,7 +66,8 @@ func (t *Transport) ForgetRemoval(id types.ID) {
 // and otherwise the oldest. The caller must hold peers.mu.
 func (t *Transport) trimRemotes(keep int) {
 	s := &t.peers
-	for len(s.remotes) > keep || len(s.remotes) > 0 && len(s.all()) >= reach.MaxLinkPeers {
+	crowded := func() bool { return len(s.remotes) > 0 && len(s.all()) >= reach.MaxLinkPeers }
+	for len(s.remotes) > keep || crowded() {
 		silent := slices.IndexFunc(s.remotes, func(p *peer) bool { return !p.responds() })
 		t.dropRemote(s.remotes[max(silent, 0)])
 	}
@@ -79,6 +82,8 @@ func (t *Transport) expireRemote(p *peer) {
 		case <-p.ctx.Done():
 			return
 		}
+
+		// The remote may have been promoted or dropped during the wait.
 		t.peers.mu.Lock()
 		if !t.peers.stopped && slices.Contains(t.peers.remotes, p) && !p.responds() {
 			t.dropRemote(p)
@@ -86,9 +91,6 @@ func (t *Transport) expireRemote(p *peer) {
 		t.peers.mu.Unlock()
 	}
 }
-
-// responds reports whether a control stream that this member dialed to p is open.
-func (p *peer) responds() bool { return p.links.Dialed() || p.links.Relayed() }
 
 // dropRemote disconnects and forgets the remote p, which may dial again. The caller must hold
 // peers.mu.
@@ -106,5 +108,5 @@ func (t *Transport) promoteRemote(p *peer) {
 	t.peers.unlistRemote(p)
 	t.audit.SetPeer(p.member, p.links.URLs())
 	p.links.SetProvisional(false)
-	t.newControlHandler(p).passFeatures()
+	t.newControlHandler(p).passFeatures() // The peer may take part in the audit now.
 }

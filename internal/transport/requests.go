@@ -22,7 +22,7 @@ import (
 // change from one fabric to another. If the peer restarts, or the route changes between a fabric and
 // none, a GET is repeated and any other request fails at once; the peer may have served it.
 func (t *Transport) RoundTripper(direct http.RoundTripper) http.RoundTripper {
-	return roundTripper{&t.peers, direct}
+	return roundTripper{peers: &t.peers, direct: direct}
 }
 
 // HandleRequests sets the handler for requests that peers send with [Transport.RoundTripper].
@@ -99,13 +99,14 @@ func (rr *requestRouter) routeTo(p *peer) peerhttp.Route {
 	if port == nil || p.links.Paused() {
 		return peerhttp.Route{}
 	}
-	// The stream fabric has one TCP connection for each direction. A request can be answered only
-	// if the connection that carries the peer's frames is open too.
-	twoWay := port.Name != mesh.FabricStream || p.links.Dialed() || p.links.Relayed()
+
+	// The stream fabric has one control stream for each direction. A request can be answered only if
+	// the one that carries the peer's frames is open too.
+	twoWay := port.Name != mesh.FabricStream || p.responds()
 	return peerhttp.Route{
 		Port:        port.Port,
 		Incarnation: p.incarnation(),
-		Serves:      twoWay && p.route.Load() >= 0 && p.process().Features&featureRequests != 0,
+		Serves:      twoWay && p.onFabric() && p.supports(featureRequests),
 	}
 }
 

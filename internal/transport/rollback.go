@@ -37,15 +37,15 @@ const StatePath = "/raft/dv-state"
 // A RollbackError reports that the leader relies on entries that this member acknowledged but no
 // longer has.
 type RollbackError struct {
-	Leader fabric.MemberID
-	// Commit is the commit index that the leader sent, and LastIndex is the last index in this
-	// member's log.
-	Commit, LastIndex uint64
+	Leader    fabric.MemberID
+	Commit    uint64 // the commit index that the leader sent
+	LastIndex uint64 // the last index in this member's log
 }
 
 // Error implements the error interface.
 func (e *RollbackError) Error() string {
-	return fmt.Sprintf("this member was rolled back: it had acknowledged the log up to index %d to leader %s, but its log ends at index %d",
+	return fmt.Sprintf("this member was rolled back: "+
+		"it had acknowledged the log up to index %d to leader %s, but its log ends at index %d",
 		e.Commit, e.Leader, e.LastIndex)
 }
 
@@ -53,7 +53,7 @@ func (e *RollbackError) Error() string {
 // cluster's log. An unverified member does not campaign. SetUnverified has no effect without
 // RollbackRecover.
 func (t *Transport) SetUnverified(unverified bool) {
-	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.SetUnverified(now, unverified) })
+	t.driver.input(func(e *engine.Engine, now ordered.Instant) { e.SetUnverified(now, unverified) })
 }
 
 // SetDatabaseDifference records how the program's state machine differs from those of its peers, for
@@ -107,20 +107,26 @@ func (rb *rollbackTracker) setPosition() {
 	}
 }
 
-// handle updates a member's RollbackState and schedules a report. The caller must hold driver.mu.
+// handle updates a member's status.Rollback and schedules a report. The caller must hold driver.mu.
 func (rb *rollbackTracker) handle(v *engine.RollbackEvent) {
 	r := rb.byMember[v.Member]
-	switch text := rollbackText(v); v.Kind {
+	switch v.Kind {
 	case engine.RollbackDetected:
-		r = status.Rollback{Time: time.Now(), Previous: status.LogPosition(v.Previous), Current: status.LogPosition(v.Current), Count: r.Count + 1}
+		r = status.Rollback{
+			Time:     time.Now(),
+			Previous: status.LogPosition(v.Previous),
+			Current:  status.LogPosition(v.Current),
+			Count:    r.Count + 1,
+		}
 	case engine.RollbackRecovered:
 		r.Recovered = true
 		r.BlockedReason = ""
 	case engine.RollbackHandover:
 		r.BlockedReason = ""
 	case engine.RollbackNoSuccessor, engine.RollbackWaiting, engine.RollbackNoHandover:
-		r.BlockedReason = text
+		r.BlockedReason = rollbackText(v)
 	}
+
 	rb.byMember[v.Member] = r
 	rb.notifier.post(func(at time.Time) { rb.report(at, v) })
 }
@@ -130,8 +136,15 @@ func (rb *rollbackTracker) report(at time.Time, v *engine.RollbackEvent) {
 		rb.fatal(&RollbackError{Leader: v.Other, Commit: v.Previous.LastIndex, LastIndex: v.Current.LastIndex})
 		return
 	}
-	kind, text := rollbackKinds[v.Kind], rollbackText(v)
-	rb.events.add(status.Event{Time: at, Member: rb.localID.String(), Peer: v.Member.String(), Rollback: &status.RollbackEvent{Kind: kind.name, Text: text}})
+
+	kind := rollbackKinds[v.Kind]
+	text := rollbackText(v)
+	rb.events.add(status.Event{
+		Time:     at,
+		Member:   rb.localID.String(),
+		Peer:     v.Member.String(),
+		Rollback: &status.RollbackEvent{Kind: kind.name, Text: text},
+	})
 	rb.lg.Log(rb.ctx, kind.level, text, rb.idField())
 }
 
@@ -141,7 +154,9 @@ func (rb *rollbackTracker) fatal(err error) {
 		rb.cfg.OnFatal(err)
 		return
 	}
-	rb.lg.Error("this member must stop because its log lacks entries that it had acknowledged", rb.idField(), slog.Any("error", err))
+
+	rb.lg.Error("this member must stop because its log lacks entries that it had acknowledged",
+		rb.idField(), slog.Any("error", err))
 	select {
 	case rb.errorC <- err:
 	default:
@@ -152,7 +167,12 @@ func rollbackText(v *engine.RollbackEvent) string {
 	who := fmt.Sprintf("member %s", v.Member)
 	switch v.Kind {
 	case engine.RollbackDetected:
-		return (&status.Rollback{Member: v.Member.String(), Previous: status.LogPosition(v.Previous), Current: status.LogPosition(v.Current)}).String()
+		r := status.Rollback{
+			Member:   v.Member.String(),
+			Previous: status.LogPosition(v.Previous),
+			Current:  status.LogPosition(v.Current),
+		}
+		return r.String()
 	case engine.RollbackRecovered:
 		if v.Took == 0 {
 			return who + " had already recovered when this member learned of its disk rollback"
@@ -164,15 +184,19 @@ func rollbackText(v *engine.RollbackEvent) string {
 		if v.Other == 0 {
 			return fmt.Sprintf("cannot transfer leadership to let %s catch up: no other voter is available", who)
 		}
-		return fmt.Sprintf("cannot transfer leadership to let %s catch up: member %s is %d entries behind", who, v.Other, v.Lacks)
+		return fmt.Sprintf("cannot transfer leadership to let %s catch up: member %s is %d entries behind",
+			who, v.Other, v.Lacks)
 	case engine.RollbackWaiting:
 		var missing []string
 		for _, id := range v.Missing {
 			missing = append(missing, "member "+id.String())
 		}
-		return fmt.Sprintf("%s will not vote or acknowledge entries until it hears from %s: no other member may know its previous log position", who, strings.Join(missing, " and "))
+		return fmt.Sprintf("%s will not vote or acknowledge entries until it hears from %s: "+
+			"no other member may know its previous log position", who, strings.Join(missing, " and "))
 	}
-	return fmt.Sprintf("%s cannot catch up while member %s leads, because that member runs stock etcd or has recovery disabled: run etcdctl move-leader there", who, v.Other)
+
+	return fmt.Sprintf("%s cannot catch up while member %s leads, "+
+		"because that member runs stock etcd or has recovery disabled: run etcdctl move-leader there", who, v.Other)
 }
 
 // states returns an entry for this member and for each peer. Count is 0 for members that were never
@@ -182,6 +206,7 @@ func (rb *rollbackTracker) states() (all []status.Rollback) {
 	for _, p := range rb.peers.all() {
 		ids = append(ids, p.member)
 	}
+
 	rb.driver.mu.Lock()
 	defer rb.driver.mu.Unlock()
 	for _, id := range ids {

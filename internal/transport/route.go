@@ -28,20 +28,21 @@ type router struct {
 // linkChanged passes a port's new link state to the engine, and reports the change.
 func (rt *router) linkChanged(p *peer, r *mesh.Fabric, s fabric.LinkState) {
 	was := false
-	rt.driver.input(func(m *engine.Engine, now ordered.Instant) {
-		if reached, ok := m.Router().Status(p.member); ok {
+	rt.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		if reached, ok := e.Router().Status(p.member); ok {
 			was = reached.Up[r.Index]
 		}
-		m.Link(now, p.member, r.Index, s.Up)
+		e.Link(now, p.member, r.Index, s.Up)
 	})
+
 	if was != s.Up {
 		p.publish(status.Event{Link: &status.LinkEvent{Fabric: r.Name, Up: s.Up, Reason: errorText(s.Err)}})
 	}
 }
 
-// follow switches the peer's messages to the network transport (port) that the engine has chosen.
-// If none reaches the peer, messages use rafthttp, which stays connected at all times. The caller
-// must hold driver.mu, so changes are applied in order.
+// follow switches the peer's messages to the port that the engine has chosen. If none reaches the
+// peer, messages use rafthttp, which stays connected at all times. The caller must hold driver.mu, so
+// changes are applied in order.
 func (rt *router) follow(p *peer, c reach.RouteChange) {
 	name := func(port int) string {
 		if port == reach.None {
@@ -49,9 +50,10 @@ func (rt *router) follow(p *peer, c reach.RouteChange) {
 		}
 		return rt.ports.list[port].Name
 	}
-	event := &status.RouteEvent{From: name(c.From), To: name(c.To)}
+
 	why := p.links.Explain(c)
-	event.Reason = errorText(why)
+	event := &status.RouteEvent{From: name(c.From), To: name(c.To), Reason: errorText(why)}
+
 	if c.To == reach.None {
 		p.route.Store(rt.ports.lastResort())
 		p.rafthttp.noFabricSince.Set(time.Now())
@@ -61,11 +63,13 @@ func (rt *router) follow(p *peer, c reach.RouteChange) {
 	}
 	signal(rt.requests.rerouted)
 	p.metrics.Route(event.To)
+
 	// The change is a fallback if the peer loses its port or moves to one with a higher index,
 	// which is less preferred.
 	if c.From != reach.None && (c.To == reach.None || c.To > c.From) {
 		p.metrics.Fallback(fallbackReason(c.Cause, why))
 	}
+
 	rt.notifier.post(func(time.Time) { rt.report(p, event, why) })
 }
 

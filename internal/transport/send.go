@@ -20,10 +20,12 @@ import (
 // raft as unreachable.
 func (t *Transport) Send(msgs []*raftpb.Message) {
 	s := scratches.Get().(*scratch)
-	t.driver.input(func(m *engine.Engine, now ordered.Instant) {
-		s.frames = m.Send(now, msgs, s.frames)
+	t.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		s.frames = e.Send(now, msgs, s.frames)
 		t.driver.publishInBackground()
 	})
+
+	// Encoding and system calls happen outside the driver's lock.
 	t.sender.transmit(s)
 }
 
@@ -58,29 +60,31 @@ func (sn *sender) transmit(s *scratch) {
 		switch {
 		case f.By == engine.UnknownPeer:
 			inner = append(inner, f.M) // The target is not a peer, but rafthttp may know it from AddRemote.
-		case p == nil:
+		case p == nil: // The peer was removed after the engine's decision.
 		case f.By == engine.ByTransfer:
 			sn.snapshots.sendEmbedded(p, f.M)
 		case f.By == engine.ByRow:
+			// The engine has taken this message over, as in the next case. It only remains to count it.
 			p.metrics.Sent(f.M.GetType(), metrics.FormRow)
 		case f.By == engine.ByOrder:
 			p.metrics.Sent(f.M.GetType(), metrics.FormOrdered)
 		case f.By == engine.NoCarrier && p.mayUseRafthttp():
 			inner = append(inner, p.withProof(f.M))
 			p.metrics.Sent(f.M.GetType(), metrics.FormRafthttp)
-			if p.route.Load() >= 0 {
+			if p.onFabric() {
 				p.metrics.Fallback(metrics.FallbackTooLarge)
 			}
 		case f.By == engine.NoCarrier:
 			p.metrics.SendFailed()
-			sn.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Lost(now, f) })
-		default:
+			sn.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Lost(now, f) })
+		default: // f.By is the index of a port.
 			size := s.batches[f.By].Add(f.To, f.M, &f.Label, i)
 			p.metrics.Sent(f.M.GetType(), metrics.FormFrame)
 			p.metrics.SentBytes(size)
 			numbered = numbered || f.Proposal.Number != 0
 		}
 	}
+
 	for i, port := range sn.ports.list {
 		if b := &s.batches[i]; len(b.Out) > 0 {
 			if err := port.Port.Send(b.Out); err != nil {
@@ -89,12 +93,14 @@ func (sn *sender) transmit(s *scratch) {
 			b.Reset()
 		}
 	}
+
 	if numbered {
 		sn.markSent(s.frames)
 	}
 	if len(inner) > 0 {
 		sn.inner.Send(inner)
 	}
+
 	clear(s.frames)
 	s.frames = s.frames[:0]
 	scratches.Put(s)
@@ -114,10 +120,11 @@ func (sn *sender) refused(frames []engine.Frame, b *wire.Batch, err error) {
 		sn.lg.Warn("failed to send a batch of raft messages", slog.Any("error", err))
 		return
 	}
-	sn.driver.input(func(m *engine.Engine, now ordered.Instant) {
+
+	sn.driver.input(func(e *engine.Engine, now ordered.Instant) {
 		for _, r := range refused.Refused {
 			f := &frames[b.Ref(r.Index, r.To)]
-			if known := m.Refused(now, f, errors.Is(r.Err, fabric.ErrNoCredit)); known {
+			if known := e.Refused(now, f, errors.Is(r.Err, fabric.ErrNoCredit)); known {
 				continue
 			}
 			if p := sn.peers.get(types.ID(r.To)); p != nil {
@@ -137,43 +144,52 @@ func (sn *sender) run() {
 		case <-sn.ctx.Done():
 			return
 		}
+
 		for sn.ctx.Err() == nil {
 			var a engine.Action
 			var ok bool
-			sn.driver.input(func(m *engine.Engine, now ordered.Instant) { a, ok = m.Next(now) })
+			sn.driver.input(func(e *engine.Engine, now ordered.Instant) { a, ok = e.Next(now) })
 			if !ok {
 				break
 			}
-			if a.Frame != nil {
-				s := scratches.Get().(*scratch)
-				s.frames = append(s.frames, *a.Frame)
-				sn.transmit(s)
-				sn.peers.get(types.ID(a.Frame.To)).countResent(a.Frame)
-				continue
-			}
-			if a.Audit != nil {
-				// Ignore a send error, because a peer asks again for any signed audit record that
-				// it has missed.
-				_ = sn.ports.list[a.Port].Port.Send([]fabric.Outgoing{*a.Audit})
-			}
-			for _, d := range a.Deliveries {
-				err := sn.ports.list[d.Port].Port.Send([]fabric.Outgoing{{
-					To:        d.To,
-					Body:      a.Order.Body,
-					Lane:      fabric.LaneControl,
-					Class:     a.Order.Class,
-					Stream:    a.Order.Stream,
-					Timestamp: a.Order.Timestamp,
-					Ticket:    a.Ticket,
-				}})
-				if refused, ok := errors.AsType[*fabric.SendError](err); ok {
-					sn.driver.input(func(m *engine.Engine, now ordered.Instant) {
-						for _, r := range refused.Refused {
-							m.Settled(now, r.To, a.Ticket, true)
-						}
-					})
+			sn.perform(&a)
+		}
+	}
+}
+
+// perform sends the frames of one of the engine's actions.
+func (sn *sender) perform(a *engine.Action) {
+	if a.Frame != nil {
+		s := scratches.Get().(*scratch)
+		s.frames = append(s.frames, *a.Frame)
+		sn.transmit(s)
+		sn.peers.get(types.ID(a.Frame.To)).countResent(a.Frame)
+		return
+	}
+
+	if a.Audit != nil {
+		// Ignore a send error, because a peer asks again for any statement that it has missed.
+		_ = sn.ports.list[a.Port].Port.Send([]fabric.Outgoing{*a.Audit})
+	}
+
+	for _, d := range a.Deliveries {
+		err := sn.ports.list[d.Port].Port.Send([]fabric.Outgoing{{
+			To:        d.To,
+			Body:      a.Order.Body,
+			Lane:      fabric.LaneControl,
+			Class:     a.Order.Class,
+			Stream:    a.Order.Stream,
+			Timestamp: a.Order.Timestamp,
+			Ticket:    a.Ticket,
+		}})
+
+		// A port does not resolve a frame that it has refused, so report the loss in its place.
+		if refused, ok := errors.AsType[*fabric.SendError](err); ok {
+			sn.driver.input(func(e *engine.Engine, now ordered.Instant) {
+				for _, r := range refused.Refused {
+					e.Settled(now, r.To, a.Ticket, true)
 				}
-			}
+			})
 		}
 	}
 }

@@ -77,10 +77,17 @@ func (t *Transport) SendDatabase(m *snapshot.Message, closed func(error), fallba
 // both directions. Unless RequireFabric is set, it returns false once after the peer has failed to
 // respond to a snapshot, so that the next one uses rafthttp.
 func (p *peer) canSendSnapshotFrames() bool {
-	if p.route.Load() < 0 || p.process().Features&featureSnapshots == 0 {
+	switch {
+	case !p.onFabric() || !p.supports(featureSnapshots):
+		return false
+	case p.env.cfg.RequireFabric:
+		return true // There is no other way.
+	case !p.responds():
 		return false
 	}
-	return p.env.cfg.RequireFabric || (p.links.Dialed() || p.links.Relayed()) && !p.snapshotUnanswered.Swap(false)
+
+	unanswered := p.snapshotUnanswered.Swap(false)
+	return !unanswered
 }
 
 // sendEmbedded sends a snapshot whose data is contained in the message, as is usual for programs
@@ -92,6 +99,7 @@ func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
 		ss.inner.Send([]*raftpb.Message{p.withProof(m)})
 		return
 	}
+
 	whole := &snapshot.Message{Message: m, TotalSize: int64(proto.Size(m))}
 	if ss.inMemory {
 		whole = snapshot.Split(m)
@@ -105,13 +113,15 @@ func (ss *snapshotter) sendFrames(p *peer, m *snapshot.Message, closed func(erro
 	start := time.Now()
 	p.metrics.Sent(raftpb.MsgSnap, metrics.FormFrame)
 	done := p.metrics.SnapshotSending()
-	ss.transfers.Send(snapshotPeer{p, ss.driver}, m, func(heard bool, err error) {
+
+	ss.transfers.Send(snapshotPeer{peer: p, driver: ss.driver}, m, func(responded bool, err error) {
 		defer done()
 		if err != nil {
-			p.snapshotUnanswered.Store(!heard)
+			p.snapshotUnanswered.Store(!responded)
 			ss.failed(p, m, closed, err)
 			return
 		}
+
 		closed(nil)
 		ss.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFinish)
 		p.metrics.SnapshotSent(uint64(m.TotalSize), time.Since(start))
@@ -128,9 +138,11 @@ func (ss *snapshotter) failed(p *peer, m *snapshot.Message, closed func(error), 
 
 // settled handles the ack or loss of a snapshot frame.
 func (ss *snapshotter) settled(port *mesh.Fabric, s *fabric.Resolution) {
+	// Snapshots prefer the stream fabric. After a loss there, the router tries another one.
 	if p := ss.peers.get(types.ID(s.To)); p != nil && !s.Acked() && port.Name == mesh.FabricStream {
-		ss.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Router().BulkLost(now.Mono, p.member) })
+		ss.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Router().BulkLost(now.Mono, p.member) })
 	}
+
 	ss.transfers.Settled(s.Ticket, !s.Acked())
 }
 
@@ -158,24 +170,26 @@ func (p snapshotPeer) Send(f fabric.Outgoing) error {
 	if port == nil {
 		return fabric.ErrLinkDown
 	}
+
 	if f.Lane == fabric.LaneBulk {
-		p.driver.input(func(m *engine.Engine, now ordered.Instant) { _, f.Timestamp = m.Number(now, f.Class) })
+		p.driver.input(func(e *engine.Engine, now ordered.Instant) { _, f.Timestamp = e.Number(now, f.Class) })
 	}
 	f.To = []fabric.MemberID{p.member}
 	return port.Port.Send([]fabric.Outgoing{f})
 }
 
 func (p snapshotPeer) port(lane fabric.Lane, size int) *mesh.Fabric {
-	return p.driver.port(p.peer, func(m *engine.Engine, id fabric.MemberID) int {
+	return p.driver.port(p.peer, func(e *engine.Engine, id fabric.MemberID) int {
 		if lane == fabric.LaneBulk {
-			return m.Router().BulkPort(p.driver.now().Mono, id, size)
+			return e.Router().BulkPort(p.driver.now().Mono, id, size)
 		}
-		return m.Router().AnswerPort(id, size)
+		return e.Router().AnswerPort(id, size)
 	})
 }
 
 func (p snapshotPeer) Receiving() (ended func(error)) {
-	start, done := time.Now(), p.metrics.SnapshotReceiving()
+	start := time.Now()
+	done := p.metrics.SnapshotReceiving()
 	return func(err error) {
 		defer done()
 		if err != nil {

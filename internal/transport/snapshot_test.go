@@ -173,7 +173,7 @@ func loseSnapshot(n *node, by *mesh.Fabric) {
 	n.dv.snapshots.settled(by, &fabric.Resolution{To: 2, Ticket: 1, Err: fabric.ErrLost})
 }
 
-// bulkFrames returns the number of frames that a fabric has sent in the bulk traffic class.
+// bulkFrames returns the number of frames that a fabric has sent in the bulk lane.
 func bulkFrames(r *mesh.Fabric) (frames uint64) {
 	for _, l := range r.Port.(fabric.StatsReporter).Stats(nil) {
 		frames += l.Lane[fabric.LaneBulk].Sent

@@ -27,12 +27,14 @@ func (t *Transport) State() status.Member {
 	for _, p := range t.peers.all() {
 		s.Peers = append(s.Peers, p.state())
 	}
+
 	for _, r := range t.rollbacks.states() {
 		if r.Count > 0 {
 			s.Rollbacks = append(s.Rollbacks, r)
 		}
 	}
 	s.DatabaseDifference = t.rollbacks.databaseDifference()
+
 	s.Audit, _ = t.audit.Status()
 	t.membership.describeElections(&s)
 	t.orderer.describe(&s)

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -46,15 +47,19 @@ type receiveFunc func(*engine.Engine, ordered.Instant, fabric.MemberID, *raftpb.
 
 // stepVia is like stepFrom, but shows the message to the engine by calling receive.
 func (st *stepper) stepVia(ctx context.Context, from fabric.MemberID, m *raftpb.Message, receive receiveFunc) error {
-	p, pass := st.peers.get(types.ID(from)), true
+	p := st.peers.get(types.ID(from))
+	var pass bool
 	st.driver.input(func(e *engine.Engine, now ordered.Instant) { pass = receive(e, now, from, m) })
 	if !pass {
 		return nil
 	}
+
 	if st.cfg.HoldsConfChanges && IsConfChange(m) {
 		st.queueChange(p, m)
 		return nil
 	}
+
+	// The engine may report an attempt as dropped only after raft has seen it.
 	if engine.IsAttempt(m) {
 		defer st.stepped(m)
 	}
@@ -73,6 +78,7 @@ func (st *stepper) stepAdmitted(ctx context.Context, p *peer, msgs []*raftpb.Mes
 		defer p.inRaft.Add(-1)
 		defer st.driver.inRaft.Add(-1)
 	}
+
 	for _, m := range msgs {
 		if drained := st.released.whenDrained(); drained != nil && p != nil {
 			select {
@@ -83,8 +89,9 @@ func (st *stepper) stepAdmitted(ctx context.Context, p *peer, msgs []*raftpb.Mes
 				return st.ctx.Err()
 			}
 		}
+
 		if err := st.raft.Process(ctx, m); err != nil {
-			failed = err
+			failed = err // The other messages do not depend on this one.
 		}
 	}
 	return failed
@@ -105,11 +112,23 @@ func (st *stepper) logError(p *peer, err error) {
 	}
 }
 
+// enqueueOrReturn is like enqueue, but sends a numbered proposal back if the queue is full, so that
+// its sender can try again.
+func (st *stepper) enqueueOrReturn(p *peer, m *raftpb.Message, h wire.ProposalHeader) error {
+	err := st.enqueue(p, m)
+	if h.Number != 0 && errors.Is(err, errProposalsFull) {
+		st.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Proposals.Return(now, p.member, m, h) })
+	}
+	return err
+}
+
+// enqueue queues a proposal for runProposals, and passes any other message to raft at once.
 func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
 	if m.GetType() != raftpb.MsgProp {
 		st.stepOne(p, m)
 		return nil
 	}
+
 	select {
 	case p.proposals <- m:
 		return nil
@@ -166,15 +185,26 @@ func (st *stepper) run() {
 		case <-st.ctx.Done():
 			return
 		}
-		for items, lost := st.released.next(); len(items) > 0; items, lost = st.released.next() {
-			if lost > 0 {
-				st.lg.Warn("dropped queued messages because raft is not accepting them; its loop or its disk may be stuck",
-					st.idField(), slog.Int("lost", lost))
-			}
-			for _, it := range items {
-				if !it.Campaign || st.mayCampaign(it.at) {
-					st.stepReleased(it.Message)
-				}
+
+		st.drainReleased()
+	}
+}
+
+// drainReleased steps released messages until none is left.
+func (st *stepper) drainReleased() {
+	for {
+		items, lost := st.released.next()
+		if len(items) == 0 {
+			return
+		}
+		if lost > 0 {
+			st.lg.Warn("dropped queued messages because raft is not accepting them; its loop or its disk may be stuck",
+				st.idField(), slog.Int("lost", lost))
+		}
+
+		for _, it := range items {
+			if !it.Campaign || st.mayCampaign(it.at) {
+				st.stepReleased(it.Message)
 			}
 		}
 	}
@@ -186,6 +216,7 @@ func (st *stepper) run() {
 func (st *stepper) mayCampaign(since time.Duration) bool {
 	st.driver.mu.Lock()
 	defer st.driver.mu.Unlock()
+
 	a := st.driver.engine.Arbiter()
 	return a.State().Mode == election.On && time.Since(st.started) <= since+a.AttemptTimeout()
 }
@@ -195,6 +226,7 @@ func (st *stepper) stepReleased(m *raftpb.Message) {
 	if p := st.peers.get(types.ID(m.GetFrom())); p != nil {
 		ctx = p.ctx
 	}
+
 	if err := st.raft.Process(ctx, m); err != nil && ctx.Err() == nil {
 		st.lg.Warn("failed to process Raft message", slog.Any("error", err))
 	}
@@ -205,7 +237,7 @@ func (st *stepper) stepReleased(m *raftpb.Message) {
 const maxReleaseQueue = 4096
 
 // A releaseQueue holds messages for raft that do not come straight from the network: those that the
-// election state machine withheld and has now released, and its own requests to campaign.
+// arbiter withheld and has now released, and its own requests to campaign.
 type releaseQueue struct {
 	// busy is set while messages are queued or being stepped. It is written under mu, and read
 	// without it for every received message.
@@ -227,7 +259,7 @@ func (q *releaseQueue) init() { q.queued = make(chan struct{}, 1) }
 func (q *releaseQueue) add(msgs []engine.ToRaft, now time.Duration) {
 	q.mu.Lock()
 	for _, m := range msgs {
-		q.items = append(q.items, releasedMessage{m, now})
+		q.items = append(q.items, releasedMessage{ToRaft: m, at: now})
 	}
 	if n := len(q.items) - maxReleaseQueue; n > 0 {
 		q.items = append(q.items[:0], q.items[n:]...)
@@ -235,6 +267,7 @@ func (q *releaseQueue) add(msgs []engine.ToRaft, now time.Duration) {
 	}
 	q.busy.Store(true)
 	q.mu.Unlock()
+
 	signal(q.queued)
 }
 
@@ -244,7 +277,12 @@ func (q *releaseQueue) add(msgs []engine.ToRaft, now time.Duration) {
 func (q *releaseQueue) next() (items []releasedMessage, lost int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	items, lost, q.items, q.lost = q.items, q.lost, nil, 0
+
+	items = q.items
+	lost = q.lost
+	q.items = nil
+	q.lost = 0
+
 	if len(items) == 0 {
 		q.busy.Store(false)
 		if q.drained != nil {
@@ -261,6 +299,8 @@ func (q *releaseQueue) whenDrained() <-chan struct{} {
 	if !q.busy.Load() {
 		return nil
 	}
+
+	// Check again under the lock. If the queue has drained meanwhile, nobody would close the channel.
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.busy.Load() && q.drained == nil {

@@ -17,11 +17,12 @@ func (t *Transport) Stored(rd *raft.Ready) {
 	if !written && t.cfg.ProposalID == nil {
 		return
 	}
-	t.driver.input(func(m *engine.Engine, now ordered.Instant) {
+
+	t.driver.input(func(e *engine.Engine, now ordered.Instant) {
 		if written {
-			m.Stored(now, rd.Snapshot, rd.Entries)
+			e.Stored(now, rd.Snapshot, rd.Entries)
 		}
-		m.Retries.Ready(now, rd)
+		e.Retries.Ready(now, rd)
 	})
 }
 
@@ -29,9 +30,9 @@ func (t *Transport) Stored(rd *raft.Ready) {
 // Ready must only append entries and advance the commit index. The program must call Synced when
 // the entries are on stable storage, and only then acknowledge them.
 func (t *Transport) Queued(rd *raft.Ready) {
-	t.driver.input(func(m *engine.Engine, now ordered.Instant) {
-		m.Queued(now, rd.Entries)
-		m.Retries.Ready(now, rd)
+	t.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		e.Queued(now, rd.Entries)
+		e.Retries.Ready(now, rd)
 	})
 }
 
@@ -39,12 +40,14 @@ func (t *Transport) Queued(rd *raft.Ready) {
 // be in the order of the log, and must precede the next call of Stored.
 func (t *Transport) Synced(entries []*raftpb.Entry) {
 	if t.tracksLog() {
-		t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Synced(now, nil, entries) })
+		t.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Synced(now, nil, entries) })
 	}
 }
 
 // tracksLog reports whether any enabled feature needs to know which entries are on disk.
 func (t *Transport) tracksLog() bool {
 	c := &t.cfg
-	return c.QuorumReads || c.EarlyCommit || c.ConfirmLeader || c.LogPosition != nil || c.Audit
+	servesReads := c.QuorumReads || c.EarlyCommit || c.ConfirmLeader
+	checksLogs := c.LogPosition != nil || c.Audit
+	return servesReads || checksLogs
 }

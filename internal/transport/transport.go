@@ -79,6 +79,7 @@ func (t *Transport) Start() error {
 		return fmt.Errorf("raftdv: %w", err)
 	}
 
+	// The peers are added before the listener is served, or their first dials would be refused.
 	t.startWorkers()
 	for id, u := range t.cfg.Network.Peers {
 		if id != t.self() {
@@ -116,6 +117,7 @@ func (t *Transport) findDuplicate() {
 	if t.cfg.KnownURLs != nil {
 		urls = t.cfg.KnownURLs()
 	}
+
 	if url := t.links.FindDuplicate(urls); url != "" {
 		t.cfg.OnDuplicate(url)
 	}
@@ -155,7 +157,10 @@ func (t *Transport) Stop() {
 	for _, p := range peers {
 		p.stop()
 	}
+
 	t.inner.Stop()
+
+	// The peers' positions are final only after the last goroutine has exited.
 	t.wg.Wait()
 	t.files.flush()
 	t.metrics.Close()

@@ -107,7 +107,7 @@ func arrives(t *testing.T, from, to *node, want *raftpb.Message) {
 	})
 }
 
-// A follower's append responses are sent as part of its published state (its row), and must reach
+// A follower's append responses are sent as part of its row, and must reach
 // the leader's raft as ordinary messages.
 func TestAcksSentAsStateUpdatesReachLeaderAsRaftMessages(t *testing.T) {
 	virtual(t, func(t *testing.T) {

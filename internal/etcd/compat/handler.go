@@ -42,17 +42,20 @@ func (f *fallback) authenticatePosts(inner http.Handler) http.Handler {
 			inner.ServeHTTP(w, r) // rafthttp rejects a post from another cluster itself.
 			return
 		}
+
 		m, err := readPost(r)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
+
+		// The header takes precedence, because a forwarded proposal may name another member in From.
 		from := types.ID(m.GetFrom())
 		if id, err := types.IDFromString(r.Header.Get("X-Server-From")); err == nil {
 			from = id
 		}
 		if err := f.host.CheckPost(m, from, r.RemoteAddr); err != nil {
-			postError{err}.WriteTo(w)
+			postError{error: err}.WriteTo(w)
 			return
 		}
 
@@ -75,6 +78,8 @@ func (f *fallback) rejectStreams(inner http.Handler) http.Handler {
 			inner.ServeHTTP(w, r)
 			return
 		}
+
+		// The dialer checks the version before it looks at the status.
 		w.Header().Set("X-Etcd-Cluster-ID", f.ClusterID.String())
 		w.Header().Set("X-Server-Version", version.Version)
 		http.Error(w, "rafthttp is disabled on this member", http.StatusNotFound)
@@ -86,15 +91,18 @@ func readPost(r *http.Request) (*raftpb.Message, error) {
 	var head bytes.Buffer
 	body := io.TeeReader(r.Body, &head)
 	size := uint64(maxPosted + 1)
-	// The body holds the message's length, the message, and then the database.
+
+	// A snapshot's body holds the message's length, the message, and then the database.
 	if r.URL.Path == rafthttp.RaftSnapshotPrefix {
 		if err := binary.Read(body, binary.BigEndian, &size); err != nil {
 			return nil, fmt.Errorf("read length of posted snapshot message: %w", err)
 		}
 		if size > snapshot.MaxMessage {
-			return nil, fmt.Errorf("posted snapshot message of %d bytes exceeds the limit of %d", size, snapshot.MaxMessage)
+			return nil, fmt.Errorf("posted snapshot message of %d bytes exceeds the limit of %d",
+				size, snapshot.MaxMessage)
 		}
 	}
+
 	b, err := io.ReadAll(io.LimitReader(body, int64(size)))
 	if err != nil {
 		return nil, fmt.Errorf("read posted message: %w", err)
@@ -102,14 +110,16 @@ func readPost(r *http.Request) (*raftpb.Message, error) {
 	if len(b) > maxPosted {
 		return nil, fmt.Errorf("posted message exceeds the limit of %d bytes", maxPosted)
 	}
+
 	m, err := wire.Unmarshal(b, wire.MaxNested+len(b)/minEntrySize)
 	if err != nil {
 		return nil, fmt.Errorf("decode posted message: %w", err)
 	}
+
 	r.Body = struct {
 		io.Reader
 		io.Closer
-	}{io.MultiReader(&head, r.Body), r.Body}
+	}{Reader: io.MultiReader(&head, r.Body), Closer: r.Body}
 	return m, nil
 }
 

@@ -54,10 +54,10 @@ func New(stock *rafthttp.Transport, cfg transport.Config) *Transport {
 		Fallback:           &fallback{Transport: stock},
 		Config:             cfg,
 	}
-	if stock.Snapshotter != nil {
+	if stock.Snapshotter != nil { // A nil pointer would make a non-nil interface.
 		t.Snapshotter = stock.Snapshotter
 	}
-	return &Transport{t, stock}
+	return &Transport{Transport: t, inner: stock}
 }
 
 // SendSnapshot sends a snapshot in the background. It reports the result to raft and closes m.
@@ -76,7 +76,9 @@ type fallback struct {
 }
 
 func (f *fallback) Start(host transport.FallbackHost) error {
-	f.host, f.Raft = host, receiver{host}
+	f.host = host
+	f.Raft = receiver{Raft: host}
+
 	if f.ServerStats == nil { // rafthttp requires non-nil statistics.
 		f.ServerStats = stats.NewServerStats(f.ID.String(), f.ID.String())
 	}
@@ -95,7 +97,7 @@ type receiver struct{ transport.Raft }
 func (r receiver) Process(ctx context.Context, m *raftpb.Message) error {
 	err := r.Raft.Process(ctx, m)
 	if _, refused := errors.AsType[transport.RefusedError](err); refused {
-		return postError{err}
+		return postError{error: err}
 	}
 	return err
 }

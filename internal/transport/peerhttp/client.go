@@ -32,41 +32,50 @@ type call struct {
 // If the peer restarts, or the route switches between these two ways, RoundTrip retries a GET
 // request. Any other request fails with [ErrRouteChanged].
 func (l *Link) RoundTrip(req *http.Request, direct http.RoundTripper) (*http.Response, error) {
+	// The body is buffered, because it may be sent more than once.
 	var body []byte
 	if req.Body != nil {
 		var err error
-		if body, err = readAll(req.Body, maxBody); err != nil {
+		body, err = readAll(req.Body, maxBody)
+		if err != nil {
 			return nil, fmt.Errorf("read request for member %s: %w", l.cfg.Peer, err)
 		}
 	}
+
 	for n := 1; ; n++ {
 		resp, err := l.attempt(req, body, direct)
-		if !errors.Is(err, ErrRouteChanged) || req.Method != http.MethodGet || n == maxAttempts {
+		mayRepeat := errors.Is(err, ErrRouteChanged) && req.Method == http.MethodGet
+		if !mayRepeat || n == maxAttempts {
 			return resp, err
 		}
 	}
 }
 
+// attempt sends req with the given body, and gives up when the current epoch ends.
 func (l *Link) attempt(req *http.Request, body []byte, direct http.RoundTripper) (resp *http.Response, err error) {
 	l.mu.Lock()
 	_, framed := l.route.server()
 	epoch := l.epoch
 	l.mu.Unlock()
+
 	ctx, cancel := context.WithCancelCause(req.Context())
 	defer cancel(nil)
 	defer context.AfterFunc(epoch, func() { cancel(ErrRouteChanged) })()
 
-	req = req.WithContext(ctx)
-	req.Body, req.ContentLength = nil, int64(len(body))
+	req = req.WithContext(ctx) // This is a copy, so the caller's request stays as it is.
+	req.Body = nil
+	req.ContentLength = int64(len(body))
 	if len(body) > 0 {
 		req.Body = io.NopCloser(bytes.NewReader(body))
 	}
+
 	l.cfg.Sent(framed)
 	if framed {
 		resp, err = l.exchange(req)
 	} else {
 		resp, err = buffer(direct.RoundTrip(req))
 	}
+
 	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
@@ -82,13 +91,16 @@ func (l *Link) exchange(req *http.Request) (*http.Response, error) {
 	if encoded.Len() > maxBody {
 		return nil, fmt.Errorf("request for member %s has %d bytes, the limit is %d", l.cfg.Peer, encoded.Len(), maxBody)
 	}
+
 	ctx, done := context.WithCancel(req.Context())
 	defer done()
-	h, c := header{kind: kindRequest, request: nextID(), total: encoded.Len()}, &call{done: done}
+	h := header{kind: kindRequest, request: nextID(), total: encoded.Len()}
+	c := &call{done: done}
 	l.mu.Lock()
 	l.calls[h.request] = c
 	l.mu.Unlock()
 
+	// A complete response cancels ctx, which ends the loop.
 	for l.deliver(ctx, h, encoded.Bytes()) == nil {
 		pause(ctx, nil, repeatEvery)
 	}
@@ -99,6 +111,7 @@ func (l *Link) exchange(req *http.Request) (*http.Response, error) {
 	if !c.complete {
 		return nil, context.Cause(ctx)
 	}
+
 	resp, err := http.ReadResponse(bufio.NewReader(bytes.NewReader(c.response)), req)
 	if err != nil {
 		return nil, fmt.Errorf("decode response of member %s: %w", l.cfg.Peer, err)
@@ -111,18 +124,24 @@ func (l *Link) exchange(req *http.Request) (*http.Response, error) {
 func (l *Link) receiveResponse(h header, body []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	c := l.calls[h.request]
 	if c == nil || c.complete {
 		return
 	}
+
 	if h.offset == 0 && h.run != c.run {
-		c.run, c.response = h.run, nil
+		// The handler has run again, and its new response replaces the incomplete one.
+		c.run = h.run
+		c.response = nil
 	}
 	if h.run != c.run || h.offset != len(c.response) {
 		return
 	}
+
 	c.response = append(c.response, body...)
-	if c.complete = len(c.response) == h.total; c.complete {
+	if len(c.response) == h.total {
+		c.complete = true
 		c.done()
 	}
 }
@@ -133,6 +152,7 @@ func buffer(resp *http.Response, err error) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	body, err := readAll(resp.Body, maxResponse)
 	if err != nil {
 		return nil, fmt.Errorf("read response: %w", err)

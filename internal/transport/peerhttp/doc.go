@@ -14,7 +14,7 @@
 // handler may therefore run twice for one request, but only if the first response was delivered or
 // the server lost its state.
 //
-// The per-destination prefix of a frame is little-endian:
+// The prefix of a frame is little-endian:
 //
 //	offset  size  field
 //	     0     1  0x84

@@ -9,8 +9,7 @@ import (
 )
 
 const (
-	// marker is the first byte of the header (fabric.Frame.Prefix) of this package's frames. Raft
-	// messages, snapshots and audit statements use other values.
+	// marker is the first byte of the prefix of this package's frames.
 	marker    = wire.MarkerRequest
 	prefixLen = 26
 
@@ -30,9 +29,11 @@ const (
 
 // header is the decoded form of a frame's Prefix field. The package documentation gives the layout.
 type header struct {
-	kind          kind
-	request, run  uint64
-	offset, total int
+	kind    kind
+	request uint64
+	run     uint64
+	offset  int
+	total   int
 }
 
 // IsFrame reports whether f should be passed to [Link.Receive].
@@ -41,21 +42,40 @@ func IsFrame(f *fabric.Frame) bool { return len(f.Prefix) > 0 && f.Prefix[0] == 
 func (h header) encode() []byte {
 	le := binary.LittleEndian
 	b := append(make([]byte, 0, prefixLen), marker, byte(h.kind))
-	b = le.AppendUint64(le.AppendUint64(b, h.request), h.run)
-	return le.AppendUint32(le.AppendUint32(b, uint32(h.offset)), uint32(h.total))
+	b = le.AppendUint64(b, h.request)
+	b = le.AppendUint64(b, h.run)
+	b = le.AppendUint32(b, uint32(h.offset))
+	return le.AppendUint32(b, uint32(h.total))
 }
 
 func parseHeader(f *fabric.Frame) (header, error) {
 	if len(f.Prefix) != prefixLen {
 		return header{}, fmt.Errorf("HTTP frame has a prefix of %d bytes, want %d", len(f.Prefix), prefixLen)
 	}
-	le, size := binary.LittleEndian, uint64(len(f.Body))
-	k, offset, total := kind(f.Prefix[1]), uint64(le.Uint32(f.Prefix[18:])), uint64(le.Uint32(f.Prefix[22:]))
-	switch {
-	case k != kindRequest && k != kindResponse:
+	k := kind(f.Prefix[1])
+	if k != kindRequest && k != kindResponse {
 		return header{}, fmt.Errorf("HTTP frame has unknown kind %d", k)
-	case size > maxBody || total > maxResponse || offset+size > total || k == kindRequest && size != total:
-		return header{}, fmt.Errorf("invalid HTTP frame of kind %d: %d bytes at offset %d do not fit a message of %d bytes", k, size, offset, total)
 	}
-	return header{k, le.Uint64(f.Prefix[2:]), le.Uint64(f.Prefix[10:]), int(offset), int(total)}, nil
+
+	// The sizes are checked as uint64, in which their sum cannot overflow.
+	le := binary.LittleEndian
+	size := uint64(len(f.Body))
+	offset := uint64(le.Uint32(f.Prefix[18:]))
+	total := uint64(le.Uint32(f.Prefix[22:]))
+
+	tooLarge := size > maxBody || total > maxResponse
+	splitRequest := k == kindRequest && size != total
+	if tooLarge || splitRequest || offset+size > total {
+		return header{}, fmt.Errorf(
+			"invalid HTTP frame of kind %d: %d bytes at offset %d do not fit a message of %d bytes",
+			k, size, offset, total)
+	}
+
+	return header{
+		kind:    k,
+		request: le.Uint64(f.Prefix[2:]),
+		run:     le.Uint64(f.Prefix[10:]),
+		offset:  int(offset),
+		total:   int(total),
+	}, nil
 }

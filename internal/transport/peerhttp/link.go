@@ -17,9 +17,8 @@ import (
 )
 
 const (
-	// maxSmall is the largest body that is sent in the control traffic class, where it does not
-	// wait behind log entries. Larger bodies use the bulk class, where they do not delay
-	// heartbeats.
+	// maxSmall is the largest body that is sent in the control lane, where it does not wait behind log
+	// entries. Larger bodies use the bulk lane, where they do not delay heartbeats.
 	maxSmall = 4 << 10
 	// controlWindow and bulkWindow limit a link's unacknowledged bytes, to leave flow-control
 	// credit for Raft. Each frame counts as its body plus frameOverhead.
@@ -82,9 +81,10 @@ type Config struct {
 // A Link sends requests to one peer and serves the requests of that peer. Its methods may be
 // called concurrently.
 type Link struct {
-	cfg           Config
-	ctx           context.Context
-	control, bulk *semaphore.Weighted // flow-control windows of the two traffic classes
+	cfg     Config
+	ctx     context.Context
+	control *semaphore.Weighted // the window of the control lane
+	bulk    *semaphore.Weighted // the window of the bulk lane
 
 	mu       sync.Mutex // guards the fields below
 	route    Route
@@ -93,6 +93,7 @@ type Link struct {
 	// That aborts all requests in flight.
 	epoch    context.Context
 	endEpoch context.CancelFunc
+
 	// for each unacknowledged frame, a channel that receives true on an ack and false on a loss
 	tickets map[uint64]chan<- bool
 	calls   map[uint64]*call       // by request ID
@@ -106,8 +107,14 @@ type Link struct {
 // waiting for the peer's removal.
 func NewLink(ctx context.Context, cfg Config) *Link {
 	l := &Link{
-		cfg: cfg, ctx: ctx, control: semaphore.NewWeighted(controlWindow), bulk: semaphore.NewWeighted(bulkWindow),
-		rerouted: make(chan struct{}), tickets: map[uint64]chan<- bool{}, calls: map[uint64]*call{}, serving: map[uint64]*time.Timer{},
+		cfg:      cfg,
+		ctx:      ctx,
+		control:  semaphore.NewWeighted(controlWindow),
+		bulk:     semaphore.NewWeighted(bulkWindow),
+		rerouted: make(chan struct{}),
+		tickets:  map[uint64]chan<- bool{},
+		calls:    map[uint64]*call{},
+		serving:  map[uint64]*time.Timer{},
 	}
 	l.epoch, l.endEpoch = context.WithCancel(ctx)
 	return l
@@ -120,13 +127,18 @@ func (l *Link) SetRoute(r Route) {
 	if r == l.route {
 		return
 	}
-	before, was := l.route.server()
-	if now, is := r.server(); now != before || is != was {
+
+	// Requests survive a change of the port, as long as the same process serves them in the same way.
+	oldServer, wasFramed := l.route.server()
+	newServer, isFramed := r.server()
+	if newServer != oldServer || isFramed != wasFramed {
 		l.endEpoch()
 		l.epoch, l.endEpoch = context.WithCancel(l.ctx)
 	}
+
 	close(l.rerouted)
-	l.route, l.rerouted = r, make(chan struct{})
+	l.route = r
+	l.rerouted = make(chan struct{})
 }
 
 // Receive handles a frame from the peer. It returns an error if the frame is malformed or too many
@@ -136,6 +148,7 @@ func (l *Link) Receive(f *fabric.Frame) error {
 	if err != nil {
 		return err
 	}
+
 	if h.kind == kindRequest {
 		return l.receiveRequest(h.request, f.Body)
 	}
@@ -148,9 +161,10 @@ func (l *Link) Receive(f *fabric.Frame) error {
 func (l *Link) Settled(ticket uint64, acked bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if settled, ok := l.tickets[ticket]; ok {
 		delete(l.tickets, ticket)
-		settled <- acked
+		settled <- acked // This cannot block, because the channel has room for its only value.
 	}
 }
 
@@ -158,11 +172,13 @@ func (l *Link) Settled(ticket uint64, acked bool) {
 func (l *Link) awaitPort(ctx context.Context) (Port, <-chan struct{}, error) {
 	for ctx.Err() == nil {
 		l.mu.Lock()
-		port, rerouted := l.route.Port, l.rerouted
+		port := l.route.Port
+		rerouted := l.rerouted
 		l.mu.Unlock()
 		if port != nil {
 			return port, rerouted, nil
 		}
+
 		select {
 		case <-rerouted:
 		case <-ctx.Done():
@@ -173,20 +189,33 @@ func (l *Link) awaitPort(ctx context.Context) (Port, <-chan struct{}, error) {
 
 // deliver resends a frame until it is acknowledged or ctx is done.
 func (l *Link) deliver(ctx context.Context, h header, body []byte) error {
-	lane, window := fabric.LaneControl, l.control
+	lane := fabric.LaneControl
+	window := l.control
 	if len(body) > maxSmall {
-		lane, window = fabric.LaneBulk, l.bulk
+		lane = fabric.LaneBulk
+		window = l.bulk
 	}
+
 	weight := int64(len(body) + frameOverhead)
 	if err := window.Acquire(ctx, weight); err != nil {
 		return err
 	}
 	defer window.Release(weight)
-	f := fabric.Outgoing{To: []fabric.MemberID{l.cfg.Peer}, Prefix: [][]byte{h.encode()}, Body: body, Lane: lane, Class: fabric.ClassUnordered}
+
+	f := fabric.Outgoing{
+		To:     []fabric.MemberID{l.cfg.Peer},
+		Prefix: [][]byte{h.encode()},
+		Body:   body,
+		Lane:   lane,
+		Class:  fabric.ClassUnordered,
+	}
 	for {
 		port, rerouted, err := l.awaitPort(ctx)
-		if err != nil || l.send(ctx, port, rerouted, f) {
+		if err != nil {
 			return err
+		}
+		if acked := l.send(ctx, port, rerouted, f); acked {
+			return nil
 		}
 		pause(ctx, rerouted, resendAfter)
 	}
@@ -199,11 +228,13 @@ func (l *Link) send(ctx context.Context, port Port, rerouted <-chan struct{}, f 
 	l.mu.Lock()
 	l.tickets[f.Ticket] = settled
 	l.mu.Unlock()
+
 	// Stop tracking the frame if it has been neither acknowledged nor reported lost.
 	defer l.Settled(f.Ticket, false)
 	if port.Send([]fabric.Outgoing{f}) != nil {
 		return false
 	}
+
 	select {
 	case acked := <-settled:
 		return acked

@@ -31,6 +31,7 @@ var ErrBusy = errors.New("too many concurrent HTTP requests from this peer; it w
 func (l *Link) receiveRequest(id uint64, encoded []byte) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if abandon, ok := l.serving[id]; ok {
 		abandon.Reset(abandonAfter)
 		return nil
@@ -38,13 +39,17 @@ func (l *Link) receiveRequest(id uint64, encoded []byte) error {
 	if len(l.serving) >= maxServing || l.servingBytes+len(encoded) > maxServingBytes {
 		return ErrBusy
 	}
-	encoded = slices.Clone(encoded)
+
+	encoded = slices.Clone(encoded) // The port reuses the frame's buffer.
 	ctx, cancel := context.WithCancel(l.ctx)
 	abandon := time.AfterFunc(abandonAfter, cancel)
-	l.serving[id], l.servingBytes = abandon, l.servingBytes+len(encoded)
+	l.serving[id] = abandon
+	l.servingBytes += len(encoded)
+
 	go func() {
 		defer cancel()
 		l.serve(ctx, id, encoded)
+
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		abandon.Stop()
@@ -62,12 +67,16 @@ func (l *Link) serve(ctx context.Context, id uint64, encoded []byte) {
 	if _, _, err := l.awaitPort(ctx); err != nil {
 		return
 	}
+
 	w, err := l.handle(ctx, encoded)
 	if err != nil {
-		l.cfg.Logger.Warn("failed to serve an HTTP request of a peer", slog.String("remote-peer-id", l.cfg.Peer.String()), slog.Any("error", err))
+		l.cfg.Logger.Warn("failed to serve an HTTP request of a peer",
+			slog.String("remote-peer-id", l.cfg.Peer.String()), slog.Any("error", err))
 		w = &responseBuffer{header: http.Header{}}
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 	}
+
+	// Each part waits for the ack of the previous one, because the client accepts them only in order.
 	response := w.encode()
 	h := header{kind: kindResponse, request: id, run: nextID(), total: len(response)}
 	for part := range slices.Chunk(response, maxBody) {
@@ -84,15 +93,18 @@ func (l *Link) handle(ctx context.Context, encoded []byte) (w *responseBuffer, e
 	if err != nil {
 		return nil, fmt.Errorf("decode request: %w", err)
 	}
+
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("handler of %s panicked: %v", req.URL.Path, r)
 		}
 	}()
+
 	w = &responseBuffer{header: http.Header{}}
 	l.cfg.Handler.ServeHTTP(w, req.WithContext(ctx))
 	if w.body.Len() > maxResponse-maxBody { // leave space for the HTTP header
-		return nil, fmt.Errorf("response to %s has %d bytes, the limit is %d", req.URL.Path, w.body.Len(), maxResponse-maxBody)
+		return nil, fmt.Errorf("response to %s has %d bytes, the limit is %d",
+			req.URL.Path, w.body.Len(), maxResponse-maxBody)
 	}
 	return w, nil
 }
@@ -114,9 +126,14 @@ func (w *responseBuffer) Write(b []byte) (int, error) {
 
 func (w *responseBuffer) encode() []byte {
 	resp := http.Response{
-		StatusCode: cmp.Or(w.status, http.StatusOK), ProtoMajor: 1, ProtoMinor: 1,
-		Header: w.header, ContentLength: int64(w.body.Len()), Body: io.NopCloser(&w.body),
+		StatusCode:    cmp.Or(w.status, http.StatusOK),
+		ProtoMajor:    1,
+		ProtoMinor:    1,
+		Header:        w.header,
+		ContentLength: int64(w.body.Len()),
+		Body:          io.NopCloser(&w.body),
 	}
+
 	var b bytes.Buffer
 	_ = resp.Write(&b) // an in-memory write cannot fail
 	return b.Bytes()

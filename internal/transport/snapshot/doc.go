@@ -19,8 +19,8 @@
 //
 // # Frames
 //
-// The sender uses the bulk traffic class and the receiver uses the control traffic class.
-// A frame's per-destination prefix has this little-endian layout:
+// The sender uses the bulk lane and the receiver uses the control lane. A frame's prefix has this
+// little-endian layout:
 //
 //	offset  size  field
 //	     0     1  0x80

@@ -11,8 +11,7 @@ import (
 )
 
 const (
-	// marker is the first byte of a snapshot frame's header (fabric.Frame.Prefix). The header of a
-	// Raft message starts with its layout version instead.
+	// marker is the first byte of a snapshot frame's prefix.
 	marker    = wire.MarkerSnapshot
 	prefixLen = 32
 	// groupLen is the size of the optional field that follows.
@@ -65,22 +64,33 @@ func appendPrefix(dst []byte, h header, body []byte) []byte {
 }
 
 func parsePrefix(prefix, body []byte) (header, error) {
+	le := binary.LittleEndian
+
+	// Group 0 is encoded by omission only, so that each header has one encoding.
 	var group uint64
 	if len(prefix) == prefixLen+groupLen {
-		group = binary.LittleEndian.Uint64(prefix[prefixLen:])
+		group = le.Uint64(prefix[prefixLen:])
 	}
 	if group != 0 {
 		prefix = prefix[:prefixLen]
 	}
 
-	if len(prefix) != prefixLen || prefix[0] != marker || prefix[2] != 0 || prefix[3] != 0 {
+	if len(prefix) != prefixLen || prefix[0] != marker || le.Uint16(prefix[2:]) != 0 {
 		return header{}, fmt.Errorf("snapshot frame with a prefix of %d bytes is malformed", len(prefix))
 	}
-	le := binary.LittleEndian
 	if sum := crc32.Checksum(body, castagnoli); sum != le.Uint32(prefix[4:]) {
-		return header{}, fmt.Errorf("snapshot frame of %d bytes has checksum %08x, want %08x: corrupted in memory or in transit", len(body), sum, le.Uint32(prefix[4:]))
+		return header{}, fmt.Errorf(
+			"snapshot frame of %d bytes has checksum %08x, want %08x: corrupted in memory or in transit",
+			len(body), sum, le.Uint32(prefix[4:]))
 	}
-	h := header{kind(prefix[1]), le.Uint64(prefix[8:]), le.Uint64(prefix[16:]), le.Uint64(prefix[24:]), group}
+
+	h := header{
+		kind:     kind(prefix[1]),
+		transfer: le.Uint64(prefix[8:]),
+		offset:   le.Uint64(prefix[16:]),
+		total:    le.Uint64(prefix[24:]),
+		group:    group,
+	}
 	if h.kind < kindOpen || h.kind > kindAbort {
 		return header{}, fmt.Errorf("snapshot frame of unknown kind %d", h.kind)
 	}
@@ -89,7 +99,12 @@ func parsePrefix(prefix, body []byte) (header, error) {
 
 // frame builds an outgoing frame without a destination.
 func frame(h header, body []byte, lane fabric.Lane) fabric.Outgoing {
-	return fabric.Outgoing{Prefix: [][]byte{appendPrefix(nil, h, body)}, Body: body, Lane: lane, Class: fabric.ClassFIFO}
+	return fabric.Outgoing{
+		Prefix: [][]byte{appendPrefix(nil, h, body)},
+		Body:   body,
+		Lane:   lane,
+		Class:  fabric.ClassFIFO,
+	}
 }
 
 // A chunk is a pooled buffer that holds part of a database.

@@ -10,12 +10,11 @@ import (
 	"sync"
 	"time"
 
+	humanize "github.com/dustin/go-humanize"
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-
-	humanize "github.com/dustin/go-humanize"
-
-	"go.etcd.io/raft/v3/raftpb"
 )
 
 const (
@@ -53,33 +52,62 @@ type receiver struct {
 	err       error
 }
 
+// newReceiver validates the body of an open frame, and returns a receiver that is not running yet.
 func (ts *Transfers) newReceiver(p Peer, id, size uint64, body []byte) (*receiver, error) {
 	if len(body) > MaxMessage {
 		return nil, fmt.Errorf("snapshot message has %d bytes, the limit is %d", len(body), MaxMessage)
 	}
-	from, self := p.ID(), ts.cfg.Self
 	m, err := wire.Unmarshal(body, wire.MaxNested)
 	if err != nil {
 		return nil, fmt.Errorf("decode the snapshot message: %w", err)
 	}
-	h := wire.MessageHeader{Type: m.GetType(), From: fabric.MemberID(m.GetFrom()), To: fabric.MemberID(m.GetTo()), Term: m.GetTerm()}
-	if err := wire.CheckHeader(&h, from, self); err != nil {
+
+	from := p.ID()
+	h := wire.MessageHeader{
+		Type: m.GetType(),
+		From: fabric.MemberID(m.GetFrom()),
+		To:   fabric.MemberID(m.GetTo()),
+		Term: m.GetTerm(),
+	}
+	if err := wire.CheckHeader(&h, from, ts.cfg.Self); err != nil {
 		return nil, err
 	}
-	switch {
-	case h.Type != raftpb.MsgSnap || m.GetSnapshot().GetMetadata() == nil:
+	if h.Type != raftpb.MsgSnap || m.GetSnapshot().GetMetadata() == nil {
 		return nil, fmt.Errorf("snapshot transfer contains a %v instead of a valid MsgSnap", h.Type)
-	case size != noDatabase && size > math.MaxInt64:
-		return nil, fmt.Errorf("invalid snapshot size %d", size)
-	case size != noDatabase && ts.cfg.InMemory && size > MaxInMemory:
-		return nil, fmt.Errorf("snapshot has %d bytes, the limit is %d: keep the state smaller, or split it among groups", size, MaxInMemory)
-	case size != noDatabase && !ts.cfg.InMemory && ts.cfg.Snapshotter == nil:
-		return nil, fmt.Errorf("member %s cannot store database snapshots: no Snapshotter is configured", self)
 	}
-	lg := ts.cfg.Logger.With(slog.String("local-member-id", self.String()), slog.String("remote-snapshot-sender-id", from.String()))
-	r := &receiver{transfer: transfer{from, id}, ts: ts, peer: p, lg: lg, msg: m, size: size, lastFrame: time.Now()}
+	if err := ts.cfg.checkSize(size); err != nil {
+		return nil, err
+	}
+
+	lg := ts.cfg.Logger.With(
+		slog.String("local-member-id", ts.cfg.Self.String()),
+		slog.String("remote-snapshot-sender-id", from.String()))
+	r := &receiver{
+		transfer:  transfer{from: from, id: id},
+		ts:        ts,
+		peer:      p,
+		lg:        lg,
+		msg:       m,
+		size:      size,
+		lastFrame: time.Now(),
+	}
 	r.cond.L = &r.mu
 	return r, nil
+}
+
+// checkSize returns an error unless this member can store a database of the given size.
+func (c *Config) checkSize(size uint64) error {
+	switch {
+	case size == noDatabase:
+	case size > math.MaxInt64:
+		return fmt.Errorf("invalid snapshot size %d", size)
+	case c.InMemory && size > MaxInMemory:
+		return fmt.Errorf("snapshot has %d bytes, the limit is %d: keep the state smaller, or split it among groups",
+			size, MaxInMemory)
+	case !c.InMemory && c.Snapshotter == nil:
+		return fmt.Errorf("member %s cannot store database snapshots: no Snapshotter is configured", c.Self)
+	}
+	return nil
 }
 
 // run saves the database, passes the message to Raft, and reports the result to the sender.
@@ -87,6 +115,8 @@ func (r *receiver) run() {
 	ended := r.peer.Receiving()
 	ctx := r.peer.Context()
 	defer context.AfterFunc(ctx, func() { r.fail(context.Cause(ctx)) })()
+
+	// Raft expects the database to be in place when it gets the message.
 	err := r.save()
 	if err == nil {
 		err = r.ts.cfg.Process(ctx, r.group, r.msg)
@@ -94,6 +124,7 @@ func (r *receiver) run() {
 	if err != nil {
 		r.lg.Warn("failed to receive database snapshot", slog.Any("error", err))
 	}
+
 	r.end(err)
 	ended(err)
 }
@@ -104,6 +135,8 @@ func (r *receiver) end(err error) {
 	if err != nil {
 		done.failed = err.Error()
 	}
+
+	// The transfer moves in one step, or a repeated open frame could start it again.
 	r.ts.mu.Lock()
 	delete(r.ts.incoming, r.transfer)
 	if len(r.ts.finished) == maxFinished {
@@ -111,6 +144,7 @@ func (r *receiver) end(err error) {
 	}
 	r.ts.finished = append(r.ts.finished, done)
 	r.ts.mu.Unlock()
+
 	r.ts.reply(r.peer, header{kind: kindDone, transfer: r.id}, done.failed)
 }
 
@@ -118,9 +152,13 @@ func (r *receiver) save() error {
 	if r.size == noDatabase {
 		return nil
 	}
+
 	index := r.msg.GetSnapshot().GetMetadata().GetIndex()
-	lg := r.lg.With(slog.Uint64("incoming-snapshot-index", index), slog.String("incoming-snapshot-size", humanize.Bytes(r.size)))
+	lg := r.lg.With(
+		slog.Uint64("incoming-snapshot-index", index),
+		slog.String("incoming-snapshot-size", humanize.Bytes(r.size)))
 	lg.Info("receiving database snapshot")
+
 	start := time.Now()
 	stop := r.startKeepAlive()
 	n, err := r.store(index)
@@ -128,6 +166,7 @@ func (r *receiver) save() error {
 	if err != nil {
 		return fmt.Errorf("save the snapshot after %d of %d bytes: %w", n, r.size, err)
 	}
+
 	lg.Info("received and saved database snapshot", slog.Duration("download-took", time.Since(start)))
 	return nil
 }
@@ -137,6 +176,7 @@ func (r *receiver) store(index uint64) (int64, error) {
 	if !r.ts.cfg.InMemory {
 		return r.ts.cfg.Snapshotter.SaveDBFrom(r, index)
 	}
+
 	r.msg.Snapshot.Data = make([]byte, r.size)
 	n, err := io.ReadFull(r, r.msg.Snapshot.Data)
 	return int64(n), err
@@ -155,12 +195,15 @@ func (r *receiver) startKeepAlive() (stop func()) {
 				return
 			case <-ticker.C:
 			}
+
+			// The sender has nothing more to say once all data has arrived, however long saving takes.
 			r.mu.Lock()
 			silent := r.received < r.size && time.Since(r.lastFrame) > r.ts.cfg.Stall
 			r.mu.Unlock()
 			if silent {
 				r.fail(errSilent)
 			}
+
 			r.report(kindProgress)
 		}
 	})
@@ -173,6 +216,7 @@ func (r *receiver) Read(b []byte) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	n := copy(b, c)
 	r.consume(n)
 	return n, nil
@@ -185,9 +229,11 @@ func (r *receiver) WriteTo(w io.Writer) (written int64, err error) {
 		c, err := r.head()
 		if err == io.EOF {
 			return written, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return written, err
 		}
+
 		n, err := w.Write(c)
 		written += int64(n)
 		r.consume(n)
@@ -202,9 +248,11 @@ func (r *receiver) WriteTo(w io.Writer) (written int64, err error) {
 func (r *receiver) head() (chunk, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for len(r.queue) == 0 && r.consumed < r.size && r.err == nil {
 		r.cond.Wait()
 	}
+
 	switch {
 	case r.err != nil:
 		return nil, r.err
@@ -219,15 +267,18 @@ func (r *receiver) head() (chunk, error) {
 func (r *receiver) consume(n int) {
 	r.mu.Lock()
 	c := r.queue[0]
-	if r.first += n; r.first == len(c) {
+	r.first += n
+	if r.first == len(c) {
 		c.free()
 		r.queue[0] = nil
-		r.queue, r.first = r.queue[1:], 0
+		r.queue = r.queue[1:]
+		r.first = 0
 	}
 	r.queued -= n
 	r.consumed += uint64(n)
 	tell := r.progress()-r.reported >= uint64(r.ts.cfg.Window)/4 || r.consumed == r.size
 	r.mu.Unlock()
+
 	if tell {
 		r.report(kindProgress)
 	}
@@ -244,6 +295,7 @@ func (r *receiver) put(body []byte) {
 			r.queue = append(r.queue, newChunk(0))
 			last++
 		}
+
 		c := r.queue[last]
 		n := min(len(body), Chunk-len(c))
 		r.queue[last] = append(c, body[:n]...)
@@ -267,11 +319,13 @@ func (r *receiver) report(kind kind) {
 	h := header{kind: kind, transfer: r.id, offset: r.progress(), total: uint64(r.ts.cfg.Window)}
 	r.reported = h.offset
 	if kind == kindRewind {
+		// The window still ends at the same byte, because the queued data occupies a part of it.
 		h.total -= r.received - h.offset
 		h.offset = r.received
 		r.rewound = true
 	}
 	r.mu.Unlock()
+
 	r.ts.reply(r.peer, h, "")
 }
 
@@ -280,6 +334,7 @@ func (r *receiver) rewind() {
 	r.mu.Lock()
 	r.lastFrame = time.Now()
 	r.mu.Unlock()
+
 	r.report(kindRewind)
 }
 
@@ -293,6 +348,7 @@ func (r *receiver) data(h header, body []byte) {
 	case h.offset < r.received || len(body) == 0 || r.err != nil:
 		r.mu.Unlock()
 	case h.offset > r.received:
+		// All frames that were sent after the lost one arrive here. One request covers them.
 		ask := !r.rewound
 		r.mu.Unlock()
 		if ask {
@@ -300,7 +356,8 @@ func (r *receiver) data(h header, body []byte) {
 		}
 	case end > r.size || r.queued+len(body) > r.ts.cfg.Window+Chunk:
 		r.mu.Unlock()
-		r.fail(fmt.Errorf("member %s sent data up to byte %d of %d, which exceeds the size or the granted window", r.from, end, r.size))
+		r.fail(fmt.Errorf("member %s sent data up to byte %d of %d, which exceeds the size or the granted window",
+			r.from, end, r.size))
 	default:
 		r.put(body)
 		r.rewound = false
@@ -312,6 +369,7 @@ func (r *receiver) data(h header, body []byte) {
 func (r *receiver) fail(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.err == nil {
 		r.err = err
 		r.cond.Broadcast()

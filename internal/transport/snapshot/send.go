@@ -22,8 +22,7 @@ import (
 // resyncEvery is the retry interval when a frame could not be sent, for example for lack of credit.
 const resyncEvery = 20 * time.Millisecond
 
-// A sender is one outgoing transfer. Its fields from "chunks" to "responded" are accessed only by
-// the goroutine that executes run.
+// A sender is one outgoing transfer.
 type sender struct {
 	ts          *Transfers
 	to          Peer
@@ -35,12 +34,14 @@ type sender struct {
 	open        []byte // the MsgSnap, encoded as protobuf
 	source      io.ReadCloser
 	size        uint64
-	chunks      []chunk // read from source but not yet consumed by the receiver, oldest first
-	base        uint64  // offset of chunks[0]
-	read        uint64
-	next        uint64 // offset of the next byte to send
-	granted     uint64 // the receiver accepts bytes below this offset
-	responded   bool   // the receiver has responded at least once
+
+	// Only the goroutine that executes run accesses these fields.
+	chunks    []chunk // read from source but not yet consumed by the receiver, oldest first
+	base      uint64  // offset of chunks[0]
+	read      uint64  // offset of the next byte of source
+	next      uint64  // offset of the next byte to send
+	granted   uint64  // the receiver accepts bytes below this offset
+	responded bool    // the receiver has responded at least once
 
 	resync atomic.Bool   // set when the sender must ask the receiver where to resume
 	wake   chan struct{} // capacity 1
@@ -80,10 +81,21 @@ func (ts *Transfers) Send(to Peer, m *Message, ended func(responded bool, err er
 		ended(false, fmt.Errorf("encode the snapshot message: %w", err))
 		return
 	}
-	s := &sender{ts: ts, to: to, incarnation: to.Incarnation(), group: m.Group, open: open, source: m.ReadCloser, size: noDatabase, wake: make(chan struct{}, 1)}
+
+	s := &sender{
+		ts:          ts,
+		to:          to,
+		incarnation: to.Incarnation(),
+		group:       m.Group,
+		open:        open,
+		source:      m.ReadCloser,
+		size:        noDatabase,
+		wake:        make(chan struct{}, 1),
+	}
 	if s.source != nil {
 		s.size = uint64(m.TotalSize) - uint64(len(open))
 	}
+
 	ts.mu.Lock()
 	if ts.closed {
 		ts.mu.Unlock()
@@ -94,19 +106,24 @@ func (ts *Transfers) Send(to Peer, m *Message, ended func(responded bool, err er
 	ts.next++
 	s.id = ts.next
 	ts.outgoing[s.id] = s
-	ts.wg.Add(1)
+	ts.wg.Add(1) // under the lock, so that Stop cannot miss it
 	ts.mu.Unlock()
+
 	go func() {
 		defer ts.wg.Done()
 		lg := ts.cfg.Logger.With(
-			slog.Uint64("snapshot-index", m.GetSnapshot().GetMetadata().GetIndex()), slog.String("remote-peer-id", to.ID().String()),
-			slog.Int64("bytes", m.TotalSize), slog.String("size", humanize.Bytes(uint64(m.TotalSize))))
+			slog.Uint64("snapshot-index", m.GetSnapshot().GetMetadata().GetIndex()),
+			slog.String("remote-peer-id", to.ID().String()),
+			slog.Int64("bytes", m.TotalSize),
+			slog.String("size", humanize.Bytes(uint64(m.TotalSize))))
 		lg.Info("sending database snapshot")
+
 		if err := s.send(); err != nil {
 			lg.Warn("failed to send database snapshot", slog.Any("error", err))
 			ended(s.responded, err)
 			return
 		}
+
 		lg.Info("sent database snapshot")
 		ended(true, nil)
 	}()
@@ -115,11 +132,14 @@ func (ts *Transfers) Send(to Peer, m *Message, ended func(responded bool, err er
 // send runs the transfer, and notifies the receiver if it fails.
 func (s *sender) send() error {
 	err := s.run()
+
 	s.ts.mu.Lock()
 	delete(s.ts.outgoing, s.id)
 	s.ts.mu.Unlock()
 	s.cancel(nil)
+
 	if err != nil {
+		// If this frame is lost, the receiver gives up after Config.Stall.
 		s.sendFrame(header{kind: kindAbort}, []byte(err.Error()))
 	}
 	return err
@@ -130,11 +150,13 @@ func (s *sender) send() error {
 // receiver's process exits, if there is no progress for Config.Stall, or if there is no first
 // response within a third of that.
 func (s *sender) run() error {
-	s.resync.Store(true)
+	s.resync.Store(true) // The same frame opens a transfer and asks where to resume it.
 	stall := s.ts.cfg.Stall
 	retry := time.NewTicker(resyncEvery)
 	defer retry.Stop()
-	progressed, asked := time.Now(), time.Time{}
+
+	progressed := time.Now()
+	var asked time.Time
 	for {
 		done, progress, err := s.handleAnswers()
 		if done || err != nil {
@@ -143,13 +165,17 @@ func (s *sender) run() error {
 		if progress {
 			progressed = time.Now()
 		}
-		if silent := time.Since(progressed); silent > stall/3 && !s.responded {
+
+		switch silent := time.Since(progressed); {
+		case silent > stall/3 && !s.responded:
 			return fmt.Errorf("no response for %v: member %s cannot reach this member", stall/3, s.to.ID())
-		} else if silent > stall {
-			return fmt.Errorf("no progress for %v at byte %d of %d: member %s is stuck or cannot be reached", stall, s.base, s.size, s.to.ID())
-		} else if silent > stall/8 && time.Since(asked) > stall/8 {
+		case silent > stall:
+			return fmt.Errorf("no progress for %v at byte %d of %d: member %s is stuck or cannot be reached",
+				stall, s.base, s.size, s.to.ID())
+		case silent > stall/8 && time.Since(asked) > stall/8:
 			s.resync.Store(true) // Ask the receiver where to resume, because its response may have been lost.
 		}
+
 		if s.resync.Swap(false) {
 			asked = time.Now()
 			if !s.sendFrame(header{kind: kindOpen, group: s.group, offset: s.base, total: s.size}, s.open) {
@@ -158,6 +184,7 @@ func (s *sender) run() error {
 		} else if err := s.pump(); err != nil {
 			return err
 		}
+
 		select {
 		case <-s.wake:
 		case <-retry.C:
@@ -178,6 +205,8 @@ func (s *sender) pump() error {
 				return fmt.Errorf("read the snapshot at byte %d of %d: %w", s.read, s.size, err)
 			}
 		}
+
+		// After a rewind, this is a chunk that has been sent before.
 		c := s.chunks[(s.next-s.base+Chunk-1)/Chunk]
 		if s.next+uint64(len(c)) > s.granted {
 			return nil
@@ -204,6 +233,7 @@ func (s *sender) readChunk() error {
 	timer := time.AfterFunc(s.ts.cfg.Stall, func() { end(errSourceStuck) })
 	defer timer.Stop()
 	defer context.AfterFunc(s.ctx, func() { end(context.Cause(s.ctx)) })()
+
 	c := newChunk(int(min(Chunk, s.size-s.read)))
 	_, err := io.ReadFull(s.source, c)
 	if err != nil {
@@ -212,6 +242,7 @@ func (s *sender) readChunk() error {
 		}
 		return err
 	}
+
 	s.chunks = append(s.chunks, c)
 	s.read += uint64(len(c))
 	return nil
@@ -225,13 +256,16 @@ func (s *sender) sendFrame(h header, body []byte) bool {
 	return s.to.Send(f) == nil
 }
 
+// handleAnswers processes the queued responses. It reports whether the transfer has ended, and
+// whether the receiver has advanced.
 func (s *sender) handleAnswers() (done, progress bool, err error) {
 	s.mu.Lock()
 	answers := s.answers
 	s.answers = nil
 	s.mu.Unlock()
-	s.responded = s.responded || len(answers) > 0
+
 	for _, a := range answers {
+		s.responded = true
 		switch {
 		case a.kind == kindDone && a.text != "":
 			return true, true, fmt.Errorf("member %s: %s", s.to.ID(), a.text)
@@ -244,12 +278,18 @@ func (s *sender) handleAnswers() (done, progress bool, err error) {
 				s.resync.Store(true)
 			}
 			continue
-		case a.offset > s.read, a.offset != s.read && (a.offset-s.base)%Chunk != 0:
-			return true, false, fmt.Errorf("member %s asked to resume the snapshot at byte %d, but only bytes %d to %d are buffered: it restarted or is faulty", s.to.ID(), a.offset, s.base, s.read)
+		case !s.canResumeAt(a.offset):
+			return true, false, fmt.Errorf("member %s asked to resume the snapshot at byte %d, "+
+				"but only bytes %d to %d are buffered: it restarted or is faulty", s.to.ID(), a.offset, s.base, s.read)
 		}
+
 		// While the receiver finishes saving, the offset stays at the end. That counts as progress.
-		progress = progress || a.offset > s.base || a.offset == s.size
+		if a.offset > s.base || a.offset == s.size {
+			progress = true
+		}
 		s.drop(a.offset)
+
+		// This member's own window bounds its memory, whatever the receiver grants.
 		s.granted = max(s.granted, a.offset+min(a.total, uint64(s.ts.cfg.Window)))
 		if a.kind == kindRewind {
 			s.next = a.offset
@@ -257,6 +297,12 @@ func (s *sender) handleAnswers() (done, progress bool, err error) {
 		s.next = max(s.next, s.base)
 	}
 	return false, progress, nil
+}
+
+// canResumeAt reports whether offset, which is not below base, is the start of a buffered chunk or
+// the end of the last one.
+func (s *sender) canResumeAt(offset uint64) bool {
+	return offset == s.read || (offset < s.read && (offset-s.base)%Chunk == 0)
 }
 
 // drop frees the chunks before offset, which the receiver has consumed.
@@ -275,8 +321,9 @@ func (s *sender) answer(h header, text string) {
 	if len(s.answers) == maxAnswers {
 		s.answers = s.answers[1:]
 	}
-	s.answers = append(s.answers, answer{h, text})
+	s.answers = append(s.answers, answer{header: h, text: text})
 	s.mu.Unlock()
+
 	s.wakeUp()
 }
 
@@ -292,8 +339,17 @@ func (s *sender) wakeUp() {
 func Split(m *raftpb.Message) *Message {
 	data := m.GetSnapshot().GetData()
 	head := &raftpb.Message{
-		Type: m.Type, From: m.From, To: m.To, Term: m.Term, Context: m.Context,
+		Type:     m.Type,
+		From:     m.From,
+		To:       m.To,
+		Term:     m.Term,
+		Context:  m.Context,
 		Snapshot: &raftpb.Snapshot{Metadata: m.GetSnapshot().GetMetadata()},
 	}
-	return &Message{Message: head, ReadCloser: io.NopCloser(bytes.NewReader(data)), TotalSize: int64(proto.Size(head) + len(data))}
+
+	return &Message{
+		Message:    head,
+		ReadCloser: io.NopCloser(bytes.NewReader(data)),
+		TotalSize:  int64(proto.Size(head) + len(data)),
+	}
 }

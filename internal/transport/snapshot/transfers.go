@@ -66,9 +66,8 @@ type Peer interface {
 	// CanReply reports whether a fabric can currently carry responses to the peer.
 	CanReply() bool
 	// Send fills in the frame's destination and timestamp and sends it without blocking. Frames
-	// from the snapshot's sender use the bulk traffic class and carry the transfer's ID as their
-	// ticket, which is in wire.SnapshotTickets. Frames from the receiver use the control
-	// traffic class.
+	// from the snapshot's sender use the bulk lane and carry the transfer's ID as their ticket, which
+	// is in wire.SnapshotTickets. Frames from the receiver use the control lane.
 	Send(fabric.Outgoing) error
 	// Receiving is called when a snapshot from the peer starts to arrive. The returned function is
 	// called with the result.
@@ -106,7 +105,8 @@ func New(c Config) *Transfers {
 		// Responses identify a transfer only by its ID, and may still refer to a transfer of this
 		// member's previous process. A random first ID avoids collisions.
 		next:     wire.SnapshotTickets.Ticket(rand.Uint64N(wire.MaxTicketNumber / 2)),
-		outgoing: map[uint64]*sender{}, incoming: map[transfer]*receiver{},
+		outgoing: map[uint64]*sender{},
+		incoming: map[transfer]*receiver{},
 	}
 }
 
@@ -116,6 +116,7 @@ func (ts *Transfers) Stop() {
 	ts.mu.Lock()
 	ts.closed = true
 	ts.mu.Unlock()
+
 	ts.wg.Wait()
 }
 
@@ -126,13 +127,15 @@ func (ts *Transfers) Receive(from Peer, f *fabric.Frame) error {
 	if err != nil {
 		return err
 	}
+
 	switch h.kind {
 	case kindOpen:
 		return ts.open(from, h, f.Body)
 	case kindData, kindAbort:
 		ts.mu.Lock()
-		r := ts.incoming[transfer{from.ID(), h.transfer}]
+		r := ts.incoming[transfer{from: from.ID(), id: h.transfer}]
 		ts.mu.Unlock()
+
 		switch {
 		case r == nil: // the transfer has already finished
 		case h.kind == kindAbort:
@@ -141,6 +144,7 @@ func (ts *Transfers) Receive(from Peer, f *fabric.Frame) error {
 			r.data(h, f.Body)
 		}
 	default:
+		// Only the receiver of a transfer may respond to it.
 		if s := ts.sender(h.transfer); s != nil && s.to.ID() == from.ID() {
 			s.answer(h, string(f.Body))
 		}
@@ -174,8 +178,10 @@ func (ts *Transfers) Settled(ticket uint64, lost bool) {
 func (ts *Transfers) CancelSends(peer fabric.MemberID, current uint64, why error) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
+
 	for _, s := range ts.outgoing {
-		if s.to.ID() == peer && (current == 0 || s.incarnation != 0 && s.incarnation != current) {
+		superseded := s.incarnation != 0 && s.incarnation != current
+		if s.to.ID() == peer && (current == 0 || superseded) {
 			s.cancel(why)
 		}
 	}
@@ -184,27 +190,31 @@ func (ts *Transfers) CancelSends(peer fabric.MemberID, current uint64, why error
 // open handles a sender's request to begin or resume a transfer. It starts a new transfer, or
 // reports the state of a known one.
 func (ts *Transfers) open(from Peer, h header, body []byte) error {
-	key := transfer{from.ID(), h.transfer}
+	key := transfer{from: from.ID(), id: h.transfer}
+
 	ts.mu.Lock()
-	r := ts.incoming[key]
 	for _, f := range ts.finished {
 		if f.transfer == key {
+			// The sender has missed the result. Raft must not get the snapshot twice.
 			ts.mu.Unlock()
 			ts.reply(from, header{kind: kindDone, transfer: h.transfer}, f.failed)
 			return nil
 		}
 	}
-	if r != nil {
+
+	if r := ts.incoming[key]; r != nil {
 		ts.mu.Unlock()
 		r.rewind()
 		return nil
 	}
+
 	err := ts.begin(from, h, body)
 	ts.mu.Unlock()
 	if err != nil {
 		ts.reply(from, header{kind: kindDone, transfer: h.transfer}, err.Error())
 		return err
 	}
+
 	// Tell the sender to send from byte 0, even if it believes that the transfer has already
 	// started.
 	ts.reply(from, header{kind: kindRewind, transfer: h.transfer, total: uint64(ts.cfg.Window)}, "")
@@ -217,16 +227,22 @@ func (ts *Transfers) begin(from Peer, h header, body []byte) error {
 	case ts.closed:
 		return fmt.Errorf("member %s is stopping", ts.cfg.Self)
 	case !from.CanReply():
-		return fmt.Errorf("member %s cannot accept a snapshot because it has no connection for responses to member %s yet", ts.cfg.Self, from.ID())
+		return fmt.Errorf(
+			"member %s cannot accept a snapshot because it has no connection for responses to member %s yet",
+			ts.cfg.Self, from.ID())
 	case h.offset != 0:
+		// The sender has discarded the beginning of the database.
 		return fmt.Errorf("member %s does not know this snapshot transfer, probably because it restarted", ts.cfg.Self)
 	case len(ts.incoming) >= maxIncoming:
-		return fmt.Errorf("member %s is already receiving the maximum of %d snapshots: retry later", ts.cfg.Self, maxIncoming)
+		return fmt.Errorf("member %s is already receiving the maximum of %d snapshots: retry later",
+			ts.cfg.Self, maxIncoming)
 	}
+
 	r, err := ts.newReceiver(from, h.transfer, h.total, body)
 	if err != nil {
 		return err
 	}
+
 	r.group = h.group
 	ts.incoming[r.transfer] = r
 	ts.wg.Go(r.run)
@@ -236,6 +252,7 @@ func (ts *Transfers) begin(from Peer, h header, body []byte) error {
 // reply sends a response to a sender. If the response is lost, the sender asks again.
 func (ts *Transfers) reply(to Peer, h header, text string) {
 	if err := to.Send(frame(h, []byte(text), fabric.LaneControl)); err != nil {
-		ts.cfg.Logger.Debug("failed to send a snapshot response; the sender will ask again", slog.String("remote-peer-id", to.ID().String()), slog.Any("error", err))
+		ts.cfg.Logger.Debug("failed to send a snapshot response; the sender will ask again",
+			slog.String("remote-peer-id", to.ID().String()), slog.Any("error", err))
 	}
 }
