@@ -94,7 +94,7 @@ func (l *Link) exchange(req *http.Request) (*http.Response, error) {
 
 	ctx, done := context.WithCancel(req.Context())
 	defer done()
-	h := header{kind: kindRequest, request: nextID(), total: encoded.Len()}
+	h := header{kind: kindRequest, request: l.nextID(), total: encoded.Len()}
 	c := &call{done: done}
 	l.mu.Lock()
 	l.calls[h.request] = c

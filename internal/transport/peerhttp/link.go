@@ -29,16 +29,6 @@ const (
 	resendAfter = 20 * time.Millisecond
 )
 
-var (
-	// idBase is random, so that a response addressed to a previous process matches no current
-	// request.
-	idBase = wire.RequestTickets.Ticket(rand.Uint64N(wire.MaxTicketNumber / 2))
-	ids    atomic.Uint64
-)
-
-// nextID returns a new unique ID for a request, an invocation of a handler, or a sent frame.
-func nextID() uint64 { return idBase + ids.Add(1) }
-
 // ErrRouteChanged is returned for a request whose response can no longer arrive. The peer may or
 // may not have served the request.
 var ErrRouteChanged = errors.New("the peer restarted or the route to it changed before it responded")
@@ -85,6 +75,7 @@ type Link struct {
 	ctx     context.Context
 	control *semaphore.Weighted // the window of the control lane
 	bulk    *semaphore.Weighted // the window of the bulk lane
+	lastID  atomic.Uint64
 
 	mu       sync.Mutex // guards the fields below
 	route    Route
@@ -117,8 +108,15 @@ func NewLink(ctx context.Context, cfg Config) *Link {
 		serving:  map[uint64]*time.Timer{},
 	}
 	l.epoch, l.endEpoch = context.WithCancel(ctx)
+
+	// The first ID is random, so that a response or an ack for an earlier link to this peer, possibly
+	// of an earlier process, matches nothing here.
+	l.lastID.Store(wire.RequestTickets.Ticket(rand.Uint64N(wire.MaxTicketNumber / 2)))
 	return l
 }
+
+// nextID returns a new ID for a request, a run of the handler, or a sent frame.
+func (l *Link) nextID() uint64 { return l.lastID.Add(1) }
 
 // SetRoute sets the current route to the peer. It does not block.
 func (l *Link) SetRoute(r Route) {
@@ -223,7 +221,7 @@ func (l *Link) deliver(ctx context.Context, h header, body []byte) error {
 
 // send sends f once, and reports whether it was acknowledged before the route changed or ctx ended.
 func (l *Link) send(ctx context.Context, port Port, rerouted <-chan struct{}, f fabric.Outgoing) bool {
-	f.Ticket = nextID()
+	f.Ticket = l.nextID()
 	settled := make(chan bool, 1)
 	l.mu.Lock()
 	l.tickets[f.Ticket] = settled

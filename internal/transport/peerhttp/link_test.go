@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/wire"
 )
 
 // delay is how long a frame takes in one direction. The tests run in virtual time.
@@ -256,7 +257,7 @@ func TestRequestsBeingServedAreBounded(t *testing.T) {
 	for size, want := range map[int]int{1: maxServing, maxBody: maxServingBytes / maxBody} {
 		synctest.Test(t, func(t *testing.T) {
 			l, body, taken := NewLink(t.Context(), Config{}), make([]byte, size), 0
-			for taken <= want && l.receiveRequest(nextID(), body) == nil {
+			for taken <= want && l.receiveRequest(l.nextID(), body) == nil {
 				taken++
 			}
 			if taken != want {
@@ -278,5 +279,13 @@ func TestMalformedFramesAreRefused(t *testing.T) {
 		if err := l.Receive(&fabric.Frame{Prefix: prefix, Body: bytes.Repeat([]byte{1}, 2)}); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
+	}
+}
+
+func TestNewLinkDoesNotReuseTheIDsOfItsPredecessor(t *testing.T) {
+	first := NewLink(t.Context(), Config{}).nextID()
+	second := NewLink(t.Context(), Config{}).nextID()
+	if owner, _ := wire.SplitTicket(second); first == second || owner != wire.RequestTickets {
+		t.Errorf("the links begin with the IDs %#x and %#x, want different tickets of requests", first, second)
 	}
 }

@@ -78,7 +78,7 @@ func (l *Link) serve(ctx context.Context, id uint64, encoded []byte) {
 
 	// Each part waits for the ack of the previous one, because the client accepts them only in order.
 	response := w.encode()
-	h := header{kind: kindResponse, request: id, run: nextID(), total: len(response)}
+	h := header{kind: kindResponse, request: id, run: l.nextID(), total: len(response)}
 	for part := range slices.Chunk(response, maxBody) {
 		if l.deliver(ctx, h, part) != nil {
 			return
