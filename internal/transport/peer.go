@@ -48,7 +48,8 @@ type peer struct {
 	// inRaft counts the peer's messages that are waiting for raft to accept them.
 	inRaft atomic.Int32
 
-	ctx context.Context // canceled when the peer is removed
+	ctx    context.Context // canceled when the peer is removed, and by Stop
+	cancel context.CancelFunc
 
 	mu         sync.Mutex // guards the fields below
 	activeFrom time.Time  // zero while the peer is inactive

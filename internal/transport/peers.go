@@ -2,6 +2,7 @@ package transport
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"sync"
@@ -129,7 +130,7 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 	}
 
 	p.links = t.links.NewPeer(p.member, urls, t.newControlHandler(p))
-	p.ctx = p.links.Context()
+	p.ctx, p.cancel = context.WithCancel(p.links.Context())
 	p.metrics = t.metrics.AddPeer(p.member, p.links.Wire, t.cfg.RequireFabric)
 	p.requests = peerhttp.NewLink(p.ctx, peerhttp.Config{
 		Peer:    p.member,

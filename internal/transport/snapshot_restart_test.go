@@ -18,6 +18,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"go.uber.org/zap/zapcore"
+
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
@@ -253,5 +255,32 @@ func TestUnsendableSnapshotIsReportedAsFailed(t *testing.T) {
 			defer n.raft.mu.Unlock()
 			return slices.Contains(n.raft.snapshots[2], raft.SnapshotFailure)
 		})
+	})
+}
+
+// Without the abort frame, the receiver would keep the transfer open until it stalls.
+func TestStopAbortsSnapshotsBeforeItClosesTheLinks(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		var aborted atomic.Bool
+		nodes := startNodes(t, nodeOptions{}, nodeOptions{logged: func(e zapcore.Entry) error {
+			if e.Message == "failed to receive database snapshot" {
+				aborted.Store(true)
+			}
+			return nil
+		}})
+		onRoute(t, mesh.FabricStream, nodes...)
+		a, b := nodes[0], nodes[1]
+
+		source, _ := io.Pipe() // A read blocks until the transfer is canceled.
+		m := &snapshot.Message{Message: snapMsg(1, 2, 1), ReadCloser: source, TotalSize: 1 << 20}
+		a.dv.SendDatabase(m, func(error) {
+			time.Sleep(time.Second)
+			if open := b.dv.peer(a.id).links.Dialed(); !open || !aborted.Load() {
+				t.Errorf("link open = %v, receiver aborted = %v, want both", open, aborted.Load())
+			}
+		}, nil)
+
+		time.Sleep(time.Second)
+		a.tr.Stop()
 	})
 }

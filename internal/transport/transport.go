@@ -151,9 +151,14 @@ func (t *Transport) Stop() {
 	t.peers.list.Store(nil)
 	t.peers.mu.Unlock()
 
+	// The transfers end while the links are still open, so that they can tell their other ends.
 	t.cancel()
-	t.links.Close()
+	for _, p := range peers {
+		p.cancel()
+	}
 	t.snapshots.transfers.Stop()
+
+	t.links.Close()
 	for _, p := range peers {
 		p.stop()
 	}
