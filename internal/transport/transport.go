@@ -79,6 +79,7 @@ func (t *Transport) Start() error {
 		return fmt.Errorf("raftdv: %w", err)
 	}
 
+	// The peers are added before the listener is served, or their first dials would be refused.
 	t.startWorkers()
 	for id, u := range t.cfg.Network.Peers {
 		if id != t.self() {
@@ -116,6 +117,7 @@ func (t *Transport) findDuplicate() {
 	if t.cfg.KnownURLs != nil {
 		urls = t.cfg.KnownURLs()
 	}
+
 	if url := t.links.FindDuplicate(urls); url != "" {
 		t.cfg.OnDuplicate(url)
 	}
@@ -149,13 +151,21 @@ func (t *Transport) Stop() {
 	t.peers.list.Store(nil)
 	t.peers.mu.Unlock()
 
+	// The transfers end while the links are still open, so that they can tell their other ends.
 	t.cancel()
-	t.links.Close()
+	for _, p := range peers {
+		p.cancel()
+	}
 	t.snapshots.transfers.Stop()
+
+	t.links.Close()
 	for _, p := range peers {
 		p.stop()
 	}
+
 	t.inner.Stop()
+
+	// The peers' positions are final only after the last goroutine has exited.
 	t.wg.Wait()
 	t.files.flush()
 	t.metrics.Close()

@@ -17,9 +17,8 @@ import (
 )
 
 const (
-	// maxSmall is the largest body that is sent in the control traffic class, where it does not
-	// wait behind log entries. Larger bodies use the bulk class, where they do not delay
-	// heartbeats.
+	// maxSmall is the largest body that is sent in the control lane, where it does not wait behind log
+	// entries. Larger bodies use the bulk lane, where they do not delay heartbeats.
 	maxSmall = 4 << 10
 	// controlWindow and bulkWindow limit a link's unacknowledged bytes, to leave flow-control
 	// credit for Raft. Each frame counts as its body plus frameOverhead.
@@ -29,16 +28,6 @@ const (
 	// resendAfter is the pause before a rejected or lost frame is resent.
 	resendAfter = 20 * time.Millisecond
 )
-
-var (
-	// idBase is random, so that a response addressed to a previous process matches no current
-	// request.
-	idBase = wire.RequestTickets.Ticket(rand.Uint64N(wire.MaxTicketNumber / 2))
-	ids    atomic.Uint64
-)
-
-// nextID returns a new unique ID for a request, an invocation of a handler, or a sent frame.
-func nextID() uint64 { return idBase + ids.Add(1) }
 
 // ErrRouteChanged is returned for a request whose response can no longer arrive. The peer may or
 // may not have served the request.
@@ -82,9 +71,11 @@ type Config struct {
 // A Link sends requests to one peer and serves the requests of that peer. Its methods may be
 // called concurrently.
 type Link struct {
-	cfg           Config
-	ctx           context.Context
-	control, bulk *semaphore.Weighted // flow-control windows of the two traffic classes
+	cfg     Config
+	ctx     context.Context
+	control *semaphore.Weighted // the window of the control lane
+	bulk    *semaphore.Weighted // the window of the bulk lane
+	lastID  atomic.Uint64
 
 	mu       sync.Mutex // guards the fields below
 	route    Route
@@ -93,6 +84,7 @@ type Link struct {
 	// That aborts all requests in flight.
 	epoch    context.Context
 	endEpoch context.CancelFunc
+
 	// for each unacknowledged frame, a channel that receives true on an ack and false on a loss
 	tickets map[uint64]chan<- bool
 	calls   map[uint64]*call       // by request ID
@@ -106,12 +98,25 @@ type Link struct {
 // waiting for the peer's removal.
 func NewLink(ctx context.Context, cfg Config) *Link {
 	l := &Link{
-		cfg: cfg, ctx: ctx, control: semaphore.NewWeighted(controlWindow), bulk: semaphore.NewWeighted(bulkWindow),
-		rerouted: make(chan struct{}), tickets: map[uint64]chan<- bool{}, calls: map[uint64]*call{}, serving: map[uint64]*time.Timer{},
+		cfg:      cfg,
+		ctx:      ctx,
+		control:  semaphore.NewWeighted(controlWindow),
+		bulk:     semaphore.NewWeighted(bulkWindow),
+		rerouted: make(chan struct{}),
+		tickets:  map[uint64]chan<- bool{},
+		calls:    map[uint64]*call{},
+		serving:  map[uint64]*time.Timer{},
 	}
 	l.epoch, l.endEpoch = context.WithCancel(ctx)
+
+	// The first ID is random, so that a response or an ack for an earlier link to this peer, possibly
+	// of an earlier process, matches nothing here.
+	l.lastID.Store(wire.RequestTickets.Ticket(rand.Uint64N(wire.MaxTicketNumber / 2)))
 	return l
 }
+
+// nextID returns a new ID for a request, a run of the handler, or a sent frame.
+func (l *Link) nextID() uint64 { return l.lastID.Add(1) }
 
 // SetRoute sets the current route to the peer. It does not block.
 func (l *Link) SetRoute(r Route) {
@@ -120,13 +125,18 @@ func (l *Link) SetRoute(r Route) {
 	if r == l.route {
 		return
 	}
-	before, was := l.route.server()
-	if now, is := r.server(); now != before || is != was {
+
+	// Requests survive a change of the port, as long as the same process serves them in the same way.
+	oldServer, wasFramed := l.route.server()
+	newServer, isFramed := r.server()
+	if newServer != oldServer || isFramed != wasFramed {
 		l.endEpoch()
 		l.epoch, l.endEpoch = context.WithCancel(l.ctx)
 	}
+
 	close(l.rerouted)
-	l.route, l.rerouted = r, make(chan struct{})
+	l.route = r
+	l.rerouted = make(chan struct{})
 }
 
 // Receive handles a frame from the peer. It returns an error if the frame is malformed or too many
@@ -136,6 +146,7 @@ func (l *Link) Receive(f *fabric.Frame) error {
 	if err != nil {
 		return err
 	}
+
 	if h.kind == kindRequest {
 		return l.receiveRequest(h.request, f.Body)
 	}
@@ -148,9 +159,10 @@ func (l *Link) Receive(f *fabric.Frame) error {
 func (l *Link) Settled(ticket uint64, acked bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if settled, ok := l.tickets[ticket]; ok {
 		delete(l.tickets, ticket)
-		settled <- acked
+		settled <- acked // This cannot block, because the channel has room for its only value.
 	}
 }
 
@@ -158,11 +170,13 @@ func (l *Link) Settled(ticket uint64, acked bool) {
 func (l *Link) awaitPort(ctx context.Context) (Port, <-chan struct{}, error) {
 	for ctx.Err() == nil {
 		l.mu.Lock()
-		port, rerouted := l.route.Port, l.rerouted
+		port := l.route.Port
+		rerouted := l.rerouted
 		l.mu.Unlock()
 		if port != nil {
 			return port, rerouted, nil
 		}
+
 		select {
 		case <-rerouted:
 		case <-ctx.Done():
@@ -173,20 +187,33 @@ func (l *Link) awaitPort(ctx context.Context) (Port, <-chan struct{}, error) {
 
 // deliver resends a frame until it is acknowledged or ctx is done.
 func (l *Link) deliver(ctx context.Context, h header, body []byte) error {
-	lane, window := fabric.LaneControl, l.control
+	lane := fabric.LaneControl
+	window := l.control
 	if len(body) > maxSmall {
-		lane, window = fabric.LaneBulk, l.bulk
+		lane = fabric.LaneBulk
+		window = l.bulk
 	}
+
 	weight := int64(len(body) + frameOverhead)
 	if err := window.Acquire(ctx, weight); err != nil {
 		return err
 	}
 	defer window.Release(weight)
-	f := fabric.Outgoing{To: []fabric.MemberID{l.cfg.Peer}, Prefix: [][]byte{h.encode()}, Body: body, Lane: lane, Class: fabric.ClassUnordered}
+
+	f := fabric.Outgoing{
+		To:     []fabric.MemberID{l.cfg.Peer},
+		Prefix: [][]byte{h.encode()},
+		Body:   body,
+		Lane:   lane,
+		Class:  fabric.ClassUnordered,
+	}
 	for {
 		port, rerouted, err := l.awaitPort(ctx)
-		if err != nil || l.send(ctx, port, rerouted, f) {
+		if err != nil {
 			return err
+		}
+		if acked := l.send(ctx, port, rerouted, f); acked {
+			return nil
 		}
 		pause(ctx, rerouted, resendAfter)
 	}
@@ -194,16 +221,18 @@ func (l *Link) deliver(ctx context.Context, h header, body []byte) error {
 
 // send sends f once, and reports whether it was acknowledged before the route changed or ctx ended.
 func (l *Link) send(ctx context.Context, port Port, rerouted <-chan struct{}, f fabric.Outgoing) bool {
-	f.Ticket = nextID()
+	f.Ticket = l.nextID()
 	settled := make(chan bool, 1)
 	l.mu.Lock()
 	l.tickets[f.Ticket] = settled
 	l.mu.Unlock()
+
 	// Stop tracking the frame if it has been neither acknowledged nor reported lost.
 	defer l.Settled(f.Ticket, false)
 	if port.Send([]fabric.Outgoing{f}) != nil {
 		return false
 	}
+
 	select {
 	case acked := <-settled:
 		return acked
