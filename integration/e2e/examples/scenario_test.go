@@ -133,9 +133,10 @@ func (g *group) writeOver(route string, writer fabric.MemberID, readers ...fabri
 		report := fmt.Sprintf("member %d received %d bytes over %s and %d otherwise", id, onRoute, route, elsewhere)
 		g.t.Log(report)
 
-		// Heartbeats use the other fabrics too. So does a value that an ordered group forwards by
-		// itself, before it has learned of a relay.
-		if onRoute < batchBytes || elsewhere >= batchBytes/2 {
+		// The other fabrics carry only heartbeats. During a cut, however, the third member of an ordered
+		// group may also forward copies of the values.
+		alone := elsewhere < valueSize || route == mesh.FabricRelay
+		if onRoute < batchBytes || !alone {
 			return fmt.Errorf("%s, for %d values of %d bytes", report, batchSize, valueSize)
 		}
 	}
