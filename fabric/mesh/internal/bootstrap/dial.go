@@ -147,7 +147,7 @@ func (p *Peer) dial() (s *controlStream, err error) {
 
 	s.remote = remoteIP(s.conn)
 
-	// The death of the previous process is reported before the new one is introduced.
+	// The death of the previous process is reported before any frame of this stream arrives.
 	if p.probe.answered(s.theirs.Incarnation) {
 		p.h.Died()
 	}

@@ -75,7 +75,7 @@ func (l *Local) logRefusal(p *Peer, r *http.Request, why error) {
 		return
 	}
 
-	// Each peer has its own limit, so that strangers cannot drown out its refusals.
+	// Each peer has its own limit, so that requests in other names cannot drown out its refusals.
 	limiter := &l.refused
 	if p != nil {
 		limiter = &p.refused
