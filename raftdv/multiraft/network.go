@@ -179,7 +179,11 @@ func (n *network) Gap(fabric.MemberID, fabric.Gap) {}
 func (n *network) Row(fabric.MemberID, fabric.Row) {}
 
 // Exited implements mesh.ProcessWatcher.
-func (n *network) Exited(id fabric.MemberID) { n.inbox.add(event{kind: eventExited, peer: id}) }
+func (n *network) Exited(id fabric.MemberID) {
+	// The peer's snapshots must make room for those of the leaders that replace it.
+	n.transfers.CancelReceives(id, fmt.Errorf("host %s exited", id))
+	n.inbox.add(event{kind: eventExited, peer: id})
+}
 
 // Unavailable implements mesh.ProcessWatcher.
 func (n *network) Unavailable(id fabric.MemberID, why error) {

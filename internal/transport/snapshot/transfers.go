@@ -187,6 +187,19 @@ func (ts *Transfers) CancelSends(peer fabric.MemberID, current uint64, why error
 	}
 }
 
+// CancelReceives fails the transfers from a peer whose process has exited. They would otherwise count
+// toward the limit on incoming transfers until they stall.
+func (ts *Transfers) CancelReceives(peer fabric.MemberID, why error) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+
+	for _, r := range ts.incoming {
+		if r.from == peer {
+			r.fail(why)
+		}
+	}
+}
+
 // open handles a sender's request to begin or resume a transfer. It starts a new transfer, or
 // reports the state of a known one.
 func (ts *Transfers) open(from Peer, h header, body []byte) error {
