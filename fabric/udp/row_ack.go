@@ -99,7 +99,7 @@ func (r *rowAckPolicy) requestNext() {
 }
 
 // covered handles an ack for packets lo to hi. If that range includes the packet that carried the
-// last row sent without an ack request, covered cancels that update's retransmission and returns
+// last row sent without an ack request, covered cancels that row's retransmission and returns
 // its version counter (link.row.seq). Otherwise it returns 0.
 func (r *rowAckPolicy) covered(lo, hi uint64) uint64 {
 	if r.deadline == farFuture || r.packet < lo || r.packet > hi {
