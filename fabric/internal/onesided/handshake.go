@@ -112,6 +112,9 @@ func (p *Port) serverHandshake(conn Conn) (*peer, *session, error) {
 	if err == nil {
 		err = p.checkHello(&h, b, pe, w)
 	}
+	if err == nil {
+		err = pe.onDialed(w, h.serial)
+	}
 	if err != nil {
 		return nil, nil, err
 	}
@@ -123,14 +126,33 @@ func (p *Port) serverHandshake(conn Conn) (*peer, *session, error) {
 	return pe, s, err
 }
 
+// onDialed ends the current session because the peer has sent an authentic hello for request w. If
+// that hello is out of date, onDialed changes nothing and returns an error.
+func (pe *peer) onDialed(w *sessionRequest, serial uint64) error {
+	pe.mu.Lock()
+	defer pe.mu.Unlock()
+
+	// The request may have been replaced while the MAC was verified.
+	if err := pe.admit(w); err != nil {
+		return err
+	}
+
+	// A MAC does not show that a hello is fresh. Someone may have recorded it, or it may belong to an
+	// attempt that the peer has given up.
+	if serial <= w.lastSerial {
+		return fmt.Errorf("%w: it is late or was replayed (serial number %d, want more than %d)",
+			ErrBadHello, serial, w.lastSerial)
+	}
+	w.lastSerial = serial
+
+	// A peer dials only after losing its session. End that session now, because the new one may need
+	// its memory.
+	pe.end(pe.sess, ErrPeerClosed, true)
+	return nil
+}
+
 // acceptSession completes the handshake after a valid hello and starts the session.
 func (p *Port) acceptSession(conn Conn, pe *peer, w *sessionRequest, h *hello) (*session, error) {
-	pe.mu.Lock()
-	// A peer dials only after losing its session. End that session first, because the new one may
-	// need its memory.
-	pe.end(pe.sess, ErrPeerClosed, true)
-	pe.mu.Unlock()
-
 	details, err := p.prepare(conn)
 	if err != nil {
 		return nil, err
@@ -295,6 +317,7 @@ func (p *Port) hello(pe *peer, w *sessionRequest, details []byte) hello {
 		to:      pe.id,
 		toInc:   w.PeerIncarnation,
 		layout:  p.layout,
+		serial:  p.helloSerial.Add(1),
 		details: details,
 	}
 	rand.Read(h.random[:]) // crypto/rand.Read never fails

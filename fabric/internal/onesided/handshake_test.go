@@ -4,10 +4,89 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
 )
+
+var dialerSerial atomic.Uint64
+
+// dialerHello returns a new, valid hello from the member dialer to p.
+func dialerHello(p *Port, details []byte) hello {
+	return hello{
+		from:    dialer,
+		fromInc: 1,
+		to:      self,
+		toInc:   1,
+		layout:  p.layout,
+		next:    [fabric.Lanes]uint64{1, 1, 1},
+		serial:  dialerSerial.Add(1),
+		details: details,
+	}
+}
+
+// Only an authentic hello that is newer than the session's own ends the session.
+func TestReplayedHelloDoesNotEndSession(t *testing.T) {
+	host := newHost()
+	r := newRecorder()
+	p := openPort(t, host, Config{Self: self, Incarnation: 1, MaxFrame: 64 << 10}, r)
+	if err := p.connectLocal(dialer, Session{PeerIncarnation: 1, Key: testKey}); err != nil {
+		t.Fatal(err)
+	}
+
+	m := host.open(dialer.String())
+	dial := func(serial uint64, key []byte) error {
+		c, err := m.Dial(self.String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		details, err := c.Prepare(p.layout.size())
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		h := dialerHello(p, details)
+		h.serial = serial
+		if err := c.SendHello(h.encode(key)); err != nil {
+			t.Fatal(err)
+		}
+		b, err := c.Receive()
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = parseHello(b)
+		return err
+	}
+
+	if err := dial(5, testKey); err != nil {
+		t.Fatal(err)
+	}
+	r.await(t, "link up", func() bool { return r.link().Up })
+
+	for _, tc := range []struct {
+		name   string
+		serial uint64
+		key    []byte
+	}{
+		{"repeated", 5, testKey},
+		{"older", 4, testKey},
+		{"forged", 100, []byte("another key altogether")},
+	} {
+		if err := dial(tc.serial, tc.key); !errors.Is(err, ErrRefused) {
+			t.Fatalf("%s hello: got reply %v, want a refusal", tc.name, err)
+		}
+		if !p.Stats(nil)[0].Up {
+			t.Fatalf("%s hello ended the session", tc.name)
+		}
+	}
+
+	if err := dial(6, testKey); err != nil {
+		t.Fatalf("newer hello: %v", err)
+	}
+	r.await(t, "link down and up again", func() bool { return len(r.links) == 3 && r.link().Up })
+}
 
 // An invalid hello is answered with a refusal that gives the reason, and is not reported to the
 // handler.
@@ -63,7 +142,7 @@ func TestInvalidHandshakeMessageIsRefused(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			h := hello{from: dialer, fromInc: 1, to: self, toInc: 1, layout: p.layout, next: [fabric.Lanes]uint64{1, 1, 1}, details: details}
+			h := dialerHello(p, details)
 			key := testKey
 			tc.edit(&h, &key)
 			go c.SendHello(h.encode(key)) // may block, because the end of an oversized hello is never read

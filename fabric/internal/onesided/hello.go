@@ -29,16 +29,17 @@ import (
 //	    60  4      reserved (zero)
 //	    64  8 × 3  link sequence number of the sender's next frame in each lane
 //	    88  16     random value
-//	   104  d      medium-specific details from Conn.Prepare
-//	 104+d  32     HMAC-SHA256 of the preceding bytes under the session key
+//	   104  8      serial number, which increases with each hello of the sender's incarnation
+//	   112  d      medium-specific details from Conn.Prepare
+//	 112+d  32     HMAC-SHA256 of the preceding bytes under the session key
 const (
 	helloMagic    = uint32('d') | uint32('V')<<8 | uint32('o')<<16 | uint32('s')<<24
-	helloVersion  = 2
+	helloVersion  = 3
 	kindHello     = 1
 	kindRefusal   = 2
 	kindNotReady  = 3
 	preludeLen    = 8
-	detailsOffset = 104
+	detailsOffset = 112
 	// maxRefusal is the maximum length of a refusal's text, in bytes.
 	maxRefusal = 240
 	// MaxHello is the maximum length of a handshake message, in bytes.
@@ -53,6 +54,7 @@ type hello struct {
 	layout  geometry
 	next    [fabric.Lanes]uint64
 	random  [16]byte
+	serial  uint64
 	details []byte
 }
 
@@ -80,6 +82,7 @@ func (h *hello) encode(key []byte) []byte {
 		b = le.AppendUint64(b, n)
 	}
 	b = append(b, h.random[:]...)
+	b = le.AppendUint64(b, h.serial)
 	b = append(b, h.details...)
 	return append(b, helloMAC(b, key)...)
 }
@@ -126,6 +129,7 @@ func parseHello(b []byte) (h hello, err error) {
 		to:      fabric.MemberID(le.Uint64(b[24:])),
 		toInc:   le.Uint64(b[32:]),
 		random:  [16]byte(b[88:]),
+		serial:  le.Uint64(b[104:]),
 		details: b[detailsOffset : len(b)-sha256.Size],
 	}
 	h.layout.slot = int(le.Uint32(b[40:]))

@@ -56,6 +56,10 @@ type sessionRequest struct {
 	Session
 	stop  chan struct{} // closed when the request is canceled or replaced
 	retry chan struct{} // triggers an immediate redial
+
+	// lastSerial is the serial number of the last hello with which the peer has dialed. It is
+	// guarded by peer.mu.
+	lastSerial uint64
 }
 
 func newSessionRequest(s *Session) *sessionRequest {

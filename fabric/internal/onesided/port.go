@@ -27,6 +27,8 @@ type Port struct {
 	clock   *fabric.LocalClock
 	medium  Medium
 
+	helloSerial atomic.Uint64 // serial number of the last hello sent
+
 	// peers is copied on write. Writers hold mu.
 	peers atomic.Pointer[peerSet]
 	mu    sync.Mutex
@@ -79,6 +81,10 @@ func New(cfg Config, m Medium, name string, h fabric.Handler) *Port {
 		done:    make(chan struct{}),
 		gone:    make(chan struct{}),
 	}
+
+	// Start from the clock, so that peers also accept a port that is reopened with the same
+	// incarnation and keys.
+	p.helloSerial.Store(uint64(max(p.opened.UnixNano(), 0)))
 
 	p.peers.Store(&peerSet{})
 	p.timers.init(p)

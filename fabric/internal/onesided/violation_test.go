@@ -27,7 +27,7 @@ func newFaultyPeer(tb testing.TB, h *host, p *Port) *faultyPeer {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	mine := hello{from: dialer, fromInc: 1, to: self, toInc: 1, layout: p.layout, next: [fabric.Lanes]uint64{1, 1, 1}, details: details}
+	mine := dialerHello(p, details)
 	if err := c.SendHello(mine.encode(testKey)); err != nil {
 		tb.Fatal(err)
 	}
