@@ -181,8 +181,9 @@ func (c *Core) hasEnded(m Instance) bool {
 		return true
 	}
 
-	// The row of an older instance is usually just stale. But if it knows this view, then the view
-	// lists an instance that does not exist, which a faulty proposer can cause.
+	// The row of an older instance is usually just stale. But if it knows this view, it is the one
+	// that is running. The member has restarted with a lower incarnation (see ForgetRow), or m was
+	// forged.
 	return p.instance != m && p.row.view == c.viewID
 }
 
