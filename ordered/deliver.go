@@ -12,7 +12,7 @@ import (
 // installs views, retries the frames that could not be admitted earlier, delivers messages, and
 // sends frames that other members lack.
 func (c *core) advance() {
-	// Admitting a frame can complete a view change, and a new view can make queued frames admissible,
+	// Admitting a frame can advance a view change, and a new view can make queued frames admissible,
 	// so repeat both until nothing moves.
 	for {
 		o := c.barrier.Take()

@@ -114,7 +114,7 @@ func (c *core) queueFor(from barrier.Instance, view barrier.ViewID) (*reorderQue
 // offer passes the queued frames of each sender to barrier.Core in sequence order. It reports
 // whether any frame was admitted or dropped.
 func (c *core) offer() (progressed bool) {
-	// A view change completes only when all members have the same frames, so it overrides
+	// A view change completes only when the remaining members have the same frames, so it overrides
 	// back-pressure. Wedged members send nothing new, which bounds the excess.
 	if c.full && !c.barrier.Wedged() {
 		return false
@@ -135,7 +135,7 @@ func (c *core) offer() (progressed bool) {
 // offerQueue offers the frames of q until one has to wait. It returns the number of frames that were
 // admitted or dropped, which the caller must remove from q.messages.
 func (c *core) offerQueue(q *reorderQueue) int {
-	// The size of the sender's stream is limited (invariant F3), except during a view change.
+	// The size of the sender's stream is limited (invariant O5), except during a view change.
 	rank, member := c.rankOf(q.from)
 	limited := member && q.view == c.viewID && !c.barrier.Wedged()
 
