@@ -179,7 +179,7 @@ func (c *Core) detach(g *group) {
 	c.groups = slices.Delete(c.groups, len(c.groups)-1, len(c.groups))
 	delete(c.byID, g.id)
 
-	// The other lists skip the group when they come to it.
+	// The other lists of groups skip it when they come to it. Records in a backlog are still sent.
 	g.removed = true
 }
 

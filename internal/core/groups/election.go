@@ -380,7 +380,7 @@ func (c *Core) endorse(g *group, e *contest) {
 			continue
 		}
 
-		// An older nomination has timed out at its nominee.
+		// The nomination in a report that is older than the timeout has probably expired.
 		if c.now-r.at < e.timeout && (best == nil || s.Outranks(best.standing(g.id, best.from))) {
 			best = r
 		}
