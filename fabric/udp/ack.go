@@ -157,6 +157,21 @@ func (r *receivedPackets) ackDue(now int64) bool {
 	return r.pending > 0 && (r.ackNow || now >= r.ackAt)
 }
 
+// ackDelayUnit is the unit of the delay in an ack chunk.
+const ackDelayUnit = time.Microsecond
+
+// encodeAckDelay converts nanoseconds to the delay of an ack chunk.
+func encodeAckDelay(delay int64) uint64 {
+	return uint64(max(delay, 0) / int64(ackDelayUnit))
+}
+
+// decodeAckDelay converts the delay of an ack chunk to nanoseconds, and caps it at maxAckDelay (RFC
+// 9002 §5.3). The cap comes first, because the peer can send a number that would overflow.
+func decodeAckDelay(units uint64) int64 {
+	units = min(units, uint64(maxAckDelay/ackDelayUnit))
+	return int64(units) * int64(ackDelayUnit)
+}
+
 // appendAck appends an ack chunk of at most maxAckLen bytes and cancels the pending
 // acknowledgement. It appends nothing if no packet has been received.
 func (r *receivedPackets) appendAck(dst []byte, now int64) []byte {
@@ -165,7 +180,7 @@ func (r *receivedPackets) appendAck(dst []byte, now int64) []byte {
 	}
 
 	dst = append(dst, chunkAck)
-	dst = binary.AppendUvarint(dst, uint64(max(now-r.largestAt, 0)/1000))
+	dst = binary.AppendUvarint(dst, encodeAckDelay(now-r.largestAt))
 	dst = binary.AppendUvarint(dst, r.next-1)
 	countAt := len(dst)
 	dst = append(dst, 0)

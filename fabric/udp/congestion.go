@@ -32,6 +32,19 @@ const (
 	minPacedRTT = 500 * time.Microsecond
 	// maxPacingRTTFactor caps the RTT used for pacing at this multiple of the minimum RTT.
 	maxPacingRTTFactor = 8
+	// pacingGain and slowStartPacingGain are the pacing rates in windows per round trip.
+	pacingGain          = 1.25
+	slowStartPacingGain = 2
+	// windowCeilingFactor is the multiple of peerBufferLimit at which the congestion window stops
+	// growing. A sender that the peer's buffer limits sees no loss, so its window would otherwise
+	// grow forever, and halving it would no longer slow the sender down.
+	windowCeilingFactor = 2
+	// minDatagramsPerWindow is the number of datagrams that should fit in the window. The loss of
+	// one is then followed by enough packets to reach packetThreshold.
+	minDatagramsPerWindow = 4
+	// blackHolePTOs is the number of consecutive probe timeouts after which the link suspects that
+	// the path drops large datagrams.
+	blackHolePTOs = 2
 )
 
 // newReno is the congestion controller and pacer of one link. All sizes are in bytes.
@@ -39,7 +52,7 @@ type newReno struct {
 	window   uint64
 	ssthresh uint64 // slow start threshold
 	inFlight uint64
-	// recoveryStart is when the current recovery period began, or -1. The loss of a packet sent
+	// recoveryStart is when the current recovery period began, or noTime. The loss of a packet sent
 	// before that time does not reduce the window again.
 	recoveryStart   int64
 	maxDatagramSize uint64 // datagram size of the path
@@ -62,7 +75,7 @@ func (c *newReno) init() {
 	c.window = initialWindow
 	c.ssthresh = ^uint64(0)
 	c.maxDatagramSize = minDatagram
-	c.recoveryStart = -1
+	c.recoveryStart = noTime
 	c.bytesAcked = 0
 	c.queueDetected = false
 	c.windowLimited = false
@@ -74,6 +87,11 @@ func (c *newReno) init() {
 // delay urgent frames.
 func (c *newReno) inSlowStart() bool {
 	return c.window < c.ssthresh && !c.queueDetected
+}
+
+// onRTTSample pauses or resumes slow start according to the queueing delay in the new estimate.
+func (c *newReno) onRTTSample(rtt *rttEstimate) {
+	c.queueDetected = rtt.smoothed-rtt.min > int64(slowStartMaxDelay)
 }
 
 func (c *newReno) minWindow() uint64 {
@@ -132,13 +150,13 @@ func (c *newReno) onLoss(sentAt, now int64) {
 func (c *newReno) undoLoss() {
 	c.window = max(c.window, c.beforeLoss.window)
 	c.ssthresh = max(c.ssthresh, c.beforeLoss.slow)
-	c.recoveryStart = -1
+	c.recoveryStart = noTime
 }
 
 // onPersistentCongestion reduces the window to its minimum (RFC 9002 §7.6.2).
 func (c *newReno) onPersistentCongestion() {
 	c.window = c.minWindow()
-	c.recoveryStart = -1
+	c.recoveryStart = noTime
 	c.bytesAcked = 0
 }
 
@@ -147,9 +165,9 @@ func (c *newReno) onPersistentCongestion() {
 // so that pacing does not delay a full window by most of a round trip.
 func (c *newReno) pacingRate(rtt int64, window uint64) float64 {
 	if c.inSlowStart() {
-		return float64(window) * 2 / float64(rtt)
+		return float64(window) * slowStartPacingGain / float64(rtt)
 	}
-	return float64(window) * 1.25 / float64(rtt)
+	return float64(window) * pacingGain / float64(rtt)
 }
 
 // refill updates the pacing budget. The budget is capped at the bytes that the pacing rate allows
@@ -198,10 +216,10 @@ func (l *link) peerBufferLimit() uint64 {
 // the window, so that acknowledgements keep arriving. After two consecutive probe timeouts it
 // returns minDatagram, because the path MTU may have shrunk.
 func (l *link) datagramSize() int {
-	if l.ptoCount > 1 {
+	if l.ptoCount >= blackHolePTOs {
 		return minDatagram
 	}
-	return min(l.mtu.size, max(minDatagram, int(l.window()/4)))
+	return min(l.mtu.size, max(minDatagram, int(l.window()/minDatagramsPerWindow)))
 }
 
 // sendBudget returns the size of the largest datagram with data that congestion control and pacing

@@ -124,11 +124,11 @@ type link struct {
 	probe           probeState
 
 	// Loss detection.
-	lossTime         int64  // deadline of the loss detection timer, or 0
-	lastLost         uint64 // number of the last packet declared lost plus 1, or 0
-	reorderThreshold uint64 // current packet threshold for loss detection
-	ptoCount         uint   // consecutive probe timeouts
-	ptoProbes        int    // probe packets that may be sent regardless of the congestion window
+	lossTime         int64          // deadline of the loss detection timer, or 0
+	lastLost         optionalPacket // the last packet whose loss counted as congestion
+	reorderThreshold uint64         // current packet threshold for loss detection
+	ptoCount         uint           // consecutive probe timeouts
+	ptoProbes        int            // probe packets that may be sent regardless of the congestion window
 
 	// What the next packet carries, and when it may be sent.
 	paceAt           int64 // when the pacer allows the next packet, or 0
@@ -174,6 +174,13 @@ type probeState struct {
 	acked    bool
 	dueAt    int64
 	interval int64
+}
+
+// onAcked records the acknowledgement of a packet of size bytes.
+func (s *probeState) onAcked(number uint64, size uint32) {
+	if number >= s.first && size >= minDatagram {
+		s.acked = true
+	}
 }
 
 // creditState tracks the window chunks, which grant flow control credit to the peer.

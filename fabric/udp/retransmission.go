@@ -1,8 +1,25 @@
 package udp
 
-import (
-	"time"
+const (
+	// maxPTODoublings limits the exponent of the probe timeout's backoff, so that the shift cannot
+	// overflow.
+	maxPTODoublings = 16
+	// minProbesPerIdle caps the backoff at this fraction of the idle timeout.
+	minProbesPerIdle = 8
+	// noTime stands for the absence of a time where 0 is a valid one. It precedes all times.
+	noTime int64 = -1
 )
+
+// An optionalPacket holds a packet number. The zero value holds none.
+type optionalPacket struct {
+	number uint64
+	valid  bool
+}
+
+// within reports whether p holds one of the numbers lo to hi, inclusive.
+func (p optionalPacket) within(lo, hi uint64) bool {
+	return p.valid && lo <= p.number && p.number <= hi
+}
 
 // onAck processes an ack chunk. It updates the RTT estimate and the congestion window, and runs
 // loss detection (RFC 9002 §5 to §7).
@@ -14,11 +31,8 @@ func (l *link) onAck(now int64, b []byte, ev *events) {
 	newlyAcked := false
 	for a.left > 0 {
 		lo, hi, _ := a.next()
-		// A packet that carries only a row is not tracked as in flight, so rows are matched against
-		// the range itself.
-		l.row.acked = max(l.row.acked, l.rowAcks.covered(lo, hi))
-		l.rowsOut.acked(lo, hi)
-		if l.lastLost > lo && l.lastLost <= hi+1 {
+		l.onRowsAcked(lo, hi)
+		if l.lastLost.within(lo, hi) {
 			l.onSpuriousLoss()
 		}
 		for n := max(lo, l.sent.first); n <= hi; n++ {
@@ -36,32 +50,41 @@ func (l *link) onAck(now int64, b []byte, ev *events) {
 	// (RFC 9002 §5.1).
 	if newlyAcked && newest != nil {
 		newest.acked = true
-		delayMicros := min(a.delay, uint64(maxAckDelay/time.Microsecond))
-		l.rtt.sample(now-newest.at, int64(delayMicros)*1000)
-		l.cc.queueDetected = l.rtt.smoothed-l.rtt.min > int64(slowStartMaxDelay)
+		l.rtt.sample(now-newest.at, decodeAckDelay(a.delay))
+		l.cc.onRTTSample(&l.rtt)
 	}
 
 	if newlyAcked {
-		l.lastAckAt = now
 		l.sent.trim()
-		l.ptoCount = 0
-		l.unackedSince = 0
-		l.bytesSinceAckNow = 0
-		if l.sent.inFlight > 0 {
-			l.unackedSince = now
-		}
+		l.onAckProgress(now)
 	}
 	l.detectLost(now)
 }
 
+// onAckProgress restarts everything that measures the wait for an acknowledgement.
+func (l *link) onAckProgress(now int64) {
+	l.lastAckAt = now
+	l.ptoCount = 0
+	l.bytesSinceAckNow = 0
+
+	l.unackedSince = 0
+	if l.sent.inFlight > 0 {
+		l.unackedSince = now
+	}
+}
+
 func (l *link) onPacketAcked(now int64, number uint64, p *sentPacket, ev *events) {
-	l.cc.onAcked(uint64(p.size), p.at, 2*l.peerBufferLimit())
+	l.cc.onAcked(uint64(p.size), p.at, windowCeilingFactor*l.peerBufferLimit())
 	l.sent.remove(p)
 	p.acked = true
-	if number >= l.probe.first && p.size >= minDatagram {
-		l.probe.acked = true
-	}
 
+	l.probe.onAcked(number, p.size)
+	l.onContentsAcked(now, p, ev)
+	l.onSizeAcked(p)
+}
+
+// onContentsAcked records that the chunks in p have arrived. It is the counterpart of retransmit.
+func (l *link) onContentsAcked(now int64, p *sentPacket, ev *events) {
 	for _, x := range p.ranges[:p.count] {
 		ev.resolved = l.out[x.lane].onAcked(x, now, l.cfg.peer, ev.resolved)
 	}
@@ -74,7 +97,10 @@ func (l *link) onPacketAcked(now int64, number uint64, p *sentPacket, ev *events
 			ev.resolved = l.out[i].onSkipAcked(p.skipped[i], now, l.cfg.peer, ev.resolved)
 		}
 	}
+}
 
+// onSizeAcked tells path MTU discovery that a datagram as large as p has arrived.
+func (l *link) onSizeAcked(p *sentPacket) {
 	if p.mtuProbe {
 		l.mtu.onProbeAcked(int(p.size))
 		l.cc.maxDatagramSize = uint64(min(l.mtu.size, maxSegment))
@@ -90,7 +116,7 @@ const maxSegment = 16 << 10
 // reordered. It doubles the packet threshold, as RFC 9002 §6.1.1 permits, and undoes the window
 // reduction.
 func (l *link) onSpuriousLoss() {
-	l.lastLost = 0
+	l.lastLost = optionalPacket{}
 	l.reorderThreshold = min(2*l.reorderThreshold, maxPacketThreshold)
 	l.cc.undoLoss()
 }
@@ -104,14 +130,14 @@ func (l *link) detectLost(now int64) {
 	}
 
 	delay := l.rtt.lossDelay()
-	newest := int64(-1)  // send time of the newest packet whose loss indicates congestion
-	runFrom := int64(-1) // send time of the first packet in the current run of losses
+	newest := noTime  // send time of the newest packet whose loss indicates congestion
+	runFrom := noTime // send time of the first packet in the current run of losses
 	persistent := false
 	for n := l.sent.first; n <= l.largestAcked && n < l.sent.next(); n++ {
 		p := l.sent.ring.At(int(n - l.sent.first))
 		if !p.inFlight {
 			if p.acked {
-				runFrom = -1
+				runFrom = noTime
 			}
 			continue
 		}
@@ -124,18 +150,18 @@ func (l *link) detectLost(now int64) {
 
 		// Congestion is persistent if losses span a long time with no acknowledged packet in
 		// between (RFC 9002 §7.6.2).
-		if runFrom < 0 {
+		if runFrom == noTime {
 			runFrom = p.at
 		}
 		persistent = persistent || p.at-runFrom > l.rtt.persistentDuration()
 		if l.onPacketLost(now, p) {
 			newest = p.at
-			l.lastLost = n + 1
+			l.lastLost = optionalPacket{number: n, valid: true}
 		}
 	}
 
 	l.sent.trim()
-	if newest >= 0 {
+	if newest != noTime {
 		l.cc.onLoss(newest, now)
 		if persistent {
 			l.cc.onPersistentCongestion()
@@ -197,8 +223,10 @@ func (l *link) recoveryDeadline() int64 {
 	}
 
 	// Cap the backoff so that several probes are sent before the idle timeout takes the link down.
-	backOff := min(l.rtt.pto()<<min(l.ptoCount, 16), max(l.cfg.idleTimeout/8, l.rtt.pto()))
-	return l.lastElicitingAt + backOff
+	pto := l.rtt.pto()
+	backoff := pto << min(l.ptoCount, maxPTODoublings)
+	limit := max(l.cfg.idleTimeout/minProbesPerIdle, pto)
+	return l.lastElicitingAt + min(backoff, limit)
 }
 
 // onProbeTimeout retransmits the contents of the oldest unacknowledged packet regardless of the

@@ -98,6 +98,13 @@ func (r *rowAckPolicy) requestNext() {
 	r.regular = 0
 }
 
+// onRowsAcked records that the rows in packets lo to hi have arrived. It takes a range of an ack
+// chunk, because a packet that carries only a row is not in flight and never reaches onPacketAcked.
+func (l *link) onRowsAcked(lo, hi uint64) {
+	l.row.acked = max(l.row.acked, l.rowAcks.covered(lo, hi))
+	l.rowsOut.acked(lo, hi)
+}
+
 // covered handles an ack for packets lo to hi. If that range includes the packet that carried the
 // last row sent without an ack request, covered cancels that row's retransmission and returns
 // its version counter (link.row.seq). Otherwise it returns 0.

@@ -13,6 +13,14 @@ const (
 	initialRTT = 100 * time.Millisecond
 	// persistentFactor is kPersistentCongestionThreshold (§7.6.1).
 	persistentFactor = 3
+	// A sample moves the smoothed RTT and its variation by these fractions of the difference (§5.3).
+	smoothedDivisor = 8
+	varianceDivisor = 4
+	// ptoVarianceFactor is the multiple of the RTT variation that a probe timeout allows (§6.2.1).
+	ptoVarianceFactor = 4
+	// timeThresholdNum/timeThresholdDen is kTimeThreshold, in round trips (§6.1.2).
+	timeThresholdNum = 9
+	timeThresholdDen = 8
 )
 
 // rttEstimate is the RTT estimator of RFC 9002 §5. All values are in nanoseconds.
@@ -40,8 +48,8 @@ func (r *rttEstimate) sample(rtt, delay int64) {
 	if rtt-delay >= r.min {
 		rtt -= delay
 	}
-	r.variance += (abs(r.smoothed-rtt) - r.variance) / 4
-	r.smoothed += (rtt - r.smoothed) / 8
+	r.variance += (abs(r.smoothed-rtt) - r.variance) / varianceDivisor
+	r.smoothed += (rtt - r.smoothed) / smoothedDivisor
 }
 
 func abs(x int64) int64 {
@@ -53,12 +61,13 @@ func (r *rttEstimate) pto() int64 {
 	if r.smoothed == 0 {
 		return 2 * int64(initialRTT)
 	}
-	return r.smoothed + max(4*r.variance, int64(timerGranularity)) + int64(maxAckDelay)
+	return r.smoothed + max(ptoVarianceFactor*r.variance, int64(timerGranularity)) + int64(maxAckDelay)
 }
 
 // lossDelay returns the time threshold for loss detection (RFC 9002 §6.1.2).
 func (r *rttEstimate) lossDelay() int64 {
-	return max(max(r.smoothed, r.latest)*9/8, int64(timerGranularity))
+	rtt := max(r.smoothed, r.latest)
+	return max(rtt*timeThresholdNum/timeThresholdDen, int64(timerGranularity))
 }
 
 // persistentDuration returns how long all packets must be lost to establish persistent congestion

@@ -158,7 +158,7 @@ func (p *Peer) Acked(at time.Duration) {
 
 func (p *Peer) recordLateness(now, by time.Duration) {
 	if by >= p.lateness {
-		p.lateness = min(by, MaxRelayDelay/2)
+		p.lateness = min(by, MaxRelayDelay/latenessFactor)
 		p.latenessAt = now
 	}
 }
@@ -179,8 +179,11 @@ func (p *Peer) relayDelay() time.Duration {
 	if !p.everLinked {
 		return StartupRelayDelay
 	}
-	return min(RelayDelay+2*p.lateness+queueFactor*p.queueDelay, MaxRelayDelay)
+	return min(RelayDelay+latenessFactor*p.lateness+queueFactor*p.queueDelay, MaxRelayDelay)
 }
+
+// latenessFactor is the multiple of Peer.lateness that is added to RelayDelay.
+const latenessFactor = 2
 
 // queueFactor is the multiple of the measured queueing delay that is added to timeouts.
 const queueFactor = 4

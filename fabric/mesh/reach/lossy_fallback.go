@@ -29,6 +29,13 @@ const (
 	AckTimeout = 80 * time.Millisecond
 )
 
+// The throughput of the alternative fabric in a trial, as a percentage of the preferred fabric's.
+const (
+	abortPercent    = 50   // below this, the trial ends after TrialAbortAfter
+	winPercent      = 125  // from this on, the alternative is kept
+	infinitePercent = 1000 // stands for a division by zero; must be at least winPercent
+)
+
 // Sample holds the measurements of one fabric's link to a peer over the interval Span.
 type Sample struct {
 	Span          time.Duration
@@ -74,7 +81,7 @@ func (v throughput) perSecond() float64 {
 // percentOf returns the rate of v as a percentage of the rate of w.
 func (v throughput) percentOf(w throughput) float64 {
 	if w.frames == 0 {
-		return 1000 // Anything is better than a fabric that has stopped.
+		return infinitePercent // Anything is better than a fabric that has stopped.
 	}
 	return 100 * v.perSecond() / w.perSecond()
 }
@@ -114,11 +121,11 @@ func (t *trial) sampleAlternative(now time.Duration, s *Sample) {
 	percent := t.alternative.percentOf(t.preferred)
 
 	switch {
-	case t.alternative.span >= TrialAbortAfter && percent < 50:
+	case t.alternative.span >= TrialAbortAfter && percent < abortPercent:
 		t.end(now)
 	case t.alternative.span < TrialDuration:
-	// It is too early to tell.
-	case percent < 125:
+		// It is too early to tell.
+	case percent < winPercent:
 		t.end(now)
 	default:
 		t.proven = true

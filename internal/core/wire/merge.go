@@ -33,12 +33,14 @@ type Merger struct {
 // mergeRun tracks the latest MsgApp to one follower.
 type mergeRun struct {
 	to    uint64
-	at    int  // index in Merger.out, or -1 if the message cannot be extended
+	at    int  // index in Merger.out, or noRun
 	owned bool // whether the Merger allocated the message and may modify it
 	size  int  // encoded size of the entries, including their headers
 }
 
 const (
+	// noRun is the value of mergeRun.at if there is no message that can be extended.
+	noRun = -1
 	// maxMergedBytes limits the entries of a merged message, so that transmission can begin before
 	// later entries are encoded.
 	maxMergedBytes = 64 << 10
@@ -58,7 +60,7 @@ func (g *Merger) Merge(msgs []*raftpb.Message) []*raftpb.Message {
 		r := g.run(m.GetTo())
 		if m.GetType() != raftpb.MsgApp || !mergeable(m) {
 			// End the run, so that later entries do not overtake this message.
-			r.at = -1
+			r.at = noRun
 			g.out = append(g.out, m)
 			continue
 		}
@@ -73,7 +75,7 @@ func (g *Merger) Merge(msgs []*raftpb.Message) []*raftpb.Message {
 		*r = mergeRun{to: r.to, at: len(g.out), size: size}
 		if *m.Index < *m.Commit {
 			// The follower may ignore this message, and with it any entries that were added.
-			r.at = -1
+			r.at = noRun
 		}
 		g.out = append(g.out, m)
 	}
@@ -104,14 +106,14 @@ func (g *Merger) run(to uint64) *mergeRun {
 	i := slices.IndexFunc(g.runs, func(r mergeRun) bool { return r.to == to })
 	if i < 0 {
 		i = len(g.runs)
-		g.runs = append(g.runs, mergeRun{to: to, at: -1})
+		g.runs = append(g.runs, mergeRun{to: to, at: noRun})
 	}
 	return &g.runs[i]
 }
 
 // canExtend reports whether m, whose entries take size bytes, can be added to the run's message.
 func (g *Merger) canExtend(r *mergeRun, m *raftpb.Message, size int) bool {
-	if r.at < 0 || r.size+size > maxMergedBytes || !continues(g.out[r.at], m) {
+	if r.at == noRun || r.size+size > maxMergedBytes || !continues(g.out[r.at], m) {
 		return false
 	}
 
