@@ -17,6 +17,13 @@ const maxPacketNumber = 1<<62 - 1
 
 // receivedPackets tracks the received packet numbers, both to reject replays and to generate
 // acknowledgements.
+//
+// Invariants, once a packet has been received:
+//
+//  1. For floor() <= n < next, bit n%replayWindow is set exactly if packet n was received. For any
+//     other n that bit belongs to another packet, so has(n) means nothing.
+//  2. All packets from runStart to next-1 were received. runStart may be below floor().
+//  3. ackNow implies pending > 0.
 type receivedPackets struct {
 	bits      [replayWindow / 64]uint64
 	next      uint64 // largest received number plus 1, or 0
@@ -40,6 +47,9 @@ func (r *receivedPackets) isNew(n uint64) bool {
 	if n >= r.next {
 		return true
 	}
+
+	// A packet below the window cannot be told from a replay. Dropping it is safe, because to the
+	// sender that is an ordinary loss.
 	return n+replayWindow >= r.next && !r.has(n)
 }
 
@@ -57,14 +67,16 @@ func (r *receivedPackets) add(n uint64, now int64) {
 	}
 
 	// The packet was reordered. If it closes the gap below the newest range, that range merges with
-	// the one before.
+	// the one before: after 1 to 3 and 5 to 7, packet 4 moves runStart from 5 to 1.
 	r.bits[n/64%uint64(len(r.bits))] |= 1 << (n % 64)
 	if n+1 == r.runStart {
 		r.runStart = r.runFrom(n)
 	}
 }
 
-// clear resets the bits that are reused when the window advances to n.
+// clear resets the bits that are reused when the window advances to n. A packet that n has overtaken
+// would otherwise inherit the bit of the packet replayWindow before it. It would be acknowledged
+// without having arrived, and its contents would never be retransmitted.
 func (r *receivedPackets) clear(n uint64) {
 	if n-r.next >= replayWindow {
 		clear(r.bits[:])
@@ -140,11 +152,15 @@ func (r *receivedPackets) below(n uint64) (uint64, bool) {
 //   - n is out of order or among the first packetThreshold packets after a gap. A quick
 //     acknowledgement lets the sender detect the loss sooner.
 func (r *receivedPackets) scheduleAck(n uint64, now int64, asked bool, delay time.Duration) {
+	// The oldest waiting packet sets the deadline, and later ones must not postpone it.
 	if r.pending == 0 {
 		r.ackAt = now + int64(delay)
 	}
 	r.pending++
 
+	// Suppose that packet 4 is dropped. The ack of 5 shows the gap, but the sender's packet threshold
+	// is reached only with the ack of 7. So 6 and 7 are acknowledged at once too, although each
+	// follows its predecessor.
 	afterGap := r.runStart > 0 && n-r.runStart < packetThreshold
 	outOfOrder := n+1 != r.next || afterGap
 	if asked || outOfOrder || r.pending >= ackEvery {
@@ -174,6 +190,9 @@ func decodeAckDelay(units uint64) int64 {
 
 // appendAck appends an ack chunk of at most maxAckLen bytes and cancels the pending
 // acknowledgement. It appends nothing if no packet has been received.
+//
+// An ack is never retransmitted. Instead, each one repeats the newest maxAckRanges ranges, and so
+// makes up for earlier acks that were dropped.
 func (r *receivedPackets) appendAck(dst []byte, now int64) []byte {
 	if r.next == 0 {
 		return dst
@@ -195,6 +214,9 @@ func (r *receivedPackets) appendAck(dst []byte, now int64) []byte {
 			break
 		}
 		lo := r.runFrom(hi)
+
+		// Ranges are separated by at least one missing packet, so the gap is encoded as the number of
+		// missing packets minus 1 (RFC 9000 §19.3.1). Between 1 to 3 and 5 to 7 it is 5-2-3 = 0.
 		dst = binary.AppendUvarint(dst, low-2-hi)
 		dst = binary.AppendUvarint(dst, hi-lo)
 		dst[countAt]++

@@ -39,8 +39,8 @@ const (
 	// growing. A sender that the peer's buffer limits sees no loss, so its window would otherwise
 	// grow forever, and halving it would no longer slow the sender down.
 	windowCeilingFactor = 2
-	// minDatagramsPerWindow is the number of datagrams that should fit in the window. The loss of
-	// one is then followed by enough packets to reach packetThreshold.
+	// minDatagramsPerWindow is the number of datagrams that should fit in the window, so that
+	// acknowledgements keep arriving even if one datagram is dropped.
 	minDatagramsPerWindow = 4
 	// blackHolePTOs is the number of consecutive probe timeouts after which the link suspects that
 	// the path drops large datagrams.
@@ -49,9 +49,9 @@ const (
 
 // newReno is the congestion controller and pacer of one link. All sizes are in bytes.
 type newReno struct {
-	window   uint64
-	ssthresh uint64 // slow start threshold
-	inFlight uint64
+	window   uint64 // congestion window; link.window also applies the peer's limit
+	ssthresh uint64 // slow start threshold; unlimited until the first loss
+	inFlight uint64 // can exceed window, after a reduction or through packets that are exempt from it
 	// recoveryStart is when the current recovery period began, or noTime. The loss of a packet sent
 	// before that time does not reduce the window again.
 	recoveryStart   int64
@@ -68,9 +68,11 @@ type newReno struct {
 	}
 
 	budget   uint64 // bytes that the pacer allows now
-	budgetAt int64
+	budgetAt int64  // when refill last added to budget, or 0
 }
 
+// init returns to slow start with the initial window. It keeps inFlight, because the packets that it
+// counts are still tracked and will be subtracted when they leave flight.
 func (c *newReno) init() {
 	c.window = initialWindow
 	c.ssthresh = ^uint64(0)
@@ -108,7 +110,10 @@ func (c *newReno) onSent(size uint64) {
 func (c *newReno) onAcked(size uint64, sentAt int64, ceiling uint64) {
 	c.inFlight -= min(c.inFlight, size)
 
-	// The window grows neither during recovery nor while the sender does not fill it.
+	// A packet that was sent before the last reduction says nothing about the reduced window (RFC
+	// 9002 §7.3.2). Nor does one from a sender that leaves its window unused (§7.8): an hour of
+	// heartbeats would build up a window that the path has never carried, and the next large
+	// transfer would flood the path.
 	if sentAt <= c.recoveryStart || !c.windowLimited || c.window >= ceiling {
 		return
 	}
@@ -134,6 +139,8 @@ func (c *newReno) discard(size uint64) {
 // onLoss halves the window, unless it was already reduced in this round trip. sentAt is the send
 // time of the newest lost packet.
 func (c *newReno) onLoss(sentAt, now int64) {
+	// A reduction takes a round trip to show. If ten packets of one window are dropped and ten acks
+	// reveal them one by one, halving each time would answer one overflow ten times (RFC 9002 §7.3.2).
 	if sentAt <= c.recoveryStart {
 		return
 	}
@@ -146,14 +153,17 @@ func (c *newReno) onLoss(sentAt, now int64) {
 	c.window = c.ssthresh
 }
 
-// undoLoss reverts the last window reduction after the loss turned out to be spurious.
+// undoLoss reverts the last window reduction after the loss turned out to be spurious. It keeps a
+// window that has meanwhile grown past the old one, and ends recovery, so that a real loss from the
+// same round trip still reduces the window.
 func (c *newReno) undoLoss() {
 	c.window = max(c.window, c.beforeLoss.window)
 	c.ssthresh = max(c.ssthresh, c.beforeLoss.slow)
 	c.recoveryStart = noTime
 }
 
-// onPersistentCongestion reduces the window to its minimum (RFC 9002 §7.6.2).
+// onPersistentCongestion reduces the window to its minimum (RFC 9002 §7.6.2). It keeps ssthresh, so
+// slow start leads back to the window that onLoss chose.
 func (c *newReno) onPersistentCongestion() {
 	c.window = c.minWindow()
 	c.recoveryStart = noTime
@@ -172,6 +182,9 @@ func (c *newReno) pacingRate(rtt int64, window uint64) float64 {
 
 // refill updates the pacing budget. The budget is capped at the bytes that the pacing rate allows
 // in pacingGranularity, but the cap is never less than the initial window or one datagram.
+//
+// Without the cap, an idle link would save up enough budget to send a whole window at once. With a
+// cap below one datagram, pacingDelay would never let that datagram go.
 func (c *newReno) refill(now, rtt int64, window uint64, datagram int) {
 	if rtt < int64(minPacedRTT) {
 		c.budget = window
@@ -194,6 +207,8 @@ func (c *newReno) pacingDelay(want uint64, rtt int64, window uint64) int64 {
 	if c.budget >= want || rtt < int64(minPacedRTT) {
 		return 0
 	}
+
+	// Round up, so that the budget suffices when the timer fires.
 	return int64(float64(want-c.budget)/c.pacingRate(rtt, window)) + 1
 }
 
@@ -212,10 +227,11 @@ func (l *link) peerBufferLimit() uint64 {
 	return l.peerBurst * uint64(max(int64(burstRTT), l.rtt.min)) / uint64(burstRTT)
 }
 
-// datagramSize returns the maximum size of the next datagram. At least four datagrams must fit in
-// the window, so that acknowledgements keep arriving. After two consecutive probe timeouts it
-// returns minDatagram, because the path MTU may have shrunk.
+// datagramSize returns the maximum size of the next datagram.
 func (l *link) datagramSize() int {
+	// If the path MTU has shrunk, full-size probes vanish like the packets before them. No ack
+	// arrives, so no loss is detected, and mtuSearch never learns of the black hole. A small probe
+	// gets through, and its ack reveals the losses.
 	if l.ptoCount >= blackHolePTOs {
 		return minDatagram
 	}
@@ -239,12 +255,14 @@ func (l *link) computeSendBudget(now int64) int {
 	size := l.datagramSize()
 	queued := l.queuedBytes()
 	if l.ptoProbes > 0 {
-		// A probe after a timeout is exempt from congestion control (RFC 9002 §7.5).
+		// A probe after a timeout is exempt from congestion control (RFC 9002 §7.5). If a whole window
+		// was dropped, the window stays full until the probe's ack shows that those packets are lost.
 		return size
 	}
 
-	// Wait until the congestion window has space for a full datagram, or for all queued data. If a
-	// row is due, minDatagram bytes of space are enough.
+	// Wait until the congestion window has space for a full datagram, or for all queued data. Filling
+	// every small gap would produce small packets, whose acks again free only small gaps. If a row is
+	// due, minDatagram bytes of space are enough.
 	want := int(min(uint64(size), queued+overhead+streamHeaderLen*fabric.Lanes))
 	if l.rowDue(now) {
 		want = min(want, minDatagram)

@@ -78,6 +78,15 @@ type linkConfig struct {
 // receive, accept, setRow, tick, release and setGate, which take the current time in monotonic
 // nanoseconds. Its outputs are the datagrams from build, the events for the handler, and the timer
 // deadline.
+//
+// Every int64 time in a link and its parts counts nanoseconds on the clock of Port.now, and every
+// int64 duration is in nanoseconds too. These invariants hold between calls:
+//
+//  1. cc.inFlight is the total size of the packets in flight in sent. Every call of sent.remove is
+//     therefore paired with cc.onAcked or cc.discard.
+//  2. If anyAcked is set, largestAcked < sent.next(). validate rejects an ack that would break this.
+//  3. Packet numbers and stream offsets continue across an outage.
+//  4. phaseDead is final.
 type link struct {
 	cfg        linkConfig
 	phase      linkPhase
@@ -95,10 +104,10 @@ type link struct {
 	in       [fabric.Lanes]recvLane
 	scratch  []byte // encoding buffer for frames that wrap around a send ring
 
-	largestAcked    uint64
-	anyAcked        bool
-	peerBurst       uint64
-	peerWindowKnown bool // the peer has advertised its flow control limits
+	largestAcked    uint64 // never decreases; meaningful only if anyAcked is set
+	anyAcked        bool   // an ack chunk has arrived
+	peerBurst       uint64 // this link's share of the peer's socket buffer, in bytes
+	peerWindowKnown bool   // the peer has advertised its flow control limits
 
 	// Rows.
 	row      localRow
@@ -114,7 +123,8 @@ type link struct {
 	mtuFailedAt int64 // when the path was found to drop even minimum-size datagrams, or 0
 	keyErr      error // set when no more packets can be encrypted
 
-	// Liveness.
+	// Liveness. Each direction has its own timeout. If a firewall drops only outgoing packets, the
+	// peer's packets keep advancing idleSince, and only unackedSince reveals the failure.
 	idleSince       int64 // start of the idle timeout
 	lastReceivedAt  int64 // arrival of the last packet, or 0
 	lastAckAt       int64 // arrival of the last new acknowledgement, or 0
@@ -126,7 +136,7 @@ type link struct {
 	// Loss detection.
 	lossTime         int64          // deadline of the loss detection timer, or 0
 	lastLost         optionalPacket // the last packet whose loss counted as congestion
-	reorderThreshold uint64         // current packet threshold for loss detection
+	reorderThreshold uint64         // grows from packetThreshold to maxPacketThreshold; never shrinks
 	ptoCount         uint           // consecutive probe timeouts
 	ptoProbes        int            // probe packets that may be sent regardless of the congestion window
 
@@ -136,8 +146,8 @@ type link struct {
 	sendPing         bool  // the next packet must carry a ping chunk
 	sendClose        bool  // the next packet must carry a close chunk
 	credit           creditState
-	bytesSinceAckNow uint64
-	laneTurn         int
+	bytesSinceAckNow uint64 // ack-eliciting bytes sent since an ack was last requested or made progress
+	laneTurn         int    // counts packets for bulkFirstEvery
 	cork             cork
 	batchCorked      bool // stream data is held back from the current batch for coalescing
 
@@ -150,6 +160,9 @@ type link struct {
 }
 
 // localRow tracks the transmission of the local member's row.
+//
+// Invariant: acked <= seq and sent <= seq, and only sent ever decreases. sent can be below acked, if
+// a row is acknowledged after it was queued for retransmission.
 type localRow struct {
 	encoded  []byte
 	seq      uint64 // counts the calls of setRow
@@ -169,21 +182,27 @@ type bufferedRow struct {
 // probeState tracks the probes of a link that is not up.
 type probeState struct {
 	// first is the number of the first packet sent since the link last went down. Only the
-	// acknowledgement of this packet or a later one can bring the link up.
+	// acknowledgement of this packet or a later one can bring the link up, because an earlier one
+	// shows only that the path worked before the failure.
 	first    uint64
-	acked    bool
+	acked    bool // such a packet was acknowledged, and had at least minDatagram bytes
 	dueAt    int64
 	interval int64
 }
 
-// onAcked records the acknowledgement of a packet of size bytes.
+// onAcked records the acknowledgement of a packet of size bytes. A small packet does not count. On a
+// path with an MTU of 1,000 bytes, pings and acks get through, so the link would come up and look
+// healthy while every full datagram is dropped.
 func (s *probeState) onAcked(number uint64, size uint32) {
 	if number >= s.first && size >= minDatagram {
 		s.acked = true
 	}
 }
 
-// creditState tracks the window chunks, which grant flow control credit to the peer.
+// creditState tracks the window chunks, which grant flow control credit to the peer. Each chunk
+// holds absolute limits and so supersedes all earlier ones.
+//
+// Invariant: acked <= seq, and neither decreases.
 type creditState struct {
 	seq   uint64 // counts the window chunks sent
 	acked uint64 // newest seq that the peer has acknowledged
@@ -224,7 +243,9 @@ func newLink(cfg *linkConfig, now int64) (*link, error) {
 	return l, nil
 }
 
-// numberFrom sets the number of the link's first packet. The link must not have sent any.
+// numberFrom sets the number of the link's first packet. The link must not have sent any. The nonce
+// is derived from the packet number, so a session that started again at 0 under keys that were used
+// before would repeat nonces.
 func (l *link) numberFrom(first uint64) {
 	l.sent.first = first
 	l.sendKeys.first = first
@@ -263,6 +284,9 @@ func (l *link) setRow(now int64, row []byte, prompt bool) {
 	if !prompt {
 		at += l.cfg.rowInterval
 	}
+
+	// Keep an earlier deadline. Rows that are set more often than once per RowInterval would
+	// otherwise postpone each other forever.
 	l.row.dueAt = min(l.row.dueAt, at)
 }
 
@@ -284,8 +308,10 @@ func (l *link) markUp(now int64) {
 	l.idleSince = now
 	l.setDownReason(nil)
 
-	// Earlier probes may have been lost because the peer was not listening yet, so their loss is no
-	// sign of congestion.
+	// If this member started before the peer, its first probes went unanswered. Counted as
+	// congestion, they would end slow start before any data was sent, and the first large transfer
+	// over a long path would take seconds (TestLossBeforeLinkIsUpIsNotCongestion). init forgets the
+	// losses detected so far, and recoveryStart excuses the probes that are still in flight.
 	l.cc.init()
 	l.cc.recoveryStart = now
 

@@ -16,6 +16,9 @@ func (l *link) receive(now int64, h *header, key *packetKey, payload []byte, dir
 	if !l.rcvd.isNew(h.number) {
 		return replayed
 	}
+
+	// Check all chunks before applying any. An ack covers a whole packet, so if one chunk found no
+	// buffer space after the number was recorded, the sender would never retransmit that chunk.
 	elicits, v := l.validate(payload, h.number)
 	if v != accepted {
 		return v
@@ -28,7 +31,8 @@ func (l *link) receive(now int64, h *header, key *packetKey, payload []byte, dir
 	}
 	l.rcvd.add(h.number, now)
 	if l.ptoCount > 0 && now-l.idleSince > int64(backoffResetSilence) {
-		// The peer is reachable again, so reset the backoff and retransmit promptly.
+		// The peer is reachable again. Its packet need not carry an ack, so without this reset, what
+		// it has missed would wait for a timeout that grew throughout the outage.
 		l.ptoCount = 0
 	}
 	l.idleSince = now

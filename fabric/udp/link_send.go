@@ -247,6 +247,9 @@ func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool)
 // acknowledgement. Probes always do. Other packets do so only while at least half of the congestion
 // window is in flight, and then once for each third of a window sent. Without a request, the peer
 // sends the acknowledgement with its next packet or after ackDelay.
+//
+// A sender that has filled its window stops until an ack arrives. The initial window holds fewer than
+// ackEvery full packets, so a peer with nothing to send would let it wait for the whole ackDelay.
 func (l *link) shouldRequestAck(size int) bool {
 	l.bytesSinceAckNow += uint64(size)
 	w := l.window()

@@ -109,7 +109,12 @@ func (l *link) tickUp(now int64, ev *events) {
 
 // compensateStall extends the idle timeouts if tick is called much too late. In that case the local
 // process was stalled, and the peer's packets may still be waiting in the socket buffer.
+//
+// For example, a virtual machine is paused for 3s. If the timer runs before the reader when it
+// resumes, every peer seems to have been silent for 3s, and all links would go down at once.
 func (l *link) compensateStall(now int64) {
+	// A deadline can lie far in the past without any stall (see retransmit), so count at most the
+	// time since the previous tick.
 	late := now - max(l.deadline(), l.tickedAt)
 	l.tickedAt = now
 	if late < l.cfg.idleTimeout/keepAlivesPerIdle {

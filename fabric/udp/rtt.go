@@ -24,17 +24,19 @@ const (
 )
 
 // rttEstimate is the RTT estimator of RFC 9002 §5. All values are in nanoseconds.
+//
+// Invariant: all fields are 0 until the first sample. After it, 0 < min <= latest and min <= smoothed.
 type rttEstimate struct {
-	latest   int64
-	smoothed int64
-	variance int64
-	min      int64
+	latest   int64 // last sample, including the peer's ack delay
+	smoothed int64 // moving average, without the ack delay where that is plausible
+	variance int64 // mean deviation from smoothed (rttvar), not its square
+	min      int64 // lowest sample, including the ack delay, so the peer's claims cannot lower it (§5.2)
 }
 
 // sample updates the estimate with a measured RTT. delay is the acknowledgement delay that the peer
 // reported.
 func (r *rttEstimate) sample(rtt, delay int64) {
-	rtt = max(rtt, 1)
+	rtt = max(rtt, 1) // A coarse clock can measure 0, which would mean that there is no sample.
 	r.latest = rtt
 	if r.smoothed == 0 {
 		r.min = rtt
@@ -44,7 +46,9 @@ func (r *rttEstimate) sample(rtt, delay int64) {
 	}
 
 	r.min = min(r.min, rtt)
-	// Subtract the delay only if the result is not less than the minimum RTT (§5.3).
+
+	// Subtract the delay only if the result is not less than the minimum RTT (§5.3). A peer that
+	// overstates its delay could otherwise make the path look faster than it has ever been.
 	if rtt-delay >= r.min {
 		rtt -= delay
 	}
@@ -56,7 +60,8 @@ func abs(x int64) int64 {
 	return max(x, -x)
 }
 
-// pto returns the probe timeout without backoff (RFC 9002 §6.2.1).
+// pto returns the probe timeout without backoff (RFC 9002 §6.2.1). It includes maxAckDelay, or on a
+// fast path every ack that the peer delays would cause a probe.
 func (r *rttEstimate) pto() int64 {
 	if r.smoothed == 0 {
 		return 2 * int64(initialRTT)
@@ -64,7 +69,8 @@ func (r *rttEstimate) pto() int64 {
 	return r.smoothed + max(ptoVarianceFactor*r.variance, int64(timerGranularity)) + int64(maxAckDelay)
 }
 
-// lossDelay returns the time threshold for loss detection (RFC 9002 §6.1.2).
+// lossDelay returns the time threshold for loss detection (RFC 9002 §6.1.2). It considers the latest
+// sample because the average lags when the RTT jumps, and packets on their way would count as lost.
 func (r *rttEstimate) lossDelay() int64 {
 	rtt := max(r.smoothed, r.latest)
 	return max(rtt*timeThresholdNum/timeThresholdDen, int64(timerGranularity))

@@ -22,22 +22,27 @@ type streamRange struct {
 
 // A sentPacket records the contents of a packet until the packet is acknowledged or declared lost.
 type sentPacket struct {
-	at       int64
-	size     uint32
+	at       int64  // when the packet was sent
+	size     uint32 // datagram size in bytes
 	ranges   [maxRangesPerPacket]streamRange
-	count    uint8
-	inFlight bool // ack-eliciting, and neither acknowledged nor lost
-	acked    bool
+	count    uint8  // number of ranges in use
+	inFlight bool   // ack-eliciting, and neither acknowledged nor lost
+	acked    bool   // never set together with inFlight
 	mtuProbe bool   // the packet is a path MTU probe
 	row      uint64 // version counter (link.row.seq) of the row in the packet, if hasRow
 	hasRow   bool
-	window   uint64 // counter (link.credit.seq) of the flow control update in the packet, or 0
-	skipped  [fabric.Lanes]uint64
+	window   uint64               // counter (link.credit.seq) of the flow control update in the packet, or 0
+	skipped  [fabric.Lanes]uint64 // offset in each lane's skip chunk, if hasSkip
 	hasSkip  [fabric.Lanes]bool
 }
 
 // sentPackets tracks all packets from the oldest packet in flight onwards. Packet numbers are
 // consecutive, so they index a queue.
+//
+// Invariants:
+//
+//  1. Element i of ring is packet first+i, and next() never decreases.
+//  2. After trim, ring is empty or begins with a packet in flight.
 type sentPackets struct {
 	ring  port.Queue[sentPacket]
 	first uint64 // packet number of the front of ring
@@ -83,7 +88,8 @@ func (s *sentPackets) unacked(number uint64) *sentPacket {
 	return nil
 }
 
-// remove marks p as no longer in flight.
+// remove marks p, which must be in flight, as no longer in flight. p keeps its place until trim, so
+// the caller can go on iterating over packet numbers.
 func (s *sentPackets) remove(p *sentPacket) {
 	p.inFlight = false
 	s.inFlight--
@@ -98,12 +104,14 @@ func (s *sentPackets) trim() {
 }
 
 // full reports whether too many packets are outstanding to send more data. Acknowledgements and
-// other control information may still be sent.
+// other control information may still be sent. Otherwise two ends that were both full would each
+// wait for an ack that the other may not send.
 func (s *sentPackets) full() bool {
 	return s.ring.Len() >= maxOutstanding
 }
 
-// exhausted reports whether too many packets are outstanding to send any packet.
+// exhausted reports whether too many packets are outstanding to send any packet. The limit keeps
+// the oldest packet in flight within the peer's replayWindow.
 func (s *sentPackets) exhausted() bool {
 	return s.ring.Len() >= 2*maxOutstanding-1
 }

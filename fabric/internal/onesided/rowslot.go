@@ -29,8 +29,8 @@ func rowSum(version uint64, row []byte) uint64 {
 // rowWriter writes this member's row into a peer's segment.
 type rowWriter struct {
 	segment    []byte
-	version    uint64
-	size       int // length of the current row in bytes
+	version    uint64 // number of rows written; never repeats, because it determines the nonce
+	size       int    // length of the current row in bytes
 	cipher     *cipherState
 	ciphertext []byte
 }
@@ -73,7 +73,7 @@ func (w *rowWriter) written() []byte {
 type rowReader struct {
 	segment []byte
 	arrived *Arrived // nil for shared memory, where the version word signals a row
-	seen    uint64
+	seen    uint64   // the value of latest at the last attempt to read, even if that failed
 	cipher  *cipherState
 	buf     [maxRowLen + 8]byte
 }
@@ -98,6 +98,10 @@ func (r *rowReader) take() []byte {
 	if latest == r.seen {
 		return nil
 	}
+
+	// Record the attempt before knowing whether it succeeds. If row 6 is overwriting row 5, the
+	// checksum fails, but latest changes again when 6 is complete, so the newest row is not missed.
+	// Retrying until the checksum matches would spin forever if the writer crashed midway.
 	r.seen = latest
 
 	version := word64(r.segment, rowVersionOffset).Load()

@@ -47,13 +47,14 @@ type Fabric struct {
 // A Peer is not safe for concurrent use.
 type Peer struct {
 	fabrics      []Fabric
-	up           []bool
-	routePlusOne int // current route plus 1, so that the zero value means None
-	useRelay     bool
+	up           []bool // indexed like fabrics
+	routePlusOne int    // current route plus 1, so that the zero value means None; a route is up and not Unlisted
+	useRelay     bool   // a relay is wanted; the route follows only once a relay fabric is up
 	trial        trial
 
-	// Connectivity as last reported to SetConnectivity, and the history of the link.
-	known        bool
+	// Connectivity as last reported to SetConnectivity, and the history of the link. direct and
+	// relayable are never both true, and lateness is at most MaxRelayDelay/latenessFactor.
+	known        bool          // SetConnectivity has been called
 	direct       bool          // the two members hear each other
 	relayable    bool          // they do not, but other members can relay
 	directAt     time.Duration // when direct last changed
@@ -121,6 +122,10 @@ func (p *Peer) SetConnectivity(now time.Duration, direct, relayable bool) {
 		p.directAt = now
 	}
 	if !p.known || p.relayable != relayable {
+		// On a slow link, rows wait behind large frames, so the peer seems to fall silent again and
+		// again. With a fixed delay, relays would open and close several times a second, each change
+		// of route could lose the frames in flight, and a follower might never catch up. So remember
+		// a silence that was a false alarm: after one of 300ms, the next must last 640ms.
 		recovered := p.relayable && direct
 		if silence := now - p.relayableAt; recovered && p.wasOnlyLate(silence) {
 			p.recordLateness(now, silence)
@@ -142,6 +147,8 @@ func (p *Peer) SetConnectivity(now time.Duration, direct, relayable bool) {
 // wasOnlyLate reports whether the link kept working during the silence that has just ended.
 func (p *Peer) wasOnlyLate(silence time.Duration) bool {
 	// An ack near the end proves nothing, because a link that was cut also delivers one when it heals.
+	// If a cut of 300ms with an ack at 290ms counted as lateness, a flapping link would get a longer
+	// delay, and its next cut of that length would not be relayed at all.
 	ackedEarly := p.firstAckAt != 0 && p.firstAckAt-p.relayableAt < silence/2
 	return ackedEarly && !p.linkWentDown
 }
@@ -195,12 +202,16 @@ func (p *Peer) Advance(now time.Duration) (next time.Duration) {
 
 	switch {
 	case p.direct && p.useRelay:
+		// Leaving the relay is not urgent, since it works. Waiting keeps a link that returns only for
+		// a moment from drawing the traffic into its next outage.
 		next = p.directAt + SettleTime
 	case p.relayable && !p.useRelay:
 		// Each ack restarts the wait, but only for so long. See Acked.
 		silentSince := min(max(p.relayableAt, p.ackedAt), p.relayableAt+MaxRelayDelay)
 		next = silentSince + p.relayDelay()
 	default:
+		// Either the choice suits the connectivity, or there is no path to the peer at all. In that
+		// case the peer has probably stalled or crashed, and no switch would help.
 		return 0
 	}
 	if now < next {
@@ -220,7 +231,8 @@ func (p *Peer) choose(now time.Duration) {
 			continue
 		}
 
-		// A relay that is needed wins, because the ports may take long to notice the failure.
+		// A relay that is needed wins even over a fabric that is up. The link table shows a cut after
+		// a few missed rows, whereas a port reports its link as up until its idle timeout, for seconds.
 		if route == None || (p.useRelay && f.Relay) {
 			route = i
 		}

@@ -61,7 +61,7 @@ type peerLinks struct {
 
 	incarnation   uint64 // of the peer's newest row
 	version       uint64 // of the peer's newest row
-	directVersion uint64 // of the newest row that did not come through a relay
+	directVersion uint64 // of the newest row that did not come through a relay; at most version
 }
 
 func newLinkTable(cfg Config, now time.Duration) *linkTable {
@@ -211,7 +211,9 @@ func (t *linkTable) row(now time.Duration, l *peerLinks, row *fabric.Row, direct
 		l.directVersion = 0
 	}
 
-	// A row that a relay delivered first still proves that the direct link works.
+	// A row that a relay delivered first still proves that the direct link works. Suppose that a cut
+	// link has healed but is slower than the relay. Every row then arrives over it as a duplicate, and
+	// if duplicates did not count, the members might never leave the relay.
 	newest := row.Version > l.version
 	newestDirect := direct && row.Version > l.directVersion
 	if !newest && !newestDirect {

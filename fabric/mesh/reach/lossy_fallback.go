@@ -49,6 +49,13 @@ type Sample struct {
 // trial moves a peer's traffic from a lossy preferred fabric to the next fabric for a while, and
 // compares their rates of acknowledged frames under the same raft workload. The rate is meaningful
 // because a sender that waits for acks sends more frames when the acks arrive sooner.
+//
+// Loss alone is no reason to switch. If a network limits the rate of UDP, TCP does much better, but
+// if it drops all packets alike, TCP may do worse. The retransmission counts look the same in both
+// cases, so the only way to find out is to try.
+//
+// Invariant: proven implies active, and while active is set, backoff is between TrialBackoff and
+// MaxTrialBackoff.
 type trial struct {
 	lossySince    time.Duration // when the preferred fabric became lossy, or zero
 	sent          uint64        // datagrams sent since lossySince
@@ -56,9 +63,9 @@ type trial struct {
 	preferred     throughput    // throughput of the preferred fabric since lossySince
 	active        bool          // the alternative fabric is in use
 	proven        bool          // the alternative fabric performed better
-	began         time.Duration
-	alternative   throughput
-	backoff       time.Duration
+	began         time.Duration // start of the latest trial
+	alternative   throughput    // throughput of the alternative fabric during the trial
+	backoff       time.Duration // how long the winner of the latest trial is kept, or zero
 	notBefore     time.Duration // earliest time at which the alternative fabric may be tried again
 	justReturned  bool          // the route has just returned from an alternative that performed better
 }
@@ -173,6 +180,8 @@ func (t *trial) lossTolerance() time.Duration {
 		return MinLossTolerance
 	}
 
+	// The tolerance is LossTolerance at a loss of 1 in 16, half of it at 1 in 8, and so on.
+	// retransmitted is not zero, because a lossy sample has just been added.
 	scaled := float64(LossTolerance) * float64(t.sent) / float64(t.retransmitted*LossThreshold)
 	return max(time.Duration(scaled), MinLossTolerance)
 }
@@ -188,7 +197,9 @@ func (p *Peer) CheckAckTimeout(now, since, other time.Duration) {
 		return
 	}
 
-	// If no other fabric was acknowledged either, the peer or the whole path has stalled.
+	// If a firewall starts to drop UDP, acks stop on the route but continue on the stream, and a
+	// switch helps. If no other fabric was acknowledged either, the peer or the whole path has
+	// stalled. A switch would then only keep the traffic off the better fabric after the stall.
 	timeout := AckTimeout + queueFactor*(p.minRTT+p.queueDelay)
 	if now-since < timeout || other < since {
 		return

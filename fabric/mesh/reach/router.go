@@ -52,10 +52,10 @@ type Config struct {
 type Router struct {
 	cfg    Config
 	stream int           // index of the stream port, or None
-	now    time.Duration // time of the latest input
+	now    time.Duration // time of the latest input; never decreases
 
 	peers  []*routedPeer // sorted by ID
-	former []formerPeer  // oldest first
+	former []formerPeer  // oldest first; at most MaxFormer, and none of them is in peers
 	table  *linkTable    // nil if relays are not used
 
 	out Output
@@ -69,7 +69,7 @@ type routedPeer struct {
 	former      uint64 // incarnation at the time when the peer was last removed
 
 	switchAt   time.Duration // when Peer.Advance must next be called, or never
-	reported   int           // the route as of the last RouteChange
+	reported   int           // the route as of the last RouteChange; equals Route() between inputs
 	movedAt    time.Duration // when the route last changed, or 0 if never
 	proven     bool          // a row of the peer has arrived over the current route
 	ackOverdue bool          // an ack on the route has been outstanding for AckOverdueAfter
@@ -234,6 +234,9 @@ func (r *Router) Handshake(id fabric.MemberID, incarnation uint64) {
 	}
 
 	p.incarnation = incarnation
+
+	// A peer that was removed and added again repeats its handshake with the same incarnation. If that
+	// counted as a restart, a cut link to it would wait for StartupRelayDelay instead of RelayDelay.
 	if incarnation != p.former {
 		p.Restarted()
 	}
@@ -359,6 +362,8 @@ func (r *Router) Observe(now time.Duration, a Activity) {
 		return
 	}
 
+	// The Advance that follows may be about to suspect the peer, although its row is only queued behind
+	// a large frame that is still arriving.
 	if a.Receiving(r.now) && r.now >= r.tableDeadline() {
 		r.Pending(r.now, p.id)
 	}

@@ -26,11 +26,14 @@ import (
 //
 // The zero value is ready to use. A Merger is not safe for concurrent use.
 type Merger struct {
-	out  []*raftpb.Message
-	runs []mergeRun
+	out  []*raftpb.Message // keeps the order of the messages to each member
+	runs []mergeRun        // one for each addressee in out
 }
 
 // mergeRun tracks the latest MsgApp to one follower.
+//
+// Invariant: unless at is noRun, out[at] is mergeable and is the last message to that follower in
+// out. Adding entries to it therefore moves them only past messages to other members.
 type mergeRun struct {
 	to    uint64
 	at    int  // index in Merger.out, or noRun
@@ -59,7 +62,8 @@ func (g *Merger) Merge(msgs []*raftpb.Message) []*raftpb.Message {
 	for _, m := range msgs {
 		r := g.run(m.GetTo())
 		if m.GetType() != raftpb.MsgApp || !mergeable(m) {
-			// End the run, so that later entries do not overtake this message.
+			// End the run. Given MsgApp, MsgHeartbeat, MsgApp, merging the two appends would deliver
+			// the later entries before the heartbeat, in an order that raft did not choose.
 			r.at = noRun
 			g.out = append(g.out, m)
 			continue
@@ -74,7 +78,11 @@ func (g *Merger) Merge(msgs []*raftpb.Message) []*raftpb.Message {
 
 		*r = mergeRun{to: r.to, at: len(g.out), size: size}
 		if *m.Index < *m.Commit {
-			// The follower may ignore this message, and with it any entries that were added.
+			// Suppose that the follower has committed index 10, m has Index 8 and entries 9 and 10,
+			// and the next message has Index 10 and entry 11. Sent separately, m is answered with the
+			// commit index and entry 11 is appended. Merged, they have Index 8, so raft ignores all
+			// three entries. The follower's commit index is unknown here, but this leader has told it
+			// of none above m.Commit.
 			r.at = noRun
 		}
 		g.out = append(g.out, m)
@@ -83,7 +91,8 @@ func (g *Merger) Merge(msgs []*raftpb.Message) []*raftpb.Message {
 }
 
 // mayRepeat reports whether msgs may contain more than one message for the same member. The check
-// is cheap because raft sends to its followers in order of ID.
+// is cheap because raft sends to its followers in order of ID: a single broadcast has strictly
+// increasing addressees, which cannot repeat. A false alarm costs only the pass through Merge.
 func mayRepeat(msgs []*raftpb.Message) bool {
 	for i := 1; i < len(msgs); i++ {
 		if msgs[i].GetTo() <= msgs[i-1].GetTo() {
@@ -126,6 +135,7 @@ func (g *Merger) extend(r *mergeRun, m *raftpb.Message) {
 	a := g.out[r.at]
 	if !r.owned {
 		// The first message belongs to raft, and its entries may share an array with raft's log.
+		// Appending in place could write into that array, so copy the message once per run.
 		entries := make([]*raftpb.Entry, 0, max(mergedEntries, len(a.Entries)+len(m.Entries)))
 		a = &raftpb.Message{
 			Type:    a.Type,
@@ -141,6 +151,9 @@ func (g *Merger) extend(r *mergeRun, m *raftpb.Message) {
 	}
 
 	a.Entries = append(a.Entries, m.Entries...)
+
+	// With the first message's commit index, the follower would hold the entries but not learn that
+	// they are committed until a later message. continues has checked that the index does not fall.
 	a.Commit = m.Commit
 }
 
@@ -155,6 +168,7 @@ func mergeable(m *raftpb.Message) bool {
 // continues reports whether b starts immediately after the last entry of a. Both messages must be
 // mergeable.
 func continues(a, b *raftpb.Message) bool {
+	// A MsgApp without entries, which raft sends to announce a commit index, ends where it starts.
 	lastIndex := *a.Index
 	lastTerm := *a.LogTerm
 	if n := len(a.Entries); n > 0 {
@@ -162,6 +176,9 @@ func continues(a, b *raftpb.Message) bool {
 		lastTerm = a.Entries[n-1].GetTerm()
 	}
 
+	// Merging drops the Index and LogTerm of b, so the follower cannot make raft's log matching check
+	// for b. Make it here. It fails, for example, if the leader went back after a rejection and b
+	// repeats entries of a.
 	adjacent := *b.Index == lastIndex && *b.LogTerm == lastTerm
 	sameLeader := *b.Term == *a.Term && *b.From == *a.From
 	return adjacent && sameLeader && *b.Commit >= *a.Commit

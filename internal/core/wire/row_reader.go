@@ -13,13 +13,17 @@ import (
 //
 // Use the same reader for all rows of a peer, whichever port delivers them, for as long as raft
 // runs. A new reader treats the first row as new, so replacing the reader could make an old row
-// look like recent activity.
+// look like recent activity: a delayed copy of a crashed follower's last row would yield its
+// heartbeat response again, and CheckQuorum would count that follower. The exception is a peer that
+// is known to have restarted, possibly with a lower incarnation, which the old reader would refuse.
 type RowReader struct {
 	self  fabric.MemberID
 	owner fabric.MemberID
 	slabs slabs
 
-	// The newest row that was accepted.
+	// The newest row that was accepted. The four fields change together, and the pair (incarnation,
+	// version) only increases. Within an incarnation, each cell is a valid successor of its previous
+	// value (see checkSuccessorOf).
 	incarnation uint64
 	version     uint64
 	ack         rowCell
@@ -50,6 +54,10 @@ func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.M
 			"state from the peer's older process (incarnation %d) arrived after state from incarnation %d; "+
 				"it was delayed, or the member's clock was set back", row.Incarnation, r.incarnation)
 	}
+
+	// Rows can travel over several ports, so version 8 may arrive over udp before version 7 arrives
+	// over the stream. Version 7 must be dropped here, or the checks below would take it for a
+	// regression and blame a correct peer.
 	if row.Incarnation == r.incarnation && row.Version <= r.version {
 		return dst, nil
 	}
@@ -63,7 +71,8 @@ func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.M
 		return dst, Refused(r.owner, RefusedRow, "invalid peer state, version %d: %w", row.Version, err)
 	}
 
-	// A new incarnation starts from empty cells.
+	// A new incarnation starts from empty cells. Its writer counts from 1 again, so against the old
+	// cells its rows would be refused until it had sent as many responses as its predecessor.
 	var oldAck, oldHB rowCell
 	if row.Incarnation == r.incarnation {
 		oldAck = r.ack
@@ -77,12 +86,20 @@ func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.M
 			"invalid peer state, version %d: heartbeat response %w", row.Version, err)
 	}
 
+	// Store nothing until both cells have passed. If a refused row left a high version or sequence
+	// number behind, the valid rows after it would be ignored or refused too.
 	r.incarnation = row.Incarnation
 	r.version = row.Version
 	r.ack = ack
 	r.hb = hb
 
-	// The accept comes first, or the heartbeat response would make the leader resend its entries.
+	// Compare sequence numbers, not values. A leader that probes an idle follower waits for an accept
+	// of the index that it already knows, and would never get one if only a new index counted. Check
+	// the addressee because all peers get the same row, but raft answered only one (invariant R1).
+	//
+	// The accept comes first. Suppose that the leader's log ends at 12, its Match for the peer is 10,
+	// and the row accepts 12. On a heartbeat response, raft sends a MsgApp to a follower whose Match
+	// is behind. In the other order it would do so although the peer already has everything.
 	if ack.seq > oldAck.seq && ack.to == uint64(r.self) {
 		dst = append(dst, r.message(raftpb.MsgAppResp, &ack))
 	}
@@ -92,13 +109,15 @@ func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.M
 	return dst, nil
 }
 
-// IsNewest reports whether row is the peer's latest row that Observe has accepted.
+// IsNewest reports whether row is the peer's latest row that Observe has accepted. Readers of the
+// row's other sections call it after Observe, to skip rows that were overtaken or refused.
 func (r *RowReader) IsNewest(row *fabric.Row) bool {
 	return row.Incarnation == r.incarnation && row.Version == r.version
 }
 
 // Accepted returns the highest index that the peer has acknowledged to leader in term. It returns
-// zero if the peer's latest successful MsgAppResp is for another leader or term.
+// zero if the peer's latest successful MsgAppResp is for another leader or term. An accept of index
+// 12 in term 3 says nothing about term 4, whose leader may have a different entry at that index.
 func (r *RowReader) Accepted(leader fabric.MemberID, term uint64) uint64 {
 	if r.ack.to != uint64(leader) || r.ack.term != term {
 		return 0
@@ -106,6 +125,7 @@ func (r *RowReader) Accepted(leader fabric.MemberID, term uint64) uint64 {
 	return r.ack.value
 }
 
+// message rebuilds the response that c records. Fields that raft left unset stay nil (invariant R1).
 func (r *RowReader) message(typ raftpb.MessageType, c *rowCell) *raftpb.Message {
 	s := r.slabs.message(0)
 	s.typ = typ
