@@ -33,8 +33,13 @@ func (a *abstention) reason() string {
 	case a.imposed != "":
 		return a.imposed
 	case a.justStarted():
+		// Endorsements are not saved. The previous incarnation may have endorsed m2 in an attempt that is
+		// still open, and endorsing m3 in it could give both a majority (invariant E4).
 		return "restarted"
 	case a.now < a.until:
+		// Rows that queued up during a stall all look new. This member could see a majority for itself
+		// from an attempt that has long ended, and campaign against the present nominee. For the other
+		// cause of this pause, see endorser.withdraw.
 		return "late"
 	case a.backingOff():
 		// Report the backoff to the peers as a reason to abstain. Otherwise members whose backoffs

@@ -30,13 +30,19 @@ type endorser struct {
 	chooser    chooser
 
 	// last is the latest endorsement. It stays in the row after it has ceased to be binding.
+	//
+	// Invariant: while binding is true, last has a nominee, and neither last nor givenAt changes.
 	last    endorsement
 	givenAt time.Duration
 	binding bool
 
-	excluded  []fabric.MemberID // the nominees that have failed in this election
-	nominated endorsement       // the last endorsement of this member that a majority shared
-	withheld  bool              // see Arbiter.Withhold
+	// excluded lists the nominees that have failed in this election. Members whose lists differ may
+	// choose different nominees, so all clear their lists after a split.
+	excluded []fabric.MemberID
+	// nominated is the last endorsement of this member that a majority shared. While it equals last,
+	// the nomination for this attempt has been made.
+	nominated endorsement
+	withheld  bool // see Arbiter.Withhold
 }
 
 // ready reports whether the previous attempt is over, and nothing delays the next.
@@ -57,6 +63,10 @@ func (e *endorser) propose(settled bool) endorsement {
 
 // nextAttempt returns the number of the next attempt in which this member can take part. Attempts
 // are counted from the last leader, even if failed campaigns have raised the term since.
+//
+// startingTerm depends on that. Suppose that m3 is nominated in attempt 2 of term 5, and stalls
+// before it requests votes for term 8. A late request of the first nominee then takes the others to
+// term 6. If they began again with attempt 1, m4 would win term 7, and m3 would resume and depose it.
 func (e *endorser) nextAttempt() uint32 {
 	n := uint32(1)
 	if e.last.term >= e.leader.lastLeaderTerm {
@@ -70,9 +80,9 @@ func (e *endorser) nextAttempt() uint32 {
 
 		switch theirs := p.row.endorsement; {
 		case theirs.term < e.leader.lastLeaderTerm:
-		// It belongs to an earlier election.
+			// It belongs to an earlier election.
 		case theirs.attempt > maxAttempt/2:
-		// A faulty peer must not make correct members exhaust the range.
+			// A faulty peer must not make correct members exhaust the range.
 		case theirs.term == e.leader.claim.term:
 			// Join the peer's attempt.
 			n = max(n, theirs.attempt)
@@ -133,6 +143,9 @@ func doublings(attempt uint32) uint32 {
 
 // recentlyEndorsed reports whether a campaign of id may be the result of the last endorsement.
 func (e *endorser) recentlyEndorsed(id fabric.MemberID) bool {
+	// The campaign can arrive after the endorsement has expired, because the nominee must write its own
+	// vote to disk before it sends any request. A second timeout allows for that, so that a slow nominee
+	// is not counted as disruptive. The factor is a margin, and no invariant depends on its exact value.
 	return e.last.attempt != 0 && e.last.nominee == id && e.now < e.givenAt+2*e.timeout()
 }
 
@@ -160,8 +173,9 @@ func (e *endorser) closeAttempt() {
 	e.binding = false
 	switch {
 	case !e.mayHaveBeenNominated():
-		// Members disagree about which of the earlier nominees failed, so start over with all
-		// members eligible.
+		// The nominee is not at fault. If a split counted against it, two members that endorse each other
+		// would exclude each other forever. Members may disagree about which of the earlier nominees
+		// failed, and would split again, so start over with all members eligible.
 		e.readmitAll()
 	case possible:
 		// The nominee may have had a majority, but has not campaigned in time.
@@ -249,7 +263,9 @@ func (e *endorser) nominate() {
 	}
 
 	hasMajority := e.roster.majorityWithSelf(func(p *peer) bool {
-		// The author of an old endorsement may give another before the vote request reaches it.
+		// An endorsement stays in its author's row after it has expired. If this member counted one that
+		// is about to, the author could endorse the next nominee before the vote request reached it, and
+		// two candidates would compete. Half of the timeout is left for the row and the request to travel.
 		fresh := e.now <= p.endorsementAt+e.peerTimeout(p)/2
 		return fresh && e.roster.participates(p) && p.row.endorsement == e.last
 	})
@@ -264,7 +280,8 @@ func (e *endorser) nominate() {
 		return
 	}
 
-	// Raft will now vote for itself, however slow its disk is.
+	// Raft will now vote for itself, but a slow disk may delay its vote requests. Without the pledge,
+	// this member could meanwhile endorse another nominee, and so help to start a rival campaign.
 	e.pledge.give(e.cfg.Self)
 	if e.raft.isPreCandidate() && term == e.raft.term {
 		e.rejectOwnPreVote()
@@ -289,9 +306,16 @@ func (e *endorser) startingTerm() (term uint64, reason string) {
 		reason = "raised term"
 	}
 
-	// The nominee of a first attempt campaigns at most two terms above the highest known term,
-	// possibly after the others have given up on it. Later nominees use higher terms, so that such a
-	// late campaign can neither take their votes nor depose the winner.
+	// An earlier nominee may still campaign after the others have given up on it, so each attempt uses
+	// a term above those before it, up to maxTermSkip. If the highest known term is 5:
+	//
+	//	attempt  MsgTimeoutNow            campaign
+	//	1        5, or 6 if raised above  6 or 7
+	//	2        5+2                      8
+	//	3        5+3                      9
+	//
+	// Suppose that m2, the first nominee, stalls just before it requests votes for term 7. If m3 won
+	// term 6 in attempt 2, m2 would resume and depose it. As m3 wins term 8, m2's requests are ignored.
 	if e.last.attempt > 1 {
 		term = max(term, highest+uint64(min(e.last.attempt, maxTermSkip)))
 		reason = "raised term"

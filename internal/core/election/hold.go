@@ -168,9 +168,10 @@ func (g *gate) reasonToHold(m *raftpb.Message) holdReason {
 
 // isFenced reports whether messages from the leader of the given term must be withheld.
 func (g *gate) isFenced(term uint64) bool {
-	// A peer may announce a new term before raft learns of it. Until then raft would still accept
-	// entries from the old leader, and its log could grow longer than the nominee's. That remains
-	// possible after the vote request has been passed to raft, since other messages can overtake it.
+	// A peer may announce a new term before raft learns of it. Suppose that this member has endorsed
+	// m2, with both logs ending at entry 7, and that m2's row announces its campaign. If the old leader's
+	// entry 8 were released now, raft would append it and refuse m2 its vote. That remains possible
+	// after the vote request has been passed to raft, since other messages can overtake it.
 	if term < g.leader.claim.term && g.contest.inElection() {
 		return true
 	}
@@ -196,7 +197,7 @@ func (g *gate) reasonToHoldCampaign(m *raftpb.Message) holdReason {
 	from := fabric.MemberID(m.GetFrom())
 	switch {
 	case m.GetTerm() <= g.raft.term:
-	// The request cannot raise raft's term.
+		// The request cannot raise raft's term.
 	case m.GetType() == raftpb.MsgVote && g.guard.isUnsolicited(from, m.GetTerm()):
 		return holdDisruptive
 	case g.contest.inElection():
@@ -227,6 +228,8 @@ func (g *gate) isPreferred(m *raftpb.Message) bool {
 	}
 
 	// The claim still names a candidate after its campaign is over, so the term must match too.
+	// Otherwise m2, having lost term 6, would get its pre-vote for term 7 past a member that has just
+	// granted m4's. Both would campaign for term 7, and could split the votes.
 	return isVote && g.leader.claim == campaignClaim(m.GetTerm(), from)
 }
 
@@ -342,7 +345,9 @@ func (g *gate) staysHeldBack(h *heldMessage) bool {
 		return false
 	}
 
-	// An endorsement supersedes the pre-votes that were held before it.
+	// An endorsement supersedes the pre-votes that were held before it. Suppose that m4's pre-vote for
+	// term 6 is held when all endorse m2, which requests votes for term 6 and crashes. If the pre-vote
+	// were released now, m4 could campaign for a term whose votes have gone to m2.
 	isPreVote := h.m.GetType() == raftpb.MsgPreVote
 	if isPreVote && g.endorser.last.attempt != 0 && h.since <= g.endorser.givenAt {
 		return true

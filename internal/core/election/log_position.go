@@ -174,7 +174,7 @@ func (p *position) accepted(at entry) (reachedEmpty bool) {
 				reachedEmpty = true
 			}
 		case h.prev.index < p.committed:
-		// The append starts below the commit index, so raft has not accepted it.
+			// The append starts below the commit index, so raft has not accepted it.
 		default:
 			kept = append(kept, h)
 		}

@@ -21,7 +21,7 @@ type preVotes struct {
 	ignoreGrants bool // grants for the local raft's last pre-vote are discarded
 }
 
-// notePreVote records a pre-vote that the local raft received or sent. The pre-candidate is
+// note records a pre-vote that the local raft received or sent. The pre-candidate is
 // remembered for longer than any competing pre-vote can be held.
 func (v *preVotes) note(m *raftpb.Message) {
 	sender := preCandidateOf(m)

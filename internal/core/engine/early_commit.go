@@ -19,8 +19,12 @@ import (
 // See docs/decisions/0009-early-commit.md for the rules and their rationale.
 type earlyCommit struct {
 	*env
-	log    *positions
-	commit uint64 // highest commit index that raft knows or is about to be given
+	log *positions
+
+	// commit is the highest commit index that raft knows or is about to be given.
+	//
+	// Invariant: commit never decreases, so raft is notified of each early commit once.
+	commit uint64
 
 	// The state of a leader.
 	inFlight    []inFlightEntry   // uncommitted entries, oldest first
@@ -104,7 +108,8 @@ func (y *earlyCommit) committable() uint64 {
 		}
 	}
 
-	// What was offered once cannot be taken back.
+	// What was offered once cannot be taken back. A follower may already have acted on the earlier row,
+	// and a lower offer would lower the floor below what that follower has committed.
 	if y.log.floor.term == y.log.leads {
 		end = max(end, y.log.floor.index)
 	}
@@ -150,6 +155,9 @@ func (y *earlyCommit) outgoing(m *raftpb.Message) *raftpb.Message {
 // raiseToFloor returns the read index response m with an index that covers early commits, or nil if
 // the response must wait.
 func (y *earlyCommit) raiseToFloor(m *raftpb.Message) *raftpb.Message {
+	// Suppose that m2 commits entry 8 early and answers its client, while its ack is still on the way to
+	// this leader. The client then reads through m3. Raft confirms its leadership with m3 and returns
+	// its commit index, 7, so the read would miss the client's own write (invariant C4).
 	floor := y.takeFloor(m)
 	if m.GetTerm() != y.log.floor.term || m.GetIndex() >= floor {
 		return m
@@ -202,9 +210,9 @@ func (y *earlyCommit) releaseAnswers() {
 	for _, m := range y.answers {
 		switch p := y.peers.get(addressee(m)); {
 		case p == nil || p.paused:
-		// Drop the response, like any other message to this peer.
+			// Drop the response, like any other message to this peer.
 		case m.GetTerm() < y.log.sentTerm:
-		// Drop the response, because its index may never be committed.
+			// Drop the response, because its index may never be committed.
 		case m.GetIndex() > y.commit:
 			held = append(held, m)
 		default:
@@ -245,8 +253,9 @@ func (y *earlyCommit) toRaft(m *raftpb.Message) {
 // followers that do, and a client that switched to it could find its auth token or revision unknown
 // there.
 func (y *earlyCommit) maybeCommit() {
-	// The notification is a synthetic heartbeat, which resets raft's election timer. It is therefore
-	// generated only while real messages arrive from the leader.
+	// The notification is a synthetic heartbeat, which resets raft's election timer. After the leader
+	// has crashed, acks for its last entries may keep arriving over a slow link, and each would put off
+	// the election. So real messages must be arriving from the leader (invariant C3).
 	if !y.cfg.EarlyCommit || !y.log.hearsLeader() {
 		return
 	}
@@ -261,12 +270,20 @@ func (y *earlyCommit) maybeCommit() {
 		return
 	}
 
+	// The leader counts only for what its row says that it has stored, because it sends entries before
+	// it writes them. Suppose that m2 took the receipt of entry 8 as proof that m1 has it, and committed
+	// it. m1 could lose power, restart without the entry, and elect m3, which never had it.
 	offer := y.log.sectionOf(leader)
 	if offer.Disk.Term != accepted.term || !y.log.knowsVotersOf(&offer.Disk) {
 		return
 	}
 
-	// Counting replicas commits only entries of the leader's own term (Raft paper, figure 8).
+	// Counting replicas commits only entries of the leader's own term, which begin at Disk.First
+	// (invariant C1; figure 8 of the Raft paper). Suppose that m1 leads term 4 and has copied its entry 8
+	// of term 2 to m2, while m3 has an entry 8 of term 3. Two of three members store m1's entry. But if
+	// m1 fails, m3 has the later last term, gets m2's vote, and overwrites it.
+	//
+	// The index must also lie within this member's own log, or raft would panic.
 	index := min(y.majorityIndex(offer.Committable), accepted.index, offer.Committable)
 	if index < offer.Disk.First || index <= y.commit {
 		return

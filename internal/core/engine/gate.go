@@ -64,7 +64,7 @@ func (g *Gate) sent(msgs []*raftpb.Message) {
 	for _, m := range msgs {
 		switch {
 		case m.GetTo() == 0:
-		// The application has dropped the message.
+			// The application has dropped the message.
 		case m.GetType() == raftpb.MsgApp:
 			// This member is the leader.
 			g.open = true

@@ -551,7 +551,7 @@ func (e *Engine) BeginViews(now ordered.Instant, cfg barrier.Config, saved []byt
 	e.Order.prepare(cfg, saved)
 
 	// Whether saved can be trusted is not known yet, so only check the arguments.
-	if e.Rollback.querying {
+	if e.Rollback.query.open {
 		_, err := e.Order.newEndpoint(e.Rollback.Detected())
 		return err
 	}

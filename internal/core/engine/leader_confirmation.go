@@ -27,6 +27,8 @@ type Confirmer struct {
 
 	// term is the latest term in which raft has sent a message or for which Engine.Fence was
 	// called. Received messages do not count, because raft may ignore them.
+	//
+	// Invariant: leads <= term and assurance.Term <= term. None of the three decreases.
 	term  uint64
 	leads uint64 // latest term in which this member was the leader
 
@@ -47,6 +49,9 @@ type Confirmer struct {
 	allowance   time.Duration              // the round-trip time that the latest request allows for
 
 	// The state of a voter.
+	//
+	// Invariant: assuredUntil never decreases, and assurance.Term changes only once it has passed. So
+	// this member's assurances to two leaders never overlap.
 	assurance    wire.Confirmation // the latest assurance to a leader, which may be this member
 	assuredUntil time.Duration     // when all assurances to the leader of assurance.Term have expired
 }
@@ -102,7 +107,9 @@ func (c *Confirmer) Confirm(now ordered.Instant, since time.Duration, fresh bool
 		return ConfirmPending
 	}
 
-	// A majority of voters that are two changes old need not intersect a majority of the newest.
+	// A majority of voters that are two changes old need not intersect a majority of the newest. If m4
+	// and m5 have joined m1, m2 and m3, then m2 could confirm m1 while the other three elect a successor
+	// and commit whatever they like.
 	if c.changedBefore > c.applied {
 		return ConfirmPending
 	}
@@ -126,6 +133,9 @@ func requestTime(a *wire.Confirmation) time.Duration { return a.Time }
 
 // expiryTime returns the earliest time on the leader's clock at which an assurance can expire.
 func expiryTime(a *wire.Confirmation) time.Duration {
+	// The voter counts from when it read the request, which cannot be before a.Time. Counting from the
+	// arrival of its answer instead would let a delayed answer confirm a leader that the voter has long
+	// been free to abandon.
 	return a.Time + a.Duration - a.Duration/maxDriftShare
 }
 
@@ -155,7 +165,12 @@ func (c *Confirmer) Available() bool {
 
 // fence returns the time before which no fenced entry of term may be written. See Engine.Fence.
 func (c *Confirmer) fence(term uint64) time.Duration {
-	// From now on, earlier leaders get no more assurances, so the result is final.
+	// An assurance does not keep a voter from voting. So m1 may be cut off but still confirmed in term
+	// 5 when m2 wins term 6. If this member stored m2's revocation of a lease at once, the revocation
+	// could be committed while m1 still renews that lease.
+	//
+	// Raising the term makes the result final. Otherwise another request from m1 could extend the
+	// assurance while the caller waits, and the entry would be written before its end.
 	c.term = max(c.term, term)
 
 	if term <= c.assurance.Term {
@@ -305,6 +320,9 @@ func (c *Confirmer) sendRequest() {
 
 // mayAssure reports whether this member may give an assurance to the leader of term.
 func (c *Confirmer) mayAssure(term uint64) bool {
+	// Two majorities share a voter. If that voter assured the new leader while the old one still relied
+	// on it, both would be confirmed, and the old one could renew a lease without the knowledge of the
+	// new one, which decides when it expires.
 	boundToOther := c.assurance.Term != term && c.now < c.assuredUntil
 	return term == c.term && !boundToOther
 }

@@ -25,6 +25,8 @@ type positions struct {
 
 	// sentTerm is the highest term in raft's outgoing messages, excluding pre-votes. Raft's actual
 	// term may be higher.
+	//
+	// Invariant: leads <= sentTerm and accepted.term <= sentTerm. None of the three decreases.
 	sentTerm uint64
 	leads    uint64      // highest term in which raft has sent as the leader
 	accepted leaderIndex // how far this member's log matches a leader's
@@ -39,8 +41,14 @@ type positions struct {
 	waitingUntil time.Duration // until then, this member is assumed to have a waiting client
 	announcedAt  time.Duration // when the peers were last told so, or 0 if never
 
-	own   wire.EarlyCommitSection
-	floor floor // the last nonzero own.Committable that was published
+	own wire.EarlyCommitSection
+
+	// floor is the last nonzero own.Committable that was published. It is kept when this member steps
+	// down, because one Ready can hold both a confirmed read and the loss of leadership, and that read
+	// must still wait for it.
+	//
+	// Invariant: no row of this process has offered more than floor.index in floor.term.
+	floor floor
 }
 
 // peerPosition holds the section that a peer has last published.
@@ -88,7 +96,9 @@ func (l *positions) isCurrent() bool {
 }
 
 // knowsVotersOf reports whether this member has applied all configuration changes in a log. If not,
-// a majority of l.voters may be no majority for that log's entries.
+// a majority of l.voters may be no majority for that log's entries. For example, after a cluster has
+// grown from three voters to five, m1 and m2 look like a majority to a member that has applied
+// neither change, while m3, m4 and m5 can elect and commit without them.
 func (l *positions) knowsVotersOf(log *wire.DiskLog) bool {
 	return log.LastConfChange <= l.applied
 }

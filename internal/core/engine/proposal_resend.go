@@ -291,7 +291,7 @@ func (q *Proposals) advance() {
 		switch {
 		case prop.done || q.now >= prop.until:
 		case prop.to.incarnation != prop.incarnation:
-		// The peer has restarted and could not recognize a duplicate.
+			// The peer has restarted and could not recognize a duplicate.
 		case q.now < prop.after:
 			q.queue(prop, prop.after)
 		case resent[prop.to] == proposalsAtOnce:

@@ -21,11 +21,15 @@ type Reads struct {
 	*env
 	log *positions
 
-	last     uint64        // the newest question
-	lastSent bool          // a row has carried it
+	// last is the newest question, and lastSent is true once a row has carried it.
+	//
+	// Invariant: a read waits for a question that no row had carried when the read began. That is
+	// last or, while nextAt is set, last+1.
+	last     uint64
+	lastSent bool
 	lastAt   time.Duration // when it was asked
 	nextAt   time.Duration // when the next question is due, or 0 if no read waits for it
-	answered uint64        // the newest question that a majority has answered
+	answered uint64        // the newest question that a majority has answered; never decreases
 
 	roundTrip time.Duration // smoothed time until an answer, at most maxQuorumWait
 	timed     uint64        // the question whose round trip is being measured, or 0
@@ -198,6 +202,10 @@ func (q *Reads) joinQuestion() uint64 {
 	open := q.last != q.answered
 	earliest := q.lastAt + q.roundTrip/questionsAtOnce
 
+	// A read must not share a question that has been sent, even if it is still open. Suppose that m2
+	// answers with index 7. While the answer travels, m1 and m2 commit entry 8, and the client that wrote
+	// it begins a read here, at m3, whose log also ends at 7. The answer would complete a majority for
+	// index 7, and the read would miss the write (invariant Q1).
 	switch {
 	case open && !q.lastSent:
 		// No peer has seen the question, so all its answers will be younger than this read.
@@ -261,7 +269,9 @@ func (q *Reads) maybeAnswer() {
 		return
 	}
 
-	// Any majority will do, so take the one whose highest index is lowest.
+	// Any majority includes a member that has stored each acknowledged write, so take the one whose
+	// highest index is lowest. If three voters answer 7, 8 and 9, the read waits for 8. If entry 9 had
+	// been acknowledged before the question, two of the answers would include it.
 	answers = slices.DeleteFunc(answers, func(a ReadIndex) bool { return a.Question < question })
 	slices.SortFunc(answers, func(a, b ReadIndex) int { return cmp.Compare(a.Index, b.Index) })
 	q.out.Read = ReadIndex{Question: question, Index: answers[majority-1].Index}
@@ -287,11 +297,15 @@ func (q *Reads) collectAnswers() []ReadIndex {
 			continue
 		}
 
-		// A peer publishes no position until its log is current.
+		// A peer publishes no position until its log is current. Otherwise, if m1 and m2 had committed
+		// entry 8 and m2 had then lost its disk, m2 and a lagging m3 would form a majority without it.
 		s := q.log.sectionOf(p)
 		if s.Disk.Term == 0 || !q.log.knowsVotersOf(&s.Disk) {
 			continue
 		}
+
+		// Each incarnation numbers its questions afresh, so an answer to an earlier one may have the
+		// right number although it predates the read.
 		for _, read := range s.PeerReads {
 			if read.Member == q.cfg.Self && read.Incarnation == q.cfg.Incarnation {
 				q.answers = append(q.answers, ReadIndex{Question: read.Seq, Index: s.Disk.Index})

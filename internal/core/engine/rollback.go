@@ -23,62 +23,102 @@ import (
 // afresh, so the member can catch up. Without Config.Recover the same query only reports the
 // rollback. Raft messages then pass as usual, except for a heartbeat that would make raft panic.
 //
+// A member is in one of four phases. The query and the recovery can overlap, because one answer
+// proves a rollback, while later ones may show that more was lost:
+//
+//	query.open  recovery.needed
+//	true        false            starting; no answer has shown a rollback so far
+//	true        true             rolled back, and waiting for the remaining answers
+//	false       true             recovering
+//	false       false            running normally; a late answer can still begin a recovery
+//
 // This file holds the query and the recovery. rollback_filter.go restricts raft's messages
 // meanwhile, and rollback_peers.go answers and helps the peers. See
 // docs/decisions/0010-disk-rollback.md for the rules and their rationale.
 type Rollback struct {
 	*env
-	enabled  bool             // beginQuery has started the detection
-	position wire.LogPosition // current log position of this member
+	enabled bool // beginQuery has started the detection
+
+	// position holds the highest term in which raft has sent a message, and the last entry on disk.
+	// The last entry can move backwards, when a leader truncates the log.
+	//
+	// Invariant: position.Term >= startPosition.Term.
+	position wire.LogPosition
+	// startPosition is the position that this process found on its disk.
+	startPosition wire.LogPosition
 
 	// voters lists the other voters of the applied configuration, which epoch identifies.
 	voters []fabric.MemberID
 	epoch  uint64
 
-	// The startup query.
-	began    time.Duration
-	start    wire.LogPosition
-	querying bool // the member is still waiting for its peers' answers
-	answers  perPeer[answer]
+	query    startupQuery
+	recovery recovery
+	leaders  knownLeaders
 
-	// The result of the query.
-	rolledBack     bool             // a rollback was detected and the member has not recovered yet
-	everRolledBack bool             // a rollback was detected in this process
-	previous       wire.LogPosition // the position before the rollback
-	// termBound is the highest term that the peers knew when they answered. A leader of a higher
-	// term was elected after the restart and does not rely on the lost state.
-	termBound uint64
-
-	unverified        bool // see Engine.SetUnverified
-	abstentionChanged bool // see takeAbstention
-
-	// announceUntil is the time until which this member announces a completed recovery, for peers
-	// that have not yet learned that its disk was rolled back.
-	announceUntil time.Duration
-	repeatAt      time.Duration // when the row is next sent during the query or the recovery
-	reportWaitAt  time.Duration // earliest time for the next RollbackWaiting event
-	transferAt    time.Duration // earliest time for the next transfer request to an unknown leader
-	reportedTerm  uint64        // last term for which RollbackNoHandover was emitted
+	unverified        bool          // see Engine.SetUnverified
+	abstentionChanged bool          // see takeAbstention
+	repeatAt          time.Duration // when the row is next sent during the query or the recovery
 
 	// fatal describes the first heartbeat whose commit index was beyond this member's log, which
 	// would have made raft panic. fatalReported is true once RollbackFatal was emitted for it.
 	fatal         leaderIndex
 	fatalReported bool
 
-	// Leaders and their logs.
-	accepted leaderIndex // highest entry that this member has acknowledged to a leader
-	vouched  leaderIndex // commit index in the last heartbeat of a stock leader
-	leads    uint64      // highest term in which this member was the leader
-	commit   uint64      // highest commit index that this member has sent as the leader
-	led      uint64      // highest term that is known to have a leader
-
 	// The positions of current and former peers.
 	histories perPeer[peerHistory]
-	saveAt    time.Duration // when they are next saved, or 0 if no save is pending
-	savedAt   time.Duration
+	nextSave  time.Duration // when they are next saved, or 0 if no save is pending
+	lastSave  time.Duration
 
 	own      wire.RollbackSection
 	received wire.RollbackSection // buffer for row
+}
+
+// A startupQuery asks the peers what they remember of this member's earlier incarnations.
+type startupQuery struct {
+	// open is true while the member waits for answers. A query never reopens, but answers that arrive
+	// after its end still count.
+	open    bool
+	beganAt time.Duration
+	answers perPeer[answer]
+}
+
+// recovery holds what the peers have revealed about this member's disk.
+type recovery struct {
+	// needed is true from the detection of a rollback until the member has caught up. detected stays
+	// true for the rest of the process.
+	//
+	// Invariant: needed implies detected.
+	needed   bool
+	detected bool
+	previous wire.LogPosition // the latest position that the member is known to have had before
+
+	// fenceTerm is the highest term that the peers knew when they answered. The member may have
+	// forgotten acks and votes in any term up to it. A leader of a higher term was elected after the
+	// restart and does not rely on them. Answers raise it even if they show no rollback.
+	//
+	// Invariant: fenceTerm never decreases.
+	fenceTerm uint64
+
+	// announceUntil is the time until which this member announces a completed recovery, for peers
+	// that have not yet learned that its disk was rolled back.
+	announceUntil time.Duration
+	reportWaitAt  time.Duration // earliest time for the next RollbackWaiting event
+	transferAt    time.Duration // earliest time for the next transfer request to an unknown leader
+	reportedTerm  uint64        // last term for which RollbackNoHandover was emitted
+}
+
+// knownLeaders holds what raft's messages have shown this process about leaders and their logs.
+type knownLeaders struct {
+	// latestTerm is the highest term that is known to have a leader, and ownTerm is the highest in
+	// which that leader was this member.
+	//
+	// Invariant: ownTerm <= latestTerm, and neither decreases.
+	latestTerm uint64
+	ownTerm    uint64
+	ownCommit  uint64 // highest commit index that this member has sent as the leader
+
+	accepted leaderIndex // highest entry that this member has acknowledged to a leader
+	vouched  leaderIndex // commit index in the last heartbeat of a stock leader
 }
 
 // answer is a peer's part in this member's startup query.
@@ -101,13 +141,13 @@ const (
 func (r *Rollback) cooldown() time.Duration { return cooldownTimeouts * r.cfg.ElectionTimeout }
 
 // queryDeadline returns the time after which this member waits for no more answers.
-func (r *Rollback) queryDeadline() time.Duration { return r.began + r.cfg.ElectionTimeout }
+func (r *Rollback) queryDeadline() time.Duration { return r.query.beganAt + r.cfg.ElectionTimeout }
 
 // recovering reports whether the query has found a rollback from which this member has yet to recover.
-func (r *Rollback) recovering() bool { return r.rolledBack && !r.querying }
+func (r *Rollback) recovering() bool { return r.recovery.needed && !r.query.open }
 
 // inDoubt reports whether the query or the recovery is in progress.
-func (r *Rollback) inDoubt() bool { return r.querying || r.rolledBack }
+func (r *Rollback) inDoubt() bool { return r.query.open || r.recovery.needed }
 
 // isTrusted reports whether this member may acknowledge and vote without restrictions.
 func (r *Rollback) isTrusted() bool { return !r.cfg.Recover || !r.inDoubt() }
@@ -124,9 +164,9 @@ func (r *Rollback) beginQuery(start wire.LogPosition) {
 
 	r.enabled = true
 	r.position = start
-	r.start = start
-	r.began = r.now
-	r.querying = true
+	r.startPosition = start
+	r.query.beganAt = r.now
+	r.query.open = true
 	r.abstentionChanged = true
 }
 
@@ -151,9 +191,9 @@ func (r *Rollback) takeAbstention() (why string, changed bool) {
 	r.abstentionChanged = false
 
 	switch {
-	case r.querying:
+	case r.query.open:
 		why = "rollback check"
-	case r.rolledBack:
+	case r.recovery.needed:
 		why = "rolled back"
 	case r.unverified:
 		why = "database not verified"
@@ -184,12 +224,12 @@ func (r *Rollback) otherVoters() []fabric.MemberID {
 }
 
 // removePeer forgets a peer's answer. Its history is kept until forgetPeer.
-func (r *Rollback) removePeer(id fabric.MemberID) { r.answers.remove(id) }
+func (r *Rollback) removePeer(id fabric.MemberID) { r.query.answers.remove(id) }
 
 func (r *Rollback) forgetPeer(id fabric.MemberID) { r.histories.remove(id) }
 
 func (r *Rollback) setAbsent(p *peer, absent bool) {
-	r.answers.of(p.id).absent = absent
+	r.query.answers.of(p.id).absent = absent
 }
 
 func (r *Rollback) routeChanged(p *peer) {
@@ -205,7 +245,7 @@ func isStock(p *peer) bool { return p.featuresKnown && !p.features.Rollback }
 
 // owesAnswer reports whether p has not answered the query although it may be able to.
 func (r *Rollback) owesAnswer(p *peer) bool {
-	return !r.answers.of(p.id).given && !isStock(p)
+	return !r.query.answers.of(p.id).given && !isStock(p)
 }
 
 // allAnswered reports whether every other voter has answered the query, cannot answer, or is down.
@@ -213,7 +253,7 @@ func (r *Rollback) allAnswered() bool {
 	voters := r.otherVoters()
 	for _, id := range voters {
 		p := r.peers.get(id)
-		if p == nil || (r.owesAnswer(p) && !r.answers.of(id).absent) {
+		if p == nil || (r.owesAnswer(p) && !r.query.answers.of(id).absent) {
 			return false
 		}
 	}
@@ -223,7 +263,7 @@ func (r *Rollback) allAnswered() bool {
 // takeAnswer looks in a peer's section for its answer about this member's earlier incarnations. Only
 // the first answer counts.
 func (r *Rollback) takeAnswer(p *peer, s *wire.RollbackSection) {
-	state := r.answers.of(p.id)
+	state := r.query.answers.of(p.id)
 	i := slices.IndexFunc(s.Answers, func(a wire.RollbackAnswer) bool {
 		return a.Member == r.cfg.Self && a.Incarnation == r.cfg.Incarnation
 	})
@@ -235,48 +275,53 @@ func (r *Rollback) takeAnswer(p *peer, s *wire.RollbackSection) {
 	state.given = true
 	state.position = s.Position
 	state.epoch = s.Epoch
-	r.termBound = max(r.termBound, s.Position.Term, a.Previous.Term, a.FenceTerm)
+	r.recovery.fenceTerm = max(r.recovery.fenceTerm, s.Position.Term, a.Previous.Term, a.FenceTerm)
 
 	// A nonzero FenceTerm means that the peer considers this member's disk rolled back. Ignore that
 	// if the member has since stored an entry of a later term, and so has recovered.
-	if a.FenceTerm != 0 && (r.querying || r.position.LastTerm <= a.FenceTerm) {
+	if a.FenceTerm != 0 && (r.query.open || r.position.LastTerm <= a.FenceTerm) {
 		r.markRolledBack(a.Previous)
 	}
 }
 
 // markRolledBack records that this member was rolled back from the position had.
 func (r *Rollback) markRolledBack(had wire.LogPosition) {
-	r.previous = newer(r.previous, had)
-	r.everRolledBack = true
-	if r.rolledBack {
+	r.recovery.previous = newer(r.recovery.previous, had)
+	r.recovery.detected = true
+	if r.recovery.needed {
 		return
 	}
-	r.rolledBack = true
+	r.recovery.needed = true
 
 	// During the query, further answers may show that even more was lost.
-	if !r.querying {
+	if !r.query.open {
 		r.beginRecovery()
 	}
 }
 
 func (r *Rollback) beginRecovery() {
-	r.emit(RollbackEvent{Kind: RollbackDetected, Member: r.cfg.Self, Previous: r.previous, Current: r.start})
+	r.emit(RollbackEvent{
+		Kind:     RollbackDetected,
+		Member:   r.cfg.Self,
+		Previous: r.recovery.previous,
+		Current:  r.startPosition,
+	})
 	r.outbox.broadcast = true
 	r.abstentionChanged = true
 }
 
 // maybeEndQuery ends the query if it is complete or has timed out.
 func (r *Rollback) maybeEndQuery() (ended bool) {
-	if !r.querying {
+	if !r.query.open {
 		return false
 	}
 	if r.now < r.queryDeadline() && !r.allAnswered() {
 		return false
 	}
 
-	r.querying = false
+	r.query.open = false
 	r.abstentionChanged = true
-	if r.rolledBack {
+	if r.recovery.needed {
 		r.beginRecovery()
 	}
 	return true
@@ -287,23 +332,28 @@ func (r *Rollback) maybeEndRecovery() {
 		return
 	}
 
-	r.rolledBack = false
+	r.recovery.needed = false
 	r.abstentionChanged = true
-	r.announceUntil = r.now + r.cooldown()
+	r.recovery.announceUntil = r.now + r.cooldown()
 	r.outbox.broadcast = true
-	r.emit(RollbackEvent{Kind: RollbackRecovered, Member: r.cfg.Self, Took: r.now - r.began})
+	r.emit(RollbackEvent{Kind: RollbackRecovered, Member: r.cfg.Self, Took: r.now - r.query.beganAt})
 }
 
 // hasCaughtUp reports whether a rolled-back member has recovered.
 func (r *Rollback) hasCaughtUp() bool {
 	// An entry of a leader that was elected after the restart follows all that was committed before.
-	if r.position.LastTerm > r.termBound {
+	//
+	// Having all committed entries would not be enough, because a lost ack can still commit one.
+	// Suppose that m1 leads five members, and that only m3 has acknowledged entry 8 when m3 loses it.
+	// m3 lacks nothing that is committed, and joins m5 in electing m4. Then entry 8 reaches m2, and m1
+	// commits it with the acks of m2 and m3, although the new leader does not have it.
+	if r.position.LastTerm > r.recovery.fenceTerm {
 		return true
 	}
 
 	// Without Config.Recover no leader forces a new term, so it is enough that the log has reached
 	// its previous position.
-	return !r.cfg.Recover && r.start.Before(r.position) && !r.position.Before(r.previous)
+	return !r.cfg.Recover && r.startPosition.Before(r.position) && !r.position.Before(r.recovery.previous)
 }
 
 // maybeReportFatal reports a heartbeat that would have made raft panic.
@@ -314,7 +364,7 @@ func (r *Rollback) maybeReportFatal() {
 
 	// Wait for the leader's answer. The leader has then seen this member's position and reports the
 	// rollback even after the member exits.
-	if leader := r.peers.get(r.fatal.leader); r.querying && leader != nil && r.owesAnswer(leader) {
+	if leader := r.peers.get(r.fatal.leader); r.query.open && leader != nil && r.owesAnswer(leader) {
 		return
 	}
 
@@ -342,8 +392,8 @@ func (r *Rollback) stored(snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
 }
 
 func (r *Rollback) deadline() time.Duration {
-	due := cmp.Or(r.saveAt, never)
-	if r.querying {
+	due := cmp.Or(r.nextSave, never)
+	if r.query.open {
 		due = min(due, r.queryDeadline())
 	}
 	if r.inDoubt() {
@@ -358,9 +408,9 @@ func (r *Rollback) advance() {
 		r.outbox.broadcast = true
 	}
 
-	if r.saveAt != 0 && r.now >= r.saveAt {
-		r.saveAt = 0
-		r.savedAt = r.now
+	if r.nextSave != 0 && r.now >= r.nextSave {
+		r.nextSave = 0
+		r.lastSave = r.now
 		r.out.PeerPositions = r.PeerPositions()
 	}
 }
@@ -374,18 +424,18 @@ func (r *Rollback) prepareSection() (reserve int) {
 
 	s := &r.own
 	*s = wire.RollbackSection{
-		Querying: r.querying,
-		Start:    r.start,
+		Querying: r.query.open,
+		Start:    r.startPosition,
 		Position: r.position,
 		Epoch:    r.epoch,
 		Answers:  s.Answers[:0],
 	}
-	if r.recovering() || r.now < r.announceUntil {
+	if r.recovering() || r.now < r.recovery.announceUntil {
 		s.RolledBack = true
-		s.Previous = r.previous
+		s.Previous = r.recovery.previous
 	}
 	if r.recovering() {
-		s.FenceTerm = r.termBound
+		s.FenceTerm = r.recovery.fenceTerm
 	}
 
 	for _, p := range r.peers.all {
@@ -396,12 +446,12 @@ func (r *Rollback) prepareSection() (reserve int) {
 
 		// An unverified member accuses no peer. See Engine.SetUnverified.
 		h := r.histories.of(p.id)
-		if h.section.Querying && (h.termBound == 0 || !r.unverified) {
+		if h.section.Querying && (h.fenceTerm == 0 || !r.unverified) {
 			s.Answers = append(s.Answers, wire.RollbackAnswer{
 				Member:      p.id,
 				Incarnation: h.incarnation,
 				Previous:    h.past,
-				FenceTerm:   h.termBound,
+				FenceTerm:   h.fenceTerm,
 			})
 		}
 	}

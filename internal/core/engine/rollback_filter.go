@@ -31,17 +31,17 @@ func (r *Rollback) sent(msgs []*raftpb.Message) []*raftpb.Message {
 			}
 
 		case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
-			r.leads = max(r.leads, m.GetTerm())
-			r.commit = max(r.commit, m.GetCommit())
+			r.leaders.ownTerm = max(r.leaders.ownTerm, m.GetTerm())
+			r.leaders.ownCommit = max(r.leaders.ownCommit, m.GetCommit())
 			r.noteLeader(m.GetTerm())
 
 		case raftpb.MsgAppResp:
 			switch at := ackedIndex(m); {
-			case !m.GetReject() && at.after(r.accepted):
-				r.accepted = at
-			case m.GetReject() && at.term == r.vouched.term && at.index <= r.vouched.index:
+			case !m.GetReject() && at.after(r.leaders.accepted):
+				r.leaders.accepted = at
+			case m.GetReject() && at.term == r.leaders.vouched.term && at.index <= r.leaders.vouched.index:
 				// Raft lacks an entry that, according to a stock leader, it has acknowledged.
-				r.markRolledBack(wire.LogPosition{Term: at.term, LastIndex: r.vouched.index})
+				r.markRolledBack(wire.LogPosition{Term: at.term, LastIndex: r.leaders.vouched.index})
 			}
 		}
 		r.position.Term = max(r.position.Term, m.GetTerm())
@@ -63,10 +63,14 @@ func (r *Rollback) maySend(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 		// A rolled-back member responds only to leaders that are known to have been elected after its
-		// restart, because others would rely on the lost state. It does not even send them rejections,
-		// because they would ignore those and resend the same append immediately.
+		// restart. The leader's own answer does not establish that: m1 may still lead term 5, unaware
+		// that this member has since elected m2 in term 6. It is m2's answer that raises the fence term
+		// to 6, and so keeps m1 from committing with this member's acks (invariant H2).
+		//
+		// Other leaders do not even get rejections, because they would ignore those and resend the same
+		// append immediately.
 		if r.recovering() {
-			return p != nil && r.answers.of(p.id).given && m.GetTerm() > r.termBound
+			return p != nil && r.query.answers.of(p.id).given && m.GetTerm() > r.recovery.fenceTerm
 		}
 		return r.mayAckOrVote(p)
 
@@ -81,7 +85,7 @@ func (r *Rollback) maySend(m *raftpb.Message) bool {
 
 	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
 		// The request has already passed admitVoteRequest.
-		return !r.querying
+		return !r.query.open
 	}
 
 	// Other messages are neither acks nor votes, so they are safe to send. A pre-vote also lets
@@ -92,7 +96,10 @@ func (r *Rollback) maySend(m *raftpb.Message) bool {
 // mayAckOrVote reports whether this member, whose disk is not known to be rolled back, may send acks
 // and votes to p, which is nil if it is unknown.
 func (r *Rollback) mayAckOrVote(p *peer) bool {
-	if r.querying {
+	// Acks must wait for the query just as votes do. Suppose that this member elected m2 in term 6,
+	// helped it to commit entry 8, and was rolled back to term 5. If m1, the leader of term 5, reaches
+	// it first, raft accepts a different entry 8, and the ack would let m1 commit that one too.
+	if r.query.open {
 		return false
 	}
 
@@ -106,7 +113,7 @@ func (r *Rollback) incoming(m *raftpb.Message) (fatal bool) {
 		return false
 	}
 
-	r.observeStockLeader(m) // This needs the value of r.led from before m.
+	r.observeStockLeader(m) // This needs the value of r.leaders.latestTerm from before m.
 	r.noteLeader(m.GetTerm())
 	if m.GetType() != raftpb.MsgHeartbeat {
 		return false
@@ -121,7 +128,7 @@ func (r *Rollback) incoming(m *raftpb.Message) (fatal bool) {
 
 	// A commit index beyond the log proves that the disk was rolled back, because a leader never sends
 	// one above the follower's ack and committed entries are never truncated.
-	current := m.GetTerm() >= max(r.position.Term, r.led)
+	current := m.GetTerm() >= max(r.position.Term, r.leaders.latestTerm)
 	fatal = current && m.GetCommit() > r.position.LastIndex
 	if fatal && r.fatal.term == 0 {
 		r.fatal = commitIndex(m)
@@ -138,17 +145,17 @@ func (r *Rollback) observeStockLeader(m *raftpb.Message) {
 
 	// The leader's first message counts as its answer. If this process has already heard from an
 	// earlier leader, the new one must have been elected after the restart.
-	if answer := r.answers.of(p.id); !answer.given {
+	if answer := r.query.answers.of(p.id); !answer.given {
 		answer.given = true
-		electedAfterRestart := r.led != 0 && r.led < m.GetTerm()
+		electedAfterRestart := r.leaders.latestTerm != 0 && r.leaders.latestTerm < m.GetTerm()
 		if !electedAfterRestart {
-			r.termBound = max(r.termBound, m.GetTerm())
+			r.recovery.fenceTerm = max(r.recovery.fenceTerm, m.GetTerm())
 		}
 	}
 
 	// The commit index of a heartbeat shows how much this member had acknowledged.
 	if m.GetType() == raftpb.MsgHeartbeat {
-		r.vouched = commitIndex(m)
+		r.leaders.vouched = commitIndex(m)
 		if m.GetCommit() > r.position.LastIndex {
 			r.markRolledBack(wire.LogPosition{Term: m.GetTerm(), LastIndex: m.GetCommit()})
 		}
@@ -165,14 +172,14 @@ func (r *Rollback) seekHandover(m *raftpb.Message) {
 	}
 
 	// A leader with Config.Recover transfers by itself, but may have to wait out a cooldown.
-	if !isStock(leader) && r.now < r.began+2*r.cooldown() {
+	if !isStock(leader) && r.now < r.query.beganAt+2*r.cooldown() {
 		return
 	}
 
 	term := m.GetTerm()
-	blocksRecovery := term >= r.position.Term && term <= r.termBound
-	if blocksRecovery && r.reportedTerm != term {
-		r.reportedTerm = term
+	blocksRecovery := term >= r.position.Term && term <= r.recovery.fenceTerm
+	if blocksRecovery && r.recovery.reportedTerm != term {
+		r.recovery.reportedTerm = term
 		r.emit(RollbackEvent{Kind: RollbackNoHandover, Member: r.cfg.Self, Other: leader.id})
 	}
 }
@@ -181,7 +188,7 @@ func (r *Rollback) seekHandover(m *raftpb.Message) {
 // member's disk was rolled back. That leader receives no rows from this member and cannot learn of
 // the rollback, so this member asks it to transfer leadership to a voter that both know.
 func (r *Rollback) askUnknownLeader(m *raftpb.Message) {
-	if r.now < r.transferAt {
+	if r.now < r.recovery.transferAt {
 		return
 	}
 	next, _ := r.successor(m.GetTerm())
@@ -189,7 +196,7 @@ func (r *Rollback) askUnknownLeader(m *raftpb.Message) {
 		return
 	}
 
-	r.transferAt = r.now + r.cooldown()
+	r.recovery.transferAt = r.now + r.cooldown()
 	ask := &raftpb.Message{Type: raftpb.MsgTransferLeader.Enum(), From: new(uint64(next)), To: m.From, Term: m.Term}
 	r.outbox.queue(Action{Frame: &Frame{To: sender(m), By: UnknownPeer, M: ask}})
 }
@@ -214,8 +221,10 @@ func (r *Rollback) admit(m *raftpb.Message) bool {
 		if m.GetReject() {
 			return true
 		}
-		// Accept a vote only if this member may request it. Raft campaigns even if its requests are
-		// withheld, and would count a delayed vote that was granted before this member restarted.
+		// Accept a vote only if this member may request it. Suppose that it campaigned for term 6 with
+		// a complete log, and was rolled back to term 5. Raft campaigns for term 6 again, even though its
+		// requests are withheld. A delayed vote for the first campaign would now make it the leader,
+		// without the entries for which it got that vote.
 		return r.maySend(&raftpb.Message{
 			Type:    raftpb.MsgVote.Enum(),
 			From:    m.To,
@@ -236,13 +245,17 @@ func (r *Rollback) admit(m *raftpb.Message) bool {
 // to share with the leader's. This changes nothing unless the disk was rolled back, because a leader
 // never sends a commit index above what the follower has acknowledged.
 func (r *Rollback) limitCommit(m *raftpb.Message) {
+	// Limiting the index to the end of the log would avoid raft's panic, but is not safe. Suppose that
+	// the restored log ends with entries 8 and 9 of term 4, which the leader of term 5 had replaced.
+	// That leader remembers an ack for its own entry 9, and sends the commit index 9. Raft does not
+	// compare logs for a heartbeat, and would apply two entries that were never committed (invariant H4).
 	var shared uint64
 	if r.position.LastTerm == m.GetTerm() {
 		// The last entry is this leader's, so the whole log matches.
 		shared = r.position.LastIndex
 	}
-	if r.accepted.term == m.GetTerm() {
-		shared = max(shared, r.accepted.index)
+	if r.leaders.accepted.term == m.GetTerm() {
+		shared = max(shared, r.leaders.accepted.index)
 	}
 
 	if m.GetCommit() > shared {
@@ -257,18 +270,18 @@ func (r *Rollback) admitVoteRequest(m *raftpb.Message) bool {
 	if !r.recovering() {
 		return r.mayAckOrVote(p)
 	}
-	if m.GetTerm() > r.termBound {
+	if m.GetTerm() > r.recovery.fenceTerm {
 		return r.mayVote(m)
 	}
 
-	// This member may already have voted in terms up to termBound. Reject a pre-vote with that term,
+	// This member may already have voted in terms up to fenceTerm. Reject a pre-vote with that term,
 	// so that the candidate advances past it.
 	if m.GetType() == raftpb.MsgPreVote && p != nil {
 		r.sendResponse(p, &raftpb.Message{
 			Type:   raftpb.MsgPreVoteResp.Enum(),
 			From:   m.To,
 			To:     m.From,
-			Term:   new(r.termBound),
+			Term:   new(r.recovery.fenceTerm),
 			Reject: new(true),
 		})
 	}
@@ -281,7 +294,7 @@ func (r *Rollback) admitVoteRequest(m *raftpb.Message) bool {
 // again. If only answers are missing, mayVote emits RollbackWaiting.
 func (r *Rollback) mayVote(m *raftpb.Message) bool {
 	voters := r.otherVoters()
-	if m.GetTerm() <= r.termBound || voters == nil {
+	if m.GetTerm() <= r.recovery.fenceTerm || voters == nil {
 		return false
 	}
 
@@ -294,9 +307,9 @@ func (r *Rollback) mayVote(m *raftpb.Message) bool {
 			continue
 		}
 
-		switch answer := r.answers.of(id); {
+		switch answer := r.query.answers.of(id); {
 		case isStock(p) && id == sender(m):
-		// The candidate cannot answer the query, but its vote request shows its log position.
+			// The candidate cannot answer the query, but its vote request shows its log position.
 		case isStock(p) || !answer.given:
 			missing = append(missing, id)
 		case r.epoch != 0 && answer.epoch > r.epoch:
@@ -309,8 +322,8 @@ func (r *Rollback) mayVote(m *raftpb.Message) bool {
 	}
 
 	// Report only after the others have had time to elect a leader without this member.
-	if len(missing) > 0 && r.now >= max(r.reportWaitAt, r.began+2*r.cfg.ElectionTimeout) {
-		r.reportWaitAt = r.now + r.cooldown()
+	if len(missing) > 0 && r.now >= max(r.recovery.reportWaitAt, r.query.beganAt+2*r.cfg.ElectionTimeout) {
+		r.recovery.reportWaitAt = r.now + r.cooldown()
 		r.emit(RollbackEvent{Kind: RollbackWaiting, Member: r.cfg.Self, Missing: missing})
 	}
 	return len(missing) == 0

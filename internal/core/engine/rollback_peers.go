@@ -14,16 +14,16 @@ import (
 // peerHistory holds the log positions of a peer's incarnations. It is kept when the peer is
 // removed, and is saved across restarts of this member.
 type peerHistory struct {
-	// incarnation, position and termBound describe the peer's newest incarnation. termBound is
+	// incarnation, position and fenceTerm describe the peer's newest incarnation. fenceTerm is
 	// nonzero while the peer's disk is rolled back. The peer recovers only under a leader of a
 	// higher term.
 	incarnation uint64
 	position    wire.LogPosition
-	termBound   uint64
-	// past and pastBound are the highest values that position and termBound had before the peer's
+	fenceTerm   uint64
+	// past and pastFenceTerm are the highest values that position and fenceTerm had before the peer's
 	// latest restart.
-	past      wire.LogPosition
-	pastBound uint64
+	past          wire.LogPosition
+	pastFenceTerm uint64
 
 	// section is from the peer's latest row, without its answers.
 	section      wire.RollbackSection
@@ -54,7 +54,7 @@ func (h *peerHistory) setIncarnation(incarnation uint64) {
 	*h = peerHistory{
 		incarnation:   incarnation,
 		past:          newer(h.past, h.position),
-		pastBound:     max(h.pastBound, h.termBound),
+		pastFenceTerm: max(h.pastFenceTerm, h.fenceTerm),
 		reported:      h.reported,
 		reportedStay:  h.reportedStay,
 		cooldownUntil: h.cooldownUntil,
@@ -68,18 +68,21 @@ func isRollback(past, start wire.LogPosition) bool {
 		return start.Term < past.Term
 	}
 
-	// Only entries of the current term count, because its leader may have truncated earlier ones.
+	// Only entries of the current term count. A member in term 6 whose log ends with an uncommitted
+	// entry of term 5 may have that entry truncated by the new leader, which is no rollback.
 	return past.LastTerm == past.Term && start.Before(past)
 }
 
-// checkStart sets termBound if the peer has restarted from a rolled-back disk. This member, whose
+// checkStart sets fenceTerm if the peer has restarted from a rolled-back disk. This member, whose
 // term is known, remembers the result, because the peer may exit before it learns of it.
 func (h *peerHistory) checkStart(start wire.LogPosition, known uint64) {
 	// A rollback that was detected at an earlier restart stays in effect until the peer has stored an
-	// entry of a term above the bound that was set then.
-	unrecovered := h.pastBound != 0 && start.LastTerm <= h.pastBound
+	// entry of a term above the fence term that was set then. Comparing positions would miss it: a peer
+	// that has forgotten its vote in term 6 may learn that term from a heartbeat and exit again. It then
+	// starts in term 6, as expected, but is free to vote in it a second time.
+	unrecovered := h.pastFenceTerm != 0 && start.LastTerm <= h.pastFenceTerm
 	if unrecovered || isRollback(h.past, start) {
-		h.termBound = max(known, h.past.Term, h.pastBound)
+		h.fenceTerm = max(known, h.past.Term, h.pastFenceTerm)
 	}
 }
 
@@ -88,7 +91,7 @@ func (h *peerHistory) checkStart(start wire.LogPosition, known uint64) {
 func (r *Rollback) restarted(p *peer) {
 	h := r.histories.of(p.id)
 	h.position = wire.LogPosition{}
-	h.termBound = 0
+	h.fenceTerm = 0
 }
 
 // notePeerTerm updates a peer's position from one of its messages, in case its row was lost.
@@ -117,7 +120,7 @@ func (r *Rollback) notePeerTerm(from fabric.MemberID, m *raftpb.Message) {
 	h.position.Term = max(h.position.Term, m.GetTerm())
 
 	// A stock peer publishes no position, but its ack shows how much of this leader's log it has.
-	if isStock(p) && isAck(m) && m.GetTerm() == r.leads {
+	if isStock(p) && isAck(m) && m.GetTerm() == r.leaders.ownTerm {
 		h.position.LastTerm = m.GetTerm()
 		h.position.LastIndex = m.GetIndex()
 	}
@@ -141,7 +144,7 @@ func (r *Rollback) row(p *peer, row *fabric.Row) (updated bool, err error) {
 	switch {
 	case !s.Querying || s.RolledBack:
 		// The peer has combined the answers that it got, so it knows best.
-		h.termBound = s.FenceTerm
+		h.fenceTerm = s.FenceTerm
 	case newQuery:
 		r.checkPeer(p, s.Start)
 	}
@@ -157,7 +160,7 @@ func (r *Rollback) row(p *peer, row *fabric.Row) (updated bool, err error) {
 	if s.RolledBack {
 		r.reportPeer(p, s.Previous, s.Start)
 	}
-	if h.rolledBack && h.termBound == 0 {
+	if h.rolledBack && h.fenceTerm == 0 {
 		h.rolledBack = false
 		r.emit(RollbackEvent{Kind: RollbackRecovered, Member: p.id, Took: r.now - h.reportedAt})
 	}
@@ -165,8 +168,8 @@ func (r *Rollback) row(p *peer, row *fabric.Row) (updated bool, err error) {
 	// A message with a later term may have overtaken the row.
 	s.Position.Term = max(s.Position.Term, h.position.Term)
 	changed := h.position != s.Position || h.section.FenceTerm != s.FenceTerm
-	if changed && r.saveAt == 0 {
-		r.saveAt = max(r.now+r.cfg.ElectionTimeout, r.savedAt+saveEvery)
+	if changed && r.nextSave == 0 {
+		r.nextSave = max(r.now+r.cfg.ElectionTimeout, r.lastSave+saveEvery)
 	}
 
 	h.position = s.Position
@@ -179,12 +182,12 @@ func (r *Rollback) row(p *peer, row *fabric.Row) (updated bool, err error) {
 func (r *Rollback) checkPeer(p *peer, start wire.LogPosition) {
 	h := r.histories.of(p.id)
 	h.checkStart(start, r.position.Term)
-	if h.termBound == 0 {
+	if h.fenceTerm == 0 {
 		return
 	}
 
 	// Save at once, because no other member may know that the peer's disk was rolled back.
-	r.saveAt = r.now + 1
+	r.nextSave = r.now + 1
 
 	// The peer may exit before it announces the rollback itself.
 	if !r.cfg.Recover {
@@ -207,40 +210,40 @@ func (r *Rollback) reportPeer(p *peer, had, has wire.LogPosition) {
 
 // noteLeader records that term has a leader.
 func (r *Rollback) noteLeader(term uint64) {
-	if term <= r.led {
+	if term <= r.leaders.latestTerm {
 		return
 	}
 
 	// A change of leader may have been a transfer on behalf of the rolled-back peers.
-	if r.led != 0 {
+	if r.leaders.latestTerm != 0 {
 		for _, p := range r.peers.all {
 			if h := r.histories.of(p.id); h.section.FenceTerm != 0 {
 				h.cooldownUntil = r.now + r.cooldown()
 			}
 		}
 	}
-	r.led = term
+	r.leaders.latestTerm = term
 }
 
 // maybeHandOver starts a leadership transfer if this member is the leader and p needs a new leader
 // to recover from a rollback.
 func (r *Rollback) maybeHandOver(p *peer) {
-	isLeader := r.leads != 0 && r.leads == r.position.Term
+	isLeader := r.leaders.ownTerm != 0 && r.leaders.ownTerm == r.position.Term
 	if !r.cfg.Recover || !isLeader || !r.isTrusted() {
 		return
 	}
 
 	// A faulty peer must not be able to depose one leader after another.
 	h := r.histories.of(p.id)
-	needsNewLeader := h.section.FenceTerm >= r.leads
+	needsNewLeader := h.section.FenceTerm >= r.leaders.ownTerm
 	if !needsNewLeader || r.now < h.cooldownUntil || r.peers.isQuarantined(p.id) {
 		return
 	}
 
 	// An entry that was committed with p's lost ack may now be stored on less than a majority, so
 	// winning the election does not prove that the successor has it.
-	next, has := r.successor(r.leads)
-	if next != 0 && has >= r.commit {
+	next, has := r.successor(r.leaders.ownTerm)
+	if next != 0 && has >= r.leaders.ownCommit {
 		h.cooldownUntil = r.now + r.cooldown()
 		r.emit(RollbackEvent{Kind: RollbackHandover, Member: p.id, Other: next})
 		r.out.toRaft(&raftpb.Message{
@@ -254,7 +257,7 @@ func (r *Rollback) maybeHandOver(p *peer) {
 	// Give a successor the time to catch up before reporting that there is none.
 	if h.reportedStay != h.incarnation && r.now >= h.reportedAt+r.cfg.ElectionTimeout {
 		h.reportedStay = h.incarnation
-		lacks := r.commit - min(has, r.commit)
+		lacks := r.leaders.ownCommit - min(has, r.leaders.ownCommit)
 		r.emit(RollbackEvent{Kind: RollbackNoSuccessor, Member: p.id, Other: next, Lacks: lacks})
 	}
 }
@@ -276,7 +279,7 @@ func (r *Rollback) successor(term uint64) (next fabric.MemberID, has uint64) {
 
 // canLead reports whether p is reachable, and neither querying nor rolled back.
 func (r *Rollback) canLead(p *peer) bool {
-	if h := r.histories.of(p.id); h.termBound != 0 || h.section.Querying {
+	if h := r.histories.of(p.id); h.fenceTerm != 0 || h.section.Querying {
 		return false
 	}
 	return p.hasRoute() && (r.arbiter == nil || r.arbiter.Hears(p.id))
@@ -286,20 +289,20 @@ func (r *Rollback) canLead(p *peer) bool {
 // rolled-back peers.
 //
 // Such a peer may have forgotten campaigns in terms that no other member reached, and recovers only
-// under a leader above those terms. The copy therefore carries the highest term bound as its term,
+// under a leader above those terms. The copy therefore carries the highest fence term as its term,
 // so that the successor campaigns for the term after it. The context, which raft ignores, holds the
 // leader's real term and the IDs of the rolled-back peers, which the successor may not know about.
 func (r *Rollback) toSuccessor(m *raftpb.Message) *raftpb.Message {
 	term := m.GetTerm()
 	context := binary.LittleEndian.AppendUint64(nil, term)
 	for _, p := range r.peers.all {
-		if bound := r.histories.of(p.id).section.FenceTerm; bound != 0 {
-			term = max(term, bound)
+		if fence := r.histories.of(p.id).section.FenceTerm; fence != 0 {
+			term = max(term, fence)
 			context = binary.LittleEndian.AppendUint64(context, uint64(p.id))
 		}
 	}
 
-	// The bounds come from peers, which must not be able to use up the terms.
+	// The fence terms come from peers, which must not be able to use up the terms.
 	term = min(term, m.GetTerm()+election.MaxTermLift-1)
 	return &raftpb.Message{Type: m.Type, From: m.From, To: m.To, Term: &term, Context: context}
 }

@@ -75,7 +75,7 @@ type RollbackState struct {
 }
 
 // Detected reports whether this process is known to have started from a rolled-back disk.
-func (r *Rollback) Detected() bool { return r.everRolledBack }
+func (r *Rollback) Detected() bool { return r.recovery.detected }
 
 // State returns the state of the member id, which may be this member or a peer. ok is false if the
 // state is unknown.
@@ -86,10 +86,10 @@ func (r *Rollback) State(id fabric.MemberID) (s RollbackState, ok bool) {
 	if id == r.cfg.Self {
 		return RollbackState{
 			Position:   r.position,
-			Querying:   r.querying,
+			Querying:   r.query.open,
 			RolledBack: r.recovering(),
-			Previous:   r.previous,
-			Current:    r.start,
+			Previous:   r.recovery.previous,
+			Current:    r.startPosition,
 		}, true
 	}
 
@@ -126,8 +126,8 @@ const (
 func (h *peerHistory) savedFields() []*uint64 {
 	return []*uint64{
 		&h.incarnation,
-		&h.position.Term, &h.position.LastTerm, &h.position.LastIndex, &h.termBound,
-		&h.past.Term, &h.past.LastTerm, &h.past.LastIndex, &h.pastBound,
+		&h.position.Term, &h.position.LastTerm, &h.position.LastIndex, &h.fenceTerm,
+		&h.past.Term, &h.past.LastTerm, &h.past.LastIndex, &h.pastFenceTerm,
 	}
 }
 

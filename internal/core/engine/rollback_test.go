@@ -66,8 +66,8 @@ func (p *testEngine) receiveRollbackRow(id fabric.MemberID, version uint64, s wi
 func (p *testEngine) receiveAnswer(id fabric.MemberID, own, past wire.LogPosition) {
 	p.t.Helper()
 	r := peerHistory{past: past}
-	r.checkStart(p.Rollback.start, own.Term)
-	p.receiveRollbackRow(id, 1, wire.RollbackSection{Position: own, Answers: []wire.RollbackAnswer{{Member: 3, Incarnation: 1, Previous: past, FenceTerm: r.termBound}}})
+	r.checkStart(p.Rollback.startPosition, own.Term)
+	p.receiveRollbackRow(id, 1, wire.RollbackSection{Position: own, Answers: []wire.RollbackAnswer{{Member: 3, Incarnation: 1, Previous: past, FenceTerm: r.fenceTerm}}})
 }
 
 func newMessage(kind raftpb.MessageType, from, to, term uint64, change func(m *raftpb.Message)) *raftpb.Message {
@@ -288,8 +288,8 @@ func TestDiskStillCountsAsRolledBackAfterSecondRestart(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := p.Rollback.histories.of(1).termBound; got != c.want {
-			t.Errorf("%s: term bound = %d, want %d", c.name, got, c.want)
+		if got := p.Rollback.histories.of(1).fenceTerm; got != c.want {
+			t.Errorf("%s: fence term = %d, want %d", c.name, got, c.want)
 		}
 	}
 }
@@ -440,7 +440,7 @@ func TestEarlyMessageFromRestartedPeerIsNotMistakenForDiskRollback(t *testing.T)
 		if _, err := p.Row(p.now(), &fabric.Row{Owner: 1, Incarnation: 2, Version: 1, Sections: sections}, udp, nil); err != nil {
 			t.Fatal(err)
 		}
-		if r := p.Rollback.histories.of(1); r.termBound != 0 {
+		if r := p.Rollback.histories.of(1); r.fenceTerm != 0 {
 			t.Errorf("earlier incarnation known = %v: an intact peer is considered rolled back: %+v", former, r)
 		}
 	}

@@ -20,6 +20,10 @@ import (
 // Each try is called an attempt. An attempt is sent as a MsgProp whose Term is the only term in
 // which it may be appended, and whose Index is its serial number at the proposer. Raft itself sets
 // neither field in a MsgProp.
+//
+// Without the term, no proposal would ever be certainly lost. It could wait in a paused leader,
+// which resumes as a follower and forwards it to its successor after the retry has been committed.
+// With the term, that follower's raft ignores it.
 type Retries struct {
 	*env
 
@@ -28,15 +32,19 @@ type Retries struct {
 	term   uint64
 
 	// The state of a proposer.
+	//
+	// Invariant: no entry with the ID of an open attempt has appeared as committed since the attempt
+	// began, and no snapshot has arrived that could contain the attempt. An attempt leaves open when it
+	// is reported lost, so it is reported at most once.
 	open          map[uint64]attempt // keyed by entry ID
 	serial        uint64
 	committedTerm uint64 // term of the last committed entry or snapshot
 	sweepAt       time.Duration
 
-	// The state of a leader. led is the latest term in which this process has led. It may be ahead of
+	// The state of a leader. leads is the latest term in which this process has led. It may be ahead of
 	// term, because a leader sends its messages before it has stored their Ready.
-	led      uint64
-	watched  map[uint64]*watchedAttempt          // keyed by entry ID; all are for the term led
+	leads    uint64
+	watched  map[uint64]*watchedAttempt          // keyed by entry ID; all are for the term leads
 	stepping map[*raftpb.Message]*watchedAttempt // those for which Stepped has not been called yet
 	readys   uint64
 }
@@ -136,8 +144,8 @@ func (r *Retries) sent(msgs []*raftpb.Message) {
 }
 
 func (r *Retries) lead(term uint64) {
-	if term > r.led {
-		r.led = term
+	if term > r.leads {
+		r.leads = term
 		clear(r.watched)
 	}
 }
@@ -189,7 +197,7 @@ func (r *Retries) canBindToTerm() bool {
 func (r *Retries) admits(m *raftpb.Message) bool {
 	// This member must have been the leader in that term. Raft would adopt a higher term, and would
 	// panic if it had to forward a proposal that carries its own term.
-	return r.enabled() && m.GetTerm() == r.led && len(m.Entries) == 1
+	return r.enabled() && m.GetTerm() == r.leads && len(m.Entries) == 1
 }
 
 // watch records an admitted attempt that is about to be passed to raft.
@@ -198,7 +206,7 @@ func (r *Retries) watch(from fabric.MemberID, m *raftpb.Message) {
 }
 
 func (r *Retries) watchID(id uint64, from fabric.MemberID, m *raftpb.Message) {
-	if id == 0 || m.GetTerm() != r.led || len(r.watched) >= maxAttempts {
+	if id == 0 || m.GetTerm() != r.leads || len(r.watched) >= maxAttempts {
 		return
 	}
 
@@ -228,7 +236,8 @@ func (r *Retries) Ready(now ordered.Instant, rd *raft.Ready) {
 	r.updateLeader(rd)
 	r.findDropped(rd.Entries)
 
-	// Committed attempts must be closed first, or the end of their term would make them look lost.
+	// Committed attempts must be closed first. One Ready can commit both an attempt of term 5 and the
+	// first entry of term 6, and an attempt that was still open then would look lost.
 	termEnded := r.closeCommitted(rd)
 	sweep := r.now >= r.sweepAt
 	if termEnded || rd.SoftState != nil || sweep {
@@ -266,9 +275,10 @@ func (r *Retries) updateLeader(rd *raft.Ready) {
 // findDropped finds the attempts that this leader has passed to raft but that raft did not append,
 // and notifies their proposers (rule P2 in docs/decisions/0015-proposal-retry.md).
 func (r *Retries) findDropped(appended []*raftpb.Entry) {
-	// This member is no longer the leader. An entry that is missing from its log may have been
-	// appended, sent and then truncated, so it must not be reported as dropped.
-	if r.term > r.led {
+	// Once this member is no longer the leader, an entry that is missing from its log proves nothing.
+	// Raft may have appended it, sent it to a follower, and truncated it for a new leader, all between
+	// two Readys. That follower could still be elected and commit the entry, in addition to the retry.
+	if r.term > r.leads {
 		clear(r.watched)
 	}
 	if len(r.watched) == 0 {
@@ -291,7 +301,7 @@ func (r *Retries) findDropped(appended []*raftpb.Entry) {
 		w := r.watched[id]
 		delete(r.watched, id)
 
-		m := attemptMessage(w.from, r.cfg.Self, r.led, w.serial, w.entry)
+		m := attemptMessage(w.from, r.cfg.Self, r.leads, w.serial, w.entry)
 		if w.from == r.cfg.Self {
 			r.dropped(m)
 		} else if p := r.peers.get(w.from); p != nil {
@@ -306,7 +316,8 @@ func (r *Retries) dropped(m *raftpb.Message) {
 		return
 	}
 
-	// A late report may concern an earlier attempt for the same entry.
+	// A late report may concern an earlier attempt for the same entry. If it closed the present attempt,
+	// which raft may have appended, the proposer would make a third, and both could be committed.
 	id := r.cfg.ProposalID(m.Entries[0])
 	a, ok := r.open[id]
 	if !ok || a.term != m.GetTerm() || a.serial != m.GetIndex() {
@@ -322,8 +333,9 @@ func (r *Retries) dropped(m *raftpb.Message) {
 func (r *Retries) closeCommitted(rd *raft.Ready) (termEnded bool) {
 	before := r.committedTerm
 
-	// Attempts up to the snapshot's term may be committed inside the snapshot, so they must never be
-	// reported as lost.
+	// A snapshot hides which entries were committed. If an attempt of term 5 is committed while this
+	// member lags, and the member then gets a snapshot of term 6, it sees the term end without ever
+	// seeing the entry. Attempts up to the snapshot's term must therefore never be reported as lost.
 	if s := rd.Snapshot.GetMetadata(); s.GetIndex() != 0 {
 		r.committedTerm = max(r.committedTerm, s.GetTerm())
 		maps.DeleteFunc(r.open, func(_ uint64, a attempt) bool { return a.wasSent() && a.term <= s.GetTerm() })
@@ -364,7 +376,9 @@ func (r *Retries) isLost(a attempt) bool {
 		return r.leader != 0 || a.deadline <= r.now
 	}
 
-	// Terms never decrease along the log, so the attempt cannot follow a committed entry of a later
-	// term (rule P1 in docs/decisions/0015-proposal-retry.md).
+	// A change of leader is not enough: the leader of term 6 may have inherited an attempt of term 5,
+	// and would commit both it and the retry (invariant X1). But terms never decrease along the log. Once
+	// an entry of term 6 is committed, this member has seen every entry of term 5 that ever will be
+	// (rule P1 in docs/decisions/0015-proposal-retry.md).
 	return a.term < r.committedTerm
 }
