@@ -70,7 +70,7 @@ type Core struct {
 	// until the next view.
 	returned       bool
 	externalConfig bool   // see Settings.ExternalConfig
-	abandoned      ViewID // newest view that this member abandoned; see restartViews
+	abandoned      ViewID // newest view that this member abandoned; see maybeRestartViews
 	// votes cast on the group's first view, kept in case the member has to vote on that view again
 	initialVotes votes
 
@@ -205,7 +205,7 @@ func New(s Settings, saved []byte) (*Core, error) {
 	}
 
 	// The view in which a process starts is not reported as installed.
-	c.restartViews()
+	c.maybeRestartViews()
 	c.output = Output{}
 	c.step()
 	return c, nil
@@ -296,7 +296,7 @@ func (c *Core) mask(ids []fabric.MemberID) (s set) {
 func (c *Core) enterView(v *View, stays bool) {
 	previous := c.view
 	if previous != nil && c.viewID.Number == 0 {
-		// restartViews may bring this member back to the view 0 that it is leaving.
+		// maybeRestartViews may bring this member back to the view 0 that it is leaving.
 		c.initialVotes = c.votes
 	}
 

@@ -68,8 +68,7 @@ func (c *Core) Row(from fabric.MemberID, incarnation uint64, raw *fabric.Section
 		p.progress++
 	}
 	if p.row == nil || s.showsViewChange(p.row) {
-		c.progress++
-		c.revision++
+		c.noteProgress()
 	} else if s.suspects != p.row.suspects || s.hears != p.row.hears {
 		c.revision++
 	}

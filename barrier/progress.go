@@ -18,6 +18,14 @@ func (c *Core) Progress() uint64 { return c.progress }
 // the result of WantsChange, Ballot, KnowsView, Hears, Forwards or Relays may have changed.
 func (c *Core) Revision() uint64 { return c.revision }
 
+// noteProgress records a step of the view change.
+func (c *Core) noteProgress() {
+	// A caller that saw no progress would take the ballot for stalled, and preempt it with another.
+	c.progress++
+	// The step may have changed results that are cached, such as those of WantsChange and Ballot.
+	c.revision++
+}
+
 // PeerProgress returns how many of a member's rows have reported newly received frames, or a change
 // to its view or votes. Sending frames and raising its promise do not count as progress, because a
 // member that receives nothing can keep doing both.

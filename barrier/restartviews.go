@@ -22,12 +22,12 @@ import (
 // votes again in a view that it has abandoned.
 
 // lostDiskOrigin is the origin in Core.initialVotes of a member that once lost its disk. No epoch is
-// higher, so restartViews treats the member as if it had already voted in a newer view 0.
+// higher, so maybeRestartViews treats the member as if it had already voted in a newer view 0.
 const lostDiskOrigin = math.MaxUint64
 
-// restartViews moves to the view 0 of the newest configuration if this member has no view or its
+// maybeRestartViews moves to the view 0 of the newest configuration if this member has no view or its
 // view has lost its quorum, and reports whether it did.
-func (c *Core) restartViews() bool {
+func (c *Core) maybeRestartViews() bool {
 	if !c.externalConfig || c.config.Epoch <= c.view.Config.Epoch {
 		return false
 	}

@@ -139,8 +139,7 @@ func (c *Core) Saved() {
 	c.saving = nil
 
 	c.raisePromise() // The old reservation may have held it back.
-	c.progress++
-	c.revision++
+	c.noteProgress()
 	c.step()
 }
 

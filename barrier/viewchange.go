@@ -18,27 +18,28 @@ func (c *Core) step() {
 }
 
 // applyRule applies the first rule of the view change that is enabled, and reports whether there
-// was one.
+// was one. Each maybe method below is one rule: if its condition holds, it changes the state and
+// returns true.
 func (c *Core) applyRule() bool {
 	// There is no point in voting in a view that is already over.
-	if c.restartViews() {
+	if c.maybeRestartViews() {
 		return true
 	}
-	if c.learnFromRows() {
+	if c.maybeLearnFromRows() {
 		return true
 	}
 
 	// The rest is Paxos: promise, propose, accept, learn.
-	if c.promiseHighest() {
+	if c.maybePromiseHighest() {
 		return true
 	}
-	if c.lead() {
+	if c.maybeLead() {
 		return true
 	}
-	if c.accept() {
+	if c.maybeAccept() {
 		return true
 	}
-	return c.decide()
+	return c.maybeDecide()
 }
 
 // mayVote reports whether this member may act as a Paxos acceptor.
@@ -61,9 +62,9 @@ func (c *Core) votesOnProposal() bool {
 	})
 }
 
-// learnFromRows adopts the next view if a peer's row shows that it was decided and this member knows
+// maybeLearnFromRows adopts the next view if a peer's row shows that it was decided and this member knows
 // its contents.
-func (c *Core) learnFromRows() bool {
+func (c *Core) maybeLearnFromRows() bool {
 	for _, p := range c.peers {
 		if p.row == nil || !p.row.view.Follows(c.viewID) {
 			continue
@@ -94,9 +95,9 @@ func (c *Core) proposals() (all []*View) {
 	return all
 }
 
-// promiseHighest promises the highest ballot that a peer is leading in this view, and reports
+// maybePromiseHighest promises the highest ballot that a peer is leading in this view, and reports
 // whether it did.
-func (c *Core) promiseHighest() bool {
+func (c *Core) maybePromiseHighest() bool {
 	if !c.mayVote() {
 		return false
 	}
@@ -126,8 +127,7 @@ func (c *Core) promiseTo(b ballot, excluded set) {
 	c.cut = nil // Each ballot computes its own.
 
 	c.unsaved = true
-	c.progress++
-	c.revision++
+	c.noteProgress()
 
 	if c.rank >= 0 {
 		// Neither is undone before the view ends. A higher ballot may exclude other members, but the
@@ -288,9 +288,9 @@ func (c *Core) promisedBy(id fabric.MemberID) bool {
 	return r != nil && r.promised == c.votes.promised
 }
 
-// lead takes the next step of this member's own ballot, and reports whether there was one. The
+// maybeLead takes the next step of this member's own ballot, and reports whether there was one. The
 // owner proposes a value by accepting it, which puts the value in its row.
-func (c *Core) lead() bool {
+func (c *Core) maybeLead() bool {
 	// A ballot has only one value.
 	if !c.leading || c.votes.accepted == c.votes.promised {
 		return false
@@ -441,9 +441,9 @@ func (c *Core) barrierOf(id fabric.MemberID) fabric.Timestamp {
 	return c.rowOf(id).barrier
 }
 
-// accept copies the cut or the value of the promised ballot from any peer's row, and reports whether
+// maybeAccept copies the cut or the value of the promised ballot from any peer's row, and reports whether
 // it did.
-func (c *Core) accept() bool {
+func (c *Core) maybeAccept() bool {
 	if c.votes.accepted == c.votes.promised || c.leading {
 		return false
 	}
@@ -482,12 +482,11 @@ func (c *Core) acceptValue(v *View) {
 	}
 
 	c.unsaved = true
-	c.progress++
-	c.revision++
+	c.noteProgress()
 }
 
-// decide adopts the next view if one has been chosen, and reports whether it did.
-func (c *Core) decide() bool {
+// maybeDecide adopts the next view if one has been chosen, and reports whether it did.
+func (c *Core) maybeDecide() bool {
 	// Every member counts the votes itself, in any ballot and whether or not it took part.
 	for _, p := range c.peers {
 		r := c.currentRow(p)
