@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"math"
 	"slices"
 	"time"
 
@@ -25,70 +24,6 @@ import (
 // nomination, an endorsement and a vote are all pledges. A pledge lasts until a leader is known, the
 // nominee becomes unreachable or withdraws, or the attempt times out. Meanwhile the replica ignores
 // the old leader, so that the logs do not change.
-
-// A status is what a replica without a usable leader tells the others.
-type status struct {
-	term      uint64
-	lastTerm  uint64
-	lastIndex uint64
-	// nominee is the replica to which the sender is pledged, or zero. nomination is the serial number
-	// that the nominee gave its nomination, or zero if the pledge is a vote.
-	nominee    fabric.MemberID
-	nomination uint64
-	flags      uint64
-	// final is the last entry that the sender has applied. It is set only if flagVoter is not.
-	final position
-}
-
-// A position identifies a log entry.
-type position struct {
-	term  uint64
-	index uint64
-}
-
-const (
-	// flagVoter means that the sender is a voter in its own configuration, and so may campaign.
-	flagVoter = 1 << iota
-	// flagCandidate means that the sender is a candidate in its term, and may have won it since.
-	flagCandidate
-)
-
-// append appends the fields as uvarints.
-func (s *status) append(b []byte) []byte {
-	return appendUvarints(b,
-		s.term, s.lastTerm, s.lastIndex, uint64(s.nominee), s.nomination, s.flags, s.final.term, s.final.index)
-}
-
-func parseStatus(b []byte) (status, bool) {
-	r := reader{b: b}
-	s := status{
-		term:       r.uvarint(),
-		lastTerm:   r.uvarint(),
-		lastIndex:  r.uvarint(),
-		nominee:    fabric.MemberID(r.uvarint()),
-		nomination: r.uvarint(),
-		flags:      r.uvarint(),
-		final:      position{term: r.uvarint(), index: r.uvarint()},
-	}
-	return s, !r.failed
-}
-
-// deniesLeading reports whether the sender certainly does not lead the given term.
-func (s *status) deniesLeading(term uint64) bool {
-	if s.term != term {
-		return s.term > term
-	}
-	return s.flags&flagCandidate == 0
-}
-
-// standing returns the standing of a host with this status. The rank is the SplitMix64 finalizer of
-// the group and the host, so each host comes first in an equal share of its groups.
-func (s *status) standing(id ID, host fabric.MemberID) election.Standing {
-	x := uint64(id)*0x9e3779b97f4a7c15 ^ uint64(host)*0xd1b54a32d192ed03
-	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
-	x = (x ^ x>>27) * 0x94d049bb133111eb
-	return election.Standing{LastTerm: s.lastTerm, LastIndex: s.lastIndex, Rank: x ^ x>>31}
-}
 
 // A report is the latest status from another replica.
 type report struct {
@@ -127,6 +62,7 @@ func (p *pledge) withdrawnBy(r *report) bool {
 
 // A contest is the state of a replica that has no usable leader.
 type contest struct {
+	// Invariant: reports has at most one element per replica.
 	reports []report
 
 	pledge   pledge
@@ -141,8 +77,8 @@ type contest struct {
 	repeats  int // the times that sent has been repeated
 }
 
-// contest returns the group's election, which it begins if there is none.
-func (c *Core) contest(g *group) *contest {
+// ensureContest returns the group's election, which it begins if there is none.
+func (c *Core) ensureContest(g *group) *contest {
 	if g.election == nil {
 		g.election = &contest{winnableSince: never, nominateAt: never}
 	}
@@ -168,7 +104,8 @@ func (e *contest) deadline() time.Duration {
 	return min(e.repeatAt, e.nominateAt)
 }
 
-func (e *contest) report(from fabric.MemberID) *report {
+// reportFrom returns the latest report of a replica, or nil if there is none.
+func (e *contest) reportFrom(from fabric.MemberID) *report {
 	if i := slices.IndexFunc(e.reports, func(r report) bool { return r.from == from }); i >= 0 {
 		return &e.reports[i]
 	}
@@ -214,8 +151,9 @@ func (c *Core) backoff(n int) time.Duration {
 	return c.cfg.TickInterval << min(n, maxBackoff)
 }
 
-func (c *Core) pledge(g *group, nominee fabric.MemberID, nomination uint64) {
-	c.contest(g).pledge = pledge{
+// givePledge pledges the replica to nominee. A nomination of zero records a vote.
+func (c *Core) givePledge(g *group, nominee fabric.MemberID, nomination uint64) {
+	c.ensureContest(g).pledge = pledge{
 		nominee:    nominee,
 		nomination: nomination,
 		term:       g.term,
@@ -279,9 +217,9 @@ func (c *Core) receiveStatus(g *group, from fabric.MemberID, s status) {
 		return
 	}
 
-	e := c.contest(g)
+	e := c.ensureContest(g)
 	r := report{status: s, from: from, at: c.now}
-	if previous := e.report(from); previous != nil {
+	if previous := e.reportFrom(from); previous != nil {
 		*previous = r
 	} else {
 		e.reports = append(e.reports, r)
@@ -323,7 +261,8 @@ func (c *Core) elect(g *group) {
 		e.failures++
 	}
 
-	// The old leader may be back, but others rely on the pledge until it ends.
+	// The old leader may be back, but others rely on the pledge until it ends. If this replica took
+	// another entry from that leader, raft could refuse its vote to the nominee that it has endorsed.
 	if c.hasLeader(g) && !g.election.fences(g.term) {
 		if g.election != nil && g.state == raft.StateLeader {
 			// The leader has regained its majority, and its followers must hear of that.
@@ -333,7 +272,7 @@ func (c *Core) elect(g *group) {
 		return
 	}
 
-	e := c.contest(g)
+	e := c.ensureContest(g)
 	e.timeout = c.attemptTimeout(g, e.failures)
 	if g.abstains() {
 		e.repeatAt = never // The replica waits for a leader.
@@ -357,7 +296,7 @@ func (c *Core) elect(g *group) {
 // endorse pledges the replica to the best of the others that have nominated themselves, if it is free
 // or if that one outranks its own nomination.
 func (c *Core) endorse(g *group, e *contest) {
-	if r := e.report(e.pledge.nominee); r != nil && r.nominatesItself() && r.nomination > e.pledge.nomination {
+	if r := e.reportFrom(e.pledge.nominee); r != nil && r.nominatesItself() && r.nomination > e.pledge.nomination {
 		// The nominee has begun a new attempt.
 		e.release()
 	}
@@ -387,7 +326,7 @@ func (c *Core) endorse(g *group, e *contest) {
 	}
 
 	if best != nil {
-		c.pledge(g, best.from, best.nomination)
+		c.givePledge(g, best.from, best.nomination)
 	}
 }
 
@@ -400,7 +339,7 @@ func (c *Core) nominate(g *group, e *contest) {
 
 	own := c.ownStanding(g)
 	winnable := g.members.Majority(func(id fabric.MemberID) bool {
-		r := e.report(id)
+		r := e.reportFrom(id)
 		wouldVote := r != nil && !own.Behind(r.standing(g.id, id))
 		return id == c.cfg.Self || wouldVote
 	})
@@ -416,7 +355,7 @@ func (c *Core) nominate(g *group, e *contest) {
 			continue
 		}
 
-		switch r := e.report(p.id); {
+		switch r := e.reportFrom(p.id); {
 		case r == nil:
 			// The voter may be about to report a better log.
 			wait = max(wait, c.cfg.TickInterval)
@@ -430,7 +369,7 @@ func (c *Core) nominate(g *group, e *contest) {
 		e.nominateAt = e.winnableSince + wait
 		return
 	}
-	c.pledge(g, c.cfg.Self, c.nextSerial())
+	c.givePledge(g, c.cfg.Self, c.nextSerial())
 }
 
 // campaign tells raft to campaign once a majority has endorsed this replica's nomination.
@@ -444,7 +383,7 @@ func (c *Core) campaign(g *group, e *contest) {
 	}
 
 	endorsed := g.members.Majority(func(id fabric.MemberID) bool {
-		r := e.report(id)
+		r := e.reportFrom(id)
 		endorses := r != nil && r.nominee == c.cfg.Self && r.nomination == e.pledge.nomination
 		return id == c.cfg.Self || endorses
 	})
@@ -502,63 +441,10 @@ func (c *Core) publish(g *group, e *contest) {
 // sendsStatusTo reports whether a host needs the status of a replica that is in an election. The
 // voters, the last leader and the replicas that have sent theirs do.
 func (g *group) sendsStatusTo(id fabric.MemberID) bool {
-	if g.hasVoter(id) || id == g.follows || g.election.report(id) != nil {
+	if g.hasVoter(id) || id == g.follows || g.election.reportFrom(id) != nil {
 		return true
 	}
 
 	// Learners must stop following a leader that has lost its majority.
 	return g.state == raft.StateLeader && g.hasMember(id)
-}
-
-// sendStatus queues an encoded status for a peer.
-func (c *Core) sendStatus(p *peer, id ID, payload []byte) {
-	frame := c.controlFrame(p, len(payload))
-	p.control = appendRecord(frame, kindStatus, id, payload)
-}
-
-// A resignation is the status of a leader that RemoveGroup has stopped. Its followers may be asleep,
-// so the host repeats it with every heartbeat. By the end of that time, a follower has either
-// received it or has suspected the host. It remains true if the replica is added again, because
-// that replica cannot lead the same term.
-type resignation struct {
-	group   ID
-	term    uint64
-	members election.Members
-	until   time.Duration
-}
-
-// resign makes the followers of a replica that is being removed elect another leader. A replica that
-// has stepped down, or has restarted, may still have such followers.
-func (c *Core) resign(g *group) {
-	if g.vote == c.cfg.Self {
-		r := resignation{group: g.id, term: g.term, members: g.members, until: c.now + 2*c.limits().Max}
-		c.resigned = append(c.resigned, r)
-		c.sendResignation(r)
-	}
-}
-
-func (c *Core) repeatResignations() {
-	c.resigned = slices.DeleteFunc(c.resigned, func(r resignation) bool { return r.until < c.now })
-	for _, r := range c.resigned {
-		c.sendResignation(r)
-	}
-}
-
-func (c *Core) sendResignation(r resignation) {
-	s := status{term: r.term}
-	payload := s.append(nil)
-
-	members := slices.Concat(r.members.Voters, r.members.Outgoing, r.members.Learners)
-	for _, p := range c.peers {
-		if p.reachable && slices.Contains(members, p.id) {
-			c.sendStatus(p, r.group, payload)
-		}
-	}
-}
-
-// disclaim tells a peer that this host, which has no log of the group, does not lead it in any term.
-// The peer may have received a delayed append after the last resignation.
-func (c *Core) disclaim(p *peer, id ID) {
-	s := status{term: math.MaxUint64}
-	c.sendStatus(p, id, s.append(nil))
 }

@@ -409,7 +409,7 @@ func (c *Core) observe(g *group, rd *raft.Ready) (voted bool) {
 		// The records of followers are valid for one term.
 		g.followers = nil
 		if g.vote != 0 && g.lead == 0 {
-			c.pledge(g, g.vote, 0)
+			c.givePledge(g, g.vote, 0)
 		}
 	}
 

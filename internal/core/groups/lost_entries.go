@@ -70,12 +70,12 @@ func (c *Core) awaitsLeaderUntil(g *group, e *contest) time.Duration {
 
 	var until time.Duration
 	for _, id := range slices.Concat(g.members.Voters, g.members.Outgoing) {
-		if id != c.cfg.Self && e.report(id) == nil {
+		if id != c.cfg.Self && e.reportFrom(id) == nil {
 			until = g.startingUntil
 		}
 	}
 	for _, p := range c.peers {
-		if g.hasVoter(p.id) && e.report(p.id) == nil {
+		if g.hasVoter(p.id) && e.reportFrom(p.id) == nil {
 			until = max(until, p.awaitedUntil)
 		}
 	}
