@@ -12,8 +12,8 @@ const (
 	featureSnapshots
 	// featureElections means that the member runs an arbiter, whose state is in its row.
 	featureElections
-	// featureRelays is always announced. Relaying is up to the mesh, which does not read this bit.
-	featureRelays
+	// Every member announces the bit "relays". The mesh negotiates relays itself, so nothing tests it.
+	_
 	// formerProposals is the retired bit of an earlier featureProposals, which had a shorter
 	// header.
 	formerProposals
