@@ -54,29 +54,46 @@ func openCluster(self uint64, path string, net mesh.Config, pos position) (*clus
 	if err != nil {
 		return nil, err
 	}
+
 	c := &cluster{
-		self: self, net: net, replayed: pos.commit, dir: dir, conf: pos.conf, given: map[uint64]string{},
-		changeApplied: make(chan struct{}, 1), urlsChanged: make(chan struct{}, 1),
-		epoch: dir.epochAt(pos.applied, pos.conf), changed: true,
-		readmitted: map[uint64]bool{},
+		self:          self,
+		net:           net,
+		replayed:      pos.commit,
+		changeApplied: make(chan struct{}, 1),
+		urlsChanged:   make(chan struct{}, 1),
+		dir:           dir,
+		conf:          pos.conf,
+		epoch:         dir.epochAt(pos.applied, pos.conf),
+		changed:       true,
+		given:         map[uint64]string{},
+		readmitted:    map[uint64]bool{},
 	}
 	for id, url := range net.Peers {
 		c.given[uint64(id)] = url
 	}
+
 	c.connected = c.urls()
 	if err := c.checkStart(pos); err != nil {
 		dir.close()
 		return nil, err
 	}
+
 	c.publish(pos.applied)
 	return c, nil
 }
 
+// checkStart returns an error if raft would start with the wrong configuration, or with a voter that
+// this member cannot dial.
 func (c *cluster) checkStart(pos position) error {
-	if pos.applied > 0 && len(c.conf.GetVoters()) == 0 || c.dir.isOutdated(pos.applied, c.conf) {
-		return fmt.Errorf("Storage.InitialState returns the voters %v, which is not the configuration at the applied index %d: store the result of ApplyConfChange together with the applied index and in every snapshot",
+	// Raft does not replay the changes up to the applied index, so it would never correct conf.
+	missing := pos.applied > 0 && len(c.conf.GetVoters()) == 0
+	if missing || c.dir.isOutdated(pos.applied, c.conf) {
+		return fmt.Errorf("Storage.InitialState returns the voters %v, "+
+			"which is not the configuration at the applied index %d: "+
+			"store the result of ApplyConfChange together with the applied index and in every snapshot",
 			c.conf.GetVoters(), pos.applied)
 	}
+
 	for _, id := range slices.Concat(c.conf.GetVoters(), c.conf.GetVotersOutgoing()) {
 		if id != c.self && c.connected[id] == "" && !c.dir.wasRemoved(id) {
 			return fmt.Errorf("voter %d has no URL: add it to Network.Peers", id)
@@ -123,14 +140,19 @@ func (c *cluster) urls() map[uint64]string {
 // connect brings the peers of t up to date.
 func (c *cluster) connect(t *transport.Transport) {
 	c.mu.Lock()
-	urls, removed := c.urls(), slices.Clone(c.dir.Removed)
+	urls := c.urls()
+	removed := slices.Clone(c.dir.Removed)
 	c.mu.Unlock()
+
 	for id, url := range urls {
 		if c.connected[id] != url {
+			// AddPeer does not suffice: the peer exists already if it has moved, or has dialed first.
 			t.AddPeer(types.ID(id), []string{url})
-			t.UpdatePeer(types.ID(id), []string{url}) // The peer exists already if it has moved, or has dialed first.
+			t.UpdatePeer(types.ID(id), []string{url})
 		}
 	}
+
+	// The transport remembers removals too, so it must hear of a member that may connect again.
 	for _, id := range removed {
 		if c.refuses(id) {
 			t.RemovePeer(types.ID(id))
@@ -141,15 +163,19 @@ func (c *cluster) connect(t *transport.Transport) {
 	c.connected = urls
 }
 
+// setURL implements Node.SetPeerURL.
 func (c *cluster) setURL(id uint64, url string) error {
 	if err := c.checkURL(url); err != nil {
 		return fmt.Errorf("raftdv: member %d: %w", id, err)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if id == raft.None || id == c.self || c.isRemoved(id) {
-		return fmt.Errorf("raftdv: cannot set the URL of member %d: use the ID of another member that has not been removed", id)
+		return fmt.Errorf("raftdv: cannot set the URL of member %d: "+
+			"use the ID of another member that has not been removed", id)
 	}
+
 	c.given[id] = url
 	signal(c.urlsChanged)
 	return nil
@@ -163,15 +189,20 @@ func (c *cluster) members() transport.Members { return *c.published.Load() }
 func (c *cluster) publish(applied uint64) (changed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	var m transport.Members
-	if changed = c.changed; changed {
+	changed = c.changed
+	if changed {
 		m = transport.MembersOf(c.conf)
 	} else {
 		m = c.members()
 	}
+
 	// During a replay, raft's configuration may be newer than the entry that is being applied.
 	if applied >= c.replayed {
-		m.Epoch, m.Applied, c.changed = c.epoch, applied, false
+		m.Epoch = c.epoch
+		m.Applied = applied
+		c.changed = false
 	}
 	c.published.Store(&m)
 	return changed
@@ -180,32 +211,46 @@ func (c *cluster) publish(applied uint64) (changed bool) {
 // addedBy returns the members that cc adds or promotes.
 func addedBy(cc *raftpb.ConfChangeV2) (ids []uint64) {
 	for _, s := range cc.GetChanges() {
-		if t := s.GetType(); s.GetNodeId() != raft.None && (t == raftpb.ConfChangeAddNode || t == raftpb.ConfChangeAddLearnerNode) {
+		adds := s.GetType() == raftpb.ConfChangeAddNode || s.GetType() == raftpb.ConfChangeAddLearnerNode
+		if adds && !isRejected(s) {
 			ids = append(ids, s.GetNodeId())
 		}
 	}
 	return ids
 }
 
-// urlIn returns the member that cc adds and the URL in its Context, or 0 if there are no such two.
+// isRejected reports whether s is a part of a change that raft skips.
+func isRejected(s *raftpb.ConfChangeSingle) bool {
+	return s.GetNodeId() == raft.None
+}
+
+// urlIn returns the member that cc adds and the URL in its Context. It returns 0 unless cc adds
+// exactly one member and its Context is a valid URL.
 func (c *cluster) urlIn(cc *raftpb.ConfChangeV2) (id uint64, url string) {
-	if ids, url := addedBy(cc), string(cc.GetContext()); len(ids) == 1 && c.checkURL(url) == nil {
-		return ids[0], url
+	added := addedBy(cc)
+	url = string(cc.GetContext())
+	if len(added) != 1 || c.checkURL(url) != nil {
+		return raft.None, ""
 	}
-	return raft.None, ""
+	return added[0], url
 }
 
 // check returns an error if cc must not be proposed.
 func (c *cluster) check(cc *raftpb.ConfChangeV2) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	withURL, _ := c.urlIn(cc)
 	for _, id := range addedBy(cc) {
-		switch {
-		case c.isRemoved(id):
-			return fmt.Errorf("raftdv: cannot add member %d, because a member with that ID was removed: use a new ID", id)
-		case id != withURL && c.given[id] == "" && c.dir.URLs[id] == "":
-			return fmt.Errorf("raftdv: cannot add member %d, because it has no valid URL: put one into the change's Context, or call SetPeerURL", id)
+		if c.isRemoved(id) {
+			return fmt.Errorf("raftdv: cannot add member %d, because a member with that ID was removed: "+
+				"use a new ID", id)
+		}
+
+		hasURL := id == withURL || c.given[id] != "" || c.dir.URLs[id] != ""
+		if !hasURL {
+			return fmt.Errorf("raftdv: cannot add member %d, because it has no valid URL: "+
+				"put one into the change's Context, or call SetPeerURL", id)
 		}
 	}
 	return nil
@@ -216,12 +261,16 @@ func (c *cluster) check(cc *raftpb.ConfChangeV2) error {
 func (c *cluster) expect(rd *raft.Ready) (changes bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
+	// Raft has already switched to the snapshot's configuration, without a call of ApplyConfChange.
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		s := rd.Snapshot.GetMetadata()
-		if err := c.enter(s.GetIndex(), c.dir.epochAt(s.GetIndex(), s.GetConfState()), s.GetConfState()); err != nil {
+		epoch := c.dir.epochAt(s.GetIndex(), s.GetConfState())
+		if err := c.enter(s.GetIndex(), epoch, s.GetConfState()); err != nil {
 			return false, err
 		}
 	}
+
 	for _, e := range rd.CommittedEntries {
 		cc, err := confChangeIn(e)
 		if err != nil {
@@ -269,21 +318,29 @@ func (c *cluster) nextChange() uint64 {
 func (c *cluster) apply(cc *raftpb.ConfChangeV2, r raft.Node) (*raftpb.ConfState, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if len(c.pending) == 0 || !appliesOrRejects(cc, c.pending[0].cc) {
-		return proto.CloneOf(c.conf), fmt.Errorf("raftdv: ApplyConfChange was called with %q, which is not the next committed change: %s",
+		err := fmt.Errorf("raftdv: ApplyConfChange was called with %q, which is not the next committed change: %s",
 			raftpb.ConfChangesToString(cc.GetChanges()), applyAdvice)
+		return proto.CloneOf(c.conf), err
 	}
+
 	next := c.pending[0]
 	conf := r.ApplyConfChange(cc)
 	if conf == nil { // Raft has stopped.
 		return proto.CloneOf(c.conf), nil
 	}
-	if id, url := c.urlIn(next.cc); slices.Contains(addedBy(cc), id) {
+
+	// The URL comes from the committed change, because the program's copy need not have a Context.
+	// It counts only if the program has accepted the member.
+	id, url := c.urlIn(next.cc)
+	if slices.Contains(addedBy(cc), id) {
 		c.dir.URLs[id] = url
 	}
 	if err := c.enter(next.index, next.index, conf); err != nil {
 		return conf, err
 	}
+
 	c.pending = c.pending[1:]
 	signal(c.changeApplied)
 	return conf, nil
@@ -291,24 +348,33 @@ func (c *cluster) apply(cc *raftpb.ConfChangeV2, r raft.Node) (*raftpb.ConfState
 
 // appliesOrRejects reports whether cc is the committed change, with any of its parts rejected.
 func appliesOrRejects(cc, committed *raftpb.ConfChangeV2) bool {
-	if len(cc.GetChanges()) == 1 && cc.GetChanges()[0].GetNodeId() == raft.None {
+	// A single rejected part rejects the whole change, however many parts that has.
+	if len(cc.GetChanges()) == 1 && isRejected(cc.GetChanges()[0]) {
 		return true
 	}
+
 	return slices.EqualFunc(cc.GetChanges(), committed.GetChanges(), func(a, b *raftpb.ConfChangeSingle) bool {
-		return a.GetNodeId() == raft.None || a.GetNodeId() == b.GetNodeId() && a.GetType() == b.GetType()
+		same := a.GetNodeId() == b.GetNodeId() && a.GetType() == b.GetType()
+		return same || isRejected(a)
 	})
 }
 
 // enter makes conf the configuration from index on. It saves the state before the program can
 // compact its log beyond index. The caller must hold mu.
 func (c *cluster) enter(index, epoch uint64, conf *raftpb.ConfState) error {
+	// Removals are found by comparison, because neither a snapshot nor the change that leaves a joint
+	// configuration names them.
 	now := membersIn(conf)
 	for _, id := range membersIn(c.conf) {
 		if !slices.Contains(now, id) {
 			c.dir.remove(id, now)
 		}
 	}
-	c.conf, c.epoch, c.changed = proto.CloneOf(conf), epoch, true
+
+	c.conf = proto.CloneOf(conf)
+	c.epoch = epoch
+	c.changed = true
+
 	c.dir.record(index, epoch, conf)
 	return c.dir.save()
 }
@@ -330,6 +396,7 @@ type snapshotNote struct {
 func (c *cluster) describeSnapshot(m *raftpb.Message) *raftpb.Message {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	meta := proto.CloneOf(m.GetSnapshot().GetMetadata())
 	note := snapshotNote{
 		Epoch:   c.dir.epochAt(meta.GetIndex(), meta.GetConfState()),
@@ -337,15 +404,22 @@ func (c *cluster) describeSnapshot(m *raftpb.Message) *raftpb.Message {
 		Removed: slices.DeleteFunc(slices.Clone(c.dir.Removed), func(id uint64) bool { return !c.isRemoved(id) }),
 	}
 	note.URLs[c.self] = c.given[c.self]
+
 	// Raft ignores a snapshot that was taken before its receiver was added. As a learner the
 	// receiver changes no quorum, and the entry that added it follows in the log.
 	if !slices.Contains(membersIn(meta.GetConfState()), m.GetTo()) {
 		meta.ConfState = cmp.Or(meta.ConfState, new(raftpb.ConfState))
-		meta.ConfState.Learners, note.Epoch = append(meta.ConfState.Learners, m.GetTo()), 0
+		meta.ConfState.Learners = append(meta.ConfState.Learners, m.GetTo())
+		note.Epoch = 0 // The log never had this configuration.
 	}
+
 	context, _ := json.Marshal(note) // Numbers and strings always encode.
 	return &raftpb.Message{
-		Type: m.Type, From: m.From, To: m.To, Term: m.Term, Context: context,
+		Type:     m.Type,
+		From:     m.From,
+		To:       m.To,
+		Term:     m.Term,
+		Context:  context,
 		Snapshot: &raftpb.Snapshot{Data: m.GetSnapshot().GetData(), Metadata: meta},
 	}
 }
@@ -357,8 +431,10 @@ func (c *cluster) receiveSnapshot(m *raftpb.Message) error {
 	if json.Unmarshal(m.GetContext(), &note) != nil {
 		return nil // The sender is not a Node. The epoch stays unknown until the next change.
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, id := range note.Removed {
 		c.dir.remove(id, membersIn(c.conf))
 	}
@@ -367,9 +443,13 @@ func (c *cluster) receiveSnapshot(m *raftpb.Message) error {
 			c.dir.URLs[id] = url
 		}
 	}
-	if s := m.GetSnapshot().GetMetadata(); note.Epoch != 0 {
-		c.dir.record(note.Epoch, note.Epoch, s.GetConfState())
+
+	if note.Epoch != 0 {
+		// The configuration has been in effect since its epoch, not only since the snapshot's index.
+		conf := m.GetSnapshot().GetMetadata().GetConfState()
+		c.dir.record(note.Epoch, note.Epoch, conf)
 	}
+
 	signal(c.urlsChanged)
 	return c.dir.save()
 }

@@ -76,9 +76,11 @@ type Config struct {
 	// acknowledged, for example after a restore from backup. The default is RollbackDetect.
 	Rollback RollbackMode
 	// Audit makes members sign their votes and log contents, and expose any member that sends
-	// conflicting statements to different peers. Quarantine, which requires Audit, also excludes an
-	// exposed member from elections, as long as a majority remains without it.
-	Audit, Quarantine bool
+	// conflicting statements to different peers.
+	Audit bool
+	// Quarantine, which requires Audit, excludes an exposed member from elections, as long as a
+	// majority remains without it.
+	Quarantine bool
 	// OrderedDelivery delivers the raft messages of all members in one global order. In a cluster
 	// whose log began with a snapshot, it takes effect at the next configuration change.
 	OrderedDelivery bool
@@ -139,19 +141,25 @@ func (c *Config) validate(rc *raft.Config) error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
+
 	refuse(c.Dir == "", "Config.Dir is empty: name a directory next to raft's log")
 	refuse(min(c.TickInterval, c.RetryTimeout, c.ConfChangeTimeout) < 0,
 		"TickInterval, RetryTimeout or ConfChangeTimeout is negative: use a positive duration, or 0 for the default")
 	refuse(!c.DisableFastElections && c.electionTimeout(rc) < transport.MinElectionTimeout,
-		"the election timeout (ElectionTick times TickInterval) is %v, so raft's own elections would interrupt fast ones: use at least %v, or set DisableFastElections",
+		"the election timeout (ElectionTick times TickInterval) is %v, "+
+			"so raft's own elections would interrupt fast ones: use at least %v, or set DisableFastElections",
 		c.electionTimeout(rc), transport.MinElectionTimeout)
+
 	refuse(rc.Storage == nil, "raft.Config.Storage is nil: set it")
 	refuse(rc.ReadOnlyOption != raft.ReadOnlySafe,
-		"raft.Config.ReadOnlyOption is lease-based, but a new leader may be elected before a lease ends: use ReadOnlySafe")
+		"raft.Config.ReadOnlyOption is lease-based, but a new leader may be elected before a lease ends: "+
+			"use ReadOnlySafe")
 	refuse(rc.MaxSizePerMsg == 0 && rc.MaxCommittedSizePerReady == 0,
-		"raft.Config.MaxSizePerMsg and MaxCommittedSizePerReady are 0, so raft would panic at the first commit: set one, for example to 1 MiB")
+		"raft.Config.MaxSizePerMsg and MaxCommittedSizePerReady are 0, so raft would panic at the first commit: "+
+			"set one, for example to 1 MiB")
 	refuse(rc.AsyncStorageWrites,
 		"raft.Config.AsyncStorageWrites is set, but the Node relies on Advance to learn what is stored: unset it")
+
 	return errors.Join(errs...)
 }
 
@@ -171,6 +179,7 @@ func (c *Config) transport(rc *raft.Config) transport.Config {
 		Quarantine:      c.Quarantine,
 		Registerer:      c.Registerer,
 	}
+
 	if !c.DisableFastElections {
 		t.Elections = transport.ElectionsOn
 	}

@@ -116,6 +116,7 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, newRaft func(*raft.Con
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.leader.Store(&leadership{changed: make(chan struct{})})
 	n.reads.init()
+
 	failures := make(chan error, 1)
 	if err := n.open(*c, peers, newRaft, failures); err != nil {
 		n.cancel(err)
@@ -125,47 +126,69 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, newRaft func(*raft.Con
 		n.release()
 		return nil, err
 	}
+
 	n.wg.Go(n.run)
 	n.wg.Go(n.reviewReadmissions)
 	go n.supervise(failures)
 	return n, nil
 }
 
-// open locks the directory and starts raft and the transport.
+// open locks the directory and starts raft and the transport. If it fails, the caller must call release.
 func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config) raft.Node, failures chan error) error {
-	// A leader that is no longer a voter would answer reads alone if one voter remains.
-	c.StepDownOnRemoval = true
-	var pos position
-	err := n.cfg.validate(&c)
-	if err == nil {
-		pos, err = positionOf(&c, peers)
-	}
-	if err == nil {
-		n.cluster, err = openCluster(c.ID, n.cfg.Dir, n.cfg.Network, pos)
-	}
-	// Only a member that recovers from rollbacks may rejoin without its log, and it must not bootstrap.
-	if err == nil && pos.term == 0 && pos.lastIndex == 0 && len(n.cluster.dir.Configs) > 0 && (len(peers) > 0 || n.cfg.Rollback != RollbackRecover) {
-		err = fmt.Errorf("raft.Config.Storage is empty, but Config.Dir %s shows that this member had a log, and a member that forgets its log can undo commits: "+
-			"restore the log, or remove the member and add one with a new ID; "+
-			"to start a new cluster, save the directories of all members by moving them away", n.cfg.Dir)
-	}
-	if err == nil {
-		c.MaxSizePerMsg = min(c.MaxSizePerMsg, MaxProposal)
-		n.raft, err = startRaft(&c, newRaft)
-	}
+	pos, err := n.openStorage(&c, peers)
 	if err != nil {
 		return fmt.Errorf("raftdv: %w", err)
 	}
+
+	// A leader that is no longer a voter would answer reads alone if one voter remains.
+	c.StepDownOnRemoval = true
+	c.MaxSizePerMsg = min(c.MaxSizePerMsg, MaxProposal)
+	n.raft, err = startRaft(&c, newRaft)
+	if err != nil {
+		return fmt.Errorf("raftdv: %w", err)
+	}
+
+	// No Ready will contain the entries that are already applied, so nothing may wait for them.
 	n.commit(pos.applied)
 	n.configured.Trigger(pos.applied)
+
+	// The transport comes last, because it passes messages to raft as soon as it is open.
 	cfg := n.cfg.transport(&c)
 	cfg.Network.Peers = n.cluster.firstPeers()
 	cfg.Members = n.cluster.members
-	cfg.LogPosition = func() (term, lastTerm, lastIndex uint64) { return pos.term, pos.lastTerm, pos.lastIndex }
-	if n.transport, err = transport.Open(fabric.MemberID(c.ID), n.cfg.Dir, cfg, (*receiver)(n), failures); err != nil {
-		return err
+	cfg.LogPosition = func() (term, lastTerm, lastIndex uint64) {
+		return pos.term, pos.lastTerm, pos.lastIndex
 	}
-	return nil
+	n.transport, err = transport.Open(fabric.MemberID(c.ID), n.cfg.Dir, cfg, (*receiver)(n), failures)
+	return err
+}
+
+// openStorage validates the settings, opens n.cluster from Config.Dir, and checks that raft's storage
+// agrees with it.
+func (n *Node) openStorage(c *raft.Config, peers []raft.Peer) (position, error) {
+	if err := n.cfg.validate(c); err != nil {
+		return position{}, err
+	}
+
+	pos, err := positionOf(c, peers)
+	if err != nil {
+		return position{}, err
+	}
+	n.cluster, err = openCluster(c.ID, n.cfg.Dir, n.cfg.Network, pos)
+	if err != nil {
+		return position{}, err
+	}
+
+	// Only a member that recovers from rollbacks may rejoin without its log, and it must not bootstrap.
+	lostLog := pos.isEmpty() && len(n.cluster.dir.Configs) > 0
+	mayRejoin := n.cfg.Rollback == RollbackRecover && len(peers) == 0
+	if lostLog && !mayRejoin {
+		return position{}, fmt.Errorf("raft.Config.Storage is empty, "+
+			"but Config.Dir %s shows that this member had a log, and a member that forgets its log can undo commits: "+
+			"restore the log, or remove the member and add one with a new ID; "+
+			"to start a new cluster, save the directories of all members by moving them away", n.cfg.Dir)
+	}
+	return pos, nil
 }
 
 // startRaft calls newRaft, and converts the panic by which raft rejects its arguments to an error.
@@ -180,12 +203,20 @@ func startRaft(c *raft.Config, newRaft func(*raft.Config) raft.Node) (_ raft.Nod
 
 // A position describes a member's storage at its start.
 type position struct {
-	term, lastTerm, lastIndex uint64
-	applied                   uint64            // raft delivers the committed entries after this index
-	commit                    uint64            // the entries up to this index are replayed
-	conf                      *raftpb.ConfState // the configuration with which raft starts
+	term      uint64
+	lastTerm  uint64
+	lastIndex uint64
+	applied   uint64            // raft delivers the committed entries after this index
+	commit    uint64            // the entries up to this index are replayed
+	conf      *raftpb.ConfState // the configuration with which raft starts
 }
 
+// isEmpty reports whether the storage has neither a term nor a log.
+func (p position) isEmpty() bool {
+	return p.term == 0 && p.lastIndex == 0
+}
+
+// positionOf reads the position of c.Storage. peers is the argument of StartNode, or nil.
 func positionOf(c *raft.Config, peers []raft.Peer) (position, error) {
 	hard, conf, stateErr := c.Storage.InitialState()
 	first, firstErr := c.Storage.FirstIndex()
@@ -194,9 +225,20 @@ func positionOf(c *raft.Config, peers []raft.Peer) (position, error) {
 	if err := errors.Join(stateErr, firstErr, lastErr, termErr); err != nil {
 		return position{}, fmt.Errorf("read raft.Config.Storage: %w", err)
 	}
-	pos := position{hard.GetTerm(), lastTerm, last, max(c.Applied, first-1), hard.GetCommit(), conf}
-	if last == 0 && len(peers) > 0 { // Raft bootstraps the log with one committed entry for each peer.
-		pos.commit, pos.conf = uint64(len(peers)), new(raftpb.ConfState)
+
+	pos := position{
+		term:      hard.GetTerm(),
+		lastTerm:  lastTerm,
+		lastIndex: last,
+		applied:   max(c.Applied, first-1), // Compacted entries count as applied.
+		commit:    hard.GetCommit(),
+		conf:      conf,
+	}
+
+	// Raft bootstraps the log with one committed entry for each peer.
+	if last == 0 && len(peers) > 0 {
+		pos.commit = uint64(len(peers))
+		pos.conf = new(raftpb.ConfState)
 		for _, p := range peers {
 			pos.conf.Voters = append(pos.conf.Voters, p.ID)
 		}
@@ -209,6 +251,7 @@ func (n *Node) supervise(failures <-chan error) {
 	defer close(n.done)
 	ticker := time.NewTicker(n.cfg.TickInterval)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case <-ticker.C:
@@ -224,11 +267,14 @@ func (n *Node) supervise(failures <-chan error) {
 
 // release stops whatever open has started. n.ctx must be done.
 func (n *Node) release() {
+	// Raft stops first, which releases the goroutines that are blocked in its methods.
 	if n.raft != nil {
 		n.raft.Stop()
 	}
 	n.reads.wait()
 	n.wg.Wait()
+
+	// The directory stays locked for as long as the transport may write to it.
 	if n.transport != nil {
 		n.transport.Stop()
 	}
@@ -303,6 +349,7 @@ func (r *receiver) Process(ctx context.Context, m *raftpb.Message) error {
 	if m.GetType() != raftpb.MsgSnap {
 		return r.raft.Step(ctx, m)
 	}
+
 	// A snapshot replaces raft's configuration at once. It must wait until no Ready is outstanding,
 	// or the program could apply an older configuration change on top of it.
 	select {

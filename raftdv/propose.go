@@ -79,6 +79,7 @@ func (n *Node) propose(ctx context.Context, p transport.Proposal) error {
 	if size := len(p.Entry.Data); size > MaxProposal {
 		return fmt.Errorf("%w (%d bytes exceed the limit of %d)", ErrTooLarge, size, MaxProposal)
 	}
+
 	// The transport would queue the proposal until there is a leader, but would not keep the order.
 	for l := n.leader.Load(); l.id == raft.None; l = n.leader.Load() {
 		select {
@@ -89,10 +90,12 @@ func (n *Node) propose(ctx context.Context, p transport.Proposal) error {
 			return n.Err()
 		}
 	}
+
 	n.transport.CatchUp(ctx)
 	if err := n.Err(); err != nil {
 		return err
 	}
+
 	p.Until = n.retryDeadline(ctx)
 	return n.transport.Propose(ctx, p)
 }

@@ -30,19 +30,27 @@ func (n *Node) ReadIndex(ctx context.Context, rctx []byte) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	deadline, rctx, r := n.retryDeadline(ctx), slices.Clone(rctx), &n.reads
+
+	// The read outlives this call, so it keeps neither ctx nor the caller's buffer.
+	deadline := n.retryDeadline(ctx)
+	rctx = slices.Clone(rctx)
+
+	r := &n.reads
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := n.Err(); err != nil {
 		return err
 	}
 	if r.pending == maxReads {
-		return fmt.Errorf("raftdv: %d reads are pending: wait for their ReadStates, or share one among several reads", maxReads)
+		return fmt.Errorf("raftdv: %d reads are pending: "+
+			"wait for their ReadStates, or share one among several reads", maxReads)
 	}
+
 	r.pending++
 	r.wg.Go(func() {
 		ctx, cancel := context.WithDeadline(n.ctx, deadline)
 		defer cancel()
+
 		// Read returns when the committed entries that the node has seen suffice for the read. That
 		// covers entries that a follower has committed early, which raft's read index may not.
 		err := n.transport.Read(ctx, (*commits)(n), n.askRaft)
@@ -55,13 +63,17 @@ func (n *Node) ReadIndex(ctx context.Context, rctx []byte) error {
 func (n *Node) askRaft(ctx context.Context) error {
 	id, answer := n.reads.register()
 	defer n.reads.unregister(id)
+
 	for {
+		// Raft drops a request without notice, for example if there is no leader. Every repetition has
+		// the same ID, so a late answer to an earlier one counts.
 		l := n.leader.Load()
 		if l.id != raft.None {
 			if err := n.raft.ReadIndex(ctx, requestContext(id)); err != nil {
 				return err
 			}
 		}
+
 		select {
 		case index := <-answer:
 			select {
@@ -101,7 +113,8 @@ type reads struct {
 }
 
 func (r *reads) init() {
-	r.finished, r.asked = make(chan struct{}, 1), map[uint64]chan uint64{}
+	r.finished = make(chan struct{}, 1)
+	r.asked = map[uint64]chan uint64{}
 	r.lastID = rand.Uint64() // The leader may still answer the requests of an earlier process.
 }
 
@@ -109,6 +122,7 @@ func (r *reads) init() {
 func (r *reads) register() (id uint64, answer chan uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.lastID++
 	answer = make(chan uint64, 1)
 	r.asked[r.lastID] = answer
@@ -125,10 +139,13 @@ func (r *reads) unregister(id uint64) {
 func (r *reads) answer(states []raft.ReadState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for _, s := range states {
 		if len(s.RequestCtx) != 8 {
 			continue
 		}
+
+		// A repeated request may be answered twice. Only the first answer is sent, so c has room.
 		id := binary.BigEndian.Uint64(s.RequestCtx)
 		if c := r.asked[id]; c != nil {
 			c <- s.Index
@@ -145,6 +162,7 @@ func (r *reads) finish(s raft.ReadState, err error) {
 		r.pending--
 		return
 	}
+
 	r.states = append(r.states, s)
 	signal(r.finished)
 }
@@ -154,7 +172,8 @@ func (r *reads) take() []raft.ReadState {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	states := r.states
-	r.states, r.pending = nil, r.pending-len(states)
+	r.states = nil
+	r.pending -= len(states)
 	return states
 }
 
@@ -163,6 +182,7 @@ func (r *reads) wait() {
 	r.mu.Lock() // No read starts after this, because ReadIndex checks the context under the lock.
 	running := r.pending > 0
 	r.mu.Unlock()
+
 	if running {
 		r.wg.Wait()
 	}

@@ -33,6 +33,7 @@ func (n *Node) Advance() {
 		n.fail(err)
 		return
 	}
+
 	select {
 	case n.advanced <- struct{}{}:
 	case <-n.ctx.Done():
@@ -43,19 +44,25 @@ var errNoReady = errors.New("raftdv: Advance was called without a Ready: call it
 
 // checkStored returns an error unless the log in s ends with the entries or the snapshot of rd.
 func checkStored(s raft.Storage, rd *raft.Ready) error {
-	index, term := rd.Snapshot.GetMetadata().GetIndex(), rd.Snapshot.GetMetadata().GetTerm()
-	if k := len(rd.Entries); k > 0 {
-		index, term = rd.Entries[k-1].GetIndex(), rd.Entries[k-1].GetTerm()
+	index := rd.Snapshot.GetMetadata().GetIndex()
+	term := rd.Snapshot.GetMetadata().GetTerm()
+	if len(rd.Entries) > 0 {
+		last := rd.Entries[len(rd.Entries)-1]
+		index = last.GetIndex()
+		term = last.GetTerm()
 	}
 	if index == 0 {
 		return nil
 	}
+
 	stored, err := s.Term(index)
 	switch {
 	case err != nil && !errors.Is(err, raft.ErrUnavailable):
 		return fmt.Errorf("raftdv: read the term of entry %d from raft.Config.Storage: %w", index, err)
 	case err != nil || stored != term:
-		return fmt.Errorf("raftdv: Advance was called, but raft.Config.Storage lacks entry %d of term %d: store the Ready's Snapshot and Entries first", index, term)
+		// With another term, the storage still has the entry that this one replaces.
+		return fmt.Errorf("raftdv: Advance was called, but raft.Config.Storage lacks entry %d of term %d: "+
+			"store the Ready's Snapshot and Entries first", index, term)
 	}
 	return nil
 }
@@ -68,11 +75,10 @@ func (n *Node) run() {
 		case rd := <-n.raft.Ready():
 			err = n.handle(&rd)
 		case <-n.reads.finished:
+			// Raft may be idle, so the reads get a Ready of their own.
 			err = n.deliver(raft.Ready{})
 		case m := <-n.snapshots:
-			if err = n.cluster.receiveSnapshot(m); err == nil {
-				err = n.raft.Step(n.ctx, m)
-			}
+			err = n.stepSnapshot(m)
 		case <-n.cluster.urlsChanged:
 			n.cluster.connect(n.transport)
 		case <-n.ctx.Done():
@@ -83,6 +89,15 @@ func (n *Node) run() {
 	}
 }
 
+// stepSnapshot passes a received MsgSnap to raft. It records the snapshot's note first, so that the
+// epoch is known when the snapshot appears in a Ready.
+func (n *Node) stepSnapshot(m *raftpb.Message) error {
+	if err := n.cluster.receiveSnapshot(m); err != nil {
+		return err
+	}
+	return n.raft.Step(n.ctx, m)
+}
+
 // handle takes one of raft's Readys through the program and the transport, and advances raft.
 func (n *Node) handle(rd *raft.Ready) error {
 	n.observe(rd)
@@ -90,23 +105,29 @@ func (n *Node) handle(rd *raft.Ready) error {
 	if err != nil {
 		return err
 	}
+
 	for i, m := range rd.Messages {
 		if m.GetType() == raftpb.MsgSnap {
 			rd.Messages[i] = n.cluster.describeSnapshot(m)
 		}
 	}
+
+	// Raft's ReadStates answer the node's own requests. The program's are added by deliver.
 	forProgram := *rd
-	forProgram.Messages, forProgram.ReadStates = nil, nil
+	forProgram.Messages = nil
+	forProgram.ReadStates = nil
 
 	// Messages wait for the program only if they depend on its disk. A leader's do not, because raft
 	// counts the leader's own copy of an entry only after Advance (section 10.2.1 of the Raft thesis).
-	writes, leads := rd.MustSync || !raft.IsEmptySnap(rd.Snapshot), n.leader.Load().self
+	writes := rd.MustSync || !raft.IsEmptySnap(rd.Snapshot)
+	leads := n.leader.Load().self
 	if !writes {
 		n.transport.Stored(rd)
 	}
 	if !writes || leads {
 		n.send(rd.Messages)
 	}
+
 	if err := n.deliver(forProgram); err != nil {
 		return err
 	}
@@ -124,11 +145,14 @@ func (n *Node) handle(rd *raft.Ready) error {
 			return err
 		}
 	}
-	if n.cluster.publish(n.committed.Load()) {
+
+	membersChanged := n.cluster.publish(n.committed.Load())
+	if membersChanged {
 		n.cluster.connect(n.transport)
 		n.transport.MembersChanged()
 	}
 	n.configured.Trigger(n.committed.Load())
+
 	n.raft.Advance()
 	return nil
 }
@@ -142,20 +166,36 @@ func (n *Node) send(msgs []*raftpb.Message) {
 // observe records the leader, the commits, the removals and the read indexes in rd.
 func (n *Node) observe(rd *raft.Ready) {
 	n.noteRemovals(rd)
-	if s := rd.SoftState; s != nil {
-		close(n.leader.Swap(&leadership{s.Lead, s.RaftState == raft.StateLeader, make(chan struct{})}).changed)
-		if n.ledFrom = 0; s.RaftState == raft.StateLeader {
-			n.ledFrom = firstOfLastTerm(rd.Entries)
-		}
+	if rd.SoftState != nil {
+		n.observeLeader(rd)
 	}
+
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		n.commit(rd.Snapshot.GetMetadata().GetIndex())
 	}
 	if k := len(rd.CommittedEntries); k > 0 {
 		n.commit(rd.CommittedEntries[k-1].GetIndex())
 	}
+
 	n.raiseReadIndexes(rd)
 	n.reads.answer(rd.ReadStates)
+}
+
+// observeLeader records the SoftState of rd, and wakes the requests that wait for a change of leader.
+func (n *Node) observeLeader(rd *raft.Ready) {
+	leads := rd.RaftState == raft.StateLeader
+	previous := n.leader.Swap(&leadership{
+		id:      rd.Lead,
+		self:    leads,
+		changed: make(chan struct{}),
+	})
+	close(previous.changed)
+
+	n.ledFrom = 0
+	if leads {
+		// A new leader appends an empty entry at once, so its term begins in this Ready.
+		n.ledFrom = firstOfLastTerm(rd.Entries)
+	}
 }
 
 // firstOfLastTerm returns the index of the first entry that has the term of the last one, or 0.
@@ -175,6 +215,8 @@ func (n *Node) raiseReadIndexes(rd *raft.Ready) {
 	for i := range rd.ReadStates {
 		rd.ReadStates[i].Index = max(rd.ReadStates[i].Index, n.ledFrom)
 	}
+
+	// A learner gets its read index in a message.
 	for _, m := range rd.Messages {
 		if m.GetType() == raftpb.MsgReadIndexResp && m.GetIndex() < n.ledFrom {
 			m.Index = new(n.ledFrom)
@@ -182,6 +224,7 @@ func (n *Node) raiseReadIndexes(rd *raft.Ready) {
 	}
 }
 
+// commit records that the entries up to index are committed, and wakes the reads that wait for them.
 func (n *Node) commit(index uint64) {
 	n.committed.Store(index)
 	n.reached.Trigger(index)
@@ -191,18 +234,21 @@ func (n *Node) commit(index uint64) {
 // Advance.
 func (n *Node) deliver(rd raft.Ready) error {
 	rd.ReadStates = n.reads.take()
-	if rd.SoftState == nil && raft.IsEmptyHardState(rd.HardState) && raft.IsEmptySnap(rd.Snapshot) &&
-		len(rd.Entries)+len(rd.CommittedEntries)+len(rd.ReadStates) == 0 {
+	if isEmpty(&rd) {
 		return nil
 	}
+
+	// The Ready is recorded before it is sent, because the program may call Advance at once.
 	n.outstanding.Store(&rd)
 	select {
 	case n.ready <- rd:
 	case <-n.advanced:
+		// The program has called Advance without receiving this Ready.
 		return errNoReady
 	case <-n.ctx.Done():
 		return n.Err()
 	}
+
 	select {
 	case <-n.advanced:
 		return nil
@@ -211,15 +257,24 @@ func (n *Node) deliver(rd raft.Ready) error {
 	}
 }
 
+// isEmpty reports whether rd has nothing for the program.
+func isEmpty(rd *raft.Ready) bool {
+	toStore := !raft.IsEmptyHardState(rd.HardState) || !raft.IsEmptySnap(rd.Snapshot) || len(rd.Entries) > 0
+	toApply := len(rd.CommittedEntries) > 0 || len(rd.ReadStates) > 0
+	return rd.SoftState == nil && !toStore && !toApply
+}
+
 // awaitConfChanges waits until the program has applied the last Ready's configuration changes.
 func (n *Node) awaitConfChanges() error {
 	timeout := time.NewTimer(n.cfg.ConfChangeTimeout)
 	defer timeout.Stop()
+
 	for index := n.cluster.nextChange(); index != 0; index = n.cluster.nextChange() {
 		select {
 		case <-n.cluster.changeApplied:
 		case <-timeout.C:
-			return fmt.Errorf("raftdv: the configuration change at index %d was not applied within %v: %s", index, n.cfg.ConfChangeTimeout, applyAdvice)
+			return fmt.Errorf("raftdv: the configuration change at index %d was not applied within %v: %s",
+				index, n.cfg.ConfChangeTimeout, applyAdvice)
 		case <-n.ctx.Done():
 			return n.Err()
 		}

@@ -29,6 +29,8 @@ func (n *Node) confirmRemoval(id uint64) bool {
 		signal(n.readmitted)
 		return false
 	}
+
+	// The changes that were just applied may have added the member again.
 	return n.cluster.refuses(id)
 }
 
@@ -66,6 +68,8 @@ func (n *Node) catchUp(timeout time.Duration) bool {
 	if n.askRaft(ctx) != nil {
 		return false
 	}
+
+	// The changes are committed, but the program may not have applied them yet.
 	select {
 	case <-n.configured.Wait(n.committed.Load()):
 		return true
@@ -76,6 +80,7 @@ func (n *Node) catchUp(timeout time.Duration) bool {
 
 // noteRemovals updates n.lastRemoval from rd.
 func (n *Node) noteRemovals(rd *raft.Ready) {
+	// A snapshot does not show which changes it replaces, so it counts as a removal.
 	last := max(n.lastRemoval.Load(), rd.Snapshot.GetMetadata().GetIndex())
 	for _, entries := range [][]*raftpb.Entry{rd.CommittedEntries, rd.Entries} {
 		for _, e := range entries {

@@ -50,8 +50,10 @@ type configRecord struct {
 	Outgoing []uint64 `json:"outgoing,omitempty"`
 }
 
+// matches reports whether conf has the voters of r. Learners are ignored.
 func (r configRecord) matches(conf *raftpb.ConfState) bool {
-	return slices.Equal(r.Voters, sorted(conf.GetVoters())) && slices.Equal(r.Outgoing, sorted(conf.GetVotersOutgoing()))
+	return slices.Equal(r.Voters, sorted(conf.GetVoters())) &&
+		slices.Equal(r.Outgoing, sorted(conf.GetVotersOutgoing()))
 }
 
 func sorted(ids []uint64) []uint64 { return slices.Sorted(slices.Values(ids)) }
@@ -62,19 +64,29 @@ func openStateDir(dir string, clusterID, member uint64) (*stateDir, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &stateDir{ClusterID: clusterID, Member: member, file: filepath.Join(dir, membersFile), lock: lock}
-	if d.saved, err = os.ReadFile(d.file); err == nil {
+
+	// The file overwrites the two IDs. They remain if the directory is new.
+	d := &stateDir{
+		ClusterID: clusterID,
+		Member:    member,
+		file:      filepath.Join(dir, membersFile),
+		lock:      lock,
+	}
+	d.saved, err = os.ReadFile(d.file)
+	if err == nil {
 		err = json.Unmarshal(d.saved, d)
 	}
+
 	switch {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		d.close()
 		return nil, fmt.Errorf("read %s: %w", d.file, err)
 	case d.ClusterID != clusterID || d.Member != member:
 		d.close()
-		return nil, fmt.Errorf("Config.Dir %s belongs to member %d of cluster %d, not to member %d of cluster %d: give each member its own directory",
-			dir, d.Member, d.ClusterID, member, clusterID)
+		return nil, fmt.Errorf("Config.Dir %s belongs to member %d of cluster %d, not to member %d of cluster %d: "+
+			"give each member its own directory", dir, d.Member, d.ClusterID, member, clusterID)
 	}
+
 	if d.URLs == nil {
 		d.URLs = map[uint64]string{}
 	}
@@ -89,11 +101,15 @@ func (d *stateDir) close() {
 // save writes membersFile if it has changed and the directory is still locked.
 func (d *stateDir) save() error {
 	b, err := json.Marshal(d)
-	if err == nil && d.lock != nil && !bytes.Equal(b, d.saved) {
-		err = durable.Write(d.file, b)
-	}
 	if err != nil {
 		return fmt.Errorf("raftdv: save the membership: %w", err)
+	}
+
+	// Once the directory is unlocked, it may belong to the member's next incarnation.
+	if d.lock != nil && !bytes.Equal(b, d.saved) {
+		if err := durable.Write(d.file, b); err != nil {
+			return fmt.Errorf("raftdv: save the membership: %w", err)
+		}
 	}
 	d.saved = b
 	return nil
@@ -119,19 +135,31 @@ func (d *stateDir) remove(id uint64, members []uint64) {
 
 // upTo returns the number of records whose index is at most index.
 func (d *stateDir) upTo(index uint64) int {
-	n, _ := slices.BinarySearchFunc(d.Configs, index+1, func(r configRecord, i uint64) int { return cmp.Compare(r.Index, i) })
+	n, _ := slices.BinarySearchFunc(d.Configs, index+1, func(r configRecord, i uint64) int {
+		return cmp.Compare(r.Index, i)
+	})
 	return n
 }
 
 // record records that conf, with the given epoch, is in effect at index.
 func (d *stateDir) record(index, epoch uint64, conf *raftpb.ConfState) {
-	r := configRecord{index, epoch, sorted(conf.GetVoters()), sorted(conf.GetVotersOutgoing())}
+	r := configRecord{
+		Index:    index,
+		Epoch:    epoch,
+		Voters:   sorted(conf.GetVoters()),
+		Outgoing: sorted(conf.GetVotersOutgoing()),
+	}
+
+	// Records do not arrive in order, because raft replays old changes after a restart.
 	if n := d.upTo(index); n > 0 && d.Configs[n-1].Index == index {
 		d.Configs[n-1] = r
 	} else {
 		d.Configs = slices.Insert(d.Configs, n, r)
 	}
-	d.Configs = d.Configs[max(len(d.Configs)-maxConfigs, 0):]
+
+	if excess := len(d.Configs) - maxConfigs; excess > 0 {
+		d.Configs = d.Configs[excess:]
+	}
 }
 
 // epochAt returns the epoch of conf, the configuration at index, or 0 if it is unknown.
@@ -146,5 +174,9 @@ func (d *stateDir) epochAt(index uint64, conf *raftpb.ConfState) uint64 {
 func (d *stateDir) isOutdated(index uint64, conf *raftpb.ConfState) bool {
 	current := max(d.upTo(index)-1, 0)
 	matches := func(r configRecord) bool { return r.matches(conf) }
-	return slices.ContainsFunc(d.Configs[:current], matches) && !slices.ContainsFunc(d.Configs[current:], matches)
+
+	// A cluster can return to an earlier set of voters, so an old match alone proves nothing.
+	matchesOld := slices.ContainsFunc(d.Configs[:current], matches)
+	matchesSince := slices.ContainsFunc(d.Configs[current:], matches)
+	return matchesOld && !matchesSince
 }

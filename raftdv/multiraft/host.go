@@ -183,6 +183,7 @@ func (h *Host) open() error {
 	if err := h.cfg.validate(); err != nil {
 		return err
 	}
+
 	lock, err := datadir.Lock(h.cfg.Dir)
 	if err != nil {
 		return err
@@ -209,6 +210,7 @@ func (h *Host) open() error {
 		h.network.close()
 		return err
 	}
+
 	for id := range h.cfg.Network.Peers {
 		h.core.AddPeer(h.now(), id)
 	}
@@ -224,9 +226,12 @@ func (h *Host) Stop() {
 		return
 	}
 	h.stopped = true
+
 	if h.collector != nil {
 		h.cfg.Registerer.Unregister(h.collector)
 	}
+
+	// The loop uses the network until it exits.
 	h.inbox.close()
 	<-h.done
 	h.network.close()
@@ -242,8 +247,11 @@ func (h *Host) AddPeer(id fabric.MemberID, url string) error {
 	if _, err := h.cfg.Network.ParseURL(url); err != nil {
 		return fmt.Errorf("multiraft: %w", err)
 	}
+
 	h.peersMu.Lock()
 	defer h.peersMu.Unlock()
+
+	// The core must know the peer before its first frame arrives.
 	err := h.do(func(c *groups.Core, now time.Duration) error {
 		c.AddPeer(now, id)
 		return nil
@@ -278,12 +286,13 @@ func (h *Host) AddGroup(id GroupID, cfg *raft.Config) error {
 	if cfg == nil {
 		return fmt.Errorf("group %d: the raft.Config is nil: pass one with a Storage", id)
 	}
+
 	return h.do(func(c *groups.Core, now time.Duration) error {
-		err := c.AddGroup(now, groups.ID(id), *cfg)
-		if err == nil {
-			h.loads.Store(id, new(load))
+		if err := c.AddGroup(now, groups.ID(id), *cfg); err != nil {
+			return err
 		}
-		return err
+		h.loads.Store(id, new(load))
+		return nil
 	})
 }
 
@@ -310,9 +319,13 @@ func (h *Host) Advance() {
 	if h.finished {
 		return
 	}
-	if !h.outstanding || len(h.readyC) > 0 {
+
+	// A batch that is still in the channel is outstanding, but the program has not seen it.
+	received := h.outstanding && len(h.readyC) == 0
+	if !received {
 		panic("multiraft: Advance without a batch: call it exactly once for each batch received from Ready")
 	}
+
 	h.outstanding = false
 	h.inbox.add(event{kind: eventAdvance})
 }
@@ -345,28 +358,37 @@ func (h *Host) ProposeConfChange(ctx context.Context, id GroupID, cc raftpb.Conf
 	return h.propose(ctx, id, &raftpb.Entry{Type: typ.Enum(), Data: data})
 }
 
+// propose passes e to the core. It waits for the loop only if the core might refuse e.
 func (h *Host) propose(ctx context.Context, id GroupID, e *raftpb.Entry) error {
 	until, err := h.retryUntil(ctx)
 	if err != nil {
 		return err
 	}
+
 	v, ok := h.loads.Load(id)
 	if !ok {
-		return h.do(func(c *groups.Core, now time.Duration) error { return c.Propose(now, groups.ID(id), e, until) })
+		// The group is unknown or its replica has stopped. The core knows which.
+		return h.do(func(c *groups.Core, now time.Duration) error {
+			return c.Propose(now, groups.ID(id), e, until)
+		})
 	}
+
 	l := v.(*load)
 	f := func(c *groups.Core, now time.Duration) error {
 		err := c.Propose(now, groups.ID(id), e, until)
-		n := c.Outstanding(groups.ID(id))
-		l.bound.Add(int64(n - l.inCore - 1))
-		l.inCore = n
+		l.dequeued(c.Outstanding(groups.ID(id)))
 		return err
 	}
-	if l.bound.Add(1) > groups.MaxRequests || e.GetType() != raftpb.EntryNormal || len(e.Data) > h.core.MaxEntry() {
+
+	bound := l.bound.Add(1)
+	mayBeRefused := bound > groups.MaxRequests || e.GetType() != raftpb.EntryNormal || len(e.Data) > h.core.MaxEntry()
+	if mayBeRefused {
 		return h.do(f)
 	}
+
 	// The core will accept the proposal unless the group is removed, so there is no result to wait for.
-	if !h.inbox.add(event{kind: eventCall, call: &call{f: f}}) {
+	queued := h.inbox.add(event{kind: eventCall, call: &call{f: f}})
+	if !queued {
 		return ErrStopped
 	}
 	return nil
@@ -378,6 +400,13 @@ type load struct {
 	inCore int          // the core's count after the last proposal; owned by the loop
 }
 
+// dequeued records that one proposal has left the inbox, after which the core counts inCore.
+func (l *load) dequeued(inCore int) {
+	// Other goroutines increment bound at the same time, so it is adjusted and not overwritten.
+	l.bound.Add(int64(inCore - l.inCore - 1))
+	l.inCore = inCore
+}
+
 // ReadIndex requests the index that a replica must have applied to serve a linearizable read. At
 // most one ReadState with rctx, in a later Ready of the group, answers the call. rctx must not be
 // modified afterwards. The request is retried like a proposal, and the errors are those of Propose.
@@ -386,7 +415,10 @@ func (h *Host) ReadIndex(ctx context.Context, id GroupID, rctx []byte) error {
 	if err != nil {
 		return err
 	}
-	return h.do(func(c *groups.Core, now time.Duration) error { return c.ReadIndex(now, groups.ID(id), rctx, until) })
+
+	return h.do(func(c *groups.Core, now time.Duration) error {
+		return c.ReadIndex(now, groups.ID(id), rctx, until)
+	})
 }
 
 // retryUntil returns the time on the core's clock until which a request is retried.

@@ -43,8 +43,10 @@ type round struct {
 
 // reset empties r, and keeps its buffers unless they are large.
 func (r *round) reset() {
-	clear(r.events)
-	r.events, r.bodies = r.events[:0], r.bodies[:0]
+	clear(r.events) // The calls would keep their proposals from being collected.
+	r.events = r.events[:0]
+	r.bodies = r.bodies[:0]
+
 	if cap(r.events) > maxSpareEvents {
 		r.events = nil
 	}
@@ -83,7 +85,9 @@ func (in *inbox) addLocked(e event) bool {
 	if in.closed {
 		return false
 	}
-	if in.next.events = append(in.next.events, e); len(in.next.events) == 1 {
+
+	in.next.events = append(in.next.events, e)
+	if len(in.next.events) == 1 {
 		in.signal()
 	}
 	return true
@@ -100,11 +104,13 @@ func (in *inbox) signal() {
 func (in *inbox) take(r *round) (closed bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	*r, in.next = in.next, *r
 	select {
 	case <-in.wake: // The signal refers to the events that were just taken.
 	default:
 	}
+
 	in.room.Broadcast()
 	return in.closed
 }
@@ -124,7 +130,9 @@ func (in *inbox) addFrame(from fabric.MemberID, body []byte) {
 	for len(in.next.bodies) >= maxInboxBytes && !in.closed {
 		in.room.Wait()
 	}
-	if in.addLocked(event{kind: eventFrame, peer: from, size: len(body)}) {
+
+	queued := in.addLocked(event{kind: eventFrame, peer: from, size: len(body)})
+	if queued {
 		in.next.bodies = append(in.next.bodies, body...)
 	}
 }

@@ -22,10 +22,14 @@ func newCall() any { return &call{done: make(chan error, 1)} }
 func (h *Host) do(f func(c *groups.Core, now time.Duration) error) error {
 	c := h.calls.Get().(*call)
 	c.f = f
+
+	// The loop runs every call that the inbox has accepted, even while it stops.
 	err := ErrStopped
-	if h.inbox.add(event{kind: eventCall, call: c}) {
+	queued := h.inbox.add(event{kind: eventCall, call: c})
+	if queued {
 		err = <-c.done
 	}
+
 	c.f = nil
 	h.calls.Put(c)
 	return err
@@ -36,7 +40,10 @@ func (h *Host) do(f func(c *groups.Core, now time.Duration) error) error {
 // time. Nothing else depends on the wall clock.
 func clockOrigin(heartbeat time.Duration) time.Time {
 	now := time.Now()
-	return now.Add(-now.Sub(now.Truncate(heartbeat))) // Unlike Truncate, Add keeps the monotonic reading.
+	phase := now.Sub(now.Truncate(heartbeat))
+
+	// Unlike Truncate, Add keeps the monotonic reading.
+	return now.Add(-phase)
 }
 
 func (h *Host) now() time.Duration { return time.Since(h.started) }
@@ -46,6 +53,7 @@ func (h *Host) run() {
 	defer close(h.done)
 	alarm := timing.NewAlarm(h.started)
 	defer alarm.Stop()
+
 	var r round
 	for {
 		select {
@@ -53,6 +61,7 @@ func (h *Host) run() {
 		case <-alarm.C:
 			alarm.Fired()
 		}
+
 		// Frames are handled before timers, so that a peer is not suspected because this loop was
 		// late.
 		now := h.now()
@@ -66,6 +75,8 @@ func (h *Host) run() {
 		if now >= h.core.Deadline() {
 			h.core.Tick(now)
 		}
+
+		// A round can take long, so the clock is read again.
 		now = h.now()
 		h.emit(now)
 		alarm.Set(h.core.Deadline(), now)
@@ -89,7 +100,8 @@ func (h *Host) handle(now time.Duration, r *round) {
 		case eventAdvance:
 			h.core.Advance(now)
 		case eventCall:
-			if err := e.call.f(h.core, now); e.call.done != nil {
+			err := e.call.f(h.core, now)
+			if e.call.done != nil {
 				e.call.done <- err
 			}
 		}
@@ -99,18 +111,7 @@ func (h *Host) handle(now time.Duration, r *round) {
 // emit passes the core's output to the program and to the network.
 func (h *Host) emit(now time.Duration) {
 	if rds := h.core.Ready(now); len(rds) > 0 {
-		batch := make([]Ready, len(rds))
-		for i := range rds {
-			batch[i] = Ready{Group: GroupID(rds[i].Group), Ready: rds[i].Ready, Err: rds[i].Err}
-			if err := rds[i].Err; err != nil {
-				h.lg.Error("stopped a replica", slog.Any("error", err))
-				h.loads.Delete(batch[i].Group) // Propose then waits for the core's error.
-			}
-		}
-		h.batchMu.Lock()
-		h.outstanding = true
-		h.readyC <- batch // This cannot block, because the previous batch has been advanced.
-		h.batchMu.Unlock()
+		h.deliver(rds)
 	}
 	for _, f := range h.core.Frames(now) {
 		h.network.send(f)
@@ -120,9 +121,28 @@ func (h *Host) emit(now time.Duration) {
 	}
 }
 
+// deliver passes the core's Readys to the program, as one batch.
+func (h *Host) deliver(rds []groups.Ready) {
+	batch := make([]Ready, len(rds))
+	for i := range rds {
+		rd := &rds[i]
+		batch[i] = Ready{Group: GroupID(rd.Group), Ready: rd.Ready, Err: rd.Err}
+		if rd.Err != nil {
+			h.lg.Error("stopped a replica", slog.Any("error", rd.Err))
+			h.loads.Delete(batch[i].Group) // Propose then waits for the core's error.
+		}
+	}
+
+	h.batchMu.Lock()
+	defer h.batchMu.Unlock()
+	h.outstanding = true
+	h.readyC <- batch // This cannot block, because the previous batch has been advanced.
+}
+
 // finish withdraws a batch that the program has not received, and closes the Ready channel.
 func (h *Host) finish() {
 	h.final = h.core.Stats()
+
 	h.batchMu.Lock()
 	defer h.batchMu.Unlock()
 	select {

@@ -105,6 +105,8 @@ func (n *network) peer(id fabric.MemberID) *snapshotPeer {
 // send sends a frame of the core. It reports a refusal like a loss.
 func (n *network) send(f groups.Frame) {
 	out := fabric.Outgoing{To: []fabric.MemberID{f.To}, Prefix: groupsPrefix, Body: f.Body, Lane: f.Lane}
+
+	// A ticket of 0 asks for no outcome, so it must stay 0.
 	if f.Ticket != 0 {
 		out.Ticket = wire.GroupsTickets.Ticket(f.Ticket)
 	}
@@ -149,7 +151,8 @@ func (n *network) reject(from fabric.MemberID, err error) {
 // Resolve implements fabric.Handler.
 func (n *network) Resolve(settled []fabric.Resolution) {
 	for _, s := range settled {
-		switch owner, number := wire.SplitTicket(s.Ticket); owner {
+		owner, number := wire.SplitTicket(s.Ticket)
+		switch owner {
 		case wire.GroupsTickets:
 			n.inbox.addOutcome(s.To, number, s.Acked())
 		case wire.SnapshotTickets:
@@ -167,6 +170,7 @@ func (n *network) Link(id fabric.MemberID, state fabric.LinkState) {
 
 	p.up.Store(state.Up)
 	if state.Up {
+		// A new incarnation has none of the chunks that were sent to an earlier one.
 		p.incarnation.Store(state.Incarnation)
 		n.transfers.CancelSends(id, state.Incarnation, fmt.Errorf("host %s was restarted", id))
 	}

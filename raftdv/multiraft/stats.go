@@ -15,28 +15,45 @@ import (
 
 // Stats describes a host. The fields from Elections on are counters that never decrease.
 type Stats struct {
-	// Groups is the number of replicas on the host, of which Leaders lead their group, Leaderless
-	// have no usable leader, and Awake are waiting for something.
-	Groups, Leaders, Leaderless, Awake int
+	// Groups is the number of replicas on the host.
+	Groups int
+	// Leaders is the number of replicas that lead their group.
+	Leaders int
+	// Leaderless is the number of replicas that have no usable leader.
+	Leaderless int
+	// Awake is the number of replicas that are waiting for something.
+	Awake int
 	// Stopped is the number of replicas that have stopped and have not been removed; see Ready.Err.
 	// They do not count as Groups.
 	Stopped int
-	// Peers is the number of other hosts, and ReachablePeers the number of those that respond.
-	Peers, ReachablePeers int
+
+	// Peers is the number of other hosts.
+	Peers int
+	// ReachablePeers is the number of other hosts that respond.
+	ReachablePeers int
+
 	// Elections counts the campaigns for which the host was nominated.
 	Elections uint64
-	// Proposals counts the accepted proposals, and Retries the times that one was proposed again in
-	// a later term.
-	Proposals, Retries uint64
+	// Proposals counts the accepted proposals.
+	Proposals uint64
+	// Retries counts the times that a proposal was made again in a later term.
+	Retries uint64
 	// Batches counts the batches of Readys.
 	Batches uint64
-	// FramesSent and BytesSent count the frames to other hosts, including heartbeats but not
-	// snapshots. FramesLost counts only frames with log entries.
-	FramesSent, BytesSent, FramesLost uint64
-	// MessagesSent counts the messages of all groups in those frames.
+
+	// FramesSent counts the frames to other hosts, including heartbeats but not snapshots.
+	FramesSent uint64
+	// BytesSent counts the bytes in those frames.
+	BytesSent uint64
+	// FramesLost counts the frames with log entries that may have been lost.
+	FramesLost uint64
+	// MessagesSent counts the messages of all groups in the frames sent.
 	MessagesSent uint64
-	// SnapshotsSent and SnapshotBytes count the snapshots whose transfer was started.
-	SnapshotsSent, SnapshotBytes uint64
+
+	// SnapshotsSent counts the snapshots whose transfer was started.
+	SnapshotsSent uint64
+	// SnapshotBytes counts the bytes in those snapshots.
+	SnapshotBytes uint64
 }
 
 // Stats returns the host's statistics, or their final values after Stop. It takes time proportional
@@ -48,6 +65,7 @@ func (h *Host) Stats() Stats {
 		return nil
 	})
 	if err != nil {
+		// The inbox is closed, but the loop may not have written its final values yet.
 		<-h.done
 		s = h.final
 	}
@@ -59,28 +77,115 @@ const (
 	counter = prometheus.CounterValue
 )
 
+// statsMetrics has one metric for each field of Stats.
 var statsMetrics = []struct {
-	name, help string
-	kind       prometheus.ValueType
-	value      func(*Stats) float64
+	name  string
+	help  string
+	kind  prometheus.ValueType
+	value func(*Stats) float64
 }{
-	{"groups", "Replicas on the host.", gauge, func(s *Stats) float64 { return float64(s.Groups) }},
-	{"leaders", "Replicas that lead their group.", gauge, func(s *Stats) float64 { return float64(s.Leaders) }},
-	{"leaderless_groups", "Replicas without a usable leader.", gauge, func(s *Stats) float64 { return float64(s.Leaderless) }},
-	{"awake_groups", "Replicas that are waiting for something.", gauge, func(s *Stats) float64 { return float64(s.Awake) }},
-	{"stopped_groups", "Replicas that have stopped.", gauge, func(s *Stats) float64 { return float64(s.Stopped) }},
-	{"peers", "Other hosts.", gauge, func(s *Stats) float64 { return float64(s.Peers) }},
-	{"reachable_peers", "Other hosts that respond.", gauge, func(s *Stats) float64 { return float64(s.ReachablePeers) }},
-	{"elections_total", "Campaigns for which the host was nominated.", counter, func(s *Stats) float64 { return float64(s.Elections) }},
-	{"proposals_total", "Accepted proposals.", counter, func(s *Stats) float64 { return float64(s.Proposals) }},
-	{"proposal_retries_total", "Proposals that were made again in a later term.", counter, func(s *Stats) float64 { return float64(s.Retries) }},
-	{"batches_total", "Batches of Readys.", counter, func(s *Stats) float64 { return float64(s.Batches) }},
-	{"sent_frames_total", "Frames sent, including heartbeats.", counter, func(s *Stats) float64 { return float64(s.FramesSent) }},
-	{"sent_bytes_total", "Bytes in the frames sent.", counter, func(s *Stats) float64 { return float64(s.BytesSent) }},
-	{"lost_frames_total", "Frames with log entries that may have been lost.", counter, func(s *Stats) float64 { return float64(s.FramesLost) }},
-	{"sent_messages_total", "Messages in the frames sent.", counter, func(s *Stats) float64 { return float64(s.MessagesSent) }},
-	{"sent_snapshots_total", "Snapshots whose transfer was started.", counter, func(s *Stats) float64 { return float64(s.SnapshotsSent) }},
-	{"sent_snapshot_bytes_total", "Bytes in those snapshots.", counter, func(s *Stats) float64 { return float64(s.SnapshotBytes) }},
+	{
+		name:  "groups",
+		help:  "Replicas on the host.",
+		kind:  gauge,
+		value: func(s *Stats) float64 { return float64(s.Groups) },
+	},
+	{
+		name:  "leaders",
+		help:  "Replicas that lead their group.",
+		kind:  gauge,
+		value: func(s *Stats) float64 { return float64(s.Leaders) },
+	},
+	{
+		name:  "leaderless_groups",
+		help:  "Replicas without a usable leader.",
+		kind:  gauge,
+		value: func(s *Stats) float64 { return float64(s.Leaderless) },
+	},
+	{
+		name:  "awake_groups",
+		help:  "Replicas that are waiting for something.",
+		kind:  gauge,
+		value: func(s *Stats) float64 { return float64(s.Awake) },
+	},
+	{
+		name:  "stopped_groups",
+		help:  "Replicas that have stopped.",
+		kind:  gauge,
+		value: func(s *Stats) float64 { return float64(s.Stopped) },
+	},
+	{
+		name:  "peers",
+		help:  "Other hosts.",
+		kind:  gauge,
+		value: func(s *Stats) float64 { return float64(s.Peers) },
+	},
+	{
+		name:  "reachable_peers",
+		help:  "Other hosts that respond.",
+		kind:  gauge,
+		value: func(s *Stats) float64 { return float64(s.ReachablePeers) },
+	},
+	{
+		name:  "elections_total",
+		help:  "Campaigns for which the host was nominated.",
+		kind:  counter,
+		value: func(s *Stats) float64 { return float64(s.Elections) },
+	},
+	{
+		name:  "proposals_total",
+		help:  "Accepted proposals.",
+		kind:  counter,
+		value: func(s *Stats) float64 { return float64(s.Proposals) },
+	},
+	{
+		name:  "proposal_retries_total",
+		help:  "Proposals that were made again in a later term.",
+		kind:  counter,
+		value: func(s *Stats) float64 { return float64(s.Retries) },
+	},
+	{
+		name:  "batches_total",
+		help:  "Batches of Readys.",
+		kind:  counter,
+		value: func(s *Stats) float64 { return float64(s.Batches) },
+	},
+	{
+		name:  "sent_frames_total",
+		help:  "Frames sent, including heartbeats.",
+		kind:  counter,
+		value: func(s *Stats) float64 { return float64(s.FramesSent) },
+	},
+	{
+		name:  "sent_bytes_total",
+		help:  "Bytes in the frames sent.",
+		kind:  counter,
+		value: func(s *Stats) float64 { return float64(s.BytesSent) },
+	},
+	{
+		name:  "lost_frames_total",
+		help:  "Frames with log entries that may have been lost.",
+		kind:  counter,
+		value: func(s *Stats) float64 { return float64(s.FramesLost) },
+	},
+	{
+		name:  "sent_messages_total",
+		help:  "Messages in the frames sent.",
+		kind:  counter,
+		value: func(s *Stats) float64 { return float64(s.MessagesSent) },
+	},
+	{
+		name:  "sent_snapshots_total",
+		help:  "Snapshots whose transfer was started.",
+		kind:  counter,
+		value: func(s *Stats) float64 { return float64(s.SnapshotsSent) },
+	},
+	{
+		name:  "sent_snapshot_bytes_total",
+		help:  "Bytes in those snapshots.",
+		kind:  counter,
+		value: func(s *Stats) float64 { return float64(s.SnapshotBytes) },
+	},
 }
 
 // A collector exports a host's Stats, routes and links.
