@@ -11,19 +11,19 @@ import (
 
 // Default values of the Config fields.
 const (
-	DefaultMaxFrame = 2 << 20
+	defaultMaxFrame = 2 << 20
 	// DefaultSlotSize fits a frame with a 4 KiB body. It is deliberately not a power of two,
 	// because that would map all slots to the same few CPU cache sets.
 	DefaultSlotSize     = 65 * cacheLine
-	DefaultControlSlots = 256
-	DefaultAppendSlots  = 2048
-	DefaultBulkSlots    = 1024
+	defaultControlSlots = 256
+	defaultAppendSlots  = 2048
+	defaultBulkSlots    = 1024
 
-	DefaultTicketTimeout  = 2 * time.Second
-	DefaultRowInterval    = 10 * time.Millisecond
-	DefaultStuckAfter     = 5 * time.Millisecond
-	DefaultSpin           = 20 * time.Microsecond
-	DefaultRedialInterval = 100 * time.Millisecond
+	defaultTicketTimeout  = 2 * time.Second
+	defaultRowInterval    = 10 * time.Millisecond
+	defaultStuckAfter     = 5 * time.Millisecond
+	defaultSpin           = 20 * time.Microsecond
+	defaultRedialInterval = 100 * time.Millisecond
 
 	// minKey is the minimum length of a session key, in bytes.
 	minKey = 16
@@ -71,17 +71,17 @@ type Config struct {
 
 // WithDefaults returns a copy of c in which zero fields are set to their defaults.
 func (c Config) WithDefaults() Config {
-	c.MaxFrame = cmp.Or(c.MaxFrame, DefaultMaxFrame)
+	c.MaxFrame = cmp.Or(c.MaxFrame, defaultMaxFrame)
 	c.SlotSize = cmp.Or(c.SlotSize, DefaultSlotSize)
-	for i, d := range [...]int{DefaultControlSlots, DefaultAppendSlots, DefaultBulkSlots} {
+	for i, d := range [...]int{defaultControlSlots, defaultAppendSlots, defaultBulkSlots} {
 		c.Slots[i] = max(cmp.Or(c.Slots[i], d), slotsForFrame(c.MaxFrame, c.SlotSize))
 	}
 
-	c.TicketTimeout = cmp.Or(c.TicketTimeout, DefaultTicketTimeout)
-	c.RowInterval = cmp.Or(c.RowInterval, DefaultRowInterval)
-	c.StuckAfter = cmp.Or(c.StuckAfter, DefaultStuckAfter)
-	c.Spin = cmp.Or(c.Spin, DefaultSpin)
-	c.RedialInterval = cmp.Or(c.RedialInterval, DefaultRedialInterval)
+	c.TicketTimeout = cmp.Or(c.TicketTimeout, defaultTicketTimeout)
+	c.RowInterval = cmp.Or(c.RowInterval, defaultRowInterval)
+	c.StuckAfter = cmp.Or(c.StuckAfter, defaultStuckAfter)
+	c.Spin = cmp.Or(c.Spin, defaultSpin)
+	c.RedialInterval = cmp.Or(c.RedialInterval, defaultRedialInterval)
 	return c
 }
 

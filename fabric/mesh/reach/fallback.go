@@ -6,25 +6,25 @@ import "time"
 const None = -1
 
 const (
-	// RelayDelay is how long the direct link to a peer must be silent before traffic is relayed. A
+	// minRelayDelay is how long the direct link to a peer must be silent before traffic is relayed. A
 	// third member must receive from both sides during that time. This distinguishes a failed link
 	// from a stalled machine, which loses all its links at once.
-	RelayDelay = 40 * time.Millisecond
-	// StartupRelayDelay replaces RelayDelay for a peer whose current incarnation has never been
-	// linked with this member. It is longer because members start, and their links come up, at
+	minRelayDelay = 40 * time.Millisecond
+	// StartupRelayDelay is the wait before relaying to a peer whose incarnation has never been
+	// linked with this member. It is long because members start, and their links come up, at
 	// different times.
 	StartupRelayDelay = time.Second
-	// SettleTime is how long two members must hear each other before they stop using relays.
-	SettleTime = 200 * time.Millisecond
-	// MaxRelayDelay limits how far a slow link can extend RelayDelay.
-	MaxRelayDelay = 2 * time.Second
-	// LatenessHalfLife is the interval at which Peer.lateness, the extra delay that is tolerated on
+	// settleTime is how long two members must hear each other before they stop using relays.
+	settleTime = 200 * time.Millisecond
+	// maxRelayDelay limits how far a slow link can extend minRelayDelay.
+	maxRelayDelay = 2 * time.Second
+	// latenessHalfLife is the interval at which Peer.lateness, the extra delay that is tolerated on
 	// a link that has proved slow, is halved.
-	LatenessHalfLife = 30 * time.Second
-	// BulkBackoff is how long snapshots are sent as datagrams after the TCP stream has lost a
+	latenessHalfLife = 30 * time.Second
+	// bulkBackoff is how long snapshots are sent as datagrams after the TCP stream has lost a
 	// snapshot frame. A path that passes small segments but drops large ones would otherwise look
 	// healthy.
-	BulkBackoff = time.Minute
+	bulkBackoff = time.Minute
 )
 
 // Fabric describes the properties of a fabric that affect routing.
@@ -42,8 +42,8 @@ type Fabric struct {
 	MaxFrame int
 }
 
-// Peer holds the routing state for one peer. Fabrics are identified by their index in the list
-// passed to New. All times must come from the same monotonic clock. The zero value has no fabrics.
+// Peer holds the routing state for one peer. Fabrics are identified by their index in
+// Config.Ports. All times must come from the same monotonic clock. The zero value has no fabrics.
 // A Peer is not safe for concurrent use.
 type Peer struct {
 	fabrics      []Fabric
@@ -53,7 +53,7 @@ type Peer struct {
 	trial        trial
 
 	// Connectivity as last reported to SetConnectivity, and the history of the link. direct and
-	// relayable are never both true, and lateness is at most MaxRelayDelay/latenessFactor.
+	// relayable are never both true, and lateness is at most maxRelayDelay/latenessFactor.
 	known        bool          // SetConnectivity has been called
 	direct       bool          // the two members hear each other
 	relayable    bool          // they do not, but other members can relay
@@ -71,19 +71,19 @@ type Peer struct {
 	bulkBackoffUntil time.Duration // until then, snapshots use the same fabric as other messages
 }
 
-// New returns a Peer whose fabrics are all down. fabrics is in order of preference.
-func New(fabrics []Fabric) Peer {
+// newPeer returns a Peer whose fabrics are all down. fabrics is in order of preference.
+func newPeer(fabrics []Fabric) Peer {
 	return Peer{fabrics: fabrics, up: make([]bool, len(fabrics))}
 }
 
 // Route returns the fabric for ordinary messages, or None.
 func (p *Peer) Route() int { return p.routePlusOne - 1 }
 
-// NeedsRelay reports whether the peer should be reached through relays.
-func (p *Peer) NeedsRelay() bool { return p.useRelay }
+// needsRelay reports whether the peer should be reached through relays.
+func (p *Peer) needsRelay() bool { return p.useRelay }
 
-// IsUp reports whether the given fabric has a link to the peer.
-func (p *Peer) IsUp(fabric int) bool { return p.up[fabric] }
+// isUp reports whether the given fabric has a link to the peer.
+func (p *Peer) isUp(fabric int) bool { return p.up[fabric] }
 
 // Reachable reports whether any relay fabric (if relay is true) or any direct fabric (if it is
 // false) has a link to the peer.
@@ -96,8 +96,8 @@ func (p *Peer) Reachable(relay bool) bool {
 	return false
 }
 
-// SetLink records that a fabric's link to the peer went up or down, and updates the route.
-func (p *Peer) SetLink(now time.Duration, fabric int, up bool) {
+// setLink records that a fabric's link to the peer went up or down, and updates the route.
+func (p *Peer) setLink(now time.Duration, fabric int, up bool) {
 	if p.up[fabric] && !up && !p.fabrics[fabric].Relay {
 		p.linkWentDown = true
 	}
@@ -105,9 +105,9 @@ func (p *Peer) SetLink(now time.Duration, fabric int, up bool) {
 	p.choose(now)
 }
 
-// Restarted records that the peer has a new incarnation, which has not been linked with this member
+// restarted records that the peer has a new incarnation, which has not been linked with this member
 // yet.
-func (p *Peer) Restarted() {
+func (p *Peer) restarted() {
 	p.everLinked = false
 }
 
@@ -116,7 +116,7 @@ func (p *Peer) EverLinked() bool { return p.everLinked }
 
 // SetConnectivity records the connectivity that the members report. direct is true if this member
 // and the peer hear each other. relayable is true if they do not, but a third member hears both.
-// The route changes at a later call to Advance.
+// The route changes at a later call to Router.Advance.
 func (p *Peer) SetConnectivity(now time.Duration, direct, relayable bool) {
 	if !p.known || p.direct != direct {
 		p.directAt = now
@@ -153,10 +153,10 @@ func (p *Peer) wasOnlyLate(silence time.Duration) bool {
 	return ackedEarly && !p.linkWentDown
 }
 
-// Acked records when the peer last acknowledged a frame sent over a direct fabric. Acks show that
+// acked records when the peer last acknowledged a frame sent over a direct fabric. Acks show that
 // the link is slow instead of broken, so they postpone the use of relays. They postpone it by at
-// most MaxRelayDelay, because the two members may have no usable fabric in common.
-func (p *Peer) Acked(at time.Duration) {
+// most maxRelayDelay, because the two members may have no usable fabric in common.
+func (p *Peer) acked(at time.Duration) {
 	p.ackedAt = max(p.ackedAt, at)
 	if p.relayable && p.firstAckAt == 0 && at > p.relayableAt {
 		p.firstAckAt = at
@@ -165,16 +165,16 @@ func (p *Peer) Acked(at time.Duration) {
 
 func (p *Peer) recordLateness(now, by time.Duration) {
 	if by >= p.lateness {
-		p.lateness = min(by, MaxRelayDelay/latenessFactor)
+		p.lateness = min(by, maxRelayDelay/latenessFactor)
 		p.latenessAt = now
 	}
 }
 
 func (p *Peer) decayLateness(now time.Duration) {
-	for p.lateness > 0 && now-p.latenessAt >= LatenessHalfLife {
+	for p.lateness > 0 && now-p.latenessAt >= latenessHalfLife {
 		p.lateness /= 2
-		p.latenessAt += LatenessHalfLife
-		if p.lateness < RelayDelay {
+		p.latenessAt += latenessHalfLife
+		if p.lateness < minRelayDelay {
 			p.lateness = 0
 		}
 	}
@@ -186,28 +186,28 @@ func (p *Peer) relayDelay() time.Duration {
 	if !p.everLinked {
 		return StartupRelayDelay
 	}
-	return min(RelayDelay+latenessFactor*p.lateness+queueFactor*p.queueDelay, MaxRelayDelay)
+	return min(minRelayDelay+latenessFactor*p.lateness+queueFactor*p.queueDelay, maxRelayDelay)
 }
 
-// latenessFactor is the multiple of Peer.lateness that is added to RelayDelay.
+// latenessFactor is the multiple of Peer.lateness that is added to minRelayDelay.
 const latenessFactor = 2
 
 // queueFactor is the multiple of the measured queueing delay that is added to timeouts.
 const queueFactor = 4
 
-// Advance switches to or from relays if the corresponding delay has elapsed. It returns the time by
+// advance switches to or from relays if the corresponding delay has elapsed. It returns the time by
 // which it must be called again, or zero if no switch is pending.
-func (p *Peer) Advance(now time.Duration) (next time.Duration) {
+func (p *Peer) advance(now time.Duration) (next time.Duration) {
 	p.decayLateness(now)
 
 	switch {
 	case p.direct && p.useRelay:
 		// Leaving the relay is not urgent, since it works. Waiting keeps a link that returns only for
 		// a moment from drawing the traffic into its next outage.
-		next = p.directAt + SettleTime
+		next = p.directAt + settleTime
 	case p.relayable && !p.useRelay:
-		// Each ack restarts the wait, but only for so long. See Acked.
-		silentSince := min(max(p.relayableAt, p.ackedAt), p.relayableAt+MaxRelayDelay)
+		// Each ack restarts the wait, but only for so long. See acked.
+		silentSince := min(max(p.relayableAt, p.ackedAt), p.relayableAt+maxRelayDelay)
 		next = silentSince + p.relayDelay()
 	default:
 		// Either the choice suits the connectivity, or there is no path to the peer at all. In that
@@ -255,8 +255,8 @@ func (p *Peer) nextDirect(fabric int) int {
 	return None
 }
 
-// DirectRoute returns the most preferred configured fabric that is up and is not a relay, or None.
-func (p *Peer) DirectRoute() int { return p.nextDirect(None) }
+// directRoute returns the most preferred configured fabric that is up and is not a relay, or None.
+func (p *Peer) directRoute() int { return p.nextDirect(None) }
 
 // RouteFor returns the fabric for a frame of size bytes. That is the current route if the frame
 // fits, and otherwise the next fabric that is up and can carry it, or None.
@@ -268,9 +268,9 @@ func (p *Peer) RouteFor(size int) int {
 	return p.firstThatFits(route+1, size)
 }
 
-// AnyRouteFor is like RouteFor, but falls back to any fabric that is up and can carry the frame,
+// anyRouteFor is like RouteFor, but falls back to any fabric that is up and can carry the frame,
 // even if there is no current route.
-func (p *Peer) AnyRouteFor(size int) int {
+func (p *Peer) anyRouteFor(size int) int {
 	if i := p.RouteFor(size); i != None {
 		return i
 	}
@@ -286,10 +286,10 @@ func (p *Peer) firstThatFits(from, size int) int {
 	return None
 }
 
-// BulkRoute returns the fabric for a snapshot frame of size bytes. It prefers the stream to
+// bulkRoute returns the fabric for a snapshot frame of size bytes. It prefers the stream to
 // datagrams because the kernel keeps a stream flowing while the processes wait for CPU time.
 // Datagrams stop after one socket buffer until the peer's process runs and acknowledges them.
-func (p *Peer) BulkRoute(now time.Duration, size int) int {
+func (p *Peer) bulkRoute(now time.Duration, size int) int {
 	i := p.RouteFor(size)
 	if i == None || !p.fabrics[i].Datagrams || now < p.bulkBackoffUntil {
 		return i
@@ -304,7 +304,7 @@ func (p *Peer) BulkRoute(now time.Duration, size int) int {
 	return i
 }
 
-// BulkLost records that the stream has lost a snapshot frame. See BulkBackoff.
-func (p *Peer) BulkLost(now time.Duration) {
-	p.bulkBackoffUntil = now + BulkBackoff
+// bulkLost records that the stream has lost a snapshot frame. See bulkBackoff.
+func (p *Peer) bulkLost(now time.Duration) {
+	p.bulkBackoffUntil = now + bulkBackoff
 }

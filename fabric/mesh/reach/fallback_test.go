@@ -13,10 +13,10 @@ const (
 
 const ms, second = time.Millisecond, time.Second
 
-func newPeer() *Peer {
-	p := New([]Fabric{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, MaxFrame: 32 << 20}, {Relay: true, MaxFrame: 32 << 20}})
-	p.SetLink(0, stream, true)
-	p.SetLink(0, udp, true)
+func newTestPeer() *Peer {
+	p := newPeer([]Fabric{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, MaxFrame: 32 << 20}, {Relay: true, MaxFrame: 32 << 20}})
+	p.setLink(0, stream, true)
+	p.setLink(0, udp, true)
 	p.SetConnectivity(0, true, false)
 	return &p
 }
@@ -29,11 +29,11 @@ type step struct {
 }
 
 func down(fabric int) func(*Peer, time.Duration) {
-	return func(p *Peer, now time.Duration) { p.SetLink(now, fabric, false) }
+	return func(p *Peer, now time.Duration) { p.setLink(now, fabric, false) }
 }
 
 func up(fabric int) func(*Peer, time.Duration) {
-	return func(p *Peer, now time.Duration) { p.SetLink(now, fabric, true) }
+	return func(p *Peer, now time.Duration) { p.setLink(now, fabric, true) }
 }
 
 func heard(p *Peer, now time.Duration) { p.SetConnectivity(now, true, false) }
@@ -41,7 +41,7 @@ func heard(p *Peer, now time.Duration) { p.SetConnectivity(now, true, false) }
 // cut reports that the two members do not hear each other, but a third member hears both.
 func cut(p *Peer, now time.Duration) { p.SetConnectivity(now, false, true) }
 
-func acked(p *Peer, now time.Duration) { p.Acked(now) }
+func acked(p *Peer, now time.Duration) { p.acked(now) }
 
 func wait(*Peer, time.Duration) {}
 
@@ -66,7 +66,7 @@ func TestRouteFollowsLinkState(t *testing.T) {
 		"slow link extends the relay delay": {
 			{0, up(relay), udp},
 			{1000 * ms, cut, udp}, {1010 * ms, acked, udp}, {1050 * ms, wait, relay}, {1300 * ms, heard, relay}, {1500 * ms, wait, udp},
-			// The wait before relaying is now RelayDelay plus twice the earlier silence of 300ms.
+			// The wait before relaying is now minRelayDelay plus twice the earlier silence of 300ms.
 			{2000 * ms, cut, udp}, {2639 * ms, wait, udp}, {2640 * ms, wait, relay},
 			{2700 * ms, heard, relay}, {2900 * ms, wait, udp},
 			// After several healthy minutes, the wait before relaying is back to 40ms.
@@ -81,23 +81,23 @@ func TestRouteFollowsLinkState(t *testing.T) {
 			{0, up(relay), udp}, {1000 * ms, cut, udp}, {1030 * ms, acked, udp}, {1069 * ms, acked, udp}, {1108 * ms, wait, udp}, {1109 * ms, wait, relay},
 		},
 		"acks postpone relaying by a limited time": {
-			{0, up(relay), udp}, {1000 * ms, cut, udp}, {1010 * ms, func(p *Peer, _ time.Duration) { p.Acked(3500 * ms) }, udp}, {3039 * ms, wait, udp}, {3040 * ms, wait, relay},
+			{0, up(relay), udp}, {1000 * ms, cut, udp}, {1010 * ms, func(p *Peer, _ time.Duration) { p.acked(3500 * ms) }, udp}, {3039 * ms, wait, udp}, {3040 * ms, wait, relay},
 		},
 		"queueing delay extends the relay delay": {
 			{0, up(relay), udp},
-			{500 * ms, func(p *Peer, now time.Duration) { p.Sample(now, udp, Sample{RTT: 10 * ms}) }, udp},
-			{750 * ms, func(p *Peer, now time.Duration) { p.Sample(now, udp, Sample{RTT: 110 * ms}) }, udp},
+			{500 * ms, func(p *Peer, now time.Duration) { p.sample(now, udp, Sample{RTT: 10 * ms}) }, udp},
+			{750 * ms, func(p *Peer, now time.Duration) { p.sample(now, udp, Sample{RTT: 110 * ms}) }, udp},
 			{1000 * ms, cut, udp}, {1439 * ms, wait, udp}, {1440 * ms, wait, relay},
 		},
 		"new process gets the startup delay": {
-			{0, func(p *Peer, _ time.Duration) { p.Restarted() }, udp}, {0, up(relay), udp},
+			{0, func(p *Peer, _ time.Duration) { p.restarted() }, udp}, {0, up(relay), udp},
 			{1000 * ms, cut, udp}, {1999 * ms, wait, udp}, {2000 * ms, wait, relay},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := newPeer()
+			p := newTestPeer()
 			for _, s := range steps {
-				if next := p.Advance(s.at); next != 0 && next <= s.at {
+				if next := p.advance(s.at); next != 0 && next <= s.at {
 					t.Errorf("Advance(%v) = %v, want zero or a later time", s.at, next)
 				}
 				if s.do(p, s.at); p.Route() != s.route {
@@ -121,7 +121,7 @@ func run(p *Peer, from, until time.Duration, by [2]performance) (onStream time.D
 	for now := from; now < until; now += every {
 		route := p.Route()
 		w := by[route]
-		p.Sample(now, route, Sample{Span: every, Frames: w.frames / 4, RTT: ms, Sent: 100, Retransmitted: w.lossPercent})
+		p.sample(now, route, Sample{Span: every, Frames: w.frames / 4, RTT: ms, Sent: 100, Retransmitted: w.lossPercent})
 		if route == stream {
 			onStream += every
 		}
@@ -150,7 +150,7 @@ func TestLossyUDPIsReplacedByTCPOnlyIfTCPIsFaster(t *testing.T) {
 		{"a slow and lossy link", [2]performance{{8, 10}, {8, 0}}, 0.001, 0.05, 20},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			on, changes := run(newPeer(), 0, long, c.by)
+			on, changes := run(newTestPeer(), 0, long, c.by)
 			if share := on.Seconds() / long.Seconds(); share < c.least || share > c.most || changes > c.changes {
 				t.Errorf("spent %.1f%% of the time on the stream with %d route changes, which is outside the expected range", 100*share, changes)
 			}
@@ -162,10 +162,10 @@ func TestHigherPacketLossTriggersFallbackToTCPSooner(t *testing.T) {
 	for _, c := range []struct {
 		again       uint64 // percentage of datagrams retransmitted
 		least, most time.Duration
-	}{{7, 1500 * ms, 2 * second}, {12, second, 1250 * ms}, {40, MinLossTolerance, 500 * ms}, {100, MinLossTolerance, 500 * ms}} {
-		p, now := newPeer(), second
+	}{{7, 1500 * ms, 2 * second}, {12, second, 1250 * ms}, {40, minLossTolerance, 500 * ms}, {100, minLossTolerance, 500 * ms}} {
+		p, now := newTestPeer(), second
 		for ; p.Route() == udp && now < 10*second; now += 50 * ms {
-			p.Sample(now, udp, Sample{Span: 50 * ms, Frames: 20, RTT: ms, Sent: 100, Retransmitted: c.again})
+			p.sample(now, udp, Sample{Span: 50 * ms, Frames: 20, RTT: ms, Sent: 100, Retransmitted: c.again})
 		}
 		if took := now - second; took < c.least || took > c.most {
 			t.Errorf("with %d%% loss, the trial started after %v, want %v to %v", c.again, took, c.least, c.most)
@@ -176,12 +176,12 @@ func TestHigherPacketLossTriggersFallbackToTCPSooner(t *testing.T) {
 // Once datagrams are no longer rate-limited, the route must return to them within the current
 // backoff.
 func TestPreferredFabricIsRestoredAfterLossEnds(t *testing.T) {
-	p := newPeer()
+	p := newTestPeer()
 	run(p, 0, 60*second, policed)
 	if on, _ := run(p, 60*second, 1000*second, [2]performance{{4000, 0}, {4000, 0}}); on > 90*second || p.Route() != udp {
 		t.Errorf("spent %v on the stream after the limit was lifted and ended on route %d, want at most 90s and UDP", on, p.Route())
 	}
-	p.SetLink(1000*second, stream, false)
+	p.setLink(1000*second, stream, false)
 	run(p, 1000*second, 1010*second, policed)
 	if p.Route() != udp {
 		t.Error("the route switched to a fabric that is down")
@@ -204,17 +204,17 @@ func TestOverdueAckSwitchesToWorkingFabric(t *testing.T) {
 		{"long round-trip time", 50 * ms, 90 * ms, ms, udp},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := newPeer()
-			p.Sample(second, udp, Sample{Span: second, Frames: 100, Sent: 100, RTT: c.rtt})
-			p.CheckAckTimeout(2*second, 2*second-c.owes, 2*second-c.stream)
+			p := newTestPeer()
+			p.sample(second, udp, Sample{Span: second, Frames: 100, Sent: 100, RTT: c.rtt})
+			p.checkAckTimeout(2*second, 2*second-c.owes, 2*second-c.stream)
 			if p.Route() != c.route {
 				t.Errorf("Route() = %d, want %d", p.Route(), c.route)
 			}
-			p.Sample(2*second+TrialDuration, p.Route(), Sample{Span: TrialDuration, Frames: 100, Sent: 100})
+			p.sample(2*second+trialDuration, p.Route(), Sample{Span: trialDuration, Frames: 100, Sent: 100})
 			if p.Route() != c.route {
 				t.Errorf("Route() = %d after the trial, want %d", p.Route(), c.route)
 			}
-			if p.Sample(2*second+TrialBackoff, p.Route(), Sample{Span: second, Frames: 100, Sent: 100}); p.Route() != udp {
+			if p.sample(2*second+trialBackoff, p.Route(), Sample{Span: second, Frames: 100, Sent: 100}); p.Route() != udp {
 				t.Errorf("Route() = %d after the backoff, want UDP", p.Route())
 			}
 		})
@@ -222,20 +222,20 @@ func TestOverdueAckSwitchesToWorkingFabric(t *testing.T) {
 }
 
 func TestLargeFramesAndSnapshotsUseTCPStream(t *testing.T) {
-	p := newPeer()
+	p := newTestPeer()
 	const large = 8 << 20
-	if p.RouteFor(100) != udp || p.RouteFor(large) != stream || p.RouteFor(64<<20) != None || p.AnyRouteFor(large) != stream {
+	if p.RouteFor(100) != udp || p.RouteFor(large) != stream || p.RouteFor(64<<20) != None || p.anyRouteFor(large) != stream {
 		t.Error("a frame that is too large for the route should use the next fabric that can carry it")
 	}
-	if p.BulkRoute(0, 1000) != stream {
+	if p.bulkRoute(0, 1000) != stream {
 		t.Error("snapshots should use the stream")
 	}
-	p.BulkLost(second)
-	if p.BulkRoute(2*second, 1000) != udp || p.BulkRoute(2*second+BulkBackoff, 1000) != stream {
-		t.Error("snapshots should avoid the stream for BulkBackoff after it loses a frame")
+	p.bulkLost(second)
+	if p.bulkRoute(2*second, 1000) != udp || p.bulkRoute(2*second+bulkBackoff, 1000) != stream {
+		t.Error("snapshots should avoid the stream for bulkBackoff after it loses a frame")
 	}
-	p.SetLink(0, stream, false)
-	if p.BulkRoute(0, 1000) != udp || p.RouteFor(large) != None {
+	p.setLink(0, stream, false)
+	if p.bulkRoute(0, 1000) != udp || p.RouteFor(large) != None {
 		t.Error("with the stream down, snapshots should use UDP and large frames should have no route")
 	}
 }
@@ -243,12 +243,12 @@ func TestLargeFramesAndSnapshotsUseTCPStream(t *testing.T) {
 // The TCP control stream exists even if it is not in the configured list of fabrics. It must then
 // carry only frames that no other fabric can.
 func TestUnconfiguredTCPStreamIsUsedOnlyAsLastResort(t *testing.T) {
-	p := New([]Fabric{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, Unlisted: true, MaxFrame: 32 << 20}})
-	if p.SetLink(0, stream, true); p.Route() != None || p.DirectRoute() != None || p.AnyRouteFor(100) != stream {
+	p := newPeer([]Fabric{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, Unlisted: true, MaxFrame: 32 << 20}})
+	if p.setLink(0, stream, true); p.Route() != None || p.directRoute() != None || p.anyRouteFor(100) != stream {
 		t.Errorf("with only the unlisted stream up: Route() = %d, want None and the stream only as a last resort", p.Route())
 	}
-	p.SetLink(0, udp, true)
-	if p.Route() != udp || p.RouteFor(8<<20) != stream || p.BulkRoute(0, 100) != udp {
+	p.setLink(0, udp, true)
+	if p.Route() != udp || p.RouteFor(8<<20) != stream || p.bulkRoute(0, 100) != udp {
 		t.Errorf("with UDP up: Route() = %d, want UDP for everything except oversized frames", p.Route())
 	}
 	if on, _ := run(&p, 0, 60*second, policed); on > 0 {

@@ -46,7 +46,7 @@ type linkTable struct {
 	own     linkEntry
 	section []byte // the encoding of own
 
-	graph Graph // nil if it must be rebuilt
+	graph graph // nil if it must be rebuilt
 	dirty bool  // the graph has changed since the peers' connectivity was last updated
 
 	activeAt    time.Duration // time of the last sign of a failure
@@ -166,7 +166,7 @@ func (t *linkTable) idle() bool {
 
 // graphOf returns the table as a graph with an element for each of peers, followed by one for this
 // member.
-func (t *linkTable) graphOf(peers []*routedPeer) Graph {
+func (t *linkTable) graphOf(peers []*routedPeer) graph {
 	if t.graph != nil {
 		return t.graph
 	}

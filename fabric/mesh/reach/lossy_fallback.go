@@ -6,32 +6,32 @@ import (
 )
 
 const (
-	// LossThreshold defines a lossy fabric as one that retransmits more than one in LossThreshold
+	// lossThreshold defines a lossy fabric as one that retransmits more than one in lossThreshold
 	// datagrams.
-	LossThreshold = 16
-	// LossTolerance is how long a fabric may be lossy before the next fabric is tried. The time
-	// shrinks in proportion to the loss rate, down to MinLossTolerance. The minimum also applies
+	lossThreshold = 16
+	// maxLossTolerance is how long a fabric may be lossy before the next fabric is tried. The time
+	// shrinks in proportion to the loss rate, down to minLossTolerance. The minimum also applies
 	// right after returning from a fabric that performed better.
 	//
-	// TrialDuration is how long traffic is moved to the next fabric to measure its throughput. If
+	// trialDuration is how long traffic is moved to the next fabric to measure its throughput. If
 	// that fabric achieves less than half the original throughput, the measurement ends after
-	// TrialAbortAfter.
-	LossTolerance    = 2 * time.Second
-	MinLossTolerance = 400 * time.Millisecond
-	TrialDuration    = 1500 * time.Millisecond
-	TrialAbortAfter  = 400 * time.Millisecond
-	// TrialBackoff is how long the route stays on the faster of two fabrics before their throughput
-	// is compared again. It doubles with each comparison, up to MaxTrialBackoff.
-	TrialBackoff    = 5 * time.Second
-	MaxTrialBackoff = 5 * time.Minute
-	// AckTimeout is how long an ack may be outstanding on the current route while another fabric is
+	// trialAbortAfter.
+	maxLossTolerance = 2 * time.Second
+	minLossTolerance = 400 * time.Millisecond
+	trialDuration    = 1500 * time.Millisecond
+	trialAbortAfter  = 400 * time.Millisecond
+	// trialBackoff is how long the route stays on the faster of two fabrics before their throughput
+	// is compared again. It doubles with each comparison, up to maxTrialBackoff.
+	trialBackoff    = 5 * time.Second
+	maxTrialBackoff = 5 * time.Minute
+	// ackTimeout is how long an ack may be outstanding on the current route while another fabric is
 	// being acknowledged. A multiple of the round-trip time is added to it.
-	AckTimeout = 80 * time.Millisecond
+	ackTimeout = 80 * time.Millisecond
 )
 
 // The throughput of the alternative fabric in a trial, as a percentage of the preferred fabric's.
 const (
-	abortPercent    = 50   // below this, the trial ends after TrialAbortAfter
+	abortPercent    = 50   // below this, the trial ends after trialAbortAfter
 	winPercent      = 125  // from this on, the alternative is kept
 	infinitePercent = 1000 // stands for a division by zero; must be at least winPercent
 )
@@ -54,8 +54,8 @@ type Sample struct {
 // if it drops all packets alike, TCP may do worse. The retransmission counts look the same in both
 // cases, so the only way to find out is to try.
 //
-// Invariant: proven implies active, and while active is set, backoff is between TrialBackoff and
-// MaxTrialBackoff.
+// Invariant: proven implies active, and while active is set, backoff is between trialBackoff and
+// maxTrialBackoff.
 type trial struct {
 	lossySince    time.Duration // when the preferred fabric became lossy, or zero
 	sent          uint64        // datagrams sent since lossySince
@@ -93,9 +93,9 @@ func (v throughput) percentOf(w throughput) float64 {
 	return 100 * v.perSecond() / w.perSecond()
 }
 
-// Sample records a measurement of a fabric, and may change the route. Only the round-trip time is
+// sample records a measurement of a fabric, and may change the route. Only the round-trip time is
 // used from a fabric that is not the current route.
-func (p *Peer) Sample(now time.Duration, fabric int, s Sample) {
+func (p *Peer) sample(now time.Duration, fabric int, s Sample) {
 	if s.RTT > 0 {
 		p.minRTT = min(cmp.Or(p.minRTT, s.RTT), s.RTT)
 		p.queueDelay = s.RTT - p.minRTT
@@ -105,7 +105,7 @@ func (p *Peer) Sample(now time.Duration, fabric int, s Sample) {
 	}
 
 	t := &p.trial
-	lossy := s.Frames > 0 && s.Retransmitted*LossThreshold > s.Sent
+	lossy := s.Frames > 0 && s.Retransmitted*lossThreshold > s.Sent
 	switch {
 	case t.proven:
 	// The alternative fabric proved faster, so keep it until the backoff expires.
@@ -128,9 +128,9 @@ func (t *trial) sampleAlternative(now time.Duration, s *Sample) {
 	percent := t.alternative.percentOf(t.preferred)
 
 	switch {
-	case t.alternative.span >= TrialAbortAfter && percent < abortPercent:
+	case t.alternative.span >= trialAbortAfter && percent < abortPercent:
 		t.end(now)
-	case t.alternative.span < TrialDuration:
+	case t.alternative.span < trialDuration:
 		// It is too early to tell.
 	case percent < winPercent:
 		t.end(now)
@@ -150,7 +150,7 @@ func (t *trial) sampleHealthy(now time.Duration, s *Sample) {
 	}
 
 	// After two quiet backoff periods, further losses count as a new problem.
-	if now-t.began >= 2*t.backoff+TrialDuration {
+	if now-t.began >= 2*t.backoff+trialDuration {
 		t.backoff = 0
 	}
 }
@@ -177,20 +177,20 @@ func (t *trial) isDue(now time.Duration) bool {
 // next fabric is tried.
 func (t *trial) lossTolerance() time.Duration {
 	if t.justReturned {
-		return MinLossTolerance
+		return minLossTolerance
 	}
 
-	// The tolerance is LossTolerance at a loss of 1 in 16, half of it at 1 in 8, and so on.
+	// The tolerance is maxLossTolerance at a loss of 1 in 16, half of it at 1 in 8, and so on.
 	// retransmitted is not zero, because a lossy sample has just been added.
-	scaled := float64(LossTolerance) * float64(t.sent) / float64(t.retransmitted*LossThreshold)
-	return max(time.Duration(scaled), MinLossTolerance)
+	scaled := float64(maxLossTolerance) * float64(t.sent) / float64(t.retransmitted*lossThreshold)
+	return max(time.Duration(scaled), minLossTolerance)
 }
 
-// CheckAckTimeout switches to the next fabric if the current route has stopped acknowledging while
+// checkAckTimeout switches to the next fabric if the current route has stopped acknowledging while
 // another fabric still works. since is when the route began waiting for an ack, and other is the
 // time of the latest ack on any other direct fabric. This reacts faster than the port, which must
 // tolerate a brief stall of all fabrics before it reports a link down.
-func (p *Peer) CheckAckTimeout(now, since, other time.Duration) {
+func (p *Peer) checkAckTimeout(now, since, other time.Duration) {
 	route := p.Route()
 	direct := route != None && !p.fabrics[route].Relay
 	if !direct || p.trial.active || p.nextDirect(route) == None {
@@ -200,7 +200,7 @@ func (p *Peer) CheckAckTimeout(now, since, other time.Duration) {
 	// If a firewall starts to drop UDP, acks stop on the route but continue on the stream, and a
 	// switch helps. If no other fabric was acknowledged either, the peer or the whole path has
 	// stalled. A switch would then only keep the traffic off the better fabric after the stall.
-	timeout := AckTimeout + queueFactor*(p.minRTT+p.queueDelay)
+	timeout := ackTimeout + queueFactor*(p.minRTT+p.queueDelay)
 	if now-since < timeout || other < since {
 		return
 	}
@@ -216,7 +216,7 @@ func (t *trial) begin(now time.Duration) {
 	t.proven = false
 	t.began = now
 	t.alternative = throughput{}
-	t.backoff = min(max(2*t.backoff, TrialBackoff), MaxTrialBackoff)
+	t.backoff = min(max(2*t.backoff, trialBackoff), maxTrialBackoff)
 }
 
 // end stops using the alternative fabric and returns to the preferred one.

@@ -34,12 +34,12 @@ func (r *Router) Status(id fabric.MemberID) (s Status, ok bool) {
 	s = Status{
 		Route:      p.Route(),
 		Up:         slices.Clone(p.up),
-		NeedsRelay: p.NeedsRelay(),
+		NeedsRelay: p.needsRelay(),
 		Direct:     p.direct,
 		Since:      p.directAt,
 	}
 	if r.table != nil {
-		for _, i := range r.table.graphOf(r.peers).Relays(len(r.peers), target) {
+		for _, i := range r.table.graphOf(r.peers).relays(len(r.peers), target) {
 			s.Relays = append(s.Relays, r.peers[i].id)
 		}
 	}
@@ -67,7 +67,7 @@ func (r *Router) PortFor(id fabric.MemberID, size int) int {
 // AnswerPort is like PortFor, but returns any port whose link is up, even if the peer has no route.
 func (r *Router) AnswerPort(id fabric.MemberID, size int) int {
 	if p := r.peer(id); p != nil {
-		return p.AnyRouteFor(size)
+		return p.anyRouteFor(size)
 	}
 	return None
 }
@@ -75,7 +75,7 @@ func (r *Router) AnswerPort(id fabric.MemberID, size int) int {
 // BulkPort returns the port for a frame of a bulk transfer, such as a snapshot, or None.
 func (r *Router) BulkPort(now time.Duration, id fabric.MemberID, size int) int {
 	if p := r.peer(id); p != nil {
-		return p.BulkRoute(peerTime(now), size)
+		return p.bulkRoute(peerTime(now), size)
 	}
 	return None
 }
@@ -93,7 +93,7 @@ func (r *Router) RowPorts(now time.Duration, id fabric.MemberID) (route, extra i
 
 	extra = None
 	switch {
-	case route == None || r.cfg.Ports[route].Relay || p.NeedsRelay():
+	case route == None || r.cfg.Ports[route].Relay || p.needsRelay():
 		// Probe the direct link, so that both members notice when it works.
 		extra = r.directPort(p)
 	case p.ackOverdue || onProbation:
@@ -109,13 +109,13 @@ func (r *Router) RowPorts(now time.Duration, id fabric.MemberID) (route, extra i
 // directPort returns the port that would be the route to p without relays. Rows on any other port
 // would suggest a link that frames cannot use.
 func (r *Router) directPort(p *routedPeer) int {
-	if port := p.DirectRoute(); port != None {
+	if port := p.directRoute(); port != None {
 		return port
 	}
 
 	// The caller's fallback carries no rows. The stream port substitutes for it, because both depend
 	// only on the peer's URL.
-	if r.cfg.URLFallback && r.stream != None && p.IsUp(r.stream) {
+	if r.cfg.URLFallback && r.stream != None && p.isUp(r.stream) {
 		return r.stream
 	}
 	return None

@@ -2,24 +2,24 @@ package reach
 
 import "slices"
 
-// A Graph records which members hear which others without a relay. Members are identified by
+// A graph records which members hear which others without a relay. Members are identified by
 // their index, which must be below 64: bit j of element i is set if member i hears member j.
-type Graph []uint64
+type graph []uint64
 
-func (g Graph) hears(i, j int) bool { return g[i]>>j&1 != 0 }
+func (g graph) hears(i, j int) bool { return g[i]>>j&1 != 0 }
 
-// Linked reports whether members i and j hear each other. A link that works in only one direction
+// linked reports whether members i and j hear each other. A link that works in only one direction
 // is useless, because acks cannot return over it.
-func (g Graph) Linked(i, j int) bool { return g.hears(i, j) && g.hears(j, i) }
+func (g graph) linked(i, j int) bool { return g.hears(i, j) && g.hears(j, i) }
 
-// Relays returns the members that can forward frames from self to target. These are the members
+// relays returns the members that can forward frames from self to target. These are the members
 // that are linked with self and from which a path leads to target without passing through self.
 // Members that are closer to target come first.
 //
-// If self does not hear a member, its copy of that member's list of links may be stale, so Relays
+// If self does not hear a member, its copy of that member's list of links may be stale, so relays
 // trusts what the other members report about their links with it. Otherwise two members that were
 // cut off from each other before they exchanged their first lists would never find a relay.
-func (g Graph) Relays(self, target int) (relays []int) {
+func (g graph) relays(self, target int) (relays []int) {
 	if self == target {
 		return nil
 	}
@@ -42,7 +42,7 @@ func (g Graph) Relays(self, target int) (relays []int) {
 
 		slices.Sort(next)
 		for _, i := range next {
-			if g.Linked(self, i) {
+			if g.linked(self, i) {
 				relays = append(relays, i)
 			}
 		}

@@ -25,14 +25,14 @@ func TestRelaysAreOrderedByDistanceToTarget(t *testing.T) {
 		{"self", [][]int{{1, 2}, {0, 2}, {0, 1}}, 0, 0, nil},
 		{"healthy cluster", [][]int{{1, 2}, {0, 2}, {0, 1}}, 0, 1, []int{2}},
 	} {
-		g := make(Graph, len(tt.hears))
+		g := make(graph, len(tt.hears))
 		for i, heard := range tt.hears {
 			for _, j := range heard {
 				g[i] |= 1 << j
 			}
 		}
-		if got := g.Relays(tt.self, tt.target); !slices.Equal(got, tt.want) {
-			t.Errorf("%s: Relays(%d, %d) = %v, want %v", tt.name, tt.self, tt.target, got, tt.want)
+		if got := g.relays(tt.self, tt.target); !slices.Equal(got, tt.want) {
+			t.Errorf("%s: relays(%d, %d) = %v, want %v", tt.name, tt.self, tt.target, got, tt.want)
 		}
 	}
 }

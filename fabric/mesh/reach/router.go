@@ -68,7 +68,7 @@ type routedPeer struct {
 	incarnation uint64 // newest known incarnation, or 0 before the first handshake
 	former      uint64 // incarnation at the time when the peer was last removed
 
-	switchAt   time.Duration // when Peer.Advance must next be called, or never
+	switchAt   time.Duration // when Peer.advance must next be called, or never
 	reported   int           // the route as of the last RouteChange; equals Route() between inputs
 	movedAt    time.Duration // when the route last changed, or 0 if never
 	proven     bool          // a row of the peer has arrived over the current route
@@ -170,7 +170,7 @@ func (r *Router) Take() Output {
 func (r *Router) AddPeer(now time.Duration, id fabric.MemberID, same bool) {
 	r.begin(now)
 
-	p := &routedPeer{Peer: New(r.cfg.Ports), id: id, switchAt: never, reported: None}
+	p := &routedPeer{Peer: newPeer(r.cfg.Ports), id: id, switchAt: never, reported: None}
 	if i := slices.IndexFunc(r.former, func(f formerPeer) bool { return f.id == id }); i >= 0 {
 		p.former = r.former[i].incarnation
 		p.everLinked = same && r.former[i].everLinked
@@ -236,9 +236,9 @@ func (r *Router) Handshake(id fabric.MemberID, incarnation uint64) {
 	p.incarnation = incarnation
 
 	// A peer that was removed and added again repeats its handshake with the same incarnation. If that
-	// counted as a restart, a cut link to it would wait for StartupRelayDelay instead of RelayDelay.
+	// counted as a restart, a cut link to it would wait for StartupRelayDelay instead of minRelayDelay.
 	if incarnation != p.former {
-		p.Restarted()
+		p.restarted()
 	}
 }
 
@@ -264,8 +264,8 @@ func (r *Router) Link(now time.Duration, id fabric.MemberID, port int, up bool) 
 		return false
 	}
 
-	changed = p.IsUp(port) != up
-	p.SetLink(peerTime(r.now), port, up)
+	changed = p.isUp(port) != up
+	p.setLink(peerTime(r.now), port, up)
 	r.reportRoute(p, CauseLink)
 
 	// The link table describes only direct links, of which any one is enough.
@@ -327,7 +327,7 @@ func (r *Router) Pending(now time.Duration, id fabric.MemberID) {
 func (r *Router) Sample(now time.Duration, id fabric.MemberID, port int, s Sample) {
 	r.begin(now)
 	if p := r.peer(id); p != nil {
-		p.Sample(peerTime(r.now), port, s)
+		p.sample(peerTime(r.now), port, s)
 		r.reportRoute(p, CauseLosses)
 	}
 }
@@ -367,7 +367,7 @@ func (r *Router) Observe(now time.Duration, a Activity) {
 	if a.Receiving(r.now) && r.now >= r.tableDeadline() {
 		r.Pending(r.now, p.id)
 	}
-	p.Acked(a.Acked)
+	p.acked(a.Acked)
 
 	// An ack that is outstanding on an earlier route says nothing about the current one.
 	var waited time.Duration
@@ -375,16 +375,17 @@ func (r *Router) Observe(now time.Duration, a Activity) {
 		waited = r.now - a.UnackedSince
 	}
 	p.ackOverdue = waited > AckOverdueAfter
-	if waited >= AckTimeout {
-		p.CheckAckTimeout(peerTime(r.now), a.UnackedSince, a.AckedElsewhere)
+	if waited >= ackTimeout {
+		p.checkAckTimeout(peerTime(r.now), a.UnackedSince, a.AckedElsewhere)
 		r.reportRoute(p, CauseSilence)
 	}
 }
 
-// BulkLost records that the stream port has lost a frame of a bulk transfer. See BulkBackoff.
+// BulkLost records that the stream port has lost a frame of a bulk transfer. For a minute,
+// BulkPort then does not prefer the stream.
 func (r *Router) BulkLost(now time.Duration, id fabric.MemberID) {
 	if p := r.peer(id); p != nil {
-		p.BulkLost(peerTime(now))
+		p.bulkLost(peerTime(now))
 	}
 }
 
@@ -452,8 +453,8 @@ func (r *Router) advanceTable() {
 	g := r.table.graphOf(r.peers)
 	self := len(r.peers)
 	for i, p := range r.peers {
-		direct := g.Linked(self, i)
-		relayable := !direct && len(g.Relays(self, i)) > 0
+		direct := g.linked(self, i)
+		relayable := !direct && len(g.relays(self, i)) > 0
 		r.setConnectivity(p, direct, relayable)
 	}
 }
@@ -470,15 +471,15 @@ func (r *Router) setConnectivity(p *routedPeer, direct, relayable bool) {
 
 // advancePeer switches p to or from relays if the time has come.
 func (r *Router) advancePeer(p *routedPeer) {
-	neededRelay := p.NeedsRelay()
-	next := p.Advance(peerTime(r.now))
+	neededRelay := p.needsRelay()
+	next := p.advance(peerTime(r.now))
 
 	p.switchAt = never
 	if next != 0 {
 		p.switchAt = next - peerTime(0)
 	}
 
-	if p.NeedsRelay() != neededRelay {
+	if p.needsRelay() != neededRelay {
 		r.out.Links = append(r.out.Links, p.id)
 	}
 	r.reportRoute(p, CauseConnectivity)

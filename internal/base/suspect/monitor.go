@@ -19,12 +19,12 @@ const MissedBeats = 3
 //     most multiply the minimum threshold by jitterCap, so jitter alone never makes failover slow.
 //
 // The history ages with time and not with the number of samples, so nothing that happened more than
-// Memory ago has any effect.
+// memory ago has any effect.
 const (
 	slotLength = time.Second
 	slots      = 32
-	// Memory is how long a delay is remembered.
-	Memory = slots * slotLength
+	// memory is how long a delay is remembered.
+	memory = slots * slotLength
 
 	pauseFactor = 3
 	// recentSlots is the number of one-second slots, including the current one, for which any delay

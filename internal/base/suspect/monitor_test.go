@@ -44,7 +44,7 @@ func (h *simulatedPeer) want(t *testing.T, when string, low, high time.Duration)
 
 func TestSuspicionTimeoutFollowsHeartbeatInterval(t *testing.T) {
 	var h simulatedPeer
-	h.steady(Memory, beat+ms)
+	h.steady(memory, beat+ms)
 	h.want(t, "with punctual beats", least, least)
 	h.SetBeat(10*beat, limits)
 	h.want(t, "with rare beats", 10*least, 10*least)

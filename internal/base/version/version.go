@@ -2,22 +2,22 @@ package version
 
 import "runtime/debug"
 
-// Devel is the version of a binary that was built without version control information.
-const Devel = "(devel)"
+// devel is the version of a binary that was built without version control information.
+const devel = "(devel)"
 
 // Version returns the version that the go command recorded in the binary: a release tag, a
-// pseudo-version of the commit, or Devel.
+// pseudo-version of the commit, or devel.
 func Version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
-		return Devel
+		return devel
 	}
 	return fromBuildInfo(info)
 }
 
 func fromBuildInfo(info *debug.BuildInfo) string {
 	if info.Main.Version == "" {
-		return Devel
+		return devel
 	}
 	return info.Main.Version
 }

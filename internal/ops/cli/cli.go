@@ -16,7 +16,7 @@ import (
 // These exit codes follow the shell's convention of 128 plus the signal number.
 const (
 	ExitInterrupted = 130 // SIGINT
-	ExitBrokenPipe  = 141 // SIGPIPE
+	exitBrokenPipe  = 141 // SIGPIPE
 )
 
 // An ExitError is an error that selects the exit code of the process.
@@ -68,7 +68,7 @@ func Main(root *cobra.Command) {
 	var exit ExitError
 	switch {
 	case brokenPipe.Load():
-		os.Exit(ExitBrokenPipe)
+		os.Exit(exitBrokenPipe)
 	case err == nil:
 	case errors.As(err, &exit):
 		fmt.Fprintf(os.Stderr, "%s: %v\n", root.Name(), err)

@@ -88,8 +88,8 @@ func TestBrokenPipeCancelsCommand(t *testing.T) {
 	}
 	r.Close()
 	w.Close()
-	if err := cmd.Wait(); cmd.ProcessState.ExitCode() != ExitBrokenPipe {
-		t.Errorf("Wait() = %v, want exit code %d", err, ExitBrokenPipe)
+	if err := cmd.Wait(); cmd.ProcessState.ExitCode() != exitBrokenPipe {
+		t.Errorf("Wait() = %v, want exit code %d", err, exitBrokenPipe)
 	}
 	if got := waitForHead().Stdout; strings.Count(got, "\n") != 1 {
 		t.Errorf("head printed %q, want one line", got)
