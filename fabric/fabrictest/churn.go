@@ -1,7 +1,6 @@
 package fabrictest
 
 import (
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -12,7 +11,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-var churnWorlds = flag.Int("churn", 3, "number of random scenarios that fabrictest.RunChurn runs")
+// churnWorlds is the number of random scenarios that RunChurn runs.
+const churnWorlds = 3
 
 // churnTime is how long a scenario injects disturbances before it checks the final state.
 const churnTime = 2500 * time.Millisecond
@@ -54,7 +54,7 @@ var churnCase = testCase{
 // The seed determines the operations but not the goroutine schedule, so reproducing a failure may
 // take several runs (-run TestChurn/seed_2 -count 20).
 func RunChurn(t *testing.T, f Factory) {
-	for seed := range uint64(*churnWorlds) {
+	for seed := range uint64(churnWorlds) {
 		f.subtest(t, fmt.Sprint("seed ", seed), func(t *testing.T) {
 			c := churnCase
 			c.fn = func(e *env) { newChurn(e, seed).run() }
