@@ -92,7 +92,7 @@ type Config struct {
 }
 
 // MinSuspectAfter is the minimum value of Config.SuspectAfter.
-const MinSuspectAfter time.Duration = transport.MinSuspectAfter
+const MinSuspectAfter = 50 * time.Millisecond
 
 // A RollbackMode selects how a Node handles a disk rollback, in which a member restarts with a log
 // or term that is older than what it had acknowledged.
@@ -101,7 +101,7 @@ type RollbackMode uint8
 const (
 	// RollbackDetect reports the member in the log, the state and the metrics. If raft would panic,
 	// the member's Node fails with a *RollbackError instead.
-	RollbackDetect RollbackMode = RollbackMode(transport.RollbackDetect)
+	RollbackDetect RollbackMode = iota
 	// RollbackRecover also keeps the member from voting until it has caught up, and transfers
 	// leadership so that it can. Every starting member waits for its peers for at most one election
 	// timeout. Only the log is recovered, so the state machine must not be newer than the log.
@@ -109,9 +109,9 @@ const (
 	// Recovery relies on peers that remember the member's progress. If all of those are down when the
 	// member starts, it can help a lagging member to become leader, and commits can be lost. This is
 	// the only mode in which RestartNode accepts an empty Storage for a member that had a log.
-	RollbackRecover RollbackMode = RollbackMode(transport.RollbackRecover)
+	RollbackRecover
 	// RollbackOff disables the detection of disk rollbacks.
-	RollbackOff RollbackMode = RollbackMode(transport.RollbackOff)
+	RollbackOff
 )
 
 const (

@@ -20,7 +20,7 @@ import (
 
 const (
 	// Path is the path of the handshake below a member's URL.
-	Path = bootstrap.Path
+	Path = "/raft/dv"
 	// DefaultReadTimeout is the default of Server.ReadTimeout.
 	DefaultReadTimeout = 5 * time.Second
 

@@ -118,9 +118,10 @@ type Settings struct {
 	// default is ElectionsOn.
 	Elections Elections
 	// SuspectAfter is the minimum time that the leader must be silent before it is suspected. The
-	// default depends on etcd's election timeout; see [transport.Config].
+	// default is 50ms, or etcd's election timeout if that exceeds 1s.
 	SuspectAfter time.Duration
-	// Delivery is "direct" or "ordered"; see transport.Delivery. The default is "direct".
+	// Delivery is "direct" or "ordered", which delivers the raft messages of all members in one
+	// global order. The default is "direct".
 	Delivery string
 	// Relays lets members that cannot reach each other communicate through a third member. The
 	// default is on.
