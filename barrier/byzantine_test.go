@@ -44,7 +44,7 @@ func (w *replacingWorld) inventView(r *rand.Rand, byzantine, to int) {
 	w.drive(to)
 }
 
-// votesFalsely makes the Byzantine member publish state in which any field related to view changes
+// votesFalsely makes the Byzantine member publish rows in which any field related to view changes
 // may be false.
 func (w *replacingWorld) votesFalsely(r *rand.Rand, byzantine, to int) {
 	from := w.nodes[byzantine].core

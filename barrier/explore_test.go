@@ -18,8 +18,8 @@ import (
 // An exploration is an exhaustive search of the state space, with a limited number of frames,
 // ballots and crashes. Starting from a view that all members have installed, it tries every order
 // of every action. It makes two abstractions. There is no time, so a ballot may start at any moment
-// and exclude any members. State updates are never delayed in flight, so a member always reads a
-// peer's newest state. TestRandomSchedulesKeepInvariants covers both cases.
+// and exclude any members. Rows are never delayed in flight, so a member always reads a
+// peer's newest row. TestRandomSchedulesKeepInvariants covers both cases.
 type explored struct {
 	states, actions int
 	deepest         int

@@ -29,8 +29,8 @@ func settledWorld(t *testing.T, n int) *world {
 	return w
 }
 
-// saveAndPublish completes the pending writes of the member from and delivers its newest published
-// state to the members in to.
+// saveAndPublish completes the pending writes of the member from and delivers its newest row
+// to the members in to.
 func (w *world) saveAndPublish(t *testing.T, from int, to ...int) {
 	t.Helper()
 	for w.saved(from) {

@@ -56,11 +56,11 @@ type node struct {
 	time      int64       // this member's reading of the fabric's clock
 	delivered []testFrame // frames delivered in the current view
 	kept      []testFrame // frames admitted or sent in the current view
-	row       string      // current encoding of the state that the node publishes
+	row       string      // current encoding of the node's row
 	key       key         // cached hash of the node, or zero if not computed
 }
 
-// world simulates a group and its network. Each directed link carries only the newest state that
+// world simulates a group and its network. Each directed link carries only the newest row that
 // the sender has published, and carries frames in order. The world changes only through explicit
 // actions.
 type world struct {

@@ -110,7 +110,7 @@ func TestNewVoterWaitsWithoutSpinning(t *testing.T) {
 	}
 }
 
-// An idle member publishes its state at the idle heartbeat, and returns to the fast heartbeat as
+// An idle member publishes its row at the idle heartbeat, and returns to the fast heartbeat as
 // soon as a message is sent.
 func TestIdleMemberSendsHeartbeatsLessOften(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
@@ -142,7 +142,7 @@ func TestIdleMemberSendsHeartbeatsLessOften(t *testing.T) {
 	}
 }
 
-// State updates and link events from members outside every configuration have no effect.
+// Rows and link events from members outside every configuration have no effect.
 func TestInputFromNonMembersIsIgnored(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
 	e := c.members[0].driver.endpoint

@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// While only its clock advances, a member republishes identical state for a limited time, and
-// receivers that already have that state do no work.
+// While only its clock advances, a member republishes an identical row for a limited time, and
+// receivers that already have that row do no work.
 func TestPublishedStateIsUnchangedWhileOnlyClockAdvances(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{DisableLookahead: true})
 	c.pass(3 * time.Second)

@@ -114,8 +114,8 @@ func (c *cluster) checkViewUnchanged(length time.Duration) error {
 	return c.err
 }
 
-// State updates that announce a link failure must reach all members, even though the failure breaks
-// the route computed from older updates.
+// Rows that announce a link failure must reach all members, even though the failure breaks
+// the route computed from older rows.
 func TestForwardingAdaptsToSecondLinkFailure(t *testing.T) {
 	for _, timeout := range []time.Duration{5 * time.Millisecond, 500 * time.Millisecond} {
 		c := newCluster(t, 4, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}, LinkTimeout: timeout}, EndpointConfig{})

@@ -224,7 +224,7 @@ func (w *world) settle(tb testing.TB) {
 }
 
 // check verifies that every frame was reported as acknowledged or lost, that acknowledged frames
-// were delivered, and that all members have the latest state that their peers published. No traffic
+// were delivered, and that all members have the latest rows that their peers published. No traffic
 // may be in flight.
 func (w *world) check() {
 	for id, s := range w.sent {

@@ -36,7 +36,7 @@ func benchmarkRun(b *testing.B, mode election.Mode, members int) {
 }
 
 // BenchmarkElection measures an election that is triggered by a closed connection, from the crash
-// of the leader until its replacement. The cost includes the election state machines, raft nodes
+// of the leader until its replacement. The cost includes the arbiters, raft nodes
 // and disks of all members, and the checks.
 func BenchmarkElection(b *testing.B) {
 	defer debug.SetGCPercent(debug.SetGCPercent(200))

@@ -29,7 +29,7 @@ const (
 	checkVotes    = "raft: one vote per term"
 	checkLinear   = "linearizable"
 	checkLive     = "live"
-	// checkElections fails if a member's election state machine rejects input from an honest
+	// checkElections fails if a member's arbiter rejects input from an honest
 	// member.
 	checkElections = "elections"
 )
@@ -128,10 +128,10 @@ func (k *checks) sent(n *node, m *raftpb.Message) {
 	k.disks.sent(n, m)
 }
 
-// published records that a member published its latest state to its peers.
+// published records that a member published its row.
 func (k *checks) published(n *node, row *fabric.Row) { k.endorsements.published(n, row) }
 
-// fromRow records that a raft acknowledgement was reconstructed from a peer's published state.
+// fromRow records that a raft acknowledgement was reconstructed from a peer's row.
 func (k *checks) fromRow(n *node, m *raftpb.Message) { k.rows.made(n, m) }
 
 // stored records that a write was appended to raft's log.

@@ -145,7 +145,7 @@ func (k *electionCheck) stepped(m *raftpb.Message) {
 	}
 }
 
-// event records an event from a member's election state machine.
+// event records an event from a member's arbiter.
 func (k *electionCheck) event(e *election.Event) {
 	switch e.Kind {
 	case election.EventStarted:

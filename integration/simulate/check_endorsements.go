@@ -11,7 +11,7 @@ import (
 // even across restarts (invariant E4). A restarted member supports nobody until the attempts from
 // before its restart are over.
 
-// These are byte offsets within the election state that a member publishes to its peers (see
+// These are byte offsets within the election section of a row (see
 // internal/core/election/section.go). They locate the candidate that the member supports, the term, and
 // the number of the attempt to elect a leader.
 const (
@@ -20,7 +20,7 @@ const (
 	endorsedNominee = 40
 )
 
-// endorsementCheck inspects the state that members publish, to check that each supports at most one
+// endorsementCheck inspects the members' rows, to check that each supports at most one
 // candidate per election attempt (invariant E4).
 type endorsementCheck struct {
 	window time.Duration // how long election attempts from before a restart may remain active

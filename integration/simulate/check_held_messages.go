@@ -2,12 +2,12 @@ package simulate
 
 import "time"
 
-// This file checks that the election state machine delays an incoming raft message for no longer
+// This file checks that the arbiter delays an incoming raft message for no longer
 // than the limit that applied when the message arrived (invariant E3). By then the message must
 // have been passed to raft or reported as discarded. Time is measured on the member's own clock,
 // and the member's timers do not fire while it is paused or down.
 
-// timeoutFactor returns the factor by which the election state machine currently scales two limits:
+// timeoutFactor returns the factor by which the arbiter currently scales two limits:
 // how long it tries to elect one candidate, and how long it withholds a message from raft.
 func (n *node) timeoutFactor() int64 { return max(1, int64(n.attemptTimeout/electionAttemptTimeout)) }
 

@@ -6,12 +6,12 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// This file checks raft acknowledgements that a member publishes as part of its shared state (its
-// row) instead of sending them as messages. Every message reconstructed from a row must equal a
+// This file checks raft acknowledgements that a member publishes in its row
+// instead of sending them as messages. Every message reconstructed from a row must equal a
 // message that the publisher's raft node emitted to the same recipient (invariant R1).
 
 // emittedAcks records all acknowledgements that raft emitted, whether they were sent as messages or
-// published as shared state.
+// published in rows.
 type emittedAcks struct {
 	seen map[ackKey]struct{}
 }
@@ -47,6 +47,6 @@ func (r *emittedAcks) made(n *node, m *raftpb.Message) {
 	n.c.report.FromRows++
 	k, plain := keyOf(m)
 	if _, ok := r.seen[k]; !ok || !plain || m.LogTerm != nil || m.Commit != nil || len(m.Entries) > 0 || m.GetTo() != uint64(n.m.id) {
-		n.c.fail("R1", "%s derived an acknowledgement from published state, but the raft node of %x never emitted it: %v", n.m.id, m.GetFrom(), m)
+		n.c.fail("R1", "%s derived an acknowledgement from a row, but the raft node of %x never emitted it: %v", n.m.id, m.GetFrom(), m)
 	}
 }

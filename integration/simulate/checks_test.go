@@ -221,7 +221,7 @@ func message(typ raftpb.MessageType, from, to, term uint64) *raftpb.Message {
 }
 
 // The checks must report violations in hand-written event sequences. The test covers raft safety,
-// votes after a disk rollback (H2), and acknowledgements derived from a peer's published state
+// votes after a disk rollback (H2), and acknowledgements derived from a peer's row
 // (R1).
 func TestRaftChecksReportViolations(t *testing.T) {
 	grant := func(to, term uint64) *raftpb.Message { return message(raftpb.MsgVoteResp, 1, to, term) }
@@ -323,7 +323,7 @@ func TestRaftChecksReportViolations(t *testing.T) {
 			a.must(a.log.Append(w.entries))
 			c.checks.logs.stored(a, w)
 		}},
-		{"ack that was never emitted", "R1: 1 derived an acknowledgement from published state, but the raft node of 2 never emitted it", func(c *cluster, a, _ *node) {
+		{"ack that was never emitted", "R1: 1 derived an acknowledgement from a row, but the raft node of 2 never emitted it", func(c *cluster, a, _ *node) {
 			m := message(raftpb.MsgAppResp, 2, 1, 3)
 			m.Index = new(uint64(5))
 			c.checks.rows.emitted(m)
@@ -331,12 +331,12 @@ func TestRaftChecksReportViolations(t *testing.T) {
 			other.Index = new(uint64(6))
 			c.checks.rows.made(a, other)
 		}},
-		{"ack for another member", "R1: 1 derived an acknowledgement from published state", func(c *cluster, a, _ *node) {
+		{"ack for another member", "R1: 1 derived an acknowledgement from a row", func(c *cluster, a, _ *node) {
 			m := message(raftpb.MsgHeartbeatResp, 2, 3, 3)
 			c.checks.rows.emitted(m)
 			c.checks.rows.made(a, m)
 		}},
-		{"zero context instead of no context", "R1: 1 derived an acknowledgement from published state", func(c *cluster, a, _ *node) {
+		{"zero context instead of no context", "R1: 1 derived an acknowledgement from a row", func(c *cluster, a, _ *node) {
 			m := message(raftpb.MsgHeartbeatResp, 2, 1, 3)
 			c.checks.rows.emitted(m)
 			with := message(raftpb.MsgHeartbeatResp, 2, 1, 3)

@@ -23,7 +23,7 @@ func TestSameSeedProducesSameRunHash(t *testing.T) {
 			}
 			hashes[a.Hash] = seed
 			if a.Elections == 0 || a.Acked == 0 || a.Rows == 0 {
-				t.Errorf("seed %d had no elections, no writes or no state updates between members: %+v", seed, a)
+				t.Errorf("seed %d had no elections, no writes or no rows between members: %+v", seed, a)
 			}
 		}
 	}

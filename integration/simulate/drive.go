@@ -99,7 +99,7 @@ type driverState struct {
 	frames    []engine.Frame
 	batches   []wire.Batch
 	rowMsgs   []*raftpb.Message
-	rowIn     fabric.Row // the peer's state update that is being processed
+	rowIn     fabric.Row // the peer's row that is being processed
 	decoders  []*wire.Decoder
 	tickets   map[uint64]ticket
 	settling  bool
@@ -323,7 +323,7 @@ func (n *node) settle() {
 	}
 }
 
-// act processes the engine's pending output and publishes the member's latest state to its peers.
+// act processes the engine's pending output and publishes the member's row.
 func (n *node) act() {
 	n.take()
 	if n.features.Outbox.HasBroadcast() {

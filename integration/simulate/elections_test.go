@@ -447,7 +447,7 @@ func (w *waker) Deadline() time.Duration { return w.due }
 
 func (w *waker) Advance(now ordered.Instant) { w.at, w.due = append(w.at, now.Mono), math.MaxInt64 }
 
-// A message that the election state machine discards, immediately or after holding it, must no
+// A message that the arbiter discards, immediately or after holding it, must no
 // longer count as held.
 func TestDiscardedVoteMessagesNoLongerCountAsWithheldFromRaft(t *testing.T) {
 	c := clusterWithArbiters(t, Config{Seed: 2, Members: 5})

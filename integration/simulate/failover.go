@@ -95,7 +95,7 @@ func (f *failover) maybeCrashNominee(n *node, e *election.Event) {
 	})
 }
 
-// electionEvent processes an event from the election state machine of n.
+// electionEvent processes an event from the arbiter of n.
 func (c *cluster) electionEvent(n *node, e election.Event) {
 	if c.cfg.Trace != nil {
 		c.trace("%s: %v of %s in term %d, attempt %d %s", n.m.id, e.Kind, e.Member, e.Term, e.Attempt, e.Reason)

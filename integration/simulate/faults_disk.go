@@ -257,7 +257,7 @@ func (m *member) holds(index, term uint64) bool {
 	return m.disk.holds(index, term) || slices.ContainsFunc(m.lost, func(d disk) bool { return d.holds(index, term) })
 }
 
-// heard records the log position that a peer reports in its published state.
+// heard records the log position that a peer reports in its row.
 func (n *node) heard(row *fabric.Row) {
 	if n.c.cfg.Rollbacks == 0 {
 		return

@@ -135,7 +135,7 @@ func (n *node) snapshotEnds(to fabric.MemberID, arrived bool) {
 	})
 }
 
-// publish sends the member's latest shared state (its row) to the peers that need it.
+// publish sends the member's row to the peers that need it.
 func (n *node) publish() {
 	for {
 		row, port, to, ok := n.eng.NextRow(n.instant())
@@ -282,7 +282,7 @@ func (n *node) released(m *raftpb.Message) {
 	}
 }
 
-// Row implements [fabric.Handler]. It converts the state that a peer has published into raft
+// Row implements [fabric.Handler]. It converts a peer's row into raft
 // messages.
 func (n *node) Row(_ fabric.MemberID, row fabric.Row) {
 	n.rowIn = row
@@ -294,10 +294,10 @@ func (n *node) takeRow(row *fabric.Row, port int) {
 	n.heard(row)
 	msgs, err := n.eng.Row(n.instant(), row, port, n.rowMsgs[:0])
 	if errors.Is(err, election.ErrRow) {
-		// all members are honest, so invalid published state is a bug
+		// all members are honest, so an invalid row is a bug
 		n.c.fail(checkElections, "%s: %v", n.m.id, err)
 	} else if err != nil && row.Incarnation == n.c.member(row.Owner).node.inc {
-		// Errors are tolerated for state that the sender published before its restart, which may
+		// Errors are tolerated for a row that the sender published before its restart, which may
 		// just have arrived late.
 		n.c.fail("R1", "%s: %v", n.m.id, err)
 	}

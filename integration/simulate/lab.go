@@ -24,7 +24,7 @@ type Lab struct {
 	// Heartbeat.
 	Heartbeat, Election  time.Duration
 	PreVote, CheckQuorum bool
-	// RowAcks publishes raft's acknowledgements as part of each member's shared state instead of
+	// RowAcks publishes raft's acknowledgements in each member's row instead of
 	// sending them as messages. Retransmit enables retransmission of lost packets.
 	RowAcks, Retransmit bool
 	// Fault is one of LabFaults. Crashes limits the number of crashed members for faults that crash
@@ -53,7 +53,7 @@ type LabResult struct {
 	Unavailable       time.Duration // longest time without an acknowledged write
 	Acked             int
 	Messages          int    // messages sent by raft
-	Bytes             uint64 // network bytes of frames, state updates and acknowledgements
+	Bytes             uint64 // network bytes of frames, rows and acknowledgements
 	// HasLeader reports whether there is a leader at the end of the simulation.
 	HasLeader bool
 	Failures  []Failure

@@ -234,7 +234,7 @@ func TestExperimentFaultsHaveExpectedEffects(t *testing.T) {
 	if r := total("asymmetric-delay", false, func(l *Lab) { l.Heartbeat, l.Election = 10*time.Millisecond, 50*time.Millisecond }); r.Acked == 0 || r.Bytes == 0 {
 		t.Errorf("%+v", r)
 	}
-	// With dv enabled, acknowledgements are published as shared state instead of being sent as
+	// With dv enabled, acknowledgements are published in rows instead of being sent as
 	// messages. Those bytes must be counted too.
 	if r := total("none", true, keep); r.Bytes < calm.Bytes/2 {
 		t.Errorf("etcd-dv sent %d bytes, want at least half of the %d that stock etcd sent", r.Bytes, calm.Bytes)

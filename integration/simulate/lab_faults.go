@@ -117,7 +117,7 @@ func (t *labTrial) majorityWithout(n *node) bool {
 	return lives
 }
 
-// electionEvent maps an event from the election state machine to an election phase.
+// electionEvent maps an event from the arbiter to an election phase.
 func (t *labTrial) electionEvent(n *node, e *election.Event) {
 	switch {
 	case e.Kind == election.EventSuspected:

@@ -250,7 +250,7 @@ func (a unsavedVotes) Take() engine.Output {
 	return out
 }
 
-// altered returns the next state update that the engine publishes, with a copy of its contents that
+// altered returns the next row that the engine publishes, with a copy of its contents that
 // the caller may modify.
 func altered(e memberEngine, now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = e.NextRow(now)
@@ -259,7 +259,7 @@ func altered(e memberEngine, now ordered.Instant) (row fabric.Row, port int, to 
 }
 
 // doubleEndorser is an engine that makes member 3 announce support for itself as the candidate in
-// every second state update that it publishes.
+// every second row that it publishes.
 type doubleEndorser struct {
 	memberEngine
 	id   fabric.MemberID
@@ -276,7 +276,7 @@ func (c *doubleEndorser) NextRow(now ordered.Instant) (row fabric.Row, port int,
 	return row, port, to, ok
 }
 
-// decreasingTerm is an engine that clears the term and leader in every hundredth state update that
+// decreasingTerm is an engine that clears the term and leader in every hundredth row that
 // it publishes.
 type decreasingTerm struct {
 	memberEngine
@@ -450,7 +450,7 @@ func (m mutedPort) Send(batch []fabric.Outgoing) error {
 	return se
 }
 
-// ackIndex is the byte offset of the acknowledged log index in a member's published state (see
+// ackIndex is the byte offset of the acknowledged log index in a member's row (see
 // internal/core/wire/row.go).
 const ackIndex = 8 + 16
 

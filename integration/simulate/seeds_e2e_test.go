@@ -14,8 +14,8 @@ func TestPreviouslyFailingSeedsPass(t *testing.T) {
 	for name, cfg := range map[string]Config{
 		// Simulator bug: when a campaign was discarded, no event reported that to the checkers.
 		"campaign discarded without an event": {Seed: 200204, Only: []int{5, 6, 10}},
-		// Simulator bug: a delayed state update from before a member's restart arrived after peers
-		// had forwarded an update from after the restart.
+		// Simulator bug: a delayed row from before a member's restart arrived after peers
+		// had forwarded a row from after the restart.
 		"row of a previous incarnation": {Seed: 250036, Members: 7, Only: []int{0, 1, 2, 4, 5, 15}},
 		// Checker bug: a rolled-back member received a later leader's entries before it had queried
 		// any peer.

@@ -7,7 +7,7 @@ import "slices"
 // feature's effect.
 type Transport struct {
 	Name, About string
-	// These fields enable coordinated elections, acknowledgments that are published as shared state
+	// These fields enable coordinated elections, acknowledgments that are published in rows
 	// instead of being sent as raft messages, retransmission of lost packets, and relaying through
 	// other members.
 	Arbiter, RowAcks, Retransmit, Relays bool

@@ -60,7 +60,7 @@ func TestProcessingPeerStateAndHeartbeatsDoesNotAllocate(t *testing.T) {
 		must(b.arbiters[1].Row(b.now, &row))
 	}
 	version()
-	version() // The second call allocates the other of the peer's two buffers for decoded election state.
+	version() // The second call allocates the other of the peer's two buffers for decoded sections.
 	if n := testing.AllocsPerRun(100, version); n > 0 {
 		t.Errorf("%v allocations per row, want 0", n)
 	}

@@ -23,7 +23,7 @@ type earlyCluster struct {
 	voters []fabric.MemberID
 	nodes  map[uint64]*earlyNode
 	wire   []*raftpb.Message
-	// modifies the published early commit state, if not nil
+	// modifies the published early commit section, if not nil
 	alterSection func(n *earlyNode, s *wire.EarlyCommitSection)
 	applied      map[uint64]string // first entry that any member applied at each index
 	divergence   string            // describes a conflicting applied entry, if there was one

@@ -31,7 +31,7 @@ func newFollower(t *testing.T) *testEngine {
 	return p
 }
 
-// receiveEarlyRow delivers a peer's early commit state s and returns the resulting quorum read
+// receiveEarlyRow delivers a peer's early commit section s and returns the resulting quorum read
 // answer, if any.
 func (p *testEngine) receiveEarlyRow(from fabric.MemberID, version uint64, s wire.EarlyCommitSection) ReadIndex {
 	p.t.Helper()

@@ -273,7 +273,7 @@ func TestRolledBackMemberDoesNotVoteWithoutConfiguration(t *testing.T) {
 func TestDiskStillCountsAsRolledBackAfterSecondRestart(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		first wire.RollbackSection // last state published by the rolled-back incarnation
+		first wire.RollbackSection // last section published by the rolled-back incarnation
 		start wire.LogPosition
 		want  uint64
 	}{

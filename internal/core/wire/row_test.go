@@ -532,8 +532,8 @@ func TestReceiverRebuildsEachNewlyPublishedAckOnce(t *testing.T) {
 	}
 }
 
-// The reader must reject changes that a correct member never makes, and still accept a valid state
-// update afterwards.
+// The reader must reject changes that a correct member never makes, and still accept a valid row
+// afterwards.
 func TestReceiverRejectsRegressingOrInvalidAcks(t *testing.T) {
 	base := RowWriter{self: 3, ack: rowCell{5, 1, 10, 4, true}, hb: rowCell{5, 1, 7, 4, true}}
 	for name, change := range map[string]func(w *RowWriter){
