@@ -137,7 +137,7 @@ func (d *deliverer) open(pe *peer, s *session) {
 	for i, start := range s.start {
 		if start < pe.recv[i] {
 			pe.fail(s, fmt.Errorf("%w: the new session starts the %v lane at frame %d, expected frame %d",
-				ErrSequence, fabric.Lane(i), start, pe.recv[i]))
+				errSequence, fabric.Lane(i), start, pe.recv[i]))
 			s.left = 0
 			return
 		}
@@ -222,24 +222,24 @@ func (d *deliverer) frame(pe *peer, s *session, lane fabric.Lane, content []byte
 	switch {
 	case errors.Is(err, fabric.ErrShort):
 		// Do not wrap ErrShort, which the caller would take for an empty ring.
-		return fmt.Errorf("%w: truncated frame", ErrBadSlot)
+		return fmt.Errorf("%w: truncated frame", errBadSlot)
 	case err != nil:
-		return fmt.Errorf("%w: %w", ErrBadSlot, err)
+		return fmt.Errorf("%w: %w", errBadSlot, err)
 	case len(rest) > 0:
-		return fmt.Errorf("%w: %d trailing bytes after frame %d", ErrBadSlot, len(rest), f.Link)
+		return fmt.Errorf("%w: %d trailing bytes after frame %d", errBadSlot, len(rest), f.Link)
 	case f.Lane != lane || f.Link != pe.recv[lane] || f.Link == math.MaxUint64:
 		return fmt.Errorf("%w: got frame %d of the %v lane, expected frame %d",
-			ErrSequence, f.Link, f.Lane, pe.recv[lane])
+			errSequence, f.Link, f.Lane, pe.recv[lane])
 	case !f.Kind.Sendable():
-		return fmt.Errorf("%w: frame %d has kind %d, which peers may not send", ErrUnexpected, f.Link, f.Kind)
+		return fmt.Errorf("%w: frame %d has kind %d, which peers may not send", errUnexpected, f.Link, f.Kind)
 	case f.Has&^(fabric.HasTimestamp|fabric.HasPrefix|fabric.HasFragment) != 0:
-		return fmt.Errorf("%w: frame %d has unsupported sections %#x", ErrUnexpected, f.Link, uint32(f.Has))
+		return fmt.Errorf("%w: frame %d has unsupported sections %#x", errUnexpected, f.Link, uint32(f.Has))
 	case f.Has&fabric.HasFragment == 0 && s.in[lane].part.Active():
 		return fmt.Errorf("%w: frame %d arrived before the previous fragmented frame was complete",
-			ErrBadFragment, f.Link)
+			errBadFragment, f.Link)
 	case f.Has&fabric.HasFragment == 0 && len(f.Prefix)+len(f.Body) > pe.port.cfg.MaxFrame:
 		return fmt.Errorf("%w: frame %d has %d bytes, but the limit is %d",
-			ErrUnexpected, f.Link, len(f.Prefix)+len(f.Body), pe.port.cfg.MaxFrame)
+			errUnexpected, f.Link, len(f.Prefix)+len(f.Body), pe.port.cfg.MaxFrame)
 	}
 
 	pe.stats.DatagramsReceived.Add(1)
@@ -262,12 +262,12 @@ func (d *deliverer) fragment(pe *peer, s *session, f *fabric.Frame) error {
 	whole, err := part.Add(f, pe.port.cfg.MaxFrame)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w: %w", ErrBadFragment, err)
+		return fmt.Errorf("%w: %w", errBadFragment, err)
 	case !whole:
 		return nil
 	case f.Kind == fabric.KindVoid:
 		return fmt.Errorf("%w: frame %d is a placeholder for a lost frame and must not be fragmented",
-			ErrUnexpected, f.Link)
+			errUnexpected, f.Link)
 	}
 
 	// The frames that are already in the batch go first.
@@ -286,7 +286,7 @@ func (d *deliverer) void(pe *peer, s *session, f *fabric.Frame) error {
 	if len(f.Body) != 8 || binary.LittleEndian.Uint64(f.Body) != 1 || len(f.Prefix) > 0 {
 		return fmt.Errorf(
 			"%w: frame %d is a placeholder for a lost frame but has an invalid payload (body of %d bytes)",
-			ErrUnexpected, f.Link, len(f.Body))
+			errUnexpected, f.Link, len(f.Body))
 	}
 
 	// The gap must follow the frames that are already in the batch.
@@ -327,11 +327,11 @@ func (d *deliverer) row(pe *peer, s *session) error {
 
 	row, err := fabric.ParseRow(b)
 	if err != nil {
-		return fmt.Errorf("%w: %w", ErrBadRow, err)
+		return fmt.Errorf("%w: %w", errBadRow, err)
 	}
 	if row.Owner != pe.id || row.Incarnation != s.incarnation {
 		return fmt.Errorf("%w: it claims to be from member %s, incarnation %d, which is not the sender",
-			ErrBadRow, row.Owner, row.Incarnation)
+			errBadRow, row.Owner, row.Incarnation)
 	}
 
 	if pe.hasRow && !row.Newer(&pe.lastRow) {

@@ -21,35 +21,35 @@ var (
 	// ErrRefused means that the peer rejected the handshake. The wrapping error includes the peer's
 	// reason.
 	ErrRefused = errors.New("the peer refused the handshake")
-	// ErrWrongPeer means that the remote side is not the member that the session was set up for.
-	ErrWrongPeer = errors.New("peer authentication failed")
+	// errWrongPeer means that the remote side is not the member that the session was set up for.
+	errWrongPeer = errors.New("peer authentication failed")
 	// ErrPeerClosed means that the peer's process exited or closed the connection.
 	ErrPeerClosed = errors.New("connection closed by the peer")
-	// ErrGateClosed means that the caller has blocked traffic with the peer through SetGate.
-	ErrGateClosed = errors.New("link is disabled because the peer is not responding at its URL")
-	// ErrReplaced means that a newer session replaced this one.
-	ErrReplaced = errors.New("session was replaced by a newer session")
-	// ErrDisconnected means that Disconnect was called.
-	ErrDisconnected = errors.New("disconnected")
+	// errGateClosed means that the caller has blocked traffic with the peer through SetGate.
+	errGateClosed = errors.New("link is disabled because the peer is not responding at its URL")
+	// errReplaced means that a newer session replaced this one.
+	errReplaced = errors.New("session was replaced by a newer session")
+	// errDisconnected means that Disconnect was called.
+	errDisconnected = errors.New("disconnected")
 
 	// ErrProtocol is wrapped by every error that only a faulty or malicious peer can cause.
 	ErrProtocol = errors.New("protocol violation by the peer")
 	// ErrBadHello means that a handshake message is malformed or unexpected.
 	ErrBadHello = fmt.Errorf("%w: invalid handshake message", ErrProtocol)
-	// ErrBadSlot means that a ring slot is malformed.
-	ErrBadSlot = fmt.Errorf("%w: invalid ring buffer slot", ErrProtocol)
-	// ErrForgedCredit means that the number of slots that the peer reports as consumed has
+	// errBadSlot means that a ring slot is malformed.
+	errBadSlot = fmt.Errorf("%w: invalid ring buffer slot", ErrProtocol)
+	// errForgedCredit means that the number of slots that the peer reports as consumed has
 	// decreased, or exceeds the number of slots written.
-	ErrForgedCredit = fmt.Errorf("%w: invalid flow-control credit", ErrProtocol)
-	// ErrSequence means that a frame does not have the expected link sequence number.
-	ErrSequence = fmt.Errorf("%w: frame sequence number is out of order", ErrProtocol)
-	// ErrBadFragment means that a sequence of fragments does not form a valid frame.
-	ErrBadFragment = fmt.Errorf("%w: invalid fragment", ErrProtocol)
-	// ErrUnexpected means that a frame has a kind, optional header section or size that this port
+	errForgedCredit = fmt.Errorf("%w: invalid flow-control credit", ErrProtocol)
+	// errSequence means that a frame does not have the expected link sequence number.
+	errSequence = fmt.Errorf("%w: frame sequence number is out of order", ErrProtocol)
+	// errBadFragment means that a sequence of fragments does not form a valid frame.
+	errBadFragment = fmt.Errorf("%w: invalid fragment", ErrProtocol)
+	// errUnexpected means that a frame has a kind, optional header section or size that this port
 	// does not allow.
-	ErrUnexpected = fmt.Errorf("%w: unexpected frame", ErrProtocol)
-	// ErrBadRow means that a peer's row is malformed, or names the wrong member or incarnation.
-	ErrBadRow = fmt.Errorf("%w: invalid state row", ErrProtocol)
+	errUnexpected = fmt.Errorf("%w: unexpected frame", ErrProtocol)
+	// errBadRow means that a peer's row is malformed, or names the wrong member or incarnation.
+	errBadRow = fmt.Errorf("%w: invalid state row", ErrProtocol)
 )
 
 // linkDown wraps reason in fabric.ErrLinkDown. The result is reported for frames that are refused

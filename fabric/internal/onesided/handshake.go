@@ -171,7 +171,7 @@ func (p *Port) acceptSession(conn Conn, pe *peer, w *sessionRequest, h *hello) (
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
 	if err == nil && mine.next != pe.send { // another session has sent frames in the meantime
-		err = ErrReplaced
+		err = errReplaced
 	}
 	if err == nil {
 		err = pe.begin(s, w)
@@ -329,11 +329,11 @@ func (p *Port) hello(pe *peer, w *sessionRequest, details []byte) hello {
 func (p *Port) checkHello(h *hello, b []byte, pe *peer, w *sessionRequest) error {
 	switch {
 	case !verifyHelloMAC(b, w.Key):
-		return fmt.Errorf("%w: the handshake message from %s was not signed with the session key", ErrWrongPeer, h.from)
+		return fmt.Errorf("%w: the handshake message from %s was not signed with the session key", errWrongPeer, h.from)
 	case h.from != pe.id || h.to != p.cfg.Self:
 		return fmt.Errorf(
 			"%w: the handshake message is from member %s to member %s, but the link connects other members",
-			ErrWrongPeer, h.from, h.to)
+			errWrongPeer, h.from, h.to)
 	case h.fromInc != w.PeerIncarnation || h.toInc != p.cfg.Incarnation:
 		return fmt.Errorf(
 			"%w: the handshake is from incarnation %d of %s to incarnation %d of %s, expected incarnations %d and %d",

@@ -101,7 +101,7 @@ func (pe *peer) begin(s *session, w *sessionRequest) error {
 		return err
 	}
 
-	pe.end(pe.sess, ErrReplaced, true)
+	pe.end(pe.sess, errReplaced, true)
 	pe.sess = s
 	pe.downReason = nil
 
@@ -126,9 +126,9 @@ func (pe *peer) admit(w *sessionRequest) error {
 		return fmt.Errorf("%w: member %s does not expect a connection from %s",
 			ErrNotEstablished, pe.port.cfg.Self, pe.id)
 	case pe.want != w:
-		return ErrReplaced
+		return errReplaced
 	case pe.gateClosed:
-		return ErrGateClosed
+		return errGateClosed
 	}
 	return nil
 }

@@ -183,7 +183,7 @@ func (pe *peer) connect(s *Session) (*sessionRequest, error) {
 		return nil, fmt.Errorf("%s: connect to %s: %w: incarnation %d is older than %d",
 			pe.port.caps.Name, pe.id, ErrStaleSession, s.PeerIncarnation, pe.newest)
 	}
-	pe.setWanted(s, ErrReplaced)
+	pe.setWanted(s, errReplaced)
 	return pe.want, nil
 }
 
@@ -252,7 +252,7 @@ func (p *Port) Disconnect(id fabric.MemberID) {
 
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
-	pe.setWanted(nil, ErrDisconnected)
+	pe.setWanted(nil, errDisconnected)
 	pe.newest = 0 // accept any incarnation in the next Connect
 }
 
@@ -284,8 +284,8 @@ func (p *Port) SetGate(id fabric.MemberID, open bool) {
 
 	pe.gateClosed = !open
 	if pe.gateClosed {
-		pe.end(pe.sess, ErrGateClosed, false)
-		pe.downReason = ErrGateClosed
+		pe.end(pe.sess, errGateClosed, false)
+		pe.downReason = errGateClosed
 	} else {
 		pe.downReason = ErrNotEstablished
 		if pe.want != nil {

@@ -111,17 +111,17 @@ func TestBlockingPeerWithSetGateTakesLinkDown(t *testing.T) {
 		a, b, atA, atB := testPair(t, nil)
 		b.SetGate(dialer, false)
 		b.SetGate(dialer, false)
-		atB.await(t, "local link down", func() bool { return errors.Is(atB.link().Err, ErrGateClosed) })
+		atB.await(t, "local link down", func() bool { return errors.Is(atB.link().Err, errGateClosed) })
 		atA.await(t, "remote link down", func() bool { return errors.Is(atA.link().Err, ErrPeerClosed) })
 		err := b.Send([]fabric.Outgoing{{To: []fabric.MemberID{dialer}, Ticket: 1}})
-		if !errors.Is(err, fabric.ErrLinkDown) || !errors.Is(err, ErrGateClosed) {
-			t.Errorf("Send() to a peer blocked with SetGate = %v, want ErrLinkDown and ErrGateClosed", err)
+		if !errors.Is(err, fabric.ErrLinkDown) || !errors.Is(err, errGateClosed) {
+			t.Errorf("Send() to a peer blocked with SetGate = %v, want ErrLinkDown and errGateClosed", err)
 		}
 		b.SetGate(dialer, true)
 		atB.await(t, "up again", func() bool { return atB.link().Up })
 		atA.await(t, "remote link up again", func() bool { return atA.link().Up })
 		a.SetGate(self, false) // repeat on the dialing side
-		atA.await(t, "local link down", func() bool { return errors.Is(atA.link().Err, ErrGateClosed) })
+		atA.await(t, "local link down", func() bool { return errors.Is(atA.link().Err, errGateClosed) })
 		a.SetGate(self, true)
 		atA.await(t, "up again", func() bool { return atA.link().Up })
 		a.SetGate(77, false) // SetGate may be called before Connect

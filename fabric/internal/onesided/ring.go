@@ -59,7 +59,7 @@ func (w *ringWriter) credit(taken uint64) error {
 	// slots than the ring has. Credit that decreases would take back slots that may be in use again.
 	if taken < w.consumed || taken > w.head {
 		return fmt.Errorf("%w: peer reports %d slots consumed, want between %d and %d",
-			ErrForgedCredit, taken, w.consumed, w.head)
+			errForgedCredit, taken, w.consumed, w.head)
 	}
 	w.consumed = taken
 	return nil
@@ -170,7 +170,7 @@ func (r *ringReader) take(buf []byte) (_, content []byte, err error) {
 	if ref := slotRef(word); ref != want || n > r.slot-slotOverhead {
 		return buf, nil, fmt.Errorf(
 			"%w: found %v with %d bytes of content, expected %v with content that fits a %d-byte slot",
-			ErrBadSlot, ref, n, want, r.slot)
+			errBadSlot, ref, n, want, r.slot)
 	}
 
 	// The data is aligned to the end of the slot. The valid word is not read a second time, because
@@ -189,7 +189,7 @@ func (r *ringReader) take(buf []byte) (_, content []byte, err error) {
 		// slot or a later pass fails authentication.
 		content, err = r.cipher.decrypt(content, nil, r.tail)
 		if err != nil {
-			return buf[:start], nil, fmt.Errorf("%w: %v: %w", ErrBadSlot, want, err)
+			return buf[:start], nil, fmt.Errorf("%w: %v: %w", errBadSlot, want, err)
 		}
 	}
 

@@ -150,17 +150,17 @@ func TestRingRejectsMalformedSlots(t *testing.T) {
 	}{
 		"nothing":              {func(*ringWriter, *ringReader) {}, fabric.ErrShort},
 		"no valid word yet":    {func(w *ringWriter, _ *ringReader) { w.put([]byte{1}); clear(w.mem[minSlot-8 : minSlot]) }, fabric.ErrShort},
-		"future generation":    {func(_ *ringWriter, r *ringReader) { word(r, first.next().next(), 8) }, ErrBadSlot},
-		"generation 0":         {func(_ *ringWriter, r *ringReader) { word(r, newSlotRef(3, 0), 8) }, ErrBadSlot},
-		"wrong slot index":     {func(_ *ringWriter, r *ringReader) { word(r, refAt(1, 4), 8) }, ErrBadSlot},
-		"longer than its slot": {func(_ *ringWriter, r *ringReader) { word(r, first, minSlot-slotOverhead+1) }, ErrBadSlot},
-		"longest length":       {func(_ *ringWriter, r *ringReader) { word(r, first, 1<<32-1) }, ErrBadSlot},
-		"missing header":       {func(_ *ringWriter, r *ringReader) { word(r, first, 8) }, ErrBadSlot},
+		"future generation":    {func(_ *ringWriter, r *ringReader) { word(r, first.next().next(), 8) }, errBadSlot},
+		"generation 0":         {func(_ *ringWriter, r *ringReader) { word(r, newSlotRef(3, 0), 8) }, errBadSlot},
+		"wrong slot index":     {func(_ *ringWriter, r *ringReader) { word(r, refAt(1, 4), 8) }, errBadSlot},
+		"longer than its slot": {func(_ *ringWriter, r *ringReader) { word(r, first, minSlot-slotOverhead+1) }, errBadSlot},
+		"longest length":       {func(_ *ringWriter, r *ringReader) { word(r, first, 1<<32-1) }, errBadSlot},
+		"missing header":       {func(_ *ringWriter, r *ringReader) { word(r, first, 8) }, errBadSlot},
 		"header length mismatch": {func(w *ringWriter, r *ringReader) {
 			w.put(make([]byte, 100))
 			r.mem[minSlot-slotLen(100)]++
-		}, ErrBadSlot},
-		"padding": {func(w *ringWriter, r *ringReader) { w.put(make([]byte, 100)); r.mem[minSlot-9] = 1 }, ErrBadSlot},
+		}, errBadSlot},
+		"padding": {func(w *ringWriter, r *ringReader) { w.put(make([]byte, 100)); r.mem[minSlot-9] = 1 }, errBadSlot},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w, r := testRing(4)
@@ -189,8 +189,8 @@ func TestImpossibleConsumedSlotCountIsRejected(t *testing.T) {
 		}
 	}
 	for _, bad := range []uint64{2, 4, 1 << 63} {
-		if err := w.credit(bad); !errors.Is(err, ErrForgedCredit) || !errors.Is(err, ErrProtocol) {
-			t.Errorf("credit(%d) = %v, want ErrForgedCredit", bad, err)
+		if err := w.credit(bad); !errors.Is(err, errForgedCredit) || !errors.Is(err, ErrProtocol) {
+			t.Errorf("credit(%d) = %v, want errForgedCredit", bad, err)
 		}
 	}
 }

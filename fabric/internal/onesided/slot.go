@@ -64,13 +64,13 @@ func slotLen(n int) int {
 func slotContent(b []byte, ref slotRef, length uint32) ([]byte, error) {
 	if first := binary.LittleEndian.Uint64(b); first != uint64(length)|uint64(ref)<<32 {
 		return nil, fmt.Errorf("%w: %v has header %#x, which does not match the length %#x in its trailer",
-			ErrBadSlot, ref, first, length)
+			errBadSlot, ref, first, length)
 	}
 
 	end := validLen + int(length&^ackRequested)
 	for _, x := range b[end:] {
 		if x != 0 {
-			return nil, fmt.Errorf("%w: padding of %v is not zero", ErrBadSlot, ref)
+			return nil, fmt.Errorf("%w: padding of %v is not zero", errBadSlot, ref)
 		}
 	}
 	return b[validLen:end:end], nil

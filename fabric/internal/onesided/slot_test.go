@@ -117,21 +117,21 @@ func TestParseSlotRejectsInvalidSlots(t *testing.T) {
 	}{
 		"never written":                         {make([]byte, 64), ref, fabric.ErrShort},
 		"previous generation":                   {whole, ref.next(), fabric.ErrShort},
-		"two generations behind":                {whole, ref.next().next(), ErrBadSlot},
-		"overrun":                               {placed(whole, appendSlot(nil, ref.next(), nil)), ref, ErrBadSlot},
-		"wrong slot index":                      {placed(whole, appendSlot(nil, newSlotRef(8, 9), nil)), ref, ErrBadSlot},
-		"wrong slot index, previous generation": {placed(whole, appendSlot(nil, newSlotRef(8, 8), nil)), ref, ErrBadSlot},
-		"generation 0":                          {overwritten(whole, end-6, 0, 0), ref, ErrBadSlot},
-		"generation 0, expecting 1":             {overwritten(whole, end-6, 0, 0), newSlotRef(0, 1), ErrBadSlot},
-		"length beyond the slot":                {overwritten(whole, end-4, lines*64-15), ref, ErrBadSlot},
-		"largest length":                        {overwritten(whole, end-4, 0xff, 0xff, 0xff, 0xff), ref, ErrBadSlot},
-		"lengths differ":                        {overwritten(whole, end-4, 65), ref, ErrBadSlot},
-		"wrong length in header":                {overwritten(whole, start, 65), ref, ErrBadSlot},
-		"wrong index in header":                 {overwritten(whole, start+4, 8), ref, ErrBadSlot},
-		"wrong generation in header":            {overwritten(whole, start+6, 8), ref, ErrBadSlot},
-		"padding":                               {overwritten(whole, start+8+64, 1), ref, ErrBadSlot},
-		"last byte of the padding":              {overwritten(whole, end-9, 1), ref, ErrBadSlot},
-		"slot smaller than the content":         {whole[64:][64:], ref, ErrBadSlot},
+		"two generations behind":                {whole, ref.next().next(), errBadSlot},
+		"overrun":                               {placed(whole, appendSlot(nil, ref.next(), nil)), ref, errBadSlot},
+		"wrong slot index":                      {placed(whole, appendSlot(nil, newSlotRef(8, 9), nil)), ref, errBadSlot},
+		"wrong slot index, previous generation": {placed(whole, appendSlot(nil, newSlotRef(8, 8), nil)), ref, errBadSlot},
+		"generation 0":                          {overwritten(whole, end-6, 0, 0), ref, errBadSlot},
+		"generation 0, expecting 1":             {overwritten(whole, end-6, 0, 0), newSlotRef(0, 1), errBadSlot},
+		"length beyond the slot":                {overwritten(whole, end-4, lines*64-15), ref, errBadSlot},
+		"largest length":                        {overwritten(whole, end-4, 0xff, 0xff, 0xff, 0xff), ref, errBadSlot},
+		"lengths differ":                        {overwritten(whole, end-4, 65), ref, errBadSlot},
+		"wrong length in header":                {overwritten(whole, start, 65), ref, errBadSlot},
+		"wrong index in header":                 {overwritten(whole, start+4, 8), ref, errBadSlot},
+		"wrong generation in header":            {overwritten(whole, start+6, 8), ref, errBadSlot},
+		"padding":                               {overwritten(whole, start+8+64, 1), ref, errBadSlot},
+		"last byte of the padding":              {overwritten(whole, end-9, 1), ref, errBadSlot},
+		"slot smaller than the content":         {whole[64:][64:], ref, errBadSlot},
 	} {
 		if got, err := parseSlot(c.slot, c.want); !errors.Is(err, c.err) {
 			t.Errorf("%s: parseSlot() = %x, %v, want %v", name, got, err, c.err)
@@ -163,7 +163,7 @@ var trailingWordForm = form{
 	parse: func(memory []byte, ref slotRef) ([]byte, error) {
 		n := uint64(binary.LittleEndian.Uint32(memory))
 		if n > uint64(len(memory)-slotOverhead) {
-			return nil, ErrBadSlot
+			return nil, errBadSlot
 		}
 		return parseSlot(memory[:slotLen(int(n))], ref)
 	},

@@ -64,69 +64,69 @@ var violations = []struct {
 }{
 	{"valid word with the wrong generation", func(l *faultyPeer) {
 		word64(l.ringMemory(), 2*l.layout.slot-8).Store(uint64(refAt(1, 1)))
-	}, ErrBadSlot},
+	}, errBadSlot},
 	{"length exceeds the slot", func(l *faultyPeer) {
 		word64(l.ringMemory(), 2*l.layout.slot-8).Store(uint64(l.layout.slot)<<32 | uint64(refAt(1, l.layout.slots[0])))
-	}, ErrBadSlot},
+	}, errBadSlot},
 	{"maximum length", func(l *faultyPeer) {
 		word64(l.ringMemory(), 2*l.layout.slot-8).Store(math.MaxUint32<<32 | uint64(refAt(1, l.layout.slots[0])))
-	}, ErrBadSlot},
-	{"content is not a frame", func(l *faultyPeer) { l.lane[0].ring.put([]byte("what is this, if not a frame of 32 bytes?")) }, ErrBadSlot},
-	{"nothing", func(l *faultyPeer) { l.lane[0].ring.put(nil) }, ErrBadSlot},
+	}, errBadSlot},
+	{"content is not a frame", func(l *faultyPeer) { l.lane[0].ring.put([]byte("what is this, if not a frame of 32 bytes?")) }, errBadSlot},
+	{"nothing", func(l *faultyPeer) { l.lane[0].ring.put(nil) }, errBadSlot},
 	{"truncated frame", func(l *faultyPeer) {
 		h := fabric.Header{Kind: fabric.KindData, Link: 2}
 		b := fabric.AppendFrame(nil, &h, nil, make([]byte, 100))
 		l.lane[0].ring.put(b[:len(b)-1])
-	}, ErrBadSlot},
+	}, errBadSlot},
 	{"trailing bytes after a frame", func(l *faultyPeer) {
 		h := fabric.Header{Kind: fabric.KindData, Link: 2}
 		l.lane[0].ring.put(append(fabric.AppendFrame(nil, &h, nil, nil), 0))
-	}, ErrBadSlot},
-	{"frame in the wrong lane", func(l *faultyPeer) { l.frame(0, fabric.Header{Lane: 1, Link: 2}, nil, nil) }, ErrSequence},
-	{"repeated sequence number", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 1}, nil, nil) }, ErrSequence},
-	{"skipped sequence number", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 3}, nil, nil) }, ErrSequence},
-	{"reserved kind", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 2, Kind: fabric.KindAck}, nil, nil) }, ErrUnexpected},
-	{"unsupported section", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 2, Has: fabric.HasCRC}, nil, nil) }, ErrUnexpected},
+	}, errBadSlot},
+	{"frame in the wrong lane", func(l *faultyPeer) { l.frame(0, fabric.Header{Lane: 1, Link: 2}, nil, nil) }, errSequence},
+	{"repeated sequence number", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 1}, nil, nil) }, errSequence},
+	{"skipped sequence number", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 3}, nil, nil) }, errSequence},
+	{"reserved kind", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 2, Kind: fabric.KindAck}, nil, nil) }, errUnexpected},
+	{"unsupported section", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 2, Has: fabric.HasCRC}, nil, nil) }, errUnexpected},
 	{"void with count 2", func(l *faultyPeer) {
 		l.frame(0, fabric.Header{Link: 2, Kind: fabric.KindVoid}, nil, []byte{2, 0, 0, 0, 0, 0, 0, 0})
-	}, ErrUnexpected},
-	{"void without a count", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 2, Kind: fabric.KindVoid}, nil, nil) }, ErrUnexpected},
+	}, errUnexpected},
+	{"void without a count", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 2, Kind: fabric.KindVoid}, nil, nil) }, errUnexpected},
 	{"second fragment first", func(l *faultyPeer) {
 		l.frame(0, fabric.Header{Link: 2, Has: fabric.HasFragment, Fragment: fabric.Fragment{Index: 1, Count: 2, Total: 2}}, nil, []byte{1})
-	}, ErrBadFragment},
+	}, errBadFragment},
 	{"fragment count of 1", func(l *faultyPeer) {
 		l.frame(0, fabric.Header{Link: 2, Has: fabric.HasFragment, Fragment: fabric.Fragment{Count: 1, Total: 1}}, nil, []byte{1})
-	}, ErrBadFragment},
+	}, errBadFragment},
 	{"fragments of an oversized frame", func(l *faultyPeer) {
 		l.frame(0, fabric.Header{Link: 2, Has: fabric.HasFragment, Fragment: fabric.Fragment{Count: 2, Total: 1 << 40}}, nil, []byte{1})
-	}, ErrBadFragment},
+	}, errBadFragment},
 	{"fragments with maximum total size", func(l *faultyPeer) {
 		l.frame(0, fabric.Header{Link: 2, Has: fabric.HasFragment, Fragment: fabric.Fragment{Count: 2, Total: math.MaxUint64}}, []byte{1}, []byte{1})
-	}, ErrBadFragment},
+	}, errBadFragment},
 	{"fragments longer than the total", func(l *faultyPeer) {
 		l.fragments(3, []byte{1, 2}, []byte{3, 4})
-	}, ErrBadFragment},
+	}, errBadFragment},
 	{"fragments shorter than the total", func(l *faultyPeer) {
 		l.fragments(5, []byte{1, 2}, []byte{3, 4})
-	}, ErrBadFragment},
+	}, errBadFragment},
 	{"frame between fragments", func(l *faultyPeer) {
 		l.fragments(5, []byte{1, 2})
 		l.frame(0, fabric.Header{Link: 2}, nil, nil)
-	}, ErrBadFragment},
+	}, errBadFragment},
 	{"fragmented void", func(l *faultyPeer) {
 		for i := range uint32(2) {
 			l.frame(0, fabric.Header{Link: 2, Kind: fabric.KindVoid, Has: fabric.HasFragment, Fragment: fabric.Fragment{Index: i, Count: 2, Total: 8}}, nil, make([]byte, 4))
 		}
-	}, ErrUnexpected},
-	{"credit for unsent slots", func(l *faultyPeer) { word64(l.Remote, 0).Store(1) }, ErrForgedCredit},
-	{"maximum credit", func(l *faultyPeer) { word64(l.Remote, 2*cacheLine).Store(math.MaxUint64) }, ErrForgedCredit},
-	{"malformed row", func(l *faultyPeer) { l.row.put([]byte("not a row")) }, ErrBadRow},
+	}, errUnexpected},
+	{"credit for unsent slots", func(l *faultyPeer) { word64(l.Remote, 0).Store(1) }, errForgedCredit},
+	{"maximum credit", func(l *faultyPeer) { word64(l.Remote, 2*cacheLine).Store(math.MaxUint64) }, errForgedCredit},
+	{"malformed row", func(l *faultyPeer) { l.row.put([]byte("not a row")) }, errBadRow},
 	{"another member's row", func(l *faultyPeer) {
 		l.row.put(fabric.AppendRow(nil, &fabric.Row{Owner: 77, Incarnation: 1, Version: 1}))
-	}, ErrBadRow},
+	}, errBadRow},
 	{"a row of another incarnation", func(l *faultyPeer) {
 		l.row.put(fabric.AppendRow(nil, &fabric.Row{Owner: dialer, Incarnation: math.MaxUint64, Version: 1}))
-	}, ErrBadRow},
+	}, errBadRow},
 	{"a message after the hello", func(l *faultyPeer) {
 		if _, err := l.conn.(*conn).Write([]byte{1}); err != nil {
 			panic(err)
