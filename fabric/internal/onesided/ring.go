@@ -124,7 +124,7 @@ func (r *ringReader) validWord(n uint64) uint64 {
 // word is the last word of the slot, which until then is zero or holds the previous generation.
 //
 // If every word other than want counted as pending, a corrupt word would look like an empty ring,
-// and the lane would hang. As it is, take sees the word and reports ErrBadSlot.
+// and the lane would hang. As it is, take sees the word and reports errBadSlot.
 func pending(word uint64, want slotRef) bool {
 	ref := slotRef(word)
 	return word == 0 || (ref.generation() != 0 && ref.next() == want)

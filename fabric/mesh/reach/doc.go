@@ -30,7 +30,7 @@
 //  1. Each fabric is up or down, as reported by its port. Messages use the first fabric that is up,
 //     in order of preference.
 //  2. If two members cannot hear each other but a third member hears both, they communicate through
-//     a relay. They return to the direct link once it has worked for [200ms].
+//     a relay. They return to the direct link once it has worked for 200ms.
 //  3. A slow link is not a failed link. If the peer's acknowledgments show that a silence was only
 //     a delay, the wait before rule 2 applies grows by twice that silence. It also grows with the
 //     queueing delay on the path.
