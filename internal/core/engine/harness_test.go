@@ -26,13 +26,13 @@ const (
 // testEngine is an Engine whose clock, ports and raft are simulated by the test.
 type testEngine struct {
 	*Engine
-	t  *testing.T
+	t  testing.TB
 	at time.Duration
 }
 
 // newTestEngine returns the engine of member self, connected to peers over udp and stream. If
 // change is not nil, it modifies the configuration.
-func newTestEngine(t *testing.T, self fabric.MemberID, change func(*Config), peers ...fabric.MemberID) *testEngine {
+func newTestEngine(t testing.TB, self fabric.MemberID, change func(*Config), peers ...fabric.MemberID) *testEngine {
 	t.Helper()
 	cfg := Config{
 		Self: self, Incarnation: 1, Rafthttp: true,
