@@ -68,9 +68,9 @@ func (l wrongRollbackSection) NextRow(now ordered.Instant) (row fabric.Row, port
 	row, port, to, ok = altered(l.memberEngine, now)
 	var s wire.RollbackSection
 	if said, err := s.Parse(row.Sections); said && err == nil {
-		others := len(row.Sections) - len(s.AppendSection(nil, 0)) // the data to alter is at the end
+		others := len(row.Sections) - len(s.AppendSection(nil, fabric.MaxRowSections, 0)) // the data to alter is at the end
 		l.alter(&s)
-		row.Sections = s.AppendSection(row.Sections[:others], 0)
+		row.Sections = s.AppendSection(row.Sections[:others], fabric.MaxRowSections, 0)
 	}
 	return row, port, to, ok
 }

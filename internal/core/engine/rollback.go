@@ -459,7 +459,7 @@ func (r *Rollback) prepareSection() (reserve int) {
 	// With 32 members not all sections may fit, so this one has priority only during a query or a
 	// recovery.
 	if s.Querying || s.RolledBack || len(s.Answers) > 0 {
-		return s.Len()
+		return s.MinLen()
 	}
 	return 0
 }
@@ -469,5 +469,5 @@ func (r *Rollback) appendSection(dst []byte, limit int, version uint64) []byte {
 	if !r.enabled || len(dst)+r.own.Len() > limit {
 		return dst
 	}
-	return r.own.AppendSection(dst, version)
+	return r.own.AppendSection(dst, limit, version)
 }

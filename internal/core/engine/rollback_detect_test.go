@@ -90,7 +90,7 @@ func TestLeaderReportsDiskRollbackButKeepsLeadershipIfRecoveryIsOff(t *testing.T
 	p.send(newMessage(raftpb.MsgHeartbeat, 3, 1, 5, nil))
 	row := func(version uint64, s wire.RollbackSection) {
 		t.Helper()
-		sections := s.AppendSection(wire.NewRowWriter(1).AppendSection(nil), 0)
+		sections := s.AppendSection(wire.NewRowWriter(1).AppendSection(nil), fabric.MaxRowSections, 0)
 		if _, err := p.Row(p.now(), &fabric.Row{Owner: 1, Incarnation: 2, Version: version, Sections: sections}, udp, nil); err != nil {
 			t.Fatal(err)
 		}

@@ -55,7 +55,7 @@ func newRecoveringEngine(t *testing.T, start wire.LogPosition, peers ...fabric.M
 // rolled-back disks.
 func (p *testEngine) receiveRollbackRow(id fabric.MemberID, version uint64, s wire.RollbackSection) {
 	p.t.Helper()
-	sections := s.AppendSection(wire.NewRowWriter(id).AppendSection(nil), 0)
+	sections := s.AppendSection(wire.NewRowWriter(id).AppendSection(nil), fabric.MaxRowSections, 0)
 	if _, err := p.Row(p.now(), &fabric.Row{Owner: id, Incarnation: 1, Version: version, Sections: sections}, udp, nil); err != nil {
 		p.t.Fatal(err)
 	}
@@ -283,7 +283,7 @@ func TestDiskStillCountsAsRolledBackAfterSecondRestart(t *testing.T) {
 	} {
 		p := newRecoveringEngine(t, wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139}, 1, 2)
 		for i, s := range []wire.RollbackSection{{Position: before}, c.first, {Position: c.start, Start: c.start, Querying: true}} {
-			sections := s.AppendSection(wire.NewRowWriter(1).AppendSection(nil), 0)
+			sections := s.AppendSection(wire.NewRowWriter(1).AppendSection(nil), fabric.MaxRowSections, 0)
 			if _, err := p.Row(p.now(), &fabric.Row{Owner: 1, Incarnation: uint64(i + 1), Version: 1, Sections: sections}, udp, nil); err != nil {
 				t.Fatal(err)
 			}
@@ -409,7 +409,7 @@ func TestSavedLogPositionsOfPeersSurviveRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.meet(1)
-	sections := (&wire.RollbackSection{Querying: true, Start: after, Position: after}).AppendSection(wire.NewRowWriter(1).AppendSection(nil), 0)
+	sections := (&wire.RollbackSection{Querying: true, Start: after, Position: after}).AppendSection(wire.NewRowWriter(1).AppendSection(nil), fabric.MaxRowSections, 0)
 	if _, err := p.Row(p.now(), &fabric.Row{Owner: 1, Incarnation: 2, Version: 1, Sections: sections}, udp, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -436,7 +436,7 @@ func TestEarlyMessageFromRestartedPeerIsNotMistakenForDiskRollback(t *testing.T)
 			p.Handshake(p.now(), 1, 2, Features{Rows: true, Elections: true, Rollback: true})
 		}
 		p.delivers(vote(1, 6, 5, 139))
-		sections := (&wire.RollbackSection{Querying: true, Start: before, Position: wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139}}).AppendSection(wire.NewRowWriter(1).AppendSection(nil), 0)
+		sections := (&wire.RollbackSection{Querying: true, Start: before, Position: wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139}}).AppendSection(wire.NewRowWriter(1).AppendSection(nil), fabric.MaxRowSections, 0)
 		if _, err := p.Row(p.now(), &fabric.Row{Owner: 1, Incarnation: 2, Version: 1, Sections: sections}, udp, nil); err != nil {
 			t.Fatal(err)
 		}

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
@@ -166,5 +168,56 @@ func TestStateIsAlsoSentOverTCPWhileAckIsOverdue(t *testing.T) {
 	e.Link(e.now(), 2, relay, true)
 	if byStream(owes) {
 		t.Error("an overdue ack on udp still counts after the route has changed")
+	}
+}
+
+// When a large cluster starts, the answers to all startup queries do not fit into one row. Ports
+// refuse a row that is too long, so the answers must take turns.
+func TestRowFitsWhileAllPeersQuery(t *testing.T) {
+	for size := 3; size <= election.MaxMembers; size++ {
+		for _, reading := range []bool{false, true} {
+			t.Run(fmt.Sprintf("members=%d,reading=%v", size, reading), func(t *testing.T) {
+				testRowFitsWhileAllPeersQuery(t, size, reading)
+			})
+		}
+	}
+}
+
+func testRowFitsWhileAllPeersQuery(t *testing.T, size int, reading bool) {
+	var voters []fabric.MemberID
+	for i := range size {
+		voters = append(voters, fabric.MemberID(i+1))
+	}
+	e := newFullEngine(t, 1, voters)
+
+	unanswered := slices.Clone(voters[1:])
+	for _, id := range unanswered {
+		e.receiveRollbackRow(id, 1, wire.RollbackSection{Querying: true})
+		if reading { // Repeating the peers' questions takes space too.
+			question := wire.EarlyCommitSection{ClientWaiting: true, ReadSeq: 1}
+			sections := question.AppendSection(wire.NewRowWriter(id).AppendSection(nil))
+			row := fabric.Row{Owner: id, Incarnation: 1, Version: 2, Sections: sections}
+			if _, err := e.Row(e.now(), &row, udp, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+
+	for version := range uint64(size) {
+		sections := e.appendSections(e.rows.next().Sections, version)
+		if len(sections) > fabric.MaxRowSections {
+			t.Fatalf("the row has %d bytes, want at most %d", len(sections), fabric.MaxRowSections)
+		}
+
+		var s wire.RollbackSection
+		if _, err := s.Parse(sections); err != nil {
+			t.Fatal(err)
+		}
+		for _, a := range s.Answers {
+			unanswered = without(unanswered, a.Member)
+		}
+	}
+	if len(unanswered) > 0 {
+		t.Errorf("the members %v got no answer", unanswered)
 	}
 }

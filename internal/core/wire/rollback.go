@@ -109,10 +109,15 @@ func (s *RollbackSection) Len() int {
 	return fabric.SectionHeaderLen + rollbackFixedLen
 }
 
+// MinLen returns the size in bytes that s needs so that its answers, if any, can take turns.
+func (s *RollbackSection) MinLen() int {
+	return s.Len() + min(len(s.Answers), 1)*answerLen
+}
+
 // AppendSection appends the encoding of s, with a section header, to the sections of a row. It
-// includes as many answers as the size limit allows, starting at index first modulo len(s.Answers).
-// Callers vary first so that every answer is eventually sent.
-func (s *RollbackSection) AppendSection(dst []byte, first uint64) []byte {
+// includes as many answers as keep the row within limit bytes, starting at index first modulo
+// len(s.Answers). Callers vary first so that every answer is eventually sent.
+func (s *RollbackSection) AppendSection(dst []byte, limit int, first uint64) []byte {
 	var flags uint32
 	if s.Querying {
 		flags |= rollbackQuerying
@@ -121,7 +126,7 @@ func (s *RollbackSection) AppendSection(dst []byte, first uint64) []byte {
 		flags |= rollbackDetected
 	}
 
-	free := fabric.MaxRowSections - len(dst) - s.Len()
+	free := limit - len(dst) - s.Len()
 	answers := max(0, min(len(s.Answers), free/answerLen))
 
 	// The usual section fits into this buffer, which stays on the stack.

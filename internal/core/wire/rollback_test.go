@@ -26,7 +26,7 @@ func TestDiskRollbackStateEncodingMatchesGoldenBytes(t *testing.T) {
 		{RollbackSection{RolledBack: true, Position: LogPosition{1, 2, 3}, Epoch: 4, Start: LogPosition{5, 6, 7}, Previous: LogPosition{8, 9, 10}, FenceTerm: 11},
 			append([]byte{5, 0, 1, 0, 96, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0}, words(1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11)...)},
 	} {
-		got := c.s.AppendSection(nil, 0)
+		got := c.s.AppendSection(nil, fabric.MaxRowSections, 0)
 		if !bytes.Equal(got, c.want) || len(got) != c.s.Len()+len(c.s.Answers)*answerLen {
 			t.Errorf("%+v: section is %x, want %x", c.s, got, c.want)
 		}
@@ -47,7 +47,7 @@ func TestAnswersToDiskRollbackQueriesAreSentInTurnsIfTooLarge(t *testing.T) {
 	others := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRaft, Value: make([]byte, 500)})
 	seen := map[fabric.MemberID]bool{}
 	for version := range uint64(31) {
-		row := s.AppendSection(bytes.Clone(others), version)
+		row := s.AppendSection(bytes.Clone(others), fabric.MaxRowSections, version)
 		var read RollbackSection
 		if ok, err := read.Parse(row); !ok || err != nil || len(row) > fabric.MaxRowSections || len(read.Answers) < 8 {
 			t.Fatalf("got a row of %d bytes with %d answers and error %v, want at least 8 answers within the size limit", len(row), len(read.Answers), err)
@@ -63,7 +63,7 @@ func TestAnswersToDiskRollbackQueriesAreSentInTurnsIfTooLarge(t *testing.T) {
 
 func TestDiskRollbackStateParserRejectsMalformedInput(t *testing.T) {
 	good := RollbackSection{Querying: true, Answers: []RollbackAnswer{{Member: 1}}}
-	value := good.AppendSection(nil, 0)[fabric.SectionHeaderLen:]
+	value := good.AppendSection(nil, fabric.MaxRowSections, 0)[fabric.SectionHeaderLen:]
 	for what, b := range map[string][]byte{
 		"short": value[:39], "truncated answer": value[:len(value)-1], "more": append(bytes.Clone(value), 1),
 		"an unknown flag": append([]byte{4}, value[1:]...), "count exceeds the answers present": append([]byte{1, 0, 0, 0, 2}, value[5:]...),
@@ -82,15 +82,15 @@ func TestDiskRollbackStateParserRejectsMalformedInput(t *testing.T) {
 // Every input that Parse accepts must re-encode to the same bytes.
 func FuzzDiskRollbackStateEncodingIsCanonical(f *testing.F) {
 	for _, s := range []RollbackSection{{}, {Querying: true, Answers: []RollbackAnswer{{Member: 1}, {Member: 2}}}, {RolledBack: true, FenceTerm: 3}} {
-		f.Add(s.AppendSection(nil, 0)[fabric.SectionHeaderLen:])
+		f.Add(s.AppendSection(nil, fabric.MaxRowSections, 0)[fabric.SectionHeaderLen:])
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
 		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion, Value: value})
 		var s RollbackSection
 		if ok, err := s.Parse(row); ok != (err == nil) {
 			t.Fatal(ok, err)
-		} else if ok && len(row) <= fabric.MaxRowSections && !bytes.Equal(s.AppendSection(nil, 0), row) {
-			t.Fatalf("%x was re-encoded as %x", row, s.AppendSection(nil, 0))
+		} else if ok && len(row) <= fabric.MaxRowSections && !bytes.Equal(s.AppendSection(nil, fabric.MaxRowSections, 0), row) {
+			t.Fatalf("%x was re-encoded as %x", row, s.AppendSection(nil, fabric.MaxRowSections, 0))
 		}
 	})
 }
