@@ -197,6 +197,9 @@ func (a *Arbiter) setNow(now time.Duration) {
 	a.now = now
 }
 
+// Idle reports whether Take would return an empty Output, as it does after most inputs.
+func (a *Arbiter) Idle() bool { return a.output.empty() }
+
 // Take returns and clears the output that has accumulated since the last call.
 func (a *Arbiter) Take() Output {
 	out := a.output

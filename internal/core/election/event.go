@@ -124,6 +124,11 @@ type Output struct {
 	Events []Event
 }
 
+func (o *Output) empty() bool {
+	requests := o.Inject != nil || o.Publish || o.ProbeDisk
+	return !requests && len(o.Release)+len(o.Discard)+len(o.Rejections)+len(o.Events) == 0
+}
+
 // Verdict tells the caller of Receive what to do with a message.
 type Verdict uint8
 

@@ -1,6 +1,7 @@
 package election
 
 import (
+	"reflect"
 	"testing"
 	"time"
 
@@ -62,5 +63,28 @@ func TestStateChangeSentToOnePeerIsStillBroadcastToAll(t *testing.T) {
 	}
 	if !a.Take().Publish {
 		t.Error("the member's commitment to the candidate was not published to all peers")
+	}
+}
+
+// The engine does not call Take while the arbiter is idle.
+func TestEveryOutputFieldMakesIdleFalse(t *testing.T) {
+	a := &Arbiter{env: new(env)}
+	for field, v := range reflect.ValueOf(&a.output).Elem().Fields() {
+		switch v.Kind() {
+		case reflect.Slice:
+			v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		case reflect.Pointer:
+			v.Set(reflect.New(v.Type().Elem()))
+		default:
+			v.SetBool(true)
+		}
+		if a.Idle() {
+			t.Errorf("Idle() = true although Output.%s is set", field.Name)
+		}
+
+		a.Take()
+		if !a.Idle() {
+			t.Error("Idle() = false after Take")
+		}
 	}
 }

@@ -206,6 +206,10 @@ func readContext(m *raftpb.Message) []byte {
 
 // releaseAnswers sends the delayed read index responses whose index is committed.
 func (y *earlyCommit) releaseAnswers() {
+	if len(y.answers) == 0 {
+		return
+	}
+
 	held := y.answers[:0]
 	for _, m := range y.answers {
 		switch p := y.peers.get(addressee(m)); {

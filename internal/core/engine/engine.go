@@ -141,7 +141,13 @@ func (e *Engine) wakeRouter() {
 
 // takeArbiter distributes the arbiter's output.
 func (e *Engine) takeArbiter() {
-	out := e.arbiter.Take()
+	if !e.arbiter.Idle() {
+		e.distribute(e.arbiter.Take())
+	}
+	e.stall.expectInput(e.arbiter.Deadline())
+}
+
+func (e *Engine) distribute(out election.Output) {
 	e.out.Elections = append(e.out.Elections, out.Events...)
 	e.Audit.electionEvents(out.Events)
 	e.out.discard(out.Discard...)
@@ -177,7 +183,6 @@ func (e *Engine) takeArbiter() {
 	if out.ProbeDisk {
 		e.out.ProbeDisk = true
 	}
-	e.stall.expectInput(e.arbiter.Deadline())
 }
 
 // takeOrder distributes the output of ordered delivery.
@@ -229,9 +234,8 @@ func (e *Engine) updateRollback() {
 
 // updateAbstention tells the arbiter when this member's reason to stay out of elections has changed.
 func (e *Engine) updateAbstention() {
-	why, changed := e.Rollback.takeAbstention()
-	if changed && e.arbiter != nil {
-		e.arbiter.Abstain(e.now, why)
+	if e.Rollback.abstentionChanged && e.arbiter != nil {
+		e.arbiter.Abstain(e.now, e.Rollback.takeAbstention())
 		e.takeArbiter()
 	}
 }

@@ -34,8 +34,9 @@ func (w *flow) removePeer(id fabric.MemberID) { w.byPeer.remove(id) }
 
 func (w *flow) routeChanged(p *peer) { w.byPeer.of(p.id).appends.lost() }
 
-// frame returns the frame for the message m. needed is false if nothing needs to be sent.
-func (w *flow) frame(p *peer, m *raftpb.Message) (f Frame, needed bool) {
+// frame fills in f, which must be zero, for the message m. needed is false if nothing needs to be
+// sent.
+func (w *flow) frame(f *Frame, p *peer, m *raftpb.Message) (needed bool) {
 	appends := &w.byPeer.of(p.id).appends
 	size, isAppend := wire.MaxSize(m)
 
@@ -43,7 +44,7 @@ func (w *flow) frame(p *peer, m *raftpb.Message) (f Frame, needed bool) {
 	if isAppend && p.hasRoute() {
 		rest := appends.next(m)
 		if rest == nil {
-			return Frame{}, false
+			return false
 		}
 		if rest != m {
 			m = rest
@@ -51,18 +52,20 @@ func (w *flow) frame(p *peer, m *raftpb.Message) (f Frame, needed bool) {
 		}
 	}
 
-	f = Frame{To: p.id, By: p.reach.RouteFor(size), M: m}
+	f.To = p.id
+	f.By = p.reach.RouteFor(size)
+	f.M = m
 	f.Shareable = isAppend
 	if f.By == NoCarrier {
-		return f, true
+		return true
 	}
 
-	w.label(&f)
+	w.label(f)
 	if isAppend && size >= largeAppend {
 		f.Ticket = appendTicket
 		appends.sent()
 	}
-	return f, true
+	return true
 }
 
 // refused records that a port rejected a frame. See Engine.Refused.

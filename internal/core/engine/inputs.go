@@ -313,14 +313,17 @@ func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
 		return append(dst, Frame{To: p.id, By: ByRow, M: m})
 	}
 
-	f, needed := e.flow.frame(p, m)
-	if !needed {
-		return dst
+	// A Frame is large, so build it in place.
+	n := len(dst)
+	dst = append(dst, Frame{})
+	f := &dst[n]
+	if needed := e.flow.frame(f, p, m); !needed {
+		return dst[:n]
 	}
 	if m.GetType() == raftpb.MsgProp && f.By != NoCarrier {
 		f.Ticket, f.Proposal = e.Proposals.keep(p, m)
 	}
-	return append(dst, f)
+	return dst
 }
 
 // sendOrdered sends m with ordered delivery if that is possible, and reports whether it did.

@@ -56,7 +56,7 @@ type Rollback struct {
 	leaders  knownLeaders
 
 	unverified        bool          // see Engine.SetUnverified
-	abstentionChanged bool          // see takeAbstention
+	abstentionChanged bool          // the result of takeAbstention may differ from the last one
 	repeatAt          time.Duration // when the row is next sent during the query or the recovery
 
 	// fatal describes the first heartbeat whose commit index was beyond this member's log, which
@@ -181,24 +181,23 @@ func (r *Rollback) setUnverified(unverified bool) {
 }
 
 // takeAbstention returns why this member must stay out of the arbiter's elections, or "" if it need
-// not, and whether that may have changed since the last call.
+// not.
 //
 // That applies without Config.Recover too, although raft's own elections then continue. Raft's timer
 // gives an existing leader the time to stop a rolled-back member before it votes, and a fast election
 // would not.
-func (r *Rollback) takeAbstention() (why string, changed bool) {
-	changed = r.abstentionChanged
+func (r *Rollback) takeAbstention() string {
 	r.abstentionChanged = false
 
 	switch {
 	case r.query.open:
-		why = "rollback check"
+		return "rollback check"
 	case r.recovery.needed:
-		why = "rolled back"
+		return "rolled back"
 	case r.unverified:
-		why = "database not verified"
+		return "database not verified"
 	}
-	return why, changed
+	return ""
 }
 
 func (r *Rollback) setMembers(m *election.Members) {
