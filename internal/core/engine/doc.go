@@ -7,6 +7,7 @@
 // transport drives it with real ports and timers, and the simulator drives the same code from an
 // event queue. The engine is built on election.Arbiter, ordered.Endpoint, reach.Router and the row
 // encoding of package wire.
+//
 // # Structure
 //
 // The package has three layers, and calls go only downwards:

@@ -107,7 +107,8 @@ func (e *Engine) ServeCounts() ServeCounts {
 
 // The remaining methods pass the results of one part of the engine on to the others.
 
-// takeRouter distributes the router's output. It must follow each input of the router.
+// takeRouter distributes the router's output. It must follow each input that can produce any,
+// because it expects the peers in that output to exist still.
 func (e *Engine) takeRouter() {
 	out := e.router.Take()
 	if out.Broadcast {

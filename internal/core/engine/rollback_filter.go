@@ -107,7 +107,8 @@ func (r *Rollback) mayAckOrVote(p *peer) bool {
 	return r.now >= r.queryDeadline() || (p != nil && !r.owesAnswer(p))
 }
 
-// incoming records a message on its way to raft. fatal is true if it would make raft panic.
+// incoming records a message on its way to raft. fatal is true if it would make raft panic, and
+// Config.Recover is not set. With that setting, limitCommit makes such a message harmless.
 func (r *Rollback) incoming(m *raftpb.Message) (fatal bool) {
 	if !r.enabled || !isFromLeader(m) {
 		return false

@@ -15,8 +15,8 @@ const (
 	MarkerGroups   = 0x85 // the messages of many raft groups
 )
 
-// A TicketRange is the set of tickets that belongs to one sender of frames. Tickets never leave the
-// process.
+// A TicketRange is the set of tickets that belongs to one sender of frames. Only the process that
+// assigns a ticket interprets its range, so ranges are not part of the wire format.
 type TicketRange uint64
 
 // All ranges lie below mesh.MaxTicket.
