@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxRelays limits the number of relays that are tried for one connection.
+	// maxRelays limits the number of relays that are tried at the same time for one connection.
 	maxRelays = 4
 	// relayAfter is how long to wait for one relay before also trying the next. A relay may have
 	// failed without being detected yet.
@@ -20,7 +20,8 @@ const (
 var errNoRelay = errors.New("no directly connected member can reach the peer")
 
 // firstRelay calls try for each relay in turn and returns the first successful result. The next
-// attempt starts when one fails or after relayAfter, so attempts may overlap.
+// attempt starts when one fails or after relayAfter, so up to maxRelays attempts may overlap. No
+// relay is left out, because the first ones may all be members that refuse to relay.
 //
 // The context passed to try is canceled when firstRelay returns, and try must then return promptly.
 // Results that arrive too late are closed. The attempts are added to wg, on which the caller must
@@ -31,7 +32,6 @@ func firstRelay[T io.Closer](
 	if len(relays) == 0 {
 		return first, errNoRelay
 	}
-	relays = relays[:min(len(relays), maxRelays)]
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -79,7 +79,8 @@ func firstRelay[T io.Closer](
 		case <-next.C:
 		}
 
-		if started < len(relays) {
+		running := started - len(faults)
+		if started < len(relays) && running < maxRelays {
 			start(relays[started])
 			started++
 			next.Reset(relayAfter)

@@ -41,7 +41,8 @@ func TestRelayDialUsesFirstRelayThatConnects(t *testing.T) {
 		{"slow first relay still wins", []answer{{relayAfter + 2*time.Millisecond, nil}, {never, nil}}, 1, relayAfter + 2*time.Millisecond, 2, ""},
 		{"all fail", []answer{{0, no}, {time.Millisecond, no}}, 0, time.Millisecond, 2, "through member 2: no"},
 		{"all fail, one late", []answer{{2 * relayAfter, no}, {0, no}}, 0, 2 * relayAfter, 2, "through member 1: no"},
-		{"more than maxRelays", []answer{{0, no}, {0, no}, {0, no}, {0, no}, {0, nil}}, 0, 0, maxRelays, "through member 4: no"},
+		{"maxRelays refuse", []answer{{0, no}, {0, no}, {0, no}, {0, no}, {0, nil}}, 5, 0, 5, ""},
+		{"maxRelays hang", []answer{{time.Second, no}, {never, nil}, {never, nil}, {never, nil}, {0, nil}}, 5, time.Second, 5, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
