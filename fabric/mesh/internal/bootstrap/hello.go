@@ -119,7 +119,7 @@ var (
 	ErrNoMesh = errors.New("peer does not run the raftdv transport")
 	// ErrWireVersion means that the two members have no wire version in common.
 	ErrWireVersion = errors.New("no wire version in common")
-	// ErrFeature means that the peer requires a feature that this version does not support.
+	// ErrFeature means that the peer requires a feature that this member has not enabled.
 	ErrFeature = errors.New("peer requires an unknown feature")
 	// ErrProtocol means that the peer runs another kind of program on its mesh.
 	ErrProtocol = errors.New("the members run different protocols")
@@ -186,7 +186,7 @@ func (cfg *Config) checkHello(h *hello, peer fabric.MemberID) error {
 			ErrWireVersion, peer, h.WireMin, h.WireMax, WireMin, WireMax)
 	}
 	if missing := h.Require &^ cfg.Features; missing != 0 {
-		return fmt.Errorf("%w: member %s requires the feature bits %#x: upgrade this member", ErrFeature, peer, missing)
+		return fmt.Errorf("%w: member %s requires the feature bits %#x: enable them, or upgrade this member", ErrFeature, peer, missing)
 	}
 
 	// This check comes last, because another wire version may have other sizes.
