@@ -78,10 +78,11 @@ type fifoLanes struct {
 // A fifoLane is the sender's state for one lane to one incarnation of a peer.
 type fifoLane struct {
 	fabric  *Fabric
+	route   int32  // the peer's route when the router last chose fabric
 	pending int    // unresolved frames, all of them on fabric
 	failing bool   // the last resolved frame was lost
 	acked   uint64 // number of the last acknowledged frame
-	after   uint64 // the value of acked when fabric was chosen
+	after   uint64 // the value of acked when fabric was chosen, or 0 once a later frame is acknowledged
 }
 
 // setIncarnation starts over with a new process of the peer, which must not wait for the frames that
@@ -111,7 +112,10 @@ func (s *fifoSender) send(peer *portPeer, frame fabric.Outgoing) error {
 		lane = new(fifoLane)
 		peer.sent.lanes[frame.Lane] = lane
 	}
-	if err := lane.choose(peer.fabricFor(frame.Lane, size), size); err != nil {
+
+	route := peer.route.Load()
+	routed := peer.fabricFor(frame.Lane, size)
+	if err := lane.choose(route, routed, size); err != nil {
 		return err
 	}
 
@@ -132,23 +136,35 @@ func (s *fifoSender) send(peer *portPeer, frame fabric.Outgoing) error {
 	return nil
 }
 
-// choose sets l.fabric for a frame of the given size. routed is the router's choice, or nil.
-func (l *fifoLane) choose(routed *Fabric, size int) error {
+// choose sets l.fabric for a frame of the given size. route is the peer's current route, and routed
+// is the router's choice for this frame, or nil.
+func (l *fifoLane) choose(route int32, routed *Fabric, size int) error {
 	switch {
 	case routed == nil:
 		return fabric.ErrLinkDown
+
 	case routed == l.fabric:
+		l.route = route
 		return nil
+
 	case l.pending == 0:
 		l.fabric = routed
+		l.route = route
 		l.after = l.acked
 		l.failing = false
 		return nil
+
+	case route != l.route:
+		// A busy lane never drains by itself. It would stay on a slow fabric for good, or on a relay
+		// until that is closed with frames in flight.
+		return fabric.ErrNoCredit
+
 	case l.failing || size > l.fabric.MaxFrame:
-		return fabric.ErrNoCredit // The former fabric must drain first.
+		return fabric.ErrNoCredit
 	}
 
-	// The former fabric seems to work, so the lane stays on it until the next pause.
+	// The lane has left the route for a large frame. It stays where it is until the next pause, or
+	// frames of mixed sizes would each wait for a round trip.
 	return nil
 }
 
@@ -184,6 +200,7 @@ func (s *fifoSender) settle(number uint64, acked bool) uint64 {
 	frame.lane.failing = !acked
 	if acked {
 		frame.lane.acked = max(frame.lane.acked, number)
+		frame.lane.after = 0 // Later frames are queued behind this one.
 	}
 	return frame.ticket
 }
@@ -213,9 +230,14 @@ func (p *portPeer) deliverFIFO(frame fabric.Frame) {
 		clear(r.delivered[:])
 	}
 	last := &r.delivered[frame.Lane]
-	for r.incarnation == trailer.incarnation && *last < trailer.after {
-		if !p.awaitFIFO() {
+	idleChecks := 0
+	for r.incarnation == trailer.incarnation && *last < trailer.after && idleChecks < maxIdleChecks {
+		idle, err := p.awaitFIFO()
+		if err != nil {
 			break
+		}
+		if idle {
+			idleChecks++
 		}
 	}
 
@@ -234,26 +256,33 @@ func (p *portPeer) deliverFIFO(frame fabric.Frame) {
 	}
 }
 
-// awaitFIFO releases received.mu until another FIFO frame has been delivered. It returns false if
-// the other fabrics have nothing left to deliver. That happens if this member has discarded
-// acknowledged frames, as it does when it removes a peer.
-func (p *portPeer) awaitFIFO() bool {
+// maxIdleChecks bounds the wait for a frame of the former fabric. That frame never comes if this
+// member has acknowledged and then discarded it, or has forgotten its delivery. Both happen when it
+// removes the peer and adds it again. The wait ends once the handler has been found idle this many
+// times, which takes at least a ticket timeout. A slow handler does not end it, because the frame may
+// be queued behind the running call.
+const maxIdleChecks = 100
+
+// awaitFIFO releases received.mu until another FIFO frame has been delivered, or until it is time for
+// the next check. idle is true if that check found no call of the handler with this peer's input.
+// awaitFIFO fails if the peer has been removed.
+func (p *portPeer) awaitFIFO() (idle bool, err error) {
 	r := &p.received
 	if r.progress == nil {
 		r.progress = make(chan struct{})
 	}
 	progress := r.progress
-	calls := p.handlerCalls.Load()
+	ctx := p.links.Context()
 
 	r.mu.Unlock()
 	defer r.mu.Lock()
 
 	select {
 	case <-progress:
-		return true
-	case <-time.After(p.port.caps.TicketTimeout):
-		return p.inHandler.Load() > 0 || p.handlerCalls.Load() != calls
-	case <-p.links.Context().Done():
-		return false
+		return false, nil
+	case <-time.After(p.port.caps.TicketTimeout / maxIdleChecks):
+		return p.inHandler.Load() == 0, nil
+	case <-ctx.Done():
+		return false, ctx.Err()
 	}
 }

@@ -107,3 +107,83 @@ func TestFIFOFrameWaitsForAcknowledgedFramesOfFormerFabric(t *testing.T) {
 		expect("the sender has restarted", 1, 2, 4, 6, 1)
 	})
 }
+
+func TestBusyFIFOLaneLeavesRelayWithoutLoss(t *testing.T) {
+	runCluster(t, func(t *testing.T, c *testCluster) {
+		m := c.members[1]
+		c.isCut.Store(true)
+		time.Sleep(2 * time.Second)
+		m.awaitRoute(t, 2, FabricRelay)
+
+		// Frames are sent faster than they are acknowledged, so some are always in flight.
+		c.delay.Store(int64(2 * time.Millisecond))
+		var accepted uint64
+		for i := range 6000 {
+			if i == 100 {
+				c.isCut.Store(false)
+			}
+			frame := fabric.Outgoing{To: to(2), Class: fabric.ClassFIFO, Ticket: accepted + 1}
+			if m.Send([]fabric.Outgoing{frame}) == nil {
+				accepted++
+			}
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(2 * defaultAckTimeout)
+
+		for _, r := range m.seen().resolved {
+			if !r.Acked() {
+				t.Errorf("frame %d was lost", r.Ticket)
+			}
+		}
+		if accepted < 5900 {
+			t.Errorf("only %d of 6000 frames were accepted", accepted)
+		}
+	})
+}
+
+func TestFIFOFrameIsDeliveredAfterReceiverHasRemovedAndAddedSender(t *testing.T) {
+	for _, test := range []struct {
+		name          string
+		sendAfterMove bool
+		within        time.Duration
+	}{
+		{name: "the lane has settled on its fabric", sendAfterMove: true, within: 100 * time.Millisecond},
+		{name: "the frame moves the lane", within: 2 * defaultAckTimeout},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			runCluster(t, func(t *testing.T, c *testCluster) {
+				sender := c.members[1]
+				receiver := c.members[2]
+				send := func(number uint64) {
+					mustSucceed(t, sender.Send([]fabric.Outgoing{{To: to(2), Class: fabric.ClassFIFO, Stream: number}}))
+				}
+
+				// The lane begins on the relay, and the route returns to the stream.
+				c.isCut.Store(true)
+				time.Sleep(2 * time.Second)
+				send(1)
+				c.isCut.Store(false)
+				time.Sleep(5 * time.Second)
+				if test.sendAfterMove {
+					send(2)
+					time.Sleep(time.Second)
+				}
+
+				receiver.RemovePeer(1)
+				mustSucceed(t, receiver.AddPeer(1, c.urls[1]))
+				time.Sleep(5 * time.Second)
+
+				// Other traffic takes the relay while the stream is blocked. It must not prolong the wait.
+				send(3)
+				for end := time.Now().Add(test.within); time.Now().Before(end); time.Sleep(7 * time.Millisecond) {
+					_ = sender.Send([]fabric.Outgoing{{To: to(2)}})
+				}
+
+				isLast := func(f fabric.Frame) bool { return f.Stream == 3 }
+				if !slices.ContainsFunc(receiver.seen().frames, isLast) {
+					t.Errorf("the frame was not delivered within %v", test.within)
+				}
+			})
+		})
+	}
+}

@@ -110,6 +110,7 @@ type testCluster struct {
 	members [4]*testMember
 	starts  uint64
 	isCut   atomic.Bool
+	delay   atomic.Int64 // nanoseconds that each read of a dialed connection takes
 }
 
 // runCluster calls f once the members of a new cluster are connected.
@@ -140,10 +141,11 @@ func (c *testCluster) start(id fabric.MemberID) {
 	}
 
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
+		isCut := &c.isCut
 		if id == 3 || "http://"+addr == c.urls[3] {
-			return c.sockets.Dial(ctx, addr)
+			isCut = new(atomic.Bool)
 		}
-		if c.isCut.Load() {
+		if isCut.Load() {
 			return nil, errors.New("the link is cut")
 		}
 
@@ -151,7 +153,7 @@ func (c *testCluster) start(id fabric.MemberID) {
 		if err != nil {
 			return nil, err
 		}
-		return &cuttableConn{Conn: conn, isCut: &c.isCut}, nil
+		return &cuttableConn{Conn: conn, isCut: isCut, delay: &c.delay}, nil
 	}
 
 	c.starts++
@@ -162,10 +164,12 @@ func (c *testCluster) start(id fabric.MemberID) {
 type cuttableConn struct {
 	net.Conn
 	isCut *atomic.Bool
+	delay *atomic.Int64
 }
 
 func (c *cuttableConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	time.Sleep(time.Duration(c.delay.Load()))
 	for c.isCut.Load() {
 		time.Sleep(10 * time.Millisecond)
 	}

@@ -213,11 +213,10 @@ type portPeer struct {
 	id    fabric.MemberID
 	links *Peer
 
-	route        atomic.Int32   // a fabric's index or reach.None; written with Port.mu held
-	inHandler    atomic.Int32   // running calls of the handler with this peer's input
-	handlerCalls atomic.Uint64  // completed calls of Deliver
-	heardAt      timing.Instant // when frames were last reported to the router
-	rejectedAt   timing.Instant
+	route      atomic.Int32   // a fabric's index or reach.None; written with Port.mu held
+	inHandler  atomic.Int32   // running calls of the handler with this peer's input
+	heardAt    timing.Instant // when frames were last reported to the router
+	rejectedAt timing.Instant
 
 	news     peerNews
 	sent     fifoLanes // guarded by Port.fifo.mu

@@ -50,7 +50,6 @@ func (p *portPeer) deliver(frames []fabric.Frame) {
 
 	p.inHandler.Add(1)
 	p.port.handler.Deliver(p.id, frames)
-	p.handlerCalls.Add(1)
 	p.inHandler.Add(-1)
 }
 
