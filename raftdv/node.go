@@ -1,11 +1,11 @@
 package raftdv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log"
-	"os"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,7 +24,7 @@ import (
 type Node struct {
 	cfg       Config
 	storage   raft.Storage
-	logger    interface{ Errorf(string, ...any) }
+	logger    *slog.Logger // for the failure that stops the node
 	raft      raft.Node
 	transport *transport.Transport
 	cluster   *cluster
@@ -99,7 +99,7 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, newRaft func(*raft.Con
 	n := &Node{
 		cfg:       cfg.withDefaults(c),
 		storage:   c.Storage,
-		logger:    c.Logger,
+		logger:    cmp.Or(cfg.Network.Logger, slog.Default()),
 		done:      make(chan struct{}),
 		ready:     make(chan raft.Ready),
 		advanced:  make(chan struct{}),
@@ -109,9 +109,6 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, newRaft func(*raft.Con
 		configured: wait.NewTimeList(),
 		readmitted: make(chan struct{}, 1),
 		catchingUp: make(chan struct{}, 1),
-	}
-	if c.Logger == nil {
-		n.logger = &raft.DefaultLogger{Logger: log.New(os.Stderr, "", log.LstdFlags)}
 	}
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.leader.Store(&leadership{changed: make(chan struct{})})
@@ -291,7 +288,8 @@ func (n *Node) fail(err error) {
 	}
 
 	if n.ctx.Err() == nil {
-		n.logger.Errorf("member %x stops: %v", n.cluster.self, err)
+		self := fabric.MemberID(n.cluster.self)
+		n.logger.Error("the member stops", slog.String("local-member-id", self.String()), slog.Any("error", err))
 		n.cancel(err)
 	}
 }
@@ -309,8 +307,8 @@ func (n *Node) Done() <-chan struct{} { return n.done }
 
 // Err returns nil while the node runs, and raft.ErrStopped after Stop. If the node has failed, it
 // returns the reason: [ErrMemberRemoved], a [*RollbackError], an I/O error, or a description of the
-// duty that the program has neglected. A failure is also written to raft.Config.Logger, and is
-// returned by Propose, ProposeConfChange and ReadIndex.
+// duty that the program has neglected. A failure is also written to Config.Network.Logger, or to
+// slog.Default if there is none, and is returned by Propose, ProposeConfChange and ReadIndex.
 func (n *Node) Err() error { return context.Cause(n.ctx) }
 
 // Tick does nothing, because the node ticks itself every Config.TickInterval.

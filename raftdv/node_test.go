@@ -1,10 +1,13 @@
 package raftdv
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -13,6 +16,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -400,6 +404,13 @@ func TestMemberWithOldLogStopsBeforeAFastElectionUsesItsVote(t *testing.T) {
 		damaged.stop()
 		damaged.storage = backup
 
+		var logged bytes.Buffer
+		c.connect = func(m *testMember, network *mesh.Config) {
+			if m == damaged {
+				network.Logger = slog.New(slog.NewTextHandler(&logged, nil))
+			}
+		}
+
 		c.partition(1)
 		c.run(damaged, RestartNode)
 		c.run(lagging, RestartNode)
@@ -411,6 +422,11 @@ func TestMemberWithOldLogStopsBeforeAFastElectionUsesItsVote(t *testing.T) {
 		c.hold(nil)
 		poll.Until(t, "the member with the old log stops", func() bool { return damaged.Err() != nil })
 		c.waitApplied("acknowledged")
+
+		damaged.stop()
+		if !strings.Contains(logged.String(), "the member stops") {
+			t.Errorf("the failure is missing from Network.Logger:\n%s", &logged)
+		}
 	})
 }
 
