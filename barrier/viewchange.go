@@ -70,8 +70,8 @@ func (c *Core) maybeLearnFromRows() bool {
 			continue
 		}
 
-		// A peer that moves on no longer publishes its vote, so decide may never see a majority. Its
-		// row has only the view's ID. If no known value matches, the view must arrive through Learn.
+		// A peer that moves on no longer publishes its vote, so maybeDecide may never see a majority.
+		// Its row has only the view's ID. If no known value matches, the view must arrive through Learn.
 		for _, v := range c.proposals() {
 			if v.ID() == p.row.view && c.mayBeDecided(v) {
 				c.adopt(v)

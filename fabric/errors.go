@@ -28,7 +28,7 @@ var (
 	ErrTimeout = errors.New("timed out waiting for an acknowledgment from the peer")
 	// ErrStaleRow means that Publish was called with a row whose version is not greater than the
 	// last one published.
-	ErrStaleRow = errors.New("published state row is not newer than the previous one")
+	ErrStaleRow = errors.New("published row is not newer than the previous one")
 	// ErrBadFrame means that an [Outgoing] frame is malformed, so that no port would accept it.
 	ErrBadFrame = errors.New("invalid frame")
 )

@@ -100,7 +100,7 @@ func parseForwardedRow(from fabric.MemberID, f *fabric.Frame) (*fabric.Row, erro
 
 	row, err := fabric.ParseRow(f.Body[1:])
 	if err != nil {
-		return nil, fmt.Errorf("%w: cannot decode the peer state forwarded by member %v: %w", ErrMalformed, from, err)
+		return nil, fmt.Errorf("%w: cannot decode the row forwarded by member %v: %w", ErrMalformed, from, err)
 	}
 	if row.Owner == from {
 		return nil, fmt.Errorf("%w: member %v sent its own state as if forwarding it for another member",

@@ -173,7 +173,7 @@ func (a *actor) Gap(from fabric.MemberID, g fabric.Gap) {
 func (a *actor) Row(from fabric.MemberID, row fabric.Row) {
 	old := a.rows[from]
 	if !row.Newer(&old) || row.Owner != from {
-		a.w.fail("P5: member %s received state row %+v, which is not newer than %+v", a.id, row, old)
+		a.w.fail("P5: member %s received row %+v, which is not newer than %+v", a.id, row, old)
 	}
 	row.Sections = nil
 	a.rows[from] = row

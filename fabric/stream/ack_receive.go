@@ -161,7 +161,7 @@ func (c *sendConn) checkAck(a *ack) error {
 
 	if a.rows > c.rowsSent || a.rows < c.rowsAcked {
 		return fmt.Errorf(
-			"%w: the peer acknowledged %d state rows, but %d were sent and %d were already acknowledged",
+			"%w: the peer acknowledged %d rows, but %d were sent and %d were already acknowledged",
 			errInvalidAck, a.rows, c.rowsSent, c.rowsAcked)
 	}
 	return nil

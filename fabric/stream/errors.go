@@ -42,7 +42,7 @@ var (
 	errNoChecksum = fmt.Errorf("%w: frame without a checksum", ErrProtocol)
 	// errForeignRow means that a peer sent a row that belongs to another member, or to another
 	// incarnation of that peer.
-	errForeignRow = fmt.Errorf("%w: the peer sent a state row that is not its own", ErrProtocol)
+	errForeignRow = fmt.Errorf("%w: the peer sent a row that is not its own", ErrProtocol)
 )
 
 // A ConnError describes why a connection was closed.

@@ -325,7 +325,7 @@ func (c *recvConn) onRow(body []byte) error {
 	case err != nil:
 		return malformed(err)
 	case row.Owner != c.q.id || row.Incarnation != c.session.PeerIncarnation:
-		return fmt.Errorf("%w: got a state row of member %s, incarnation %d", errForeignRow, row.Owner, row.Incarnation)
+		return fmt.Errorf("%w: got a row of member %s, incarnation %d", errForeignRow, row.Owner, row.Incarnation)
 	}
 
 	c.received.rows++

@@ -352,7 +352,7 @@ func TestNewestPublishedStateIsRetransmittedUntilAcked(t *testing.T) {
 	publish(true)
 	s.run(s.now + 2*ms)
 	if b.rowSeen != 1 {
-		t.Error("P5: a state row published for immediate delivery did not arrive within the one-way delay")
+		t.Error("P5: a row published for immediate delivery did not arrive within the one-way delay")
 	}
 	sent := a.l.stats.RowsSent
 	for range 1000 {

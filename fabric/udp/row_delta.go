@@ -124,7 +124,7 @@ func (r *receivedRows) find(packet uint64) []byte {
 // acknowledgement of its packet also covers a newer row, so the sender never encodes a delta
 // against it.
 var errBaseEvicted = errors.New(
-	"cannot decode a late state row: the earlier row that it is a delta against has been discarded")
+	"cannot decode a late row: the earlier row that it is a delta against has been discarded")
 
 // baseEvicted reports whether the delta base of a row is missing only because the row arrived late.
 // packet is the number of the row's packet, and base is the packet number of its delta base. The
@@ -208,7 +208,7 @@ func word(b []byte, i int) (v uint64) {
 // error is errBaseEvicted or wraps errMalformed.
 func unpackRow(dst, b []byte, packet uint64, rows *receivedRows) ([]byte, error) {
 	bad := func(format string, args ...any) ([]byte, error) {
-		return nil, fmt.Errorf("%w: state row "+format, append([]any{errMalformed}, args...)...)
+		return nil, fmt.Errorf("%w: row "+format, append([]any{errMalformed}, args...)...)
 	}
 
 	form, k := binary.Uvarint(b)

@@ -110,7 +110,7 @@ var plants = []plant{
 		cfg.hooks.schedule = minorities
 	}},
 	{"E3", "held messages are never released", 3, onElections(func(_ *node, e memberEngine) memberEngine { return neverReleases{e} })},
-	{"E3", "the election state machine delays messages for too long", 3, func(cfg *Config) {
+	{"E3", "the arbiter delays messages for too long", 3, func(cfg *Config) {
 		onElections(nil)(cfg)
 		cfg.hooks.member = func(c *engine.Config) { c.Elections.Hold *= 3 }
 	}},

@@ -111,7 +111,7 @@ func (r *recorder) has(match func(*raftpb.Message) bool) bool {
 }
 
 // WithRafthttp calls compat.New, which these tests cannot import because it imports this package.
-// It is set in compat_test.go.
+// It is set in etcdcompat_test.go.
 var WithRafthttp func(*rafthttp.Transport, Config) (rafthttp.Transporter, *Transport)
 
 // node is a test member: a transport and the HTTP server at its peer URL.

@@ -310,7 +310,7 @@ func TestFirstMembershipViewFormsWhenSecondMemberIsAdded(t *testing.T) {
 	})
 }
 
-// OrderState.Exclusions increases only if a member is left out of a view after it belonged to the
+// status.Order.Exclusions increases only if a member is left out of a view after it belonged to the
 // previous one.
 func TestGroupExclusionIsCountedOnlyIfMemberBelongedToPreviousView(t *testing.T) {
 	for _, c := range []struct {

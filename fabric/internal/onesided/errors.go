@@ -49,7 +49,7 @@ var (
 	// does not allow.
 	errUnexpected = fmt.Errorf("%w: unexpected frame", ErrProtocol)
 	// errBadRow means that a peer's row is malformed, or names the wrong member or incarnation.
-	errBadRow = fmt.Errorf("%w: invalid state row", ErrProtocol)
+	errBadRow = fmt.Errorf("%w: invalid row", ErrProtocol)
 )
 
 // linkDown wraps reason in fabric.ErrLinkDown. The result is reported for frames that are refused

@@ -34,10 +34,10 @@ func (r *OwnRow) Replace(self fabric.MemberID, row *fabric.Row) error {
 func CheckRow(self fabric.MemberID, row, last *fabric.Row) error {
 	switch {
 	case row.Owner != self:
-		return fmt.Errorf("%w: member %s owns this state row, so member %s cannot publish it",
+		return fmt.Errorf("%w: member %s owns this row, so member %s cannot publish it",
 			fabric.ErrBadFrame, row.Owner, self)
 	case len(row.Sections) > fabric.MaxRowSections:
-		return fmt.Errorf("%w: state row has %d bytes, but the limit is %d",
+		return fmt.Errorf("%w: row has %d bytes, but the limit is %d",
 			fabric.ErrTooLarge, len(row.Sections), fabric.MaxRowSections)
 	case last != nil && !row.Newer(last):
 		return fmt.Errorf("%w: version %d.%d is not newer than %d.%d",

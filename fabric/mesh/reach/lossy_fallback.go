@@ -47,7 +47,7 @@ type Sample struct {
 }
 
 // trial moves a peer's traffic from a lossy preferred fabric to the next fabric for a while, and
-// compares their rates of acknowledged frames under the same raft workload. The rate is meaningful
+// compares their rates of acknowledged frames under the same workload. The rate is meaningful
 // because a sender that waits for acks sends more frames when the acks arrive sooner.
 //
 // Loss alone is no reason to switch. If a network limits the rate of UDP, TCP does much better, but

@@ -142,7 +142,7 @@ func (e *Engine) rowToDetectors(p *peer, row *fabric.Row, port int) (refused err
 
 	if e.arbiter != nil {
 		if err := e.arbiter.Row(e.now, row); err != nil {
-			refused = wire.Refused(p.id, wire.RefusedRow, "invalid peer state, version %d: %w", row.Version, err)
+			refused = wire.Refused(p.id, wire.RefusedRow, "invalid row, version %d: %w", row.Version, err)
 		}
 		e.takeArbiter()
 	}

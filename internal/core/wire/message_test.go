@@ -730,7 +730,7 @@ func heapInUse() uint64 {
 	return s.HeapAlloc
 }
 
-// Peers negotiate this header format as bootstrap.FeatureProposals, so changing it requires a new
+// Peers negotiate this header format as the feature "proposals", so changing it requires a new
 // feature bit.
 func TestProposalHeaderMatchesGoldenBytes(t *testing.T) {
 	h := ProposalHeader{Receiver: 1, Sender: 2, Number: 3, Until: 4}

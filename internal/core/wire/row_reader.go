@@ -47,7 +47,7 @@ func NewRowReader(self, owner fabric.MemberID) *RowReader {
 // that operators can see why a member whose incarnation did not increase is being ignored.
 func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.Message, error) {
 	if row.Owner != r.owner {
-		return dst, Refused(r.owner, RefusedRow, "peer sent the published state of member %s as its own", row.Owner)
+		return dst, Refused(r.owner, RefusedRow, "peer sent the row of member %s as its own", row.Owner)
 	}
 	if row.Incarnation < r.incarnation {
 		return dst, Refused(r.owner, RefusedRow,
@@ -68,7 +68,7 @@ func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.M
 	}
 	ack, hb, err := parseRowSection(&section)
 	if err != nil {
-		return dst, Refused(r.owner, RefusedRow, "invalid peer state, version %d: %w", row.Version, err)
+		return dst, Refused(r.owner, RefusedRow, "invalid row, version %d: %w", row.Version, err)
 	}
 
 	// A new incarnation starts from empty cells. Its writer counts from 1 again, so against the old
@@ -79,11 +79,11 @@ func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.M
 		oldHB = r.hb
 	}
 	if err := ack.checkSuccessorOf(&oldAck); err != nil {
-		return dst, Refused(r.owner, RefusedRow, "invalid peer state, version %d: ack %w", row.Version, err)
+		return dst, Refused(r.owner, RefusedRow, "invalid row, version %d: ack %w", row.Version, err)
 	}
 	if err := hb.checkSuccessorOf(&oldHB); err != nil {
 		return dst, Refused(r.owner, RefusedRow,
-			"invalid peer state, version %d: heartbeat response %w", row.Version, err)
+			"invalid row, version %d: heartbeat response %w", row.Version, err)
 	}
 
 	// Store nothing until both cells have passed. If a refused row left a high version or sequence

@@ -50,8 +50,7 @@ func (d *livenessProbe) streamEnded() {
 
 // answered ends the probe after a successful dial. It reports whether the peer has restarted, which
 // means that its previous process died. It returns false if that death has already been reported,
-// because the new process may be the leader by now and a second report would make this member
-// suspect it.
+// because the program would take a second report for the death of the new process.
 func (d *livenessProbe) answered(incarnation uint64) (died bool) {
 	restarted := d.last != 0 && d.last != incarnation
 	died = restarted && !d.reported
