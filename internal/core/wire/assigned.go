@@ -19,7 +19,7 @@ const (
 // assigns a ticket interprets its range, so ranges are not part of the wire format.
 type TicketRange uint64
 
-// All ranges lie below mesh.MaxTicket.
+// The ranges fill the tickets up to mesh.MaxTicket, so another one needs a smaller ticketBits.
 const (
 	NoTicket        TicketRange = iota // the ticket 0, for which only a loss is reported
 	SnapshotTickets                    // numbered by transfer
@@ -29,6 +29,8 @@ const (
 	OrderTickets                       // numbered by ordered frame
 	AppendTickets                      // large appends, which share one ticket
 	AuditTickets                       // frames of the audit, which share one ticket
+
+	ticketRanges // the number of ranges
 )
 
 const (

@@ -44,9 +44,6 @@ const (
 	RefusedUnsafe
 	// RefusedRow means that a peer's row is invalid or contradicts an earlier one.
 	RefusedRow
-	// RefusedBootstrap means that the control stream that a peer opened was rejected during its
-	// setup.
-	RefusedBootstrap
 	// RefusedBusy means that the queue of messages for raft is full.
 	RefusedBusy
 	// RefusedOrder means that a frame or row violates the protocol for group membership and totally
@@ -56,7 +53,7 @@ const (
 )
 
 var refuseNames = [RefuseReasons]string{
-	"malformed", "version", "sender", "addressee", "unsafe", "row", "bootstrap", "busy", "order",
+	"malformed", "version", "sender", "addressee", "unsafe", "row", "busy", "order",
 }
 
 // String returns the reason as it appears in metric labels.
