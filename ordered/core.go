@@ -154,9 +154,6 @@ type core struct {
 	rank         int               // index of the local instance in view.Members, or -1 if it is not a member
 	otherMembers []fabric.MemberID // empty unless the local instance belongs to the view
 	streams      []stream          // indexed by rank
-	// repairedUpTo[i*len(streams)+j] is the sequence number of the last frame of member i that the
-	// local member has passed on to member j because j lacked it.
-	repairedUpTo []uint64
 }
 
 // A stream holds the retained frames that one member sent in the current view.
@@ -164,6 +161,10 @@ type stream struct {
 	messages  []message // in sequence order; dropped once delivered and known to have reached all members
 	delivered int       // number of messages that have been delivered
 	bytes     int       // total size of the message bodies
+
+	// repairedUpTo[rank] is the sequence number of the last frame that the local member has passed on
+	// to the member with that rank because it lacked the frame.
+	repairedUpTo []uint64
 }
 
 func (s *stream) add(m message) {
@@ -436,12 +437,12 @@ func (c *core) needs(to fabric.MemberID, s *Send) bool {
 		return false // Every member that stayed has all frames of the earlier view's cut.
 	}
 
-	i, member := c.memberRank(to)
-	if !member || i == c.rank {
+	toRank, inView := c.memberRank(to)
+	if !inView || toRank == c.rank {
 		return false
 	}
 	origin, known := c.memberRank(m.from.Member)
-	return known && c.barrier.Lacks(i, origin, m.seq)
+	return known && c.barrier.Lacks(toRank, origin, m.seq)
 }
 
 // lost records that a frame did not reach a member, and retransmits the frame if the member still
@@ -459,11 +460,11 @@ func (c *core) lost(to fabric.MemberID, s *Send) {
 // origin is the rank of their sender, which must be the local member or a member whose frames it
 // forwards.
 //
-// resend sends no more than most frames, because the rest may still be in flight. It returns the
+// resend sends no more than limit frames, because the rest may still be in flight. It returns the
 // sequence number of the last frame sent, or 0 if none was sent.
-func (c *core) resend(to fabric.MemberID, origin, most int) (upTo uint64) {
-	i, member := c.memberRank(to)
-	if !member || i == c.rank {
+func (c *core) resend(to fabric.MemberID, origin, limit int) (upTo uint64) {
+	toRank, inView := c.memberRank(to)
+	if !inView || toRank == c.rank {
 		return 0
 	}
 	// During a view change, repair decides who supplies which frames.
@@ -473,9 +474,9 @@ func (c *core) resend(to fabric.MemberID, origin, most int) (upTo uint64) {
 
 	for k := range c.streams[origin].messages {
 		m := &c.streams[origin].messages[k]
-		if most > 0 && c.barrier.Lacks(i, origin, m.seq) {
+		if limit > 0 && c.barrier.Lacks(toRank, origin, m.seq) {
 			c.emit([]fabric.MemberID{to}, m)
-			most--
+			limit--
 			upTo = m.seq
 		}
 	}
@@ -494,14 +495,14 @@ func (c *core) supplies(to fabric.MemberID, origin int) bool {
 // repair retransmits the frames that the given member lacks and that the local member is
 // responsible for supplying, for example so that a view change can complete.
 func (c *core) repair(to fabric.MemberID) {
-	i, member := c.memberRank(to)
-	if !member {
+	toRank, inView := c.memberRank(to)
+	if !inView {
 		return
 	}
 
 	// sendRepairs sends each frame only once, so make it forget what it has sent.
 	for origin := range c.streams {
-		c.repairedUpTo[origin*len(c.streams)+i] = 0
+		c.streams[origin].repairedUpTo[toRank] = 0
 	}
 	c.sendRepairs()
 }

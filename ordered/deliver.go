@@ -172,7 +172,9 @@ func (c *core) install(in *barrier.Installed) {
 	}
 
 	c.streams = make([]stream, len(in.View.Members))
-	c.repairedUpTo = make([]uint64, len(c.streams)*len(c.streams))
+	for i := range c.streams {
+		c.streams[i].repairedUpTo = make([]uint64, len(c.streams))
+	}
 	c.otherMembers = nil // Earlier Sends still refer to the old slice.
 	for i, other := range in.View.Members {
 		if i != c.rank && c.rank >= 0 {
@@ -223,7 +225,7 @@ func (c *core) sendRepairs() {
 		// A repair is listed until the destination's row acknowledges it, and this runs after every
 		// input, so remember what has been sent.
 		to, _ := c.memberRank(r.To)
-		sent := &c.repairedUpTo[r.Origin*len(c.streams)+to]
+		sent := &c.streams[r.Origin].repairedUpTo[to]
 
 		for k := range c.streams[r.Origin].messages {
 			m := &c.streams[r.Origin].messages[k]

@@ -71,8 +71,8 @@ var plantedBugs = []plantedBug{
 		check: checkAtMostOnce,
 		edits: []plant.Edit{{
 			File: coreDir + "request.go",
-			Old:  "a.serial > last && a.after <= last",
-			New:  "a.after <= last",
+			Old:  "isNew := a.serial > last",
+			New:  "isNew := true",
 		}},
 	},
 	{

@@ -149,7 +149,8 @@ func (g *gate) reasonToHold(m *raftpb.Message) holdReason {
 		// Delay a pre-vote grant if some member is known to have reached its term already. That
 		// member's rejection should reach raft first, or raft would start a campaign that is
 		// already lost.
-		if !m.GetReject() && m.GetTerm() > g.raft.term && m.GetTerm() <= g.leader.claim.term {
+		alreadyReached := g.raft.term < m.GetTerm() && m.GetTerm() <= g.leader.claim.term
+		if isGrant(m) && alreadyReached {
 			return holdTerm
 		}
 
@@ -195,18 +196,32 @@ func (g *gate) isFenced(term uint64) bool {
 // reasonToHoldCampaign is reasonToHold for a vote request or pre-vote.
 func (g *gate) reasonToHoldCampaign(m *raftpb.Message) holdReason {
 	from := fabric.MemberID(m.GetFrom())
-	switch {
-	case m.GetTerm() <= g.raft.term:
-		// The request cannot raise raft's term.
-	case m.GetType() == raftpb.MsgVote && g.guard.isUnsolicited(from, m.GetTerm()):
+
+	// A request that cannot raise raft's term disturbs nobody.
+	if m.GetTerm() <= g.raft.term {
+		return holdNone
+	}
+
+	// A vote request raises the term at once, so a disruptive member's must not reach raft.
+	if m.GetType() == raftpb.MsgVote && g.guard.isUnsolicited(from, m.GetTerm()) {
 		return holdDisruptive
-	case g.contest.inElection():
-		if !g.isPreferred(m) {
-			return holdElection
+	}
+
+	// During an election one campaign passes, because a second could split the votes.
+	if g.contest.inElection() {
+		if g.isPreferred(m) {
+			return holdNone
 		}
-	case m.GetType() == raftpb.MsgPreVote && g.preVotes.isOutranked(m):
 		return holdElection
-	case from != g.leader.transferee() && g.detector.leaderHealthy():
+	}
+
+	// Concurrent pre-votes could split them too.
+	if m.GetType() == raftpb.MsgPreVote && g.preVotes.isOutranked(m) {
+		return holdElection
+	}
+
+	// Only the transferee may campaign against a healthy leader.
+	if from != g.leader.transferee() && g.detector.leaderHealthy() {
 		return holdLeader
 	}
 	return holdNone

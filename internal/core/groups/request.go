@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -192,26 +193,36 @@ func (c *Core) Propose(now time.Duration, id ID, e *raftpb.Entry, until time.Dur
 	}
 
 	a := attempt{entryType: e.GetType(), data: e.GetData()}
-	switch limit := c.MaxEntry(); {
-	case len(a.data) > limit:
+	if limit := c.MaxEntry(); len(a.data) > limit {
 		return fmt.Errorf("group %d: entry of %d bytes exceeds the limit of %d: %w",
 			id, len(a.data), limit, ErrTooLarge)
-	case g.requests != nil && len(g.requests.proposals) >= MaxRequests:
+	}
+	if g.requests != nil && len(g.requests.proposals) >= MaxRequests {
 		return fmt.Errorf("group %d: %w", id, ErrBusy)
-	case a.entryType != raftpb.EntryNormal:
-		if err := wire.CheckMessage(proposalOf(c.cfg.Self, a.entry()), c.cfg.Self); err != nil {
+	}
+	if a.entryType != raftpb.EntryNormal {
+		if err := c.checkConfChange(g, &a); err != nil {
 			return fmt.Errorf("group %d: %w", id, err)
-		}
-		for _, voter := range a.newVoters(g) {
-			if !g.hasMember(voter) {
-				return fmt.Errorf("group %d: host %v: %w", id, voter, ErrNotLearner)
-			}
 		}
 	}
 
 	q := c.addRequest(g)
 	q.proposals = append(q.proposals, proposal{attempt: a, until: until})
 	c.stats.Proposals++
+	return nil
+}
+
+// checkConfChange returns an error if a is malformed, or adds a voter that is not a learner yet.
+func (c *Core) checkConfChange(g *group, a *attempt) error {
+	if err := wire.CheckMessage(proposalOf(c.cfg.Self, a.entry()), c.cfg.Self); err != nil {
+		return err
+	}
+
+	for _, voter := range a.newVoters(g) {
+		if !g.hasMember(voter) {
+			return fmt.Errorf("host %v: %w", voter, ErrNotLearner)
+		}
+	}
 	return nil
 }
 
@@ -367,8 +378,7 @@ func (c *Core) readable(g *group) bool {
 
 // compareSerials orders serial numbers, with zero after all others.
 func compareSerials(a, b uint64) int {
-	// Zero wraps around to the largest number.
-	return cmp.Compare(a-1, b-1)
+	return cmp.Compare(cmp.Or(a, math.MaxUint64), cmp.Or(b, math.MaxUint64))
 }
 
 // accept appends the attempts that this replica has not appended yet, if it leads their term. They are
@@ -393,8 +403,10 @@ func (c *Core) accept(g *group, from fabric.MemberID, incarnation uint64, attemp
 	last := f.serials[first.class()]
 	entries := make([]*raftpb.Entry, 0, len(attempts))
 	for _, a := range attempts {
-		if a.serial > last && a.after <= last {
-			last = max(last, a.serial)
+		isNew := a.serial > last
+		followsPredecessor := a.after <= last
+		if isNew && followsPredecessor {
+			last = a.serial
 			entries = append(entries, a.entry())
 		}
 	}
