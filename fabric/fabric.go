@@ -2,6 +2,7 @@ package fabric
 
 import (
 	"fmt"
+	"strconv"
 	"time"
 )
 
@@ -10,6 +11,33 @@ type MemberID uint64
 
 // String returns the ID in hexadecimal, as etcd formats member IDs.
 func (id MemberID) String() string { return fmt.Sprintf("%x", uint64(id)) }
+
+// MarshalText implements [encoding.TextMarshaler]. The encoding is the same as that of
+// [MemberID.String], except that zero, which stands for no member, is encoded as empty text.
+// The error is always nil.
+func (id MemberID) MarshalText() ([]byte, error) {
+	if id == 0 {
+		return []byte{}, nil
+	}
+	return []byte(id.String()), nil
+}
+
+// UnmarshalText implements [encoding.TextUnmarshaler]. It accepts a 64-bit hexadecimal number
+// without a prefix, and decodes empty text as zero. For any other text, it returns an error and
+// leaves the ID unchanged.
+func (id *MemberID) UnmarshalText(text []byte) error {
+	if len(text) == 0 {
+		*id = 0
+		return nil
+	}
+
+	n, err := strconv.ParseUint(string(text), 16, 64)
+	if err != nil {
+		return fmt.Errorf("fabric: invalid member ID %q: use up to 16 hexadecimal digits without a prefix", text)
+	}
+	*id = MemberID(n)
+	return nil
+}
 
 // Lane is a priority level with its own queue and flow control. Frames are ordered within a lane,
 // but not across lanes.

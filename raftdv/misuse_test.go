@@ -79,7 +79,7 @@ func TestMalformedURLNeverReachesTransport(t *testing.T) {
 		must(t, m.cluster.receiveSnapshot(&raftpb.Message{Context: []byte(`{"urls":{"3":"` + bad + `","4":"http://127.0.0.1:1"}}`)}))
 		poll.Until(t, "only the valid URL is used", func() bool {
 			p := m.State().Peers
-			return len(p) == 1 && p[0].Member == "4"
+			return len(p) == 1 && p[0].Member == 4
 		})
 
 		m.stop()

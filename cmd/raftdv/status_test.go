@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/golden"
 	"github.com/raftdv/dv/raftdv/status"
@@ -35,12 +36,12 @@ func lanes(control, appends status.Lane) []status.Lane {
 // healthy returns the state of a member that reaches all its peers over the preferred transport.
 func healthy() status.Member {
 	s := status.Member{
-		Member: "8e9e05c52164694d", Cluster: "cdf818194e3a8c32", Incarnation: 1772366400000, Started: started,
+		Member: 0x8e9e05c52164694d, Cluster: "cdf818194e3a8c32", Incarnation: 1772366400000, Started: started,
 		WireMin: 1, WireMax: 1, Liveness: "peer-url", ClusterFeatures: []string{"row-acks", "snapshots"},
 		Elections: &status.Elections{
-			Mode: "on", ConfiguredMode: "on", Term: 7, LeaderOrCandidate: "91bc3c398fb3c146", HasLeader: true, Elections: 2, FalseSuspicions: 1, LeaderSuspectAfter: 60,
+			Mode: "on", ConfiguredMode: "on", Term: 7, LeaderOrCandidate: 0x91bc3c398fb3c146, HasLeader: true, Elections: 2, FalseSuspicions: 1, LeaderSuspectAfter: 60,
 			Last: &status.LastElection{
-				Ended: *at(65 * time.Second), Term: 7, Leader: "91bc3c398fb3c146", Nominee: "91bc3c398fb3c146", Previous: "fd422379fda50e48",
+				Ended: *at(65 * time.Second), Term: 7, Leader: 0x91bc3c398fb3c146, Nominee: 0x91bc3c398fb3c146, Previous: 0xfd422379fda50e48,
 				Reason: "closed", Rounds: 1, Detection: 4.25, Duration: 2.81,
 			},
 		},
@@ -49,7 +50,7 @@ func healthy() status.Member {
 		},
 	}
 	s.Follower = &status.Follower{EarlyCommits: 120, LeaderCommits: 3, QuorumReads: 80, LeaderReads: 2}
-	for i, id := range []string{"91bc3c398fb3c146", "fd422379fda50e48"} {
+	for i, id := range []fabric.MemberID{0x91bc3c398fb3c146, 0xfd422379fda50e48} {
 		s.Peers = append(s.Peers, status.Peer{
 			Member: id, URLs: []string{"http://10.0.0.2:2380"}, Route: "udp", ActiveSince: at(time.Duration(i+1) * 95 * time.Second),
 			SuspectAfter: 60, ElectionMode: "on", Features: []string{"quorum-reads"},
@@ -68,14 +69,14 @@ func degraded() status.Member {
 	s := healthy()
 	s.RequireFabric, s.Liveness, s.ClusterFeatures = true, "fabric", nil
 	s.Elections = &status.Elections{
-		Mode: "off", ConfiguredMode: "on", ModeReason: "voter fd422379fda50e48 supports only rafthttp", Term: 7, LeaderOrCandidate: "91bc3c398fb3c146", Suspected: true,
+		Mode: "off", ConfiguredMode: "on", ModeReason: "voter fd422379fda50e48 supports only rafthttp", Term: 7, LeaderOrCandidate: 0x91bc3c398fb3c146, Suspected: true,
 		AbstainReason: "position unknown",
 	}
 	s.Peers[1].Suspected = true
 	s.DatabaseDifference = "member 91bc3c398fb3c146 has other keys or values at revision 51"
 	s.Rollbacks = []status.Rollback{
-		{Member: "91bc3c398fb3c146", Time: *at(time.Second), Previous: status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 139}, Current: status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 38}, Count: 1},
-		{Member: "fd422379fda50e48", Time: *at(time.Hour), Previous: status.LogPosition{Term: 7, LastTerm: 2, LastIndex: 38}, Current: status.LogPosition{Term: 6, LastTerm: 2, LastIndex: 38}, Recovered: true, Count: 3},
+		{Member: 0x91bc3c398fb3c146, Time: *at(time.Second), Previous: status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 139}, Current: status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 38}, Count: 1},
+		{Member: 0xfd422379fda50e48, Time: *at(time.Hour), Previous: status.LogPosition{Term: 7, LastTerm: 2, LastIndex: 38}, Current: status.LogPosition{Term: 6, LastTerm: 2, LastIndex: 38}, Recovered: true, Count: 3},
 	}
 	s.Peers[0].Route, s.Peers[0].Authenticated = "stream", false
 	s.Peers[0].Links[0] = status.Link{
@@ -253,7 +254,7 @@ func TestStatusErrorsSuggestAFix(t *testing.T) {
 // reported as up.
 func TestStatusExplainsRelayWhileDirectLinksAreUp(t *testing.T) {
 	s := healthy()
-	s.Peers[0].Route, s.Peers[0].Relay = mesh.FabricRelay, "c"
+	s.Peers[0].Route, s.Peers[0].Relay = mesh.FabricRelay, 0xc
 	s.Fabrics = append(s.Fabrics, status.Fabric{Name: mesh.FabricRelay})
 	for i := range s.Peers[0].Links {
 		s.Peers[0].Links[i].Up = true
@@ -289,7 +290,7 @@ func TestStatusShowsSingleMemberAsLeader(t *testing.T) {
 func TestStatusDescribesFirstElection(t *testing.T) {
 	s := healthy()
 	s.Elections = &status.Elections{Mode: "on", ConfiguredMode: "on", Elections: 1,
-		Last: &status.LastElection{Ended: now, Term: 2, Leader: "a", Reason: "nobody", Rounds: 1, Detection: 152.2, Duration: 2.5}}
+		Last: &status.LastElection{Ended: now, Term: 2, Leader: 0xa, Reason: "nobody", Rounds: 1, Detection: 152.2, Duration: 2.5}}
 	want := "1 round; 152.2ms without a known leader, 2.5ms to elect a in term 2; 1 election in total, 0 false suspicions"
 	if got := strings.Join(electionText(&s, now), "\n"); !strings.HasSuffix(got, want) {
 		t.Errorf("got %q, want it to end with %q", got, want)
@@ -300,8 +301,8 @@ func TestStatusExplainsOrderedDelivery(t *testing.T) {
 	for want, o := range map[string]status.Order{
 		"ordered delivery is inactive: voter b is direct":           {SuspendedReason: "voter b is direct"},
 		"waiting for the first view":                                {},
-		"not a member of view 3 (b): waiting to join the next view": {View: 3, Members: []string{"b"}},
-		"view 3 with members a, b, 7 messages delivered in order":   {View: 3, Members: []string{"a", "b"}, Member: true, DeliveredInView: 7},
+		"not a member of view 3 (b): waiting to join the next view": {View: 3, Members: []fabric.MemberID{0xb}},
+		"view 3 with members a, b, 7 messages delivered in order":   {View: 3, Members: []fabric.MemberID{0xa, 0xb}, Member: true, DeliveredInView: 7},
 	} {
 		o.Delivery, want = "ordered", "delivery ordered; "+want
 		if got := strings.Join(orderText(&o), "\n"); got != want {

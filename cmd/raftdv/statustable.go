@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/transport"
@@ -157,7 +158,7 @@ func electionText(s *status.Member, now time.Time) (lines []string) {
 	}
 
 	switch {
-	case e.LeaderOrCandidate == "":
+	case e.LeaderOrCandidate == 0:
 		first += fmt.Sprintf("; term %d, no known leader", e.Term)
 	case e.HasLeader:
 		first += fmt.Sprintf("; term %d, leader %s", e.Term, e.LeaderOrCandidate)
@@ -187,7 +188,7 @@ func electionText(s *status.Member, now time.Time) (lines []string) {
 func lastElectionText(e *status.Elections, now time.Time) string {
 	l := e.Last
 	cause := ms(l.Detection) + " without a known leader"
-	if l.Previous != "" {
+	if l.Previous != 0 {
 		cause = fmt.Sprintf("%s to detect the loss of leader %s", ms(l.Detection), l.Previous)
 		if l.Reason != "" {
 			cause += " (" + election.Explain(election.EventSuspected, l.Reason) + ")"
@@ -206,7 +207,7 @@ func orderText(o *status.Order) []string {
 	}
 
 	first := "delivery " + o.Delivery
-	members := strings.Join(o.Members, ", ")
+	members := joinIDs(o.Members)
 	switch {
 	case o.Delivery == transport.DeliveryDirect.String():
 	// Direct delivery has no views.
@@ -232,6 +233,15 @@ func orderText(o *status.Order) []string {
 		return []string{first, "views: " + o.Error}
 	}
 	return []string{first}
+}
+
+// joinIDs returns the IDs, separated by commas.
+func joinIDs(ids []fabric.MemberID) string {
+	var names []string
+	for _, id := range ids {
+		names = append(names, id.String())
+	}
+	return strings.Join(names, ", ")
 }
 
 // relayText returns a line if the member has ever been a relay.
@@ -350,8 +360,8 @@ func peerNotes(s *status.Member, p *status.Peer) (notes []string) {
 		notes = append(notes, fmt.Sprintf("%s is not used: %s", f.Name, whyUnused(f, p)))
 	}
 
-	if p.Relay != "" && p.Route == mesh.FabricRelay {
-		notes = append(notes, "messages are relayed through "+p.Relay)
+	if p.Relay != 0 && p.Route == mesh.FabricRelay {
+		notes = append(notes, "messages are relayed through "+p.Relay.String())
 	}
 	if p.RelayError != "" && !p.Direct {
 		notes = append(notes, "no relay is available: "+p.RelayError)

@@ -169,7 +169,7 @@ func toJSON(v any) string {
 }
 
 func event(number uint64, reason string) *adminpb.WatchResponse {
-	e := status.Event{Number: number, Time: now, Member: "a", Peer: "b", Route: &status.RouteEvent{From: "udp", To: "stream", Reason: reason}}
+	e := status.Event{Number: number, Time: now, Member: 0xa, Peer: 0xb, Route: &status.RouteEvent{From: "udp", To: "stream", Reason: reason}}
 	return &adminpb.WatchResponse{What: &adminpb.WatchResponse_EventJson{EventJson: toJSON(e)}}
 }
 

@@ -16,6 +16,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/audit/byzantine"
@@ -204,7 +205,9 @@ func (t *trial) reports(ctx context.Context, m *cluster.Member) error {
 	states, err := m.States(ctx)
 	for _, s := range states {
 		for _, r := range s.Audit.Reports {
-			if t.Add(audit.Verdict(r.Verdict), r.Member == fmt.Sprintf("%x", t.id), r.Time.Sub(t.began)); r.File != "" {
+			accusesAttacker := r.Member == fabric.MemberID(t.id)
+			t.Add(audit.Verdict(r.Verdict), accusesAttacker, r.Time.Sub(t.began))
+			if r.File != "" {
 				t.evidence = r.File
 			}
 		}

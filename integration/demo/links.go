@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/rig/cluster"
@@ -99,10 +100,12 @@ func describePartition(n measure.Numbers) string {
 
 // indirectRoutes returns one line for each peer that a member does not reach directly.
 func indirectRoutes(ctx context.Context, members []*cluster.Member) (lines []string) {
-	lines, _ = eachPeer(ctx, members, func(from, to string, p *status.Peer, name func(string) string) string {
+	lines, _ = eachPeer(ctx, members, func(from, to string, p *status.Peer, name func(fabric.MemberID) string) string {
 		switch {
 		case p.Direct:
 			return ""
+		case p.Route == mesh.FabricRelay && p.Relay == 0:
+			return fmt.Sprintf("%s -> %s: relayed", from, to)
 		case p.Route == mesh.FabricRelay:
 			return fmt.Sprintf("%s -> %s: relayed through %s", from, to, name(p.Relay))
 		default:

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -56,7 +57,7 @@ func settledRoutes(ctx context.Context, members []*cluster.Member) []string {
 // reports no transport state is shown as using rafthttp.
 func routes(ctx context.Context, members []*cluster.Member) (lines []string, settled bool) {
 	settled = true
-	lines, complete := eachPeer(ctx, members, func(from, to string, p *status.Peer, _ func(string) string) string {
+	lines, complete := eachPeer(ctx, members, func(from, to string, p *status.Peer, _ func(fabric.MemberID) string) string {
 		settled = settled && p.Route != fallbackRoute
 		return fmt.Sprintf("%s -> %s: %s", from, to, p.Route)
 	})
@@ -65,8 +66,9 @@ func routes(ctx context.Context, members []*cluster.Member) (lines []string, set
 
 // eachPeer queries all members and formats each of their peers with line. complete reports whether
 // every member responded.
-func eachPeer(ctx context.Context, members []*cluster.Member, line func(from, to string, p *status.Peer, name func(id string) string) string) (lines []string, complete bool) {
-	states, names := map[*cluster.Member][]status.Member{}, map[string]string{}
+func eachPeer(ctx context.Context, members []*cluster.Member, line func(from, to string, p *status.Peer, name func(id fabric.MemberID) string) string) (lines []string, complete bool) {
+	states := map[*cluster.Member][]status.Member{}
+	names := map[fabric.MemberID]string{}
 	complete = true
 	for _, m := range members {
 		st, err := m.States(ctx)
@@ -82,7 +84,7 @@ func eachPeer(ctx context.Context, members []*cluster.Member, line func(from, to
 			lines = append(lines, fmt.Sprintf("%s -> all peers: %s", m.Name, stockRoute))
 		}
 	}
-	name := func(id string) string { return cmp.Or(names[id], id) }
+	name := func(id fabric.MemberID) string { return cmp.Or(names[id], id.String()) }
 	for _, m := range members {
 		for _, s := range states[m] {
 			for i := range s.Peers {

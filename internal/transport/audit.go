@@ -22,7 +22,7 @@ func (t *Transport) newAudit() *auditor.Service {
 			t.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Audited(now, out) })
 		},
 		Found: func(r status.AuditReport) {
-			t.events.add(status.Event{Time: r.Time, Member: t.ID.String(), Peer: r.Member, Audit: &r})
+			t.events.add(status.Event{Time: r.Time, Member: t.self(), Peer: r.Member, Audit: &r})
 		},
 	})
 }

@@ -30,7 +30,7 @@ func testAuditReportsLogMismatch(t *testing.T) {
 		}
 		events, _, _ := nodes[1].dv.EventsAfter(0)
 		return slices.ContainsFunc(nodes[1].dv.State().Audit.Reports, func(r status.AuditReport) bool {
-			return r.Member == "1" && audit.Verdict(r.Verdict) == audit.Mismatch && slices.ContainsFunc(events, func(e status.Event) bool { return e.String() == r.String() })
+			return r.Member == 1 && audit.Verdict(r.Verdict) == audit.Mismatch && slices.ContainsFunc(events, func(e status.Event) bool { return e.String() == r.String() })
 		})
 	})
 	families, err := prometheus.DefaultGatherer.Gather()

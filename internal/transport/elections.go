@@ -55,7 +55,7 @@ func (et *electionTracker) report(at time.Time, v *election.Event) {
 		Duration:  milliseconds(v.Took),
 		Detection: milliseconds(v.Detection),
 	}
-	event := status.Event{Time: at, Member: et.localID.String(), Peer: idText(v.Member), Election: what}
+	event := status.Event{Time: at, Member: et.self(), Peer: v.Member, Election: what}
 
 	// Keep withheld and discarded messages out of the event log, because an attacker could cause
 	// any number of them.
@@ -143,9 +143,9 @@ func (r *electionRecord) add(v *election.Event, now time.Time) (ended *status.La
 			ended = &status.LastElection{
 				Ended:     now,
 				Term:      v.Term,
-				Leader:    v.Member.String(),
-				Nominee:   idText(r.nominee),
-				Previous:  idText(r.previous),
+				Leader:    v.Member,
+				Nominee:   r.nominee,
+				Previous:  r.previous,
 				Reason:    r.reason,
 				Rounds:    len(r.rounds),
 				Detection: milliseconds(v.Detection),

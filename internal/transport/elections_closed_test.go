@@ -68,7 +68,7 @@ func anotherStream(n, by *node, since uint64) bool {
 	lost, again := false, false
 	events, _, _ := n.dv.EventsAfter(since)
 	for _, v := range events {
-		if v.Member == n.id.String() && v.Peer == by.id.String() && v.Link != nil && v.Link.Fabric == mesh.FabricStream {
+		if v.Member == n.member() && v.Peer == by.member() && v.Link != nil && v.Link.Fabric == mesh.FabricStream {
 			lost, again = lost || !v.Link.Up, lost && v.Link.Up
 		}
 	}
@@ -160,7 +160,7 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 			}
 			events, _, _ := first.dv.EventsAfter(before)
 			for _, v := range events {
-				if v.Member == first.id.String() && v.Election != nil && v.Election.Kind == "suspected" && v.Election.Reason == "closed" {
+				if v.Member == first.member() && v.Election != nil && v.Election.Kind == "suspected" && v.Election.Reason == "closed" {
 					t.Errorf("the leader was declared dead: %s", &v)
 				}
 			}
@@ -197,7 +197,7 @@ func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 				first.dv.driver.receive(beatMsg(2, 1, 5))
 				events, _, _ := first.dv.EventsAfter(before)
 				return slices.ContainsFunc(events, func(v status.Event) bool {
-					return v.Member == first.id.String() && v.Peer == "2" && v.Election != nil && v.Election.Kind == "suspected" && v.Election.Reason == "closed"
+					return v.Member == first.member() && v.Peer == 2 && v.Election != nil && v.Election.Kind == "suspected" && v.Election.Reason == "closed"
 				})
 			})
 		})

@@ -267,7 +267,7 @@ func crashLeader(t *testing.T, n int, mode ElectionMode) (wrong []string) {
 	got := leader.status().GetTerm()
 	expect(got == term+1, "term = %d after term %d, want a single round", got, term)
 	last := leader.dv.State().Elections.Last
-	expect(last != nil && last.Rounds == 1 && last.Nominee == leader.id.String() && last.Previous == old.id.String() && last.Reason == "closed", "unexpected last election: %+v", last)
+	expect(last != nil && last.Rounds == 1 && last.Nominee == leader.member() && last.Previous == old.member() && last.Reason == "closed", "unexpected last election: %+v", last)
 	told := eventKinds(before)
 	for _, want := range []string{"suspected", "started", "endorsed", "nominated", "elected"} {
 		expect(told[want], "event %q is missing from %v", want, told)
@@ -350,18 +350,18 @@ func electionEvents(t *testing.T, won, old *raftNode, since eventMarks) (suspici
 		}
 		suspicion, nomination = status.ElectionEvent{}, status.ElectionEvent{}
 		for _, e := range events {
-			if e.Member != won.id.String() || e.Election == nil {
+			if e.Member != won.member() || e.Election == nil {
 				continue
 			}
 			switch e.Election.Kind {
 			case election.EventSuspected.String():
-				if suspicion.Kind == "" && e.Peer == old.id.String() {
+				if suspicion.Kind == "" && e.Peer == old.member() {
 					suspicion = *e.Election
 				}
 			case election.EventNominated.String():
 				nomination = *e.Election
 			case election.EventElected.String():
-				if e.Peer == won.id.String() {
+				if e.Peer == won.member() {
 					return true
 				}
 			}

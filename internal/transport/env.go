@@ -65,11 +65,3 @@ func errorField(key string, err error) slog.Attr {
 }
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
-
-// idText formats a member ID, or returns "" for the zero ID.
-func idText(id fabric.MemberID) string {
-	if id == 0 {
-		return ""
-	}
-	return id.String()
-}

@@ -1,9 +1,9 @@
 package transport
 
 import (
-	"fmt"
 	"testing"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv/status"
@@ -15,14 +15,14 @@ func TestEventLogKeepsNewestEvents(t *testing.T) {
 	if len(events) != 0 || missed != 0 {
 		t.Errorf("an empty log has %d events, %d missed", len(events), missed)
 	}
-	l.add(status.Event{Peer: "1"})
+	l.add(status.Event{Peer: 1})
 	select {
 	case <-changed:
 	default:
 		t.Error("the channel was not closed by the first event")
 	}
 	for i := 2; i <= maxEvents+10; i++ {
-		l.add(status.Event{Peer: fmt.Sprint(i)})
+		l.add(status.Event{Peer: fabric.MemberID(i)})
 	}
 	for _, c := range []struct{ after, missed, first, count uint64 }{
 		{0, 10, 11, maxEvents},
@@ -38,8 +38,8 @@ func TestEventLogKeepsNewestEvents(t *testing.T) {
 			continue
 		}
 		for i, e := range events {
-			if want := c.first + uint64(i); e.Number != want || e.Peer != fmt.Sprint(want) {
-				t.Errorf("after %d: event %d has number %d and peer %s, want %d", c.after, i, e.Number, e.Peer, want)
+			if want := c.first + uint64(i); e.Number != want || e.Peer != fabric.MemberID(want) {
+				t.Errorf("after %d: event %d has number %d and peer %d, want %d", c.after, i, e.Number, e.Peer, want)
 			}
 		}
 		select {
@@ -70,7 +70,7 @@ func TestTransportPublishesPeerEvents(t *testing.T) {
 					t.Fatalf("event number = %d, want the successor of %d", e.Number, after)
 				}
 				after = e.Number
-				if e.Member == a.id.String() && e.Peer == b.id.String() {
+				if e.Member == a.member() && e.Peer == b.member() {
 					note(seen, &e)
 				}
 			}

@@ -129,6 +129,8 @@ type node struct {
 	logger   *zap.Logger
 }
 
+func (n *node) member() fabric.MemberID { return fabric.MemberID(n.id) }
+
 type nodeOptions struct {
 	stock  bool
 	config Config

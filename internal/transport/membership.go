@@ -253,7 +253,7 @@ func (s *membership) describeElections(state *status.Member) {
 		ConfiguredMode:     s.wanted.String(),
 		ModeReason:         s.reason,
 		Term:               a.Term,
-		LeaderOrCandidate:  idText(a.Claimant),
+		LeaderOrCandidate:  a.Claimant,
 		HasLeader:          a.Leads,
 		Suspected:          a.Suspects,
 		InProgress:         a.Electing,
@@ -266,9 +266,9 @@ func (s *membership) describeElections(state *status.Member) {
 	}
 	s.driver.mu.Unlock()
 
-	byID := map[string]election.PeerState{}
+	byID := map[fabric.MemberID]election.PeerState{}
 	for _, p := range a.Peers {
-		byID[p.ID.String()] = p
+		byID[p.ID] = p
 	}
 	for i := range state.Peers {
 		if p, ok := byID[state.Peers[i].Member]; ok {

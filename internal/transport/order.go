@@ -184,10 +184,10 @@ func (od *orderer) reportView(at time.Time, installed *barrier.Installed) {
 
 	od.events.add(status.Event{
 		Time:   at,
-		Member: od.localID.String(),
+		Member: od.self(),
 		View: &status.ViewEvent{
 			Number:  v.Number,
-			Members: names,
+			Members: memberIDs(v.Members),
 			Member:  installed.Member,
 			Stayed:  installed.Stayed,
 			Origin:  v.Origin,
@@ -292,14 +292,12 @@ func (od *orderer) describe(s *status.Member) {
 	defer od.driver.mu.Unlock()
 
 	for i := range s.Peers {
-		if id, err := types.IDFromString(s.Peers[i].Member); err == nil {
-			r, _ := od.driver.engine.Router().Status(fabric.MemberID(id))
-			s.Peers[i].Direct = r.Direct
-		}
+		r, _ := od.driver.engine.Router().Status(s.Peers[i].Member)
+		s.Peers[i].Direct = r.Direct
 	}
 
 	if od.cfg.Delivery == DeliveryDirect {
-		s.Order = &status.Order{Delivery: DeliveryDirect.String(), Members: []string{}}
+		s.Order = &status.Order{Delivery: DeliveryDirect.String(), Members: []fabric.MemberID{}}
 		return
 	}
 
@@ -309,7 +307,7 @@ func (od *orderer) describe(s *status.Member) {
 		Delivery:         od.cfg.Delivery.String(),
 		NoViewReason:     od.noViews,
 		SuspendedReason:  od.stock,
-		Members:          []string{},
+		Members:          []fabric.MemberID{},
 		Views:            r.views,
 		Exclusions:       r.left,
 		Sent:             sent,
@@ -331,7 +329,7 @@ func (od *orderer) describe(s *status.Member) {
 	s.Order.Origin = v.Origin
 	s.Order.Member = is
 	s.Order.Changing = is && !b.CanSend()
-	s.Order.Members = append(s.Order.Members, instanceNames(v.Members)...)
+	s.Order.Members = append(s.Order.Members, memberIDs(v.Members)...)
 	if !is && slices.Contains(b.Config().Learners, od.self()) {
 		s.Order.NoViewReason = "a learner belongs to no view until it is promoted"
 	}
@@ -376,9 +374,17 @@ func digestOf(d uint64, e *ordered.Event) uint64 {
 
 func instanceNames(instances []barrier.Instance) (names []string) {
 	for _, l := range instances {
-		names = append(names, types.ID(l.Member).String())
+		names = append(names, l.Member.String())
 	}
 	return names
+}
+
+// memberIDs returns the member ID of each instance.
+func memberIDs(instances []barrier.Instance) (ids []fabric.MemberID) {
+	for _, instance := range instances {
+		ids = append(ids, instance.Member)
+	}
+	return ids
 }
 
 // maxOrderedQueue limits the ordered messages that wait for raft. When it is reached, the engine

@@ -75,9 +75,9 @@ func startOrdered(t *testing.T, n int, tweak func(i int, c *Config), stock ...in
 // exactly themselves, and returns the view's number.
 func inOneView(t *testing.T, rafts []*raftNode) (number uint64) {
 	t.Helper()
-	var want []string
+	var want []fabric.MemberID
 	for _, r := range rafts {
-		want = append(want, r.id.String())
+		want = append(want, r.member())
 	}
 	var states []*status.Order
 	t.Cleanup(func() {

@@ -123,7 +123,7 @@ func (p *peer) refuse(err error) {
 // publish adds an event about the peer to the member's event log.
 func (p *peer) publish(e status.Event) {
 	e.Time = time.Now()
-	e.Member = p.env.localID.String()
-	e.Peer = p.id.String()
+	e.Member = p.env.self()
+	e.Peer = p.member
 	p.env.events.add(e)
 }

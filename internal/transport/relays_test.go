@@ -84,7 +84,7 @@ func (w *proxiedCluster) onRoute(t *testing.T, a, b *node, route string) {
 	t.Cleanup(func() { w.explain(t) })
 	poll.Until(t, fmt.Sprintf("member %s reaches %s over %s", a.id, b.id, route), func() bool {
 		for _, p := range a.dv.State().Peers {
-			if p.Member == b.id.String() {
+			if p.Member == b.member() {
 				return p.Route == route && p.Direct == (route != mesh.FabricRelay) && (route == mesh.FabricRelay || p.Authenticated)
 			}
 		}
@@ -102,8 +102,7 @@ func (w *proxiedCluster) explain(t *testing.T) {
 		s := n.dv.State()
 		t.Logf("member %s: %+v", n.id, s.Order)
 		for _, p := range s.Peers {
-			id, _ := types.IDFromString(p.Member)
-			t.Logf("member %s: peer %s over %s, direct %v, relay %q, candidates %v, %s", n.id, p.Member, p.Route, p.Direct, p.Relay, n.dv.driver.reach(n.dv.peer(id)).Relays, p.RelayError)
+			t.Logf("member %s: peer %s over %s, direct %v, relay %s, candidates %v, %s", n.id, p.Member, p.Route, p.Direct, p.Relay, n.dv.driver.reach(n.dv.peer(types.ID(p.Member))).Relays, p.RelayError)
 		}
 	}
 }
@@ -134,14 +133,14 @@ func reaches(t *testing.T, a, b *node) {
 	})
 }
 
-// relayOf returns the member that relays between a and b, or "" if there is none.
-func relayOf(a, b *node) string {
+// relayOf returns the member that relays between a and b, or zero if there is none.
+func relayOf(a, b *node) fabric.MemberID {
 	for _, p := range a.dv.State().Peers {
-		if p.Member == b.id.String() {
+		if p.Member == b.member() {
 			return p.Relay
 		}
 	}
-	return ""
+	return 0
 }
 
 // Two members whose link is cut communicate through a third, and directly again once the link is
@@ -165,7 +164,7 @@ func testRelayBypassesCut(t *testing.T, secure bool) {
 	reaches(t, a, b)
 	reaches(t, b, a)
 	poll.Until(t, "both members name the third as their relay", func() bool {
-		return relayOf(a, b) == c.id.String() && relayOf(b, a) == c.id.String()
+		return relayOf(a, b) == c.member() && relayOf(b, a) == c.member()
 	})
 	poll.Until(t, "each direction has a relayed connection", func() bool { return c.dv.links.RelayStats().Open >= 2 })
 	w.cut(a, b, false)
@@ -301,7 +300,7 @@ func TestAnotherMemberTakesOverRelay(t *testing.T) {
 			other = d
 		}
 		poll.Until(t, "the other member relays", func() bool {
-			return relayOf(a, b) == other.id.String() && a.dv.peer(b.id).routeName() == mesh.FabricRelay
+			return relayOf(a, b) == other.member() && a.dv.peer(b.id).routeName() == mesh.FabricRelay
 		})
 		reaches(t, a, b)
 		reaches(t, b, a)
@@ -317,7 +316,7 @@ func TestMemberWithRelaysDisabledDoesNotRelay(t *testing.T) {
 		w.cut(a, b, true)
 		poll.Until(t, "the state reports that the relay was refused", func() bool {
 			for _, p := range a.dv.State().Peers {
-				if p.Member == b.id.String() {
+				if p.Member == b.member() {
 					return !p.Direct && strings.Contains(p.RelayError, "relays disabled")
 				}
 			}

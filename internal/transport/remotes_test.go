@@ -99,7 +99,7 @@ func TestAddedMemberKeepsConnectionsOfRemoteOnlyAtSameURL(t *testing.T) {
 		for _, same := range []bool{true, false} {
 			nodes := openWithRemote(t, Config{Audit: true, Members: votersOf(1)})
 			tr, urls := nodes[0].dv, nowhere
-			audited := func() bool { _, members := tr.audit.Status(); return slices.Contains(members, "2") }
+			audited := func() bool { _, members := tr.audit.Status(); return slices.Contains(members, 2) }
 			if audited() {
 				t.Error("the audit has recorded the address of a remote")
 			}

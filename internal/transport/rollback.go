@@ -141,8 +141,8 @@ func (rb *rollbackTracker) report(at time.Time, v *engine.RollbackEvent) {
 	text := rollbackText(v)
 	rb.events.add(status.Event{
 		Time:     at,
-		Member:   rb.localID.String(),
-		Peer:     v.Member.String(),
+		Member:   rb.self(),
+		Peer:     v.Member,
 		Rollback: &status.RollbackEvent{Kind: kind.name, Text: text},
 	})
 	rb.lg.Log(rb.ctx, kind.level, text, rb.idField())
@@ -168,7 +168,7 @@ func rollbackText(v *engine.RollbackEvent) string {
 	switch v.Kind {
 	case engine.RollbackDetected:
 		r := status.Rollback{
-			Member:   v.Member.String(),
+			Member:   v.Member,
 			Previous: status.LogPosition(v.Previous),
 			Current:  status.LogPosition(v.Current),
 		}
@@ -211,7 +211,7 @@ func (rb *rollbackTracker) states() (all []status.Rollback) {
 	defer rb.driver.mu.Unlock()
 	for _, id := range ids {
 		r := rb.byMember[id]
-		r.Member = id.String()
+		r.Member = id
 		all = append(all, r)
 	}
 	return all
@@ -223,7 +223,7 @@ func (rb *rollbackTracker) stats() (all []metrics.Disk) {
 		if r.Previous.LastIndex > r.Current.LastIndex {
 			d.Lost = r.Previous.LastIndex - r.Current.LastIndex
 		}
-		d.DatabaseDiffers = r.Member == rb.self().String() && rb.databaseDifference() != ""
+		d.DatabaseDiffers = r.Member == rb.self() && rb.databaseDifference() != ""
 		all = append(all, d)
 	}
 	return all

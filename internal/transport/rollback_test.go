@@ -56,13 +56,13 @@ func TestDiskRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 				return len(n.dv.State().Rollbacks) > 0
 			})
 			r := n.dv.State().Rollbacks[0]
-			if r.Member != "2" || r.Previous != (status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 139}) || r.Current != (status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 38}) || r.Recovered || r.Count != 1 {
+			if r.Member != 2 || r.Previous != (status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 139}) || r.Current != (status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 38}) || r.Recovered || r.Count != 1 {
 				t.Errorf("member %s reports %+v, want one disk rollback of member 2 from index 139 to 38", n.id, r)
 			}
 			poll.Until(t, "the member publishes the event", func() bool {
 				events, _, _ := n.dv.EventsAfter(0)
 				return slices.ContainsFunc(events, func(e status.Event) bool {
-					return e.Member == n.id.String() && e.Peer == "2" && e.String() == "member 2 was rolled back from index 139 (term 2) to 38 (term 2)"
+					return e.Member == n.member() && e.Peer == 2 && e.String() == "member 2 was rolled back from index 139 (term 2) to 38 (term 2)"
 				})
 			})
 		}

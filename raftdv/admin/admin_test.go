@@ -73,7 +73,7 @@ func startServer(t *testing.T, id types.ID) *Server {
 }
 
 func TestEachServerReportsItsOwnMember(t *testing.T) {
-	for id, server := range map[string]*Server{"a": startServer(t, 0xa), "b": startServer(t, 0xb)} {
+	for id, server := range map[fabric.MemberID]*Server{0xa: startServer(t, 0xa), 0xb: startServer(t, 0xb)} {
 		r, err := adminpb.NewAdminClient(serve(t, server, Authorizer{})).State(t.Context(), &adminpb.StateRequest{})
 		if err != nil {
 			t.Fatal(err)
@@ -107,14 +107,14 @@ func TestWatchStreamsEventsInOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		var e status.Event
-		if err := json.Unmarshal([]byte(r.GetEventJson()), &e); err != nil || e.Member != "a" {
+		if err := json.Unmarshal([]byte(r.GetEventJson()), &e); err != nil || e.Member != 0xa {
 			t.Fatalf("Recv() = %v, %v, want an event of member a", r, err)
 		}
 		if r.GetMissed() > 0 || e.Number != before.GetLastEvent()+1 {
 			t.Fatalf("Recv() = %v, want the event after number %d", r, before.GetLastEvent())
 		}
 		before.LastEvent++
-		if e.Peer == b.ID.String() && e.Route != nil && e.Route.To == mesh.FabricStream {
+		if e.Peer == fabric.MemberID(b.ID) && e.Route != nil && e.Route.To == mesh.FabricStream {
 			break
 		}
 	}

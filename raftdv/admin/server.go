@@ -182,7 +182,7 @@ func (s *service) SetElections(
 	if err := s.member.SetElections(r.GetMode()); err != nil {
 		return nil, grpcstatus.Errorf(codes.FailedPrecondition, "member %s: %v", id, err)
 	}
-	return &adminpb.SetElectionsResponse{Member: id}, nil
+	return &adminpb.SetElectionsResponse{Member: id.String()}, nil
 }
 
 func (s *service) Revisions(ctx context.Context, _ *adminpb.RevisionsRequest) (*adminpb.RevisionsResponse, error) {

@@ -79,7 +79,7 @@ func checkFailoverAfterExit(t *testing.T, c map[uint64]*member, route string) {
 
 func (m *member) route(to uint64) string {
 	for _, p := range m.State().Peers {
-		if p.Member == fmt.Sprintf("%x", to) {
+		if p.Member == fabric.MemberID(to) {
 			return p.Route
 		}
 	}

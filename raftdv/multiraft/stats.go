@@ -225,7 +225,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 
 	for _, p := range c.host.State().Peers {
-		ch <- prometheus.MustNewConstMetric(c.route, gauge, 1, p.Member, p.Route)
+		ch <- prometheus.MustNewConstMetric(c.route, gauge, 1, p.Member.String(), p.Route)
 	}
 	c.links.Collect(ch)
 }

@@ -1,6 +1,10 @@
 package status
 
-import "time"
+import (
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
 
 // Audit describes what a member's audit has found. See raftdv.Config.Audit.
 type Audit struct {
@@ -16,9 +20,9 @@ type Audit struct {
 
 // An AuditReport is the most recent finding with a given verdict about a member.
 type AuditReport struct {
-	// Member is the ID of the accused member, in hexadecimal.
-	Member  string  `json:"member"`
-	Verdict Verdict `json:"verdict"`
+	// Member is the ID of the accused member.
+	Member  fabric.MemberID `json:"member"`
+	Verdict Verdict         `json:"verdict"`
 	// Text describes the finding.
 	Text string    `json:"text"`
 	Time time.Time `json:"time"`
@@ -32,9 +36,10 @@ type AuditReport struct {
 func (r *AuditReport) String() string {
 	switch r.Verdict {
 	case VerdictExposed:
-		return "EXPOSED: " + r.Text + ". Stop it, save its data, then run: etcdctl member remove " + r.Member
+		return "EXPOSED: " + r.Text + ". Stop it, save its data, then run: etcdctl member remove " + r.Member.String()
 	case VerdictQuarantined:
-		return r.Text + ". To end the quarantine, stop it, save its data, then run: etcdctl member remove " + r.Member
+		return r.Text + ". To end the quarantine, stop it, save its data, then run: etcdctl member remove " +
+			r.Member.String()
 	case VerdictReleased:
 		return r.Text
 	}

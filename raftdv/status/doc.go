@@ -5,6 +5,7 @@
 // what [DebugHandler] serves, what the admin API carries, and what "raftdv status --json" prints.
 // Fields are only ever added, so a reader must ignore those that it does not know.
 //
-// Member and cluster IDs are in hexadecimal, as in etcd. No type contains keys or the contents of
-// messages.
+// A member ID of zero stands for no member. In JSON, member IDs are hexadecimal strings, as in etcd,
+// and zero is the empty string or is omitted. Cluster IDs are in hexadecimal too. No type contains
+// keys or the contents of messages.
 package status

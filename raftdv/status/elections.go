@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 )
 
@@ -15,10 +16,10 @@ type Elections struct {
 	ConfiguredMode string `json:"configured_mode"`
 	ModeReason     string `json:"mode_reason,omitempty"`
 	// Term is the highest known term. LeaderOrCandidate is its leader if HasLeader is true, and
-	// otherwise its candidate. It is empty if there is neither.
-	Term              uint64 `json:"term"`
-	LeaderOrCandidate string `json:"leader_or_candidate,omitempty"`
-	HasLeader         bool   `json:"has_leader"`
+	// otherwise its candidate. It is zero if there is neither.
+	Term              uint64          `json:"term"`
+	LeaderOrCandidate fabric.MemberID `json:"leader_or_candidate,omitempty"`
+	HasLeader         bool            `json:"has_leader"`
 	// Suspected reports whether this member suspects that LeaderOrCandidate has failed. InProgress
 	// reports whether an election is under way.
 	Suspected  bool `json:"suspected"`
@@ -43,13 +44,13 @@ type LastElection struct {
 	Ended time.Time `json:"ended"`
 	Term  uint64    `json:"term"`
 	// Leader is the winner.
-	Leader string `json:"leader"`
-	// Nominee is the nominee that this member last endorsed, or empty if it endorsed none.
-	Nominee string `json:"nominee,omitempty"`
+	Leader fabric.MemberID `json:"leader"`
+	// Nominee is the nominee that this member last endorsed, or zero if it endorsed none.
+	Nominee fabric.MemberID `json:"nominee,omitempty"`
 	// Previous is the previous leader or candidate, if any. Reason is why this member suspected it,
 	// or empty if it did not.
-	Previous string `json:"previous,omitempty"`
-	Reason   string `json:"reason,omitempty"`
+	Previous fabric.MemberID `json:"previous,omitempty"`
+	Reason   string          `json:"reason,omitempty"`
 	// Rounds is the number of campaigns that this member ran or was asked to vote in.
 	Rounds int `json:"rounds"`
 	// Detection is the time from the last contact with the old leader to the start of the election.
@@ -72,9 +73,10 @@ type ElectionEvent struct {
 	Detection float64 `json:"detection_ms,omitempty"`
 }
 
-// text describes the event. who is the ID of the member concerned, or empty.
-func (e *ElectionEvent) text(who string) string {
-	if who == "" {
+// text describes the event. peer is the member concerned, or zero.
+func (e *ElectionEvent) text(peer fabric.MemberID) string {
+	who := peer.String()
+	if peer == 0 {
 		switch e.Kind {
 		case election.EventSuspected.String():
 			return fmt.Sprintf("no leader is known in term %d after %.1f ms", e.Term, e.Duration)

@@ -3,22 +3,24 @@ package status
 import (
 	"fmt"
 	"time"
+
+	"github.com/raftdv/dv/fabric"
 )
 
 // An Event reports a change in a transport. Exactly one of its pointer fields is set.
 type Event struct {
 	// Number increases by one with each event of the member, and starts at 1 in each incarnation.
-	Number   uint64         `json:"number"`
-	Time     time.Time      `json:"time"`
-	Member   string         `json:"member"` // the member that reports the event
-	Peer     string         `json:"peer"`   // the member concerned, if any
-	Route    *RouteEvent    `json:"route,omitempty"`
-	Link     *LinkEvent     `json:"link,omitempty"`
-	Activity *ActivityEvent `json:"activity,omitempty"`
-	Election *ElectionEvent `json:"election,omitempty"`
-	View     *ViewEvent     `json:"view,omitempty"`
-	Rollback *RollbackEvent `json:"rollback,omitempty"`
-	Audit    *AuditReport   `json:"audit,omitempty"`
+	Number   uint64          `json:"number"`
+	Time     time.Time       `json:"time"`
+	Member   fabric.MemberID `json:"member"` // the member that reports the event
+	Peer     fabric.MemberID `json:"peer"`   // the member concerned, or zero
+	Route    *RouteEvent     `json:"route,omitempty"`
+	Link     *LinkEvent      `json:"link,omitempty"`
+	Activity *ActivityEvent  `json:"activity,omitempty"`
+	Election *ElectionEvent  `json:"election,omitempty"`
+	View     *ViewEvent      `json:"view,omitempty"`
+	Rollback *RollbackEvent  `json:"rollback,omitempty"`
+	Audit    *AuditReport    `json:"audit,omitempty"`
 }
 
 // String describes the event in one line.
@@ -34,7 +36,7 @@ func (e *Event) String() string {
 	case e.Link != nil:
 		return fmt.Sprintf("%s link to %s is down%s", e.Link.Fabric, e.Peer, reasonSuffix(e.Link.Reason))
 	case e.Activity != nil && e.Activity.Active:
-		return e.Peer + " is active"
+		return fmt.Sprintf("%s is active", e.Peer)
 	case e.Activity != nil:
 		return fmt.Sprintf("%s is inactive%s", e.Peer, reasonSuffix(e.Activity.Reason))
 	case e.Election != nil:
@@ -46,6 +48,9 @@ func (e *Event) String() string {
 	}
 
 	// The event comes from a later version, and is of a kind that this one does not know.
+	if e.Peer == 0 {
+		return fmt.Sprintf("event %d", e.Number)
+	}
 	return fmt.Sprintf("event %d about %s", e.Number, e.Peer)
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
@@ -67,5 +68,31 @@ func TestJSONIsStableAndComplete(t *testing.T) {
 
 	if err := json.Unmarshal(text, &got); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("decoded %+v, %v, want %+v", got, err, want)
+	}
+}
+
+func TestJSONHasEmptyStringOrNoFieldForNoMember(t *testing.T) {
+	for _, c := range []struct {
+		value   any
+		want    string
+		omitted []string
+	}{
+		{Event{Member: 0x1a}, `"member":"1a","peer":""`, nil},
+		{Peer{}, `"member":""`, []string{"relay"}},
+		{Elections{}, `"term":0`, []string{"leader_or_candidate"}},
+		{LastElection{}, `"leader":""`, []string{"nominee", "previous"}},
+	} {
+		text, err := json.Marshal(c.value)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(string(text), c.want) {
+			t.Errorf("%s lacks %s", text, c.want)
+		}
+		for _, name := range c.omitted {
+			if strings.Contains(string(text), name) {
+				t.Errorf("%s has the field %s, want it omitted", text, name)
+			}
+		}
 	}
 }

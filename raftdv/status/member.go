@@ -1,11 +1,15 @@
 package status
 
-import "time"
+import (
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
 
 // A Member describes a member's transport and its peers.
 type Member struct {
-	Member  string `json:"member"`
-	Cluster string `json:"cluster"`
+	Member  fabric.MemberID `json:"member"`
+	Cluster string          `json:"cluster"`
 	// Incarnation increases with every start of the member.
 	Incarnation uint64    `json:"incarnation"`
 	Started     time.Time `json:"started"`
@@ -50,8 +54,8 @@ type Fabric struct {
 
 // Peer describes a peer from one member's point of view.
 type Peer struct {
-	Member string   `json:"member"`
-	URLs   []string `json:"urls"`
+	Member fabric.MemberID `json:"member"`
+	URLs   []string        `json:"urls"`
 	// Route is the fabric that messages to the peer use, or "rafthttp" or "none".
 	Route string `json:"route"`
 	// ActiveSince is nil if the peer is not responding.
@@ -75,9 +79,9 @@ type Peer struct {
 	SuspectAfter float64 `json:"suspect_after_ms"`
 	// Direct reports whether this member and the peer reach each other without a relay.
 	Direct bool `json:"direct"`
-	// Relay is the member that relays to the peer, or has been asked to. It is empty if there is
+	// Relay is the member that relays to the peer, or has been asked to. It is zero if there is
 	// none.
-	Relay string `json:"relay,omitempty"`
+	Relay fabric.MemberID `json:"relay,omitempty"`
 	// RelayError explains why the last attempt to use a relay failed.
 	RelayError string `json:"relay_error,omitempty"`
 	// ElectionMode is the election mode that the peer announces.

@@ -3,6 +3,8 @@ package status
 import (
 	"fmt"
 	"strings"
+
+	"github.com/raftdv/dv/fabric"
 )
 
 // Order describes a member's ordered delivery and its view.
@@ -18,11 +20,11 @@ type Order struct {
 	// because a view change is in progress or this member's disk is far behind. Origin is the
 	// configuration epoch in which views began. When views restart, Origin increases and view
 	// numbers start at 1 again.
-	View     uint64   `json:"view"`
-	Origin   uint64   `json:"origin"`
-	Members  []string `json:"members"`
-	Member   bool     `json:"member"`
-	Changing bool     `json:"changing"`
+	View     uint64            `json:"view"`
+	Origin   uint64            `json:"origin"`
+	Members  []fabric.MemberID `json:"members"`
+	Member   bool              `json:"member"`
+	Changing bool              `json:"changing"`
 	// Views counts the views that this member has adopted. Exclusions counts the times
 	// that it was left out of a view after belonging to the previous one.
 	Views      uint64 `json:"views"`
@@ -49,11 +51,11 @@ type Order struct {
 // abandoned its view, because too many of the voters needed for the next one were removed; view
 // numbering then restarts.
 type ViewEvent struct {
-	Number  uint64   `json:"number"`
-	Members []string `json:"members"`
-	Member  bool     `json:"member"`
-	Stayed  bool     `json:"stayed"`
-	Origin  uint64   `json:"origin"` // the configuration epoch in which view numbering last restarted
+	Number  uint64            `json:"number"`
+	Members []fabric.MemberID `json:"members"`
+	Member  bool              `json:"member"`
+	Stayed  bool              `json:"stayed"`
+	Origin  uint64            `json:"origin"` // the configuration epoch in which view numbering last restarted
 }
 
 func (e *ViewEvent) text() string {
@@ -61,7 +63,12 @@ func (e *ViewEvent) text() string {
 		return "view abandoned because too many of its voters were removed; views restart"
 	}
 
-	members := strings.Join(e.Members, ", ")
+	var names []string
+	for _, id := range e.Members {
+		names = append(names, id.String())
+	}
+	members := strings.Join(names, ", ")
+
 	if !e.Member {
 		return fmt.Sprintf("installed view %d with members %s, excluding this member", e.Number, members)
 	}

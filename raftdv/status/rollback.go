@@ -3,15 +3,17 @@ package status
 import (
 	"fmt"
 	"time"
+
+	"github.com/raftdv/dv/fabric"
 )
 
 // Rollback describes a member's most recent rollback: a restart with an older log than it had
 // acknowledged. Previous is its log position before the restart, and Current is its position after.
 type Rollback struct {
-	Member   string      `json:"member"`
-	Time     time.Time   `json:"time"`
-	Previous LogPosition `json:"previous"`
-	Current  LogPosition `json:"current"`
+	Member   fabric.MemberID `json:"member"`
+	Time     time.Time       `json:"time"`
+	Previous LogPosition     `json:"previous"`
+	Current  LogPosition     `json:"current"`
 	// Recovered reports whether the member has caught up since. With RollbackRecover, it does not
 	// vote until then. BlockedReason explains what is delaying the recovery, if that is known.
 	Recovered     bool   `json:"recovered"`

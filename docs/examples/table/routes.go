@@ -10,13 +10,13 @@ import (
 
 // routes describes how the member reaches each peer, in the format of a raft member's status.
 func (m *member) routes() status.Member {
-	s := status.Member{Member: m.group.Self().String()}
+	s := status.Member{Member: m.group.Self()}
 	peers := m.group.Peers()
 
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
 		state := peers[id]
 		peer := status.Peer{
-			Member:        id.String(),
+			Member:        id,
 			URLs:          state.URLs,
 			Route:         cmp.Or(state.Route, "none"),
 			Direct:        state.Direct,

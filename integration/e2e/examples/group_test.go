@@ -251,7 +251,7 @@ func (g *group) awaitPeer(id, peer fabric.MemberID, what string, ok func(status.
 	poll.NoError(g.t, fmt.Sprintf("member %d reports %s for member %d", id, what, peer), func() error {
 		peers := g.state(id).Peers
 		for _, p := range peers {
-			if p.Member == peer.String() && ok(p) {
+			if p.Member == peer && ok(p) {
 				return nil
 			}
 		}
@@ -263,7 +263,7 @@ func (g *group) awaitPeer(id, peer fabric.MemberID, what string, ok func(status.
 func (g *group) leader() fabric.MemberID {
 	elections := g.state(1).Elections
 	for _, id := range everyone {
-		if elections != nil && elections.LeaderOrCandidate == id.String() {
+		if elections != nil && elections.LeaderOrCandidate == id {
 			return id
 		}
 	}

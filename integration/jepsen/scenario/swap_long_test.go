@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/cluster"
@@ -141,12 +142,12 @@ func countRoutes(states []status.Member) (r routeCounts) {
 	for _, state := range states {
 		for _, peer := range state.Peers {
 			current := slices.ContainsFunc(states, func(s status.Member) bool { return s.Member == peer.Member })
-			switch fabric := peer.Route != "rafthttp"; {
-			case current && fabric:
+			switch onFabric := peer.Route != "rafthttp"; {
+			case current && onFabric:
 				r.Fabric++
 			case current:
 				r.Rafthttp++
-			case fabric:
+			case onFabric:
 				r.FabricToOld++
 			default:
 				r.RafthttpToOld++
@@ -157,11 +158,12 @@ func countRoutes(states []status.Member) (r routeCounts) {
 }
 
 func TestCountRoutesClassifiesPeersByTransportAndBinary(t *testing.T) {
-	peer := func(id, route string) status.Peer { return status.Peer{Member: id, Route: route} }
+	const old = 0xd // This member runs the old binary, so it reports no state.
+	peer := func(id fabric.MemberID, route string) status.Peer { return status.Peer{Member: id, Route: route} }
 	got := countRoutes([]status.Member{
-		{Member: "a", Peers: []status.Peer{peer("b", "udp"), peer("c", "rafthttp"), peer("old", "rafthttp")}},
-		{Member: "b", Peers: []status.Peer{peer("a", "stream"), peer("old", "udp")}},
-		{Member: "c"},
+		{Member: 0xa, Peers: []status.Peer{peer(0xb, "udp"), peer(0xc, "rafthttp"), peer(old, "rafthttp")}},
+		{Member: 0xb, Peers: []status.Peer{peer(0xa, "stream"), peer(old, "udp")}},
+		{Member: 0xc},
 	})
 	if want := (routeCounts{Fabric: 2, Rafthttp: 1, FabricToOld: 1, RafthttpToOld: 1}); got != want {
 		t.Errorf("countRoutes() = %+v, want %+v", got, want)

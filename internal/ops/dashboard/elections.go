@@ -43,8 +43,8 @@ func summarizeElection(e *status.LastElection) *Election {
 	return &Election{
 		At:        e.Ended.UnixMilli(),
 		Term:      e.Term,
-		Leader:    clip(e.Leader, maxName),
-		Previous:  clip(e.Previous, maxName),
+		Leader:    optionalID(e.Leader),
+		Previous:  optionalID(e.Previous),
 		Reason:    clip(e.Reason, maxName),
 		Detection: sanitize(e.Detection),
 		Duration:  sanitize(e.Duration),
@@ -131,7 +131,7 @@ func (w *electionTracker) observe(e *status.Event) *Election {
 		Detection: e.Election.Detection,
 		Duration:  e.Election.Duration,
 	})
-	a.Reporter = clip(e.Member, maxName)
+	a.Reporter = optionalID(e.Member)
 
 	switch {
 	case a.measured():
@@ -157,7 +157,7 @@ func (a *Election) addSteps(events []status.Event, end time.Time) {
 		case election.EventSuspected.String():
 			a.Reason = clip(e.Election.Reason, maxName)
 		case election.EventStarted.String():
-			a.Previous = clip(e.Peer, maxName)
+			a.Previous = optionalID(e.Peer)
 		case election.EventElected.String():
 			s.Text = a.Leader + " becomes leader"
 		case election.EventRound.String():

@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -109,6 +110,14 @@ func newModel(endpoints []string, now time.Time) *model {
 
 func idText(id uint64) string { return strconv.FormatUint(id, 16) }
 
+// optionalID formats a member ID for the page, which expects the empty string for no member.
+func optionalID(id fabric.MemberID) string {
+	if id == 0 {
+		return ""
+	}
+	return id.String()
+}
+
 // clip truncates an untrusted string to n bytes and removes Unicode format characters, such as
 // those that reverse the text direction.
 func clip(s string, n int) string {
@@ -167,7 +176,7 @@ func (m *model) event(w *electionTracker, e *status.Event) {
 	case election.EventElected.String():
 		m.pollNow = true
 	case election.EventFalseSuspicion.String(), election.EventDisruptive.String(), election.EventGaveUp.String():
-		m.addInstantNote(kindSuspicion, e.Time, clip(e.Member+" reports: "+e.String(), maxText))
+		m.addInstantNote(kindSuspicion, e.Time, clip(e.Member.String()+" reports: "+e.String(), maxText))
 	}
 
 	if a := w.observe(e); a != nil {
@@ -425,7 +434,7 @@ func (x *member) peer(other *member) *status.Peer {
 		return nil
 	}
 	peers := x.report.state.Peers
-	if i := slices.IndexFunc(peers, func(p status.Peer) bool { return p.Member == other.id }); i >= 0 {
+	if i := slices.IndexFunc(peers, func(p status.Peer) bool { return p.Member.String() == other.id }); i >= 0 {
 		return &peers[i]
 	}
 	return nil

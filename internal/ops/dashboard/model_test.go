@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -25,7 +26,9 @@ type fixture struct {
 
 const firstID = 0xabcdef0123456780
 
-func id(i int) string { return idText(firstID + uint64(i)) }
+func memberID(i int) fabric.MemberID { return firstID + fabric.MemberID(i) }
+
+func id(i int) string { return memberID(i).String() }
 
 func newFixture() *fixture {
 	s := &fixture{now: time.Unix(1e9, 0)}
@@ -37,7 +40,7 @@ func newFixture() *fixture {
 		r := &report{endpoint: l.ClientURLs[0], members: list, server: serverDV, state: &status.Member{}, metrics: &metrics{}}
 		r.status = &etcdserverpb.StatusResponse{Header: &etcdserverpb.ResponseHeader{ClusterId: 1, MemberId: l.ID}, Leader: firstID, RaftTerm: 2}
 		for j := range list { // Include the member itself, so that Peers[j] describes member j.
-			r.state.Peers = append(r.state.Peers, status.Peer{Member: id(j), Route: "udp", ActiveSince: &s.now, Authenticated: i != j})
+			r.state.Peers = append(r.state.Peers, status.Peer{Member: memberID(j), Route: "udp", ActiveSince: &s.now, Authenticated: i != j})
 		}
 		s.answers = append(s.answers, r)
 	}
@@ -113,7 +116,7 @@ func TestDashboardShowsRolesLinksAndProblemsOfCluster(t *testing.T) {
 				r.status.Leader, r.status.RaftTerm = firstID+1, 3
 			}
 		}, "leaderless leader follower | m0 does not follow the leader!"},
-		"one direction is relayed": {func(s *fixture) { s.peer(2, 1).Route, s.peer(2, 1).Relay = "relay", id(0) }, healthy + " 21:relay | m2 reaches m1 through m0!"},
+		"one direction is relayed": {func(s *fixture) { s.peer(2, 1).Route, s.peer(2, 1).Relay = "relay", memberID(0) }, healthy + " 21:relay | m2 reaches m1 through m0!"},
 		"cut link that rafthttp still reports as active": {func(s *fixture) {
 			s.peer(1, 2).Route, s.peer(1, 2).DialError = rafthttp, "i/o timeout"
 			s.peer(2, 1).Route, s.peer(2, 1).Authenticated = rafthttp, false
@@ -153,11 +156,11 @@ func TestDashboardShowsRolesLinksAndProblemsOfCluster(t *testing.T) {
 			"leader follower | m2 was removed from the cluster"},
 		"Byzantine member is exposed": {func(s *fixture) {
 			for _, r := range s.answers[1:] {
-				r.state.Audit = &status.Audit{Reports: []status.AuditReport{{Member: id(0), Verdict: status.VerdictExposed, Text: "member " + id(0) + " lied", Time: s.now}}}
+				r.state.Audit = &status.Audit{Reports: []status.AuditReport{{Member: memberID(0), Verdict: status.VerdictExposed, Text: "member " + id(0) + " lied", Time: s.now}}}
 			}
 		}, healthy + " | According to m1, m2: EXPOSED: m0 lied. Stop it, save its data, then run: etcdctl member remove " + id(0) + "!"},
 		"expired audit suspicion": {func(s *fixture) {
-			s.answers[1].state.Audit = &status.Audit{Reports: []status.AuditReport{{Member: id(0), Verdict: "missing", Text: "none", Time: s.now.Add(-auditRepeatInterval)}}}
+			s.answers[1].state.Audit = &status.Audit{Reports: []status.AuditReport{{Member: memberID(0), Verdict: "missing", Text: "none", Time: s.now.Add(-auditRepeatInterval)}}}
 		}, healthy + " | According to m1: suspicion (missing), no evidence: none"},
 		"one endpoint belongs to another cluster": {func(s *fixture) { s.answers[1].status.Header.ClusterId = 2 },
 			"leader running follower 10:unknown 12:unknown | m1 does not respond to the dashboard!"},
@@ -190,7 +193,7 @@ func TestElectionReportedBySeveralMembersIsListedOnceWithMostDetail(t *testing.T
 	play := func(member int, took float64, rounds ...int) {
 		w := new(electionTracker)
 		emit := func(ms, peer int, e status.ElectionEvent) {
-			s.event(w, &status.Event{Time: s.now.Add(time.Duration(ms) * time.Millisecond), Member: id(member), Peer: id(peer), Election: &e})
+			s.event(w, &status.Event{Time: s.now.Add(time.Duration(ms) * time.Millisecond), Member: memberID(member), Peer: memberID(peer), Election: &e})
 		}
 		// Simulate a member that starts and learns of the current leader.
 		emit(-900, 0, status.ElectionEvent{Kind: "elected", Term: 2})
@@ -227,7 +230,7 @@ func TestDashboardDataStaysBoundedWithHostileInput(t *testing.T) {
 	for i := range 2 * maxSpans {
 		s.answers[1].status.Leader = firstID * uint64(i%2)
 		for _, kind := range []string{"false-suspicion", "failed", "elected"} {
-			s.event(w, &status.Event{Time: s.now, Peer: long, Election: &status.ElectionEvent{Kind: kind, Term: uint64(i), Reason: long, Duration: math.Inf(1), Detection: 1}})
+			s.event(w, &status.Event{Time: s.now, Peer: math.MaxUint64, Election: &status.ElectionEvent{Kind: kind, Term: uint64(i), Reason: long, Duration: math.Inf(1), Detection: 1}})
 		}
 		s.runFor(tickInterval)
 	}

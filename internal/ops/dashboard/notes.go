@@ -256,14 +256,15 @@ func (m *model) reportedNotes(now time.Time) (all []note) {
 			} else {
 				text += cmp.Or(d.BlockedReason, "not yet recovered")
 			}
-			add(x, note{key: "disk " + d.Member, Kind: kindRollback, Text: text, From: d.Time.UnixMilli()}, !d.Recovered)
+			n := note{key: "disk " + d.Member.String(), Kind: kindRollback, Text: text, From: d.Time.UnixMilli()}
+			add(x, n, !d.Recovered)
 		}
 
 		for _, r := range cmp.Or(x.report.state.Audit, &status.Audit{}).Reports {
 			critical := r.Verdict == status.VerdictExposed || r.Verdict == status.VerdictQuarantined
 			recent := r.Verdict != status.VerdictReleased && now.Sub(r.Time) < auditRepeatInterval
 			n := note{
-				key:      string(r.Verdict) + " " + r.Member,
+				key:      string(r.Verdict) + " " + r.Member.String(),
 				Kind:     kindAudit,
 				Text:     r.String(),
 				Critical: critical,

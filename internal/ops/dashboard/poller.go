@@ -198,7 +198,7 @@ func (c *session) pollTransport(ctx context.Context, r *report) (events bool) {
 
 	r.server = serverOff
 	for i := range states {
-		if states[i].Member == r.id() {
+		if states[i].Member.String() == r.id() {
 			r.server = serverDV
 			r.state = &states[i]
 		}

@@ -88,7 +88,7 @@ func (m *model) link(from, to *member) link {
 		}
 		if p.Route == mesh.FabricRelay {
 			l.State = linkRelay
-			l.Via = clip(p.Relay, maxName)
+			l.Via = optionalID(p.Relay)
 		}
 	}
 

@@ -138,21 +138,26 @@ func (s *Service) roots() *x509.CertPool {
 	return roots
 }
 
+// savedAddresses is the content of addressesFile. Its keys are member IDs in decimal, whereas a key
+// of type fabric.MemberID would be encoded in hexadecimal.
+type savedAddresses map[uint64][]string
+
 // loadAddresses returns the saved first addresses. The map is not nil.
 func (s *Service) loadAddresses() map[fabric.MemberID][]string {
-	var homes map[fabric.MemberID][]string
+	var saved savedAddresses
 	if s.cfg.Dir != "" {
 		b, err := os.ReadFile(filepath.Join(s.cfg.Dir, addressesFile))
 		if err == nil {
-			err = json.Unmarshal(b, &homes)
+			err = json.Unmarshal(b, &saved)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			s.cfg.Logger.Warn("cannot read the saved peer addresses that authenticate members' signing keys; trusting the current addresses", slog.String("dir", s.cfg.Dir), slog.Any("error", err))
 		}
 	}
 
-	if homes == nil {
-		homes = map[fabric.MemberID][]string{}
+	homes := map[fabric.MemberID][]string{}
+	for id, urls := range saved {
+		homes[fabric.MemberID(id)] = urls
 	}
 	return homes
 }
@@ -162,7 +167,11 @@ func (s *Service) saveAddresses() {
 	s.mu.Lock()
 	var b []byte
 	if s.unsaved && s.cfg.Dir != "" && len(s.firstAddrs) > 1 {
-		b, _ = json.Marshal(s.firstAddrs) // cannot fail for numbers and strings
+		saved := savedAddresses{}
+		for id, urls := range s.firstAddrs {
+			saved[uint64(id)] = urls
+		}
+		b, _ = json.Marshal(saved) // cannot fail for numbers and strings
 		s.unsaved = false
 	}
 	s.mu.Unlock()

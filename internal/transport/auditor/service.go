@@ -146,7 +146,7 @@ func (s *Service) Run(ctx context.Context) {
 			for _, f := range out.Findings {
 				file := s.save(f.Evidence)
 				s.report(status.AuditReport{
-					Member:  f.Member.String(),
+					Member:  f.Member,
 					Verdict: status.Verdict(f.Verdict),
 					Text:    f.Text,
 					Time:    time.Now(),
@@ -208,7 +208,7 @@ func (s *Service) record(r *status.AuditReport) {
 }
 
 // isReport returns a predicate for the report with the given member and verdict.
-func isReport(member string, v status.Verdict) func(status.AuditReport) bool {
+func isReport(member fabric.MemberID, v status.Verdict) func(status.AuditReport) bool {
 	return func(r status.AuditReport) bool {
 		return r.Member == member && r.Verdict == v
 	}
@@ -219,7 +219,7 @@ func isSuspicion(r status.AuditReport) bool {
 }
 
 // Status returns a copy of the status and the IDs of the current members.
-func (s *Service) Status() (state *status.Audit, members []string) {
+func (s *Service) Status() (state *status.Audit, members []fabric.MemberID) {
 	if s == nil {
 		return nil, nil
 	}
@@ -227,7 +227,7 @@ func (s *Service) Status() (state *status.Audit, members []string) {
 	defer s.mu.Unlock()
 
 	for id := range s.members {
-		members = append(members, id.String())
+		members = append(members, id)
 	}
 
 	// Reports about removed members are hidden but kept, because etcd removes and re-adds all peers

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -133,4 +134,25 @@ func TestPeerURLThatDropsTLSDoesNotAuthenticateKey(t *testing.T) {
 // certificate returns a certificate for the hosts from a new authority, which is the trusted CA.
 func certificate(t *testing.T, hosts ...string) transport.TLSInfo {
 	return testcert.NewAuthority("peers").Files(t, hosts...)
+}
+
+// A decimal key is also valid hexadecimal, so a change of base would silently assign the saved
+// addresses to other members.
+func TestAddressesFileHasDecimalKeys(t *testing.T) {
+	cfg := Config{Dir: filepath.Join(t.TempDir(), "evidence")}
+	s := start(cfg)
+	s.SetPeer(26, []string{"http://192.0.2.26:2380"})
+	s.saveAddresses()
+
+	text, err := os.ReadFile(filepath.Join(cfg.Dir, addressesFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const want = `"26":["http://192.0.2.26:2380"]`
+	if !strings.Contains(string(text), want) {
+		t.Errorf("the file lacks %s: %s", want, text)
+	}
+	if loaded := s.loadAddresses(); loaded[26] == nil {
+		t.Errorf("loadAddresses() = %v, want an address for member 1a", loaded)
+	}
 }

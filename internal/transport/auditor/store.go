@@ -50,7 +50,7 @@ func (s *Service) load() (all []*audit.Evidence) {
 
 		all = append(all, e)
 		s.record(&status.AuditReport{
-			Member:  e.Key.Member.String(),
+			Member:  e.Key.Member,
 			Verdict: status.VerdictExposed,
 			Text:    e.String(),
 			Time:    info.ModTime(),

@@ -35,10 +35,11 @@ func (m *Transport) collectAudit(e emitter) {
 			}
 		}
 
-		e.flag(descExposed, counts[status.VerdictExposed] > 0, id)
-		e.flag(descQuarantined, counts[status.VerdictQuarantined] > 0, id)
+		label := id.String()
+		e.flag(descExposed, counts[status.VerdictExposed] > 0, label)
+		e.flag(descQuarantined, counts[status.VerdictQuarantined] > 0, label)
 		for _, v := range audit.Suspicions {
-			e.count(descSuspicions, counts[status.Verdict(v)], id, string(v))
+			e.count(descSuspicions, counts[status.Verdict(v)], label, string(v))
 		}
 	}
 }

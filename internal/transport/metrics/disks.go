@@ -1,5 +1,7 @@
 package metrics
 
+import "github.com/raftdv/dv/fabric"
+
 var (
 	diskFamilies catalog
 
@@ -19,7 +21,7 @@ var (
 
 // Disk holds the disk rollback metrics of one member, which may be the local member.
 type Disk struct {
-	Member      string
+	Member      fabric.MemberID
 	Rollbacks   uint64
 	Lost        uint64 // entries lost in the last rollback
 	Unrecovered bool
@@ -33,10 +35,11 @@ func (m *Transport) collectDisks(e emitter) {
 	}
 
 	for _, d := range m.cfg.Disks() {
-		e.count(descDiskRollbacks, d.Rollbacks, d.Member)
-		e.count(descDiskLost, d.Lost, d.Member)
-		e.flag(descDiskUnrecovered, d.Unrecovered, d.Member)
-		if d.Member == m.local {
+		label := d.Member.String()
+		e.count(descDiskRollbacks, d.Rollbacks, label)
+		e.count(descDiskLost, d.Lost, label)
+		e.flag(descDiskUnrecovered, d.Unrecovered, label)
+		if label == m.local {
 			e.flag(descDatabaseDiffers, d.DatabaseDiffers)
 		}
 	}

@@ -31,7 +31,7 @@ type Config struct {
 	Elections func() (Elections, bool)
 	Order     func() Order
 	Disks     func() []Disk
-	Audit     func() (_ *status.Audit, members []string)
+	Audit     func() (_ *status.Audit, members []fabric.MemberID)
 }
 
 // Transport holds the metrics of one transport. The per-peer counters are plain atomics that are read

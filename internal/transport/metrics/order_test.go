@@ -15,7 +15,7 @@ func TestOrderedDeliveryMetricsAreExported(t *testing.T) {
 	order := func() Order {
 		return Order{
 			Delivery: status.Order{
-				View: 7, Origin: 3, Members: []string{"1", "2"}, Member: true, Views: 9, Exclusions: 2, Sent: 11, Delivered: 30,
+				View: 7, Origin: 3, Members: []fabric.MemberID{1, 2}, Member: true, Views: 9, Exclusions: 2, Sent: 11, Delivered: 30,
 				NotSent: map[string]uint64{"no-view": 3}, Faults: 4, SkewedTimestamps: 5,
 			},
 			Relays:        status.Relays{Open: 1, Made: 6, Bytes: 100},
@@ -51,7 +51,7 @@ func TestOrderedDeliveryMetricsAreExported(t *testing.T) {
 func TestDiskRollbackMetricsAreExported(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	disks := func() []Disk {
-		return []Disk{{Member: "1", DatabaseDiffers: true}, {Member: "2", Rollbacks: 3, Lost: 101, Unrecovered: true}}
+		return []Disk{{Member: 1, DatabaseDiffers: true}, {Member: 2, Rollbacks: 3, Lost: 101, Unrecovered: true}}
 	}
 	m, err := New(Config{Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, Disks: disks})
 	if err != nil {

@@ -17,7 +17,7 @@ const NoRoute = "none"
 // Member returns the parts of a member's status that concern the network, without its peers.
 func Member(self mesh.Identity, cfg *mesh.Config, fabrics []*mesh.Fabric, relays mesh.RelayStats) status.Member {
 	s := status.Member{
-		Member:          self.ID.String(),
+		Member:          self.ID,
 		Cluster:         strconv.FormatUint(cfg.ClusterID, 16),
 		Incarnation:     self.Incarnation,
 		WireMin:         mesh.WireMin,
@@ -47,7 +47,7 @@ func Member(self mesh.Identity, cfg *mesh.Config, fabrics []*mesh.Fabric, relays
 // Peer returns the parts of a peer's status that concern the network.
 func Peer(id fabric.MemberID, state mesh.PeerState, fabrics []*mesh.Fabric) status.Peer {
 	s := status.Peer{
-		Member:        id.String(),
+		Member:        id,
 		URLs:          state.URLs,
 		Route:         cmp.Or(state.Route, NoRoute),
 		Direct:        state.Direct,
@@ -57,10 +57,8 @@ func Peer(id fabric.MemberID, state mesh.PeerState, fabrics []*mesh.Fabric) stat
 		TLS:           state.TLS,
 		DialError:     state.DialError,
 		SessionError:  state.SessionError,
+		Relay:         state.Relay,
 		RelayError:    state.RelayError,
-	}
-	if state.Relay != 0 {
-		s.Relay = state.Relay.String()
 	}
 
 	for i, f := range fabrics {
