@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 )
 
 // This file keeps the frames of fabric.ClassFIFO in order when a route changes. Each fabric keeps
@@ -213,6 +214,34 @@ type fifoReceiver struct {
 	progress    chan struct{}        // closed at the next delivery; nil if nobody waits
 }
 
+// formerReceivers holds the fifoReceivers of the last reach.MaxFormer removed peers, oldest first. A
+// peer does not know that it was removed and added again, and may name a frame from before.
+type formerReceivers []formerReceiver
+
+type formerReceiver struct {
+	id       fabric.MemberID
+	receiver *fifoReceiver
+}
+
+func (f *formerReceivers) put(id fabric.MemberID, r *fifoReceiver) {
+	if len(*f) == reach.MaxFormer {
+		*f = slices.Delete(*f, 0, 1)
+	}
+	*f = append(*f, formerReceiver{id: id, receiver: r})
+}
+
+// take returns and forgets the receiver of a removed peer. For any other peer it returns a new one.
+func (f *formerReceivers) take(id fabric.MemberID) *fifoReceiver {
+	i := slices.IndexFunc(*f, func(r formerReceiver) bool { return r.id == id })
+	if i < 0 {
+		return new(fifoReceiver)
+	}
+
+	r := (*f)[i].receiver
+	*f = slices.Delete(*f, i, i+1)
+	return r
+}
+
 // deliverFIFO passes a FIFO frame to the handler when its turn has come.
 func (p *portPeer) deliverFIFO(frame fabric.Frame) {
 	trailer, err := cutTrailer(&frame)
@@ -221,7 +250,7 @@ func (p *portPeer) deliverFIFO(frame fabric.Frame) {
 		return
 	}
 
-	r := &p.received
+	r := p.received
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -257,17 +286,16 @@ func (p *portPeer) deliverFIFO(frame fabric.Frame) {
 }
 
 // maxIdleChecks bounds the wait for a frame of the former fabric. That frame never comes if this
-// member has acknowledged and then discarded it, or has forgotten its delivery. Both happen when it
-// removes the peer and adds it again. The wait ends once the handler has been found idle this many
-// times, which takes at least a ticket timeout. A slow handler does not end it, because the frame may
-// be queued behind the running call.
+// member has acknowledged and then discarded it, as it does when it removes a peer. The wait ends once
+// the handler has been found idle this many times, which takes at least a ticket timeout. A slow
+// handler does not end it, because the frame may be queued behind the running call.
 const maxIdleChecks = 100
 
 // awaitFIFO releases received.mu until another FIFO frame has been delivered, or until it is time for
 // the next check. idle is true if that check found no call of the handler with this peer's input.
 // awaitFIFO fails if the peer has been removed.
 func (p *portPeer) awaitFIFO() (idle bool, err error) {
-	r := &p.received
+	r := p.received
 	if r.progress == nil {
 		r.progress = make(chan struct{})
 	}

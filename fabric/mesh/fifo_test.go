@@ -141,49 +141,43 @@ func TestBusyFIFOLaneLeavesRelayWithoutLoss(t *testing.T) {
 	})
 }
 
-func TestFIFOFrameIsDeliveredAfterReceiverHasRemovedAndAddedSender(t *testing.T) {
-	for _, test := range []struct {
-		name          string
-		sendAfterMove bool
-		within        time.Duration
-	}{
-		{name: "the lane has settled on its fabric", sendAfterMove: true, within: 100 * time.Millisecond},
-		{name: "the frame moves the lane", within: 2 * defaultAckTimeout},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			runCluster(t, func(t *testing.T, c *testCluster) {
-				sender := c.members[1]
-				receiver := c.members[2]
-				send := func(number uint64) {
-					mustSucceed(t, sender.Send([]fabric.Outgoing{{To: to(2), Class: fabric.ClassFIFO, Stream: number}}))
-				}
+func TestFIFOFrameIsNotDelayedAfterReceiverHasRemovedAndAddedSender(t *testing.T) {
+	runCluster(t, func(t *testing.T, c *testCluster) {
+		receiver := c.members[2]
+		frame := []fabric.Outgoing{{To: to(2), Class: fabric.ClassFIFO}}
 
-				// The lane begins on the relay, and the route returns to the stream.
-				c.isCut.Store(true)
-				time.Sleep(2 * time.Second)
-				send(1)
-				c.isCut.Store(false)
-				time.Sleep(5 * time.Second)
-				if test.sendAfterMove {
-					send(2)
-					time.Sleep(time.Second)
-				}
+		// The first frame takes the relay, so the second one names it when it takes the stream.
+		c.isCut.Store(true)
+		time.Sleep(2 * time.Second)
+		mustSucceed(t, c.members[1].Send(frame))
+		c.isCut.Store(false)
+		time.Sleep(5 * time.Second)
 
-				receiver.RemovePeer(1)
-				mustSucceed(t, receiver.AddPeer(1, c.urls[1]))
-				time.Sleep(5 * time.Second)
+		receiver.RemovePeer(1)
+		mustSucceed(t, receiver.AddPeer(1, c.urls[1]))
+		time.Sleep(5 * time.Second)
 
-				// Other traffic takes the relay while the stream is blocked. It must not prolong the wait.
-				send(3)
-				for end := time.Now().Add(test.within); time.Now().Before(end); time.Sleep(7 * time.Millisecond) {
-					_ = sender.Send([]fabric.Outgoing{{To: to(2)}})
-				}
+		mustSucceed(t, c.members[1].Send(frame))
+		synctest.Wait()
+		if n := len(receiver.seen().frames); n != 2 {
+			t.Errorf("%d frames were delivered, want 2", n)
+		}
+	})
+}
 
-				isLast := func(f fabric.Frame) bool { return f.Stream == 3 }
-				if !slices.ContainsFunc(receiver.seen().frames, isLast) {
-					t.Errorf("the frame was not delivered within %v", test.within)
-				}
-			})
-		})
-	}
+func TestOtherTrafficDoesNotProlongWaitForDiscardedFIFOFrame(t *testing.T) {
+	runCluster(t, func(t *testing.T, c *testCluster) {
+		receiver := c.members[2]
+		trailer := fifoTrailer{incarnation: 1, number: 2, after: 1}
+		go receiver.peer(1).deliverFIFO(fabric.Frame{Prefix: trailer.append(nil), Body: []byte("waits")})
+
+		for end := time.Now().Add(2 * defaultAckTimeout); time.Now().Before(end); time.Sleep(7 * time.Millisecond) {
+			mustSucceed(t, c.members[1].Send([]fabric.Outgoing{{To: to(2)}}))
+		}
+
+		waited := func(f fabric.Frame) bool { return len(f.Body) > 0 }
+		if !slices.ContainsFunc(receiver.seen().frames, waited) {
+			t.Error("the frame is still waiting")
+		}
+	})
 }

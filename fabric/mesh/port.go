@@ -30,7 +30,8 @@ type Port struct {
 
 	// Locks are acquired in this order: peersMu, rows.mu or fifo.mu, and last mu. Only peersMu is ever
 	// held while the handler runs.
-	peersMu sync.Mutex // serializes AddPeer, RemovePeer and Close
+	peersMu sync.Mutex // serializes AddPeer, RemovePeer and Close, and guards former
+	former  formerReceivers
 	peers   atomic.Pointer[map[fabric.MemberID]*portPeer]
 	rows    rowPublisher
 	fifo    fifoSender
@@ -127,7 +128,7 @@ func (p *Port) AddPeer(id fabric.MemberID, peerURL string) error {
 		return nil
 	}
 
-	peer := &portPeer{port: p, id: id}
+	peer := &portPeer{port: p, id: id, received: p.former.take(id)}
 	peer.route.Store(reach.None)
 	peer.links = p.links.NewPeer(id, []url.URL{u}, peer)
 
@@ -155,6 +156,7 @@ func (p *Port) RemovePeer(id fabric.MemberID) {
 	p.peers.Store(&peers)
 
 	peer.links.Remove()
+	p.former.put(id, peer.received)
 	p.input(func(r *reach.Router, now time.Duration) {
 		r.RemovePeer(now, id)
 		peer.route.Store(reach.None)
@@ -220,7 +222,7 @@ type portPeer struct {
 
 	news     peerNews
 	sent     fifoLanes // guarded by Port.fifo.mu
-	received fifoReceiver
+	received *fifoReceiver
 }
 
 func (p *portPeer) Handshake(process Process) {
