@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -186,13 +187,23 @@ func (c Config) ParseURL(text string) (url.URL, error) {
 	}
 
 	u, err := url.Parse(strings.TrimSpace(text))
-	if err == nil {
-		_, _, err = net.SplitHostPort(u.Host)
-	}
-	if err != nil || u.Scheme != scheme || u.Path != "" {
+	if err != nil || u.Scheme != scheme || !isHostPort(u.Host) {
 		return url.URL{}, fmt.Errorf("invalid URL %q: use %s://host:port when %s", text, scheme, condition)
 	}
+	if u.Path != "" {
+		return url.URL{}, fmt.Errorf("invalid URL %q: remove the path %q", text, u.Path)
+	}
 	return *u, nil
+}
+
+// isHostPort reports whether address ends with a valid port number.
+func isHostPort(address string) bool {
+	_, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return false
+	}
+	_, err = strconv.ParseUint(port, 10, 16)
+	return err == nil
 }
 
 func (c *Config) checkFabrics() error {
@@ -206,6 +217,9 @@ func (c *Config) checkFabrics() error {
 		}
 	}
 
+	if c.AdvertiseUDP != "" && !isHostPort(c.AdvertiseUDP) {
+		errs = append(errs, fmt.Errorf("AdvertiseUDP is %q: use host:port", c.AdvertiseUDP))
+	}
 	if c.UDPPriority < 0 || c.UDPPriority > udp.MaxPriority {
 		errs = append(errs, fmt.Errorf("UDPPriority is %d: use 0 to %d", c.UDPPriority, udp.MaxPriority))
 	}
@@ -262,7 +276,9 @@ func (c *Config) checkTimeouts() error {
 type Identity struct {
 	// ID is the member's ID. It is required.
 	ID fabric.MemberID
-	// Incarnation must increase each time the member starts. It is required.
+	// Incarnation must increase each time the member starts, because peers discard the frames and rows
+	// of a process that repeats its predecessor's number. For Open, the default is the current time in
+	// nanoseconds, which suits a member whose clock is not set back. NewLinks requires it.
 	Incarnation uint64
 	// Protocol names what the members send over the mesh, such as "ordered". Members with different
 	// names refuse each other. The empty name matches every other.

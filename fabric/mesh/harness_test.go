@@ -135,6 +135,11 @@ func runCluster(t *testing.T, f func(*testing.T, *testCluster)) {
 }
 
 func (c *testCluster) start(id fabric.MemberID) {
+	c.starts++
+	c.startAs(id, c.starts)
+}
+
+func (c *testCluster) startAs(id fabric.MemberID, incarnation uint64) {
 	l, err := c.sockets.Listen(strings.TrimPrefix(c.urls[id], "http://"))
 	if err != nil {
 		c.t.Fatal(err)
@@ -156,8 +161,7 @@ func (c *testCluster) start(id fabric.MemberID) {
 		return &cuttableConn{Conn: conn, isCut: isCut, delay: &c.delay}, nil
 	}
 
-	c.starts++
-	c.members[id] = openMember(c.t, id, c.starts, Config{Peers: c.urls, Listener: l, Dial: dial})
+	c.members[id] = openMember(c.t, id, incarnation, Config{Peers: c.urls, Listener: l, Dial: dial})
 }
 
 // A cuttableConn holds back what it has received while the link is cut, as TCP would.

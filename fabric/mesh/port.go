@@ -62,6 +62,10 @@ type ProcessWatcher interface {
 // A fabric that cannot be opened is skipped, with a warning in the log. Open fails if cfg is invalid,
 // if the member cannot listen, or if none of the fabrics can be opened.
 func Open(self Identity, cfg Config, h fabric.Handler) (*Port, error) {
+	if self.Incarnation == 0 {
+		self.Incarnation = uint64(time.Now().UnixNano())
+	}
+
 	p := &Port{
 		self:      self,
 		handler:   h,

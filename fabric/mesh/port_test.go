@@ -1,8 +1,10 @@
 package mesh
 
 import (
+	"bytes"
 	"crypto/tls"
 	"errors"
+	"log/slog"
 	"net"
 	"os"
 	"reflect"
@@ -10,10 +12,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/verbs"
+	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
 )
@@ -239,19 +243,20 @@ func TestOpenListsEveryProblemAndClosesListener(t *testing.T) {
 	mustSucceed(t, err)
 
 	_, err = Open(Identity{ID: 1, Incarnation: 1}, Config{
-		Listener:    l,
-		Peers:       map[fabric.MemberID]string{0: "http://a:1", 1: "10.0.0.1:1", 2: "https://b:1"},
-		Verify:      func(fabric.MemberID, tls.ConnectionState) error { return nil },
-		Fabrics:     []string{"shm", "shm", "tcp"},
-		RDMA:        verbs.Device{Name: "mlx5_0"},
-		UDPPriority: -1,
-		AckTimeout:  -1,
-		TrustFabric: true,
+		Listener:     l,
+		Peers:        map[fabric.MemberID]string{0: "http://a:1", 1: "10.0.0.1:1", 2: "https://b:1", 3: "http://c:99999", 4: "http://d:1/"},
+		AdvertiseUDP: "a",
+		Verify:       func(fabric.MemberID, tls.ConnectionState) error { return nil },
+		Fabrics:      []string{"shm", "shm", "tcp"},
+		RDMA:         verbs.Device{Name: "mlx5_0"},
+		UDPPriority:  -1,
+		AckTimeout:   -1,
+		TrustFabric:  true,
 	}, new(testMember))
 
 	for _, want := range []string{
 		"ID 0", "Peers[1]", "Peers[2]", "Verify", "twice", `"tcp"`, "set ShmDir", "add verbs",
-		"UDPPriority", "AckTimeout", "TrustFabric",
+		"Peers[3]", "remove the path", "AdvertiseUDP is", "UDPPriority", "AckTimeout", "TrustFabric",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not mention %q: %v", want, err)
@@ -272,6 +277,61 @@ func FuzzProgramRowIsWellFormed(f *testing.F) {
 		if inner, err := programRow(&outer); err == nil {
 			_, err = fabric.ParseRow(fabric.AppendRow(nil, &inner))
 			mustSucceed(t, err)
+		}
+	})
+}
+
+func TestMemberWithoutIncarnationIsRecognizedAfterRestart(t *testing.T) {
+	runCluster(t, func(t *testing.T, c *testCluster) {
+		for restarts := 1; restarts <= 2; restarts++ {
+			mustSucceed(t, c.members[1].Close())
+			c.startAs(1, 0)
+			time.Sleep(warmUp)
+
+			mustSucceed(t, c.members[1].Send([]fabric.Outgoing{{To: to(2), Class: fabric.ClassFIFO}}))
+			synctest.Wait()
+			if n := len(c.members[2].seen().frames); n != restarts {
+				t.Fatalf("%d frames were delivered after %d restarts, want one each", n, restarts)
+			}
+		}
+	})
+}
+
+func TestCertificateOfAnotherAuthorityCausesFewWarnings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) })
+
+		var sockets memnet.Network
+		var logged [3]bytes.Buffer
+		var ports []*Port
+		urls := map[fabric.MemberID]string{1: "https://127.0.0.1:1", 2: "https://127.0.0.2:1"}
+		for id, u := range urls {
+			l, err := sockets.Listen(strings.TrimPrefix(u, "https://"))
+			mustSucceed(t, err)
+
+			port, err := Open(Identity{ID: id}, Config{
+				Peers:    urls,
+				Listener: l,
+				Dial:     sockets.Dial,
+				TLS:      testcert.NewAuthority(u).Config("127.0.0.1", "127.0.0.2"),
+				Logger:   slog.New(slog.NewTextHandler(&logged[id], nil)),
+			}, new(testMember))
+			mustSucceed(t, err)
+			ports = append(ports, port)
+		}
+
+		time.Sleep(serverLogInterval / 2)
+		for _, port := range ports {
+			mustSucceed(t, port.Close())
+		}
+		synctest.Wait()
+
+		text := logged[1].String()
+		if n := strings.Count(text, "TLS handshake error"); n != 1 {
+			t.Errorf("%d refused handshakes were logged, want 1:\n%s", n, text)
+		}
+		if !strings.Contains(text, `level=WARN msg="no control stream to peer"`) {
+			t.Errorf("no warning about the peer's certificate:\n%s", text)
 		}
 	})
 }

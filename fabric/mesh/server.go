@@ -1,11 +1,13 @@
 package mesh
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log"
 	"log/slog"
 	"net"
 	"net/http"
@@ -16,6 +18,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
 	"github.com/raftdv/dv/internal/base/limit"
+	"github.com/raftdv/dv/internal/base/timing"
 )
 
 const (
@@ -125,8 +128,25 @@ func listen(self fabric.MemberID, cfg *Config, h http.Handler) (*ownServer, erro
 	mux := http.NewServeMux()
 	mux.Handle(Path, h)
 	s.http = limit.Server(mux)
-	s.http.ErrorLog = slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelInfo)
+	s.http.ErrorLog = log.New(&serverLog{lg: cfg.Logger}, "", 0)
 	return s, nil
+}
+
+// serverLogInterval is the minimum time between two log messages about connections that the HTTP
+// server has refused. A peer with a wrong certificate dials ten times a second.
+const serverLogInterval = 10 * time.Second
+
+// A serverLog passes the errors of the HTTP server, such as failed TLS handshakes, to the log.
+type serverLog struct {
+	lg       *slog.Logger
+	loggedAt timing.Instant
+}
+
+func (l *serverLog) Write(line []byte) (int, error) {
+	if l.loggedAt.Every(time.Now(), serverLogInterval) {
+		l.lg.Warn("refused a connection", slog.String("error", string(bytes.TrimSpace(line))))
+	}
+	return len(line), nil
 }
 
 // describe returns the settings that a program with its own server would pass.

@@ -3,6 +3,7 @@ package bootstrap
 import (
 	"context"
 	"crypto/ecdh"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -357,9 +358,11 @@ func (p *Peer) readResponse(resp *http.Response) (*hello, error) {
 	case resp.StatusCode == http.StatusConflict:
 		return nil, fmt.Errorf("%w: %s", errConnected, reason)
 	case resp.StatusCode == http.StatusNotFound:
-		return nil, fmt.Errorf("peer %s %w %s", p.id, ErrUnknownMember, p.l.cfg.ID)
+		return nil, fmt.Errorf("peer %s %w %s: it has not added this member as a peer yet",
+			p.id, ErrUnknownMember, p.l.cfg.ID)
 	case reason == ErrClusterID.Error():
-		return nil, ErrClusterID
+		return nil, fmt.Errorf("%w: peer %s does not belong to cluster %s: check its URL and its cluster ID",
+			ErrClusterID, p.id, formatID(p.l.cfg.Cluster))
 	case strings.HasPrefix(reason, ErrWireVersion.Error()):
 		return nil, fmt.Errorf("%w: peer %s supports %s", ErrWireVersion, p.id, resp.Header.Get(versionHeader))
 	case strings.HasPrefix(reason, ErrFeature.Error()):
@@ -392,9 +395,24 @@ func (p *Peer) dialFailed(err error) {
 	}
 
 	p.h.Failed(err, p.probe.noProcess(err) && !alive)
-	if p.noteDialError(err) {
-		p.lg.Info("no control stream to peer", slog.Any("error", err))
+	if !p.noteDialError(err) {
+		return
 	}
+
+	// A peer that is down comes back by itself, but a wrong setting needs an operator.
+	log := p.lg.Info
+	if isMisconfiguration(err) {
+		log = p.lg.Warn
+	}
+	log("no control stream to peer", slog.Any("error", err))
+}
+
+// isMisconfiguration reports whether a dial failed because the settings or certificates of the two
+// members do not fit.
+func isMisconfiguration(err error) bool {
+	_, badCertificate := errors.AsType[*tls.CertificateVerificationError](err)
+	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
+	return badCertificate || notTLS || errors.Is(err, ErrClusterID)
 }
 
 // newURLFailed handles a failed dial while the peer is still connected at a former URL.

@@ -128,7 +128,7 @@ type Session struct {
 	Keys
 }
 
-var errNotOffered = errors.New("the peer does not offer it")
+var errNotOffered = errors.New("the peer does not offer it: give both members a fabric in common")
 
 // Session returns the session parameters for the named fabric, or an error that explains why no
 // session is possible.

@@ -132,7 +132,8 @@ func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
 	}
 
 	if r.Header.Get(toHeader) != l.cfg.ID.String() {
-		return nil, nil, refuse(http.StatusPreconditionFailed, "to field mismatch")
+		return nil, nil, refuse(http.StatusPreconditionFailed,
+			"to field mismatch: this URL belongs to member %s: correct the URLs of the peers", l.cfg.ID)
 	}
 	theirs, err := l.cfg.parseHello(r.Header.Get(helloHeader), from)
 	if err != nil {

@@ -37,7 +37,7 @@ func OpenUDP(cfg Config, h fabric.Handler) (Port, error) {
 	case errors.Is(err, udp.ErrFIPS):
 		return nil, err
 	case err != nil:
-		return nil, fmt.Errorf("bind udp %s: %w: set %s to an address of this host",
+		return nil, fmt.Errorf("bind udp %s: %w: set %s to a free address of this host",
 			addr, err, cfg.setting("ListenUDP"))
 	}
 	return &udpPort{Port: port, cfg: cfg}, nil
