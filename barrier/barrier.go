@@ -37,6 +37,9 @@ func (c *Core) AssignTimestamp(now int64) (seq uint64, s fabric.Timestamp, err e
 		return 0, s, ErrWedged
 	}
 
+	if c.InTurn() {
+		now = c.clock.Time // The others have promised not to use the rest of this block.
+	}
 	c.clock = tick(c.clock, now)
 	c.sent++
 
@@ -93,6 +96,9 @@ func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp)
 	}
 
 	// No member can deliver the frame until this member's promise has reached it.
+	if c.turns {
+		s = endOfTurn(s)
+	}
 	c.clock = maxTimestamp(c.clock, s)
 	c.raisePromise()
 	c.step()
@@ -114,26 +120,6 @@ func (c *Core) mayAdmit(i int, seq uint64) bool {
 	}
 	// An excluded member may go on sending, so admit only what is needed to complete the cut.
 	return c.cut != nil && seq <= c.cut[i]
-}
-
-// UnorderedTimestamp allocates the timestamp for a frame that is not totally ordered. It comes from
-// the same logical clock as those of totally ordered frames, so the two are comparable. now is the
-// fabric's clock in nanoseconds.
-func (c *Core) UnorderedTimestamp(now int64) fabric.Timestamp {
-	now = c.readClock(now)
-	c.clock = tick(c.clock, now)
-	return c.clock
-}
-
-// ObserveTimestamp advances the logical clock to the timestamp of a received frame that is not
-// totally ordered. All timestamps assigned afterwards are later than s.
-func (c *Core) ObserveTimestamp(s fabric.Timestamp) {
-	c.clock = maxTimestamp(c.clock, s)
-
-	// Ordered frames are blocked while the clock is beyond the reservation, so extend it now.
-	if c.rank >= 0 && c.clock.Time > c.reservedUntil {
-		c.save()
-	}
 }
 
 // raisePromise advances this member's promise to the logical clock.
@@ -171,7 +157,9 @@ func (c *Core) Promise(now int64, ahead time.Duration) {
 	ahead = min(ahead, maxLookahead)
 	until := min(now+int64(ahead), c.reservedUntil)
 
-	if c.rank >= 0 && !c.wedged && until > c.clock.Time {
+	// With turns, a promise that follows the clock would end the turn of its own member.
+	mayPromise := c.rank >= 0 && !c.wedged && !c.turns
+	if mayPromise && until > c.clock.Time {
 		c.clock = fabric.Timestamp{Time: until}
 		c.raisePromise()
 		c.step()
@@ -328,6 +316,9 @@ func (c *Core) Repairs() []Repair {
 	if c.rank < 0 {
 		return nil
 	}
+	if c.turns {
+		return c.cutRepairs()
+	}
 	return append(c.forwardRepairs(), c.cutRepairs()...)
 }
 
@@ -385,6 +376,9 @@ func (c *Core) cutRepairs() (repairs []Repair) {
 func (c *Core) isRepairer(origin int, upTo uint64, hears set) bool {
 	if origin == c.rank {
 		return true
+	}
+	if !c.AcceptsForwarded(c.view.Members[origin].Member) {
+		return false
 	}
 
 	canSend := func(i int) bool {

@@ -33,6 +33,11 @@ type Settings struct {
 	// Now is the fabric's clock, in nanoseconds, at the start of the process. If it is zero, the
 	// Core has no time until a later call provides one.
 	Now int64
+	// Turns suits a group in which one member at a time does most of the sending, and in which all
+	// members can reach each other. It must be the same at all members. A member that has sent a frame
+	// holds a turn until another one sends, and its further frames can be delivered on arrival. Promise
+	// then has no effect, and frames are forwarded only for a member that is being excluded.
+	Turns bool
 }
 
 // Output is the work that the caller must do, in the order of the fields.
@@ -61,7 +66,8 @@ type Installed struct {
 // Core is one member's state machine. It is not safe for concurrent use. See the package
 // documentation for the responsibilities of the caller.
 type Core struct {
-	self Instance
+	self  Instance
+	turns bool // see Settings.Turns
 	// votesLost is true if earlier votes may have been lost with the disk. The member must not
 	// vote.
 	votesLost bool
@@ -116,6 +122,8 @@ type Core struct {
 	suspects  []fabric.MemberID
 	hears     []fabric.MemberID
 	heartbeat uint32
+
+	expelled []fabric.MemberID // see SetExpelled
 
 	progress      uint64 // see Progress
 	revision      uint64 // see Revision
@@ -183,6 +191,7 @@ func New(s Settings, saved []byte) (*Core, error) {
 
 	c := &Core{
 		self:             Instance{Member: s.Self, Incarnation: s.Incarnation, Generation: 1},
+		turns:            s.Turns,
 		votesLost:        old.votesLost,
 		externalConfig:   s.ExternalConfig,
 		abandoned:        old.abandoned,

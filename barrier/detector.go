@@ -122,6 +122,11 @@ func (d *Detector) Down(now time.Duration, id fabric.MemberID) {
 	d.peers.Down(now, id)
 }
 
+// Suspect suspects a member until it is heard again, on the word of another failure detector.
+func (d *Detector) Suspect(now time.Duration, id fabric.MemberID) {
+	d.peers.Suspect(now, id)
+}
+
 // Up records that a port has restored its link to a member.
 func (d *Detector) Up(now time.Duration, id fabric.MemberID) {
 	d.peers.Up(now, id)

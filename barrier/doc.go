@@ -21,6 +21,8 @@
 //     may be ahead of the member's clock.
 //   - The barrier is the minimum of the members' promises, where a promise counts only once all
 //     frames sent before it have arrived. Frames at or before the barrier can be delivered.
+//   - A turn is a block of timestamps that the other members have promised not to use. See
+//     Settings.Turns.
 //   - The cut is the number of frames of each member that belong to a view that is ending.
 //   - The floor of a view is the timestamp above which its frames begin.
 //   - A reservation is a time that a member has saved, and that its timestamps and promises do not

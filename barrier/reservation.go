@@ -79,7 +79,7 @@ func (c *Core) reservationDue() bool {
 	}
 
 	halfUsed := c.reservedUntil < c.reservationFor(reservationNanos/2)
-	overtaken := c.reservedUntil < c.clock.Time // by another member's timestamps
+	overtaken := c.reservedUntil < tick(c.clock, 0).Time // by another member's timestamps or turns
 	return halfUsed || overtaken
 }
 
@@ -89,7 +89,7 @@ func (c *Core) nextReservation() int64 {
 		return c.reservedUntil
 	}
 
-	n := max(c.reservedUntil, c.reservationFor(reservationNanos), c.clock.Time)
+	n := max(c.reservedUntil, c.reservationFor(reservationNanos), tick(c.clock, 0).Time)
 	if c.votes.value != nil {
 		// Entering the accepted view will raise the promise to its floor without waiting for the disk.
 		n = max(n, c.votes.value.Floor.Time)

@@ -139,7 +139,7 @@ func (c *Core) promiseTo(b ballot, excluded set) {
 
 // WantsChange reports whether the view should change, and returns the members to exclude from the
 // next one. Those are members that a majority of the voters suspects, instances that have ended,
-// and members that are no longer voters.
+// members that are no longer voters, and members that this one has expelled.
 func (c *Core) WantsChange() (exclude []fabric.MemberID, change bool) {
 	if !c.mayVote() {
 		return nil, false
@@ -147,9 +147,13 @@ func (c *Core) WantsChange() (exclude []fabric.MemberID, change bool) {
 
 	cfg := c.newestConfig()
 	for _, m := range c.view.Members {
-		if c.hasEnded(m) || !cfg.isVoter(m.Member) || c.suspected(m.Member) {
+		unwanted := c.suspected(m.Member) || slices.Contains(c.expelled, m.Member)
+		if unwanted || c.hasEnded(m) || !cfg.isVoter(m.Member) {
 			exclude = append(exclude, m.Member)
 		}
+	}
+	if c.turns {
+		exclude = c.keepExclusions(exclude)
 	}
 	if len(exclude) > 0 || !sameConfig(cfg, &c.view.Config) {
 		return exclude, true
@@ -197,26 +201,30 @@ func (c *Core) newestConfig() *Config {
 
 // suspected reports whether a member is suspected by a majority of the voters or by itself.
 func (c *Core) suspected(id fabric.MemberID) bool {
-	i := c.configIndex(id)
-	if i < 0 {
+	if c.configIndex(id) < 0 {
 		return false
 	}
 
-	suspectedBy := func(by fabric.MemberID) bool {
-		if by == c.self.Member {
-			return slices.Contains(c.suspects, id)
-		}
-		r := c.rowOf(by)
-		return r != nil && r.suspects.has(i)
-	}
-
 	// A member with bad links suspects healthy ones, so a single opinion counts only about oneself.
-	return suspectedBy(id) || c.view.Config.majority(suspectedBy)
+	by := func(by fabric.MemberID) bool { return c.suspectedBy(id, by) }
+	return by(id) || c.view.Config.majority(by)
+}
+
+// suspectedBy reports whether the member by is known to suspect the member id.
+func (c *Core) suspectedBy(id, by fabric.MemberID) bool {
+	if by == c.self.Member {
+		return slices.Contains(c.suspects, id)
+	}
+	r := c.rowOf(by)
+	return r != nil && r.suspects.has(c.configIndex(id))
 }
 
 // joiner returns the instance with which a member would join the next view, and reports whether it
 // can join. A suspected member cannot join, because it would immediately be excluded again.
 func (c *Core) joiner(id fabric.MemberID) (Instance, bool) {
+	if c.turns && c.isAtOdds(id) {
+		return Instance{}, false
+	}
 	if id == c.self.Member {
 		return c.self, c.rank < 0 && !c.suspected(id)
 	}

@@ -53,6 +53,8 @@ const (
 	SectionLinks = 7
 	// SectionProgram holds the whole row of a program that publishes through a port of package mesh.
 	SectionProgram = 8
+	// SectionDigest holds the digest of the frames that a raft member has delivered in order.
+	SectionDigest = 9
 	// SectionConfirmation holds a leader's request to confirm its leadership, or a voter's
 	// response.
 	SectionConfirmation = 16

@@ -147,6 +147,8 @@ type core struct {
 	reorder       []reorderQueue   // frames of the next view, and frames that cannot be admitted yet
 	full          bool             // whether the application's event queue is full; see setFull
 	safePublished fabric.Timestamp // the published row acknowledges all safe frames up to here
+	lastSent      fabric.Timestamp // of the local member's latest frame
+	unreported    unreported
 
 	// The remaining fields describe the current view, and install replaces them.
 	view         *barrier.View
@@ -247,6 +249,8 @@ func (c *core) send(now int64, class fabric.Class, body []byte) (seq uint64, err
 		waitsFor:  c.barrier.SlowestMember(stamp),
 	}
 
+	c.lastSent = stamp
+
 	// The local copy waits for the barrier like any other frame, and serves retransmissions.
 	c.streams[c.rank].add(m)
 	if len(c.otherMembers) > 0 {
@@ -272,6 +276,11 @@ func (c *core) checkWindow(body []byte) error {
 			ErrWindowFull, len(own.messages), own.bytes, len(c.view.Members))
 	}
 	return nil
+}
+
+// isWindowHalfFull reports whether the local member has used half of its window.
+func (c *core) isWindowHalfFull() bool {
+	return c.rank >= 0 && c.streams[c.rank].isFull(c.settings.Window/2, c.settings.WindowBytes/2, nil)
 }
 
 // checkOrdered returns an error unless messages of the class are totally ordered.
@@ -349,7 +358,7 @@ func (c *core) forwardTo(from, to fabric.MemberID, f *fabric.Frame) error {
 	}
 
 	// An unknown destination is not a violation, because the sender may have a newer configuration.
-	if to != from && slices.Contains(c.barrier.Peers(), to) {
+	if to != from && !c.settings.Turns && slices.Contains(c.barrier.Peers(), to) {
 		c.emitBody([]fabric.MemberID{to}, &m, f.Body)
 	}
 	return nil
@@ -488,6 +497,9 @@ func (c *core) resend(to fabric.MemberID, origin, limit int) (upTo uint64) {
 func (c *core) supplies(to fabric.MemberID, origin int) bool {
 	if origin == c.rank {
 		return true
+	}
+	if c.settings.Turns {
+		return false
 	}
 	return slices.Contains(c.barrier.Forwards(), barrier.Forward{Origin: c.view.Members[origin].Member, To: to})
 }

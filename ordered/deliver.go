@@ -104,6 +104,10 @@ func (c *core) deliver() {
 			return
 		}
 
+		// The sender of a turn must learn that it was granted, or it expels this member.
+		if c.settings.Turns && !isOwn {
+			c.publishTo(m.from.Member)
+		}
 		c.deliverNext(s, safe)
 	}
 }

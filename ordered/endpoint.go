@@ -37,6 +37,7 @@ type Endpoint struct {
 	detector *barrier.Detector
 	proposer proposer
 	pace     pace
+	probe    probe
 	random   *rand.Rand
 
 	now             Instant
@@ -53,8 +54,9 @@ type Endpoint struct {
 	relayed       map[fabric.MemberID]bool          // peers that are reachable through relays
 	notifyAgainAt map[fabric.MemberID]time.Duration // when a non-member may be sent the view again
 
-	// suspects and hears are the lists that updateSuspects last passed to the core.
+	// suspects, expelled and hears are the lists that updateSuspects last passed to the core.
 	suspects        []fabric.MemberID
+	expelled        []fabric.MemberID
 	hears           []fabric.MemberID
 	detectorChanges uint64        // value of detector.Changes when they were computed
 	revision        uint64        // value of barrier.Core.Revision when they were computed
@@ -180,13 +182,26 @@ func (e *Endpoint) setNow(now Instant) {
 // barrier.ErrNotMember or barrier.ErrWedged.
 func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint64, err error) {
 	e.setNow(now)
+	opensTurn := !e.core.barrier.InTurn()
 	seq, err = e.core.send(now.Clock.Nanos, class, body)
-	if err == nil {
+	if err != nil {
+		return 0, err
+	}
+
+	if e.cfg.Turns {
+		e.follow(seq, opensTurn)
+	} else {
 		e.pace.activeAt = now.Mono
 		e.pace.sendsUntil = now.Mono + e.cfg.Heartbeat
 	}
-	return seq, err
+	return seq, nil
 }
+
+// LastSent returns the timestamp of the frame that Send last accepted.
+func (e *Endpoint) LastSent() fabric.Timestamp { return e.core.lastSent }
+
+// WindowHalfFull reports whether the frames in flight take half of the window or more.
+func (e *Endpoint) WindowHalfFull() bool { return e.core.isWindowHalfFull() }
 
 // Frame processes an agreed or safe frame from a peer, and retains its body. direct reports whether
 // the frame arrived without a relay. Frame returns an error if the frame violates the protocol. The
@@ -194,7 +209,9 @@ func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint6
 func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, direct bool) error {
 	e.setNow(now)
 	e.detector.Heard(now.Mono, from, direct)
-	e.pace.activeAt = now.Mono
+	if !e.cfg.Turns {
+		e.pace.activeAt = now.Mono
+	}
 
 	// Check before the core sees the timestamp, because the logical clock never goes back.
 	err := e.checkSkew("a frame", f.Timestamp)
@@ -299,6 +316,24 @@ func (e *Endpoint) Link(now Instant, peer fabric.MemberID, up bool) {
 	}
 }
 
+// Suspect suspects a peer until it is heard again. With Turns the heartbeat stays slow, so a caller
+// that has a faster failure detector should pass on its suspicions.
+func (e *Endpoint) Suspect(now Instant, peer fabric.MemberID) {
+	e.setNow(now)
+	e.detector.Suspect(now.Mono, peer)
+}
+
+// Rerouted retransmits the frames that a peer lacks. Call it when frames to the peer take another
+// path, because the port may need seconds to report the loss of those on the former one.
+func (e *Endpoint) Rerouted(now Instant, peer fabric.MemberID) {
+	e.setNow(now)
+	if e.core.barrier.Wedged() {
+		e.core.repair(peer)
+	} else {
+		e.core.resend(peer, e.core.rank, MaxWindow)
+	}
+}
+
 // Relay records whether a peer is reachable through other members. This does not count as evidence
 // that the peer is alive.
 func (e *Endpoint) Relay(now Instant, peer fabric.MemberID, up bool) {
@@ -337,24 +372,6 @@ func (e *Endpoint) Lost(now Instant, to fabric.MemberID, s Send) {
 func (e *Endpoint) Heard(now Instant, from fabric.MemberID) {
 	e.setNow(now)
 	e.detector.Heard(now.Mono, from, true)
-}
-
-// UnorderedTimestamp allocates the timestamp for a FIFO or unordered frame. See
-// barrier.Core.UnorderedTimestamp.
-func (e *Endpoint) UnorderedTimestamp(now Instant) fabric.Timestamp {
-	e.setNow(now)
-	return e.core.barrier.UnorderedTimestamp(now.Clock.Nanos)
-}
-
-// ObserveTimestamp advances the logical clock to the timestamp of a peer's FIFO or unordered frame.
-// If the timestamp is too far ahead, it is ignored and the error wraps ErrClockSkew.
-func (e *Endpoint) ObserveTimestamp(now Instant, s fabric.Timestamp) error {
-	e.setNow(now)
-	err := e.checkSkew("a frame", s)
-	if err == nil {
-		e.core.barrier.ObserveTimestamp(s)
-	}
-	return err
 }
 
 // Published records that the caller has just published the row without being asked to by
@@ -411,6 +428,7 @@ func (e *Endpoint) Take(now Instant) Actions {
 	}
 
 	// In this order, a stall can lead to a suspicion and then to a ballot within one call.
+	e.checkProbe()
 	e.checkStalls()
 	e.updateSuspects()
 	e.propose()
@@ -446,6 +464,9 @@ func (e *Endpoint) Take(now Instant) Actions {
 // needsForwarding reports whether one of the members does not hear the local one directly. The row
 // must then be published to all, so that another member can forward it.
 func (e *Endpoint) needsForwarding(to []fabric.MemberID) bool {
+	if e.cfg.Turns {
+		return false
+	}
 	for _, id := range to {
 		if !e.core.barrier.Hears(id, e.cfg.Self) {
 			return true
@@ -481,15 +502,15 @@ func (e *Endpoint) updateSuspects() {
 	}
 
 	// A member that suspects itself is in no position to accuse others.
+	var expelled []fabric.MemberID
 	if !e.isIsolated(suspects) {
-		for _, p := range e.peers {
-			if p.stall.suspected(e.now.Mono) && !slices.Contains(suspects, p.id) {
-				suspects = append(suspects, p.id)
-			}
-		}
-		slices.Sort(suspects)
+		suspects, expelled = e.addStalled(suspects)
 	}
 
+	if !slices.Equal(expelled, e.expelled) {
+		e.expelled = expelled
+		b.SetExpelled(expelled)
+	}
 	if !slices.Equal(suspects, e.suspects) {
 		e.suspects = suspects
 		e.pace.activeAt = e.now.Mono
@@ -602,6 +623,9 @@ func (e *Endpoint) schedule() {
 	at := min(e.pace.publishDueAt(), e.detector.Deadline())
 	if e.retryAt != 0 {
 		at = min(at, e.retryAt)
+	}
+	if e.probe.seq != 0 && !e.probe.stalled {
+		at = min(at, e.probeDueAt())
 	}
 	if e.proposer.dueAt != 0 {
 		at = min(at, e.proposer.dueAt)

@@ -143,6 +143,9 @@ func (c GroupConfig) Validate() error {
 		errs.add("Endpoint.ExternalConfig must not be set with Snapshot, " +
 			"because it lets a group start over without its state")
 	}
+	if c.Endpoint.Turns {
+		errs.add("Endpoint.Turns must not be set, because WaitDelivered needs promises that follow the clock")
+	}
 	if c.MaxBacklog != 0 && c.MaxBacklog < minBacklog {
 		errs.add("MaxBacklog is %d: want at least %d bytes", c.MaxBacklog, minBacklog)
 	}

@@ -35,5 +35,8 @@ func (e *Endpoint) Idle() bool {
 	if timerDue || e.detector.Deadline() < e.deadline {
 		return false
 	}
+	if e.probe.opensTurn || e.probe.stalled {
+		return false // Any row may end the wait.
+	}
 	return !e.suspectsStale() && len(e.faults) == 0 && e.core.isIdle()
 }

@@ -66,6 +66,9 @@ func (c *core) buffer(via fabric.MemberID, m message) error {
 	if !c.expects(m.from, m.view) {
 		return nil
 	}
+	if m.relayed && !c.barrier.AcceptsForwarded(m.from.Member) {
+		return nil
+	}
 
 	if m.view == c.viewID {
 		k, _ := c.rankOf(m.from)
@@ -168,7 +171,36 @@ func (c *core) admit(m *message) {
 	c.streams[rank].add(*m)
 
 	// The sender cannot deliver its frame until the rows of a majority acknowledge it.
-	if !slices.Contains(c.output.PublishTo, m.from.Member) {
-		c.output.PublishTo = append(c.output.PublishTo, m.from.Member)
+	c.publishTo(m.from.Member)
+
+	if c.settings.Turns && c.unreported.add(len(m.body)) {
+		c.output.Publish = true
 	}
+}
+
+// publishTo asks for the row to be sent to a member.
+func (c *core) publishTo(id fabric.MemberID) {
+	if !slices.Contains(c.output.PublishTo, id) {
+		c.output.PublishTo = append(c.output.PublishTo, id)
+	}
+}
+
+// unreported counts admitted frames. Each member keeps a frame until the rows of all others
+// acknowledge it. With turns only the sender gets those rows promptly, so a fast sender could fill the
+// others' memory between two idle heartbeats.
+type unreported struct {
+	frames int
+	bytes  int
+}
+
+// add counts a frame, and reports whether the row should now be published to all members.
+func (u *unreported) add(bytes int) (due bool) {
+	u.frames++
+	u.bytes += bytes
+	if u.frames < MaxWindow/16 && u.bytes < MaxWindowBytes/16 {
+		return false
+	}
+
+	*u = unreported{}
+	return true
 }

@@ -20,7 +20,8 @@ type EndpointConfig struct {
 	// and the maximum is a third of Detector.SuspectAfter.
 	Heartbeat time.Duration
 	// IdleHeartbeat replaces Heartbeat after IdleAfter without traffic. The default is 10 ×
-	// Heartbeat. A silent member is not suspected before it has missed three heartbeats.
+	// Heartbeat. A silent member is not suspected before it has missed three heartbeats. With Turns,
+	// only suspicions and view changes count as traffic; see Endpoint.Suspect.
 	IdleHeartbeat time.Duration
 	// IdleAfter is the time without traffic after which the group is idle. The default is 1s.
 	IdleAfter time.Duration
@@ -64,6 +65,7 @@ func (c EndpointConfig) withDefaults() EndpointConfig {
 	c.BallotTimeout = cmp.Or(c.BallotTimeout, 5*c.ProposeStagger)
 	c.JoinWait = cmp.Or(c.JoinWait, c.Detector.MaxSuspectAfter)
 
+	c.DisableLookahead = c.DisableLookahead || c.Turns
 	c.MaxClockSkew = cmp.Or(c.MaxClockSkew, time.Hour)
 	return c
 }

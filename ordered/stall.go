@@ -14,6 +14,7 @@ type stallState struct {
 	progressAt time.Duration // last time at which the peer made progress or was not blocking anyone
 
 	suspectedUntil time.Duration
+	expelledUntil  time.Duration // see expel.go
 	suspicions     int           // number of recent suspicions, each of which doubles the duration of the next
 	suspicionAt    time.Duration // when suspicions was last changed
 
@@ -119,7 +120,7 @@ func (e *Endpoint) repairCut(p *peer) {
 	case e.canResend(p):
 		p.stall.repairedAt = e.now.Mono
 		e.core.repair(p.id)
-	case !e.canReach(p.id) && len(relays) > 0:
+	case !e.canReach(p.id) && len(relays) > 0 && !e.cfg.Turns:
 		p.stall.repairedAt = e.now.Mono
 		e.core.repairVia(relays[0], p.id)
 	}

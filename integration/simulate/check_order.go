@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"math"
 	"slices"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -22,6 +24,7 @@ const (
 	checkO1    = "O1"
 	checkO2    = "O2"
 	checkO3    = "O3"
+	checkO6    = "O6"
 	checkV1    = "V1"
 	checkV2    = "V2"
 )
@@ -38,6 +41,13 @@ type orderCheck struct {
 	// floors holds the start timestamp of every membership view that a member has joined, sorted by
 	// view number.
 	floors []viewFloor
+	// trace holds the entry that a member has first reported for each position.
+	trace map[tracePosition]orderlog.Entry
+}
+
+type tracePosition struct {
+	viewNumber
+	position uint64
 }
 
 // A viewFloor holds the timestamp at which a membership view starts (its floor) and the highest
@@ -91,10 +101,12 @@ type orderRecord struct {
 	barrier   fabric.Timestamp
 	received  []uint64
 	delivered map[agreedKey]bool
+	traced    uint64 // number of the last trace entry that was checked
 }
 
 func (k *orderCheck) init(c *cluster) {
 	*k = orderCheck{c: c, frames: map[agreedKey]agreedRecord{}, views: map[viewNumber]barrier.ViewID{}, between: map[[2]barrier.ViewID]betweenRecord{}, taken: map[incarnationView][]uint64{}}
+	k.trace = map[tracePosition]orderlog.Entry{}
 }
 
 // sent records an ordered frame that n sends.
@@ -215,6 +227,24 @@ func (k *orderCheck) event(n *node, e *ordered.Event) {
 	r.digest = (r.digest^e.Seq^uint64(e.From.Member)<<32)*0x9e37_79b9_7f4a_7c15 ^ e.From.Incarnation<<8 ^ uint64(e.From.Generation)
 	r.count++
 	k.c.report.Delivered++
+}
+
+// traced checks the new entries of a member's trace against those of the others (invariant O6).
+func (k *orderCheck) traced(n *node) {
+	entries, _ := n.features.Order.Trace(n.seen.traced, math.MaxInt)
+	for _, e := range entries {
+		n.seen.traced = e.Number
+		if e.Kind == orderlog.Left || e.Kind == orderlog.Missed {
+			continue
+		}
+
+		at := tracePosition{viewNumber{e.View.Origin, e.View.Number}, e.Position}
+		e.Number, e.Time, e.Withheld, e.View = 0, 0, false, nil
+		if first, known := k.trace[at]; known && first != e {
+			k.c.fail(checkO6, "%s traces %+v at %v, but another member traced %+v", n.m.id, e, at, first)
+		}
+		k.trace[at] = e
+	}
 }
 
 // safe checks a frame that is delivered with the "safe" guarantee: all members of the view must

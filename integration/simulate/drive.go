@@ -38,7 +38,7 @@ type memberEngine interface {
 	Endpoint() *ordered.Endpoint
 	Fence(ordered.Instant, uint64) time.Duration
 	Gone(ordered.Instant, fabric.MemberID)
-	Heard(ordered.Instant, fabric.MemberID, fabric.Timestamp, bool)
+	Heard(ordered.Instant, fabric.MemberID, bool)
 	Link(ordered.Instant, fabric.MemberID, int, bool)
 	Observe(ordered.Instant, []reach.Activity)
 	Lost(ordered.Instant, *engine.Frame)
@@ -146,6 +146,7 @@ func (n *node) memberConfig() engine.Config {
 	c, max := &n.c.cfg, n.sim.Capabilities().MaxFrame
 	cfg := engine.Config{Self: n.m.id, Incarnation: n.inc, Ports: []reach.Fabric{{Stream: true, MaxFrame: max}, {Relay: true, MaxFrame: max}}}
 	cfg.Audit = c.Audit
+	cfg.Ordered = n.ordered
 	slow := c.lab == nil && c.Seed%2 == 1
 	if c.Elections != election.Off {
 		cfg.Elections = &election.Config{Self: n.m.id, PreVote: c.preVote(), CheckQuorum: c.checkQuorum(), Hold: electionHold, AttemptTimeout: electionAttemptTimeout, ProbesDisk: true}
@@ -394,9 +395,17 @@ func (n *node) take() {
 		if len(out.Order) > 0 { // a new view may start with frames that arrived earlier
 			n.c.checks.orders.acted(n)
 		}
-		for i := range out.Order {
-			n.deliverOrdered(&out.Order[i])
+		n.c.checks.orders.traced(n)
+		for i := range out.Ordered {
+			n.deliverOrdered(&out.Ordered[i])
 		}
+	}
+	for _, e := range out.Bypasses {
+		n.c.report.BypassedMessages += int(e.Messages)
+		n.c.trace("%s: bypassing the order: %+v", n.m.id, e)
+	}
+	for _, m := range out.Mismatches {
+		n.c.fail(checkO6, "%s: the digest of %s differs in view %d", n.m.id, m.Peer, m.View)
 	}
 	for _, f := range out.Faults {
 		// all members are honest, so any reported fault is a bug

@@ -174,7 +174,7 @@ func agreedFrame(f *fabric.Frame) *fabric.Frame {
 func (n *node) agreed(a *engine.Action) {
 	n.c.checks.orders.sent(n, a.Order)
 	for _, d := range a.Deliveries {
-		o := fabric.Outgoing{To: d.To, Body: a.Order.Body, Lane: fabric.LaneControl, Class: fabric.ClassUnordered}
+		o := fabric.Outgoing{To: d.To, Body: a.Order.Body, Lane: a.Lane, Class: fabric.ClassUnordered}
 		n.assignTicket(d.Port, &o, ticket{of: a.Ticket})
 		for range d.To {
 			o.Prefix = append(o.Prefix, agreedPrefix(a.Order))
@@ -216,7 +216,7 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 		}
 		n.receive(from, m, h)
 	}
-	n.eng.Heard(n.instant(), from, fabric.Timestamp{}, direct)
+	n.eng.Heard(n.instant(), from, direct)
 	n.settle()
 }
 
@@ -234,29 +234,18 @@ func (n *node) receive(from fabric.MemberID, m *raftpb.Message, h wire.ProposalH
 	}
 }
 
-// deliverOrdered passes a raft message that was delivered in order to raft, if the message is
-// addressed to this member and no third member has forwarded it. As in the transport, this happens
-// after the current input.
-func (n *node) deliverOrdered(e *ordered.Event) {
-	if e.View != nil || e.Relayed || isSynthetic(e.Body) {
-		return
-	}
-	from := e.From.Member
-	a, err := wire.ParseOrdered(from, e.Body)
-	if err == nil && a.Header.To != n.m.id {
-		return
-	}
-	var m *raftpb.Message
-	if err == nil {
-		m, err = a.Message(new(wire.Decoder))
-	}
+// deliverOrdered passes a message that was delivered in order to raft. As in the transport, this
+// happens after the current input.
+func (n *node) deliverOrdered(a *wire.OrderedMessage) {
+	m, err := a.Message(new(wire.Decoder))
 	if err != nil {
 		n.c.fail("codec", "%s: %v", n.m.id, err)
 		return
 	}
+
 	n.c.report.OrderedMessages++
 	n.sim.After(0, func() {
-		n.receive(from, m, a.Proposal)
+		n.offer(fabric.MemberID(m.GetFrom()), m)
 		n.settle()
 	})
 }
@@ -315,7 +304,7 @@ func (n *node) takeRow(row *fabric.Row, port int) {
 // missing data.
 func (n *node) Gap(from fabric.MemberID, _ fabric.Gap) {
 	n.c.report.Gaps++
-	n.eng.Heard(n.instant(), from, fabric.Timestamp{}, true)
+	n.eng.Heard(n.instant(), from, true)
 	n.settle()
 }
 

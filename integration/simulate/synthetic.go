@@ -1,21 +1,20 @@
 package simulate
 
 import (
-	"encoding/binary"
 	"math/rand/v2"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/wire"
 )
 
-// In ordered mode every member sends synthetic frames to exercise the total order. It sends
+// In ordered mode every member sends synthetic frames to compete for turns. It sends
 // syntheticBurst frames at a mean interval of syntheticInterval, and then pauses for syntheticPause
 // on average.
 const (
 	syntheticInterval = 50 * time.Millisecond
 	syntheticBurst    = 16
 	syntheticPause    = 5 * time.Second
-	syntheticLen      = 16
 )
 
 // A syntheticSender generates the synthetic ordered frames of one node.
@@ -54,13 +53,11 @@ func (c *syntheticSender) send() {
 	if c.rng.IntN(4) == 0 {
 		class = fabric.ClassSafe
 	}
-	body := binary.LittleEndian.AppendUint64([]byte{0}, c.rng.Uint64())
-	if err := c.n.eng.SendAgreed(c.n.instant(), class, append(body, make([]byte, syntheticLen-len(body))...)); err == nil {
-		c.n.c.report.SyntheticFrames++
-		c.n.eng.Advance(c.n.instant())
-		c.n.settle()
-	}
-}
 
-// isSynthetic reports whether an ordered frame is synthetic. No encoded raft message begins with 0.
-func isSynthetic(body []byte) bool { return len(body) > 0 && body[0] == 0 }
+	// A scattering without messages differs from others only in its count of bypassed messages.
+	body, _ := wire.AppendScattering(nil, c.rng.Uint64(), nil, 0)
+	if err := c.n.eng.SendAgreed(c.n.instant(), class, body); err == nil {
+		c.n.c.report.SyntheticFrames++
+	}
+	c.n.settle()
+}

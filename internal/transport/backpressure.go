@@ -23,7 +23,7 @@ import (
 //
 // Forwarded proposals bypass step 1, because raft blocks on them while it has no leader. They wait
 // in a bounded queue for each peer (stepper.enqueue), and are returned to their sender when that
-// queue is full. Ordered delivery has a separate limit, maxOrderedQueue in order.go.
+// queue is full.
 
 var errProposalsFull = errors.New(
 	"forwarded proposal queue is full, probably because there is no leader; the sender will retry")

@@ -22,8 +22,8 @@ import (
 //   - The mesh calls a controlHandler (control.go).
 //   - The driver passes the engine's output to dispatch (dispatch.go).
 //
-// Locks are acquired in this order: peerSet.mu, membership.refreshMu, driver.mu, and last the locks
-// of single peers and queues.
+// Locks are acquired in this order: peerSet.mu, membership.refreshMu or orderedStepper.draining,
+// driver.mu, and last the locks of single peers and queues.
 type components struct {
 	env // env.go
 
@@ -38,6 +38,7 @@ type components struct {
 	audit    *auditor.Service // audit.go: nil unless Config.Audit is set
 
 	stepper     stepper             // step.go: passes received messages to raft
+	inOrder     orderedStepper      // order_deliver.go: passes ordered messages to raft
 	unreachable unreachableReporter // backpressure.go: reports losses to raft
 	snapshots   snapshotter         // snapshot.go
 	sender      sender              // send.go: passes outgoing messages to ports
@@ -47,7 +48,7 @@ type components struct {
 	monitor     monitor             // activity.go: detects peers whose keep-alives have stopped
 
 	elections  electionTracker // elections.go: election statistics and events
-	orderer    orderer         // order.go: group membership views and totally ordered delivery
+	orderer    orderer         // order.go: group membership views, and reports on ordered delivery
 	rollbacks  rollbackTracker // rollback.go: reports members that restarted with an older log
 	membership membership      // membership.go: follows raft's configuration
 	writeGate  writeGate       // catchup.go: delays writes after a start or a stall
@@ -111,9 +112,9 @@ func (t *Transport) assemble() {
 		driver:   driver,
 		notifier: &t.notifier,
 		files:    &t.files,
-		stepper:  &t.stepper,
 	}
 	t.orderer.init()
+	t.inOrder = orderedStepper{env: e, peers: peers, driver: driver, stepper: &t.stepper, queued: newSignal()}
 	t.rollbacks = rollbackTracker{
 		env:      e,
 		peers:    peers,
@@ -163,7 +164,7 @@ func (t *Transport) startWorkers() {
 	t.wg.Go(t.unreachable.run)
 	t.wg.Go(t.sender.run)
 	t.wg.Go(t.requests.run)
-	t.wg.Go(t.orderer.run)
+	t.wg.Go(t.inOrder.run)
 	t.wg.Go(t.proposer.run)
 }
 
@@ -176,6 +177,7 @@ func (t *Transport) newReceiver(port *mesh.Fabric) fabric.Handler {
 		peers:     &t.peers,
 		driver:    &t.driver,
 		stepper:   &t.stepper,
+		inOrder:   &t.inOrder,
 		snapshots: &t.snapshots,
 		router:    &t.router,
 	}

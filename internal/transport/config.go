@@ -161,12 +161,9 @@ type Config struct {
 	// Delivery selects how raft messages are delivered. The default is DeliveryDirect.
 	// DeliveryOrdered requires ViewFile, and Members with an Epoch.
 	Delivery Delivery
-	// OnOrdered, if not nil, is called with each message that is delivered with DeliveryOrdered,
-	// whatever its destination. Calls are sequential, and delivery stalls until each one returns.
-	OnOrdered func(OrderedMessage)
 	// Heartbeat is the longest interval between two broadcasts of this member's row while the cluster
-	// is active, that is, for one second after a member was suspected or an election message or ordered
-	// message was seen. It must be between 1ms and 16ms. The default is 10ms.
+	// is active, that is, for one second after a member was suspected or an election message
+	// was seen. It must be between 1ms and 16ms. The default is 10ms.
 	Heartbeat time.Duration
 	// ProposalQueue limits how many forwarded proposals from one peer may wait for raft. The
 	// default is 4096, as in rafthttp.

@@ -42,11 +42,17 @@ func (t *Transport) dispatch(out engine.Output) {
 		t.rollbacks.handle(&out.Rollbacks[i])
 	}
 
-	full := false
+	if len(out.Ordered) > 0 {
+		t.inOrder.add(out.Ordered)
+	}
 	for i := range out.Order {
-		if t.orderer.handle(&out.Order[i]) {
-			full = true
-		}
+		t.orderer.handle(&out.Order[i])
+	}
+	for _, e := range out.Bypasses {
+		t.orderer.handleBypass(e)
+	}
+	for _, m := range out.Mismatches {
+		t.orderer.handleMismatch(m)
 	}
 	for _, f := range out.Faults {
 		t.orderer.handleFault(f)
@@ -61,11 +67,5 @@ func (t *Transport) dispatch(out engine.Output) {
 		if p := t.peers.get(types.ID(id)); p != nil {
 			p.links.ConnectivityChanged()
 		}
-	}
-
-	// This comes last, because it is another input, whose output must not overtake this one's.
-	if full {
-		t.driver.engine.SetFull(t.driver.now(), true)
-		t.driver.take()
 	}
 }

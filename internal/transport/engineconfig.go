@@ -61,6 +61,7 @@ func (t *Transport) engineConfig() engine.Config {
 		Confirm:         t.cfg.ConfirmLeader,
 		Audit:           t.cfg.Audit,
 		Recover:         t.cfg.Rollback == RollbackRecover,
+		Ordered:         t.cfg.Delivery == DeliveryOrdered,
 		Order: ordered.EndpointConfig{
 			Settings:      ordered.Settings{Settings: views},
 			Detector:      barrier.DetectorConfig{SuspectAfter: reach.SuspectAfter},

@@ -41,17 +41,20 @@ const (
 	// featureAttempts means that the member accepts proposals that are valid in only one term, and
 	// sends back those that raft drops, so that their proposer can retry safely.
 	featureAttempts
+	// formerOrdered is the retired bit of an earlier featureOrdered, which had no turns.
+	formerOrdered
 	// featureOrdered means that the member has ordered delivery enabled.
 	featureOrdered
 
 	// allFeatures is the set of features that this version supports.
-	allFeatures uint64 = (1<<iota - 1) &^ formerProposals
+	allFeatures uint64 = (1<<iota - 1) &^ (formerProposals | formerOrdered)
 )
 
 // featureNames holds the name of each bit, from the lowest.
 var featureNames = []string{
 	"row-acks", "snapshots", "elections", "relays", "former-proposals", "authenticated-posts", "proposals",
-	"quorum-reads", "rollback", "audit", "early-commit", "confirmations", "requests", "attempts", "ordered",
+	"quorum-reads", "rollback", "audit", "early-commit", "confirmations", "requests", "attempts",
+	"former-ordered", "ordered",
 }
 
 // describeFeatures returns the names of the features in f. Unknown bits are appended as one hexadecimal

@@ -1,25 +1,20 @@
 package transport
 
 import (
-	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"log/slog"
-	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -32,10 +27,9 @@ const (
 	// membership protocol of DeliveryOrdered, and do not write Config.ViewFile. It is the zero
 	// value.
 	DeliveryDirect Delivery = iota
-	// DeliveryOrdered delivers all raft messages except snapshots to all voters in one global order,
-	// which costs at least one more round trip for each message. It takes effect when all voters have
-	// it enabled. Messages bypass the order while there is no view or the view is changing, and when
-	// they are sent to or by a learner. status.Order.NotSent counts them.
+	// DeliveryOrdered delivers appends, vote requests and leadership transfers to all members of a view
+	// in one global order. It takes effect when all voters have it enabled. status.Order.NotSent counts
+	// the messages that travel outside the order. See docs/decisions/0025-order-by-turns.md.
 	DeliveryOrdered
 )
 
@@ -57,30 +51,14 @@ func ParseDelivery(s string) (Delivery, error) {
 	return 0, fmt.Errorf("unknown delivery mode %q: use one of %v", s, deliveryNames)
 }
 
-// An OrderedMessage is a raft message that was delivered with DeliveryOrdered. Members that stay from
-// one view to the next deliver the same messages in that view, in the same order.
-type OrderedMessage struct {
-	// View is the view's number. Origin is the configuration epoch in which views began; view
-	// numbers are reused when views restart with a new origin.
-	View      uint64
-	Origin    uint64
-	From      fabric.MemberID
-	Seq       uint64 // sequence number within the sender's incarnation
-	Timestamp fabric.Timestamp
-	Message   *raftpb.Message
-}
-
-// An orderer implements DeliveryOrdered in the transport. It starts the group membership protocol,
-// records the messages that the engine delivers in total order, and passes them to raft from its
-// run method.
+// An orderer starts the group membership protocol of DeliveryOrdered, and reports on it. An
+// orderedStepper passes the ordered messages to raft.
 type orderer struct {
 	*env
 	peers    *peerSet
 	driver   *driver
 	notifier *notifier
 	files    *stateFiles
-	stepper  *stepper
-	queue    deliveries
 
 	// driver.mu guards the fields below.
 	record  orderRecord
@@ -89,7 +67,6 @@ type orderer struct {
 }
 
 func (od *orderer) init() {
-	od.queue.init()
 	od.noViews = "the members are not known yet"
 }
 
@@ -150,37 +127,34 @@ func (od *orderer) directVoter(voters []fabric.MemberID) string {
 	return ""
 }
 
-// handle records a delivery or a new view, and queues it for raft or for a report. It reports
-// whether the delivery queue has just become full. The caller must hold driver.mu.
-func (od *orderer) handle(e *ordered.Event) (full bool) {
+// handle records a delivery or a new view. The caller must hold driver.mu.
+func (od *orderer) handle(e *ordered.Event) {
 	r := &od.record
 	if e.View == nil {
 		r.delivered++
-		r.inView++
-		r.digest = digestOf(r.digest, e)
-		return od.queue.add(delivery{event: *e, view: r.last})
+		return
 	}
 
 	r.views++
 	if r.member && !e.View.Stayed {
 		r.left++
 	}
-
 	r.member = e.View.Member
-	r.last = e.View.View
-	r.inView = 0
-	r.digest = 0
 
 	view := e.View
 	od.notifier.post(func(at time.Time) { od.reportView(at, view) })
-	return false
 }
 
 func (od *orderer) reportView(at time.Time, installed *barrier.Installed) {
 	v := installed.View
-	names := instanceNames(v.Members)
 	od.lg.Info("view changed", od.idField(), slog.Uint64("origin", v.Origin), slog.Uint64("number", v.Number),
-		slog.Any("members", names), slog.Bool("member", installed.Member), slog.Bool("stayed", installed.Stayed))
+		slog.Any("members", idNames(memberIDs(v.Members))),
+		slog.Bool("member", installed.Member), slog.Bool("stayed", installed.Stayed))
+
+	if outside := outsideOf(v); len(outside) > 0 {
+		od.lg.Warn("some voters are not in the view; messages to them travel outside the order",
+			od.idField(), slog.Uint64("number", v.Number), slog.Any("voters", idNames(outside)))
+	}
 
 	od.events.add(status.Event{
 		Time:   at,
@@ -195,6 +169,56 @@ func (od *orderer) reportView(at time.Time, installed *barrier.Installed) {
 	})
 }
 
+// outsideOf returns the voters that v does not contain. It returns nil for the view 0, which has no members.
+func outsideOf(v *barrier.View) (ids []fabric.MemberID) {
+	members := memberIDs(v.Members)
+	for _, id := range slices.Concat(v.Config.Voters, v.Config.Outgoing) {
+		if v.Number > 0 && !slices.Contains(members, id) && !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// handleBypass reports the beginning or the end of an episode of bypassing. The caller must hold
+// driver.mu.
+func (od *orderer) handleBypass(e engine.BypassEvent) {
+	if !e.Ended {
+		od.record.episodes++
+		od.record.lastEpisode = time.Now()
+	}
+
+	od.notifier.post(func(at time.Time) {
+		reason := string(e.Reason)
+		if e.Ended {
+			od.lg.Info("ordered delivery has resumed", od.idField(), slog.Uint64("bypassed", e.Messages))
+		} else {
+			od.lg.Warn("messages bypass the order", od.idField(),
+				slog.String("reason", reason), slog.String("explanation", status.ExplainBypass(reason)))
+		}
+
+		bypass := &status.BypassEvent{Reason: reason, Ended: e.Ended, Messages: e.Messages}
+		od.events.add(status.Event{Time: at, Member: od.self(), Bypass: bypass})
+	})
+}
+
+// handleMismatch reports that a peer's digest differs. The caller must hold driver.mu.
+func (od *orderer) handleMismatch(found engine.DigestMismatch) {
+	m := status.DigestMismatch{Peer: found.Peer, View: found.View, Time: time.Now()}
+
+	r := &od.record
+	r.mismatches = slices.DeleteFunc(r.mismatches, func(old status.DigestMismatch) bool {
+		return old.Peer == m.Peer || od.peers.get(types.ID(old.Peer)) == nil
+	})
+	r.mismatches = append(r.mismatches, m)
+
+	od.notifier.post(func(at time.Time) {
+		od.lg.Error("a peer's digest of the order differs", od.idField(),
+			slog.String("remote-peer-id", m.Peer.String()), slog.String("explanation", m.String()))
+		od.events.add(status.Event{Time: at, Member: od.self(), Peer: m.Peer, Mismatch: &m})
+	})
+}
+
 // handleFault counts a peer's protocol violation and reports it. The caller must hold driver.mu.
 func (od *orderer) handleFault(f ordered.Fault) {
 	od.record.faults++
@@ -203,87 +227,6 @@ func (od *orderer) handleFault(f ordered.Fault) {
 			p.refuse(wire.Refused(f.Member, wire.RefusedOrder, "%w", f.Err))
 		}
 	})
-}
-
-// run passes ordered messages to raft and to Config.OnOrdered. It has its own goroutine because
-// both may block.
-func (od *orderer) run() {
-	var d wire.Decoder
-	for {
-		select {
-		case <-od.queue.queued:
-		case <-od.ctx.Done():
-			return
-		}
-
-		for {
-			it, room, ok := od.queue.next()
-			if !ok {
-				break
-			}
-			if room {
-				// The queue is asked again under the lock, because it may have filled up since.
-				od.driver.input(func(e *engine.Engine, now ordered.Instant) { e.SetFull(now, od.queue.isFull()) })
-			}
-
-			if err := od.deliver(&d, &it); err != nil {
-				if p := od.peers.get(types.ID(it.event.From.Member)); p != nil {
-					p.refuse(err)
-				}
-			}
-			if od.ctx.Err() != nil {
-				return
-			}
-		}
-	}
-}
-
-// deliver passes one ordered message to Config.OnOrdered, and to raft if it is for this member.
-func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
-	from := it.event.From.Member
-	a, err := wire.ParseOrdered(from, it.event.Body)
-	if err != nil {
-		return err
-	}
-
-	// A message that another member forwarded on behalf of its sender keeps its position in the
-	// delivery order, but is not passed to raft, because the forwarder could have forged it. Raft
-	// treats the message as lost.
-	mine := a.Header.To == od.self() && !it.event.Relayed
-	if !mine && od.cfg.OnOrdered == nil {
-		return nil
-	}
-
-	m, err := a.Message(d)
-	if err != nil {
-		return err
-	}
-	if od.cfg.OnOrdered != nil {
-		od.cfg.OnOrdered(OrderedMessage{
-			View:      it.view.Number,
-			Origin:    it.view.Origin,
-			From:      from,
-			Seq:       it.event.Seq,
-			Timestamp: it.event.Timestamp,
-			Message:   m,
-		})
-	}
-
-	p := od.peers.get(types.ID(from))
-	if !mine || p == nil || p.links.Paused() {
-		return nil
-	}
-	if err := wire.CheckMessage(m, from); err != nil {
-		return err
-	}
-
-	h := a.Proposal
-	if h.Number != 0 && !od.stepper.isNewProposal(from, &h) {
-		return nil
-	}
-
-	p.metrics.Received(a.Header.Type, metrics.FormOrdered)
-	return od.stepper.enqueueOrReturn(p, m, h)
 }
 
 // describe fills in the fields of s that concern views and ordering.
@@ -302,22 +245,33 @@ func (od *orderer) describe(s *status.Member) {
 	}
 
 	r := &od.record
-	sent, notSent, ahead := od.driver.engine.Order.Counts()
+	sent := od.driver.engine.Order.Counts()
+	delivered := od.driver.engine.Order.Deliveries()
 	s.Order = &status.Order{
-		Delivery:         od.cfg.Delivery.String(),
-		NoViewReason:     od.noViews,
-		SuspendedReason:  od.stock,
-		Members:          []fabric.MemberID{},
-		Views:            r.views,
-		Exclusions:       r.left,
-		Sent:             sent,
-		Delivered:        r.delivered,
-		NotSent:          maps.Clone(notSent),
-		DeliveredInView:  r.inView,
-		Digest:           fmt.Sprintf("%016x", r.digest),
-		Faults:           r.faults,
-		SkewedTimestamps: ahead,
+		Delivery:        od.cfg.Delivery.String(),
+		NoViewReason:    od.noViews,
+		SuspendedReason: od.stock,
+		Members:         []fabric.MemberID{},
+		Views:           r.views,
+		Exclusions:      r.left,
+		Sent:            sent.Sent,
+		NotSent:         map[string]uint64{},
+		Bypassing:       string(sent.Bypassing),
+		BypassEpisodes:  r.episodes,
+		LastBypass:      r.lastEpisode,
+		LongestHold:     float64(sent.LongestHold) / float64(time.Millisecond),
+		Delivered:       r.delivered,
+		DeliveredInView: delivered.Frames,
+		Digest:          hex.EncodeToString(delivered.Digest[:]),
+		Comparisons:     delivered.Comparisons,
+		Mismatches:      slices.Clone(r.mismatches),
+		Withheld:        delivered.Withheld,
+		Faults:          r.faults,
 	}
+	for reason, n := range sent.NotSent {
+		s.Order.NotSent[string(reason)] = n
+	}
+
 	s.Order.Error = errorText(errors.Join(od.files.viewErr, r.configErr))
 	if od.driver.engine.Endpoint() == nil {
 		return
@@ -328,6 +282,7 @@ func (od *orderer) describe(s *status.Member) {
 	s.Order.View = v.Number
 	s.Order.Origin = v.Origin
 	s.Order.Member = is
+	s.Order.Outside = outsideOf(v)
 	s.Order.Changing = is && !b.CanSend()
 	s.Order.Members = append(s.Order.Members, memberIDs(v.Members)...)
 	if !is && slices.Contains(b.Config().Learners, od.self()) {
@@ -342,39 +297,16 @@ type orderRecord struct {
 	delivered uint64
 	faults    uint64
 	configErr error
+	member    bool // whether this member belongs to the latest view
 
-	// The remaining fields describe the most recently delivered view: whether this member belongs
-	// to it, and the count and digest of the frames delivered in it.
-	last   *barrier.View
-	member bool
-	inView uint64
-	digest uint64
+	episodes    uint64
+	lastEpisode time.Time
+	mismatches  []status.DigestMismatch // at most one for each peer
 }
 
-// digestOf returns the running checksum d of the delivered messages, updated with the message in e.
-func digestOf(d uint64, e *ordered.Event) uint64 {
-	fields := [...]uint64{
-		d,
-		uint64(e.From.Member),
-		e.From.Incarnation,
-		e.Seq,
-		uint64(e.Timestamp.Time),
-		uint64(e.Timestamp.Logical),
-	}
-	var b [8 * len(fields)]byte
-	for i, v := range fields {
-		binary.LittleEndian.PutUint64(b[8*i:], v)
-	}
-
-	h := fnv.New64a()
-	h.Write(b[:])
-	h.Write(e.Body)
-	return h.Sum64()
-}
-
-func instanceNames(instances []barrier.Instance) (names []string) {
-	for _, l := range instances {
-		names = append(names, l.Member.String())
+func idNames(ids []fabric.MemberID) (names []string) {
+	for _, id := range ids {
+		names = append(names, id.String())
 	}
 	return names
 }
@@ -385,63 +317,4 @@ func memberIDs(instances []barrier.Instance) (ids []fabric.MemberID) {
 		ids = append(ids, instance.Member)
 	}
 	return ids
-}
-
-// maxOrderedQueue limits the ordered messages that wait for raft. When it is reached, the engine
-// stops accepting ordered frames.
-const maxOrderedQueue = 4096
-
-// deliveries is the queue of ordered messages that wait for orderer.run.
-type deliveries struct {
-	mu     sync.Mutex // guards the fields below
-	items  []delivery
-	full   bool          // the engine has been told that the queue is full
-	queued chan struct{} // signaled when items is not empty
-}
-
-type delivery struct {
-	event ordered.Event
-	view  *barrier.View
-}
-
-func (q *deliveries) init() { q.queued = make(chan struct{}, 1) }
-
-// add appends a delivery and reports whether the queue has just become full.
-func (q *deliveries) add(it delivery) (full bool) {
-	q.mu.Lock()
-	q.items = append(q.items, it)
-	full = !q.full && len(q.items) >= maxOrderedQueue
-	if full {
-		q.full = true
-	}
-	q.mu.Unlock()
-
-	signal(q.queued)
-	return full
-}
-
-// next removes the oldest delivery. room reports whether a full queue has just drained to half its
-// limit.
-func (q *deliveries) next() (it delivery, room, ok bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if len(q.items) == 0 {
-		q.items = nil // Release the array, which still refers to the delivered messages.
-		return it, false, false
-	}
-
-	it = q.items[0]
-	q.items = q.items[1:]
-
-	room = q.full && len(q.items) <= maxOrderedQueue/2
-	if room {
-		q.full = false
-	}
-	return it, room, true
-}
-
-func (q *deliveries) isFull() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.full
 }

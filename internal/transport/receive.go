@@ -24,6 +24,7 @@ type receiver struct {
 	peers     *peerSet
 	driver    *driver
 	stepper   *stepper
+	inOrder   *orderedStepper
 	snapshots *snapshotter
 	router    *router
 }
@@ -31,7 +32,8 @@ type receiver struct {
 // An inbox holds the buffers that are reused between a port's callbacks for one peer.
 type inbox struct {
 	wire.Decoder
-	msgs []*raftpb.Message
+	msgs   []*raftpb.Message
+	agreed []fabric.Frame
 }
 
 // Deliver decodes a batch of frames, lets the engine filter the messages, and passes those that the
@@ -46,21 +48,16 @@ func (r *receiver) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	in := &p.inboxes[r.port.Index]
 	in.msgs = in.msgs[:0]
 
-	var latest fabric.Timestamp
 	size := 0
 	for i := range frames {
 		f := &frames[i]
 		size += len(f.Prefix) + len(f.Body)
 		if f.Class >= fabric.ClassAgreed {
 			// The engine keeps an ordered frame until its turn, but the port reuses the buffer.
-			own := fabric.Frame{Header: f.Header, Body: slices.Clone(f.Body)}
-			r.driver.input(func(e *engine.Engine, now ordered.Instant) { e.AgreedFrame(now, from, &own) })
+			in.agreed = append(in.agreed, fabric.Frame{Header: f.Header, Body: slices.Clone(f.Body)})
 			continue
 		}
 
-		if f.Has&fabric.HasTimestamp != 0 && latest.Before(f.Timestamp) {
-			latest = f.Timestamp
-		}
 		if wire.IsAuditFrame(f) {
 			if !p.links.Provisional() {
 				r.driver.input(func(e *engine.Engine, now ordered.Instant) {
@@ -81,12 +78,19 @@ func (r *receiver) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 
 	// The whole batch shares one input, and thus one lock and one reading of the clock.
 	r.driver.input(func(e *engine.Engine, now ordered.Instant) {
-		e.Heard(now, from, latest, direct)
+		e.Heard(now, from, direct)
 		in.msgs = slices.DeleteFunc(in.msgs, func(msg *raftpb.Message) bool { return !e.Receive(now, from, msg) })
 	})
 
 	r.stepper.stepBatch(p, in.msgs)
 	clear(in.msgs) // The inbox must not keep the entries alive.
+
+	// The appends with which a follower catches up are sent directly, and precede the ordered ones.
+	if len(in.agreed) > 0 {
+		r.inOrder.receive(p, in.agreed)
+		clear(in.agreed)
+		in.agreed = in.agreed[:0]
+	}
 }
 
 // decode processes one frame. It returns the message to pass to raft, or nil if the frame was a

@@ -23,6 +23,11 @@ func (t *Transport) Send(msgs []*raftpb.Message) {
 	t.driver.input(func(e *engine.Engine, now ordered.Instant) {
 		s.frames = e.Send(now, msgs, s.frames)
 		t.driver.publishInBackground()
+
+		// Leaving the ordered frames to sender.run would cost a change of goroutine for each Ready.
+		for a, ok := e.NextOrdered(now); ok; a, ok = e.NextOrdered(now) {
+			s.ordered = append(s.ordered, a)
+		}
 	})
 
 	// Encoding and system calls happen outside the driver's lock.
@@ -44,6 +49,7 @@ type sender struct {
 // what they send.
 type scratch struct {
 	frames  []engine.Frame
+	ordered []engine.Action
 	batches [8]wire.Batch // one batch for each port; there are fewer than 8 ports
 }
 
@@ -94,6 +100,10 @@ func (sn *sender) transmit(s *scratch) {
 		}
 	}
 
+	for i := range s.ordered {
+		sn.sendOrdered(&s.ordered[i])
+	}
+
 	if numbered {
 		sn.markSent(s.frames)
 	}
@@ -103,6 +113,8 @@ func (sn *sender) transmit(s *scratch) {
 
 	clear(s.frames)
 	s.frames = s.frames[:0]
+	clear(s.ordered)
+	s.ordered = s.ordered[:0]
 	scratches.Put(s)
 }
 
@@ -170,13 +182,24 @@ func (sn *sender) perform(a *engine.Action) {
 	if a.Audit != nil {
 		// Ignore a send error, because a peer asks again for any statement that it has missed.
 		_ = sn.ports.list[a.Port].Port.Send([]fabric.Outgoing{*a.Audit})
+		return
 	}
+	sn.sendOrdered(a)
+}
 
+// sendOrdered sends the ordered frame of an action.
+func (sn *sender) sendOrdered(a *engine.Action) {
 	for _, d := range a.Deliveries {
+		for _, to := range d.To {
+			if p := sn.peers.get(types.ID(to)); p != nil {
+				p.metrics.SentBytes(len(a.Order.Body))
+			}
+		}
+
 		err := sn.ports.list[d.Port].Port.Send([]fabric.Outgoing{{
 			To:        d.To,
 			Body:      a.Order.Body,
-			Lane:      fabric.LaneControl,
+			Lane:      a.Lane,
 			Class:     a.Order.Class,
 			Stream:    a.Order.Stream,
 			Timestamp: a.Order.Timestamp,

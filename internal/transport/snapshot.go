@@ -171,9 +171,6 @@ func (p snapshotPeer) Send(f fabric.Outgoing) error {
 		return fabric.ErrLinkDown
 	}
 
-	if f.Lane == fabric.LaneBulk {
-		p.driver.input(func(e *engine.Engine, now ordered.Instant) { _, f.Timestamp = e.Number(now, f.Class) })
-	}
 	f.To = []fabric.MemberID{p.member}
 	return port.Port.Send([]fabric.Outgoing{f})
 }

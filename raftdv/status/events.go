@@ -19,6 +19,8 @@ type Event struct {
 	Activity *ActivityEvent  `json:"activity,omitempty"`
 	Election *ElectionEvent  `json:"election,omitempty"`
 	View     *ViewEvent      `json:"view,omitempty"`
+	Bypass   *BypassEvent    `json:"bypass,omitempty"`
+	Mismatch *DigestMismatch `json:"mismatch,omitempty"`
 	Rollback *RollbackEvent  `json:"rollback,omitempty"`
 	Audit    *AuditReport    `json:"audit,omitempty"`
 }
@@ -28,6 +30,10 @@ func (e *Event) String() string {
 	switch {
 	case e.View != nil:
 		return e.View.text()
+	case e.Bypass != nil:
+		return e.Bypass.text()
+	case e.Mismatch != nil:
+		return e.Mismatch.String()
 	case e.Route != nil:
 		return fmt.Sprintf("route to %s is now %s, was %s%s",
 			e.Peer, e.Route.To, e.Route.From, reasonSuffix(e.Route.Reason))

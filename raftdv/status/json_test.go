@@ -57,6 +57,7 @@ func TestJSONIsStableAndComplete(t *testing.T) {
 	var want, got struct {
 		Member Member
 		Event  Event
+		Trace  TraceEntry
 	}
 	fill(reflect.ValueOf(&want).Elem(), new(int))
 

@@ -3,6 +3,7 @@ package status
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -29,21 +30,92 @@ type Order struct {
 	// that it was left out of a view after belonging to the previous one.
 	Views      uint64 `json:"views"`
 	Exclusions uint64 `json:"exclusions"`
-	// Sent and Delivered count ordered frames. NotSent counts the frames that could not be sent, by
-	// reason.
-	Sent      uint64            `json:"sent"`
-	Delivered uint64            `json:"delivered"`
-	NotSent   map[string]uint64 `json:"not_sent,omitempty"`
-	// DeliveredInView counts the frames delivered in the current view. Digest covers their contents and
-	// order, and is equal at all members with the same DeliveredInView.
+	// Outside lists the voters that do not belong to the view. They still replicate and vote, but
+	// messages to them travel outside the order.
+	Outside []fabric.MemberID `json:"outside,omitempty"`
+
+	// Sent counts the appends, vote requests and leadership transfers that this member has sent in the
+	// order, and NotSent counts the others by reason. The reasons "addressee" and "catch-up" are
+	// exempt from the order. All others belong to an episode of bypassing.
+	Sent    uint64            `json:"sent"`
+	NotSent map[string]uint64 `json:"not_sent,omitempty"`
+	// Bypassing is the reason of the current episode of bypassing, or empty if there is none.
+	// BypassEpisodes counts the episodes, and LastBypass is when the latest one began.
+	Bypassing      string    `json:"bypassing,omitempty"`
+	BypassEpisodes uint64    `json:"bypass_episodes"`
+	LastBypass     time.Time `json:"last_bypass,omitzero"`
+	// LongestHold is the longest time, in milliseconds, for which a message of this member has waited
+	// for a view or a turn.
+	LongestHold float64 `json:"longest_hold_ms"`
+
+	// Delivered counts the ordered frames that this member has delivered, and DeliveredInView those in
+	// the current view. Digest is a SHA-256 chain over the latter. It is equal at all members that stay
+	// in the view and have the same DeliveredInView.
+	Delivered       uint64 `json:"delivered"`
 	DeliveredInView uint64 `json:"delivered_in_view"`
 	Digest          string `json:"digest"`
-	// Faults counts protocol violations by peers. SkewedTimestamps counts peers' timestamps that were too far
-	// ahead of this member's clock.
-	Faults           uint64 `json:"faults"`
-	SkewedTimestamps uint64 `json:"skewed_timestamps"`
+	// Comparisons counts the positions at which a peer's digest was compared with this member's, and
+	// Mismatches lists the latest difference that was found for each peer.
+	Comparisons uint64           `json:"comparisons"`
+	Mismatches  []DigestMismatch `json:"mismatches,omitempty"`
+	// Withheld counts the messages for this member that kept their position but were not passed to
+	// raft. See TraceEntry.Withheld.
+	Withheld uint64 `json:"withheld"`
+
+	// Faults counts protocol violations by peers.
+	Faults uint64 `json:"faults"`
 	// Error explains why the view state cannot be written or why a configuration was rejected.
 	Error string `json:"error,omitempty"`
+}
+
+// A DigestMismatch says that a peer claims to have delivered other messages in a view than this member.
+// One of the two is faulty, or a sender has given them different messages.
+type DigestMismatch struct {
+	Peer fabric.MemberID `json:"peer"`
+	View uint64          `json:"view"`
+	Time time.Time       `json:"time"`
+}
+
+// String describes the mismatch and what an operator should do about it.
+func (m *DigestMismatch) String() string {
+	return fmt.Sprintf("member %s has delivered other messages than this member in view %d: "+
+		"compare their traces, and their data with etcdctl endpoint hashkv", m.Peer, m.View)
+}
+
+// ExplainBypass returns a clause that explains a key of Order.NotSent.
+func ExplainBypass(reason string) string {
+	if text, ok := bypassExplanations[reason]; ok {
+		return text
+	}
+	return reason
+}
+
+var bypassExplanations = map[string]string{
+	"addressee":    "the addressee is not in the view",
+	"catch-up":     "a follower is catching up",
+	"mixed":        "a voter does not use ordered delivery",
+	"no-view":      "this member belongs to no view",
+	"view-changes": "a view change is taking too long; check the members' disks and links",
+	"stalled":      "the members do not confirm ordered messages in time; check their links",
+	"window":       "too many ordered messages are in flight; check the members' links",
+	"too-large":    "a message is too large for a frame",
+}
+
+// A BypassEvent reports the beginning or the end of an episode in which this member sends messages
+// outside the order, although they belong in it.
+type BypassEvent struct {
+	// Reason is a key of Order.NotSent.
+	Reason string `json:"reason"`
+	Ended  bool   `json:"ended"`
+	// Messages is the number of messages in an episode that has ended.
+	Messages uint64 `json:"messages,omitempty"`
+}
+
+func (e *BypassEvent) text() string {
+	if e.Ended {
+		return fmt.Sprintf("ordered delivery has resumed after %d messages bypassed the order", e.Messages)
+	}
+	return "messages bypass the order: " + ExplainBypass(e.Reason)
 }
 
 // A ViewEvent reports that a new view is in effect. Member reports whether this member belongs to

@@ -158,6 +158,15 @@ func (d *Detector[ID]) Down(now time.Duration, id ID) {
 	}
 }
 
+// Suspect suspects a peer until it is heard again, as if it had been silent for too long.
+func (d *Detector[ID]) Suspect(now time.Duration, id ID) {
+	d.advanceTo(now)
+	if m := d.monitor(id); m != nil && !m.Silent {
+		m.Silent = true
+		d.changes++
+	}
+}
+
 // Up records that a port has restored its link to a peer.
 func (d *Detector[ID]) Up(now time.Duration, id ID) {
 	d.advanceTo(now)

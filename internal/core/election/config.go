@@ -90,6 +90,10 @@ type Config struct {
 	// AttemptTimeout bounds the time from an endorsement until its nominee campaigns. It must cover
 	// three one-way network delays and two fsyncs. The default is 20ms.
 	AttemptTimeout time.Duration
+	// CampaignGrace is how long the caller may delay a candidate's vote requests, as ordered delivery
+	// does during a view change. A candidate that is still heard gets that much more time to win. The
+	// default is 0.
+	CampaignGrace time.Duration
 	// Hold bounds how long a message is withheld from raft (invariant E3), and how long an election
 	// may last without a campaign. It must be at least SettleTimeout + 4 × AttemptTimeout. The
 	// default is 100ms, which is etcd's tick.

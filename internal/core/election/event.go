@@ -104,6 +104,11 @@ type Event struct {
 	Detection time.Duration
 }
 
+// IsSilence reports whether e says that Member is suspected because nothing arrives from it.
+func (e *Event) IsSilence() bool {
+	return e.Kind == EventSuspected && (e.Reason == "silence" || e.Reason == "closed")
+}
+
 // Output lists the actions that an arbiter has requested since the last Take. The caller performs
 // them in the order of the fields.
 type Output struct {

@@ -59,7 +59,7 @@ func (l *leadership) isLeaderRow(p *peer) bool {
 
 // campaignDeadline returns the time by which the claimant must have won, if it is a candidate.
 func (l *leadership) campaignDeadline() time.Duration {
-	return l.since + campaignTimeouts*l.cfg.AttemptTimeout
+	return l.since + campaignTimeouts*l.cfg.AttemptTimeout + l.cfg.CampaignGrace
 }
 
 // discountStall counts the age of the claim from now, when a local stall has ended.

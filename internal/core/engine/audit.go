@@ -291,7 +291,7 @@ func (a *Audit) finishBatch(out *audit.Output) {
 
 		frame := wire.AuditFrame(packet.Peer, packet.Body)
 		frame.Ticket = wire.AuditTickets.Ticket(0) // Settled ignores it, because peers ask for what they miss.
-		frame.Stream, frame.Timestamp = a.number(frame.Class)
+		frame.Stream = a.number(frame.Class)
 		a.outbox.queue(Action{Audit: &frame, Port: port})
 	}
 }

@@ -26,8 +26,11 @@ type Config struct {
 	// Links enables the table of which members can reach each other directly. It is required for
 	// relaying traffic through other members.
 	Links *reach.LinkConfig
-	// Order holds the settings of views and ordered delivery, except for the list of members. They
-	// are used only after BeginViews.
+	// Ordered enables ordered delivery (order.go). The caller must call BeginViews and SetVoters. Until
+	// then, messages bypass the order.
+	Ordered bool
+	// Order holds the settings of views and ordered delivery, except for the list of members, the
+	// window and the rule of turns, which the engine sets.
 	Order ordered.EndpointConfig
 	// WarmUp is the period after a member's start during which failure detection is more tolerant,
 	// and sets election.Config.WarmUp. Members that start together are busy, and have not yet
@@ -59,8 +62,8 @@ type Config struct {
 	// Audit makes members sign statements about their actions and check those of their peers
 	// (audit.go). The caller must call Stored, Configured, Audit.Frame and Audited.
 	Audit bool
-	// IdleAfter is how long the short heartbeat interval is kept after the last sign of a failure
-	// or the last ordered message, once the warm-up period is over. The default is 1s.
+	// IdleAfter is how long the short heartbeat interval is kept after the last sign of a failure,
+	// once the warm-up period is over. The default is 1s.
 	IdleAfter time.Duration
 }
 

@@ -120,12 +120,16 @@ func (e *Engine) takeRouter() {
 
 		// Whatever was in flight on the old route may be lost.
 		p := e.peers.get(change.Peer)
-		e.flow.routeChanged(p)
+		e.flow.forget(p)
 		e.rows.repeatAck(p)
 		if change.To != reach.None {
 			e.Rollback.routeChanged(p)
 			e.Proposals.routeChanged(p)
+			e.Order.routeChanged(p)
 		}
+	}
+	if len(out.Routes) > 0 {
+		e.takeOrder()
 	}
 
 	for _, id := range out.Links {
@@ -184,17 +188,50 @@ func (e *Engine) distribute(out election.Output) {
 	if out.ProbeDisk {
 		e.out.ProbeDisk = true
 	}
+
+	for i := range out.Events {
+		e.Order.electionEvent(&out.Events[i])
+	}
+	if len(out.Events) > 0 {
+		e.takeOrder()
+	}
 }
 
 // takeOrder distributes the output of ordered delivery.
 func (e *Engine) takeOrder() {
 	for more := e.endpoint != nil; more; {
 		out := e.Order.take()
-		e.Audit.delivered(out.events)
-		for _, outcome := range out.proposals {
-			e.Proposals.settled(outcome.ticket, outcome.lost)
-		}
 		more = out.more
+
+		for _, f := range out.sent {
+			e.Audit.orderedFrame(e.cfg.Self, uint64(f.generation), f.seq, f.body)
+		}
+		e.Audit.delivered(out.events)
+
+		for _, id := range out.missed {
+			if p := e.peers.get(id); p != nil {
+				e.flow.forget(p)
+				e.flow.reportLoss(p)
+			}
+		}
+		for _, h := range out.direct {
+			e.sendReleased(h.m)
+		}
+	}
+}
+
+// sendReleased sends a message that ordered delivery has given up.
+func (e *Engine) sendReleased(m *raftpb.Message) {
+	p := e.peers.get(addressee(m))
+	if p == nil || p.paused {
+		return
+	}
+
+	// The entries have counted as being in flight since the message was held.
+	e.flow.forget(p)
+	f := new(Frame)
+	if needed := e.flow.frame(f, p, m); needed {
+		e.outbox.queue(Action{Frame: f})
 	}
 }
 

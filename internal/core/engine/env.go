@@ -66,6 +66,9 @@ func newEnv(cfg Config, now ordered.Instant) (*env, error) {
 	if cfg.Elections != nil {
 		elections := *cfg.Elections
 		elections.WarmUp = cfg.WarmUp
+		if cfg.Ordered {
+			elections.CampaignGrace = MaxHold
+		}
 		arbiter, err := election.New(elections, now.Mono)
 		if err != nil {
 			return nil, err
@@ -88,20 +91,16 @@ func (v *env) begin(now ordered.Instant) {
 	}
 }
 
-// number returns the next stream sequence number of class. If this member takes part in views, it
-// also returns a timestamp that orders the frame relative to the member's ordered frames.
-func (v *env) number(class fabric.Class) (stream uint64, stamp fabric.Timestamp) {
-	v.streams[class]++
-	if v.endpoint != nil {
-		stamp = v.endpoint.UnorderedTimestamp(v.instant)
-	}
-	return v.streams[class], stamp
-}
-
-// label fills in the class, lane and numbers of a frame that will be sent on a port.
+// label fills in the class, lane and stream sequence number of a frame that will be sent on a port.
 func (v *env) label(f *Frame) {
 	f.Class, f.Lane = wire.Classify(f.M)
-	f.Stream, f.Timestamp = v.number(f.Class)
+	f.Stream = v.number(f.Class)
+}
+
+// number returns the next stream sequence number of class.
+func (v *env) number(class fabric.Class) uint64 {
+	v.streams[class]++
+	return v.streams[class]
 }
 
 // newFrame returns a frame for m on the route to p. Its carrier is NoCarrier if no port takes it.

@@ -32,7 +32,13 @@ type peerFlow struct {
 
 func (w *flow) removePeer(id fabric.MemberID) { w.byPeer.remove(id) }
 
-func (w *flow) routeChanged(p *peer) { w.byPeer.of(p.id).appends.lost() }
+// forget records that whatever is in flight to p may be lost.
+func (w *flow) forget(p *peer) { w.byPeer.of(p.id).appends.lost() }
+
+// trim returns what must be sent of a message that ordered delivery takes, or nil. See appends.next.
+func (w *flow) trim(p *peer, m *raftpb.Message, inOrder bool) *raftpb.Message {
+	return w.byPeer.of(p.id).appends.next(m, inOrder)
+}
 
 // frame fills in f, which must be zero, for the message m. needed is false if nothing needs to be
 // sent.
@@ -42,7 +48,7 @@ func (w *flow) frame(f *Frame, p *peer, m *raftpb.Message) (needed bool) {
 
 	// Without a route the message may go over rafthttp, which does not say what is in flight.
 	if isAppend && p.hasRoute() {
-		rest := appends.next(m)
+		rest := appends.next(m, false)
 		if rest == nil {
 			return false
 		}

@@ -33,8 +33,9 @@ const (
 )
 
 // next returns the part of the MsgApp m that must be sent. The result is m, a copy without the
-// entries that are in flight, or nil.
-func (a *appends) next(m *raftpb.Message) *raftpb.Message {
+// entries that are in flight, or nil. inOrder is true if ordered delivery carries a large append to
+// the follower, which open does not count.
+func (a *appends) next(m *raftpb.Message, inOrder bool) *raftpb.Message {
 	n := uint64(len(m.Entries))
 	if n == 0 || m.Index == nil { // An empty append probes the follower's position.
 		return m
@@ -42,8 +43,9 @@ func (a *appends) next(m *raftpb.Message) *raftpb.Message {
 
 	begin := m.GetIndex()
 	end := begin + n
+	inFlight := a.open > 0 || inOrder
 	switch {
-	case a.open == 0 || m.GetTerm() != a.term || begin < a.from:
+	case !inFlight || m.GetTerm() != a.term || begin < a.from:
 		// Nothing is known to be in flight, or raft has gone back to earlier entries.
 		a.term = m.GetTerm()
 		a.from = begin

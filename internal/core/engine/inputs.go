@@ -12,6 +12,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
@@ -135,9 +136,10 @@ func (e *Engine) rowToDetectors(p *peer, row *fabric.Row, port int) (refused err
 
 	if e.Order.includes(p) {
 		_, _ = e.endpoint.Row(e.instant, row, true) // Output.Faults reports the error.
-		if !e.endpoint.Idle() {
+		if !e.endpoint.Idle() || e.Order.isWaiting() {
 			e.takeOrder()
 		}
+		refused = cmp.Or(refused, e.Order.compareDigests(p, row))
 	}
 
 	if e.arbiter != nil {
@@ -178,7 +180,6 @@ func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabri
 	e.begin(now)
 	if e.Order.includes(e.peers.get(from)) {
 		_ = e.endpoint.Frame(e.instant, from, f, true) // Output.Faults reports the error.
-		e.wakeRouter()
 		e.takeOrder()
 	}
 }
@@ -202,15 +203,14 @@ func (e *Engine) Returned(now ordered.Instant, from fabric.MemberID, m *raftpb.M
 // heardEvery limits how often the arrival of a peer's frames is reported to the failure detectors.
 const heardEvery = 2 * time.Millisecond
 
-// Heard records that frames have arrived from a peer, which is a sign of life. latest is the
-// highest timestamp of the unordered frames among them. direct is false if they came through a relay.
-func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, latest fabric.Timestamp, direct bool) {
+// Heard records that frames have arrived from a peer, which is a sign of life. direct is false if
+// they came through a relay.
+func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, direct bool) {
 	e.begin(now)
 	p := e.peers.get(from)
 	if p == nil || e.peers.isQuarantined(from) {
 		return
 	}
-	e.Order.observeTimestamp(p, latest)
 
 	justHeard := p.heardAt != 0 && e.now-p.heardAt < heardEvery
 	if !direct || justHeard {
@@ -306,8 +306,16 @@ func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
 		return append(dst, Frame{To: p.id, By: ByTransfer, M: m})
 	}
 
-	if sent := e.sendOrdered(p, m); sent {
+	if e.Order.takes(p, m) {
+		m = e.flow.trim(p, m, e.Order.carriesLarge(p))
+		if m == nil {
+			return dst
+		}
+		e.Order.hold(m)
 		return append(dst, Frame{To: p.id, By: ByOrder, M: m})
+	}
+	if m.GetType() == raftpb.MsgHeartbeat {
+		e.Order.heartbeatSent()
 	}
 	if absorbed := e.rows.absorb(p, m); absorbed {
 		return append(dst, Frame{To: p.id, By: ByRow, M: m})
@@ -326,54 +334,14 @@ func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
 	return dst
 }
 
-// sendOrdered sends m with ordered delivery if that is possible, and reports whether it did.
-func (e *Engine) sendOrdered(p *peer, m *raftpb.Message) bool {
-	if e.endpoint == nil {
-		return false
-	}
-	if reason := e.Order.obstacle(p, m); reason != "" {
-		e.Order.bypassed(reason)
-		return false
-	}
-
-	var ticket uint64
-	var header wire.ProposalHeader
-	if m.GetType() == raftpb.MsgProp {
-		ticket, header = e.Proposals.keep(p, m)
-	}
-
-	seq, err := e.sendAgreed(fabric.ClassAgreed, wire.AppendOrdered(nil, m, header))
-	if err != nil {
-		// Stop tracking this copy. The caller sends the proposal directly, under a new number.
-		e.Proposals.settled(ticket, false)
-		e.Order.bypassed(notSentReason(err))
-		return false
-	}
-
-	e.Proposals.markSent(ticket)
-	e.Order.messageSent(p, seq, ticket)
-	return true
-}
-
-// SendAgreed queues a frame for delivery in total order (fabric.ClassAgreed or fabric.ClassSafe),
-// and retains body. The next Advance sends it. SendAgreed must not be called while Endpoint returns
-// nil.
+// SendAgreed sends a frame for delivery in total order (fabric.ClassAgreed or fabric.ClassSafe), and
+// retains body, which must be a scattering. The simulator uses it to make members compete for turns.
+// SendAgreed must not be called while Endpoint returns nil.
 func (e *Engine) SendAgreed(now ordered.Instant, class fabric.Class, body []byte) error {
 	e.begin(now)
-	_, err := e.sendAgreed(class, body)
+	_, err := e.Order.send(class, body)
+	e.takeOrder()
 	return err
-}
-
-func (e *Engine) sendAgreed(class fabric.Class, body []byte) (seq uint64, err error) {
-	generation := e.endpoint.Barrier().Self().Generation
-	seq, err = e.endpoint.Send(e.instant, class, body)
-	if err != nil {
-		return 0, err
-	}
-
-	e.Audit.orderedFrame(e.cfg.Self, uint64(generation), seq, body)
-	e.wakeRouter()
-	return seq, nil
 }
 
 // Position records raft's term and the term and index of its last entry. It must be called once,
@@ -478,7 +446,6 @@ func (e *Engine) Propose(
 	}
 	if p := e.peers.get(addressee(m)); p != nil {
 		dst = e.dispatch(p, m, dst)
-		e.takeOrder()
 	}
 	return nil, dst, true
 }
@@ -570,15 +537,6 @@ func (e *Engine) Saved(now ordered.Instant) {
 	}
 }
 
-// SetFull records whether the caller's queue for ordered deliveries is full.
-func (e *Engine) SetFull(now ordered.Instant, full bool) {
-	e.begin(now)
-	if e.endpoint != nil {
-		e.endpoint.SetFull(e.instant, full)
-		e.takeOrder()
-	}
-}
-
 // Next returns the next action, or false if there is none. Only one goroutine at a time may execute
 // actions, and it must keep their order.
 func (e *Engine) Next(now ordered.Instant) (a Action, ok bool) {
@@ -599,6 +557,15 @@ func (e *Engine) Next(now ordered.Instant) (a Action, ok bool) {
 		}
 		return a, ok
 	}
+}
+
+// NextOrdered is like Next, but returns false unless the next action is an ordered frame. Any goroutine
+// may execute such an action, because receivers put ordered frames back into sequence.
+func (e *Engine) NextOrdered(now ordered.Instant) (a Action, ok bool) {
+	if !e.outbox.Waiting() || e.outbox.actions[0].Order == nil {
+		return Action{}, false
+	}
+	return e.Next(now)
 }
 
 // NextRow returns the next row to publish, with its port and destinations. ok is false if there is
@@ -659,17 +626,13 @@ func (e *Engine) appendSections(b []byte, version uint64) []byte {
 	b = e.Rollback.appendSection(b, limit, version)
 	b = e.Audit.appendSection(b, limit)
 	b = append(b, links...)
+	if e.endpoint != nil && len(b)+orderlog.SectionLen <= limit+len(links) {
+		b = e.Order.appendDigests(b)
+	}
 	if confirmation != nil {
 		b = confirmation.AppendSection(b)
 	}
 	return b
-}
-
-// Number returns the stream sequence number and timestamp for a frame that the caller creates
-// itself, such as a snapshot frame.
-func (e *Engine) Number(now ordered.Instant, class fabric.Class) (stream uint64, stamp fabric.Timestamp) {
-	e.begin(now)
-	return e.number(class)
 }
 
 // Refused records that a port rejected a frame. full is true if the reason was a full queue.
@@ -747,7 +710,7 @@ func (e *Engine) Deadline() time.Duration {
 		due = min(due, e.arbiter.Deadline())
 	}
 	if e.endpoint != nil {
-		due = min(due, e.endpoint.Deadline())
+		due = min(due, e.endpoint.Deadline(), e.Order.holdDeadline())
 	}
 	return due
 }
@@ -951,6 +914,9 @@ func (e *Engine) Gone(now ordered.Instant, id fabric.MemberID) {
 		e.arbiter.Down(e.now, id)
 		e.takeArbiter()
 	}
+
+	e.Order.gone(id)
+	e.takeOrder()
 }
 
 // Absent records that no process answers at a peer's URL, so that the startup query about a disk

@@ -1,25 +1,23 @@
 package engine
 
 import (
-	"cmp"
-	"encoding/binary"
-	"errors"
 	"slices"
-	"time"
-
-	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
 
-// Order is the state of ordered delivery, which begins with Engine.BeginViews. Raft messages between
-// the members of a view are then delivered to all of them in one order. A message that cannot be
-// sent in that order, for example during a view change, goes directly to its destination and is
-// counted, so raft stays available without a view. See docs/decisions/0006-order-and-relays.md.
+// Order is the state of ordered delivery, which begins with Engine.BeginViews. Between the members of
+// a view, every append, vote request and leadership transfer is then delivered to all of them in one
+// order. See docs/decisions/0025-order-by-turns.md.
+//
+// This file runs the endpoint. order_send.go decides which messages wait for the order and which
+// bypass it, and order_deliver.go records what was delivered.
 type Order struct {
 	*env
 	prepared *views        // arguments of BeginViews, kept until the endpoint is started
@@ -29,38 +27,14 @@ type Order struct {
 	flights    map[uint64]*flight // by ticket
 	lastTicket uint64
 
-	// unconfirmed holds the ordered proposals that may not have been delivered yet, oldest first.
-	unconfirmed []orderedProposal
-	outcomes    []proposalOutcome // buffer for orderOutput.proposals
-	// probe is one ordered message of this member that may not have been delivered everywhere yet.
-	// Its age shows whether the order makes progress.
-	probe orderProbe
-
-	// See Counts.
-	sent    uint64
-	notSent map[string]uint64
-	skewed  uint64
+	orderSender
+	orderReceiver
 }
 
 // views holds the arguments of BeginViews.
 type views struct {
 	cfg   barrier.Config
 	saved []byte
-}
-
-// An orderProbe identifies an ordered message by its sequence number. The zero value means none.
-type orderProbe struct {
-	seq       uint64
-	sentAt    time.Duration
-	timestamp fabric.Timestamp // zero until this member has delivered the message to itself
-}
-
-// An orderedProposal is a forwarded proposal that was sent with ordered delivery.
-type orderedProposal struct {
-	ticket    uint64
-	to        fabric.MemberID
-	seq       uint64
-	timestamp fabric.Timestamp // zero until this member has delivered the proposal to itself
 }
 
 // flight is an ordered frame whose outcome is still unknown for some destinations.
@@ -70,17 +44,17 @@ type flight struct {
 }
 
 func newOrder(env *env) *Order {
-	return &Order{env: env, flights: map[uint64]*flight{}, notSent: map[string]uint64{}}
+	o := &Order{env: env, flights: map[uint64]*flight{}}
+	o.notSent = map[BypassReason]uint64{}
+	o.log = orderlog.New()
+	return o
 }
 
-// Counts returns the number of messages that were sent with ordered delivery, the number of those
-// that were not, by reason, and the number of peer timestamps that were too far ahead of the local
-// clock.
-func (o *Order) Counts() (sent uint64, notSent map[string]uint64, ahead uint64) {
-	return o.sent, o.notSent, o.skewed
+func (o *Order) removePeer(id fabric.MemberID) {
+	o.linked.remove(id)
+	o.lastLarge.remove(id)
+	o.compared.remove(id)
 }
-
-func (o *Order) removePeer(id fabric.MemberID) { o.linked.remove(id) }
 
 func (o *Order) prepare(cfg barrier.Config, saved []byte) {
 	o.prepared = &views{cfg: cfg, saved: saved}
@@ -90,6 +64,11 @@ func (o *Order) prepare(cfg barrier.Config, saved []byte) {
 func (o *Order) newEndpoint(rolledBack bool) (*ordered.Endpoint, error) {
 	cfg := o.cfg.Order
 	cfg.Settings.Config = o.prepared.cfg
+	cfg.Turns = true
+
+	// A receiver admits up to the maximum, and hears late what the other receivers have.
+	cfg.Window = ordered.MaxWindow / 2
+	cfg.WindowBytes = ordered.MaxWindowBytes / 2
 
 	// A rolled-back member may have lost its votes on views too.
 	saved := o.prepared.saved
@@ -97,10 +76,6 @@ func (o *Order) newEndpoint(rolledBack bool) (*ordered.Endpoint, error) {
 		cfg.Settings.NewMember = false
 		saved = nil
 	}
-
-	// With lookahead, idle members promise in advance to send nothing. Raft messages are answered at
-	// once, so every member is always about to send.
-	cfg.DisableLookahead = true
 	return ordered.NewEndpoint(cfg, saved, o.instant)
 }
 
@@ -123,8 +98,7 @@ func (o *Order) start(rolledBack bool) (started bool, err error) {
 // to it. A peer that is quarantined or does not use ordered delivery must appear dead to the
 // endpoint, because views would otherwise wait for it.
 //
-// The endpoint is never told that an input came through a relay. A relay is an end-to-end
-// connection, so members do not need to forward ordered frames for each other once it is up.
+// The endpoint is never told that an input came through a relay, which is an end-to-end connection.
 func (o *Order) includes(p *peer) bool {
 	if o.endpoint == nil || p == nil {
 		return false
@@ -145,161 +119,149 @@ func (o *Order) updateLink(p *peer) (changed bool) {
 	return true
 }
 
+// routeChanged retransmits the frames that may have been lost on the former route to p.
+func (o *Order) routeChanged(p *peer) {
+	if o.includes(p) {
+		o.endpoint.Rerouted(o.instant, p.id)
+	}
+}
+
+// electionEvent passes on what the arbiter has found. It notices a failed leader within
+// milliseconds, whereas the endpoint waits for three idle heartbeats.
+func (o *Order) electionEvent(event *election.Event) {
+	if o.endpoint == nil {
+		return
+	}
+
+	// A member that is suspected for another reason is still heard, and does not hold up the order.
+	if event.IsSilence() {
+		o.endpoint.Suspect(o.instant, event.Member)
+	}
+	// All messages of a leader outside the view would bypass the order.
+	if event.Kind == election.EventElected {
+		o.endpoint.Forgive(o.instant, event.Member)
+	}
+}
+
+// gone records that a peer's process has exited.
+func (o *Order) gone(id fabric.MemberID) {
+	if o.endpoint != nil {
+		o.endpoint.Suspect(o.instant, id)
+	}
+}
+
 func (o *Order) setVoters(cfg barrier.Config, mixed bool) (changed bool, err error) {
+	changed = mixed != o.mixed
 	o.mixed = mixed
 	if o.endpoint == nil || cfg.Epoch == 0 || cfg.Epoch == o.endpoint.Barrier().Config().Epoch {
-		return false, nil
+		return changed, nil
 	}
 	return true, o.endpoint.SetConfig(o.instant, cfg)
 }
 
-// observeTimestamp passes the timestamp of an unordered frame to the endpoint's clock.
-func (o *Order) observeTimestamp(p *peer, stamp fabric.Timestamp) {
-	if !o.includes(p) || stamp.IsZero() {
-		return
-	}
-	if err := o.endpoint.ObserveTimestamp(o.instant, stamp); err != nil {
-		o.skewed++
-	}
-}
-
-// orderOutput is the part of the endpoint's output that concerns other features. It is valid until
-// the next call of take.
+// orderOutput is the part of the output of ordered delivery that concerns other features.
 type orderOutput struct {
-	events    []ordered.Event
-	proposals []proposalOutcome
-	more      bool // take must be called again
+	// sent lists this member's new frames, and events the deliveries and views.
+	sent   []sentFrame
+	events []ordered.Event
+	// direct lists messages that had been waiting for the order, and must now be sent without it.
+	direct []heldMessage
+	// missed lists the peers that may have missed ordered messages of this member.
+	missed []fabric.MemberID
+	more   bool // take must be called again
 }
 
-// A proposalOutcome says that all members have delivered an ordered proposal, or that it may be lost.
-type proposalOutcome struct {
-	ticket uint64
-	lost   bool
-}
+// take sends what may be sent, and moves the endpoint's pending output to the engine's output and
+// outbox. The result is valid until the next call.
+func (o *Order) take() *orderOutput {
+	// If the last input has installed a view, its event must be processed first.
+	o.result = orderOutput{}
+	if o.knowsView() {
+		o.flush()
+	}
+	o.result.sent = o.sentFrames
+	o.sentFrames = nil
 
-// take moves the endpoint's pending output to the engine's output and outbox.
-func (o *Order) take() orderOutput {
 	out := o.endpoint.Take(o.instant)
-	more := o.endpoint.Deadline() <= o.now
+	o.result.events = out.Events
+	o.result.more = o.endpoint.Deadline() <= o.now
 
 	if out.Save != nil {
 		o.out.Save = out.Save
 	}
 	o.out.Order = append(o.out.Order, out.Events...)
 	o.out.Faults = append(o.out.Faults, out.Faults...)
-
 	for i := range out.Sends {
 		o.outbox.queue(Action{Order: &out.Sends[i]})
 	}
+	o.scheduleRows(&out)
+
+	for i := range out.Events {
+		if installed := out.Events[i].View; installed != nil {
+			o.log.Install(o.instant.Clock.Nanos, installed)
+			o.viewChanged(installed)
+			o.result.more = true // Messages may have been waiting for this view.
+		} else {
+			o.deliver(&out.Events[i])
+		}
+	}
+	o.confirm()
+	return &o.result
+}
+
+// knowsView reports whether o.view is up to date.
+func (o *Order) knowsView() bool {
+	v, member := o.endpoint.Barrier().View()
+	if !member {
+		return o.view == nil
+	}
+	return o.view == v
+}
+
+func (o *Order) scheduleRows(out *ordered.Actions) {
 	if out.Publish {
 		o.outbox.broadcast = true
-	} else {
-		for _, id := range out.PublishTo {
-			if p := o.peers.get(id); p != nil && !p.paused {
-				o.outbox.sendRow(p)
-			}
-		}
+		return
 	}
 
-	// The probe comes first, because it determines whether the proposals are stalled.
-	o.confirmProbe(out.Events)
-	return orderOutput{events: out.Events, proposals: o.confirmProposals(out.Events), more: more}
-}
-
-// deliveredByAll reports whether all members have delivered the message with the given timestamp,
-// which is zero if it is not known yet.
-func (o *Order) deliveredByAll(stamp fabric.Timestamp) bool {
-	return !stamp.IsZero() && !o.endpoint.Barrier().Safe().Before(stamp)
-}
-
-// confirmProbe clears the probe once all members have delivered it or its view has ended.
-func (o *Order) confirmProbe(events []ordered.Event) {
-	for i := range events {
-		switch event := &events[i]; {
-		case event.View != nil:
-			o.probe = orderProbe{}
-		case event.From == o.endpoint.Barrier().Self() && event.Seq == o.probe.seq:
-			o.probe.timestamp = event.Timestamp
+	// Nothing waits for a receipt. It usually shares a row with raft's ack, which follows soon.
+	for _, id := range out.PublishTo {
+		if p := o.peers.get(id); p != nil && !p.paused && p.hasRoute() {
+			o.outbox.rows.addLate(o.now, p.route(), id)
 		}
-	}
-
-	if o.deliveredByAll(o.probe.timestamp) {
-		o.probe = orderProbe{}
 	}
 }
 
-// stalled reports whether some member has failed to deliver an ordered message for half of raft's
-// election timeout, while the view has stayed the same. That happens if two members cannot reach
-// each other, even through a relay, and no majority suspects either of them. Messages then bypass
-// the order, so that raft's heartbeats arrive before its election timers fire.
-func (o *Order) stalled() bool {
-	return o.probe.seq != 0 && o.now-o.probe.sentAt > cmp.Or(o.cfg.RaftTimeout, time.Second)/2
-}
-
-// confirmProposals removes and returns the ordered proposals that all members have delivered, and
-// those that may be lost. The latter are resent directly, and the receiver discards duplicates.
-func (o *Order) confirmProposals(events []ordered.Event) []proposalOutcome {
-	if len(o.unconfirmed) == 0 {
-		return nil
-	}
-
-	b := o.endpoint.Barrier()
-	bySeq := func(p orderedProposal, seq uint64) int { return cmp.Compare(p.seq, seq) }
-	viewChanged := false
-	for i := range events {
-		event := &events[i]
-		if event.View != nil {
-			viewChanged = true
-		}
-		if event.From != b.Self() {
-			continue
-		}
-		if k, found := slices.BinarySearchFunc(o.unconfirmed, event.Seq, bySeq); found {
-			o.unconfirmed[k].timestamp = event.Timestamp
-		}
-	}
-
-	// A view change can exclude the sender or the receiver, and a stall can last indefinitely.
-	interrupted := viewChanged || b.Wedged() || o.stalled()
-
-	o.outcomes = o.outcomes[:0]
-	for _, p := range o.unconfirmed {
-		// Without a link, a third member may forward the frame, but then it is not passed to raft.
-		lost := interrupted || !b.Linked(p.to)
-		if !lost && !o.deliveredByAll(p.timestamp) {
-			break
-		}
-		o.outcomes = append(o.outcomes, proposalOutcome{ticket: p.ticket, lost: lost})
-	}
-	o.unconfirmed = o.unconfirmed[len(o.outcomes):]
-	return o.outcomes
-}
-
-// assignPorts fills in the ticket and the deliveries of an action that holds an ordered frame. It
-// returns the destinations that no port reaches.
+// assignPorts fills in the ticket, the lane and the deliveries of an action that holds an ordered
+// frame. It returns the destinations that no port reaches.
 func (o *Order) assignPorts(a *Action) (unreachable []fabric.MemberID) {
 	o.lastTicket++
 	a.Ticket = wire.OrderTickets.Ticket(o.lastTicket)
 	o.flights[a.Ticket] = &flight{send: *a.Order, left: len(a.Order.To)}
 
-	byPort := make([][]fabric.MemberID, len(o.cfg.Ports))
+	// Every member waits for the frame that opens a turn, so that frame must not queue behind the
+	// appends with which one of them catches up. Neither must a view, which has no sequence number.
+	a.Lane = fabric.LaneAppend
+	if a.Order.Stream == 0 || a.Order.Timestamp == o.turn {
+		a.Lane = fabric.LaneControl
+	}
+
 	for _, to := range a.Order.To {
 		port := reach.None
 		if p := o.peers.get(to); p != nil && !p.paused {
 			port = p.reach.RouteFor(len(a.Order.Body))
 		}
-
 		if port == reach.None {
 			unreachable = append(unreachable, to)
-		} else {
-			byPort[port] = append(byPort[port], to)
+			continue
 		}
-	}
 
-	for port, to := range byPort {
-		if len(to) > 0 {
-			a.Deliveries = append(a.Deliveries, Delivery{Port: port, To: to})
+		i := slices.IndexFunc(a.Deliveries, func(d Delivery) bool { return d.Port == port })
+		if i < 0 {
+			i = len(a.Deliveries)
+			a.Deliveries = append(a.Deliveries, Delivery{Port: port, To: make([]fabric.MemberID, 0, len(a.Order.To))})
 		}
+		a.Deliveries[i].To = append(a.Deliveries[i].To, to)
 	}
 	return unreachable
 }
@@ -320,58 +282,4 @@ func (o *Order) settled(to fabric.MemberID, ticket uint64, lost bool) (known boo
 		o.endpoint.Lost(o.instant, to, f.send)
 	}
 	return true
-}
-
-// agreedOverhead bounds the bytes that ordered delivery adds to an encoded message.
-const agreedOverhead = 64 + binary.MaxVarintLen32 + wire.ProposalHeaderLen
-
-// obstacle returns the reason why the endpoint cannot carry m to p, or "" if it can.
-func (o *Order) obstacle(p *peer, m *raftpb.Message) string {
-	b := o.endpoint.Barrier()
-	view, inView := b.View()
-	isPeer := func(i barrier.Instance) bool { return i.Member == p.id }
-	size, _ := wire.MaxSize(m)
-
-	switch {
-	case o.mixed:
-		return "mixed"
-	case !inView:
-		return "no-view"
-	case !p.features.Ordered || !slices.ContainsFunc(view.Members, isPeer):
-		return "addressee"
-	case !b.CanSend():
-		return "view-changes"
-	case o.stalled():
-		return "stalled"
-	case size+agreedOverhead > o.maxFrame:
-		return "too-large"
-	}
-	return ""
-}
-
-func notSentReason(err error) string {
-	switch {
-	case errors.Is(err, barrier.ErrWedged):
-		return "view-changes"
-	case errors.Is(err, ordered.ErrWindowFull):
-		return "window"
-	}
-	return "other"
-}
-
-// bypassed counts a raft message that was sent without ordered delivery.
-func (o *Order) bypassed(reason string) {
-	o.notSent[reason]++
-}
-
-// messageSent records that the endpoint has taken a raft message for p. ticket is nonzero if the
-// message is a proposal that must be resent if it is lost.
-func (o *Order) messageSent(p *peer, seq, ticket uint64) {
-	o.sent++
-	if ticket != 0 {
-		o.unconfirmed = append(o.unconfirmed, orderedProposal{ticket: ticket, to: p.id, seq: seq})
-	}
-	if o.probe.seq == 0 {
-		o.probe = orderProbe{seq: seq, sentAt: o.now}
-	}
 }

@@ -58,7 +58,7 @@ const (
 	// is allowed, and otherwise calls Lost.
 	NoCarrier = reach.None
 	// ByRow and ByOrder mean that the caller has nothing to send, because the engine has already
-	// encoded the message in this member's row or sent it with ordered delivery.
+	// encoded the message in this member's row or taken it for ordered delivery.
 	ByRow   = -2
 	ByOrder = -3
 	// ByTransfer means that the message is a snapshot, which the caller transfers itself.
@@ -78,12 +78,13 @@ type Frame struct {
 }
 
 // An Action is a transmission that the caller must make. Exactly one of Order, Frame and Audit is
-// set. Order is an ordered frame, to be sent under the ID Ticket as listed in Deliveries, which is
-// empty if no destination is reachable. Frame is a raft message that the engine generates or
-// resends. Audit is an audit frame, to be sent on Port.
+// set. Order is an ordered frame, to be sent on Lane under the ID Ticket as listed in Deliveries,
+// which is empty if no destination is reachable. Frame is a raft message that the engine generates
+// or resends. Audit is an audit frame, to be sent on Port.
 type Action struct {
 	Order      *ordered.Send
 	Deliveries []Delivery
+	Lane       fabric.Lane
 	Ticket     uint64
 
 	Frame *Frame

@@ -7,6 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -44,6 +45,13 @@ type Output struct {
 	// Elections lists election events, and Order lists ordered deliveries and view changes.
 	Elections []election.Event
 	Order     []ordered.Event
+	// Ordered lists the messages for this member in those deliveries. The caller must decode them and
+	// pass them to Receive and to raft, in this order.
+	Ordered []wire.OrderedMessage
+	// Bypasses lists the episodes of bypassing that have begun or ended, and Mismatches lists the peers
+	// whose digest of the order differs.
+	Bypasses   []BypassEvent
+	Mismatches []DigestMismatch
 	// Faults lists violations of the ordering protocol by peers.
 	Faults []ordered.Fault
 	// Routes lists route changes, and Links lists the peers whose direct or relayed connectivity
@@ -56,8 +64,9 @@ func (o *Output) empty() bool {
 	forDisk := o.Save != nil || o.PeerPositions != nil || o.ProbeDisk
 	results := o.Audit != nil || o.Read.Question != 0 || o.Confirm
 	forRaft := len(o.Raft) + len(o.Lost) + len(o.Discarded) + len(o.Unreachable)
-	events := len(o.Rollbacks) + len(o.Elections) + len(o.Order) + len(o.Faults) + len(o.Routes) + len(o.Links)
-	return !forDisk && !results && forRaft+events == 0
+	events := len(o.Rollbacks) + len(o.Elections) + len(o.Routes) + len(o.Links)
+	order := len(o.Order) + len(o.Bypasses) + len(o.Mismatches) + len(o.Faults)
+	return !forDisk && !results && forRaft+events+order == 0
 }
 
 func (o *Output) toRaft(m *raftpb.Message) {

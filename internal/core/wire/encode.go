@@ -328,11 +328,10 @@ type Label struct {
 	// destinations. If it is false, Add inspects the message itself.
 	Shareable bool
 
-	Class     fabric.Class
-	Lane      fabric.Lane
-	Stream    uint64
-	Timestamp fabric.Timestamp
-	Ticket    uint64
+	Class  fabric.Class
+	Lane   fabric.Lane
+	Stream uint64
+	Ticket uint64
 	// Proposal identifies a proposal that may be retried. Its Number is zero for other messages.
 	Proposal ProposalHeader
 }
@@ -403,7 +402,6 @@ func (b *Batch) addFrame(body []byte, l *Label) int {
 	f.Class = l.Class
 	f.Lane = l.Lane
 	f.Stream = l.Stream
-	f.Timestamp = l.Timestamp
 	f.Ticket = l.Ticket
 	return i
 }

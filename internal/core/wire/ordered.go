@@ -2,64 +2,212 @@ package wire
 
 import (
 	"encoding/binary"
+	"errors"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 )
 
-// OrderedMessage is a raft message that was sent by totally ordered broadcast. Its encoding is the
-// length of the frame prefix as a uvarint, the prefix itself, and the body. The
-// prefix of a proposal that may be retried begins with a ProposalHeader.
+// A scattering is the body of an ordered frame. It holds raft messages for several members, which
+// thus share one place in the order, as in 1Pipe (Li, Zuo, Bai and Zhang, SIGCOMM 2021). Fields
+// without a size are uvarints:
+//
+//	the number of the sender's messages that have bypassed the order since its previous frame
+//	for each message:
+//	    the length of the frame prefix, and that prefix
+//	    0, the length of the body (4 bytes, little-endian), and the body;
+//	        or the distance back to a message for another member that has the same body
+
+// maxScattered limits the messages that AppendScattering puts into one scattering, because each is
+// compared with all earlier ones.
+const maxScattered = 128
+
+// IsOrdered reports whether messages of type t are delivered in the global order. The other types
+// are cumulative, answer an ordered message, or change no member's term or log.
+func IsOrdered(t raftpb.MessageType) bool {
+	return t == raftpb.MsgApp || t == raftpb.MsgVote || t == raftpb.MsgTimeoutNow
+}
+
+// AppendScattering appends a scattering of the first n messages to dst. It takes messages until the
+// encoding has reached limit bytes, and then those that share a body with an earlier one. n is 0
+// only if there are no messages. IsOrdered must be true for all of them.
+func AppendScattering(dst []byte, bypassed uint64, msgs []*raftpb.Message, limit int) (b []byte, n int) {
+	start := len(dst)
+	dst = binary.AppendUvarint(dst, bypassed)
+
+	var room [prefixFixed]byte
+	for ; n < min(len(msgs), maxScattered); n++ {
+		m := msgs[n]
+		distance := shareDistance(msgs[:n], m)
+		if n > 0 && distance == 0 && len(dst)-start >= limit {
+			break
+		}
+
+		prefix := AppendPrefix(room[:0], m)
+		dst = binary.AppendUvarint(dst, uint64(len(prefix)))
+		dst = append(dst, prefix...)
+		dst = binary.AppendUvarint(dst, uint64(distance))
+		if distance > 0 {
+			continue
+		}
+
+		// The length is filled in once it is known.
+		dst = binary.LittleEndian.AppendUint32(dst, 0)
+		body := len(dst)
+		dst = AppendBody(dst, m)
+		binary.LittleEndian.PutUint32(dst[body-4:], uint32(len(dst)-body))
+	}
+	return dst, n
+}
+
+// shareDistance returns how far back from m the latest message with the same body is, or 0 if m needs
+// a body of its own.
+func shareDistance(earlier []*raftpb.Message, m *raftpb.Message) (distance int) {
+	if len(m.Entries) == 0 {
+		return 0
+	}
+
+	for i, other := range slices.Backward(earlier) {
+		if !sameEntries(other, m) {
+			continue
+		}
+
+		// A body in protobuf form contains its addressee, and no member is sent one body twice.
+		if other.GetTo() == m.GetTo() || needsProto(other) || needsProto(m) {
+			return 0
+		}
+		if distance == 0 {
+			distance = len(earlier) - i
+		}
+	}
+	return distance
+}
+
+// An OrderedMessage is a raft message of a scattering, of which only the header has been decoded.
 type OrderedMessage struct {
 	Header MessageHeader
-	// Proposal is zero unless the message is a proposal that the sender may send again.
-	Proposal ProposalHeader
+	// Entries is the number of entries that the body declares.
+	Entries int
 
 	prefix []byte
 	body   []byte
 }
 
-// AppendOrdered appends the encoding of m to dst. It includes h only if h.Number is not zero.
-func AppendOrdered(dst []byte, m *raftpb.Message, h ProposalHeader) []byte {
-	var prefix []byte
-	if h.Number != 0 {
-		prefix = h.Append(prefix)
-	}
-	prefix = AppendPrefix(prefix, m)
-
-	dst = binary.AppendUvarint(dst, uint64(len(prefix)))
-	dst = append(dst, prefix...)
-	return AppendBody(dst, m)
-}
-
-// ParseOrdered decodes and validates the headers of a message sent by the member from. The result
-// aliases b. The error is a *RefusedError.
-func ParseOrdered(from fabric.MemberID, b []byte) (a OrderedMessage, err error) {
-	n, used := binary.Uvarint(b)
-	if used <= 0 || n > uint64(len(b)-used) {
-		return a, Refused(from, RefusedOrder, "ordered message of %d bytes is truncated", len(b))
-	}
-	end := used + int(n)
-	a.body = b[end:]
-
-	var numbered bool
-	a.Proposal, a.prefix, numbered, err = parseProposal(b[used:end])
-	if err == nil {
-		err = parsePrefix(a.prefix, &a.Header)
-	}
-	if err != nil {
-		return a, Refused(from, RefusedOrder, "ordered message: %w", err)
-	}
-	if numbered && (a.Proposal.Returned || a.Header.Type != raftpb.MsgProp) {
-		return a, Refused(from, RefusedOrder, "ordered %v has an unexpected proposal header", a.Header.Type)
-	}
-
-	// Every member delivers the message, so any addressee is valid.
-	return a, CheckHeader(&a.Header, from, a.Header.To)
-}
-
 // Message decodes the whole message.
 func (a *OrderedMessage) Message(d *Decoder) (*raftpb.Message, error) {
 	return d.decodeBody(&a.Header, a.prefix, a.body)
+}
+
+// A Scattering is the decoded body of an ordered frame.
+type Scattering struct {
+	// Bypassed is the number of the sender's messages that have bypassed the order since its previous
+	// frame.
+	Bypassed uint64
+	Messages []OrderedMessage
+}
+
+var errTruncated = errors.New("it is truncated")
+
+// Parse decodes and validates the headers of a scattering that the member from has sent. It reuses
+// s.Messages, which then alias b. After an error, which is a *RefusedError, s is empty.
+func (s *Scattering) Parse(from fabric.MemberID, b []byte) error {
+	*s = Scattering{Messages: s.Messages[:0]}
+	if err := s.parse(from, b); err != nil {
+		*s = Scattering{Messages: s.Messages[:0]}
+		return Refused(from, RefusedOrder, "ordered frame of %d bytes: %w", len(b), err)
+	}
+	return nil
+}
+
+func (s *Scattering) parse(from fabric.MemberID, b []byte) error {
+	var ok bool
+	s.Bypassed, b, ok = cutUvarint(b)
+	if !ok {
+		return errTruncated
+	}
+
+	// A message that shares a body takes few bytes. Without this limit, a short frame could make one
+	// member decode a large body thousands of times.
+	budget := len(b)
+	decoded := make(map[fabric.MemberID]int, 8)
+
+	for len(b) > 0 {
+		var m OrderedMessage
+		var err error
+		if b, err = s.cutMessage(&m, b); err != nil {
+			return err
+		}
+		if !IsOrdered(m.Header.Type) {
+			return badMessage("%v is not an ordered message", m.Header.Type)
+		}
+		// Every member delivers the message, so any addressee is valid.
+		if err := CheckHeader(&m.Header, from, m.Header.To); err != nil {
+			return err
+		}
+
+		if len(m.body) > 0 {
+			decoded[m.Header.To] += len(m.body)
+			if decoded[m.Header.To] > budget {
+				return badMessage("member %s is sent the same body repeatedly", m.Header.To)
+			}
+		}
+		s.Messages = append(s.Messages, m)
+	}
+	return nil
+}
+
+// cutMessage decodes the message at the start of b into m, and returns the rest of b.
+func (s *Scattering) cutMessage(m *OrderedMessage, b []byte) (rest []byte, err error) {
+	n, b, ok := cutUvarint(b)
+	if !ok || n > uint64(len(b)) {
+		return nil, errTruncated
+	}
+	m.prefix = b[:n]
+	if err := parsePrefix(m.prefix, &m.Header); err != nil {
+		return nil, err
+	}
+
+	distance, b, ok := cutUvarint(b[n:])
+	switch {
+	case !ok:
+		return nil, errTruncated
+	case distance > uint64(len(s.Messages)):
+		return nil, badMessage("a message refers to a body before the first one")
+	case distance > 0:
+		m.body = s.Messages[len(s.Messages)-int(distance)].body
+	default:
+		if len(b) < 4 || uint64(binary.LittleEndian.Uint32(b)) > uint64(len(b)-4) {
+			return nil, errTruncated
+		}
+		end := 4 + int(binary.LittleEndian.Uint32(b))
+		m.body = slices.Clip(b[4:end])
+		b = b[end:]
+	}
+
+	m.Entries = declaredEntries(m.body, m.Header.isProto())
+	return b, nil
+}
+
+// declaredEntries returns the entry count in a body, which it does not validate.
+func declaredEntries(body []byte, asProto bool) int {
+	le := binary.LittleEndian
+	if asProto && len(body) >= bodyHeader {
+		end := min(bodyHeader+uint64(le.Uint32(body)), uint64(len(body)))
+		body = body[end:]
+	}
+
+	if len(body) < bodyHeader {
+		return 0
+	}
+	return int(le.Uint32(body))
+}
+
+func cutUvarint(b []byte) (v uint64, rest []byte, ok bool) {
+	v, n := binary.Uvarint(b)
+	if n <= 0 {
+		return 0, nil, false
+	}
+	return v, b[n:], true
 }

@@ -1,6 +1,9 @@
 package metrics
 
-import "github.com/raftdv/dv/raftdv/status"
+import (
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/raftdv/status"
+)
 
 var (
 	orderFamilies catalog
@@ -21,17 +24,30 @@ var (
 		"Number of views installed on this member.")
 	descOrderExclusions = orderFamilies.counter("order_exclusions_total",
 		"Number of times that this member was excluded from a view and had to rejoin.")
+	descOrderOutside = orderFamilies.gauge("order_outside_voters",
+		"Number of voters that do not belong to the latest view.")
 	descOrderSent = orderFamilies.counter("order_sent_total",
-		"Number of frames that this member sent with ordered delivery.")
+		"Number of appends, vote requests and leadership transfers that this member sent in the order.")
 	descOrderDelivered = orderFamilies.counter("order_delivered_total",
 		"Number of frames delivered in order on this member.")
 	descOrderNotSent = orderFamilies.counter("order_not_sent_total",
-		"Number of messages that could not use ordered delivery, by reason.",
+		"Number of appends, vote requests and leadership transfers that this member sent outside the order, by "+
+			"reason. The reasons addressee and catch-up are exempt from the order.",
 		"reason")
+	descOrderBypassing = orderFamilies.gauge("order_bypassing",
+		"1 while this member sends messages outside the order that belong in it.")
+	descOrderEpisodes = orderFamilies.counter("order_bypass_episodes_total",
+		"Number of episodes in which this member sent messages outside the order that belong in it.")
+	descOrderLongestHold = orderFamilies.gauge("order_longest_hold_seconds",
+		"Longest time for which a message of this member has waited for a view or a turn.")
+	descOrderComparisons = orderFamilies.counter("order_digest_comparisons_total",
+		"Number of positions at which a peer's digest of the order was compared with this member's.")
+	descOrderMismatches = orderFamilies.gauge("order_digest_mismatches",
+		"Number of peers whose digest of the order has differed from this member's since it started.")
+	descOrderWithheld = orderFamilies.counter("order_withheld_total",
+		"Number of ordered messages that were not passed to Raft, because a third member had forwarded them.")
 	descOrderFaults = orderFamilies.counter("order_faults_total",
 		"Number of frames and rows from peers that violated the view or ordering protocol.")
-	descOrderSkewed = orderFamilies.counter("order_skewed_timestamps_total",
-		"Number of timestamps from peers that were too far ahead of this member's clock.")
 	descRelayOpen = orderFamilies.gauge("relay_connections",
 		"Number of connections that this member currently relays for other members.")
 	descRelayMade = orderFamilies.counter("relay_connections_total",
@@ -93,11 +109,6 @@ type OrderPeer struct {
 	Relayed bool // messages go through a relay
 }
 
-// notSentReasons lists the known keys of status.Order.NotSent.
-var notSentReasons = []string{
-	"mixed", "too-large", "no-view", "view-changes", "stalled", "window", "addressee", "other",
-}
-
 func (m *Transport) collectOrder(e emitter) {
 	if m.cfg.Order == nil {
 		return
@@ -138,16 +149,17 @@ func collectDelivery(e emitter, o *status.Order) {
 	e.count(descOrderSent, o.Sent)
 	e.count(descOrderDelivered, o.Delivered)
 	e.count(descOrderFaults, o.Faults)
-	e.count(descOrderSkewed, o.SkewedTimestamps)
 
-	for reason, n := range o.NotSent {
-		e.count(descOrderNotSent, n, reason)
-	}
+	e.value(descOrderOutside, float64(len(o.Outside)))
+	e.flag(descOrderBypassing, o.Bypassing != "")
+	e.count(descOrderEpisodes, o.BypassEpisodes)
+	e.value(descOrderLongestHold, o.LongestHold/1000)
+	e.count(descOrderComparisons, o.Comparisons)
+	e.value(descOrderMismatches, float64(len(o.Mismatches)))
+	e.count(descOrderWithheld, o.Withheld)
 
 	// A rate query would miss the first event of a series that did not exist before it.
-	for _, reason := range notSentReasons {
-		if _, occurred := o.NotSent[reason]; !occurred {
-			e.count(descOrderNotSent, 0, reason)
-		}
+	for _, reason := range engine.BypassReasons {
+		e.count(descOrderNotSent, o.NotSent[string(reason)], string(reason))
 	}
 }
