@@ -1,6 +1,7 @@
 package barrier
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
@@ -45,11 +46,10 @@ func (c *Core) InTurn() bool {
 // progress for too long. The result is empty if every member can deliver the frame, and no member
 // suspects another.
 //
-// The members that lack the frame are all at fault. Otherwise two members do not hear each other. It
-// is enough that one of them leaves, so the result then has one element.
+// The members that lack the frame are all at fault. Otherwise the result has one element, because
+// one member can hold up many, and because it is enough that one end of a cut link leaves.
 func (c *Core) Laggards(seq uint64, s fabric.Timestamp) (ids []fabric.MemberID) {
 	var waiting fabric.MemberID
-	var suspects set
 	for i, m := range c.view.Members {
 		if i == c.rank {
 			continue
@@ -58,29 +58,49 @@ func (c *Core) Laggards(seq uint64, s fabric.Timestamp) (ids []fabric.MemberID) 
 		r := c.memberRow(i)
 		if r == nil || r.received[c.rank] < seq {
 			ids = append(ids, m.Member)
-			continue
-		}
-		if r.barrier.Before(s) {
+		} else if r.barrier.Before(s) {
 			waiting = m.Member
 		}
-		suspects |= r.suspects
 	}
-
 	if len(ids) > 0 {
 		return ids
 	}
-	if waiting != 0 {
-		return []fabric.MemberID{waiting}
-	}
 
-	// Such a pair delivers the frames of this turn. But neither member learns that the other has them,
-	// so both would keep them until their memory is full.
-	for i, m := range c.view.Members {
-		if suspects != 0 && i != c.rank && suspects.has(c.configIndex(m.Member)) {
-			return []fabric.MemberID{m.Member}
-		}
+	// A pair that does not hear each other delivers the frames of a turn that was granted earlier. But
+	// neither learns that the other has them, so both would keep them until their memory is full.
+	if id := cmp.Or(c.SlowestMember(s), c.mostAtOdds(), waiting); id != 0 && id != c.self.Member {
+		return []fabric.MemberID{id}
 	}
 	return nil
+}
+
+// mostAtOdds returns the other member of the view that is involved in the most suspicions among the
+// other members, or zero if there are none. An accusation counts more than being accused, so that a
+// member cannot have another expelled by suspecting it.
+func (c *Core) mostAtOdds() (id fabric.MemberID) {
+	var weights [MaxMembers]int
+	for i := range c.view.Members {
+		r := c.memberRow(i)
+		if r == nil || r.suspects == 0 {
+			continue
+		}
+
+		for k, accused := range c.view.Members {
+			if k != c.rank && r.suspects.has(c.configIndex(accused.Member)) {
+				weights[i] += 3
+				weights[k] += 2
+			}
+		}
+	}
+
+	most := 0
+	for i, m := range c.view.Members {
+		if weights[i] > most {
+			id = m.Member
+			most = weights[i]
+		}
+	}
+	return id
 }
 
 // SetExpelled sets the members that WantsChange excludes even if no other member suspects them. They
@@ -114,10 +134,15 @@ func (c *Core) IsMajority(in func(fabric.MemberID) bool) bool {
 
 // isAtOdds reports whether a member that wants to join, and a member that will remain in the view,
 // do not trust each other. With turns nothing is forwarded, so the view would stall and one of the two
-// would be expelled again.
+// would be expelled again. The result is false if no view can form without new members.
 func (c *Core) isAtOdds(id fabric.MemberID) bool {
+	remains := func(m fabric.MemberID) bool { return c.view.hasMember(m) && !c.excluded.has(c.configIndex(m)) }
+	if !c.IsMajority(remains) {
+		return false
+	}
+
 	for _, m := range c.view.Members {
-		if m.Member == id || c.excluded.has(c.configIndex(m.Member)) {
+		if m.Member == id || !remains(m.Member) {
 			continue
 		}
 		if !c.KnowsView(m.Member) || c.suspectedBy(id, m.Member) || c.suspectedBy(m.Member, id) {

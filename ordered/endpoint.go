@@ -351,6 +351,9 @@ func (e *Endpoint) canReach(id fabric.MemberID) bool {
 // retryAfter is the delay before a rejected or lost frame is retransmitted.
 const retryAfter = 2 * time.Millisecond
 
+// maxRetries limits the frames that are retransmitted to one peer at a time, if Turns is set.
+const maxRetries = 32
+
 // Lost records that the port rejected a frame or reported it lost. The frame is retransmitted for
 // as long as the destination needs it.
 func (e *Endpoint) Lost(now Instant, to fabric.MemberID, s Send) {
@@ -539,6 +542,14 @@ func (e *Endpoint) resend() {
 	for _, p := range e.peers {
 		unsent := p.unsent
 		p.unsent = nil
+
+		// With turns the window is large, and a congested port would refuse all of it again and again.
+		if e.cfg.Turns && len(unsent) > maxRetries && e.canReach(p.id) {
+			p.unsent = unsent[maxRetries:]
+			unsent = unsent[:maxRetries]
+			e.retryAt = e.now.Mono + retryAfter
+		}
+
 		for i := range unsent {
 			if e.canReach(p.id) {
 				e.core.lost(p.id, &unsent[i])
@@ -591,9 +602,9 @@ func (e *Endpoint) updateHeartbeat() {
 	}
 
 	// A promise with lookahead must be renewed on schedule, even if the row is often published for
-	// other reasons.
+	// other reasons. So must the reservation with turns, where no other input need arrive for hours.
 	since := e.pace.publishedAt
-	if !e.cfg.DisableLookahead {
+	if !e.cfg.DisableLookahead || e.cfg.Turns {
 		since = min(since, e.pace.promisedAt)
 	}
 	if e.now.Mono >= since+e.pace.heartbeat {

@@ -49,7 +49,7 @@ func (e *Endpoint) follow(seq uint64, opensTurn bool) {
 	}
 
 	e.probe = probe{
-		patience: turnPatience << min(doublings, maxPatienceDoublings),
+		patience:  turnPatience << min(doublings, maxPatienceDoublings),
 		view:      e.core.viewID,
 		seq:       seq,
 		timestamp: e.core.lastSent,
@@ -118,16 +118,17 @@ func (e *Endpoint) expel(p *peer) {
 	if !p.stall.suspected(e.now.Mono) {
 		e.suspectForStall(p)
 	}
-	p.stall.expelledUntil = p.stall.suspectedUntil
+	p.stall.expelled = true
 	e.suspectsDueAt = e.now.Mono
 }
 
-// Forgive ends the expulsion of a peer, so that it can join the next view.
+// Forgive ends the suspicion of a peer that has stalled or was expelled, so that it can join the next
+// view.
 func (e *Endpoint) Forgive(now Instant, id fabric.MemberID) {
 	e.setNow(now)
-	if p := e.peer(id); p != nil && p.stall.expelledUntil > e.now.Mono {
-		p.stall.expelledUntil = 0
+	if p := e.peer(id); p != nil {
 		p.stall.suspectedUntil = 0
+		p.stall.expelled = false
 		e.suspectsDueAt = e.now.Mono
 	}
 }
@@ -135,6 +136,16 @@ func (e *Endpoint) Forgive(now Instant, id fabric.MemberID) {
 // addStalled appends the peers that are suspected because of a stall or a violation to suspects. It
 // also returns those of them that the local member has expelled.
 func (e *Endpoint) addStalled(suspects []fabric.MemberID) (all, expelled []fabric.MemberID) {
+	// With turns, a member outside the view could not join while it suspects one inside. Its
+	// expulsions are over anyway, because another member sends now.
+	if e.cfg.Turns && e.core.rank < 0 {
+		for _, p := range e.peers {
+			if p.stall.expelled {
+				e.Forgive(e.now, p.id)
+			}
+		}
+	}
+
 	for _, p := range e.peers {
 		if !p.stall.suspected(e.now.Mono) {
 			continue
@@ -149,7 +160,7 @@ func (e *Endpoint) addStalled(suspects []fabric.MemberID) (all, expelled []fabri
 		if !slices.Contains(suspects, p.id) {
 			suspects = append(suspects, p.id)
 		}
-		if p.stall.expelledUntil > e.now.Mono {
+		if p.stall.expelled {
 			expelled = append(expelled, p.id)
 		}
 	}

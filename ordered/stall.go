@@ -14,7 +14,7 @@ type stallState struct {
 	progressAt time.Duration // last time at which the peer made progress or was not blocking anyone
 
 	suspectedUntil time.Duration
-	expelledUntil  time.Duration // see expel.go
+	expelled       bool          // whether that suspicion is an expulsion; see expel.go
 	suspicions     int           // number of recent suspicions, each of which doubles the duration of the next
 	suspicionAt    time.Duration // when suspicions was last changed
 
@@ -217,6 +217,7 @@ func (e *Endpoint) canResend(p *peer) bool {
 func (e *Endpoint) suspectForStall(p *peer) {
 	s := &p.stall
 	s.suspectedUntil = e.now.Mono + e.cfg.StallAfter<<s.suspicions
+	s.expelled = false
 	s.suspicions = min(s.suspicions+1, maxStallDoublings)
 	s.suspicionAt = e.now.Mono
 

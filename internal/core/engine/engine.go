@@ -214,8 +214,8 @@ func (e *Engine) takeOrder() {
 				e.flow.reportLoss(p)
 			}
 		}
-		for _, h := range out.direct {
-			e.sendReleased(h.m)
+		for _, m := range out.direct {
+			e.sendReleased(m)
 		}
 	}
 }

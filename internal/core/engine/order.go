@@ -3,6 +3,8 @@ package engine
 import (
 	"slices"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/reach"
@@ -165,7 +167,7 @@ type orderOutput struct {
 	sent   []sentFrame
 	events []ordered.Event
 	// direct lists messages that had been waiting for the order, and must now be sent without it.
-	direct []heldMessage
+	direct []*raftpb.Message
 	// missed lists the peers that may have missed ordered messages of this member.
 	missed []fabric.MemberID
 	more   bool // take must be called again

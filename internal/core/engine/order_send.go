@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"slices"
@@ -101,7 +102,6 @@ type orderSender struct {
 type heldMessage struct {
 	m     *raftpb.Message
 	since time.Duration
-	turn  fabric.Timestamp // the value of orderSender.turn when it was sent
 }
 
 // A sentFrame is an ordered frame of this member.
@@ -189,7 +189,7 @@ func (o *Order) obstacle() BypassReason {
 		return BypassNoView
 	case !o.endpoint.Barrier().CanSend():
 		return BypassViewChange
-	case !o.isGranted(o.turn) || o.endpoint.Stalled():
+	case !o.isTurnGranted() || o.endpoint.Stalled():
 		return BypassStalled
 	case o.windowFull:
 		return BypassWindow
@@ -197,10 +197,9 @@ func (o *Order) obstacle() BypassReason {
 	return ""
 }
 
-// isGranted reports whether all members can deliver the frames of the turn that began at the given
-// timestamp.
-func (o *Order) isGranted(turn fabric.Timestamp) bool {
-	return !o.endpoint.Barrier().Safe().Before(turn)
+// isTurnGranted reports whether all members can deliver the frames of this member's last turn.
+func (o *Order) isTurnGranted() bool {
+	return !o.endpoint.Barrier().Safe().Before(o.turn)
 }
 
 // bypass counts a message of an ordered kind that is sent directly.
@@ -258,12 +257,10 @@ func (o *Order) flush() {
 		o.episode = BypassEvent{}
 	}
 
-	granted := 0
-	for granted < len(o.unconfirmed) && o.isGranted(o.unconfirmed[granted].turn) {
-		o.noteHold(&o.unconfirmed[granted])
-		granted++
+	if len(o.unconfirmed) > 0 && o.isTurnGranted() {
+		o.noteHold(&o.unconfirmed[0])
+		o.unconfirmed = nil
 	}
-	o.unconfirmed = slices.Delete(o.unconfirmed, 0, granted)
 
 	// Frames that reach no majority would take later ones with them.
 	stalled := o.endpoint.Stalled()
@@ -304,10 +301,8 @@ func (o *Order) releaseAll() {
 		return
 	}
 
-	reason := o.obstacle()
-	if reason == "" {
-		reason = BypassStalled // A later turn was granted, so this can only be a matter of moments.
-	}
+	// Without an obstacle, the turn has been granted a moment too late.
+	reason := cmp.Or(o.obstacle(), BypassStalled)
 	for _, h := range slices.Concat(o.unconfirmed, o.unsent) {
 		o.release(h, reason)
 	}
@@ -318,7 +313,7 @@ func (o *Order) releaseAll() {
 func (o *Order) release(h heldMessage, reason BypassReason) {
 	o.noteHold(&h)
 	o.bypass(reason)
-	o.result.direct = append(o.result.direct, h)
+	o.result.direct = append(o.result.direct, h.m)
 }
 
 // sendUnsent passes as many of the unsent messages to the endpoint as it takes.
@@ -356,7 +351,7 @@ const scatteredOverhead = 80
 
 // markSent records that the first n unsent messages are in the frame seq.
 func (o *Order) markSent(n int, seq uint64) {
-	granted := o.isGranted(o.turn)
+	granted := o.isTurnGranted()
 	for _, h := range o.unsent[:n] {
 		if isLarge(h.m) {
 			*o.lastLarge.of(addressee(h.m)) = seq
@@ -365,7 +360,6 @@ func (o *Order) markSent(n int, seq uint64) {
 		if granted {
 			o.noteHold(&h)
 		} else {
-			h.turn = o.turn
 			o.unconfirmed = append(o.unconfirmed, h)
 		}
 	}
@@ -429,9 +423,7 @@ func (o *Order) viewChanged(in *barrier.Installed) {
 	}
 	o.turn = fabric.Timestamp{}
 	o.windowFull = false
-	for _, p := range o.peers.all {
-		o.lastLarge.remove(p.id)
-	}
+	o.lastLarge = perPeer[uint64]{}
 
 	// Members that stay have delivered all frames of a sender that stays (invariant O1).
 	var held []heldMessage

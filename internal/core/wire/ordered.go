@@ -20,8 +20,7 @@ import (
 //	    0, the length of the body (4 bytes, little-endian), and the body;
 //	        or the distance back to a message for another member that has the same body
 
-// maxScattered limits the messages that AppendScattering puts into one scattering, because each is
-// compared with all earlier ones.
+// maxScattered limits the number of messages in a scattering.
 const maxScattered = 128
 
 // IsOrdered reports whether messages of type t are delivered in the global order. The other types
@@ -129,11 +128,15 @@ func (s *Scattering) parse(from fabric.MemberID, b []byte) error {
 	}
 
 	// A message that shares a body takes few bytes. Without this limit, a short frame could make one
-	// member decode a large body thousands of times.
+	// member decode a large body many times.
 	budget := len(b)
 	decoded := make(map[fabric.MemberID]int, 8)
 
 	for len(b) > 0 {
+		if len(s.Messages) == maxScattered {
+			return badMessage("it holds more than %d messages", maxScattered)
+		}
+
 		var m OrderedMessage
 		var err error
 		if b, err = s.cutMessage(&m, b); err != nil {
