@@ -65,7 +65,7 @@ func (o *Output) empty() bool {
 	results := o.Audit != nil || o.Read.Question != 0 || o.Confirm
 	forRaft := len(o.Raft) + len(o.Lost) + len(o.Discarded) + len(o.Unreachable)
 	events := len(o.Rollbacks) + len(o.Elections) + len(o.Routes) + len(o.Links)
-	order := len(o.Order) + len(o.Bypasses) + len(o.Mismatches) + len(o.Faults)
+	order := len(o.Order) + len(o.Ordered) + len(o.Bypasses) + len(o.Mismatches) + len(o.Faults)
 	return !forDisk && !results && forRaft+events+order == 0
 }
 
