@@ -251,12 +251,12 @@ func TestEntriesInFlightAreNotResent(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a := new(appends)
-			a.next(appendOf(3, 10, 20))
+			a.next(appendOf(3, 10, 20), false)
 			a.sent()
 			if c.do != nil {
 				c.do(a)
 			}
-			got := a.next(c.m)
+			got := a.next(c.m, false)
 			if c.end == 0 {
 				if got != nil {
 					t.Errorf("next() = %v, want nil", got)
@@ -273,13 +273,13 @@ func TestEntriesInFlightAreNotResent(t *testing.T) {
 	// removed and added again.
 	a.settled()
 	for range 2 {
-		if m := a.next(appendOf(3, 10, 20)); m == nil {
+		if m := a.next(appendOf(3, 10, 20), false); m == nil {
 			t.Error("entries were withheld although none are in flight")
 		}
 		a.sent()
 		a.settled()
 	}
-	if a.next(appendOf(3, 10, 20)); a.refused(10, false) {
+	if a.next(appendOf(3, 10, 20), false); a.refused(10, false) {
 		t.Error("refused() = true, but no frame in flight can reveal the gap")
 	}
 }
