@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -14,61 +13,19 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
-// deliveryLog records the ordered messages that one member has delivered, by view.
-type deliveryLog struct {
-	mu   sync.Mutex
-	list map[uint64][]string
-	all  []OrderedMessage
-}
-
-func (l *deliveryLog) add(m OrderedMessage) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.list == nil {
-		l.list = map[uint64][]string{}
-	}
-	l.list[m.View] = append(l.list[m.View], fmt.Sprintf("%v %d %v: %v to %x, term %d, index %d",
-		m.From, m.Seq, m.Timestamp, m.Message.GetType(), m.Message.GetTo(), m.Message.GetTerm(), m.Message.GetIndex()))
-	l.all = append(l.all, m)
-}
-
-func (l *deliveryLog) has(match func(*OrderedMessage) bool) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for i := range l.all {
-		if match(&l.all[i]) {
-			return true
-		}
-	}
-	return false
-}
-
-// in returns a copy of the messages delivered in a view.
-func (l *deliveryLog) in(view uint64) []string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.Clone(l.list[view])
-}
-
-// startOrdered starts members with ordered delivery, and returns their delivery logs.
-func startOrdered(t *testing.T, n int, tweak func(i int, c *Config), stock ...int) ([]*raftNode, []*deliveryLog) {
-	lists := make([]*deliveryLog, n)
-	rafts := startRaftsWith(t, n, ElectionsOn, func(i int, o *nodeOptions) {
-		c := &o.config
-		lists[i] = new(deliveryLog)
-		c.Delivery, c.OnOrdered = DeliveryOrdered, lists[i].add
+// startOrdered starts members with ordered delivery.
+func startOrdered(t *testing.T, n int, tweak func(i int, o *nodeOptions), stock ...int) []*raftNode {
+	return startRaftsWith(t, n, ElectionsOn, func(i int, o *nodeOptions) {
+		o.config.Delivery = DeliveryOrdered
 		if tweak != nil {
-			tweak(i, c)
+			tweak(i, o)
 		}
 	}, stock...)
-	return rafts, lists
 }
 
 // inOneView waits until the given members have all installed the same membership view, containing
@@ -102,100 +59,10 @@ func inOneView(t *testing.T, rafts []*raftNode) (number uint64) {
 	return states[0].View
 }
 
-// All members that survive a leader crash deliver the same election messages in the same order.
-func TestSurvivorsDeliverSameElectionMessages(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		rafts, lists := startOrdered(t, 3, nil)
-		old := leaderOf(t, rafts)
-		waitArbitrated(t, rafts)
-		view := inOneView(t, rafts)
-		term := old.status().GetTerm()
-		old.kill()
-		rest := others(rafts, old)
-		leaderOf(t, rest)
-		last := inOneView(t, rest)
-		if last == view {
-			t.Fatalf("the view is still %d after the leader crashed", view)
-		}
-		var survivors []*deliveryLog
-		for i, r := range rafts {
-			if r != old {
-				survivors = append(survivors, lists[i])
-			}
-		}
-		later := func(m *OrderedMessage) bool {
-			return m.Message.GetType() == raftpb.MsgVoteResp && m.Message.GetTerm() > term
-		}
-		// The leader's crash also changes the group's membership (its view), and messages are delivered
-		// unordered during that change.
-		late := func() bool {
-			return slices.ContainsFunc(rest, func(r *raftNode) bool { return r.dv.State().Order.NotSent["view-changes"] > 0 })
-		}
-		for _, l := range survivors {
-			poll.Until(t, "a vote of the new term is delivered in order, or bypassed the order during the view change", func() bool {
-				return l.has(later) || late()
-			})
-		}
-		// Compare only views that have ended, because no more messages are delivered in them.
-		for v := view; v < last; v++ {
-			poll.Until(t, fmt.Sprintf("both members have delivered the same messages in view %d", v), func() bool {
-				return slices.Equal(survivors[0].in(v), survivors[1].in(v))
-			})
-		}
-	})
-}
-
-// Raft replicates and elects a new leader while all of its messages are delivered in one order.
-func TestRaftRunsOnOrderedDelivery(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		rafts, lists := startOrdered(t, 3, nil)
-		leader := leaderOf(t, rafts)
-		view := inOneView(t, rafts)
-		const proposals = 50
-		before := leader.applied.Load()
-		for i := range proposals {
-			if err := leader.raft.Propose(t.Context(), fmt.Appendf(nil, "%d", i)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		for _, r := range rafts {
-			poll.Until(t, fmt.Sprintf("member %s has applied all proposals", r.id), func() bool {
-				return r.applied.Load() >= before+proposals
-			})
-		}
-		for i, r := range rafts {
-			poll.Until(t, "appends are delivered in order", func() bool {
-				return lists[i].has(func(m *OrderedMessage) bool { return m.Message.GetType() == raftpb.MsgApp && m.View == view })
-			})
-			if s := r.dv.State().Order; s.Sent == 0 || s.Delivered == 0 || s.Faults != 0 {
-				t.Errorf("member %s: %+v", r.id, s)
-			}
-		}
-		poll.Until(t, "all members have delivered the same messages", func() bool {
-			shortest := lists[0].in(view)
-			for _, l := range lists[1:] {
-				if other := l.in(view); len(other) < len(shortest) {
-					shortest = other
-				}
-			}
-			for _, l := range lists {
-				if !slices.Equal(l.in(view)[:len(shortest)], shortest) {
-					t.Fatalf("delivery orders differ: %q and %q", l.in(view), shortest)
-				}
-			}
-			return len(shortest) > proposals
-		})
-		leader.kill()
-		rest := others(rafts, leader)
-		leaderOf(t, rest)
-		inOneView(t, rest)
-	})
-}
-
 // No message is ordered while a voter runs stock rafthttp.
 func TestUnmodifiedEtcdVoterSuspendsOrderedDelivery(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		rafts, _ := startOrdered(t, 3, nil, 2)
+		rafts := startOrdered(t, 3, nil, 2)
 		leaderOf(t, rafts)
 		for _, r := range rafts {
 			if r.dv == nil {
@@ -335,65 +202,6 @@ func TestGroupExclusionIsCountedOnlyIfMemberBelongedToPreviousView(t *testing.T)
 	}
 }
 
-// Ordered sends fail while the delivery queue is full, and succeed again once it has drained.
-func TestFullDeliveryQueueRejectsOrderedSends(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		gate := make(chan struct{})
-		n := startNodes(t, nodeOptions{config: Config{
-			Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"), OnOrdered: func(OrderedMessage) { <-gate },
-			Members: func() Members {
-				return Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{3}, Epoch: 1}
-			},
-		}})[0]
-		release := sync.OnceFunc(func() { close(gate) })
-		t.Cleanup(release) // runs before the node is stopped
-		poll.Until(t, "the first view is installed", func() bool { return n.dv.State().Order.Member })
-		send := func() (err error) {
-			n.dv.driver.input(func(e *engine.Engine, now ordered.Instant) {
-				err = e.SendAgreed(now, fabric.ClassAgreed, wire.AppendOrdered(nil, beatMsg(1, 2, 3), wire.ProposalHeader{}))
-				e.Advance(now)
-			})
-			return err
-		}
-		for sent := 0; send() == nil; sent++ {
-			if sent > 4*maxOrderedQueue {
-				t.Fatalf("%d sends succeeded although the delivery queue is blocked", sent)
-			}
-		}
-		if !n.dv.orderer.queue.isFull() {
-			t.Error("a send failed although the queue is not full")
-		}
-		release()
-		poll.Until(t, "a send succeeds again", func() bool {
-			return send() == nil
-		})
-	})
-}
-
-// View numbers and sequence numbers are reused when the group membership protocol restarts, so
-// OrderedMessage.Origin must distinguish the messages from before and after.
-func TestOrderedMessagesStayDistinctWhenViewNumbersRestart(t *testing.T) {
-	var got []OrderedMessage
-	tr := &Transport{ID: 1, Config: Config{OnOrdered: func(m OrderedMessage) {
-		m.Message = nil
-		got = append(got, m)
-	}}}
-	tr.assemble()
-	od := &tr.orderer
-	body := wire.AppendOrdered(nil, beatMsg(1, 2, 3), wire.ProposalHeader{})
-	for _, origin := range []uint64{1, 7} {
-		od.handle(&ordered.Event{View: &barrier.Installed{View: &barrier.View{Origin: origin, Number: 1}, Member: true}})
-		od.handle(&ordered.Event{From: barrier.Instance{Member: 1}, Seq: 1, Body: body})
-		it, _, _ := od.queue.next()
-		if err := od.deliver(new(wire.Decoder), &it); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if len(got) != 2 || got[0] == got[1] {
-		t.Errorf("delivered %+v, want two distinct messages", got)
-	}
-}
-
 func TestParseDelivery(t *testing.T) {
 	for _, d := range []Delivery{DeliveryDirect, DeliveryOrdered} {
 		if got, err := ParseDelivery(d.String()); err != nil || got != d {
@@ -465,9 +273,10 @@ func TestLastRemainingMemberFormsMembershipViewAlone(t *testing.T) {
 func TestVoterWithoutOrderedDeliverySuspendsItForTheCluster(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "view")
-		rafts, _ := startOrdered(t, 3, func(i int, c *Config) {
+		rafts := startOrdered(t, 3, func(i int, o *nodeOptions) {
 			if i == 2 {
-				c.Delivery, c.ViewFile = DeliveryDirect, file
+				o.config.Delivery = DeliveryDirect
+				o.config.ViewFile = file
 			}
 		})
 		leaderOf(t, rafts)

@@ -16,7 +16,9 @@ func TestOrderedDeliveryMetricsAreExported(t *testing.T) {
 		return Order{
 			Delivery: status.Order{
 				View: 7, Origin: 3, Members: []fabric.MemberID{1, 2}, Member: true, Views: 9, Exclusions: 2, Sent: 11, Delivered: 30,
-				NotSent: map[string]uint64{"no-view": 3}, Faults: 4, SkewedTimestamps: 5,
+				NotSent: map[string]uint64{"no-view": 3}, Faults: 4,
+				Outside: []fabric.MemberID{3}, Bypassing: "no-view", BypassEpisodes: 5, LongestHold: 250,
+				Comparisons: 6, Mismatches: []status.DigestMismatch{{Peer: 2}}, Withheld: 8,
 			},
 			Relays:        status.Relays{Open: 1, Made: 6, Bytes: 100},
 			Follower:      status.Follower{EarlyCommits: 21, LeaderCommits: 22, QuorumReads: 23, LeaderReads: 24},
@@ -34,7 +36,11 @@ func TestOrderedDeliveryMetricsAreExported(t *testing.T) {
 		`raftdv_order_view{local="1"} 7`, `raftdv_order_view_origin{local="1"} 3`, `raftdv_order_view_members{local="1"} 2`, `raftdv_order_member{local="1"} 1`,
 		`raftdv_order_changing{local="1"} 0`, `raftdv_order_views_total{local="1"} 9`, `raftdv_order_exclusions_total{local="1"} 2`,
 		`raftdv_order_sent_total{local="1"} 11`, `raftdv_order_delivered_total{local="1"} 30`,
-		`raftdv_order_not_sent_total{local="1",reason="no-view"} 3`, `raftdv_order_faults_total{local="1"} 4`, `raftdv_order_skewed_timestamps_total{local="1"} 5`,
+		`raftdv_order_not_sent_total{local="1",reason="no-view"} 3`, `raftdv_order_faults_total{local="1"} 4`,
+		`raftdv_order_not_sent_total{local="1",reason="catch-up"} 0`, `raftdv_order_outside_voters{local="1"} 1`,
+		`raftdv_order_bypassing{local="1"} 1`, `raftdv_order_bypass_episodes_total{local="1"} 5`,
+		`raftdv_order_longest_hold_seconds{local="1"} 0.25`, `raftdv_order_digest_comparisons_total{local="1"} 6`,
+		`raftdv_order_digest_mismatches{local="1"} 1`, `raftdv_order_withheld_total{local="1"} 8`,
 		`raftdv_relay_connections{local="1"} 1`, `raftdv_relay_connections_total{local="1"} 6`, `raftdv_relay_bytes_total{local="1"} 100`,
 		`raftdv_relay_direct_link_up{local="1",peer="2"} 1`, `raftdv_relay_direct_link_up{local="1",peer="3"} 0`, `raftdv_relay_used{local="1",peer="3"} 1`,
 		`raftdv_leader_confirmations_total{local="1",result="waited"} 26`, `raftdv_leader_confirmations_total{local="1",result="failed"} 27`,
