@@ -178,6 +178,7 @@ func (k *checks) end() {
 	k.c.clients.answered()
 	k.c.caughtUp()
 	k.orders.settled()
+	k.c.checkEpisodesEnded()
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

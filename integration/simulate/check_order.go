@@ -43,6 +43,8 @@ type orderCheck struct {
 	floors []viewFloor
 	// trace holds the entry that a member has first reported for each position.
 	trace map[tracePosition]orderlog.Entry
+	// reached holds the last barrier of each member in each view.
+	reached map[memberInView]fabric.Timestamp
 }
 
 type tracePosition struct {
@@ -107,6 +109,7 @@ type orderRecord struct {
 func (k *orderCheck) init(c *cluster) {
 	*k = orderCheck{c: c, frames: map[agreedKey]agreedRecord{}, views: map[viewNumber]barrier.ViewID{}, between: map[[2]barrier.ViewID]betweenRecord{}, taken: map[incarnationView][]uint64{}}
 	k.trace = map[tracePosition]orderlog.Entry{}
+	k.reached = map[memberInView]fabric.Timestamp{}
 }
 
 // sent records an ordered frame that n sends.
@@ -118,9 +121,12 @@ func (k *orderCheck) sent(n *node, s *ordered.Send) {
 	origin, i := binary.Uvarint(s.Body[1:])
 	number, j := binary.Uvarint(s.Body[1+i:])
 	rest := s.Body[1+i+j:]
-	generation, _ := binary.Uvarint(rest[16:])
+	generation, size := binary.Uvarint(rest[16:])
 	key.view = barrier.ViewID{Origin: origin, Number: number, Hash: le.Uint64(rest)}
 	key.life = barrier.Instance{Member: n.m.id, Incarnation: le.Uint64(rest[8:]), Generation: uint32(generation)}
+	if _, repeated := k.frames[key]; !repeated {
+		n.sentInOrder(key.view, s.Timestamp, rest[16+size:])
+	}
 	k.frames[key] = agreedRecord{s.Class, s.Body, s.Timestamp}
 }
 

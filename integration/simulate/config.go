@@ -121,6 +121,7 @@ type hooks struct {
 	// Config.Ordered
 	direct      func(m *member) bool
 	beforeFault func(c *cluster) // called just before RunLab injects its fault
+	noSynthetic bool             // only raft's messages are sent in the order
 	size        int              // entry size in bytes
 	mute        map[string]bool  // checks to ignore because they would catch the bug first
 }

@@ -66,9 +66,9 @@ func TestRollingRestartSwitchesOrderedDeliveryOffAndOn(t *testing.T) {
 	}
 }
 
-// Without relays, a cut link stalls the order but changes no view, because no majority suspects
-// either end. Raft must keep its leader and go on committing, and the order must resume afterwards.
-func TestRaftStaysAvailableWhileOrderIsStalledByCutLink(t *testing.T) {
+// Without relays, a cut link stalls the order until one of its ends has left the view. Raft must keep
+// its leader and go on committing, although all members compete for turns.
+func TestRaftStaysAvailableWhileLinkIsCutWithoutRelays(t *testing.T) {
 	for name, cutsLeader := range map[string]bool{"between followers": false, "at the leader": true} {
 		t.Run(name, func(t *testing.T) {
 			c := clusterOf(t, Config{Seed: 2, Members: 3, Ordered: true})

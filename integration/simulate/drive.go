@@ -106,6 +106,9 @@ type driverState struct {
 	wakeAt    time.Duration // local time of the pending timer; zero if none
 	held      []heldMessage
 	seen      orderRecord
+	chain     digestChain
+	bypasses  bypassRecord
+	waits     waitRecord
 	ordered   bool // this process uses ordered delivery
 	synthetic *syntheticSender
 	auditor   func(*audit.Input) audit.Output
@@ -340,6 +343,7 @@ func (n *node) take() {
 	for a, ok := n.eng.Next(n.instant()); ok; a, ok = n.eng.Next(n.instant()) {
 		switch {
 		case a.Frame != nil:
+			n.routed(a.Frame)
 			n.transmit([]engine.Frame{*a.Frame})
 		case a.Audit != nil:
 			n.assignTicket(a.Port, a.Audit, ticket{of: a.Audit.Ticket})
@@ -349,6 +353,11 @@ func (n *node) take() {
 		}
 	}
 	out := n.eng.Take()
+	if n.ordered {
+		n.checkDigest(&out)
+		n.checkBypasses(&out)
+		n.checkWaits(out.Order)
+	}
 	if out.Save != nil {
 		n.saveVotes(out.Save)
 	}

@@ -31,6 +31,7 @@ func (n *node) send(msgs []*raftpb.Message) {
 	n.frames = n.eng.Send(n.instant(), msgs, n.frames[:0])
 	for i := range n.frames {
 		n.c.checks.sent(n, n.frames[i].M)
+		n.routed(&n.frames[i])
 	}
 	n.take()
 	if n.features.Outbox.HasBroadcast() {

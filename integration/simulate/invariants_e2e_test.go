@@ -46,7 +46,7 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 		}
 	})
 	caught, planted := map[string]int{}, map[string]int{}
-	for _, p := range slices.Concat(plants, earlyPlants, confirmPlants, retryPlants, pipelinePlants, diskPlants, auditPlants) {
+	for _, p := range slices.Concat(plants, orderPlants, earlyPlants, confirmPlants, retryPlants, pipelinePlants, diskPlants, auditPlants) {
 		t.Run("planted/"+p.check+"/"+p.name, func(t *testing.T) {
 			id, _, _ := strings.Cut(p.check, ":")
 			planted[id]++

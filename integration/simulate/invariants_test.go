@@ -27,7 +27,7 @@ func run(t testing.TB, cfg Config) *Report {
 
 // invariants lists the IDs that TestInvariantsHoldAndInjectedBugsAreCaught reports on. Each ID is the name of a check or the
 // prefix of several.
-var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "W1", "W2", "W3", "W4", "H1", "H2", "H4", "H7", "A2", "raft", "linearizable"}
+var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "W1", "W2", "W3", "W4", "H1", "H2", "H4", "H7", "A2", "raft", "linearizable"}
 
 func of(check, id string) bool { return check == id || strings.HasPrefix(check, id+":") }
 
@@ -52,6 +52,8 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		all.Endorsements += z.Endorsements
 		all.Views += z.Views
 		all.SyntheticFrames += z.SyntheticFrames
+		all.OrderedMessages += z.OrderedMessages
+		all.BypassEpisodes += z.BypassEpisodes
 		all.Delivered += z.Delivered
 		all.Relayed += z.Relayed
 	}
@@ -86,8 +88,12 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		return fmt.Sprintf("%d stalls", all.Stalls), true
 	case "Q1":
 		return fmt.Sprintf("%d quorum reads", all.QuorumReads), true
-	case "B2", "O1", "O2", "O3":
-		return fmt.Sprintf("%d deliveries of %d frames", all.Delivered, all.SyntheticFrames), true
+	case "B2", "O1", "O2", "O3", "O6", "O7":
+		return fmt.Sprintf("%d deliveries with %d synthetic frames", all.Delivered, all.SyntheticFrames), true
+	case "O8":
+		return fmt.Sprintf("%d episodes of bypassing", all.BypassEpisodes), true
+	case "O9":
+		return fmt.Sprintf("%d ordered messages", all.OrderedMessages), true
 	}
 	return "", false
 }

@@ -83,6 +83,7 @@ func (s *Summary) add(r *Report) {
 	z.Views += r.Views
 	z.SyntheticFrames += r.SyntheticFrames
 	z.OrderedMessages += r.OrderedMessages
+	z.BypassEpisodes += r.BypassEpisodes
 	z.Delivered += r.Delivered
 	z.Relayed += r.Relayed
 	z.Elections += r.Elections

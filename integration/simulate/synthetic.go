@@ -26,7 +26,7 @@ type syntheticSender struct {
 
 func newSyntheticSender(n *node) *syntheticSender {
 	c := &syntheticSender{n: n, rng: stream(n.c.cfg.Seed, streamSynthetic+uint64(n.m.id)<<20+n.inc)}
-	if n.c.cfg.lab == nil {
+	if n.c.cfg.lab == nil && !n.c.cfg.hooks.noSynthetic {
 		c.later()
 	}
 	return c

@@ -1,0 +1,289 @@
+//go:build e2e
+
+package simulate
+
+import (
+	"flag"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
+)
+
+var orderSeeds = flag.Uint64("order-seeds", 4, "number of seeds for each scenario of ordered delivery")
+
+// etcdTimers sets the timers of internal/transport/engineconfig.go.
+func etcdTimers(c *engine.Config) {
+	const idleBeat = 10 * reach.SuspectAfter / 3
+	const orderIdleBeat = idleBeat * 6 / 5
+
+	c.WarmUp = 3 * time.Second
+	c.Elections.SuspectAfter = reach.SuspectAfter
+	c.Elections.IdleBeat = idleBeat
+
+	c.Order.Detector.SuspectAfter = reach.SuspectAfter
+	c.Order.IdleHeartbeat = orderIdleBeat
+	c.Order.IdleAfter = reach.WarmUpIdleAfter
+	c.Order.StallAfter = electionTicks * raftTick
+
+	if c.Links != nil {
+		c.Links.SuspectAfter = reach.SuspectAfter
+		c.Links.IdleHeartbeat = orderIdleBeat
+	}
+}
+
+// An orderRun is a cluster under load with ordered delivery and the timers of etcd-dv. Only raft
+// sends ordered frames.
+type orderRun struct{ *stallRun }
+
+// forOrderRuns calls f for several seeds with three and with five members.
+func forOrderRuns(t *testing.T, relays bool, f func(*testing.T, orderRun)) {
+	for _, members := range []int{3, 5} {
+		for seed := range *orderSeeds {
+			t.Run(fmt.Sprintf("members=%d/seed=%d", members, seed), func(t *testing.T) {
+				f(t, newOrderRun(t, seed, members, relays))
+			})
+		}
+	}
+}
+
+func newOrderRun(t *testing.T, seed uint64, members int, relays bool) orderRun {
+	cfg := Config{
+		Seed:      2 * seed, // Odd seeds have slow timers.
+		Members:   members,
+		Elections: election.On,
+		Relays:    relays,
+		Ordered:   true,
+		Trace:     func(at time.Duration, what string) { t.Logf("%14v  %s", at, what) },
+	}
+	cfg.hooks.member = etcdTimers
+	cfg.hooks.noSynthetic = true
+
+	r := orderRun{&stallRun{cluster: clusterOf(t, cfg), t: t}}
+	r.clients.start()
+	r.net.Advance(5*time.Second + time.Duration(seed)*13*time.Millisecond)
+	r.findLeader()
+	r.wantView(members)
+	r.wantNoEpisode()
+	return r
+}
+
+// view returns the number and the size of the leader's view.
+func (r orderRun) view() (number uint64, size int) {
+	r.t.Helper()
+	v := r.mustLead(r.t).node.bypasses.view
+	if v == nil {
+		r.t.Fatalf("at %v, the leader belongs to no view", r.net.Now())
+	}
+	return v.Number, len(v.Members)
+}
+
+func (r orderRun) wantView(size int) {
+	r.t.Helper()
+	if number, got := r.view(); got != size {
+		r.t.Errorf("at %v, the leader's view %d has %d members, want %d", r.net.Now(), number, got, size)
+	}
+}
+
+// wantNoEpisode fails the test if any member has bypassed the order, or if a checker has failed. One of
+// them limits how long messages wait.
+func (r orderRun) wantNoEpisode() {
+	r.t.Helper()
+	if n := r.report.BypassEpisodes; n > 0 {
+		r.t.Errorf("until %v there were %d episodes of bypassing, want none", r.net.Now(), n)
+	}
+	if r.report.Failed() {
+		r.t.Fatalf("checks failed: %v", r.report.Failures)
+	}
+}
+
+// write proposes an entry at the leader, and fails the test unless it is applied within limit.
+func (r orderRun) write(limit time.Duration) {
+	r.t.Helper()
+	n := r.mustLead(r.t).node
+	last, err := n.log.LastIndex()
+	n.must(err)
+	n.must(n.rn.Propose(nil))
+	n.settle()
+
+	r.net.Advance(limit)
+	if n.applied <= last {
+		r.t.Errorf("at %v, a write has not been applied for %v", r.net.Now(), limit)
+	}
+}
+
+// wantOrderedWrites checks that clients are served, with messages in the order, for the next second.
+func (r orderRun) wantOrderedWrites() {
+	r.t.Helper()
+	before := r.report
+	r.net.Advance(time.Second)
+
+	acked := r.report.Acked - before.Acked
+	messages := r.report.OrderedMessages - before.OrderedMessages
+	if acked == 0 || messages < acked {
+		r.t.Errorf("in the second before %v, %d writes took %d ordered messages", r.net.Now(), acked, messages)
+	}
+}
+
+// cutBetween cuts both directions of the link between two members of r.ordered.
+func (r orderRun) cutBetween(a, b int) (end func()) {
+	return r.faults().cut([][2]*member{{r.ordered[a], r.ordered[b]}, {r.ordered[b], r.ordered[a]}})
+}
+
+// slowBetween adds a delay to both directions of the link between two members of r.ordered.
+func (r orderRun) slowBetween(a, b int, delay time.Duration) (end func()) {
+	f := r.base
+	f.Delay += delay
+	r.ordered[a].node.must(r.net.SetLink(r.ordered[a].id, r.ordered[b].id, f))
+	r.ordered[a].node.must(r.net.SetLink(r.ordered[b].id, r.ordered[a].id, f))
+	return r.relink
+}
+
+func TestLeaderIsReplacedInOneRoundWithoutBypassingOrder(t *testing.T) {
+	for name, fault := range map[string]func(orderRun) (end func()){
+		"kill":  func(r orderRun) func() { return r.faults().crash(r.ordered[0]) },
+		"pause": func(r orderRun) func() { return r.faults().pause(r.ordered[0]) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			forOrderRuns(t, true, func(t *testing.T, r orderRun) {
+				end := fault(r)
+				if took := r.timeToReplace(); took > fastFailover {
+					t.Errorf("the leader was replaced after %v, want at most %v", took, fastFailover)
+				}
+				r.net.Advance(2 * time.Second)
+				r.wantView(len(r.members) - 1)
+				r.wantOrderedWrites()
+				r.wantNoEpisode()
+
+				end()
+				if n := r.newTerms(4 * time.Second); n != 1 {
+					t.Errorf("the term rose by %d, want 1", n)
+				}
+				r.wantView(len(r.members))
+				r.wantOrderedWrites()
+				r.wantNoEpisode()
+			})
+		})
+	}
+}
+
+func TestFollowerFaultsCauseNoElectionAndNoBypassing(t *testing.T) {
+	for _, tc := range []struct {
+		name    string
+		fault   func(orderRun) (end func())
+		leaving int // members that the view lacks during the fault
+	}{
+		{name: "pause", fault: func(r orderRun) func() { return r.faults().pause(r.ordered[1]) }, leaving: 1},
+		{name: "relayed link to the leader", fault: func(r orderRun) func() { return r.cutBetween(0, 1) }},
+		{name: "relayed link to a follower", fault: func(r orderRun) func() { return r.cutBetween(1, 2) }},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			forOrderRuns(t, true, func(t *testing.T, r orderRun) {
+				end := tc.fault(r)
+				r.net.Advance(4 * time.Second)
+				r.wantView(len(r.members) - tc.leaving)
+				r.wantOrderedWrites()
+
+				end()
+				if n := r.newTerms(4 * time.Second); n != 0 {
+					t.Errorf("the term rose by %d, want the same leader in the same term", n)
+				}
+				r.wantView(len(r.members))
+				r.wantOrderedWrites()
+				r.wantNoEpisode()
+			})
+		})
+	}
+}
+
+func TestBadLinkWithoutRelaysMakesOneMemberLeaveView(t *testing.T) {
+	const verySlow = 1500 * time.Millisecond
+	for name, fault := range map[string]func(orderRun) (end func()){
+		"cut at the leader":      func(r orderRun) func() { return r.cutBetween(0, 1) },
+		"cut between followers":  func(r orderRun) func() { return r.cutBetween(1, 2) },
+		"slow at the leader":     func(r orderRun) func() { return r.slowBetween(0, 1, verySlow) },
+		"slow between followers": func(r orderRun) func() { return r.slowBetween(1, 2, verySlow) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			forOrderRuns(t, false, func(t *testing.T, r orderRun) {
+				end := fault(r)
+				r.net.Advance(4 * time.Second)
+				r.wantView(len(r.members) - 1)
+
+				first, _ := r.view()
+				for range 20 {
+					r.wantOrderedWrites()
+				}
+				if last, _ := r.view(); last != first {
+					t.Errorf("the view went from %d to %d while the link stayed bad, want no change", first, last)
+				}
+				r.wantNoEpisode()
+
+				end()
+				if n := r.newTerms(10 * time.Second); n != 0 {
+					t.Errorf("the term rose by %d, want the same leader in the same term", n)
+				}
+				r.wantView(len(r.members))
+				r.wantNoEpisode()
+			})
+		})
+	}
+}
+
+// A view change needs the disks of all members that stay, whereas raft needs only a majority.
+func TestSlowDiskDuringViewChangeCausesReportedEpisodeAndNoOutage(t *testing.T) {
+	const stall = 3 * time.Second
+	for seed := range *orderSeeds {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			r := newOrderRun(t, seed, 5, true)
+			r.freeze(1, 0, stall)
+			r.faults().crash(r.ordered[2])
+
+			for began := r.net.Now(); r.net.Now() < began+stall; {
+				r.write(maxWait + 50*time.Millisecond)
+			}
+			if r.report.BypassEpisodes == 0 {
+				t.Error("no episode of bypassing was reported")
+			}
+
+			if n := r.newTerms(5 * time.Second); n != 0 {
+				t.Errorf("the term rose by %d, want the same leader in the same term", n)
+			}
+			if r.ordered[0].node.bypasses.inEpisode {
+				t.Error("the episode has not ended")
+			}
+			r.wantView(4)
+			r.wantOrderedWrites()
+		})
+	}
+}
+
+// Two minutes are longer than a member's reservation of timestamps.
+func TestWriteAfterTwoIdleMinutesIsOrderedAtOnce(t *testing.T) {
+	for _, members := range []int{3, 5} {
+		t.Run(fmt.Sprint("members=", members), func(t *testing.T) {
+			r := newOrderRun(t, 1, members, true)
+			view, _ := r.view()
+			r.clients.stop()
+			r.net.Advance(2 * time.Minute)
+
+			// The append must arrive after one network delay, which leaves no time for a round or a sync.
+			before := r.report.OrderedMessages
+			leader := r.ordered[0].node
+			leader.must(leader.rn.Propose(nil))
+			leader.settle()
+			r.net.Advance(r.base.Delay + r.base.Jitter + time.Microsecond)
+
+			if got := r.report.OrderedMessages - before; got != members-1 {
+				t.Errorf("%d followers have delivered the append, want %d", got, members-1)
+			}
+			if now, _ := r.view(); now != view {
+				t.Errorf("the view went from %d to %d in an idle cluster", view, now)
+			}
+			r.wantNoEpisode()
+		})
+	}
+}
