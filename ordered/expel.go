@@ -17,8 +17,10 @@ import (
 const turnPatience = 100 * time.Millisecond
 
 // maxPatienceDoublings limits how often turnPatience is doubled for a member that was expelled
-// recently. Without that, a distant member would be expelled each time that it joins.
-const maxPatienceDoublings = 3
+// recently. Without that, a distant member would be expelled each time that it joins. The result must
+// leave time for a view change within the 300 ms for which a sender holds its messages (invariant O9).
+// Otherwise every attempt of a very slow member to join would make them bypass the order.
+const maxPatienceDoublings = 1
 
 // A probe is one frame of the local member that is followed until all members can deliver it. The
 // next frame then takes its place. The zero value means none.
