@@ -268,6 +268,7 @@ func (k *orderCheck) safe(n *node, e *ordered.Event) {
 func (k *orderCheck) installed(n *node, in *barrier.Installed) {
 	id := in.View.ID()
 	k.c.report.Views++
+	k.c.trace("%s installs view %d with %v", n.m.id, id.Number, in.View.Members)
 	number := viewNumber{id.Origin, id.Number}
 	if was, known := k.views[number]; known && was != id {
 		k.c.fail(checkV1, "%s installs %v, but another member installed %v", n.m.id, id, was)

@@ -92,6 +92,9 @@ func TestRaftStaysAvailableWhileLinkIsCutWithoutRelays(t *testing.T) {
 			k.set(nil)
 			c.net.Advance(3 * time.Second)
 			before := c.report.OrderedMessages
+			if err := leader.node.rn.Propose(nil); err != nil {
+				t.Fatal(err)
+			}
 			if c.net.Advance(time.Second); c.report.OrderedMessages == before {
 				t.Error("ordered delivery did not resume after the link was restored")
 			}

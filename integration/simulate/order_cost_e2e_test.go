@@ -102,11 +102,17 @@ func TestOrderedWriteCostsLittleMoreThanDirectWrite(t *testing.T) {
 	}
 }
 
-func TestOrderedDeliveryProlongsFailoverLittle(t *testing.T) {
-	const seeds = 5
+// The vote requests wait for a view without the leader, which takes two round trips and two syncs.
+func TestOrderedDeliveryProlongsFailoverByAtMostOneViewChange(t *testing.T) {
+	const (
+		seeds     = 5
+		roundTrip = 20 * time.Millisecond
+		sync      = 2 * time.Millisecond
+	)
+
 	for _, members := range []int{3, 5} {
 		t.Run(fmt.Sprint("members=", members), func(t *testing.T) {
-			lab := costLab(t, "20ms", "crash-leader")
+			lab := costLab(t, roundTrip.String(), "crash-leader")
 			pause := func(ordered bool) time.Duration {
 				var pauses []time.Duration
 				for seed := range uint64(seeds) {
@@ -118,7 +124,7 @@ func TestOrderedDeliveryProlongsFailoverLittle(t *testing.T) {
 			direct := pause(false)
 			ordered := pause(true)
 			t.Logf("writes pause for %v with direct and for %v with ordered delivery", direct, ordered)
-			if limit := direct * 125 / 100; ordered > limit {
+			if limit := direct + 2*(roundTrip+sync); ordered > limit {
 				t.Errorf("writes pause for %v, want at most %v", ordered, limit)
 			}
 		})

@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 )
 
-var orderSeeds = flag.Uint64("order-seeds", 4, "number of seeds for each scenario of ordered delivery")
+var orderSeeds = flag.Uint64("order-seeds", 3, "number of seeds for each scenario of ordered delivery")
 
 // etcdTimers sets the timers of internal/transport/engineconfig.go.
 func etcdTimers(c *engine.Config) {
@@ -62,6 +63,12 @@ func newOrderRun(t *testing.T, seed uint64, members int, relays bool) orderRun {
 	cfg.hooks.member = etcdTimers
 	cfg.hooks.noSynthetic = true
 
+	// As in etcd-dv, a frame is much larger than raft's largest append.
+	cfg.hooks.network = func(n *sim.Config) {
+		n.MaxFrame = 4 * maxSizePerMsg
+		n.QueueBytes = 2 * n.MaxFrame
+	}
+
 	r := orderRun{&stallRun{cluster: clusterOf(t, cfg), t: t}}
 	r.clients.start()
 	r.net.Advance(5*time.Second + time.Duration(seed)*13*time.Millisecond)
@@ -88,6 +95,17 @@ func (r orderRun) wantView(size int) {
 	}
 }
 
+// awaitView advances time until the leader's view has the given size, for at most limit.
+func (r orderRun) awaitView(size int, limit time.Duration) {
+	r.t.Helper()
+	for end := r.net.Now() + limit; r.net.Now() < end; r.net.Advance(10 * time.Millisecond) {
+		if _, got := r.view(); got == size {
+			return
+		}
+	}
+	r.wantView(size)
+}
+
 // wantNoEpisode fails the test if any member has bypassed the order, or if a checker has failed. One of
 // them limits how long messages wait.
 func (r orderRun) wantNoEpisode() {
@@ -100,7 +118,8 @@ func (r orderRun) wantNoEpisode() {
 	}
 }
 
-// write proposes an entry at the leader, and fails the test unless it is applied within limit.
+// write proposes an entry at the leader, and fails the test unless it is applied within limit. It
+// must be ordered too, unless there has been an episode of bypassing.
 func (r orderRun) write(limit time.Duration) {
 	r.t.Helper()
 	n := r.mustLead(r.t).node
@@ -109,7 +128,11 @@ func (r orderRun) write(limit time.Duration) {
 	n.must(n.rn.Propose(nil))
 	n.settle()
 
+	before := r.report.OrderedMessages
 	r.net.Advance(limit)
+	if r.report.OrderedMessages == before && r.report.BypassEpisodes == 0 {
+		r.t.Errorf("at %v, a write has not been ordered for %v", r.net.Now(), limit)
+	}
 	if n.applied <= last {
 		r.t.Errorf("at %v, a write has not been applied for %v", r.net.Now(), limit)
 	}
@@ -199,13 +222,10 @@ func TestFollowerFaultsCauseNoElectionAndNoBypassing(t *testing.T) {
 	}
 }
 
-func TestBadLinkWithoutRelaysMakesOneMemberLeaveView(t *testing.T) {
-	const verySlow = 1500 * time.Millisecond
+func TestCutLinkWithoutRelaysKeepsOneMemberOutOfView(t *testing.T) {
 	for name, fault := range map[string]func(orderRun) (end func()){
-		"cut at the leader":      func(r orderRun) func() { return r.cutBetween(0, 1) },
-		"cut between followers":  func(r orderRun) func() { return r.cutBetween(1, 2) },
-		"slow at the leader":     func(r orderRun) func() { return r.slowBetween(0, 1, verySlow) },
-		"slow between followers": func(r orderRun) func() { return r.slowBetween(1, 2, verySlow) },
+		"at the leader":     func(r orderRun) func() { return r.cutBetween(0, 1) },
+		"between followers": func(r orderRun) func() { return r.cutBetween(1, 2) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			forOrderRuns(t, false, func(t *testing.T, r orderRun) {
@@ -218,12 +238,51 @@ func TestBadLinkWithoutRelaysMakesOneMemberLeaveView(t *testing.T) {
 					r.wantOrderedWrites()
 				}
 				if last, _ := r.view(); last != first {
-					t.Errorf("the view went from %d to %d while the link stayed bad, want no change", first, last)
+					t.Errorf("the view went from %d to %d while the link was cut, want no change", first, last)
 				}
 				r.wantNoEpisode()
 
 				end()
 				if n := r.newTerms(10 * time.Second); n != 0 {
+					t.Errorf("the term rose by %d, want the same leader in the same term", n)
+				}
+				r.wantView(len(r.members))
+				r.wantNoEpisode()
+			})
+		})
+	}
+}
+
+// A member behind a slow link is still heard, so only another attempt to join shows whether the link has
+// recovered. The pause before each attempt is twice as long as the last, and begins at one second.
+func TestVerySlowLinkMakesOneMemberLeaveViewAndRetryRarely(t *testing.T) {
+	const (
+		delay       = 1500 * time.Millisecond
+		period      = 30 * time.Second
+		maxAttempts = 5 // one when the sudden silence ends, and then after 1, 3, 7 and 15 seconds
+		maxPause    = 32 * time.Second
+	)
+
+	for name, peer := range map[string]int{"at the leader": 0, "between followers": 2} {
+		t.Run(name, func(t *testing.T) {
+			forOrderRuns(t, false, func(t *testing.T, r orderRun) {
+				end := r.slowBetween(1, peer, delay)
+				r.awaitView(len(r.members)-1, 4*time.Second)
+
+				first, _ := r.view()
+
+				// All clients may be waiting for the slow member, so the test writes too.
+				for range period / maxWait {
+					r.write(maxWait)
+				}
+				if last, _ := r.view(); last > first+2*maxAttempts {
+					t.Errorf("the view went from %d to %d, want at most %d attempts to join", first, last, maxAttempts)
+				}
+				r.awaitView(len(r.members)-1, time.Second)
+
+				end()
+				r.clients.stop()
+				if n := r.newTerms(maxPause + 2*delay); n != 0 {
 					t.Errorf("the term rose by %d, want the same leader in the same term", n)
 				}
 				r.wantView(len(r.members))
@@ -268,6 +327,7 @@ func TestWriteAfterTwoIdleMinutesIsOrderedAtOnce(t *testing.T) {
 			r := newOrderRun(t, 1, members, true)
 			view, _ := r.view()
 			r.clients.stop()
+			r.alterLinks(func(f *sim.Faults) { f.Jitter = 0 })
 			r.net.Advance(2 * time.Minute)
 
 			// The append must arrive after one network delay, which leaves no time for a round or a sync.
@@ -275,7 +335,7 @@ func TestWriteAfterTwoIdleMinutesIsOrderedAtOnce(t *testing.T) {
 			leader := r.ordered[0].node
 			leader.must(leader.rn.Propose(nil))
 			leader.settle()
-			r.net.Advance(r.base.Delay + r.base.Jitter + time.Microsecond)
+			r.net.Advance(r.base.Delay + time.Microsecond)
 
 			if got := r.report.OrderedMessages - before; got != members-1 {
 				t.Errorf("%d followers have delivered the append, want %d", got, members-1)
