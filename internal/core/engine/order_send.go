@@ -172,7 +172,7 @@ func (o *Order) mayBeInView(p *peer) bool {
 	if o.view == nil {
 		return slices.Contains(o.endpoint.Barrier().Voters(), p.id)
 	}
-	return p.features.Ordered && rankIn(o.view, p.id) >= 0
+	return rankIn(o.view, p.id) >= 0
 }
 
 // rankIn returns the index of a member in v, or -1.

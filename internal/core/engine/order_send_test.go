@@ -183,6 +183,16 @@ func TestExemptMessagesAreCountedButBeginNoEpisode(t *testing.T) {
 	}
 }
 
+// A view can contain a member with which this one has never completed a handshake.
+func TestMemberOfViewIsNotExemptForLackOfHandshake(t *testing.T) {
+	p := newPairInView(t)
+	p.sender.peers.get(2).features = Features{}
+
+	if f := p.sender.send(appendOf(5, 10, 11)); f.By != ByOrder {
+		t.Errorf("the carrier is %d, want ByOrder; counts: %+v", f.By, p.sender.Order.Counts())
+	}
+}
+
 func TestLargeOrderedAppendIsNotRepeatedWhileInFlight(t *testing.T) {
 	p := newPairInView(t)
 	if f := p.sender.send(largeAppendOf(10, 10)); f.By != ByOrder {
