@@ -43,7 +43,7 @@ type orderCheck struct {
 	floors []viewFloor
 	// trace holds the entry that a member has first reported for each position.
 	trace map[tracePosition]orderlog.Entry
-	// reached holds the last barrier of each member in each view.
+	// reached holds the highest barrier of each member in each view.
 	reached map[memberInView]fabric.Timestamp
 }
 

@@ -105,7 +105,7 @@ func (n *node) excuseAddressees() {
 	r.direct = slices.DeleteFunc(r.direct, func(m *raftpb.Message) bool {
 		to := fabric.MemberID(m.GetTo())
 		if r.view != nil {
-			return rankIn(r.view, to) < 0 || !n.c.member(to).node.ordered
+			return rankIn(r.view, to) < 0
 		}
 		return n.eng.Endpoint() != nil && !slices.Contains(n.eng.Endpoint().Barrier().Voters(), to)
 	})

@@ -121,8 +121,11 @@ func (n *node) checkWaits(events []ordered.Event) {
 
 	reached := n.c.checks.orders.reached
 	if e := n.eng.Endpoint(); e != nil {
+		// A restart does not take back the turns that a member has granted.
 		b := e.Barrier()
-		reached[memberInView{member: n.m.id, view: b.ViewID()}] = b.Barrier()
+		if key := (memberInView{member: n.m.id, view: b.ViewID()}); reached[key].Before(b.Barrier()) {
+			reached[key] = b.Barrier()
+		}
 	}
 
 	isGranted := func(w *waitingMessage) bool {

@@ -16,7 +16,7 @@ type orderEdit struct {
 var orderEdits = []orderEdit{
 	{
 		name:  "a receiver promises a turn away but may still send in it",
-		check: checkB2,
+		check: checkOrder, // The other members refuse a frame that breaks a promise.
 		edit: source.Edit{
 			File: "../../barrier/barrier.go",
 			Old:  "s = endOfTurn(s)",
