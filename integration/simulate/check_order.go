@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
@@ -287,6 +288,28 @@ func (k *orderCheck) installed(n *node, in *barrier.Installed) {
 	r.view, r.members, r.digest, r.count, r.received = id, in.View.Members, 0, 0, nil
 	if !in.Stayed {
 		r.last, r.lastBy = in.View.Floor, 0
+	}
+}
+
+// maxExpulsion is the longest time for which a member that was expelled repeatedly stays out of the view.
+const maxExpulsion = 32 * time.Second
+
+// awaitExpelled advances time while a running voter is outside the leader's view, because an expulsion
+// can outlast the calm at the end of a run.
+func (c *cluster) awaitExpelled() {
+	for end := c.net.Now() + maxExpulsion - calm; c.net.Now() < end; c.net.Advance(raftTick) {
+		leader := c.leader()
+		if leader == nil || leader.node.bypasses.view == nil {
+			return
+		}
+
+		isOutside := func(m *member) bool {
+			running := !m.removed && !m.dead && m.paused == 0
+			return running && isVoter(leader.node.conf, uint64(m.id)) && rankIn(leader.node.bypasses.view, m.id) < 0
+		}
+		if !slices.ContainsFunc(c.members, isOutside) {
+			return
+		}
 	}
 }
 

@@ -250,6 +250,7 @@ func (c *cluster) run() {
 		}
 	}
 	c.clients.stop()
+	c.awaitExpelled()
 	c.net.Advance(settle)
 	c.checks.end()
 	c.exercised()
