@@ -26,6 +26,11 @@ const binary = "./etcd-dv-verbs"
 // timers sets long timeouts, because the emulated CPU is slow, and makes snapshots frequent.
 var timers = []string{"--heartbeat-interval=500", "--election-timeout=5000", "--snapshot-count=100", "--snapshot-catchup-entries=10"}
 
+// onOwnDevice gives each member an RDMA device of its own.
+func onOwnDevice(i int, _ string) (cluster.Placement, error) {
+	return cluster.Placement{Command: []string{"env", fmt.Sprintf("ETCD_DV_RDMA=device=rxe%d", i+1)}}, nil
+}
+
 // A writeLog writes consecutively numbered keys and counts the acknowledged ones.
 type writeLog struct {
 	t   *testing.T
@@ -108,9 +113,7 @@ func TestEtcd(t *testing.T) {
 	}
 	c, err := cluster.New(t.Context(), cluster.Config{
 		Binary: binary, Args: append(timers, "--dv-fabrics=verbs,stream"), StartTimeout: 5 * time.Minute,
-		Placement: func(i int, _ string) (cluster.Placement, error) {
-			return cluster.Placement{Command: []string{"env", fmt.Sprintf("ETCD_DV_RDMA=device=rxe%d", i+1)}}, nil
-		},
+		Placement: onOwnDevice,
 	})
 	if err != nil {
 		t.Fatal(err)
