@@ -21,7 +21,7 @@ const turnPatience = 100 * time.Millisecond
 const maxPatienceDoublings = 3
 
 // A probe is one frame of the local member that is followed until all members can deliver it. The
-// next frame then takes its place. The zero value means none.
+// latest frame then takes its place. The zero value means none.
 type probe struct {
 	view      barrier.ViewID
 	seq       uint64
@@ -34,7 +34,7 @@ type probe struct {
 	stalled    bool          // no majority has received the frame within half of StallAfter
 }
 
-// follow considers the frame that has just been sent as the next probe.
+// follow considers the local member's latest frame as the next probe.
 func (e *Endpoint) follow(seq uint64, opensTurn bool) {
 	moreUrgent := opensTurn && !e.probe.opensTurn
 	if e.probe.seq != 0 && e.probe.view == e.core.viewID && !moreUrgent {
@@ -93,7 +93,14 @@ func (e *Endpoint) checkProbe() {
 	for _, id := range laggards {
 		e.expel(e.peer(id))
 	}
+
+	// The rest of a burst may still be on its way to a slow member, and no further frame may follow.
+	last := b.Received(e.core.rank)
+	more := len(laggards) == 0 && last > p.seq
 	*p = probe{}
+	if more {
+		e.follow(last, false)
+	}
 }
 
 // probeDueAt returns the time at which the probe is overdue.
