@@ -81,8 +81,10 @@ type Config struct {
 	// Quarantine, which requires Audit, excludes an exposed member from elections, as long as a
 	// majority remains without it.
 	Quarantine bool
-	// OrderedDelivery delivers the raft messages of all members in one global order. In a cluster
-	// whose log began with a snapshot, it takes effect at the next configuration change.
+	// OrderedDelivery delivers the appends, vote requests and leadership transfers of all members in one
+	// global order, which [Node.Trace] shows. A leader's appends need no additional round trip for it. It
+	// takes effect when all voters set it, and in a cluster whose log began with a snapshot, at the next
+	// configuration change.
 	OrderedDelivery bool
 
 	// Registerer, if not nil, exports the node's metrics until it stops. They are named raftdv_*, and

@@ -10,8 +10,8 @@ import (
 	"github.com/raftdv/dv/internal/base/limit"
 )
 
-// Limits on concurrent calls, for the member and for each client. A query is a call of State
-// or Revisions.
+// Limits on concurrent calls, for the member and for each client. A watcher is a call of Watch or
+// Trace, and a query is a call of State or Revisions.
 const (
 	maxWatchers          = 128
 	maxWatchersPerClient = 16

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"encoding/json"
+	"iter"
 	"sync"
 
 	"google.golang.org/grpc"
@@ -22,12 +23,13 @@ type Member interface {
 	LastEvent() uint64
 	EventsAfter(number uint64) (events []status.Event, missed uint64, changed <-chan struct{})
 	SetElections(mode string) error
+	Trace(ctx context.Context, opts status.TraceOptions) iter.Seq2[status.TraceEntry, error]
 }
 
 // An Authorizer decides which callers may use the API. An error from one of its functions is
 // returned to the caller unchanged, so it should be a gRPC status error.
 type Authorizer struct {
-	// Read authorizes State, Watch and Revisions. It returns the caller's user name, or "" if
+	// Read authorizes State, Watch, Trace and Revisions. It returns the caller's user name, or "" if
 	// authentication is disabled. If Read is nil, all callers may read.
 	Read func(context.Context) (user string, err error)
 	// Write authorizes SetElections. If Write is nil, all changes are denied.

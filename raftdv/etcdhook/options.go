@@ -134,8 +134,8 @@ var options = []option{
 		arg:  "direct|ordered",
 		def:  transport.DeliveryDirect.String(),
 		help: "direct: each raft message is sent straight to its destination; ordered: members run views and " +
-			"deliver raft messages in one global order, which makes writes slower and must be set on all " +
-			"voters.",
+			"deliver appends, vote requests and leadership transfers in one global order, which raftdv trace " +
+			"shows. It must be set on all voters.",
 		set: func(s *Settings, v string) error { return setString(&s.Delivery, v) },
 	},
 	{

@@ -120,8 +120,8 @@ type Settings struct {
 	// SuspectAfter is the minimum time that the leader must be silent before it is suspected. The
 	// default is 50ms, or etcd's election timeout if that exceeds 1s.
 	SuspectAfter time.Duration
-	// Delivery is "direct" or "ordered", which delivers the raft messages of all members in one
-	// global order. The default is "direct".
+	// Delivery is "direct" or "ordered", which delivers appends, vote requests and leadership
+	// transfers in one global order. The default is "direct".
 	Delivery string
 	// Relays lets members that cannot reach each other communicate through a third member. The
 	// default is on.

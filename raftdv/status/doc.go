@@ -1,5 +1,5 @@
-// Package status defines what a member reports about itself: its state, a [Member], and the changes
-// to that state, each an [Event].
+// Package status defines what a member reports about itself: its state, a [Member], the changes
+// to that state, each an [Event], and the messages that it has delivered in order, each a [TraceEntry].
 //
 // These types are the only schema. A program gets them from a raftdv.Node. Their JSON encoding is
 // what [DebugHandler] serves, what the admin API carries, and what "raftdv status --json" prints.

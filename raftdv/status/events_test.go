@@ -1,6 +1,9 @@
 package status
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestEventStringDescribesEachKind(t *testing.T) {
 	for want, e := range map[string]Event{
@@ -15,6 +18,22 @@ func TestEventStringDescribesEachKind(t *testing.T) {
 	} {
 		if got := e.String(); got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestEventStringDescribesExceptionsFromTheOrder(t *testing.T) {
+	for _, c := range []struct {
+		event Event
+		want  string
+	}{
+		{Event{Bypass: &BypassEvent{Reason: "no-view"}}, "messages bypass the order: this member belongs to no view"},
+		{Event{Bypass: &BypassEvent{Reason: "unheard-of"}}, "messages bypass the order: unheard-of"},
+		{Event{Bypass: &BypassEvent{Ended: true, Messages: 3}}, "ordered delivery has resumed after 3 messages"},
+		{Event{Mismatch: &DigestMismatch{Peer: 2, View: 7}}, "member 2 has delivered other messages"},
+	} {
+		if got := c.event.String(); !strings.HasPrefix(got, c.want) {
+			t.Errorf("got %q, want it to begin with %q", got, c.want)
 		}
 	}
 }

@@ -25,6 +25,14 @@ const (
 	TraceMissed TraceKind = "missed"
 )
 
+// TraceOptions selects the entries of a trace. The zero value selects all that the member has kept.
+type TraceOptions struct {
+	// Follow continues with new entries after those that the member has kept.
+	Follow bool
+	// Elections omits all appends other than the first of each term in each view, which shows who leads.
+	Elections bool
+}
+
 // A TraceEntry is an element of the global order, as one member has delivered it. It never contains
 // the data of log entries.
 //

@@ -39,6 +39,7 @@ var endlessStreams = map[string]bool{
 	v3electionpb.Election_Observe_FullMethodName: true,
 	healthpb.Health_Watch_FullMethodName:         true,
 	adminpb.Admin_Watch_FullMethodName:           true,
+	adminpb.Admin_Trace_FullMethodName:           true,
 }
 
 // errLockInterrupted fails a Lock or Campaign call that was waiting for the lock. Repeating such a

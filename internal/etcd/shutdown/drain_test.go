@@ -13,6 +13,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
+
+	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
 // A readyStream is a gRPC stream on which a request is always ready to be received.
@@ -24,6 +26,25 @@ type readyStream struct {
 func (s readyStream) Context() context.Context { return s.ctx }
 func (readyStream) SendMsg(any) error          { return nil }
 func (readyStream) RecvMsg(any) error          { return nil }
+
+func TestShutdownEndsTraceThatIsFollowed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var d Drain
+		d.init()
+		follow := func(_ any, ss grpc.ServerStream) error {
+			<-ss.Context().Done()
+			return ss.Context().Err()
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		time.AfterFunc(time.Second, func() { d.End(t.Context()) })
+		info := &grpc.StreamServerInfo{FullMethod: adminpb.Admin_Trace_FullMethodName}
+		if err := d.serveStream(nil, readyStream{ctx: ctx}, info, follow); !errors.Is(err, rpctypes.ErrGRPCStopped) {
+			t.Errorf("the trace ended with %v, want %v", err, rpctypes.ErrGRPCStopped)
+		}
+	})
+}
 
 func TestShutdownEndsKeepAliveStreamAfterCurrentRenewal(t *testing.T) {
 	const renewalTime = 2 * time.Second

@@ -27,6 +27,12 @@ func DecodeState(r *adminpb.StateResponse) (status.Member, error) {
 	if m.Elections != nil && m.Elections.Last != nil {
 		toUTC(&m.Elections.Last.Ended)
 	}
+	if m.Order != nil {
+		toUTC(&m.Order.LastBypass)
+		for i := range m.Order.Mismatches {
+			toUTC(&m.Order.Mismatches[i].Time)
+		}
+	}
 	if m.Audit != nil {
 		for i := range m.Audit.Reports {
 			toUTC(&m.Audit.Reports[i].Time)
@@ -51,6 +57,20 @@ func DecodeEvent(r *adminpb.WatchResponse) (*status.Event, error) {
 	if e.Audit != nil {
 		toUTC(&e.Audit.Time)
 	}
+	if e.Mismatch != nil {
+		toUTC(&e.Mismatch.Time)
+	}
+	return e, nil
+}
+
+// DecodeTraceEntry returns the entry in a response of the admin API, with its time in UTC.
+func DecodeTraceEntry(r *adminpb.TraceResponse) (status.TraceEntry, error) {
+	var e status.TraceEntry
+	if err := json.Unmarshal([]byte(r.GetEntryJson()), &e); err != nil {
+		return status.TraceEntry{}, decodeError("trace entry", err)
+	}
+
+	toUTC(&e.Time)
 	return e, nil
 }
 

@@ -2,7 +2,7 @@
 //
 // It is served on the gRPC client listeners, with their TLS settings.
 // Member and cluster IDs are in hexadecimal, as in etcd.
-// States and events are carried as JSON, in the schema of /debug/dv, which the Go package
+// States, events and traces are carried as JSON, in the schema of /debug/dv, which the Go package
 // github.com/raftdv/dv/raftdv/status defines.
 // Fields are only ever added; field numbers are never reused.
 
@@ -340,6 +340,106 @@ func (*WatchResponse_EventJson) isWatchResponse_What() {}
 
 func (*WatchResponse_Missed) isWatchResponse_What() {}
 
+// TraceRequest is a status.TraceOptions.
+type TraceRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Continue with new entries until the caller cancels the call.
+	Follow bool `protobuf:"varint,1,opt,name=follow,proto3" json:"follow,omitempty"`
+	// Omit all appends other than the first of each term in each view.
+	Elections     bool `protobuf:"varint,2,opt,name=elections,proto3" json:"elections,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TraceRequest) Reset() {
+	*x = TraceRequest{}
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TraceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TraceRequest) ProtoMessage() {}
+
+func (x *TraceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
+func (*TraceRequest) Descriptor() ([]byte, []int) {
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *TraceRequest) GetFollow() bool {
+	if x != nil {
+		return x.Follow
+	}
+	return false
+}
+
+func (x *TraceRequest) GetElections() bool {
+	if x != nil {
+		return x.Elections
+	}
+	return false
+}
+
+type TraceResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A status.TraceEntry.
+	EntryJson     string `protobuf:"bytes,1,opt,name=entry_json,json=entryJson,proto3" json:"entry_json,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TraceResponse) Reset() {
+	*x = TraceResponse{}
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TraceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TraceResponse) ProtoMessage() {}
+
+func (x *TraceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TraceResponse.ProtoReflect.Descriptor instead.
+func (*TraceResponse) Descriptor() ([]byte, []int) {
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *TraceResponse) GetEntryJson() string {
+	if x != nil {
+		return x.EntryJson
+	}
+	return ""
+}
+
 type RevisionsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -348,7 +448,7 @@ type RevisionsRequest struct {
 
 func (x *RevisionsRequest) Reset() {
 	*x = RevisionsRequest{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[6]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -360,7 +460,7 @@ func (x *RevisionsRequest) String() string {
 func (*RevisionsRequest) ProtoMessage() {}
 
 func (x *RevisionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[6]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -373,7 +473,7 @@ func (x *RevisionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevisionsRequest.ProtoReflect.Descriptor instead.
 func (*RevisionsRequest) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{6}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{8}
 }
 
 type RevisionsResponse struct {
@@ -386,7 +486,7 @@ type RevisionsResponse struct {
 
 func (x *RevisionsResponse) Reset() {
 	*x = RevisionsResponse{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[7]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -398,7 +498,7 @@ func (x *RevisionsResponse) String() string {
 func (*RevisionsResponse) ProtoMessage() {}
 
 func (x *RevisionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[7]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -411,7 +511,7 @@ func (x *RevisionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevisionsResponse.ProtoReflect.Descriptor instead.
 func (*RevisionsResponse) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{7}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RevisionsResponse) GetIndex() *RevisionIndex {
@@ -438,7 +538,7 @@ type RevisionIndex struct {
 
 func (x *RevisionIndex) Reset() {
 	*x = RevisionIndex{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[8]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -450,7 +550,7 @@ func (x *RevisionIndex) String() string {
 func (*RevisionIndex) ProtoMessage() {}
 
 func (x *RevisionIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[8]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -463,7 +563,7 @@ func (x *RevisionIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevisionIndex.ProtoReflect.Descriptor instead.
 func (*RevisionIndex) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{8}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RevisionIndex) GetMember() string {
@@ -515,7 +615,7 @@ type RevisionEntry struct {
 
 func (x *RevisionEntry) Reset() {
 	*x = RevisionEntry{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[9]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -527,7 +627,7 @@ func (x *RevisionEntry) String() string {
 func (*RevisionEntry) ProtoMessage() {}
 
 func (x *RevisionEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[9]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -540,7 +640,7 @@ func (x *RevisionEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevisionEntry.ProtoReflect.Descriptor instead.
 func (*RevisionEntry) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{9}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RevisionEntry) GetRevision() int64 {
@@ -585,7 +685,13 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\n" +
 	"event_json\x18\x03 \x01(\tH\x00R\teventJson\x12\x18\n" +
 	"\x06missed\x18\x02 \x01(\x04H\x00R\x06missedB\x06\n" +
-	"\x04whatJ\x04\b\x01\x10\x02\"\x12\n" +
+	"\x04whatJ\x04\b\x01\x10\x02\"D\n" +
+	"\fTraceRequest\x12\x16\n" +
+	"\x06follow\x18\x01 \x01(\bR\x06follow\x12\x1c\n" +
+	"\telections\x18\x02 \x01(\bR\telections\".\n" +
+	"\rTraceResponse\x12\x1d\n" +
+	"\n" +
+	"entry_json\x18\x01 \x01(\tR\tentryJson\"\x12\n" +
 	"\x10RevisionsRequest\"C\n" +
 	"\x11RevisionsResponse\x12.\n" +
 	"\x05index\x18\x01 \x01(\v2\x18.raftdv.v1.RevisionIndexR\x05index\"\xb9\x01\n" +
@@ -598,12 +704,13 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\rRevisionEntry\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12&\n" +
 	"\x0ffrom_unix_nanos\x18\x02 \x01(\x03R\rfromUnixNanos\x12(\n" +
-	"\x10until_unix_nanos\x18\x03 \x01(\x03R\x0euntilUnixNanos2\x9a\x02\n" +
+	"\x10until_unix_nanos\x18\x03 \x01(\x03R\x0euntilUnixNanos2\xd8\x02\n" +
 	"\x05Admin\x12:\n" +
 	"\x05State\x12\x17.raftdv.v1.StateRequest\x1a\x18.raftdv.v1.StateResponse\x12<\n" +
 	"\x05Watch\x12\x17.raftdv.v1.WatchRequest\x1a\x18.raftdv.v1.WatchResponse0\x01\x12O\n" +
 	"\fSetElections\x12\x1e.raftdv.v1.SetElectionsRequest\x1a\x1f.raftdv.v1.SetElectionsResponse\x12F\n" +
-	"\tRevisions\x12\x1b.raftdv.v1.RevisionsRequest\x1a\x1c.raftdv.v1.RevisionsResponseB+Z)github.com/raftdv/dv/raftdv/admin/adminpbb\x06proto3"
+	"\tRevisions\x12\x1b.raftdv.v1.RevisionsRequest\x1a\x1c.raftdv.v1.RevisionsResponse\x12<\n" +
+	"\x05Trace\x12\x17.raftdv.v1.TraceRequest\x1a\x18.raftdv.v1.TraceResponse0\x01B+Z)github.com/raftdv/dv/raftdv/admin/adminpbb\x06proto3"
 
 var (
 	file_raftdv_admin_adminpb_admin_proto_rawDescOnce sync.Once
@@ -617,7 +724,7 @@ func file_raftdv_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescData
 }
 
-var file_raftdv_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_raftdv_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_raftdv_admin_adminpb_admin_proto_goTypes = []any{
 	(*StateRequest)(nil),         // 0: raftdv.v1.StateRequest
 	(*StateResponse)(nil),        // 1: raftdv.v1.StateResponse
@@ -625,27 +732,31 @@ var file_raftdv_admin_adminpb_admin_proto_goTypes = []any{
 	(*SetElectionsResponse)(nil), // 3: raftdv.v1.SetElectionsResponse
 	(*WatchRequest)(nil),         // 4: raftdv.v1.WatchRequest
 	(*WatchResponse)(nil),        // 5: raftdv.v1.WatchResponse
-	(*RevisionsRequest)(nil),     // 6: raftdv.v1.RevisionsRequest
-	(*RevisionsResponse)(nil),    // 7: raftdv.v1.RevisionsResponse
-	(*RevisionIndex)(nil),        // 8: raftdv.v1.RevisionIndex
-	(*RevisionEntry)(nil),        // 9: raftdv.v1.RevisionEntry
+	(*TraceRequest)(nil),         // 6: raftdv.v1.TraceRequest
+	(*TraceResponse)(nil),        // 7: raftdv.v1.TraceResponse
+	(*RevisionsRequest)(nil),     // 8: raftdv.v1.RevisionsRequest
+	(*RevisionsResponse)(nil),    // 9: raftdv.v1.RevisionsResponse
+	(*RevisionIndex)(nil),        // 10: raftdv.v1.RevisionIndex
+	(*RevisionEntry)(nil),        // 11: raftdv.v1.RevisionEntry
 }
 var file_raftdv_admin_adminpb_admin_proto_depIdxs = []int32{
-	8, // 0: raftdv.v1.RevisionsResponse.index:type_name -> raftdv.v1.RevisionIndex
-	9, // 1: raftdv.v1.RevisionIndex.entries:type_name -> raftdv.v1.RevisionEntry
-	0, // 2: raftdv.v1.Admin.State:input_type -> raftdv.v1.StateRequest
-	4, // 3: raftdv.v1.Admin.Watch:input_type -> raftdv.v1.WatchRequest
-	2, // 4: raftdv.v1.Admin.SetElections:input_type -> raftdv.v1.SetElectionsRequest
-	6, // 5: raftdv.v1.Admin.Revisions:input_type -> raftdv.v1.RevisionsRequest
-	1, // 6: raftdv.v1.Admin.State:output_type -> raftdv.v1.StateResponse
-	5, // 7: raftdv.v1.Admin.Watch:output_type -> raftdv.v1.WatchResponse
-	3, // 8: raftdv.v1.Admin.SetElections:output_type -> raftdv.v1.SetElectionsResponse
-	7, // 9: raftdv.v1.Admin.Revisions:output_type -> raftdv.v1.RevisionsResponse
-	6, // [6:10] is the sub-list for method output_type
-	2, // [2:6] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	10, // 0: raftdv.v1.RevisionsResponse.index:type_name -> raftdv.v1.RevisionIndex
+	11, // 1: raftdv.v1.RevisionIndex.entries:type_name -> raftdv.v1.RevisionEntry
+	0,  // 2: raftdv.v1.Admin.State:input_type -> raftdv.v1.StateRequest
+	4,  // 3: raftdv.v1.Admin.Watch:input_type -> raftdv.v1.WatchRequest
+	2,  // 4: raftdv.v1.Admin.SetElections:input_type -> raftdv.v1.SetElectionsRequest
+	8,  // 5: raftdv.v1.Admin.Revisions:input_type -> raftdv.v1.RevisionsRequest
+	6,  // 6: raftdv.v1.Admin.Trace:input_type -> raftdv.v1.TraceRequest
+	1,  // 7: raftdv.v1.Admin.State:output_type -> raftdv.v1.StateResponse
+	5,  // 8: raftdv.v1.Admin.Watch:output_type -> raftdv.v1.WatchResponse
+	3,  // 9: raftdv.v1.Admin.SetElections:output_type -> raftdv.v1.SetElectionsResponse
+	9,  // 10: raftdv.v1.Admin.Revisions:output_type -> raftdv.v1.RevisionsResponse
+	7,  // 11: raftdv.v1.Admin.Trace:output_type -> raftdv.v1.TraceResponse
+	7,  // [7:12] is the sub-list for method output_type
+	2,  // [2:7] is the sub-list for method input_type
+	2,  // [2:2] is the sub-list for extension type_name
+	2,  // [2:2] is the sub-list for extension extendee
+	0,  // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_raftdv_admin_adminpb_admin_proto_init() }
@@ -663,7 +774,7 @@ func file_raftdv_admin_adminpb_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftdv_admin_adminpb_admin_proto_rawDesc), len(file_raftdv_admin_adminpb_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -2,7 +2,7 @@
 //
 // It is served on the gRPC client listeners, with their TLS settings.
 // Member and cluster IDs are in hexadecimal, as in etcd.
-// States and events are carried as JSON, in the schema of /debug/dv, which the Go package
+// States, events and traces are carried as JSON, in the schema of /debug/dv, which the Go package
 // github.com/raftdv/dv/raftdv/status defines.
 // Fields are only ever added; field numbers are never reused.
 
@@ -31,6 +31,7 @@ const (
 	Admin_Watch_FullMethodName        = "/raftdv.v1.Admin/Watch"
 	Admin_SetElections_FullMethodName = "/raftdv.v1.Admin/SetElections"
 	Admin_Revisions_FullMethodName    = "/raftdv.v1.Admin/Revisions"
+	Admin_Trace_FullMethodName        = "/raftdv.v1.Admin/Trace"
 )
 
 // AdminClient is the client API for Admin service.
@@ -57,6 +58,11 @@ type AdminClient interface {
 	// Revisions returns the member's index from time to etcd revision, if it keeps one.
 	// It is authorized like State.
 	Revisions(ctx context.Context, in *RevisionsRequest, opts ...grpc.CallOption) (*RevisionsResponse, error)
+	// Trace streams the global order as the member has delivered it, oldest entry first. It is authorized
+	// like Watch, and counts against the same limits. The response headers are sent as soon as the call
+	// is admitted. A slow reader never blocks the transport; it gets a gap in place of the entries that
+	// it has missed. Trace fails with FAILED_PRECONDITION if the member does not use ordered delivery.
+	Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceResponse], error)
 }
 
 type adminClient struct {
@@ -116,6 +122,25 @@ func (c *adminClient) Revisions(ctx context.Context, in *RevisionsRequest, opts 
 	return out, nil
 }
 
+func (c *adminClient) Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Admin_ServiceDesc.Streams[1], Admin_Trace_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[TraceRequest, TraceResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Admin_TraceClient = grpc.ServerStreamingClient[TraceResponse]
+
 // AdminServer is the server API for Admin service.
 // All implementations must embed UnimplementedAdminServer
 // for forward compatibility.
@@ -140,6 +165,11 @@ type AdminServer interface {
 	// Revisions returns the member's index from time to etcd revision, if it keeps one.
 	// It is authorized like State.
 	Revisions(context.Context, *RevisionsRequest) (*RevisionsResponse, error)
+	// Trace streams the global order as the member has delivered it, oldest entry first. It is authorized
+	// like Watch, and counts against the same limits. The response headers are sent as soon as the call
+	// is admitted. A slow reader never blocks the transport; it gets a gap in place of the entries that
+	// it has missed. Trace fails with FAILED_PRECONDITION if the member does not use ordered delivery.
+	Trace(*TraceRequest, grpc.ServerStreamingServer[TraceResponse]) error
 	mustEmbedUnimplementedAdminServer()
 }
 
@@ -161,6 +191,9 @@ func (UnimplementedAdminServer) SetElections(context.Context, *SetElectionsReque
 }
 func (UnimplementedAdminServer) Revisions(context.Context, *RevisionsRequest) (*RevisionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Revisions not implemented")
+}
+func (UnimplementedAdminServer) Trace(*TraceRequest, grpc.ServerStreamingServer[TraceResponse]) error {
+	return status.Error(codes.Unimplemented, "method Trace not implemented")
 }
 func (UnimplementedAdminServer) mustEmbedUnimplementedAdminServer() {}
 func (UnimplementedAdminServer) testEmbeddedByValue()               {}
@@ -248,6 +281,17 @@ func _Admin_Revisions_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_Trace_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(TraceRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(AdminServer).Trace(m, &grpc.GenericServerStream[TraceRequest, TraceResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Admin_TraceServer = grpc.ServerStreamingServer[TraceResponse]
+
 // Admin_ServiceDesc is the grpc.ServiceDesc for Admin service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -272,6 +316,11 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Watch",
 			Handler:       _Admin_Watch_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "Trace",
+			Handler:       _Admin_Trace_Handler,
 			ServerStreams: true,
 		},
 	},
