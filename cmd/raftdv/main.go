@@ -13,6 +13,7 @@ func newRootCmd() *cobra.Command {
 	return cli.NewRoot("raftdv", "Inspect and operate etcd clusters that use the raftdv transport",
 		newStatusCmd(),
 		newDashboardCmd(),
+		newTraceCmd(),
 		newElectionsCmd(),
 		newEvidenceCmd(),
 		newRevisionCmd(),

@@ -42,8 +42,9 @@ An endpoint can also be the --listen-metrics address of "raftdv sidecar". Status
 prints the state of the sidecar, which does not support --watch.
 
 With --watch, status needs client URLs. It runs until interrupted and prints events:
-route changes, links going up or down, peers becoming active or inactive, suspicions
-and elections. It reconnects to members that become unreachable.`,
+route changes, links going up or down, peers becoming active or inactive, suspicions,
+elections and, with ordered delivery, views, episodes of bypassing and digest mismatches.
+It reconnects to members that become unreachable.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runStatus(cmd.Context(), cfg, cmd.OutOrStdout())

@@ -15,6 +15,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/golden"
 	"github.com/raftdv/dv/raftdv/status"
 
@@ -91,13 +92,43 @@ func degraded() status.Member {
 }
 
 func TestStatusTextMatchesGoldenFile(t *testing.T) {
+	good := healthy()
+	good.Order = &status.Order{
+		Delivery:        "ordered",
+		View:            3,
+		Members:         []fabric.MemberID{good.Member, good.Peers[0].Member, good.Peers[1].Member},
+		Member:          true,
+		Sent:            120,
+		LongestHold:     1.5,
+		DeliveredInView: 60,
+		Comparisons:     40,
+	}
+
+	bad := degraded()
+	bad.Order = &status.Order{
+		Delivery:        "ordered",
+		View:            4,
+		Members:         []fabric.MemberID{bad.Member, bad.Peers[0].Member},
+		Member:          true,
+		Outside:         []fabric.MemberID{bad.Peers[1].Member},
+		Sent:            120,
+		NotSent:         map[string]uint64{"stalled": 5, "addressee": 12},
+		Bypassing:       "stalled",
+		BypassEpisodes:  2,
+		LastBypass:      *at(3 * time.Second),
+		LongestHold:     280,
+		DeliveredInView: 1,
+		Comparisons:     41,
+		Mismatches:      []status.DigestMismatch{{Peer: bad.Peers[0].Member, View: 3, Time: *at(time.Minute)}},
+	}
+
 	broken := healthy()
 	broken.Fabrics[0] = status.Fabric{Name: "udp", Error: "bind udp 10.0.0.1:2380: address already in use"}
 	broken.Peers, broken.Elections = nil, nil
 	var b strings.Builder
 	err := writeStatus(&b, []endpointStatus{
-		{Endpoint: "http://10.0.0.1:2379", Members: []status.Member{healthy()}},
-		{Endpoint: "http://10.0.0.2:2379", Members: []status.Member{degraded()}},
+		{Endpoint: "http://10.0.0.1:2379", Members: []status.Member{good}},
+		{Endpoint: "http://10.0.0.2:2379", Members: []status.Member{bad}},
 		{Endpoint: "http://10.0.0.3:2379", Members: []status.Member{broken}},
 		{Endpoint: "http://10.0.0.4:2379"},
 		{Endpoint: "http://10.0.0.5:2379", Error: "connection refused"},
@@ -302,12 +333,31 @@ func TestStatusExplainsOrderedDelivery(t *testing.T) {
 		"ordered delivery is inactive: voter b is direct":           {SuspendedReason: "voter b is direct"},
 		"waiting for the first view":                                {},
 		"not a member of view 3 (b): waiting to join the next view": {View: 3, Members: []fabric.MemberID{0xb}},
-		"view 3 with members a, b, 7 messages delivered in order":   {View: 3, Members: []fabric.MemberID{0xa, 0xb}, Member: true, DeliveredInView: 7},
+		"view 3 with members a, b, 7 frames delivered in order":     {View: 3, Members: []fabric.MemberID{0xa, 0xb}, Member: true, DeliveredInView: 7},
 	} {
 		o.Delivery, want = "ordered", "delivery ordered; "+want
-		if got := strings.Join(orderText(&o), "\n"); got != want {
+		if got := strings.Join(orderText(&o, now), "\n"); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestStatusMentionsMessagesOutsideTheOrderForEveryReason(t *testing.T) {
+	mentions := func(notSent map[string]uint64) bool {
+		o := status.Order{Delivery: "ordered", Sent: 1, NotSent: notSent}
+		return strings.Contains(strings.Join(orderText(&o, now), "\n"), "outside the order")
+	}
+
+	for _, reason := range engine.BypassReasons {
+		if !mentions(map[string]uint64{string(reason): 1}) {
+			t.Errorf("the status does not mention a message with the reason %s", reason)
+		}
+		if status.ExplainBypass(string(reason)) == string(reason) {
+			t.Errorf("the reason %s has no explanation", reason)
+		}
+	}
+	if mentions(nil) {
+		t.Error("the status mentions messages outside the order, although there were none")
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -56,7 +55,7 @@ func writeMember(w io.Writer, endpoint string, s *status.Member, now time.Time) 
 	}
 	lines := slices.Concat(
 		electionText(s, now),
-		orderText(s.Order),
+		orderText(s.Order, now),
 		relayText(s.Relays),
 		followerText(s),
 		rollbackText(s, now),
@@ -198,41 +197,6 @@ func lastElectionText(e *status.Elections, now time.Time) string {
 	return fmt.Sprintf("last election: %v ago, %s; %s, %s to elect %s in term %d; %s in total, %s",
 		since(now, l.Ended), rounds(l.Rounds), cause, ms(l.Duration), l.Leader, l.Term,
 		countOf(e.Elections, "election"), countOf(e.FalseSuspicions, "false suspicion"))
-}
-
-// orderText returns lines that describe the member's mode of delivery and its view.
-func orderText(o *status.Order) []string {
-	if o == nil {
-		return nil
-	}
-
-	first := "delivery " + o.Delivery
-	members := joinIDs(o.Members)
-	switch {
-	case o.Delivery == transport.DeliveryDirect.String():
-	// Direct delivery has no views.
-	case o.NoViewReason != "":
-		first += "; no view: " + o.NoViewReason
-	case o.SuspendedReason != "" && !o.Member:
-	// The reason follows below.
-	case o.Changing:
-		first += fmt.Sprintf("; view %d is changing", o.View)
-	case !o.Member && o.View == 0:
-		first += "; waiting for the first view"
-	case !o.Member:
-		first += fmt.Sprintf("; not a member of view %d (%s): waiting to join the next view", o.View, members)
-	default:
-		first += fmt.Sprintf("; view %d with members %s, %d messages delivered in order",
-			o.View, members, o.DeliveredInView)
-	}
-	if o.SuspendedReason != "" {
-		first += "; ordered delivery is inactive: " + o.SuspendedReason
-	}
-
-	if o.Error != "" {
-		return []string{first, "views: " + o.Error}
-	}
-	return []string{first}
 }
 
 // joinIDs returns the IDs, separated by commas.

@@ -29,6 +29,7 @@ type fakeAdmin struct {
 	events     chan *adminpb.WatchResponse
 	disconnect chan struct{} // each value ends one Watch call
 	after      chan uint64   // receives the After field of each WatchRequest
+	trace      func(*adminpb.TraceRequest, adminpb.Admin_TraceServer) error
 }
 
 func newFakeAdmin() *fakeAdmin {
