@@ -168,6 +168,7 @@ func (m *model) event(w *electionTracker, e *status.Event) {
 	if e.Route != nil || e.Activity != nil {
 		m.pollNow = true
 	}
+	m.orderEvent(e)
 	if e.Election == nil {
 		return
 	}

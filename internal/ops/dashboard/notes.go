@@ -33,6 +33,7 @@ const (
 	kindSuspicion = "suspicion" // raised by the failure detector
 	kindAudit     = "audit"
 	kindRollback  = "rollback"
+	kindOrder     = "order"
 )
 
 // A note describes a current or past problem or event. Its text contains member IDs, which are
@@ -177,7 +178,7 @@ func (m *model) findings() (all []note) {
 			}
 		}
 	}
-	return all
+	return append(all, m.orderFindings()...)
 }
 
 // isolated reports whether at least two other members are running and x receives messages from none
@@ -226,8 +227,8 @@ func describeLinkProblem(there, back link) string {
 	return ""
 }
 
-// reportedNotes returns the Byzantine behavior and disk rollbacks that members report about each
-// other. Each note names its reporters, because a reporter may itself be Byzantine.
+// reportedNotes returns the Byzantine behavior, disk rollbacks and digest mismatches that members report
+// about each other. Each note names its reporters, because a reporter may itself be Byzantine.
 func (m *model) reportedNotes(now time.Time) (all []note) {
 	by := map[string][]string{}
 	add := func(x *member, n note, ongoing bool) {
@@ -258,6 +259,10 @@ func (m *model) reportedNotes(now time.Time) (all []note) {
 			}
 			n := note{key: "disk " + d.Member.String(), Kind: kindRollback, Text: text, From: d.Time.UnixMilli()}
 			add(x, n, !d.Recovered)
+		}
+
+		for _, n := range x.mismatchNotes() {
+			add(x, n, true)
 		}
 
 		for _, r := range cmp.Or(x.report.state.Audit, &status.Audit{}).Reports {

@@ -51,6 +51,8 @@ type memberView struct {
 	Size      int64  `json:"size,omitempty"`
 	Started   int64  `json:"started,omitempty"`
 	Elections string `json:"elections,omitempty"`
+	// Order is nil unless the member uses ordered delivery.
+	Order *orderView `json:"order,omitempty"`
 }
 
 // A link is the connection from one member to another, as reported by the first.
@@ -190,6 +192,7 @@ func (m *model) memberView(x *member, from time.Time) memberView {
 	v.Term = s.GetRaftTerm()
 	v.Applied = s.GetRaftAppliedIndex()
 	v.Size = s.GetDbSize()
+	v.Order = x.orderView()
 
 	if state := x.report.state; state != nil {
 		v.Started = state.Started.UnixMilli()

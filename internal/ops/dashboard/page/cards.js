@@ -47,6 +47,13 @@ export function summary(view) {
 
 const facts = pairs => html("dl.facts", null, pairs.filter(([, value]) => value).map(([name, value]) => [html("dt", null, name), html("dd", null, value)]))
 
+// orderFacts describes a member's ordered delivery, if it uses that.
+const orderFacts = (view, o) => !o ? [] : [
+  ["Ordered delivery", o.member ? `in view ${o.view}` : "not in the view"],
+  ["Bypassing", o.episodes ? `${count(o.episodes, "episode")}, the latest ${age(view.now - o.lastBypass)} ago` : "never"],
+  ["Digests", `${count(o.comparisons, "comparison")}, ${o.mismatches ? `different at ${count(o.mismatches, "peer")}` : "no mismatch"}`],
+]
+
 export function members(view, ui) {
   return [html("h2", null, "Members"), html("ul.rows", null, view.members.map(m => {
     const {sign, word} = roles[m.role], open = ui.member == m.id
@@ -59,6 +66,7 @@ export function members(view, ui) {
       open && facts([
         ["ID", m.id], ["Client URL", m.endpoint], ["Error", m.error], ["Version", m.version], ["Running for", m.started && age(view.now - m.started)],
         ["Term", m.term], ["Applied index", m.applied && number(m.applied)], ["Database", m.size && bytes(m.size)], ["Fast elections", m.elections],
+        ...orderFacts(view, m.order),
         ...view.links.filter(l => l.from == m.id && !m.error).map(l => ["Route", describe(view, l) + (l.state != "up" && l.error ? ` (${l.error})` : "")]),
       ]))
   }))]
