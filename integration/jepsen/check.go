@@ -97,6 +97,11 @@ func Check(ctx context.Context, dir string, limits Limits) (Entry, error) {
 	if e.Results = analyze(limited, e.Test, ops); ctx.Err() != nil {
 		return e, context.Cause(ctx)
 	}
+	if e.Test.checksOrder() {
+		order := checkOrder(dir)
+		e.Results.Checkers = append(e.Results.Checkers, order)
+		e.Results.Verdict = max(e.Results.Verdict, order.Verdict)
+	}
 	return e, errors.Join(WriteJSON(filepath.Join(dir, resultsFile), e.Results), writeReport(e, ops))
 }
 

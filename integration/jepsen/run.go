@@ -74,6 +74,10 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 		return err
 	}
 	sleep(ctx.Done(), min(r.test.Interval, maxWarmUp))
+	if r.test.checksOrder() {
+		finish := r.watchOrder(ctx)
+		defer func() { err = errors.Join(err, finish()) }()
+	}
 	r.history = history.NewWriter(file)
 	stop := make(chan struct{})
 	var clients sync.WaitGroup

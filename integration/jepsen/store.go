@@ -19,6 +19,7 @@ const (
 	testFile    = "test.json"
 	historyFile = "history.jsonl"
 	resultsFile = "results.json"
+	orderFile   = "order.json"
 	runLogFile  = "jepsen.log"
 	// latest is the name of the symbolic link to the newest test of a store.
 	latest = "latest"

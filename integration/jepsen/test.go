@@ -39,7 +39,7 @@ type Test struct {
 	TimeLimit time.Duration `json:"time_limit"`
 	// Interval is the mean duration of a fault, and also the mean time between two faults.
 	Interval time.Duration `json:"nemesis_interval"`
-	// Ordered runs etcd-dv with ordered delivery. It has no effect on stock etcd.
+	// Ordered runs etcd-dv with ordered delivery, and checks the order. It has no effect on stock etcd.
 	Ordered bool `json:"ordered,omitempty"`
 	// Pipeline runs etcd-dv with the write pipeline. It has no effect on stock etcd.
 	Pipeline bool `json:"pipeline,omitempty"`
@@ -124,6 +124,9 @@ func (t *Test) Name() string {
 	}
 	return fmt.Sprintf("%s_%s_%s", t.Column(), some(t.Workloads, workload.Names()), some(t.Nemeses, Nemeses()))
 }
+
+// checksOrder reports whether the test compares the members' traces and digests.
+func (t *Test) checksOrder() bool { return t.Ordered && t.Transport == DV }
 
 // Column returns the transport and the cluster size, such as dv-3.
 func (t *Test) Column() string { return fmt.Sprintf("%s-%d", t.Transport, t.Members) }

@@ -98,7 +98,8 @@ determines the exit code. After Ctrl-C, the exit code is 130.`,
 	f.Float64VarP(&o.test.Rate, "rate", "r", 200, "total operations per second")
 	f.StringVar(&o.concurrency, "concurrency", "2n", "number of clients; the suffix n multiplies it by the number of members")
 	f.IntVar(&o.test.OpsPerKey, "ops-per-key", 200, "number of operations on a register, set or key group before moving on to the next")
-	f.BoolVar(&o.test.Ordered, "ordered", false, "run etcd-dv with --dv-delivery=ordered")
+	f.BoolVar(&o.test.Ordered, "ordered", false,
+		"run etcd-dv with --dv-delivery=ordered, and check that the members' traces and digests agree")
 	f.BoolVar(&o.test.Pipeline, "pipeline", false, "run etcd-dv with --dv-pipeline=on")
 	f.BoolVar(&o.test.Serializable, "serializable", false, "use serializable reads, which may return stale values")
 	f.IntVar(&o.count, "test-count", 1, "number of tests to run, with consecutive seeds")
@@ -416,7 +417,7 @@ func verdictOf(entries []jepsen.Entry, asserted ...workload.Result) error {
 	worst := slices.MaxFunc(entries, func(a, b jepsen.Entry) int { return int(a.Results.Verdict - b.Results.Verdict) })
 	switch report := filepath.Join(worst.Dir, jepsen.ReportFile); {
 	case worst.Results.Verdict == workload.Invalid:
-		return cli.Exit(exitInvalid, fmt.Errorf("the checkers found anomalies in the recorded client history: see %s", report))
+		return cli.Exit(exitInvalid, fmt.Errorf("the checkers found anomalies in the recorded history: see %s", report))
 	case availability == workload.Invalid:
 		return cli.Exit(exitInvalid, errors.New("etcd-dv is less available than stock etcd: see the findings above"))
 	case worst.Results.Verdict == workload.Unknown:
