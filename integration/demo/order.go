@@ -16,8 +16,8 @@ const orderPollInterval = 10 * time.Millisecond
 var errDigestMismatch = errors.New("members delivered different messages, or in a different order")
 
 // compareOrder checks that all members have delivered the same messages in the same order, by
-// comparing their hashes of the delivered sequence. Raft's heartbeats keep extending that sequence,
-// so it polls the members until all have delivered equally many messages.
+// comparing their hashes of the delivered sequence. The members deliver at slightly different times,
+// so it polls them until all have delivered equally many frames.
 func (r *run) compareOrder(ctx context.Context) error {
 	if !r.cfg.Ordered {
 		return nil
@@ -40,7 +40,8 @@ func (r *run) compareOrder(ctx context.Context) error {
 		}
 		if same, err := sameOrder(orders); same || err != nil {
 			for i, o := range orders {
-				r.out.detail("%s: view %d, %d messages, digest %s", members[i].Name, o.View, o.DeliveredInView, o.Digest)
+				r.out.detail("%s: view %d, %d frames, digest %.16s",
+					members[i].Name, o.View, o.DeliveredInView, o.Digest)
 			}
 			if same {
 				r.out.detail("all %d members delivered the same messages in the same order", len(members))
