@@ -29,6 +29,15 @@ groups:
           description: 'etcd cluster "{{ $labels.job }}": the database of member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer''s.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvdatabasesdiffer
           summary: Members have inconsistent data.
+      - alert: raftdvOrderDigestsDiffer
+        expr: raftdv_order_digest_mismatches > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": the digest of the order at member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer''s.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvorderdigestsdiffer
+          summary: Members have delivered different messages.
       - alert: raftdvDiskRolledBack
         expr: max without (instance, pod, local) (increase(raftdv_disk_rollbacks_total[1h])) > 0
         for: 1m
@@ -98,6 +107,15 @@ groups:
           description: 'etcd cluster "{{ $labels.job }}": the leader keeps pausing, so members wait up to {{ $value | humanizeDuration }} before they suspect it.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvfailoverslow
           summary: Failover would be slow if the leader hung.
+      - alert: raftdvOrderBypassed
+        expr: increase(raftdv_order_bypass_episodes_total[1h]) > 0 or raftdv_order_bypassing == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) has sent messages outside the order.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvorderbypassed
+          summary: Messages have bypassed the global order.
       - alert: raftdvUDPBlocked
         expr: raftdv_link_up{fabric="udp"} == 0 and ignoring (fabric) raftdv_route{fabric="stream"} == 1
         for: 30m

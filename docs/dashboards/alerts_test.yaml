@@ -161,3 +161,37 @@ tests:
       - {eval_time: 59m, expr: *firing}
       - {eval_time: 60m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvFastElectionsOff", job="etcd"}'}]}
       - {eval_time: 65m, expr: *firing}
+
+  - name: a digest mismatch fires the alert until the member restarts, and comparisons do not
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_order_digest_mismatches{job="etcd", local="a"}', values: 0 2x4 0}
+      - {series: 'raftdv_order_digest_mismatches{job="healthy", local="a"}', values: 0x7}
+      - {series: 'raftdv_order_digest_comparisons_total{job="healthy", local="a"}', values: 0+100x7}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvOrderDigestsDiffer", job="etcd", local="a"}'}]}
+      - {eval_time: 7m, expr: *firing}
+
+  - name: an episode of bypassing between two scrapes fires the alert, and exempt messages do not
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_order_bypass_episodes_total{job="etcd", local="a"}', values: 0x4 1x70}
+      - {series: 'raftdv_order_bypassing{job="etcd", local="a"}', values: 0x75}
+      - {series: 'raftdv_order_bypass_episodes_total{job="healthy", local="a"}', values: 1x3 0x70}
+      - {series: 'raftdv_order_not_sent_total{job="healthy", local="a", reason="addressee"}', values: 0+100x75}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - {eval_time: 6m, expr: *firing, exp_samples: &bypassed [{value: 1, labels: '{alertname="raftdvOrderBypassed", job="etcd", local="a"}'}]}
+      - {eval_time: 60m, expr: *firing, exp_samples: *bypassed}
+      - {eval_time: 66m, expr: *firing}
+
+  - name: an episode of bypassing fires one alert for as long as it lasts
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_order_bypass_episodes_total{job="etcd", local="a"}', values: 0x4 1x90}
+      - {series: 'raftdv_order_bypassing{job="etcd", local="a"}', values: 0x4 1x80 0x9}
+    promql_expr_test:
+      - {eval_time: 6m, expr: *firing, exp_samples: *bypassed}
+      - {eval_time: 80m, expr: *firing, exp_samples: *bypassed}
+      - {eval_time: 87m, expr: *firing}

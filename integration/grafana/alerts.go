@@ -22,6 +22,11 @@ var alerts = []alert{{
 	summary:     "Members have inconsistent data.",
 	description: "the database of member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer's.",
 }, {
+	name: "raftdvOrderDigestsDiffer", severity: "critical", lasts: "1m",
+	expr:        `raftdv_order_digest_mismatches > 0`,
+	summary:     "Members have delivered different messages.",
+	description: "the digest of the order at member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer's.",
+}, {
 	name: "raftdvDiskRolledBack", severity: "warning", lasts: "1m",
 	expr:        `max without (instance, pod, local) (increase(raftdv_disk_rollbacks_total[1h])) > 0`,
 	summary:     "A member's disk was rolled back.",
@@ -67,6 +72,13 @@ and raftdv_link_up == 1`,
 )`,
 	summary:     "Failover would be slow if the leader hung.",
 	description: "the leader keeps pausing, so members wait up to {{ $value | humanizeDuration }} before they suspect it.",
+}, {
+	name: "raftdvOrderBypassed", severity: "warning", lasts: "1m",
+	// The counter shows episodes between two scrapes. The gauge shows one that began before the first
+	// scrape or more than an hour ago.
+	expr:        `increase(raftdv_order_bypass_episodes_total[1h]) > 0 or raftdv_order_bypassing == 1`,
+	summary:     "Messages have bypassed the global order.",
+	description: "member {{ $labels.local }} ({{ $labels.instance }}) has sent messages outside the order.",
 }, {
 	name: "raftdvUDPBlocked", severity: "info", lasts: "30m",
 	expr:        `raftdv_link_up{fabric="udp"} == 0 and ignoring (fabric) raftdv_route{fabric="stream"} == 1`,

@@ -23,6 +23,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/internal/core/audit/byzantine"
+	"github.com/raftdv/dv/internal/dev/plant"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
@@ -110,6 +111,32 @@ var faults = map[string]struct {
 				<-tick
 			}
 		})
+		return w
+	}},
+	"a follower restarts with ordered delivery": {do: func(t *testing.T) *watched {
+		w, follower := stopOrderedFollower(t)
+		w.restart(follower)
+		return w
+	}},
+	"a voter turns ordered delivery off": {want: []string{"raftdvOrderBypassed"}, do: func(t *testing.T) *watched {
+		w, follower := stopOrderedFollower(t)
+		w.SetArgs(nil)
+		w.restart(follower)
+		return w
+	}},
+	"a digest omits the messages": {want: []string{"raftdvOrderDigestsDiffer"}, do: func(t *testing.T) *watched {
+		faulty := cluster.EtcdDV
+		faulty.Name = "etcd-dv-wrong-digest"
+		faulty.Overlay = plant.Overlay(t, plant.Edit{
+			File: "../../internal/core/orderlog/log.go",
+			Old:  "l.hash.Write(body)",
+			New:  "",
+		})
+		binary := must(cluster.Build(t.Context(), faulty))(t)
+
+		w, follower := stopOrderedFollower(t)
+		follower.SetBinary(binary)
+		w.restart(follower)
 		return w
 	}},
 	"a link is cut": {want: []string{"raftdvLinkCut"}, do: func(t *testing.T) *watched {
@@ -220,6 +247,14 @@ func (w *watched) rules() []ruleState {
 		w.t.Fatalf("Prometheus loaded unexpected rules: %v", data)
 	}
 	return data.Groups[0].Rules
+}
+
+// stopOrderedFollower starts a cluster with ordered delivery, and stops one of its followers.
+func stopOrderedFollower(t *testing.T) (*watched, *cluster.Member) {
+	w := watch(t, cluster.Config{Args: []string{"--dv-delivery=ordered"}})
+	_, followers := w.roles()
+	followers[0].Stop()
+	return w, followers[0]
 }
 
 // onLink starts a cluster and applies the network impairments s to the link between the leader and

@@ -13,7 +13,7 @@ import (
 var boards = []board{{
 	uid: "raftdv-overview", title: "raftdv / Overview",
 	description: "Transport health, leadership and elections of an etcd cluster.",
-	rows:        []row{now, history, elections, roundTrips},
+	rows:        []row{now, history, elections, roundTrips, order},
 }, {
 	uid: "raftdv-links", title: "raftdv / Links", byMember: true,
 	description: "Route, latency, traffic and losses for each pair of members.",
@@ -94,6 +94,45 @@ var roundTrips = row{"Followers", []panel{{
 	title: "Quorum reads", width: 12, unit: units.PercentUnit,
 	description: "Fraction of a follower's linearizable reads that a majority confirmed in one round trip. Empty if no client reads through a follower.",
 	queries:     []query{{early("raftdv_follower_reads_total"), "{{local}}"}},
+}}}
+
+var order = row{"Ordered delivery", []panel{{
+	title: "Members bypassing", kind: stat, width: 8, alarm: "orange",
+	description: "Members that currently send messages outside the order that belong in it. " +
+		"All panels in this row show zero without --dv-delivery=ordered.",
+	queries: []query{{expr: `sum(raftdv_order_bypassing{CLUSTER})`}},
+}, {
+	title: "Voters outside the view", kind: stat, width: 8, alarm: "orange",
+	description: "Voters that are down, slow or unreachable. Messages to them travel outside the order.",
+	queries:     []query{{expr: `max(raftdv_order_outside_voters{CLUSTER})`}},
+}, {
+	title: "Digest mismatches", kind: stat, width: 8, alarm: "red",
+	description: "Member pairs that have delivered different messages at one position, counted per direction.",
+	queries:     []query{{expr: `sum(raftdv_order_digest_mismatches{CLUSTER})`}},
+}, {
+	title: "Messages in and outside the order", width: 12, unit: units.MessagesPerSecond,
+	description: "Appends, vote requests and leadership transfers. The reasons addressee and catch-up are exempt " +
+		"from the order. All others belong to an episode of bypassing.",
+	queries: []query{
+		{`sum(rate(raftdv_order_sent_total{CLUSTER}[$__rate_interval]))`, "in the order"},
+		{`sum by (reason) (rate(raftdv_order_not_sent_total{CLUSTER}[$__rate_interval]))`, "{{reason}}"},
+	},
+}, {
+	title: "Episodes of bypassing", width: 12, unit: units.Short,
+	description: "Episodes in which a member gave up the order to stay available. Its log gives the reason.",
+	queries: []query{
+		{`sum by (local) (increase(raftdv_order_bypass_episodes_total{CLUSTER}[$__rate_interval]))`, "{{local}}"},
+	},
+}, {
+	title: "Longest wait for the order", width: 12, unit: units.Seconds,
+	description: "The longest time for which a message has waited for a view or a turn since the member started.",
+	queries:     []query{{`max by (local) (raftdv_order_longest_hold_seconds{CLUSTER})`, "{{local}}"}},
+}, {
+	title: "Digest comparisons", width: 12, unit: units.EventsPerSecond,
+	description: "Positions at which a member compared its digest with a peer's. It is zero while nobody writes.",
+	queries: []query{
+		{`sum by (local) (rate(raftdv_order_digest_comparisons_total{CLUSTER}[$__rate_interval]))`, "{{local}}"},
+	},
 }}}
 
 // fabrics lists the values of the "fabric" label of raftdv_route.
