@@ -55,6 +55,7 @@ func runGuestJob() error {
 	if err := json.Unmarshal(text, &j); err != nil {
 		return err
 	}
+	fmt.Fprintln(os.Stderr, readyLine) // stderr is the console
 	var r result
 	if r.Exit, err = j.run(ports[0], ports[1]); err == nil && j.Out {
 		out := tar.NewWriter(ports[3])

@@ -113,7 +113,9 @@ func Run(ctx context.Context, c Config) (status int, err error) {
 	if err := m.writeImage(filepath.Join(dir, "image"), c); err != nil {
 		return 0, err
 	}
-	stopped := m.boot(ctx, dir, c)
+	stopped := superviseBoot(ctx, filepath.Join(dir, "console"), func(ctx context.Context) error {
+		return m.boot(ctx, dir, c)
+	})
 	var r result
 	answer, err := os.ReadFile(filepath.Join(dir, "result"))
 	if err == nil && len(answer) > 0 {
