@@ -63,7 +63,7 @@ type ProcessWatcher interface {
 // if the member cannot listen, or if none of the fabrics can be opened.
 func Open(self Identity, cfg Config, h fabric.Handler) (*Port, error) {
 	if self.Incarnation == 0 {
-		self.Incarnation = uint64(time.Now().UnixNano())
+		self.Incarnation = uint64(fabric.NewLocalClock().Now().Nanos)
 	}
 
 	p := &Port{
