@@ -32,3 +32,24 @@ func TestCheckersDetectPlantedBugs(t *testing.T) {
 		})
 	}
 }
+
+func TestRandomSchedulesDetectPlantedBugsInTurnRule(t *testing.T) {
+	const most = 4000
+	for _, b := range turnBugs {
+		t.Run(b.name, func(t *testing.T) {
+			for seed := range uint64(most) {
+				w := newSettledWorld(3, budget{frames: 30, ballots: 12}, true)
+				w.tamper = b.plant
+				w.beforeSend = b.beforeSend
+
+				w.walk(rand.New(rand.NewPCG(seed, 3)), seed)
+				w.settle()
+				if errors.Is(w.err, b.want) {
+					t.Logf("seed %d: %v", seed, w.err)
+					return
+				}
+			}
+			t.Errorf("violation %q was not detected in %d schedules", b.want, most)
+		})
+	}
+}

@@ -121,3 +121,97 @@ var plantedBugs = []plantedBug{
 	}},
 	{name: "waits for excluded members", want: errV2, members: 3, crashes: 4, plant: func(_ *world, n *node) { n.core.excluded = 0 }},
 }
+
+// turnBugs lists mistakes in the rules of Settings.Turns, each with a search that must find it.
+var turnBugs = []struct {
+	name string
+	want error
+	search
+	plant      func(*world, *node)
+	beforeSend func(*Core)
+}{
+	{
+		name:       "sends inside a block that it has promised away",
+		want:       errB2,
+		search:     search{members: 2, budget: budget{frames: 2}},
+		beforeSend: func(c *Core) { c.clock = latestFrame(c) },
+	},
+	{
+		name:   "continues a turn that another member has taken",
+		want:   errB2,
+		search: search{members: 2, budget: budget{frames: 3}},
+		beforeSend: func(c *Core) {
+			if c.sent > 0 {
+				c.clock = c.streams[c.rank].lastTimestamp
+			}
+		},
+	},
+	{
+		name:   "assumes that its own turn was granted",
+		want:   errO3,
+		search: search{members: 2, budget: budget{frames: 2}},
+		plant: func(_ *world, n *node) {
+			assumeGranted(n.core, n.core.rank)
+		},
+	},
+	{
+		name:   "assumes that a third member has granted a turn",
+		want:   errB2,
+		search: search{members: 3, budget: budget{frames: 2}},
+		plant: func(_ *world, n *node) {
+			for sender := range n.core.streams {
+				if sender != n.core.rank {
+					assumeGranted(n.core, sender)
+				}
+			}
+		},
+	},
+	{
+		name:   "takes a frame as its sender's promise for the whole block",
+		want:   errB2,
+		search: search{members: 2, budget: budget{frames: 2}},
+		plant: func(_ *world, n *node) {
+			for i := range n.core.streams {
+				if s := &n.core.streams[i]; i != n.core.rank && s.received > 0 {
+					s.barrier = maxTimestamp(s.barrier, endOfTurn(s.lastTimestamp))
+				}
+			}
+		},
+	},
+	{
+		name:   "starts the next view inside a block that was promised away",
+		want:   errB1,
+		search: search{members: 2, budget: budget{frames: 2, ballots: 1}},
+		plant: func(_ *world, n *node) {
+			c := n.core
+			justProposed := c.leading && c.votes.value != nil && c.savedVotes.value != c.votes.value
+			if justProposed {
+				c.votes.value.Floor = latestFrame(c)
+			}
+		},
+	},
+}
+
+// latestFrame returns the highest timestamp of any frame that c has admitted, or the view's floor.
+func latestFrame(c *Core) (latest fabric.Timestamp) {
+	for _, s := range c.streams {
+		latest = maxTimestamp(latest, s.lastTimestamp)
+	}
+	return latest
+}
+
+// assumeGranted makes c believe that all other members have promised away the block of a sender's
+// last frame.
+func assumeGranted(c *Core, sender int) {
+	if c.streams[sender].received == 0 {
+		return
+	}
+
+	end := endOfTurn(c.streams[sender].lastTimestamp)
+	for i := range c.streams {
+		if i != sender && i != c.rank {
+			c.streams[i].barrier = maxTimestamp(c.streams[i].barrier, end)
+		}
+	}
+	c.raiseBarrier()
+}

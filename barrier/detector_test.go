@@ -278,3 +278,16 @@ func TestLocalStallDoesNotMakeBrokenLinkLookHealthy(t *testing.T) {
 		t.Errorf("Hears() = %v after the stall, want only member 3", got)
 	}
 }
+
+func TestMemberSuspectedByAnotherDetectorIsSuspectedUntilHeard(t *testing.T) {
+	w := newWatcher(t, 3, DetectorConfig{})
+	w.heartbeats(time.Second, 10*ms, 2, 3)
+
+	// A lost link would be excused for a while, because member 2 still hears member 3.
+	w.hears = func(_, _ fabric.MemberID) bool { return true }
+	w.Suspect(w.now, 3)
+	w.wantSuspects(3)
+
+	w.heartbeats(10*ms, 10*ms, 2, 3)
+	w.wantSuspects()
+}

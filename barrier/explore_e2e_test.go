@@ -8,5 +8,11 @@ import "testing"
 // states takes hours; see the flag -deep.
 func TestLimitedExplorationOfThreeMembersFindsNoViolation(t *testing.T) {
 	const statesPerBudget = 100_000 // enough to exhaust the smallest budget
-	exploreBudgets(t, 3, statesPerBudget)
+	exploreBudgets(t, 3, statesPerBudget, false)
+}
+
+// A third member can send a frame that a receiver has not seen, inside the block of a turn.
+func TestLimitedExplorationOfThreeMembersWithTurnsFindsNoViolation(t *testing.T) {
+	const statesPerBudget = 50_000 // too few to exhaust any budget
+	exploreBudgets(t, 3, statesPerBudget, true)
 }

@@ -20,6 +20,9 @@ import (
 // of every action. It makes two abstractions. There is no time, so a ballot may start at any moment
 // and exclude any members. Rows are never delayed in flight, so a member always reads a
 // peer's newest row. TestRandomSchedulesKeepInvariants covers both cases.
+//
+// With turns, a member's clock may also advance just before it sends. A turn then either begins at
+// a new time or follows the previous one at the same time.
 type explored struct {
 	states, actions int
 	deepest         int
@@ -36,7 +39,7 @@ func explore(w *world, most int) (explored, []string, error) {
 		path *path
 		deep int
 	}
-	e, all := explored{}, actions(len(w.nodes))
+	e, all := explored{}, actions(len(w.nodes), w.turns)
 	seen := map[key]bool{w.key(): true}
 	stack := []point{{w, nil, 0}}
 	// Shuffle the actions, because the search would otherwise always follow the last one first.
@@ -95,13 +98,19 @@ type action struct {
 	do   func(*world) bool
 }
 
-func actions(n int) (all []action) {
+func actions(n int, turns bool) (all []action) {
 	add := func(name string, can, do func(*world) bool) { all = append(all, action{name, can, do}) }
 	id := func(i int) string { return string(rune('A' + i)) }
 	for i := range n {
 		add("saved "+id(i), func(w *world) bool { return w.nodes[i].pending != nil }, func(w *world) bool { return w.saved(i) })
-		add("send "+id(i), func(w *world) bool { c := w.nodes[i].core; return w.budget.frames > 0 && c.rank >= 0 && !c.wedged },
-			func(w *world) bool { return w.send(i) })
+		maySend := func(w *world) bool {
+			c := w.nodes[i].core
+			return w.budget.frames > 0 && c.rank >= 0 && !c.wedged
+		}
+		add("send "+id(i), maySend, func(w *world) bool { return w.send(i) })
+		if turns {
+			add("send later "+id(i), maySend, func(w *world) bool { return w.sendLater(i, 1) })
+		}
 		for out := range set(1 << n) {
 			if out.has(i) {
 				continue
@@ -306,12 +315,15 @@ var (
 	maxStates = flag.Int("states", 20_000_000, "maximum number of states to explore for each budget")
 )
 
-// budgets lists the group sizes and action limits for the exhaustive search. The searches with two
-// members finish in seconds and detect most planted bugs.
-var budgets = []struct {
+// A search is the group size and the action limits of one exploration.
+type search struct {
 	members int
 	budget
-}{
+}
+
+// budgets lists the searches without turns. Those with two members finish in seconds and detect most
+// planted bugs.
+var budgets = []search{
 	{2, budget{frames: 1, ballots: 1}},
 	{2, budget{ballots: 2}},
 	{2, budget{frames: 1, ballots: 1, crashes: 1}},
@@ -323,29 +335,47 @@ var budgets = []struct {
 	{3, budget{frames: 2, ballots: 1}},
 }
 
-func exploreStart(members int, b budget) *world {
-	w := newWorld(members, budget{})
-	w.settle()
-	w.budget = b
-	return w
+// turnBudgets lists the searches with turns. It takes three frames to open a turn, continue it and
+// lose it to another member.
+var turnBudgets = []search{
+	{members: 2, budget: budget{frames: 3}},
+	{members: 2, budget: budget{frames: 2, ballots: 1}},
+	{members: 2, budget: budget{frames: 1, ballots: 1, crashes: 1}},
+	{members: 3, budget: budget{frames: 2}},
+	{members: 3, budget: budget{frames: 3}},
+	{members: 3, budget: budget{frames: 2, ballots: 1}},
 }
+
+func exploreStart(members int, b budget) *world { return newSettledWorld(members, b, false) }
 
 // TestExplorationFindsNoViolation checks the invariants in every state that a small group can reach
 // with a limited number of frames, ballots and crashes.
 func TestExplorationFindsNoViolation(t *testing.T) {
-	exploreBudgets(t, 2, *maxStates)
+	exploreBudgets(t, 2, *maxStates, false)
 	if *deep {
-		exploreBudgets(t, 3, *maxStates)
+		exploreBudgets(t, 3, *maxStates, false)
+	}
+}
+
+func TestExplorationWithTurnsFindsNoViolation(t *testing.T) {
+	exploreBudgets(t, 2, *maxStates, true)
+	if *deep {
+		exploreBudgets(t, 3, *maxStates, true)
 	}
 }
 
 // exploreBudgets explores up to limit states for each budget with the given number of members.
-func exploreBudgets(t *testing.T, members, limit int) {
-	for _, b := range budgets {
+func exploreBudgets(t *testing.T, members, limit int, turns bool) {
+	searches := budgets
+	if turns {
+		searches = turnBudgets
+	}
+
+	for _, b := range searches {
 		if b.members != members {
 			continue
 		}
-		e, path, err := explore(exploreStart(b.members, b.budget), limit)
+		e, path, err := explore(newSettledWorld(b.members, b.budget, turns), limit)
 		if err != nil {
 			t.Fatalf("%+v: %v after %q", b, err, path)
 		}
@@ -380,5 +410,21 @@ func TestExhaustiveSearchDetectsPlantedBugs(t *testing.T) {
 			t.Errorf("%s: explore() returned %v, want %v", c.bug, err, b.want)
 		}
 		t.Logf("%s: %v after %q", c.bug, err, path)
+	}
+}
+
+func TestExhaustiveSearchDetectsPlantedBugsInTurnRule(t *testing.T) {
+	for _, b := range turnBugs {
+		t.Run(b.name, func(t *testing.T) {
+			w := newSettledWorld(b.members, b.budget, true)
+			w.tamper = b.plant
+			w.beforeSend = b.beforeSend
+
+			_, path, err := explore(w, 300_000)
+			if !errors.Is(err, b.want) {
+				t.Errorf("explore() returned %v, want %v", err, b.want)
+			}
+			t.Logf("%v after %q", err, path)
+		})
 	}
 }

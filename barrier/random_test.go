@@ -107,8 +107,16 @@ func (w *world) pause(r *rand.Rand, i int) bool {
 	return w.promise(i, d, time.Duration(r.IntN(3))*maxLookahead*2/3)
 }
 
-// disturb performs one of the rare actions: a configuration change, a proposal or a crash.
+// disturb performs one of the rare actions: a configuration change, a proposal, a crash or, with
+// turns, an expulsion.
 func (w *world) disturb(r *rand.Rand, i int) {
+	if w.turns && r.IntN(4) == 0 {
+		other := (i + 1 + r.IntN(len(w.nodes)-1)) % len(w.nodes)
+		w.expel(i, fabric.MemberID(other+1))
+		w.proposeIfWanted(i)
+		return
+	}
+
 	switch x := r.IntN(11); {
 	case x == 10:
 		w.configure(r.IntN(3), fabric.MemberID(1+i))
@@ -200,13 +208,20 @@ var (
 )
 
 func TestRandomSchedulesKeepInvariants(t *testing.T) {
+	runRandomSchedules(t, *worlds, false)
+}
+
+func TestRandomSchedulesWithTurnsKeepInvariants(t *testing.T) {
+	runRandomSchedules(t, *worlds/2, true)
+}
+
+// runRandomSchedules checks the given number of schedules for each group size.
+func runRandomSchedules(t *testing.T, schedules int, turns bool) {
 	for _, n := range []int{3, 4, 5, 7} {
 		views, all, frames := uint64(0), 0, 0
-		for seed := *firstWorld; seed < *firstWorld+uint64(*worlds); seed++ {
+		for seed := *firstWorld; seed < *firstWorld+uint64(schedules); seed++ {
 			r := rand.New(rand.NewPCG(seed, uint64(n)))
-			w := newWorld(n, budget{})
-			w.settle()
-			w.budget = budget{frames: 30, ballots: 12, crashes: 4, configs: r.IntN(5)}
+			w := newSettledWorld(n, budget{frames: 30, ballots: 12, crashes: 4, configs: r.IntN(5)}, turns)
 			w.walk(r, seed)
 			w.settle()
 			if w.err != nil {
@@ -220,6 +235,7 @@ func TestRandomSchedulesKeepInvariants(t *testing.T) {
 				frames += len(e.delivered)
 			}
 		}
-		t.Logf("%d members, %d schedules: %d views, highest number %d; %d frames delivered in completed views", n, *worlds, all, views, frames)
+		t.Logf("%d members, %d schedules: %d views, highest number %d; %d frames delivered in completed views",
+			n, schedules, all, views, frames)
 	}
 }

@@ -59,27 +59,20 @@ func TestMembersAreLinkedOnlyIfTrafficFlowsBothWays(t *testing.T) {
 	}
 }
 
-// Timestamps of unordered and agreed frames must form a single increasing sequence.
-func TestOrderedAndUnorderedFramesShareOneLogicalClock(t *testing.T) {
+func TestTimestampsFollowOwnFramesReceivedFramesAndClock(t *testing.T) {
 	w := settledWorld(t, 3)
-	a := w.nodes[memberA].core
-	before := a.clock
-	first := a.UnorderedTimestamp(1)
-	second := a.UnorderedTimestamp(1)
-	third := a.UnorderedTimestamp(1)
-	if !before.Before(first) || !first.Before(second) || !second.Before(third) {
-		t.Errorf("timestamps %v, %v, %v, %v are not increasing", before, first, second, third)
+	first := w.sendAt(t, memberA, 1)
+	second := w.sendAt(t, memberA, 1)
+	if !first.Before(second) {
+		t.Errorf("timestamps %v and %v are not increasing", first, second)
 	}
-	_, s, err := a.AssignTimestamp(1)
-	if err != nil || !third.Before(s) {
-		t.Errorf("AssignTimestamp() = %v, %v, want a timestamp after the unordered ones", s, err)
+
+	far := w.sendAt(t, memberB, 1000)
+	w.arrive(memberB, memberA)
+	if got := w.sendAt(t, memberA, 1); !far.Before(got) {
+		t.Errorf("after receiving %v, got timestamp %v, want a later one", far, got)
 	}
-	far := fabric.Timestamp{Time: s.Time + 1000, Logical: 7}
-	a.ObserveTimestamp(far)
-	if got := a.UnorderedTimestamp(1); !far.Before(got) {
-		t.Errorf("after observing %v, got timestamp %v, want a later one", far, got)
-	}
-	if got := a.UnorderedTimestamp(far.Time + 5); got != (fabric.Timestamp{Time: far.Time + 5}) {
+	if got := w.sendAt(t, memberA, 1005); got != (fabric.Timestamp{Time: 1005}) {
 		t.Errorf("after the clock advanced, got timestamp %v, want the clock's reading", got)
 	}
 }

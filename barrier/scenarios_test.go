@@ -286,11 +286,6 @@ func TestRestartsDoNotAccumulateTimestampDrift(t *testing.T) {
 		for range 8 {
 			both()
 		}
-		// The partitioned member receives an unordered frame, with a timestamp of the new view,
-		// before it learns of that view.
-		w.mutable(off).core.ObserveTimestamp(w.mutable(a).core.UnorderedTimestamp(w.nodes[a].time))
-		w.drive(off)
-		w.drive(a)
 		w.wait(off, 0)
 		w.saved(off)
 		if w.settle(); w.err != nil {

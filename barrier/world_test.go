@@ -77,9 +77,11 @@ type world struct {
 	budget            budget
 	check             checker
 	tamper            func(*world, *node)
+	beforeSend        func(*Core) // plants a bug that no row shows until the frame is sent
 	losesDisks        bool
 	deliversBeyondCut bool // planted bug: deliver frames beyond the cut
 	externalConfig    bool // Settings.ExternalConfig
+	turns             bool // Settings.Turns
 	gone              set  // nodes that were removed and have stopped
 	err               error
 }
@@ -147,6 +149,21 @@ func (c *checker) take(l Instance, what testFrame) {
 
 func newWorld(n int, b budget) *world {
 	w := &world{budget: b}
+	w.startAll(n)
+	return w
+}
+
+// newSettledWorld returns a world whose n members have installed their first view. Its budget is b.
+func newSettledWorld(n int, b budget, turns bool) *world {
+	w := &world{turns: turns}
+	w.startAll(n)
+	w.settle()
+	w.budget = b
+	return w
+}
+
+// startAll gives an empty world n voters.
+func (w *world) startAll(n int) {
 	c := Config{Epoch: 1}
 	for i := range n {
 		c.Voters = append(c.Voters, fabric.MemberID(i+1))
@@ -157,7 +174,6 @@ func newWorld(n int, b budget) *world {
 		w.nodes = append(w.nodes, &node{})
 		w.start(i)
 	}
-	return w
 }
 
 func (w *world) pair(from, to int) int { return from*len(w.nodes) + to }
@@ -165,7 +181,15 @@ func (w *world) pair(from, to int) int { return from*len(w.nodes) + to }
 func (w *world) start(i int) {
 	w.incarnations++
 	n := w.nodes[i] // The old node may be shared with another world, so it is not modified.
-	core, err := New(Settings{Self: fabric.MemberID(i + 1), Incarnation: w.incarnations, Config: w.configs[n.applied], ExternalConfig: w.externalConfig, NewMember: n.disk == nil && (w.losesDisks || w.incarnations <= uint64(len(w.nodes)))}, n.disk)
+	settings := Settings{
+		Self:           fabric.MemberID(i + 1),
+		Incarnation:    w.incarnations,
+		Config:         w.configs[n.applied],
+		ExternalConfig: w.externalConfig,
+		NewMember:      n.disk == nil && (w.losesDisks || w.incarnations <= uint64(len(w.nodes))),
+		Turns:          w.turns,
+	}
+	core, err := New(settings, n.disk)
 	if err != nil {
 		panic(err)
 	}
@@ -412,6 +436,9 @@ func (w *world) send(i int) bool {
 		return false
 	}
 	n := w.mutable(i)
+	if w.beforeSend != nil {
+		w.beforeSend(n.core)
+	}
 	v, _ := n.core.View()
 	seq, s, err := n.core.AssignTimestamp(n.time)
 	if err != nil {
@@ -428,6 +455,12 @@ func (w *world) send(i int) bool {
 	}
 	w.drive(i)
 	return true
+}
+
+// sendLater is like send, but first advances member i's clock by d.
+func (w *world) sendLater(i int, d time.Duration) bool {
+	w.mutable(i).time += int64(d)
+	return w.send(i)
 }
 
 // wait advances member i's clock by d, which may be negative.
@@ -474,6 +507,10 @@ func (w *world) lacks(from, to int) (l testFrame, ok bool) {
 		return l, false
 	}
 	for _, l := range a.kept {
+		forwarded := l.from != a.core.self
+		if forwarded && !b.core.AcceptsForwarded(l.from.Member) {
+			continue
+		}
 		k, _ := b.core.view.rankOf(l.from.Member)
 		if !slices.Contains(b.parked, l) && l.seq == b.core.streams[k].received+1 && b.core.mayAdmit(k, l.seq) {
 			return l, true
@@ -567,8 +604,20 @@ func (w *world) apply(i int) bool {
 	return true
 }
 
+// suspect makes member i suspect exactly the given members.
+func (w *world) suspect(i int, ids ...fabric.MemberID) {
+	w.mutable(i).core.SetSuspects(ids)
+	w.drive(i)
+}
+
+// expel makes member i expel and suspect the member id, and no other.
+func (w *world) expel(i int, id fabric.MemberID) {
+	w.mutable(i).core.SetExpelled([]fabric.MemberID{id})
+	w.suspect(i, id)
+}
+
 // suspectGone makes member i suspect the members that have stopped or that do not run the view
-// protocol.
+// protocol. It ends all other suspicions and expulsions.
 func (w *world) suspectGone(i int) bool {
 	var ids []fabric.MemberID
 	for j := range w.nodes {
@@ -581,11 +630,11 @@ func (w *world) suspectGone(i int) bool {
 			ids = append(ids, id)
 		}
 	}
-	if slices.Equal(w.nodes[i].core.suspects, ids) {
+	if c := w.nodes[i].core; slices.Equal(c.suspects, ids) && len(c.expelled) == 0 {
 		return false
 	}
-	w.mutable(i).core.SetSuspects(ids)
-	w.drive(i)
+	w.mutable(i).core.SetExpelled(nil)
+	w.suspect(i, ids...)
 	return true
 }
 
