@@ -9,18 +9,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// While only its clock advances, a member republishes an identical row for a limited time, and
-// receivers that already have that row do no work.
+// With turns, a member republishes an identical row while only its clock advances, and receivers that
+// already have that row do no work.
 func TestPublishedStateIsUnchangedWhileOnlyClockAdvances(t *testing.T) {
-	c := settled(t, 3, EndpointConfig{DisableLookahead: true})
+	c := settled(t, 3, withTurns(EndpointConfig{}))
 	c.pass(3 * time.Second)
 	a, b := c.members[0].driver.endpoint, c.members[1].driver.endpoint
 	now := a.now
 	was := a.AppendSection(nil)
-	stamp := func(after time.Duration) {
-		now.Mono, now.Clock.Nanos = now.Mono+after, now.Clock.Nanos+int64(after)
-		a.UnorderedTimestamp(now)
-	}
 	row := func(version uint64, section []byte) *fabric.Row {
 		return &fabric.Row{Owner: 1, Incarnation: a.cfg.Incarnation, Version: version, Sections: section}
 	}
@@ -30,34 +26,29 @@ func TestPublishedStateIsUnchangedWhileOnlyClockAdvances(t *testing.T) {
 	}
 	b.Take(b.now)
 
-	stamp(time.Millisecond)
+	now.Mono += a.cfg.IdleHeartbeat
+	now.Clock.Nanos += int64(a.cfg.IdleHeartbeat)
+	if !a.Take(now).Publish {
+		t.Fatal("test is ineffective: no heartbeat was due")
+	}
 	again := a.AppendSection(nil)
 	if !bytes.Equal(again, was) {
 		t.Error("the section changed although only the clock advanced")
-	}
-	if exact := a.Barrier().AppendSection(nil); bytes.Equal(exact, was) {
-		t.Error("test is ineffective: allocating a timestamp did not change the barrier's section")
 	}
 	newer, err := b.Row(b.now, row(version+1, again), true)
 	if !newer || err != nil || !b.Idle() {
 		t.Errorf("repeated section: Row() = %v, %v and Idle() = %v, want true, nil and true", newer, err, b.Idle())
 	}
 
-	stamp(repeatSectionFor)
-	late := a.AppendSection(nil)
-	if bytes.Equal(late, was) {
-		t.Errorf("the section is still reused after %v", repeatSectionFor)
-	}
-	if raw, _ := fabric.FindSection(late, fabric.SectionBarrier); b.Barrier().HasRow(1, a.cfg.Incarnation, &raw) {
-		t.Error("HasRow() = true for a section that was never received")
-	}
-
 	if _, err := a.Send(now, fabric.ClassAgreed, []byte("x")); err != nil {
 		t.Fatal(err)
 	}
 	sent := a.AppendSection(nil)
-	if barrier.EqualExceptClock(sent, late, time.Hour) || bytes.Equal(sent, late) {
+	if bytes.Equal(sent, was) {
 		t.Error("the section did not change after an agreed frame was sent")
+	}
+	if b.Barrier().HasRow(1, a.cfg.Incarnation, barrierSection(sent)) {
+		t.Error("HasRow() = true for a section that was never received")
 	}
 	if a.Idle() {
 		t.Error("Idle() = true with a frame waiting to be sent")

@@ -19,14 +19,24 @@ var (
 // end. Use -storms to set the number of seeds and -storm to set the first one. A failure reports
 // its seed.
 func TestRandomFaultsKeepInvariants(t *testing.T) {
+	runStorms(t, EndpointConfig{Settings: Settings{Window: 16}}, 20*time.Second)
+}
+
+// An expelled member stays out for up to 32 times StallAfter, so recovery can take longer.
+func TestRandomFaultsWithTurnsKeepInvariants(t *testing.T) {
+	runStorms(t, withTurns(EndpointConfig{Settings: Settings{Window: 16}}), 40*time.Second)
+}
+
+// runStorms injects random faults into groups of several sizes, which must then recover in time.
+func runStorms(t *testing.T, cfg EndpointConfig, recovery time.Duration) {
 	for _, n := range []int{2, 3, 4, 5, 7} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			var sum struct{ views, delivered, refused, kills, lost, configs int }
 			for seed := *stormSeed; seed < *stormSeed+uint64(*storms); seed++ {
 				r := rand.New(rand.NewPCG(seed, uint64(n)))
-				c := newCluster(t, n, stormOf(seed, r), EndpointConfig{Settings: Settings{Window: 16}})
+				c := newCluster(t, n, stormOf(seed, r), cfg)
 				c.storm(r, 20*time.Second)
-				c.checkRecovery(20 * time.Second)
+				c.checkRecovery(recovery)
 				if c.err != nil {
 					t.Fatalf("seed %d: %v", seed, c.err)
 				}

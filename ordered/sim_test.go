@@ -113,7 +113,14 @@ func (c *cluster) newProcess(i int) *member {
 func (m *member) attach(p *sim.Port) {
 	m.port = p
 	cfg := m.c.cfg
-	cfg.Settings.Settings = barrier.Settings{Self: m.id, Incarnation: p.Incarnation(), NewMember: m.disk == nil && !m.wiped, Config: barrier.Config{Epoch: 1}, ExternalConfig: m.c.cfg.Settings.ExternalConfig}
+	cfg.Settings.Settings = barrier.Settings{
+		Self:           m.id,
+		Incarnation:    p.Incarnation(),
+		NewMember:      m.disk == nil && !m.wiped,
+		Config:         barrier.Config{Epoch: 1},
+		ExternalConfig: cfg.ExternalConfig,
+		Turns:          cfg.Turns,
+	}
 	for k := range m.c.nodes {
 		cfg.Settings.Config.Voters = append(cfg.Settings.Config.Voters, fabric.MemberID(k+1))
 	}
