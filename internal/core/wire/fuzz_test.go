@@ -122,18 +122,37 @@ func FuzzReceive(f *testing.F) {
 	})
 }
 
-func FuzzOrderedMessage(f *testing.F) {
+// FuzzScattering checks that the header that is validated and traced describes the message that raft
+// gets, and that no member decodes more bytes than the frame has.
+func FuzzScattering(f *testing.F) {
 	for _, m := range codecSamples() {
-		f.Add(AppendOrdered(nil, m, ProposalHeader{}), m.GetFrom())
-		f.Add(AppendOrdered(nil, m, ProposalHeader{Number: 1}), m.GetFrom())
+		f.Add(scatter(0, m), m.GetFrom())
 	}
+	shared := entriesOf(3, 1, "a", "b")
+	f.Add(scatter(300, appendTo(2, shared), appendTo(3, nil), appendTo(4, shared)), uint64(1))
+
 	f.Fuzz(func(t *testing.T, b []byte, from uint64) {
-		ordered, err := ParseOrdered(fabric.MemberID(from), b)
-		if err != nil {
+		var s Scattering
+		if err := s.Parse(fabric.MemberID(from), b); err != nil {
+			checkRefused(t, &s, err)
 			return
 		}
-		if m, err := ordered.Message(new(Decoder)); err == nil && m.GetType() != ordered.Header.Type {
-			t.Errorf("the header of a %v was checked, but the message is %v", ordered.Header.Type, m)
+
+		decoded := map[fabric.MemberID]int{}
+		for _, o := range s.Messages {
+			decoded[o.Header.To] += len(o.body)
+			if n := decoded[o.Header.To]; n > len(b) {
+				t.Fatalf("member %s decodes %d bytes of a frame that has %d", o.Header.To, n, len(b))
+			}
+
+			m, err := o.Message(new(Decoder))
+			if err != nil {
+				continue
+			}
+			if !IsOrdered(m.GetType()) || m.GetFrom() != from {
+				t.Fatalf("member %d got %v accepted", from, m)
+			}
+			checkHeaderDescribes(t, &o, m)
 		}
 	})
 }
