@@ -256,6 +256,7 @@ func (c *core) send(now int64, class fabric.Class, body []byte) (seq uint64, err
 	if len(c.otherMembers) > 0 {
 		c.emit(c.otherMembers, &m)
 	}
+	c.countUnreported(&m)
 
 	c.advance()
 	return seq, nil

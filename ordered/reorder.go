@@ -172,7 +172,11 @@ func (c *core) admit(m *message) {
 
 	// The sender cannot deliver its frame until the rows of a majority acknowledge it.
 	c.publishTo(m.from.Member)
+	c.countUnreported(m)
+}
 
+// countUnreported counts a frame that was sent or admitted, and has the row published if that is due.
+func (c *core) countUnreported(m *message) {
 	if c.settings.Turns && c.unreported.add(len(m.body)) {
 		c.output.Publish = true
 	}
@@ -185,9 +189,9 @@ func (c *core) publishTo(id fabric.MemberID) {
 	}
 }
 
-// unreported counts admitted frames. Each member keeps a frame until the rows of all others
-// acknowledge it. With turns only the sender gets those rows promptly, so a fast sender could fill the
-// others' memory between two idle heartbeats.
+// unreported counts sent and admitted frames. Each member keeps a frame until the rows of all others,
+// including its sender, acknowledge it. With turns only the sender gets those rows promptly, so a fast
+// sender could fill the others' memory between two idle heartbeats.
 type unreported struct {
 	frames int
 	bytes  int
