@@ -1,12 +1,10 @@
 package barrier
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -30,7 +28,7 @@ import (
 //	    60     4  barrier logical
 //	    64     8  accepted owner
 //	    72     8  barrier time      increases within a generation
-//	    80     8  highest time      any; see highestTimestamp and EqualExceptClock
+//	    80     8  highest time      any; see highestTimestamp
 //	    88     4  highest logical
 //	    92     4  heartbeat         any; interval in microseconds, or zero if unknown
 //	    96     8  hears             any; mask of the members heard directly
@@ -270,28 +268,6 @@ func (s *section) hasNews(old *section) bool {
 		return true
 	}
 	return s.hears != old.hears || s.suspects != old.suspects || s.heartbeat != old.heartbeat
-}
-
-// EqualExceptClock reports whether two encoded sections, including their headers, differ at most in
-// the highest timestamp, and that timestamp has advanced by less than the duration by. If so, it is
-// safe to republish the older section. The highest timestamp is read only from sections that contain
-// a promised ballot, and the first such section differs from its predecessor in other fields too.
-func EqualExceptClock(section, before []byte, by time.Duration) bool {
-	// The highest timestamp occupies these bytes.
-	const (
-		from = fabric.SectionHeaderLen + 80
-		to   = fabric.SectionHeaderLen + 92
-	)
-	if len(section) != len(before) || len(section) < to {
-		return false
-	}
-	if !bytes.Equal(section[to:], before[to:]) || !bytes.Equal(section[:from], before[:from]) {
-		return false
-	}
-
-	le := binary.LittleEndian
-	advance := time.Duration(le.Uint64(section[from:]) - le.Uint64(before[from:]))
-	return advance < by
 }
 
 // checkAfter returns an error if a correct instance could not have published s after old.

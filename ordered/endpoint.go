@@ -62,8 +62,7 @@ type Endpoint struct {
 	revision        uint64        // value of barrier.Core.Revision when they were computed
 	suspectsDueAt   time.Duration // latest time at which they must be recomputed
 
-	faults      []Fault // violations for the next Take
-	lastSection []byte  // the section that AppendSection last returned
+	faults []Fault // violations for the next Take
 }
 
 // pace holds the times that decide when the local member publishes its row and renews its promise.
@@ -265,7 +264,7 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 	p.version = row.Version
 	e.detector.Heard(now.Mono, row.Owner, direct)
 
-	// Most rows repeat the previous section. See repeatSectionFor.
+	// Most rows repeat the previous section.
 	raw, ok := fabric.FindSection(row.Sections, fabric.SectionBarrier)
 	if !ok || e.core.barrier.HasRow(row.Owner, row.Incarnation, &raw) {
 		return true, nil

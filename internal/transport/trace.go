@@ -30,7 +30,7 @@ func (t *Transport) TraceAfter(number uint64) (entries []status.TraceEntry, last
 	t.driver.mu.Unlock()
 
 	for i := range read {
-		entries = append(entries, traceEntry(&read[i]))
+		entries = append(entries, traceEntry(t.started, &read[i]))
 	}
 	return entries, last, nil
 }
@@ -43,7 +43,8 @@ var traceKinds = [...]status.TraceKind{
 	orderlog.Missed:  status.TraceMissed,
 }
 
-func traceEntry(e *orderlog.Entry) status.TraceEntry {
+// traceEntry converts an entry of a transport that was started at the given time.
+func traceEntry(started time.Time, e *orderlog.Entry) status.TraceEntry {
 	entry := status.TraceEntry{
 		Number:   e.Number,
 		Kind:     traceKinds[e.Kind],
@@ -60,7 +61,7 @@ func traceEntry(e *orderlog.Entry) status.TraceEntry {
 		return entry
 	}
 
-	entry.Time = time.Unix(0, e.Time)
+	entry.Time = started.Add(e.Time).Round(0)
 	entry.Origin = e.View.Origin
 	entry.View = e.View.Number
 	switch e.Kind {

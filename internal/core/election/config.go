@@ -181,6 +181,7 @@ func (c Config) Validate() error {
 	positive("IdleBeat", c.IdleBeat)
 	positive("IdleAfter", c.IdleAfter)
 	bad(c.WarmUp < 0, "WarmUp: %v is negative", c.WarmUp)
+	bad(c.CampaignGrace < 0, "CampaignGrace: %v is negative", c.CampaignGrace)
 	bad(c.MaxHeld < 1, "MaxHeld: %d is not positive", c.MaxHeld)
 	bad(c.MaxHeldBytes < 1, "MaxHeldBytes: %d is not positive", c.MaxHeldBytes)
 

@@ -200,7 +200,7 @@ func (o *Order) take() *orderOutput {
 
 	for i := range out.Events {
 		if installed := out.Events[i].View; installed != nil {
-			o.log.Install(o.instant.Clock.Nanos, installed)
+			o.log.Install(o.now, installed)
 			o.viewChanged(installed)
 			o.result.more = true // Messages may have been waiting for this view.
 		} else {

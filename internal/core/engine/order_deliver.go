@@ -66,7 +66,7 @@ func (o *Order) deliver(event *ordered.Event) {
 	if err := o.scattering.Parse(from, event.Body); err != nil && !event.Relayed {
 		o.out.Faults = append(o.out.Faults, ordered.Fault{Member: from, Err: err})
 	}
-	o.log.Deliver(o.instant.Clock.Nanos, event, &o.scattering)
+	o.log.Deliver(o.now, event, &o.scattering)
 
 	for _, m := range o.scattering.Messages {
 		switch {

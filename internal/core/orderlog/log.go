@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"hash"
+	"time"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
@@ -49,8 +50,8 @@ func New() *Log {
 	}
 }
 
-// Install ends the current view and begins the next. now is the wall clock in nanoseconds.
-func (l *Log) Install(now int64, in *barrier.Installed) {
+// Install ends the current view and begins the next. now is the member's monotonic time.
+func (l *Log) Install(now time.Duration, in *barrier.Installed) {
 	l.previous = checkpoint{}
 	switch {
 	case in.Stayed:
@@ -77,7 +78,7 @@ func (l *Log) Install(now int64, in *barrier.Installed) {
 
 // Deliver records a frame of the current view. s is its decoded body, which is empty if the body is
 // malformed.
-func (l *Log) Deliver(now int64, e *ordered.Event, s *wire.Scattering) {
+func (l *Log) Deliver(now time.Duration, e *ordered.Event, s *wire.Scattering) {
 	l.extend(e.Body, uint64(e.From.Member), e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical))
 	l.trace.deliver(now, e, s)
 	l.frames.add(frame{timestamp: e.Timestamp, digest: shorten(l.digest), traced: l.trace.recent.last})

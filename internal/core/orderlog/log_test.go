@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"testing"
+	"time"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
@@ -20,7 +21,7 @@ func viewNumbered(number uint64) *barrier.View {
 // the time n.
 type member struct {
 	*Log
-	now int64
+	now time.Duration
 }
 
 // newMember returns a member that has joined view 1.

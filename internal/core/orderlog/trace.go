@@ -1,6 +1,8 @@
 package orderlog
 
 import (
+	"time"
+
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/barrier"
@@ -41,8 +43,8 @@ const (
 type Entry struct {
 	// Number counts the entries of this process, from 1. For Missed, it is that of the last missed entry.
 	Number uint64
-	// Time is when this member delivered the entry, in nanoseconds on its wall clock.
-	Time int64
+	// Time is when this member delivered the entry, on its monotonic clock.
+	Time time.Duration
 	Kind Kind
 	// Withheld is true for a message that a third member has forwarded, and that was therefore not
 	// passed to raft.
@@ -95,7 +97,7 @@ func (t *trace) addPositioned(e Entry) {
 	t.add(e)
 }
 
-func (t *trace) install(now int64, v *barrier.View) {
+func (t *trace) install(now time.Duration, v *barrier.View) {
 	t.view = v
 	t.position = 0
 
@@ -105,13 +107,13 @@ func (t *trace) install(now int64, v *barrier.View) {
 }
 
 // leave discards the entries that were not confirmed before this member left the view.
-func (t *trace) leave(now int64) {
+func (t *trace) leave(now time.Duration) {
 	t.recent.truncate(t.confirmed)
 	t.add(Entry{Time: now, Kind: Left})
 	t.confirm(t.recent.last)
 }
 
-func (t *trace) deliver(now int64, e *ordered.Event, s *wire.Scattering) {
+func (t *trace) deliver(now time.Duration, e *ordered.Event, s *wire.Scattering) {
 	if s.Bypassed > 0 {
 		t.addPositioned(Entry{Time: now, Kind: Bypass, From: e.From.Member, Count: s.Bypassed})
 	}
