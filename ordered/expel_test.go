@@ -231,12 +231,12 @@ func TestSenderThatReachesNoMajorityIsStalledAndExpelsNobody(t *testing.T) {
 	}
 }
 
-func TestRepeatedExpulsionsComeLaterAndLastLonger(t *testing.T) {
+func TestRepeatedExpulsionsLastLongerAndDoublePatienceOnce(t *testing.T) {
 	c := expelThird(t, EndpointConfig{})
 	m := c.members[0]
 	absence := m.driver.endpoint.cfg.StallAfter
 
-	for _, patience := range []time.Duration{2 * turnPatience, 4 * turnPatience} {
+	for _, patience := range []time.Duration{2 * turnPatience, 2 * turnPatience} {
 		if took := m.awaitView(t, absence+viewChangeTime, 1, 2, 3); took < absence-viewChangeTime {
 			t.Errorf("member 3 joined after %v, want %v", took, absence)
 		}
