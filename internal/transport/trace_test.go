@@ -149,7 +149,8 @@ func TestSurvivorsTraceSameElection(t *testing.T) {
 
 // View numbers and positions are used again when views restart.
 func TestTraceEntryNamesOriginOfItsView(t *testing.T) {
-	e := traceEntry(&orderlog.Entry{Kind: orderlog.Message, View: &barrier.View{Origin: 7, Number: 1}, Position: 2})
+	view := &barrier.View{Origin: 7, Number: 1}
+	e := traceEntry(time.Now(), &orderlog.Entry{Kind: orderlog.Message, View: view, Position: 2})
 	if e.Origin != 7 || e.View != 1 || e.Position != 2 {
 		t.Errorf("got %+v, want position 2 of view 1 with the origin 7", e)
 	}
