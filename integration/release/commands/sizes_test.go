@@ -91,6 +91,7 @@ var sizes = []size{
 	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"},
 	{of: "raftdv evidence", add: clientFlags},
 	{of: "raftdv revision", by: "make test-e2e"}, // integration/e2e/etcddv runs it on clusters that have a history
+	{of: "raftdv trace", by: "make test-e2e"},    // integration/e2e/etcddv runs it on a cluster with ordered delivery
 	{of: "raftdv elections", add: clientFlags},
 	// an earlier raftdv-lab sim command writes this file
 	{of: "raftdv-lab sim --summary", add: "--results=sim.jsonl"},
