@@ -42,4 +42,6 @@
 //     written or sent.
 //  10. With Config.ProposalID, call Retries.Ready for every Ready, and call Retries.Stepped after
 //     passing raft a message for which IsAttempt is true.
+//  11. With Config.Ordered, call BeginViews and SetVoters, and pass ordered frames to AgreedFrame.
+//     Pass the messages in Output.Ordered to Receive and to raft, one at a time and in order.
 package engine
