@@ -154,6 +154,9 @@ func (n *node) endWaits(over func(*waitingMessage) bool) {
 
 	oldest := &r.messages[0]
 	waited := n.m.clock() - max(oldest.since, n.m.upClock)
+	if n.m.paused > 0 {
+		waited = 0 // An input can reach a paused member, but its timers do not fire.
+	}
 	n.c.report.LongestWait = max(n.c.report.LongestWait, waited)
 	if waited > maxWait {
 		n.c.fail(checkO9, "%v from %s to %s has waited for %v (turn: %v)",
