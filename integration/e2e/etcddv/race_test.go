@@ -322,23 +322,25 @@ func (c *testCluster) maintain() {
 		}
 	}
 
-	c.runTool("status")
-	c.runTool("revision", "--at="+time.Now().Format(time.RFC3339Nano))
+	c.repeat("raftdv status succeeds", func(ctx context.Context) error { return c.runTool(ctx, "status") })
+
+	// Each attempt asks for a later time, because the first ones may be too close to the compaction.
+	c.repeat("raftdv revision succeeds", func(ctx context.Context) error {
+		return c.runTool(ctx, "revision", "--at="+time.Now().Format(time.RFC3339Nano))
+	})
 }
 
 // runTool runs a raftdv command against the cluster.
-func (c *testCluster) runTool(args ...string) {
+func (c *testCluster) runTool(ctx context.Context, args ...string) error {
 	for name, value := range c.Flags() {
 		args = append(args, "--"+name+"="+value)
 	}
-	tool := binary(c.t, cluster.Tool)
 
-	c.repeat("raftdv "+args[0]+" succeeds", func(ctx context.Context) error {
-		if out, err := exec.CommandContext(ctx, tool, args...).CombinedOutput(); err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
+	out, err := exec.CommandContext(ctx, binary(c.t, cluster.Tool), args...).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+	return nil
 }
 
 func fetch(ctx context.Context, m *cluster.Member, path string) error {
