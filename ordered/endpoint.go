@@ -38,6 +38,7 @@ type Endpoint struct {
 	proposer proposer
 	pace     pace
 	probe    probe
+	leader   fabric.MemberID // see SetLeader
 	random   *rand.Rand
 
 	now             Instant

@@ -93,7 +93,10 @@ func (e *Endpoint) checkProbe() {
 		return
 	}
 	for _, id := range laggards {
-		e.expel(e.peer(id))
+		// A former leader that returns from a pause has stale messages to send, and poor links.
+		if id != e.leader {
+			e.expel(e.peer(id))
+		}
 	}
 
 	// The rest of a burst may still be on its way to a slow member, and no further frame may follow.
@@ -131,15 +134,21 @@ func (e *Endpoint) expel(p *peer) {
 	e.suspectsDueAt = e.now.Mono
 }
 
-// Forgive ends the suspicion of a peer that has stalled or was expelled, so that it can join the next
-// view.
-func (e *Endpoint) Forgive(now Instant, id fabric.MemberID) {
+// SetLeader names the member that is expected to do most of the sending, or none if id is zero. The
+// local member never expels it, and lets it join the next view if it has done so before.
+func (e *Endpoint) SetLeader(now Instant, id fabric.MemberID) {
 	e.setNow(now)
+	e.leader = id
 	if p := e.peer(id); p != nil {
-		p.stall.suspectedUntil = 0
-		p.stall.expelled = false
-		e.suspectsDueAt = e.now.Mono
+		e.forgive(p)
 	}
+}
+
+// forgive ends the suspicion of a peer that has stalled or was expelled.
+func (e *Endpoint) forgive(p *peer) {
+	p.stall.suspectedUntil = 0
+	p.stall.expelled = false
+	e.suspectsDueAt = e.now.Mono
 }
 
 // addStalled appends the peers that are suspected because of a stall or a violation to suspects. It
@@ -150,7 +159,7 @@ func (e *Endpoint) addStalled(suspects []fabric.MemberID) (all, expelled []fabri
 	if e.cfg.Turns && e.core.rank < 0 {
 		for _, p := range e.peers {
 			if p.stall.expelled {
-				e.Forgive(e.now, p.id)
+				e.forgive(p)
 			}
 		}
 	}

@@ -268,7 +268,7 @@ func TestExpulsionYieldsToNeedForMajority(t *testing.T) {
 	}
 }
 
-func TestForgivenMemberJoinsAtOnce(t *testing.T) {
+func TestExpelledMemberJoinsAtOnceWhenItLeads(t *testing.T) {
 	c := expelThird(t, EndpointConfig{StallAfter: time.Minute})
 	m := c.members[0]
 	c.pass(5 * time.Second)
@@ -276,8 +276,8 @@ func TestForgivenMemberJoinsAtOnce(t *testing.T) {
 		t.Fatalf("the view has the members %v before the expulsion has ended", got)
 	}
 
-	m.driver.endpoint.Forgive(m.now(), 9) // An unknown member is ignored.
-	m.driver.endpoint.Forgive(m.now(), 3)
+	m.driver.endpoint.SetLeader(m.now(), 9) // An unknown member is ignored.
+	m.driver.endpoint.SetLeader(m.now(), 3)
 	m.act()
 	m.awaitView(t, viewChangeTime, 1, 2, 3)
 }
@@ -291,4 +291,22 @@ func TestExpulsionEndsWhenExpellingMemberLeavesView(t *testing.T) {
 	c.members[1].awaitView(t, time.Second, 2, 3)
 	c.net.Resume(1)
 	c.members[1].awaitView(t, time.Second, 1, 2, 3)
+}
+
+func TestLeaderIsNotExpelled(t *testing.T) {
+	c := idleWithTurns(t, 3, EndpointConfig{StallAfter: time.Minute})
+	m := c.members[0]
+	m.driver.endpoint.SetLeader(m.now(), 3)
+
+	c.drop = dropTo(3)
+	m.mustSend(t)
+	c.pass(turnPatience + viewChangeTime)
+	if got := m.viewMembers(); !slices.Contains(got, 3) {
+		t.Fatalf("the view has the members %v, want the leader among them", got)
+	}
+
+	// This is the control: a member that knows of no leader expels the third.
+	other := c.members[1]
+	other.mustSend(t)
+	other.awaitView(t, turnPatience+viewChangeTime, 1, 2)
 }

@@ -139,9 +139,14 @@ func (o *Order) electionEvent(event *election.Event) {
 	if event.IsSilence() {
 		o.endpoint.Suspect(o.instant, event.Member)
 	}
-	// All messages of a leader outside the view would bypass the order.
-	if event.Kind == election.EventElected {
-		o.endpoint.Forgive(o.instant, event.Member)
+
+	// All messages of a leader outside the view would bypass the order. But a candidate must be able to
+	// expel a leader that it suspects, because one that cannot receive grants no turn.
+	switch event.Kind {
+	case election.EventElected:
+		o.endpoint.SetLeader(o.instant, event.Member)
+	case election.EventSuspected, election.EventStarted:
+		o.endpoint.SetLeader(o.instant, 0)
 	}
 }
 
