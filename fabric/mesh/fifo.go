@@ -259,15 +259,9 @@ func (p *portPeer) deliverFIFO(frame fabric.Frame) {
 		clear(r.delivered[:])
 	}
 	last := &r.delivered[frame.Lane]
-	idleChecks := 0
-	for r.incarnation == trailer.incarnation && *last < trailer.after && idleChecks < maxIdleChecks {
-		idle, err := p.awaitFIFO()
-		if err != nil {
-			break
-		}
-		if idle {
-			idleChecks++
-		}
+	isAhead := func() bool { return r.incarnation == trailer.incarnation && *last < trailer.after }
+	if isAhead() {
+		p.awaitFIFO(isAhead)
 	}
 
 	// The peer may have restarted during the wait. Numbers of different processes are unrelated.
@@ -291,26 +285,31 @@ func (p *portPeer) deliverFIFO(frame fabric.Frame) {
 // handler does not end it, because the frame may be queued behind the running call.
 const maxIdleChecks = 100
 
-// awaitFIFO releases received.mu until another FIFO frame has been delivered, or until it is time for
-// the next check. idle is true if that check found no call of the handler with this peer's input.
-// awaitFIFO fails if the peer has been removed.
-func (p *portPeer) awaitFIFO() (idle bool, err error) {
+// awaitFIFO waits while isAhead is true, up to maxIdleChecks or until the peer is removed. The caller
+// must hold received.mu, which is released during the wait.
+func (p *portPeer) awaitFIFO(isAhead func() bool) {
 	r := p.received
-	if r.progress == nil {
-		r.progress = make(chan struct{})
-	}
-	progress := r.progress
 	ctx := p.links.Context()
 
-	r.mu.Unlock()
-	defer r.mu.Lock()
+	// One ticker serves the whole wait, so that deliveries in other lanes cannot postpone the checks.
+	checks := time.NewTicker(max(p.port.caps.TicketTimeout/maxIdleChecks, time.Millisecond))
+	defer checks.Stop()
 
-	select {
-	case <-progress:
-		return false, nil
-	case <-time.After(p.port.caps.TicketTimeout / maxIdleChecks):
-		return p.inHandler.Load() == 0, nil
-	case <-ctx.Done():
-		return false, ctx.Err()
+	for idleChecks := 0; isAhead() && idleChecks < maxIdleChecks && ctx.Err() == nil; {
+		if r.progress == nil {
+			r.progress = make(chan struct{})
+		}
+		progress := r.progress
+
+		r.mu.Unlock()
+		select {
+		case <-progress:
+		case <-ctx.Done():
+		case <-checks.C:
+			if p.inHandler.Load() == 0 {
+				idleChecks++
+			}
+		}
+		r.mu.Lock()
 	}
 }

@@ -168,11 +168,12 @@ func TestFIFOFrameIsNotDelayedAfterReceiverHasRemovedAndAddedSender(t *testing.T
 func TestOtherTrafficDoesNotProlongWaitForDiscardedFIFOFrame(t *testing.T) {
 	runCluster(t, func(t *testing.T, c *testCluster) {
 		receiver := c.members[2]
-		trailer := fifoTrailer{incarnation: 1, number: 2, after: 1}
+		other := fabric.Outgoing{To: to(2), Class: fabric.ClassFIFO, Lane: fabric.LaneBulk}
+		trailer := fifoTrailer{incarnation: c.members[1].self.Incarnation, number: 2, after: 1}
 		go receiver.peer(1).deliverFIFO(fabric.Frame{Prefix: trailer.append(nil), Body: []byte("waits")})
 
 		for end := time.Now().Add(2 * defaultAckTimeout); time.Now().Before(end); time.Sleep(7 * time.Millisecond) {
-			mustSucceed(t, c.members[1].Send([]fabric.Outgoing{{To: to(2)}}))
+			mustSucceed(t, c.members[1].Send([]fabric.Outgoing{other}))
 		}
 
 		waited := func(f fabric.Frame) bool { return len(f.Body) > 0 }
