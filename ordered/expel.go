@@ -93,10 +93,17 @@ func (e *Endpoint) checkProbe() {
 		return
 	}
 	for _, id := range laggards {
-		// A former leader that returns from a pause has stale messages to send, and poor links.
 		if id != e.leader {
 			e.expel(e.peer(id))
 		}
+	}
+
+	// A former leader that returns from a pause has stale messages to send, and poor links. It must not
+	// expel its successor. The probe stays, because the leader may lose that protection.
+	if slices.Contains(laggards, e.leader) {
+		p.sentAt = now
+		p.majorityAt = now
+		return
 	}
 
 	// The rest of a burst may still be on its way to a slow member, and no further frame may follow.
@@ -138,6 +145,10 @@ func (e *Endpoint) expel(p *peer) {
 // local member never expels it, and lets it join the next view if it has done so before.
 func (e *Endpoint) SetLeader(now Instant, id fabric.MemberID) {
 	e.setNow(now)
+	if id == e.leader {
+		return
+	}
+
 	e.leader = id
 	if p := e.peer(id); p != nil {
 		e.forgive(p)

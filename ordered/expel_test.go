@@ -293,7 +293,7 @@ func TestExpulsionEndsWhenExpellingMemberLeavesView(t *testing.T) {
 	c.members[1].awaitView(t, time.Second, 1, 2, 3)
 }
 
-func TestLeaderIsNotExpelled(t *testing.T) {
+func TestLeaderIsNotExpelledUntilItIsSuspected(t *testing.T) {
 	c := idleWithTurns(t, 3, EndpointConfig{StallAfter: time.Minute})
 	m := c.members[0]
 	m.driver.endpoint.SetLeader(m.now(), 3)
@@ -305,8 +305,6 @@ func TestLeaderIsNotExpelled(t *testing.T) {
 		t.Fatalf("the view has the members %v, want the leader among them", got)
 	}
 
-	// This is the control: a member that knows of no leader expels the third.
-	other := c.members[1]
-	other.mustSend(t)
-	other.awaitView(t, turnPatience+viewChangeTime, 1, 2)
+	m.driver.endpoint.SetLeader(m.now(), 0)
+	m.awaitView(t, turnPatience+viewChangeTime, 1, 2)
 }

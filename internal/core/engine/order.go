@@ -139,15 +139,22 @@ func (o *Order) electionEvent(event *election.Event) {
 	if event.IsSilence() {
 		o.endpoint.Suspect(o.instant, event.Member)
 	}
+	o.updateLeader()
+}
 
-	// All messages of a leader outside the view would bypass the order. But a candidate must be able to
-	// expel a leader that it suspects, because one that cannot receive grants no turn.
-	switch event.Kind {
-	case election.EventElected:
-		o.endpoint.SetLeader(o.instant, event.Member)
-	case election.EventSuspected, election.EventStarted:
-		o.endpoint.SetLeader(o.instant, 0)
+// updateLeader tells the endpoint which leader the arbiter trusts. All messages of a leader outside the
+// view would bypass the order. But a candidate must be able to expel a leader that it suspects, because
+// one that cannot receive grants no turn.
+func (o *Order) updateLeader() {
+	if o.arbiter == nil {
+		return
 	}
+
+	var leader fabric.MemberID
+	if s := o.arbiter.State(); s.Leads && !s.Suspects {
+		leader = s.Claimant
+	}
+	o.endpoint.SetLeader(o.instant, leader)
 }
 
 // gone records that a peer's process has exited.

@@ -380,6 +380,8 @@ func (o *Order) send(class fabric.Class, body []byte) (seq uint64, err error) {
 
 // openTurn sends a frame without messages. It is small, so that it reaches all members quickly.
 func (o *Order) openTurn() error {
+	o.updateLeader() // A suspicion can end without an event.
+
 	body, _ := wire.AppendScattering(nil, 0, nil, 0)
 	if _, err := o.sendFrame(fabric.ClassAgreed, body); err != nil {
 		return err
