@@ -246,7 +246,13 @@ func (k *orderCheck) traced(n *node) {
 		}
 
 		at := tracePosition{viewNumber{e.View.Origin, e.View.Number}, e.Position}
-		e.Number, e.Time, e.Withheld, e.View = 0, 0, false, nil
+
+		// These fields differ between members.
+		e.Number = 0
+		e.Time = 0
+		e.Withheld = false
+		e.View = nil
+
 		if first, known := k.trace[at]; known && first != e {
 			k.c.fail(checkO6, "%s traces %+v at %v, but another member traced %+v", n.m.id, e, at, first)
 		}
