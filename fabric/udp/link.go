@@ -330,7 +330,7 @@ func (l *link) fail(now int64, to linkPhase, why error, ev *events) {
 	}
 
 	// The handler learns of the failure if it believes that the link is up, or if it would
-	// otherwise never hear of this session.
+	// otherwise never learn that the link existed.
 	diesUnreported := to == phaseDead && l.reported == reportedNothing
 	if l.reported == reportedUp || diesUnreported {
 		l.unreportedDown = why
