@@ -99,15 +99,21 @@ func (e *Endpoint) checkProbe() {
 	}
 
 	// A former leader that returns from a pause has stale messages to send, and poor links. It must not
-	// expel its successor. The probe stays, because the leader may lose that protection.
+	// expel its successor. The probing goes on, because the leader may lose that protection. It moves to
+	// the latest frame, which the leader lacks too, and which may have failed to reach others.
+	last := b.Received(e.core.rank)
 	if slices.Contains(laggards, e.leader) {
+		p.seq = last
+		p.timestamp = e.core.lastSent
 		p.sentAt = now
-		p.majorityAt = now
+		p.majorityAt = 0
+		if b.AtMajority(last) {
+			p.majorityAt = now
+		}
 		return
 	}
 
 	// The rest of a burst may still be on its way to a slow member, and no further frame may follow.
-	last := b.Received(e.core.rank)
 	more := len(laggards) == 0 && last > p.seq
 	*p = probe{}
 	if more {

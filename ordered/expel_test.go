@@ -308,3 +308,40 @@ func TestLeaderIsNotExpelledUntilItIsSuspected(t *testing.T) {
 	m.driver.endpoint.SetLeader(m.now(), 0)
 	m.awaitView(t, turnPatience+viewChangeTime, 1, 2)
 }
+
+// The leader stays in the view however far it lags, and must not hide what becomes of later frames.
+func TestLaggingLeaderDoesNotHideFateOfLaterFrames(t *testing.T) {
+	lagBehindLeader := func(t *testing.T, members int) (*cluster, *member) {
+		c := idleWithTurns(t, members, EndpointConfig{})
+		m := c.members[0]
+		m.driver.endpoint.SetLeader(m.now(), 3)
+
+		c.drop = dropTo(3)
+		m.mustSend(t)
+		c.pass(10 * time.Millisecond)
+		return c, m
+	}
+
+	t.Run("no majority", func(t *testing.T) {
+		c, m := lagBehindLeader(t, 3)
+		e := m.driver.endpoint
+
+		c.drop = dropTo(2, 3)
+		m.mustSend(t)
+		c.pass(turnPatience + e.cfg.StallAfter/2)
+		if !e.Stalled() {
+			t.Error("Stalled() = false although the second frame has reached nobody")
+		}
+	})
+
+	t.Run("another laggard", func(t *testing.T) {
+		c, m := lagBehindLeader(t, 5)
+
+		c.drop = dropTo(3, 4)
+		m.mustSend(t)
+		c.pass(2 * turnPatience)
+		if !m.driver.endpoint.peer(4).stall.expelled {
+			t.Error("member 4 lacks the second frame, but was not expelled")
+		}
+	})
+}

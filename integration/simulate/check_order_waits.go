@@ -16,6 +16,7 @@ import (
 // O9). A message waits from when the engine takes it for the order until one of these happens:
 //
 //   - It is sent directly.
+//   - Its sender has sent a message of a later term, so that raft no longer needs it.
 //   - It is in an ordered frame, and the addressee's barrier has reached the beginning of that frame's
 //     turn. From then on only the network delays it.
 //   - It is in an ordered frame, and the sender and the addressee both stay for the next view.
@@ -86,6 +87,15 @@ func (r *waitRecord) begin(m *raftpb.Message, now time.Duration) {
 func (n *node) sentDirectly(m *raftpb.Message) {
 	key := keyOfMessage(m)
 	n.endWaits(func(w *waitingMessage) bool { return w.messageKey == key })
+}
+
+// sentByRaft records the messages that were passed to the engine.
+func (n *node) sentByRaft(msgs []*raftpb.Message) {
+	for _, m := range msgs {
+		if wire.ShowsTerm(m) {
+			n.endWaits(func(w *waitingMessage) bool { return w.term < m.GetTerm() })
+		}
+	}
 }
 
 // sentInOrder records the first transmission of an ordered frame.

@@ -33,6 +33,7 @@ func (n *node) send(msgs []*raftpb.Message) {
 		n.c.checks.sent(n, n.frames[i].M)
 		n.routed(&n.frames[i])
 	}
+	n.sentByRaft(msgs)
 	n.take()
 	if n.features.Outbox.HasBroadcast() {
 		n.eng.Observe(n.instant(), nil)

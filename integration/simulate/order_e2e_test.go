@@ -193,6 +193,53 @@ func TestLeaderIsReplacedInOneRoundWithoutBypassingOrder(t *testing.T) {
 	}
 }
 
+// Without fast elections, no member suspects a leader that still sends. Its successor must expel it
+// nevertheless.
+func TestSuccessorExpelsDeafLeaderWhileElectionsAreOff(t *testing.T) {
+	forOrderRuns(t, true, func(t *testing.T, r orderRun) {
+		r.setElections(election.Off)
+		end := r.cutLeader(false, true)
+		r.net.Advance(6 * time.Second)
+		if !r.replaced() {
+			t.Fatal("the deaf leader was not replaced")
+		}
+
+		r.wantView(len(r.members) - 1)
+		r.wantOrderedWrites()
+		if n := r.mustLead(t).node.bypasses.observed; n > 0 {
+			t.Errorf("the successor has sent %d messages outside the order", n)
+		}
+		end()
+	})
+}
+
+// The arbiter reports no events while elections are off, but the former leader must still notice that
+// the member which it has expelled now leads.
+func TestExpelledMemberJoinsViewWhenItLeadsWhileElectionsAreOff(t *testing.T) {
+	r := newOrderRun(t, 1, 3, false)
+	r.setElections(election.Off)
+
+	// Each expulsion lasts twice as long as the previous one.
+	end := r.slowBetween(0, 1, 1500*time.Millisecond)
+	for range 25 * time.Second / maxWait {
+		r.write(maxWait)
+	}
+	end()
+	r.net.Advance(4 * time.Second)
+	r.wantView(2)
+
+	former := r.ordered[0].node
+	former.rn.TransferLeader(uint64(r.ordered[1].id))
+	former.settle()
+	r.net.Advance(time.Second)
+	if r.leader() != r.ordered[1] {
+		t.Fatal("test is ineffective: leadership was not transferred")
+	}
+
+	r.wantView(3)
+	r.wantOrderedWrites()
+}
+
 func TestFollowerFaultsCauseNoElectionAndNoBypassing(t *testing.T) {
 	for _, tc := range []struct {
 		name    string

@@ -86,6 +86,15 @@ func (a *Arbiter) State() State {
 	return s
 }
 
+// TrustedLeader returns the leader of the highest term that this member knows. It returns 0 if there
+// is none, or if this member suspects it. In mode Off, no leader is ever suspected.
+func (a *Arbiter) TrustedLeader() fabric.MemberID {
+	if !a.detector.trustsLeader() {
+		return 0
+	}
+	return a.leader.claim.member
+}
+
 func (a *Arbiter) peerState(p *peer) PeerState {
 	// A silence that would be tolerated in a leader is not reported for any peer.
 	tolerated := p.Silent && !p.Down && a.now < p.lastMessageAt+a.detector.patience()

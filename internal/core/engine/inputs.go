@@ -290,6 +290,7 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 	}
 	e.merge.Release()
 
+	e.Order.discardStale(msgs)
 	e.takeOrder()
 	return dst
 }

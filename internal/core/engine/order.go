@@ -131,30 +131,19 @@ func (o *Order) routeChanged(p *peer) {
 // electionEvent passes on what the arbiter has found. It notices a failed leader within
 // milliseconds, whereas the endpoint waits for three idle heartbeats.
 func (o *Order) electionEvent(event *election.Event) {
-	if o.endpoint == nil {
-		return
-	}
-
 	// A member that is suspected for another reason is still heard, and does not hold up the order.
-	if event.IsSilence() {
+	if o.endpoint != nil && event.IsSilence() {
 		o.endpoint.Suspect(o.instant, event.Member)
 	}
-	o.updateLeader()
 }
 
 // updateLeader tells the endpoint which leader the arbiter trusts. All messages of a leader outside the
 // view would bypass the order. But a candidate must be able to expel a leader that it suspects, because
 // one that cannot receive grants no turn.
 func (o *Order) updateLeader() {
-	if o.arbiter == nil {
-		return
+	if o.arbiter != nil {
+		o.endpoint.SetLeader(o.instant, o.arbiter.TrustedLeader())
 	}
-
-	var leader fabric.MemberID
-	if s := o.arbiter.State(); s.Leads && !s.Suspects {
-		leader = s.Claimant
-	}
-	o.endpoint.SetLeader(o.instant, leader)
 }
 
 // gone records that a peer's process has exited.
@@ -188,8 +177,12 @@ type orderOutput struct {
 // take sends what may be sent, and moves the endpoint's pending output to the engine's output and
 // outbox. The result is valid until the next call.
 func (o *Order) take() *orderOutput {
-	// If the last input has installed a view, its event must be processed first.
 	o.result = orderOutput{}
+
+	// The arbiter reports no event when a suspicion ends, and none at all while elections are off.
+	o.updateLeader()
+
+	// If the last input has installed a view, its event must be processed first.
 	if o.knowsView() {
 		o.flush()
 	}

@@ -222,6 +222,26 @@ func (o *Order) hold(m *raftpb.Message) {
 	o.unsent = append(o.unsent, heldMessage{m: m, since: o.now})
 }
 
+// discardStale discards the held messages of every term that has ended, given raft's latest messages.
+// Raft no longer expects an answer to them. A deposed leader would otherwise take the turn from its
+// successor to send them, or bypass the order.
+func (o *Order) discardStale(msgs []*raftpb.Message) {
+	if o.holdDeadline() == never {
+		return
+	}
+
+	var term uint64
+	for _, m := range msgs {
+		if wire.ShowsTerm(m) {
+			term = max(term, m.GetTerm())
+		}
+	}
+
+	isStale := func(h heldMessage) bool { return h.m.GetTerm() < term }
+	o.unsent = slices.DeleteFunc(o.unsent, isStale)
+	o.unconfirmed = slices.DeleteFunc(o.unconfirmed, isStale)
+}
+
 // carriesLarge reports whether a large append for p is held, or is in a frame that p lacks.
 func (o *Order) carriesLarge(p *peer) bool {
 	isLargeForPeer := func(h heldMessage) bool { return addressee(h.m) == p.id && isLarge(h.m) }
@@ -380,8 +400,6 @@ func (o *Order) send(class fabric.Class, body []byte) (seq uint64, err error) {
 
 // openTurn sends a frame without messages. It is small, so that it reaches all members quickly.
 func (o *Order) openTurn() error {
-	o.updateLeader() // A suspicion can end without an event.
-
 	body, _ := wire.AppendScattering(nil, 0, nil, 0)
 	if _, err := o.sendFrame(fabric.ClassAgreed, body); err != nil {
 		return err

@@ -281,3 +281,34 @@ func TestHeldMessagesAreSentAtOnceWhenVoterLacksOrderedDelivery(t *testing.T) {
 		t.Errorf("%d messages were sent directly with the events %+v, want 1 and %+v", len(p.direct), p.bypasses, want)
 	}
 }
+
+func TestHeldMessageIsDiscardedWhenItsTermEnds(t *testing.T) {
+	for _, tc := range []struct {
+		name   string
+		kind   raftpb.MessageType
+		term   uint64
+		direct int
+	}{
+		{name: "a later term", kind: raftpb.MsgHeartbeatResp, term: 6, direct: 0},
+		{name: "the same term", kind: raftpb.MsgHeartbeat, term: 5, direct: 1},
+		{name: "a pre-vote", kind: raftpb.MsgPreVote, term: 6, direct: 1},
+	} {
+		withoutView := newOrderedPair(t)
+		withoutView.diskHangs = true
+		withoutTurn := newPairInView(t)
+		withoutTurn.cut = true
+
+		for _, p := range []*orderedPair{withoutView, withoutTurn} {
+			p.sender.send(appendOf(5, 10, 11))
+			next := message(tc.kind, 1, 2, 0)
+			next.Term = new(tc.term)
+			p.sender.send(next)
+			p.run(2 * MaxHold)
+
+			if len(p.direct) != tc.direct || len(p.bypasses) != tc.direct {
+				t.Errorf("%s: %d messages were sent directly with the events %+v, want %d",
+					tc.name, len(p.direct), p.bypasses, tc.direct)
+			}
+		}
+	}
+}
