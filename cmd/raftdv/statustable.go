@@ -318,7 +318,7 @@ func peerNotes(s *status.Member, p *status.Peer) (notes []string) {
 	// the current one are not in use.
 	best := slices.IndexFunc(s.Fabrics, func(f status.Fabric) bool { return f.Name == p.Route })
 	for i, f := range s.Fabrics {
-		if i == best || f.Name == mesh.FabricRelay {
+		if i == best || f.Name == mesh.FabricRelay || f.Name == mesh.FabricBulk {
 			break
 		}
 		notes = append(notes, fmt.Sprintf("%s is not used: %s", f.Name, whyUnused(f, p)))

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/fabric/verbs"
@@ -36,6 +37,9 @@ const (
 	// FabricRelay is the route to a peer through other members. It cannot be listed in
 	// Config.Fabrics.
 	FabricRelay = "relay"
+	// FabricBulk carries the bulk lane on TCP connections without Config.Priority, and exists only if
+	// that is set. It is never a route, and cannot be listed in Config.Fabrics.
+	FabricBulk = bootstrap.BulkOffer
 )
 
 // KnownFabrics returns the names that Config.Fabrics accepts, fastest first.
@@ -98,9 +102,12 @@ type Config struct {
 	// AdvertiseUDP is the host:port to which peers send datagrams. The default is the host of the
 	// member's URL with the port that the udp fabric has bound.
 	AdvertiseUDP string
-	// UDPPriority sets the priority of the udp fabric's datagrams; see udp.Config.Priority. The
-	// default leaves them unmarked.
-	UDPPriority int
+	// Priority is the socket priority (SO_PRIORITY) of the udp fabric, the control streams and the relay
+	// connections, by which a queueing discipline such as taprio can schedule them. Snapshots and other
+	// frames in the bulk lane then use [FabricBulk], if the peer has a priority too and needs no relay.
+	// Priorities need Linux, and those from 7 to 15 need CAP_NET_ADMIN. The default of 0 marks nothing.
+	// See docs/operators/time-triggered.md.
+	Priority int
 	// Spin is how long the receivers of udp, shm and verbs busy-poll before they block. A negative
 	// value disables polling. By default udp does not poll, and shm polls for 20µs where that helps.
 	Spin time.Duration
@@ -220,8 +227,8 @@ func (c *Config) checkFabrics() error {
 	if c.AdvertiseUDP != "" && !isHostPort(c.AdvertiseUDP) {
 		errs = append(errs, fmt.Errorf("AdvertiseUDP is %q: use host:port", c.AdvertiseUDP))
 	}
-	if c.UDPPriority < 0 || c.UDPPriority > udp.MaxPriority {
-		errs = append(errs, fmt.Errorf("UDPPriority is %d: use 0 to %d", c.UDPPriority, udp.MaxPriority))
+	if c.Priority < 0 || c.Priority > udp.MaxPriority {
+		errs = append(errs, fmt.Errorf("Priority is %d: use 0 to %d", c.Priority, udp.MaxPriority))
 	}
 
 	if err := c.RDMA.Validate(); err != nil {

@@ -38,5 +38,6 @@
 //  2. for each peer, call [Links.NewPeer], add it to the router, and call [Peer.Start];
 //  3. follow the duties that package reach lists, with the help of [PeerHandler], [Peer.Activity]
 //     and [Peer.ConnectivityChanged]; and
-//  4. send and publish on the ports of [Links.Fabrics] that the router chooses.
+//  4. send and publish on the ports of [Links.Fabrics] that the router chooses, and pass its
+//     choice for a snapshot through [Peer.BulkFabric].
 package mesh

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/internal/priority"
 	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
 	"github.com/raftdv/dv/fabric/mesh/internal/session"
 	"github.com/raftdv/dv/fabric/mesh/reach"
@@ -52,13 +54,14 @@ type Fabric struct {
 }
 
 // Fabrics returns the member's fabrics in order of preference. The stream fabric is always among
-// them, and the relay fabric comes last unless relays are disabled. The result must not be modified.
+// them. The relay and bulk fabrics follow, if they exist. The result must not be modified.
 func (l *Links) Fabrics() []*Fabric { return l.fabrics }
 
-// RouterPorts describes the fabrics for reach.Config.Ports.
+// RouterPorts describes the fabrics for reach.Config.Ports. The router does not know the bulk fabric;
+// see [Peer.BulkFabric].
 func (l *Links) RouterPorts() []reach.Fabric {
 	var ports []reach.Fabric
-	for _, f := range l.fabrics {
+	for _, f := range l.routable() {
 		ports = append(ports, reach.Fabric{
 			Unlisted:  f != l.relay && !slices.Contains(l.cfg.Fabrics, f.Name),
 			Relay:     f == l.relay,
@@ -68,6 +71,14 @@ func (l *Links) RouterPorts() []reach.Fabric {
 		})
 	}
 	return ports
+}
+
+// routable returns the fabrics that can be a route.
+func (l *Links) routable() []*Fabric {
+	if l.bulk == nil {
+		return l.fabrics
+	}
+	return l.fabrics[:l.bulk.Index]
 }
 
 // openFabrics opens the configured fabrics. It opens the stream fabric even if that is not listed,
@@ -80,6 +91,13 @@ func (l *Links) openFabrics() error {
 	if !l.cfg.DisableRelays {
 		names = append(names, FabricRelay)
 	}
+	if l.cfg.Priority != 0 {
+		if err := priority.Check(l.cfg.Priority); err != nil {
+			setting := cmp.Or(l.server.SettingNames["Priority"], "Priority")
+			return fmt.Errorf("%s: cannot set the socket priority %d: %w", setting, l.cfg.Priority, err)
+		}
+		names = append(names, FabricBulk)
+	}
 
 	var failures []error
 	for i, name := range names {
@@ -87,7 +105,7 @@ func (l *Links) openFabrics() error {
 		l.fabrics = append(l.fabrics, f)
 		h := &linkHandler{Handler: l.program.Receiver(f), links: l, fabric: f}
 
-		if name == FabricStream || name == FabricRelay {
+		if name == FabricStream || name == FabricRelay || name == FabricBulk {
 			if err := l.openStream(f, h); err != nil {
 				return err
 			}
@@ -109,7 +127,7 @@ func (l *Links) openFabrics() error {
 	return nil
 }
 
-// openStream opens the stream or the relay fabric.
+// openStream opens the stream, relay or bulk fabric.
 func (l *Links) openStream(f *Fabric, h *linkHandler) error {
 	var queues [fabric.Lanes]stream.Queue
 	for lane := range queues {
@@ -132,10 +150,13 @@ func (l *Links) openStream(f *Fabric, h *linkHandler) error {
 
 	f.stream = port
 	f.Port = port
-	if f.Name == FabricRelay {
+	switch f.Name {
+	case FabricRelay:
 		f.Address = relayAddress
 		l.relay = f
-	} else {
+	case FabricBulk:
+		l.bulk = f
+	default:
 		l.stream = f
 	}
 	return nil
@@ -165,7 +186,7 @@ func (l *Links) openSession(f *Fabric, h fabric.Handler) error {
 		RDMA:          l.cfg.RDMA,
 		ListenUDP:     l.cfg.ListenUDP,
 		AdvertiseUDP:  l.cfg.AdvertiseUDP,
-		UDPPriority:   l.cfg.UDPPriority,
+		Priority:      l.cfg.Priority,
 		PeerListeners: l.server.Addresses,
 		URLs:          l.server.URLs,
 		Lookup:        l.server.Lookup,
@@ -225,6 +246,11 @@ func (h *linkHandler) Link(id fabric.MemberID, state fabric.LinkState) {
 
 	// The reason is recorded first, because the program asks for it if the route changes.
 	newReason := p.setDownReason(h.fabric, state.Err)
+	if h.fabric == h.links.bulk {
+		p.bulkUp.Store(state.Up)
+		return
+	}
+
 	before := p.status().Route
 	h.Handler.Link(id, state)
 
@@ -241,7 +267,14 @@ func (h *linkHandler) Link(id fabric.MemberID, state fabric.LinkState) {
 	}
 }
 
-// detached is called by the stream and relay ports when a connection to a peer has closed.
+// Row implements fabric.Handler. Only a faulty peer sends rows on the bulk fabric.
+func (h *linkHandler) Row(from fabric.MemberID, row fabric.Row) {
+	if h.fabric.Name != FabricBulk {
+		h.Handler.Row(from, row)
+	}
+}
+
+// detached is called by the stream, relay and bulk ports when a connection to a peer has closed.
 func (h *linkHandler) detached(id fabric.MemberID, d stream.Direction, why error) {
 	p := h.links.peer(id)
 	if p == nil {
@@ -253,7 +286,7 @@ func (h *linkHandler) detached(id fabric.MemberID, d stream.Direction, why error
 	case h.fabric == h.links.relay:
 		p.control.LinkChanged()
 		p.lg.Info("relayed control stream closed", slog.Any("error", why))
-	case d == stream.Receiving:
+	case h.fabric == h.links.stream && d == stream.Receiving:
 		p.control.Ended(why)
 		p.lg.Info("lost control stream with peer", slog.Any("error", why))
 	}

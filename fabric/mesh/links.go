@@ -71,6 +71,7 @@ type Links struct {
 	fabrics []*Fabric // in order of preference
 	stream  *Fabric
 	relay   *Fabric // nil if relays are disabled
+	bulk    *Fabric // nil without Config.Priority; otherwise the last of fabrics
 
 	// lastStall is when the monitor last found that this process had been stalled, for example by
 	// SIGSTOP or CPU starvation.
@@ -155,6 +156,7 @@ func (l *Links) bootstrapConfig() bootstrap.Config {
 		ControlTimeout: l.cfg.ControlTimeout,
 		Offers:         map[string]bootstrap.Offer{},
 		Stream:         l.stream.stream,
+		Priority:       l.cfg.Priority,
 		Logger:         l.lg,
 		Membership:     l.program.Membership,
 	}
@@ -166,6 +168,10 @@ func (l *Links) bootstrapConfig() bootstrap.Config {
 	}
 	if l.relay != nil {
 		cfg.Relay = l.relay.stream
+	}
+	if l.bulk != nil {
+		cfg.Bulk = l.bulk.stream
+		cfg.Offers[FabricBulk] = bootstrap.Offer{}
 	}
 	return cfg
 }

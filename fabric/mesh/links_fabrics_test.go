@@ -68,10 +68,10 @@ func linksOpenUDP(cfg Config, server Server) error {
 }
 
 // Both Config.Validate and the udp port reject a priority that is out of range.
-func TestInvalidUDPPriorityIsRejected(t *testing.T) {
-	cfg := Config{ListenUDP: "127.0.0.1:0", UDPPriority: 16}
-	if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "UDPPriority is 16") {
-		t.Errorf("Validate() = %v, want an error about UDPPriority", err)
+func TestInvalidPriorityIsRejected(t *testing.T) {
+	cfg := Config{ListenUDP: "127.0.0.1:0", Priority: 16}
+	if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "Priority is 16") {
+		t.Errorf("Validate() = %v, want an error about Priority", err)
 	}
 	if err := linksOpenUDP(cfg, Server{}); err == nil || !strings.Contains(err.Error(), "Priority is 16") {
 		t.Errorf("openSession() = %v, want an error about Priority", err)

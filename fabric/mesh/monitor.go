@@ -148,7 +148,7 @@ func (p *Peer) Activity(route int, origin time.Time) reach.Activity {
 	}
 
 	a := reach.Activity{Peer: p.id, Route: route}
-	for i, f := range p.links.fabrics {
+	for i, f := range p.links.routable() {
 		reporter, ok := f.Port.(fabric.ContactReporter)
 		if !ok {
 			continue

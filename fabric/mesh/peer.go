@@ -26,6 +26,7 @@ type Peer struct {
 	sessions sessions
 	restored bool
 	paused   atomic.Bool
+	bulkUp   atomic.Bool // the state of the link on the bulk fabric, which the router does not know
 
 	lastSample linkSample // owned by the monitor
 
@@ -144,6 +145,23 @@ func (p *Peer) Dialed() bool { return p.control.Dialed() }
 // Relayed reports whether the peer's keep-alives are arriving through a relay.
 func (p *Peer) Relayed() bool { return p.control.Relayed() }
 
+// BulkFabric returns the fabric for a frame in the bulk lane, given the one that reach.Router.BulkPort
+// has chosen, which may be nil. It replaces a fabric that carries Config.Priority by the bulk fabric,
+// if the peer has that too. It does so even while that link is down, because congestion is the likely
+// cause, and the frame would then fill the share of the network that the priority reserves.
+func (p *Peer) BulkFabric(chosen *Fabric) *Fabric {
+	bulk := p.links.bulk
+	if bulk == nil || chosen == nil {
+		return chosen
+	}
+
+	isMarked := chosen.Name == FabricUDP || chosen.Name == FabricStream
+	if isMarked && p.control.WantsBulk() {
+		return bulk
+	}
+	return chosen
+}
+
 // Proof returns a value that proves to the peer that a request outside the mesh comes from this
 // member, or nil if the peer has not dialed yet. Different purposes yield different proofs.
 func (p *Peer) Proof(purpose string) []byte { return p.control.Proof(purpose) }
@@ -164,7 +182,7 @@ func (p *Peer) status() reach.Status {
 func (p *Peer) timedStatus() (reach.Status, time.Duration) {
 	s, now := p.handler.Status()
 	if s.Up == nil {
-		s = reach.Status{Route: reach.None, Up: make([]bool, len(p.links.fabrics))}
+		s = reach.Status{Route: reach.None, Up: make([]bool, len(p.links.routable()))}
 	}
 	return s, now
 }
@@ -270,7 +288,11 @@ func (p *Peer) State() PeerState {
 	}
 
 	for i, f := range p.links.fabrics {
-		s.Links = append(s.Links, p.linkStats(f, status.Up[i]))
+		up := p.bulkUp.Load()
+		if f != p.links.bulk {
+			up = status.Up[i]
+		}
+		s.Links = append(s.Links, p.linkStats(f, up))
 		s.Fabrics = append(s.Fabrics, f.Name)
 	}
 	return s

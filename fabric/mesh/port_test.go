@@ -248,14 +248,14 @@ func TestOpenListsEveryProblemAndClosesListener(t *testing.T) {
 		Verify:      func(fabric.MemberID, tls.ConnectionState) error { return nil },
 		Fabrics:     []string{"shm", "shm", "tcp"},
 		RDMA:        verbs.Device{Name: "mlx5_0"},
-		UDPPriority: -1,
+		Priority:    -1,
 		AckTimeout:  -1,
 		TrustFabric: true,
 	}, new(testMember))
 
 	for _, want := range []string{
 		"ID 0", "Peers[1]", "Peers[2]", "Verify", "twice", `"tcp"`, "set ShmDir", "add verbs",
-		"Peers[3]", "remove the path", "UDPPriority", "AckTimeout", "TrustFabric",
+		"Peers[3]", "remove the path", "Priority", "AckTimeout", "TrustFabric",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not mention %q: %v", want, err)

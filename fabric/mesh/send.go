@@ -12,13 +12,13 @@ import (
 // MaxTicket is the largest ticket that [Port.Send] accepts. The port uses the others itself.
 const MaxTicket = 1<<63 - 1
 
-// maxFabrics is the number of known fabrics, plus one for relays.
-const maxFabrics = 5
+// maxFabrics is the number of known fabrics, plus the relay and bulk fabrics.
+const maxFabrics = 6
 
 var errTicket = fmt.Errorf("%w: the ticket exceeds mesh.MaxTicket", fabric.ErrBadFrame)
 
 // Send implements [fabric.Port]. A destination without a route is refused with [fabric.ErrLinkDown].
-// Frames in the bulk lane prefer the stream fabric to datagrams.
+// Frames in the bulk lane prefer the stream fabric to datagrams, and avoid Config.Priority.
 func (p *Port) Send(batch []fabric.Outgoing) error {
 	var refusals fabric.Refusals
 	refusals.Check(batch, &p.caps, p.closed.Load())
@@ -90,8 +90,11 @@ func (p *portPeer) fabricFor(lane fabric.Lane, size int) *Fabric {
 		route = p.port.router.PortFor(p.id, size)
 	}
 
-	if route == reach.None {
+	switch {
+	case route == reach.None:
 		return nil
+	case lane == fabric.LaneBulk:
+		return p.links.BulkFabric(fabrics[route])
 	}
 	return fabrics[route]
 }

@@ -14,6 +14,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/raftdv/dv/fabric/internal/priority"
 )
 
 // linuxSocket calls sendmsg and recvmsg directly. If the kernel supports UDP_SEGMENT and UDP_GRO,
@@ -62,7 +64,7 @@ func (s *linuxSocket) setUp(cfg *Config) (err error) {
 
 	cerr := s.raw.Control(func(fd uintptr) {
 		s.configure(int(fd), cfg)
-		err = setPriority(int(fd), cfg.Priority)
+		err = setPriority(fd, cfg.Priority)
 		if err == nil {
 			s.poller, err = newReadPoller(int(fd))
 		}
@@ -144,12 +146,12 @@ func (s *linuxSocket) configure(fd int, cfg *Config) {
 
 // setPriority sets SO_PRIORITY. It must be called last, because setting IP_TOS would overwrite the
 // priority.
-func setPriority(fd, priority int) error {
-	if priority == 0 {
+func setPriority(fd uintptr, value int) error {
+	if value == 0 {
 		return nil
 	}
-	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, priority); err != nil {
-		return fmt.Errorf("%w %d (%w): use 1 to 6, or grant the process CAP_NET_ADMIN", ErrPriority, priority, err)
+	if err := priority.Set(fd, value); err != nil {
+		return fmt.Errorf("%w %d: %w", ErrPriority, value, err)
 	}
 	return nil
 }

@@ -176,12 +176,16 @@ func (p snapshotPeer) Send(f fabric.Outgoing) error {
 }
 
 func (p snapshotPeer) port(lane fabric.Lane, size int) *mesh.Fabric {
-	return p.driver.port(p.peer, func(e *engine.Engine, id fabric.MemberID) int {
-		if lane == fabric.LaneBulk {
-			return e.Router().BulkPort(p.driver.now().Mono, id, size)
-		}
-		return e.Router().AnswerPort(id, size)
+	if lane != fabric.LaneBulk {
+		return p.driver.port(p.peer, func(e *engine.Engine, id fabric.MemberID) int {
+			return e.Router().AnswerPort(id, size)
+		})
+	}
+
+	chosen := p.driver.port(p.peer, func(e *engine.Engine, id fabric.MemberID) int {
+		return e.Router().BulkPort(p.driver.now().Mono, id, size)
 	})
+	return p.links.BulkFabric(chosen)
 }
 
 func (p snapshotPeer) Receiving() (ended func(error)) {

@@ -23,7 +23,7 @@ const (
 	// EnvPrefix is the prefix of every environment variable that this package reads.
 	EnvPrefix = "ETCD_DV_"
 	// priorityName is the only numeric option.
-	priorityName = "udp-priority"
+	priorityName = "priority"
 	// fileKey is the top-level key of the configuration file.
 	fileKey = "dv"
 	// listenKey is etcd's configuration key for the peer listeners.
@@ -83,9 +83,9 @@ var options = []option{
 		name: priorityName,
 		arg:  "number",
 		def:  "0",
-		help: "Socket priority (SO_PRIORITY) of the udp fabric, for queueing disciplines such as taprio: 1 to " +
-			"6, or up to 15 with CAP_NET_ADMIN; 0 leaves it unset.",
-		set: func(s *Settings, v string) error { return setNumber(&s.UDPPriority, v) },
+		help: "Socket priority (SO_PRIORITY) of the traffic to peers except snapshots, for queueing disciplines " +
+			"such as taprio: 1 to 6, or up to 15 with CAP_NET_ADMIN; 0 leaves it unset.",
+		set: func(s *Settings, v string) error { return setNumber(&s.Priority, v) },
 	},
 	{
 		name: "shm-dir",

@@ -16,7 +16,7 @@ var allSettings = Settings{
 	Mode: ModeRequire, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Liveness: LivenessFabric, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
 	Delivery: "ordered", Relays: SwitchOff, Heartbeat: 5 * time.Millisecond, QuorumReads: SwitchOff, EarlyCommit: SwitchOn, Rollback: RollbackOff,
-	Audit: SwitchOn, Exposed: ExposedQuarantine, Retry: SwitchOff, UDPPriority: 3, SuspectAfter: 200 * time.Millisecond,
+	Audit: SwitchOn, Exposed: ExposedQuarantine, Retry: SwitchOff, Priority: 3, SuspectAfter: 200 * time.Millisecond,
 	WALZeroFill: SwitchOff, BatchRevocations: SwitchOff, GRPCTuning: SwitchOff, Pipeline: SwitchOn, BackgroundCommit: SwitchOff, RevisionIndex: SwitchOff,
 }
 
@@ -24,7 +24,7 @@ var allSettingsByName = map[string]string{
 	"mode": "require", "fabrics": "stream, shm, verbs, udp", "listen-udp": "127.0.0.1:1", "advertise-udp": "127.0.0.1:2",
 	"shm-dir": "/run/dv", "rdma": "device=mlx5_0,traffic-class=106,peers=9", "liveness": "fabric", "elections": "observe", "control-timeout": "2s",
 	"delivery": "ordered", "relays": "off", "heartbeat": "5ms", "quorum-reads": "off", "early-commit": "on", "rollback": "off", "audit": "on", "exposed": "quarantine",
-	"retry": "off", "udp-priority": "3", "suspect-after": "200ms",
+	"retry": "off", "priority": "3", "suspect-after": "200ms",
 	"wal-zero-fill": "off", "batch-revocations": "off", "grpc-tuning": "off", "pipeline": "on", "background-commit": "off", "revision-index": "off",
 }
 
@@ -122,7 +122,7 @@ dv:
   rdma: device=mlx5_0,traffic-class=106,peers=9
   listen-udp: 127.0.0.1:1
   advertise-udp: "127.0.0.1:2"
-  udp-priority: 3
+  priority: 3
   suspect-after: 200ms
   liveness: fabric
   elections: observe
@@ -168,7 +168,7 @@ func TestFromConfigFileRejectsInvalidKeysAndValues(t *testing.T) {
 		"no map":                      {"dv: auto\n", []string{"dv: is string: write a map"}},
 		"a list":                      {"dv: [mode]\n", []string{"write a map"}},
 		"number":                      {"dv:\n  control-timeout: 1000000000\n", []string{"dv.control-timeout", "durations with their unit, like 1s"}},
-		"no number":                   {"dv:\n  udp-priority: high\n", []string{`dv.udp-priority: "high" is not an integer`}},
+		"no number":                   {"dv:\n  priority: high\n", []string{`dv.priority: "high" is not an integer`}},
 		"nothing":                     {"dv:\n  mode:\n", []string{"dv.mode", "use a string"}},
 		"true":                        {"dv:\n  mode: yes\n", []string{"dv.mode"}},
 		"list of numbers":             {"dv:\n  fabrics: [1]\n", []string{"dv.fabrics: list element 1 is not a string"}},

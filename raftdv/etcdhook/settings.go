@@ -109,8 +109,9 @@ type Settings struct {
 	// AdvertiseUDP is the host:port that peers send to. It is needed behind NAT or in containers.
 	// The default is the bound address.
 	AdvertiseUDP string
-	// UDPPriority is the socket priority (SO_PRIORITY) of the udp fabric. Zero leaves it unset.
-	UDPPriority int
+	// Priority is the socket priority (SO_PRIORITY) of the traffic to peers, except for snapshots. Zero
+	// leaves it unset.
+	Priority int
 	// Liveness selects whether the udp, shm and verbs fabrics are used only while the peer URL is
 	// reachable. The default is LivenessPeerURL.
 	Liveness Liveness
@@ -341,10 +342,8 @@ func (s Settings) validUDPAddresses() error {
 
 func (s Settings) validPriority() error {
 	switch {
-	case s.UDPPriority < 0 || s.UDPPriority > udp.MaxPriority:
-		return fmt.Errorf("dv-udp-priority=%d is out of range: use 0 to %d", s.UDPPriority, udp.MaxPriority)
-	case s.UDPPriority != 0 && !slices.Contains(s.Fabrics, mesh.FabricUDP):
-		return errors.New("dv-udp-priority is set while dv-fabrics lists no udp: add udp or drop the priority")
+	case s.Priority < 0 || s.Priority > udp.MaxPriority:
+		return fmt.Errorf("dv-priority=%d is out of range: use 0 to %d", s.Priority, udp.MaxPriority)
 	}
 	return nil
 }

@@ -20,22 +20,16 @@ const (
 // acceptProof verifies an authentication request and marks the stream that the peer dialed as
 // authenticated.
 func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
-	proven, err := p.checkProof(theirs)
-	if err != nil {
-		return &refusal{status: http.StatusForbidden, err: err}
-	}
-
 	p.outboundMu.Lock()
 	defer p.outboundMu.Unlock()
 
-	p.mu.Lock()
-	current := p.out != nil && bytes.Equal(p.out.theirs.Key, theirs.Key)
-	if !proven || !current {
-		p.mu.Unlock()
-		return refuse(http.StatusConflict,
-			"the authentication proof from member %s does not belong to its current control connection", p.id)
+	s, bad := p.provenStream(theirs)
+	if bad != nil {
+		return bad
 	}
-	p.out.authenticated = true
+
+	p.mu.Lock()
+	s.authenticated = true
 	p.verified = max(p.verified, theirs.Incarnation)
 	p.mu.Unlock()
 
@@ -44,9 +38,27 @@ func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
 	return nil
 }
 
-// pendingProof returns the stream that this member dialed and a handshake message that
-// authenticates it, or nil if the stream needs no further authentication.
-func (p *Peer) pendingProof() (*controlStream, *hello) {
+// provenStream returns the current stream that the peer has dialed, if theirs authenticates it.
+func (p *Peer) provenStream(theirs *hello) (*controlStream, *refusal) {
+	proven, err := p.checkProof(theirs)
+	if err != nil {
+		return nil, &refusal{status: http.StatusForbidden, err: err}
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	current := p.out != nil && bytes.Equal(p.out.theirs.Key, theirs.Key)
+	if !proven || !current {
+		return nil, refuse(http.StatusConflict,
+			"the authentication proof from member %s does not belong to its current control connection", p.id)
+	}
+	return p.out, nil
+}
+
+// authentication returns the stream that this member dialed and a handshake message that
+// authenticates it. It returns nil if there is no such stream, or no token for it yet.
+func (p *Peer) authentication() (*controlStream, *hello) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -59,10 +71,19 @@ func (p *Peer) pendingProof() (*controlStream, *hello) {
 	h := *s.ours
 	h.Token = nil
 	h.addProof(p.theirs)
-	if bytes.Equal(h.Proof, s.sentProof) {
-		return nil, nil // The peer has accepted this proof already.
-	}
 	return s, &h
+}
+
+// pendingProof is like authentication, but returns nil if the peer has accepted that proof already.
+func (p *Peer) pendingProof() (*controlStream, *hello) {
+	s, h := p.authentication()
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if s == nil || bytes.Equal(h.Proof, s.sentProof) {
+		return nil, nil
+	}
+	return s, h
 }
 
 // Authenticate proves to the peer that this member owns its URL, if that is still necessary. It

@@ -65,6 +65,11 @@
 // control stream with end-to-end TLS. The hello omits the token, because the relay could read it if
 // TLS is not in use.
 //
+// # Priorities
+//
+// With [Config].Priority, control streams and relay connections carry that socket priority. A request
+// with the header X-Dv-Bulk opens a connection without it, for snapshots; see bulk.go.
+//
 // # Limits
 //
 //	request header                64 KiB

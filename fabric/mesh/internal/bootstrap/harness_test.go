@@ -149,6 +149,7 @@ type options struct {
 	tls    transport.TLSInfo
 	logger *slog.Logger
 	wrap   func(http.Handler) http.Handler
+	bulk   bool // use bulk connections
 }
 
 // newMember starts a member that has no peers.
@@ -210,6 +211,16 @@ func newMember(t *testing.T, id fabric.MemberID, o options) *member {
 		Logger:         o.logger,
 		Membership:     m,
 	}
+	if o.bulk {
+		bulk, err := stream.New(stream.Config{Self: id, Incarnation: cfg.Incarnation}, frames{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { bulk.Close() })
+
+		cfg.Bulk = bulk
+		cfg.Offers[BulkOffer] = Offer{}
+	}
 	if memory != nil {
 		cfg.Dial = memory.Dial
 		cfg.ReadTimeout = testReadTimeout
@@ -246,6 +257,9 @@ func (m *member) add(id fabric.MemberID, url string) (*Peer, *testHandler) {
 	p := m.NewPeer(id, mustURLs(url), k)
 	m.cfg.Stream.AddPeer(id)
 	m.cfg.Relay.AddPeer(id)
+	if m.cfg.Bulk != nil {
+		m.cfg.Bulk.AddPeer(id)
+	}
 	p.Start()
 	return p, k
 }

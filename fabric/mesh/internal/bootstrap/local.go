@@ -59,7 +59,11 @@ type Config struct {
 	// streams. If Relay is nil, this member neither uses relays nor acts as one.
 	Stream *stream.Port
 	Relay  *stream.Port
-	Logger *slog.Logger
+	// Bulk, if not nil, carries the frames of bulk connections. Offers must then contain BulkOffer.
+	Bulk *stream.Port
+	// Priority, if not zero, is the socket priority of all connections except those of Bulk.
+	Priority int
+	Logger   *slog.Logger
 
 	// Membership, if not nil, decides about members that are not peers.
 	Membership Membership
@@ -87,6 +91,7 @@ type Local struct {
 	dialer     *http.Transport
 	instance   []byte
 	refused    rate.Sometimes // limits log messages about dials from unknown members
+	unmarked   sync.Once      // limits log messages about connections without the priority
 	relayConns relayConns
 
 	ctx    context.Context
@@ -105,6 +110,7 @@ func (l *Local) Start(cfg Config) {
 	l.cfg = cfg
 	l.lg = cfg.Logger
 	l.dialer = cfg.newDialer()
+	l.dialer.DialContext = l.marking(l.dialer.DialContext)
 	l.instance = randomBytes(instanceLen)
 	l.peers = map[fabric.MemberID]*Peer{}
 	l.refused.Interval = refuseLogEvery

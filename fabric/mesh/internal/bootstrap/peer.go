@@ -60,6 +60,7 @@ type Peer struct {
 	lg             *slog.Logger
 	urls           urlPicker
 	redial         chan struct{}  // signaled when the peer dials this member, its URLs change, or its stream is silent
+	connected      chan struct{}  // signaled when a direct control stream is established
 	refused        rate.Sometimes // limits log messages about rejected dials, which recur ten times a second
 	paused         atomic.Bool
 	provisional    atomic.Bool
@@ -96,13 +97,14 @@ type Peer struct {
 // NewPeer returns a new peer. The peer is not dialed until Start is called.
 func (l *Local) NewPeer(id fabric.MemberID, urls URLs, h Handler) *Peer {
 	p := &Peer{
-		l:       l,
-		id:      id,
-		h:       h,
-		lg:      l.lg.With(slog.String("remote-peer-id", id.String())),
-		redial:  make(chan struct{}, 1),
-		refused: rate.Sometimes{Interval: refuseLogEvery},
-		token:   randomBytes(tokenLen),
+		l:         l,
+		id:        id,
+		h:         h,
+		lg:        l.lg.With(slog.String("remote-peer-id", id.String())),
+		redial:    make(chan struct{}, 1),
+		connected: make(chan struct{}, 1),
+		refused:   rate.Sometimes{Interval: refuseLogEvery},
+		token:     randomBytes(tokenLen),
 	}
 	p.relay.changed = make(chan struct{}, 1)
 	p.urls.update(urls)
@@ -122,6 +124,9 @@ func (p *Peer) Start() {
 	p.wg.Go(p.dialLoop)
 	if p.l.cfg.Relay != nil {
 		p.wg.Go(p.relayLoop)
+	}
+	if p.l.cfg.Bulk != nil {
+		p.wg.Go(p.bulkLoop)
 	}
 }
 
@@ -358,6 +363,7 @@ func (p *Peer) attachInbound(s *controlStream) error {
 		p.l.relayConns.cut(p.id)
 	}
 
+	signal(p.connected)
 	p.h.Connected(true)
 	p.lg.Info("established control stream with peer", slog.Uint64("remote-incarnation", s.theirs.Incarnation),
 		slog.Int("wire-version", s.theirs.wireVersion()), slog.Bool("tls", s.encrypted))
@@ -376,6 +382,7 @@ func (p *Peer) attachOutbound(s *controlStream, buffered []byte) error {
 		return err
 	}
 
+	signal(p.connected)
 	p.h.Connected(false)
 	p.Authenticate()
 	return nil

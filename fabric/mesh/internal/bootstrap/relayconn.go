@@ -178,7 +178,7 @@ func (l *Local) admitRelayConn(from, to fabric.MemberID) (*relayConn, *refusal) 
 // and its buffered reader. On failure it ends the relay connection and returns a nil connection.
 func (l *Local) takeOver(w http.ResponseWriter, r *http.Request, rc *relayConn) (net.Conn, *bufio.Reader, *refusal) {
 	conns := &l.relayConns
-	conn, rw, bad := hijack(w)
+	conn, rw, bad := l.hijack(w)
 	if bad != nil {
 		conns.end(rc)
 		return nil, nil, bad
@@ -266,7 +266,7 @@ func (p *Peer) connect(ctx context.Context) (net.Conn, error) {
 		dial = p.l.cfg.customDial
 	}
 
-	conn, err := hedgedDial(dial)(ctx, "tcp", u.Host)
+	conn, err := p.l.marking(hedgedDial(dial))(ctx, "tcp", u.Host)
 	if err != nil {
 		p.urls.unreachable(u)
 	}
@@ -365,7 +365,13 @@ func (p *Peer) openRelayConn(ctx context.Context, to fabric.MemberID, hops int) 
 	ours.Token = nil // Only the dial of a direct control stream delivers the token.
 
 	via := http.Header{viaHeader: {fmt.Sprintf("%s %d", to, hops)}}
-	resp, nc, err := p.roundTrip(ctx, p.l.dialer, p.urls.pick(), ours, via)
+	return p.requestUpgrade(ctx, p.urls.pick(), ours, via)
+}
+
+// requestUpgrade dials the peer at u, and returns the upgraded connection. The headers in more say
+// what it is for. The response carries no hello.
+func (p *Peer) requestUpgrade(ctx context.Context, u url.URL, ours *hello, more http.Header) (net.Conn, error) {
+	resp, nc, err := p.roundTrip(ctx, p.l.dialer, u, ours, more)
 	if err != nil {
 		return nil, err
 	}

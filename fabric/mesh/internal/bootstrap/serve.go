@@ -31,8 +31,8 @@ func refuse(status int, format string, args ...any) *refusal {
 	return &refusal{status: status, err: fmt.Errorf(format, args...)}
 }
 
-// ServeHTTP serves the bootstrap requests of peers: control stream upgrades, authentication, relay
-// requests and duplicate probes.
+// ServeHTTP serves the bootstrap requests of peers: control stream upgrades, authentication, requests
+// for bulk and relay connections, and duplicate probes.
 func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	maps.Copy(w.Header(), l.header())
 	if headerSize(r.Header) > limit.MaxHeaderBytes {
@@ -49,6 +49,8 @@ func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case bad != nil:
 	case r.Header.Get(proveHeader) != "":
 		bad = p.acceptProof(w, theirs)
+	case r.Header.Get(bulkHeader) != "":
+		bad = p.serveBulk(w, r, theirs)
 	case r.Header.Get(viaHeader) != "":
 		bad = p.serveVia(w, r, theirs)
 	default:
@@ -72,6 +74,12 @@ func (l *Local) logRefusal(p *Peer, r *http.Request, why error) {
 	// them reach the destination.
 	if p != nil && r.Header.Get(viaHeader) != "" {
 		lg.Info("rejected a peer's relay request")
+		return
+	}
+
+	// So is a request for a bulk connection that has overtaken the attachment of its control stream.
+	if p != nil && r.Header.Get(bulkHeader) != "" {
+		lg.Debug("rejected a peer's request for a bulk connection")
 		return
 	}
 
@@ -166,7 +174,7 @@ func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *r
 	if err != nil {
 		return &refusal{status: http.StatusInternalServerError, err: err}
 	}
-	conn, rw, bad := hijack(w)
+	conn, rw, bad := p.l.hijack(w)
 	if bad != nil {
 		return bad
 	}
@@ -196,8 +204,8 @@ func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *r
 	return nil
 }
 
-// hijack takes over the connection from the HTTP server.
-func hijack(w http.ResponseWriter) (net.Conn, *bufio.ReadWriter, *refusal) {
+// hijack takes over the connection from the HTTP server, and marks it with Config.Priority.
+func (l *Local) hijack(w http.ResponseWriter) (net.Conn, *bufio.ReadWriter, *refusal) {
 	hj, ok := w.(http.Hijacker)
 	if !ok {
 		return nil, nil, refuse(http.StatusInternalServerError,
@@ -208,6 +216,8 @@ func hijack(w http.ResponseWriter) (net.Conn, *bufio.ReadWriter, *refusal) {
 	if err != nil {
 		return nil, nil, refuse(http.StatusInternalServerError, "hijack: %w", err)
 	}
+
+	l.setPriority(conn, l.cfg.Priority)
 	return conn, rw, nil
 }
 
@@ -227,8 +237,8 @@ func dropBody(conn net.Conn, r *bufio.Reader, length int64) error {
 }
 
 // answerUpgrade writes the 101 response on a hijacked connection. The argument ours is this
-// member's handshake message, or nil for a relay connection. On failure, answerUpgrade closes the
-// connection and returns false.
+// member's handshake message, or nil for a relay or bulk connection. On failure, answerUpgrade
+// closes the connection and returns false.
 func (l *Local) answerUpgrade(conn net.Conn, rw *bufio.ReadWriter, r *http.Request, ours *hello) bool {
 	answer := http.Response{StatusCode: http.StatusSwitchingProtocols, ProtoMajor: 1, ProtoMinor: 1, Header: l.header()}
 	answer.Header.Set("Connection", "Upgrade")

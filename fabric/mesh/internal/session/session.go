@@ -53,8 +53,8 @@ type Config struct {
 	// PeerListeners holds the host:port of each TCP listener for peers. It is nil if they are unknown.
 	PeerListeners []string
 	URLs          bootstrap.URLs
-	// UDPPriority is the socket priority of outgoing datagrams. Zero leaves it unset.
-	UDPPriority int
+	// Priority is the socket priority of outgoing datagrams. Zero leaves it unset.
+	Priority int
 	// Lookup resolves a host name to IP addresses.
 	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	// SettingNames maps the fields of mesh.Config to the names that errors use instead. It may be nil.

@@ -26,14 +26,12 @@ func OpenUDP(cfg Config, h fabric.Handler) (Port, error) {
 	port, err := udp.New(udp.Config{
 		Self:          cfg.Self,
 		Listen:        addr,
-		Priority:      cfg.UDPPriority,
+		Priority:      cfg.Priority,
 		TicketTimeout: cfg.TicketTimeout,
 		Spin:          max(cfg.Spin, 0), // For udp, 0 already disables polling.
 		RowInterval:   cfg.RowInterval,
 	}, h)
 	switch {
-	case errors.Is(err, udp.ErrPriority):
-		return nil, fmt.Errorf("%s: %w", cfg.setting("UDPPriority"), err)
 	case errors.Is(err, udp.ErrFIPS):
 		return nil, err
 	case err != nil:

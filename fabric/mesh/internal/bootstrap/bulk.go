@@ -1,0 +1,149 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+
+	"golang.org/x/time/rate"
+)
+
+// A TCP connection has one priority, and snapshots must not share that of the control stream. Between
+// members that both have a Config.Bulk, each direct control stream is therefore accompanied by a bulk
+// connection without the priority. It has no handshake of its own. The member that has dialed the
+// control stream requests it with that stream's authentication message, and it ends with that stream.
+// Its failures say nothing about the peer.
+const (
+	bulkHeader = "X-Dv-Bulk"
+	// BulkOffer is the key in Config.Offers by which a member announces bulk connections.
+	BulkOffer = "bulk"
+)
+
+// offersBulk reports whether s is open, and the member at its other end uses bulk connections.
+func (s *controlStream) offersBulk() bool {
+	if !s.isOpen() {
+		return false
+	}
+
+	_, offered := s.theirs.Fabrics[BulkOffer]
+	return offered
+}
+
+// WantsBulk reports whether the peer has a bulk connection on which to receive, or will request one.
+// The result is meaningful only if Config.Bulk is set.
+func (p *Peer) WantsBulk() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.out.offersBulk()
+}
+
+// bulkLoop keeps a bulk connection open on which this member receives from the peer.
+func (p *Peer) bulkLoop() {
+	limit := rate.NewLimiter(p.l.cfg.DialLimit, 1)
+	for limit.Wait(p.ctx) == nil {
+		control, h := p.authentication()
+		if !control.offersBulk() {
+			select {
+			case <-p.connected:
+			case <-p.ctx.Done():
+			}
+			continue
+		}
+
+		if err := p.receiveBulk(control, h); err != nil {
+			p.lg.Debug("failed to open a bulk connection", slog.Any("error", err))
+		}
+	}
+}
+
+// receiveBulk opens the bulk connection of a control stream that this member has dialed, and returns
+// when it has ended. h is the stream's authentication message.
+func (p *Peer) receiveBulk(control *controlStream, h *hello) error {
+	ctx, cancel := context.WithCancel(p.ctx)
+	defer cancel()
+
+	// A dial that hangs must not delay the bulk connection of the next control stream.
+	p.Go(func() {
+		defer cancel()
+		select {
+		case <-control.done:
+		case <-ctx.Done():
+		}
+	})
+
+	conn, err := p.requestUpgrade(ctx, control.url, h, http.Header{bulkHeader: {"1"}})
+	if err != nil {
+		return err
+	}
+	p.l.setPriority(conn, 0)
+
+	bulk := &controlStream{conn: conn, theirs: control.theirs, encrypted: tlsState(conn) != nil}
+	if err := bulk.receive(p.l.cfg.Bulk); err != nil {
+		return err
+	}
+	p.accompany(control, bulk)
+	return nil
+}
+
+// serveBulk serves the peer's request for a bulk connection, on which this member then sends.
+func (p *Peer) serveBulk(w http.ResponseWriter, r *http.Request, theirs *hello) *refusal {
+	if p.l.cfg.Bulk == nil {
+		return refuse(http.StatusNotImplemented, "member %s uses no bulk connections", p.l.cfg.ID)
+	}
+	control, bad := p.provenStream(theirs)
+	if bad != nil {
+		return bad
+	}
+
+	conn, rw, bad := p.l.hijack(w)
+	if bad != nil {
+		return bad
+	}
+	if !p.l.answerUpgrade(conn, rw, r, nil) {
+		return nil
+	}
+	p.l.setPriority(conn, 0)
+
+	bulk := &controlStream{conn: conn, theirs: control.theirs, encrypted: tlsState(conn) != nil}
+	early := buffered(rw.Reader)
+	started := p.Go(func() {
+		if err := p.attachBulk(control, bulk, early); err != nil {
+			p.lg.Debug("failed to set up the bulk connection that the peer dialed", slog.Any("error", err))
+			return
+		}
+		p.accompany(control, bulk)
+	})
+	if !started {
+		conn.Close()
+	}
+	return nil
+}
+
+var errControlEnded = errors.New("the control stream has ended")
+
+// attachBulk gives bulk to the bulk port, unless control has ended meanwhile. The dialer may then no
+// longer own the peer's URL. It closes bulk on error.
+func (p *Peer) attachBulk(control, bulk *controlStream, buffered []byte) error {
+	p.outboundMu.Lock()
+	defer p.outboundMu.Unlock()
+
+	p.mu.Lock()
+	current := p.out == control && control.isOpen()
+	p.mu.Unlock()
+	if !current {
+		bulk.conn.Close()
+		return errControlEnded
+	}
+	return bulk.send(p.l.cfg.Bulk, buffered)
+}
+
+// accompany returns when bulk has ended or the peer is stopped. It closes bulk when control ends.
+func (p *Peer) accompany(control, bulk *controlStream) {
+	select {
+	case <-control.done:
+		bulk.conn.Close()
+	case <-bulk.done:
+	case <-p.ctx.Done():
+	}
+}
