@@ -32,6 +32,7 @@ type probe struct {
 	patience  time.Duration // for a frame that is urgent; see turnPatience
 
 	sentAt     time.Duration
+	latestAt   time.Duration // when the local member's latest frame was sent
 	majorityAt time.Duration // when a majority was found to have the frame, or 0
 	stalled    bool          // no majority has received the frame within half of StallAfter
 }
@@ -40,6 +41,7 @@ type probe struct {
 func (e *Endpoint) follow(seq uint64, opensTurn bool) {
 	moreUrgent := opensTurn && !e.probe.opensTurn
 	if e.probe.seq != 0 && e.probe.view == e.core.viewID && !moreUrgent {
+		e.probe.latestAt = e.now.Mono
 		return
 	}
 
@@ -57,6 +59,7 @@ func (e *Endpoint) follow(seq uint64, opensTurn bool) {
 		timestamp: e.core.lastSent,
 		opensTurn: opensTurn,
 		sentAt:    e.now.Mono,
+		latestAt:  e.now.Mono,
 	}
 }
 
@@ -76,6 +79,7 @@ func (e *Endpoint) checkProbe() {
 	// If the local process was paused, the answers may be waiting in its sockets.
 	if now > e.deadline+turnPatience/2 {
 		p.sentAt = now
+		p.latestAt = now
 		p.majorityAt = 0
 	}
 
@@ -103,13 +107,7 @@ func (e *Endpoint) checkProbe() {
 	// the latest frame, which the leader lacks too, and which may have failed to reach others.
 	last := b.Received(e.core.rank)
 	if slices.Contains(laggards, e.leader) {
-		p.seq = last
-		p.timestamp = e.core.lastSent
-		p.sentAt = now
-		p.majorityAt = 0
-		if b.AtMajority(last) {
-			p.majorityAt = now
-		}
+		e.moveProbe(last)
 		return
 	}
 
@@ -118,6 +116,24 @@ func (e *Endpoint) checkProbe() {
 	*p = probe{}
 	if more {
 		e.follow(last, false)
+	}
+}
+
+// moveProbe gives the members more time, for the local member's latest frame seq.
+func (e *Endpoint) moveProbe(seq uint64) {
+	p := &e.probe
+	if seq == p.seq {
+		p.sentAt = e.now.Mono
+		p.majorityAt = e.now.Mono
+		return
+	}
+
+	p.seq = seq
+	p.timestamp = e.core.lastSent
+	p.sentAt = p.latestAt
+	p.majorityAt = 0
+	if e.core.barrier.AtMajority(seq) {
+		p.majorityAt = e.now.Mono
 	}
 }
 

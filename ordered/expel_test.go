@@ -345,3 +345,28 @@ func TestLaggingLeaderDoesNotHideFateOfLaterFrames(t *testing.T) {
 		}
 	})
 }
+
+// Member 4 takes less than twice as long as the majority, also for the frame to which the probe moves.
+func TestLaggingLeaderDoesNotShortenPatienceWithOthers(t *testing.T) {
+	c := idleWithTurns(t, 5, EndpointConfig{StallAfter: time.Second})
+	m := c.members[0]
+	m.driver.endpoint.SetLeader(m.now(), 3)
+
+	// The delays grow slowly, because a sudden silence would cause suspicions.
+	const steps = 30
+	for step := range time.Duration(steps) {
+		c.slowLink(t, 1, 2, 200*time.Millisecond*(step+1)/steps)
+		c.slowLink(t, 1, 5, 200*time.Millisecond*(step+1)/steps)
+		c.slowLink(t, 1, 4, 350*time.Millisecond*(step+1)/steps)
+		c.pass(300 * time.Millisecond)
+	}
+
+	c.drop = dropTo(3)
+	m.mustSend(t)
+	c.pass(190 * time.Millisecond)
+	m.mustSend(t)
+	c.pass(700 * time.Millisecond)
+	if m.driver.endpoint.peer(4).stall.expelled {
+		t.Error("member 4 was expelled")
+	}
+}

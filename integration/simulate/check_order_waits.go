@@ -16,7 +16,8 @@ import (
 // O9). A message waits from when the engine takes it for the order until one of these happens:
 //
 //   - It is sent directly.
-//   - Its sender has sent a message of a later term, so that raft no longer needs it.
+//   - Its sender has sent a message of a later term, so that raft no longer needs it. It must not be
+//     sent directly after that.
 //   - It is in an ordered frame, and the addressee's barrier has reached the beginning of that frame's
 //     turn. From then on only the network delays it.
 //   - It is in an ordered frame, and the sender and the addressee both stay for the next view.
@@ -30,6 +31,7 @@ const maxWait = 300 * time.Millisecond
 // A waitRecord holds the waiting messages of one process.
 type waitRecord struct {
 	messages []waitingMessage
+	stale    []messageKey   // the messages whose wait the last change of term has ended
 	view     barrier.ViewID // the last one that the process has reported
 
 	// These fields describe the last ordered frame of the process.
@@ -86,15 +88,30 @@ func (r *waitRecord) begin(m *raftpb.Message, now time.Duration) {
 // sentDirectly records that m was sent outside the order.
 func (n *node) sentDirectly(m *raftpb.Message) {
 	key := keyOfMessage(m)
+	if slices.Contains(n.waits.stale, key) {
+		n.c.fail(checkO9, "%v from %s to %s was held beyond the end of term %d", key.kind, n.m.id, key.to, key.term)
+	}
 	n.endWaits(func(w *waitingMessage) bool { return w.messageKey == key })
 }
 
 // sentByRaft records the messages that were passed to the engine.
 func (n *node) sentByRaft(msgs []*raftpb.Message) {
+	var term uint64
 	for _, m := range msgs {
 		if wire.ShowsTerm(m) {
-			n.endWaits(func(w *waitingMessage) bool { return w.term < m.GetTerm() })
+			term = max(term, m.GetTerm())
 		}
+	}
+
+	var stale []messageKey
+	n.endWaits(func(w *waitingMessage) bool {
+		if w.term < term {
+			stale = append(stale, w.messageKey)
+		}
+		return w.term < term
+	})
+	if stale != nil {
+		n.waits.stale = stale
 	}
 }
 

@@ -193,6 +193,37 @@ func TestLeaderIsReplacedInOneRoundWithoutBypassingOrder(t *testing.T) {
 	}
 }
 
+// The leader is paused while it holds an append for the next view. When it resumes, its timer fires
+// before it has learned of its successor.
+func TestDeposedLeaderDiscardsHeldAppendsAfterPause(t *testing.T) {
+	forOrderRuns(t, true, func(t *testing.T, r orderRun) {
+		leader := r.ordered[0]
+		restart := r.faults().crash(r.ordered[len(r.ordered)-1])
+		for end := r.net.Now() + time.Second; leader.node.eng.Endpoint().Barrier().CanSend(); {
+			if r.net.Now() > end {
+				t.Fatal("test is ineffective: no view change has begun")
+			}
+			r.net.Advance(10 * time.Microsecond)
+		}
+		leader.node.must(leader.node.rn.Propose(nil))
+		leader.node.settle()
+
+		resume := r.faults().pause(leader)
+		restart()
+		r.net.Advance(3 * time.Second)
+		if !r.replaced() {
+			t.Fatal("test is ineffective: the leader was not replaced")
+		}
+
+		resume()
+		r.net.Advance(4 * time.Second)
+		if n := leader.node.bypasses.observed; n > 0 {
+			t.Errorf("the deposed leader has sent %d messages outside the order", n)
+		}
+		r.wantView(len(r.members))
+	})
+}
+
 // Without fast elections, no member suspects a leader that still sends. Its successor must expel it
 // nevertheless.
 func TestSuccessorExpelsDeafLeaderWhileElectionsAreOff(t *testing.T) {

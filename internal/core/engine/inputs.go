@@ -252,12 +252,13 @@ func (e *Engine) Pending(now ordered.Instant, id fabric.MemberID) {
 func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) []Frame {
 	e.begin(now)
 
-	// The arbiter and the confirmer must learn raft's term even from messages that are withheld.
+	// The arbiter, the confirmer and the order must learn raft's term even from messages that are withheld.
 	if e.arbiter != nil {
 		e.arbiter.Sent(e.now, msgs)
 		e.takeArbiter()
 	}
 	e.Confirmer.sent(msgs)
+	e.Order.followTerm(msgs)
 
 	msgs = e.Rollback.sent(msgs)
 	e.updateAbstention()
@@ -290,7 +291,6 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 	}
 	e.merge.Release()
 
-	e.Order.discardStale(msgs)
 	e.takeOrder()
 	return dst
 }

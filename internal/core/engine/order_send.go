@@ -80,7 +80,8 @@ type orderSender struct {
 	// yet, and is older. Both are in the order of their times.
 	unsent      []heldMessage
 	unconfirmed []heldMessage
-	windowFull  bool // the endpoint has refused the last frame for lack of room
+	windowFull  bool   // the endpoint has refused the last frame for lack of room
+	term        uint64 // the highest that raft has shown in a message
 
 	view      *barrier.View    // the current view, or nil if this member is not in it
 	turn      fabric.Timestamp // of the frame that opened this member's last turn in view, or zero
@@ -217,29 +218,33 @@ func (o *Order) bypass(reason BypassReason) {
 	o.unreported++
 }
 
-// hold queues m for the next call of flush.
+// hold queues m for the next call of flush, unless its term has ended.
 func (o *Order) hold(m *raftpb.Message) {
-	o.unsent = append(o.unsent, heldMessage{m: m, since: o.now})
+	if m.GetTerm() >= o.term {
+		o.unsent = append(o.unsent, heldMessage{m: m, since: o.now})
+	}
 }
 
-// discardStale discards the held messages of every term that has ended, given raft's latest messages.
-// Raft no longer expects an answer to them. A deposed leader would otherwise take the turn from its
-// successor to send them, or bypass the order.
-func (o *Order) discardStale(msgs []*raftpb.Message) {
-	if o.holdDeadline() == never {
+// followTerm learns raft's term from its outgoing messages, and discards the held messages of earlier
+// terms. Raft no longer expects an answer to them. A deposed leader would otherwise take the turn from
+// its successor to send them, or bypass the order.
+func (o *Order) followTerm(msgs []*raftpb.Message) {
+	if !o.cfg.Ordered {
 		return
 	}
 
-	var term uint64
+	before := o.term
 	for _, m := range msgs {
 		if wire.ShowsTerm(m) {
-			term = max(term, m.GetTerm())
+			o.term = max(o.term, m.GetTerm())
 		}
 	}
 
-	isStale := func(h heldMessage) bool { return h.m.GetTerm() < term }
-	o.unsent = slices.DeleteFunc(o.unsent, isStale)
-	o.unconfirmed = slices.DeleteFunc(o.unconfirmed, isStale)
+	if o.term > before {
+		isStale := func(h heldMessage) bool { return h.m.GetTerm() < o.term }
+		o.unsent = slices.DeleteFunc(o.unsent, isStale)
+		o.unconfirmed = slices.DeleteFunc(o.unconfirmed, isStale)
+	}
 }
 
 // carriesLarge reports whether a large append for p is held, or is in a frame that p lacks.
@@ -296,13 +301,18 @@ func (o *Order) flush() {
 
 // holdDeadline returns the time at which the oldest held message must be sent directly.
 func (o *Order) holdDeadline() time.Duration {
+	var since time.Duration
 	switch {
 	case len(o.unconfirmed) > 0:
-		return o.unconfirmed[0].since + MaxHold
+		since = o.unconfirmed[0].since
 	case len(o.unsent) > 0:
-		return o.unsent[0].since + MaxHold
+		since = o.unsent[0].since
+	default:
+		return never
 	}
-	return never
+
+	// If this process has stalled, the input that ends the wait or the term may be queued on its sockets.
+	return max(since+MaxHold, o.stall.caughtUpAt)
 }
 
 // isWaiting reports whether a peer's row may allow a held message to proceed, or end an episode.
