@@ -35,7 +35,9 @@ func (s *controlStream) offersBulk() bool {
 func (p *Peer) WantsBulk() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.out.offersBulk()
+
+	// A peer that still runs at a former URL lacks the token for a new bulk connection.
+	return p.out.offersBulk() && !p.moving
 }
 
 // bulkLoop keeps a bulk connection open on which this member receives from the peer.

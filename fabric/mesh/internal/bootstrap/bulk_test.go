@@ -92,6 +92,21 @@ func TestSenderClosesBulkConnectionWhenControlStreamEnds(t *testing.T) {
 	})
 }
 
+func TestPeerAtFormerURLIsNotExpectedToRequestBulkConnection(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		a, b := startBulkPair(t)
+		p := a.peer(b.id)
+		if !p.WantsBulk() {
+			t.Fatal("WantsBulk() = false before the URL has changed")
+		}
+
+		p.Update(mustURLs("http://127.0.0.1:1"))
+		if p.WantsBulk() {
+			t.Error("WantsBulk() = true although the peer cannot authenticate a request")
+		}
+	})
+}
+
 func TestBulkConnectionIsDialedAgainAndItsLossIsNoSignOfDeath(t *testing.T) {
 	for name, port := range map[string]func(*member) *stream.Port{
 		"the bulk connection ends": func(m *member) *stream.Port { return m.cfg.Bulk },

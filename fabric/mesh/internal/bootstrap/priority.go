@@ -44,7 +44,12 @@ func (l *Local) setPriority(conn net.Conn, value int) {
 }
 
 func setSocketPriority(conn net.Conn, value int) error {
-	socket, ok := socketUnder(conn).(syscall.Conn)
+	// Any type that embeds a socket will do. The connections of etcd's listener are of such a type.
+	hasSocket := func(c net.Conn) bool {
+		_, ok := c.(syscall.Conn)
+		return ok
+	}
+	socket, ok := under(conn, hasSocket).(syscall.Conn)
 	if !ok {
 		return errNoSocket
 	}
