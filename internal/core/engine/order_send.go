@@ -101,8 +101,9 @@ type orderSender struct {
 
 // A heldMessage is a message that its addressee may not be able to deliver yet.
 type heldMessage struct {
-	m     *raftpb.Message
-	since time.Duration
+	m          *raftpb.Message
+	since      time.Duration
+	graceUntil time.Duration // see excuseStall
 }
 
 // A sentFrame is an ordered frame of this member.
@@ -293,26 +294,40 @@ func (o *Order) flush() {
 		o.sendUnsent()
 	}
 
+	o.excuseStall()
 	tooMany := len(o.unconfirmed)+len(o.unsent) > maxHeld
 	if o.mixed || stalled || tooMany || o.now >= o.holdDeadline() {
 		o.releaseAll()
 	}
 }
 
-// holdDeadline returns the time at which the oldest held message must be sent directly.
-func (o *Order) holdDeadline() time.Duration {
-	var since time.Duration
+// oldestHeld returns the message that has waited longest, or nil.
+func (o *Order) oldestHeld() *heldMessage {
 	switch {
 	case len(o.unconfirmed) > 0:
-		since = o.unconfirmed[0].since
+		return &o.unconfirmed[0]
 	case len(o.unsent) > 0:
-		since = o.unsent[0].since
-	default:
+		return &o.unsent[0]
+	}
+	return nil
+}
+
+// holdDeadline returns the time at which the oldest held message must be sent directly.
+func (o *Order) holdDeadline() time.Duration {
+	h := o.oldestHeld()
+	if h == nil {
 		return never
 	}
+	return max(h.since+MaxHold, h.graceUntil)
+}
 
-	// If this process has stalled, the input that ends the wait or the term may be queued on its sockets.
-	return max(since+MaxHold, o.stall.caughtUpAt)
+// excuseStall extends the deadline of an overdue message if this process has just stalled. The input
+// that ends the wait or the term may be queued on its sockets. It does so only once, because a process
+// under a CPU quota stalls all the time.
+func (o *Order) excuseStall() {
+	if h := o.oldestHeld(); h != nil && h.graceUntil == 0 && o.now >= h.since+MaxHold {
+		h.graceUntil = o.stall.caughtUpAt
+	}
 }
 
 // isWaiting reports whether a peer's row may allow a held message to proceed, or end an episode.

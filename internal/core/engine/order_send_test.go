@@ -9,6 +9,8 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
@@ -310,5 +312,38 @@ func TestHeldMessageIsDiscardedWhenItsTermEnds(t *testing.T) {
 					tc.name, len(p.direct), p.bypasses, tc.direct)
 			}
 		}
+	}
+}
+
+// A process under a CPU quota runs only briefly between stalls, and must still keep invariant O9 in
+// terms of the time for which it runs.
+func TestRepeatedStallsExtendHoldOnlyOnce(t *testing.T) {
+	const (
+		running = 20 * ms
+		stall   = 400 * ms
+	)
+
+	withElections := func(c *Config) {
+		c.Ordered = true
+		c.Elections = &election.Config{Self: c.Self, SuspectAfter: reach.SuspectAfter, PreVote: true, CheckQuorum: true}
+	}
+	p := &orderedPair{sender: newTestEngine(t, 1, withElections, 2), receiver: newTestEngine(t, 2, withElections, 1)}
+	for _, e := range []*testEngine{p.sender, p.receiver} {
+		e.beginViews(1, 2)
+		e.elect(1, 2)
+	}
+	p.run(3 * time.Second)
+
+	p.cut = true
+	p.sender.send(appendOf(5, 10, 11))
+	for stalls := range 3 {
+		p.sender.send(message(raftpb.MsgHeartbeat, 1, 2, 0))
+		p.run(running)
+		if released := len(p.direct) > 0; released != (stalls == 2) {
+			t.Fatalf("after %d stalls, released = %v", stalls, released)
+		}
+
+		p.sender.at += stall
+		p.receiver.at += stall
 	}
 }
