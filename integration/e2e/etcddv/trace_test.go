@@ -17,8 +17,22 @@ import (
 )
 
 // startOrderedCluster returns when one view holds all members.
-func startOrderedCluster(t *testing.T) *testCluster {
-	c := startCluster(t, cluster.Config{Binary: binary(t, cluster.EtcdDV), Args: []string{"--dv-delivery=ordered"}})
+func startOrderedCluster(t *testing.T) *testCluster { return startOrderedClusterAt(t, nil) }
+
+// startOrderedClusterAt is like startOrderedCluster, with the given cluster.Config.Placement.
+func startOrderedClusterAt(t *testing.T, place func(int, string) (cluster.Placement, error)) *testCluster {
+	c := startCluster(t, cluster.Config{
+		Binary:    binary(t, cluster.EtcdDV),
+		Args:      []string{"--dv-delivery=ordered"},
+		Placement: place,
+	})
+	c.awaitFullView()
+	return c
+}
+
+// awaitFullView waits until every member is in a view that holds all members.
+func (c *testCluster) awaitFullView() {
+	c.t.Helper()
 	for _, m := range c.Members() {
 		c.repeat(m.Name+" is in a view with all members", func(ctx context.Context) error {
 			states, err := m.States(ctx)
@@ -31,7 +45,6 @@ func startOrderedCluster(t *testing.T) *testCluster {
 			return nil
 		})
 	}
-	return c
 }
 
 func (c *testCluster) traceCommand(ctx context.Context, m *cluster.Member, args ...string) *exec.Cmd {
