@@ -18,6 +18,7 @@ type pairsOptions struct {
 	common    jepsenOptions
 	selection pairs.Selection
 	parallel  int
+	ordered   bool
 }
 
 func newPairsCmd() *cobra.Command {
@@ -48,6 +49,7 @@ because a fault had no effect.`,
 	f.StringSliceVar(&o.selection.Events, "events", nil, "any of "+strings.Join(pairs.Events(), ",")+" (default: all)")
 	f.IntSliceVar(&o.selection.Members, "members", []int{3, 5}, "cluster sizes: 3, 5 or both")
 	f.BoolVar(&o.selection.Quick, "quick", false, "run only the subset that takes about ten minutes")
+	f.BoolVar(&o.ordered, "ordered", false, "run etcd-dv with --dv-delivery=ordered")
 	f.IntVar(&o.parallel, "parallel", 2, "number of cells to run at once; watchers, cpu-limit and overload run alone")
 	f.BoolVar(&o.common.resume, "resume", false, "reuse the runs that the store has for the same binaries")
 	o.common.addBinaryFlags(f)
@@ -94,6 +96,7 @@ func (o *pairsOptions) run(cmd *cobra.Command, _ []string) error {
 	matrix := &pairs.Matrix{
 		DV:       both[0].Binaries[jepsen.DV],
 		Stock:    both[1].Binaries[jepsen.Stock],
+		Ordered:  o.ordered,
 		Store:    o.common.store,
 		Resume:   o.common.resume,
 		Parallel: o.parallel,

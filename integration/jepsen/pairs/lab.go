@@ -58,14 +58,19 @@ func (l *lab) open(ctx context.Context, spec *runSpec, tmp string) (err error) {
 	l.scene.Other = nemesis.Server{Path: spec.Stock, Stock: true}
 	l.scene.Own = l.scene.Other
 
+	// The loads are sized to keep a member with two CPUs busy.
+	env := map[string]string{"GOMAXPROCS": "2"}
+	if spec.Ordered {
+		env["ETCD_DV_DELIVERY"] = "ordered" // Unlike a flag, this does not stop a stock voter.
+	}
+
 	l.scene.Cluster, err = cluster.New(ctx, cluster.Config{
 		Binary:      spec.Binary,
 		Dir:         tmp,
 		Size:        spec.Members,
 		Placement:   l.place,
 		StopTimeout: stopTimeout,
-		// The loads are sized to keep a member with two CPUs busy.
-		Env: map[string]string{"GOMAXPROCS": "2"},
+		Env:         env,
 	})
 	if err != nil {
 		return err

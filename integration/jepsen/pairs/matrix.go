@@ -24,6 +24,8 @@ const (
 // A Matrix runs cells and stores their results.
 type Matrix struct {
 	DV, Stock jepsen.Binary
+	// Ordered runs etcd-dv with --dv-delivery=ordered.
+	Ordered bool
 	// Store is the directory below which the runs are kept.
 	Store string
 	// Resume reuses the latest rounds that the store has for the same cell and binaries.
@@ -70,6 +72,9 @@ func (m *Matrix) Run(ctx context.Context, cells []Cell) ([]Outcome, error) {
 // dir returns the directory for a cell's rounds. Repeating a cell never overwrites earlier evidence.
 func (m *Matrix) dir(c Cell) string {
 	binaries := fmt.Sprintf("%.12s-%.12s", m.DV.SHA256, m.Stock.SHA256)
+	if m.Ordered {
+		binaries += "-ordered"
+	}
 	parent := filepath.Join(m.Store, "pairs", binaries, fmt.Sprintf("%s_%s_%d", c.Condition, c.Event, c.Members))
 
 	earlier, _ := os.ReadDir(parent) // The directory is missing if the cell has never run.
@@ -80,8 +85,12 @@ func (m *Matrix) dir(c Cell) string {
 }
 
 func (m *Matrix) command(c Cell) string {
-	return fmt.Sprintf("raftdv-lab jepsen pairs --conditions=%s --events=%s --members=%d --dv=%q --stock=%q --store=%q",
+	command := fmt.Sprintf("raftdv-lab jepsen pairs --conditions=%s --events=%s --members=%d --dv=%q --stock=%q --store=%q",
 		c.Condition, c.Event, c.Members, m.DV.Path, m.Stock.Path, m.Store)
+	if m.Ordered {
+		command += " --ordered"
+	}
+	return command
 }
 
 func (m *Matrix) decideAll(ctx context.Context, outcomes []*Outcome, parallel int) error {
@@ -124,7 +133,9 @@ func (m *Matrix) round(ctx context.Context, o *Outcome, number int) (Round, erro
 		return runSpec{Cell: o.Cell, Binary: server.Path, Stock: m.Stock.Path, Seed: uint64(number)}
 	}
 	runs.Go(func() (err error) {
-		round.DV, err = m.result(ctx, dvDir, spec(m.DV))
+		dv := spec(m.DV)
+		dv.Ordered = m.Ordered
+		round.DV, err = m.result(ctx, dvDir, dv)
 		return err
 	})
 	runs.Go(func() (err error) {

@@ -22,6 +22,8 @@ type runSpec struct {
 	Binary string `json:"binary"`
 	Stock  string `json:"stock"`
 	Seed   uint64 `json:"seed"`
+	// Ordered runs Binary with --dv-delivery=ordered.
+	Ordered bool `json:"ordered,omitempty"`
 }
 
 // A Result holds the figures of one run.
