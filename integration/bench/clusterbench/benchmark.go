@@ -26,6 +26,8 @@ type plan struct {
 	name    string // The default is the name of the first case.
 	cluster clusterSpec
 	systems []string // The default is bothSystems.
+	// baseline is the system with which the others are compared. The default is Stock.
+	baseline string
 	// rounds is the number of clusters of each system. All cases are measured on each of them.
 	rounds   int
 	schedule schedule
@@ -94,6 +96,30 @@ func inTurns(turns int, f func(context.Context, *system) (measure.Numbers, error
 	}
 }
 
+// inTurnsMedian is like inTurns, but records only the medians of each cluster's outcomes.
+func inTurnsMedian(turns int, f func(context.Context, *system) (measure.Numbers, error)) measurement {
+	return func(ctx context.Context, r round) error {
+		outcomes := map[*system][]measure.Numbers{}
+		err := measure.InTurn(turns, r.systems, func(_ int, s *system) error {
+			n, err := f(ctx, s)
+			outcomes[s] = append(outcomes[s], n)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+
+		for _, s := range r.systems {
+			// A cut link may have changed the routes since startup.
+			if fabrics := s.fabricsNow(ctx); fabrics != nil {
+				s.fabrics = fabrics
+			}
+			r.record(s, measure.Medians(outcomes[s]))
+		}
+		return nil
+	}
+}
+
 // once returns a measurement that calls f for each cluster, and records the outcome.
 func once(f func(context.Context, *system) (measure.Numbers, error)) measurement {
 	return func(ctx context.Context, r round) error {
@@ -133,7 +159,7 @@ func (b *benchmark) run(ctx context.Context, report func(measure.Result)) error 
 		})
 
 		for _, c := range comparisons {
-			results = append(results, c.results(p.systemNames())...)
+			results = append(results, c.results(p)...)
 		}
 		return results, err
 	})
@@ -186,7 +212,7 @@ func (b *benchmark) runCases(ctx context.Context, p plan, report func(measure.Re
 			if err := c.measure(ctx, round{systems: systems, record: c.record}); err != nil {
 				return nil, err
 			}
-			return c.results(names), nil
+			return c.results(p), nil
 		})
 		return context.Cause(ctx)
 	})

@@ -71,18 +71,19 @@ func (c *comparison) describe(n measure.Numbers) string {
 	return strings.Join(values, ", ")
 }
 
-// results compares each of the other systems with stock etcd. It returns nil if nothing has been
-// measured.
-func (c *comparison) results(systems []string) (results []measure.Result) {
+// results compares each of the plan's other systems with its baseline. It returns nil if nothing has
+// been measured.
+func (c *comparison) results(p plan) (results []measure.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.numbers) == 0 {
 		return nil
 	}
 
-	base := &measure.System{Name: Stock, Pairs: c.numbers[Stock]}
-	for _, system := range systems {
-		if system == Stock {
+	baseline := cmp.Or(p.baseline, Stock)
+	base := &measure.System{Name: baseline, Pairs: c.numbers[baseline]}
+	for _, system := range p.systemNames() {
+		if system == baseline {
 			continue
 		}
 

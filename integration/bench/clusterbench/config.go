@@ -19,6 +19,9 @@ const (
 	DV    = "dv"
 	// withPipeline is etcd-dv with --dv-pipeline=on.
 	withPipeline = "pipeline"
+	// withDirect and withOrder are etcd-dv with these values of --dv-delivery.
+	withDirect = "direct"
+	withOrder  = "ordered"
 	// withSidecars replaces DV in results when the system under test is stock etcd with a "raftdv
 	// sidecar" process next to each member.
 	withSidecars = "beside"
@@ -86,8 +89,11 @@ func (p *Programs) command(system string, args []string) cluster.Config {
 	}
 
 	cfg := cluster.Config{Binary: p.DV, Args: slices.Concat(args, p.DVArgs), TLS: p.TLS}
-	if system == withPipeline {
+	switch system {
+	case withPipeline:
 		cfg.Args = append(cfg.Args, "--dv-pipeline=on")
+	case withDirect, withOrder:
+		cfg.Args = append(cfg.Args, "--dv-delivery="+system)
 	}
 	if p.Sidecar != "" {
 		cfg.Sidecar = []string{p.Sidecar, "sidecar"}

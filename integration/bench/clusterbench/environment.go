@@ -91,11 +91,20 @@ func (e *environment) openNetwork(ctx context.Context, spec clusterSpec) error {
 			return err
 		}
 		e.links = network
-		if spec.countPackets {
-			return network.NoSegments(ctx)
-		}
+	}
+
+	if spec.countPackets {
+		return e.hosts().NoSegments(ctx)
 	}
 	return nil
+}
+
+// hosts returns the members' network namespaces. One of the networks must be set.
+func (e *environment) hosts() *netns.Hosts {
+	if e.emulated != nil {
+		return &e.emulated.Hosts
+	}
+	return &e.links.Hosts
 }
 
 // place gives member i, whose directory is dir, its disk and its network.

@@ -24,6 +24,19 @@ const (
 	minKeptPercent = 50
 )
 
+// These are the goals of ordered delivery, relative to direct delivery.
+const (
+	// maxOrderedCost bounds the ratios of the median put, of the packets per put, and of idle CPU time.
+	maxOrderedCost = 1.2
+	// maxOrderedLatency replaces it for the median put with more than three close members, or with a
+	// distant follower.
+	maxOrderedLatency = 1.5
+	// minOrderedRate bounds the ratio of the puts per second with many clients.
+	minOrderedRate = 0.85
+	// orderedFailoverMs is how much longer a failover may take, apart from two syncs.
+	orderedFailoverMs = 80
+)
+
 // failoverGoals holds the upper bounds on etcd-dv's failover metrics with one writer, by fault.
 var failoverGoals = map[any]measure.Numbers{
 	Kill:  {"p50_ms": 15, "p99_ms": 50, "not_within": 0, "failed": 0},
@@ -71,6 +84,8 @@ func Check(r measure.Result) error {
 	switch r.Bench {
 	case "attack":
 		v.atLeast("kept_percent", minKeptPercent)
+	case "delivery":
+		v.checkDelivery()
 	case "disk":
 		v.checkDisk()
 	case "failover":
@@ -113,8 +128,13 @@ func (v *verdict) atLeast(metric string, bound float64) {
 }
 
 func (v *verdict) missValue(metric, want string, bound float64) {
-	v.missf("%s is %s, want %s %s; with stock etcd it is %s",
-		metric, measure.Format(v.Ours[metric]), want, measure.Format(bound), measure.Format(v.Base[metric]))
+	baseline := "stock etcd"
+	if v.Systems[1] == withDirect {
+		baseline = "direct delivery"
+	}
+
+	v.missf("%s is %s, want %s %s; with %s it is %s",
+		metric, measure.Format(v.Ours[metric]), want, measure.Format(bound), baseline, measure.Format(v.Base[metric]))
 }
 
 func (v *verdict) missRatio(metric, want string, bound float64) {
@@ -124,6 +144,39 @@ func (v *verdict) missRatio(metric, want string, bound float64) {
 
 func (v *verdict) hasSidecars() bool {
 	return slices.Contains(v.Systems[:], withSidecars)
+}
+
+// checkDelivery reports a ratio only if its whole confidence interval misses the goal.
+func (v *verdict) checkDelivery() {
+	ratioAtMost := func(metric string, bound float64) {
+		if v.Ratio[metric].Lo > bound {
+			v.missf("%s is %v times that of direct delivery, want at most %v", metric, v.Ratio[metric], bound)
+		}
+	}
+
+	switch v.Setting["clients"] {
+	case nil:
+		v.atMost("p50_ms", v.Base["p50_ms"]+orderedFailoverMs+measure.Millis(2*deliverySync))
+		v.atMost("not_within", 0)
+
+	case 0:
+		ratioAtMost("idle_cpu_percent", maxOrderedCost)
+
+	case 1:
+		manyAndClose := v.Setting["members"] != minMembers && v.Setting["network"] == NetworkClose
+		if manyAndClose || v.Setting["network"] == NetworkDistant {
+			ratioAtMost("p50_ms", maxOrderedLatency)
+		} else {
+			ratioAtMost("p50_ms", maxOrderedCost)
+		}
+		ratioAtMost("packets_per_put", maxOrderedCost)
+
+	default:
+		if rate := v.Ratio["puts_per_s"]; rate.Hi < minOrderedRate {
+			v.missf("puts_per_s is %v times that of direct delivery, want at least %v", rate, minOrderedRate)
+		}
+		ratioAtMost("packets_per_put", maxOrderedCost)
+	}
 }
 
 func (v *verdict) checkDisk() {

@@ -174,3 +174,31 @@ func TestTrafficBenchmarkCountsPacketsPerWrite(t *testing.T) {
 }
 
 func TestRunMeasuresConcurrentClusters(t *testing.T) { runFault(t, programs(t), Kill, true) }
+
+func TestDeliveryBenchmarkComparesBothModes(t *testing.T) {
+	cfg := DefaultDelivery()
+	cfg.Programs = programs(t)
+	cfg.Members = []int{3}
+	cfg.Networks = []string{NetworkApart}
+	cfg.Pairs = 1
+	cfg.Turns = 1
+	cfg.Trials = 1
+
+	got := results(t, RunDelivery, cfg)
+	checkCleanedUp(t, cfg.Dir)
+	if got[0].Skipped != "" {
+		testenv.SkipOrFail(t, got[0].Skipped, testenv.TUN()...)
+	}
+	if len(got) != 5 {
+		t.Fatalf("got %d results, want three of loads and two of failovers: %+v", len(got), got)
+	}
+
+	// Every member receives every ordered message, which tells the modes apart.
+	put := got[0]
+	if put.Systems != [2]string{withOrder, withDirect} || put.Ours["bytes_per_put"] <= put.Base["bytes_per_put"] {
+		t.Errorf("ordered delivery does not need more bytes than its baseline: %+v", put)
+	}
+	if trip := measure.Millis(deliveryRTT); put.Ours["p50_ms"] < trip || put.Base["p50_ms"] < trip {
+		t.Errorf("a put took less than a round trip: %+v", put)
+	}
+}

@@ -140,7 +140,9 @@ func RunEtcd(ctx context.Context, cfg EtcdConfig, report func(measure.Result)) e
 					"cut":        cfg.Cut,
 					"storage":    cfg.storage(),
 				},
-				measure: func(ctx context.Context, r round) error { return cfg.measure(ctx, r, clients) },
+				measure: inTurnsMedian(cfg.Turns, func(ctx context.Context, s *system) (measure.Numbers, error) {
+					return cfg.turn(ctx, s, clients)
+				}),
 			})
 		}
 		b.plans = append(b.plans, p)
@@ -176,46 +178,14 @@ func (c EtcdConfig) cutLink(ctx context.Context, s *system) error {
 	return nil
 }
 
-// measure records the medians of each cluster's turns.
-func (c EtcdConfig) measure(ctx context.Context, r round, clients int) error {
-	turns := map[*system][]measure.Numbers{}
-	err := measure.InTurn(c.Turns, r.systems, func(_ int, s *system) error {
-		n, err := c.turn(ctx, s, clients)
-		turns[s] = append(turns[s], n)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-
-	for _, s := range r.systems {
-		// A cut link has changed the routes since startup.
-		if fabrics := s.fabricsNow(ctx); fabrics != nil {
-			s.fabrics = fabrics
-		}
-		r.record(s, measure.Medians(turns[s]))
-	}
-	return nil
-}
-
 // turn measures the puts of newly connected clients.
 func (c EtcdConfig) turn(ctx context.Context, s *system, clients int) (measure.Numbers, error) {
 	serving := s.cluster.Members()
 	if c.Cut == CutLeader {
 		serving = s.others(s.followers()[0])
 	}
-	conns, err := s.connect(clients, serving...)
-	if err != nil {
-		return nil, err
-	}
-	defer conns.close()
 
-	w, err := steadyRun{
-		load:     conns.writers(s.ledger),
-		what:     "puts",
-		warmUp:   warmUpFor(c.Duration),
-		duration: c.Duration,
-	}.run(ctx, s)
+	w, err := s.measurePuts(ctx, clients, serving, c.Duration)
 	if err != nil {
 		return nil, err
 	}

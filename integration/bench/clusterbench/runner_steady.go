@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
@@ -60,6 +61,18 @@ func (r steadyRun) run(ctx context.Context, s *system) (window, error) {
 			len(w.latencies), r.what, r.duration, failed, len(r.load.Clients))
 	}
 	return w, nil
+}
+
+// measurePuts measures the puts of new clients, each of which connects to all the serving members.
+func (s *system) measurePuts(ctx context.Context, clients int, serving []*cluster.Member, d time.Duration) (window, error) {
+	conns, err := s.connect(clients, serving...)
+	if err != nil {
+		return window{}, err
+	}
+	defer conns.close()
+
+	run := steadyRun{load: conns.writers(s.ledger), what: "puts", warmUp: warmUpFor(d), duration: d}
+	return run.run(ctx, s)
 }
 
 // sample is like run for operations that may take longer than the duration. It returns the latencies
@@ -204,7 +217,7 @@ func (s *system) usage() (u usage, err error) {
 	}
 
 	if s.spec.countPackets {
-		sent, err := s.env.links.Sent()
+		sent, err := s.env.hosts().Sent()
 		if err != nil {
 			return u, err
 		}

@@ -35,7 +35,7 @@ type clusterSpec struct {
 	disk *slowdisk.Model
 	// cpuPercent limits each member to a share of one CPU, once the cluster is stable.
 	cpuPercent int
-	// countPackets makes the steady runner count the members' packets. It needs nemesis.Links.
+	// countPackets makes the steady runner count the members' packets. It needs nemesis.Links or rtt.
 	countPackets bool
 	// impairment is a fault of the network that begins before the members start.
 	impairment *nemesis.Fault

@@ -134,6 +134,44 @@ This benchmark needs root. Without root, it is reported as skipped.`,
 	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunLatency, &cfg))
 }
 
+func newBenchDeliveryCmd() *cobra.Command {
+	cfg := clusterbench.DefaultDelivery()
+	cmd := &cobra.Command{
+		Use:   "delivery",
+		Short: "Measure what ordered delivery costs next to direct delivery",
+		Long: `Delivery runs two clusters of etcd-dv side by side, with --dv-delivery=direct and with
+--dv-delivery=ordered. At the end, every acknowledged write is read back from all members;
+if one is lost, the exit code is 1.
+
+Parts:
+  load      puts of 1 and of 32 clients, and the CPU time of an idle member
+  failover  the leader is killed or paused; syncs take an emulated 3 ms
+
+Networks:
+  close    the members share a bridge
+  apart    every round trip takes an emulated 20 ms
+  distant  one follower is 20 ms away, and clients avoid it; only for the part load
+
+This benchmark needs root. Without root, it is reported as skipped.`,
+		Example: `  raftdv-lab bench delivery --assert # about half an hour
+  raftdv-lab bench delivery --part=load --members=3 --network=close`,
+	}
+
+	f := cmd.Flags()
+	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "cluster sizes")
+	f.StringSliceVar(&cfg.Networks, "network", cfg.Networks, "networks to measure")
+	f.StringSliceVar(&cfg.Parts, "part", cfg.Parts, "parts to run")
+	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "number of clusters of each mode under load")
+	f.IntVar(&cfg.Turns, "turns", cfg.Turns, "number of measurements of each cluster with each number of clients")
+	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
+	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of failovers of each mode and fault")
+
+	cmd = clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunDelivery, &cfg))
+	f.Lookup("stock").Hidden = true
+	f.Lookup("stock-flags").Hidden = true
+	return cmd
+}
+
 func newBenchFailoverCmd() *cobra.Command {
 	cfg := clusterbench.DefaultFailover()
 	cmd := &cobra.Command{
