@@ -29,7 +29,7 @@ var guestFiles = []string{
 var libraryDirs = []string{"lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu"}
 
 // modules lists the kernel modules that the guest loads, together with their dependencies.
-var modules = []string{"virtio_pci", "virtio_console", "veth", "bridge", "crc32_generic", "rdma_rxe", "rdma_ucm", "sch_prio", "sch_netem", "sch_taprio", "cls_u32"}
+var modules = []string{"virtio_pci", "virtio_console", "veth", "bridge", "crc32_generic", "rdma_rxe", "rdma_ucm", "sch_prio", "sch_netem", "sch_taprio", "sch_tbf", "cls_u32", "8021q"}
 
 // extractModules moves the required kernel modules to a separate directory, with file names that
 // sort in load order.

@@ -44,9 +44,9 @@ type Config struct {
 	// Memory is the memory size in megabytes, which includes the file system. Zero means
 	// DefaultMemory.
 	Memory int
-	// Counted derives the guest's clock from the instruction count of a single CPU. Timings then do
-	// not depend on the host's load, and are reproducible except for randomness in the program and
-	// the kernel.
+	// Counted derives the guest's clock from the instruction count of a single CPU, at one nanosecond
+	// per instruction. Timings then do not depend on the host's load, and are reproducible except for
+	// randomness in the program and the kernel.
 	Counted bool
 	// Stdout and Stderr receive the program's output. If they are nil, it is discarded.
 	Stdout, Stderr io.Writer
@@ -169,7 +169,7 @@ func (m machine) writeImage(name string, c Config) error {
 func (m machine) boot(ctx context.Context, dir string, c Config) error {
 	clock := []string{"-accel", "tcg,thread=multi"}
 	if c.Counted {
-		clock = []string{"-accel", "tcg,thread=single", "-icount", "shift=1,sleep=off"}
+		clock = []string{"-accel", "tcg,thread=single", "-icount", "shift=0,sleep=off"}
 	}
 	args := append(clock, "-machine", "q35", "-cpu", "max", "-smp", strconv.Itoa(c.CPUs), "-m", strconv.Itoa(c.Memory),
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none",
