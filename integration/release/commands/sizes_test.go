@@ -65,6 +65,7 @@ var sizes = []size{
 	{of: "go test -race", by: "make test"},
 	{of: "go test ./ordered -run TestDeliveryTakesOneNetworkDelayIfIdleMembersPromiseNotToSend", by: "make test"},
 	{of: "go test ./ordered -run TestPromiseNotToSendShortensPauseWhenIdleMemberFails", by: "make test"},
+	{of: "go test ./fabric/sim -run TestGuide", by: "make test"},
 	{of: "go test -kills", add: "-kills=10"},
 	{of: "go test -bench Growth", add: "-bench=Growth/ethernet/3$ -o=$other/"},
 	{of: "go test -bench", add: "-benchtime=1x -count=1 -o=$other/ -outputdir=$other"},
