@@ -1,5 +1,7 @@
-// Package scheduled contains the tests for docs/research/time-triggered.md that need a real kernel.
-// One checks in a virtual machine that marked datagrams leave within their taprio windows. The
-// other needs root, and checks that lookahead reduces the delivery latency between distant members.
-// Run them with make test-long PKG=./integration/e2e/scheduled.
+// Package scheduled contains the tests of time-triggered operation that need a real kernel.
+//
+// One runs the recipe of docs/operators/time-triggered.md in a virtual machine, and checks that it
+// protects an ordered cluster from traffic that saturates the links. The other needs root, and
+// checks that lookahead reduces the delivery latency between distant members, as described in
+// docs/research/time-triggered.md. Run them with make test-long PKG=./integration/e2e/scheduled.
 package scheduled

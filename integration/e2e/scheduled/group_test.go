@@ -24,7 +24,7 @@ const (
 	// groupTimeout bounds the lifetime of a group.
 	groupTimeout = 2 * time.Minute
 	// The pauses between messages are drawn from this range, so that they do not synchronize with
-	// heartbeats or taprio cycles.
+	// heartbeats.
 	minPause, maxPause = 5 * time.Millisecond, 20 * time.Millisecond
 )
 
