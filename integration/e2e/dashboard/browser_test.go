@@ -110,6 +110,32 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 	p.waitForText("#elections", old.Name+" → "+next.Name)
 }
 
+func TestBrowserShowsOrderedDelivery(t *testing.T) {
+	p := tab{browser.Start(t)}
+	c := newCluster(t, cluster.Config{Args: []string{"--dv-delivery=ordered"}})
+	startWriter(t, c)
+	p.Navigate(start(t, dashboard.Config{Client: firstEndpoint(c)}).URL())
+	p.waitForCount("#routes td.up", 6)
+
+	p.Click(".member")
+	p.waitForText("#members .facts", "in view")
+	p.waitForText("#members .facts", "no mismatch")
+	p.CheckLayout("ordered")
+
+	// A voter with direct delivery suspends the order, so the leader must bypass it.
+	leader := must(c.Leader(t.Context()))(t)
+	follower := c.Members()[1]
+	if follower == leader {
+		follower = c.Members()[2]
+	}
+	follower.Stop()
+	c.SetArgs(nil)
+	check(t, follower.Restart(t.Context()))
+
+	p.waitForText("li", "sends messages outside the order")
+	p.CheckLayout("bypassing")
+}
+
 func TestBrowserSwitchesAndRemembersTheme(t *testing.T) {
 	p := tab{browser.Start(t)}
 	d := start(t, dashboard.Config{Client: adminclient.Config{Endpoints: []string{"127.0.0.1:1"}}})
