@@ -115,6 +115,11 @@ var sizes = []size{
 	{of: "raftdv-lab bench etcd", add: "--members=3 --pairs=1 --duration=500ms --clients=1"},
 	{of: "raftdv-lab bench disk", add: "--load=clients-1 --modes=default --turns=1 --duration=500ms --assert=false", root: true},
 	{of: "raftdv-lab bench latency", add: "--members=3 --rtt=2ms --pairs=1 --assert=false --results=", root: true},
+	{
+		of:   "raftdv-lab bench delivery",
+		add:  "--members=3 --network=close --part=load --pairs=1 --turns=1 --duration=300ms --assert=false",
+		root: true,
+	},
 	{of: "raftdv-lab bench failover --sidecar", add: "--fault=kill --trials=1"},
 	{of: "raftdv-lab bench quiet", add: "--duration=2s", root: true},
 	{of: "raftdv-lab bench attack", add: "--duration=2s --trials=1"},
