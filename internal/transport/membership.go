@@ -126,7 +126,7 @@ func (s *membership) refresh() {
 	m := s.cfg.Members().internal() // Call the program without holding driver.mu.
 	stock := s.unsupportedVoter(&m)
 	m.Stock = stock != ""
-	s.orderer.configure(&m, stock)
+	s.orderer.configure(&m)
 
 	var log func()
 	s.driver.input(func(e *engine.Engine, now ordered.Instant) {

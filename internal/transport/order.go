@@ -71,16 +71,13 @@ func (od *orderer) init() {
 }
 
 // configure passes raft's applied configuration to the engine, and starts the group membership
-// protocol if it can. The argument stock explains why some voter cannot take part in ordered
-// delivery, and is empty if all can. Calls must not overlap.
-func (od *orderer) configure(m *election.Members, stock string) {
+// protocol if it can. Calls must not overlap.
+func (od *orderer) configure(m *election.Members) {
 	if od.cfg.Delivery != DeliveryOrdered {
 		return
 	}
-	if stock == "" {
-		stock = od.directVoter(slices.Concat(m.Voters, m.Outgoing))
-	}
 
+	stock := od.directVoter(slices.Concat(m.Voters, m.Outgoing))
 	cfg := barrier.Config{Epoch: m.Epoch, Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners}
 	began := false
 	od.driver.input(func(e *engine.Engine, now ordered.Instant) {
@@ -118,9 +115,14 @@ func (od *orderer) beginViews(cfg barrier.Config) {
 }
 
 // directVoter returns a message that names a voter without ordered delivery, or "" if there is none.
+// A voter that merely cannot be reached over a fabric does not count. It leaves the view instead.
 func (od *orderer) directVoter(voters []fabric.MemberID) string {
 	for _, id := range voters {
-		if p := od.peers.get(types.ID(id)); p != nil && p.lacks(featureOrdered) {
+		switch p := od.peers.get(types.ID(id)); {
+		case p == nil:
+		case p.isStock():
+			return fmt.Sprintf("voter %s speaks rafthttp only", id)
+		case p.lacks(featureOrdered):
 			return fmt.Sprintf("voter %s does not have ordered delivery enabled", id)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -74,6 +75,24 @@ func TestUnmodifiedEtcdVoterSuspendsOrderedDelivery(t *testing.T) {
 			if s := r.dv.State().Order; s.Sent != 0 {
 				t.Errorf("member %s: %+v", r.id, s)
 			}
+		}
+	})
+}
+
+// A voter that has just restarted can be in this state too, until its handshake is complete.
+func TestVoterReachableOnlyOverRafthttpDoesNotSuspendOrderedDelivery(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		rafts := startOrdered(t, 3, func(_ int, o *nodeOptions) { o.config.Network.RetryInterval = time.Hour })
+		inOneView(t, rafts)
+
+		dv := rafts[0].dv
+		dv.peer(2).rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
+		poll.Until(t, "fast elections are off", func() bool {
+			return strings.Contains(dv.State().Elections.ModeReason, "reached over rafthttp only")
+		})
+
+		if why := dv.State().Order.SuspendedReason; why != "" {
+			t.Errorf("ordered delivery is suspended: %s", why)
 		}
 	})
 }
