@@ -356,7 +356,7 @@ func whyUnused(f status.Fabric, p *status.Peer) string {
 		case l.Up && p.Route == mesh.FabricRelay:
 			return "the link is up, but the members could not reach each other over it or the fabric is not enabled"
 		case l.Up:
-			return "the link is up, but the fabric is not enabled"
+			return "the link is up, but the fabric has recently lost frames (see the log) or is not enabled"
 		case l.DownReason != "":
 			return l.DownReason
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/grpc/codes"
 	grpcstatus "google.golang.org/grpc/status"
@@ -37,7 +38,11 @@ the order in which one member has delivered them. The members must run with
 Each line holds a position (view.position), the sender, the addressee, the type, the
 term and the log indexes, but never keys or values. Two members print the same line for
 every position that both have. Other lines show where a view begins, where messages
-bypassed the order, and where this member's trace has a gap.
+bypassed the order, and where this member's trace has a gap. Views are numbered from 1
+again if the origin in their line changes, as it does when a single member gets a peer.
+
+Messages that bypass the order appear as one line when the order resumes. If the member
+knows at the start of the command that its trace is incomplete, a warning says why.
 
 A member keeps its last 32,768 entries in memory, which may be only seconds on a busy
 cluster. It keeps the entries around elections and view changes much longer, and
@@ -46,7 +51,7 @@ cluster. It keeps the entries around elections and view changes much longer, and
   raftdv trace --follow --endpoints http://10.0.0.2:2379`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runTrace(cmd.Context(), &cfg, cmd.OutOrStdout())
+			return runTrace(cmd.Context(), &cfg, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 
@@ -61,7 +66,7 @@ cluster. It keeps the entries around elections and view changes much longer, and
 }
 
 // runTrace prints the trace of one member. With --follow, cancellation is not an error.
-func runTrace(ctx context.Context, cfg *traceConfig, w io.Writer) error {
+func runTrace(ctx context.Context, cfg *traceConfig, w, warnings io.Writer) error {
 	if len(cfg.Endpoints) > 1 {
 		return errors.New("a trace comes from one member: pass one URL with --endpoints")
 	}
@@ -71,7 +76,7 @@ func runTrace(ctx context.Context, cfg *traceConfig, w io.Writer) error {
 	}
 	defer a.Close()
 
-	err = copyTrace(ctx, a, cfg, w)
+	err = copyTrace(ctx, a, cfg, w, warnings)
 	interrupted := cfg.Follow && ctx.Err() != nil
 	if err == nil || interrupted {
 		return nil
@@ -79,7 +84,35 @@ func runTrace(ctx context.Context, cfg *traceConfig, w io.Writer) error {
 	return fmt.Errorf("%s: %w", a.Endpoints[0], explainTraceError(err))
 }
 
-func copyTrace(ctx context.Context, a *adminclient.Client, cfg *traceConfig, w io.Writer) error {
+// warnIfIncomplete prints a warning if raft's messages do not reach the member's trace at the moment.
+// A busy cluster would otherwise look idle.
+func warnIfIncomplete(ctx context.Context, a *adminclient.Client, w io.Writer) {
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+
+	members, _, _ := a.AdminStatus(ctx, a.Endpoints[0]) // The trace is useful without the warning.
+	for _, m := range members {
+		if why := whyIncomplete(m.Order); why != "" {
+			fmt.Fprintf(w, "warning: the trace lacks the latest messages: %s; see raftdv status\n", why)
+		}
+	}
+}
+
+func whyIncomplete(o *status.Order) string {
+	switch {
+	case o == nil || o.Delivery != "ordered":
+		return ""
+	case o.SuspendedReason != "":
+		return o.SuspendedReason
+	case o.Bypassing != "":
+		return status.ExplainBypass(o.Bypassing)
+	case !o.Member:
+		return "this member is not in the view"
+	}
+	return ""
+}
+
+func copyTrace(ctx context.Context, a *adminclient.Client, cfg *traceConfig, w, warnings io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
@@ -96,6 +129,7 @@ func copyTrace(ctx context.Context, a *adminclient.Client, cfg *traceConfig, w i
 		return err
 	}
 
+	warnIfIncomplete(ctx, a, warnings)
 	for {
 		r, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
@@ -139,6 +173,10 @@ func explainTraceError(err error) error {
 	s, ok := grpcstatus.FromError(err)
 	if !ok {
 		return err
+	}
+
+	if errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner) {
+		return errors.New("the member is a learner, and learners are outside the order: ask a voter")
 	}
 
 	switch s.Code() {

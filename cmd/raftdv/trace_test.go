@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	"io"
 	"strings"
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	grpcstatus "google.golang.org/grpc/status"
 
@@ -122,9 +124,45 @@ func TestTraceErrorsSayWhatToDo(t *testing.T) {
 		}
 	}
 
+	learner := func(*adminpb.TraceRequest, adminpb.Admin_TraceServer) error { return rpctypes.ErrGRPCNotSupportedForLearner }
+	if _, err := runTraceCmd(t.Context(), t, learner); err == nil || !strings.Contains(err.Error(), "ask a voter") {
+		t.Errorf("at a learner: got %v, want an error that asks for a voter", err)
+	}
+
 	_, err := runTraceCmd(t.Context(), t, sendSampleTrace, "--endpoints", "127.0.0.1:1")
 	if err == nil || !strings.Contains(err.Error(), "pass one URL") {
 		t.Errorf("with two endpoints: got %v, want an error that asks for one", err)
+	}
+}
+
+func TestTraceWarnsIfLatestMessagesAreMissing(t *testing.T) {
+	for _, tc := range []struct {
+		order status.Order
+		want  string
+	}{
+		{order: status.Order{Member: true}},
+		{order: status.Order{Member: true, SuspendedReason: "voter 3 speaks rafthttp only"}, want: "voter 3"},
+		{order: status.Order{Member: true, Bypassing: "stalled"}, want: status.ExplainBypass("stalled")},
+		{order: status.Order{}, want: "not in the view"},
+	} {
+		f := newFakeAdmin()
+		f.trace = sendSampleTrace
+		f.state.Order = &tc.order
+		f.state.Order.Delivery = "ordered"
+
+		var warnings strings.Builder
+		cmd := newRootCmd()
+		cmd.SetOut(io.Discard)
+		cmd.SetErr(&warnings)
+		cmd.SetArgs([]string{"trace", patientFlag, "--endpoints", f.serve(t, nil)})
+		if err := cmd.ExecuteContext(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+
+		got := warnings.String()
+		if !strings.Contains(got, tc.want) || (got == "") != (tc.want == "") {
+			t.Errorf("%+v: the warning is %q, want one about %q", tc.order, got, tc.want)
+		}
 	}
 }
 
