@@ -12,6 +12,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/guard"
+	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/internal/dev/testenv"
@@ -65,6 +66,8 @@ func TestOrdinaryFaultsCauseNoBypassing(t *testing.T) {
 			t.Cleanup(func() { network.Close() })
 
 			c := startOrderedClusterAt(t, network.Placement)
+			c.ledger = ledger.New(load.Prefix)
+
 			var kvs []clientv3.KV
 			for _, m := range c.Members() {
 				kvs = append(kvs, c.client(m))
