@@ -49,6 +49,14 @@ type waitingMessage struct {
 	messageKey
 	since time.Duration
 	turn  turn // zero until the message is in a frame
+	// formerView is the view of its previous turn. The first frames of a view are recorded before the
+	// view itself, and may hold an equal message that was sent later.
+	formerView barrier.ViewID
+}
+
+// wasSentIn reports whether the message, or an equal one, was in a frame of the view.
+func (w *waitingMessage) wasSentIn(view barrier.ViewID) bool {
+	return w.turn.view == view || w.formerView == view
 }
 
 // A messageKey identifies a message. Messages with equal keys can stand in for each other.
@@ -130,6 +138,7 @@ func (n *node) sentInOrder(view barrier.ViewID, s fabric.Timestamp, body []byte)
 		key := keyOfOrdered(&scattering.Messages[i])
 		for j := range r.messages {
 			if w := &r.messages[j]; w.messageKey == key && w.turn.view != view {
+				w.formerView = w.turn.view
 				w.turn = r.turn
 			}
 		}
@@ -141,7 +150,7 @@ func (n *node) sentInOrder(view barrier.ViewID, s fabric.Timestamp, body []byte)
 func (n *node) checkWaits(events []ordered.Event) {
 	for _, e := range events {
 		if in := e.View; in != nil {
-			n.endWaits(func(w *waitingMessage) bool { return w.turn.view == n.waits.view && bothStay(in, w.to) })
+			n.endWaits(func(w *waitingMessage) bool { return w.wasSentIn(n.waits.view) && bothStay(in, w.to) })
 			n.waits.view = in.View.ID()
 		}
 	}
