@@ -84,7 +84,7 @@ func runTrace(ctx context.Context, cfg *traceConfig, w, warnings io.Writer) erro
 	return fmt.Errorf("%s: %w", a.Endpoints[0], explainTraceError(err))
 }
 
-// warnIfIncomplete prints a warning if raft's messages do not reach the member's trace at the moment.
+// warnIfIncomplete prints a warning if some of raft's messages do not reach the member's trace at the moment.
 // A busy cluster would otherwise look idle.
 func warnIfIncomplete(ctx context.Context, a *adminclient.Client, w io.Writer) {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
@@ -93,7 +93,7 @@ func warnIfIncomplete(ctx context.Context, a *adminclient.Client, w io.Writer) {
 	members, _, _ := a.AdminStatus(ctx, a.Endpoints[0]) // The trace is useful without the warning.
 	for _, m := range members {
 		if why := whyIncomplete(m.Order); why != "" {
-			fmt.Fprintf(w, "warning: the trace lacks the latest messages: %s; see raftdv status\n", why)
+			fmt.Fprintf(w, "warning: the trace is incomplete: %s; see raftdv status\n", why)
 		}
 	}
 }
@@ -108,6 +108,8 @@ func whyIncomplete(o *status.Order) string {
 		return status.ExplainBypass(o.Bypassing)
 	case !o.Member:
 		return "this member is not in the view"
+	case len(o.Outside) > 0:
+		return "messages from and to " + joinIDs(o.Outside) + " travel outside the order"
 	}
 	return ""
 }
