@@ -124,7 +124,9 @@ func TestTraceErrorsSayWhatToDo(t *testing.T) {
 		}
 	}
 
-	learner := func(*adminpb.TraceRequest, adminpb.Admin_TraceServer) error { return rpctypes.ErrGRPCNotSupportedForLearner }
+	learner := func(*adminpb.TraceRequest, adminpb.Admin_TraceServer) error {
+		return rpctypes.ErrGRPCNotSupportedForLearner
+	}
 	if _, err := runTraceCmd(t.Context(), t, learner); err == nil || !strings.Contains(err.Error(), "ask a voter") {
 		t.Errorf("at a learner: got %v, want an error that asks for a voter", err)
 	}
