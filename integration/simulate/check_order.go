@@ -300,10 +300,17 @@ func (k *orderCheck) installed(n *node, in *barrier.Installed) {
 // maxExpulsion is the longest time for which a member that was expelled repeatedly stays out of the view.
 const maxExpulsion = 32 * time.Second
 
-// awaitExpelled advances time while a running voter is outside the leader's view, because an expulsion
-// can outlast the calm at the end of a run.
+// lastTurnTime is ample for the last turn of a run to be granted, or to cause an expulsion.
+const lastTurnTime = time.Second
+
+// awaitExpelled advances time while a running voter is outside the leader's view. It must be called when
+// the load has ended. Until then, each new turn can expel a distant member, even without a fault.
 func (c *cluster) awaitExpelled() {
-	for end := c.net.Now() + maxExpulsion - calm; c.net.Now() < end; c.net.Advance(raftTick) {
+	if c.cfg.Ordered {
+		c.net.Advance(lastTurnTime)
+	}
+
+	for end := c.net.Now() + maxExpulsion; c.net.Now() < end; c.net.Advance(raftTick) {
 		leader := c.leader()
 		if leader == nil || leader.node.bypasses.view == nil {
 			return

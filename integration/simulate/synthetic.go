@@ -44,11 +44,15 @@ func (c *syntheticSender) later() {
 }
 
 // send broadcasts one test frame with totally ordered delivery. It does nothing if the node is not
-// in a membership view.
+// in a membership view, or if the clients have stopped.
 func (c *syntheticSender) send() {
 	if c.n.eng.Endpoint() == nil { // the group membership protocol has not started yet
 		return
 	}
+	if c.n.c.clients.stopped {
+		return
+	}
+
 	class := fabric.ClassAgreed
 	if c.rng.IntN(4) == 0 {
 		class = fabric.ClassSafe
