@@ -306,11 +306,12 @@ const lastTurnTime = time.Second
 // awaitExpelled advances time while a running voter is outside the leader's view. It must be called when
 // the load has ended. Until then, each new turn can expel a distant member, even without a fault.
 func (c *cluster) awaitExpelled() {
+	end := c.net.Now() + maxExpulsion - calm
 	if c.cfg.Ordered {
 		c.net.Advance(lastTurnTime)
 	}
 
-	for end := c.net.Now() + maxExpulsion; c.net.Now() < end; c.net.Advance(raftTick) {
+	for ; c.net.Now() < end; c.net.Advance(raftTick) {
 		leader := c.leader()
 		if leader == nil || leader.node.bypasses.view == nil {
 			return
