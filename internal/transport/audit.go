@@ -1,6 +1,8 @@
 package transport
 
 import (
+	"time"
+
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/transport/auditor"
@@ -25,4 +27,14 @@ func (t *Transport) newAudit() *auditor.Service {
 			t.events.add(status.Event{Time: r.Time, Member: t.self(), Peer: r.Member, Audit: &r})
 		},
 	})
+}
+
+// reportFinding reports misbehavior that the engine has noticed. Without an audit, it is only logged.
+func (t *Transport) reportFinding(at time.Time, f audit.Finding) {
+	r := auditor.NewReport(at, &f)
+	if t.audit == nil {
+		t.lg.Warn(r.String(), t.idField())
+		return
+	}
+	t.audit.Report(r)
 }

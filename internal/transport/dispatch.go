@@ -38,6 +38,9 @@ func (t *Transport) dispatch(out engine.Output) {
 	for i := range out.Elections {
 		t.elections.handle(&out.Elections[i])
 	}
+	for _, f := range out.Findings {
+		t.notifier.post(func(at time.Time) { t.reportFinding(at, f) })
+	}
 	for i := range out.Rollbacks {
 		t.rollbacks.handle(&out.Rollbacks[i])
 	}

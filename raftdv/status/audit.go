@@ -20,9 +20,11 @@ type Audit struct {
 
 // An AuditReport is the most recent finding with a given verdict about a member.
 type AuditReport struct {
-	// Member is the ID of the accused member.
-	Member  fabric.MemberID `json:"member"`
-	Verdict Verdict         `json:"verdict"`
+	// Member is the ID of the accused member. It is 0 for a conflict.
+	Member fabric.MemberID `json:"member"`
+	// Involved is set for a conflict. It lists the members of which at least one is faulty.
+	Involved []fabric.MemberID `json:"involved,omitempty"`
+	Verdict  Verdict           `json:"verdict"`
 	// Text describes the finding.
 	Text string    `json:"text"`
 	Time time.Time `json:"time"`
@@ -47,7 +49,7 @@ func (r *AuditReport) String() string {
 }
 
 // A Verdict classifies a finding of the audit. It is one of the constants below, or
-// the name of a suspicion.
+// the name of a suspicion or a conflict.
 //
 // A suspicion is a finding without evidence. A correct member can be suspected, so the transport
 // reports suspicions but does not act on them. The suspicions are:
@@ -59,6 +61,17 @@ func (r *AuditReport) String() string {
 //     when its disk was rolled back or copied.
 //   - "unproven": the member sent a malformed or badly signed statement, or an accusation based on
 //     a key that anybody could have created.
+//   - "impostor": the member acted as the leader of a term in which a majority follows another one.
+//   - "unsigned": the reporting member is in strict mode, and does not follow the member because it
+//     does not sign its entries.
+//   - "false-commit": the member announced a commit index that cannot be true.
+//   - "bad-proposal": the member forwarded a proposal that no member could have applied.
+//
+// A conflict is a finding that does not show which of several members is at fault:
+//
+//   - "fork": two members store different entries where their logs must be equal.
+//   - "two-leaders": two members claim to lead the same term.
+//   - "altered": a proposal was committed with other content than its proposer gave it.
 type Verdict string
 
 // Verdicts that are backed by evidence.

@@ -91,54 +91,11 @@ type Output struct {
 	Next time.Duration
 }
 
-// A Finding reports a verdict on a member.
-type Finding struct {
-	Member  fabric.MemberID
-	Verdict Verdict
-	Text    string
-	// Evidence is set if the verdict is Exposed.
-	Evidence *Evidence
-}
-
-// A Verdict classifies a Finding.
-type Verdict string
-
-const (
-	// Exposed means that there is proof that the member signed contradictory statements.
-	// Quarantined and Released mean that the member entered or left Output.Quarantined.
-	Exposed     Verdict = "exposed"
-	Quarantined Verdict = "quarantined"
-	Released    Verdict = "released"
-
-	// The remaining verdicts are suspicions without proof. Each is reported at most once a minute
-	// per member.
-
-	// Missing means that the member was seen to vote or send data, but did not sign a statement
-	// confirming it in time.
-	Missing Verdict = "missing"
-	// Mismatch means that the member signed entries or frames that differ from those received here.
-	Mismatch Verdict = "mismatch"
-	// Unelected means that the member acts as leader although no majority has signed a vote for it.
-	Unelected Verdict = "unelected"
-	// TwoProcesses means that two processes of the same member, each with its own key, have signed
-	// contradictory statements, for example after the member's disk was rolled back or copied.
-	TwoProcesses Verdict = "two-processes"
-	// Unproven means that the member sent a malformed or badly signed message, or evidence under a
-	// key that is not authenticated.
-	Unproven Verdict = "unproven"
-)
-
-// Suspicions lists the verdicts that are not proof of misbehavior, because an honest member can
-// also receive them. They are reported but cause no quarantine.
-var Suspicions = []Verdict{Missing, Mismatch, Unelected, TwoProcesses, Unproven}
-
 const (
 	// idleStep is the maximum time between two calls to Step. The shorter busyStep applies while
 	// any peer is quarantined or may have to be.
 	idleStep = time.Second
 	busyStep = 100 * time.Millisecond
-	// suspicionInterval bounds how often a suspicion is reported.
-	suspicionInterval = time.Minute
 	// quarantineSupportTimeout is how long a peer's support for a quarantine counts after its last
 	// row or message.
 	quarantineSupportTimeout = 3 * idleStep / 2
@@ -149,10 +106,11 @@ const (
 
 // An Auditor signs claims about the local member's actions and checks the claims of its peers.
 type Auditor struct {
-	cfg    Config
-	now    time.Duration
-	voters [2][]fabric.MemberID
-	out    Output
+	cfg      Config
+	now      time.Duration
+	voters   [2][]fabric.MemberID
+	out      Output
+	throttle Throttle
 
 	builder statementBuilder
 	self    *member
@@ -181,7 +139,6 @@ type member struct {
 	// verified as the member's
 	unverifiedKey Hash
 	quarantined   bool
-	suspectedAt   map[Verdict]time.Duration
 }
 
 // New returns an Auditor for one incarnation of a member.
@@ -202,9 +159,8 @@ func New(cfg Config) *Auditor {
 
 func (a *Auditor) addMember(id fabric.MemberID) *member {
 	m := &member{
-		Peer:        Peer{ID: id},
-		suspectedAt: map[Verdict]time.Duration{},
-		exchange:    exchange{budget: maxBudget},
+		Peer:     Peer{ID: id},
+		exchange: exchange{budget: maxBudget},
 	}
 
 	// A member that was exposed before this process started stays exposed.
@@ -319,14 +275,9 @@ func (a *Auditor) report(m *member, v Verdict, format string, args ...any) {
 
 // suspect reports a suspicion, unless it was reported recently or the member is exposed anyway.
 func (a *Auditor) suspect(m *member, v Verdict, format string, args ...any) {
-	at, reported := m.suspectedAt[v]
-	recent := reported && a.now-at < suspicionInterval
-	if recent || m.evidence != nil {
-		return
+	if m.evidence == nil && a.throttle.Allow(a.now, &Finding{Member: m.ID, Verdict: v}) {
+		a.report(m, v, format, args...)
 	}
-
-	m.suspectedAt[v] = a.now
-	a.report(m, v, format, args...)
 }
 
 // isMajority reports whether f is true for a majority of the voters, and in a joint configuration

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"fmt"
 	"math"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
@@ -35,9 +37,10 @@ type env struct {
 	endpoint *ordered.Endpoint // nil while this member does not take part in views
 	warmedUp bool              // the endpoint was notified of the end of the warm-up period
 
-	out     Output
-	outbox  Outbox
-	streams [fabric.ClassSafe + 1]uint64 // last stream sequence number of each class
+	out      Output
+	throttle audit.Throttle // limits out.Findings
+	outbox   Outbox
+	streams  [fabric.ClassSafe + 1]uint64 // last stream sequence number of each class
 }
 
 func newEnv(cfg Config, now ordered.Instant) (*env, error) {
@@ -88,6 +91,14 @@ func (v *env) begin(now ordered.Instant) {
 	if v.endpoint != nil && !v.warmedUp && v.now >= v.cfg.WarmUp {
 		v.warmedUp = true
 		v.endpoint.SetIdleAfter(now, v.cfg.IdleAfter)
+	}
+}
+
+// report emits f with the given text, unless the same finding was emitted recently.
+func (v *env) report(f audit.Finding, format string, args ...any) {
+	if v.throttle.Allow(v.now, &f) {
+		f.Text = fmt.Sprintf(format, args...)
+		v.out.Findings = append(v.out.Findings, f)
 	}
 }
 

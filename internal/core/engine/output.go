@@ -26,6 +26,8 @@ type Output struct {
 	// Audit is a batch of input for the auditor. The caller may process it asynchronously and must
 	// then call Audited.
 	Audit *audit.Input
+	// Findings lists the misbehavior that the engine itself has noticed, with or without Config.Audit.
+	Findings []audit.Finding
 	// Rollbacks lists events about members whose disks were rolled back.
 	Rollbacks []RollbackEvent
 	// Raft lists messages to pass to raft, in order and before the message that Receive has
@@ -64,7 +66,7 @@ func (o *Output) empty() bool {
 	forDisk := o.Save != nil || o.PeerPositions != nil || o.ProbeDisk
 	results := o.Audit != nil || o.Read.Question != 0 || o.Confirm
 	forRaft := len(o.Raft) + len(o.Lost) + len(o.Discarded) + len(o.Unreachable)
-	events := len(o.Rollbacks) + len(o.Elections) + len(o.Routes) + len(o.Links)
+	events := len(o.Findings) + len(o.Rollbacks) + len(o.Elections) + len(o.Routes) + len(o.Links)
 	order := len(o.Order) + len(o.Ordered) + len(o.Bypasses) + len(o.Mismatches) + len(o.Faults)
 	return !forDisk && !results && forRaft+events+order == 0
 }

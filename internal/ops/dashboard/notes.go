@@ -269,7 +269,7 @@ func (m *model) reportedNotes(now time.Time) (all []note) {
 			critical := r.Verdict == status.VerdictExposed || r.Verdict == status.VerdictQuarantined
 			recent := r.Verdict != status.VerdictReleased && now.Sub(r.Time) < auditRepeatInterval
 			n := note{
-				key:      string(r.Verdict) + " " + r.Member.String(),
+				key:      fmt.Sprint(r.Verdict, " ", r.Member, r.Involved),
 				Kind:     kindAudit,
 				Text:     r.String(),
 				Critical: critical,

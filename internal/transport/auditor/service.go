@@ -144,14 +144,9 @@ func (s *Service) Run(ctx context.Context) {
 
 			s.saveAddresses()
 			for _, f := range out.Findings {
-				file := s.save(f.Evidence)
-				s.report(status.AuditReport{
-					Member:  f.Member,
-					Verdict: status.Verdict(f.Verdict),
-					Text:    f.Text,
-					Time:    time.Now(),
-					File:    file,
-				})
+				r := NewReport(time.Now(), &f)
+				r.File = s.save(f.Evidence)
+				s.Report(r)
 			}
 
 		case <-ctx.Done():
@@ -160,7 +155,19 @@ func (s *Service) Run(ctx context.Context) {
 	}
 }
 
-func (s *Service) report(r status.AuditReport) {
+// NewReport converts a finding that was made at the given time.
+func NewReport(at time.Time, f *audit.Finding) status.AuditReport {
+	return status.AuditReport{
+		Member:   f.Member,
+		Involved: f.Involved,
+		Verdict:  status.Verdict(f.Verdict),
+		Text:     f.Text,
+		Time:     at,
+	}
+}
+
+// Report logs r, keeps it for Status and passes it to Config.Found.
+func (s *Service) Report(r status.AuditReport) {
 	s.record(&r)
 	s.log(&r)
 	s.cfg.Found(r)
@@ -188,12 +195,13 @@ func (s *Service) record(r *status.AuditReport) {
 	// A release is not kept. It only removes the report of the quarantine.
 	if r.Verdict == status.VerdictReleased {
 		r.Count = 1
-		s.status.Reports = slices.DeleteFunc(reports, isReport(r.Member, status.VerdictQuarantined))
+		quarantine := status.AuditReport{Member: r.Member, Verdict: status.VerdictQuarantined}
+		s.status.Reports = slices.DeleteFunc(reports, repeats(&quarantine))
 		return
 	}
 
 	r.Count = 1
-	if i := slices.IndexFunc(reports, isReport(r.Member, r.Verdict)); i >= 0 {
+	if i := slices.IndexFunc(reports, repeats(r)); i >= 0 {
 		r.Count += reports[i].Count
 		reports = slices.Delete(reports, i, i+1)
 	}
@@ -201,21 +209,21 @@ func (s *Service) record(r *status.AuditReport) {
 
 	if len(reports) > maxReports {
 		// If there is no suspicion, the oldest report goes.
-		i := max(slices.IndexFunc(reports, isSuspicion), 0)
+		i := max(slices.IndexFunc(reports, lacksEvidence), 0)
 		reports = slices.Delete(reports, i, i+1)
 	}
 	s.status.Reports = reports
 }
 
-// isReport returns a predicate for the report with the given member and verdict.
-func isReport(member fabric.MemberID, v status.Verdict) func(status.AuditReport) bool {
-	return func(r status.AuditReport) bool {
-		return r.Member == member && r.Verdict == v
+// repeats returns a predicate for the report with the same verdict on the same members as r.
+func repeats(r *status.AuditReport) func(status.AuditReport) bool {
+	return func(o status.AuditReport) bool {
+		return o.Verdict == r.Verdict && o.Member == r.Member && slices.Equal(o.Involved, r.Involved)
 	}
 }
 
-func isSuspicion(r status.AuditReport) bool {
-	return slices.Contains(audit.Suspicions, audit.Verdict(r.Verdict))
+func lacksEvidence(r status.AuditReport) bool {
+	return r.Verdict != status.VerdictExposed && r.Verdict != status.VerdictQuarantined
 }
 
 // Status returns a copy of the status and the IDs of the current members.
@@ -231,10 +239,12 @@ func (s *Service) Status() (state *status.Audit, members []fabric.MemberID) {
 	}
 
 	// Reports about removed members are hidden but kept, because etcd removes and re-adds all peers
-	// when it applies a snapshot.
+	// when it applies a snapshot. A conflict stays, because the remaining members may bear its effects.
 	state = &status.Audit{Certified: s.status.Certified, Quarantine: s.status.Quarantine}
 	for _, r := range s.status.Reports {
-		if slices.Contains(members, r.Member) {
+		// The sender of a message that was refused need never have been a member.
+		stranger := r.Verdict == status.Verdict(audit.Impostor) && s.firstAddrs[r.Member] == nil
+		if r.Member == 0 || stranger || s.members[r.Member] != nil {
 			state.Reports = append(state.Reports, r)
 		}
 	}

@@ -15,9 +15,13 @@ var (
 		"1 while the exposed member is quarantined, that is, excluded from elections and ordered delivery.",
 		"member")
 	descSuspicions = auditFamilies.counter("audit_suspicions_total",
-		"Number of times that the member's signed statements were missing or inconsistent, counted at most "+
-			"once a minute. A suspicion is not evidence.",
+		"Number of times that the member was suspected of misbehavior, counted at most once a minute. "+
+			"A suspicion is not evidence.",
 		"member", "verdict")
+	descConflicts = auditFamilies.counter("audit_conflicts_total",
+		"Number of times that this member noticed a fork, two leaders of one term or an altered proposal, "+
+			"counted at most once a minute. A conflict does not show which member is at fault.",
+		"verdict")
 )
 
 func (m *Transport) collectAudit(e emitter) {
@@ -25,8 +29,21 @@ func (m *Transport) collectAudit(e emitter) {
 		return
 	}
 
-	// If the audit is disabled, state is nil and there are no members.
 	state, members := m.cfg.Audit()
+	if state == nil {
+		return // The audit is disabled.
+	}
+
+	for _, v := range audit.Conflicts {
+		var count uint64
+		for _, r := range state.Reports {
+			if r.Verdict == status.Verdict(v) {
+				count += r.Count
+			}
+		}
+		e.count(descConflicts, count, string(v))
+	}
+
 	for _, id := range members {
 		counts := map[status.Verdict]uint64{}
 		for _, r := range state.Reports {
