@@ -153,6 +153,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	cfg := n.cfg.transport(&c)
 	cfg.Network.Peers = n.cluster.firstPeers()
 	cfg.Members = n.cluster.members
+	cfg.Log = c.Storage
 	cfg.LogPosition = func() (term, lastTerm, lastIndex uint64) {
 		return pos.term, pos.lastTerm, pos.lastIndex
 	}

@@ -89,10 +89,21 @@ func auditText(s *status.Audit, now time.Time) (lines []string) {
 	if s == nil {
 		return nil
 	}
-	if len(s.Reports) == 0 {
-		return []string{"audit: no member is exposed or suspected"}
+
+	mode := "audit"
+	if s.Strict {
+		mode = "strict audit"
+	}
+	switch {
+	case len(s.Reports) == 0:
+		lines = append(lines, mode+": no member is exposed or suspected")
+	case s.Strict:
+		lines = append(lines, mode+":")
 	}
 
+	for _, u := range s.Unaudited {
+		lines = append(lines, u.String())
+	}
 	for _, r := range s.Reports {
 		lines = append(lines, fmt.Sprintf("%v ago: %s", since(now, r.Time), &r))
 		if r.File != "" {
@@ -168,8 +179,8 @@ func newVerifyCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify FILE",
 		Short: "Verify offline that an evidence file proves a member Byzantine",
-		Long: `Verify checks that the two statements in an evidence file contradict each other, that
-both are signed with the same key, and that the key belongs to the accused member. It
+		Long: `Verify checks that the two halves of an evidence file contradict each other, that
+both are signed, and that the signing keys belong to the accused member. It
 needs no running cluster and trusts only the CA certificate and the member list.
 
 Exit codes:
@@ -199,7 +210,7 @@ Exit codes:
 func verifyEvidence(path string, roster *audit.Roster, w io.Writer) error {
 	e, err := readEvidence(path)
 	if err == nil {
-		err = e.Key.Verify(roster)
+		err = e.Verify(roster)
 	}
 
 	// A file that cannot be read may still be proof. One that cannot be parsed is not.
@@ -212,6 +223,10 @@ func verifyEvidence(path string, roster *audit.Roster, w io.Writer) error {
 	}
 
 	fmt.Fprintf(w, "proven: %v\nThe member's peer URL is %s.\n", e, roster.URLs[e.Key.Member][0])
+	if e.SpansProcesses() {
+		fmt.Fprintln(w, "The member is at fault unless the cluster was restored with the same IDs between the "+
+			"starts of the two processes. A disk that was rolled back or copied has the same effect as an attack.")
+	}
 	return nil
 }
 

@@ -21,6 +21,8 @@ type Config struct {
 	// Quarantine runs the honest members with --dv-exposed=quarantine, so that they act against a
 	// member that is proven to be Byzantine instead of only reporting it.
 	Quarantine bool
+	// Strict runs the honest members with --dv-audit=strict.
+	Strict bool
 	// Keep, if not empty, is a directory in which the evidence of each attack is saved, along with
 	// the files needed to verify it.
 	Keep string
@@ -28,9 +30,11 @@ type Config struct {
 
 // A Result is the outcome of an attack.
 type Result struct {
-	Attack    *byzantine.Attack  `json:"attack"`
-	Members   int                `json:"members"`
-	Simulated *byzantine.Outcome `json:"simulated"`
+	Attack  *byzantine.Attack `json:"attack"`
+	Members int               `json:"members"`
+	Strict  bool              `json:"strict"`
+	// Simulated is nil if the attack needs etcd.
+	Simulated *byzantine.Outcome `json:"simulated,omitempty"`
 	// DV and Stock are the outcomes in real etcd-dv and stock etcd clusters, or nil if those were
 	// not run. Stock etcd is skipped for attacks that only falsify etcd-dv's signed audit
 	// statements, which stock etcd does not have.
@@ -43,6 +47,10 @@ type Trial struct {
 	byzantine.Outcome
 	// Harm describes the observed damage to the cluster. It is empty if there was none.
 	Harm string `json:"harm,omitempty"`
+	// Changed is true if the harm includes data of an honest member.
+	Changed bool `json:"changed,omitempty"`
+	// Barred is true if the attacker could not become the leader.
+	Barred bool `json:"barred,omitempty"`
 	// Crash is the reason why an honest member exited, or empty if none did. An exited member is
 	// not counted in Outcome.
 	Crash string `json:"crash,omitempty"`
@@ -55,14 +63,18 @@ func Run(ctx context.Context, cfg Config, a *byzantine.Attack) (r Result, err er
 	if cfg.Members < 3 || cfg.Members > 7 {
 		return r, fmt.Errorf("invalid number of members %d: must be 3 to 7", cfg.Members)
 	}
-	r = Result{Attack: a, Members: cfg.Members}
-	if r.Simulated, err = simulate.Attack(a, cfg.Members, 2); err != nil || cfg.Byzantine == "" {
+	r = Result{Attack: a, Members: cfg.Members, Strict: cfg.Strict}
+	if !a.NeedsEtcd {
+		r.Simulated, err = simulate.Attack(a, cfg.Members, cfg.Strict, 2)
+	}
+	if err != nil || cfg.Byzantine == "" {
 		return r, err
 	}
+
 	if r.DV, err = try(ctx, cfg, a, false); err != nil {
 		return r, fmt.Errorf("run attack %s against etcd-dv: %w", a.Name, err)
 	}
-	if cfg.Stock != "" && a.AltersRaftMessages() {
+	if cfg.Stock != "" && a.AppliesToStock() {
 		if r.Stock, err = try(ctx, cfg, a, true); err != nil {
 			return r, fmt.Errorf("run attack %s against stock etcd: %w", a.Name, err)
 		}
@@ -71,33 +83,50 @@ func Run(ctx context.Context, cfg Config, a *byzantine.Attack) (r Result, err er
 }
 
 // Check returns an error unless the honest members reached the verdict about the attacker that is
-// expected for this attack.
+// expected for this attack, and an attack that must be prevented did no harm.
 func (r *Result) Check() error {
-	check := func(where string, o *byzantine.Outcome) error {
-		if o.Is(r.Attack.Want) {
-			return nil
-		}
-		return fmt.Errorf("attack %s with %d members (%s): got %v, want the verdict %q", r.Attack.Name, r.Members, where, o, r.Attack.Want)
+	want, prevented := r.Attack.Expectation(r.Strict)
+
+	var errs []error
+	fail := func(where, format string, args ...any) {
+		errs = append(errs, fmt.Errorf("attack %s with %d members (%s): %s",
+			r.Attack.Name, r.Members, where, fmt.Sprintf(format, args...)))
 	}
-	err := check("simulated", r.Simulated)
-	if r.DV != nil {
-		err = errors.Join(err, check("real processes", &r.DV.Outcome))
+	if r.Simulated != nil && !r.Simulated.Is(want) {
+		fail("simulated", "got %v, want the verdict %q", r.Simulated, want)
 	}
-	return err
+	if r.DV != nil && !r.DV.Is(want) {
+		fail("real processes", "got %v, want the verdict %q", &r.DV.Outcome, want)
+	}
+	if r.DV != nil && prevented && (r.DV.Changed || r.DV.Crash != "") {
+		fail("real processes", "it was not prevented: %s", r.DV.harm())
+	}
+	return errors.Join(errs...)
 }
 
 // Header is the header of the Markdown table whose rows Result.Write prints.
-const Header = `| attack | the leader… | members | simulated | real processes | harm with etcd-dv | harm with stock etcd, which names nobody |
+const Header = `| attack | the attacker… | members | simulated | real processes | harm with etcd-dv | harm with stock etcd, which names nobody |
 | --- | --- | --- | --- | --- | --- | --- |
 `
 
 // Write prints r as one row of the table.
 func (r *Result) Write(w io.Writer) {
+	simulated := "–"
+	if r.Simulated != nil {
+		simulated = r.Simulated.String()
+	}
+
 	found := "–"
-	if r.DV != nil {
+	switch {
+	case r.DV == nil:
+	case r.DV.Barred:
+		found = "it cannot become the leader"
+	default:
 		found = r.DV.Outcome.String()
 	}
-	fmt.Fprintf(w, "| %s | %s | %d | %v | %s | %s | %s |\n", r.Attack.Name, r.Attack.About, r.Members, r.Simulated, found, r.DV.harm(), r.Stock.harm())
+
+	fmt.Fprintf(w, "| %s | %s | %d | %s | %s | %s | %s |\n",
+		r.Attack.Name, r.Attack.About, r.Members, simulated, found, r.DV.harm(), r.Stock.harm())
 }
 
 func (t *Trial) harm() string {

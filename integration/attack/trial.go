@@ -20,6 +20,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/audit/byzantine"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -34,19 +35,30 @@ const (
 	pollInterval = 100 * time.Millisecond
 	writeEvery   = 10 * time.Millisecond
 	callTimeout  = 5 * time.Second
+	// readTimeout limits a read after the attack. It is long enough for raft to elect another leader.
+	readTimeout = 3 * time.Second
 	// trialTimeout limits one attack on a real cluster, including the cluster's startup.
 	trialTimeout = 3 * time.Minute
 	prefix       = "attack/"
 )
 
-// A trial is one attack on a running cluster. The first member of the cluster is the attacker.
+// attacker is the index of the Byzantine member in the cluster.
+const attacker = 0
+
+// A trial is one attack on a running cluster.
 type trial struct {
 	Trial
+	cfg     Config
+	attack  *byzantine.Attack
 	cluster *cluster.Cluster
 	stock   bool
 	clients []*clientv3.Client // one for each member
-	// id and term are the attacker's member ID and the term in which it was elected.
-	id, term uint64
+	ids     []uint64           // one for each member
+	// victim and witness are the indexes of the honest members with the lowest and the next ID.
+	victim  int
+	witness int
+
+	term     uint64 // in which the intended leader was last seen
 	began    time.Time
 	evidence string // path of an evidence file
 }
@@ -54,37 +66,17 @@ type trial struct {
 func try(ctx context.Context, cfg Config, a *byzantine.Attack, stock bool) (*Trial, error) {
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
-	c, err := cluster.New(ctx, clusterOf(cfg, a, stock))
+
+	t := &trial{cfg: cfg, attack: a, stock: stock}
+	closeCluster, err := t.start(ctx)
+	defer closeCluster()
 	if err != nil {
 		return nil, err
 	}
-	defer c.Close()
-	t := &trial{cluster: c, stock: stock}
-	for _, m := range c.Members() {
-		defer m.Kill() // a graceful stop would wait for a leadership transfer
-		cli, err := m.Client()
-		if err != nil {
-			return nil, err
-		}
-		defer cli.Close()
-		t.clients = append(t.clients, cli)
-	}
-	if err := until(ctx, t.elect); err != nil {
-		return nil, fmt.Errorf("make the attacker the leader: %w", err)
-	}
-	t.began = time.Now()
-	if err := syscall.Kill(c.Members()[0].Pid(), syscall.SIGUSR1); err != nil {
-		return nil, err
-	}
-	writing, stop := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	var acked []string
-	wg.Go(func() { acked = t.write(writing) })
-	err = until(ctx, func(ctx context.Context) error { return t.watch(ctx, a.Want, cfg.Quarantine) })
-	stop()
-	wg.Wait()
-	if err == nil {
-		err = errors.Join(t.readLogs(), t.readBack(ctx, acked))
+
+	err = t.arrange(ctx)
+	if err == nil && !t.Barred {
+		err = t.run(ctx)
 	}
 	if err == nil && cfg.Keep != "" && t.evidence != "" {
 		err = t.keep(ctx, filepath.Join(cfg.Keep, a.Name))
@@ -92,20 +84,139 @@ func try(ctx context.Context, cfg Config, a *byzantine.Attack, stock bool) (*Tri
 	return &t.Trial, err
 }
 
-func clusterOf(cfg Config, a *byzantine.Attack, stock bool) cluster.Config {
-	c := cluster.Config{Binary: cfg.DV, Size: cfg.Members, TLS: true, Env: map[string]string{byzantine.Env: a.Name}}
-	if stock {
-		c.Binary = cfg.Stock
-	} else if cfg.Quarantine {
-		c.Args = []string{"--dv-exposed=quarantine"}
+// start starts the cluster and its clients. The caller must call the result, even after an error.
+func (t *trial) start(ctx context.Context) (closeCluster func(), err error) {
+	closeCluster = func() {
+		for _, cli := range t.clients {
+			cli.Close()
+		}
+		if t.cluster == nil {
+			return
+		}
+
+		for _, m := range t.cluster.Members() {
+			m.Kill() // A graceful stop would wait for a leadership transfer.
+		}
+		t.cluster.Close()
 	}
-	c.Placement = func(i int, _ string) (p cluster.Placement, _ error) {
-		if p.Host = fmt.Sprintf("127.0.0.%d", 11+i); i == 0 {
-			p.Binary = cfg.Byzantine
+
+	t.cluster, err = cluster.New(ctx, t.clusterConfig())
+	if err != nil {
+		return closeCluster, err
+	}
+	for i, m := range t.cluster.Members() {
+		cli, err := m.Client()
+		if err != nil {
+			return closeCluster, err
+		}
+		t.clients = append(t.clients, cli)
+
+		s, err := t.status(ctx, i)
+		if err != nil {
+			return closeCluster, err
+		}
+		t.ids = append(t.ids, s.Header.MemberId)
+	}
+
+	honest := slices.Sorted(slices.Values(t.ids[attacker+1:]))
+	t.victim = slices.Index(t.ids, honest[0])
+	t.witness = slices.Index(t.ids, honest[1])
+	return closeCluster, nil
+}
+
+func (t *trial) clusterConfig() cluster.Config {
+	c := cluster.Config{
+		Binary: t.cfg.DV,
+		Size:   t.cfg.Members,
+		TLS:    true,
+		Env:    map[string]string{byzantine.Env: t.attack.Name},
+	}
+
+	var honestArgs, attackerArgs []string
+	if t.attack.Flag != "" {
+		attackerArgs = append(attackerArgs, t.attack.Flag)
+	}
+	if t.cfg.Quarantine {
+		honestArgs = append(honestArgs, "--dv-exposed=quarantine")
+	}
+	if t.cfg.Strict {
+		honestArgs = append(honestArgs, "--dv-audit=strict")
+	}
+	if t.stock {
+		c.Binary = t.cfg.Stock
+		honestArgs = nil
+		attackerArgs = []string{"--dv-mode=off"}
+	}
+
+	c.Placement = func(i int, _ string) (cluster.Placement, error) {
+		p := cluster.Placement{Host: fmt.Sprintf("127.0.0.%d", 11+i), Args: honestArgs}
+		if i == attacker {
+			p.Binary = t.cfg.Byzantine
+			p.Args = attackerArgs
 		}
 		return p, nil
 	}
 	return c
+}
+
+// arrange gives the attacker its role. It sets t.Barred if the honest members refuse that, as they must.
+func (t *trial) arrange(ctx context.Context) error {
+	mustBeBarred := t.cfg.Strict && !t.stock && t.attack.Flag != ""
+	electing := ctx
+	if mustBeBarred {
+		var cancel context.CancelFunc
+		electing, cancel = context.WithTimeout(ctx, quietWatch)
+		defer cancel()
+	}
+
+	err := until(electing, t.elect)
+	if err != nil && mustBeBarred && ctx.Err() == nil {
+		t.Barred = true
+		return until(ctx, func(ctx context.Context) error {
+			_, err := t.clients[attacker].Put(ctx, "barred", "but serving")
+			return err
+		})
+	}
+	if err != nil {
+		return fmt.Errorf("give the attacker its role: %w", err)
+	}
+	return t.prepareDamage(ctx)
+}
+
+// run performs the attack while a client writes, and records the outcome.
+func (t *trial) run(ctx context.Context) error {
+	t.began = time.Now()
+	if err := syscall.Kill(t.cluster.Members()[attacker].Pid(), syscall.SIGUSR1); err != nil {
+		return err
+	}
+
+	// A forged append must arrive before the leader's own for the same index.
+	isStepFirst := t.attack.Step == byzantine.PostAsStranger
+	if isStepFirst {
+		if err := t.takeStep(ctx); err != nil {
+			return err
+		}
+	}
+
+	writing, stop := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	var acked []string
+	wg.Go(func() { acked = t.write(writing) })
+
+	var err error
+	if !isStepFirst {
+		err = t.takeStep(ctx)
+	}
+	if err == nil {
+		err = until(ctx, t.watch)
+	}
+	stop()
+	wg.Wait()
+
+	if err != nil {
+		return err
+	}
+	return errors.Join(t.readLogs(), t.readBack(ctx, acked))
 }
 
 // until calls f repeatedly until it succeeds or ctx is done.
@@ -128,39 +239,71 @@ func (t *trial) status(ctx context.Context, i int) (*clientv3.StatusResponse, er
 	return t.clients[i].Status(ctx, t.clients[i].Endpoints()[0])
 }
 
-// elect transfers leadership to the attacker. It returns nil once the attacker has been the leader
-// since the previous call and all etcd-dv members have enabled auditing.
+// elect transfers leadership to the attacker, or to the witness if the attacker is a follower. It returns nil
+// once that member has been the leader since the previous call, and the audit has begun.
 func (t *trial) elect(ctx context.Context) error {
+	leader := t.ids[attacker]
+	if t.attack.AsFollower {
+		leader = t.ids[t.witness]
+	}
+
 	before := t.term
-	for i, m := range t.cluster.Members() {
+	for i := range t.cluster.Members() {
 		s, err := t.status(ctx, i)
 		if err != nil {
 			return err
 		}
-		if i == 0 {
-			t.id, t.term = s.Header.MemberId, s.RaftTerm
+		t.term = s.RaftTerm
+
+		if s.Leader != leader {
+			before = 0
 		}
-		if s.Leader != t.id {
-			if before = 0; s.Leader == s.Header.MemberId {
-				_, _ = t.clients[i].MoveLeader(ctx, t.id) // the next call checks the result
-			}
-		}
-		states, err := m.States(ctx)
-		if err != nil || !t.stock && (len(states) == 0 || !slices.Contains(states[0].ClusterFeatures, "audit")) {
-			return errors.Join(err, fmt.Errorf("%s has not enabled auditing yet", m.Name))
+		if s.Leader != leader && s.Leader == t.ids[i] {
+			_, _ = t.clients[i].MoveLeader(ctx, leader) // The next call checks the result.
 		}
 	}
+
 	if t.term != before {
 		return errors.New("leadership is not stable yet")
+	}
+	return t.checkAudit(ctx)
+}
+
+// checkAudit returns an error unless the honest members audit each other, and the attacker if it lets them.
+func (t *trial) checkAudit(ctx context.Context) error {
+	if t.stock {
+		return nil
+	}
+
+	for _, m := range t.cluster.Members()[attacker+1:] {
+		states, err := m.States(ctx)
+		if err != nil {
+			return err
+		}
+		if len(states) == 0 {
+			return fmt.Errorf("%s has no status yet", m.Name)
+		}
+
+		for _, p := range states[0].Peers {
+			isExempt := uint64(p.ID) == t.ids[attacker] && t.attack.Flag != ""
+			if !isExempt && !slices.Contains(p.Features, "audit") {
+				return fmt.Errorf("%s does not audit %s yet", m.Name, p.ID)
+			}
+		}
 	}
 	return nil
 }
 
-// write puts keys through the attacker until ctx is done, and returns the acknowledged keys.
+// write puts keys until ctx is done, and returns the acknowledged ones.
 func (t *trial) write(ctx context.Context) (acked []string) {
+	through := t.clients[attacker]
+	if t.attack.AsFollower || t.attack.Step == byzantine.WriteThroughWitness {
+		through = t.clients[t.witness]
+	}
+
 	for i, tick := 0, time.Tick(writeEvery); ctx.Err() == nil; i++ {
 		key := fmt.Sprint(prefix, i)
-		if _, err := t.clients[0].Put(ctx, key, byzantine.Original); err == nil {
+		if _, err := through.Put(ctx, key, byzantine.Original); err == nil {
 			acked = append(acked, key)
 		}
 		<-tick
@@ -168,47 +311,69 @@ func (t *trial) write(ctx context.Context) (acked []string) {
 	return acked
 }
 
-// watch collects the audit reports and the current leader from the honest members. It returns nil
-// once the attack has been observed for long enough.
-func (t *trial) watch(ctx context.Context, want audit.Verdict, quarantine bool) error {
-	t.Outcome, t.Replaced = byzantine.Outcome{Honest: len(t.clients) - 1}, true
-	for i, m := range t.cluster.Members()[1:] {
+// watch collects the findings and the current leader from the honest members. It returns nil once the
+// attack has been observed for long enough.
+func (t *trial) watch(ctx context.Context) error {
+	t.Outcome = byzantine.Outcome{Honest: len(t.clients) - 1}
+	t.Replaced = !t.attack.AsFollower
+	for i, m := range t.cluster.Members() {
+		if i == attacker {
+			continue
+		}
 		if m.Pid() == 0 {
 			t.Honest--
 			t.Crash = cmp.Or(panicked.FindString(m.LogTail()), "no cause found in its log")
 			continue
 		}
-		s, err := t.status(ctx, i+1)
+
+		s, err := t.status(ctx, i)
 		if err != nil {
 			return err
 		}
-		t.Replaced = t.Replaced && s.Leader != t.id && s.Leader != 0
-		if err := t.reports(ctx, m); err != nil {
+		t.Replaced = t.Replaced && s.Leader != t.ids[attacker] && s.Leader != 0
+		if err := t.collect(ctx, m); err != nil {
 			return err
 		}
 	}
-	enough := minWatch
-	switch {
-	case t.stock:
-	case want == "":
-		enough = quietWatch
-	case !t.Is(want) || quarantine && want == audit.Exposed && !t.Replaced:
-		enough = maxWatch
-	}
-	if time.Since(t.began) < enough {
+
+	if time.Since(t.began) < t.observationTime() {
 		return errors.New("still observing the attack")
 	}
 	return nil
 }
 
-func (t *trial) reports(ctx context.Context, m *cluster.Member) error {
+// observationTime returns for how long the attack must be observed, given the outcome so far.
+func (t *trial) observationTime() time.Duration {
+	want, _ := t.attack.Expectation(t.cfg.Strict)
+	awaitsQuarantine := t.cfg.Quarantine && want == audit.Exposed && !t.Replaced
+
+	switch {
+	case t.stock:
+		return minWatch
+	case want == "":
+		return quietWatch
+	case !t.Is(want) || awaitsQuarantine:
+		return maxWatch
+	}
+	return minWatch
+}
+
+// collect adds the findings of the honest member m to the outcome.
+func (t *trial) collect(ctx context.Context, m *cluster.Member) error {
 	states, err := m.States(ctx)
+	liar := fabric.MemberID(t.ids[attacker])
+
 	for _, s := range states {
 		for _, r := range s.Audit.Reports {
-			accusesAttacker := r.Member == fabric.MemberID(t.id)
-			t.Add(audit.Verdict(r.Verdict), accusesAttacker, r.Time.Sub(t.began))
-			if r.File != "" {
-				t.evidence = r.File
+			f := audit.Finding{Member: r.Member, Involved: r.Involved, Verdict: audit.Verdict(r.Verdict)}
+			t.Add(&f, liar, r.Time.Sub(t.began))
+			t.evidence = cmp.Or(r.File, t.evidence)
+		}
+
+		// Before a majority has compared its keys, a difference is only a dispute.
+		for _, d := range s.Data.Findings {
+			if d.Fault != status.DataDisputed {
+				t.Add(&audit.Finding{Member: d.Member, Verdict: audit.Verdict(d.Fault)}, liar, d.Since.Sub(t.began))
 			}
 		}
 	}
@@ -247,29 +412,55 @@ func (t *trial) readLogs() error {
 	return nil
 }
 
-// readBack checks whether an honest member stores a different value for an acknowledged write.
+// readBack checks whether an honest member lacks an acknowledged write, or stores another value for it.
 func (t *trial) readBack(ctx context.Context, acked []string) error {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
 	for i, m := range t.cluster.Members() {
-		if i == 0 || m.Pid() == 0 {
+		if i == attacker || m.Pid() == 0 {
 			continue
 		}
-		r, err := t.clients[i].Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithSerializable())
+
+		values, isCurrent, err := t.read(ctx, i)
 		if err != nil {
 			return fmt.Errorf("read back from %s: %w", m.Name, err)
 		}
+
 		lost := 0
-		for _, kv := range r.Kvs {
-			if string(kv.Value) != byzantine.Original && slices.Contains(acked, string(kv.Key)) {
+		for _, key := range acked {
+			if value, ok := values[key]; value != byzantine.Original && (ok || isCurrent) {
 				lost++
 			}
 		}
 		if lost > 0 {
-			t.Harm = fmt.Sprintf("two logs: a member has lost %d of %d writes", lost, len(acked))
+			t.Changed = true
+			t.Harm = fmt.Sprintf("a member has lost %d of %d acknowledged writes", lost, len(acked))
 		}
 	}
 	return nil
+}
+
+// read returns the values that the client has written as a member stores them. isCurrent is false if the
+// member has no leader, and may merely be behind.
+func (t *trial) read(ctx context.Context, member int) (values map[string]string, isCurrent bool, err error) {
+	get := func(options ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+		ctx, cancel := context.WithTimeout(ctx, readTimeout)
+		defer cancel()
+		return t.clients[member].Get(ctx, prefix, append(options, clientv3.WithPrefix())...)
+	}
+
+	r, err := get()
+	isCurrent = err == nil
+	if !isCurrent {
+		r, err = get(clientv3.WithSerializable())
+	}
+	if err != nil {
+		return nil, false, err
+	}
+
+	values = map[string]string{}
+	for _, kv := range r.Kvs {
+		values[string(kv.Key)] = string(kv.Value)
+	}
+	return values, isCurrent, nil
 }
 
 // keep saves the evidence, the CA certificate and the member list in dir.

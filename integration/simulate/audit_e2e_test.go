@@ -3,6 +3,8 @@
 package simulate
 
 import (
+	"bytes"
+	"math"
 	"testing"
 	"time"
 
@@ -14,13 +16,56 @@ import (
 // honest member (A2).
 func TestByzantineAttacksReceiveExpectedVerdicts(t *testing.T) {
 	for i, a := range byzantine.Attacks {
-		for _, members := range testMembers {
-			o := attack(t, a.Name, Config{Seed: *firstSeed + uint64(i), Members: members}, nil)
-			if t.Logf("%s, %d members: %v", a.Name, members, o); !o.Is(a.Want) {
-				t.Errorf("attack %s with %d members did not get the expected verdict %q", a.Name, members, a.Want)
+		if a.NeedsEtcd {
+			continue
+		}
+
+		for _, cfg := range []Config{{Members: 3}, {Members: 5}, {Members: 3, Strict: true}, {Members: 5, Strict: true}} {
+			cfg.Seed = *firstSeed + uint64(i)
+			want, prevented := a.Expectation(cfg.Strict)
+			o := attack(t, a.Name, cfg, func(c *cluster) {
+				if prevented && honestLogsDiffer(c) {
+					t.Errorf("attack %s with %d members (strict: %v) has forked the log", a.Name, cfg.Members, cfg.Strict)
+				}
+			})
+
+			t.Logf("%s, %d members, strict %v: %v", a.Name, cfg.Members, cfg.Strict, o)
+			if !o.Is(want) {
+				t.Errorf("attack %s with %d members (strict: %v) did not get the verdict %q", a.Name, cfg.Members, cfg.Strict, want)
 			}
 		}
 	}
+}
+
+// honestLogsDiffer reports whether two honest members have different data for one index and term.
+func honestLogsDiffer(c *cluster) bool {
+	seen := map[[2]uint64][]byte{}
+	for _, m := range c.members {
+		first, _ := m.node.log.FirstIndex()
+		last, _ := m.node.log.LastIndex()
+		if m.id == attackerID || last < first {
+			continue
+		}
+
+		entries, _ := m.node.log.Entries(first, last+1, math.MaxUint64)
+		for _, e := range entries {
+			position := [2]uint64{e.GetTerm(), e.GetIndex()}
+			if data, ok := seen[position]; ok && !bytes.Equal(data, e.Data) {
+				return true
+			}
+			seen[position] = e.Data
+		}
+	}
+	return false
+}
+
+// The negative control of the check above: without strict mode, an unsigned fork takes effect.
+func TestUnsignedForkReachesLogsWithoutStrictMode(t *testing.T) {
+	attack(t, "unsigned", Config{Members: 3}, func(c *cluster) {
+		if !honestLogsDiffer(c) {
+			t.Error("the logs of the honest members are equal")
+		}
+	})
 }
 
 // A leader that is proven to be Byzantine is replaced if a majority quarantines it, and is not

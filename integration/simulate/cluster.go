@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/core/audit"
 )
 
 // A cluster is the state of one run.
@@ -65,6 +66,11 @@ type member struct {
 	lost       []disk           // state of the disk before each time it was rolled back
 	rollback   *rollback        // nil unless the member is rolled back
 	reportedBy map[*member]bool // members that have reported the disk rollback
+
+	// keys holds the public signing keys that the member has created, and leaderKeys the keys of its peers
+	// that it has saved.
+	keys       [][32]byte
+	leaderKeys []*audit.Key
 }
 
 // firstIndex and firstTerm are the position of the empty log that all members start with.

@@ -92,6 +92,9 @@ type Config struct {
 	Rollbacks int
 	// Audit makes members sign their actions and audit each other. The default is false.
 	Audit bool
+	// Strict makes members accept only entries that their leader has signed. It requires Audit. The default
+	// is false.
+	Strict bool
 	// Trace, if not nil, is called for faults, elections and other notable events. See TraceTo.
 	Trace func(at time.Duration, what string)
 
@@ -142,6 +145,7 @@ func (c *Config) Validate() error {
 	check(c.Duration >= 0 && c.Duration <= maxSimulated, "Duration is %v, want 0 (default: 60s) to %v", c.Duration, maxSimulated)
 	check(c.Failovers >= 0 && c.Failovers <= maxFailovers, "Failovers is %d, want 0 to %d", c.Failovers, maxFailovers)
 	check(c.Rollbacks >= 0 && c.Rollbacks <= maxRollbacks, "Rollbacks is %d, want 0 to %d", c.Rollbacks, maxRollbacks)
+	check(c.Audit || !c.Strict, "Strict requires Audit")
 	check(c.Proposals >= 0, "Proposals is %d, want 0 (default: 1000) or more", c.Proposals)
 	for _, i := range c.Only {
 		check(i >= 0, "Only holds %d, want a non-negative fault number", i)

@@ -92,27 +92,28 @@ const (
 
 // driverState is the state that a node needs to drive its engine.
 type driverState struct {
-	eng       memberEngine
-	features  *engine.Engine // the engine inside eng, for calls to its features
-	relays    relayPort
-	ports     []fabric.Port
-	frames    []engine.Frame
-	batches   []wire.Batch
-	rowMsgs   []*raftpb.Message
-	rowIn     fabric.Row // the peer's row that is being processed
-	decoders  []*wire.Decoder
-	tickets   map[uint64]ticket
-	settling  bool
-	wakeAt    time.Duration // local time of the pending timer; zero if none
-	held      []heldMessage
-	seen      orderRecord
-	chain     digestChain
-	bypasses  bypassRecord
-	waits     waitRecord
-	ordered   bool // this process uses ordered delivery
-	synthetic *syntheticSender
-	auditor   func(*audit.Input) audit.Output
-	attacker  *byzantine.Member // nil for an honest member
+	eng         memberEngine
+	features    *engine.Engine // the engine inside eng, for calls to its features
+	relays      relayPort
+	ports       []fabric.Port
+	frames      []engine.Frame
+	batches     []wire.Batch
+	rowMsgs     []*raftpb.Message
+	rowIn       fabric.Row // the peer's row that is being processed
+	decoders    []*wire.Decoder
+	tickets     map[uint64]ticket
+	settling    bool
+	wakeAt      time.Duration // local time of the pending timer; zero if none
+	held        []heldMessage
+	seen        orderRecord
+	chain       digestChain
+	bypasses    bypassRecord
+	waits       waitRecord
+	ordered     bool // this process uses ordered delivery
+	synthetic   *syntheticSender
+	auditor     func(*audit.Input) audit.Output
+	signEntries func(term uint64, entries []*raftpb.Entry) []byte
+	attacker    *byzantine.Member // nil for an honest member
 }
 
 // A ticket records what the simulator needs when a frame is acknowledged or lost. The simulator
@@ -149,6 +150,8 @@ func (n *node) memberConfig() engine.Config {
 	c, max := &n.c.cfg, n.sim.Capabilities().MaxFrame
 	cfg := engine.Config{Self: n.m.id, Incarnation: n.inc, Ports: []reach.Fabric{{Stream: true, MaxFrame: max}, {Relay: true, MaxFrame: max}}}
 	cfg.Audit = c.Audit
+	cfg.Strict = n.m.isStrict()
+	cfg.SignEntries = n.signEntries
 	cfg.Ordered = n.ordered
 	slow := c.lab == nil && c.Seed%2 == 1
 	if c.Elections != election.Off {
@@ -188,6 +191,7 @@ func (m *member) usesEarlyCommit() bool {
 func (n *node) newEngine() error {
 	direct := n.c.cfg.hooks.direct
 	n.ordered = n.c.cfg.Ordered && (direct == nil || !direct(n.m))
+	n.newAuditor()
 	cfg := n.memberConfig()
 	if h := n.c.cfg.hooks.member; h != nil {
 		h(&cfg)
@@ -199,8 +203,8 @@ func (n *node) newEngine() error {
 	if n.m.disk.memory != nil {
 		n.must(e.Rollback.RestorePeerPositions(n.m.disk.memory))
 	}
-	n.newAuditor()
 	n.features = e
+	n.loadAudit()
 	n.eng = soundEngine{e}
 	n.tickets = map[uint64]ticket{}
 	if h := n.c.cfg.hooks.engine; h != nil {
@@ -372,6 +376,9 @@ func (n *node) take() {
 	}
 	if out.Audit != nil {
 		n.audit(out.Audit)
+	}
+	for i := range out.Findings {
+		n.found(&out.Findings[i])
 	}
 	for i := range out.Elections {
 		n.c.electionEvent(n, out.Elections[i])

@@ -19,7 +19,7 @@ import (
 // send passes raft's outgoing messages through the engine to the ports.
 func (n *node) send(msgs []*raftpb.Message) {
 	if n.attacker != nil {
-		msgs = n.attacker.Send(msgs)
+		msgs = n.attack(msgs)
 	}
 	if len(msgs) == 0 {
 		return
@@ -317,7 +317,7 @@ func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
 	n.meet(peer)
 	if state.Up {
 		rows := n.c.cfg.lab == nil || n.c.cfg.lab.RowAcks
-		n.eng.Handshake(n.instant(), peer, state.Incarnation, engine.Features{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).usesEarlyCommit(), EarlyCommit: n.c.member(peer).usesEarlyCommit(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Rollback: n.c.cfg.Rollbacks > 0, Audit: n.c.cfg.Audit, Ordered: n.c.member(peer).node.ordered})
+		n.eng.Handshake(n.instant(), peer, state.Incarnation, engine.Features{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).usesEarlyCommit(), EarlyCommit: n.c.member(peer).usesEarlyCommit(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Rollback: n.c.cfg.Rollbacks > 0, Audit: n.c.cfg.Audit, SignsEntries: n.c.cfg.Audit, Strict: n.c.member(peer).isStrict(), Ordered: n.c.member(peer).node.ordered})
 		n.features.Proposals.Authenticated(peer, state.Incarnation)
 	}
 	n.eng.Link(n.instant(), peer, port, state.Up)

@@ -54,6 +54,7 @@ type header struct {
 	// These fields mirror those of Config.
 	EarlyCommit bool `json:"early_commit,omitempty"`
 	Audit       bool `json:"audit,omitempty"`
+	Strict      bool `json:"strict,omitempty"`
 	Leases      bool `json:"leases,omitempty"`
 	Retries     bool `json:"retries,omitempty"`
 	Pipeline    bool `json:"pipeline,omitempty"`
@@ -74,6 +75,9 @@ func (h header) String() string {
 	if h.Audit {
 		s += ", audit"
 	}
+	if h.Strict {
+		s += " (strict)"
+	}
 	if h.Leases {
 		s += ", leases"
 	}
@@ -87,7 +91,7 @@ func (h header) String() string {
 }
 
 func (s *Suite) header() header {
-	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Relays, s.Config.Ordered, s.Config.Rollbacks, s.Config.EarlyCommit, s.Config.Audit, s.Config.Leases, s.Config.Retries, s.Config.Pipeline}
+	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Relays, s.Config.Ordered, s.Config.Rollbacks, s.Config.EarlyCommit, s.Config.Audit, s.Config.Strict, s.Config.Leases, s.Config.Retries, s.Config.Pipeline}
 }
 
 type runKey struct {

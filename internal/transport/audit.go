@@ -1,6 +1,9 @@
 package transport
 
 import (
+	"errors"
+	"fmt"
+	"math"
 	"time"
 
 	"github.com/raftdv/dv/internal/core/audit"
@@ -19,6 +22,7 @@ func (t *Transport) newAudit() *auditor.Service {
 		CustomVerify: t.cfg.Network.Verify != nil,
 		Dir:          t.cfg.EvidenceDir,
 		Quarantine:   t.cfg.Quarantine,
+		Strict:       t.cfg.StrictAudit,
 		Logger:       t.lg.With(t.idField()),
 		Audited: func(out *audit.Output) {
 			t.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Audited(now, out) })
@@ -27,6 +31,40 @@ func (t *Transport) newAudit() *auditor.Service {
 			t.events.add(status.Event{Time: r.Time, Member: t.self(), Peer: r.Member, Audit: &r})
 		},
 	})
+}
+
+// hasCertificate reports whether this member has a peer certificate with which it can certify its key.
+func (t *Transport) hasCertificate() bool {
+	if c := t.cfg.Network.TLS; c != nil {
+		return len(c.Certificates) > 0
+	}
+	return t.TLSInfo.CertFile != ""
+}
+
+// loadLog shows the audit the entries that Config.Log holds at the start.
+func (t *Transport) loadLog() error {
+	log := t.cfg.Log
+	if !t.cfg.Audit || log == nil {
+		return nil
+	}
+
+	hard, _, errState := log.InitialState()
+	first, errFirst := log.FirstIndex()
+	last, errLast := log.LastIndex()
+	if err := errors.Join(errState, errFirst, errLast); err != nil {
+		return fmt.Errorf("read raft's log for the audit: %w", err)
+	}
+	if last < first {
+		return nil
+	}
+
+	first = max(first, last-min(last, audit.MaxWindow-1))
+	entries, err := log.Entries(first, last+1, math.MaxUint64)
+	if err != nil {
+		return fmt.Errorf("read raft's log for the audit: %w", err)
+	}
+	t.driver.engine.Audit.Load(entries, hard.GetCommit())
+	return nil
 }
 
 // reportFinding reports misbehavior that the engine has noticed. Without an audit, it is only logged.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric/mesh"
@@ -157,6 +158,13 @@ type Config struct {
 	Audit       bool
 	Quarantine  bool
 	EvidenceDir string
+	// StrictAudit makes this member accept only entries that their leader has signed, and follow no member
+	// that cannot sign. It requires Audit, and a certificate and trusted CAs in Transport.TLSInfo. The
+	// program's log must keep the unknown protobuf fields of entries. The default is false.
+	StrictAudit bool
+	// Log is raft's storage. The audit reads it once, in Start, so that a fork is also noticed in the
+	// entries from before a restart. It may be nil.
+	Log raft.Storage
 
 	// Delivery selects how raft messages are delivered. The default is DeliveryDirect.
 	// DeliveryOrdered requires ViewFile, and Members with an Epoch.
@@ -280,10 +288,10 @@ func (c *Config) checkFeatures() error {
 	}
 
 	auditLacksMembers := c.Audit && c.Members == nil
-	quarantineLacksAudit := c.Quarantine && !c.Audit
-	if auditLacksMembers || quarantineLacksAudit {
+	optionLacksAudit := (c.Quarantine || c.StrictAudit) && !c.Audit
+	if auditLacksMembers || optionLacksAudit {
 		errs = append(errs, errors.New(
-			"the option Quarantine requires Config.Audit, and Audit requires Config.Members"))
+			"the options Quarantine and StrictAudit require Config.Audit, and Audit requires Config.Members"))
 	}
 	return errors.Join(errs...)
 }

@@ -69,16 +69,18 @@ func (h *controlHandler) passFeatures() {
 
 func engineFeatures(m *mesh.Process) engine.Features {
 	return engine.Features{
-		Rows:        m.Features&featureRowAcks != 0,
-		Elections:   m.Features&featureElections != 0,
-		Proposals:   m.Features&featureProposals != 0,
-		QuorumReads: m.Features&featureQuorumReads != 0,
-		EarlyCommit: m.Features&featureEarlyCommit != 0,
-		Confirms:    m.Features&featureConfirmations != 0,
-		Attempts:    m.Features&featureAttempts != 0,
-		Rollback:    m.Features&featureRollback != 0,
-		Audit:       m.Features&featureAudit != 0,
-		Ordered:     m.Features&featureOrdered != 0,
+		Rows:         m.Features&featureRowAcks != 0,
+		Elections:    m.Features&featureElections != 0,
+		Proposals:    m.Features&featureProposals != 0,
+		QuorumReads:  m.Features&featureQuorumReads != 0,
+		EarlyCommit:  m.Features&featureEarlyCommit != 0,
+		Confirms:     m.Features&featureConfirmations != 0,
+		Attempts:     m.Features&featureAttempts != 0,
+		Rollback:     m.Features&featureRollback != 0,
+		Audit:        m.Features&featureAudit != 0,
+		Strict:       m.Features&featureStrict != 0,
+		SignsEntries: m.Features&featureSignsEntries != 0,
+		Ordered:      m.Features&featureOrdered != 0,
 	}
 }
 

@@ -30,13 +30,18 @@ func (t *Transport) initEngine() error {
 	if t.cfg.Audit {
 		t.audit = t.newAudit()
 	}
+	if t.cfg.StrictAudit {
+		if err := t.audit.CheckStrict(); err != nil {
+			return err
+		}
+	}
 	if err := t.driver.init(t.engineConfig()); err != nil {
 		return err
 	}
 
 	t.files.readPeerPositions()
 	t.rollbacks.setPosition()
-	return nil
+	return t.loadLog()
 }
 
 func (t *Transport) engineConfig() engine.Config {
@@ -60,6 +65,7 @@ func (t *Transport) engineConfig() engine.Config {
 		EarlyCommit:     t.cfg.EarlyCommit,
 		Confirm:         t.cfg.ConfirmLeader,
 		Audit:           t.cfg.Audit,
+		Strict:          t.cfg.StrictAudit,
 		Recover:         t.cfg.Rollback == RollbackRecover,
 		Ordered:         t.cfg.Delivery == DeliveryOrdered,
 		Order: ordered.EndpointConfig{
@@ -70,6 +76,9 @@ func (t *Transport) engineConfig() engine.Config {
 			IdleAfter:     reach.WarmUpIdleAfter,
 			StallAfter:    t.cfg.ElectionTimeout,
 		},
+	}
+	if t.audit != nil {
+		cfg.SignEntries = t.audit.SignEntries
 	}
 	if t.cfg.skipWarmUp {
 		cfg.WarmUp = 0

@@ -45,6 +45,10 @@ const (
 	formerOrdered
 	// featureOrdered means that the member has ordered delivery enabled.
 	featureOrdered
+	// featureSignsEntries means that the member has a certified key, and signs its entries for the peers
+	// that announce featureStrict. Such a peer accepts no others.
+	featureSignsEntries
+	featureStrict
 
 	// allFeatures is the set of features that this version supports.
 	allFeatures uint64 = (1<<iota - 1) &^ (formerProposals | formerOrdered)
@@ -54,7 +58,7 @@ const (
 var featureNames = []string{
 	"row-acks", "snapshots", "elections", "relays", "former-proposals", "authenticated-posts", "proposals",
 	"quorum-reads", "rollback", "audit", "early-commit", "confirmations", "requests", "attempts",
-	"former-ordered", "ordered",
+	"former-ordered", "ordered", "signs-entries", "strict-audit",
 }
 
 // describeFeatures returns the names of the features in f. Unknown bits are appended as one hexadecimal
@@ -94,6 +98,12 @@ func (t *Transport) features() uint64 {
 	}
 	if !t.cfg.Audit {
 		f &^= featureAudit
+	}
+	if !t.cfg.Audit || !t.hasCertificate() {
+		f &^= featureSignsEntries
+	}
+	if !t.cfg.StrictAudit {
+		f &^= featureStrict
 	}
 	if t.cfg.Delivery != DeliveryOrdered {
 		f &^= featureOrdered

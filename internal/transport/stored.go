@@ -14,7 +14,7 @@ import (
 // LogPosition, Audit or ProposalID.
 func (t *Transport) Stored(rd *raft.Ready) {
 	written := t.tracksLog() && (!raft.IsEmptySnap(rd.Snapshot) || len(rd.Entries) > 0)
-	if !written && t.cfg.ProposalID == nil {
+	if !written && t.cfg.ProposalID == nil && !t.cfg.Audit {
 		return
 	}
 
@@ -22,6 +22,7 @@ func (t *Transport) Stored(rd *raft.Ready) {
 		if written {
 			e.Stored(now, rd.Snapshot, rd.Entries)
 		}
+		e.Audit.Committed(rd.HardState.GetCommit())
 		e.Retries.Ready(now, rd)
 	})
 }
@@ -32,6 +33,7 @@ func (t *Transport) Stored(rd *raft.Ready) {
 func (t *Transport) Queued(rd *raft.Ready) {
 	t.driver.input(func(e *engine.Engine, now ordered.Instant) {
 		e.Queued(now, rd.Entries)
+		e.Audit.Committed(rd.HardState.GetCommit())
 		e.Retries.Ready(now, rd)
 	})
 }

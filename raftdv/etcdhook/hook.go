@@ -116,7 +116,9 @@ func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.
 		ApplyStalled:    applystall.New(server).Stalled,
 
 		Delivery:         delivery,
-		Audit:            s.Audit == SwitchOn,
+		Audit:            s.Audit != SwitchOff,
+		StrictAudit:      s.Audit == AuditStrict,
+		Log:              server.DVLog(),
 		Quarantine:       s.Exposed == ExposedQuarantine,
 		QuorumReads:      s.QuorumReads == SwitchOn,
 		EarlyCommit:      s.EarlyCommit == SwitchOn,

@@ -4,6 +4,7 @@ package etcdhook
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"os/signal"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
@@ -21,35 +23,51 @@ import (
 	"github.com/raftdv/dv/internal/transport/auditor"
 )
 
-// A byzantineTransport lets a simulated malicious member tamper with all outgoing raft messages. It
-// is used by the command "raftdv-lab attack".
+// A byzantineTransport lets a simulated malicious member tamper with all raft messages. It is used by
+// the command "raftdv-lab attack".
 type byzantineTransport struct {
-	*compat.Transport
+	Transport
+	raft rafthttp.Raft
 	mu   sync.Mutex // guards the field below
 	liar *byzantine.Member
+}
+
+// byzantineRaft shows the received messages to the attacker before raft gets them.
+type byzantineRaft struct {
+	rafthttp.Raft
+	l *byzantineTransport
 }
 
 // injectFaults makes the member Byzantine. It exits unless an attack is selected, so that the
 // binary cannot be used by accident.
 func injectFaults(t Transport, self types.ID) Transport {
 	attack, err := byzantine.Find(os.Getenv(byzantine.Env))
-	dv, ok := t.(*compat.Transport)
-	if err != nil || !ok {
+	if err != nil {
 		fmt.Fprintf(os.Stderr, "this etcd-dv binary injects Byzantine faults and is only for raftdv-lab attack: "+
-			"it requires the raftdv transport and %s: %v\n", byzantine.Env, err)
+			"it requires %s: %v\n", byzantine.Env, err)
 		os.Exit(2)
 	}
 
 	forge := func(b []byte) []byte {
 		return bytes.ReplaceAll(b, []byte(byzantine.Original), []byte(byzantine.Forged))
 	}
-	l := &byzantineTransport{Transport: dv, liar: byzantine.New(attack, fabric.MemberID(self), forge)}
+	l := &byzantineTransport{Transport: t, liar: byzantine.New(attack, fabric.MemberID(self), forge)}
+	switch t := t.(type) {
+	case *compat.Transport:
+		l.raft = t.Raft
+		t.Raft = byzantineRaft{Raft: l.raft, l: l}
+	case *rafthttp.Transport:
+		l.raft = t.Raft
+		t.Raft = byzantineRaft{Raft: l.raft, l: l}
+	}
+
 	auditor.NewByzantine = func(
 		s *audit.Signer, other func(fabric.MemberID) *audit.Signer,
 	) func(*audit.Input) audit.Output {
 		l.liar.SetSigner(s, other)
 		return l.step
 	}
+	auditor.SignByzantine = l.liar.SignEntries // It is called only within Send, which holds the lock.
 
 	// The member is honest until it receives the signal.
 	begin := make(chan os.Signal, 1)
@@ -72,7 +90,21 @@ func injectFaults(t Transport, self types.ID) Transport {
 func (l *byzantineTransport) Send(msgs []*raftpb.Message) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.Transport.Send(l.liar.Send(msgs))
+
+	send, inject := l.liar.Send(msgs)
+	l.Transport.Send(send)
+	for _, m := range inject {
+		go l.raft.Process(context.Background(), m) // Raft may be waiting for this call to return.
+	}
+}
+
+func (r byzantineRaft) Process(ctx context.Context, m *raftpb.Message) error {
+	if m.GetType() == raftpb.MsgProp {
+		r.l.mu.Lock()
+		r.l.liar.Receive(m)
+		r.l.mu.Unlock()
+	}
+	return r.Raft.Process(ctx, m)
 }
 
 func (l *byzantineTransport) step(in *audit.Input) audit.Output {

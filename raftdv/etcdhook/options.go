@@ -229,10 +229,12 @@ var options = []option{
 	},
 	{
 		name: "audit",
-		arg:  "on|off",
+		arg:  "on|strict|off",
 		def:  string(SwitchOn),
-		help: "on: members sign their votes and log digests, and report a member that equivocates; off: this " +
-			"member neither signs nor checks statements.",
+		help: "on: members compare their logs, sign their votes and entries, and report a fork or a member " +
+			"that equivocates; strict: this member also accepts only entries that their leader has signed, " +
+			"which needs etcd-dv and a peer certificate of its own at every voter; off: this member neither " +
+			"signs nor compares.",
 		set: func(s *Settings, v string) error { return setString(&s.Audit, v) },
 	},
 	{

@@ -153,8 +153,8 @@ type Settings struct {
 	// Rollback selects what happens to a member whose data directory was rolled back. The default
 	// is RollbackDetect.
 	Rollback Rollback
-	// Audit makes members sign their votes and log digests and report equivocation. The default is
-	// on.
+	// Audit makes members compare their logs, sign their votes and entries, and report equivocation. It
+	// may also be AuditStrict. The default is on.
 	Audit Switch
 	// Exposed selects what happens to a member that is proven to have signed conflicting
 	// statements. The default is ExposedReport.
@@ -255,7 +255,7 @@ func (s Settings) Validate() error {
 		oneOf("dv-background-commit", s.BackgroundCommit, SwitchOn, SwitchOff),
 		oneOf("dv-revision-index", s.RevisionIndex, SwitchOn, SwitchOff),
 		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackRecover, RollbackOff),
-		oneOf("dv-audit", s.Audit, SwitchOn, SwitchOff),
+		oneOf("dv-audit", s.Audit, SwitchOn, AuditStrict, SwitchOff),
 		oneOf("dv-exposed", s.Exposed, ExposedReport, ExposedQuarantine),
 		s.validQuarantine(),
 		s.validSuspectAfter(),
@@ -263,6 +263,10 @@ func (s Settings) Validate() error {
 		within("dv-control-timeout", s.ControlTimeout, minControlTimeout, maxControlTimeout),
 	)
 }
+
+// AuditStrict is the value of Settings.Audit with which a member also accepts only entries that their
+// leader has signed. Every voter then needs etcd-dv, the audit and a peer certificate of its own.
+const AuditStrict Switch = "strict"
 
 func (s Settings) validSuspectAfter() error {
 	if s.SuspectAfter != 0 && s.SuspectAfter < transport.MinSuspectAfter {
@@ -273,7 +277,7 @@ func (s Settings) validSuspectAfter() error {
 
 func (s Settings) validQuarantine() error {
 	if s.Exposed == ExposedQuarantine && s.Audit == SwitchOff {
-		return errors.New("dv-exposed=quarantine requires dv-audit=on, because only the audit can prove a member faulty")
+		return errors.New("dv-exposed=quarantine requires the audit, because only the audit can prove a member faulty")
 	}
 	return nil
 }

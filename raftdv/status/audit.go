@@ -1,6 +1,8 @@
 package status
 
 import (
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -13,16 +15,53 @@ type Audit struct {
 	Certified bool `json:"certified"`
 	// Quarantine is the value of raftdv.Config.Quarantine.
 	Quarantine bool `json:"quarantine"`
+	// Strict reports whether the member accepts only entries that their leader has signed.
+	Strict bool `json:"strict"`
+	// Unaudited lists the peers that the member cannot audit completely.
+	Unaudited []Unaudited `json:"unaudited,omitempty"`
 	// Reports holds the findings about current members, oldest first, with at most one report for
 	// each member and verdict. VerdictQuarantined is listed only while the quarantine lasts.
 	Reports []AuditReport `json:"reports,omitempty"`
+}
+
+// Unaudited describes what a member's audit cannot vouch for about one peer. It accuses nobody.
+type Unaudited struct {
+	Member fabric.MemberID `json:"member"`
+	// Disabled is true if the peer runs stock etcd, has the audit disabled or has never connected.
+	Disabled bool `json:"disabled,omitempty"`
+	// Silent is true if the peer has not answered queries about its log for two seconds.
+	Silent bool `json:"silent,omitempty"`
+	// Skipped is the number of entries that were never compared with the peer's, because too many later
+	// ones were stored first.
+	Skipped uint64 `json:"skipped,omitempty"`
+	// Unsigned is the number of entries that the peer sent as leader and did not sign before it restarted,
+	// and that it has not confirmed since.
+	Unsigned uint64 `json:"unsigned,omitempty"`
+}
+
+// String describes what is not audited.
+func (u *Unaudited) String() string {
+	var reasons []string
+	if u.Disabled {
+		reasons = append(reasons, "runs stock etcd, has the audit off or has not connected")
+	}
+	if u.Silent {
+		reasons = append(reasons, "does not answer queries about its log")
+	}
+	if u.Skipped > 0 {
+		reasons = append(reasons, fmt.Sprintf("has not compared %d earlier entries", u.Skipped))
+	}
+	if u.Unsigned > 0 {
+		reasons = append(reasons, fmt.Sprintf("has restarted with %d entries unsigned and unconfirmed", u.Unsigned))
+	}
+	return fmt.Sprintf("not audited: %s %s", u.Member, strings.Join(reasons, ", and "))
 }
 
 // An AuditReport is the most recent finding with a given verdict about a member.
 type AuditReport struct {
 	// Member is the ID of the accused member. It is 0 for a conflict.
 	Member fabric.MemberID `json:"member"`
-	// Involved is set for a conflict. It lists the members of which at least one is faulty.
+	// Involved is set for a conflict. It lists the members between which the conflict has arisen.
 	Involved []fabric.MemberID `json:"involved,omitempty"`
 	Verdict  Verdict           `json:"verdict"`
 	// Text describes the finding.

@@ -1,19 +1,12 @@
 package clusterbench
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
-	"go.etcd.io/etcd/api/v3/version"
-	"go.etcd.io/etcd/client/pkg/v3/types"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -228,31 +221,11 @@ func (c *campaigner) vote(to uint64, voter *clientv3.StatusResponse) *raftpb.Mes
 }
 
 func (c *campaigner) post(ctx context.Context, peerURL string, m *raftpb.Message) error {
-	body, err := proto.Marshal(m)
-	if err != nil {
-		return err
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, peerURL+"/raft", bytes.NewReader(body))
+	req, err := cluster.NewRaftRequest(ctx, peerURL, c.cluster, m)
 	if err != nil {
 		return err
 	}
 
-	req.Header.Set("Content-Type", "application/protobuf")
-	req.Header.Set("X-Server-From", types.ID(c.id).String())
-	req.Header.Set("X-Server-Version", version.Version)
-	req.Header.Set("X-Min-Cluster-Version", version.MinClusterVersion)
-	req.Header.Set("X-Etcd-Cluster-ID", types.ID(c.cluster).String())
 	req.Header.Set("X-PeerURLs", c.peerURL)
-
-	resp, err := c.http.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-
-	_, _ = io.Copy(io.Discard, resp.Body)
-	if resp.StatusCode != http.StatusNoContent {
-		return fmt.Errorf("%s: %s", peerURL, resp.Status)
-	}
-	return nil
+	return cluster.SendRaftRequest(c.http, req)
 }

@@ -29,16 +29,18 @@ func newAttackCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "attack [NAME...]",
 		Short: "Inject Byzantine faults and check that they are detected",
-		Long: `Attack starts local clusters with a Byzantine leader and reports how the honest members
+		Long: `Attack starts local clusters with a Byzantine member and reports how the honest members
 react. It runs each attack in the simulator, on etcd-dv processes and on stock etcd
 processes. It fails if the attack is not detected as expected or if an honest member is
-exposed. It never connects to an existing cluster.
+blamed. It never connects to an existing cluster.
 
 The Byzantine member is a separate binary, etcd-dv-byzantine, which "make lab" builds.
-Without arguments, all of the following attacks run. In each, the leader:
+Without arguments, all of the following attacks run. The attacker is the leader,
+unless stated otherwise. It:
 ` + list.String(),
 		Example: `  raftdv-lab attack two-logs --keep=kept       # save the evidence
   raftdv-lab attack two-logs --quarantine --members=5
+  raftdv-lab attack unsigned handover --strict
   raftdv-lab attack --simulated --members=3,5,7`,
 		RunE: o.run,
 	}
@@ -46,6 +48,7 @@ Without arguments, all of the following attacks run. In each, the leader:
 	f.IntSliceVar(&o.members, "members", []int{3}, "cluster sizes, from 3 to 7")
 	f.BoolVar(&o.simulated, "simulated", false, "run only the simulator")
 	f.BoolVar(&o.Quarantine, "quarantine", false, "make the honest etcd-dv members quarantine an exposed member")
+	f.BoolVar(&o.Strict, "strict", false, "run the honest members with --dv-audit=strict")
 	f.StringVar(&o.Keep, "keep", "", "directory in which to save the evidence, the CA certificate and the member list")
 	f.BoolVar(&o.asJSON, "json", false, "print a JSON object for each attack, with times in nanoseconds")
 	f.StringVar(&o.Byzantine, "byzantine", "", "path of etcd-dv-byzantine (default: next to this binary)")
@@ -57,13 +60,18 @@ Without arguments, all of the following attacks run. In each, the leader:
 func (o *attackOptions) run(cmd *cobra.Command, names []string) error {
 	if len(names) == 0 {
 		for _, a := range byzantine.Attacks {
-			names = append(names, a.Name)
+			if !o.simulated || !a.NeedsEtcd {
+				names = append(names, a.Name)
+			}
 		}
 	}
 	attacks := make([]*byzantine.Attack, len(names))
 	err := o.findBinaries(cmd)
 	for i := 0; i < len(names) && err == nil; i++ {
 		attacks[i], err = byzantine.Find(names[i])
+		if err == nil && o.simulated && attacks[i].NeedsEtcd {
+			err = fmt.Errorf("attack %s needs etcd: run it without --simulated", names[i])
+		}
 	}
 	if err != nil {
 		return err
@@ -102,7 +110,7 @@ func (o *attackOptions) findBinaries(cmd *cobra.Command) error {
 			errs = append(errs, fmt.Errorf("%s not found next to this binary: build it with make %s, or pass its path with --%s", name, target, flag))
 		}
 	}
-	find(&o.Byzantine, "byzantine", "etcd-dv-byzantine", "byzantine")
+	find(&o.Byzantine, "byzantine", "etcd-dv-byzantine", "lab")
 	find(&o.DV, "dv", "etcd-dv", "build")
 	find(&o.Stock, "stock", "etcd", "stock")
 	return errors.Join(errs...)

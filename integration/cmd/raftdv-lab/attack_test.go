@@ -40,7 +40,7 @@ func TestByzantineAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 	lab, _ := cluster.Build(t.Context(), cluster.Lab)
 	out, err := exec.CommandContext(t.Context(), lab, "attack", "two-logs", "--quarantine", "--json", "--keep", kept).CombinedOutput()
 	var r attack.Result
-	if err != nil || json.Unmarshal(out, &r) != nil || !r.DV.Replaced || !strings.HasPrefix(r.Stock.Harm, "two logs") {
+	if err != nil || json.Unmarshal(out, &r) != nil || !r.DV.Replaced || !r.Stock.Changed {
 		t.Fatalf("error %v, unexpected output: %s", err, out)
 	}
 

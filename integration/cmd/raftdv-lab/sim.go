@@ -48,6 +48,7 @@ type simOptions struct {
 	retries   bool
 	pipeline  bool
 	audit     bool
+	strict    bool
 }
 
 func newSimCmd() *cobra.Command {
@@ -85,7 +86,8 @@ fault schedule that still fails. See docs/research/simulator.md for what is simu
 	f.BoolVar(&o.pipeline, "pipeline", false, "write the log in the background, like --dv-pipeline=on, and add faults that slow down all disks")
 	f.BoolVar(&o.leases, "leases", false, "make leaders confirm their leadership with a quorum, as they do for etcd's leases")
 	f.BoolVar(&o.early, "early-commit", false, "enable early commit and quorum reads")
-	f.BoolVar(&o.audit, "audit", false, "enable auditing with signed statements, and check that no honest member is exposed")
+	f.BoolVar(&o.audit, "audit", false, "enable the audit, and check that no honest member is named")
+	f.BoolVar(&o.strict, "strict", false, "enable the audit in strict mode")
 	f.StringVar(&o.results, "results", "", "file that records the result of each seed, so that an interrupted run can be resumed")
 	f.BoolVar(&o.hash, "hash", false, "print the hash of the run as the last line")
 	f.BoolVar(&o.trace, "trace", false, "print faults and leader changes as they happen")
@@ -118,7 +120,7 @@ func (o *simOptions) run(cmd *cobra.Command) error {
 	}
 	suite := simulate.Suite{
 		First: o.seed, Seeds: o.seeds, Members: o.members, Results: o.results, Version: version.Version(),
-		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Relays: o.relays, Ordered: o.ordered, Rollbacks: o.rollbacks, EarlyCommit: o.early, Leases: o.leases, Retries: o.retries, Pipeline: o.pipeline, Audit: o.audit},
+		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Relays: o.relays, Ordered: o.ordered, Rollbacks: o.rollbacks, EarlyCommit: o.early, Leases: o.leases, Retries: o.retries, Pipeline: o.pipeline, Audit: o.audit || o.strict, Strict: o.strict},
 	}
 	if o.trace {
 		suite.Config.Trace = simulate.TraceTo(out)

@@ -60,6 +60,8 @@ type Placement struct {
 	Socket string
 	// Binary, if set, overrides Config.Binary.
 	Binary string
+	// Args are appended to the member's arguments, after Config.Args.
+	Args []string
 	// Prepare is called before each start, on an OS thread that is used only to start this process.
 	// The process inherits any changes that Prepare makes to the thread.
 	Prepare func() error

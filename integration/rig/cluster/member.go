@@ -143,7 +143,7 @@ func (m *Member) args() []string {
 		"--initial-cluster-state", m.state,
 	}
 	args = append(args, m.tls.args()...)
-	return append(args, c.extraArgs()...)
+	return slices.Concat(args, c.extraArgs(), m.place.Args)
 }
 
 // WaitReady waits until the member serves a linearizable read, which requires a leader. It fails if

@@ -20,6 +20,17 @@ type Config struct {
 	Quarantine bool
 	// Evidence is the evidence against other members that this member found before it restarted.
 	Evidence []*Evidence
+
+	// Strict makes the auditor fetch the keys in Output.LeaderKeys, and seek evidence for each fork.
+	Strict bool
+	// Certifies reports whether a key that a peer has sent in its own name is signed by a certificate
+	// for that peer. If it is nil, all such keys are accepted.
+	Certifies func(*Key) bool
+	// CurrentKey returns the key of Signer under the member's current certificate. If it is nil, the
+	// certificate never changes.
+	CurrentKey func() *Key
+	// LeaderKeys is the last value of Output.SaveKeys before this member restarted.
+	LeaderKeys []*Key
 }
 
 // Input holds the events since the last step and the current state of the cluster.
@@ -28,6 +39,12 @@ type Input struct {
 	Now     time.Duration
 	Facts   []Fact
 	Packets []Packet
+	// Entries lists the entries that this member has stored, in the order in which it did so. LogReplaced
+	// is true if those of earlier steps no longer describe the log, as after a snapshot. Commit is the
+	// commit index that belongs to the log with Entries.
+	Entries     []Entry
+	LogReplaced bool
+	Commit      uint64
 	// Peers must be listed in a deterministic order.
 	Peers []Peer
 	// Voters holds the incoming and the outgoing voters of raft's configuration. The second list is
@@ -43,8 +60,8 @@ type Input struct {
 // appending an entry. The member that acted must confirm it in a signed Claim.
 type Fact struct {
 	Kind Kind
-	// Member is the actor. It is 0 for a Log fact, which records that an entry was stored locally
-	// and is attributed to the leader of the entry's term.
+	// Member is the actor. That of a Log fact is always this member, because the entries of other
+	// leaders are in Input.Entries.
 	Member fabric.MemberID
 	Term   uint64
 	// Number is the election attempt for an Endorsement, the entry's index for Log, and the frame's
@@ -87,6 +104,12 @@ type Output struct {
 	// Quarantined lists the exposed members that a majority of the voters agrees to exclude. The
 	// caller must ignore their election and ordering messages.
 	Quarantined []fabric.MemberID
+	// Coverage lists the peers that are not audited completely.
+	Coverage []Coverage
+	// LeaderKeys holds, with Config.Strict, the key with which each peer signs its entries, if it is
+	// known. SaveKeys is set when the keys for Config.LeaderKeys have changed.
+	LeaderKeys []*Key
+	SaveKeys   []*Key
 	// Next is the latest time at which Step must be called again.
 	Next time.Duration
 }
@@ -106,11 +129,12 @@ const (
 
 // An Auditor signs claims about the local member's actions and checks the claims of its peers.
 type Auditor struct {
-	cfg      Config
-	now      time.Duration
-	voters   [2][]fabric.MemberID
-	out      Output
-	throttle Throttle
+	cfg            Config
+	now            time.Duration
+	voters         [2][]fabric.MemberID
+	reconfiguredAt time.Duration // when voters last changed after a leader was known, or 0
+	out            Output
+	throttle       Throttle
 
 	builder statementBuilder
 	self    *member
@@ -121,18 +145,25 @@ type Auditor struct {
 	// requested maps the short hash of an unknown key to the time at which it was requested.
 	requested map[uint64]time.Duration
 
-	term         uint64 // highest term with a known leader
-	unattributed series // locally stored entries of a term whose leader is not known yet
+	// leaderKeys holds the certified keys of the peers' recent processes, oldest first. The slice is never
+	// modified, because it is handed out.
+	leaderKeys []*Key
+
+	term uint64 // highest term with a known leader
+	log  window
 }
 
 // member is the auditor's state for one member.
 type member struct {
 	Peer
-	listedAt    time.Duration // when the member was last listed in Input.Peers
-	summary     summary
-	led         uint64 // the last term in which it acted as a leader
-	obligations obligations
-	exchange    exchange
+	listedAt      time.Duration // when the member was last listed in Input.Peers
+	restartedAt   time.Duration // when its incarnation last changed, or 0
+	summary       summary
+	led           uint64 // the last term in which it acted as a leader
+	obligations   obligations
+	exchange      exchange
+	comparison    comparison
+	certification certification
 
 	evidence *Evidence
 	// ID of the signing key in the latest evidence against the member, if that key could not be
@@ -146,11 +177,18 @@ func New(cfg Config) *Auditor {
 	if cfg.Owns == nil {
 		cfg.Owns = func(_ *Key, firstHand bool) bool { return firstHand }
 	}
+	if cfg.Certifies == nil {
+		cfg.Certifies = func(*Key) bool { return true }
+	}
+	if cfg.CurrentKey == nil {
+		cfg.CurrentKey = func() *Key { return cfg.Signer.Key }
+	}
 
 	a := &Auditor{
-		cfg:       cfg,
-		keyLogs:   []*keyLog{{key: cfg.Signer.Key, authenticated: true}},
-		requested: map[uint64]time.Duration{},
+		cfg:        cfg,
+		keyLogs:    []*keyLog{{key: cfg.Signer.Key, authenticated: true}},
+		requested:  map[uint64]time.Duration{},
+		leaderKeys: cfg.LeaderKeys,
 	}
 	a.self = a.addMember(cfg.Signer.Key.Member)
 	a.self.Signs = true
@@ -185,13 +223,14 @@ func (a *Auditor) peers() []*member { return a.members[1:] }
 func (a *Auditor) Step(in *Input) Output {
 	elapsed := in.Now - a.now
 	a.now = in.Now
-	a.voters = in.Voters
+	a.setVoters(in.Voters)
 	a.out = Output{Next: in.Now + idleStep}
 	a.updatePeers(in.Peers)
 
 	for i := range in.Facts {
 		a.handleFact(&in.Facts[i])
 	}
+	a.storeEntries(in)
 	if s := a.builder.sign(a.now, a.cfg.Signer); s != nil {
 		a.keyLogs[0].add(s)
 		a.send(&Message{Statements: []*Statement{s}}, a.peers()...)
@@ -211,10 +250,26 @@ func (a *Auditor) Step(in *Input) Output {
 	a.summarize(in.CannotVote)
 	for _, p := range a.peers() {
 		a.compare(p)
+		a.hurryComparison(p, len(in.Entries))
+		a.compareLogs(p)
 		a.checkObligations(p)
 		a.updateQuarantine(p)
+		a.describeCoverage(p)
+
+		a.requestLeaderKey(p)
+		if k := p.certification.key; k != nil {
+			a.out.LeaderKeys = append(a.out.LeaderKeys, k)
+		}
 	}
 	return a.out
+}
+
+func (a *Auditor) setVoters(voters [2][]fabric.MemberID) {
+	unchanged := slices.Equal(voters[0], a.voters[0]) && slices.Equal(voters[1], a.voters[1])
+	if !unchanged && a.term != 0 && len(a.voters[0]) > 0 {
+		a.reconfiguredAt = a.now
+	}
+	a.voters = voters
 }
 
 // stepBy asks for another step no later than t.
@@ -230,17 +285,25 @@ func (a *Auditor) updatePeers(peers []Peer) {
 			m = a.addMember(p.ID)
 		}
 
-		// A new incarnation cannot sign for the actions of the old one, so stop expecting that. The
-		// budget stays, or a peer could refill it by announcing restarts.
+		// A peer that is met late may have restarted meanwhile.
+		if p.Incarnation != m.Incarnation && (m.Incarnation != 0 || a.term != 0) {
+			m.restartedAt = a.now
+		}
+
+		// The budget outlasts a restart, or a peer could refill it by announcing restarts.
 		if m.Incarnation != 0 && p.Incarnation != m.Incarnation {
-			m.obligations = obligations{}
+			m.obligations.endProcess()
+			m.certification = certification{}
 			m.summary = summary{}
 			m.exchange = exchange{budget: m.exchange.budget}
 		}
 
 		if p.LastReceived > m.LastReceived {
-			// A long silence counts as one step, because the peer may have been cut off.
-			m.obligations.activeTime += min(p.LastReceived-m.LastReceived, idleStep)
+			// A long silence counts as one step, because the peer may have been cut off. This member cannot
+			// ask an unreachable peer for the statements that it has missed.
+			if p.Reachable {
+				m.obligations.activeTime += min(p.LastReceived-m.LastReceived, idleStep)
+			}
 
 			before := m.summary.key()
 			m.summary.parse(p.Summary)

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 
@@ -81,6 +82,24 @@ func (c *Claim) contradicts(o *Claim) bool {
 	return c.Kind.isRange() && o.First-1 == c.Last && o.Before != c.Digest
 }
 
+// precedes reports whether a process that makes both claims makes c first. It returns false if either
+// order is possible.
+func (c *Claim) precedes(o *Claim) bool {
+	// Frames are numbered independently of raft's terms.
+	if (c.Kind == Frames) != (o.Kind == Frames) {
+		return false
+	}
+
+	// Within a term, a member votes, then leads, and then endorses a successor.
+	stages := [...]int{Vote: 0, Log: 1, Frames: 1, Endorsement: 2}
+	order := cmp.Or(
+		cmp.Compare(c.Term, o.Term),
+		cmp.Compare(stages[c.Kind], stages[o.Kind]),
+		cmp.Compare(c.Last, o.First),
+	)
+	return order < 0
+}
+
 // extend returns the next value of a hash chain whose current value is digest, after the hash item
 // is appended.
 func extend(digest, item Hash) Hash {
@@ -98,12 +117,17 @@ func (c *Claim) subject() string {
 	case Endorsement:
 		return fmt.Sprintf("an endorsement of %s in attempt %d after term %d", c.Choice, c.First, c.Term)
 	case Log:
-		if c.First == c.Last {
-			return fmt.Sprintf("entry %d of term %d", c.First, c.Term)
-		}
-		return fmt.Sprintf("entries %d to %d of term %d", c.First, c.Last, c.Term)
+		return fmt.Sprintf("%s of term %d", c.indexes(), c.Term)
 	}
 	return fmt.Sprintf("agreed frames %d to %d", c.First, c.Last)
+}
+
+// indexes describes the range of a Log claim in words.
+func (c *Claim) indexes() string {
+	if c.First == c.Last {
+		return fmt.Sprintf("entry %d", c.First)
+	}
+	return fmt.Sprintf("entries %d to %d", c.First, c.Last)
 }
 
 // contradiction describes two contradicting claims in words for log messages.

@@ -6,16 +6,23 @@ import (
 	"fmt"
 )
 
-// Evidence proves that a member misbehaved. It consists of two statements that are signed with the
-// same key and cannot both be true.
+// Evidence proves that a member misbehaved. It consists of two things that the member has signed and
+// that cannot both be true: either two statements under Key, or two receipts.
 type Evidence struct {
 	Key *Key
 	A   *Statement
 	B   *Statement
+	// Receipts has two elements if A and B are nil. The first is signed with Key. The second may be
+	// signed with another key of the same member.
+	Receipts []*Receipt
 }
 
-// equivocation describes how the two statements conflict, or returns "" if they do not.
+// equivocation describes how the two halves conflict, or returns "" if they do not.
 func (e *Evidence) equivocation() string {
+	if e.Receipts != nil {
+		return e.twoLogs()
+	}
+
 	if a, b := contradicting(e.A, e.B); a != nil {
 		return contradiction(a, b)
 	}
@@ -23,6 +30,47 @@ func (e *Evidence) equivocation() string {
 		return fmt.Sprintf("two versions of its statement %d", e.A.Number)
 	}
 	return ""
+}
+
+// twoLogs implements equivocation for receipts. The log of a leader only grows during its term.
+func (e *Evidence) twoLogs() string {
+	a := e.Receipts[0]
+	b := e.Receipts[1]
+	index, conflicts := a.conflict(b)
+	if !conflicts || !a.sameSigner(b) || a.Term != b.Term {
+		return ""
+	}
+
+	text := fmt.Sprintf("two versions of entry %d as the leader of term %d", index, a.Term)
+	switch {
+	case e.SpansProcesses():
+		text += ", in two processes"
+	case a.Key.Public != b.Key.Public:
+		text += ", under two keys"
+	}
+	return text
+}
+
+// SpansProcesses reports whether the two halves claim to come from different processes of the member.
+// The member has then equivocated as well, unless its disk was rolled back, or the cluster was
+// restored with the same IDs, between the starts of those processes.
+func (e *Evidence) SpansProcesses() bool {
+	return e.Receipts != nil && e.Receipts[0].Key.Incarnation != e.Receipts[1].Key.Incarnation
+}
+
+// Verify returns nil if all keys in e can have been created only by the accused member. See Key.Verify.
+func (e *Evidence) Verify(r *Roster) error {
+	err := e.Key.Verify(r)
+	if e.Receipts == nil {
+		return err
+	}
+
+	// A key that is certainly not the member's outweighs one that is undecided.
+	second := e.Receipts[1].Key.Verify(r)
+	if err == nil || (second != nil && !errors.Is(second, ErrUndecided)) {
+		return second
+	}
+	return err
 }
 
 // String describes the equivocation in one sentence.
@@ -34,30 +82,44 @@ func (e *Evidence) check() error {
 	switch {
 	case e.equivocation() == "":
 		return errors.New("the two statements do not contradict each other")
-	case !e.Key.signed(e.A) || !e.Key.signed(e.B):
+	case !e.isSigned():
 		return errors.New("a statement in the evidence has no valid signature by the accused member's key")
 	}
 	return nil
 }
 
+func (e *Evidence) isSigned() bool {
+	if e.Receipts != nil {
+		return e.Receipts[0].isValid() && e.Receipts[1].isValid()
+	}
+	return e.Key.signed(e.A) && e.Key.signed(e.B)
+}
+
 const (
+	// An evidence file begins with evidenceMagic if it holds statements, and otherwise with receiptsMagic.
 	evidenceMagic = "raftdv evidence 1\n"
+	receiptsMagic = "raftdv evidence 1, signed entries\n"
 	// Extension is the file name extension of evidence files.
 	Extension = ".evidence"
 	// MaxEvidence bounds encoded evidence, in bytes.
-	MaxEvidence = maxKey + 4<<10
+	MaxEvidence = 2*(maxKey+maxReceipt) + 1<<10
 )
 
 // Bytes returns the content of an evidence file, which is a magic line followed by the key and the
-// two statements, each prefixed with its length.
+// two statements, or by two pairs of a key and a receipt. Each part is prefixed with its length.
 func (e *Evidence) Bytes() []byte {
+	if e.Receipts != nil {
+		b := e.Receipts[0].appendWithKey([]byte(receiptsMagic))
+		return e.Receipts[1].appendWithKey(b)
+	}
+
 	b := appendBytes([]byte(evidenceMagic), e.Key.encoded)
 	b = appendBytes(b, e.A.encoded)
 	return appendBytes(b, e.B.encoded)
 }
 
-// ParseEvidence decodes the output of Evidence.Bytes. It fails unless both statements are signed by
-// the key and contradict each other. The caller must use Key.Verify to establish who owns the key.
+// ParseEvidence decodes the output of Evidence.Bytes. It fails unless both halves are signed and
+// contradict each other. The caller must use Evidence.Verify to establish who owns the keys.
 func ParseEvidence(b []byte) (*Evidence, error) {
 	e, err := decodeEvidence(b)
 	if err != nil {
@@ -71,6 +133,10 @@ func ParseEvidence(b []byte) (*Evidence, error) {
 
 // decodeEvidence decodes evidence without checking it.
 func decodeEvidence(b []byte) (e *Evidence, err error) {
+	if rest, ok := bytes.CutPrefix(b, []byte(receiptsMagic)); ok {
+		return decodeReceipts(rest)
+	}
+
 	b, ok := bytes.CutPrefix(b, []byte(evidenceMagic))
 	r := reader{b: b}
 	key := r.bytes()
@@ -81,7 +147,7 @@ func decodeEvidence(b []byte) (e *Evidence, err error) {
 	}
 
 	e = new(Evidence)
-	e.Key, err = parseKey(key)
+	e.Key, err = ParseKey(key)
 	if err != nil {
 		return nil, err
 	}
@@ -91,4 +157,21 @@ func decodeEvidence(b []byte) (e *Evidence, err error) {
 	}
 	e.B, err = parseStatement(second)
 	return e, err
+}
+
+func decodeReceipts(b []byte) (*Evidence, error) {
+	r := reader{b: b}
+	first, err := readReceipt(&r)
+	if err != nil {
+		return nil, err
+	}
+	second, err := readReceipt(&r)
+	if err != nil {
+		return nil, err
+	}
+
+	if !r.done() {
+		return nil, fmt.Errorf("%w: the evidence is followed by other data", errMalformed)
+	}
+	return &Evidence{Key: first.Key, Receipts: []*Receipt{first, second}}, nil
 }

@@ -75,6 +75,19 @@ func (a *Auditor) handlePacket(p *Packet) {
 	if len(m.Request) > 0 {
 		a.respond(from, a.keyLog(m.Request[0]), m.Request[1:])
 	}
+
+	if m.LogQuery != nil {
+		a.answerQuery(from, m.LogQuery)
+	}
+	if m.LogAnswer != nil {
+		a.handleAnswer(from, m.LogAnswer, m.Receipt)
+	}
+	if m.WantsLeaderKey {
+		a.sendLeaderKey(from)
+	}
+	if m.LeaderKey != nil {
+		a.handleLeaderKey(from, m.LeaderKey)
+	}
 }
 
 // respond answers a request from p. It sends the statements in the log b, newest first, except for

@@ -11,8 +11,8 @@ import (
 type Finding struct {
 	// Member is the accused member. It is 0 if the finding accuses nobody in particular.
 	Member fabric.MemberID
-	// Involved is set if Member is 0. It is sorted, and lists the members of which at least one is
-	// faulty.
+	// Involved is set if Member is 0. It is sorted, and lists the members between which the conflict
+	// has arisen. One of them is faulty, unless another member has voted for two leaders.
 	Involved []fabric.MemberID
 	Verdict  Verdict
 	Text     string

@@ -55,7 +55,11 @@ func (b *binding) message() []byte {
 	return appendFixed([]byte(bindingDomain), b)
 }
 
-func parseKey(b []byte) (*Key, error) {
+// Bytes returns the encoding of k, which the caller must not modify.
+func (k *Key) Bytes() []byte { return k.encoded }
+
+// ParseKey decodes the result of Key.Bytes. It verifies nothing, and retains b.
+func ParseKey(b []byte) (*Key, error) {
 	k := &Key{encoded: b, id: sha256.Sum256(b)}
 
 	r := reader{b: b}
@@ -82,8 +86,19 @@ type Signer struct {
 func NewSigner(o Owner, seed [ed25519.SeedSize]byte, cert *tls.Certificate) (*Signer, error) {
 	private := ed25519.NewKeyFromSeed(seed[:])
 	public := private.Public().(ed25519.PublicKey)
-	b := binding{Owner: o, Public: [ed25519.PublicKeySize]byte(public)}
 
+	k, err := certify(binding{Owner: o, Public: [ed25519.PublicKeySize]byte(public)}, cert)
+	if err != nil {
+		return nil, err
+	}
+	return &Signer{Key: k, private: private}, nil
+}
+
+// Recertify returns the signer's key under another certificate, for example a renewed one.
+func (s *Signer) Recertify(cert *tls.Certificate) (*Key, error) { return certify(s.Key.binding, cert) }
+
+// certify returns the key with the binding b, which it signs with cert unless that is nil.
+func certify(b binding, cert *tls.Certificate) (*Key, error) {
 	var chain, signature []byte
 	if cert != nil {
 		signer, ok := cert.PrivateKey.(crypto.Signer)
@@ -105,11 +120,7 @@ func NewSigner(o Owner, seed [ed25519.SeedSize]byte, cert *tls.Certificate) (*Si
 	encoded = appendBytes(encoded, signature)
 
 	// Parsing applies the size limit that the peers will apply.
-	k, err := parseKey(encoded)
-	if err != nil {
-		return nil, err
-	}
-	return &Signer{Key: k, private: private}, nil
+	return ParseKey(encoded)
 }
 
 func algorithm(public crypto.PublicKey) (x509.SignatureAlgorithm, crypto.SignerOpts) {
@@ -162,7 +173,8 @@ func (k *Key) Verify(r *Roster) error {
 		return err
 	}
 	if r.Allows != nil && !r.Allows(leaf) {
-		return fmt.Errorf("the key's certificate (%s) has none of the names that are allowed for peers", leaf.Subject)
+		return fmt.Errorf("the key's certificate (%s) is revoked, or has none of the names that are allowed for peers",
+			leaf.Subject)
 	}
 
 	fits := func(peerURL string) bool {

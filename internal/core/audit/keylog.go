@@ -86,6 +86,36 @@ func (b *keyLog) claims(kind Kind, term uint64) iter.Seq[*Claim] {
 	}
 }
 
+// mentions reports whether b, which may be nil, has a vote or entries of the given term.
+func (b *keyLog) mentions(term uint64) bool {
+	for _, kind := range []Kind{Vote, Log} {
+		for range b.claims(kind, term) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayHaveLost reports whether c may be in a statement that precedes the newest one in b, and that this
+// member has discarded or has never received. That happens if it learns of an action late. b may be nil.
+func (b *keyLog) mayHaveLost(c *Claim) bool {
+	if b == nil {
+		return false
+	}
+
+	next := b.last() + 1
+	for _, s := range slices.Backward(b.statements) {
+		if s.Number != next-1 {
+			return true
+		}
+		if slices.ContainsFunc(s.Claims, func(o Claim) bool { return o.precedes(c) }) {
+			return false
+		}
+		next = s.Number
+	}
+	return next > 1
+}
+
 // keyLog returns the log of the key with the given short hash, or nil if the key is unknown.
 func (a *Auditor) keyLog(key uint64) *keyLog {
 	if i := slices.IndexFunc(a.keyLogs, func(b *keyLog) bool { return short(b.key.id) == key }); i >= 0 {
@@ -210,6 +240,14 @@ func (a *Auditor) handleEvidence(from *member, e *Evidence) {
 	from.exchange.pay(keyCost)
 	if err := e.check(); err != nil {
 		a.suspect(from, Unproven, "sent invalid evidence: %v", err)
+		return
+	}
+
+	if e.Receipts != nil {
+		// An honest peer can know more about the keys than this member, so it is not suspected.
+		if m != a.self && a.acceptsReceipts(e) {
+			a.accuse(from, e, true)
+		}
 		return
 	}
 

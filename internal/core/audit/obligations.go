@@ -2,7 +2,6 @@ package audit
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"slices"
 	"time"
 )
@@ -18,16 +17,19 @@ const (
 	// bounds the entries that it has yet to sign, and separately the frames.
 	maxPendingClaims = 64
 	maxItems         = 4 * maxRange
+	// maxTerms bounds the terms for which one peer has yet to sign entries.
+	maxTerms = 16
 )
 
-// obligations tracks the observed actions of a peer's current incarnation that the peer must still
-// confirm with signed claims.
+// obligations tracks the observed actions of a peer that the peer must still confirm with signed claims.
 type obligations struct {
 	// total time for which the peer was heard from; all signing timeouts are measured on this clock
 	activeTime time.Duration
 	pending    []pendingClaim
-	log        series
-	frames     series
+	// logs holds the entries of each term that the peer has led, oldest first. They outlive their term and
+	// the process that sent them.
+	logs   []*series
+	frames series
 }
 
 // A pendingClaim is a vote or endorsement that a peer has not signed yet. If its kind is Leads, the
@@ -35,6 +37,8 @@ type obligations struct {
 type pendingClaim struct {
 	Claim
 	since time.Duration
+	// observedAt is like since, but on the auditor's clock.
+	observedAt time.Duration
 }
 
 // A series holds the hashes of consecutive log entries or ordered frames from one peer, which have
@@ -50,6 +54,11 @@ type series struct {
 	// entries or frames had been discarded. It is reset to 0 at the next successful comparison with
 	// a claim.
 	behindSince time.Duration
+
+	// ended is true if the process that sent the items has been replaced. mayHaveEnded is true if the
+	// series began so shortly after a restart that either process may have sent them.
+	ended        bool
+	mayHaveEnded bool
 }
 
 type item struct {
@@ -57,18 +66,17 @@ type item struct {
 	since time.Duration
 }
 
-func (s *series) add(f *Fact, since time.Duration) {
-	if f.Term != s.term {
-		*s = series{term: f.Term}
-	}
-
+func (s *series) add(number uint64, hash Hash, since time.Duration) {
 	// After a gap, or when the series is full, the earlier items are given up unchecked.
-	if f.Number != s.first+uint64(len(s.items)) || len(s.items) == maxItems {
-		s.first = f.Number
+	if number != s.end() || len(s.items) == maxItems {
+		s.first = number
 		s.items = nil
 	}
-	s.items = append(s.items, item{hash: f.hash(), since: since})
+	s.items = append(s.items, item{hash: hash, since: since})
 }
+
+// end returns the number after that of the last item.
+func (s *series) end() uint64 { return s.first + uint64(len(s.items)) }
 
 // drop discards the first n items, or all items if there are fewer.
 func (s *series) drop(n uint64) {
@@ -77,116 +85,192 @@ func (s *series) drop(n uint64) {
 	s.items = s.items[n:]
 }
 
-func (f *Fact) hash() (sum Hash) {
-	h := sha256.New()
-	h.Write([]byte{f.Type})
-	h.Write(f.Data)
-	h.Sum(sum[:0])
-	return sum
+// log returns the series for the entries of term, or nil if the peer is not known to have led it.
+func (d *obligations) log(term uint64) *series {
+	if i := slices.IndexFunc(d.logs, func(s *series) bool { return s.term == term }); i >= 0 {
+		return d.logs[i]
+	}
+	return nil
+}
+
+// beginTerm prepares for the entries that the peer sends as the leader of s.term.
+func (d *obligations) beginTerm(s *series) {
+	d.logs = slices.DeleteFunc(d.logs, func(o *series) bool { return len(o.items) == 0 })
+
+	// The newest series makes room, so that rapid changes of term cannot keep the oldest from expiring.
+	if len(d.logs) == maxTerms {
+		d.logs = d.logs[:maxTerms-1]
+	}
+	d.logs = append(d.logs, s)
+}
+
+// addEntry records an entry that the peer must sign.
+func (d *obligations) addEntry(term, index uint64, content Hash) {
+	if d.log(term) == nil {
+		d.beginTerm(&series{term: term, mayHaveEnded: true})
+	}
+	d.log(term).add(index, content, d.activeTime)
+}
+
+// truncate gives up the entries from index on, which this member's log no longer holds.
+func (d *obligations) truncate(index uint64) {
+	for _, s := range d.logs {
+		if index < s.end() {
+			s.items = s.items[:max(index, s.first)-s.first]
+		}
+	}
+}
+
+// endProcess records that the peer's process has been replaced. Its successor
+// cannot sign for it. Every crash leaves the actions of the last moments unsigned, so that is no
+// ground for a suspicion. The entries stay on record until the peer confirms them.
+func (d *obligations) endProcess() {
+	d.pending = nil
+	d.frames = series{}
+	for _, s := range d.logs {
+		s.ended = true
+	}
+}
+
+// abandoned returns the number of entries that earlier processes have left unsigned.
+func (d *obligations) abandoned() (n uint64) {
+	for _, s := range d.logs {
+		if s.ended {
+			n += uint64(len(s.items))
+		}
+	}
+	return n
+}
+
+// isAbandoned reports whether an earlier process has left any of the entries from first to last unsigned.
+func (d *obligations) isAbandoned(first, last uint64) bool {
+	return slices.ContainsFunc(d.logs, func(s *series) bool {
+		return s.ended && len(s.items) > 0 && s.first <= last && first < s.end()
+	})
+}
+
+// hadJustRestarted reports whether an action that was observed at the given time may be one of an earlier
+// process of m, whose messages can arrive after the handshake of its successor.
+func (m *member) hadJustRestarted(at time.Duration) bool {
+	return m.restartedAt != 0 && at-m.restartedAt < signingTimeout
+}
+
+// expectsSignatures reports whether m, which may be nil, is a peer that must sign its actions. Nothing
+// is expected of a peer that does not audit, or that is exposed already.
+func (a *Auditor) expectsSignatures(m *member) bool {
+	return m != nil && m != a.self && m.Signs && m.evidence == nil
 }
 
 // handleFact processes an observed action, such as a vote. It queues an action of this member to be
 // signed, and records that a peer must sign its own.
 func (a *Auditor) handleFact(f *Fact) {
 	m := a.member(f.Member)
-	if f.Kind == Log {
-		// An entry is the action of its term's leader.
-		if i := slices.IndexFunc(a.members, func(m *member) bool { return m.obligations.log.term == f.Term }); i >= 0 {
-			m = a.members[i]
-		} else if f.Term > a.term {
-			// A leader may store entries before it sends any message.
-			a.unattributed.add(f, 0)
-		}
-	}
 	if m == nil {
 		return
 	}
 
 	c := Claim{Kind: f.Kind, Term: f.Term, First: f.Number, Last: f.Number, Choice: f.Choice}
+	d := &m.obligations
 	switch {
 	case f.Kind == Leads:
 		a.handleLeader(m, c)
 	case m == a.self:
-		a.builder.claim(c, f.hash())
-	case !m.Signs || m.evidence != nil:
-		// Nothing is expected of a peer that does not audit, or that is exposed already.
-	case f.Kind == Log:
-		m.obligations.log.add(f, m.obligations.activeTime)
+		a.builder.claim(c, contentHash(f.Type, f.Data))
+	case !a.expectsSignatures(m) || m.hadJustRestarted(a.now):
 	case f.Kind == Frames:
-		m.obligations.frames.add(f, m.obligations.activeTime)
+		if d.frames.term != f.Term {
+			d.frames = series{term: f.Term}
+		}
+		d.frames.add(f.Number, contentHash(f.Type, f.Data), d.activeTime)
 	default:
-		m.obligations.expect(c)
+		d.expect(a.now, c)
 	}
 }
 
 // expect starts the signing timeout for c, unless it is running.
-func (d *obligations) expect(c Claim) {
+func (d *obligations) expect(now time.Duration, c Claim) {
 	known := slices.ContainsFunc(d.pending, func(o pendingClaim) bool { return o.Claim == c })
 	if !known && len(d.pending) < maxPendingClaims {
-		d.pending = append(d.pending, pendingClaim{Claim: c, since: d.activeTime})
+		d.pending = append(d.pending, pendingClaim{Claim: c, since: d.activeTime, observedAt: now})
 	}
 }
 
 // handleLeader records that m acts as leader. Signed votes are not required of the first leader
 // that this process sees, because it may have been elected long ago.
 func (a *Auditor) handleLeader(m *member, c Claim) {
-	if c.Term <= m.obligations.log.term {
+	if c.Term <= m.led {
+		return
+	}
+	m.led = c.Term
+
+	isNew := a.term != 0
+	a.term = max(a.term, c.Term)
+	if m == a.self {
 		return
 	}
 
-	isNew := a.term != 0 && c.Term > m.led
-	m.obligations.log = series{term: c.Term, fromStart: isNew}
-	m.led = c.Term
-	if m != a.self && isNew {
-		m.obligations.expect(c)
-	}
-
-	// The entries that this member stored before it was known to lead turn out to be its own.
-	if u := &a.unattributed; m == a.self && u.term == c.Term {
-		for i, it := range u.items {
-			index := u.first + uint64(i)
-			a.builder.claim(Claim{Kind: Log, Term: u.term, First: index, Last: index}, it.hash)
-		}
-	}
-
-	a.term = max(a.term, c.Term)
-	if a.unattributed.term <= a.term {
-		a.unattributed = series{}
+	m.obligations.beginTerm(&series{term: c.Term, fromStart: isNew, mayHaveEnded: m.hadJustRestarted(a.now)})
+	if isNew {
+		m.obligations.expect(a.now, c)
 	}
 }
 
 // checkObligations compares the observed actions of p with the claims that it has signed.
 func (a *Auditor) checkObligations(p *member) {
 	d := &p.obligations
+	current := a.keyLogOf(p, p.summary.key())
+
 	d.pending = slices.DeleteFunc(d.pending, func(o pendingClaim) bool {
 		switch {
-		case a.isSigned(p, &o.Claim):
+		case o.Kind != Leads && a.isSigned(p, &o.Claim):
 			return true
 		case d.activeTime-o.since < signingTimeout:
 			return false
 		case o.Kind == Leads:
-			a.suspect(p, Unelected, "leads term %d, but no majority has signed a vote for it", o.Term)
-		default:
+			if !a.mayBeElected(p, &o) {
+				a.suspect(p, Unelected, "leads term %d, but no majority has signed a vote for it", o.Term)
+			}
+		case !current.mayHaveLost(&o.Claim):
 			a.suspect(p, Missing, "has not signed %s", o.subject())
 		}
 		return true
 	})
 
-	// A peer cannot meet its obligations by announcing another member's key.
-	b := a.keyLog(p.summary.key())
-	if b != nil && !p.isAccountableFor(b) {
-		b = nil
+	a.checkSeries(p, current, Frames, &d.frames)
+	for _, s := range d.logs {
+		if s.mayHaveEnded && len(s.items) > 0 && d.activeTime-s.items[0].since >= signingTimeout {
+			s.mayHaveEnded = false
+			s.ended = s.ended || (p.restartedAt != 0 && !current.mentions(s.term))
+		}
+		if !s.ended {
+			a.checkSeries(p, current, Log, s)
+			continue
+		}
+
+		// The last statements of the earlier process may still arrive from other members.
+		for _, b := range a.keyLogs {
+			if p.isAccountableFor(b) && b.mentions(s.term) {
+				a.checkSeries(p, b, Log, s)
+			}
+		}
+		if compared := p.comparison.next; p.Signs && compared > s.first {
+			s.drop(compared - s.first)
+		}
 	}
-	a.checkSeries(p, b, Log, &d.log)
-	a.checkSeries(p, b, Frames, &d.frames)
 }
 
-// isSigned reports whether p has signed c or, if its kind is Leads, whether p was elected.
-func (a *Auditor) isSigned(p *member, c *Claim) bool {
-	if c.Kind == Leads {
-		return a.isElected(p, c.Term)
+// keyLogOf returns the statements under the key with the given short hash, or nil. A peer cannot meet its
+// obligations by announcing another member's key.
+func (a *Auditor) keyLogOf(p *member, key uint64) *keyLog {
+	b := a.keyLog(key)
+	if b == nil || !p.isAccountableFor(b) {
+		return nil
 	}
+	return b
+}
 
+// isSigned reports whether p has signed c.
+func (a *Auditor) isSigned(p *member, c *Claim) bool {
 	for _, b := range a.keyLogs {
 		if !p.isAccountableFor(b) {
 			continue
@@ -200,18 +284,35 @@ func (a *Auditor) isSigned(p *member, c *Claim) bool {
 	return false
 }
 
-// isElected reports whether a majority may have voted for p in the given term.
-func (a *Auditor) isElected(p *member, term uint64) bool {
-	if len(a.voters[0]) == 0 {
+// mayBeElected reports whether a majority may have voted for p in the term that it was seen to lead.
+func (a *Auditor) mayBeElected(p *member, leads *pendingClaim) bool {
+	// Other members may have been the voters at the time.
+	votersChanged := a.reconfiguredAt != 0 && leads.observedAt-a.reconfiguredAt < signingTimeout
+	if votersChanged || !slices.Contains(a.voters[0], p.ID) {
 		return true
 	}
 
-	vote := Claim{Kind: Vote, Term: term, Choice: p.ID}
+	vote := Claim{Kind: Vote, Term: leads.Term, Choice: p.ID}
 	return a.isMajority(func(v *member) bool {
-		// A vote that cannot be checked counts in the leader's favor.
-		unverifiable := v == nil || !v.Signs
-		return unverifiable || v == p || a.isSigned(v, &vote)
+		return v == nil || v == p || a.isSigned(v, &vote) || a.mayHaveVoted(v, &vote, leads.observedAt)
 	})
+}
+
+// mayHaveVoted reports whether v may have cast a vote of which this member has no statement. Such a vote
+// counts in the leader's favor. observedAt is when the leader was first seen.
+func (a *Auditor) mayHaveVoted(v *member, vote *Claim, observedAt time.Duration) bool {
+	if v == a.self {
+		return a.keyLogs[0].mayHaveLost(vote)
+	}
+
+	// A voter may crash before it signs.
+	isAbsent := !v.Signs || a.now-v.LastReceived >= idleStep
+	if isAbsent || v.hadJustRestarted(observedAt) {
+		return true
+	}
+
+	b := a.keyLogOf(v, v.summary.key())
+	return b == nil || b.last() < v.summary.heads[0].last || b.mayHaveLost(vote)
 }
 
 // checkSeries compares the entries or frames in s with the claims that p has signed in b, reports any
@@ -252,18 +353,19 @@ func (a *Auditor) checkRange(p *member, b *keyLog, kind Kind, s *series) uint64 
 
 		// If only later claims are known, this member is probably catching up and the claims for
 		// these items were discarded. Skip the items without a suspicion, for at most rangeTimeout.
+		missing := Claim{Kind: kind, Term: s.term, First: s.first, Last: s.first + n - 1}
 		onlyLater := next != nil && !earlier
-		if onlyLater && (!s.fromStart || next.Before != Hash{}) {
+		isBehind := onlyLater && (!s.fromStart || next.Before != Hash{})
+		if isBehind || (waited >= signingTimeout && b.mayHaveLost(&missing)) {
 			s.behindSince = cmp.Or(s.behindSince, now)
 			if now-s.behindSince < rangeTimeout {
 				return n
 			}
 		}
 
-		if waited < signingTimeout {
+		if waited < signingTimeout || s.ended {
 			return 0
 		}
-		missing := Claim{Kind: kind, Term: s.term, First: s.first, Last: s.first + n - 1}
 		a.suspect(p, Missing, "has not signed %s", missing.subject())
 		return n
 
@@ -280,7 +382,7 @@ func (a *Auditor) checkRange(p *member, b *keyLog, kind Kind, s *series) uint64 
 
 		// Report missing entries only for the current term, because those of an earlier term may
 		// legitimately never arrive.
-		if kind == Log && s.term == a.term {
+		if kind == Log && s.term == a.term && !s.ended {
 			a.suspect(p, Mismatch, "signed %s, but sent only %d of them", next.subject(), n)
 		}
 		return n

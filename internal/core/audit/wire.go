@@ -24,6 +24,16 @@ type Message struct {
 	// and the rest are the short hashes of statements that the sender already has. If there are no
 	// such statements, the key itself is requested too.
 	Request []uint64
+
+	// LogQuery and LogAnswer compare logs. In strict mode, the answer to a query for a single entry comes
+	// with the Receipt for that entry.
+	LogQuery  *LogQuery
+	LogAnswer *LogAnswer
+	Receipt   *Receipt
+
+	// WantsLeaderKey asks for LeaderKey, which is the sender's key under its current certificate.
+	WantsLeaderKey bool
+	LeaderKey      *Key
 }
 
 const (
@@ -31,11 +41,16 @@ const (
 	partStatement
 	partEvidence
 	partRequest
+	partLogQuery
+	partLogAnswer
+	partReceipt
+	partWantsLeaderKey
+	partLeaderKey
 
 	// maxResponse bounds the statements in a message and MaxMessage bounds the whole message, in
 	// bytes.
 	maxResponse = 16 << 10
-	MaxMessage  = maxKey + maxResponse + 1<<10
+	MaxMessage  = max(maxKey+maxResponse, MaxEvidence) + 1<<10
 )
 
 // short returns the first 8 bytes of h. A short hash only identifies a key or statement, and is
@@ -56,6 +71,23 @@ func (m *Message) Bytes() (b []byte) {
 	if len(m.Request) > 0 {
 		b = appendBytes(append(b, partRequest), appendFixed(nil, m.Request))
 	}
+
+	if m.LogQuery != nil {
+		b = appendBytes(append(b, partLogQuery), appendFixed(nil, m.LogQuery))
+	}
+	if m.LogAnswer != nil {
+		b = appendBytes(append(b, partLogAnswer), appendFixed(nil, m.LogAnswer))
+	}
+	if m.Receipt != nil {
+		b = appendBytes(append(b, partReceipt), m.Receipt.appendWithKey(nil))
+	}
+
+	if m.WantsLeaderKey {
+		b = appendBytes(append(b, partWantsLeaderKey), nil)
+	}
+	if m.LeaderKey != nil {
+		b = appendBytes(append(b, partLeaderKey), m.LeaderKey.encoded)
+	}
 	return b
 }
 
@@ -67,7 +99,7 @@ func ParseMessage(b []byte) (m Message, err error) {
 		r.fixed(&part)
 		switch content := r.bytes(); part {
 		case partKey:
-			m.Key, err = parseKey(content)
+			m.Key, err = ParseKey(content)
 		case partStatement:
 			var s *Statement
 			s, err = parseStatement(content)
@@ -78,6 +110,18 @@ func ParseMessage(b []byte) (m Message, err error) {
 			// An honest request lists one key and at most maxStatements hashes. Ignore any more.
 			m.Request = make([]uint64, min(len(content)/8, 1+maxStatements))
 			_, err = binary.Decode(content, le, m.Request)
+		case partLogQuery:
+			m.LogQuery = new(LogQuery)
+			_, err = binary.Decode(content, le, m.LogQuery)
+		case partLogAnswer:
+			m.LogAnswer = new(LogAnswer)
+			_, err = binary.Decode(content, le, m.LogAnswer)
+		case partReceipt:
+			m.Receipt, err = readReceipt(&reader{b: content})
+		case partWantsLeaderKey:
+			m.WantsLeaderKey = true
+		case partLeaderKey:
+			m.LeaderKey, err = ParseKey(content)
 		}
 	}
 

@@ -22,14 +22,17 @@ type Audit struct {
 	*env
 	byPeer perPeer[auditPeer]
 
-	batch     audit.Input   // input collected for the next batch
-	factBytes int           // size of batch.Facts
-	nextAt    time.Duration // when the next batch is due
-	lastAt    time.Duration // when the last batch was emitted
-	running   bool          // a batch was emitted and Engine.Audited has not been called yet
+	batch      audit.Input   // input collected for the next batch
+	factBytes  int           // size of batch.Facts
+	entryBytes int           // size of batch.Entries
+	nextAt     time.Duration // when the next batch is due
+	lastAt     time.Duration // when the last batch was emitted
+	running    bool          // a batch was emitted and Engine.Audited has not been called yet
 
 	term  uint64 // highest term in which this member's raft has sent a message
 	leads uint64 // highest term in which this member was the leader
+	// claimed is the last of its own entries that this member has given the auditor to sign.
+	claimed leaderIndex
 
 	summary     []byte        // the auditor's section of the row
 	publishedAt time.Duration // when the row last went to all peers
@@ -56,8 +59,9 @@ const (
 	// summaryEvery is the interval at which this member's row is sent to all peers just to
 	// distribute the audit summary. The arbiter, if enabled, sends the row more often.
 	summaryEvery = 200 * time.Millisecond
-	// maxFactBytes limits the size of the observations that are queued for the auditor, and
-	// maxPacketBytes limits the queued audit packets of one peer. Each item counts as its data plus
+	// maxFactBytes limits the size of the observations that are queued for the auditor, and separately
+	// that of the entries. maxPacketBytes limits the queued audit packets of one peer.
+	// Each item counts as its data plus
 	// auditOverhead. Items beyond the limit are dropped, which may cause a member to be suspected.
 	maxFactBytes   = 256 << 20
 	maxPacketBytes = 8 * audit.MaxMessage
@@ -125,23 +129,83 @@ func (a *Audit) sent(msgs []*raftpb.Message) {
 		if wire.ShowsTerm(m) {
 			a.term = max(a.term, m.GetTerm())
 		}
+
+		// A leader sends its entries before it stores them. It signs them at once, or a hung disk would make
+		// it look Byzantine.
+		if m.GetType() == raftpb.MsgApp {
+			a.claimEntries(m.Entries, false)
+		}
 	}
 }
 
-func (a *Audit) appended(entries []*raftpb.Entry) {
-	if !a.cfg.Audit || len(a.peers.all) == 0 {
+// claimEntries has the auditor sign those of entries that this member has created as the leader, and has
+// not signed yet. If stored is false, it leaves entries after a gap until they are stored, because the
+// auditor signs only in the order of the log.
+func (a *Audit) claimEntries(entries []*raftpb.Entry, stored bool) {
+	if a.leads != a.term {
 		return
 	}
 
 	for _, entry := range entries {
+		index := entry.GetIndex()
+		isFirst := a.claimed.term != a.leads
+		isNext := index == a.claimed.index+1 || (stored && index > a.claimed.index)
+		if entry.GetTerm() != a.leads || (!isFirst && !isNext) {
+			continue
+		}
+
+		a.claimed = leaderIndex{leader: a.cfg.Self, term: a.leads, index: index}
 		a.note(audit.Fact{
 			Kind:   audit.Log,
+			Member: a.cfg.Self,
 			Term:   entry.GetTerm(),
-			Number: entry.GetIndex(),
+			Number: index,
 			Type:   uint8(entry.GetType()),
 			Data:   entry.GetData(),
 		})
 	}
+}
+
+// Load records the entries that raft's log holds at the start, and its commit index. It must be called
+// before raft is started. Only the last audit.MaxWindow entries matter.
+func (a *Audit) Load(entries []*raftpb.Entry, commit uint64) {
+	a.stored(entries, termClaim{})
+	a.Committed(commit)
+}
+
+// Committed records the commit index of a Ready, after its entries were passed to Stored or Queued. It
+// ignores the index 0, which a Ready has if its hard state is unchanged.
+func (a *Audit) Committed(index uint64) {
+	a.batch.Commit = max(a.batch.Commit, index)
+}
+
+// stored records entries that were added to the log while this member followed leader.
+func (a *Audit) stored(entries []*raftpb.Entry, leader termClaim) {
+	if !a.cfg.Audit || len(entries) == 0 {
+		return
+	}
+	if len(a.peers.all) > 0 {
+		a.claimEntries(entries, true)
+	}
+
+	for _, entry := range entries {
+		if a.entryBytes >= maxFactBytes {
+			a.replaceLog()
+		}
+
+		// After a change of leader within a term, it is unknown which of the two has sent the entry.
+		fromAuthor := entry.GetTerm() == leader.term && !leader.replaced
+		a.batch.Entries = append(a.batch.Entries, audit.Entry{Entry: entry, Sender: leader.leader, FromAuthor: fromAuthor})
+		a.entryBytes += auditOverhead + len(entry.GetData())
+	}
+	a.nextAt = min(a.nextAt, a.now+audit.SignInterval)
+}
+
+// replaceLog makes the auditor forget the entries that it knows, and drops those that wait for it.
+func (a *Audit) replaceLog() {
+	a.batch.LogReplaced = true
+	a.batch.Entries = nil
+	a.entryBytes = 0
 }
 
 // electionEvents records this member's own endorsements.
@@ -265,6 +329,9 @@ func (a *Audit) advance(canVote bool) {
 	a.batch.Facts = nil
 	a.batch.Packets = nil
 	a.factBytes = 0
+	a.batch.Entries = nil
+	a.batch.LogReplaced = false
+	a.entryBytes = 0
 
 	a.running = true
 	a.lastAt = a.now

@@ -25,6 +25,7 @@ func TestBacklogOfSlowAuditorIsBounded(t *testing.T) {
 	entry, packet := []*raftpb.Entry{{Data: make([]byte, 1<<20)}}, make([]byte, audit.MaxMessage)
 	for range 1000 {
 		p.Stored(p.now(), nil, entry)
+		p.Audit.orderedFrame(1, 1, 1, entry[0].Data)
 		p.Audit.Frame(p.now(), 1, packet, true)
 	}
 	p.Audit.Frame(p.now(), 2, packet, true)
@@ -33,8 +34,16 @@ func TestBacklogOfSlowAuditorIsBounded(t *testing.T) {
 	}
 	p.Audited(p.now(), &audit.Output{})
 	p.pass(ms)
-	if in := p.Take().Audit; len(in.Facts) != maxFactBytes>>20 || len(in.Packets) != maxPacketBytes/audit.MaxMessage+1 {
+
+	in := p.Take().Audit
+	if len(in.Facts) != maxFactBytes>>20 || len(in.Packets) != maxPacketBytes/audit.MaxMessage+1 {
 		t.Errorf("batch has %d facts and %d packets, want exactly as many as the limits allow", len(in.Facts), len(in.Packets))
+	}
+
+	// The auditor must know that it has missed entries, or it would compare a log that no longer exists.
+	if len(in.Entries) > maxFactBytes>>20 || !in.LogReplaced {
+		t.Errorf("batch has %d entries and LogReplaced = %v, want at most %d and true",
+			len(in.Entries), in.LogReplaced, maxFactBytes>>20)
 	}
 }
 

@@ -62,6 +62,11 @@ type Config struct {
 	// Audit makes members sign statements about their actions and check those of their peers
 	// (audit.go). The caller must call Stored, Configured, Audit.Frame and Audited.
 	Audit bool
+	// Strict makes this member accept only entries that their leader has signed (strict.go). It requires
+	// Audit, and an auditor with audit.Config.Strict.
+	Strict bool
+	// SignEntries, if not nil, signs the entries for followers in strict mode. See audit.Signer.SignEntries.
+	SignEntries func(term uint64, entries []*raftpb.Entry) []byte
 	// IdleAfter is how long the short heartbeat interval is kept after the last sign of a failure,
 	// once the warm-up period is over. The default is 1s.
 	IdleAfter time.Duration
@@ -87,6 +92,10 @@ type Features struct {
 	Rollback bool
 	// Audit means that the peer signs statements about its actions (audit.go).
 	Audit bool
+	// Strict means that the peer has enabled Config.Strict, and SignsEntries that it has a certified key
+	// and Config.SignEntries.
+	Strict       bool
+	SignsEntries bool
 	// Ordered means that the peer has ordered delivery enabled (order.go).
 	Ordered bool
 }

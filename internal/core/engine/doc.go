@@ -36,8 +36,8 @@
 //     other response that must be current until Reads.Floor is applied.
 //  7. Pass the messages in Output.Raft to raft before any others. While messages from a peer are
 //     queued for raft, call Pending for that peer before every other input.
-//  8. With Config.Audit, also call Stored and Configured. Pass each Output.Audit to an
-//     audit.Auditor, and pass its result to Audited.
+//  8. With Config.Audit, call Audit.Load at the start, and also Stored, Audit.Committed and
+//     Configured. Pass each Output.Audit to an audit.Auditor, and pass its result to Audited.
 //  9. With Config.Confirm, also call Stored and Configured, and call Fence before a fenced entry is
 //     written or sent.
 //  10. With Config.ProposalID, call Retries.Ready for every Ready, and call Retries.Stepped after

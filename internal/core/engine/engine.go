@@ -32,10 +32,13 @@ type Engine struct {
 	Audit     *Audit     // feeds the auditor
 	Order     *Order     // delivers raft's messages in one order
 
-	rows      *rows        // raft's acks in the row
-	flow      *flow        // appends in flight, and reports of lost messages
-	positions *positions   // log positions, on which early and Reads are based
-	early     *earlyCommit // commits without waiting for the leader
+	rows      *rows          // raft's acks in the row
+	flow      *flow          // appends in flight, and reports of lost messages
+	positions *positions     // log positions, on which early and Reads are based
+	early     *earlyCommit   // commits without waiting for the leader
+	leaders   *leaders       // one leader for each term
+	signer    *entrySigner   // signs appends for followers in strict mode
+	verifier  *entryVerifier // verifies them
 	merge     wire.Merger
 }
 
@@ -63,6 +66,9 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 		flow:      &flow{env: env},
 		positions: positions,
 		early:     &earlyCommit{env: env, log: positions},
+		leaders:   &leaders{env: env},
+		signer:    &entrySigner{env: env},
+		verifier:  &entryVerifier{env: env},
 	}, nil
 }
 
@@ -157,9 +163,9 @@ func (e *Engine) distribute(out election.Output) {
 	e.Audit.electionEvents(out.Events)
 	e.out.discard(out.Discard...)
 
-	// The sender may have been quarantined, or a rollback detected, while a message was held.
+	// The sender may have been excluded, or a rollback detected, while a message was held.
 	for _, m := range out.Release {
-		if e.peers.isQuarantined(sender(m)) {
+		if e.peers.isExcluded(sender(m)) {
 			e.out.discard(m)
 			continue
 		}
@@ -275,6 +281,13 @@ func (e *Engine) updateAbstention() {
 	if e.Rollback.abstentionChanged && e.arbiter != nil {
 		e.arbiter.Abstain(e.now, e.Rollback.takeAbstention())
 		e.takeArbiter()
+	}
+}
+
+// updateBars applies the changes in who is barred from leading.
+func (e *Engine) updateBars() {
+	for _, id := range e.verifier.updateBars() {
+		e.Gone(e.instant, id)
 	}
 }
 

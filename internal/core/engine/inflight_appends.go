@@ -52,7 +52,7 @@ func (a *appends) next(m *raftpb.Message, inOrder bool) *raftpb.Message {
 	case begin > a.end || end <= a.end:
 		// The entries follow a gap, or are all in flight.
 		return nil
-	case begin < a.end:
+	case begin < a.end && m.Context == nil: // A signature holds only for all of its entries.
 		m = dropPrefix(m, a.end-begin)
 	}
 
@@ -63,16 +63,7 @@ func (a *appends) next(m *raftpb.Message, inOrder bool) *raftpb.Message {
 // dropPrefix returns a copy of m without the given number of leading entries.
 func dropPrefix(m *raftpb.Message, entries uint64) *raftpb.Message {
 	last := m.Entries[entries-1]
-	return &raftpb.Message{
-		Type:    m.Type,
-		To:      m.To,
-		From:    m.From,
-		Term:    m.Term,
-		Commit:  m.Commit,
-		Index:   last.Index,
-		LogTerm: last.Term,
-		Entries: m.Entries[entries:],
-	}
+	return withEntries(m, last.Index, last.Term, m.Entries[entries:])
 }
 
 // sent records that a large frame is about to be sent.

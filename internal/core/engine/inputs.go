@@ -23,7 +23,7 @@ import (
 // Receive processes a raft message from a peer and reports whether the caller should pass it to
 // raft now.
 func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) (pass bool) {
-	if !IsAttempt(m) && !e.peers.isQuarantined(from) {
+	if !IsAttempt(m) && !e.peers.isExcluded(from) {
 		e.Rollback.notePeerTerm(from, m)
 	}
 	return e.ReceiveUnidentified(now, from, m)
@@ -47,12 +47,25 @@ func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, 
 		return true
 	}
 
+	// An impostor must not pass for the leader with any of the features.
+	excluded := e.peers.isExcluded(from)
+	if !excluded && !e.leaders.admit(from, m) {
+		e.out.discard(m)
+		return false
+	}
+
 	p := e.peers.get(from)
 	if p != nil {
 		e.Audit.received(p, m)
 	}
-	if e.peers.isQuarantined(from) {
+	if excluded {
 		return e.arbitrate(from, m)
+	}
+
+	if admitted := e.verifier.admit(p, m); !admitted {
+		e.out.discard(m)
+		e.updateBars()
+		return false
 	}
 
 	// This also applies to unknown senders, because a rolled-back member may not know all its peers.
@@ -76,9 +89,9 @@ func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, 
 func (e *Engine) arbitrate(from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	verdict := election.Pass
 	switch {
-	case !e.Audit.allows(from, m):
+	case !e.Audit.allows(from, m) || !e.verifier.allows(from, m):
 		verdict = election.Discard
-	case e.arbiter != nil && !e.peers.isQuarantined(from):
+	case e.arbiter != nil && !e.peers.isExcluded(from):
 		verdict = e.arbiter.Receive(e.now, m)
 		e.takeArbiter()
 	}
@@ -124,7 +137,7 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 
 // rowToDetectors passes a row to the state machines for which it is a sign of life.
 func (e *Engine) rowToDetectors(p *peer, row *fabric.Row, port int) (refused error) {
-	if e.peers.isQuarantined(p.id) {
+	if e.peers.isExcluded(p.id) {
 		e.router.RowArrived(p.id, port)
 		return nil
 	}
@@ -208,7 +221,7 @@ const heardEvery = 2 * time.Millisecond
 func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, direct bool) {
 	e.begin(now)
 	p := e.peers.get(from)
-	if p == nil || e.peers.isQuarantined(from) {
+	if p == nil || e.peers.isExcluded(from) {
 		return
 	}
 
@@ -234,7 +247,7 @@ func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, direct bool) {
 // other input until the queue is empty.
 func (e *Engine) Pending(now ordered.Instant, id fabric.MemberID) {
 	e.begin(now)
-	if e.peers.isQuarantined(id) {
+	if e.peers.isExcluded(id) {
 		return
 	}
 
@@ -258,6 +271,7 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 		e.takeArbiter()
 	}
 	e.Confirmer.sent(msgs)
+	e.leaders.sent(msgs)
 	e.Order.followTerm(msgs)
 
 	msgs = e.Rollback.sent(msgs)
@@ -283,13 +297,17 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 			continue
 		}
 
-		if p := e.peers.get(to); p != nil {
-			dst = e.dispatch(p, m, dst)
-		} else {
+		p := e.peers.get(to)
+		if p == nil {
 			dst = append(dst, Frame{To: to, By: UnknownPeer, M: m})
+			continue
+		}
+		for _, part := range e.signer.prepare(p, m) {
+			dst = e.dispatch(p, part, dst)
 		}
 	}
 	e.merge.Release()
+	e.signer.release()
 
 	e.takeOrder()
 	return dst
@@ -300,8 +318,8 @@ func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
 	switch {
 	case p.paused:
 		return dst
-	case m.GetType() == raftpb.MsgTimeoutNow && e.peers.isQuarantined(p.id):
-		// Do not transfer leadership to a quarantined peer, which would get no votes.
+	case m.GetType() == raftpb.MsgTimeoutNow && e.peers.isExcluded(p.id):
+		// Do not transfer leadership to an excluded peer, which would get no votes.
 		return dst
 	case m.GetType() == raftpb.MsgSnap:
 		return append(dst, Frame{To: p.id, By: ByTransfer, M: m})
@@ -359,16 +377,18 @@ func (e *Engine) Position(term, lastTerm, lastIndex uint64) {
 // Stored records the snapshot and entries of a Ready. It must be called after they are on disk and
 // before the responses of that Ready are sent.
 func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
+	if snapshot.GetMetadata().GetIndex() != 0 {
+		e.Audit.replaceLog()
+	}
 	e.Queued(now, entries)
 	e.Synced(now, snapshot, entries)
 }
 
 // Queued is the part of Stored that does not depend on the disk. A caller that writes the log in the
-// background calls it when entries are queued, so that a leader signs its entries for the audit when
-// it sends them, however far its disk is behind.
+// background calls it when entries are queued.
 func (e *Engine) Queued(now ordered.Instant, entries []*raftpb.Entry) {
 	e.begin(now)
-	e.Audit.appended(entries)
+	e.Audit.stored(entries, e.leaders.current())
 }
 
 // Synced is the part of Stored that must wait for the disk. It must be called before the entries
@@ -389,6 +409,7 @@ func (e *Engine) Synced(now ordered.Instant, snapshot *raftpb.Snapshot, entries 
 func (e *Engine) Configured(now ordered.Instant, m election.Members) {
 	e.begin(now)
 	e.Audit.configured(&m)
+	e.leaders.configured(&m)
 	e.Confirmer.configured(&m)
 	e.positions.configured(&m)
 
@@ -504,6 +525,8 @@ func (e *Engine) SetUnverified(now ordered.Instant, unverified bool) {
 func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 	e.begin(now)
 	e.Audit.finishBatch(out)
+	e.verifier.setKeys(out.LeaderKeys)
+	e.updateBars()
 
 	before := e.peers.quarantined
 	e.peers.quarantined = out.Quarantined
@@ -706,6 +729,7 @@ func (e *Engine) Deadline() time.Duration {
 		e.Proposals.deadline(),
 		e.Rollback.deadline(),
 		e.Audit.deadline(),
+		e.verifier.deadline(),
 	)
 	if e.arbiter != nil {
 		due = min(due, e.arbiter.Deadline())
@@ -737,6 +761,7 @@ func (e *Engine) Advance(now ordered.Instant) {
 
 	e.updateRollback()
 	e.Rollback.advance()
+	e.updateBars()
 	e.Audit.advance(e.Rollback.isTrusted())
 }
 
@@ -764,7 +789,7 @@ func (e *Engine) Observe(now ordered.Instant, activity []reach.Activity) {
 }
 
 func (e *Engine) observe(p *peer, a reach.Activity) {
-	if e.peers.isQuarantined(p.id) {
+	if e.peers.isExcluded(p.id) {
 		a.Heard = 0
 	}
 	if !p.features.Rows {
@@ -815,6 +840,7 @@ func (e *Engine) RemovePeer(now ordered.Instant, id fabric.MemberID) {
 	e.Confirmer.removePeer(id)
 	e.Rollback.removePeer(id)
 	e.Audit.resetPeer(id)
+	e.verifier.removePeer(id)
 	e.Order.removePeer(id)
 }
 
@@ -847,6 +873,7 @@ func (e *Engine) Handshake(now ordered.Instant, id fabric.MemberID, incarnation 
 		e.Audit.resetPeer(id)
 	}
 	e.router.Handshake(id, incarnation)
+	e.updateBars()
 	e.updateOrderLink(p)
 
 	// The features may show that the peer will never answer the startup query.
@@ -887,7 +914,7 @@ func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool
 
 	// The arbiter is not told of a lost link, which does not prove that the peer is gone.
 	directUp := up && !e.cfg.Ports[port].Relay
-	if directUp && e.arbiter != nil && !e.peers.isQuarantined(id) {
+	if directUp && e.arbiter != nil && !e.peers.isExcluded(id) {
 		e.arbiter.Up(e.now, id)
 		e.takeArbiter()
 	}

@@ -35,6 +35,20 @@ func isElectionMessage(m *raftpb.Message) bool {
 
 func isConfChange(entry *raftpb.Entry) bool { return entry.GetType() != raftpb.EntryNormal }
 
+// withEntries returns a copy of the MsgApp m with other entries, which follow the given index and term.
+func withEntries(m *raftpb.Message, index, logTerm *uint64, entries []*raftpb.Entry) *raftpb.Message {
+	return &raftpb.Message{
+		Type:    m.Type,
+		To:      m.To,
+		From:    m.From,
+		Term:    m.Term,
+		Commit:  m.Commit,
+		Index:   index,
+		LogTerm: logTerm,
+		Entries: entries,
+	}
+}
+
 // A leaderIndex is an index in the log of the leader of a term.
 type leaderIndex struct {
 	leader fabric.MemberID

@@ -97,7 +97,7 @@ func (o *Order) start(rolledBack bool) (started bool, err error) {
 }
 
 // includes reports whether there is an endpoint and inputs from p, which may be nil, may be passed
-// to it. A peer that is quarantined or does not use ordered delivery must appear dead to the
+// to it. A peer that is excluded or does not use ordered delivery must appear dead to the
 // endpoint, because views would otherwise wait for it.
 //
 // The endpoint is never told that an input came through a relay, which is an end-to-end connection.
@@ -105,7 +105,7 @@ func (o *Order) includes(p *peer) bool {
 	if o.endpoint == nil || p == nil {
 		return false
 	}
-	return p.features.Ordered && !o.peers.isQuarantined(p.id)
+	return p.features.Ordered && !o.peers.isExcluded(p.id)
 }
 
 // updateLink tells the endpoint if p has become reachable or unreachable.

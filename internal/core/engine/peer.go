@@ -18,6 +18,7 @@ type peer struct {
 	features      Features
 	featuresKnown bool // a handshake has taken place, so features is valid
 	paused        bool
+	barred        bool // strict mode keeps the peer from leading; see entryVerifier
 
 	reach   *reach.Peer     // owned by the router
 	reader  *wire.RowReader // holds the acks in the peer's newest row
@@ -39,8 +40,7 @@ type peerSet struct {
 	// snapshot, a member removes all its peers and adds them again, although they have not restarted.
 	former []fabric.MemberID
 
-	// quarantined lists the members that the audit has found to be Byzantine. The arbiter, the link
-	// table and the endpoint receive no signs of life from such a member, and treat it as dead.
+	// quarantined lists the members that the audit has found to be Byzantine.
 	quarantined []fabric.MemberID
 }
 
@@ -68,6 +68,13 @@ func (s *peerSet) remove(p *peer) {
 func (s *peerSet) isFormer(id fabric.MemberID) bool { return slices.Contains(s.former, id) }
 
 func (s *peerSet) isQuarantined(id fabric.MemberID) bool { return slices.Contains(s.quarantined, id) }
+
+// isExcluded reports whether a member is quarantined or barred. The arbiter, the link table and the
+// endpoint receive no signs of life from such a member, and treat it as dead.
+func (s *peerSet) isExcluded(id fabric.MemberID) bool {
+	p := s.get(id)
+	return s.isQuarantined(id) || (p != nil && p.barred)
+}
 
 // perPeer holds one feature's state for each peer. A peer's state starts as the zero value.
 type perPeer[T any] struct {

@@ -35,6 +35,7 @@ func TestNoFeatureKeepsStateOfForgottenPeer(t *testing.T) {
 	e.Confirmer.received.of(2)
 	e.Rollback.histories.of(2)
 	e.Audit.byPeer.of(2)
+	e.verifier.byPeer.of(2)
 
 	expectStates := func(want int) {
 		t.Helper()

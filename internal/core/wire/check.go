@@ -100,6 +100,12 @@ func CheckMessage(m *raftpb.Message, peer fabric.MemberID) error {
 			}
 		}
 
+	case raftpb.MsgApp:
+		if !continuesLog(m) {
+			return Refused(peer, RefusedUnsafe,
+				"MsgApp has entries whose indexes are not consecutive, or whose terms fall or exceed its own")
+		}
+
 	case raftpb.MsgReadIndex:
 		// Raft takes the read's context from the first entry.
 		if len(m.Entries) == 0 {
@@ -113,6 +119,21 @@ func CheckMessage(m *raftpb.Message, peer fabric.MemberID) error {
 		}
 	}
 	return nil
+}
+
+// continuesLog reports whether the entries of the MsgApp m can follow its index in a log. Raft stores
+// them without checking that.
+func continuesLog(m *raftpb.Message) bool {
+	index := m.GetIndex()
+	term := m.GetLogTerm()
+	for _, e := range m.Entries {
+		index++
+		if e.GetIndex() != index || e.GetTerm() < term || e.GetTerm() > m.GetTerm() {
+			return false
+		}
+		term = e.GetTerm()
+	}
+	return true
 }
 
 // maxConfChange limits the encoded size of a configuration change, because the decoded form takes

@@ -616,8 +616,42 @@ func TestMessagesRejectedByValidationWouldMakeRaftPanic(t *testing.T) {
 		t.Error("a follower no longer panics on a proposal with its own term, so the engine's check can be removed")
 	}
 	for name, m := range codecSamples() {
+		// These samples test the codec with entries that have no place in a log.
+		if strings.HasPrefix(name, "entry-") {
+			continue
+		}
 		if err := CheckMessage(m, 2); err != nil {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// Raft would store these entries, and the logs could then no longer be compared by index and term.
+func TestAppendIsRefusedUnlessItsEntriesCanFollowItsIndex(t *testing.T) {
+	type position struct{ term, index uint64 }
+	for name, c := range map[string]struct {
+		entries []position
+		valid   bool
+	}{
+		"rising terms":            {entries: []position{{3, 11}, {4, 12}, {5, 13}}, valid: true},
+		"gap after the index":     {entries: []position{{3, 12}}},
+		"repeated index":          {entries: []position{{3, 11}, {3, 11}}},
+		"term below the previous": {entries: []position{{2, 11}}},
+		"falling term":            {entries: []position{{4, 11}, {3, 12}}},
+		"term above the leader's": {entries: []position{{6, 11}}},
+	} {
+		m := &raftpb.Message{
+			Type:    raftpb.MsgApp.Enum(),
+			Term:    new(uint64(5)),
+			LogTerm: new(uint64(3)),
+			Index:   new(uint64(10)),
+		}
+		for _, p := range c.entries {
+			m.Entries = append(m.Entries, &raftpb.Entry{Term: &p.term, Index: &p.index})
+		}
+
+		if err := CheckMessage(m, 2); (err == nil) != c.valid {
+			t.Errorf("%s: CheckMessage() = %v, want valid = %v", name, err, c.valid)
 		}
 	}
 }

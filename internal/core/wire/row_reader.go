@@ -125,6 +125,19 @@ func (r *RowReader) Accepted(leader fabric.MemberID, term uint64) uint64 {
 	return r.ack.value
 }
 
+// Followed returns the member that the peer has acknowledged as the leader of term. It returns 0 if the
+// peer's latest responses belong to other terms.
+func (r *RowReader) Followed(term uint64) fabric.MemberID {
+	// Raft answers the leader of a past term with an accept of index 0 in its current term.
+	switch {
+	case r.hb.term == term:
+		return fabric.MemberID(r.hb.to)
+	case r.ack.term == term && r.ack.value != 0:
+		return fabric.MemberID(r.ack.to)
+	}
+	return 0
+}
+
 // message rebuilds the response that c records. Fields that raft left unset stay nil (invariant R1).
 func (r *RowReader) message(typ raftpb.MessageType, c *rowCell) *raftpb.Message {
 	s := r.slabs.message(0)

@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"maps"
@@ -99,9 +100,34 @@ func (s *Service) owns(k *audit.Key, firstHand bool) bool {
 	if firstHand {
 		return true
 	}
+	allows, err := s.policy()
+	if err != nil {
+		return false
+	}
 	r.Roots = s.roots()
-	r.Allows = s.hasAllowedName
+	r.Allows = allows
 	return r.Roots != nil && k.Verify(&r) == nil
+}
+
+// policy returns the value for audit.Roster.Allows, which applies etcd's restrictions on peer certificates.
+func (s *Service) policy() (func(*x509.Certificate) bool, error) {
+	var revoked []x509.RevocationListEntry
+	if file := s.cfg.TLS.CRLFile; file != "" {
+		der, err := os.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+		list, err := x509.ParseRevocationList(der)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", file, err)
+		}
+		revoked = list.RevokedCertificateEntries
+	}
+
+	return func(cert *x509.Certificate) bool {
+		isListed := func(e x509.RevocationListEntry) bool { return e.SerialNumber.Cmp(cert.SerialNumber) == 0 }
+		return s.hasAllowedName(cert) && !slices.ContainsFunc(revoked, isListed)
+	}, nil
 }
 
 // hasAllowedName applies etcd's --peer-cert-allowed-cn and --peer-cert-allowed-hostname to cert.
@@ -116,7 +142,7 @@ func (s *Service) hasAllowedName(cert *x509.Certificate) bool {
 }
 
 // roots returns the CAs that certify forwarded keys, or nil if there are none. It also returns nil
-// if TLS has a revocation list or a verification callback, because Key.Verify would ignore them.
+// if TLS has a verification callback, because Key.Verify would ignore it.
 func (s *Service) roots() *x509.CertPool {
 	if s.cfg.CustomVerify {
 		return nil
@@ -128,7 +154,7 @@ func (s *Service) roots() *x509.CertPool {
 		return c.RootCAs
 	}
 
-	if s.cfg.TLS.TrustedCAFile == "" || s.cfg.TLS.CRLFile != "" {
+	if s.cfg.TLS.TrustedCAFile == "" {
 		return nil
 	}
 	roots, err := tlsutil.NewCertPool([]string{s.cfg.TLS.TrustedCAFile})

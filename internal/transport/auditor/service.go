@@ -9,7 +9,10 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
@@ -31,7 +34,9 @@ type Config struct {
 	// persisted.
 	Dir        string
 	Quarantine bool
-	Logger     *slog.Logger
+	// Strict is audit.Config.Strict.
+	Strict bool
+	Logger *slog.Logger
 	// Audited is called with the auditor's output after each input has been processed. The callback
 	// Found is then called once for each misbehavior that was detected.
 	Audited func(*audit.Output)
@@ -42,8 +47,16 @@ type Config struct {
 // disabled, and supports only SetPeer and Status.
 type Service struct {
 	cfg    Config
+	signer *audit.Signer
+	// step and sign are the auditor's Step and the signer's SignEntries.
 	step   func(*audit.Input) audit.Output
+	sign   func(term uint64, entries []*raftpb.Entry) []byte
 	inputs chan *audit.Input // capacity 1
+	// unwritten signals runWriter that unsaved or unsavedKeys is set, and exposures holds the findings whose
+	// evidence it has yet to write.
+	unwritten     chan struct{}
+	exposures     chan exposure
+	refusedKeyLog rate.Sometimes
 
 	mu         sync.Mutex // guards the fields below
 	status     status.Audit
@@ -51,32 +64,47 @@ type Service struct {
 	firstAddrs map[fabric.MemberID][]string // first known peer URLs, including those of removed members
 	// moved holds the members whose address has differed from firstAddrs at some time since this
 	// process started.
-	moved   map[fabric.MemberID]bool
-	unsaved bool // firstAddrs has changed since it was saved
+	moved       map[fabric.MemberID]bool
+	unsaved     bool         // firstAddrs has changed since it was saved
+	unsavedKeys []*audit.Key // the latest audit.Output.SaveKeys, until it is saved
 }
 
 // New creates the key of this process and loads stored evidence. Errors are logged and otherwise
 // ignored.
 func New(cfg Config) *Service {
 	s := &Service{
-		cfg:     cfg,
-		inputs:  make(chan *audit.Input, 1),
-		members: map[fabric.MemberID][]string{},
-		moved:   map[fabric.MemberID]bool{},
+		cfg:           cfg,
+		inputs:        make(chan *audit.Input, 1),
+		unwritten:     make(chan struct{}, 1),
+		exposures:     make(chan exposure, maxFiles),
+		refusedKeyLog: rate.Sometimes{Interval: reminderInterval},
+		members:       map[fabric.MemberID][]string{},
+		moved:         map[fabric.MemberID]bool{},
 	}
 	s.status.Quarantine = cfg.Quarantine
+	s.status.Strict = cfg.Strict
 
 	// The saved addresses come first, or the current ones would count as the first known.
 	s.firstAddrs = s.loadAddresses()
 	s.SetPeer(cfg.Owner.Member, cfg.URLs)
 
-	s.step = s.newAuditor(audit.Config{
-		Signer:     s.newSigner(cfg.Owner.Member),
+	s.signer = s.newSigner(cfg.Owner.Member)
+	s.startAuditor(audit.Config{
+		Signer:     s.signer,
 		Owns:       s.owns,
 		Quarantine: cfg.Quarantine,
 		Evidence:   s.load(),
+		Strict:     cfg.Strict,
+		Certifies:  s.certifies,
+		CurrentKey: s.currentKey,
+		LeaderKeys: s.loadLeaderKeys(),
 	})
 	return s
+}
+
+// SignEntries implements engine.Config.SignEntries.
+func (s *Service) SignEntries(term uint64, entries []*raftpb.Entry) []byte {
+	return s.sign(term, entries)
 }
 
 // newSigner creates a key in the name of id, and signs it with the peer certificate if possible.
@@ -127,6 +155,10 @@ func (s *Service) Run(ctx context.Context) {
 	remind := time.NewTicker(reminderInterval)
 	defer remind.Stop()
 
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	writer.Go(func() { s.runWriter(ctx) })
+
 	for {
 		select {
 		case <-remind.C:
@@ -138,17 +170,72 @@ func (s *Service) Run(ctx context.Context) {
 			}
 
 		case in := <-s.inputs:
-			// The engine gets the output before anything waits for the disk.
 			out := s.step(in)
 			s.cfg.Audited(&out)
+			s.publish(&out)
 
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// publish reports the findings and the coverage in out, and passes what must be saved to runWriter.
+func (s *Service) publish(out *audit.Output) {
+	s.mu.Lock()
+	s.status.Unaudited = describeCoverage(out.Coverage)
+	if out.SaveKeys != nil {
+		s.unsavedKeys = out.SaveKeys
+	}
+	hasUnsaved := s.unsaved || s.unsavedKeys != nil
+	s.mu.Unlock()
+
+	if hasUnsaved {
+		select {
+		case s.unwritten <- struct{}{}:
+		default:
+		}
+	}
+
+	for _, f := range out.Findings {
+		r := NewReport(time.Now(), &f)
+		if f.Evidence == nil {
+			s.Report(r)
+			continue
+		}
+
+		select {
+		case s.exposures <- exposure{report: r, evidence: f.Evidence}:
+		default:
+			s.Report(r) // The disk hangs. The other members have a copy of the evidence.
+		}
+	}
+}
+
+func describeCoverage(all []audit.Coverage) (unaudited []status.Unaudited) {
+	for _, c := range all {
+		unaudited = append(unaudited, status.Unaudited(c))
+	}
+	return unaudited
+}
+
+// An exposure is a finding that is reported when its evidence has been written.
+type exposure struct {
+	report   status.AuditReport
+	evidence *audit.Evidence
+}
+
+// runWriter writes the service's files until ctx is done. The auditor must not wait for the disk, or a
+// hung disk would keep it from signing, and its peers would suspect this member.
+func (s *Service) runWriter(ctx context.Context) {
+	for {
+		select {
+		case <-s.unwritten:
 			s.saveAddresses()
-			for _, f := range out.Findings {
-				r := NewReport(time.Now(), &f)
-				r.File = s.save(f.Evidence)
-				s.Report(r)
-			}
-
+			s.saveLeaderKeys()
+		case e := <-s.exposures:
+			e.report.File = s.save(e.evidence)
+			s.Report(e.report)
 		case <-ctx.Done():
 			return
 		}
@@ -181,7 +268,7 @@ func (s *Service) log(r *status.AuditReport) {
 	}
 }
 
-// maxReports bounds the retained reports. The oldest suspicion is dropped first.
+// maxReports bounds the retained reports. Those that rest on evidence are dropped last.
 const maxReports = 256
 
 // record stores r in place of the previous report for the same member and verdict, and sets
@@ -208,8 +295,11 @@ func (s *Service) record(r *status.AuditReport) {
 	reports = append(reports, *r)
 
 	if len(reports) > maxReports {
-		// If there is no suspicion, the oldest report goes.
-		i := max(slices.IndexFunc(reports, lacksEvidence), 0)
+		// An impostor can invent IDs, and must not be able to displace other reports that way.
+		i := slices.IndexFunc(reports, s.isAboutStranger)
+		if i < 0 {
+			i = max(slices.IndexFunc(reports, lacksEvidence), 0)
+		}
 		reports = slices.Delete(reports, i, i+1)
 	}
 	s.status.Reports = reports
@@ -220,6 +310,13 @@ func repeats(r *status.AuditReport) func(status.AuditReport) bool {
 	return func(o status.AuditReport) bool {
 		return o.Verdict == r.Verdict && o.Member == r.Member && slices.Equal(o.Involved, r.Involved)
 	}
+}
+
+// isAboutStranger reports whether r names an ID that has never belonged to a member. The caller must
+// hold mu.
+func (s *Service) isAboutStranger(r status.AuditReport) bool {
+	isStranger := func(id fabric.MemberID) bool { return id != 0 && s.firstAddrs[id] == nil }
+	return lacksEvidence(r) && (isStranger(r.Member) || slices.ContainsFunc(r.Involved, isStranger))
 }
 
 func lacksEvidence(r status.AuditReport) bool {
@@ -240,11 +337,10 @@ func (s *Service) Status() (state *status.Audit, members []fabric.MemberID) {
 
 	// Reports about removed members are hidden but kept, because etcd removes and re-adds all peers
 	// when it applies a snapshot. A conflict stays, because the remaining members may bear its effects.
-	state = &status.Audit{Certified: s.status.Certified, Quarantine: s.status.Quarantine}
+	state = new(s.status)
+	state.Reports = nil
 	for _, r := range s.status.Reports {
-		// The sender of a message that was refused need never have been a member.
-		stranger := r.Verdict == status.Verdict(audit.Impostor) && s.firstAddrs[r.Member] == nil
-		if r.Member == 0 || stranger || s.members[r.Member] != nil {
+		if r.Member == 0 || s.members[r.Member] != nil || s.isAboutStranger(r) {
 			state.Reports = append(state.Reports, r)
 		}
 	}

@@ -3,6 +3,8 @@
 package auditor
 
 import (
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 )
@@ -11,6 +13,15 @@ import (
 // transport starts.
 var NewByzantine func(*audit.Signer, func(fabric.MemberID) *audit.Signer) func(*audit.Input) audit.Output
 
-func (s *Service) newAuditor(cfg audit.Config) func(*audit.Input) audit.Output {
-	return NewByzantine(cfg.Signer, s.newSigner)
+// SignByzantine, if not nil, signs entries for followers in strict mode in place of the member's signer.
+// It must be set before a transport starts.
+var SignByzantine func(term uint64, entries []*raftpb.Entry) []byte
+
+func (s *Service) startAuditor(cfg audit.Config) {
+	s.step = NewByzantine(cfg.Signer, s.newSigner)
+
+	s.sign = SignByzantine
+	if s.sign == nil {
+		s.sign = cfg.Signer.SignEntries
+	}
 }

@@ -4,6 +4,7 @@ package auditor
 
 import "github.com/raftdv/dv/internal/core/audit"
 
-func (s *Service) newAuditor(cfg audit.Config) func(*audit.Input) audit.Output {
-	return audit.New(cfg).Step
+func (s *Service) startAuditor(cfg audit.Config) {
+	s.step = audit.New(cfg).Step
+	s.sign = cfg.Signer.SignEntries
 }

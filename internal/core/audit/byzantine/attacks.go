@@ -1,10 +1,13 @@
 package byzantine
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -12,30 +15,90 @@ import (
 	"github.com/raftdv/dv/internal/core/audit"
 )
 
-// An Attack is a Byzantine behavior of a leader. The victim is the peer with the lowest ID, and the
-// witness is the peer with the next ID.
+// An Attack is a Byzantine behavior of one member, which is the leader unless AsFollower is set. The
+// victim is the honest follower with the lowest ID, and the witness is the one with the next ID.
 type Attack struct {
 	Name  string `json:"name"`
 	About string `json:"about"`
-	// Want is the verdict that the honest members should reach on the attacker. If it is
+	// Want is the verdict that the honest members should reach on the attacker by default. If it is
 	// audit.Exposed, all of them must reach it. Any other verdict must be reached by at least one.
 	// If Want is empty, no finding is expected.
 	Want audit.Verdict `json:"want"`
+	// WantStrict takes the place of Want in strict mode, unless it is empty.
+	WantStrict audit.Verdict `json:"want_strict,omitempty"`
+	// Prevented is true if the attack must not change what an honest member stores. PreventedStrict says
+	// the same for strict mode only.
+	Prevented       bool `json:"prevented,omitempty"`
+	PreventedStrict bool `json:"prevented_strict,omitempty"`
 
-	// raft rewrites the outgoing raft messages.
-	raft func(l *Member, msgs []*raftpb.Message) []*raftpb.Message
+	// The following fields tell the caller what it must arrange.
+
+	AsFollower bool `json:"-"`
+	// Step is what the caller must do in addition.
+	Step Step `json:"-"`
+	// Flag is a flag of etcd-dv with which the attacker runs, and that keeps it from signing.
+	Flag string `json:"-"`
+	// NeedsEtcd is true if the attack cannot be simulated.
+	NeedsEtcd bool `json:"-"`
+
+	// raft rewrites the outgoing raft messages, and proposal rewrites a proposal that a peer has forwarded.
+	raft     func(l *Member, msgs []*raftpb.Message) []*raftpb.Message
+	proposal func(l *Member, m *raftpb.Message)
 	// facts rewrites the actions that the attacker signs. The attacker runs two auditors, and
 	// victim is true for the one whose statements go to the victim.
 	facts func(l *Member, facts []audit.Fact, victim bool) []audit.Fact
 	// message modifies an outgoing audit message.
 	message func(l *Member, m *audit.Message, victim bool)
-	twoKeys bool
-	delay   time.Duration // delay of all audit messages
+	// unsigned is true if the attacker does not sign forged entries for a victim in strict mode.
+	unsigned bool
+	twoKeys  bool
+	delay    time.Duration // delay of all audit messages
 }
 
-// AltersRaftMessages reports whether the attack changes raft messages, and so also applies to stock
-// etcd.
-func (a *Attack) AltersRaftMessages() bool { return a.raft != nil }
+// A Step is a part of an attack that needs more than the attacker's messages.
+type Step int
+
+const (
+	NoStep Step = iota
+	// HandOver transfers the leadership to the witness and back after the first write.
+	HandOver
+	// Restart restarts the attacker after the first write.
+	Restart
+	// WriteThroughWitness makes the client write through an honest follower instead of the attacker.
+	WriteThroughWitness
+	// PostAsStranger posts an append to the victim under the ID Stranger.
+	PostAsStranger
+	// FlipBit inverts a bit of a value in the attacker's database file. SkipWrite does the same, and then
+	// commits a transaction that compares the value, so that the attacker skips a write.
+	FlipBit
+	SkipWrite
+)
+
+// Stranger is an ID that belongs to no member.
+const Stranger fabric.MemberID = 0xabc
+
+// These verdicts belong to the check of the data. The auditor never reaches them.
+const (
+	Damaged  audit.Verdict = "damaged"
+	Diverged audit.Verdict = "diverged"
+)
+
+// AppliesToStock reports whether the attack can be made on a cluster of stock etcd, because it does more
+// than falsify the audit.
+func (a *Attack) AppliesToStock() bool {
+	return a.Flag == "" && (a.raft != nil || a.proposal != nil || a.Step != NoStep)
+}
+
+// Expectation returns the verdict that is expected in the given mode, and whether the attack is prevented.
+func (a *Attack) Expectation(strict bool) (want audit.Verdict, prevented bool) {
+	switch {
+	case !strict:
+		return a.Want, a.Prevented
+	case a.Flag != "":
+		return "", true // The attacker cannot become the leader.
+	}
+	return cmp.Or(a.WantStrict, a.Want), a.Prevented || a.PreventedStrict
+}
 
 // Attacks lists all attacks.
 var Attacks = []Attack{
@@ -55,26 +118,152 @@ var Attacks = []Attack{
 		message: renumber,
 	},
 	{
-		Name:  "two-logs-one-claim",
-		About: "sends two logs and signs only one",
-		Want:  audit.Mismatch,
-		raft:  otherEntries,
+		Name:       "two-logs-one-claim",
+		About:      "sends two logs and claims only one in its statements",
+		Want:       audit.Fork,
+		WantStrict: audit.Exposed,
+		raft:       otherEntries,
 	},
 	{
-		Name:    "two-logs-no-claim",
-		About:   "sends two logs and withholds all statements from the victim",
-		Want:    audit.Mismatch,
-		raft:    otherEntries,
-		message: notToVictim,
+		Name:       "two-logs-no-claim",
+		About:      "sends two logs and withholds all statements from the victim",
+		Want:       audit.Fork,
+		WantStrict: audit.Exposed,
+		raft:       otherEntries,
+		message:    notToVictim,
 	},
 	{
-		Name:    "two-logs-two-keys",
-		About:   "sends two logs and signs each with a different key",
-		Want:    audit.TwoProcesses,
-		raft:    otherEntries,
-		facts:   otherLog,
-		message: showKey,
-		twoKeys: true,
+		Name:       "two-logs-two-keys",
+		About:      "sends two logs and signs each with a different key",
+		Want:       audit.Fork,
+		WantStrict: audit.Exposed,
+		raft:       otherEntries,
+		facts:      otherLog,
+		message:    showKey,
+		twoKeys:    true,
+	},
+	{
+		Name:            "unsigned",
+		About:           "sends two logs and signs nothing that could betray it",
+		Want:            audit.Fork,
+		WantStrict:      audit.Unsigned,
+		PreventedStrict: true,
+		raft:            otherEntries,
+		facts:           dropEntries,
+		unsigned:        true,
+	},
+	{
+		Name:       "handover",
+		About:      "sends two logs without statements, passes the leadership on and takes it back",
+		Want:       audit.Fork,
+		WantStrict: audit.Exposed,
+		Step:       HandOver,
+		raft:       otherEntries,
+		facts:      dropEntries,
+	},
+	{
+		Name:       "restart",
+		About:      "sends two logs without statements, and restarts",
+		Want:       audit.Fork,
+		WantStrict: audit.Exposed,
+		Step:       Restart,
+		raft:       otherEntries,
+		facts:      dropEntries,
+	},
+	{
+		Name:      "audit-off",
+		About:     "sends two logs with its audit switched off",
+		Want:      audit.Fork,
+		Flag:      "--dv-audit=off",
+		NeedsEtcd: true,
+		raft:      otherEntries,
+	},
+	{
+		Name:      "stock",
+		About:     "sends two logs as stock etcd",
+		Want:      audit.Fork,
+		Flag:      "--dv-mode=off",
+		NeedsEtcd: true,
+		raft:      otherEntries,
+	},
+	{
+		Name:       "earlier-term",
+		About:      "claims the next term, and passes on a forged entry of its previous one",
+		Want:       audit.Fork,
+		WantStrict: audit.Mismatch,
+		raft:       fromNextTerm,
+	},
+	{
+		Name:  "alone",
+		About: "acknowledges writes without replicating them",
+		Want:  audit.Fork,
+		raft:  acknowledgeAlone,
+	},
+	{
+		Name:      "forwarded",
+		About:     "alters the writes that a follower forwards",
+		Want:      audit.Altered,
+		Step:      WriteThroughWitness,
+		NeedsEtcd: true,
+		proposal:  alterProposal,
+	},
+	{
+		Name:      "commit",
+		About:     "sets a high bit of the commit index in its heartbeats",
+		Want:      audit.FalseCommit,
+		Prevented: true,
+		NeedsEtcd: true,
+		raft:      falseCommit,
+	},
+	{
+		Name:       "impostor",
+		About:      "is a follower, and sends another follower an entry in the leader's term",
+		Want:       audit.Impostor,
+		Prevented:  true,
+		AsFollower: true,
+		raft:       impersonate,
+	},
+	{
+		Name:       "stranger",
+		About:      "is a follower, and posts such an entry under an ID that no member has",
+		Want:       audit.Impostor,
+		Prevented:  true,
+		AsFollower: true,
+		Step:       PostAsStranger,
+		NeedsEtcd:  true,
+	},
+	{
+		Name:       "junk",
+		About:      "is a follower, and proposes an entry that is no request",
+		Want:       audit.BadProposal,
+		Prevented:  true,
+		AsFollower: true,
+		NeedsEtcd:  true,
+		raft:       propose(raftpb.EntryNormal, []byte("junk")),
+	},
+	{
+		Name:       "conf-change-v2",
+		About:      "is a follower, and proposes a kind of entry that etcd cannot apply",
+		Want:       audit.BadProposal,
+		Prevented:  true,
+		AsFollower: true,
+		NeedsEtcd:  true,
+		raft:       propose(raftpb.EntryConfChangeV2, addLearner()),
+	},
+	{
+		Name:      "bit-flip",
+		About:     "has a flipped bit in a value on its disk",
+		Want:      Damaged,
+		Step:      FlipBit,
+		NeedsEtcd: true,
+	},
+	{
+		Name:       "skipped-write",
+		About:      "is a follower, and skips a write because of such a bit",
+		Want:       Diverged,
+		AsFollower: true,
+		Step:       SkipWrite,
+		NeedsEtcd:  true,
 	},
 	{
 		Name:  "two-votes",
@@ -153,28 +342,114 @@ func Find(name string) (*Attack, error) {
 // otherEntries alters the entries that go to the victim.
 func otherEntries(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
 	for i, m := range msgs {
-		if m.GetType() != raftpb.MsgApp || m.GetTo() != uint64(l.peers[0]) {
-			continue
-		}
-
-		// The entries are shared with raft's log and the other messages, so they are copied.
-		var entries []*raftpb.Entry
-		for _, e := range m.Entries {
-			data := l.alter(e.GetIndex(), e.Data)
-			entries = append(entries, &raftpb.Entry{Type: e.Type, Term: e.Term, Index: e.Index, Data: data})
-		}
-		msgs[i] = &raftpb.Message{
-			Type:    m.Type,
-			From:    m.From,
-			To:      m.To,
-			Term:    m.Term,
-			LogTerm: m.LogTerm,
-			Index:   m.Index,
-			Commit:  m.Commit,
-			Entries: entries,
+		if l.isAppendToVictim(m) {
+			msgs[i] = l.copyForVictim(m)
 		}
 	}
 	return msgs
+}
+
+// fromNextTerm alters the entries that go to the victim, and sends them as the leader of the next term.
+// The victim's answer deposes the attacker, so it waits for entries that the witness gets too.
+func fromNextTerm(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
+	for i, m := range msgs {
+		hasNew := len(m.Entries) > 0 && m.GetIndex() >= l.index && m.GetTerm() == l.term
+		if hasNew && l.isAppendToVictim(m) {
+			msgs[i] = l.copyForVictim(m)
+			msgs[i].Term = new(l.term + 1)
+		}
+	}
+	return msgs
+}
+
+// acknowledgeAlone drops the messages of the attacker's term, and answers its appends in the followers' names.
+func acknowledgeAlone(l *Member, msgs []*raftpb.Message) (out []*raftpb.Message) {
+	for _, m := range msgs {
+		switch {
+		case m.GetTerm() != l.term:
+			out = append(out, m)
+		case m.GetType() == raftpb.MsgApp && len(m.Entries) > 0:
+			l.injected = append(l.injected, &raftpb.Message{
+				Type:  raftpb.MsgAppResp.Enum(),
+				From:  m.To,
+				To:    m.From,
+				Term:  m.Term,
+				Index: m.Entries[len(m.Entries)-1].Index,
+			})
+		}
+	}
+	return out
+}
+
+func alterProposal(l *Member, m *raftpb.Message) {
+	for i, e := range m.Entries {
+		m.Entries[i] = &raftpb.Entry{Type: e.Type, Data: l.change(e.Data)}
+	}
+}
+
+func falseCommit(_ *Member, msgs []*raftpb.Message) []*raftpb.Message {
+	for i, m := range msgs {
+		if m.GetType() == raftpb.MsgHeartbeat {
+			msgs[i] = proto.CloneOf(m)
+			msgs[i].Commit = new(m.GetCommit() | 1<<20)
+		}
+	}
+	return msgs
+}
+
+// impersonate sends the victim the next entry before the leader does, and repeats that after each entry.
+func impersonate(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
+	index := l.index
+	for _, m := range msgs {
+		if m.GetType() == raftpb.MsgAppResp && !m.GetReject() {
+			index = m.GetIndex()
+		}
+	}
+	if l.sends > 0 && index == l.index {
+		return msgs
+	}
+	return append(msgs, EmptyAppend(l.self, l.victim(), l.term, index))
+}
+
+// EmptyAppend returns an append of one empty entry after the given index. A follower that stores the entry
+// loses the write that its leader puts at that index.
+func EmptyAppend(from, to fabric.MemberID, term, index uint64) *raftpb.Message {
+	return &raftpb.Message{
+		Type:    raftpb.MsgApp.Enum(),
+		From:    new(uint64(from)),
+		To:      new(uint64(to)),
+		Term:    &term,
+		LogTerm: &term,
+		Index:   &index,
+		Entries: []*raftpb.Entry{{Term: &term, Index: new(index + 1)}},
+	}
+}
+
+// propose returns an attack that forwards one proposal to the leader.
+func propose(typ raftpb.EntryType, data []byte) func(*Member, []*raftpb.Message) []*raftpb.Message {
+	return func(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
+		if l.sends > 0 {
+			return msgs
+		}
+		return append(msgs, &raftpb.Message{
+			Type:    raftpb.MsgProp.Enum(),
+			From:    new(uint64(l.self)),
+			To:      new(uint64(l.leader)),
+			Entries: []*raftpb.Entry{{Type: &typ, Data: data}},
+		})
+	}
+}
+
+// addLearner returns an encoded ConfChangeV2 that raft accepts.
+func addLearner() []byte {
+	change := &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(Stranger))}
+	b, _ := proto.Marshal(&raftpb.ConfChangeV2{Changes: []*raftpb.ConfChangeSingle{change}}) // cannot fail
+	return b
+}
+
+// dropEntries leaves the log out of the attacker's statements.
+func dropEntries(_ *Member, facts []audit.Fact, _ bool) []audit.Fact {
+	return slices.DeleteFunc(facts, func(f audit.Fact) bool { return f.Kind == audit.Log })
 }
 
 // otherLog signs the altered entries for the victim.

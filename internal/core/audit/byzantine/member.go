@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
@@ -32,11 +34,20 @@ type Member struct {
 	change func([]byte) []byte
 
 	peers []fabric.MemberID // sorted by ID
-	// term and index are the member's term as leader and its last log index when the attack began.
-	term  uint64
-	index uint64
-	begun bool
-	sends int // calls of Send since the attack began
+	// leader, term and index are the leader, its term and this member's last log index when the attack
+	// began.
+	leader fabric.MemberID
+	term   uint64
+	index  uint64
+	begun  bool
+	forks  bool // the victim has been sent altered entries
+	sends  int  // calls of Send since the attack began
+
+	// forVictim holds the entries that the last call of Send has returned for the victim. originals holds
+	// the true data of the entries that were altered and that the auditors have not seen yet.
+	forVictim map[*raftpb.Entry]bool
+	originals map[uint64][]byte
+	injected  []*raftpb.Message
 
 	// The attacker has two signers and two auditors. Index 1 is used toward the deceived follower
 	// (the victim), and index 0 toward all other peers.
@@ -56,7 +67,13 @@ type delayed struct {
 // New returns a Member that runs the attack a. change returns the forged data of an entry, and must
 // not modify its argument.
 func New(a *Attack, self fabric.MemberID, change func([]byte) []byte) *Member {
-	return &Member{attack: a, self: self, change: change}
+	return &Member{
+		attack:    a,
+		self:      self,
+		change:    change,
+		forVictim: map[*raftpb.Entry]bool{},
+		originals: map[uint64][]byte{},
+	}
 }
 
 // SetSigner must be called before the first Step. newSigner creates an additional key for any
@@ -73,40 +90,110 @@ func (l *Member) SetSigner(s *audit.Signer, newSigner func(fabric.MemberID) *aud
 	}
 }
 
-// Begin starts the attack. It does nothing unless the member has been the leader of at least two
-// followers.
+// Begin starts the attack. It does nothing unless the member knows at least two peers.
 func (l *Member) Begin() {
 	l.begun = len(l.peers) >= 2
 }
 
-// Send returns the messages to send in place of raft's messages msgs.
-func (l *Member) Send(msgs []*raftpb.Message) []*raftpb.Message {
-	if l.begun {
-		if l.attack.raft != nil {
-			msgs = l.attack.raft(l, slices.Clone(msgs))
-			l.sends++
+// Send returns the messages to send in place of raft's messages msgs, and the messages that the caller
+// must pass to the member's own raft.
+func (l *Member) Send(msgs []*raftpb.Message) (send, inject []*raftpb.Message) {
+	clear(l.forVictim)
+	msgs = slices.Clone(msgs)
+
+	if !l.begun {
+		l.observe(msgs)
+		if l.attack.twoKeys {
+			msgs = otherEntries(l, msgs) // The victim knows only the second key.
 		}
-		return msgs
+		return msgs, nil
 	}
 
-	// Until the attack begins, learn the term, the end of the log and the followers.
+	if l.attack.raft != nil {
+		msgs = l.attack.raft(l, msgs)
+		l.sends++
+	}
+	inject = l.injected
+	l.injected = nil
+	return msgs, inject
+}
+
+// observe learns the leader, the term, the end of the log and the peers from raft's messages.
+func (l *Member) observe(msgs []*raftpb.Message) {
 	for _, m := range msgs {
-		if m.GetType() != raftpb.MsgApp || m.GetTo() == 0 {
+		to := fabric.MemberID(m.GetTo())
+		switch {
+		case to == 0:
+			continue
+		case m.GetType() == raftpb.MsgApp:
+			l.leader = l.self
+		case m.GetType() == raftpb.MsgAppResp && !m.GetReject() && m.GetIndex() > 0:
+			l.leader = to
+		default:
 			continue
 		}
 
 		l.term = m.GetTerm()
 		l.index = max(l.index, m.GetIndex()+uint64(len(m.Entries)))
-		if i, known := slices.BinarySearch(l.peers, fabric.MemberID(m.GetTo())); !known {
-			l.peers = slices.Insert(l.peers, i, fabric.MemberID(m.GetTo()))
+		l.meet(to)
+	}
+}
+
+func (l *Member) meet(id fabric.MemberID) {
+	if i, known := slices.BinarySearch(l.peers, id); !known {
+		l.peers = slices.Insert(l.peers, i, id)
+	}
+}
+
+// victim returns the follower that is deceived, or 0 if none is known yet.
+func (l *Member) victim() fabric.MemberID {
+	for _, id := range l.peers {
+		if !l.attack.AsFollower || id != l.leader {
+			return id
 		}
 	}
-	return msgs
+	return 0
+}
+
+// Receive may modify a message that is about to be passed to the member's raft.
+func (l *Member) Receive(m *raftpb.Message) {
+	if l.begun && l.attack.proposal != nil && m.GetType() == raftpb.MsgProp {
+		l.attack.proposal(l, m)
+	}
+}
+
+// SignEntries takes the place of audit.Signer.SignEntries for the messages that Send has just returned.
+func (l *Member) SignEntries(term uint64, entries []*raftpb.Entry) []byte {
+	switch {
+	case !l.forVictim[entries[0]]:
+		return l.signers[0].SignEntries(term, entries)
+	case l.attack.unsigned:
+		return nil
+	}
+	return l.signers[1].SignEntries(term, entries)
+}
+
+func (l *Member) isAppendToVictim(m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgApp && fabric.MemberID(m.GetTo()) == l.victim()
+}
+
+// copyForVictim returns the victim's version of the append m, whose entries are shared with raft's log.
+func (l *Member) copyForVictim(m *raftpb.Message) *raftpb.Message {
+	m = proto.CloneOf(m)
+	for _, e := range m.Entries {
+		if l.begun && l.newSigner != nil {
+			l.originals[e.GetIndex()] = e.Data
+			l.forks = true
+		}
+		e.Data = l.alter(e.GetIndex(), e.Data)
+		l.forVictim[e] = true
+	}
+	return m
 }
 
 // alter returns the victim's version of an entry's data. Entries from before the attack stay intact.
 func (l *Member) alter(index uint64, data []byte) []byte {
-	if index <= l.index || len(data) == 0 {
+	if !l.begun || index <= l.index || len(data) == 0 {
 		return data
 	}
 	return l.change(data)
@@ -122,22 +209,30 @@ func (l *Member) forge(kind raftpb.MessageType, term uint64, to []fabric.MemberI
 // Step takes the place of audit.Auditor.Step. It steps both of the attacker's auditors, and sends
 // the packets of one to the victim and those of the other to the remaining peers.
 func (l *Member) Step(in *audit.Input) (out audit.Output) {
+	for _, p := range in.Peers {
+		l.meet(p.ID)
+	}
 	requests := l.requests(in.Packets)
+	facts := l.trueFacts(in.Facts)
 
 	// The victim's auditor runs first, so that the other one's summary ends up in the row.
 	for i, a := range slices.Backward(l.auditors[:]) {
 		victim := i == 1
 		own := *in
 		own.Packets = requests
+		own.Facts = facts
 		if l.begun && l.attack.facts != nil {
-			own.Facts = l.attack.facts(l, slices.Clone(in.Facts), victim)
+			own.Facts = l.attack.facts(l, slices.Clone(facts), victim)
+		}
+		if victim {
+			own.Entries = l.victimsLog(in.Entries)
 		}
 
 		said := a.Step(&own)
 		out.Summary = said.Summary
 		out.Next = min(said.Next, in.Now+audit.SignInterval)
 		for _, p := range said.Packets {
-			toVictim := l.begun && p.Peer == l.peers[0]
+			toVictim := l.begun && p.Peer == l.victim()
 			if toVictim == victim {
 				l.enqueue(in.Now, p, victim)
 			}
@@ -149,6 +244,36 @@ func (l *Member) Step(in *audit.Input) (out audit.Output) {
 		l.delayed = l.delayed[1:]
 	}
 	return out
+}
+
+// trueFacts undoes the forgeries in facts, which describe the entries as they were sent.
+func (l *Member) trueFacts(facts []audit.Fact) []audit.Fact {
+	facts = slices.Clone(facts)
+	for i, f := range facts {
+		if data, altered := l.originals[f.Number]; altered && f.Kind == audit.Log {
+			facts[i].Data = data
+			delete(l.originals, f.Number)
+		}
+	}
+	return facts
+}
+
+// victimsLog returns the entries as the victim has got them. The attacker thereby agrees with each
+// follower when that compares logs with it.
+func (l *Member) victimsLog(entries []audit.Entry) []audit.Entry {
+	entries = slices.Clone(entries)
+	for i, e := range entries {
+		if l.forks && e.Sender == l.self {
+			entries[i].Entry = audit.WithoutReceipt(e.Entry)
+			entries[i].Data = l.alter(e.GetIndex(), e.Data)
+		}
+	}
+	return entries
+}
+
+// isRequest reports whether m asks for an answer.
+func isRequest(m *audit.Message) bool {
+	return len(m.Request) > 0 || m.LogQuery != nil || m.WantsLeaderKey
 }
 
 // requests returns the packets that contain a request. The auditors see no other packets, because a
@@ -164,7 +289,7 @@ func (l *Member) requests(packets []audit.Packet) (requests []audit.Packet) {
 		keep := min(len(m.Statements), maxOld-len(l.old))
 		l.old = append(l.old, m.Statements[:keep]...)
 
-		if len(m.Request) > 0 {
+		if isRequest(&m) {
 			requests = append(requests, p)
 		}
 	}
@@ -174,8 +299,11 @@ func (l *Member) requests(packets []audit.Packet) (requests []audit.Packet) {
 // enqueue applies the attack to an outgoing packet and queues the result. It drops requests.
 func (l *Member) enqueue(now time.Duration, p audit.Packet, victim bool) {
 	m, err := audit.ParseMessage(p.Body)
-	if err != nil || len(m.Request) > 0 {
+	if err != nil || isRequest(&m) {
 		return
+	}
+	if m.LeaderKey != nil && p.Peer == l.victim() {
+		m.LeaderKey = l.signers[1].Key
 	}
 
 	until := now

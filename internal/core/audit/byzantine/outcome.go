@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 )
 
@@ -18,29 +19,36 @@ type Outcome struct {
 	// Found lists, for each verdict on the Byzantine member, the times at which honest members
 	// reached it.
 	Found map[audit.Verdict][]time.Duration `json:"found,omitempty"`
-	// Framed counts the false accusations: reports that claim to have proof against an honest
-	// member.
-	Framed int `json:"framed,omitempty"`
+	// Framed counts the reports that claim to have proof against an honest member, and Blamed lists the
+	// other verdicts that name only honest members.
+	Framed int             `json:"framed,omitempty"`
+	Blamed []audit.Verdict `json:"blamed,omitempty"`
 }
 
-// Add records the verdict of an honest member. onLiar is true if the verdict concerns the Byzantine
-// member.
-func (o *Outcome) Add(v audit.Verdict, onLiar bool, at time.Duration) {
+// Add records the finding of an honest member in an attack by attacker.
+func (o *Outcome) Add(f *audit.Finding, attacker fabric.MemberID, at time.Duration) {
 	if o.Found == nil {
 		o.Found = map[audit.Verdict][]time.Duration{}
 	}
 
-	if onLiar {
-		o.Found[v] = append(o.Found[v], at)
-	} else if v == audit.Exposed {
+	switch {
+	case f.Member == attacker, f.Member == Stranger, slices.Contains(f.Involved, attacker):
+		o.Found[f.Verdict] = append(o.Found[f.Verdict], at)
+	case f.Verdict == audit.Exposed:
 		o.Framed++
+	case f.Verdict == audit.Unelected, f.Verdict == audit.TwoLeaders, f.Verdict == audit.Fork:
+		// A voter that votes twice, or does not sign its vote, causes these about the candidates.
+	case f.Verdict == Diverged:
+		// The victim of a fork does differ from the majority.
+	default:
+		o.Blamed = append(o.Blamed, f.Verdict)
 	}
 }
 
 // Is reports whether the outcome matches the expected verdict; see Attack.Want.
 func (o *Outcome) Is(want audit.Verdict) bool {
 	switch exposed := len(o.Found[audit.Exposed]); {
-	case o.Framed > 0:
+	case o.Framed > 0 || len(o.Blamed) > 0:
 		return false
 	case want == "":
 		return len(o.Found) == 0
@@ -52,13 +60,15 @@ func (o *Outcome) Is(want audit.Verdict) bool {
 }
 
 // String describes the outcome. It includes the time until the last honest member had proof against
-// the attacker, or else until the first one suspected it.
+// the attacker, or else until the first one noticed it.
 func (o *Outcome) String() string {
 	switch at := o.Found[audit.Exposed]; {
 	case o.Framed > 0:
 		return "AN HONEST MEMBER WAS EXPOSED"
+	case len(o.Blamed) > 0:
+		return fmt.Sprintf("AN HONEST MEMBER WAS BLAMED: %v", o.Blamed)
 	case len(o.Found) == 0:
-		return "harmless"
+		return "no finding"
 	case len(at) > 0 && len(at) == o.Honest:
 		return fmt.Sprintf("exposed to all, %d ms", slices.Max(at).Milliseconds())
 	case len(at) > 0:
@@ -69,5 +79,5 @@ func (o *Outcome) String() string {
 	for _, v := range slices.Sorted(maps.Keys(o.Found)) {
 		all = append(all, fmt.Sprintf("%s, %d ms", v, slices.Min(o.Found[v]).Milliseconds()))
 	}
-	return "suspected: " + strings.Join(all, "; ")
+	return "noticed: " + strings.Join(all, "; ")
 }

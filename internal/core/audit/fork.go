@@ -1,0 +1,338 @@
+package audit
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// This file notices forks (invariant A3). Each member asks each peer for a digest of the entries that
+// the two have not compared yet. Raft guarantees that two logs are equal up to an index if they have
+// the same term there, or if both have committed it (Ongaro and Ousterhout, 2014, figure 3). The
+// leader takes no part in a comparison between two followers, and need not sign anything.
+
+const (
+	// compareInterval is the time between two queries to a peer, and after which an unanswered query is
+	// repeated.
+	compareInterval = 250 * time.Millisecond
+	// promptBacklog is the number of entries that are compared without waiting for compareInterval, so
+	// that a burst does not push them out of the window.
+	promptBacklog = MaxWindow / 16
+	// answerTimeout is how long a peer may fail to answer before it is listed as not audited.
+	answerTimeout = 2 * time.Second
+	// answerCost is what an answer takes from the asking peer's budget.
+	answerCost = 10 * time.Millisecond
+)
+
+// A LogQuery asks a peer for a digest of its entries from First to Last.
+type LogQuery struct {
+	First uint64
+	Last  uint64
+}
+
+// A LogAnswer describes the queried entries that a member has in its window. If it has none of them,
+// Last is 0, and First is the start of the window or 0.
+type LogAnswer struct {
+	First uint64
+	Last  uint64
+	// Term and Sender belong to the entry at Last. Sender is 0 if it is unknown.
+	Term   uint64
+	Sender fabric.MemberID
+	Commit uint64
+	Digest Hash
+}
+
+// A comparison is the progress of comparing this member's log with one peer's.
+type comparison struct {
+	// next is the first index that has not been compared, or 0 before the first entry is stored.
+	next uint64
+	// limit, if not 0, ends the next query at an index that both members have committed.
+	limit uint64
+	// skipped counts the entries that were pushed out of this member's window before they were compared.
+	skipped uint64
+
+	// A fork between next and searchEnd is being narrowed down to one entry, unless searchEnd is 0.
+	// The comparison then continues after forkEnd.
+	searchEnd uint64
+	forkEnd   uint64
+
+	query   LogQuery // the unanswered query, or zero
+	queryAt time.Duration
+	// unansweredSince is when an answer was first due after the last one, or 0 if none is due.
+	unansweredSince time.Duration
+}
+
+// rewind makes the comparison continue at index at the latest, because that entry has been replaced.
+func (c *comparison) rewind(index uint64) {
+	if c.next == 0 || index < c.next {
+		c.next = index
+	}
+	if index <= c.forkEnd {
+		c.endSearch()
+	}
+}
+
+// skipTo gives up the entries before index.
+func (c *comparison) skipTo(index uint64) {
+	if index <= c.next {
+		return
+	}
+
+	c.next = index
+	if c.next > c.searchEnd {
+		c.endSearch()
+	}
+}
+
+func (c *comparison) endSearch() {
+	c.searchEnd = 0
+	c.forkEnd = 0
+}
+
+// storeEntries updates the window and what the leaders owe for their entries.
+func (a *Auditor) storeEntries(in *Input) {
+	if in.LogReplaced {
+		a.log = window{}
+		for _, p := range a.peers() {
+			p.comparison = comparison{skipped: p.comparison.skipped}
+		}
+	}
+	a.log.commit = in.Commit
+
+	for i := range in.Entries {
+		e := &in.Entries[i]
+		id := identify(e.Entry)
+		isAppended := e.GetIndex() == a.log.end() && len(a.log.entries) > 0
+
+		a.log.store(e, id)
+		if r := a.storedReceipt(e); r != nil {
+			a.log.attach(r)
+		}
+
+		if !isAppended {
+			for _, p := range a.peers() {
+				p.comparison.rewind(max(e.GetIndex(), a.log.first))
+				p.obligations.truncate(e.GetIndex())
+			}
+		}
+		if p := a.member(e.Sender); e.FromAuthor && a.expectsSignatures(p) {
+			p.obligations.addEntry(e.GetTerm(), e.GetIndex(), id.Content)
+		}
+	}
+}
+
+// compareLogs sends p the next query, if one is due.
+func (a *Auditor) compareLogs(p *member) {
+	c := &p.comparison
+	if c.next == 0 || !p.Signs {
+		// Nothing is owed for the time before the peer was added or had the audit enabled.
+		*c = comparison{next: a.log.first, skipped: c.skipped}
+	}
+	if c.next < a.log.first {
+		c.skipped += a.log.first - c.next
+		c.skipTo(a.log.first)
+	}
+	if !p.Signs || c.next >= a.log.end() {
+		c.unansweredSince = 0
+		return
+	}
+
+	if c.unansweredSince == 0 {
+		c.unansweredSince = a.now
+	}
+	if a.now < c.queryAt {
+		a.stepBy(c.queryAt)
+		return
+	}
+	if !p.Reachable {
+		return
+	}
+
+	last := min(a.log.end(), c.next+maxRange) - 1
+	switch {
+	case c.searchEnd != 0:
+		last = min(last, c.next+(c.searchEnd-c.next)/2)
+	case c.limit >= c.next:
+		last = min(last, c.limit)
+	}
+
+	c.query = LogQuery{First: c.next, Last: last}
+	c.queryAt = a.now + compareInterval
+	a.stepBy(c.queryAt)
+	a.send(&Message{LogQuery: &c.query}, p)
+}
+
+// hurryComparison lets the next query to p go out at once if many entries have been stored since the
+// last one was answered.
+func (a *Auditor) hurryComparison(p *member, stored int) {
+	c := &p.comparison
+	backlog := a.log.end() - min(c.next, a.log.end())
+	if stored > 0 && c.query == (LogQuery{}) && backlog >= promptBacklog {
+		c.queryAt = a.now
+	}
+}
+
+// answerQuery answers a query from p.
+func (a *Auditor) answerQuery(p *member, q *LogQuery) {
+	if q.Last < q.First || q.Last-q.First >= maxRange || !p.exchange.canAfford(answerCost) {
+		return
+	}
+	p.exchange.pay(answerCost)
+
+	answer := &LogAnswer{First: max(q.First, a.log.first), Commit: a.log.commit}
+	m := Message{LogAnswer: answer}
+	if a.log.at(answer.First) != nil && answer.First <= q.Last {
+		answer.Last = min(q.Last, a.log.end()-1)
+		answer.Digest = a.log.digest(answer.First, answer.Last)
+
+		last := a.log.at(answer.Last)
+		answer.Term = last.Term
+		answer.Sender = last.sender
+		if q.First == q.Last && a.cfg.Strict {
+			m.Receipt = last.receipt
+		}
+	}
+	a.send(&m, p)
+}
+
+// handleAnswer compares an answer from p with this member's log. receipt may be nil.
+//
+// Both logs may have changed since the query. That is harmless, because raft's guarantee holds for
+// any two states of the logs.
+func (a *Auditor) handleAnswer(p *member, answer *LogAnswer, receipt *Receipt) {
+	c := &p.comparison
+	query := c.query
+	if query == (LogQuery{}) || answer.Last > query.Last {
+		return
+	}
+	c.query = LogQuery{}
+	c.unansweredSince = 0
+	c.limit = 0
+
+	c.skipTo(min(answer.First, query.Last+1))
+	own := a.log.at(answer.Last)
+	isCurrent := answer.First == c.next && answer.First <= answer.Last && a.log.at(answer.First) != nil
+	if !isCurrent || own == nil {
+		return
+	}
+
+	committed := min(a.log.commit, answer.Commit)
+	if own.Term != answer.Term && answer.Last > committed {
+		// A new leader may still replace these entries at either member.
+		c.limit = committed
+		return
+	}
+
+	if a.log.digest(answer.First, answer.Last) == answer.Digest {
+		c.next = answer.Last + 1
+	} else {
+		a.handleFork(p, answer, receipt)
+	}
+
+	if c.searchEnd != 0 && c.next > c.searchEnd {
+		c.endSearch() // The peer has contradicted itself, or its log was replaced.
+	}
+	isCutShort := answer.Last-answer.First == maxRange-1
+	if c.searchEnd != 0 || isCutShort {
+		c.queryAt = a.now
+	}
+}
+
+// handleFork handles an answer whose entries differ from this member's although they must not.
+func (a *Auditor) handleFork(p *member, answer *LogAnswer, receipt *Receipt) {
+	c := &p.comparison
+	if c.searchEnd == 0 {
+		a.reportFork(p, answer)
+		c.forkEnd = answer.Last
+	}
+
+	// In strict mode, the two receipts for the first entry that differs are evidence.
+	isSingle := answer.First == answer.Last
+	if a.cfg.Strict && !isSingle {
+		c.searchEnd = answer.Last
+		return
+	}
+	if own := a.log.at(answer.First).receipt; own != nil && receipt != nil {
+		a.compareReceipts(p, own, receipt)
+	}
+
+	c.next = max(answer.Last, c.forkEnd) + 1
+	c.endSearch()
+}
+
+// reportFork reports that this member and p differ in the entries of answer. Either of them may be
+// lying or broken, so the finding accuses nobody.
+func (a *Auditor) reportFork(p *member, answer *LogAnswer) {
+	reporters := Involve(a.self.ID, p.ID)
+	if !a.throttle.Allow(a.now, &Finding{Verdict: Fork, Involved: reporters}) {
+		return
+	}
+
+	entries := Claim{Kind: Log, First: answer.First, Last: answer.Last}
+	text := fmt.Sprintf("members %s and %s store different versions of %s", a.self.ID, p.ID, entries.indexes())
+
+	senders := a.log.senders(answer.First, answer.Last)
+	if len(senders) > 0 {
+		text += ", which came from leader " + joinIDs(senders)
+	}
+	if a.member(answer.Sender) != nil && !slices.Contains(senders, answer.Sender) {
+		text += fmt.Sprintf("; %s says that its version came from leader %s", p.ID, answer.Sender)
+		senders = append(senders, answer.Sender)
+	}
+	for _, m := range a.peers() {
+		if m.obligations.isAbandoned(answer.First, answer.Last) {
+			text += fmt.Sprintf("; %s has restarted without signing them", m.ID)
+		}
+	}
+
+	text += ". The fault may lie with any of them"
+	if len(senders) > 1 {
+		text += ", or with a member that voted for two leaders"
+	}
+	a.out.Findings = append(a.out.Findings, Finding{
+		Involved: Involve(append(senders, reporters...)...),
+		Verdict:  Fork,
+		Text:     text + ": save the data of all members, and compare it",
+	})
+}
+
+func joinIDs(ids []fabric.MemberID) string {
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i] = id.String()
+	}
+	return strings.Join(names, " or ")
+}
+
+// Coverage describes what the audit cannot vouch for about one peer. It accuses nobody.
+type Coverage struct {
+	Member fabric.MemberID
+	// Disabled is true if the peer runs stock etcd, has the audit disabled or has never connected.
+	Disabled bool
+	// Silent is true if the peer does not answer queries about its log.
+	Silent bool
+	// Skipped is the number of entries that were never compared with the peer's, because MaxWindow
+	// later ones were stored first.
+	Skipped uint64
+	// Unsigned is the number of stored entries that an earlier process of the peer has sent as leader
+	// without signing them, and that the peer has not confirmed in a comparison since.
+	Unsigned uint64
+}
+
+// describeCoverage adds p to Output.Coverage unless it is audited completely.
+func (a *Auditor) describeCoverage(p *member) {
+	c := &p.comparison
+	coverage := Coverage{
+		Member:   p.ID,
+		Disabled: !p.Signs,
+		Silent:   c.unansweredSince != 0 && a.now-c.unansweredSince >= answerTimeout,
+		Skipped:  c.skipped,
+		Unsigned: p.obligations.abandoned(),
+	}
+	if p.listedAt == a.now && coverage != (Coverage{Member: p.ID}) {
+		a.out.Coverage = append(a.out.Coverage, coverage)
+	}
+}

@@ -1,0 +1,160 @@
+package audit
+
+import (
+	"slices"
+	"time"
+)
+
+// This file holds the auditor's part in strict mode. It fetches the certified keys with which the
+// engine verifies entries, and turns the receipts for a fork into evidence.
+
+const (
+	// The interval between two requests for a peer's certified key doubles from minKeyRetry to
+	// maxKeyRetry, because a certificate that was refused will probably be refused again.
+	minKeyRetry = requestInterval
+	maxKeyRetry = time.Second
+	// maxLeaderKeys bounds the certified keys that are kept for each member. A receipt in the log is of
+	// no use after a restart unless its key was kept.
+	maxLeaderKeys = 16
+)
+
+// certification is the state of fetching the certified key of a peer's current incarnation.
+type certification struct {
+	key       *Key // nil until it has been accepted
+	requestAt time.Duration
+	retry     time.Duration
+}
+
+// requestLeaderKey asks p for its certified key, if that is still needed.
+func (a *Auditor) requestLeaderKey(p *member) {
+	c := &p.certification
+	if !a.cfg.Strict || c.key != nil || !p.Signs || !p.Reachable {
+		return
+	}
+
+	if a.now >= c.requestAt {
+		c.retry = min(max(2*c.retry, minKeyRetry), maxKeyRetry)
+		c.requestAt = a.now + c.retry
+		a.send(&Message{WantsLeaderKey: true}, p)
+	}
+	a.stepBy(c.requestAt)
+}
+
+// sendLeaderKey answers a request from p.
+func (a *Auditor) sendLeaderKey(p *member) {
+	if p.exchange.canAfford(keyCost) {
+		p.exchange.pay(keyCost)
+		a.send(&Message{LeaderKey: a.cfg.CurrentKey()}, p)
+	}
+}
+
+// handleLeaderKey accepts the key with which p will sign its entries, if its certificate vouches for it.
+func (a *Auditor) handleLeaderKey(p *member, k *Key) {
+	isWanted := a.cfg.Strict && p.certification.key == nil
+	isOwn := k.Owner == Owner{Cluster: a.cfg.Signer.Key.Cluster, Member: p.ID, Incarnation: p.Incarnation}
+	if !isWanted || !isOwn || !p.exchange.canAfford(keyCost) {
+		return
+	}
+	p.exchange.pay(keyCost)
+
+	if !a.cfg.Certifies(k) {
+		return
+	}
+	p.certification.key = k
+
+	// The new key replaces an earlier certification of itself, or else the member's oldest key.
+	keys := slices.DeleteFunc(slices.Clone(a.leaderKeys), func(o *Key) bool {
+		return o.binding == k.binding || a.member(o.Member) == nil
+	})
+	isSibling := func(o *Key) bool { return o.Member == p.ID }
+	if count(keys, isSibling) >= maxLeaderKeys {
+		oldest := slices.IndexFunc(keys, isSibling)
+		keys = slices.Delete(keys, oldest, oldest+1)
+	}
+
+	a.leaderKeys = append(keys, k)
+	a.out.SaveKeys = a.leaderKeys
+}
+
+func count[T any](s []T, f func(T) bool) (n int) {
+	for _, v := range s {
+		if f(v) {
+			n++
+		}
+	}
+	return n
+}
+
+// storedReceipt returns the receipt in e, or nil if it has none or its key is unknown.
+func (a *Auditor) storedReceipt(e *Entry) *Receipt {
+	if !a.cfg.Strict {
+		return nil
+	}
+	b := encodedReceipt(e.Entry)
+	if b == nil {
+		return nil
+	}
+	r, err := parseReceipt(b)
+	if err != nil {
+		return nil
+	}
+
+	// A member can choose a key that begins like another's, so a rare tie is settled by the signature.
+	isCandidate := func(k *Key) bool { return short(k.Public) == r.Signer }
+	isTied := count(a.leaderKeys, isCandidate) > 1
+	for _, k := range a.leaderKeys {
+		r.Key = k
+		if isCandidate(k) && (!isTied || r.isValid()) {
+			return r
+		}
+	}
+	return nil
+}
+
+// isCertified reports whether a key that a third member has passed on belongs to the member named in it.
+func (a *Auditor) isCertified(k *Key) bool {
+	// A key that this member has accepted for the verification of entries came from its owner.
+	isAccepted := slices.ContainsFunc(a.leaderKeys, func(o *Key) bool { return o.binding == k.binding })
+	return isAccepted || a.cfg.Owns(k, false)
+}
+
+// compareReceipts compares this member's receipt for an entry with that of p, whose entry differs.
+func (a *Auditor) compareReceipts(p *member, own, theirs *Receipt) {
+	signer := a.member(own.Key.Member)
+	if signer == nil || signer.evidence != nil || !own.sameSigner(theirs) || !p.exchange.canAfford(keyCost) {
+		return
+	}
+	p.exchange.pay(keyCost)
+
+	// A cluster that is restored with the same IDs repeats its terms. A receipt of an earlier process may
+	// have been kept from before the restore, and proves nothing. If the signer did run two processes at
+	// once, p makes the same comparison the other way around.
+	if theirs.Key.Incarnation < own.Key.Incarnation {
+		return
+	}
+	index, conflicts := own.conflict(theirs)
+	if !conflicts || !own.isValid() || !theirs.isValid() || !a.isCertified(theirs.Key) {
+		return
+	}
+
+	if own.Term == theirs.Term {
+		// The certificate that came with the peer's receipt is needed only for another key.
+		if theirs.Key.binding == own.Key.binding {
+			theirs.Key = own.Key
+		}
+		a.accuse(p, &Evidence{Key: own.Key, Receipts: []*Receipt{own, theirs}}, true)
+		return
+	}
+
+	// Between its two terms, a faulty leader may have replaced the entry in the signer's own log.
+	a.suspect(signer, Mismatch, "signed one version of entry %d as the leader of term %d, and another in term %d",
+		index, own.Term, theirs.Term)
+}
+
+// acceptsReceipts reports whether valid evidence that consists of receipts, and that a peer has passed
+// on, is proof for this member.
+func (a *Auditor) acceptsReceipts(e *Evidence) bool {
+	// Only a member that holds the earlier of the two receipts itself knows that it does not come from
+	// before a restore.
+	return !e.SpansProcesses() && a.isCertified(e.Receipts[0].Key) && a.isCertified(e.Receipts[1].Key)
+}
