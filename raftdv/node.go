@@ -66,7 +66,8 @@ type leadership struct {
 var ErrMemberRemoved = transport.ErrMemberRemoved
 
 // A RollbackError is the error of a Node that has stopped because the leader relies on entries that
-// this member acknowledged but no longer has.
+// this member does not have. Either the member has lost entries that it had acknowledged, or the leader
+// is faulty. Rule out the leader before you discard the member's data.
 type RollbackError struct {
 	Leader fabric.MemberID
 	// Commit is the commit index that the leader sent.

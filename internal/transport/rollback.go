@@ -34,8 +34,8 @@ const (
 // StatePath is the path under a peer URL at which Config.StateHandler is served.
 const StatePath = "/raft/dv-state"
 
-// A RollbackError reports that the leader relies on entries that this member acknowledged but no
-// longer has.
+// A RollbackError reports that the leader relies on entries that this member does not have. Either the
+// member has lost entries that it had acknowledged, or the leader is faulty.
 type RollbackError struct {
 	Leader    fabric.MemberID
 	Commit    uint64 // the commit index that the leader sent
@@ -44,9 +44,9 @@ type RollbackError struct {
 
 // Error implements the error interface.
 func (e *RollbackError) Error() string {
-	return fmt.Sprintf("this member was rolled back: "+
-		"it had acknowledged the log up to index %d to leader %s, but its log ends at index %d",
-		e.Commit, e.Leader, e.LastIndex)
+	return fmt.Sprintf("either this member was rolled back, or its leader is faulty: "+
+		"leader %s says that this member has acknowledged the log up to index %d, but its log ends at index %d",
+		e.Leader, e.Commit, e.LastIndex)
 }
 
 // SetUnverified records whether the program has yet to verify that its state machine matches the
@@ -155,7 +155,7 @@ func (rb *rollbackTracker) fatal(err error) {
 		return
 	}
 
-	rb.lg.Error("this member must stop because its log lacks entries that it had acknowledged",
+	rb.lg.Error("this member must stop because its log lacks entries that the leader relies on",
 		rb.idField(), slog.Any("error", err))
 	select {
 	case rb.errorC <- err:

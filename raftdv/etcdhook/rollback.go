@@ -82,7 +82,9 @@ func (m *Member) AwaitDatabase() bool {
 }
 
 func (m *Member) exitRolledBack(err error) {
-	m.exit(err.Error() + ". To repair it, " + rejoinAdvice +
+	m.exit(err.Error() + ". Keep the data directory, and rule out the leader first. " +
+		"It is faulty if the index that it names exceeds its own raft index in 'etcdctl endpoint status': " +
+		"then stop the leader, and start this member again. If this member was rolled back, " + rejoinAdvice +
 		". If the directory is an older copy of this member's own, " +
 		"you can instead run all members with --dv-rollback=recover")
 }

@@ -294,6 +294,11 @@ func (e *Engine) updateBars() {
 // admit shows m to rollback detection, and reports whether m may be passed to raft. It may lower
 // the commit index of a heartbeat.
 func (e *Engine) admit(m *raftpb.Message) bool {
+	// The gate would otherwise wait for a commit index that this leader never provides.
+	if dropped := e.Rollback.dropFalseCommit(m); dropped && e.Rollback.isTrusted() {
+		e.Gate.follow(sender(m))
+	}
+
 	if fatal := e.Rollback.incoming(m); fatal {
 		e.updateRollback()
 		return false

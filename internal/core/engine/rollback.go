@@ -367,6 +367,13 @@ func (r *Rollback) maybeReportFatal() {
 		return
 	}
 
+	// The answer may have shown that the leader is at fault.
+	if r.rulesOutRollback(r.fatal) {
+		r.reportFalseCommit(r.fatal)
+		r.fatal = leaderIndex{}
+		return
+	}
+
 	r.fatalReported = true
 	r.emit(RollbackEvent{
 		Kind:     RollbackFatal,

@@ -127,8 +127,8 @@ func (r *Rollback) incoming(m *raftpb.Message) (fatal bool) {
 		return false
 	}
 
-	// A commit index beyond the log proves that the disk was rolled back, because a leader never sends
-	// one above the follower's ack and committed entries are never truncated.
+	// If the leader is correct, a commit index beyond the log proves that the disk was rolled back. A
+	// leader never sends one above the follower's ack, and committed entries are never truncated.
 	current := m.GetTerm() >= max(r.position.Term, r.leaders.latestTerm)
 	fatal = current && m.GetCommit() > r.position.LastIndex
 	if fatal && r.fatal.term == 0 {
@@ -246,6 +246,16 @@ func (r *Rollback) admit(m *raftpb.Message) bool {
 // to share with the leader's. This changes nothing unless the disk was rolled back, because a leader
 // never sends a commit index above what the follower has acknowledged.
 func (r *Rollback) limitCommit(m *raftpb.Message) {
+	// An index beyond the log may be arbitrary, and then says nothing about the entries below it either.
+	// It is believed only if a rollback explains it. A stock leader's heartbeat cannot be its own witness.
+	if m.GetCommit() > r.position.LastIndex {
+		leader := r.peers.get(sender(m))
+		if !r.recovery.needed || (leader != nil && isStock(leader)) {
+			m.Commit = new(uint64(0))
+			return
+		}
+	}
+
 	// Limiting the index to the end of the log would avoid raft's panic, but is not safe. Suppose that
 	// the restored log ends with entries 8 and 9 of term 4, which the leader of term 5 had replaced.
 	// That leader remembers an ack for its own entry 9, and sends the commit index 9. Raft does not

@@ -56,7 +56,8 @@ const (
 	RollbackNoHandover
 	// RollbackFatal means that the leader Other has told this member to commit entries up to
 	// Previous.LastIndex, but its log ends at Current. Raft would panic, so the caller must stop
-	// the member. The event does not occur with Config.Recover.
+	// the member. Either its disk was rolled back, or the leader is faulty. The event does not occur
+	// if a rollback is ruled out, nor with Config.Recover.
 	RollbackFatal
 )
 

@@ -304,12 +304,14 @@ func TestHeartbeatCommitIsLimitedToSharedLog(t *testing.T) {
 		commit, want uint64
 	}{
 		{"restored backup", after, 0, 139, 38},
+		{"restored backup that ends in a stale tail", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 0, 139, 0},
 		{"log ends in a stale tail", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 0, 10, 0},
 		{"stale tail with an acknowledged prefix", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 5, 10, 5},
 		{"no disk rollback", before, 0, 139, 139},
 		{"entries acknowledged since the restart", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 20, 20, 20},
 	} {
 		p := newRecoveringEngine(t, c.start, 1, 2)
+		p.receiveAnswer(1, before, before)
 		if c.accepts != 0 {
 			p.send(accept(1, 5, c.accepts))
 		}
