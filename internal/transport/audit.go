@@ -67,8 +67,19 @@ func (t *Transport) loadLog() error {
 	return nil
 }
 
+// Report reports misbehavior that the program has noticed, as the transport reports its own findings.
+// A finding is reported at most once a minute. Report does not block on the log.
+func (t *Transport) Report(f audit.Finding) { t.driver.report(f) }
+
+// report passes a finding to the engine, which limits its rate. The caller must not hold mu.
+func (d *driver) report(f audit.Finding) {
+	d.input(func(e *engine.Engine, now ordered.Instant) { e.Report(now, f) })
+}
+
 // reportFinding reports misbehavior that the engine has noticed. Without an audit, it is only logged.
 func (t *Transport) reportFinding(at time.Time, f audit.Finding) {
+	f.Text += t.fallback.describePosts(&f)
+
 	r := auditor.NewReport(at, &f)
 	if t.audit == nil {
 		t.lg.Warn(r.String(), t.idField())

@@ -99,7 +99,7 @@ func (t *Transport) assemble() {
 	t.unreachable = unreachableReporter{env: e, peers: peers, wake: newSignal()}
 	t.snapshots = snapshotter{env: e, inner: t.inner, peers: peers, driver: driver, stepper: &t.stepper}
 	t.sender = sender{env: e, inner: t.inner, ports: ports, peers: peers, driver: driver, snapshots: &t.snapshots}
-	t.fallback = fallback{env: e, inner: t.inner, peers: peers, stepper: &t.stepper}
+	t.fallback = fallback{env: e, inner: t.inner, peers: peers, stepper: &t.stepper, urls: t.URLs}
 	t.requests.init(e, peers, driver)
 	t.router = router{env: e, ports: ports, peers: peers, driver: driver, notifier: &t.notifier, requests: &t.requests}
 	t.monitor = monitor{env: e, peers: peers, requests: &t.requests}

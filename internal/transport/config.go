@@ -78,6 +78,10 @@ type Config struct {
 	// changes then reach it from a goroutine of their own, with a deadline of 4 s, and the sender's
 	// later proposals may overtake them.
 	HoldsConfChanges bool
+	// CheckProposal, if not nil, returns an error for an entry that the program could not apply. It is
+	// called concurrently, for the entries of every proposal that arrives from the network. Such a
+	// proposal never reaches raft, and its sender is reported unless the error is a BlamelessError.
+	CheckProposal func(*raftpb.Entry) error
 	// ApplyStalled reports whether the program is unable to apply committed entries at the moment. Fast
 	// elections avoid such a member. It is called several times a second with a lock held, so it must
 	// not block. The default is nil: the member can always apply.

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"context"
 	"net/http"
 	"time"
 
@@ -34,9 +35,12 @@ type Fallback interface {
 
 // FallbackHost is the part of a transport that its Fallback calls. It is safe for concurrent use.
 type FallbackHost interface {
-	// Raft takes the fallback's messages and reports. Its Process method returns a RefusedError for
-	// a message that must not reach raft.
+	// Raft takes the fallback's reports, and the messages that have passed CheckPost. Its Process method
+	// returns a RefusedError for a message that must not reach raft.
 	Raft
+	// ProcessFrom takes the place of Process for a message on a connection that this member has dialed
+	// to the URL of peer. It counts and logs a message that it refuses, and returns no error for it.
+	ProcessFrom(ctx context.Context, peer types.ID, m *raftpb.Message) error
 	// CheckPost must be called for a message on a connection that the sender has dialed, before
 	// anything is written to disk. It returns an error if the message must be rejected. from is the
 	// member that the client at addr claims to be.

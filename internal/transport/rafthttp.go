@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -17,18 +18,41 @@ import (
 )
 
 // fallback controls when the inner rafthttp transport is connected to a peer, and checks what arrives
-// through it (rafthttp_auth.go). It is the FallbackHost that the inner transport calls. Its
-// state is the rafthttpPeer in each peer.
+// through it (rafthttp_auth.go). It is the FallbackHost that the inner transport calls. Most of
+// its state is the rafthttpPeer in each peer.
 type fallback struct {
 	*env
 	inner   Fallback
 	peers   *peerSet
 	stepper *stepper
+	urls    types.URLs // this member's peer URLs
+
+	posts     postLog
+	refusedAt timing.Instant // when a rejected post of an unknown sender was last logged
 }
 
-// Process validates a message that arrived over rafthttp and passes it on to raft.
+// Process validates a message that was posted over rafthttp and passes it on to raft.
 func (fb *fallback) Process(ctx context.Context, m *raftpb.Message) error {
-	from := fabric.MemberID(m.GetFrom())
+	return fb.process(ctx, fabric.MemberID(m.GetFrom()), m)
+}
+
+// ProcessFrom is like Process, for a message that arrived on the stream from a peer.
+func (fb *fallback) ProcessFrom(ctx context.Context, id types.ID, m *raftpb.Message) error {
+	from := fabric.MemberID(id)
+	if err := fb.checkHeader(m, from); err != nil {
+		fb.refuseOnStream(from, m, err)
+		return nil
+	}
+
+	// rafthttp would log every refusal, without a limit.
+	err := fb.process(ctx, from, m)
+	if _, refused := errors.AsType[RefusedError](err); refused {
+		return nil
+	}
+	return err
+}
+
+func (fb *fallback) process(ctx context.Context, from fabric.MemberID, m *raftpb.Message) error {
 	p := fb.peers.get(types.ID(from))
 	if err := wire.CheckMessage(m, from); err != nil {
 		if p != nil {
@@ -52,7 +76,7 @@ func (fb *fallback) Process(ctx context.Context, m *raftpb.Message) error {
 	if shown != nil || m.GetType() == raftpb.MsgApp {
 		return fb.stepper.stepVia(ctx, from, m, (*engine.Engine).ReceiveUnidentified)
 	}
-	return fb.stepper.step(ctx, m)
+	return fb.stepper.stepFrom(ctx, from, m)
 }
 
 func (fb *fallback) IsIDRemoved(id uint64) bool { return fb.raft.IsIDRemoved(id) }

@@ -13,18 +13,20 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
 // rafthttp trusts the From field of every message. The transport restricts that as follows:
 //
-//   - Messages on rafthttp streams are trusted, because this member opened those streams to the
-//     peer's URL.
+//   - A message on a rafthttp stream comes from the peer to whose URL this member opened the stream.
+//     It is rejected if it names another sender, unless it is of a type that raft forwards.
 //   - Anybody can POST a message. While a peer is connected, a post in its name must include a
 //     proof derived from the token that this member sent to the peer's URL. Connected peers post a
 //     message when no fabric can carry it.
 //   - Posts from stock members, disconnected peers and members that are not known yet are trusted,
-//     because posting may be their only way to reach this member.
+//     because posting may be their only way to reach this member. Their source address proves
+//     nothing, because NAT and proxies change it. It is recorded for the findings (rafthttp_posts.go).
 //   - A peer that has just become connected may still post what it queued before it had the token.
 //     Raft repeats all of those messages except proposals, which are therefore trusted for postGrace.
 //   - Messages that would make raft panic are rejected regardless of their sender.
@@ -81,54 +83,96 @@ func splitProof(m *raftpb.Message) (proof, rest []byte) {
 	return proof, rest
 }
 
-// CheckPost returns an error if m, posted by a client at addr that claims to be member from, must not
-// reach raft. It counts and logs the rejection.
-func (fb *fallback) CheckPost(m *raftpb.Message, from types.ID, addr string) error {
-	err := fb.checkPost(m, fabric.MemberID(from))
-	if err == nil {
-		return nil
-	}
-
-	if p := fb.peers.get(from); p != nil {
-		p.refuse(fmt.Errorf("raft message in an HTTP POST from %s: %w", addr, err))
-	} else {
-		fb.lg.Debug("rejected a raft message that arrived by HTTP POST",
-			slog.String("remote-addr", addr), slog.Any("error", err))
-	}
-	return err
-}
-
-func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
+// checkHeader returns an error if the header of m is not one that the member from may send.
+func (fb *fallback) checkHeader(m *raftpb.Message, from fabric.MemberID) error {
 	h := wire.MessageHeader{
 		Type: m.GetType(),
 		From: fabric.MemberID(m.GetFrom()),
 		To:   fabric.MemberID(m.GetTo()),
 		Term: m.GetTerm(),
 	}
-	if err := wire.CheckHeader(&h, from, fb.self()); err != nil {
+	return wire.CheckHeader(&h, from, fb.self())
+}
+
+// refuseOnStream counts and logs a message on the stream from a peer that checkHeader has rejected.
+// It also reports the peer if it has posed as a leader under another ID.
+func (fb *fallback) refuseOnStream(from fabric.MemberID, m *raftpb.Message, err error) {
+	if p := fb.peers.get(types.ID(from)); p != nil {
+		p.refuse(fmt.Errorf("raft message on a rafthttp stream: %w", err))
+	}
+
+	typ := m.GetType()
+	asLeader := typ == raftpb.MsgApp || typ == raftpb.MsgHeartbeat || typ == raftpb.MsgSnap
+	if claimed := fabric.MemberID(m.GetFrom()); asLeader && claimed != from {
+		fb.stepper.driver.report(audit.Finding{
+			Member:  from,
+			Verdict: audit.Impostor,
+			Text: fmt.Sprintf("member %s sent a %v for term %d in the name of member %s on its own rafthttp stream, "+
+				"which was refused", from, typ, m.GetTerm(), claimed),
+		})
+	}
+}
+
+// CheckPost returns an error if m, posted by a client at addr that claims to be member from, must not
+// reach raft. It counts and logs the rejection.
+func (fb *fallback) CheckPost(m *raftpb.Message, from types.ID, addr string) error {
+	err := fb.checkPost(m, fabric.MemberID(from), addr)
+	if err == nil {
+		return nil
+	}
+
+	if p := fb.peers.get(from); p != nil {
+		p.refuse(fmt.Errorf("raft message in an HTTP POST from %s: %w", addr, err))
+	} else if fb.refusedAt.Every(time.Now(), logInterval) {
+		fb.lg.Warn("rejected a raft message that arrived by HTTP POST", fb.idField(),
+			slog.String("remote-addr", addr), slog.Any("error", err))
+	}
+	return err
+}
+
+func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID, addr string) error {
+	if err := fb.checkHeader(m, from); err != nil {
+		return err
+	}
+	proven, err := fb.authenticatePost(m, from)
+	if err != nil {
 		return err
 	}
 
+	// A proposal is checked here, because Process does not learn who has posted it.
+	if proven {
+		return fb.stepper.checkProposal(from, "", m)
+	}
+	fb.posts.add(unprovenPost{from: from, addr: addr, at: time.Now()})
+	return fb.stepper.checkProposal(from, addr, m)
+}
+
+// authenticatePost returns an error if m needs a proof of its sender and has none. proven is false if m
+// is accepted without a proof.
+func (fb *fallback) authenticatePost(m *raftpb.Message, from fabric.MemberID) (proven bool, err error) {
 	// The comment on proofField explains these exceptions.
 	p := fb.peers.get(types.ID(from))
 	if p == nil {
-		return nil
+		return false, nil
 	}
 	if !p.links.Connected() {
 		p.rafthttp.lastTrustedPost.Set(time.Now())
-		return nil
+		return false, nil
+	}
+
+	want := p.links.ExpectedProof(proofPurpose, featureAuthenticatedPosts)
+	if want == nil {
+		return false, nil
+	}
+	if shown, _ := splitProof(m); hmac.Equal(shown, want) {
+		return true, nil
 	}
 
 	isWrite := m.GetType() == raftpb.MsgProp && !IsConfChange(m)
 	if isWrite && p.rafthttp.lastTrustedPost.Within(postGrace) {
-		return nil
+		return false, nil
 	}
-
-	want := p.links.ExpectedProof(proofPurpose, featureAuthenticatedPosts)
-	if shown, _ := splitProof(m); want != nil && !hmac.Equal(shown, want) {
-		return wire.Refused(from, wire.RefusedSender,
-			"%v sent by HTTP POST is not authenticated, which is required while the claimed sender is connected",
-			m.GetType())
-	}
-	return nil
+	return false, wire.Refused(from, wire.RefusedSender,
+		"%v sent by HTTP POST is not authenticated, which is required while the claimed sender is connected",
+		m.GetType())
 }

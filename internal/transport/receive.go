@@ -114,6 +114,13 @@ func (r *receiver) decode(p *peer, d *wire.Decoder, f *fabric.Frame) (*raftpb.Me
 				"the peer sent back a forwarded proposal of another run of this member "+
 					"(incarnation %d, current incarnation %d)", h.Sender, r.incarnation)
 		}
+
+		// This member will send the proposal again in its own name, and the peer may have changed it. That
+		// is not certain, because the peer returns a proposal unchecked, so the peer is not reported.
+		if err := r.stepper.checkEntries(m); err != nil {
+			return nil, wire.Refused(p.member, wire.RefusedUnsafe,
+				"the peer sent back a forwarded proposal that cannot be applied: %w", err)
+		}
 		r.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Returned(now, p.member, m, h.Until) })
 		return nil, nil
 	}

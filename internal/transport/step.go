@@ -48,6 +48,13 @@ type receiveFunc func(*engine.Engine, ordered.Instant, fabric.MemberID, *raftpb.
 // stepVia is like stepFrom, but shows the message to the engine by calling receive.
 func (st *stepper) stepVia(ctx context.Context, from fabric.MemberID, m *raftpb.Message, receive receiveFunc) error {
 	p := st.peers.get(types.ID(from))
+	if err := st.checkProposal(from, "", m); err != nil {
+		if p != nil {
+			p.refuse(err)
+		}
+		return nil
+	}
+
 	var pass bool
 	st.driver.input(func(e *engine.Engine, now ordered.Instant) { pass = receive(e, now, from, m) })
 	if !pass {

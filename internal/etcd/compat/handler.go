@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"path"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -27,11 +28,43 @@ const (
 
 // Handler returns the handler of rafthttp's endpoints.
 func (f *fallback) Handler() http.Handler {
-	inner := f.authenticatePosts(f.Transport.Handler())
+	f.raftMu.Lock()
+	stock := f.Transport.Handler()
+	f.raftMu.Unlock()
+
+	inner := f.authenticatePosts(f.addSender(stock))
 	mux := http.NewServeMux()
 	mux.Handle("/", inner)
 	mux.Handle(rafthttp.RaftStreamPrefix+"/", f.rejectStreams(inner))
 	return mux
+}
+
+// peerURLsHeader holds the URLs at which the sender of a request can be reached.
+const peerURLsHeader = "X-PeerURLs"
+
+// addSender adds the sender of a request as a remote, so that raft can answer a member that it does not
+// know yet. rafthttp's handlers would do the same, but without holding raftMu. They therefore get the
+// request without the sender's URLs.
+func (f *fallback) addSender(inner http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		announced := r.Header.Get(peerURLsHeader)
+		if announced == "" {
+			inner.ServeHTTP(w, r)
+			return
+		}
+
+		from, idErr := types.IDFromString(r.Header.Get("X-Server-From"))
+		urls := strings.Split(announced, ",")
+		_, urlErr := types.NewURLs(urls) // AddRemote panics on an invalid URL.
+		sameCluster := r.Header.Get("X-Etcd-Cluster-ID") == f.ClusterID.String()
+		if idErr == nil && urlErr == nil && sameCluster && !f.host.IsIDRemoved(uint64(from)) {
+			f.AddRemote(from, urls)
+		}
+
+		r = r.Clone(r.Context())
+		r.Header.Del(peerURLsHeader)
+		inner.ServeHTTP(w, r)
+	})
 }
 
 // authenticatePosts checks each posted message before rafthttp processes it or writes its snapshot

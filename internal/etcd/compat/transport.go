@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/exp/zapslog"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 	stats "go.etcd.io/etcd/server/v3/etcdserver/api/v2stats"
@@ -73,6 +75,10 @@ func (t *Transport) SendSnapshot(m *snap.Message) {
 type fallback struct {
 	*rafthttp.Transport
 	host transport.FallbackHost
+
+	// raftMu guards Transport.Raft, which AddPeer replaces for the duration of a call. rafthttp reads that
+	// field only in AddPeer, AddRemote and Handler.
+	raftMu sync.Mutex
 }
 
 func (f *fallback) Start(host transport.FallbackHost) error {
@@ -88,10 +94,41 @@ func (f *fallback) Start(host transport.FallbackHost) error {
 	return f.Transport.Start()
 }
 
+// AddPeer adds a peer whose streams deliver to a receiver of their own, which knows the peer's ID.
+// rafthttp does not tell a receiver which stream has carried a message, but a peer keeps the receiver
+// that the transport had when the peer was added.
+func (f *fallback) AddPeer(id types.ID, urls []string) {
+	f.raftMu.Lock()
+	defer f.raftMu.Unlock()
+
+	shared := f.Raft
+	defer func() { f.Raft = shared }()
+
+	f.Raft = streamReceiver{FallbackHost: f.host, peer: id}
+	f.Transport.AddPeer(id, urls)
+}
+
+// AddRemote adds a remote. rafthttp's handlers must not do that themselves; see addSender.
+func (f *fallback) AddRemote(id types.ID, urls []string) {
+	f.raftMu.Lock()
+	defer f.raftMu.Unlock()
+	f.Transport.AddRemote(id, urls)
+}
+
 // ReadTimeout returns rafthttp's read timeout, which etcd sets from a flag.
 func (f *fallback) ReadTimeout() time.Duration { return rafthttp.ConnReadTimeout }
 
-// receiver is the rafthttp.Raft that the fallback calls.
+// streamReceiver is the rafthttp.Raft that the streams from one peer call.
+type streamReceiver struct {
+	transport.FallbackHost
+	peer types.ID
+}
+
+func (r streamReceiver) Process(ctx context.Context, m *raftpb.Message) error {
+	return r.ProcessFrom(ctx, r.peer, m)
+}
+
+// receiver is the rafthttp.Raft that the handlers of posts call.
 type receiver struct{ transport.Raft }
 
 func (r receiver) Process(ctx context.Context, m *raftpb.Message) error {

@@ -1,0 +1,102 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/dev/poll"
+)
+
+func TestRafthttpStreamCarriesNoMessageInAnotherMembersName(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, audited(), nodeOptions{stock: true}, nodeOptions{stock: true})
+		victim, forger, leader := nodes[0], nodes[1], nodes[2]
+		awaitRafthttpStream(t, forger, victim)
+
+		forger.tr.Send([]*raftpb.Message{
+			appendMsg(leader.id, victim.id, 7, "forged"),
+			appendMsg(forger.id, victim.id, 9, "own"),
+		})
+		poll.Until(t, "the append in the sender's own name arrives", func() bool {
+			return victim.raft.received(hasData("own"))
+		})
+
+		if victim.raft.received(hasData("forged")) {
+			t.Error("the append in the leader's name reached raft")
+		}
+		if r := victim.awaitFinding(t, audit.Impostor); r.Member != forger.member() {
+			t.Errorf("got %+v, want a finding against the owner of the stream", r)
+		}
+	})
+}
+
+func TestFindingTellsWhereUnprovenPostCameFrom(t *testing.T) {
+	const unknown = 0xabc
+	hosts := map[string]string{
+		"127.0.0.1": "127.0.0.1",
+		"two":       "127.0.0.2",
+		"three":     "127.0.0.3",
+		"four":      "127.0.0.3",
+	}
+	lookup := func(_ context.Context, _, host string) ([]netip.Addr, error) {
+		if hosts[host] == "" {
+			return nil, errors.New("no such host")
+		}
+		return []netip.Addr{netip.MustParseAddr(hosts[host])}, nil
+	}
+
+	virtual(t, func(t *testing.T) {
+		n := startNodes(t, nodeOptions{lookup: lookup})[0]
+		n.tr.AddPeer(2, []string{"http://two:1"})
+		n.tr.AddPeer(3, []string{"http://three:1"})
+		n.tr.AddPeer(4, []string{"http://four:1"})
+
+		describe := func(id fabric.MemberID) string {
+			return n.dv.fallback.describePosts(&audit.Finding{Member: id, Verdict: audit.Impostor})
+		}
+		for _, c := range []struct {
+			as         types.ID
+			addr, want string
+		}{
+			{unknown, "127.0.0.2:7", "member abc came from 127.0.0.2:7, the host of member 2"},
+			{unknown, "127.0.0.3:7", "member abc came from 127.0.0.3:7"},
+			{unknown, "127.0.0.9:7", "member abc came from 127.0.0.9:7"},
+			{3, "127.0.0.2:7", "member 3 came from 127.0.0.2:7, the host of member 2"},
+			{2, "127.0.0.2:7", ""},
+		} {
+			// No address is a reason to refuse a post.
+			if err := n.dv.fallback.CheckPost(beatMsg(c.as, n.id, 5), c.as, c.addr); err != nil {
+				t.Fatal(err)
+			}
+
+			got := describe(fabric.MemberID(c.as))
+			if !strings.HasSuffix(got, c.want) || (got == "") != (c.want == "") {
+				t.Errorf("post as %s from %s: got %q, want the ending %q", c.as, c.addr, got, c.want)
+			}
+		}
+
+		time.Sleep(postMemory)
+		if got := describe(unknown); got != "" {
+			t.Errorf("got %q long after the post, want nothing", got)
+		}
+	})
+}
+
+func TestPostLogIsBounded(t *testing.T) {
+	var l postLog
+	for id := range fabric.MemberID(2 * maxLoggedPosts) {
+		l.add(unprovenPost{from: id})
+	}
+	if len(l.posts) != maxLoggedPosts {
+		t.Errorf("the log has %d posts, want %d", len(l.posts), maxLoggedPosts)
+	}
+}
