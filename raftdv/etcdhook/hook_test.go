@@ -140,11 +140,12 @@ func TestNewTransportGetsLogPositionFromServer(t *testing.T) {
 
 func TestNewTransportAppliesEverySetting(t *testing.T) {
 	got := newMember(allSettings, config.ServerConfig{DataDir: "d", PreVote: true, TickMs: 100, ElectionTicks: 15}).transport.Config
-	if got.Members == nil || got.ApplyStalled == nil {
-		t.Error("Config.Members or ApplyStalled is nil")
+	if got.Members == nil || got.ApplyStalled == nil || got.CheckProposal == nil {
+		t.Error("Config.Members, ApplyStalled or CheckProposal is nil")
 	}
 	got.Members = nil // functions cannot be compared
 	got.ApplyStalled = nil
+	got.CheckProposal = nil
 	got.Network.Logger = nil
 	want := transport.Config{
 		Network: mesh.Config{Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: allSettings.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2", Priority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, DisableRelays: true},

@@ -16,11 +16,13 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/etcd/dbcheck"
 	"github.com/raftdv/dv/internal/etcd/guard"
 	"github.com/raftdv/dv/internal/etcd/leases"
+	"github.com/raftdv/dv/internal/etcd/proposal"
 	"github.com/raftdv/dv/internal/etcd/retry"
 	"github.com/raftdv/dv/internal/etcd/revstore"
 	"github.com/raftdv/dv/internal/etcd/shutdown"
@@ -64,6 +66,7 @@ type Server interface {
 	DVWithBackend(func(backend.Backend))
 	DVDatabaseLocked() bool
 	DVHoldDatabase() (release func())
+	DVFailRequest(id uint64, typ raftpb.EntryType, err error)
 	DVPermitRenewal(context.Context, lease.LeaseID) error
 	DVPeerClient() *http.Client
 	DVPeerHashKV(ctx context.Context, client *http.Client, url string, revision int64) (*pb.HashKVResponse, error)
@@ -89,6 +92,7 @@ type Member struct {
 	peers    http.RoundTripper // carries HTTP requests to other members
 
 	lessor         leases.Lessor
+	proposed       proposal.Ledger
 	vacancy        retry.Vacancy
 	revisionReader revstore.Reader
 	drain          shutdown.Drain
@@ -102,6 +106,7 @@ func (m *Member) init(server Server, s Settings, stock *rafthttp.Transport) {
 	m.settings = s
 	m.transport = newTransport(s, server, stock)
 	m.admin = admin.NewServer(adminMember{Transport: m.transport})
+	m.configureProposals()
 	m.configureRollback()
 
 	// The lessor was wrapped earlier, because etcd's store needs it before there is a transport.

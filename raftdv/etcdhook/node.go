@@ -60,6 +60,7 @@ func (m *Member) NoteLeader(from, to uint64) { m.vacancy.Note(from, to) }
 func (m *Member) BeginReady(rd *raft.Ready) {
 	if !m.isZero() {
 		m.node.BeginReady(rd)
+		m.failAltered(rd.CommittedEntries)
 	}
 }
 

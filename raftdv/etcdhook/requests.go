@@ -32,7 +32,10 @@ func (m *Member) Propose(ctx context.Context, node raft.Node, data []byte) error
 
 	// This wait applies even if retries are off.
 	m.transport.CatchUp(ctx)
-	return retry.Propose(ctx, m.transport, transport.Proposal{Entry: &raftpb.Entry{Data: data}, Unbound: once})
+
+	entry := &raftpb.Entry{Data: data}
+	m.proposed.Add(ctx, entry, m.server.Lead())
+	return retry.Propose(ctx, m.transport, transport.Proposal{Entry: entry, Unbound: once})
 }
 
 // ProposeConfChange replaces node.ProposeConfChange. If lost is not nil, a change that is certain never
@@ -52,6 +55,8 @@ func (m *Member) ProposeConfChange(ctx context.Context, node raft.Node, cc raftp
 	if lost != nil {
 		proposal.Lost = func() { lost(guard.ErrMemberChangeLost) }
 	}
+
+	m.proposed.Add(ctx, proposal.Entry, m.server.Lead())
 	return retry.Propose(retry.Retryable(ctx), m.transport, proposal)
 }
 

@@ -240,6 +240,8 @@ func (n *Node) tryChange(ctx context.Context, m *raftpb.Message) error {
 		return errChangeHeld
 	case status.Applied < n.committed.Load():
 		return errChangeHeld // Raft would drop the change, because the raft loop has not advanced yet.
+	case status.RaftState == raft.StateLeader && removesLastVoter(&status, m):
+		return servererrors.ErrNotEnoughStartedMembers
 	case n.protectQuorum && status.RaftState == raft.StateLeader && !keepsQuorum(&status, m):
 		return servererrors.ErrUnhealthy
 	}
@@ -252,6 +254,25 @@ func (n *Node) tryChange(ctx context.Context, m *raftpb.Message) error {
 		return errChangeHeld
 	}
 	return err
+}
+
+// removesLastVoter reports whether m would leave the leader with the given status without voters. Raft
+// panics when it applies such a change. The sender is not to blame: two members that remove each other
+// can both pass etcd's check.
+func removesLastVoter(status *raft.Status, m *raftpb.Message) bool {
+	voters := status.Config.Voters.IDs()
+	if len(voters) != 1 {
+		return false
+	}
+
+	return slices.ContainsFunc(m.GetEntries(), func(e *raftpb.Entry) bool {
+		var cc raftpb.ConfChange
+		if e.GetType() != raftpb.EntryConfChange || proto.Unmarshal(e.GetData(), &cc) != nil {
+			return false
+		}
+		_, isVoter := voters[cc.GetNodeId()]
+		return isVoter && cc.GetType() == raftpb.ConfChangeRemoveNode
+	})
 }
 
 // keepsQuorum reports whether a majority of the voters would respond to the leader with the given

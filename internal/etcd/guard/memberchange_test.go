@@ -373,3 +373,21 @@ func TestVoterThatHasNotStartedDoesNotCountTowardsTheQuorum(t *testing.T) {
 		}
 	})
 }
+
+// Raft panics when it applies the removal of the last voter.
+func TestLeaderRefusesToRemoveLastVoter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestLeader(t, 1, true)
+		before := l.loggedChanges()
+
+		if err := <-l.propose(raftpb.ConfChangeRemoveNode, 1); !errors.Is(err, servererrors.ErrNotEnoughStartedMembers) {
+			t.Errorf("the removal of the last voter returned %v, want ErrNotEnoughStartedMembers", err)
+		}
+		l.check(<-l.propose(raftpb.ConfChangeRemoveNode, 2))
+
+		l.run(testTick)
+		if added := l.loggedChanges() - before; added != 1 {
+			t.Errorf("the log gained %d member changes, want only the removal of the other member", added)
+		}
+	})
+}

@@ -1,6 +1,7 @@
 package peek
 
 import (
+	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -23,19 +24,43 @@ const (
 )
 
 // ProposalID returns the ID under which etcd waits for an entry, or 0 if it has none.
+//
+// The result is the ID that etcd decodes even from an entry that no correct member would write. A leader
+// could otherwise have a client answered for an entry that the client's member does not recognize.
 func ProposalID(e *raftpb.Entry) uint64 {
-	data := e.GetData()
+	own, inHeader := scanIDs(e.GetData(), 0, true)
 	switch e.GetType() {
 	case raftpb.EntryNormal:
-		data, _ = protowire.ConsumeBytes(findField(data, headerField, protowire.BytesType))
+		return cmp.Or(own, inHeader)
 	case raftpb.EntryConfChange:
-		// A member change has no header, and holds the ID itself.
-	default:
-		return 0
+		return own // A member change has no header.
 	}
+	return 0
+}
 
-	id, _ := protowire.ConsumeVarint(findField(data, idField, protowire.VarintType))
-	return id
+// scanIDs returns the ID field of the protobuf message b, or id if it has none. If withHeader is set, it
+// also returns the ID in the message's header. As in protobuf, the last occurrence of a field counts.
+func scanIDs(b []byte, id uint64, withHeader bool) (own, inHeader uint64) {
+	for len(b) > 0 {
+		number, typ, tag := protowire.ConsumeTag(b)
+		if tag < 0 {
+			break
+		}
+		size := protowire.ConsumeFieldValue(number, typ, b[tag:])
+		if size < 0 {
+			break
+		}
+
+		switch value := b[tag:]; {
+		case number == idField && typ == protowire.VarintType:
+			id, _ = protowire.ConsumeVarint(value)
+		case number == headerField && typ == protowire.BytesType && withHeader:
+			header, _ := protowire.ConsumeBytes(value)
+			inHeader, _ = scanIDs(header, inHeader, false)
+		}
+		b = b[tag+size:]
+	}
+	return id, inHeader
 }
 
 // findField returns the suffix of the protobuf message b that starts at the value of the given

@@ -1,6 +1,7 @@
 package peek
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 
@@ -59,6 +60,37 @@ func TestFieldNumbersAreThoseOfEtcd(t *testing.T) {
 		f := fields.Get(i)
 		if strings.HasPrefix(f.TextName(), "auth") && f.Number() < FirstAuth {
 			t.Errorf("field %s has number %d, want at least %d", f.Name(), f.Number(), FirstAuth)
+		}
+	}
+}
+
+// Protobuf merges concatenated messages, so a faulty member can encode an ID in several ways.
+func TestProposalIDAgreesWithDecoderOnUnusualEncodings(t *testing.T) {
+	header := func(id uint64) *pb.InternalRaftRequest {
+		return &pb.InternalRaftRequest{Header: &pb.RequestHeader{ID: id, Username: "u"}}
+	}
+	for name, parts := range map[string][]*pb.InternalRaftRequest{
+		"two headers":                {header(1), header(2)},
+		"a second header without ID": {header(1), header(0)},
+		"an ID outside the header":   {header(1), {ID: 2}},
+		"two IDs":                    {{ID: 1}, {ID: 2}, header(3)},
+	} {
+		var data []byte
+		for _, part := range parts {
+			encoded, err := proto.Marshal(part)
+			if err != nil {
+				t.Fatal(err)
+			}
+			data = append(data, encoded...)
+		}
+
+		var decoded pb.InternalRaftRequest
+		if err := proto.Unmarshal(data, &decoded); err != nil {
+			t.Fatal(err)
+		}
+		want := cmp.Or(decoded.ID, decoded.Header.ID)
+		if got := ProposalID(&raftpb.Entry{Data: data}); got != want {
+			t.Errorf("%s: ProposalID() = %d, want %d", name, got, want)
 		}
 	}
 }

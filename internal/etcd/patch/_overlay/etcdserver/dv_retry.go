@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/apply"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/raftdv/etcdhook"
@@ -48,8 +49,18 @@ func (s *EtcdServer) dvFailConfChange(id uint64, err error) {
 		return
 	}
 	s.Logger().Warn("a change of the voters was lost; it was not applied, even if etcd's next log message says so")
+	s.DVFailRequest(id, raftpb.EntryConfChange, err)
+}
 
-	// The request waits for raft to advance past the change, which will never happen.
+// DVFailRequest answers the request with the given ID with err, if it still waits for its entry. typ is
+// the type of the entry that was proposed.
+func (s *EtcdServer) DVFailRequest(id uint64, typ raftpb.EntryType, err error) {
+	if typ == raftpb.EntryNormal {
+		s.w.Trigger(id, &apply.Result{Err: err})
+		return
+	}
+
+	// The request would also wait for raft to advance past the change, which may never happen.
 	advanced := make(chan struct{})
 	close(advanced)
 	s.w.Trigger(id, &confChangeResponse{raftAdvanceC: advanced, err: err})
