@@ -117,7 +117,8 @@ func TestBadProposalPostedWithoutProofBlamesNoMember(t *testing.T) {
 		nodes := startNodes(t, audited(), nodeOptions{stock: true})
 		receiver, stock := nodes[0], nodes[1]
 
-		if got := post(t, receiver, stock.id, proposalOf(raftpb.EntryNormal, []byte("junk")), ""); got != http.StatusConflict {
+		junk := proposalOf(raftpb.EntryNormal, []byte("junk"))
+		if got := post(t, receiver, stock.id, junk, ""); got != http.StatusConflict {
 			t.Errorf("status = %d, want 409", got)
 		}
 		if r := receiver.awaitFinding(t, audit.BadProposal); r.Member != 0 {

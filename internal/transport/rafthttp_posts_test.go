@@ -100,3 +100,17 @@ func TestPostLogIsBounded(t *testing.T) {
 		t.Errorf("the log has %d posts, want %d", len(l.posts), maxLoggedPosts)
 	}
 }
+
+// A member that has missed the addition of its leader learns the leader's URL from its requests.
+func TestUnknownSenderOfRafthttpRequestCanBeAnswered(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := startUnconnected(t, nodeOptions{}, nodeOptions{stock: true})
+		lagging, leader := nodes[0], nodes[1]
+		leader.tr.AddPeer(lagging.id, []string{lagging.url})
+
+		poll.Until(t, "the answer reaches the unknown leader", func() bool {
+			lagging.tr.Send([]*raftpb.Message{acceptMsg(uint64(lagging.id), uint64(leader.id), 5, 1)})
+			return leader.raft.received(func(*raftpb.Message) bool { return true })
+		})
+	})
+}

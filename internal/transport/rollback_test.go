@@ -88,7 +88,9 @@ func TestLogRollbackIsReportedOnErrorChannel(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		position := func() (term, lastTerm, lastIndex uint64) { return 2, 2, 38 }
 		ofLeader := func() (term, lastTerm, lastIndex uint64) { return 2, 2, 139 }
-		nodes := startNodes(t, nodeOptions{config: Config{LogPosition: ofLeader}}, nodeOptions{config: Config{LogPosition: position}})
+		nodes := startNodes(t,
+			nodeOptions{config: Config{LogPosition: ofLeader}},
+			nodeOptions{config: Config{LogPosition: position}})
 		onRoute(t, mesh.FabricStream, nodes[0], nodes[1])
 		nodes[0].tr.Send([]*raftpb.Message{{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(2)), Commit: new(uint64(139))}})
 		poll.Until(t, "the member receives a fatal error", func() bool { return len(nodes[1].errorC) > 0 })
