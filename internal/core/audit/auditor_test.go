@@ -48,24 +48,34 @@ func TestEvidenceIsAcceptedOnceKeyIsAuthenticated(t *testing.T) {
 	}
 }
 
-// A leader that appends entries sends one signed statement every 50 ms. Followers and idle members
-// send nothing.
-func TestLeaderSendsOneSignedStatementPerIntervalAndFollowersNone(t *testing.T) {
+// A leader that appends entries sends one signed statement every 50 ms, and each member compares its log
+// with each peer's four times a second. Idle members send nothing.
+func TestTrafficIsProportionalToTimeAndEndsWhenIdle(t *testing.T) {
 	w := newWorld(3)
 	w.advance(time.Second)
 	w.sent = nil
+
 	const steps = 4 * maxStatements
 	for step := range uint64(steps) {
-		for _, n := range w.nodes {
-			n.in.Facts = []Fact{{Kind: Leads, Member: 1, Term: 2}}
-			for i := range uint64(10) {
-				n.in.Facts = append(n.in.Facts, Fact{Kind: Log, Term: 2, Number: 1 + 10*step + i})
-			}
-		}
+		w.replicate(1, logOf(2, 1+3*step, "a", "b", "c"), true)
 		w.advance(SignInterval)
 	}
-	if w.advance(time.Minute); len(w.sent) != 2*steps || len(w.findings) > 0 {
-		t.Errorf("%d packets, want %d; findings: %v", len(w.sent), 2*steps, w.findings)
+	w.advance(time.Second)
+
+	statements := 0
+	for _, packet := range w.sent {
+		statements += len(must(ParseMessage(packet)).Statements)
+	}
+	const comparisons = 3 * 2 * (steps*SignInterval/compareInterval + 2)
+	if others := len(w.sent) - statements; statements != 2*steps || others > 2*int(comparisons) {
+		t.Errorf("sent %d statements and %d other packets, want %d and at most %d",
+			statements, others, 2*steps, 2*int(comparisons))
+	}
+
+	w.sent = nil
+	w.advance(time.Minute)
+	if len(w.sent) > 0 || len(w.findings) > 0 {
+		t.Errorf("idle members sent %d packets, want none; findings: %v", len(w.sent), w.findings)
 	}
 }
 
@@ -115,12 +125,15 @@ func TestByzantineLeaderIsSuspectedDespiteBogusSignedStatements(t *testing.T) {
 		Unelected: {Key: forged.Key, Statements: []*Statement{forged.Sign(1, vote(3, 3))}},
 	} {
 		w := newWorld(2)
+		w.byzantineReachable = true
+		w.advance(2 * signingTimeout)
 		w.byzantineSummary = (&summary{heads: []head{{key: short(own.Key.id)}}}).bytes()
 		n := w.nodes[0]
 		n.in.Facts = []Fact{{Kind: Leads, Member: 2, Term: 2}, {Kind: Leads, Member: 3, Term: 3}}
 		w.inject(0, m)
-		for index := uint64(1); w.now < rangeTimeout+3*signingTimeout; index++ {
-			n.in.Voters[0], n.in.Facts = []fabric.MemberID{1, 2, 3}, append(n.in.Facts, Fact{Kind: Log, Term: 3, Number: index})
+		for index := uint64(1); w.now < rangeTimeout+5*signingTimeout; index++ {
+			n.in.Voters[0] = []fabric.MemberID{1, 2, 3}
+			n.store(3, logOf(3, index, "a"))
 			w.advance(SignInterval)
 		}
 		if w.count(want) == 0 {
@@ -131,9 +144,14 @@ func TestByzantineLeaderIsSuspectedDespiteBogusSignedStatements(t *testing.T) {
 
 func FuzzAuditor(f *testing.F) {
 	e := twoVotes(signerOf(2, 9, nil))
-	f.Add((&Message{e.Key, []*Statement{e.A, e.B}, e, []uint64{short(e.Key.id)}}).Bytes(), (&summary{true, []head{{1, 2, 3}}, []fabric.MemberID{2}}).bytes())
+	f.Add((&Message{Key: e.Key, Statements: []*Statement{e.A, e.B}, Evidence: e, Request: []uint64{short(e.Key.id)}}).Bytes(), (&summary{true, []head{{1, 2, 3}}, []fabric.MemberID{2}}).bytes())
+	f.Add((&Message{LogQuery: &LogQuery{First: 1, Last: 2}, LogAnswer: &LogAnswer{First: 1, Last: 2, Term: 2}}).Bytes(), []byte{})
+	f.Add((&Message{Receipt: receiptOf(signerOf(2, 9, nil), 2, logOf(2, 1, "a")), LeaderKey: e.Key}).Bytes(), []byte{})
 	f.Fuzz(func(t *testing.T, packet, summary []byte) {
-		w := newWorld(2)
+		w := newStrictWorld(2)
+		w.byzantineReachable = true
+		w.nodes[0].store(3, logOf(2, 1, "a", "b"))
+		w.advance(SignInterval)
 		w.nodes[0].in.Packets, w.nodes[1].peer.Summary = []Packet{{w.byzantineID(), true, packet}}, summary
 		if w.advance(4 * SignInterval); w.count(Exposed) > 0 {
 			t.Error(w.findings)

@@ -32,7 +32,7 @@ func signerOf(id fabric.MemberID, incarnation uint64, cert *tls.Certificate) *Si
 func vote(term uint64, id fabric.MemberID) Claim { return Claim{Kind: Vote, Term: term, Choice: id} }
 
 func twoVotes(s *Signer) *Evidence {
-	return &Evidence{s.Key, s.Sign(1, vote(5, 1)), s.Sign(2, vote(5, 2))}
+	return &Evidence{Key: s.Key, A: s.Sign(1, vote(5, 1)), B: s.Sign(2, vote(5, 2))}
 }
 
 func TestContradictsDetectsOnlyConflictingClaims(t *testing.T) {
@@ -84,7 +84,7 @@ func rosterOf(ca *testcert.Authority) *Roster {
 func verdictOn(file []byte, r *Roster) string {
 	e, err := ParseEvidence(file)
 	if err == nil {
-		err = e.Key.Verify(r)
+		err = e.Verify(r)
 	}
 	switch {
 	case err == nil:

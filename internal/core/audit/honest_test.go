@@ -15,19 +15,24 @@ var worlds = flag.Uint64("worlds", 60, "number of random scenarios in TestHonest
 // A world simulates the auditors of members 1 to n. The test injects messages as the Byzantine
 // member n+1.
 type world struct {
-	now              time.Duration
-	nodes            []*node
-	started          uint64
-	lost             func(from, to fabric.MemberID) bool
-	byzantineSummary []byte
-	sent             [][]byte
-	findings         []Finding
+	now                time.Duration
+	nodes              []*node
+	started            uint64
+	strict             bool // applies to the members that are started afterwards
+	lost               func(from, to fabric.MemberID) bool
+	byzantineSummary   []byte
+	byzantineReachable bool
+	sent               [][]byte
+	findings           []Finding
 }
 
 type node struct {
 	*Auditor
-	in   Input
-	peer Peer
+	in     Input
+	peer   Peer
+	out    Output // of the last step
+	saved  []*Key // the last value of Output.SaveKeys
+	commit uint64
 }
 
 func newWorld(n int) *world {
@@ -41,7 +46,16 @@ func newWorld(n int) *world {
 func (w *world) start(i int) {
 	w.started++
 	id := fabric.MemberID(i + 1)
-	w.nodes[i] = &node{Auditor: New(Config{Signer: signerOf(id, w.started, nil)}), peer: Peer{ID: id, Incarnation: w.started, Signs: true, Reachable: true}}
+	cfg := Config{Signer: signerOf(id, w.started, nil), Strict: w.strict}
+	if w.nodes[i] != nil {
+		cfg.LeaderKeys = w.nodes[i].saved
+	}
+
+	w.nodes[i] = &node{
+		Auditor: New(cfg),
+		peer:    Peer{ID: id, Incarnation: w.started, Signs: true, Reachable: true},
+		saved:   cfg.LeaderKeys,
+	}
 }
 
 func (w *world) byzantineID() fabric.MemberID { return fabric.MemberID(len(w.nodes) + 1) }
@@ -61,7 +75,7 @@ func (w *world) advance(d time.Duration) {
 
 func (w *world) step(n *node) {
 	in := n.in
-	n.in, in.Now, in.Peers = Input{}, w.now, []Peer{{ID: w.byzantineID(), Incarnation: 1, Signs: true, LastReceived: w.now, Summary: w.byzantineSummary}}
+	n.in, in.Now, in.Peers = Input{}, w.now, []Peer{{ID: w.byzantineID(), Incarnation: 1, Signs: true, Reachable: w.byzantineReachable, LastReceived: w.now, Summary: w.byzantineSummary}}
 	for _, o := range w.nodes {
 		if p := o.peer; o != n {
 			if !w.lost(p.ID, n.peer.ID) {
@@ -70,10 +84,16 @@ func (w *world) step(n *node) {
 			in.Peers = append(in.Peers, p)
 		}
 	}
+	in.Commit = n.commit
 	out := n.Step(&in)
+	n.out = out
+	if out.SaveKeys != nil {
+		n.saved = out.SaveKeys
+	}
+
 	n.peer.Summary, w.findings = out.Summary, append(w.findings, out.Findings...)
 	for _, p := range out.Packets {
-		if w.sent = append(w.sent, p.Body); !w.lost(n.peer.ID, p.Peer) {
+		if w.sent = append(w.sent, p.Body); p.Peer != w.byzantineID() && !w.lost(n.peer.ID, p.Peer) {
 			to := &w.nodes[p.Peer-1].in
 			to.Packets = append(to.Packets, Packet{n.peer.ID, true, p.Body})
 		}
@@ -152,7 +172,7 @@ func (f *framer) frame() {
 		return
 	}
 	key := pick(f.rng, f.keys)
-	e, forger := &Evidence{key, pick(f.rng, f.statements), pick(f.rng, f.statements)}, signerOf(key.Member, 999, nil)
+	e, forger := &Evidence{Key: key, A: pick(f.rng, f.statements), B: pick(f.rng, f.statements)}, signerOf(key.Member, 999, nil)
 	switch f.rng.IntN(4) {
 	case 0:
 		e = twoVotes(forger)

@@ -62,7 +62,7 @@ func (r *Rollback) rulesOutRollback(commit leaderIndex) bool {
 
 	// A leader sends only entries that follow those that it believes the member to have. A member that
 	// had lost some of those would have rejected every append.
-	if r.leaders.accepted.term == commit.term {
+	if accepted := r.leaders.accepted; accepted.term == commit.term && accepted.leader == commit.leader {
 		return true
 	}
 
