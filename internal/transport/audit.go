@@ -4,7 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/engine"
@@ -41,30 +45,58 @@ func (t *Transport) hasCertificate() bool {
 	return t.TLSInfo.CertFile != ""
 }
 
-// loadLog shows the audit the entries that Config.Log holds at the start.
+const (
+	// maxLoadedBytes limits the data of the entries that loadLog reads, in chunks of loadChunk entries.
+	maxLoadedBytes = 64 << 20
+	loadChunk      = 64
+)
+
+// loadLog shows the audit the last entries that Config.Log holds at the start.
 func (t *Transport) loadLog() error {
-	log := t.cfg.Log
-	if !t.cfg.Audit || log == nil {
+	if !t.cfg.Audit || t.cfg.Log == nil {
 		return nil
 	}
 
-	hard, _, errState := log.InitialState()
-	first, errFirst := log.FirstIndex()
-	last, errLast := log.LastIndex()
-	if err := errors.Join(errState, errFirst, errLast); err != nil {
-		return fmt.Errorf("read raft's log for the audit: %w", err)
+	hard, _, err := t.cfg.Log.InitialState()
+	var entries []*raftpb.Entry
+	if err == nil {
+		entries, err = lastEntries(t.cfg.Log)
 	}
-	if last < first {
-		return nil
-	}
-
-	first = max(first, last-min(last, audit.MaxWindow-1))
-	entries, err := log.Entries(first, last+1, math.MaxUint64)
 	if err != nil {
 		return fmt.Errorf("read raft's log for the audit: %w", err)
 	}
+
 	t.driver.engine.Audit.Load(entries, hard.GetCommit())
 	return nil
+}
+
+// lastEntries returns the end of log, up to audit.MaxWindow entries or about maxLoadedBytes.
+func lastEntries(log raft.Storage) ([]*raftpb.Entry, error) {
+	first, errFirst := log.FirstIndex()
+	last, errLast := log.LastIndex()
+	if err := errors.Join(errFirst, errLast); err != nil {
+		return nil, err
+	}
+	first = max(first, last-min(last, audit.MaxWindow-1))
+
+	var chunks [][]*raftpb.Entry // newest first
+	size := 0
+	for end := last + 1; end > first && size < maxLoadedBytes; {
+		begin := end - min(end-first, loadChunk)
+		chunk, err := log.Entries(begin, end, math.MaxUint64)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, e := range chunk {
+			size += len(e.GetData())
+		}
+		chunks = append(chunks, chunk)
+		end = begin
+	}
+
+	slices.Reverse(chunks)
+	return slices.Concat(chunks...), nil
 }
 
 // Report reports misbehavior that the program has noticed, as the transport reports its own findings.

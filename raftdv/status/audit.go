@@ -29,8 +29,9 @@ type Unaudited struct {
 	Member fabric.MemberID `json:"member"`
 	// Disabled is true if the peer runs stock etcd, has the audit disabled or has never connected.
 	Disabled bool `json:"disabled,omitempty"`
-	// Silent is true if the peer has not answered queries about its log for two seconds.
-	Silent bool `json:"silent,omitempty"`
+	// Behind is true if the peer has not compared recent entries within two seconds, because it does not
+	// answer or lacks them.
+	Behind bool `json:"behind,omitempty"`
 	// Skipped is the number of entries that were never compared with the peer's, because too many later
 	// ones were stored first.
 	Skipped uint64 `json:"skipped,omitempty"`
@@ -45,8 +46,8 @@ func (u *Unaudited) String() string {
 	if u.Disabled {
 		reasons = append(reasons, "runs stock etcd, has the audit off or has not connected")
 	}
-	if u.Silent {
-		reasons = append(reasons, "does not answer queries about its log")
+	if u.Behind {
+		reasons = append(reasons, "has not compared recent entries")
 	}
 	if u.Skipped > 0 {
 		reasons = append(reasons, fmt.Sprintf("has not compared %d earlier entries", u.Skipped))

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -284,6 +285,9 @@ func (a *Auditor) updatePeers(peers []Peer) {
 		if m == nil {
 			m = a.addMember(p.ID)
 		}
+
+		// The caller forgets a peer's incarnation for a moment when it applies a snapshot.
+		p.Incarnation = cmp.Or(p.Incarnation, m.Incarnation)
 
 		// A peer that is met late may have restarted meanwhile.
 		if p.Incarnation != m.Incarnation && (m.Incarnation != 0 || a.term != 0) {

@@ -21,10 +21,12 @@ const (
 	// promptBacklog is the number of entries that are compared without waiting for compareInterval, so
 	// that a burst does not push them out of the window.
 	promptBacklog = MaxWindow / 16
-	// answerTimeout is how long a peer may fail to answer before it is listed as not audited.
+	// answerTimeout is how long a peer may fail to compare new entries before it is listed as not audited.
 	answerTimeout = 2 * time.Second
 	// answerCost is what an answer takes from the asking peer's budget.
 	answerCost = 10 * time.Millisecond
+	// maxSearches bounds the differing entries of one answer whose receipts are examined.
+	maxSearches = 16
 )
 
 // A LogQuery asks a peer for a digest of its entries from First to Last.
@@ -58,11 +60,15 @@ type comparison struct {
 	// The comparison then continues after forkEnd.
 	searchEnd uint64
 	forkEnd   uint64
+	searches  int
 
 	query   LogQuery // the unanswered query, or zero
 	queryAt time.Duration
-	// unansweredSince is when an answer was first due after the last one, or 0 if none is due.
-	unansweredSince time.Duration
+	// dueSince is when there first were entries to compare after the last comparison, or 0 if there are none.
+	// An answer without a digest does not count as a comparison.
+	dueSince time.Duration
+	// matched is the last index up to which a digest was equal.
+	matched uint64
 }
 
 // rewind makes the comparison continue at index at the latest, because that entry has been replaced.
@@ -70,6 +76,7 @@ func (c *comparison) rewind(index uint64) {
 	if c.next == 0 || index < c.next {
 		c.next = index
 	}
+	c.matched = min(c.matched, index-1)
 	if index <= c.forkEnd {
 		c.endSearch()
 	}
@@ -90,6 +97,7 @@ func (c *comparison) skipTo(index uint64) {
 func (c *comparison) endSearch() {
 	c.searchEnd = 0
 	c.forkEnd = 0
+	c.searches = 0
 }
 
 // storeEntries updates the window and what the leaders owe for their entries.
@@ -136,12 +144,11 @@ func (a *Auditor) compareLogs(p *member) {
 		c.skipTo(a.log.first)
 	}
 	if !p.Signs || c.next >= a.log.end() {
-		c.unansweredSince = 0
 		return
 	}
 
-	if c.unansweredSince == 0 {
-		c.unansweredSince = a.now
+	if c.dueSince == 0 {
+		c.dueSince = a.now
 	}
 	if a.now < c.queryAt {
 		a.stepBy(c.queryAt)
@@ -209,7 +216,6 @@ func (a *Auditor) handleAnswer(p *member, answer *LogAnswer, receipt *Receipt) {
 		return
 	}
 	c.query = LogQuery{}
-	c.unansweredSince = 0
 	c.limit = 0
 
 	c.skipTo(min(answer.First, query.Last+1))
@@ -226,7 +232,9 @@ func (a *Auditor) handleAnswer(p *member, answer *LogAnswer, receipt *Receipt) {
 		return
 	}
 
+	c.dueSince = 0
 	if a.log.digest(answer.First, answer.Last) == answer.Digest {
+		c.matched = answer.Last
 		c.next = answer.Last + 1
 	} else {
 		a.handleFork(p, answer, receipt)
@@ -255,12 +263,44 @@ func (a *Auditor) handleFork(p *member, answer *LogAnswer, receipt *Receipt) {
 		c.searchEnd = answer.Last
 		return
 	}
-	if own := a.log.at(answer.First).receipt; own != nil && receipt != nil {
-		a.compareReceipts(p, own, receipt)
+	c.next = answer.Last + 1
+	if a.cfg.Strict {
+		a.examine(p, answer.First, receipt)
 	}
 
-	c.next = max(answer.Last, c.forkEnd) + 1
+	// An entry that proves nothing must not hide a later one that does.
+	c.searches++
+	isExposed := slices.ContainsFunc(a.log.senders(answer.First, answer.Last), a.isExposed)
+	if a.cfg.Strict && !isExposed && c.searches < maxSearches && c.next <= c.forkEnd {
+		c.searchEnd = c.forkEnd
+		return
+	}
+
+	c.next = max(c.next, c.forkEnd+1)
 	c.endSearch()
+}
+
+// examine compares the receipts for an entry in which this member and p differ. theirs may be nil.
+func (a *Auditor) examine(p *member, index uint64, theirs *Receipt) {
+	entry := a.log.at(index)
+	own := entry.receipt
+	if own == nil || theirs == nil {
+		return
+	}
+	a.compareReceipts(p, own, theirs)
+
+	// If a later leader has passed on this entry, it has also passed on the rest of the entry's term.
+	if own.Term != theirs.Term {
+		c := &p.comparison
+		for c.next <= c.forkEnd && a.log.at(c.next).Term == entry.Term {
+			c.next++
+		}
+	}
+}
+
+func (a *Auditor) isExposed(id fabric.MemberID) bool {
+	m := a.member(id)
+	return m != nil && m.evidence != nil
 }
 
 // reportFork reports that this member and p differ in the entries of answer. Either of them may be
@@ -312,8 +352,8 @@ type Coverage struct {
 	Member fabric.MemberID
 	// Disabled is true if the peer runs stock etcd, has the audit disabled or has never connected.
 	Disabled bool
-	// Silent is true if the peer does not answer queries about its log.
-	Silent bool
+	// Behind is true if the peer has not compared recent entries, because it does not answer or lacks them.
+	Behind bool
 	// Skipped is the number of entries that were never compared with the peer's, because MaxWindow
 	// later ones were stored first.
 	Skipped uint64
@@ -328,7 +368,7 @@ func (a *Auditor) describeCoverage(p *member) {
 	coverage := Coverage{
 		Member:   p.ID,
 		Disabled: !p.Signs,
-		Silent:   c.unansweredSince != 0 && a.now-c.unansweredSince >= answerTimeout,
+		Behind:   c.dueSince != 0 && a.now-c.dueSince >= answerTimeout,
 		Skipped:  c.skipped,
 		Unsigned: p.obligations.abandoned(),
 	}

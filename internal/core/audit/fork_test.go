@@ -145,8 +145,8 @@ func TestForkIsNoticedAfterPartitionAndRestart(t *testing.T) {
 		n.store(0, logs[i])
 	}
 	w.advance(time.Minute)
-	if !w.nodes[0].coverage(2).Silent {
-		t.Errorf("coverage = %v, want the peer listed as silent", w.nodes[0].out.Coverage)
+	if !w.nodes[0].coverage(2).Behind {
+		t.Errorf("coverage = %v, want the peer listed as behind", w.nodes[0].out.Coverage)
 	}
 
 	cut = false
@@ -155,8 +155,8 @@ func TestForkIsNoticedAfterPartitionAndRestart(t *testing.T) {
 		w.nodes[i].store(0, logs[i])
 	}
 	w.advance(time.Second)
-	if w.count(Fork) != 2 || w.nodes[0].coverage(2).Silent {
-		t.Errorf("findings = %v and coverage = %v, want two forks and no silent peer", w.findings, w.nodes[0].out.Coverage)
+	if w.count(Fork) != 2 || w.nodes[0].coverage(2).Behind {
+		t.Errorf("findings = %v and coverage = %v, want two forks and no peer behind", w.findings, w.nodes[0].out.Coverage)
 	}
 }
 
@@ -223,7 +223,8 @@ func TestUnsignedEntriesOutliveTheirProcessUntilItConfirmsThem(t *testing.T) {
 		w.nodes[0].store(0, logOf(2, 1, afterRestart))
 		w.advance(time.Second)
 		mentioned := slices.ContainsFunc(w.findings, func(f Finding) bool { return strings.Contains(f.Text, "without signing") })
-		if follower.coverage(1).Unsigned != 0 || mentioned != (afterRestart == "x") {
+		confirmed := follower.coverage(1).Unsigned == 0
+		if confirmed != (afterRestart == "a") || mentioned == confirmed {
 			t.Errorf("the member has %q after its restart: coverage = %v, findings = %v",
 				afterRestart, follower.out.Coverage, w.findings)
 		}
@@ -262,5 +263,18 @@ func TestThrottleReportsEachFindingOnceAMinuteAndIsBounded(t *testing.T) {
 	}
 	if len(throttle.recent) > maxRecent || !throttle.Allow(repeatInterval, &Finding{Verdict: Fork}) {
 		t.Errorf("%d findings are kept, want at most %d and other verdicts still allowed", len(throttle.recent), maxRecent)
+	}
+}
+
+func TestPeerThatClaimsToLackAllEntriesIsListed(t *testing.T) {
+	w := newWorld(1)
+	w.byzantineReachable = true
+	w.nodes[0].store(0, logOf(2, 1, "a"))
+	w.advance(SignInterval)
+
+	w.inject(0, Message{LogAnswer: &LogAnswer{First: 1 << 60}})
+	w.advance(2 * answerTimeout)
+	if !w.nodes[0].coverage(w.byzantineID()).Behind {
+		t.Errorf("coverage = %v, want the peer listed", w.nodes[0].out.Coverage)
 	}
 }

@@ -253,8 +253,8 @@ func (a *Auditor) checkObligations(p *member) {
 				a.checkSeries(p, b, Log, s)
 			}
 		}
-		if compared := p.comparison.next; p.Signs && compared > s.first {
-			s.drop(compared - s.first)
+		if matched := p.comparison.matched; matched >= s.first {
+			s.drop(matched - s.first + 1)
 		}
 	}
 }

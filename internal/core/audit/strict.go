@@ -111,20 +111,19 @@ func (a *Auditor) storedReceipt(e *Entry) *Receipt {
 	return nil
 }
 
-// isCertified reports whether a key that a third member has passed on belongs to the member named in it.
-func (a *Auditor) isCertified(k *Key) bool {
-	// A key that this member has accepted for the verification of entries came from its owner.
-	isAccepted := slices.ContainsFunc(a.leaderKeys, func(o *Key) bool { return o.binding == k.binding })
-	return isAccepted || a.cfg.Owns(k, false)
+// isOwned reports whether a key in a receipt can have been created only by the member named in it. It is not
+// enough that the key was accepted for the verification of entries, because its member's URL may be hijacked.
+func (a *Auditor) isOwned(k *Key) bool {
+	isKnown := slices.ContainsFunc(a.keyLogs, func(b *keyLog) bool { return b.authenticated && b.key.binding == k.binding })
+	return isKnown || a.cfg.Owns(k, false)
 }
 
 // compareReceipts compares this member's receipt for an entry with that of p, whose entry differs.
 func (a *Auditor) compareReceipts(p *member, own, theirs *Receipt) {
 	signer := a.member(own.Key.Member)
-	if signer == nil || signer.evidence != nil || !own.sameSigner(theirs) || !p.exchange.canAfford(keyCost) {
+	if signer == nil || signer.evidence != nil || !own.sameSigner(theirs) {
 		return
 	}
-	p.exchange.pay(keyCost)
 
 	// A cluster that is restored with the same IDs repeats its terms. A receipt of an earlier process may
 	// have been kept from before the restore, and proves nothing. If the signer did run two processes at
@@ -133,15 +132,19 @@ func (a *Auditor) compareReceipts(p *member, own, theirs *Receipt) {
 		return
 	}
 	index, conflicts := own.conflict(theirs)
-	if !conflicts || !own.isValid() || !theirs.isValid() || !a.isCertified(theirs.Key) {
+	if !conflicts || !own.isValid() || !theirs.isValid() {
+		return
+	}
+
+	// The certificate that came with the peer's receipt is needed only for another key.
+	if theirs.Key.binding == own.Key.binding {
+		theirs.Key = own.Key
+	}
+	if !a.isOwned(own.Key) || !a.isOwned(theirs.Key) {
 		return
 	}
 
 	if own.Term == theirs.Term {
-		// The certificate that came with the peer's receipt is needed only for another key.
-		if theirs.Key.binding == own.Key.binding {
-			theirs.Key = own.Key
-		}
 		a.accuse(p, &Evidence{Key: own.Key, Receipts: []*Receipt{own, theirs}}, true)
 		return
 	}
@@ -156,5 +159,5 @@ func (a *Auditor) compareReceipts(p *member, own, theirs *Receipt) {
 func (a *Auditor) acceptsReceipts(e *Evidence) bool {
 	// Only a member that holds the earlier of the two receipts itself knows that it does not come from
 	// before a restore.
-	return !e.SpansProcesses() && a.isCertified(e.Receipts[0].Key) && a.isCertified(e.Receipts[1].Key)
+	return !e.SpansProcesses() && a.isOwned(e.Receipts[0].Key) && a.isOwned(e.Receipts[1].Key)
 }

@@ -116,7 +116,7 @@ func TestForkOfSignedEntriesEndsInEvidence(t *testing.T) {
 		"after a restart":             {second: leader, secondTerm: 2, restart: true, exposures: 2},
 		"two keys":                    {second: secondKey(leader), secondTerm: 2, exposures: 2},
 		"two terms as leader":         {second: leader, secondTerm: 3, mismatches: 2},
-		"a key without a certificate": {second: forged, secondTerm: 2, exposures: 1},
+		"a key without a certificate": {second: forged, secondTerm: 2},
 		// The second member cannot tell the first one's receipt from one that predates a restore.
 		"two processes": {second: laterProcess, secondTerm: 2, exposures: 1},
 	} {
@@ -145,6 +145,44 @@ func TestForkOfSignedEntriesEndsInEvidence(t *testing.T) {
 			t.Errorf("%s: findings = %v, want %d exposures, %d mismatches and 2 forks",
 				name, w.findings, c.exposures, c.mismatches)
 		}
+	}
+}
+
+func TestForgedEntryOfEarlierTermDoesNotHideEquivocation(t *testing.T) {
+	leader := signerOf(3, 1, nil)
+	earlier := slices.Repeat([]string{"a"}, 10*maxSearches)
+	forged := slices.Repeat([]string{"x"}, len(earlier))
+	next := uint64(len(earlier) + 1)
+
+	w := newStrictWorld(2)
+	w.trust(leader)
+	for _, n := range w.nodes {
+		n.leaderKeys = []*Key{leader.Key}
+	}
+	w.nodes[0].store(0, signedLog(leader, 2, logOf(2, 1, earlier...), 1))
+	w.nodes[1].store(0, signedLog(leader, 3, logOf(2, 1, forged...), 1))
+	w.nodes[0].store(0, signedLog(leader, 3, logOf(3, next, "b", "c"), 1))
+	w.nodes[1].store(0, signedLog(leader, 3, logOf(3, next, "b", "y"), 1))
+
+	w.advance(3 * time.Second)
+	if w.count(Exposed) != 2 {
+		t.Errorf("findings = %v, want two exposures", w.findings)
+	}
+}
+
+// Any member can point another member's URL at itself, and then show a certificate for that URL.
+func TestKeyThatMayOnlyLeadExposesNobody(t *testing.T) {
+	hijacker := signerOf(3, 1, nil)
+	w := newStrictWorld(2)
+	w.trust()
+	for i, n := range w.nodes {
+		n.leaderKeys = []*Key{hijacker.Key}
+		n.store(0, signedLog(hijacker, 2, logOf(2, 1, string(rune('a'+i))), 1))
+	}
+
+	w.advance(time.Second)
+	if w.count(Fork) != 2 || w.count(Exposed) != 0 {
+		t.Errorf("findings = %v, want two forks and no exposure", w.findings)
 	}
 }
 

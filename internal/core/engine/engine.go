@@ -174,6 +174,7 @@ func (e *Engine) distribute(out election.Output) {
 			continue
 		}
 
+		e.leaders.toRaft(m)
 		e.positions.toRaft(m)
 		e.early.toRaft(m)
 		e.out.toRaft(m)

@@ -35,6 +35,7 @@ func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Me
 // rollback.
 func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	e.begin(now)
+	dropReceipts(m)
 
 	// An attempt carries the term in which it may be appended, which implies nothing about the
 	// sender's own term or log. The features that learn from terms must not see it.
@@ -79,6 +80,7 @@ func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, 
 
 	// Messages from unknown senders bypass the arbiter, because the application may reject them.
 	if p == nil {
+		e.leaders.toRaft(m)
 		return true
 	}
 	return e.arbitrate(from, m)
@@ -100,6 +102,7 @@ func (e *Engine) arbitrate(from fabric.MemberID, m *raftpb.Message) (pass bool) 
 	case election.Discard:
 		e.out.discard(m)
 	case election.Pass:
+		e.leaders.toRaft(m)
 		e.positions.toRaft(m)
 		e.early.toRaft(m)
 	}

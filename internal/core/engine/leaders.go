@@ -39,6 +39,8 @@ type termClaim struct {
 	term    uint64
 	leader  fabric.MemberID
 	heardAt time.Duration
+	// passedUntil is an election timeout after a message of the leader was last passed to raft.
+	passedUntil time.Duration
 	// replaced is true if another member was followed in this term before.
 	replaced bool
 }
@@ -210,11 +212,25 @@ func (l *leaders) electorate() []fabric.MemberID {
 	return ids
 }
 
+// toRaft records a message that is being passed to raft.
+func (l *leaders) toRaft(m *raftpb.Message) {
+	if !isFromLeader(m) {
+		return
+	}
+
+	for i := range l.claims {
+		if c := &l.claims[i]; c.term == m.GetTerm() {
+			c.passedUntil = l.now + l.raftTimeout()
+		}
+	}
+}
+
 // current returns the claim of the leader from which raft takes entries now. It is zero if there is none.
 func (l *leaders) current() termClaim {
-	// A claim to a higher term counts only while it is being repeated, because raft may not have seen it.
+	// Raft shows a higher term as soon as it has accepted one. If it does not, the program has refused the
+	// message.
 	for _, c := range slices.Backward(l.claims) {
-		if c.term == l.raftTerm || l.now-c.heardAt < l.raftTimeout() {
+		if c.term == l.raftTerm || l.now < c.passedUntil {
 			return c
 		}
 	}

@@ -163,7 +163,9 @@ func (v *entryVerifier) admit(p *peer, m *raftpb.Message) bool {
 			m.Entries = m.Entries[:i]
 		}
 		m.Entries = withoutReceipts(m.Entries)
-		return len(m.Entries) > 0
+
+		// Even an empty append must reach raft, whose rejection makes the leader go back in its log.
+		return true
 	}
 
 	key := v.keyOf(p.id)
@@ -189,6 +191,13 @@ func (v *entryVerifier) admit(p *peer, m *raftpb.Message) bool {
 		s.barredUntil = v.now + barTimeouts*v.raftTimeout()
 	}
 	return false
+}
+
+// dropReceipts removes the receipts from a proposal. Nobody has verified them, and raft would store them.
+func dropReceipts(m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgProp && slices.ContainsFunc(m.Entries, audit.HasReceipt) {
+		m.Entries = withoutReceipts(m.Entries)
+	}
 }
 
 // cannotSign reports whether the handshake of p has shown that it will not sign its entries.
@@ -226,7 +235,8 @@ func (v *entryVerifier) deadline() time.Duration {
 }
 
 // allows reports whether m may be passed to raft as far as a bar is concerned. A barred member still
-// votes, acknowledges and serves its clients, so that it costs no quorum.
+// votes, acknowledges and serves its clients. The cluster has no leader, however, while that member has the
+// only log that a majority would vote for.
 func (v *entryVerifier) allows(from fabric.MemberID, m *raftpb.Message) bool {
 	p := v.peers.get(from)
 	if p == nil || !p.barred {

@@ -141,8 +141,33 @@ func TestStrictFollowerTakesOnlyEarlierEntriesFromUnknownLeader(t *testing.T) {
 	if !e.Receive(e.now(), stranger, m) || len(m.Entries) != 1 {
 		t.Errorf("raft got %v, want only the entry that may add the leader", m.Entries)
 	}
-	if e.Receive(e.now(), stranger, appendWithTerms(stranger, 1, claimedTerm)) {
-		t.Error("raft got an unsigned entry of the leader's own term")
+
+	// This is a new leader's first append, which raft must get the chance to reject.
+	m = appendWithTerms(stranger, 1, claimedTerm)
+	if !e.Receive(e.now(), stranger, m) || len(m.Entries) != 0 {
+		t.Errorf("raft got %v, want an append without the unsigned entry", m.Entries)
+	}
+}
+
+func TestReceiptInProposalNeverReachesRaft(t *testing.T) {
+	e, signer := newStrictFollower(t)
+	entries := appendWithTerms(2, 1, claimedTerm).Entries
+	m := newMessage(raftpb.MsgProp, 2, 1, 0, nil)
+	m.Entries = signer.Key.VerifyEntries(claimedTerm, entries, signer.SignEntries(claimedTerm, entries))
+
+	if !e.Receive(e.now(), 2, m) || audit.HasReceipt(m.Entries[0]) {
+		t.Error("want the proposal passed to raft without the receipt")
+	}
+}
+
+func TestRefusedAppendDoesNotChangeWhoIsHeldToHaveSentEntries(t *testing.T) {
+	e, signer := newStrictFollower(t)
+	e.Receive(e.now(), 2, signed(signer, appendWithTerms(2, 1, claimedTerm)))
+
+	refused := appendWithTerms(3, 1, claimedTerm)
+	refused.Term = new(uint64(claimedTerm + 1))
+	if e.Receive(e.now(), 3, refused) || e.leaders.current().leader != 2 {
+		t.Errorf("entries are attributed to member %s, want 2", e.leaders.current().leader)
 	}
 }
 
