@@ -16,6 +16,7 @@ func newRootCmd() *cobra.Command {
 		newTraceCmd(),
 		newElectionsCmd(),
 		newEvidenceCmd(),
+		newDiffCmd(),
 		newRevisionCmd(),
 		newSidecarCmd(),
 		newDoctorCmd(doctor.Run),

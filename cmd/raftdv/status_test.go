@@ -74,7 +74,13 @@ func degraded() status.Member {
 		AbstainReason: "position unknown",
 	}
 	s.Peers[1].Suspected = true
-	s.DatabaseDifference = "member 91bc3c398fb3c146 has other keys or values at revision 51"
+	s.Data = &status.Data{
+		Equal: []fabric.MemberID{0x91bc3c398fb3c146}, ComparedIndex: 139, Unchecked: []fabric.MemberID{0xfd422379fda50e48}, ScrubPasses: 7,
+		Findings: []status.DataFinding{{
+			Member: 0x91bc3c398fb3c146, Fault: status.DataDamaged, Since: *at(time.Minute),
+			Text: "member 91bc3c398fb3c146 has a damaged record at revision 51",
+		}},
+	}
 	s.Rollbacks = []status.Rollback{
 		{Member: 0x91bc3c398fb3c146, Time: *at(time.Second), Previous: status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 139}, Current: status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 38}, Count: 1},
 		{Member: 0xfd422379fda50e48, Time: *at(time.Hour), Previous: status.LogPosition{Term: 7, LastTerm: 2, LastIndex: 38}, Current: status.LogPosition{Term: 6, LastTerm: 2, LastIndex: 38}, Recovered: true, Count: 3},

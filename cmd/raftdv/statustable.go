@@ -59,6 +59,7 @@ func writeMember(w io.Writer, endpoint string, s *status.Member, now time.Time) 
 		relayText(s.Relays),
 		followerText(s),
 		rollbackText(s, now),
+		dataText(s, now),
 		auditText(s.Audit, now),
 	)
 	for _, line := range lines {
@@ -235,12 +236,8 @@ func followerText(s *status.Member) []string {
 		able, len(s.Peers), f.EarlyCommits, f.LeaderCommits, f.QuorumReads, f.LeaderReads)}
 }
 
-// rollbackText returns a line for each member whose disk was rolled back, and one if databases differ.
+// rollbackText returns a line for each member whose disk was rolled back.
 func rollbackText(s *status.Member, now time.Time) (lines []string) {
-	if s.DatabaseDifference != "" {
-		lines = append(lines, "DATABASES DIFFER: "+s.DatabaseDifference+
-			". Save every member's data with 'etcdctl snapshot save' before you replace any member")
-	}
 	for i := range s.Rollbacks {
 		r := &s.Rollbacks[i]
 		text := fmt.Sprintf("%v ago: %s", since(now, r.Time), r)

@@ -50,6 +50,7 @@ type components struct {
 	elections  electionTracker // elections.go: election statistics and events
 	orderer    orderer         // order.go: group membership views, and reports on ordered delivery
 	rollbacks  rollbackTracker // rollback.go: reports members that restarted with an older log
+	data       dataReporter    // data.go: reports members whose state machine is wrong
 	membership membership      // membership.go: follows raft's configuration
 	writeGate  writeGate       // catchup.go: delays writes after a start or a stall
 	proposer   proposer        // propose.go: retries lost proposals
@@ -123,6 +124,7 @@ func (t *Transport) assemble() {
 		errorC:   t.ErrorC,
 		byMember: map[fabric.MemberID]status.Rollback{},
 	}
+	t.data = dataReporter{env: e, driver: driver, notifier: &t.notifier}
 	t.membership = membership{
 		env:       e,
 		peers:     peers,

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/netip"
 	"time"
 
@@ -82,9 +81,9 @@ type Config struct {
 	// called concurrently, for the entries of every proposal that arrives from the network. Such a
 	// proposal never reaches raft, and its sender is reported unless the error is a BlamelessError.
 	CheckProposal func(*raftpb.Entry) error
-	// ApplyStalled reports whether the program is unable to apply committed entries at the moment. Fast
-	// elections avoid such a member. It is called several times a second with a lock held, so it must
-	// not block. The default is nil: the member can always apply.
+	// ApplyStalled reports whether the program is unable to apply committed entries at the moment, or has
+	// a damaged state machine. Fast elections avoid such a member. It is called several times a second
+	// with a lock held, so it must not block. The default is nil: the member can always apply.
 	ApplyStalled func() bool
 	// ProposalID enables the retries of Transport.Propose. It returns a number that identifies the
 	// proposal in an entry among those of all members and all restarts, or 0 if the entry has none.
@@ -116,11 +115,10 @@ type Config struct {
 	// Registerer, if not nil, exports the transport's metrics until Stop. Start fails if they cannot be
 	// registered, except with a Fallback, where it only logs the error.
 	Registerer prometheus.Registerer
-	// StateHandler, if not nil, is served at StatePath by Transport.Handler, so that a program can
-	// compare its state machine with those of its peers. A member that sets both StateHandler and
-	// RollbackRecover starts out unverified, and must call Transport.SetUnverified once it has
-	// checked its state.
-	StateHandler http.Handler
+	// Data, if not nil, makes the members compare their state machines. It requires Members. A member that
+	// sets both Data and RollbackRecover starts out unverified, and must call Transport.SetUnverified
+	// once it has checked its state.
+	Data DataSource
 	// OnDuplicate, if not nil, is called when an older process with this member's ID responds at
 	// one of the member's peer URLs, which means that the data directory was copied. KnownURLs
 	// returns the URLs to check, that is, those by which the other members know this member. The

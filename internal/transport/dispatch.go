@@ -44,6 +44,9 @@ func (t *Transport) dispatch(out engine.Output) {
 	for i := range out.Rollbacks {
 		t.rollbacks.handle(&out.Rollbacks[i])
 	}
+	if out.DataFindings {
+		t.data.refresh()
+	}
 
 	if len(out.Ordered) > 0 {
 		t.inOrder.add(out.Ordered)

@@ -153,6 +153,7 @@ func (d *driver) run() {
 		d.input(func(e *engine.Engine, now ordered.Instant) {
 			d.alarm.Fired()
 			d.checkApply()
+			d.checkData(now)
 			e.Observe(now, signs)
 			e.Advance(now)
 		})

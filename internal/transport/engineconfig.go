@@ -41,6 +41,7 @@ func (t *Transport) initEngine() error {
 
 	t.files.readPeerPositions()
 	t.rollbacks.setPosition()
+	t.driver.checkData(t.driver.now())
 	return t.loadLog()
 }
 
@@ -66,6 +67,7 @@ func (t *Transport) engineConfig() engine.Config {
 		Confirm:         t.cfg.ConfirmLeader,
 		Audit:           t.cfg.Audit,
 		Strict:          t.cfg.StrictAudit,
+		DataCheck:       t.cfg.Data != nil,
 		Recover:         t.cfg.Rollback == RollbackRecover,
 		Ordered:         t.cfg.Delivery == DeliveryOrdered,
 		Order: ordered.EndpointConfig{

@@ -21,6 +21,7 @@ func (t *Transport) startMetrics() error {
 		Elections:   t.electionMetrics,
 		Order:       t.orderMetrics,
 		Disks:       t.rollbacks.stats,
+		Data:        t.data.describe,
 		Audit:       t.audit.Status,
 	})
 	t.metrics = m

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -25,14 +24,11 @@ const (
 	// RollbackRecover also prevents the member from voting until it has caught up, and transfers
 	// leadership so that it can catch up. Every starting member waits for its peers for at most one
 	// election timeout. Only the log is recovered. A program whose state machine can be restored
-	// separately from the log must verify it; see Config.StateHandler.
+	// separately from the log must verify it; see Config.Data.
 	RollbackRecover
 	// RollbackOff disables the detection of disk rollbacks.
 	RollbackOff
 )
-
-// StatePath is the path under a peer URL at which Config.StateHandler is served.
-const StatePath = "/raft/dv-state"
 
 // A RollbackError reports that the leader relies on entries that this member does not have. Either the
 // member has lost entries that it had acknowledged, or the leader is faulty.
@@ -54,12 +50,6 @@ func (e *RollbackError) Error() string {
 // RollbackRecover.
 func (t *Transport) SetUnverified(unverified bool) {
 	t.driver.input(func(e *engine.Engine, now ordered.Instant) { e.SetUnverified(now, unverified) })
-}
-
-// SetDatabaseDifference records how the program's state machine differs from those of its peers, for
-// the state and the metrics. An empty description means that no difference is known.
-func (t *Transport) SetDatabaseDifference(description string) {
-	t.rollbacks.difference.Store(description)
 }
 
 // RolledBack reports whether this member is known to have started from a rolled-back log.
@@ -90,20 +80,13 @@ type rollbackTracker struct {
 	notifier *notifier
 	errorC   chan<- error
 	byMember map[fabric.MemberID]status.Rollback // guarded by driver.mu
-
-	difference atomic.Value // the string that was last passed to SetDatabaseDifference
-}
-
-func (rb *rollbackTracker) databaseDifference() string {
-	description, _ := rb.difference.Load().(string)
-	return description
 }
 
 // setPosition gives the new engine the position of this member's log, if it is known.
 func (rb *rollbackTracker) setPosition() {
 	if rb.cfg.LogPosition != nil {
 		rb.driver.engine.Position(rb.cfg.LogPosition())
-		rb.driver.engine.SetUnverified(rb.driver.now(), rb.cfg.StateHandler != nil)
+		rb.driver.engine.SetUnverified(rb.driver.now(), rb.cfg.Data != nil)
 	}
 }
 
@@ -223,7 +206,6 @@ func (rb *rollbackTracker) stats() (all []metrics.Disk) {
 		if r.Previous.LastIndex > r.Current.LastIndex {
 			d.Lost = r.Previous.LastIndex - r.Current.LastIndex
 		}
-		d.DatabaseDiffers = r.Member == rb.self() && rb.databaseDifference() != ""
 		all = append(all, d)
 	}
 	return all

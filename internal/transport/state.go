@@ -33,7 +33,7 @@ func (t *Transport) State() status.Member {
 			s.Rollbacks = append(s.Rollbacks, r)
 		}
 	}
-	s.DatabaseDifference = t.rollbacks.databaseDifference()
+	s.Data, _ = t.data.describe()
 
 	s.Audit, _ = t.audit.Status()
 	t.membership.describeElections(&s)

@@ -11,7 +11,6 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/base/limit"
 	"github.com/raftdv/dv/internal/transport/datadir"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
@@ -123,18 +122,12 @@ func (t *Transport) findDuplicate() {
 	}
 }
 
-// stateTimeout limits a request to Config.StateHandler, which may read a whole database.
-const stateTimeout = 10 * time.Minute
-
 // Handler returns the handler to serve at the member's peer URLs. It serves the fallback's
 // endpoints and the endpoint for control streams.
 func (t *Transport) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", t.inner.Handler())
 	mux.Handle(mesh.Path, t.links)
-	if t.cfg.StateHandler != nil {
-		mux.Handle(StatePath, limit.Handler(t.cfg.StateHandler, stateTimeout))
-	}
 	return mux
 }
 

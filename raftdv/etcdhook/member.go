@@ -19,8 +19,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/etcd/compat"
-	"github.com/raftdv/dv/internal/etcd/dbcheck"
 	"github.com/raftdv/dv/internal/etcd/guard"
+	"github.com/raftdv/dv/internal/etcd/integrity"
 	"github.com/raftdv/dv/internal/etcd/leases"
 	"github.com/raftdv/dv/internal/etcd/proposal"
 	"github.com/raftdv/dv/internal/etcd/retry"
@@ -61,7 +61,6 @@ type Server interface {
 	DVMembership() (members []*membership.Member, removed int)
 	DVLog() raft.Storage
 	DVLogPosition() (term, lastTerm, lastIndex uint64)
-	DVConsistentIndex() uint64
 	DVRevision() int64
 	DVWithBackend(func(backend.Backend))
 	DVDatabaseLocked() bool
@@ -74,7 +73,7 @@ type Server interface {
 
 // A Member is the state that raftdv adds to one etcd server. Its methods are the hooks.
 //
-// etcdserver.NewServer calls [Member.WrapLessor], [New], [Member.Connect] and
+// etcdserver.NewServer calls [Member.WrapLessor], [Member.SetStore], [New], [Member.Connect] and
 // [Member.PeerRoundTripper]. After that a Member is safe for concurrent use. etcd's unit tests assemble
 // servers without NewServer. Their Member stays zero, and the hooks that they reach then do what etcd
 // would.
@@ -84,8 +83,11 @@ type Member struct {
 	cfg       config.ServerConfig // a copy, because etcd writes to its own while the transport runs
 	settings  Settings
 	transport *compat.Transport
-	checker   *dbcheck.Checker // nil with RollbackOff
-	admin     *admin.Server    // shared by all client listeners
+	admin     *admin.Server // shared by all client listeners
+
+	// These fields are nil if the data check is off.
+	store   Store
+	monitor *integrity.Monitor
 
 	node     *guard.Node
 	pipeline *Pipeline         // nil unless the pipeline is on
@@ -108,6 +110,7 @@ func (m *Member) init(server Server, s Settings, stock *rafthttp.Transport) {
 	m.admin = admin.NewServer(adminMember{Transport: m.transport})
 	m.configureProposals()
 	m.configureRollback()
+	m.configureDataCheck()
 
 	// The lessor was wrapped earlier, because etcd's store needs it before there is a transport.
 	m.lessor.Connect(m.transport)

@@ -78,7 +78,7 @@ func (m *Member) Stored(rd *raft.Ready) {
 		m.transport.Stored(rd)
 	}
 
-	if m.checker != nil {
-		m.checker.Stored(rd.HardState.GetCommit())
+	if m.monitor != nil {
+		m.monitor.Stored(rd.HardState.GetCommit())
 	}
 }

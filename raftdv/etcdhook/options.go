@@ -219,6 +219,15 @@ var options = []option{
 		set: func(s *Settings, v string) error { return setString(&s.RevisionIndex, v) },
 	},
 	{
+		name: "data-check",
+		arg:  "on|off",
+		def:  string(SwitchOn),
+		help: "on: check records when they are read and in the background, compare the keys with the other " +
+			"members', and name a member whose data is wrong; off: as in etcd, and --dv-rollback checks only " +
+			"the log.",
+		set: func(s *Settings, v string) error { return setString(&s.DataCheck, v) },
+	},
+	{
 		name: "rollback",
 		arg:  "detect|recover|off",
 		def:  string(RollbackDetect),

@@ -1,13 +1,12 @@
 package etcdhook
 
 import (
-	"context"
 	"path/filepath"
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/raftdv/dv/internal/etcd/dbcheck"
+	"github.com/raftdv/dv/internal/etcd/integrity"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -32,7 +31,7 @@ const rejoinAdvice = "save this member's data directory by moving it to a safe p
 	"because it may hold writes that no other member has; " +
 	"then remove the member with 'etcdctl member remove', and add it again with 'etcdctl member add'"
 
-// configureRollback configures the transport's detection of disk rollbacks, and creates the checker.
+// configureRollback configures the transport's detection of disk rollbacks.
 func (m *Member) configureRollback() {
 	c := &m.transport.Config
 	switch m.settings.Rollback {
@@ -49,36 +48,20 @@ func (m *Member) configureRollback() {
 	c.OnFatal = m.exitRolledBack
 	c.KnownURLs = knownURLs(m.server, m.cfg.ForceNewCluster)
 	c.OnDuplicate = m.reportDuplicate
-
-	// The checker detects a database that does not belong to the log.
-	m.checker = dbcheck.New(dbcheck.Config{
-		Logger:        m.cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
-		Path:          transport.StatePath,
-		SuspectFile:   filepath.Join(m.cfg.MemberDir(), unverifiedFile),
-		Strict:        m.settings.Rollback == RollbackRecover,
-		Forced:        m.cfg.ForceNewCluster,
-		RolledBack:    m.transport.RolledBack,
-		SetUnverified: m.transport.SetUnverified,
-		SetDifference: m.transport.SetDatabaseDifference,
-		Diverged:      m.exitDiverged,
-	}, m.server)
-	c.StateHandler = m.checker
 }
 
-// CheckDatabase compares the member's database with those of its peers, and exits the process if
-// the member was restored or rolled back and a majority agrees on other data. The patched server runs
-// it in a separate goroutine at startup.
-func (m *Member) CheckDatabase(ctx context.Context) {
-	if m.checker != nil {
-		m.checker.Run(ctx)
+// startRules returns the settings by which the data check detects a database that does not belong to the
+// log, or nil if it must only report differences.
+func (m *Member) startRules() *integrity.StartConfig {
+	if m.settings.Rollback == RollbackOff {
+		return nil
 	}
-}
-
-// AwaitDatabase is called by the patched server before it serves clients. It waits for
-// CheckDatabase if the database must be verified first, and returns false if the server stops
-// during the wait.
-func (m *Member) AwaitDatabase() bool {
-	return m.checker == nil || m.checker.Ready()
+	return &integrity.StartConfig{
+		SuspectFile: filepath.Join(m.cfg.MemberDir(), unverifiedFile),
+		Strict:      m.settings.Rollback == RollbackRecover,
+		Forced:      m.cfg.ForceNewCluster,
+		Diverged:    m.exitDiverged,
+	}
 }
 
 func (m *Member) exitRolledBack(err error) {
@@ -89,9 +72,9 @@ func (m *Member) exitRolledBack(err error) {
 		"you can instead run all members with --dv-rollback=recover")
 }
 
-func (m *Member) exitDiverged(evidence string) {
-	m.exit("this member's database does not belong to the cluster's log: " + evidence +
-		". It was restored or rolled back, and a majority of the voters agrees on other data" +
+func (m *Member) exitDiverged() {
+	m.exit("this member's database does not belong to the cluster's log: " +
+		"it was restored or rolled back, and a majority of the voters agrees on other data" +
 		". To repair it, " + rejoinAdvice +
 		". To restore the whole cluster, stop all members, save their data directories, " +
 		"and restore each from the same snapshot")

@@ -150,6 +150,9 @@ type Settings struct {
 	BackgroundCommit Switch
 	// RevisionIndex makes the member keep an index from time to revision. The default is on.
 	RevisionIndex Switch
+	// DataCheck makes the member check its records and compare its keys with its peers'. The default
+	// is on.
+	DataCheck Switch
 	// Rollback selects what happens to a member whose data directory was rolled back. The default
 	// is RollbackDetect.
 	Rollback Rollback
@@ -213,6 +216,7 @@ func (s Settings) WithDefaults() Settings {
 	s.Retry = cmp.Or(s.Retry, SwitchOn)
 	s.QuorumReads = cmp.Or(s.QuorumReads, SwitchOn)
 	s.EarlyCommit = cmp.Or(s.EarlyCommit, SwitchOff)
+	s.DataCheck = cmp.Or(s.DataCheck, SwitchOn)
 	s.Rollback = cmp.Or(s.Rollback, RollbackDetect)
 	s.Audit = cmp.Or(s.Audit, SwitchOn)
 	s.Exposed = cmp.Or(s.Exposed, ExposedReport)
@@ -254,6 +258,8 @@ func (s Settings) Validate() error {
 		oneOf("dv-pipeline", s.Pipeline, SwitchOn, SwitchOff),
 		oneOf("dv-background-commit", s.BackgroundCommit, SwitchOn, SwitchOff),
 		oneOf("dv-revision-index", s.RevisionIndex, SwitchOn, SwitchOff),
+		oneOf("dv-data-check", s.DataCheck, SwitchOn, SwitchOff),
+		s.validRecover(),
 		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackRecover, RollbackOff),
 		oneOf("dv-audit", s.Audit, SwitchOn, AuditStrict, SwitchOff),
 		oneOf("dv-exposed", s.Exposed, ExposedReport, ExposedQuarantine),
@@ -271,6 +277,13 @@ const AuditStrict Switch = "strict"
 func (s Settings) validSuspectAfter() error {
 	if s.SuspectAfter != 0 && s.SuspectAfter < transport.MinSuspectAfter {
 		return fmt.Errorf("dv-suspect-after=%v is too short: use at least %v", s.SuspectAfter, transport.MinSuspectAfter)
+	}
+	return nil
+}
+
+func (s Settings) validRecover() error {
+	if s.Rollback == RollbackRecover && s.DataCheck == SwitchOff {
+		return errors.New("dv-rollback=recover requires dv-data-check=on, which verifies the database")
 	}
 	return nil
 }

@@ -42,9 +42,15 @@ func (m *Member) HandOver(ctx context.Context, voters func() []types.ID, stock f
 	return err
 }
 
-// DrainOptions returns the interceptors that let [Member.Drain] terminate the calls of a gRPC server.
-// They must precede etcd's own.
-func (m *Member) DrainOptions() []grpc.ServerOption { return m.drain.ServerOptions(m.server.KV) }
+// CallOptions returns the interceptors that let [Member.Drain] terminate the calls of a gRPC server, and
+// those that send the clients of a damaged member elsewhere. They must precede etcd's own.
+func (m *Member) CallOptions() []grpc.ServerOption {
+	options := m.drain.ServerOptions(m.server.KV)
+	if m.monitor != nil {
+		options = append(options, m.monitor.ServerOptions()...)
+	}
+	return options
+}
 
 // Drain waits for the running requests of clients, or until ctx is done, and then ends the streams that
 // would stay open. The caller must have told the gRPC servers to stop accepting requests.

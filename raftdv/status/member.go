@@ -35,9 +35,8 @@ type Member struct {
 	// Rollbacks lists the members for which a disk rollback was detected while this process was
 	// running.
 	Rollbacks []Rollback `json:"rollbacks,omitempty"`
-	// DatabaseDifference describes how an etcd member's database differs from those of its peers. It
-	// is empty if no difference is known.
-	DatabaseDifference string `json:"database_difference,omitempty"`
+	// Data is nil unless the member is an etcd member with the data check enabled.
+	Data *Data `json:"data,omitempty"`
 	// Audit is nil if the audit is disabled.
 	Audit *Audit `json:"audit,omitempty"`
 	Peers []Peer `json:"peers"`

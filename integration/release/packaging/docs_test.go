@@ -48,7 +48,7 @@ func explained(page, message string) bool {
 
 var messageDirs = []string{
 	"raftdv", "fabric", "cmd", "internal/transport", "internal/base/durable",
-	"internal/etcd/compat", "internal/etcd/dbcheck", "internal/etcd/raftnode",
+	"internal/etcd/compat", "internal/etcd/integrity", "internal/etcd/raftnode",
 	"internal/ops/adminclient", "internal/ops/doctor",
 }
 

@@ -67,6 +67,9 @@ type Config struct {
 	Strict bool
 	// SignEntries, if not nil, signs the entries for followers in strict mode. See audit.Signer.SignEntries.
 	SignEntries func(term uint64, entries []*raftpb.Entry) []byte
+	// DataCheck makes members compare the digests of their state machines (data.go). The caller must call
+	// Configured and Data.Update.
+	DataCheck bool
 	// IdleAfter is how long the short heartbeat interval is kept after the last sign of a failure,
 	// once the warm-up period is over. The default is 1s.
 	IdleAfter time.Duration

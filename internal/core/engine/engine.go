@@ -30,6 +30,7 @@ type Engine struct {
 	Reads     *Reads     // serves linearizable reads
 	Rollback  *Rollback  // detects rolled-back disks
 	Audit     *Audit     // feeds the auditor
+	Data      *Data      // compares the members' state machines
 	Order     *Order     // delivers raft's messages in one order
 
 	rows      *rows          // raft's acks in the row
@@ -61,6 +62,7 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 		Reads:     &Reads{env: env, log: positions},
 		Rollback:  &Rollback{env: env},
 		Audit:     &Audit{env: env, nextAt: now.Mono + auditEvery},
+		Data:      newData(env),
 		Order:     newOrder(env),
 		rows:      &rows{env: env, writer: wire.NewRowWriter(cfg.Self)},
 		flow:      &flow{env: env},

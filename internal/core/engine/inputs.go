@@ -187,7 +187,7 @@ func (e *Engine) rowToFeatures(p *peer, row *fabric.Row) error {
 		e.Rollback.maybeHandOver(p)
 	}
 
-	return e.Confirmer.row(p, row)
+	return cmp.Or(e.Confirmer.row(p, row), e.Data.row(p, row))
 }
 
 // AgreedFrame processes a received frame that must be delivered in total order (fabric.ClassAgreed
@@ -414,6 +414,7 @@ func (e *Engine) Configured(now ordered.Instant, m election.Members) {
 	e.Audit.configured(&m)
 	e.leaders.configured(&m)
 	e.Confirmer.configured(&m)
+	e.Data.configured(&m)
 	e.positions.configured(&m)
 
 	// A leader without peers sends no messages that carry its commit index.
@@ -656,6 +657,7 @@ func (e *Engine) appendSections(b []byte, version uint64) []byte {
 	if e.endpoint != nil && len(b)+orderlog.SectionLen <= limit+len(links) {
 		b = e.Order.appendDigests(b)
 	}
+	b = e.Data.appendSection(b, limit+len(links))
 	if confirmation != nil {
 		b = confirmation.AppendSection(b)
 	}
@@ -731,6 +733,7 @@ func (e *Engine) Deadline() time.Duration {
 		e.Confirmer.deadline(),
 		e.Proposals.deadline(),
 		e.Rollback.deadline(),
+		e.Data.deadline(),
 		e.Audit.deadline(),
 		e.verifier.deadline(),
 	)
@@ -761,6 +764,7 @@ func (e *Engine) Advance(now ordered.Instant) {
 	e.Reads.advance()
 	e.Confirmer.advance()
 	e.Proposals.advance()
+	e.Data.advance()
 
 	e.updateRollback()
 	e.Rollback.advance()
@@ -785,6 +789,7 @@ func (e *Engine) Observe(now ordered.Instant, activity []reach.Activity) {
 	e.outbox.broadcast = false
 	e.rows.sendToAll()
 	e.router.Published(e.now)
+	e.Data.published()
 	e.Audit.published()
 	if e.endpoint != nil {
 		e.endpoint.Published(e.instant)
@@ -877,6 +882,7 @@ func (e *Engine) Handshake(now ordered.Instant, id fabric.MemberID, incarnation 
 	}
 	e.router.Handshake(id, incarnation)
 	e.updateBars()
+	e.Data.handshake(p)
 	e.updateOrderLink(p)
 
 	// The features may show that the peer will never answer the startup query.

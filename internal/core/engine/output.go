@@ -28,6 +28,8 @@ type Output struct {
 	Audit *audit.Input
 	// Findings lists the misbehavior that the engine itself has noticed, with or without Config.Audit.
 	Findings []audit.Finding
+	// DataFindings is set when the result of Data.Findings has changed.
+	DataFindings bool
 	// Rollbacks lists events about members whose disks were rolled back.
 	Rollbacks []RollbackEvent
 	// Raft lists messages to pass to raft, in order and before the message that Receive has
@@ -64,7 +66,7 @@ type Output struct {
 
 func (o *Output) empty() bool {
 	forDisk := o.Save != nil || o.PeerPositions != nil || o.ProbeDisk
-	results := o.Audit != nil || o.Read.Question != 0 || o.Confirm
+	results := o.Audit != nil || o.Read.Question != 0 || o.Confirm || o.DataFindings
 	forRaft := len(o.Raft) + len(o.Lost) + len(o.Discarded) + len(o.Unreachable)
 	events := len(o.Findings) + len(o.Rollbacks) + len(o.Elections) + len(o.Routes) + len(o.Links)
 	order := len(o.Order) + len(o.Ordered) + len(o.Bypasses) + len(o.Mismatches) + len(o.Faults)

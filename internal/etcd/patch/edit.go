@@ -13,7 +13,8 @@ import (
 //
 // The kinds are chosen so that a hook cannot change the server's behavior with --dv-mode=off.
 // Inserted statements are guarded by etcdhook.Enabled, redirected calls go through etcdhook.Hook,
-// and etcdhook.New returns the literal that it wraps.
+// and etcdhook.New returns the literal that it wraps. Package mvcc cannot import etcdhook, so its
+// statements are guarded by storeGuard.
 type edit interface {
 	// String describes the kind of source code that the edit looks for.
 	fmt.Stringer
@@ -51,6 +52,9 @@ func statementOf(stack []ast.Node) ast.Stmt {
 	}
 	return nil
 }
+
+// storeGuard is a condition in package mvcc that is false until a hook has called mvcc.DVNew.
+const storeGuard = "dvEnabled.Load()"
 
 func guarded(stmt string) string { return "if etcdhook.Enabled() {\n" + stmt + "\n}" }
 
@@ -92,6 +96,8 @@ func (e insertBefore) match(n ast.Node, stack []ast.Node) []splice {
 type insertBeforeIf struct {
 	cond string
 	stmt string
+	// inStore selects storeGuard.
+	inStore bool
 }
 
 func (e insertBeforeIf) String() string { return "tests of " + e.cond }
@@ -99,6 +105,9 @@ func (e insertBeforeIf) String() string { return "tests of " + e.cond }
 func (e insertBeforeIf) match(n ast.Node, _ []ast.Node) []splice {
 	if s, ok := n.(*ast.IfStmt); !ok || types.ExprString(s.Cond) != e.cond {
 		return nil
+	}
+	if e.inStore {
+		return []splice{insertAt(n.Pos(), "if "+storeGuard+" {\n"+e.stmt+"\n}\n")}
 	}
 	return []splice{insertAt(n.Pos(), guarded(e.stmt)+"\n")}
 }

@@ -23,6 +23,7 @@ const (
 	modeOff     = "--dv-mode=off"
 	retryOff    = "--dv-retry=off"
 	pipelineOff = "--dv-pipeline=off"
+	dataOff     = "--dv-data-check=off"
 )
 
 // hooks lists every change to etcd's server. Functions and methods whose names begin with dv are
@@ -336,10 +337,67 @@ var hooks = []hook{
 		},
 	},
 	{
+		name:    "store",
+		purpose: "The store keeps a digest of its keys, and checks the records that it reads.",
+		flag:    dataOff,
+		pkg:     "etcdserver",
+		in:      "NewServer",
+		edit:    redirect{call: "mvcc.New", to: "srv.dvNewStore"},
+	},
+	{
+		name:    "store-hash-field",
+		purpose: "The index holds the hash of each key's latest record, or zero if the key is deleted.",
+		flag:    dataOff,
+		pkg:     "storage/mvcc",
+		in:      "keyIndex",
+		edit:    addField{field: "dvHash uint64"},
+	},
+	{
+		name:    "store-index-method",
+		purpose: "The store can reach the hashes in its index.",
+		flag:    dataOff,
+		pkg:     "storage/mvcc",
+		in:      "index",
+		edit:    addMethod{signature: "dvTree() *treeIndex"},
+	},
+	{
+		name:    "store-restore",
+		purpose: "The scan that rebuilds the index, at a start or after a snapshot, also hashes the records.",
+		flag:    dataOff,
+		pkg:     "storage/mvcc",
+		in:      "restoreIntoIndex",
+		edit:    insertBeforeIf{cond: "ok", stmt: "ki.dvRestoreHash(rkv)", inStore: true},
+	},
+	{
+		name:    "applied",
+		purpose: "The digest of the keys is recorded after each entry.",
+		flag:    dataOff,
+		pkg:     "etcdserver",
+		in:      "EtcdServer.apply",
+		places:  2,
+		edit:    insertAfter{call: "s.setAppliedIndex", stmt: "s.r.dv.Applied(e.GetIndex())"},
+	},
+	{
+		name:    "checked-range",
+		purpose: "A client's range fails if it reads a damaged record.",
+		flag:    dataOff,
+		pkg:     "etcdserver",
+		places:  3,
+		edit:    redirect{call: "txn.Range", to: "s.dvRange"},
+	},
+	{
+		name:    "checked-txn",
+		purpose: "A client's read-only transaction fails if it reads a damaged record.",
+		flag:    dataOff,
+		pkg:     "etcdserver",
+		in:      "EtcdServer.Txn",
+		edit:    redirect{call: "txn.Txn", to: "s.dvReadOnlyTxn"},
+	},
+	{
 		name: "check-database",
-		purpose: "A member that starts compares its database with those of its peers, and exits if it does not " +
-			"belong to the cluster's log.",
-		flag: "--dv-rollback=off",
+		purpose: "A member scrubs its database, and yields leadership if that is damaged. It exits if it was " +
+			"restored and a majority agrees on other data.",
+		flag: dataOff,
 		pkg:  "etcdserver",
 		in:   "EtcdServer.Start",
 		edit: insertAfter{call: "s.start", stmt: "s.GoAttach(s.dvCheckDatabase)"},
@@ -379,14 +437,15 @@ var hooks = []hook{
 		edit: insertAfter{call: "e.closeOnce.Do", stmt: "e.dvStopClients()"},
 	},
 	{
-		name:    "shutdown-calls",
-		purpose: "The client gRPC servers track the calls that a shutdown must finish or terminate.",
-		flag:    modeOff,
-		pkg:     "etcdserver/api/v3rpc",
-		in:      "Server",
+		name: "client-calls",
+		purpose: "The client gRPC servers track the calls that a shutdown must finish or terminate, and send the " +
+			"clients of a damaged member elsewhere.",
+		flag: modeOff,
+		pkg:  "etcdserver/api/v3rpc",
+		in:   "Server",
 		edit: insertBefore{
 			call: "grpc.ChainUnaryInterceptor",
-			stmt: "opts = append(opts, s.DVMember().DrainOptions()...)",
+			stmt: "opts = append(opts, s.DVMember().CallOptions()...)",
 		},
 	},
 	{
@@ -471,7 +530,7 @@ var hooks = []hook{
 	{
 		name: "debug-handler",
 		purpose: "Every listener that serves the health endpoints also serves /debug/dv, to callers that may list " +
-			"the members.",
+			"the members. A member that refuses clients is not ready.",
 		flag:   modeOff,
 		pkg:    "embed",
 		places: 2,

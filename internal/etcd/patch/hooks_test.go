@@ -77,11 +77,19 @@ func TestOverlayFilesAreFormattedAndHaveNoInitializers(t *testing.T) {
 			t.Errorf("%s is not formatted: %v", f.name, err)
 		}
 		for _, d := range f.syntax.Decls {
-			if g, ok := d.(*ast.GenDecl); declared(d) == "init" || ok && g.Tok == token.VAR {
-				t.Errorf("%s has an init function or a variable", f.name)
+			if declared(d) == "init" || initializesVariable(d) {
+				t.Errorf("%s has an init function or initializes a variable", f.name)
 			}
 		}
 	}
+}
+
+func initializesVariable(d ast.Decl) bool {
+	g, ok := d.(*ast.GenDecl)
+	if !ok || g.Tok != token.VAR {
+		return false
+	}
+	return slices.ContainsFunc(g.Specs, func(s ast.Spec) bool { return len(s.(*ast.ValueSpec).Values) > 0 })
 }
 
 // An assertion would turn a change in etcd into a failure at run time, or into a hook that does nothing.
@@ -180,7 +188,8 @@ func flattenOff(root ast.Node) (nodes []string) {
 				return false
 			}
 		case *ast.IfStmt:
-			if n.Init == nil && n.Else == nil && callOf(n.Cond, "etcdhook.Enabled") != nil {
+			isGuard := callOf(n.Cond, "etcdhook.Enabled") != nil || types.ExprString(n.Cond) == storeGuard
+			if n.Init == nil && n.Else == nil && isGuard {
 				return false
 			}
 		case *ast.CallExpr:

@@ -33,6 +33,7 @@ const (
 	kindSuspicion = "suspicion" // raised by the failure detector
 	kindAudit     = "audit"
 	kindRollback  = "rollback"
+	kindData      = "data"
 	kindOrder     = "order"
 )
 
@@ -227,8 +228,9 @@ func describeLinkProblem(there, back link) string {
 	return ""
 }
 
-// reportedNotes returns the Byzantine behavior, disk rollbacks and digest mismatches that members report
-// about each other. Each note names its reporters, because a reporter may itself be Byzantine.
+// reportedNotes returns the Byzantine behavior, disk rollbacks, wrong data and digest mismatches that
+// members report about each other.
+// Each note names its reporters, because a reporter may itself be Byzantine.
 func (m *model) reportedNotes(now time.Time) (all []note) {
 	by := map[string][]string{}
 	add := func(x *member, n note, ongoing bool) {
@@ -259,6 +261,17 @@ func (m *model) reportedNotes(now time.Time) (all []note) {
 			}
 			n := note{key: "disk " + d.Member.String(), Kind: kindRollback, Text: text, From: d.Time.UnixMilli()}
 			add(x, n, !d.Recovered)
+		}
+
+		for _, f := range cmp.Or(x.report.state.Data, &status.Data{}).Findings {
+			n := note{
+				key:      string(f.Fault) + " " + f.Member.String(),
+				Kind:     kindData,
+				Text:     f.String(),
+				Critical: true,
+				From:     f.Since.UnixMilli(),
+			}
+			add(x, n, true)
 		}
 
 		for _, n := range x.mismatchNotes() {

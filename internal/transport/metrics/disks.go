@@ -15,8 +15,6 @@ var (
 		"1 until the member has caught up after a disk rollback. With --dv-rollback=recover it does not vote "+
 			"or count toward commits in the meantime.",
 		"member")
-	descDatabaseDiffers = diskFamilies.gauge("database_differs",
-		"1 while this member's database is known to differ from a peer's.")
 )
 
 // Disk holds the disk rollback metrics of one member, which may be the local member.
@@ -25,8 +23,6 @@ type Disk struct {
 	Rollbacks   uint64
 	Lost        uint64 // entries lost in the last rollback
 	Unrecovered bool
-	// DatabaseDiffers is known only for the local member.
-	DatabaseDiffers bool
 }
 
 func (m *Transport) collectDisks(e emitter) {
@@ -39,8 +35,5 @@ func (m *Transport) collectDisks(e emitter) {
 		e.count(descDiskRollbacks, d.Rollbacks, label)
 		e.count(descDiskLost, d.Lost, label)
 		e.flag(descDiskUnrecovered, d.Unrecovered, label)
-		if label == m.local {
-			e.flag(descDatabaseDiffers, d.DatabaseDiffers)
-		}
 	}
 }

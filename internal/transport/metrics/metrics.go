@@ -26,11 +26,12 @@ type Config struct {
 	// Links is called only while there are peers.
 	Links LinkSource
 
-	// Elections, Order, Disks and Audit are optional. The corresponding metrics are omitted if a
+	// Elections, Order, Disks, Data and Audit are optional. The corresponding metrics are omitted if a
 	// function is nil, or if Elections returns false.
 	Elections func() (Elections, bool)
 	Order     func() Order
 	Disks     func() []Disk
+	Data      func() (_ *status.Data, members []fabric.MemberID)
 	Audit     func() (_ *status.Audit, members []fabric.MemberID)
 }
 
@@ -57,10 +58,11 @@ type Transport struct {
 // but the registry does not export the metrics that the error names.
 func New(cfg Config) (*Transport, error) {
 	local := cfg.Local.String()
+	catalogs := []catalog{peerFamilies, electionFamilies, orderFamilies, diskFamilies, dataFamilies, auditFamilies}
 	m := &Transport{
 		cfg:        cfg,
 		local:      local,
-		descs:      newDescriptors(local, peerFamilies, electionFamilies, orderFamilies, diskFamilies, auditFamilies),
+		descs:      newDescriptors(local, catalogs...),
 		unregister: func() {},
 		elections:  newElectionHistograms(local),
 		rtt:        newRTTHistogram(local),
@@ -135,6 +137,7 @@ func (m *Transport) Collect(ch chan<- prometheus.Metric) {
 	m.collectElections(e)
 	m.collectOrder(e)
 	m.collectDisks(e)
+	m.collectData(e)
 	m.collectAudit(e)
 	for _, p := range m.currentPeers() {
 		p.collect(e.with(p.peer))

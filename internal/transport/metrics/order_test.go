@@ -57,7 +57,7 @@ func TestOrderedDeliveryMetricsAreExported(t *testing.T) {
 func TestDiskRollbackMetricsAreExported(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	disks := func() []Disk {
-		return []Disk{{Member: 1, DatabaseDiffers: true}, {Member: 2, Rollbacks: 3, Lost: 101, Unrecovered: true}}
+		return []Disk{{Member: 1}, {Member: 2, Rollbacks: 3, Lost: 101, Unrecovered: true}}
 	}
 	m, err := New(Config{Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, Disks: disks})
 	if err != nil {
@@ -67,7 +67,6 @@ func TestDiskRollbackMetricsAreExported(t *testing.T) {
 	text := scrape(t, reg)
 	for _, want := range []string{
 		`raftdv_disk_rollbacks_total{local="1",member="1"} 0`, `raftdv_disk_rollbacks_total{local="1",member="2"} 3`,
-		`raftdv_database_differs{local="1"} 1`,
 		`raftdv_disk_lost_entries{local="1",member="2"} 101`, `raftdv_disk_unrecovered{local="1",member="1"} 0`, `raftdv_disk_unrecovered{local="1",member="2"} 1`,
 	} {
 		if !strings.Contains(text, want+"\n") {

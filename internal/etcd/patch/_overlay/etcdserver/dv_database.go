@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// dvCheckDatabase runs until the database is verified or the server stops.
+// dvCheckDatabase runs until the server stops.
 func (s *EtcdServer) dvCheckDatabase() { s.r.dv.CheckDatabase(s.ctx) }
 
 // dvRecordRevisions maintains the revision index from the time the server is ready until it stops.
@@ -19,13 +19,6 @@ func (s *EtcdServer) dvRecordRevisions() {
 		s.r.dv.RecordRevisions(s.ctx)
 	case <-s.stopping:
 	}
-}
-
-// DVConsistentIndex returns the index of the last entry that has begun to change the database.
-func (s *EtcdServer) DVConsistentIndex() uint64 {
-	s.bemu.RLock()
-	defer s.bemu.RUnlock()
-	return s.consistIndex.ConsistentIndex()
 }
 
 // DVLog returns raft's log.

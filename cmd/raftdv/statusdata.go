@@ -1,0 +1,40 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+// dataText returns a line on the comparison of the members' keys, and one for each finding.
+func dataText(s *status.Member, now time.Time) (lines []string) {
+	d := s.Data
+	if d == nil {
+		return nil
+	}
+
+	summary := fmt.Sprintf("data: equal to that of %d of %d peers", len(d.Equal), len(s.Peers))
+	if len(d.Equal) > 0 {
+		summary += fmt.Sprintf(" at index %d", d.ComparedIndex)
+	}
+	if len(d.Unchecked) > 0 {
+		var ids []string
+		for _, id := range d.Unchecked {
+			ids = append(ids, id.String())
+		}
+		summary += "; no digests from " + strings.Join(ids, ", ")
+	}
+	summary += "; scrubbed " + countOf(d.ScrubPasses, "time")
+	if d.RefusesClients {
+		summary += "; this member refuses clients"
+	}
+	lines = append(lines, summary)
+
+	for i := range d.Findings {
+		f := &d.Findings[i]
+		lines = append(lines, fmt.Sprintf("for %v: %s", since(now, f.Since), f))
+	}
+	return lines
+}

@@ -1,0 +1,14 @@
+// Package integrity connects the data check to an etcd member, and acts on its findings.
+//
+// The patched store hashes the latest record of every key, and checks the records that it reads.
+// Package datacheck compares the sums of those hashes between the members. A [Monitor] does the rest:
+//
+//   - monitor.go records the digest after each entry, and offers it to the transport.
+//   - damage.go runs the scrubber, and makes a damaged member yield leadership.
+//   - clients.go sends the clients of a damaged member to other members.
+//   - start.go verifies the database of a member that starts. It stops the member only if that was
+//     restored or rolled back, and a majority of the voters agrees on other data.
+//   - hashkv.go compares a starting member with peers that publish no digests, such as stock etcd.
+//
+// docs/decisions/0028-data-check.md and docs/decisions/0010-disk-rollback.md give the reasons.
+package integrity

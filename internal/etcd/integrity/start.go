@@ -1,0 +1,280 @@
+package integrity
+
+import (
+	"context"
+	"os"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/time/rate"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/core/datacheck"
+)
+
+const (
+	// A starting member applies the rules every startInterval. It slows down to lateInterval once it has
+	// been ready for maxClientDelay, because next to stock peers it may never be verified.
+	startInterval = 20 * time.Millisecond
+	lateInterval  = time.Second
+	// replyTime is how long a reachable peer needs to see this member's row and to answer it in its own.
+	replyTime = 750 * time.Millisecond
+	// witnessTime is how long a suspect that has caught up waits for a comparison with each reachable voter.
+	witnessTime = 2 * time.Second
+	// maxClientDelay limits how long the clients of a member whose database has probably diverged wait
+	// for a verdict, unless StartConfig.Strict is set.
+	maxClientDelay = 10 * time.Second
+	// warnEvery is the interval between warnings about a check that reaches no verdict.
+	warnEvery = 10 * time.Second
+)
+
+// StartConfig holds the settings for a member that starts.
+type StartConfig struct {
+	// SuspectFile is the path of a marker file that exists while the database is suspect, so that this
+	// survives a restart. The file is empty unless the database has diverged.
+	SuspectFile string
+	// Strict makes the member serve no clients until its database is verified.
+	Strict bool
+	// Forced is true for a member that starts with --force-new-cluster, whose database is the
+	// cluster's by definition.
+	Forced bool
+	// Diverged is called if this member was restored or rolled back, and a majority of the voters agrees
+	// on other data. It must stop the member.
+	Diverged func()
+}
+
+// A verifier applies the rules of package datacheck to a member that starts.
+type verifier struct {
+	cfg Config
+	// startCommit is the log's commit index when the process started.
+	startCommit uint64
+	// divergedBefore is true if an earlier process exited because the database had diverged.
+	divergedBefore bool
+	suspect        atomic.Bool
+
+	ready         chan struct{} // closed by awaitVerdict, after it has set readyAt and readyRevision
+	readyAt       time.Time
+	readyRevision int64
+	verified      chan struct{}
+
+	// The remaining fields are owned by run.
+	began      time.Time
+	replayedAt time.Time // when the member had replayed its own log, or zero
+	hashes     map[fabric.MemberID]hashSchedule
+}
+
+func newVerifier(cfg Config, restored bool, startCommit uint64) *verifier {
+	v := &verifier{
+		cfg:         cfg,
+		startCommit: startCommit,
+		ready:       make(chan struct{}),
+		verified:    make(chan struct{}),
+		hashes:      map[fabric.MemberID]hashSchedule{},
+	}
+
+	info, err := os.Stat(cfg.Start.SuspectFile)
+	marked := err == nil
+	v.divergedBefore = marked && info.Size() > 0
+	v.suspect.Store(marked || restored)
+	return v
+}
+
+// awaitVerdict implements Monitor.Ready.
+func (v *verifier) awaitVerdict() bool {
+	v.readyAt = time.Now()
+	v.readyRevision = v.cfg.Server.DVRevision()
+	close(v.ready)
+
+	var timeout <-chan time.Time
+	if !v.cfg.Start.Strict {
+		probablyDiverged := v.divergedBefore || (v.suspect.Load() && v.cfg.Transport.RolledBack())
+		if !probablyDiverged {
+			return true
+		}
+		timeout = time.After(maxClientDelay)
+	}
+
+	select {
+	case <-v.verified:
+	case <-timeout:
+	case <-v.cfg.Server.StoppingNotify():
+		return false
+	}
+	return true
+}
+
+// readyFor reports whether the member caught up at least d ago.
+func (v *verifier) readyFor(d time.Duration) bool {
+	return isClosed(v.ready) && time.Since(v.readyAt) >= d
+}
+
+func isClosed(ch <-chan struct{}) bool {
+	select {
+	case <-ch:
+		return true
+	default:
+		return false
+	}
+}
+
+// run applies the rules until the database is verified, the member must exit, or ctx is done.
+func (v *verifier) run(ctx context.Context) {
+	v.began = time.Now()
+	if v.cfg.Start.Forced {
+		v.accept()
+		return
+	}
+	if v.suspect.Load() && !v.divergedBefore {
+		v.markSuspect("")
+	}
+
+	warn := rate.Sometimes{Interval: warnEvery}
+	for interval := startInterval; !isClosed(v.verified); {
+		if exit := v.round(ctx); exit {
+			// The marker is saved first, because Diverged ends the process.
+			v.markSuspect("a majority of the voters agrees on other data")
+			v.cfg.Start.Diverged()
+			return
+		}
+
+		if v.cfg.Start.Strict && !isClosed(v.verified) && time.Since(v.began) >= warnEvery {
+			warn.Do(func() {
+				v.cfg.Logger.Warn("this member serves no clients until a majority has confirmed its database: " +
+					"make the other members reachable, or restart this one with --dv-rollback=detect")
+			})
+		}
+
+		if v.readyFor(maxClientDelay) {
+			interval = lateInterval
+		}
+		if !sleep(ctx, interval) {
+			return
+		}
+	}
+
+	// A difference that HashKV has found is followed until it ends. The member no longer exits.
+	for v.hashDifferingPeers(ctx) && sleep(ctx, lateInterval) {
+	}
+}
+
+// sleep waits for d, and returns false if ctx is done first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// round applies the rules once, and reports whether the member must exit.
+func (v *verifier) round(ctx context.Context) (exit bool) {
+	// Until this member has replayed its own log, the absence of a difference means nothing. It must not
+	// lead on that basis, because nothing would depose it once the difference is found.
+	if v.replayedAt.IsZero() {
+		if !isClosed(v.ready) && v.cfg.Server.AppliedIndex() < v.startCommit {
+			return false
+		}
+		v.replayedAt = time.Now()
+	}
+
+	// HashKV stalls the peer's database, so an ordinary start does without it.
+	hashed := false
+	if isClosed(v.ready) && (v.cfg.Start.Strict || v.suspect.Load()) {
+		hashed = v.hashSilentPeers(ctx)
+	}
+
+	state := v.cfg.Transport.DataState()
+	start := v.describe(state)
+	if start.Suspect || v.cfg.Transport.RolledBack() {
+		agree := func(a, b fabric.MemberID) bool { return v.peersAgree(ctx, a, b) }
+		if state.Diverged || (hashed && datacheck.Outvoted(start, agree)) {
+			return ctx.Err() == nil
+		}
+	}
+
+	verdict := datacheck.Decide(start)
+	if verdict.Verified && !state.Diverged {
+		v.accept()
+		return false
+	}
+
+	// A member that has not caught up may not know of the other voters yet.
+	alone := len(start.Witnesses) == 0
+	v.cfg.Transport.SetUnverified(!verdict.MayLead && !alone)
+	return false
+}
+
+// describe returns the facts that the rules need.
+func (v *verifier) describe(state datacheck.State) datacheck.Start {
+	start := datacheck.Start{
+		Voter:   state.Voter,
+		Suspect: v.suspect.Load(),
+		Ready:   isClosed(v.ready),
+		Leader:  fabric.MemberID(v.cfg.Server.Leader()),
+	}
+
+	for _, p := range state.Peers {
+		if !p.Voter {
+			continue
+		}
+
+		w := datacheck.Witness{Peer: p}
+		if since := v.cfg.Transport.ActiveSince(types.ID(p.ID)); !since.IsZero() {
+			w.Silent = min(time.Since(since), time.Since(v.replayedAt)) >= replyTime
+			w.Awaited = !v.readyFor(witnessTime)
+		}
+		start.Witnesses = append(start.Witnesses, w)
+	}
+	return start
+}
+
+// hashSilentPeers compares this member with the voters that publish no digests and are not known to be
+// equal. It reports whether it made any comparison.
+func (v *verifier) hashSilentPeers(ctx context.Context) (hashed bool) {
+	for _, w := range v.describe(v.cfg.Transport.DataState()).Witnesses {
+		if w.Silent && !w.Publishes && w.Relation != datacheck.Equal {
+			hashed = v.hashIfDue(ctx, w.ID) || hashed
+		}
+	}
+	return hashed
+}
+
+// hashDifferingPeers repeats the comparisons in which HashKV has found a difference. It returns false if
+// there are none.
+func (v *verifier) hashDifferingPeers(ctx context.Context) bool {
+	peers := slices.DeleteFunc(v.cfg.Transport.DataState().Peers, func(p datacheck.Peer) bool {
+		return p.Publishes || p.Relation != datacheck.Different
+	})
+	for _, p := range peers {
+		v.hashIfDue(ctx, p.ID)
+	}
+	return len(peers) > 0
+}
+
+func (v *verifier) markSuspect(reason string) {
+	if err := durable.Write(v.cfg.Start.SuspectFile, []byte(reason)); err != nil {
+		v.cfg.Logger.Warn("failed to write the marker file for an unverified database; "+
+			"a restart may skip the verification", zap.Error(err))
+	}
+}
+
+func (v *verifier) accept() {
+	// The digest of a damaged database is that of the records as they were written.
+	if damaged, _ := v.cfg.Store.Damage(); damaged == 0 {
+		v.cfg.Logger.Info("verified that the database belongs to the cluster's log",
+			zap.Duration("took", time.Since(v.began)))
+	}
+
+	wasSuspect := v.suspect.Swap(false)
+	v.cfg.Transport.SetUnverified(false)
+	close(v.verified)
+	if wasSuspect {
+		_ = durable.Remove(v.cfg.Start.SuspectFile) // If this fails, the next process verifies the database again.
+	}
+}

@@ -1,0 +1,56 @@
+package etcdserver
+
+import (
+	"context"
+
+	"go.uber.org/zap"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/pkg/v3/traceutil"
+	"go.etcd.io/etcd/server/v3/etcdserver/txn"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+
+	"github.com/raftdv/dv/raftdv/etcdhook"
+)
+
+// dvNewStore replaces mvcc.New.
+func (s *EtcdServer) dvNewStore(
+	lg *zap.Logger, b backend.Backend, le lease.Lessor, cfg mvcc.StoreConfig,
+) mvcc.WatchableKV {
+	if etcdhook.Current().DataCheck == etcdhook.SwitchOff {
+		return mvcc.New(lg, b, le, cfg)
+	}
+
+	store := mvcc.DVNew(lg, b, le, cfg, s.r.dv.Restored)
+	s.r.dv.SetStore(store)
+	return store
+}
+
+// dvRange replaces txn.Range for the requests of clients.
+func (s *EtcdServer) dvRange(
+	ctx context.Context, lg *zap.Logger, kv mvcc.KV, r *pb.RangeRequest, withTotalCount bool,
+) (resp *pb.RangeResponse, trace *traceutil.Trace, err error) {
+	damage := s.r.dv.ServeRead(kv, func(kv mvcc.KV) {
+		resp, trace, err = txn.Range(ctx, lg, kv, r, withTotalCount)
+	})
+	if damage != nil {
+		return nil, trace, damage
+	}
+	return resp, trace, err
+}
+
+// dvReadOnlyTxn replaces txn.Txn for the transactions that do not pass through the log.
+func (s *EtcdServer) dvReadOnlyTxn(
+	ctx context.Context, lg *zap.Logger, r *pb.TxnRequest, sharedBuffer bool, kv mvcc.KV, le lease.Lessor,
+	skipRanges bool,
+) (resp *pb.TxnResponse, trace *traceutil.Trace, err error) {
+	damage := s.r.dv.ServeRead(kv, func(kv mvcc.KV) {
+		resp, trace, err = txn.Txn(ctx, lg, r, sharedBuffer, kv, le, skipRanges)
+	})
+	if damage != nil {
+		return nil, trace, damage
+	}
+	return resp, trace, err
+}

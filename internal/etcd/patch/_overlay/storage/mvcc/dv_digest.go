@@ -1,0 +1,154 @@
+package mvcc
+
+import (
+	"encoding/binary"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/pkg/v3/traceutil"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage/backend"
+)
+
+// dvEnabled guards the hooks in this package, which cannot import package etcdhook. Only DVNew sets it.
+var dvEnabled atomic.Bool
+
+// dvRevisionWeight is what each revision adds to the digest. It is odd, so that no two revisions
+// add the same.
+const dvRevisionWeight = 0x9e3779b97f4a7c15
+
+// A DVStore is etcd's store with a hash of the latest record of every live key. The hashes are kept in
+// the key index, and nothing is added to the database.
+//
+// Reads compare the records with their hashes and note those that fail. They return what etcd's own
+// store would, except through Serve.
+type DVStore struct {
+	*watchableStore
+	restored func(backend.Backend)
+
+	digest atomic.Uint64
+	damage dvDamage
+	// scrubFrom is the key at which Scrub continues.
+	scrubFrom []byte
+}
+
+// DVNew is like New. The store calls restored after a snapshot has replaced its contents.
+func DVNew(
+	lg *zap.Logger, b backend.Backend, le lease.Lessor, cfg StoreConfig, restored func(backend.Backend),
+) *DVStore {
+	dvEnabled.Store(true)
+	s := &DVStore{watchableStore: newWatchableStore(lg, b, le, cfg), restored: restored}
+	s.recomputeDigest()
+
+	// Every transaction must begin in one of the methods below.
+	s.ReadView = &readView{kv: s}
+	s.WriteView = &writeView{kv: s}
+	if le != nil {
+		le.SetRangeDeleter(func() lease.TxnDelete { return s.Write(traceutil.TODO()) })
+	}
+
+	// New starts the same goroutines.
+	s.wg.Add(2)
+	go s.syncWatchersLoop()
+	go s.syncVictimsLoop()
+	return s
+}
+
+func (ti *treeIndex) dvTree() *treeIndex { return ti }
+
+// Digest returns the sum of the hashes of all live keys and of the revision. It does not depend on
+// compaction. Damage that occurs after a record was written or restored does not change it.
+func (s *DVStore) Digest() uint64 { return s.digest.Load() }
+
+// Restore implements KV.
+func (s *DVStore) Restore(b backend.Backend) error {
+	if err := s.watchableStore.Restore(b); err != nil {
+		return err
+	}
+
+	s.damage.clear()
+	s.recomputeDigest()
+	s.restored(b)
+	return nil
+}
+
+// recomputeDigest adds up the hashes that dvRestoreHash has left in the index. No write may be in
+// progress.
+func (s *DVStore) recomputeDigest() {
+	digest := uint64(s.DVRevision()) * dvRevisionWeight
+
+	index := s.kvindex.dvTree()
+	index.RLock()
+	defer index.RUnlock()
+	index.tree.Ascend(func(ki *keyIndex) bool {
+		digest += ki.dvHash
+		return true
+	})
+	s.digest.Store(digest)
+}
+
+// dvRestoreHash is called for each record of the key, in the order of their revisions, while etcd
+// rebuilds the index.
+func (ki *keyIndex) dvRestoreHash(record revKeyValue) {
+	ki.dvHash = 0
+	if !isTombstone(record.key) {
+		ki.dvHash = dvHashRecord(record.kv)
+	}
+}
+
+// dvHashRecord returns the hash of a record, which is never zero. It covers the fields instead of their
+// encoding, because members may have written a record with different versions of etcd.
+func dvHashRecord(kv *mvccpb.KeyValue) uint64 {
+	var fields [6 * 8]byte
+	le := binary.LittleEndian
+	le.PutUint64(fields[0:], xxhash.Sum64(kv.Key))
+	le.PutUint64(fields[8:], xxhash.Sum64(kv.Value))
+	le.PutUint64(fields[16:], uint64(kv.CreateRevision))
+	le.PutUint64(fields[24:], uint64(kv.ModRevision))
+	le.PutUint64(fields[32:], uint64(kv.Version))
+	le.PutUint64(fields[40:], uint64(kv.Lease))
+	return max(xxhash.Sum64(fields[:]), 1)
+}
+
+// Write implements KV.
+func (s *DVStore) Write(trace *traceutil.Trace) TxnWrite {
+	return &dvTxnWrite{TxnWrite: s.watchableStore.Write(trace), store: s}
+}
+
+// A dvTxnWrite is a write transaction that updates the hashes and the digest.
+type dvTxnWrite struct {
+	TxnWrite
+	store *DVStore
+}
+
+// End updates the hashes before it makes the new revision visible, so no reader sees one without the other.
+func (tw *dvTxnWrite) End() {
+	if changes := tw.Changes(); len(changes) > 0 {
+		delta := uint64(dvRevisionWeight)
+		index := tw.store.kvindex.dvTree()
+		for _, kv := range changes {
+			delta += index.dvReplaceHash(kv)
+		}
+		tw.store.digest.Add(delta)
+	}
+	tw.TxnWrite.End()
+}
+
+// dvReplaceHash stores the hash of a record that has just been written, and returns how much the
+// sum of all hashes has grown.
+func (ti *treeIndex) dvReplaceHash(kv *mvccpb.KeyValue) (delta uint64) {
+	var hash uint64
+	if deleted := kv.CreateRevision == 0; !deleted {
+		hash = dvHashRecord(kv)
+	}
+
+	ti.Lock()
+	defer ti.Unlock()
+	ki := ti.keyIndex(&keyIndex{key: kv.Key})
+	delta = hash - ki.dvHash
+	ki.dvHash = hash
+	return delta
+}

@@ -1,0 +1,2 @@
+// Package dbdiff finds the keys that differ between saved databases of etcd.
+package dbdiff

@@ -1,0 +1,141 @@
+package transport
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/datacheck"
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+// A DataSource describes the program's state machine, so that the members can compare theirs. Its
+// methods must not block or call the transport.
+type DataSource interface {
+	// Local returns the current digests and damage. It is called a few times a second.
+	Local() datacheck.Local
+	// Describe fills in the fields that only the program knows.
+	Describe(*status.Data)
+}
+
+// DataState returns how the members' state machines compare. It requires Config.Data.
+func (t *Transport) DataState() datacheck.State {
+	t.driver.mu.Lock()
+	defer t.driver.mu.Unlock()
+	return t.driver.engine.Data.State()
+}
+
+// DataCompared records the result of comparing the state machine, by other means, with that of a peer
+// that publishes no digests.
+func (t *Transport) DataCompared(peer fabric.MemberID, r datacheck.Relation) {
+	t.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Data.Compared(peer, r) })
+}
+
+// checkData passes the state of the program's data to the engine if that is due. The caller must hold mu.
+func (d *driver) checkData(now ordered.Instant) {
+	if d.engine.Data.Due(now) {
+		d.engine.Data.Update(now, d.cfg.Data.Local())
+	}
+}
+
+// A dataReporter reports the findings about the members' data.
+type dataReporter struct {
+	*env
+	driver   *driver
+	notifier *notifier
+	findings []status.DataFinding // guarded by driver.mu
+}
+
+// refresh takes the engine's findings, and reports those that have begun or ended. The caller must hold
+// driver.mu.
+func (r *dataReporter) refresh() {
+	ended := r.findings
+	r.findings = nil
+
+	for _, found := range r.driver.engine.Data.Findings() {
+		f := describeFinding(found)
+		i := slices.IndexFunc(ended, func(old status.DataFinding) bool {
+			return old.Member == f.Member && old.Fault == f.Fault
+		})
+
+		if i >= 0 {
+			f.Since = ended[i].Since
+			ended = slices.Delete(ended, i, i+1)
+		} else {
+			f.Since = time.Now()
+			r.report(slog.LevelError, f)
+		}
+		r.findings = append(r.findings, f)
+	}
+
+	for _, f := range ended {
+		f.Ended = true
+		r.report(slog.LevelInfo, f)
+	}
+}
+
+func (r *dataReporter) report(level slog.Level, f status.DataFinding) {
+	r.notifier.post(func(at time.Time) {
+		r.events.add(status.Event{Time: at, Member: r.self(), Peer: f.Member, Data: &f})
+		r.lg.Log(r.ctx, level, f.String(), r.idField())
+	})
+}
+
+// describeFinding puts a finding into words. Only a member that is at fault is called "member".
+func describeFinding(f datacheck.Finding) status.DataFinding {
+	d := status.DataFinding{Member: f.Member}
+	switch f.Kind {
+	case datacheck.Damaged:
+		d.Fault = status.DataDamaged
+		d.Text = fmt.Sprintf("member %s has a damaged record at revision %d", f.Member, f.Damage.Revision)
+		if others := f.Damage.Records - 1; others > 0 {
+			d.Text += fmt.Sprintf(", and at least %d more", others)
+		}
+
+	case datacheck.Diverged:
+		d.Fault = status.DataDiverged
+		d.Text = fmt.Sprintf("member %s differs from a majority of the voters at index %d", f.Member, f.Index)
+
+	case datacheck.Disputed:
+		difference := "has other keys or values"
+		if f.OtherLog {
+			difference = "has committed other entries"
+		}
+		d.Fault = status.DataDisputed
+		d.Text = fmt.Sprintf("this member's database differs from a peer's: %s %s, and no majority decides it",
+			f.Member, difference)
+	}
+	return d
+}
+
+// describe returns the state of the data check and the members that it covers. The state is nil if the
+// check is disabled.
+func (r *dataReporter) describe() (_ *status.Data, members []fabric.MemberID) {
+	if r.cfg.Data == nil {
+		return nil, nil
+	}
+
+	r.driver.mu.Lock()
+	state := r.driver.engine.Data.State()
+	d := &status.Data{Equal: []fabric.MemberID{}, Findings: slices.Clone(r.findings)}
+	r.driver.mu.Unlock()
+
+	members = append(members, r.self())
+	for _, p := range state.Peers {
+		members = append(members, p.ID)
+		switch {
+		case !p.Publishes:
+			d.Unchecked = append(d.Unchecked, p.ID)
+		case p.Relation == datacheck.Equal:
+			d.Equal = append(d.Equal, p.ID)
+			d.ComparedIndex = max(d.ComparedIndex, p.Index)
+		}
+	}
+
+	r.cfg.Data.Describe(d)
+	return d, members
+}

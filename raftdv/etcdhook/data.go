@@ -1,0 +1,102 @@
+package etcdhook
+
+import (
+	"context"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/raft/v3"
+
+	"github.com/raftdv/dv/internal/etcd/integrity"
+)
+
+// Store lists what the hooks need of the patched server's *mvcc.DVStore. The methods are documented in
+// internal/etcd/patch/_overlay/storage/mvcc.
+type Store interface {
+	Digest() uint64
+	Damage() (records int, revision int64)
+	Scrub(maxKeys, maxBytes int) (keys, bytes int, finished bool)
+	Recheck(number int)
+	Serve(read func(mvcc.KV)) (intact bool)
+}
+
+// SetStore enables the data check. The server calls it before [New], unless the check is off.
+func (m *Member) SetStore(s Store) { m.store = s }
+
+// configureDataCheck creates the monitor of the member's data, and connects it to the transport.
+func (m *Member) configureDataCheck() {
+	if m.store == nil {
+		return
+	}
+
+	c := &m.transport.Config
+	m.monitor = integrity.New(integrity.Config{
+		Logger:          m.cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
+		Server:          m.server,
+		Store:           m.store,
+		Transport:       m.transport,
+		RaftStatus:      func() raft.Status { return m.node.Status() },
+		ElectionTimeout: c.ElectionTimeout,
+		Quarantine:      m.settings.Exposed == ExposedQuarantine,
+		Start:           m.startRules(),
+	})
+	c.Data = m.monitor
+
+	// Like a member that cannot apply, a damaged one is elected only if no other can win.
+	stalled := c.ApplyStalled
+	c.ApplyStalled = func() bool { return stalled() || m.monitor.Damaged() }
+}
+
+// CheckDatabase watches over the member's database until ctx is done. It exits the process if the
+// member was restored or rolled back and a majority agrees on other data. The patched server runs it in
+// a separate goroutine.
+func (m *Member) CheckDatabase(ctx context.Context) {
+	if m.monitor != nil {
+		m.monitor.Run(ctx)
+	}
+}
+
+// AwaitDatabase is called by the patched server before it serves clients. It waits for
+// CheckDatabase if the database must be verified first, and returns false if the server stops
+// during the wait.
+func (m *Member) AwaitDatabase() bool {
+	return m.monitor == nil || m.monitor.Ready()
+}
+
+// Applied is called after the server has applied an entry.
+func (m *Member) Applied(index uint64) {
+	if m.monitor != nil {
+		m.monitor.Applied(index)
+	}
+}
+
+// Restored is called after a snapshot with the backend b has replaced the contents of the store.
+func (m *Member) Restored(b backend.Backend) {
+	if m.monitor != nil {
+		m.monitor.Restored(b)
+	}
+}
+
+// ServeRead calls read with the view of the server's store kv for one read-only request of a client. It
+// returns an error if the request has touched a damaged record.
+func (m *Member) ServeRead(kv mvcc.KV, read func(mvcc.KV)) error {
+	if m.store == nil {
+		read(kv)
+		return nil
+	}
+
+	if intact := m.store.Serve(read); !intact {
+		return integrity.ErrDamagedRecord
+	}
+	return nil
+}
+
+// Refusal returns an error while the member refuses clients because it is damaged, and otherwise nil.
+func (m *Member) Refusal() error {
+	if m.monitor == nil {
+		return nil
+	}
+	return m.monitor.Refusal()
+}

@@ -1,0 +1,60 @@
+package status
+
+import (
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// Data describes how an etcd member's keys compare with those of its peers.
+type Data struct {
+	// Equal lists the peers that had the same keys as this member when they were last compared.
+	// ComparedIndex is the highest log index at which that was so.
+	Equal         []fabric.MemberID `json:"equal"`
+	ComparedIndex uint64            `json:"compared_index"`
+	// Unchecked lists the peers that have sent no digests. They run stock etcd, have the check disabled,
+	// or have not been reachable since this member started.
+	Unchecked []fabric.MemberID `json:"unchecked,omitempty"`
+	// ScrubPasses counts how often this process has reread all its live keys.
+	ScrubPasses uint64 `json:"scrub_passes"`
+	// RefusesClients reports whether this member is damaged and quarantined.
+	RefusesClients bool `json:"refuses_clients,omitempty"`
+	// Findings lists what is wrong now.
+	Findings []DataFinding `json:"findings,omitempty"`
+}
+
+// A DataFault is a kind of [DataFinding].
+type DataFault string
+
+const (
+	// DataDamaged means that a record of the member has failed the member's own check.
+	DataDamaged DataFault = "damaged"
+	// DataDiverged means that a majority of the voters agrees on other keys. The majority may be wrong.
+	DataDiverged DataFault = "diverged"
+	// DataDisputed means that the member differs from the reporting one, and no majority decides between
+	// the two.
+	DataDisputed DataFault = "disputed"
+)
+
+// A DataFinding says what is wrong with the keys of a member.
+type DataFinding struct {
+	Member fabric.MemberID `json:"member"`
+	Fault  DataFault       `json:"fault"`
+	// Since is when the reporting member made the finding.
+	Since time.Time `json:"since"`
+	Text  string    `json:"text"`
+	// Ended is set in the event that withdraws the finding.
+	Ended bool `json:"ended,omitempty"`
+}
+
+// String describes the finding and what to do about it.
+func (f *DataFinding) String() string {
+	const advice = ". Save every member's data with 'etcdctl snapshot save' and compare it with 'raftdv diff'"
+	switch {
+	case f.Ended:
+		return "no longer true: " + f.Text
+	case f.Fault == DataDamaged:
+		return "DAMAGED: " + f.Text + advice + ", then replace that member"
+	}
+	return "DIVERGED: " + f.Text + advice + " before you replace any member, because even a majority may be wrong"
+}
