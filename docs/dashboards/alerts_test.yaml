@@ -36,6 +36,17 @@ tests:
       - {eval_time: 60m, expr: *firing, exp_samples: *mismatch}
       - {eval_time: 66m, expr: *firing}
 
+  - name: wrong data fires one alert for the member, and a record that is soon overwritten does not
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_data_wrong{job="etcd", instance="a", local="a", member="c", fault="damaged"}', values: 0 1x4 0}
+      - {series: 'raftdv_data_wrong{job="etcd", instance="b", local="b", member="c", fault="damaged"}', values: 0 1x4 0}
+      - {series: 'raftdv_data_wrong{job="healthy", instance="a", local="a", member="c", fault="damaged"}', values: 0 1 0x4}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberDataWrong", job="etcd", member="c", fault="damaged"}'}]}
+      - {eval_time: 7m, expr: *firing}
+
   - name: a lasting difference between databases fires the alert, and a brief one does not
     interval: 1m
     input_series:

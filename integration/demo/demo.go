@@ -113,6 +113,7 @@ type run struct {
 	election *status.LastElection // as reported by the new leader; nil if it reports none
 	stock    *recovery            // recovery of stock etcd; nil if it was not measured
 	rate     float64              // acknowledged puts per second before the failover
+	damage   string               // the outcome of flipping a bit; empty if none was flipped
 }
 
 // Run runs the demo and prints its progress to w. It returns nil if every acknowledged write was
@@ -126,7 +127,7 @@ func Run(ctx context.Context, cfg Config, w io.Writer) error {
 	defer r.close()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	if err := each(ctx, r.start, r.show, r.write, r.compareOrder, r.waitForViewer, r.killLeader, r.linger, r.restart, r.check, r.compareOrder, r.compare); err != nil {
+	if err := each(ctx, r.start, r.show, r.write, r.compareOrder, r.waitForViewer, r.killLeader, r.linger, r.restart, r.check, r.compareOrder, r.compare, r.flipBit); err != nil {
 		return err
 	}
 	r.summary(ctx)

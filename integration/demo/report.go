@@ -51,6 +51,9 @@ func (r *run) summary(ctx context.Context) {
 	if r.election != nil {
 		r.out.say("  election            %s", describe(r.election))
 	}
+	if r.damage != "" {
+		r.out.say("  flipped bit         %s, and no client read the wrong value", r.damage)
+	}
 	r.out.say("  routes")
 	for _, l := range settledRoutes(ctx, r.cluster.Members()) {
 		r.out.say("    %s", l)

@@ -17,10 +17,15 @@ var alerts = []alert{{
 	summary:     "Members may have inconsistent data.",
 	description: "the entries or frames that member {{ $labels.member }} signed differ from those that another member received.",
 }, {
+	name: "raftdvMemberDataWrong", severity: "critical", lasts: "1m",
+	expr:        `max without (instance, pod, local) (raftdv_data_wrong) == 1`,
+	summary:     "A member has wrong data.",
+	description: "member {{ $labels.member }} is reported as {{ $labels.fault }}.",
+}, {
 	name: "raftdvDatabasesDiffer", severity: "critical", lasts: "1m",
 	expr:        `raftdv_database_differs == 1`,
 	summary:     "Members have inconsistent data.",
-	description: "the database of member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer's.",
+	description: "the database of member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer's, and no majority decides it.",
 }, {
 	name: "raftdvOrderDigestsDiffer", severity: "critical", lasts: "1m",
 	expr:        `raftdv_order_digest_mismatches > 0`,

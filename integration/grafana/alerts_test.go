@@ -75,6 +75,12 @@ var faults = map[string]struct {
 		w.must(followers[0].Start())
 		return w
 	}},
+	"a bit flips in a database": {want: []string{"raftdvMemberDataWrong"}, do: func(t *testing.T) *watched {
+		w := watch(t, cluster.Config{})
+		_, followers := w.roles()
+		w.must(fault.DamageRecord(t.Context(), followers[0], "account", "balance=1000"))
+		return w
+	}},
 	"members are restored from different snapshots": {want: []string{"raftdvDatabasesDiffer"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
 		leader, _ := w.roles()

@@ -59,6 +59,10 @@ var history = row{"Members", []panel{{
 	title: "Direct links", kind: timeline, width: 24, states: []state{{"peer missing", "orange"}, {"all direct", "green"}},
 	description: "Whether each member has a working direct link to all of its peers. raftdv status shows which peer is missing.",
 	queries:     []query{{`min without (peer) (raftdv_relay_direct_link_up{CLUSTER})`, "{{instance}} {{local}}"}},
+}, {
+	title: "Data", kind: timeline, width: 24, states: []state{{"no finding", "green"}, {"wrong", "red"}},
+	description: "Whether each member has a damaged record, or other keys than a majority. raftdv status shows the finding.",
+	queries:     []query{{`max by (member) (raftdv_data_wrong{CLUSTER})`, "{{member}}"}},
 }}}
 
 var elections = row{"Elections", []panel{{

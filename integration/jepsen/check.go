@@ -97,6 +97,9 @@ func Check(ctx context.Context, dir string, limits Limits) (Entry, error) {
 	if e.Results = analyze(limited, e.Test, ops); ctx.Err() != nil {
 		return e, context.Cause(ctx)
 	}
+	findings := checkFindings(dir)
+	e.Results.Checkers = append(e.Results.Checkers, findings)
+	e.Results.Verdict = max(e.Results.Verdict, findings.Verdict)
 	if e.Test.checksOrder() {
 		order := checkOrder(dir)
 		e.Results.Checkers = append(e.Results.Checkers, order)

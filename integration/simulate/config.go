@@ -90,7 +90,8 @@ type Config struct {
 	// Rollbacks is the number of additional faults that restart a member with a rolled-back disk.
 	// If it is 0, the default, rollback detection is disabled.
 	Rollbacks int
-	// Audit makes members sign their actions and audit each other. The default is false.
+	// Audit makes members sign their actions and audit each other. They also compare their registers.
+	// The default is false.
 	Audit bool
 	// Strict makes members accept only entries that their leader has signed. It requires Audit. The default
 	// is false.

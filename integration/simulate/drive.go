@@ -152,6 +152,7 @@ func (n *node) memberConfig() engine.Config {
 	cfg.Audit = c.Audit
 	cfg.Strict = n.m.isStrict()
 	cfg.SignEntries = n.signEntries
+	cfg.DataCheck = c.Audit
 	cfg.Ordered = n.ordered
 	slow := c.lab == nil && c.Seed%2 == 1
 	if c.Elections != election.Off {
@@ -206,6 +207,7 @@ func (n *node) newEngine() error {
 	n.features = e
 	n.loadAudit()
 	n.eng = soundEngine{e}
+	n.updateData()
 	n.tickets = map[uint64]ticket{}
 	if h := n.c.cfg.hooks.engine; h != nil {
 		n.eng = h(n, n.eng)
@@ -380,6 +382,9 @@ func (n *node) take() {
 	for i := range out.Findings {
 		n.found(&out.Findings[i])
 	}
+	if out.DataFindings {
+		n.checkData()
+	}
 	for i := range out.Elections {
 		n.c.electionEvent(n, out.Elections[i])
 	}
@@ -446,6 +451,7 @@ func (n *node) rearm() {
 		}
 		n.wakeAt = 0
 		if n.m.clock() >= due {
+			n.updateData()
 			n.eng.Observe(n.instant(), nil)
 			n.eng.Advance(n.instant())
 		}

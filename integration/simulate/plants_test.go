@@ -92,6 +92,16 @@ var plants = []plant{
 			}
 		}
 	}},
+	{checkI1, "one member writes the wrong register", 3, func(cfg *Config) {
+		cfg.Audit = true
+		cfg.Elections = election.On
+		cfg.hooks.mute = map[string]bool{checkMachine: true}
+		cfg.hooks.apply = func(m *member, _ uint64, cmd *command) {
+			if m.id == 3 {
+				cmd.key = (cmd.key + 1) % keys
+			}
+		}
+	}},
 	{checkLinear, "reads are served from local state", 3, func(cfg *Config) {
 		cfg.hooks.staleReads = func(*member) bool { return true }
 	}},

@@ -18,7 +18,8 @@ kills the leader with SIGKILL. It measures how long writes are unavailable, rest
 member, and reads back every acknowledged put. It fails if a put is missing. If stock etcd
 is available, the demo repeats the experiment with it for comparison. For each system it
 reports the time to the next write, and the failed and slowest requests of clients that
-send one request at a time. All processes and files are removed on exit.
+send one request at a time. Finally it flips a bit in one member's database, and shows
+that the others name that member. All processes and files are removed on exit.
 
 The demo prints the address of a dashboard. In a terminal, it waits up to 20 s for the
 dashboard to be opened before it kills the leader. Afterwards the cluster stays up until

@@ -20,6 +20,8 @@ var bothKinds = []kind{stock, dv}
 type suite struct {
 	name  string
 	about string
+	// honest is true if the suite never corrupts a member, so that no server may report a faulty one.
+	honest bool
 	// pkgs lists directories of the test module. The first is the suite's main package.
 	pkgs []string
 	tags string
@@ -91,6 +93,7 @@ var catalog = []*suite{
 	{
 		name: "robustness", about: "faults under load, checked for linearizability",
 		pkgs: []string{"robustness"}, optional: true, timeout: robustnessTimeout, tests: robustnessRuns, edits: robustnessEdits,
+		env: []string{serverLogsEnv}, honest: true,
 	},
 }
 

@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/raftdv/dv/integration/rig/cluster"
 )
 
 // An outcome is the result of one run of a test.
@@ -22,6 +24,7 @@ type tally struct {
 	skips   []string
 	fails   []string
 	problem string // the line that most likely explains a failure
+	finding string // the first line in which a server reports a faulty member
 }
 
 // With -test.v=test2json, the testing package prefixes its own lines with a control character, so
@@ -53,6 +56,9 @@ func readOutput(text []byte, name string) tally {
 	slices.Sort(t.skips)
 	slices.Sort(t.fails)
 	t.problem = problem(text)
+	if findings := cluster.Findings(text); len(findings) > 0 {
+		t.finding = findings[0]
+	}
 	return t
 }
 
@@ -84,6 +90,8 @@ func judgeRun(e exitReport, t tally, one test) (outcome, string) {
 	switch {
 	case e.TimedOut:
 		return failed, "timed out"
+	case one.suite.honest && t.finding != "":
+		return failed, "a server reports a faulty member: " + t.finding
 	case e.Exit != 0 && t.top == passed && !linked:
 		return passed, "the test binary failed after the test had passed"
 	case e.Exit != 0 && t.top == passed:

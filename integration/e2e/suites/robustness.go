@@ -5,6 +5,8 @@ import "fmt"
 const (
 	// failpointEnv selects the fault that the adapted robustness tests inject.
 	failpointEnv = "SUITES_FAILPOINT"
+	// serverLogsEnv makes etcd's test framework copy the logs of the servers to its output.
+	serverLogsEnv = "EXPECT_DEBUG=true"
 	// pinnedEnv, if set, connects the robustness tests' clients to only two members.
 	pinnedEnv = "SUITES_PINNED"
 )

@@ -127,6 +127,8 @@ func TestOutcomeDependsOnBothExitStatusAndOutput(t *testing.T) {
 	within := test{suite: &suite{linked: true}, run: "^T$"}
 	apart := test{suite: &suite{}, run: "^T$"}
 	sub := test{suite: &suite{}, run: "^T$/^a$"}
+	honest := test{suite: &suite{honest: true}, run: "^T$"}
+	alarmed := readOutput([]byte("DIVERGED: member 1\n--- PASS: T (1s)\n"), "T")
 	for _, c := range []struct {
 		name string
 		e    exitReport
@@ -143,6 +145,9 @@ func TestOutcomeDependsOnBothExitStatusAndOutput(t *testing.T) {
 		{"leak with a linked server", exitReport{Exit: 1}, tally{top: passed}, within, failed},
 		{"leak without a linked server", exitReport{Exit: 1}, tally{top: passed}, apart, passed},
 		{"skip, then a crash", exitReport{Exit: 1}, tally{top: skipped}, apart, failed},
+		{"no alarm", exitReport{}, tally{top: passed}, honest, passed},
+		{"false alarm", exitReport{}, alarmed, honest, failed},
+		{"alarm in a test of corruption", exitReport{}, alarmed, apart, passed},
 		{"subtest", exitReport{}, tally{top: passed, passes: 1}, sub, passed},
 		{"no such subtest", exitReport{}, tally{top: passed}, sub, failed},
 	} {

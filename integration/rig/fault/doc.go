@@ -6,6 +6,7 @@
 //     stall: a call that a SyncGate blocks has not reached the tracepoints that the sidecar watches.
 //   - A [MemoryDisk] runs out of space.
 //   - A [Backup] rolls a member's data directory back to an earlier state.
+//   - [FlipBit] and [DamageRecord] change a member's database file.
 //   - A [CPUGroup] limits a member's CPU time, and needs root.
 //
 // Package slowdisk emulates the speed of healthy disks, and power cuts.

@@ -130,6 +130,7 @@ func (v *verifier) run(ctx context.Context) {
 		return
 	}
 	if v.suspect.Load() && !v.divergedBefore {
+		v.cfg.Logger.Info("the database was restored from a backup, and will be compared with those of the peers")
 		v.markSuspect("")
 	}
 

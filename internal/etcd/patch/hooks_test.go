@@ -217,3 +217,21 @@ func flattenOff(root ast.Node) (nodes []string) {
 	})
 	return nodes
 }
+
+// mvcc.DVNew repeats the statements of mvcc.New, whose result hides the type that it needs.
+func TestConstructorOfStoreIsUnchanged(t *testing.T) {
+	const want = `WatchableKV {
+	s := newWatchableStore(lg, b, le, cfg)
+	s.wg.Add(2)
+	go s.syncWatchersLoop()
+	go s.syncVictimsLoop()
+	return s
+}`
+	mod, err := download(t.Context(), root(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(read(t, mod.Dir, "storage/mvcc/watchable_store.go"), want) {
+		t.Error("mvcc.New has changed: make the same change to DVNew")
+	}
+}

@@ -1,0 +1,48 @@
+package jepsen
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/cluster"
+)
+
+// restoredLine matches what a member logs when it starts from a restored snapshot, and captures its ID.
+var restoredLine = regexp.MustCompile(`the database was restored from a backup.*"local-member-id":"([0-9a-f]+)"`)
+
+// checkFindings verifies that no member of the test in dir has reported a faulty member. No nemesis
+// damages data or lies, but a member that is restored from a snapshot does diverge.
+func checkFindings(dir string) workload.Result {
+	c := workload.Result{Checker: "findings"}
+	logs, _ := filepath.Glob(filepath.Join(dir, "*", logFile)) // The pattern is valid.
+
+	var restored []string
+	findings := make([][]string, len(logs))
+	for i, path := range logs {
+		log, err := os.ReadFile(path)
+		if err != nil {
+			c.MarkUnknown("a log cannot be read: %v", err)
+		}
+		findings[i] = cluster.Findings(log)
+		for _, match := range restoredLine.FindAllSubmatch(log, -1) {
+			restored = append(restored, string(match[1]))
+		}
+	}
+
+	for i, path := range logs {
+		for _, line := range findings[i] {
+			ofRestored := slices.ContainsFunc(restored, func(id string) bool { return strings.Contains(line, id) })
+			if expected := ofRestored && strings.Contains(line, "DIVERGED"); !expected {
+				c.AddAnomaly("false-alarm", nil, "%s logged: %s", filepath.Base(filepath.Dir(path)), line)
+			}
+		}
+	}
+
+	c.Note = fmt.Sprintf("%d logs", len(logs))
+	return c
+}

@@ -1,0 +1,35 @@
+package jepsen
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/raftdv/dv/integration/jepsen/workload"
+)
+
+func TestReportOfFaultyMemberFailsTheTest(t *testing.T) {
+	const restored = `{"msg":"the database was restored from a backup, and so on","local-member-id":"a1b2"}` + "\n"
+	for log, wantInvalid := range map[string]bool{
+		"ready to serve client requests":    false,
+		"DAMAGED: member a1b2":              true,
+		"DIVERGED: member a1b2":             true,
+		"EXPOSED: member a1b2":              true,
+		"FORK at index 7":                   true,
+		restored + "DIVERGED: member a1b2":  false,
+		restored + "DIVERGED: member c3d4":  true,
+		restored + "EXPOSED: member a1b2 …": true,
+	} {
+		dir := t.TempDir()
+		if err := os.Mkdir(filepath.Join(dir, "m1"), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, "m1", logFile), []byte(log), 0o644); err != nil {
+			t.Fatal(err)
+		}
+
+		if got := checkFindings(dir); (got.Verdict == workload.Invalid) != wantInvalid {
+			t.Errorf("the log %q has the verdict %v", log, got.Verdict)
+		}
+	}
+}

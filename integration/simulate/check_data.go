@@ -1,0 +1,21 @@
+package simulate
+
+import "github.com/raftdv/dv/internal/core/datacheck"
+
+// This file runs the data check on the members' registers. All members are honest, so it must find
+// nothing (invariant I1).
+
+const checkI1 = "I1"
+
+// updateData passes the digests of the node's registers to its engine if that is due.
+func (n *node) updateData() {
+	if now := n.instant(); n.features.Data.Due(now) {
+		n.features.Data.Update(now, datacheck.Local{History: n.history})
+	}
+}
+
+func (n *node) checkData() {
+	for _, f := range n.features.Data.Findings() {
+		n.c.fail(checkI1, "%s reports that the data of %s is wrong: %+v", n.m.id, f.Member, f)
+	}
+}
