@@ -20,13 +20,22 @@ groups:
           description: 'etcd cluster "{{ $labels.job }}": the entries or frames that member {{ $labels.member }} signed differ from those that another member received.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvauditmismatch
           summary: Members may have inconsistent data.
+      - alert: raftdvMemberDataWrong
+        expr: max without (instance, pod, local) (raftdv_data_wrong) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} is reported as {{ $labels.fault }}.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmemberdatawrong
+          summary: A member has wrong data.
       - alert: raftdvDatabasesDiffer
         expr: raftdv_database_differs == 1
         for: 1m
         labels:
           severity: critical
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": the database of member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer''s.'
+          description: 'etcd cluster "{{ $labels.job }}": the database of member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer''s, and no majority decides it.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvdatabasesdiffer
           summary: Members have inconsistent data.
       - alert: raftdvOrderDigestsDiffer

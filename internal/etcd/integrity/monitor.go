@@ -113,7 +113,12 @@ func New(cfg Config) *Monitor {
 	}
 
 	if cfg.Start != nil {
-		m.start = newVerifier(cfg, restored, hard.GetCommit())
+		// The server's applied index starts at zero, and stays there if no entry follows the last snapshot.
+		var replayTo uint64
+		if hard.GetCommit() > index {
+			replayTo = hard.GetCommit()
+		}
+		m.start = newVerifier(cfg, restored, replayTo)
 	}
 	return m
 }
@@ -130,7 +135,9 @@ func (m *Monitor) Run(ctx context.Context) {
 
 // Ready must be called once, when the server has caught up and is about to serve clients. It blocks
 // until the server may do so, and returns false if the server stops first.
-func (m *Monitor) Ready() bool { return m.start == nil || m.start.awaitVerdict() }
+func (m *Monitor) Ready() bool {
+	return m.start == nil || m.start.awaitVerdict(m.Local().History.Index)
+}
 
 // Applied must be called after each entry, before the next one is applied.
 func (m *Monitor) Applied(index uint64) {

@@ -51,14 +51,16 @@ type StartConfig struct {
 // A verifier applies the rules of package datacheck to a member that starts.
 type verifier struct {
 	cfg Config
-	// startCommit is the log's commit index when the process started.
-	startCommit uint64
+	// replayTo is the index up to which the member must replay its log, or zero if its database already
+	// contained all committed entries.
+	replayTo uint64
 	// divergedBefore is true if an earlier process exited because the database had diverged.
 	divergedBefore bool
 	suspect        atomic.Bool
 
-	ready         chan struct{} // closed by awaitVerdict, after it has set readyAt and readyRevision
+	ready         chan struct{} // closed by awaitVerdict, after it has set the next three fields
 	readyAt       time.Time
+	readyIndex    uint64
 	readyRevision int64
 	verified      chan struct{}
 
@@ -68,13 +70,13 @@ type verifier struct {
 	hashes     map[fabric.MemberID]hashSchedule
 }
 
-func newVerifier(cfg Config, restored bool, startCommit uint64) *verifier {
+func newVerifier(cfg Config, restored bool, replayTo uint64) *verifier {
 	v := &verifier{
-		cfg:         cfg,
-		startCommit: startCommit,
-		ready:       make(chan struct{}),
-		verified:    make(chan struct{}),
-		hashes:      map[fabric.MemberID]hashSchedule{},
+		cfg:      cfg,
+		replayTo: replayTo,
+		ready:    make(chan struct{}),
+		verified: make(chan struct{}),
+		hashes:   map[fabric.MemberID]hashSchedule{},
 	}
 
 	info, err := os.Stat(cfg.Start.SuspectFile)
@@ -84,8 +86,9 @@ func newVerifier(cfg Config, restored bool, startCommit uint64) *verifier {
 	return v
 }
 
-// awaitVerdict implements Monitor.Ready.
-func (v *verifier) awaitVerdict() bool {
+// awaitVerdict implements Monitor.Ready, for a member that has applied the given index.
+func (v *verifier) awaitVerdict(index uint64) bool {
+	v.readyIndex = index
 	v.readyAt = time.Now()
 	v.readyRevision = v.cfg.Server.DVRevision()
 	close(v.ready)
@@ -178,7 +181,7 @@ func (v *verifier) round(ctx context.Context) (exit bool) {
 	// Until this member has replayed its own log, the absence of a difference means nothing. It must not
 	// lead on that basis, because nothing would depose it once the difference is found.
 	if v.replayedAt.IsZero() {
-		if !isClosed(v.ready) && v.cfg.Server.AppliedIndex() < v.startCommit {
+		if !isClosed(v.ready) && v.cfg.Server.AppliedIndex() < v.replayTo {
 			return false
 		}
 		v.replayedAt = time.Now()
@@ -229,6 +232,12 @@ func (v *verifier) describe(state datacheck.State) datacheck.Start {
 		if since := v.cfg.Transport.ActiveSince(types.ID(p.ID)); !since.IsZero() {
 			w.Silent = min(time.Since(since), time.Since(v.replayedAt)) >= replyTime
 			w.Awaited = !v.readyFor(witnessTime)
+		}
+
+		// An agreement from before the member caught up says nothing about a snapshot that came since.
+		if start.Ready && p.Publishes && p.Relation == datacheck.Equal && p.Index < v.readyIndex {
+			w.Relation = datacheck.Unknown
+			w.Silent = true
 		}
 		start.Witnesses = append(start.Witnesses, w)
 	}

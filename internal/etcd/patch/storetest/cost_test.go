@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/pkg/v3/traceutil"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
@@ -87,7 +86,7 @@ func BenchmarkRangeOf10000Keys(b *testing.B) {
 		defer kv.Close()
 
 		for b.Loop() {
-			txn := kv.Read(mvcc.ConcurrentReadTxMode, traceutil.TODO())
+			txn := kv.Read(mvcc.ConcurrentReadTxMode, noTrace())
 			r, err := txn.Range(b.Context(), []byte{0}, allKeys, mvcc.RangeOptions{})
 			txn.End()
 			if err != nil {

@@ -4,6 +4,7 @@ package storetest
 
 import (
 	"bytes"
+	"context"
 	"os"
 	"path/filepath"
 	"testing"
@@ -18,6 +19,8 @@ import (
 
 // allKeys is the end of a range that has no end.
 var allKeys = []byte{}
+
+func noTrace() *traceutil.Trace { return traceutil.Get(context.Background()) }
 
 func openBackend(path string) backend.Backend {
 	cfg := backend.DefaultBackendConfig(zap.NewNop())
@@ -63,7 +66,7 @@ func (s *testStore) must(err error) {
 func (s *testStore) put(key, value string) { s.Put([]byte(key), []byte(value), lease.NoLease) }
 
 func (s *testStore) compact() {
-	done, err := s.Compact(traceutil.TODO(), s.Rev())
+	done, err := s.Compact(noTrace(), s.Rev())
 	if err == nil {
 		<-done
 	}
@@ -89,7 +92,7 @@ func (s *testStore) replace(from, to string) {
 // serves reports whether the store serves a range to a client.
 func (s *testStore) serves(key string, end []byte, options mvcc.RangeOptions) bool {
 	return s.Serve(func(kv mvcc.KV) {
-		txn := kv.Read(mvcc.ConcurrentReadTxMode, traceutil.TODO())
+		txn := kv.Read(mvcc.ConcurrentReadTxMode, noTrace())
 		defer txn.End()
 		if _, err := txn.Range(s.tb.Context(), []byte(key), end, options); err != nil {
 			s.tb.Error(err)

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"testing"
 
-	"go.etcd.io/etcd/pkg/v3/traceutil"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
@@ -20,7 +19,7 @@ import (
 // writes a key that it has deleted, which etcd's API rejects and its compaction would lose.
 func writeRandomly(s *testStore, random *rand.Rand) {
 	key := func() []byte { return fmt.Appendf(nil, "key%02d", random.IntN(40)) }
-	txn := s.Write(traceutil.TODO())
+	txn := s.Write(noTrace())
 	defer txn.End()
 
 	for range 1 + random.IntN(4) {
@@ -157,8 +156,8 @@ func TestOnlyRequestsThatReadDamagedRecordFail(t *testing.T) {
 
 func TestOtherReadsNoteDamageAndReturnWhatEtcdWould(t *testing.T) {
 	for name, begin := range map[string]func(*testStore) mvcc.TxnRead{
-		"read":  func(s *testStore) mvcc.TxnRead { return s.Read(mvcc.SharedBufReadTxMode, traceutil.TODO()) },
-		"write": func(s *testStore) mvcc.TxnRead { return s.Write(traceutil.TODO()) },
+		"read":  func(s *testStore) mvcc.TxnRead { return s.Read(mvcc.SharedBufReadTxMode, noTrace()) },
+		"write": func(s *testStore) mvcc.TxnRead { return s.Write(noTrace()) },
 	} {
 		s := damagedStore(t)
 		for range 2 {

@@ -10,15 +10,45 @@ import (
 	"go.etcd.io/etcd/pkg/v3/traceutil"
 )
 
-// dvMaxDamaged bounds the number of damaged records that a store remembers. Further ones still fail
-// their checks.
-const dvMaxDamaged = 64
+const (
+	// dvMaxDamaged bounds the number of damaged records that a store remembers. Further ones still fail
+	// their checks.
+	dvMaxDamaged = 64
+	// A store keeps at most dvMaxBuffers buffers of dvMaxBufferLen expectations, which is 2 MiB.
+	dvMaxBuffers   = 4
+	dvMaxBufferLen = 32 << 10
+)
 
 // A dvExpectation is the hash that a key's record must have. The hash is zero if the record is not the
 // key's latest, and then it cannot be checked.
 type dvExpectation struct {
 	key  *keyIndex
 	hash uint64
+}
+
+// dvBuffers holds a few empty slices for reuse. Growing one costs a large range as much as its hashes do.
+type dvBuffers chan []dvExpectation
+
+func (b dvBuffers) take() []dvExpectation {
+	select {
+	case buffer := <-b:
+		return buffer
+	default:
+		return nil
+	}
+}
+
+func (b dvBuffers) put(buffer []dvExpectation) {
+	if cap(buffer) > dvMaxBufferLen {
+		return
+	}
+
+	// A stale pointer would keep a compacted key alive.
+	clear(buffer)
+	select {
+	case b <- buffer[:0]:
+	default:
+	}
 }
 
 // A dvRecord identifies the latest record of a key.
@@ -112,7 +142,9 @@ type dvTxnRead struct {
 }
 
 func (tr *dvTxnRead) Range(ctx context.Context, key, end []byte, ro RangeOptions) (*RangeResult, error) {
-	expected := tr.store.expect(key, end, ro, tr.Rev(), tr.Rev())
+	buffer := tr.store.buffers.take()
+	expected := tr.store.expect(buffer, key, end, ro, tr.Rev(), tr.Rev())
+	defer tr.store.buffers.put(expected)
 
 	// A record that is known to be damaged is not read again, because etcd exits if it cannot decode it.
 	if tr.request != nil && tr.store.anyDamaged(expected) {
@@ -136,7 +168,7 @@ func (tw *dvTxnWrite) Range(ctx context.Context, key, end []byte, ro RangeOption
 	if len(tw.Changes()) > 0 {
 		current++
 	}
-	expected := tw.store.expect(key, end, ro, current, tw.Rev())
+	expected := tw.store.expect(nil, key, end, ro, current, tw.Rev())
 
 	result, err := tw.TxnWrite.Range(ctx, key, end, ro)
 	if err == nil {
@@ -145,17 +177,19 @@ func (tw *dvTxnWrite) Range(ctx context.Context, key, end []byte, ro RangeOption
 	return result, err
 }
 
-// expect returns an expectation for each record that a range will read, in order. current is the
+// expect appends an expectation for each record that a range will read, in order. current is the
 // revision that the transaction reads by default, and hashed is the last one that has its hashes.
 // The caller must have a transaction open, so that no compaction passes the revision of the range.
-func (s *DVStore) expect(key, end []byte, ro RangeOptions, current, hashed int64) (expected []dvExpectation) {
+func (s *DVStore) expect(
+	expected []dvExpectation, key, end []byte, ro RangeOptions, current, hashed int64,
+) []dvExpectation {
 	revision := ro.Rev
 	if revision <= 0 {
 		revision = current
 	}
 	indexOnly := ro.CountOnly || ro.FastKeysOnly
 	if indexOnly || revision > current || revision < s.compactMainRev {
-		return nil
+		return expected
 	}
 
 	visit := func(ki *keyIndex) (more bool) {

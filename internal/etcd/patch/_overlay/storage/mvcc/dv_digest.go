@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"context"
 	"encoding/binary"
 	"sync/atomic"
 
@@ -29,8 +30,9 @@ type DVStore struct {
 	*watchableStore
 	restored func(backend.Backend)
 
-	digest atomic.Uint64
-	damage dvDamage
+	digest  atomic.Uint64
+	damage  dvDamage
+	buffers dvBuffers
 	// scrubFrom is the key at which Scrub continues.
 	scrubFrom []byte
 }
@@ -40,14 +42,18 @@ func DVNew(
 	lg *zap.Logger, b backend.Backend, le lease.Lessor, cfg StoreConfig, restored func(backend.Backend),
 ) *DVStore {
 	dvEnabled.Store(true)
-	s := &DVStore{watchableStore: newWatchableStore(lg, b, le, cfg), restored: restored}
+	s := &DVStore{
+		watchableStore: newWatchableStore(lg, b, le, cfg),
+		restored:       restored,
+		buffers:        make(dvBuffers, dvMaxBuffers),
+	}
 	s.recomputeDigest()
 
 	// Every transaction must begin in one of the methods below.
 	s.ReadView = &readView{kv: s}
 	s.WriteView = &writeView{kv: s}
 	if le != nil {
-		le.SetRangeDeleter(func() lease.TxnDelete { return s.Write(traceutil.TODO()) })
+		le.SetRangeDeleter(func() lease.TxnDelete { return s.Write(traceutil.Get(context.Background())) })
 	}
 
 	// New starts the same goroutines.

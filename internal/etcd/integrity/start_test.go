@@ -1,0 +1,131 @@
+package integrity
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/raftdv/dv/internal/core/datacheck"
+)
+
+// A startingMember is a fakeMember whose peers have all answered in the same way.
+type startingMember struct {
+	*fakeMember
+	relation   datacheck.Relation
+	diverged   bool
+	rolledBack bool
+	applied    uint64
+
+	unverified bool
+	exited     bool
+}
+
+func (s *startingMember) AppliedIndex() uint64            { return s.applied }
+func (s *startingMember) DVRevision() int64               { return 1 }
+func (s *startingMember) RolledBack() bool                { return s.rolledBack }
+func (s *startingMember) SetUnverified(unverified bool)   { s.unverified = unverified }
+func (s *startingMember) StoppingNotify() <-chan struct{} { return nil }
+
+func (s *startingMember) DataState() datacheck.State {
+	state := datacheck.State{Voter: true, Diverged: s.diverged}
+	for _, p := range s.peers {
+		p.Publishes = true
+		p.Relation = s.relation
+		state.Peers = append(state.Peers, p)
+	}
+	return state
+}
+
+func (s *startingMember) verifier(marker string, restored bool, replayTo uint64) *verifier {
+	s.fakeMember = newFakeMember()
+	s.unverified = true
+
+	cfg := s.monitor().cfg
+	cfg.Server = s
+	cfg.Transport = s
+	cfg.Start = &StartConfig{SuspectFile: marker, Diverged: func() { s.exited = true }}
+	return newVerifier(cfg, restored, replayTo)
+}
+
+func runVerifier(t *testing.T, v *verifier) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	v.run(ctx)
+}
+
+// This checks H8.
+func TestMemberExitsOnlyIfRestoredOrRolledBackAndOutvoted(t *testing.T) {
+	const (
+		equal     = datacheck.Equal
+		different = datacheck.Different
+	)
+	for name, tc := range map[string]struct {
+		member     startingMember
+		restored   bool
+		readyIndex uint64
+
+		wantExit, wantVerified, wantMarker bool
+	}{
+		"equal":                   {member: startingMember{relation: equal}, wantVerified: true},
+		"restored and equal":      {member: startingMember{relation: equal}, restored: true, wantVerified: true},
+		"equal before a snapshot": {member: startingMember{relation: equal}, readyIndex: 100},
+		"outvoted":                {member: startingMember{relation: different, diverged: true}},
+		"restored, no majority":   {member: startingMember{relation: different}, restored: true, wantMarker: true},
+		"restored and outvoted": {
+			member:   startingMember{relation: different, diverged: true},
+			restored: true, wantExit: true, wantMarker: true,
+		},
+		"rolled back and outvoted": {
+			member:   startingMember{relation: different, diverged: true, rolledBack: true},
+			wantExit: true, wantMarker: true,
+		},
+	} {
+		marker := filepath.Join(t.TempDir(), "marker")
+		synctest.Test(t, func(t *testing.T) {
+			v := tc.member.verifier(marker, tc.restored, 0)
+			go v.awaitVerdict(tc.readyIndex)
+			runVerifier(t, v)
+
+			_, err := os.Stat(marker)
+			marked := err == nil
+			verified := isClosed(v.verified)
+			if tc.member.exited != tc.wantExit || verified != tc.wantVerified || marked != tc.wantMarker {
+				t.Errorf("%s: exited %v, verified %v, marked %v", name, tc.member.exited, verified, marked)
+			}
+			time.Sleep(maxClientDelay)
+		})
+	}
+}
+
+func TestClientsWaitOnlyAtMemberThatHasDivergedBefore(t *testing.T) {
+	for content, want := range map[string]time.Duration{"": 0, "diverged": maxClientDelay} {
+		marker := filepath.Join(t.TempDir(), "marker")
+		if err := os.WriteFile(marker, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			new(startingMember).verifier(marker, false, 0).awaitVerdict(0)
+			if waited := time.Since(began); waited != want {
+				t.Errorf("with the marker %q, clients wait for %v, want %v", content, waited, want)
+			}
+		})
+	}
+}
+
+func TestMemberMayLeadOnlyAfterReplayingItsLog(t *testing.T) {
+	for applied, want := range map[uint64]bool{9: false, 10: true} {
+		marker := filepath.Join(t.TempDir(), "marker")
+		synctest.Test(t, func(t *testing.T) {
+			s := &startingMember{relation: datacheck.Equal, applied: applied}
+			runVerifier(t, s.verifier(marker, false, 10))
+			if mayLead := !s.unverified; mayLead != want {
+				t.Errorf("at index %d of 10, may lead is %v", applied, mayLead)
+			}
+		})
+	}
+}

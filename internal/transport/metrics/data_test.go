@@ -1,0 +1,39 @@
+package metrics
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+func TestDataFindingsAreExported(t *testing.T) {
+	data := func() (*status.Data, []fabric.MemberID) {
+		findings := []status.DataFinding{{Member: 1, Fault: status.DataDamaged}, {Member: 2, Fault: status.DataDisputed}}
+		return &status.Data{ComparedIndex: 7, ScrubPasses: 3, Findings: findings}, []fabric.MemberID{1, 2}
+	}
+	reg := prometheus.NewRegistry()
+	m, err := New(Config{Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, Data: data})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+
+	text := scrape(t, reg)
+	for _, want := range []string{
+		`raftdv_data_wrong{fault="damaged",local="1",member="1"} 1`,
+		`raftdv_data_wrong{fault="diverged",local="1",member="1"} 0`,
+		`raftdv_data_wrong{fault="damaged",local="1",member="2"} 0`,
+		`raftdv_database_differs{local="1"} 1`,
+		`raftdv_data_compared_index{local="1"} 7`,
+		`raftdv_data_scrub_passes_total{local="1"} 3`,
+		`raftdv_data_refuses_clients{local="1"} 0`,
+	} {
+		if !strings.Contains(text, want+"\n") {
+			t.Errorf("%s is missing", want)
+		}
+	}
+}
