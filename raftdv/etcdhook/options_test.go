@@ -133,6 +133,7 @@ dv:
   quorum-reads: off
   early-commit: on
   rollback: off
+  data-check: off
   audit: on
   exposed: quarantine
   heartbeat: 5ms

@@ -5,7 +5,9 @@ package storetest
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"testing"
+	"time"
 
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
@@ -41,7 +43,7 @@ func TestHashAddsAtMostSixteenBytesToEachKey(t *testing.T) {
 }
 
 // open returns the checked store or etcd's own. After the first checked store, every store of the
-// process hashes its records when it opens, so BenchmarkOpenMillionKeys/off must run first.
+// process hashes its records when it opens, so BenchmarkOpenMillionKeys must run first and once.
 func open(be backend.Backend, checked bool) mvcc.WatchableKV {
 	if checked {
 		return mvcc.DVNew(zap.NewNop(), be, &lease.FakeLessor{}, mvcc.StoreConfig{}, nil)
@@ -49,67 +51,83 @@ func open(be backend.Backend, checked bool) mvcc.WatchableKV {
 	return mvcc.New(zap.NewNop(), be, &lease.FakeLessor{}, mvcc.StoreConfig{})
 }
 
-// onAndOff runs a benchmark without and with the check, on a database with the given number of keys.
-func onAndOff(b *testing.B, keys int, run func(b *testing.B, be backend.Backend, checked bool)) {
-	for _, name := range []string{"off", "on"} {
-		b.Run(name, func(b *testing.B) {
-			be := openBackend(b.TempDir() + "/db")
-			defer be.Close()
+// filled returns a database with the given number of keys.
+func filled(b *testing.B, keys int) backend.Backend {
+	be := openBackend(b.TempDir() + "/db")
+	b.Cleanup(func() { be.Close() })
 
-			kv := open(be, false)
-			for i := range keys {
-				kv.Put(keyOf(i, keys), make([]byte, valueBytes), lease.NoLease)
-			}
-			kv.Commit()
-			kv.Close()
-
-			run(b, be, name == "on")
-		})
+	kv := open(be, false)
+	defer kv.Close()
+	for i := range keys {
+		kv.Put(keyOf(i, keys), make([]byte, valueBytes), lease.NoLease)
 	}
+	kv.Commit()
+	return be
 }
 
 // keyOf returns the keys in an order that is unrelated to that of their names.
 func keyOf(i, keys int) []byte { return fmt.Appendf(nil, "/registry/key/%08d", i*7919%keys) }
 
 func BenchmarkOpenMillionKeys(b *testing.B) {
-	onAndOff(b, 1_000_000, func(b *testing.B, be backend.Backend, checked bool) {
-		for b.Loop() {
-			open(be, checked).Close()
+	be := filled(b, 1_000_000)
+	for _, name := range []string{"off", "on"} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				open(be, name == "on").Close()
+			}
+		})
+	}
+}
+
+// alternate runs an operation on etcd's store and on the checked one in turn, so that a busy machine slows
+// both alike. It reports the median times, and the speed of the checked store relative to etcd's.
+func alternate(b *testing.B, keys int, operation func(mvcc.KV)) {
+	stores := []mvcc.KV{open(filled(b, keys), false), open(filled(b, keys), true)}
+	times := make([][]time.Duration, len(stores))
+	for b.Loop() {
+		for i, kv := range stores {
+			began := time.Now()
+			operation(kv)
+			times[i] = append(times[i], time.Since(began))
 		}
-	})
+	}
+
+	var medians []float64
+	for i, kv := range stores {
+		kv.Close()
+		slices.Sort(times[i])
+		medians = append(medians, float64(times[i][len(times[i])/2]))
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(medians[0], "ns-off")
+	b.ReportMetric(medians[1], "ns-on")
+	b.ReportMetric(medians[0]/medians[1], "speed")
 }
 
 // BenchmarkRangeOf10000Keys includes the encoding and decoding of the response, but not the network.
 func BenchmarkRangeOf10000Keys(b *testing.B) {
-	onAndOff(b, 10_000, func(b *testing.B, be backend.Backend, checked bool) {
-		kv := open(be, checked)
-		defer kv.Close()
+	alternate(b, 10_000, func(kv mvcc.KV) {
+		txn := kv.Read(mvcc.ConcurrentReadTxMode, noTrace())
+		r, err := txn.Range(b.Context(), []byte{0}, allKeys, mvcc.RangeOptions{})
+		txn.End()
+		if err != nil {
+			b.Fatal(err)
+		}
 
-		for b.Loop() {
-			txn := kv.Read(mvcc.ConcurrentReadTxMode, noTrace())
-			r, err := txn.Range(b.Context(), []byte{0}, allKeys, mvcc.RangeOptions{})
-			txn.End()
-			if err != nil {
-				b.Fatal(err)
-			}
-
-			encoded, _ := proto.Marshal(&pb.RangeResponse{Kvs: r.KVs})
-			if err := proto.Unmarshal(encoded, new(pb.RangeResponse)); err != nil {
-				b.Fatal(err)
-			}
+		encoded, _ := proto.Marshal(&pb.RangeResponse{Kvs: r.KVs})
+		if err := proto.Unmarshal(encoded, new(pb.RangeResponse)); err != nil {
+			b.Fatal(err)
 		}
 	})
 }
 
+// BenchmarkPut measures only the store, which is a small part of what a put costs a member.
 func BenchmarkPut(b *testing.B) {
 	const keys = 10_000
-	onAndOff(b, keys, func(b *testing.B, be backend.Backend, checked bool) {
-		kv := open(be, checked)
-		defer kv.Close()
-
-		value := make([]byte, valueBytes)
-		for i := 0; b.Loop(); i++ {
-			kv.Put(keyOf(i, keys), value, lease.NoLease)
-		}
+	value := make([]byte, valueBytes)
+	var puts int
+	alternate(b, keys, func(kv mvcc.KV) {
+		kv.Put(keyOf(puts/2, keys), value, lease.NoLease)
+		puts++
 	})
 }
