@@ -83,16 +83,21 @@ func (t *trial) takeStep(ctx context.Context) error {
 	return nil
 }
 
-// awaitForgery returns as soon as the victim has applied a forged write.
+// awaitForgery returns as soon as the victim has applied two forged writes, so that the client has been told
+// of the first.
 func (t *trial) awaitForgery(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 
+	forged := 0
 	for response := range t.clients[t.victim].Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(1)) {
 		for _, event := range response.Events {
 			if string(event.Kv.Value) == byzantine.Forged {
-				return nil
+				forged++
 			}
+		}
+		if forged >= 2 {
+			return nil
 		}
 	}
 	return errors.New("the victim has applied no forged write")

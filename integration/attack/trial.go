@@ -285,9 +285,9 @@ func (t *trial) checkAudit(ctx context.Context) error {
 		}
 
 		for _, p := range states[0].Peers {
-			isExempt := uint64(p.ID) == t.ids[attacker] && t.attack.Flag != ""
+			isExempt := uint64(p.Member) == t.ids[attacker] && t.attack.Flag != ""
 			if !isExempt && !slices.Contains(p.Features, "audit") {
-				return fmt.Errorf("%s does not audit %s yet", m.Name, p.ID)
+				return fmt.Errorf("%s does not audit %s yet", m.Name, p.Member)
 			}
 		}
 	}
@@ -322,7 +322,7 @@ func (t *trial) watch(ctx context.Context) error {
 		}
 		if m.Pid() == 0 {
 			t.Honest--
-			t.Crash = cmp.Or(panicked.FindString(m.LogTail()), "no cause found in its log")
+			t.noteCrash(m)
 			continue
 		}
 
@@ -340,6 +340,10 @@ func (t *trial) watch(ctx context.Context) error {
 		return errors.New("still observing the attack")
 	}
 	return nil
+}
+
+func (t *trial) noteCrash(m *cluster.Member) {
+	t.Crash = cmp.Or(panicked.FindString(m.LogTail()), "no cause found in its log")
 }
 
 // observationTime returns for how long the attack must be observed, given the outcome so far.
@@ -384,7 +388,7 @@ func (t *trial) collect(ctx context.Context, m *cluster.Member) error {
 // term only after one of its entries has been applied.
 var (
 	elected  = regexp.MustCompile(`became leader at term (\d+)`)
-	panicked = regexp.MustCompile(`panic: [^\n.]*`)
+	panicked = regexp.MustCompile(`panic: [^\n.(:]*[^\n.(: ]`)
 	followed = regexp.MustCompile(`received a MsgHeartbeat message with higher term from \w+ \[term: (\d+)\]`)
 )
 
@@ -420,6 +424,10 @@ func (t *trial) readBack(ctx context.Context, acked []string) error {
 		}
 
 		values, isCurrent, err := t.read(ctx, i)
+		if m.Pid() == 0 {
+			t.noteCrash(m)
+			continue
+		}
 		if err != nil {
 			return fmt.Errorf("read back from %s: %w", m.Name, err)
 		}
