@@ -133,15 +133,19 @@ func (t *Trial) harm() string {
 	if t == nil {
 		return "–"
 	}
-	harm := t.Harm
-	if harm == "" {
-		harm = "none seen"
+
+	var harms []string
+	if t.Harm != "" {
+		harms = append(harms, t.Harm)
 	}
 	if t.Crash != "" {
-		harm += "; an honest member has crashed (" + t.Crash + ")"
+		harms = append(harms, "an honest member has crashed ("+t.Crash+")")
+	}
+	if len(harms) == 0 {
+		harms = append(harms, "none seen")
 	}
 	if t.Replaced {
-		harm += "; another member leads"
+		harms = append(harms, "another member leads")
 	}
-	return harm
+	return strings.Join(harms, "; ")
 }

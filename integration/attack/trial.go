@@ -388,7 +388,7 @@ func (t *trial) collect(ctx context.Context, m *cluster.Member) error {
 // term only after one of its entries has been applied.
 var (
 	elected  = regexp.MustCompile(`became leader at term (\d+)`)
-	panicked = regexp.MustCompile(`panic: [^\n.(:]*[^\n.(: ]`)
+	panicked = regexp.MustCompile(`panic: [^\n.(:[]*[^\n.(:[ ]`)
 	followed = regexp.MustCompile(`received a MsgHeartbeat message with higher term from \w+ \[term: (\d+)\]`)
 )
 

@@ -124,7 +124,7 @@ func (t *Transport) assemble() {
 		errorC:   t.ErrorC,
 		byMember: map[fabric.MemberID]status.Rollback{},
 	}
-	t.data = dataReporter{env: e, driver: driver, notifier: &t.notifier}
+	t.data = dataReporter{env: e, driver: driver, notifier: &t.notifier, limiters: map[fabric.MemberID]*rate.Limiter{}}
 	t.membership = membership{
 		env:       e,
 		peers:     peers,

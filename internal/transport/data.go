@@ -3,8 +3,11 @@ package transport
 import (
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/datacheck"
@@ -42,12 +45,23 @@ func (d *driver) checkData(now ordered.Instant) {
 	}
 }
 
+// A faulty member can change its row many times a second. Changes of the findings about one member are
+// therefore reported in bursts of at most maxDataReports, and then once in each dataReportInterval. The
+// status and the metrics are not limited.
+const (
+	maxDataReports     = 16
+	dataReportInterval = 10 * time.Second
+)
+
 // A dataReporter reports the findings about the members' data.
 type dataReporter struct {
 	*env
 	driver   *driver
 	notifier *notifier
-	findings []status.DataFinding // guarded by driver.mu
+
+	// These fields are guarded by driver.mu.
+	findings []status.DataFinding
+	limiters map[fabric.MemberID]*rate.Limiter
 }
 
 // refresh takes the engine's findings, and reports those that have begun or ended. The caller must hold
@@ -79,6 +93,15 @@ func (r *dataReporter) refresh() {
 }
 
 func (r *dataReporter) report(level slog.Level, f status.DataFinding) {
+	// A limiter that is full equals a new one, so removed members leave none behind.
+	maps.DeleteFunc(r.limiters, func(_ fabric.MemberID, l *rate.Limiter) bool { return l.Tokens() >= maxDataReports })
+	if r.limiters[f.Member] == nil {
+		r.limiters[f.Member] = rate.NewLimiter(rate.Every(dataReportInterval), maxDataReports)
+	}
+	if !r.limiters[f.Member].Allow() {
+		return
+	}
+
 	r.notifier.post(func(at time.Time) {
 		r.events.add(status.Event{Time: at, Member: r.self(), Peer: f.Member, Data: &f})
 		r.lg.Log(r.ctx, level, f.String(), r.idField())

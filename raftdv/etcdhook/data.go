@@ -43,10 +43,6 @@ func (m *Member) configureDataCheck() {
 		Start:           m.startRules(),
 	})
 	c.Data = m.monitor
-
-	// Like a member that cannot apply, a damaged one is elected only if no other can win.
-	stalled := c.ApplyStalled
-	c.ApplyStalled = func() bool { return stalled() || m.monitor.Damaged() }
 }
 
 // CheckDatabase watches over the member's database until ctx is done. It exits the process if the

@@ -19,6 +19,8 @@ type Start struct {
 // A Witness is another voter, as a starting member sees it.
 type Witness struct {
 	Peer
+	// Reachable is true if the voter is connected. Otherwise Peer describes it as it was last seen.
+	Reachable bool
 	// Silent is true if the voter is reachable, and has had the time to contradict this member.
 	Silent bool
 	// Awaited is true if the voter is reachable, and a comparison with it may still succeed.
@@ -59,7 +61,7 @@ func Decide(s Start) Verdict {
 		case w.Relation == Unknown && (w.Silent || w.Log == Equal):
 			unopposed++
 		}
-		established = established || w.Established
+		established = established || (w.Established && w.Reachable)
 
 		leads := w.ID == s.Leader
 		if w.Relation == Unknown && (w.Awaited || leads) {
@@ -68,7 +70,10 @@ func Decide(s Start) Verdict {
 
 		// The log of a peer without digests cannot be compared, but this member applies the leader's.
 		sameLog := w.Publishes && w.Log != Different
-		if !w.Suspect && w.Relation != Unknown && (sameLog || leads) {
+
+		// An operator who keeps the restored data stops the member that differs.
+		testifies := w.Relation == Equal || (w.Relation == Different && w.Reachable)
+		if !w.Suspect && testifies && (sameLog || leads) {
 			witnessed = true
 			confirmed = confirmed || w.Relation == Equal
 		}

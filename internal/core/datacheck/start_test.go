@@ -14,6 +14,7 @@ func startWith(suspect bool, descriptions ...string) Start {
 		has := func(word string) bool { return strings.Contains(description, word) }
 		w := Witness{Silent: has("silent"), Awaited: has("awaited")}
 		w.ID = fabric.MemberID(i + 1)
+		w.Reachable = !has("down") && !has("stopped")
 		w.Publishes = !has("stock") && !has("down")
 		w.Suspect = has("suspect")
 		w.Established = w.Publishes && !w.Suspect
@@ -55,6 +56,7 @@ func TestStartingMemberIsVerifiedByMajorityThatWasNotRestored(t *testing.T) {
 		"restored, third is down":     {startWith(suspect, "suspect equal", "down"), both},
 		"restored, third is awaited":  {startWith(suspect, "suspect equal", "stock awaited"), Verdict{MayLead: true}},
 		"two restored, third differs": {startWith(suspect, "suspect equal", "differs"), Verdict{}},
+		"third differed and stopped":  {startWith(suspect, "suspect equal", "differs stopped"), both},
 		"leader is not compared":      {startWith(suspect, "suspect equal", "leads"), Verdict{}},
 		"stock leader differs":        {startWith(suspect, "suspect equal", "stock differs leads"), Verdict{MayLead: true}},
 		"third is left over":          {startWith(suspect, "suspect equal", "differs other log"), Verdict{Verified: true}},

@@ -266,6 +266,8 @@ func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 	}
 	a.scaler.measure(m)
 	switch m.GetType() {
+	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
+		a.detector.noteLeading(sender, m.GetTerm())
 	case raftpb.MsgPreVote, raftpb.MsgVote:
 		a.detector.noteRaftTimeout()
 	case raftpb.MsgTimeoutNow:
@@ -614,6 +616,7 @@ func (a *Arbiter) Pending(now time.Duration, id fabric.MemberID) {
 	if !p.Down {
 		p.Last = now
 		p.progressAt = now
+		p.ledAt = now
 	}
 	a.guard.notePending(p)
 }
@@ -670,6 +673,13 @@ func (a *Arbiter) DiskProbed(now time.Duration) {
 // of a change with the next call of Advance.
 func (a *Arbiter) SetApplyStalled(stalled bool) {
 	a.raft.applyStalled = stalled
+}
+
+// SetDamaged records whether this member's data is damaged. Such a member is nominated like one that
+// cannot apply entries. It does not transfer leadership, because the arbiter does not know whose data is
+// sound.
+func (a *Arbiter) SetDamaged(damaged bool) {
+	a.raft.damaged = damaged
 }
 
 // Abstain withdraws this member's endorsement, and keeps it from giving others for the given

@@ -275,6 +275,31 @@ func TestLeaderWithoutProgressIsReplaced(t *testing.T) {
 	}
 }
 
+func TestLeaderThatSendsRaftNothingIsReplacedOnceRaftTimesOut(t *testing.T) {
+	for _, sendsHeartbeats := range []bool{false, true} {
+		b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+		for range 15 {
+			b.arbiters[0].Sent(b.now, nil) // The leader's row shows progress.
+			if sendsHeartbeats {
+				b.lead(1, 5)
+			}
+			b.advance(100 * ms)
+		}
+		if b.has(1, EventSuspected) {
+			t.Fatal("the leader was suspected before raft timed out")
+		}
+
+		preVote := msg(raftpb.MsgPreVote, 3, 2, 6)
+		b.arbiters[2].Sent(b.now, []*raftpb.Message{preVote})
+		b.arbiters[1].Receive(b.now, preVote)
+		b.advance(50 * ms)
+
+		if replaced := b.out[1].Inject != nil; replaced == sendsHeartbeats {
+			t.Errorf("a leader that sends heartbeats (%v) is replaced: %v", sendsHeartbeats, replaced)
+		}
+	}
+}
+
 // A learner neither endorses a nominee nor is chosen as one, even if it has the longest log.
 func TestLearnerNeitherSupportsNorBecomesCandidate(t *testing.T) {
 	b := steadyCluster(t, On, Members{Voters: []fabric.MemberID{1, 3, 4}, Learners: []fabric.MemberID{2}}, 1, 2, 3, 4)

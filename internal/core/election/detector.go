@@ -140,7 +140,7 @@ func (d *detector) leaderMayReturn() bool {
 		return false
 	}
 
-	raftTimedOut := d.raftTimedOutAt > p.progressAt
+	raftTimedOut := d.raftTimedOutAt > d.activeAt(p)
 	return !d.hasResigned(p) && !raftTimedOut
 }
 

@@ -81,7 +81,7 @@ func (ch *chooser) best(attempt uint32, settled bool, eligible func(candidate) b
 func (ch *chooser) candidate(id fabric.MemberID) (candidate, bool) {
 	if id == ch.cfg.Self {
 		position := &ch.raft.position
-		self := candidate{id: id, lower: position.lower, upper: position.highest(), applyStalled: ch.raft.applyStalled}
+		self := candidate{id: id, lower: position.lower, upper: position.highest(), applyStalled: ch.raft.isLastResort()}
 		return self, ch.raft.role != roleLeader
 	}
 

@@ -24,6 +24,7 @@ type peer struct {
 
 	// The other parts keep their state for a peer here, so that it is removed with the peer.
 	progressAt time.Duration // detector: when the peer's progress counter last increased
+	ledAt      time.Duration // detector: when the peer last sent raft a message as its leader
 	answers    answers       // detector
 	preVote    peerPreVote   // pledge and preVotes
 	disruption disruption    // disruptionGuard

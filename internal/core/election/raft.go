@@ -26,6 +26,7 @@ type localRaft struct {
 
 	progress     uint64 // counts the iterations of the Ready loop
 	applyStalled bool   // the member cannot apply committed entries
+	damaged      bool   // the member's data is damaged
 	// writeAt is when raft last answered an append, or last received entries while it had no others
 	// waiting to be written.
 	writeAt time.Duration
@@ -145,4 +146,9 @@ func raisesTerm(m *raftpb.Message) bool {
 		return m.GetReject()
 	}
 	return true
+}
+
+// isLastResort reports whether this member should lead only if no other member can.
+func (r *localRaft) isLastResort() bool {
+	return r.applyStalled || r.damaged
 }

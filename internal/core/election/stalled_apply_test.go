@@ -91,6 +91,36 @@ func TestStalledMemberWithLongestLogHandsOverAfterItsElection(t *testing.T) {
 	}
 }
 
+func TestDamagedMemberIsLastResortButLeavesTransferToItsCaller(t *testing.T) {
+	for _, hasLongestLog := range []bool{false, true} {
+		leads := 0
+		for seed := range uint64(30) {
+			run := scenario(seed, 3, On)
+			run.plan = nil
+			run.unequal = hasLongestLog
+
+			var w *world
+			var damaged *node
+			run.before = func(started *world, leader *node, _ time.Duration) {
+				w = started
+				damaged = w.nodes[slices.IndexFunc(w.nodes, func(n *node) bool { return n != leader })]
+				damaged.arb.SetDamaged(true)
+			}
+			if _, err := run.run(); err != nil {
+				t.Fatalf("seed %d: %v", seed, err)
+			}
+
+			w.run(w.now+2*time.Second, nil)
+			if w.leader() == damaged {
+				leads++
+			}
+		}
+		if (leads > 0) != hasLongestLog {
+			t.Errorf("with unequal logs (%v), the damaged member leads after %d runs", hasLongestLog, leads)
+		}
+	}
+}
+
 // stableWorld returns a cluster of three whose leader was elected a second ago.
 func stableWorld() (*world, *node) {
 	w := newWorld(setup{seed: 1, voters: 3, mode: On, preVote: true, checkQuorum: true})

@@ -63,11 +63,30 @@ func (d *detector) noteProgress(p *peer, restarted bool) {
 	}
 }
 
+// noteLeading records that p has sent an append, a heartbeat or a snapshot of the given term.
+func (d *detector) noteLeading(p *peer, term uint64) {
+	if p != nil && term >= d.raft.term {
+		p.ledAt = d.now
+	}
+}
+
 // claimAdopted restarts the stall timer of the new claimant.
 func (d *detector) claimAdopted() {
 	if p := d.leader.claimant(); p != nil {
 		p.progressAt = d.now
+		p.ledAt = d.now
 	}
+}
+
+// activeAt returns when the claimant p last made progress.
+//
+// Its row is believed only until some raft node has timed out. Otherwise a faulty leader that sends
+// raft nothing could keep its followers from electing another one, as stock etcd would.
+func (d *detector) activeAt(p *peer) time.Duration {
+	if d.leader.elected() && d.raftTimedOutAt > p.ledAt {
+		return min(p.progressAt, p.ledAt)
+	}
+	return p.progressAt
 }
 
 // discountStall takes a local stall, which lasted for the time lost, out of the stall timers.
@@ -80,13 +99,14 @@ func (d *detector) discountStall(now, lost time.Duration) {
 	// detecting a stalled leader.
 	for _, p := range d.roster.peers {
 		p.progressAt = min(p.progressAt+lost, now)
+		p.ledAt = min(p.ledAt+lost, now)
 	}
 }
 
 // stallDue returns when p will have made no progress for StallAfter. Like raft's own election
 // timer, this timer does not run while this member's raft waits for its disk.
 func (d *detector) stallDue(p *peer) time.Duration {
-	return max(p.progressAt, d.raft.writeAt) + d.cfg.StallAfter
+	return max(d.activeAt(p), d.raft.writeAt) + d.cfg.StallAfter
 }
 
 // checkStalled reports whether the claimant p has stopped making progress while this member's own
@@ -102,7 +122,7 @@ func (d *detector) checkStalled(p *peer) bool {
 		d.disk.start()
 	}
 	diskWorks := d.disk.probedAt > due
-	return diskWorks && d.now >= d.disk.graceUntil && d.waitedForLeader(p.progressAt)
+	return diskWorks && d.now >= d.disk.graceUntil && d.waitedForLeader(d.activeAt(p))
 }
 
 // waitedForLeader reports whether Config.LeaderTimeout and Config.WarmUp allow this member to

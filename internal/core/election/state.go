@@ -145,7 +145,7 @@ func (a *Arbiter) section() section {
 	s.setIf(flagActs, a.mode == On)
 	s.setIf(flagIdle, a.publisher.idle())
 	s.setIf(flagUnanswered, a.detector.unanswered())
-	s.setIf(flagApplyStalled, a.raft.applyStalled)
+	s.setIf(flagApplyStalled, a.raft.isLastResort())
 
 	for i, id := range s.ids {
 		if a.roster.hears(id) {

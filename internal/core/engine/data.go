@@ -45,6 +45,10 @@ func (d *Data) Due(now ordered.Instant) bool {
 func (d *Data) Update(now ordered.Instant, local datacheck.Local) {
 	d.begin(now)
 	d.updatedAt = d.now
+	if d.arbiter != nil {
+		d.arbiter.SetDamaged(local.Damage.Records > 0)
+	}
+
 	if changed := d.checker.Update(d.now, local); changed {
 		d.out.DataFindings = true
 		d.outbox.broadcast = true // The peers learn of damage at once.

@@ -39,23 +39,34 @@ const (
 type hashSchedule struct {
 	first time.Time
 	next  time.Time
+	done  chan struct{} // closed when the running comparison ends; nil if none runs
 }
 
-// hashIfDue compares this member with a peer unless it has done so recently, and reports whether it did.
-func (v *verifier) hashIfDue(ctx context.Context, peer fabric.MemberID) bool {
-	s, known := v.hashes[peer]
-	if !known {
-		s.first = time.Now()
-	} else if time.Now().Before(s.next) {
-		return false
+// pollHash starts a comparison with a peer if one is due, and reports whether the last one has ended since
+// the previous call. It does not wait, because a stalled peer must not delay the verdict of the others.
+func (v *verifier) pollHash(ctx context.Context, peer fabric.MemberID) (ended bool) {
+	s := v.hashes[peer]
+	if s == nil {
+		s = &hashSchedule{first: time.Now()}
+		v.hashes[peer] = s
 	}
 
-	v.cfg.Transport.DataCompared(peer, v.compareHashKV(ctx, peer))
+	switch {
+	case s.done == nil && !time.Now().Before(s.next):
+		done := make(chan struct{})
+		s.done = done
+		v.hashing.Go(func() {
+			defer close(done)
+			v.cfg.Transport.DataCompared(peer, v.compareHashKV(ctx, peer))
+		})
 
-	pause := min(max(time.Since(s.first)/hashBackoff, minHashPause), maxHashPause)
-	s.next = time.Now().Add(pause)
-	v.hashes[peer] = s
-	return true
+	case isClosed(s.done):
+		pause := min(max(time.Since(s.first)/hashBackoff, minHashPause), maxHashPause)
+		s.next = time.Now().Add(pause)
+		s.done = nil
+		return true
+	}
+	return false
 }
 
 // compareHashKV compares this member with a peer as etcd's own corruption check does. The member must

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -67,7 +68,8 @@ type verifier struct {
 	// The remaining fields are owned by run.
 	began      time.Time
 	replayedAt time.Time // when the member had replayed its own log, or zero
-	hashes     map[fabric.MemberID]hashSchedule
+	hashes     map[fabric.MemberID]*hashSchedule
+	hashing    sync.WaitGroup // counts the comparisons that are running
 }
 
 func newVerifier(cfg Config, restored bool, replayTo uint64) *verifier {
@@ -76,7 +78,7 @@ func newVerifier(cfg Config, restored bool, replayTo uint64) *verifier {
 		replayTo: replayTo,
 		ready:    make(chan struct{}),
 		verified: make(chan struct{}),
-		hashes:   map[fabric.MemberID]hashSchedule{},
+		hashes:   map[fabric.MemberID]*hashSchedule{},
 	}
 
 	info, err := os.Stat(cfg.Start.SuspectFile)
@@ -137,6 +139,19 @@ func (v *verifier) run(ctx context.Context) {
 		v.markSuspect("")
 	}
 
+	defer v.hashing.Wait()
+	verifying, cancel := context.WithCancel(ctx)
+	v.verify(verifying)
+	cancel()
+	v.hashing.Wait()
+
+	// A difference that HashKV has found is followed until it ends. The member no longer exits.
+	for isClosed(v.verified) && v.hashDifferingPeers(ctx) && sleep(ctx, lateInterval) {
+	}
+}
+
+// verify applies the rules until they reach a verdict or ctx is done.
+func (v *verifier) verify(ctx context.Context) {
 	warn := rate.Sometimes{Interval: warnEvery}
 	for interval := startInterval; !isClosed(v.verified); {
 		if exit := v.round(ctx); exit {
@@ -159,10 +174,6 @@ func (v *verifier) run(ctx context.Context) {
 		if !sleep(ctx, interval) {
 			return
 		}
-	}
-
-	// A difference that HashKV has found is followed until it ends. The member no longer exits.
-	for v.hashDifferingPeers(ctx) && sleep(ctx, lateInterval) {
 	}
 }
 
@@ -230,6 +241,7 @@ func (v *verifier) describe(state datacheck.State) datacheck.Start {
 
 		w := datacheck.Witness{Peer: p}
 		if since := v.cfg.Transport.ActiveSince(types.ID(p.ID)); !since.IsZero() {
+			w.Reachable = true
 			w.Silent = min(time.Since(since), time.Since(v.replayedAt)) >= replyTime
 			w.Awaited = !v.readyFor(witnessTime)
 		}
@@ -245,11 +257,11 @@ func (v *verifier) describe(state datacheck.State) datacheck.Start {
 }
 
 // hashSilentPeers compares this member with the voters that publish no digests and are not known to be
-// equal. It reports whether it made any comparison.
+// equal. It reports whether any comparison has ended since the last call.
 func (v *verifier) hashSilentPeers(ctx context.Context) (hashed bool) {
 	for _, w := range v.describe(v.cfg.Transport.DataState()).Witnesses {
 		if w.Silent && !w.Publishes && w.Relation != datacheck.Equal {
-			hashed = v.hashIfDue(ctx, w.ID) || hashed
+			hashed = v.pollHash(ctx, w.ID) || hashed
 		}
 	}
 	return hashed
@@ -262,7 +274,7 @@ func (v *verifier) hashDifferingPeers(ctx context.Context) bool {
 		return p.Publishes || p.Relation != datacheck.Different
 	})
 	for _, p := range peers {
-		v.hashIfDue(ctx, p.ID)
+		v.pollHash(ctx, p.ID)
 	}
 	return len(peers) > 0
 }

@@ -2,12 +2,20 @@ package integrity
 
 import (
 	"context"
+	"net/http"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/datacheck"
 )
 
@@ -128,4 +136,59 @@ func TestMemberMayLeadOnlyAfterReplayingItsLog(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A memberWithStalledPeer starts next to member 3, which runs stock etcd and answers no request. Member 2
+// agrees with it from agreesAt on.
+type memberWithStalledPeer struct {
+	*startingMember
+	agreesAt time.Time
+	requests atomic.Int32
+}
+
+func (s *memberWithStalledPeer) ActiveSince(types.ID) time.Time { return time.Unix(1, 0) }
+func (s *memberWithStalledPeer) DVPeerClient() *http.Client     { return new(http.Client) }
+func (s *memberWithStalledPeer) Cluster() api.Cluster           { return anyCluster{} }
+
+func (s *memberWithStalledPeer) DataCompared(fabric.MemberID, datacheck.Relation) {}
+
+func (s *memberWithStalledPeer) DataState() datacheck.State {
+	peers := []datacheck.Peer{{ID: 2, Voter: true, Publishes: true}, {ID: 3, Voter: true}}
+	if time.Now().After(s.agreesAt) {
+		peers[0].Relation = datacheck.Equal
+	}
+	return datacheck.State{Voter: true, Peers: peers}
+}
+
+func (s *memberWithStalledPeer) DVPeerHashKV(
+	ctx context.Context, _ *http.Client, _ string, _ int64,
+) (*pb.HashKVResponse, error) {
+	s.requests.Add(1)
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// anyCluster has a member for every ID.
+type anyCluster struct{ api.Cluster }
+
+func (anyCluster) Member(id types.ID) *membership.Member {
+	return &membership.Member{ID: id, RaftAttributes: membership.RaftAttributes{PeerURLs: []string{"http://peer"}}}
+}
+
+func TestStalledStockPeerDoesNotDelayVerdict(t *testing.T) {
+	marker := filepath.Join(t.TempDir(), "marker")
+	synctest.Test(t, func(t *testing.T) {
+		s := &memberWithStalledPeer{startingMember: new(startingMember), agreesAt: time.Now().Add(2 * replyTime)}
+		v := s.verifier(marker, false, 0)
+		v.cfg.Server = s
+		v.cfg.Transport = s
+		v.cfg.Start.Strict = true
+
+		go v.awaitVerdict(0)
+		runVerifier(t, v)
+		if delay := time.Since(s.agreesAt); delay > replyTime || s.requests.Load() != 1 {
+			t.Errorf("the verdict came %v after a majority agreed, with %d requests to the stalled peer",
+				delay, s.requests.Load())
+		}
+	})
 }
