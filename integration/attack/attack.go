@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/raftdv/dv/integration/simulate"
 	"github.com/raftdv/dv/internal/core/audit/byzantine"

@@ -15,7 +15,7 @@ func TestReportOfFaultyMemberFailsTheTest(t *testing.T) {
 		"DAMAGED: member a1b2":              true,
 		"DIVERGED: member a1b2":             true,
 		"EXPOSED: member a1b2":              true,
-		"FORK at index 7":                   true,
+		"suspicion (fork), no evidence":     true,
 		restored + "DIVERGED: member a1b2":  false,
 		restored + "DIVERGED: member c3d4":  true,
 		restored + "EXPOSED: member a1b2 …": true,

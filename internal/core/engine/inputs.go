@@ -91,7 +91,7 @@ func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, 
 func (e *Engine) arbitrate(from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	verdict := election.Pass
 	switch {
-	case !e.Audit.allows(from, m) || !e.verifier.allows(from, m):
+	case !e.Audit.allows(from, m) || !e.verifier.allows(from, m) || e.refusesAck(from, m):
 		verdict = election.Discard
 	case e.arbiter != nil && !e.peers.isExcluded(from):
 		verdict = e.arbiter.Receive(e.now, m)

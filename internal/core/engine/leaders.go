@@ -43,6 +43,8 @@ type termClaim struct {
 	passedUntil time.Duration
 	// replaced is true if another member was followed in this term before.
 	replaced bool
+	// sentIndex is the highest index that this member has sent in an append, if it leads the term.
+	sentIndex uint64
 }
 
 const (
@@ -77,6 +79,9 @@ func (l *leaders) sent(msgs []*raftpb.Message) {
 			c := l.claim(term, l.cfg.Self)
 			c.leader = l.cfg.Self
 			c.heardAt = l.now
+			if m.GetType() == raftpb.MsgApp {
+				c.sentIndex = max(c.sentIndex, m.GetIndex()+uint64(len(m.Entries)))
+			}
 		case m.GetType() == raftpb.MsgVoteResp && !m.GetReject():
 			l.votedFor = addressee(m)
 			l.votedTerm = term
@@ -223,6 +228,16 @@ func (l *leaders) toRaft(m *raftpb.Message) {
 			c.passedUntil = l.now + l.raftTimeout()
 		}
 	}
+}
+
+// sentAsLeader returns the highest index that this member has sent in an append of the given term, or zero.
+func (l *leaders) sentAsLeader(term uint64) uint64 {
+	for _, c := range l.claims {
+		if c.term == term {
+			return c.sentIndex
+		}
+	}
+	return 0
 }
 
 // current returns the claim of the leader from which raft takes entries now. It is zero if there is none.
