@@ -39,7 +39,7 @@ jobs:
           - name: simulator
             run: make lab && bin/raftdv-lab sim --seeds=1000 --members=3,5,7
           - name: attacks
-            run: make lab && bin/raftdv-lab attack --members=3
+            run: make lab && bin/raftdv-lab attack --members=3 && bin/raftdv-lab attack --members=3 --strict --stock=
           - name: jepsen
             run: make lab && bin/raftdv-lab jepsen --transport=dv,stock --nemesis=all --time-limit=300 --test-count=3 --members=3,5
           - name: availability

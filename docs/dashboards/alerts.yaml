@@ -20,6 +20,26 @@ groups:
           description: 'etcd cluster "{{ $labels.job }}": the entries or frames that member {{ $labels.member }} signed differ from those that another member received.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvauditmismatch
           summary: Members may have inconsistent data.
+      - alert: raftdvMembersConflict
+        expr: sum without (instance, pod, local) (increase(raftdv_audit_conflicts_total[1h])) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": a member has reported the conflict {{ $labels.verdict }}.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmembersconflict
+          summary: A member is faulty, and members may have inconsistent data.
+      - alert: raftdvMemberMisbehaves
+        expr: |-
+          sum without (instance, pod, local)
+            (increase(raftdv_audit_suspicions_total{verdict=~"impostor|false-commit|bad-proposal|unsigned"}[1h])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} is suspected, with the verdict {{ $labels.verdict }}.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmembermisbehaves
+          summary: Messages of a member were refused, because they break the protocol.
       - alert: raftdvMemberDataWrong
         expr: max without (instance, pod, local) (raftdv_data_wrong) == 1
         for: 1m

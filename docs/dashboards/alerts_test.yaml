@@ -36,6 +36,22 @@ tests:
       - {eval_time: 60m, expr: *firing, exp_samples: *mismatch}
       - {eval_time: 66m, expr: *firing}
 
+  - name: a conflict and a refused message fire one alert each
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_audit_conflicts_total{job="etcd", instance="a", local="a", verdict="fork"}', values: 0x4 1x70}
+      - {series: 'raftdv_audit_conflicts_total{job="etcd", instance="b", local="b", verdict="fork"}', values: 0x4 1x70}
+      - {series: 'raftdv_audit_conflicts_total{job="healthy", instance="a", local="a", verdict="fork"}', values: 0x75}
+      - {series: 'raftdv_audit_suspicions_total{job="etcd", instance="a", local="a", member="c", verdict="impostor"}', values: 0x4 1x70}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - {value: 1, labels: '{alertname="raftdvMembersConflict", job="etcd", verdict="fork"}'}
+          - {value: 1, labels: '{alertname="raftdvMemberMisbehaves", job="etcd", member="c", verdict="impostor"}'}
+      - {eval_time: 66m, expr: *firing}
+
   - name: wrong data fires one alert for the member, and a record that is soon overwritten does not
     interval: 1m
     input_series:

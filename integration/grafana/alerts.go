@@ -17,6 +17,17 @@ var alerts = []alert{{
 	summary:     "Members may have inconsistent data.",
 	description: "the entries or frames that member {{ $labels.member }} signed differ from those that another member received.",
 }, {
+	name: "raftdvMembersConflict", severity: "critical", lasts: "1m",
+	expr:        `sum without (instance, pod, local) (increase(raftdv_audit_conflicts_total[1h])) > 0`,
+	summary:     "A member is faulty, and members may have inconsistent data.",
+	description: "a member has reported the conflict {{ $labels.verdict }}.",
+}, {
+	name: "raftdvMemberMisbehaves", severity: "warning", lasts: "1m",
+	expr: `sum without (instance, pod, local)
+  (increase(raftdv_audit_suspicions_total{verdict=~"impostor|false-commit|bad-proposal|unsigned"}[1h])) > 0`,
+	summary:     "Messages of a member were refused, because they break the protocol.",
+	description: "member {{ $labels.member }} is suspected, with the verdict {{ $labels.verdict }}.",
+}, {
 	name: "raftdvMemberDataWrong", severity: "critical", lasts: "1m",
 	expr:        `max without (instance, pod, local) (raftdv_data_wrong) == 1`,
 	summary:     "A member has wrong data.",

@@ -160,6 +160,12 @@ var faults = map[string]struct {
 	"a leader sends two logs and signs one": {want: []string{"raftdvAuditMismatch"}, do: func(t *testing.T) *watched {
 		return startAttack(t, "two-logs-one-claim")
 	}},
+	"a leader sends a false commit index": {want: []string{"raftdvMemberMisbehaves"}, do: func(t *testing.T) *watched {
+		return startAttack(t, "commit")
+	}},
+	"a leader acknowledges writes alone": {want: []string{"raftdvMembersConflict"}, do: func(t *testing.T) *watched {
+		return startAttack(t, "alone")
+	}},
 	"a running member is impersonated": {want: []string{"raftdvMessagesRefused"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
 		w.campaigner(w.Members()[0], w.Members()[1])()

@@ -25,7 +25,7 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 		var configs []Config
 		for _, members := range testMembers {
 			for i := range *testSeeds {
-				configs = append(configs, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Relays: true, Ordered: members <= 5 && (i+members/2)%2 == 0, Rollbacks: 2 * (i % 2), EarlyCommit: i%2 == 0, Leases: i%2 == 0, Retries: true, Audit: true})
+				configs = append(configs, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Relays: true, Ordered: members <= 5 && (i+members/2)%2 == 0, Rollbacks: 2 * (i % 2), EarlyCommit: i%2 == 0, Leases: i%2 == 0, Retries: true, Audit: true, Strict: i%2 == 0})
 			}
 		}
 		for i := range *testSeeds {

@@ -77,3 +77,21 @@ func TestByzantineAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 		}
 	}
 }
+
+// The simulator runs the other attacks. The command fails unless each attack ends as documented.
+func TestAttacksOnEtcdAreNoticedAndStrictModeExposesRestartedLeader(t *testing.T) {
+	var lab string
+	for _, p := range []cluster.Program{cluster.EtcdDV, cluster.Byzantine, cluster.Lab} {
+		var err error
+		if lab, err = cluster.Build(t.Context(), p); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for _, args := range []string{"forwarded commit stranger", "restart --strict"} {
+		cmd := exec.CommandContext(t.Context(), lab, strings.Fields("attack --stock= "+args)...)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("attack %s: %v\n%s", args, err, out)
+		}
+	}
+}
