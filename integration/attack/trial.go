@@ -126,10 +126,11 @@ func (t *trial) start(ctx context.Context) (closeCluster func(), err error) {
 
 func (t *trial) clusterConfig() cluster.Config {
 	c := cluster.Config{
-		Binary: t.cfg.DV,
-		Size:   t.cfg.Members,
-		TLS:    true,
-		Env:    map[string]string{byzantine.Env: t.attack.Name},
+		Binary:  t.cfg.DV,
+		Size:    t.cfg.Members,
+		TLS:     true,
+		PeerTLS: true,
+		Env:     map[string]string{byzantine.Env: t.attack.Name},
 	}
 
 	var honestArgs, attackerArgs []string
@@ -149,7 +150,7 @@ func (t *trial) clusterConfig() cluster.Config {
 	}
 
 	c.Placement = func(i int, _ string) (cluster.Placement, error) {
-		p := cluster.Placement{Host: fmt.Sprintf("127.0.0.%d", 11+i), Args: honestArgs}
+		p := cluster.Placement{Args: honestArgs}
 		if i == attacker {
 			p.Binary = t.cfg.Byzantine
 			p.Args = attackerArgs

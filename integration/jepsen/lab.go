@@ -81,6 +81,10 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 	if l.test.Pipeline {
 		cfg.Env["ETCD_DV_PIPELINE"] = "on"
 	}
+	if l.test.Strict {
+		cfg.PeerTLS = true
+		cfg.Env["ETCD_DV_AUDIT"] = "strict"
+	}
 	if l.test.has(runsFirst) {
 		cfg.Args = auth // The initial processes retain as much of their raft logs as etcd does by default.
 	}

@@ -66,6 +66,7 @@ var faultKinds = []faultKind{
 	kindOf("slow-disk follower", 0),
 	kindOf("slow-disk all", longLasting),
 	kindOf("freeze all", 0),
+	kindOf("defragment follower", 0),
 	kindOf("restore snapshot", runsFirst),
 	kindOf("restore directory", 0),
 	kindOf("restart peer-down", 0),

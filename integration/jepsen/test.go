@@ -43,6 +43,8 @@ type Test struct {
 	Ordered bool `json:"ordered,omitempty"`
 	// Pipeline runs etcd-dv with the write pipeline. It has no effect on stock etcd.
 	Pipeline bool `json:"pipeline,omitempty"`
+	// Strict gives each member a peer certificate, and runs etcd-dv with --dv-audit=strict.
+	Strict bool `json:"strict,omitempty"`
 	// Availability enables authentication, and runs additional clients during each fault that count
 	// failed requests and lost lease sessions.
 	Availability bool `json:"availability,omitempty"`
@@ -105,6 +107,7 @@ func (t *Test) Validate() error {
 	add(t.TimeLimit <= 0 || t.TimeLimit > maxTimeLimit, "invalid --time-limit=%v: use more than 0 and at most %v seconds", t.TimeLimit.Seconds(), maxTimeLimit.Seconds())
 	add(t.Interval < minInterval || t.Interval > maxTimeLimit, "invalid --nemesis-interval=%v: use %v to %v seconds", t.Interval.Seconds(), minInterval.Seconds(), maxTimeLimit.Seconds())
 	add(t.Availability && len(t.Nemeses) == 0, "--availability and --assert measure the effect of faults: specify a --nemesis")
+	add(t.Strict && slices.Contains(t.Nemeses, "swap"), "--strict requires etcd-dv at every voter: omit the nemesis swap")
 	for _, f := range t.Schedule {
 		add(!f.validFor(t), "the schedule contains the fault %q, which is invalid for this test", f.Name())
 	}
@@ -144,6 +147,9 @@ func (t *Test) Command() string {
 	}
 	if t.Pipeline {
 		command += " --pipeline"
+	}
+	if t.Strict {
+		command += " --strict"
 	}
 	if t.Ordered {
 		command += " --ordered"

@@ -65,6 +65,8 @@ type Programs struct {
 	DVArgs    []string
 	// TLS enables TLS for peers and clients. It works only on loopback.
 	TLS bool
+	// PeerTLS enables TLS for peers, with a certificate for each member as --dv-audit=strict requires.
+	PeerTLS bool
 	// Dir is the parent of the data directories. The default is a tmpfs if there is one, and
 	// otherwise the temporary directory.
 	Dir string

@@ -114,6 +114,7 @@ func (s *system) start(ctx context.Context, p Programs) (err error) {
 	cfg := p.command(s.name, s.spec.args)
 	cfg.Size = s.spec.members
 	cfg.Dir = s.dir
+	cfg.PeerTLS = p.PeerTLS
 	if !p.TLS { // TLS is supported only on loopback.
 		cfg.Placement = s.env.place
 	}

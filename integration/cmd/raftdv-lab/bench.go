@@ -124,6 +124,7 @@ func addBinaryFlags(cmd *cobra.Command, p *clusterbench.Programs) func() error {
 	f.StringVar(&p.DV, "dv", "", "path of etcd-dv (default: next to this binary)")
 	f.StringVar(&dvFlags, "dv-flags", "", "additional space-separated flags for every etcd-dv member")
 	f.StringVar(&stockFlags, "stock-flags", "", "additional space-separated flags for every stock etcd member")
+	f.BoolVar(&p.PeerTLS, "peer-tls", false, "give each member of both systems a peer certificate of its own")
 	f.StringVar(&p.Dir, "dir", "", "parent of the members' data directories (default: a tmpfs if available)")
 	f.StringVar(&p.Logs, "logs", "",
 		"directory in which to save the members' logs, with a subdirectory for each cluster")

@@ -72,8 +72,8 @@ store/<name>/<time>/. See docs/research/jepsen.md for the workloads, faults and 
 These flags have the same meaning as in Jepsen and its etcd test: --workload, --nemesis,
 --time-limit, --rate, --concurrency, --ops-per-key, --nemesis-interval, --test-count and
 --serializable. The other flags are specific to this tool, as are the workloads lease and
-txn and the nemeses one-way, bridge, flap, disk, swap, slow-disk, freeze, restore and
-restart.
+txn and the nemeses one-way, bridge, flap, disk, swap, slow-disk, freeze, defragment,
+restore and restart.
 
 With --assert, the same fault schedule runs on etcd-dv and on stock etcd, with ordinary
 clientv3 applications in addition to the workloads. The test is invalid if etcd-dv loses a
@@ -101,6 +101,7 @@ determines the exit code. After Ctrl-C, the exit code is 130.`,
 	f.BoolVar(&o.test.Ordered, "ordered", false,
 		"run etcd-dv with --dv-delivery=ordered, and check that the members' traces and digests agree")
 	f.BoolVar(&o.test.Pipeline, "pipeline", false, "run etcd-dv with --dv-pipeline=on")
+	f.BoolVar(&o.test.Strict, "strict", false, "use peer TLS and run etcd-dv with --dv-audit=strict; --nemesis=all then omits swap")
 	f.BoolVar(&o.test.Serializable, "serializable", false, "use serializable reads, which may return stale values")
 	f.IntVar(&o.count, "test-count", 1, "number of tests to run, with consecutive seeds")
 	f.Uint64Var(&o.test.Seed, "seed", 0, "seed of the fault schedule (default: random)")
@@ -188,7 +189,7 @@ func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
 		base.Workloads = workload.Names()
 	}
 	if slices.Equal(base.Nemeses, []string{"all"}) {
-		base.Nemeses = jepsen.Nemeses()
+		base.Nemeses = slices.DeleteFunc(jepsen.Nemeses(), func(name string) bool { return base.Strict && name == "swap" })
 	} else if slices.Equal(base.Nemeses, []string{"none"}) {
 		base.Nemeses = nil
 	}

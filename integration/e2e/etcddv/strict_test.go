@@ -4,7 +4,6 @@ package etcddv
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"testing"
 
@@ -15,10 +14,7 @@ import (
 // receipts.
 func TestClusterEntersAndLeavesStrictModeOneMemberAtATime(t *testing.T) {
 	t.Parallel()
-	ownHost := func(i int, _ string) (cluster.Placement, error) {
-		return cluster.Placement{Host: fmt.Sprintf("127.0.0.%d", 11+i)}, nil
-	}
-	c := startCluster(t, cluster.Config{Binary: binary(t, cluster.EtcdDV), Size: 3, TLS: true, Placement: ownHost})
+	c := startCluster(t, cluster.Config{Binary: binary(t, cluster.EtcdDV), Size: 3, PeerTLS: true})
 
 	restart := func(m *cluster.Member) {
 		m.Stop()

@@ -38,12 +38,13 @@ const (
 
 // A Cluster is a set of members that were started together.
 type Cluster struct {
-	cfg    Config
-	dir    string
-	ownDir bool
-	token  string
-	tls    *tlsFiles
-	close  sync.Once
+	cfg     Config
+	dir     string
+	ownDir  bool
+	token   string
+	tls     *tlsFiles // for clients
+	peerTLS *tlsFiles
+	close   sync.Once
 
 	mu      sync.Mutex
 	members []*Member
@@ -100,10 +101,13 @@ func prepare(cfg Config) (_ *Cluster, err error) {
 		}
 		c.ownDir = true
 	}
-	if cfg.TLS {
-		if c.tls, err = makeTLS(filepath.Join(c.dir, "tls")); err != nil {
+	if cfg.TLS || cfg.PeerTLS {
+		if c.peerTLS, err = makeTLS(filepath.Join(c.dir, "tls")); err != nil {
 			return nil, err
 		}
+	}
+	if cfg.TLS {
+		c.tls = c.peerTLS
 	}
 	for range cfg.Size {
 		if _, err := c.addMember("new"); err != nil {
@@ -125,22 +129,26 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 			return nil, fmt.Errorf("choose the host and command for member %s: %w", name, err)
 		}
 	}
+	if c.cfg.PeerTLS && place.Host == "" {
+		place.Host = fmt.Sprintf("127.0.0.%d", firstOwnAddress+c.created)
+	}
+
 	var urls [2]string
-	for i := range urls {
+	for i, tls := range []*tlsFiles{c.tls, c.peerTLS} {
 		p, err := FreePort()
 		if err != nil {
 			return nil, err
 		}
 		c.ports = append(c.ports, p)
-		urls[i] = fmt.Sprintf("%s://%s:%d", c.tls.scheme(), place.host(), p)
+		urls[i] = fmt.Sprintf("%s://%s:%d", tls.scheme(), place.host(), p)
 	}
 	if place.Socket != "" {
 		urls[0] = "unix://" + place.Socket
 	}
-	certs := c.tls
+	certs := c.peerTLS
 	if certs != nil && place.Host != "" {
 		var err error
-		if certs, err = issue(c.tls.issuer, filepath.Join(c.dir, "tls", name), net.ParseIP(place.Host)); err != nil {
+		if certs, err = issue(certs.issuer, filepath.Join(c.dir, "tls", name), net.ParseIP(place.Host)); err != nil {
 			return nil, fmt.Errorf("issue certificate for %s: %w", name, err)
 		}
 	}

@@ -28,6 +28,9 @@ type Config struct {
 	Size int
 	// TLS enables mutual TLS for peers and clients, with a CA that is generated for this cluster.
 	TLS bool
+	// PeerTLS enables mutual TLS for peers even if clients use none, and gives every member a certificate
+	// that fits no other. A member without a Placement.Host gets a loopback address of its own.
+	PeerTLS bool
 	// Args are appended to the arguments of every member.
 	Args []string
 	// Env is added to the environment of every member. ETCD_* variables of

@@ -142,7 +142,10 @@ func (m *Member) args() []string {
 		"--initial-cluster-token", c.token,
 		"--initial-cluster-state", m.state,
 	}
-	args = append(args, m.tls.args()...)
+	args = append(args, m.tls.peerArgs()...)
+	if c.cfg.TLS {
+		args = append(args, m.tls.clientArgs()...)
+	}
 	return slices.Concat(args, c.extraArgs(), m.place.Args)
 }
 

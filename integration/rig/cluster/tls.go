@@ -9,6 +9,9 @@ import (
 	"github.com/raftdv/dv/internal/dev/testcert"
 )
 
+// firstOwnAddress is the last byte of the first loopback address that Config.PeerTLS assigns.
+const firstOwnAddress = 11
+
 // tlsFiles holds a CA and a certificate that members and clients share. A nil *tlsFiles represents
 // a plaintext cluster.
 type tlsFiles struct {
@@ -23,13 +26,17 @@ func (t *tlsFiles) scheme() string {
 	return "https"
 }
 
-// args returns the etcd flags that enable mutual TLS for peers and clients.
-func (t *tlsFiles) args() []string {
+// clientArgs returns the etcd flags that enable mutual TLS for clients.
+func (t *tlsFiles) clientArgs() []string {
+	return []string{"--cert-file", t.cert, "--key-file", t.key, "--trusted-ca-file", t.ca, "--client-cert-auth"}
+}
+
+// peerArgs returns the etcd flags that enable mutual TLS for peers.
+func (t *tlsFiles) peerArgs() []string {
 	if t == nil {
 		return nil
 	}
 	return []string{
-		"--cert-file", t.cert, "--key-file", t.key, "--trusted-ca-file", t.ca, "--client-cert-auth",
 		"--peer-cert-file", t.cert, "--peer-key-file", t.key, "--peer-trusted-ca-file", t.ca, "--peer-client-cert-auth",
 	}
 }
