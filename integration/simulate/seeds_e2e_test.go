@@ -4,6 +4,7 @@ package simulate
 
 import (
 	"testing"
+	"time"
 
 	"github.com/raftdv/dv/internal/core/election"
 )
@@ -42,5 +43,27 @@ func TestPreviouslyFailingSeedsPass(t *testing.T) {
 				t.Errorf("%v", r.Failures)
 			}
 		})
+	}
+}
+
+// In each of these runs, the audit once suspected an honest member.
+func TestAuditSuspectsNobodyInPreviouslyFailingSeeds(t *testing.T) {
+	for name, cfg := range map[string]Config{
+		"two silences added up to the signing timeout": {Seed: 48, Ordered: true, Strict: true},
+		"an earlier process cast the deciding vote":    {Seed: 172, Pipeline: true},
+		"an endorsement preceded entries of its term":  {Seed: 179, Pipeline: true},
+	} {
+		cfg.Elections = election.On
+		cfg.Failovers = 2
+		cfg.Duration = 30 * time.Second
+		cfg.Audit = true
+		cfg.Relays = true
+		cfg.EarlyCommit = true
+		cfg.Leases = true
+		cfg.Retries = true
+
+		if r := run(t, cfg); r.Failed() {
+			t.Errorf("%s: %v", name, r.Failures)
+		}
 	}
 }

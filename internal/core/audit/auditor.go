@@ -303,10 +303,10 @@ func (a *Auditor) updatePeers(peers []Peer) {
 		}
 
 		if p.LastReceived > m.LastReceived {
-			// A long silence counts as one step, because the peer may have been cut off. This member cannot
-			// ask an unreachable peer for the statements that it has missed.
-			if p.Reachable {
-				m.obligations.activeTime += min(p.LastReceived-m.LastReceived, idleStep)
+			// A long silence does not count, because either member may have been cut off or paused. This
+			// member cannot ask an unreachable peer for the statements that it has missed.
+			if silence := p.LastReceived - m.LastReceived; p.Reachable && silence <= maxSilence {
+				m.obligations.activeTime += silence
 			}
 
 			before := m.summary.key()

@@ -90,8 +90,11 @@ func (c *Claim) precedes(o *Claim) bool {
 		return false
 	}
 
-	// Within a term, a member votes, then leads, and then endorses a successor.
-	stages := [...]int{Vote: 0, Log: 1, Frames: 1, Endorsement: 2}
+	// Within a term, a member votes and then leads. It may endorse a candidate at any time.
+	if c.Term == o.Term && (c.Kind == Endorsement) != (o.Kind == Endorsement) {
+		return false
+	}
+	stages := [...]int{Vote: 0, Log: 1, Frames: 1, Endorsement: 1}
 	order := cmp.Or(
 		cmp.Compare(c.Term, o.Term),
 		cmp.Compare(stages[c.Kind], stages[o.Kind]),

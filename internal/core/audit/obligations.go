@@ -10,6 +10,10 @@ const (
 	// signingTimeout is how long a peer may take to sign a claim for one of its actions. The
 	// timeout does not run while the peer is crashed or partitioned.
 	signingTimeout = 2 * time.Second
+	// maxSilence is the longest time without a row or message in which a peer counts as active. To measure
+	// that, the auditor runs every obligationStep while the peer owes a signature.
+	maxSilence     = 700 * time.Millisecond
+	obligationStep = 250 * time.Millisecond
 	// rangeTimeout is how long entries that a peer has signed may take to arrive. It runs only
 	// while this member hears from the peer.
 	rangeTimeout = time.Minute
@@ -257,6 +261,16 @@ func (a *Auditor) checkObligations(p *member) {
 			s.drop(matched - s.first + 1)
 		}
 	}
+
+	if p.Reachable && d.isWaiting() {
+		a.stepBy(a.now + obligationStep)
+	}
+}
+
+// isWaiting reports whether a signing timeout is running.
+func (d *obligations) isWaiting() bool {
+	owesEntries := slices.ContainsFunc(d.logs, func(s *series) bool { return !s.ended && len(s.items) > 0 })
+	return owesEntries || len(d.pending) > 0 || len(d.frames.items) > 0
 }
 
 // keyLogOf returns the statements under the key with the given short hash, or nil. A peer cannot meet its

@@ -31,6 +31,8 @@ type Audit struct {
 
 	term  uint64 // highest term in which this member's raft has sent a message
 	leads uint64 // highest term in which this member was the leader
+	// startTerm is raft's term at the start. An earlier process may have voted in it.
+	startTerm uint64
 	// claimed is the last of its own entries that this member has given the auditor to sign.
 	claimed leaderIndex
 
@@ -93,7 +95,7 @@ func (a *Audit) noteMessage(from fabric.MemberID, m *raftpb.Message, leads *uint
 	term := m.GetTerm()
 	switch {
 	case isFromLeader(m):
-		if term > *leads && term >= a.term {
+		if term > *leads && term >= max(a.term, a.startTerm) {
 			*leads = term
 			a.note(audit.Fact{Kind: audit.Leads, Member: from, Term: term})
 		}

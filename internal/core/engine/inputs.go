@@ -371,6 +371,7 @@ func (e *Engine) SendAgreed(now ordered.Instant, class fabric.Class, body []byte
 func (e *Engine) Position(term, lastTerm, lastIndex uint64) {
 	e.Rollback.beginQuery(wire.LogPosition{Term: term, LastTerm: lastTerm, LastIndex: lastIndex})
 	e.updateAbstention()
+	e.Audit.startTerm = term
 
 	if e.arbiter != nil {
 		e.arbiter.Position(e.now, term, lastTerm, lastIndex)
