@@ -48,7 +48,8 @@ func diff(paths []string, w io.Writer) error {
 		}
 	}
 
-	fmt.Fprintf(w, "%s with differences at revision %d\n", countOf(uint64(len(result.Differences)), "key"), result.Revision)
+	keys := countOf(uint64(len(result.Differences)), "key")
+	fmt.Fprintf(w, "%s with differences at revision %d\n", keys, result.Revision)
 	if result.Shifted {
 		fmt.Fprintln(w, "the files have different revisions at the same index, so some have skipped writes")
 	}

@@ -14,7 +14,8 @@ import (
 
 var (
 	// ErrDamagedRecord is the result of a read-only request that has touched a damaged record.
-	ErrDamagedRecord = errors.New("raftdv: a record that this request reads is damaged at this member: use another member")
+	ErrDamagedRecord = errors.New(
+		"raftdv: a record that this request reads is damaged at this member: use another member")
 
 	errRefused = errors.New("raftdv: this member refuses clients, because its database is damaged: use another member")
 )

@@ -107,7 +107,8 @@ func Compare(paths []string) (*Result, error) {
 	for i, path := range paths {
 		f := &result.Files[i]
 		if f.Compacted > result.Revision {
-			return nil, fmt.Errorf("%s is compacted beyond revision %d, at which another file ends: save all of them again",
+			return nil, fmt.Errorf(
+				"%s is compacted beyond revision %d, at which another file ends: save all of them again",
 				path, result.Revision)
 		}
 
