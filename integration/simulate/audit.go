@@ -157,6 +157,9 @@ func Attack(attack *byzantine.Attack, members int, strict bool, seed uint64) (*b
 	return runAttack(attack, Config{Seed: seed, Members: members, Strict: strict}, nil)
 }
 
+// withholdingTime is the further time for which the auditors wait for a statement that was announced.
+const withholdingTime = 8 * time.Second
+
 // runAttack implements Attack. If then is not nil, it is called after the observation period.
 func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byzantine.Outcome, error) {
 	defer seedEntropy(stream(cfg.Seed, streamRaft))()
@@ -191,6 +194,9 @@ func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byza
 	c.guarded(func() {
 		c.takeStep(attack.Step)
 		c.net.Advance(attackTime)
+		if attack.Want == audit.Missing {
+			c.net.Advance(withholdingTime)
+		}
 	})
 
 	if then != nil {

@@ -289,11 +289,14 @@ func (c *Config) checkFeatures() error {
 		errs = append(errs, errors.New("RollbackRecover requires Config.LogPosition to be set"))
 	}
 
-	auditLacksMembers := c.Audit && c.Members == nil
-	optionLacksAudit := (c.Quarantine || c.StrictAudit) && !c.Audit
-	if auditLacksMembers || optionLacksAudit {
-		errs = append(errs, errors.New(
-			"the options Quarantine and StrictAudit require Config.Audit, and Audit requires Config.Members"))
+	if c.Audit && c.Members == nil {
+		errs = append(errs, errors.New("the option Audit requires Config.Members"))
+	}
+	if c.Quarantine && !c.Audit {
+		errs = append(errs, errors.New("the option Quarantine requires Config.Audit"))
+	}
+	if c.StrictAudit && !c.Audit {
+		errs = append(errs, errors.New("the option StrictAudit requires Config.Audit"))
 	}
 	return errors.Join(errs...)
 }

@@ -69,7 +69,7 @@ func openAll(t *testing.T, cfg Config, networks []network) (nodes []*node) {
 // deliverOnce sends a heartbeat from a to b and waits until it arrives.
 func deliverOnce(t *testing.T, a, b *node) {
 	t.Helper()
-	a.dv.Send([]*raftpb.Message{beatMsg(a.id, b.id, 5)})
+	a.dv.Send([]*raftpb.Message{beatMsg(a.id, b.id, termLedBy(a.id, 0))})
 	b.raft.wait(t, "the heartbeat arrives", func() bool {
 		return b.raft.has(func(m *raftpb.Message) bool { return m.GetFrom() == uint64(a.id) })
 	})

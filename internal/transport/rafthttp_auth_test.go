@@ -67,6 +67,10 @@ func TestForgedRafthttpPostsAreRejected(t *testing.T) {
 			m.Entries = entries
 			return m
 		}
+		var valid []*raftpb.Entry
+		for i := range uint64(4 * wire.MaxNested) {
+			valid = append(valid, &raftpb.Entry{Term: new(uint64(5)), Index: new(8 + i), Type: raftpb.EntryNormal.Enum(), Data: []byte{}})
+		}
 		for name, c := range map[string]struct {
 			as       types.ID
 			m        *raftpb.Message
@@ -83,9 +87,12 @@ func TestForgedRafthttpPostsAreRejected(t *testing.T) {
 			"a forwarded proposal":              {stock, proposalOf(raftpb.EntryNormal, []byte("x")), "", http.StatusNoContent},
 			"a malformed configuration change":  {stock, proposalOf(raftpb.EntryConfChange, []byte{0xff}), "", http.StatusConflict},
 			"too many empty entries":            {stock, crowd(slices.Repeat([]*raftpb.Entry{{}}, 4*wire.MaxNested)), "", http.StatusBadRequest},
-			"many valid entries":                {stock, crowd(slices.Repeat([]*raftpb.Entry{{Term: new(uint64(5)), Index: new(uint64(8)), Type: raftpb.EntryNormal.Enum(), Data: []byte{}}}, 4*wire.MaxNested)), "", http.StatusNoContent},
+			"many valid entries":                {stock, crowd(valid), "", http.StatusNoContent},
 			"a message for another member":      {unknown, appendMsg(unknown, 77, 7, "x"), "", http.StatusConflict},
 		} {
+			if c.m.Term != nil {
+				c.m.Term = new(termLedBy(types.ID(c.m.GetFrom()), 0))
+			}
 			a.raft.update(func() { a.raft.got = nil })
 			if got := post(t, a, c.as, c.m, c.database); got != c.want {
 				t.Errorf("%s: status = %d, want %d", name, got, c.want)

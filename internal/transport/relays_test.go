@@ -126,7 +126,9 @@ func reaches(t *testing.T, a, b *node) {
 	lastIndex++
 	index := lastIndex
 	poll.Until(t, fmt.Sprintf("a message from %s reaches %s", a.id, b.id), func() bool {
-		a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, index, "x")})
+		m := appendMsg(a.id, b.id, index, "x")
+		m.Term = new(termLedBy(a.id, 0))
+		a.tr.Send([]*raftpb.Message{m})
 		b.raft.mu.Lock()
 		defer b.raft.mu.Unlock()
 		return b.raft.has(func(m *raftpb.Message) bool { return m.GetFrom() == uint64(a.id) && m.GetIndex() == index-1 })

@@ -155,6 +155,9 @@ func rollbackText(v *engine.RollbackEvent) string {
 			Previous: status.LogPosition(v.Previous),
 			Current:  status.LogPosition(v.Current),
 		}
+		if v.Other != 0 {
+			return fmt.Sprintf("%s, according to member %s", r.String(), v.Other)
+		}
 		return r.String()
 	case engine.RollbackRecovered:
 		if v.Took == 0 {

@@ -59,10 +59,15 @@ func TestDiskRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 			if r.Member != 2 || r.Previous != (status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 139}) || r.Current != (status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 38}) || r.Recovered || r.Count != 1 {
 				t.Errorf("member %s reports %+v, want one disk rollback of member 2 from index 139 to 38", n.id, r)
 			}
+
+			want := "member 2 was rolled back from index 139 (term 2) to 38 (term 2)"
+			if n.id == 2 {
+				want += ", according to member 1"
+			}
 			poll.Until(t, "the member publishes the event", func() bool {
 				events, _, _ := n.dv.EventsAfter(0)
 				return slices.ContainsFunc(events, func(e status.Event) bool {
-					return e.Member == n.member() && e.Peer == 2 && e.String() == "member 2 was rolled back from index 139 (term 2) to 38 (term 2)"
+					return e.Member == n.member() && e.Peer == 2 && e.String() == want
 				})
 			})
 		}

@@ -74,7 +74,8 @@ func exchange(t *testing.T, nodes []*node) {
 				}
 				m := appendMsg(n.id, to.id, uint64(i+1), "")
 				m.Entries = entries // Raft also shares entries between messages.
-				msgs = append(msgs, m, beatMsg(n.id, to.id, uint64(i+1)))
+				m.Term = new(termLedBy(n.id, 0))
+				msgs = append(msgs, m, beatMsg(n.id, to.id, termLedBy(n.id, i)))
 			}
 		}
 		n.tr.Send(msgs)
@@ -378,4 +379,11 @@ func TestUDPResumesAfterPeerIsReadded(t *testing.T) {
 		onRoute(t, mesh.FabricUDP, nodes...)
 		exchange(t, nodes)
 	}
+}
+
+// termLedBy returns the i-th of the terms that the tests assign to a member, because only one member may act
+// as the leader of a term.
+func termLedBy(id types.ID, i int) uint64 {
+	const entryTerm, maxID = 5, 100
+	return entryTerm + uint64(i*maxID) + uint64(id)
 }

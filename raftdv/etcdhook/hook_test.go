@@ -146,6 +146,7 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 	got.Members = nil // functions cannot be compared
 	got.ApplyStalled = nil
 	got.CheckProposal = nil
+	got.Log = nil
 	got.Network.Logger = nil
 	want := transport.Config{
 		Network: mesh.Config{Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: allSettings.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2", Priority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, DisableRelays: true},

@@ -303,11 +303,7 @@ func (a *Auditor) updatePeers(peers []Peer) {
 		}
 
 		if p.LastReceived > m.LastReceived {
-			// A long silence does not count, because either member may have been cut off or paused. This
-			// member cannot ask an unreachable peer for the statements that it has missed.
-			if silence := p.LastReceived - m.LastReceived; p.Reachable && silence <= maxSilence {
-				m.obligations.activeTime += silence
-			}
+			m.obligations.activeTime += a.timeToSign(m, &p)
 
 			before := m.summary.key()
 			m.summary.parse(p.Summary)

@@ -139,6 +139,7 @@ func (a *Auditor) compareLogs(p *member) {
 		// Nothing is owed for the time before the peer was added or had the audit enabled.
 		*c = comparison{next: a.log.first, skipped: c.skipped}
 	}
+	c.next = max(c.next, a.log.afterBootstrap)
 	if c.next < a.log.first {
 		c.skipped += a.log.first - c.next
 		c.skipTo(a.log.first)

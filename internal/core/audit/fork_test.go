@@ -187,6 +187,19 @@ func TestEntriesThatLeaveWindowUncomparedAreCounted(t *testing.T) {
 	}
 }
 
+func TestFirstConfigurationIsNotCountedAsUncompared(t *testing.T) {
+	w := newWorld(2)
+	for _, e := range logOf(1, 1, "a", "b", "c") {
+		e.Type = raftpb.EntryConfChange.Enum()
+		w.nodes[0].store(0, []*raftpb.Entry{e})
+		w.advance(SignInterval)
+	}
+
+	if skipped := w.nodes[0].coverage(2).Skipped; skipped != 0 {
+		t.Errorf("%d entries count as skipped", skipped)
+	}
+}
+
 func TestUnsignedEntriesOutliveTheirTerm(t *testing.T) {
 	for _, signs := range []bool{true, false} {
 		w := newWorld(3)

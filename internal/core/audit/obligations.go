@@ -10,6 +10,8 @@ const (
 	// signingTimeout is how long a peer may take to sign a claim for one of its actions. The
 	// timeout does not run while the peer is crashed or partitioned.
 	signingTimeout = 2 * time.Second
+	// fetchPatience is the factor by which the timeout grows for a statement that the peer has announced.
+	fetchPatience = 5
 	// maxSilence is the longest time without a row or message in which a peer counts as active. To measure
 	// that, the auditor runs every obligationStep while the peer owes a signature.
 	maxSilence     = 700 * time.Millisecond
@@ -151,6 +153,29 @@ func (d *obligations) isAbandoned(first, last uint64) bool {
 	return slices.ContainsFunc(d.logs, func(s *series) bool {
 		return s.ended && len(s.items) > 0 && s.first <= last && first < s.end()
 	})
+}
+
+// timeToSign returns how much of the time since m was last heard counts towards its signing timeouts.
+// heard is its present state.
+func (a *Auditor) timeToSign(m *member, heard *Peer) time.Duration {
+	// After a long silence, either member may have been cut off or paused. This member cannot ask an
+	// unreachable peer for the statements that it has missed.
+	elapsed := heard.LastReceived - m.LastReceived
+	if !heard.Reachable || elapsed > maxSilence {
+		return 0
+	}
+
+	// A bad link may pass the row that announces a statement, and not the request for it.
+	if m.summary.key() != 0 && a.lacksStatementsOf(m) {
+		return elapsed / fetchPatience
+	}
+	return elapsed
+}
+
+// lacksStatementsOf reports whether m has announced a statement that this member has not received.
+func (a *Auditor) lacksStatementsOf(m *member) bool {
+	b := a.keyLogOf(m, m.summary.key())
+	return b == nil || b.last() < m.summary.heads[0].last
 }
 
 // hadJustRestarted reports whether an action that was observed at the given time may be one of an earlier
@@ -325,8 +350,7 @@ func (a *Auditor) mayHaveVoted(v *member, vote *Claim, observedAt time.Duration)
 		return true
 	}
 
-	b := a.keyLogOf(v, v.summary.key())
-	return b == nil || b.last() < v.summary.heads[0].last || b.mayHaveLost(vote)
+	return a.lacksStatementsOf(v) || a.keyLogOf(v, v.summary.key()).mayHaveLost(vote)
 }
 
 // checkSeries compares the entries or frames in s with the claims that p has signed in b, reports any

@@ -56,6 +56,9 @@ type window struct {
 	entries []windowEntry
 	// commit is the commit index that belongs to the stored log. It can lie outside the window.
 	commit uint64
+	// afterBootstrap is the index after the entries of the first configuration, which are not compared. It is 0
+	// if the window has seen none of them.
+	afterBootstrap uint64
 }
 
 type windowEntry struct {
@@ -92,6 +95,7 @@ func (w *window) store(e *Entry, id entryID) {
 	isBootstrap := len(w.entries) == 0 && e.GetTerm() == 1 && e.GetType() != raftpb.EntryNormal
 	if isBootstrap {
 		w.first = index + 1
+		w.afterBootstrap = w.first
 		return
 	}
 

@@ -19,7 +19,7 @@ type Start struct {
 // A Witness is another voter, as a starting member sees it.
 type Witness struct {
 	Peer
-	// Reachable is true if the voter is connected. Otherwise Peer describes it as it was last seen.
+	// Reachable is true if the voter is connected, or was a moment ago. Otherwise Peer describes it as it was last seen.
 	Reachable bool
 	// Silent is true if the voter is reachable, and has had the time to contradict this member.
 	Silent bool

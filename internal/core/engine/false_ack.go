@@ -7,8 +7,8 @@ import (
 	"github.com/raftdv/dv/internal/core/audit"
 )
 
-// refusesAck reports whether m acknowledges an index beyond the log of this member, which leads. It also
-// reports that as a fork. Raft would take such a follower for one that needs a snapshot, and may panic.
+// refusesAck reports whether m acknowledges an index beyond the log of this member, which a leader
+// reports as a fork. Raft would take such a follower for one that needs a snapshot, and may panic.
 //
 // The sender need not lie. A follower answers an append below its commit index with that index, and an
 // earlier leader may have made it commit entries that no majority had.
@@ -21,8 +21,14 @@ func (e *Engine) refusesAck(from fabric.MemberID, m *raftpb.Message) bool {
 	// A leader sends entries before it has stored them, and a snapshot may hold entries that it never sent.
 	sent := e.leaders.sentAsLeader(m.GetTerm())
 	last := max(sent, e.Rollback.position.LastIndex)
-	if sent == 0 || m.GetIndex() <= last {
+	if m.GetIndex() <= last {
 		return false
+	}
+
+	// A candidate may have won without having sent an append yet. An honest ack that comes before the first
+	// append is meant for an earlier process, so it is not reported.
+	if sent == 0 {
+		return m.GetTerm() == e.leaders.raftTerm
 	}
 
 	e.report(audit.Finding{Involved: audit.Involve(from, e.cfg.Self), Verdict: audit.Fork},

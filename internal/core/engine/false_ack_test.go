@@ -41,3 +41,14 @@ func TestAckBeyondLeadersLogIsRefusedAndReported(t *testing.T) {
 		}
 	}
 }
+
+func TestAckBeyondLogIsRefusedBeforeFirstAppendOfTerm(t *testing.T) {
+	p := newQueryingFollower(t, false)
+	p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil))
+
+	ack := newMessage(raftpb.MsgAppResp, 1, 3, 6, nil)
+	ack.Index = new(uint64(flipped))
+	if p.Receive(p.now(), 1, ack) {
+		t.Error("raft got the ack")
+	}
+}

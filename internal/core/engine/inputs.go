@@ -64,14 +64,14 @@ func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, 
 	}
 
 	if admitted := e.verifier.admit(p, m); !admitted {
-		e.out.discard(m)
+		e.refuse(from, m)
 		e.updateBars()
 		return false
 	}
 
 	// This also applies to unknown senders, because a rolled-back member may not know all its peers.
 	if admitted := e.admit(m); !admitted {
-		e.out.discard(m)
+		e.refuse(from, m)
 		return false
 	}
 	if e.Rollback.isTrusted() {
@@ -84,6 +84,12 @@ func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, 
 		return true
 	}
 	return e.arbitrate(from, m)
+}
+
+// refuse discards a message that leaders.admit may have seen.
+func (e *Engine) refuse(from fabric.MemberID, m *raftpb.Message) {
+	e.leaders.refused(from, m)
+	e.out.discard(m)
 }
 
 // arbitrate is the last step on the way to raft, for received messages and for those that a row
@@ -100,7 +106,7 @@ func (e *Engine) arbitrate(from fabric.MemberID, m *raftpb.Message) (pass bool) 
 
 	switch verdict {
 	case election.Discard:
-		e.out.discard(m)
+		e.refuse(from, m)
 	case election.Pass:
 		e.leaders.toRaft(m)
 		e.positions.toRaft(m)

@@ -17,8 +17,8 @@ import (
 // sends it an append with a current term, so any follower could otherwise fork another's log.
 //
 // The first member to claim a term is followed, whether or not it is known, because a member that
-// lags may not know its leader yet. A rival takes its place only if a majority supports the rival, or
-// if the first claimant has fallen silent without ever having had support.
+// lags may not know its leader yet. A rival takes its place only if it has this member's vote or a
+// majority, or if the first claimant has fallen silent without ever having had support.
 type leaders struct {
 	*env
 
@@ -125,6 +125,14 @@ func (l *leaders) admit(from fabric.MemberID, m *raftpb.Message) bool {
 	return true
 }
 
+// refused records that m, which admit has let through, is not passed to raft after all. Its sender loses a
+// claim of which raft knows nothing, or it could reserve a term that another member is about to win.
+func (l *leaders) refused(from fabric.MemberID, m *raftpb.Message) {
+	l.claims = slices.DeleteFunc(l.claims, func(c termClaim) bool {
+		return c.term == m.GetTerm() && c.leader == from && c.passedUntil == 0
+	})
+}
+
 // settle decides between the member that is followed in c and a rival, and reports the conflict.
 func (l *leaders) settle(c *termClaim, rival fabric.MemberID) {
 	refused := rival
@@ -151,7 +159,9 @@ func (l *leaders) prevails(rival fabric.MemberID, c *termClaim) bool {
 	if c.leader == l.cfg.Self || l.followsAnother(rival, c.term) {
 		return false
 	}
-	if l.hasMajority(rival, c.term) {
+
+	// A member's own vote is enough, because the voters of the winner then make its majority visible.
+	if l.hasMajority(rival, c.term) || l.supports(l.cfg.Self, rival, c.term) {
 		return !l.hasMajority(c.leader, c.term) || l.followsAnother(c.leader, c.term)
 	}
 

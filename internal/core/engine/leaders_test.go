@@ -171,3 +171,13 @@ func TestDeposedLeaderReachesRaft(t *testing.T) {
 		t.Error("raft cannot tell the leader of a past term to step down")
 	}
 }
+
+func TestMemberFollowsCandidateThatItHasVotedForBeforeMajorityIsVisible(t *testing.T) {
+	e := newClusterMember(t, 5)
+	e.send(newMessage(raftpb.MsgVoteResp, 1, 3, claimedTerm, nil))
+	e.claims(2, raftpb.MsgHeartbeat)
+
+	if !e.claims(3, raftpb.MsgHeartbeat) || e.claims(2, raftpb.MsgHeartbeat) {
+		t.Error("the member follows the faster claimant")
+	}
+}

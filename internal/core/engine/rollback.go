@@ -91,6 +91,8 @@ type recovery struct {
 	needed   bool
 	detected bool
 	previous wire.LogPosition // the latest position that the member is known to have had before
+	// witness is the first peer whose answer has shown the rollback, or 0. Nothing can verify its word.
+	witness fabric.MemberID
 
 	// fenceTerm is the highest term that the peers knew when they answered. The member may have
 	// forgotten acks and votes in any term up to it. A leader of a higher term was elected after the
@@ -279,6 +281,7 @@ func (r *Rollback) takeAnswer(p *peer, s *wire.RollbackSection) {
 	// A nonzero FenceTerm means that the peer considers this member's disk rolled back. Ignore that
 	// if the member has since stored an entry of a later term, and so has recovered.
 	if a.FenceTerm != 0 && (r.query.open || r.position.LastTerm <= a.FenceTerm) {
+		r.recovery.witness = cmp.Or(r.recovery.witness, p.id)
 		r.markRolledBack(a.Previous)
 	}
 }
@@ -302,6 +305,7 @@ func (r *Rollback) beginRecovery() {
 	r.emit(RollbackEvent{
 		Kind:     RollbackDetected,
 		Member:   r.cfg.Self,
+		Other:    r.recovery.witness,
 		Previous: r.recovery.previous,
 		Current:  r.startPosition,
 	})

@@ -22,7 +22,8 @@ type RollbackEvent struct {
 	Previous wire.LogPosition
 	Current  wire.LogPosition
 	// Other is the successor for RollbackHandover, the best candidate or 0 for RollbackNoSuccessor,
-	// and the leader for RollbackNoHandover and RollbackFatal.
+	// and the leader for RollbackNoHandover and RollbackFatal. If this member has detected its own rollback,
+	// Other is the peer that said so, or 0.
 	Other fabric.MemberID
 	// Lacks is the number of committed entries that Other lacks. It is set for RollbackNoSuccessor.
 	Lacks uint64

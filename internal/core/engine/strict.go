@@ -106,9 +106,10 @@ type entryVerifier struct {
 
 type peerSignatures struct {
 	// refusedFor is how long the peer has kept sending appends that were refused, and refusedAt is when it
-	// sent the last one.
+	// sent the last one. Only a signed append of refusedTerm or later ends that period.
 	refusedFor  time.Duration
 	refusedAt   time.Duration
+	refusedTerm uint64
 	barredUntil time.Duration // 0 unless the peer is barred for the appends that it has sent
 }
 
@@ -173,7 +174,9 @@ func (v *entryVerifier) admit(p *peer, m *raftpb.Message) bool {
 	if key != nil {
 		if verified := key.VerifyEntries(m.GetTerm(), m.Entries, m.Context); verified != nil {
 			m.Entries = verified
-			s.refusedFor = 0
+			if m.GetTerm() >= s.refusedTerm {
+				s.refusedFor = 0
+			}
 			return true
 		}
 	}
@@ -184,6 +187,7 @@ func (v *entryVerifier) admit(p *peer, m *raftpb.Message) bool {
 		elapsed *= uncheckedTimeouts / unsignedTimeouts
 	}
 	s.refusedAt = v.now
+	s.refusedTerm = max(s.refusedTerm, m.GetTerm())
 	s.refusedFor += elapsed
 
 	if s.refusedFor >= uncheckedTimeouts*v.raftTimeout() {

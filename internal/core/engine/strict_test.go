@@ -228,3 +228,20 @@ func TestLeaderSignsEntriesWhenItSendsThem(t *testing.T) {
 		t.Errorf("the auditor signs the entries %v, want the two of the leader's own term", claimed)
 	}
 }
+
+func TestRefusedAppendsReserveNoTermAndSignedOldOnesAvertNoBar(t *testing.T) {
+	e, signer := newStrictFollower(t)
+	for end := e.at + unsignedTimeouts*defaultRaftTimeout + time.Second; e.at < end; e.pass(100 * ms) {
+		old := appendWithTerms(2, 1, 1)
+		old.Term = new(uint64(1))
+		e.Receive(e.now(), 2, signed(signer, old))
+		e.Receive(e.now(), 2, appendWithTerms(2, 1, claimedTerm))
+	}
+
+	if !e.claims(3, raftpb.MsgHeartbeat) {
+		t.Error("the leader of the term is locked out")
+	}
+	if !e.peers.get(2).barred {
+		t.Error("the sender is not barred")
+	}
+}

@@ -27,6 +27,8 @@ const (
 	replyTime = 750 * time.Millisecond
 	// witnessTime is how long a suspect that has caught up waits for a comparison with each reachable voter.
 	witnessTime = 2 * time.Second
+	// absenceTime is how long a voter must have been unreachable before its objection no longer counts.
+	absenceTime = 5 * time.Second
 	// maxClientDelay limits how long the clients of a member whose database has probably diverged wait
 	// for a verdict, unless StartConfig.Strict is set.
 	maxClientDelay = 10 * time.Second
@@ -69,7 +71,8 @@ type verifier struct {
 	began      time.Time
 	replayedAt time.Time // when the member had replayed its own log, or zero
 	hashes     map[fabric.MemberID]*hashSchedule
-	hashing    sync.WaitGroup // counts the comparisons that are running
+	seenAt     map[fabric.MemberID]time.Time // when each voter was last reachable
+	hashing    sync.WaitGroup                // counts the comparisons that are running
 }
 
 func newVerifier(cfg Config, restored bool, replayTo uint64) *verifier {
@@ -79,6 +82,7 @@ func newVerifier(cfg Config, restored bool, replayTo uint64) *verifier {
 		ready:    make(chan struct{}),
 		verified: make(chan struct{}),
 		hashes:   map[fabric.MemberID]*hashSchedule{},
+		seenAt:   map[fabric.MemberID]time.Time{},
 	}
 
 	info, err := os.Stat(cfg.Start.SuspectFile)
@@ -241,10 +245,11 @@ func (v *verifier) describe(state datacheck.State) datacheck.Start {
 
 		w := datacheck.Witness{Peer: p}
 		if since := v.cfg.Transport.ActiveSince(types.ID(p.ID)); !since.IsZero() {
-			w.Reachable = true
+			v.seenAt[p.ID] = time.Now()
 			w.Silent = min(time.Since(since), time.Since(v.replayedAt)) >= replyTime
 			w.Awaited = !v.readyFor(witnessTime)
 		}
+		w.Reachable = time.Since(v.seenAt[p.ID]) < absenceTime
 
 		// An agreement from before the member caught up says nothing about a snapshot that came since.
 		if start.Ready && p.Publishes && p.Relation == datacheck.Equal && p.Index < v.readyIndex {

@@ -200,6 +200,13 @@ var Attacks = []Attack{
 		raft:  acknowledgeAlone,
 	},
 	{
+		Name:       "one-blank",
+		About:      "empties a single entry for one follower",
+		Want:       audit.Fork,
+		WantStrict: audit.Exposed,
+		raft:       blankOneEntry,
+	},
+	{
 		Name:      "forwarded",
 		About:     "alters the writes that a follower forwards",
 		Want:      audit.Altered,
@@ -305,9 +312,9 @@ var Attacks = []Attack{
 	},
 	{
 		Name:  "late",
-		About: "signs 5 s late",
+		About: "signs 15 s late",
 		Want:  audit.Missing,
-		delay: 5 * time.Second,
+		delay: 15 * time.Second,
 	},
 	{
 		Name:    "one-sided",
@@ -379,6 +386,19 @@ func acknowledgeAlone(l *Member, msgs []*raftpb.Message) (out []*raftpb.Message)
 		}
 	}
 	return out
+}
+
+// blankOneEntry empties the victim's copy of the third entry after the start of the attack.
+func blankOneEntry(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
+	for i, m := range msgs {
+		j := slices.IndexFunc(m.Entries, func(e *raftpb.Entry) bool { return e.GetIndex() == l.index+3 })
+		if j >= 0 && l.isAppendToVictim(m) {
+			l.originals[l.index+3] = m.Entries[j].Data
+			msgs[i] = proto.CloneOf(m)
+			msgs[i].Entries[j].Data = nil
+		}
+	}
+	return msgs
 }
 
 func alterProposal(l *Member, m *raftpb.Message) {
