@@ -323,10 +323,15 @@ func (a *Auditor) reportFork(p *member, answer *LogAnswer) {
 		text += fmt.Sprintf("; %s says that its version came from leader %s", p.ID, answer.Sender)
 		senders = append(senders, answer.Sender)
 	}
+
+	var restarted []fabric.MemberID
 	for _, m := range a.peers() {
 		if m.obligations.isAbandoned(answer.First, answer.Last) {
-			text += fmt.Sprintf("; %s has restarted without signing them", m.ID)
+			restarted = append(restarted, m.ID)
 		}
+	}
+	if len(restarted) > 0 {
+		text += fmt.Sprintf("; %s has restarted without signing them", joinIDs(restarted))
 	}
 
 	text += ". The fault may lie with any of them"
