@@ -48,7 +48,7 @@
 // # Stopped replicas
 //
 // Where plain raft would panic, the host stops the one replica, and its other groups continue. The
-// causes are a log that lacks acknowledged entries, a malformed append, a failure of the raft.Storage,
+// causes are a log that lacks acknowledged entries, a failure of the raft.Storage,
 // and an invalid configuration change. The replica's last Ready has the reason in Err, and calls for
 // the group return that error until [Host.RemoveGroup]. The other hosts treat the replica as failed.
 //

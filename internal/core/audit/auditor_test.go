@@ -158,3 +158,20 @@ func FuzzAuditor(f *testing.F) {
 		}
 	})
 }
+
+func TestPeerThatIsRarelyHeardIsSuspectedForUnsignedVote(t *testing.T) {
+	const gap = maxSilence + 2*SignInterval
+	w := newWorld(2)
+	w.nodes[0].in.Facts = []Fact{{Kind: Vote, Member: 2, Term: 3, Choice: 1}}
+	w.lost = func(_, _ fabric.MemberID) bool { return w.now%gap != 0 }
+
+	for w.now < time.Minute {
+		if w.now%gap == 0 {
+			w.nodes[1].peer.LastReceived = w.now
+		}
+		w.advance(SignInterval)
+	}
+	if w.count(Missing) != 1 {
+		t.Errorf("findings = %v, want one suspicion", w.findings)
+	}
+}

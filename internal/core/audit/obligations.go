@@ -158,11 +158,15 @@ func (d *obligations) isAbandoned(first, last uint64) bool {
 // timeToSign returns how much of the time since m was last heard counts towards its signing timeouts.
 // heard is its present state.
 func (a *Auditor) timeToSign(m *member, heard *Peer) time.Duration {
-	// After a long silence, either member may have been cut off or paused. This member cannot ask an
-	// unreachable peer for the statements that it has missed.
-	elapsed := heard.LastReceived - m.LastReceived
-	if !heard.Reachable || elapsed > maxSilence {
+	// This member cannot ask an unreachable peer for the statements that it has missed.
+	if !heard.Reachable {
 		return 0
+	}
+
+	// A long silence hardly counts, because either member may have been cut off or paused.
+	elapsed := heard.LastReceived - m.LastReceived
+	if elapsed > maxSilence {
+		elapsed = obligationStep
 	}
 
 	// A bad link may pass the row that announces a statement, and not the request for it.

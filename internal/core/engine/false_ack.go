@@ -25,10 +25,10 @@ func (e *Engine) refusesAck(from fabric.MemberID, m *raftpb.Message) bool {
 		return false
 	}
 
-	// A candidate may have won without having sent an append yet. An honest ack that comes before the first
+	// Raft may have won a term in which it has not sent anything yet. An honest ack that comes before the first
 	// append is meant for an earlier process, so it is not reported.
 	if sent == 0 {
-		return m.GetTerm() == e.leaders.raftTerm
+		return m.GetTerm() >= e.leaders.raftTerm
 	}
 
 	e.report(audit.Finding{Involved: audit.Involve(from, e.cfg.Self), Verdict: audit.Fork},

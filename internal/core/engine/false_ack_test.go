@@ -46,9 +46,11 @@ func TestAckBeyondLogIsRefusedBeforeFirstAppendOfTerm(t *testing.T) {
 	p := newQueryingFollower(t, false)
 	p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil))
 
-	ack := newMessage(raftpb.MsgAppResp, 1, 3, 6, nil)
-	ack.Index = new(uint64(flipped))
-	if p.Receive(p.now(), 1, ack) {
-		t.Error("raft got the ack")
+	for _, term := range []uint64{6, 7} {
+		ack := newMessage(raftpb.MsgAppResp, 1, 3, term, nil)
+		ack.Index = new(uint64(flipped))
+		if p.Receive(p.now(), 1, ack) {
+			t.Errorf("raft got the ack of term %d", term)
+		}
 	}
 }

@@ -17,8 +17,8 @@ import (
 // sends it an append with a current term, so any follower could otherwise fork another's log.
 //
 // The first member to claim a term is followed, whether or not it is known, because a member that
-// lags may not know its leader yet. A rival takes its place only if it has this member's vote or a
-// majority, or if the first claimant has fallen silent without ever having had support.
+// lags may not know its leader yet. A rival takes its place only if a majority supports the rival, or
+// if the first claimant has fallen silent without ever having had support.
 type leaders struct {
 	*env
 
@@ -159,9 +159,7 @@ func (l *leaders) prevails(rival fabric.MemberID, c *termClaim) bool {
 	if c.leader == l.cfg.Self || l.followsAnother(rival, c.term) {
 		return false
 	}
-
-	// A member's own vote is enough, because the voters of the winner then make its majority visible.
-	if l.hasMajority(rival, c.term) || l.supports(l.cfg.Self, rival, c.term) {
+	if l.hasMajority(rival, c.term) {
 		return !l.hasMajority(c.leader, c.term) || l.followsAnother(c.leader, c.term)
 	}
 

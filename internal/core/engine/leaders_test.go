@@ -172,12 +172,12 @@ func TestDeposedLeaderReachesRaft(t *testing.T) {
 	}
 }
 
-func TestMemberFollowsCandidateThatItHasVotedForBeforeMajorityIsVisible(t *testing.T) {
+func TestLoserThatGotThisMembersVoteDoesNotDisplaceLeader(t *testing.T) {
 	e := newClusterMember(t, 5)
 	e.send(newMessage(raftpb.MsgVoteResp, 1, 3, claimedTerm, nil))
-	e.claims(2, raftpb.MsgHeartbeat)
+	e.claims(2, raftpb.MsgApp)
 
-	if !e.claims(3, raftpb.MsgHeartbeat) || e.claims(2, raftpb.MsgHeartbeat) {
-		t.Error("the member follows the faster claimant")
+	if e.claims(3, raftpb.MsgApp) || !e.claims(2, raftpb.MsgApp) {
+		t.Error("the member follows the loser")
 	}
 }

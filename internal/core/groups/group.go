@@ -280,15 +280,11 @@ func (c *Core) noteResponse(g *group, from fabric.MemberID, m *raftpb.Message) {
 
 // checkLeaderMessage returns an error if the replica must stop because of m.
 func (g *group) checkLeaderMessage(m *raftpb.Message) error {
-	switch {
-	case m.GetTerm() < g.term:
-		return nil // Raft ignores the contents.
-	case m.GetType() == raftpb.MsgApp:
-		return checkAppend(m)
-	case m.GetType() == raftpb.MsgHeartbeat:
-		return g.checkHeartbeat(m)
+	// Raft ignores the contents of a message of an earlier term.
+	if m.GetType() != raftpb.MsgHeartbeat || m.GetTerm() < g.term {
+		return nil
 	}
-	return nil
+	return g.checkHeartbeat(m)
 }
 
 // send queues a message of raft.

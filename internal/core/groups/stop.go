@@ -3,8 +3,6 @@ package groups
 import (
 	"fmt"
 	"slices"
-
-	"go.etcd.io/raft/v3/raftpb"
 )
 
 // Raft panics when a replica's storage fails or contradicts the rest of its group. A host has other
@@ -57,20 +55,4 @@ func (c *Core) reportStopped(batch []Ready) []Ready {
 func (c *Core) forgetStopped(id ID) {
 	delete(c.stopped, id)
 	c.unreported = slices.DeleteFunc(c.unreported, func(g *group) bool { return g.id == id })
-}
-
-// checkAppend returns an error unless the entries of the MsgApp m continue a log. Raft checks only
-// some of them, and would pass the others on to the program's storage.
-func checkAppend(m *raftpb.Message) error {
-	previous := position{term: m.GetLogTerm(), index: m.GetIndex()}
-	for _, e := range m.GetEntries() {
-		validTerm := previous.term <= e.GetTerm() && e.GetTerm() <= m.GetTerm()
-		if !validTerm || e.GetIndex() != previous.index+1 {
-			return fmt.Errorf("host %x sent a malformed append in term %d, with entry %d of term %d "+
-				"after entry %d of term %d: check that host's storage",
-				m.GetFrom(), m.GetTerm(), e.GetIndex(), e.GetTerm(), previous.index, previous.term)
-		}
-		previous = position{term: e.GetTerm(), index: e.GetIndex()}
-	}
-	return nil
 }

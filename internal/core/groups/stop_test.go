@@ -167,7 +167,7 @@ func TestWipedReplicaNeitherVotesNorCampaignsWithOldSnapshot(t *testing.T) {
 	}
 }
 
-func TestMalformedAppendStopsOnlyItsReplica(t *testing.T) {
+func TestMalformedAppendIsRefused(t *testing.T) {
 	// The follower's log ends at index 2 of term 2.
 	for name, entries := range map[string][]position{
 		"gap before the entries":  {{term: 2, index: 7}},
@@ -184,15 +184,10 @@ func TestMalformedAppendStopsOnlyItsReplica(t *testing.T) {
 				m.Entries = append(m.Entries, &raftpb.Entry{Term: &e.term, Index: &e.index})
 			}
 
-			c.must(h.Receive(c.now, leader, frameOf(m)))
+			if err := h.Receive(c.now, leader, frameOf(m)); err == nil {
+				t.Error("the append was accepted")
+			}
 			c.propose(leader, 1, "a")
-			c.propose(follower, 2, "b")
-			c.run(time.Second)
-			c.wantStopped(follower, ErrReplicaStopped)
-			c.wantApplied(2, "b")
-
-			c.must(h.RemoveGroup(c.now, 1))
-			c.add(follower, 1, h.stores[1])
 			c.run(time.Second)
 			c.wantApplied(1, "a")
 		})
