@@ -3,7 +3,6 @@ package attack
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -17,9 +16,6 @@ const (
 	// damagedKey holds damagedValue, in which a bit is flipped.
 	damagedKey   = "balance"
 	damagedValue = "balance=1000"
-	// paddingKeys are written after damagedKey, so that etcd does not rewrite its page.
-	paddingKeys  = 20
-	paddingBytes = 1000
 )
 
 // prepareDamage writes the value in which a later step flips a bit.
@@ -28,14 +24,7 @@ func (t *trial) prepareDamage(ctx context.Context) error {
 		return nil
 	}
 
-	_, err := t.clients[attacker].Put(ctx, damagedKey, damagedValue)
-	for i := 0; i < paddingKeys && err == nil; i++ {
-		_, err = t.clients[attacker].Put(ctx, fmt.Sprint("padding/", i), string(make([]byte, paddingBytes)))
-	}
-	if err != nil {
-		return err
-	}
-	return fault.FlipBit(ctx, t.cluster.Members()[attacker], damagedValue)
+	return fault.DamageRecord(ctx, t.cluster.Members()[attacker], damagedKey, damagedValue)
 }
 
 // takeStep performs the part of the attack that needs more than the attacker's messages.

@@ -49,7 +49,7 @@ func (r *run) flipBit(ctx context.Context) error {
 	for tick := time.Tick(findingPoll); len(data.Findings) == 0; <-tick {
 		resp, err := cli.Get(ctx, flipKey)
 		if err != nil {
-			return fmt.Errorf("read the damaged key: %w", err)
+			return fmt.Errorf("read the damaged key, after %d reads without a finding: %w", reads, err)
 		}
 		if len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != flipValue {
 			return fmt.Errorf("a client has read %v instead of %s", resp.Kvs, flipValue)

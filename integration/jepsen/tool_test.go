@@ -92,7 +92,7 @@ func (u user) entries() []Entry { return Store(filepath.Join(u.dir, "store")).En
 func TestEveryFaultCategoryTakesEffectWithoutRoot(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
-	const args = "--nemesis all --nemesis-interval 0.5 --time-limit 16 --rate 100 --seed 3"
+	const args = "--nemesis all --nemesis-interval 0.5 --time-limit 17 --rate 100 --seed 3"
 	out := u.jepsen(0, args)
 	e := u.entries()[0]
 	for _, name := range Nemeses() {
@@ -189,7 +189,7 @@ func TestBadArgumentsExitWith254(t *testing.T) {
 	u := newUser(t)
 	for args, want := range map[string]string{
 		"--nemesis clock": "raftdv-lab sim", "--nemesis kil": "kill, pause", "--workload bank": strings.Join(workload.Names(), ", "), "--transport dv,dv": "once",
-		"--nemesis all --nemesis-interval 5": "--time-limit=160", "--concurrency 2m": "--concurrency", "--concurrency 0n": "0 clients", "--rate NaN": "--rate", "--members 2": "--members",
+		"--nemesis all --nemesis-interval 5": "--time-limit=170", "--concurrency 2m": "--concurrency", "--concurrency 0n": "0 clients", "--rate NaN": "--rate", "--members 2": "--members",
 		"--time-limit 1m": "--time-limit", "--nodes 3": "unknown flag", "--resume": "--seed", "--dv nowhere": "--dv", "--check-memory much": "2GiB", "test": "unknown command",
 		"--assert": "specify a --nemesis", "--assert --transport dv": "both",
 		"pairs --events hail": "pause, cut", "pairs --parallel 0": "--parallel", "pairs --dv nowhere": "--dv",

@@ -84,15 +84,20 @@ func DamageRecord(ctx context.Context, m *cluster.Member, key, value string) err
 	}
 
 	// Later records fill the page, so that the member no longer rewrites it.
-	var marker string
 	for i := range paddingWrites {
-		marker = fmt.Sprintf("padding %d after revision %d.", i, resp.Header.Revision)
+		marker := fmt.Sprintf("padding %d after revision %d.", i, resp.Header.Revision)
 		if _, err := client.Put(ctx, PaddingKey, marker+strings.Repeat(" ", paddingBytes)); err != nil {
 			return fmt.Errorf("write %q through %s: %w", PaddingKey, m.Name, err)
 		}
-	}
-	if err := awaitCommitted(ctx, m, marker); err != nil {
-		return err
+
+		// A marker appears in the file while its commit is still writing other pages. The last marker goes
+		// into a later commit, and so shows that the one before it has ended.
+		if i < paddingWrites-2 {
+			continue
+		}
+		if err := awaitCommitted(ctx, m, marker); err != nil {
+			return err
+		}
 	}
 	return FlipBit(ctx, m, value)
 }
