@@ -13,17 +13,22 @@ const reportSeparator = "=================="
 
 // These expressions match the two accesses of a race in etcd itself. When a member applies a snapshot,
 // authStore.Recover replaces the store's backend without a lock, while permission checks read that
-// field. Both accesses are in etcd's package auth, and stock etcd makes them too.
+// field and the new backend. All these accesses are in etcd's own code, and stock etcd makes them too.
 var (
 	authBackendWrite = regexp.MustCompile(`[Ww]rite at .*:\n +go\.etcd\.io/etcd/server/v3/auth\.\(\*authStore\)\.Recover\(\)`)
 	authBackendRead  = regexp.MustCompile(`[Rr]ead at .*:\n +go\.etcd\.io/etcd/server/v3/auth\.\(\*authStore\)\.`)
+
+	newBackendWrite = regexp.MustCompile(`[Ww]rite at .*:\n +go\.etcd\.io/etcd/server/v3/storage/schema\.NewAuthBackend\(\)`)
+	newBackendRead  = regexp.MustCompile(`[Rr]ead at .*:\n +go\.etcd\.io/etcd/server/v3/storage/schema\.\(\*authBackend\)\.`)
 )
 
 // raceReports splits the output of the race detector into reports, and omits those of the race in
 // etcd's auth store.
 func raceReports(output string) (reports []string) {
 	for report := range strings.SplitSeq(output, reportSeparator) {
-		inStockEtcd := authBackendWrite.MatchString(report) && authBackendRead.MatchString(report)
+		onField := authBackendWrite.MatchString(report) && authBackendRead.MatchString(report)
+		onBackend := newBackendWrite.MatchString(report) && newBackendRead.MatchString(report)
+		inStockEtcd := onField || onBackend
 		if !inStockEtcd && strings.TrimSpace(report) != "" {
 			reports = append(reports, report)
 		}
@@ -35,6 +40,8 @@ func TestOnlyTheRaceInEtcdAuthStoreIsIgnored(t *testing.T) {
 	const (
 		recovery = "go.etcd.io/etcd/server/v3/auth.(*authStore).Recover()"
 		check    = "go.etcd.io/etcd/server/v3/auth.(*authStore).IsAdminPermitted()"
+		create   = "go.etcd.io/etcd/server/v3/storage/schema.NewAuthBackend()"
+		use      = "go.etcd.io/etcd/server/v3/storage/schema.(*authBackend).ReadTx()"
 		hook     = "github.com/raftdv/dv/raftdv/etcdhook.Propose()"
 	)
 	report := func(writer, reader string) string {
@@ -49,6 +56,8 @@ func TestOnlyTheRaceInEtcdAuthStoreIsIgnored(t *testing.T) {
 		want   int
 	}{
 		"the race in etcd":         {output: report(recovery, check), want: 0},
+		"the same on the backend":  {output: report(create, use), want: 0},
+		"a hook reads the backend": {output: report(create, hook), want: 1},
 		"a hook reads":             {output: report(recovery, hook), want: 1},
 		"a hook writes":            {output: report(hook, check), want: 1},
 		"a hook that etcd calls":   {output: report(hook+"\n  "+recovery, check), want: 1},
