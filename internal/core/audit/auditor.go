@@ -90,7 +90,7 @@ type Peer struct {
 	Signs bool
 	// Reachable is true if the transport has a route to the peer.
 	Reachable bool
-	// LastReceived is when the peer's last row or message arrived. Summary is the audit section of
+	// LastReceived is when the peer's last row arrived. Summary is the audit section of
 	// that row.
 	LastReceived time.Duration
 	Summary      []byte
@@ -121,7 +121,7 @@ const (
 	idleStep = time.Second
 	busyStep = 100 * time.Millisecond
 	// quarantineSupportTimeout is how long a peer's support for a quarantine counts after its last
-	// row or message.
+	// row.
 	quarantineSupportTimeout = 3 * idleStep / 2
 	// forgetAfter is how long the state of a removed peer is kept. etcd removes and re-adds all
 	// peers when it applies a snapshot.

@@ -12,7 +12,7 @@ const (
 	signingTimeout = 2 * time.Second
 	// fetchPatience is the factor by which the timeout grows for a statement that the peer has announced.
 	fetchPatience = 5
-	// maxSilence is the longest time without a row or message in which a peer counts as active. To measure
+	// maxSilence is the longest time without a row in which a peer counts as active. To measure
 	// that, the auditor runs every obligationStep while the peer owes a signature.
 	maxSilence     = 700 * time.Millisecond
 	obligationStep = 250 * time.Millisecond

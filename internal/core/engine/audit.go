@@ -42,6 +42,8 @@ type Audit struct {
 
 // auditPeer is the audit state of a peer's current incarnation.
 type auditPeer struct {
+	// heardAt is when the peer's last row arrived. Raft's messages do not count, because rafthttp may still
+	// carry them while the connection for rows and statements is broken.
 	heardAt  time.Duration
 	summary  []byte
 	leads    uint64        // last term in which the peer was recorded as the leader
@@ -116,9 +118,7 @@ func (a *Audit) received(p *peer, m *raftpb.Message) {
 		return
 	}
 
-	s := a.byPeer.of(p.id)
-	s.heardAt = a.now
-	a.noteMessage(p.id, m, &s.leads)
+	a.noteMessage(p.id, m, &a.byPeer.of(p.id).leads)
 }
 
 func (a *Audit) sent(msgs []*raftpb.Message) {

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"testing"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -63,5 +64,15 @@ func TestQuarantinedMemberCanOnlyFollow(t *testing.T) {
 		if p.Receive(p.now(), 1, m) != want || p.Arbiter().Hears(1) {
 			t.Errorf("Receive(%v): want %v and a sender that the arbiter treats as dead; Hears() = %v", m, want, p.Arbiter().Hears(1))
 		}
+	}
+}
+
+func TestRaftMessagesDoNotShowThatPeersStatementsCanArrive(t *testing.T) {
+	e, _ := newStrictFollower(t)
+	e.pass(time.Second)
+	e.claims(2, raftpb.MsgHeartbeat)
+
+	if heardAt := e.Audit.byPeer.of(2).heardAt; heardAt != 0 {
+		t.Errorf("the peer counts as heard at %v", heardAt)
 	}
 }
