@@ -20,7 +20,7 @@ func TestByzantineAttacksReceiveExpectedVerdicts(t *testing.T) {
 			continue
 		}
 
-		for _, cfg := range []Config{{Members: 3}, {Members: 5}, {Members: 3, Strict: true}} {
+		for _, cfg := range []Config{{Members: 3}, {Members: 5}, {Members: 3, Strict: true}, {Members: 5, Strict: true}} {
 			cfg.Seed = *firstSeed + uint64(i)
 			want, prevented := a.Expectation(cfg.Strict)
 			o := attack(t, a.Name, cfg, func(c *cluster) {
