@@ -22,6 +22,7 @@ type Event struct {
 	Bypass   *BypassEvent    `json:"bypass,omitempty"`
 	Mismatch *DigestMismatch `json:"mismatch,omitempty"`
 	Rollback *RollbackEvent  `json:"rollback,omitempty"`
+	Health   *HealthEvent    `json:"health,omitempty"`
 	Data     *DataFinding    `json:"data,omitempty"`
 	Audit    *AuditReport    `json:"audit,omitempty"`
 }
@@ -50,6 +51,8 @@ func (e *Event) String() string {
 		return e.Election.text(e.Peer)
 	case e.Rollback != nil:
 		return e.Rollback.Text
+	case e.Health != nil:
+		return e.Health.text()
 	case e.Data != nil:
 		return e.Data.String()
 	case e.Audit != nil:

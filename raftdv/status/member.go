@@ -25,6 +25,8 @@ type Member struct {
 	ClusterFeatures []string `json:"cluster_features"`
 	// Fabrics is in order of preference.
 	Fabrics []Fabric `json:"fabrics"`
+	// Health is nil unless the member is an etcd member.
+	Health *Health `json:"health,omitempty"`
 	// Elections is nil if the transport does not know the cluster's membership.
 	Elections *Elections `json:"elections,omitempty"`
 	Order     *Order     `json:"order,omitempty"`
