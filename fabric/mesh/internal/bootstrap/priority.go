@@ -5,9 +5,9 @@ import (
 	"errors"
 	"log/slog"
 	"net"
-	"syscall"
 
 	"github.com/raftdv/dv/fabric/internal/priority"
+	"github.com/raftdv/dv/fabric/internal/wrapped"
 )
 
 // With Config.Priority, every connection is marked as soon as this package holds it: when a dial
@@ -44,12 +44,7 @@ func (l *Local) setPriority(conn net.Conn, value int) {
 }
 
 func setSocketPriority(conn net.Conn, value int) error {
-	// Any type that embeds a socket will do. The connections of etcd's listener are of such a type.
-	hasSocket := func(c net.Conn) bool {
-		_, ok := c.(syscall.Conn)
-		return ok
-	}
-	socket, ok := under(conn, hasSocket).(syscall.Conn)
+	socket, ok := wrapped.Socket(conn)
 	if !ok {
 		return errNoSocket
 	}

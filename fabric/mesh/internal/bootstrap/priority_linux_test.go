@@ -9,6 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"github.com/raftdv/dv/fabric/internal/wrapped"
 )
 
 // etcd's listener wraps its sockets in several types, of which the innermost is not a net.TCPConn.
@@ -31,7 +33,7 @@ func TestPriorityReachesSocketOfEtcdListener(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	inner, _ := unwrap(accepted)
+	inner, _ := wrapped.Unwrap(accepted)
 	raw, err := inner.(syscall.Conn).SyscallConn()
 	if err != nil {
 		t.Fatal(err)

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"reflect"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/internal/wrapped"
 )
 
 const exporterLabel = "EXPORTER-raftdv-bootstrap-v1"
@@ -15,25 +15,6 @@ const exporterLabel = "EXPORTER-raftdv-bootstrap-v1"
 // errNoExporter means that a connection should use TLS but its TLS session is inaccessible. The
 // udp, shm and verbs fabrics must not be used then.
 var errNoExporter = errors.New("cannot access the connection's TLS session to export keying material")
-
-// maxWrappers limits how many connection wrappers are unwrapped.
-const maxWrappers = 8
-
-// under unwraps c until it finds a connection for which wanted returns true. It returns nil if
-// there is none.
-func under(c net.Conn, wanted func(net.Conn) bool) net.Conn {
-	for range maxWrappers {
-		if wanted(c) {
-			return c
-		}
-		inner, ok := unwrap(c)
-		if !ok {
-			return nil
-		}
-		c = inner
-	}
-	return nil
-}
 
 // tlsState returns the TLS session under a hijacked connection, or nil if there is none or it is
 // inaccessible. net/http does not report the session if the program serves peers through a
@@ -43,7 +24,7 @@ func tlsState(c net.Conn) *tls.ConnectionState {
 		_, ok := c.(*tls.Conn)
 		return ok
 	}
-	t, ok := under(c, isTLS).(*tls.Conn)
+	t, ok := wrapped.Find(c, isTLS).(*tls.Conn)
 	if !ok {
 		return nil
 	}
@@ -54,33 +35,13 @@ func tlsState(c net.Conn) *tls.ConnectionState {
 
 // socketUnder returns the TCP or Unix socket under c, or nil if it is inaccessible.
 func socketUnder(c net.Conn) net.Conn {
-	return under(c, func(c net.Conn) bool {
+	return wrapped.Find(c, func(c net.Conn) bool {
 		switch c.(type) {
 		case *net.TCPConn, *net.UnixConn:
 			return true
 		}
 		return false
 	})
-}
-
-// unwrap returns the connection that c returns from NetConn, or embeds as an exported field Conn as
-// cmux.MuxConn and deadlineConn do.
-func unwrap(c net.Conn) (net.Conn, bool) {
-	if n, ok := c.(interface{ NetConn() net.Conn }); ok {
-		return n.NetConn(), true
-	}
-
-	v := reflect.Indirect(reflect.ValueOf(c))
-	if v.Kind() != reflect.Struct {
-		return nil, false
-	}
-	f := v.FieldByName("Conn")
-	if !f.IsValid() || !f.CanInterface() {
-		return nil, false
-	}
-
-	inner, ok := reflect.TypeAssert[net.Conn](f)
-	return inner, ok && inner != nil
 }
 
 // exporter returns the keying material of a TLS session.

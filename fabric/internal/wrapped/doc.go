@@ -1,0 +1,2 @@
+// Package wrapped finds the connections under the wrappers of a [net.Conn], such as TLS.
+package wrapped
