@@ -114,6 +114,7 @@ func counters(s fabric.LinkStats) []uint64 {
 		s.DatagramsSent, s.DatagramsReceived,
 		s.RowsSent, s.RowsReceived,
 		s.Retransmissions, s.Refused,
+		s.PacketsResolved, s.PacketsLost,
 	}
 	for _, l := range s.Lane {
 		all = append(all, l.Sent, l.Delivered, l.Acked, l.Lost, l.NoCredit, l.Gaps)

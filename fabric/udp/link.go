@@ -139,6 +139,7 @@ type link struct {
 	reorderThreshold uint64         // grows from packetThreshold to maxPacketThreshold; never shrinks
 	ptoCount         uint           // consecutive probe timeouts
 	ptoProbes        int            // probe packets that may be sent regardless of the congestion window
+	lossRate         lossMeter
 
 	// What the next packet carries, and when it may be sent.
 	paceAt           int64 // when the pacer allows the next packet, or 0
@@ -314,6 +315,7 @@ func (l *link) markUp(now int64) {
 	// losses detected so far, and recoveryStart excuses the probes that are still in flight.
 	l.cc.init()
 	l.cc.recoveryStart = now
+	l.lossRate.restart(l.sent.next())
 
 	// The peer may have missed the newest row while the link was down.
 	if l.row.seq > l.row.acked {

@@ -207,6 +207,7 @@ func (l *link) buildMTUProbe(now int64, b []byte, size int) (packet, bool) {
 	w := append(b[:headerLen], chunkPing)
 	clear(b[len(w) : size-tagLen])
 	l.mtu.onProbeSent()
+	l.lossRate.onProbeSent(l.sent.next())
 	return l.finishPacket(now, b[:size-tagLen], &sentPacket{at: now, inFlight: true, mtuProbe: true})
 }
 

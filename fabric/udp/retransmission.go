@@ -39,6 +39,11 @@ func (l *link) onAck(now int64, b []byte, ev *events) {
 	var a ackReader
 	a.open(b)
 
+	// An ack that was overtaken may show gaps that have been filled since.
+	if l.phase == phaseUp && a.largest >= l.largestAcked {
+		l.lossRate.onAck(now, a, l.reorderThreshold, &l.stats)
+	}
+
 	// Look the largest packet up first. After the loop it is marked as acknowledged, whether this
 	// chunk brought the news or only repeated it.
 	newest := l.sent.unacked(a.largest)
