@@ -36,6 +36,7 @@ type peer struct {
 	epoch       uint64               // generation of the outgoing frame numbering; see preface.epoch
 	next        [fabric.Lanes]uint64 // next sequence numbers while no sending connection is attached
 	sent        [fabric.Lanes]uint64 // frames accepted on earlier connections
+	packets     packetCounts         // as of the last call of Stats
 	events      []fabric.LinkState   // link events not yet reported, at most maxEvents
 	notifying   bool                 // notifyLoop is running
 }
@@ -153,6 +154,7 @@ func (q *peer) attachSend(s Session, conn net.Conn, buffered []byte) (*sendConn,
 	}
 
 	c := newSendConn(q, s, conn, q.next)
+	c.lossRate = newLossMeter(conn, s.Socket)
 	q.send.Store(c)
 	q.p.wg.Go(c.writeLoop)
 	q.p.wg.Go(func() { c.readAcks(buffered) })
@@ -175,6 +177,7 @@ func (q *peer) attachReceive(s Session, conn net.Conn, buffered []byte) (*recvCo
 	}
 
 	c := newRecvConn(q, s, conn, buffered)
+	c.lossRate = newLossMeter(conn, s.Socket)
 	q.recv = c
 	q.p.wg.Go(c.readLoop)
 	q.p.wg.Go(c.ackLoop)

@@ -21,6 +21,8 @@ type recvConn struct {
 	done    chan struct{}
 	ackDone chan struct{}
 
+	lossRate lossMeter // guarded by q.mu
+
 	failed    atomic.Pointer[ConnError]
 	lastRead  atomic.Int64 // start of the idle timeout
 	inHandler atomic.Bool  // the reader is processing frames or waiting for the handler

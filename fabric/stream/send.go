@@ -41,6 +41,8 @@ type sendConn struct {
 	done    chan struct{}
 	ackDone chan struct{}
 
+	lossRate lossMeter // guarded by q.mu
+
 	lastRead   atomic.Int64 // when the ack reader last received data
 	writeStart atomic.Int64 // when the write in progress began, or 0
 	inResolve  atomic.Bool  // the ack reader is calling Handler.Resolve

@@ -31,7 +31,15 @@ func (q *peer) linkStats() fabric.LinkStats {
 	if c := q.send.Load(); c != nil {
 		r.Up = true
 		c.addTo(&r)
+		c.lossRate.sample(&q.packets)
 	}
+
+	// The receiving connection carries acknowledgements to the peer, over the same path.
+	if q.recv != nil {
+		q.recv.lossRate.sample(&q.packets)
+	}
+	r.PacketsResolved = q.packets.resolved
+	r.PacketsLost = q.packets.lost
 	return r
 }
 

@@ -1,0 +1,40 @@
+package stream
+
+import (
+	"net"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/raftdv/dv/fabric/internal/wrapped"
+)
+
+// newLossMeter returns a meter for conn, which counts nothing unless conn leads to a TCP socket. socket
+// is Session.Socket, and may be nil.
+func newLossMeter(conn, socket net.Conn) lossMeter {
+	if socket != nil {
+		conn = socket
+	}
+	s, ok := wrapped.Socket(conn)
+	if !ok {
+		return lossMeter{}
+	}
+	raw, err := s.SyscallConn()
+	if err != nil {
+		return lossMeter{}
+	}
+
+	read := func() (c tcpCounters, ok bool) {
+		// Control fails only if the connection is closed, and ok then stays false.
+		_ = raw.Control(func(fd uintptr) {
+			info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+			if err != nil {
+				return
+			}
+			c.sent = info.Data_segs_out
+			c.lost = info.Total_retrans - info.Retrans - info.Dsack_dups
+			ok = true
+		})
+		return c, ok
+	}
+	return lossMeter{read: read}
+}
