@@ -57,6 +57,8 @@ const (
 	SectionDigest = 9
 	// SectionData holds the digests of a raft member's state machine at some recent indexes.
 	SectionData = 10
+	// SectionHealth holds a raft member's account of its own health.
+	SectionHealth = 11
 	// SectionConfirmation holds a leader's request to confirm its leadership, or a voter's
 	// response.
 	SectionConfirmation = 16

@@ -30,6 +30,7 @@ type components struct {
 	inner Fallback    // fallback.go: carries the messages to peers that no fabric reaches
 	links *mesh.Links // links.go: the network layer
 	ports portSet     // ports.go: the open fabrics
+	disk  diskMeter   // disk_meter.go: times the writes to the disk of raft's log
 	peers peerSet     // peers.go: the other members
 
 	driver   driver           // driver.go: runs the protocol engine with a lock and a clock
@@ -51,6 +52,7 @@ type components struct {
 	orderer    orderer         // order.go: group membership views, and reports on ordered delivery
 	rollbacks  rollbackTracker // rollback.go: reports members that restarted with an older log
 	data       dataReporter    // data.go: reports members whose state machine is wrong
+	health     healthReporter  // health.go: reports members that are impaired
 	membership membership      // membership.go: follows raft's configuration
 	writeGate  writeGate       // catchup.go: delays writes after a start or a stall
 	proposer   proposer        // propose.go: retries lost proposals
@@ -85,11 +87,13 @@ func (t *Transport) assemble() {
 	driver.env = e
 	driver.ports = ports
 	driver.peers = peers
+	driver.disk = &t.disk
 	driver.output = t.dispatch
 	t.notifier = notifier{env: e, driver: driver, wake: newSignal()}
 	t.files = stateFiles{
 		env:           e,
 		driver:        driver,
+		disk:          &t.disk,
 		viewState:     make(chan []byte, 1),
 		peerPositions: make(chan []byte, 1),
 		probes:        newSignal(),
@@ -124,13 +128,15 @@ func (t *Transport) assemble() {
 		errorC:   t.ErrorC,
 		byMember: map[fabric.MemberID]status.Rollback{},
 	}
-	t.data = dataReporter{env: e, driver: driver, notifier: &t.notifier, limiters: map[fabric.MemberID]*rate.Limiter{}}
+	t.data = dataReporter{env: e, driver: driver, notifier: &t.notifier}
+	t.health = healthReporter{env: e, driver: driver, notifier: &t.notifier, transfers: map[status.Cause]uint64{}}
 	t.membership = membership{
 		env:       e,
 		peers:     peers,
 		driver:    driver,
 		elections: &t.elections,
 		orderer:   &t.orderer,
+		health:    &t.health,
 		wake:      newSignal(),
 		wanted:    e.cfg.Elections,
 	}

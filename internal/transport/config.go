@@ -81,10 +81,10 @@ type Config struct {
 	// called concurrently, for the entries of every proposal that arrives from the network. Such a
 	// proposal never reaches raft, and its sender is reported unless the error is a BlamelessError.
 	CheckProposal func(*raftpb.Entry) error
-	// ApplyStalled reports whether the program is unable to apply committed entries at the moment, or has
-	// a damaged state machine. Fast elections avoid such a member. It is called several times a second
-	// with a lock held, so it must not block. The default is nil: the member can always apply.
-	ApplyStalled func() bool
+	// Health, if not nil, makes the members exchange their health. Fast elections then avoid a member that
+	// is impaired. It requires Members and LogDir, and the program must call Transport.BeginWrite and
+	// Transport.EndWrite.
+	Health *HealthConfig
 	// ProposalID enables the retries of Transport.Propose. It returns a number that identifies the
 	// proposal in an entry among those of all members and all restarts, or 0 if the entry has none.
 	// It is called for most entries with a lock held, so it must be fast, and it must not panic on
@@ -279,6 +279,10 @@ func (c *Config) checkFeatures() error {
 	if countsVoters && c.Members == nil {
 		errs = append(errs, errors.New(
 			"the options QuorumReads, EarlyCommit and ConfirmLeader require Config.Members to be set"))
+	}
+
+	if c.Health != nil && (c.Members == nil || c.LogDir == "") {
+		errs = append(errs, errors.New("the option Health requires Config.Members and Config.LogDir to be set"))
 	}
 
 	if c.Rollback > RollbackOff {

@@ -124,7 +124,10 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 func (h *controlHandler) Died() {
 	p := h.peer
 	h.driver.input(func(e *engine.Engine, now ordered.Instant) {
-		h.driver.checkApply()
+		// An election may begin now, in which the member's health counts.
+		if h.cfg.Health != nil {
+			h.driver.updateHealth(now)
+		}
 		e.Gone(now, p.member)
 	})
 }

@@ -3,11 +3,8 @@ package transport
 import (
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"time"
-
-	"golang.org/x/time/rate"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/datacheck"
@@ -45,14 +42,6 @@ func (d *driver) checkData(now ordered.Instant) {
 	}
 }
 
-// A faulty member can change its row many times a second. Changes of the findings about one member are
-// therefore reported in bursts of at most maxDataReports, and then once in each dataReportInterval. The
-// status and the metrics are not limited.
-const (
-	maxDataReports     = 16
-	dataReportInterval = 10 * time.Second
-)
-
 // A dataReporter reports the findings about the members' data.
 type dataReporter struct {
 	*env
@@ -61,7 +50,7 @@ type dataReporter struct {
 
 	// These fields are guarded by driver.mu.
 	findings []status.DataFinding
-	limiters map[fabric.MemberID]*rate.Limiter
+	limit    reportLimit
 }
 
 // refresh takes the engine's findings, and reports those that have begun or ended. The caller must hold
@@ -93,12 +82,7 @@ func (r *dataReporter) refresh() {
 }
 
 func (r *dataReporter) report(level slog.Level, f status.DataFinding) {
-	// A limiter that is full equals a new one, so removed members leave none behind.
-	maps.DeleteFunc(r.limiters, func(_ fabric.MemberID, l *rate.Limiter) bool { return l.Tokens() >= maxDataReports })
-	if r.limiters[f.Member] == nil {
-		r.limiters[f.Member] = rate.NewLimiter(rate.Every(dataReportInterval), maxDataReports)
-	}
-	if !r.limiters[f.Member].Allow() {
+	if !r.limit.allow(f.Member) {
 		return
 	}
 

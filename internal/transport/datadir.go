@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 
 	"github.com/raftdv/dv/barrier"
@@ -29,7 +31,7 @@ import (
 //	EvidenceDir        dv-evidence/      package auditor      for members' keys, and for evidence
 //	(package etcdhook) dv-unverified     package integrity    when the database does not match the log
 //	(package etcdhook) dv-revisions      package revindex     after the revision changes, and at shutdown
-//	LogDir             wal/dv-probe.tmp  runProbes            during a disk probe; removed at once
+//	LogDir             wal/dv-probe.tmp  runProbes            by each disk probe; removed at a stop
 //
 // Received snapshots are saved through Transport.Snapshotter, as with rafthttp.
 
@@ -41,6 +43,7 @@ const viewRetry = time.Second
 type stateFiles struct {
 	*env
 	driver *driver
+	disk   *diskMeter
 
 	viewState     chan []byte   // the newest unwritten contents of Config.ViewFile
 	peerPositions chan []byte   // the newest unwritten contents of Config.PeerPositionsFile
@@ -183,9 +186,19 @@ func (sf *stateFiles) flush() {
 // its WAL directory.
 const probeFile = "dv-probe.tmp"
 
-// runProbes writes a small file whenever the arbiter asks whether the local disk still responds. It
+// probeLogInterval is the minimum time between two warnings about failed probes.
+const probeLogInterval = time.Minute
+
+// runProbes writes a small file whenever the engine asks whether the local disk still responds. It
 // has its own goroutine because such a probe blocks for as long as the disk does.
 func (sf *stateFiles) runProbes() {
+	// The file stays between the probes, so that a copy of the directory does not see it vanish.
+	path := filepath.Join(sf.cfg.LogDir, probeFile)
+	if sf.cfg.LogDir != "" {
+		defer os.Remove(path)
+	}
+
+	warning := rate.Sometimes{Interval: probeLogInterval}
 	for {
 		select {
 		case <-sf.probes:
@@ -194,20 +207,25 @@ func (sf *stateFiles) runProbes() {
 		}
 
 		// An error is a response too. The arbiter asks only whether the disk hangs.
-		err := writeAndSync(filepath.Join(sf.cfg.LogDir, probeFile))
+		sf.disk.begin(probeWriter)
+		err := writeAndSync(path)
+		sf.disk.end(probeWriter, err == nil)
 		sf.driver.input(func(e *engine.Engine, now ordered.Instant) { e.DiskProbed(now) })
+
 		if err != nil {
-			sf.lg.Warn("disk probe failed, so this member assumes that its disk is responsive; "+
-				"check the directory's free space and permissions",
-				sf.idField(), slog.Any("error", err))
+			warning.Do(func() {
+				sf.lg.Warn("disk probe failed, so this member assumes that its disk is responsive; "+
+					"check the directory's free space and permissions",
+					sf.idField(), slog.Any("error", err))
+			})
 		}
 	}
 }
 
-// writeAndSync writes a byte to a new file, syncs it as etcd syncs its log, and removes the file.
+// writeAndSync writes the first byte of a file, and syncs it as etcd syncs its log.
 // A sync alone would return at once on a frozen file system.
 func writeAndSync(path string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, fileutil.PrivateFileMode)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, fileutil.PrivateFileMode)
 	if err != nil {
 		return err
 	}
@@ -216,5 +234,5 @@ func writeAndSync(path string) error {
 	if err == nil {
 		err = fileutil.Fdatasync(f)
 	}
-	return errors.Join(err, f.Close(), os.Remove(path))
+	return errors.Join(err, f.Close())
 }

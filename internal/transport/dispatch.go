@@ -47,6 +47,9 @@ func (t *Transport) dispatch(out engine.Output) {
 	if out.DataFindings {
 		t.data.refresh()
 	}
+	if out.HealthChanged {
+		t.health.refresh()
+	}
 
 	if len(out.Ordered) > 0 {
 		t.inOrder.add(out.Ordered)

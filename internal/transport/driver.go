@@ -10,6 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -24,6 +25,7 @@ type driver struct {
 	*env
 	ports *portSet
 	peers *peerSet
+	disk  *diskMeter
 	// output receives the engine's output. It is called with mu held and must not block.
 	output func(engine.Output)
 
@@ -33,6 +35,10 @@ type driver struct {
 	writable chan struct{} // closed once the engine accepts proposals; see CatchUp
 	// inRaft counts the messages of all peers that are waiting for raft to accept them.
 	inRaft atomic.Int32
+
+	// links holds the packet counters for each peer. They were read at linksReadAt, which only run uses.
+	links       atomic.Pointer[[]health.Link]
+	linksReadAt time.Time
 
 	// callers is held by the one goroutine that waits for mu on behalf of a request; see lockForRequest.
 	callers sync.Mutex
@@ -150,20 +156,16 @@ func (d *driver) run() {
 
 		// The ports are asked before mu is taken, because they have locks of their own.
 		signs := d.peers.contacts()
+		d.readLinks()
 		d.input(func(e *engine.Engine, now ordered.Instant) {
 			d.alarm.Fired()
-			d.checkApply()
+			if e.Health.Due(now) {
+				d.updateHealth(now)
+			}
 			d.checkData(now)
 			e.Observe(now, signs)
 			e.Advance(now)
 		})
-	}
-}
-
-// checkApply tells the engine whether the program can apply entries. The caller must hold mu.
-func (d *driver) checkApply() {
-	if d.cfg.ApplyStalled != nil {
-		d.engine.SetApplyStalled(d.cfg.ApplyStalled())
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -78,6 +79,15 @@ func (t *Transport) engineConfig() engine.Config {
 			IdleAfter:     reach.WarmUpIdleAfter,
 			StallAfter:    t.cfg.ElectionTimeout,
 		},
+	}
+	if h := t.cfg.Health; h != nil {
+		cfg.Health = &health.Config{
+			Self:            t.self(),
+			ElectionTimeout: t.cfg.ElectionTimeout,
+			Transfers:       h.Transfers,
+			Retries:         t.cfg.ProposalID != nil,
+			Refuses:         h.Refuses,
+		}
 	}
 	if t.audit != nil {
 		cfg.SignEntries = t.audit.SignEntries

@@ -37,6 +37,14 @@ type Members struct {
 	// index first and the configuration afterwards. Zero means unknown. Quorum reads, early commit
 	// and leader confirmation require Applied.
 	Applied uint64
+	// Labels describes the members for the status. It may be nil, and must not be modified afterwards.
+	Labels map[fabric.MemberID]Label
+}
+
+// A Label holds what operators know a member by.
+type Label struct {
+	Name       string
+	ClientURLs []string
 }
 
 // MembersOf converts a configuration as returned by raft.Node.ApplyConfChange or stored in a
@@ -81,6 +89,7 @@ type membership struct {
 	driver    *driver
 	elections *electionTracker
 	orderer   *orderer
+	health    *healthReporter
 	wake      chan struct{} // asks run to refresh
 
 	// refreshMu serializes refreshes, so that an older configuration cannot replace a newer one.
@@ -123,13 +132,15 @@ func (s *membership) refresh() {
 	s.refreshMu.Lock()
 	defer s.refreshMu.Unlock()
 
-	m := s.cfg.Members().internal() // Call the program without holding driver.mu.
+	members := s.cfg.Members() // Call the program without holding driver.mu.
+	m := members.internal()
 	stock := s.unsupportedVoter(&m)
 	m.Stock = stock != ""
 	s.orderer.configure(&m)
 
 	var log func()
 	s.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		s.health.labels = members.Labels
 		s.applyMembers(e, now, m)
 		tooFast := s.applyMode(e, now)
 		log = s.explain(cmp.Or(tooFast, errorText(s.refused), stock))
@@ -284,7 +295,7 @@ func (s *membership) describeElections(state *status.Member) {
 }
 
 // PeerHealth reports whether a peer is suspected of having failed, and whether it has announced that
-// it cannot apply entries. Both are false while fast elections are off.
+// it cannot apply entries or is otherwise impaired. Both are false while fast elections are off.
 func (t *Transport) PeerHealth(id types.ID) (suspected, applyStalled bool) {
 	if t.cfg.Members == nil {
 		return false, false

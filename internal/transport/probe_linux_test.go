@@ -70,12 +70,20 @@ func stallLeader(t *testing.T, rafts []*raftNode, old *raftNode, thaw func()) {
 	leaderOf(t, rest)
 }
 
-func TestDiskProbeLeavesNoFile(t *testing.T) {
-	dir := t.TempDir()
-	if err := writeAndSync(filepath.Join(dir, probeFile)); err != nil {
-		t.Fatal(err)
-	}
-	if left, err := os.ReadDir(dir); err != nil || len(left) != 0 {
-		t.Errorf("the directory holds %v (%v), want nothing", left, err)
-	}
+func TestStoppedMemberLeavesNoProbeFile(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		dir := t.TempDir()
+		r := startRaftsWith(t, 1, ElectionsOn, func(_ int, o *nodeOptions) { o.config.LogDir = dir })[0]
+		exists := func() bool {
+			_, err := os.Stat(filepath.Join(dir, probeFile))
+			return err == nil
+		}
+
+		signal(r.dv.files.probes)
+		poll.Until(t, "the probe has written its file", exists)
+		r.dv.Stop()
+		if exists() {
+			t.Error("the file of the probe remains after the stop")
+		}
+	})
 }

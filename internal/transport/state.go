@@ -33,6 +33,7 @@ func (t *Transport) State() status.Member {
 			s.Rollbacks = append(s.Rollbacks, r)
 		}
 	}
+	s.Health = t.health.describe()
 	s.Data, _ = t.data.describe()
 
 	s.Audit, _ = t.audit.Status()

@@ -7,7 +7,6 @@ import (
 
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
-	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/internal/etcd/integrity"
 )
@@ -31,18 +30,15 @@ func (m *Member) configureDataCheck() {
 		return
 	}
 
-	c := &m.transport.Config
 	m.monitor = integrity.New(integrity.Config{
-		Logger:          m.cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
-		Server:          m.server,
-		Store:           m.store,
-		Transport:       m.transport,
-		RaftStatus:      func() raft.Status { return m.node.Status() },
-		ElectionTimeout: c.ElectionTimeout,
-		Quarantine:      m.settings.Exposed == ExposedQuarantine,
-		Start:           m.startRules(),
+		Logger:     m.cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
+		Server:     m.server,
+		Store:      m.store,
+		Transport:  m.transport,
+		Quarantine: m.settings.Exposed == ExposedQuarantine,
+		Start:      m.startRules(),
 	})
-	c.Data = m.monitor
+	m.transport.Config.Data = m.monitor
 }
 
 // CheckDatabase watches over the member's database until ctx is done. It exits the process if the

@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/raftdv/dv/internal/base/limit"
+	"github.com/raftdv/dv/internal/etcd/impairment"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -26,7 +27,8 @@ var (
 
 // HandleDebug registers the debug page on mux. The patched server calls it for every listener that
 // serves metrics. The page shows the members' addresses, so it requires the same credentials as
-// etcd's member list.
+// etcd's member list. HandleDebug also registers the check for load balancers, which is as public as
+// etcd's own.
 //
 // The admin API must not be served here. These listeners often need no credentials, and gRPC buffers a
 // request without limit if it arrives through an HTTP handler.
@@ -37,6 +39,7 @@ func (m *Member) HandleDebug(mux *http.ServeMux) {
 		needsTLS: slices.ContainsFunc(m.server.Config().ClientURLs, usesTLS),
 	}
 	mux.Handle(status.DebugPath, limit.Handler(page, limit.RequestTimeout))
+	mux.Handle(impairment.ServingPath, limit.Handler(m.supervisor, limit.RequestTimeout))
 }
 
 func usesTLS(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs" }

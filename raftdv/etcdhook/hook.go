@@ -12,7 +12,6 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/etcd/applystall"
 	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/etcd/peek"
 	"github.com/raftdv/dv/internal/transport"
@@ -113,7 +112,6 @@ func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.
 		PreVote:         cfg.PreVote,
 		CheckQuorum:     true, // etcd always enables it.
 		Members:         membersOf(server),
-		ApplyStalled:    applystall.New(server).Stalled,
 
 		Delivery:         delivery,
 		Audit:            s.Audit != SwitchOff,

@@ -20,6 +20,7 @@ import (
 
 	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/etcd/guard"
+	"github.com/raftdv/dv/internal/etcd/impairment"
 	"github.com/raftdv/dv/internal/etcd/integrity"
 	"github.com/raftdv/dv/internal/etcd/leases"
 	"github.com/raftdv/dv/internal/etcd/proposal"
@@ -79,11 +80,12 @@ type Server interface {
 // would.
 type Member struct {
 	// New sets these fields, unless the mode is ModeOff.
-	server    Server
-	cfg       config.ServerConfig // a copy, because etcd writes to its own while the transport runs
-	settings  Settings
-	transport *compat.Transport
-	admin     *admin.Server // shared by all client listeners
+	server     Server
+	cfg        config.ServerConfig // a copy, because etcd writes to its own while the transport runs
+	settings   Settings
+	transport  *compat.Transport
+	admin      *admin.Server // shared by all client listeners
+	supervisor *impairment.Supervisor
 
 	// These fields are nil if the data check is off.
 	store   Store
@@ -111,6 +113,7 @@ func (m *Member) init(server Server, s Settings, stock *rafthttp.Transport) {
 	m.configureProposals()
 	m.configureRollback()
 	m.configureDataCheck()
+	m.configureHealth()
 
 	// The lessor was wrapped earlier, because etcd's store needs it before there is a transport.
 	m.lessor.Connect(m.transport)

@@ -23,7 +23,9 @@ func membersOf(s clusterServer) func() transport.Members {
 		m := transport.Members{Applied: s.AppliedIndex()}
 		members, removed := s.DVMembership()
 
+		m.Labels = make(map[fabric.MemberID]transport.Label, len(members))
 		for _, member := range members {
+			m.Labels[fabric.MemberID(member.ID)] = transport.Label{Name: member.Name, ClientURLs: member.ClientURLs}
 			if member.IsLearner {
 				m.Learners = append(m.Learners, fabric.MemberID(member.ID))
 			} else {

@@ -228,6 +228,22 @@ var options = []option{
 		set: func(s *Settings, v string) error { return setString(&s.DataCheck, v) },
 	},
 	{
+		name: "leader-transfer",
+		arg:  "on|off",
+		def:  string(SwitchOn),
+		help: "on: a leader passes leadership on before it defragments, and if its disk is much slower than the " +
+			"others' or its data is damaged; off: it only reports that.",
+		set: func(s *Settings, v string) error { return setString(&s.LeaderTransfer, v) },
+	},
+	{
+		name: "drain",
+		arg:  "on|off",
+		def:  string(SwitchOff),
+		help: "on: an impaired member refuses clientv3's requests and ends its streams, so that they continue at " +
+			"another member, which requires that every client knows several endpoints; off: clients wait.",
+		set: func(s *Settings, v string) error { return setString(&s.Drain, v) },
+	},
+	{
 		name: "rollback",
 		arg:  "detect|recover|off",
 		def:  string(RollbackDetect),

@@ -153,6 +153,11 @@ type Settings struct {
 	// DataCheck makes the member check its records and compare its keys with its peers'. The default
 	// is on.
 	DataCheck Switch
+	// LeaderTransfer makes a leader pass leadership on before a defragmentation, and if its disk is slow or
+	// its data is damaged. The default is on.
+	LeaderTransfer Switch
+	// Drain makes an impaired member send clientv3 to another member. The default is off.
+	Drain Switch
 	// Rollback selects what happens to a member whose data directory was rolled back. The default
 	// is RollbackDetect.
 	Rollback Rollback
@@ -217,6 +222,8 @@ func (s Settings) WithDefaults() Settings {
 	s.QuorumReads = cmp.Or(s.QuorumReads, SwitchOn)
 	s.EarlyCommit = cmp.Or(s.EarlyCommit, SwitchOff)
 	s.DataCheck = cmp.Or(s.DataCheck, SwitchOn)
+	s.LeaderTransfer = cmp.Or(s.LeaderTransfer, SwitchOn)
+	s.Drain = cmp.Or(s.Drain, SwitchOff)
 	s.Rollback = cmp.Or(s.Rollback, RollbackDetect)
 	s.Audit = cmp.Or(s.Audit, SwitchOn)
 	s.Exposed = cmp.Or(s.Exposed, ExposedReport)
@@ -259,6 +266,8 @@ func (s Settings) Validate() error {
 		oneOf("dv-background-commit", s.BackgroundCommit, SwitchOn, SwitchOff),
 		oneOf("dv-revision-index", s.RevisionIndex, SwitchOn, SwitchOff),
 		oneOf("dv-data-check", s.DataCheck, SwitchOn, SwitchOff),
+		oneOf("dv-leader-transfer", s.LeaderTransfer, SwitchOn, SwitchOff),
+		oneOf("dv-drain", s.Drain, SwitchOn, SwitchOff),
 		s.validRecover(),
 		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackRecover, RollbackOff),
 		oneOf("dv-audit", s.Audit, SwitchOn, AuditStrict, SwitchOff),

@@ -43,9 +43,12 @@ func (m *Member) HandOver(ctx context.Context, voters func() []types.ID, stock f
 }
 
 // CallOptions returns the interceptors that let [Member.Drain] terminate the calls of a gRPC server, and
-// those that send the clients of a damaged member elsewhere. They must precede etcd's own.
+// those that send the clients of an impaired member elsewhere. They must precede etcd's own.
 func (m *Member) CallOptions() []grpc.ServerOption {
 	options := m.drain.ServerOptions(m.server.KV)
+	if m.supervisor != nil {
+		options = append(options, m.supervisor.ServerOptions()...)
+	}
 	if m.monitor != nil {
 		options = append(options, m.monitor.ServerOptions()...)
 	}

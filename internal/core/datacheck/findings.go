@@ -85,6 +85,9 @@ type Peer struct {
 	Diverged    bool
 }
 
+// Doubtful reports whether anything is known against the peer's data.
+func (p *Peer) Doubtful() bool { return p.Damaged || p.Diverged || p.Suspect }
+
 // State is what a Checker knows of all members.
 type State struct {
 	// Voter and Diverged describe the checker's own member.

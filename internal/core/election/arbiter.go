@@ -669,17 +669,19 @@ func (a *Arbiter) DiskProbed(now time.Duration) {
 	a.step()
 }
 
-// SetApplyStalled records whether this member is unable to apply committed entries. The peers learn
-// of a change with the next call of Advance.
-func (a *Arbiter) SetApplyStalled(stalled bool) {
-	a.raft.applyStalled = stalled
+// Health is the part of a member's health that matters to elections. A member for which either field is
+// set is nominated only if no other can win.
+type Health struct {
+	// CannotApply is set while the member is unable to apply committed entries.
+	CannotApply bool
+	// ShouldNotLead is set while the member is otherwise impaired. It is up to the caller to transfer
+	// leadership then.
+	ShouldNotLead bool
 }
 
-// SetDamaged records whether this member's data is damaged. Such a member is nominated like one that
-// cannot apply entries. It does not transfer leadership, because the arbiter does not know whose data is
-// sound.
-func (a *Arbiter) SetDamaged(damaged bool) {
-	a.raft.damaged = damaged
+// SetHealth records this member's health. The peers learn of a change with the next call of Advance.
+func (a *Arbiter) SetHealth(h Health) {
+	a.raft.health = h
 }
 
 // Abstain withdraws this member's endorsement, and keeps it from giving others for the given

@@ -24,9 +24,8 @@ type localRaft struct {
 	preVoteTerm  uint64 // term of raft's last pre-vote
 	lastCampaign claim  // last candidate and term for which raft received or sent a vote request
 
-	progress     uint64 // counts the iterations of the Ready loop
-	applyStalled bool   // the member cannot apply committed entries
-	damaged      bool   // the member's data is damaged
+	progress uint64 // counts the iterations of the Ready loop
+	health   Health
 	// writeAt is when raft last answered an append, or last received entries while it had no others
 	// waiting to be written.
 	writeAt time.Duration
@@ -150,5 +149,5 @@ func raisesTerm(m *raftpb.Message) bool {
 
 // isLastResort reports whether this member should lead only if no other member can.
 func (r *localRaft) isLastResort() bool {
-	return r.applyStalled || r.damaged
+	return r.health.CannotApply || r.health.ShouldNotLead
 }

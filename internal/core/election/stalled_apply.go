@@ -54,7 +54,7 @@ func (h *handOver) update() {
 		h.ledSince = h.now
 		h.wanted = term != h.transferTerm
 	}
-	if !h.raft.applyStalled || h.now > h.ledSince+handOverTimeouts*h.cfg.StallAfter {
+	if !h.raft.health.CannotApply || h.now > h.ledSince+handOverTimeouts*h.cfg.StallAfter {
 		h.wanted = false
 	}
 	if !h.wanted || h.now < h.ledSince+h.cfg.StallAfter/handOverShare {

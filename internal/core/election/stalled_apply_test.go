@@ -11,7 +11,7 @@ import (
 func stallFollowers(w *world, leader *node, n int) {
 	followers := slices.DeleteFunc(slices.Clone(w.nodes), func(m *node) bool { return m == leader })
 	for _, follower := range followers[:n] {
-		follower.arb.SetApplyStalled(true)
+		follower.arb.SetHealth(Health{CannotApply: true})
 	}
 }
 
@@ -42,7 +42,7 @@ func TestMemberThatCannotApplyIsElectedOnlyIfNoOtherCanWin(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%+v, seed %d: %v", tc, seed, err)
 			}
-			if w.leader().arb.raft.applyStalled && !allStalled {
+			if w.leader().arb.raft.health.CannotApply && !allStalled {
 				t.Errorf("%+v, seed %d: the new leader cannot apply", tc, seed)
 			}
 
@@ -76,11 +76,11 @@ func TestStalledMemberWithLongestLogHandsOverAfterItsElection(t *testing.T) {
 			}
 
 			w.run(w.now+2*time.Second, nil)
-			if w.err() != nil || w.leader().arb.raft.applyStalled {
+			if w.err() != nil || w.leader().arb.raft.health.CannotApply {
 				t.Errorf("%d voters, seed %d: the leader cannot apply, or the run failed: %v", voters, seed, w.err())
 			}
 			for _, id := range w.leaders {
-				if w.node(id).arb.raft.applyStalled {
+				if w.node(id).arb.raft.health.CannotApply {
 					elected++
 				}
 			}
@@ -104,7 +104,7 @@ func TestDamagedMemberIsLastResortButLeavesTransferToItsCaller(t *testing.T) {
 			run.before = func(started *world, leader *node, _ time.Duration) {
 				w = started
 				damaged = w.nodes[slices.IndexFunc(w.nodes, func(n *node) bool { return n != leader })]
-				damaged.arb.SetDamaged(true)
+				damaged.arb.SetHealth(Health{ShouldNotLead: true})
 			}
 			if _, err := run.run(); err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
@@ -135,7 +135,7 @@ func stableWorld() (*world, *node) {
 
 func TestLeaderThatStallsAfterItsElectionStays(t *testing.T) {
 	w, leader := stableWorld()
-	leader.arb.SetApplyStalled(true)
+	leader.arb.SetHealth(Health{CannotApply: true})
 	w.run(w.now+3*time.Second, nil)
 
 	if w.leader() != leader {
@@ -146,7 +146,7 @@ func TestLeaderThatStallsAfterItsElectionStays(t *testing.T) {
 func TestTransferToStalledMemberIsNotUndone(t *testing.T) {
 	w, leader := stableWorld()
 	successor := w.nodes[1]
-	successor.arb.SetApplyStalled(true)
+	successor.arb.SetHealth(Health{CannotApply: true})
 
 	leader.rn.TransferLeader(successor.id)
 	w.pump(leader)

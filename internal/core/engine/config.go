@@ -8,6 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -70,6 +71,9 @@ type Config struct {
 	// DataCheck makes members compare the digests of their state machines (data.go). The caller must call
 	// Configured and Data.Update.
 	DataCheck bool
+	// Health, if not nil, makes this member judge and publish its health (health.go). The caller must call
+	// Configured and Health.Update.
+	Health *health.Config
 	// IdleAfter is how long the short heartbeat interval is kept after the last sign of a failure,
 	// once the warm-up period is over. The default is 1s.
 	IdleAfter time.Duration

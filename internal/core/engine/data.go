@@ -45,9 +45,6 @@ func (d *Data) Due(now ordered.Instant) bool {
 func (d *Data) Update(now ordered.Instant, local datacheck.Local) {
 	d.begin(now)
 	d.updatedAt = d.now
-	if d.arbiter != nil {
-		d.arbiter.SetDamaged(local.Damage.Records > 0)
-	}
 
 	if changed := d.checker.Update(d.now, local); changed {
 		d.out.DataFindings = true

@@ -31,6 +31,7 @@ type Engine struct {
 	Rollback  *Rollback  // detects rolled-back disks
 	Audit     *Audit     // feeds the auditor
 	Data      *Data      // compares the members' state machines
+	Health    *Health    // judges this member's health
 	Order     *Order     // delivers raft's messages in one order
 
 	rows      *rows          // raft's acks in the row
@@ -52,6 +53,7 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 	}
 
 	positions := &positions{env: env, enabled: cfg.QuorumReads || cfg.EarlyCommit}
+	data := newData(env)
 	return &Engine{
 		env:       env,
 		Outbox:    &env.outbox,
@@ -62,7 +64,8 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 		Reads:     &Reads{env: env, log: positions},
 		Rollback:  &Rollback{env: env},
 		Audit:     &Audit{env: env, nextAt: now.Mono + auditEvery},
-		Data:      newData(env),
+		Data:      data,
+		Health:    newHealth(env, data),
 		Order:     newOrder(env),
 		rows:      &rows{env: env, writer: wire.NewRowWriter(cfg.Self)},
 		flow:      &flow{env: env},

@@ -35,6 +35,7 @@ func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Me
 // rollback.
 func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	e.begin(now)
+	e.Health.received(from, m)
 	dropReceipts(m)
 
 	// An attempt carries the term in which it may be appended, which implies nothing about the
@@ -193,7 +194,7 @@ func (e *Engine) rowToFeatures(p *peer, row *fabric.Row) error {
 		e.Rollback.maybeHandOver(p)
 	}
 
-	return cmp.Or(e.Confirmer.row(p, row), e.Data.row(p, row))
+	return cmp.Or(e.Confirmer.row(p, row), e.Data.row(p, row), e.Health.row(p, row))
 }
 
 // AgreedFrame processes a received frame that must be delivered in total order (fabric.ClassAgreed
@@ -422,6 +423,7 @@ func (e *Engine) Configured(now ordered.Instant, m election.Members) {
 	e.leaders.configured(&m)
 	e.Confirmer.configured(&m)
 	e.Data.configured(&m)
+	e.Health.configured(&m)
 	e.positions.configured(&m)
 
 	// A leader without peers sends no messages that carry its commit index.
@@ -504,14 +506,6 @@ func (e *Engine) SetMode(now ordered.Instant, mode election.Mode) {
 	e.begin(now)
 	e.arbiter.SetMode(e.now, mode)
 	e.takeArbiter()
-}
-
-// SetApplyStalled records whether this member is unable to apply committed entries. See
-// [election.Arbiter.SetApplyStalled].
-func (e *Engine) SetApplyStalled(stalled bool) {
-	if e.arbiter != nil {
-		e.arbiter.SetApplyStalled(stalled)
-	}
 }
 
 // DiskProbed records that the probe requested by Output.ProbeDisk has completed.
@@ -665,6 +659,7 @@ func (e *Engine) appendSections(b []byte, version uint64) []byte {
 		b = e.Order.appendDigests(b)
 	}
 	b = e.Data.appendSection(b, limit+len(links))
+	b = e.Health.appendSection(b, limit+len(links))
 	if confirmation != nil {
 		b = confirmation.AppendSection(b)
 	}
@@ -741,6 +736,7 @@ func (e *Engine) Deadline() time.Duration {
 		e.Proposals.deadline(),
 		e.Rollback.deadline(),
 		e.Data.deadline(),
+		e.Health.deadline(),
 		e.Audit.deadline(),
 		e.verifier.deadline(),
 	)
@@ -797,6 +793,7 @@ func (e *Engine) Observe(now ordered.Instant, activity []reach.Activity) {
 	e.rows.sendToAll()
 	e.router.Published(e.now)
 	e.Data.published()
+	e.Health.published()
 	e.Audit.published()
 	if e.endpoint != nil {
 		e.endpoint.Published(e.instant)
@@ -804,6 +801,7 @@ func (e *Engine) Observe(now ordered.Instant, activity []reach.Activity) {
 }
 
 func (e *Engine) observe(p *peer, a reach.Activity) {
+	e.Health.observe(p, a)
 	if e.peers.isExcluded(p.id) {
 		a.Heard = 0
 	}

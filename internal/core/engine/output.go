@@ -30,6 +30,8 @@ type Output struct {
 	Findings []audit.Finding
 	// DataFindings is set when the result of Data.Findings has changed.
 	DataFindings bool
+	// HealthChanged is set when the cause of some member has changed, or whether it is impaired or drains.
+	HealthChanged bool
 	// Rollbacks lists events about members whose disks were rolled back.
 	Rollbacks []RollbackEvent
 	// Raft lists messages to pass to raft, in order and before the message that Receive has
@@ -66,7 +68,7 @@ type Output struct {
 
 func (o *Output) empty() bool {
 	forDisk := o.Save != nil || o.PeerPositions != nil || o.ProbeDisk
-	results := o.Audit != nil || o.Read.Question != 0 || o.Confirm || o.DataFindings
+	results := o.Audit != nil || o.Read.Question != 0 || o.Confirm || o.DataFindings || o.HealthChanged
 	forRaft := len(o.Raft) + len(o.Lost) + len(o.Discarded) + len(o.Unreachable)
 	events := len(o.Findings) + len(o.Rollbacks) + len(o.Elections) + len(o.Routes) + len(o.Links)
 	order := len(o.Order) + len(o.Ordered) + len(o.Bypasses) + len(o.Mismatches) + len(o.Faults)

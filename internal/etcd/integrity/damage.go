@@ -4,11 +4,7 @@ import (
 	"context"
 	"time"
 
-	"go.uber.org/zap"
-
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/raftdv/dv/internal/core/datacheck"
 )
@@ -21,13 +17,6 @@ const (
 	scrubSteps    = 5
 	scrubStepKeys = 100
 	scrubBytes    = 2 << 20
-
-	// A transfer of leadership pauses writes. The time between two attempts therefore doubles from
-	// minYieldPause to maxYieldPause for as long as the damage lasts.
-	minYieldPause = time.Second
-	maxYieldPause = 5 * time.Minute
-	// maxSuccessorLag is how many committed entries a successor may lack.
-	maxSuccessorLag = 1000
 )
 
 // patrol scrubs the database and reacts to damage, until ctx is done.
@@ -35,7 +24,6 @@ func (m *Monitor) patrol(ctx context.Context) {
 	tick := time.NewTicker(patrolInterval)
 	defer tick.Stop()
 
-	var yield backoff
 	for round := 0; ; round++ {
 		select {
 		case <-tick.C:
@@ -47,31 +35,10 @@ func (m *Monitor) patrol(ctx context.Context) {
 			m.cfg.Store.Recheck(round)
 			m.scrub()
 		}
-		if !m.Damaged() {
-			yield = backoff{}
-			m.setRefusing(false)
-			continue
-		}
 
-		peers := m.cfg.Transport.DataState()
-		m.setRefusing(m.cfg.Quarantine && m.majorityCanServe(peers))
-		if !time.Now().Before(yield.next) {
-			if attempted := m.yieldLeadership(ctx, peers); attempted {
-				yield.extend()
-			}
-		}
+		quarantined := m.cfg.Quarantine && m.Damaged()
+		m.setRefusing(quarantined && m.majorityCanServe(m.cfg.Transport.DataState()))
 	}
-}
-
-// A backoff spaces the attempts to yield leadership.
-type backoff struct {
-	pause time.Duration
-	next  time.Time
-}
-
-func (b *backoff) extend() {
-	b.pause = min(max(2*b.pause, minYieldPause), maxYieldPause)
-	b.next = time.Now().Add(b.pause)
 }
 
 // scrub checks the records of one interval.
@@ -90,8 +57,7 @@ func (m *Monitor) scrub() {
 // isSound reports whether a peer is a reachable voter against whose data nothing is known.
 func (m *Monitor) isSound(p datacheck.Peer) bool {
 	reachable := !m.cfg.Transport.ActiveSince(types.ID(p.ID)).IsZero()
-	doubtful := p.Damaged || p.Diverged || p.Suspect
-	return p.Voter && reachable && !doubtful
+	return p.Voter && reachable && !p.Doubtful()
 }
 
 // majorityCanServe reports whether the sound peers are a majority of the voters.
@@ -120,49 +86,4 @@ func (m *Monitor) setRefusing(refusing bool) {
 	} else {
 		m.cfg.Logger.Info("this member serves clients again, because its damage is gone or too few others are sound")
 	}
-}
-
-// yieldLeadership transfers leadership if this member leads and a sound peer can take over. The
-// snapshots of a leader would copy its damage to other members.
-func (m *Monitor) yieldLeadership(ctx context.Context, s datacheck.State) (attempted bool) {
-	self := m.cfg.Server.MemberID()
-	if m.cfg.Server.Leader() != self {
-		return false
-	}
-	successor := m.chooseSuccessor(s.Peers)
-	if successor == raft.None {
-		return false
-	}
-
-	field := zap.Stringer("successor", types.ID(successor))
-	m.cfg.Logger.Warn("transferring leadership, because this member's database is damaged", field)
-
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.ElectionTimeout)
-	defer cancel()
-	if err := m.cfg.Server.MoveLeader(ctx, uint64(self), successor); err != nil {
-		m.cfg.Logger.Warn("failed to transfer leadership; will try again", field, zap.Error(err))
-	}
-	return true
-}
-
-// chooseSuccessor returns the sound and healthy peer with the longest log, or raft.None. It passes over
-// peers that are far behind, because raft accepts no writes until the successor has caught up.
-func (m *Monitor) chooseSuccessor(peers []datacheck.Peer) (successor uint64) {
-	status := m.cfg.RaftStatus()
-
-	var longest uint64
-	for _, p := range peers {
-		suspected, stalled := m.cfg.Transport.PeerHealth(types.ID(p.ID))
-		if !m.isSound(p) || suspected || stalled {
-			continue
-		}
-
-		progress := status.Progress[uint64(p.ID)]
-		keepsUp := progress.State == tracker.StateReplicate && progress.Match+maxSuccessorLag >= status.GetCommit()
-		if keepsUp && progress.Match > longest {
-			successor = uint64(p.ID)
-			longest = progress.Match
-		}
-	}
-	return successor
 }

@@ -2,7 +2,6 @@ package integrity
 
 import (
 	"context"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,49 +9,34 @@ import (
 	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/raftpb"
-	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/raftdv/dv/internal/core/datacheck"
 )
 
-const commitIndex = 5000
-
-// A fakeMember is the server, store and transport of member 1, which leads members 2 and 3. Its
-// transfers of leadership have no effect.
+// A fakeMember is the server, store and transport of member 1, whose peers are 2 and 3.
 type fakeMember struct {
 	Server
 	Transport
 
-	damaged   int
-	locked    bool
-	keyBytes  int
-	peers     []datacheck.Peer
-	down      types.ID
-	progress  map[uint64]tracker.Progress
-	transfers []uint64
-	scrubbed  int
+	damaged  int
+	locked   bool
+	keyBytes int
+	peers    []datacheck.Peer
+	down     types.ID
+	scrubbed int
 }
 
 func newFakeMember() *fakeMember {
 	return &fakeMember{
 		damaged: 1,
 		peers:   []datacheck.Peer{{ID: 2, Voter: true}, {ID: 3, Voter: true}},
-		progress: map[uint64]tracker.Progress{
-			2: {State: tracker.StateReplicate, Match: commitIndex},
-			3: {State: tracker.StateReplicate, Match: commitIndex - 1},
-		},
 	}
 }
 
-func (f *fakeMember) MemberID() types.ID               { return 1 }
-func (f *fakeMember) Leader() types.ID                 { return 1 }
-func (f *fakeMember) DVDatabaseLocked() bool           { return f.locked }
-func (f *fakeMember) Digest() uint64                   { return 1 }
-func (f *fakeMember) Recheck(int)                      {}
-func (f *fakeMember) PeerHealth(types.ID) (bool, bool) { return false, false }
-func (f *fakeMember) DataState() datacheck.State       { return datacheck.State{Voter: true, Peers: f.peers} }
+func (f *fakeMember) DVDatabaseLocked() bool     { return f.locked }
+func (f *fakeMember) Digest() uint64             { return 1 }
+func (f *fakeMember) Recheck(int)                {}
+func (f *fakeMember) DataState() datacheck.State { return datacheck.State{Voter: true, Peers: f.peers} }
 
 func (f *fakeMember) Damage() (int, int64) { return f.damaged, 7 }
 
@@ -72,22 +56,13 @@ func (f *fakeMember) ActiveSince(id types.ID) time.Time {
 	return time.Now()
 }
 
-func (f *fakeMember) MoveLeader(_ context.Context, _, to uint64) error {
-	f.transfers = append(f.transfers, to)
-	return nil
-}
-
 func (f *fakeMember) monitor() *Monitor {
-	status := raft.Status{Progress: f.progress}
-	status.HardState = &raftpb.HardState{Commit: new(uint64(commitIndex))}
 	return &Monitor{cfg: Config{
-		Logger:          zap.NewNop(),
-		Server:          f,
-		Store:           f,
-		Transport:       f,
-		RaftStatus:      func() raft.Status { return status },
-		ElectionTimeout: time.Second,
-		Quarantine:      true,
+		Logger:     zap.NewNop(),
+		Server:     f,
+		Store:      f,
+		Transport:  f,
+		Quarantine: true,
 	}}
 }
 
@@ -98,25 +73,17 @@ func runFor(t *testing.T, m *Monitor, d time.Duration) {
 	m.Run(ctx)
 }
 
-func TestDamagedMemberYieldsAndRefusesOnlyIfOthersCanTakeOver(t *testing.T) {
+func TestDamagedMemberRefusesOnlyIfSoundPeersAreAMajority(t *testing.T) {
 	for name, tc := range map[string]struct {
-		change        func(*fakeMember)
-		wantTransfers []uint64
-		wantRefusal   bool
+		change func(*fakeMember)
+		want   bool
 	}{
-		"all peers are sound": {func(*fakeMember) {}, []uint64{2}, true},
-		"no damage":           {func(f *fakeMember) { f.damaged = 0 }, nil, false},
-		"a peer is down":      {func(f *fakeMember) { f.down = 2 }, []uint64{3}, false},
-		"a peer is damaged":   {func(f *fakeMember) { f.peers[0].Damaged = true }, []uint64{3}, false},
-		"a peer is a learner": {func(f *fakeMember) { f.peers[0].Voter = false }, []uint64{3}, false},
-		"no peer is sound": {func(f *fakeMember) {
-			f.peers[0].Damaged = true
-			f.peers[1].Diverged = true
-		}, nil, false},
-		"all peers are behind": {func(f *fakeMember) {
-			f.progress[2] = tracker.Progress{State: tracker.StateSnapshot, Match: commitIndex}
-			f.progress[3] = tracker.Progress{State: tracker.StateReplicate, Match: commitIndex - maxSuccessorLag - 1}
-		}, nil, true},
+		"all peers are sound": {func(*fakeMember) {}, true},
+		"no damage":           {func(f *fakeMember) { f.damaged = 0 }, false},
+		"a peer is down":      {func(f *fakeMember) { f.down = 2 }, false},
+		"a peer is damaged":   {func(f *fakeMember) { f.peers[0].Damaged = true }, false},
+		"a peer has diverged": {func(f *fakeMember) { f.peers[0].Diverged = true }, false},
+		"a peer is a learner": {func(f *fakeMember) { f.peers[0].Voter = false }, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeMember()
@@ -124,8 +91,8 @@ func TestDamagedMemberYieldsAndRefusesOnlyIfOthersCanTakeOver(t *testing.T) {
 			m := f.monitor()
 			runFor(t, m, patrolInterval)
 
-			if refuses := m.Refusal() != nil; refuses != tc.wantRefusal || !slices.Equal(f.transfers, tc.wantTransfers) {
-				t.Errorf("%s: refuses clients is %v, and the successors were %v", name, refuses, f.transfers)
+			if refuses := m.Refusal() != nil; refuses != tc.want {
+				t.Errorf("%s: refuses clients is %v", name, refuses)
 			}
 		})
 	}
@@ -146,16 +113,6 @@ func TestRefusalNeedsQuarantineAndEndsWithTheDamage(t *testing.T) {
 			if got := m.Refusal() != nil; got != tc.want {
 				t.Errorf("%+v: refuses clients is %v", tc, got)
 			}
-		}
-	})
-}
-
-func TestFailedTransfersBecomeRare(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFakeMember()
-		runFor(t, f.monitor(), time.Hour)
-		if n := len(f.transfers); n < 12 || n > 25 {
-			t.Errorf("got %d attempts in an hour, want about 20", n)
 		}
 	})
 }

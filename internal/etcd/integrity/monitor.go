@@ -35,7 +35,6 @@ type Server interface {
 	Cluster() api.Cluster
 	AppliedIndex() uint64
 	KV() mvcc.WatchableKV
-	MoveLeader(ctx context.Context, from, to uint64) error
 	StoppingNotify() <-chan struct{}
 
 	DVLog() raft.Storage
@@ -59,7 +58,6 @@ type Transport interface {
 	DataState() datacheck.State
 	DataCompared(fabric.MemberID, datacheck.Relation)
 	ActiveSince(types.ID) time.Time
-	PeerHealth(types.ID) (suspected, applyStalled bool)
 	RolledBack() bool
 	SetUnverified(bool)
 }
@@ -70,10 +68,6 @@ type Config struct {
 	Server    Server
 	Store     Store
 	Transport Transport
-	// RaftStatus returns the status of the member's raft node.
-	RaftStatus func() raft.Status
-	// ElectionTimeout is raft's, which also limits a transfer of leadership.
-	ElectionTimeout time.Duration
 	// Quarantine makes a damaged member refuse clients while a majority can serve them.
 	Quarantine bool
 	// Start holds the rules for a member that starts. If it is nil, differences are only reported.

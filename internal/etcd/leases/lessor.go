@@ -24,7 +24,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/etcd/applystall"
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -42,7 +42,8 @@ const (
 // Server is the part of the patched server that Lessor uses.
 type Server interface {
 	transport.StateMachine
-	applystall.Server
+	CommittedIndex() uint64
+	AppliedIndex() uint64
 	AuthStore() auth.AuthStore
 	AuthInfoFromCtx(context.Context) (*auth.AuthInfo, error)
 	MemberID() types.ID
@@ -51,6 +52,8 @@ type Server interface {
 	Config() config.ServerConfig
 	LeaderChangedNotify() <-chan struct{}
 	LinearizableReadNotify(context.Context) error
+	// DVDatabaseLocked reports whether the database is being defragmented or replaced.
+	DVDatabaseLocked() bool
 	// DVHoldDatabase waits until the database is not being defragmented, and keeps it so until release
 	// is called. It also waits for a commit that is in progress.
 	DVHoldDatabase() (release func())
@@ -217,12 +220,12 @@ func (l *Lessor) awaitRenewal(id lease.LeaseID) error {
 	}
 
 	// The wait is made in steps, because a revocation can become overdue during it.
-	for range maxFloorWait / applystall.MaxDelay {
+	for range maxFloorWait / health.MaxApplyDelay {
 		if l.isOverdueRevocation(change) {
 			return lease.ErrLeaseNotFound
 		}
 
-		ctx, cancel := context.WithTimeout(context.Background(), applystall.MaxDelay)
+		ctx, cancel := context.WithTimeout(context.Background(), health.MaxApplyDelay)
 		applied := l.await(ctx, change.index)
 		cancel()
 		if applied {

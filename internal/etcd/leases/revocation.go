@@ -11,14 +11,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/etcd/applystall"
+	"github.com/raftdv/dv/internal/core/health"
 )
 
 // isOverdueRevocation reports whether change is a committed revocation that this member is slow to
 // apply, and that is certain to succeed. The lease is then reported as gone, so that the other renewals
 // of its stream need not wait.
 func (l *Lessor) isOverdueRevocation(change leaseChange) bool {
-	if change.revoker == nil || time.Since(change.appended) < applystall.MaxDelay {
+	if change.revoker == nil || time.Since(change.appended) < health.MaxApplyDelay {
 		return false
 	}
 

@@ -139,8 +139,8 @@ var hooks = []hook{
 	},
 	{
 		name: "connect-node",
-		purpose: "The raft node learns what the server has applied. With the pipeline, the raft loop's writes to " +
-			"the WAL go through the node, and database commits wait for them.",
+		purpose: "The raft node learns what the server has applied, and the writes to the WAL are timed. With the " +
+			"pipeline, they go through the node, and database commits wait for them.",
 		flag: modeOff,
 		pkg:  "etcdserver",
 		in:   "NewServer",
@@ -174,12 +174,13 @@ var hooks = []hook{
 		edit:    redirect{call: "h.server.read.LinearizableReadNotify", to: "h.server.dvReadNotify"},
 	},
 	{
-		name:    "snapshot-floor",
-		purpose: "A backup from the leader contains the writes that followers have acknowledged early.",
-		flag:    "--dv-early-commit=off",
-		pkg:     "etcdserver/api/v3rpc",
-		in:      "NewMaintenanceServer",
-		edit:    wrapResult{with: "dvMaintenanceServer{MaintenanceServer: %s, member: s.DVMember()}"},
+		name: "maintenance",
+		purpose: "A backup from the leader contains the writes that followers have acknowledged early, and a member " +
+			"announces a defragmentation before it begins.",
+		flag: modeOff,
+		pkg:  "etcdserver/api/v3rpc",
+		in:   "NewMaintenanceServer",
+		edit: wrapResult{with: "dvMaintenanceServer{MaintenanceServer: %s, member: s.DVMember()}"},
 	},
 	{
 		name:    "lessor",
@@ -394,13 +395,13 @@ var hooks = []hook{
 		edit:    redirect{call: "txn.Txn", to: "s.dvReadOnlyTxn"},
 	},
 	{
-		name: "check-database",
-		purpose: "A member scrubs its database, and yields leadership if that is damaged. It exits if it was " +
-			"restored and a majority agrees on other data.",
-		flag: dataOff,
+		name: "workers",
+		purpose: "A member moves leadership and clients away if it is impaired, scrubs its database, and keeps an " +
+			"index from time to revision. It exits if it was restored and a majority agrees on other data.",
+		flag: modeOff,
 		pkg:  "etcdserver",
 		in:   "EtcdServer.Start",
-		edit: insertAfter{call: "s.start", stmt: "s.GoAttach(s.dvCheckDatabase)"},
+		edit: insertAfter{call: "s.start", stmt: "s.dvStartWorkers()"},
 	},
 	{
 		name: "await-database",
@@ -410,14 +411,6 @@ var hooks = []hook{
 		pkg:  "etcdserver",
 		in:   "EtcdServer.publishV3",
 		edit: insertBefore{call: "close", stmt: "if !s.r.dv.AwaitDatabase() {\nreturn\n}"},
-	},
-	{
-		name:    "revision-index",
-		purpose: "The member keeps an index from time to revision.",
-		flag:    "--dv-revision-index=off",
-		pkg:     "etcdserver",
-		in:      "EtcdServer.Start",
-		edit:    insertAfter{call: "s.start", stmt: "s.GoAttach(s.dvRecordRevisions)"},
 	},
 	{
 		name:    "revision-reads",
@@ -439,7 +432,7 @@ var hooks = []hook{
 	{
 		name: "client-calls",
 		purpose: "The client gRPC servers track the calls that a shutdown must finish or terminate, and send the " +
-			"clients of a damaged member elsewhere.",
+			"clients of an impaired member elsewhere.",
 		flag: modeOff,
 		pkg:  "etcdserver/api/v3rpc",
 		in:   "Server",
@@ -529,8 +522,8 @@ var hooks = []hook{
 	},
 	{
 		name: "debug-handler",
-		purpose: "Every listener that serves the health endpoints also serves /debug/dv, to callers that may list " +
-			"the members. A member that refuses clients is not ready.",
+		purpose: "Every listener that serves the health endpoints also serves /dv/serving, and /debug/dv to callers " +
+			"that may list the members. A member that refuses clients is not ready.",
 		flag:   modeOff,
 		pkg:    "embed",
 		places: 2,

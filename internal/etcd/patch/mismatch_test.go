@@ -20,7 +20,7 @@ func TestPatchFailsIfEtcdSourceDoesNotMatchHooks(t *testing.T) {
 		"renamed call":      {"etcdserver/v3_server.go", "err = s.r.Propose(", "err = s.propose(", "hook propose: found 0 calls of s.r.Propose"},
 		"call in a comment": {"etcdserver/raft.go", "r.raftStorage.Append(rd.Entries)", "// r.raftStorage.Append(rd.Entries)", "hook stored: found 0"},
 		"renamed method":    {"etcdserver/v3_server.go", "(s *EtcdServer) LeaseRenew(", "(s *EtcdServer) Renew(", "hook lease-renewal: found 0"},
-		"additional return": {"etcdserver/api/v3rpc/maintenance.go", "srv.lg = zap.NewNop()", "return srv", "hook snapshot-floor: found 2"},
+		"additional return": {"etcdserver/api/v3rpc/maintenance.go", "srv.lg = zap.NewNop()", "return srv", "hook maintenance: found 2"},
 		"renamed type":      {"etcdserver/raft.go", "type raftNode struct", "type node struct", "hook member-field: found 0"},
 		"additional call":   {server, "s.r.ProposeConfChange(ctx, cc)", "cmp.Or(s.r.ProposeConfChange(ctx, nil), s.r.ProposeConfChange(ctx, cc))", "hook propose-member-change: found 2"},
 	} {

@@ -18,6 +18,8 @@ const (
 	Alarm       protowire.Number = 10
 	FirstAuth   protowire.Number = 1000 // The requests about users and roles begin here.
 
+	deleteField     protowire.Number = 5
+	txnField        protowire.Number = 6
 	checkpointField protowire.Number = 11
 	headerField     protowire.Number = 100
 	idField         protowire.Number = 1 // also in RequestHeader and ConfChange
@@ -98,6 +100,19 @@ func RequestField(data []byte) protowire.Number {
 		data = data[size:]
 	}
 	return 0
+}
+
+// ActsForClient reports whether data is a request that the server may make for a client outside its call,
+// and that is valid under any leader. The services for locks and elections delete the key of a canceled
+// call, and a renewal clears the checkpoint of its lease. etcd ignores a failure of either.
+func ActsForClient(data []byte) bool {
+	switch RequestField(data) {
+	case deleteField, txnField:
+		return true
+	case checkpointField:
+		return !ShortensLease(data)
+	}
+	return false
 }
 
 // ShortensLease reports whether data is a checkpoint that records the remaining time of a lease. The

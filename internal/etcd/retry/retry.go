@@ -12,6 +12,7 @@ import (
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3"
 
+	"github.com/raftdv/dv/internal/etcd/peek"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -45,12 +46,12 @@ func Retryable(ctx context.Context) context.Context {
 }
 
 // Propose is called by the patched server in place of raft's Propose and ProposeConfChange. Only
-// client requests and those marked with [Retryable] are retried. The server makes all other
+// requests of or for clients and those marked with [Retryable] are retried. The server makes all other
 // proposals in its role as leader, and a deposed leader must not, for example, revoke a lease that
 // its successor has renewed.
 func Propose(ctx context.Context, tr Transport, p transport.Proposal) error {
 	_, isRPC := grpc.Method(ctx)
-	retryable := isRPC || ctx.Value(retryableKey{}) != nil
+	retryable := isRPC || ctx.Value(retryableKey{}) != nil || peek.ActsForClient(p.Entry.GetData())
 	if retryable && tr.RetriesEnabled() {
 		return tr.Propose(ctx, p)
 	}

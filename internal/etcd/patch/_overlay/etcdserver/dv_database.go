@@ -9,8 +9,12 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// dvCheckDatabase runs until the server stops.
-func (s *EtcdServer) dvCheckDatabase() { s.r.dv.CheckDatabase(s.ctx) }
+// dvStartWorkers starts the goroutines that run until the server stops.
+func (s *EtcdServer) dvStartWorkers() {
+	s.GoAttach(func() { s.r.dv.Supervise(s.ctx) })
+	s.GoAttach(func() { s.r.dv.CheckDatabase(s.ctx) })
+	s.GoAttach(s.dvRecordRevisions)
+}
 
 // dvRecordRevisions maintains the revision index from the time the server is ready until it stops.
 func (s *EtcdServer) dvRecordRevisions() {

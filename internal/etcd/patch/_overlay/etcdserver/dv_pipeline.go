@@ -26,6 +26,7 @@ func (b *bootstrappedRaft) dvRestartNode(cfg *raft.Config) raft.Node { return b.
 // dvConnectNode connects the raft node to the server. With --dv-pipeline=on, it also moves the writes
 // of the raft loop to the background.
 func (s *EtcdServer) dvConnectNode(node *etcdhook.Node) {
+	s.r.storage = dvTimedStorage{Storage: s.r.storage, member: &s.r.dv}
 	p := s.r.dv.Connect(node, s.r.storage.Save)
 	if p == nil {
 		return
@@ -34,6 +35,16 @@ func (s *EtcdServer) dvConnectNode(node *etcdhook.Node) {
 
 	// Entries may now be applied before they are synced, but the database must not overtake the WAL.
 	s.beHooks.DVSetAwaitLog(p.AwaitApplied)
+}
+
+// dvTimedStorage measures the disk by the writes to the WAL.
+type dvTimedStorage struct {
+	serverstorage.Storage
+	member *etcdhook.Member
+}
+
+func (d dvTimedStorage) Save(hard *raftpb.HardState, entries []*raftpb.Entry) error {
+	return d.member.TimeSave(d.Storage.Save, hard, entries)
 }
 
 // dvStorage is the storage of a server with a write pipeline. It does not embed etcd's storage, so

@@ -1,12 +1,15 @@
 package v3rpc
 
 import (
+	"context"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// A dvMaintenanceServer is etcd's maintenance service with backups that include early commits.
+// A dvMaintenanceServer is etcd's maintenance service with backups that include early commits, and with
+// defragmentations that move leadership and clients away first.
 type dvMaintenanceServer struct {
 	pb.MaintenanceServer
 	member *etcdhook.Member
@@ -16,4 +19,10 @@ type dvMaintenanceServer struct {
 func (ms dvMaintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
 	ms.member.AwaitFloor(stream.Context())
 	return ms.MaintenanceServer.Snapshot(r, stream)
+}
+
+func (ms dvMaintenanceServer) Defragment(ctx context.Context, r *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
+	end := ms.member.BeginDefragment(ctx)
+	defer end()
+	return ms.MaintenanceServer.Defragment(ctx, r)
 }

@@ -1,0 +1,129 @@
+package engine
+
+import (
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/internal/core/datacheck"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/ordered"
+)
+
+// Health connects a health.Monitor to the rows and the arbiter. Its exported methods other than Due
+// require Config.Health.
+type Health struct {
+	*env
+	data    *Data
+	monitor *health.Monitor // nil without Config.Health
+}
+
+func newHealth(env *env, data *Data) *Health {
+	h := &Health{env: env, data: data}
+	if env.cfg.Health != nil {
+		h.monitor = health.New(*env.cfg.Health, env.now)
+	}
+	return h
+}
+
+// Due reports whether the caller must call Update before Engine.Advance.
+func (h *Health) Due(now ordered.Instant) bool { return h.monitor != nil && h.monitor.Due(now.Mono) }
+
+// Update takes this member's measurements.
+func (h *Health) Update(now ordered.Instant, local *health.Local) {
+	h.begin(now)
+	out := h.monitor.Update(h.now, local)
+	h.outbox.broadcast = h.outbox.broadcast || out.Publish
+	h.out.ProbeDisk = h.out.ProbeDisk || out.ProbeDisk
+	h.out.HealthChanged = h.out.HealthChanged || out.Changed
+
+	if h.arbiter != nil {
+		h.arbiter.SetHealth(election.Health{
+			CannotApply:   h.monitor.CannotApply(),
+			ShouldNotLead: h.monitor.ShouldNotLead(),
+		})
+	}
+}
+
+// Monitor returns the state machine. The caller may only query it.
+func (h *Health) Monitor() *health.Monitor { return h.monitor }
+
+// BeginTransfer is [health.Monitor.BeginTransfer]. It also passes over the peers that are suspected or
+// excluded, and those whose data is in doubt.
+func (h *Health) BeginTransfer(progress func(fabric.MemberID) (match uint64, ok bool)) (health.Transfer, bool) {
+	var suspected []fabric.MemberID
+	if h.arbiter != nil {
+		state := h.arbiter.State()
+		for _, p := range state.Peers {
+			// A stock peer may be silent while it is healthy.
+			if p.Suspected && state.Mode != election.Off {
+				suspected = append(suspected, p.ID)
+			}
+		}
+	}
+	data := h.data.State().Peers
+
+	return h.monitor.BeginTransfer(func(id fabric.MemberID) (uint64, bool) {
+		doubtful := slices.ContainsFunc(data, func(p datacheck.Peer) bool { return p.ID == id && p.Doubtful() })
+		if doubtful || slices.Contains(suspected, id) || h.peers.isExcluded(id) {
+			return 0, false
+		}
+		return progress(id)
+	})
+}
+
+func (h *Health) configured(m *election.Members) {
+	if h.monitor != nil {
+		h.monitor.SetMembers(m.Voters, m.Learners)
+	}
+}
+
+func (h *Health) received(from fabric.MemberID, m *raftpb.Message) {
+	if h.monitor != nil {
+		leads := m.GetType() == raftpb.MsgHeartbeat || m.GetType() == raftpb.MsgApp
+		h.monitor.Heard(h.now, from, leads)
+	}
+}
+
+// observe counts any data as a sign of life. On a slow link, a peer's rows may be queued behind a frame.
+func (h *Health) observe(p *peer, a reach.Activity) {
+	if h.monitor != nil && !p.paused && a.Receiving(h.now) {
+		h.monitor.Heard(h.now, p.id, false)
+	}
+}
+
+func (h *Health) row(p *peer, row *fabric.Row) error {
+	if h.monitor == nil || !p.reader.IsNewest(row) {
+		return nil
+	}
+	if err := h.monitor.Row(h.now, row); err != nil {
+		return wire.Refused(p.id, wire.RefusedRow, "invalid row, version %d: %w", row.Version, err)
+	}
+	return nil
+}
+
+// appendSection appends the member's health to a row unless the row would exceed limit.
+func (h *Health) appendSection(dst []byte, limit int) []byte {
+	if h.monitor == nil || len(dst)+health.SectionLen > limit {
+		return dst
+	}
+	return append(dst, h.monitor.Section()...)
+}
+
+func (h *Health) published() {
+	if h.monitor != nil {
+		h.monitor.Published(h.now)
+	}
+}
+
+func (h *Health) deadline() time.Duration {
+	if h.monitor == nil {
+		return never
+	}
+	return h.monitor.Deadline()
+}

@@ -1,0 +1,96 @@
+package health
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// A disk is slow if the median of its last syncSamples samples reaches slowSync. It is slow by
+	// comparison if it also takes slowFactor times as long as a peer's.
+	syncSamples = 5
+	slowSync    = 50 * time.Millisecond
+	slowFactor  = 4
+
+	// overdueAfter is the wait for a write after which the peers are asked to prove that their own disks
+	// work. A write is such proof for proofLifetime after it began. That is well below stuckAfter, so the
+	// proof concerns a time at which this member's disk was already hung.
+	overdueAfter  = 200 * time.Millisecond
+	proofLifetime = 300 * time.Millisecond
+
+	// A disk that has had nothing to write is probed after idleProbeInterval, or after
+	// urgentProbeInterval if something is in doubt.
+	idleProbeInterval   = 2 * time.Second
+	urgentProbeInterval = 80 * time.Millisecond
+)
+
+// Disk describes the writes to the disk that holds raft's log, including the probes.
+type Disk struct {
+	// Syncs counts the synchronous writes that have returned, and SyncTime is their total duration.
+	Syncs    uint64
+	SyncTime time.Duration
+	// LastSync is the time since the latest of them began.
+	LastSync time.Duration
+	// Pending is the time since the oldest write in progress began, or zero if there is none.
+	Pending time.Duration
+}
+
+// A diskWatch follows the writes to the local disk.
+type diskWatch struct {
+	last Disk
+	// wait is Disk.Pending in running time.
+	wait time.Duration
+	// samples holds the mean duration of the syncs between two updates, newest first.
+	samples [syncSamples]time.Duration
+	median  time.Duration
+	// activeAt is when a sync last returned or a probe was requested.
+	activeAt time.Duration
+}
+
+func (w *diskWatch) observe(c *runClock, d Disk) {
+	w.wait = min(d.Pending, w.wait+c.step)
+
+	if syncs := d.Syncs - w.last.Syncs; syncs > 0 {
+		copy(w.samples[1:], w.samples[:])
+		w.samples[0] = (d.SyncTime - w.last.SyncTime) / time.Duration(syncs)
+		w.activeAt = c.now
+
+		sorted := w.samples
+		slices.Sort(sorted[:])
+		w.median = sorted[syncSamples/2]
+	}
+	w.last = d
+}
+
+// forget discards the samples, which say nothing about the disk after a defragmentation.
+func (w *diskWatch) forget() {
+	clear(w.samples[:])
+	w.median = 0
+}
+
+func (w *diskWatch) slow() bool { return w.median >= slowSync }
+
+func (w *diskWatch) overdue() bool { return w.wait >= overdueAfter }
+
+// proven reports whether the disk has just been seen to work.
+func (w *diskWatch) proven() bool {
+	return w.last.Syncs > 0 && w.last.LastSync < proofLifetime && !w.overdue()
+}
+
+// undecided reports whether the newest sample contradicts the median.
+func (w *diskWatch) undecided() bool { return (w.samples[0] >= slowSync) != w.slow() }
+
+// requestProbe reports whether the disk must be probed now. asked is set if a peer wants proof.
+func (w *diskWatch) requestProbe(now time.Duration, asked bool) bool {
+	// A slow disk is healthier than no other. Its probes would also be overdue, and ask for further ones.
+	interval := idleProbeInterval
+	if w.undecided() || (asked && !w.slow()) {
+		interval = urgentProbeInterval
+	}
+
+	if w.last.Pending > 0 || now-w.activeAt < interval {
+		return false
+	}
+	w.activeAt = now
+	return true
+}

@@ -1,0 +1,57 @@
+package health
+
+import "time"
+
+// maxProofDelay is the age up to which a peer's row is evidence about its disk. While a disk is in doubt,
+// the peers publish their rows every busyInterval.
+const maxProofDelay = 200 * time.Millisecond
+
+// impairments returns those of the symptoms for which a majority of the voters is healthier.
+func (m *Monitor) impairments(symptoms Symptoms) (impaired Symptoms) {
+	for rest := symptoms; rest != 0; rest &^= rest.first() {
+		symptom := rest.first()
+
+		// An impairment begins only with evidence, but does not end for the lack of it.
+		continues := m.own.Impaired.Has(symptom)
+		healthier := func(p *peer) bool {
+			return m.isHealthier(p, symptom) && (continues || m.hasEvidence(p, symptom))
+		}
+
+		// A member that is cut off cannot compare itself with anyone.
+		impaired.addIf(symptom, symptom == CutOff || m.isMajority(healthier))
+	}
+	return impaired
+}
+
+// isHealthier reports whether p, by its own account, serves better than a member with the given symptom.
+func (m *Monitor) isHealthier(p *peer, symptom Symptoms) bool {
+	if !m.hears(p) {
+		return false
+	}
+	if !m.isMeasured(p) {
+		// These two symptoms need no comparison.
+		return symptom.Has(Defragmenting | DamagedData)
+	}
+
+	excluding := disabling | symptom
+	if symptom == DiskSlow {
+		excluding |= StarvedOfCPU // It may hide a slow disk.
+	}
+	return !p.report.Draining && !p.report.Symptoms.Has(excluding)
+}
+
+// hasEvidence reports whether p has done what this member fails to do. The absence of a symptom is not
+// enough, because p may be about to develop it.
+func (m *Monitor) hasEvidence(p *peer, symptom Symptoms) bool {
+	switch symptom {
+	case DiskHung:
+		return p.report.diskProven && m.clock.now-p.reportedAt < m.scaled(maxProofDelay)
+	case DiskSlow:
+		return slowFactor*p.report.Sync <= m.disk.median
+	case ApplyStalled:
+		return p.report.Applied >= m.behind.index
+	case StarvedOfCPU:
+		return 2*p.report.CPUWait <= m.clock.cpuWait
+	}
+	return true
+}

@@ -1,0 +1,111 @@
+package health
+
+import (
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// These durations grow with the election timeout.
+const (
+	// transferAfter is how long a slow disk must have impaired a leader before it transfers leadership.
+	transferAfter = 2 * time.Second
+	// A transfer pauses writes and restarts the leases. The pause between two attempts therefore doubles
+	// from minTransferPause to maxTransferPause. It starts again when calmAfter has passed since the end
+	// of a pause.
+	minTransferPause = time.Second
+	maxTransferPause = 5 * time.Minute
+	calmAfter        = 2 * time.Minute
+)
+
+// A backoff spaces the attempts to transfer leadership.
+type backoff struct {
+	pause time.Duration
+	until time.Duration
+}
+
+// A Transfer is a decision to pass leadership on.
+type Transfer struct {
+	To    fabric.MemberID
+	Cause Symptoms
+}
+
+// TransferCause returns the symptom for which this member should not lead, or 0. It is also 0 during the
+// pause after an attempt.
+func (m *Monitor) TransferCause() Symptoms {
+	if !m.cfg.Transfers || m.clock.now < m.backoff.until {
+		return 0
+	}
+
+	switch {
+	case m.own.Symptoms.Has(DamagedData):
+		// Its snapshots would spread the damage, which is worse than a lost proposal.
+		return DamagedData
+	case !m.allRetry():
+		return 0
+	case m.defragRuns:
+		return Defragmenting
+	case m.tooSlowToLead.on:
+		return DiskSlow
+	}
+	return 0
+}
+
+// allRetry reports whether a transfer would fail no client's write. Raft drops proposals during a
+// transfer, so every voter with clients must retry them.
+func (m *Monitor) allRetry() bool {
+	loses := func(p *peer) bool { return m.hears(p) && (!m.isMeasured(p) || !p.report.retries) }
+	return m.cfg.Retries && m.countVoters(loses) == 0
+}
+
+// BeginTransfer is called at a leader. It returns false unless the leader must transfer leadership now.
+// progress returns the last index in the log of a peer, and false if the peer must not lead, for example
+// because it has not caught up.
+func (m *Monitor) BeginTransfer(progress func(fabric.MemberID) (match uint64, ok bool)) (_ Transfer, ok bool) {
+	cause := m.TransferCause()
+	if cause == 0 {
+		return Transfer{}, false
+	}
+
+	var best *peer
+	var bestMatch uint64
+	for _, p := range m.peers {
+		match, ok := progress(p.id)
+		if !ok || !m.canTakeOver(p, cause) {
+			continue
+		}
+
+		// A member without symptoms comes first, and then the longest log.
+		better := best == nil || match > bestMatch
+		if best != nil && m.hasSymptoms(p) != m.hasSymptoms(best) {
+			better = m.hasSymptoms(best)
+		}
+		if better {
+			best = p
+			bestMatch = match
+		}
+	}
+	if best == nil {
+		return Transfer{}, false
+	}
+
+	m.extendBackoff()
+	return Transfer{To: best.id, Cause: cause}, true
+}
+
+func (m *Monitor) hasSymptoms(p *peer) bool { return m.isMeasured(p) && p.report.Symptoms != 0 }
+
+func (m *Monitor) canTakeOver(p *peer, cause Symptoms) bool {
+	cannotApply := m.isMeasured(p) && p.report.cannotApply
+	return p.voter && !cannotApply && m.isHealthier(p, cause) && m.hasEvidence(p, cause)
+}
+
+func (m *Monitor) extendBackoff() {
+	b := &m.backoff
+	if m.clock.now >= b.until+m.scaled(calmAfter) {
+		b.pause = 0
+	}
+
+	b.pause = min(max(2*b.pause, m.scaled(minTransferPause)), m.scaled(maxTransferPause))
+	b.until = m.clock.now + b.pause
+}

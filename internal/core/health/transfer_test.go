@@ -1,0 +1,86 @@
+package health
+
+import (
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+func TestLeaderTransfersOnlyToAMemberThatCanTakeOver(t *testing.T) {
+	defragments := func(m *member) { m.defragmenting = true }
+	damaged := func(m *member) { m.damaged = true }
+	stock := func(m *member) { m.stock = true }
+	slow := func(m *member) { m.syncTime = 100 * ms }
+	down := func(m *member) { m.cut = true }
+	healthy := func(*member) {}
+
+	for name, tc := range map[string]struct {
+		members [3]func(*member)
+		want    fabric.MemberID
+	}{
+		"no cause":                       {[3]func(*member){healthy, healthy, healthy}, 0},
+		"the longest log wins":           {[3]func(*member){defragments, healthy, healthy}, 3},
+		"a peer defragments too":         {[3]func(*member){defragments, healthy, defragments}, 2},
+		"a peer has a slow disk":         {[3]func(*member){defragments, healthy, slow}, 2},
+		"a peer is down":                 {[3]func(*member){defragments, healthy, down}, 2},
+		"a stock peer would lose":        {[3]func(*member){defragments, stock, healthy}, 0},
+		"a peer does not retry":          {[3]func(*member){slow, healthy, func(m *member) { m.cfg.Retries = false }}, 0},
+		"a slow disk is in the quorum":   {[3]func(*member){slow, healthy, down}, 0},
+		"damage outweighs lost writes":   {[3]func(*member){damaged, stock, damaged}, 2},
+		"all are damaged":                {[3]func(*member){damaged, damaged, damaged}, 0},
+		"the transfers are switched off": {[3]func(*member){func(m *member) { damaged(m); m.cfg.Transfers = false }, healthy, healthy}, 0},
+	} {
+		c := newCluster(t, 3)
+		for i, change := range tc.members {
+			change(c.members[i])
+		}
+		c.run(5 * time.Second)
+
+		got, _ := c.members[0].BeginTransfer(func(id fabric.MemberID) (uint64, bool) { return uint64(id), true })
+		if got.To != tc.want {
+			t.Errorf("%s: got %+v, want the successor %d", name, got, tc.want)
+		}
+	}
+}
+
+func TestPeerThatHasNotCaughtUpIsPassedOverWithoutAPause(t *testing.T) {
+	c := newCluster(t, 3)
+	m := c.members[0]
+	m.defragmenting = true
+	c.run(100 * ms)
+
+	if got, ok := m.BeginTransfer(func(fabric.MemberID) (uint64, bool) { return 1, false }); ok {
+		t.Errorf("got %+v", got)
+	}
+	if _, ok := m.BeginTransfer(caughtUp); !ok {
+		t.Error("no transfer began after the peers had caught up")
+	}
+}
+
+func TestTransfersBecomeRareAndRecoverAfterACalmPeriod(t *testing.T) {
+	c := newCluster(t, 3)
+	c.idle = true
+	m := c.members[0]
+	attemptsIn := func(d time.Duration) (n int) {
+		for end := c.now + d; c.now < end; c.run(250 * ms) {
+			if _, ok := m.BeginTransfer(caughtUp); ok {
+				n++
+			}
+		}
+		return n
+	}
+
+	// The pauses are 1, 2, 4 and so on up to 256 seconds, and then five minutes.
+	m.damaged = true
+	if n := attemptsIn(20 * time.Minute); n != 12 {
+		t.Errorf("got %d attempts in 20 minutes, want 12", n)
+	}
+
+	m.damaged = false
+	c.run(maxTransferPause + calmAfter)
+	m.damaged = true
+	if n := attemptsIn(5 * time.Second); n != 3 {
+		t.Errorf("got %d attempts in 5 s after a calm period, want 3", n)
+	}
+}

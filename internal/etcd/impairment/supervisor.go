@@ -1,0 +1,155 @@
+package impairment
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+// Server is the patched etcd server. Only MoveLeader blocks.
+type Server interface {
+	MemberID() types.ID
+	Leader() types.ID
+	CommittedIndex() uint64
+	AppliedIndex() uint64
+	MoveLeader(ctx context.Context, from, to uint64) error
+	// DVDatabaseLocked reports whether the database is being defragmented or replaced.
+	DVDatabaseLocked() bool
+}
+
+// Transport is the part of the peer transport that a Supervisor uses.
+type Transport interface {
+	UpdateHealth()
+	BeginTransfer(progress func(fabric.MemberID) (match uint64, ok bool)) (fabric.MemberID, status.Cause, bool)
+}
+
+// Config holds the settings of a Supervisor.
+type Config struct {
+	Logger    *zap.Logger
+	Server    Server
+	Transport Transport
+	// RaftStatus returns the status of the member's raft node.
+	RaftStatus func() raft.Status
+	// Damaged reports, without blocking, whether a record has failed its check. It may be nil.
+	Damaged func() bool
+	// ElectionTimeout is raft's, which also limits a transfer of leadership.
+	ElectionTimeout time.Duration
+	// Refuse makes the member refuse clients while it drains.
+	Refuse bool
+}
+
+// A Supervisor acts on the health of one member. It implements transport.HealthProgram, and is safe for
+// concurrent use.
+type Supervisor struct {
+	cfg  Config
+	gate gate
+
+	judgment         atomic.Pointer[transport.Judgment]
+	defragmentations atomic.Int32
+
+	changed      chan struct{} // signaled when the judgment has changed
+	transferDue  chan struct{} // signaled while the judgment asks for a transfer
+	transferring chan struct{} // holds an element during a transfer
+}
+
+// New returns the supervisor of a server that has not started yet.
+func New(cfg Config) *Supervisor {
+	s := &Supervisor{
+		cfg:          cfg,
+		changed:      make(chan struct{}, 1),
+		transferDue:  make(chan struct{}, 1),
+		transferring: make(chan struct{}, 1),
+	}
+	s.judgment.Store(&transport.Judgment{})
+	s.gate.set("")
+	return s
+}
+
+// Measure implements transport.HealthProgram.
+func (s *Supervisor) Measure(local *health.Local) {
+	local.Committed = s.cfg.Server.CommittedIndex()
+	local.Applied = s.cfg.Server.AppliedIndex()
+	local.Locked = s.cfg.Server.DVDatabaseLocked()
+	local.Defragmenting = s.defragmentations.Load() > 0
+	local.Damaged = s.cfg.Damaged != nil && s.cfg.Damaged()
+}
+
+// Judged implements transport.HealthProgram.
+func (s *Supervisor) Judged(j transport.Judgment) {
+	if *s.judgment.Load() != j {
+		s.judgment.Store(new(j))
+		signal(s.changed)
+	}
+	if j.ShouldTransfer && s.leads() {
+		signal(s.transferDue)
+	}
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+func (s *Supervisor) leads() bool { return s.cfg.Server.Leader() == s.cfg.Server.MemberID() }
+
+// Run acts on the judgments until ctx is done.
+func (s *Supervisor) Run(ctx context.Context) {
+	// A transfer can take an election timeout, and must not delay the refusal of clients.
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { onSignal(ctx, s.transferDue, func() { s.transfer(ctx) }) })
+
+	onSignal(ctx, s.changed, func() {
+		if j := s.judgment.Load(); j.Draining {
+			s.gate.set(j.Cause)
+		} else {
+			s.gate.set("")
+		}
+	})
+}
+
+func onSignal(ctx context.Context, c <-chan struct{}, f func()) {
+	for {
+		select {
+		case <-c:
+			f()
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// ServingPath is the path of the check for load balancers.
+const ServingPath = "/dv/serving"
+
+// ServeHTTP answers the check for load balancers. The check fails while the member drains, whether or not
+// the member also refuses clients.
+func (s *Supervisor) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	w.Header().Set("Cache-Control", "no-store")
+
+	switch j := s.judgment.Load(); {
+	case j.Draining:
+		w.WriteHeader(http.StatusServiceUnavailable)
+		fmt.Fprintf(w, "draining: %s\n", j.Cause)
+	case j.Cause != "":
+		fmt.Fprintf(w, "serving: %s\n", j.Cause)
+	default:
+		fmt.Fprintln(w, "serving")
+	}
+}

@@ -1,0 +1,67 @@
+package transport
+
+import (
+	"sync"
+	"time"
+
+	"github.com/raftdv/dv/internal/core/health"
+)
+
+// A diskWriter is one of the two goroutines that write to the disk of raft's log.
+type diskWriter int
+
+const (
+	logWriter diskWriter = iota
+	probeWriter
+	diskWriters // the number of writers
+)
+
+// A diskMeter times the writes to the disk of raft's log. It is safe for concurrent use, and its lock is
+// never held during a write.
+type diskMeter struct {
+	mu       sync.Mutex
+	pending  [diskWriters]time.Time // when each writer began its write, or zero
+	syncs    uint64
+	syncTime time.Duration
+	lastSync time.Time // when the latest sync that has returned began
+}
+
+func (m *diskMeter) begin(w diskWriter) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.pending[w] = time.Now()
+}
+
+// end records that the write of w has returned. synced is false if it did not wait for the disk.
+func (m *diskMeter) end(w diskWriter, synced bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	began := m.pending[w]
+	m.pending[w] = time.Time{}
+	if synced {
+		m.syncs++
+		m.syncTime += time.Since(began)
+		m.lastSync = began
+	}
+}
+
+func (m *diskMeter) read() health.Disk {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	d := health.Disk{Syncs: m.syncs, SyncTime: m.syncTime, LastSync: time.Since(m.lastSync)}
+	for _, began := range m.pending {
+		if !began.IsZero() {
+			d.Pending = max(d.Pending, time.Since(began))
+		}
+	}
+	return d
+}
+
+// BeginWrite and EndWrite surround each write to raft's log, so that Config.Health can judge the disk.
+// Writes must not overlap.
+func (t *Transport) BeginWrite() { t.disk.begin(logWriter) }
+
+// EndWrite ends what BeginWrite began. synced is false if the write did not wait for the disk.
+func (t *Transport) EndWrite(synced bool) { t.disk.end(logWriter, synced) }

@@ -1,0 +1,249 @@
+package transport
+
+import (
+	"cmp"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+// HealthConfig makes a member judge its own health, and exchange the result with its peers.
+type HealthConfig struct {
+	Program HealthProgram
+	// Transfers lets BeginTransfer succeed. Refuses declares that the program refuses clients while the
+	// member drains.
+	Transfers bool
+	Refuses   bool
+}
+
+// A HealthProgram is the program whose health is judged. Its methods are called up to 25 times a second
+// with a lock held, so they must not block or call the transport.
+type HealthProgram interface {
+	// Measure fills in the fields of local that describe the program's state machine.
+	Measure(local *health.Local)
+	// Judged receives the result of each measurement.
+	Judged(Judgment)
+}
+
+// A Judgment says what a program must do about its health.
+type Judgment struct {
+	// Cause is empty if the member is healthy.
+	Cause    status.Cause
+	Draining bool
+	// ShouldTransfer is set if the program should call BeginTransfer in case it leads.
+	ShouldTransfer bool
+}
+
+// UpdateHealth measures the program at once, and tells the peers. It requires Config.Health.
+func (t *Transport) UpdateHealth() {
+	t.driver.input(func(_ *engine.Engine, now ordered.Instant) { t.driver.updateHealth(now) })
+}
+
+// BeginTransfer returns the peer to which this member, as the leader, must now transfer leadership, and
+// why. It returns false if there is no cause or no successor. progress returns the last index in the log
+// of a peer, and false if the peer has not caught up. It must not block.
+func (t *Transport) BeginTransfer(
+	progress func(fabric.MemberID) (match uint64, ok bool),
+) (to fabric.MemberID, cause status.Cause, ok bool) {
+	t.driver.mu.Lock()
+	defer t.driver.mu.Unlock()
+
+	transfer, ok := t.driver.engine.Health.BeginTransfer(progress)
+	if !ok {
+		return 0, "", false
+	}
+	cause = causeNames[transfer.Cause]
+	t.health.transfers[cause]++
+	return transfer.To, cause, true
+}
+
+// linkInterval is how often the packet counters of the links are read.
+const linkInterval = 250 * time.Millisecond
+
+// readLinks renews d.links if that is due. The caller must not hold mu, because the ports have locks of
+// their own.
+func (d *driver) readLinks() {
+	if d.cfg.Health == nil || time.Since(d.linksReadAt) < linkInterval {
+		return
+	}
+	d.linksReadAt = time.Now()
+
+	var links []health.Link
+	for _, f := range d.ports.list {
+		reporter, ok := f.Port.(fabric.StatsReporter)
+		if !ok {
+			continue
+		}
+
+		for _, stats := range reporter.Stats(nil) {
+			i := slices.IndexFunc(links, func(l health.Link) bool { return l.Peer == stats.Peer })
+			if i < 0 {
+				i = len(links)
+				links = append(links, health.Link{Peer: stats.Peer})
+			}
+			links[i].Resolved += stats.PacketsResolved
+			links[i].Lost += stats.PacketsLost
+		}
+	}
+	d.links.Store(&links)
+}
+
+// updateHealth passes new measurements to the engine, and the result to the program. The caller must
+// hold mu.
+func (d *driver) updateHealth(now ordered.Instant) {
+	local := health.Local{Disk: d.disk.read()}
+	if links := d.links.Swap(nil); links != nil {
+		local.Links = *links
+	}
+	d.cfg.Health.Program.Measure(&local)
+	for _, p := range d.peers.all() {
+		// A peer on a fabric is judged by its rows, which stop sooner than its connection.
+		if !p.onFabric() && !p.activeSince().IsZero() {
+			local.Connected = append(local.Connected, p.member)
+		}
+	}
+	d.engine.Health.Update(now, &local)
+
+	monitor := d.engine.Health.Monitor()
+	own := monitor.Own()
+	d.cfg.Health.Program.Judged(Judgment{
+		Cause:          causeNames[own.Cause()],
+		Draining:       own.Draining,
+		ShouldTransfer: monitor.TransferCause() != 0,
+	})
+}
+
+var causeNames = map[health.Symptoms]status.Cause{
+	health.CutOff:        status.CutOff,
+	health.Defragmenting: status.Defragmenting,
+	health.DiskHung:      status.DiskHung,
+	health.DamagedData:   status.DamagedData,
+	health.StarvedOfCPU:  status.StarvedOfCPU,
+	health.DiskSlow:      status.DiskSlow,
+	health.ApplyStalled:  status.ApplyStalled,
+	health.LossyLink:     status.LossyLink,
+}
+
+// A healthReporter reports the health of the members.
+type healthReporter struct {
+	*env
+	driver   *driver
+	notifier *notifier
+
+	// These fields are guarded by driver.mu.
+	labels    map[fabric.MemberID]Label
+	last      map[fabric.MemberID]status.MemberHealth // as of the last change
+	limit     reportLimit
+	transfers map[status.Cause]uint64
+}
+
+// refresh reports the members whose cause has changed, or that have begun or ceased to drain. The caller
+// must hold driver.mu.
+func (r *healthReporter) refresh() {
+	current := map[fabric.MemberID]status.MemberHealth{}
+	for _, member := range r.driver.engine.Health.Monitor().Members() {
+		if member.Awaited {
+			continue
+		}
+
+		m := r.describeMember(&member)
+		last := r.last[m.Member]
+		if m.Cause != last.Cause || m.Draining != last.Draining {
+			r.report(m)
+		}
+		current[m.Member] = m
+	}
+	r.last = current
+}
+
+func (r *healthReporter) report(m status.MemberHealth) {
+	if !r.limit.allow(m.Member) {
+		return
+	}
+
+	// Every member logs the change, because the one concerned may be unable to. Only that one warns.
+	level := slog.LevelInfo
+	if m.Member == r.self() && m.Cause != "" && m.Cause != status.Defragmenting {
+		level = slog.LevelWarn
+	}
+
+	r.notifier.post(func(at time.Time) {
+		event := status.Event{Time: at, Member: r.self(), Peer: m.Member, Health: &status.HealthEvent{MemberHealth: m}}
+		r.events.add(event)
+		r.lg.Log(r.ctx, level, "health: "+event.String(), r.idField())
+	})
+}
+
+// describeMember converts what the monitor knows of a member. The caller must hold driver.mu.
+func (r *healthReporter) describeMember(member *health.Member) status.MemberHealth {
+	m := status.MemberHealth{
+		Member:     member.ID,
+		Name:       r.labels[member.ID].Name,
+		ClientURLs: r.labels[member.ID].ClientURLs,
+		Learner:    !member.Voter,
+		Unmeasured: !member.Measured,
+		Applied:    member.Applied,
+	}
+
+	if member.Unreachable {
+		m.Cause = status.Unreachable
+		m.Impaired = true
+		if own := r.driver.engine.Health.Monitor().Own(); member.Measured && own.Applied > member.Applied {
+			m.Lag = own.Applied - member.Applied
+		}
+	} else {
+		m.Cause = causeNames[member.Cause()]
+		m.Impaired = member.Impaired != 0
+		m.Draining = member.Draining
+		m.RefusesClients = member.Refusing
+		m.Lag = uint64(member.Lag)
+		m.ApplyWait = milliseconds(member.ApplyWait)
+		m.Sync = milliseconds(member.Sync)
+		m.DiskWait = milliseconds(member.DiskWait)
+		m.CPUWait = member.CPUWait
+		m.Loss = member.Loss
+		m.LossyPeer = member.LossyPeer
+	}
+
+	switch last := r.last[m.Member]; m.Cause {
+	case "":
+	case last.Cause:
+		m.Since = last.Since
+	default:
+		m.Since = time.Now().UTC()
+	}
+	return m
+}
+
+// describe returns the health of all members, or nil without Config.Health.
+func (r *healthReporter) describe() *status.Health {
+	if r.cfg.Health == nil {
+		return nil
+	}
+
+	r.driver.mu.Lock()
+	defer r.driver.mu.Unlock()
+
+	arbiter := r.driver.engine.Arbiter()
+	h := &status.Health{
+		Term:      arbiter.State().Term,
+		Leader:    arbiter.TrustedLeader(),
+		Members:   []status.MemberHealth{},
+		Transfers: maps.Clone(r.transfers),
+	}
+	for _, member := range r.driver.engine.Health.Monitor().Members() {
+		h.Members = append(h.Members, r.describeMember(&member))
+	}
+
+	slices.SortFunc(h.Members, func(a, b status.MemberHealth) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Member, b.Member))
+	})
+	return h
+}
