@@ -2,6 +2,7 @@ package status
 
 import (
 	"slices"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -12,7 +13,8 @@ type Condition string
 const (
 	// Healthy means that nothing is wrong with any member.
 	Healthy Condition = "healthy"
-	// Degraded means that the cluster commits writes, but some member has a [Cause].
+	// Degraded means that the cluster commits writes, but some member has a [Cause], or some [Finding]
+	// is current.
 	Degraded Condition = "degraded"
 	// Unavailable means that the cluster has no working leader, or that no majority can store entries.
 	Unavailable Condition = "unavailable"
@@ -30,11 +32,21 @@ type Assessment struct {
 	Leader  fabric.MemberID `json:"leader,omitempty"`
 	Term    uint64          `json:"term"`
 	Members []MemberHealth  `json:"members"`
+	// Findings lists the current findings, followed by the past ones.
+	Findings []Finding `json:"findings,omitempty"`
+	// Partial is set if all reporting members are cut off, and a majority of the voters has not reported.
+	// That majority may work, although the verdict is Unavailable.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // Assess combines the states that one or more members of a cluster have reported. It returns false if
 // none of them includes [Health].
 func Assess(states ...Member) (a Assessment, ok bool) {
+	return AssessAt(time.Now(), states...)
+}
+
+// AssessAt is like [Assess], but takes the time against which the age of findings is measured.
+func AssessAt(now time.Time, states ...Member) (a Assessment, ok bool) {
 	reports := slices.DeleteFunc(slices.Clone(states), func(m Member) bool {
 		return m.Health == nil || len(m.Health.Members) == 0
 	})
@@ -44,7 +56,8 @@ func Assess(states ...Member) (a Assessment, ok bool) {
 
 	// A member that is cut off knows nothing current about the others.
 	witnesses := slices.DeleteFunc(slices.Clone(reports), isCutOff)
-	if len(witnesses) == 0 {
+	allCutOff := len(witnesses) == 0
+	if allCutOff {
 		witnesses = reports
 	}
 
@@ -61,7 +74,9 @@ func Assess(states ...Member) (a Assessment, ok bool) {
 	for _, m := range newest.Members {
 		a.Members = append(a.Members, combine(m, reports, witnesses))
 	}
+	a.Findings = collectFindings(now, states)
 	a.conclude()
+	a.Partial = allCutOff && a.silentVoters(reports) > a.Voters/2
 	return a, true
 }
 
@@ -79,20 +94,31 @@ func isCutOff(report Member) bool {
 	return own.Cause == CutOff
 }
 
+// hears reports whether the reporting member hears the member with the given ID.
+func (h *Health) hears(id fabric.MemberID) bool {
+	m, ok := h.find(id)
+	return ok && m.Cause != Unreachable
+}
+
 // combine returns the best account of the member m: its own, or else that of a witness that hears it.
 func combine(m MemberHealth, reports, witnesses []Member) MemberHealth {
-	var asked, heard int
+	var heard bool
+	var deaf []fabric.MemberID // the witnesses that do not hear m
 	for _, w := range witnesses {
 		account, ok := w.Health.find(m.Member)
 		if !ok || w.Member == m.Member {
 			continue
 		}
+		if account.Cause == Unreachable {
+			deaf = append(deaf, w.Member)
+			continue
+		}
 
-		asked++
-		if account.Cause != Unreachable {
-			heard++
+		// A witness that has just started may not have received the member's health yet.
+		if !heard || !account.Unmeasured {
 			m = account
 		}
+		heard = true
 	}
 
 	for _, r := range reports {
@@ -101,8 +127,9 @@ func combine(m MemberHealth, reports, witnesses []Member) MemberHealth {
 			continue
 		}
 
-		// A member that can receive but not send does not notice that itself.
-		if asked > 0 && heard == 0 {
+		// A member that can receive but not send does not notice that itself. If it does not hear those
+		// witnesses either, only its links to them are broken, and its own account stands.
+		if !heard && slices.ContainsFunc(deaf, r.Health.hears) {
 			own.Cause = CutOff
 			own.Impaired = true
 		}
@@ -111,9 +138,22 @@ func combine(m MemberHealth, reports, witnesses []Member) MemberHealth {
 	return m
 }
 
-// conclude derives the verdict from the members.
+// silentVoters returns the number of voters that are not among the reporting members.
+func (a *Assessment) silentVoters(reports []Member) (n int) {
+	for _, m := range a.Members {
+		reported := slices.ContainsFunc(reports, func(r Member) bool { return r.Member == m.Member })
+		if !m.Learner && !reported {
+			n++
+		}
+	}
+	return n
+}
+
+// conclude derives the verdict from the members and the findings.
 func (a *Assessment) conclude() {
-	var degraded, leaderWorks bool
+	degraded := slices.ContainsFunc(a.Findings, func(f Finding) bool { return f.Current })
+
+	var leaderWorks bool
 	for _, m := range a.Members {
 		degraded = degraded || m.Cause != ""
 		if m.Learner {

@@ -112,8 +112,8 @@ func (e *ElectionEvent) text(peer fabric.MemberID) string {
 		if e.Duration == 0 && e.Detection == 0 {
 			return fmt.Sprintf("%s leads term %d", who, e.Term)
 		}
-		return fmt.Sprintf("%s leads term %d; the election took %.1f ms, after %.1f ms to detect the failure",
-			who, e.Term, e.Duration, e.Detection)
+		return fmt.Sprintf("%s leads term %d; the election took %.1f ms, including %.1f ms to detect the failure",
+			who, e.Term, e.Detection+e.Duration, e.Detection)
 	case election.EventHeldBack.String():
 		return fmt.Sprintf("delaying the campaign of %s for term %d%s", who, e.Term, why(election.EventHeldBack))
 	case election.EventDiscarded.String():
