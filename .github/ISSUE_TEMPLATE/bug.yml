@@ -36,5 +36,5 @@ body:
     id: diagnostics
     attributes:
       label: Diagnostics
-      description: The output of `raftdv status` and `raftdv doctor`, and relevant log lines. Remove anything confidential.
+      description: The output of `raftdv status --details` and `raftdv doctor`, and relevant log lines. Remove anything confidential.
       render: text

@@ -66,8 +66,8 @@ func showAuditReports(ctx context.Context, cfg adminclient.Config, w io.Writer) 
 
 	var errs []error
 	for _, e := range a.Endpoints {
-		s, err := fetchStatus(ctx, a, e)
-		if err != nil {
+		s := fetchStatus(ctx, a, e)
+		if err := s.err(); err != nil {
 			errs = append(errs, err)
 			continue
 		}

@@ -10,7 +10,7 @@ import (
 func main() { cli.Main(newRootCmd()) }
 
 func newRootCmd() *cobra.Command {
-	return cli.NewRoot("raftdv", "Inspect and operate etcd clusters that use the raftdv transport",
+	root := cli.NewRoot("raftdv", "Inspect and operate etcd clusters that use the raftdv transport",
 		newStatusCmd(),
 		newDashboardCmd(),
 		newTraceCmd(),
@@ -21,4 +21,6 @@ func newRootCmd() *cobra.Command {
 		newSidecarCmd(),
 		newDoctorCmd(doctor.Run),
 	)
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return applyEnvironment(cmd.Flags()) }
+	return root
 }

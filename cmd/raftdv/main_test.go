@@ -1,13 +1,20 @@
 package main
 
 import (
+	"os"
 	"strings"
 	"testing"
 
 	"github.com/raftdv/dv/internal/ops/cli/clitest"
 )
 
-func TestMain(m *testing.M) { clitest.Main(m, main) }
+func TestMain(m *testing.M) {
+	// The developer's settings for etcdctl must not affect the tests.
+	for _, variable := range endpointVariables {
+		os.Unsetenv(variable)
+	}
+	clitest.Main(m, main)
+}
 
 func TestHelpExamplesAreValidCommands(t *testing.T) {
 	if n := clitest.CheckExamples(t, newRootCmd); n < 5 {

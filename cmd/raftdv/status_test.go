@@ -328,7 +328,7 @@ func TestStatusDescribesFirstElection(t *testing.T) {
 	s := healthy()
 	s.Elections = &status.Elections{Mode: "on", ConfiguredMode: "on", Elections: 1,
 		Last: &status.LastElection{Ended: now, Term: 2, Leader: 0xa, Reason: "nobody", Rounds: 1, Detection: 152.2, Duration: 2.5}}
-	want := "1 round; 152.2ms without a known leader, 2.5ms to elect a in term 2; 1 election in total, 0 false suspicions"
+	want := "took 154.7ms in 1 round; 152.2ms without a known leader, 2.5ms to elect a in term 2; 1 election in total, 0 false suspicions"
 	if got := strings.Join(electionText(&s, now), "\n"); !strings.HasSuffix(got, want) {
 		t.Errorf("got %q, want it to end with %q", got, want)
 	}

@@ -195,8 +195,8 @@ func lastElectionText(e *status.Elections, now time.Time) string {
 		}
 	}
 
-	return fmt.Sprintf("last election: %v ago, %s; %s, %s to elect %s in term %d; %s in total, %s",
-		since(now, l.Ended), rounds(l.Rounds), cause, ms(l.Duration), l.Leader, l.Term,
+	return fmt.Sprintf("last election: %v ago, took %s in %s; %s, %s to elect %s in term %d; %s in total, %s",
+		since(now, l.Ended), ms(l.Detection+l.Duration), rounds(l.Rounds), cause, ms(l.Duration), l.Leader, l.Term,
 		countOf(e.Elections, "election"), countOf(e.FalseSuspicions, "false suspicion"))
 }
 

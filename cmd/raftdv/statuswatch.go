@@ -29,9 +29,10 @@ const hintClientURL = "note that --watch needs one of --listen-client-urls, not 
 // A watcher prints the events of several endpoints without interleaving their lines.
 type watcher struct {
 	*adminclient.Client
-	json bool
-	mu   sync.Mutex // guards w
-	w    io.Writer
+	details bool
+	json    bool
+	mu      sync.Mutex // guards w
+	w       io.Writer
 }
 
 // watchLine is one line of JSON output. Exactly one field besides Endpoint is set.
@@ -162,6 +163,7 @@ func (w *watcher) print(l watchLine) {
 	case l.Error != "":
 		fmt.Fprintf(w.w, "%s: watch failed, retrying: %s\n", l.Endpoint, l.Error)
 	default:
-		_ = writeStatus(w.w, []endpointStatus{{Endpoint: l.Endpoint, Members: l.Members}}, time.Now())
+		all := []endpointStatus{{Endpoint: l.Endpoint, Members: l.Members}}
+		_ = writeReport(w.w, assess(l.Members), all, w.details, time.Now())
 	}
 }

@@ -93,7 +93,7 @@ func warnIfIncomplete(ctx context.Context, a *adminclient.Client, w io.Writer) {
 	members, _, _ := a.AdminStatus(ctx, a.Endpoints[0]) // The trace is useful without the warning.
 	for _, m := range members {
 		if why := whyIncomplete(m.Order); why != "" {
-			fmt.Fprintf(w, "warning: the trace is incomplete: %s; see raftdv status\n", why)
+			fmt.Fprintf(w, "warning: the trace is incomplete: %s; see raftdv status --details\n", why)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func TestDemoThatKeepsClusterRunningReturnsWhenCanceled(t *testing.T) {
 	if err != nil || ctx.Err() == nil {
 		t.Errorf("Run() = %v with context error %v, want nil after cancellation\n%s", err, ctx.Err(), out.String())
 	}
-	for _, want := range []string{"export ETCDCTL_ENDPOINTS=http://127.0.0.1:", "etcdctl put greeting hello", "make etcdctl", "raftdv status --endpoints=$ETCDCTL_ENDPOINTS", "kill -9 "} {
+	for _, want := range []string{"export ETCDCTL_ENDPOINTS=http://127.0.0.1:", "etcdctl put greeting hello", "make etcdctl", "raftdv status\n", "kill -9 "} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("output does not contain %q:\n%s", want, out.String())
 		}

@@ -68,12 +68,9 @@ func (r *run) printManualCommands() {
 		return
 	}
 	flags := r.cluster.Flags()
-	var status strings.Builder
-	status.WriteString(r.cfg.Tool + " status")
 	r.out.say("\nCommands to try")
 	for _, name := range slices.Sorted(maps.Keys(flags)) {
 		r.out.say("  export ETCDCTL_%s=%s", strings.ToUpper(name), flags[name])
-		status.WriteString(fmt.Sprintf(" --%s=$ETCDCTL_%s", name, strings.ToUpper(name)))
 	}
 	ctl, err := exec.LookPath(r.cfg.Etcdctl)
 	if err != nil {
@@ -83,7 +80,7 @@ func (r *run) printManualCommands() {
 	for _, c := range []string{"endpoint status -w table", "put greeting hello", "get greeting", "get " + load.Prefix + " --prefix --limit 5", "check perf"} {
 		r.out.say("  %s %s", ctl, c)
 	}
-	r.out.say("  %s", status.String())
+	r.out.say("  %s status", r.cfg.Tool)
 	for _, m := range r.cluster.Members() {
 		r.out.say("  kill -9 %d    # %s, log: %s", m.Pid(), m.Name, m.LogPath())
 	}

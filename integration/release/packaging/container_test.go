@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"runtime"
 	"strconv"
 	"strings"
@@ -62,14 +63,23 @@ func (c *Container) Logs(ctx context.Context) string {
 
 // State returns the member's state, as reported by raftdv status inside the container.
 func (c *Container) State(ctx context.Context) (status.Member, error) {
-	text, err := c.Exec(ctx, append([]string{"raftdv", "status", "--json"}, c.Status...)...)
-	if err != nil {
+	args := append([]string{"exec", c.id, "raftdv", "status", "--json"}, c.Status...)
+	text, err := c.engine.podmanCommand(ctx, args...).Output()
+
+	// The command also prints the state if the cluster is degraded or unavailable.
+	const exitDegraded, exitUnavailable = 3, 4
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		if code := exit.ExitCode(); code != exitDegraded && code != exitUnavailable {
+			return status.Member{}, fmt.Errorf("%s: raftdv status: %w: %s", c.Name, err, exit.Stderr)
+		}
+	} else if err != nil {
 		return status.Member{}, err
 	}
+
 	var all []struct {
 		Members []status.Member `json:"members"`
 	}
-	if err := json.Unmarshal([]byte(text), &all); err != nil {
+	if err := json.Unmarshal(text, &all); err != nil {
 		return status.Member{}, err
 	}
 	if len(all) != 1 || len(all[0].Members) != 1 {

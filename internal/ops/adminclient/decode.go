@@ -24,6 +24,11 @@ func DecodeState(r *adminpb.StateResponse) (status.Member, error) {
 	for i := range m.Rollbacks {
 		toUTC(&m.Rollbacks[i].Time)
 	}
+	if m.Health != nil {
+		for i := range m.Health.Members {
+			toUTC(&m.Health.Members[i].Since)
+		}
+	}
 	if m.Elections != nil && m.Elections.Last != nil {
 		toUTC(&m.Elections.Last.Ended)
 	}
@@ -54,6 +59,9 @@ func DecodeEvent(r *adminpb.WatchResponse) (*status.Event, error) {
 	}
 
 	toUTC(&e.Time)
+	if e.Health != nil {
+		toUTC(&e.Health.Since)
+	}
 	if e.Audit != nil {
 		toUTC(&e.Audit.Time)
 	}
