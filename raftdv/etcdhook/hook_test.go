@@ -140,11 +140,14 @@ func TestNewTransportGetsLogPositionFromServer(t *testing.T) {
 
 func TestNewTransportAppliesEverySetting(t *testing.T) {
 	got := newMember(allSettings, config.ServerConfig{DataDir: "d", PreVote: true, TickMs: 100, ElectionTicks: 15}).transport.Config
-	if got.Members == nil || got.ApplyStalled == nil || got.CheckProposal == nil {
-		t.Error("Config.Members, ApplyStalled or CheckProposal is nil")
+	if got.Members == nil || got.Health == nil || got.CheckProposal == nil {
+		t.Error("Config.Members, Health or CheckProposal is nil")
 	}
 	got.Members = nil // functions cannot be compared
-	got.ApplyStalled = nil
+	if got.Health.Transfers || !got.Health.Refuses {
+		t.Errorf("Config.Health is %+v", got.Health)
+	}
+	got.Health = nil
 	got.CheckProposal = nil
 	got.Log = nil
 	got.Network.Logger = nil

@@ -13,6 +13,10 @@ func (m *Monitor) impairments(symptoms Symptoms) (impaired Symptoms) {
 
 		// An impairment begins only with evidence, but does not end for the lack of it.
 		continues := m.own.Impaired.Has(symptom)
+		if !continues && m.isFading(symptom) {
+			continue
+		}
+
 		healthier := func(p *peer) bool {
 			return m.isHealthier(p, symptom) && (continues || m.hasEvidence(p, symptom))
 		}
@@ -21,6 +25,20 @@ func (m *Monitor) impairments(symptoms Symptoms) (impaired Symptoms) {
 		impaired.addIf(symptom, symptom == CutOff || m.isMajority(healthier))
 	}
 	return impaired
+}
+
+// isFading reports whether a symptom only outlasts its condition. Peers that had the same symptom may have
+// lost it a moment earlier.
+func (m *Monitor) isFading(symptom Symptoms) bool {
+	switch symptom {
+	case DiskHung:
+		return m.hung.falling()
+	case DiskSlow:
+		return m.slow.falling()
+	case ApplyStalled:
+		return m.stalled.falling()
+	}
+	return false
 }
 
 // isHealthier reports whether p, by its own account, serves better than a member with the given symptom.
@@ -49,7 +67,8 @@ func (m *Monitor) hasEvidence(p *peer, symptom Symptoms) bool {
 	case DiskSlow:
 		return slowFactor*p.report.Sync <= m.disk.median
 	case ApplyStalled:
-		return p.report.Applied >= m.behind.index
+		stuckToo := p.report.cannotApply || p.report.doubtsDisk
+		return p.report.Applied >= m.behind.index && !stuckToo
 	case StarvedOfCPU:
 		return 2*p.report.CPUWait <= m.clock.cpuWait
 	}

@@ -316,6 +316,7 @@ func TestRaisedElectionTimeoutDelaysDrainingAndTransfers(t *testing.T) {
 	m.frozen = true
 	c.run(3 * time.Second)
 	m.repair()
+	c.run(time.Second)
 	m.cut = true
 	c.run(3 * time.Second)
 	m.repair()

@@ -83,3 +83,6 @@ func (l *latch) update(now time.Duration, condition bool, onAfter, offAfter time
 
 // rising reports whether the condition holds, but not for long enough yet.
 func (l *latch) rising() bool { return l.changing && !l.on }
+
+// falling reports whether the condition has ended, but not for long enough yet.
+func (l *latch) falling() bool { return l.changing && l.on }

@@ -1,0 +1,227 @@
+package impairment
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/quorum"
+	"go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+const (
+	commitIndex  = 5000
+	transferTime = 10 * time.Millisecond
+)
+
+// A fakeMember is the server and the transport of member 1, which leads members 2 and 3. It begins at
+// most one transfer.
+type fakeMember struct {
+	*Supervisor
+	status        raft.Status
+	mayDrain      bool
+	successorDead bool
+
+	mu        sync.Mutex
+	leader    types.ID
+	transfers []uint64
+}
+
+func startFakeMember(t *testing.T, refuse bool, change func(*fakeMember)) *fakeMember {
+	f := &fakeMember{leader: 1, mayDrain: true}
+	f.status.HardState = &raftpb.HardState{Commit: new(uint64(commitIndex))}
+	f.status.Config.Voters[0] = quorum.MajorityConfig{1: {}, 2: {}, 3: {}}
+	f.status.Progress = map[uint64]tracker.Progress{
+		2: {State: tracker.StateReplicate, Match: commitIndex},
+		3: {State: tracker.StateReplicate, Match: commitIndex},
+	}
+	change(f)
+
+	f.Supervisor = New(Config{
+		Logger:          zap.NewNop(),
+		Server:          f,
+		Transport:       f,
+		RaftStatus:      func() raft.Status { return f.status },
+		ElectionTimeout: time.Second,
+		Refuse:          refuse,
+	})
+	go f.Run(t.Context())
+	return f
+}
+
+func (f *fakeMember) MemberID() types.ID     { return 1 }
+func (f *fakeMember) CommittedIndex() uint64 { return commitIndex }
+func (f *fakeMember) AppliedIndex() uint64   { return commitIndex }
+func (f *fakeMember) DVDatabaseLocked() bool { return false }
+
+func (f *fakeMember) Leader() types.ID {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.leader
+}
+
+func (f *fakeMember) MoveLeader(ctx context.Context, _, to uint64) error {
+	if f.successorDead {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	time.Sleep(transferTime)
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.leader = types.ID(to)
+	return nil
+}
+
+func (f *fakeMember) UpdateHealth() {
+	var local health.Local
+	f.Measure(&local)
+
+	var j transport.Judgment
+	if local.Defragmenting {
+		j = transport.Judgment{Cause: status.Defragmenting, Draining: f.mayDrain, ShouldTransfer: true}
+	}
+	f.Judged(j)
+}
+
+func (f *fakeMember) BeginTransfer(progress func(fabric.MemberID) (uint64, bool)) (fabric.MemberID, status.Cause, bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	for _, id := range []fabric.MemberID{2, 3} {
+		if _, ok := progress(id); ok && len(f.transfers) == 0 {
+			f.transfers = append(f.transfers, uint64(id))
+			return id, status.Defragmenting, true
+		}
+	}
+	return 0, "", false
+}
+
+func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
+	for name, tc := range map[string]struct {
+		refuse        bool
+		timeout       time.Duration
+		change        func(*fakeMember)
+		wantTransfers []uint64
+		wantWait      time.Duration
+	}{
+		"leader":                          {change: func(*fakeMember) {}, wantTransfers: []uint64{2}, wantWait: transferTime},
+		"follower":                        {change: func(f *fakeMember) { f.leader = 2 }},
+		"another transfer is in progress": {change: func(f *fakeMember) { f.status.LeadTransferee = 3 }},
+		"all peers are behind": {change: func(f *fakeMember) {
+			f.status.Progress[2] = tracker.Progress{State: tracker.StateSnapshot, Match: commitIndex}
+			f.status.Progress[3] = tracker.Progress{State: tracker.StateReplicate, Match: commitIndex - maxSuccessorLag - 1}
+		}},
+		"the transfer fails": {
+			change:        func(f *fakeMember) { f.successorDead = true },
+			wantTransfers: []uint64{2},
+			wantWait:      time.Second,
+		},
+		"the transfer fails and the client is impatient": {
+			timeout:       900 * time.Millisecond,
+			change:        func(f *fakeMember) { f.successorDead = true },
+			wantTransfers: []uint64{2},
+			wantWait:      300 * time.Millisecond,
+		},
+		"no majority is healthy": {
+			refuse:        true,
+			change:        func(f *fakeMember) { f.mayDrain = false },
+			wantTransfers: []uint64{2},
+			wantWait:      preparationTimeouts * time.Second,
+		},
+		"the cluster is too small to drain": {refuse: true, change: func(f *fakeMember) {
+			f.leader = 2
+			f.mayDrain = false
+			delete(f.status.Config.Voters[0], 3)
+		}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := startFakeMember(t, tc.refuse, tc.change)
+			ctx := t.Context()
+			if tc.timeout != 0 {
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, tc.timeout)
+				defer cancel()
+			}
+
+			began := time.Now()
+			end := f.BeginDefragment(ctx)
+			waited := time.Since(began)
+			end()
+
+			time.Sleep(time.Minute)
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			if waited != tc.wantWait || !slices.Equal(f.transfers, tc.wantTransfers) {
+				t.Errorf("%s: waited for %v, and the successors were %v", name, waited, f.transfers)
+			}
+		})
+	}
+}
+
+func TestDefragmentationLetsAdmittedWritesFinish(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakeMember(t, true, func(f *fakeMember) { f.leader = 2 })
+		put := func(handler func(context.Context, any) (any, error)) error {
+			_, err := f.gate.serveUnary(clientv3Context(t), &pb.PutRequest{}, nil, handler)
+			return err
+		}
+
+		finished := make(chan error, 1)
+		go func() {
+			finished <- put(func(context.Context, any) (any, error) {
+				time.Sleep(402 * time.Millisecond)
+				return nil, nil
+			})
+		}()
+		synctest.Wait()
+
+		end := f.BeginDefragment(t.Context())
+		if len(finished) == 0 || put(succeed) != errTryElsewhere {
+			t.Error("the defragmentation may begin, although a write is running or can be admitted")
+		}
+
+		end()
+		synctest.Wait()
+		if err := put(succeed); err != nil {
+			t.Errorf("a write after the defragmentation got %v", err)
+		}
+	})
+}
+
+func TestCheckForLoadBalancersFailsOnlyWhileTheMemberDrains(t *testing.T) {
+	for _, tc := range []struct {
+		judgment transport.Judgment
+		wantCode int
+		wantBody string
+	}{
+		{transport.Judgment{}, http.StatusOK, "serving\n"},
+		{transport.Judgment{Cause: status.DiskSlow}, http.StatusOK, "serving: disk slow\n"},
+		{transport.Judgment{Cause: status.DiskHung, Draining: true}, http.StatusServiceUnavailable, "draining: disk hung\n"},
+	} {
+		s := New(Config{})
+		s.Judged(tc.judgment)
+
+		w := httptest.NewRecorder()
+		s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, ServingPath, nil))
+		if w.Code != tc.wantCode || w.Body.String() != tc.wantBody {
+			t.Errorf("%+v: got %d %q", tc.judgment, w.Code, w.Body)
+		}
+	}
+}
