@@ -104,8 +104,7 @@ func (d *driver) updateHealth(now ordered.Instant) {
 	}
 	d.cfg.Health.Program.Measure(&local)
 	for _, p := range d.peers.all() {
-		// A peer on a fabric is judged by its rows, which stop sooner than its connection.
-		if !p.onFabric() && !p.activeSince().IsZero() {
+		if p.isConnectedWithoutRows() {
 			local.Connected = append(local.Connected, p.member)
 		}
 	}
@@ -118,6 +117,15 @@ func (d *driver) updateHealth(now ordered.Instant) {
 		Draining:       own.Draining,
 		ShouldTransfer: monitor.TransferCause() != 0,
 	})
+}
+
+// isConnectedWithoutRows reports whether only its connection shows that a peer is alive. Other peers are
+// judged by their rows, because a connection outlives a pause or a partition by several seconds.
+func (p *peer) isConnectedWithoutRows() bool {
+	if p.isStock() || p.lacks(featureElections) {
+		return !p.activeSince().IsZero()
+	}
+	return p.isRafthttpOnly()
 }
 
 var causeNames = map[health.Symptoms]status.Cause{

@@ -16,7 +16,7 @@ import (
 func joiningServer() *fakeServer {
 	return &fakeServer{members: []*membership.Member{
 		{ID: 1, RaftAttributes: membership.RaftAttributes{PeerURLs: []string{"http://127.0.0.1:1"}}},
-		{ID: 2},
+		{ID: 2, Attributes: membership.Attributes{Name: "b"}},
 		{ID: 3, RaftAttributes: membership.RaftAttributes{IsLearner: true}},
 	}}
 }
@@ -25,6 +25,7 @@ func (s *fakeServer) publish() { s.members[0].ClientURLs = []string{"http://127.
 
 func TestMembersOfListsVotersAndLearners(t *testing.T) {
 	want := transport.Members{Voters: []fabric.MemberID{1, 2}, Learners: []fabric.MemberID{3}, Applied: 9}
+	want.Labels = map[fabric.MemberID]transport.Label{1: {}, 2: {Name: "b"}, 3: {}}
 	members := membersOf(joiningServer())
 	for range 2 {
 		if got := members(); !reflect.DeepEqual(got, want) {

@@ -33,6 +33,8 @@ func newFakeMember() *fakeMember {
 	}
 }
 
+func (f *fakeMember) MemberID() types.ID         { return 1 }
+func (f *fakeMember) Leader() types.ID           { return 1 }
 func (f *fakeMember) DVDatabaseLocked() bool     { return f.locked }
 func (f *fakeMember) Digest() uint64             { return 1 }
 func (f *fakeMember) Recheck(int)                {}

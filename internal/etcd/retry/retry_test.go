@@ -8,9 +8,12 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -48,6 +51,34 @@ func TestServerInitiatedProposalsAreNotRetried(t *testing.T) {
 		err := Propose(c.ctx, tr, transport.Proposal{Unbound: func(context.Context) error { unbound++; return nil }})
 		if err != nil || tr.bound+unbound != 1 || (tr.bound == 1) != c.bound {
 			t.Errorf("%s: %d bound and %d unbound proposals, error %v", c.name, tr.bound, unbound, err)
+		}
+	}
+}
+
+func TestRequestsThatTheServerMakesForAClientAreRetried(t *testing.T) {
+	checkpoint := func(remaining int64) *pb.LeaseCheckpointRequest {
+		return &pb.LeaseCheckpointRequest{Checkpoints: []*pb.LeaseCheckpoint{{ID: 1, Remaining_TTL: remaining}}}
+	}
+
+	for name, tc := range map[string]struct {
+		request *pb.InternalRaftRequest
+		retried bool
+	}{
+		"the key of a canceled lock":   {&pb.InternalRaftRequest{DeleteRange: &pb.DeleteRangeRequest{}}, true},
+		"the key of a canceled leader": {&pb.InternalRaftRequest{Txn: &pb.TxnRequest{}}, true},
+		"the checkpoint of a renewal":  {&pb.InternalRaftRequest{LeaseCheckpoint: checkpoint(0)}, true},
+		"a periodic checkpoint":        {&pb.InternalRaftRequest{LeaseCheckpoint: checkpoint(5)}, false},
+		"an expiry":                    {&pb.InternalRaftRequest{LeaseRevoke: &pb.LeaseRevokeRequest{}}, false},
+	} {
+		data, err := proto.Marshal(tc.request)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		tr := &fakeRetrier{on: true}
+		p := transport.Proposal{Entry: &raftpb.Entry{Data: data}, Unbound: func(context.Context) error { return nil }}
+		if err := Propose(t.Context(), tr, p); err != nil || (tr.bound == 1) != tc.retried {
+			t.Errorf("%s: %d bound proposals, error %v", name, tr.bound, err)
 		}
 	}
 }
