@@ -95,19 +95,34 @@ func TestDeposedLeaderGivesNoWrongAnswersAboutLeases(t *testing.T) {
 
 	// The old leader cannot respond correctly until it is reconnected.
 	time.AfterFunc(300*time.Millisecond, func() { c.isolate(leader, false) })
-	results := make(chan error)
-	go func() {
-		_, err := old.KeepAliveOnce(c.ctx, granted.ID)
-		results <- err
-	}()
-	go func() {
-		r, err := old.TimeToLive(c.ctx, granted.ID)
-		if err == nil && r.TTL < 0 {
-			err = rpctypes.ErrLeaseNotFound
+
+	// If that takes longer than an election timeout, it asks the client to try again, which is no answer.
+	answer := func(ask func() error) error {
+		for {
+			if err := ask(); !errors.Is(err, rpctypes.ErrLeaderChanged) {
+				return err
+			}
 		}
-		results <- err
+	}
+	renew := func(id clientv3.LeaseID) error {
+		return answer(func() error {
+			_, err := old.KeepAliveOnce(c.ctx, id)
+			return err
+		})
+	}
+
+	results := make(chan error)
+	go func() { results <- renew(granted.ID) }()
+	go func() {
+		results <- answer(func() error {
+			r, err := old.TimeToLive(c.ctx, granted.ID)
+			if err == nil && r.TTL < 0 {
+				return rpctypes.ErrLeaseNotFound
+			}
+			return err
+		})
 	}()
-	if _, err := old.KeepAliveOnce(c.ctx, revoked.ID); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+	if err := renew(revoked.ID); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		t.Errorf("renewing a revoked lease returned %v, want ErrLeaseNotFound", err)
 	}
 	if err := errors.Join(<-results, <-results); err != nil {

@@ -20,7 +20,7 @@ const (
 )
 
 // A runClock schedules the updates, and measures the time for which the process has run. It leaves out
-// the time by which updates were late (invariant H2).
+// the time by which updates were late (invariant N2).
 type runClock struct {
 	updatedAt time.Duration // the caller's time of the last update
 	busy      bool

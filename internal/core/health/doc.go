@@ -14,8 +14,8 @@
 //
 // The monitor keeps these invariants:
 //
-//   - H1: A member drains only while it is cut off, or while it sees a majority of the voters that is
+//   - N1: A member drains only while it is cut off, or while it sees a majority of the voters that is
 //     healthier and does not drain.
-//   - H2: Time in which the process did not run causes no symptom other than StarvedOfCPU.
-//   - H3: StarvedOfCPU and LossyLink never move leadership or clients.
+//   - N2: Time in which the process did not run causes no symptom other than StarvedOfCPU.
+//   - N3: StarvedOfCPU and LossyLink never move leadership or clients.
 package health

@@ -156,7 +156,7 @@ func TestSlightlySlowerDiskIsReportedButNotImpaired(t *testing.T) {
 	c.wantNothingMoved()
 }
 
-// Invariant H1.
+// Invariant N1.
 func TestMemberDrainsOnlyWhileAMajorityIsHealthier(t *testing.T) {
 	for name, second := range map[string]func(*member){
 		"is down":     func(m *member) { m.cut = true },
@@ -189,7 +189,7 @@ func TestHungMemberDrainsAmongSlowDisks(t *testing.T) {
 	c.within(time.Second, "the member drains", func() bool { return c.members[0].Own().Draining })
 }
 
-// Invariant H2.
+// Invariant N2.
 func TestPauseCausesNoSymptom(t *testing.T) {
 	for _, pause := range []time.Duration{300 * ms, time.Second, 10 * time.Second} {
 		c := newCluster(t, 3)
@@ -210,7 +210,7 @@ func TestPauseCausesNoSymptom(t *testing.T) {
 	}
 }
 
-// Invariants H2 and H3.
+// Invariants N2 and N3.
 func TestStarvedMemberIsNotBlamedForItsDisk(t *testing.T) {
 	c := newCluster(t, 3)
 	m := c.members[0]

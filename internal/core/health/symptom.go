@@ -24,7 +24,7 @@ const (
 	// disabling holds the symptoms with which a member cannot serve clients properly. With the others it
 	// is only slow.
 	disabling = CutOff | Defragmenting | DiskHung | DamagedData | ApplyStalled
-	// draining holds the symptoms for which clients should leave a member (invariant H3).
+	// draining holds the symptoms for which clients should leave a member (invariant N3).
 	draining = disabling | DiskSlow
 )
 
