@@ -26,8 +26,9 @@ type Config struct {
 	// Links is called only while there are peers.
 	Links LinkSource
 
-	// Elections, Order, Disks, Data and Audit are optional. The corresponding metrics are omitted if a
-	// function is nil, or if Elections returns false.
+	// The remaining sources are optional. The corresponding metrics are omitted if a function is nil, or
+	// if it returns nil or false.
+	Health    func() *status.Health
 	Elections func() (Elections, bool)
 	Order     func() Order
 	Disks     func() []Disk
@@ -58,7 +59,9 @@ type Transport struct {
 // but the registry does not export the metrics that the error names.
 func New(cfg Config) (*Transport, error) {
 	local := cfg.Local.String()
-	catalogs := []catalog{peerFamilies, electionFamilies, orderFamilies, diskFamilies, dataFamilies, auditFamilies}
+	catalogs := []catalog{
+		peerFamilies, healthFamilies, electionFamilies, orderFamilies, diskFamilies, dataFamilies, auditFamilies,
+	}
 	m := &Transport{
 		cfg:        cfg,
 		local:      local,
@@ -134,6 +137,7 @@ func (m *Transport) Collect(ch chan<- prometheus.Metric) {
 	m.rtt.Collect(ch)
 
 	e := emitter{ch: ch, descs: m.descs}
+	m.collectHealth(e)
 	m.collectElections(e)
 	m.collectOrder(e)
 	m.collectDisks(e)

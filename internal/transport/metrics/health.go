@@ -1,0 +1,87 @@
+package metrics
+
+import (
+	"strings"
+
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+// Every member exports the health of all members, because etcd's own collectors block while its disk
+// hangs or it defragments. The member that has the problem may therefore be the one that is not scraped.
+var (
+	healthFamilies catalog
+
+	descCause = healthFamilies.gauge("health_cause",
+		"1 for the cause that says what is wrong with the member, 0 for the others.",
+		"member", "name", "cause")
+	descImpaired = healthFamilies.gauge("health_impaired",
+		"1 while the member has a cause and a majority of the voters is healthier.",
+		"member", "name")
+	descDraining = healthFamilies.gauge("health_draining",
+		"1 while clients should use another member.",
+		"member", "name")
+	descSync = healthFamilies.gauge("health_sync_seconds",
+		"Median duration of the member's recent writes to its log.",
+		"member", "name")
+	descDiskWait = healthFamilies.gauge("health_disk_wait_seconds",
+		"How long the member's current write to its log has taken so far.",
+		"member", "name")
+	descLag = healthFamilies.gauge("health_lag_entries",
+		"Number of committed entries that the member has not applied.",
+		"member", "name")
+	descCPUWait = healthFamilies.gauge("health_cpu_wait_ratio",
+		"Share of the last second by which the member's timers were late.",
+		"member", "name")
+	descLoss = healthFamilies.gauge("health_loss_ratio",
+		"Share of packets that the member's worst link loses. 0 unless a link is lossy.",
+		"member", "name")
+	descTolerated = healthFamilies.gauge("health_tolerated_failures",
+		"Number of further voters that may fail, as far as this member knows.")
+	descTransfers = healthFamilies.counter("health_leader_transfers_total",
+		"Number of transfers of leadership that this member has begun because of its health, by cause.",
+		"cause")
+)
+
+const millisPerSecond = 1000
+
+func (m *Transport) collectHealth(e emitter) {
+	if m.cfg.Health == nil {
+		return
+	}
+
+	h := m.cfg.Health()
+	assessment, ok := status.Assess(status.Member{Member: m.cfg.Local, Health: h})
+	if !ok {
+		return
+	}
+
+	e.value(descTolerated, float64(assessment.Tolerates))
+	for _, cause := range status.Causes() {
+		e.count(descTransfers, h.Transfers[cause], string(cause))
+	}
+
+	for _, member := range h.Members {
+		// A member chooses its own name, and a label that is not UTF-8 would cause a panic.
+		name := strings.ToValidUTF8(member.Label(), "?")
+		collectMemberHealth(e.with(member.Member.String(), name), &member)
+	}
+}
+
+func collectMemberHealth(e emitter, m *status.MemberHealth) {
+	for _, cause := range status.Causes() {
+		e.flag(descCause, cause == m.Cause, string(cause))
+	}
+	e.flag(descImpaired, m.Impaired)
+
+	// A measurement that is missing or out of date must not look like a good one.
+	if m.Unmeasured || m.Cause == status.Unreachable {
+		return
+	}
+
+	e.flag(descDraining, m.Draining)
+	e.value(descSync, m.Sync/millisPerSecond)
+	e.value(descDiskWait, m.DiskWait/millisPerSecond)
+	e.count(descLag, m.Lag)
+	e.value(descCPUWait, m.CPUWait)
+	e.value(descLoss, m.Loss)
+}
