@@ -74,8 +74,8 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 
 	old.Kill()
 	next := must(c.Leader(t.Context()))(t)
-	p.waitForText("h1", next.Name+" is the leader")
-	p.waitForText(".verdict", old.Name+" is down")
+	p.waitForText("h1", old.Name+": unreachable")
+	p.waitForText(".verdict", next.Name+" is the leader")
 	p.waitForText(".node.down", old.Name)
 	p.waitForText("#suspicions li", old.Name+" is suspected by")
 	p.waitForCount("#routes td.absent", 4)
@@ -93,7 +93,7 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 	check(t, old.Restart(t.Context()))
 	p.waitForText("#suspicions .over", "Disk rollback: "+old.Name)
 	p.waitForText(".pill", "Healthy")
-	p.waitForText("#incidents .over", old.Name+" is down")
+	p.waitForText("#incidents .over", old.Name+": unreachable")
 	p.waitForLatencyCurve(8)
 	p.CheckLayout("back")
 	p.Click(".fill.rate")
@@ -108,6 +108,29 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 	p.waitForCount("#lost p", 0)
 	// The new dashboard learns of the election from the members.
 	p.waitForText("#elections", old.Name+" → "+next.Name)
+}
+
+func TestBrowserNamesHungDisk(t *testing.T) {
+	p := tab{browser.Start(t)}
+	c, disks := newClusterWithGates(t)
+	startWriter(t, c)
+	p.Navigate(start(t, dashboard.Config{Client: firstEndpoint(c)}).URL())
+	p.waitForText(".pill", "Healthy")
+	p.waitForLatencyCurve(3)
+
+	leader := slices.Index(c.Members(), must(c.Leader(t.Context()))(t))
+	follower := (leader + 1) % len(disks)
+	disks[follower].Stall()
+	p.waitForText("h1", c.Members()[follower].Name+": disk hung")
+	p.waitForText(".pill", "Degraded")
+	p.waitForText(".tile", "none may fail")
+	p.waitForText(".members .ill", "a write has been waiting")
+	p.waitForCount(`.members a[href$="#disk-hung"]`, 1)
+	p.waitForLatencyCurve(3)
+	p.CheckLayout("hung")
+
+	disks[follower].Resume()
+	p.waitForText(".pill", "Healthy")
 }
 
 func TestBrowserShowsOrderedDelivery(t *testing.T) {

@@ -4,6 +4,7 @@ package dashboard
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -12,11 +13,15 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/testenv"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/dashboard"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -41,6 +46,22 @@ func newCluster(t *testing.T, cfg cluster.Config) *cluster.Cluster {
 	c := must(cluster.New(t.Context(), cfg))(t)
 	t.Cleanup(c.Close)
 	return c
+}
+
+// newClusterWithGates starts three members, and returns the gates that their syncs pass through.
+func newClusterWithGates(t *testing.T) (*cluster.Cluster, []fault.SyncGate) {
+	testenv.Require(t, testenv.Kernel(5, 8))
+	disks := make([]fault.SyncGate, 3)
+	c := newCluster(t, cluster.Config{Placement: func(i int, _ string) (cluster.Placement, error) {
+		return cluster.Placement{Prepare: func() error {
+			return errors.Join(unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), disks[i].Intercept())
+		}}, nil
+	}})
+
+	for i := range disks {
+		t.Cleanup(disks[i].Resume)
+	}
+	return c, disks
 }
 
 // firstEndpoint returns a configuration with only the first member's URL, so that the dashboard has
@@ -142,6 +163,34 @@ func TestDashboardKeepsMonitoringAuthenticatedClusterAfterQuorumLoss(t *testing.
 	})
 	c.Members()[(slices.Index(c.Members(), old)+1)%3].Kill()
 	await(t, d, "the state of the last member, which cannot accept logins", func(v *dashboard.View) bool { return roles(v) == "down down leaderless" && v.Leader == "" })
+}
+
+// A defragmentation blocks etcd's Status call and its metrics at the only endpoint that the dashboard is given.
+func TestDashboardStartsFromMemberThatDefragments(t *testing.T) {
+	c, disks := newClusterWithGates(t)
+	cli := must(c.Client(c.Members()[0]))(t)
+	defer cli.Close()
+
+	disks[0].StallDefragmentation()
+	defragmented := make(chan error, 1)
+	go func() {
+		_, err := cli.Defragment(t.Context(), cli.Endpoints()[0])
+		defragmented <- err
+	}()
+	poll.NoError(t, "the defragmentation waits for the disk", disks[0].Delayed)
+
+	d := start(t, dashboard.Config{Client: firstEndpoint(c)})
+	await(t, d, "the cause", func(v *dashboard.View) bool {
+		if v.Verdict != status.Degraded || roles(v) != "follower follower leader" {
+			return false
+		}
+		h := v.Members[0].Health
+		return h != nil && h.Cause == status.Defragmenting
+	})
+
+	disks[0].Resume()
+	check(t, <-defragmented)
+	await(t, d, "a healthy cluster", func(v *dashboard.View) bool { return v.Verdict == status.Healthy })
 }
 
 func TestWritesAreCountedOnceWithDuplicateEndpoints(t *testing.T) {

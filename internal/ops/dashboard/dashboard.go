@@ -20,7 +20,7 @@ const (
 	DefaultListen = "127.0.0.1:8379"
 
 	// PollInterval is the length of a polling round. Members are polled at the start of each round,
-	// and again at the next tick after a change of leader, route or peer activity.
+	// and again at the next tick after a change of leader, route, health or peer activity.
 	PollInterval = time.Second
 	tickInterval = 100 * time.Millisecond
 	// minLoginInterval is the minimum time between two logins.

@@ -55,6 +55,8 @@ type clusterState struct {
 	members []*member // sorted by name
 	leader  string    // empty if there is no leader
 	term    uint64
+	// assessment is nil if no member reports health.
+	assessment *status.Assessment
 	// lastLeader is the most recent leader that was seen, and lastLeaderTerm is its term.
 	lastLeader     string
 	lastLeaderTerm uint64
@@ -155,17 +157,25 @@ func (m *model) report(r *report) {
 		m.pollNow = true
 	}
 	m.reports[r.endpoint] = r
+}
+
+// addWrites adds the writes of the last round at an endpoint to the current sample.
+func (m *model) addWrites(endpoint string, w *writes) {
+	r := m.reports[endpoint]
+	if r == nil {
+		return
+	}
 
 	// Two endpoints can belong to the same member, whose writes must be counted only once.
-	if x := m.member(r.id()); x != nil && x.endpoint == r.endpoint && r.writes != nil {
-		m.current.add(*r.writes, 1)
+	if x := m.member(r.id()); x != nil && x.endpoint == endpoint {
+		m.current.add(*w, 1)
 		m.hasData = true
 	}
 }
 
 // event processes an event from one member. w tracks the elections that this member has seen.
 func (m *model) event(w *electionTracker, e *status.Event) {
-	if e.Route != nil || e.Activity != nil {
+	if e.Route != nil || e.Activity != nil || e.Health != nil {
 		m.pollNow = true
 	}
 	m.orderEvent(e)
@@ -220,6 +230,7 @@ func (m *model) advance(now time.Time, round bool) (pollNow bool) {
 	for _, x := range m.members {
 		x.setRole(m.roleOf(x), now)
 	}
+	m.assess(now)
 	m.track(m.findings(), now)
 
 	if round {

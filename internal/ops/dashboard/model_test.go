@@ -241,7 +241,7 @@ func TestDashboardDataStaysBoundedWithHostileInput(t *testing.T) {
 	for range maxSamples + 1 {
 		s.samples = append(s.samples, sample{from: s.now, to: s.now})
 	}
-	s.answers[0].writes = &writes{millis: math.NaN()}
+	s.addWrites(s.answers[0].endpoint, &writes{millis: math.NaN()})
 	s.runFor(PollInterval)
 	v := s.view(s.now, history)
 	b, err := json.Marshal(v)

@@ -29,6 +29,7 @@ const (
 // names.
 const (
 	kindMember    = "member"
+	kindHealth    = "health"
 	kindLink      = "link"
 	kindSuspicion = "suspicion" // raised by the failure detector
 	kindAudit     = "audit"
@@ -138,11 +139,13 @@ func (m *model) findings() (all []note) {
 	}
 	var alarms []string
 	for _, x := range m.members {
-		switch {
-		case x.role == roleDown:
-			add(kindMember, x.id, false, x.id+" is down")
+		switch cause := string(m.causeOf(x)); {
 		case x.role == roleAdded:
 			add(kindMember, x.id+" added", false, x.id+" has not started yet")
+		case cause != "":
+			add(kindHealth, x.id+" "+cause, false, x.id+": "+cause)
+		case x.role == roleDown:
+			add(kindMember, x.id, false, x.id+" is down")
 		case x.report == nil:
 			add(kindMember, x.id+" silent", false, x.id+" does not respond to the dashboard")
 		case x.role == roleLeaderless && m.leader != "":
@@ -165,9 +168,12 @@ func (m *model) findings() (all []note) {
 	// An isolated member gets one note, instead of one for each of its links.
 	var connected []*member
 	for _, x := range m.members {
-		if m.isolated(x) {
+		switch {
+		case m.causeOf(x) == status.CutOff:
+			// The note of its cause says so already.
+		case m.isolated(x):
 			add(kindLink, x.id, false, x.id+" is cut off from all other members")
-		} else {
+		default:
 			connected = append(connected, x)
 		}
 	}

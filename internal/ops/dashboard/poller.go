@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -33,7 +34,6 @@ type report struct {
 	server  string
 	state   *status.Member
 	metrics *metrics
-	writes  *writes // writes of the last round; set in only one report per round
 }
 
 const (
@@ -41,6 +41,9 @@ const (
 	serverOff   = "etcd-dv, transport off"
 	serverStock = "stock etcd"
 )
+
+// statusTimeout is how long a poll waits for etcd's own calls once the member has reported its health.
+const statusTimeout = PollInterval / 2
 
 var errLoginRequired = errors.New("authentication is required")
 
@@ -56,11 +59,15 @@ type poller struct {
 // carries over to a new connection or a restarted member.
 type session struct {
 	*poller
-	conn     *grpc.ClientConn
-	watching atomic.Bool
-	watcher  sync.WaitGroup
-	round    int
-	metrics  *metrics
+	conn       *grpc.ClientConn
+	round      int
+	lastStatus *etcdserverpb.StatusResponse
+
+	// The watch and the scrape run in the background, at most one of each at a time.
+	background sync.WaitGroup
+	watching   atomic.Bool
+	scraping   atomic.Bool
+	metrics    atomic.Pointer[metrics]
 }
 
 func (d *Dashboard) startPoller(ctx context.Context, endpoint string) *poller {
@@ -89,7 +96,10 @@ func (s *poller) submit(r *report) {
 
 func (s *poller) session(ctx context.Context) error {
 	c := &session{poller: s, round: -1}
-	defer c.watcher.Wait()
+	defer c.background.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
 	for {
 		var round int
 		select {
@@ -104,7 +114,7 @@ func (s *poller) session(ctx context.Context) error {
 				return err
 			}
 			c.conn = conn
-			defer c.conn.Close() // also stops the event watcher
+			defer c.conn.Close()
 		}
 
 		r, err := c.poll(ctx, round)
@@ -123,87 +133,134 @@ func (c *session) poll(ctx context.Context, round int) (r *report, err error) {
 	defer cancel()
 
 	r = &report{}
-	r.status, err = etcdserverpb.NewMaintenanceClient(c.conn).Status(call, &etcdserverpb.StatusRequest{})
-	if err != nil {
+	r.state, err = c.adminState(call)
+	canWatch := err == nil
+	isStock := grpcstatus.Code(err) == codes.Unimplemented
+
+	if err := c.pollEtcd(call, r); err != nil {
 		return nil, c.explain(call, err)
 	}
 
-	// A learner refuses this call, and its report then has no members.
-	list, _ := etcdserverpb.NewClusterClient(c.conn).MemberList(call, &etcdserverpb.MemberListRequest{})
-	r.members = list.GetMembers()
-
-	// The watch outlives this poll, so it does not get the poll's deadline.
-	if canWatch := c.pollTransport(call, r); canWatch {
-		c.startWatch(ctx)
-	}
-
-	if round != c.round {
-		c.round = round
-		r.writes = c.pollMetrics(call)
-	}
-	r.metrics = c.metrics
-	return r, call.Err()
-}
-
-// startWatch starts to watch the member's events, unless a watch is running.
-func (c *session) startWatch(ctx context.Context) {
-	if running := c.watching.Swap(true); running {
-		return
-	}
-
-	c.watcher.Go(func() {
-		defer c.watching.Store(false)
-		c.watch(ctx)
-	})
-}
-
-// pollMetrics replaces c.metrics. It returns the writes since the previous reading, or nil if either
-// reading failed.
-func (c *session) pollMetrics(ctx context.Context) *writes {
-	before := c.metrics
-	c.metrics = nil
-	if page, err := c.client.Get(ctx, c.endpoint, "/metrics"); err == nil {
-		c.metrics = parseMetrics(page)
-	}
-
-	if before == nil || c.metrics == nil {
-		return nil
-	}
-	return c.metrics.compareWith(before)
-}
-
-// pollTransport adds the kind of server and its transport state to r. It reports whether the
-// endpoint can stream events.
-func (c *session) pollTransport(ctx context.Context, r *report) (events bool) {
-	var states []status.Member
-	answer, err := adminpb.NewAdminClient(c.conn).State(ctx, &adminpb.StateRequest{})
-	if err == nil {
-		var m status.Member
-		m, err = adminclient.DecodeState(answer)
-		states = append(states, m)
-	}
-	if grpcstatus.Code(err) == codes.Unimplemented {
+	switch {
+	case isStock:
 		r.server = serverStock
-		return false
-	}
-
-	events = err == nil
-	if !events {
+	case canWatch:
+		r.setState(*r.state)
+	default:
 		// Fall back to HTTP, because learners refuse gRPC calls.
-		states, err = c.client.DebugStatus(ctx, c.endpoint)
-		if err != nil {
-			return false
+		if states, err := c.client.DebugStatus(call, c.endpoint); err == nil {
+			r.setState(states...)
 		}
 	}
 
+	// The watch and the scrape outlive this poll, so they do not get its deadline.
+	if canWatch && r.state != nil {
+		c.startOnce(&c.watching, func() { c.watch(ctx) })
+	}
+	if round != c.round {
+		c.round = round
+		c.startOnce(&c.scraping, func() { c.scrape(ctx) })
+	}
+
+	r.metrics = c.metrics.Load()
+	return r, call.Err()
+}
+
+// startOnce runs f in the background, unless running says that an earlier call has not returned.
+func (c *session) startOnce(running *atomic.Bool, f func()) {
+	if running.Swap(true) {
+		return
+	}
+
+	c.background.Go(func() {
+		defer running.Store(false)
+		f()
+	})
+}
+
+func (c *session) adminState(ctx context.Context) (*status.Member, error) {
+	answer, err := adminpb.NewAdminClient(c.conn).State(ctx, &adminpb.StateRequest{})
+	if err != nil {
+		return nil, err
+	}
+
+	state, err := adminclient.DecodeState(answer)
+	if err != nil {
+		return nil, err
+	}
+	return &state, nil
+}
+
+// setState keeps the state that belongs to the reporting member, and notes the kind of its server.
+func (r *report) setState(states ...status.Member) {
 	r.server = serverOff
+	r.state = nil
 	for i := range states {
 		if states[i].Member.String() == r.id() {
 			r.server = serverDV
 			r.state = &states[i]
 		}
 	}
-	return events && r.state != nil
+}
+
+// pollEtcd adds etcd's member list and status to r. etcd's Status call blocks while the member's disk
+// hangs or it defragments. If r includes the member's health, that takes the place of a late answer.
+func (c *session) pollEtcd(ctx context.Context, r *report) (err error) {
+	if r.hasHealth() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, statusTimeout)
+		defer cancel()
+	}
+
+	// A learner refuses this call, and its report then has no members.
+	list, _ := etcdserverpb.NewClusterClient(c.conn).MemberList(ctx, &etcdserverpb.MemberListRequest{})
+	r.members = list.GetMembers()
+
+	r.status, err = etcdserverpb.NewMaintenanceClient(c.conn).Status(ctx, &etcdserverpb.StatusRequest{})
+	if r.hasHealth() && grpcstatus.Code(err) == codes.DeadlineExceeded {
+		r.status, err = statusFromHealth(r.state, c.lastStatus)
+	}
+	c.lastStatus = r.status
+	return err
+}
+
+// statusFromHealth derives etcd's status from a state that includes health. What the state lacks is taken
+// from the last status, which may be nil.
+func statusFromHealth(state *status.Member, last *etcdserverpb.StatusResponse) (*etcdserverpb.StatusResponse, error) {
+	cluster, err := strconv.ParseUint(state.Cluster, 16, 64)
+	if err != nil {
+		return nil, fmt.Errorf("invalid cluster ID: %w", err)
+	}
+
+	return &etcdserverpb.StatusResponse{
+		Header:           &etcdserverpb.ResponseHeader{ClusterId: cluster, MemberId: uint64(state.Member)},
+		Leader:           uint64(state.Health.Leader),
+		RaftTerm:         state.Health.Term,
+		RaftAppliedIndex: last.GetRaftAppliedIndex(),
+		Version:          last.GetVersion(),
+		DbSize:           last.GetDbSize(),
+		Errors:           last.GetErrors(),
+	}, nil
+}
+
+// scrape replaces c.metrics, and passes the writes since the previous reading to the model. It runs in
+// the background because etcd's collectors block under the same conditions as its Status call.
+func (c *session) scrape(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, reportTTL)
+	defer cancel()
+
+	var current *metrics
+	if page, err := c.client.Get(ctx, c.endpoint, "/metrics"); err == nil {
+		current = parseMetrics(page)
+	}
+
+	if before := c.metrics.Load(); before != nil && current != nil {
+		w := current.compareWith(before)
+		c.mu.Lock()
+		c.model.addWrites(c.endpoint, w)
+		c.mu.Unlock()
+	}
+	c.metrics.Store(current)
 }
 
 var errNotClientURL = errors.New(

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
@@ -24,6 +25,11 @@ type View struct {
 	Cluster string `json:"cluster"` // empty until a member has responded
 	Leader  string `json:"leader"`
 	Term    uint64 `json:"term"` // zero if no member responds
+	// Verdict and the counts of voters are those of a [status.Assessment]. They are zero if no member responds.
+	Verdict     status.Condition `json:"verdict"`
+	Voters      int              `json:"voters"`
+	Replicating int              `json:"replicating"`
+	Tolerates   int              `json:"tolerates"`
 	// Failures lists the errors of configured endpoints that do not belong to any known member.
 	Failures  []string     `json:"failures"`
 	Members   []memberView `json:"members"`
@@ -43,6 +49,8 @@ type memberView struct {
 	Server   string `json:"server"`
 	Endpoint string `json:"endpoint"`
 	Spans    []span `json:"spans"`
+	// Health is nil if no member reports it. It may be known although the member does not respond.
+	Health *healthView `json:"health"`
 	// Error explains why the member does not respond. If it is set, the fields below are empty.
 	Error     string `json:"error"`
 	Version   string `json:"version,omitempty"`
@@ -164,11 +172,14 @@ func (m *model) view(now time.Time, window time.Duration) *View {
 	for i := range v.Notes {
 		v.Notes[i].Text = m.withNames(v.Notes[i].Text)
 	}
+
+	m.conclude(v)
 	return v
 }
 
 func (m *model) memberView(x *member, from time.Time) memberView {
 	v := memberView{ID: x.id, Name: x.name, Role: x.role, Learner: x.learner(), Absent: x.absent(), Server: x.server}
+	v.Health = m.healthView(x)
 
 	// Begin with the span that covers the start of the window.
 	first := 0

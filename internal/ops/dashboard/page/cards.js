@@ -1,34 +1,47 @@
 // The summary and the cards that consist mainly of text.
 
 import {html, svg} from "./dom.js"
-import {roles, age, bytes, count, describe, latency, moment, nameOf, number, short, took, via} from "./format.js"
+import {roles, age, bytes, count, describe, latency, moment, nameOf, number, short, tone, took, via} from "./format.js"
 
 // maxProblems is the number of problems that the summary lists. The cards list all of them.
 const maxProblems = 2
 
 const reasons = {closed: "its connections closed", silence: "it was silent", stalled: "it stalled"}
 
+const verdicts = {
+  healthy: {level: "good", word: "Healthy"},
+  degraded: {level: "warn", word: "Degraded"},
+  unavailable: {level: "bad", word: "Unavailable"},
+}
+
+// causes names the members that have each cause, as in "m1, m2: disk slow". The members that do not count toward a quorum come first.
+function causes(view) {
+  const ill = view.members.filter(m => m.health?.cause && m.role != "added").sort((a, b) => a.health.replicates - b.health.replicates)
+  return [...Map.groupBy(ill, m => m.health.cause)].map(([cause, all]) => `${all.map(m => m.name).join(", ")}: ${cause}`)
+}
+
 // verdict summarizes the cluster's health. Its level is good, warn, bad or idle.
 export function verdict(view) {
-  const ongoing = view.notes.filter(n => !n.to && n.kind != "suspicion").sort((a, b) => b.critical - a.critical || (a.kind == "link") - (b.kind == "link"))
-  const problems = [...ongoing.map(n => n.text), ...view.failures]
-  if (!view.term) {
+  if (!view.verdict) {
     const why = [...view.failures, ...view.members.map(m => `${m.name}: ${m.error}`)]
     return why.length ? {level: "bad", word: "Unreachable", headline: "No member responds", problems: why}
       : {level: "idle", word: "Waiting", headline: "Connecting to the members", problems: []}
   }
-  if (!view.leader) return {level: "bad", word: "Unavailable", headline: "No leader", problems: problems.filter(p => !p.startsWith("No leader"))}
-  const headline = `${nameOf(view, view.leader)} is the leader`
-  if (ongoing.some(n => n.critical)) return {level: "bad", word: "Needs attention", headline, problems}
-  return ongoing.length ? {level: "warn", word: "Degraded", headline, problems} : {level: "good", word: "Healthy", headline, problems}
+
+  const ongoing = view.notes.filter(n => !n.to && n.kind != "suspicion" && n.kind != "health" && !n.text.startsWith("No leader"))
+    .sort((a, b) => b.critical - a.critical || (a.kind == "link") - (b.kind == "link"))
+  const leader = view.leader ? `${nameOf(view, view.leader)} is the leader` : "No leader"
+  const [headline, ...rest] = [...causes(view), leader]
+  const texts = critical => ongoing.filter(n => n.critical == critical).map(n => n.text)
+  const {level, word} = verdicts[view.verdict]
+  return {level: texts(true).length ? "bad" : level, word, headline, problems: [...texts(true), ...rest, ...texts(false), ...view.failures]}
 }
 
 export function summary(view) {
   const {level, word, headline, problems} = verdict(view), last = view.elections.at(-1), recent = view.recent
-  const voters = view.members.filter(m => !m.learner), up = voters.filter(m => !m.absent && !(view.leader && m.role == "leaderless")).length
-  const spare = up - (voters.length >> 1) - 1
   const tile = (name, value, detail) => html("div.tile", null, html("dt", null, name), html("dd.value", null, value), html("dd", null, detail))
   const none = recent?.failed ? "all writes fail" : recent ? "no writes" : "unknown"
+  const spare = 2 * view.replicating <= view.voters ? "no majority" : `${view.tolerates || "none"} may fail`
   return [
     html("div.verdict", {role: "status"},
       html("div.headline", null, html("h1", null, headline), html(`span.pill.${level}`, null, {good: "✓ ", warn: "▲ ", bad: "✕ ", idle: ""}[level] + word)),
@@ -36,10 +49,9 @@ export function summary(view) {
         i == maxProblems - 1 && problems.length > maxProblems && ` (and ${problems.length - maxProblems} more)`)),
         level == "good" && !problems.length && html("li", null, view.members.length > 1 ? `All members follow it in term ${view.term}.` : "It is the only member."))),
     view.members.length > 0 && html("dl.tiles", null,
-      !view.term || !voters.length ? tile("Voters up", "–", "unknown")
-        : tile("Voters up", `${up} of ${voters.length}`, spare < 0 ? "no majority" : !view.leader ? "no leader" : spare ? `${spare} may fail` : "none may fail"),
+      view.voters ? tile("Voters working", `${view.replicating} of ${view.voters}`, spare) : tile("Voters working", "–", "unknown"),
       tile("Last election", last && took(last) ? latency(took(last)) : "–",
-        last ? `${took(last) ? count(last.rounds, "round") : "not timed"}, ${age(view.now - last.at)} ago` : "none seen"),
+        last ? `${took(last) ? "with detection" : "not timed"}, ${age(view.now - last.at)} ago` : "none seen"),
       tile("Commit latency", recent?.rate ? latency(recent.mean) : "–", recent?.rate ? `p99 ${latency(recent.p99)}` : none),
       tile("Writes", recent ? `${number(recent.rate)}/s` : "–", recent?.failed ? `${number(recent.failed)} failed` : recent?.rate ? "none timed out" : none)),
   ]
@@ -54,22 +66,31 @@ const orderFacts = (view, o) => !o ? [] : [
   ["Digests", `${count(o.comparisons, "comparison")}, ${o.mismatches ? `different at ${count(o.mismatches, "peer")}` : "no mismatch"}`],
 ]
 
+// health shows a member's cause, its measurements, and what to do.
+const health = h => h && html("div.health", null,
+  h.cause && html("p", null, html("b.cause", null, `${h.replicates ? "▲" : "✕"} ${h.cause}`), h.detail),
+  h.measured && html("p.quiet", null, !h.cause && html("span.calm", null, "✓ healthy, "),
+    `sync ${h.sync ? latency(h.sync) : "–"}, lag ${number(h.lag)}`,
+    h.draining && [", ", html("b", null, "draining"), h.refusesClients ? " (it refuses clients)" : " (clients should use another member)"]),
+  h.advice && html("p", null, h.advice, " ", html("a", {href: h.runbook, target: "_blank", rel: "noreferrer"}, "Runbook")))
+
 export function members(view, ui) {
-  return [html("h2", null, "Members"), html("ul.rows", null, view.members.map(m => {
+  return html("ul.members", null, view.members.map(m => {
     const {sign, word} = roles[m.role], open = ui.member == m.id
-    return html("li", null,
+    return html(m.health?.cause ? `li.ill.${tone(m.health)}` : "li", null,
       html("button.row.member", {type: "button", "data-member": m.id, "aria-expanded": open},
         html("b", null, m.name),
         html(`span.role.${m.role}`, null, `${sign} ${word}`),
         html("span.quiet", null, [m.server, m.learner && m.role != "learner" && "learner"].filter(Boolean).join(", ")),
         html("span.quiet.last", null, `for ${m.spans.at(-1).from - view.began < 2500 ? "≥ " : ""}${age(view.now - m.spans.at(-1).from)}`)),
+      health(m.health),
       open && facts([
         ["ID", m.id], ["Client URL", m.endpoint], ["Error", m.error], ["Version", m.version], ["Running for", m.started && age(view.now - m.started)],
         ["Term", m.term], ["Applied index", m.applied && number(m.applied)], ["Database", m.size && bytes(m.size)], ["Fast elections", m.elections],
         ...orderFacts(view, m.order),
         ...view.links.filter(l => l.from == m.id && !m.error).map(l => ["Route", describe(view, l) + (l.state != "up" && l.error ? ` (${l.error})` : "")]),
       ]))
-  }))]
+  }))
 }
 
 export function routes(view, ui) {

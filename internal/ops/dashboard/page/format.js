@@ -39,6 +39,9 @@ export const nameOf = (view, id) => view.members.find(m => m.id == id)?.name ?? 
 
 export const via = (view, l) => `via ${short(nameOf(view, l.via), 8) || "relay"}`
 
+// tone returns the class of a member's cause: bad if the member does not count toward a quorum, and otherwise warn.
+export const tone = health => health.replicates ? "warn" : "bad"
+
 // took returns how long the cluster had no leader during an election, or 0 if that was not measured.
 export const took = e => e.detection + e.duration
 

@@ -1,7 +1,7 @@
 // Draws the members on a ring, with an arrow for each direction of each link.
 
 import {html, svg} from "./dom.js"
-import {roles, describe, short, via} from "./format.js"
+import {roles, describe, short, tone, via} from "./format.js"
 
 export function map(view, ui, width) {
   const n = view.members.length, height = n > 5 ? 340 : 290, size = n > 6 ? 17 : n > 4 ? 21 : 25
@@ -46,8 +46,8 @@ function relay(view, l, places) {
 }
 
 function node(m, ui, {x, y}, size, height) {
-  const {sign, word} = roles[m.role], first = y < height / 2 - 1 ? -size - 22 : size + 18
-  return svg(`g.node.${m.role}`, {
+  const cause = m.health?.cause, {sign} = roles[m.role], word = cause || roles[m.role].word, first = y < height / 2 - 1 ? -size - 22 : size + 18
+  return svg(`g.node.${m.role}${cause ? `.ill.${tone(m.health)}` : ""}`, {
     transform: `translate(${x} ${y})`, "data-member": m.id, tabindex: 0, role: "button", "aria-pressed": ui.member == m.id, "aria-label": `${m.name}, ${word}`,
   },
     svg("circle.halo", {r: size + 5}),
