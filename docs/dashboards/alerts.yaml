@@ -2,6 +2,89 @@
 groups:
   - name: raftdv
     rules:
+      - alert: raftdvMemberUnreachable
+        expr: |-
+          ceil(avg without (instance, pod, local, cause) (raftdv_health_cause{cause="unreachable"}) > 0.5)
+          unless max without (instance, pod, local, cause) (raftdv_health_cause{cause="cut off"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): unreachable. Check that the member runs, and that its peers can reach its peer URL.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#unreachable
+          summary: 'A member is not healthy: unreachable.'
+      - alert: raftdvMemberCutOff
+        expr: max without (instance, pod, local, cause) (raftdv_health_cause{cause="cut off"}) == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): cut off. Check that the other members run, and check the network between this member and them.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#cut-off
+          summary: 'A member is not healthy: cut off.'
+      - alert: raftdvMemberDefragmenting
+        expr: max without (instance, pod, local, cause) (raftdv_health_cause{cause="defragmenting"}) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): defragmenting. Wait for it to finish before you defragment or stop another member.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#defragmenting
+          summary: 'A member is not healthy: defragmenting.'
+      - alert: raftdvMemberDiskHung
+        expr: max without (instance, pod, local, cause) (raftdv_health_cause{cause="disk hung"}) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): disk hung. Check the volume that holds the member''s data, and the kernel log of its host.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#disk-hung
+          summary: 'A member is not healthy: disk hung.'
+      - alert: raftdvMemberDamagedData
+        expr: max without (instance, pod, local, cause) (raftdv_health_cause{cause="damaged data"}) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): damaged data. Save every member''s data, compare it with ''raftdv diff'', and replace the member.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#damaged-data
+          summary: 'A member is not healthy: damaged data.'
+      - alert: raftdvMemberStarvedOfCPU
+        expr: max without (instance, pod, local, cause) (raftdv_health_cause{cause="starved of CPU"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): starved of CPU. Raise the member''s CPU limit, or move other work off its host.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#starved-of-cpu
+          summary: 'A member is not healthy: starved of CPU.'
+      - alert: raftdvMemberDiskSlow
+        expr: max without (instance, pod, local, cause) (raftdv_health_cause{cause="disk slow"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): disk slow. Look for other users of the member''s disk, and for a limit on its I/O.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#disk-slow
+          summary: 'A member is not healthy: disk slow.'
+      - alert: raftdvMemberApplyStalled
+        expr: max without (instance, pod, local, cause) (raftdv_health_cause{cause="apply stalled"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): apply stalled. Look for expensive requests in the member''s log, and check the disk of its database.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#apply-stalled
+          summary: 'A member is not healthy: apply stalled.'
+      - alert: raftdvMemberLossyLink
+        expr: max without (instance, pod, local, cause) (raftdv_health_cause{cause="lossy link"}) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): lossy link. Check the member''s network interface and switch port for errors and drops.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#lossy-link
+          summary: 'A member is not healthy: lossy link.'
       - alert: raftdvMemberExposed
         expr: max without (instance, pod, local) (raftdv_audit_exposed) == 1
         for: 1m
@@ -9,7 +92,7 @@ groups:
           severity: critical
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} has signed two contradictory statements.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmemberexposed
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmemberexposed
           summary: There is evidence that a member has equivocated.
       - alert: raftdvAuditMismatch
         expr: sum without (instance, pod, local, verdict) (increase(raftdv_audit_suspicions_total{verdict="mismatch"}[1h])) > 0
@@ -18,7 +101,7 @@ groups:
           severity: critical
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": the entries or frames that member {{ $labels.member }} signed differ from those that another member received.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvauditmismatch
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvauditmismatch
           summary: Members may have inconsistent data.
       - alert: raftdvMembersConflict
         expr: sum without (instance, pod, local) (increase(raftdv_audit_conflicts_total[1h])) > 0
@@ -27,7 +110,7 @@ groups:
           severity: critical
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": a member has reported the conflict {{ $labels.verdict }}.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmembersconflict
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmembersconflict
           summary: A member is faulty, and members may have inconsistent data.
       - alert: raftdvMemberMisbehaves
         expr: |-
@@ -38,17 +121,17 @@ groups:
           severity: warning
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} is suspected, with the verdict {{ $labels.verdict }}.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmembermisbehaves
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmembermisbehaves
           summary: Messages of a member were refused, because they break the protocol.
-      - alert: raftdvMemberDataWrong
-        expr: max without (instance, pod, local) (raftdv_data_wrong) == 1
+      - alert: raftdvMemberDiverged
+        expr: max without (instance, pod, local, fault) (raftdv_data_wrong{fault="diverged"}) == 1
         for: 1m
         labels:
           severity: critical
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} is reported as {{ $labels.fault }}.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmemberdatawrong
-          summary: A member has wrong data.
+          description: 'etcd cluster "{{ $labels.job }}": the keys of member {{ $labels.member }} differ from those of a majority of the voters.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmemberdiverged
+          summary: A member has other keys than the majority.
       - alert: raftdvDatabasesDiffer
         expr: raftdv_database_differs == 1
         for: 1m
@@ -56,7 +139,7 @@ groups:
           severity: critical
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": the database of member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer''s, and no majority decides it.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvdatabasesdiffer
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvdatabasesdiffer
           summary: Members have inconsistent data.
       - alert: raftdvOrderDigestsDiffer
         expr: raftdv_order_digest_mismatches > 0
@@ -65,7 +148,7 @@ groups:
           severity: critical
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": the digest of the order at member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer''s.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvorderdigestsdiffer
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvorderdigestsdiffer
           summary: Members have delivered different messages.
       - alert: raftdvDiskRolledBack
         expr: max without (instance, pod, local) (increase(raftdv_disk_rollbacks_total[1h])) > 0
@@ -74,7 +157,7 @@ groups:
           severity: warning
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} restarted with less state on disk than it had acknowledged.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvdiskrolledback
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvdiskrolledback
           summary: A member's disk was rolled back.
       - alert: raftdvDiskNotRecovered
         expr: max without (instance, pod, local) (raftdv_disk_unrecovered) == 1
@@ -83,7 +166,7 @@ groups:
           severity: warning
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} has not caught up since its disk was rolled back.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvdisknotrecovered
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvdisknotrecovered
           summary: A member has not recovered from a disk rollback.
       - alert: raftdvLinkCut
         expr: raftdv_relay_used == 1
@@ -92,20 +175,8 @@ groups:
           severity: warning
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) reaches member {{ $labels.peer }} only through a relay.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvlinkcut
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvlinkcut
           summary: Two members can communicate only through a relay.
-      - alert: raftdvPacketLoss
-        expr: |-
-          rate(raftdv_retransmissions_total{fabric="udp"}[5m])
-            / ignoring (direction) rate(raftdv_wire_datagrams_total{fabric="udp", direction="sent"}[5m]) > 0.02
-          and raftdv_link_up == 1
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) retransmits {{ $value | humanizePercentage }} of its datagrams to member {{ $labels.peer }}.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvpacketloss
-          summary: The network between two members is losing packets.
       - alert: raftdvMemberDisruptive
         expr: sum without (instance, pod, local, event, reason) (increase(raftdv_election_events_total{event="disruptive"}[1h])) > 0
         for: 1m
@@ -113,7 +184,7 @@ groups:
           severity: warning
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": a member repeatedly starts elections, and the other members ignore its campaigns.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmemberdisruptive
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmemberdisruptive
           summary: A member repeatedly starts elections.
       - alert: raftdvMessagesRefused
         expr: rate(raftdv_refused_total{reason!="busy"}[5m]) > 0
@@ -122,7 +193,7 @@ groups:
           severity: warning
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) keeps rejecting messages that claim to come from member {{ $labels.peer }} ({{ $labels.reason }}).'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmessagesrefused
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmessagesrefused
           summary: A member keeps receiving invalid messages.
       - alert: raftdvFailoverSlow
         expr: |-
@@ -134,7 +205,7 @@ groups:
           severity: warning
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": the leader keeps pausing, so members wait up to {{ $value | humanizeDuration }} before they suspect it.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvfailoverslow
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvfailoverslow
           summary: Failover would be slow if the leader hung.
       - alert: raftdvOrderBypassed
         expr: increase(raftdv_order_bypass_episodes_total[1h]) > 0 or raftdv_order_bypassing == 1
@@ -143,7 +214,7 @@ groups:
           severity: warning
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) has sent messages outside the order.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvorderbypassed
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvorderbypassed
           summary: Messages have bypassed the global order.
       - alert: raftdvUDPBlocked
         expr: raftdv_link_up{fabric="udp"} == 0 and ignoring (fabric) raftdv_route{fabric="stream"} == 1
@@ -152,7 +223,7 @@ groups:
           severity: info
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) reaches member {{ $labels.peer }} over TCP only.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvudpblocked
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvudpblocked
           summary: UDP is blocked between two members.
       - alert: raftdvFastElectionsOff
         expr: count without (instance, pod, local, mode) (raftdv_election_configured_mode{mode="on"} == 1 and raftdv_election_mode == 0)
@@ -161,5 +232,5 @@ groups:
           severity: info
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": fast elections are configured but not in effect on {{ $value }} of its members.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvfastelectionsoff
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvfastelectionsoff
           summary: Fast elections are configured but not in effect.

@@ -18,7 +18,7 @@ tests:
             exp_annotations:
               summary: There is evidence that a member has equivocated.
               description: 'etcd cluster "etcd": member c has signed two contradictory statements.'
-              runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmemberexposed
+              runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmemberexposed
     promql_expr_test:
       - {eval_time: 5m, expr: &firing 'sum without (alertstate, severity) (ALERTS{alertstate="firing"})'}
       - {eval_time: 6m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberExposed", job="etcd", member="c"}'}]}
@@ -52,15 +52,16 @@ tests:
           - {value: 1, labels: '{alertname="raftdvMemberMisbehaves", job="etcd", member="c", verdict="impostor"}'}
       - {eval_time: 66m, expr: *firing}
 
-  - name: wrong data fires one alert for the member, and a record that is soon overwritten does not
+  - name: diverged keys fire one alert for the member, and a brief difference or a damaged record does not
     interval: 1m
     input_series:
-      - {series: 'raftdv_data_wrong{job="etcd", instance="a", local="a", member="c", fault="damaged"}', values: 0 1x4 0}
-      - {series: 'raftdv_data_wrong{job="etcd", instance="b", local="b", member="c", fault="damaged"}', values: 0 1x4 0}
-      - {series: 'raftdv_data_wrong{job="healthy", instance="a", local="a", member="c", fault="damaged"}', values: 0 1 0x4}
+      - {series: 'raftdv_data_wrong{job="etcd", instance="a", local="a", member="c", fault="diverged"}', values: 0 1x4 0}
+      - {series: 'raftdv_data_wrong{job="etcd", instance="b", local="b", member="c", fault="diverged"}', values: 0 1x4 0}
+      - {series: 'raftdv_data_wrong{job="healthy", instance="a", local="a", member="c", fault="diverged"}', values: 0 1 0x4}
+      - {series: 'raftdv_data_wrong{job="healthy", instance="a", local="a", member="b", fault="damaged"}', values: 1x7}
     promql_expr_test:
       - {eval_time: 1m, expr: *firing}
-      - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberDataWrong", job="etcd", member="c", fault="damaged"}'}]}
+      - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberDiverged", job="etcd", member="c"}'}]}
       - {eval_time: 7m, expr: *firing}
 
   - name: a lasting difference between databases fires the alert, and a brief one does not
@@ -105,24 +106,6 @@ tests:
       - {eval_time: 10m, expr: *firing}
       - {eval_time: 11m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvLinkCut", job="etcd", local="a", peer="b"}'}]}
       - {eval_time: 16m, expr: *firing}
-
-  - name: 10% retransmissions fire the alert, and 1% or a link that is down do not
-    interval: 1m
-    input_series:
-      - {series: 'raftdv_wire_datagrams_total{job="etcd", local="a", peer="b", fabric="udp", direction="sent"}', values: 0+1000x30}
-      - {series: 'raftdv_wire_datagrams_total{job="etcd", local="a", peer="b", fabric="udp", direction="received"}', values: 0+9000x30}
-      - {series: 'raftdv_retransmissions_total{job="etcd", local="a", peer="b", fabric="udp"}', values: 0+100x20 2000x9}
-      - {series: 'raftdv_link_up{job="etcd", local="a", peer="b", fabric="udp"}', values: 1x30}
-      - {series: 'raftdv_wire_datagrams_total{job="healthy", local="a", peer="b", fabric="udp", direction="sent"}', values: 0+1000x30}
-      - {series: 'raftdv_retransmissions_total{job="healthy", local="a", peer="b", fabric="udp"}', values: 0+10x30}
-      - {series: 'raftdv_link_up{job="healthy", local="a", peer="b", fabric="udp"}', values: 1x30}
-      - {series: 'raftdv_wire_datagrams_total{job="healthy", local="a", peer="c", fabric="udp", direction="sent"}', values: 0+10x30}
-      - {series: 'raftdv_retransmissions_total{job="healthy", local="a", peer="c", fabric="udp"}', values: 0+10x30}
-      - {series: 'raftdv_link_up{job="healthy", local="a", peer="c", fabric="udp"}', values: 0x30}
-    promql_expr_test:
-      - {eval_time: 15m, expr: *firing}
-      - {eval_time: 16m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvPacketLoss", job="etcd", local="a", peer="b", fabric="udp"}'}]}
-      - {eval_time: 25m, expr: *firing}
 
   - name: a disruptive member fires the alert, and ordinary elections do not
     interval: 1m
@@ -222,3 +205,94 @@ tests:
       - {eval_time: 6m, expr: *firing, exp_samples: *bypassed}
       - {eval_time: 80m, expr: *firing, exp_samples: *bypassed}
       - {eval_time: 87m, expr: *firing}
+
+  - name: a hung disk fires one alert that names the member, although only its peers are scraped
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_health_cause{job="etcd", instance="a", local="a", member="c", name="m-c", cause="disk hung"}', values: 0 1x4 0}
+      - {series: 'raftdv_health_cause{job="etcd", instance="b", local="b", member="c", name="m-c", cause="disk hung"}', values: 0 1x4 0}
+      - {series: 'raftdv_health_cause{job="etcd", instance="c", local="c", member="c", name="m-c", cause="disk hung"}', values: 0 stale}
+      - {series: 'raftdv_health_cause{job="healthy", instance="a", local="a", member="c", name="m-c", cause="disk hung"}', values: 0 1 0x4}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: raftdvMemberDiskHung
+        exp_alerts:
+          - exp_labels: {severity: critical, job: etcd, member: c, name: m-c}
+            exp_annotations:
+              summary: 'A member is not healthy: disk hung.'
+              description: >-
+                etcd cluster "etcd": member m-c (c): disk hung.
+                Check the volume that holds the member's data, and the kernel log of its host.
+              runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#disk-hung
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberDiskHung", job="etcd", member="c", name="m-c"}'}]}
+      - {eval_time: 6m, expr: *firing}
+
+  - name: a member that is cut off fires one alert, although it and its peers report each other as unreachable
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_health_cause{job="etcd", instance="c", local="c", member="c", name="m-c", cause="cut off"}', values: 0 1x9 0}
+      - {series: 'raftdv_health_cause{job="etcd", instance="a", local="a", member="c", name="m-c", cause="cut off"}', values: 0x11}
+      - {series: 'raftdv_health_cause{job="etcd", instance="a", local="a", member="a", name="m-a", cause="unreachable"}', values: 0x11}
+      - {series: 'raftdv_health_cause{job="etcd", instance="b", local="b", member="a", name="m-a", cause="unreachable"}', values: 0x11}
+      - {series: 'raftdv_health_cause{job="etcd", instance="c", local="c", member="a", name="m-a", cause="unreachable"}', values: 0 1x9 0}
+      - {series: 'raftdv_health_cause{job="etcd", instance="a", local="a", member="c", name="m-c", cause="unreachable"}', values: 0 1x9 0}
+      - {series: 'raftdv_health_cause{job="etcd", instance="b", local="b", member="c", name="m-c", cause="unreachable"}', values: 0 1x9 0}
+      - {series: 'raftdv_health_cause{job="etcd", instance="c", local="c", member="c", name="m-c", cause="unreachable"}', values: 0x11}
+    promql_expr_test:
+      - {eval_time: 2m, expr: *firing}
+      - {eval_time: 3m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberCutOff", job="etcd", member="c", name="m-c"}'}]}
+      - {eval_time: 10m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberCutOff", job="etcd", member="c", name="m-c"}'}]}
+      - {eval_time: 11m, expr: *firing}
+
+  - name: a member that is down fires one alert, and a restart or a tie between two reports does not
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_health_cause{job="etcd", instance="a", local="a", member="c", name="m-c", cause="unreachable"}', values: 0 1x9 0}
+      - {series: 'raftdv_health_cause{job="etcd", instance="b", local="b", member="c", name="m-c", cause="unreachable"}', values: 0 1x9 0}
+      - {series: 'raftdv_health_cause{job="healthy", instance="a", local="a", member="c", name="m-c", cause="unreachable"}', values: 0 1x3 0x6}
+      - {series: 'raftdv_health_cause{job="healthy", instance="a", local="a", member="b", name="m-b", cause="unreachable"}', values: 1x11}
+      - {series: 'raftdv_health_cause{job="healthy", instance="b", local="b", member="b", name="m-b", cause="unreachable"}', values: 0x11}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - {eval_time: 6m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberUnreachable", job="etcd", member="c", name="m-c"}'}]}
+      - {eval_time: 11m, expr: *firing}
+
+  - name: a defragmentation of 20 minutes fires the alert, and one of 10 minutes does not
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_health_cause{job="etcd", instance="a", local="a", member="c", name="m-c", cause="defragmenting"}', values: 0 1x19 0}
+      - {series: 'raftdv_health_cause{job="healthy", instance="a", local="a", member="c", name="m-c", cause="defragmenting"}', values: 0x7 1x9 0x3}
+    promql_expr_test:
+      - {eval_time: 15m, expr: *firing}
+      - {eval_time: 16m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberDefragmenting", job="etcd", member="c", name="m-c"}'}]}
+      - {eval_time: 21m, expr: *firing}
+
+  - name: the other causes fire after their delays
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_health_cause{job="etcd", instance="a", local="a", member="a", name="m-a", cause="damaged data"}', values: 0 1x11 0}
+      - {series: 'raftdv_health_cause{job="etcd", instance="a", local="a", member="b", name="m-b", cause="starved of CPU"}', values: 0 1x11 0}
+      - {series: 'raftdv_health_cause{job="etcd", instance="a", local="a", member="c", name="m-c", cause="disk slow"}', values: 0 1x11 0}
+      - {series: 'raftdv_health_cause{job="etcd", instance="a", local="a", member="d", name="m-d", cause="apply stalled"}', values: 0 1x11 0}
+      - {series: 'raftdv_health_cause{job="etcd", instance="a", local="a", member="e", name="m-e", cause="lossy link"}', values: 0 1x11 0}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - {eval_time: 5m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberDamagedData", job="etcd", member="a", name="m-a"}'}]}
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - {value: 1, labels: '{alertname="raftdvMemberDamagedData", job="etcd", member="a", name="m-a"}'}
+          - {value: 1, labels: '{alertname="raftdvMemberStarvedOfCPU", job="etcd", member="b", name="m-b"}'}
+          - {value: 1, labels: '{alertname="raftdvMemberDiskSlow", job="etcd", member="c", name="m-c"}'}
+          - {value: 1, labels: '{alertname="raftdvMemberApplyStalled", job="etcd", member="d", name="m-d"}'}
+      - eval_time: 11m
+        expr: *firing
+        exp_samples:
+          - {value: 1, labels: '{alertname="raftdvMemberDamagedData", job="etcd", member="a", name="m-a"}'}
+          - {value: 1, labels: '{alertname="raftdvMemberStarvedOfCPU", job="etcd", member="b", name="m-b"}'}
+          - {value: 1, labels: '{alertname="raftdvMemberDiskSlow", job="etcd", member="c", name="m-c"}'}
+          - {value: 1, labels: '{alertname="raftdvMemberApplyStalled", job="etcd", member="d", name="m-d"}'}
+          - {value: 1, labels: '{alertname="raftdvMemberLossyLink", job="etcd", member="e", name="m-e"}'}
+      - {eval_time: 13m, expr: *firing}

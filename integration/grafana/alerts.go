@@ -1,12 +1,16 @@
 package main
 
-// alerts covers problems that etcd's own rules cannot detect, mostly because the transport keeps
+import "slices"
+
+var alerts = slices.Concat(healthAlerts, otherAlerts)
+
+// otherAlerts covers problems that etcd's own rules cannot detect, mostly because the transport keeps
 // the cluster working despite them.
 //
 // The clause "without (instance, pod, local)" merges the reports of all members about one member
 // into a single alert, and keeps the labels that alerts are routed by. Rules for one-time events
 // use a window of an hour, so that an operator notices them.
-var alerts = []alert{{
+var otherAlerts = []alert{{
 	name: "raftdvMemberExposed", severity: "critical", lasts: "1m",
 	expr:        `max without (instance, pod, local) (raftdv_audit_exposed) == 1`,
 	summary:     "There is evidence that a member has equivocated.",
@@ -28,10 +32,10 @@ var alerts = []alert{{
 	summary:     "Messages of a member were refused, because they break the protocol.",
 	description: "member {{ $labels.member }} is suspected, with the verdict {{ $labels.verdict }}.",
 }, {
-	name: "raftdvMemberDataWrong", severity: "critical", lasts: "1m",
-	expr:        `max without (instance, pod, local) (raftdv_data_wrong) == 1`,
-	summary:     "A member has wrong data.",
-	description: "member {{ $labels.member }} is reported as {{ $labels.fault }}.",
+	name: "raftdvMemberDiverged", severity: "critical", lasts: "1m",
+	expr:        `max without (instance, pod, local, fault) (raftdv_data_wrong{fault="diverged"}) == 1`,
+	summary:     "A member has other keys than the majority.",
+	description: "the keys of member {{ $labels.member }} differ from those of a majority of the voters.",
 }, {
 	name: "raftdvDatabasesDiffer", severity: "critical", lasts: "1m",
 	expr:        `raftdv_database_differs == 1`,
@@ -57,16 +61,6 @@ var alerts = []alert{{
 	expr:        `raftdv_relay_used == 1`,
 	summary:     "Two members can communicate only through a relay.",
 	description: "member {{ $labels.local }} ({{ $labels.instance }}) reaches member {{ $labels.peer }} only through a relay.",
-}, {
-	name: "raftdvPacketLoss", severity: "warning", lasts: "15m",
-	// The threshold is low because many datagrams, such as acknowledgments and periodic status
-	// updates, are never retransmitted. With 10% packet loss, only 2% to 6% of the sent datagrams
-	// are retransmissions.
-	expr: `rate(raftdv_retransmissions_total{fabric="udp"}[5m])
-  / ignoring (direction) rate(raftdv_wire_datagrams_total{fabric="udp", direction="sent"}[5m]) > 0.02
-and raftdv_link_up == 1`,
-	summary:     "The network between two members is losing packets.",
-	description: "member {{ $labels.local }} ({{ $labels.instance }}) retransmits {{ $value | humanizePercentage }} of its datagrams to member {{ $labels.peer }}.",
 }, {
 	name: "raftdvMemberDisruptive", severity: "warning", lasts: "1m",
 	expr:        `sum without (instance, pod, local, event, reason) (increase(raftdv_election_events_total{event="disruptive"}[1h])) > 0`,

@@ -17,6 +17,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/raft/v3/raftpb"
+	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
@@ -39,10 +40,53 @@ var faults = map[string]struct {
 		w.killLeader()
 		return w
 	}},
-	"a member is down": {do: func(t *testing.T) *watched {
+	"a member is down": {want: []string{"raftdvMemberUnreachable"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
 		w.Members()[0].Kill()
 		w.until(`sum_over_time((up == bool 0)[1m:1s]) > 3`)
+		return w
+	}},
+	"two members are down": {
+		want: []string{"raftdvMemberCutOff", "raftdvMemberUnreachable"},
+		do: func(t *testing.T) *watched {
+			w := watch(t, cluster.Config{})
+			w.Members()[0].Kill()
+			w.Members()[1].Kill()
+			return w
+		},
+	},
+	"a follower's disk hangs": {want: []string{"raftdvMemberDiskHung"}, do: func(t *testing.T) *watched {
+		w, _, disk := watchFollowerDisk(t)
+		disk.Stall()
+		return w
+	}},
+	"a follower's disk is slow": {want: []string{"raftdvMemberDiskSlow"}, do: func(t *testing.T) *watched {
+		w, _, disk := watchFollowerDisk(t)
+		disk.SlowDown(300 * time.Millisecond)
+		return w
+	}},
+	"a follower's database hangs": {want: []string{"raftdvMemberApplyStalled"}, do: func(t *testing.T) *watched {
+		w, _, disk := watchFollowerDisk(t)
+		disk.StallDatabase()
+		return w
+	}},
+	"a defragmentation lasts": {want: []string{"raftdvMemberDefragmenting"}, do: func(t *testing.T) *watched {
+		w, follower, disk := watchFollowerDisk(t)
+		disk.StallDefragmentation()
+
+		c := must(follower.Client())(t)
+		var call sync.WaitGroup
+		call.Go(func() {
+			defer c.Close()
+			c.Defragment(t.Context(), c.Endpoints()[0])
+		})
+		t.Cleanup(call.Wait)
+		return w
+	}},
+	"a follower hardly runs": {want: []string{"raftdvMemberStarvedOfCPU"}, do: func(t *testing.T) *watched {
+		w := watch(t, cluster.Config{})
+		_, followers := w.roles()
+		w.pauseInTurn(followers[:1], 150*time.Millisecond, 30*time.Millisecond)
 		return w
 	}},
 	"udp and fast elections are disabled": {do: func(t *testing.T) *watched {
@@ -67,56 +111,32 @@ var faults = map[string]struct {
 	}},
 	"a disk is emptied while another member is down": {want: []string{"raftdvDiskNotRecovered", "raftdvDiskRolledBack"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{Args: []string{"--dv-rollback=recover"}})
+		w.ignored = []string{"raftdvMemberUnreachable", "raftdvMemberApplyStalled"}
 		_, followers := w.roles()
 		followers[0].Kill()
 		w.must(followers[0].Empty())
 		followers[1].Kill()
-		w.restarted = true
+		w.expectRestart()
 		w.must(followers[0].Start())
 		return w
 	}},
-	"a bit flips in a database": {want: []string{"raftdvMemberDataWrong"}, do: func(t *testing.T) *watched {
+	"a bit flips in a database": {want: []string{"raftdvMemberDamagedData"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
 		_, followers := w.roles()
 		w.must(fault.DamageRecord(t.Context(), followers[0], "account", "balance=1000"))
 		return w
 	}},
+	"a member is restored from an older snapshot": {
+		want: []string{"raftdvMemberDiverged"},
+		do:   func(t *testing.T) *watched { return restoreSnapshots(t, 2) },
+	},
 	"members are restored from different snapshots": {want: []string{"raftdvDatabasesDiffer"}, do: func(t *testing.T) *watched {
-		w := watch(t, cluster.Config{})
-		leader, _ := w.roles()
-		client := must(leader.Client())(t)
-		defer client.Close()
-
-		backups := map[*cluster.Member]*fault.Backup{}
-		for _, m := range w.Members() {
-			must(client.Put(t.Context(), "snapshot", m.Name))(t)
-			backups[m] = must(fault.SaveSnapshot(t.Context(), w.Cluster, leader))(t)
-		}
-		for m, backup := range backups {
-			w.must(backup.Restore(m))
-		}
-
-		w.restarted = true
-		for _, m := range w.Members() {
-			w.must(m.Start())
-		}
-		return w
+		return restoreSnapshots(t, 3)
 	}},
 	"members pause repeatedly": {want: []string{"raftdvFailoverSlow"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
-		var pauses sync.WaitGroup
-		t.Cleanup(pauses.Wait)
-		pauses.Go(func() {
-			for i, tick := 0, time.Tick(300*time.Millisecond); t.Context().Err() == nil; i++ {
-				m := w.Members()[i%len(w.Members())]
-				paused := m.Pause()
-				<-tick
-				if err := errors.Join(paused, m.Resume()); err != nil {
-					t.Error(err)
-				}
-				<-tick
-			}
-		})
+		w.ignored = []string{"raftdvMemberStarvedOfCPU"}
+		w.pauseInTurn(w.Members(), 300*time.Millisecond, 300*time.Millisecond)
 		return w
 	}},
 	"a follower restarts with ordered delivery": {do: func(t *testing.T) *watched {
@@ -148,7 +168,7 @@ var faults = map[string]struct {
 	"a link is cut": {want: []string{"raftdvLinkCut"}, do: func(t *testing.T) *watched {
 		return onLink(t, netns.Shape{Loss: 100})
 	}},
-	"a link loses packets": {want: []string{"raftdvPacketLoss"}, do: func(t *testing.T) *watched {
+	"a link loses packets": {want: []string{"raftdvMemberLossyLink"}, do: func(t *testing.T) *watched {
 		return onLink(t, netns.Shape{Loss: 15})
 	}},
 	"UDP is blocked": {want: []string{"raftdvUDPBlocked"}, do: func(t *testing.T) *watched {
@@ -173,6 +193,7 @@ var faults = map[string]struct {
 	}},
 	"a member campaigns repeatedly": {want: []string{"raftdvMemberDisruptive"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
+		w.ignored = []string{"raftdvMemberUnreachable"}
 		leader, followers := w.roles()
 		campaign := w.campaigner(followers[0], leader)
 		followers[0].Kill()
@@ -223,9 +244,7 @@ func (w *watched) pending(want ...string) {
 			if r.Health != "ok" {
 				return fmt.Errorf("Prometheus reports the health of rule %s as %s: %s", r.Name, r.Health, r.LastError)
 			}
-			if w.restarted && r.Name == "raftdvMessagesRefused" {
-				// a restart causes a few rejected messages, which do not last long enough for this
-				// alert to fire
+			if slices.Contains(w.ignored, r.Name) {
 				continue
 			}
 			for _, a := range r.Alerts {
@@ -259,6 +278,63 @@ func (w *watched) rules() []ruleState {
 		w.t.Fatalf("Prometheus loaded unexpected rules: %v", data)
 	}
 	return data.Groups[0].Rules
+}
+
+// watchFollowerDisk starts a cluster, and returns a follower and the gate that its syncs pass through.
+func watchFollowerDisk(t *testing.T) (*watched, *cluster.Member, *fault.SyncGate) {
+	testenv.Require(t, testenv.Kernel(5, 8))
+	var disks [3]fault.SyncGate
+	w := watch(t, cluster.Config{Placement: func(i int, _ string) (cluster.Placement, error) {
+		return cluster.Placement{Prepare: func() error {
+			return errors.Join(unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), disks[i].Intercept())
+		}}, nil
+	}})
+
+	_, followers := w.roles()
+	disk := &disks[slices.Index(w.Members(), followers[0])]
+	t.Cleanup(disk.Resume)
+	return w, followers[0], disk
+}
+
+// pauseInTurn pauses one of the members after another until the test ends.
+func (w *watched) pauseInTurn(members []*cluster.Member, pause, gap time.Duration) {
+	var pauses sync.WaitGroup
+	w.t.Cleanup(pauses.Wait)
+	pauses.Go(func() {
+		for i := 0; w.t.Context().Err() == nil; i++ {
+			m := members[i%len(members)]
+			paused := m.Pause()
+			<-time.After(pause)
+
+			if err := errors.Join(paused, m.Resume()); err != nil {
+				w.t.Error(err)
+			}
+			<-time.After(gap)
+		}
+	})
+}
+
+// restoreSnapshots starts a cluster, and restores its members from the given number of different snapshots.
+func restoreSnapshots(t *testing.T, snapshots int) *watched {
+	w := watch(t, cluster.Config{})
+	leader, _ := w.roles()
+	client := must(leader.Client())(t)
+	defer client.Close()
+
+	var backups []*fault.Backup
+	for i := range snapshots {
+		must(client.Put(t.Context(), "snapshot", fmt.Sprint(i)))(t)
+		backups = append(backups, must(fault.SaveSnapshot(t.Context(), w.Cluster, leader))(t))
+	}
+	for i, m := range w.Members() {
+		w.must(backups[min(i, snapshots-1)].Restore(m))
+	}
+
+	w.expectRestart()
+	for _, m := range w.Members() {
+		w.must(m.Start())
+	}
+	return w
 }
 
 // stopOrderedFollower starts a cluster with ordered delivery, and stops one of its followers.

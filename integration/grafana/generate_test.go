@@ -12,6 +12,7 @@ import (
 
 	"github.com/raftdv/dv/internal/dev/golden"
 	"github.com/raftdv/dv/internal/dev/testenv"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 func must[T any](v T, err error) func(*testing.T) T {
@@ -32,7 +33,7 @@ func TestGeneratedDashboardsAndAlertsAreUpToDate(t *testing.T) {
 
 func TestCustomSettingsAreApplied(t *testing.T) {
 	for name, text := range must(site{"k8s_cluster", "https://example.com/book"}.files())(t) {
-		if left := regexp.MustCompile(`\bjob\b|github|CLUSTER|MEMBERS`).Find(text); left != nil || !strings.Contains(string(text), "k8s_cluster") {
+		if left := regexp.MustCompile(`\bjob\b|github|CLUSTER|MEMBERS|RUNBOOK`).Find(text); left != nil || !strings.Contains(string(text), "k8s_cluster") {
 			t.Errorf("%s does not use the custom settings: found %q", name, left)
 		}
 	}
@@ -44,23 +45,33 @@ func TestCustomSettingsAreApplied(t *testing.T) {
 // anchors returns the runbook anchors that the rules link to, and the anchors of the complete
 // runbook sections.
 func anchors(rules, book string) (linked, there []string) {
-	for _, m := range regexp.MustCompile(`runbook_url: \S+/docs/dashboards/runbook\.md#(\S+)`).FindAllStringSubmatch(rules, -1) {
+	for _, m := range regexp.MustCompile(`runbook_url: \S+/docs/operators/runbook\.md#(\S+)`).FindAllStringSubmatch(rules, -1) {
 		linked = append(linked, m[1])
 	}
-	for _, m := range regexp.MustCompile(`(?m)^## (\w+)\n\n(?:.+\n)+\n\*\*Do:\*\* `).FindAllStringSubmatch(book, -1) {
-		there = append(there, strings.ToLower(m[1]))
+	for _, m := range regexp.MustCompile(`(?m)^### ([\w ]+)\n\n(?:.+\n)+\n\*\*Do:\*\* `).FindAllStringSubmatch(book, -1) {
+		there = append(there, strings.ToLower(strings.ReplaceAll(m[1], " ", "-")))
 	}
 	return linked, there
 }
 
 func TestRunbookCoversEveryAlert(t *testing.T) {
-	rules, book := string(must(shipped.rules(alerts))(t)), string(must(os.ReadFile("../../docs/dashboards/runbook.md"))(t))
+	rules, book := string(must(shipped.rules(alerts))(t)), string(must(os.ReadFile("../../docs/operators/runbook.md"))(t))
 	if linked, there := anchors(rules, book); len(linked) != len(alerts) || !slices.Equal(linked, there) {
 		t.Errorf("%d alerts link to %v, but runbook.md has instructions for %v", len(alerts), linked, there)
 	}
-	for _, planted := range []string{"## " + alerts[0].name, "**Do:**"} {
+	for _, planted := range []string{"### Disk hung", "**Do:**"} {
 		if linked, there := anchors(rules, strings.Replace(book, planted, "", 1)); slices.Equal(linked, there) {
 			t.Errorf("the check wrongly accepted a runbook from which %q was removed", planted)
+		}
+	}
+}
+
+// Together with TestRunbookCoversEveryAlert, this shows that the runbook has an entry for every cause.
+func TestEveryCauseHasAlertThatLinksToItsEntry(t *testing.T) {
+	rules := string(must(shipped.rules(alerts))(t))
+	for _, cause := range status.Causes() {
+		if n := strings.Count(rules, "runbook_url: "+cause.Runbook()+"\n"); n != 1 {
+			t.Errorf("%d alerts link to %s, want 1", n, cause.Runbook())
 		}
 	}
 }

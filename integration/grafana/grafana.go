@@ -32,6 +32,7 @@ type row struct {
 }
 
 type panel struct {
+	// In the description, RUNBOOK expands to the URL of the runbook.
 	title, description string
 	kind               kind
 	width              uint32 // in 24ths of the dashboard's width
@@ -110,6 +111,8 @@ func (s site) expand(expr string) string {
 }
 
 func (s site) panel(id uint32, p panel) cog.Builder[dashboard.Panel] {
+	p.description = strings.ReplaceAll(p.description, "RUNBOOK", s.runbookURL)
+
 	var targets []cog.Builder[variants.Dataquery]
 	for i, q := range p.queries {
 		t := prometheus.NewDataqueryBuilder().RefId(string(rune('A' + i))).Datasource(datasource).Expr(s.expand(q.expr))

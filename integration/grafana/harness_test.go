@@ -49,8 +49,8 @@ type watched struct {
 	t     *testing.T
 	api   string // base URL of the Prometheus API
 	began time.Time
-	// restarted is true if the test has restarted a member.
-	restarted bool
+	// ignored lists the alerts that a fault may or may not make pending as a side effect.
+	ignored []string
 }
 
 // watch starts a cluster and Prometheus. It returns when every member has been scraped and no alert
@@ -175,8 +175,14 @@ func (w *watched) roles() (leader *cluster.Member, followers []*cluster.Member) 
 	return leader, followers
 }
 
+// expectRestart ignores the alert about the few messages that are rejected after a restart. They do not
+// last long enough for it to fire.
+func (w *watched) expectRestart() {
+	w.ignored = append(w.ignored, "raftdvMessagesRefused")
+}
+
 func (w *watched) restart(m *cluster.Member) {
-	w.restarted = true
+	w.expectRestart()
 	w.must(m.Restart(w.t.Context()))
 }
 

@@ -17,13 +17,13 @@ type site struct {
 
 // shipped holds the settings of the files in the repository. Its cluster label matches etcd's
 // mixin.
-var shipped = site{clusterLabel: "job", runbookURL: "https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md"}
+var shipped = site{clusterLabel: "job", runbookURL: "https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md"}
 
 func main() {
 	var s site
 	out := pflag.String("out", "../docs/dashboards", "output directory")
 	pflag.StringVar(&s.clusterLabel, "cluster-label", shipped.clusterLabel, "label that identifies a cluster, like clusterLabel in etcd's mixin")
-	pflag.StringVar(&s.runbookURL, "runbook-url", shipped.runbookURL, "URL of runbook.md, to which the alerts link")
+	pflag.StringVar(&s.runbookURL, "runbook-url", shipped.runbookURL, "URL of runbook.md, to which alerts and panels link")
 	pflag.Parse()
 	if err := s.write(*out); err != nil {
 		fmt.Fprintln(os.Stderr, "generate:", err)

@@ -12,8 +12,8 @@ import (
 // series, because a member that is not scraped must not look healthy.
 var boards = []board{{
 	uid: "raftdv-overview", title: "raftdv / Overview",
-	description: "Transport health, leadership and elections of an etcd cluster.",
-	rows:        []row{now, history, elections, roundTrips, order},
+	description: "Health, leadership and elections of an etcd cluster.",
+	rows:        []row{health, now, history, elections, roundTrips, order},
 }, {
 	uid: "raftdv-links", title: "raftdv / Links", byMember: true,
 	description: "Route, latency, traffic and losses for each pair of members.",
@@ -22,9 +22,9 @@ var boards = []board{{
 
 const pair = "{{local}} → {{peer}}"
 
-var now = row{"Now", []panel{{
+var now = row{"Transport", []panel{{
 	title: "Fast elections", kind: stat, width: 4, states: []state{{"off", "orange"}, {"on", "green"}},
-	description: "On if fast elections are in effect on all members that run etcd-dv. If they are off, raftdv status shows the reason.",
+	description: "On if fast elections are in effect on all members that run etcd-dv. If they are off, raftdv status --details shows the reason.",
 	queries:     []query{{expr: `min(raftdv_election_mode{CLUSTER, mode="on"})`}},
 }, {
 	title: "Unreachable peers", kind: stat, width: 4, alarm: "red",
@@ -57,7 +57,7 @@ var history = row{"Members", []panel{{
 	}},
 }, {
 	title: "Direct links", kind: timeline, width: 24, states: []state{{"peer missing", "orange"}, {"all direct", "green"}},
-	description: "Whether each member has a working direct link to all of its peers. raftdv status shows which peer is missing.",
+	description: "Whether each member has a working direct link to all of its peers. raftdv status --details shows which peer is missing.",
 	queries:     []query{{`min without (peer) (raftdv_relay_direct_link_up{CLUSTER})`, "{{instance}} {{local}}"}},
 }, {
 	title: "Data", kind: timeline, width: 24, states: []state{{"no finding", "green"}, {"wrong", "red"}},
@@ -67,9 +67,13 @@ var history = row{"Members", []panel{{
 
 var elections = row{"Elections", []panel{{
 	title: "Time to replace a leader", kind: points, width: 12, unit: units.Seconds,
-	description: "Mean over the members that observed the election. Detection is the time from the last contact with the leader until a majority suspects it. " +
-		"Election is the time from then until a successor is elected. Empty if there was no election.",
-	queries: []query{{mean("raftdv_election_detection_seconds"), "detection"}, {mean("raftdv_election_duration_seconds"), "election"}},
+	description: "Time from the last contact with the leader until a successor is elected, as a mean over the " +
+		"members that observed it. Detection is the part until a majority suspects the leader. " +
+		"Empty if there was no election.",
+	queries: []query{
+		{mean("raftdv_election_detection_seconds") + " + " + mean("raftdv_election_duration_seconds"), "total"},
+		{mean("raftdv_election_detection_seconds"), "of which detection"},
+	},
 }, {
 	title: "Rounds per election", kind: points, width: 12, unit: units.Short,
 	description: "Number of campaigns until a leader was elected. One is normal, and each additional round means that a nominee failed. Empty if there was no election.",
@@ -170,7 +174,7 @@ var traffic = row{"Traffic", []panel{{
 	queries:     []query{{`sum by (local, peer) (raftdv_queue_bytes{MEMBERS})`, pair}},
 }, {
 	title: "Retransmitted datagrams", width: 12, unit: units.PercentUnit,
-	description: "Fraction of udp datagrams that were retransmitted. raftdvPacketLoss fires above 2%. Empty if udp is not used.",
+	description: "Fraction of udp datagrams that were retransmitted. Empty if udp is not used.",
 	queries: []query{{
 		rate("raftdv_retransmissions_total", `, fabric="udp"`, "local, peer") + " / " + rate("raftdv_wire_datagrams_total", `, fabric="udp", direction="sent"`, "local, peer"), pair,
 	}},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -9,9 +10,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// An alert defines a Prometheus alerting rule. Its name must be a heading in runbook.md.
+// An alert defines a Prometheus alerting rule.
 type alert struct {
 	name, severity string
+	// anchor identifies the alert's heading in runbook.md. The default is the name in lower case.
+	anchor string
 	// expr is the alert's PromQL condition, and lasts is how long it must hold before the alert
 	// fires.
 	expr, lasts string
@@ -34,7 +37,7 @@ func (s site) rules(all []alert) ([]byte, error) {
 		g.Rules = append(g.Rules, rule{a.name, a.expr, a.lasts, map[string]string{"severity": a.severity}, map[string]string{
 			"summary":     a.summary,
 			"description": fmt.Sprintf(`etcd cluster "{{ $labels.%s }}": %s`, s.clusterLabel, a.description),
-			"runbook_url": s.runbookURL + "#" + strings.ToLower(a.name),
+			"runbook_url": s.runbookURL + "#" + cmp.Or(a.anchor, strings.ToLower(a.name)),
 		}})
 	}
 	b := bytes.NewBufferString("# Generated from integration/grafana/alerts.go. Do not edit.\n")

@@ -13,7 +13,10 @@ import (
 	"github.com/raftdv/dv/internal/ops/doctor"
 )
 
-const operations = root + "/docs/operators/operations.md"
+const (
+	operations = root + "/docs/operators/operations.md"
+	runbook    = root + "/docs/operators/runbook.md"
+)
 
 var nftBlock = regexp.MustCompile("(?s)```nft\n(.*?)```")
 
@@ -53,7 +56,7 @@ var messageDirs = []string{
 }
 
 func TestDocumentedMessagesExistInCode(t *testing.T) {
-	page, err := os.ReadFile(operations)
+	page, err := os.ReadFile(runbook)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,7 +121,7 @@ func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, page := range []string{"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/operators/flags.md", "docs/operators/features.md", "docs/operators/install.md", "docs/operators/operations.md", "docs/operators/disks.md", "docs/operators/rdma.md", "docs/contributing/architecture.md", "docs/operators/status.md", "docs/operators/performance.md", "docs/research/simulator.md", "docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/research/jepsen.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md"} {
+	for _, page := range []string{"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/operators/flags.md", "docs/operators/features.md", "docs/operators/install.md", "docs/operators/operations.md", "docs/operators/disks.md", "docs/operators/rdma.md", "docs/contributing/architecture.md", "docs/operators/status.md", "docs/operators/performance.md", "docs/research/simulator.md", "docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/research/jepsen.md", "docs/dashboards/README.md", "docs/operators/runbook.md"} {
 		faults, err := CheckPage(filepath.Join(root, page), string(makefile), serviceLinkVar)
 		if err != nil {
 			t.Fatal(err)

@@ -193,10 +193,10 @@ func testCompose(t *testing.T, r *rig) {
 }
 
 // checkDownReason waits until the member whose UDP traffic is blocked reports that its UDP link is
-// down, with a reason that the operations guide explains.
+// down, with a reason that the runbook explains.
 func checkDownReason(t *testing.T, blocked *Container, members []*Container) {
 	t.Helper()
-	page, err := os.ReadFile(operations)
+	page, err := os.ReadFile(runbook)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -212,7 +212,7 @@ func checkDownReason(t *testing.T, blocked *Container, members []*Container) {
 				}
 			}
 		}
-		return fmt.Errorf("the operations guide explains none of the reasons that %s reports: %+v", blocked.Name, s.Peers)
+		return fmt.Errorf("the runbook explains none of the reasons that %s reports: %+v", blocked.Name, s.Peers)
 	})
 }
 
