@@ -267,8 +267,8 @@ func TestLeaderWithoutProgressIsReplaced(t *testing.T) {
 		t.Fatal("the leader was suspected before StallAfter")
 	}
 	b.advance(200 * ms)
-	if e := b.event(1, EventSuspected); e.Reason != "stalled" {
-		t.Fatalf("suspicion event = %+v, want reason stalled", e)
+	if e := b.event(1, EventSuspected); e.Reason != "stalled" || e.Took < 900*ms {
+		t.Fatalf("suspicion event = %+v, want reason stalled and the whole stall as its duration", e)
 	}
 	if b.out[0].Inject != nil || b.out[1].Inject == nil {
 		t.Errorf("injected %v at member 1 and %v at member 2, want a campaign at member 2 only", b.out[0].Inject, b.out[1].Inject)

@@ -13,7 +13,7 @@ type detector struct {
 	disk *diskProbe
 
 	suspects  bool          // this member suspects the claimant
-	lastHeard time.Duration // when the claimant was last heard before it was suspected
+	lastHeard time.Duration // when the claimant last worked before it was suspected
 	// raftTimedOutAt is when this member last observed the election timer of any raft node firing.
 	raftTimedOutAt time.Duration
 }
@@ -33,6 +33,9 @@ func (d *detector) update() {
 	case reason == "deaf":
 		// A deaf leader is still heard, so report when it stopped hearing.
 		d.lastHeard = d.deafSince(p)
+	case reason == "stalled":
+		// So is a stalled leader. Report when it last made progress.
+		d.lastHeard = d.activeAt(p)
 	default:
 		d.lastHeard = p.Last
 	}
