@@ -18,6 +18,7 @@ func (t *Transport) startMetrics() error {
 		Local:       t.self(),
 		Fabrics:     mesh.KnownFabrics(),
 		Links:       netstatus.LinkSource(t.ports.list),
+		Health:      t.health.describe,
 		Elections:   t.electionMetrics,
 		Order:       t.orderMetrics,
 		Disks:       t.rollbacks.stats,
