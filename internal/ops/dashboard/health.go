@@ -48,7 +48,7 @@ func (m *model) assess(now time.Time) {
 	}
 
 	m.assessment = nil
-	if a, ok := status.Assess(recent...); ok {
+	if a, ok := status.AssessAt(now, recent...); ok {
 		m.assessment = &a
 	}
 }

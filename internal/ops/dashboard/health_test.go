@@ -80,6 +80,17 @@ func TestVerdictAndCausesAreShownWithinTwoSeconds(t *testing.T) {
 		},
 		want: "degraded, 2 of 3, tolerates 0 | m2: cut off",
 	}, {
+		name: "only a member that is cut off responds",
+		do: func(s *fixture) {
+			s.withHealth().setCause(0, status.CutOff, 0)
+			s.setCause(1, status.Unreachable, 0)
+			s.setCause(2, status.Unreachable, 0)
+			s.fail(1)
+			s.fail(2)
+		},
+		want: "unavailable, 0 of 3, tolerates 0 | Only members that are cut off respond, and the others may still work" +
+			" | m0: cut off | m1: unreachable | m2: unreachable",
+	}, {
 		name: "etcd has an alarm",
 		do:   func(s *fixture) { s.withHealth().answers[0].status.Errors = []string{"NOSPACE"} },
 		want: "degraded, 3 of 3, tolerates 1 | Alarm: NOSPACE",

@@ -137,6 +137,10 @@ func (m *model) findings() (all []note) {
 	if m.leader == "" && m.term > 0 {
 		add(kindMember, "leader", true, "No leader: writes are blocked")
 	}
+	if m.assessment != nil && m.assessment.Partial {
+		add(kindMember, "partial", false, "Only members that are cut off respond, and the others may still work")
+	}
+
 	var alarms []string
 	for _, x := range m.members {
 		switch cause := string(m.causeOf(x)); {

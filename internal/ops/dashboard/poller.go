@@ -235,7 +235,7 @@ func statusFromHealth(state *status.Member, last *etcdserverpb.StatusResponse) (
 	return &etcdserverpb.StatusResponse{
 		Header:           &etcdserverpb.ResponseHeader{ClusterId: cluster, MemberId: uint64(state.Member)},
 		Leader:           uint64(state.Health.Leader),
-		RaftTerm:         state.Health.Term,
+		RaftTerm:         max(state.Health.Term, last.GetRaftTerm()),
 		RaftAppliedIndex: last.GetRaftAppliedIndex(),
 		Version:          last.GetVersion(),
 		DbSize:           last.GetDbSize(),
