@@ -250,6 +250,12 @@ func (r *healthReporter) describe() *status.Health {
 		h.Members = append(h.Members, r.describeMember(&member))
 	}
 
+	// A single voter leads without sending any message from which the arbiter could tell.
+	voters := slices.DeleteFunc(slices.Clone(h.Members), func(m status.MemberHealth) bool { return m.Learner })
+	if len(voters) == 1 && voters[0].Member == r.self() {
+		h.Leader = r.self()
+	}
+
 	slices.SortFunc(h.Members, func(a, b status.MemberHealth) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Member, b.Member))
 	})
