@@ -88,6 +88,7 @@ PORTABLE := ./fabric/... ./barrier ./ordered ./internal/transport/... ./raftdv/.
 PATCHED  := ./cmd/etcd-dv ./internal/etcd/patch/...
 MODULES  := . integration integration/release/packaging/manifests
 
+check: export GOGC ?= 400
 check: ## Run the linters and check generated code and repository rules
 	go test -count=1 ./internal/dev/archtest
 	for module in $(MODULES); do (cd $$module && go mod tidy -diff && $(LINT) run); done

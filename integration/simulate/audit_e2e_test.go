@@ -15,12 +15,17 @@ import (
 // The auditors must reach the expected verdict on every attack (invariant A1) without accusing an
 // honest member (A2).
 func TestByzantineAttacksReceiveExpectedVerdicts(t *testing.T) {
+	checkVerdicts(t, Config{Members: 3}, Config{Members: 5}, Config{Members: 3, Strict: true})
+}
+
+// checkVerdicts runs every attack on each of the given clusters.
+func checkVerdicts(t *testing.T, clusters ...Config) {
 	for i, a := range byzantine.Attacks {
 		if a.NeedsEtcd {
 			continue
 		}
 
-		for _, cfg := range []Config{{Members: 3}, {Members: 5}, {Members: 3, Strict: true}, {Members: 5, Strict: true}} {
+		for _, cfg := range clusters {
 			cfg.Seed = *firstSeed + uint64(i)
 			want, prevented := a.Expectation(cfg.Strict)
 			o := attack(t, a.Name, cfg, func(c *cluster) {

@@ -36,10 +36,6 @@ type driver struct {
 	// inRaft counts the messages of all peers that are waiting for raft to accept them.
 	inRaft atomic.Int32
 
-	// links holds the packet counters for each peer. They were read at linksReadAt, which only run uses.
-	links       atomic.Pointer[[]health.Link]
-	linksReadAt time.Time
-
 	// callers is held by the one goroutine that waits for mu on behalf of a request; see lockForRequest.
 	callers sync.Mutex
 
@@ -50,6 +46,7 @@ type driver struct {
 	alarm      *timing.Alarm // fires at the engine's deadline
 	isWritable bool          // whether the channel d.writable has been closed
 	rows       rowPublisher
+	network    health.Local // the latest result of measureNetwork
 }
 
 // init creates the engine.
@@ -156,7 +153,6 @@ func (d *driver) run() {
 
 		// The ports are asked before mu is taken, because they have locks of their own.
 		signs := d.peers.contacts()
-		d.readLinks()
 		d.input(func(e *engine.Engine, now ordered.Instant) {
 			d.alarm.Fired()
 			if e.Health.Due(now) {

@@ -64,16 +64,18 @@ func (t *Transport) BeginTransfer(
 	return transfer.To, cause, true
 }
 
-// linkInterval is how often the packet counters of the links are read.
-const linkInterval = 250 * time.Millisecond
-
-// readLinks renews d.links if that is due. The caller must not hold mu, because the ports have locks of
-// their own.
-func (d *driver) readLinks() {
-	if d.cfg.Health == nil || time.Since(d.linksReadAt) < linkInterval {
-		return
+// measureNetwork returns the fields of health.Local that describe the peers. The caller must not hold mu,
+// because the ports and rafthttp have locks of their own.
+func (d *driver) measureNetwork() (local health.Local) {
+	if d.cfg.Health == nil {
+		return local
 	}
-	d.linksReadAt = time.Now()
+
+	for _, p := range d.peers.all() {
+		if p.isConnectedWithoutRows() {
+			local.Connected = append(local.Connected, p.member)
+		}
+	}
 
 	var links []health.Link
 	for _, f := range d.ports.list {
@@ -92,22 +94,16 @@ func (d *driver) readLinks() {
 			links[i].Lost += stats.PacketsLost
 		}
 	}
-	d.links.Store(&links)
+	local.Links = links
+	return local
 }
 
 // updateHealth passes new measurements to the engine, and the result to the program. The caller must
 // hold mu.
 func (d *driver) updateHealth(now ordered.Instant) {
-	local := health.Local{Disk: d.disk.read()}
-	if links := d.links.Swap(nil); links != nil {
-		local.Links = *links
-	}
+	local := d.network
+	local.Disk = d.disk.read()
 	d.cfg.Health.Program.Measure(&local)
-	for _, p := range d.peers.all() {
-		if p.isConnectedWithoutRows() {
-			local.Connected = append(local.Connected, p.member)
-		}
-	}
 	d.engine.Health.Update(now, &local)
 
 	monitor := d.engine.Health.Monitor()

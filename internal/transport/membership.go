@@ -137,9 +137,11 @@ func (s *membership) refresh() {
 	stock := s.unsupportedVoter(&m)
 	m.Stock = stock != ""
 	s.orderer.configure(&m)
+	network := s.driver.measureNetwork()
 
 	var log func()
 	s.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		s.driver.network = network
 		s.health.labels = members.Labels
 		s.applyMembers(e, now, m)
 		tooFast := s.applyMode(e, now)

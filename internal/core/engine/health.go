@@ -107,12 +107,12 @@ func (h *Health) row(p *peer, row *fabric.Row) error {
 	return nil
 }
 
-// appendSection appends the member's health to a row unless the row would exceed limit.
-func (h *Health) appendSection(dst []byte, limit int) []byte {
-	if h.monitor == nil || len(dst)+health.SectionLen > limit {
-		return dst
+// section returns this member's section of the row, or nil.
+func (h *Health) section() []byte {
+	if h.monitor == nil {
+		return nil
 	}
-	return append(dst, h.monitor.Section()...)
+	return h.monitor.Section()
 }
 
 func (h *Health) published() {

@@ -644,6 +644,12 @@ func (e *Engine) appendSections(b []byte, version uint64) []byte {
 	}
 	limit -= len(links)
 
+	account := e.Health.section()
+	if len(b)+reserved+len(account) > limit {
+		account = nil
+	}
+	limit -= len(account)
+
 	if e.positions.anyClientWaiting() {
 		var fits bool
 		b, fits = e.positions.appendSection(b, limit-reserved, e.Reads.question(), e.early.committable())
@@ -659,7 +665,7 @@ func (e *Engine) appendSections(b []byte, version uint64) []byte {
 		b = e.Order.appendDigests(b)
 	}
 	b = e.Data.appendSection(b, limit+len(links))
-	b = e.Health.appendSection(b, limit+len(links))
+	b = append(b, account...)
 	if confirmation != nil {
 		b = confirmation.AppendSection(b)
 	}

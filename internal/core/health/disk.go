@@ -40,7 +40,7 @@ type diskWatch struct {
 	last Disk
 	// wait is Disk.Pending in running time.
 	wait time.Duration
-	// samples holds the mean duration of the syncs between two updates, newest first.
+	// samples holds the mean duration of the syncs between two updates, newest first. Missing ones are zero.
 	samples [syncSamples]time.Duration
 	median  time.Duration
 	// activeAt is when a sync last returned or a probe was requested.
@@ -52,7 +52,7 @@ func (w *diskWatch) observe(c *runClock, d Disk) {
 
 	if syncs := d.Syncs - w.last.Syncs; syncs > 0 {
 		copy(w.samples[1:], w.samples[:])
-		w.samples[0] = (d.SyncTime - w.last.SyncTime) / time.Duration(syncs)
+		w.samples[0] = max((d.SyncTime-w.last.SyncTime)/time.Duration(syncs), time.Microsecond)
 		w.activeAt = c.now
 
 		sorted := w.samples
@@ -77,8 +77,12 @@ func (w *diskWatch) proven() bool {
 	return w.last.Syncs > 0 && w.last.LastSync < proofLifetime && !w.overdue()
 }
 
-// undecided reports whether the newest sample contradicts the median.
-func (w *diskWatch) undecided() bool { return (w.samples[0] >= slowSync) != w.slow() }
+// undecided reports whether the newest sample contradicts the median, or is one of too few for a median.
+func (w *diskWatch) undecided() bool {
+	newest := w.samples[0]
+	tooFew := newest > 0 && w.median == 0
+	return tooFew || (newest >= slowSync) != w.slow()
+}
 
 // requestProbe reports whether the disk must be probed now. asked is set if a peer wants proof.
 func (w *diskWatch) requestProbe(now time.Duration, asked bool) bool {

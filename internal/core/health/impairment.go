@@ -11,14 +11,16 @@ func (m *Monitor) impairments(symptoms Symptoms) (impaired Symptoms) {
 	for rest := symptoms; rest != 0; rest &^= rest.first() {
 		symptom := rest.first()
 
-		// An impairment begins only with evidence, but does not end for the lack of it.
 		continues := m.own.Impaired.Has(symptom)
 		if !continues && m.isFading(symptom) {
 			continue
 		}
 
 		healthier := func(p *peer) bool {
-			return m.isHealthier(p, symptom) && (continues || m.hasEvidence(p, symptom))
+			if continues {
+				return m.isHealthier(p, symptom) && !m.isRefuted(p, symptom)
+			}
+			return m.isHealthier(p, symptom) && m.hasEvidence(p, symptom)
 		}
 
 		// A member that is cut off cannot compare itself with anyone.
@@ -65,7 +67,9 @@ func (m *Monitor) hasEvidence(p *peer, symptom Symptoms) bool {
 	case DiskHung:
 		return p.report.diskProven && m.clock.now-p.reportedAt < m.scaled(maxProofDelay)
 	case DiskSlow:
-		return slowFactor*p.report.Sync <= m.disk.median
+		// A peer that has just started or defragmented has no median yet.
+		settled := p.report.Sync > 0 && !p.report.doubtsDisk
+		return settled && slowFactor*p.report.Sync <= m.disk.median
 	case ApplyStalled:
 		stuckToo := p.report.cannotApply || p.report.doubtsDisk
 		return p.report.Applied >= m.behind.index && !stuckToo
@@ -73,4 +77,10 @@ func (m *Monitor) hasEvidence(p *peer, symptom Symptoms) bool {
 		return 2*p.report.CPUWait <= m.clock.cpuWait
 	}
 	return true
+}
+
+// isRefuted reports whether p has turned out to be hardly better. An impairment begins only with evidence,
+// but does not end merely because the evidence is no longer fresh.
+func (m *Monitor) isRefuted(p *peer, symptom Symptoms) bool {
+	return symptom == DiskSlow && m.disk.slow() && slowFactor/2*p.report.Sync > m.disk.median
 }

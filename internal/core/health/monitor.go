@@ -34,7 +34,7 @@ type Local struct {
 	Damaged       bool
 
 	Disk Disk
-	// Links may be empty in some updates, because its counters are cumulative.
+	// Links may be renewed less often than the other fields, because its counters are cumulative.
 	Links []Link
 	// Connected lists the peers that publish no rows, but are known to be connected.
 	Connected []fabric.MemberID

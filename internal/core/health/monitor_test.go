@@ -156,6 +156,35 @@ func TestSlightlySlowerDiskIsReportedButNotImpaired(t *testing.T) {
 	c.wantNothingMoved()
 }
 
+func TestPeerWithoutSamplesIsNoEvidenceOfAFasterDisk(t *testing.T) {
+	c := newCluster(t, 3)
+	c.idle = true
+	for _, m := range c.members {
+		m.syncTime = 80 * ms
+	}
+	c.run(10 * time.Second)
+
+	for _, m := range c.members[1:] {
+		m.defragmenting = true
+		c.run(500 * ms)
+		m.defragmenting = false
+	}
+	c.run(10 * time.Second)
+	if m := c.members[0]; m.everDrained || m.everWanted != 0 {
+		t.Errorf("the member has drained (%v) or wanted a transfer (%b)", m.everDrained, m.everWanted)
+	}
+}
+
+func TestImpairmentEndsWhenThePeersAreAlmostAsSlow(t *testing.T) {
+	c := newCluster(t, 3)
+	m := c.members[0]
+	m.syncTime = 55 * ms
+	c.within(5*time.Second, "the member drains", func() bool { return m.Own().Draining })
+
+	c.members[1].syncTime = 45 * ms
+	c.within(time.Second, "it serves again", func() bool { return !m.Own().Draining })
+}
+
 // Invariant N1.
 func TestMemberDrainsOnlyWhileAMajorityIsHealthier(t *testing.T) {
 	for name, second := range map[string]func(*member){

@@ -12,8 +12,6 @@ import (
 const (
 	sectionVersion = 1
 	valueLen       = 48
-	// SectionLen is the number of bytes that the section adds to a row.
-	SectionLen = fabric.SectionHeaderLen + valueLen
 )
 
 // An Account is what a member says about its own health.

@@ -35,7 +35,7 @@ type phase struct {
 	end   context.CancelFunc
 }
 
-// explain returns the status of a refused call that clientv3 repeats whatever the message is.
+// explain returns the status of a stream that is refused or ended.
 func (p *phase) explain() error {
 	return grpcstatus.Errorf(codes.Unavailable, "raftdv: this member is draining (%s): use another member", p.cause)
 }
@@ -186,21 +186,13 @@ func serveRead(ctx context.Context, p *phase, req any, handler grpc.UnaryHandler
 }
 
 func (g *gate) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	if !isClientv3(ss.Context()) {
+	// clientv3 resumes these streams at another member when they end. It would not repeat any other.
+	resumable := info.FullMethod == pb.Watch_Watch_FullMethodName ||
+		info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName
+	if !resumable || !isClientv3(ss.Context()) {
 		return handler(srv, ss)
 	}
 
-	switch info.FullMethod {
-	case pb.Watch_Watch_FullMethodName, pb.Lease_LeaseKeepAlive_FullMethodName:
-		return g.serveResumable(srv, ss, handler)
-	case pb.KV_RangeStream_FullMethodName:
-		return handler(srv, rangeStream{ServerStream: ss, gate: g})
-	}
-	return handler(srv, ss)
-}
-
-// serveResumable serves a stream that clientv3 resumes at another member when it ends.
-func (g *gate) serveResumable(srv any, ss grpc.ServerStream, handler grpc.StreamHandler) error {
 	p := g.admit(ss.Context(), true)
 	if p.cause != "" {
 		return p.explain()
@@ -217,20 +209,4 @@ func (g *gate) serveResumable(srv any, ss grpc.ServerStream, handler grpc.Stream
 	case <-p.ended.Done():
 		return g.phase.Load().explain()
 	}
-}
-
-// A rangeStream refuses its request like a unary range. Once it has begun to answer, it must finish.
-type rangeStream struct {
-	grpc.ServerStream
-	gate *gate
-}
-
-func (s rangeStream) RecvMsg(m any) error {
-	if err := s.ServerStream.RecvMsg(m); err != nil || kindOf(m) == exempt {
-		return err
-	}
-	if p := s.gate.admit(s.Context(), false); p.cause != "" {
-		return p.explain()
-	}
-	return nil
 }

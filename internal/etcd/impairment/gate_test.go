@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	grpcstatus "google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -116,19 +115,12 @@ func TestHeldCallIsAdmittedWhenThePartitionEnds(t *testing.T) {
 	})
 }
 
-// A fakeStream delivers one request again and again.
 type fakeStream struct {
 	grpc.ServerStream
 	ctx context.Context
-	req proto.Message
 }
 
 func (s fakeStream) Context() context.Context { return s.ctx }
-
-func (s fakeStream) RecvMsg(m any) error {
-	proto.Merge(m.(proto.Message), s.req)
-	return nil
-}
 
 func TestResumableStreamsEndEvenIfTheirHandlerIsBlocked(t *testing.T) {
 	for method, ends := range map[string]bool{
@@ -162,18 +154,5 @@ func TestResumableStreamsEndEvenIfTheirHandlerIsBlocked(t *testing.T) {
 				t.Errorf("%s: the old or a new stream did not fail with Unavailable", method)
 			}
 		})
-	}
-}
-
-func TestRangeStreamIsRefusedUnlessItIsSerializable(t *testing.T) {
-	for _, serializable := range []bool{false, true} {
-		stream := fakeStream{ctx: clientv3Context(t), req: &pb.RangeRequest{Serializable: serializable}}
-		info := &grpc.StreamServerInfo{FullMethod: pb.KV_RangeStream_FullMethodName}
-		err := newGate(status.DiskHung).serveStream(nil, stream, info, func(_ any, ss grpc.ServerStream) error {
-			return ss.RecvMsg(new(pb.RangeRequest))
-		})
-		if (err == nil) != serializable {
-			t.Errorf("serializable is %v: got %v", serializable, err)
-		}
 	}
 }

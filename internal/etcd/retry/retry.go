@@ -23,6 +23,10 @@ const (
 	// maxVacancy bounds how long requests wait for a new leader, measured from the loss of the old
 	// one. It is long enough for one of raftdv's fast elections between distant members.
 	maxVacancy = 250 * time.Millisecond
+	// maxCleanupRetry bounds the retries of a request that the server makes for a client. It covers a
+	// transfer of leadership. Much later, the client may have taken the same lock again at another member,
+	// and the deletion of its key would release that lock.
+	maxCleanupRetry = 2 * time.Second
 )
 
 // A Transport retries proposals, if it was created with --dv-retry=on.
@@ -51,7 +55,13 @@ func Retryable(ctx context.Context) context.Context {
 // its successor has renewed.
 func Propose(ctx context.Context, tr Transport, p transport.Proposal) error {
 	_, isRPC := grpc.Method(ctx)
-	retryable := isRPC || ctx.Value(retryableKey{}) != nil || peek.ActsForClient(p.Entry.GetData())
+	retryable := isRPC || ctx.Value(retryableKey{}) != nil
+	if !retryable && peek.ActsForClient(p.Entry.GetData()) {
+		retryable = true
+		began := time.Now()
+		p.MayRetry = func(context.Context) bool { return time.Since(began) < maxCleanupRetry }
+	}
+
 	if retryable && tr.RetriesEnabled() {
 		return tr.Propose(ctx, p)
 	}

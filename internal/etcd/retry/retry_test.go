@@ -22,11 +22,13 @@ import (
 type fakeRetrier struct {
 	on    bool
 	bound int
+	last  transport.Proposal
 }
 
 func (f *fakeRetrier) RetriesEnabled() bool { return f.on }
 
-func (f *fakeRetrier) Propose(context.Context, transport.Proposal) error {
+func (f *fakeRetrier) Propose(_ context.Context, p transport.Proposal) error {
+	f.last = p
 	f.bound++
 	return nil
 }
@@ -81,6 +83,27 @@ func TestRequestsThatTheServerMakesForAClientAreRetried(t *testing.T) {
 			t.Errorf("%s: %d bound proposals, error %v", name, tr.bound, err)
 		}
 	}
+}
+
+func TestKeyOfACanceledLockIsNotDeletedMuchLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		data, err := proto.Marshal(&pb.InternalRaftRequest{DeleteRange: &pb.DeleteRangeRequest{}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		tr := &fakeRetrier{on: true}
+		if err := Propose(t.Context(), tr, transport.Proposal{Entry: &raftpb.Entry{Data: data}}); err != nil {
+			t.Fatal(err)
+		}
+
+		if !tr.last.MayRetry(t.Context()) {
+			t.Error("the deletion may not be retried at once")
+		}
+		time.Sleep(maxCleanupRetry)
+		if tr.last.MayRetry(t.Context()) {
+			t.Errorf("the deletion may still be retried after %v", maxCleanupRetry)
+		}
+	})
 }
 
 func TestReadsAreRepeatedOnlyAfterAChangeOfLeader(t *testing.T) {
