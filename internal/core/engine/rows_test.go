@@ -10,6 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
@@ -189,6 +190,8 @@ func testRowFitsWhileAllPeersQuery(t *testing.T, size int, reading bool) {
 		voters = append(voters, fabric.MemberID(i+1))
 	}
 	e := newFullEngine(t, 1, voters)
+	e.Health.monitor = health.New(health.Config{Self: 1}, e.at)
+	e.Health.Update(e.now(), &health.Local{})
 
 	unanswered := slices.Clone(voters[1:])
 	for _, id := range unanswered {
@@ -207,6 +210,11 @@ func testRowFitsWhileAllPeersQuery(t *testing.T, size int, reading bool) {
 		sections := e.appendSections(e.rows.next().Sections, version)
 		if len(sections) > fabric.MaxRowSections {
 			t.Fatalf("the row has %d bytes, want at most %d", len(sections), fabric.MaxRowSections)
+		}
+
+		// Reads must not displace the member's health in a cluster of any usual size.
+		if _, ok := fabric.FindSection(sections, fabric.SectionHealth); !ok && size <= 15 {
+			t.Fatal("the row lacks the member's health")
 		}
 
 		var s wire.RollbackSection
