@@ -32,8 +32,7 @@ func StartProcess(path string, args, env []string, logPath string, prepare func(
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	p := &Process{cmd: cmd, done: make(chan struct{})}
 	started := make(chan error)
-	go func() {
-		runtime.LockOSThread()
+	goLocked(func() {
 		defer log.Close()
 		var err error
 		if prepare == nil {
@@ -49,11 +48,32 @@ func StartProcess(path string, args, env []string, logPath string, prepare func(
 			p.err = cmd.Wait()
 			close(p.done)
 		}
-	}()
+	})
 	if err := <-started; err != nil {
 		return nil, fmt.Errorf("start %s: %w", path, err)
 	}
 	return p, nil
+}
+
+// goLocked calls f in a new goroutine, which is locked to a thread other than the main thread. The main
+// thread never exits, so it would keep a seccomp filter, and the goroutine that serves it, alive forever.
+func goLocked(f func()) {
+	go func() {
+		runtime.LockOSThread()
+		if syscall.Gettid() != syscall.Getpid() {
+			f()
+			return
+		}
+
+		// No other goroutine can run on the main thread while this one holds it.
+		defer runtime.UnlockOSThread()
+		moved := make(chan struct{})
+		goLocked(func() {
+			close(moved)
+			f()
+		})
+		<-moved
+	}()
 }
 
 // Pid returns the process ID.
