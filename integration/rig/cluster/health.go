@@ -1,0 +1,69 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+// Assess returns the health of the cluster as this member sees it.
+func (m *Member) Assess(ctx context.Context) (status.Assessment, error) {
+	states, err := m.States(ctx)
+	if err != nil {
+		return status.Assessment{}, err
+	}
+
+	a, ok := status.Assess(states...)
+	if !ok {
+		return status.Assessment{}, fmt.Errorf("%s reports no health", m.Name)
+	}
+	return a, nil
+}
+
+// Transfers returns how many transfers of leadership the member has begun because of its health, since
+// its process started. The result is 0 for stock etcd.
+func (m *Member) Transfers(ctx context.Context) (n uint64, err error) {
+	states, err := m.States(ctx)
+	if err != nil {
+		return 0, err
+	}
+
+	for _, state := range states {
+		if state.Health == nil {
+			continue
+		}
+		for _, count := range state.Health.Transfers {
+			n += count
+		}
+	}
+	return n, nil
+}
+
+// Draining reports whether the member fails its check for load balancers. Stock etcd never does.
+func (m *Member) Draining(ctx context.Context) (bool, error) {
+	client, err := m.HTTPClient()
+	if err != nil {
+		return false, err
+	}
+	defer client.CloseIdleConnections()
+
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.WebURL()+"/dv/serving", nil)
+	if err != nil {
+		return false, err
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return false, fmt.Errorf("check whether %s drains: %w", m.Name, err)
+	}
+	defer resp.Body.Close()
+
+	switch resp.StatusCode {
+	case http.StatusOK, http.StatusNotFound:
+		return false, nil
+	case http.StatusServiceUnavailable:
+		return true, nil
+	}
+	return false, fmt.Errorf("check whether %s drains: %s: %s", m.Name, req.URL, resp.Status)
+}
