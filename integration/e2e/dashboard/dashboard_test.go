@@ -49,10 +49,10 @@ func newCluster(t *testing.T, cfg cluster.Config) *cluster.Cluster {
 }
 
 // newClusterWithGates starts three members, and returns the gates that their syncs pass through.
-func newClusterWithGates(t *testing.T) (*cluster.Cluster, []fault.SyncGate) {
+func newClusterWithGates(t *testing.T, args ...string) (*cluster.Cluster, []fault.SyncGate) {
 	testenv.Require(t, testenv.Kernel(5, 8))
 	disks := make([]fault.SyncGate, 3)
-	c := newCluster(t, cluster.Config{Placement: func(i int, _ string) (cluster.Placement, error) {
+	c := newCluster(t, cluster.Config{Args: args, Placement: func(i int, _ string) (cluster.Placement, error) {
 		return cluster.Placement{Prepare: func() error {
 			return errors.Join(unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), disks[i].Intercept())
 		}}, nil
