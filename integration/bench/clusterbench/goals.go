@@ -261,6 +261,10 @@ func (v *verdict) checkQuiet() {
 		return
 	}
 
+	// All members have the same load and limit, so none is worse off than the others.
+	v.atMost("drained", 0)
+	v.atMost("transfers", 0)
+
 	v.atMost("changes", v.Base["changes"])
 	if v.Setting["throttle_percent"] == 0 {
 		v.atMost("changes", 0)

@@ -19,6 +19,9 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 	quiet := func(throttle int, ours, stock float64) measure.Result {
 		return measure.Result{Bench: "quiet", Setting: map[string]any{"throttle_percent": throttle}, Ours: n{"changes": ours}, Base: n{"changes": stock}}
 	}
+	throttled := func(ours n) measure.Result {
+		return measure.Result{Bench: "quiet", Setting: map[string]any{"throttle_percent": 20}, Ours: ours}
+	}
 	partition := func(reach float64) measure.Result {
 		return measure.Result{Bench: "partition", Ours: n{"available_percent": 100, "reach_percent": reach}, Base: n{"available_percent": 80, "reach_percent": 60}}
 	}
@@ -53,6 +56,8 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 		"spurious leader change":     {quiet(0, 1, 5), "changes is 1, want at most 0"},
 		"throttled":                  {quiet(20, 5, 5), ""},
 		"throttled, worse":           {quiet(20, 6, 5), "want at most 5"},
+		"throttled, drained":         {throttled(n{"drained": 1}), "drained is 1, want at most 0"},
+		"throttled, transfer":        {throttled(n{"transfers": 1}), "transfers is 1, want at most 0"},
 		"attack":                     {measure.Result{Bench: "attack", Ours: n{"kept_percent": 50}}, ""},
 		"attack, worse":              {measure.Result{Bench: "attack", Ours: n{"kept_percent": 49}}, "kept_percent is 49, want at least 50"},
 		"partition":                  {partition(57), ""},

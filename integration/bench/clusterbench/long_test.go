@@ -3,11 +3,13 @@
 package clusterbench
 
 import (
+	"errors"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
@@ -78,6 +80,33 @@ func TestFaultFreeBenchmarkWritesWithAndWithoutCPULimit(t *testing.T) {
 			t.Errorf("%+v", got)
 		}
 		checkCleanedUp(t, p.Dir)
+	}
+}
+
+// This is the negative control for the counts of drains and transfers. A defragmentation of the leader
+// causes one of each.
+func TestFaultFreeBenchmarkCountsDrainAndTransfer(t *testing.T) {
+	s, err := openSystem(t.Context(), DV, programs(t), clusterSpec{members: 3})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.close()
+
+	leader := s.leader
+	defragmented := make(chan error, 1)
+	go func() {
+		// The first write shows that the measurement has begun.
+		poll.Within(poll.Timeout, func() bool { return s.ledger.Writes() > 0 })
+		_, err := s.clients[leader].Defragment(t.Context(), leader.ClientURL)
+		defragmented <- err
+	}()
+
+	got, err := QuietConfig{Writers: 1, Duration: 5 * time.Second}.measure(t.Context(), s)
+	if err := errors.Join(err, <-defragmented); err != nil {
+		t.Fatal(err)
+	}
+	if got["drained"] == 0 || got["transfers"] == 0 {
+		t.Errorf("got %v, want a member that drained and a transfer", got)
 	}
 }
 

@@ -54,7 +54,8 @@ func (c QuietConfig) Validate() error {
 
 // QuietMetrics lists the metrics of RunQuiet: the number of leader changes (polled every 100 ms),
 // the increase of the Raft term, the number of writes, the number of status polls that no member
-// answered, and the number of elections that sidecar processes triggered.
+// answered, the number of elections that sidecar processes triggered, the number of members that
+// drained, and the number of transfers of leadership that members began because of their health.
 var QuietMetrics = []measure.Metric{
 	{Name: "changes"},
 	{Name: "terms"},
@@ -62,10 +63,12 @@ var QuietMetrics = []measure.Metric{
 	{Name: "writes_per_s"},
 	{Name: "deaf_polls"},
 	{Name: "posts"},
+	{Name: "drained"},
+	{Name: "transfers"},
 }
 
-// RunQuiet counts spurious leader changes. It runs stock etcd and then etcd-dv under full write
-// load, while one busy-looping process per CPU competes with the members.
+// RunQuiet counts spurious leader changes and drains. It runs stock etcd and then etcd-dv under full
+// write load, while one busy-looping process per CPU competes with the members.
 func RunQuiet(ctx context.Context, cfg QuietConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -101,6 +104,11 @@ func (c QuietConfig) measure(ctx context.Context, s *system) (measure.Numbers, e
 	}
 	defer stopHogs()
 
+	drains, err := s.cluster.WatchDrains(ctx)
+	if err != nil {
+		return nil, err
+	}
+
 	deafPolls := 0
 	o, err := faultRun{
 		load:   s.writers(c.Writers, requestTimeout, s.cluster.Members()...),
@@ -122,6 +130,12 @@ func (c QuietConfig) measure(ctx context.Context, s *system) (measure.Numbers, e
 		},
 		healUnderLoad: true,
 	}.run(ctx, s)
+	drained, drainErr := drains.Stop()
+	if err := errors.Join(err, drainErr); err != nil {
+		return nil, err
+	}
+
+	transfers, err := s.transfers(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -132,11 +146,25 @@ func (c QuietConfig) measure(ctx context.Context, s *system) (measure.Numbers, e
 		"writes":       float64(s.ledger.Writes()),
 		"writes_per_s": float64(o.writes) / c.Duration.Seconds(),
 		"deaf_polls":   float64(deafPolls),
+		"drained":      float64(len(drained)),
+		"transfers":    float64(transfers),
 	}
 	if s.hasSidecars {
 		n["posts"], err = s.posts()
 	}
 	return n, err
+}
+
+// transfers returns how many transfers of leadership the members have begun because of their health.
+func (s *system) transfers(ctx context.Context) (sum uint64, err error) {
+	for _, m := range s.cluster.Members() {
+		n, err := m.Transfers(ctx)
+		if err != nil {
+			return 0, err
+		}
+		sum += n
+	}
+	return sum, nil
 }
 
 // posts returns how many times the sidecar processes have asked their etcd members to start an

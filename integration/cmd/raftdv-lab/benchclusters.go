@@ -224,8 +224,9 @@ func newBenchQuietCmd() *cobra.Command {
 		Use:   "quiet",
 		Short: "Count leader changes under load when there is no fault",
 		Long: `Quiet runs a cluster of stock etcd and then one of etcd-dv at full load, with a busy
-process competing for each CPU, and counts leader changes. With --throttle=20, each member
-is limited to 20% of a CPU, which needs root.`,
+process competing for each CPU, and counts leader changes, members that drained, and
+transfers of leadership. With --throttle=20, each member is limited to 20% of a CPU, which
+needs root.`,
 		Example: `  raftdv-lab bench quiet                        # one hour for both systems
   raftdv-lab bench quiet --duration=5m --throttle=20`,
 	}
