@@ -58,6 +58,9 @@ func TestAvailabilityComparisonFindsRegressionsAndToleratesNoise(t *testing.T) {
 		{"few terms", []trial{{"freeze all", a{Terms: 7}, a{}}}, ""},
 		{"many terms in both", []trial{{"freeze all", a{Terms: 1050}, a{Terms: 1000}}}, ""},
 		{"terms when the leader is hit", []trial{{"flap leader", a{Terms: 50}, a{}}}, ""},
+		{"transfers from a slow leader", slices.Repeat([]trial{{"slow-disk leader", a{Terms: 1}, a{}}}, 8), ""},
+		{"transfers when all are slow", slices.Repeat([]trial{{"slow-disk all", a{Terms: 1}, a{}}}, 8), "needless-terms"},
+		{"terms when a follower defragments", []trial{{"defragment follower", a{Terms: 8}, a{}}}, "needless-terms"},
 	} {
 		got := Assert(trialResults(c.trials))
 		if anomalyKinds(got) != c.want || (got.Verdict == workload.Valid) != (c.want == "") {

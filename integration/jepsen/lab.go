@@ -39,6 +39,7 @@ type lab struct {
 	cluster      *cluster.Cluster
 	faultCount   int               // number of faults injected so far
 	expectedDown []*cluster.Member // members that the current fault has stopped on purpose
+	roaming      *clientv3.Client  // knows all members; nil without Test.Drain
 
 	mu    sync.Mutex // guards the member and client fields of the hosts against reads by client goroutines
 	hosts []*host
@@ -81,6 +82,9 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 	if l.test.Pipeline {
 		cfg.Env["ETCD_DV_PIPELINE"] = "on"
 	}
+	if l.test.Drain {
+		cfg.Env["ETCD_DV_DRAIN"] = "on"
+	}
 	if l.test.Strict {
 		cfg.PeerTLS = true
 		cfg.Env["ETCD_DV_AUDIT"] = "strict"
@@ -93,6 +97,11 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 	}
 	if l.cluster.SetArgs(args); l.test.Availability {
 		if err := l.enableAuth(ctx); err != nil {
+			return err
+		}
+	}
+	if l.test.Drain {
+		if l.roaming, err = l.cluster.Client(); err != nil {
 			return err
 		}
 	}
@@ -167,6 +176,9 @@ func (l *lab) Remove(ctx context.Context, i int) error {
 // Add implements [nemesis.Membership].
 func (l *lab) Add(ctx context.Context, i int) (*cluster.Member, error) {
 	m, err := l.cluster.Add(ctx)
+	if l.roaming != nil {
+		l.roaming.SetEndpoints(l.cluster.Endpoints()...)
+	}
 	return m, errors.Join(err, l.connect(i, m))
 }
 
@@ -222,6 +234,9 @@ func (l *lab) close() (err error) {
 		if err = errors.Join(err, l.connect(i, nil)); h.disk != nil {
 			err = errors.Join(err, h.disk.Close())
 		}
+	}
+	if l.roaming != nil {
+		l.roaming.Close()
 	}
 	if l.cluster != nil {
 		l.cluster.Close()

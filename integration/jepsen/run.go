@@ -82,6 +82,7 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
 	r.load = workload.New(r.test.Config, r.history, r.client)
+	r.load.Roaming = r.roaming
 	clients.Go(func() { r.load.Run(ctx, stop) })
 	if r.runSchedule(ctx) {
 		sleep(ctx.Done(), r.test.TimeLimit-r.history.Now())

@@ -43,6 +43,9 @@ type Test struct {
 	Ordered bool `json:"ordered,omitempty"`
 	// Pipeline runs etcd-dv with the write pipeline. It has no effect on stock etcd.
 	Pipeline bool `json:"pipeline,omitempty"`
+	// Drain runs etcd-dv with --dv-drain=on. With either transport, half of the workloads' clients then
+	// know all endpoints, so that they repeat a refused request at another member.
+	Drain bool `json:"drain,omitempty"`
 	// Strict gives each member a peer certificate, and runs etcd-dv with --dv-audit=strict.
 	Strict bool `json:"strict,omitempty"`
 	// Availability enables authentication, and runs additional clients during each fault that count
@@ -147,6 +150,9 @@ func (t *Test) Command() string {
 	}
 	if t.Pipeline {
 		command += " --pipeline"
+	}
+	if t.Drain {
+		command += " --drain"
 	}
 	if t.Strict {
 		command += " --strict"

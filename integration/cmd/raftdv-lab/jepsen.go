@@ -101,6 +101,7 @@ determines the exit code. After Ctrl-C, the exit code is 130.`,
 	f.BoolVar(&o.test.Ordered, "ordered", false,
 		"run etcd-dv with --dv-delivery=ordered, and check that the members' traces and digests agree")
 	f.BoolVar(&o.test.Pipeline, "pipeline", false, "run etcd-dv with --dv-pipeline=on")
+	f.BoolVar(&o.test.Drain, "drain", false, "run etcd-dv with --dv-drain=on, and give half of the clients all endpoints")
 	f.BoolVar(&o.test.Strict, "strict", false, "use peer TLS and run etcd-dv with --dv-audit=strict; --nemesis=all then omits swap")
 	f.BoolVar(&o.test.Serializable, "serializable", false, "use serializable reads, which may return stale values")
 	f.IntVar(&o.count, "test-count", 1, "number of tests to run, with consecutive seeds")

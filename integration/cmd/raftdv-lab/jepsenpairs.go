@@ -19,6 +19,7 @@ type pairsOptions struct {
 	selection pairs.Selection
 	parallel  int
 	ordered   bool
+	drain     bool
 }
 
 func newPairsCmd() *cobra.Command {
@@ -50,6 +51,7 @@ because a fault had no effect.`,
 	f.IntSliceVar(&o.selection.Members, "members", []int{3, 5}, "cluster sizes: 3, 5 or both")
 	f.BoolVar(&o.selection.Quick, "quick", false, "run only the subset that takes about ten minutes")
 	f.BoolVar(&o.ordered, "ordered", false, "run etcd-dv with --dv-delivery=ordered")
+	f.BoolVar(&o.drain, "drain", false, "run etcd-dv with --dv-drain=on, and give every application all endpoints")
 	f.IntVar(&o.parallel, "parallel", 2, "number of cells to run at once; watchers, cpu-limit and overload run alone")
 	f.BoolVar(&o.common.resume, "resume", false, "reuse the runs that the store has for the same binaries")
 	o.common.addBinaryFlags(f)
@@ -97,6 +99,7 @@ func (o *pairsOptions) run(cmd *cobra.Command, _ []string) error {
 		DV:       both[0].Binaries[jepsen.DV],
 		Stock:    both[1].Binaries[jepsen.Stock],
 		Ordered:  o.ordered,
+		Drain:    o.drain,
 		Store:    o.common.store,
 		Resume:   o.common.resume,
 		Parallel: o.parallel,

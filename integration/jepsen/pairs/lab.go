@@ -63,6 +63,9 @@ func (l *lab) open(ctx context.Context, spec *runSpec, tmp string) (err error) {
 	if spec.Ordered {
 		env["ETCD_DV_DELIVERY"] = "ordered" // Unlike a flag, this does not stop a stock voter.
 	}
+	if spec.Drain {
+		env["ETCD_DV_DRAIN"] = "on"
+	}
 
 	l.scene.Cluster, err = cluster.New(ctx, cluster.Config{
 		Binary:      spec.Binary,

@@ -26,6 +26,9 @@ type Matrix struct {
 	DV, Stock jepsen.Binary
 	// Ordered runs etcd-dv with --dv-delivery=ordered.
 	Ordered bool
+	// Drain runs etcd-dv with --dv-drain=on. That is meant only for clients that know several endpoints,
+	// so the applications of both systems then know all.
+	Drain bool
 	// Store is the directory below which the runs are kept.
 	Store string
 	// Resume reuses the latest rounds that the store has for the same cell and binaries.
@@ -75,6 +78,9 @@ func (m *Matrix) dir(c Cell) string {
 	if m.Ordered {
 		binaries += "-ordered"
 	}
+	if m.Drain {
+		binaries += "-drain"
+	}
 	parent := filepath.Join(m.Store, "pairs", binaries, fmt.Sprintf("%s_%s_%d", c.Condition, c.Event, c.Members))
 
 	earlier, _ := os.ReadDir(parent) // The directory is missing if the cell has never run.
@@ -89,6 +95,9 @@ func (m *Matrix) command(c Cell) string {
 		c.Condition, c.Event, c.Members, m.DV.Path, m.Stock.Path, m.Store)
 	if m.Ordered {
 		command += " --ordered"
+	}
+	if m.Drain {
+		command += " --drain"
 	}
 	return command
 }
@@ -130,7 +139,7 @@ func (m *Matrix) round(ctx context.Context, o *Outcome, number int) (Round, erro
 		runs.SetLimit(1)
 	}
 	spec := func(server jepsen.Binary) runSpec {
-		return runSpec{Cell: o.Cell, Binary: server.Path, Stock: m.Stock.Path, Seed: uint64(number)}
+		return runSpec{Cell: o.Cell, Binary: server.Path, Stock: m.Stock.Path, Seed: uint64(number), Drain: m.Drain}
 	}
 	runs.Go(func() (err error) {
 		dv := spec(m.DV)

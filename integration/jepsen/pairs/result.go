@@ -24,6 +24,8 @@ type runSpec struct {
 	Seed   uint64 `json:"seed"`
 	// Ordered runs Binary with --dv-delivery=ordered.
 	Ordered bool `json:"ordered,omitempty"`
+	// Drain is Matrix.Drain. It is also set for stock etcd, which must have the same clients.
+	Drain bool `json:"drain,omitempty"`
 }
 
 // A Result holds the figures of one run.

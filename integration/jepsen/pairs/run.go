@@ -179,7 +179,7 @@ func (r *run) measure(ctx context.Context, load *workload.Load) error {
 }
 
 // startApplications starts two clients at each running member. One knows only that member, as a
-// Kubernetes API server does, and the other knows all endpoints.
+// Kubernetes API server does, and the other knows all endpoints. If members drain, both know all.
 func (r *run) startApplications(ctx context.Context) error {
 	scene, err := r.lab.currentScene(ctx)
 	if err != nil {
@@ -188,6 +188,11 @@ func (r *run) startApplications(ctx context.Context) error {
 
 	var starting errgroup.Group
 	start := func(h nemesis.Host, kind string, sessions int, endpoints ...string) {
+		if r.spec.Drain && len(endpoints) == 1 {
+			kind += ", then all endpoints"
+			endpoints = scene.Cluster.Endpoints()
+		}
+
 		a, err := newApplication(h.Member.Name+", "+kind, h.Member)
 		if err != nil {
 			starting.Go(func() error { return err })

@@ -105,6 +105,10 @@ type Client struct {
 // A Load runs the clients of one test.
 type Load struct {
 	Config
+	// Roaming, if not nil, is a connection to all members, which every second client and watcher uses
+	// instead of its own member. The final reads do not. It must be set before Run is called.
+	Roaming *clientv3.Client
+
 	history   *history.Writer
 	client    func(i int) Client
 	workloads map[string]workload
@@ -136,7 +140,7 @@ func (l *Load) Run(ctx context.Context, stop <-chan struct{}) {
 	var wg sync.WaitGroup
 	for i := range l.Concurrency {
 		wg.Go(func() {
-			for p := l.newProcess(); l.awaitTurn(ctx, stop); {
+			for p := l.newClient(i); l.awaitTurn(ctx, stop); {
 				op := l.next()
 				p.work(ctx, i%l.activeMembers(), &op)
 			}
@@ -150,7 +154,7 @@ func (l *Load) Run(ctx context.Context, stop <-chan struct{}) {
 	for _, w := range l.workloads {
 		if c, ok := w.(backgroundWorkload); ok {
 			for i := range l.Members {
-				background.Go(func() { c.runBackground(ctx, l.newProcess(), i, ended) })
+				background.Go(func() { c.runBackground(ctx, l.newClient(i), i, ended) })
 			}
 		}
 	}
@@ -241,9 +245,22 @@ func read(key int) history.Op { return history.Op{F: "read", Value: history.Valu
 type process struct {
 	*Load
 	number history.Process
+	roams  bool // it uses Load.Roaming
 }
 
-func (l *Load) newProcess() *process { return &process{l, history.Process(l.processes.Add(1) - 1)} }
+// anyMember stands for the member in the operations that are sent through Load.Roaming.
+const anyMember = "any member"
+
+func (l *Load) newProcess() *process {
+	return &process{Load: l, number: history.Process(l.processes.Add(1) - 1)}
+}
+
+// newClient returns the process of the i-th client or watcher.
+func (l *Load) newClient(i int) *process {
+	p := l.newProcess()
+	p.roams = l.Roaming != nil && i%2 == 1
+	return p
+}
 
 // A definiteError wraps an error after which the operation is known never to take effect.
 type definiteError struct{ error }
@@ -258,6 +275,9 @@ func (p *process) work(ctx context.Context, i int, op *history.Op) {
 // do executes op by calling send with the client of the i-th member, and records op in the history.
 func (p *process) do(ctx context.Context, i int, op *history.Op, send func(context.Context, *Client, *history.Op) error) {
 	c := p.client(i)
+	if p.roams {
+		c = Client{Client: p.Roaming, Member: anyMember}
+	}
 	c.serializable, op.Process, op.Member = p.Serializable, p.number, c.Member
 	p.history.Do(op, func() history.Type {
 		var err error = errNotConnected
