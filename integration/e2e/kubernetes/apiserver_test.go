@@ -45,17 +45,22 @@ func (s *site) startExternal(n, first *node) *server {
 			endpoints = append(endpoints, m.clientURL())
 		}
 	} else {
-		env := []string{"PKI=" + n.path(pki)}
-		for i, name := range []string{"ETCD_FIRST", "ETCD_SECOND", "ETCD_THIRD"} {
-			env = append(env, name+"="+s.members[(first.index+i)%members].address())
-		}
-		n.start(haproxy, env, haproxy, "-db", "-f", repository+"/docs/examples/haproxy/etcd.cfg")
+		s.startHAProxy(n, first)
 		endpoints = []string{"https://127.0.0.1:2379"}
 	}
 	n.configure(fmt.Sprintf(`etcd: {external: {endpoints: ["%s"], caFile: %[2]s/etcd/ca.crt, certFile: %[2]s/apiserver-etcd-client.crt, keyFile: %[2]s/apiserver-etcd-client.key}}`,
 		strings.Join(endpoints, `", "`), pki))
 	n.initPhases("certs all")
 	return startServer(n, first)
+}
+
+// startHAProxy runs the documented configuration on the node n, which must have the shared certificates.
+func (s *site) startHAProxy(n, first *node) {
+	env := []string{"PKI=" + n.path(pki)}
+	for i, name := range []string{"ETCD_FIRST", "ETCD_SECOND", "ETCD_THIRD"} {
+		env = append(env, name+"="+s.members[(first.index+i)%members].address())
+	}
+	n.start(haproxy, env, haproxy, "-db", "-f", repository+"/docs/examples/haproxy/etcd.cfg")
 }
 
 func startServer(n, member *node) *server {

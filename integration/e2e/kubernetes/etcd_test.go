@@ -91,7 +91,14 @@ func newSiteOnDisks(t *testing.T, size int, stockBinary string, model *slowdisk.
 	var peers []string
 	for i := range size {
 		name := fmt.Sprint("node", i+1)
-		n := &node{t, name, i, s.network.Path(i), dir + "/" + name, map[string]*cluster.Process{}}
+		n := &node{
+			t:         t,
+			name:      name,
+			index:     i,
+			namespace: s.network.Path(i),
+			root:      dir + "/" + name,
+			processes: map[string]*cluster.Process{},
+		}
 		s.nodes, peers = append(s.nodes, n), append(peers, name+"=https://"+n.address()+":2380")
 	}
 	s.members = s.nodes[:members]

@@ -55,6 +55,8 @@ type node struct {
 	namespace string // path of the network namespace
 	root      string
 	processes map[string]*cluster.Process // the latest run of each component
+	// prepareEtcd, if not nil, is called before etcd starts, as described at cluster.Placement.Prepare.
+	prepareEtcd func() error
 }
 
 func (n *node) address() string { return netns.Host(n.index) }
@@ -174,8 +176,13 @@ func (n *node) startPod(component, binary string, flags ...string) {
 // start runs a component in the node's network namespace until the test ends.
 func (n *node) start(component string, env []string, command ...string) {
 	n.t.Helper()
+	var prepare func() error
+	if component == etcd {
+		prepare = n.prepareEtcd
+	}
+
 	p, err := cluster.StartProcess("nsenter", append([]string{"--net=" + n.namespace, "--"}, command...),
-		append(env, "PATH="+os.Getenv("PATH")), n.path(component+".log"), nil)
+		append(env, "PATH="+os.Getenv("PATH")), n.path(component+".log"), prepare)
 	must(n.t, err)
 	n.t.Cleanup(func() { p.End(syscall.SIGKILL, 0) })
 	n.processes[component] = p
