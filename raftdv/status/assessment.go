@@ -167,6 +167,12 @@ func (a *Assessment) conclude() {
 		}
 	}
 
+	// A member that is cut off may still take itself, or one that it no longer hears, for the leader.
+	lost := func(m MemberHealth) bool { return m.Member == a.Leader && (m.Cause == Unreachable || m.Cause == CutOff) }
+	if slices.ContainsFunc(a.Members, lost) {
+		a.Leader = 0
+	}
+
 	quorum := a.Voters/2 + 1
 	a.Tolerates = max(a.Replicating-quorum, 0)
 

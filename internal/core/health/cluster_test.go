@@ -20,6 +20,7 @@ type member struct {
 	paused        bool
 	quota         time.Duration // if not zero, the process runs only for this part of every 100 ms
 	cut           bool
+	uninformed    bool    // it receives rows, but no entries
 	stock         bool    // it publishes no rows
 	lossOut       float64 // the share of its packets that is lost
 	lossIn        float64
@@ -105,7 +106,7 @@ func (c *cluster) step(m *member, newEntry bool) {
 	if newEntry && !m.cut {
 		m.write(c.now)
 	}
-	if !m.frozen && !m.applyStopped && !m.defragmenting && !m.cut {
+	if !m.frozen && !m.applyStopped && !m.defragmenting && !m.cut && !m.uninformed {
 		m.applied = c.committed
 	}
 
@@ -136,7 +137,7 @@ func (c *cluster) update(m *member) {
 		Damaged:       m.damaged,
 		Disk:          m.disk,
 	}
-	if m.cut || m.frozen {
+	if m.cut || m.frozen || m.uninformed {
 		local.Committed = m.applied
 	}
 	local.Disk.LastSync = c.now - m.syncBegan

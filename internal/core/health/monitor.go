@@ -156,7 +156,14 @@ func (m *Monitor) examine(local *Local) report {
 func (m *Monitor) observe(local *Local, committed uint64) {
 	m.disk.observe(&m.clock, local.Disk)
 	m.apply.observe(&m.clock, local.Committed, local.Applied, MaxApplyDelay)
-	m.behind.observe(&m.clock, committed, local.Applied, m.scaled(stuckAfter))
+
+	// Entries that a lossy link has not delivered yet are no fault of the apply loop (invariant N3).
+	expected := committed
+	if m.lossy.on || m.lossy.rising() {
+		expected = local.Committed
+		m.behind.index = min(m.behind.index, expected)
+	}
+	m.behind.observe(&m.clock, expected, local.Applied, m.scaled(stuckAfter))
 
 	wasActive := m.defrag.active
 	m.defragRuns = local.Defragmenting

@@ -253,14 +253,18 @@ func TestStarvedMemberIsNotBlamedForItsDisk(t *testing.T) {
 	c.wantNothingMoved()
 }
 
-func TestMemberThatReceivesNoEntriesIsBehind(t *testing.T) {
-	c := newCluster(t, 3)
-	m := c.members[0]
-	m.frozen = true // This hides the commit index from it.
-	c.run(2 * time.Second)
+func TestMemberThatReceivesNoEntriesIsBehindUnlessItsLinkExplainsThat(t *testing.T) {
+	for loss, want := range map[float64]Symptoms{0: ApplyStalled, 0.15: LossyLink} {
+		c := newCluster(t, 3)
+		m := c.members[0]
+		m.lossIn = loss
+		c.run(5 * time.Second)
 
-	if own := m.Own(); !own.Symptoms.Has(ApplyStalled) || own.Lag < 150 {
-		t.Errorf("the member reports %+v", own)
+		m.uninformed = true
+		c.run(2 * time.Second)
+		if own := m.Own(); m.everHad != want || own.Lag < 150 {
+			t.Errorf("with a loss of %v, the member had the symptoms %b and reports %+v", loss, m.everHad, own)
+		}
 	}
 }
 
