@@ -75,6 +75,7 @@ func AssessAt(now time.Time, states ...Member) (a Assessment, ok bool) {
 		a.Members = append(a.Members, combine(m, reports, witnesses))
 	}
 	a.Findings = collectFindings(now, states)
+	a.correctLags()
 	a.conclude()
 	a.Partial = allCutOff && a.silentVoters(reports) > a.Voters/2
 	return a, true
@@ -147,6 +148,20 @@ func (a *Assessment) silentVoters(reports []Member) (n int) {
 		}
 	}
 	return n
+}
+
+// correctLags sets the lag of the members that are cut off, and so do not know what they are missing.
+func (a *Assessment) correctLags() {
+	var applied uint64
+	for _, m := range a.Members {
+		applied = max(applied, m.Applied)
+	}
+
+	for i := range a.Members {
+		if m := &a.Members[i]; m.Cause == CutOff {
+			m.Lag = max(m.Lag, applied-m.Applied)
+		}
+	}
 }
 
 // conclude derives the verdict from the members and the findings.

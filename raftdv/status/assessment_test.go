@@ -120,6 +120,21 @@ func TestAssess(t *testing.T) {
 	}
 }
 
+func TestMemberThatIsCutOffNeitherLeadsNorSeemsUpToDate(t *testing.T) {
+	cutOff := changed(report(1, CutOff, Unreachable, Unreachable), func(h *Health) {
+		h.Leader = 1
+		h.Members[0].Applied = 10
+	})
+	if a, _ := Assess(cutOff); a.Leader != 0 {
+		t.Errorf("the leader is %v", a.Leader)
+	}
+
+	witness := changed(report(2, Unreachable, "", ""), func(h *Health) { h.Members[1].Applied = 50 })
+	if a, _ := Assess(cutOff, witness); a.Members[0].Lag != 40 {
+		t.Errorf("the lag is %d, want 40", a.Members[0].Lag)
+	}
+}
+
 func TestAssessNeedsHealth(t *testing.T) {
 	if a, ok := Assess(Member{Member: 1}, report(2)); ok {
 		t.Errorf("Assess = %+v, want no assessment", a)

@@ -4,7 +4,7 @@ export const roles = {
   leader: {sign: "★", word: "leader"},
   follower: {sign: "●", word: "follower"},
   learner: {sign: "○", word: "learner"},
-  leaderless: {sign: "!", word: "no leader"},
+  leaderless: {sign: "!", word: "sees no leader"},
   running: {sign: "?", word: "seen by peers"},
   down: {sign: "✕", word: "down"},
   unknown: {sign: "?", word: "no response"},
