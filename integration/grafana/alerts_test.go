@@ -58,6 +58,7 @@ var faults = map[string]struct {
 	"a follower's disk hangs": {want: []string{"raftdvMemberDiskHung"}, do: func(t *testing.T) *watched {
 		w, _, disk := watchFollowerDisk(t)
 		disk.Stall()
+		w.until(`ALERTS{alertname="raftdvMemberDiskHung", alertstate="firing"}`) // This takes a minute.
 		return w
 	}},
 	"a follower's disk is slow": {want: []string{"raftdvMemberDiskSlow"}, do: func(t *testing.T) *watched {

@@ -183,7 +183,9 @@ func (a *Assessment) conclude() {
 	}
 
 	// A member that is cut off may still take itself, or one that it no longer hears, for the leader.
-	lost := func(m MemberHealth) bool { return m.Member == a.Leader && (m.Cause == Unreachable || m.Cause == CutOff) }
+	lost := func(m MemberHealth) bool {
+		return m.Member == a.Leader && (m.Cause == Unreachable || m.Cause == CutOff)
+	}
 	if slices.ContainsFunc(a.Members, lost) {
 		a.Leader = 0
 	}
