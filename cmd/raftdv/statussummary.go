@@ -26,6 +26,9 @@ func writeReport(w io.Writer, a *status.Assessment, all []endpointStatus, detail
 	}
 	writeParagraph(w, findingsText(a, now))
 	writeParagraph(w, adviceText(a))
+	if len(a.Alarms) > 0 {
+		writeParagraph(w, []string{"alarm: Remove its cause, and run 'etcdctl alarm disarm'.", "  " + status.AlarmRunbook})
+	}
 
 	var notes []string
 	if a.Partial {
@@ -61,6 +64,9 @@ func verdictText(a *status.Assessment) string {
 	switch {
 	case a.Replicating <= a.Voters/2:
 		return fmt.Sprintf("%s: the quorum is lost (%s)", a.Verdict, voters)
+	case len(a.Alarms) > 0:
+		return fmt.Sprintf("%s: etcd refuses writes because of the alarm %s (%s)",
+			a.Verdict, strings.Join(a.Alarms, " and "), voters)
 	case a.Verdict == status.Unavailable:
 		return fmt.Sprintf("%s: there is no working leader (%s)", a.Verdict, voters)
 	case a.Tolerates == 0:

@@ -175,7 +175,8 @@ func fetchStatus(ctx context.Context, a *adminclient.Client, endpoint string) en
 	case ctx.Err() != nil:
 		s.Error = context.Cause(ctx).Error()
 	case errors.Is(err, context.DeadlineExceeded) && a.User != "":
-		s.Error = err.Error() + "; a login needs a working leader, whereas --cert without --user does not"
+		s.Error = err.Error() + "; a login needs a working leader and a member that can apply entries, " +
+			"whereas --cert without --user does not"
 	default:
 		s.Error = err.Error()
 	}

@@ -30,6 +30,8 @@ type HealthProgram interface {
 	Measure(local *health.Local)
 	// Judged receives the result of each measurement.
 	Judged(Judgment)
+	// Alarms returns the value of status.Health.Alarms.
+	Alarms() []string
 }
 
 // A Judgment says what a program must do about its health.
@@ -240,6 +242,7 @@ func (r *healthReporter) describe() *status.Health {
 		Term:      arbiter.State().Term,
 		Leader:    arbiter.TrustedLeader(),
 		Members:   []status.MemberHealth{},
+		Alarms:    r.cfg.Health.Program.Alarms(),
 		Transfers: maps.Clone(r.transfers),
 	}
 	for _, member := range r.driver.engine.Health.Monitor().Members() {

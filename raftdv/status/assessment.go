@@ -16,7 +16,8 @@ const (
 	// Degraded means that the cluster commits writes, but some member has a [Cause], or some [Finding]
 	// is current.
 	Degraded Condition = "degraded"
-	// Unavailable means that the cluster has no working leader, or that no majority can store entries.
+	// Unavailable means that the cluster has no working leader, that no majority can store entries, or
+	// that an alarm makes etcd refuse writes.
 	Unavailable Condition = "unavailable"
 )
 
@@ -32,6 +33,8 @@ type Assessment struct {
 	Leader  fabric.MemberID `json:"leader,omitempty"`
 	Term    uint64          `json:"term"`
 	Members []MemberHealth  `json:"members"`
+	// Alarms lists the kinds of etcd's alarms that are active.
+	Alarms []string `json:"alarms,omitempty"`
 	// Findings lists the current findings, followed by the past ones.
 	Findings []Finding `json:"findings,omitempty"`
 	// Partial is set if all reporting members are cut off, and a majority of the voters has not reported.
@@ -75,6 +78,7 @@ func AssessAt(now time.Time, states ...Member) (a Assessment, ok bool) {
 		a.Members = append(a.Members, combine(m, reports, witnesses))
 	}
 	a.Findings = collectFindings(now, states)
+	a.Alarms = currentAlarms(reports)
 	a.correctLags()
 	a.conclude()
 	a.Partial = allCutOff && a.silentVoters(reports) > a.Voters/2
@@ -150,6 +154,18 @@ func (a *Assessment) silentVoters(reports []Member) (n int) {
 	return n
 }
 
+// currentAlarms returns the alarms as the member that has applied most knows them.
+func currentAlarms(reports []Member) (alarms []string) {
+	var applied uint64
+	for _, r := range reports {
+		if own, _ := r.Health.find(r.Member); own.Applied >= applied {
+			applied = own.Applied
+			alarms = r.Health.Alarms
+		}
+	}
+	return alarms
+}
+
 // correctLags sets the lag of the members that are cut off, and so do not know what they are missing.
 func (a *Assessment) correctLags() {
 	var applied uint64
@@ -194,7 +210,7 @@ func (a *Assessment) conclude() {
 	a.Tolerates = max(a.Replicating-quorum, 0)
 
 	switch {
-	case a.Replicating < quorum || !leaderWorks:
+	case a.Replicating < quorum || !leaderWorks || len(a.Alarms) > 0:
 		a.Verdict = Unavailable
 	case degraded:
 		a.Verdict = Degraded

@@ -135,6 +135,18 @@ func TestMemberThatIsCutOffNeitherLeadsNorSeemsUpToDate(t *testing.T) {
 	}
 }
 
+func TestAlarmMakesTheClusterUnavailableUntilItIsDisarmed(t *testing.T) {
+	alarmed := changed(report(1, "", "", ""), func(h *Health) { h.Alarms = []string{"NOSPACE"} })
+	if a, _ := Assess(alarmed); a.Verdict != Unavailable || len(a.Alarms) != 1 {
+		t.Errorf("got %+v", a)
+	}
+
+	ahead := changed(report(2, "", "", ""), func(h *Health) { h.Members[1].Applied = 50 })
+	if a, _ := Assess(ahead, alarmed); a.Verdict != Healthy {
+		t.Errorf("got %+v after another member has applied the end of the alarm", a)
+	}
+}
+
 func TestAssessNeedsHealth(t *testing.T) {
 	if a, ok := Assess(Member{Member: 1}, report(2)); ok {
 		t.Errorf("Assess = %+v, want no assessment", a)

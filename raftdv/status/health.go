@@ -16,6 +16,8 @@ type Health struct {
 	Leader fabric.MemberID `json:"leader,omitempty"`
 	// Members is sorted by name. It is empty until the reporting member knows the membership.
 	Members []MemberHealth `json:"members"`
+	// Alarms lists the kinds of etcd's alarms that are active, such as "NOSPACE".
+	Alarms []string `json:"alarms,omitempty"`
 	// Transfers counts the transfers of leadership that the reporting member has begun, by cause.
 	Transfers map[Cause]uint64 `json:"transfers,omitempty"`
 }
@@ -92,7 +94,9 @@ func (m *MemberHealth) Detail() string {
 	case StarvedOfCPU:
 		return fmt.Sprintf("it waits for a CPU %.0f %% of the time", 100*m.CPUWait)
 	case ApplyStalled:
-		return fmt.Sprintf("it is %d entries behind", m.Lag)
+		if m.Lag > 0 {
+			return fmt.Sprintf("it is %d entries behind", m.Lag)
+		}
 	case LossyLink:
 		if m.Loss > 0 {
 			return fmt.Sprintf("%.0f %% of its packets are lost", 100*m.Loss)
@@ -136,6 +140,9 @@ func Causes() []Cause {
 
 // runbookURL is the address of the runbook, which has a heading for each cause.
 const runbookURL = "https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md"
+
+// AlarmRunbook is the address of the runbook's entry for etcd's alarms.
+const AlarmRunbook = runbookURL + "#etcds-alarms"
 
 // Runbook returns the address of the cause's entry in the runbook.
 func (c Cause) Runbook() string {

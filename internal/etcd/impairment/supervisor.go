@@ -10,8 +10,10 @@ import (
 
 	"go.uber.org/zap"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/health"
@@ -19,13 +21,14 @@ import (
 	"github.com/raftdv/dv/raftdv/status"
 )
 
-// Server is the patched etcd server. Only MoveLeader blocks.
+// Server is the patched etcd server. Only MoveLeader and Alarms block.
 type Server interface {
 	MemberID() types.ID
 	Leader() types.ID
 	CommittedIndex() uint64
 	AppliedIndex() uint64
 	MoveLeader(ctx context.Context, from, to uint64) error
+	Alarms() []*pb.AlarmMember
 	// DVDatabaseLocked reports whether the database is being defragmented or replaced.
 	DVDatabaseLocked() bool
 }
@@ -43,6 +46,8 @@ type Config struct {
 	Transport Transport
 	// RaftStatus returns the status of the member's raft node.
 	RaftStatus func() raft.Status
+	// RaftStep passes a message to that node.
+	RaftStep func(context.Context, *raftpb.Message) error
 	// Damaged reports, without blocking, whether a record has failed its check. It may be nil.
 	Damaged func() bool
 	// ElectionTimeout is raft's, which also limits a transfer of leadership.
@@ -59,6 +64,7 @@ type Supervisor struct {
 
 	judgment         atomic.Pointer[transport.Judgment]
 	defragmentations atomic.Int32
+	alarms           atomic.Pointer[[]string]
 
 	changed      chan struct{} // signaled when the judgment has changed
 	transferDue  chan struct{} // signaled while the judgment asks for a transfer
@@ -74,6 +80,7 @@ func New(cfg Config) *Supervisor {
 		transferring: make(chan struct{}, 1),
 	}
 	s.judgment.Store(&transport.Judgment{})
+	s.alarms.Store(new([]string))
 	s.gate.set("")
 	return s
 }
@@ -113,6 +120,7 @@ func (s *Supervisor) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { onSignal(ctx, s.transferDue, func() { s.transfer(ctx) }) })
+	wg.Go(func() { s.watchAlarms(ctx) })
 
 	onSignal(ctx, s.changed, func() {
 		if j := s.judgment.Load(); j.Draining {

@@ -40,12 +40,12 @@ type fakeMember struct {
 
 	mu        sync.Mutex
 	leader    types.ID
-	transfers []uint64
+	transfers []uint64 // A transfer to 1 ends an earlier one.
 }
 
 func startFakeMember(t *testing.T, refuse bool, change func(*fakeMember)) *fakeMember {
 	f := &fakeMember{leader: 1, mayDrain: true}
-	f.status.HardState = &raftpb.HardState{Commit: new(uint64(commitIndex))}
+	f.status.HardState = &raftpb.HardState{Term: new(uint64(7)), Commit: new(uint64(commitIndex))}
 	f.status.Config.Voters[0] = quorum.MajorityConfig{1: {}, 2: {}, 3: {}}
 	f.status.Progress = map[uint64]tracker.Progress{
 		2: {State: tracker.StateReplicate, Match: commitIndex},
@@ -58,6 +58,7 @@ func startFakeMember(t *testing.T, refuse bool, change func(*fakeMember)) *fakeM
 		Server:          f,
 		Transport:       f,
 		RaftStatus:      func() raft.Status { return f.status },
+		RaftStep:        f.step,
 		ElectionTimeout: time.Second,
 		Refuse:          refuse,
 	})
@@ -87,6 +88,19 @@ func (f *fakeMember) MoveLeader(ctx context.Context, _, to uint64) error {
 	defer f.mu.Unlock()
 	f.leader = types.ID(to)
 	return nil
+}
+
+func (f *fakeMember) step(_ context.Context, m *raftpb.Message) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if m.GetType() == raftpb.MsgTransferLeader && m.GetTerm() == f.status.GetTerm() {
+		f.transfers = append(f.transfers, m.GetFrom())
+	}
+	return nil
+}
+
+func (f *fakeMember) Alarms() []*pb.AlarmMember {
+	return []*pb.AlarmMember{{MemberID: 1, Alarm: pb.AlarmType_NOSPACE}, {MemberID: 2, Alarm: pb.AlarmType_NOSPACE}}
 }
 
 func (f *fakeMember) UpdateHealth() {
@@ -130,14 +144,14 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 		}},
 		"the transfer fails": {
 			change:        func(f *fakeMember) { f.successorDead = true },
-			wantTransfers: []uint64{2},
-			wantWait:      time.Second,
+			wantTransfers: []uint64{2, 1},
+			wantWait:      time.Second / patienceShare,
 		},
 		"the transfer fails and the client is impatient": {
-			timeout:       900 * time.Millisecond,
+			timeout:       600 * time.Millisecond,
 			change:        func(f *fakeMember) { f.successorDead = true },
-			wantTransfers: []uint64{2},
-			wantWait:      300 * time.Millisecond,
+			wantTransfers: []uint64{2, 1},
+			wantWait:      200 * time.Millisecond,
 		},
 		"no majority is healthy": {
 			refuse:        true,
@@ -201,6 +215,16 @@ func TestDefragmentationLetsAdmittedWritesFinish(t *testing.T) {
 		synctest.Wait()
 		if err := put(succeed); err != nil {
 			t.Errorf("a write after the defragmentation got %v", err)
+		}
+	})
+}
+
+func TestEachKindOfAlarmIsListedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := startFakeMember(t, false, func(*fakeMember) {})
+		synctest.Wait()
+		if got := f.Supervisor.Alarms(); !slices.Equal(got, []string{"NOSPACE"}) {
+			t.Errorf("got %v", got)
 		}
 	})
 }

@@ -2,17 +2,25 @@ package impairment
 
 import (
 	"context"
+	"errors"
+	"time"
 
 	"go.uber.org/zap"
 
+	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
-// maxSuccessorLag is how many committed entries a successor may lack. Raft accepts no writes until the
-// successor has caught up.
-const maxSuccessorLag = 1000
+const (
+	// maxSuccessorLag is how many committed entries a successor may lack. Raft accepts no writes until the
+	// successor has caught up.
+	maxSuccessorLag = 1000
+	// A transfer is given one in patienceShare of the election timeout.
+	patienceShare = 4
+)
 
 // transfer passes leadership on if the transport says so. It first waits for a transfer that is in
 // progress, and returns early if ctx is done.
@@ -43,9 +51,12 @@ func (s *Supervisor) transfer(ctx context.Context) {
 		return
 	}
 
-	attempt, cancel := context.WithTimeout(ctx, s.cfg.ElectionTimeout)
-	defer cancel()
-	err := s.cfg.Server.MoveLeader(attempt, uint64(s.cfg.Server.MemberID()), uint64(successor))
+	// Writes wait for as long as the transfer lasts. Only a leader with a slow disk should need long.
+	patience := s.cfg.ElectionTimeout / patienceShare
+	if cause == status.DiskSlow {
+		patience = s.cfg.ElectionTimeout
+	}
+	err := s.moveLeader(ctx, uint64(successor), raftStatus.GetTerm(), patience)
 
 	lg := s.cfg.Logger.With(zap.String("cause", string(cause)), zap.Stringer("successor", successor))
 	if err != nil {
@@ -53,4 +64,23 @@ func (s *Supervisor) transfer(ctx context.Context) {
 		return
 	}
 	lg.Info("transferred leadership away from this impaired member")
+}
+
+// moveLeader transfers the leadership of the given term. It ends the transfer if this member still leads
+// after the time patience or when ctx is done, so that a successor that hangs does not block writes.
+func (s *Supervisor) moveLeader(ctx context.Context, successor, term uint64, patience time.Duration) error {
+	self := uint64(s.cfg.Server.MemberID())
+	attempt, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+
+	// MoveLeader polls only once per tick, and so may not have seen a success.
+	err := s.cfg.Server.MoveLeader(attempt, self, successor)
+	if err == nil || s.cfg.RaftStatus().GetTerm() != term {
+		return nil
+	}
+
+	// A transfer to the leader itself ends the one in progress. Raft ignores the message in a later term,
+	// instead of forwarding it to the new leader.
+	abort := &raftpb.Message{Type: raftpb.MsgTransferLeader.Enum(), From: &self, To: &self, Term: &term}
+	return errors.Join(err, s.cfg.RaftStep(context.WithoutCancel(ctx), abort))
 }

@@ -125,7 +125,7 @@ func (m *model) conclude(v *View) {
 	v.Replicating = a.Replicating
 	v.Tolerates = a.Tolerates
 
-	// The members' health does not include etcd's alarms.
+	// Stock members report etcd's alarms only in their status.
 	isCritical := func(n note) bool { return n.To == 0 && n.Critical }
 	if v.Verdict == status.Healthy && slices.ContainsFunc(v.Notes, isCritical) {
 		v.Verdict = status.Degraded
