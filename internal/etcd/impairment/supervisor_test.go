@@ -1,6 +1,7 @@
 package impairment
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/http/httptest"
@@ -37,6 +38,7 @@ type fakeMember struct {
 	status        raft.Status
 	mayDrain      bool
 	successorDead bool
+	redirectedTo  uint64 // the successor of a transfer that replaces the member's own
 
 	mu        sync.Mutex
 	leader    types.ID
@@ -57,7 +59,7 @@ func startFakeMember(t *testing.T, refuse bool, change func(*fakeMember)) *fakeM
 		Logger:          zap.NewNop(),
 		Server:          f,
 		Transport:       f,
-		RaftStatus:      func() raft.Status { return f.status },
+		RaftStatus:      f.raftStatus,
 		RaftStep:        f.step,
 		ElectionTimeout: time.Second,
 		Refuse:          refuse,
@@ -71,6 +73,12 @@ func (f *fakeMember) CommittedIndex() uint64 { return commitIndex }
 func (f *fakeMember) AppliedIndex() uint64   { return commitIndex }
 func (f *fakeMember) DVDatabaseLocked() bool { return false }
 
+func (f *fakeMember) raftStatus() raft.Status {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.status
+}
+
 func (f *fakeMember) Leader() types.ID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -79,6 +87,10 @@ func (f *fakeMember) Leader() types.ID {
 
 func (f *fakeMember) MoveLeader(ctx context.Context, _, to uint64) error {
 	if f.successorDead {
+		f.mu.Lock()
+		f.status.LeadTransferee = cmp.Or(f.redirectedTo, to)
+		f.mu.Unlock()
+
 		<-ctx.Done()
 		return ctx.Err()
 	}
@@ -152,6 +164,14 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 			change:        func(f *fakeMember) { f.successorDead = true },
 			wantTransfers: []uint64{2, 1},
 			wantWait:      200 * time.Millisecond,
+		},
+		"a shutdown replaces the transfer": {
+			change: func(f *fakeMember) {
+				f.successorDead = true
+				f.redirectedTo = 3
+			},
+			wantTransfers: []uint64{2},
+			wantWait:      time.Second / patienceShare,
 		},
 		"no majority is healthy": {
 			refuse:        true,

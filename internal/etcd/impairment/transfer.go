@@ -73,10 +73,16 @@ func (s *Supervisor) moveLeader(ctx context.Context, successor, term uint64, pat
 	attempt, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 
-	// MoveLeader polls only once per tick, and so may not have seen a success.
 	err := s.cfg.Server.MoveLeader(attempt, self, successor)
-	if err == nil || s.cfg.RaftStatus().GetTerm() != term {
+	if err == nil {
 		return nil
+	}
+
+	switch now := s.cfg.RaftStatus(); {
+	case now.Lead == successor:
+		return nil // MoveLeader polls only once per tick.
+	case now.LeadTransferee != successor:
+		return err // The transfer has ended, or another one has replaced it.
 	}
 
 	// A transfer to the leader itself ends the one in progress. Raft ignores the message in a later term,
