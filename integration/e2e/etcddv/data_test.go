@@ -234,6 +234,17 @@ func runbook(t *testing.T) (commands []string) {
 	return commands
 }
 
+// expectedExitCode returns the exit code of a command of the procedure, in a cluster with a damaged member.
+func expectedExitCode(command string) int {
+	switch {
+	case strings.HasPrefix(command, "raftdv status"):
+		return 3 // The cluster is degraded.
+	case strings.HasPrefix(command, "raftdv diff"):
+		return 1 // There are differences.
+	}
+	return 0
+}
+
 func TestRunbookReplacesMemberThatHasSkippedWrite(t *testing.T) {
 	c := startChecked(t)
 	leader, followers := c.roles()
@@ -273,8 +284,8 @@ func TestRunbookReplacesMemberThatHasSkippedWrite(t *testing.T) {
 			output, err := shell.CombinedOutput()
 			transcript.Write(output)
 
-			if err != nil && !strings.HasPrefix(command, "raftdv diff") {
-				return fmt.Errorf("%w: %s", err, output)
+			if code := shell.ProcessState.ExitCode(); code != expectedExitCode(command) {
+				return fmt.Errorf("exit code %d (%w): %s", code, err, output)
 			}
 			return nil
 		})
