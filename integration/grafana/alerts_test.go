@@ -129,7 +129,11 @@ var faults = map[string]struct {
 	}},
 	"a member is restored from an older snapshot": {
 		want: []string{"raftdvMemberDiverged"},
-		do:   func(t *testing.T) *watched { return restoreSnapshots(t, 2) },
+		do: func(t *testing.T) *watched {
+			w := restoreSnapshots(t, 2)
+			w.ignored = append(w.ignored, "raftdvMemberUnreachable") // The member exits.
+			return w
+		},
 	},
 	"members are restored from different snapshots": {want: []string{"raftdvDatabasesDiffer"}, do: func(t *testing.T) *watched {
 		return restoreSnapshots(t, 3)
@@ -179,7 +183,9 @@ var faults = map[string]struct {
 		return startAttack(t, "two-endorsements")
 	}},
 	"a leader sends two logs and signs one": {want: []string{"raftdvAuditMismatch"}, do: func(t *testing.T) *watched {
-		return startAttack(t, "two-logs-one-claim")
+		w := startAttack(t, "two-logs-one-claim")
+		w.ignored = append(w.ignored, "raftdvMembersConflict", "raftdvMemberDiverged") // The fork is noticed too.
+		return w
 	}},
 	"a leader sends a false commit index": {want: []string{"raftdvMemberMisbehaves"}, do: func(t *testing.T) *watched {
 		return startAttack(t, "commit")
