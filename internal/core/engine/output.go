@@ -68,11 +68,17 @@ type Output struct {
 
 func (o *Output) empty() bool {
 	forDisk := o.Save != nil || o.PeerPositions != nil || o.ProbeDisk
-	results := o.Audit != nil || o.Read.Question != 0 || o.Confirm || o.DataFindings || o.HealthChanged
+	forAuditor := o.Audit != nil
+	forRequests := o.Read.Question != 0 || o.Confirm
+	forStatus := o.DataFindings || o.HealthChanged
+	if forDisk || forAuditor || forRequests || forStatus {
+		return false
+	}
+
 	forRaft := len(o.Raft) + len(o.Lost) + len(o.Discarded) + len(o.Unreachable)
 	events := len(o.Findings) + len(o.Rollbacks) + len(o.Elections) + len(o.Routes) + len(o.Links)
 	order := len(o.Order) + len(o.Ordered) + len(o.Bypasses) + len(o.Mismatches) + len(o.Faults)
-	return !forDisk && !results && forRaft+events+order == 0
+	return forRaft+events+order == 0
 }
 
 func (o *Output) toRaft(m *raftpb.Message) {
