@@ -34,14 +34,13 @@ func stock(t *testing.T) string {
 	return bin
 }
 
-// On a busy machine, any one route may be trying the stream when the routes are printed.
 func TestRunPrintsEachStep(t *testing.T) {
 	for name, tc := range map[string]struct {
 		cfg    Config
 		routes []string
 	}{
-		"plaintext": {Config{Stock: stock(t)}, []string{"repeating with stock etcd", "times as long", "DAMAGED: member", "m1 was named after", "election            1 round", ": udp\n"}},
-		"tls":       {Config{TLS: true}, []string{": udp\n"}},
+		"plaintext": {Config{Stock: stock(t)}, []string{"repeating with stock etcd", "times as long", "DAMAGED: member", "m1 was named after", "election            1 round", "m1 -> m2: udp", "m2 -> m3: udp", "m3 -> m1: udp"}},
+		"tls":       {Config{TLS: true}, []string{"m1 -> m2: udp", "m2 -> m3: udp", "m3 -> m1: udp"}},
 		"ordered":   {Config{Ordered: true}, []string{"all 3 members delivered the same messages in the same order"}},
 		"stream":    {Config{Args: []string{"--dv-fabrics=stream"}}, []string{"m1 -> m2: stream", "m3 -> m1: stream"}},
 		"off":       {Config{Args: []string{"--dv-mode=off"}}, []string{"m1 -> all peers: stock rafthttp", "m3 -> all peers: stock rafthttp"}},
