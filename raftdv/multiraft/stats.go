@@ -38,6 +38,8 @@ type Stats struct {
 	Proposals uint64
 	// Retries counts the times that a proposal was made again in a later term.
 	Retries uint64
+	// Resends counts the times that a proposal was sent again because the leader lacked it.
+	Resends uint64
 	// Batches counts the batches of Readys.
 	Batches uint64
 
@@ -143,6 +145,12 @@ var statsMetrics = []struct {
 		help:  "Proposals that were made again in a later term.",
 		kind:  counter,
 		value: func(s *Stats) float64 { return float64(s.Retries) },
+	},
+	{
+		name:  "proposal_resends_total",
+		help:  "Proposals that were sent again because the leader lacked them.",
+		kind:  counter,
+		value: func(s *Stats) float64 { return float64(s.Resends) },
 	},
 	{
 		name:  "batches_total",

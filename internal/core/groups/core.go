@@ -46,6 +46,8 @@ type Stats struct {
 	// again in a later term.
 	Proposals uint64
 	Retries   uint64
+	// Resends counts the times that a proposal was sent again because the leader lacked it.
+	Resends uint64
 	// Batches counts the batches that Ready has returned.
 	Batches uint64
 	// FramesSent and BytesSent include heartbeats but not snapshots. FramesLost counts only frames

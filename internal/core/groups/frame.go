@@ -29,6 +29,8 @@ const (
 	kindMessage  = 1 // a raft message, see record.append
 	kindStatus   = 2 // see status.append
 	kindProposal = 3 // see attempt.append
+	kindInquiry  = 4 // see inquiry.append
+	kindReceipt  = 5 // see receipt.append
 )
 
 var errMalformed = errors.New("malformed frame: check that all hosts run the same version")
@@ -55,10 +57,11 @@ type backlog struct {
 	records []record
 }
 
-// A record is a raft message or a forwarded proposal.
+// A record is a raft message, a forwarded proposal or an inquiry. One of its fields is set.
 type record struct {
 	message *raftpb.Message
 	attempt *attempt
+	inquiry *inquiry
 }
 
 // A sentFrame is a frame in the append lane that has not been settled.
@@ -79,6 +82,9 @@ func appendRecord(b []byte, kind byte, id ID, payload []byte) []byte {
 func (r record) append(b []byte, id ID) []byte {
 	if r.attempt != nil {
 		return appendRecord(b, kindProposal, id, r.attempt.append(nil))
+	}
+	if r.inquiry != nil {
+		return appendRecord(b, kindInquiry, id, r.inquiry.append(nil))
 	}
 
 	b = append(b, kindMessage)
@@ -110,7 +116,9 @@ func (r record) size() int {
 	if r.attempt != nil {
 		return perRecord + len(r.attempt.data)
 	}
-	return perRecord + perEntry*len(r.message.Entries) + dataSize(r.message.Entries)
+
+	entries := r.message.GetEntries()
+	return perRecord + perEntry*len(entries) + dataSize(entries)
 }
 
 // route queues a record for a peer, or drops it if the peer is unreachable.
@@ -121,7 +129,7 @@ func (c *Core) route(g *group, to fabric.MemberID, r record) {
 	}
 
 	// Heartbeats, votes and responses must not wait behind entries.
-	if r.attempt == nil && r.message.GetType() != raftpb.MsgApp {
+	if r.message != nil && r.message.GetType() != raftpb.MsgApp {
 		p.control = r.append(c.controlFrame(p, r.size()), g.id)
 		return
 	}
@@ -347,6 +355,22 @@ func (c *Core) receiveRecord(g *group, p *peer, kind byte, payload []byte) error
 		var err error
 		c.guard(g, func() { err = c.accept(g, p.id, p.incarnation, &a) })
 		return err
+
+	case kindInquiry:
+		r := reader{b: payload}
+		q := r.inquiry()
+		if r.failed {
+			return errMalformed
+		}
+		c.receiveInquiry(g, p, q)
+
+	case kindReceipt:
+		r := reader{b: payload}
+		rc := r.receipt()
+		if r.failed {
+			return errMalformed
+		}
+		c.receiveReceipt(g, p, rc)
 	}
 	return nil
 }

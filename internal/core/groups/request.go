@@ -141,6 +141,9 @@ func proposalOf(from fabric.MemberID, entries ...*raftpb.Entry) *raftpb.Message 
 type proposal struct {
 	attempt
 	until time.Duration
+	// sentAt orders the attempt's latest transmission among the inquiries. It is a serial number, or
+	// zero if the attempt is due to be sent.
+	sentAt uint64
 }
 
 // A read is a call of ReadIndex. Raft knows it by a context of the core's own, so that an answer
@@ -311,20 +314,24 @@ func (c *Core) leaderTerm(g *group) uint64 {
 	return g.voteTerm
 }
 
-// sendProposals makes an attempt for each proposal that has none. With repeat, it also sends the
-// earlier attempts of this term again.
+// sendProposals makes an attempt for each proposal that has none, and sends the attempts that are due.
+// With repeat, it also asks the leader for a receipt for the earlier attempts of this term.
 func (c *Core) sendProposals(g *group, q *requests, repeat bool) {
 	// A proposal that is retried keeps its place, so the order of serial numbers is restored here.
 	slices.SortStableFunc(q.proposals, func(a, b proposal) int { return compareSerials(a.serial, b.serial) })
 
+	leads := g.lead == c.cfg.Self
+	inquires := false
 	var after [classes]uint64
 	local := make([]*attempt, 0, 16) // normal entries for this replica, which raft appends in one step
 	for i := range q.proposals {
-		a := &q.proposals[i].attempt
+		p := &q.proposals[i]
+		a := &p.attempt
 		fresh := a.term == 0
 		if fresh {
 			a.term = q.term
 			a.serial = c.nextSerial()
+			p.sentAt = 0
 		}
 		if a.term != q.term {
 			continue // Its outcome in the old term is not known yet.
@@ -333,14 +340,19 @@ func (c *Core) sendProposals(g *group, q *requests, repeat bool) {
 		// The chain is built anew each time, so that the leader does not wait for an expired attempt.
 		a.after = after[a.class()]
 		after[a.class()] = a.serial
-		if !fresh && !repeat {
+
+		// A leader needs no receipt, because repeating an attempt to itself is free.
+		due := p.sentAt == 0 || (repeat && leads)
+		if !due {
+			inquires = repeat
 			continue
 		}
+		p.sentAt = c.nextSerial()
 
 		switch {
-		case g.lead == c.cfg.Self && a.class() == classNormal:
+		case leads && a.class() == classNormal:
 			local = append(local, a)
-		case g.lead == c.cfg.Self:
+		case leads:
 			_ = c.accept(g, c.cfg.Self, c.cfg.Incarnation, a) // Propose has checked the entry.
 		default:
 			// The record may wait in a backlog while the proposal changes or moves, so it gets a copy.
@@ -350,6 +362,9 @@ func (c *Core) sendProposals(g *group, q *requests, repeat bool) {
 
 	if len(local) > 0 {
 		_ = c.accept(g, c.cfg.Self, c.cfg.Incarnation, local...) // Normal entries are always valid.
+	}
+	if inquires {
+		c.inquire(g, q.term)
 	}
 }
 
@@ -384,11 +399,8 @@ func compareSerials(a, b uint64) int {
 // accept appends the attempts that this replica has not appended yet, if it leads their term. They are
 // either normal entries of one term, in order, or a single configuration change.
 func (c *Core) accept(g *group, from fabric.MemberID, incarnation uint64, attempts ...*attempt) error {
-	// g.term is never below raft's term, so raft still leads if it did in its last Ready, unless it has
-	// been removed from the group. It drops the proposal in that case.
 	first := attempts[0]
-	leadsTerm := g.state == raft.StateLeader && first.term == g.voteTerm && first.term == g.term
-	if !leadsTerm || !g.hasMember(from) {
+	if !g.leadsTerm(first.term) || !g.hasMember(from) {
 		return nil
 	}
 
