@@ -27,13 +27,25 @@ import (
 type GroupID uint64
 
 // A Ready is one group's part of a batch. Its Messages field is nil, because the host sends the
-// messages itself.
+// messages itself. Its SoftState also reports that the group has no leader; see the package documentation.
 type Ready struct {
 	Group GroupID
 	raft.Ready
 	// Err is nil unless the replica has stopped. It then wraps ErrReplicaStopped and the reason, the
 	// raft.Ready is empty, and no further Ready of the replica follows.
 	Err error
+	// Removed means that the host has been removed from the group, which the replica may never see in its
+	// log. The program should call RemoveGroup. Removed may be reported again, and is not reported for a
+	// replica whose log is empty.
+	Removed bool
+	// SnapshotNeeded means that a follower needs a snapshot, but would refuse the one that the group's
+	// storage returns. The program should take a snapshot after it has applied this Ready. The request
+	// is repeated, at most once a second, until the storage has a usable snapshot.
+	SnapshotNeeded bool
+	// UnknownFrom is zero unless Config.ReportUnknownGroups is set. Otherwise it may name a host that has
+	// sent a message for Group, of which this host has no replica. The raft.Ready is empty then. The
+	// message is dropped, and a sender that keeps trying is reported about once a second.
+	UnknownFrom fabric.MemberID
 }
 
 // DefaultRetryTimeout is how long a proposal or read is retried if its context has no deadline.
@@ -83,6 +95,9 @@ type Config struct {
 	SnapshotRate int
 	// MaxSnapshots limits the snapshots that the host sends at the same time. The default is 2.
 	MaxSnapshots int
+	// ReportUnknownGroups makes the host deliver a Ready with UnknownFrom when a message arrives for a
+	// group of which it has no replica. By default, such a message is dropped silently.
+	ReportUnknownGroups bool
 	// Registerer, if not nil, exports the host's Stats until Stop is called. The metrics are named
 	// raftdv_multiraft_* and have the label "host". It also exports the metrics of the links between
 	// hosts.
@@ -165,6 +180,8 @@ func (c *Config) core(incarnation uint64) groups.Config {
 		StallAfter:   c.StallAfter,
 		SnapshotRate: c.SnapshotRate,
 		MaxSnapshots: c.MaxSnapshots,
+
+		ReportUnknownGroups: c.ReportUnknownGroups,
 	}
 }
 
@@ -450,8 +467,9 @@ func (h *Host) TransferLeadership(id GroupID, to fabric.MemberID) error {
 	})
 }
 
-// Status returns raft's status of this host's replica of a group. A leader that is cut off does not
-// step down, so the status is no basis for a linearizable read.
+// Status returns raft's status of this host's replica of a group, with the SoftState that Ready reports.
+// A leader notices only after a delay that it is cut off, so the status is no basis for a linearizable
+// read.
 func (h *Host) Status(id GroupID) (s raft.Status, err error) {
 	err = h.do(func(c *groups.Core, _ time.Duration) (err error) {
 		s, err = c.Status(groups.ID(id))

@@ -126,7 +126,14 @@ func (h *Host) deliver(rds []groups.Ready) {
 	batch := make([]Ready, len(rds))
 	for i := range rds {
 		rd := &rds[i]
-		batch[i] = Ready{Group: GroupID(rd.Group), Ready: rd.Ready, Err: rd.Err}
+		batch[i] = Ready{
+			Group:          GroupID(rd.Group),
+			Ready:          rd.Ready,
+			Err:            rd.Err,
+			Removed:        rd.Removed,
+			SnapshotNeeded: rd.SnapshotNeeded,
+			UnknownFrom:    rd.UnknownFrom,
+		}
 		if rd.Err != nil {
 			h.lg.Error("stopped a replica", slog.Any("error", rd.Err))
 			h.loads.Delete(batch[i].Group) // Propose then waits for the core's error.

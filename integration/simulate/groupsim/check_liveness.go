@@ -23,10 +23,7 @@ func (c *cluster) checkMajoritiesCommit() {
 	// In half of the episodes the groups first have time to fall asleep.
 	c.net.Advance(pick(c, 0, 2*time.Second))
 	c.trace(nil, "checking that connected majorities commit")
-	bound := livenessBound
-	if slices.ContainsFunc(c.hosts, func(h *host) bool { return h.overloadedDisks > 0 }) {
-		bound += livenessBatches * maxOverloadedBatch
-	}
+	bound := c.livenessBound()
 	proposals := map[*group][]*request{}
 	for _, g := range c.groups {
 		// Some groups are left alone, so that no request helps them to recover.
@@ -48,6 +45,14 @@ func (c *cluster) checkMajoritiesCommit() {
 		}
 		return "a connected majority has committed nothing"
 	})
+}
+
+// livenessBound returns the limit for a wait for progress under the active faults.
+func (c *cluster) livenessBound() time.Duration {
+	if slices.ContainsFunc(c.hosts, func(h *host) bool { return h.overloadedDisks > 0 }) {
+		return livenessBound + livenessBatches*maxOverloadedBatch
+	}
+	return livenessBound
 }
 
 func (q *request) done() bool { return q.index != 0 }
@@ -97,6 +102,7 @@ func isMajority(set int, voters []uint64) bool {
 func (c *cluster) checkRecovery() {
 	c.trace(nil, "checking that all replicas catch up")
 	c.await(checkLive, livenessBound, (*group).lag)
+	c.checkRemovalsReported()
 	c.checkQuiescence()
 	c.await(checkLive, 0, (*group).lag)
 
@@ -117,10 +123,13 @@ func (c *cluster) checkRecovery() {
 	})
 }
 
-// members returns the replicas in the latest configuration, except outgoing voters.
+// members returns the replicas in the latest configuration, except outgoing voters and learners
+// that have not been created yet.
 func (g *group) members() (members []*replica) {
 	for _, id := range slices.Concat(g.conf().Voters, g.conf().Learners) {
-		members = append(members, g.replicas[id])
+		if r := g.replicas[id]; r != nil {
+			members = append(members, r)
+		}
 	}
 	return members
 }
@@ -134,6 +143,8 @@ func (g *group) lag() string {
 		return "there is no leader"
 	case len(g.conf().VotersOutgoing) > 0:
 		return "the configuration is still joint"
+	case len(g.members()) < len(g.conf().Voters)+len(g.conf().Learners):
+		return "a learner's host has not been told of the group"
 	}
 	for _, r := range g.members() {
 		if r.lead != uint64(leader.host.id) || r.term != leader.term {

@@ -45,6 +45,8 @@ type cluster struct {
 	maxMessage   uint64     // raft.Config.MaxSizePerMsg
 	inflight     int        // raft.Config.MaxInflightMsgs
 	snapshotRate int        // groups.Config.SnapshotRate
+	// savedSnapshots means that raft gets the snapshot on disk, and not one of the current state.
+	savedSnapshots bool
 
 	cuts     [numHosts + 1][numHosts + 1]int // active cuts, by sender and receiver
 	active   []*fault
@@ -118,6 +120,7 @@ func Run(cfg Config) (report *Report) {
 	for range episodes {
 		c.injectFaults()
 		c.checkMajoritiesCommit()
+		c.checkMinoritiesSleep()
 		c.endFaults(func(*fault) bool { return true })
 		c.checkRecovery()
 	}
@@ -131,6 +134,7 @@ func newCluster(cfg Config) *cluster {
 	c.maxMessage = pick[uint64](c, 64, 1<<10)
 	c.inflight = pick(c, 2, 16, 256)
 	c.snapshotRate = pick(c, 400, 1<<20) // a snapshot has 16 bytes
+	c.savedSnapshots = c.chance(0.5)
 	net, err := sim.New(sim.Config{
 		Seed: cfg.Seed, Faults: c.link, TicketTimeout: ticketTimeout, Wire: c.chance(0.25),
 		MaxFrame: maxFrame, QueueBytes: 2 * maxFrame,
@@ -202,6 +206,7 @@ func (g *group) describe() string {
 		if r.host.core != nil {
 			status, _ := r.host.core.Status(g.id) // the zero value is good enough for a description
 			fmt.Fprintf(&b, ", %v in term %d, vote %x, leader %x, commit %d %v", status.RaftState, status.GetTerm(), status.GetVote(), status.Lead, status.GetCommit(), progress(&status))
+			fmt.Fprintf(&b, ", responsive %v, awake %v", r.host.responsive(), r.host.core.Awake(g.id))
 		}
 	}
 	return b.String()

@@ -26,6 +26,7 @@ func TestInvariantsHoldUnderAllFaults(t *testing.T) {
 	want := []string{
 		"proposals committed", "reads answered", "snapshots installed", "replicas moved", "replicas returned", "frames dropped",
 		"crashes during a write", "commit indexes lost", "majorities checked under lasting faults", "failover elections of 1 rounds",
+		"removals reported", "snapshots requested", "replicas created on a message", "groups checked without a majority",
 	}
 	for _, kind := range faultKinds {
 		want = append(want, "fault: "+kind.name)

@@ -75,7 +75,14 @@ func (h *host) start() {
 	var err error
 	h.port, err = c.net.Join(h.id, h)
 	h.must(err)
-	h.core, err = groups.New(groups.Config{Self: h.id, Incarnation: h.incarnation, Heartbeat: heartbeat, MaxFrame: maxFrame, SnapshotRate: c.snapshotRate}, h.now())
+	h.core, err = groups.New(groups.Config{
+		Self:                h.id,
+		Incarnation:         h.incarnation,
+		Heartbeat:           heartbeat,
+		MaxFrame:            maxFrame,
+		SnapshotRate:        c.snapshotRate,
+		ReportUnknownGroups: true,
+	}, h.now())
 	h.must(err)
 	for _, peer := range c.hosts {
 		if peer != h {
@@ -176,12 +183,16 @@ func (h *host) beginBatch(batch []groups.Ready) {
 		c.fail(checkCore, nil, "host %v got a batch before it had advanced the previous one", h.id)
 	}
 	c.activity++
+	batch = h.takeUnknownGroups(batch)
 	h.batch = batch
 	var d time.Duration
 	for i := range batch {
 		h.must(batch[i].Err)
 		rd := &batch[i].Ready
 		h.replica(batch[i].Group).observe(rd)
+		if batch[i].Removed {
+			c.checkRemoved(h.replica(batch[i].Group))
+		}
 		if d == 0 && (rd.MustSync || rd.Snapshot != nil) {
 			d = c.between(h.syncTime/2, h.syncTime*3/2)
 		}
@@ -213,6 +224,9 @@ func (h *host) endBatch() {
 		r, rd := h.replica(h.batch[i].Group), &h.batch[i].Ready
 		r.store(rd)
 		r.apply(rd)
+		if h.batch[i].SnapshotNeeded {
+			r.takeRequestedSnapshot()
+		}
 		stored[i] = r
 	}
 	h.batch = nil

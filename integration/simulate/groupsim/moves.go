@@ -7,6 +7,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/raftdv/dv/internal/core/groups"
 )
 
 // moveInterval is the mean time between two attempts to advance a move.
@@ -18,6 +20,8 @@ type move struct {
 	from, to *host
 	joint    bool // promote and remove in one joint configuration
 	hasty    bool // propose the promotion without waiting for the learner to catch up
+	lazy     bool // create the new replica only when the core reports a message for it
+	patient  bool // delete the old replica only when the core has reported its removal
 	deleted  bool // the old replica is gone
 	created  bool // the new replica exists
 }
@@ -47,6 +51,8 @@ func (c *cluster) scheduleMoves(d time.Duration) {
 
 func (c *cluster) beginMove(g *group) {
 	m := &move{from: c.anyReplica(g).host, joint: c.chance(0.3), hasty: c.chance(0.5)}
+	m.lazy = c.chance(0.3)
+	m.patient = c.chance(0.5)
 	for m.to = m.from; g.size < numHosts && g.replicas[m.to.id] != nil; {
 		m.to = pick(c, c.hosts...)
 	}
@@ -66,8 +72,12 @@ func (c *cluster) advanceMove(g *group, m *move) {
 	case !m.deleted && (from == to || promoted):
 		if slices.Contains(conf.Voters, from) {
 			c.proposeConfChange(g, change(raftpb.ConfChangeRemoveNode, from))
-		} else {
+		} else if !m.patient || !g.replicas[from].awaitsRemoval() {
 			c.deleteRemovedReplica(g)
+		}
+	case !m.created && m.lazy:
+		if !slices.Contains(conf.Learners, to) {
+			c.proposeConfChange(g, change(raftpb.ConfChangeAddLearnerNode, to))
 		}
 	case !m.created:
 		if m.to.responsive() {
@@ -109,6 +119,26 @@ func (c *cluster) createReplica(g *group, h *host) {
 	g.replicas[h.id] = newReplica(h, g, hard)
 	g.replicas[h.id].open()
 	h.wake()
+}
+
+// takeUnknownGroups handles the reports of unknown groups in a batch, and returns the other Readys. It
+// creates the replicas that lazy moves have added.
+func (h *host) takeUnknownGroups(batch []groups.Ready) []groups.Ready {
+	c := h.c
+	return slices.DeleteFunc(batch, func(rd groups.Ready) bool {
+		if rd.UnknownFrom == 0 {
+			return false
+		}
+
+		g := c.groups[rd.Group-1]
+		c.checkUnknown(g, h)
+		if m := g.move; m != nil && m.to == h && slices.Contains(g.conf().Learners, uint64(h.id)) {
+			c.count("replicas created on a message")
+			c.createReplica(g, h)
+			m.created = true
+		}
+		return true
+	})
 }
 
 // deleteRemovedReplica deletes the replica that a move has removed from g, if there is one and it

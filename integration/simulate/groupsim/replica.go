@@ -33,6 +33,7 @@ type replica struct {
 	term    uint64 // as of the latest Ready, which may not be stored yet
 	lead    uint64
 	leads   bool
+	removed bool // the core has reported the replica's removal
 }
 
 // state is the content of a state machine.
@@ -61,9 +62,13 @@ func (r *replica) lastIndex() uint64 {
 	return last
 }
 
-// Snapshot implements [raft.Storage]. It returns the current state, because a new replica accepts
-// only a snapshot whose configuration includes it.
+// Snapshot implements [raft.Storage]. In some seeds it returns the current state. In the others it
+// returns the snapshot on disk, which a new replica may refuse.
 func (r *replica) Snapshot() (*raftpb.Snapshot, error) {
+	if r.host.c.savedSnapshots {
+		return r.MemoryStorage.Snapshot()
+	}
+
 	term, err := r.Term(r.applied)
 	if err != nil {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable // a newer snapshot is stored but not yet applied
@@ -93,6 +98,7 @@ func (r *replica) open() {
 func (r *replica) crash(loseCommit bool) {
 	c := r.host.c
 	r.leads, r.lead = false, raft.None
+	r.removed = false
 	if loseCommit && r.syncedCommit < r.hard.GetCommit() {
 		c.count("commit indexes lost")
 		r.hard = &raftpb.HardState{Term: r.hard.Term, Vote: r.hard.Vote, Commit: new(r.syncedCommit)}
@@ -188,8 +194,20 @@ func (r *replica) compact() {
 	if r.applied < r.snapshotIndex+snapshotEvery {
 		return
 	}
+	r.saveSnapshot()
+	r.must(r.Compact(r.applied - keptEntries))
+}
+
+// takeRequestedSnapshot saves the snapshot for which the core has asked.
+func (r *replica) takeRequestedSnapshot() {
+	r.host.c.count("snapshots requested")
+	if r.applied > r.snapshotIndex {
+		r.saveSnapshot()
+	}
+}
+
+func (r *replica) saveSnapshot() {
 	_, err := r.CreateSnapshot(r.applied, r.conf, newSnapshot(0, 0, nil, r.state).Data)
 	r.must(err)
-	r.must(r.Compact(r.applied - keptEntries))
 	r.snapshotIndex, r.syncedCommit = r.applied, r.hard.GetCommit()
 }

@@ -24,6 +24,14 @@ type Ready struct {
 	raft.Ready
 	// Err, if not nil, is why the replica has stopped. The raft.Ready is empty then.
 	Err error
+	// Removed means that a committed configuration excludes this host (removal.go).
+	Removed bool
+	// SnapshotNeeded means that a follower would refuse the storage's snapshot, and would accept one
+	// that is taken after this Ready is applied.
+	SnapshotNeeded bool
+	// UnknownFrom, if not zero, has sent a message for the group, of which this host has no replica. The
+	// raft.Ready is empty then.
+	UnknownFrom fabric.MemberID
 }
 
 // Stats describes a host. The fields from Elections on are counters that never decrease.
@@ -92,6 +100,8 @@ type Core struct {
 	// graceUntil is the time until which no peer is suspected, because this host was paused.
 	graceUntil time.Duration
 	resigned   []resignation
+	departed   []departure
+	unknown    unknownGroups
 
 	serial    uint64 // the last number given to a request, a nomination or a frame
 	merger    wire.Merger
@@ -103,7 +113,7 @@ type Core struct {
 
 // stored holds what Advance needs to know about a Ready.
 type stored struct {
-	group    *group
+	group    *group // nil if the Ready reports an unknown group
 	applied  uint64
 	messages []*raftpb.Message
 }
@@ -210,7 +220,7 @@ func (c *Core) ApplyConfChange(now time.Duration, id ID, cc raftpb.ConfChangeI) 
 		return nil, g.err
 	}
 
-	g.members = election.MembersOf(cs)
+	c.setMembers(g, election.MembersOf(cs))
 	c.touch(g)
 	return cs, nil
 }
@@ -227,13 +237,16 @@ func (c *Core) TransferLeadership(now time.Duration, id ID, to fabric.MemberID) 
 	return g.err
 }
 
-// Status returns raft's status of a replica.
+// Status returns raft's status of a replica, with the SoftState that the program is told.
 func (c *Core) Status(id ID) (raft.Status, error) {
 	g, err := c.lookup(c.now, id)
 	if err != nil {
 		return raft.Status{}, err
 	}
-	return g.node.Status(), nil
+
+	s := g.node.Status()
+	s.SoftState = c.softState(g, s.SoftState)
+	return s, nil
 }
 
 // Awake reports whether the host has a replica of the group that has a timer.
@@ -345,7 +358,7 @@ func (c *Core) Ready(now time.Duration) (batch []Ready) {
 
 		// A group in the batch stays marked as dirty, and Advance puts it back into the list.
 		if ok {
-			batch = append(batch, Ready{Group: g.id, Ready: rd})
+			batch = append(batch, c.withNotices(g, &rd))
 			size += dataSize(rd.Entries) + dataSize(rd.CommittedEntries) + len(rd.Snapshot.GetData())
 		} else {
 			g.dirty = false
@@ -354,6 +367,7 @@ func (c *Core) Ready(now time.Duration) (batch []Ready) {
 
 	c.dirty = slices.Delete(c.dirty, 0, done)
 	batch = c.reportStopped(batch)
+	batch = c.reportUnknown(batch)
 	if len(batch) > 0 {
 		c.batchSince = now
 		c.stats.Batches++
@@ -375,7 +389,7 @@ func (c *Core) Advance(now time.Duration) {
 
 	for _, s := range c.batch {
 		g := s.group
-		if g.removed {
+		if g == nil || g.removed {
 			continue
 		}
 

@@ -75,12 +75,20 @@ type contest struct {
 	sent     status
 	repeatAt time.Duration
 	repeats  int // the times that sent has been repeated
+	silence  silence
+
+	leaderlessAt time.Duration // when the program is told that there is no leader
+	removed      bool          // the replica has accepted an exclusion
 }
 
 // ensureContest returns the group's election, which it begins if there is none.
 func (c *Core) ensureContest(g *group) *contest {
 	if g.election == nil {
-		g.election = &contest{winnableSince: never, nominateAt: never}
+		g.election = &contest{
+			winnableSince: never,
+			nominateAt:    never,
+			leaderlessAt:  c.now + leaderlessTicks*c.cfg.TickInterval,
+		}
 	}
 	return g.election
 }
@@ -118,6 +126,7 @@ func (e *contest) peerChanged(id fabric.MemberID) {
 	if e.pledge.nominee == id {
 		e.release()
 	}
+	e.silence.hosts = nil
 	e.repeatNow()
 }
 
@@ -201,7 +210,12 @@ func (c *Core) receiveStatus(g *group, from fabric.MemberID, s status) {
 		g.doubt = true
 	}
 	if s.lastIndex == 0 {
-		return // The sender has no replica, or an empty one.
+		// The sender has no replica, or an empty one.
+		if g.state == raft.StateLeader && g.hasMember(from) {
+			f := g.follower(from)
+			f.forgottenTerm = max(f.forgottenTerm, s.final.term)
+		}
+		return
 	}
 
 	// A leader answers with a heartbeat, unless the status is left over from its own election.
@@ -229,6 +243,7 @@ func (c *Core) receiveStatus(g *group, from fabric.MemberID, s status) {
 	if e.pledge.withdrawnBy(&r) {
 		e.release()
 	}
+	c.answerStranded(g, c.peer(from), s)
 
 	commitsMore := g.commit < s.final.index && s.final.index <= g.lastIndex
 	if commitsMore && !e.pledge.given() && g.state != raft.StateLeader {
@@ -266,7 +281,7 @@ func (c *Core) elect(g *group) {
 	if c.hasLeader(g) && !g.election.fences(g.term) {
 		if g.election != nil && g.state == raft.StateLeader {
 			// The leader has regained its majority, and its followers must hear of that.
-			g.tickNow()
+			g.unconfirmAll()
 		}
 		g.election = nil
 		return
@@ -417,10 +432,19 @@ func (c *Core) publish(g *group, e *contest) {
 	}
 
 	s := c.ownStatus(g)
+	stranded := c.isStranded(g)
+	if stranded {
+		s.stranded = max(e.sent.stranded, 1) // A new number is given below if the status has changed.
+	}
+
 	switch {
 	case s != e.sent:
+		if stranded {
+			s.stranded = c.nextSerial()
+		}
 		e.sent = s
 		e.repeats = 0
+		e.silence.hosts = nil
 	case c.now < e.repeatAt:
 		return
 	case len(e.reports) == 0:
@@ -439,12 +463,19 @@ func (c *Core) publish(g *group, e *contest) {
 }
 
 // sendsStatusTo reports whether a host needs the status of a replica that is in an election. The
-// voters, the last leader and the replicas that have sent theirs do.
+// voters, the last leader and the replicas that have sent theirs do, unless they are stranded too.
 func (g *group) sendsStatusTo(id fabric.MemberID) bool {
-	if g.hasVoter(id) || id == g.follows || g.election.reportFrom(id) != nil {
+	e := g.election
+	switch {
+	case slices.Contains(e.silence.hosts, id):
+		return false
+	case e.reportFrom(id) != nil:
 		return true
+	case e.removed:
+		return false
 	}
 
-	// Learners must stop following a leader that has lost its majority.
-	return g.state == raft.StateLeader && g.hasMember(id)
+	// Learners must stop following a leader that has stepped down or has lost its majority.
+	mayFollow := g.hasLed && g.hasMember(id)
+	return g.hasVoter(id) || id == g.follows || mayFollow
 }

@@ -31,6 +31,9 @@ const (
 	kindProposal = 3 // see attempt.append
 	kindInquiry  = 4 // see inquiry.append
 	kindReceipt  = 5 // see receipt.append
+
+	kindExclusion = 6 // the term and the index of an entry, see removal.go
+	kindStranded  = 7 // the serial number of a status, see stranded.go
 )
 
 var errMalformed = errors.New("malformed frame: check that all hosts run the same version")
@@ -147,6 +150,11 @@ func (c *Core) route(g *group, to fabric.MemberID, r record) {
 		// The record is dropped, and a leader goes back to probing the follower.
 		g.node.ReportUnreachable(uint64(to))
 	}
+}
+
+// sendRecord queues a record for a peer's control lane.
+func (c *Core) sendRecord(p *peer, kind byte, id ID, payload []byte) {
+	p.control = appendRecord(c.controlFrame(p, len(payload)), kind, id, payload)
 }
 
 // controlFrame returns the peer's open control frame, with room for a record of the given size.
@@ -303,10 +311,9 @@ func (c *Core) Receive(now time.Duration, from fabric.MemberID, body []byte) err
 			return errMalformed
 		}
 
-		// A status gets no disclaimer, or two hosts without the group would answer each other forever.
 		g := c.byID[id]
-		if kind[0] != kindStatus && (g == nil || g.lastIndex == 0) {
-			c.disclaim(p, id)
+		if g == nil || g.lastIndex == 0 || g.isRemoved() || !g.hasMember(p.id) {
+			c.correctSender(p, id, g, kind[0], payload)
 		}
 		if g == nil {
 			continue
@@ -319,6 +326,36 @@ func (c *Core) Receive(now time.Duration, from fabric.MemberID, body []byte) err
 		}
 	}
 	return first
+}
+
+// correctSender answers a record whose sender is mistaken about the group, because this host has no log
+// of it, or because one of the two hosts has left it. g is nil if this host has no replica.
+func (c *Core) correctSender(p *peer, id ID, g *group, kind byte, payload []byte) {
+	// An answer gets no answer, or two hosts would exchange them forever.
+	var s status
+	switch kind {
+	case kindMessage, kindProposal, kindInquiry:
+		if g == nil || g.lastIndex == 0 || g.isRemoved() {
+			c.disclaim(p, id)
+		}
+	case kindStatus:
+		s, _ = parseStatus(payload)
+		if s.lastIndex == 0 {
+			return
+		}
+	default:
+		return
+	}
+
+	if g != nil {
+		c.exclude(g, p)
+		return
+	}
+
+	c.noteUnknown(id, p.id)
+	if s.stranded != 0 {
+		c.acknowledgeStranded(p, id, s)
+	}
 }
 
 func (c *Core) receiveRecord(g *group, p *peer, kind byte, payload []byte) error {
@@ -371,6 +408,22 @@ func (c *Core) receiveRecord(g *group, p *peer, kind byte, payload []byte) error
 			return errMalformed
 		}
 		c.receiveReceipt(g, p, rc)
+
+	case kindExclusion:
+		r := reader{b: payload}
+		at := position{term: r.uvarint(), index: r.uvarint()}
+		if r.failed {
+			return errMalformed
+		}
+		c.receiveExclusion(g, p.id, at)
+
+	case kindStranded:
+		r := reader{b: payload}
+		serial := r.uvarint()
+		if r.failed || serial == 0 {
+			return errMalformed
+		}
+		g.receiveStranded(p.id, serial)
 	}
 	return nil
 }

@@ -48,6 +48,12 @@ type group struct {
 	// set if that host has since become unreachable or has said that it does not lead.
 	follows fabric.MemberID
 	doubt   bool
+	// leaderCommit is the highest commit index that a leader has sent. The log may end before it.
+	leaderCommit uint64
+	// hasLed is set once the replica has been the leader, so that others may still follow it.
+	hasLed bool
+
+	notices notices
 
 	followers []follower    // empty unless the replica leads
 	tickAt    time.Duration // when the leader is ticked next, or never
@@ -72,6 +78,8 @@ type follower struct {
 	id fabric.MemberID
 	// commit is the commit index that the follower has confirmed. Raft does not track it.
 	commit uint64
+	// forgottenTerm is the follower's group.forgottenTerm, or zero until it has reported one.
+	forgottenTerm uint64
 	// incarnation and serials identify the follower's last proposal of each class that the leader has
 	// appended.
 	incarnation uint64
@@ -189,6 +197,14 @@ func (g *group) unconfirm(id fabric.MemberID) {
 	g.tickNow()
 }
 
+// unconfirmAll makes the leader send a heartbeat to all its followers.
+func (g *group) unconfirmAll() {
+	for i := range g.followers {
+		g.followers[i].commit = 0
+	}
+	g.tickNow()
+}
+
 // tickNow makes a leader that waits for a follower tick when it next runs.
 func (g *group) tickNow() {
 	g.tickAt = 0
@@ -228,9 +244,13 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 			return nil
 		}
 
+		g.leaderCommit = max(g.leaderCommit, m.GetCommit())
 		fromLeader = h.Term >= g.term
 		if fromLeader && g.election.fences(h.Term) {
 			// The log must not change while others rely on the replica's status.
+			return nil
+		}
+		if fromLeader && g.awaitsHeartbeat(m) {
 			return nil
 		}
 		if h.Type == raftpb.MsgSnap && m.GetSnapshot().GetMetadata().GetTerm() <= g.forgottenTerm {
@@ -320,7 +340,12 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 		c.submit(g)
 		c.tickLeader(g)
 		if !g.node.HasReady() {
-			c.setTimer(g, min(g.tickAt, g.election.deadline(), g.requests.deadline()))
+			if c.hasNotices(g) {
+				c.batch = append(c.batch, stored{group: g})
+				return raft.Ready{}, true
+			}
+
+			c.setTimer(g, min(g.tickAt, g.election.deadline(), g.requests.deadline(), g.noticeDeadline()))
 			return raft.Ready{}, false
 		}
 
@@ -373,6 +398,7 @@ func (c *Core) observe(g *group, rd *raft.Ready) (voted bool) {
 	if rd.SoftState != nil {
 		g.state = rd.RaftState
 		g.lead = fabric.MemberID(rd.Lead)
+		g.hasLed = g.hasLed || g.state == raft.StateLeader
 	}
 
 	// The snapshot comes first, because the entries of the same Ready follow it.
@@ -381,7 +407,7 @@ func (c *Core) observe(g *group, rd *raft.Ready) (voted bool) {
 		g.lastTerm = meta.GetTerm()
 		g.lastIndex = meta.GetIndex()
 		g.final = position{term: g.lastTerm, index: g.lastIndex}
-		g.members = election.MembersOf(meta.GetConfState())
+		c.setMembers(g, election.MembersOf(meta.GetConfState()))
 	}
 	if n := len(rd.Entries); n > 0 {
 		g.lastTerm = rd.Entries[n-1].GetTerm()

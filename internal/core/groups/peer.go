@@ -144,6 +144,7 @@ func (c *Core) checkPeers() {
 		// them together, and wake up less often.
 		c.nextBeat = c.now.Truncate(c.cfg.Heartbeat) + c.cfg.Heartbeat
 		c.repeatResignations()
+		c.repeatExclusions()
 	}
 
 	for _, p := range c.peers {

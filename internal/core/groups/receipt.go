@@ -68,8 +68,7 @@ func (c *Core) receiveInquiry(g *group, p *peer, q inquiry) {
 		rc.serials = f.serials
 	}
 
-	payload := rc.append(nil)
-	p.control = appendRecord(c.controlFrame(p, len(payload)), kindReceipt, g.id, payload)
+	c.sendRecord(p, kindReceipt, g.id, rc.append(nil))
 }
 
 // leadsTerm reports whether the replica is the leader of the given term. g.term is never below raft's

@@ -22,7 +22,7 @@ type resignation struct {
 // resign makes the followers of a replica that is being removed elect another leader. A replica that
 // has stepped down, or has restarted, may still have such followers.
 func (c *Core) resign(g *group) {
-	if g.vote == c.cfg.Self {
+	if g.vote == c.cfg.Self || g.hasLed {
 		r := resignation{group: g.id, term: g.term, members: g.members, until: c.now + 2*c.limits().Max}
 		c.resigned = append(c.resigned, r)
 		c.sendResignation(r)
@@ -48,9 +48,13 @@ func (c *Core) sendResignation(r resignation) {
 	}
 }
 
-// disclaim tells a peer that this host, which has no log of the group, does not lead it in any term.
-// The peer may have received a delayed append after the last resignation.
+// disclaim tells a peer that this host, which has no log of the group or has left it, does not lead it.
+// The peer may have received a delayed append after the last resignation. An empty replica also tells
+// its leader which snapshots it refuses.
 func (c *Core) disclaim(p *peer, id ID) {
 	s := status{term: math.MaxUint64}
+	if g := c.byID[id]; g != nil {
+		s.final.term = g.forgottenTerm
+	}
 	c.sendStatus(p, id, s.append(nil))
 }

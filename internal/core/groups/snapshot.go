@@ -94,6 +94,12 @@ func (c *Core) resumeSnapshots() {
 
 func (c *Core) sendSnapshot(g *group, m *raftpb.Message) {
 	g.snapshotSlots--
+	if to := m.GetTo(); !c.isUsableSnapshot(g, fabric.MemberID(to), m.GetSnapshot().GetMetadata()) {
+		c.snapshots.active--
+		g.node.ReportSnapshot(to, raft.SnapshotFailure)
+		return
+	}
+
 	c.snapshots.out = append(c.snapshots.out, Snapshot{Group: g.id, Message: m})
 	c.stats.SnapshotsSent++
 	c.stats.SnapshotBytes += uint64(len(m.GetSnapshot().GetData()))

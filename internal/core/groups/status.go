@@ -15,8 +15,11 @@ type status struct {
 	nominee    fabric.MemberID
 	nomination uint64
 	flags      uint64
-	// final is the last entry that the sender has applied. It is set only if flagVoter is not.
+	// final is the last entry that the sender has applied. It is set only if flagVoter is not. If
+	// the sender's log is empty, final.term is its group.forgottenTerm.
 	final position
+	// stranded is zero unless the sender is stranded (stranded.go). It then identifies this status.
+	stranded uint64
 }
 
 // A position identifies a log entry.
@@ -34,8 +37,8 @@ const (
 
 // append appends the fields as uvarints.
 func (s *status) append(b []byte) []byte {
-	return appendUvarints(b,
-		s.term, s.lastTerm, s.lastIndex, uint64(s.nominee), s.nomination, s.flags, s.final.term, s.final.index)
+	b = appendUvarints(b, s.term, s.lastTerm, s.lastIndex, uint64(s.nominee), s.nomination, s.flags)
+	return appendUvarints(b, s.final.term, s.final.index, s.stranded)
 }
 
 func parseStatus(b []byte) (status, bool) {
@@ -48,6 +51,7 @@ func parseStatus(b []byte) (status, bool) {
 		nomination: r.uvarint(),
 		flags:      r.uvarint(),
 		final:      position{term: r.uvarint(), index: r.uvarint()},
+		stranded:   r.uvarint(),
 	}
 	return s, !r.failed
 }
@@ -71,6 +75,5 @@ func (s *status) standing(id ID, host fabric.MemberID) election.Standing {
 
 // sendStatus queues an encoded status for a peer.
 func (c *Core) sendStatus(p *peer, id ID, payload []byte) {
-	frame := c.controlFrame(p, len(payload))
-	p.control = appendRecord(frame, kindStatus, id, payload)
+	c.sendRecord(p, kindStatus, id, payload)
 }

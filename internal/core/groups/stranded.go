@@ -1,0 +1,79 @@
+package groups
+
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// A replica is stranded if it has no usable leader and cannot start an election, because it does not
+// reach a majority of the voters or has been removed. Another replica that does reach a majority may
+// need its status, but a stranded one does not.
+//
+// The status of a stranded replica therefore carries a serial number. A receiver that is stranded too,
+// or has no replica of the group, acknowledges that number, and the sender stops repeating the status to it.
+// A replica sleeps when all its recipients have done so. It resumes when its status or the set of
+// reachable peers changes, or when a recipient sends a status that is not stranded. That recipient
+// repeats its status until it has a leader.
+
+// A silence records which replicas do without the status of a stranded replica, and the reverse.
+type silence struct {
+	// hosts have acknowledged the replica's current status.
+	hosts []fabric.MemberID
+	// term is the highest term in a status that this replica has acknowledged.
+	term uint64
+}
+
+// resume makes the replica send its status to a host again, and reports whether it had stopped.
+func (s *silence) resume(id fabric.MemberID) bool {
+	i := slices.Index(s.hosts, id)
+	if i >= 0 {
+		s.hosts = slices.Delete(s.hosts, i, i+1)
+	}
+	return i >= 0
+}
+
+// isStranded reports whether a replica that is in an election is stranded.
+func (c *Core) isStranded(g *group) bool {
+	return g.isRemoved() || !g.members.Majority(c.reachable)
+}
+
+// answerStranded acknowledges a status if its sender and this replica are both stranded. The replica
+// must be in an election.
+func (c *Core) answerStranded(g *group, p *peer, s status) {
+	e := g.election
+	if s.stranded == 0 {
+		if e.silence.resume(p.id) {
+			e.repeatNow()
+		}
+		return
+	}
+
+	if c.isStranded(g) {
+		e.silence.term = max(e.silence.term, s.term)
+		c.acknowledgeStranded(p, g.id, s)
+	}
+}
+
+func (c *Core) acknowledgeStranded(p *peer, id ID, s status) {
+	c.sendRecord(p, kindStranded, id, appendUvarints(nil, s.stranded))
+}
+
+// receiveStranded processes the acknowledgement of the status with the given serial number.
+func (g *group) receiveStranded(from fabric.MemberID, serial uint64) {
+	e := g.election
+	if e != nil && e.sent.stranded == serial && !slices.Contains(e.silence.hosts, from) {
+		e.silence.hosts = append(e.silence.hosts, from)
+	}
+}
+
+// awaitsHeartbeat reports whether the replica ignores m, which is from a leader. A stranded leader does
+// not repeat a status that was acknowledged, so a delayed append or snapshot must not pass for its
+// return. Heartbeats travel in order with the statuses.
+func (g *group) awaitsHeartbeat(m *raftpb.Message) bool {
+	silenced := g.election != nil && m.GetTerm() <= g.election.silence.term
+	heard := g.lead != 0 && !g.doubt
+	return silenced && !heard && m.GetType() != raftpb.MsgHeartbeat
+}
