@@ -392,12 +392,13 @@ type snapshotNote struct {
 	Removed []uint64          `json:"removed"`
 }
 
-// describeSnapshot returns the message to send in place of the MsgSnap m.
-func (c *cluster) describeSnapshot(m *raftpb.Message) *raftpb.Message {
+// describeSnapshot returns the message to send in place of the MsgSnap m, for the snapshot that meta
+// describes. The message has no data.
+func (c *cluster) describeSnapshot(m *raftpb.Message, meta *raftpb.SnapshotMetadata) *raftpb.Message {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	meta := proto.CloneOf(m.GetSnapshot().GetMetadata())
+	meta = proto.CloneOf(meta)
 	note := snapshotNote{
 		Epoch:   c.dir.epochAt(meta.GetIndex(), meta.GetConfState()),
 		URLs:    c.urls(),
@@ -420,7 +421,7 @@ func (c *cluster) describeSnapshot(m *raftpb.Message) *raftpb.Message {
 		To:       m.To,
 		Term:     m.Term,
 		Context:  context,
-		Snapshot: &raftpb.Snapshot{Data: m.GetSnapshot().GetData(), Metadata: meta},
+		Snapshot: &raftpb.Snapshot{Metadata: meta},
 	}
 }
 

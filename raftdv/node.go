@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/library"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -29,6 +30,7 @@ type Node struct {
 	transport *transport.Transport
 	cluster   *cluster
 	reads     reads
+	snapshots snapshots
 
 	ctx    context.Context // its cause is the result of Err
 	cancel context.CancelCauseFunc
@@ -38,7 +40,6 @@ type Node struct {
 	ready       chan raft.Ready
 	advanced    chan struct{}
 	outstanding atomic.Pointer[raft.Ready] // the Ready for which Advance is due, or nil
-	snapshots   chan *raftpb.Message       // received snapshots, which run passes to raft
 	readmitted  chan struct{}              // signaled when a removed member has been readmitted
 	catchingUp  chan struct{}              // holds a value while catchUp runs
 
@@ -104,7 +105,7 @@ func start(c *raft.Config, peers []raft.Peer, cfg Config, newRaft func(*raft.Con
 		done:      make(chan struct{}),
 		ready:     make(chan raft.Ready),
 		advanced:  make(chan struct{}),
-		snapshots: make(chan *raftpb.Message),
+		snapshots: snapshots{received: make(chan receivedSnapshot)},
 		reached:   wait.NewTimeList(),
 
 		configured: wait.NewTimeList(),
@@ -141,6 +142,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	// A leader that is no longer a voter would answer reads alone if one voter remains.
 	c.StepDownOnRemoval = true
 	c.MaxSizePerMsg = min(c.MaxSizePerMsg, MaxProposal)
+	c.Storage = library.Placeholders{Storage: n.storage}
 	n.raft, err = startRaft(&c, newRaft)
 	if err != nil {
 		return fmt.Errorf("raftdv: %w", err)
@@ -154,7 +156,8 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	cfg := n.cfg.transport(&c)
 	cfg.Network.Peers = n.cluster.firstPeers()
 	cfg.Members = n.cluster.members
-	cfg.Log = c.Storage
+	cfg.Log = n.storage
+	cfg.ReceiveSnapshot = n.receiveSnapshot
 	cfg.LogPosition = func() (term, lastTerm, lastIndex uint64) {
 		return pos.term, pos.lastTerm, pos.lastIndex
 	}
@@ -277,6 +280,10 @@ func (n *Node) release() {
 	if n.transport != nil {
 		n.transport.Stop()
 	}
+
+	// The transport has ended the transfers. The storage is not used after they have been closed.
+	n.snapshots.settle(nil)
+	n.snapshots.wg.Wait()
 	if n.cluster != nil {
 		n.cluster.close()
 	}
@@ -346,20 +353,10 @@ func (n *Node) Status() raft.Status { return n.raft.Status() }
 type receiver Node
 
 func (r *receiver) Process(ctx context.Context, m *raftpb.Message) error {
-	if m.GetType() != raftpb.MsgSnap {
-		return r.raft.Step(ctx, m)
+	if m.GetType() == raftpb.MsgSnap {
+		return (*Node)(r).offerSnapshot(ctx, m)
 	}
-
-	// A snapshot replaces raft's configuration at once. It must wait until no Ready is outstanding,
-	// or the program could apply an older configuration change on top of it.
-	select {
-	case r.snapshots <- m:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-r.ctx.Done():
-		return raft.ErrStopped
-	}
+	return r.raft.Step(ctx, m)
 }
 
 func (r *receiver) IsIDRemoved(id uint64) bool { return (*Node)(r).confirmRemoval(id) }

@@ -77,8 +77,8 @@ func (n *Node) run() {
 		case <-n.reads.finished:
 			// Raft may be idle, so the reads get a Ready of their own.
 			err = n.deliver(raft.Ready{})
-		case m := <-n.snapshots:
-			err = n.stepSnapshot(m)
+		case s := <-n.snapshots.received:
+			err = n.stepSnapshot(s)
 		case <-n.cluster.urlsChanged:
 			n.cluster.connect(n.transport)
 		case <-n.ctx.Done():
@@ -89,27 +89,13 @@ func (n *Node) run() {
 	}
 }
 
-// stepSnapshot passes a received MsgSnap to raft. It records the snapshot's note first, so that the
-// epoch is known when the snapshot appears in a Ready.
-func (n *Node) stepSnapshot(m *raftpb.Message) error {
-	if err := n.cluster.receiveSnapshot(m); err != nil {
-		return err
-	}
-	return n.raft.Step(n.ctx, m)
-}
-
 // handle takes one of raft's Readys through the program and the transport, and advances raft.
 func (n *Node) handle(rd *raft.Ready) error {
+	n.snapshots.settle(rd.Snapshot)
 	n.observe(rd)
 	changes, err := n.cluster.expect(rd)
 	if err != nil {
 		return err
-	}
-
-	for i, m := range rd.Messages {
-		if m.GetType() == raftpb.MsgSnap {
-			rd.Messages[i] = n.cluster.describeSnapshot(m)
-		}
 	}
 
 	// Raft's ReadStates answer the node's own requests. The program's are added by deliver.
@@ -158,6 +144,7 @@ func (n *Node) handle(rd *raft.Ready) error {
 }
 
 func (n *Node) send(msgs []*raftpb.Message) {
+	msgs = n.startSnapshots(msgs)
 	if len(msgs) > 0 {
 		n.transport.Send(msgs)
 	}

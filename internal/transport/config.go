@@ -43,6 +43,9 @@ type Config struct {
 	// SnapshotStallTimeout is how long a snapshot transfer may make no progress, including time
 	// spent reconnecting, before it fails. The default is 15s.
 	SnapshotStallTimeout time.Duration
+	// ReceiveSnapshot, if not nil, replaces Transport.Snapshotter. It saves a snapshot that a peer sends with
+	// SendDatabase, and then calls step, which passes the message on towards Raft.Process.
+	ReceiveSnapshot func(ctx context.Context, in *snapshot.Incoming, step func() error) error
 
 	// Elections selects whether the members agree on one candidate before it campaigns, so that an
 	// election finishes in at most three rounds. It requires Members. Raft must use ReadOnlySafe,

@@ -32,27 +32,25 @@ type snapshotter struct {
 	driver    *driver
 	stepper   *stepper
 	transfers *snapshot.Transfers
-	inMemory  bool
 }
 
-// start prepares for transfers. Received databases are saved with store, or become the data of
-// their snapshots if inMemory is true.
-func (ss *snapshotter) start(store snapshot.Store, inMemory bool) {
-	ss.inMemory = inMemory
-	ss.transfers = snapshot.New(snapshot.Config{
+// start prepares for transfers. Received databases are saved with store, unless Config.ReceiveSnapshot
+// is set.
+func (ss *snapshotter) start(store snapshot.Store) {
+	cfg := snapshot.Config{
 		Self:        ss.self(),
 		Logger:      ss.lg,
 		Snapshotter: store,
-		InMemory:    inMemory,
-		Process:     ss.process,
+		Process:     ss.stepper.step,
 		Window:      ss.cfg.SnapshotWindow,
 		Stall:       ss.cfg.SnapshotStallTimeout,
-	})
-}
-
-// process passes a received snapshot to raft. The transport serves a single group.
-func (ss *snapshotter) process(ctx context.Context, _ uint64, m *raftpb.Message) error {
-	return ss.stepper.step(ctx, m)
+	}
+	if receive := ss.cfg.ReceiveSnapshot; receive != nil {
+		cfg.Consume = func(ctx context.Context, in *snapshot.Incoming) error {
+			return receive(ctx, in, func() error { return ss.stepper.step(ctx, in.Message) })
+		}
+	}
+	ss.transfers = snapshot.New(cfg)
 }
 
 // SendDatabase sends a snapshot with a separate database in the background, reports the result to
@@ -101,9 +99,6 @@ func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
 	}
 
 	whole := &snapshot.Message{Message: m, TotalSize: int64(proto.Size(m))}
-	if ss.inMemory {
-		whole = snapshot.Split(m)
-	}
 	ss.sendFrames(p, whole, func(error) {})
 }
 

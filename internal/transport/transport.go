@@ -45,8 +45,7 @@ type Transport struct {
 	// Config holds the settings that rafthttp does not have.
 	Config Config
 
-	// standalone is set by Open. The mesh then runs the server, and snapshots are sent from and
-	// received into raftpb.Snapshot.Data.
+	// standalone is set by Open. The mesh then runs the server.
 	standalone bool
 
 	// The remaining fields are the transport's components; see components.go.
@@ -70,7 +69,7 @@ func (t *Transport) Start() error {
 	if err := t.inner.Start(&t.fallback); err != nil {
 		return err
 	}
-	t.snapshots.start(t.Snapshotter, t.standalone)
+	t.snapshots.start(t.Snapshotter)
 
 	if err := t.open(); err != nil {
 		t.cancel()

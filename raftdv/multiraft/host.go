@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -90,10 +91,11 @@ type Config struct {
 	// StallAfter is how long the program may take for one batch before the other hosts take over
 	// the groups that this host leads. The default is 2s.
 	StallAfter time.Duration
-	// SnapshotRate limits the snapshot data that the host sends, in bytes per second. The default is
-	// 32 MiB/s.
+	// SnapshotRate limits the snapshot data that the host sends to all others together, in bytes per
+	// second. The default is 32 MiB/s, and the minimum is 1 MiB/s.
 	SnapshotRate int
-	// MaxSnapshots limits the snapshots that the host sends at the same time. The default is 2.
+	// MaxSnapshots limits the snapshots that the host sends to one other host at the same time. The
+	// default is 2.
 	MaxSnapshots int
 	// ReportUnknownGroups makes the host deliver a Ready with UnknownFrom when a message arrives for a
 	// group of which it has no replica. By default, such a message is dropped silently.
@@ -121,8 +123,9 @@ type Host struct {
 	done      chan struct{} // closed when the loop has exited
 
 	// The loop's goroutine (loop.go) owns these fields.
-	core  *groups.Core
-	final groups.Stats // may be read once done is closed
+	core      *groups.Core
+	snapshots snapshots
+	final     groups.Stats // may be read once done is closed
 
 	// batchMu guards the fields below, and is held while the loop sends on readyC.
 	batchMu     sync.Mutex
@@ -139,6 +142,7 @@ type Host struct {
 // registered. Network.Listener is closed in that case.
 func Start(cfg Config) (*Host, error) {
 	cfg.Network = cfg.Network.WithDefaults()
+	cfg.SnapshotRate = cmp.Or(cfg.SnapshotRate, defaultSnapshotRate)
 	h := &Host{
 		cfg:     cfg,
 		lg:      cfg.Network.Logger.With(slog.String("local-member-id", cfg.ID.String())),
@@ -146,6 +150,10 @@ func Start(cfg Config) (*Host, error) {
 		readyC:  make(chan []Ready, 1),
 		calls:   sync.Pool{New: newCall},
 		done:    make(chan struct{}),
+		snapshots: snapshots{
+			pace:  rate.NewLimiter(rate.Limit(cfg.SnapshotRate), snapshotBurst),
+			users: map[GroupID]*storageUsers{},
+		},
 	}
 	h.inbox.init()
 
@@ -178,7 +186,6 @@ func (c *Config) core(incarnation uint64) groups.Config {
 		Incarnation:  incarnation,
 		Heartbeat:    c.Heartbeat,
 		StallAfter:   c.StallAfter,
-		SnapshotRate: c.SnapshotRate,
 		MaxSnapshots: c.MaxSnapshots,
 
 		ReportUnknownGroups: c.ReportUnknownGroups,
@@ -191,6 +198,10 @@ func (c *Config) validate() error {
 	errs := []error{core.Validate(), c.Network.Validate()}
 	if c.Dir == "" {
 		errs = append(errs, errors.New("Config.Dir is empty: set a directory that is kept across restarts"))
+	}
+	if c.SnapshotRate < minSnapshotRate {
+		errs = append(errs, fmt.Errorf("SnapshotRate is %d: use at least %d bytes per second",
+			c.SnapshotRate, minSnapshotRate))
 	}
 	return errors.Join(errs...)
 }
@@ -251,6 +262,7 @@ func (h *Host) Stop() {
 	// The loop uses the network until it exits.
 	h.inbox.close()
 	<-h.done
+	h.snapshots.close()
 	h.network.close()
 	h.lock.Close()
 }
@@ -314,13 +326,19 @@ func (h *Host) AddGroup(id GroupID, cfg *raft.Config) error {
 }
 
 // RemoveGroup stops a replica and abandons its requests. It does not change the group's
-// configuration. The host does not use the replica's storage afterwards, but a batch that has not
-// been advanced yet may still contain a Ready of the group.
+// configuration. It cancels the replica's snapshots and waits for them, so the host does not use the
+// replica's storage afterwards. A batch that has not been advanced yet may still contain a Ready of the
+// group.
 func (h *Host) RemoveGroup(id GroupID) error {
-	return h.do(func(c *groups.Core, now time.Duration) error {
+	awaitSnapshots := func() {}
+	err := h.do(func(c *groups.Core, now time.Duration) error {
 		h.loads.Delete(id)
+		awaitSnapshots = h.snapshots.cancel(id)
 		return c.RemoveGroup(now, groups.ID(id))
 	})
+
+	awaitSnapshots()
+	return err
 }
 
 // Ready returns the channel on which the host delivers batches. A batch has at most one Ready for

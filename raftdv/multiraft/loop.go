@@ -110,14 +110,17 @@ func (h *Host) handle(now time.Duration, r *round) {
 
 // emit passes the core's output to the program and to the network.
 func (h *Host) emit(now time.Duration) {
-	if rds := h.core.Ready(now); len(rds) > 0 {
+	rds := h.core.Ready(now)
+	h.snapshots.settle(h.core, rds)
+	if len(rds) > 0 {
 		h.deliver(rds)
 	}
+
 	for _, f := range h.core.Frames(now) {
 		h.network.send(f)
 	}
-	for _, s := range h.core.Snapshots() {
-		h.sendSnapshot(s)
+	for _, t := range h.core.Snapshots() {
+		h.startTransfer(t)
 	}
 }
 

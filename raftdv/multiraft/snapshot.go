@@ -2,9 +2,15 @@ package multiraft
 
 import (
 	"context"
+	"io"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
@@ -12,45 +18,234 @@ import (
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
+const (
+	// defaultSnapshotRate is the default of Config.SnapshotRate. Below minSnapshotRate, transfers that
+	// share the rate could advance so slowly that they time out.
+	defaultSnapshotRate = 32 << 20
+	minSnapshotRate     = 1 << 20
+	// snapshotBurst is the number of bytes by which transfers may be ahead of Config.SnapshotRate.
+	snapshotBurst = 1 << 20
+	// snapshotPause is how long a failed transfer keeps its place among those to its receiver. A host
+	// that refuses snapshots would otherwise make the sender open them in a busy loop.
+	snapshotPause = 100 * time.Millisecond
+)
+
+// snapshots holds the state of a host's snapshots. Each one is read or saved on a goroutine of its own,
+// which asks the loop for every decision. The loop's goroutine owns all fields but pace.
+type snapshots struct {
+	pace    *rate.Limiter
+	users   map[GroupID]*storageUsers // of the replicas that have sent or received a snapshot
+	offered []offeredSnapshot
+}
+
+// storageUsers are the goroutines that use one replica's storage for snapshots.
+type storageUsers struct {
+	ctx    context.Context // canceled when the replica is removed
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+}
+
+// An offeredSnapshot has been saved by the program and passed to the core, which may yet ignore it.
+type offeredSnapshot struct {
+	*snapshot.Saved
+	group GroupID
+	users *storageUsers
+}
+
+// usersOf returns the users of a running replica's storage.
+func (s *snapshots) usersOf(id GroupID) *storageUsers {
+	if s.users[id] == nil {
+		ctx, cancel := context.WithCancel(context.Background())
+		s.users[id] = &storageUsers{ctx: ctx, cancel: cancel}
+	}
+	return s.users[id]
+}
+
+// cancel ends the snapshots of a replica that has been removed. The result waits until the replica's
+// storage is no longer used, and must not be called on the loop's goroutine.
+func (s *snapshots) cancel(id GroupID) (wait func()) {
+	users := s.users[id]
+	if users == nil {
+		return func() {}
+	}
+
+	delete(s.users, id)
+	users.cancel()
+	s.offered = slices.DeleteFunc(s.offered, func(o offeredSnapshot) bool {
+		if o.group == id {
+			users.wg.Go(o.Discard)
+		}
+		return o.group == id
+	})
+	return users.wg.Wait
+}
+
+// close ends all snapshots, and waits until no storage is used. The loop must have exited.
+func (s *snapshots) close() {
+	var waits []func()
+	for id := range s.users {
+		waits = append(waits, s.cancel(id))
+	}
+	for _, wait := range waits {
+		wait()
+	}
+}
+
+// settle forgets the offered snapshots that are in the batch, and discards those that the core has ignored.
+// The batch is the latest result of c.Ready, and may be empty.
+func (s *snapshots) settle(c *groups.Core, batch []groups.Ready) {
+	s.offered = slices.DeleteFunc(s.offered, func(o offeredSnapshot) bool {
+		id := groups.ID(o.group)
+		i := slices.IndexFunc(batch, func(rd groups.Ready) bool { return rd.Group == id })
+		if i < 0 && c.HasInput(id) {
+			return false
+		}
+
+		if i < 0 || !o.Is(batch[i].Snapshot) {
+			o.users.wg.Go(o.Discard)
+		}
+		return true
+	})
+}
+
 func (h *Host) newTransfers() *snapshot.Transfers {
 	return snapshot.New(snapshot.Config{
-		Self:     h.self.ID,
-		Logger:   h.cfg.Network.Logger,
-		InMemory: true,
-		Process:  h.receiveSnapshot,
-		Window:   snapshot.DefaultWindow,
-		Stall:    snapshot.DefaultStall,
+		Self:    h.self.ID,
+		Logger:  h.cfg.Network.Logger,
+		Consume: h.receiveSnapshot,
+		Window:  snapshot.DefaultWindow,
+		Stall:   snapshot.DefaultStall,
 	})
 }
 
-// sendSnapshot starts the transfer of a snapshot, and reports its result to the core.
-func (h *Host) sendSnapshot(s groups.Snapshot) {
-	to := fabric.MemberID(s.Message.GetTo())
-	ended := func(_ bool, err error) {
-		report := func(c *groups.Core, now time.Duration) error {
-			c.SnapshotSent(now, s.Group, to, err == nil)
+// startTransfer sends a snapshot in the background, and reports the result to the core.
+func (h *Host) startTransfer(t *groups.Transfer) {
+	users := h.snapshots.usersOf(GroupID(t.Group))
+	users.wg.Go(func() {
+		bytes, ok := h.sendSnapshot(users.ctx, t)
+
+		// The result does not matter once the host has stopped.
+		_ = h.do(func(c *groups.Core, now time.Duration) error {
+			c.SnapshotSent(now, t, bytes, ok)
 			return nil
-		}
-		h.inbox.add(event{kind: eventCall, call: &call{f: report}})
-	}
-
-	peer := h.network.peer(to)
-	if peer == nil {
-		ended(false, fabric.ErrUnknownPeer)
-		return
-	}
-
-	m := snapshot.Split(s.Message)
-	m.Group = uint64(s.Group)
-	h.network.transfers.Send(peer, m, ended)
-}
-
-// receiveSnapshot passes a complete snapshot to the core. The transfer has verified its sender.
-func (h *Host) receiveSnapshot(_ context.Context, group uint64, m *raftpb.Message) error {
-	return h.do(func(c *groups.Core, now time.Duration) error {
-		return c.ReceiveSnapshot(now, fabric.MemberID(m.GetFrom()), groups.ID(group), m)
+		})
 	})
 }
+
+// sendSnapshot opens and sends a snapshot. It returns the bytes read, and whether the peer has received it.
+func (h *Host) sendSnapshot(ctx context.Context, t *groups.Transfer) (bytes uint64, ok bool) {
+	var meta *raftpb.SnapshotMetadata
+	src, openErr := snapshot.Open(ctx, t.Storage)
+	if openErr == nil {
+		defer src.Close()
+		meta = src.Metadata
+	}
+
+	var head *raftpb.Message
+	_ = h.do(func(c *groups.Core, now time.Duration) error {
+		head = c.SnapshotOpened(now, t, meta, openErr)
+		return nil
+	})
+	peer := h.network.peer(t.To)
+	if head == nil || peer == nil {
+		return 0, false
+	}
+
+	// The transfer ends when the replica or the peer is removed.
+	transferCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(peer.ctx, cancel)()
+
+	data := &pacedReader{ctx: transferCtx, reader: src.Reader, pace: h.snapshots.pace}
+	src.Reader = data
+	m := src.Message(head)
+	m.Group = uint64(t.Group)
+
+	ended := make(chan error, 1)
+	to := transferPeer{snapshotPeer: peer, ctx: transferCtx}
+	h.network.transfers.Send(to, m, func(_ bool, err error) { ended <- err })
+	if err := <-ended; err == nil {
+		return data.bytes, true
+	}
+
+	select {
+	case <-time.After(snapshotPause):
+	case <-transferCtx.Done():
+	}
+	return data.bytes, false
+}
+
+// A pacedReader reads no faster than a limiter allows, which it may share with other readers.
+type pacedReader struct {
+	ctx    context.Context
+	reader io.Reader
+	pace   *rate.Limiter
+	bytes  uint64 // read so far
+}
+
+func (r *pacedReader) Read(b []byte) (int, error) {
+	n, err := r.reader.Read(b[:min(len(b), snapshotBurst)])
+	r.bytes += uint64(n)
+	if waitErr := r.pace.WaitN(r.ctx, n); waitErr != nil {
+		return 0, waitErr
+	}
+	return n, err
+}
+
+// receiveSnapshot saves a snapshot, and passes it to the core.
+func (h *Host) receiveSnapshot(ctx context.Context, in *snapshot.Incoming) error {
+	id := GroupID(in.Group)
+	var storage raft.Storage
+	var users *storageUsers
+	err := h.do(func(c *groups.Core, _ time.Duration) (err error) {
+		storage, err = c.Storage(groups.ID(id))
+		if err == nil {
+			users = h.snapshots.usersOf(id)
+			users.wg.Add(1)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	defer users.wg.Done()
+
+	// The transfer ends when the replica or the peer is removed.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(users.ctx, cancel)()
+
+	saved, err := in.Save(ctx, storage)
+	if err != nil {
+		return err
+	}
+
+	offered := false
+	err = h.do(func(c *groups.Core, now time.Duration) error {
+		// A replica that was added in place of a removed one has another storage.
+		if users.ctx.Err() != nil {
+			return ErrUnknownGroup
+		}
+
+		if saved != nil {
+			offered = true
+			h.snapshots.offered = append(h.snapshots.offered, offeredSnapshot{Saved: saved, group: id, users: users})
+		}
+		return c.ReceiveSnapshot(now, fabric.MemberID(in.Message.GetFrom()), groups.ID(id), in.Message)
+	})
+	if saved != nil && !offered {
+		saved.Discard()
+	}
+	return err
+}
+
+// A transferPeer is a peer with the context of one transfer.
+type transferPeer struct {
+	*snapshotPeer
+	ctx context.Context
+}
+
+func (p transferPeer) Context() context.Context { return p.ctx }
 
 // A snapshotPeer is another host as the end of transfers. It implements snapshot.Peer.
 type snapshotPeer struct {

@@ -16,19 +16,20 @@ import (
 func TestExitOfSenderEndsItsSnapshotsAtTheReceiver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
+		c[3].add(0)
 		time.Sleep(time.Second)
 
 		// begin starts a transfer to host 3 that never gets any data, and returns the error if it is refused.
 		begin := func(from uint64) error {
 			source, _ := io.Pipe()
-			m := snapshot.Split(&raftpb.Message{
+			head := &raftpb.Message{
 				Type:     raftpb.MsgSnap.Enum(),
 				From:     &from,
 				To:       new(uint64(3)),
 				Term:     new(uint64(1)),
-				Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{}, Data: []byte("a")},
-			})
-			m.ReadCloser = source
+				Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{}},
+			}
+			m := &snapshot.Message{Message: head, ReadCloser: source, TotalSize: snapshot.UnknownSize}
 
 			ended := make(chan error, 1)
 			n := &c[from].network

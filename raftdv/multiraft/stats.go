@@ -54,7 +54,7 @@ type Stats struct {
 
 	// SnapshotsSent counts the snapshots whose transfer was started.
 	SnapshotsSent uint64
-	// SnapshotBytes counts the bytes in those snapshots.
+	// SnapshotBytes counts the bytes that were read for those transfers, once they have ended.
 	SnapshotBytes uint64
 }
 
@@ -190,7 +190,7 @@ var statsMetrics = []struct {
 	},
 	{
 		name:  "sent_snapshot_bytes_total",
-		help:  "Bytes in those snapshots.",
+		help:  "Bytes read for the snapshot transfers that have ended.",
 		kind:  counter,
 		value: func(s *Stats) float64 { return float64(s.SnapshotBytes) },
 	},

@@ -4,11 +4,14 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/groups"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -67,7 +70,9 @@ func FuzzSnapshotMessage(f *testing.F) {
 		synctest.Test(t, func(t *testing.T) {
 			m := newCluster(t, 1, nil)[1]
 			m.add(1, 1, 2)
-			_ = m.receiveSnapshot(t.Context(), 1, message)
+			_ = m.do(func(c *groups.Core, now time.Duration) error {
+				return c.ReceiveSnapshot(now, fabric.MemberID(message.GetFrom()), 1, message)
+			})
 
 			m.add(0, 1)
 			m.proposeAll(1, "a")

@@ -41,10 +41,10 @@ type cluster struct {
 	groups []*group
 
 	// These settings differ between seeds.
-	link         sim.Faults // a link without faults
-	maxMessage   uint64     // raft.Config.MaxSizePerMsg
-	inflight     int        // raft.Config.MaxInflightMsgs
-	snapshotRate int        // groups.Config.SnapshotRate
+	link         sim.Faults    // a link without faults
+	maxMessage   uint64        // raft.Config.MaxSizePerMsg
+	inflight     int           // raft.Config.MaxInflightMsgs
+	openSnapshot time.Duration // the longest time to open a snapshot
 	// savedSnapshots means that raft gets the snapshot on disk, and not one of the current state.
 	savedSnapshots bool
 
@@ -133,7 +133,7 @@ func newCluster(cfg Config) *cluster {
 	c.link.Jitter = c.link.Delay / 4
 	c.maxMessage = pick[uint64](c, 64, 1<<10)
 	c.inflight = pick(c, 2, 16, 256)
-	c.snapshotRate = pick(c, 400, 1<<20) // a snapshot has 16 bytes
+	c.openSnapshot = pick(c, maxOpenSnapshot, maxTurnDelay)
 	c.savedSnapshots = c.chance(0.5)
 	net, err := sim.New(sim.Config{
 		Seed: cfg.Seed, Faults: c.link, TicketTimeout: ticketTimeout, Wire: c.chance(0.25),

@@ -24,7 +24,9 @@ const (
 	// maxOverloadedBatch bounds the duration of a batch on an overloaded disk. It is below the time
 	// after which a host counts as stalled.
 	maxOverloadedBatch = 1800 * time.Millisecond
-	// snapshotTicket marks the tickets of snapshots. The other bits are the group's ID.
+	// maxOpenSnapshot bounds the time that the program takes to open a snapshot.
+	maxOpenSnapshot = 40 * time.Millisecond
+	// snapshotTicket marks the tickets of snapshots. The other bits are the index in process.transfers.
 	snapshotTicket = 1 << 63
 
 	never = time.Duration(math.MaxInt64)
@@ -53,6 +55,8 @@ type process struct {
 	turnDue  bool
 	timerDue time.Duration // the earliest pending call of Tick, on the process's clock
 	frames   int           // the number of frames sent
+
+	transfers []*groups.Transfer // every snapshot that has been sent
 }
 
 func (h *host) now() time.Duration { return h.c.net.Now() - h.epoch }
@@ -80,7 +84,6 @@ func (h *host) start() {
 		Incarnation:         h.incarnation,
 		Heartbeat:           heartbeat,
 		MaxFrame:            maxFrame,
-		SnapshotRate:        c.snapshotRate,
 		ReportUnknownGroups: true,
 	}, h.now())
 	h.must(err)
@@ -158,11 +161,8 @@ func (h *host) turn() {
 	for _, f := range h.core.Frames(h.now()) {
 		h.send(fabric.Outgoing{To: []fabric.MemberID{f.To}, Lane: f.Lane, Body: f.Body, Ticket: f.Ticket})
 	}
-	for _, s := range h.core.Snapshots() {
-		body, err := proto.Marshal(s.Message)
-		h.must(err)
-		to := fabric.MemberID(s.Message.GetTo())
-		h.send(fabric.Outgoing{To: []fabric.MemberID{to}, Lane: fabric.LaneBulk, Body: body, Stream: uint64(s.Group), Ticket: snapshotTicket | uint64(s.Group)})
+	for _, t := range h.core.Snapshots() {
+		h.after(h.c.between(0, h.c.openSnapshot), func() { h.sendSnapshot(t) })
 	}
 	if due := h.core.Deadline(); due < h.timerDue {
 		h.timerDue = due
@@ -174,6 +174,30 @@ func (h *host) turn() {
 			}
 		})
 	}
+}
+
+// sendSnapshot opens a snapshot and sends it in one frame. The replica may have changed since it asked.
+func (h *host) sendSnapshot(t *groups.Transfer) {
+	snap, err := t.Storage.Snapshot()
+	m := h.core.SnapshotOpened(h.now(), t, snap.GetMetadata(), err)
+	if m == nil {
+		h.core.SnapshotSent(h.now(), t, 0, false)
+		return
+	}
+
+	m.Snapshot.Data = snap.GetData()
+	body, err := proto.Marshal(m)
+	h.must(err)
+
+	ticket := snapshotTicket | uint64(len(h.transfers))
+	h.transfers = append(h.transfers, t)
+	h.send(fabric.Outgoing{
+		To:     []fabric.MemberID{t.To},
+		Lane:   fabric.LaneBulk,
+		Body:   body,
+		Stream: uint64(t.Group),
+		Ticket: ticket,
+	})
 }
 
 // beginBatch starts to store a batch, which takes one sync if any of its groups needs one.
@@ -266,7 +290,7 @@ func (h *host) send(o fabric.Outgoing) {
 func (h *host) settle(to fabric.MemberID, ticket uint64, acked bool) {
 	switch {
 	case ticket&snapshotTicket != 0:
-		h.core.SnapshotSent(h.now(), groups.ID(ticket&^snapshotTicket), to, acked)
+		h.core.SnapshotSent(h.now(), h.transfers[ticket&^snapshotTicket], 0, acked)
 	case ticket != 0:
 		h.core.Settled(h.now(), to, ticket, acked)
 	}

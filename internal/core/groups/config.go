@@ -29,10 +29,7 @@ type Config struct {
 	// MaxFrame is the size of the largest frame that the network carries, in bytes. It limits the
 	// size of an entry. The default is 1 MiB.
 	MaxFrame int
-	// SnapshotRate limits the snapshot data that the host sends, in bytes per second. The default is
-	// 32 MiB/s.
-	SnapshotRate int
-	// MaxSnapshots limits the snapshots that the host sends at the same time. The default is 2.
+	// MaxSnapshots limits the snapshots that the host sends to one peer at the same time. The default is 2.
 	MaxSnapshots int
 	// ReportUnknownGroups enables the Readys with UnknownFrom.
 	ReportUnknownGroups bool
@@ -107,7 +104,6 @@ func (c Config) withDefaults() Config {
 	c.TickInterval = cmp.Or(c.TickInterval, 100*time.Millisecond)
 	c.StallAfter = cmp.Or(c.StallAfter, 20*c.TickInterval)
 	c.MaxFrame = cmp.Or(c.MaxFrame, 1<<20)
-	c.SnapshotRate = cmp.Or(c.SnapshotRate, 32<<20)
 	c.MaxSnapshots = cmp.Or(c.MaxSnapshots, 2)
 	return c
 }
@@ -125,7 +121,6 @@ func (c Config) Validate() error {
 	f.check(c.StallAfter > 0, "StallAfter is %v: use a positive duration", c.StallAfter)
 	f.check(c.MaxFrame >= minMaxFrame && c.MaxFrame <= maxMaxFrame,
 		"MaxFrame is %d: use %d to %d bytes", c.MaxFrame, minMaxFrame, maxMaxFrame)
-	f.check(c.SnapshotRate > 0, "SnapshotRate is %d: use a positive number of bytes per second", c.SnapshotRate)
 	f.check(c.MaxSnapshots > 0, "MaxSnapshots is %d: use at least 1", c.MaxSnapshots)
 	return errors.Join(f...)
 }

@@ -65,7 +65,8 @@ type Stats struct {
 	FramesLost uint64
 	// MessagesSent counts the raft messages, statuses and proposals in the frames.
 	MessagesSent uint64
-	// SnapshotsSent counts the snapshots that the host began to send, and SnapshotBytes their data.
+	// SnapshotsSent counts the snapshots that the host began to send, and SnapshotBytes the data that
+	// it read for those that have ended.
 	SnapshotsSent uint64
 	SnapshotBytes uint64
 }
@@ -107,7 +108,7 @@ type Core struct {
 	merger    wire.Merger
 	decoder   wire.Decoder
 	frames    []Frame
-	snapshots snapshots
+	transfers []*Transfer // the snapshots that are being sent
 	stats     Stats
 }
 
@@ -180,9 +181,6 @@ func (c *Core) RemoveGroup(now time.Duration, id ID) error {
 // detach takes a replica out of service, without calling raft.
 func (c *Core) detach(g *group) {
 	c.resign(g)
-
-	// SnapshotSent is never called for snapshots that have not left the replica.
-	c.snapshots.active -= g.snapshotSlots
 
 	// Move the last group into the free slot.
 	last := c.groups[len(c.groups)-1]
@@ -306,7 +304,7 @@ func (c *Core) setTimer(g *group, at time.Duration) {
 
 // Deadline returns the time at which to call Tick.
 func (c *Core) Deadline() time.Duration {
-	at := min(c.nextBeat, c.snapshots.deadline(&c.cfg))
+	at := c.nextBeat
 	if len(c.awake) > 0 {
 		at = min(at, c.nextScan)
 	}
@@ -322,7 +320,6 @@ func (c *Core) Deadline() time.Duration {
 func (c *Core) Tick(now time.Duration) {
 	c.now = now
 	c.checkPeers()
-	c.resumeSnapshots()
 
 	if len(c.awake) == 0 || now < c.nextScan {
 		return
@@ -347,7 +344,6 @@ func (c *Core) Ready(now time.Duration) (batch []Ready) {
 	if len(c.batch) > 0 {
 		return nil
 	}
-	c.resumeSnapshots()
 
 	var done, size int
 	for ; done < len(c.dirty) && size < maxBatchBytes; done++ {

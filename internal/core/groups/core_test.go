@@ -353,9 +353,7 @@ func TestMessagesGrowLinearlyWithWaitingSnapshots(t *testing.T) {
 	h := c.hosts[1]
 	before, sent := h.Stats().MessagesSent, 0
 	for q := h.Snapshots(); len(q) > 0; q = append(q[1:], h.Snapshots()...) {
-		c.must(c.hosts[2].ReceiveSnapshot(c.now, 1, q[0].Group, q[0].Message))
-		c.must(c.hosts[2].stores[q[0].Group].ApplySnapshot(q[0].Message.Snapshot))
-		h.SnapshotSent(c.now, q[0].Group, 2, true)
+		c.transfer(1, q[0])
 		sent++
 		c.run(0)
 	}

@@ -40,7 +40,7 @@
 //  2. After any input, call Ready. If it returns a batch, store and apply the batch, and then call
 //     Advance and Ready again. Other calls may continue while a batch is outstanding.
 //  3. After Ready, send the results of Frames and Snapshots. Call Settled once for every frame with
-//     a ticket, and SnapshotSent once for every snapshot.
+//     a ticket. [Transfer] lists the calls for a snapshot.
 //  4. Call Tick at Deadline.
 //
 // # Invariants

@@ -12,14 +12,16 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/library"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
 // A group is this host's replica of one raft group.
 type group struct {
-	id   ID
-	node *raft.RawNode
-	slot int // the index in Core.groups
+	id      ID
+	node    *raft.RawNode
+	storage raft.Storage // the program's, which unlike raft's has real snapshots
+	slot    int          // the index in Core.groups
 
 	startingUntil time.Duration // see startTicks
 
@@ -61,8 +63,6 @@ type group struct {
 	election  *contest      // nil while there is a usable leader
 	requests  *requests     // nil while there are none
 
-	snapshotSlots int  // snapshots that raft has fetched and that no Ready has shown yet
-	wantsSnapshot bool // the group is in snapshots.waiting
 	reconfiguring bool // the outstanding batch commits a configuration change
 
 	wakeAt  time.Duration // the earliest timer, or never
@@ -94,6 +94,7 @@ func (c *Core) newGroup(id ID, rc raft.Config) (*group, error) {
 
 	g := &group{
 		id:            id,
+		storage:       rc.Storage,
 		startingUntil: c.now + startTicks*c.cfg.TickInterval,
 		tickAt:        never,
 		wakeAt:        never,
@@ -102,7 +103,7 @@ func (c *Core) newGroup(id ID, rc raft.Config) (*group, error) {
 		return nil, err
 	}
 
-	rc.Storage = limitedStorage{Storage: rc.Storage, core: c, group: g}
+	rc.Storage = library.Placeholders{Storage: rc.Storage}
 	g.node, err = raft.NewRawNode(&rc)
 	if err != nil {
 		return nil, err
@@ -311,7 +312,7 @@ func (g *group) checkLeaderMessage(m *raftpb.Message) error {
 func (c *Core) send(g *group, m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgSnap:
-		c.sendSnapshot(g, m)
+		c.queueSnapshot(g, fabric.MemberID(m.GetTo()))
 		return
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 		// The leader sleeps only when its followers have confirmed the commit index. Raft ignores

@@ -19,9 +19,9 @@ func TestLeaderForgetsWhatADeletedReplicaAcknowledged(t *testing.T) {
 	c.add(follower, 1, raft.NewMemoryStorage())
 	c.propose(leader, 1, "x")
 	c.run(time.Second)
-	var snapshots uint64
+	var snapshots int
 	for _, h := range c.hosts {
-		snapshots += h.Stats().SnapshotsSent
+		snapshots += len(h.Snapshots())
 	}
 	if snapshots == 0 {
 		t.Error("no leader sent a snapshot to the empty replica")

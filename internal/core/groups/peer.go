@@ -28,6 +28,8 @@ type peer struct {
 	turns    []*backlog // the values of backlogs, in the order in which they are served
 	inFlight []sentFrame
 	unacked  int // the total size of inFlight
+
+	snapshots snapshotQueue
 }
 
 // heard reports whether this host hears the peer, which need not hear this host.
@@ -73,6 +75,9 @@ func (c *Core) AddPeer(now time.Duration, id fabric.MemberID) {
 // RemovePeer forgets a host. Groups with a replica on it treat that replica as failed.
 func (c *Core) RemovePeer(now time.Duration, id fabric.MemberID) {
 	c.PeerExited(now, id)
+	if p := c.peer(id); p != nil {
+		p.abandonSnapshots()
+	}
 	c.peers = slices.DeleteFunc(c.peers, func(p *peer) bool { return p.id == id })
 }
 

@@ -2,124 +2,166 @@ package groups
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/raftdv/dv/fabric"
 )
 
-// A Snapshot is a MsgSnap that the caller must transfer to the host in its To field.
-type Snapshot struct {
+// The core never reads a snapshot, because that may take longer than a heartbeat. Raft gets a
+// placeholder, and its MsgSnap only puts the group into the queue of the receiving host. Each host has
+// its own queue and its own limit, so a slow receiver delays no other.
+
+// A Transfer is a snapshot that the caller must send. The caller
+//
+//  1. obtains the current snapshot from Storage, while it continues to serve the core;
+//  2. calls SnapshotOpened;
+//  3. sends the resulting message with the snapshot's data, unless the message is nil; and
+//  4. calls SnapshotSent in any case.
+type Transfer struct {
 	Group   ID
-	Message *raftpb.Message
-}
+	To      fabric.MemberID
+	Storage raft.Storage
 
-// snapshots limits the number and the rate of a host's outgoing snapshots. A group that exceeds a
-// limit is refused before its snapshot is built, so waiting costs no memory.
-type snapshots struct {
-	active   int           // snapshots that raft has fetched and whose transfer has not ended
-	nextAt   time.Duration // the earliest time for another snapshot
-	resumeAt time.Duration // until when the groups that were last resumed have time to ask
-	waiting  []*group      // the groups that were refused, oldest first
-	out      []Snapshot
-}
-
-func (s *snapshots) deadline(cfg *Config) time.Duration {
-	if len(s.waiting) == 0 || s.active >= cfg.MaxSnapshots {
-		return never
-	}
-	return max(s.nextAt, s.resumeAt)
-}
-
-// limitedStorage applies the host's limits to a group's calls of Snapshot.
-type limitedStorage struct {
-	raft.Storage
-	core  *Core
 	group *group
 }
 
-func (l limitedStorage) Snapshot() (*raftpb.Snapshot, error) {
-	c := l.core
-	g := l.group
-	s := &c.snapshots
+// A snapshotQueue holds the groups that wait to send a snapshot to one peer. Each group occurs at most
+// once. Waiting costs no memory for the snapshot, which is not opened yet.
+type snapshotQueue struct {
+	order  []*group // oldest first
+	queued map[*group]bool
+}
 
-	if s.active >= c.cfg.MaxSnapshots || c.now < s.nextAt {
-		if !g.wantsSnapshot {
-			g.wantsSnapshot = true
-			s.waiting = append(s.waiting, g)
-		}
-		return nil, raft.ErrSnapshotTemporarilyUnavailable
+func (q *snapshotQueue) push(g *group) {
+	if q.queued[g] {
+		return
+	}
+	if q.queued == nil {
+		q.queued = map[*group]bool{}
 	}
 
-	snap, err := l.Storage.Snapshot()
+	q.queued[g] = true
+	q.order = append(q.order, g)
+}
+
+func (q *snapshotQueue) pop() *group {
+	g := q.order[0]
+	q.order[0] = nil
+	q.order = q.order[1:]
+	delete(q.queued, g)
+	return g
+}
+
+// queueSnapshot handles raft's request to send a snapshot.
+func (c *Core) queueSnapshot(g *group, to fabric.MemberID) {
+	if p := c.peer(to); p != nil {
+		p.snapshots.push(g)
+		return
+	}
+	g.node.ReportSnapshot(uint64(to), raft.SnapshotFailure)
+}
+
+// abandonSnapshots empties a peer's queue. Raft asks again when the peer responds to a heartbeat.
+func (p *peer) abandonSnapshots() {
+	for len(p.snapshots.order) > 0 {
+		if g := p.snapshots.pop(); !g.removed {
+			g.node.ReportSnapshot(uint64(p.id), raft.SnapshotFailure)
+		}
+	}
+}
+
+// owesSnapshot reports whether the replica leads, and waits for a snapshot to reach the given host.
+func (g *group) owesSnapshot(to fabric.MemberID) (owes bool) {
+	if g.removed || !g.leadsTerm(g.term) {
+		return false
+	}
+
+	g.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		if id == uint64(to) {
+			owes = pr.State == tracker.StateSnapshot
+		}
+	})
+	return owes
+}
+
+// Snapshots returns the transfers to start now.
+func (c *Core) Snapshots() (started []*Transfer) {
+	for _, p := range c.peers {
+		if !p.reachable {
+			p.abandonSnapshots()
+		}
+
+		for len(p.snapshots.order) > 0 && c.transfersTo(p.id) < c.cfg.MaxSnapshots {
+			// If an earlier transfer still runs, its end makes raft find out whether it needs another.
+			g := p.snapshots.pop()
+			running := slices.ContainsFunc(c.transfers, func(t *Transfer) bool { return t.group == g && t.To == p.id })
+			if running || !g.owesSnapshot(p.id) {
+				continue
+			}
+
+			t := &Transfer{Group: g.id, To: p.id, Storage: g.storage, group: g}
+			c.transfers = append(c.transfers, t)
+			started = append(started, t)
+		}
+	}
+	return started
+}
+
+// transfersTo returns the number of running transfers to a host.
+func (c *Core) transfersTo(id fabric.MemberID) (n int) {
+	for _, t := range c.transfers {
+		if t.To == id {
+			n++
+		}
+	}
+	return n
+}
+
+// SnapshotOpened reports the metadata of a transfer's snapshot, or the error with which the storage
+// failed to provide one. It returns the MsgSnap to send, without data, or nil if nothing is to be sent.
+// An error other than raft.ErrSnapshotTemporarilyUnavailable stops the replica.
+func (c *Core) SnapshotOpened(now time.Duration, t *Transfer, meta *raftpb.SnapshotMetadata, err error) *raftpb.Message {
+	c.now = now
+
+	// A replica that no longer leads may have a snapshot of a later term than the one that it led.
+	g := t.group
+	if !g.owesSnapshot(t.To) || errors.Is(err, raft.ErrSnapshotTemporarilyUnavailable) {
+		return nil
+	}
 	if err != nil {
-		return snap, err
+		c.stop(g, err)
+		return nil
 	}
-	s.active++
-	g.snapshotSlots++
-
-	// The transfer itself is not paced. The next one waits until the average is within the limit.
-	seconds := float64(len(snap.GetData())) / float64(c.cfg.SnapshotRate)
-	s.nextAt = c.now + time.Duration(seconds*float64(time.Second))
-	return snap, nil
-}
-
-// resumeSnapshots wakes the leaders that have waited longest to send a snapshot, as many as
-// Config.MaxSnapshots allows. Each sends a heartbeat, and the follower's response makes raft call
-// Storage.Snapshot again.
-func (c *Core) resumeSnapshots() {
-	s := &c.snapshots
-	if c.now < s.deadline(&c.cfg) {
-		return
-	}
-	s.resumeAt = c.now + c.cfg.TickInterval
-
-	free := c.cfg.MaxSnapshots - s.active
-	for free > 0 && len(s.waiting) > 0 {
-		g := s.waiting[0]
-		s.waiting[0] = nil
-		s.waiting = s.waiting[1:]
-		g.wantsSnapshot = false
-
-		if !g.removed {
-			free--
-			g.tickAt = 0
-			c.touch(g)
-		}
-	}
-}
-
-func (c *Core) sendSnapshot(g *group, m *raftpb.Message) {
-	g.snapshotSlots--
-	if to := m.GetTo(); !c.isUsableSnapshot(g, fabric.MemberID(to), m.GetSnapshot().GetMetadata()) {
-		c.snapshots.active--
-		g.node.ReportSnapshot(to, raft.SnapshotFailure)
-		return
+	if !c.isUsableSnapshot(g, t.To, meta) {
+		return nil
 	}
 
-	c.snapshots.out = append(c.snapshots.out, Snapshot{Group: g.id, Message: m})
 	c.stats.SnapshotsSent++
-	c.stats.SnapshotBytes += uint64(len(m.GetSnapshot().GetData()))
+	return &raftpb.Message{
+		Type:     raftpb.MsgSnap.Enum(),
+		From:     new(uint64(c.cfg.Self)),
+		To:       new(uint64(t.To)),
+		Term:     new(g.term),
+		Snapshot: &raftpb.Snapshot{Metadata: meta},
+	}
 }
 
-// Snapshots returns the snapshots to send now.
-func (c *Core) Snapshots() []Snapshot {
-	out := c.snapshots.out
-	c.snapshots.out = nil
-	return out
-}
+// SnapshotSent reports the end of a transfer, the bytes of data that it has read, and whether the peer
+// has received the snapshot.
+func (c *Core) SnapshotSent(now time.Duration, t *Transfer, bytes uint64, ok bool) {
+	c.now = now
+	c.stats.SnapshotBytes += bytes
+	c.transfers = slices.DeleteFunc(c.transfers, func(other *Transfer) bool { return other == t })
 
-// SnapshotSent reports the end of a snapshot's transfer, and whether the peer has received it.
-func (c *Core) SnapshotSent(now time.Duration, id ID, to fabric.MemberID, ok bool) {
-	// The transfer counted towards the limit even if its group has been removed since.
-	c.snapshots.active--
-	c.snapshots.resumeAt = 0
-
-	g, err := c.lookup(now, id)
-	if err != nil {
+	g := t.group
+	if g.removed {
 		return
 	}
 
@@ -127,8 +169,24 @@ func (c *Core) SnapshotSent(now time.Duration, id ID, to fabric.MemberID, ok boo
 	if ok {
 		status = raft.SnapshotFinish
 	}
-	g.node.ReportSnapshot(uint64(to), status)
+	g.node.ReportSnapshot(uint64(t.To), status)
 	c.touch(g)
+}
+
+// Storage returns the storage of a running replica.
+func (c *Core) Storage(id ID) (raft.Storage, error) {
+	g, err := c.lookup(c.now, id)
+	if err != nil {
+		return nil, err
+	}
+	return g.storage, nil
+}
+
+// HasInput reports whether a replica may have had input that no call of Ready has processed. Once that
+// is false, a snapshot that the replica has received is in a Ready or has been ignored.
+func (c *Core) HasInput(id ID) bool {
+	g := c.byID[id]
+	return g != nil && g.dirty
 }
 
 // ReceiveSnapshot passes a peer's MsgSnap to a group.

@@ -3,7 +3,8 @@
 //
 // [Transfers] manages one member's incoming and outgoing transfers, and reaches other members
 // through the [Peer] interface. The caller decides which fabric carries a frame, and whether a
-// snapshot is sent as frames or over rafthttp.
+// snapshot is sent as frames or over rafthttp. etcd supplies and saves its databases itself. For the
+// libraries, [Open] and [Incoming.Save] connect a transfer to the program's raft.Storage.
 //
 // # Protocol
 //
@@ -35,7 +36,9 @@
 // The sender sends these kinds:
 //
 //	1  open      Starts a transfer or asks where to resume. The body is the MsgSnap in protobuf.
-//	             Total is the size of the database, or all ones if there is none.
+//	             Total is the size of the database, or all ones if there is none. It is one less
+//	             than that while the size is unknown, and the sender opens the transfer again when
+//	             it has reached the end.
 //	2  data      The body is the next Chunk bytes at offset, or the remainder of the database.
 //	6  abort     Ends the transfer early. The body is the error message.
 //
@@ -49,7 +52,7 @@
 //
 //   - Memory: each end of a transfer holds at most [Config].Window bytes of the database, plus a
 //     message of at most [MaxMessage] bytes. A member receives at most 4 snapshots at a time.
-//     With [Config].InMemory, the receiver also holds the whole database.
+//     A raft.Storage that is not a [Streamer] also holds the whole database.
 //   - Time: a transfer fails after [Config].Stall without progress, or after a third of that if the
 //     receiver never responds. The caller cancels transfers to a process that has exited with
 //     [Transfers.CancelSends].

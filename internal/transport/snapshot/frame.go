@@ -40,6 +40,10 @@ const (
 // entirely in its message.
 const noDatabase = ^uint64(0)
 
+// unknownSize is the value of header.total until the sender has reached the end of a database whose
+// size it did not know. It is larger than any offset.
+const unknownSize = noDatabase - 1
+
 type header struct {
 	kind     kind
 	transfer uint64

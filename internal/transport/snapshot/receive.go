@@ -20,8 +20,6 @@ import (
 const (
 	// MaxMessage is the maximum size in bytes of the MsgSnap itself, as in rafthttp.
 	MaxMessage = 64 << 20
-	// MaxInMemory is the maximum size in bytes of a database if Config.InMemory is set.
-	MaxInMemory = 1 << 30
 	// savingEvery is the interval at which a receiver reports progress while it saves the database.
 	savingEvery = time.Second
 )
@@ -37,10 +35,12 @@ type receiver struct {
 	lg    *slog.Logger
 	msg   *raftpb.Message
 	group uint64
-	size  uint64
+	// announced is the size of the database in the first open frame.
+	announced uint64
 
 	mu        sync.Mutex // guards the fields below
 	cond      sync.Cond
+	size      uint64  // equals announced, except that unknownSize is replaced once the size is known
 	queue     []chunk // received but not consumed, oldest first; limited by the window
 	queued    int     // unconsumed bytes in queue
 	first     int     // consumed bytes in queue[0]
@@ -88,6 +88,7 @@ func (ts *Transfers) newReceiver(p Peer, id, size uint64, body []byte) (*receive
 		peer:      p,
 		lg:        lg,
 		msg:       m,
+		announced: size,
 		size:      size,
 		lastFrame: time.Now(),
 	}
@@ -98,13 +99,14 @@ func (ts *Transfers) newReceiver(p Peer, id, size uint64, body []byte) (*receive
 // checkSize returns an error unless this member can store a database of the given size.
 func (c *Config) checkSize(size uint64) error {
 	switch {
+	case size == noDatabase && c.Consume != nil:
+		return fmt.Errorf("member %s expects the snapshot's data after its message: "+
+			"run the same program on all members", c.Self)
 	case size == noDatabase:
+	case size == unknownSize && c.Consume != nil:
 	case size > math.MaxInt64:
 		return fmt.Errorf("invalid snapshot size %d", size)
-	case c.InMemory && size > MaxInMemory:
-		return fmt.Errorf("snapshot has %d bytes, the limit is %d: keep the state smaller, or split it among groups",
-			size, MaxInMemory)
-	case !c.InMemory && c.Snapshotter == nil:
+	case c.Consume == nil && c.Snapshotter == nil:
 		return fmt.Errorf("member %s cannot store database snapshots: no Snapshotter is configured", c.Self)
 	}
 	return nil
@@ -116,17 +118,28 @@ func (r *receiver) run() {
 	ctx := r.peer.Context()
 	defer context.AfterFunc(ctx, func() { r.fail(context.Cause(ctx)) })()
 
-	// Raft expects the database to be in place when it gets the message.
-	err := r.save()
-	if err == nil {
-		err = r.ts.cfg.Process(ctx, r.group, r.msg)
-	}
+	err := r.receive(ctx)
 	if err != nil {
 		r.lg.Warn("failed to receive database snapshot", slog.Any("error", err))
 	}
 
 	r.end(err)
 	ended(err)
+}
+
+func (r *receiver) receive(ctx context.Context) error {
+	if consume := r.ts.cfg.Consume; consume != nil {
+		r.lg.Info("receiving snapshot", slog.Uint64("incoming-snapshot-index", r.msg.Snapshot.Metadata.GetIndex()))
+		stop := r.startKeepAlive()
+		defer stop()
+		return consume(ctx, &Incoming{Message: r.msg, Group: r.group, receiver: r, size: r.announced})
+	}
+
+	// Raft expects the database to be in place when it gets the message.
+	if err := r.save(); err != nil {
+		return err
+	}
+	return r.ts.cfg.Process(ctx, r.msg)
 }
 
 // end reports the result to the sender, and remembers the result in case the sender asks again.
@@ -149,37 +162,26 @@ func (r *receiver) end(err error) {
 }
 
 func (r *receiver) save() error {
-	if r.size == noDatabase {
+	if r.announced == noDatabase {
 		return nil
 	}
 
 	index := r.msg.GetSnapshot().GetMetadata().GetIndex()
 	lg := r.lg.With(
 		slog.Uint64("incoming-snapshot-index", index),
-		slog.String("incoming-snapshot-size", humanize.Bytes(r.size)))
+		slog.String("incoming-snapshot-size", humanize.Bytes(r.announced)))
 	lg.Info("receiving database snapshot")
 
 	start := time.Now()
 	stop := r.startKeepAlive()
-	n, err := r.store(index)
+	n, err := r.ts.cfg.Snapshotter.SaveDBFrom(r, index)
 	stop()
 	if err != nil {
-		return fmt.Errorf("save the snapshot after %d of %d bytes: %w", n, r.size, err)
+		return fmt.Errorf("save the snapshot after %d of %d bytes: %w", n, r.announced, err)
 	}
 
 	lg.Info("received and saved database snapshot", slog.Duration("download-took", time.Since(start)))
 	return nil
-}
-
-// store reads the database, and returns the number of bytes read.
-func (r *receiver) store(index uint64) (int64, error) {
-	if !r.ts.cfg.InMemory {
-		return r.ts.cfg.Snapshotter.SaveDBFrom(r, index)
-	}
-
-	r.msg.Snapshot.Data = make([]byte, r.size)
-	n, err := io.ReadFull(r, r.msg.Snapshot.Data)
-	return int64(n), err
 }
 
 // startKeepAlive periodically reports progress to the sender until stop is called. It fails the
@@ -329,10 +331,15 @@ func (r *receiver) report(kind kind) {
 	r.ts.reply(r.peer, h, "")
 }
 
-// rewind responds to a sender that asks where to resume.
-func (r *receiver) rewind() {
+// rewind responds to a sender that asks where to resume. size is the size of the database, which the
+// sender may have learned since it opened the transfer.
+func (r *receiver) rewind(size uint64) {
 	r.mu.Lock()
 	r.lastFrame = time.Now()
+	if r.size == unknownSize && size >= r.received && size <= math.MaxInt64 {
+		r.size = size
+		r.cond.Signal()
+	}
 	r.mu.Unlock()
 
 	r.report(kindRewind)
@@ -355,9 +362,9 @@ func (r *receiver) data(h header, body []byte) {
 			r.report(kindRewind)
 		}
 	case end > r.size || r.queued+len(body) > r.ts.cfg.Window+Chunk:
+		at := position(end, r.size)
 		r.mu.Unlock()
-		r.fail(fmt.Errorf("member %s sent data up to byte %d of %d, which exceeds the size or the granted window",
-			r.from, end, r.size))
+		r.fail(fmt.Errorf("member %s sent data up to %s, which exceeds the size or the granted window", r.from, at))
 	default:
 		r.put(body)
 		r.rewound = false

@@ -125,7 +125,7 @@ func TestSnapshotIsRejectedWhileReceiverCannotReply(t *testing.T) {
 func TestTransferResultIsRepeatedToSenderThatMissedIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ts, taken := newTransfers(t, 2), 0
-		ts.cfg.Process = func(context.Context, uint64, *raftpb.Message) error { taken++; return nil }
+		ts.cfg.Process = func(context.Context, *raftpb.Message) error { taken++; return nil }
 		for range 2 {
 			p := newPeer(t, 1) // Use a new Peer value, as if the peer had been removed and added again.
 			if err := p.sendTo(ts, header{kind: kindOpen, transfer: 7, total: noDatabase}, marshal(t, snapMsg(1, 2))); err != nil {

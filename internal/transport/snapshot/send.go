@@ -1,7 +1,6 @@
 package snapshot
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -33,9 +32,9 @@ type sender struct {
 	group       uint64
 	open        []byte // the MsgSnap, encoded as protobuf
 	source      io.ReadCloser
-	size        uint64
 
 	// Only the goroutine that executes run accesses these fields.
+	size      uint64  // of the database, or noDatabase or unknownSize
 	chunks    []chunk // read from source but not yet consumed by the receiver, oldest first
 	base      uint64  // offset of chunks[0]
 	read      uint64  // offset of the next byte of source
@@ -66,8 +65,32 @@ type Message struct {
 	Group uint64
 	// ReadCloser reads the database. It is nil if the message contains the whole snapshot.
 	ReadCloser io.ReadCloser
-	// TotalSize is the size of the encoded message plus that of the database, in bytes.
+	// TotalSize is the size of the encoded message plus that of the database, in bytes. If it is
+	// UnknownSize, the database ends where ReadCloser does, and a successful transfer sets TotalSize.
 	TotalSize int64
+}
+
+// UnknownSize is the Message.TotalSize of a database whose size is not known in advance. Only a receiver
+// with Config.Consume accepts such a database.
+const UnknownSize = -1
+
+// logger returns lg with attributes that describe the snapshot.
+func (m *Message) logger(lg *slog.Logger, to fabric.MemberID) *slog.Logger {
+	lg = withGroup(lg, m.Group).With(
+		slog.Uint64("snapshot-index", m.GetSnapshot().GetMetadata().GetIndex()),
+		slog.String("remote-peer-id", to.String()))
+	if m.TotalSize == UnknownSize {
+		return lg
+	}
+	return lg.With(slog.Int64("bytes", m.TotalSize), slog.String("size", humanize.Bytes(uint64(m.TotalSize))))
+}
+
+// withGroup returns lg with an attribute for the raft group, unless that is 0.
+func withGroup(lg *slog.Logger, group uint64) *slog.Logger {
+	if group == 0 {
+		return lg
+	}
+	return lg.With(slog.Uint64("group", group))
 }
 
 // Send starts sending a snapshot.
@@ -92,7 +115,11 @@ func (ts *Transfers) Send(to Peer, m *Message, ended func(responded bool, err er
 		size:        noDatabase,
 		wake:        make(chan struct{}, 1),
 	}
-	if s.source != nil {
+	switch {
+	case s.source == nil:
+	case m.TotalSize == UnknownSize:
+		s.size = unknownSize
+	default:
 		s.size = uint64(m.TotalSize) - uint64(len(open))
 	}
 
@@ -111,11 +138,7 @@ func (ts *Transfers) Send(to Peer, m *Message, ended func(responded bool, err er
 
 	go func() {
 		defer ts.wg.Done()
-		lg := ts.cfg.Logger.With(
-			slog.Uint64("snapshot-index", m.GetSnapshot().GetMetadata().GetIndex()),
-			slog.String("remote-peer-id", to.ID().String()),
-			slog.Int64("bytes", m.TotalSize),
-			slog.String("size", humanize.Bytes(uint64(m.TotalSize))))
+		lg := m.logger(ts.cfg.Logger, to.ID())
 		lg.Info("sending database snapshot")
 
 		if err := s.send(); err != nil {
@@ -124,6 +147,9 @@ func (ts *Transfers) Send(to Peer, m *Message, ended func(responded bool, err er
 			return
 		}
 
+		if m.TotalSize == UnknownSize {
+			m.TotalSize = int64(len(open)) + int64(s.read)
+		}
 		lg.Info("sent database snapshot")
 		ended(true, nil)
 	}()
@@ -170,8 +196,8 @@ func (s *sender) run() error {
 		case silent > stall/3 && !s.responded:
 			return fmt.Errorf("no response for %v: member %s cannot reach this member", stall/3, s.to.ID())
 		case silent > stall:
-			return fmt.Errorf("no progress for %v at byte %d of %d: member %s is stuck or cannot be reached",
-				stall, s.base, s.size, s.to.ID())
+			return fmt.Errorf("no progress for %v at %s: member %s is stuck or cannot be reached",
+				stall, position(s.base, s.size), s.to.ID())
 		case silent > stall/8 && time.Since(asked) > stall/8:
 			s.resync.Store(true) // Ask the receiver where to resume, because its response may have been lost.
 		}
@@ -202,8 +228,9 @@ func (s *sender) pump() error {
 				return nil
 			}
 			if err := s.readChunk(); err != nil {
-				return fmt.Errorf("read the snapshot at byte %d of %d: %w", s.read, s.size, err)
+				return fmt.Errorf("read the snapshot at %s: %w", position(s.read, s.size), err)
 			}
+			continue // The database may have ended without another byte.
 		}
 
 		// After a rewind, this is a chunk that has been sent before.
@@ -217,6 +244,14 @@ func (s *sender) pump() error {
 		s.next += uint64(len(c))
 	}
 	return nil
+}
+
+// position describes an offset in a database of the given size.
+func position(offset, size uint64) string {
+	if size == unknownSize {
+		return fmt.Sprintf("byte %d", offset)
+	}
+	return fmt.Sprintf("byte %d of %d", offset, size)
 }
 
 var errSourceStuck = errors.New("timed out waiting for data from the database")
@@ -235,17 +270,43 @@ func (s *sender) readChunk() error {
 	defer context.AfterFunc(s.ctx, func() { end(context.Cause(s.ctx)) })()
 
 	c := newChunk(int(min(Chunk, s.size-s.read)))
-	_, err := io.ReadFull(s.source, c)
-	if err != nil {
-		if cause := why.Load(); cause != nil {
-			return *cause
-		}
+	n, err := fill(s.source, c)
+	if cause := why.Load(); err != nil && cause != nil {
+		return *cause // Even io.EOF may be the effect of Close.
+	}
+
+	switch {
+	case err == io.EOF && s.size == unknownSize:
+		// The next open frame tells the receiver the size.
+		s.size = s.read + uint64(n)
+		s.resync.Store(true)
+		s.wakeUp()
+	case err == io.EOF && n > 0:
+		return io.ErrUnexpectedEOF
+	case err != nil:
 		return err
 	}
 
-	s.chunks = append(s.chunks, c)
-	s.read += uint64(len(c))
+	if n > 0 {
+		s.chunks = append(s.chunks, c[:n])
+		s.read += uint64(n)
+	}
 	return nil
+}
+
+// fill is like io.ReadFull, but returns the reader's own error if it cannot fill b. The end of the
+// data is then distinct from a reader that fails with io.ErrUnexpectedEOF.
+func fill(r io.Reader, b []byte) (n int, err error) {
+	for n < len(b) && err == nil {
+		var k int
+		k, err = r.Read(b[n:])
+		n += k
+	}
+
+	if n == len(b) && err == io.EOF {
+		return n, nil // The next call returns io.EOF again.
+	}
+	return n, err
 }
 
 // sendFrame sends a frame and reports whether a fabric accepted it.
@@ -331,25 +392,5 @@ func (s *sender) wakeUp() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
-	}
-}
-
-// Split returns the MsgSnap m with its data as a separate database, which may be larger than
-// MaxMessage.
-func Split(m *raftpb.Message) *Message {
-	data := m.GetSnapshot().GetData()
-	head := &raftpb.Message{
-		Type:     m.Type,
-		From:     m.From,
-		To:       m.To,
-		Term:     m.Term,
-		Context:  m.Context,
-		Snapshot: &raftpb.Snapshot{Metadata: m.GetSnapshot().GetMetadata()},
-	}
-
-	return &Message{
-		Message:    head,
-		ReadCloser: io.NopCloser(bytes.NewReader(data)),
-		TotalSize:  int64(proto.Size(head) + len(data)),
 	}
 }

@@ -13,7 +13,6 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 
-	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -211,8 +210,8 @@ func TestReceiverLearnsTheGroupOfEachSnapshot(t *testing.T) {
 		net.connect(toA, a, toB, b)
 
 		groups := make(chan uint64, 1)
-		b.cfg.Process = func(_ context.Context, group uint64, _ *raftpb.Message) error {
-			groups <- group
+		b.cfg.Consume = func(_ context.Context, in *Incoming) error {
+			groups <- in.Group
 			return nil
 		}
 

@@ -37,11 +37,11 @@ type Config struct {
 	// Snapshotter saves incoming databases. If it is nil, only snapshots without a database are
 	// accepted.
 	Snapshotter Store
-	// InMemory stores an incoming database of at most MaxInMemory bytes in the Data field of its
-	// snapshot, and not with Snapshotter.
-	InMemory bool
-	// Process passes a received snapshot message to Raft. group is the sender's Message.Group.
-	Process func(ctx context.Context, group uint64, m *raftpb.Message) error
+	// Process passes a received snapshot message to Raft.
+	Process func(ctx context.Context, m *raftpb.Message) error
+	// Consume, if not nil, replaces Snapshotter and Process. It saves a snapshot with [Incoming.Save] and
+	// passes it to Raft. It is called on a goroutine of its own for each transfer.
+	Consume func(ctx context.Context, in *Incoming) error
 	// Window limits the bytes in flight per transfer. It must be at least 4*Chunk.
 	Window int
 	// Stall is how long a transfer may make no progress before it fails.
@@ -217,7 +217,7 @@ func (ts *Transfers) open(from Peer, h header, body []byte) error {
 
 	if r := ts.incoming[key]; r != nil {
 		ts.mu.Unlock()
-		r.rewind()
+		r.rewind(h.total)
 		return nil
 	}
 
@@ -257,6 +257,7 @@ func (ts *Transfers) begin(from Peer, h header, body []byte) error {
 	}
 
 	r.group = h.group
+	r.lg = withGroup(r.lg, h.group)
 	ts.incoming[r.transfer] = r
 	ts.wg.Go(r.run)
 	return nil
