@@ -23,6 +23,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/teststream"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -59,6 +60,7 @@ type testCluster struct {
 	network      memnet.Network
 	listen       func(addr string) (net.Listener, error)
 	connect      func(*testMember, *mesh.Config) // if not nil, adjusts the network before each start
+	wrapStorage  func(*testMember) raft.Storage  // if not nil, returns the storage for each start
 
 	mu    sync.Mutex // guards the fields below
 	cond  *sync.Cond
@@ -75,6 +77,7 @@ type testMember struct {
 	peers    map[fabric.MemberID]string
 	listener net.Listener
 	storage  *raft.MemoryStorage
+	files    *teststream.Files // the received snapshots, if they are streamed
 	wg       sync.WaitGroup
 	onStop   func() // if not nil, called after the node has stopped
 
@@ -170,6 +173,9 @@ func (c *testCluster) run(m *testMember, start func(*raft.Config, Config) (*Node
 
 	rc := raftConfig(m.id, m.storage)
 	rc.ElectionTick = cmp.Or(c.electionTick, rc.ElectionTick)
+	if c.wrapStorage != nil {
+		rc.Storage = c.wrapStorage(m)
+	}
 	m.Node, err = start(rc, c.config(m))
 	must(c.t, err)
 
@@ -190,6 +196,9 @@ func (m *testMember) loop(t *testing.T, toApply chan<- raft.Ready) {
 		case rd := <-m.Ready():
 			if len(rd.Messages) > 0 {
 				t.Errorf("member %d: a Ready contains messages", m.id)
+			}
+			if m.files != nil && !raft.IsEmptySnap(rd.Snapshot) {
+				rd.Snapshot = &raftpb.Snapshot{Metadata: rd.Snapshot.Metadata, Data: m.files.Take(rd.Snapshot.Data)}
 			}
 			save(m.storage, rd)
 			m.Advance()

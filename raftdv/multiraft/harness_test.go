@@ -23,6 +23,7 @@ import (
 	"github.com/raftdv/dv/internal/core/groups"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/dev/teststream"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -39,6 +40,7 @@ func must(t *testing.T, err error) {
 // A replica's state machine is the list of its entries' data.
 type replica struct {
 	log     *raft.MemoryStorage
+	files   *teststream.Files // the received snapshots, if they are streamed
 	applied uint64
 	conf    *raftpb.ConfState
 	values  []string
@@ -138,16 +140,22 @@ func (m *member) stop() {
 
 // add adds a replica of a new group with the given voters, or an empty replica if there are none.
 func (m *member) add(id GroupID, voters ...uint64) {
+	m.addWith(id, func(r *replica) raft.Storage { return r.log }, voters...)
+}
+
+// addWith is like add, but the host gets the result of storage.
+func (m *member) addWith(id GroupID, storage func(*replica) raft.Storage, voters ...uint64) {
 	r := &replica{log: raft.NewMemoryStorage()}
 	if len(voters) > 0 {
 		r.conf, r.applied = &raftpb.ConfState{Voters: voters}, 1
 		must(m.t, r.log.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: r.conf}}))
 		must(m.t, r.log.SetHardState(&raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(1))}))
 	}
+	s := storage(r)
 	m.mu.Lock()
 	m.replicas[id] = r
 	m.mu.Unlock()
-	must(m.t, m.AddGroup(id, &raft.Config{Storage: r.log, Logger: quiet}))
+	must(m.t, m.AddGroup(id, &raft.Config{Storage: s, Logger: quiet}))
 }
 
 func addEverywhere(members map[uint64]*member, n GroupID) {
@@ -183,6 +191,9 @@ func (m *member) serve() {
 func (m *member) handle(r *replica, rd Ready) (err error) {
 	r.err = rd.Err
 	if s := rd.Snapshot; !raft.IsEmptySnap(s) {
+		if r.files != nil {
+			s = &raftpb.Snapshot{Metadata: s.Metadata, Data: r.files.Take(s.Data)}
+		}
 		err = r.log.ApplySnapshot(s)
 		r.applied, r.conf, r.values = s.Metadata.GetIndex(), s.Metadata.ConfState, strings.Fields(string(s.Data))
 	}
