@@ -100,6 +100,10 @@ type Config struct {
 	// ReportUnknownGroups makes the host deliver a Ready with UnknownFrom when a message arrives for a
 	// group of which it has no replica. By default, such a message is dropped silently.
 	ReportUnknownGroups bool
+	// BalanceLeaders makes the hosts move leadership, so that each leads a similar share of its groups
+	// and a host with a slow disk leads none. Set it on all hosts: a host without it neither gives nor
+	// receives leadership. By default, a leader stays until it fails or the program transfers it.
+	BalanceLeaders bool
 	// Registerer, if not nil, exports the host's Stats until Stop is called. The metrics are named
 	// raftdv_multiraft_* and have the label "host". It also exports the metrics of the links between
 	// hosts.
@@ -125,6 +129,7 @@ type Host struct {
 	// The loop's goroutine (loop.go) owns these fields.
 	core      *groups.Core
 	snapshots snapshots
+	slowDisk  bool         // as last logged
 	final     groups.Stats // may be read once done is closed
 
 	// batchMu guards the fields below, and is held while the loop sends on readyC.
@@ -189,6 +194,7 @@ func (c *Config) core(incarnation uint64) groups.Config {
 		MaxSnapshots: c.MaxSnapshots,
 
 		ReportUnknownGroups: c.ReportUnknownGroups,
+		BalanceLeaders:      c.BalanceLeaders,
 	}
 }
 
@@ -478,7 +484,8 @@ func (h *Host) ApplyConfChange(id GroupID, cc raftpb.ConfChangeI) (cs *raftpb.Co
 }
 
 // TransferLeadership asks a group's leader to hand over to the voter on the host to. It does not wait
-// for the result, and the request is not retried.
+// for the result, and the request is not retried. Config.BalanceLeaders leaves the new leader in place
+// until the next election, unless its disk is slow.
 func (h *Host) TransferLeadership(id GroupID, to fabric.MemberID) error {
 	return h.do(func(c *groups.Core, now time.Duration) error {
 		return c.TransferLeadership(now, groups.ID(id), to)

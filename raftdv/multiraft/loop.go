@@ -79,7 +79,22 @@ func (h *Host) run() {
 		// A round can take long, so the clock is read again.
 		now = h.now()
 		h.emit(now)
+		h.logSlowDisk()
 		alarm.Set(h.core.Deadline(), now)
+	}
+}
+
+// logSlowDisk logs a change of the core's verdict on the disk.
+func (h *Host) logSlowDisk() {
+	if h.core.SlowDisk() == h.slowDisk {
+		return
+	}
+
+	h.slowDisk = !h.slowDisk
+	if h.slowDisk {
+		h.lg.Warn("giving up leadership, because this host stores batches much more slowly than another: check its disk")
+	} else {
+		h.lg.Info("accepting leadership again, because the disk has recovered")
 	}
 }
 

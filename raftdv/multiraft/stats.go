@@ -31,9 +31,14 @@ type Stats struct {
 	Peers int
 	// ReachablePeers is the number of other hosts that respond.
 	ReachablePeers int
+	// SlowDisk reports whether the host gives up leadership because its disk is slow; see
+	// Config.BalanceLeaders.
+	SlowDisk bool
 
 	// Elections counts the campaigns for which the host was nominated.
 	Elections uint64
+	// Handovers counts the transfers of leadership that the host began because of Config.BalanceLeaders.
+	Handovers uint64
 	// Proposals counts the accepted proposals.
 	Proposals uint64
 	// Retries counts the times that a proposal was made again in a later term.
@@ -127,6 +132,23 @@ var statsMetrics = []struct {
 		help:  "Other hosts that respond.",
 		kind:  gauge,
 		value: func(s *Stats) float64 { return float64(s.ReachablePeers) },
+	},
+	{
+		name: "slow_disk",
+		help: "1 while the host gives up leadership because its disk is slow.",
+		kind: gauge,
+		value: func(s *Stats) float64 {
+			if s.SlowDisk {
+				return 1
+			}
+			return 0
+		},
+	},
+	{
+		name:  "handovers_total",
+		help:  "Transfers of leadership that the host began to balance leaders or to leave a slow disk.",
+		kind:  counter,
+		value: func(s *Stats) float64 { return float64(s.Handovers) },
 	},
 	{
 		name:  "elections_total",

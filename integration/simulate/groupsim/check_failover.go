@@ -11,6 +11,8 @@ const (
 
 	// failoverBound limits the time from a host's failure until its groups have new leaders.
 	failoverBound = 500 * time.Millisecond
+	// nomineeBound limits the time from a nominee's failure until its groups have leaders.
+	nomineeBound = failoverBound
 )
 
 // checkFailover makes one host the leader of all its groups, lets them fall asleep, and kills or
@@ -20,15 +22,7 @@ const (
 func (c *cluster) checkFailover() {
 	order := c.rng.Perm(numHosts)
 	victim, second := c.hosts[order[0]], c.hosts[order[1]]
-	c.await(checkLive, livenessBound, func(g *group) string {
-		r := g.replicas[victim.id]
-		if r == nil || r.leads {
-			return g.lag()
-		}
-		c.transfer(c.anyReplica(g), r)
-		return fmt.Sprintf("leadership was not transferred to host %v", victim.id)
-	})
-	c.checkQuiescence()
+	c.concentrateLeaders(victim)
 	var orphans []*group
 	for _, g := range c.groups {
 		g.campaigns = 0
@@ -56,7 +50,37 @@ func (c *cluster) checkFailover() {
 		defer second.kill(true)()
 	}
 
-	c.net.Advance(failoverBound)
+	c.checkElectionRounds(failed, failoverBound)
+	if c.cfg.bug == favorHost {
+		for _, g := range orphans {
+			if r := g.replicas[second.id]; r != nil {
+				c.transfer(r, r)
+			}
+		}
+		c.net.Advance(failoverBound)
+	}
+	if failed == 0 {
+		c.checkEvenSpread(victim, orphans)
+	}
+}
+
+// concentrateLeaders makes a host the leader of all its groups, and lets them fall asleep.
+func (c *cluster) concentrateLeaders(h *host) {
+	c.await(checkLive, livenessBound, func(g *group) string {
+		r := g.replicas[h.id]
+		if r == nil || r.leads {
+			return g.lag()
+		}
+		c.transfer(c.anyReplica(g), r)
+		return fmt.Sprintf("leadership was not transferred to host %v", h.id)
+	})
+	c.checkQuiescence()
+}
+
+// checkElectionRounds checks that each group with a majority has a leader after bound, and has needed one
+// round plus one per failed nominee.
+func (c *cluster) checkElectionRounds(failed int, bound time.Duration) {
+	c.net.Advance(bound)
 	late := slices.IndexFunc(c.groups, func(g *group) bool { return g.leader() == nil && c.hasConnectedMajority(g) })
 	c.net.Advance(failoverBound) // further campaigns count too
 	for _, g := range c.groups {
@@ -71,17 +95,43 @@ func (c *cluster) checkFailover() {
 		}
 	}
 	if late >= 0 {
-		c.fail(checkLive, c.groups[late], "there was no new leader %v after the failure", failoverBound)
+		c.fail(checkLive, c.groups[late], "there was no new leader %v after the failure", bound)
 	}
-	if c.cfg.bug == favorHost {
-		for _, g := range orphans {
-			if r := g.replicas[second.id]; r != nil {
-				c.transfer(r, r)
-			}
+}
+
+// checkFailedNominees makes the leader of all groups fail, and then each of the first nominees of one
+// group, shortly after it has begun to campaign. Each of them exits, is killed silently or is paused.
+func (c *cluster) checkFailedNominees() {
+	fail := func(h *host) {
+		kind := pick(c, "kill", "exit", "pause")
+		c.trace(nil, "failover: %s of host %v", kind, h.id)
+		if kind == "pause" {
+			h.pause()
+		} else {
+			h.kill(kind == "exit")
 		}
-		c.net.Advance(failoverBound)
 	}
-	if failed == 0 {
-		c.checkEvenSpread(victim, orphans)
+
+	leader := pick(c, c.hosts...)
+	c.concentrateLeaders(leader)
+	for _, g := range c.groups {
+		g.campaigns = 0
 	}
+	fail(leader)
+
+	watched := pick(c, c.groups...)
+	for failed := range c.cfg.failedNominees {
+		deadline := c.net.Now() + nomineeBound
+		for !watched.candidate.responsive() {
+			if c.net.Now() >= deadline {
+				c.fail(checkLive, watched, "nobody campaigned after %d nominees had failed%s", failed, watched.describe())
+			}
+			c.net.Step()
+		}
+
+		nominee := watched.candidate
+		c.net.Advance(c.between(0, 2*nominee.syncTime+2*c.link.Delay))
+		fail(nominee)
+	}
+	c.checkElectionRounds(c.cfg.failedNominees, nomineeBound)
 }

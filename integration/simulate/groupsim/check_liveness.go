@@ -62,7 +62,7 @@ func (q *request) done() bool { return q.index != 0 }
 // the latest.
 func (c *cluster) hasConnectedMajority(g *group) bool {
 sets:
-	for set := 2; set < 2<<numHosts; set += 2 { // bit i stands for host i
+	for set := 2; set < 2<<len(c.hosts); set += 2 { // bit i stands for host i
 		oldest := g.conf().index
 		for id, r := range g.replicas {
 			if set>>id&1 == 0 {

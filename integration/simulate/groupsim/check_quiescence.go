@@ -17,7 +17,7 @@ const (
 // checkQuiescence checks that, without faults and requests, all groups fall asleep: no host has a
 // batch to store or a group to tick, and each sends only its heartbeats.
 func (c *cluster) checkQuiescence() {
-	const maxFrames = (numHosts - 1) * int(quietWindow/heartbeat+1)
+	maxFrames := (len(c.hosts) - 1) * int(quietWindow/heartbeat+1)
 	for deadline := c.net.Now() + livenessBound; ; {
 		// A replica that cannot learn of its removal looks for a leader until it is deleted.
 		for _, g := range c.groups {

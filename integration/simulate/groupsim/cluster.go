@@ -19,6 +19,7 @@ import (
 
 const (
 	numHosts  = 5
+	maxHosts  = 7 // a group needs that many to survive its leader and two nominees
 	numGroups = 50
 	episodes  = 3 // periods of faults in a run, each followed by the liveness checks
 
@@ -47,8 +48,9 @@ type cluster struct {
 	openSnapshot time.Duration // the longest time to open a snapshot
 	// savedSnapshots means that raft gets the snapshot on disk, and not one of the current state.
 	savedSnapshots bool
+	balance        bool // groups.Config.BalanceLeaders
 
-	cuts     [numHosts + 1][numHosts + 1]int // active cuts, by sender and receiver
+	cuts     [maxHosts + 1][maxHosts + 1]int // active cuts, by sender and receiver
 	active   []*fault
 	requests []*request // indexed by request.number
 	activity int        // counts the batches, and the frames other than heartbeats
@@ -58,9 +60,9 @@ type cluster struct {
 type group struct {
 	id       groups.ID
 	size     int                    // the number of voters between moves
-	replicas [numHosts + 1]*replica // by host ID; nil if the host has none
+	replicas [maxHosts + 1]*replica // by host ID; nil if the host has none
 	// tombstones holds the terms and votes of deleted replicas, by host ID.
-	tombstones [numHosts + 1]*raftpb.HardState
+	tombstones [maxHosts + 1]*raftpb.HardState
 
 	// committed is indexed by log index. It holds the entries that some replica has applied.
 	committed []commit
@@ -69,6 +71,7 @@ type group struct {
 	leaders   map[uint64]fabric.MemberID // by term
 	entries   map[position]logRecord
 	campaigns int
+	candidate *host // the host that campaigned last
 	move      *move // nil if no replica is being moved
 }
 
@@ -113,7 +116,15 @@ func Run(cfg Config) (report *Report) {
 		h.start()
 	}
 	c.checkRecovery()
-	c.checkFailover()
+	switch {
+	case cfg.failedNominees > 0:
+		c.checkFailedNominees()
+		return c.report
+	case c.balance:
+		c.checkBalance()
+	default:
+		c.checkFailover()
+	}
 	if cfg.faults != nil && len(cfg.faults) == 0 {
 		return c.report
 	}
@@ -123,6 +134,9 @@ func Run(cfg Config) (report *Report) {
 		c.checkMinoritiesSleep()
 		c.endFaults(func(*fault) bool { return true })
 		c.checkRecovery()
+	}
+	if c.balance {
+		c.checkLeadersSettle()
 	}
 	return c.report
 }
@@ -135,6 +149,7 @@ func newCluster(cfg Config) *cluster {
 	c.inflight = pick(c, 2, 16, 256)
 	c.openSnapshot = pick(c, maxOpenSnapshot, maxTurnDelay)
 	c.savedSnapshots = c.chance(0.5)
+	c.balance = c.chance(0.3) && cfg.failedNominees == 0
 	net, err := sim.New(sim.Config{
 		Seed: cfg.Seed, Faults: c.link, TicketTimeout: ticketTimeout, Wire: c.chance(0.25),
 		MaxFrame: maxFrame, QueueBytes: 2 * maxFrame,
@@ -143,11 +158,16 @@ func newCluster(cfg Config) *cluster {
 		panic(err) // the configuration above is valid for every seed
 	}
 	c.net = net
-	for id := range fabric.MemberID(numHosts) {
+
+	hosts, sizes := numHosts, []int{1, 3, 3, 3, 3, 5, 5}
+	if cfg.failedNominees > 0 {
+		hosts, sizes = maxHosts, []int{maxHosts}
+	}
+	for id := range fabric.MemberID(hosts) {
 		c.hosts = append(c.hosts, &host{c: c, id: id + 1, syncTime: c.between(200*time.Microsecond, 2*time.Millisecond)})
 	}
 	for id := range groups.ID(numGroups) {
-		c.groups = append(c.groups, c.newGroup(id+1, pick(c, 1, 3, 3, 3, 3, 5, 5)))
+		c.groups = append(c.groups, c.newGroup(id+1, pick(c, sizes...)))
 	}
 	return c
 }
@@ -155,7 +175,7 @@ func newCluster(cfg Config) *cluster {
 // newGroup creates the disks of a group on randomly chosen hosts.
 func (c *cluster) newGroup(id groups.ID, size int) *group {
 	conf := &raftpb.ConfState{}
-	for _, i := range c.rng.Perm(numHosts)[:size] {
+	for _, i := range c.rng.Perm(len(c.hosts))[:size] {
 		conf.Voters = append(conf.Voters, uint64(c.hosts[i].id))
 	}
 	g := &group{

@@ -27,6 +27,7 @@ func TestInvariantsHoldUnderAllFaults(t *testing.T) {
 		"proposals committed", "reads answered", "snapshots installed", "replicas moved", "replicas returned", "frames dropped",
 		"crashes during a write", "commit indexes lost", "majorities checked under lasting faults", "failover elections of 1 rounds",
 		"removals reported", "snapshots requested", "replicas created on a message", "groups checked without a majority",
+		"balance checks",
 	}
 	for _, kind := range faultKinds {
 		want = append(want, "fault: "+kind.name)
@@ -35,6 +36,24 @@ func TestInvariantsHoldUnderAllFaults(t *testing.T) {
 		if counts[event] == 0 && *testSeeds >= defaultSeeds {
 			t.Errorf("the runs had no %q", event)
 		}
+	}
+}
+
+func TestElectionTakesAtMostThreeRoundsWhenTwoNomineesFail(t *testing.T) {
+	counts := Counts{}
+	err := RunMany(t.Context(), Config{Seed: 1, failedNominees: 2}, *testSeeds, runtime.GOMAXPROCS(0), func(r *Report) {
+		counts.Add(r.Counts)
+		if r.Failure != nil {
+			t.Error(r.Seed, r.Failure.Check, r.Failure.Message)
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	t.Log(counts)
+	if counts["failover elections of 3 rounds"] == 0 {
+		t.Error("no election needed three rounds, so the nominees did not fail in time")
 	}
 }
 

@@ -85,6 +85,7 @@ func (h *host) start() {
 		Heartbeat:           heartbeat,
 		MaxFrame:            maxFrame,
 		ReportUnknownGroups: true,
+		BalanceLeaders:      c.balance,
 	}, h.now())
 	h.must(err)
 	for _, peer := range c.hosts {

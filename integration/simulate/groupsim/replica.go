@@ -120,6 +120,7 @@ func (r *replica) observe(rd *raft.Ready) {
 	if !raft.IsEmptyHardState(rd.HardState) {
 		if rd.GetTerm() > r.term && rd.GetVote() == uint64(r.host.id) {
 			r.g.campaigns++
+			r.g.candidate = r.host
 		}
 		r.term = rd.GetTerm()
 	}

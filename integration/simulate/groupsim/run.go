@@ -24,7 +24,9 @@ type Config struct {
 	TraceGroup groups.ID
 
 	faults []faultKind // the faults to choose from; nil means all, and empty ends the run after the failover
-	bug    programBug  // a bug to plant in the program around the core
+	// failedNominees, if not zero, replaces the run with one election in which that many nominees fail.
+	failedNominees int
+	bug            programBug // a bug to plant in the program around the core
 }
 
 // A programBug is a bug in the simulated program, which tests use as a negative control.

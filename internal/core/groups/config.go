@@ -33,6 +33,9 @@ type Config struct {
 	MaxSnapshots int
 	// ReportUnknownGroups enables the Readys with UnknownFrom.
 	ReportUnknownGroups bool
+	// BalanceLeaders makes the host hand over leadership to spread it evenly, and to leave a slow disk.
+	// Only a host with this setting receives such leadership.
+	BalanceLeaders bool
 }
 
 // DefaultHeartbeat is the default of Config.Heartbeat.

@@ -47,9 +47,13 @@ type Stats struct {
 	// Peers is the number of other hosts, and ReachablePeers the number of those that respond.
 	Peers          int
 	ReachablePeers int
+	// SlowDisk is the result of Core.SlowDisk.
+	SlowDisk bool
 
 	// Elections counts the campaigns for which the host was nominated.
 	Elections uint64
+	// Handovers counts the transfers of leadership that the host began because of Config.BalanceLeaders.
+	Handovers uint64
 	// Proposals counts the accepted calls of Propose, and Retries the times that one was proposed
 	// again in a later term.
 	Proposals uint64
@@ -103,6 +107,11 @@ type Core struct {
 	resigned   []resignation
 	departed   []departure
 	unknown    unknownGroups
+
+	// These fields are used only with Config.BalanceLeaders.
+	disk      diskWatch
+	handovers []*group // the groups that have a handover
+	scanned   int      // the index in groups that was last examined for a handover
 
 	serial    uint64 // the last number given to a request, a nomination or a frame
 	merger    wire.Merger
@@ -230,8 +239,7 @@ func (c *Core) TransferLeadership(now time.Duration, id ID, to fabric.MemberID) 
 		return err
 	}
 
-	c.touch(g)
-	c.guard(g, func() { g.node.TransferLeader(uint64(to)) })
+	c.transfer(g, to)
 	return g.err
 }
 
@@ -259,6 +267,7 @@ func (c *Core) Stats() Stats {
 	s.Groups = len(c.groups)
 	s.Peers = len(c.peers)
 	s.Stopped = len(c.stopped)
+	s.SlowDisk = c.SlowDisk()
 
 	for _, g := range c.groups {
 		if g.election != nil {
@@ -355,6 +364,7 @@ func (c *Core) Ready(now time.Duration) (batch []Ready) {
 		// A group in the batch stays marked as dirty, and Advance puts it back into the list.
 		if ok {
 			batch = append(batch, c.withNotices(g, &rd))
+			c.disk.writing = c.disk.writing || (rd.MustSync && c.cfg.BalanceLeaders)
 			size += dataSize(rd.Entries) + dataSize(rd.CommittedEntries) + len(rd.Snapshot.GetData())
 		} else {
 			g.dirty = false
@@ -382,6 +392,7 @@ func dataSize(entries []*raftpb.Entry) (n int) {
 func (c *Core) Advance(now time.Duration) {
 	c.now = now
 	c.measureBatch()
+	c.measureWrite()
 
 	for _, s := range c.batch {
 		g := s.group

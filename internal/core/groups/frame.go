@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -34,6 +35,7 @@ const (
 
 	kindExclusion = 6 // the term and the index of an entry, see removal.go
 	kindStranded  = 7 // the serial number of a status, see stranded.go
+	kindHost      = 8 // see hostReport.append; it belongs to no group
 )
 
 var errMalformed = errors.New("malformed frame: check that all hosts run the same version")
@@ -309,6 +311,11 @@ func (c *Core) Receive(now time.Duration, from fabric.MemberID, body []byte) err
 		payload := r.bytes(r.uvarint())
 		if r.failed {
 			return errMalformed
+		}
+
+		if kind[0] == kindHost {
+			first = cmp.Or(first, c.receiveHostReport(p, payload))
+			continue
 		}
 
 		g := c.byID[id]

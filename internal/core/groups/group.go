@@ -57,6 +57,10 @@ type group struct {
 
 	notices notices
 
+	pinnedTerm    uint64    // the term whose leadership the program has transferred to this replica
+	handover      *handover // nil unless the group is in Core.handovers
+	handoverPause pause
+
 	followers []follower    // empty unless the replica leads
 	tickAt    time.Duration // when the leader is ticked next, or never
 	ticks     int           // the ticks since the last sign of progress
@@ -233,6 +237,9 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 		if g.abstains() {
 			return nil
 		}
+		if h.Type == raftpb.MsgTimeoutNow {
+			g.noteTransfer(m)
+		}
 
 	case raftpb.MsgReadIndex:
 		if !c.readable(g) {
@@ -314,6 +321,8 @@ func (c *Core) send(g *group, m *raftpb.Message) {
 	case raftpb.MsgSnap:
 		c.queueSnapshot(g, fabric.MemberID(m.GetTo()))
 		return
+	case raftpb.MsgTimeoutNow:
+		g.markHandover(m)
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 		// The leader sleeps only when its followers have confirmed the commit index. Raft ignores
 		// this field in responses.

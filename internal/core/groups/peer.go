@@ -22,6 +22,7 @@ type peer struct {
 	beatDue     bool          // a control frame must be sent even if it is empty
 
 	awaitedUntil time.Duration // see startTicks
+	fitness      fitness
 
 	control  []byte // the control frame that is being filled, or nil
 	backlogs map[*group]*backlog
@@ -162,6 +163,10 @@ func (c *Core) checkPeers() {
 			c.updatePeer(p)
 		}
 	}
+
+	if beat && c.cfg.BalanceLeaders {
+		c.balance()
+	}
 }
 
 func (c *Core) setStalled(stalled bool) {
@@ -188,6 +193,7 @@ func (c *Core) updatePeer(p *peer) {
 		// Raft and the proposers repeat whatever is still needed when the peer returns.
 		clear(p.backlogs)
 		p.turns = nil
+		p.fitness.set(c.now, false)
 	}
 
 	for _, g := range c.groups {

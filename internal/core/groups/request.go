@@ -306,7 +306,7 @@ func (c *Core) submit(g *group) {
 // leaderTerm returns the term in which g.lead leads, or zero if requests must wait for a leader.
 func (c *Core) leaderTerm(g *group) uint64 {
 	doubted := g.doubt && g.lead != c.cfg.Self
-	if g.lead == 0 || g.election != nil || doubted {
+	if g.lead == 0 || g.election != nil || doubted || g.handsOver() {
 		return 0
 	}
 

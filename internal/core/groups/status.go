@@ -64,13 +64,19 @@ func (s *status) deniesLeading(term uint64) bool {
 	return s.flags&flagCandidate == 0
 }
 
-// standing returns the standing of a host with this status. The rank is the SplitMix64 finalizer of
-// the group and the host, so each host comes first in an equal share of its groups.
+// standing returns the standing of a host with this status.
 func (s *status) standing(id ID, host fabric.MemberID) election.Standing {
+	// A Standing prefers the lower number.
+	return election.Standing{LastTerm: s.lastTerm, LastIndex: s.lastIndex, Rank: ^rank(id, host)}
+}
+
+// rank returns the SplitMix64 finalizer of the group and the host, so each host has the highest rank in
+// an equal share of its groups.
+func rank(id ID, host fabric.MemberID) uint64 {
 	x := uint64(id)*0x9e3779b97f4a7c15 ^ uint64(host)*0xd1b54a32d192ed03
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
-	return election.Standing{LastTerm: s.lastTerm, LastIndex: s.lastIndex, Rank: x ^ x>>31}
+	return x ^ x>>31
 }
 
 // sendStatus queues an encoded status for a peer.

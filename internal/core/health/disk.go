@@ -5,13 +5,15 @@ import (
 	"time"
 )
 
+// A disk is slow if the median of its last SyncSamples samples reaches SlowSync. It is slow by
+// comparison if it also takes SlowFactor times as long as a peer's.
 const (
-	// A disk is slow if the median of its last syncSamples samples reaches slowSync. It is slow by
-	// comparison if it also takes slowFactor times as long as a peer's.
-	syncSamples = 5
-	slowSync    = 50 * time.Millisecond
-	slowFactor  = 4
+	SyncSamples = 5
+	SlowSync    = 50 * time.Millisecond
+	SlowFactor  = 4
+)
 
+const (
 	// overdueAfter is the wait for a write after which the peers are asked to prove that their own disks
 	// work. A write is such proof for proofLifetime after it began. That is well below stuckAfter, so the
 	// proof concerns a time at which this member's disk was already hung.
@@ -41,7 +43,7 @@ type diskWatch struct {
 	// wait is Disk.Pending in running time.
 	wait time.Duration
 	// samples holds the mean duration of the syncs between two updates, newest first. Missing ones are zero.
-	samples [syncSamples]time.Duration
+	samples [SyncSamples]time.Duration
 	median  time.Duration
 	// activeAt is when a sync last returned or a probe was requested.
 	activeAt time.Duration
@@ -57,7 +59,7 @@ func (w *diskWatch) observe(c *runClock, d Disk) {
 
 		sorted := w.samples
 		slices.Sort(sorted[:])
-		w.median = sorted[syncSamples/2]
+		w.median = sorted[SyncSamples/2]
 	}
 	w.last = d
 }
@@ -68,7 +70,7 @@ func (w *diskWatch) forget() {
 	w.median = 0
 }
 
-func (w *diskWatch) slow() bool { return w.median >= slowSync }
+func (w *diskWatch) slow() bool { return w.median >= SlowSync }
 
 func (w *diskWatch) overdue() bool { return w.wait >= overdueAfter }
 
@@ -81,7 +83,7 @@ func (w *diskWatch) proven() bool {
 func (w *diskWatch) undecided() bool {
 	newest := w.samples[0]
 	tooFew := newest > 0 && w.median == 0
-	return tooFew || (newest >= slowSync) != w.slow()
+	return tooFew || (newest >= SlowSync) != w.slow()
 }
 
 // requestProbe reports whether the disk must be probed now. asked is set if a peer wants proof.

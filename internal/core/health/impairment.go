@@ -69,7 +69,7 @@ func (m *Monitor) hasEvidence(p *peer, symptom Symptoms) bool {
 	case DiskSlow:
 		// A peer that has just started or defragmented has no median yet.
 		settled := p.report.Sync > 0 && !p.report.doubtsDisk
-		return settled && slowFactor*p.report.Sync <= m.disk.median
+		return settled && SlowFactor*p.report.Sync <= m.disk.median
 	case ApplyStalled:
 		stuckToo := p.report.cannotApply || p.report.doubtsDisk
 		return p.report.Applied >= m.behind.index && !stuckToo
@@ -82,5 +82,5 @@ func (m *Monitor) hasEvidence(p *peer, symptom Symptoms) bool {
 // isRefuted reports whether p has turned out to be hardly better. An impairment begins only with evidence,
 // but does not end merely because the evidence is no longer fresh.
 func (m *Monitor) isRefuted(p *peer, symptom Symptoms) bool {
-	return symptom == DiskSlow && m.disk.slow() && slowFactor/2*p.report.Sync > m.disk.median
+	return symptom == DiskSlow && m.disk.slow() && SlowFactor/2*p.report.Sync > m.disk.median
 }
