@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -46,6 +47,8 @@ type replica struct {
 	values  []string
 	reads   []raft.ReadState
 	err     error // from the last Ready
+	soft    raft.SoftState
+	removed bool // a Ready has reported the replica's removal
 }
 
 // A member is a host and its program. Its replicas survive a restart.
@@ -62,6 +65,9 @@ type member struct {
 
 	mu       sync.Mutex // guards replicas and their fields
 	replicas map[GroupID]*replica
+	unknown  map[GroupID]fabric.MemberID // the latest UnknownFrom of each group
+
+	writeTime atomic.Int64 // how long a batch with MustSync takes, in nanoseconds
 }
 
 // newCluster starts the hosts 1 to n on an in-memory network. It must be called in a synctest
@@ -93,6 +99,7 @@ func newClusterOn(t *testing.T, n uint64, listen listenFunc, configure func(*Con
 			listen:   listen,
 			disk:     make(chan struct{}, 1),
 			replicas: map[GroupID]*replica{},
+			unknown:  map[GroupID]fabric.MemberID{},
 		}
 	}
 
@@ -175,9 +182,17 @@ func (m *member) holdDisk() (release func()) {
 func (m *member) serve() {
 	defer close(m.done)
 	for batch := range m.Ready() {
+		if slices.ContainsFunc(batch, func(rd Ready) bool { return rd.MustSync }) {
+			time.Sleep(time.Duration(m.writeTime.Load()))
+		}
+
 		release := m.holdDisk()
 		m.mu.Lock()
 		for _, rd := range batch {
+			if rd.UnknownFrom != 0 {
+				m.unknown[rd.Group] = rd.UnknownFrom
+				continue
+			}
 			if err := m.handle(m.replicas[rd.Group], rd); err != nil && !errors.Is(err, ErrStopped) {
 				m.t.Errorf("host %d, group %d: %v", m.cfg.ID, rd.Group, err)
 			}
@@ -190,6 +205,10 @@ func (m *member) serve() {
 
 func (m *member) handle(r *replica, rd Ready) (err error) {
 	r.err = rd.Err
+	r.removed = r.removed || rd.Removed
+	if rd.SoftState != nil {
+		r.soft = *rd.SoftState
+	}
 	if s := rd.Snapshot; !raft.IsEmptySnap(s) {
 		if r.files != nil {
 			s = &raftpb.Snapshot{Metadata: s.Metadata, Data: r.files.Take(s.Data)}
@@ -222,7 +241,11 @@ func (m *member) handle(r *replica, rd Ready) (err error) {
 			return err
 		}
 	}
-	return nil
+
+	if rd.SnapshotNeeded {
+		_, err = r.log.CreateSnapshot(r.applied, r.conf, []byte(strings.Join(r.values, " ")))
+	}
+	return err
 }
 
 // proposeAll proposes value in the groups below n.

@@ -276,6 +276,11 @@ func (c *Core) elect(g *group) {
 		e.failures++
 	}
 
+	// A request for a vote may be processed after its sender has become unreachable.
+	if e := g.election; e != nil && e.pledge.given() && !c.reachable(e.pledge.nominee) {
+		e.release()
+	}
+
 	// The old leader may be back, but others rely on the pledge until it ends. If this replica took
 	// another entry from that leader, raft could refuse its vote to the nominee that it has endorsed.
 	if c.hasLeader(g) && !g.election.fences(g.term) {
