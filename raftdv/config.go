@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/core/library"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -118,13 +119,12 @@ const (
 
 const (
 	defaultTickInterval      = 100 * time.Millisecond
-	defaultRetryTimeout      = 10 * time.Second
 	defaultConfChangeTimeout = 30 * time.Second
 )
 
 func (c Config) withDefaults(rc *raft.Config) Config {
 	c.TickInterval = cmp.Or(c.TickInterval, defaultTickInterval)
-	c.RetryTimeout = cmp.Or(c.RetryTimeout, defaultRetryTimeout)
+	c.RetryTimeout = cmp.Or(c.RetryTimeout, library.DefaultRetryTimeout)
 	c.ConfChangeTimeout = cmp.Or(c.ConfChangeTimeout, defaultConfChangeTimeout)
 	c.DisableRetry = c.DisableRetry || rc.DisableProposalForwarding
 	return c

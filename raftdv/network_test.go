@@ -2,6 +2,7 @@ package raftdv
 
 import (
 	"crypto/tls"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/keepalive"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
@@ -37,7 +39,7 @@ func overTLS(config *tls.Config) func(*testMember, *mesh.Config) {
 }
 
 // overGRPC gives each run of a member a gRPC server and client connections, which end with it.
-func overGRPC(c *testCluster, config *tls.Config) func(*testMember, *mesh.Config) {
+func overGRPC(c *testCluster, config *tls.Config, opts ...grpc.ServerOption) func(*testMember, *mesh.Config) {
 	creds := credentials.NewTLS(config)
 	reconnect := grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1, MaxDelay: 50 * time.Millisecond},
@@ -53,7 +55,7 @@ func overGRPC(c *testCluster, config *tls.Config) func(*testMember, *mesh.Config
 			must(c.t, err)
 			clients[addr] = cc
 		}
-		server := grpc.NewServer(grpc.Creds(creds))
+		server := grpc.NewServer(append(opts, grpc.Creds(creds))...)
 		n.Listener = grpcconn.Listen(server)
 		n.Dial = grpcconn.Dialer(func(addr string) (grpc.ClientConnInterface, error) { return clients[addr], nil })
 		go server.Serve(socket)
@@ -91,6 +93,28 @@ func TestClusterFailsOverAndSendsSnapshotOnEveryNetwork(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestMaxConnectionAgeOfGRPCCausesNoElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		age := keepalive.ServerParameters{MaxConnectionAge: 3 * time.Second, MaxConnectionAgeGrace: time.Second}
+		c := newCluster(t, Config{})
+		c.connect = overGRPC(c, mutualTLS(), grpc.KeepaliveParams(age))
+		c.start(3)
+		before := c.members[1].Status().GetTerm()
+
+		var slowest time.Duration
+		for i := range uint64(100) {
+			began := time.Now()
+			c.write(1+i%3, fmt.Sprint(i))
+			slowest = max(slowest, time.Since(began))
+			time.Sleep(100 * time.Millisecond)
+		}
+
+		if after := c.members[1].Status().GetTerm(); after != before || slowest > 50*time.Millisecond {
+			t.Errorf("the term went from %d to %d, and the slowest write took %v", before, after, slowest)
+		}
+	})
 }
 
 // checkRecoveryFromSnapshot restarts member 1, which has missed the write "after", and checks that

@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/library"
 	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/internal/transport/raftlog"
 )
 
 // A Node is a raft.Node that is connected to the other members of its cluster. It sends and
@@ -25,7 +26,7 @@ import (
 type Node struct {
 	cfg       Config
 	storage   raft.Storage
-	logger    *slog.Logger // for the failure that stops the node
+	logger    *slog.Logger // for the failure that stops the node, and for raft if it has no logger
 	raft      raft.Node
 	transport *transport.Transport
 	cluster   *cluster
@@ -142,6 +143,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	// A leader that is no longer a voter would answer reads alone if one voter remains.
 	c.StepDownOnRemoval = true
 	c.MaxSizePerMsg = min(c.MaxSizePerMsg, MaxProposal)
+	c.Logger = raftlog.NewLimiter(n.logger).Wrap(c.Logger)
 	c.Storage = library.Placeholders{Storage: n.storage}
 	n.raft, err = startRaft(&c, newRaft)
 	if err != nil {

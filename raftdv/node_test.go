@@ -475,3 +475,26 @@ func TestStopUnderLoadEndsCallsAndDuplicatesNoProposal(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyLeaderAcceptsProposalsWithoutForwarding(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3, Config{})
+		for _, id := range []uint64{2, 3, 1} {
+			c.members[id].stop()
+			c.run(c.members[id], func(rc *raft.Config, cfg Config) (*Node, error) {
+				rc.DisableProposalForwarding = true
+				return RestartNode(rc, cfg)
+			})
+		}
+		time.Sleep(5 * time.Second)
+
+		lead := c.members[1].Status().Lead
+		if err := c.members[lead%3+1].Propose(t.Context(), []byte("follower")); err != raft.ErrProposalDropped {
+			t.Errorf("Propose at a follower returned %v, want ErrProposalDropped", err)
+		}
+		c.write(lead, "leader")
+		if c.members[lead].count("follower") != 0 {
+			t.Error("the follower's proposal was committed")
+		}
+	})
+}

@@ -2,7 +2,6 @@ package raftdv
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"hash/maphash"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/core/library"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -17,8 +17,14 @@ import (
 // raft.Config.MaxSizePerMsg to this value, because the network could not carry a much larger message.
 const MaxProposal = 16 << 20
 
-// ErrTooLarge is returned, possibly wrapped, for a proposal that exceeds [MaxProposal].
-var ErrTooLarge = errors.New("raftdv: the proposal is too large: split it")
+// These errors are returned, possibly wrapped, for a request that exceeds a limit. Package multiraft has
+// the same ones.
+var (
+	// ErrTooLarge means that a proposal exceeds [MaxProposal].
+	ErrTooLarge = library.ErrTooLarge
+	// ErrBusy means that 65,536 reads are pending.
+	ErrBusy = library.ErrBusy
+)
 
 // Propose proposes that data be appended to the log. As with raft.Node.Propose, it blocks while
 // there is no leader, returns before the entry is committed, and keeps data, which must not be
@@ -32,6 +38,9 @@ var ErrTooLarge = errors.New("raftdv: the proposal is too large: split it")
 // A proposal can still be lost, so the program needs a timeout. In particular, it is not retried if
 // data is empty, if it may be contained in a snapshot that this member receives, or if another
 // proposal with the same data is in flight. Include a request ID in data to avoid the last case.
+//
+// With raft.Config.DisableProposalForwarding, nothing is retried, and a member that does not lead returns
+// raft.ErrProposalDropped.
 func (n *Node) Propose(ctx context.Context, data []byte) error {
 	return n.propose(ctx, transport.Proposal{
 		Entry:   &raftpb.Entry{Data: data},
@@ -77,7 +86,7 @@ func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) err
 // propose proposes p, whose field Until it sets.
 func (n *Node) propose(ctx context.Context, p transport.Proposal) error {
 	if size := len(p.Entry.Data); size > MaxProposal {
-		return fmt.Errorf("%w (%d bytes exceed the limit of %d)", ErrTooLarge, size, MaxProposal)
+		return fmt.Errorf("raftdv: entry of %d bytes exceeds the limit of %d: %w", size, MaxProposal, ErrTooLarge)
 	}
 
 	// The transport would queue the proposal until there is a leader, but would not keep the order.

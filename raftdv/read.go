@@ -25,7 +25,7 @@ const (
 //
 // The request is repeated if it is lost or the leader changes, until the deadline of ctx or, if it
 // has none, for Config.RetryTimeout. It is answered at most once. ReadIndex returns an error if ctx
-// is done, if the node has stopped, or if 65,536 reads are pending.
+// is done or the node has stopped, and [ErrBusy] if 65,536 reads are pending.
 func (n *Node) ReadIndex(ctx context.Context, rctx []byte) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -42,8 +42,7 @@ func (n *Node) ReadIndex(ctx context.Context, rctx []byte) error {
 		return err
 	}
 	if r.pending == maxReads {
-		return fmt.Errorf("raftdv: %d reads are pending: "+
-			"wait for their ReadStates, or share one among several reads", maxReads)
+		return fmt.Errorf("raftdv: %d reads are pending: %w", maxReads, ErrBusy)
 	}
 
 	r.pending++

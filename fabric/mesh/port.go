@@ -56,8 +56,15 @@ type ProcessWatcher interface {
 	Unavailable(peer fabric.MemberID, why error)
 }
 
+// A ListenerWatcher is a handler that also learns when the port can accept no more connections.
+type ListenerWatcher interface {
+	// ListenerFailed reports that the listener has failed, and not because of Close. The existing
+	// connections remain. The method must not block or close the port.
+	ListenerFailed(err error)
+}
+
 // Open starts a member, and connects it to cfg.Peers in the background. h receives the port's input,
-// possibly before Open returns, and may also implement [ProcessWatcher].
+// possibly before Open returns, and may also implement [ProcessWatcher] and [ListenerWatcher].
 //
 // A fabric that cannot be opened is skipped, with a warning in the log. Open fails if cfg is invalid,
 // if the member cannot listen, or if none of the fabrics can be opened.
@@ -75,10 +82,15 @@ func Open(self Identity, cfg Config, h fabric.Handler) (*Port, error) {
 	p.watcher, _ = h.(ProcessWatcher)
 	p.peers.Store(&map[fabric.MemberID]*portPeer{})
 
-	links, err := NewLinks(cfg, LinksConfig{
+	program := LinksConfig{
 		Identity: self,
 		Receiver: func(f *Fabric) fabric.Handler { return &receiver{port: p, fabric: f} },
-	})
+	}
+	if w, ok := h.(ListenerWatcher); ok {
+		program.ListenerFailed = w.ListenerFailed
+	}
+
+	links, err := NewLinks(cfg, program)
 	if err != nil {
 		return nil, fmt.Errorf("mesh: %w", err)
 	}

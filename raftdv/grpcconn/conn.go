@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,7 +27,7 @@ type stream interface {
 	RecvMsg(m any) error
 }
 
-// A conn is a net.Conn over a gRPC stream. The methods of a stream cannot be interrupted, so they run
+// A conn is a net.Conn over gRPC streams. The methods of a stream cannot be interrupted, so they run
 // on the goroutines send and receive. A net.Pipe in each direction connects those to Write and Read,
 // and provides the deadlines.
 type conn struct {
@@ -52,42 +53,55 @@ func newConn(local, remote net.Addr, abort func()) *conn {
 	return c
 }
 
-// send copies what is written to s until either is closed.
-func (c *conn) send(s stream) {
+// send copies what is written to s and its successors, until the connection is closed or breaks. It
+// returns the call that it has used last.
+func (c *conn) send(s *call) *call {
 	defer c.written.Close()
 
 	buf := make([]byte, maxChunk)
 	for {
 		n, err := c.written.Read(buf)
-		if err != nil {
-			return
+		switch {
+		case err == nil:
+			// gRPC's tracing may read a message after SendMsg has returned, so buf cannot be passed.
+			// An empty message would announce the next call.
+			if n > 0 {
+				err = s.SendMsg(wrapperspb.Bytes(bytes.Clone(buf[:n])))
+			}
+		case errors.Is(err, os.ErrDeadlineExceeded):
+			// The deadline is reset first, so that the signal for a further call is not lost.
+			_ = c.written.SetReadDeadline(time.Time{})
+			s, err = sendOnNewest(s)
 		}
 
-		// gRPC's tracing may read a message after SendMsg has returned, so buf cannot be passed.
-		chunk := wrapperspb.Bytes(bytes.Clone(buf[:n]))
-		if err := s.SendMsg(chunk); err != nil {
-			return
+		if err != nil {
+			return s
 		}
 	}
 }
 
-// receive passes the data from s to Read until s ends. After Close, it discards the data.
-func (c *conn) receive(s stream) {
+// receive passes the data from s and its successors to Read, until a call ends without a successor.
+// After Close, it discards the data.
+func (c *conn) receive(s *call) {
 	// Once the stream has ended, neither Read nor Write may block.
 	defer c.received.Close()
 	defer c.written.Close()
 
-	for {
+	var err error
+	for err == nil {
 		var m wrapperspb.BytesValue
-		if err := s.RecvMsg(&m); err != nil {
-			if err != io.EOF {
-				c.failure.Store(new(fmt.Errorf("grpcconn: connection to %s broke: %w", c.remote, err)))
-			}
-			return
-		}
-		if len(m.Value) > 0 {
+		err = s.RecvMsg(&m)
+		switch {
+		case err != nil:
+		case len(m.Value) > 0:
 			_, _ = c.received.Write(m.Value) // This fails only after Close.
+		default:
+			s, err = receiveOnNext(s)
 		}
+	}
+
+	if err != io.EOF {
+		c.failure.Store(new(fmt.Errorf("grpcconn: connection to %s broke: %w", c.remote, err)))
 	}
 }
 

@@ -31,13 +31,13 @@ type server struct {
 }
 
 // startServer starts a server on an in-memory network.
-func startServer(t *testing.T, network *memnet.Network) *server {
+func startServer(t *testing.T, network *memnet.Network, opts ...grpc.ServerOption) *server {
 	t.Helper()
 	socket, err := network.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return serve(t, socket, grpc.WithContextDialer(network.Dial))
+	return serve(t, grpc.NewServer(opts...), socket, grpc.WithContextDialer(network.Dial))
 }
 
 // startTCPServer starts a server on a socket of the operating system.
@@ -47,12 +47,12 @@ func startTCPServer(t *testing.T) *server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return serve(t, socket)
+	return serve(t, grpc.NewServer(), socket)
 }
 
-func serve(t *testing.T, socket net.Listener, opts ...grpc.DialOption) *server {
+func serve(t *testing.T, on *grpc.Server, socket net.Listener, opts ...grpc.DialOption) *server {
 	t.Helper()
-	s := &server{Server: grpc.NewServer(), addr: socket.Addr().String()}
+	s := &server{Server: on, addr: socket.Addr().String()}
 	grpc_health_v1.RegisterHealthServer(s, health.NewServer())
 	s.listener = Listen(s)
 	go s.Serve(socket)

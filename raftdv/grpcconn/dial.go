@@ -23,6 +23,9 @@ import (
 // addr may have been announced by any client that can call [Method], so clientConn should return an
 // error for a host to which it would not send its credentials. This package never closes the result.
 // opts apply to every call of [Method].
+//
+// A connection outlasts the server's MaxConnectionAge only if the result of clientConn has the method
+// WaitForStateChange of *grpc.ClientConn, and leads to no other server.
 func Dialer(
 	clientConn func(addr string) (grpc.ClientConnInterface, error), opts ...grpc.CallOption,
 ) func(ctx context.Context, addr string) (net.Conn, error) {
@@ -31,22 +34,46 @@ func Dialer(
 		if err != nil {
 			return nil, fmt.Errorf("grpcconn: get the client connection for %s: %w", addr, err)
 		}
-		s, cancel, err := open(ctx, cc, opts)
+
+		c, err := dial(ctx, addr, cc, opts)
 		if err != nil {
 			return nil, fmt.Errorf("grpcconn: dial %s: %w", addr, markRefused(err))
 		}
-
-		c := newConn(unknownAddress, address(addr), cancel)
-		go func() {
-			defer cancel()
-			c.receive(s)
-		}()
-		go func() {
-			c.send(s)
-			_ = s.CloseSend() // It always returns nil. The server responds by ending the stream.
-		}()
 		return c, nil
 	}
+}
+
+// dial opens a connection, which outlives ctx.
+func dial(ctx context.Context, addr string, cc grpc.ClientConnInterface, opts []grpc.CallOption) (*conn, error) {
+	own, cancel := context.WithCancel(context.Background())
+	detach := context.AfterFunc(ctx, cancel)
+
+	open := opener(cc, opts)
+	s, token, err := open(own)
+	if detached := detach(); !detached {
+		// ctx has ended, and cancels the stream even if it was accepted.
+		err = ctx.Err()
+	}
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+
+	c := newConn(unknownAddress, address(addr), cancel)
+	first := newCall(s)
+	go func() {
+		defer cancel()
+		c.receive(first)
+	}()
+	go func() {
+		last := c.send(first).stream.(grpc.ClientStream)
+		_ = last.CloseSend() // It always returns nil. The server responds by ending the stream.
+	}()
+
+	if w, ok := cc.(stateWatcher); ok {
+		go c.follow(own, w, first, token, open)
+	}
+	return c, nil
 }
 
 // markRefused makes err match syscall.ECONNREFUSED if it shows that no member is listening. gRPC
@@ -60,29 +87,20 @@ func markRefused(err error) error {
 	return err
 }
 
-// open starts a call and waits until the server has accepted it. The stream outlives ctx, and must be
-// released with cancel.
-func open(
-	ctx context.Context, cc grpc.ClientConnInterface, opts []grpc.CallOption,
-) (_ grpc.ClientStream, cancel func(), err error) {
-	own, cancel := context.WithCancel(context.Background())
-	detach := context.AfterFunc(ctx, cancel)
+// An openFunc starts a call that lasts until ctx is done, and waits until the server has accepted it.
+type openFunc func(ctx context.Context) (s grpc.ClientStream, token string, err error)
 
+func opener(cc grpc.ClientConnInterface, opts []grpc.CallOption) openFunc {
 	desc := &grpc.StreamDesc{StreamName: methodName, ServerStreams: true, ClientStreams: true}
-	s, err := cc.NewStream(own, desc, Method, opts...)
-	if err == nil {
-		// NewStream does not wait for the server, whose first message confirms the connection.
-		err = s.RecvMsg(new(wrapperspb.BytesValue))
-	}
+	return func(ctx context.Context) (grpc.ClientStream, string, error) {
+		s, err := cc.NewStream(ctx, desc, Method, opts...)
+		if err != nil {
+			return nil, "", err
+		}
 
-	detached := detach()
-	if !detached {
-		// ctx has ended, and cancels the stream even if it was accepted.
-		err = ctx.Err()
+		// NewStream does not wait for the server, whose first message confirms the connection.
+		var token wrapperspb.BytesValue
+		err = s.RecvMsg(&token)
+		return s, string(token.Value), err
 	}
-	if err != nil {
-		cancel()
-		return nil, nil, err
-	}
-	return s, cancel, nil
 }

@@ -3,19 +3,21 @@ package grpcconn
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"net"
 	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
 // Method is the full name of the gRPC method that carries the connections, as interceptors see it. It
-// streams google.protobuf.BytesValue messages in both directions. The server's first message is empty,
-// and means that the connection has been accepted.
+// streams google.protobuf.BytesValue messages in both directions. The server's first message means that
+// the call has been accepted. A call with the metadata key "raftdv-connection" continues an earlier one.
 const Method = "/" + serviceName + "/" + methodName
 
 const (
@@ -33,7 +35,11 @@ const stoppedMessage = "the raftdv member on this server has stopped"
 // stops s nor closes accepted connections. Stopping s breaks the connections but does not close the
 // listener. The listener and its connections are safe for concurrent use.
 func Listen(s grpc.ServiceRegistrar) net.Listener {
-	l := &listener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	l := &listener{
+		conns:  make(chan net.Conn),
+		closed: make(chan struct{}),
+		open:   map[string]*acceptedConn{},
+	}
 	s.RegisterService(&grpc.ServiceDesc{
 		ServiceName: serviceName,
 		HandlerType: (*net.Listener)(nil),
@@ -51,39 +57,101 @@ type listener struct {
 	conns  chan net.Conn
 	closed chan struct{}
 	once   sync.Once
+
+	mu   sync.Mutex               // guards open, and the field newest of its elements
+	open map[string]*acceptedConn // by token
+}
+
+// An acceptedConn is the server's end of a connection.
+type acceptedConn struct {
+	*conn
+	ended  <-chan struct{} // closed when all its calls are to end
+	newest *call
 }
 
 // serve handles one call. The stream ends when it returns.
 func (l *listener) serve(_ any, s grpc.ServerStream) error {
+	call := newCall(s)
+	var c *acceptedConn
+	var err error
+	if tokens := metadata.ValueFromIncomingContext(s.Context(), tokenKey); len(tokens) > 0 {
+		c, err = l.resume(call, tokens[0])
+	} else {
+		c, err = l.begin(s.Context(), call)
+	}
+	if err != nil {
+		return err
+	}
+
+	for _, left := range []chan struct{}{call.sent, call.read} {
+		select {
+		case <-left:
+		case <-c.ended:
+		case <-s.Context().Done():
+		}
+	}
+	return nil
+}
+
+// begin passes a new connection to Accept. ctx is the context of its first call.
+func (l *listener) begin(ctx context.Context, first *call) (*acceptedConn, error) {
 	var local, remote net.Addr = unknownAddress, unknownAddress
-	if p, ok := peer.FromContext(s.Context()); ok {
+	if p, ok := peer.FromContext(ctx); ok {
 		local = cmp.Or(p.LocalAddr, local)
 		remote = cmp.Or(p.Addr, remote)
 	}
 
-	ctx, end := context.WithCancel(context.Background())
-	defer end()
-	c := newConn(local, remote, end)
+	token := rand.Text()
+	ended := make(chan struct{})
+	end := func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.open, token)
+		close(ended)
+	}
+	c := &acceptedConn{conn: newConn(local, remote, end), ended: ended, newest: first}
+	l.mu.Lock()
+	l.open[token] = c
+	l.mu.Unlock()
+
 	select {
-	case l.conns <- c:
+	case l.conns <- c.conn:
 	case <-l.closed:
-		return status.Error(codes.Unavailable, stoppedMessage)
-	case <-s.Context().Done():
-		return status.FromContextError(s.Context().Err()).Err()
-	}
-
-	go c.receive(s)
-	go func() {
-		defer end()
-		_ = s.SendMsg(new(wrapperspb.BytesValue)) // If the stream is broken, receive reports it.
-		c.send(s)
-	}()
-
-	select {
+		c.abort()
+		return nil, status.Error(codes.Unavailable, stoppedMessage)
 	case <-ctx.Done():
-	case <-s.Context().Done():
+		c.abort()
+		return nil, status.FromContextError(ctx.Err()).Err()
 	}
-	return nil
+
+	_ = first.SendMsg(wrapperspb.Bytes([]byte(token))) // If the stream is broken, receive reports it.
+	go c.receive(first)
+	go func() {
+		defer c.abort()
+		c.send(first)
+	}()
+	return c, nil
+}
+
+// resume moves the connection with the given token to a new call, even if the listener is closed.
+func (l *listener) resume(next *call, token string) (*acceptedConn, error) {
+	l.mu.Lock()
+	c := l.open[token]
+	l.mu.Unlock()
+	if c == nil {
+		return nil, status.Error(codes.NotFound, "this server does not have the connection that the call continues")
+	}
+
+	// The confirmation must precede the connection's data.
+	if err := next.SendMsg(wrapperspb.Bytes([]byte(token))); err != nil {
+		return nil, err
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c.replace(c.newest, next)
+	c.newest = next
+	return c, nil
 }
 
 func (l *listener) Accept() (net.Conn, error) {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,7 +22,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/groups"
+	"github.com/raftdv/dv/internal/core/library"
 	"github.com/raftdv/dv/internal/transport/datadir"
+	"github.com/raftdv/dv/internal/transport/raftlog"
 )
 
 // A GroupID identifies a raft group. It must be the same on all hosts.
@@ -49,8 +52,8 @@ type Ready struct {
 	UnknownFrom fabric.MemberID
 }
 
-// DefaultRetryTimeout is how long a proposal or read is retried if its context has no deadline.
-const DefaultRetryTimeout = 10 * time.Second
+// MaxProposal is the size of the largest proposal, in bytes. It equals raftdv.MaxProposal.
+const MaxProposal = 16 << 20
 
 // The methods of Host return these errors, possibly wrapped. Test for them with errors.Is.
 var (
@@ -61,11 +64,12 @@ var (
 	// ErrGroupExists means that the host already has a replica of the group.
 	ErrGroupExists = groups.ErrGroupExists
 	// ErrBusy means that the group has 4,096 outstanding proposals, or as many reads, on this host.
+	// It is raftdv.ErrBusy.
 	ErrBusy = groups.ErrBusy
 	// ErrNotLearner means that a configuration change makes a voter of a host that is not a learner
 	// in the configuration that this host has applied.
 	ErrNotLearner = groups.ErrNotLearner
-	// ErrTooLarge means that a proposal exceeds 1,023 KiB.
+	// ErrTooLarge means that a proposal exceeds MaxProposal. It is raftdv.ErrTooLarge.
 	ErrTooLarge = groups.ErrTooLarge
 	// ErrReplicaStopped means that the host has stopped its replica of the group; see Ready.Err.
 	ErrReplicaStopped = groups.ErrReplicaStopped
@@ -91,6 +95,9 @@ type Config struct {
 	// StallAfter is how long the program may take for one batch before the other hosts take over
 	// the groups that this host leads. The default is 2s.
 	StallAfter time.Duration
+	// RetryTimeout limits the retries of a proposal or read whose context has no deadline. The
+	// default is 10s.
+	RetryTimeout time.Duration
 	// SnapshotRate limits the snapshot data that the host sends to all others together, in bytes per
 	// second. The default is 32 MiB/s, and the minimum is 1 MiB/s.
 	SnapshotRate int
@@ -126,43 +133,56 @@ type Host struct {
 	loads     sync.Map      // from GroupID to *load; written by the loop
 	done      chan struct{} // closed when the loop has exited
 
+	failureLog *slog.Logger // unlike lg, not silent by default
+	raftLogs   *raftlog.Limiter
+
+	ctx     context.Context // its cause is the result of Err
+	cancel  context.CancelCauseFunc
+	stopped chan struct{} // closed when all resources have been released
+
 	// The loop's goroutine (loop.go) owns these fields.
 	core      *groups.Core
 	snapshots snapshots
 	slowDisk  bool         // as last logged
 	final     groups.Stats // may be read once done is closed
 
-	// batchMu guards the fields below, and is held while the loop sends on readyC.
+	// batchMu guards outstanding, and is held while the loop sends on readyC.
 	batchMu     sync.Mutex
 	outstanding bool // a batch has been sent on readyC and not advanced
-	finished    bool // readyC is closed
 
-	// peersMu serializes AddPeer, RemovePeer and Stop, and guards stopped.
-	peersMu sync.Mutex
-	stopped bool
+	peersMu sync.Mutex // serializes AddPeer, RemovePeer and the release of the network
 }
 
 // Start starts a host without groups. It does not wait for the other hosts. It fails if cfg is
 // invalid, if Dir is in use, if the host cannot listen, or if its metrics cannot be
 // registered. Network.Listener is closed in that case.
 func Start(cfg Config) (*Host, error) {
+	self := slog.String("local-member-id", cfg.ID.String())
+	failureLog := cmp.Or(cfg.Network.Logger, slog.Default()).With(self)
+
 	cfg.Network = cfg.Network.WithDefaults()
+	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, library.DefaultRetryTimeout)
 	cfg.SnapshotRate = cmp.Or(cfg.SnapshotRate, defaultSnapshotRate)
 	h := &Host{
-		cfg:     cfg,
-		lg:      cfg.Network.Logger.With(slog.String("local-member-id", cfg.ID.String())),
-		started: clockOrigin(cmp.Or(cfg.Heartbeat, groups.DefaultHeartbeat)),
-		readyC:  make(chan []Ready, 1),
-		calls:   sync.Pool{New: newCall},
-		done:    make(chan struct{}),
+		cfg:        cfg,
+		lg:         cfg.Network.Logger.With(self),
+		failureLog: failureLog,
+		raftLogs:   raftlog.NewLimiter(failureLog),
+		stopped:    make(chan struct{}),
+		started:    clockOrigin(cmp.Or(cfg.Heartbeat, groups.DefaultHeartbeat)),
+		readyC:     make(chan []Ready, 1),
+		calls:      sync.Pool{New: newCall},
+		done:       make(chan struct{}),
 		snapshots: snapshots{
 			pace:  rate.NewLimiter(rate.Limit(cfg.SnapshotRate), snapshotBurst),
 			users: map[GroupID]*storageUsers{},
 		},
 	}
+	h.ctx, h.cancel = context.WithCancelCause(context.Background())
 	h.inbox.init()
 
 	if err := h.open(); err != nil {
+		h.cancel(err)
 		if h.lock != nil {
 			h.lock.Close()
 		}
@@ -173,15 +193,27 @@ func Start(cfg Config) (*Host, error) {
 	}
 	go h.run()
 
-	if cfg.Registerer != nil {
-		c := newCollector(h)
-		if err := cfg.Registerer.Register(c); err != nil {
-			h.Stop()
-			return nil, fmt.Errorf("multiraft: register the metrics of host %s: %w", cfg.ID, err)
-		}
-		h.collector = c
+	err := h.register()
+	go h.supervise()
+	if err != nil {
+		h.Stop()
+		return nil, err
 	}
 	return h, nil
+}
+
+// register exports the host's metrics, if Config.Registerer is set.
+func (h *Host) register() error {
+	if h.cfg.Registerer == nil {
+		return nil
+	}
+
+	c := newCollector(h)
+	if err := h.cfg.Registerer.Register(c); err != nil {
+		return fmt.Errorf("multiraft: register the metrics of host %s: %w", h.cfg.ID, err)
+	}
+	h.collector = c
+	return nil
 }
 
 // core returns the settings of the core.
@@ -204,6 +236,9 @@ func (c *Config) validate() error {
 	errs := []error{core.Validate(), c.Network.Validate()}
 	if c.Dir == "" {
 		errs = append(errs, errors.New("Config.Dir is empty: set a directory that is kept across restarts"))
+	}
+	if c.RetryTimeout < 0 {
+		errs = append(errs, errors.New("RetryTimeout is negative: use a positive duration, or 0 for the default"))
 	}
 	if c.SnapshotRate < minSnapshotRate {
 		errs = append(errs, fmt.Errorf("SnapshotRate is %d: use at least %d bytes per second",
@@ -232,7 +267,7 @@ func (h *Host) open() error {
 	}
 
 	// What arrives from now on waits in the inbox until the loop starts.
-	h.network = network{lg: h.lg, inbox: &h.inbox, transfers: h.newTransfers()}
+	h.network = network{lg: h.lg, inbox: &h.inbox, transfers: h.newTransfers(), fail: h.fail}
 	if err := h.network.open(h.self, h.cfg.Network); err != nil {
 		return err
 	}
@@ -249,28 +284,6 @@ func (h *Host) open() error {
 		h.core.AddPeer(h.now(), id)
 	}
 	return nil
-}
-
-// Stop stops all replicas, closes the connections and the Ready channel, and waits for the host's
-// goroutines to exit. The host does not use any storage afterwards. Further calls do nothing.
-func (h *Host) Stop() {
-	h.peersMu.Lock()
-	defer h.peersMu.Unlock()
-	if h.stopped {
-		return
-	}
-	h.stopped = true
-
-	if h.collector != nil {
-		h.cfg.Registerer.Unregister(h.collector)
-	}
-
-	// The loop uses the network until it exits.
-	h.inbox.close()
-	<-h.done
-	h.snapshots.close()
-	h.network.close()
-	h.lock.Close()
 }
 
 // AddPeer adds another host, or changes its URL. Two hosts communicate
@@ -315,18 +328,30 @@ func (h *Host) RemovePeer(id fabric.MemberID) {
 // cfg.Applied after a restart. The package documentation describes how to create a group.
 //
 // The host sets ID, HeartbeatTick, PreVote and StepDownOnRemoval, and limits MaxSizePerMsg to
-// about 200 KiB. It returns an error for CheckQuorum, ReadOnlyLeaseBased, AsyncStorageWrites and
-// DisableProposalForwarding, and ErrGroupExists if the replica was added and not removed since.
+// 200 KiB. It returns an error for CheckQuorum, ReadOnlyLeaseBased and AsyncStorageWrites, and
+// ErrGroupExists if the replica was added and not removed since. For DisableProposalForwarding, see
+// [Host.Propose].
+//
+// Raft's log lines go to cfg.Logger. If that is nil, they go to Config.Network.Logger, or to slog.Default
+// if there is none. Each line begins with the group's ID. All groups together write at most 200 lines of
+// each level at once, and 20 a second on average.
 func (h *Host) AddGroup(id GroupID, cfg *raft.Config) error {
 	if cfg == nil {
 		return fmt.Errorf("group %d: the raft.Config is nil: pass one with a Storage", id)
 	}
 
+	rc := *cfg
+	rc.Logger = h.raftLogs.WrapGroup(cfg.Logger, uint64(id))
+
 	return h.do(func(c *groups.Core, now time.Duration) error {
-		if err := c.AddGroup(now, groups.ID(id), *cfg); err != nil {
+		if err := c.AddGroup(now, groups.ID(id), rc); err != nil {
 			return err
 		}
-		h.loads.Store(id, new(load))
+
+		// Without forwarding, the core may refuse any proposal.
+		if !rc.DisableProposalForwarding {
+			h.loads.Store(id, new(load))
+		}
 		return nil
 	})
 }
@@ -348,38 +373,45 @@ func (h *Host) RemoveGroup(id GroupID) error {
 }
 
 // Ready returns the channel on which the host delivers batches. A batch has at most one Ready for
-// each group. The next batch is delivered after Advance. Stop closes the channel.
+// each group. The next batch is delivered after Advance. The channel is closed when the host
+// stops, so a loop may either range over it or watch Done.
 func (h *Host) Ready() <-chan []Ready { return h.readyC }
 
 // Advance reports that the batch last received from Ready is durable and applied. The host then
-// sends the batch's messages. Advance does nothing after Stop. Otherwise it panics unless it is
-// called exactly once for each batch, because the host would acknowledge entries that are not stored.
+// sends the batch's messages. Advance does nothing once the host has stopped. The host fails unless
+// Advance is called exactly once for each batch, because it would acknowledge entries that are not stored.
 func (h *Host) Advance() {
 	h.batchMu.Lock()
 	defer h.batchMu.Unlock()
-	if h.finished {
+	if h.Err() != nil {
 		return
 	}
 
 	// A batch that is still in the channel is outstanding, but the program has not seen it.
 	received := h.outstanding && len(h.readyC) == 0
 	if !received {
-		panic("multiraft: Advance without a batch: call it exactly once for each batch received from Ready")
+		h.fail(errNoBatch)
+		return
 	}
 
 	h.outstanding = false
 	h.inbox.add(event{kind: eventAdvance})
 }
 
+var errNoBatch = errors.New("multiraft: Advance was called without a batch: call it once after each batch")
+
 // Propose proposes to append data to a group's log. It may be called on any host with a replica, and
 // returns without waiting for a leader or for the commit. data must not be modified afterwards.
 //
 // The host retries the proposal, also at a new leader, until the deadline of ctx, or for
-// DefaultRetryTimeout if there is none. Canceling ctx after Propose has returned has no effect. The
+// Config.RetryTimeout if there is none. Canceling ctx after Propose has returned has no effect. The
 // entry is committed at most once, possibly after the deadline. The host recognizes an entry by its
 // data, so the loss of a proposal may go unnoticed if an equal one is committed at the same time.
 //
-// Propose returns ErrUnknownGroup, ErrReplicaStopped, ErrBusy, ErrTooLarge, ErrStopped or the error
+// If the replica was added with DisableProposalForwarding, the proposal is neither forwarded nor retried.
+// Propose then returns raft.ErrProposalDropped unless this replica leads and has appended the entry.
+//
+// Propose also returns ErrUnknownGroup, ErrReplicaStopped, ErrBusy, ErrTooLarge, ErrStopped or the error
 // of ctx. Nothing is proposed in these cases.
 func (h *Host) Propose(ctx context.Context, id GroupID, data []byte) error {
 	return h.propose(ctx, id, &raftpb.Entry{Data: data})
@@ -408,7 +440,7 @@ func (h *Host) propose(ctx context.Context, id GroupID, e *raftpb.Entry) error {
 
 	v, ok := h.loads.Load(id)
 	if !ok {
-		// The group is unknown or its replica has stopped. The core knows which.
+		// The group is unknown, its replica has stopped, or it does not forward proposals.
 		return h.do(func(c *groups.Core, now time.Duration) error {
 			return c.Propose(now, groups.ID(id), e, until)
 		})
@@ -430,7 +462,7 @@ func (h *Host) propose(ctx context.Context, id GroupID, e *raftpb.Entry) error {
 	// The core will accept the proposal unless the group is removed, so there is no result to wait for.
 	queued := h.inbox.add(event{kind: eventCall, call: &call{f: f}})
 	if !queued {
-		return ErrStopped
+		return h.Err()
 	}
 	return nil
 }
@@ -449,8 +481,9 @@ func (l *load) dequeued(inCore int) {
 }
 
 // ReadIndex requests the index that a replica must have applied to serve a linearizable read. At
-// most one ReadState with rctx, in a later Ready of the group, answers the call. rctx must not be
-// modified afterwards. The request is retried like a proposal, and the errors are those of Propose.
+// most one ReadState with rctx, in a later Ready of the group, answers the call. The request is
+// forwarded and retried in any case. ReadIndex returns the errors of Propose other than ErrTooLarge and
+// raft.ErrProposalDropped.
 func (h *Host) ReadIndex(ctx context.Context, id GroupID, rctx []byte) error {
 	until, err := h.retryUntil(ctx)
 	if err != nil {
@@ -458,7 +491,7 @@ func (h *Host) ReadIndex(ctx context.Context, id GroupID, rctx []byte) error {
 	}
 
 	return h.do(func(c *groups.Core, now time.Duration) error {
-		return c.ReadIndex(now, groups.ID(id), rctx, until)
+		return c.ReadIndex(now, groups.ID(id), slices.Clone(rctx), until)
 	})
 }
 
@@ -467,7 +500,7 @@ func (h *Host) retryUntil(ctx context.Context) (time.Duration, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		return deadline.Sub(h.started), ctx.Err()
 	}
-	return h.now() + DefaultRetryTimeout, ctx.Err()
+	return h.now() + h.cfg.RetryTimeout, ctx.Err()
 }
 
 // ApplyConfChange applies a committed configuration change to a group, and returns the new

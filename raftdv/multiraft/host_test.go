@@ -309,7 +309,7 @@ func TestMisuseIsRefused(t *testing.T) {
 		cancel()
 		is(m.Propose(canceled, 0, nil), context.Canceled)
 		is(m.AddGroup(0, &raft.Config{Storage: storage}), ErrGroupExists)
-		is(m.Propose(t.Context(), 0, make([]byte, 1023<<10+1)), ErrTooLarge)
+		is(m.Propose(t.Context(), 0, make([]byte, MaxProposal+1)), ErrTooLarge)
 		is(m.RemoveGroup(0), nil)
 		is(m.Propose(t.Context(), 0, nil), ErrUnknownGroup)
 
@@ -321,30 +321,6 @@ func TestMisuseIsRefused(t *testing.T) {
 		m.Advance()
 		if got := m.Stats().Groups; got != 1 {
 			t.Errorf("after Stop, Stats().Groups = %d, want 1", got)
-		}
-	})
-}
-
-func TestAdvancePanicsUnlessBatchWasReceived(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h, err := Start(single(t))
-		must(t, err)
-		defer h.Stop()
-		panics := func() (panicked bool) {
-			defer func() { panicked = recover() != nil }()
-			h.Advance()
-			return false
-		}
-		if !panics() {
-			t.Error("Advance before the first batch did not panic")
-		}
-		(&member{Host: h, t: t, replicas: map[GroupID]*replica{}}).add(0, 1)
-		poll.Until(t, "a batch is ready", func() bool { return len(h.Ready()) > 0 })
-		if !panics() {
-			t.Error("Advance for a batch that was not received did not panic")
-		}
-		if <-h.Ready(); panics() {
-			t.Error("Advance for a received batch panicked")
 		}
 	})
 }

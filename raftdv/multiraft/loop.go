@@ -17,17 +17,18 @@ type call struct {
 
 func newCall() any { return &call{done: make(chan error, 1)} }
 
-// do runs f on the loop's goroutine and returns its result, or ErrStopped. The loop never waits for
+// do runs f on the loop's goroutine and returns its result, or that of Err. The loop never waits for
 // the program or the network, so do may be called from any other goroutine.
 func (h *Host) do(f func(c *groups.Core, now time.Duration) error) error {
 	c := h.calls.Get().(*call)
 	c.f = f
 
 	// The loop runs every call that the inbox has accepted, even while it stops.
-	err := ErrStopped
-	queued := h.inbox.add(event{kind: eventCall, call: c})
-	if queued {
+	var err error
+	if queued := h.inbox.add(event{kind: eventCall, call: c}); queued {
 		err = <-c.done
+	} else {
+		err = h.Err()
 	}
 
 	c.f = nil
@@ -153,7 +154,7 @@ func (h *Host) deliver(rds []groups.Ready) {
 			UnknownFrom:    rd.UnknownFrom,
 		}
 		if rd.Err != nil {
-			h.lg.Error("stopped a replica", slog.Any("error", rd.Err))
+			h.failureLog.Error("stopped a replica", slog.Any("error", rd.Err))
 			h.loads.Delete(batch[i].Group) // Propose then waits for the core's error.
 		}
 	}
@@ -175,5 +176,4 @@ func (h *Host) finish() {
 	default:
 	}
 	close(h.readyC)
-	h.finished = true
 }

@@ -33,6 +33,7 @@ type network struct {
 	lg         *slog.Logger
 	inbox      *inbox
 	transfers  *snapshot.Transfers
+	fail       func(error) // stops the host
 	port       *mesh.Port
 	rejectedAt timing.Instant
 
@@ -40,9 +41,12 @@ type network struct {
 	peers map[fabric.MemberID]*snapshotPeer
 }
 
-var _ mesh.ProcessWatcher = (*network)(nil)
+var (
+	_ mesh.ProcessWatcher  = (*network)(nil)
+	_ mesh.ListenerWatcher = (*network)(nil)
+)
 
-// open starts the mesh. The fields up to transfers must be set.
+// open starts the mesh. The fields up to fail must be set.
 func (n *network) open(self mesh.Identity, cfg mesh.Config) error {
 	// A callback that arrives before Open has returned waits in n.peer until the port is known.
 	n.mu.Lock()
@@ -192,4 +196,9 @@ func (n *network) Exited(id fabric.MemberID) {
 // Unavailable implements mesh.ProcessWatcher.
 func (n *network) Unavailable(id fabric.MemberID, why error) {
 	n.transfers.CancelSends(id, 0, fmt.Errorf("host %s exited or was restarted: %w", id, why))
+}
+
+// ListenerFailed implements mesh.ListenerWatcher.
+func (n *network) ListenerFailed(err error) {
+	n.fail(fmt.Errorf("multiraft: accept connections from other hosts: %w", err))
 }

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/library"
 )
 
 // Config configures a Core. A field that is zero takes the default stated in its comment.
@@ -27,7 +28,7 @@ type Config struct {
 	// default is 20 times TickInterval.
 	StallAfter time.Duration
 	// MaxFrame is the size of the largest frame that the network carries, in bytes. It limits the
-	// size of an entry. The default is 1 MiB.
+	// size of an entry. The default admits one of library.MaxProposal bytes.
 	MaxFrame int
 	// MaxSnapshots limits the snapshots that the host sends to one peer at the same time. The default is 2.
 	MaxSnapshots int
@@ -56,7 +57,7 @@ const (
 	maxBacklog = 4096
 	// maxMessage is the upper limit for raft.Config.MaxSizePerMsg. It bounds the length of a group's
 	// turn.
-	maxMessage = 256 << 10
+	maxMessage = 200 << 10
 	// maxBatchBytes is the amount of entry data at which a batch of Readys is closed.
 	maxBatchBytes = 8 << 20
 	// MaxRequests limits the outstanding proposals of one group, and separately its reads.
@@ -92,10 +93,10 @@ const (
 var (
 	ErrUnknownGroup = errors.New("this host has no replica of the group")
 	ErrGroupExists  = errors.New("this host already has a replica of the group")
-	ErrBusy         = errors.New("the group has too many outstanding requests: wait for some to finish")
+	ErrBusy         = library.ErrBusy
 	ErrNotLearner   = errors.New("only a learner can become a voter: " +
 		"add the host as a learner, and wait until this host has applied that change")
-	ErrTooLarge = errors.New("the request is too large for one frame: split it")
+	ErrTooLarge = library.ErrTooLarge
 
 	ErrReplicaStopped = errors.New("this host's replica has stopped")
 	ErrLostEntries    = errors.New("the replica has lost entries, and its vote could undo commits: " +
@@ -106,7 +107,7 @@ func (c Config) withDefaults() Config {
 	c.Heartbeat = cmp.Or(c.Heartbeat, DefaultHeartbeat)
 	c.TickInterval = cmp.Or(c.TickInterval, 100*time.Millisecond)
 	c.StallAfter = cmp.Or(c.StallAfter, 20*c.TickInterval)
-	c.MaxFrame = cmp.Or(c.MaxFrame, 1<<20)
+	c.MaxFrame = cmp.Or(c.MaxFrame, library.MaxProposal+frameOverhead)
 	c.MaxSnapshots = cmp.Or(c.MaxSnapshots, 2)
 	return c
 }
@@ -151,8 +152,6 @@ func (c *Config) raftConfig(rc raft.Config) (raft.Config, error) {
 		"lease-based reads depend on ticks, which a sleeping group does not get: use ReadOnlySafe")
 	f.check(!rc.AsyncStorageWrites,
 		"AsyncStorageWrites is not supported, because the host batches the writes of all groups: disable it")
-	f.check(!rc.DisableProposalForwarding,
-		"DisableProposalForwarding is not supported, because proposals are retried at the next leader: leave it false")
 	f.check(rc.ElectionTick > 1, "ElectionTick is %d: use at least 2", rc.ElectionTick)
 	f.check(rc.MaxInflightMsgs > 0, "MaxInflightMsgs is %d: use a positive number", rc.MaxInflightMsgs)
 	return rc, errors.Join(f...)

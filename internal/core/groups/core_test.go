@@ -294,7 +294,7 @@ func TestInvalidGroupsAndRequestsAreRefused(t *testing.T) {
 	for want, err := range map[error]error{
 		ErrGroupExists:  h.AddGroup(0, 1, raft.Config{Storage: newStore()}),
 		ErrUnknownGroup: h.ReadIndex(0, 2, nil, never),
-		ErrTooLarge:     h.Propose(0, 1, &raftpb.Entry{Data: make([]byte, 1<<20)}, never),
+		ErrTooLarge:     h.Propose(0, 1, &raftpb.Entry{Data: make([]byte, h.MaxEntry()+1)}, never),
 		ErrBusy:         h.Propose(0, 1, &raftpb.Entry{}, never),
 	} {
 		if !errors.Is(err, want) {

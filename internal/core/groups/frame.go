@@ -62,6 +62,21 @@ type backlog struct {
 	records []record
 }
 
+// holdsCopyOf reports whether r is a large append whose entries wait in the backlog already. A leader
+// that probes a follower repeats its append at every heartbeat, however long the link takes to carry it.
+func (b *backlog) holdsCopyOf(r record) bool {
+	m := r.message
+	if m == nil || r.size() < frameTarget {
+		return false
+	}
+
+	return slices.ContainsFunc(b.records, func(waiting record) bool {
+		w := waiting.message
+		sameStart := w.GetTerm() == m.GetTerm() && w.GetIndex() == m.GetIndex()
+		return sameStart && len(w.GetEntries()) >= len(m.Entries)
+	})
+}
+
 // A record is a raft message, a forwarded proposal or an inquiry. One of its fields is set.
 type record struct {
 	message *raftpb.Message
@@ -146,6 +161,9 @@ func (c *Core) route(g *group, to fabric.MemberID, r record) {
 		p.turns = append(p.turns, b)
 	}
 
+	if b.holdsCopyOf(r) {
+		return
+	}
 	if len(b.records) < maxBacklog {
 		b.records = append(b.records, r)
 	} else {

@@ -2,6 +2,7 @@ package groups
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -42,5 +43,31 @@ func TestMessageInAnotherHostsNameIsRefused(t *testing.T) {
 	err := c.hosts[1].Receive(c.now, 2, record{message: m}.append(body, 1))
 	if s, _ := c.hosts[1].Status(1); err == nil || s.GetTerm() == 9 {
 		t.Errorf("Receive returned %v and the term is %d, want an error and no change", err, s.GetTerm())
+	}
+}
+
+func TestLargeProbeWaitsOnlyOnceForBusyLink(t *testing.T) {
+	c := newCluster(t, 1)
+	leader, follower := c.roles(1)
+	h := c.hosts[leader]
+	h.byID[1].node.ReportUnreachable(uint64(follower))
+	h.peer(follower).unacked += peerWindow
+
+	large := strings.Repeat("x", 2*frameTarget)
+	copies := 0
+	c.drop = func(_ fabric.MemberID, f Frame) bool {
+		if f.To == follower && len(f.Body) > len(large) {
+			copies++
+		}
+		return false
+	}
+	c.propose(leader, 1, large)
+	c.run(time.Second)
+	h.peer(follower).unacked -= peerWindow
+	c.run(time.Second)
+
+	c.wantApplied(1, large)
+	if copies != 1 {
+		t.Errorf("the entry was sent %d times, want once", copies)
 	}
 }

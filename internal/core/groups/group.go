@@ -24,6 +24,7 @@ type group struct {
 	slot    int          // the index in Core.groups
 
 	startingUntil time.Duration // see startTicks
+	unforwarded   bool          // raft.Config.DisableProposalForwarding is set
 
 	// These fields mirror raft as of its last Ready. Only term may be newer.
 	members   election.Members
@@ -100,6 +101,7 @@ func (c *Core) newGroup(id ID, rc raft.Config) (*group, error) {
 		id:            id,
 		storage:       rc.Storage,
 		startingUntil: c.now + startTicks*c.cfg.TickInterval,
+		unforwarded:   rc.DisableProposalForwarding,
 		tickAt:        never,
 		wakeAt:        never,
 	}

@@ -188,7 +188,8 @@ func (c *Core) addRequest(g *group) *requests {
 // Propose proposes an entry, of which it uses the type and the data. The data must not be modified
 // afterwards. The core waits for a leader and retries until the given time, but the entry may still
 // be committed later. A configuration change also waits for the previous change, and for the learners
-// that it promotes to have a log.
+// that it promotes to have a log. With raft.Config.DisableProposalForwarding, Propose returns
+// raft.ErrProposalDropped in place of all waiting.
 func (c *Core) Propose(now time.Duration, id ID, e *raftpb.Entry, until time.Duration) error {
 	g, err := c.lookup(now, id)
 	if err != nil {
@@ -207,6 +208,9 @@ func (c *Core) Propose(now time.Duration, id ID, e *raftpb.Entry, until time.Dur
 		if err := c.checkConfChange(g, &a); err != nil {
 			return fmt.Errorf("group %d: %w", id, err)
 		}
+	}
+	if g.unforwarded {
+		return c.proposeHere(g, a)
 	}
 
 	q := c.addRequest(g)

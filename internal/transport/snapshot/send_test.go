@@ -13,7 +13,6 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 
-
 	"github.com/raftdv/dv/fabric"
 )
 

@@ -1,0 +1,139 @@
+package grpcconn
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"golang.org/x/time/rate"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// A server that enforces MaxConnectionAge tells its client to go away, and cuts off the remaining calls
+// after a grace period. It is silent for a second before it closes the socket, which is long enough for
+// an election. A connection therefore moves to a new call as soon as the client is told to go away:
+//
+//  1. The server's first message on a call holds a random token, which identifies the connection.
+//  2. The dialer starts another call with that token in its metadata. gRPC opens a new socket for it.
+//  3. Each end sends an empty message on the old call, and continues on the new one.
+//  4. Each end reads the old call up to that message, and then reads the new one.
+//  5. The server ends the old call when it has left it in both directions.
+//
+// No byte is lost or reordered, so the member does not notice.
+
+const (
+	// tokenKey is the metadata key for the token of the connection that a call continues.
+	tokenKey = "raftdv-connection"
+	// handoverInterval is the minimum time between two attempts to move a connection.
+	handoverInterval = 100 * time.Millisecond
+	// maxHandoverWait limits how long a connection waits for the call to which the other end has moved.
+	maxHandoverWait = 5 * time.Second
+)
+
+// A call is one of the gRPC calls that carry a connection, one after the other.
+type call struct {
+	stream
+	next     *call         // may be read once replaced is closed
+	replaced chan struct{} // closed when there is a next call
+	sent     chan struct{} // closed when the connection sends on the next call
+	read     chan struct{} // closed when the connection receives on the next call
+}
+
+func newCall(s stream) *call {
+	return &call{
+		stream:   s,
+		replaced: make(chan struct{}),
+		sent:     make(chan struct{}),
+		read:     make(chan struct{}),
+	}
+}
+
+// replace makes the connection move from its newest call to next.
+func (c *conn) replace(newest, next *call) {
+	newest.next = next
+	close(newest.replaced)
+
+	// The deadline interrupts send, which waits for data. It fails only if the connection has ended.
+	_ = c.written.SetReadDeadline(time.Now())
+}
+
+// sendOnNewest ends the data on s and on every later call but the newest, which it returns.
+func sendOnNewest(s *call) (*call, error) {
+	for {
+		select {
+		case <-s.replaced:
+		default:
+			return s, nil
+		}
+
+		if err := s.SendMsg(new(wrapperspb.BytesValue)); err != nil {
+			return s, err
+		}
+		close(s.sent)
+		s = s.next
+	}
+}
+
+// receiveOnNext returns the call after s, whose data has ended. The dialer may have to wait for it,
+// because the server's messages on the two calls can overtake each other.
+func receiveOnNext(s *call) (*call, error) {
+	select {
+	case <-s.replaced:
+		close(s.read)
+		return s.next, nil
+	case <-time.After(maxHandoverWait):
+		return nil, errors.New("the other end has moved to a call that did not arrive")
+	}
+}
+
+// A stateWatcher reports changes of a client connection's state. *grpc.ClientConn implements it.
+type stateWatcher interface {
+	WaitForStateChange(ctx context.Context, from connectivity.State) bool
+}
+
+// follow moves a dialed connection to a new call whenever the socket of its current one is going away.
+// It returns when ctx, the context of all the connection's calls, is done.
+func (c *conn) follow(ctx context.Context, w stateWatcher, current *call, token string, open openFunc) {
+	attempts := rate.NewLimiter(rate.Every(handoverInterval), 1)
+	continuing := metadata.AppendToOutgoingContext(ctx, tokenKey, token)
+
+	// A client connection leaves the state Ready when its server tells it to go away.
+	for w.WaitForStateChange(ctx, connectivity.Ready) {
+		next := reopen(continuing, attempts, open)
+		if next == nil {
+			return
+		}
+
+		c.replace(current, next)
+		go current.release(ctx)
+		current = next
+	}
+}
+
+// reopen starts a call, and repeats that while the server cannot be reached. It returns nil if ctx is
+// done or the server refuses. The connection then lasts for as long as its current call.
+func reopen(ctx context.Context, attempts *rate.Limiter, open openFunc) *call {
+	for attempts.Wait(ctx) == nil {
+		s, _, err := open(ctx)
+		if err == nil {
+			return newCall(s)
+		}
+		if status.Code(err) != codes.Unavailable {
+			break
+		}
+	}
+	return nil
+}
+
+// release waits for the status of a dialed call that has been replaced, which frees its resources.
+func (s *call) release(ctx context.Context) {
+	select {
+	case <-s.read:
+		_ = s.RecvMsg(new(wrapperspb.BytesValue))
+	case <-ctx.Done():
+	}
+}
