@@ -37,6 +37,9 @@
 //	503       The request was not executed and never will be.
 //	504       The outcome is unknown. The write takes effect at most once, possibly later.
 //
+// A replica that knows no leader submits nothing (leader.go), so a shard without a majority answers 503.
+// The hosts balance the leaders among themselves.
+//
 // # Storage
 //
 // The Ready loop (loop.go) stores and applies the Readys of all shards in one transaction, so the cost
@@ -52,11 +55,12 @@
 //  2. It waits until the replica has received a snapshot and caught up.
 //  3. It promotes the replica to a voter.
 //  4. It removes the old replica from the group.
-//  5. It tells the old host to delete the replica's log and data.
+//
+// The old host deletes its log and data when a Ready reports the removal. It may be down during the move.
 //
 // If a move is interrupted, repeat the request until it succeeds. Until then the shard may have a fourth
-// replica, and writes to the shard through the old host may time out. To abandon a move before step 4,
-// remove the new replica with DELETE /shards/SHARD/replicas/HOST.
+// replica. To abandon a move before step 4, remove the new replica with
+// DELETE /shards/SHARD/replicas/HOST.
 //
 // # Limits
 //

@@ -42,10 +42,7 @@ func (s *server) handler() http.Handler {
 	mux.Handle("POST /shards/{shard}/move/{host}", s.changeEndpoint(s.move))
 	mux.Handle("DELETE /shards/{shard}/replicas/{host}", s.changeEndpoint(s.remove))
 	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{s.registry, prometheus.DefaultGatherer}, promhttp.HandlerOpts{}))
-	mux.Handle("POST /internal/{shard}/execute", internalEndpoint(s.execute))
-	mux.Handle("POST /internal/{shard}/discard", internalEndpoint(func(ctx context.Context, shard multiraft.GroupID, version uint64) (result, error) {
-		return result{}, s.between(ctx, func() error { return s.discard(shard, version) })
-	}))
+	mux.Handle("POST /internal/{shard}/execute", endpoint(s.serveExecute))
 	return http.MaxBytesHandler(mux, maxBody)
 }
 
@@ -139,16 +136,14 @@ func (s *server) changeEndpoint(f func(context.Context, multiraft.GroupID, uint6
 	}
 }
 
-// internalEndpoint serves another host's call. The caller is trusted.
-func internalEndpoint[T any](f func(context.Context, multiraft.GroupID, T) (result, error)) endpoint {
-	return func(r *http.Request) (any, error) {
-		var in T
-		shard, err := pathNumber(r, "shard", numShards)
-		if err := errors.Join(err, json.NewDecoder(r.Body).Decode(&in)); err != nil {
-			return nil, fmt.Errorf("%w: %w", errInvalid, err)
-		}
-		return f(r.Context(), multiraft.GroupID(shard), in)
+// serveExecute serves another host's call. The caller is trusted.
+func (s *server) serveExecute(r *http.Request) (any, error) {
+	var c command
+	shard, err := pathNumber(r, "shard", numShards)
+	if err := errors.Join(err, json.NewDecoder(r.Body).Decode(&c)); err != nil {
+		return nil, fmt.Errorf("%w: %w", errInvalid, err)
 	}
+	return s.execute(r.Context(), multiraft.GroupID(shard), c)
 }
 
 func pathNumber(r *http.Request, name string, limit int) (uint64, error) {

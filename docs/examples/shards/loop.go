@@ -74,7 +74,11 @@ func (s *server) handle(batch []multiraft.Ready) error {
 			return err
 		}
 	}
+	if err := s.heed(batch); err != nil {
+		return err
+	}
 	s.host.Advance()
+
 	for _, rd := range batch {
 		for _, rs := range rd.ReadStates {
 			s.reads = append(s.reads, pendingRead{string(rs.RequestCtx), rd.Group, rs.Index})
@@ -84,6 +88,27 @@ func (s *server) handle(batch []multiraft.Ready) error {
 	for id, res := range results {
 		if w, ok := s.waiters.LoadAndDelete(id); ok {
 			w.(*waiter).done <- res
+		}
+	}
+	return nil
+}
+
+// heed acts on what a batch says about leaders and removals. It must be called before Advance, so that no
+// further batch contains a deleted replica.
+func (s *server) heed(batch []multiraft.Ready) error {
+	for _, rd := range batch {
+		if rd.SoftState != nil {
+			s.leaders.set(rd.Group, rd.Lead != raft.None)
+		}
+		if !rd.Removed {
+			continue
+		}
+
+		if err := s.host.RemoveGroup(rd.Group); err != nil {
+			return err
+		}
+		if err := s.erase(rd.Group); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -48,7 +48,8 @@ func (s *server) move(ctx context.Context, shard multiraft.GroupID, from uint64)
 	return s.remove(ctx, shard, from)
 }
 
-// remove removes a host from a shard's placement, and then has it delete its replica.
+// remove removes a host from a shard's placement. That host deletes its replica when it is told of the
+// removal, which may be after its next start.
 func (s *server) remove(ctx context.Context, shard multiraft.GroupID, host uint64) error {
 	return s.converge(ctx, shard, func(p placement) (bool, error) {
 		switch {
@@ -57,9 +58,7 @@ func (s *server) remove(ctx context.Context, shard multiraft.GroupID, host uint6
 		case p.isVoter(host) || p.isLearner(host):
 			return false, s.change(ctx, shard, p, opRemove, host)
 		}
-		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
-		defer cancel()
-		return true, s.call(attempt, host, fmt.Sprintf("/internal/%d/discard", shard), p.Version, new(result))
+		return true, nil
 	})
 }
 
@@ -115,10 +114,10 @@ func (s *server) join(shard multiraft.GroupID, version uint64) error {
 	return s.startReplica(shard)
 }
 
-// discard deletes the local replica, given the version of a placement that excludes this host. It
-// must run between batches.
+// discard deletes a replica whose removal has not been reported yet, given the version of a placement
+// that excludes this host. It must run between batches.
 //
-// A delayed request must not delete a replica that has since been added again. The host records
+// A delayed move must not delete a replica that has since been added again. The host records
 // Joined before it asks to be added, and the change succeeds only at that version. A placement that
 // is newer than Joined and excludes the host thus proves that the replica is no longer needed.
 func (s *server) discard(shard multiraft.GroupID, version uint64) error {
@@ -139,6 +138,12 @@ func (s *server) discard(shard multiraft.GroupID, version uint64) error {
 		}
 	default:
 	}
+	return s.erase(shard)
+}
+
+// erase deletes the log and the data of a replica that no longer runs.
+func (s *server) erase(shard multiraft.GroupID) error {
+	s.leaders.set(shard, false)
 	return s.db.Update(func(tx *bolt.Tx) error {
 		r, err := openReplica(tx, shard)
 		if err != nil {

@@ -49,6 +49,7 @@ type server struct {
 	tasks   chan func() error // functions to call between two batches
 	reads   []pendingRead     // owned by run
 	waiters sync.Map          // command ID to *waiter
+	leaders leaders
 	// hints holds, for each shard, the position in apis of the host to forward to first.
 	hints [1 + numShards]atomic.Int32
 }
@@ -79,6 +80,8 @@ func newServer(cfg config) (s *server, err error) {
 		Network:    cfg.network,
 		Dir:        cfg.dir,
 		Registerer: s.registry,
+
+		BalanceLeaders: true,
 	})
 	if err != nil {
 		s.db.Close()
@@ -134,6 +137,12 @@ func (s *server) execute(ctx context.Context, shard multiraft.GroupID, c command
 
 // await submits a command to raft and waits until the local replica has executed it.
 func (s *server) await(ctx context.Context, shard multiraft.GroupID, c command) (result, error) {
+	// Once a write is submitted, its outcome is unknown until it is applied. Without a leader it is better
+	// left to another host.
+	if err := s.leaders.await(ctx, shard); err != nil {
+		return result{}, err
+	}
+
 	c.ID = rand.Text()
 	w := &waiter{c, make(chan result, 1)}
 	s.waiters.Store(c.ID, w)

@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/raftdv/multiraft"
 )
 
 // A cluster is four servers on an in-memory network. It must be used in a synctest bubble.
@@ -88,6 +89,15 @@ func (c *cluster) expect(id int, request, body string, status int, text string) 
 	}
 }
 
+// awaitDeletion waits until a host has deleted its replica of a shard.
+func (c *cluster) awaitDeletion(id int, shard multiraft.GroupID) {
+	c.t.Helper()
+	poll.Until(c.t, "the old host has deleted its replica", func() bool {
+		_, err := c.servers[id].storage(shard).meta()
+		return errors.Is(err, errNoReplica)
+	})
+}
+
 // keyInShardOne is in shard 1, which starts on the hosts 1, 2 and 3.
 var keyInShardOne = func() string {
 	for i := 0; ; i++ {
@@ -131,15 +141,26 @@ func TestMoveCopiesShardAndDeletesOldReplica(t *testing.T) {
 			c.expect(2, "GET /shards", "", http.StatusOK, `"1":{"version":4,"voters":[1,3,4]}`)
 		}
 		c.expect(4, "GET /metrics", "", http.StatusOK, "shards_snapshots_restored_total 1")
-		if _, err := c.servers[2].storage(1).meta(); !errors.Is(err, errNoReplica) {
-			t.Errorf("at the old host, the error is %v, want %v", err, errNoReplica)
-		}
+		c.awaitDeletion(2, 1)
 
 		// The shard returns to host 2. Delayed steps of the first move must not affect it.
 		c.expect(2, "POST /shards/1/move/1", "", http.StatusNoContent, "")
-		c.expect(2, "POST /internal/1/discard", "4", http.StatusOK, "")
+		must(t, c.servers[2].between(t.Context(), func() error { return c.servers[2].join(1, 4) }))
 		c.expect(3, "POST /internal/1/execute", `{"op":"remove","host":2,"version":3}`, http.StatusOK, `"ok":false`)
 		c.expect(2, "POST /internal/1/execute", fmt.Sprintf(`{"op":"get","key":%q}`, keyInShardOne), http.StatusOK, "blue")
+	})
+}
+
+func TestHostThatWasDownDuringMoveDeletesItsReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, t.TempDir())
+		c.stops[2]()
+		c.expect(4, "POST /shards/1/move/2", "", http.StatusNoContent, "")
+		for _, stop := range c.stops[1:] {
+			stop()
+		}
+
+		startCluster(t, c.dir).awaitDeletion(2, 1)
 	})
 }
 
@@ -149,6 +170,7 @@ func TestFailedWriteSaysWhetherItMayTakeEffect(t *testing.T) {
 		c.stops[1]()
 		c.stops[2]()
 		c.expect(3, "PUT "+key, "blue", http.StatusGatewayTimeout, "")
+		c.expect(3, "PUT "+key, "green", http.StatusServiceUnavailable, "no leader")
 		c.stops[3]()
 		c.servers[4].client.CloseIdleConnections()
 		c.expect(4, "PUT "+key, "red", http.StatusServiceUnavailable, "")

@@ -185,8 +185,8 @@ func (c *cluster) newGroup(id groups.ID, size int) *group {
 	for _, id := range conf.Voters {
 		r := newReplica(c.host(id), g, &raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(1))})
 		snap := newSnapshot(1, 1, conf, g.committed[1].state)
-		if c.cfg.bug == splitBrain && id == 1 {
-			snap.Metadata.ConfState.Voters = []uint64{1}
+		if c.cfg.bug == splitBrain && id <= 2 {
+			snap.Metadata.ConfState.Voters = []uint64{id}
 		}
 		r.must(r.ApplySnapshot(snap))
 		g.replicas[id] = r

@@ -32,7 +32,10 @@ func TestCheckersCatchPlantedBugs(t *testing.T) {
 			if bug.edits != nil {
 				search = bug.searchInEditedBuild
 			}
-			if r := Run(Config{Seed: search(t), faults: bug.cfg.faults}); r.Failure != nil {
+			cfg := bug.cfg
+			cfg.Seed = search(t)
+			cfg.bug = 0
+			if r := Run(cfg); r.Failure != nil {
 				t.Errorf("the seed also fails without the bug: %v", r)
 			}
 		})

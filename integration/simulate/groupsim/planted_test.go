@@ -145,6 +145,110 @@ var plantedBugs = []plantedBug{
 			New:  "return true || endorses",
 		}},
 	},
+	{
+		name:  "a vote for a dead nominee lasts",
+		check: checkLive,
+		cfg:   Config{Seed: 80, failedNominees: 2},
+		edits: []plant.Edit{{
+			File: coreDir + "election.go",
+			Old:  "!c.reachable(e.pledge.nominee)",
+			New:  "false",
+		}},
+	},
+	{
+		name:  "a replica believes an old exclusion",
+		check: checkNotice,
+		edits: []plant.Edit{{
+			File: coreDir + "removal.go",
+			Old:  "at.index < max(g.commit, g.leaderCommit)",
+			New:  "false",
+		}},
+	},
+	{
+		name:  "a removal is announced only for a while",
+		check: checkNotice,
+		edits: []plant.Edit{{
+			File: coreDir + "frame.go",
+			Old:  "c.exclude(g, p)",
+			New:  "",
+		}},
+	},
+	{
+		name:  "a known group is reported as unknown",
+		check: checkNotice,
+		edits: []plant.Edit{{
+			File: coreDir + "notice.go",
+			Old:  "c.byID[rd.Group] == nil && c.stopped[rd.Group] == nil",
+			New:  "true",
+		}},
+	},
+	{
+		name:  "a lost leader is not reported",
+		check: checkNotice,
+		edits: []plant.Edit{{
+			File: coreDir + "notice.go",
+			Old:  "g.election == nil || c.now < g.election.leaderlessAt",
+			New:  "true",
+		}},
+	},
+	{
+		name:  "no snapshot is requested",
+		check: checkLive,
+		edits: []plant.Edit{{
+			File: coreDir + "notice.go",
+			Old:  "n.snapshotNeeded = true",
+			New:  "",
+		}},
+	},
+	{
+		name:  "stranded replicas keep sending",
+		check: checkQuiet,
+		edits: []plant.Edit{{
+			File: coreDir + "election.go",
+			Old:  "case slices.Contains(e.silence.hosts, id):",
+			New:  "case false:",
+		}},
+	},
+	{
+		name:  "leaders do not return",
+		check: checkBalanced,
+		cfg:   Config{faults: only()},
+		edits: []plant.Edit{{
+			File: coreDir + "balance.go",
+			Old:  "(g.pinnedTerm == g.term && !slow)",
+			New:  "!slow",
+		}},
+	},
+	{
+		name:  "a slow disk keeps its leaders",
+		check: checkBalanced,
+		cfg:   Config{faults: only()},
+		edits: []plant.Edit{{
+			File: coreDir + "disk.go",
+			Old:  "w.slowMedian = w.median",
+			New:  "",
+		}},
+	},
+	{
+		name:  "a disk is slow without a faster one",
+		check: checkSettled,
+		cfg:   Config{faults: only()},
+		edits: []plant.Edit{{
+			File: coreDir + "disk.go",
+			Old:  "return p.fitness.fit && t > 0 && t <= d/factor",
+			New:  "return p.fitness.fit && t > 0 && factor > 0",
+		}},
+	},
+	{
+		name:  "a proposal that a handover drops is not retried",
+		check: checkBalanced,
+		cfg:   Config{faults: only()},
+		edits: []plant.Edit{{
+			File: coreDir + "request.go",
+			Old:  "p.term != 0 && p.term < committedTerm",
+			New:  "false && p.term < committedTerm",
+		}},
+	},
 }
 
 // only returns the named kinds of faults.

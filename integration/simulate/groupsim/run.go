@@ -33,7 +33,7 @@ type Config struct {
 type programBug int
 
 const (
-	splitBrain    programBug = iota + 1 // host 1 believes that it is the only voter of its groups
+	splitBrain    programBug = iota + 1 // hosts 1 and 2 each believe that they are the only voter
 	forgetEntries                       // a restart loses synced entries that are not known to be committed
 	alterEntry                          // a host stores an entry with different data
 	alterSnapshot                       // a snapshot holds the wrong state

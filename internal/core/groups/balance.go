@@ -206,7 +206,7 @@ func (c *Core) successor(g *group) fabric.MemberID {
 		}
 	}
 
-	if best == nil || (!slow && !c.isGoodTimeFor(best)) {
+	if best == nil || (!slow && !c.isGoodTimeFor(g, best)) {
 		return 0
 	}
 	return best.id
@@ -231,7 +231,12 @@ func (c *Core) canTakeOver(g *group, p *peer) bool {
 
 // isGoodTimeFor reports whether a handover to a peer would be brief, and would not slow down the group.
 // The peer's disk may be slow without having been found so yet.
-func (c *Core) isGoodTimeFor(p *peer) bool {
+func (c *Core) isGoodTimeFor(g *group, p *peer) bool {
+	// A new leader would have to send the snapshot from its start.
+	if slices.ContainsFunc(c.transfers, func(t *Transfer) bool { return t.group == g }) {
+		return false
+	}
+
 	own := c.writeTime()
 	theirs := p.fitness.writeTime
 	slower := theirs >= health.SlowSync && theirs >= clearFactor*own

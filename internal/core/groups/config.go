@@ -78,9 +78,6 @@ const (
 	// startTicks is how long replicas wait for a voter that may be their leader, after they or that
 	// peer were added. It equals raft's usual election timeout.
 	startTicks = 10
-	// leaderlessTicks is how long a replica is without a usable leader before the program is told. Most
-	// elections end earlier, and so need no batch for that.
-	leaderlessTicks = 4
 	// noticeTicks is the interval at which an unknown group, or the need for a snapshot, is reported again.
 	noticeTicks = 10
 	// maxUnknownGroups limits the unknown groups that are reported in that interval.

@@ -77,8 +77,10 @@ type contest struct {
 	repeats  int // the times that sent has been repeated
 	silence  silence
 
-	leaderlessAt time.Duration // when the program is told that there is no leader
-	removed      bool          // the replica has accepted an exclusion
+	// leaderlessAt is when the program is told that there is no leader. Most elections end earlier, and so
+	// need no batch for that.
+	leaderlessAt time.Duration
+	removed      bool // the replica has accepted an exclusion
 }
 
 // ensureContest returns the group's election, which it begins if there is none.
@@ -87,7 +89,7 @@ func (c *Core) ensureContest(g *group) *contest {
 		g.election = &contest{
 			winnableSince: never,
 			nominateAt:    never,
-			leaderlessAt:  c.now + leaderlessTicks*c.cfg.TickInterval,
+			leaderlessAt:  c.now + c.attemptTimeout(g, 0),
 		}
 	}
 	return g.election

@@ -70,13 +70,13 @@ func (s *status) standing(id ID, host fabric.MemberID) election.Standing {
 	return election.Standing{LastTerm: s.lastTerm, LastIndex: s.lastIndex, Rank: ^rank(id, host)}
 }
 
-// rank returns the SplitMix64 finalizer of the group and the host, so each host has the highest rank in
-// an equal share of its groups.
+// rank returns the complement of the SplitMix64 finalizer of the group and the host, so each host has the
+// highest rank in an equal share of its groups.
 func rank(id ID, host fabric.MemberID) uint64 {
 	x := uint64(id)*0x9e3779b97f4a7c15 ^ uint64(host)*0xd1b54a32d192ed03
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
-	return x ^ x>>31
+	return ^(x ^ x>>31)
 }
 
 // sendStatus queues an encoded status for a peer.
