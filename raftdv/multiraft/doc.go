@@ -26,8 +26,37 @@
 //     calls them serves all groups and sends the host's heartbeats. Do not call the Host from those
 //     methods, or while holding a lock that they need.
 //  8. Check Ready.Err, which reports that a replica has stopped.
+//  9. Take a snapshot when Ready.SnapshotNeeded is set, unless the storage always returns a current one.
 //
 // Unlike a raftdv.Node, the host does not check that duties 1 and 3 are done.
+//
+// # What a Ready reports
+//
+// Besides raft's data, a [Ready] may carry these notices, with or without anything to store:
+//
+//   - SoftState names the leader. Its Lead is raft.None during an election, and once the replica has had
+//     no usable leader for 0.4s, or for up to Config.StallAfter if batches are slow. A leader that has
+//     lost its majority is then reported as a follower. It may resume in the same term. Requests wait
+//     for a leader in any case.
+//   - Removed says that the host is no longer a member, even if it was down during the change. The
+//     replica must have a log, and must reach a voter that it knows and that is still a member.
+//   - SnapshotNeeded asks for a newer snapshot, because a new or returning replica would refuse the
+//     stored one.
+//   - UnknownFrom reports a message for a group that the host lacks, if Config.ReportUnknownGroups is set.
+//     The message may be an old one, so check that the host is meant to have a replica before adding one.
+//
+// # Balancing leaders
+//
+// By default, leaders do not move back to a host that returns. With Config.BalanceLeaders, each group
+// has an order of preference among its voters, which is derived from a hash, and its leader hands over
+// to the first voter that is fit. The shares of the hosts are thus equal on average, whatever the load
+// of the groups. A host is fit once it has been reachable for 2s, or for up to a minute if it keeps
+// failing. It is unfit while its disk is slow: for 2s, the median of its last five batches with MustSync
+// has been at least 50ms, and four times that of another host.
+//
+// A handover delays the group's requests by about five batches, and they are retried as after any change
+// of leader. A group with DisableProposalForwarding refuses proposals meanwhile. Leaders do not move
+// merely for balance while a batch takes more than 200ms.
 //
 // # Creating groups and moving replicas
 //
@@ -37,11 +66,11 @@
 //
 // To add a replica, call AddGroup with an empty storage on the new host. Propose to add that host as
 // a learner, and promote it when it has caught up. It starts from a snapshot whose ConfState must
-// include it, so Storage.Snapshot must return a current one. A host that is not a learner cannot
+// include it, and Ready.SnapshotNeeded asks for one if necessary. A host that is not a learner cannot
 // become a voter.
 //
-// To remove a replica, propose its removal, and then call [Host.RemoveGroup]. Save its data before
-// deleting it, unless the remaining voters have applied the removal. In either case,
+// To remove a replica, propose its removal, and call [Host.RemoveGroup] when Ready.Removed is set. Save
+// its data before deleting it, unless the remaining voters have applied the removal. In either case,
 // keep the Term and Vote of its HardState, with a Commit of 0, in case the replica returns. Its
 // return then costs the group at most one election.
 //

@@ -22,6 +22,18 @@
 // best log nominates itself, the others endorse it, and it campaigns once a majority has done so. A
 // hash of the group and the host breaks ties, which spreads the leaders evenly.
 //
+// Replicas that cannot start an election stop sending their statuses to each other (stranded.go).
+//
+// # Balancing
+//
+// With Config.BalanceLeaders, a leader hands over to the fit voter for which that hash is best
+// (balance.go). A host is unfit while its writes are much slower than a peer's (disk.go).
+//
+// # Notices
+//
+// A Ready also tells the program that a group has no leader, that a newer snapshot is needed, that a
+// message came for an unknown group (notice.go), or that a replica has been removed (removal.go).
+//
 // # Requests
 //
 // A proposal is bound to the leader's term and numbered, so that it can be sent again without being
@@ -53,5 +65,9 @@
 //   - M4: An election takes at most 1 + f campaigns if f nominees fail, provided that a campaign
 //     takes less than the attempt timeout. That timeout grows with the duration of the voters' batches.
 //   - M5: A group without requests, whose reachable replicas are up to date, has no timer and sends
-//     nothing.
+//     nothing. The same holds for a group in which no replica reaches a majority.
+//   - M6: A replica is told of its removal only if a committed configuration excludes it. It is told
+//     if it has a log and reaches a voter that it knows and that is still a member.
+//   - M7: Balancing moves a group through each voter at most once while no host fails, returns or
+//     changes its speed. It does not move leaders because all disks have become slow.
 package groups

@@ -89,7 +89,7 @@ func (c *Core) ensureContest(g *group) *contest {
 		g.election = &contest{
 			winnableSince: never,
 			nominateAt:    never,
-			leaderlessAt:  c.now + c.attemptTimeout(g, 0),
+			leaderlessAt:  c.now + min(c.attemptTimeout(g, 0), c.cfg.StallAfter),
 		}
 	}
 	return g.election

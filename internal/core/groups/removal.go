@@ -83,6 +83,7 @@ func (c *Core) receiveExclusion(g *group, from fabric.MemberID, at position) {
 	g.doubt = true
 	if e := c.ensureContest(g); !e.removed {
 		e.removed = true
+		e.leaderlessAt = c.now
 		g.notices.removed = true
 		g.requests = nil // No leader accepts them.
 		c.resign(g)
