@@ -26,6 +26,9 @@
 //
 //	curl http://127.0.0.1:12380/debug/dv
 //
+// The store is small, so its snapshots travel in memory, in raftpb.Snapshot.Data. The example in
+// docs/examples/shards streams its snapshots, and a storage does that for a Node in the same way.
+//
 // The file member.go has the Ready loop and the requests, log.go the storage, and main.go the HTTP
 // API.
 package main

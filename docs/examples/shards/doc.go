@@ -46,6 +46,7 @@
 // of syncing does not grow with the number of shards. The log, the data and the applied index change
 // atomically, so a restart has nothing to replay. Raft reads the log from the same database
 // (storage.go). Logs are compacted, and a snapshot is built from the data when a follower needs one.
+// The follower stores it next to its data as it arrives, and switches to it in a batch (snapshot.go).
 //
 // # Moving a replica
 //
@@ -65,8 +66,8 @@
 // # Limits
 //
 // The list of hosts is fixed, and a host must not be restarted without its data directory. Keys and
-// values are UTF-8 of at most 1 KiB and 64 KiB, and keys cannot be deleted. A snapshot is built in
-// memory while the host's other shards wait, so shards must be small. Nothing is authenticated,
+// values are UTF-8 of at most 1 KiB and 64 KiB, and keys cannot be deleted. A follower that falls
+// behind by more than the kept log while it receives a snapshot needs another one. Nothing is authenticated,
 // including the requests between hosts below /internal.
 //
 // The test in integration/e2e/shards checks linearizability while hosts are killed, paused and cut off and

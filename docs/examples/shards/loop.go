@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -28,7 +27,7 @@ func (s *server) run(ctx context.Context) (err error) {
 		select {
 		case batch, ok := <-s.host.Ready():
 			if !ok {
-				return errors.New("the multiraft host has stopped")
+				return s.host.Err()
 			}
 			err = s.handle(batch)
 		case task := <-s.tasks:

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/raftdv/multiraft"
 )
@@ -133,6 +134,11 @@ func (s *server) discard(shard multiraft.GroupID, version uint64) error {
 	// A batch that is already waiting may still hold a Ready of the removed replica.
 	select {
 	case batch := <-s.host.Ready():
+		for _, rd := range batch {
+			if rd.Group == shard && !raft.IsEmptySnap(rd.Snapshot) {
+				s.storage(shard).DiscardSnapshot(rd.Snapshot.GetData())
+			}
+		}
 		if err := s.handle(slices.DeleteFunc(batch, func(rd multiraft.Ready) bool { return rd.Group == shard })); err != nil {
 			return err
 		}

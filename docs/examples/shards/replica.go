@@ -40,12 +40,6 @@ type replica struct {
 	log, data *bolt.Bucket // nil if the host does not store the shard now
 }
 
-// A snapshot is the content of a raft snapshot.
-type snapshot struct {
-	Placement placement
-	Values    map[string]string
-}
-
 func shardKey(shard multiraft.GroupID) []byte { return fmt.Appendf(nil, "shard-%d", shard) }
 func indexKey(index uint64) []byte            { return binary.BigEndian.AppendUint64(nil, index) }
 
@@ -74,7 +68,7 @@ func createReplica(tx *bolt.Tx, shard multiraft.GroupID) (*replica, error) {
 	if r.bucket, err = tx.CreateBucketIfNotExists(shardKey(shard)); err != nil {
 		return nil, err
 	}
-	return r, errors.Join(r.reset(0, 0, snapshot{}), r.flush())
+	return r, errors.Join(r.reset(0, 0, placement{}), r.flush())
 }
 
 func (r *replica) flush() error {
@@ -96,8 +90,8 @@ func (r *replica) erase() error {
 	return errors.Join(r.bucket.DeleteBucket(logBucket), r.bucket.DeleteBucket(dataBucket))
 }
 
-// reset replaces the log and the data by a snapshot that ends with the given entry.
-func (r *replica) reset(index, term uint64, s snapshot) (err error) {
+// reset deletes the data, and replaces the log by one that is compacted up to the given entry.
+func (r *replica) reset(index, term uint64, p placement) (err error) {
 	if err := r.erase(); err != nil {
 		return err
 	}
@@ -107,23 +101,14 @@ func (r *replica) reset(index, term uint64, s snapshot) (err error) {
 	if r.data, err = r.bucket.CreateBucket(dataBucket); err != nil {
 		return err
 	}
-	for k, v := range s.Values {
-		if err := r.data.Put([]byte(k), []byte(v)); err != nil {
-			return err
-		}
-	}
-	r.Term, r.Commit, r.Applied, r.Placement = max(r.Term, term), index, index, s.Placement
+	r.Term, r.Commit, r.Applied, r.Placement = max(r.Term, term), index, index, p
 	return r.append([]*raftpb.Entry{{Index: &index, Term: &term}})
 }
 
 // store records the snapshot, the entries and the HardState of a Ready.
 func (r *replica) store(rd raft.Ready) error {
 	if !raft.IsEmptySnap(rd.Snapshot) {
-		var s snapshot
-		if err := json.Unmarshal(rd.Snapshot.GetData(), &s); err != nil {
-			return fmt.Errorf("decode snapshot: %w", err)
-		}
-		if err := r.reset(rd.Snapshot.GetMetadata().GetIndex(), rd.Snapshot.GetMetadata().GetTerm(), s); err != nil {
+		if err := r.install(rd.Snapshot); err != nil {
 			return err
 		}
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -36,7 +35,7 @@ func openDB(dir string, id uint64, hosts int) (*bolt.DB, error) {
 		}
 		switch stored := string(b.Get(ownerKey)); stored {
 		case owner:
-			return nil
+			return discardSavedSnapshots(tx)
 		case "":
 			if err := bootstrap(tx, id, hosts); err != nil {
 				return err
@@ -65,7 +64,7 @@ func bootstrap(tx *bolt.Tx, id uint64, hosts int) error {
 		if err != nil {
 			return err
 		}
-		if err := r.reset(1, 1, snapshot{Placement: p}); err != nil {
+		if err := r.reset(1, 1, p); err != nil {
 			return err
 		}
 		if err := r.flush(); err != nil {
@@ -145,24 +144,4 @@ func (s storage) Entries(lo, hi, maxSize uint64) (entries []*raftpb.Entry, err e
 		return nil
 	})
 	return entries, err
-}
-
-// Snapshot builds a snapshot of the applied state. No snapshot is kept, because a replica that has
-// just been added accepts only one whose ConfState includes it.
-func (s storage) Snapshot() (snap *raftpb.Snapshot, err error) {
-	err = s.view(func(r *replica) error {
-		e, err := r.entry(r.Applied)
-		if err != nil {
-			return err
-		}
-		content := snapshot{Placement: r.Placement, Values: map[string]string{}}
-		cur := r.data.Cursor()
-		for k, v := cur.First(); k != nil; k, v = cur.Next() {
-			content.Values[string(k)] = string(v)
-		}
-		snap = &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: e.Index, Term: e.Term, ConfState: r.Placement.confState()}}
-		snap.Data, err = json.Marshal(content)
-		return err
-	})
-	return snap, err
 }

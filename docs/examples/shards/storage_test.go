@@ -1,10 +1,12 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"testing"
 
 	bolt "go.etcd.io/bbolt"
@@ -75,14 +77,73 @@ func TestStorageBehavesLikeMemoryStorage(t *testing.T) {
 		}
 	}
 	snap := func(index, term uint64) *raftpb.Snapshot {
-		return &raftpb.Snapshot{Data: []byte("{}"), Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term}}
+		name, err := s.SaveSnapshot(t.Context(), nil, strings.NewReader("{}"))
+		must(t, err)
+		return &raftpb.Snapshot{Data: name, Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term}}
 	}
 	check("the start", func(*replica) error { return nil }, want.ApplySnapshot(snap(1, 1)))
 	long, short := entries(2, 1, 1, 2, 2, 2, 2, 2, 2, 2), entries(7, 3, 3)
 	check("an append", func(r *replica) error { return r.append(long) }, want.Append(long))
 	check("a conflict", func(r *replica) error { return r.append(short) }, want.Append(short))
 	check("a compaction", func(r *replica) error { r.Applied = 7; return r.compact(2) }, want.Compact(5))
-	check("a snapshot", func(r *replica) error { return r.store(raft.Ready{Snapshot: snap(7, 4)}) }, want.ApplySnapshot(snap(7, 4)))
+	last := snap(7, 4)
+	check("a snapshot", func(r *replica) error { return r.store(raft.Ready{Snapshot: last}) }, want.ApplySnapshot(last))
+}
+
+// transfer saves the snapshot of one storage in another, and returns it as a Ready would have it.
+func transfer(t *testing.T, from, to storage) *raftpb.Snapshot {
+	meta, data, err := from.OpenSnapshot(t.Context())
+	must(t, err)
+	defer data.Close()
+
+	name, err := to.SaveSnapshot(t.Context(), meta, data)
+	must(t, err)
+	return &raftpb.Snapshot{Metadata: meta, Data: name}
+}
+
+// wantNoSavedSnapshot checks that the database holds no snapshot that is not installed.
+func wantNoSavedSnapshot(t *testing.T, s storage) {
+	t.Helper()
+	must(t, s.db.View(func(tx *bolt.Tx) error {
+		if name, _ := tx.Cursor().Seek(incomingPrefix); bytes.HasPrefix(name, incomingPrefix) {
+			t.Errorf("the snapshot %s is left", name)
+		}
+		return nil
+	}))
+}
+
+func TestLargeSnapshotIsInstalledAndOthersAreDeleted(t *testing.T) {
+	const keys = 3 * maxSaveBytes / (32 << 10)
+	dir := t.TempDir()
+	from, to := newStorage(t, t.TempDir()), newStorage(t, dir)
+	update(t, from, func(r *replica) (err error) {
+		for i := range keys {
+			err = errors.Join(err, r.data.Put(fmt.Append(nil, i), bytes.Repeat([]byte("x"), 32<<10)))
+		}
+		return err
+	})
+
+	snap := transfer(t, from, to)
+	update(t, to, func(r *replica) error {
+		return errors.Join(r.store(raft.Ready{Snapshot: snap}), r.data.Put([]byte("next"), []byte("1")))
+	})
+	if _, err := to.SaveSnapshot(t.Context(), nil, strings.NewReader(`{} {"Key": "trunc`)); err == nil {
+		t.Error("a truncated snapshot was saved")
+	}
+	wantNoSavedSnapshot(t, to)
+
+	transfer(t, from, to)
+	transfer(t, from, to)
+	must(t, to.db.Close())
+	to = newStorage(t, dir)
+	wantNoSavedSnapshot(t, to)
+
+	must(t, to.view(func(r *replica) error {
+		if got := len(r.read(command{Op: opScan}).Values); got != keys+1 {
+			t.Errorf("the replica has %d keys, want %d", got, keys+1)
+		}
+		return <-r.bucket.Tx().Check()
+	}))
 }
 
 func TestSnapshotReplacesDataAndPlacement(t *testing.T) {
@@ -91,8 +152,7 @@ func TestSnapshotReplacesDataAndPlacement(t *testing.T) {
 		r.Applied, r.Placement = 3, placement{Version: 2, Voters: []uint64{1, 2, 3}, Learners: []uint64{4}}
 		return errors.Join(r.append(entries(2, 2, 2, 3)), r.data.Put([]byte("new"), []byte("1")))
 	})
-	snap, err := from.Snapshot()
-	must(t, err)
+	snap := transfer(t, from, to)
 	if m := snap.GetMetadata(); m.GetIndex() != 3 || m.GetTerm() != 2 || !slices.Equal(m.GetConfState().GetLearners(), []uint64{4}) {
 		t.Errorf("the snapshot has the metadata %v, want index 3, term 2 and learner 4", m)
 	}
