@@ -65,10 +65,20 @@
 //  8. Stop serving when [Node.Done] is closed, and call [Node.Stop] at the end.
 //
 // Lease-based reads and raft.Config.AsyncStorageWrites are refused, and StepDownOnRemoval is always
-// on. A snapshot travels in raftpb.Snapshot.Data, so it must fit in memory and must not exceed 1 GiB.
+// on.
 //
 // If the members elect no leader, set Network.Logger, which reports wrong URLs and cluster IDs, or
 // look at the peers in [Node.State].
+//
+// Raft's own log lines go to raft.Config.Logger. If that is nil, they go to Network.Logger, or to
+// slog.Default if there is none. They are limited to 200 of each level at once, and 20 a second on average.
+//
+// # Snapshots
+//
+// A program with a small state keeps its snapshots in raftpb.Snapshot.Data, as with plain raft. They must
+// fit in memory and must not exceed 1 GiB. A storage that implements [SnapshotStreamer] sends and receives
+// streams of any size. In either case the Node obtains each snapshot on a goroutine of its own, so that
+// Storage.Snapshot may be slow, and a slow follower delays no other.
 //
 // # Options
 //

@@ -22,9 +22,9 @@
 //     index is applied.
 //  6. After a restart, call [Host.AddGroup] for every stored replica, with raft.Config.Applied. Keep
 //     the directory Config.Dir for as long as the logs.
-//  7. Make each raft.Storage safe for concurrent use, and keep its methods fast. The goroutine that
-//     calls them serves all groups and sends the host's heartbeats. Do not call the Host from those
-//     methods, or while holding a lock that they need.
+//  7. Make each raft.Storage safe for concurrent use, and keep its methods other than Snapshot fast.
+//     The goroutine that calls them serves all groups and sends the host's heartbeats. Do not call the
+//     Host from any method of a storage, or while holding a lock that one needs.
 //  8. Check Ready.Err, which reports that a replica has stopped.
 //  9. Take a snapshot when Ready.SnapshotNeeded is set, unless the storage always returns a current one.
 //
@@ -74,6 +74,13 @@
 // keep the Term and Vote of its HardState, with a Commit of 0, in case the replica returns. Its
 // return then costs the group at most one election.
 //
+// # Snapshots
+//
+// A program with small groups keeps its snapshots in raftpb.Snapshot.Data, as with plain raft. A storage
+// that implements [github.com/raftdv/dv/raftdv.SnapshotStreamer] sends and receives streams of any size.
+// In either case the host obtains a snapshot only when it can send it, on a goroutine of its own. Each
+// receiving host has its own queue, so a slow one delays no other.
+//
 // # Stopped replicas
 //
 // Where plain raft would panic, the host stops the one replica, and its other groups continue. The
@@ -88,8 +95,9 @@
 //
 // # Limits
 //
-//   - An entry holds at most 1,023 KiB. A snapshot holds at most 1 GiB, and is kept in memory on both
-//     hosts. A host receives at most four snapshots at a time; further senders retry.
+//   - An entry holds at most 16 MiB. The entries of other groups wait while a link carries it.
+//   - A snapshot in raftpb.Snapshot.Data holds at most 1 GiB. A host receives at most four snapshots at
+//     a time; further senders retry.
 //   - Every host connects to all its peers and sends them heartbeats. Hosts that cannot reach each
 //     other communicate through other hosts, provided that there are at most 32 hosts. A host that
 //     gets more than 31 peers uses only direct connections until it restarts.

@@ -359,7 +359,7 @@ func (h *Host) AddGroup(id GroupID, cfg *raft.Config) error {
 // RemoveGroup stops a replica and abandons its requests. It does not change the group's
 // configuration. It cancels the replica's snapshots and waits for them, so the host does not use the
 // replica's storage afterwards. A batch that has not been advanced yet may still contain a Ready of the
-// group.
+// group. If that has a streamed snapshot, the program must install or delete it.
 func (h *Host) RemoveGroup(id GroupID) error {
 	awaitSnapshots := func() {}
 	err := h.do(func(c *groups.Core, now time.Duration) error {

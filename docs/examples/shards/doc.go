@@ -67,8 +67,8 @@
 //
 // The list of hosts is fixed, and a host must not be restarted without its data directory. Keys and
 // values are UTF-8 of at most 1 KiB and 64 KiB, and keys cannot be deleted. A follower that falls
-// behind by more than the kept log while it receives a snapshot needs another one. Nothing is authenticated,
-// including the requests between hosts below /internal.
+// behind by more than the kept log while it receives a snapshot needs another one. Nothing is
+// authenticated, including the requests between hosts below /internal.
 //
 // The test in integration/e2e/shards checks linearizability while hosts are killed, paused and cut off and
 // replicas move.

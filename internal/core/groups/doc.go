@@ -41,6 +41,10 @@
 // (receipt.go). It is proposed in a new term only when an entry of a later term has been committed
 // without it. See docs/decisions/0015-proposal-retry.md.
 //
+// # Snapshots
+//
+// The core decides when a snapshot is sent, and its caller reads and sends it (snapshot.go).
+//
 // # Stopped replicas
 //
 // Where plain raft would panic, the core stops the one replica and reports that in a Ready (stop.go).
