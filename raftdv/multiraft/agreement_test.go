@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/library"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport/raftlog"
@@ -32,7 +33,10 @@ func TestLimitsAndErrorsAreThoseOfNode(t *testing.T) {
 
 func TestLargestProposalThroughFollowerIsCommittedWithoutElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil)
+		// The entry occupies each link for much longer than a host may be silent.
+		c := newCluster(t, 3, func(cfg *Config) {
+			throttle(cfg, func(_, _ fabric.MemberID) int64 { return 10_000_000 })
+		})
 		addEverywhere(c, 1)
 		c[1].lead(0)
 		awaitSleep(t, c)
@@ -42,7 +46,8 @@ func TestLargestProposalThroughFollowerIsCommittedWithoutElection(t *testing.T) 
 		c[2].proposeAll(1, value)
 		c[3].awaitAll(1, value)
 		if s := c[2].Stats(); s.Resends != 0 || term(t, c[1]) != before {
-			t.Errorf("the proposal was sent again %d times, and the term went from %d to %d", s.Resends, before, term(t, c[1]))
+			t.Errorf("the proposal was sent again %d times, and the term went from %d to %d",
+				s.Resends, before, term(t, c[1]))
 		}
 	})
 }
@@ -76,7 +81,8 @@ func TestHostFailsUnlessAdvanceFollowsReceivedBatch(t *testing.T) {
 				h.Stop()
 				_, open := <-h.Ready()
 				if err := h.Propose(t.Context(), 0, nil); open || err != errNoBatch || h.Err() != errNoBatch {
-					t.Errorf("Propose returns %v and Err returns %v, want the failure and a closed channel", err, h.Err())
+					t.Errorf("Propose returns %v and Err returns %v, want the failure and a closed channel",
+						err, h.Err())
 				}
 			})
 		})

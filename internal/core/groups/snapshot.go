@@ -127,7 +127,9 @@ func (c *Core) transfersTo(id fabric.MemberID) (n int) {
 // SnapshotOpened reports the metadata of a transfer's snapshot, or the error with which the storage
 // failed to provide one. It returns the MsgSnap to send, without data, or nil if nothing is to be sent.
 // An error other than raft.ErrSnapshotTemporarilyUnavailable stops the replica.
-func (c *Core) SnapshotOpened(now time.Duration, t *Transfer, meta *raftpb.SnapshotMetadata, err error) *raftpb.Message {
+func (c *Core) SnapshotOpened(
+	now time.Duration, t *Transfer, meta *raftpb.SnapshotMetadata, err error,
+) *raftpb.Message {
 	c.now = now
 
 	// A replica that no longer leads may have a snapshot of a later term than the one that it led.

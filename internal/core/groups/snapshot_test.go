@@ -55,7 +55,8 @@ func TestSnapshotsAreLimitedForEachReceiver(t *testing.T) {
 	}
 
 	if started[2] != h.cfg.MaxSnapshots || started[3] != groups {
-		t.Errorf("the transfers started are %v, want %d to host 2 and %d to host 3", started, h.cfg.MaxSnapshots, groups)
+		t.Errorf("the transfers started are %v, want %d to host 2 and %d to host 3",
+			started, h.cfg.MaxSnapshots, groups)
 	}
 }
 

@@ -24,7 +24,8 @@ func TestStreamMayExceedFourGiB(t *testing.T) {
 
 		_, err := transferBetween(t, from, to, 0)
 		if err != nil || n != size || sent.Sum32() != received.Sum32() {
-			t.Errorf("%d of %d bytes arrived with the checksum %x of %x: %v", n, size, received.Sum32(), sent.Sum32(), err)
+			t.Errorf("%d of %d bytes arrived with the checksum %x of %x: %v",
+				n, size, received.Sum32(), sent.Sum32(), err)
 		}
 	})
 }

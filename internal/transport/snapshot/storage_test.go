@@ -108,7 +108,8 @@ func TestFailedStreamIsNotTakenForShortOne(t *testing.T) {
 
 		_, err := transferBetween(t, &streamer{source: source}, to, 0)
 		if !errors.Is(err, io.ErrUnexpectedEOF) || to.discarded != 1 {
-			t.Errorf("the error is %v and %d snapshots were discarded, want the source's error and 1", err, to.discarded)
+			t.Errorf("the error is %v and %d snapshots were discarded, want the source's error and 1",
+				err, to.discarded)
 		}
 	})
 }
