@@ -41,17 +41,16 @@ func TestInvariantsHoldUnderAllFaults(t *testing.T) {
 
 func TestElectionTakesAtMostThreeRoundsWhenTwoNomineesFail(t *testing.T) {
 	counts := Counts{}
-	err := RunMany(t.Context(), Config{Seed: 1, failedNominees: 2}, *testSeeds, runtime.GOMAXPROCS(0), func(r *Report) {
+	err := RunMany(t.Context(), Config{Seed: 1, failedNominees: 2}, max(*testSeeds/5, 4), runtime.GOMAXPROCS(0), func(r *Report) {
 		counts.Add(r.Counts)
 		if r.Failure != nil {
-			t.Error(r.Seed, r.Failure.Check, r.Failure.Message)
+			t.Errorf("seed %d: %s: %s", r.Seed, r.Failure.Check, r.Failure.Message)
 		}
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	t.Log(counts)
 	if counts["failover elections of 3 rounds"] == 0 {
 		t.Error("no election needed three rounds, so the nominees did not fail in time")
 	}

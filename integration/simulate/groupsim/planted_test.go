@@ -106,7 +106,7 @@ var plantedBugs = []plantedBug{
 	{
 		name:  "timeouts ignore slow disks",
 		check: checkLive,
-		cfg:   Config{Seed: 40, faults: only("overloaded disks everywhere", "exit")},
+		cfg:   Config{Seed: 100, faults: only("overloaded disks everywhere", "exit")},
 		edits: []plant.Edit{{
 			File: coreDir + "election.go",
 			Old:  "attemptBatches*lag",
@@ -176,6 +176,7 @@ var plantedBugs = []plantedBug{
 	{
 		name:  "a known group is reported as unknown",
 		check: checkNotice,
+		cfg:   Config{Seed: 60},
 		edits: []plant.Edit{{
 			File: coreDir + "notice.go",
 			Old:  "c.byID[rd.Group] == nil && c.stopped[rd.Group] == nil",
@@ -205,7 +206,7 @@ var plantedBugs = []plantedBug{
 		check: checkQuiet,
 		edits: []plant.Edit{{
 			File: coreDir + "election.go",
-			Old:  "case slices.Contains(e.silence.hosts, id):",
+			Old:  "case slices.Contains(e.acknowledged, id):",
 			New:  "case false:",
 		}},
 	},

@@ -11,7 +11,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
@@ -227,7 +226,7 @@ func (c *Core) ApplyConfChange(now time.Duration, id ID, cc raftpb.ConfChangeI) 
 		return nil, g.err
 	}
 
-	c.setMembers(g, election.MembersOf(cs))
+	c.setMembers(g, cs)
 	c.touch(g)
 	return cs, nil
 }

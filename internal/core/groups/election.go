@@ -75,7 +75,8 @@ type contest struct {
 	sent     status
 	repeatAt time.Duration
 	repeats  int // the times that sent has been repeated
-	silence  silence
+	// acknowledged lists the hosts that do not need sent again (stranded.go).
+	acknowledged []fabric.MemberID
 
 	// leaderlessAt is when the program is told that there is no leader. Most elections end earlier, and so
 	// need no batch for that.
@@ -128,7 +129,7 @@ func (e *contest) peerChanged(id fabric.MemberID) {
 	if e.pledge.nominee == id {
 		e.release()
 	}
-	e.silence.hosts = nil
+	e.acknowledged = nil
 	e.repeatNow()
 }
 
@@ -451,7 +452,7 @@ func (c *Core) publish(g *group, e *contest) {
 		}
 		e.sent = s
 		e.repeats = 0
-		e.silence.hosts = nil
+		e.acknowledged = nil
 	case c.now < e.repeatAt:
 		return
 	case len(e.reports) == 0:
@@ -474,7 +475,7 @@ func (c *Core) publish(g *group, e *contest) {
 func (g *group) sendsStatusTo(id fabric.MemberID) bool {
 	e := g.election
 	switch {
-	case slices.Contains(e.silence.hosts, id):
+	case slices.Contains(e.acknowledged, id):
 		return false
 	case e.reportFrom(id) != nil:
 		return true

@@ -28,6 +28,7 @@ type group struct {
 
 	// These fields mirror raft as of its last Ready. Only term may be newer.
 	members   election.Members
+	autoLeave bool
 	state     raft.StateType
 	lead      fabric.MemberID
 	term      uint64
@@ -53,6 +54,8 @@ type group struct {
 	doubt   bool
 	// leaderCommit is the highest commit index that a leader has sent. The log may end before it.
 	leaderCommit uint64
+	// silencedTerm is the highest term in a stranded status that the replica has acknowledged.
+	silencedTerm uint64
 	// hasLed is set once the replica has been the leader, so that others may still follow it.
 	hasLed bool
 
@@ -133,6 +136,7 @@ func (g *group) load(storage raft.Storage, applied uint64) error {
 		return fmt.Errorf("read initial state: %w", err)
 	}
 	g.members = election.MembersOf(cs)
+	g.autoLeave = cs.GetAutoLeave()
 	g.term = hs.GetTerm()
 	g.vote = fabric.MemberID(hs.GetVote())
 	g.voteTerm = hs.GetTerm()
@@ -351,6 +355,7 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 		}
 		c.submit(g)
 		c.tickLeader(g)
+		g.leaveJoint()
 		if !g.node.HasReady() {
 			if c.hasNotices(g) {
 				c.batch = append(c.batch, stored{group: g})
@@ -393,6 +398,15 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 	}
 }
 
+// leaveJoint makes an idle leader leave a joint configuration that should have ended by itself. Raft drops
+// that proposal during a transfer of leadership, and tries again only when it applies another entry.
+func (g *group) leaveJoint() {
+	idle := g.autoLeave && g.state == raft.StateLeader && g.applied == g.lastIndex && !g.node.HasReady()
+	if idle && g.node.BasicStatus().LeadTransferee == raft.None {
+		_ = g.node.ProposeConfChange(&raftpb.ConfChangeV2{}) // If raft drops it, the group's next run repeats it.
+	}
+}
+
 func isConfChange(e *raftpb.Entry) bool {
 	return e.GetType() != raftpb.EntryNormal
 }
@@ -419,7 +433,7 @@ func (c *Core) observe(g *group, rd *raft.Ready) (voted bool) {
 		g.lastTerm = meta.GetTerm()
 		g.lastIndex = meta.GetIndex()
 		g.final = position{term: g.lastTerm, index: g.lastIndex}
-		c.setMembers(g, election.MembersOf(meta.GetConfState()))
+		c.setMembers(g, meta.GetConfState())
 	}
 	if n := len(rd.Entries); n > 0 {
 		g.lastTerm = rd.Entries[n-1].GetTerm()

@@ -195,3 +195,30 @@ func TestReturningReplicaAcceptsOnlyASnapshotOfALaterTerm(t *testing.T) {
 		}
 	}
 }
+
+func TestLeaderLeavesJointConfigurationAfterFailedTransfer(t *testing.T) {
+	c := newCluster(t, 1)
+	leader, follower := c.roles(1)
+	h := c.hosts[leader]
+	c.hosts[follower].down = true
+	c.run(time.Second)
+
+	// The transfer begins before the change is applied, and times out afterwards.
+	c.must(h.TransferLeadership(c.now, 1, follower))
+	_, err := h.ApplyConfChange(c.now, 1, &raftpb.ConfChangeV2{
+		Transition: raftpb.ConfChangeTransition_ConfChangeTransitionJointImplicit.Enum(),
+		Changes:    []*raftpb.ConfChangeSingle{{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(4))}},
+	})
+	c.must(err)
+	before := h.byID[1].lastIndex
+
+	// The test's program does not apply such changes, so the entry must not be committed.
+	c.drop = func(_ fabric.MemberID, f Frame) bool { return f.Lane == fabric.LaneAppend }
+	c.run(2 * time.Second)
+
+	entries, err := h.stores[1].Entries(before, h.byID[1].lastIndex+1, 1<<20)
+	c.must(err)
+	if len(entries) != 2 || entries[1].GetType() != raftpb.EntryConfChangeV2 {
+		t.Errorf("the log ends with %v, want one change that leaves the joint configuration", entries)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
@@ -33,9 +34,10 @@ type departure struct {
 }
 
 // setMembers changes the replica's configuration, and records the hosts that have left it.
-func (c *Core) setMembers(g *group, members election.Members) {
+func (c *Core) setMembers(g *group, conf *raftpb.ConfState) {
 	before := slices.Concat(g.members.Voters, g.members.Outgoing, g.members.Learners)
-	g.members = members
+	g.members = election.MembersOf(conf)
+	g.autoLeave = conf.GetAutoLeave()
 
 	for _, id := range before {
 		if id != c.cfg.Self && !g.hasMember(id) {

@@ -310,12 +310,11 @@ func (c *Core) submit(g *group) {
 // leaderTerm returns the term in which g.lead leads, or zero if requests must wait for a leader.
 func (c *Core) leaderTerm(g *group) uint64 {
 	doubted := g.doubt && g.lead != c.cfg.Self
-	if g.lead == 0 || g.election != nil || doubted || g.handsOver() {
+	deposed := g.term != g.voteTerm // Unlike g.term, voteTerm is from the same Ready as g.lead.
+	if g.lead == 0 || g.election != nil || doubted || deposed || g.handsOver() {
 		return 0
 	}
-
-	// Unlike g.term, this is from the same Ready as g.lead.
-	return g.voteTerm
+	return g.term
 }
 
 // sendProposals makes an attempt for each proposal that has none, and sends the attempts that are due.

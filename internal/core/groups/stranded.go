@@ -18,23 +18,6 @@ import (
 // reachable peers changes, or when a recipient sends a status that is not stranded. That recipient
 // repeats its status until it has a leader.
 
-// A silence records which replicas do without the status of a stranded replica, and the reverse.
-type silence struct {
-	// hosts have acknowledged the replica's current status.
-	hosts []fabric.MemberID
-	// term is the highest term in a status that this replica has acknowledged.
-	term uint64
-}
-
-// resume makes the replica send its status to a host again, and reports whether it had stopped.
-func (s *silence) resume(id fabric.MemberID) bool {
-	i := slices.Index(s.hosts, id)
-	if i >= 0 {
-		s.hosts = slices.Delete(s.hosts, i, i+1)
-	}
-	return i >= 0
-}
-
 // isStranded reports whether a replica that is in an election is stranded.
 func (c *Core) isStranded(g *group) bool {
 	return g.isRemoved() || !g.members.Majority(c.reachable)
@@ -45,14 +28,15 @@ func (c *Core) isStranded(g *group) bool {
 func (c *Core) answerStranded(g *group, p *peer, s status) {
 	e := g.election
 	if s.stranded == 0 {
-		if e.silence.resume(p.id) {
+		if i := slices.Index(e.acknowledged, p.id); i >= 0 {
+			e.acknowledged = slices.Delete(e.acknowledged, i, i+1)
 			e.repeatNow()
 		}
 		return
 	}
 
 	if c.isStranded(g) {
-		e.silence.term = max(e.silence.term, s.term)
+		g.silencedTerm = max(g.silencedTerm, s.term)
 		c.acknowledgeStranded(p, g.id, s)
 	}
 }
@@ -64,8 +48,8 @@ func (c *Core) acknowledgeStranded(p *peer, id ID, s status) {
 // receiveStranded processes the acknowledgement of the status with the given serial number.
 func (g *group) receiveStranded(from fabric.MemberID, serial uint64) {
 	e := g.election
-	if e != nil && e.sent.stranded == serial && !slices.Contains(e.silence.hosts, from) {
-		e.silence.hosts = append(e.silence.hosts, from)
+	if e != nil && e.sent.stranded == serial && !slices.Contains(e.acknowledged, from) {
+		e.acknowledged = append(e.acknowledged, from)
 	}
 }
 
@@ -73,7 +57,7 @@ func (g *group) receiveStranded(from fabric.MemberID, serial uint64) {
 // not repeat a status that was acknowledged, so a delayed append or snapshot must not pass for its
 // return. Heartbeats travel in order with the statuses.
 func (g *group) awaitsHeartbeat(m *raftpb.Message) bool {
-	silenced := g.election != nil && m.GetTerm() <= g.election.silence.term
+	silenced := m.GetTerm() <= g.silencedTerm
 	heard := g.lead != 0 && !g.doubt
 	return silenced && !heard && m.GetType() != raftpb.MsgHeartbeat
 }
