@@ -443,3 +443,20 @@ func (h *heldConn) Close() error {
 	h.c.cond.Broadcast()
 	return err
 }
+
+// throttled limits the connections of a cluster. rate returns the bytes per second between two members,
+// or 0 for no limit.
+func throttled(c *testCluster, rate func(self, peer uint64) int64) func(*testMember, *mesh.Config) {
+	return func(m *testMember, n *mesh.Config) {
+		dial := n.Dial
+		n.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, addr)
+			if err != nil {
+				return nil, err
+			}
+
+			peer := conn.(*heldConn).peer
+			return memnet.Throttle(conn, func() int64 { return rate(m.id, peer) }), nil
+		}
+	}
+}

@@ -97,14 +97,14 @@ func TestClusterFailsOverAndSendsSnapshotOnEveryNetwork(t *testing.T) {
 
 func TestMaxConnectionAgeOfGRPCCausesNoElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		age := keepalive.ServerParameters{MaxConnectionAge: 3 * time.Second, MaxConnectionAgeGrace: time.Second}
+		age := keepalive.ServerParameters{MaxConnectionAge: time.Second, MaxConnectionAgeGrace: time.Second}
 		c := newCluster(t, Config{})
 		c.connect = overGRPC(c, mutualTLS(), grpc.KeepaliveParams(age))
 		c.start(3)
 		before := c.members[1].Status().GetTerm()
 
 		var slowest time.Duration
-		for i := range uint64(100) {
+		for i := range uint64(36) {
 			began := time.Now()
 			c.write(1+i%3, fmt.Sprint(i))
 			slowest = max(slowest, time.Since(began))

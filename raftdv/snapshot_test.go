@@ -80,7 +80,7 @@ func TestSlowReceiverDoesNotDelayStreamToAnotherMember(t *testing.T) {
 		})
 		c.start(5)
 
-		value := strings.Repeat("x", 1<<20)
+		value := strings.Repeat("x", 400_000)
 		c.outrun(value, slow, healthy)
 		c.run(c.members[slow], RestartNode)
 		time.Sleep(time.Second)

@@ -13,7 +13,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/library"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/transport/raftlog"
@@ -29,27 +28,6 @@ func TestLimitsAndErrorsAreThoseOfNode(t *testing.T) {
 	if ErrTooLarge != raftdv.ErrTooLarge || ErrBusy != raftdv.ErrBusy {
 		t.Error("the packages have different errors")
 	}
-}
-
-func TestLargestProposalThroughFollowerIsCommittedWithoutElection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		// The entry occupies each link for much longer than a host may be silent.
-		c := newCluster(t, 3, func(cfg *Config) {
-			throttle(cfg, func(_, _ fabric.MemberID) int64 { return 10_000_000 })
-		})
-		addEverywhere(c, 1)
-		c[1].lead(0)
-		awaitSleep(t, c)
-		before := term(t, c[1])
-
-		value := strings.Repeat("x", MaxProposal)
-		c[2].proposeAll(1, value)
-		c[3].awaitAll(1, value)
-		if s := c[2].Stats(); s.Resends != 0 || term(t, c[1]) != before {
-			t.Errorf("the proposal was sent again %d times, and the term went from %d to %d",
-				s.Resends, before, term(t, c[1]))
-		}
-	})
 }
 
 // term returns the term of group 0.

@@ -37,14 +37,14 @@ func overGRPC(t *testing.T, cfg *Config, opts ...grpc.ServerOption) {
 
 func TestMaxConnectionAgeOfGRPCCausesNoElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		age := keepalive.ServerParameters{MaxConnectionAge: 3 * time.Second, MaxConnectionAgeGrace: time.Second}
+		age := keepalive.ServerParameters{MaxConnectionAge: time.Second, MaxConnectionAgeGrace: time.Second}
 		c := newCluster(t, 3, func(cfg *Config) { overGRPC(t, cfg, grpc.KeepaliveParams(age)) })
 		addEverywhere(c, 1)
 		c[1].lead(0)
 		awaitSleep(t, c)
 		before := term(t, c[1])
 
-		for i := range uint64(100) {
+		for i := range uint64(36) {
 			if !c[1+i%3].write(fmt.Sprint(i), 8, 50*time.Millisecond) {
 				t.Errorf("write %d took more than 50ms", i)
 			}

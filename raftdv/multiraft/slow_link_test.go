@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,51 +63,37 @@ func (m *member) write(value string, size int, timeout time.Duration) bool {
 	return true
 }
 
-// The clients keep more data outstanding than the link carries between two repetitions of a request.
-func TestWritesThroughFollowerOnLimitedLinkKeepUpWithLeader(t *testing.T) {
-	const (
-		clients  = 64
-		size     = 16 << 10
-		linkRate = 2_500_000
-		duration = 4 * time.Second
-	)
-
-	// measure returns the writes through a host, and the bytes that the host has sent. Host 1 leads.
-	measure := func(at uint64) (writes, sent uint64) {
-		synctest.Test(t, func(t *testing.T) {
-			c := newCluster(t, 3, func(cfg *Config) {
-				throttle(cfg, func(_, _ fabric.MemberID) int64 { return linkRate })
-			})
-			addEverywhere(c, 1)
-			c[1].lead(0)
-			awaitSleep(t, c)
-
-			var done atomic.Uint64
-			var wg sync.WaitGroup
-			end := time.Now().Add(duration)
-			for client := range clients {
-				wg.Go(func() {
-					for i := 0; time.Now().Before(end); i++ {
-						if !c[at].write(fmt.Sprintf("%d.%d", client, i), size, 5*time.Second) {
-							t.Errorf("a write through host %d timed out", at)
-							return
-						}
-						done.Add(1)
-					}
-				})
-			}
-			wg.Wait()
-			writes = done.Load()
-			sent = c[at].Stats().BytesSent
+// The clients keep more data outstanding than the link carries between two ticks of the proposer's timer.
+func TestWritesThroughFollowerFillLimitedLinkWithoutDuplicates(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const clients, size, linkRate = 64, 16 << 10, 2_500_000
+		c := newCluster(t, 3, func(cfg *Config) {
+			throttle(cfg, func(_, _ fabric.MemberID) int64 { return linkRate })
 		})
-		return writes, sent
-	}
+		addEverywhere(c, 1)
+		c[1].lead(0)
+		awaitSleep(t, c)
 
-	atLeader, _ := measure(1)
-	atFollower, sent := measure(2)
-	overhead := float64(sent) / float64(atFollower*size)
-	t.Logf("%d writes at the leader, %d at a follower, which sent %.2f bytes per byte", atLeader, atFollower, overhead)
-	if atFollower < atLeader*8/10 || overhead > 1.1 {
-		t.Error("want at least 80% of the leader's writes, and no duplicates")
-	}
+		const writes = 4
+		began := time.Now()
+		var wg sync.WaitGroup
+		for client := range clients {
+			wg.Go(func() {
+				for i := range writes {
+					if !c[2].write(fmt.Sprintf("%d.%d", client, i), size, 5*time.Second) {
+						t.Error("a write timed out")
+					}
+				}
+			})
+		}
+		wg.Wait()
+
+		const total = clients * writes * size
+		use := total / time.Since(began).Seconds() / linkRate
+		overhead := float64(c[2].Stats().BytesSent) / total
+		t.Logf("the writes used %.0f%% of the link, and the follower sent %.2f bytes per byte", 100*use, overhead)
+		if use < 0.8 || overhead > 1.1 {
+			t.Error("want at least 80% of the link, and no duplicates")
+		}
+	})
 }

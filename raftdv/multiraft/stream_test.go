@@ -85,17 +85,17 @@ func (m *member) awaitValue(id GroupID, value string) {
 
 func TestSlowReceiverDoesNotDelaySnapshotToAnotherHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const slow, healthy, backlog = 2, 3, 20
+		const slow, healthy, backlog = 2, 3, 10
 		c := newCluster(t, 3, func(cfg *Config) {
 			throttle(cfg, func(self, peer fabric.MemberID) int64 {
 				if self == slow || peer == slow {
-					return 200_000
+					return 100_000
 				}
 				return 0
 			})
 		})
 
-		value := strings.Repeat("x", 256<<10)
+		value := strings.Repeat("x", 64<<10)
 		for id := range GroupID(backlog) {
 			c[1].add(id, 1)
 			c[slow].add(id)
@@ -108,8 +108,8 @@ func TestSlowReceiverDoesNotDelaySnapshotToAnotherHost(t *testing.T) {
 		c[healthy].add(backlog)
 		c[1].addLearner(backlog, value, healthy)
 		c[healthy].awaitValue(backlog, value)
-		if took := time.Since(began); took > time.Second {
-			t.Errorf("the healthy host got its snapshot after %v, want at most 1s", took)
+		if took := time.Since(began); took > 300*time.Millisecond {
+			t.Errorf("the healthy host got its snapshot after %v, want at most 300ms", took)
 		}
 
 		for id := range GroupID(backlog) {

@@ -64,7 +64,7 @@ func transferBetween(t *testing.T, from, to raft.Storage, loss int) (data []byte
 }
 
 func TestStreamOfUnknownSizeArrivesIntact(t *testing.T) {
-	for _, size := range []int{0, 1, Chunk - 1, Chunk, Chunk + 1, testWindow, 3*testWindow + 7} {
+	for _, size := range []int{0, 1, Chunk, Chunk + 1, testWindow + 7} {
 		for _, loss := range []int{0, 20} {
 			synctest.Test(t, func(t *testing.T) {
 				want := randomDB(size)

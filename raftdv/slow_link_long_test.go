@@ -1,36 +1,16 @@
+//go:build long
+
 package raftdv
 
 import (
-	"context"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/dev/memnet"
 )
-
-// throttled limits the connections of a cluster. rate returns the bytes per second between two members,
-// or 0 for no limit.
-func throttled(c *testCluster, rate func(self, peer uint64) int64) func(*testMember, *mesh.Config) {
-	return func(m *testMember, n *mesh.Config) {
-		dial := n.Dial
-		n.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			conn, err := dial(ctx, addr)
-			if err != nil {
-				return nil, err
-			}
-
-			peer := conn.(*heldConn).peer
-			return memnet.Throttle(conn, func() int64 { return rate(m.id, peer) }), nil
-		}
-	}
-}
 
 func TestWritesThroughFollowerOnLimitedLinkKeepUpWithLeader(t *testing.T) {
 	const (
