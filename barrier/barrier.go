@@ -202,7 +202,7 @@ func (c *Core) AtMajority(seq uint64) bool {
 		return false
 	}
 
-	return c.view.Config.majority(func(id fabric.MemberID) bool {
+	return c.view.Config.Majority(func(id fabric.MemberID) bool {
 		i, member := c.view.rankOf(id)
 		if !member {
 			return false

@@ -78,7 +78,7 @@ func TestViewsRecoverAfterByzantineMemberIsRemoved(t *testing.T) {
 		w.budget = budget{ballots: 1000, crashes: 2, frames: 10}
 		w.tamper = func(_ *world, n *node) {
 			w.err = nil // Ignore invariant violations, which the Byzantine member can cause.
-			if c := n.core; !c.config.majority(func(id fabric.MemberID) bool { return !slices.Contains(c.suspects, id) }) {
+			if c := n.core; !c.config.Majority(func(id fabric.MemberID) bool { return !slices.Contains(c.suspects, id) }) {
 				c.hears = slices.DeleteFunc(c.config.ids(), func(id fabric.MemberID) bool { return slices.Contains(c.suspects, id) })
 				// A member that hears no majority suspects only itself, as it would with the real
 				// Detector.

@@ -175,7 +175,7 @@ func (d *Detector) Suspects(hears func(member, id fabric.MemberID) bool) (ids []
 		ids = slices.Delete(ids, i, i+1)
 	}
 
-	if !d.config.majority(trusted) {
+	if !d.config.Majority(trusted) {
 		return []fabric.MemberID{d.self}
 	}
 	return ids

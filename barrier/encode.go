@@ -125,7 +125,7 @@ func (v *View) validate() error {
 	}
 
 	// Every majority that decides the next view must include a member of this one. See nextFloor.
-	if !v.Config.majority(v.hasMember) {
+	if !v.Config.Majority(v.hasMember) {
 		return bad("%d members are not a majority of the voters", len(v.Members))
 	}
 	return nil

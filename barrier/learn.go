@@ -38,7 +38,7 @@ func (c *Core) Learn(v *View) error {
 		// only as a non-voter, and only if a majority of the voters is in that view and can make
 		// progress without it.
 		reached := func(m fabric.MemberID) bool { return c.hasReached(m, id) }
-		if c.knowsConfig(&v.Config) && v.Config.majority(reached) {
+		if c.knowsConfig(&v.Config) && v.Config.Majority(reached) {
 			c.adopt(v)
 			c.returned = true
 			c.step()
@@ -93,7 +93,7 @@ func (c *Core) mayBeDecided(v *View) bool {
 	}
 
 	// Normally, a majority of this view's voters has voted for a successor.
-	if c.view.Config.majority(c.mayHaveLeft) {
+	if c.view.Config.Majority(c.mayHaveLeft) {
 		return true
 	}
 
@@ -102,7 +102,7 @@ func (c *Core) mayBeDecided(v *View) bool {
 	others := c.config
 	others.Voters = withoutMember(others.Voters, c.self.Member)
 	others.Outgoing = withoutMember(others.Outgoing, c.self.Member)
-	return others.majority(func(m fabric.MemberID) bool { return c.hasReached(m, id) || c.isSilent(m) })
+	return others.Majority(func(m fabric.MemberID) bool { return c.hasReached(m, id) || c.isSilent(m) })
 }
 
 func withoutMember(ids []fabric.MemberID, id fabric.MemberID) []fabric.MemberID {

@@ -83,15 +83,15 @@ func (c *Core) quorumLost() bool {
 		gone := !c.config.isVoter(id) && slices.Contains(c.suspects, id)
 		return !gone && c.supportsView(id)
 	}
-	if !c.view.Config.majority(available) {
+	if !c.view.Config.Majority(available) {
 		return true
 	}
 
 	// Later ballots may have to propose an accepted value again, and then need its voters too.
-	if v := c.votes.value; v != nil && !v.Config.majority(available) {
+	if v := c.votes.value; v != nil && !v.Config.Majority(available) {
 		return true
 	}
-	return !c.config.majority(c.supportsView)
+	return !c.config.Majority(c.supportsView)
 }
 
 // supportsView reports whether a voter may still vote in the current view. It does not if it has

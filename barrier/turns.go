@@ -129,7 +129,7 @@ func (c *Core) keepExclusions(exclude []fabric.MemberID) []fabric.MemberID {
 
 // IsMajority reports whether in is true for a majority of the voters of the newest configuration.
 func (c *Core) IsMajority(in func(fabric.MemberID) bool) bool {
-	return c.newestConfig().majority(in)
+	return c.newestConfig().Majority(in)
 }
 
 // isAtOdds reports whether a member that wants to join, and a member that will remain in the view,

@@ -62,9 +62,9 @@ func (c *Config) isVoter(id fabric.MemberID) bool {
 	return slices.Contains(c.Voters, id) || slices.Contains(c.Outgoing, id)
 }
 
-// majority reports whether in is true for a majority of the voters. A joint configuration requires
+// Majority reports whether in is true for a majority of the voters. A joint configuration requires
 // a majority of each half.
-func (c *Config) majority(in func(fabric.MemberID) bool) bool {
+func (c *Config) Majority(in func(fabric.MemberID) bool) bool {
 	half := func(ids []fabric.MemberID) bool {
 		n := 0
 		for _, id := range ids {

@@ -207,7 +207,7 @@ func (c *Core) suspected(id fabric.MemberID) bool {
 
 	// A member with bad links suspects healthy ones, so a single opinion counts only about oneself.
 	by := func(by fabric.MemberID) bool { return c.suspectedBy(id, by) }
-	return by(id) || c.view.Config.majority(by)
+	return by(id) || c.view.Config.Majority(by)
 }
 
 // suspectedBy reports whether the member by is known to suspect the member id.
@@ -303,7 +303,7 @@ func (c *Core) maybeLead() bool {
 	if !c.leading || c.votes.accepted == c.votes.promised {
 		return false
 	}
-	if !c.promisedBy(c.self.Member) || !c.view.Config.majority(c.promisedBy) {
+	if !c.promisedBy(c.self.Member) || !c.view.Config.Majority(c.promisedBy) {
 		return false
 	}
 
@@ -334,7 +334,7 @@ func (c *Core) maybeLead() bool {
 
 	// Wait until a majority of the next configuration's voters has promised too. Otherwise the
 	// proposed view could be neither decided nor withdrawn.
-	if !c.nextConfig.majority(c.promisedBy) {
+	if !c.nextConfig.Majority(c.promisedBy) {
 		return false
 	}
 	v := c.nextView(cut)
@@ -528,5 +528,5 @@ func (c *Core) chosen(b ballot, v *View) bool {
 		return r != nil && r.accepted == b
 	}
 
-	return c.view.Config.majority(accepted) && v.Config.majority(accepted)
+	return c.view.Config.Majority(accepted) && v.Config.Majority(accepted)
 }

@@ -259,7 +259,7 @@ func (w *world) installed(n *node, in Installed) {
 		previous := ViewID{id.Origin, id.Number - 1, in.View.PreviousHash}
 		k := slices.IndexFunc(w.check.ends, func(e viewEnd) bool { return e.view == previous && e.next == id })
 		if k < 0 {
-			w.check.ends = grow(w.check.ends, viewEnd{previous, id, n.delivered, n.view.Config.majority(func(m fabric.MemberID) bool {
+			w.check.ends = grow(w.check.ends, viewEnd{previous, id, n.delivered, n.view.Config.Majority(func(m fabric.MemberID) bool {
 				k, ok := in.View.rankOf(m)
 				return ok && in.View.Since[k] < id.Number
 			})})

@@ -30,34 +30,36 @@ type backlog struct {
 	segmentBytes int
 	limit        int64
 	out          *serviceOutput
+	files        *spoolFiles
+	accept       func(*Event) // receives the events that leave the backlog
 
 	queue []*backlogEntry // entries that the application will receive
-	// held is empty except on a joiner, where it begins with a mark. The position of the snapshot
+	// held is empty except on a joiner, where it begins with a mark. The position of the archive
 	// determines which suffix of it is appended to queue.
 	held      []*backlogEntry
-	recovered bool // whether the application has yet to learn of a recovery; see Event.Recovered
-	callbacks int  // callbacks that have been queued and have not returned
+	callbacks int // callbacks that delay events, and that have been queued and have not returned
 
 	bytes     int64 // total size of queue and held
 	allowance int64 // size above which a member that is catching up admits no frames
 	unwritten int   // bytes of pending writes
-	reading   bool  // whether queue[0] is being read from disk
 	lastFile  uint64
 	passed    fabric.Timestamp // all messages up to this timestamp have been released
 	err       error            // a failure of the disk
 }
 
-// A backlogEntry is a segment of consecutive small messages, any other single event, or a mark. A
-// mark is a position at which a donor may have taken a snapshot. Its event is the view that the
-// application receives if it starts there.
+// A backlogEntry is a segment of consecutive events, a single event, a step or a mark. A mark is a
+// position at which a donor may have been assigned. Its event is the notice that the application
+// receives if it starts there.
 type backlogEntry struct {
-	event *Event // nil for a segment
+	event *Event
+	step  func() // runs when all earlier events have left the backlog
 	mark  position
-	size  int // An event counts as a full segment, which bounds the number of entries.
+	size  int // Anything but a segment counts as a full one, which bounds the number of entries.
 
-	data     []byte // encoded messages, or nil while they are on disk
-	file     string
+	data     []byte // encoded events, or nil while they are on disk
+	file     string // holds the segment, or is the archive from which it came
 	checksum uint32
+	reading  bool
 }
 
 // active reports whether events are being delayed.
@@ -78,9 +80,11 @@ func (b *backlog) isFull() bool {
 // allowance only shrinks, so the member catches up even if the others could go faster.
 func (b *backlog) updateAllowance() {
 	if len(b.held) > 0 || b.callbacks > 0 {
-		b.allowance = b.bytes + int64(slackSegments*b.segmentBytes)
+		b.resetAllowance()
 	}
 }
+
+func (b *backlog) resetAllowance() { b.allowance = b.bytes + int64(slackSegments*b.segmentBytes) }
 
 // add appends a copy of e.
 func (b *backlog) add(e *Event) {
@@ -88,18 +92,24 @@ func (b *backlog) add(e *Event) {
 	if len(b.held) > 0 {
 		list = &b.held
 	}
-	if e.callback != nil {
-		b.callbacks++
-	}
 
 	switch {
 	case !b.active():
-		b.out.ready = append(b.out.ready, *e)
-	case e.View != nil || e.Large != nil || e.callback != nil:
+		b.accept(e)
+	case e.View != nil || e.Large != nil || e.query != nil:
 		b.push(list, &backlogEntry{event: new(*e), size: b.segmentBytes})
 	default:
 		b.addMessage(list, e)
 	}
+}
+
+// do calls step when all earlier events have left the backlog. The local member must be current.
+func (b *backlog) do(step func()) {
+	if !b.active() {
+		step()
+		return
+	}
+	b.push(&b.queue, &backlogEntry{step: step, size: b.segmentBytes})
 }
 
 // addMessage appends a small message to the open segment of a list, and starts one if necessary.
@@ -121,7 +131,7 @@ func (b *backlog) addMessage(list *[]*backlogEntry, e *Event) {
 
 // openSegment returns the last entry if it is a segment that has never been written, or else nil.
 func openSegment(list []*backlogEntry) *backlogEntry {
-	if n := len(list); n > 0 && list[n-1].event == nil && list[n-1].file == "" {
+	if n := len(list); n > 0 && list[n-1].data != nil && list[n-1].file == "" {
 		return list[n-1]
 	}
 	return nil
@@ -155,12 +165,11 @@ func (b *backlog) write(e *backlogEntry) {
 	e.data = nil
 }
 
-// hold adds a mark, and withholds all following events until resume or discardHeld is called. The
-// timestamp is zero for a mark at the beginning of a view.
-func (b *backlog) hold(at position, v *barrier.View, t fabric.Timestamp) {
+// hold adds a mark, and withholds all following events until resume or discardHeld is called.
+func (b *backlog) hold(at position, v *barrier.View) {
 	b.push(&b.held, &backlogEntry{
 		mark:  at,
-		event: &Event{View: &barrier.Installed{View: v, Member: true}, Timestamp: t},
+		event: &Event{View: &barrier.Installed{View: v, Member: true}, Notice: true},
 		size:  b.segmentBytes,
 	})
 }
@@ -171,35 +180,36 @@ func (b *backlog) discardBefore(at position) bool {
 	if i < 0 || at.isZero() { // The zero position matches every entry that is not a mark.
 		return false
 	}
-	b.discard(i)
+	b.held = b.discard(b.held, i)
 	return true
 }
 
-func (b *backlog) discardHeld() { b.discard(len(b.held)) }
+func (b *backlog) discardHeld() { b.held = b.discard(b.held, len(b.held)) }
 
-func (b *backlog) discard(n int) {
-	for _, e := range b.held[:n] {
+func (b *backlog) discardQueue() { b.queue = b.discard(b.queue, len(b.queue)) }
+
+// discard removes the first n entries from list.
+func (b *backlog) discard(list []*backlogEntry, n int) []*backlogEntry {
+	for _, e := range list[:n] {
 		b.bytes -= int64(e.size)
-		b.out.remove(e.file)
-		if e.event != nil && e.event.Large != nil {
-			b.out.remove(e.event.Large.file.name)
+		b.files.release(e.file)
+		if e.event != nil {
+			b.files.release(e.event.file().name)
 		}
 	}
-	b.held = slices.Delete(b.held, 0, n)
+	return slices.Delete(list, 0, n)
 }
 
-// resume queues the callback unless it is nil, then the view of the first mark, and then the held
-// events.
-func (b *backlog) resume(restore *callback) {
+// resume queues the entries of first, then the notice of the first mark, and then the held events.
+// See Event.Recovered for the other parameter.
+func (b *backlog) resume(first []*backlogEntry, recovered bool) {
 	held := b.held
-	held[0].event.Recovered = b.recovered
+	held[0].event.Recovered = recovered
 	b.held = nil
-	b.recovered = false
 
-	if restore != nil {
-		b.add(&Event{callback: restore})
+	for _, e := range first {
+		b.push(&b.queue, e)
 	}
-
 	for i, e := range held {
 		b.bytes -= int64(e.size) // push counts the entry again.
 		// Later marks are starting points that were not needed.
@@ -207,47 +217,70 @@ func (b *backlog) resume(restore *callback) {
 			b.push(&b.queue, e)
 		}
 	}
+	b.resetAllowance()
 }
 
 func (b *backlog) canRelease() bool {
-	return len(b.queue) > 0 && !b.reading
+	return len(b.queue) > 0 && !b.queue[0].reading
 }
 
-// release passes the next events to the application, or starts to read them from disk.
+// release passes the next events on, or starts to read them from disk.
 func (b *backlog) release() {
 	e := b.queue[0]
+	size := e.size
 	switch {
 	case e.event != nil:
-		b.out.ready = append(b.out.ready, *e.event)
+		b.accept(e.event)
+		e.size = 0
+	case e.step != nil:
+		e.step()
+		e.size = 0
 	case e.data == nil:
 		b.read(e)
 		return
+	default:
+		b.releaseSegment(e)
 	}
 
-	// A single event has no data, so it skips this loop and is released in full.
-	d := decoder{rest: e.data}
-	for n := 0; n < maxReleased && len(d.rest) > 0; n++ {
-		event := d.event()
-		b.out.ready = append(b.out.ready, event)
-		// The next message may have the same timestamp and another sender.
-		b.passed = timestampBefore(event.Timestamp)
-	}
-
-	released := int64(e.size - len(d.rest))
+	released := int64(size - e.size)
 	b.bytes -= released
 	b.allowance -= released / catchUpRatio
 
-	e.data = d.rest
-	e.size = len(d.rest)
 	if e.size == 0 {
-		b.out.remove(e.file)
+		b.files.release(e.file)
 		b.queue[0] = nil
 		b.queue = b.queue[1:]
 	}
 }
 
+// releaseSegment passes on the first events of a segment that is in memory.
+func (b *backlog) releaseSegment(segment *backlogEntry) {
+	d := decoder{rest: segment.data}
+	for n := 0; n < maxReleased && len(d.rest) > 0; n++ {
+		e := d.event()
+		if d.failed {
+			b.err = fmt.Errorf("%w: cannot decode an event in %s", ErrMalformed, segment.file)
+			break
+		}
+
+		if e.Large != nil {
+			// Only an archive has large messages in a segment. They are sections of its file.
+			e.Large.file.name = segment.file
+			b.files.share(segment.file)
+		}
+		if e.View == nil {
+			// The next message may have the same timestamp and another sender.
+			b.passed = timestampBefore(e.Timestamp)
+		}
+		b.accept(&e)
+	}
+
+	segment.data = d.rest
+	segment.size = len(d.rest)
+}
+
 func (b *backlog) read(e *backlogEntry) {
-	b.reading = true
+	e.reading = true
 	done := func(op *diskOp) {
 		// After a failure, reading stays set, so that nothing beyond the gap is released.
 		switch {
@@ -258,29 +291,8 @@ func (b *backlog) read(e *backlogEntry) {
 			b.err = fmt.Errorf("file %s is corrupt", e.file)
 		default:
 			e.data = op.data
-			b.reading = false
+			e.reading = false
 		}
 	}
 	b.out.disk = append(b.out.disk, &diskOp{kind: diskRead, name: e.file, length: e.size, done: done})
-}
-
-func appendEvent(dst []byte, e *Event) []byte {
-	dst = appendInstance(dst, e.From)
-	dst = appendUints(dst, uint64(e.Class), e.Seq)
-	dst = appendUints(dst, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical))
-	dst = appendUints(dst, bit(e.Safe), bit(e.Relayed), uint64(e.WaitedFor))
-	return appendBytes(dst, e.Body)
-}
-
-func (d *decoder) event() Event {
-	return Event{
-		From:      d.instance(),
-		Class:     fabric.Class(d.uint()),
-		Seq:       d.uint(),
-		Timestamp: fabric.Timestamp{Time: int64(d.uint()), Logical: uint32(d.uint())},
-		Safe:      d.uint() == 1,
-		Relayed:   d.uint() == 1,
-		WaitedFor: d.member(),
-		Body:      d.bytes(),
-	}
 }

@@ -93,7 +93,7 @@ func BenchmarkLatency(b *testing.B) {
 					times[0] = append(times[0], ping())
 					for _, class := range []fabric.Class{fabric.ClassAgreed, fabric.ClassSafe} {
 						start := time.Now()
-						ticket, err := gs[0].Send(class, []byte("x"))
+						ticket, err := gs[0].TrySend(class, []byte("x"))
 						if err == nil {
 							err = ticket.Wait(ctx)
 						}
@@ -141,7 +141,7 @@ func BenchmarkThroughput(b *testing.B) {
 				}
 				wg.Go(func() {
 					for k := 0; k < each; {
-						if _, err := g.Send(fabric.ClassAgreed, body); err != nil {
+						if _, err := g.TrySend(fabric.ClassAgreed, body); err != nil {
 							time.Sleep(50 * time.Microsecond)
 							continue
 						}

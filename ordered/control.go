@@ -7,20 +7,41 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// The first byte of every ordered message of a Group is its kind. All kinds except kindMessage are
-// control messages.
+// The first byte of every ordered message of a Group is its kind. All kinds except kindMessage and
+// kindQuery are control messages.
 const (
 	kindMessage     = iota // the application's message follows
+	kindQuery              // the application's query follows
 	kindOffer              // the sender is about to send a file to the listed receivers
 	kindReceipt            // a receiver has stored a file, or has failed to
 	kindCommitLarge        // a large message is delivered here
-	kindCommitState        // the receivers of a snapshot become current here
+	kindCommitState        // the receivers of an archive become current here
 	kindAbort              // the sender has abandoned a transfer
-	kindJoining            // the sender is waiting for the state
-	kindStateless          // the sender has no Snapshot and Restore functions
-	kindProbe              // the sender is a producer that is waiting for the listed consumer
+	kindJoining            // the sender is new in the view, or is still waiting for the state
+	kindMode               // the sender has noticed that its mode differs from another member's
+	kindProbe              // the sender is waiting for the applications of the listed members
+	kindReport             // the sender has synced its log up to a position; see commit.go
 	kinds
 )
+
+// A mode says how a member keeps the application's state. It must be the same on all members.
+type mode uint8
+
+const (
+	modeStateless mode = iota
+	modeVolatile
+	modeDurable
+)
+
+func (m mode) String() string {
+	switch m {
+	case modeStateless:
+		return "no Snapshot and Restore functions"
+	case modeVolatile:
+		return "Snapshot and Restore without Durable"
+	}
+	return "Durable"
+}
 
 // maxReason bounds the length of the error text in a control message.
 const maxReason = 256
@@ -29,30 +50,41 @@ const maxReason = 256
 // a message is delivered only in the view in which it was sent.
 type control struct {
 	kind byte
+	mode mode   // of the sender
 	id   uint64 // ID of the transfer
 
 	size      int64             // kindOffer
+	indexSize int64             // kindOffer: the size of an archive's index
 	digest    digest            // kindOffer
-	receivers []fabric.MemberID // kindOffer, kindProbe
+	receivers []fabric.MemberID // kindOffer, kindAbort, kindProbe
 	sender    fabric.MemberID   // kindReceipt: the sender of the file
 	reason    string            // kindReceipt, kindAbort: what failed, if anything
 
-	// at is the position of a snapshot in kindOffer and kindAbort, where it is zero for a large
+	// at is the position of an archive in kindOffer and kindAbort, where it is zero for a large
 	// message. In kindCommitState it is the position at which the sender computed joiners. In
-	// kindJoining it is the version of the sender's state.
-	at      position
-	joiners []joiner // kindCommitState: the members that still need the state
+	// kindReport it is the position of an entry.
+	at position
+
+	announcement announcement // kindJoining
+	joiners      []joiner     // kindCommitState: the members that still need the state
+	recovery     uint64       // kindCommitState: see stateTransfer.recovery
 }
 
 func appendControl(dst []byte, c *control) []byte {
 	dst = append(dst, c.kind)
-	dst = appendUints(dst, c.id, uint64(c.size), uint64(c.sender), c.at.view, c.at.index)
+	dst = appendUints(dst, uint64(c.mode), c.id, uint64(c.size), uint64(c.indexSize), uint64(c.sender))
+	dst = appendPosition(dst, c.at)
 	dst = appendMembers(dst, c.receivers)
 	dst = appendBytes(dst, c.reason[:min(len(c.reason), maxReason)])
 
+	dst = appendVersion(dst, c.announcement.base)
+	dst = appendPosition(dst, c.announcement.last)
+	dst = appendUints(dst, bit(c.announcement.intact), c.recovery)
+
 	dst = appendUints(dst, uint64(len(c.joiners)))
 	for _, j := range c.joiners {
-		dst = appendUints(dst, uint64(j.member), uint64(j.donor), j.at.view, j.at.index)
+		dst = appendUints(dst, uint64(j.member), uint64(j.donor))
+		dst = appendPosition(dst, j.at)
 	}
 	return append(dst, c.digest[:]...)
 }
@@ -60,20 +92,24 @@ func appendControl(dst []byte, c *control) []byte {
 func parseControl(body []byte) (*control, error) {
 	d := decoder{rest: body}
 	c := &control{
-		kind:      byte(d.length(kinds - 1)),
-		id:        d.uint(),
-		size:      int64(d.uint()),
-		sender:    d.member(),
-		at:        d.position(),
-		receivers: d.members(),
-		reason:    string(d.bytes()),
+		kind:         byte(d.length(kinds - 1)),
+		mode:         mode(d.length(int(modeDurable))),
+		id:           d.uint(),
+		size:         d.size(),
+		indexSize:    d.size(),
+		sender:       d.member(),
+		at:           d.position(),
+		receivers:    d.members(),
+		reason:       string(d.bytes()),
+		announcement: announcement{base: d.version(), last: d.position(), intact: d.bool()},
+		recovery:     d.uint(),
 	}
 	for range d.length(barrier.MaxMembers) {
 		c.joiners = append(c.joiners, joiner{member: d.member(), donor: d.member(), at: d.position()})
 	}
 
 	// A decoder that has failed has no bytes left, so this also catches all earlier errors.
-	if len(d.rest) != len(c.digest) || c.size < 0 {
+	if len(d.rest) != len(c.digest) || c.indexSize > c.size {
 		return nil, fmt.Errorf("%w: cannot decode a %d-byte control message; "+
 			"check that all members use the same version of this package", ErrMalformed, len(body))
 	}

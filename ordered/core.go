@@ -64,6 +64,9 @@ var (
 	ErrSettings = errors.New("ordered: invalid settings")
 )
 
+var errQueueFull = fmt.Errorf("%w: the event queue is full because the application is not calling Receive "+
+	"often enough", ErrWindowFull)
+
 // coreOutput lists the actions that the caller must perform, in the order of the fields.
 type coreOutput struct {
 	// Save and Publish have the same meaning as in barrier.Output.
@@ -116,16 +119,35 @@ type Event struct {
 	Key    *Key
 	Sealed *Sealed
 
-	// View is set for a view change. Unless View.Stayed is true, the local instance may have missed
-	// an unknown number of messages before this view. In a group with state transfer, the
-	// application's state already includes them if View.Member is true.
+	// View is set for a view change. In a group without state transfer, the local instance may have
+	// missed an unknown number of messages before this view, unless View.Stayed is true. In a group
+	// with state transfer, the application's state is that of the group while the latest View has
+	// Member set. Views that a returning member has missed are replayed without it.
 	View *barrier.Installed
-	// Recovered reports that no member had the current state while the local one was joining, for
-	// example because a majority had restarted. The group continues with the newest state that any
-	// voter still had, which may lack messages that were delivered earlier.
+	// Notice reports that a view event only tells the application that its member is outside the
+	// group, or has the group's state again. It has no position in the order. All other views of a
+	// group with state transfer are received once, and at the same position on every member. An
+	// application whose state depends on views must therefore ignore notices.
+	Notice bool
+	// Recovered, in a view event, reports that the group may have lost acknowledged messages, because
+	// a majority of the voters left the view at once or no member had the current state. The group
+	// continues with the newest state that it still has. It is never set in a durable group.
 	Recovered bool
 
-	callback *callback // set instead of all other fields in events that Group.Receive handles itself
+	// Group.Receive handles the events in which one of these is set, and does not return them.
+	callback *callback
+	query    *Query
+}
+
+// isEntry reports whether an ordered event belongs to the history.
+func (e *Event) isEntry() bool { return !e.Notice && e.callback == nil && e.query == nil }
+
+// file returns the file of a large message, or the zero value.
+func (e *Event) file() spoolFile {
+	if e.Large == nil {
+		return spoolFile{}
+	}
+	return e.Large.file
 }
 
 // A Send is a frame to be transmitted to the listed members. The caller must not modify its slices.
@@ -146,6 +168,8 @@ type core struct {
 
 	reorder       []reorderQueue   // frames of the next view, and frames that cannot be admitted yet
 	full          bool             // whether the application's event queue is full; see setFull
+	allowance     allowance        // what may be admitted while full is true
+	turn          int              // index in reorder of the queue that offerInTurn tried last
 	safePublished fabric.Timestamp // the published row acknowledges all safe frames up to here
 	lastSent      fabric.Timestamp // of the local member's latest frame
 	unreported    unreported
@@ -264,9 +288,6 @@ func (c *core) send(now int64, class fabric.Class, body []byte) (seq uint64, err
 
 // checkWindow returns ErrWindowFull if the local member has no room for another frame of its own.
 func (c *core) checkWindow(body []byte) error {
-	if c.full {
-		return fmt.Errorf("%w: the event queue is full because the application is not calling Receive", ErrWindowFull)
-	}
 	if c.rank < 0 {
 		return nil // A non-member has no window. AssignTimestamp refuses its frames.
 	}
@@ -365,12 +386,13 @@ func (c *core) forwardTo(from, to fabric.MemberID, f *fabric.Frame) error {
 	return nil
 }
 
-// setFull records whether the application's event queue is full. While it is, no frames are
-// admitted or sent, which keeps memory bounded (invariant O5). The other members wait, and exclude
-// the local member if the condition persists.
+// setFull records whether the application's event queue is full. While it is, frames are
+// admitted only as far as allow permits, which keeps memory bounded (invariant O5). The other members
+// wait, and exclude the local member if it admits none.
 func (c *core) setFull(full bool) {
 	if c.full != full {
 		c.full = full
+		c.allowance = 0
 		c.advance()
 	}
 }

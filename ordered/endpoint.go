@@ -41,6 +41,8 @@ type Endpoint struct {
 	leader   fabric.MemberID // see SetLeader
 	random   *rand.Rand
 
+	withdrawn bool // see setWithdrawn
+
 	now             Instant
 	clock           clock
 	deadline        time.Duration
@@ -181,6 +183,14 @@ func (e *Endpoint) setNow(now Instant) {
 // local one, and returns the frame's sequence number. It fails with ErrClass, ErrWindowFull,
 // barrier.ErrNotMember or barrier.ErrWedged.
 func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint64, err error) {
+	if e.core.full {
+		return 0, errQueueFull
+	}
+	return e.send(now, class, body)
+}
+
+// send is like Send, but also sends while the event queue is full.
+func (e *Endpoint) send(now Instant, class fabric.Class, body []byte) (seq uint64, err error) {
 	e.setNow(now)
 	opensTurn := !e.core.barrier.InTurn()
 	seq, err = e.core.send(now.Clock.Nanos, class, body)
@@ -419,6 +429,15 @@ func (e *Endpoint) SetFull(now Instant, full bool) {
 	e.suspectsDueAt = now.Mono
 }
 
+// setWithdrawn records whether the local member asks to stay out of the view, because it would block
+// the others.
+func (e *Endpoint) setWithdrawn(withdrawn bool) {
+	if withdrawn != e.withdrawn {
+		e.withdrawn = withdrawn
+		e.suspectsDueAt = e.now.Mono
+	}
+}
+
 // Deadline returns the monotonic time by which Take must be called.
 func (e *Endpoint) Deadline() time.Duration { return e.deadline }
 
@@ -498,7 +517,7 @@ func (e *Endpoint) updateSuspects() {
 	suspects := e.detector.Suspects(b.Hears)
 	_, member := b.View()
 	tooFullToJoin := e.core.full && !member
-	if tooFullToJoin || b.DiskStalled() {
+	if tooFullToJoin || e.withdrawn || b.DiskStalled() {
 		// A member with a full event queue or a stalled disk would block the group, so it suspects
 		// itself to stay out of the view.
 		suspects = []fabric.MemberID{e.cfg.Self}

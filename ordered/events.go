@@ -50,8 +50,9 @@ type queueStatus struct {
 	all        usage
 	keyed      usage
 	large      usage
-	received   uint64 // number of events that the application has taken
-	inCallback bool   // whether the application is running Snapshot or Restore
+	received   int64 // total cost of the events that the application has taken
+	inCallback bool  // whether the application is running Snapshot or Restore
+	inAnswer   bool  // whether it is running Answer
 }
 
 func newQueueStatus(limit int) queueStatus {
@@ -73,7 +74,7 @@ func (s *queueStatus) add(e *Event, n int) (drained bool) {
 	allDrained := s.all.add(e, n)
 
 	if n < 0 {
-		s.received++
+		s.received += cost(e.Body)
 	}
 	return drained || allDrained
 }
@@ -126,17 +127,34 @@ func (q *eventQueue) add(es []Event) {
 	q.list = append(q.list, es...)
 	for i := range es {
 		q.counts.add(&es[i], 1)
-		if in := es[i].View; in != nil && in.Member && !in.Stayed {
-			q.joined = in.View.Floor
-			if t := es[i].Timestamp; !t.IsZero() { // The snapshot was taken later in the view.
-				q.joined = t
-			}
+		if gap, ok := es[i].gapUpTo(); ok {
+			q.joined = laterTimestamp(q.joined, gap)
 		}
 	}
 
 	if len(q.list) > 0 {
 		signal(q.arrived)
 	}
+}
+
+func laterTimestamp(a, b fabric.Timestamp) fabric.Timestamp {
+	if a.Before(b) {
+		return b
+	}
+	return a
+}
+
+// gapUpTo reports whether the application may have missed messages before e, and up to which
+// timestamp.
+func (e *Event) gapUpTo() (t fabric.Timestamp, gap bool) {
+	switch {
+	case e.callback != nil:
+		return e.callback.snapshot.version.timestamp, e.callback.kind == callRestore
+	case e.View == nil || !e.View.Member || e.View.Stayed:
+		return fabric.Timestamp{}, false
+	}
+	// A member that has caught up has missed nothing, unless the group itself has lost messages.
+	return e.View.View.Floor, !e.Notice || e.Recovered
 }
 
 // take removes and returns the first event, blocking until there is one. drained reports that some
@@ -146,6 +164,7 @@ func (q *eventQueue) take(ctx context.Context) (e Event, drained bool, err error
 		q.mu.Lock()
 		// Receive runs a callback between the take that returns it and the next one.
 		q.counts.inCallback = len(q.list) > 0 && q.list[0].callback != nil
+		q.counts.inAnswer = len(q.list) > 0 && q.list[0].query != nil
 		if len(q.list) > 0 {
 			e, drained = q.pop()
 			q.mu.Unlock()

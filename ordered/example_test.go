@@ -2,7 +2,6 @@ package ordered_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"net"
@@ -62,7 +61,11 @@ func Example() {
 
 	// Each member sends one message, and waits until its position in the order is final.
 	for _, g := range groups {
-		if err := send(ctx, g, fmt.Appendf(nil, "hello from %v", g.Self())); err != nil {
+		ticket, err := g.Send(ctx, fabric.ClassAgreed, fmt.Appendf(nil, "hello from %v", g.Self()))
+		if err != nil {
+			log.Fatal(err)
+		}
+		if err := ticket.Wait(ctx); err != nil {
 			log.Fatal(err)
 		}
 	}
@@ -86,20 +89,4 @@ func Example() {
 	// member 1 received "hello from 2"
 	// member 2 received "hello from 1"
 	// member 2 received "hello from 2"
-}
-
-// send sends an agreed message and waits for its local delivery. It retries during view changes.
-func send(ctx context.Context, g *ordered.Group, body []byte) error {
-	for {
-		if err := g.WaitReady(ctx); err != nil {
-			return err
-		}
-		ticket, err := g.Send(fabric.ClassAgreed, body)
-		if err == nil {
-			return ticket.Wait(ctx)
-		}
-		if !errors.Is(err, barrier.ErrWedged) && !errors.Is(err, barrier.ErrNotMember) {
-			return err
-		}
-	}
 }

@@ -6,11 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -19,7 +16,6 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/base/durable"
 )
 
 // GroupConfig configures one member of a group. Zero values select the defaults.
@@ -29,14 +25,16 @@ type GroupConfig struct {
 	// Voters lists the initial members, at most barrier.MaxMembers. It is required and must be the
 	// same on all members. Once the member knows a view, the view's configuration takes precedence.
 	Voters []fabric.MemberID
-	// Dir is the directory in which the member stores its incarnation number and its votes on
-	// views. It is required, must not be shared, and is created if necessary. Its subdirectory "spool"
-	// holds large messages, snapshots and the backlog, unencrypted, and is emptied by Open and Close.
+	// Dir is the directory in which the member stores its votes on views, the log of a durable group,
+	// and large messages, snapshots and the backlog, all unencrypted. It is required, and is created if
+	// necessary. Open locks it, and refuses the directory of another member. Never replace it with an
+	// older copy; a member that has lost it must start with an empty one.
 	Dir string
 	// NewMember declares that the member has never run before if Dir contains no votes. Otherwise
 	// such a member is assumed to have lost its disk, and does not vote until a view contains it.
 	// Setting NewMember after losing Dir lets the member vote twice, so that two different views
-	// with the same number can be decided (invariant V1).
+	// with the same number can be decided (invariant V1), and a durable group can lose messages. It has
+	// no effect on a directory that has been used.
 	NewMember bool
 
 	// Network connects the members over udp, TCP, shared memory or RDMA. Its Peers are required, and
@@ -47,10 +45,10 @@ type GroupConfig struct {
 	Attach func(h fabric.Handler, incarnation uint64) (fabric.Port, error)
 
 	// Snapshot and Restore enable state transfer. They must be set on all members or on none, and the
-	// members of the first view must start with equal states. A member that joins later, or again,
-	// gets a call of Restore, then the view in which the snapshot was taken, and then every ordered
-	// message and view that follows the snapshot. Receive calls both functions, and the group
-	// continues while they run.
+	// members of the first view must start with equal states. A member that returns to the group
+	// receives the messages and views that it has missed, if another member's history still has them.
+	// Otherwise it gets a call of Restore, and then every message and view that follows the snapshot.
+	// Receive calls both functions, and the group continues while they run.
 	//
 	// Snapshot captures the state that results from the ordered messages and views that Receive has
 	// returned, and returns a function that writes it. That function is called once, on another
@@ -61,6 +59,25 @@ type GroupConfig struct {
 	// Restore replaces the whole state with a snapshot, which has been received completely and
 	// verified. If Restore fails, the group closes and Receive returns the error.
 	Restore func(io.Reader) error
+	// Durable makes the group survive the restart of all its members. It requires Snapshot and Restore,
+	// must be the same on all members, and cannot be changed for an existing Dir.
+	//
+	// Each member writes the ordered messages and views to a log in Dir. They are delivered, and their
+	// tickets complete, only when all members of the view have synced them. Only a member that is still
+	// catching up is not waited for, and the others must form a majority of the voters.
+	//
+	// The application stores nothing itself, and every process must start with the same initial state.
+	// After Open, Receive restores the member's latest snapshot and returns the logged messages again.
+	// If all members have stopped, the group continues once a majority of the voters has returned with
+	// their directories. It may then deliver messages whose tickets never completed. A member that
+	// cannot write its log or a snapshot closes itself.
+	Durable bool
+	// MaxHistory is the size in bytes of the latest messages that a member with state transfer keeps for
+	// members that return. A message counts as its size plus 256 bytes. All but large messages are kept
+	// in memory. A durable member takes a snapshot and trims its log whenever the log has grown by this
+	// size. If it grows to four times this size before the snapshot is written, the member behaves as at
+	// MaxEvents. The default is 64 MiB.
+	MaxHistory int64
 	// MaxBacklog limits the size in bytes of the messages that are kept on disk during a state
 	// transfer. A large message counts as 256 KiB. A member that exceeds the limit before it has the
 	// snapshot fails. After that, it behaves as at MaxEvents. The default is 4 GiB, and the minimum is
@@ -70,13 +87,20 @@ type GroupConfig struct {
 	// abandons it. This includes the time that Snapshot takes. The default is 30s.
 	TransferTimeout time.Duration
 
+	// Answer returns the member's reply to a query, of at most MaxMessage bytes. See Group.Query. Receive
+	// calls it at the query's position in the order. It must not change the replicated state, because
+	// queries are not replayed to members that return. A member is excluded if one call takes much longer
+	// than Endpoint.StallAfter.
+	Answer func(Query) []byte
+
 	// Endpoint holds the protocol settings. Open overwrites Self, Incarnation, Config and
 	// NewMember.
 	Endpoint EndpointConfig
 	// MaxEvents limits the number of events queued for Receive. The default is 4096. At the limit
-	// the member stops admitting frames and Send fails with ErrWindowFull. The other members then
-	// wait, and exclude it after StallAfter. Frames in flight and frames delivered by a view change
-	// can exceed the limit by the sum of all members' windows. The queue is also full at 64 MiB.
+	// the member admits frames only at half the rate at which the application receives events, which
+	// slows down all senders. It is excluded if it admits none for StallAfter. Frames in flight and
+	// frames delivered by a view change can exceed the limit by the sum of all members' windows. The
+	// queue is also full at 64 MiB.
 	MaxEvents int
 }
 
@@ -86,6 +110,7 @@ const saveRetry = time.Second
 // Defaults and limits of GroupConfig.
 const (
 	defaultMaxEvents       = 4096
+	defaultMaxHistory      = 64 << 20
 	defaultMaxBacklog      = 4 << 30
 	minBacklog             = 16 << 20
 	defaultTransferTimeout = 30 * time.Second
@@ -139,6 +164,12 @@ func (c GroupConfig) Validate() error {
 	if (c.Snapshot == nil) != (c.Restore == nil) {
 		errs.add("Snapshot and Restore must be set together")
 	}
+	if c.Durable && c.Snapshot == nil {
+		errs.add("Durable requires Snapshot and Restore, without which the log could never be trimmed")
+	}
+	if c.MaxHistory < 0 {
+		errs.add("MaxHistory is %d: want a positive number of bytes", c.MaxHistory)
+	}
 	if c.Snapshot != nil && c.Endpoint.ExternalConfig {
 		errs.add("Endpoint.ExternalConfig must not be set with Snapshot, " +
 			"because it lets a group start over without its state")
@@ -158,10 +189,31 @@ func (c GroupConfig) Validate() error {
 
 func (c GroupConfig) withDefaults() GroupConfig {
 	c.MaxEvents = cmp.Or(c.MaxEvents, defaultMaxEvents)
+	c.MaxHistory = cmp.Or(c.MaxHistory, defaultMaxHistory)
 	c.MaxBacklog = cmp.Or(c.MaxBacklog, defaultMaxBacklog)
 	c.TransferTimeout = cmp.Or(c.TransferTimeout, defaultTransferTimeout)
 	c.Network = c.Network.WithDefaults()
 	return c
+}
+
+func (c *GroupConfig) mode() mode {
+	switch {
+	case c.Durable:
+		return modeDurable
+	case c.Snapshot != nil:
+		return modeVolatile
+	}
+	return modeStateless
+}
+
+// endpointConfig returns the configuration of the endpoint of a process.
+func (c *GroupConfig) endpointConfig(incarnation uint64) EndpointConfig {
+	e := c.Endpoint
+	e.Self = c.Self
+	e.Incarnation = incarnation
+	e.NewMember = false // openDir saves the initial state of a new member.
+	e.Config = barrier.Config{Epoch: 1, Voters: c.Voters}
+	return e
 }
 
 // A Group is the local member of a set of processes that deliver the same messages in the same
@@ -174,6 +226,7 @@ type Group struct {
 	cfg     GroupConfig
 	started time.Time
 	log     *slog.Logger
+	dir     *memberDir
 	port    fabric.Port
 	loop    loop
 
@@ -185,18 +238,20 @@ type Group struct {
 	directTickets map[uint64]*Ticket   // outstanding FIFO and unordered messages, keyed by the port's ticket
 	streams       [2]uint64            // last sequence numbers assigned to unordered and to FIFO frames
 	largeSends    map[uint64]largeSend // keyed by the ID of the upload
-	retryProduce  chan struct{}        // closed when blocked producers should try again; nil if there are none
+	blockedSends  waitList             // calls of Send
+	blockedCalls  waitList             // all other calls that wait
 
-	spool           *spool
-	largeTurn       chan struct{} // held by the call of SendLarge whose transfer is running; capacity 1
-	receiving       atomic.Bool   // a call of Receive is in progress in a group with state transfer
-	snapshotWriters atomic.Int32
+	spool          *spool
+	largeTurn      chan struct{} // held by the call of SendLarge whose transfer is running; capacity 1
+	receiving      atomic.Bool   // a call of Receive is in progress in a group with callbacks
+	archiveWriters atomic.Int32
 
-	events  eventQueue
-	saves   chan []byte // view state waiting to be written; capacity 1
-	stop    chan struct{}
-	closed  chan struct{} // closed when Close is done
-	workers sync.WaitGroup
+	events    eventQueue
+	saves     chan []byte    // view state waiting to be written; capacity 1
+	logWrites chan *logWrite // capacity 1
+	stop      chan struct{}
+	closed    chan struct{} // closed when Close is done
+	workers   sync.WaitGroup
 
 	stateMu sync.Mutex
 	state   GroupState
@@ -221,7 +276,8 @@ type GroupState struct {
 	// Suspects lists the members that the local member suspects of having failed.
 	Suspects []fabric.MemberID
 
-	// Delivered counts agreed and safe messages.
+	// Delivered counts the agreed and safe messages that have reached their position in the order while
+	// the member was in the view.
 	Delivered uint64
 	// Views counts installed views.
 	Views uint64
@@ -245,22 +301,27 @@ type GroupState struct {
 	// Backlog is the approximate size in bytes of the events that are delayed because of a state
 	// transfer. It excludes the events that are already queued for Receive.
 	Backlog int64
-	// Snapshots counts how often the member was chosen to send the state, and Restores counts how
-	// often it has received the state.
+	// Snapshots counts how often the member was chosen to send the whole state, and Restores counts how
+	// often it has received it. CatchUps counts how often it has received only what it had missed.
 	Snapshots uint64
 	Restores  uint64
+	CatchUps  uint64
+	// History is the size in bytes of the messages that the member keeps. See GroupConfig.MaxHistory.
+	History int64
+	// LogWrites counts the synced writes to the log of a durable group.
+	LogWrites uint64
 	// OpenKeys is the number of keys for whose seals the member is waiting. SealedKeys counts the keys
 	// that have ended, and IncompleteKeys counts those of them with missing producers.
 	OpenKeys       int
 	SealedKeys     uint64
 	IncompleteKeys uint64
-	// Warnings counts problems with state transfer and seals, such as a failed snapshot. LastWarning is
-	// the latest of them. It is not cleared when the problem ends.
+	// Warnings counts problems with state transfer, the log and seals, such as a failed snapshot.
+	// LastWarning is the latest of them. It is not cleared when the problem ends.
 	Warnings    uint64
 	LastWarning error
 }
 
-// A Transfer describes the progress of an incoming large message or snapshot, in bytes.
+// A Transfer describes the progress of an incoming large message or of the group's state, in bytes.
 type Transfer struct {
 	From     fabric.MemberID
 	Snapshot bool
@@ -269,7 +330,8 @@ type Transfer struct {
 }
 
 // Open starts a member and returns without waiting for a view. The first view forms once a majority
-// of the voters is running, and a member that starts later joins the next view.
+// of the voters is running, and a member that starts later joins the next view. The error wraps
+// ErrSettings, ErrDir or ErrDamaged, or comes from the disk or the network.
 func Open(cfg GroupConfig) (*Group, error) {
 	g, err := openGroup(cfg)
 	if err != nil && cfg.Network.Listener != nil {
@@ -285,7 +347,7 @@ func openGroup(cfg GroupConfig) (*Group, error) {
 	cfg = cfg.withDefaults()
 
 	started := time.Now()
-	e, saved, err := openDir(&cfg, started)
+	dir, contents, err := openDir(&cfg, started)
 	if err != nil {
 		return nil, err
 	}
@@ -294,6 +356,9 @@ func openGroup(cfg GroupConfig) (*Group, error) {
 		cfg:           cfg,
 		started:       started,
 		log:           cfg.Network.Logger,
+		dir:           dir,
+		blockedSends:  waitList{inOrder: true},
+		logWrites:     make(chan *logWrite, 1),
 		tickets:       map[ownFrame]*Ticket{},
 		directTickets: map[uint64]*Ticket{},
 		largeSends:    map[uint64]largeSend{},
@@ -306,85 +371,58 @@ func openGroup(cfg GroupConfig) (*Group, error) {
 	g.events.init(cfg.MaxEvents)
 	g.loop.init(g)
 
-	// The port may call the handler at once. The loop queues that input until start is done.
-	g.port, err = g.openPort(e.Incarnation)
-	if err != nil {
+	if err := g.open(contents); err != nil {
 		g.loop.stop()
-		return nil, fmt.Errorf("ordered: open the port: %w", err)
-	}
-
-	if err := g.start(e, saved); err != nil {
-		g.loop.stop()
-		return nil, errors.Join(err, g.port.Close())
+		return nil, errors.Join(err, dir.close())
 	}
 	return g, nil
 }
 
-// openDir begins a new incarnation in the member's directory. It returns the endpoint's
-// configuration, and the saved view state if there is one.
-func openDir(cfg *GroupConfig, now time.Time) (e EndpointConfig, saved []byte, err error) {
-	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return e, nil, fmt.Errorf("ordered: create state directory: %w", err)
-	}
-
-	viewPath := filepath.Join(cfg.Dir, viewFile)
-	saved, err = os.ReadFile(viewPath)
-	absent := errors.Is(err, fs.ErrNotExist)
-	if err != nil && !absent {
-		return e, nil, fmt.Errorf("ordered: read view state: %w; "+
-			"make the file readable, and do not delete it to restart as a new member", err)
-	}
-
-	e = cfg.Endpoint
-	e.Self = cfg.Self
-	e.NewMember = cfg.NewMember
-	e.Config = barrier.Config{Epoch: 1, Voters: cfg.Voters}
-	e.Incarnation, err = durable.NextIncarnation(filepath.Join(cfg.Dir, incarnationFile), now)
+// open opens the spool and the port, and starts the protocol.
+func (g *Group) open(contents *dirContents) (err error) {
+	g.spool, err = openSpool(g.dir.file(spoolDir), contents.log.files(), g.stop)
 	if err != nil {
-		return e, nil, fmt.Errorf("ordered: %w", err)
+		return err
 	}
 
-	// Record that a new member has never voted. If it crashed before its first vote and restarted
-	// without NewMember, it would otherwise appear to have lost its disk.
-	if absent && cfg.NewMember {
-		saved, err = barrier.InitialState(e.Settings.Settings)
-		if err != nil {
-			return e, nil, fmt.Errorf("ordered: %w", err)
-		}
-		if err := durable.Write(viewPath, saved); err != nil {
-			return e, nil, fmt.Errorf("ordered: persist initial view state: %w", err)
-		}
+	// The port may call the handler at once. The loop queues that input until start is done.
+	g.port, err = g.openPort(contents.incarnation)
+	if err != nil {
+		return fmt.Errorf("ordered: open the port: %w", err)
 	}
-	return e, saved, nil
+
+	if err := g.start(contents); err != nil {
+		g.loop.stop() // Close waits for the port's callbacks.
+		return errors.Join(err, g.port.Close())
+	}
+	return nil
 }
 
 // start runs the protocol on the group's port.
-func (g *Group) start(e EndpointConfig, saved []byte) (err error) {
+func (g *Group) start(contents *dirContents) (err error) {
 	maxFrame := g.port.Capabilities().MaxFrame
 	if maxFrame < minFrame {
 		return fmt.Errorf("%w: the port's MaxFrame is %d: want at least %d bytes", ErrSettings, maxFrame, minFrame)
 	}
 
-	g.endpoint, err = NewEndpoint(e, saved, g.now())
+	g.endpoint, err = NewEndpoint(g.cfg.endpointConfig(contents.incarnation), contents.votes, g.now())
 	if err != nil {
 		return err
 	}
-	g.spool, err = openSpool(filepath.Join(g.cfg.Dir, spoolDir), g.stop)
-	if err != nil {
-		return fmt.Errorf("ordered: create spool directory: %w", err)
-	}
 
 	g.service = newService(serviceConfig{
-		stateful:     g.cfg.Snapshot != nil,
+		mode:         g.cfg.mode(),
+		maxHistory:   g.cfg.MaxHistory,
 		blockSize:    min(maxBlock, maxFrame-maxPacketHeader),
 		segmentBytes: segmentBytes,
 		maxBacklog:   g.cfg.MaxBacklog,
 		timeout:      g.cfg.TransferTimeout,
-	}, g.endpoint)
+	}, g.endpoint, &contents.log)
 	g.driver = newPortDriver(g.endpoint, g.port)
 	g.updateState(&serviceOutput{})
 
 	g.workers.Go(g.writeVotes)
+	g.workers.Go(g.writeLog)
 	g.workers.Go(g.loop.background)
 	g.workers.Go(func() {
 		g.spool.run(func(op *diskOp) {
@@ -395,12 +433,6 @@ func (g *Group) start(e EndpointConfig, saved []byte) (err error) {
 	return nil
 }
 
-const (
-	viewFile        = "view"
-	incarnationFile = "incarnation"
-	spoolDir        = "spool"
-)
-
 func (g *Group) now() Instant {
 	return Instant{Mono: time.Since(g.started), Clock: g.port.Now()}
 }
@@ -410,27 +442,50 @@ func (g *Group) Self() fabric.MemberID { return g.cfg.Self }
 
 // Send sends a message in total order to all members of the view, including the local one. The
 // class must be fabric.ClassAgreed or fabric.ClassSafe. Send copies body, which has at most
-// MaxMessage bytes.
+// MaxMessage bytes. It returns when the message is on its way, and the ticket reports the outcome.
 //
-// ErrWindowFull, barrier.ErrNotMember and barrier.ErrWedged are temporary. Retry the first after
-// messages have been delivered, and the other two after WaitReady returns. ErrTooLarge, ErrClass
-// and ErrClosed are permanent.
-func (g *Group) Send(class fabric.Class, body []byte) (*Ticket, error) {
-	if err := checkOrdered(class); err != nil {
+// Send waits while the member is in no view, while the view is changing, and while slow receivers keep
+// the window full. Waiting calls are served in order. Since the local application is one of the
+// receivers, the goroutine that calls Receive should use TrySend instead.
+//
+// The error wraps ErrTooLarge, ErrClass, ErrClosed or the context's error. No member then receives
+// the message.
+func (g *Group) Send(ctx context.Context, class fabric.Class, body []byte) (*Ticket, error) {
+	return g.send(class, body, func(try func(Instant) error) error { return g.await(ctx, &g.blockedSends, try) })
+}
+
+// TrySend is like Send, but does not wait. It fails instead with an error that wraps ErrWindowFull,
+// barrier.ErrNotMember or barrier.ErrWedged.
+func (g *Group) TrySend(class fabric.Class, body []byte) (*Ticket, error) {
+	return g.send(class, body, g.loop.do)
+}
+
+// send implements Send and TrySend, which differ in how they run the attempt.
+func (g *Group) send(class fabric.Class, body []byte, run func(try func(Instant) error) error) (*Ticket, error) {
+	if err := cmp.Or(checkOrdered(class), g.checkSize(body)); err != nil {
 		return nil, err
-	}
-	if most := min(MaxMessage, g.port.Capabilities().MaxFrame-overhead); len(body) > most {
-		return nil, fmt.Errorf("%w: %d bytes exceed the limit of %d; use SendLarge", ErrTooLarge, len(body), most)
 	}
 
 	t := newTicket(1)
-	return t, g.loop.do(func(now Instant) error {
+	err := run(func(now Instant) error {
 		seq, err := g.service.send(now, class, body)
 		if err == nil {
 			g.track(t, g.service.self, seq)
 		}
 		return err
 	})
+	if err != nil {
+		return nil, g.explainClosed(err)
+	}
+	return t, nil
+}
+
+// checkSize returns ErrTooLarge if body does not fit in one ordered frame.
+func (g *Group) checkSize(body []byte) error {
+	if most := min(MaxMessage, g.port.Capabilities().MaxFrame-overhead); len(body) > most {
+		return fmt.Errorf("%w: %d bytes exceed the limit of %d; use SendLarge", ErrTooLarge, len(body), most)
+	}
+	return nil
 }
 
 // SendTo sends a message to the given members, independently of views. The class must be
@@ -476,6 +531,9 @@ func (g *Group) WaitDelivered(ctx context.Context, t fabric.Timestamp) error {
 // current view's configuration. Every member should make the same call, for example on delivery of
 // an agreed message that announces the change. With state transfer, a member that has the state
 // refuses a configuration that would remove all such members.
+//
+// A durable group adds or removes one voter at a time, and the epoch must be the next one. Its members
+// fail with barrier.ErrWedged until the group has committed a view with the current voters. Retry then.
 func (g *Group) SetConfig(cfg barrier.Config) error {
 	return g.loop.do(func(now Instant) error { return g.service.setConfig(now, cfg) })
 }
@@ -493,8 +551,8 @@ func (g *Group) State() GroupState {
 }
 
 // WaitReady blocks until the local instance belongs to the view and no view change is in progress,
-// so that it can send. With state transfer, it also waits until the snapshot has arrived, which
-// requires the other members to call Receive. It does not wait for Restore.
+// so that it can send. With state transfer, it also waits until the group's state has arrived, which
+// requires the members to call Receive. It does not wait until the application has received that state.
 func (g *Group) WaitReady(ctx context.Context) error {
 	for {
 		// Get the channel before reading the state, so that no change in between is missed.
@@ -516,8 +574,8 @@ func (g *Group) WaitReady(ctx context.Context) error {
 }
 
 // Close stops the member as a crash would, except that the port notifies the peers. Pending sends
-// fail with ErrClosed. Dir may be reopened once Close returns. Close must not be called from the
-// group's logger.
+// fail with ErrClosed, and Close returns ErrUnsent if it drops keyed messages. Leave avoids both. Dir
+// may be reopened once Close returns. Close must not be called from the group's logger.
 func (g *Group) Close() error {
 	if first := g.loop.stop(); !first {
 		<-g.closed
@@ -534,7 +592,7 @@ func (g *Group) Close() error {
 
 	// No goroutine processes inputs any more, so this one owns the pending sends.
 	for _, t := range g.tickets {
-		t.settle(ErrClosed, false)
+		t.settle(g.explainClosed(ErrClosed), false)
 	}
 	for _, t := range g.directTickets {
 		t.settle(ErrClosed, false)
@@ -543,6 +601,9 @@ func (g *Group) Close() error {
 		send.done <- ErrClosed
 	}
 
-	_ = os.RemoveAll(g.spool.dir) // The next Open tries again.
-	return err
+	// The log refers to some of the files. The next Open knows which.
+	if !g.cfg.Durable {
+		g.spool.removeAllExcept(nil)
+	}
+	return errors.Join(err, g.service.checkSent(), g.dir.close())
 }

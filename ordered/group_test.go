@@ -196,7 +196,7 @@ func testGroupDeliversInSameOrderEverywhere(t *testing.T, fabricName string) {
 				var ticket *Ticket
 				var err error
 				poll.Within(poll.Timeout, func() bool {
-					ticket, err = g.Send(fabric.ClassAgreed+fabric.Class(k%2), fmt.Append(nil, k))
+					ticket, err = g.TrySend(fabric.ClassAgreed+fabric.Class(k%2), fmt.Append(nil, k))
 					return !errors.Is(err, ErrWindowFull) && !errors.Is(err, barrier.ErrWedged)
 				})
 				if err != nil {
@@ -244,11 +244,11 @@ func testGroupSurvivesMemberRestart(t *testing.T, fabricName string) {
 	if err := gs[2].Close(); err != nil {
 		t.Error(err)
 	}
-	if _, err := gs[2].Send(fabric.ClassAgreed, nil); !errors.Is(err, ErrClosed) {
+	if _, err := gs[2].TrySend(fabric.ClassAgreed, nil); !errors.Is(err, ErrClosed) {
 		t.Errorf("Send() after Close = %v, want ErrClosed", err)
 	}
 	waitForView(t, gs[0], 2)
-	ticket, err := gs[0].Send(fabric.ClassSafe, []byte("without 3"))
+	ticket, err := gs[0].TrySend(fabric.ClassSafe, []byte("without 3"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -262,7 +262,7 @@ func testGroupSurvivesMemberRestart(t *testing.T, fabricName string) {
 	if now := gs[2].State().Self; now.Incarnation <= was.Incarnation {
 		t.Errorf("incarnation after restart = %d, want more than %d", now.Incarnation, was.Incarnation)
 	}
-	if ticket, err = gs[2].Send(fabric.ClassAgreed, []byte("back")); err != nil {
+	if ticket, err = gs[2].TrySend(fabric.ClassAgreed, []byte("back")); err != nil {
 		t.Fatal(err)
 	}
 	if err := ticket.Wait(ctx); err != nil {
@@ -318,19 +318,19 @@ func TestGroupSendToDeliversFIFOAndUnordered(t *testing.T) {
 		}
 		for what, err := range map[string]error{
 			"agreed": second(gs[0].SendTo([]fabric.MemberID{2}, fabric.ClassAgreed, nil)),
-			"fifo":   second(gs[0].Send(fabric.ClassFIFO, nil)),
+			"fifo":   second(gs[0].TrySend(fabric.ClassFIFO, nil)),
 		} {
 			if !errors.Is(err, ErrClass) {
 				t.Errorf("sending class %s with the wrong method = %v, want ErrClass", what, err)
 			}
 		}
-		if _, err := gs[0].Send(fabric.ClassAgreed, make([]byte, 1<<30)); !errors.Is(err, ErrTooLarge) {
+		if _, err := gs[0].TrySend(fabric.ClassAgreed, make([]byte, 1<<30)); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("Send(1 GiB) = %v, want ErrTooLarge", err)
 		}
 	})
 }
 
-func second(_ *Ticket, err error) error { return err }
+func second[T any](_ T, err error) error { return err }
 
 const (
 	smallMaxEvents = 32
@@ -365,7 +365,7 @@ func startBusyGroup(t *testing.T, stallAfter time.Duration) (gs []*Group, until 
 		until(func(ctx context.Context) { _, _ = g.Receive(ctx) })
 	}
 	until(func(context.Context) {
-		_, _ = gs[0].Send(fabric.ClassAgreed, []byte("background load"))
+		_, _ = gs[0].TrySend(fabric.ClassAgreed, []byte("background load"))
 		time.Sleep(2 * time.Millisecond) // The virtual clock advances only while the sender waits.
 	})
 	return gs, until
@@ -431,7 +431,7 @@ func TestGroupBoundsQueueOfSendOnlyMember(t *testing.T) {
 			var err error
 			for k := 0; k < 10*most && err == nil; k++ {
 				var ticket *Ticket
-				if ticket, err = gs[0].Send(fabric.ClassAgreed, nil); err == nil {
+				if ticket, err = gs[0].TrySend(fabric.ClassAgreed, nil); err == nil {
 					err = ticket.Wait(deadlineContext(t))
 				}
 			}
@@ -674,7 +674,7 @@ func TestGroupSendResultIdentifiesDeliveredMessage(t *testing.T) {
 		g := p.openAll()[0]
 		waitForView(t, g, 1)
 		for range 3 {
-			ticket, err := g.Send(fabric.ClassAgreed, nil)
+			ticket, err := g.TrySend(fabric.ClassAgreed, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -761,7 +761,7 @@ func testGroupCompletesEverySendAcrossRestarts(t *testing.T, fabricName string) 
 		}
 		var tickets []*Ticket
 		for k := range 300 {
-			tk, err := gs[k%3].Send(fabric.ClassAgreed+fabric.Class(k%2), []byte{byte(k)})
+			tk, err := gs[k%3].TrySend(fabric.ClassAgreed+fabric.Class(k%2), []byte{byte(k)})
 			if err == nil {
 				tickets = append(tickets, tk)
 			}

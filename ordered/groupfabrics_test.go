@@ -36,3 +36,7 @@ func TestGroupContinuesWhileJoinerRestoresOnEveryFabric(t *testing.T) {
 func TestGroupCompletesEverySendAcrossRestartsOverUDP(t *testing.T) {
 	testGroupCompletesEverySendAcrossRestarts(t, "udp")
 }
+
+func TestTotalRestartKeepsNewestStateOverUDP(t *testing.T) {
+	testTotalRestartKeepsNewestState(t, "udp")
+}

@@ -130,7 +130,7 @@ func TestGroupInterruptedLargeSendDeliversNothingAndDelaysNothing(t *testing.T) 
 			result := make(chan error, 1)
 			go func() { result <- second(gs[0].SendLarge(ctx, fabric.ClassAgreed, strings.NewReader("large"))) }()
 			poll.Until(t, "the transfer has begun", func() bool { return len(gs[2].State().Incoming) == 1 })
-			gs[0].Send(fabric.ClassAgreed, []byte("small"))
+			gs[0].TrySend(fabric.ClassAgreed, []byte("small"))
 			if e := nextEvent(t, gs[2]); string(e.Body) != "small" {
 				t.Errorf("received %+v, want the small message", e)
 			}
@@ -162,7 +162,7 @@ func TestGroupRejectsInvalidLargeAndKeyedSends(t *testing.T) {
 		os.RemoveAll(gs[1].spool.dir)
 		for i, c := range []struct{ got, want error }{
 			{g.Seal(short, Key{View: 99, Producers: one}), context.DeadlineExceeded},
-			{second(g.Send(fabric.ClassAgreed, make([]byte, MaxMessage+1))), ErrTooLarge},
+			{second(g.TrySend(fabric.ClassAgreed, make([]byte, MaxMessage+1))), ErrTooLarge},
 			{second(g.SendLarge(ctx, fabric.ClassFIFO, nil)), ErrClass},
 			{second(g.SendLarge(ctx, fabric.ClassAgreed, iotest.ErrReader(io.ErrNoProgress))), io.ErrNoProgress},
 			{second(g.SendLarge(ctx, fabric.ClassAgreed, strings.NewReader("x"))), ErrTransfer},
@@ -190,7 +190,7 @@ func TestGroupReturnsNoEventAfterALostLargeMessage(t *testing.T) {
 		g, ctx := openPatient(t, inMemory, 1)[0], deadlineContext(t)
 		g.Receive(ctx) // the view
 		g.SendLarge(ctx, fabric.ClassAgreed, strings.NewReader("large"))
-		ticket, _ := g.Send(fabric.ClassAgreed, nil)
+		ticket, _ := g.TrySend(fabric.ClassAgreed, nil)
 		ticket.Wait(ctx)
 		os.RemoveAll(g.spool.dir)
 		for range 2 {
@@ -253,6 +253,7 @@ func openJournal(p *testGroups, id fabric.MemberID, restoring func() error) *jou
 	p.tune = func(c *GroupConfig) {
 		patient(c)
 		c.MaxEvents = 8
+		c.MaxHistory = 64 << 10 // The history must not keep the large messages.
 		c.Snapshot = func() func(io.Writer) error {
 			data := j.contents()
 			return func(w io.Writer) error {
@@ -307,7 +308,7 @@ func (j *journal) write(t *testing.T, data []byte) {
 	}
 	for part := range slices.Chunk(data[len(data)/2:], 10_000) {
 		poll.Until(t, "a message is sent", func() bool {
-			ticket, err = j.Send(fabric.ClassSafe, part)
+			ticket, err = j.TrySend(fabric.ClassSafe, part)
 			return err == nil
 		})
 	}

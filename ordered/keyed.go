@@ -16,9 +16,17 @@ import (
 // follows all messages that it covers. The flow is a sequence of records:
 //
 //	length of the rest (4 bytes, little-endian)
-//	1 for a seal, or 0 for a message
-//	the encoded key, as a byte string
-//	the message
+//	the kind of the record
+//	for a message or a seal: the encoded key, as a byte string
+//	for a reply: the sequence number of the query, and the reason for a failure as a byte string
+//	the message or the reply
+
+// Kinds of records.
+const (
+	recordMessage = iota
+	recordSeal
+	recordReply
+)
 
 const (
 	// recordHeader is the size of a record's length, and maxRecord is its largest valid value.
@@ -44,6 +52,9 @@ type keyed struct {
 	sealed      map[string]bool // keys that the local producer has sealed
 	sealedOrder []string        // the same keys, oldest first
 	probeAt     time.Duration   // earliest time for the next kindProbe
+	// dropped reports that the local member was excluded with unacknowledged records, and has produced
+	// nothing since.
+	dropped bool
 
 	completed  uint64 // see GroupState.SealedKeys
 	incomplete uint64 // see GroupState.IncompleteKeys
@@ -113,6 +124,8 @@ func (s *service) produce(now Instant, k *Key, body []byte, seal bool) error {
 	id := appendKey(s.scratch[:0], k)
 
 	switch {
+	case s.leaving:
+		return errLeaving
 	case !slices.Contains(k.Producers, self):
 		return fmt.Errorf("%w: member %v is not among the producers %v of %q", ErrKey, self, k.Producers, k.Name)
 	case k.View > s.state.position.view:
@@ -143,16 +156,19 @@ func (s *service) produce(now Instant, k *Key, body []byte, seal bool) error {
 		consumers = append(consumers, c)
 	}
 
-	// The header is built behind the key, in the same buffer. Its length is filled in last.
-	s.scratch = append(id, make([]byte, recordHeader)...)
-	s.scratch = appendUints(s.scratch, bit(seal))
-	s.scratch = appendBytes(s.scratch, id)
-	header := s.scratch[len(id):]
-	binary.LittleEndian.PutUint32(header, uint32(len(header)-recordHeader+len(body)))
-	for _, c := range consumers {
-		c.out.write(header)
-		c.out.write(body)
+	kind := uint64(recordMessage)
+	if seal {
+		kind = recordSeal
 	}
+
+	// The header is built behind the key, in the same buffer.
+	s.scratch = append(id, make([]byte, recordHeader)...)
+	s.scratch = appendUints(s.scratch, kind)
+	s.scratch = appendBytes(s.scratch, id)
+	for _, c := range consumers {
+		c.writeRecord(s.scratch[len(id):], body)
+	}
+	s.keyed.dropped = false
 
 	if seal {
 		s.keyed.rememberSeal(string(id))
@@ -162,19 +178,26 @@ func (s *service) produce(now Instant, k *Key, body []byte, seal bool) error {
 	return nil
 }
 
-// probe tells a consumer that the local producer is waiting for it.
-func (s *service) probe(consumer fabric.MemberID) {
+// writeRecord sends a record. The header begins with space for the record's length.
+func (c *channel) writeRecord(header, body []byte) {
+	binary.LittleEndian.PutUint32(header, uint32(len(header)-recordHeader+len(body)))
+	c.out.write(header)
+	c.out.write(body)
+}
+
+// probe tells members that the local one is waiting for their applications.
+func (s *service) probe(members ...fabric.MemberID) {
 	if s.now.Mono < s.keyed.probeAt {
 		return
 	}
 
-	sent := s.order(control{kind: kindProbe, receivers: []fabric.MemberID{consumer}})
+	sent := s.order(control{kind: kindProbe, receivers: members})
 	if sent {
 		s.keyed.probeAt = s.now.Mono + s.endpoint.cfg.StallAfter
 	}
 }
 
-// applyProbe makes a consumer that has stopped receiving refuse further ordered messages, including
+// applyProbe makes a member that has stopped receiving refuse further ordered messages, including
 // the next probe. It is then excluded like any member that blocks the order.
 func (s *service) applyProbe(c *control) {
 	if slices.Contains(c.receivers, s.self.Member) && s.now.Mono-s.receivedAt >= s.endpoint.cfg.StallAfter {
@@ -269,9 +292,13 @@ func (s *service) breakChannel(c *channel) {
 // applyRecord processes a record, or returns false if the record has to wait.
 func (s *service) applyRecord(c *channel, record []byte) bool {
 	d := decoder{rest: record}
-	seal := d.length(1) == 1
-	id := d.bytes()
+	kind := d.length(recordReply)
+	if kind == recordReply {
+		s.applyReply(c.peer, &d)
+		return true
+	}
 
+	id := d.bytes()
 	k := s.keyed.open[string(id)]
 	if k == nil {
 		k = s.openKey(c, id)
@@ -283,7 +310,7 @@ func (s *service) applyRecord(c *channel, record []byte) bool {
 	switch i := slices.Index(k.waiting, c.peer.Member); {
 	case i < 0:
 		s.warn("member %v used the key %q after sealing it; the message is dropped", c.peer.Member, k.key.Name)
-	case seal:
+	case kind == recordSeal:
 		k.waiting = slices.Delete(k.waiting, i, i+1)
 		s.completeKey(string(id), k)
 	default:
@@ -345,6 +372,11 @@ func (s *service) completeKey(id string, k *openKey) {
 // retainChannels closes the channels to instances that are not among members. Those instances are
 // missing from every key whose seal has not arrived.
 func (s *service) retainChannels(members []barrier.Instance) {
+	excluded := !slices.Contains(members, s.self)
+	if excluded && len(s.owedConsumers()) > 0 {
+		s.keyed.dropped = true
+	}
+
 	var left []fabric.MemberID
 	s.keyed.channels = slices.DeleteFunc(s.keyed.channels, func(c *channel) bool {
 		if slices.Contains(members, c.peer) {
@@ -356,7 +388,7 @@ func (s *service) retainChannels(members []barrier.Instance) {
 		return true
 	})
 
-	if !slices.Contains(members, s.self) {
+	if excluded {
 		clear(s.keyed.unsealed)
 	}
 	if len(left) == 0 {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -20,7 +19,7 @@ var ErrTransfer = errors.New("ordered: transfer failed")
 // Digest are safe for concurrent use.
 type Large struct {
 	file spoolFile
-	f    *os.File // set by Receive
+	r    spoolReader // set by Receive
 }
 
 // Size returns the length of the message in bytes.
@@ -30,13 +29,13 @@ func (l *Large) Size() int64 { return l.file.size }
 func (l *Large) Digest() [sha256.Size]byte { return l.file.digest }
 
 // Read implements io.Reader.
-func (l *Large) Read(p []byte) (int, error) { return l.f.Read(p) }
+func (l *Large) Read(p []byte) (int, error) { return l.r.Read(p) }
 
 // ReadAt implements io.ReaderAt.
-func (l *Large) ReadAt(p []byte, off int64) (int, error) { return l.f.ReadAt(p, off) }
+func (l *Large) ReadAt(p []byte, off int64) (int, error) { return l.r.ReadAt(p, off) }
 
-// Close releases the disk space of the message.
-func (l *Large) Close() error { return closeAndRemove(l.f) }
+// Close releases the disk space of the message, once the member's history no longer holds it.
+func (l *Large) Close() error { return l.r.Close() }
 
 // A largeSend is a call of SendLarge that is waiting for its transfer.
 type largeSend struct {
@@ -48,27 +47,28 @@ type largeSend struct {
 // fabric.ClassAgreed or fabric.ClassSafe. Members receive the message as an event whose Large is
 // set.
 //
-// SendLarge copies r to a file in GroupConfig.Dir, and blocks until every member of the view has a
-// copy. The receivers forward blocks to each other, so this takes little longer than sending one
+// SendLarge waits for a view like Send, copies r to a file in GroupConfig.Dir, and blocks until every
+// member of the view has a copy.
+// The receivers forward blocks to each other, so this takes little longer than sending one
 // copy. Only then does the message get its position in the order, so other messages never wait for
 // it. The returned ticket has the same meaning as that of Send. Concurrent calls take turns, and
 // also wait for a member that has yet to receive eight earlier large messages. Neither ctx nor Close
 // interrupts a blocked read of r.
 //
 // If SendLarge fails, no member delivers the message. The error wraps ErrTransfer, ErrClass,
-// ErrClosed, the context's error, the error from r or from the disk, or barrier.ErrNotMember, in
-// which case the caller can retry after WaitReady.
+// ErrClosed, the context's error, the error from r or from the disk, or barrier.ErrNotMember if the
+// member was excluded during the transfer.
 func (g *Group) SendLarge(ctx context.Context, class fabric.Class, r io.Reader) (*Ticket, error) {
 	if err := checkOrdered(class); err != nil {
 		return nil, err
 	}
 
 	// Do not consume r if the member cannot send.
-	if err := g.loop.do(func(Instant) error { return g.service.checkCurrent() }); err != nil {
+	if err := g.await(ctx, &g.blockedCalls, func(Instant) error { return g.service.checkSender() }); err != nil {
 		return nil, err
 	}
 
-	file, err := g.spool.create(ctx.Err, func(w io.Writer) error {
+	file, err := g.spool.create(g.cfg.Durable, ctx.Err, func(w io.Writer) error {
 		_, err := io.Copy(w, r)
 		return err
 	})
@@ -87,7 +87,7 @@ func (g *Group) SendLarge(ctx context.Context, class fabric.Class, r io.Reader) 
 
 	send := largeSend{ticket: newTicket(1), done: make(chan error, 1)}
 	var id uint64
-	err = g.loop.do(func(now Instant) (err error) {
+	err = g.await(ctx, &g.blockedCalls, func(now Instant) (err error) {
 		id, err = g.service.sendLarge(now, class, file)
 		if err == nil {
 			g.largeSends[id] = send
@@ -95,6 +95,7 @@ func (g *Group) SendLarge(ctx context.Context, class fabric.Class, r io.Reader) 
 		return err
 	})
 	if err != nil {
+		g.spool.remove(file.name)
 		return nil, err
 	}
 

@@ -241,7 +241,7 @@ func TestGroupWaitDeliveredReturnsAfterReceive(t *testing.T) {
 			gs, ctx := p.openAll(), deadlineContext(t)
 			waitForView(t, gs[1], 2)
 			for waitForView(t, gs[0], 2); ; waitForView(t, gs[0], 2) {
-				if _, err := gs[0].Send(fabric.ClassAgreed, nil); err == nil {
+				if _, err := gs[0].TrySend(fabric.ClassAgreed, nil); err == nil {
 					break
 				}
 			}

@@ -4,14 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/durable"
 )
 
 // Kinds of input.
@@ -273,18 +271,15 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 	for {
 		out := g.service.take(now)
 		g.act(now, &out)
-		if at := g.service.deadline(); at > now.Mono {
+
+		// A call that succeeds now leaves more output.
+		sent := g.blockedSends.retry(now)
+		called := g.blockedCalls.retry(now)
+		if at := g.service.deadline(); at > now.Mono && !sent && !called {
 			g.loop.setTimer(at, now.Mono)
 			break
 		}
 		now = g.now()
-	}
-
-	// The producers' own attempts must not wake them, or they would spin.
-	notRequest := func(in input) bool { return in.kind != inputRequest }
-	if g.retryProduce != nil && slices.ContainsFunc(batch, notRequest) {
-		close(g.retryProduce)
-		g.retryProduce = nil
 	}
 	return unordered
 }
@@ -310,13 +305,15 @@ func (g *Group) act(now Instant, out *serviceOutput) {
 		g.saves <- a.Save
 	}
 
+	if out.logWrite != nil {
+		g.logWrites <- out.logWrite // never blocks, because the service has one write in progress at a time
+	}
+
 	// Results come first, because they register tickets that the events may complete.
 	for _, r := range out.results {
 		g.finishLarge(r)
 	}
-	for i := range a.Events {
-		g.settleTickets(&a.Events[i])
-	}
+	g.settleTickets(out)
 
 	g.updateState(out) // State must not lag behind the events that Receive returns.
 	if len(out.ready) > 0 {
@@ -328,31 +325,37 @@ func (g *Group) act(now Instant, out *serviceOutput) {
 	g.driver.transmit(now, a)
 	g.driver.sendPackets(out.packets)
 	g.spool.submit(out.disk)
+	for _, archive := range out.archives {
+		go g.writeArchive(archive, nil)
+	}
 
 	if err := g.service.failure; err != nil {
 		g.fail(err)
 	}
 }
 
-// settleTickets completes the outstanding sends whose outcome the event determines. A send succeeds
-// when its message is delivered locally, and fails with ErrUncertain when the member is excluded
-// from the view.
-func (g *Group) settleTickets(e *Event) {
+// settleTickets completes the outstanding sends whose outcome is known. A send fails with ErrUncertain
+// when the member is excluded from the view.
+func (g *Group) settleTickets(out *serviceOutput) {
+	for _, ack := range out.acknowledged {
+		if t := g.tickets[ack.frame]; t != nil {
+			t.settle(nil, ack.safe)
+			delete(g.tickets, ack.frame)
+		}
+	}
+
 	self := g.endpoint.core.barrier.Self()
-	switch {
-	case e.View != nil && !e.View.Stayed:
+	for i := range out.Events {
+		if in := out.Events[i].View; in == nil || in.Stayed {
+			continue
+		}
+
 		// Frames of the new instance are not affected by the exclusion.
 		for n, t := range g.tickets {
 			if n.generation < self.Generation {
 				t.settle(ErrUncertain, false)
 				delete(g.tickets, n)
 			}
-		}
-	case e.View == nil && e.From.Member == self.Member && e.Class >= fabric.ClassAgreed:
-		n := ownFrame{generation: e.From.Generation, seq: e.Seq}
-		if t := g.tickets[n]; t != nil {
-			t.settle(nil, e.Safe)
-			delete(g.tickets, n)
 		}
 	}
 }
@@ -362,7 +365,7 @@ func (g *Group) updateState(out *serviceOutput) {
 	b := g.endpoint.core.barrier
 	v, member := b.View()
 	changing := member && !b.CanSend()
-	joining := g.service.state.joining
+	joining := g.service.isJoining()
 
 	g.stateMu.Lock()
 	s := &g.state
@@ -393,7 +396,7 @@ func (g *Group) updateState(out *serviceOutput) {
 		g.log.Warn("suspecting member after protocol violation", "member", f.Member, "error", f.Err)
 	}
 	for _, err := range out.warnings {
-		g.log.Warn("problem with state transfer or seals", "error", err)
+		g.log.Warn("problem with state transfer, the log or seals", "error", err)
 	}
 	if viewChanged || readinessChanged {
 		g.log.Info("group membership changed",
@@ -407,6 +410,11 @@ func (s *GroupState) observe(from *service) {
 	s.Backlog = from.backlog.bytes
 	s.Snapshots = from.state.snapshots
 	s.Restores = from.state.restores
+	s.CatchUps = from.state.catchUps
+	s.History = from.history.size().total
+	if from.log != nil {
+		s.LogWrites = from.log.writes
+	}
 
 	s.OpenKeys = len(from.keyed.open)
 	s.SealedKeys = from.keyed.completed
@@ -416,7 +424,7 @@ func (s *GroupState) observe(from *service) {
 	for _, t := range from.downloads {
 		s.Incoming = append(s.Incoming, Transfer{
 			From:     t.from.Member,
-			Snapshot: t.isSnapshot(),
+			Snapshot: t.isArchive(),
 			Received: t.written,
 			Size:     t.file.size,
 		})
@@ -535,7 +543,7 @@ func (g *Group) writeVotes() {
 		}
 
 		for {
-			err := durable.Write(filepath.Join(g.cfg.Dir, viewFile), b)
+			err := g.dir.writeVotes(b)
 			g.loop.post(func(now Instant) { g.votesWritten(now, err) })
 			if err == nil {
 				break
@@ -562,4 +570,18 @@ func (g *Group) votesWritten(now Instant, err error) {
 		return
 	}
 	g.endpoint.Saved(now)
+}
+
+// writeLog writes the log of a durable group. A failed write is not retried, because the system may
+// have dropped the data that it could not sync.
+func (g *Group) writeLog() {
+	for {
+		select {
+		case w := <-g.logWrites:
+			err := g.dir.writeLog(w)
+			g.loop.post(func(now Instant) { g.service.logWritten(now, err) })
+		case <-g.stop:
+			return
+		}
+	}
 }

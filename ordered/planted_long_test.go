@@ -77,21 +77,22 @@ func TestRandomFaultSimulationDetectsPlantedBugs(t *testing.T) {
 }
 
 var plantedServiceBugs = []struct {
-	name   string
-	want   error
-	before func(*host)
-	after  func(*host, *serviceOutput)
+	name    string
+	want    error
+	durable bool
+	before  func(*host)
+	after   func(*host, *serviceOutput)
 }{
 	{name: "the snapshot is taken one message late", want: errG1, before: func(h *host) {
-		if q := h.queue; len(q) > 1 && q[0].callback != nil && q[0].callback.upload != 0 && q[1].Class >= fabric.ClassAgreed {
+		if q := h.queue; len(q) > 1 && q[0].callback != nil && q[0].callback.kind == callSnapshotForDonor && q[1].Class >= fabric.ClassAgreed {
 			h.sim.checkEvent(h, &q[1])
 			h.queue = slices.Delete(q, 1, 2)
 		}
 	}},
 	{name: "a rejoining member keeps its old state", want: errG1, after: func(h *host, out *serviceOutput) {
 		for _, e := range out.ready {
-			if e.callback != nil && e.callback.upload == 0 && h.app.count > 0 {
-				h.files[e.callback.restore.name] = nil
+			if e.callback != nil && e.callback.kind == callRestore && h.app.count > 0 {
+				e.callback.snapshot.file.size = 0
 			}
 		}
 	}},
@@ -110,7 +111,7 @@ var plantedServiceBugs = []struct {
 	}},
 	{name: "a failed donor is not replaced", want: errStuck, before: func(h *host) {
 		for _, t := range h.uploads {
-			t.ending = t.ending || t.isSnapshot() && t.err != nil
+			t.ending = t.ending || t.isArchive() && t.err != nil
 		}
 	}},
 	{name: "a large message ignores members that joined meanwhile", want: errStopped, before: func(h *host) {
@@ -177,6 +178,54 @@ var plantedServiceBugs = []struct {
 			}
 		}
 	}},
+	{name: "a returning member skips the views that it missed", want: errG1, after: func(h *host, out *serviceOutput) {
+		out.ready = slices.DeleteFunc(out.ready, func(e Event) bool {
+			return h.sim.stateful && e.View != nil && !e.Notice && !e.View.Member
+		})
+	}},
+	{name: "losses are not reported", want: errG6, after: func(_ *host, out *serviceOutput) {
+		for i := range out.ready {
+			out.ready[i].Recovered = false
+		}
+	}},
+	{name: "a query overtakes a message", want: errG7, before: func(h *host) {
+		if q := h.queue; len(q) > 2 && q[2].query != nil {
+			q[1], q[2] = q[2], q[1]
+		}
+	}},
+	{name: "entries are reported before they are synced", want: errG5, durable: true, before: func(h *host) {
+		h.log.synced = h.history.last().version.at
+	}},
+	{name: "entries are delivered when the local member has synced them", want: errG5, durable: true, before: func(h *host) {
+		if h.checkCurrent() == nil {
+			h.commits.upTo = h.state.last.at
+		}
+	}},
+	{name: "a restart ignores which log is the newest", want: errG5, durable: true, before: func(h *host) {
+		for id, a := range h.state.announcements {
+			a.last = position{}
+			h.state.announcements[id] = a
+		}
+	}},
+	{name: "a restarted member applies its uncommitted entries", want: errG5, durable: true, before: func(h *host) {
+		if h.state.position.isZero() {
+			h.log.committed = h.log.synced
+		}
+	}},
+	{name: "received files are not synced", want: errG5, durable: true, after: func(_ *host, out *serviceOutput) {
+		for _, op := range out.disk {
+			op.sync = false
+		}
+	}},
+	{name: "files are removed before the log has dropped them", want: errG5, durable: true, before: func(h *host) {
+		if w := h.log.writing; w != nil {
+			h.service.files.release(w.obsolete...)
+			w.obsolete = nil
+		}
+	}},
+	{name: "the log is never trimmed", want: errO5, durable: true, before: func(h *host) {
+		h.log.limit = 1 << 40
+	}},
 }
 
 func TestServiceSimulationDetectsPlantedBugs(t *testing.T) {
@@ -184,7 +233,13 @@ func TestServiceSimulationDetectsPlantedBugs(t *testing.T) {
 	for _, b := range plantedServiceBugs {
 		t.Run(b.name, func(t *testing.T) {
 			for seed := range uint64(seeds) {
-				if w := runServiceFaults(t, 1+seed, func(w *serviceSim) { w.before, w.after = b.before, b.after }); errors.Is(w.err, b.want) {
+				mode := volatileMode(1 + seed)
+				if b.durable {
+					mode = modeDurable
+				}
+
+				w := runServiceFaults(t, 1+seed, mode, func(w *serviceSim) { w.before, w.after = b.before, b.after })
+				if errors.Is(w.err, b.want) {
 					t.Logf("seed %d: %.150v", 1+seed, w.err)
 					return
 				}

@@ -12,28 +12,28 @@ import (
 )
 
 const (
-	// progressReports is how often per TransferTimeout a snapshot's writer reports its progress and
-	// checks whether the snapshot is still needed.
+	// progressReports is how often per TransferTimeout an archive's writer reports its progress and
+	// checks whether the archive is still needed.
 	progressReports = 100
-	// maxSnapshotWriters bounds the goroutines that write snapshots, including those that hang.
-	maxSnapshotWriters = barrier.MaxMembers
+	// maxArchiveWriters bounds the goroutines that write archives, including those that hang.
+	maxArchiveWriters = barrier.MaxMembers
 )
 
 var errConcurrentReceive = errors.New("ordered: concurrent calls of Receive; " +
-	"with Snapshot and Restore, one goroutine must receive and apply all events")
+	"with Snapshot or Answer, one goroutine must receive and apply all events")
 
 // Receive returns the next event, blocking until one is available or ctx is done. Each event is
 // returned to exactly one caller.
 //
-// If GroupConfig.Snapshot is set, Receive also calls Snapshot and Restore when they are due, and
-// does not interrupt them when ctx is done. The application must then apply each event before it
-// calls Receive again. A concurrent call fails.
+// Receive also calls the functions Snapshot, Restore and Answer of GroupConfig when they are due, and
+// does not interrupt them when ctx is done. An application that sets any of them must apply each event
+// before it calls Receive again. A concurrent call then fails.
 //
 // After Close, Receive returns the remaining events up to the first one that was kept on disk, and
 // then ErrClosed. If Restore fails, or if the disk fails so that events would be missing, the group
 // closes itself, and Receive returns an error that wraps both ErrClosed and the cause.
 func (g *Group) Receive(ctx context.Context) (Event, error) {
-	if g.cfg.Snapshot != nil {
+	if g.cfg.Snapshot != nil || g.cfg.Answer != nil {
 		if !g.receiving.CompareAndSwap(false, true) {
 			return Event{}, errConcurrentReceive
 		}
@@ -49,17 +49,19 @@ func (g *Group) Receive(ctx context.Context) (Event, error) {
 
 		switch {
 		case e.Large != nil:
-			e.Large.f, err = g.spool.take(e.Large.file.name)
+			// The history shares the event's Large, so the application gets its own.
+			e.Large = &Large{file: e.Large.file}
+			e.Large.r, err = g.takeFile(e.Large.file)
 			if err == nil {
 				return e, nil
 			}
 			err = fmt.Errorf("open large message: %w", err)
-		case e.callback == nil:
-			return e, err
-		case e.callback.upload != 0:
-			g.snapshot(e.callback.upload)
+		case e.query != nil:
+			g.answer(&e)
+		case e.callback != nil:
+			err = g.call(e.callback)
 		default:
-			err = g.restore(e.callback.restore)
+			return e, err
 		}
 
 		if err != nil {
@@ -67,50 +69,101 @@ func (g *Group) Receive(ctx context.Context) (Event, error) {
 			g.fail(err)
 			return Event{}, g.events.discard()
 		}
-		g.loop.post(func(Instant) { g.service.callbackDone() })
 	}
 }
 
-// snapshot captures the application's state for an upload, and starts to write it to the spool.
-func (g *Group) snapshot(id uint64) {
+// takeFile opens the file of an event, and drops the event's reference to it.
+func (g *Group) takeFile(file spoolFile) (spoolReader, error) {
+	r, err := g.spool.open(file)
+	g.loop.post(func(Instant) { g.service.files.release(file.name) })
+	return r, err
+}
+
+// call runs a callback.
+func (g *Group) call(c *callback) error {
+	switch c.kind {
+	case callRestore:
+		if err := g.restore(c.snapshot.file); err != nil {
+			return err
+		}
+	case callSnapshotForDonor:
+		g.writeArchive(c.archive, g.snapshot)
+	case callSnapshotForLog:
+		g.snapshotForLog(c.snapshot.version)
+	}
+
+	g.loop.post(func(Instant) { g.service.callbackDone(c) })
+	return nil
+}
+
+// snapshot captures the application's state, and returns the function that writes it.
+func (g *Group) snapshot() func(io.Writer) error {
+	g.log.Info("taking a snapshot")
+	if write := g.cfg.Snapshot(); write != nil {
+		return write
+	}
+	return func(io.Writer) error { return errors.New("GroupConfig.Snapshot returned nil") }
+}
+
+// snapshotForLog captures the application's state, which has the version v, and starts to store it.
+func (g *Group) snapshotForLog(v version) {
+	if g.events.err() != nil {
+		return
+	}
+
+	write := g.snapshot()
+	go func() {
+		file, err := g.spool.create(true, func() error { return nil }, write)
+		g.loop.post(func(now Instant) { g.service.logSnapshotWritten(now, snapshot{version: v, file: file}, err) })
+	}()
+}
+
+// writeArchive starts to write an archive to the spool. It calls capture for a new snapshot, unless
+// capture is nil. It must not be called by the goroutine that processes inputs.
+func (g *Group) writeArchive(a *archive, capture func() func(io.Writer) error) {
 	var reportedAt time.Time
 	progress := func() error {
 		if time.Since(reportedAt) < g.cfg.TransferTimeout/progressReports {
 			return nil
 		}
 		reportedAt = time.Now()
-		return g.loop.do(func(now Instant) error { return g.service.snapshotProgress(now, id) })
-	}
-	if err := progress(); err != nil {
-		return // The upload ended while the callback was queued.
+		return g.loop.do(func(now Instant) error { return g.service.archiveProgress(now, a) })
 	}
 
+	var indexSize int
 	finish := func(file spoolFile, err error) {
-		g.snapshotWriters.Add(-1)
-		g.loop.post(func(now Instant) { g.service.snapshotWritten(now, id, file, err) })
+		g.archiveWriters.Add(-1)
+		g.loop.post(func(now Instant) { g.service.archiveWritten(now, a, file, indexSize, err) })
 	}
-	if writers := g.snapshotWriters.Add(1); writers > maxSnapshotWriters {
-		finish(spoolFile{}, fmt.Errorf("%d earlier snapshots are still being written", maxSnapshotWriters))
+	if writers := g.archiveWriters.Add(1); writers > maxArchiveWriters {
+		finish(spoolFile{}, fmt.Errorf("%d earlier snapshots are still being written", maxArchiveWriters))
+		return
+	}
+	if err := progress(); err != nil {
+		finish(spoolFile{}, err) // The upload ended while the callback was queued.
 		return
 	}
 
-	g.log.Info("taking a snapshot for joining members")
-	write := g.cfg.Snapshot()
-	if write == nil {
-		write = func(io.Writer) error { return errors.New("GroupConfig.Snapshot returned nil") }
+	var state func(io.Writer) error
+	if capture != nil {
+		state = capture()
 	}
-	go func() { finish(g.spool.create(progress, write)) }()
+	write := func(w io.Writer) (err error) {
+		indexSize, err = a.write(w, state, g.spool.copy)
+		return err
+	}
+	go func() { finish(g.spool.create(false, progress, write)) }()
 }
 
 func (g *Group) restore(file spoolFile) error {
-	f, err := g.spool.take(file.name)
+	r, err := g.takeFile(file)
 	if err != nil {
 		return fmt.Errorf("open snapshot: %w", err)
 	}
-	defer func() { _ = closeAndRemove(f) }() // The file is only read.
+	defer r.Close()
 
 	g.log.Info("restoring the group's state", "bytes", file.size)
-	if err := g.cfg.Restore(bufio.NewReaderSize(f, spoolBuffer)); err != nil {
+	if err := g.cfg.Restore(bufio.NewReaderSize(r, spoolBuffer)); err != nil {
 		return fmt.Errorf("restore snapshot: %w", err)
 	}
 	return nil

@@ -44,6 +44,9 @@ func (q *reorderQueue) insert(m message) error {
 	return nil
 }
 
+// remove removes the first n frames, whose sizes the caller has subtracted from bytes.
+func (q *reorderQueue) remove(n int) { q.messages = slices.Delete(q.messages, 0, n) }
+
 // maxQueues bounds the number of queues of frames that cannot be accepted yet. Each member needs
 // one for the current view, and each peer needs one for the next view.
 const maxQueues = 4 * barrier.MaxMembers
@@ -120,14 +123,14 @@ func (c *core) offer() (progressed bool) {
 	// A view change completes only when the remaining members have the same frames, so it overrides
 	// back-pressure. Wedged members send nothing new, which bounds the excess.
 	if c.full && !c.barrier.Wedged() {
-		return false
-	}
-
-	for i := range c.reorder {
-		q := &c.reorder[i]
-		if n := c.offerQueue(q); n > 0 {
-			q.messages = slices.Delete(q.messages, 0, n)
-			progressed = true
+		progressed = c.offerInTurn()
+	} else {
+		for i := range c.reorder {
+			q := &c.reorder[i]
+			if n := c.offerQueue(q, len(q.messages)); n > 0 {
+				q.remove(n)
+				progressed = true
+			}
 		}
 	}
 
@@ -135,14 +138,14 @@ func (c *core) offer() (progressed bool) {
 	return progressed
 }
 
-// offerQueue offers the frames of q until one has to wait. It returns the number of frames that were
-// admitted or dropped, which the caller must remove from q.messages.
-func (c *core) offerQueue(q *reorderQueue) int {
+// offerQueue offers the first n frames of q until one has to wait. It returns the number of frames that
+// were admitted or dropped, which the caller must remove from q.
+func (c *core) offerQueue(q *reorderQueue, n int) int {
 	// The size of the sender's stream is limited (invariant O5), except during a view change.
 	rank, member := c.rankOf(q.from)
 	limited := member && q.view == c.viewID && !c.barrier.Wedged()
 
-	for i := range q.messages {
+	for i := range n {
 		m := &q.messages[i]
 		if limited && c.streams[rank].isFull(MaxWindow, MaxWindowBytes, m.body) {
 			return i // dropStable makes room when retained frames have reached all members.
@@ -161,7 +164,7 @@ func (c *core) offerQueue(q *reorderQueue) int {
 			c.admit(m)
 		}
 	}
-	return len(q.messages)
+	return n
 }
 
 // admit adds a frame that barrier.Core has admitted to its sender's stream.

@@ -78,7 +78,7 @@ func (k *Key) validate() error {
 // ordered relative to those of other producers, to ordered messages or to views. They can even
 // precede a joiner's first view, so their effects must be kept out of Snapshot and Restore.
 //
-// Produce returns when the message is queued. It blocks until the member has reached Key.View, and
+// Produce returns when the message is queued; use Leave to stop without losing it. It blocks until the member has reached Key.View, and
 // while a consumer is more than Settings.WindowBytes behind, so it should not be called from the
 // goroutine that calls Receive. A consumer that blocks a producer and has stopped receiving is
 // excluded after a few times StallAfter, unless it is running Snapshot or Restore.
@@ -107,28 +107,7 @@ func (g *Group) produce(ctx context.Context, key *Key, body []byte, seal bool) e
 		return err
 	}
 
-	for ctx.Err() == nil {
-		var retry chan struct{}
-		err := g.loop.do(func(now Instant) error {
-			err := g.service.produce(now, key, body, seal)
-			if errors.Is(err, ErrWindowFull) {
-				// Get the channel within the failed attempt, so that no wake-up in between is missed.
-				if g.retryProduce == nil {
-					g.retryProduce = make(chan struct{})
-				}
-				retry = g.retryProduce
-			}
-			return err
-		})
-		if retry == nil {
-			return err
-		}
-
-		select {
-		case <-retry:
-		case <-g.stop: // The next attempt returns ErrClosed.
-		case <-ctx.Done():
-		}
-	}
-	return ctx.Err()
+	return g.await(ctx, &g.blockedCalls, func(now Instant) error {
+		return g.service.produce(now, key, body, seal)
+	})
 }

@@ -23,6 +23,7 @@ func TestSimulationsPassWithMoreSeeds(t *testing.T) {
 	t.Run("reconfigurations", TestViewsConvergeAfterRandomReconfigurations)
 	t.Run("restarts", TestRandomRestartsWithSynchronizedClocksRecover)
 	t.Run("services", TestServicesKeepInvariantsUnderRandomFaults)
+	t.Run("durable groups", TestDurableGroupsKeepInvariantsUnderRandomFaults)
 }
 
 // raise sets a flag's value to at least the given one until the test ends.

@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -11,15 +12,22 @@ import (
 
 // serviceConfig configures a service. All fields are required.
 type serviceConfig struct {
-	stateful     bool          // whether the application has Snapshot and Restore functions
+	mode         mode
 	blockSize    int           // at most maxBlock
 	segmentBytes int           // size at which a segment of the backlog is written to disk
 	maxBacklog   int64         // see GroupConfig.MaxBacklog
+	maxHistory   int64         // see GroupConfig.MaxHistory
 	timeout      time.Duration // see GroupConfig.TransferTimeout
 }
 
-// A service adds large messages, state transfer and seals to an Endpoint. Like the endpoint, it is
-// a deterministic state machine without I/O. See docs/decisions/0020-group-services.md.
+// A service adds large messages, state transfer, durability, seals and queries to an Endpoint. Like the
+// endpoint, it is a deterministic state machine without I/O. See the decisions 0020 and 0030 in
+// docs/decisions.
+//
+// An ordered event passes through these stages, of which a group without state transfer needs only the
+// first and the last:
+//
+//	endpoint -> backlog -> history -> durable log, until committed -> the application's queue
 //
 // The caller passes packets to the service and all other network input to the endpoint. It uses the
 // service's send, setConfig, take and deadline instead of those of the endpoint, and calls setQueue
@@ -29,13 +37,16 @@ type service struct {
 	endpoint *Endpoint
 	now      Instant
 	out      serviceOutput
-	// events and ready are the storage of the last output, which the next take reuses.
-	events  []Event
-	ready   []Event
-	scratch []byte
-	failure error // why the member cannot continue; the caller must then stop it
+	// These slices are the storage of the last output, which the next take reuses.
+	events       []Event
+	ready        []Event
+	acknowledged []acknowledgement
+	scratch      []byte
+	leaving      bool  // whether the application has called Leave
+	failure      error // why the member cannot continue; the caller must then stop it
 
-	queue queueStatus
+	queue     queueStatus
+	allowance allowance // what the application may send although its queue is full
 	// receivedAt is the last time at which the application took an event, had none to take, or was
 	// running a callback. blocking means that it has stopped receiving and that a producer is waiting.
 	receivedAt time.Duration
@@ -51,7 +62,12 @@ type service struct {
 	downloads []*download
 	state     stateTransfer
 	backlog   backlog
+	history   history
+	log       *durableLog // nil unless the group is durable
+	commits   commits
 	keyed     keyed
+	queries   []*openQuery
+	files     spoolFiles
 }
 
 // serviceOutput lists the work that the caller must perform. It is valid until the next take.
@@ -59,29 +75,50 @@ type serviceOutput struct {
 	// Actions is the endpoint's output. Its Events lists the views and application messages that have
 	// reached their position in the order, including those that the application does not see yet.
 	Actions
-	// results must be reported before the tickets of Events are completed.
-	results []largeResult
+	// results must be reported before the tickets of acknowledged are completed, and those before the
+	// views among Events fail any tickets.
+	results      []largeResult
+	acknowledged []acknowledgement
 	// ready lists the events to queue for the application.
 	ready []Event
 	// packets may be lost.
 	packets []fabric.Outgoing
 	// disk lists operations to perform in order. Each must then be passed to diskDone.
 	disk []*diskOp
+	// archives lists files to write. Each must then be passed to archiveWritten.
+	archives []*archive
+	// logWrite is the next write to the log, or nil.
+	logWrite *logWrite
 	// warnings lists problems that an operator should know about.
 	warnings []error
 }
 
-func newService(cfg serviceConfig, e *Endpoint) *service {
+// newService returns the service for a process that has just started. stored is used only in a durable
+// group.
+func newService(cfg serviceConfig, e *Endpoint, stored *storedLog) *service {
 	s := &service{cfg: cfg, endpoint: e}
-	s.backlog = backlog{segmentBytes: cfg.segmentBytes, limit: cfg.maxBacklog, out: &s.out}
+	s.files = spoolFiles{out: &s.out, shared: map[string]int{}}
 	s.keyed = keyed{open: map[string]*openKey{}, sealed: map[string]bool{}, unsealed: map[string]bool{}}
+	s.commits.delayedSince = never
+	s.state.announced = true
+	s.backlog = backlog{
+		segmentBytes: cfg.segmentBytes,
+		limit:        cfg.maxBacklog,
+		out:          &s.out,
+		files:        &s.files,
+		accept:       s.accept,
+	}
+
+	if cfg.mode == modeDurable {
+		s.log = &durableLog{history: &s.history, files: &s.files, out: &s.out, limit: cfg.maxHistory}
+		s.log.load(stored)
+	}
 	return s
 }
 
 // errJoining is the reason why a joiner cannot send. If all members of a view were joiners, their
 // messages would be acknowledged without becoming part of any state.
-var errJoining = fmt.Errorf("%w: the member is waiting for the group's state; retry after WaitReady",
-	barrier.ErrNotMember)
+var errJoining = fmt.Errorf("%w: the member is waiting for the group's state", barrier.ErrNotMember)
 
 // checkCurrent returns an error unless the local instance belongs to the view and has the state.
 func (s *service) checkCurrent() error {
@@ -94,18 +131,49 @@ func (s *service) checkCurrent() error {
 	return nil
 }
 
+// checkSender returns an error unless the application may send.
+func (s *service) checkSender() error {
+	if s.leaving {
+		return errLeaving
+	}
+	return s.checkCurrent()
+}
+
 // send sends a message of the application. See Endpoint.Send.
 func (s *service) send(now Instant, class fabric.Class, body []byte) (seq uint64, err error) {
 	s.now = now
-	if err := s.checkCurrent(); err != nil {
+	seq, err = s.sendBody(class, kindMessage, body)
+	if err == nil {
+		s.countSent(body)
+	}
+	return seq, err
+}
+
+// sendBody sends a message or a query of the application.
+func (s *service) sendBody(class fabric.Class, kind byte, body []byte) (seq uint64, err error) {
+	if err := cmp.Or(s.checkSender(), s.checkSpace(), s.checkPending()); err != nil {
 		return 0, err
+	}
+	if s.view != s.endpoint.core.view {
+		return 0, barrier.ErrWedged // The service has not processed the latest view yet.
 	}
 
 	s.sendControls() // An application that keeps the window full must not starve them.
 
-	s.scratch = append(s.scratch[:0], kindMessage)
+	s.scratch = append(s.scratch[:0], kind)
 	s.scratch = append(s.scratch, body...)
-	return s.endpoint.Send(now, class, s.scratch)
+	return s.endpoint.send(s.now, class, s.scratch)
+}
+
+// countSent counts a message that the local member has sent. The body of a large message is nil.
+func (s *service) countSent(body []byte) {
+	if s.endpoint.core.full {
+		s.allowance.spend(body)
+	}
+	if s.log != nil {
+		s.commits.pending++
+		s.commits.pendingBytes += len(body)
+	}
 }
 
 // sendControls sends the control messages that are due. They are derived from the current state
@@ -117,7 +185,8 @@ func (s *service) sendControls() {
 	for _, t := range s.downloads {
 		s.sendReceipt(t)
 	}
-	s.sendStatus()
+	s.sendAnnouncement()
+	s.sendReport()
 }
 
 // order sends an agreed control message, and reports whether that was possible.
@@ -132,34 +201,43 @@ func (s *service) orderAs(class fabric.Class, c control) (seq uint64, ok bool) {
 		return 0, false
 	}
 
-	seq, err := s.endpoint.Send(s.now, class, appendControl(nil, &c))
+	c.mode = s.cfg.mode
+	seq, err := s.endpoint.send(s.now, class, appendControl(nil, &c))
 	return seq, err == nil
 }
 
 // setQueue records the status of the application's event queue. The caller must call it before each
 // batch of inputs and after it has added events.
 func (s *service) setQueue(now Instant, q queueStatus) {
-	receiving := q.received != s.queue.received || q.all.events == 0 || q.inCallback
+	idle := q.all.events == 0 && !q.inAnswer
+	receiving := q.received != s.queue.received || idle || q.inCallback
 	if receiving {
 		s.receivedAt = now.Mono
 		s.blocking = false
 	}
 
+	received := q.received - s.queue.received
 	s.now = now
 	s.queue = q
 	s.applyBackpressure()
+	s.throttle(received)
 }
 
-// applyBackpressure stops the endpoint from admitting frames while there is no space for them. The
-// other members exclude the local one if that lasts.
+// applyBackpressure throttles the endpoint while there is no space for more frames. The other members
+// exclude the local one if its application then receives nothing.
 func (s *service) applyBackpressure() {
 	full := s.queue.all.full
-	if s.view != nil && s.backlog.active() {
+	switch {
+	case s.view != nil && s.backlog.active():
 		// The backlog extends the queue, unless the application has stopped receiving.
 		stoppedReceiving := s.queue.all.full && s.now.Mono-s.receivedAt > s.cfg.timeout
 		full = s.backlog.isFull() || stoppedReceiving
+	case s.log != nil && s.queue.inCallback:
+		full = false // The log extends the queue while the application takes a snapshot.
+	case s.log != nil:
+		full = full || s.log.isBehind
 	}
-	if s.blocking {
+	if s.blocking || (s.log != nil && s.log.isOverfull()) {
 		full = true
 	}
 
@@ -173,6 +251,7 @@ func (s *service) take(now Instant) serviceOutput {
 	s.now = now
 	clear(s.ready)
 	s.out.ready = s.ready[:0]
+	s.out.acknowledged = s.acknowledged[:0]
 	s.out.Actions = s.endpoint.Take(now)
 
 	// Two slices of events alternate. The core fills the previous one while the caller reads this one.
@@ -195,13 +274,21 @@ func (s *service) take(now Instant) serviceOutput {
 	if s.failure == nil {
 		s.runTransfers()
 		s.runChannels()
-		s.sendControls()
+		s.runQueries()
 		s.runBacklog()
+	}
+	if s.failure == nil {
+		if s.log != nil {
+			s.runLog()
+		}
+		s.sendControls()
+		s.applyBackpressure()
 	}
 
 	out := s.out
 	s.out = serviceOutput{}
 	s.ready = out.ready
+	s.acknowledged = out.acknowledged
 	return out
 }
 
@@ -214,9 +301,9 @@ func (s *service) deadline() time.Duration {
 	}
 
 	// take releases a limited number of events, and its control messages leave output in the core.
-	moreBacklog := !s.queue.all.full && s.backlog.canRelease()
+	moreLog := s.log != nil && !s.queue.all.full && s.log.canRelease()
 	moreKeyed := !s.queue.keyed.full && s.keyed.more
-	if moreBacklog || moreKeyed || !s.endpoint.core.isIdle() {
+	if s.canReleaseBacklog() || moreLog || moreKeyed || !s.endpoint.core.isIdle() {
 		return s.now.Mono
 	}
 
@@ -242,6 +329,9 @@ func (s *service) apply(e *Event) bool {
 		e.Body = e.Body[1:]
 		s.deliver(e)
 		return true
+	case len(e.Body) > 0 && e.Body[0] == kindQuery:
+		s.applyQuery(e, e.Body[1:])
+		return false
 	}
 
 	c, err := parseControl(e.Body)
@@ -250,6 +340,7 @@ func (s *service) apply(e *Event) bool {
 		return false
 	}
 
+	s.checkMode(e.From.Member, c)
 	switch c.kind {
 	case kindOffer:
 		s.applyOffer(e, c)
@@ -262,12 +353,11 @@ func (s *service) apply(e *Event) bool {
 	case kindAbort:
 		s.applyAbort(e, c)
 	case kindJoining:
-		s.applyJoining(e.From, c.at)
+		s.applyJoining(e, c.announcement)
 	case kindProbe:
 		s.applyProbe(c)
-	case kindStateless:
-		s.warn("member %v has no Snapshot and Restore functions, but other members do; "+
-			"set them in GroupConfig on all members or on none", e.From.Member)
+	case kindReport:
+		s.applyReport(e, c.at)
 	}
 	return false
 }
@@ -275,11 +365,77 @@ func (s *service) apply(e *Event) bool {
 // deliver passes an ordered message to the application, or to the backlog if the application cannot
 // take it yet.
 func (s *service) deliver(e *Event) {
-	if !s.state.joining {
-		s.state.version.index++
+	s.state.last = s.state.last.next(e)
+	if e.From == s.self {
+		s.acknowledge(e)
 	}
-	s.state.delivered++
 	s.backlog.add(e)
+}
+
+// accept takes an event that leaves the backlog.
+func (s *service) accept(e *Event) {
+	if s.log != nil {
+		s.log.accept(e)
+		return
+	}
+
+	if s.cfg.mode == modeVolatile && e.isEntry() {
+		s.files.share(e.file().name)
+		s.history.append(e)
+		s.files.release(s.history.trim(s.cfg.maxHistory, s.history.last().version.at)...)
+	}
+	s.emit(e)
+}
+
+// emit queues an event for the application, which then owns the reference to its file.
+func (s *service) emit(e *Event) {
+	if e.callback != nil && e.callback.delaysEvents() {
+		s.backlog.callbacks++
+	}
+	s.out.ready = append(s.out.ready, *e)
+}
+
+// canReleaseBacklog reports whether the next stage has space for delayed events.
+func (s *service) canReleaseBacklog() bool {
+	if s.queue.all.full || !s.backlog.canRelease() {
+		return false
+	}
+	return s.log == nil || s.log.hasRoom()
+}
+
+// runBacklog passes delayed events on as far as there is space.
+func (s *service) runBacklog() {
+	b := &s.backlog
+	b.updateAllowance()
+	if s.canReleaseBacklog() {
+		b.release()
+	}
+
+	if b.err != nil {
+		s.fail(fmt.Errorf("access the backlog of messages: %w", b.err))
+	} else if s.state.joining && b.bytes > b.limit {
+		s.fail(fmt.Errorf("more than %d bytes of messages arrived during the state transfer; "+
+			"raise GroupConfig.MaxBacklog or reduce the load", b.limit))
+	}
+}
+
+// passed returns a timestamp up to which all messages have been queued for the application.
+func (s *service) passed() fabric.Timestamp {
+	// The core's answer holds only if nothing that it has delivered is still on its way to the queue.
+	delayed := s.backlog.active() || s.failure != nil || len(s.endpoint.core.output.Events) > 0
+	switch {
+	case s.log != nil && (delayed || !s.log.isDrained()):
+		return s.log.passed
+	case delayed:
+		return s.backlog.passed
+	}
+	return s.endpoint.core.deliveredUpTo()
+}
+
+// isJoining reports whether the local member belongs to the view, but its application has not been sent
+// the group's state. In a durable group, that includes the entries whose commit it has not seen yet.
+func (s *service) isJoining() bool {
+	return s.state.joining || (s.view != nil && s.log != nil && !s.log.member)
 }
 
 // install processes a view change.
@@ -293,6 +449,8 @@ func (s *service) install(in *barrier.Installed) {
 	}
 	s.retainTransfers(stayed)
 	s.retainChannels(stayed)
+	s.retainQueries(stayed)
+	s.commits.install(in.Stayed)
 
 	s.view = nil
 	s.self = barrier.Instance{}
@@ -343,9 +501,43 @@ func (s *service) diskDone(now Instant, op *diskOp) {
 	}
 }
 
-// remove asks the caller to delete a file of the spool, unless name is empty.
-func (o *serviceOutput) remove(name string) {
-	if name != "" {
-		o.disk = append(o.disk, &diskOp{kind: diskRemove, name: name})
+// spoolFiles counts the references to the files of the spool. A new file has one.
+type spoolFiles struct {
+	out    *serviceOutput
+	shared map[string]int // references beyond the first
+}
+
+// share adds a reference to each file. Like release, it ignores empty names.
+func (f *spoolFiles) share(names ...string) {
+	for _, name := range names {
+		if name != "" {
+			f.shared[name]++
+		}
+	}
+}
+
+// adopt counts the references to the files of an earlier process.
+func (f *spoolFiles) adopt(references []spoolFile) {
+	seen := map[string]bool{}
+	for _, file := range references {
+		if seen[file.name] {
+			f.share(file.name)
+		}
+		seen[file.name] = true
+	}
+}
+
+// release drops a reference to each file, and asks the caller to delete a file that has none left.
+func (f *spoolFiles) release(names ...string) {
+	for _, name := range names {
+		switch {
+		case name == "":
+		case f.shared[name] == 0:
+			f.out.disk = append(f.out.disk, &diskOp{kind: diskRemove, name: name})
+		case f.shared[name] == 1:
+			delete(f.shared, name)
+		default:
+			f.shared[name]--
+		}
 	}
 }

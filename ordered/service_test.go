@@ -21,7 +21,7 @@ type scenario struct {
 
 // newScenario returns a settled group of n members with state transfer.
 func newScenario(t testing.TB, n int) scenario {
-	return startScenario(t, newServiceSim(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: time.Millisecond}}, true))
+	return startScenario(t, newServiceSim(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: time.Millisecond}}, modeVolatile))
 }
 
 func startScenario(t testing.TB, w *serviceSim) scenario {
@@ -90,7 +90,7 @@ func TestPipelineReachesEveryNodeOnceAndSendsOneCopyPerLink(t *testing.T) {
 func TestLargeMessageTakesLittleLongerForManyReceivers(t *testing.T) {
 	const size, rate = 8 << 20, 100e6 / 8
 	for _, n := range []int{2, 3, 6, 8, 13} {
-		w := newServiceSim(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 100 * time.Microsecond}, Medium: sim.Medium{Name: "slow", Rate: rate}}, false)
+		w := newServiceSim(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 100 * time.Microsecond}, Medium: sim.Medium{Name: "slow", Rate: rate}}, modeStateless)
 		w.cfg.blockSize = maxBlock
 		s := startScenario(t, w)
 		start := s.net.Now()
@@ -105,7 +105,7 @@ func TestLargeMessageTakesLittleLongerForManyReceivers(t *testing.T) {
 // A real link queues heartbeats behind the blocks in flight.
 func TestFlowKeepsQueueShortOnSlowLinks(t *testing.T) {
 	for _, rate := range []int{5e6 / 8, 20e6 / 8, 100e6 / 8} {
-		w := newServiceSim(t, 8, sim.Config{Seed: 1, Medium: sim.Medium{Name: "slow", Rate: rate}}, false)
+		w := newServiceSim(t, 8, sim.Config{Seed: 1, Medium: sim.Medium{Name: "slow", Rate: rate}}, modeStateless)
 		w.cfg.blockSize = maxBlock
 		s, most := startScenario(t, w), 0
 		s.host(1).sendRandom(rate / 2)
@@ -236,7 +236,6 @@ func TestSimultaneousCommitsLeaveNoJoinerInTheTable(t *testing.T) {
 func TestStateSurvivesRestartOfMajority(t *testing.T) {
 	s := newScenario(t, 3)
 	s.write(1)
-	want := s.host(3).app.state
 	s.net.Pause(3)
 	s.restart(1, 2)
 	s.wait("the others wait for the survivor", s.host(1).warned("start the voters [3]"))
@@ -248,8 +247,9 @@ func TestStateSurvivesRestartOfMajority(t *testing.T) {
 	s.wait("the first snapshot has failed", s.host(1).warned("broken"))
 	s.host(3).snapshotErr = nil
 	s.end()
-	if s.host(1).app.state != want || s.counts["recoveries"] != 3 {
-		t.Errorf("state kept: %v, members told of the recovery: %d, want true and 3", s.host(1).app.state == want, s.counts["recoveries"])
+	kept := s.messagesOf(s.host(1).app.state)[s.lastAcknowledged]
+	if !kept || s.counts["recoveries"] != 3 {
+		t.Errorf("state kept: %v, members told of the recovery: %d, want true and 3", kept, s.counts["recoveries"])
 	}
 }
 
@@ -274,10 +274,14 @@ func TestConfigurationMustKeepAMemberWithTheState(t *testing.T) {
 	}
 }
 
-func TestMixedUseOfStateTransferIsReportedOnBothSides(t *testing.T) {
-	for _, stateful := range []bool{false, true} {
-		s := startScenario(t, newServiceSim(t, 3, sim.Config{Seed: 1}, stateful))
-		s.cfg.stateful = !stateful
+func TestMixedModesAreReportedOnBothSides(t *testing.T) {
+	for _, modes := range [][2]mode{
+		{modeStateless, modeVolatile}, {modeVolatile, modeStateless},
+		{modeDurable, modeVolatile}, {modeVolatile, modeDurable}, {modeDurable, modeStateless},
+	} {
+		s := startScenario(t, newServiceSim(t, 3, sim.Config{Seed: 1}, modes[0]))
+		s.cfg.mode = modes[1]
+		s.stateful, s.durable = false, false // The states cannot agree.
 		s.restart(3)
 		s.wait("the new member warns", s.host(3).warned("on all members or on none"))
 		s.wait("an old member warns", s.host(2).warned("on all members or on none"))
@@ -357,7 +361,7 @@ func TestConsumerThatStopsReceivingIsExcluded(t *testing.T) {
 
 // productionScenario returns a group of three with the queue sizes of a Group.
 func productionScenario(t *testing.T) scenario {
-	w := newServiceSim(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 10 * time.Millisecond}}, true)
+	w := newServiceSim(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 10 * time.Millisecond}}, modeVolatile)
 	w.maxEvents, w.cfg.segmentBytes, w.cfg.blockSize, w.endpoint.Window, w.endpoint.WindowBytes = defaultMaxEvents, segmentBytes, maxBlock, 256, 64<<10
 	return startScenario(t, w)
 }
@@ -430,7 +434,7 @@ func TestLargeMessagesWaitForMemberThatHasNotReceivedEarlierOnes(t *testing.T) {
 }
 
 func TestProducerCannotOpenMoreKeysThanConsumersAccept(t *testing.T) {
-	w := newServiceSim(t, 1, sim.Config{Seed: 1}, false)
+	w := newServiceSim(t, 1, sim.Config{Seed: 1}, modeStateless)
 	w.endpoint.WindowBytes = MaxWindowBytes
 	h := startScenario(t, w).host(1)
 	produce := func(i int, seal bool) error {
@@ -475,7 +479,7 @@ func TestChannelIgnoresBlocksOfAnEarlierView(t *testing.T) {
 }
 
 func TestOpenKeysAreBoundedAndResumeWhenProducersCatchUp(t *testing.T) {
-	w := newServiceSim(t, 2, sim.Config{Seed: 1}, false)
+	w := newServiceSim(t, 2, sim.Config{Seed: 1}, modeStateless)
 	w.cfg.blockSize, w.endpoint.WindowBytes = maxBlock, MaxWindowBytes
 	w.after = func(_ *host, out *serviceOutput) { out.ready = nil }
 	s := startScenario(t, w)

@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -17,6 +18,9 @@ var (
 	errG2      = errors.New("G2: a delivered large message was damaged, or its send had failed")
 	errG3      = errors.New("G3: keyed messages arrived with a gap, twice, or at the wrong member")
 	errG4      = errors.New("G4: the end of a key was reported wrongly")
+	errG5      = errors.New("G5: a durable group lost or changed a message that was delivered or acknowledged")
+	errG6      = errors.New("G6: an acknowledged message was lost without Recovered")
+	errG7      = errors.New("G7: the replies to a query do not describe one recent state")
 	errStuck   = errors.New("work did not finish although all members are healthy")
 	errLeak    = errors.New("a file was not removed")
 	errStopped = errors.New("a healthy member failed or was blamed")
@@ -24,7 +28,7 @@ var (
 
 // An application is what a simulated process has made of its events.
 type application struct {
-	state  digest // hash chain of all ordered messages; replaced by a restore
+	state  digest // hash chain of all entries; replaced by a restore
 	inView digest // hash chain of the ordered messages of this view
 	whole  bool   // whether inView starts at the beginning of the view
 	count  int    // ordered messages that this process has applied
@@ -47,18 +51,45 @@ type simKey struct {
 // A serviceChecker compares what the applications see with each other and with what was sent.
 type serviceChecker struct {
 	stateful  bool
+	durable   bool
 	states    map[barrier.ViewID]digest // state at the beginning of each view
 	histories map[barrier.ViewID]digest // messages of the view that precedes each view
 	committed map[digest]bool           // large messages whose send succeeded
 	keys      map[string]*simKey
 	counts    map[string]int
 	err       error
+
+	// The states of all applications form a tree. In a durable group it must not branch.
+	parents          map[digest]transition
+	children         map[digest]digest
+	acknowledged     map[messageID]uint64 // the view in which each message was acknowledged
+	lastAcknowledged messageID
+	lastRecovery     uint64 // the latest view whose event had Recovered set
 }
 
-func newServiceChecker(stateful bool) *serviceChecker {
+type messageID struct {
+	from barrier.Instance
+	seq  uint64
+}
+
+// A transition is the entry that led to a state. Its message is zero for a view.
+type transition struct {
+	parent  digest
+	message messageID
+}
+
+func newServiceChecker(mode mode) *serviceChecker {
 	return &serviceChecker{
-		stateful: stateful, states: map[barrier.ViewID]digest{}, histories: map[barrier.ViewID]digest{},
-		committed: map[digest]bool{}, keys: map[string]*simKey{}, counts: map[string]int{},
+		stateful:     mode != modeStateless,
+		durable:      mode == modeDurable,
+		states:       map[barrier.ViewID]digest{},
+		histories:    map[barrier.ViewID]digest{},
+		committed:    map[digest]bool{},
+		keys:         map[string]*simKey{},
+		counts:       map[string]int{},
+		parents:      map[digest]transition{},
+		children:     map[digest]digest{},
+		acknowledged: map[messageID]uint64{},
 	}
 }
 
@@ -82,11 +113,21 @@ func (c *serviceChecker) checkOutput(h *host, out *serviceOutput) {
 		c.counts["failed large sends"] += int(bit(r.err != nil))
 		delete(h.sending, r.id)
 	}
+	for _, ack := range out.acknowledged {
+		from := barrier.Instance{Member: h.id, Incarnation: h.port.Incarnation(), Generation: ack.frame.generation}
+		c.lastAcknowledged = messageID{from: from, seq: ack.frame.seq}
+		c.acknowledged[c.lastAcknowledged] = h.ackView
+	}
+	h.ackView = h.state.position.view
+
 	for _, e := range out.ready {
+		if e.Recovered {
+			c.lastRecovery = max(c.lastRecovery, e.View.View.Number)
+		}
 		if e.Class >= fabric.ClassAgreed && !h.app.passed.Before(e.Timestamp) {
 			c.fail(errB2, h, "a message at %v follows the report that all up to %v were queued", e.Timestamp, h.app.passed)
 		}
-		if e.View != nil && !e.View.Stayed {
+		if gap, missed := e.gapUpTo(); missed && !gap.IsZero() {
 			h.app.passed = fabric.Timestamp{}
 		}
 	}
@@ -116,12 +157,43 @@ func (c *serviceChecker) checkEvent(h *host, e *Event) {
 			}
 		}
 		message := appendUints(appendInstance(sum[:], e.From), e.Seq, uint64(e.Class), uint64(e.Timestamp.Time))
-		a.state, a.inView = sha256.Sum256(append(message, a.state[:]...)), sha256.Sum256(append(message, a.inView[:]...))
+		c.advance(h, message, messageID{from: e.From, seq: e.Seq})
+		a.inView = sha256.Sum256(append(message, a.inView[:]...))
 		a.count++
 	}
 }
 
+// advance applies an entry to the state of the application of h.
+func (c *serviceChecker) advance(h *host, entry []byte, message messageID) {
+	parent := h.app.state
+	state := sha256.Sum256(slices.Concat(entry, parent[:]))
+	h.app.state = state
+	c.parents[state] = transition{parent: parent, message: message}
+
+	if other, ok := c.children[parent]; ok && other != state && c.durable {
+		c.fail(errG5, h, "another application has received something else instead of %v", message)
+	}
+	c.children[parent] = state
+}
+
+// messagesOf returns the messages that have led to a state.
+func (c *serviceChecker) messagesOf(state digest) map[messageID]bool {
+	messages := map[messageID]bool{}
+	for t, ok := c.parents[state]; ok; t, ok = c.parents[t.parent] {
+		messages[t.message] = true
+	}
+	return messages
+}
+
 func (c *serviceChecker) checkView(h *host, e *Event) {
+	c.counts["recoveries"] += int(bit(e.Recovered))
+	if e.Recovered && c.durable {
+		c.fail(errG5, h, "Recovered is set")
+	}
+	if e.Notice {
+		return
+	}
+
 	a, id := &h.app, e.View.View.ID()
 	compare := func(kind error, known map[barrier.ViewID]digest, d digest) {
 		if other, ok := known[id]; ok && other != d {
@@ -129,14 +201,69 @@ func (c *serviceChecker) checkView(h *host, e *Event) {
 		}
 		known[id] = d
 	}
-	if e.View.Stayed && a.whole {
+	if (c.stateful || e.View.Stayed) && a.whole {
 		compare(errO1, c.histories, a.inView)
 	}
-	a.inView, a.whole = digest{}, e.Timestamp.IsZero()
-	if c.stateful && e.View.Member && a.whole {
+	a.inView, a.whole = digest{}, true
+
+	if c.stateful {
 		compare(errG1, c.states, a.state)
+		c.advance(h, appendUints(nil, id.Number, id.Hash), messageID{})
 	}
-	c.counts["recoveries"] += int(bit(e.Recovered))
+}
+
+// checkReplies checks a query that has ended. acknowledged is a message that was acknowledged before
+// the query began.
+func (c *serviceChecker) checkReplies(h *host, q *openQuery, acknowledged messageID) {
+	if q.err != nil {
+		return
+	}
+	c.counts["queries"]++
+	c.counts["queries with members that left"] += int(bit(len(q.replies.Left) > 0))
+
+	own, answered := q.replies.Bodies[h.id]
+	if !answered {
+		c.fail(errG7, h, "the member has not answered its own query")
+		return
+	}
+	for id, reply := range q.replies.Bodies {
+		if c.stateful && !bytes.Equal(reply, own) {
+			c.fail(errG7, h, "the reply of member %v differs", id)
+		}
+	}
+
+	if c.durable && acknowledged != (messageID{}) && !c.messagesOf(digest(own))[acknowledged] {
+		c.fail(errG7, h, "the replies lack the acknowledged message %v", acknowledged)
+	}
+}
+
+// checkLosses checks that the final state has all acknowledged messages, or that their loss was reported.
+func (c *serviceChecker) checkLosses(h *host) {
+	final := c.messagesOf(h.app.state)
+	for message, view := range c.acknowledged {
+		switch {
+		case final[message]:
+		case c.durable:
+			c.fail(errG5, h, "the final state lacks %v", message)
+		case c.lastRecovery <= view:
+			c.fail(errG6, h, "the final state lacks %v of view %d", message, view)
+		}
+	}
+
+	if _, longer := c.children[h.app.state]; longer && c.durable {
+		c.fail(errG5, h, "an application has been ahead of the final state")
+	}
+}
+
+// unusedFiles returns the files of a member to which neither its history nor its log refers.
+func (h *host) unusedFiles() []string {
+	used := appendFiles(nil, h.history.entries...)
+	if h.log != nil {
+		used = append(used, h.log.snapshot.file.name)
+	}
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(h.files)), func(name string) bool {
+		return slices.Contains(used, name)
+	})
 }
 
 func (c *serviceChecker) checkKeyed(h *host, e *Event) {
@@ -181,8 +308,14 @@ func (c *serviceChecker) checkEnd(hosts []*host) {
 			c.fail(errG1, h, "at the end")
 		case len(h.sending)+len(h.keyed.open) > 0:
 			c.fail(errStuck, h, "%d large sends and %d keys are pending", len(h.sending), len(h.keyed.open))
-		case len(h.files) > 0 || h.backlog.bytes != 0:
-			c.fail(errLeak, h, "files %v, backlog of %d bytes", slices.Sorted(maps.Keys(h.files)), h.backlog.bytes)
+		case len(h.unusedFiles()) > 0 || h.backlog.bytes != 0:
+			c.fail(errLeak, h, "files %v, backlog of %d bytes", h.unusedFiles(), h.backlog.bytes)
+		case h.history.size().total > 2*h.cfg.maxHistory:
+			c.fail(errO5, h, "the history holds %d bytes", h.history.size().total)
+		case h.commits.pending != 0 || h.commits.pendingBytes != 0:
+			c.fail(errStuck, h, "%d messages were not acknowledged", h.commits.pending)
+		case c.stateful:
+			c.checkLosses(h)
 		}
 		for _, name := range slices.Sorted(maps.Keys(c.keys)) {
 			k, got := c.keys[name], h.app.keys[name]

@@ -18,17 +18,26 @@ import (
 const effectiveSeeds = 20
 
 var serviceSeeds = flag.Uint64("seeds", effectiveSeeds,
-	"number of seeds in TestServicesKeepInvariantsUnderRandomFaults")
+	"number of seeds in the tests of services and of durable groups under random faults")
 
-// runServiceFaults runs small, large and keyed messages under random faults, and then lets the group
-// recover. The seed also determines the size of the group and whether it has state transfer.
-func runServiceFaults(t testing.TB, seed uint64, plant func(*serviceSim)) *serviceSim {
+// volatileMode returns one of the modes without a log.
+func volatileMode(seed uint64) mode {
+	if seed%4 == 0 {
+		return modeStateless
+	}
+	return modeVolatile
+}
+
+// runServiceFaults runs queries and small, large and keyed messages under random faults, and then lets
+// the group recover. The seed also determines the size of the group and of its history.
+func runServiceFaults(t testing.TB, seed uint64, mode mode, plant func(*serviceSim)) *serviceSim {
 	r := rand.New(rand.NewPCG(seed, 0))
 	cfg := stormOf(seed, r)
 	faster := time.Duration(4 << r.IntN(3)) // Frequent restarts make transfers overlap.
 	cfg.Faults.KillEvery, cfg.Faults.KillFor = cfg.Faults.KillEvery/faster, cfg.Faults.KillFor/faster
 	cfg.Faults.PauseFor, cfg.Faults.StallFor = cfg.Faults.PauseFor/4, cfg.Faults.StallFor/4
-	w := newServiceSim(t, 2+r.IntN(6), cfg, seed%4 != 0)
+	w := newServiceSim(t, 2+r.IntN(6), cfg, mode)
+	w.cfg.maxHistory = 4 * entryOverhead << r.IntN(8)
 	w.faultRate, w.stateSize = 0.15, r.IntN(12<<10)
 	if plant != nil {
 		plant(w)
@@ -37,6 +46,9 @@ func runServiceFaults(t testing.TB, seed uint64, plant func(*serviceSim)) *servi
 	var keys []*simKey
 	for w.net.Now() < 4*time.Second && w.err == nil {
 		w.net.Advance(w.delay(3 * time.Millisecond))
+		if mode == modeDurable {
+			w.randomDiskFault()
+		}
 		if all := w.running(); len(all) > 0 {
 			h := all[r.IntN(len(all))]
 			h.later(0, func() { keys = h.randomStep(keys) })
@@ -47,9 +59,25 @@ func runServiceFaults(t testing.TB, seed uint64, plant func(*serviceSim)) *servi
 	w.net.Advance(time.Millisecond) // Paused members take their remaining steps.
 	for _, h := range w.running() {
 		h.stuck = false
+		h.perSync = time.Millisecond
 	}
 	w.finish()
 	return w
+}
+
+// randomDiskFault sometimes cuts the power of all members, slows a disk down, or destroys one.
+func (w *serviceSim) randomDiskFault() {
+	id := fabric.MemberID(1 + w.rand.IntN(len(w.hosts)))
+	switch p := w.rand.IntN(1000); {
+	case p < 3:
+		w.cutPower(10 * time.Millisecond << w.rand.IntN(6))
+	case p < 20 && w.hosts[id-1] != nil:
+		w.hosts[id-1].perSync = 200 * time.Microsecond << w.rand.IntN(10)
+	case p < 22 && w.mayLoseDisk():
+		w.counts["lost disks"]++
+		w.stopFor(id, w.delay(50*time.Millisecond))
+		w.disks[id-1] = newSimDisk(false)
+	}
 }
 
 // randomStep lets the application do one thing, and returns the updated list of keys.
@@ -72,7 +100,9 @@ func (h *host) randomStep(keys []*simKey) []*simKey {
 		h.sendRandom(w.rand.IntN(128 << w.rand.IntN(8)))
 	case p < 50 && h.view != nil:
 		return append(keys, w.addKey(Key{Name: w.unique(), View: h.view.Number, Producers: someVoters(1), Consumers: someVoters(0)}))
-	case p < 800 && len(keys) > 0:
+	case p < 70:
+		h.sendQuery()
+	case p < 600 && len(keys) > 0:
 		h.produceNext(keys[max(len(keys)-1-w.rand.IntN(3), 0)], w.rand.IntN(4) == 0)
 	default:
 		h.sendSmall()
@@ -109,18 +139,37 @@ func (w *serviceSim) finish() {
 }
 
 func TestServicesKeepInvariantsUnderRandomFaults(t *testing.T) {
+	runSeeds(t, "TestServicesKeepInvariants", volatileMode,
+		"large messages", "failed large sends", "restores", "catch-ups", "failed snapshots",
+		"recoveries", "backlog files", "keys", "keys with missing producers", "queries", "queries with members that left")
+}
+
+func TestDurableGroupsKeepInvariantsUnderRandomFaults(t *testing.T) {
+	runSeeds(t, "TestDurableGroupsKeepInvariants", func(uint64) mode { return modeDurable },
+		"power cuts", "lost writes", "lost disks",
+		"snapshots of logs", "restores", "catch-ups", "large messages", "queries")
+}
+
+// runSeeds runs the seeds that the flags select, and checks that everything in expected has happened.
+func runSeeds(t *testing.T, test string, modeOf func(seed uint64) mode, expected ...string) {
 	total := map[string]int{}
 	for seed := *stormSeed; seed < *stormSeed+*serviceSeeds; seed++ {
-		w := runServiceFaults(t, seed, nil)
+		w := runServiceFaults(t, seed, modeOf(seed), nil)
 		if w.err != nil {
-			t.Errorf("%v\nreplay: go test ./ordered -run TestServicesKeepInvariants -storm=%d -seeds=1", w.err, seed)
+			t.Errorf("%v\nreplay: go test ./ordered -run %s -storm=%d -seeds=1", w.err, test, seed)
 		}
+
 		for name, n := range w.counts {
 			total[name] += n
 		}
+		total["acknowledged"] += len(w.acknowledged)
+		for _, h := range w.running() {
+			total["catch-ups"] += int(h.state.catchUps)
+		}
 	}
+
 	t.Logf("%d seeds: %v", *serviceSeeds, total)
-	for _, name := range []string{"large messages", "failed large sends", "restores", "failed snapshots", "recoveries", "backlog files", "keys", "keys with missing producers"} {
+	for _, name := range expected {
 		if total[name] == 0 && *serviceSeeds >= effectiveSeeds {
 			t.Errorf("the test is ineffective: no %s", name)
 		}
@@ -128,7 +177,10 @@ func TestServicesKeepInvariantsUnderRandomFaults(t *testing.T) {
 }
 
 func TestServiceSimulationIsDeterministic(t *testing.T) {
-	if a, b := runServiceFaults(t, 3, nil).net.Hash(), runServiceFaults(t, 3, nil).net.Hash(); a != b {
-		t.Errorf("two runs of one seed have the hashes %x and %x", a, b)
+	for _, mode := range []mode{modeVolatile, modeDurable} {
+		first := runServiceFaults(t, 3, mode, nil).net.Hash()
+		if second := runServiceFaults(t, 3, mode, nil).net.Hash(); first != second {
+			t.Errorf("two runs of one seed with %v have the hashes %x and %x", mode, first, second)
+		}
 	}
 }

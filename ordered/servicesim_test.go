@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"slices"
@@ -19,13 +20,14 @@ import (
 // A serviceSim runs services and their applications on a simulated fabric and simulated disks.
 type serviceSim struct {
 	*serviceChecker
-	net      *sim.Network
-	rand     *rand.Rand
-	cfg      serviceConfig
-	endpoint EndpointConfig
-	hosts    []*host  // the latest process of each member; nil if it has not started
-	votes    [][]byte // the saved view state of each member
-	names    int      // source of unique names
+	net         *sim.Network
+	rand        *rand.Rand
+	cfg         serviceConfig
+	endpoint    EndpointConfig
+	hosts       []*host // the latest process of each member; nil if it has not started
+	disks       []*simDisk
+	firstVoters []fabric.MemberID
+	names       int // source of unique names
 
 	maxEvents int     // see GroupConfig.MaxEvents
 	stateSize int     // minimum size of a snapshot
@@ -45,28 +47,49 @@ type host struct {
 	driver *portDriver
 	timer  time.Duration
 
-	files    map[string][]byte
-	diskFree time.Duration // when the disk has finished its queued operations
-	diskErr  error         // result of all appends, if not nil
+	disk     *simDisk
+	files    map[string][]byte // those of disk
+	diskFree time.Duration     // when the disk has finished its queued operations
+	diskErr  error             // result of all appends, if not nil
+	perSync  time.Duration     // mean duration of a write to the log
+	logErr   error             // result of all writes to the log, if not nil
 
-	queue       []Event
-	status      queueStatus
-	perEvent    time.Duration // mean time that the application needs for an event
-	busy        bool          // the application is processing an event
-	stuck       bool          // the application does not receive
-	app         application
-	snapshotErr error
-	sending     map[uint64]digest // pending calls of sendLarge
-	results     []largeResult
-	warnings    []error
+	queue        []Event
+	status       queueStatus
+	perEvent     time.Duration // mean time that the application needs for an event
+	busy         bool          // the application is processing an event
+	stuck        bool          // the application does not receive
+	app          application
+	snapshotErr  error
+	sending      map[uint64]digest // pending calls of sendLarge
+	results      []largeResult
+	warnings     []error
+	acknowledged int
+	ackView      uint64 // the view before the latest output
 }
 
-func newServiceSim(t testing.TB, n int, cfg sim.Config, stateful bool) *serviceSim {
+func newServiceSim(t testing.TB, n int, cfg sim.Config, mode mode) *serviceSim {
 	w := &serviceSim{
-		serviceChecker: newServiceChecker(stateful), rand: rand.New(rand.NewPCG(cfg.Seed, 1)), hosts: make([]*host, n), votes: make([][]byte, n),
-		cfg:      serviceConfig{stateful: stateful, blockSize: 64, segmentBytes: 128, maxBacklog: 1 << 30, timeout: 3 * time.Second},
-		endpoint: EndpointConfig{Settings: Settings{Window: 16, WindowBytes: 4 << 10}}, stateSize: 10 << 10, maxEvents: 16,
+		serviceChecker: newServiceChecker(mode),
+		rand:           rand.New(rand.NewPCG(cfg.Seed, 1)),
+		hosts:          make([]*host, n),
+		cfg: serviceConfig{
+			mode:         mode,
+			blockSize:    64,
+			segmentBytes: 128,
+			maxBacklog:   1 << 30,
+			maxHistory:   64 * entryOverhead,
+			timeout:      3 * time.Second,
+		},
+		endpoint:  EndpointConfig{Settings: Settings{Window: 16, WindowBytes: 4 << 10}},
+		stateSize: 10 << 10,
+		maxEvents: 16,
 	}
+	for id := range fabric.MemberID(n) {
+		w.disks = append(w.disks, newSimDisk(true))
+		w.firstVoters = append(w.firstVoters, id+1)
+	}
+
 	cfg.Restart = func(id fabric.MemberID, _ uint64) fabric.Handler {
 		h := w.newHost(id)
 		w.net.After(0, h.attach)
@@ -81,8 +104,15 @@ func newServiceSim(t testing.TB, n int, cfg sim.Config, stateful bool) *serviceS
 
 func (w *serviceSim) newHost(id fabric.MemberID) *host {
 	w.counts["starts"]++
-	w.hosts[id-1] = &host{sim: w, id: id, files: map[string][]byte{}, sending: map[uint64]digest{}, timer: never,
-		status: newQueueStatus(w.maxEvents), perEvent: 100 * time.Microsecond}
+	w.hosts[id-1] = &host{
+		sim:      w,
+		id:       id,
+		sending:  map[uint64]digest{},
+		timer:    never,
+		status:   newQueueStatus(w.maxEvents),
+		perEvent: 100 * time.Microsecond,
+		perSync:  2 * time.Millisecond,
+	}
 	return w.hosts[id-1]
 }
 
@@ -131,7 +161,7 @@ func (w *serviceSim) settled() bool {
 	return !slices.ContainsFunc(all, func(h *host) bool {
 		c := h.endpoint.core
 		return h.checkCurrent() != nil || c.viewID != all[0].endpoint.core.viewID || len(h.view.Members) != len(all) || c.barrier.Wedged() ||
-			len(h.queue)+len(h.uploads)+len(h.downloads) > 0 || h.busy || h.backlog.active() ||
+			len(h.queue)+len(h.uploads)+len(h.downloads) > 0 || h.busy || h.backlog.active() || h.isLogging() || len(h.queries) > 0 ||
 			slices.ContainsFunc(c.streams, func(s stream) bool { return len(s.messages) > 0 }) ||
 			slices.ContainsFunc(h.keyed.channels, func(c *channel) bool { return c.out.buffered > 0 })
 	})
@@ -152,13 +182,26 @@ func (h *host) attach() {
 		return
 	}
 	h.port = w.net.Port(h.id)
-	cfg, saved := w.endpoint, w.votes[h.id-1]
-	cfg.Settings.Settings = barrier.Settings{Self: h.id, Incarnation: h.port.Incarnation(), NewMember: saved == nil, Config: barrier.Config{Epoch: 1, Voters: w.voters()}}
-	e, err := NewEndpoint(cfg, saved, h.instant())
+	h.disk = w.disks[h.id-1]
+	stored := h.reboot()
+
+	cfg := w.endpoint
+	cfg.Settings.Settings = barrier.Settings{
+		Self:        h.id,
+		Incarnation: h.port.Incarnation(),
+		NewMember:   h.disk.isNew,
+		Config:      barrier.Config{Epoch: 1, Voters: w.firstVoters},
+	}
+	if !slices.Contains(w.firstVoters, h.id) {
+		cfg.Settings.Config.Voters = w.voters()
+	}
+	e, err := NewEndpoint(cfg, h.disk.votes, h.instant())
 	if err != nil {
 		panic(err)
 	}
-	h.service, h.driver = newService(w.cfg, e), newPortDriver(e, h.port)
+
+	h.service = newService(w.cfg, e, stored)
+	h.driver = newPortDriver(e, h.port)
 	h.act()
 }
 
@@ -186,7 +229,7 @@ func (h *host) act() {
 	h.results, h.warnings = append(h.results, out.results...), append(h.warnings, out.warnings...)
 	if save := out.Save; save != nil {
 		h.later(time.Millisecond, func() {
-			w.votes[h.id-1] = save
+			h.disk.votes = save
 			h.endpoint.Saved(h.instant())
 		})
 	}
@@ -197,6 +240,13 @@ func (h *host) act() {
 			h.diskDone(h.instant(), op)
 		})
 	}
+	if out.logWrite != nil {
+		h.writeLog(out.logWrite)
+	}
+	for _, a := range out.archives {
+		h.writeArchive(a, nil, nil)
+	}
+	h.acknowledged += len(out.acknowledged)
 	for _, e := range out.ready {
 		h.queue = append(h.queue, e)
 		h.status.add(&e, 1)
@@ -231,6 +281,7 @@ func (h *host) perform(op *diskOp) error {
 			op.digest = sha256.Sum256(file)
 		}
 		h.files[op.name] = file
+		h.disk.synced[op.name] = op.sync
 		return h.diskErr
 	case diskRead:
 		if !exists {
@@ -246,12 +297,22 @@ func (h *host) perform(op *diskOp) error {
 func (h *host) create(data []byte) spoolFile {
 	name := h.sim.unique()
 	h.files[name] = data
-	return spoolFile{name, int64(len(data)), sha256.Sum256(data)}
+	h.disk.synced[name] = true
+	return spoolFile{name: name, size: int64(len(data)), digest: sha256.Sum256(data)}
+}
+
+// readFile returns the contents of a file, or nil if it is missing.
+func (h *host) readFile(f spoolFile) []byte {
+	data := h.files[f.name]
+	if int64(len(data)) < f.offset+f.size {
+		return nil
+	}
+	return data[f.offset:][:f.size]
 }
 
 func (h *host) takeFile(f spoolFile) []byte {
-	defer delete(h.files, f.name)
-	return h.files[f.name]
+	h.service.files.release(f.name)
+	return h.readFile(f)
 }
 
 // receive lets the application process its next event, which takes some time.
@@ -266,35 +327,71 @@ func (h *host) receive() {
 	h.busy, h.status.inCallback = true, e.callback != nil
 	h.later(h.sim.delay(mean), func() {
 		switch {
-		case e.callback == nil:
-			h.sim.checkEvent(h, &e)
-		case e.callback.upload != 0:
-			h.snapshot(e.callback.upload)
-			h.callbackDone()
+		case e.query != nil:
+			h.reply(&e, h.app.state[:], "")
+		case e.callback != nil:
+			h.call(e.callback)
 		default:
-			copy(h.app.state[:], h.takeFile(e.callback.restore))
-			h.sim.counts["restores"]++
-			h.callbackDone()
+			h.sim.checkEvent(h, &e)
 		}
 		h.queue, h.busy, h.status.inCallback = h.queue[1:], false, false
 		h.status.add(&e, -1)
 	})
 }
 
-func (h *host) snapshot(id uint64) {
-	w, err := h.sim, h.snapshotErr
-	data := slices.Concat(h.app.state[:], make([]byte, w.stateSize))
+// call runs a callback of the application.
+func (h *host) call(c *callback) {
+	defer h.callbackDone(c)
+	w := h.sim
+	if c.kind == callRestore {
+		copy(h.app.state[:], h.takeFile(c.snapshot.file))
+		h.app.whole = false
+		w.counts["restores"]++
+		return
+	}
+
+	state := slices.Concat(h.app.state[:], make([]byte, w.stateSize))
+	if c.kind == callSnapshotForDonor {
+		h.writeArchive(c.archive, state, h.snapshotErr)
+		return
+	}
+	h.later(w.delay(10*time.Millisecond), func() {
+		w.counts["snapshots of logs"]++
+		h.logSnapshotWritten(h.instant(), snapshot{version: c.snapshot.version, file: h.create(state)}, h.snapshotErr)
+	})
+}
+
+// writeArchive writes an archive after a delay, with a new snapshot unless state is nil.
+func (h *host) writeArchive(a *archive, state []byte, err error) {
+	w := h.sim
 	if w.rand.Float64() < w.faultRate {
 		err = errors.New("injected failure")
 	}
+
+	var writeState func(io.Writer) error
+	if state != nil {
+		writeState = func(to io.Writer) error { return second(to.Write(state)) }
+	}
+	copyFile := func(to io.Writer, f spoolFile) error { return second(to.Write(h.readFile(f))) }
+
 	h.later(w.delay(10*time.Millisecond), func() {
 		if err != nil {
 			w.counts["failed snapshots"]++
-			h.snapshotWritten(h.instant(), id, spoolFile{}, err)
-		} else {
-			h.snapshotWritten(h.instant(), id, h.create(data), nil)
+			h.archiveWritten(h.instant(), a, spoolFile{}, 0, err)
+			return
 		}
+
+		var data bytes.Buffer
+		indexSize, err := a.write(&data, writeState, copyFile)
+		h.archiveWritten(h.instant(), a, h.create(data.Bytes()), indexSize, err)
 	})
+}
+
+// sendQuery asks all members for their states.
+func (h *host) sendQuery() error {
+	defer h.act()
+	acknowledged := h.sim.lastAcknowledged
+	return h.ask(h.instant(), nil, func(q *openQuery) { h.sim.checkReplies(h, q, acknowledged) })
 }
 
 func (h *host) sendSmall() error {
@@ -312,6 +409,8 @@ func (h *host) sendRandom(size int) (id uint64) {
 	id, err := h.sendLarge(h.instant(), fabric.ClassAgreed, file)
 	if err == nil {
 		h.sending[id] = file.digest
+	} else {
+		delete(h.files, file.name)
 	}
 	return id
 }

@@ -2,14 +2,19 @@ package ordered
 
 import (
 	"bufio"
+	"crypto/rand"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"hash"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync"
+
+	"github.com/raftdv/dv/internal/base/durable"
 )
 
 // spoolBuffer is the size of the buffers through which files of the spool are read and written.
@@ -17,9 +22,11 @@ const spoolBuffer = 64 << 10
 
 type digest = [sha256.Size]byte
 
-// A spoolFile describes a large message or a snapshot in the spool.
+// A spoolFile describes a large message, a snapshot or an archive in the spool. The first two may be
+// sections of an archive's file.
 type spoolFile struct {
 	name   string
+	offset int64
 	size   int64
 	digest digest
 }
@@ -39,6 +46,7 @@ type diskOp struct {
 	data   []byte
 	blocks [][]byte
 	last   bool
+	sync   bool // whether the file must survive a loss of power
 	offset int64
 	length int
 
@@ -47,12 +55,16 @@ type diskOp struct {
 	done   func(*diskOp) // called by service.diskDone
 }
 
-// A spool is the directory that holds large messages, snapshots and the backlog. Its contents are
-// not needed after a restart, so nothing is synced.
+// A spool is the directory that holds large messages, snapshots and the backlog. Only the files to
+// which a durable log refers are synced, and are kept after a restart.
 type spool struct {
-	dir    string
-	stop   <-chan struct{}
-	hashes map[string]hash.Hash // for files that are being appended to; owned by run
+	dir  string
+	stop <-chan struct{}
+
+	// These fields are owned by run.
+	hashes map[string]hash.Hash // for files that are being appended to
+	// undeleted lists files whose removal has failed, as it does on Windows while a file is open.
+	undeleted []string
 
 	mu sync.Mutex
 	// queue is bounded because each transfer has one pending operation, and because the backlog limits
@@ -61,29 +73,49 @@ type spool struct {
 	wake  chan struct{} // capacity 1
 }
 
-// openSpool empties the directory parent, and creates a spool in it that works until stop is
-// closed. The spool has a unique name, so that goroutines of a closed group cannot write to it.
-func openSpool(parent string, stop <-chan struct{}) (*spool, error) {
-	if err := os.MkdirAll(parent, 0o700); err != nil {
-		return nil, err
+// openSpool returns a spool in dir that works until stop is closed. It verifies the files in keep, and
+// removes all others.
+func openSpool(dir string, keep []spoolFile, stop <-chan struct{}) (*spool, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("ordered: create spool directory: %w", err)
+	}
+	if err := durable.SyncDir(filepath.Dir(dir)); err != nil {
+		return nil, fmt.Errorf("ordered: create spool directory: %w", err)
 	}
 
-	leftovers, err := os.ReadDir(parent)
-	if err != nil {
-		return nil, err
-	}
-	for _, e := range leftovers {
-		_ = os.RemoveAll(filepath.Join(parent, e.Name())) // The next start tries again.
+	s := &spool{dir: dir, stop: stop, hashes: map[string]hash.Hash{}, wake: make(chan struct{}, 1)}
+	for _, f := range keep {
+		if err := s.copy(io.Discard, f); err != nil {
+			return nil, err
+		}
 	}
 
-	dir, err := os.MkdirTemp(parent, "")
-	return &spool{dir: dir, stop: stop, hashes: map[string]hash.Hash{}, wake: make(chan struct{}, 1)}, err
+	s.removeAllExcept(keep)
+	return s, nil
+}
+
+// removeAllExcept removes the files that are not in keep. If that fails, the next start tries again.
+func (s *spool) removeAllExcept(keep []spoolFile) {
+	kept := map[string]bool{}
+	for _, f := range keep {
+		kept[f.name] = true
+	}
+
+	files, _ := os.ReadDir(s.dir)
+	for _, f := range files {
+		if !kept[f.Name()] {
+			_ = os.RemoveAll(s.path(f.Name()))
+		}
+	}
 }
 
 func (s *spool) path(name string) string { return filepath.Join(s.dir, name) }
 
-// remove deletes a file. If that fails, the file remains until the group is closed.
-func (s *spool) remove(name string) { _ = os.Remove(s.path(name)) }
+// remove deletes a file, and reports whether it is gone.
+func (s *spool) remove(name string) bool {
+	err := os.Remove(s.path(name))
+	return err == nil || errors.Is(err, fs.ErrNotExist)
+}
 
 // submit queues operations for run without blocking.
 func (s *spool) submit(ops []*diskOp) {
@@ -128,7 +160,7 @@ func (s *spool) perform(op *diskOp) error {
 		return s.read(op)
 	default: // diskRemove
 		delete(s.hashes, op.name)
-		s.remove(op.name)
+		s.undeleted = slices.DeleteFunc(append(s.undeleted, op.name), s.remove)
 		return nil
 	}
 }
@@ -172,13 +204,26 @@ func (s *spool) append(op *diskOp) error {
 		op.digest = digest(h.Sum(nil))
 		delete(s.hashes, op.name)
 	}
+	if op.sync && err == nil {
+		err = s.sync(f)
+	}
 	return errors.Join(err, f.Close())
+}
+
+// sync makes a file and its name survive a loss of power.
+func (s *spool) sync(f *os.File) error {
+	if err := f.Sync(); err != nil {
+		return err
+	}
+	return durable.SyncDir(s.dir)
 }
 
 // create returns a new file with the data that write produces. It calls write exactly once, even if
 // the file cannot be created. The writer fails as soon as check does or the spool is stopped.
-func (s *spool) create(check func() error, write func(io.Writer) error) (spoolFile, error) {
-	f, err := os.CreateTemp(s.dir, "upload-")
+func (s *spool) create(sync bool, check func() error, write func(io.Writer) error) (spoolFile, error) {
+	// The name must never have been used, because the goroutines of a closed group may still delete theirs.
+	name := "upload-" + rand.Text()
+	f, err := os.OpenFile(s.path(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		_ = write(&spoolWriter{err: err})
 		return spoolFile{}, err
@@ -193,8 +238,10 @@ func (s *spool) create(check func() error, write func(io.Writer) error) (spoolFi
 	if err == nil {
 		err = w.buf.Flush()
 	}
+	if err == nil && sync {
+		err = s.sync(f)
+	}
 
-	name := filepath.Base(f.Name())
 	if err := errors.Join(err, f.Close()); err != nil {
 		s.remove(name)
 		return spoolFile{}, err
@@ -234,16 +281,38 @@ func (w *spoolWriter) Write(p []byte) (n int, err error) {
 	return n, w.err
 }
 
-// take opens a file for its last reader, which must call closeAndRemove. Where the system allows
-// it, the file is unlinked at once, so that the garbage collector frees it if the reader does not.
-func (s *spool) take(name string) (*os.File, error) {
-	f, err := os.Open(s.path(name))
-	s.remove(name)
-	return f, err
+// A spoolReader reads a file of the spool, even after it has been removed.
+type spoolReader struct {
+	*io.SectionReader
+	io.Closer
 }
 
-func closeAndRemove(f *os.File) error {
-	err := f.Close()
-	_ = os.Remove(f.Name()) // The file still exists on Windows.
-	return err
+func (s *spool) open(file spoolFile) (spoolReader, error) {
+	f, err := os.Open(s.path(file.name))
+	if err != nil {
+		return spoolReader{}, err
+	}
+	return spoolReader{SectionReader: io.NewSectionReader(f, file.offset, file.size), Closer: f}, nil
+}
+
+// copy writes a file to w. The error wraps ErrDamaged if the file is missing or does not match its
+// digest.
+func (s *spool) copy(w io.Writer, file spoolFile) error {
+	r, err := s.open(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return damaged(s.path(file.name), err)
+	}
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+
+	h := sha256.New()
+	if _, err := io.Copy(io.MultiWriter(w, h), r); err != nil {
+		return err
+	}
+	if digest(h.Sum(nil)) != file.digest {
+		return damaged(s.path(file.name), errors.New("the file does not match its SHA-256 digest"))
+	}
+	return nil
 }

@@ -80,9 +80,10 @@ func (e *Endpoint) checkStall(p *peer, late bool) {
 	b := e.core.barrier
 	now := e.now.Mono
 
-	// Time counts against a peer only while others are waiting for it.
+	// Time counts against a peer only while others are waiting for it. A member that holds frames back
+	// may only be waiting for itself.
 	progress := b.PeerProgress(p.id)
-	excused := late || s.suspected(now)
+	excused := late || s.suspected(now) || e.core.holdsBack()
 	if excused || progress != s.progress || !b.Blocks(p.id) {
 		s.progress = progress
 		s.progressAt = now

@@ -22,6 +22,8 @@ var ErrUncertain = errors.New("ordered: the sender was excluded from the group; 
 //     view delivers it, even if the sender fails, provided that a majority stays (invariant O4).
 //   - For a safe message the same applies, and Safe reports whether all members of the view have
 //     the message.
+//   - In a durable group, it completes for either class when the message is on the members' disks. The
+//     message is then never lost (invariant G5).
 //   - For a FIFO or unordered message, it completes when the message has reached the memory of each
 //     destination or has been lost. Arrival does not imply that the destination's process is alive.
 type Ticket struct {

@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A transfer copies a file, which is a large message or a snapshot, to other members:
+// A transfer copies a file, which is a large message or an archive, to other members:
 //
 //  1. The sender orders an offer, and sends the file's contents in a flow.
 //  2. Each receiver stores the file, verifies its digest, and orders a receipt.
@@ -33,8 +33,12 @@ const (
 type upload struct {
 	id    uint64
 	class fabric.Class // class of a large message
-	at    position     // position of a snapshot; zero for a large message
-	file  spoolFile    // zero while a snapshot is being written
+	file  spoolFile    // zero while an archive is being written
+
+	// These fields are zero for a large message.
+	at        position          // position of an archive
+	joiners   []fabric.MemberID // its receivers
+	indexSize int64
 
 	stored  []barrier.Instance // members that have the file
 	flow    *flowSender        // nil between offers
@@ -46,7 +50,7 @@ type upload struct {
 	ending     bool  // whether a commit or abort has been sent
 }
 
-func (t *upload) isSnapshot() bool { return !t.at.isZero() }
+func (t *upload) isArchive() bool { return !t.at.isZero() }
 
 // flowDone reports whether the upload has a flow whose receivers have all stored the file.
 func (t *upload) flowDone() bool {
@@ -66,8 +70,12 @@ type download struct {
 	from barrier.Instance
 	id   uint64
 	view uint64 // number of the view in which the file was offered
-	at   position
 	file spoolFile
+
+	// These fields are zero for a large message.
+	at        position
+	indexSize int64
+	index     *archiveIndex // nil until it has been read
 
 	flow     flowReceiver
 	written  int64
@@ -77,11 +85,12 @@ type download struct {
 	reported bool // whether the receipt has been sent
 }
 
-func (t *download) isSnapshot() bool { return !t.at.isZero() }
+func (t *download) isArchive() bool { return !t.at.isZero() }
 
-// finished reports whether the file has been verified or the download has failed.
+// finished reports whether the file is ready for use or the download has failed.
 func (t *download) finished() bool {
-	return t.verified || t.err != nil
+	ready := t.verified && (t.index != nil || !t.isArchive())
+	return ready || t.err != nil
 }
 
 // A largeResult is the outcome of sendLarge. If err is nil, from and seq identify the commit.
@@ -110,12 +119,11 @@ func (s *service) download(from barrier.Instance, id uint64) *download {
 	return nil
 }
 
-// sendLarge starts to send a file as a large message, and takes ownership of the file. Unless it
-// fails, serviceOutput.results later reports the outcome under the returned ID.
+// sendLarge starts to send a file as a large message. Unless it fails, it takes ownership of the file,
+// and serviceOutput.results later reports the outcome under the returned ID.
 func (s *service) sendLarge(now Instant, class fabric.Class, file spoolFile) (id uint64, err error) {
 	s.now = now
-	if err := s.checkCurrent(); err != nil {
-		s.out.remove(file.name)
+	if err := s.checkSender(); err != nil {
 		return 0, err
 	}
 	return s.addUpload(&upload{class: class, file: file}), nil
@@ -140,10 +148,10 @@ func (s *service) abort(id uint64, err error) {
 	// The upload itself remains, so that advanceUpload can tell the receivers.
 	t.err = err
 	t.flow = nil
-	s.out.remove(t.file.name)
+	s.files.release(t.file.name)
 	t.file = spoolFile{}
 
-	if !t.isSnapshot() {
+	if !t.isArchive() {
 		s.out.results = append(s.out.results, largeResult{id: id, err: err})
 	}
 }
@@ -154,9 +162,10 @@ func (s *service) lacking(t *upload) []barrier.Instance {
 		if slices.Contains(t.stored, m) {
 			return true
 		}
-		// Every member needs a large message, but a snapshot is only for the joiners that await it.
+		// Every member needs a large message, but an archive is only for the joiners that await it.
 		awaiting := joiner{member: m.Member, donor: s.self.Member, at: t.at}
-		return t.isSnapshot() && !slices.Contains(s.state.joiners, awaiting)
+		isReceiver := slices.Contains(t.joiners, m.Member) && slices.Contains(s.state.joiners, awaiting)
+		return t.isArchive() && !isReceiver
 	})
 }
 
@@ -185,9 +194,10 @@ func memberIDs(instances []barrier.Instance) (ids []fabric.MemberID) {
 // advanceUpload sends the next control message of an upload, if one is due.
 func (s *service) advanceUpload(t *upload) {
 	if t.err != nil && !t.ending {
-		// The abort of a snapshot starts the next donor, so its delay limits the rate of attempts.
-		if !t.isSnapshot() || s.now.Mono >= t.progressAt+donorRetry {
-			t.ending = s.order(control{kind: kindAbort, id: t.id, at: t.at, reason: t.err.Error()})
+		// The abort of an archive starts the next donor, so its delay limits the rate of attempts.
+		if !t.isArchive() || s.now.Mono >= t.progressAt+donorRetry {
+			abort := control{kind: kindAbort, id: t.id, at: t.at, receivers: t.joiners, reason: t.err.Error()}
+			t.ending = s.order(abort)
 		}
 	}
 	if t.ending || t.flow != nil || t.file.name == "" {
@@ -211,6 +221,7 @@ func (s *service) sendOffer(t *upload, receivers []barrier.Instance) {
 		id:        t.id,
 		at:        t.at,
 		size:      t.file.size,
+		indexSize: t.indexSize,
 		digest:    t.file.digest,
 		receivers: memberIDs(receivers),
 	})
@@ -225,17 +236,25 @@ func (s *service) sendOffer(t *upload, receivers []barrier.Instance) {
 
 // sendCommit tries to order the commit of an upload.
 func (s *service) sendCommit(t *upload) {
-	if t.isSnapshot() {
+	if t.isArchive() {
 		// The receivers become current, and must then know who is still joining.
-		others := slices.DeleteFunc(slices.Clone(s.state.joiners), func(j joiner) bool {
-			return j.awaits(s.self.Member, t.at)
+		t.ending = s.order(control{
+			kind:     kindCommitState,
+			id:       t.id,
+			at:       s.state.position,
+			joiners:  slices.DeleteFunc(slices.Clone(s.state.joiners), s.awaits(t)),
+			recovery: s.state.recovery,
 		})
-		t.ending = s.order(control{kind: kindCommitState, id: t.id, at: s.state.position, joiners: others})
 		return
 	}
 
+	// Unlike other control messages, this one becomes an event.
+	if s.checkSpace() != nil {
+		return
+	}
 	seq, sent := s.orderAs(t.class, control{kind: kindCommitLarge, id: t.id})
 	if sent {
+		s.countSent(nil)
 		t.ending = true
 		s.out.results = append(s.out.results, largeResult{id: t.id, from: s.self, seq: seq})
 	}
@@ -306,7 +325,7 @@ var errDigest = errors.New("the received data does not match its SHA-256 digest"
 // store writes the blocks that have arrived to the file of a download.
 func (s *service) store(t *download) {
 	// While a write is pending, blocks stay in the flow's window, so a slow disk slows the sender.
-	if t.writing || t.finished() {
+	if t.writing || t.verified || t.err != nil {
 		return
 	}
 	last := t.written+int64(t.flow.buffered) >= t.file.size
@@ -320,12 +339,16 @@ func (s *service) store(t *download) {
 		t.written += int64(len(b))
 	}
 
+	// The log refers to large messages and snapshots, but copies the entries of an index.
+	isLogged := s.log != nil && (!t.isArchive() || t.file.size > t.indexSize)
+
 	t.writing = true
 	s.out.disk = append(s.out.disk, &diskOp{
 		kind:   diskAppend,
 		name:   t.file.name,
 		blocks: blocks,
 		last:   last,
+		sync:   last && isLogged,
 		done:   func(op *diskOp) { s.storeDone(t, op) },
 	})
 }
@@ -336,22 +359,43 @@ func (s *service) storeDone(t *download, op *diskOp) {
 	t.err = op.err
 
 	switch {
-	case op.err != nil && t.isSnapshot():
+	case op.err != nil && t.isArchive():
 		// Another donor would not help, and every retry would also restart the other joiners.
 		s.fail(fmt.Errorf("store the group's state: %w", op.err))
 	case op.err == nil && op.last:
 		t.verified = op.digest == t.file.digest
 		if !t.verified {
 			t.err = errDigest
+		} else if t.isArchive() && slices.Contains(s.downloads, t) {
+			s.readIndex(t)
 		}
 	}
+}
+
+// readIndex reads the index at the end of an archive that has been verified.
+func (s *service) readIndex(t *download) {
+	done := func(op *diskOp) {
+		if op.err != nil {
+			s.fail(fmt.Errorf("read the group's state: %w", op.err))
+			return
+		}
+		t.index, t.err = parseArchiveIndex(t.file.name, op.data)
+	}
+
+	s.out.disk = append(s.out.disk, &diskOp{
+		kind:   diskRead,
+		name:   t.file.name,
+		offset: t.file.size - t.indexSize,
+		length: int(t.indexSize),
+		done:   done,
+	})
 }
 
 func (s *service) sendReceipt(t *download) {
 	if t.reported || !t.finished() {
 		return
 	}
-	if !t.isSnapshot() && s.queue.large.full && !s.backlog.active() {
+	if !t.isArchive() && s.queue.large.full && !s.backlog.active() {
 		return // The sender has to wait until the application has received earlier large messages.
 	}
 
@@ -374,20 +418,18 @@ func (s *service) applyOffer(e *Event, c *control) {
 
 	name := fmt.Sprintf("download-%v-%x-%d-%d", e.From.Member, e.From.Incarnation, c.id, s.view.Number)
 	t := &download{
-		from: e.From,
-		id:   c.id,
-		view: s.view.Number,
-		at:   c.at,
-		file: spoolFile{name: name, size: c.size, digest: c.digest},
+		from:      e.From,
+		id:        c.id,
+		view:      s.view.Number,
+		file:      spoolFile{name: name, size: c.size, digest: c.digest},
+		at:        c.at,
+		indexSize: c.indexSize,
 	}
 	t.flow.ackDue = true // The first acknowledgement allows the sender to start.
 
-	if t.isSnapshot() {
-		// This snapshot, or a later one, replaces all events before its mark.
-		if marked := s.backlog.discardBefore(c.at); !marked {
-			t.err = errors.New("it does not expect a snapshot; " +
-				"set Snapshot and Restore in GroupConfig on all members or on none")
-		}
+	// This archive, or a later one, replaces all events before its mark.
+	if t.isArchive() && (c.mode != s.cfg.mode || !s.backlog.discardBefore(c.at)) {
+		t.err = fmt.Errorf("it has %v, and does not expect this state", s.cfg.mode)
 	}
 	s.downloads = append(s.downloads, t)
 }
@@ -423,7 +465,7 @@ func (s *service) endTransfer(from barrier.Instance, id uint64) spoolFile {
 		if t.verified {
 			return t.file
 		}
-		s.out.remove(t.file.name)
+		s.files.release(t.file.name)
 	}
 	return spoolFile{}
 }
@@ -431,7 +473,7 @@ func (s *service) endTransfer(from barrier.Instance, id uint64) spoolFile {
 // discardTransfer ends a transfer and removes its file.
 func (s *service) discardTransfer(from barrier.Instance, id uint64) {
 	file := s.endTransfer(from, id)
-	s.out.remove(file.name)
+	s.files.release(file.name)
 }
 
 // applyCommitLarge turns e into the delivery of a large message, and reports whether it could.
@@ -453,7 +495,7 @@ func (s *service) applyAbort(e *Event, c *control) {
 	s.discardTransfer(e.From, c.id)
 	if !c.at.isZero() {
 		s.warn("member %v could not send the state, so the next member will try: %s", e.From.Member, c.reason)
-		s.replaceDonor(e, c.at)
+		s.replaceDonor(e.From.Member, c)
 	}
 }
 

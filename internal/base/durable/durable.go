@@ -58,11 +58,11 @@ func Write(file string, data []byte) (err error) {
 		return err
 	}
 	_ = os.WriteFile(next, nil, 0o600) // a failure here does not affect the data
-	return syncDir(filepath.Dir(file))
+	return SyncDir(filepath.Dir(file))
 }
 
-// syncDir makes the renames in dir durable.
-func syncDir(dir string) error {
+// SyncDir makes the names in dir durable, after files have been created or renamed.
+func SyncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil // Windows cannot sync a directory that is open for reading
 	}

@@ -1,0 +1,213 @@
+package logstore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"runtime/debug"
+	"time"
+
+	"go.etcd.io/bbolt"
+	berrors "go.etcd.io/bbolt/errors"
+)
+
+// Errors returned by Open.
+var (
+	// ErrLocked means that the file is open in another Store, in this process or another.
+	ErrLocked = errors.New("the file is locked")
+	// ErrDamaged means that the file's contents are not what was written.
+	ErrDamaged = errors.New("the file is damaged")
+)
+
+var (
+	recordsBucket = []byte("records")
+	headerBucket  = []byte("header")
+	headerKey     = []byte("header")
+
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+)
+
+// extraTrims is how many more obsolete records a write may delete than it appends. Deleting them all
+// at once would delay that write.
+const extraTrims = 64
+
+// A Key orders the records, byte by byte.
+type Key [16]byte
+
+// A Record is an element of the log.
+type Record struct {
+	Key   Key
+	Value []byte
+}
+
+// Contents is what a store held when it was opened.
+type Contents struct {
+	// Header is nil if the store has never been written.
+	Header []byte
+	// Records is sorted by key. It may begin with obsolete records; see Update.Obsolete.
+	Records []Record
+}
+
+// An Update is an atomic change of a store.
+type Update struct {
+	// Header replaces the header.
+	Header []byte
+	// Records replaces all records whose keys are above After. It must be sorted by key.
+	After   Key
+	Records []Record
+	// Obsolete is the highest key that is no longer needed. This and later writes delete such records.
+	Obsolete Key
+}
+
+// A Store is an open file. It is not safe for concurrent use.
+type Store struct {
+	db *bbolt.DB
+}
+
+// Open opens or creates a file, and reads and verifies all its contents.
+func Open(path string) (s *Store, c Contents, err error) {
+	var db *bbolt.DB
+
+	// bbolt reports most damage by a panic, or by following a bad offset out of its mapping.
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("%w: %v", ErrDamaged, cause)
+		}
+		if err != nil && db != nil {
+			db.Close()
+		}
+	}()
+
+	// The shortest timeout makes bbolt try the lock once.
+	db, err = bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Nanosecond})
+	if err != nil {
+		return nil, Contents{}, classify(err)
+	}
+
+	err = db.View(func(tx *bbolt.Tx) error { return c.read(tx) })
+	if err != nil {
+		return nil, Contents{}, err
+	}
+	return &Store{db: db}, c, nil
+}
+
+// classify converts an error of bbolt.Open to one of this package, if there is one.
+func classify(err error) error {
+	switch {
+	case errors.Is(err, berrors.ErrTimeout):
+		return ErrLocked
+	case errors.Is(err, berrors.ErrInvalid), errors.Is(err, berrors.ErrChecksum):
+		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	return err
+}
+
+// read copies the contents out of the file.
+func (c *Contents) read(tx *bbolt.Tx) (err error) {
+	header := tx.Bucket(headerBucket)
+	records := tx.Bucket(recordsBucket)
+	if first, _ := tx.Cursor().First(); first == nil {
+		return nil
+	}
+	if header == nil || records == nil {
+		return fmt.Errorf("%w: a bucket is missing", ErrDamaged)
+	}
+
+	c.Header, err = verify(headerKey, header.Get(headerKey))
+	if err != nil {
+		return err
+	}
+
+	cursor := records.Cursor()
+	for key, _ := cursor.First(); key != nil; key, _ = cursor.Next() {
+		// Unlike the cursor, Get reads the keys of the branch pages. Check runs on another goroutine,
+		// where a bad offset in one of them would end the process.
+		value, err := verify(key, records.Get(key))
+		if err != nil {
+			return err
+		}
+		c.Records = append(c.Records, Record{Key: Key(key), Value: value})
+	}
+
+	// A damaged list of free pages would let a later write overwrite records. The loop must not end
+	// early, because Check uses the transaction until it closes the channel.
+	for problem := range tx.Check() {
+		err = fmt.Errorf("%w: %w", ErrDamaged, problem)
+	}
+	return err
+}
+
+// Write applies an update and syncs it. After an error, the store must not be written again.
+func (s *Store) Write(u Update) error {
+	return s.db.Update(func(tx *bbolt.Tx) error {
+		header, err := tx.CreateBucketIfNotExists(headerBucket)
+		if err != nil {
+			return err
+		}
+		if err := header.Put(headerKey, protect(headerKey, u.Header)); err != nil {
+			return err
+		}
+
+		records, err := tx.CreateBucketIfNotExists(recordsBucket)
+		if err != nil {
+			return err
+		}
+		records.FillPercent = 1 // Records are only appended.
+
+		for _, key := range u.deletions(records.Cursor()) {
+			if err := records.Delete(key); err != nil {
+				return err
+			}
+		}
+		for _, r := range u.Records {
+			if err := records.Put(r.Key[:], protect(r.Key[:], r.Value)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// deletions returns the keys that the update deletes.
+func (u *Update) deletions(c *bbolt.Cursor) (keys [][]byte) {
+	limit := len(u.Records) + extraTrims
+	for key, _ := c.First(); key != nil && len(keys) < limit; key, _ = c.Next() {
+		if bytes.Compare(key, u.Obsolete[:]) > 0 {
+			break
+		}
+		keys = append(keys, key)
+	}
+
+	for key, _ := c.Last(); key != nil && bytes.Compare(key, u.After[:]) > 0; key, _ = c.Prev() {
+		keys = append(keys, key)
+	}
+	return keys
+}
+
+// Close closes and unlocks the file.
+func (s *Store) Close() error { return s.db.Close() }
+
+func checksum(key, value []byte) uint32 {
+	return crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
+}
+
+// protect returns a copy of value that begins with a checksum.
+func protect(key, value []byte) []byte {
+	stored := make([]byte, 0, crc32.Size+len(value))
+	stored = binary.LittleEndian.AppendUint32(stored, checksum(key, value))
+	return append(stored, value...)
+}
+
+// verify reverses protect.
+func verify(key, stored []byte) ([]byte, error) {
+	if len(stored) >= crc32.Size {
+		value := stored[crc32.Size:]
+		if binary.LittleEndian.Uint32(stored) == checksum(key, value) {
+			return bytes.Clone(value), nil
+		}
+	}
+	return nil, fmt.Errorf("%w: the value with the key %.32x does not match its checksum", ErrDamaged, key)
+}

@@ -1,0 +1,133 @@
+package logstore
+
+import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"testing"
+)
+
+func key(n int) Key { return Key{0: byte(n >> 8), 1: byte(n)} }
+
+// records returns the records with the keys from first to last.
+func records(first, last int, value string) (list []Record) {
+	for n := first; n <= last; n++ {
+		list = append(list, Record{Key: key(n), Value: bytes.Repeat([]byte(value), 100)})
+	}
+	return list
+}
+
+// write applies updates to the store at path, and returns its contents after it has been reopened.
+func write(t *testing.T, path string, updates ...Update) Contents {
+	t.Helper()
+	s, _, err := Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, u := range updates {
+		if err := s.Write(u); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.Close()
+
+	s, c, err := Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Close()
+	return c
+}
+
+func TestWriteReplacesHeaderAndLaterRecords(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "log")
+	if c := write(t, path); c.Header != nil || c.Records != nil {
+		t.Errorf("a new store holds %+v", c)
+	}
+
+	got := write(t, path,
+		Update{Header: []byte("old"), Records: records(1, 200, "a")},
+		Update{Header: []byte("new"), After: key(50), Records: records(51, 60, "b")},
+	)
+	want := Contents{Header: []byte("new"), Records: slices.Concat(records(1, 50, "a"), records(51, 60, "b"))}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("the store holds %q and %d records, want %q and 60", got.Header, len(got.Records), want.Header)
+	}
+}
+
+func TestObsoleteRecordsAreDeletedGradually(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "log")
+	trim := Update{Header: []byte("h"), After: key(200), Obsolete: key(100)}
+	if c := write(t, path, Update{Records: records(1, 200, "a")}, trim); len(c.Records) != 200-extraTrims {
+		t.Errorf("%d records remain after one write, want %d", len(c.Records), 200-extraTrims)
+	}
+	if c := write(t, path, trim, trim); !reflect.DeepEqual(c.Records, records(101, 200, "a")) {
+		t.Errorf("%d records remain in the end, want the last 100", len(c.Records))
+	}
+}
+
+func TestOpenStoreIsLocked(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "log")
+	s, _, err := Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+
+	if _, _, err := Open(path); !errors.Is(err, ErrLocked) {
+		t.Errorf("a second Open() = %v, want ErrLocked", err)
+	}
+}
+
+// A changed bit is either harmless or reported. The header says how many records there must be, so a
+// store that opens with a subset of them also counts as having reported the damage.
+func TestDamageNeverYieldsWrongRecords(t *testing.T) {
+	dir := t.TempDir()
+	update := Update{Header: []byte("header"), Records: records(1, 100, "a")}
+	want := write(t, filepath.Join(dir, "log"), update, update)
+	intact, err := os.ReadFile(filepath.Join(dir, "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	const pageStart = 96 // Offsets and counts are at the start of each page.
+	r := rand.New(rand.NewPCG(1, 1))
+	reported := 0
+	for range 300 {
+		data := slices.Clone(intact)
+		page := r.IntN(min(len(data)/os.Getpagesize(), 24))
+		data[page*os.Getpagesize()+r.IntN(pageStart)] ^= 1 << r.IntN(8)
+
+		// A failed Open can leave the file locked.
+		f, err := os.CreateTemp(dir, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.Write(data)
+		f.Close()
+
+		s, got, err := Open(f.Name())
+		if err != nil {
+			if !errors.Is(err, ErrDamaged) {
+				t.Errorf("Open() = %v, want ErrDamaged", err)
+			}
+			reported++
+			continue
+		}
+		s.Close()
+
+		for _, record := range got.Records {
+			if !slices.ContainsFunc(want.Records, func(w Record) bool { return reflect.DeepEqual(w, record) }) {
+				t.Fatalf("damage to page %d yields the record %+v", page, record)
+			}
+		}
+	}
+
+	if reported == 0 {
+		t.Error("the test is ineffective: no damage was reported")
+	}
+}

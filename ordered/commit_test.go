@@ -1,0 +1,226 @@
+package ordered
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/sim"
+)
+
+// hangLogs withholds the writes to the logs of some members until the returned function is called.
+func (s scenario) hangLogs(ids ...fabric.MemberID) (resume func()) {
+	var withheld []func()
+	s.after = func(h *host, out *serviceOutput) {
+		if w := out.logWrite; w != nil && slices.Contains(ids, h.id) {
+			withheld = append(withheld, func() { h.writeLog(w) })
+			out.logWrite = nil
+		}
+	}
+
+	return func() {
+		s.after = nil
+		for _, write := range withheld {
+			write()
+		}
+	}
+}
+
+func TestMessageWaitsForEveryDiskUntilAHungOneIsExcluded(t *testing.T) {
+	s := newScenarioWithMode(t, 3, modeDurable)
+	resume := s.hangLogs(3)
+	start := s.net.Now()
+	s.host(1).sendSmall()
+
+	s.wait("the message is acknowledged or delivered", func() bool {
+		return s.host(1).acknowledged > 0 || s.host(2).app.count > 0
+	})
+	if s.host(2).rank(3) >= 0 {
+		t.Error("the message was committed although a member of the view has not synced it")
+	}
+	if waited := s.net.Now() - start; waited > 1200*time.Millisecond || !s.host(3).warned("check its disk")() {
+		t.Errorf("the group waited for %v with the warnings %v, want StallAfter and a warning", waited, s.host(3).warnings)
+	}
+
+	s.net.Advance(5 * time.Second)
+	if number := s.host(1).view.Number; number != 2 {
+		t.Errorf("the group is in view %d, want the member to stay out of view 2", number)
+	}
+	resume()
+	s.end()
+}
+
+func TestNobodyIsExcludedWhileAllDisksHang(t *testing.T) {
+	s := newScenarioWithMode(t, 3, modeDurable)
+	resume := s.hangLogs(1, 2, 3)
+	s.sendFor(1, 5*time.Second)
+	if pending := s.host(1).commits.pending; pending != s.endpoint.Window {
+		t.Errorf("%d messages are pending, want one window of %d", pending, s.endpoint.Window)
+	}
+
+	resume()
+	if s.end(); s.host(1).view.Number != 1 {
+		t.Errorf("the group is in view %d, want 1", s.host(1).view.Number)
+	}
+}
+
+func TestMessagesShareSyncs(t *testing.T) {
+	s := newScenarioWithMode(t, 3, modeDurable)
+	h := s.host(1)
+	before := h.log.writes
+	for range 10 {
+		h.sendSmall()
+	}
+
+	if s.end(); h.acknowledged != 10 || h.log.writes-before > 3 {
+		t.Errorf("%d messages took %d writes, want 10 and at most 3", h.acknowledged, h.log.writes-before)
+	}
+}
+
+func TestMemberStopsIfItCannotWrite(t *testing.T) {
+	for want, fault := range map[string]func(*host){
+		"write the log":    func(h *host) { h.logErr = syscall.ENOSPC },
+		"write a snapshot": func(h *host) { h.snapshotErr = syscall.ENOSPC },
+	} {
+		s := newScenarioWithMode(t, 3, modeDurable)
+		fault(s.host(3))
+		s.sendFor(1, time.Second)
+
+		err := s.host(3).failure
+		if !errors.Is(err, syscall.ENOSPC) || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("the member failed with %v, want ENOSPC and %q", err, want)
+		}
+	}
+}
+
+// Only member 3 of the last view {3, 4, 5} returns.
+func TestAnyMajorityOfTheVotersRestartsTheGroup(t *testing.T) {
+	s := newScenarioWithMode(t, 5, modeDurable)
+	s.kill(1, 2)
+	s.write(5)
+	s.kill(3, 4, 5)
+	s.start(1, 2, 3)
+	s.write(1)
+	s.end()
+}
+
+// Members 1 and 2 have a message that member 3 lacks. Member 2 loses its disk, regains its vote, and
+// restarts before it has the log again. Together with member 3 it is then a majority without the message.
+func TestGroupDoesNotRestartFromStaleLogs(t *testing.T) {
+	run := func(plant func(*host)) scenario {
+		s := newScenarioWithMode(t, 3, modeDurable)
+		s.kill(3)
+		s.write(1)
+
+		s.kill(2)
+		s.disks[1] = newSimDisk(false)
+		s.before = plant
+		s.after = func(_ *host, out *serviceOutput) { out.archives = nil }
+		s.start(2, 3)
+		s.wait("both have joined", func() bool { return len(s.host(1).uploads) > 0 && len(s.host(1).view.Members) == 3 })
+		s.net.Advance(100 * time.Millisecond)
+
+		s.after = nil
+		s.kill(1)
+		s.restart(2, 3)
+		s.sendFor(3, 3*time.Second)
+		return s
+	}
+
+	s := run(nil)
+	if s.host(3).acknowledged > 0 || !s.host(3).warned("the voters [1 2] are absent or have lost")() {
+		t.Errorf("%d messages were acknowledged with the warnings %v, want the group to wait",
+			s.host(3).acknowledged, s.host(3).warnings)
+	}
+	s.start(1)
+	s.end()
+
+	control := run(func(h *host) { h.log.intact = true })
+	if !errors.Is(control.err, errG5) {
+		t.Errorf("with a lost log that counts as intact, the checker reports %v, want %v", control.err, errG5)
+	}
+}
+
+func TestGroupCommitsWhileAMemberCatchesUp(t *testing.T) {
+	s := newScenarioWithMode(t, 3, modeDurable)
+	s.kill(3)
+	s.sendFor(1, time.Second)
+	s.start(3)
+	s.host(3).stuck = true // Its Restore does not return.
+	s.wait("the member has the state", func() bool { return s.host(3).state.restores == 1 })
+
+	before := s.host(1).acknowledged
+	s.sendFor(1, 500*time.Millisecond)
+	if got := s.host(1).acknowledged - before; got < 100 || s.host(1).rank(3) < 0 {
+		t.Errorf("%d messages were acknowledged in the view %v, want at least 100 with all members",
+			got, s.host(1).view.Members)
+	}
+
+	s.host(3).stuck = false
+	s.end()
+}
+
+// A member that is catching up could be the only one to stay in the view, and its cut would then end
+// the history.
+func TestNothingIsCommittedThatAMemberWhichIsCatchingUpLacks(t *testing.T) {
+	w := newServiceSim(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: time.Millisecond}}, modeDurable)
+	w.endpoint.Detector.SuspectAfter = time.Second
+	s := startScenario(t, w)
+	s.after = func(_ *host, out *serviceOutput) { out.archives = nil }
+	s.restart(3)
+	s.wait("the member is joining", func() bool { return len(s.host(1).uploads) > 0 })
+	s.net.Advance(50 * time.Millisecond)
+
+	// The member receives nothing, but its promises follow the clock.
+	s.net.Cut(1, 3)
+	s.net.Cut(2, 3)
+	s.host(1).sendSmall()
+	s.net.Advance(800 * time.Millisecond)
+
+	synced := s.host(1).log.synced
+	if synced.index != 1 || s.host(1).acknowledged > 0 {
+		t.Errorf("the sender has synced %v and has %d acknowledgements, want one message and none",
+			synced, s.host(1).acknowledged)
+	}
+}
+
+func TestDurableGroupChangesOneVoterAtATime(t *testing.T) {
+	w := newServiceSim(t, 4, sim.Config{Seed: 1, Faults: sim.Faults{Delay: time.Millisecond}}, modeDurable)
+	w.firstVoters = []fabric.MemberID{1, 2, 3}
+	s := scenario{serviceSim: w, t: t}
+	s.start(1, 2, 3)
+	s.write(1)
+
+	set := func(epoch uint64, voters ...fabric.MemberID) error {
+		h := s.host(2)
+		defer h.act()
+		return h.setConfig(h.instant(), barrier.Config{Epoch: epoch, Voters: voters})
+	}
+	for i, c := range []struct{ got, want error }{
+		{got: set(2, 2, 3, 4), want: barrier.ErrConfig},
+		{got: set(3, 1, 2, 3, 4), want: barrier.ErrConfig},
+		{got: set(2, 1, 2, 3, 4), want: nil},
+		{got: set(3, 2, 3, 4), want: barrier.ErrWedged},
+	} {
+		if !errors.Is(c.got, c.want) {
+			t.Errorf("call %d returned %v, want %v", i, c.got, c.want)
+		}
+	}
+
+	s.start(4)
+	s.wait("the next change is accepted", func() bool { return set(3, 2, 3, 4) == nil })
+	s.wait("member 1 is removed", func() bool { return s.host(2).rank(1) < 0 })
+	s.kill(1)
+	s.write(4)
+
+	s.kill(2, 3, 4)
+	s.start(3, 4)
+	s.write(4)
+	s.end()
+}

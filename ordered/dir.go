@@ -1,0 +1,232 @@
+package ordered
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/base/logstore"
+)
+
+// The contents of GroupConfig.Dir.
+const (
+	// logFile names the directory's owner, and is the lock of the directory. In a durable group it also
+	// holds the log.
+	logFile         = "log"
+	viewFile        = "view"
+	incarnationFile = "incarnation"
+	spoolDir        = "spool"
+)
+
+// logFormat is the first value of the log's header.
+const logFormat = 1
+
+// Errors returned by Open.
+var (
+	// ErrDir is returned if GroupConfig.Dir is in use, or was created for another member, another
+	// cluster ID or another value of Durable. Open has then changed nothing.
+	ErrDir = errors.New("ordered: wrong directory")
+	// ErrDamaged is returned, also by Receive, if a file in GroupConfig.Dir is missing or is not as
+	// it was written.
+	ErrDamaged = errors.New("ordered: damaged directory")
+)
+
+// damaged returns an error that wraps ErrDamaged and cause.
+func damaged(path string, cause error) error {
+	return fmt.Errorf("%w: %s: %w; check the disk, move the member's whole directory away, and restart it "+
+		"without NewMember, so that it obtains the state from the others", ErrDamaged, path, cause)
+}
+
+// An owner identifies the member to which a directory belongs.
+type owner struct {
+	member  fabric.MemberID
+	cluster uint64
+	durable bool
+}
+
+func (o owner) String() string {
+	return fmt.Sprintf("member %v with ClusterID %d and Durable %t", o.member, o.cluster, o.durable)
+}
+
+// A memberDir is an open and locked GroupConfig.Dir.
+type memberDir struct {
+	path  string
+	owner owner
+	store *logstore.Store
+}
+
+// dirContents is what a process finds in its directory.
+type dirContents struct {
+	incarnation uint64
+	votes       []byte // the saved view state, or nil
+	log         storedLog
+}
+
+// openDir locks and reads the member's directory, and begins a new incarnation.
+func openDir(cfg *GroupConfig, now time.Time) (*memberDir, *dirContents, error) {
+	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
+		return nil, nil, fmt.Errorf("ordered: create state directory: %w", err)
+	}
+
+	d := &memberDir{
+		path:  cfg.Dir,
+		owner: owner{member: cfg.Self, cluster: cfg.Network.ClusterID, durable: cfg.Durable},
+	}
+	store, stored, err := logstore.Open(d.file(logFile))
+	switch {
+	case errors.Is(err, logstore.ErrLocked):
+		return nil, nil, fmt.Errorf("%w: %s is in use by a running member; "+
+			"stop that member, or give each member its own directory", ErrDir, cfg.Dir)
+	case errors.Is(err, logstore.ErrDamaged):
+		return nil, nil, damaged(d.file(logFile), err)
+	case err != nil:
+		return nil, nil, fmt.Errorf("ordered: open %s: %w", d.file(logFile), err)
+	}
+	d.store = store
+
+	contents, err := d.read(cfg, &stored, now)
+	if err != nil {
+		return nil, nil, errors.Join(err, d.close())
+	}
+	return d, contents, nil
+}
+
+func (d *memberDir) file(name string) string { return filepath.Join(d.path, name) }
+
+func (d *memberDir) close() error { return d.store.Close() }
+
+// read returns the contents of the directory, and initializes it if it is new.
+func (d *memberDir) read(cfg *GroupConfig, stored *logstore.Contents, now time.Time) (*dirContents, error) {
+	c := &dirContents{}
+	var err error
+	c.votes, err = os.ReadFile(d.file(viewFile))
+	hasVotes := err == nil
+	if !hasVotes && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("ordered: read view state: %w; "+
+			"make the file readable, and do not delete it to restart as a new member", err)
+	}
+
+	switch {
+	case stored.Header != nil:
+		err = d.parseLog(stored, &c.log)
+	case hasVotes:
+		err = damaged(d.file(logFile), errors.New("the file is missing or empty"))
+	default:
+		c.log.header.intact = cfg.NewMember
+		err = d.create(&c.log.header)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	c.incarnation, err = durable.NextIncarnation(d.file(incarnationFile), now)
+	if err != nil {
+		return nil, fmt.Errorf("ordered: %w", err)
+	}
+
+	// Record that a new member has never voted. If it crashed before its first vote and restarted
+	// without NewMember, it would otherwise appear to have lost its disk.
+	isUnused := !hasVotes && c.log.header.last.isZero()
+	if isUnused && cfg.NewMember {
+		c.votes, err = barrier.InitialState(cfg.endpointConfig(c.incarnation).Settings.Settings)
+		if err != nil {
+			return nil, fmt.Errorf("ordered: %w", err)
+		}
+		if err := d.writeVotes(c.votes); err != nil {
+			return nil, fmt.Errorf("ordered: persist initial view state: %w", err)
+		}
+	}
+	return c, nil
+}
+
+// create writes the first header, and makes the directory itself survive a loss of power.
+func (d *memberDir) create(header *logHeader) error {
+	err := d.writeLog(&logWrite{header: *header})
+	if err == nil {
+		err = durable.SyncDir(filepath.Dir(filepath.Clean(d.path)))
+	}
+	if err != nil {
+		return fmt.Errorf("ordered: initialize %s: %w", d.path, err)
+	}
+	return nil
+}
+
+func (d *memberDir) writeVotes(votes []byte) error { return durable.Write(d.file(viewFile), votes) }
+
+func logKey(p position) (key logstore.Key) {
+	binary.BigEndian.PutUint64(key[:8], p.view)
+	binary.BigEndian.PutUint64(key[8:], p.index)
+	return key
+}
+
+// writeLog performs a write and syncs it. Calls must not overlap.
+func (d *memberDir) writeLog(w *logWrite) error { return d.store.Write(d.encodeWrite(w)) }
+
+func (d *memberDir) encodeWrite(w *logWrite) logstore.Update {
+	h := &w.header
+	header := appendUints(nil, logFormat, uint64(d.owner.member), d.owner.cluster, bit(d.owner.durable))
+	header = appendUints(header, bit(h.intact))
+	header = appendVersion(header, h.base)
+	header = appendVersion(header, h.snapshot.version)
+	header = appendFile(header, h.snapshot.file)
+	header = appendPosition(header, h.committed)
+	header = appendPosition(header, h.last)
+
+	update := logstore.Update{Header: header, After: logKey(w.after), Obsolete: logKey(h.base.at)}
+	for _, e := range w.entries {
+		record := logstore.Record{Key: logKey(e.version.at), Value: appendEvent(nil, &e.event)}
+		update.Records = append(update.Records, record)
+	}
+	return update
+}
+
+// parseLog reverses encodeWrite, and checks that the directory belongs to the member.
+func (d *memberDir) parseLog(stored *logstore.Contents, log *storedLog) error {
+	dec := decoder{rest: stored.Header}
+	if format := dec.uint(); format != logFormat {
+		return fmt.Errorf("%w: %s has the format %d, but this program reads only format %d; use a newer program",
+			ErrDir, d.path, format, logFormat)
+	}
+
+	found := owner{member: dec.member(), cluster: dec.uint(), durable: dec.bool()}
+	if found != d.owner {
+		return fmt.Errorf("%w: %s belongs to %v, not to %v; correct the configuration, or use another directory",
+			ErrDir, d.path, found, d.owner)
+	}
+
+	log.header = logHeader{
+		intact:    dec.bool(),
+		base:      dec.version(),
+		snapshot:  snapshot{version: dec.version(), file: dec.file()},
+		committed: dec.position(),
+		last:      dec.position(),
+	}
+
+	last := log.header.base
+	base := logKey(last.at)
+	for _, r := range stored.Records {
+		if string(r.Key[:]) <= string(base[:]) {
+			continue // The record is obsolete.
+		}
+
+		value := decoder{rest: r.Value}
+		e := value.event()
+		last = last.next(&e)
+		if value.failed || r.Key != logKey(last.at) {
+			return damaged(d.file(logFile), fmt.Errorf("the entry %v is missing or malformed", last.at))
+		}
+		log.entries = append(log.entries, e)
+	}
+
+	if dec.failed || last.at != log.header.last {
+		return damaged(d.file(logFile), fmt.Errorf("the log ends at %v instead of %v", last.at, log.header.last))
+	}
+	return nil
+}

@@ -1,0 +1,387 @@
+package ordered
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/poll"
+)
+
+// The burst is longer than the event queue and the window together, and the queue of a slow member takes
+// longer than StallAfter to drain.
+func TestBurstSlowsTheSendersAndExcludesNobody(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		slow    []int
+		senders int
+		durable bool
+	}{
+		{name: "one slow member", slow: []int{2}, senders: 1},
+		{name: "two slow members and two senders", slow: []int{1, 2}, senders: 2},
+		{name: "all members slow", slow: []int{0, 1, 2}, senders: 1},
+		{name: "durable", slow: []int{2}, senders: 1, durable: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				// Syncs take real time, so a durable group gets fewer and slower messages.
+				scale := 1
+				if c.durable {
+					scale = 16
+				}
+
+				burst := 9000 / scale
+				all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *GroupConfig) {
+					cfg.Durable = c.durable
+					cfg.MaxEvents = defaultMaxEvents / scale
+					cfg.Endpoint.Window = 1024 / scale
+				})
+				for _, i := range c.slow {
+					all[i].perMessage.Store(int64(scale) * int64(time.Millisecond))
+				}
+
+				start := time.Now()
+				var senders sync.WaitGroup
+				for _, sender := range all[:c.senders] {
+					senders.Go(func() { sender.add(t, burst/c.senders) })
+				}
+				senders.Wait()
+				if took := time.Since(start); took < time.Second {
+					t.Errorf("the burst took %v, want the receivers to slow it down", took)
+				}
+
+				waitForCount(t, burst, all...)
+				if s := all[0].State(); s.View.Number != 1 {
+					t.Errorf("the group is in view %d, want 1", s.View.Number)
+				}
+			})
+		})
+	}
+}
+
+func TestSendWaitsForAViewAndSaysWhyItTimedOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 3)
+		first := openCounter(p, 1, nil)
+		if _, err := first.TrySend(fabric.ClassAgreed, nil); !errors.Is(err, barrier.ErrNotMember) {
+			t.Errorf("TrySend() = %v, want ErrNotMember", err)
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := first.Send(ctx, fabric.ClassAgreed, []byte("never sent"))
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "not a member") {
+			t.Errorf("Send() = %v, want the context's error and the reason for the wait", err)
+		}
+
+		var sender sync.WaitGroup
+		sender.Go(func() { first.add(t, 1) })
+		synctest.Wait()
+		other := openCounter(p, 2, nil)
+		sender.Wait()
+		waitForCount(t, 1, first, other)
+
+		other.stop()
+		poll.Until(t, "the view change has begun", func() bool { return len(first.State().Suspects) > 0 })
+		time.AfterFunc(time.Second, first.stop)
+		for err = nil; err == nil; {
+			_, err = first.Send(t.Context(), fabric.ClassAgreed, nil)
+		}
+		if !errors.Is(err, ErrClosed) {
+			t.Errorf("Send() during Close = %v, want ErrClosed", err)
+		}
+	})
+}
+
+// Member 1 stops first, so its state is stale. It is the first to return.
+func TestTotalRestartKeepsNewestState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { testTotalRestartKeepsNewestState(t, inMemory) })
+}
+
+func testTotalRestartKeepsNewestState(t *testing.T, fabricName string) {
+	for _, maxHistory := range []int64{defaultMaxHistory, 8 * entryOverhead} {
+		p := newTestGroups(t, fabricName, 3)
+		tune := func(cfg *GroupConfig) {
+			patient(cfg)
+			cfg.Durable = true
+			cfg.MaxHistory = maxHistory
+		}
+
+		all := openCounters(p, tune)
+		all[0].add(t, 1)
+		all[0].stop()
+		waitForView(t, all[1].Group, 2)
+
+		all[1].add(t, 98)
+		ticket, err := all[1].SendLarge(deadlineContext(t), fabric.ClassAgreed, bytes.NewReader(randomBytes(100<<10)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := ticket.Wait(deadlineContext(t)); err != nil {
+			t.Fatal(err)
+		}
+		waitForCount(t, 100, all[1])
+		want := all[1].sum.Load()
+
+		for range 2 {
+			for _, c := range all {
+				c.stop()
+			}
+			all = openCounters(p, tune)
+			waitForCount(t, 100, all...)
+			if got := all[0].sum.Load(); got != want || all[0].recoveries.Load() > 0 {
+				t.Errorf("the checksum is %x after %d recoveries, want %x and none", got, all[0].recoveries.Load(), want)
+			}
+		}
+	}
+}
+
+func TestLogIsTrimmedAtSnapshots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const maxHistory = 50 * entryOverhead
+		p := newTestGroups(t, inMemory, 1)
+		tune := func(cfg *GroupConfig) {
+			cfg.Durable = true
+			cfg.MaxHistory = maxHistory
+		}
+
+		c := openCounter(p, 1, tune)
+		for range 40 {
+			c.add(t, 25)
+		}
+		synctest.Wait()
+		c.stop()
+
+		c = openCounter(p, 1, tune)
+		waitForCount(t, 1000, c)
+		files, _ := os.ReadDir(c.spool.dir)
+		if size := c.State().History; size > 2*maxHistory || len(files) > 2 {
+			t.Errorf("the log has %d bytes and %d snapshots, want at most %d and 2", size, len(files), 2*maxHistory)
+		}
+	})
+}
+
+func TestOpenRefusesDamagedDirectoryAndMemberRecoversWithoutIt(t *testing.T) {
+	overwrite := func(text string) func(string) error {
+		return func(path string) error {
+			data, err := os.ReadFile(path)
+			return errors.Join(err, os.WriteFile(path, bytes.ReplaceAll(data, []byte(text), []byte(strings.ToUpper(text))), 0o600))
+		}
+	}
+
+	for name, c := range map[string]struct {
+		pattern string
+		damage  func(path string) error
+	}{
+		"changed message":    {pattern: logFile, damage: overwrite("the last message")},
+		"missing log":        {pattern: logFile, damage: os.Remove},
+		"truncated log":      {pattern: logFile, damage: func(path string) error { return os.Truncate(path, 10_000) }},
+		"missing snapshot":   {pattern: "spool/*", damage: os.Remove},
+		"truncated snapshot": {pattern: "spool/*", damage: func(path string) error { return os.Truncate(path, 1) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := newTestGroups(t, inMemory, 3)
+				tune := func(cfg *GroupConfig) {
+					cfg.Durable = true
+					cfg.MaxHistory = 8 * entryOverhead
+				}
+				all := openCounters(p, tune)
+				all[0].add(t, 20)
+				all[0].Send(t.Context(), fabric.ClassAgreed, []byte("the last message"))
+				waitForCount(t, 21, all...)
+				synctest.Wait()
+
+				cfg := all[2].cfg
+				all[2].stop()
+				paths, _ := filepath.Glob(filepath.Join(cfg.Dir, c.pattern))
+				for _, path := range paths {
+					if err := c.damage(path); err != nil {
+						t.Fatal(err)
+					}
+				}
+
+				cfg.Network = p.meshConfig(3)
+				if _, err := Open(cfg); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "without NewMember") {
+					t.Fatalf("Open() = %v, want ErrDamaged with advice", err)
+				}
+
+				os.RemoveAll(cfg.Dir)
+				all[2] = openCounter(p, 3, func(cfg *GroupConfig) {
+					tune(cfg)
+					cfg.NewMember = false
+				})
+				waitForCount(t, 21, all...)
+			})
+		})
+	}
+}
+
+func TestDirIsLockedAndTiedToItsMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 2)
+		all := openCounters(p, nil)
+		open := func(change func(*GroupConfig)) error {
+			cfg := all[0].cfg
+			cfg.Network.Listener = nil
+			change(&cfg)
+			_, err := Open(cfg)
+			return err
+		}
+
+		for _, self := range p.voters {
+			err := open(func(cfg *GroupConfig) { cfg.Self = self })
+			if !errors.Is(err, ErrDir) || !strings.Contains(err.Error(), "in use") {
+				t.Errorf("member %v opened the directory of a running member: %v", self, err)
+			}
+		}
+		if _, err := all[1].SendLarge(t.Context(), fabric.ClassAgreed, strings.NewReader("x")); err != nil {
+			t.Errorf("the attempts have disturbed the running member: %v", err)
+		}
+
+		all[0].stop()
+		for name, change := range map[string]func(*GroupConfig){
+			"Self":      func(cfg *GroupConfig) { cfg.Self = 2 },
+			"ClusterID": func(cfg *GroupConfig) { cfg.Network.ClusterID = 7 },
+			"Durable":   durably,
+		} {
+			if err := open(change); !errors.Is(err, ErrDir) || !strings.Contains(err.Error(), "belongs to member 1") {
+				t.Errorf("Open() with another %s = %v, want ErrDir", name, err)
+			}
+		}
+		waitForView(t, openCounter(p, 1, nil).Group, 2)
+	})
+}
+
+// produceBatch lets member 1 produce and seal a key for member 2.
+func produceBatch(t *testing.T, producer *counter, n int) {
+	t.Helper()
+	key := Key{Name: "job", View: producer.State().View.Number, Producers: []fabric.MemberID{1}, Consumers: []fabric.MemberID{2}}
+	for range n {
+		if err := producer.Produce(t.Context(), key, make([]byte, 8<<10)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := producer.Seal(t.Context(), key); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestLeaveDeliversWhatWasSentProducedAndSealed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := openCounters(newTestGroups(t, inMemory, 3), nil)
+		produceBatch(t, all[0], 1000)
+		ticket, _ := all[0].Send(t.Context(), fabric.ClassAgreed, nil)
+		if err := errors.Join(all[0].Leave(deadlineContext(t)), ticket.Wait(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+
+		if sealed := <-all[1].sealed; all[1].keyed.Load() != 1000 || len(sealed.Missing) > 0 {
+			t.Errorf("%d of 1000 messages arrived; missing producers: %v", all[1].keyed.Load(), sealed.Missing)
+		}
+		waitForCount(t, 1, all[1:]...)
+	})
+}
+
+func TestCloseAndLeaveReportUnsentKeyedMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, graceful := range []bool{false, true} {
+			all := openCounters(newTestGroups(t, inMemory, 2), nil)
+			all[1].stop() // No view can form without it.
+			produceBatch(t, all[0], 1)
+
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			stop := all[0].Close
+			if graceful {
+				stop = func() error { return all[0].Leave(ctx) }
+			}
+			if err := stop(); !errors.Is(err, ErrUnsent) || errors.Is(err, context.DeadlineExceeded) != graceful {
+				t.Errorf("graceful: %v; got %v, want ErrUnsent", graceful, err)
+			}
+		}
+	})
+}
+
+func TestQueryGetsOneStateFromAllMembers(t *testing.T) {
+	inBothModes(t, func(t *testing.T, mode mode) {
+		synctest.Test(t, func(t *testing.T) {
+			all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *GroupConfig) { cfg.Durable = mode == modeDurable })
+			all[2].perMessage.Store(int64(time.Millisecond))
+			var sender sync.WaitGroup
+			defer sender.Wait()
+			sender.Go(func() { all[1].add(t, 200) })
+
+			for i := range uint64(10) {
+				all[0].add(t, 1)
+				replies, err := all[0].Query(deadlineContext(t), nil)
+				own := replies.Bodies[1]
+				if count, _ := binary.Uvarint(own); err != nil || count <= i || len(replies.Left) > 0 {
+					t.Fatalf("Query() = %+v, %v, want more than %d messages", replies, err, i)
+				}
+				if !bytes.Equal(replies.Bodies[2], own) || !bytes.Equal(replies.Bodies[3], own) {
+					t.Fatalf("the replies differ: %v", replies.Bodies)
+				}
+			}
+		})
+	})
+}
+
+func TestQueryNamesMembersThatLeaveOrCannotAnswer(t *testing.T) {
+	for name, c := range map[string]struct {
+		answer  func(third *counter, released <-chan struct{}) []byte
+		wantErr string
+	}{
+		"crash": {answer: func(third *counter, _ <-chan struct{}) []byte {
+			third.Close()
+			return nil
+		}},
+		"hang": {answer: func(_ *counter, released <-chan struct{}) []byte {
+			<-released
+			return nil
+		}},
+		"large reply": {
+			answer:  func(*counter, <-chan struct{}) []byte { return make([]byte, MaxMessage+1) },
+			wantErr: "member 3: its reply",
+		},
+		"no function": {wantErr: "member 3: set GroupConfig.Answer"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				released := make(chan struct{})
+				defer close(released)
+				var all []*counter
+				all = openCounters(newTestGroups(t, inMemory, 3), func(cfg *GroupConfig) {
+					if cfg.Self != 3 {
+						return
+					}
+					cfg.Answer = nil
+					if c.answer != nil {
+						cfg.Answer = func(Query) []byte { return c.answer(all[2], released) }
+					}
+				})
+
+				replies, err := all[0].Query(deadlineContext(t), nil)
+				if c.wantErr != "" {
+					if !errors.Is(err, ErrAnswer) || !strings.Contains(fmt.Sprint(err), c.wantErr) {
+						t.Errorf("Query() = %v, want ErrAnswer with %q", err, c.wantErr)
+					}
+				} else if err != nil || len(replies.Bodies) != 2 || !slices.Equal(replies.Left, []fabric.MemberID{3}) {
+					t.Errorf("Query() = %+v, %v, want two replies and member 3 in Left", replies, err)
+				}
+			})
+		})
+	}
+}

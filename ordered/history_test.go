@@ -1,0 +1,187 @@
+package ordered
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/sim"
+)
+
+// newScenarioWithMode returns a settled group of n members.
+func newScenarioWithMode(t testing.TB, n int, mode mode) scenario {
+	return startScenario(t, newServiceSim(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: time.Millisecond}}, mode))
+}
+
+// inBothModes runs test for a volatile and for a durable group.
+func inBothModes(t *testing.T, test func(*testing.T, mode)) {
+	t.Run("volatile", func(t *testing.T) { test(t, modeVolatile) })
+	t.Run("durable", func(t *testing.T) { test(t, modeDurable) })
+}
+
+// sendFor lets a member try to send one message every millisecond.
+func (s scenario) sendFor(id fabric.MemberID, d time.Duration) {
+	s.until(d, func() bool {
+		s.host(id).sendSmall()
+		return false
+	})
+}
+
+// pause suspends a member while another one sends.
+func (s scenario) pause(id, sender fabric.MemberID, d time.Duration) {
+	s.t.Helper()
+	s.net.Pause(id)
+	s.sendFor(sender, d)
+	if s.host(sender).rank(id) >= 0 {
+		s.t.Fatalf("the paused member %v was not excluded", id)
+	}
+	s.net.Resume(id)
+}
+
+// isolate cuts all links between two sets of members.
+func (s scenario) isolate(some, others []fabric.MemberID) {
+	for _, a := range some {
+		for _, b := range others {
+			s.net.Cut(a, b)
+			s.net.Cut(b, a)
+		}
+	}
+}
+
+// Two members pause for 0.3 s each, and then the third crashes. Sending their state of 64 MiB would take
+// more than 5 s, so the group survives only if they catch up without it.
+func TestGroupSurvivesTwoPausesAndACrash(t *testing.T) {
+	run := func(t *testing.T, mode mode, maxHistory int64) (s scenario, continued bool) {
+		network := sim.Config{Seed: 1, Medium: sim.Medium{Name: "100 Mbit/s", Rate: 100e6 / 8}}
+		w := newServiceSim(t, 3, network, mode)
+		w.endpoint = EndpointConfig{}
+		w.maxEvents = defaultMaxEvents
+		w.stateSize = 64 << 20
+		w.cfg.blockSize = maxBlock
+		w.cfg.segmentBytes = segmentBytes
+		w.cfg.maxHistory = maxHistory
+		s = startScenario(t, w)
+
+		s.sendFor(1, 100*time.Millisecond)
+		for _, id := range []fabric.MemberID{2, 3} {
+			s.pause(id, 1, 300*time.Millisecond)
+			s.sendFor(1, 100*time.Millisecond)
+		}
+
+		s.kill(1)
+		s.sendFor(2, 500*time.Millisecond)
+		return s, s.host(2).acknowledged > 0
+	}
+
+	inBothModes(t, func(t *testing.T, mode mode) {
+		s, continued := run(t, mode, defaultMaxHistory)
+		s.end()
+		if !continued || s.counts["restores"] > 0 || s.counts["recoveries"] > 0 {
+			t.Errorf("the group continued: %v, with %v; want it to continue without restores", continued, s.counts)
+		}
+	})
+
+	t.Run("control without history", func(t *testing.T) {
+		if _, continued := run(t, modeVolatile, 1); continued {
+			t.Error("the group continued, so the test does not depend on catching up")
+		}
+	})
+}
+
+func TestReturningMemberReceivesMissedViewsAndLargeMessagesInOrder(t *testing.T) {
+	inBothModes(t, func(t *testing.T, mode mode) {
+		s := newScenarioWithMode(t, 5, mode)
+		var views []uint64
+		s.after = func(h *host, out *serviceOutput) {
+			for _, e := range out.ready {
+				if h.id == 5 && e.View != nil && !e.Notice {
+					views = append(views, e.View.View.Number)
+				}
+			}
+		}
+
+		s.net.Pause(5)
+		s.wait("the paused member is excluded", func() bool { return s.host(1).rank(5) < 0 })
+		s.host(1).sendRandom(2 << 10)
+		s.wait("the others have the message", func() bool { return s.counts["large messages"] == 4 })
+		s.kill(4)
+		s.wait("the second member is excluded", func() bool { return s.host(1).rank(4) < 0 })
+		s.net.Resume(5)
+		s.end()
+
+		if want := []uint64{2, 3, 4}; !slices.Equal(views, want) {
+			t.Errorf("the member received the views %v, want %v", views, want)
+		}
+		if s.counts["large messages"] != 5 || s.counts["restores"] != 0 {
+			t.Errorf("got %v, want the large message on 5 members and no restore", s.counts)
+		}
+	})
+}
+
+func TestMemberWhoseHistoryIsTooOldGetsASnapshot(t *testing.T) {
+	inBothModes(t, func(t *testing.T, mode mode) {
+		s := newScenarioWithMode(t, 3, mode)
+		s.write(1)
+		s.pause(3, 1, time.Second)
+		s.end()
+		if st := s.host(3).state; st.restores != 1 || st.catchUps != 0 {
+			t.Errorf("%d restores and %d catch-ups, want 1 and 0", st.restores, st.catchUps)
+		}
+	})
+}
+
+// Member 4 delivers a message of member 5 that the others never receive.
+func TestMemberWhoseHistoryHasDivergedGetsASnapshot(t *testing.T) {
+	s := newScenario(t, 5)
+	s.write(5)
+	s.net.Advance(500 * time.Millisecond) // Only the idle members still promise ahead.
+	s.isolate([]fabric.MemberID{1, 2, 3}, []fabric.MemberID{4, 5})
+	s.host(5).sendSmall()
+	s.wait("member 4 has applied the message", func() bool { return s.host(4).app.count == 2 })
+
+	s.wait("both are excluded", func() bool { return len(s.host(1).view.Members) == 3 })
+	s.wait("a message is sent", func() bool { return s.host(1).sendSmall() == nil })
+	s.net.Heal()
+	s.end()
+
+	// Member 5 has not delivered its own message, because no majority had it.
+	if diverged, behind := s.host(4).state, s.host(5).state; diverged.restores != 1 || behind.catchUps != 1 {
+		t.Errorf("member 4 had %d restores and member 5 had %d catch-ups, want 1 each", diverged.restores, behind.catchUps)
+	}
+}
+
+// Two members acknowledge messages that the third never receives, and then restart.
+func TestLossOfAcknowledgedMessagesIsReportedToAllMembers(t *testing.T) {
+	s := newScenario(t, 3)
+	s.write(1)
+	s.net.Advance(50 * time.Millisecond) // The idle members promise ahead.
+	s.net.Cut(1, 3)
+	s.net.Cut(2, 3)
+	s.host(1).sendSmall()
+	s.wait("the message is acknowledged", func() bool { return s.host(1).acknowledged == 2 })
+
+	s.kill(1, 2)
+	s.net.Heal()
+	s.start(1, 2)
+	s.end()
+
+	if s.messagesOf(s.host(1).app.state)[s.lastAcknowledged] {
+		t.Fatal("the message has survived, so the test is ineffective")
+	}
+	if got := s.counts["recoveries"]; got != 3 {
+		t.Errorf("%d members were told of the loss, want 3", got)
+	}
+}
+
+func TestReplacingMembersOneAtATimeReportsNoLoss(t *testing.T) {
+	s := newScenario(t, 3)
+	s.kill(3)
+	s.write(1)
+	s.kill(2)
+	s.start(3)
+	s.write(1)
+	if s.end(); s.counts["recoveries"] != 0 {
+		t.Errorf("%d members were told of a loss, want none", s.counts["recoveries"])
+	}
+}

@@ -1,0 +1,73 @@
+package ordered
+
+// While a member has no space for more events, it admits frames in proportion to the events that its
+// application receives. Its rows therefore show progress for exactly as long as the application makes
+// progress, and the senders' windows advance at the application's pace.
+const (
+	// eventCost is what an event or frame counts in addition to the size of its body. A queue that is
+	// full by either of its limits then has a similar total cost.
+	eventCost = maxEventBytes / defaultMaxEvents
+
+	// Each received event allows 1/peerShare of its cost in the frames of peers, and 1/ownShare in the
+	// local member's messages. The sum is below 1, so the queue shrinks.
+	peerShare = 2
+	ownShare  = 4
+)
+
+func cost(body []byte) int64 { return eventCost + int64(len(body)) }
+
+// An allowance is the cost that may be admitted although the queue is full. Any positive allowance
+// admits one frame, however large, and may then become negative.
+type allowance int64
+
+func (a allowance) admits() bool { return a > 0 }
+
+func (a *allowance) spend(body []byte) { *a -= allowance(cost(body)) }
+
+// allow lets a core whose event queue is full admit frames of the given total cost.
+func (c *core) allow(cost int64) {
+	c.allowance += allowance(cost)
+	c.advance()
+}
+
+// holdsBack reports whether frames are waiting for space in the event queue.
+func (c *core) holdsBack() bool { return c.full && len(c.reorder) > 0 && !c.barrier.Wedged() }
+
+// offerInTurn offers queued frames as far as the allowance goes, one of each sender at a time. A
+// sender would otherwise find that its next frame is never admitted, and suspect the local member.
+func (c *core) offerInTurn() (progressed bool) {
+	for waiting := 0; c.allowance.admits() && waiting < len(c.reorder); {
+		c.turn = (c.turn + 1) % len(c.reorder)
+		q := &c.reorder[c.turn]
+		if len(q.messages) == 0 || c.offerQueue(q, 1) == 0 {
+			waiting++
+			continue
+		}
+
+		c.allowance.spend(q.messages[0].body)
+		q.remove(1)
+		waiting = 0
+		progressed = true
+	}
+	return progressed
+}
+
+// throttle turns the cost of the events that the application has just received into allowances.
+func (s *service) throttle(received int64) {
+	if !s.endpoint.core.full {
+		s.allowance = 0
+		return
+	}
+	if received > 0 {
+		s.allowance += allowance(received / ownShare)
+		s.endpoint.core.allow(received / peerShare)
+	}
+}
+
+// checkSpace returns ErrWindowFull if the application has no space for a message of its own member.
+func (s *service) checkSpace() error {
+	if s.endpoint.core.full && !s.allowance.admits() {
+		return errQueueFull
+	}
+	return nil
+}
