@@ -181,7 +181,7 @@ func TestNothingIsCommittedThatAMemberWhichIsCatchingUpLacks(t *testing.T) {
 	s.net.Cut(1, 3)
 	s.net.Cut(2, 3)
 	s.host(1).sendSmall()
-	s.net.Advance(800 * time.Millisecond)
+	s.net.Advance(100 * time.Millisecond)
 
 	synced := s.host(1).log.synced
 	if synced.index != 1 || s.host(1).acknowledged > 0 {

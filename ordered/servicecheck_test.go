@@ -119,6 +119,9 @@ func (c *serviceChecker) checkOutput(h *host, out *serviceOutput) {
 		c.acknowledged[c.lastAcknowledged] = h.ackView
 	}
 	h.ackView = h.state.position.view
+	if c.durable && len(out.acknowledged) > 0 {
+		c.checkSynced(h)
+	}
 
 	for _, e := range out.ready {
 		if e.Recovered {
@@ -138,6 +141,20 @@ func (c *serviceChecker) checkOutput(h *host, out *serviceOutput) {
 		if t.flow != nil && t.flow.buffered > (maxFlowWindow+2*readBlocks)*h.cfg.blockSize {
 			c.fail(errO5, h, "a flow holds %d bytes", t.flow.buffered)
 		}
+	}
+}
+
+// checkSynced checks that the disks of a majority have reached the position that h has committed. A disk
+// that was destroyed may have.
+func (c *serviceChecker) checkSynced(h *host) {
+	committed := logKey(h.commits.upTo)
+	hasSynced := func(id fabric.MemberID) bool {
+		d := h.sim.disks[id-1]
+		return !d.isNew || bytes.Compare(d.highest[:], committed[:]) >= 0
+	}
+
+	if h.view != nil && !h.view.Config.Majority(hasSynced) {
+		c.fail(errG5, h, "%v is committed before a majority has synced it", h.commits.upTo)
 	}
 }
 

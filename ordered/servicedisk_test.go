@@ -13,11 +13,12 @@ import (
 // A simDisk is the directory of a simulated member. Every end of a process is a loss of power, which
 // leaves only what was synced.
 type simDisk struct {
-	isNew  bool // see GroupConfig.NewMember
-	votes  []byte
-	log    logstore.Contents
-	files  map[string][]byte
-	synced map[string]bool
+	isNew   bool // see GroupConfig.NewMember
+	votes   []byte
+	log     logstore.Contents
+	highest logstore.Key // of all records that have been stored
+	files   map[string][]byte
+	synced  map[string]bool
 }
 
 func newSimDisk(isNew bool) *simDisk {
@@ -30,6 +31,12 @@ func (d *simDisk) apply(u logstore.Update) {
 		return bytes.Compare(r.Key[:], u.Obsolete[:]) < 0 || bytes.Compare(r.Key[:], u.After[:]) > 0
 	})
 	d.log = logstore.Contents{Header: u.Header, Records: append(records, u.Records...)}
+
+	for _, r := range u.Records {
+		if bytes.Compare(r.Key[:], d.highest[:]) > 0 {
+			d.highest = r.Key
+		}
+	}
 }
 
 // reboot reads the disk as Open does.

@@ -46,6 +46,10 @@ func runServiceFaults(t testing.TB, seed uint64, mode mode, plant func(*serviceS
 	var keys []*simKey
 	for w.net.Now() < 4*time.Second && w.err == nil {
 		w.net.Advance(w.delay(3 * time.Millisecond))
+		if id := fabric.MemberID(1 + r.IntN(len(w.hosts))); r.IntN(300) == 0 {
+			w.net.Pause(id) // After a short pause, a member can usually catch up.
+			w.net.After(w.delay(150*time.Millisecond), func() { w.net.Resume(id) })
+		}
 		if mode == modeDurable {
 			w.randomDiskFault()
 		}
