@@ -21,7 +21,8 @@
 // If you stop one member with Ctrl-C, the others continue. Restart it without --new, and it
 // receives their data. The table is kept only in memory. If more than half of the members stop at
 // the same time, the group waits until all are running again, and continues with the newest copy
-// that has survived.
+// that has survived. With --durable on all members and new directories, a write succeeds only when it
+// is on their disks, and the table survives the restart of all of them.
 //
 // Package [github.com/raftdv/dv/docs/examples/netflags] describes the flags for shared memory, RDMA
 // and TLS. This shows which fabric reaches each peer:

@@ -20,7 +20,6 @@ import (
 
 	"github.com/raftdv/dv/docs/examples/netflags"
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -39,6 +38,8 @@ func run(args []string) error {
 	listen := flags.String("listen", "127.0.0.1:8001", "address on which to serve HTTP clients")
 	dir := flags.String("dir", "", "state directory of this member; must not be shared")
 	isNew := flags.Bool("new", false, "set only when this member starts for the first time")
+	durable := flags.Bool("durable", false, "keep the table on disk; must be the same on all members")
+	maxHistory := flags.Int64("max-history", 0, "bytes of writes to keep for returning members (default 64 MiB)")
 	networkFlags := netflags.Register(flags)
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -56,7 +57,14 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
-	m, err := start(fabric.MemberID(*id), *dir, *isNew, network)
+	m, err := start(ordered.GroupConfig{
+		Self:       fabric.MemberID(*id),
+		Dir:        *dir,
+		NewMember:  *isNew,
+		Network:    network,
+		Durable:    *durable,
+		MaxHistory: *maxHistory,
+	})
 	if err != nil {
 		return err
 	}
@@ -85,18 +93,14 @@ type member struct {
 	err  error         // the result of run
 }
 
-// start starts a member of the group that consists of network.Peers.
-func start(id fabric.MemberID, dir string, isNew bool, network mesh.Config) (*member, error) {
+// start starts a member of the group that consists of cfg.Network.Peers.
+func start(cfg ordered.GroupConfig) (*member, error) {
 	m := &member{table: newTable(), done: make(chan struct{})}
-	g, err := ordered.Open(ordered.GroupConfig{
-		Self:      id,
-		Voters:    slices.Sorted(maps.Keys(network.Peers)),
-		Dir:       dir,
-		NewMember: isNew,
-		Network:   network,
-		Snapshot:  m.save,
-		Restore:   m.restore,
-	})
+	cfg.Voters = slices.Sorted(maps.Keys(cfg.Network.Peers))
+	cfg.Snapshot = m.save
+	cfg.Restore = m.restore
+
+	g, err := ordered.Open(cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/ordered"
 )
@@ -73,22 +72,15 @@ func (t *table) put(ctx context.Context, key, value string) error {
 	if err := gob.NewEncoder(&b).Encode(write{key, value}); err != nil {
 		return err
 	}
-	for {
-		ticket, err := t.group.Send(fabric.ClassAgreed, b.Bytes())
-		if errors.Is(err, ordered.ErrTooLarge) {
-			ticket, err = t.group.SendLarge(ctx, fabric.ClassAgreed, bytes.NewReader(b.Bytes()))
-		}
-		switch {
-		case err == nil:
-			return ticket.Wait(ctx)
-		case errors.Is(err, barrier.ErrWedged) || errors.Is(err, barrier.ErrNotMember):
-			if err := t.group.WaitReady(ctx); err != nil {
-				return err
-			}
-		default: // for example, too many messages are in flight; the caller may retry
-			return err
-		}
+
+	ticket, err := t.group.Send(ctx, fabric.ClassAgreed, b.Bytes())
+	if errors.Is(err, ordered.ErrTooLarge) {
+		ticket, err = t.group.SendLarge(ctx, fabric.ClassAgreed, &b)
 	}
+	if err != nil {
+		return err
+	}
+	return ticket.Wait(ctx)
 }
 
 func (t *table) get(key string) (value string, ok bool, err error) {

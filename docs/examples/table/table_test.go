@@ -23,6 +23,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/ordered"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -64,7 +65,12 @@ func (c *cluster) start(id int, isNew bool) *member {
 		network.Peers[fabric.MemberID(i+1)] = "http://" + address
 	}
 
-	m, err := start(fabric.MemberID(id), filepath.Join(c.dir, fmt.Sprint(id)), isNew, network)
+	m, err := start(ordered.GroupConfig{
+		Self:      fabric.MemberID(id),
+		Dir:       filepath.Join(c.dir, fmt.Sprint(id)),
+		NewMember: isNew,
+		Network:   network,
+	})
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -1,3 +1,3 @@
-// Package orderedgroup measures the large messages, state transfer and seals of package ordered on
-// groups of real processes. Run starts the processes, each of which calls Serve.
+// Package orderedgroup measures the large messages, state transfer, seals and durability of package
+// ordered on groups of real processes. Run starts the processes, each of which calls Serve.
 package orderedgroup

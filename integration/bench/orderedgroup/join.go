@@ -216,7 +216,12 @@ func (m *member) digest(s step) (measure.Numbers, error) {
 		return nil, err
 	}
 	state := m.group.State()
-	n := measure.Numbers{"exclusions": float64(state.Exclusions), "snapshots": float64(state.Snapshots)}
+	n := measure.Numbers{
+		"exclusions": float64(state.Exclusions),
+		"snapshots":  float64(state.Snapshots),
+		"restores":   float64(state.Restores),
+		"catch_ups":  float64(state.CatchUps),
+	}
 	if n["digest"], err = digestOf(m.state.contents()); err != nil {
 		return nil, err
 	}

@@ -15,7 +15,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/integration/bench/hostproc"
@@ -26,7 +25,7 @@ import (
 const (
 	// lifetime bounds the running time of a member's process.
 	lifetime = 5 * time.Minute
-	// poll is the interval at which a member checks a condition or retries a send.
+	// poll is the interval at which a member checks a condition.
 	poll = time.Millisecond
 )
 
@@ -189,13 +188,8 @@ func (m *member) routes() (n int) {
 	return n
 }
 
-// send sends an agreed message, and retries while that is temporarily impossible.
-func (m *member) send(body []byte) (ticket *ordered.Ticket, err error) {
-	timeout := m.until(func() bool {
-		ticket, err = m.group.Send(fabric.ClassAgreed, body)
-		return !errors.Is(err, ordered.ErrWindowFull) && !errors.Is(err, barrier.ErrWedged) && !errors.Is(err, barrier.ErrNotMember)
-	})
-	return ticket, errors.Join(err, timeout)
+func (m *member) send(body []byte) (*ordered.Ticket, error) {
+	return m.group.Send(m.ctx, fabric.ClassAgreed, body)
 }
 
 // load sends one message at a time until endLoad is called.

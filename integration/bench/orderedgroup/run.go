@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
@@ -22,6 +23,7 @@ const (
 	Large     = "large"
 	Join      = "join"
 	WordCount = "wordcount"
+	Durable   = "durable"
 )
 
 // Config holds the settings of the benchmark. Default returns the defaults.
@@ -33,6 +35,9 @@ type Config struct {
 	Fabric string
 	// MessageMiB, Receivers and RateMbit apply to Large, StateMiB to Join, and Batches to WordCount.
 	MessageMiB, Receivers, RateMbit, StateMiB, Batches int
+	// Disk, in the syntax of slowdisk.ParseModel, and the Duration of one measurement apply to Durable.
+	Disk     string
+	Duration time.Duration
 	// Trials is the number of measurements of each system.
 	Trials int
 	// Dir is the parent of the members' directories. If it is empty, os.TempDir is used.
@@ -46,14 +51,16 @@ type Config struct {
 // Default returns the default settings, without a Command.
 func Default() Config {
 	return Config{
-		Rows: []string{Large, Join, WordCount}, Fabric: "tcp", MessageMiB: 64, Receivers: 7, RateMbit: 100, StateMiB: 1024, Batches: 500,
-		Trials: 3, Progress: func(string, ...any) {},
+		Rows: []string{Large, Join, WordCount, Durable}, Fabric: "tcp", MessageMiB: 64, Receivers: 7, RateMbit: 100, StateMiB: 1024, Batches: 500,
+		Disk: "block:1ms", Duration: 2 * time.Second, Trials: 3, Progress: func(string, ...any) {},
 	}
 }
 
 // Run makes the measurements, and calls report for each row.
 func Run(ctx context.Context, c Config, report func(measure.Result)) error {
-	rows := map[string]func(context.Context) (measure.Result, error){Large: c.large, Join: c.join, WordCount: c.wordCount}
+	rows := map[string]func(context.Context) (measure.Result, error){
+		Large: c.large, Join: c.join, WordCount: c.wordCount, Durable: c.durable,
+	}
 	var errs []error
 	for _, row := range c.Rows {
 		if rows[row] == nil {
@@ -119,6 +126,8 @@ func Check(r measure.Result) error {
 	case Join:
 		want(worst("peak_memory_mib") <= maxMemoryMiB, "peak_memory_mib", fmt.Sprint("at most ", maxMemoryMiB))
 		want(r.Ours["second_donor"] > 0, "second_donor", "a second donor after the kill")
+	case Durable:
+		want(r.Ratio["writes_per_s"].Hi >= 1, "writes_per_s", "a ratio of at least 1")
 	case WordCount:
 		want(worst("wrong_batches") == 0, "wrong_batches", "0")
 		want(r.Ours["uncoordinated_differing"] > 0, "uncoordinated_differing", "the predicted anomaly")

@@ -89,6 +89,7 @@ func TestChecksReportBadResults(t *testing.T) {
 	}
 	for metric, row := range map[string]string{
 		"seconds": Large, "exclusions": Large, "peak_memory_mib": Join, "second_donor": Join, "wrong_batches": WordCount, "uncoordinated_differing": WordCount,
+		"writes_per_s": Durable,
 	} {
 		bad.Setting = map[string]any{"row": row}
 		if err := Check(bad); !strings.Contains(fmt.Sprint(err), metric) {

@@ -11,7 +11,7 @@ func newBenchOrderedCmd() *cobra.Command {
 	cfg := orderedgroup.Default()
 	cmd := &cobra.Command{
 		Use:   "ordered",
-		Short: "Measure large messages, state transfer and seals of package ordered",
+		Short: "Measure large messages, state transfer, seals and durability of package ordered",
 		Long: `Ordered runs groups of processes that use package ordered with its default settings.
 
 Rows, and the goals that --assert checks:
@@ -23,9 +23,12 @@ Rows, and the goals that --assert checks:
   wordcount  three members count the words of each batch. Counts are wrong and differ
              between runs without coordination, and are never wrong with seals or with
              end-of-batch markers in total order.
+  durable    with 32 clients and emulated disks, the table example with --durable
+             acknowledges at least as many writes a second as the key-value example on
+             raft. This row needs root, and builds both examples from the repository.
 
 Members that end with different data fail the run, even without --assert.`,
-		Example: `  raftdv-lab bench ordered --assert                     # about six minutes; needs 8 GiB of disk
+		Example: `  raftdv-lab bench ordered --assert                     # about seven minutes; needs 8 GiB of disk
   raftdv-lab bench ordered --rows=large --receivers=5 --fabric=udp`,
 	}
 	f := cmd.Flags()
@@ -36,6 +39,8 @@ Members that end with different data fail the run, even without --assert.`,
 	f.IntVar(&cfg.RateMbit, "rate", cfg.RateMbit, "rate of each link for large, in Mbit/s")
 	f.IntVar(&cfg.StateMiB, "state", cfg.StateMiB, "size of the state for join, in MiB")
 	f.IntVar(&cfg.Batches, "batches", cfg.Batches, "number of batches for wordcount")
+	f.StringVar(&cfg.Disk, "disk", cfg.Disk, "emulated disk for durable, such as block:1ms or sync:3ms")
+	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "length of one measurement of durable")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of measurements of each system")
 	f.StringVar(&cfg.Dir, "dir", "", "parent of the members' directories (default: the temporary directory)")
 	return processBench(cmd, orderedgroup.Check, orderedgroup.Serve, func(command []string, report func(measure.Result)) error {

@@ -117,7 +117,7 @@ func (g *group) send(from int) (took [members]time.Duration) {
 		}()
 	}
 	begin := time.Now()
-	_, err := g.members[from].Send(fabric.ClassAgreed, []byte("a small message"))
+	_, err := g.members[from].Send(g.ctx, fabric.ClassAgreed, []byte("a small message"))
 	check(g.t, err)
 	for range members {
 		check(g.t, <-done)

@@ -1,0 +1,244 @@
+package example
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/slowdisk"
+)
+
+const (
+	// Size is the number of members of a group.
+	Size = 3
+
+	// maxIdleConns is the number of connections to one member that the clients keep open.
+	maxIdleConns = 64
+	// retryEvery is the pause between the attempts of PutEventually.
+	retryEvery = 20 * time.Millisecond
+	// closeTimeout bounds the wait for the members to exit.
+	closeTimeout = time.Minute
+)
+
+// ErrNoKey is returned by Get if the member has no value for the key.
+var ErrNoKey = errors.New("no such key")
+
+// A Kind describes an example and its command line.
+type Kind struct {
+	Program    cluster.Program
+	Flags      []string // for every start
+	urlsFlag   string
+	firstFlags []string // for a member's first start
+}
+
+// KV returns the key-value example on raft.
+func KV() Kind {
+	return Kind{
+		Program:  cluster.Program{Name: "kv", Package: "github.com/raftdv/dv/docs/examples/kv"},
+		urlsFlag: "--cluster",
+	}
+}
+
+// DurableTable returns the table example as a durable ordered group.
+func DurableTable() Kind {
+	return Kind{
+		Program:    cluster.Program{Name: "table", Package: "github.com/raftdv/dv/docs/examples/table"},
+		Flags:      []string{"--durable"},
+		urlsFlag:   "--peers",
+		firstFlags: []string{"--new"},
+	}
+}
+
+// A Group is the processes of one example. Members are numbered from 0. Only Put, PutEventually and Get
+// are safe for concurrent use.
+type Group struct {
+	// Disks holds the disk of each member.
+	Disks *slowdisk.Set
+
+	kind    Kind
+	binary  string
+	dir     string
+	client  *http.Client
+	members [Size]member
+}
+
+type member struct {
+	peerURL    string
+	clientAddr string
+	used       bool
+	process    *cluster.Process // nil while the member is down
+}
+
+// New builds an example and creates its disks below dir, which also receives the members' logs. It starts
+// no member. The caller must close the group.
+func New(ctx context.Context, kind Kind, model slowdisk.Model, dir string) (*Group, error) {
+	disks, err := slowdisk.New(model)
+	if err != nil {
+		return nil, err
+	}
+
+	g := &Group{
+		Disks:  disks,
+		kind:   kind,
+		dir:    dir,
+		client: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: maxIdleConns}},
+	}
+	if err := g.prepare(ctx); err != nil {
+		return nil, errors.Join(err, disks.Close())
+	}
+	return g, nil
+}
+
+func (g *Group) prepare(ctx context.Context) (err error) {
+	for i := range g.members {
+		peerPort, peerErr := cluster.FreePort()
+		clientPort, clientErr := cluster.FreePort()
+		_, diskErr := g.Disks.Add(filepath.Join(g.dir, fmt.Sprint("disk-", i)))
+		if err := errors.Join(peerErr, clientErr, diskErr); err != nil {
+			return err
+		}
+
+		g.members[i] = member{
+			peerURL:    fmt.Sprint("http://127.0.0.1:", peerPort),
+			clientAddr: fmt.Sprint("127.0.0.1:", clientPort),
+		}
+	}
+
+	g.binary, err = cluster.Build(ctx, g.kind.Program)
+	return err
+}
+
+// Start starts the given members.
+func (g *Group) Start(members ...int) error {
+	var urls []string
+	for _, m := range g.members {
+		urls = append(urls, m.peerURL)
+	}
+
+	for _, i := range members {
+		m := &g.members[i]
+		disk := g.Disks.Disk(i)
+		args := slices.Concat(g.kind.Flags, []string{
+			fmt.Sprint("--id=", i+1),
+			g.kind.urlsFlag + "=" + strings.Join(urls, ","),
+			"--listen=" + m.clientAddr,
+			"--dir=" + filepath.Join(disk.Dir(), "data"),
+		})
+		if !m.used {
+			args = append(args, g.kind.firstFlags...)
+			m.used = true
+		}
+
+		var err error
+		m.process, err = cluster.StartProcess(g.binary, args, nil, g.logPath(i), disk.Prepare)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (g *Group) logPath(i int) string { return filepath.Join(g.dir, fmt.Sprintf("member-%d.log", i)) }
+
+// Log returns what a member's processes have printed.
+func (g *Group) Log(i int) string {
+	text, _ := os.ReadFile(g.logPath(i)) // It is absent if the member never started.
+	return string(text)
+}
+
+// Running reports whether a member has been started and has not exited.
+func (g *Group) Running(i int) bool {
+	p := g.members[i].process
+	return p != nil && p.Running()
+}
+
+// Reboot cuts the power if it is still on, ends all members, and mounts what the disks had stored.
+func (g *Group) Reboot(ctx context.Context) error {
+	var pids []int
+	for i, m := range g.members {
+		if g.Running(i) {
+			pids = append(pids, m.process.Pid())
+		}
+	}
+
+	err := g.Disks.Reboot(ctx, pids...)
+	g.kill()
+	return err
+}
+
+func (g *Group) kill() {
+	for i := range g.members {
+		if m := &g.members[i]; m.process != nil {
+			m.process.End(syscall.SIGKILL, 0)
+			m.process = nil
+		}
+	}
+	g.client.CloseIdleConnections()
+}
+
+// Close ends the members and destroys the disks.
+func (g *Group) Close() error {
+	// Members that wait for a disk without power could not be killed otherwise.
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	defer cancel()
+	return errors.Join(g.Reboot(ctx), g.Disks.Close())
+}
+
+// Put writes a value through a member.
+func (g *Group) Put(ctx context.Context, member int, key, value string) error {
+	_, err := g.request(ctx, member, http.MethodPut, key, value)
+	return err
+}
+
+// PutEventually repeats Put until it succeeds or ctx is done.
+func (g *Group) PutEventually(ctx context.Context, member int, key, value string) error {
+	for {
+		err := g.Put(ctx, member, key, value)
+		if err == nil {
+			return nil
+		}
+
+		select {
+		case <-time.After(retryEvery):
+		case <-ctx.Done():
+			return fmt.Errorf("write through member %d: %w", member, err)
+		}
+	}
+}
+
+// Get reads a value, or any other path, from a member.
+func (g *Group) Get(ctx context.Context, member int, key string) (string, error) {
+	value, err := g.request(ctx, member, http.MethodGet, key, "")
+	return strings.TrimSuffix(value, "\n"), err
+}
+
+func (g *Group) request(ctx context.Context, member int, method, key, body string) (string, error) {
+	url := "http://" + g.members[member].clientAddr + "/" + key
+	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
+	if err != nil {
+		return "", err
+	}
+	resp, err := g.client.Do(req)
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+
+	text, err := io.ReadAll(resp.Body)
+	switch {
+	case resp.StatusCode == http.StatusNotFound:
+		return "", ErrNoKey
+	case resp.StatusCode >= http.StatusMultipleChoices:
+		return "", fmt.Errorf("%s %s: %s: %s", method, key, resp.Status, text)
+	}
+	return string(text), err
+}
