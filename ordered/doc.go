@@ -9,13 +9,57 @@
 // Applications use a Group, which runs the protocol on package mesh and keeps its state on disk.
 // A Group also provides:
 //
-//   - State transfer to members that join. See [GroupConfig].
+//   - State transfer to members that join, and catch-up for members that return. See [GroupConfig].
+//   - Durability, so that the group survives the restart of all its members.
+//   - Queries, which all members answer at the same position in the order. See [Group.Query].
 //   - Ordered messages of any size. See [Group.SendLarge].
 //   - Messages that need no total order, and whose consumers learn when they have all of them. See
 //     [Key].
 //   - FIFO and unordered messages to individual members. See [Group.SendTo].
 //
 // Package barrier defines the terms that this package uses, such as row, view, promise and cut.
+//
+// # Replicating a state
+//
+// Each member opens the group with its own ID and directory, and with two functions that save and
+// replace the application's state:
+//
+//	g, err := ordered.Open(ordered.GroupConfig{
+//		Self:      id,
+//		Voters:    []fabric.MemberID{1, 2, 3},
+//		Dir:       dir,
+//		NewMember: firstStart,               // only for a member that has never run
+//		Network:   mesh.Config{Peers: urls}, // all members, such as 1: "http://10.0.0.1:7001"
+//		Snapshot:  snapshot,
+//		Restore:   restore,
+//		Durable:   true, // keep the messages on disk
+//	})
+//
+// One goroutine then receives the events for as long as the group is open, and is the only one that
+// changes the state. Every member does so, also for the messages that it has sent itself:
+//
+//	for {
+//		e, err := g.Receive(ctx)
+//		if err != nil {
+//			return err
+//		}
+//		if e.View == nil {
+//			apply(e.Body)
+//		}
+//	}
+//
+// Other goroutines send changes. [Group.Send] waits for a view and for space, and the ticket completes
+// when the message has its final position and, in a durable group, is on disk:
+//
+//	ticket, err := g.Send(ctx, fabric.ClassAgreed, change)
+//	if err == nil {
+//		err = ticket.Wait(ctx) // After an error, the message may or may not be delivered.
+//	}
+//
+// The local state can lag behind the tickets, and behind the other members. For a read that reflects
+// all completed tickets, set GroupConfig.Answer and call [Group.Query]. To stop, call [Group.Leave].
+//
+// # Further reading
 //
 // An Endpoint is the ordering protocol alone, for callers that supply their own event loop. It is a
 // deterministic state machine that receives the current time with every input.
@@ -35,15 +79,21 @@
 // # Invariants
 //
 //   - O1 to O4 and B2 are described in package barrier.
-//   - O5: Memory is bounded. Send fails when Settings.Window frames or Settings.WindowBytes bytes
+//   - O5: Memory is bounded. Send waits while Settings.Window frames or Settings.WindowBytes bytes
 //     are not yet known to have reached all members. A member of a group of n therefore holds up to
 //     n windows, and up to n more for the next view. A faulty member can force each of these to
 //     MaxWindow frames and MaxWindowBytes bytes.
 //   - G1: With state transfer, all applications that reach the same point in the order have the
-//     same state. A snapshot and the messages that follow it have no gap and no overlap.
+//     same state. A snapshot or a member's earlier state and the entries that follow it have no gap and no
+//     overlap.
 //   - G2: A large message is delivered only if SendLarge succeeded, and with the contents that were
 //     sent. O1 applies to it as to any message.
 //   - G3: A consumer receives a prefix of each producer's messages for a key, once and in order.
 //   - G4: A key ends after all messages of every producer that is not reported missing. A producer
 //     is reported missing only if it or the consumer has left the view.
+//   - G5: The applications of a durable group receive prefixes of one sequence of messages and views,
+//     which contains every acknowledged message, even across restarts of all members.
+//   - G6: If a volatile group with state transfer loses an acknowledged message, a later view event
+//     has Recovered set.
+//   - G7: All replies to a query are given at the same position in the order.
 package ordered
