@@ -67,11 +67,11 @@ func (b *backlog) active() bool {
 	return len(b.queue) > 0 || len(b.held) > 0 || b.callbacks > 0
 }
 
-// isFull reports whether the member must stop admitting frames.
+// isDiskBehind reports whether too many segments are waiting in memory for the disk.
+func (b *backlog) isDiskBehind() bool { return b.unwritten > maxUnwrittenSegments*b.segmentBytes }
+
+// isFull reports whether the member must slow the senders down.
 func (b *backlog) isFull() bool {
-	if b.unwritten > maxUnwrittenSegments*b.segmentBytes {
-		return true
-	}
 	// A joiner must keep admitting frames, because the commit of its snapshot is one of them.
 	return len(b.held) == 0 && b.bytes > min(b.allowance, b.limit)
 }

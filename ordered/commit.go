@@ -37,7 +37,7 @@ type commits struct {
 	pending      int
 	pendingBytes int
 
-	// delayedSince is when the write with the number delayedWrite began to delay a majority, or never.
+	// delayedSince is when the write with the number delayedWrite fell behind a majority, or never.
 	delayedSince time.Duration
 	delayedWrite uint64
 }
@@ -121,23 +121,20 @@ func (s *service) sendReport() {
 	}
 }
 
-// applyReport processes the report e. See sendReport for why it may have to be safe.
-func (s *service) applyReport(e *Event, at position) {
-	counts := e.Class != fabric.ClassSafe || e.Safe
-	if s.log != nil && counts {
-		s.recordReport(e.From.Member, at)
+// applyReport records a member's report, and commits what it allows.
+func (s *service) applyReport(from fabric.MemberID, at position) {
+	// A cut can have gaps, so that a position in a report means another entry here than at its sender.
+	// The next view commits what remains of this one.
+	if s.view != s.endpoint.core.view {
+		return
 	}
-}
 
-// recordReport records a member's report, and commits what it allows.
-func (s *service) recordReport(from fabric.MemberID, at position) {
 	c := &s.commits
 	c.reports[from] = at
 	if len(c.reports) < len(s.view.Members) || !s.view.Config.Majority(c.isSyncing) {
 		return
 	}
 
-	// A cut can contain a report without all the entries that it covers.
 	upTo := s.state.last.at
 	for id, synced := range c.reports {
 		if c.isSyncing(id) {
@@ -167,7 +164,6 @@ func (s *service) runLog() {
 		s.emit(&e)
 		queue.add(&e, 1)
 	}
-	l.isBehind = l.canRelease()
 
 	if c := l.snapshotDue(); c != nil {
 		s.emit(&Event{callback: c})
@@ -175,6 +171,13 @@ func (s *service) runLog() {
 
 	l.write()
 	s.checkDisk()
+
+	overfull := l.isOverfull()
+	if overfull && !l.wasOverfull {
+		s.warn("a snapshot is taking so long that the log has outgrown its memory, so this member admits no " +
+			"messages until it is written; check Snapshot and the disk, or raise MaxHistory")
+	}
+	l.wasOverfull = overfull
 }
 
 // logWritten processes the outcome of serviceOutput.logWrite.
@@ -197,7 +200,7 @@ func (s *service) logSnapshotWritten(now Instant, taken snapshot, err error) {
 	s.log.snapshotTaken(taken)
 }
 
-// checkDisk withdraws the local member from the view while one write keeps a majority waiting for
+// checkDisk withdraws the local member from the view while one write keeps it behind a majority for
 // longer than StallAfter. If all disks are slow, no member withdraws.
 func (s *service) checkDisk() {
 	c := &s.commits
@@ -207,26 +210,27 @@ func (s *service) checkDisk() {
 		c.delayedSince = never
 	}
 
-	if c.delayedSince == never && s.delaysMajority() {
+	if c.delayedSince == never && s.lagsBehindMajority() {
 		c.delayedSince = s.now.Mono
 	}
 
 	stalled := c.delayedSince != never && s.now.Mono-c.delayedSince >= s.endpoint.cfg.StallAfter
 	if stalled && !s.endpoint.withdrawn {
-		s.warn("a write to the log has delayed the group for %v, so this member leaves the view until "+
-			"the write completes; check its disk", s.endpoint.cfg.StallAfter)
+		s.warn("a write to the log has taken %v longer than those of the others, "+
+			"so this member leaves the view until the write completes; check its disk", s.endpoint.cfg.StallAfter)
 	}
 	s.endpoint.setWithdrawn(stalled)
 }
 
-// delaysMajority reports whether a majority of the voters is waiting for the write in progress.
-func (s *service) delaysMajority() bool {
-	c := &s.commits
-	isCatchingUp := c.reported && c.sent.isZero()
-	if s.log.writing == nil || s.checkCurrent() != nil || isCatchingUp {
+// lagsBehindMajority reports whether a majority of the voters has synced what the local member is still
+// writing.
+func (s *service) lagsBehindMajority() bool {
+	if s.log.writing == nil || s.checkCurrent() != nil {
 		return false
 	}
-	return s.view.Config.Majority(func(id fabric.MemberID) bool { return s.log.synced.before(c.reports[id]) })
+
+	reports := s.commits.reports
+	return s.view.Config.Majority(func(id fabric.MemberID) bool { return s.log.synced.before(reports[id]) })
 }
 
 // checkDurableConfig returns an error unless a durable group can change to cfg. Every majority of the

@@ -224,3 +224,14 @@ func TestDurableGroupChangesOneVoterAtATime(t *testing.T) {
 	s.write(4)
 	s.end()
 }
+
+func TestReturningMemberWhoseDiskStillHangsLeavesAgain(t *testing.T) {
+	s := newScenarioWithMode(t, 3, modeDurable)
+	s.write(1)
+	s.hangLogs(3)
+	s.restart(3)
+	s.sendFor(1, 3*time.Second)
+	if s.host(1).rank(3) >= 0 || !s.host(3).warned("check its disk")() {
+		t.Errorf("the view is %v and the warnings are %v, want member 3 to withdraw", s.host(1).view.Members, s.host(3).warnings)
+	}
+}

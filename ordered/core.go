@@ -387,7 +387,7 @@ func (c *core) forwardTo(from, to fabric.MemberID, f *fabric.Frame) error {
 }
 
 // setFull records whether the application's event queue is full. While it is, frames are
-// admitted only as far as allow permits, which keeps memory bounded (invariant O5). The other members
+// admitted only as far as the allowance permits, which keeps memory bounded (invariant O5). The other members
 // wait, and exclude the local member if it admits none.
 func (c *core) setFull(full bool) {
 	if c.full != full {

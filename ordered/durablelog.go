@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/raftdv/dv/barrier"
@@ -79,6 +80,7 @@ type durableLog struct {
 	wasIntact    bool // whether the latest write has said so
 	snapshot     snapshot
 	snapshotting bool // whether the application is taking the next snapshot
+	wasOverfull  bool // the latest result of isOverfull
 
 	// matched is the last entry that is known to belong to the history of the current view. Later
 	// entries remain from an earlier view, and may be replaced.
@@ -93,11 +95,10 @@ type durableLog struct {
 	changed  bool      // whether a write is needed even without new entries
 	obsolete []string  // see logWrite.obsolete
 
-	restore  bool             // whether the application has yet to be sent the snapshot
-	waiting  []waitingEvent   // in the order of their positions
-	isBehind bool             // whether events are waiting for space in the application's queue
-	member   bool             // what the application was last told about its membership
-	passed   fabric.Timestamp // all messages up to this timestamp have been released
+	restore bool             // whether the application has yet to be sent the snapshot
+	waiting []waitingEvent   // in the order of their positions
+	member  bool             // what the application was last told about its membership
+	passed  fabric.Timestamp // all messages up to this timestamp have been released
 }
 
 // A waitingEvent is a notice or a query, which is released after the entry at a position.
@@ -134,45 +135,50 @@ func (l *durableLog) found() {
 	l.intact = true
 }
 
+// errForeignLog is the failure of a member whose committed entries are not those of the group.
+var errForeignLog = errors.New("this member's log contradicts the group's history; " +
+	"check that no member was started with NewMember after losing its directory, and move this member's directory away")
+
 // accept takes an event from the backlog.
-func (l *durableLog) accept(e *Event) {
+func (l *durableLog) accept(e *Event) error {
 	if e.isEntry() {
-		l.append(e)
-		return
+		return l.append(e)
 	}
 
-	w := waitingEvent{after: l.matched.at, event: *e}
-	switch {
-	case !e.Notice:
-	case !e.View.Member:
-		w.after = l.committed // Later entries may never be committed.
-	case !l.intact:
-		// The notice that the member has the state follows the donor's whole history.
+	// The notice that the member has the state follows the donor's whole history.
+	if e.Notice && !l.intact {
 		l.intact = true
 		l.changed = true
 	}
-	l.waiting = append(l.waiting, w)
+	l.waiting = append(l.waiting, waitingEvent{after: l.matched.at, event: *e})
+	return nil
 }
 
 // append adds the entry that follows matched, unless the log has it.
 //
 // The log is truncated only at a conflict, as in Raft. Other entries after committed may be committed
 // without this member knowing it, and a crash before they were written again would lose them.
-func (l *durableLog) append(e *Event) {
-	previous := l.matched.at
-	l.matched = l.matched.next(e)
-
-	if previous.before(l.history.last().version.at) {
-		isCommitted := !l.committed.before(l.matched.at)
-		if isCommitted || l.history.has(l.matched) {
-			l.files.release(e.file().name)
-			return
-		}
-
-		l.obsolete = append(l.obsolete, l.history.truncate(previous)...)
-		l.rewind(previous)
+func (l *durableLog) append(e *Event) error {
+	previous := l.matched
+	l.matched = previous.next(e)
+	if previous == l.history.last().version {
+		l.history.append(e)
+		return nil
 	}
+
+	isTrimmed := l.matched.at.before(l.history.base.version.at)
+	if isTrimmed || l.history.has(l.matched) {
+		l.files.release(e.file().name)
+		return nil
+	}
+	if previous.at.before(l.committed) || !l.history.has(previous) {
+		return errForeignLog
+	}
+
+	l.obsolete = append(l.obsolete, l.history.truncate(previous.at)...)
+	l.rewind(previous.at)
 	l.history.append(e)
+	return nil
 }
 
 // rewind records that the disk's entries after p no longer belong to the history.
@@ -218,6 +224,11 @@ func (l *durableLog) setSnapshot(s snapshot) {
 func (l *durableLog) leave() {
 	l.matched = l.committedVersion()
 	l.waiting = slices.DeleteFunc(l.waiting, func(w waitingEvent) bool { return l.committed.before(w.after) })
+}
+
+// notify queues the notice that the member is outside the view.
+func (l *durableLog) notify(notice *Event) {
+	l.waiting = append(l.waiting, waitingEvent{after: l.committed, event: *notice})
 }
 
 // stable returns the position up to which the history of the current view is on the local disk.

@@ -86,6 +86,7 @@ type eventQueue struct {
 	limit     int
 	counts    queueStatus
 	closed    error         // why the queue was closed, or nil
+	restoring bool          // the application is running Restore
 	discarded bool          // an event was lost, so no later one may be returned
 	arrived   chan struct{} // signals that the list is not empty or the queue is closed; capacity 1
 	notFull   chan struct{} // signals that the list is below the limit; capacity 1
@@ -149,7 +150,7 @@ func laterTimestamp(a, b fabric.Timestamp) fabric.Timestamp {
 func (e *Event) gapUpTo() (t fabric.Timestamp, gap bool) {
 	switch {
 	case e.callback != nil:
-		return e.callback.snapshot.version.timestamp, e.callback.kind == callRestore
+		return e.callback.snapshot.version.timestamp, e.isRestore()
 	case e.View == nil || !e.View.Member || e.View.Stayed:
 		return fabric.Timestamp{}, false
 	}
@@ -162,9 +163,7 @@ func (e *Event) gapUpTo() (t fabric.Timestamp, gap bool) {
 func (q *eventQueue) take(ctx context.Context) (e Event, drained bool, err error) {
 	for {
 		q.mu.Lock()
-		// Receive runs a callback between the take that returns it and the next one.
-		q.counts.inCallback = len(q.list) > 0 && q.list[0].callback != nil
-		q.counts.inAnswer = len(q.list) > 0 && q.list[0].query != nil
+		q.noteCallback()
 		if len(q.list) > 0 {
 			e, drained = q.pop()
 			q.mu.Unlock()
@@ -184,6 +183,24 @@ func (q *eventQueue) take(ctx context.Context) (e Event, drained bool, err error
 		}
 	}
 }
+
+// noteCallback records which function of the application runs next. Receive runs it between the take that
+// returns its event and the following one. The caller must hold mu.
+func (q *eventQueue) noteCallback() {
+	var next Event
+	if len(q.list) > 0 {
+		next = q.list[0]
+	}
+	if q.restoring {
+		q.notifyChanged()
+	}
+
+	q.counts.inCallback = next.callback != nil
+	q.counts.inAnswer = next.query != nil
+	q.restoring = next.isRestore()
+}
+
+func (e *Event) isRestore() bool { return e.callback != nil && e.callback.kind == callRestore }
 
 // pop is like take for a list that is not empty. The caller must hold mu.
 func (q *eventQueue) pop() (e Event, drained bool) {
@@ -248,7 +265,7 @@ func (q *eventQueue) hasPassed(t fabric.Timestamp) (again <-chan struct{}, err e
 	switch {
 	case !q.joined.IsZero() && !q.joined.Before(t):
 		return nil, fmt.Errorf("%w: joined at timestamp %v, requested timestamp %v", ErrMissed, q.joined, t)
-	case !q.discarded && !q.passed.Before(t) && !q.hasEventUpTo(t):
+	case !q.discarded && !q.restoring && !q.passed.Before(t) && !q.hasEventUpTo(t):
 		return nil, nil
 	case q.closed != nil:
 		return nil, q.closed
@@ -258,12 +275,12 @@ func (q *eventQueue) hasPassed(t fabric.Timestamp) (again <-chan struct{}, err e
 	return q.changed, nil
 }
 
-// hasEventUpTo reports whether the list contains a message at or before t, or a view that begins
-// before t. The caller must hold mu.
+// hasEventUpTo reports whether the list contains a message at or before t, a view that begins before
+// t, or a call of Restore ahead of the first later message. The caller must hold mu.
 func (q *eventQueue) hasEventUpTo(t fabric.Timestamp) bool {
 	for i := range q.list {
 		switch e := &q.list[i]; {
-		case e.View != nil && e.View.View.Floor.Before(t):
+		case e.isRestore(), e.View != nil && e.View.View.Floor.Before(t):
 			return true
 		case e.Class >= fabric.ClassAgreed:
 			// Ordered messages are queued by timestamp, so the first one decides.

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -69,6 +70,24 @@ func TestBurstSlowsTheSendersAndExcludesNobody(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOneBigMessageDoesNotExcludeASlowReceiver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *GroupConfig) {
+			cfg.MaxEvents = 512
+			cfg.Endpoint.Window = 64
+		})
+		all[2].perMessage.Store(int64(10 * time.Millisecond))
+
+		all[0].add(t, 650)
+		all[0].Send(t.Context(), fabric.ClassAgreed, make([]byte, MaxMessage-overhead))
+		all[0].add(t, 100)
+		waitForCount(t, 751, all...)
+		if number := all[0].State().View.Number; number != 1 {
+			t.Errorf("the group is in view %d, want 1", number)
+		}
+	})
 }
 
 func TestSendWaitsForAViewAndSaysWhyItTimedOut(t *testing.T) {
@@ -229,6 +248,79 @@ func TestOpenRefusesDamagedDirectoryAndMemberRecoversWithoutIt(t *testing.T) {
 	}
 }
 
+// Two members are started as new ones after losing their directories, and form another group.
+func TestMemberStopsIfItsLogContradictsTheGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 3)
+		all := openCounters(p, durably)
+		for range 3 {
+			all[0].add(t, 1)
+		}
+		for _, c := range all {
+			c.stop()
+		}
+
+		os.RemoveAll(all[0].cfg.Dir)
+		os.RemoveAll(all[1].cfg.Dir)
+		first, other := openCounter(p, 1, durably), openCounter(p, 2, durably)
+		first.add(t, 10)
+		for range 2 { // The new group's views pass those of the old one.
+			other.stop()
+			other = openCounter(p, 2, durably)
+			other.add(t, 1)
+		}
+
+		old := openCounter(p, 3, durably)
+		time.Sleep(5 * time.Second)
+		if err := old.events.err(); !errors.Is(err, errForeignLog) {
+			t.Errorf("the old member has the error %v and the state %+v", err, old.State())
+		}
+	})
+}
+
+func TestMemberWithoutDurableStopsAndTheGroupContinues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 3)
+		first, _, third := openCounter(p, 1, durably), openCounter(p, 2, durably), openCounter(p, 3, nil)
+		first.add(t, 1)
+		if <-third.stopped; !strings.Contains(third.err.Error(), "on all members or on none") {
+			t.Errorf("Receive() = %v, want an error about Durable", third.err)
+		}
+	})
+}
+
+func TestWaitDeliveredWaitsForRestore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 1)
+		tune := func(cfg *GroupConfig) {
+			cfg.Durable = true
+			cfg.MaxHistory = 10 * entryOverhead
+
+			restore := cfg.Restore
+			cfg.Restore = func(r io.Reader) error {
+				time.Sleep(time.Second)
+				return restore(r)
+			}
+		}
+
+		// The snapshot has the view and nine messages.
+		c := openCounter(p, 1, tune)
+		c.add(t, 9)
+		time.Sleep(time.Second)
+		between := fabric.Timestamp{Time: time.Now().UnixNano()}
+		time.Sleep(time.Second)
+		c.add(t, 1)
+		c.add(t, 1)
+		c.add(t, 1)
+		c.stop()
+
+		c = openCounter(p, 1, tune)
+		if err := c.WaitDelivered(deadlineContext(t), between); err != nil || c.count.Load() < 9 {
+			t.Errorf("WaitDelivered() = %v with %d of the 9 earlier messages", err, c.count.Load())
+		}
+	})
+}
+
 func TestDirIsLockedAndTiedToItsMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 2)
@@ -311,6 +403,26 @@ func TestCloseAndLeaveReportUnsentKeyedMessages(t *testing.T) {
 			if err := stop(); !errors.Is(err, ErrUnsent) || errors.Is(err, context.DeadlineExceeded) != graceful {
 				t.Errorf("graceful: %v; got %v, want ErrUnsent", graceful, err)
 			}
+		}
+	})
+}
+
+func TestUndeliveredReplyIsNotReportedAsUnsent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var all []*counter
+		all = openCounters(newTestGroups(t, inMemory, 2), func(cfg *GroupConfig) {
+			cfg.Answer = func(Query) []byte {
+				if cfg.Self == 2 {
+					all[0].Close()
+				}
+				return nil
+			}
+		})
+
+		all[0].Query(deadlineContext(t), nil)
+		synctest.Wait()
+		if err := all[1].Close(); err != nil {
+			t.Errorf("Close() = %v on a member that has produced nothing", err)
 		}
 	})
 }

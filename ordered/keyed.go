@@ -66,9 +66,11 @@ type channel struct {
 	out    *flowSender
 	in     flowReceiver
 	unread []byte // data from in that has not been processed
-	opened int    // open keys that the peer was the first to mention
-	warned bool   // whether a warning about maxOpenKeys has been issued
-	broken bool   // whether the peer has sent a malformed record
+	// replies is the size of the replies that were written to out after the latest message or seal.
+	replies int
+	opened  int  // open keys that the peer was the first to mention
+	warned  bool // whether a warning about maxOpenKeys has been issued
+	broken  bool // whether the peer has sent a malformed record
 }
 
 type openKey struct {
@@ -167,6 +169,7 @@ func (s *service) produce(now Instant, k *Key, body []byte, seal bool) error {
 	s.scratch = appendBytes(s.scratch, id)
 	for _, c := range consumers {
 		c.writeRecord(s.scratch[len(id):], body)
+		c.replies = 0
 	}
 	s.keyed.dropped = false
 

@@ -54,10 +54,10 @@ func (s *service) checkFinished() error {
 	return nil
 }
 
-// owedConsumers returns the other members that have not acknowledged all keyed records.
+// owedConsumers returns the other members that have not acknowledged all keyed messages and seals.
 func (s *service) owedConsumers() (ids []fabric.MemberID) {
 	for _, c := range s.keyed.channels {
-		if c.peer != s.self && c.out.buffered > 0 {
+		if c.peer != s.self && c.out.buffered > c.replies {
 			ids = append(ids, c.peer.Member)
 		}
 	}

@@ -50,6 +50,10 @@ const maxInputs = 1 << 14
 // background goroutine.
 const maxBatches = 2
 
+// maxTakes bounds the rounds of output for one batch. A member that replays many entries must keep
+// reading its inputs, or it would suspect its peers.
+const maxTakes = 8
+
 // loop holds the input queue and decides which goroutine processes it. The goroutine that adds an
 // input processes the queue, unless another goroutine is already doing so.
 type loop struct {
@@ -268,7 +272,7 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 	}
 
 	// Output can cause more work at once, as when a delivered receipt allows a commit.
-	for {
+	for takes := 1; ; takes++ {
 		out := g.service.take(now)
 		g.act(now, &out)
 
@@ -279,9 +283,20 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 			g.loop.setTimer(at, now.Mono)
 			break
 		}
+		if takes == maxTakes {
+			g.loop.resume()
+			break
+		}
 		now = g.now()
 	}
 	return unordered
+}
+
+// resume makes the goroutine that processes inputs run another batch. Only that goroutine may call it.
+func (l *loop) resume() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.queue = append(l.queue, input{kind: inputTick})
 }
 
 // setTimer schedules a tick for the given monotonic time.

@@ -175,6 +175,7 @@ func (s *service) reply(e *Event, body []byte, failure string) {
 	header := appendUints(make([]byte, recordHeader), recordReply, e.Seq)
 	header = appendBytes(header, failure)
 	c.writeRecord(header, body)
+	c.replies += len(header) + len(body)
 }
 
 // applyReply processes the rest of a record of the kind recordReply.

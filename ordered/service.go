@@ -235,15 +235,21 @@ func (s *service) applyBackpressure() {
 	case s.log != nil && s.queue.inCallback:
 		full = false // The log extends the queue while the application takes a snapshot.
 	case s.log != nil:
-		full = full || s.log.isBehind
+		full = full || s.log.canRelease()
 	}
-	if s.blocking || (s.log != nil && s.log.isOverfull()) {
+	if s.isStopped() {
 		full = true
 	}
 
 	if full != s.endpoint.core.full {
 		s.endpoint.SetFull(s.now, full)
 	}
+}
+
+// isStopped reports whether the member must admit no frames at all, however many events its application
+// receives.
+func (s *service) isStopped() bool {
+	return s.blocking || s.backlog.isDiskBehind() || (s.log != nil && s.log.isOverfull())
 }
 
 // take advances time to now, and returns the work that has accumulated since the last call.
@@ -357,7 +363,9 @@ func (s *service) apply(e *Event) bool {
 	case kindProbe:
 		s.applyProbe(c)
 	case kindReport:
-		s.applyReport(e, c.at)
+		if s.log != nil {
+			s.applyReport(e.From.Member, c.at)
+		}
 	}
 	return false
 }
@@ -375,7 +383,9 @@ func (s *service) deliver(e *Event) {
 // accept takes an event that leaves the backlog.
 func (s *service) accept(e *Event) {
 	if s.log != nil {
-		s.log.accept(e)
+		if err := s.log.accept(e); err != nil {
+			s.fail(err)
+		}
 		return
 	}
 

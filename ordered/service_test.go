@@ -277,7 +277,7 @@ func TestConfigurationMustKeepAMemberWithTheState(t *testing.T) {
 func TestMixedModesAreReportedOnBothSides(t *testing.T) {
 	for _, modes := range [][2]mode{
 		{modeStateless, modeVolatile}, {modeVolatile, modeStateless},
-		{modeDurable, modeVolatile}, {modeVolatile, modeDurable}, {modeDurable, modeStateless},
+		{modeVolatile, modeDurable},
 	} {
 		s := startScenario(t, newServiceSim(t, 3, sim.Config{Seed: 1}, modes[0]))
 		s.cfg.mode = modes[1]

@@ -87,21 +87,28 @@ func (s *service) installState(in *barrier.Installed, previous *barrier.View) {
 	case st.joining:
 		s.backlog.hold(st.position, s.view)
 	case in.Stayed:
-		e.Recovered = s.log == nil && majorityHasLeft(previous, in.View)
-		if e.Recovered {
-			st.recovery = in.View.Number
-			s.warn("a majority of the voters has left before view %d, so acknowledged messages may be lost",
-				in.View.Number)
-		}
+		s.continueInto(e, previous)
+	case s.cfg.mode == modeStateless:
 		s.backlog.add(e)
-		s.updateJoiners()
-	case in.Member || s.cfg.mode == modeStateless:
+	case in.Member:
 		// Only the members of the first view need no donor, because they start with equal states.
 		if s.log != nil {
 			s.log.found()
 		}
 		s.backlog.add(e)
 	}
+}
+
+// continueInto processes the view e at a member that was current in the previous one and has stayed.
+func (s *service) continueInto(e *Event, previous *barrier.View) {
+	if s.log == nil && majorityHasLeft(previous, s.view) {
+		e.Recovered = true
+		s.state.recovery = s.view.Number
+		s.warn("a majority of the voters has left before view %d, so acknowledged messages may be lost", s.view.Number)
+	}
+
+	s.backlog.add(e)
+	s.updateJoiners()
 }
 
 // majorityHasLeft reports whether the instances that belong to old but not to next form a majority of
@@ -137,7 +144,7 @@ func (s *service) leaveHistory(in *barrier.Installed, wasCurrent bool) {
 	if s.log != nil {
 		s.backlog.discardQueue() // The member announces its log, and none of this is in it.
 		s.log.leave()
-		add = s.log.accept
+		add = s.log.notify
 	}
 
 	// The application must learn now that its state is stale, not only after the transfer.
@@ -212,12 +219,23 @@ func (s *service) sendAnnouncement() {
 	st.announced = s.order(control{kind: kindJoining, announcement: a})
 }
 
-// checkMode warns, once per view, if the sender of a control message has another mode.
+// checkMode warns, once per view, if the sender of a control message has another mode. It stops a member
+// that has strayed into a durable group.
 func (s *service) checkMode(from fabric.MemberID, c *control) {
-	if c.mode != s.cfg.mode && !s.state.otherMode {
+	if c.mode == s.cfg.mode {
+		return
+	}
+
+	err := fmt.Errorf("member %v has %v, but this member has %v; "+
+		"set Snapshot, Restore and Durable on all members or on none", from, c.mode, s.cfg.mode)
+	if !s.state.otherMode {
 		s.state.otherMode = true
-		s.warn("member %v has %v, but this member has %v; "+
-			"set Snapshot, Restore and Durable on all members or on none", from, c.mode, s.cfg.mode)
+		s.warn("%w", err)
+	}
+
+	// The durable members would wait for this one's reports forever.
+	if c.kind == kindReport {
+		s.fail(err)
 	}
 }
 
@@ -231,7 +249,7 @@ func (s *service) applyJoining(e *Event, a announcement) {
 	st.position.index++
 
 	if s.log != nil {
-		s.recordReport(e.From.Member, position{})
+		s.applyReport(e.From.Member, position{})
 	}
 	if !st.joining {
 		s.assignNewJoiners()
@@ -340,31 +358,34 @@ func (s *service) applyCommitState(e *Event, c *control) {
 
 // beginArchive prepares the history and the application for the entries of an archive.
 func (s *service) beginArchive(index *archiveIndex) {
-	hasSnapshot := index.snapshot.name != ""
-	restores := hasSnapshot
-	continues := hasSnapshot || index.start == s.history.last().version
+	needsSnapshot := s.needsSnapshot(index)
+	if needsSnapshot && index.snapshot.name == "" {
+		s.fail(fmt.Errorf("%w: the donor's entries do not continue this member's history", ErrMalformed))
+		return
+	}
+
+	if needsSnapshot {
+		s.state.restores++
+	} else {
+		s.state.catchUps++
+	}
 
 	switch {
 	case s.log != nil:
-		restores = s.log.needsSnapshot(index.start)
-		continues = hasSnapshot || !restores
-		if continues {
-			s.log.begin(index)
-		}
-	case hasSnapshot:
+		s.log.begin(index)
+	case needsSnapshot:
 		s.files.release(s.history.reset(index.start)...)
 		s.files.share(index.snapshot.name)
 		s.emit(new(restoreEvent(snapshot{version: index.start, file: index.snapshot})))
 	}
+}
 
-	switch {
-	case !continues:
-		s.fail(fmt.Errorf("%w: the donor's entries do not continue this member's history", ErrMalformed))
-	case restores:
-		s.state.restores++
-	default:
-		s.state.catchUps++
+// needsSnapshot reports whether the local member must restore a snapshot to reach the start of an archive.
+func (s *service) needsSnapshot(index *archiveIndex) bool {
+	if s.log != nil {
+		return s.log.needsSnapshot(index.start)
 	}
+	return index.start != s.history.last().version
 }
 
 // becomeCurrent ends the wait of a joiner. first leads the application to the first mark.

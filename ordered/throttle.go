@@ -24,10 +24,13 @@ func (a allowance) admits() bool { return a > 0 }
 
 func (a *allowance) spend(body []byte) { *a -= allowance(cost(body)) }
 
-// allow lets a core whose event queue is full admit frames of the given total cost.
-func (c *core) allow(cost int64) {
-	c.allowance += allowance(cost)
-	c.advance()
+// earn adds the cost of received events. If forgive is true, it first limits the debt to that of a frame
+// without a body.
+func (a *allowance) earn(cost int64, forgive bool) {
+	if forgive {
+		*a = max(*a, -eventCost)
+	}
+	*a += allowance(cost)
 }
 
 // holdsBack reports whether frames are waiting for space in the event queue.
@@ -58,10 +61,21 @@ func (s *service) throttle(received int64) {
 		s.allowance = 0
 		return
 	}
-	if received > 0 {
-		s.allowance += allowance(received / ownShare)
-		s.endpoint.core.allow(received / peerShare)
+	if received == 0 || s.isStopped() {
+		return
 	}
+
+	// Many small events must be received to pay for one large frame, and the member could be excluded
+	// meanwhile. Sizes therefore count only if the waiting events take much memory.
+	waiting := int64(s.queue.all.bytes) + s.backlog.bytes
+	if s.log != nil {
+		waiting += s.history.between(s.log.released, s.log.committed).memory
+	}
+	forgive := waiting < maxEventBytes
+
+	s.allowance.earn(received/ownShare, forgive)
+	s.endpoint.core.allowance.earn(received/peerShare, forgive)
+	s.endpoint.core.advance()
 }
 
 // checkSpace returns ErrWindowFull if the application has no space for a message of its own member.

@@ -339,16 +339,13 @@ func (s *service) store(t *download) {
 		t.written += int64(len(b))
 	}
 
-	// The log refers to large messages and snapshots, but copies the entries of an index.
-	isLogged := s.log != nil && (!t.isArchive() || t.file.size > t.indexSize)
-
 	t.writing = true
 	s.out.disk = append(s.out.disk, &diskOp{
 		kind:   diskAppend,
 		name:   t.file.name,
 		blocks: blocks,
 		last:   last,
-		sync:   last && isLogged,
+		sync:   last && s.log != nil, // The log may refer to the file.
 		done:   func(op *diskOp) { s.storeDone(t, op) },
 	})
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"hash/fnv"
+	"os"
 	"runtime/debug"
 	"time"
 
@@ -58,12 +60,16 @@ type Update struct {
 	After   Key
 	Records []Record
 	// Obsolete is the highest key that is no longer needed. This and later writes delete such records.
+	// It must not be above After.
 	Obsolete Key
 }
 
 // A Store is an open file. It is not safe for concurrent use.
 type Store struct {
 	db *bbolt.DB
+	// sum is the sum of the checksums of all records. It is stored in front of the header, and reveals
+	// records that are missing or outdated.
+	sum uint32
 }
 
 // Open opens or creates a file, and reads and verifies all its contents.
@@ -74,6 +80,7 @@ func Open(path string) (s *Store, c Contents, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if cause := recover(); cause != nil {
+			s = nil
 			err = fmt.Errorf("%w: %v", ErrDamaged, cause)
 		}
 		if err != nil && db != nil {
@@ -87,11 +94,48 @@ func Open(path string) (s *Store, c Contents, err error) {
 		return nil, Contents{}, classify(err)
 	}
 
-	err = db.View(func(tx *bbolt.Tx) error { return c.read(tx) })
+	if err := checkMetaPages(path, db.Info().PageSize); err != nil {
+		return nil, Contents{}, err
+	}
+
+	s = &Store{db: db}
+	err = db.View(func(tx *bbolt.Tx) error { return s.read(tx, &c) })
 	if err != nil {
 		return nil, Contents{}, err
 	}
-	return &Store{db: db}, c, nil
+	return s, c, nil
+}
+
+// The layout of a meta page of bbolt: a page header, the fields, and their FNV-1a hash.
+const (
+	metaStart  = 16
+	metaFields = 56
+	metaPages  = 2
+)
+
+// checkMetaPages verifies the first pages of the file, which describe its two latest transactions. bbolt
+// takes a damaged one for an interrupted write and uses the other, which would undo a synced update. The
+// record fits in one sector, so a loss of power does not damage it.
+func checkMetaPages(path string, pageSize int) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+
+	for page := range metaPages {
+		var meta [metaFields + 8]byte
+		if _, err := f.ReadAt(meta[:], int64(page*pageSize+metaStart)); err != nil {
+			return err
+		}
+
+		hash := fnv.New64a()
+		hash.Write(meta[:metaFields])
+		if hash.Sum64() != binary.NativeEndian.Uint64(meta[metaFields:]) {
+			return fmt.Errorf("%w: meta page %d does not match its checksum", ErrDamaged, page)
+		}
+	}
+	return nil
 }
 
 // classify converts an error of bbolt.Open to one of this package, if there is one.
@@ -106,7 +150,7 @@ func classify(err error) error {
 }
 
 // read copies the contents out of the file.
-func (c *Contents) read(tx *bbolt.Tx) (err error) {
+func (s *Store) read(tx *bbolt.Tx, c *Contents) error {
 	header := tx.Bucket(headerBucket)
 	records := tx.Bucket(recordsBucket)
 	if first, _ := tx.Cursor().First(); first == nil {
@@ -116,24 +160,51 @@ func (c *Contents) read(tx *bbolt.Tx) (err error) {
 		return fmt.Errorf("%w: a bucket is missing", ErrDamaged)
 	}
 
-	c.Header, err = verify(headerKey, header.Get(headerKey))
+	sumAndHeader, err := verify(headerKey, header.Get(headerKey))
 	if err != nil {
 		return err
 	}
+	c.Header = sumAndHeader[crc32.Size:]
 
 	cursor := records.Cursor()
 	for key, _ := cursor.First(); key != nil; key, _ = cursor.Next() {
 		// Unlike the cursor, Get reads the keys of the branch pages. Check runs on another goroutine,
 		// where a bad offset in one of them would end the process.
-		value, err := verify(key, records.Get(key))
+		stored := records.Get(key)
+		value, err := verify(key, stored)
 		if err != nil {
 			return err
 		}
 		c.Records = append(c.Records, Record{Key: Key(key), Value: value})
+		s.sum += storedChecksum(stored)
 	}
 
-	// A damaged list of free pages would let a later write overwrite records. The loop must not end
-	// early, because Check uses the transaction until it closes the channel.
+	if s.sum != binary.LittleEndian.Uint32(sumAndHeader) {
+		return fmt.Errorf("%w: records are missing or outdated", ErrDamaged)
+	}
+	return checkPages(tx)
+}
+
+// checkPages verifies that each page is either free or in use. A later write could otherwise overwrite
+// records.
+func checkPages(tx *bbolt.Tx) error {
+	// Check would spend minutes on a page that claims to continue for billions of others.
+	pages := int(tx.Size()) / tx.DB().Info().PageSize
+	for id := metaPages; id < pages; id++ {
+		page, err := tx.Page(id)
+		if err != nil {
+			return err
+		}
+		if page.Type != "free" {
+			id += page.OverflowCount
+		}
+		if id >= pages {
+			return fmt.Errorf("%w: page %d extends beyond the file", ErrDamaged, page.ID)
+		}
+	}
+
+	// The loop must not end early, because Check uses the transaction until it closes the channel.
+	var err error
 	for problem := range tx.Check() {
 		err = fmt.Errorf("%w: %w", ErrDamaged, problem)
 	}
@@ -143,14 +214,6 @@ func (c *Contents) read(tx *bbolt.Tx) (err error) {
 // Write applies an update and syncs it. After an error, the store must not be written again.
 func (s *Store) Write(u Update) error {
 	return s.db.Update(func(tx *bbolt.Tx) error {
-		header, err := tx.CreateBucketIfNotExists(headerBucket)
-		if err != nil {
-			return err
-		}
-		if err := header.Put(headerKey, protect(headerKey, u.Header)); err != nil {
-			return err
-		}
-
 		records, err := tx.CreateBucketIfNotExists(recordsBucket)
 		if err != nil {
 			return err
@@ -158,16 +221,25 @@ func (s *Store) Write(u Update) error {
 		records.FillPercent = 1 // Records are only appended.
 
 		for _, key := range u.deletions(records.Cursor()) {
+			s.sum -= storedChecksum(records.Get(key))
 			if err := records.Delete(key); err != nil {
 				return err
 			}
 		}
 		for _, r := range u.Records {
-			if err := records.Put(r.Key[:], protect(r.Key[:], r.Value)); err != nil {
+			stored := protect(r.Key[:], r.Value)
+			s.sum += storedChecksum(stored)
+			if err := records.Put(r.Key[:], stored); err != nil {
 				return err
 			}
 		}
-		return nil
+
+		header, err := tx.CreateBucketIfNotExists(headerBucket)
+		if err != nil {
+			return err
+		}
+		sumAndHeader := append(binary.LittleEndian.AppendUint32(nil, s.sum), u.Header...)
+		return header.Put(headerKey, protect(headerKey, sumAndHeader))
 	})
 }
 
@@ -201,11 +273,13 @@ func protect(key, value []byte) []byte {
 	return append(stored, value...)
 }
 
+func storedChecksum(stored []byte) uint32 { return binary.LittleEndian.Uint32(stored) }
+
 // verify reverses protect.
 func verify(key, stored []byte) ([]byte, error) {
 	if len(stored) >= crc32.Size {
 		value := stored[crc32.Size:]
-		if binary.LittleEndian.Uint32(stored) == checksum(key, value) {
+		if storedChecksum(stored) == checksum(key, value) {
 			return bytes.Clone(value), nil
 		}
 	}

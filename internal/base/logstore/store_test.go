@@ -83,12 +83,12 @@ func TestOpenStoreIsLocked(t *testing.T) {
 	}
 }
 
-// A changed bit is either harmless or reported. The header says how many records there must be, so a
-// store that opens with a subset of them also counts as having reported the damage.
-func TestDamageNeverYieldsWrongRecords(t *testing.T) {
+func TestChangedBitIsHarmlessOrReported(t *testing.T) {
 	dir := t.TempDir()
-	update := Update{Header: []byte("header"), Records: records(1, 100, "a")}
-	want := write(t, filepath.Join(dir, "log"), update, update)
+	want := write(t, filepath.Join(dir, "log"),
+		Update{Header: []byte("old"), Records: records(1, 100, "a")},
+		Update{Header: []byte("new"), After: key(90), Records: records(91, 100, "b")},
+	)
 	intact, err := os.ReadFile(filepath.Join(dir, "log"))
 	if err != nil {
 		t.Fatal(err)
@@ -120,10 +120,8 @@ func TestDamageNeverYieldsWrongRecords(t *testing.T) {
 		}
 		s.Close()
 
-		for _, record := range got.Records {
-			if !slices.ContainsFunc(want.Records, func(w Record) bool { return reflect.DeepEqual(w, record) }) {
-				t.Fatalf("damage to page %d yields the record %+v", page, record)
-			}
+		if !reflect.DeepEqual(got, want) {
+			t.Fatalf("damage to page %d yields the header %q and %d records", page, got.Header, len(got.Records))
 		}
 	}
 
