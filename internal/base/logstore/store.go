@@ -205,11 +205,17 @@ func checkPages(tx *bbolt.Tx) error {
 
 	// The loop must not end early, because Check uses the transaction until it closes the channel.
 	var err error
-	for problem := range tx.Check() {
+	for problem := range tx.Check(bbolt.WithKVStringer(shortStringer{})) {
 		err = fmt.Errorf("%w: %w", ErrDamaged, problem)
 	}
 	return err
 }
+
+// shortStringer formats keys for Check. A damaged key can claim to extend beyond the file.
+type shortStringer struct{}
+
+func (shortStringer) KeyToString(key []byte) string     { return fmt.Sprintf("%.16x", key) }
+func (shortStringer) ValueToString(value []byte) string { return fmt.Sprintf("%.16x", value) }
 
 // Write applies an update and syncs it. After an error, the store must not be written again.
 func (s *Store) Write(u Update) error {
