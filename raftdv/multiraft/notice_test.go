@@ -40,7 +40,8 @@ func (m *member) wantLeader(id GroupID, want uint64) {
 	m.inspect(id, func(r *replica) bool {
 		leads := r.soft.RaftState == raft.StateLeader
 		if r.soft.Lead != want || leads != (want == uint64(m.cfg.ID)) || s.SoftState != r.soft {
-			m.t.Errorf("host %v was told %+v and has the status %+v, want the leader %d", m.cfg.ID, r.soft, s.SoftState, want)
+			m.t.Errorf("host %v was told %+v and has the status %+v, want the leader %d",
+				m.cfg.ID, r.soft, s.SoftState, want)
 		}
 		return true
 	})

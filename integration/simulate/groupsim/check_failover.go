@@ -124,7 +124,7 @@ func (c *cluster) checkFailedNominees() {
 		deadline := c.net.Now() + nomineeBound
 		for !watched.candidate.responsive() {
 			if c.net.Now() >= deadline {
-				c.fail(checkLive, watched, "nobody campaigned after %d nominees had failed%s", failed, watched.describe())
+				c.fail(checkLive, watched, "no campaign after %d failed nominees%s", failed, watched.describe())
 			}
 			c.net.Step()
 		}

@@ -41,7 +41,8 @@ func TestInvariantsHoldUnderAllFaults(t *testing.T) {
 
 func TestElectionTakesAtMostThreeRoundsWhenTwoNomineesFail(t *testing.T) {
 	counts := Counts{}
-	err := RunMany(t.Context(), Config{Seed: 1, failedNominees: 2}, max(*testSeeds/5, 4), runtime.GOMAXPROCS(0), func(r *Report) {
+	seeds := max(*testSeeds/5, 4) // Each seed has 50 elections.
+	err := RunMany(t.Context(), Config{Seed: 1, failedNominees: 2}, seeds, runtime.GOMAXPROCS(0), func(r *Report) {
 		counts.Add(r.Counts)
 		if r.Failure != nil {
 			t.Errorf("seed %d: %s: %s", r.Seed, r.Failure.Check, r.Failure.Message)
