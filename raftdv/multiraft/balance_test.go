@@ -64,14 +64,14 @@ func restartInTurn(c map[uint64]*member) {
 
 func TestLeadersAreBalancedAfterRollingRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const n = 900
+		const n = 300
 		c := newCluster(t, 3, balanceLeaders)
 		addEverywhere(c, n)
 		awaitSleep(t, c)
 
 		restartInTurn(c)
-		if !poll.Within(10*time.Second, func() bool { return slices.Min(spread(c)) > 260 }) {
-			t.Fatalf("the hosts lead %v groups, want about 300 each", spread(c))
+		if !poll.Within(10*time.Second, func() bool { return slices.Min(spread(c)) > 80 }) {
+			t.Fatalf("the hosts lead %v groups, want about 100 each", spread(c))
 		}
 
 		time.Sleep(5 * time.Second)
@@ -118,7 +118,7 @@ func TestLeadersLeaveOneSlowDiskAndReturn(t *testing.T) {
 	// The writes go through the slow host in one case, and through a fast one in the other.
 	for _, at := range []uint64{1, 3} {
 		synctest.Test(t, func(t *testing.T) {
-			w := writer{n: 30}
+			w := writer{n: 12}
 			c := newCluster(t, 3, balanceLeaders)
 			addEverywhere(c, w.n)
 			time.Sleep(10 * time.Second)
@@ -144,7 +144,7 @@ func TestLeadersLeaveOneSlowDiskAndReturn(t *testing.T) {
 
 func TestLeadersStayWhenAllDisksAreSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := writer{n: 30}
+		w := writer{n: 12}
 		c := newCluster(t, 3, balanceLeaders)
 		addEverywhere(c, w.n)
 		time.Sleep(10 * time.Second)

@@ -127,7 +127,7 @@ func TestProgramLearnsOfReplicasRemovedWhileDown(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second) // The other hosts stop announcing the removals.
 		c[4].start()
-		time.Sleep(3 * time.Second)
+		time.Sleep(5 * time.Second) // A removed leader repeats its resignation for 3.2s.
 
 		for id := range GroupID(n + 1) {
 			for _, m := range c {
