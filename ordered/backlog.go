@@ -36,8 +36,9 @@ type backlog struct {
 	queue []*backlogEntry // entries that the application will receive
 	// held is empty except on a joiner, where it begins with a mark. The position of the archive
 	// determines which suffix of it is appended to queue.
-	held      []*backlogEntry
-	callbacks int // callbacks that delay events, and that have been queued and have not returned
+	held        []*backlogEntry
+	downloading bool // whether an archive is arriving
+	callbacks   int  // callbacks that delay events, and that have been queued and have not returned
 
 	bytes     int64 // total size of queue and held
 	allowance int64 // size above which a member that is catching up admits no frames
@@ -72,14 +73,22 @@ func (b *backlog) isDiskBehind() bool { return b.unwritten > maxUnwrittenSegment
 
 // isFull reports whether the member must slow the senders down.
 func (b *backlog) isFull() bool {
-	// A joiner must keep admitting frames, because the commit of its snapshot is one of them.
-	return len(b.held) == 0 && b.bytes > min(b.allowance, b.limit)
+	return !b.mayGrow() && b.bytes > min(b.allowance, b.limit)
+}
+
+// mayGrow reports whether the member is waiting for something that slower senders would not speed up: the
+// donor's snapshot, the commit of its archive, or a callback.
+func (b *backlog) mayGrow() bool {
+	if len(b.held) > 0 {
+		return !b.downloading
+	}
+	return b.callbacks > 0 && b.bytes <= b.limit
 }
 
 // updateAllowance lets the backlog grow for as long as the application has to wait. Afterwards the
 // allowance only shrinks, so the member catches up even if the others could go faster.
 func (b *backlog) updateAllowance() {
-	if len(b.held) > 0 || b.callbacks > 0 {
+	if b.mayGrow() {
 		b.resetAllowance()
 	}
 }

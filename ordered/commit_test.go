@@ -203,6 +203,7 @@ func TestDurableGroupChangesOneVoterAtATime(t *testing.T) {
 		return h.setConfig(h.instant(), barrier.Config{Epoch: epoch, Voters: voters})
 	}
 	for i, c := range []struct{ got, want error }{
+		{got: set(1, 1, 2), want: barrier.ErrConfig},
 		{got: set(2, 2, 3, 4), want: barrier.ErrConfig},
 		{got: set(3, 1, 2, 3, 4), want: barrier.ErrConfig},
 		{got: set(2, 1, 2, 3, 4), want: nil},

@@ -21,6 +21,7 @@ const (
 	kindMode               // the sender has noticed that its mode differs from another member's
 	kindProbe              // the sender is waiting for the applications of the listed members
 	kindReport             // the sender has synced its log up to a position; see commit.go
+	kindLeaving            // the sender is about to leave a volatile group
 	kinds
 )
 

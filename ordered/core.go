@@ -127,11 +127,12 @@ type Event struct {
 	// Notice reports that a view event only tells the application that its member is outside the
 	// group, or has the group's state again. It has no position in the order. All other views of a
 	// group with state transfer are received once, and at the same position on every member. An
-	// application whose state depends on views must therefore ignore notices.
+	// application whose state depends on views must therefore not apply notices to it.
 	Notice bool
 	// Recovered, in a view event, reports that the group may have lost acknowledged messages, because
 	// a majority of the voters left the view at once or no member had the current state. The group
-	// continues with the newest state that it still has. It is never set in a durable group.
+	// continues with the newest state that it still has. A member that was joining learns this
+	// from a notice. Recovered is never set in a durable group.
 	Recovered bool
 
 	// Group.Receive handles the events in which one of these is set, and does not return them.

@@ -6,7 +6,7 @@
 //   - A safe message is delivered in the same order, but only after every member of the view is
 //     known to have received it.
 //
-// Applications use a Group, which runs the protocol on package mesh and keeps its state on disk.
+// Applications use a Group, which runs the protocol on package [github.com/raftdv/dv/fabric/mesh].
 // A Group also provides:
 //
 //   - State transfer to members that join, and catch-up for members that return. See [GroupConfig].
@@ -28,7 +28,7 @@
 //		Self:      id,
 //		Voters:    []fabric.MemberID{1, 2, 3},
 //		Dir:       dir,
-//		NewMember: firstStart,               // only for a member that has never run
+//		NewMember: firstStart,               // from a flag: only for a member that has never run
 //		Network:   mesh.Config{Peers: urls}, // all members, such as 1: "http://10.0.0.1:7001"
 //		Snapshot:  snapshot,
 //		Restore:   restore,
@@ -44,7 +44,7 @@
 //			return err
 //		}
 //		if e.View == nil {
-//			apply(e.Body)
+//			apply(e.Body) // SendLarge and Produce, if they are used, cause further kinds of event.
 //		}
 //	}
 //

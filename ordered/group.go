@@ -34,7 +34,8 @@ type GroupConfig struct {
 	// such a member is assumed to have lost its disk, and does not vote until a view contains it.
 	// Setting NewMember after losing Dir lets the member vote twice, so that two different views
 	// with the same number can be decided (invariant V1), and a durable group can lose messages. It has
-	// no effect on a directory that has been used.
+	// no effect on a directory that has been used. A new group forms only if a majority sets it. Take it
+	// from the operator, for example as a flag, and not from whether Dir exists.
 	NewMember bool
 
 	// Network connects the members over udp, TCP, shared memory or RDMA. Its Peers are required, and
@@ -76,7 +77,7 @@ type GroupConfig struct {
 	// members that return. A message counts as its size plus 256 bytes. All but large messages are kept
 	// in memory. A durable member takes a snapshot and trims its log whenever the log has grown by this
 	// size. If it grows to four times this size before the snapshot is written, the member admits no more
-	// frames, and is excluded. The default is 64 MiB.
+	// frames, so the group waits for it or excludes it. The default is 64 MiB.
 	MaxHistory int64
 	// MaxBacklog limits the size in bytes of the messages that are kept on disk during a state
 	// transfer. A large message counts as 256 KiB. A member that exceeds the limit before it has the
@@ -315,7 +316,7 @@ type GroupState struct {
 	OpenKeys       int
 	SealedKeys     uint64
 	IncompleteKeys uint64
-	// Warnings counts problems with state transfer, the log and seals, such as a failed snapshot.
+	// Warnings counts problems with views, state transfer, the log and seals, such as a failed snapshot.
 	// LastWarning is the latest of them. It is not cleared when the problem ends.
 	Warnings    uint64
 	LastWarning error
@@ -406,6 +407,9 @@ func (g *Group) start(contents *dirContents) (err error) {
 	}
 
 	g.endpoint, err = NewEndpoint(g.cfg.endpointConfig(contents.incarnation), contents.votes, g.now())
+	if errors.Is(err, barrier.ErrState) {
+		return damaged(g.dir.file(viewFile), err)
+	}
 	if err != nil {
 		return err
 	}
@@ -528,7 +532,7 @@ func (g *Group) WaitDelivered(ctx context.Context, t fabric.Timestamp) error {
 }
 
 // SetConfig changes the voters, starting with the next view. The epoch must exceed that of the
-// current view's configuration. Every member should make the same call, for example on delivery of
+// current view's configuration; repeating an earlier change has no effect. Every member should make the same call, for example on delivery of
 // an agreed message that announces the change. With state transfer, a member that has the state
 // refuses a configuration that would remove all such members.
 //

@@ -207,6 +207,7 @@ func TestOpenRefusesDamagedDirectoryAndMemberRecoversWithoutIt(t *testing.T) {
 		"changed message":    {pattern: logFile, damage: overwrite("the last message")},
 		"missing log":        {pattern: logFile, damage: os.Remove},
 		"truncated log":      {pattern: logFile, damage: func(path string) error { return os.Truncate(path, 10_000) }},
+		"truncated votes":    {pattern: viewFile, damage: func(path string) error { return os.Truncate(path, 20) }},
 		"missing snapshot":   {pattern: "spool/*", damage: os.Remove},
 		"truncated snapshot": {pattern: "spool/*", damage: func(path string) error { return os.Truncate(path, 1) }},
 	} {
@@ -394,7 +395,7 @@ func TestCloseAndLeaveReportUnsentKeyedMessages(t *testing.T) {
 			all[1].stop() // No view can form without it.
 			produceBatch(t, all[0], 1)
 
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 			defer cancel()
 			stop := all[0].Close
 			if graceful {
@@ -403,6 +404,56 @@ func TestCloseAndLeaveReportUnsentKeyedMessages(t *testing.T) {
 			if err := stop(); !errors.Is(err, ErrUnsent) || errors.Is(err, context.DeadlineExceeded) != graceful {
 				t.Errorf("graceful: %v; got %v, want ErrUnsent", graceful, err)
 			}
+		}
+	})
+}
+
+// Each member leaves as soon as the previous one has been opened again, before that one has the state.
+func TestRollingRestartWithLeaveKeepsVolatileState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 3)
+		all := openCounters(p, nil)
+		all[0].add(t, 10)
+		for round := range 6 {
+			i := round % 3
+			if err := all[i].Leave(deadlineContext(t)); err != nil {
+				t.Fatalf("round %d: %v", round, err)
+			}
+			all[i] = openCounter(p, p.voters[i], nil)
+		}
+		waitForCount(t, 10, all...)
+	})
+}
+
+func TestLastMemberToLeaveGivesUpAndReportsTheLostState(t *testing.T) {
+	inBothModes(t, func(t *testing.T, mode mode) {
+		for _, n := range []int{1, 3} {
+			synctest.Test(t, func(t *testing.T) {
+				all := openCounters(newTestGroups(t, inMemory, n), func(cfg *GroupConfig) { cfg.Durable = mode == modeDurable })
+				errs := make([]error, n)
+				var leavers sync.WaitGroup
+				for i, c := range all {
+					leavers.Go(func() { errs[i] = c.Leave(deadlineContext(t)) })
+				}
+				leavers.Wait()
+
+				err := errors.Join(errs...)
+				if errors.Is(err, ErrLastCopy) != (mode == modeVolatile) || errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("%d members left with the errors %v", n, errs)
+				}
+			})
+		}
+	})
+}
+
+func TestGroupThatCannotFormWarnsAboutNewMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestGroups(t, inMemory, 2)
+		forgetful := func(cfg *GroupConfig) { cfg.NewMember = false }
+		first, _ := openCounter(p, 1, forgetful), openCounter(p, 2, forgetful)
+		poll.Until(t, "the member warns", func() bool { return first.State().Warnings > 0 })
+		if err := first.State().LastWarning; !strings.Contains(err.Error(), "NewMember") {
+			t.Errorf("the warning is %v, want a hint at NewMember", err)
 		}
 	})
 }

@@ -185,3 +185,29 @@ func TestReplacingMembersOneAtATimeReportsNoLoss(t *testing.T) {
 		t.Errorf("%d members were told of a loss, want none", s.counts["recoveries"])
 	}
 }
+
+// The joiner's disk stores the state much more slowly than the others can send messages.
+func TestSendersDoNotOutrunATransferOfTheState(t *testing.T) {
+	s := newScenario(t, 3)
+	s.stateSize = 256 << 10
+	s.restart(3)
+	joiner := s.host(3)
+	s.after = func(h *host, out *serviceOutput) {
+		if h == joiner && slices.ContainsFunc(out.disk, func(op *diskOp) bool { return op.kind == diskAppend }) {
+			h.diskFree = max(h.diskFree, s.net.Now()) + 5*time.Millisecond
+		}
+	}
+
+	s.wait("the transfer has begun", func() bool { return len(joiner.downloads) > 0 })
+	s.wait("the state has arrived", func() bool {
+		for second(s.host(2).send(s.host(2).instant(), fabric.ClassAgreed, make([]byte, 1<<10))) == nil {
+		}
+		s.host(2).act()
+		return !joiner.state.joining
+	})
+
+	if backlog := joiner.backlog.bytes; backlog > 2*int64(s.stateSize) || s.host(1).view.Number != 2 {
+		t.Errorf("the backlog has %d bytes in view %d, want at most twice the state in view 2", backlog, s.host(1).view.Number)
+	}
+	s.end()
+}

@@ -126,7 +126,7 @@ func (s *service) produce(now Instant, k *Key, body []byte, seal bool) error {
 	id := appendKey(s.scratch[:0], k)
 
 	switch {
-	case s.leaving:
+	case s.departure.begun:
 		return errLeaving
 	case !slices.Contains(k.Producers, self):
 		return fmt.Errorf("%w: member %v is not among the producers %v of %q", ErrKey, self, k.Producers, k.Name)

@@ -411,7 +411,7 @@ func (g *Group) updateState(out *serviceOutput) {
 		g.log.Warn("suspecting member after protocol violation", "member", f.Member, "error", f.Err)
 	}
 	for _, err := range out.warnings {
-		g.log.Warn("problem with state transfer, the log or seals", "error", err)
+		g.log.Warn("problem in the group", "error", err)
 	}
 	if viewChanged || readinessChanged {
 		g.log.Info("group membership changed",

@@ -192,6 +192,10 @@ func (s *service) receiveBlock(p *packet) {
 			c.in.add(p.block, p.data, len(p.receivers))
 		}
 	} else if t := s.download(p.sender, p.flow.transfer); t != nil && t.view == p.flow.view {
+		before := t.flow.buffered
 		t.flow.add(p.block, p.data, len(p.receivers))
+		if t.isArchive() {
+			s.noteDownloaded(int64(t.flow.buffered - before))
+		}
 	}
 }

@@ -28,7 +28,7 @@ type Query struct {
 
 // Replies is the result of Group.Query.
 type Replies struct {
-	// Bodies holds the reply of each member that has answered.
+	// Bodies holds the reply of each member that has answered, which always includes the local one.
 	Bodies map[fabric.MemberID][]byte
 	// Left lists, in ascending order, the members of Query.Members that left the view before their
 	// reply arrived. If it is empty, Bodies is complete.
@@ -50,8 +50,9 @@ var errAskerExcluded = errors.New("ordered: the member was excluded during its q
 //
 // Query waits for a view like Send. If the local member is excluded meanwhile, it asks again when the
 // member has returned. A member that has stopped receiving is excluded after a few times StallAfter,
-// and is then listed in Replies.Left. At most 64 queries of a member are in progress; further calls
-// wait. Query must not be called from the goroutine that calls Receive.
+// and is then listed in Replies.Left. One that is running Snapshot or Restore delays the query. At most
+// 64 queries of a member are in progress; further calls wait. Query must not be called from the
+// goroutine that calls Receive.
 //
 // The error wraps ErrAnswer, ErrTooLarge, ErrClosed or the context's error.
 func (g *Group) Query(ctx context.Context, body []byte) (Replies, error) {

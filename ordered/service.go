@@ -42,11 +42,11 @@ type service struct {
 	ready        []Event
 	acknowledged []acknowledgement
 	scratch      []byte
-	leaving      bool  // whether the application has called Leave
 	failure      error // why the member cannot continue; the caller must then stop it
 
-	queue     queueStatus
-	allowance allowance // what the application may send although its queue is full
+	queue      queueStatus
+	downloaded int64     // bytes of an archive that have arrived since the last call of setQueue
+	allowance  allowance // what the application may send although its queue is full
 	// receivedAt is the last time at which the application took an event, had none to take, or was
 	// running a callback. blocking means that it has stopped receiving and that a producer is waiting.
 	receivedAt time.Duration
@@ -67,7 +67,11 @@ type service struct {
 	commits   commits
 	keyed     keyed
 	queries   []*openQuery
+	departure departure
 	files     spoolFiles
+
+	// readyAt is the last time at which the member could send, or warned that it could not.
+	readyAt time.Duration
 }
 
 // serviceOutput lists the work that the caller must perform. It is valid until the next take.
@@ -101,6 +105,8 @@ func newService(cfg serviceConfig, e *Endpoint, stored *storedLog) *service {
 	s.keyed = keyed{open: map[string]*openKey{}, sealed: map[string]bool{}, unsealed: map[string]bool{}}
 	s.commits.delayedSince = never
 	s.state.announced = true
+	s.readyAt = e.now.Mono
+	s.departure.connectedAt = e.now.Mono
 	s.backlog = backlog{
 		segmentBytes: cfg.segmentBytes,
 		limit:        cfg.maxBacklog,
@@ -133,7 +139,7 @@ func (s *service) checkCurrent() error {
 
 // checkSender returns an error unless the application may send.
 func (s *service) checkSender() error {
-	if s.leaving {
+	if s.departure.begun {
 		return errLeaving
 	}
 	return s.checkCurrent()
@@ -216,7 +222,8 @@ func (s *service) setQueue(now Instant, q queueStatus) {
 		s.blocking = false
 	}
 
-	received := q.received - s.queue.received
+	received := q.received - s.queue.received + s.downloaded
+	s.downloaded = 0
 	s.now = now
 	s.queue = q
 	s.applyBackpressure()
@@ -289,6 +296,7 @@ func (s *service) take(now Instant) serviceOutput {
 		}
 		s.sendControls()
 		s.applyBackpressure()
+		s.checkView()
 	}
 
 	out := s.out
@@ -296,6 +304,27 @@ func (s *service) take(now Instant) serviceOutput {
 	s.ready = out.ready
 	s.acknowledged = out.acknowledged
 	return out
+}
+
+// noViewStalls is how long, in units of StallAfter, a member waits for a view between two warnings.
+const noViewStalls = 10
+
+// checkView notes whether the member hears a majority, and warns if it has long been without a view.
+func (s *service) checkView() {
+	e := s.endpoint
+	if !e.isIsolated(e.suspects) {
+		s.departure.connectedAt = s.now.Mono
+	}
+
+	b := e.core.barrier
+	if b.CanSend() {
+		s.readyAt = s.now.Mono
+	} else if waited := s.now.Mono - s.readyAt; waited >= noViewStalls*e.cfg.StallAfter {
+		s.readyAt = s.now.Mono
+		s.warn("this member has had no usable view for %v, and hears the members %v; a view needs a majority "+
+			"of the voters %v, each with its own directory or, at its first start, with NewMember",
+			waited.Round(time.Second), e.hears, b.Voters())
+	}
 }
 
 // deadline returns the monotonic time by which take must be called. Timeouts of a second or more
@@ -360,6 +389,8 @@ func (s *service) apply(e *Event) bool {
 		s.applyAbort(e, c)
 	case kindJoining:
 		s.applyJoining(e, c.announcement)
+	case kindLeaving:
+		s.applyLeaving(e.From)
 	case kindProbe:
 		s.applyProbe(c)
 	case kindReport:
@@ -416,6 +447,7 @@ func (s *service) canReleaseBacklog() bool {
 // runBacklog passes delayed events on as far as there is space.
 func (s *service) runBacklog() {
 	b := &s.backlog
+	b.downloading = slices.ContainsFunc(s.downloads, func(t *download) bool { return t.isArchive() && !t.finished() })
 	b.updateAllowance()
 	if s.canReleaseBacklog() {
 		b.release()

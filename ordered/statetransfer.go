@@ -462,6 +462,13 @@ func (s *service) checkRecovery() error {
 
 // setConfig is like Endpoint.SetConfig, but refuses to remove all members that have the state.
 func (s *service) setConfig(now Instant, cfg barrier.Config) error {
+	current := s.endpoint.core.barrier.Config()
+	sameVoters := slices.Equal(slices.Sorted(slices.Values(cfg.Voters)), current.Voters)
+	if cfg.Epoch == 0 || (cfg.Epoch == current.Epoch && !sameVoters) {
+		return fmt.Errorf("%w: the epoch %d has the voters %v; use a higher one to change them",
+			barrier.ErrConfig, current.Epoch, current.Voters)
+	}
+
 	if s.losesState(cfg) {
 		return fmt.Errorf("%w: none of the voters %v has the group's state; "+
 			"add them first, and remove the old voters when the new ones are ready", barrier.ErrConfig, cfg.Voters)

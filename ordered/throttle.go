@@ -78,6 +78,14 @@ func (s *service) throttle(received int64) {
 	s.endpoint.core.advance()
 }
 
+// noteDownloaded records the arrival of a part of an archive. It counts like received events, and lets the
+// backlog grow by as much. Transfers yield to other traffic, so senders that saturate the links would
+// otherwise keep the joiner waiting and its backlog growing.
+func (s *service) noteDownloaded(bytes int64) {
+	s.downloaded += bytes
+	s.backlog.allowance += bytes
+}
+
 // checkSpace returns ErrWindowFull if the application has no space for a message of its own member.
 func (s *service) checkSpace() error {
 	if s.endpoint.core.full && !s.allowance.admits() {

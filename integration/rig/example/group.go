@@ -64,11 +64,12 @@ type Group struct {
 	// Disks holds the disk of each member.
 	Disks *slowdisk.Set
 
-	kind    Kind
-	binary  string
-	dir     string
-	client  *http.Client
-	members [Size]member
+	canLosePower bool
+	kind         Kind
+	binary       string
+	dir          string
+	client       *http.Client
+	members      [Size]member
 }
 
 type member struct {
@@ -87,10 +88,11 @@ func New(ctx context.Context, kind Kind, model slowdisk.Model, dir string) (*Gro
 	}
 
 	g := &Group{
-		Disks:  disks,
-		kind:   kind,
-		dir:    dir,
-		client: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: maxIdleConns}},
+		Disks:        disks,
+		canLosePower: model.Kind == slowdisk.Block,
+		kind:         kind,
+		dir:          dir,
+		client:       &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: maxIdleConns}},
 	}
 	if err := g.prepare(ctx); err != nil {
 		return nil, errors.Join(err, disks.Close())
@@ -187,6 +189,11 @@ func (g *Group) kill() {
 
 // Close ends the members and destroys the disks.
 func (g *Group) Close() error {
+	if !g.canLosePower {
+		g.kill()
+		return g.Disks.Close()
+	}
+
 	// Members that wait for a disk without power could not be killed otherwise.
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
