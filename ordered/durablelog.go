@@ -14,9 +14,6 @@ const (
 	// maxUnsyncedBytes bounds what a member that is catching up moves from its backlog to its log ahead
 	// of the disk.
 	maxUnsyncedBytes = 4 * maxWriteBytes
-	// A member admits no frames while the entries that wait for a snapshot take more than
-	// maxLogFactor times MaxHistory in memory.
-	maxLogFactor = 4
 )
 
 // A snapshot is the stored state of the application at a version.
@@ -239,10 +236,14 @@ func (l *durableLog) commit(p position) {
 	l.committed = latest(l.committed, earliest(p, l.stable()))
 }
 
+// trim drops the oldest entries that the snapshot includes, until the history has at most limit bytes.
+func (l *durableLog) trim(limit int64) {
+	l.obsolete = append(l.obsolete, l.history.trim(limit, l.snapshot.version.at)...)
+}
+
 // write starts the next write, if one is needed and none is in progress. Entries that arrive during
 // a write thus share the next sync.
 func (l *durableLog) write() {
-	l.obsolete = append(l.obsolete, l.history.trim(l.limit, l.snapshot.version.at)...)
 	if l.writing != nil {
 		return
 	}
@@ -368,7 +369,7 @@ func (l *durableLog) snapshotTaken(s snapshot) {
 // isOverfull reports whether the log has outgrown its memory because a snapshot takes too long.
 func (l *durableLog) isOverfull() bool {
 	waiting := l.history.between(l.snapshot.version.at, l.committed)
-	return l.snapshotting && waiting.memory > maxLogFactor*l.limit
+	return l.snapshotting && waiting.memory > maxHistoryFactor*l.limit
 }
 
 // hasRoom reports whether the log should take more entries from the backlog.

@@ -74,10 +74,13 @@ type GroupConfig struct {
 	// cannot write its log or a snapshot closes itself.
 	Durable bool
 	// MaxHistory is the size in bytes of the latest messages that a member with state transfer keeps for
-	// members that return. A message counts as its size plus 256 bytes. All but large messages are kept
-	// in memory. A durable member takes a snapshot and trims its log whenever the log has grown by this
-	// size. If it grows to four times this size before the snapshot is written, the member admits no more
-	// frames, so the group waits for it or excludes it. The default is 64 MiB.
+	// members that return. For two seconds after a member has left, it keeps up to four times as much. A
+	// message counts as its size plus 256 bytes. All but large messages are kept in memory. The default
+	// is 64 MiB.
+	//
+	// A durable member takes a snapshot and trims its log whenever the log has grown by this size. If it
+	// grows to four times this size before the snapshot is written, the member admits no more frames, so
+	// the group waits for it or excludes it.
 	MaxHistory int64
 	// MaxBacklog limits the size in bytes of the messages that are kept on disk during a state
 	// transfer. A large message counts as 256 KiB. A member that exceeds the limit before it has the

@@ -3,12 +3,20 @@ package ordered
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
 )
 
-// entryOverhead is the approximate memory that an entry needs besides its body, in bytes.
-const entryOverhead = 256
+const (
+	// entryOverhead is the approximate memory that an entry needs besides its body, in bytes.
+	entryOverhead = 256
+	// A history may grow to maxHistoryFactor times MaxHistory for returnGrace after a member has left, so
+	// that a short pause costs no snapshot even at high rates. The same bound applies to the entries of a
+	// durable group that wait for a snapshot.
+	maxHistoryFactor = 4
+	returnGrace      = 2 * time.Second
+)
 
 // A position identifies a point in the total order by a view's number and a count of messages in
 // that view. The field that holds a position says which messages are counted.

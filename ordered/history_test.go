@@ -211,3 +211,21 @@ func TestSendersDoNotOutrunATransferOfTheState(t *testing.T) {
 	}
 	s.end()
 }
+
+func TestHistoryGrowsOnlyBrieflyForAMemberThatHasLeft(t *testing.T) {
+	inBothModes(t, func(t *testing.T, mode mode) {
+		s := newScenarioWithMode(t, 3, mode)
+		s.write(1)
+		s.pause(3, 1, 200*time.Millisecond)
+		s.wait("the member is back", s.settled)
+
+		if s.host(1).history.size().total <= s.cfg.maxHistory {
+			t.Fatal("the history has not outgrown MaxHistory, so the test is ineffective")
+		}
+		s.net.Advance(returnGrace)
+		if size := s.host(1).history.size().total; size > s.cfg.maxHistory || s.counts["restores"] > 0 {
+			t.Errorf("the history has %d bytes after %d restores, want at most %d and none",
+				size, s.counts["restores"], s.cfg.maxHistory)
+		}
+	})
+}

@@ -70,6 +70,8 @@ type service struct {
 	departure departure
 	files     spoolFiles
 
+	// awaitReturnUntil is returnGrace after the latest view that a member has left.
+	awaitReturnUntil time.Duration
 	// readyAt is the last time at which the member could send, or warned that it could not.
 	readyAt time.Duration
 }
@@ -291,6 +293,7 @@ func (s *service) take(now Instant) serviceOutput {
 		s.runBacklog()
 	}
 	if s.failure == nil {
+		s.trimHistory()
 		if s.log != nil {
 			s.runLog()
 		}
@@ -423,9 +426,25 @@ func (s *service) accept(e *Event) {
 	if s.cfg.mode == modeVolatile && e.isEntry() {
 		s.files.share(e.file().name)
 		s.history.append(e)
-		s.files.release(s.history.trim(s.cfg.maxHistory, s.history.last().version.at)...)
 	}
 	s.emit(e)
+}
+
+// historyLimit returns how many bytes of entries the member keeps at present.
+func (s *service) historyLimit() int64 {
+	if s.now.Mono < s.awaitReturnUntil {
+		return maxHistoryFactor * s.cfg.maxHistory
+	}
+	return s.cfg.maxHistory
+}
+
+// trimHistory drops the oldest entries.
+func (s *service) trimHistory() {
+	if s.log != nil {
+		s.log.trim(s.historyLimit())
+		return
+	}
+	s.files.release(s.history.trim(s.historyLimit(), s.history.last().version.at)...)
 }
 
 // emit queues an event for the application, which then owns the reference to its file.

@@ -327,7 +327,7 @@ func (c *serviceChecker) checkEnd(hosts []*host) {
 			c.fail(errStuck, h, "%d large sends and %d keys are pending", len(h.sending), len(h.keyed.open))
 		case len(h.unusedFiles()) > 0 || h.backlog.bytes != 0:
 			c.fail(errLeak, h, "files %v, backlog of %d bytes", h.unusedFiles(), h.backlog.bytes)
-		case h.history.size().total > 2*h.cfg.maxHistory:
+		case h.history.size().total > h.historyLimit()+h.cfg.maxHistory:
 			c.fail(errO5, h, "the history holds %d bytes", h.history.size().total)
 		case h.commits.pending != 0 || h.commits.pendingBytes != 0:
 			c.fail(errStuck, h, "%d messages were not acknowledged", h.commits.pending)

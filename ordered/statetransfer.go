@@ -107,6 +107,11 @@ func (s *service) continueInto(e *Event, previous *barrier.View) {
 		s.warn("a majority of the voters has left before view %d, so acknowledged messages may be lost", s.view.Number)
 	}
 
+	hasLeft := func(m barrier.Instance) bool { return !slices.Contains(s.view.Members, m) }
+	if slices.ContainsFunc(previous.Members, hasLeft) {
+		s.awaitReturnUntil = s.now.Mono + returnGrace
+	}
+
 	s.backlog.add(e)
 	s.updateJoiners()
 }
