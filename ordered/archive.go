@@ -31,43 +31,58 @@ func (a *archive) files() []string {
 
 // write writes the file of the archive to w, and returns the size of its index. state, unless it is
 // nil, writes a new snapshot. copyFile copies a file of the spool.
-func (a *archive) write(w io.Writer, state func(io.Writer) error, copyFile func(io.Writer, spoolFile) error) (int, error) {
+func (a *archive) write(w io.Writer, state func(io.Writer) error, copyFile func(io.Writer, spoolFile) error) (int64, error) {
 	out := &countingWriter{w: w}
-	section := func(f spoolFile) (spoolFile, error) {
-		place := spoolFile{offset: out.n, size: f.size, digest: f.digest}
-		return place, copyFile(out, f)
-	}
-
-	var snapshot spoolFile
 	var err error
 	switch {
 	case state != nil:
 		err = state(out)
-		snapshot.size = out.n
 	case a.snapshot.name != "":
-		snapshot, err = section(a.snapshot)
+		err = copyFile(out, a.snapshot)
 	}
 	if err != nil {
 		return 0, err
 	}
+	snapshot := spoolFile{size: out.n, digest: a.snapshot.digest}
 
-	hasSnapshot := state != nil || a.snapshot.name != ""
-	index := appendVersion(nil, a.start)
-	index = appendUints(index, bit(hasSnapshot))
-	index = appendFile(index, snapshot)
+	for _, e := range a.entries {
+		if e.event.Large == nil {
+			continue
+		}
+		if err := copyFile(out, e.event.Large.file); err != nil {
+			return 0, err
+		}
+	}
 
+	indexStart := out.n
+	err = a.writeIndex(out, state != nil || a.snapshot.name != "", snapshot)
+	return out.n - indexStart, err
+}
+
+// writeIndex writes the index, one entry at a time. Growing a buffer for all of them would stop the process
+// for so long that it could be suspected.
+func (a *archive) writeIndex(w io.Writer, hasSnapshot bool, snapshot spoolFile) error {
+	buf := appendVersion(nil, a.start)
+	buf = appendUints(buf, bit(hasSnapshot))
+	buf = appendFile(buf, snapshot)
+	if _, err := w.Write(buf); err != nil {
+		return err
+	}
+
+	offset := snapshot.size // of the next large message
 	for _, en := range a.entries {
 		e := en.event
-		if e.Large != nil {
-			place, err := section(e.Large.file)
-			if err != nil {
-				return 0, err
-			}
-			e.Large = &Large{file: place}
+		if f := e.file(); e.Large != nil {
+			e.Large = &Large{file: spoolFile{offset: offset, size: f.size, digest: f.digest}}
+			offset += f.size
 		}
-		index = appendEvent(index, &e)
+
+		buf = appendEvent(buf[:0], &e)
+		if _, err := w.Write(buf); err != nil {
+			return err
+		}
 	}
-	return w.Write(index)
+	return nil
 }
 
 type countingWriter struct {

@@ -102,7 +102,7 @@ func (s *service) archiveProgress(now Instant, a *archive) error {
 }
 
 // archiveWritten takes ownership of the file of an archive, or records why there is none.
-func (s *service) archiveWritten(now Instant, a *archive, file spoolFile, indexSize int, err error) {
+func (s *service) archiveWritten(now Instant, a *archive, file spoolFile, indexSize int64, err error) {
 	s.files.release(a.files()...)
 
 	unneeded := s.archiveProgress(now, a)
@@ -116,6 +116,6 @@ func (s *service) archiveWritten(now Instant, a *archive, file spoolFile, indexS
 	default:
 		t := s.upload(a.upload)
 		t.file = file
-		t.indexSize = int64(indexSize)
+		t.indexSize = indexSize
 	}
 }

@@ -130,7 +130,7 @@ func (g *Group) writeArchive(a *archive, capture func() func(io.Writer) error) {
 		return g.loop.do(func(now Instant) error { return g.service.archiveProgress(now, a) })
 	}
 
-	var indexSize int
+	var indexSize int64
 	finish := func(file spoolFile, err error) {
 		g.archiveWriters.Add(-1)
 		g.loop.post(func(now Instant) { g.service.archiveWritten(now, a, file, indexSize, err) })
