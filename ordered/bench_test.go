@@ -3,6 +3,7 @@ package ordered
 import (
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"sync"
 	"testing"
@@ -121,11 +122,23 @@ func BenchmarkLatency(b *testing.B) {
 
 // BenchmarkThroughput measures the delivery rate per member while all members send 256-byte agreed
 // messages as fast as they can.
-func BenchmarkThroughput(b *testing.B) {
+func BenchmarkThroughput(b *testing.B) { benchmarkThroughput(b, nil) }
+
+// BenchmarkThroughputWithHistory is like BenchmarkThroughput for a group with state transfer, whose
+// members keep the latest messages.
+func BenchmarkThroughputWithHistory(b *testing.B) {
+	benchmarkThroughput(b, func(c *GroupConfig) {
+		c.Snapshot = func() func(io.Writer) error { return func(io.Writer) error { return nil } }
+		c.Restore = func(io.Reader) error { return nil }
+	})
+}
+
+func benchmarkThroughput(b *testing.B, tune func(*GroupConfig)) {
 	for _, name := range fabrics() {
 		b.Run(name+"/3", func(b *testing.B) {
 			const n = 3
 			p := newTestGroups(b, name, n)
+			p.tune = tune
 			gs := p.openAll()
 			for _, g := range gs {
 				waitForView(b, g, n)
