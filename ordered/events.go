@@ -83,6 +83,7 @@ func (s *queueStatus) add(e *Event, n int) (drained bool) {
 type eventQueue struct {
 	mu        sync.Mutex
 	list      []Event
+	storage []Event // the array of list, from its start
 	limit     int
 	counts    queueStatus
 	closed    error         // why the queue was closed, or nil
@@ -125,6 +126,7 @@ func (q *eventQueue) add(es []Event) {
 		return
 	}
 
+	q.reserve(len(es))
 	q.list = append(q.list, es...)
 	for i := range es {
 		q.counts.add(&es[i], 1)
@@ -136,6 +138,23 @@ func (q *eventQueue) add(es []Event) {
 	if len(q.list) > 0 {
 		signal(q.arrived)
 	}
+}
+
+// reserve makes space for n more events at the end of the list. The list moves through its array as events
+// are taken, and returns to the start if that frees enough. The caller must hold mu.
+func (q *eventQueue) reserve(n int) {
+	needed := len(q.list) + n
+	if needed <= cap(q.list) {
+		return
+	}
+	if 2*needed > len(q.storage) {
+		q.storage = make([]Event, 2*needed)
+	}
+
+	// The two parts do not overlap, because the list fills at most half of the array.
+	moved := copy(q.storage, q.list)
+	clear(q.list)
+	q.list = q.storage[:moved]
 }
 
 func laterTimestamp(a, b fabric.Timestamp) fabric.Timestamp {
@@ -187,9 +206,9 @@ func (q *eventQueue) take(ctx context.Context) (e Event, drained bool, err error
 // noteCallback records which function of the application runs next. Receive runs it between the take that
 // returns its event and the following one. The caller must hold mu.
 func (q *eventQueue) noteCallback() {
-	var next Event
+	next := &Event{}
 	if len(q.list) > 0 {
-		next = q.list[0]
+		next = &q.list[0]
 	}
 	if q.restoring {
 		q.notifyChanged()
@@ -206,10 +225,9 @@ func (e *Event) isRestore() bool { return e.callback != nil && e.callback.kind =
 func (q *eventQueue) pop() (e Event, drained bool) {
 	e = q.list[0]
 	q.list[0] = Event{} // The array must not keep the body alive.
-	if len(q.list) == 1 {
-		q.list = q.list[:0] // The next event can reuse the slot.
-	} else {
-		q.list = q.list[1:]
+	q.list = q.list[1:]
+	if len(q.list) == 0 {
+		q.list = q.storage[:0] // The start of the array is still in the cache.
 	}
 	drained = q.counts.add(&e, -1)
 
@@ -339,6 +357,7 @@ func (q *eventQueue) discard() error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.list = nil
+	q.storage = nil
 	q.discarded = true
 	return q.closed
 }

@@ -83,7 +83,7 @@ func (g *Group) Query(ctx context.Context, body []byte) (Replies, error) {
 }
 
 // answer passes a query to the application, and sends its reply.
-func (g *Group) answer(e *Event) {
+func (g *Group) answer(e Event) {
 	var body []byte
 	var failure string
 	if g.cfg.Answer == nil {
@@ -99,7 +99,7 @@ func (g *Group) answer(e *Event) {
 	// Wait until the reply has been copied, because the application may reuse its memory. The only
 	// error is that the group is closed.
 	_ = g.loop.do(func(Instant) error {
-		g.service.reply(e, body, failure)
+		g.service.reply(&e, body, failure)
 		return nil
 	})
 }

@@ -57,7 +57,7 @@ func (g *Group) Receive(ctx context.Context) (Event, error) {
 			}
 			err = fmt.Errorf("open large message: %w", err)
 		case e.query != nil:
-			g.answer(&e)
+			g.answer(e)
 		case e.callback != nil:
 			err = g.call(e.callback)
 		default:
