@@ -35,6 +35,7 @@ type host struct {
 	applied map[ID][]string
 	reads   []string
 	errs    []error // the reasons for which replicas have stopped
+	removed bool    // a Ready has reported a removal
 	down    bool
 	// batchTime is how long the host takes for a batch. The outstanding one ends at batchEnd.
 	batchTime, batchEnd time.Duration
@@ -111,6 +112,7 @@ func (c *cluster) turn(id fabric.MemberID) (busy bool) {
 		if rd.Err != nil {
 			h.errs = append(h.errs, rd.Err)
 		}
+		h.removed = h.removed || rd.Removed
 		c.must(h.stores[rd.Group].Append(rd.Entries))
 		if !raft.IsEmptyHardState(rd.HardState) {
 			c.must(h.stores[rd.Group].SetHardState(rd.HardState))

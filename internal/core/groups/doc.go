@@ -70,8 +70,9 @@
 //     takes less than the attempt timeout. That timeout grows with the duration of the voters' batches.
 //   - M5: A group without requests, whose reachable replicas are up to date, has no timer and sends
 //     nothing. The same holds for a group in which no replica reaches a majority.
-//   - M6: A replica is told of its removal only if a committed configuration excludes it. It is told
-//     if it has a log and reaches a voter that it knows and that is still a member.
+//   - M6: A replica is told of its removal only if a committed configuration excludes it, and it knows
+//     of no later commit. It is told if it has a log and reaches a voter that it knows and that is still
+//     a member.
 //   - M7: Balancing moves a group through each voter at most once while no host fails, returns or
 //     changes its speed. It does not move leaders because all disks have become slow.
 package groups

@@ -25,6 +25,7 @@ type group struct {
 
 	startingUntil time.Duration // see startTicks
 	unforwarded   bool          // raft.Config.DisableProposalForwarding is set
+	unobserved    uint64        // the entries that proposeHere has appended since raft's last Ready
 
 	// These fields mirror raft as of its last Ready. Only term may be newer.
 	members   election.Members
@@ -289,6 +290,7 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 	if fromLeader {
 		g.follows = from
 		g.doubt = !c.reachable(from)
+		g.retractRemoval()
 	}
 	return nil
 }
@@ -436,6 +438,7 @@ func (c *Core) observe(g *group, rd *raft.Ready) (voted bool) {
 		c.setMembers(g, meta.GetConfState())
 	}
 	if n := len(rd.Entries); n > 0 {
+		g.unobserved = 0
 		g.lastTerm = rd.Entries[n-1].GetTerm()
 		g.lastIndex = rd.Entries[n-1].GetIndex()
 	}

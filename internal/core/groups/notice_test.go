@@ -51,6 +51,7 @@ func TestLeadersAppendRefutesEarlierExclusions(t *testing.T) {
 		m.LogTerm = m.Term
 		m.Commit = m.Index
 		c.must(h.step(g, leader, m))
+		h.PeerExited(c.now, leader)
 
 		h.receiveExclusion(g, 6-leader-follower, position{term: g.term, index: index})
 		if got := g.isRemoved(); got != want {
@@ -66,5 +67,47 @@ func TestShortElectionCostsNoBatchForLostLeader(t *testing.T) {
 	h.PeerExited(c.now, leader)
 	if batch := h.Ready(c.now); batch != nil {
 		t.Errorf("the follower has the batch %+v before the election has begun", batch)
+	}
+}
+
+// The replica was removed and added again while its host was down. The third host has applied only the
+// removal, and the leader's heartbeat carries no commit index for a new member.
+func TestLaggingPeerDoesNotRemoveReplicaThatHasLeader(t *testing.T) {
+	c := newCluster(t, 1)
+	leader, follower := c.roles(1)
+	h := c.hosts[follower]
+	g := h.byID[1]
+
+	c.must(h.step(g, leader, c.messageTo(follower, leader, raftpb.MsgHeartbeat)))
+	exclusion := appendUvarints(nil, g.term, g.commit+1)
+	c.must(h.receiveRecord(g, h.peer(6-leader-follower), kindExclusion, exclusion))
+	c.run(time.Second)
+	if h.removed {
+		t.Error("the replica was told of its removal, although its leader sends to it")
+	}
+}
+
+func TestRemovalIsNotReportedIfReplicaReturnsDuringSlowBatch(t *testing.T) {
+	for _, returns := range []bool{true, false} {
+		c := newCluster(t, 1)
+		leader, follower := c.roles(1)
+		h := c.hosts[follower]
+		h.batchTime = time.Second
+		c.propose(leader, 1, "x")
+		c.run(0)
+
+		c.must(c.change(leader, raftpb.ConfChangeRemoveNode, uint64(follower)))
+		c.run(300 * time.Millisecond)
+		if !h.byID[1].isRemoved() || h.removed {
+			t.Fatal("the removal does not wait for the batch")
+		}
+		if returns {
+			c.must(c.change(leader, raftpb.ConfChangeAddLearnerNode, uint64(follower)))
+		}
+
+		c.run(5 * time.Second)
+		if h.removed == returns {
+			t.Errorf("the replica is a member: %v, but was told of its removal: %v", returns, h.removed)
+		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
@@ -20,6 +19,10 @@ import (
 // exclusion only if it knows of no later commit. A leader applies the entry that adds a host before it
 // sends to that host, so its first append refutes all earlier exclusions. For the same reason, a replica
 // that applies its own removal draws no conclusion from it.
+//
+// The leader's heartbeats and snapshots carry no such commit index. A replica that has a usable leader
+// therefore waits for the exclusion of that leader, and any message of a leader retracts a removal that the
+// program has not been told of yet. If the message was merely delayed, the response causes another exclusion.
 //
 // A removed replica keeps running. The voters may need its vote until they know that the removal is
 // committed, so it answers their statuses, but it sends none of its own accord. Like a deleted replica,
@@ -77,8 +80,7 @@ func (c *Core) receiveExclusion(g *group, from fabric.MemberID, at position) {
 	}
 
 	outdated := at.index < max(g.commit, g.leaderCommit)
-	leads := g.state == raft.StateLeader && c.hasLeader(g)
-	if g.lastIndex == 0 || outdated || leads {
+	if g.lastIndex == 0 || outdated || c.hasLeader(g) {
 		return
 	}
 
@@ -89,6 +91,14 @@ func (c *Core) receiveExclusion(g *group, from fabric.MemberID, at position) {
 		g.notices.removed = true
 		g.requests = nil // No leader accepts them.
 		c.resign(g)
+	}
+}
+
+// retractRemoval forgets an exclusion, because a leader treats the replica as a member.
+func (g *group) retractRemoval() {
+	g.notices.removed = false
+	if g.election != nil {
+		g.election.removed = false
 	}
 }
 
