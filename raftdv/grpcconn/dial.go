@@ -60,7 +60,7 @@ func dial(ctx context.Context, addr string, cc grpc.ClientConnInterface, opts []
 	}
 
 	c := newConn(unknownAddress, address(addr), cancel)
-	first := newCall(s)
+	first := newCall(s, token)
 	go func() {
 		defer cancel()
 		c.receive(first)
@@ -71,7 +71,7 @@ func dial(ctx context.Context, addr string, cc grpc.ClientConnInterface, opts []
 	}()
 
 	if w, ok := cc.(stateWatcher); ok {
-		go c.follow(own, w, first, token, open)
+		go c.follow(own, w, first, open)
 	}
 	return c, nil
 }

@@ -17,16 +17,17 @@ import (
 // after a grace period. It is silent for a second before it closes the socket, which is long enough for
 // an election. A connection therefore moves to a new call as soon as the client is told to go away:
 //
-//  1. The server's first message on a call holds a random token, which identifies the connection.
+//  1. The server's first message on a call holds a random token, which identifies the call.
 //  2. The dialer starts another call with that token in its metadata. gRPC opens a new socket for it.
 //  3. Each end sends an empty message on the old call, and continues on the new one.
 //  4. Each end reads the old call up to that message, and then reads the new one.
 //  5. The server ends the old call when it has left it in both directions.
 //
-// No byte is lost or reordered, so the member does not notice.
+// No byte is lost or reordered, so the member does not notice. A token is valid only once. If the dialer
+// misses a call on which the server may have sent data, the connection thus breaks and skips nothing.
 
 const (
-	// tokenKey is the metadata key for the token of the connection that a call continues.
+	// tokenKey is the metadata key for the token of the call that a new one continues.
 	tokenKey = "raftdv-connection"
 	// handoverInterval is the minimum time between two attempts to move a connection.
 	handoverInterval = 100 * time.Millisecond
@@ -37,15 +38,18 @@ const (
 // A call is one of the gRPC calls that carry a connection, one after the other.
 type call struct {
 	stream
+	token string // lets one further call continue this one
+
 	next     *call         // may be read once replaced is closed
 	replaced chan struct{} // closed when there is a next call
 	sent     chan struct{} // closed when the connection sends on the next call
 	read     chan struct{} // closed when the connection receives on the next call
 }
 
-func newCall(s stream) *call {
+func newCall(s stream, token string) *call {
 	return &call{
 		stream:   s,
+		token:    token,
 		replaced: make(chan struct{}),
 		sent:     make(chan struct{}),
 		read:     make(chan struct{}),
@@ -97,12 +101,12 @@ type stateWatcher interface {
 
 // follow moves a dialed connection to a new call whenever the socket of its current one is going away.
 // It returns when ctx, the context of all the connection's calls, is done.
-func (c *conn) follow(ctx context.Context, w stateWatcher, current *call, token string, open openFunc) {
+func (c *conn) follow(ctx context.Context, w stateWatcher, current *call, open openFunc) {
 	attempts := rate.NewLimiter(rate.Every(handoverInterval), 1)
-	continuing := metadata.AppendToOutgoingContext(ctx, tokenKey, token)
 
 	// A client connection leaves the state Ready when its server tells it to go away.
 	for w.WaitForStateChange(ctx, connectivity.Ready) {
+		continuing := metadata.AppendToOutgoingContext(ctx, tokenKey, current.token)
 		next := reopen(continuing, attempts, open)
 		if next == nil {
 			return
@@ -118,9 +122,9 @@ func (c *conn) follow(ctx context.Context, w stateWatcher, current *call, token 
 // done or the server refuses. The connection then lasts for as long as its current call.
 func reopen(ctx context.Context, attempts *rate.Limiter, open openFunc) *call {
 	for attempts.Wait(ctx) == nil {
-		s, _, err := open(ctx)
+		s, token, err := open(ctx)
 		if err == nil {
-			return newCall(s)
+			return newCall(s, token)
 		}
 		if status.Code(err) != codes.Unavailable {
 			break

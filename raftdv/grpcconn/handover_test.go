@@ -2,6 +2,7 @@ package grpcconn
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -115,6 +116,30 @@ func TestCallWithUnknownTokenIsRefused(t *testing.T) {
 		ctx := metadata.AppendToOutgoingContext(t.Context(), tokenKey, "guess")
 		if _, _, err := opener(s.client, nil)(ctx); status.Code(err) != codes.NotFound {
 			t.Errorf("the call returned %v, want NotFound", err)
+		}
+	})
+}
+
+// The server may have sent data on a call whose confirmation the dialer has missed. If the dialer could
+// continue on another call, it would skip that data.
+func TestConnectionCannotMovePastCallThatDialerHasMissed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startServer(t, new(memnet.Network))
+		go s.listener.Accept()
+
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		open := opener(s.client, nil)
+		_, token, err := open(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		continuing := metadata.AppendToOutgoingContext(ctx, tokenKey, token)
+		for i, want := range []codes.Code{codes.OK, codes.NotFound} {
+			if _, _, err := open(continuing); status.Code(err) != want {
+				t.Errorf("call %d with the token returned %v, want %v", i+1, err, want)
+			}
 		}
 	})
 }

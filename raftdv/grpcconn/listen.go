@@ -59,19 +59,19 @@ type listener struct {
 	once   sync.Once
 
 	mu   sync.Mutex               // guards open, and the field newest of its elements
-	open map[string]*acceptedConn // by token
+	open map[string]*acceptedConn // by the token of the newest call
 }
 
 // An acceptedConn is the server's end of a connection.
 type acceptedConn struct {
 	*conn
-	ended  <-chan struct{} // closed when all its calls are to end
+	ended  chan struct{} // closed when all its calls are to end
 	newest *call
 }
 
 // serve handles one call. The stream ends when it returns.
 func (l *listener) serve(_ any, s grpc.ServerStream) error {
-	call := newCall(s)
+	call := newCall(s, rand.Text())
 	var c *acceptedConn
 	var err error
 	if tokens := metadata.ValueFromIncomingContext(s.Context(), tokenKey); len(tokens) > 0 {
@@ -101,17 +101,10 @@ func (l *listener) begin(ctx context.Context, first *call) (*acceptedConn, error
 		remote = cmp.Or(p.Addr, remote)
 	}
 
-	token := rand.Text()
-	ended := make(chan struct{})
-	end := func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		delete(l.open, token)
-		close(ended)
-	}
-	c := &acceptedConn{conn: newConn(local, remote, end), ended: ended, newest: first}
+	c := &acceptedConn{ended: make(chan struct{}), newest: first}
+	c.conn = newConn(local, remote, func() { l.end(c) })
 	l.mu.Lock()
-	l.open[token] = c
+	l.open[first.token] = c
 	l.mu.Unlock()
 
 	select {
@@ -124,7 +117,7 @@ func (l *listener) begin(ctx context.Context, first *call) (*acceptedConn, error
 		return nil, status.FromContextError(ctx.Err()).Err()
 	}
 
-	_ = first.SendMsg(wrapperspb.Bytes([]byte(token))) // If the stream is broken, receive reports it.
+	first.confirm()
 	go c.receive(first)
 	go func() {
 		defer c.abort()
@@ -133,25 +126,38 @@ func (l *listener) begin(ctx context.Context, first *call) (*acceptedConn, error
 	return c, nil
 }
 
-// resume moves the connection with the given token to a new call, even if the listener is closed.
+// resume moves the connection whose newest call has the given token to next, even if the listener is closed.
 func (l *listener) resume(next *call, token string) (*acceptedConn, error) {
 	l.mu.Lock()
 	c := l.open[token]
-	l.mu.Unlock()
 	if c == nil {
+		l.mu.Unlock()
 		return nil, status.Error(codes.NotFound, "this server does not have the connection that the call continues")
 	}
 
-	// The confirmation must precede the connection's data.
-	if err := next.SendMsg(wrapperspb.Bytes([]byte(token))); err != nil {
-		return nil, err
-	}
+	previous := c.newest
+	c.newest = next
+	delete(l.open, token)
+	l.open[next.token] = c
+	l.mu.Unlock()
 
+	// The confirmation must precede the connection's data.
+	next.confirm()
+	c.replace(previous, next)
+	return c, nil
+}
+
+// end makes all calls of a connection end.
+func (l *listener) end(c *acceptedConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c.replace(c.newest, next)
-	c.newest = next
-	return c, nil
+	delete(l.open, c.newest.token)
+	close(c.ended)
+}
+
+// confirm sends the server's first message on a call. If the stream is broken, conn.receive reports that.
+func (s *call) confirm() {
+	_ = s.SendMsg(wrapperspb.Bytes([]byte(s.token)))
 }
 
 func (l *listener) Accept() (net.Conn, error) {
