@@ -64,7 +64,7 @@
 //   - M1: Raft's safety is unaffected. The core delays and drops messages, injects MsgTimeoutNow,
 //     passes on commit indexes, and sends only a leader's appends and heartbeats before their Ready
 //     is stored.
-//   - M2: A proposal is committed at most once.
+//   - M2: A proposal is committed at most once, and not after a later one of the same host and class.
 //   - M3: A group in which a majority of the voters reach each other elects a leader and commits.
 //   - M4: An election takes at most 1 + f campaigns if f nominees fail, provided that a campaign
 //     takes less than the attempt timeout. That timeout grows with the duration of the voters' batches.

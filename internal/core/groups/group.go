@@ -121,10 +121,10 @@ func (c *Core) newGroup(id ID, rc raft.Config) (*group, error) {
 
 	if g.lastIndex == 0 && g.term > 0 {
 		// The replica needs a snapshot of a later term (see step), so it makes the group leave this one.
-		// Raft adopts the term of any message, and a replica without a configuration cannot campaign.
+		// Raft adopts the term of any message, and this one has no other effect.
 		g.forgottenTerm = g.term
 		g.term++
-		m := &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &rc.ID, To: &rc.ID, Term: new(g.term)}
+		m := &raftpb.Message{Type: raftpb.MsgForgetLeader.Enum(), From: &rc.ID, To: &rc.ID, Term: new(g.term)}
 		err = g.node.Step(m)
 	}
 	return g, err

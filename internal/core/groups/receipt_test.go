@@ -2,6 +2,7 @@ package groups
 
 import (
 	"bytes"
+	"fmt"
 	"testing"
 	"time"
 
@@ -79,4 +80,28 @@ func TestProposalThatRaftDropsDuringTransferIsSentAgain(t *testing.T) {
 	c.wantApplied(1)
 	c.run(3 * time.Second)
 	c.wantApplied(1, "a")
+}
+
+func TestProposalsKeepTheirOrderAcrossChangeOfLeader(t *testing.T) {
+	c := newCluster(t, 1)
+	leader, follower := c.roles(1)
+	successor := 6 - leader - follower
+	for _, h := range c.hosts {
+		h.batchTime = 10 * time.Millisecond
+	}
+
+	// The leader refuses the proposals that arrive during the transfer.
+	c.must(c.hosts[leader].TransferLeadership(c.now, 1, successor))
+	var want []string
+	for i := range 30 {
+		want = append(want, fmt.Sprint(i))
+		c.propose(follower, 1, want[i])
+		c.run(5 * time.Millisecond)
+	}
+
+	c.run(time.Second)
+	c.wantApplied(1, want...)
+	if c.hosts[follower].Stats().Retries == 0 {
+		t.Error("no proposal was retried")
+	}
 }

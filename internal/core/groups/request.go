@@ -28,6 +28,8 @@ import (
 //     no equal entry of the attempt's term before it. Terms never decrease along a log, so the old
 //     attempt can no longer be committed. If a snapshot may contain the attempt, it is abandoned.
 //
+// Later proposals wait for that decision, so a host's proposals of one class are committed in order.
+//
 // Entries are recognized by their contents. An equal entry from elsewhere can hide the loss of an
 // attempt, but cannot cause a second one.
 
@@ -326,18 +328,25 @@ func (c *Core) sendProposals(g *group, q *requests, repeat bool) {
 	leads := g.lead == c.cfg.Self
 	inquires := false
 	var after [classes]uint64
+	var undecided [classes]bool      // the outcome of an attempt in an earlier term is not known yet
 	local := make([]*attempt, 0, 16) // normal entries for this replica, which raft appends in one step
 	for i := range q.proposals {
 		p := &q.proposals[i]
 		a := &p.attempt
 		fresh := a.term == 0
+		if fresh && undecided[a.class()] {
+			// The proposal must not overtake one that may be retried. Try again when the group next runs.
+			q.unsent = true
+			continue
+		}
 		if fresh {
 			a.term = q.term
 			a.serial = c.nextSerial()
 			p.sentAt = 0
 		}
 		if a.term != q.term {
-			continue // Its outcome in the old term is not known yet.
+			undecided[a.class()] = true
+			continue
 		}
 
 		// The chain is built anew each time, so that the leader does not wait for an expired attempt.
