@@ -44,8 +44,12 @@ type SnapshotStreamer interface {
 	// of the program's choice, such as that of a temporary file, which must differ from the names of all
 	// other saved snapshots. The name never leaves this member.
 	//
-	// data returns an error other than io.EOF if the transfer fails. If SaveSnapshot returns an error, it
-	// must leave nothing behind. The leader then tries again.
+	// The snapshot must be durable before the program advances the Ready that installs it. It is best to
+	// sync it here, where that delays nothing else.
+	//
+	// data returns an error other than io.EOF if the transfer fails, which may happen if SaveSnapshot reads
+	// less than 64 KiB in 15s. If SaveSnapshot returns an error, it must leave nothing behind. The leader
+	// then tries again.
 	SaveSnapshot(ctx context.Context, meta *raftpb.SnapshotMetadata, data io.Reader) (name []byte, err error)
 
 	// DiscardSnapshot deletes a saved snapshot that will not appear in a Ready.

@@ -21,7 +21,8 @@
 //  5. Before a linearizable read, call [Host.ReadIndex], wait for its ReadState, and wait until that
 //     index is applied.
 //  6. After a restart, call [Host.AddGroup] for every stored replica, with raft.Config.Applied. Keep
-//     the directory Config.Dir for as long as the logs.
+//     the directory Config.Dir for as long as the logs. The storage's InitialState must include every
+//     configuration change up to that index, or the replica may tell a member that it has been removed.
 //  7. Make each raft.Storage safe for concurrent use, and keep its methods other than Snapshot fast.
 //     The goroutine that calls them serves all groups and sends the host's heartbeats. Do not call the
 //     Host from any method of a storage, or while holding a lock that one needs.
@@ -38,8 +39,9 @@
 //     no usable leader for 0.4s, or for up to Config.StallAfter if batches are slow. A leader that has
 //     lost its majority is then reported as a follower. It may resume in the same term. Requests wait
 //     for a leader in any case.
-//   - Removed says that the host is no longer a member, even if it was down during the change. The
-//     replica must have a log, and must reach a voter that it knows and that is still a member.
+//   - Removed says that a committed configuration excludes the host, even if it was down during the change.
+//     The replica must have a log, and must reach a voter that it knows and that is still a member. If
+//     the host has been added again and the replica has not heard of that, replace it with an empty one.
 //   - SnapshotNeeded asks for a newer snapshot, because a new or returning replica would refuse the
 //     stored one.
 //   - UnknownFrom reports a message for a group that the host lacks, if Config.ReportUnknownGroups is set.

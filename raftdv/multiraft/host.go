@@ -40,7 +40,8 @@ type Ready struct {
 	Err error
 	// Removed means that the host has been removed from the group, which the replica may never see in its
 	// log. The program should call RemoveGroup. Removed may be reported again, and is not reported for a
-	// replica whose log is empty.
+	// replica whose log is empty. A later change, of which the replica has not heard, may have added the
+	// host again.
 	Removed bool
 	// SnapshotNeeded means that a follower needs a snapshot, but would refuse the one that the group's
 	// storage returns. The program should take a snapshot after it has applied this Ready. The request
@@ -407,6 +408,7 @@ var errNoBatch = errors.New("multiraft: Advance was called without a batch: call
 // Config.RetryTimeout if there is none. Canceling ctx after Propose has returned has no effect. The
 // entry is committed at most once, possibly after the deadline. The host recognizes an entry by its
 // data, so the loss of a proposal may go unnoticed if an equal one is committed at the same time.
+// A proposal is not committed after one that this host's replica has accepted later.
 //
 // If the replica was added with DisableProposalForwarding, the proposal is neither forwarded nor retried.
 // Propose then returns raft.ErrProposalDropped unless this replica leads and has appended the entry.
