@@ -112,7 +112,7 @@ func TestAnyMajorityOfTheVotersRestartsTheGroup(t *testing.T) {
 
 // Members 1 and 2 have a message that member 3 lacks. Member 2 loses its disk, regains its vote, and
 // restarts before it has the log again. Together with member 3 it is then a majority without the message.
-func TestGroupDoesNotRestartFromStaleLogs(t *testing.T) {
+func TestStaleLogsDoNotRestartTheGroup(t *testing.T) {
 	run := func(plant func(*host)) scenario {
 		s := newScenarioWithMode(t, 3, modeDurable)
 		s.kill(3)
@@ -147,7 +147,7 @@ func TestGroupDoesNotRestartFromStaleLogs(t *testing.T) {
 	}
 }
 
-func TestGroupCommitsWhileAMemberCatchesUp(t *testing.T) {
+func TestCommitsContinueWhileAMemberCatchesUp(t *testing.T) {
 	s := newScenarioWithMode(t, 3, modeDurable)
 	s.kill(3)
 	s.sendFor(1, time.Second)

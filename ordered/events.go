@@ -83,7 +83,7 @@ func (s *queueStatus) add(e *Event, n int) (drained bool) {
 type eventQueue struct {
 	mu        sync.Mutex
 	list      []Event
-	storage []Event // the array of list, from its start
+	storage   []Event // the array of list, from its start
 	limit     int
 	counts    queueStatus
 	closed    error         // why the queue was closed, or nil

@@ -90,7 +90,7 @@ func TestOneBigMessageDoesNotExcludeASlowReceiver(t *testing.T) {
 	})
 }
 
-func TestSendWaitsForAViewAndSaysWhyItTimedOut(t *testing.T) {
+func TestGroupSendWaitsForAViewAndSaysWhyItTimedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		first := openCounter(p, 1, nil)
@@ -125,7 +125,7 @@ func TestSendWaitsForAViewAndSaysWhyItTimedOut(t *testing.T) {
 }
 
 // Member 1 stops first, so its state is stale. It is the first to return.
-func TestTotalRestartKeepsNewestState(t *testing.T) {
+func TestGroupTotalRestartKeepsNewestState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { testTotalRestartKeepsNewestState(t, inMemory) })
 }
 
@@ -167,7 +167,7 @@ func testTotalRestartKeepsNewestState(t *testing.T, fabricName string) {
 	}
 }
 
-func TestLogIsTrimmedAtSnapshots(t *testing.T) {
+func TestGroupLogIsTrimmedAtSnapshots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const maxHistory = 50 * entryOverhead
 		p := newTestGroups(t, inMemory, 1)
@@ -290,7 +290,7 @@ func TestMemberWithoutDurableStopsAndTheGroupContinues(t *testing.T) {
 	})
 }
 
-func TestWaitDeliveredWaitsForRestore(t *testing.T) {
+func TestGroupWaitDeliveredWaitsForRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 1)
 		tune := func(cfg *GroupConfig) {
@@ -322,7 +322,7 @@ func TestWaitDeliveredWaitsForRestore(t *testing.T) {
 	})
 }
 
-func TestDirIsLockedAndTiedToItsMember(t *testing.T) {
+func TestGroupDirIsLockedAndTiedToItsMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 2)
 		all := openCounters(p, nil)
@@ -372,7 +372,7 @@ func produceBatch(t *testing.T, producer *counter, n int) {
 	}
 }
 
-func TestLeaveDeliversWhatWasSentProducedAndSealed(t *testing.T) {
+func TestGroupLeaveDeliversWhatWasSentProducedAndSealed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := openCounters(newTestGroups(t, inMemory, 3), nil)
 		produceBatch(t, all[0], 1000)
@@ -388,7 +388,7 @@ func TestLeaveDeliversWhatWasSentProducedAndSealed(t *testing.T) {
 	})
 }
 
-func TestCloseAndLeaveReportUnsentKeyedMessages(t *testing.T) {
+func TestGroupCloseAndLeaveReportUnsentKeyedMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, graceful := range []bool{false, true} {
 			all := openCounters(newTestGroups(t, inMemory, 2), nil)
@@ -409,7 +409,7 @@ func TestCloseAndLeaveReportUnsentKeyedMessages(t *testing.T) {
 }
 
 // Each member leaves as soon as the previous one has been opened again, before that one has the state.
-func TestRollingRestartWithLeaveKeepsVolatileState(t *testing.T) {
+func TestGroupRollingRestartWithLeaveKeepsVolatileState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		all := openCounters(p, nil)
@@ -425,7 +425,7 @@ func TestRollingRestartWithLeaveKeepsVolatileState(t *testing.T) {
 	})
 }
 
-func TestLastMemberToLeaveGivesUpAndReportsTheLostState(t *testing.T) {
+func TestGroupLastMemberToLeaveGivesUpAndReportsTheLostState(t *testing.T) {
 	inBothModes(t, func(t *testing.T, mode mode) {
 		for _, n := range []int{1, 3} {
 			synctest.Test(t, func(t *testing.T) {
@@ -478,7 +478,7 @@ func TestUndeliveredReplyIsNotReportedAsUnsent(t *testing.T) {
 	})
 }
 
-func TestQueryGetsOneStateFromAllMembers(t *testing.T) {
+func TestGroupQueryGetsOneStateFromAllMembers(t *testing.T) {
 	inBothModes(t, func(t *testing.T, mode mode) {
 		synctest.Test(t, func(t *testing.T) {
 			all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *GroupConfig) { cfg.Durable = mode == modeDurable })
@@ -502,7 +502,7 @@ func TestQueryGetsOneStateFromAllMembers(t *testing.T) {
 	})
 }
 
-func TestQueryNamesMembersThatLeaveOrCannotAnswer(t *testing.T) {
+func TestGroupQueryNamesMembersThatLeaveOrCannotAnswer(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer  func(third *counter, released <-chan struct{}) []byte
 		wantErr string

@@ -51,7 +51,7 @@ func (s scenario) isolate(some, others []fabric.MemberID) {
 
 // Two members pause for 0.3 s each, and then the third crashes. Sending their state of 64 MiB would take
 // more than 5 s, so the group survives only if they catch up without it.
-func TestGroupSurvivesTwoPausesAndACrash(t *testing.T) {
+func TestTwoPausesAndACrashDoNotStopTheGroup(t *testing.T) {
 	run := func(t *testing.T, mode mode, maxHistory int64) (s scenario, continued bool) {
 		network := sim.Config{Seed: 1, Medium: sim.Medium{Name: "100 Mbit/s", Rate: 100e6 / 8}}
 		w := newServiceSim(t, 3, network, mode)
