@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -148,13 +149,14 @@ func TestCutPeerStaysInEffectAfterImpostorIsDiscarded(t *testing.T) {
 		// Broadcasts that were already in flight may still arrive.
 		poll.Until(t, "b stops receiving a's rows", func() bool { return !rows() })
 		p := a.dv.peer(b.id)
-		for status := 0; status != http.StatusSwitchingProtocols; {
+		// b dials again at once, and may keep the impostor out or displace it before it is seen.
+		poll.Until(t, "a has seen the impostor", func() bool {
 			a.conns.cut()
-			resp, conn := dialRaw(t, a, b.id, nil, asNewer(b))
-			status = resp.StatusCode
+			_, conn := dialRaw(t, a, b.id, nil, asNewer(b))
 			conn.Close()
-		}
-		poll.Until(t, "a has seen the impostor", func() bool { return p.incarnation() > b.dv.incarnation })
+			synctest.Wait()
+			return p.incarnation() > b.dv.incarnation
+		})
 		b.conns.cut()
 		poll.Until(t, "a has discarded the impostor", func() bool { return p.incarnation() == b.dv.incarnation })
 		poll.Until(t, "b has dialed again", func() bool { return a.dv.isUp(p.id, a.dv.ports.stream().Index) })
