@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -47,8 +48,8 @@ func (m *member) write(value string, size int, timeout time.Duration) bool {
 	}
 
 	applied := func(r *replica) bool {
-		for i := len(r.values) - 1; i >= 0; i-- {
-			if r.values[i] == value {
+		for _, v := range slices.Backward(r.values) {
+			if v == value {
 				return true
 			}
 		}
