@@ -168,6 +168,7 @@ type core struct {
 	output   coreOutput
 
 	reorder       []reorderQueue   // frames of the next view, and frames that cannot be admitted yet
+	spareQueue    []message        // the storage of a queue that has become empty, for the next one
 	full          bool             // whether the application's event queue is full; see setFull
 	allowance     allowance        // what may be admitted while full is true
 	turn          int              // index in reorder of the queue that offerInTurn tried last
@@ -316,7 +317,8 @@ func checkOrdered(class fabric.Class) error {
 
 // emit sends a retained message, as a forwarded frame if it originates from another member.
 func (c *core) emit(to []fabric.MemberID, m *message) {
-	c.emitBody(to, m, appendMessage(nil, m, c.barrier.Self().Member))
+	body := make([]byte, 0, typicalHeader+len(m.body))
+	c.emitBody(to, m, appendMessage(body, m, c.barrier.Self().Member))
 }
 
 // emitBody sends an encoded body in a frame that has the header of m.

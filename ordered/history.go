@@ -11,6 +11,9 @@ import (
 const (
 	// entryOverhead is the approximate memory that an entry needs besides its body, in bytes.
 	entryOverhead = 256
+	// entriesPerAllocation is the number of entries that are allocated together. One of them can keep the
+	// bodies of the others in memory after they have been trimmed.
+	entriesPerAllocation = 32
 	// A history may grow to maxHistoryFactor times MaxHistory for returnGrace after a member has left, so
 	// that a short pause costs no snapshot even at high rates. The same bound applies to the entries of a
 	// durable group that wait for a snapshot.
@@ -101,6 +104,7 @@ func (f footprint) minus(o footprint) footprint {
 type history struct {
 	base    entry // precedes entries; it has no event
 	entries []*entry
+	unused  []entry // memory for the next entries
 }
 
 // last returns the last entry, or the base if there is none.
@@ -147,8 +151,17 @@ func (h *history) size() footprint { return h.last().sum.minus(h.base.sum) }
 
 // append adds a copy of e.
 func (h *history) append(e *Event) {
+	if len(h.unused) == 0 {
+		h.unused = make([]entry, entriesPerAllocation)
+	}
+	next := &h.unused[0]
+	h.unused = h.unused[1:]
+
 	last := h.last()
-	h.entries = append(h.entries, &entry{event: *e, version: last.version.next(e), sum: last.sum.plus(e)})
+	next.event = *e
+	next.version = last.version.next(e)
+	next.sum = last.sum.plus(e)
+	h.entries = append(h.entries, next)
 }
 
 // trim removes the oldest entries, but none after upTo, until the total size is at most limit. Like

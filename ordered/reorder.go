@@ -106,7 +106,8 @@ func (c *core) queueFor(from barrier.Instance, view barrier.ViewID) (*reorderQue
 				ErrWindowFull, from, len(c.reorder))
 		}
 		i = len(c.reorder)
-		c.reorder = append(c.reorder, reorderQueue{from: from, view: view})
+		c.reorder = append(c.reorder, reorderQueue{from: from, view: view, messages: c.spareQueue})
+		c.spareQueue = nil
 	}
 
 	q := &c.reorder[i]
@@ -134,7 +135,13 @@ func (c *core) offer() (progressed bool) {
 		}
 	}
 
-	c.reorder = slices.DeleteFunc(c.reorder, func(q reorderQueue) bool { return len(q.messages) == 0 })
+	c.reorder = slices.DeleteFunc(c.reorder, func(q reorderQueue) bool {
+		if len(q.messages) > 0 {
+			return false
+		}
+		c.spareQueue = q.messages
+		return true
+	})
 	return progressed
 }
 

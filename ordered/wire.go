@@ -34,6 +34,9 @@ const (
 	flagPacket    = 16
 )
 
+// typicalHeader is enough bytes for that header, unless its numbers are very large.
+const typicalHeader = 32
+
 // ErrMalformed is returned for a frame that cannot be decoded.
 var ErrMalformed = errors.New("ordered: malformed frame")
 
