@@ -22,6 +22,7 @@ const (
 	kindProbe              // the sender is waiting for the applications of the listed members
 	kindReport             // the sender has synced its log up to a position; see commit.go
 	kindLeaving            // the sender is about to leave a volatile group
+	kindProgress           // the sender has delivered the entries up to a position; see retention.go
 	kinds
 )
 
@@ -63,7 +64,7 @@ type control struct {
 
 	// at is the position of an archive in kindOffer and kindAbort, where it is zero for a large
 	// message. In kindCommitState it is the position at which the sender computed joiners. In
-	// kindReport it is the position of an entry.
+	// kindReport and kindProgress it is the position of an entry.
 	at position
 
 	announcement announcement // kindJoining

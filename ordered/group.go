@@ -75,8 +75,8 @@ type GroupConfig struct {
 	Durable bool
 	// MaxHistory is the size in bytes of the latest messages that a member with state transfer keeps for
 	// members that return. For two seconds after a member has left, it keeps up to four times as much. A
-	// message counts as its size plus 256 bytes. All but large messages are kept in memory. The default
-	// is 64 MiB.
+	// message counts as its size plus 256 bytes. All but large messages are kept in memory. A volatile
+	// group drops messages earlier once all voters have them. The default is 64 MiB.
 	//
 	// A durable member takes a snapshot and trims its log whenever the log has grown by this size. If it
 	// grows to four times this size before the snapshot is written, the member admits no more frames, so

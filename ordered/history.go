@@ -3,7 +3,6 @@ package ordered
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -14,11 +13,6 @@ const (
 	// entriesPerAllocation is the number of entries that are allocated together. One of them can keep the
 	// bodies of the others in memory after they have been trimmed.
 	entriesPerAllocation = 32
-	// A history may grow to maxHistoryFactor times MaxHistory for returnGrace after a member has left, so
-	// that a short pause costs no snapshot even at high rates. The same bound applies to the entries of a
-	// durable group that wait for a snapshot.
-	maxHistoryFactor = 4
-	returnGrace      = 2 * time.Second
 )
 
 // A position identifies a point in the total order by a view's number and a count of messages in

@@ -229,3 +229,19 @@ func TestHistoryGrowsOnlyBrieflyForAMemberThatHasLeft(t *testing.T) {
 		}
 	})
 }
+
+func TestVolatileHistoryIsShortWhileAllVotersKeepUp(t *testing.T) {
+	w := newServiceSim(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: time.Millisecond}}, modeVolatile)
+	w.cfg.maxHistory = 1000 * entryOverhead
+	s := startScenario(t, w)
+
+	s.sendFor(1, time.Second)
+	if size := s.host(1).history.size().total; size > w.cfg.maxHistory/10 {
+		t.Errorf("the history has %d bytes, want at most a tenth of MaxHistory", size)
+	}
+
+	s.pause(3, 1, 500*time.Millisecond)
+	if s.end(); s.counts["restores"] > 0 {
+		t.Errorf("the pause has cost %d restores, want none", s.counts["restores"])
+	}
+}

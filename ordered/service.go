@@ -68,10 +68,9 @@ type service struct {
 	keyed     keyed
 	queries   []*openQuery
 	departure departure
+	retention retention
 	files     spoolFiles
 
-	// awaitReturnUntil is returnGrace after the latest view that a member has left.
-	awaitReturnUntil time.Duration
 	// readyAt is the last time at which the member could send, or warned that it could not.
 	readyAt time.Duration
 }
@@ -105,6 +104,7 @@ func newService(cfg serviceConfig, e *Endpoint, stored *storedLog) *service {
 	s := &service{cfg: cfg, endpoint: e}
 	s.files = spoolFiles{out: &s.out, shared: map[string]int{}}
 	s.keyed = keyed{open: map[string]*openKey{}, sealed: map[string]bool{}, unsealed: map[string]bool{}}
+	s.retention.progress = map[fabric.MemberID]position{}
 	s.commits.delayedSince = never
 	s.state.announced = true
 	s.readyAt = e.now.Mono
@@ -195,6 +195,7 @@ func (s *service) sendControls() {
 	}
 	s.sendAnnouncement()
 	s.sendReport()
+	s.sendProgress()
 }
 
 // order sends an agreed control message, and reports whether that was possible.
@@ -392,6 +393,8 @@ func (s *service) apply(e *Event) bool {
 		s.applyAbort(e, c)
 	case kindJoining:
 		s.applyJoining(e, c.announcement)
+	case kindProgress:
+		s.applyProgress(e.From.Member, c.at)
 	case kindLeaving:
 		s.applyLeaving(e.From)
 	case kindProbe:
@@ -408,6 +411,7 @@ func (s *service) apply(e *Event) bool {
 // take it yet.
 func (s *service) deliver(e *Event) {
 	s.state.last = s.state.last.next(e)
+	s.retention.unannounced = s.retention.unannounced.plus(e)
 	if e.From == s.self {
 		s.acknowledge(e)
 	}
@@ -428,23 +432,6 @@ func (s *service) accept(e *Event) {
 		s.history.append(e)
 	}
 	s.emit(e)
-}
-
-// historyLimit returns how many bytes of entries the member keeps at present.
-func (s *service) historyLimit() int64 {
-	if s.now.Mono < s.awaitReturnUntil {
-		return maxHistoryFactor * s.cfg.maxHistory
-	}
-	return s.cfg.maxHistory
-}
-
-// trimHistory drops the oldest entries.
-func (s *service) trimHistory() {
-	if s.log != nil {
-		s.log.trim(s.historyLimit())
-		return
-	}
-	s.files.release(s.history.trim(s.historyLimit(), s.history.last().version.at)...)
 }
 
 // emit queues an event for the application, which then owns the reference to its file.

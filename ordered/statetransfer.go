@@ -109,7 +109,7 @@ func (s *service) continueInto(e *Event, previous *barrier.View) {
 
 	hasLeft := func(m barrier.Instance) bool { return !slices.Contains(s.view.Members, m) }
 	if slices.ContainsFunc(previous.Members, hasLeft) {
-		s.awaitReturnUntil = s.now.Mono + returnGrace
+		s.retention.graceUntil = s.now.Mono + returnGrace
 	}
 
 	s.backlog.add(e)
