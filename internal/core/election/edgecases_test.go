@@ -3,6 +3,7 @@ package election
 import (
 	"errors"
 	"math"
+	"slices"
 	"testing"
 	"time"
 
@@ -462,5 +463,29 @@ func TestMemberThatDoesNotKnowItsTermIgnoresAnnouncedLeaders(t *testing.T) {
 	a.Receive(2*ms, msg(raftpb.MsgHeartbeat, 1, 2, 5))
 	if a.leader.claim != (claim{5, 1, claimLead}) && !errors.Is(err, ErrRow) {
 		t.Errorf("member 1 leads term 5, but member 2 still believes that the leader or candidate is %+v", a.leader.claim)
+	}
+}
+
+// Raft keeps its random timeout while it is a pre-candidate, so two members can time out in step forever.
+// Member 2 cannot win, because it does not know that member 3 is a voter, and always begins just before it.
+func TestMemberThatHearsNoMajorityReleasesPreVoteAfterItsOwn(t *testing.T) {
+	b := newTestCluster(t, On, voters(1, 2, 4), 2)
+	b.lead(1, 5)
+	b.advance(5 * time.Second)
+
+	a := b.arbiters[0]
+	a.Sent(b.now, []*raftpb.Message{msg(raftpb.MsgPreVote, 2, 1, 6), msg(raftpb.MsgPreVote, 2, 4, 6)})
+	b.advance(3 * ms)
+
+	rival := msg(raftpb.MsgPreVote, 3, 2, 6)
+	rival.LogTerm = new(uint64(5))
+	rival.Index = new(uint64(12))
+	if v := a.Receive(b.now, rival); v != Hold {
+		t.Fatalf("the verdict for a rival's pre-vote is %v, want Hold", v)
+	}
+
+	b.advance(a.cfg.Hold)
+	if !slices.Contains(b.out[0].Release, rival) {
+		t.Error("the pre-vote was dropped in favor of a leader that the member does not hear")
 	}
 }

@@ -369,9 +369,10 @@ func (g *gate) staysHeldBack(h *heldMessage) bool {
 	}
 
 	// A campaign that competed with the winner may have a higher term than the new leader, which a
-	// majority does not follow yet.
+	// majority does not follow yet. A member that hears no majority suspects nobody, so it may trust a
+	// leader that is long gone. It lets pre-votes pass, as it does when they arrive.
 	if h.reason == holdElection {
-		return g.detector.trustsLeader()
+		return g.detector.trustsLeader() && (!isPreVote || g.roster.hearsMajority())
 	}
 
 	// A pre-vote against a healthy leader stays held once that leader is lost. Members would release
