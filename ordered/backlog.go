@@ -24,7 +24,7 @@ const (
 )
 
 // A backlog keeps ordered events, mostly on disk, while the application cannot take them because of
-// a state transfer. The group therefore does not wait for a joiner or a donor. At other times,
+// a state transfer. The group therefore need not stop for a joiner or a donor. At other times,
 // events pass through it without delay.
 type backlog struct {
 	segmentBytes int

@@ -201,7 +201,7 @@ func (s *service) logSnapshotWritten(now Instant, taken snapshot, err error) {
 }
 
 // checkDisk withdraws the local member from the view while one write keeps it behind a majority for
-// longer than StallAfter. If all disks are slow, no member withdraws.
+// longer than StallAfter. If all disks are equally slow, no member that has caught up withdraws.
 func (s *service) checkDisk() {
 	c := &s.commits
 	l := s.log

@@ -64,7 +64,7 @@ type control struct {
 
 	// at is the position of an archive in kindOffer and kindAbort, where it is zero for a large
 	// message. In kindCommitState it is the position at which the sender computed joiners. In
-	// kindReport and kindProgress it is the position of an entry.
+	// kindReport, kindProgress and kindLeaving it is the position of an entry.
 	at position
 
 	announcement announcement // kindJoining

@@ -245,3 +245,63 @@ func TestVolatileHistoryIsShortWhileAllVotersKeepUp(t *testing.T) {
 		t.Errorf("the pause has cost %d restores, want none", s.counts["restores"])
 	}
 }
+
+// Syncing the state takes the joiner longer than StallAfter, while the senders keep the window full.
+func TestJoinerIsNotExcludedWhileItsDownloadPauses(t *testing.T) {
+	s := newScenario(t, 3)
+	s.restart(3)
+	joiner := s.host(3)
+	s.after = func(h *host, out *serviceOutput) {
+		isLast := func(op *diskOp) bool { return op.kind == diskAppend && op.last }
+		if i := slices.IndexFunc(out.disk, isLast); h == joiner && i >= 0 {
+			op := out.disk[i]
+			out.disk = slices.Delete(out.disk, i, i+1)
+			h.later(2*time.Second, func() {
+				op.err = h.perform(op)
+				h.diskDone(h.instant(), op)
+			})
+		}
+	}
+
+	s.wait("the transfer has begun", func() bool { return len(joiner.downloads) > 0 })
+	s.until(3*time.Second, func() bool {
+		s.host(2).send(s.host(2).instant(), fabric.ClassAgreed, make([]byte, 1<<10))
+		s.host(2).act()
+		return !joiner.state.joining
+	})
+	if number := s.host(1).view.Number; joiner.state.joining || number != 2 {
+		t.Errorf("joining: %v in view %d, want the state to arrive in view 2", joiner.state.joining, number)
+	}
+}
+
+// Member 1 has the only state and begins to leave when member 2 joins. Member 2 leaves too, at any point of
+// the transfer.
+func TestTwoLeaversNeverCountOnEachOther(t *testing.T) {
+	for delay := time.Duration(0); delay < 60*time.Millisecond; delay += 4 * time.Millisecond {
+		s := newScenario(t, 3)
+		s.stateSize = 0
+		s.kill(3)
+		s.write(1)
+
+		leaving := map[fabric.MemberID]bool{}
+		finished := map[fabric.MemberID]bool{}
+		s.before = func(h *host) {
+			if leaving[h.id] && !finished[h.id] && h.service != nil {
+				finished[h.id] = h.checkFinished() == nil
+			}
+		}
+
+		s.kill(2)
+		s.net.Advance(100 * time.Millisecond)
+		s.start(2)
+		s.wait("member 2 is joining", func() bool { return s.host(2).view != nil })
+		leaving[1] = true
+		s.net.Advance(delay)
+		leaving[2] = true
+		s.net.Advance(time.Second)
+
+		if finished[1] == finished[2] {
+			t.Errorf("after %v, the members %v have finished, want exactly one", delay, finished)
+		}
+	}
+}

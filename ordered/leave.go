@@ -27,14 +27,15 @@ var errLeaving = fmt.Errorf("%w: Leave has been called", ErrClosed)
 //   - all tickets have completed,
 //   - the other members have received everything that the member has produced and sealed,
 //   - the member is not sending the state to a joiner, and
-//   - in a volatile group with state transfer, a member that is not leaving has the state.
+//   - in a volatile group with state transfer, another member has the state, and has not begun to
+//     leave before this one.
 //
 // The application must keep calling Receive meanwhile. The member remains a voter; see SetConfig.
 //
-// Leave gives up when ctx is done, or when the member has been cut off from a majority for
-// Endpoint.StallAfter, as the last one is if all members leave. It then closes the group anyway, and
-// returns an error that says what was unfinished and may wrap ErrLastCopy, ErrUnsent or the context's
-// error.
+// Leave gives up when ctx is done, or when the member has been unable to take part in a view for
+// Endpoint.StallAfter, because it hears no majority or is stalled itself. That is the case for the last
+// one if all members leave. It then closes the group anyway, and returns an error that says what was
+// unfinished and may wrap ErrLastCopy, ErrUnsent or the context's error.
 func (g *Group) Leave(ctx context.Context) error {
 	var unfinished error
 	err := g.await(ctx, &g.blockedCalls, func(Instant) error {
@@ -70,13 +71,29 @@ func (g *Group) checkFinished() error {
 // departure is the part of a service that implements Group.Leave.
 type departure struct {
 	begun bool
-	// sentBy is the local instance that has ordered kindLeaving, and leavers lists the members of the view
-	// whose kindLeaving has been delivered. Of several members that leave at once, the last one thus knows
-	// that it is.
-	sentBy  barrier.Instance
-	leavers []barrier.Instance
+
+	// leavers lists the members of the view whose kindLeaving has been delivered, by their latest one. Of
+	// several members that leave at once, the last one thus knows that it is.
+	leavers []leaver
+	// sent describes the local member's latest kindLeaving, and seq is its sequence number.
+	sent      leaveNotice
+	seq       uint64
+	delivered bool
+
 	// connectedAt is the last time at which the member could hear a majority of the voters.
 	connectedAt time.Duration
+}
+
+type leaver struct {
+	instance barrier.Instance
+	isJoiner bool // A joiner leaves without looking for a successor.
+}
+
+// A leaveNotice describes when a kindLeaving was sent. It is repeated in each view, because new members
+// have not seen it, and when a joiner has become current.
+type leaveNotice struct {
+	view     uint64
+	isJoiner bool
 }
 
 // checkFinished returns an error while other members depend on the local one.
@@ -103,43 +120,64 @@ func (s *service) handOver() bool {
 		return !hasOldState || !isVoter
 	}
 
-	// A joiner announces it too, because its donor may already count on it.
+	// A joiner announces it too, because its donor may already count on it. The message is safe, so that a
+	// member that has stopped cannot remain in the view when it is delivered.
 	d := &s.departure
-	if d.sentBy != s.self && s.order(control{kind: kindLeaving}) {
-		d.sentBy = s.self
+	notice := leaveNotice{view: s.view.Number, isJoiner: s.state.joining}
+	if d.sent != notice {
+		c := control{kind: kindLeaving}
+		if !notice.isJoiner {
+			c.at = s.state.last.at
+		}
+
+		d.delivered = false
+		if seq, sent := s.orderAs(fabric.ClassSafe, c); sent {
+			d.sent = notice
+			d.seq = seq
+		}
 	}
-	if s.state.joining {
-		return !hasOldState && slices.Contains(d.leavers, s.self)
+
+	switch {
+	case !d.delivered:
+		return false
+	case notice.isJoiner:
+		return !hasOldState
 	}
 	return s.hasSuccessor()
 }
 
-// hasSuccessor reports whether another member has the state, and knows that the local one leaves before it.
+// hasSuccessor reports whether another member has the state, and will find that the local one has left
+// before it.
 func (s *service) hasSuccessor() bool {
 	leavers := s.departure.leavers
-	own := slices.Index(leavers, s.self)
-	if own < 0 {
-		return false
+	indexOf := func(m barrier.Instance) int {
+		return slices.IndexFunc(leavers, func(l leaver) bool { return l.instance == m })
 	}
 
 	return slices.ContainsFunc(s.view.Members, func(m barrier.Instance) bool {
-		return !slices.Contains(leavers[:own+1], m) && !isJoiner(s.state.joiners, m.Member)
+		i := indexOf(m)
+		mayHaveLeft := i >= 0 && (i <= indexOf(s.self) || leavers[i].isJoiner)
+		return !mayHaveLeft && !isJoiner(s.state.joiners, m.Member)
 	})
 }
 
-// applyLeaving records that a member of the view is about to leave.
-func (s *service) applyLeaving(from barrier.Instance) {
+// applyLeaving processes the kindLeaving e, whose position is zero if its sender was a joiner.
+func (s *service) applyLeaving(e *Event, at position) {
 	d := &s.departure
-	d.leavers = slices.DeleteFunc(d.leavers, func(m barrier.Instance) bool {
-		return m == from || !slices.Contains(s.view.Members, m)
+	d.leavers = slices.DeleteFunc(d.leavers, func(l leaver) bool {
+		return l.instance == e.From || !slices.Contains(s.view.Members, l.instance)
 	})
-	d.leavers = append(d.leavers, from)
+	d.leavers = append(d.leavers, leaver{instance: e.From, isJoiner: at.isZero()})
+
+	if e.From == s.self && e.Seq == d.seq {
+		d.delivered = true
+	}
 }
 
 // isAlone reports whether waiting for other members is pointless.
 func (s *service) isAlone() bool {
 	isOnlyVoter := slices.Equal(s.endpoint.core.barrier.Voters(), []fabric.MemberID{s.endpoint.cfg.Self})
-	if isOnlyVoter && slices.Contains(s.departure.leavers, s.self) {
+	if isOnlyVoter && s.departure.delivered {
 		return true
 	}
 	return s.now.Mono-s.departure.connectedAt >= s.endpoint.cfg.StallAfter

@@ -44,9 +44,10 @@ type service struct {
 	scratch      []byte
 	failure      error // why the member cannot continue; the caller must then stop it
 
-	queue      queueStatus
-	downloaded int64     // bytes of an archive that have arrived since the last call of setQueue
-	allowance  allowance // what the application may send although its queue is full
+	queue        queueStatus
+	downloaded   int64         // bytes of an archive that have arrived since the last call of setQueue
+	downloadedAt time.Duration // when the latest of them arrived
+	allowance    allowance     // what the application may send although its queue is full
 	// receivedAt is the last time at which the application took an event, had none to take, or was
 	// running a callback. blocking means that it has stopped receiving and that a producer is waiting.
 	receivedAt time.Duration
@@ -396,7 +397,7 @@ func (s *service) apply(e *Event) bool {
 	case kindProgress:
 		s.applyProgress(e.From.Member, c.at)
 	case kindLeaving:
-		s.applyLeaving(e.From)
+		s.applyLeaving(e, c.at)
 	case kindProbe:
 		s.applyProbe(c)
 	case kindReport:
@@ -453,7 +454,7 @@ func (s *service) canReleaseBacklog() bool {
 // runBacklog passes delayed events on as far as there is space.
 func (s *service) runBacklog() {
 	b := &s.backlog
-	b.downloading = slices.ContainsFunc(s.downloads, func(t *download) bool { return t.isArchive() && !t.finished() })
+	b.downloading = s.isDownloading()
 	b.updateAllowance()
 	if s.canReleaseBacklog() {
 		b.release()

@@ -1,5 +1,7 @@
 package ordered
 
+import "slices"
+
 // While a member has no space for more events, it admits frames in proportion to the events that its
 // application receives. Its rows therefore show progress for exactly as long as the application makes
 // progress, and the senders' windows advance at the application's pace.
@@ -84,6 +86,20 @@ func (s *service) throttle(received int64) {
 func (s *service) noteDownloaded(bytes int64) {
 	s.downloaded += bytes
 	s.backlog.allowance += bytes
+	if bytes > 0 {
+		s.downloadedAt = s.now.Mono
+	}
+}
+
+// downloadPauses is the fraction of StallAfter for which a pause in a download may hold the group up.
+const downloadPauses = 4
+
+// isDownloading reports whether an archive is arriving. A download that has paused, for example for a
+// sync, earns no allowance, and the member would be excluded if it kept holding frames back.
+func (s *service) isDownloading() bool {
+	isUnfinished := func(t *download) bool { return t.isArchive() && !t.finished() }
+	isRecent := s.now.Mono-s.downloadedAt < s.endpoint.cfg.StallAfter/downloadPauses
+	return isRecent && slices.ContainsFunc(s.downloads, isUnfinished)
 }
 
 // checkSpace returns ErrWindowFull if the application has no space for a message of its own member.

@@ -474,12 +474,10 @@ func TestMemberThatHearsNoMajorityReleasesPreVoteAfterItsOwn(t *testing.T) {
 	b.advance(5 * time.Second)
 
 	a := b.arbiters[0]
-	a.Sent(b.now, []*raftpb.Message{msg(raftpb.MsgPreVote, 2, 1, 6), msg(raftpb.MsgPreVote, 2, 4, 6)})
+	a.Sent(b.now, []*raftpb.Message{preVote(2, 1, 6), preVote(2, 4, 6)})
 	b.advance(3 * ms)
 
-	rival := msg(raftpb.MsgPreVote, 3, 2, 6)
-	rival.LogTerm = new(uint64(5))
-	rival.Index = new(uint64(12))
+	rival := preVote(3, 2, 6) // It names the same last entry.
 	if v := a.Receive(b.now, rival); v != Hold {
 		t.Fatalf("the verdict for a rival's pre-vote is %v, want Hold", v)
 	}

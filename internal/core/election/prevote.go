@@ -43,7 +43,12 @@ func (v *preVotes) note(m *raftpb.Message) {
 // beginOwn records a pre-vote of the local raft that may go ahead.
 func (v *preVotes) beginOwn(m *raftpb.Message) {
 	v.ignoreGrants = false
-	v.note(m)
+
+	// The pre-vote of a member that hears no majority is hopeless, and must not outrank that of a member
+	// with a newer configuration.
+	if v.roster.hearsMajority() {
+		v.note(m)
+	}
 }
 
 // supersedeOwn records that an election has taken the place of the local raft's pre-vote.
