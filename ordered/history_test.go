@@ -267,10 +267,10 @@ func TestJoinerIsNotExcludedWhileItsDownloadPauses(t *testing.T) {
 	s.until(3*time.Second, func() bool {
 		s.host(2).send(s.host(2).instant(), fabric.ClassAgreed, make([]byte, 1<<10))
 		s.host(2).act()
-		return !joiner.state.joining
+		return joiner.state.restores > 0
 	})
-	if number := s.host(1).view.Number; joiner.state.joining || number != 2 {
-		t.Errorf("joining: %v in view %d, want the state to arrive in view 2", joiner.state.joining, number)
+	if number := s.host(1).view.Number; joiner.state.restores == 0 || number != 2 {
+		t.Errorf("%d restores in view %d, want the state to arrive in view 2", joiner.state.restores, number)
 	}
 }
 
