@@ -29,9 +29,12 @@ func (a *archive) files() []string {
 	return files
 }
 
+// A fileCopier writes the contents of a file of the spool.
+type fileCopier func(io.Writer, spoolFile) error
+
 // write writes the file of the archive to w, and returns the size of its index. state, unless it is
-// nil, writes a new snapshot. copyFile copies a file of the spool.
-func (a *archive) write(w io.Writer, state func(io.Writer) error, copyFile func(io.Writer, spoolFile) error) (int64, error) {
+// nil, writes a new snapshot.
+func (a *archive) write(w io.Writer, state func(io.Writer) error, copyFile fileCopier) (int64, error) {
 	out := &countingWriter{w: w}
 	var err error
 	switch {

@@ -534,10 +534,10 @@ func (g *Group) WaitDelivered(ctx context.Context, t fabric.Timestamp) error {
 	return g.events.waitPassed(ctx, t)
 }
 
-// SetConfig changes the voters, starting with the next view. The epoch must exceed that of the
-// current view's configuration; repeating an earlier change has no effect. Every member should make the same call, for example on delivery of
-// an agreed message that announces the change. With state transfer, a member that has the state
-// refuses a configuration that would remove all such members.
+// SetConfig changes the voters, starting with the next view. The epoch must exceed that of the current
+// view's configuration; repeating an earlier change has no effect. Every member should make the same
+// call, for example on delivery of an agreed message that announces the change. With state transfer, a
+// member that has the state refuses a configuration that would remove all such members.
 //
 // A durable group adds or removes one voter at a time, and the epoch must be the next one. Its members
 // fail with barrier.ErrWedged until the group has committed a view with the current voters. Retry then.
@@ -557,9 +557,10 @@ func (g *Group) State() GroupState {
 	return s
 }
 
-// WaitReady blocks until the local instance belongs to the view and no view change is in progress,
-// so that it can send. With state transfer, it also waits until the group's state has arrived, which
-// requires the members to call Receive. It does not wait until the application has received that state.
+// WaitReady blocks until the local instance belongs to the view and no view change is in progress, so
+// that it can send. With state transfer, it also waits until the group's state has arrived, which
+// requires the members to call Receive. It does not wait until the application has received that
+// state.
 func (g *Group) WaitReady(ctx context.Context) error {
 	for {
 		// Get the channel before reading the state, so that no change in between is missed.

@@ -48,12 +48,11 @@ type largeSend struct {
 // set.
 //
 // SendLarge waits for a view like Send, copies r to a file in GroupConfig.Dir, and blocks until every
-// member of the view has a copy.
-// The receivers forward blocks to each other, so this takes little longer than sending one
-// copy. Only then does the message get its position in the order, so other messages never wait for
-// it. The returned ticket has the same meaning as that of Send. Concurrent calls take turns, and
-// also wait for a member that has yet to receive eight earlier large messages. Neither ctx nor Close
-// interrupts a blocked read of r.
+// member of the view has a copy. The receivers forward blocks to each other, so this takes little
+// longer than sending one copy. Only then does the message get its position in the order, so other
+// messages never wait for it. The returned ticket has the same meaning as that of Send. Concurrent
+// calls take turns, and also wait for a member that has yet to receive eight earlier large messages.
+// Neither ctx nor Close interrupts a blocked read of r.
 //
 // If SendLarge fails, no member delivers the message. The error wraps ErrTransfer, ErrClass,
 // ErrClosed, the context's error, the error from r or from the disk, or barrier.ErrNotMember if the

@@ -78,10 +78,11 @@ func (k *Key) validate() error {
 // ordered relative to those of other producers, to ordered messages or to views. They can even
 // precede a joiner's first view, so their effects must be kept out of Snapshot and Restore.
 //
-// Produce returns when the message is queued; use Leave to stop without losing it. It blocks until the member has reached Key.View, and
-// while a consumer is more than Settings.WindowBytes behind, so it should not be called from the
-// goroutine that calls Receive. A consumer that blocks a producer and has stopped receiving is
-// excluded after a few times StallAfter, unless it is running Snapshot or Restore.
+// Produce returns when the message is queued; use Leave to stop without losing it. It blocks until the
+// member has reached Key.View, and while a consumer is more than Settings.WindowBytes behind, so it
+// should not be called from the goroutine that calls Receive. A consumer that blocks a producer and
+// has stopped receiving is excluded after a few times StallAfter, unless it is running Snapshot or
+// Restore.
 //
 // Produce fails with ErrKey, ErrStaleKey, ErrSealed, ErrTooLarge, ErrClosed or the context's error.
 // No consumer then receives the message.

@@ -48,7 +48,7 @@ func (c *Config) durable(ctx context.Context) (measure.Result, error) {
 }
 
 // durableOnce measures a new group of an example.
-func (c *Config) durableOnce(ctx context.Context, kind example.Kind, model slowdisk.Model) (n measure.Numbers, err error) {
+func (c *Config) durableOnce(ctx context.Context, kind example.Kind, disk slowdisk.Model) (n measure.Numbers, err error) {
 	ctx, cancel := context.WithTimeout(ctx, lifetime)
 	defer cancel()
 	dir, err := os.MkdirTemp(c.Dir, "raftdv-bench-")
@@ -57,7 +57,7 @@ func (c *Config) durableOnce(ctx context.Context, kind example.Kind, model slowd
 	}
 	defer os.RemoveAll(dir)
 
-	g, err := example.New(ctx, kind, model, dir)
+	g, err := example.New(ctx, kind, disk, dir)
 	if err != nil {
 		return nil, err
 	}

@@ -51,8 +51,17 @@ type Config struct {
 // Default returns the default settings, without a Command.
 func Default() Config {
 	return Config{
-		Rows: []string{Large, Join, WordCount, Durable}, Fabric: "tcp", MessageMiB: 64, Receivers: 7, RateMbit: 100, StateMiB: 1024, Batches: 500,
-		Disk: "block:1ms", Duration: 2 * time.Second, Trials: 3, Progress: func(string, ...any) {},
+		Rows:       []string{Large, Join, WordCount, Durable},
+		Fabric:     "tcp",
+		MessageMiB: 64,
+		Receivers:  7,
+		RateMbit:   100,
+		StateMiB:   1024,
+		Batches:    500,
+		Disk:       "block:1ms",
+		Duration:   2 * time.Second,
+		Trials:     3,
+		Progress:   func(string, ...any) {},
 	}
 }
 
