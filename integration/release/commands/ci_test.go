@@ -16,7 +16,7 @@ import (
 var (
 	// shellSeparator matches the text that may precede a command in a script or workflow.
 	shellSeparator = regexp.MustCompile(`&&|\|\||\brun: `)
-	testFunction   = regexp.MustCompile(`(?m)^func ((?:Test|Benchmark)\w*)\(`)
+	testFunction   = regexp.MustCompile(`(?m)^func ((?:Test|Benchmark|Example)\w*)\(`)
 	// runAlternatives splits a -run pattern of the form prefix(a|b)suffix.
 	runAlternatives = regexp.MustCompile(`^([^()]*)\(([^()]*)\)([^()]*)$`)
 )
