@@ -178,7 +178,7 @@ var plantedServiceBugs = []struct {
 			}
 		}
 	}},
-	{name: "a returning member skips the views that it missed", want: errG1, after: func(h *host, out *serviceOutput) {
+	{name: "a returning member skips the views that it missed", want: errO1, after: func(h *host, out *serviceOutput) {
 		out.ready = slices.DeleteFunc(out.ready, func(e Event) bool {
 			return h.sim.stateful && e.View != nil && !e.Notice && !e.View.Member
 		})

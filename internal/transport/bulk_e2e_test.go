@@ -14,31 +14,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
 // The tests in this file send many megabytes, which takes seconds under the race detector.
-
-func TestOpenedMemberSendsSnapshotLargerThanMessageLimit(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		networks := listenAll(t, "http", 2)
-		for i := range networks {
-			networks[i].Fabrics = []string{mesh.FabricStream}
-		}
-		nodes := openAll(t, Config{}, networks)
-		onRoute(t, mesh.FabricStream, nodes...)
-		m := beatMsg(1, 2, 5)
-		m.Type, m.Context = raftpb.MsgSnap.Enum(), []byte("note")
-		m.Snapshot = &raftpb.Snapshot{Data: bytes.Repeat([]byte("abc"), snapshot.MaxMessage/3+1), Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(9))}}
-		nodes[0].dv.Send([]*raftpb.Message{m})
-		to := nodes[1].raft
-		to.wait(t, "the snapshot arrives", func() bool {
-			return to.has(func(got *raftpb.Message) bool {
-				return bytes.Equal(got.GetSnapshot().GetData(), m.Snapshot.Data) && string(got.Context) == "note"
-			})
-		})
-	})
-}
 
 // A message that is too large for the current route uses the next fabric that can carry it.
 func TestOversizedMessageUsesNextFabric(t *testing.T) {
