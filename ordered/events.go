@@ -280,10 +280,11 @@ func (q *eventQueue) hasPassed(t fabric.Timestamp) (again <-chan struct{}, err e
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
+	isQueued := !q.discarded && !q.passed.Before(t)
 	switch {
 	case !q.joined.IsZero() && !q.joined.Before(t):
 		return nil, fmt.Errorf("%w: joined at timestamp %v, requested timestamp %v", ErrMissed, q.joined, t)
-	case !q.discarded && !q.restoring && !q.passed.Before(t) && !q.hasEventUpTo(t):
+	case isQueued && !q.restoring && !q.hasEventUpTo(t):
 		return nil, nil
 	case q.closed != nil:
 		return nil, q.closed

@@ -260,7 +260,8 @@ func (s *service) applyBackpressure() {
 // isStopped reports whether the member must admit no frames at all, however many events its application
 // receives.
 func (s *service) isStopped() bool {
-	return s.blocking || s.backlog.isDiskBehind() || (s.log != nil && s.log.isOverfull())
+	isLogOverfull := s.log != nil && s.log.isOverfull()
+	return s.blocking || s.backlog.isDiskBehind() || isLogOverfull
 }
 
 // take advances time to now, and returns the work that has accumulated since the last call.
@@ -343,7 +344,8 @@ func (s *service) deadline() time.Duration {
 	// take releases a limited number of events, and its control messages leave output in the core.
 	moreLog := s.log != nil && !s.queue.all.full && s.log.canRelease()
 	moreKeyed := !s.queue.keyed.full && s.keyed.more
-	if s.canReleaseBacklog() || moreLog || moreKeyed || !s.endpoint.core.isIdle() {
+	moreEvents := s.canReleaseBacklog() || moreLog || moreKeyed
+	if moreEvents || !s.endpoint.core.isIdle() {
 		return s.now.Mono
 	}
 
@@ -484,7 +486,8 @@ func (s *service) passed() fabric.Timestamp {
 // isJoining reports whether the local member belongs to the view, but its application has not been sent
 // the group's state. In a durable group, that includes the entries whose commit it has not seen yet.
 func (s *service) isJoining() bool {
-	return s.state.joining || (s.view != nil && s.log != nil && !s.log.member)
+	awaitsCommit := s.view != nil && s.log != nil && !s.log.member
+	return s.state.joining || awaitsCommit
 }
 
 // install processes a view change.

@@ -403,7 +403,8 @@ func (c *Core) run(g *group) (raft.Ready, bool) {
 // leaveJoint makes an idle leader leave a joint configuration that should have ended by itself. Raft drops
 // that proposal during a transfer of leadership, and tries again only when it applies another entry.
 func (g *group) leaveJoint() {
-	idle := g.autoLeave && g.state == raft.StateLeader && g.applied == g.lastIndex && !g.node.HasReady()
+	mustLeave := g.autoLeave && g.state == raft.StateLeader
+	idle := mustLeave && g.applied == g.lastIndex && !g.node.HasReady()
 	if idle && g.node.BasicStatus().LeadTransferee == raft.None {
 		_ = g.node.ProposeConfChange(&raftpb.ConfChangeV2{}) // If raft drops it, the group's next run repeats it.
 	}

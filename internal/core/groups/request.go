@@ -311,10 +311,18 @@ func (c *Core) submit(g *group) {
 
 // leaderTerm returns the term in which g.lead leads, or zero if requests must wait for a leader.
 func (c *Core) leaderTerm(g *group) uint64 {
+	if g.lead == 0 || g.election != nil {
+		return 0 // There is no leader yet.
+	}
+
 	doubted := g.doubt && g.lead != c.cfg.Self
 	deposed := g.term != g.voteTerm // Unlike g.term, voteTerm is from the same Ready as g.lead.
-	if g.lead == 0 || g.election != nil || doubted || deposed || g.handsOver() {
-		return 0
+	if doubted || deposed {
+		return 0 // The leader may no longer lead.
+	}
+
+	if g.handsOver() {
+		return 0 // Raft drops proposals during a transfer of leadership.
 	}
 	return g.term
 }
