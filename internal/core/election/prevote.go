@@ -43,12 +43,7 @@ func (v *preVotes) note(m *raftpb.Message) {
 // beginOwn records a pre-vote of the local raft that may go ahead.
 func (v *preVotes) beginOwn(m *raftpb.Message) {
 	v.ignoreGrants = false
-
-	// The pre-vote of a member that hears no majority is hopeless, and must not outrank that of a member
-	// with a newer configuration.
-	if v.roster.hearsMajority() {
-		v.note(m)
-	}
+	v.note(m)
 }
 
 // supersedeOwn records that an election has taken the place of the local raft's pre-vote.
@@ -60,6 +55,12 @@ func (v *preVotes) supersedeOwn() {
 func (v *preVotes) isOutranked(m *raftpb.Message) bool {
 	sender := preCandidateOf(m)
 	if v.best.id == sender.id || v.now >= v.until {
+		return false
+	}
+
+	// The pre-vote of a member that hears no majority is hopeless, and must not outrank that of a member
+	// with a newer configuration.
+	if v.best.id == v.cfg.Self && !v.roster.hearsMajority() {
 		return false
 	}
 	return v.roster.hears(v.best.id) && v.best.outranks(sender)
