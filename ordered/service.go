@@ -46,7 +46,7 @@ type service struct {
 
 	queue        queueStatus
 	downloaded   int64         // bytes of an archive that have arrived since the last call of setQueue
-	downloadedAt time.Duration // when the latest of them arrived
+	downloadedAt time.Duration // when the latest of them, or the offer, arrived
 	allowance    allowance     // what the application may send although its queue is full
 	// receivedAt is the last time at which the application took an event, had none to take, or was
 	// running a callback. blocking means that it has stopped receiving and that a producer is waiting.

@@ -429,6 +429,10 @@ func (s *service) applyOffer(e *Event, c *control) {
 		t.err = fmt.Errorf("it has %v, and does not expect this state", s.cfg.mode)
 	}
 	s.downloads = append(s.downloads, t)
+
+	if t.isArchive() {
+		s.downloadedAt = s.now.Mono // The senders must not starve the first block either.
+	}
 }
 
 func (s *service) applyReceipt(from barrier.Instance, c *control) {
