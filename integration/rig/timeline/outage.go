@@ -1,0 +1,136 @@
+package timeline
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// Tolerance is how much longer than its round trips a write may take in a healthy cluster.
+	Tolerance = 25 * time.Millisecond
+
+	// A probe is repeated after minProbeInterval, or after the time for which it has been overdue divided
+	// by probeDivisor if that is longer. The end of an outage is thus found to within 5 ms or 5 %.
+	minProbeInterval = 5 * time.Millisecond
+	probeDivisor     = 20
+
+	// maxWaiting bounds the writes whose start an OutageMeter remembers.
+	maxWaiting = 1 << 16
+)
+
+// An OutageMeter measures the periods in which no member accepts writes.
+//
+// The time between two acknowledgements would not do, because it depends on when the clients write and on
+// which members they choose. Constant probing would change the traffic that the members' failure
+// detectors see. The meter therefore asks for a probe, which is one write through every member, only
+// when a fault begins or ends or a write is overdue. A healthy leader answers it after one round trip.
+//
+// An outage lasts from the moment at which a write should have been acknowledged until any write is. It
+// counts if the term has changed, or if a probe has been late by more than Tolerance.
+//
+// The caller reports all writes, including probes, to Began and Acked. It sends a probe whenever Probe
+// returns true, which it calls when Deadline has come. An OutageMeter is not safe for concurrent use.
+type OutageMeter struct {
+	roundTrip time.Duration
+
+	// waiting holds the starts of the writes that began after every acknowledged one, in order.
+	waiting []time.Duration
+	ackedAt time.Duration
+	term    uint64
+
+	// probedAt is the start of the oldest probe that no write has answered, and probeAt is the time of
+	// the next probe. Each is Never if there is none.
+	probedAt time.Duration
+	probeAt  time.Duration
+
+	outages Outages
+}
+
+// Outages summarizes the outages of a trial.
+type Outages struct {
+	Longest time.Duration
+	Total   time.Duration
+}
+
+func (o *Outages) add(outage time.Duration) {
+	o.Longest = max(o.Longest, outage)
+	o.Total += outage
+}
+
+// NewOutageMeter returns a meter for a cluster with the given round-trip time and current term.
+func NewOutageMeter(roundTrip time.Duration, term uint64) *OutageMeter {
+	return &OutageMeter{roundTrip: roundTrip, term: term, probedAt: Never, probeAt: Never}
+}
+
+// Disturbed records that a fault has begun or ended.
+func (m *OutageMeter) Disturbed(now time.Duration) { m.probeAt = now }
+
+// Deadline returns the time at which Probe must be called next, or Never. Any other method can change it.
+func (m *OutageMeter) Deadline() time.Duration {
+	if m.probeAt != Never || len(m.waiting) == 0 {
+		return m.probeAt
+	}
+
+	// A write through a follower takes two round trips.
+	return max(m.waiting[0]+2*m.roundTrip, m.ackedAt) + Tolerance
+}
+
+// Probe reports whether the caller must now write through every member.
+func (m *OutageMeter) Probe(now time.Duration) bool {
+	if now < m.Deadline() {
+		return false
+	}
+
+	m.Began(now)
+	m.probedAt = min(m.probedAt, now)
+
+	due := m.probedAt + m.roundTrip
+	m.probeAt = max(now, due) + max(minProbeInterval, (now-due)/probeDivisor)
+	return true
+}
+
+// Began records that a client has begun a write, whether or not the member is running.
+func (m *OutageMeter) Began(now time.Duration) {
+	if len(m.waiting) < maxWaiting {
+		m.waiting = append(m.waiting, now)
+	}
+}
+
+// Acked records that a write was acknowledged by a member in the given term. The argument began is the
+// time that was passed to Began. It is negative for a write that began before the timeline.
+func (m *OutageMeter) Acked(now, began time.Duration, term uint64) {
+	if term > m.term || m.probeIsLate(now) {
+		m.outages.add(m.overdue(now))
+	}
+	m.ackedAt = now
+	m.term = max(m.term, term)
+
+	answered, _ := slices.BinarySearch(m.waiting, began+1)
+	m.waiting = m.waiting[answered:]
+
+	if began >= m.probedAt {
+		m.probedAt = Never
+		m.probeAt = Never
+	}
+}
+
+func (m *OutageMeter) probeIsLate(now time.Duration) bool {
+	return m.probedAt != Never && now > max(m.probedAt+m.roundTrip, m.ackedAt)+Tolerance
+}
+
+// overdue returns how long an acknowledgement has been overdue.
+func (m *OutageMeter) overdue(now time.Duration) time.Duration {
+	if len(m.waiting) == 0 {
+		return 0
+	}
+	return max(0, now-max(m.waiting[0]+m.roundTrip, m.ackedAt))
+}
+
+// Outages returns the outages so far, including one that has not ended.
+func (m *OutageMeter) Outages(now time.Duration) Outages {
+	all := m.outages
+	if m.probeIsLate(now) {
+		all.add(m.overdue(now))
+	}
+	return all
+}

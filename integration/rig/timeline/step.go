@@ -1,0 +1,183 @@
+package timeline
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// MinEvery is the shortest period with which a step can be repeated.
+const MinEvery = 10 * time.Millisecond
+
+// A Timeline is a list of steps. Steps that are due at the same time begin in the order of the list.
+type Timeline []Step
+
+// A Step injects a fault once or repeatedly. Durations are encoded in JSON as nanoseconds.
+type Step struct {
+	Fault  Fault  `json:"fault"`
+	Target Target `json:"target"`
+	// At is the earliest start of the fault, which also waits until it has a target.
+	At time.Duration `json:"at,omitempty"`
+	// For is the duration of the fault. If it is 0, the fault lasts until the end of the timeline.
+	For time.Duration `json:"for,omitempty"`
+	// Every, if not 0, is the period with which the fault is repeated.
+	Every time.Duration `json:"every,omitempty"`
+	// Count limits the number of injections. If it is 0, a periodic fault is repeated until the end of
+	// the timeline, and a fault that targets the nominee strikes one.
+	Count int `json:"count,omitempty"`
+	// Phase is the moment at which the fault strikes the nominee. The default is AtCampaign.
+	Phase Phase `json:"phase,omitempty"`
+	// Delay is the parameter of the faults Delay and SlowDisk, and Loss that of the fault Loss.
+	Delay time.Duration `json:"delay,omitempty"`
+	Loss  float64       `json:"loss,omitempty"`
+}
+
+// Name returns the fault and the target, such as "pause leader".
+func (s Step) Name() string { return string(s.Fault) + " " + string(s.Target) }
+
+// String describes the step, such as "at 1s: pause leader for 80ms every 2s".
+func (s Step) String() string {
+	var b strings.Builder
+	add := func(set bool, format string, value any) {
+		if set {
+			fmt.Fprintf(&b, format, value)
+		}
+	}
+
+	fmt.Fprintf(&b, "at %v: %s", s.At, s.Name())
+	add(s.Phase != "", " in the phase %s", s.Phase)
+	add(s.Delay != 0, " by %v", s.Delay)
+	add(s.Loss != 0, " with probability %v", s.Loss)
+	add(s.For != 0, " for %v", s.For)
+	add(s.Every != 0, " every %v", s.Every)
+	add(s.Count > 1, ", %d times", s.Count)
+	return b.String()
+}
+
+// Has reports whether a step injects the given fault.
+func (t Timeline) Has(f Fault) bool {
+	return slices.ContainsFunc(t, func(s Step) bool { return s.Fault == f })
+}
+
+// Validate returns an error that lists the problems of all steps.
+func (t Timeline) Validate(members int, duration time.Duration) error {
+	var errs []error
+	for _, s := range t {
+		if err := s.Validate(members, duration); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", s.Name(), err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// Validate returns an error that lists the step's problems, one per line, for a cluster of the given
+// size and a timeline of the given duration.
+func (s Step) Validate(members int, duration time.Duration) error {
+	if s.Fault.resource() == 0 {
+		return fmt.Errorf("unknown fault %q: use any of %s", s.Fault, join(Faults()))
+	}
+
+	var p problems
+	s.checkTarget(&p, members)
+	s.checkTimes(&p, duration)
+
+	takesDelay := s.Fault == Delay || s.Fault == SlowDisk
+	p.add(s.Delay != 0 && !takesDelay, "the fault %s has no delay: remove that key", s.Fault)
+	p.add(s.Loss != 0 && s.Fault != Loss, "the fault %s has no loss: remove that key", s.Fault)
+	p.add(s.Delay <= 0 && takesDelay, "the fault %s needs a delay, like delay: 50ms", s.Fault)
+
+	isProbability := s.Loss > 0 && s.Loss < 1
+	p.add(s.Fault == Loss && !isProbability, "the fault loss needs a probability below 1, like loss: 0.1")
+	return errors.Join(p...)
+}
+
+func (s Step) checkTarget(p *problems, members int) {
+	if err := s.Target.validate(members); err != nil {
+		*p = append(*p, err)
+		return
+	}
+
+	isLinks := s.Target.parse().to != nil
+	p.add(isLinks && !s.Fault.takesLinks(), "the fault %s acts on members: use cut, delay or loss for links", s.Fault)
+	p.add(!s.canStrike(members), "%s would affect nothing in a cluster of %d: change the target", s.Name(), members)
+	p.add(s.Fault == AlignTimers && s.Target != All, "the fault %s needs the target all", s.Fault)
+
+	if s.Phase != "" {
+		p.add(!slices.Contains(Phases(), s.Phase), "unknown phase %q: use any of %s", s.Phase, join(Phases()))
+		p.add(!s.Target.HasNominee(), "only the target nominee has a phase: remove that key")
+	}
+}
+
+// canStrike reports whether the target selects anything for some assignment of the roles.
+func (s Step) canStrike(members int) bool {
+	target := s.Target.parse()
+	for shift := range members {
+		r := roster{nominee: shift}
+		for i := range members {
+			r.order = append(r.order, (i+shift)%members)
+		}
+
+		for i, leader := range r.order {
+			r.leader = leader
+			r.followers = slices.Concat(r.order[:i], r.order[i+1:])
+			r.turn = i
+			if !s.Fault.OnNetwork() {
+				return r.group(target.from) != nil
+			}
+			if r.links(s.Fault, target) != nil {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (s Step) checkTimes(p *problems, duration time.Duration) {
+	p.add(min(s.At, s.For, s.Every) < 0 || s.Count < 0, "times and counts must not be negative")
+	p.add(s.At >= duration, "the fault begins at %v, but the scenario ends at %v: raise its duration", s.At, duration)
+
+	isEvent := s.Fault.resource() == raft
+	p.add(isEvent && s.For != 0, "the fault %s has no duration: remove the key for", s.Fault)
+
+	if s.Every == 0 {
+		p.add(s.Count > 1 && !s.Target.HasNominee(), "a count of %d needs a period, like every: 2s", s.Count)
+		return
+	}
+
+	p.add(s.Every < MinEvery, "the period of %v is too short: use at least %v", s.Every, MinEvery)
+	p.add(s.Target.HasNominee(), "the target nominee has no period: use count to strike several nominees")
+	p.add(s.For == 0 && !isEvent, "a repeated fault needs a duration, like for: 80ms")
+	p.add(s.For > s.Every, "the fault lasts %v, which exceeds its period of %v: shorten it", s.For, s.Every)
+}
+
+// injections returns how often the step is due in a timeline of the given duration.
+func (s Step) injections(duration time.Duration) int {
+	if s.Every == 0 {
+		return max(1, s.Count)
+	}
+
+	fitting := int((duration - s.At + s.Every - 1) / s.Every)
+	if s.Count == 0 {
+		return fitting
+	}
+	return min(s.Count, fitting)
+}
+
+// problems collects validation errors.
+type problems []error
+
+func (p *problems) add(wrong bool, format string, args ...any) {
+	if wrong {
+		*p = append(*p, fmt.Errorf(format, args...))
+	}
+}
+
+func join[T ~string](names []T) string {
+	var all []string
+	for _, name := range names {
+		all = append(all, string(name))
+	}
+	return strings.Join(all, ", ")
+}
