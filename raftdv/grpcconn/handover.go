@@ -104,8 +104,7 @@ type stateWatcher interface {
 func (c *conn) follow(ctx context.Context, w stateWatcher, current *call, open openFunc) {
 	attempts := rate.NewLimiter(rate.Every(handoverInterval), 1)
 
-	// A client connection leaves the state Ready when its server tells it to go away.
-	for w.WaitForStateChange(ctx, connectivity.Ready) {
+	for awaitGoAway(ctx, w) {
 		continuing := metadata.AppendToOutgoingContext(ctx, tokenKey, current.token)
 		next := reopen(continuing, attempts, open)
 		if next == nil {
@@ -116,6 +115,18 @@ func (c *conn) follow(ctx context.Context, w stateWatcher, current *call, open o
 		go current.release(ctx)
 		current = next
 	}
+}
+
+// awaitGoAway waits until the socket of a call that has just started is going away. It returns false if
+// ctx is done first.
+func awaitGoAway(ctx context.Context, w stateWatcher) bool {
+	// gRPC lets calls use a new socket before it reports the state Ready.
+	if !w.WaitForStateChange(ctx, connectivity.Connecting) {
+		return false
+	}
+
+	// A client connection leaves that state when its server tells it to go away.
+	return w.WaitForStateChange(ctx, connectivity.Ready)
 }
 
 // reopen starts a call, and repeats that while the server cannot be reached. It returns nil if ctx is

@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -75,6 +76,46 @@ func TestDataCrossesMaxConnectionAgeInOrderAndWithoutDelay(t *testing.T) {
 		synctest.Wait()
 		if calls, running := s.calls.Load(), s.running.Load(); calls < 5 || calls > 6 || running != 1 {
 			t.Errorf("%d of %d calls are running, want 1 of about one for each second", running, calls)
+		}
+	})
+}
+
+// A lateClientConn reports the state Connecting until ready is closed.
+type lateClientConn struct {
+	*grpc.ClientConn
+	ready chan struct{}
+}
+
+func (c lateClientConn) WaitForStateChange(ctx context.Context, from connectivity.State) bool {
+	if from == connectivity.Connecting {
+		<-c.ready
+	}
+
+	select {
+	case <-c.ready:
+		return c.ClientConn.WaitForStateChange(ctx, from)
+	default:
+		return true
+	}
+}
+
+func TestConnectionStaysOnCallThatStartedBeforeStateWasReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startAgingServer(t)
+		go s.listener.Accept()
+
+		late := lateClientConn{ClientConn: s.client, ready: make(chan struct{})}
+		dialed, err := dial(t.Context(), s.addr, late, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer dialed.Close()
+
+		synctest.Wait()
+		close(late.ready)
+		time.Sleep(2 * handoverInterval)
+		if calls := s.calls.Load(); calls != 1 {
+			t.Errorf("the connection has used %d calls, want 1", calls)
 		}
 	})
 }
