@@ -40,8 +40,9 @@ type OutageMeter struct {
 
 	// probedAt is the start of the oldest probe that no write has answered, and probeAt is the time of
 	// the next probe. Each is Never if there is none.
-	probedAt time.Duration
-	probeAt  time.Duration
+	probedAt    time.Duration
+	probeAt     time.Duration
+	disturbedAt time.Duration
 
 	outages Outages
 }
@@ -63,7 +64,10 @@ func NewOutageMeter(roundTrip time.Duration, term uint64) *OutageMeter {
 }
 
 // Disturbed records that a fault has begun or ended.
-func (m *OutageMeter) Disturbed(now time.Duration) { m.probeAt = now }
+func (m *OutageMeter) Disturbed(now time.Duration) {
+	m.disturbedAt = now
+	m.probeAt = now
+}
 
 // Deadline returns the time at which Probe must be called next, or Never. Any other method can change it.
 func (m *OutageMeter) Deadline() time.Duration {
@@ -108,7 +112,11 @@ func (m *OutageMeter) Acked(now, began time.Duration, term uint64) {
 	answered, _ := slices.BinarySearch(m.waiting, began+1)
 	m.waiting = m.waiting[answered:]
 
-	if began >= m.probedAt {
+	switch {
+	case began < m.probedAt:
+	case began < m.disturbedAt:
+		m.probedAt = m.disturbedAt // The write says nothing about the latest fault.
+	default:
 		m.probedAt = Never
 		m.probeAt = Never
 	}
