@@ -15,6 +15,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
@@ -195,11 +196,8 @@ const MinSuspectAfter time.Duration = reach.SuspectAfter
 const (
 	minSnapshotWindow    = 4 * snapshot.Chunk
 	defaultProposalQueue = 4096
-	// defaultElectionTimeout is etcd's default.
-	defaultElectionTimeout = time.Second
-	defaultBeat            = 10 * time.Millisecond
-	minBeat                = time.Millisecond
-	maxBeat                = 16 * time.Millisecond
+	minBeat              = time.Millisecond
+	maxBeat              = 16 * time.Millisecond
 )
 
 func (c Config) withDefaults() Config {
@@ -210,19 +208,10 @@ func (c Config) withDefaults() Config {
 
 	c.SnapshotStallTimeout = cmp.Or(c.SnapshotStallTimeout, snapshot.DefaultStall)
 	c.SnapshotWindow = cmp.Or(c.SnapshotWindow, snapshot.DefaultWindow)
-	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, defaultElectionTimeout)
-	c.Heartbeat = cmp.Or(c.Heartbeat, defaultBeat)
+	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, engine.DefaultElectionTimeout)
+	c.Heartbeat = cmp.Or(c.Heartbeat, engine.DefaultHeartbeat)
 	c.ProposalQueue = cmp.Or(c.ProposalQueue, defaultProposalQueue)
 	return c
-}
-
-// leaderTimeout returns the arbiter's LeaderTimeout. Unless SuspectAfter is set, an election timeout
-// above etcd's default is taken to mean that the operator wants slower failure detection.
-func (c *Config) leaderTimeout() time.Duration {
-	if c.SuspectAfter == 0 && c.ElectionTimeout > defaultElectionTimeout {
-		return c.ElectionTimeout
-	}
-	return min(c.SuspectAfter, c.ElectionTimeout)
 }
 
 // Validate checks the configuration. The returned error lists every problem and how to fix it.

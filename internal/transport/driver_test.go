@@ -214,7 +214,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 	return wrong
 }
 
-// The arbiter must not withhold a message from raft for longer than holdLimit, even
+// The arbiter must not withhold a message from raft for longer than engine.HoldLimit, even
 // if the timer loop was waiting for a later deadline (invariant E3).
 func TestWithheldMessageReachesRaftWithinTimeLimit(t *testing.T) {
 	virtual(t, func(t *testing.T) {
@@ -236,7 +236,7 @@ func TestWithheldMessageReachesRaftWithinTimeLimit(t *testing.T) {
 			t.Fatal("the pre-vote request was not held")
 		}
 		poll.Until(t, "the request is released", func() bool { return n.dv.State().Elections.HeldMessages == 0 })
-		if took := time.Since(began); took > 4*holdLimit {
+		if took := time.Since(began); took > 4*engine.HoldLimit {
 			t.Errorf("the request was held for %v", took)
 		}
 	})
@@ -510,7 +510,7 @@ func TestRemovedMemberCannotRaiseElectionStateMachineTerm(t *testing.T) {
 		// alive.
 		n.dv.control(2).Died()
 		poll.Until(t, "one election timeout has passed since the start", func() bool {
-			return time.Since(n.dv.started) > defaultElectionTimeout
+			return time.Since(n.dv.started) > engine.DefaultElectionTimeout
 		})
 		if err := n.dv.fallback.Process(t.Context(), vote); err == nil {
 			t.Fatal("Process() = nil, want the vote request to reach raft and be rejected")

@@ -1,29 +1,12 @@
 package transport
 
 import (
-	"time"
-
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/ordered"
-)
-
-const (
-	// orderIdleBeat is the heartbeat interval of link tracking and ordered delivery in an idle
-	// cluster. It is longer than idleBeat, so that the election heartbeats come first and make
-	// these unnecessary.
-	orderIdleBeat = idleBeat * 6 / 5
-	// idleBeat is the heartbeat interval of a member that no peer is waiting for. It is long
-	// because every heartbeat wakes all peers. Such a member is suspected after three missed
-	// heartbeats.
-	idleBeat = 10 * reach.SuspectAfter / 3
-	// holdLimit is the longest time for which the arbiter withholds a received message from raft.
-	holdLimit = 100 * time.Millisecond
-	// warmUp is the period after startup during which this member is slower to suspect its leader.
-	warmUp = 3 * time.Second
 )
 
 // initEngine creates the engine and loads its saved state. The ports must be open.
@@ -59,9 +42,7 @@ func (t *Transport) engineConfig() engine.Config {
 		Incarnation:     t.incarnation,
 		Ports:           t.links.RouterPorts(),
 		Rafthttp:        !t.cfg.RequireFabric,
-		WarmUp:          warmUp,
 		ElectionTimeout: t.cfg.ElectionTimeout,
-		RaftTimeout:     t.cfg.ElectionTimeout,
 		ProposalID:      t.cfg.ProposalID,
 		QuorumReads:     t.cfg.QuorumReads,
 		EarlyCommit:     t.cfg.EarlyCommit,
@@ -71,14 +52,7 @@ func (t *Transport) engineConfig() engine.Config {
 		DataCheck:       t.cfg.Data != nil,
 		Recover:         t.cfg.Rollback == RollbackRecover,
 		Ordered:         t.cfg.Delivery == DeliveryOrdered,
-		Order: ordered.EndpointConfig{
-			Settings:      ordered.Settings{Settings: views},
-			Detector:      barrier.DetectorConfig{SuspectAfter: reach.SuspectAfter},
-			Heartbeat:     t.cfg.Heartbeat,
-			IdleHeartbeat: max(orderIdleBeat, t.cfg.Heartbeat),
-			IdleAfter:     reach.WarmUpIdleAfter,
-			StallAfter:    t.cfg.ElectionTimeout,
-		},
+		Order:           ordered.EndpointConfig{Settings: ordered.Settings{Settings: views}},
 	}
 	if h := t.cfg.Health; h != nil {
 		cfg.Health = &health.Config{
@@ -92,29 +66,26 @@ func (t *Transport) engineConfig() engine.Config {
 	if t.audit != nil {
 		cfg.SignEntries = t.audit.SignEntries
 	}
-	if t.cfg.skipWarmUp {
-		cfg.WarmUp = 0
-	}
 
 	// The arbiter exists even with ElectionsOff, because SetElections can turn it on.
 	if t.cfg.Members != nil {
-		cfg.Links = &reach.LinkConfig{
-			SuspectAfter:  reach.SuspectAfter,
-			Heartbeat:     t.cfg.Heartbeat,
-			IdleHeartbeat: orderIdleBeat,
-		}
+		cfg.Links = new(reach.LinkConfig)
 		cfg.Elections = &election.Config{
-			Self:          t.self(),
-			SuspectAfter:  reach.SuspectAfter,
-			Hold:          holdLimit,
-			IdleBeat:      idleBeat,
-			LeaderTimeout: t.cfg.leaderTimeout(),
-			ProbesDisk:    t.cfg.LogDir != "",
-			StallAfter:    t.cfg.ElectionTimeout,
-			Backoff:       t.cfg.ElectionTimeout,
-			PreVote:       t.cfg.PreVote,
-			CheckQuorum:   t.cfg.CheckQuorum,
+			Self:        t.self(),
+			ProbesDisk:  t.cfg.LogDir != "",
+			PreVote:     t.cfg.PreVote,
+			CheckQuorum: t.cfg.CheckQuorum,
 		}
+	}
+
+	timers := engine.Timers{
+		ElectionTimeout: t.cfg.ElectionTimeout,
+		Heartbeat:       t.cfg.Heartbeat,
+		SuspectAfter:    t.cfg.SuspectAfter,
+	}
+	timers.Apply(&cfg)
+	if t.cfg.skipWarmUp {
+		cfg.WarmUp = 0
 	}
 	return cfg
 }

@@ -13,7 +13,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/ordered"
@@ -70,7 +69,7 @@ const (
 	membersInterval = 250 * time.Millisecond
 	// MinElectionTimeout is the shortest raft election timeout with which an election that the
 	// transport starts can finish before raft's own timer fires.
-	MinElectionTimeout = 2 * (reach.SuspectAfter + holdLimit)
+	MinElectionTimeout = engine.MinElectionTimeout
 )
 
 var (

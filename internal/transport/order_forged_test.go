@@ -116,7 +116,7 @@ func TestDigestMismatchIsReported(t *testing.T) {
 
 		// The report must not be repeated, although the digests differ until the end of the view.
 		replicate(t, leader, rafts)
-		time.Sleep(10 * orderIdleBeat)
+		time.Sleep(10 * engine.OrderIdleBeat)
 
 		isExpected := func(m status.DigestMismatch) bool { return m.Peer == victim.member() && m.View == view }
 		if got := witness.dv.State().Order.Mismatches; len(got) != 1 || !isExpected(got[0]) {

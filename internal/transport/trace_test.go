@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv/status"
@@ -44,7 +45,7 @@ func commonTrace(t *testing.T, rafts []*raftNode, view uint64) (trace []status.T
 	t.Helper()
 
 	// A follower confirms a position only after the next idle heartbeat.
-	time.Sleep(2 * orderIdleBeat)
+	time.Sleep(2 * engine.OrderIdleBeat)
 	poll.NoError(t, "all members have the same trace", func() error {
 		trace = traceFrom(t, rafts[0], view)
 		for _, r := range rafts[1:] {

@@ -1,0 +1,82 @@
+package engine
+
+import (
+	"time"
+
+	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/internal/core/election"
+)
+
+const (
+	// DefaultElectionTimeout is etcd's default.
+	DefaultElectionTimeout = time.Second
+	// MinElectionTimeout is the shortest raft election timeout with which an election that the arbiter
+	// starts can finish before raft's own timer fires.
+	MinElectionTimeout = 2 * (reach.SuspectAfter + HoldLimit)
+	// DefaultHeartbeat is the usual value of Timers.Heartbeat.
+	DefaultHeartbeat = 10 * time.Millisecond
+
+	// OrderIdleBeat is the heartbeat interval of link tracking and ordered delivery in an idle
+	// cluster. It is longer than idleBeat, so that the election heartbeats come first and make
+	// these unnecessary.
+	OrderIdleBeat = idleBeat * 6 / 5
+	// idleBeat is the heartbeat interval of a member that no peer is waiting for. It is long
+	// because every heartbeat wakes all peers. Such a member is suspected after three missed
+	// heartbeats.
+	idleBeat = 10 * reach.SuspectAfter / 3
+	// HoldLimit is the longest time for which the arbiter withholds a received message from raft.
+	HoldLimit = 100 * time.Millisecond
+	// warmUp is the period after startup during which a member is slower to suspect its leader.
+	warmUp = 3 * time.Second
+)
+
+// Timers holds the times that an operator can set. The transport and the simulator's experiments both
+// derive the timers of an Engine from them.
+type Timers struct {
+	// ElectionTimeout is raft's election timeout. It is required.
+	ElectionTimeout time.Duration
+	// Heartbeat is the interval of link tracking and ordered delivery while they are busy. It is required.
+	Heartbeat time.Duration
+	// SuspectAfter is the minimum silence after which the leader is suspected, or 0 for the default.
+	SuspectAfter time.Duration
+}
+
+// Apply sets the timers of cfg, including those of cfg.Links and cfg.Elections unless these are nil.
+func (t Timers) Apply(cfg *Config) {
+	cfg.WarmUp = warmUp
+	cfg.RaftTimeout = t.ElectionTimeout
+
+	cfg.Order.Detector = barrier.DetectorConfig{SuspectAfter: reach.SuspectAfter}
+	cfg.Order.Heartbeat = t.Heartbeat
+	cfg.Order.IdleHeartbeat = max(OrderIdleBeat, t.Heartbeat)
+	cfg.Order.IdleAfter = reach.WarmUpIdleAfter
+	cfg.Order.StallAfter = t.ElectionTimeout
+
+	if cfg.Links != nil {
+		cfg.Links.SuspectAfter = reach.SuspectAfter
+		cfg.Links.Heartbeat = t.Heartbeat
+		cfg.Links.IdleHeartbeat = OrderIdleBeat
+	}
+	if cfg.Elections != nil {
+		t.applyToElections(cfg.Elections)
+	}
+}
+
+func (t Timers) applyToElections(cfg *election.Config) {
+	cfg.SuspectAfter = reach.SuspectAfter
+	cfg.Hold = HoldLimit
+	cfg.IdleBeat = idleBeat
+	cfg.LeaderTimeout = t.leaderTimeout()
+	cfg.StallAfter = t.ElectionTimeout
+	cfg.Backoff = t.ElectionTimeout
+}
+
+// leaderTimeout returns the arbiter's LeaderTimeout. Unless SuspectAfter is set, an election timeout
+// above etcd's default is taken to mean that the operator wants slower failure detection.
+func (t Timers) leaderTimeout() time.Duration {
+	if t.SuspectAfter == 0 && t.ElectionTimeout > DefaultElectionTimeout {
+		return t.ElectionTimeout
+	}
+	return min(t.SuspectAfter, t.ElectionTimeout)
+}
