@@ -33,6 +33,7 @@ type call struct {
 	rejected   bool   // rejected immediately, so it had no effect
 	minIndex   uint64 // for a get, the highest index of a previously acknowledged put
 	isReadBack bool   // the call reads back a put of the same client, which does not wait for the result
+	isProbe    bool   // the call measures an outage; see labLoad
 }
 
 const (
@@ -152,7 +153,7 @@ func (c *call) done(value uint64) {
 		r.Reads++
 	}
 	if t := c.cs.c.trial; t != nil {
-		t.answered()
+		t.load.answered(c)
 		return
 	}
 	if c.put && c.cs.c.cfg.EarlyCommit && c.cs.readBackRNG.IntN(2) == 0 {

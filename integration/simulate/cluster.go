@@ -31,7 +31,7 @@ type cluster struct {
 	linkFaults []*linkFault
 	cut        map[[2]*member]int // number of active cuts for each directed link
 	failover   *failover          // most recent failover
-	trial      *labTrial          // state of the single-fault experiment; nil unless started by RunLab
+	trial      *labTrial          // state of the experiment; nil unless started by RunLab
 	ongoing    map[string]int     // number of active faults of each kind
 	// faultsPausedUntil suppresses new faults so that a restarted member can query its peers.
 	faultsPausedUntil time.Duration
@@ -191,17 +191,17 @@ func (m *member) start() {
 // markRunning records that the member was started or resumed.
 func (m *member) markRunning() { m.up, m.upClock = m.c.net.Now(), m.clock() }
 
-// kill crashes the member.
-func (m *member) kill() {
+// kill crashes either the member's process or its machine.
+func (m *member) kill() { m.stop(m.c.kernelRNG.IntN(2) == 0) }
+
+// stop crashes the member. If the kernel survives, it closes the member's connections.
+func (m *member) stop(kernelSurvives bool) {
 	m.c.leaderless(m)
-	if t := m.c.trial; t != nil {
-		t.killed(m)
-	}
 	m.c.net.Kill(m.id)
 	m.dead, m.died = true, m.c.net.Now()
 	m.c.checks.elections.checkMajority()
 	m.node.leads = false
-	if m.c.kernelRNG.IntN(2) == 0 {
+	if kernelSurvives {
 		m.notifyClosed()
 	}
 	if p := m.node.pipe; p != nil {

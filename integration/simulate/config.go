@@ -124,7 +124,7 @@ type hooks struct {
 	// reports whether a starting member should run without ordered delivery, overriding
 	// Config.Ordered
 	direct      func(m *member) bool
-	beforeFault func(c *cluster) // called just before RunLab injects its fault
+	beforeFault func(c *cluster) // called just before RunLab starts its timeline
 	noSynthetic bool             // only raft's messages are sent in the order
 	size        int              // entry size in bytes
 	mute        map[string]bool  // checks to ignore because they would catch the bug first

@@ -35,6 +35,7 @@ type disk struct {
 
 	latency    time.Duration // mean duration of a sync
 	factor     int           // latency multiplier, summed over active faults
+	delay      time.Duration // added to each sync
 	stallUntil time.Duration // no sync completes before this time
 	syncs      int
 }
@@ -52,6 +53,7 @@ func (m *member) syncTime() time.Duration {
 	d.syncs++
 	took := d.latency/2 + time.Duration(m.c.diskRNG.ExpFloat64()*float64(d.latency)/2)
 	took *= time.Duration(max(1, d.factor))
+	took += d.delay
 	took = max(took, d.stallUntil-m.c.net.Now()+took)
 	if took > slowSync {
 		m.c.checks.elections.violateUntil("slow sync", m.c.net.Now()+took)
@@ -62,7 +64,7 @@ func (m *member) syncTime() time.Duration {
 // probeTime returns how long a disk probe takes: the mean time of a sync, after any stall.
 func (m *member) probeTime() time.Duration {
 	d := &m.disk
-	return max(0, d.stallUntil-m.c.net.Now()) + d.latency*time.Duration(max(1, d.factor))
+	return max(0, d.stallUntil-m.c.net.Now()) + d.latency*time.Duration(max(1, d.factor)) + d.delay
 }
 
 // write stores a hard state without syncing it. It does nothing if h is nil.

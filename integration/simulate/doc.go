@@ -5,7 +5,7 @@
 //
 // [Run] simulates one seed and checks the invariants. [Shrink] minimizes the fault schedule of a
 // failing seed. [Suite] runs many seeds and can be resumed. [RunLab] measures the effect of a
-// single fault, for the election experiments of package storm.
+// timeline of faults, for the election experiments of package storm.
 //
 // # Layout
 //

@@ -180,6 +180,9 @@ func (n *node) memberConfig() engine.Config {
 		Settings: ordered.Settings{Settings: barrier.Settings{Self: n.m.id, Incarnation: n.inc, ExternalConfig: true, NewMember: n.m.disk.votes == nil}},
 		Detector: barrier.DetectorConfig{SuspectAfter: suspect}, Heartbeat: viewBeat, IdleHeartbeat: viewIdleBeat,
 	}
+	if c.lab != nil {
+		c.lab.applyTimers(&cfg)
+	}
 	return cfg
 }
 

@@ -6,103 +6,141 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
-// Lab configures one simulation of an experiment: a single fault, with an explicit network model
-// and raft settings. The members run the same code as in Run.
+const (
+	// MinWriteSize is the smallest value of Lab.Size.
+	MinWriteSize = commandLen
+
+	// lateRetransmit is longer than every timeout, which disables retransmission.
+	lateRetransmit = time.Hour
+	// firstCampaign is late enough for all members to have connected.
+	firstCampaign = 50 * time.Millisecond
+	// checkInterval is the time between two runs of the periodic checks.
+	checkInterval = 100 * time.Millisecond
+	// maxLeaderWait bounds how long the warm-up is extended while the cluster has no leader.
+	maxLeaderWait = time.Minute
+)
+
+// Lab configures one trial of an experiment: a timeline of faults, with an explicit network model and
+// raft settings. The members run the same code as in Run, with the timers of etcd-dv.
 type Lab struct {
-	// Link is the network model. Loss is a packet loss probability that is added to the model's
-	// own.
+	// Link is the network model. Loss is a packet loss probability that is added to the model's own.
 	Link sim.Model
 	Loss float64
 	// Heartbeat is raft's tick interval. Election is its election timeout and must be a multiple of
 	// Heartbeat.
-	Heartbeat, Election  time.Duration
-	PreVote, CheckQuorum bool
-	// RowAcks publishes raft's acknowledgements in each member's row instead of
-	// sending them as messages. Retransmit enables retransmission of lost packets.
-	RowAcks, Retransmit bool
-	// Fault is one of LabFaults. Crashes limits the number of crashed members for faults that crash
-	// several.
-	Fault   string
-	Crashes int
-	// Skew is the number of entries by which a minority of followers lags when the fault is
-	// injected.
+	Heartbeat time.Duration
+	Election  time.Duration
+	// SuspectAfter is the value of --dv-suspect-after, or 0 for its default.
+	SuspectAfter time.Duration
+	PreVote      bool
+	CheckQuorum  bool
+	// RowAcks publishes raft's acknowledgements in each member's row instead of sending them as
+	// messages. Retransmit enables retransmission of lost packets.
+	RowAcks    bool
+	Retransmit bool
+
+	// Timeline may use the faults that LabFaults returns.
+	Timeline timeline.Timeline
+	// Skew is the number of entries by which a minority of followers lags when the timeline starts.
 	Skew int
-	// WarmUp is the time before the fault is injected.
+	// WarmUp is the time before the timeline starts. It is extended until there is a leader.
 	WarmUp time.Duration
 	// Rate is the number of writes per second, and Size the size of each write in bytes.
-	Rate, Size int
+	Rate int
+	Size int
 }
 
-// A LabResult holds the measurements of one RunLab call, counted from the injection of the fault.
+// A LabResult holds the measurements of one RunLab call, counted from the start of the timeline.
 type LabResult struct {
 	Elections int // elections that produced a leader
 	// Rounds is the highest number of campaigns in one election whose vote requests were delivered.
 	// Campaigns also counts campaigns whose requests were not delivered. Both include an election
 	// that is unfinished at the end of the simulation.
-	Rounds, Campaigns int
-	SplitVotes        int // rounds that did not produce a leader
-	Terms             uint64
-	TimeToLeader      time.Duration // -1 if there was no election
-	Unavailable       time.Duration // longest time without an acknowledged write
-	Acked             int
-	Messages          int    // messages sent by raft
-	Bytes             uint64 // network bytes of frames, rows and acknowledgements
+	Rounds     int
+	Campaigns  int
+	SplitVotes int // rounds that did not produce a leader
+	Terms      uint64
+	// TimeToLeader is the time from the first fault, or from the start if the timeline is empty, to the
+	// next leader. It is -1 if there was none.
+	TimeToLeader time.Duration
+
+	Outages  timeline.Outages
+	Acked    int    // writes of the workload
+	Probes   int    // acknowledged writes that measured outages
+	Messages int    // messages sent by raft
+	Bytes    uint64 // network bytes of frames, rows and acknowledgements
+
+	// Missed is the number of injections that found no target.
+	Missed int
 	// HasLeader reports whether there is a leader at the end of the simulation.
 	HasLeader bool
 	Failures  []Failure
 	Hash      uint64
 }
 
-// lateRetransmit is longer than every timeout, which disables retransmission.
-const lateRetransmit = time.Hour
-
 // Validate returns an error that lists all invalid fields of l.
 func (l *Lab) Validate() error {
-	var errs []error
+	errs := []error{CheckSupported(l.Timeline)}
 	check := func(ok bool, format string, args ...any) {
 		if !ok {
 			errs = append(errs, fmt.Errorf("simulate: "+format, args...))
 		}
 	}
-	_, known := labFaults[l.Fault]
-	check(known, "fault %q is unknown", l.Fault)
-	check(l.Heartbeat > 0 && l.Election >= 2*l.Heartbeat && l.Election%l.Heartbeat == 0, "Election is %v, want a multiple of Heartbeat %v", l.Election, l.Heartbeat)
+
+	wholeTicks := l.Heartbeat > 0 && l.Election%l.Heartbeat == 0
+	check(wholeTicks && l.Election > l.Heartbeat,
+		"Election is %v, want a multiple of Heartbeat %v", l.Election, l.Heartbeat)
 	check(l.Loss >= 0 && l.Loss < 1, "Loss is %v, want 0 to 1", l.Loss)
-	check(l.Crashes >= 0 && l.Skew >= 0 && l.WarmUp >= 0 && l.Rate > 0 && l.Size >= commandLen, "Crashes, Skew or WarmUp is negative, Rate is not positive, or Size is below %d", commandLen)
+	check(l.Skew >= 0, "Skew is %d, want 0 or more", l.Skew)
+	check(l.WarmUp >= 0, "WarmUp is %v, want 0 or more", l.WarmUp)
+	check(l.Rate > 0, "Rate is %d, want 1 or more", l.Rate)
+	check(l.Size >= MinWriteSize, "Size is %d, want %d or more", l.Size, MinWriteSize)
 	return errors.Join(errs...)
 }
 
-// RunLab simulates a cluster with the single fault that lab describes and measures its effect. It
-// uses the fields Seed, Members, Elections, Relays, Ordered and Trace of cfg, and measures
-// cfg.Duration from the injection of the fault. As in the transport, coordinated elections, relays
-// and ordered delivery are disabled in clusters that exceed their size limits.
+// RunLab simulates a cluster under the timeline of lab, which lasts for cfg.Duration, and measures its
+// effect. It also uses the fields Seed, Members, Elections, Relays, Ordered, Retries and Trace of cfg. As
+// in the transport, features are disabled in clusters that exceed their size limits, and the arbiter is
+// disabled if raft's election timeout is too short for it.
 func RunLab(cfg Config, lab Lab) (*LabResult, error) {
-	if err := lab.Validate(); err != nil {
+	cfg.lab = &lab
+	cfg.MinFaults = -1
+	cfg = cfg.withDefaults()
+	if err := errors.Join(lab.Validate(), lab.Timeline.Validate(cfg.Members, cfg.Duration)); err != nil {
 		return nil, err
 	}
-	timeouts := &zerosFirst{over: lab.Fault != sameTimeouts, then: stream(cfg.Seed, streamRaft)}
-	defer seedEntropy(rand.New(timeouts))()
-	cfg.lab, cfg.MinFaults = &lab, -1
-	if cfg.Members > election.MaxMembers { // fall back to raft's elections, as the transport does
+
+	if cfg.Members > election.MaxMembers || lab.Election < engine.MinElectionTimeout {
 		cfg.Elections = election.Off
 	}
 	if cfg.Members > barrier.MaxMembers {
-		cfg.Relays, cfg.Ordered = false, false
+		cfg.Relays = false
+		cfg.Ordered = false
 	}
+
+	timeouts := &zerosFirst{over: !cfg.alignsTimers(), then: stream(cfg.Seed, streamRaft)}
+	defer seedEntropy(rand.New(timeouts))()
 	c, err := newCluster(cfg)
 	if err != nil {
 		return nil, err
 	}
-	t := &labTrial{Lab: lab, timeouts: timeouts, c: c, rng: stream(cfg.Seed, streamFault), asked: map[ballot]bool{}, begun: map[ballot]bool{}, doomed: map[*node]bool{}}
+
+	t := &labTrial{Lab: lab, c: c, rng: stream(cfg.Seed, streamFault), timeouts: timeouts}
+	t.result.TimeToLeader = -1
+	t.load.t = t
 	c.trial = t
 	c.guarded(t.run)
+
+	c.finish()
+	t.result.Hash = c.report.Hash
+	t.result.Failures = c.report.Failures
 	return &t.result, nil
 }
 
@@ -121,8 +159,9 @@ func (c *Config) ticks() int {
 	return electionTicks
 }
 
-func (c *Config) preVote() bool     { return c.lab == nil || c.lab.PreVote }
-func (c *Config) checkQuorum() bool { return c.lab == nil || c.lab.CheckQuorum }
+func (c *Config) preVote() bool      { return c.lab == nil || c.lab.PreVote }
+func (c *Config) checkQuorum() bool  { return c.lab == nil || c.lab.CheckQuorum }
+func (c *Config) alignsTimers() bool { return c.lab != nil && c.lab.Timeline.Has(timeline.AlignTimers) }
 
 // network returns the configuration of the simulated network for the experiment.
 func (l *Lab) network(seed uint64) sim.Config {
@@ -135,211 +174,180 @@ func (l *Lab) network(seed uint64) sim.Config {
 	return cfg
 }
 
+// applyTimers gives an engine the timers that it would have in etcd-dv.
+func (l *Lab) applyTimers(cfg *engine.Config) {
+	timers := engine.Timers{
+		ElectionTimeout: l.Election,
+		Heartbeat:       engine.DefaultHeartbeat,
+		SuspectAfter:    l.SuspectAfter,
+	}
+	timers.Apply(cfg)
+
+	// The first processes stand for members that have been running for a long time.
+	if cfg.Incarnation == 1 {
+		cfg.WarmUp = 0
+	}
+}
+
 // A labTrial is the state of one RunLab call.
 type labTrial struct {
 	Lab
-	c      *cluster
-	rng    *rand.Rand
-	result LabResult
-
-	injected bool
-	at       time.Duration // time at which the fault was injected
-	number   uint64        // number of the newest write
-	acked    time.Duration // time of the last acknowledgement
-	term     uint64        // the highest term when the fault was injected, or the term of the latest leader elected since
-	first    uint64        // highest term at injection
-	asked    map[ballot]bool
-	begun    map[ballot]bool
-	before   struct{ messages int } // counters at injection
-	bytes    uint64                 // bytes sent by processes that have crashed, minus the bytes sent before the fault
-	victims  int                    // number of members that may still crash
+	c        *cluster
+	rng      *rand.Rand
 	timeouts *zerosFirst
-	doomed   map[*node]bool // nodes that are about to crash
-	phase    labPhase       // election phase that triggers a crash
+	result   LabResult
+	load     labLoad
+
+	// These fields are set when the timeline starts.
+	start     time.Duration
+	faults    *labFaults
+	elections labElections
+
+	deadBytes uint64 // sent by processes that have ended
 }
+
+func (t *labTrial) started() bool { return t.faults != nil }
+
+// now returns the time since the start of the timeline.
+func (t *labTrial) now() time.Duration { return t.c.net.Now() - t.start }
 
 func (t *labTrial) run() {
 	c := t.c
-	t.begin()
-	t.load()
-	lag := t.lag()
-	t.advance(t.WarmUp)
-	lag()
-	t.inject()
-	t.advance(t.at + c.cfg.Duration)
-	t.finish()
+	leader := t.warmUp()
+	if leader == nil {
+		c.fail("exercised", "no leader was elected before the start of the timeline")
+		return
+	}
+	if h := c.cfg.hooks.beforeFault; h != nil {
+		h(c)
+	}
+
+	term := t.highestTerm()
+	messages := c.report.Messages
+	bytes := t.bytesSent()
+
+	c.trace("the timeline starts")
+	t.start = c.net.Now()
+	t.elections = newLabElections(&t.result, leader.node.term)
+	t.load.measure(leader.node.term)
+	t.faults = newLabFaults(t, leader)
+	t.faults.advance()
+	t.advance(c.cfg.Duration)
+
+	r := &t.result
+	t.elections.close(false)
+	r.Outages = t.load.meter.Outages(t.now())
+	r.Terms = max(t.highestTerm(), term) - term
+	r.Messages = c.report.Messages - messages
+	r.Bytes = t.bytesSent() - bytes
+	r.Missed = t.faults.player.Missed()
+	r.HasLeader = c.leader() != nil
 }
 
-// begin makes one member campaign early to save time, because the first election is not measured.
-func (t *labTrial) begin() {
-	n := t.c.members[t.rng.IntN(len(t.c.members))].node
-	t.c.net.After(firstCampaign, func() {
+// warmUp runs the cluster under load until the timeline can start. It returns the leader, or nil.
+func (t *labTrial) warmUp() *member {
+	c := t.c
+
+	// A trial measures the rounds of elections, and only Run checks their bound.
+	c.checks.elections.violate("experiment")
+
+	// The first election is not measured, so one member campaigns early to save time.
+	n := c.members[t.rng.IntN(len(c.members))].node
+	c.net.After(firstCampaign+2*c.base.Delay, func() {
 		_ = n.rawNode().Campaign()
 		n.settle()
 	})
+
+	t.load.writeLater()
+	t.advance(t.WarmUp * 3 / 4)
+	if t.awaitLeader() == nil {
+		return nil
+	}
+
+	lagging := t.isolateLaggards()
+	t.advance(t.WarmUp / 4)
+	lagging.set(nil)
+	return t.awaitLeader()
 }
 
-// firstCampaign is late enough for all members to have connected.
-const firstCampaign = 50 * time.Millisecond
+// awaitLeader returns the leader as soon as there is one that has committed an entry, or else nil.
+func (t *labTrial) awaitLeader() *member {
+	for range maxLeaderWait / checkInterval {
+		if m := t.c.leader(); m != nil {
+			term, _ := m.node.log.Term(m.node.applied)
+			if term == m.node.term {
+				return m
+			}
+		}
+		t.advance(checkInterval)
+	}
+	return nil
+}
 
-// advance runs the simulation until end or the first failure, with periodic checks.
-func (t *labTrial) advance(end time.Duration) {
-	const look = 100 * time.Millisecond
-	for now := t.c.net.Now(); now < end && len(t.c.report.Failures) == 0; now = t.c.net.Now() {
-		t.c.net.Advance(min(look, end-now))
+// isolateLaggards cuts a minority of followers off and writes Skew entries. There must be a leader.
+func (t *labTrial) isolateLaggards() *cuts {
+	k := &cuts{c: t.c}
+	if t.Skew == 0 {
+		return k
+	}
+
+	members := (&injection{c: t.c, rng: t.rng}).shuffled()
+	current := len(members) - (len(members)-1)/2
+	k.set(between(members, func(a, b int) bool { return a < current && b < current }))
+	for range t.Skew {
+		t.load.write(members[0], false)
+	}
+	return k
+}
+
+// advance runs the simulation for the given time or until the first failure, with periodic checks.
+func (t *labTrial) advance(d time.Duration) {
+	for ; d > 0 && len(t.c.report.Failures) == 0; d -= checkInterval {
+		t.c.net.Advance(min(checkInterval, d))
 		t.c.checks.look()
 	}
 }
 
-// load starts writes at random times on random members. The load is open-loop, so the number of
-// writes in flight is unlimited.
-func (t *labTrial) load() {
-	mean := float64(time.Second) / float64(t.Rate)
-	t.c.net.After(time.Duration(t.rng.ExpFloat64()*mean), func() {
-		m := t.c.members[t.rng.IntN(len(t.c.members))]
-		if !m.dead && m.paused == 0 {
-			t.write(m)
-		}
-		t.load()
-	})
-}
-
-func (t *labTrial) write(m *member) {
-	t.number++
-	call := &call{cs: t.c.clients, number: t.number, key: uint8(t.rng.IntN(keys)), put: true, begun: t.c.clients.tick(), at: t.c.net.Now()}
-	t.c.clients.calls = append(t.c.clients.calls, call)
-	if !m.node.propose(call, (&command{call.number, call.key}).encode(t.Size)) {
-		call.over, call.rejected = true, true
-	}
-}
-
-// answered records an acknowledged write.
-func (t *labTrial) answered() {
-	now := t.c.net.Now()
-	if t.injected {
-		t.result.Acked++
-		t.result.Unavailable = max(t.result.Unavailable, now-t.acked)
-	}
-	t.acked = now
-}
-
-// lag isolates a minority of followers shortly before the fault and writes Skew entries. It returns
-// a function that restores the links.
-func (t *labTrial) lag() (mend func()) {
-	k := &cuts{c: t.c}
-	if t.Skew == 0 {
-		return func() {}
-	}
-	t.c.net.At(t.WarmUp*3/4, func() {
-		s := &injection{c: t.c, rng: t.rng}
-		ms := s.shuffled()
-		leader := t.c.leader()
-		if leader == nil {
-			return
-		}
-		late := len(ms) - (len(ms)-1)/2
-		k.set(between(ms, func(a, b int) bool { return a < late && b < late }))
-		for range t.Skew {
-			t.write(leader)
-		}
-	})
-	return func() { k.set(nil) }
-}
-
-func (t *labTrial) inject() {
-	c := t.c
-	t.injected, t.at, t.acked, t.timeouts.over = true, c.net.Now(), c.net.Now(), true
-	for _, m := range c.members {
-		t.term = max(t.term, m.node.term)
-	}
-	t.first = t.term
-	t.before.messages = c.report.Messages
-	t.bytes -= t.sent()
-	t.result.TimeToLeader = -1
-	if h := c.cfg.hooks.beforeFault; h != nil {
-		h(c)
-	}
-	f := labFaults[t.Fault]
-	t.victims = max(t.Crashes-1, 0)
-	c.trace("%s", t.Fault)
-	c.checks.elections.violate(t.Fault) // only Run checks the bound on election rounds
-	f(&injection{Fault{Kind: t.Fault, At: t.at, For: c.cfg.Duration}, c, t.rng}, t)
-}
-
-// sent returns the bytes sent by the current incarnations of all live members.
-func (t *labTrial) sent() (n uint64) {
+func (t *labTrial) highestTerm() (term uint64) {
 	for _, m := range t.c.members {
-		if m.dead {
-			continue
-		}
-		n += m.node.sim.WireBytes()
+		term = max(term, m.node.term)
 	}
-	return n
+	return term
 }
 
-// killed records the bytes that a crashing member has sent.
-func (t *labTrial) killed(m *member) {
-	t.bytes += m.node.sim.WireBytes()
-}
-
-// emitted records that raft produced a message.
-func (t *labTrial) emitted(n *node, m *raftpb.Message) {
-	switch m.GetType() {
-	case raftpb.MsgPreVote:
-		t.reached(n, phaseSuspicion)
-	case raftpb.MsgVote:
-		if at := (ballot{m.GetFrom(), m.GetTerm()}); t.injected && at.term > t.term && !t.begun[at] {
-			t.begun[at] = true
-		}
-		t.reached(n, phaseCampaign)
-	}
-}
-
-// stepped records that a message is passed to raft.
-func (t *labTrial) stepped(m *raftpb.Message) {
-	if at := (ballot{m.GetFrom(), m.GetTerm()}); t.injected && m.GetType() == raftpb.MsgVote && at.term > t.term {
-		t.asked[at] = true
-	}
-}
-
-// elected records that n became the leader.
-func (t *labTrial) elected(n *node) {
-	if t.injected && n.term > t.term {
-		t.closeElection(true)
-		t.term = n.term
-		t.result.Elections++
-		if t.result.TimeToLeader < 0 {
-			t.result.TimeToLeader = t.c.net.Now() - t.at
+// bytesSent returns the bytes that all processes have sent.
+func (t *labTrial) bytesSent() uint64 {
+	bytes := t.deadBytes
+	for _, m := range t.c.members {
+		if !m.dead {
+			bytes += m.node.sim.WireBytes()
 		}
 	}
-	t.reached(n, phaseVictory)
+	return bytes
 }
 
-// closeElection adds the current election to the result.
-func (t *labTrial) closeElection(led bool) {
-	r := &t.result
-	rounds := len(t.asked)
-	r.Rounds, r.Campaigns = max(r.Rounds, rounds), max(r.Campaigns, len(t.begun))
-	if led {
-		rounds--
-	}
-	r.SplitVotes += max(rounds, 0)
-	clear(t.asked)
-	clear(t.begun)
+// A labAlarm calls a function at the changing deadline of a state machine of package timeline.
+type labAlarm struct {
+	t    *labTrial
+	wake func()
+	at   time.Duration // timeline.Never if the alarm is not set
 }
 
-func (t *labTrial) finish() {
-	c, r := t.c, &t.result
-	t.closeElection(false)
-	r.Unavailable = max(r.Unavailable, c.net.Now()-t.acked)
-	last := t.first
-	for _, m := range c.members {
-		last = max(last, m.node.term)
+func (t *labTrial) newAlarm(wake func()) *labAlarm {
+	return &labAlarm{t: t, wake: wake, at: timeline.Never}
+}
+
+// set arranges for a call at the deadline or earlier, unless the timeline has ended by then.
+func (a *labAlarm) set(deadline time.Duration) {
+	if deadline >= min(a.at, a.t.c.cfg.Duration) {
+		return
 	}
-	r.Terms = last - t.first
-	r.Messages = c.report.Messages - t.before.messages
-	r.Bytes = t.bytes + t.sent()
-	r.HasLeader = c.leader() != nil
-	c.finish()
-	r.Hash, r.Failures = c.report.Hash, c.report.Failures
+
+	a.at = deadline
+	a.t.c.net.At(a.t.start+deadline, func() {
+		if a.at == deadline {
+			a.at = timeline.Never
+			a.wake()
+		}
+	})
 }

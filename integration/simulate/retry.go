@@ -12,7 +12,8 @@ const checkX1 = "X1"
 // retries reports whether the member retries lost proposals. If so, each submission of a proposal
 // is valid in one Raft term only.
 func (m *member) retries() bool {
-	return m.c.cfg.Retries && (m.rank > 0 || m.c.cfg.Seed/4%4 != 3)
+	mixed := m.c.cfg.lab == nil && m.c.cfg.Seed/4%4 == 3
+	return m.c.cfg.Retries && (m.rank > 0 || !mixed)
 }
 
 // proposalID returns the number of the put in an entry, or 0 if the entry is not a put.

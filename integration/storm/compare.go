@@ -8,6 +8,7 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
+	"strings"
 	"text/tabwriter"
 
 	"github.com/raftdv/dv/integration/rig/measure"
@@ -22,9 +23,11 @@ type Comparison struct {
 	B string `json:"b"`
 	// Pairs is the number of results that have a counterpart with the same parameters and seed in
 	// the other run. OnlyA and OnlyB count the results of each run that have none.
-	Pairs   uint64   `json:"pairs"`
-	OnlyA   uint64   `json:"only_a"`
-	OnlyB   uint64   `json:"only_b"`
+	Pairs uint64 `json:"pairs"`
+	OnlyA uint64 `json:"only_a"`
+	OnlyB uint64 `json:"only_b"`
+	// Pooled lists the dimensions whose values each effect combines.
+	Pooled  []string `json:"pooled,omitempty"`
 	Effects []Effect `json:"effects"`
 }
 
@@ -50,18 +53,23 @@ type Effect struct {
 	Less uint64 `json:"less"`
 }
 
-// Compare compares the runs in two directories, considering only the results whose parameters match
-// where. It holds the results of the first run in memory.
-func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
+// ErrFilter is returned by Compare if its filter is invalid.
+var ErrFilter = errors.New("invalid filter")
+
+// Compare compares one side of the runs in two directories, considering only the cells that match the
+// filter. It holds the results of the first run in memory.
+func Compare(dirA, dirB string, side Side, filter string) (*Comparison, error) {
 	a, _, errA := Load(dirA)
 	b, _, errB := Load(dirB)
 	if err := errors.Join(errA, errB); err != nil {
 		return nil, err
 	}
-	if a.Real != b.Real {
-		return nil, fmt.Errorf("only one of %s and %s used real processes: cannot compare simulated and wall-clock time", dirA, dirB)
+	where, err := a.ParseWhere(filter)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrFilter, err)
 	}
-	c := &Comparison{A: a.Name, B: b.Name}
+
+	c := &Comparison{A: a.Name, B: b.Name, Pooled: a.swept(where)}
 	transportA, transportB := a.only("transport"), b.only("transport")
 	across := transportA != "" && transportB != "" && transportA != transportB
 	if across {
@@ -70,24 +78,24 @@ func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
 	if c.A == c.B {
 		c.A, c.B = filepath.Clean(dirA), filepath.Clean(dirB)
 	}
-	if a.WarmUp != b.WarmUp || a.Duration != b.Duration || a.Rate != b.Rate || a.Size != b.Size {
-		return nil, fmt.Errorf("cannot compare %s and %s: different durations or workloads", dirA, dirB)
+	if a.WarmUp != b.WarmUp || a.Duration != b.Duration {
+		return nil, fmt.Errorf("cannot compare %s and %s: different durations", dirA, dirB)
 	}
 	key := func(s *Spec, i uint64) string {
 		cell, seed := s.trial(i)
-		values := slices.Clone(cell.values)
+		ignored := ""
 		if across {
-			values[dimensionIndex("transport")] = ""
+			ignored = "transport"
 		}
-		return fmt.Sprint(seed, values)
+		return fmt.Sprint(seed, cell.Rate, cell.Size, cell.describeWithout(ignored))
 	}
 	first := map[string][]float64{}
-	err := a.each(dirA, where, func(r *Result) { first[key(a, r.Trial)] = slices.Clone(r.Values) })
+	err = a.each(side.results(dirA), where, func(r *Result) { first[key(a, r.Trial)] = slices.Clone(r.Values) })
 	if err != nil {
 		return nil, err
 	}
 	pairs := make([]paired, len(metrics))
-	err = b.each(dirB, where, func(r *Result) {
+	err = b.each(side.results(dirB), where, func(r *Result) {
 		k := key(b, r.Trial)
 		values, ok := first[k]
 		if !ok {
@@ -105,7 +113,7 @@ func Compare(dirA, dirB string, where map[string]string) (*Comparison, error) {
 	}
 	c.OnlyA = uint64(len(first))
 	if c.Pairs == 0 {
-		return nil, fmt.Errorf("%s and %s have no results in common: results are comparable only if they have the same seed and parameters (the transport may differ if each run uses only one)", dirA, dirB)
+		return nil, fmt.Errorf("%s and %s have no results in common: results are comparable only if they have the same seed, workload and parameters (the transport may differ if each run uses only one)", dirA, dirB)
 	}
 	for m := range metrics {
 		if p := &pairs[m]; len(p.difference) > 0 {
@@ -152,6 +160,9 @@ func (s *Spec) only(dimension string) string {
 // Write prints c as a human-readable table.
 func (c *Comparison) Write(w io.Writer) error {
 	fmt.Fprintf(w, "A: %s\nB: %s\n%d pairs of trials with the same cell and seed; %d trials of A and %d of B are unpaired\n\n", c.A, c.B, c.Pairs, c.OnlyA, c.OnlyB)
+	if len(c.Pooled) > 0 {
+		fmt.Fprintf(w, "The table combines all values of %s. Select one with --where.\n\n", strings.Join(c.Pooled, ", "))
+	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprint(t, "metric\tpairs\tA, median\tB, median\tB-A, median (95%)\tB/A, median (95%)\tB more\tB less\t\n")
 	for _, e := range c.Effects {

@@ -1,8 +1,10 @@
 package storm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 	"strconv"
@@ -12,133 +14,148 @@ import (
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
-// A metric is a quantity that is measured in each simulation of an experiment.
-type metric struct {
-	name, about string
-	unit        string // unit of the values in results
-	time        bool   // in milliseconds; expectations may use durations
-}
-
-// metrics lists all metrics, in the order of the columns of the results file.
-var metrics = []metric{
-	{name: "rounds", about: "highest number of campaigns in one election whose vote requests were delivered", unit: "rounds"},
-	{name: "campaigns", about: "highest number of campaigns in one election, whether or not their vote requests were delivered", unit: "campaigns"},
-	{name: "elections", about: "elections that produced a leader", unit: "elections"},
-	{name: "terms", about: "increase of the term", unit: "terms"},
-	{name: "split_votes", about: "rounds that did not produce a leader", unit: "rounds"},
-	{name: "time_to_leader", about: "time from the fault to the next leader; absent if there was no election", unit: "ms", time: true},
-	{name: "unavailable", about: "longest time without an acknowledged write", unit: "ms", time: true},
-	{name: "ops", about: "acknowledged writes per second", unit: "1/s"},
-	{name: "messages_per_op", about: "raft messages per acknowledged write", unit: "messages"},
-	{name: "bytes_per_op", about: "network bytes per acknowledged write: frames, rows and acknowledgements, excluding packet headers", unit: "B"},
-	{name: "failed", about: "1 if the trial violated an invariant or ended without a leader, otherwise 0. Checks that need an idle cluster run only in raftdv-lab sim", unit: "trials"},
-}
-
-func metricNames() (names []string) {
-	for i := range metrics {
-		names = append(names, metrics[i].name)
-	}
-	return names
-}
-
-func metricIndex(name string) int {
-	return slices.IndexFunc(metrics, func(m metric) bool { return m.name == name })
-}
-
-// An Expectation is a condition that the results of an experiment must satisfy, such as "rounds.max
-// <= 3".
+// An Expectation is a condition that the results of each cell must satisfy, such as "rounds.max <= 3".
 type Expectation struct {
 	Text   string
 	Metric string
 	Stat   string
 	Op     string // <=, <, >=, >, =, !=
-	// Value is the right-hand side of the comparison. If OfBaseline is set, Value is a factor by
-	// which the same statistic of the baseline transport is multiplied.
-	Value      float64
-	OfBaseline bool
-	// Where restricts the expectation to results with these parameter values, keyed by parameter
-	// name.
+	// The right-hand side of the comparison is Value, plus Factor times the same statistic of the cell's
+	// baseline.
+	Value  float64
+	Factor float64
+	// Where restricts the expectation to cells with these values, keyed by dimension.
 	Where map[string]string
 }
 
 var (
-	expectForm = regexp.MustCompile(`^\s*([a-z_]+)\.([a-z0-9]+)\s*(<=|>=|!=|<|>|=)\s*([^\s*]+)(\s*\*\s*baseline)?(?:\s+where\s+(.+))?\s*$`)
-	whereForm  = regexp.MustCompile(`^\s*([a-z]+)\s*=\s*(\S+)\s*$`)
+	expectForm   = regexp.MustCompile(`^([a-z_]+)\.([a-z0-9]+)\s*(<=|>=|!=|<|>|=)\s*(.+?)(?:\s+where\s+(.+))?$`)
+	baselineForm = regexp.MustCompile(`^(?:(\S+?)\s*\*\s*)?baseline(?:\s*\+\s*(\S+))?$`)
+	whereForm    = regexp.MustCompile(`^\s*(\w+)\s*=\s*(\S+)\s*$`)
+	conjunction  = regexp.MustCompile(`\s+and\s+|,`)
 )
 
 // expectHelp is appended to every syntax error.
-const expectHelp = `write METRIC.STATISTIC <= VALUE, like "rounds.max <= 3", "unavailable.p99 < 0.5 * baseline" or "rounds.max <= 3 where transport = dv and members = 5"`
+const expectHelp = `write METRIC.STATISTIC <= VALUE, like "unavailable.p99 < 0.5 * baseline", ` +
+	`"terms.p99 <= baseline + 3" or "rounds.max <= 3 where transport = dv and members = 5"`
 
 // parseExpectation parses one expectation. The error lists all of its problems.
-func parseExpectation(text string) (e Expectation, err error) {
-	e = Expectation{Text: strings.TrimSpace(text), Where: map[string]string{}}
+func (s *Spec) parseExpectation(text string) (Expectation, error) {
+	text = strings.TrimSpace(text)
 	parts := expectForm.FindStringSubmatch(text)
 	if parts == nil {
-		return e, fmt.Errorf("invalid expectation %q: %s", text, expectHelp)
+		return Expectation{}, fmt.Errorf("invalid expectation %q: %s", text, expectHelp)
 	}
-	e.Metric, e.Stat, e.Op, e.OfBaseline = parts[1], parts[2], parts[3], parts[5] != ""
-	var errs []error
-	m := metricIndex(e.Metric)
-	if m < 0 {
-		errs = append(errs, fmt.Errorf("unknown metric %q: use any of %s", e.Metric, strings.Join(metricNames(), ", ")))
+
+	where, whereErr := s.ParseWhere(parts[5])
+	e := Expectation{Text: text, Metric: parts[1], Stat: parts[2], Op: parts[3], Where: where}
+	if err := errors.Join(checkStatistic(e.Metric, e.Stat), e.parseLimit(parts[4]), whereErr); err != nil {
+		return e, err
 	}
-	if !slices.Contains(measure.Statistics, e.Stat) {
-		errs = append(errs, fmt.Errorf("unknown statistic %q: use any of %s", e.Stat, strings.Join(measure.Statistics, ", ")))
+
+	cells := s.cellsOf(&e)
+	if len(cells) == 0 {
+		return e, errors.New("the expectation compares the baseline with itself: add another transport")
 	}
-	if e.Value, err = expectValue(parts[4], m >= 0 && metrics[m].time && !e.OfBaseline); err != nil {
-		errs = append(errs, err)
+	for _, i := range cells {
+		if c := &s.Cells[i]; e.Factor != 0 && c.baseline < 0 {
+			return e, fmt.Errorf("the cell %v has no baseline: run it with the transport %s too", c, s.Baseline)
+		}
 	}
-	if parts[6] != "" {
-		where, err := ParseWhere(parts[6])
-		e.Where, errs = where, append(errs, err)
-	}
-	return e, errors.Join(errs...)
+	return e, nil
 }
 
-// ParseWhere parses a filter on experiment parameters, of the form "DIMENSION = VALUE and ...". The
-// error lists all problems.
-func ParseWhere(text string) (where map[string]string, err error) {
-	var errs []error
-	where = map[string]string{}
-	for _, w := range regexp.MustCompile(`\s+and\s+`).Split(text, -1) {
-		f := whereForm.FindStringSubmatch(w)
-		if f == nil {
-			errs = append(errs, fmt.Errorf("invalid condition %q: write DIMENSION = VALUE, and join several conditions with \"and\"", w))
-			continue
-		}
-		d := dimensionIndex(f[1])
-		if d < 0 {
-			errs = append(errs, fmt.Errorf("unknown dimension %q: use any of %s", f[1], strings.Join(dimensionNames(), ", ")))
-			continue
-		}
-		v, err := dimensions[d].parse(f[2])
+// parseLimit parses the right-hand side of the comparison.
+func (e *Expectation) parseLimit(text string) (err error) {
+	if parts := baselineForm.FindStringSubmatch(text); parts != nil {
+		e.Factor, err = expectValue(cmp.Or(parts[1], "1"), false)
 		if err != nil {
-			errs = append(errs, err)
-		} else if _, twice := where[f[1]]; twice {
-			errs = append(errs, fmt.Errorf("parameter %q appears twice in the condition, but can have only one value", f[1]))
+			return err
 		}
-		where[f[1]] = v
+		text = cmp.Or(parts[2], "0")
 	}
-	return where, errors.Join(errs...)
+
+	m := metricIndex(e.Metric)
+	e.Value, err = expectValue(text, m >= 0 && metrics[m].isTime())
+	return err
+}
+
+// cellsOf returns the indexes of the cells to which an expectation applies.
+func (s *Spec) cellsOf(e *Expectation) (cells []int) {
+	for i := range s.Cells {
+		c := &s.Cells[i]
+		isOwnBaseline := e.Factor != 0 && c.baseline == i
+		if c.Matches(e.Where) && !isOwnBaseline {
+			cells = append(cells, i)
+		}
+	}
+	return cells
+}
+
+// ParseWhere parses a filter of the form "DIMENSION = VALUE and ...", which must match a cell. An empty
+// filter matches all. The error lists all problems.
+func (s *Spec) ParseWhere(text string) (map[string]string, error) {
+	where := map[string]string{}
+	if text == "" {
+		return where, nil
+	}
+
+	var errs []error
+	for _, condition := range conjunction.Split(text, -1) {
+		errs = append(errs, s.addCondition(where, condition))
+	}
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
+	}
+
+	if !slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.Matches(where) }) {
+		return nil, errors.New("the conditions match only cells that are excluded")
+	}
+	return where, nil
+}
+
+func (s *Spec) addCondition(where map[string]string, condition string) error {
+	parts := whereForm.FindStringSubmatch(condition)
+	if parts == nil {
+		return fmt.Errorf(`invalid condition %q: write DIMENSION = VALUE, and join conditions with "and"`, condition)
+	}
+
+	name := parts[1]
+	d := indexOf(s.dimensions, name)
+	if d < 0 {
+		return s.unknownDimension(name)
+	}
+	if _, twice := where[name]; twice {
+		return fmt.Errorf("the dimension %s appears twice in the conditions, but can have only one value", name)
+	}
+
+	value, err := s.dimensions[d].parse(parts[2])
+	if present := s.values(name, nil); err != nil || !slices.Contains(present, value) {
+		return fmt.Errorf("no cell has %s = %s: use any of %s", name, parts[2], strings.Join(present, ", "))
+	}
+	where[name] = value
+	return nil
+}
+
+func (s *Spec) unknownDimension(name string) error {
+	return fmt.Errorf("unknown dimension %q: use any of %s", name, strings.Join(namesOf(s.dimensions), ", "))
 }
 
 func expectValue(text string, timed bool) (float64, error) {
-	if x, err := strconv.ParseFloat(text, 64); err == nil {
+	if x, err := strconv.ParseFloat(text, 64); err == nil && math.Abs(x) <= math.MaxFloat64 {
 		return x, nil
 	}
+
 	t, err := time.ParseDuration(text)
 	switch {
 	case err == nil && timed:
-		return float64(t) / float64(time.Millisecond), nil
+		return measure.Millis(t), nil
 	case err == nil:
 		return 0, fmt.Errorf("value %q is a duration, but the comparison requires a number", text)
 	default:
-		return 0, fmt.Errorf("value %q is not a number", text)
+		return 0, fmt.Errorf("value %q is not a number: %s", text, expectHelp)
 	}
 }
-
-// matches reports whether e applies to the parameter combination c.
-func (e *Expectation) matches(c *Cell) bool { return c.Matches(e.Where) }
 
 // Matches reports whether c has all the parameter values in where.
 func (c *Cell) Matches(where map[string]string) bool {
@@ -165,5 +182,19 @@ func (e *Expectation) holds(got, want float64) bool {
 		return got == want
 	default:
 		return got != want
+	}
+}
+
+// margin returns a number that is the smaller, the closer got comes to violating e or the more it does.
+func (e *Expectation) margin(got, want float64) float64 {
+	switch e.Op {
+	case "<=", "<":
+		return want - got
+	case ">=", ">":
+		return got - want
+	case "=":
+		return -math.Abs(got - want)
+	default:
+		return math.Abs(got - want)
 	}
 }

@@ -3,63 +3,72 @@ package storm
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
 )
 
+// maxExplained bounds the distinct timelines that Explain prints.
+const maxExplained = 20
+
 // Explain prints a human-readable description of the specification.
 func (s *Spec) Explain(w io.Writer) error {
-	fmt.Fprintf(w, "%s: %s\n\n", s.Name, s.Claim)
+	fmt.Fprintf(w, "%s\n\n", strings.TrimSuffix(s.Name+": "+s.Claim, ": "))
+
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for d := range dimensions {
-		var values []string
-		for i := range s.Cells {
-			if v := s.Cells[i].values[d]; !slices.Contains(values, v) {
-				values = append(values, v)
-			}
-		}
-		fmt.Fprintf(t, "%s\t%s\t%s\n", dimensions[d].name, strings.Join(values, ", "), dimensions[d].about)
+	for _, d := range s.dimensions {
+		fmt.Fprintf(t, "%s\t%s\t%s\n", d.name, strings.Join(s.values(d.name, nil), ", "), d.about)
 	}
 	fmt.Fprintf(t, "\ncells\t%d\tcombinations after exclusions\n", len(s.Cells))
 	fmt.Fprintf(t, "seeds\t%d to %d\tfor each cell\n", s.First, s.First+s.Seeds-1)
-	fmt.Fprintf(t, "trials\t%d\t%v, then the fault, then %v, in %s\n", s.Trials(), s.WarmUp, s.Duration, s.clock())
-	fmt.Fprintf(t, "workload\t%d/s\twrites of %d bytes to random members\n", s.Rate, s.Size)
-	if s.Baseline != "" {
-		fmt.Fprintf(t, "baseline\t%s\t%s\n", s.Baseline, transportOf(s.Baseline).About)
-	}
+	fmt.Fprintf(t, "trials\t%d\ta warm-up of %v, and then a timeline of %v\n", s.Trials(), s.WarmUp, s.Duration)
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	s.used(w, "transport", "Transports", func(name string) string { return transportOf(name).About })
-	s.used(w, "fault", "Faults", func(name string) string {
-		f := faultOf(name)
-		return f.About + " (" + f.Source + ")"
-	})
-	fmt.Fprint(w, "\nExpected\n")
+
+	fmt.Fprint(w, "\nTransports\n")
+	for _, name := range s.values("transport", nil) {
+		fmt.Fprintf(w, "  %s: %s\n", name, transportOf(name).About)
+	}
+	s.explainTimelines(w)
+
+	if len(s.Expect) > 0 {
+		fmt.Fprint(w, "\nExpected of each cell\n")
+	}
 	for _, e := range s.Expect {
 		fmt.Fprintf(w, "  %s\n", e.Text)
 	}
 	return nil
 }
 
-// used prints the values that the experiment uses for one parameter, with their descriptions.
-func (s *Spec) used(w io.Writer, dimension, title string, about func(string) string) {
-	fmt.Fprintf(w, "\n%s\n", title)
-	var seen []string
+// explainTimelines prints each distinct timeline, with the first cell that has it.
+func (s *Spec) explainTimelines(w io.Writer) {
+	seen := map[string]bool{}
 	for i := range s.Cells {
-		if v := s.Cells[i].Value(dimension); !slices.Contains(seen, v) {
-			seen = append(seen, v)
-			fmt.Fprintf(w, "  %s: %s\n", v, about(v))
+		c := &s.Cells[i]
+
+		var text strings.Builder
+		fmt.Fprintf(&text, "  throughout: %d writes of %d bytes a second, through random members\n", c.Rate, c.Size)
+		for _, step := range c.Timeline {
+			fmt.Fprintf(&text, "  %v\n", step)
 		}
+
+		if !seen[text.String()] && len(seen) < maxExplained {
+			fmt.Fprintf(w, "\nTimeline of cells such as %v\n%s", c, &text)
+		}
+		seen[text.String()] = true
+	}
+
+	if len(seen) > maxExplained {
+		fmt.Fprintf(w, "\n%d further timelines are not shown.\n", len(seen)-maxExplained)
 	}
 }
 
-// Sample estimates how long one simulation takes, by running simulations from across the experiment
+// Sample estimates how long one simulation takes, by running simulations from across the selection
 // until budget has elapsed. It returns their mean duration and their number.
-func (s *Spec) Sample(t Runner, budget time.Duration) (each time.Duration, tried int, err error) {
+func (s *Spec) Sample(t Runner, selection Selection, budget time.Duration) (each time.Duration, tried int, err error) {
 	begun := time.Now()
+	cells := s.SelectedCells(selection)
 	const most = 256
 	for k := range uint64(most) {
 		// Spread the samples evenly, however early the loop ends, by using the van der Corput
@@ -69,7 +78,8 @@ func (s *Spec) Sample(t Runner, budget time.Duration) (each time.Duration, tried
 			at += float64(x&1) * bit
 			bit /= 2
 		}
-		if _, err := t.Try(min(uint64(at*float64(s.Trials())), s.Trials()-1)); err != nil {
+		cell := cells[int(at*float64(len(cells)))]
+		if _, err := t.Try(uint64(cell)*s.Seeds + k%s.Seeds); err != nil {
 			return 0, tried, err
 		}
 		tried++

@@ -1,79 +1,276 @@
 package storm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
-// A Figure describes a custom plot of an experiment's results.
-type Figure struct {
-	// Metric is the plotted metric. By names the experiment parameter whose values are compared,
-	// such as "transport".
-	Metric, By string
-	// Over optionally names a second parameter. If it is set, the plot shows medians with
-	// confidence intervals for each of its values. Otherwise the plot shows distributions.
-	Over string
-	// Where restricts the plot to results with these parameter values. Nil selects all results.
-	Where map[string]string
-	// Logarithmic uses a logarithmic axis for the metric.
-	Logarithmic bool
-}
+const (
+	// maxFacets bounds the combinations of values for which a figure has panels.
+	maxFacets = 36
+	// roundBound is the number of rounds that plots mark.
+	roundBound = 3
+)
 
-// Validate returns an error that lists all invalid fields of f.
-func (f *Figure) Validate() error {
-	var errs []error
-	if metricIndex(f.Metric) < 0 {
-		errs = append(errs, fmt.Errorf("unknown metric %q: use any of %s", f.Metric, strings.Join(metricNames(), ", ")))
-	}
-	for _, d := range []string{f.By, f.Over} {
-		if d != "" && dimensionIndex(d) < 0 {
-			errs = append(errs, fmt.Errorf("unknown dimension %q: use any of %s", d, strings.Join(dimensionNames(), ", ")))
-		}
-	}
-	if f.By == "" || f.By == f.Over {
-		errs = append(errs, fmt.Errorf("cannot plot by %q over %q: specify one parameter to compare, or two dimensions that differ", f.By, f.Over))
-	}
-	return errors.Join(errs...)
+// A Figure describes a plot of a run. Every swept dimension is either By, Over, fixed by Where, or has a
+// panel for each of its values, so that each point stands for one cell and side.
+type Figure struct {
+	// Metrics lists what is plotted, as METRIC.STATISTIC. A metric alone stands for its median.
+	Metrics []string
+	// By is the dimension whose values are the series. The default is the transport if that is swept.
+	By string
+	// Over is the dimension of the horizontal axis. The default is the one with the most values.
+	Over string
+	// Where selects the cells; see Spec.ParseWhere.
+	Where map[string]string
+	// Logarithmic gives a logarithmic axis to each metric whose values are all positive.
+	Logarithmic bool
+	// Distribution plots the distribution of one metric instead. By must then be the only swept dimension.
+	Distribution bool
 }
 
 // ErrNothingToDraw is returned by Draw if none of the selected results includes the metric.
 var ErrNothingToDraw = errors.New("nothing to plot: none of the selected results includes this metric")
 
-// Draw renders a figure as SVG.
-func (sum *Summary) Draw(f Figure) ([]byte, error) {
-	if err := f.Validate(); err != nil {
-		return nil, err
-	}
-	m := metricIndex(f.Metric)
-	title := fmt.Sprintf("%s by %s", f.Metric, f.By)
-	if f.Over != "" {
-		title = fmt.Sprintf("%s by %s, over %s: median, 95%% interval", f.Metric, f.By, f.Over)
-	}
-	x, by := sum.Spec.axis(m), sum.Spec.values(f.By)
-	x.Logarithmic = f.Logarithmic
-	if f.Over == "" {
-		if curves := sum.curves(m, f.By, by, f.Where); len(curves) > 0 {
-			return measure.Distributions(title, x, curves), nil
-		}
-		return nil, ErrNothingToDraw
-	}
-	if groups := sum.groups(m, f.By, by, f.Over, sum.Spec.values(f.Over), f.Where); len(groups) > 0 {
-		return measure.Bars(title, "", x, groups), nil
-	}
-	return nil, ErrNothingToDraw
+func splitStatistic(text string) (metric, stat string) {
+	metric, stat, _ = strings.Cut(text, ".")
+	return metric, cmp.Or(stat, "p50")
 }
 
-// values returns the distinct values of a parameter, in the order in which the specification lists
-// them.
-func (s *Spec) values(dimension string) (all []string) {
-	for i := range s.Cells {
-		if v := s.Cells[i].Value(dimension); !slices.Contains(all, v) {
-			all = append(all, v)
+// validate returns an error that lists all invalid fields of f.
+func (f *Figure) validate(s *Spec) error {
+	var errs []error
+	for _, text := range f.Metrics {
+		errs = append(errs, checkStatistic(splitStatistic(text)))
+	}
+	for _, name := range []string{f.By, f.Over} {
+		if name != "" && indexOf(s.dimensions, name) < 0 {
+			errs = append(errs, s.unknownDimension(name))
 		}
 	}
-	return all
+
+	if f.By != "" && f.By == f.Over {
+		errs = append(errs, fmt.Errorf("cannot plot by %s over %s: use two dimensions that differ", f.By, f.Over))
+	}
+	if f.Distribution && (len(f.Metrics) != 1 || f.Over != "") {
+		errs = append(errs, errors.New("a distribution has its metric on the horizontal axis: "+
+			"name one metric, and no dimension to plot over"))
+	}
+	return errors.Join(errs...)
+}
+
+// chooseAxes fills in the defaults of By and Over, and returns the remaining swept dimensions.
+func (f *Figure) chooseAxes(s *Spec) (facets []string) {
+	free := without(s.swept(f.Where), f.By, f.Over)
+	if f.By == "" && slices.Contains(free, "transport") {
+		f.By = "transport"
+		free = without(free, f.By)
+	}
+
+	slices.SortStableFunc(free, func(a, b string) int { return len(s.values(b, f.Where)) - len(s.values(a, f.Where)) })
+	take := func(axis *string) {
+		if *axis == "" && len(free) > 0 {
+			*axis = free[0]
+			free = free[1:]
+		}
+	}
+	if !f.Distribution {
+		take(&f.Over)
+	}
+	take(&f.By)
+
+	f.By = cmp.Or(f.By, "transport")
+	f.Over = cmp.Or(f.Over, f.By)
+	return free
+}
+
+// Draw renders a figure as SVG.
+func (sum *Summary) Draw(f Figure) ([]byte, error) {
+	if err := f.validate(sum.Spec); err != nil {
+		return nil, err
+	}
+
+	facets := f.chooseAxes(sum.Spec)
+	d := &drawing{Figure: f, sum: sum, facets: facets}
+	d.collect()
+
+	switch {
+	case len(d.series) == 0:
+		return nil, ErrNothingToDraw
+	case !f.Distribution:
+		return d.grid(), nil
+	case len(facets) > 0:
+		return nil, fmt.Errorf("a distribution would combine the values of %s: select one of each with --where",
+			strings.Join(facets, " and "))
+	}
+	return d.distributions(), nil
+}
+
+// A series is a value of Figure.By on one side.
+type series struct {
+	value string
+	side  Side
+}
+
+// A place is the position of a cell in a figure.
+type place struct{ facet, by, over string }
+
+// A drawing is a Figure that is being rendered.
+type drawing struct {
+	Figure
+	sum    *Summary
+	facets []string // the dimensions that distinguish panels
+
+	// These fields describe the selected cells that have data.
+	series []series
+	titles []string // the combinations of values of the facets
+	cells  map[place]int
+}
+
+func (d *drawing) collect() {
+	d.cells = map[place]int{}
+	for i, side := range d.sum.measured() {
+		c := &d.sum.Spec.Cells[i]
+		hasData := slices.ContainsFunc(d.Metrics, func(text string) bool {
+			metric, _ := splitStatistic(text)
+			return len(d.sum.values(side, i, metric)) > 0
+		})
+		if !hasData || !c.Matches(d.Where) {
+			continue
+		}
+
+		at := place{facet: c.describe(d.facets), by: c.Value(d.By), over: c.Value(d.Over)}
+		d.cells[at] = i
+		d.titles = appendNew(d.titles, at.facet)
+		d.series = appendNew(d.series, series{value: at.by, side: side})
+	}
+}
+
+func appendNew[T comparable](all []T, x T) []T {
+	if slices.Contains(all, x) {
+		return all
+	}
+	return append(all, x)
+}
+
+// title names the scenario and the selected values.
+func (d *drawing) title() string {
+	words := []string{d.sum.Spec.Name}
+	for _, name := range slices.Sorted(maps.Keys(d.Where)) {
+		words = append(words, name+"="+d.Where[name])
+	}
+	return strings.Join(words, ", ")
+}
+
+func (d *drawing) legend(s series) measure.Legend {
+	name := fmt.Sprintf("%s, %v", s.value, s.side)
+	if d.By != "transport" && !d.Distribution {
+		name = d.By + "=" + name
+	}
+
+	colour := slices.Index(d.sum.Spec.values(d.By, nil), s.value)
+	return measure.Legend{Name: name, Colour: colour, Hollow: s.side == Real}
+}
+
+func (d *drawing) axis(metric, label string) measure.Axis {
+	a := measure.Axis{Label: label, Logarithmic: d.Logarithmic}
+	if m := &metrics[metricIndex(metric)]; m.isTime() {
+		a.Label += " (" + m.unit + ")"
+	}
+	if metric == "rounds" {
+		a.Whole = true
+		a.Mark = roundBound
+		a.MarkText = "three"
+	}
+	return a
+}
+
+func (d *drawing) distributions() []byte {
+	metric, _ := splitStatistic(d.Metrics[0])
+
+	var curves []measure.Curve
+	for _, s := range d.series {
+		l := d.legend(s)
+		cell := d.cells[place{by: s.value, over: s.value}]
+		curves = append(curves, measure.Curve{Name: l.Name, Colour: l.Colour, Values: d.sum.values(s.side, cell, metric)})
+	}
+
+	title := fmt.Sprintf("%s: %s by %s", d.title(), metric, d.By)
+	return measure.Distributions(title, d.axis(metric, metric), curves)
+}
+
+func (d *drawing) grid() []byte {
+	g := measure.Grid{
+		Title:  d.title(),
+		Note:   "Each point is one cell. Vertical bars are the 95% intervals of medians.",
+		XLabel: d.Over,
+	}
+	g.Ticks, g.Connected = sortIfNumeric(d.sum.Spec.values(d.Over, d.Where))
+	for _, s := range d.series {
+		g.Legend = append(g.Legend, d.legend(s))
+	}
+
+	if len(d.Metrics) > 1 {
+		g.Columns = len(d.Metrics)
+	}
+	if len(d.titles) > maxFacets {
+		g.Title += fmt.Sprintf(" (only %d of %d combinations: select others with --where)", maxFacets, len(d.titles))
+		d.titles = d.titles[:maxFacets]
+	}
+
+	for _, title := range d.titles {
+		for _, statistic := range d.Metrics {
+			g.Panels = append(g.Panels, d.panel(title, statistic, g.Ticks))
+		}
+	}
+	return g.SVG()
+}
+
+func (d *drawing) panel(title, statistic string, ticks []string) measure.Panel {
+	metric, stat := splitStatistic(statistic)
+	p := measure.Panel{Title: title, Y: d.axis(metric, metric+"."+stat)}
+
+	for _, s := range d.series {
+		var points []measure.Interval
+		for _, tick := range ticks {
+			var values measure.Values
+			if cell, ok := d.cells[place{facet: title, by: s.value, over: tick}]; ok {
+				values = d.sum.values(s.side, cell, metric)
+			}
+			points = append(points, pointOf(values, stat))
+		}
+		p.Points = append(p.Points, points)
+	}
+	return p
+}
+
+// pointOf returns a statistic of the values. Only the median has an interval.
+func pointOf(values measure.Values, stat string) measure.Interval {
+	if stat == "p50" || len(values) == 0 {
+		return values.Median()
+	}
+
+	x := values.Stat(stat)
+	return measure.Interval{Median: x, Lo: x, Hi: x}
+}
+
+// sortIfNumeric sorts the values of a dimension if all are numbers or durations.
+func sortIfNumeric(values []string) (_ []string, numeric bool) {
+	magnitudes := map[string]float64{}
+	for _, v := range values {
+		x, ok := magnitude(v)
+		if !ok {
+			return values, false
+		}
+		magnitudes[v] = x
+	}
+
+	slices.SortFunc(values, func(a, b string) int { return cmp.Compare(magnitudes[a], magnitudes[b]) })
+	return values, true
 }

@@ -3,8 +3,6 @@ package storm
 import (
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	yaml "go.yaml.in/yaml/v3"
@@ -20,6 +18,7 @@ const minElectionTicks = 5
 // those that its exclude list matches. The first parameter varies slowest.
 func (p *parser) matrix(root *yaml.Node) {
 	_, m := entry(root, "matrix")
+	dimensions := p.spec.dimensions
 	values := make([][]string, len(dimensions))
 	size := 1
 	for i := range dimensions {
@@ -35,7 +34,7 @@ func (p *parser) matrix(root *yaml.Node) {
 	}
 	out := p.exclusions(root)
 	for i := range size {
-		c := Cell{make([]string, len(dimensions))}
+		c := Cell{dimensions: dimensions, values: make([]string, len(dimensions))}
 		for d, rest := len(dimensions)-1, i; d >= 0; d-- {
 			if len(values[d]) == 0 {
 				return // p.values has already reported the problem
@@ -108,8 +107,13 @@ func (p *parser) exclusions(root *yaml.Node) (all []exclusion) {
 		x := exclusion{map[int][]string{}, new(bool)}
 		for k := 0; k < len(n.Content); k += 2 {
 			name := n.Content[k].Value
-			d := dimensionIndex(name)
-			x.values[d] = p.values(n.Content[k+1], fmt.Sprintf("exclude[%d].%s", i, name), &dimensions[d])
+			where := fmt.Sprintf("exclude[%d].%s", i, name)
+			d := indexOf(p.spec.dimensions, name)
+			if d < 0 {
+				p.problem(n.Content[k], where, "%v", p.spec.unknownDimension(name))
+				continue
+			}
+			x.values[d] = p.values(n.Content[k+1], where, &p.spec.dimensions[d])
 		}
 		all = append(all, x)
 	}
@@ -141,13 +145,6 @@ func (p *parser) checkCombinations(root, m *yaml.Node, out []exclusion) {
 	}
 	for i := range p.spec.Cells {
 		c := &p.spec.Cells[i]
-		members, _ := strconv.Atoi(c.Value("members"))
-		if f := c.Value("fault"); strings.HasPrefix(f, "crash-at-") && c.int("crashes") < 2 {
-			say("crashes", f+" crashes a second member after the leader: set crashes to 2 or more, or exclude the combination")
-		}
-		if f := faultOf(c.Value("fault")); members < f.MinMembers {
-			say("fault", fmt.Sprintf("%s needs %d members, but is combined with %d: exclude the combination", f.Name, f.MinMembers, members))
-		}
 		if m, err := sim.ModelByName(c.Value("link")); err == nil && m.Medium.Lossless && c.float("loss") > 0 {
 			say("loss", fmt.Sprintf("%s is invalid for the lossless link %s: exclude the combination", c.Value("loss"), m.Name))
 		}

@@ -2,6 +2,7 @@ package storm
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,10 +16,15 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/santhosh-tekuri/jsonschema/v6/kind"
 	yaml "go.yaml.in/yaml/v3"
+
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // maxSpec is the maximum size of a specification in bytes.
 const maxSpec = 1 << 20
+
+// maxProblems bounds the problems that Parse reports.
+const maxProblems = 100
 
 // Parse parses a specification in YAML. A returned error has type *SpecError and gives the
 // position, the cause and the allowed values for each problem.
@@ -46,7 +52,11 @@ func (p *parser) problem(n *yaml.Node, where, format string, args ...any) {
 	if n != nil && n.Line > 0 {
 		at.Line, at.Column = n.Line, n.Column
 	}
-	p.problems = append(p.problems, at)
+
+	// Many cells can have the same problem.
+	if len(p.problems) < maxProblems && !slices.Contains(p.problems, at) {
+		p.problems = append(p.problems, at)
+	}
 }
 
 // yamlLine matches the position prefix of the YAML library's errors.
@@ -68,7 +78,7 @@ func (p *parser) read(text []byte) *yaml.Node {
 	var doc, more yaml.Node
 	switch err := d.Decode(&doc); {
 	case errors.Is(err, io.EOF):
-		p.problem(nil, "", "specification is empty: it needs name, claim, matrix and expect")
+		p.problem(nil, "", "specification is empty: it needs at least a name")
 		return nil
 	case err != nil:
 		p.malformed(err.Error())
@@ -80,7 +90,7 @@ func (p *parser) read(text []byte) *yaml.Node {
 	}
 	root := doc.Content[0]
 	if root.Kind != yaml.MappingNode {
-		p.problem(root, "", "specification must be a mapping with name, claim, matrix and expect")
+		p.problem(root, "", "specification must be a mapping with keys such as name, matrix and timeline")
 		return nil
 	}
 	if p.checkPlain(root, ""); len(p.problems) > 0 {
@@ -161,10 +171,13 @@ func (p *parser) schemaError(root *yaml.Node, e *jsonschema.ValidationError) {
 	n, where := locate(root, e.InstanceLocation)
 	switch k := e.ErrorKind.(type) {
 	case *kind.OneOf: // an experiment parameter takes either one value or a list of values
-		if d := dimensionIndex(last(e.InstanceLocation)); d >= 0 {
+		variable := &dimension{}
+		if d := indexOf(dimensions, last(e.InstanceLocation)); d >= 0 {
 			p.dimensionError(n, where, &dimensions[d])
-			return
+		} else {
+			p.dimensionError(n, where, variable)
 		}
+		return
 	case *kind.AdditionalProperties:
 		for _, name := range k.Properties {
 			key, _ := entry(n, name)
@@ -184,6 +197,10 @@ func (p *parser) schemaError(root *yaml.Node, e *jsonschema.ValidationError) {
 	case *kind.Type:
 		if where == "duration" || where == "warm_up" {
 			p.problem(n, where, "%s is not a duration: include a unit, like 1.5s or 200ms", quoted(n))
+			return
+		}
+		if k.Got == "array" && len(k.Want) > 1 {
+			p.problem(n, where, "a list is not allowed here: list the values in the matrix, like x: [...], and write $x")
 			return
 		}
 		p.problem(n, where, "the value is %s, but must be %s", article(k.Got), strings.Join(articles(k.Want), " or "))
@@ -234,6 +251,8 @@ func (p *parser) dimensionError(n *yaml.Node, where string, d *dimension) {
 		}
 		_, err := d.parse(v.Value)
 		switch {
+		case err != nil && d.name == "fault" && slices.Contains(timeline.Faults(), timeline.Fault(v.Value)):
+			p.problem(v, at, "%s is not a preset: use it in the timeline, and give a variable for it another name", quoted(v))
 		case v.Kind != yaml.ScalarNode, err != nil, !d.hasType(v):
 			p.problem(v, at, "%s: use %s", quoted(v), d.allowed())
 		case seen[v.Value]:
@@ -252,8 +271,10 @@ func (d *dimension) hasType(v *yaml.Node) bool {
 		return v.Tag == "!!int" || v.Tag == "!!float"
 	case d.isBool:
 		return v.Tag == "!!bool"
-	default:
+	case d.names != nil, d.duration != nil:
 		return v.Tag == "!!str"
+	default:
+		return slices.Contains([]string{"!!str", "!!int", "!!float"}, v.Tag)
 	}
 }
 
@@ -351,15 +372,14 @@ func (p *parser) fill(root *yaml.Node) {
 	s := p.spec
 	s.Name, s.Claim = text(root, "name"), strings.TrimSpace(text(root, "claim"))
 	s.First, s.Seeds = 1, defaultSeeds
-	s.Rate, s.Size = defaultRate, defaultSize
 	if _, seeds := entry(root, "seeds"); seeds != nil {
 		s.First, s.Seeds = number(seeds, "first", s.First), number(seeds, "count", s.Seeds)
 	}
-	if _, w := entry(root, "workload"); w != nil {
-		s.Rate, s.Size = int(number(w, "rate", uint64(s.Rate))), int(number(w, "size", uint64(s.Size)))
-	}
 	s.WarmUp, s.Duration = p.time(root, "warm_up", defaultWarmUp), p.time(root, "duration", defaultDuration)
+
+	p.variables(root)
 	p.matrix(root)
+	p.timelines(root)
 	p.baseline(root)
 	p.expectations(root)
 }
@@ -393,32 +413,50 @@ func (p *parser) time(n *yaml.Node, name string, usual time.Duration) time.Durat
 	return t
 }
 
+// baseline finds the cell that each cell is compared with.
 func (p *parser) baseline(root *yaml.Node) {
 	s := p.spec
-	if s.Baseline = text(root, "baseline"); s.Baseline == "" {
-		return
+	s.Baseline = cmp.Or(text(root, "baseline"), "stock")
+
+	indexes := map[string]int{}
+	for i := range s.Cells {
+		if c := &s.Cells[i]; c.Value("transport") == s.Baseline {
+			indexes[c.describeWithout("transport")] = i
+		}
 	}
-	if !slices.ContainsFunc(s.Cells, func(c Cell) bool { return c.Value("transport") == s.Baseline }) {
-		_, v := entry(root, "baseline")
-		p.problem(v, "baseline", "the baseline transport %s is not in the matrix: add it, or choose another baseline", s.Baseline)
+	for i := range s.Cells {
+		c := &s.Cells[i]
+		c.baseline = -1
+		if index, found := indexes[c.describeWithout("transport")]; found {
+			c.baseline = index
+		}
+	}
+
+	if _, v := entry(root, "baseline"); v != nil && len(indexes) == 0 {
+		p.problem(v, "baseline",
+			"the baseline transport %s is not in the matrix: add it, or choose another baseline", s.Baseline)
 	}
 }
 
 func (p *parser) expectations(root *yaml.Node) {
 	_, list := entry(root, "expect")
+	if list == nil || len(p.spec.Cells) == 0 {
+		return
+	}
+
 	for i, v := range list.Content {
-		where := fmt.Sprintf("expect[%d]", i)
-		e, err := parseExpectation(v.Value)
-		switch {
-		case err != nil:
-			for line := range strings.SplitSeq(err.Error(), "\n") {
-				p.problem(v, where, "%s", line)
-			}
-		case e.OfBaseline && p.spec.Baseline == "":
-			p.problem(v, where, "the expectation uses a baseline, but the key baseline is not set")
-		case len(p.spec.Cells) > 0 && !slices.ContainsFunc(p.spec.Cells, func(c Cell) bool { return e.matches(&c) }):
-			p.problem(v, where, "the conditions match no parameter combination")
-		}
+		e, err := p.spec.parseExpectation(v.Value)
+		p.report(v, fmt.Sprintf("expect[%d]", i), err)
 		p.spec.Expect = append(p.spec.Expect, e)
+	}
+}
+
+// report records each line of err, which may be nil, as a problem.
+func (p *parser) report(n *yaml.Node, where string, err error) {
+	if err == nil {
+		return
+	}
+	for line := range strings.SplitSeq(err.Error(), "\n") {
+		p.problem(n, where, "%s", line)
 	}
 }

@@ -34,7 +34,7 @@ func (e *SpecError) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// sorted sorts problems by position and removes adjacent duplicates.
+// sorted sorts problems by position.
 func sorted(all []Problem) []Problem {
 	slices.SortStableFunc(all, func(a, b Problem) int {
 		if a.Line != b.Line {
@@ -42,5 +42,5 @@ func sorted(all []Problem) []Problem {
 		}
 		return a.Column - b.Column
 	})
-	return slices.Compact(all)
+	return all
 }

@@ -5,8 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
+
+	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // A Result holds the measurements of one trial, which is one execution of the experiment with one
@@ -21,8 +25,33 @@ type Result struct {
 	Failure string
 }
 
-// Metrics returns the names of all metrics in column order.
-func Metrics() []string { return metricNames() }
+// noLeader is the failure of a trial at whose end the cluster has no leader.
+const noLeader = "no leader at the end of the trial"
+
+// newResult returns a result with the given values, keyed by metric. The other metrics are missing.
+func newResult(trial uint64, failure string, values map[string]float64) Result {
+	r := Result{Trial: trial, Failure: failure, Values: slices.Repeat([]float64{math.NaN()}, len(metrics))}
+	for name, v := range values {
+		r.Values[metricIndex(name)] = v
+	}
+
+	r.Values[metricIndex("failed")] = 0
+	if failure != "" {
+		r.Values[metricIndex("failed")] = 1
+	}
+	return r
+}
+
+// failed returns the result of a trial that produced no measurements.
+func failed(trial uint64, why string) Result { return newResult(trial, why, nil) }
+
+// optionalMillis converts a time to milliseconds. A negative time stands for a missing value.
+func optionalMillis(d time.Duration) float64 {
+	if d < 0 {
+		return math.NaN()
+	}
+	return measure.Millis(d)
+}
 
 // trial returns the parameter combination and the seed of the experiment's ith simulation.
 func (s *Spec) trial(i uint64) (c *Cell, seed uint64) {
@@ -30,9 +59,9 @@ func (s *Spec) trial(i uint64) (c *Cell, seed uint64) {
 }
 
 // header returns the header row of the results file.
-func header() []string {
-	h := append([]string{"trial", "seed"}, dimensionNames()...)
-	h = append(h, metricNames()...)
+func (s *Spec) header() []string {
+	h := append([]string{"trial", "seed"}, namesOf(s.dimensions)...)
+	h = append(h, Metrics()...)
 	return append(h, "failure")
 }
 
@@ -56,7 +85,7 @@ var errRow = errors.New("result does not match the specification")
 
 // parseRow parses and verifies a row of the results file.
 func (s *Spec) parseRow(row []string) (r Result, err error) {
-	first := 2 + len(dimensions)
+	first := 2 + len(s.dimensions)
 	if len(row) != first+len(metrics)+1 {
 		return r, fmt.Errorf("%w: %d columns, want %d", errRow, len(row), first+len(metrics)+1)
 	}
@@ -75,7 +104,7 @@ func (s *Spec) parseRow(row []string) (r Result, err error) {
 	r.Failure = row[len(row)-1]
 	for i, want := range s.row(&r)[:first] {
 		if row[i] != want {
-			return r, fmt.Errorf("%w: simulation %d has %s %q, want %q", errRow, r.Trial, header()[i], row[i], want)
+			return r, fmt.Errorf("%w: simulation %d has %s %q, want %q", errRow, r.Trial, s.header()[i], row[i], want)
 		}
 	}
 	return r, nil

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"strings"
 	"sync"
@@ -25,6 +24,8 @@ type Runner interface {
 type RunConfig struct {
 	// Dir is an existing directory for the results. An interrupted run in it is resumed.
 	Dir string
+	// Selection selects the side, the cells and the seeds. The default is all trials in the simulator.
+	Selection
 	// Shard selects the part of the experiment to run. The default is all of it.
 	Shard Shard
 	// Jobs is the number of simulations that run concurrently. The default is 1.
@@ -87,12 +88,20 @@ func (s *Spec) Run(ctx context.Context, cfg RunConfig) error {
 		return err
 	}
 	defer unlock()
-	st, err := openStore(s, cfg.Shard, cfg.Dir)
+	st, err := openStore(s, cfg.Shard, cfg.Side.results(cfg.Dir))
 	if err != nil {
 		return err
 	}
 	r := &running{ctx: ctx, cfg: cfg, st: st, begun: time.Now(), cursor: cfg.Shard.next(0)}
-	r.progress.Total, r.progress.Before = cfg.Shard.count(s.Trials()), uint64(len(st.lines))
+	for trial := r.cursor; trial < s.Trials(); trial = cfg.Shard.next(trial + 1) {
+		if !s.selects(cfg.Selection, trial) {
+			continue
+		}
+		r.progress.Total++
+		if st.done(trial) {
+			r.progress.Before++
+		}
+	}
 	r.progress.Done = r.progress.Before
 	var wg sync.WaitGroup
 	for range cfg.Jobs {
@@ -100,7 +109,7 @@ func (s *Spec) Run(ctx context.Context, cfg RunConfig) error {
 	}
 	wg.Wait()
 	err = errors.Join(r.err, st.close())
-	if err == nil && !st.complete() {
+	if err == nil && r.progress.Done < r.progress.Total {
 		err = fmt.Errorf("%w: %w", ErrInterrupted, context.Cause(ctx))
 	}
 	return err
@@ -125,7 +134,7 @@ func (r *running) take() (trial uint64, ok bool) {
 	defer r.mu.Unlock()
 	for r.err == nil && r.ctx.Err() == nil && r.cursor < r.st.spec.Trials() {
 		trial, r.cursor = r.cursor, r.cfg.Shard.next(r.cursor+1)
-		if !r.st.done(trial) {
+		if r.st.spec.selects(r.cfg.Selection, trial) && !r.st.done(trial) {
 			return trial, true
 		}
 	}
@@ -199,17 +208,4 @@ func (r *running) work() {
 		res.Failure = strings.Join(strings.Fields(res.Failure), " ")
 		r.put(&res)
 	}
-}
-
-// failed returns the result for a simulation that produced no measurements.
-func failed(trial uint64, why string) Result {
-	r := Result{Trial: trial, Failure: why}
-	for i := range metrics {
-		v := math.NaN()
-		if metrics[i].name == "failed" {
-			v = 1
-		}
-		r.Values = append(r.Values, v)
-	}
-	return r
 }

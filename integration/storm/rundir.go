@@ -26,10 +26,6 @@ type Meta struct {
 	Trials uint64 `json:"trials"`
 	// Shard is the part of the experiment whose results the directory holds.
 	Shard Shard `json:"shard"`
-	// Real is set if the run used real processes instead of the simulator. Seeds is then the number
-	// of seeds per parameter combination.
-	Real  bool   `json:"real,omitempty"`
-	Seeds uint64 `json:"seeds,omitempty"`
 	// CPU is the CPU model name. A merged run lists the models of all machines.
 	CPU string `json:"cpu,omitempty"`
 
@@ -47,9 +43,6 @@ func (s *Spec) Create(dir string, h Shard) error {
 
 func (s *Spec) create(dir string, h Shard, from measure.Origin, cpu string) error {
 	meta := Meta{Spec: filepath.Base(s.File), Trials: s.Trials(), Shard: h, CPU: cpu, Origin: from}
-	if s.Real {
-		meta.Real, meta.Seeds = true, s.Seeds
-	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -60,9 +53,7 @@ func (s *Spec) create(dir string, h Shard, from measure.Origin, cpu string) erro
 		case err != nil:
 			return err
 		case string(text) != string(s.Text):
-			return fmt.Errorf("%s holds results of another specification: use a different directory", dir)
-		case before.Real != meta.Real || before.Seeds != meta.Seeds:
-			return fmt.Errorf("%s holds results of %s: use a different directory", dir, before.kind())
+			return fmt.Errorf("%s holds results of another specification: remove it, or use a different directory with --dir", dir)
 		case before.Shard != h:
 			return fmt.Errorf("%s already holds the results of shard %d/%d: use a different directory", dir, before.Shard.I, before.Shard.N)
 		case before.Version != meta.Version:
@@ -81,13 +72,6 @@ func (s *Spec) create(dir string, h Shard, from measure.Origin, cpu string) erro
 		return err
 	}
 	return os.WriteFile(filepath.Join(dir, runFile), append(b, '\n'), 0o644)
-}
-
-func (m *Meta) kind() string {
-	if m.Real {
-		return fmt.Sprintf("real processes, with %d seeds", m.Seeds)
-	}
-	return "the simulator"
 }
 
 // cpuModel returns the CPU model name, or "" if it is unknown.
@@ -123,9 +107,6 @@ func Load(dir string) (*Spec, Meta, error) {
 		return nil, m, err
 	}
 	s, err := Parse(filepath.Join(dir, specFile), text)
-	if err == nil && m.Real {
-		_, err = s.ForReal(m.Seeds)
-	}
 	return s, m, err
 }
 
@@ -142,8 +123,8 @@ func MergeAll(dir string, parts []string) (*Spec, error) {
 	machines, cpus := []string{m.Machine}, []string{m.CPU}
 	for _, part := range parts[1:] {
 		o, n, err := Load(part)
-		if err == nil && (string(o.Text) != string(s.Text) || n.Version != m.Version || n.Real != m.Real || n.Seeds != m.Seeds) {
-			err = fmt.Errorf("cannot merge %s and %s: they differ in specification, seeds, version or use of real processes", parts[0], part)
+		if err == nil && (string(o.Text) != string(s.Text) || n.Version != m.Version) {
+			err = fmt.Errorf("cannot merge %s and %s: they differ in specification or version", parts[0], part)
 		}
 		if err != nil {
 			return nil, err

@@ -1,35 +1,36 @@
 package storm
 
 import (
-	"fmt"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
+
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
-// A Spec is the specification of an experiment. Use Parse to create one.
+// A Spec is a parsed scenario file, which specifies an experiment. Use Parse to create one.
 type Spec struct {
-	// Name is used in file names and titles. Claim is the hypothesis that the experiment tests.
+	// Name is used in file names and titles. Claim is the hypothesis that the experiment tests,
+	// and may be empty.
 	Name, Claim string
 	// Cells lists the combinations of parameter values to test, in order and without the excluded
 	// ones.
 	Cells []Cell
 	// Each parameter combination is run once with each seed from First to First+Seeds-1.
 	First, Seeds uint64
-	// WarmUp is the time before the fault and Duration the time after it. Both are simulated time,
-	// or wall-clock time if Real is set.
+	// WarmUp is the time before the timeline starts, and Duration is the length of the timeline.
 	WarmUp, Duration time.Duration
-	// Rate is the number of writes per second, and Size the size of each write in bytes.
-	Rate, Size int
-	// Baseline is the transport that others are compared with. It may be empty.
+	// Baseline is the transport that others are compared with.
 	Baseline string
 	// Expect lists the conditions that the results must satisfy. They determine the exit status.
 	Expect []Expectation
 
-	// Real is set by ForReal if the experiment uses real processes instead of the simulator.
-	Real bool
-
 	// Text is the source of the specification, and File its file name.
 	Text []byte
 	File string
+
+	dimensions []dimension // the built-in ones, and then the variables
 }
 
 // Defaults and limits for the settings of a specification.
@@ -45,6 +46,7 @@ const (
 	defaultSize     = 64
 	maxSize         = 1 << 16
 	maxCells        = 100_000
+	maxSteps        = 100
 	maxExpect       = 1000
 )
 
@@ -52,30 +54,104 @@ const (
 // and seed.
 func (s *Spec) Trials() uint64 { return uint64(len(s.Cells)) * s.Seeds }
 
-// A Cell is one combination of experiment parameters. It has one value for each name that
-// [Dimensions] returns, in the same order.
-type Cell struct{ values []string }
-
-// Value returns c's value for the named parameter.
-func (c *Cell) Value(dimension string) string { return c.values[dimensionIndex(dimension)] }
-
-// Values returns c's parameter values in the order of [Dimensions].
-func (c *Cell) Values() []string { return c.values }
-
-// String lists the transport and the parameters that differ from their defaults.
-func (c *Cell) String() string {
-	text := ""
-	for i, v := range c.values {
-		if v != dimensions[i].defaultValue || i == 0 {
-			if text != "" {
-				text += " "
-			}
-			text += fmt.Sprintf("%s=%s", dimensions[i].name, v)
+// values returns the distinct values of a dimension in the cells that match where, in the order in which
+// the scenario lists them.
+func (s *Spec) values(dimension string, where map[string]string) (all []string) {
+	for i := range s.Cells {
+		c := &s.Cells[i]
+		if v := c.Value(dimension); c.Matches(where) && !slices.Contains(all, v) {
+			all = append(all, v)
 		}
 	}
-	return text
+	return all
 }
 
-// Dimensions returns the names of all experiment parameters, in the order of the columns of the
-// results file.
-func Dimensions() []string { return dimensionNames() }
+// swept returns the dimensions that have several values in the cells that match where.
+func (s *Spec) swept(where map[string]string) []string {
+	return slices.DeleteFunc(namesOf(s.dimensions), func(name string) bool { return len(s.values(name, where)) < 2 })
+}
+
+// A Cell is one combination of values, with one for each dimension of its Spec.
+type Cell struct {
+	// Timeline holds the steps of the preset and those of the scenario, with the cell's values in the
+	// place of variables.
+	Timeline timeline.Timeline
+	// Rate is the number of writes per second, and Size the size of each write in bytes.
+	Rate int
+	Size int
+
+	dimensions []dimension
+	values     []string
+	baseline   int // index of the cell that differs only in having Spec.Baseline as its transport, or -1
+}
+
+// Value returns c's value in the named dimension, or "" if there is no such dimension.
+func (c *Cell) Value(dimension string) string {
+	i := indexOf(c.dimensions, dimension)
+	if i < 0 {
+		return ""
+	}
+	return c.values[i]
+}
+
+// String lists the transport and the other values that differ from their defaults.
+func (c *Cell) String() string {
+	names := []string{"transport"}
+	for _, d := range c.dimensions {
+		if d.name != "transport" && c.Value(d.name) != d.defaultValue {
+			names = append(names, d.name)
+		}
+	}
+	return c.describe(names)
+}
+
+// describe lists c's values in the named dimensions.
+func (c *Cell) describe(dimensions []string) string {
+	var all []string
+	for _, name := range dimensions {
+		all = append(all, name+"="+c.Value(name))
+	}
+	return strings.Join(all, " ")
+}
+
+// describeWithout lists c's values in all dimensions but one, in the order of their names.
+func (c *Cell) describeWithout(dimension string) string {
+	names := without(namesOf(c.dimensions), dimension)
+	slices.Sort(names)
+	return c.describe(names)
+}
+
+func without(names []string, omitted ...string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(omitted, name) })
+}
+
+// The following accessors ignore errors, because the parser has validated the values.
+
+func (c *Cell) int(name string) int {
+	n, _ := strconv.Atoi(c.Value(name))
+	return n
+}
+
+func (c *Cell) float(name string) float64 {
+	x, _ := strconv.ParseFloat(c.Value(name), 64)
+	return x
+}
+
+func (c *Cell) bool(name string) bool { return c.Value(name) == "true" }
+
+// time returns 0 for the value automatic.
+func (c *Cell) time(name string) time.Duration {
+	d, _ := time.ParseDuration(c.Value(name))
+	return d
+}
+
+// lanFactor is the factor by which the transport stock-lan shortens raft's timers.
+const lanFactor = 10
+
+// raftTimers returns raft's heartbeat interval and election timeout.
+func (c *Cell) raftTimers() (heartbeat, election time.Duration) {
+	if transportOf(c.Value("transport")).LAN {
+		return c.time("heartbeat") / lanFactor, c.time("election") / lanFactor
+	}
+	return c.time("heartbeat"), c.time("election")
+}

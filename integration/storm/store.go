@@ -16,7 +16,11 @@ import (
 
 // resultsFile has one line for each simulation (trial) of the experiment. Lines are appended in
 // completion order, and sorted by trial number when the run stops.
-const resultsFile = "results.csv"
+// realResultsFile holds the results of real processes in the same way.
+const (
+	resultsFile     = "results.csv"
+	realResultsFile = "real.csv"
+)
 
 // A store writes results. It is not safe for concurrent use.
 type store struct {
@@ -38,14 +42,11 @@ func (h Shard) next(i uint64) uint64 {
 	return i + (n+first-i%n)%n
 }
 
-// count returns how many of the first n simulations belong to the shard.
-func (h Shard) count(n uint64) uint64 { return (n + uint64(h.N) - uint64(h.I)) / uint64(h.N) }
-
-// openStore opens or creates the results file in dir. A partial last line from a killed run is
+// openStore opens or creates a results file. A partial last line from a killed run is
 // truncated.
-func openStore(s *Spec, h Shard, dir string) (_ *store, err error) {
-	st := &store{spec: s, shard: h, path: filepath.Join(dir, resultsFile), lines: map[uint64]string{}}
-	st.journal, err = journal.OpenLines(st.path, []byte(line(header())), checkHeader, s.visitor(func(r *Result) error {
+func openStore(s *Spec, h Shard, path string) (_ *store, err error) {
+	st := &store{spec: s, shard: h, path: path, lines: map[uint64]string{}}
+	st.journal, err = journal.OpenLines(st.path, []byte(line(s.header())), s.checkHeader, s.visitor(func(r *Result) error {
 		if h.next(r.Trial) != r.Trial || st.done(r.Trial) {
 			return fmt.Errorf("%w: the result of simulation %d belongs to another shard or appears twice", errRow, r.Trial)
 		}
@@ -74,21 +75,18 @@ func (st *store) add(r *Result) error {
 	return nil
 }
 
-// complete reports whether all simulations of the shard have results.
-func (st *store) complete() bool { return uint64(len(st.lines)) == st.shard.count(st.spec.Trials()) }
-
 // close closes the results file and sorts its lines by simulation number.
 func (st *store) close() error {
 	err := st.journal.Close()
 	if err == nil && st.added {
-		err = writeResults(st.path, st.lines)
+		err = st.spec.writeResults(st.path, st.lines)
 	}
 	return err
 }
 
 // writeResults atomically replaces the file with the given lines, sorted by simulation number.
-func writeResults(name string, lines map[uint64]string) error {
-	all := []string{line(header())}
+func (s *Spec) writeResults(name string, lines map[uint64]string) error {
+	all := []string{line(s.header())}
 	for _, i := range slices.Sorted(maps.Keys(lines)) {
 		all = append(all, lines[i])
 	}
@@ -99,8 +97,8 @@ func writeResults(name string, lines map[uint64]string) error {
 }
 
 // checkHeader returns an error unless text is the header line that this version writes.
-func checkHeader(text []byte) error {
-	if string(text) != line(header()) {
+func (s *Spec) checkHeader(text []byte) error {
+	if string(text) != line(s.header()) {
 		return fmt.Errorf("%w: the CSV header has unexpected columns", errRow)
 	}
 	return nil
@@ -125,14 +123,14 @@ func (s *Spec) parseLine(text []byte) (r Result, err error) {
 	return s.parseRow(row)
 }
 
-// each calls f for every result in dir whose parameters match where.
-func (s *Spec) each(dir string, where map[string]string, f func(*Result)) error {
-	in, err := os.Open(filepath.Join(dir, resultsFile))
+// each calls f for every result in the named file whose parameters match where.
+func (s *Spec) each(name string, where map[string]string, f func(*Result)) error {
+	in, err := os.Open(name)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	_, err = journal.Read(in, checkHeader, s.visitor(func(r *Result) error {
+	_, err = journal.Read(in, s.checkHeader, s.visitor(func(r *Result) error {
 		if c, _ := s.trial(r.Trial); c.Matches(where) {
 			f(r)
 		}
@@ -164,7 +162,7 @@ func (s *Spec) Merge(dir string, shards []string) error {
 	lines := map[uint64]string{}
 	var errs []error
 	for _, shard := range shards {
-		errs = append(errs, s.each(shard, nil, func(r *Result) {
+		errs = append(errs, s.each(Simulated.results(shard), nil, func(r *Result) {
 			if lines[r.Trial] != "" {
 				errs = append(errs, fmt.Errorf("cannot merge shards: the result of simulation %d is in more than one of %s: specify each shard once", r.Trial, strings.Join(shards, ", ")))
 			}
@@ -179,5 +177,5 @@ func (s *Spec) Merge(dir string, shards []string) error {
 			return fmt.Errorf("cannot merge shards: the result of simulation %d is in none of %s: a shard is missing or incomplete", i, strings.Join(shards, ", "))
 		}
 	}
-	return writeResults(whole, lines)
+	return s.writeResults(whole, lines)
 }

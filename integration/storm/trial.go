@@ -1,50 +1,59 @@
 package storm
 
 import (
-	"math"
-	"strconv"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
 	"time"
 
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/simulate"
 	"github.com/raftdv/dv/internal/core/election"
 )
 
-// lanFactor is the factor by which the "stock-lan" transport shortens raft's heartbeat interval and
-// election timeout.
-const lanFactor = 10
-
-// simulated returns the simulator configuration for one execution of the experiment. trial is the
-// number of the execution.
+// simulated returns the simulator's configuration for a trial.
 func (s *Spec) simulated(trial uint64) (simulate.Config, simulate.Lab, error) {
 	c, seed := s.trial(trial)
-	t := transportOf(c.Value("transport"))
-	link, err := sim.ModelByName(c.Value("link"))
-	if err != nil {
-		return simulate.Config{}, simulate.Lab{}, err
+	transport := transportOf(c.Value("transport"))
+
+	cfg := simulate.Config{
+		Seed:     seed,
+		Members:  c.int("members"),
+		Duration: s.Duration,
+		Relays:   transport.Relays,
+		Retries:  !transport.Stock,
+		Ordered:  !transport.Stock && c.Value("delivery") == "ordered",
 	}
-	lab := simulate.Lab{
-		Link: link, Loss: c.float("loss"), Heartbeat: c.time("heartbeat"), Election: c.time("election"),
-		PreVote: c.bool("prevote"), CheckQuorum: c.bool("checkquorum"), RowAcks: t.RowAcks, Retransmit: t.Retransmit,
-		Fault: c.Value("fault"), Crashes: c.int("crashes"), Skew: c.int("skew"), WarmUp: s.WarmUp, Rate: s.Rate, Size: s.Size,
-	}
-	if t.LAN {
-		lab.Heartbeat, lab.Election = lab.Heartbeat/lanFactor, lab.Election/lanFactor
-	}
-	cfg := simulate.Config{Seed: seed, Members: c.int("members"), Duration: s.Duration, Relays: t.Relays}
-	if t.Arbiter {
+	if transport.Arbiter {
 		cfg.Elections = election.On
 	}
-	return cfg, lab, nil
-}
 
-// These accessors ignore errors because the parser has validated the values.
-func (c *Cell) int(name string) int       { n, _ := strconv.Atoi(c.Value(name)); return n }
-func (c *Cell) float(name string) float64 { x, _ := strconv.ParseFloat(c.Value(name), 64); return x }
-func (c *Cell) bool(name string) bool     { return c.Value(name) == "true" }
-func (c *Cell) time(name string) time.Duration {
-	d, _ := time.ParseDuration(c.Value(name))
-	return d
+	link, err := sim.ModelByName(c.Value("link"))
+	if rtt := c.time("rtt"); rtt != 0 {
+		link.Faults.Delay = rtt / 2
+	}
+
+	heartbeat, timeout := c.raftTimers()
+	lab := simulate.Lab{
+		Link:         link,
+		Loss:         c.float("loss"),
+		Heartbeat:    heartbeat,
+		Election:     timeout,
+		SuspectAfter: c.time("suspect_after"),
+		PreVote:      c.bool("prevote"),
+		CheckQuorum:  c.bool("checkquorum"),
+		RowAcks:      transport.RowAcks,
+		Retransmit:   transport.Retransmit,
+		Timeline:     c.Timeline,
+		Skew:         c.int("skew"),
+		WarmUp:       s.WarmUp,
+		Rate:         c.Rate,
+		Size:         c.Size,
+	}
+	return cfg, lab, err
 }
 
 // Simulate runs the simulation with the given number in this process. Concurrent calls are
@@ -68,34 +77,66 @@ func (s *Spec) simulate(trial uint64, trace func(at time.Duration, what string))
 }
 
 func (s *Spec) result(trial uint64, r *simulate.LabResult) Result {
-	res := Result{Trial: trial}
-	failed := 0.0
-	switch {
-	case len(r.Failures) > 0:
-		res.Failure, failed = r.Failures[0].Check+": "+r.Failures[0].Message, 1
-	case !r.HasLeader:
-		res.Failure, failed = "no leader at the end of the simulation", 1
+	// A failed check ends the trial early, so its measurements would look too good.
+	if len(r.Failures) > 0 {
+		return failed(trial, r.Failures[0].Check+": "+r.Failures[0].Message)
 	}
-	ms := func(d time.Duration) float64 {
-		if d < 0 {
-			return math.NaN()
-		}
-		return float64(d) / float64(time.Millisecond)
-	}
-	perOp := func(n float64) float64 {
-		if r.Acked == 0 {
-			return math.NaN()
-		}
-		return n / float64(r.Acked)
-	}
+
 	values := map[string]float64{
-		"rounds": float64(r.Rounds), "campaigns": float64(r.Campaigns), "elections": float64(r.Elections), "terms": float64(r.Terms),
-		"split_votes": float64(r.SplitVotes), "time_to_leader": ms(r.TimeToLeader), "unavailable": ms(r.Unavailable),
-		"ops": float64(r.Acked) / s.Duration.Seconds(), "messages_per_op": perOp(float64(r.Messages)), "bytes_per_op": perOp(float64(r.Bytes)),
-		"failed": failed,
+		"unavailable":    measure.Millis(r.Outages.Longest),
+		"downtime":       measure.Millis(r.Outages.Total),
+		"time_to_leader": optionalMillis(r.TimeToLeader),
+		"elections":      float64(r.Elections),
+		"terms":          float64(r.Terms),
+		"rounds":         float64(r.Rounds),
+		"campaigns":      float64(r.Campaigns),
+		"split_votes":    float64(r.SplitVotes),
+		"ops":            float64(r.Acked) / s.Duration.Seconds(),
+		"missed":         float64(r.Missed),
 	}
-	for i := range metrics {
-		res.Values = append(res.Values, values[metrics[i].name])
+	if writes := float64(r.Acked + r.Probes); writes > 0 {
+		values["messages_per_op"] = float64(r.Messages) / writes
+		values["bytes_per_op"] = float64(r.Bytes) / writes
 	}
-	return res
+
+	failure := ""
+	if !r.HasLeader {
+		failure = noLeader
+	}
+	return newResult(trial, failure, values)
+}
+
+// Replay reruns one simulation and compares its result with the one stored in dir. If trace is set,
+// it first prints the events with their simulated times.
+func (s *Spec) Replay(w io.Writer, dir string, trial uint64, trace bool) error {
+	var tell func(at time.Duration, what string)
+	if trace {
+		tell = simulate.TraceTo(w)
+	}
+	again, err := s.simulate(trial, tell)
+	if err != nil {
+		return err
+	}
+	again.Failure = strings.Join(strings.Fields(again.Failure), " ")
+	row := s.row(&again)
+	for i, name := range s.header() {
+		fmt.Fprintf(w, "%-16s %s\n", name, row[i])
+	}
+	before := ""
+	err = s.each(Simulated.results(dir), nil, func(r *Result) {
+		if r.Trial == trial {
+			before = line(s.row(r))
+		}
+	})
+	switch {
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return err
+	case before == "":
+		fmt.Fprintln(w, "no stored result for this simulation")
+	case before != line(row):
+		return fmt.Errorf("the stored result differs from the result of the replay: %s", strings.TrimSpace(before))
+	default:
+		fmt.Fprintln(w, "matches the stored result")
+	}
+	return nil
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -27,6 +28,9 @@ const (
 	exitIncomplete = 3
 )
 
+// defaultRealSeeds is the number of trials per cell on real processes, unless --seeds is set.
+const defaultRealSeeds = 3
+
 // stormOptions holds the flags of "raftdv-lab storm".
 type stormOptions struct {
 	dir     string
@@ -36,6 +40,7 @@ type stormOptions struct {
 	dry     bool
 	schema  bool
 	real    bool
+	where   string
 	seeds   uint64
 	stock   string
 	dv      string
@@ -44,30 +49,30 @@ type stormOptions struct {
 func newStormCmd() *cobra.Command {
 	var o stormOptions
 	cmd := &cobra.Command{
-		Use:   "storm SPEC.yaml",
-		Short: "Run an election experiment from a specification file",
-		Long: `Storm runs an experiment in the simulator. The specification defines a matrix of
-transports, networks, cluster sizes, timeouts and faults, the number of seeds, and the
-expected results. Storm runs every combination with every seed and then checks the
-expectations.
+		Use:   "storm SCENARIO.yaml",
+		Short: "Run an election experiment from a scenario file",
+		Long: `Storm runs a scenario in the simulator, or with --real on real processes. A scenario has a
+timeline of faults, a matrix of values to sweep, a number of seeds, and optionally
+expectations. Storm runs every combination of values with every seed. Start with
+docs/tutorials/experiment.md; docs/research/scenarios.md describes the format.
 
-Results are written to --dir, by default runs/NAME. The file results.csv has one line per
-trial, in an order that does not depend on --jobs or on interruptions. If the directory
-contains an incomplete run, storm resumes it.
+Results are written to --dir, by default runs/NAME. Trials that have a result there are not
+repeated, and the report shows the simulated and the real ones side by side.
 
 Exit codes:
   0  all expectations hold
-  1  an expectation is violated
-  2  the specification is invalid
+  1  an expectation is violated, or a trial has failed for more than the lack of a leader
+  2  the scenario is invalid, or has a fault or setting that cannot be run this way
   3  the run is incomplete`,
-		Example: `  raftdv-lab storm docs/examples/three-rounds.yaml
+		Example: `  raftdv-lab storm docs/examples/pausing-leader.yaml
+  raftdv-lab storm docs/examples/pausing-leader.yaml --real --where=transport=dv,suspect_after=150ms
   raftdv-lab storm docs/examples/three-rounds.yaml --explain
   raftdv-lab storm docs/examples/three-rounds.yaml --dry-run    # estimate the running time
   raftdv-lab storm spec.yaml --shard=2/4 --dir=part2            # on one of four machines
   raftdv-lab storm merge --dir=whole part1 part2 part3 part4
   raftdv-lab storm replay runs/three-rounds 4711                # repeat one trial
   raftdv-lab storm compare runs/stock runs/dv                   # compare paired trials
-  raftdv-lab storm plot runs/three-rounds --metric=unavailable --by=fault --over=members`,
+  raftdv-lab storm plot runs/pausing-leader --metric=terms.max --out=terms.svg`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if o.schema {
 				return cobra.NoArgs(cmd, args)
@@ -80,13 +85,15 @@ Exit codes:
 	f.StringVar(&o.dir, "dir", "", "directory for the results (default runs/NAME)")
 	f.IntVar(&o.jobs, "jobs", runtime.NumCPU(), "number of worker processes")
 	f.StringVar(&o.shard, "shard", "", "run only shard i of n, written i/n; auto/n takes i from a Kubernetes indexed job or a Slurm array")
-	f.BoolVar(&o.explain, "explain", false, "describe the specification without running it")
+	f.BoolVar(&o.explain, "explain", false, "describe the scenario without running it")
 	f.BoolVar(&o.dry, "dry-run", false, "print the number of trials and estimate their running time from a sample")
-	f.BoolVar(&o.real, "real", false, "run the supported trials on real etcd-dv and stock etcd processes; partitions need root")
-	f.Uint64Var(&o.seeds, "seeds", 0, "with --real, the number of trials per combination (default: from the specification)")
+	f.BoolVar(&o.real, "real", false, "run real etcd-dv and stock etcd processes; rtt, loss and faults of links need root")
+	f.StringVar(&o.where, "where", "", whereUsage)
+	f.Uint64Var(&o.seeds, "seeds", 0,
+		fmt.Sprintf("run only this many of each cell's seeds (default: all, or %d with --real)", defaultRealSeeds))
 	f.StringVar(&o.stock, "stock", "", "with --real, the path of stock etcd (default: next to this binary, or else built from source)")
 	f.StringVar(&o.dv, "dv", "", "with --real, the path of etcd-dv (default: next to this binary)")
-	f.BoolVar(&o.schema, "schema", false, "print the JSON schema of specifications")
+	f.BoolVar(&o.schema, "schema", false, "print the JSON schema of scenarios")
 	cmd.AddCommand(newStormMergeCmd(), newStormReplayCmd(), newStormReportCmd(), newStormCompareCmd(), newStormPlotCmd(), newStormWorkerCmd())
 	return cmd
 }
@@ -108,26 +115,38 @@ func (o *stormOptions) run(cmd *cobra.Command, args []string) error {
 	if o.jobs < 1 {
 		return cli.Exit(exitBadSpec, fmt.Errorf("invalid --jobs=%d: must be at least 1", o.jobs))
 	}
-	if err := o.prepare(cmd, s); err != nil {
-		return err
-	}
-	switch {
-	case o.explain:
+	if o.explain {
 		return s.Explain(out)
-	case o.dry:
-		return o.dryRun(cmd, s, args[0])
 	}
+
+	selection, err := o.selection(s)
+	if err != nil {
+		return cli.Exit(exitBadSpec, err)
+	}
+	if o.dry {
+		return o.dryRun(cmd, s, selection)
+	}
+
+	o.dir = cmp.Or(o.dir, filepath.Join("runs", s.Name))
 	if err := s.Create(o.dir, shard); err != nil {
 		return cli.Exit(exitIncomplete, err)
 	}
 	workers := stormWorkers(s, storm.SpecPath(o.dir))
 	if o.real {
+		o.jobs = 1 // Concurrent clusters would disturb each other's timing.
 		if workers, err = o.realWorkers(cmd, s); err != nil {
 			return cli.Exit(exitIncomplete, err)
 		}
 	}
 	p := newStormProgress(cmd.ErrOrStderr())
-	err = s.Run(cmd.Context(), storm.RunConfig{Dir: o.dir, Shard: shard, Jobs: o.jobs, New: workers, Progress: p.show})
+	err = s.Run(cmd.Context(), storm.RunConfig{
+		Dir:       o.dir,
+		Selection: selection,
+		Shard:     shard,
+		Jobs:      o.jobs,
+		New:       workers,
+		Progress:  p.show,
+	})
 	p.end()
 	if errors.Is(err, storm.ErrInterrupted) {
 		err = fmt.Errorf("%w: run the same command to resume", err)
@@ -139,31 +158,37 @@ func (o *stormOptions) run(cmd *cobra.Command, args []string) error {
 		fmt.Fprintf(out, "shard %s is complete in %s. Combine all shards with \"raftdv-lab storm merge\".\n", o.shard, o.dir)
 		return nil
 	}
-	return reportStorm(out, s, o.dir)
+	return reportStorm(out, s, o.dir, false)
 }
 
-// prepare adapts the specification to real processes if --real is set, and chooses the default
-// results directory.
-func (o *stormOptions) prepare(cmd *cobra.Command, s *storm.Spec) error {
-	if !o.real && (o.seeds != 0 || o.stock != "" || o.dv != "") {
-		return cli.Exit(exitBadSpec, errors.New("--seeds, --stock and --dv require --real"))
-	}
-	name := s.Name
+// selection returns the trials that the flags select, or an error if they cannot be run.
+func (o *stormOptions) selection(s *storm.Spec) (storm.Selection, error) {
+	where, err := parseWhere(s, o.where)
+	selection := storm.Selection{Side: sideOf(o.real), Where: where, Seeds: cmp.Or(o.seeds, s.Seeds)}
 	if o.real {
-		left, err := s.ForReal(o.seeds)
-		if err != nil {
-			return cli.Exit(exitBadSpec, err)
-		}
-		if len(left) > 0 {
-			fmt.Fprintf(cmd.ErrOrStderr(), "skipping what real processes do not support: %s\n", strings.Join(left, ", "))
-		}
-		name += "-real"
-		o.jobs = 1 // Concurrent clusters would disturb each other's timing.
+		selection.Seeds = cmp.Or(o.seeds, min(defaultRealSeeds, s.Seeds))
 	}
-	if o.dir == "" {
-		o.dir = filepath.Join("runs", name)
+
+	namesBinaries := o.stock != "" || o.dv != ""
+	selectsPart := o.real || o.where != "" || o.seeds != 0
+	switch {
+	case err != nil:
+		return selection, err
+	case namesBinaries && !o.real:
+		return selection, errors.New("--stock and --dv require --real")
+	case selectsPart && o.shard != "":
+		return selection, errors.New("--shard divides all simulated trials: omit --real, --where and --seeds")
+	case o.seeds > s.Seeds:
+		return selection, fmt.Errorf("--seeds=%d exceeds the scenario's %d: raise seeds.count in it", o.seeds, s.Seeds)
 	}
-	return nil
+	return selection, s.CheckSupported(selection)
+}
+
+func sideOf(isReal bool) storm.Side {
+	if isReal {
+		return storm.Real
+	}
+	return storm.Simulated
 }
 
 // realWorkers returns a constructor for workers that run the experiment on real etcd processes
@@ -174,7 +199,7 @@ func (o *stormOptions) realWorkers(cmd *cobra.Command, s *storm.Spec) (func() (s
 		return nil, err
 	}
 	p.Progress = nil // the progress bar replaces these messages
-	return func() (storm.Runner, error) { return s.RealRunner(cmd.Context(), p) }, nil
+	return func() (storm.Runner, error) { return s.RealRunner(cmd.Context(), p), nil }, nil
 }
 
 // readSpec reads and parses a specification. Its errors carry the exit code exitBadSpec.
@@ -278,24 +303,26 @@ func newStormWorkerCmd() *cobra.Command {
 // dryRunDuration is how long --dry-run runs sample simulations to estimate the total running time.
 const dryRunDuration = 5 * time.Second
 
-func (o *stormOptions) dryRun(cmd *cobra.Command, s *storm.Spec, path string) error {
+func (o *stormOptions) dryRun(cmd *cobra.Command, s *storm.Spec, selection storm.Selection) error {
+	cells := len(s.SelectedCells(selection))
+	trials := uint64(cells) * selection.Seeds
 	if o.real {
 		each := s.RealTrial()
 		fmt.Fprintf(cmd.OutOrStdout(), "%d cells, %d trials with real processes; about %v each; about %v in total\n",
-			len(s.Cells), s.Trials(), each.Round(time.Second), (each * time.Duration(s.Trials())).Round(time.Minute))
+			cells, trials, each.Round(time.Second), (each * time.Duration(trials)).Round(time.Second))
 		return nil
 	}
-	t, err := stormWorkers(s, path)()
+	t, err := stormWorkers(s, s.File)()
 	if err != nil {
 		return err
 	}
-	each, tried, err := s.Sample(t, dryRunDuration)
+	each, tried, err := s.Sample(t, selection, dryRunDuration)
 	if err = errors.Join(err, t.Close()); err != nil {
 		return err
 	}
-	all := time.Duration(float64(each) * float64(s.Trials()) / float64(min(o.jobs, runtime.NumCPU())))
+	all := time.Duration(float64(each) * float64(trials) / float64(min(o.jobs, runtime.NumCPU())))
 	fmt.Fprintf(cmd.OutOrStdout(), "%d cells, %d trials; %v each (sample of %d); about %v with %d jobs on %d CPUs\n",
-		len(s.Cells), s.Trials(), each.Round(10*time.Microsecond), tried, all.Round(time.Second), o.jobs, runtime.NumCPU())
+		cells, trials, each.Round(10*time.Microsecond), tried, all.Round(time.Second), o.jobs, runtime.NumCPU())
 	return nil
 }
 

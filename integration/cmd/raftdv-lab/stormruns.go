@@ -27,7 +27,7 @@ func newStormMergeCmd() *cobra.Command {
 			if err != nil {
 				return cli.Exit(exitIncomplete, err)
 			}
-			return reportStorm(cmd.OutOrStdout(), s, dir)
+			return reportStorm(cmd.OutOrStdout(), s, dir, true)
 		},
 	}
 	cmd.Flags().StringVar(&dir, "dir", "", "directory for the merged run")
@@ -63,12 +63,13 @@ func newStormReportCmd() *cobra.Command {
 			if err != nil {
 				return cli.Exit(exitBadSpec, err)
 			}
-			return reportStorm(cmd.OutOrStdout(), s, args[0])
+			return reportStorm(cmd.OutOrStdout(), s, args[0], true)
 		},
 	}
 }
 
-func reportStorm(out io.Writer, s *storm.Spec, dir string) error {
+// reportStorm prints and writes the report of a run. If wantAll is set, a missing simulated trial is an error.
+func reportStorm(out io.Writer, s *storm.Spec, dir string, wantAll bool) error {
 	sum, partial, err := s.Summarize(dir)
 	if err != nil {
 		return cli.Exit(exitIncomplete, err)
@@ -76,12 +77,15 @@ func reportStorm(out io.Writer, s *storm.Spec, dir string) error {
 	if err := errors.Join(sum.Write(out), sum.Report(dir, os.Args[0])); err != nil {
 		return cli.Exit(exitIncomplete, err)
 	}
-	fmt.Fprintf(out, "%s\n", filepath.Join(dir, storm.ReportFile))
+	fmt.Fprintf(out, "\n%s\n", filepath.Join(dir, storm.ReportFile))
 	switch {
-	case partial:
-		return cli.Exit(exitIncomplete, fmt.Errorf("the experiment is incomplete: only %d of %d simulations have results", sum.Trials, s.Trials()))
+	case partial && wantAll:
+		return cli.Exit(exitIncomplete,
+			fmt.Errorf("the experiment is incomplete: not all of its %d simulations have results", s.Trials()))
+	case !sum.Sound():
+		return cli.Exit(exitViolated, errors.New("some trials have failed: see the column failure of the results"))
 	case !sum.Measured():
-		return cli.Exit(exitIncomplete, errors.New("none of the experiment's expected results can be measured with real processes: change or remove them"))
+		return cli.Exit(exitIncomplete, errors.New("the trials that have run measure none of the expectations"))
 	case !sum.Holds():
 		return cli.Exit(exitViolated, errors.New("the measurements violate some of the experiment's expected results"))
 	}
@@ -90,7 +94,7 @@ func reportStorm(out io.Writer, s *storm.Spec, dir string) error {
 
 func newStormCompareCmd() *cobra.Command {
 	var where string
-	var asJSON bool
+	var asJSON, isReal bool
 	cmd := &cobra.Command{
 		Use: "compare A B", Short: "Compare two runs: medians, differences and ratios with 95% confidence intervals", Args: cobra.ExactArgs(2),
 		Long: `Compare pairs the trials of two runs that have the same matrix cell and seed, and reports
@@ -100,11 +104,10 @@ interval of B/A contains 1.`,
 		Example: `  raftdv-lab storm compare runs/before runs/after
   raftdv-lab storm compare runs/stock runs/dv --where="members = 5 and fault = crash-leader"`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			conditions, err := parseWhere(where)
-			if err != nil {
-				return err
+			c, err := storm.Compare(args[0], args[1], sideOf(isReal), where)
+			if errors.Is(err, storm.ErrFilter) {
+				return cli.Exit(exitBadSpec, fmt.Errorf("--where: %w", err))
 			}
-			c, err := storm.Compare(args[0], args[1], conditions)
 			if err != nil {
 				return cli.Exit(exitIncomplete, err)
 			}
@@ -114,16 +117,16 @@ interval of B/A contains 1.`,
 			return c.Write(cmd.OutOrStdout())
 		},
 	}
-	cmd.Flags().StringVar(&where, "where", "", "include only matching cells: DIMENSION = VALUE and ...")
+	cmd.Flags().StringVar(&where, "where", "", whereUsage)
+	cmd.Flags().BoolVar(&isReal, "real", false, "compare the trials on real processes")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object")
 	return cmd
 }
 
-func parseWhere(text string) (map[string]string, error) {
-	if text == "" {
-		return nil, nil
-	}
-	where, err := storm.ParseWhere(text)
+const whereUsage = `select only the matching cells: "DIMENSION = VALUE and ...", or DIMENSION=VALUE,...`
+
+func parseWhere(s *storm.Spec, text string) (map[string]string, error) {
+	where, err := s.ParseWhere(text)
 	if err != nil {
 		return nil, cli.Exit(exitBadSpec, fmt.Errorf("--where: %w", err))
 	}
@@ -135,30 +138,28 @@ func newStormPlotCmd() *cobra.Command {
 	var where, out string
 	cmd := &cobra.Command{
 		Use: "plot RUN", Short: "Plot a metric of a run by any dimension as SVG", Args: cobra.ExactArgs(1),
-		Long: `Plot draws the distribution of a metric for each value of a dimension. With a second
-dimension, it draws the median and its 95% confidence interval for each pair of values.
-Use it for plots other than the fixed set that "storm report" draws.`,
-		Example: `  raftdv-lab storm plot runs/three-rounds --metric=time_to_leader --by=members --out=leader.svg
-  raftdv-lab storm plot runs/timeouts-sweep --metric=unavailable --by=election --over=fault --where="transport = stock"`,
+		Long: `Plot draws statistics of each cell. One dimension is the horizontal axis, another selects
+the series, and each combination of the others has its own panel. Use it for plots other
+than those of the report.`,
+		Example: `  raftdv-lab storm plot runs/lossy-links --metric=rounds.max --over=loss --where=members=3 --out=rounds.svg
+  raftdv-lab storm plot runs/pausing-leader --metric=downtime --distribution --where=transport=dv`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var err error
-			if f.Where, err = parseWhere(where); err != nil {
-				return err
-			}
-			if err := f.Validate(); err != nil {
-				return cli.Exit(exitBadSpec, err)
-			}
 			s, _, err := storm.Load(args[0])
 			if err != nil {
 				return cli.Exit(exitBadSpec, err)
 			}
+			f.Where, err = parseWhere(s, where)
+			if err != nil {
+				return err
+			}
+
 			sum, _, err := s.Summarize(args[0])
 			if err != nil {
 				return cli.Exit(exitIncomplete, err)
 			}
 			svg, err := sum.Draw(f)
 			if err != nil {
-				return err
+				return cli.Exit(exitBadSpec, err)
 			}
 			if out == "" {
 				_, err = cmd.OutOrStdout().Write(svg)
@@ -168,11 +169,13 @@ Use it for plots other than the fixed set that "storm report" draws.`,
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&f.Metric, "metric", "unavailable", "metric to plot: any of "+strings.Join(storm.Metrics(), ", "))
-	fl.StringVar(&f.By, "by", "transport", "dimension to compare: any of "+strings.Join(storm.Dimensions(), ", "))
-	fl.StringVar(&f.Over, "over", "", "second dimension (default: none, which plots distributions)")
-	fl.StringVar(&where, "where", "", "include only matching cells: DIMENSION = VALUE and ...")
-	fl.BoolVar(&f.Logarithmic, "log", false, "use a logarithmic axis for the metric")
+	fl.StringSliceVar(&f.Metrics, "metric", storm.OutageMetrics,
+		"what to plot, as METRIC or METRIC.STATISTIC; the metrics are "+strings.Join(storm.Metrics(), ", "))
+	fl.StringVar(&f.By, "by", "", "dimension whose values are the series (default: transport, if it is swept)")
+	fl.StringVar(&f.Over, "over", "", "dimension of the horizontal axis (default: the one with the most values)")
+	fl.BoolVar(&f.Distribution, "distribution", false, "plot the distribution of one metric for each series")
+	fl.StringVar(&where, "where", "", whereUsage)
+	fl.BoolVar(&f.Logarithmic, "log", false, "use a logarithmic axis for each metric that is never 0")
 	fl.StringVar(&out, "out", "", "output file (default: standard output)")
 	return cmd
 }

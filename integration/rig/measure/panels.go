@@ -1,0 +1,229 @@
+package measure
+
+import (
+	"cmp"
+	"fmt"
+	"html"
+	"math"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// These sizes of a grid of panels are in pixels.
+const (
+	panelWidth   = 360
+	panelLeft    = 62  // margin for the vertical axis
+	panelRight   = 18  // margin before the next panel
+	panelHeight  = 180 // of the area in which points are drawn
+	panelColumns = 3
+	lineHeight   = 18
+	seriesOffset = 5 // horizontal distance between the points of two series, which keeps equal values visible
+)
+
+// A Grid is a plot of several panels that share their horizontal axis and their legend.
+type Grid struct {
+	Title string
+	Note  string // printed below the panels
+	// XLabel names the horizontal axis, on which the Ticks are evenly spaced. Connected joins the points
+	// of each series, which suits ticks that have an order.
+	XLabel    string
+	Ticks     []string
+	Connected bool
+
+	Legend []Legend
+	// Panels fill rows of Columns panels. The default is 3. Panels with equal axes have the same scale.
+	Panels  []Panel
+	Columns int
+}
+
+// A Legend describes a series of points.
+type Legend struct {
+	Name   string
+	Colour int  // zero-based index into the palette
+	Hollow bool // draws rings and dashed lines
+}
+
+// A Panel is one chart of a Grid.
+type Panel struct {
+	Title string
+	Y     Axis
+	// Points is indexed like Grid.Legend and then like Grid.Ticks. A missing point has the median NaN.
+	Points [][]Interval
+}
+
+// SVG renders the grid, which must have a panel and a tick.
+func (g *Grid) SVG() []byte {
+	columns := min(cmp.Or(g.Columns, panelColumns), len(g.Panels))
+	rows := (len(g.Panels) + columns - 1) / columns
+	width := max(columns, 2) * panelWidth
+
+	var b strings.Builder
+	top := g.drawLegend(&b, width)
+
+	titleLines := 0
+	for _, p := range g.Panels {
+		titleLines = max(titleLines, len(wrap(p.Title, panelWidth-panelLeft)))
+	}
+	above := (titleLines + 1) * lineHeight
+	rowHeight := above + panelHeight + g.tickHeight() + 2*lineHeight
+
+	for i := range g.Panels {
+		fmt.Fprintf(&b, `<g transform="translate(%d %d)">`, i%columns*panelWidth, top+i/columns*rowHeight+above)
+		g.drawPanel(&b, &g.Panels[i])
+		b.WriteString("</g>")
+	}
+
+	height := top + rows*rowHeight
+	for _, line := range wrap(g.Note, width) {
+		height += lineHeight
+		fmt.Fprintf(&b, `<text class="faint" x="8" y="%d">%s</text>`, height, html.EscapeString(line))
+	}
+
+	var head strings.Builder
+	open(&head, g.Title, "", width, height+lineHeight/2)
+	return []byte(head.String() + b.String() + "</svg>\n")
+}
+
+// drawLegend returns the lower edge of the legend.
+func (g *Grid) drawLegend(b *strings.Builder, width int) (bottom int) {
+	const margin, gap = 16, 36
+
+	x := margin
+	y := plotTop
+	for _, l := range g.Legend {
+		if x > margin && x+textWidth(l.Name)+gap > width {
+			x = margin
+			y += lineHeight
+		}
+
+		l.drawPoint(b, float64(x), float64(y), l.Name)
+		fmt.Fprintf(b, `<text x="%d" y="%d">%s</text>`, x+10, y+4, html.EscapeString(l.Name))
+		x += textWidth(l.Name) + gap
+	}
+	return y + lineHeight/2
+}
+
+// drawPanel draws a panel whose area for points begins at the height 0.
+func (g *Grid) drawPanel(b *strings.Builder, p *Panel) {
+	const right = panelWidth - panelRight
+
+	title := wrap(p.Title, panelWidth-panelLeft)
+	for i, line := range title {
+		fmt.Fprintf(b, `<text x="%d" y="%d" font-weight="600">%s</text>`,
+			panelLeft, (i-len(title))*lineHeight+6, html.EscapeString(line))
+	}
+
+	y := g.scale(p.Y)
+	for _, t := range y.ticks {
+		fmt.Fprintf(b, `<path class="grid" d="M%d %.1fH%d"/>`, panelLeft, y.at(t), right)
+		fmt.Fprintf(b, `<text class="faint" x="%d" y="%.1f" text-anchor="end">%s</text>`, panelLeft-6, y.at(t)+4, Format(t))
+	}
+	fmt.Fprintf(b, `<text transform="translate(13 %d) rotate(-90)" text-anchor="middle">%s</text>`,
+		panelHeight/2, html.EscapeString(p.Y.Label))
+	if p.Y.MarkText != "" {
+		mark := y.at(p.Y.Mark)
+		fmt.Fprintf(b, `<path class="mark" d="M%d %.1fH%d"/>`, panelLeft, mark, right)
+		fmt.Fprintf(b, `<text x="%d" y="%.1f">%s</text>`, panelLeft+2, mark-4, html.EscapeString(p.Y.MarkText))
+	}
+
+	g.drawTicks(b)
+	for series, points := range p.Points {
+		g.drawSeries(b, series, points, y)
+	}
+}
+
+// scale returns a vertical axis that covers the points of all panels with the given axis.
+func (g *Grid) scale(y Axis) *axis {
+	low := math.Inf(1)
+	high := math.Inf(-1)
+	for _, p := range g.Panels {
+		for _, point := range slices.Concat(p.Points...) {
+			if p.Y == y && finite(point.Median) {
+				low = min(low, point.Lo)
+				high = max(high, point.Hi)
+			}
+		}
+	}
+	return newAxis(low, high, y, panelHeight, 0)
+}
+
+func (g *Grid) tickSpacing() float64 {
+	return float64(panelWidth-panelLeft-panelRight) / float64(len(g.Ticks))
+}
+
+func (g *Grid) tickAt(i int) float64 { return panelLeft + (float64(i)+0.5)*g.tickSpacing() }
+
+// tickHeight returns the height of the ticks' labels. It exceeds one line if they must be slanted to fit.
+func (g *Grid) tickHeight() int {
+	widest := 0
+	for _, t := range g.Ticks {
+		widest = max(widest, textWidth(t))
+	}
+
+	if float64(widest) < 0.9*g.tickSpacing() {
+		return lineHeight
+	}
+	return lineHeight + widest*4/5
+}
+
+func (g *Grid) drawTicks(b *strings.Builder) {
+	format := `<text class="faint" transform="translate(%.1f %d)" text-anchor="middle">%s</text>`
+	if g.tickHeight() > lineHeight {
+		format = `<text class="faint" transform="translate(%.1f %d) rotate(-55)" text-anchor="end">%s</text>`
+	}
+	for i, t := range g.Ticks {
+		fmt.Fprintf(b, format, g.tickAt(i), panelHeight+lineHeight, html.EscapeString(t))
+	}
+
+	fmt.Fprintf(b, `<text x="%d" y="%d" text-anchor="middle">%s</text>`,
+		(panelLeft+panelWidth-panelRight)/2, panelHeight+g.tickHeight()+lineHeight, html.EscapeString(g.XLabel))
+}
+
+func (g *Grid) drawSeries(b *strings.Builder, series int, points []Interval, y *axis) {
+	l := g.Legend[series]
+	offset := (float64(series) - float64(len(g.Legend)-1)/2) * seriesOffset
+	style := fmt.Sprintf(`class="line s%d"`, l.Colour%colours)
+	pattern := ""
+	if l.Hollow {
+		pattern = dash(2)
+	}
+
+	for i, p := range points {
+		if !finite(p.Median) {
+			continue
+		}
+
+		x := g.tickAt(i) + offset
+		hasPrevious := i > 0 && finite(points[i-1].Median)
+		if g.Connected && hasPrevious {
+			fmt.Fprintf(b, `<path %s%s d="M%.1f %.1fL%.1f %.1f"/>`,
+				style, pattern, x-g.tickSpacing(), y.at(points[i-1].Median), x, y.at(p.Median))
+		}
+		fmt.Fprintf(b, `<path %s d="M%.1f %.1fV%.1f"/>`, style, x, y.at(p.Lo), y.at(p.Hi))
+		l.drawPoint(b, x, y.at(p.Median), fmt.Sprintf("%s at %s: %s", l.Name, g.Ticks[i], Format(p.Median)))
+	}
+}
+
+func (l Legend) drawPoint(b *strings.Builder, x, y float64, tooltip string) {
+	shape := fmt.Sprintf(`class="f%d" r="3.5"`, l.Colour%colours)
+	if l.Hollow {
+		shape = fmt.Sprintf(`class="line s%d" r="5"`, l.Colour%colours)
+	}
+	fmt.Fprintf(b, `<circle %s cx="%.1f" cy="%.1f"><title>%s</title></circle>`, shape, x, y, html.EscapeString(tooltip))
+}
+
+func textWidth(text string) int { return int(float64(utf8.RuneCountInString(text)) * plotLetter) }
+
+// wrap breaks text into lines of at most the given width, unless a word is wider.
+func wrap(text string, width int) (lines []string) {
+	for word := range strings.FieldsSeq(text) {
+		last := len(lines) - 1
+		if last >= 0 && textWidth(lines[last]+" "+word) <= width {
+			lines[last] += " " + word
+		} else {
+			lines = append(lines, word)
+		}
+	}
+	return lines
+}

@@ -1,0 +1,102 @@
+package simulate
+
+import (
+	"time"
+
+	"github.com/raftdv/dv/integration/rig/timeline"
+)
+
+// A labLoad is the clients of a trial. They start writes at random times through random members, however
+// many are in flight, and send the probes that measure outages.
+type labLoad struct {
+	t *labTrial
+
+	// These fields are nil until the timeline starts.
+	meter *timeline.OutageMeter
+	alarm *labAlarm
+}
+
+// measure starts to measure outages.
+func (l *labLoad) measure(term uint64) {
+	link := &l.t.Link
+	oneWay := link.Faults.Delay + link.Faults.Jitter + link.Medium.Cycle
+	l.meter = timeline.NewOutageMeter(2*oneWay, term)
+	l.alarm = l.t.newAlarm(l.probe)
+}
+
+// writeLater schedules the next write of the workload.
+func (l *labLoad) writeLater() {
+	t := l.t
+	mean := float64(time.Second) / float64(t.Rate)
+
+	t.c.net.After(time.Duration(t.rng.ExpFloat64()*mean), func() {
+		l.write(t.c.members[t.rng.IntN(len(t.c.members))], false)
+		l.writeLater()
+	})
+}
+
+// disturbed records that a fault has begun or ended.
+func (l *labLoad) disturbed() {
+	l.meter.Disturbed(l.t.now())
+	l.alarm.set(l.meter.Deadline())
+}
+
+func (l *labLoad) probe() {
+	if l.meter.Probe(l.t.now()) {
+		for _, m := range l.t.c.members {
+			l.write(m, true)
+		}
+	}
+	l.alarm.set(l.meter.Deadline())
+}
+
+func (l *labLoad) write(m *member, isProbe bool) {
+	if l.meter != nil {
+		l.meter.Began(l.t.now())
+		l.alarm.set(l.meter.Deadline())
+	}
+	if m.dead {
+		return
+	}
+
+	clients := l.t.c.clients
+	number := uint64(len(clients.calls) + 1)
+	put := &call{
+		cs:      clients,
+		number:  number,
+		key:     uint8(number % keys),
+		put:     true,
+		begun:   clients.tick(),
+		at:      l.t.c.net.Now(),
+		by:      m,
+		isProbe: isProbe,
+	}
+	clients.calls = append(clients.calls, put)
+
+	// The member's own timer lets a request wait while the member is paused, as its socket would.
+	n := m.node
+	n.sim.After(0, func() {
+		cmd := command{number: put.number, key: put.key}
+		if !n.propose(put, cmd.encode(l.t.Size)) {
+			put.over = true
+			put.rejected = true
+		}
+	})
+}
+
+// answered records an acknowledged write.
+func (l *labLoad) answered(put *call) {
+	if l.meter == nil {
+		return
+	}
+
+	t := l.t
+	if put.isProbe {
+		t.result.Probes++
+	} else {
+		t.result.Acked++
+	}
+
+	l.meter.Acked(t.now(), put.at-t.start, put.by.node.term)
+	l.alarm.set(l.meter.Deadline())
+}

@@ -1,0 +1,3 @@
+name: none
+claim: No fault is injected.
+matrix: {transport: [stock, dv]}
