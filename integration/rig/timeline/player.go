@@ -78,7 +78,7 @@ type Config struct {
 	Timeline Timeline
 	Members  int
 	Duration time.Duration
-	// Leader is the leader at the start.
+	// Leader is the leader at the start. If it is NoMember, the seed selects the target FirstLeader.
 	Leader int
 	// Seed determines which followers are targeted, and the random phases.
 	Seed uint64
@@ -91,8 +91,9 @@ type Config struct {
 //  3. reports the phases of elections to Reached if a step targets the nominee, and
 //  4. calls Finish to end the remaining faults.
 //
-// A fault passes over members that are stopped or paused, and a fault of the disk also over those whose
-// disk has one already. A step that has no victim waits for one, until its next repetition is due.
+// A fault that acts on members passes over those that are stopped or paused, and a fault of the disk also
+// over those whose disk has one already. A step that has no victim waits for one, until its next
+// repetition is due. A fault that begins late keeps its duration, and its next repetition waits for its end.
 //
 // A Player is not safe for concurrent use.
 type Player struct {
@@ -110,7 +111,7 @@ type cursor struct {
 	Step
 	total int           // number of injections
 	next  int           // index of the next one
-	retry time.Duration // when a step without a victim looks for one again
+	retry time.Duration // the earliest time at which the step looks for a victim again
 
 	// These fields are set if the step targets the nominee.
 	phase       Phase
@@ -137,7 +138,9 @@ func NewPlayer(cfg Config) *Player {
 	p := &Player{rng: rand.New(rand.NewPCG(cfg.Seed, 0))}
 
 	p.order = slices.DeleteFunc(p.rng.Perm(cfg.Members), func(m int) bool { return m == cfg.Leader })
-	p.order = append(p.order, cfg.Leader)
+	if cfg.Leader != NoMember {
+		p.order = append(p.order, cfg.Leader)
+	}
 
 	for _, s := range cfg.Timeline {
 		c := &cursor{Step: s, total: s.injections(cfg.Duration)}
@@ -183,7 +186,13 @@ func (p *Player) Advance(now time.Duration, leader int) []Action {
 			later = append(later, s)
 			continue
 		}
-		p.begin(now, s.cursor.Step, &roster{order: p.order, leader: NoMember, nominee: s.nominee})
+
+		r := &roster{order: p.order, leader: NoMember, nominee: s.nominee}
+		if !p.begin(now, s.cursor.Step, r) {
+			// The step waits for another nominee.
+			s.cursor.next--
+			delete(s.cursor.struckUntil, s.nominee)
+		}
 	}
 	p.strikes = later
 
@@ -210,6 +219,7 @@ func (p *Player) advanceStep(now time.Duration, c *cursor, leader int) {
 	r := &roster{order: p.order, leader: leader, followers: p.followers(leader), turn: c.next}
 	if p.begin(now, c.Step, r) {
 		c.next++
+		c.retry = now + c.For
 	} else {
 		c.retry = now + targetPollInterval
 	}
@@ -313,8 +323,12 @@ func (p *Player) Link(l Link) LinkState {
 	return state
 }
 
-// Finish returns the actions that end all remaining faults.
-func (p *Player) Finish() []Action { return p.end(Never) }
+// Finish returns the actions that end all remaining faults. No fault begins afterwards.
+func (p *Player) Finish() []Action {
+	p.cursors = nil
+	p.strikes = nil
+	return p.end(Never)
+}
 
 // Missed returns the number of the timeline's injections that have not begun.
 func (p *Player) Missed() int { return p.missed }

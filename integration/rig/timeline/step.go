@@ -114,7 +114,7 @@ func (s Step) checkTarget(p *problems, members int) {
 func (s Step) canStrike(members int) bool {
 	target := s.Target.parse()
 	for shift := range members {
-		r := roster{nominee: shift}
+		var r roster
 		for i := range members {
 			r.order = append(r.order, (i+shift)%members)
 		}
@@ -122,12 +122,17 @@ func (s Step) canStrike(members int) bool {
 		for i, leader := range r.order {
 			r.leader = leader
 			r.followers = slices.Concat(r.order[:i], r.order[i+1:])
-			r.turn = i
+			r.nominee = leader // No target has both roles.
 			if !s.Fault.OnNetwork() {
 				return r.group(target.from) != nil
 			}
-			if r.links(s.Fault, target) != nil {
-				return true
+
+			// The role Each falls on the leader, and then on another member.
+			for _, turn := range []int{i, i + 1} {
+				r.turn = turn
+				if r.links(s.Fault, target) != nil {
+					return true
+				}
 			}
 		}
 	}
