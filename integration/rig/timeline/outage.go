@@ -26,7 +26,8 @@ const (
 // when a fault begins or ends or a write is overdue. A healthy leader answers it after one round trip.
 //
 // An outage lasts from the moment at which a write should have been acknowledged until any write is. It
-// counts if the term has changed, or if a probe has been late by more than Tolerance.
+// counts if the term has changed, or if a probe has been late by more than Tolerance. Writes that are in
+// flight when a fault begins can change the result by one round trip in either direction.
 //
 // The caller reports all writes, including probes, to Began and Acked. It sends a probe whenever Probe
 // returns true, which it calls when Deadline has come. An OutageMeter is not safe for concurrent use.
@@ -44,7 +45,9 @@ type OutageMeter struct {
 	probeAt     time.Duration
 	disturbedAt time.Duration
 
-	outages Outages
+	// notBefore is the earliest possible start of the next outage.
+	notBefore time.Duration
+	outages   Outages
 }
 
 // Outages summarizes the outages of a trial.
@@ -58,13 +61,20 @@ func (o *Outages) add(outage time.Duration) {
 	o.Total += outage
 }
 
-// NewOutageMeter returns a meter for a cluster with the given round-trip time and current term.
+// NewOutageMeter returns a meter for a cluster with the given round-trip time and current term. The
+// round-trip time of a single member must be 0, because its writes cross no link.
 func NewOutageMeter(roundTrip time.Duration, term uint64) *OutageMeter {
 	return &OutageMeter{roundTrip: roundTrip, term: term, probedAt: Never, probeAt: Never}
 }
 
 // Disturbed records that a fault has begun or ended.
 func (m *OutageMeter) Disturbed(now time.Duration) {
+	// Only an overdue probe shows that an outage has begun already. Other writes may have gone to a
+	// follower, which takes longer or does not run.
+	if now-m.roundTrip <= m.probedAt {
+		m.notBefore = now
+	}
+
 	m.disturbedAt = now
 	m.probeAt = now
 }
@@ -131,7 +141,7 @@ func (m *OutageMeter) overdue(now time.Duration) time.Duration {
 	if len(m.waiting) == 0 {
 		return 0
 	}
-	return max(0, now-max(m.waiting[0]+m.roundTrip, m.ackedAt))
+	return max(0, now-max(m.waiting[0]+m.roundTrip, m.ackedAt, m.notBefore))
 }
 
 // Outages returns the outages so far, including one that has not ended.
