@@ -37,12 +37,17 @@ type runner struct {
 }
 
 func newRunner(t *testing.T) *runner {
+	return newRunnerWith(t, cluster.EtcdDV, cluster.Etcd, cluster.Byzantine, cluster.Tool, cluster.Lab)
+}
+
+// newRunnerWith builds the given programs and returns a runner for them.
+func newRunnerWith(t *testing.T, programs ...cluster.Program) *runner {
 	top, err := filepath.Abs(root)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var bin string
-	for _, p := range []cluster.Program{cluster.EtcdDV, cluster.Etcd, cluster.Byzantine, cluster.Tool, cluster.Lab} {
+	for _, p := range programs {
 		path, err := cluster.Build(t.Context(), p)
 		if err != nil {
 			t.Fatal(err)
@@ -130,7 +135,7 @@ func TestDocumentedCommandsSucceed(t *testing.T) {
 	r.startCluster(t)
 	all := documentedCommands(t)
 	done := map[string]bool{}
-	for _, p := range append(pages, "make help") {
+	for _, p := range slices.Concat(pages, shellTutorials, []string{"make help"}) {
 		mine := slices.DeleteFunc(all[p], func(c command) bool {
 			s, text := sizeOf(c), c.String()
 			if s != nil {

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"testing"
 )
 
@@ -19,6 +20,13 @@ var pages = []string{
 	"docs/research/simulator.md", "docs/research/storm.md", "docs/library/multiraft.md", "docs/library/ordered.md", "README.md", "CONTRIBUTING.md", "docs/operators/install.md", "docs/operators/operations.md", "docs/operators/disks.md", "docs/operators/performance.md",
 	"docs/operators/audit.md", "docs/operators/revisions.md", "docs/research/jepsen.md", "docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/operators/rdma.md", "docs/operators/time-triggered.md", "docs/research/elections.md", "docs/research/time-triggered.md", "docs/research/coordination.md", "docs/contributing/invariants.md", "docs/operators/status.md", "docs/dashboards/README.md", "docs/operators/runbook.md",
 }
+
+// shellTutorials lists the pages whose bash blocks TestTutorialsPrintWhatTheyShow runs as one script.
+// Their other commands are tested like those of any page.
+var shellTutorials = []string{"docs/tutorials/swap.md", "docs/tutorials/watch.md"}
+
+// shellStep matches a bash block, and the text block with its output if one follows.
+var shellStep = regexp.MustCompile("(?s)```bash\n(.*?)```(?:\\s*```text\n(.*?)```)?")
 
 // targets returns a command for each target that make help lists.
 func targets(t *testing.T) (all []command) {
@@ -35,10 +43,13 @@ func targets(t *testing.T) (all []command) {
 // documentedCommands returns the commands of each page, and the targets under the name "make help".
 func documentedCommands(t *testing.T) map[string][]command {
 	all := map[string][]command{"make help": targets(t)}
-	for _, p := range pages {
+	for _, p := range slices.Concat(pages, shellTutorials) {
 		text, err := os.ReadFile(filepath.Join(root, p))
 		if err != nil {
 			t.Fatal(err)
+		}
+		if slices.Contains(shellTutorials, p) {
+			text = shellStep.ReplaceAll(text, nil)
 		}
 		all[p] = extractCommands(string(text))
 	}
