@@ -121,7 +121,17 @@ func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, page := range []string{"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/operators/flags.md", "docs/operators/features.md", "docs/operators/install.md", "docs/operators/operations.md", "docs/operators/disks.md", "docs/operators/rdma.md", "docs/contributing/architecture.md", "docs/operators/status.md", "docs/operators/performance.md", "docs/research/simulator.md", "docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/research/jepsen.md", "docs/dashboards/README.md", "docs/operators/runbook.md"} {
+
+	pages := []string{
+		"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/operators/flags.md",
+		"docs/operators/features.md", "docs/operators/install.md", "docs/operators/operations.md",
+		"docs/operators/disks.md", "docs/operators/rdma.md", "docs/contributing/architecture.md",
+		"docs/operators/status.md", "docs/operators/performance.md", "docs/research/simulator.md",
+		"docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/research/jepsen.md",
+		"docs/dashboards/README.md", "docs/operators/runbook.md", "docs/README.md", "docs/tutorials/swap.md",
+		"docs/tutorials/watch.md",
+	}
+	for _, page := range pages {
 		faults, err := CheckPage(filepath.Join(root, page), string(makefile), serviceLinkVar)
 		if err != nil {
 			t.Fatal(err)
