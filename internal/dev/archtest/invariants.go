@@ -6,12 +6,8 @@ import (
 	"strings"
 )
 
-const (
-	// invariantsPage lists the invariants, and assigns each letter of their names to a subject.
-	invariantsPage = "docs/contributing/invariants.md"
-	// checkersPage has a table row for each checker, which begins with the invariant that it checks.
-	checkersPage = "docs/research/simulator.md"
-)
+// invariantsPage lists the invariants, and assigns each letter of their names to a subject.
+const invariantsPage = "docs/contributing/invariants.md"
 
 var (
 	// letterRow matches the letters of a subject and the places that may state its invariants.
@@ -47,7 +43,7 @@ func InvariantNames(t Tree) (faults []string, err error) {
 		if path.Ext(f) == ".go" {
 			place = path.Dir(f)
 			stated = statedInCode
-		} else if path.Ext(f) != ".md" || f == checkersPage {
+		} else if path.Ext(f) != ".md" {
 			continue
 		}
 
