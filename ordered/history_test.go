@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -212,6 +213,50 @@ func TestSendersDoNotOutrunATransferOfTheState(t *testing.T) {
 	s.end()
 }
 
+// The donor's disk delays the first block of the state for longer than StallAfter.
+func TestSendersWaitBrieflyForTheFirstBlockOfTheState(t *testing.T) {
+	s := newScenario(t, 3)
+	stallAfter := s.host(1).endpoint.cfg.StallAfter
+	s.net.Advance(stallAfter) // The zero value of downloadedAt must not count as recent.
+
+	s.restart(3)
+	donor := s.host(1)
+	sender := s.host(2)
+	joiner := s.host(3)
+	s.wait("the donor prepares the state", func() bool { return len(donor.uploads) > 0 })
+	donor.diskFree = s.net.Now() + 2*stallAfter
+	s.wait("the offer has arrived", func() bool { return len(joiner.downloads) > 0 })
+	view := donor.view.Number
+
+	// sendFor returns the number of messages that are acknowledged meanwhile.
+	sendFor := func(d time.Duration) int {
+		before := sender.acknowledged
+		for end := s.net.Now() + d; s.net.Now() < end; s.net.Advance(5 * time.Millisecond) {
+			sender.send(sender.instant(), fabric.ClassAgreed, make([]byte, 1<<10))
+			sender.act()
+		}
+		return sender.acknowledged - before
+	}
+
+	pause := stallAfter / downloadPauses
+	sendFor(pause / 2) // These messages fill the backlog's slack and the window.
+	if n := sendFor(pause / 4); n > 0 {
+		t.Errorf("%d messages were acknowledged shortly after the offer, want the sender to wait", n)
+	}
+	if n := sendFor(stallAfter); n == 0 {
+		t.Errorf("the sender still waits, want it to continue after %v", pause)
+	}
+	if joiner.downloads[0].flow.received > 0 {
+		t.Fatal("a block has arrived, so the test is ineffective")
+	}
+
+	s.wait("the state has arrived", s.settled)
+	if donor.view.Number != view {
+		t.Errorf("the group is in view %d, want still %d", donor.view.Number, view)
+	}
+	s.end()
+}
+
 func TestHistoryGrowsOnlyBrieflyForAMemberThatHasLeft(t *testing.T) {
 	inBothModes(t, func(t *testing.T, mode mode) {
 		s := newScenarioWithMode(t, 3, mode)
@@ -304,4 +349,43 @@ func TestTwoLeaversNeverCountOnEachOther(t *testing.T) {
 			t.Errorf("after %v, the members %v have finished, want exactly one", delay, finished)
 		}
 	}
+}
+
+// Member 1 begins to leave just after the only other member with the state has crashed. The cut delivers its
+// kindLeaving in a view that still lists that member.
+func TestLeaverDoesNotCountOnAMemberThatTheCutExcludes(t *testing.T) {
+	s := newScenario(t, 3)
+	s.write(1)
+	s.restart(3)
+	leaver := s.host(1)
+	joiner := s.host(3)
+	s.wait("member 3 is joining", func() bool { return len(leaver.uploads) > 0 })
+
+	// Member 2 becomes the donor, so that no upload keeps member 1 from leaving.
+	leaver.snapshotErr = errors.New("injected failure")
+	s.wait("member 1 is no longer the donor", func() bool { return len(leaver.uploads) == 0 })
+	leaver.snapshotErr = nil
+	s.kill(2)
+
+	var deliveredByCut, finished bool
+	s.after = func(h *host, _ *serviceOutput) {
+		if h != leaver || finished {
+			return
+		}
+		if h.departure.delivered && h.departure.sent.view < h.view.Number {
+			deliveredByCut = true
+		}
+
+		finished = h.checkFinished() == nil
+		if finished && isJoiner(h.state.joiners, joiner.id) {
+			t.Error("member 1 has finished with the last copy of the state")
+		}
+	}
+	leaver.act()
+
+	s.wait("member 1 has finished", func() bool { return finished })
+	if !deliveredByCut {
+		t.Error("no cut has delivered the message, so the test is ineffective")
+	}
+	s.end()
 }
