@@ -47,7 +47,7 @@ type Endpoint struct {
 	clock           clock
 	deadline        time.Duration
 	stallsCheckedAt time.Duration
-	retryAt         time.Duration // time of the next retransmission, or 0 if none is pending
+	retryAt         time.Duration // time of the next retransmission, or never
 
 	peers         []*peer
 	peersRevision uint64 // revision of the barrier's peer list that detector and peers reflect
@@ -127,6 +127,7 @@ func NewEndpoint(cfg EndpointConfig, saved []byte, now Instant) (*Endpoint, erro
 		random:          rand.New(rand.NewPCG(uint64(cfg.Self), cfg.Incarnation)),
 		now:             now,
 		stallsCheckedAt: now.Mono,
+		retryAt:         never,
 		up:              map[fabric.MemberID]bool{},
 		relayed:         map[fabric.MemberID]bool{},
 		notifyAgainAt:   map[fabric.MemberID]time.Duration{},
@@ -374,7 +375,7 @@ func (e *Endpoint) Lost(now Instant, to fabric.MemberID, s Send) {
 	}
 
 	p.unsent = append(p.unsent, s)
-	if e.retryAt == 0 {
+	if e.retryAt == never {
 		// A port refuses frames after Take has computed the deadline, so bring it forward here.
 		e.retryAt = now.Mono + retryAfter
 		e.deadline = min(e.deadline, e.retryAt)
@@ -553,11 +554,11 @@ func (e *Endpoint) isIsolated(suspects []fabric.MemberID) bool {
 
 // resend retransmits lost frames to the peers that are reachable.
 func (e *Endpoint) resend() {
-	if e.retryAt == 0 || e.now.Mono < e.retryAt {
+	if e.now.Mono < e.retryAt {
 		return
 	}
 
-	e.retryAt = 0
+	e.retryAt = never
 	for _, p := range e.peers {
 		unsent := p.unsent
 		p.unsent = nil
@@ -650,10 +651,7 @@ func (e *Endpoint) lookahead() time.Duration {
 
 // schedule updates the deadline.
 func (e *Endpoint) schedule() {
-	at := min(e.pace.publishDueAt(), e.detector.Deadline())
-	if e.retryAt != 0 {
-		at = min(at, e.retryAt)
-	}
+	at := min(e.pace.publishDueAt(), e.detector.Deadline(), e.retryAt)
 	if e.probe.seq != 0 && !e.probe.stalled {
 		at = min(at, e.probeDueAt())
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
 )
@@ -222,5 +223,55 @@ func TestNestedForwardRequestIsRejected(t *testing.T) {
 		if to, _ := parseForwardTo(&f); to != c.to {
 			t.Errorf("%s: destination = %v, want %v", name, to, c.to)
 		}
+	}
+}
+
+// foundAt returns member 1 of a group of two that has formed its first view without any time passing.
+func foundAt(t *testing.T, now Instant) *Endpoint {
+	t.Helper()
+	voters := []fabric.MemberID{1, 2}
+	var pair []*Endpoint
+	for _, id := range voters {
+		var cfg EndpointConfig
+		cfg.Self = id
+		cfg.Incarnation = 1
+		cfg.NewMember = true
+		cfg.Config = barrier.Config{Epoch: 1, Voters: voters}
+
+		e, err := NewEndpoint(cfg, nil, now)
+		if err != nil {
+			t.Fatal(err)
+		}
+		pair = append(pair, e)
+	}
+
+	const rounds = 20
+	for round := range uint64(rounds) {
+		for i, e := range pair {
+			if e.Take(now).Save != nil {
+				e.Saved(now)
+			}
+
+			row := fabric.Row{Owner: voters[i], Incarnation: 1, Version: round + 1, Sections: e.AppendSection(nil)}
+			if _, err := pair[1-i].Row(now, &row, true); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	return pair[0]
+}
+
+// On a virtual or coarse clock, a group can form and send before the monotonic time has left zero.
+func TestRefusedFrameIsRetransmittedIfItsLinkComesUpAtTimeZero(t *testing.T) {
+	now := Instant{Clock: fabric.Time{Nanos: 1}}
+	e := foundAt(t, now)
+	if _, err := e.Send(now, fabric.ClassAgreed, nil); err != nil {
+		t.Fatal(err)
+	}
+
+	e.Lost(now, 2, e.Take(now).Sends[0])
+	e.Link(now, 2, true)
+	if n := len(e.Take(now).Sends); n != 1 {
+		t.Errorf("%d frames were retransmitted, want 1", n)
 	}
 }
