@@ -10,4 +10,7 @@
 //
 // Faults may overlap, unless both cut links, both impair links, or both act on the same disk. The
 // mechanisms are in the packages cluster, netns and fault.
+//
+// A [Play] injects the faults of a scenario instead. It uses the same injectors, but package timeline
+// chooses their times and their victims.
 package nemesis

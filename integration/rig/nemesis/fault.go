@@ -32,6 +32,7 @@ const (
 	MemoryDisks                          // Host.MemoryDisk
 	FreezableDisks                       // Host.FreezableDisk
 	CPUGroups                            // Host.CPU
+	Servers                              // Scene.Own and Scene.Other
 )
 
 // Has reports whether e includes all of other.
@@ -78,7 +79,10 @@ func (f Fault) Inject(ctx context.Context, s *Scene) (*Injection, error) {
 	}
 
 	in.victims = f.Victims(s)
-	return in, f.inject(ctx, s, in)
+	if err := f.inject(ctx, s, in); err != nil {
+		return in, err
+	}
+	return in, in.awaitEffect(ctx)
 }
 
 // An Injection is a fault in progress. It is not safe for concurrent use.
@@ -96,6 +100,18 @@ type Injection struct {
 
 	victims []Host
 	heal    func(context.Context) (observed string, err error)
+	// checkEffect is set by faults that a victim meets only later. It returns nil once the victim has.
+	checkEffect func(Host) error
+}
+
+// awaitEffect waits until a fault that has been applied has taken effect.
+func (in *Injection) awaitEffect(ctx context.Context) error {
+	if in.checkEffect == nil {
+		return nil
+	}
+	return each(in.victims, func(h Host) error {
+		return observe(ctx, func() error { return in.checkEffect(h) })
+	})
 }
 
 // Heal undoes the fault, and describes any further effect that it has observed. It does not wait for

@@ -159,14 +159,12 @@ func restartAs(ctx context.Context, m *cluster.Member, server Server) (observed 
 	return m.Name + " now runs as " + server.name(), nil
 }
 
-// limitCPU limits a member's CPU time, and waits until the member has run into the limit.
-func limitCPU(ctx context.Context, _ *Scene, in *Injection) error {
+// limitCPU limits a member's CPU time. It takes effect when the member has run into the limit.
+func limitCPU(_ context.Context, _ *Scene, in *Injection) error {
 	h := in.victims[0]
 	in.Observed = fmt.Sprintf("the kernel throttles %s to %d %% of a CPU", h.Member.Name, cpuPercent)
 	in.healEach(func(h Host) error { return h.CPU.Lift() })
+	in.checkEffect = func(h Host) error { return h.CPU.Throttled() }
 
-	if err := h.CPU.Limit(cpuPercent, cpuPeriod); err != nil {
-		return err
-	}
-	return observe(ctx, h.CPU.Throttled)
+	return h.CPU.Limit(cpuPercent, cpuPeriod)
 }

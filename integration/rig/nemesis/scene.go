@@ -92,6 +92,7 @@ func (s *Scene) equipment() (all Equipment) {
 		MemoryDisks:    host.MemoryDisk != nil,
 		FreezableDisks: host.FreezableDisk != nil,
 		CPUGroups:      host.CPU != nil,
+		Servers:        s.Own.Path != "" && s.Other.Path != "",
 	} {
 		if present {
 			all |= e

@@ -19,22 +19,29 @@ const (
 	refusalTimeout = 20 * time.Second
 )
 
-func stallSyncs(ctx context.Context, _ *Scene, in *Injection) error {
-	return impedeSyncs(ctx, in, "hang", (*fault.SyncGate).Stall)
+func stallSyncs(_ context.Context, _ *Scene, in *Injection) error {
+	impedeSyncs(in, "hang", (*fault.SyncGate).Stall)
+	return nil
 }
 
-func slowSyncs(ctx context.Context, _ *Scene, in *Injection) error {
-	effect := fmt.Sprintf("take %v for the WAL", slowSync)
-	return impedeSyncs(ctx, in, effect, func(g *fault.SyncGate) { g.SlowDown(slowSync) })
+// slowSyncs returns an injector that delays each sync of the victims' WALs.
+func slowSyncs(delay time.Duration) injector {
+	return func(_ context.Context, _ *Scene, in *Injection) error {
+		effect := fmt.Sprintf("take %v for the WAL", delay)
+		impedeSyncs(in, effect, func(g *fault.SyncGate) { g.SlowDown(delay) })
+		return nil
+	}
 }
 
 // stallApply keeps the victims from applying entries, while their WALs keep working.
-func stallApply(ctx context.Context, _ *Scene, in *Injection) error {
-	return impedeSyncs(ctx, in, "hang for the database", (*fault.SyncGate).StallDatabase)
+func stallApply(_ context.Context, _ *Scene, in *Injection) error {
+	impedeSyncs(in, "hang for the database", (*fault.SyncGate).StallDatabase)
+	return nil
 }
 
-// impedeSyncs applies impede to the victims' disks, and waits until a sync has been delayed on each.
-func impedeSyncs(ctx context.Context, in *Injection, effect string, impede func(*fault.SyncGate)) error {
+// impedeSyncs applies impede to the victims' disks. It takes effect when a sync has been delayed on each.
+func impedeSyncs(in *Injection, effect string, impede func(*fault.SyncGate)) {
+	in.checkEffect = checkSyncDelayed
 	in.Observed = "syncs of " + names(in.victims) + " " + effect
 	in.healEach(func(h Host) error {
 		h.Syncs.Resume()
@@ -44,8 +51,9 @@ func impedeSyncs(ctx context.Context, in *Injection, effect string, impede func(
 	for _, h := range in.victims {
 		impede(h.Syncs)
 	}
-	return each(in.victims, func(h Host) error { return observe(ctx, h.Syncs.Delayed) })
 }
+
+func checkSyncDelayed(h Host) error { return h.Syncs.Delayed() }
 
 // defragment starts a defragmentation that cannot finish until the fault is healed, as if the
 // database were large.
@@ -74,7 +82,8 @@ func defragment(ctx context.Context, _ *Scene, in *Injection) error {
 			return "", fmt.Errorf("%s is still defragmenting after %v", h.Member.Name, observeTimeout)
 		}
 	}
-	return observe(ctx, h.Syncs.Delayed)
+	in.checkEffect = checkSyncDelayed
+	return nil
 }
 
 // freezeFileSystem blocks all writes of the victims inside the kernel.

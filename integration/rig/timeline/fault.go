@@ -11,6 +11,9 @@ const (
 	Crash     Fault = "crash"
 	Terminate Fault = "terminate"
 	Pause     Fault = "pause"
+	Swap      Fault = "swap"
+	FullDisk  Fault = "full-disk"
+	CPULimit  Fault = "cpu-limit"
 
 	SlowDisk   Fault = "slow-disk"
 	StallDisk  Fault = "stall-disk"
@@ -31,8 +34,9 @@ const (
 type resource int
 
 const (
-	// A member has at most one fault of its process and one of its disk at a time.
+	// A member has at most one fault of its process, one of its CPU and one of its disk at a time.
 	process resource = iota + 1
+	cpu
 	disk
 	// Faults of the network can overlap freely.
 	network
@@ -52,6 +56,9 @@ var catalog = []definition{
 	{fault: Crash, resource: process, about: "the machine fails, so the peers hear nothing. The member then restarts"},
 	{fault: Terminate, resource: process, about: "SIGTERM, so a leader hands over first. The member then restarts"},
 	{fault: Pause, resource: process, about: "SIGSTOP, and SIGCONT at the end"},
+	{fault: Swap, resource: process, about: "etcd restarts as etcd-dv or vice versa, and changes back at the end"},
+	{fault: FullDisk, resource: process, about: "the disk has no space left, so the member exits. It then restarts"},
+	{fault: CPULimit, resource: cpu, about: "the member gets a quarter of one CPU"},
 
 	{fault: SlowDisk, resource: disk, about: "each sync of the WAL takes longer by `delay`"},
 	{fault: StallDisk, resource: disk, about: "all syncs hang"},
@@ -91,6 +98,9 @@ func (f Fault) About() string { return f.definition().about }
 
 // OnNetwork reports whether the fault acts only on links, so that [Player.Link] describes its effect.
 func (f Fault) OnNetwork() bool { return f.resource() == network }
+
+// Excludes reports whether two faults act on the same part of a member, which has only one of them at a time.
+func (f Fault) Excludes(other Fault) bool { return !f.OnNetwork() && f.resource() == other.resource() }
 
 func (f Fault) resource() resource { return f.definition().resource }
 

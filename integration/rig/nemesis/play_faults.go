@@ -1,0 +1,95 @@
+package nemesis
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/raftdv/dv/integration/rig/timeline"
+)
+
+// A method says how a fault of a timeline is injected into real processes.
+type method struct {
+	needs Equipment
+	// inject is called once for each victim. It is nil for faults of the network.
+	inject injector
+	// stops is set if the victims' processes may exit.
+	stops bool
+}
+
+// methodOf returns false if only the simulator can inject the step's fault.
+func methodOf(s timeline.Step) (method, bool) {
+	switch s.Fault {
+	case timeline.Kill:
+		return method{inject: kill, stops: true}, true
+	case timeline.Crash:
+		// The links must be cut before the kernel closes the connections, and only emulated ones are cut at once.
+		return method{needs: Links | EmulatedLinks, inject: kill, stops: true}, true
+	case timeline.Terminate:
+		return method{inject: terminate, stops: true}, true
+	case timeline.Pause:
+		return method{inject: pause}, true
+	case timeline.Swap:
+		return method{needs: Servers, inject: swap, stops: true}, true
+	case timeline.FullDisk:
+		return method{needs: SyncGates | MemoryDisks, inject: fillDisk, stops: true}, true
+	case timeline.CPULimit:
+		return method{needs: CPUGroups, inject: limitCPU}, true
+
+	case timeline.SlowDisk:
+		return method{needs: SyncGates, inject: slowSyncs(s.Delay)}, true
+	case timeline.StallDisk:
+		return method{needs: SyncGates, inject: stallSyncs}, true
+	case timeline.StallApply:
+		return method{needs: SyncGates, inject: stallApply}, true
+	case timeline.Defragment:
+		return method{needs: SyncGates, inject: defragment}, true
+
+	case timeline.Partition, timeline.Hub, timeline.Cut:
+		return method{needs: Links}, true
+	case timeline.Delay, timeline.Loss:
+		return method{needs: Links | EmulatedLinks}, true
+	}
+	return method{}, false
+}
+
+// Needs returns the equipment that a [Play] of the timeline needs. If that includes EmulatedLinks, the
+// emulated network serves as Scene.Links too.
+func Needs(t timeline.Timeline) Equipment {
+	var all Equipment
+	for _, s := range t {
+		m, _ := methodOf(s)
+		all |= m.needs
+	}
+	return all
+}
+
+// Playable returns the faults that a [Play] can inject with the given equipment.
+func Playable(available Equipment) []timeline.Fault {
+	return slices.DeleteFunc(timeline.Faults(), func(f timeline.Fault) bool {
+		m, ok := methodOf(timeline.Step{Fault: f})
+		return !ok || !available.Has(m.needs)
+	})
+}
+
+// CheckPlayable returns an error that names each fault and phase of the timeline that a [Play] cannot
+// inject with the given equipment.
+func CheckPlayable(t timeline.Timeline, available Equipment) error {
+	var errs []error
+	for _, s := range t {
+		m, ok := methodOf(s)
+		if !ok {
+			errs = append(errs, fmt.Errorf("the fault %s cannot be injected into real processes: "+
+				"run the scenario in the simulator", s.Fault))
+		} else if !available.Has(m.needs) {
+			errs = append(errs, fmt.Errorf("this tool lacks the equipment for the fault %s: use any of %v",
+				s.Fault, Playable(available)))
+		}
+
+		if s.Phase != "" && phaseMessages[s.Phase] == "" {
+			errs = append(errs, fmt.Errorf("the phase %s cannot be observed in real processes: use %s or %s",
+				s.Phase, timeline.AtCampaign, timeline.AtVictory))
+		}
+	}
+	return errors.Join(errs...)
+}
