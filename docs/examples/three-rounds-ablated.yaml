@@ -7,11 +7,14 @@ matrix:
   transport: dv-no-arbiter
   members: [5, 7]
   link: ethernet
-  fault: [crash-leader, crash-at-campaign, crash-at-victory, synchronised-timeouts]
-  crashes: [2, 3]
+  fault: [crash-leader, synchronised-timeouts]
+  nominees: [1, 2]
+  phase: [campaign, victory]
   loss: [0, 0.01]
+timeline:
+  - {fault: crash, target: nominee, count: $nominees, phase: $phase}
 exclude:
-  - {members: 5, crashes: 3}
+  - {members: 5, nominees: 2}
 seeds: {count: 100}
 warm_up: 200ms
 duration: 8s

@@ -7,15 +7,18 @@ matrix:
   transport: [dv, dv-no-relays]
   members: [3, 5, 7]
   link: [ethernet, ib-rc]
-  fault: [crash-leader, crash-at-suspicion, crash-at-endorsement, crash-at-nomination, crash-at-campaign, crash-at-victory]
-  crashes: [1, 2, 3]
+  nominees: [0, 1, 2]
+  phase: [random, suspicion, endorsement, nomination, campaign, victory]
   loss: [0, 0.01]
   skew: [0, 20]
+timeline:
+  - {fault: crash, target: leader}
+  - {fault: crash, target: nominee, count: $nominees, phase: $phase}
 exclude:
-  - {members: 3, crashes: [2, 3]}   # would leave no majority
-  - {members: 5, crashes: 3}
-  - {members: 7, crashes: 2}        # already covered with five members
-  - {fault: [crash-at-suspicion, crash-at-endorsement, crash-at-nomination, crash-at-campaign, crash-at-victory], crashes: 1}
+  - {members: 3, nominees: [1, 2]}  # would leave no majority
+  - {members: 5, nominees: 2}
+  - {members: 7, nominees: 1}       # already covered with five members
+  - {nominees: 0, phase: [suspicion, endorsement, nomination, campaign, victory]}
   - {link: ib-rc, loss: 0.01}       # this link type is lossless
 seeds: {count: 560}
 warm_up: 200ms

@@ -20,6 +20,10 @@ type labLoad struct {
 func (l *labLoad) measure(term uint64) {
 	link := &l.t.Link
 	oneWay := link.Faults.Delay + link.Faults.Jitter + link.Medium.Cycle
+	if l.t.c.cfg.Members == 1 {
+		oneWay = 0
+	}
+
 	l.meter = timeline.NewOutageMeter(2*oneWay, term)
 	l.alarm = l.t.newAlarm(l.probe)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/internal/core/election"
 )
 
@@ -16,12 +17,12 @@ import (
 type writeCost struct {
 	latency time.Duration // the median
 	bytes   uint64        // on the network, for each write
-	pause   time.Duration // the longest time without an acknowledgment
+	pause   time.Duration // the longest outage
 }
 
 // costLab returns an experiment on a named model of a link, or on Ethernet with the given round trip.
-func costLab(t *testing.T, link, fault string) Lab {
-	lab := labOf(t, fault)
+func costLab(t *testing.T, link string, steps ...timeline.Step) Lab {
+	lab := labOf(t, steps...)
 	lab.WarmUp = 3500 * time.Millisecond
 	lab.Rate = 100
 	lab.Size = 256
@@ -73,7 +74,7 @@ func measureWrites(t *testing.T, lab Lab, seed uint64, members int, ordered bool
 			latencies = append(latencies, call.took)
 		}
 	}
-	return writeCost{latency: median(latencies), bytes: r.Bytes / uint64(r.Acked), pause: r.Unavailable}
+	return writeCost{latency: median(latencies), bytes: r.Bytes / uint64(r.Acked), pause: r.Outages.Longest}
 }
 
 func median(ds []time.Duration) time.Duration {
@@ -85,7 +86,7 @@ func TestOrderedWriteCostsLittleMoreThanDirectWrite(t *testing.T) {
 	for _, link := range []string{"1ms", "20ms", "tte", "data-vortex"} {
 		for _, members := range []int{3, 5} {
 			t.Run(fmt.Sprintf("%s/members=%d", link, members), func(t *testing.T) {
-				lab := costLab(t, link, "none")
+				lab := costLab(t, link)
 				direct := measureWrites(t, lab, 1, members, false)
 				ordered := measureWrites(t, lab, 1, members, true)
 				t.Logf("direct: %v and %d bytes; ordered: %v and %d bytes",
@@ -112,7 +113,7 @@ func TestOrderedDeliveryProlongsFailoverByAtMostOneViewChange(t *testing.T) {
 
 	for _, members := range []int{3, 5} {
 		t.Run(fmt.Sprint("members=", members), func(t *testing.T) {
-			lab := costLab(t, roundTrip.String(), "crash-leader")
+			lab := costLab(t, roundTrip.String(), crashLeaderStep)
 			pause := func(ordered bool) time.Duration {
 				var pauses []time.Duration
 				for seed := range uint64(seeds) {

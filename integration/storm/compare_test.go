@@ -53,7 +53,7 @@ func TestComparePairsResultsOfTwoRunsBySeed(t *testing.T) {
 			v[metricIndex("time_to_leader")] = 5 // missing from the other run
 		}
 	})
-	c, err := Compare(a, b, nil)
+	c, err := Compare(a, b, Simulated, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,15 +89,15 @@ func TestComparePairsResultsOfTwoRunsBySeed(t *testing.T) {
 	if err := errors.Join(c.WriteJSON(&out), json.Unmarshal(out.Bytes(), &again)); err != nil || len(again.Effects) != len(c.Effects) || again.Effects[0].Ratio == nil {
 		t.Errorf("%v: %s", err, out.String())
 	}
-	if c, err := Compare(a, b, map[string]string{"members": "3"}); err != nil || c.Pairs != 40 {
+	if c, err := Compare(a, b, Simulated, "members = 3"); err != nil || c.Pairs != 40 {
 		t.Errorf("%+v, %v", c, err)
 	}
 	same := storedRun(t, "same", specOf("a", "stock", ""), func(*Cell, uint64, []float64) {})
-	if c, err := Compare(a, same, nil); err != nil || c.Pairs != 80 || c.A == c.B {
+	if c, err := Compare(a, same, Simulated, ""); err != nil || c.Pairs != 80 || c.A == c.B {
 		t.Errorf("%+v, %v", c, err)
 	}
 	other := storedRun(t, "other", specOf("other", "[stock, dv]", ""), func(*Cell, uint64, []float64) {})
-	if c, err := Compare(a, other, nil); err != nil || c.Pairs != 80 || c.OnlyB != 80 {
+	if c, err := Compare(a, other, Simulated, ""); err != nil || c.Pairs != 80 || c.OnlyB != 80 {
 		t.Errorf("%+v, %v", c, err)
 	}
 	for name, dir := range map[string]string{
@@ -105,53 +105,8 @@ func TestComparePairsResultsOfTwoRunsBySeed(t *testing.T) {
 		"no results in common":                storedRun(t, "seeds", strings.Replace(specOf("seeds", "dv", ""), "count: 40", "count: 40, first: 1000", 1), func(*Cell, uint64, []float64) {}),
 		"does not contain experiment results": t.TempDir(),
 	} {
-		if _, err := Compare(a, dir, nil); err == nil || !strings.Contains(err.Error(), name) {
+		if _, err := Compare(a, dir, Simulated, ""); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: %v", name, err)
-		}
-	}
-}
-
-func TestDrawRendersFigures(t *testing.T) {
-	dir := storedRun(t, "d", specOf("d", "[stock, dv]", ""), func(c *Cell, seed uint64, v []float64) {
-		v[metricIndex("unavailable")] = 100 + float64(seed)
-		if c.Value("transport") == "dv" {
-			v[metricIndex("rounds")] = 1
-		}
-	})
-	s, _, err := Load(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	sum, _, err := s.Summarize(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, f := range []Figure{
-		{Metric: "unavailable", By: "transport"},
-		{Metric: "unavailable", By: "transport", Logarithmic: true, Where: map[string]string{"members": "5"}},
-		{Metric: "unavailable", By: "transport", Over: "members"},
-	} {
-		b, err := sum.Draw(f)
-		if err != nil {
-			t.Fatal(err)
-		}
-		wellFormed(t, f.Metric, b)
-		for _, want := range []string{"stock", "dv", "unavailable by transport"} {
-			if !bytes.Contains(b, []byte(want)) {
-				t.Errorf("plot of %+v does not contain %q", f, want)
-			}
-		}
-		if got := bytes.Contains(b, []byte(">3<")); f.Over != "" && !got {
-			t.Errorf("plot of %+v has no group of bars for 3 members", f)
-		}
-	}
-	if _, err := sum.Draw(Figure{Metric: "rounds", By: "members", Where: map[string]string{"transport": "stock"}}); !errors.Is(err, ErrNothingToDraw) {
-		t.Errorf("Draw() without data = %v, want ErrNothingToDraw", err)
-	}
-	err = (&Figure{Metric: "speed", By: "colour", Over: "colour"}).Validate()
-	for _, want := range []string{`metric "speed"`, `dimension "colour"`, "two dimensions"} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error does not contain %q: %v", want, err)
 		}
 	}
 }

@@ -24,6 +24,7 @@ func (m *metric) isTime() bool { return m.unit == "ms" }
 var metrics = []metric{
 	{name: "unavailable", unit: "ms", about: "longest outage, or 0 if there was none"},
 	{name: "downtime", unit: "ms", about: "sum of all outages"},
+	{name: "unrecovered", unit: "trials", about: "1 if the trial ended during an outage, otherwise 0"},
 	{
 		name:  "time_to_leader",
 		unit:  "ms",

@@ -2,6 +2,7 @@ package storm
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -44,25 +45,31 @@ matrix:
   members: [3, 5]
   link: wan
   fault: [crash-leader, constrained]
-  crashes: [0, 2]
+  pause: [0s, 0.08s]
   loss: [0, 1e-2]
   skew: 20
   heartbeat: 20ms
   election: [0.2s, 400ms]
   prevote: [true, false]
   checkquorum: true
+  rtt: 30ms
+  suspect_after: 100ms
+  delivery: ordered
+  rate: 20
+timeline:
+  - {at: 1s, fault: pause, target: m2, for: $pause, every: $election, count: 3}
 exclude:
   - {transport: [stock, dv-no-arbiter], prevote: false}
-  - {fault: constrained, crashes: 2}
+  - {fault: constrained, pause: 80ms}
 seeds: {first: 1000, count: 50}
 warm_up: 500ms
 duration: 1m
-workload: {rate: 20, size: 100}
+workload: {rate: $rate, size: 100}
 baseline: stock
 expect:
   - rounds.max <= 3 where transport = dv and loss = 0.01
   - time_to_leader.p99 < 1.5s
-  - ops.mean >= 0.9 * baseline where fault = crash-leader
+  - ops.mean >= 0.9 * baseline + 1 where fault = crash-leader and prevote = true
 `
 
 func TestParseReadsAllFields(t *testing.T) {
@@ -71,46 +78,48 @@ func TestParseReadsAllFields(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s.Name != "whole" || s.Claim != "All that a specification may say." || s.First != 1000 || s.Seeds != 50 || s.WarmUp != 500*time.Millisecond ||
-		s.Duration != time.Minute || s.Rate != 20 || s.Size != 100 || s.Baseline != "stock" {
+		s.Duration != time.Minute || s.Cells[0].Rate != 20 || s.Cells[0].Size != 100 || s.Baseline != "stock" {
 		t.Errorf("%+v", s)
 	}
-	// The matrix has 2 cluster sizes, 3 combinations of fault and crashes, 2 loss rates and 2
+	// The matrix has 2 cluster sizes, 3 combinations of fault and pause, 2 loss rates and 2
 	// election timeouts. Each applies to 3 transports with PreVote and to 1 without.
 	if want := (3 + 1) * 2 * 3 * 2 * 2; len(s.Cells) != want || s.Trials() != uint64(want)*50 {
 		t.Errorf("%d parameter combinations, want %d", len(s.Cells), want)
 	}
-	if got, want := s.Cells[0].Values(), []string{"dv", "3", "wan", "crash-leader", "0", "0", "20", "20ms", "200ms", "true", "true"}; !slices.Equal(got, want) {
-		t.Errorf("the first parameter combination is %v, want %v", got, want)
+	const lastCell = "transport=dv-no-arbiter members=5 link=wan rtt=30ms loss=0.01 fault=constrained skew=20 " +
+		"heartbeat=20ms election=400ms suspect_after=100ms delivery=ordered pause=0s rate=20"
+	if got := s.Cells[len(s.Cells)-1].String(); got != lastCell {
+		t.Errorf("the last cell is %q, want %q", got, lastCell)
 	}
-	if got, want := s.Cells[len(s.Cells)-1].String(), "transport=dv-no-arbiter members=5 link=wan fault=constrained crashes=0 loss=0.01 skew=20 heartbeat=20ms election=400ms"; got != want {
-		t.Errorf("the last parameter combination is %q, want %q", got, want)
-	}
-	first, last := s.Expect[0], s.Expect[2]
-	if first.Metric != "rounds" || first.Stat != "max" || first.Op != "<=" || first.Value != 3 || first.OfBaseline || first.Where["loss"] != "0.01" || first.Where["transport"] != "dv" {
-		t.Errorf("%+v", first)
-	}
-	if s.Expect[1].Value != 1500 || last.Value != 0.9 || !last.OfBaseline {
-		t.Errorf("%+v, %+v", s.Expect[1], last)
-	}
-	n := 0
-	for i := range s.Cells {
-		if first.matches(&s.Cells[i]) {
-			n++
+	for i, want := range []string{
+		"[at 0s: crash leader]",
+		"[at 0s: crash leader at 1s: pause m2 for 80ms every 200ms, 3 times]",
+	} {
+		if got := fmt.Sprint(s.Cells[i].Timeline); got != want {
+			t.Errorf("cell %d has the timeline %s, want %s", i, got, want)
 		}
 	}
-	if n != 2*2*3*2 {
+
+	first, last := s.Expect[0], s.Expect[2]
+	if first.Metric != "rounds" || first.Stat != "max" || first.Op != "<=" || first.Value != 3 || first.Factor != 0 || first.Where["loss"] != "0.01" || first.Where["transport"] != "dv" {
+		t.Errorf("%+v", first)
+	}
+	if s.Expect[1].Value != 1500 || last.Factor != 0.9 || last.Value != 1 {
+		t.Errorf("%+v, %+v", s.Expect[1], last)
+	}
+	if n := len(s.cellsOf(&first)); n != 2*2*3*2 {
 		t.Errorf("the first expectation matches %d parameter combinations, want 24", n)
 	}
 }
 
 // Omitted settings must take their default values.
 func TestParseAppliesDefaults(t *testing.T) {
-	s, err := Parse("small.yaml", []byte("name: small\nclaim: x\nmatrix: {}\nexpect: []\n"))
+	s, err := Parse("small.yaml", []byte("name: small\n"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if len(s.Cells) != 1 || s.Cells[0].String() != "transport=dv" || s.First != 1 || s.Seeds != defaultSeeds || s.WarmUp != defaultWarmUp || s.Duration != defaultDuration ||
-		s.Rate != defaultRate || s.Size != defaultSize {
+		s.Cells[0].Rate != defaultRate || s.Cells[0].Size != defaultSize {
 		t.Errorf("%+v", s)
 	}
 }
@@ -132,14 +141,34 @@ func TestPublishedJSONSchemaMatchesCode(t *testing.T) {
 	golden.Compare(t, "../../"+SchemaFile, string(Schema()))
 }
 
-// Every fault must cite a source, and every experiment parameter must accept its default and all of
-// its named values.
-func TestFaultsCiteSourcesAndParametersAcceptTheirDefaults(t *testing.T) {
-	for _, f := range Faults() {
-		if f.About == "" || f.Source == "" || f.MinMembers < 1 {
-			t.Errorf("%+v", f)
+func TestShippedScenariosAreValid(t *testing.T) {
+	examples, _ := filepath.Glob("../../docs/examples/*.yaml")
+	presets, _ := filepath.Glob("presets/*.yaml")
+	if len(examples) == 0 || len(presets) != len(presetNames()) {
+		t.Fatalf("found %d examples and %d presets", len(examples), len(presets))
+	}
+
+	for _, file := range slices.Concat(examples, presets) {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if s := mustParse(t, string(text)); s.Name+".yaml" != filepath.Base(file) {
+			t.Errorf("%s has the name %s", file, s.Name)
 		}
 	}
+}
+
+func mustParse(t *testing.T, text string) *Spec {
+	t.Helper()
+	s, err := Parse("test.yaml", []byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func TestDimensionsAcceptTheirDefaults(t *testing.T) {
 	for i := range dimensions {
 		d := &dimensions[i]
 		if v, err := d.parse(d.defaultValue); err != nil || v != d.defaultValue {

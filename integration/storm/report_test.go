@@ -82,7 +82,7 @@ expect:
 		}
 		return b
 	}
-	for _, name := range []string{"rounds.svg", "time-to-leader.svg", "unavailable.svg", "faults.svg"} {
+	for _, name := range []string{"outages.svg", "elections.svg"} {
 		b := read(name)
 		wellFormed(t, name, b)
 		for _, want := range []string{"stock", "dv", "prefers-color-scheme:dark"} {
@@ -94,8 +94,8 @@ expect:
 			t.Errorf("%s contains %s", name, n)
 		}
 	}
-	if !bytes.Contains(read("rounds.svg"), []byte(">three<")) {
-		t.Error("rounds.svg has no marker at three rounds")
+	if !bytes.Contains(read("elections.svg"), []byte(">three<")) {
+		t.Error("elections.svg has no marker at three rounds")
 	}
 	page := string(read(ReportFile))
 	for _, want := range []string{"A &lt;claim&gt; &amp; more", "VIOLATED", "holds", "<svg", "trial 4", "chained", "@media print"} {
@@ -109,10 +109,10 @@ expect:
 	var out struct {
 		Trials   uint64
 		Verdicts []struct{ Holds bool }
-		Rows     []Row
+		Cells    []struct{ Metrics map[string]jsonMetric }
 	}
 	if err := json.Unmarshal(read("results.json"), &out); err != nil || out.Trials != 80 || len(out.Verdicts) != 2 || out.Verdicts[0].Holds || !out.Verdicts[1].Holds ||
-		len(out.Rows) != 2*3*len(metrics) {
+		len(out.Cells) != 4 || out.Cells[0].Metrics["unavailable"].P50.Median != 3 {
 		t.Errorf("%+v, %v", out, err)
 	}
 	if n := strings.Count(string(read("REPLAY")), "raftdv-lab storm replay "); n != 80 {

@@ -35,11 +35,16 @@ func newResult(trial uint64, failure string, values map[string]float64) Result {
 		r.Values[metricIndex(name)] = v
 	}
 
-	r.Values[metricIndex("failed")] = 0
-	if failure != "" {
-		r.Values[metricIndex("failed")] = 1
-	}
+	r.Values[metricIndex("failed")] = indicator(failure != "")
 	return r
+}
+
+// indicator returns 1 for true and 0 for false.
+func indicator(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }
 
 // failed returns the result of a trial that produced no measurements.

@@ -19,13 +19,13 @@ func storeSpec(t *testing.T) *Spec {
 // openStore must not modify a results file that it rejects.
 func TestRejectedResultsFileIsUnchanged(t *testing.T) {
 	s := storeSpec(t)
-	for name, text := range map[string]string{"other columns": "trial,seed\n", "other results": line(header()) + "1,2,3\n"} {
+	for name, text := range map[string]string{"other columns": "trial,seed\n", "other results": line(s.header()) + "1,2,3\n"} {
 		dir := t.TempDir()
 		file := filepath.Join(dir, resultsFile)
 		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := openStore(s, Shard{1, 1}, dir); err == nil {
+		if _, err := openStore(s, Shard{1, 1}, Simulated.results(dir)); err == nil {
 			t.Errorf("%s: openStore() succeeded, want an error", name)
 		}
 		if b, err := os.ReadFile(file); err != nil || string(b) != text {
@@ -37,7 +37,7 @@ func TestRejectedResultsFileIsUnchanged(t *testing.T) {
 // A result whose write failed does not count as done, and is run again by the next run.
 func TestResultIsNotMarkedDoneIfWritingItFails(t *testing.T) {
 	s, dir := storeSpec(t), t.TempDir()
-	st, err := openStore(s, Shard{1, 1}, dir)
+	st, err := openStore(s, Shard{1, 1}, Simulated.results(dir))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestResultIsNotMarkedDoneIfWritingItFails(t *testing.T) {
 	if err := add(1); err == nil || st.done(1) {
 		t.Errorf("add() after the journal was closed = %v, want an error and no recorded result", err)
 	}
-	again, err := openStore(s, Shard{1, 1}, dir)
+	again, err := openStore(s, Shard{1, 1}, Simulated.results(dir))
 	if err != nil {
 		t.Fatal(err)
 	}

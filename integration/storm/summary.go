@@ -38,6 +38,8 @@ type Totals struct {
 	Failed uint64 `json:"failed"`
 	// Missed is the number of trials in which a fault found no target.
 	Missed uint64 `json:"missed"`
+	// Unrecovered is the number of trials that ended during an outage.
+	Unrecovered uint64 `json:"unrecovered"`
 	// Example describes a failed trial, preferably one that did not merely end without a leader.
 	Example string `json:"example,omitempty"`
 }
@@ -46,6 +48,9 @@ func (t *Totals) add(r *Result) {
 	t.Trials++
 	if r.Values[metricIndex("missed")] > 0 {
 		t.Missed++
+	}
+	if r.Values[metricIndex("unrecovered")] > 0 {
+		t.Unrecovered++
 	}
 	if r.Failure == "" {
 		return
@@ -62,6 +67,9 @@ func (t Totals) String() string {
 	text := fmt.Sprintf("%s, %d failed", count(int(t.Trials), t.Side.String()+" trial"), t.Failed)
 	if t.Example != "" {
 		text += " (" + t.Example + ")"
+	}
+	if t.Unrecovered > 0 {
+		text += fmt.Sprintf("; %d ended during an outage, which is thus longer than reported", t.Unrecovered)
 	}
 	if t.Missed > 0 {
 		text += fmt.Sprintf("; in %d of them, a fault found no target and was not injected", t.Missed)
@@ -145,6 +153,9 @@ func (sum *Summary) table() [][]string {
 	columns := tableColumns
 	if slices.ContainsFunc(sum.Sides, func(t Totals) bool { return t.Missed > 0 }) {
 		columns = slices.Concat(columns, []string{"missed.sum"})
+	}
+	if slices.ContainsFunc(sum.Sides, func(t Totals) bool { return t.Unrecovered > 0 }) {
+		columns = slices.Concat(columns, []string{"unrecovered.sum"})
 	}
 	rows := [][]string{slices.Concat(sum.swept, []string{"side", "trials", "failed", "unavailable.p50"}, columns)}
 

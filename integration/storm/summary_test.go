@@ -1,89 +1,130 @@
 package storm
 
 import (
-	"context"
+	"bytes"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
-)
 
-// Each verdict must state whether its expectation holds, and name a simulation that violates it
-// where possible.
-func TestSummarizeEvaluatesExpectations(t *testing.T) {
-	s, err := Parse("v.yaml", []byte(`
-name: v
-claim: x
-matrix: {transport: [stock, dv], members: [3, 5]}
-seeds: {count: 50}
-baseline: stock
-expect:
-  - rounds.max <= 3 where transport = dv
-  - rounds.max <= 8 where transport = stock
-  - rounds.max <= 5 where transport = stock
-  - unavailable.p50 <= 0.5 * baseline where transport = dv
-  - unavailable.p50 <= 0.1 * baseline where transport = dv and members = 5
-  - time_to_leader.p99 <= 1s
-  - failed.sum = 0
-`))
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	try := func(i uint64) (r Result, err error) {
-		c, seed := s.trial(i)
-		r = failed(i, "")
-		stock := c.Value("transport") == "stock"
-		r.Values[metricIndex("rounds")] = 1 + float64(seed%3)
-		r.Values[metricIndex("unavailable")] = 100 + float64(seed)
-		r.Values[metricIndex("failed")] = 0
-		if stock {
-			r.Values[metricIndex("rounds")] = 3 + float64(seed%5)
-			r.Values[metricIndex("unavailable")] *= 3
-		}
-		return r, nil
-	}
-	if err := s.Run(t.Context(), RunConfig{Dir: dir, New: func() (Runner, error) { return tryFunc(try), nil }}); err != nil {
-		t.Fatal(err)
-	}
-	sum, partial, err := s.Summarize(dir)
-	if err != nil || partial || sum.Trials != 200 || sum.Failed != 0 || sum.Holds() {
-		t.Fatalf("%+v, %v, %v", sum, partial, err)
-	}
-	var got []string
-	for _, v := range sum.Verdicts {
-		got = append(got, v.String())
-	}
-	want := []string{
-		"holds     rounds.max <= 3 where transport = dv: 3 of 100 trials in 2 cells",
-		"holds     rounds.max <= 8 where transport = stock: 7 of 100 trials in 2 cells",
-		"VIOLATED  rounds.max <= 5 where transport = stock: 7 of 100 trials in 2 cells; trial 3",
-		"holds     unavailable.p50 <= 0.5 * baseline where transport = dv: 125.5 of 100 trials in 2 cells, compared with 188.2",
-		"VIOLATED  unavailable.p50 <= 0.1 * baseline where transport = dv and members = 5: 125.5 of 50 trials in 1 cells, compared with 37.65",
-		"VIOLATED  time_to_leader.p99 <= 1s: none of 0 trials in 4 cells",
-		"holds     failed.sum = 0: 0 of 200 trials in 4 cells",
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
-	}
-	short := t.TempDir()
-	ctx, cancel := context.WithCancel(t.Context())
-	slowly := func(i uint64) (Result, error) {
-		if i > 7 {
-			<-ctx.Done()
-		}
-		return try(i)
-	}
-	_ = s.Run(ctx, RunConfig{Dir: short, New: func() (Runner, error) { return tryFunc(slowly), nil }, Progress: func(p Progress) {
-		if p.Done == 7 {
-			cancel()
-		}
-	}})
-	if sum, partial, err := s.Summarize(short); err != nil || !partial || sum.Trials < 7 || sum.Trials >= 200 {
-		t.Errorf("Summarize() of an interrupted run = %+v, %v, %v; want a partial summary", sum, partial, err)
-	}
-}
+	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/internal/dev/golden"
+)
 
 type tryFunc func(uint64) (Result, error)
 
 func (f tryFunc) Try(i uint64) (Result, error) { return f(i) }
 func (f tryFunc) Close() error                 { return nil }
+
+// summarize runs the selected trials in dir, and returns the summary of all results there.
+func summarize(t *testing.T, s *Spec, dir string, selection Selection, try tryFunc) *Summary {
+	t.Helper()
+	cfg := RunConfig{Dir: dir, Selection: selection, New: func() (Runner, error) { return try, nil }}
+	if err := s.Run(t.Context(), cfg); err != nil {
+		t.Fatal(err)
+	}
+
+	sum, _, err := s.Summarize(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return sum
+}
+
+// sweptRun returns a run in which every cell has its own median, and one cell has also run on real processes.
+// The median of all cells of dv together would be 55 ms.
+func sweptRun(t *testing.T) *Summary {
+	s := mustParse(t, `
+name: swept
+matrix: {transport: [stock, dv], members: [3, 5], rtt: [40ms, 2ms, 10ms]}
+seeds: {count: 3}
+expect:
+  - unavailable.p50 <= 100ms where transport = dv
+  - unavailable.max <= 0.1 * baseline + 1ms
+  - rounds.max <= 3
+  - time_to_leader.p99 <= 1s
+`)
+	scaledBy := func(scale float64) tryFunc {
+		return func(trial uint64) (Result, error) {
+			c, seed := s.trial(trial)
+			outage := scale * (c.float("members")*measure.Millis(c.time("rtt")) + 13 + float64(seed))
+			if c.Value("transport") == "stock" {
+				outage *= 10
+			}
+			return newResult(trial, "", map[string]float64{"unavailable": outage, "rounds": float64(seed)}), nil
+		}
+	}
+
+	dir := t.TempDir()
+	summarize(t, s, dir, Selection{}, scaledBy(1))
+	oneCell := map[string]string{"transport": "dv", "members": "3", "rtt": "2ms"}
+	return summarize(t, s, dir, Selection{Side: Real, Where: oneCell, Seeds: 2}, scaledBy(2))
+}
+
+func TestTableAndVerdictsKeepCellsAndSidesApart(t *testing.T) {
+	sum := sweptRun(t)
+	if sum.Holds() {
+		t.Error("Holds() = true, although two cells violate an expectation")
+	}
+
+	var out strings.Builder
+	if err := sum.Write(&out); err != nil {
+		t.Fatal(err)
+	}
+	golden.Compare(t, "testdata/summary.txt", out.String())
+}
+
+func TestPlotHasOnePointForEachCellAndSide(t *testing.T) {
+	svg, err := sweptRun(t).Draw(Figure{Metrics: []string{"unavailable"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	wellFormed(t, "the plot", svg)
+
+	var got []string
+	for _, match := range regexp.MustCompile(`>(members=\d|dv, \w+ at [^<]*)<`).FindAllSubmatch(svg, -1) {
+		got = append(got, string(match[1]))
+	}
+	want := []string{
+		"members=3", "dv, simulated at 2ms: 21", "dv, simulated at 10ms: 45", "dv, simulated at 40ms: 135",
+		"dv, real at 2ms: 41",
+		"members=5", "dv, simulated at 2ms: 25", "dv, simulated at 10ms: 65", "dv, simulated at 40ms: 215",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the plot shows %q, want %q", got, want)
+	}
+}
+
+func TestDrawRefusesInvalidAndMisleadingFigures(t *testing.T) {
+	sum := sweptRun(t)
+	outage := []string{"unavailable"}
+
+	for want, f := range map[string]Figure{
+		`metric "speed"`:            {Metrics: []string{"speed"}},
+		`statistic "p42"`:           {Metrics: []string{"terms.p42"}},
+		`dimension "colour"`:        {Metrics: outage, By: "colour"},
+		"two dimensions":            {Metrics: outage, By: "rtt", Over: "rtt"},
+		"nothing to plot":           {Metrics: []string{"time_to_leader"}},
+		"values of rtt and members": {Metrics: outage, Distribution: true},
+	} {
+		if _, err := sum.Draw(f); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("Draw(%+v) returned %v, want an error with %q", f, err, want)
+		}
+	}
+
+	where := map[string]string{"members": "3", "rtt": "2ms"}
+	svg, err := sum.Draw(Figure{Metrics: outage, Distribution: true, Where: where})
+	if err != nil || !bytes.Contains(svg, []byte(">dv, real<")) {
+		t.Errorf("the distribution lacks the real trials: %v\n%s", err, svg)
+	}
+}
+
+func TestViolatedInvariantFailsRunWithoutExpectations(t *testing.T) {
+	s := mustParse(t, "name: x\nseeds: {count: 1}")
+	for failure, want := range map[string]bool{"": true, noLeader: true, "X1: a put was applied twice": false} {
+		try := func(trial uint64) (Result, error) { return failed(trial, failure), nil }
+		if got := summarize(t, s, t.TempDir(), Selection{}, try).Sound(); got != want {
+			t.Errorf("Sound() = %v after the failure %q, want %v", got, failure, want)
+		}
+	}
+}

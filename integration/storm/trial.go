@@ -85,6 +85,7 @@ func (s *Spec) result(trial uint64, r *simulate.LabResult) Result {
 	values := map[string]float64{
 		"unavailable":    measure.Millis(r.Outages.Longest),
 		"downtime":       measure.Millis(r.Outages.Total),
+		"unrecovered":    indicator(r.Outages.Ongoing),
 		"time_to_leader": optionalMillis(r.TimeToLeader),
 		"elections":      float64(r.Elections),
 		"terms":          float64(r.Terms),

@@ -5,11 +5,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
-
-	"github.com/raftdv/dv/integration/simulate"
 )
 
 // TestMain runs as a worker process if STORM_WORKER is set.
@@ -30,19 +27,10 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// The function Faults must list the same faults as the simulator implements.
-func TestFaultCatalogMatchesSimulatorFaults(t *testing.T) {
-	names := FaultNames()
-	slices.Sort(names)
-	if got := simulate.LabFaults(); !slices.Equal(got, names) {
-		t.Errorf("the simulator has %v, the catalog %v", got, names)
-	}
-}
-
 const elections = `
 name: elections
 claim: x
-matrix: {transport: [stock, stock-lan, dv, dv-no-arbiter, dv-no-retransmission, dv-no-relays, dv-no-row-acks], loss: [0, 0.01], skew: [0, 20]}
+matrix: {transport: [stock, stock-lan, dv, dv-no-arbiter, dv-no-retransmission, dv-no-relays, dv-no-row-acks], fault: crash-leader, loss: [0, 0.01], skew: [0, 20]}
 seeds: {count: 2}
 warm_up: 300ms
 duration: 2s
@@ -90,7 +78,7 @@ func TestWorkersMatchInProcessResults(t *testing.T) {
 		}
 	}
 	for _, v := range sum.Verdicts {
-		if !v.Holds {
+		if !v.Holds() {
 			t.Error(v.String())
 		}
 	}

@@ -71,8 +71,8 @@ var catalog = []definition{
 	{fault: Delay, resource: network, about: "packets take longer by `delay` on each link"},
 	{fault: Loss, resource: network, about: "the links drop packets with the probability `loss`"},
 
-	{fault: Campaign, resource: raft, about: "a member that does not lead campaigns, bypassing PreVote and CheckQuorum"},
-	{fault: AlignTimers, resource: raft, about: "all members tick in phase, and have equal election timeouts until `at`"},
+	{fault: Campaign, resource: raft, about: "a follower campaigns at once, bypassing PreVote and CheckQuorum"},
+	{fault: AlignTimers, resource: raft, about: "members tick in phase, and have equal election timeouts until `at`"},
 }
 
 // Faults returns all faults in the order in which the documentation lists them.

@@ -54,6 +54,8 @@ type OutageMeter struct {
 type Outages struct {
 	Longest time.Duration
 	Total   time.Duration
+	// Ongoing is set if the last outage has not ended, so that its length is only a lower bound.
+	Ongoing bool
 }
 
 func (o *Outages) add(outage time.Duration) {
@@ -149,6 +151,7 @@ func (m *OutageMeter) Outages(now time.Duration) Outages {
 	all := m.outages
 	if m.probeIsLate(now) {
 		all.add(m.overdue(now))
+		all.Ongoing = true
 	}
 	return all
 }

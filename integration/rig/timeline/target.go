@@ -17,6 +17,7 @@ type Target string
 const (
 	Leader        = "leader"
 	Follower      = "follower"       // a running follower, and the same one as long as possible
+	OtherFollower = "other-follower" // the follower that comes next
 	Followers     = "followers"      // all members but the leader
 	Minority      = "minority"       // as many followers as the cluster can lose
 	Majority      = "majority"       // the smallest majority, including the leader
@@ -27,7 +28,9 @@ const (
 	Nominee       = "nominee"        // the next member that reaches Step.Phase of an election
 )
 
-var roles = []string{Leader, Follower, Followers, Minority, Majority, All, Each, FirstLeader, FirstFollower, Nominee}
+var roles = []string{
+	Leader, Follower, OtherFollower, Followers, Minority, Majority, All, Each, FirstLeader, FirstFollower, Nominee,
+}
 
 // A Link is one direction of the connection between two members.
 type Link struct{ From, To int }
@@ -97,7 +100,7 @@ func (t Target) validate(members int) error {
 
 // needsLeader reports whether the role is defined only while the cluster has a leader.
 func needsLeader(role string) bool {
-	return slices.Contains([]string{Leader, Follower, Followers, Minority, Majority}, role)
+	return slices.Contains([]string{Leader, Follower, OtherFollower, Followers, Minority, Majority}, role)
 }
 
 // A roster assigns the roles at one moment.
@@ -136,6 +139,8 @@ func (r *roster) members(word string) []int {
 		return []int{r.leader}
 	case Follower:
 		return r.followers[:oneFollower]
+	case OtherFollower:
+		return r.followers[oneFollower:min(2, size-1)]
 	case Followers:
 		return r.followers
 	case Minority:

@@ -1,2 +1,1 @@
-name: three
-matrix: {}
+claim: x

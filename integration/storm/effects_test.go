@@ -1,0 +1,57 @@
+package storm
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// Each scenario in testdata/effects states what a fault or a dimension must do in the simulator.
+func TestFaultsAndDimensionsHaveTheirEffects(t *testing.T) {
+	files, _ := filepath.Glob("testdata/effects/*.yaml")
+	if len(files) == 0 {
+		t.Fatal("found no scenarios")
+	}
+
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			s := mustParse(t, string(text))
+			sum := summarize(t, s, t.TempDir(), Selection{}, s.Simulate)
+			if !sum.Holds() || !sum.Sound() {
+				t.Fail()
+				sum.Write(t.Output())
+			}
+		})
+	}
+}
+
+func TestEveryPresetStrikesSafelyAndDeterministically(t *testing.T) {
+	s := mustParse(t, fmt.Sprintf(`
+name: presets
+matrix: {transport: [stock, dv], members: 5, fault: [%s]}
+warm_up: 500ms
+duration: 3s
+workload: {rate: 20}
+seeds: {count: 1}
+expect: [missed.max = 0]
+`, strings.Join(presetNames(), ", ")))
+
+	dirs := []string{t.TempDir(), t.TempDir()}
+	for _, dir := range dirs {
+		if sum := summarize(t, s, dir, Selection{}, s.Simulate); !sum.Holds() || !sum.Sound() {
+			sum.Write(t.Output())
+			t.FailNow()
+		}
+	}
+	if !bytes.Equal(results(t, dirs[0]), results(t, dirs[1])) {
+		t.Error("two runs have different results")
+	}
+}

@@ -1,0 +1,2 @@
+name: x
+matrix: {fault: [kill, pause]}
