@@ -14,7 +14,8 @@
 //   - [RunQuiet] counts leader changes while other processes compete for the CPUs.
 //   - [RunAttack] measures writes while a malicious member campaigns continuously.
 //   - [RunJoins] measures the replacement of a member.
-//   - [RunTrial] repeats a trial of the simulator on a single real cluster.
+//
+// [RunTrial] uses neither runner. It plays the timeline of a scenario on a single real cluster.
 //
 // The loads come from package load, and the faults from the catalog in package nemesis.
 //

@@ -31,8 +31,11 @@ type environment struct {
 	freezable      bool
 	freezableDisks []*fault.FreezableDisk
 	slowDisks      *slowdisk.Set
+	syncGates      []fault.SyncGate
 
 	limits limits
+	// cpuGroups holds the members from their start, and has no limit until a fault sets one.
+	cpuGroups limits
 	// impairment is the injection of clusterSpec.impairment.
 	impairment *nemesis.Injection
 }
@@ -58,6 +61,22 @@ func (e *environment) open(ctx context.Context, spec clusterSpec, dir string) er
 		e.slowDisks = disks
 	}
 
+	if spec.needs.Has(nemesis.SyncGates) {
+		if err := guard.RequireRoot("delaying syncs"); err != nil {
+			return err
+		}
+		e.syncGates = make([]fault.SyncGate, spec.members)
+	}
+	if spec.needs.Has(nemesis.CPUGroups) {
+		for range spec.members {
+			group, err := fault.NewCPUGroup()
+			if err != nil {
+				return err
+			}
+			e.cpuGroups = append(e.cpuGroups, group)
+		}
+	}
+
 	var err error
 	e.limits, err = newLimits(spec.cpuPercent, spec.members)
 	if err != nil {
@@ -77,7 +96,7 @@ func (e *environment) open(ctx context.Context, spec clusterSpec, dir string) er
 
 func (e *environment) openNetwork(ctx context.Context, spec clusterSpec) error {
 	switch {
-	case spec.rtt > 0:
+	case spec.rtt > 0 || spec.needs.Has(nemesis.EmulatedLinks):
 		network, err := netns.NewEmulated(ctx, spec.members)
 		if err != nil {
 			return err
@@ -120,7 +139,15 @@ func (e *environment) place(i int, dir string) (cluster.Placement, error) {
 		}
 		e.freezableDisks = append(e.freezableDisks, disk)
 	}
-	return e.placeInNetwork(i, dir)
+
+	p, err := e.placeInNetwork(i, dir)
+	if e.syncGates != nil {
+		p.Prepare = e.syncGates[i].InterceptSyncs
+	}
+	if e.cpuGroups != nil {
+		p.Command = append(e.cpuGroups[i].Command(), p.Command...)
+	}
+	return p, err
 }
 
 func (e *environment) placeInNetwork(i int, dir string) (cluster.Placement, error) {
@@ -140,12 +167,20 @@ func (e *environment) scene(hosts []nemesis.Host) *nemesis.Scene {
 		scene.Links = e
 	}
 	if e.emulated != nil {
+		scene.Links = e.emulated
 		scene.Emulated = e.emulated
 		scene.Namespaces = &e.emulated.Hosts
 	}
-	if e.freezable {
-		for i, h := range hosts {
+
+	for i, h := range hosts {
+		if e.freezable {
 			scene.Hosts[i].FreezableDisk = e.freezableDisks[h.Index]
+		}
+		if e.syncGates != nil {
+			scene.Hosts[i].Syncs = &e.syncGates[h.Index]
+		}
+		if e.cpuGroups != nil {
+			scene.Hosts[i].CPU = e.cpuGroups[h.Index]
 		}
 	}
 	return scene
@@ -170,7 +205,7 @@ func (e *environment) thaw() error {
 
 // close removes the equipment. The members must have exited.
 func (e *environment) close() error {
-	errs := []error{e.limits.close()}
+	errs := []error{e.limits.close(), e.cpuGroups.close()}
 
 	for _, disk := range e.freezableDisks {
 		errs = append(errs, disk.Close())

@@ -4,291 +4,171 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"math/rand/v2"
-	"slices"
-	"sync"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
-	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 const (
-	// leaderEvery is the interval at which each member is polled for its leader, and thus the
-	// resolution of TrialResult.TimeToLeader.
-	leaderEvery = 5 * time.Millisecond
-	// pollTimeout bounds each poll of a member's status.
-	pollTimeout = 500 * time.Millisecond
-	// openTimeout is the timeout of each background write. maxOpen is the maximum number of writes
-	// in flight, beyond which new writes are skipped.
-	openTimeout = 2 * time.Second
-	maxOpen     = 256
-	// maxRate, maxTrial and maxTrialMembers bound the write rate, the duration and the cluster size
-	// that a TrialConfig may specify.
+	// These constants bound what a TrialConfig may specify.
 	maxRate         = 10_000
 	maxTrial        = 10 * time.Minute
 	maxTrialMembers = 9
+	maxTrialValue   = 1 << 20
+
+	// minUptime is how long the members have served before a timeline starts. Until then, etcd-dv is
+	// slower to suspect its peers.
+	minUptime = 3 * time.Second
+	// trialSettleFor replaces settleFor in a trial, whose cluster has minUptime to come to rest.
+	trialSettleFor = 2 * pollEvery
+
+	// trialEquipment is what a trial can provide. All of it needs root.
+	trialEquipment = nemesis.Links | nemesis.EmulatedLinks | nemesis.SyncGates | nemesis.CPUGroups
 )
 
-// TrialConfig configures RunTrial, which injects one fault into a real cluster and measures the
-// recovery.
+// TrialConfig configures RunTrial, which plays a timeline on a real cluster.
 type TrialConfig struct {
 	Programs
-	// System is Stock or DV. Args are additional arguments for its members.
+	// System is Stock or DV. Args holds all flags of its members, including raft's timers.
 	System string
 	Args   []string
-	// Members is the cluster size, from 1 to 9. Most faults require at least 3.
+	// Members is the cluster size, from 1 to 9.
 	Members int
-	// Fault is one of TrialFaults.
-	Fault string
-	// Heartbeat and Election are etcd's heartbeat interval and election timeout. Both must be whole
-	// milliseconds.
-	Heartbeat time.Duration
-	Election  time.Duration
-	PreVote   bool
-	// WarmUp and Duration are how long clients write before and after the fault.
+	// RTT is the round-trip time of every link. Loss is the probability that a link drops a packet, from
+	// the warm-up until the end of the timeline.
+	RTT  time.Duration
+	Loss float64
+
+	Timeline timeline.Timeline
+	// WarmUp is how long clients write before the timeline, and Duration is the length of the timeline.
 	WarmUp   time.Duration
 	Duration time.Duration
+
 	// Rate is the mean number of writes started per second. Each goes to a random member.
 	Rate int
-	// Seed seeds the load and the fault schedule. It does not make the processes deterministic.
+	// Size is the size of a value in bytes. A value has at least 21, because it repeats its key.
+	Size int
+	// Seed seeds the load and the choice of victims. It does not make the processes deterministic.
 	Seed uint64
 }
 
-// TrialResult holds what RunTrial measured from the moment of the fault onward.
+// TrialResult holds what RunTrial measured during the timeline.
 type TrialResult struct {
 	// Elections is the number of observed elections that had a winner. Terms is the increase of the
 	// term.
 	Elections int
 	Terms     uint64
-	// TimeToLeader is the time from the fault until any member reports a leader in a later term, or
-	// -1 if none does.
+	// TimeToLeader is the time from the first injection, or from the start if there is none, until any
+	// member reports the next leader. It is -1 if none does.
 	TimeToLeader time.Duration
-	// Unavailable is the longest time without an acknowledged write.
-	Unavailable time.Duration
-	Acked       uint64
-	// Led reports whether the cluster had a leader at the end of the measurement, before the fault
-	// was repaired.
+	Outages      timeline.Outages
+	// Acked is the number of acknowledged writes, without probes.
+	Acked uint64
+	// Missed is the number of injections that had no victim.
+	Missed int
+	// Led reports whether the cluster had a leader at the end, before the faults were healed.
 	Led bool
 }
 
-// trialFaults maps the simulator's names of faults to the catalog. Those that cut links need root.
-var trialFaults = map[string]nemesis.Fault{
-	"none":                     nemesis.Named("none"),
-	"crash-leader":             nemesis.Named("kill leader"),
-	"simultaneous-start":       nemesis.Named("restart all"),
-	"rolling-restart":          nemesis.Named("restart rolling"),
-	"rejoin-higher-term":       nemesis.Named("partition rejoining-follower"),
-	"flapping-after-isolation": nemesis.Named("flap isolated-leader"),
-	"simplex-leader":           nemesis.Named("one-way to-leader"),
-	"quorum-loss":              nemesis.Named("hub follower"),
-	"constrained":              nemesis.Named("hub lagging-follower"),
-	"chained":                  nemesis.Named("cut leader-follower"),
-	"rotating-hub":             nemesis.Named("hub rotating-1s"),
-}
+// TrialFaults returns the faults that RunTrial supports.
+func TrialFaults() []timeline.Fault { return nemesis.Playable(trialEquipment) }
 
-// TrialFaults returns the sorted names of the faults that RunTrial supports.
-func TrialFaults() []string {
-	return slices.Sorted(maps.Keys(trialFaults))
-}
+// CheckSupported returns an error that names each fault, phase and size that real trials do not support.
+// It ignores Programs.
+func (c TrialConfig) CheckSupported() error {
+	errs := configErrors{nemesis.CheckPlayable(c.Timeline, trialEquipment)}
+	errs.add(c.Members < 1 || c.Members > maxTrialMembers,
+		"cannot run %d members as real processes: use 1 to %d", c.Members, maxTrialMembers)
+	errs.add(c.RTT < 0 || c.RTT > maxRTT, "cannot emulate a round-trip time of %v: use 0 to %v", c.RTT, maxRTT)
+	errs.add(c.WarmUp+c.Duration > maxTrial,
+		"cannot run real processes for %v after a warm-up of %v: use at most %v in total",
+		c.Duration, c.WarmUp, maxTrial)
 
-// Validate reports all errors in the configuration.
-func (c TrialConfig) Validate() error {
-	errs := c.Programs.validate()
-	f, known := trialFaults[c.Fault]
-	errs.add(!known, "unknown fault %q: use one of %v", c.Fault, TrialFaults())
-	errs.add(c.System != Stock && c.System != DV, "unknown system %q: use %s or %s", c.System, Stock, DV)
-
-	least := max(1, f.MinMembers)
-	errs.add(c.Members < least || c.Members > maxTrialMembers,
-		"cannot run %d members: fault %s requires %d to %d", c.Members, c.Fault, least, maxTrialMembers)
-
-	whole := c.Heartbeat%time.Millisecond == 0 && c.Election%time.Millisecond == 0
-	errs.add(!whole || c.Heartbeat <= 0 || c.Election < 5*c.Heartbeat,
-		"invalid heartbeat %v or election timeout %v: "+
-			"both must be whole milliseconds, and the timeout at least five heartbeats", c.Heartbeat, c.Election)
-
-	errs.add(c.WarmUp < 0 || c.Duration <= 0 || c.WarmUp+c.Duration > maxTrial,
-		"invalid warm-up %v or duration %v: the duration must be positive, and the sum at most %v",
-		c.WarmUp, c.Duration, maxTrial)
-	errs.add(c.Rate < 1 || c.Rate > maxRate, "invalid rate of %d writes per second: use 1 to %d", c.Rate, maxRate)
+	errs.add(c.Rate < 1 || c.Rate > maxRate, "cannot start %d writes per second: use 1 to %d", c.Rate, maxRate)
+	errs.add(c.Size < 0 || c.Size > maxTrialValue,
+		"cannot write values of %d bytes: use 0 to %d", c.Size, maxTrialValue)
 	return errors.Join(errs...)
 }
 
-// RunTrial starts a cluster, injects the fault under write load, and measures the recovery. It then
-// repairs the cluster and verifies that no acknowledged write was lost.
+// Validate reports all errors in the configuration, including those of CheckSupported.
+func (c TrialConfig) Validate() error {
+	errs := append(c.Programs.validate(), c.CheckSupported(), c.Timeline.Validate(c.Members, c.Duration))
+	errs.add(c.System != Stock && c.System != DV, "unknown system %q: use %s or %s", c.System, Stock, DV)
+	errs.add(c.Loss < 0 || c.Loss >= 1, "invalid loss %v: use a probability below 1", c.Loss)
+	errs.add(c.WarmUp < 0, "invalid warm-up %v: must not be negative", c.WarmUp)
+	errs.positive("duration", c.Duration)
+	errs.add(c.TLS && c.needs() != 0, "TLS for clients excludes emulated links, disks and CPUs: use it only for peers")
+	return errors.Join(errs...)
+}
+
+func (c TrialConfig) needs() nemesis.Equipment {
+	needs := nemesis.Needs(c.Timeline)
+	if c.RTT > 0 || c.Loss > 0 {
+		needs |= nemesis.EmulatedLinks
+	}
+	return needs
+}
+
+// RunTrial starts a cluster, plays the timeline under write load, and measures elections and outages. It
+// then heals the cluster and verifies that no acknowledged write was lost. It needs root, unless RTT and
+// Loss are 0 and the timeline only kills, terminates and pauses members.
 func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 	if err := cfg.Validate(); err != nil {
 		return r, err
 	}
 
-	spec := clusterSpec{members: cfg.Members, args: cfg.args(), needs: trialFaults[cfg.Fault].Needs}
+	spec := clusterSpec{
+		members:      cfg.Members,
+		args:         cfg.Args,
+		valueSize:    cfg.Size,
+		needs:        cfg.needs(),
+		rtt:          cfg.RTT,
+		settleFor:    trialSettleFor,
+		routesChange: true,
+	}
 	err = cfg.withClusters(ctx, spec, []string{cfg.System}, func(systems []*system) (err error) {
 		r, err = cfg.measure(ctx, systems[0])
-		return err
+		if err != nil {
+			return err
+		}
+		return systems[0].awaitReady(ctx)
 	})
 	return r, err
 }
 
-func (c TrialConfig) args() (args []string) {
-	if c.System == DV && c.Election > electionMs*time.Millisecond {
-		// Only raft's timers are meant to vary between runs, so fix the timeout of etcd-dv's
-		// failure detector, as the simulator does.
-		args = append(args, "--dv-suspect-after="+raftdv.MinSuspectAfter.String())
-	}
-
-	args = append(args,
-		fmt.Sprintf("--heartbeat-interval=%d", c.Heartbeat.Milliseconds()),
-		fmt.Sprintf("--election-timeout=%d", c.Election.Milliseconds()),
-		fmt.Sprintf("--pre-vote=%v", c.PreVote),
-	)
-	return append(args, c.Args...)
-}
-
-func (c TrialConfig) measure(ctx context.Context, s *system) (r TrialResult, err error) {
-	o, err := faultRun{
-		load:       c.randomWrites(s),
-		warmUp:     c.WarmUp,
-		findLeader: true,
-		disturb: func(ctx context.Context, o *outage) (err error) {
-			r, err = c.disturb(ctx, o)
-			return err
-		},
-	}.strike(ctx, s)
-	if err != nil {
-		return r, err
-	}
-
-	if err := o.heal(ctx); err != nil {
-		return r, err
-	}
-
-	// The end of the measurement may have interrupted a fault that restarts members.
+func (c TrialConfig) measure(ctx context.Context, s *system) (TrialResult, error) {
+	// The first writes connect the clients, and leave something to read back even if all others fail.
+	var puts []load.Op
 	for _, m := range s.cluster.Members() {
-		if m.Pid() == 0 {
-			err = errors.Join(err, m.Restart(ctx))
+		put := load.Insert(s.clients[m], s.ledger)
+		if err := put.Do(ctx, requestTimeout).Err; err != nil {
+			return TrialResult{}, fmt.Errorf("write through %s before the warm-up: %w", m.Name, err)
 		}
+		puts = append(puts, put)
 	}
-	if err != nil {
-		return r, err
-	}
-	return r, o.repair(ctx)
-}
+	load.Sleep(ctx, minUptime-c.WarmUp-time.Since(s.readyAt))
 
-// randomWrites returns a load that starts writes at random times through random members.
-func (c TrialConfig) randomWrites(s *system) load.Open {
-	loop := load.Open{Timeout: openTimeout, MaxInFlight: maxOpen}
-	for _, m := range s.cluster.Members() {
-		loop.Clients = append(loop.Clients, load.Insert(s.clients[m], s.ledger))
+	shape := netns.Shape{Delay: c.RTT / 2, Loss: 100 * c.Loss}
+	if c.Loss > 0 {
+		s.env.emulated.Set(shape)
+		defer s.env.emulated.Set(netns.Shape{Delay: shape.Delay})
 	}
 
-	rng := rand.New(rand.NewPCG(c.Seed, 2))
-	loop.Next = func() (int, time.Duration) {
-		wait := time.Duration(rng.ExpFloat64() * float64(time.Second) / float64(c.Rate))
-		return rng.IntN(c.Members), wait
-	}
-	return loop
-}
+	clients := newTrialLoad(c, puts)
+	stop := inBackground(ctx, clients.run)
+	defer stop()
+	load.Sleep(ctx, c.WarmUp)
 
-// disturb injects the fault, and watches the members for the duration of the trial.
-func (c TrialConfig) disturb(ctx context.Context, o *outage) (TrialResult, error) {
-	w := newWatcher(o.system)
-	for _, m := range o.system.cluster.Members() {
-		stop := inBackground(ctx, func(ctx context.Context) { w.watch(ctx, m) })
-		defer stop()
-	}
-
-	o.scene.Duration = c.Duration
-	o.scene.ElectionTimeout = c.Election
-	o.scene.Seed = c.Seed
-
-	// An injection can take longer than the trial. It is then interrupted, which is not an error.
-	var injectErr error
-	stopInjecting := inBackground(ctx, func(ctx context.Context) {
-		err := o.inject(ctx, trialFaults[c.Fault].Inject)
-		if ctx.Err() == nil {
-			injectErr = err
-		}
-	})
-
-	o.sleepUntil(ctx, c.Duration)
-	o.endMeasurement()
-	r := w.result(o.begin)
-	r.Unavailable = o.longestGap
-	r.Acked = o.writes
-
-	stopInjecting()
-	return r, injectErr
-}
-
-// A watcher collects the leaders that the members report. Unlike faultRun.poll, it polls each member
-// separately, so that one that does not respond does not delay the others.
-type watcher struct {
-	system *system
-	term   uint64 // before the fault
-
-	mu      sync.Mutex
-	elected leaders   // in later terms
-	first   time.Time // when a member first reported a leader in a later term
-	last    uint64    // highest term observed
-	latest  map[*cluster.Member]*clientv3.StatusResponse
-}
-
-func newWatcher(s *system) *watcher {
-	return &watcher{
-		system:  s,
-		term:    s.term,
-		elected: leaders{},
-		last:    s.term,
-		latest:  map[*cluster.Member]*clientv3.StatusResponse{},
-	}
-}
-
-func (w *watcher) watch(ctx context.Context, m *cluster.Member) {
-	for ctx.Err() == nil {
-		st := w.system.status(ctx, m, pollTimeout)
-		w.note(m, st, time.Now())
-		load.Sleep(ctx, leaderEvery)
-	}
-}
-
-// note records the status of a member, which is nil if the member did not respond.
-func (w *watcher) note(m *cluster.Member, st *clientv3.StatusResponse, now time.Time) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	w.latest[m] = st
-	if st == nil {
-		return
-	}
-	w.last = max(w.last, st.RaftTerm)
-
-	if st.Leader != 0 && st.RaftTerm > w.term {
-		w.elected[st.RaftTerm] = true
-		if w.first.IsZero() {
-			w.first = now
-		}
-	}
-}
-
-// result summarizes the elections since the fault.
-func (w *watcher) result(since time.Time) TrialResult {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	r := TrialResult{Elections: len(w.elected), Terms: w.last - w.term, TimeToLeader: -1}
-	if !w.first.IsZero() {
-		r.TimeToLeader = w.first.Sub(since)
-	}
-	for _, st := range w.latest {
-		if leads(st) {
-			r.Led = true
-		}
-	}
-	return r
+	outcome, err := nemesis.Play{
+		Scene:    s.scene(),
+		Timeline: c.Timeline,
+		Duration: c.Duration,
+		Seed:     c.Seed,
+		Shape:    shape,
+		Report:   clients.observe,
+	}.Run(ctx)
+	return clients.result(outcome), err
 }

@@ -32,8 +32,6 @@ type faultRun struct {
 	// if none is acknowledged, unless mayStarve is set.
 	warmUp    time.Duration
 	mayStarve bool
-	// findLeader looks the leader up again, for clusters whose leader may change without a fault.
-	findLeader bool
 
 	// disturb injects the fault. The measurement begins with the call, and ends when disturb has
 	// returned and the duration has elapsed.
@@ -124,11 +122,6 @@ func (r faultRun) prepare(ctx context.Context, s *system) (*outage, error) {
 		}
 		o.rateBefore = rate
 	}
-	if r.findLeader {
-		if err := s.findLeader(ctx); err != nil {
-			return nil, err
-		}
-	}
 
 	o.scene = s.scene()
 	o.before = s.leadership
@@ -199,13 +192,8 @@ func (o *outage) sleepUntil(ctx context.Context, elapsed time.Duration) {
 	load.Sleep(ctx, time.Until(o.begin.Add(elapsed)))
 }
 
-// endMeasurement fixes the number of writes and the longest gap. Later calls do nothing, so
-// faultRun.disturb can call it before work that should not be measured.
+// endMeasurement fixes the number of writes and the longest gap.
 func (o *outage) endMeasurement() {
-	if !o.end.IsZero() {
-		return
-	}
-
 	o.end = time.Now()
 	o.writes = o.system.ledger.Writes() - o.writesBefore
 	o.longestGap = o.gaps.Longest(o.end)
@@ -257,25 +245,6 @@ func (s *system) warm(ctx context.Context, d time.Duration) (rate float64, err e
 		load.Sleep(ctx, warmPollEvery)
 	}
 	return float64(s.ledger.Writes()-before) / time.Since(begin).Seconds(), nil
-}
-
-// findLeader looks up the current leader. Unlike settle, it works under load.
-func (s *system) findLeader(ctx context.Context) error {
-	const tries = 50
-
-	members := s.cluster.Members()
-	for range tries {
-		answers := s.statuses(ctx, members)
-		term, _ := maxTerm(answers)
-		for i, st := range answers {
-			if leads(st) && st.RaftTerm == term {
-				s.leadership = leadership{leader: members[i], term: term}
-				return nil
-			}
-		}
-		load.Sleep(ctx, pollEvery)
-	}
-	return errors.New("no leader before the fault: the cluster is unhealthy or this machine is overloaded")
 }
 
 // inBackground calls f in a new goroutine. The returned function cancels f's context and waits for f.

@@ -1,6 +1,7 @@
 package clusterbench
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -149,7 +150,7 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 		}
 
 		// The fabrics are queried last, because that is the most expensive query for the members.
-		if ok && time.Since(since) >= settleFor {
+		if ok && time.Since(since) >= s.settleFor() {
 			err := s.checkFabrics(ctx)
 			if err == nil {
 				s.leadership = current
@@ -166,6 +167,21 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 		case <-ticker.C:
 		}
 	}
+}
+
+func (s *system) settleFor() time.Duration { return cmp.Or(s.spec.settleFor, settleFor) }
+
+// awaitReady waits until every member serves linearizable reads. It fails at once if a member has exited.
+func (s *system) awaitReady(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+
+	for _, m := range s.cluster.Members() {
+		if err := m.WaitReady(ctx); err != nil {
+			return fmt.Errorf("the %s cluster did not recover: %w", s.name, err)
+		}
+	}
+	return nil
 }
 
 // checkFabrics returns an error unless the members use only the fabrics that they used after startup.
@@ -201,7 +217,7 @@ func (s *system) awaitFabrics(ctx context.Context) (fabrics []string) {
 	since := time.Now()
 	for ctx.Err() == nil {
 		connected := len(fabrics) > 0 && !slices.Contains(fabrics, rafthttp)
-		if connected && time.Since(since) >= settleFor {
+		if connected && time.Since(since) >= s.settleFor() {
 			break
 		}
 

@@ -27,9 +27,9 @@ type clusterSpec struct {
 	valueSize int      // minimum size in bytes of the values that loads write
 	logDir    string   // subdirectory of Programs.Logs
 
-	// needs may include nemesis.Links and nemesis.FreezableDisks.
+	// needs may include nemesis.FreezableDisks and anything in trialEquipment.
 	needs nemesis.Equipment
-	// rtt selects emulated links with this round-trip time. They cannot be cut.
+	// rtt selects emulated links with this round-trip time.
 	rtt time.Duration
 	// disk selects emulated disks.
 	disk *slowdisk.Model
@@ -40,6 +40,8 @@ type clusterSpec struct {
 	// impairment is a fault of the network that begins before the members start.
 	impairment *nemesis.Fault
 
+	// settleFor, if not 0, replaces the constant of that name.
+	settleFor time.Duration
 	// routesChange is set if faults may make members switch permanently to another fabric. The
 	// cluster then counts as recovered regardless of its routes.
 	routesChange bool
@@ -64,6 +66,7 @@ type system struct {
 	cluster *cluster.Cluster
 	clients map[*cluster.Member]*clientv3.Client
 	ledger  *ledger.Ledger
+	readyAt time.Time // when all members first served clients
 
 	// fabrics lists the fabrics that the cluster used after startup. After a fault, the cluster
 	// counts as recovered only once it uses no others.
@@ -124,6 +127,8 @@ func (s *system) start(ctx context.Context, p Programs) (err error) {
 	if err != nil {
 		return fmt.Errorf("start the %s cluster: %w", s.name, err)
 	}
+	s.readyAt = time.Now()
+
 	for _, m := range s.cluster.Members() {
 		if err := s.addClient(m); err != nil {
 			return err

@@ -97,14 +97,6 @@ func steady(links linkSelector) schedule {
 	return func(s *Scene) iter.Seq[Step] { return slices.Values([]Step{{Cut: links(indexes(s.Hosts))}}) }
 }
 
-// rejoin isolates a follower for three election timeouts and then reconnects it.
-func rejoin(s *Scene) iter.Seq[Step] {
-	return slices.Values([]Step{
-		{Cut: aroundFollower(indexes(s.Hosts)), For: min(3*s.ElectionTimeout, s.Duration/2)},
-		{Cut: nil},
-	})
-}
-
 // laggingHub lets a follower fall behind, and then leaves only its links to the other followers.
 func laggingHub(s *Scene) iter.Seq[Step] {
 	order := indexes(s.Hosts)
@@ -129,29 +121,24 @@ func rotatingHub(turn time.Duration) schedule {
 
 func flapEvery(period time.Duration, links linkSelector) schedule {
 	return func(s *Scene) iter.Seq[Step] {
-		return alternate(links(indexes(s.Hosts)), period, func() time.Duration { return period })
+		return alternate(links(indexes(s.Hosts)), func() time.Duration { return period })
 	}
 }
 
 func flapRandomly(links linkSelector) schedule {
 	return func(s *Scene) iter.Seq[Step] {
 		random := s.randomDurations(minFlapTime, maxFlapTime)
-		return alternate(links(indexes(s.Hosts)), random(), random)
+		return alternate(links(indexes(s.Hosts)), random)
 	}
 }
 
-// flapAfterIsolation isolates the leader for two election timeouts and then makes its links flap.
-func flapAfterIsolation(s *Scene) iter.Seq[Step] {
-	timeout := s.ElectionTimeout
-	return alternate(aroundLeader(indexes(s.Hosts)), 2*timeout, s.randomDurations(timeout/4, timeout/4+timeout))
-}
-
-// alternate cuts and restores links endlessly. The function later gives the length of each step but the first.
-func alternate(links []netns.Link, first time.Duration, later func() time.Duration) iter.Seq[Step] {
+// alternate cuts and restores links endlessly. The function length gives the length of each step.
+func alternate(links []netns.Link, length func() time.Duration) iter.Seq[Step] {
 	return func(yield func(Step) bool) {
-		down := first
-		for yield(Step{Cut: links, For: down}) && yield(Step{For: later()}) {
-			down = later()
+		for yield(Step{Cut: links, For: length()}) {
+			if !yield(Step{For: length()}) {
+				return
+			}
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 
 // idleScene returns a scene whose members are not running.
 func idleScene(members int) *Scene {
-	s := &Scene{Duration: 10 * time.Second, ElectionTimeout: time.Second}
+	s := &Scene{Duration: 10 * time.Second}
 	for i := range members {
 		s.Hosts = append(s.Hosts, Host{Index: i, Member: new(cluster.Member), Syncs: new(fault.SyncGate)})
 	}

@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/netns"
@@ -62,37 +59,6 @@ func pause(ctx context.Context, _ *Scene, in *Injection) error {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
 	return each(in.victims, func(h Host) error { return h.Member.WaitPaused(ctx) })
-}
-
-// restartTogether kills the victims and restarts them simultaneously.
-func restartTogether(ctx context.Context, _ *Scene, in *Injection) error {
-	in.Observed = names(in.victims) + " were restarted together"
-	for _, h := range in.victims {
-		h.Member.Kill()
-	}
-
-	var all errgroup.Group
-	for _, h := range in.victims {
-		all.Go(func() error { return h.Member.Restart(ctx) })
-	}
-	return all.Wait()
-}
-
-// restartInTurn performs a rolling restart that ends with the leader.
-func restartInTurn(ctx context.Context, s *Scene, in *Injection) error {
-	order := slices.Concat(in.victims[1:], in.victims[:1])
-	in.Observed = names(order) + " were restarted in turn"
-
-	for _, h := range order {
-		h.Member.Stop()
-		if err := h.Member.Restart(ctx); err != nil {
-			return err
-		}
-		if !sleep(ctx, s.Duration/time.Duration(2*(len(order)+1))) {
-			return ctx.Err()
-		}
-	}
-	return nil
 }
 
 // restartWithPeerDown takes down as many followers as the cluster can tolerate, and cuts their

@@ -30,11 +30,10 @@ type Scene struct {
 	// Own is the server that the members run, and Other is the one that "swap" starts.
 	Own, Other Server
 
-	// Duration is how long the caller lets the fault last, and ElectionTimeout is that of the
-	// members. Faults with several steps derive their pace from these two and from Seed.
-	Duration        time.Duration
-	ElectionTimeout time.Duration
-	Seed            uint64
+	// Duration is how long the caller lets the fault last. Faults with several steps derive their
+	// pace from it and from Seed.
+	Duration time.Duration
+	Seed     uint64
 }
 
 // A Host is a member and its equipment.
