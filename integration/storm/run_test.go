@@ -246,12 +246,11 @@ func TestEverySimulationBelongsToExactlyOneShard(t *testing.T) {
 		seen := map[uint64]bool{}
 		for i := 1; i <= n; i++ {
 			h := Shard{i, n}
-			for k, c := h.next(0), uint64(0); k < 100; k = h.next(k + 1) {
+			for k := h.next(0); k < 100; k = h.next(k + 1) {
 				if seen[k] {
 					t.Fatalf("shard %v: simulation %d is a duplicate", h, k)
 				}
 				seen[k] = true
-				c++
 			}
 		}
 		if len(seen) != 100 {

@@ -1,7 +1,2 @@
-name: three
-claim: An election ends in three rounds.
-matrix:
-  transport: [stock, dv]
-  members: [1, 3]
-expect:
-  - rounds.max <= 3 where transport = dv
+name: x
+matrix: {members: [1, 3], fault: chained}

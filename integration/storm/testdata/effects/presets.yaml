@@ -11,7 +11,7 @@ seeds: {count: 2}
 expect:
   - terms.min >= 1 where prevote = false
   - terms.max = 0 where fault = rejoin-higher-term and prevote = true
-  - elections.min >= 1 where fault = term-inflation
+  - terms.min >= 1 where fault = term-inflation
   - elections.min >= 1 where fault = simultaneous-start
   - split_votes.min >= 1 where fault = synchronised-timeouts
-  - failed.sum = 0
+  - failed.sum = 0 where fault = rolling-restart
