@@ -45,6 +45,10 @@ type trialLoad struct {
 
 // newTrialLoad returns a load for a cluster, given a function that writes through each member.
 func newTrialLoad(cfg TrialConfig, puts []load.Op) *trialLoad {
+	if cfg.Members == 1 {
+		cfg.RTT = 0 // The writes of a single member cross no link.
+	}
+
 	l := &trialLoad{cfg: cfg, wake: make(chan struct{}, 1), firstFault: timeline.Never}
 	for _, put := range puts {
 		l.writers = append(l.writers, trialClient{put: put})

@@ -219,7 +219,7 @@ func (m *Member) end(sig syscall.Signal) {
 }
 
 // Pause suspends the process with SIGSTOP, which simulates a hung host.
-func (m *Member) Pause() error { return m.signal(syscall.SIGSTOP) }
+func (m *Member) Pause() error { return m.Signal(syscall.SIGSTOP) }
 
 // WaitPaused waits until the kernel reports that the process has stopped after Pause.
 func (m *Member) WaitPaused(ctx context.Context) error {
@@ -241,9 +241,10 @@ func (m *Member) WaitPaused(ctx context.Context) error {
 }
 
 // Resume continues a paused process.
-func (m *Member) Resume() error { return m.signal(syscall.SIGCONT) }
+func (m *Member) Resume() error { return m.Signal(syscall.SIGCONT) }
 
-func (m *Member) signal(sig syscall.Signal) error {
+// Signal sends a signal to the process, and does not wait for its effect.
+func (m *Member) Signal(sig syscall.Signal) error {
 	p := m.process()
 	if p == nil || p.Signal(sig) != nil {
 		return fmt.Errorf("send signal %q to member %s: %w", sig, m.Name, ErrNotRunning)

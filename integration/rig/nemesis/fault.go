@@ -100,7 +100,7 @@ type Injection struct {
 
 	victims []Host
 	heal    func(context.Context) (observed string, err error)
-	// checkEffect is set by faults that a victim meets only later. It returns nil once the victim has.
+	// checkEffect is set by faults whose effect follows later. It returns nil once a victim shows it.
 	checkEffect func(Host) error
 }
 

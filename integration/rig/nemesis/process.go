@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"syscall"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
@@ -24,24 +25,43 @@ const (
 
 func start(h Host) error { return h.Member.Start() }
 
-// kill sends SIGKILL. Healing starts the victims again.
-func kill(_ context.Context, _ *Scene, in *Injection) error { return end(in, (*cluster.Member).Kill) }
+// kill sends SIGKILL. The victims stop at once, but their exit can take as long as a failover, so it
+// counts as the effect. Healing starts them again.
+func kill(_ context.Context, _ *Scene, in *Injection) error {
+	in.checkEffect = awaitKilled
+	return end(in, func(h Host) error { return h.Member.Signal(syscall.SIGKILL) })
+}
 
 // terminate sends SIGTERM, and SIGKILL after the cluster's StopTimeout. Healing starts the victims again.
 func terminate(_ context.Context, _ *Scene, in *Injection) error {
-	return end(in, (*cluster.Member).Stop)
+	return end(in, func(h Host) error {
+		h.Member.Stop()
+		return awaitKilled(h)
+	})
 }
 
-func end(in *Injection, stop func(*cluster.Member)) error {
+func end(in *Injection, stop func(Host) error) error {
 	in.Observed = names(in.victims) + " exited"
 	in.Down = members(in.victims)
-	in.healEach(start)
+	in.healEach(func(h Host) error {
+		// An injection that has failed at one victim has not waited for the others.
+		return errors.Join(awaitKilled(h), start(h))
+	})
 
 	return each(in.victims, func(h Host) error {
 		if h.Member.Pid() == 0 {
 			return fmt.Errorf("stop %s: %w", h.Member.Name, cluster.ErrNotRunning)
 		}
-		stop(h.Member)
+		return stop(h)
+	})
+}
+
+// awaitKilled kills a member if it still has a process, and waits until that has exited.
+func awaitKilled(h Host) error {
+	h.Member.Kill()
+
+	// Kill returns at once for a process that has just been reaped, which Pid can still report.
+	return observe(context.Background(), func() error {
 		if h.Member.Pid() != 0 {
 			return fmt.Errorf("%s is still running after SIGKILL", h.Member.Name)
 		}
