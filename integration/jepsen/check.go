@@ -32,6 +32,9 @@ type Limits struct {
 // encoded in JSON as nanoseconds.
 type Results struct {
 	Verdict workload.Verdict `json:"verdict"`
+	// Flags holds the flags of each server that ran, by transport. It omits those that set up the
+	// cluster and its authentication.
+	Flags map[string]Flags `json:"flags"`
 	// Complete reports whether the test reached its final reads.
 	Complete bool `json:"complete"`
 	// Ops counts the client operations by completion type.
@@ -145,7 +148,11 @@ func (l Limits) apply(ctx context.Context) (context.Context, func()) {
 }
 
 func analyze(ctx context.Context, t *Test, ops []*history.Op) *Results {
-	r := &Results{Ops: map[history.Type]int{}}
+	r := &Results{Ops: map[history.Type]int{}, Flags: map[string]Flags{}}
+	for _, transport := range t.Transports() {
+		r.Flags[transport] = t.effectiveFlags().For(transport)
+	}
+
 	for _, op := range ops {
 		if r.Complete = r.Complete || op.Final; fromWorkload(op) {
 			r.Ops[op.Type]++

@@ -26,10 +26,6 @@ const (
 	logFile = "etcd.log"
 )
 
-// frequentSnapshotFlags make members compact their logs so often that a member needs a snapshot
-// after about a second of downtime.
-var frequentSnapshotFlags = []string{"--snapshot-count=100", "--snapshot-catchup-entries=100"}
-
 // A lab is a cluster whose hosts each have a network namespace and a disk. It is owned by the
 // goroutine that injects faults. Client goroutines may call only the client method.
 type lab struct {
@@ -39,7 +35,7 @@ type lab struct {
 	cluster      *cluster.Cluster
 	faultCount   int               // number of faults injected so far
 	expectedDown []*cluster.Member // members that the current fault has stopped on purpose
-	roaming      *clientv3.Client  // knows all members; nil without Test.Drain
+	roaming      *clientv3.Client  // knows all members; nil unless the flags need it
 
 	mu    sync.Mutex // guards the member and client fields of the hosts against reads by client goroutines
 	hosts []*host
@@ -72,26 +68,23 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 			return err
 		}
 	}
-	args := slices.Concat(auth, frequentSnapshotFlags)
-	cfg := cluster.Config{Binary: l.test.Binaries[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Placement: l.place, Args: args}
-	// Stock etcd ignores these variables, whereas it would reject the flags.
-	cfg.Env = map[string]string{}
-	if l.test.Ordered {
-		cfg.Env["ETCD_DV_DELIVERY"] = "ordered"
-	}
-	if l.test.Pipeline {
-		cfg.Env["ETCD_DV_PIPELINE"] = "on"
-	}
-	if l.test.Drain {
-		cfg.Env["ETCD_DV_DRAIN"] = "on"
-	}
-	if l.test.Strict {
-		cfg.PeerTLS = true
-		cfg.Env["ETCD_DV_AUDIT"] = "strict"
+
+	chosen := l.test.ChosenFlags()
+	args := slices.Concat(auth, l.test.effectiveFlags().For(Stock).Args())
+	cfg := cluster.Config{
+		Binary:     l.test.Binaries[l.test.Transport].Path,
+		Dir:        tmp,
+		Size:       l.test.Members,
+		Placement:  l.place,
+		PeerTLS:    l.test.setupFlags().NeedPeerTLS(),
+		Args:       args,
+		BinaryArgs: map[string][]string{l.test.Binaries[DV].Path: chosen.OnlyDV().Args()},
 	}
 	if l.test.has(runsFirst) {
-		cfg.Args = auth // The initial processes retain as much of their raft logs as etcd does by default.
+		// The initial processes retain as much of their raft logs as etcd does by default.
+		cfg.Args = slices.Concat(auth, chosen.For(Stock).Args())
 	}
+
 	if l.cluster, err = cluster.New(ctx, cfg); err != nil {
 		return err
 	}
@@ -100,7 +93,7 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 			return err
 		}
 	}
-	if l.test.Drain {
+	if l.test.setupFlags().NeedRoaming() {
 		if l.roaming, err = l.cluster.Client(); err != nil {
 			return err
 		}

@@ -40,12 +40,13 @@ func TestOrderCheckerCatchesBuildThatDeliversInAnotherOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	const args = "--ordered --workload set --nemesis kill --nemesis-interval 2 --time-limit 10 --seed 1"
+	const args = "--workload set --nemesis kill --nemesis-interval 2 --time-limit 10 --seed 1" +
+		" -- --dv-delivery=ordered"
 	if out := u.jepsen(0, args); !strings.Contains(out, "digests compared") {
 		t.Errorf("the order was not checked:\n%s", out)
 	}
 
-	out := u.jepsen(1, args+" --dv ./"+faulty.Name)
+	out := u.jepsen(1, "--dv ./"+faulty.Name+" "+args)
 	for _, anomaly := range []string{"traces-differ", "digests-differ"} {
 		if !strings.Contains(out, anomaly) {
 			t.Errorf("the anomaly %s was not found:\n%s", anomaly, out)

@@ -18,20 +18,24 @@ import (
 type table struct {
 	rows    [][]string
 	columns [][]*Results
+	tests   []*Test // the first test of each column
 }
 
 func newTable(title string, entries []Entry) *table {
 	heads := []string{title}
 	var columns [][]*Results
+	var tests []*Test
 	for _, e := range entries {
 		head := fmt.Sprintf("%s, %d members", e.Test.Transport, e.Test.Members)
 		if !slices.Contains(heads, head) {
-			heads, columns = append(heads, head), append(columns, nil)
+			heads = append(heads, head)
+			columns = append(columns, nil)
+			tests = append(tests, e.Test)
 		}
 		i := slices.Index(heads, head) - 1
 		columns[i] = append(columns[i], e.Results)
 	}
-	return &table{[][]string{heads}, columns}
+	return &table{rows: [][]string{heads}, columns: columns, tests: tests}
 }
 
 // row adds a row to the table, unless all its cells are empty.
@@ -41,6 +45,32 @@ func (t *table) row(name string, cell func([]*Results) string) {
 		cells = append(cells, cell(c))
 	}
 	if strings.Join(cells[1:], "") != "" {
+		t.rows = append(t.rows, cells)
+	}
+}
+
+// flagRows adds a row for each flag that the members of any column got.
+func (t *table) flagRows() {
+	var all Flags
+	for _, test := range t.tests {
+		all = all.With(test.effectiveFlags())
+	}
+
+	for _, name := range all.names() {
+		cells := []string{"--" + name}
+		for _, test := range t.tests {
+			value, passed := test.effectiveFlags()[name]
+			_, chosen := test.ChosenFlags()[name]
+			switch {
+			case !passed:
+				value = "not passed"
+			case isDVFlag(name) && test.Transport == Stock:
+				value += " while swapped"
+			case !chosen && test.has(runsFirst):
+				value += " after a restart"
+			}
+			cells = append(cells, value)
+		}
 		t.rows = append(t.rows, cells)
 	}
 }
@@ -70,7 +100,7 @@ func CompareAvailability(entries []Entry) (rows [][]string) {
 	return t.rows
 }
 
-// Compare returns a table of the write gaps, operation counts and verdicts of the given checked
+// Compare returns a table of the write gaps, operation counts, flags and verdicts of the given checked
 // tests, with a column for each combination of transport and cluster size. The first row holds the
 // headings.
 func Compare(entries []Entry) (rows [][]string) {
@@ -90,6 +120,7 @@ func Compare(entries []Entry) (rows [][]string) {
 		}
 		return fmt.Sprintf("%d / %d / %d", n[history.OK], n[history.Fail], n[history.Info])
 	})
+	t.flagRows()
 	t.row("verdict", func(all []*Results) string {
 		return slices.MaxFunc(all, func(a, b *Results) int { return int(a.Verdict - b.Verdict) }).Verdict.String()
 	})

@@ -39,15 +39,11 @@ type Test struct {
 	TimeLimit time.Duration `json:"time_limit"`
 	// Interval is the mean duration of a fault, and also the mean time between two faults.
 	Interval time.Duration `json:"nemesis_interval"`
-	// Ordered runs etcd-dv with ordered delivery, and checks the order. It has no effect on stock etcd.
-	Ordered bool `json:"ordered,omitempty"`
-	// Pipeline runs etcd-dv with the write pipeline. It has no effect on stock etcd.
-	Pipeline bool `json:"pipeline,omitempty"`
-	// Drain runs etcd-dv with --dv-drain=on. With either transport, half of the workloads' clients then
-	// know all endpoints, so that they repeat a refused request at another member.
-	Drain bool `json:"drain,omitempty"`
-	// Strict gives each member a peer certificate, and runs etcd-dv with --dv-audit=strict.
-	Strict bool `json:"strict,omitempty"`
+	// Flags holds the user's flags for the members. Only those that run etcd-dv get the --dv-* flags.
+	Flags Flags `json:"flags,omitempty"`
+	// ComparedWith holds flags that no member gets. A test of stock etcd uses the clients and the
+	// certificates that they require, so that it is comparable with the test of etcd-dv.
+	ComparedWith Flags `json:"compared_with,omitempty"`
 	// Availability enables authentication, and runs additional clients during each fault that count
 	// failed requests and lost lease sessions.
 	Availability bool `json:"availability,omitempty"`
@@ -110,7 +106,7 @@ func (t *Test) Validate() error {
 	add(t.TimeLimit <= 0 || t.TimeLimit > maxTimeLimit, "invalid --time-limit=%v: use more than 0 and at most %v seconds", t.TimeLimit.Seconds(), maxTimeLimit.Seconds())
 	add(t.Interval < minInterval || t.Interval > maxTimeLimit, "invalid --nemesis-interval=%v: use %v to %v seconds", t.Interval.Seconds(), minInterval.Seconds(), maxTimeLimit.Seconds())
 	add(t.Availability && len(t.Nemeses) == 0, "--availability and --assert measure the effect of faults: specify a --nemesis")
-	add(t.Strict && slices.Contains(t.Nemeses, "swap"), "--strict requires etcd-dv at every voter: omit the nemesis swap")
+	errs = append(errs, t.validateFlags())
 	for _, f := range t.Schedule {
 		add(!f.validFor(t), "the schedule contains the fault %q, which is invalid for this test", f.Name())
 	}
@@ -131,9 +127,6 @@ func (t *Test) Name() string {
 	return fmt.Sprintf("%s_%s_%s", t.Column(), some(t.Workloads, workload.Names()), some(t.Nemeses, Nemeses()))
 }
 
-// checksOrder reports whether the test compares the members' traces and digests.
-func (t *Test) checksOrder() bool { return t.Ordered && t.Transport == DV }
-
 // Column returns the transport and the cluster size, such as dv-3.
 func (t *Test) Column() string { return fmt.Sprintf("%s-%d", t.Transport, t.Members) }
 
@@ -143,25 +136,17 @@ func (t *Test) Command() string {
 	if nemeses == "" {
 		nemeses = "none"
 	}
+	transports := t.Transport
+	if len(t.ComparedWith) > 0 {
+		transports = DV + "," + Stock
+	}
 	command := fmt.Sprintf("raftdv-lab jepsen --transport %s --members %d --workload %s --nemesis %s --time-limit %v --nemesis-interval %v --rate %v --concurrency %d --ops-per-key %d --seed %d",
-		t.Transport, t.Members, strings.Join(t.Workloads, ","), nemeses, t.TimeLimit.Seconds(), t.Interval.Seconds(), t.Rate, t.Concurrency, t.OpsPerKey, t.Seed)
+		transports, t.Members, strings.Join(t.Workloads, ","), nemeses, t.TimeLimit.Seconds(), t.Interval.Seconds(), t.Rate, t.Concurrency, t.OpsPerKey, t.Seed)
 	if t.Serializable {
 		command += " --serializable"
-	}
-	if t.Pipeline {
-		command += " --pipeline"
-	}
-	if t.Drain {
-		command += " --drain"
-	}
-	if t.Strict {
-		command += " --strict"
-	}
-	if t.Ordered {
-		command += " --ordered"
 	}
 	if t.Availability {
 		command += " --availability"
 	}
-	return command
+	return command + t.Flags.With(t.ComparedWith).Suffix()
 }

@@ -61,7 +61,7 @@ type jepsenOptions struct {
 func newJepsenCmd() *cobra.Command {
 	var o jepsenOptions
 	cmd := &cobra.Command{
-		Use:   "jepsen",
+		Use:   "jepsen" + memberFlagsUsage,
 		Short: "Run Jepsen-style fault tests and check the clients' histories",
 		Long: `Jepsen starts a local cluster, runs workloads against it while a nemesis injects process,
 network and disk faults, and checks the resulting history. The workloads run concurrently,
@@ -75,6 +75,9 @@ These flags have the same meaning as in Jepsen and its etcd test: --workload, --
 txn and the nemeses one-way, bridge, flap, disk, swap, slow-disk, freeze, defragment,
 restore and restart.
 
+Flags after -- and ETCD_* variables go to the members, but --dv-* flags only to etcd-dv. They
+override the tool's own, and the report lists them. Addresses and directories cannot be set.
+
 With --assert, the same fault schedule runs on etcd-dv and on stock etcd, with ordinary
 clientv3 applications in addition to the workloads. The test is invalid if etcd-dv loses a
 session that stock etcd keeps, fails twice as many requests, or holds unnecessary elections.
@@ -83,13 +86,13 @@ The exit codes match those of Jepsen: 0 valid, 1 invalid, 2 unknown, 254 bad arg
 255 if the tool crashed or could not run. If both transports run, the verdict of dv
 determines the exit code. After Ctrl-C, the exit code is 130.`,
 		Example: `  raftdv-lab jepsen --transport dv,stock --nemesis partition,kill --time-limit 60
-  raftdv-lab jepsen --members 5 --nemesis all --time-limit 300
+  raftdv-lab jepsen --members 5 --nemesis all --time-limit 300 -- --dv-delivery=ordered
   raftdv-lab jepsen --nemesis all --time-limit 600 --assert
   raftdv-lab jepsen --workload register --nemesis partition --serializable   # finds stale reads`,
-		Args: jepsenArgs(cobra.NoArgs),
+		Args: jepsenArgs(onlyMemberFlags),
 		RunE: jepsenRun(o.run),
 	}
-	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return badArguments(err) })
+	cmd.SetFlagErrorFunc(jepsenFlagError)
 	f := cmd.Flags()
 	f.StringSliceVarP(&o.test.Workloads, "workload", "w", []string{"all"}, "workloads to run: all, or any of "+strings.Join(workload.Names(), ","))
 	f.StringSliceVar(&o.test.Nemeses, "nemesis", []string{"none"}, "faults to inject: none, all, or any of "+strings.Join(jepsen.Nemeses(), ","))
@@ -98,11 +101,6 @@ determines the exit code. After Ctrl-C, the exit code is 130.`,
 	f.Float64VarP(&o.test.Rate, "rate", "r", 200, "total operations per second")
 	f.StringVar(&o.concurrency, "concurrency", "2n", "number of clients; the suffix n multiplies it by the number of members")
 	f.IntVar(&o.test.OpsPerKey, "ops-per-key", 200, "number of operations on a register, set or key group before moving on to the next")
-	f.BoolVar(&o.test.Ordered, "ordered", false,
-		"run etcd-dv with --dv-delivery=ordered, and check that the members' traces and digests agree")
-	f.BoolVar(&o.test.Pipeline, "pipeline", false, "run etcd-dv with --dv-pipeline=on")
-	f.BoolVar(&o.test.Drain, "drain", false, "run etcd-dv with --dv-drain=on, and give half of the clients all endpoints")
-	f.BoolVar(&o.test.Strict, "strict", false, "use peer TLS and run etcd-dv with --dv-audit=strict; --nemesis=all then omits swap")
 	f.BoolVar(&o.test.Serializable, "serializable", false, "use serializable reads, which may return stale values")
 	f.IntVar(&o.count, "test-count", 1, "number of tests to run, with consecutive seeds")
 	f.Uint64Var(&o.test.Seed, "seed", 0, "seed of the fault schedule (default: random)")
@@ -184,13 +182,14 @@ func (o *jepsenOptions) limits() (jepsen.Limits, error) {
 }
 
 // plan returns the tests to run, in groups that share a fault schedule.
-func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
+func (o *jepsenOptions) plan(flags jepsen.Flags) (groups [][]*jepsen.Test, err error) {
 	base := o.test
 	if slices.Equal(base.Workloads, []string{"all"}) {
 		base.Workloads = workload.Names()
 	}
 	if slices.Equal(base.Nemeses, []string{"all"}) {
-		base.Nemeses = slices.DeleteFunc(jepsen.Nemeses(), func(name string) bool { return base.Strict && name == "swap" })
+		onlyDV := len(flags.ExcludingStock()) > 0
+		base.Nemeses = slices.DeleteFunc(jepsen.Nemeses(), func(name string) bool { return onlyDV && name == "swap" })
 	} else if slices.Equal(base.Nemeses, []string{"none"}) {
 		base.Nemeses = nil
 	}
@@ -230,7 +229,12 @@ func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
 	return groups, nil
 }
 
-func (o *jepsenOptions) run(cmd *cobra.Command, _ []string) error {
+func (o *jepsenOptions) run(cmd *cobra.Command, args []string) error {
+	flags, err := takeMemberFlags(cmd, args)
+	if err != nil {
+		return err
+	}
+
 	if !cmd.Flags().Changed("seed") {
 		if o.resume {
 			return badArguments(errors.New("--resume requires the --seed of the run to resume"))
@@ -245,8 +249,11 @@ func (o *jepsenOptions) run(cmd *cobra.Command, _ []string) error {
 		}
 		o.test.Availability = true
 	}
-	groups, err := o.plan()
+	groups, err := o.plan(flags)
 	if err != nil {
+		return badArguments(err)
+	}
+	if err := setMemberFlags(slices.Concat(groups...), flags); err != nil {
 		return badArguments(err)
 	}
 	return o.runAll(cmd.Context(), cmd.OutOrStdout(), groups)
@@ -296,6 +303,10 @@ func (o *jepsenOptions) runAll(ctx context.Context, out io.Writer, groups [][]*j
 	if err := o.findBinaries(out, slices.Concat(groups...)); err != nil {
 		return badArguments(err)
 	}
+	if err := tryMemberFlags(ctx, slices.Concat(groups...)); err != nil {
+		return err
+	}
+
 	var entries []jepsen.Entry
 	var asserted []workload.Result
 	for _, group := range groups {

@@ -18,14 +18,12 @@ type pairsOptions struct {
 	common    jepsenOptions
 	selection pairs.Selection
 	parallel  int
-	ordered   bool
-	drain     bool
 }
 
 func newPairsCmd() *cobra.Command {
 	var o pairsOptions
 	cmd := &cobra.Command{
-		Use:   "pairs",
+		Use:   "pairs" + memberFlagsUsage,
 		Short: "Compare etcd-dv with stock etcd under every pair of condition and event",
 		Long: `Pairs exposes etcd-dv and stock etcd to a standing condition and a short event at once, and
 prints a matrix of all such pairs. It checks the clients' histories, the members' hashes and
@@ -35,12 +33,14 @@ A cell is worse than stock etcd after any violation of safety, or if etcd-dv exc
 in three of three rounds. Unless --conditions is given, five members are tested only under
 cpu-limit and stalled-apply. Use an idle machine, and run as root. See docs/research/jepsen.md.
 
+Flags after -- and ETCD_* variables go to the members, but --dv-* flags only to etcd-dv.
+
 The exit code is 1 if a cell is worse, and otherwise 2 if a cell is unknown, for example
 because a fault had no effect.`,
 		Example: `  raftdv-lab jepsen pairs --resume
-  raftdv-lab jepsen pairs --quick
+  raftdv-lab jepsen pairs --quick -- --dv-pipeline=on
   raftdv-lab jepsen pairs --conditions defrag --events pause,kill --members 3`,
-		Args: jepsenArgs(cobra.NoArgs),
+		Args: jepsenArgs(onlyMemberFlags),
 		RunE: jepsenRun(o.run),
 	}
 
@@ -50,10 +50,8 @@ because a fault had no effect.`,
 	f.StringSliceVar(&o.selection.Events, "events", nil, "any of "+strings.Join(pairs.Events(), ",")+" (default: all)")
 	f.IntSliceVar(&o.selection.Members, "members", []int{3, 5}, "cluster sizes: 3, 5 or both")
 	f.BoolVar(&o.selection.Quick, "quick", false, "run only the subset that takes about ten minutes")
-	f.BoolVar(&o.ordered, "ordered", false, "run etcd-dv with --dv-delivery=ordered")
-	f.BoolVar(&o.drain, "drain", false, "run etcd-dv with --dv-drain=on, and give every application all endpoints")
 	f.IntVar(&o.parallel, "parallel", 2, "number of cells to run at once; watchers, cpu-limit and overload run alone")
-	f.BoolVar(&o.common.resume, "resume", false, "reuse the runs that the store has for the same binaries")
+	f.BoolVar(&o.common.resume, "resume", false, "reuse the runs that the store has for the same binaries and flags")
 	o.common.addBinaryFlags(f)
 	o.common.addStoreFlag(f)
 
@@ -76,7 +74,13 @@ func generateLoad(cmd *cobra.Command, args []string) error {
 	return nemesis.GenerateLoad(cmd.Context(), args[0], args[1:], cmd.InOrStdin(), cmd.OutOrStdout())
 }
 
-func (o *pairsOptions) run(cmd *cobra.Command, _ []string) error {
+func (o *pairsOptions) run(cmd *cobra.Command, args []string) error {
+	flags, err := takeMemberFlags(cmd, args)
+	if err != nil {
+		return err
+	}
+
+	o.selection.Flags = flags
 	cells, err := o.selection.Cells()
 	if err != nil {
 		return badArguments(err)
@@ -86,9 +90,12 @@ func (o *pairsOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	out := cmd.OutOrStdout()
-	both := []*jepsen.Test{{Transport: jepsen.DV}, {Transport: jepsen.Stock}}
+	both := []*jepsen.Test{{Transport: jepsen.DV, Flags: flags}, {Transport: jepsen.Stock, Flags: flags}}
 	if err := o.common.findBinaries(out, both); err != nil {
 		return badArguments(err)
+	}
+	if err := tryMemberFlags(cmd.Context(), both); err != nil {
+		return err
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -98,8 +105,7 @@ func (o *pairsOptions) run(cmd *cobra.Command, _ []string) error {
 	matrix := &pairs.Matrix{
 		DV:       both[0].Binaries[jepsen.DV],
 		Stock:    both[1].Binaries[jepsen.Stock],
-		Ordered:  o.ordered,
-		Drain:    o.drain,
+		Flags:    flags,
 		Store:    o.common.store,
 		Resume:   o.common.resume,
 		Parallel: o.parallel,
@@ -108,7 +114,7 @@ func (o *pairsOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 	fmt.Fprintf(out, "Cells to run: %d. Figures are etcd-dv:stock, and (!) marks one beyond its margin.\n", len(cells))
 	outcomes, err := matrix.Run(cmd.Context(), cells)
-	pairs.WriteReport(out, outcomes)
+	matrix.WriteReport(out, outcomes)
 	if err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ func (o *jepsenOptions) newReplayCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replay DIR",
 		Short: "Repeat a stored test on a new cluster with the same fault schedule",
-		Long: `Replay runs the test in DIR/test.json again, with the fault schedule recorded in that file.
+		Long: `Replay runs the test in DIR/test.json again, with the flags and the faults recorded in that file.
 Remove faults from the file to find the one that causes a failure. The members are real
 processes, so the history differs from run to run.`,
 		Example: `  raftdv-lab jepsen replay store/latest`,
@@ -57,6 +57,9 @@ processes, so the history differs from run to run.`,
 			t, err := jepsen.ReadTest(args[0])
 			if err != nil {
 				return badArguments(err)
+			}
+			if err := checkReplayVariables(cmd, t); err != nil {
+				return err
 			}
 			return o.runAll(cmd.Context(), cmd.OutOrStdout(), [][]*jepsen.Test{{t}})
 		}),

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
@@ -43,6 +44,7 @@ type event struct {
 const (
 	overload      = "overload"
 	stalledApply  = "stalled-apply"
+	stockVoter    = "stock-voter"
 	memberChanges = "member-changes"
 
 	// etcd refuses member changes until its peers have been connected for healthInterval.
@@ -66,7 +68,7 @@ var conditions = []condition{
 	{name: "packet-loss", faults: []string{"loss-5 all"}},
 	{name: "distant", faults: []string{"delay-50ms all"}, early: true},
 	{name: "member-down", faults: []string{"kill follower"}, early: true},
-	{name: "stock-voter", faults: []string{"swap follower"}, early: true},
+	{name: stockVoter, faults: []string{"swap follower"}, early: true},
 }
 
 var events = []event{
@@ -126,7 +128,7 @@ func (c Cell) quick() bool {
 	case c.condition().heavy:
 		return c.Event == "none" || c.Event == "pause"
 	case c.Event == "restart":
-		return c.Condition == "leases" || c.Condition == "stock-voter"
+		return c.Condition == "leases" || c.Condition == stockVoter
 	}
 	return c.Event != "none"
 }
@@ -140,6 +142,8 @@ type Selection struct {
 	Members []int
 	// Quick keeps only the cells of the subset that takes ten minutes.
 	Quick bool
+	// Flags holds the members' flags. If they exclude stock etcd, Conditions has no stock voter by default.
+	Flags jepsen.Flags
 }
 
 // Cells returns the selected cells, or an error that lists every invalid setting by its flag.
@@ -172,6 +176,8 @@ func (s Selection) includes(c Cell) bool {
 		return false
 	case len(s.Conditions) > 0:
 		return slices.Contains(s.Conditions, c.Condition)
+	case c.Condition == stockVoter && len(s.Flags.ExcludingStock()) > 0:
+		return false
 	}
 	return c.Members == 3 || c.condition().withFive
 }
@@ -187,6 +193,10 @@ func (s Selection) validate() error {
 	}
 	check("conditions", s.Conditions, Conditions())
 	check("events", s.Events, Events())
+
+	if flags := s.Flags.ExcludingStock(); len(flags) > 0 && slices.Contains(s.Conditions, stockVoter) {
+		errs = append(errs, fmt.Errorf("%v requires etcd-dv at every voter: omit the condition %s", flags, stockVoter))
+	}
 
 	for _, n := range s.Members {
 		if n != 3 && n != 5 {

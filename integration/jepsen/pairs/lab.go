@@ -15,6 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
@@ -60,12 +61,6 @@ func (l *lab) open(ctx context.Context, spec *runSpec, tmp string) (err error) {
 
 	// The loads are sized to keep a member with two CPUs busy.
 	env := map[string]string{"GOMAXPROCS": "2"}
-	if spec.Ordered {
-		env["ETCD_DV_DELIVERY"] = "ordered" // Unlike a flag, this does not stop a stock voter.
-	}
-	if spec.Drain {
-		env["ETCD_DV_DRAIN"] = "on"
-	}
 
 	l.scene.Cluster, err = cluster.New(ctx, cluster.Config{
 		Binary:      spec.Binary,
@@ -74,6 +69,9 @@ func (l *lab) open(ctx context.Context, spec *runSpec, tmp string) (err error) {
 		Placement:   l.place,
 		StopTimeout: stopTimeout,
 		Env:         env,
+		PeerTLS:     spec.PeerTLS,
+		Args:        spec.Flags.For(jepsen.Stock).Args(),
+		BinaryArgs:  map[string][]string{spec.Binary: spec.Flags.OnlyDV().Args()},
 	})
 	if err != nil {
 		return err

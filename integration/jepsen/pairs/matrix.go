@@ -2,6 +2,7 @@ package pairs
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"io"
 	"os"
@@ -24,14 +25,11 @@ const (
 // A Matrix runs cells and stores their results.
 type Matrix struct {
 	DV, Stock jepsen.Binary
-	// Ordered runs etcd-dv with --dv-delivery=ordered.
-	Ordered bool
-	// Drain runs etcd-dv with --dv-drain=on. That is meant only for clients that know several endpoints,
-	// so the applications of both systems then know all.
-	Drain bool
+	// Flags holds the flags for the members. Only etcd-dv gets the --dv-* flags.
+	Flags jepsen.Flags
 	// Store is the directory below which the runs are kept.
 	Store string
-	// Resume reuses the latest rounds that the store has for the same cell and binaries.
+	// Resume reuses the latest rounds that the store has for the same cell, binaries and flags.
 	Resume bool
 	// Parallel is the number of cells that run at once, each with both systems. It must be positive.
 	// Runs whose condition depends on the CPUs always run alone.
@@ -75,11 +73,8 @@ func (m *Matrix) Run(ctx context.Context, cells []Cell) ([]Outcome, error) {
 // dir returns the directory for a cell's rounds. Repeating a cell never overwrites earlier evidence.
 func (m *Matrix) dir(c Cell) string {
 	binaries := fmt.Sprintf("%.12s-%.12s", m.DV.SHA256, m.Stock.SHA256)
-	if m.Ordered {
-		binaries += "-ordered"
-	}
-	if m.Drain {
-		binaries += "-drain"
+	if len(m.Flags) > 0 {
+		binaries += fmt.Sprintf("-%.6x", sha256.Sum256([]byte(m.Flags.String())))
 	}
 	parent := filepath.Join(m.Store, "pairs", binaries, fmt.Sprintf("%s_%s_%d", c.Condition, c.Event, c.Members))
 
@@ -93,13 +88,7 @@ func (m *Matrix) dir(c Cell) string {
 func (m *Matrix) command(c Cell) string {
 	command := fmt.Sprintf("raftdv-lab jepsen pairs --conditions=%s --events=%s --members=%d --dv=%q --stock=%q --store=%q",
 		c.Condition, c.Event, c.Members, m.DV.Path, m.Stock.Path, m.Store)
-	if m.Ordered {
-		command += " --ordered"
-	}
-	if m.Drain {
-		command += " --drain"
-	}
-	return command
+	return command + m.Flags.Suffix()
 }
 
 func (m *Matrix) decideAll(ctx context.Context, outcomes []*Outcome, parallel int) error {
@@ -138,17 +127,23 @@ func (m *Matrix) round(ctx context.Context, o *Outcome, number int) (Round, erro
 	if o.condition().heavy {
 		runs.SetLimit(1)
 	}
-	spec := func(server jepsen.Binary) runSpec {
-		return runSpec{Cell: o.Cell, Binary: server.Path, Stock: m.Stock.Path, Seed: uint64(number), Drain: m.Drain}
+	spec := func(transport string, server jepsen.Binary) runSpec {
+		return runSpec{
+			Cell:    o.Cell,
+			Binary:  server.Path,
+			Stock:   m.Stock.Path,
+			Seed:    uint64(number),
+			Flags:   m.Flags.For(transport),
+			Roaming: m.Flags.NeedRoaming(),
+			PeerTLS: m.Flags.NeedPeerTLS(),
+		}
 	}
 	runs.Go(func() (err error) {
-		dv := spec(m.DV)
-		dv.Ordered = m.Ordered
-		round.DV, err = m.result(ctx, dvDir, dv)
+		round.DV, err = m.result(ctx, dvDir, spec(jepsen.DV, m.DV))
 		return err
 	})
 	runs.Go(func() (err error) {
-		round.Stock, err = m.result(ctx, stockDir, spec(m.Stock))
+		round.Stock, err = m.result(ctx, stockDir, spec(jepsen.Stock, m.Stock))
 		return err
 	})
 

@@ -39,9 +39,10 @@ func TestSelectionReportsAllErrors(t *testing.T) {
 	}
 }
 
-func TestResumeReusesOnlyRunsOfTheSameBinaries(t *testing.T) {
+func TestResumeReusesOnlyRunsOfTheSameBinariesAndFlags(t *testing.T) {
 	m := &Matrix{
 		DV:       jepsen.Binary{SHA256: "a"},
+		Flags:    jepsen.Flags{"dv-pipeline": "on"},
 		Store:    t.TempDir(),
 		Resume:   true,
 		Parallel: 1,
@@ -59,8 +60,11 @@ func TestResumeReusesOnlyRunsOfTheSameBinaries(t *testing.T) {
 		t.Fatal(err)
 	}
 	var report strings.Builder
-	WriteReport(&report, outcomes)
-	for _, want := range []string{"| WORSE 9:1 0:0 |", stored, "--conditions=defrag --events=pause --members=3"} {
+	m.WriteReport(&report, outcomes)
+	for _, want := range []string{
+		"| WORSE 9:1 0:0 |", stored, "--conditions=defrag --events=pause --members=3",
+		" -- --dv-pipeline=on", "Flags of etcd-dv: --dv-pipeline=on", "Flags of stock etcd: none",
+	} {
 		if !strings.Contains(report.String(), want) {
 			t.Errorf("the report lacks %q:\n%s", want, &report)
 		}
@@ -71,6 +75,11 @@ func TestResumeReusesOnlyRunsOfTheSameBinaries(t *testing.T) {
 		t.Error("the runs of another binary were reused")
 	}
 	m.DV.SHA256 = "a"
+	m.Flags["dv-pipeline"] = "off"
+	if _, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
+		t.Error("runs with other flags were reused")
+	}
+	m.Flags["dv-pipeline"] = "on"
 	m.Resume = false
 	if _, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
 		t.Error("runs were reused without Resume")

@@ -1,6 +1,7 @@
 package pairs
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -9,9 +10,9 @@ import (
 	"github.com/raftdv/dv/integration/jepsen"
 )
 
-// WriteReport prints the details of every cell that needs attention, a matrix for each cluster size, and
-// the margins.
-func WriteReport(out io.Writer, outcomes []Outcome) {
+// WriteReport prints the details of every cell that needs attention, a matrix for each cluster size, the
+// flags and the margins.
+func (m *Matrix) WriteReport(out io.Writer, outcomes []Outcome) {
 	var sizes []int
 	for _, o := range outcomes {
 		sizes = append(sizes, o.Members)
@@ -25,12 +26,15 @@ func WriteReport(out io.Writer, outcomes []Outcome) {
 		jepsen.WriteTable(out, table(outcomes, members))
 	}
 
+	fmt.Fprintln(out, "\nFlags of etcd-dv:", cmp.Or(m.Flags.String(), "none"))
+	fmt.Fprintln(out, "Flags of stock etcd:", cmp.Or(m.Flags.For(jepsen.Stock).String(), "none"))
+
 	fmt.Fprintln(out, "\nA cell shows the lost sessions and the failed requests of its last round, as etcd-dv:stock.")
 	fmt.Fprintln(out, "A star marks a cell that passed only after a round that was worse or inconclusive.")
 	fmt.Fprintf(out, "%s is any violation of safety. %s means that each of %d rounds broke one of these limits:\n",
 		Unsafe, Worse, roundsToConfirm)
-	for _, m := range measures {
-		fmt.Fprintln(out, "  "+m.margin())
+	for _, measure := range measures {
+		fmt.Fprintln(out, "  "+measure.margin())
 	}
 }
 

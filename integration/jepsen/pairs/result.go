@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 )
@@ -22,10 +23,12 @@ type runSpec struct {
 	Binary string `json:"binary"`
 	Stock  string `json:"stock"`
 	Seed   uint64 `json:"seed"`
-	// Ordered runs Binary with --dv-delivery=ordered.
-	Ordered bool `json:"ordered,omitempty"`
-	// Drain is Matrix.Drain. It is also set for stock etcd, which must have the same clients.
-	Drain bool `json:"drain,omitempty"`
+	// Flags holds the flags of Binary. A stock voter gets those that are not --dv-* flags.
+	Flags jepsen.Flags `json:"flags,omitempty"`
+	// Roaming gives every application all endpoints, and PeerTLS gives every member a certificate. Both
+	// follow from the flags of etcd-dv, and are the same for stock etcd.
+	Roaming bool `json:"roaming,omitempty"`
+	PeerTLS bool `json:"peer_tls,omitempty"`
 }
 
 // A Result holds the figures of one run.

@@ -188,7 +188,7 @@ func (r *run) startApplications(ctx context.Context) error {
 
 	var starting errgroup.Group
 	start := func(h nemesis.Host, kind string, sessions int, endpoints ...string) {
-		if r.spec.Drain && len(endpoints) == 1 {
+		if r.spec.Roaming && len(endpoints) == 1 {
 			kind += ", then all endpoints"
 			endpoints = scene.Cluster.Endpoints()
 		}

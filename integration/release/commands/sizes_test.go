@@ -163,6 +163,11 @@ var added = regexp.MustCompile(`^([^=?+]+)([?+]?)=`)
 // with returns a copy of c with the extra arguments in add applied. The field size.add documents
 // their syntax.
 func (c command) with(add string) command {
+	// The words after "--" are meant for another program.
+	if dash := slices.Index(c, "--"); dash >= 0 {
+		return slices.Concat(c[:dash].with(add), c[dash:])
+	}
+
 	c = slices.Clone(c)
 	for a := range strings.FieldsSeq(add) {
 		m := added.FindStringSubmatch(a)
@@ -197,6 +202,7 @@ func TestExtraArgumentsOverrideThoseOfDocumentedCommand(t *testing.T) {
 		{"raftdv a --n=3 --m 7", "--n?=1 --m?=2 --o?=3", "raftdv a --n=3 --m 7 --o=3"},
 		{"raftdv a --x --y", "--x=false", "raftdv a --y --x=false"},
 		{"raftdv a b", "b c", "raftdv a b c"},
+		{"raftdv a -- --n=3", "--n=1", "raftdv a --n=1 -- --n=3"},
 		{"make a V=1 W=1", "V+=2 W=3", "make a V=1 V+=2 W=3"},
 	} {
 		if got := command(strings.Fields(c.text)).with(c.add).String(); got != c.want {

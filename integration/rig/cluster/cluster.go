@@ -62,6 +62,8 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("invalid cluster configuration:\n%w", err)
 	}
+	warnOfVariablesOnce()
+
 	var err error
 	for range startTries {
 		var c *Cluster

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -33,8 +34,10 @@ type Config struct {
 	PeerTLS bool
 	// Args are appended to the arguments of every member.
 	Args []string
+	// BinaryArgs holds further arguments by the path of a binary. A member gets them while it runs that binary.
+	BinaryArgs map[string][]string
 	// Env is added to the environment of every member. ETCD_* variables of
-	// this process are not passed on.
+	// this process are not passed on, and the first call of New says so on standard error.
 	Env map[string]string
 	// Placement returns where member i runs, given its zero-based index and its directory. By default,
 	// members run directly on loopback. With TLS, each member that has a Host gets its own
@@ -105,7 +108,7 @@ func (c Config) Validate() error {
 // environ returns this process's environment without ETCD_* variables, plus the variables in add.
 func environ(add map[string]string) []string {
 	env := slices.DeleteFunc(os.Environ(), func(kv string) bool {
-		return len(kv) >= 5 && kv[:5] == "ETCD_"
+		return strings.HasPrefix(kv, EnvPrefix)
 	})
 	for _, k := range slices.Sorted(maps.Keys(add)) {
 		env = append(env, k+"="+add[k])

@@ -1,0 +1,101 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/raftdv/dv/integration/jepsen"
+	"github.com/raftdv/dv/integration/rig/cluster"
+)
+
+// memberFlagsUsage ends the usage line of a command that passes flags to the members.
+const memberFlagsUsage = " [flags] [-- ETCD_FLAGS...]"
+
+// onlyMemberFlags accepts arguments only after "--".
+func onlyMemberFlags(cmd *cobra.Command, args []string) error {
+	if dash := cmd.ArgsLenAtDash(); dash >= 0 {
+		args = args[:dash]
+	}
+	return cobra.NoArgs(cmd, args)
+}
+
+func jepsenFlagError(cmd *cobra.Command, err error) error {
+	if strings.HasSuffix(cmd.Use, memberFlagsUsage) && strings.HasPrefix(err.Error(), "unknown flag") {
+		err = fmt.Errorf("%w: put flags for the members last, like -- --dv-delivery=ordered", err)
+	}
+	return badArguments(err)
+}
+
+// takeMemberFlags returns the flags that args and the ETCD_* variables stand for. It unsets the
+// variables, because package cluster would warn that they have no effect.
+func takeMemberFlags(cmd *cobra.Command, args []string) (jepsen.Flags, error) {
+	variables := cluster.Variables()
+	flags, err := jepsen.ParseFlags(args, variables)
+	if err != nil {
+		return nil, badArguments(err)
+	}
+
+	for _, v := range variables {
+		name, _, _ := strings.Cut(v, "=")
+		fmt.Fprintf(cmd.OutOrStdout(), "The environment variable %s counts as a flag for the members.\n", name)
+		os.Unsetenv(name)
+	}
+	return flags, nil
+}
+
+// setMemberFlags gives the flags to all tests. It fails if no test would use some of them.
+func setMemberFlags(tests []*jepsen.Test, flags jepsen.Flags) error {
+	if dv := flags.OnlyDV(); len(dv) > 0 && !slices.ContainsFunc(tests, (*jepsen.Test).RunsDV) {
+		return fmt.Errorf("%v would have no effect, because only stock etcd runs: test the transport dv too", dv)
+	}
+
+	for _, t := range tests {
+		t.SetFlags(flags)
+		if err := t.Validate(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkReplayVariables fails if the ETCD_* variables ask for anything that the stored test did not run.
+func checkReplayVariables(cmd *cobra.Command, t *jepsen.Test) error {
+	flags, err := takeMemberFlags(cmd, nil)
+	if err != nil {
+		return err
+	}
+	if !maps.Equal(t.Flags.With(flags), t.Flags) {
+		return badArguments(fmt.Errorf("the stored test did not run with %v: unset the variables, or edit test.json", flags))
+	}
+	return nil
+}
+
+// tryMemberFlags verifies that every server of the tests accepts its flags.
+func tryMemberFlags(ctx context.Context, tests []*jepsen.Test) error {
+	tried := map[string]bool{}
+	for _, t := range tests {
+		for _, transport := range t.Transports() {
+			flags := t.ChosenFlags().For(transport)
+			key := transport + flags.Suffix()
+			if tried[key] {
+				continue
+			}
+			tried[key] = true
+
+			err := flags.Try(ctx, t.Binaries[transport].Path)
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			if err != nil {
+				return badArguments(err)
+			}
+		}
+	}
+	return nil
+}

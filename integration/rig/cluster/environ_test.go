@@ -1,0 +1,17 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestWarningNamesVariablesThatMembersDoNotInherit(t *testing.T) {
+	t.Setenv("ETCD_DV_PIPELINE", "on")
+	t.Setenv("ETCD_NAME", "")
+
+	var out strings.Builder
+	warnOfVariables(&out)
+	if got := out.String(); !strings.Contains(got, "ETCD_DV_PIPELINE") || strings.Contains(got, "ETCD_NAME") {
+		t.Errorf("the warning is %q, want one about ETCD_DV_PIPELINE only", got)
+	}
+}
