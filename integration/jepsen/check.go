@@ -41,6 +41,8 @@ type Results struct {
 	Ops      map[history.Type]int `json:"ops"`
 	Checkers []workload.Result    `json:"checkers"`
 	Faults   []Outcome            `json:"faults"`
+	// Missed is the number of a timeline's injections that did not begin, had no effect or were not healed.
+	Missed int `json:"missed,omitempty"`
 	// BaselineGap is the longest time without an acknowledged write while no fault was active.
 	BaselineGap time.Duration `json:"baseline_gap"`
 }
@@ -51,7 +53,8 @@ type Outcome struct {
 	// Index is the history index of the fault's first operation.
 	Index int `json:"index"`
 	// Begin is when the nemesis started to inject the fault, Healed is when it had undone the
-	// fault, and Recovered is when every member had served a read again.
+	// fault, and Recovered is when every member had served a read again. A timeline does not wait for
+	// that read, so its faults count as recovered when they are healed.
 	Begin     time.Duration `json:"begin"`
 	Healed    time.Duration `json:"healed"`
 	Recovered time.Duration `json:"recovered"`
@@ -158,7 +161,12 @@ func analyze(ctx context.Context, t *Test, ops []*history.Op) *Results {
 			r.Ops[op.Type]++
 		}
 	}
-	r.Checkers = append(workload.Check(ctx, t.Config, ops), checkReplicas(ops), r.checkNemesis(t, ops))
+
+	checkFaults := r.checkNemesis
+	if t.Scenario != nil {
+		checkFaults = r.checkTimeline
+	}
+	r.Checkers = append(workload.Check(ctx, t.Config, ops), checkReplicas(ops), checkFaults(t, ops))
 	for _, c := range r.Checkers {
 		r.Verdict = max(r.Verdict, c.Verdict)
 	}
@@ -176,7 +184,7 @@ func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 	var firstTerm uint64   // the term in which the current fault began
 	for _, op := range history.Filter(ops, func(op *history.Op) bool { return op.Process == history.Nemesis && op.F != opCompare }) {
 		if op.F == opCrash {
-			c.AddAnomaly("crash", []*history.Op{op}, "%s exited unexpectedly: see %s/%s", op.Member, op.Member, logFile)
+			addCrash(&c, op)
 			continue
 		}
 		if op.F == opStart || r.Faults == nil {
@@ -203,6 +211,10 @@ func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 		c.MarkUnknown("the test ended after %d of %d faults", done, len(t.Schedule))
 	}
 	return c
+}
+
+func addCrash(c *workload.Result, op *history.Op) {
+	c.AddAnomaly("crash", []*history.Op{op}, "%s exited unexpectedly: see %s/%s", op.Member, op.Member, logFile)
 }
 
 // MeasureGaps computes the longest time without an acknowledged write during each fault (Gap) and

@@ -6,6 +6,7 @@
 // A [Test] is planned from a seed (schedule.go) and gets a directory in a [Store] (store.go). A
 // child process in new user, network and mount namespaces (namespace.go) runs the test and writes
 // the history (run.go). The cluster is in lab.go, and nemesis.go selects the faults.
+// A test with a [Scenario] plays a timeline instead (play.go). Either passes [Flags] to the members.
 // [Check] needs only the test's directory, to which it writes the results (check.go, replicas.go,
 // order.go) and the HTML report (report.go). [Assert] compares the results of etcd-dv and stock etcd under
 // the same schedule (availability.go).

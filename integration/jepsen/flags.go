@@ -19,7 +19,7 @@ type Flags map[string]string
 var reservedFlags = []struct{ patterns, reason string }{
 	{
 		patterns: "name data-dir wal-dir *-urls dv-listen-udp dv-advertise-udp",
-		reason:   "the test assigns names, directories and addresses to the members",
+		reason:   "the test assigns their names, directories and addresses",
 	},
 	{patterns: "initial-cluster* discovery* force-new-cluster", reason: "the test forms the cluster"},
 	{

@@ -31,7 +31,8 @@ const (
 type lab struct {
 	test         *Test
 	dir          string // the test's directory in the store
-	network      *netns.Network
+	network      network
+	emulated     *netns.Emulated // the network, if its links are emulated
 	cluster      *cluster.Cluster
 	faultCount   int               // number of faults injected so far
 	expectedDown []*cluster.Member // members that the current fault has stopped on purpose
@@ -39,6 +40,13 @@ type lab struct {
 
 	mu    sync.Mutex // guards the member and client fields of the hosts against reads by client goroutines
 	hosts []*host
+}
+
+// A network connects the hosts.
+type network interface {
+	nemesis.Cutter
+	Placement(host int, dir string) (cluster.Placement, error)
+	Close() error
 }
 
 // A host runs one member at a time. Its fields are nil while it has no member.
@@ -56,7 +64,7 @@ type disk struct {
 
 // open starts the cluster in the directory tmp. The caller must call close even if open fails.
 func (l *lab) open(ctx context.Context, tmp string) (err error) {
-	if l.network, err = netns.New(ctx, l.test.Members); err != nil {
+	if err := l.openNetwork(ctx); err != nil {
 		return err
 	}
 	for range l.test.Members {
@@ -102,6 +110,25 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 		err = errors.Join(err, l.connect(i, m))
 	}
 	return err
+}
+
+// openNetwork emulates links only if it must, because this process then forwards every packet.
+func (l *lab) openNetwork(ctx context.Context) (err error) {
+	if l.test.needs(nemesis.EmulatedLinks) {
+		if l.emulated, err = netns.NewEmulated(ctx, l.test.Members); err != nil {
+			return err
+		}
+		l.network = l.emulated
+		l.shapeLinks(0)
+		return nil
+	}
+
+	bridged, err := netns.New(ctx, l.test.Members)
+	if err != nil {
+		return err
+	}
+	l.network = bridged
+	return nil
 }
 
 // place assigns a new member to the first free host, and redirects the member's log to the store.

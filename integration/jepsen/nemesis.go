@@ -74,6 +74,14 @@ var faultKinds = []faultKind{
 
 // scene describes the cluster for the fault f, given the host of the current leader.
 func (l *lab) scene(leaderHost int, f *Fault) *nemesis.Scene {
+	s := l.sceneOf(l.order(leaderHost, f))
+	s.Duration = f.For
+	s.Seed = l.test.Seed<<32 + uint64(l.faultCount)
+	return s
+}
+
+// sceneOf describes the cluster, with its hosts in the given order.
+func (l *lab) sceneOf(hosts []int) *nemesis.Scene {
 	other := Stock
 	if l.test.Transport == Stock {
 		other = DV
@@ -81,14 +89,13 @@ func (l *lab) scene(leaderHost int, f *Fault) *nemesis.Scene {
 	s := &nemesis.Scene{
 		Cluster:    l.cluster,
 		Links:      l.network,
+		Emulated:   l.emulated,
 		Membership: l,
 		Own:        l.test.server(l.test.Transport),
 		Other:      l.test.server(other),
-		Duration:   f.For,
-		Seed:       l.test.Seed<<32 + uint64(l.faultCount),
 	}
 
-	for _, i := range l.order(leaderHost, f) {
+	for _, i := range hosts {
 		h := l.hosts[i]
 		s.Hosts = append(s.Hosts, nemesis.Host{
 			Index:      i,

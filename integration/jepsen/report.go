@@ -69,19 +69,19 @@ func writeReport(e Entry, ops []*history.Op) error {
 		errs = append(errs, os.WriteFile(filepath.Join(e.Dir, name), content, 0o644))
 	}
 	related := slices.DeleteFunc(Store(filepath.Join(e.Dir, "..", "..")).Entries(), func(o Entry) bool {
-		return o.Results == nil || o.Time() != e.Time() || o.Test.Seed != e.Test.Seed || o.Test.Column() == e.Test.Column()
+		return o.Results == nil || o.Time() != e.Time() || o.Test.Seed != e.Test.Seed || o.Test.Heading() == e.Test.Heading()
 	})
 	related = append(related, e)
-	slices.SortFunc(related, func(a, b Entry) int { return cmp.Compare(a.Test.Column(), b.Test.Column()) })
+	slices.SortFunc(related, func(a, b Entry) int { return cmp.Compare(a.Test.Heading(), b.Test.Heading()) })
 	for _, o := range related {
 		logs, _ := fs.Glob(os.DirFS(o.Dir), "*/"+logFile) // Glob fails only for a malformed pattern.
 		pictures, _ := fs.Glob(os.DirFS(o.Dir), visualizationFile("*"))
 		errs = append(errs, writePage(o.Dir, ReportFile, struct {
 			Entry
 			Related              []Entry
-			Table                [][]string
+			Table, CellFlags     [][]string
 			Logs, Visualizations []string
-		}{o, related, Compare(related), logs, pictures}))
+		}{o, related, Compare(related), CellFlags(related), logs, pictures}))
 	}
 	return errors.Join(errs...)
 }

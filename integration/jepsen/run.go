@@ -33,6 +33,9 @@ const (
 	opHeal  = "heal"
 	opRead  = "read" // reads through every member
 	opCrash = "crash"
+	// Only a timeline has these two.
+	opEffect = "effect" // observes the effect of a fault
+	opFinish = "finish" // ends the timeline
 	// opCompare hashes the data of every member.
 	opCompare = "compare"
 )
@@ -73,7 +76,7 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	if err := retry(ctx, recoverTimeout, r.readFromAll); err != nil { // Wait until all clients are connected.
 		return err
 	}
-	sleep(ctx.Done(), min(r.test.Interval, maxWarmUp))
+	r.warmUp(ctx)
 	if r.test.checksOrder() {
 		finish := r.watchOrder(ctx)
 		defer func() { err = errors.Join(err, finish()) }()
@@ -84,7 +87,9 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	r.load = workload.New(r.test.Config, r.history, r.client)
 	r.load.Roaming = r.roaming
 	clients.Go(func() { r.load.Run(ctx, stop) })
-	if r.runSchedule(ctx) {
+	if r.test.Scenario != nil {
+		r.play(ctx)
+	} else if r.runSchedule(ctx) {
 		sleep(ctx.Done(), r.test.TimeLimit-r.history.Now())
 	}
 	close(stop)
@@ -92,6 +97,15 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	r.recordCrashes()
 	r.compare(ctx, "")
 	return errors.Join(r.history.Err(), ctx.Err())
+}
+
+func (r *run) warmUp(ctx context.Context) {
+	duration := min(r.test.Interval, maxWarmUp)
+	if s := r.test.Scenario; s != nil {
+		r.shapeLinks(s.Loss)
+		duration = s.WarmUp
+	}
+	sleep(ctx.Done(), duration)
 }
 
 // runSchedule injects the faults of the schedule in order. It returns false as soon as the cluster
@@ -140,9 +154,14 @@ func (r *run) inject(ctx context.Context, f *Fault) bool {
 			return err
 		})
 	}
+	return r.awaitRecovery(ctx, f.Name())
+}
+
+// awaitRecovery reports whether every member serves reads again after a fault has been healed.
+func (r *run) awaitRecovery(ctx context.Context, fault string) bool {
 	r.expectedDown = nil
 	r.recordCrashes()
-	return r.record(opRead, f.Name(), func(v *history.Value) (err error) {
+	return r.record(opRead, fault, func(v *history.Value) (err error) {
 		if err = retry(ctx, recoverTimeout, r.readFromAll); err == nil {
 			v.Observed = "every member serves reads"
 			_, v.Term, err = r.leader(ctx)
@@ -189,7 +208,12 @@ func (r *run) compare(ctx context.Context, fault string) bool {
 // record calls do and records it in the history as an operation of the nemesis. It reports whether
 // the operation succeeded.
 func (r *run) record(name, fault string, do func(*history.Value) error) bool {
-	op := history.Op{Process: history.Nemesis, F: name, Value: history.Value{Fault: fault}}
+	return r.recordValue(name, history.Value{Fault: fault}, do)
+}
+
+// recordValue is like record, and takes the value of the invocation.
+func (r *run) recordValue(name string, value history.Value, do func(*history.Value) error) bool {
+	op := history.Op{Process: history.Nemesis, F: name, Value: value}
 	r.history.Do(&op, func() history.Type {
 		v := op.Value
 		if err := do(&v); err != nil {
@@ -199,7 +223,7 @@ func (r *run) record(name, fault string, do func(*history.Value) error) bool {
 		op.Value = v
 		return history.OK
 	})
-	if name == opStart || name == opHeal || op.Type != history.OK {
+	if name == opStart || name == opEffect || name == opHeal || op.Type != history.OK {
 		fmt.Fprintf(r.log, "%7.1f s  %s\n", r.history.Now().Seconds(), &op)
 	}
 	return op.Type == history.OK

@@ -86,6 +86,9 @@ func (t *Test) has(trait traits) bool {
 
 // needs reports whether any fault that the test can inject needs the given equipment.
 func (t *Test) needs(e nemesis.Equipment) bool {
+	if t.Scenario != nil {
+		return t.Scenario.needs().Has(e)
+	}
 	return slices.ContainsFunc(t.kinds(), func(k faultKind) bool { return k.Needs.Has(e) })
 }
 

@@ -93,7 +93,11 @@ func (t *Test) sameAs(o *Test) bool {
 		// faults temporarily restarts a member as etcd-dv.
 		return t.Binaries[transport].SHA256 != o.Binaries[transport].SHA256 && (transport == Stock || t.Transport == DV)
 	}
-	return t.Command() == o.Command() && reflect.DeepEqual(t.Schedule, o.Schedule) && !slices.ContainsFunc(t.Transports(), differs)
+
+	// The command of a scenario only names a file, which may have changed.
+	sameCluster := t.Transport == o.Transport && t.Members == o.Members && t.TimeLimit == o.TimeLimit
+	sameFaults := reflect.DeepEqual(t.Schedule, o.Schedule) && reflect.DeepEqual(t.Scenario, o.Scenario)
+	return t.Command() == o.Command() && sameCluster && sameFaults && !slices.ContainsFunc(t.Transports(), differs)
 }
 
 // ReadTest reads and validates the description of the test in dir.

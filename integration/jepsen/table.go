@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -13,8 +14,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
-// A table has a column for each combination of transport and cluster size. Its first row holds the
-// headings.
+// A table has a column for each Test.Heading. Its first row holds the headings.
 type table struct {
 	rows    [][]string
 	columns [][]*Results
@@ -26,7 +26,7 @@ func newTable(title string, entries []Entry) *table {
 	var columns [][]*Results
 	var tests []*Test
 	for _, e := range entries {
-		head := fmt.Sprintf("%s, %d members", e.Test.Transport, e.Test.Members)
+		head := e.Test.Heading()
 		if !slices.Contains(heads, head) {
 			heads = append(heads, head)
 			columns = append(columns, nil)
@@ -102,14 +102,14 @@ func CompareAvailability(entries []Entry) (rows [][]string) {
 
 // Compare returns a table of the write gaps, operation counts, flags and verdicts of the given checked
 // tests, with a column for each combination of transport and cluster size. The first row holds the
-// headings.
+// headings. A scenario can have many cells, so its table has a row for each, and no flags: see [CellFlags].
 func Compare(entries []Entry) (rows [][]string) {
 	t := newTable("longest time without a write, ms", entries)
 	t.row("between faults", func(all []*Results) string {
 		return millis(slices.MaxFunc(all, func(a, b *Results) int { return int(a.BaselineGap - b.BaselineGap) }).BaselineGap)
 	})
-	for _, k := range faultKinds {
-		t.row(k.Name, func(all []*Results) string { return gaps(all, k.Name) })
+	for _, name := range t.faultNames() {
+		t.row(name, func(all []*Results) string { return gaps(all, name) })
 	}
 	t.row("operations: ok / fail / info", func(all []*Results) string {
 		n := map[history.Type]int{}
@@ -120,11 +120,71 @@ func Compare(entries []Entry) (rows [][]string) {
 		}
 		return fmt.Sprintf("%d / %d / %d", n[history.OK], n[history.Fail], n[history.Info])
 	})
+
+	if entries[0].Test.Scenario != nil {
+		t.row("missed faults", missedFaults)
+		t.row("verdict", worstVerdict)
+		return t.transposed()
+	}
 	t.flagRows()
-	t.row("verdict", func(all []*Results) string {
-		return slices.MaxFunc(all, func(a, b *Results) int { return int(a.Verdict - b.Verdict) }).Verdict.String()
-	})
+	t.row("verdict", worstVerdict)
 	return t.rows
+}
+
+// CellFlags returns a table of the flags of each cell of a scenario. The first row holds the headings.
+func CellFlags(entries []Entry) [][]string {
+	rows := [][]string{{"cell", "flags"}}
+	for _, t := range newTable("", entries).tests {
+		flags := t.effectiveFlags()
+		text := flags.For(t.Transport).String()
+		if dv := flags.OnlyDV(); t.Transport == Stock && len(dv) > 0 {
+			text += ", and while swapped " + dv.String()
+		}
+		rows = append(rows, []string{t.Heading(), text})
+	}
+	return rows
+}
+
+// faultNames returns the names of all faults that the table's tests can have.
+func (t *table) faultNames() []string {
+	var names []string
+	for _, k := range faultKinds {
+		names = append(names, k.Name)
+	}
+
+	for _, test := range t.tests {
+		if test.Scenario == nil {
+			continue
+		}
+		for _, step := range test.Scenario.Timeline {
+			if !slices.Contains(names, step.Name()) {
+				names = append(names, step.Name())
+			}
+		}
+	}
+	return names
+}
+
+func (t *table) transposed() [][]string {
+	columns := make([][]string, len(t.rows[0]))
+	for _, row := range t.rows {
+		for i, cell := range row {
+			columns[i] = append(columns[i], cell)
+		}
+	}
+	return columns
+}
+
+func missedFaults(all []*Results) string {
+	missed := 0
+	for _, r := range all {
+		missed += r.Missed
+	}
+	return strconv.Itoa(missed)
+}
+
+func worstVerdict(all []*Results) string {
+	return slices.MaxFunc(all, func(a, b *Results) int { return int(a.Verdict - b.Verdict) }).Verdict.String()
 }
 
 // gaps formats the longest write gap of a fault. If the fault was injected more than once, it adds

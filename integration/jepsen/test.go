@@ -1,6 +1,7 @@
 package jepsen
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/nemesis"
 )
 
 // The values of Test.Transport.
@@ -49,6 +51,8 @@ type Test struct {
 	Availability bool `json:"availability,omitempty"`
 	// Schedule is computed by Plan from the other fields. It does not depend on Transport.
 	Schedule []Fault `json:"schedule"`
+	// Scenario, if not nil, takes the place of Nemeses, Interval and Schedule.
+	Scenario *Scenario `json:"scenario,omitempty"`
 	// Binaries maps each transport that Transports returns to its server binary.
 	Binaries map[string]Binary `json:"binaries"`
 }
@@ -74,11 +78,13 @@ func NewBinary(path string) (Binary, error) {
 // Transports returns the transports whose binaries the test runs. The swap nemesis needs both,
 // because it restarts members with the other binary.
 func (t *Test) Transports() []string {
-	if slices.Contains(t.Nemeses, "swap") {
+	if t.swaps() {
 		return []string{DV, Stock}
 	}
 	return []string{t.Transport}
 }
+
+func (t *Test) swaps() bool { return slices.Contains(t.Nemeses, "swap") || t.needs(nemesis.Servers) }
 
 // Validate returns an error that lists every invalid setting by the name of its flag.
 func (t *Test) Validate() error {
@@ -99,12 +105,19 @@ func (t *Test) Validate() error {
 	among("workload", workload.Names(), t.Workloads...)
 	among("nemesis", Nemeses(), t.Nemeses...)
 	add(len(t.Workloads) == 0, "--workload: specify one or more of %s", strings.Join(workload.Names(), ", "))
-	add(t.Members < minMembers || t.Members > maxMembers, "invalid --members=%d: use %d to %d", t.Members, minMembers, maxMembers)
 	add(t.Concurrency < 1 || t.Concurrency > maxConcurrency, "invalid --concurrency of %d clients: use 1 to %d", t.Concurrency, maxConcurrency)
 	add(!(t.Rate >= minRate), "invalid --rate=%v: use %d or more operations per second", t.Rate, minRate)
 	add(t.OpsPerKey < 1, "invalid --ops-per-key=%d: use 1 or more", t.OpsPerKey)
 	add(t.TimeLimit <= 0 || t.TimeLimit > maxTimeLimit, "invalid --time-limit=%v: use more than 0 and at most %v seconds", t.TimeLimit.Seconds(), maxTimeLimit.Seconds())
-	add(t.Interval < minInterval || t.Interval > maxTimeLimit, "invalid --nemesis-interval=%v: use %v to %v seconds", t.Interval.Seconds(), minInterval.Seconds(), maxTimeLimit.Seconds())
+	if t.Scenario != nil {
+		errs = append(errs, t.Scenario.validate(t))
+	} else {
+		add(t.Members < minMembers || t.Members > maxMembers,
+			"invalid --members=%d: use %d to %d", t.Members, minMembers, maxMembers)
+		add(t.Interval < minInterval || t.Interval > maxTimeLimit,
+			"invalid --nemesis-interval=%v: use %v to %v seconds",
+			t.Interval.Seconds(), minInterval.Seconds(), maxTimeLimit.Seconds())
+	}
 	add(t.Availability && len(t.Nemeses) == 0, "--availability and --assert measure the effect of faults: specify a --nemesis")
 	errs = append(errs, t.validateFlags())
 	for _, f := range t.Schedule {
@@ -124,24 +137,51 @@ func (t *Test) Name() string {
 		}
 		return strings.Join(names, "-")
 	}
-	return fmt.Sprintf("%s_%s_%s", t.Column(), some(t.Workloads, workload.Names()), some(t.Nemeses, Nemeses()))
+
+	faults := some(t.Nemeses, Nemeses())
+	if t.Scenario != nil {
+		faults = t.Scenario.dirName()
+	}
+	return fmt.Sprintf("%s-%d_%s_%s", t.Transport, t.Members, some(t.Workloads, workload.Names()), faults)
 }
 
-// Column returns the transport and the cluster size, such as dv-3.
-func (t *Test) Column() string { return fmt.Sprintf("%s-%d", t.Transport, t.Members) }
-
-// Command returns a command line that runs the same test again.
-func (t *Test) Command() string {
-	nemeses := strings.Join(t.Nemeses, ",")
-	if nemeses == "" {
-		nemeses = "none"
+// Heading distinguishes the test from the others that one command runs with the same seed.
+func (t *Test) Heading() string {
+	if t.Scenario != nil && len(t.Scenario.Cell) > 0 {
+		return strings.Join(t.Scenario.Cell, " ")
 	}
+	return fmt.Sprintf("%s, %d members", t.Transport, t.Members)
+}
+
+// clusterArgs returns the arguments that select the cluster and its faults.
+func (t *Test) clusterArgs() string {
+	if s := t.Scenario; s != nil {
+		where := slices.Clone(s.Cell)
+		if len(t.ComparedWith) > 0 {
+			where = slices.DeleteFunc(where, func(setting string) bool { return strings.HasPrefix(setting, "transport=") })
+		}
+
+		args := "--scenario " + shellQuote(s.File)
+		if text := strings.Join(where, " and "); text != "" {
+			args += " --where " + shellQuote(text)
+		}
+		return args
+	}
+
 	transports := t.Transport
 	if len(t.ComparedWith) > 0 {
 		transports = DV + "," + Stock
 	}
-	command := fmt.Sprintf("raftdv-lab jepsen --transport %s --members %d --workload %s --nemesis %s --time-limit %v --nemesis-interval %v --rate %v --concurrency %d --ops-per-key %d --seed %d",
-		transports, t.Members, strings.Join(t.Workloads, ","), nemeses, t.TimeLimit.Seconds(), t.Interval.Seconds(), t.Rate, t.Concurrency, t.OpsPerKey, t.Seed)
+	nemeses := cmp.Or(strings.Join(t.Nemeses, ","), "none")
+	return fmt.Sprintf("--transport %s --members %d --nemesis %s --time-limit %v --nemesis-interval %v",
+		transports, t.Members, nemeses, t.TimeLimit.Seconds(), t.Interval.Seconds())
+}
+
+// Command returns a command line that runs the same test again. If ComparedWith is set, the command
+// also runs the test of etcd-dv.
+func (t *Test) Command() string {
+	command := fmt.Sprintf("raftdv-lab jepsen %s --workload %s --rate %v --concurrency %d --ops-per-key %d --seed %d",
+		t.clusterArgs(), strings.Join(t.Workloads, ","), t.Rate, t.Concurrency, t.OpsPerKey, t.Seed)
 	if t.Serializable {
 		command += " --serializable"
 	}

@@ -13,7 +13,7 @@ var frequentSnapshotFlags = Flags{"snapshot-count": "100", "snapshot-catchup-ent
 // RunsDV reports whether a member runs etcd-dv at any time.
 func (t *Test) RunsDV() bool { return slices.Contains(t.Transports(), DV) }
 
-// SetFlags sets Flags and ComparedWith from the user's flags. Transport and Nemeses must be set.
+// SetFlags sets Flags and ComparedWith from the user's flags. The other settings must be set.
 func (t *Test) SetFlags(flags Flags) {
 	t.Flags = flags
 	if !t.RunsDV() {
@@ -22,8 +22,11 @@ func (t *Test) SetFlags(flags Flags) {
 	}
 }
 
-// ChosenFlags returns the flags that the user has chosen.
+// ChosenFlags returns the flags that the user has chosen, on the command line or in a scenario.
 func (t *Test) ChosenFlags() Flags {
+	if t.Scenario != nil {
+		return t.Scenario.Flags.With(t.Flags)
+	}
 	return t.Flags
 }
 
@@ -54,8 +57,7 @@ func (t *Test) validateFlags() error {
 	compaction := flags.filter(func(name, value string) bool { return name == "auto-compaction-retention" && value != "0" })
 
 	refuse(!t.RunsDV(), flags.OnlyDV(), "cannot be passed to stock etcd: use the transport dv")
-	refuse(slices.Contains(t.Nemeses, "swap"), flags.ExcludingStock(),
-		"requires etcd-dv at every voter: omit the nemesis swap")
+	refuse(t.swaps(), flags.ExcludingStock(), "requires etcd-dv at every voter: omit the fault swap")
 	refuse(t.Availability, token, "cannot be passed, because --availability and --assert set up the tokens: remove it")
 	refuse(slices.Contains(t.Workloads, "watch"), compaction,
 		"would mislead the checker of watches, which must know every compaction: omit watch from --workload")

@@ -185,6 +185,35 @@ func TestMemberWithDivergedDataIsFoundAndReplaced(t *testing.T) {
 	}
 }
 
+// The order can be checked only if the variable has reached the members.
+func TestScenarioRunsWithoutRootAndIsReplayedWithoutItsFile(t *testing.T) {
+	u := newUser(t)
+	u.needsNamespaces()
+
+	const scenario = `name: overlap
+timeline:
+  - {at: 0s, fault: cut, target: m1->m2}
+  - {at: 0s, fault: kill, target: first-follower, for: 500ms}
+warm_up: 1s
+duration: 2s
+`
+	file := filepath.Join(u.dir, "s.yaml")
+	if err := os.WriteFile(file, []byte(scenario), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	const args = "ETCD_DV_DELIVERY=ordered ./raftdv-lab jepsen --scenario s.yaml -w register -r 50 -- --snapshot-count=77"
+	if out, err := u.command("env", strings.Fields(args)...).CombinedOutput(); err != nil {
+		t.Fatalf("%v:\n%s", err, out)
+	}
+
+	os.Remove(file)
+	wantText(t, u.jepsen(0, "replay store/latest"), "2 faults", "digests compared")
+	for _, name := range []string{ReportFile, "m1/" + logFile} {
+		text, _ := os.ReadFile(filepath.Join(u.entries()[0].Dir, name))
+		wantText(t, string(text), "--snapshot-count=77")
+	}
+}
+
 func TestBadArgumentsExitWith254(t *testing.T) {
 	u := newUser(t)
 	for args, want := range map[string]string{
@@ -193,6 +222,9 @@ func TestBadArgumentsExitWith254(t *testing.T) {
 		"--time-limit 1m": "--time-limit", "--nodes 3": "unknown flag", "--resume": "--seed", "--dv nowhere": "--dv", "--check-memory much": "2GiB", "test": "unknown command",
 		"--assert": "specify a --nemesis", "--assert --transport dv": "both",
 		"pairs --events hail": "pause, cut", "pairs --parallel 0": "--parallel", "pairs --dv nowhere": "--dv",
+		"-- --dv-typo=1": "--dv-typo is unknown", "-- --election-timeout=1": "5 times", "-- --name=x": "--name",
+		"pairs -- --typo": "not defined: -typo", "--transport stock -- --dv-drain=on": "only stock",
+		"--scenario x --members 5": "--members conflicts", "--scenario x": "no such file", "--where a=b": "--scenario",
 		"check": "1 arg", "check nowhere": "store/latest", "replay nowhere": "store/latest", "serve": "--store", "serve --prot 1": "unknown flag",
 	} {
 		if out := u.jepsen(254, args); !strings.Contains(out, want) {

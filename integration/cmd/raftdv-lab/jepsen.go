@@ -52,6 +52,7 @@ type jepsenOptions struct {
 	count               int
 	resume, assert      bool
 	parallel            bool
+	scenario, where     string
 	store, table        string
 	dv, stock           string
 	checkSeconds        float64
@@ -78,6 +79,9 @@ restore and restart.
 Flags after -- and ETCD_* variables go to the members, but --dv-* flags only to etcd-dv. They
 override the tool's own, and the report lists them. Addresses and directories cannot be set.
 
+With --scenario, the cluster and its faults, which may overlap, come from a file in the format
+of raftdv-lab storm. Each cell of its matrix is one test. See docs/research/scenarios.md.
+
 With --assert, the same fault schedule runs on etcd-dv and on stock etcd, with ordinary
 clientv3 applications in addition to the workloads. The test is invalid if etcd-dv loses a
 session that stock etcd keeps, fails twice as many requests, or holds unnecessary elections.
@@ -88,6 +92,7 @@ determines the exit code. After Ctrl-C, the exit code is 130.`,
 		Example: `  raftdv-lab jepsen --transport dv,stock --nemesis partition,kill --time-limit 60
   raftdv-lab jepsen --members 5 --nemesis all --time-limit 300 -- --dv-delivery=ordered
   raftdv-lab jepsen --nemesis all --time-limit 600 --assert
+  raftdv-lab jepsen --scenario docs/examples/split-and-pause.yaml --where transport=dv
   raftdv-lab jepsen --workload register --nemesis partition --serializable   # finds stale reads`,
 		Args: jepsenArgs(onlyMemberFlags),
 		RunE: jepsenRun(o.run),
@@ -96,6 +101,8 @@ determines the exit code. After Ctrl-C, the exit code is 130.`,
 	f := cmd.Flags()
 	f.StringSliceVarP(&o.test.Workloads, "workload", "w", []string{"all"}, "workloads to run: all, or any of "+strings.Join(workload.Names(), ","))
 	f.StringSliceVar(&o.test.Nemeses, "nemesis", []string{"none"}, "faults to inject: none, all, or any of "+strings.Join(jepsen.Nemeses(), ","))
+	f.StringVar(&o.scenario, "scenario", "", "scenario file whose timeline replaces the nemeses")
+	f.StringVar(&o.where, "where", "", "cells of the scenario to test, like 'transport=dv and rtt=30ms' (default: all)")
 	f.Float64Var(&o.timeLimit, "time-limit", 60, "duration of the workloads in seconds")
 	f.Float64Var(&o.interval, "nemesis-interval", 0, "mean duration of a fault, and of the pause between faults, in seconds (default 5, or less if needed to run every nemesis)")
 	f.Float64VarP(&o.test.Rate, "rate", "r", 200, "total operations per second")
@@ -181,12 +188,24 @@ func (o *jepsenOptions) limits() (jepsen.Limits, error) {
 	return jepsen.Limits{Time: fromSeconds(o.checkSeconds), Memory: memory}, nil
 }
 
+// clients returns the number of clients for a cluster of the given size.
+func (o *jepsenOptions) clients(members int) (int, error) {
+	number, perMember := strings.CutSuffix(o.concurrency, "n")
+	clients, err := strconv.ParseInt(number, 10, 32)
+	if err != nil {
+		return 0, fmt.Errorf("invalid --concurrency=%s: use a number of clients, or a number per member such as 2n",
+			o.concurrency)
+	}
+
+	if perMember {
+		return int(clients) * members, nil
+	}
+	return int(clients), nil
+}
+
 // plan returns the tests to run, in groups that share a fault schedule.
 func (o *jepsenOptions) plan(flags jepsen.Flags) (groups [][]*jepsen.Test, err error) {
 	base := o.test
-	if slices.Equal(base.Workloads, []string{"all"}) {
-		base.Workloads = workload.Names()
-	}
 	if slices.Equal(base.Nemeses, []string{"all"}) {
 		onlyDV := len(flags.ExcludingStock()) > 0
 		base.Nemeses = slices.DeleteFunc(jepsen.Nemeses(), func(name string) bool { return onlyDV && name == "swap" })
@@ -196,19 +215,15 @@ func (o *jepsenOptions) plan(flags jepsen.Flags) (groups [][]*jepsen.Test, err e
 	if base.TimeLimit, base.Interval = fromSeconds(o.timeLimit), fromSeconds(o.interval); o.interval == 0 {
 		base.Interval = min(defaultNemesisInterval, base.TimeLimit/time.Duration(max(jepsen.IntervalsPerRound(base.Nemeses), 2))).Truncate(100 * time.Millisecond)
 	}
-	number, each := strings.CutSuffix(o.concurrency, "n")
-	clients, err := strconv.ParseInt(number, 10, 32)
 	switch {
-	case err != nil:
-		return nil, fmt.Errorf("invalid --concurrency=%s: use a number of clients, or a number per member such as 2n", o.concurrency)
 	case o.count < 1 || len(o.members) == 0 || len(o.transports) == 0:
 		return nil, errors.New("no tests to run: --test-count must be positive, and --members and --transport must not be empty")
 	case len(o.transports) > 2 || len(o.transports) == 2 && o.transports[0] == o.transports[1]:
 		return nil, errors.New("--transport: list each transport only once")
 	}
 	for _, base.Members = range o.members {
-		if base.Concurrency = int(clients); each {
-			base.Concurrency *= base.Members
+		if base.Concurrency, err = o.clients(base.Members); err != nil {
+			return nil, err
 		}
 		for i := range uint64(o.count) {
 			var group []*jepsen.Test
@@ -230,6 +245,9 @@ func (o *jepsenOptions) plan(flags jepsen.Flags) (groups [][]*jepsen.Test, err e
 }
 
 func (o *jepsenOptions) run(cmd *cobra.Command, args []string) error {
+	if err := checkScenarioConflicts(cmd); err != nil {
+		return badArguments(err)
+	}
 	flags, err := takeMemberFlags(cmd, args)
 	if err != nil {
 		return err
@@ -249,7 +267,16 @@ func (o *jepsenOptions) run(cmd *cobra.Command, args []string) error {
 		}
 		o.test.Availability = true
 	}
-	groups, err := o.plan(flags)
+	if slices.Equal(o.test.Workloads, []string{"all"}) {
+		o.test.Workloads = workload.Names()
+	}
+
+	var groups [][]*jepsen.Test
+	if cmd.Flags().Changed("scenario") {
+		groups, err = o.planScenario(cmd.OutOrStdout(), flags)
+	} else {
+		groups, err = o.plan(flags)
+	}
 	if err != nil {
 		return badArguments(err)
 	}
@@ -300,10 +327,17 @@ func (o *jepsenOptions) runAll(ctx context.Context, out io.Writer, groups [][]*j
 	if err != nil {
 		return err
 	}
-	if err := o.findBinaries(out, slices.Concat(groups...)); err != nil {
+
+	tests := slices.Concat(groups...)
+	for _, t := range tests {
+		if err := t.CheckMachine(); err != nil {
+			return err
+		}
+	}
+	if err := o.findBinaries(out, tests); err != nil {
 		return badArguments(err)
 	}
-	if err := tryMemberFlags(ctx, slices.Concat(groups...)); err != nil {
+	if err := tryMemberFlags(ctx, tests); err != nil {
 		return err
 	}
 
@@ -329,7 +363,11 @@ func (o *jepsenOptions) runAll(ctx context.Context, out io.Writer, groups [][]*j
 	}
 	var table strings.Builder
 	jepsen.WriteTable(&table, jepsen.Compare(entries))
-	if groups[0][0].Availability {
+	if tests[0].Scenario != nil {
+		fmt.Fprintln(&table)
+		jepsen.WriteTable(&table, jepsen.CellFlags(entries))
+	}
+	if tests[0].Availability {
 		fmt.Fprintln(&table)
 		jepsen.WriteTable(&table, jepsen.CompareAvailability(entries))
 	}

@@ -72,7 +72,8 @@ type Op struct {
 // workload uses a subset of the fields. Clients write only unique positive numbers, so zero means
 // that there is no value.
 type Value struct {
-	// Key identifies a register, set, key group, watcher or lease within a workload.
+	// Key identifies a register, set, key group, watcher or lease within a workload, or an injection
+	// of a timeline.
 	Key int `json:"key,omitempty"`
 	// Value is the number that was written or read. Old is the number that a compare-and-set
 	// expects.

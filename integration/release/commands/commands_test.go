@@ -117,10 +117,19 @@ func (r *runner) check(c command) error {
 	if err := checkCovered(c); err != nil {
 		return err
 	}
-	if s := sizeOf(c); s.by == "" {
-		return r.run(c.with(s.add), s.until)
+	s := sizeOf(c)
+	if s.by != "" {
+		return nil
 	}
-	return nil
+
+	err := r.run(c.with(s.add), s.until)
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == s.exit {
+		return nil
+	}
+	if err == nil && s.exit != 0 {
+		return fmt.Errorf("%s succeeded, want the exit code %d", c, s.exit)
+	}
+	return err
 }
 
 // This test runs each documented command once. Commands on the same page run in order, and pages

@@ -18,6 +18,8 @@ type size struct {
 	add string
 	// until is the output after which to interrupt a command that runs until Ctrl-C.
 	until string
+	// exit is the exit code of a command that is meant to fail.
+	exit int
 	// root marks a command that needs root.
 	root bool
 	// by names a command in .ci/run or a GitHub workflow that already exercises the documented
@@ -88,6 +90,15 @@ var sizes = []size{
 	{of: "raftdv-lab jepsen replay", root: true},
 	{of: "raftdv-lab jepsen --assert", by: "raftdv-lab jepsen --assert"},
 	{of: "raftdv-lab jepsen --test-count=3", by: "raftdv-lab jepsen --test-count=3"},
+	// The tutorial has a store of its own, because another page reads store/latest at the same time.
+	{
+		of:   "raftdv-lab jepsen --serializable",
+		add:  "--store=tutorial --nemesis-interval=1.5 --time-limit=3 --concurrency=10n --seed=1",
+		exit: 1,
+		root: true,
+	},
+	{of: "raftdv-lab jepsen --scenario", add: "--store=tutorial --workload=register --where?=transport=dv", root: true},
+	{of: "raftdv-lab jepsen --nemesis partition", add: "--store=tutorial --workload=register --time-limit=2", root: true},
 	{of: "raftdv-lab jepsen", add: "--workload=register --nemesis-interval=0.5 --time-limit=2", root: true},
 	// an earlier raftdv-lab attack command writes these files
 	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"},

@@ -1,0 +1,42 @@
+//go:build e2e
+
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/raftdv/dv/integration/jepsen"
+	"github.com/raftdv/dv/integration/jepsen/workload"
+)
+
+func TestJepsenPlansOneTestPerSelectedCellAndSeed(t *testing.T) {
+	const text = `name: sweep
+matrix: {transport: [stock, dv], members: 5, delivery: [direct, ordered]}
+workload: {rate: 10}
+`
+	o := jepsenOptions{scenario: filepath.Join(t.TempDir(), "s.yaml"), where: "transport=dv", count: 2, concurrency: "2n"}
+	o.test.Config = workload.Config{Workloads: workload.Names(), Rate: 1, OpsPerKey: 1, Seed: 7}
+	if err := os.WriteFile(o.scenario, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	var out strings.Builder
+	groups, err := o.planScenario(&out, nil)
+	if err != nil || len(groups) != 2 || len(groups[1]) != 2 {
+		t.Fatalf("planScenario() = %v, %v; want two groups of two tests", groups, err)
+	}
+
+	got := out.String() + groups[1][0].Command()
+	for _, want := range []string{"key workload", "'transport=dv and delivery=direct'", "--concurrency 10", "--seed 8"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("want %q in:\n%s", want, got)
+		}
+	}
+
+	if _, err := o.planScenario(&out, jepsen.Flags{"dv-delivery": "ordered"}); err == nil {
+		t.Error("a flag overrode a dimension of the matrix")
+	}
+}

@@ -1,0 +1,104 @@
+package jepsen
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/timeline"
+)
+
+// checkTimeline is like checkNemesis, for a test with a scenario. The verdict is unknown unless every
+// injection of the timeline took effect and was healed, and every member served a read at the end.
+func (r *Results) checkTimeline(t *Test, ops []*history.Op) workload.Result {
+	c := workload.Result{Checker: "nemesis"}
+	ops = history.Filter(ops, func(op *history.Op) bool { return op.Process == history.Nemesis && op.F != opCompare })
+
+	recovered := false
+	for i, op := range ops {
+		switch {
+		case op.F == opCrash:
+			addCrash(&c, op)
+		case op.Type != history.OK:
+			c.MarkUnknown("%s", op)
+		case op.F == opStart:
+			r.Faults = append(r.Faults, outcomeOf(op, ops[i+1:]))
+		case op.F == opRead:
+			recovered = true
+		}
+	}
+	if !recovered {
+		c.MarkUnknown("the test ended before the cluster had recovered")
+	}
+
+	done := map[string]int{}
+	for _, f := range r.Faults {
+		if f.Done {
+			done[f.Fault]++
+		}
+	}
+
+	var missed []string
+	planned := t.plannedInjections()
+	for _, name := range slices.Sorted(maps.Keys(planned)) {
+		if n := planned[name] - done[name]; n > 0 {
+			r.Missed += n
+			missed = append(missed, fmt.Sprintf("%s (%d of %d)", name, n, planned[name]))
+		}
+	}
+
+	c.Note = fmt.Sprintf("%d faults", len(r.Faults))
+	if r.Missed > 0 {
+		c.Note += "; missed: " + strings.Join(missed, ", ")
+		c.MarkUnknown("some injections found no target in time: change the timeline")
+	}
+	return c
+}
+
+// plannedInjections returns the number of the timeline's injections, by the names of its steps.
+func (t *Test) plannedInjections() map[string]int {
+	planned := map[string]int{}
+	for _, step := range t.Scenario.Timeline {
+		// A player that has not advanced has missed every injection.
+		cfg := timeline.Config{Timeline: timeline.Timeline{step}, Members: t.Members, Duration: t.TimeLimit}
+		planned[step.Name()] += timeline.NewPlayer(cfg).Missed()
+	}
+	return planned
+}
+
+// outcomeOf follows the injection that begins with start through the later operations of the nemesis.
+// An election can outlast its cause, so terms count until the first injection after the healing.
+func outcomeOf(start *history.Op, later []*history.Op) Outcome {
+	o := Outcome{Fault: start.Value.Fault, Index: start.Index, Begin: start.Begin, Healed: start.End}
+	var tookEffect, healed bool
+	for _, op := range later {
+		if op.Value.Term > start.Value.Term {
+			o.Availability.Terms = int(op.Value.Term - start.Value.Term)
+		}
+		if !healed {
+			o.Healed = op.End
+		} else if op.F == opStart {
+			break
+		}
+		if op.Value.Key != start.Value.Key {
+			continue
+		}
+
+		if op.Value.Observed != "" {
+			o.Observed = append(o.Observed, op.Value.Observed)
+		}
+		switch op.F {
+		case opEffect:
+			tookEffect = op.Type == history.OK
+		case opHeal:
+			healed = true
+			o.Done = tookEffect && op.Type == history.OK
+		}
+	}
+
+	o.Recovered = o.Healed
+	return o
+}
