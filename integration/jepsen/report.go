@@ -69,7 +69,8 @@ func writeReport(e Entry, ops []*history.Op) error {
 		errs = append(errs, os.WriteFile(filepath.Join(e.Dir, name), content, 0o644))
 	}
 	related := slices.DeleteFunc(Store(filepath.Join(e.Dir, "..", "..")).Entries(), func(o Entry) bool {
-		return o.Results == nil || o.Time() != e.Time() || o.Test.Seed != e.Test.Seed || o.Test.Heading() == e.Test.Heading()
+		sameGroup := o.Time() == e.Time() && o.Test.Seed == e.Test.Seed
+		return o.Results == nil || !sameGroup || o.Test.Heading() == e.Test.Heading()
 	})
 	related = append(related, e)
 	slices.SortFunc(related, func(a, b Entry) int { return cmp.Compare(a.Test.Heading(), b.Test.Heading()) })

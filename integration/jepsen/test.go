@@ -158,7 +158,7 @@ func (t *Test) clusterArgs() string {
 	if s := t.Scenario; s != nil {
 		where := slices.Clone(s.Cell)
 		if len(t.ComparedWith) > 0 {
-			where = slices.DeleteFunc(where, func(setting string) bool { return strings.HasPrefix(setting, "transport=") })
+			where = slices.DeleteFunc(where, func(v string) bool { return strings.HasPrefix(v, "transport=") })
 		}
 
 		args := "--scenario " + shellQuote(s.File)

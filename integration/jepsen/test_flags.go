@@ -54,7 +54,9 @@ func (t *Test) validateFlags() error {
 		}
 	}
 	token := flags.filter(func(name, _ string) bool { return name == "auth-token" })
-	compaction := flags.filter(func(name, value string) bool { return name == "auto-compaction-retention" && value != "0" })
+	compaction := flags.filter(func(name, value string) bool {
+		return name == "auto-compaction-retention" && value != "0"
+	})
 
 	refuse(!t.RunsDV(), flags.OnlyDV(), "cannot be passed to stock etcd: use the transport dv")
 	refuse(t.swaps(), flags.ExcludingStock(), "requires etcd-dv at every voter: omit the fault swap")

@@ -201,7 +201,7 @@ duration: 2s
 	if err := os.WriteFile(file, []byte(scenario), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	const args = "ETCD_DV_DELIVERY=ordered ./raftdv-lab jepsen --scenario s.yaml -w register -r 50 -- --snapshot-count=77"
+	const args = "ETCD_DV_DELIVERY=ordered ./raftdv-lab jepsen --scenario s.yaml -w register -- --snapshot-count=77"
 	if out, err := u.command("env", strings.Fields(args)...).CombinedOutput(); err != nil {
 		t.Fatalf("%v:\n%s", err, out)
 	}

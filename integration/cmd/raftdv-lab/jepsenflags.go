@@ -71,7 +71,7 @@ func checkReplayVariables(cmd *cobra.Command, t *jepsen.Test) error {
 		return err
 	}
 	if !maps.Equal(t.Flags.With(flags), t.Flags) {
-		return badArguments(fmt.Errorf("the stored test did not run with %v: unset the variables, or edit test.json", flags))
+		return badArguments(fmt.Errorf("the stored test ran without %v: unset the variables, or edit test.json", flags))
 	}
 	return nil
 }

@@ -17,7 +17,8 @@ func TestJepsenPlansOneTestPerSelectedCellAndSeed(t *testing.T) {
 matrix: {transport: [stock, dv], members: 5, delivery: [direct, ordered]}
 workload: {rate: 10}
 `
-	o := jepsenOptions{scenario: filepath.Join(t.TempDir(), "s.yaml"), where: "transport=dv", count: 2, concurrency: "2n"}
+	o := jepsenOptions{where: "transport=dv", count: 2, concurrency: "2n"}
+	o.scenario = filepath.Join(t.TempDir(), "s.yaml")
 	o.test.Config = workload.Config{Workloads: workload.Names(), Rate: 1, OpsPerKey: 1, Seed: 7}
 	if err := os.WriteFile(o.scenario, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
