@@ -26,23 +26,27 @@ const (
 	logFile = "etcd.log"
 )
 
-// frequentSnapshotFlags make members compact their logs so often that a member needs a snapshot
-// after about a second of downtime.
-var frequentSnapshotFlags = []string{"--snapshot-count=100", "--snapshot-catchup-entries=100"}
-
 // A lab is a cluster whose hosts each have a network namespace and a disk. It is owned by the
 // goroutine that injects faults. Client goroutines may call only the client method.
 type lab struct {
 	test         *Test
 	dir          string // the test's directory in the store
-	network      *netns.Network
+	network      network
+	emulated     *netns.Emulated // the network, if its links are emulated
 	cluster      *cluster.Cluster
 	faultCount   int               // number of faults injected so far
 	expectedDown []*cluster.Member // members that the current fault has stopped on purpose
-	roaming      *clientv3.Client  // knows all members; nil without Test.Drain
+	roaming      *clientv3.Client  // knows all members; nil unless the flags need it
 
 	mu    sync.Mutex // guards the member and client fields of the hosts against reads by client goroutines
 	hosts []*host
+}
+
+// A network connects the hosts.
+type network interface {
+	nemesis.Cutter
+	Placement(host int, dir string) (cluster.Placement, error)
+	Close() error
 }
 
 // A host runs one member at a time. Its fields are nil while it has no member.
@@ -60,7 +64,7 @@ type disk struct {
 
 // open starts the cluster in the directory tmp. The caller must call close even if open fails.
 func (l *lab) open(ctx context.Context, tmp string) (err error) {
-	if l.network, err = netns.New(ctx, l.test.Members); err != nil {
+	if err := l.openNetwork(ctx); err != nil {
 		return err
 	}
 	for range l.test.Members {
@@ -72,26 +76,23 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 			return err
 		}
 	}
-	args := slices.Concat(auth, frequentSnapshotFlags)
-	cfg := cluster.Config{Binary: l.test.Binaries[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Placement: l.place, Args: args}
-	// Stock etcd ignores these variables, whereas it would reject the flags.
-	cfg.Env = map[string]string{}
-	if l.test.Ordered {
-		cfg.Env["ETCD_DV_DELIVERY"] = "ordered"
-	}
-	if l.test.Pipeline {
-		cfg.Env["ETCD_DV_PIPELINE"] = "on"
-	}
-	if l.test.Drain {
-		cfg.Env["ETCD_DV_DRAIN"] = "on"
-	}
-	if l.test.Strict {
-		cfg.PeerTLS = true
-		cfg.Env["ETCD_DV_AUDIT"] = "strict"
+
+	chosen := l.test.ChosenFlags()
+	args := slices.Concat(auth, l.test.effectiveFlags().For(Stock).Args())
+	cfg := cluster.Config{
+		Binary:     l.test.Binaries[l.test.Transport].Path,
+		Dir:        tmp,
+		Size:       l.test.Members,
+		Placement:  l.place,
+		PeerTLS:    l.test.setupFlags().NeedPeerTLS(),
+		Args:       args,
+		BinaryArgs: map[string][]string{l.test.Binaries[DV].Path: chosen.OnlyDV().Args()},
 	}
 	if l.test.has(runsFirst) {
-		cfg.Args = auth // The initial processes retain as much of their raft logs as etcd does by default.
+		// The initial processes retain as much of their raft logs as etcd does by default.
+		cfg.Args = slices.Concat(auth, chosen.For(Stock).Args())
 	}
+
 	if l.cluster, err = cluster.New(ctx, cfg); err != nil {
 		return err
 	}
@@ -100,7 +101,7 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 			return err
 		}
 	}
-	if l.test.Drain {
+	if l.test.setupFlags().NeedRoaming() {
 		if l.roaming, err = l.cluster.Client(); err != nil {
 			return err
 		}
@@ -109,6 +110,25 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 		err = errors.Join(err, l.connect(i, m))
 	}
 	return err
+}
+
+// openNetwork emulates links only if it must, because this process then forwards every packet.
+func (l *lab) openNetwork(ctx context.Context) (err error) {
+	if l.test.needs(nemesis.EmulatedLinks) {
+		if l.emulated, err = netns.NewEmulated(ctx, l.test.Members); err != nil {
+			return err
+		}
+		l.network = l.emulated
+		l.shapeLinks(0)
+		return nil
+	}
+
+	bridged, err := netns.New(ctx, l.test.Members)
+	if err != nil {
+		return err
+	}
+	l.network = bridged
+	return nil
 }
 
 // place assigns a new member to the first free host, and redirects the member's log to the store.

@@ -1,6 +1,7 @@
 package jepsen
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -92,7 +93,11 @@ func (t *Test) sameAs(o *Test) bool {
 		// faults temporarily restarts a member as etcd-dv.
 		return t.Binaries[transport].SHA256 != o.Binaries[transport].SHA256 && (transport == Stock || t.Transport == DV)
 	}
-	return t.Command() == o.Command() && reflect.DeepEqual(t.Schedule, o.Schedule) && !slices.ContainsFunc(t.Transports(), differs)
+
+	// The command of a scenario only names a file, which may have changed.
+	sameCluster := t.Transport == o.Transport && t.Members == o.Members && t.TimeLimit == o.TimeLimit
+	sameFaults := reflect.DeepEqual(t.Schedule, o.Schedule) && reflect.DeepEqual(t.Scenario, o.Scenario)
+	return t.Command() == o.Command() && sameCluster && sameFaults && !slices.ContainsFunc(t.Transports(), differs)
 }
 
 // ReadTest reads and validates the description of the test in dir.
@@ -107,13 +112,16 @@ func ReadTest(dir string) (*Test, error) {
 	return t, nil
 }
 
-// ReadJSON decodes a stored file into v.
+// ReadJSON decodes a stored file into v. An unknown key is an error, because it may be a setting.
 func ReadJSON(path string, v any) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(text, v); err != nil {
+
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(v); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	return nil
