@@ -1,9 +1,9 @@
 name: pausing-leader
 matrix:
   transport: [stock, dv]
-  rtt: 30ms
-  suspect_after: [50ms, 75ms, 100ms, 150ms, 300ms]
+  rtt: 50ms
+  suspect_after: [50ms, 100ms, 150ms, 200ms, 400ms]
 timeline:
-  - {at: 1s, fault: pause, target: leader, for: 80ms, every: 2s}
+  - {at: 1s, fault: pause, target: leader, for: 150ms, every: 3s}
 duration: 10s
 seeds: {count: 20}

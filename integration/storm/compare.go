@@ -69,7 +69,7 @@ func Compare(dirA, dirB string, side Side, filter string) (*Comparison, error) {
 		return nil, fmt.Errorf("%w: %w", ErrFilter, err)
 	}
 
-	c := &Comparison{A: a.Name, B: b.Name, Pooled: a.swept(where)}
+	c := &Comparison{A: a.Name, B: b.Name, Pooled: a.Swept(where)}
 	transportA, transportB := a.only("transport"), b.only("transport")
 	across := transportA != "" && transportB != "" && transportA != transportB
 	if across {

@@ -67,7 +67,7 @@ func (f *Figure) validate(s *Spec) error {
 
 // chooseAxes fills in the defaults of By and Over, and returns the remaining swept dimensions.
 func (f *Figure) chooseAxes(s *Spec) (facets []string) {
-	free := without(s.swept(f.Where), f.By, f.Over)
+	free := without(s.Swept(f.Where), f.By, f.Over)
 	if f.By == "" && slices.Contains(free, "transport") {
 		f.By = "transport"
 		free = without(free, f.By)

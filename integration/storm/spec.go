@@ -66,8 +66,8 @@ func (s *Spec) values(dimension string, where map[string]string) (all []string) 
 	return all
 }
 
-// swept returns the dimensions that have several values in the cells that match where.
-func (s *Spec) swept(where map[string]string) []string {
+// Swept returns the dimensions that have several values in the cells that match where.
+func (s *Spec) Swept(where map[string]string) []string {
 	return slices.DeleteFunc(namesOf(s.dimensions), func(name string) bool { return len(s.values(name, where)) < 2 })
 }
 

@@ -88,7 +88,7 @@ func count(n int, noun string) string {
 // Summarize reads and evaluates the results in dir. partial is true if the directory has some of the
 // simulated results but not all, or no results of either side.
 func (s *Spec) Summarize(dir string) (sum *Summary, partial bool, err error) {
-	sum = &Summary{Spec: s, swept: s.swept(nil)}
+	sum = &Summary{Spec: s, swept: s.Swept(nil)}
 	if len(sum.swept) == 0 {
 		sum.swept = []string{"transport"} // The only cell needs a name too.
 	}

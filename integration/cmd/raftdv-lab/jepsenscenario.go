@@ -74,7 +74,7 @@ func (o *jepsenOptions) planScenario(out io.Writer, flags jepsen.Flags) ([][]*je
 		return nil, err
 	}
 
-	swept := sweptDimensions(spec)
+	swept := spec.Swept(nil)
 	groups := make([][]*jepsen.Test, o.count)
 	for i := range spec.Cells {
 		cell := &spec.Cells[i]
@@ -131,24 +131,6 @@ func (o *jepsenOptions) testOfCell(spec *storm.Spec, cell *storm.Cell, swept []s
 		t.Scenario.Cell = append(t.Scenario.Cell, name+"="+cell.Value(name))
 	}
 	return &t, t.Validate()
-}
-
-// sweptDimensions returns the dimensions in which the cells differ.
-func sweptDimensions(spec *storm.Spec) []string {
-	// The description of a cell names each dimension that does not have its default value.
-	var names []string
-	for i := range spec.Cells {
-		for setting := range strings.FieldsSeq(spec.Cells[i].String()) {
-			if name, _, _ := strings.Cut(setting, "="); !slices.Contains(names, name) {
-				names = append(names, name)
-			}
-		}
-	}
-
-	return slices.DeleteFunc(names, func(name string) bool {
-		first := spec.Cells[0].Value(name)
-		return !slices.ContainsFunc(spec.Cells, func(c storm.Cell) bool { return c.Value(name) != first })
-	})
 }
 
 // checkSweptFlags refuses a flag that any cell sets, because an override would make the cells' names wrong.

@@ -65,7 +65,7 @@ Exit codes:
   2  the scenario is invalid, or has a fault or setting that cannot be run this way
   3  the run is incomplete`,
 		Example: `  raftdv-lab storm docs/examples/pausing-leader.yaml
-  raftdv-lab storm docs/examples/pausing-leader.yaml --real --where=transport=dv,suspect_after=150ms
+  raftdv-lab storm docs/examples/pausing-leader.yaml --real --where=transport=dv,suspect_after=200ms
   raftdv-lab storm docs/examples/three-rounds.yaml --explain
   raftdv-lab storm docs/examples/three-rounds.yaml --dry-run    # estimate the running time
   raftdv-lab storm spec.yaml --shard=2/4 --dir=part2            # on one of four machines

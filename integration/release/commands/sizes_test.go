@@ -115,8 +115,11 @@ var sizes = []size{
 	{of: "raftdv-lab storm --explain"},
 	{of: "raftdv-lab storm --dry-run"},
 	{of: "raftdv-lab storm replay"},
-	// This shard contains the simulation run that a later command in the documentation replays.
-	{of: "raftdv-lab storm", add: "docs/examples/three-rounds.yaml --shard=712/2000"},
+	{of: "raftdv-lab storm plot"},
+	{of: "raftdv-lab storm docs/examples/failover.yaml --real", add: "--where=kind=kill,rtt=2ms --seeds=1", root: true},
+	{of: "raftdv-lab storm --real", add: "--seeds=1", root: true},
+	{of: "raftdv-lab storm docs/examples/lossy-links.yaml", add: "--where=loss=0 --seeds=1"},
+	{of: "raftdv-lab storm", add: "--seeds=1"},
 
 	{of: "raftdv-lab bench transport", add: "--members=2 --pairs=1 --duration=100ms --scheme?=http"},
 	{of: "raftdv-lab bench raft", add: "--members=3 --pairs=1 --duration=500ms --in-flight=1"},
