@@ -487,3 +487,28 @@ func TestMemberThatHearsNoMajorityReleasesPreVoteAfterItsOwn(t *testing.T) {
 		t.Error("the pre-vote was dropped in favor of a leader that the member does not hear")
 	}
 }
+
+// What counts is whether the member hears a majority when a rival's pre-vote arrives, and not whether it
+// did when it sent its own.
+func TestOwnPreVoteOutranksRivalOnlyWhileMemberHearsMajority(t *testing.T) {
+	for name, tc := range map[string]struct {
+		before, after func(*Arbiter, time.Duration, fabric.MemberID)
+		want          Verdict
+	}{
+		"majority regained": {before: (*Arbiter).Down, after: (*Arbiter).Up, want: Hold},
+		"majority lost":     {before: (*Arbiter).Up, after: (*Arbiter).Down, want: Pass},
+	} {
+		b := newTestCluster(t, On, voters(1, 2, 3, 4, 5), 2)
+		a := b.arbiters[0]
+		a.Up(b.now, 3)
+		tc.before(a, b.now, 4)
+
+		a.Sent(b.now, []*raftpb.Message{preVote(2, 3, 6)})
+		b.advance(a.cfg.AttemptTimeout + ms) // The member's pledge to itself expires.
+
+		tc.after(a, b.now, 4)
+		if v := a.Receive(b.now, preVote(3, 2, 6)); v != tc.want {
+			t.Errorf("%s: the verdict for the rival's pre-vote is %v, want %v", name, v, tc.want)
+		}
+	}
+}
