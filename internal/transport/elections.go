@@ -202,6 +202,7 @@ var knownReasons = map[election.EventKind][]string{
 	election.EventHeldBack:  {"election", "leader", "disruptive"},
 	election.EventAbstained: {
 		"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted",
-		"backing off", "slow disk", "term too far", "rolled back", "rollback check", "database not verified",
+		"backing off", "slow campaign", "slow disk", "term too far", "rolled back", "rollback check",
+		"database not verified",
 	},
 }

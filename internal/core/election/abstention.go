@@ -11,6 +11,9 @@ import (
 // many campaigns (invariant E1).
 const maxFailedCampaigns = 3
 
+// maxBackoffDoublings bounds how often Config.Backoff is doubled when elections are abandoned in a row.
+const maxBackoffDoublings = 3
+
 // abstention decides whether this member may endorse a nominee at all.
 type abstention struct {
 	facts
@@ -21,6 +24,7 @@ type abstention struct {
 
 	backoffUntil    time.Duration // no new election starts until then, after one was abandoned
 	failedCampaigns int           // campaigns seen since the last leader
+	abandoned       int           // elections abandoned since a leader last worked
 
 	reported string // the reason in the last EventAbstained
 }
@@ -45,6 +49,8 @@ func (a *abstention) reason() string {
 		// Report the backoff to the peers as a reason to abstain. Otherwise members whose backoffs
 		// end at different times would never be in an election at the same time.
 		return "backing off"
+	case a.detector.campaignIsSlow():
+		return "slow campaign"
 	case a.detector.suspects && a.raft.writeOverdue():
 		return "slow disk"
 	case !a.raft.position.known && a.raft.role == roleLeader:
@@ -89,6 +95,23 @@ func (a *abstention) backOff(d time.Duration) {
 	a.backoffUntil = a.now + d
 }
 
+// electionAbandoned begins a backoff that is twice as long as the previous one. Raft needs up to two
+// Backoffs to time out, and more to collect pre-votes on a lossy network. An election after every
+// Backoff could supersede each of its pre-votes.
+func (a *abstention) electionAbandoned() {
+	a.backOff(a.cfg.Backoff << min(a.abandoned, maxBackoffDoublings))
+	a.abandoned++
+}
+
+// leaderTrusted undoes the doublings once a majority follows the leader again, so that they do not
+// delay the next failover.
+func (a *abstention) leaderTrusted() {
+	if a.abandoned > 0 && a.detector.leaderHealthy() {
+		a.abandoned = 0
+		a.backoffUntil = min(a.backoffUntil, a.now+a.cfg.Backoff)
+	}
+}
+
 func (a *abstention) backingOff() bool {
 	return a.now < a.backoffUntil
 }
@@ -101,6 +124,7 @@ func (a *abstention) claimAdopted(c claim) {
 	switch c.kind {
 	case claimLead:
 		a.failedCampaigns = 0
+		a.abandoned = 0
 	case claimCampaign:
 		// Each campaign resets the election timer of every raft node. That can starve the only member
 		// able to win if the arbiter does not know its log position. Raft's own timeout is at most two

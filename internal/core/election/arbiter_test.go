@@ -461,6 +461,7 @@ func TestElectionsBackOffAfterThreeFailedCampaigns(t *testing.T) {
 				vote := msg(raftpb.MsgVote, m.GetTo(), 1, max(a.raft.term, m.GetTerm())+1)
 				vote.LogTerm, vote.Index = new(uint64(5)), new(uint64(10))
 				a.Sent(b.now, []*raftpb.Message{vote})
+				a.raft.role = roleFollower // The campaign is lost, and not merely slow.
 				b.exchange()
 			}
 		}
@@ -484,10 +485,10 @@ func TestElectionsBackOffAfterThreeFailedCampaigns(t *testing.T) {
 func TestWinnerThatMayNotSendItsFirstEntriesIsNotReplaced(t *testing.T) {
 	for name, tc := range map[string]struct {
 		appendingTerm uint64
-		wantReplaced  bool
+		wantElected   bool
 	}{
-		"entries of its term":        {6, false},
-		"entries of an earlier term": {5, true},
+		"entries of its term":        {6, true},
+		"entries of an earlier term": {5, false},
 	} {
 		b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 		for _, to := range []uint64{1, 3} {
@@ -501,8 +502,11 @@ func TestWinnerThatMayNotSendItsFirstEntriesIsNotReplaced(t *testing.T) {
 		}
 		b.arbiters[1].Appending(b.now, tc.appendingTerm)
 		b.advance(100 * ms)
-		if replaced := b.has(2, EventStarted); replaced != tc.wantReplaced {
-			t.Errorf("%s: another election started = %v, want %v", name, replaced, tc.wantReplaced)
+		if elected := b.has(2, EventElected); elected != tc.wantElected {
+			t.Errorf("%s: the candidate counts as elected = %v, want %v", name, elected, tc.wantElected)
+		}
+		if b.has(2, EventStarted) {
+			t.Errorf("%s: another election started", name)
 		}
 	}
 }

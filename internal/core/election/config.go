@@ -103,7 +103,8 @@ type Config struct {
 	// default is 8 × Hold.
 	MaxHold time.Duration
 	// Backoff is the pause after an abandoned election, and also how long a leadership transfer is
-	// remembered. The default is 1s, which is etcd's election timeout.
+	// remembered. The pause doubles, up to three times, while no leader emerges. The default is 1s,
+	// which is etcd's election timeout.
 	Backoff time.Duration
 	// Beat is the heartbeat interval: a leader, a candidate and every member in an election publish
 	// their rows at least this often. It must not exceed a third of SuspectAfter. The default is 20ms.

@@ -58,7 +58,7 @@ func (d *detector) suspicionReason() string {
 	case c.kind == claimNone:
 		return reasonIf(d.now > d.leader.since+d.cfg.SuspectAfter, "nobody")
 	case c.kind == claimCampaign && d.now >= d.leader.campaignDeadline():
-		return "campaign"
+		return reasonIf(!d.campaignIsSlow(), "campaign")
 	case c.member == d.cfg.Self:
 		steppedDown := c.kind == claimLead && d.raft.role != roleLeader
 		return reasonIf(steppedDown || d.raft.role == roleFollower, "lost")
@@ -167,6 +167,9 @@ func (d *detector) addTimers(next *earliest) {
 		next.add(d.startedAt + d.cfg.WarmUp)
 		next.add(d.stallDue(p) + 1)
 		next.add(d.disk.graceUntil)
+		if !d.leader.elected() {
+			next.add(d.candidateOverdueAt(p))
+		}
 	}
 
 	for _, p := range d.roster.peers {

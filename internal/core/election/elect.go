@@ -32,6 +32,10 @@ func (c *contest) inElection() bool {
 
 // updateFence starts or stops fencing the claimant.
 func (c *contest) updateFence() {
+	if c.detector.campaignIsSlow() {
+		c.abstention.report("slow campaign")
+	}
+
 	wanted := c.detector.suspects && !c.abstention.backingOff() && c.roster.majority(c.detector.sharesSuspicion)
 
 	// Unless a majority can endorse, a fence would only get in raft's way. The election is then over,
@@ -51,6 +55,7 @@ func (c *contest) updateFence() {
 		if c.detector.trustsLeader() {
 			// The leader turned out to be alive.
 			c.electing = false
+			c.abstention.leaderTrusted()
 		}
 	case !c.fenced:
 		c.fence()
@@ -77,14 +82,14 @@ func (c *contest) fence() {
 	}
 }
 
-// giveUp abandons the election, and leaves raft alone for Config.Backoff.
+// giveUp abandons the election, and leaves raft alone for at least Config.Backoff.
 func (c *contest) giveUp() {
 	c.event(Event{Kind: EventGaveUp, Member: c.leader.claim.member, Term: c.leader.claim.term})
 
 	c.fenced = false
 	c.endorser.withdraw()
 	c.endorser.readmitAll()
-	c.abstention.backOff(c.cfg.Backoff)
+	c.abstention.electionAbandoned()
 }
 
 // endorse gives this member's next endorsement, if it is free to do so and the time has come.

@@ -35,6 +35,9 @@ type endorser struct {
 	last    endorsement
 	givenAt time.Duration
 	binding bool
+	// rivalTerm is the highest term for which another member may campaign in this election, because this
+	// member has endorsed it or has missed an attempt.
+	rivalTerm uint64
 
 	// excluded lists the nominees that have failed in this election. Members whose lists differ may
 	// choose different nominees, so all clear their lists after a split.
@@ -106,12 +109,30 @@ func (e *endorser) isDeciding(next endorsement) bool {
 
 // give makes next this member's endorsement.
 func (e *endorser) give(next endorsement) {
+	e.noteRivals(next)
 	e.last = next
 	e.givenAt = e.now
 	e.binding = true
 
 	// A pre-vote that raft has in progress would produce a second candidate.
 	e.preVotes.supersedeOwn()
+}
+
+// noteRivals updates rivalTerm before next replaces the last endorsement.
+func (e *endorser) noteRivals(next endorsement) {
+	previous := e.last.attempt
+	if e.last.term < e.leader.lastLeaderTerm {
+		previous = 0
+		e.rivalTerm = 0
+	}
+
+	switch {
+	case next.nominee != e.cfg.Self:
+		e.rivalTerm = max(e.rivalTerm, next.maxCampaignTerm())
+	case next.attempt > previous+1:
+		missed := endorsement{term: next.term, attempt: next.attempt - 1}
+		e.rivalTerm = max(e.rivalTerm, missed.maxCampaignTerm())
+	}
 }
 
 // withdraw ends the endorsement early. The nominee may rely on it until its original expiry, so
@@ -316,11 +337,39 @@ func (e *endorser) startingTerm() (term uint64, reason string) {
 	//
 	// Suppose that m2, the first nominee, stalls just before it requests votes for term 7. If m3 won
 	// term 6 in attempt 2, m2 would resume and depose it. As m3 wins term 8, m2's requests are ignored.
-	if e.last.attempt > 1 {
-		term = max(term, highest+uint64(min(e.last.attempt, maxTermSkip)))
+	//
+	// Only the terms that another nominee may use are skipped. When rows are lost, attempts often repeat
+	// with the same nominee.
+	limit := highest + uint64(min(e.last.attempt, maxTermSkip))
+	if rival := min(e.highestRivalTerm(), limit); rival > term {
+		term = rival
 		reason = "raised term"
 	}
 	return term, reason
+}
+
+// highestRivalTerm returns the highest term for which another member may campaign as the nominee of an
+// earlier attempt, or 0 if there is no such member.
+func (e *endorser) highestRivalTerm() uint64 {
+	if e.last.attempt == 1 {
+		return 0
+	}
+
+	term := e.rivalTerm
+	for _, p := range e.roster.peers {
+		for _, theirs := range p.endorsements {
+			inThisElection := theirs.attempt != 0 && theirs.term >= e.leader.lastLeaderTerm
+			if inThisElection && e.last.above(theirs) && theirs.nominee != e.cfg.Self {
+				term = max(term, theirs.maxCampaignTerm())
+			}
+		}
+	}
+	return term
+}
+
+// maxCampaignTerm returns the highest term for which the nominee may campaign; see startingTerm.
+func (e endorsement) maxCampaignTerm() uint64 {
+	return e.term + uint64(e.attempt) + 1
 }
 
 // rejectOwnPreVote makes this member's raft a follower again without raising its term. A

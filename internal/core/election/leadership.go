@@ -8,7 +8,8 @@ import (
 
 // campaignTimeouts is how long a live candidate is given to win, in units of AttemptTimeout. Votes
 // for it are in flight, and a second campaign would only take them away. A candidate that has
-// crashed is suspected by the failure detector without this wait.
+// crashed is suspected by the failure detector without this wait. One that can still win afterwards
+// is left to raft's timers; see slow_campaign.go.
 const campaignTimeouts = 4
 
 // leadership holds the highest known claim, and the leadership transfer that may replace it.

@@ -1,0 +1,128 @@
+package election
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// slowCampaign returns five members whose leader has exited. Member 2 has campaigned for term 6, and its
+// vote requests have not arrived for 1.5 seconds.
+func slowCampaign(t *testing.T) *testCluster {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+	b.kill(0)
+	b.advance(2 * ms)
+
+	clear(b.out)
+	b.arbiters[1].Sent(b.now, []*raftpb.Message{forcedVote(2, 3, 6)})
+	b.advance(1500 * ms)
+	return b
+}
+
+func TestCandidateWhoseVotesAreLateIsLeftToRaft(t *testing.T) {
+	b := slowCampaign(t)
+
+	for i := 1; i < len(b.arbiters); i++ {
+		if b.has(i, EventEndorsed) {
+			t.Errorf("member %d endorsed another campaign", i+1)
+		}
+		logged := b.event(i, EventAbstained).Reason
+		shown := b.arbiters[i].State().Abstains
+		if logged != "slow campaign" || shown != logged {
+			t.Errorf("member %d logs the reason %q and shows %q, want slow campaign", i+1, logged, shown)
+		}
+	}
+	if v := b.arbiters[2].Receive(b.now, preVote(4, 3, 7)); v != Pass {
+		t.Errorf("the verdict for raft's own pre-vote is %v, want Pass", v)
+	}
+}
+
+func TestSlowCandidateIsReplacedOnceItCannotWin(t *testing.T) {
+	for name, fail := range map[string]func(*testCluster){
+		"it exits": func(b *testCluster) { b.kill(1) },
+		"it pauses while its threshold is raised": func(b *testCluster) {
+			b.down[1] = true
+			for _, a := range b.arbiters[2:] {
+				a.roster.peer(2).SuspectAfter = time.Second
+			}
+		},
+		"its log is behind": func(b *testCluster) {
+			for _, a := range b.arbiters[2:] {
+				a.Position(b.now, 5, 5, 11)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := slowCampaign(t)
+			clear(b.out)
+			fail(b)
+			b.advance(130 * ms)
+
+			// The first nominee may have used term 6 or 7, so the second campaigns for term 8.
+			i := slices.IndexFunc(b.out[2].Events, func(e Event) bool { return e.Kind == EventNominated })
+			if i < 0 || b.out[2].Events[i].Term != 7 {
+				t.Errorf("member 3 was not nominated in term 7: %+v", b.out[2].Events)
+			}
+		})
+	}
+}
+
+func TestRepeatedAttemptWithSameNomineeSkipsNoTerm(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	b.arbiters[1].Position(b.now, 5, 5, 11) // Only member 2 can win.
+	b.arbiters[2].Withhold(true)
+	b.kill(0)
+	b.advance(30 * ms)
+
+	b.arbiters[2].Withhold(false)
+	b.advance(2 * ms)
+	if e := b.event(1, EventNominated); e.Attempt != 2 || e.Term != 5 {
+		t.Errorf("member 2 was nominated in attempt %d and term %d, want attempt 2 and term 5", e.Attempt, e.Term)
+	}
+}
+
+// futileElections returns three members whose leader is paused, and that abandon every election.
+func futileElections(t *testing.T) *testCluster {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	for _, a := range b.arbiters {
+		a.Withhold(true)
+	}
+	b.down[0] = true
+	return b
+}
+
+func TestBackoffDoublesWhileElectionsAreAbandoned(t *testing.T) {
+	b := futileElections(t)
+	b.advance(25 * time.Second)
+
+	var seconds []int
+	var last time.Duration
+	for _, e := range b.out[1].Events {
+		if e.Kind != EventGaveUp {
+			continue
+		}
+		if last != 0 {
+			seconds = append(seconds, int((e.At-last)/time.Second))
+		}
+		last = e.At
+	}
+	if want := []int{1, 2, 4, 8, 8}; !slices.Equal(seconds, want) {
+		t.Errorf("the backoffs lasted %v seconds, want %v", seconds, want)
+	}
+}
+
+func TestDoubledBackoffEndsSoonAfterLeaderReturns(t *testing.T) {
+	b := futileElections(t)
+	b.advance(8 * time.Second)
+
+	b.down[0] = false
+	for range 12 {
+		b.lead(1, 5)
+		b.advance(100 * ms)
+	}
+	if why := b.arbiters[1].State().Abstains; why != "" {
+		t.Errorf("member 2 still abstains: %s", why)
+	}
+}

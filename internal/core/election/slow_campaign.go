@@ -1,0 +1,58 @@
+package election
+
+import (
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// This file tells a slow campaign from a failed one. On a lossy network, rows still arrive promptly,
+// because each replaces the one before, while raft's messages wait for retransmissions. The members
+// could then agree on nominees much faster than any of them collects its votes. Each new campaign
+// would void the votes in flight, and its own requests would have to cross the same network.
+
+// campaignIsSlow reports whether the claimant is a candidate that has missed its deadline but can
+// still win. Such a candidate is not suspected. The arbiter no longer holds back its rivals either,
+// so raft's own timers decide when to try again.
+func (d *detector) campaignIsSlow() bool {
+	c := d.leader.claim
+	if c.kind != claimCampaign || d.now < d.leader.campaignDeadline() {
+		return false
+	}
+	if c.member == d.cfg.Self {
+		return d.raft.role == roleCampaigner && d.canWin(d.raft.position.highest(), d.roster.hears)
+	}
+
+	p := d.leader.claimant()
+	if p == nil || p.suspected() || !p.holds(c) || d.hasResigned(p) {
+		return false
+	}
+	return d.now < d.candidateOverdueAt(p) && d.canWin(p.row.upper, p.row.hears)
+}
+
+// candidateOverdueAt returns when the candidate p will have been silent for as long as a campaign may
+// take. Its suspicion threshold can be much longer, if it has paused before.
+func (d *detector) candidateOverdueAt(p *peer) time.Duration {
+	return p.Last + campaignTimeouts*d.cfg.AttemptTimeout
+}
+
+// canWin reports whether a majority may vote for the claimant, given the last entry of its log and
+// the voters that it hears.
+func (d *detector) canWin(last entry, hears func(fabric.MemberID) bool) bool {
+	c := d.leader.claim
+
+	return d.roster.majority(func(id fabric.MemberID) bool {
+		switch {
+		case id == c.member:
+			return true
+		case !hears(id):
+			return false
+		case id == d.cfg.Self:
+			return !last.less(d.raft.position.lower)
+		}
+
+		row := &d.roster.peer(id).row
+		followsRival := row.claim.ties(c) && row.claim != c
+		return !followsRival && !last.less(row.lower)
+	})
+}
