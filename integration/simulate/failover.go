@@ -135,13 +135,20 @@ func (c *cluster) led() {
 // notifyClosed reports a closed connection to all reachable peers, as the kernel does when a
 // process exits. It is not called when the crash of a whole machine is simulated.
 func (m *member) notifyClosed() {
+	// A peer sees its connection close, and then needs a round trip to find the port closed. Run reports
+	// the exit earlier, which its recorded seeds rely on.
+	trips := time.Duration(3)
+	if m.c.cfg.lab == nil {
+		trips = 2
+	}
+
 	inc := m.node.inc
 	for _, o := range m.c.members {
 		n := o.node
 		if o == m || o.dead || n.eng.Arbiter() == nil {
 			continue
 		}
-		n.sim.After(2*m.c.base.Delay, func() {
+		n.sim.After(trips*m.c.base.Delay, func() {
 			if m.c.cut[[2]*member{m, o}] > 0 || m.node.inc != inc {
 				return
 			}

@@ -5,5 +5,5 @@ timeline: [{fault: kill, target: leader}]
 duration: 1s
 seeds: {count: 3}
 expect:
-  - time_to_leader.p50 < 150ms where delivery = direct
-  - time_to_leader.p50 > 150ms where delivery = ordered
+  - time_to_leader.p50 < 170ms where delivery = direct
+  - time_to_leader.p50 > 170ms where delivery = ordered
