@@ -25,6 +25,7 @@ type abstention struct {
 	backoffUntil    time.Duration // no new election starts until then, after one was abandoned
 	failedCampaigns int           // campaigns seen since the last leader
 	abandoned       int           // elections abandoned since a leader last worked
+	slowCampaignAt  time.Duration // when a campaign was last seen to be slow, or 0
 
 	reported string // the reason in the last EventAbstained
 }
@@ -49,7 +50,7 @@ func (a *abstention) reason() string {
 		// Report the backoff to the peers as a reason to abstain. Otherwise members whose backoffs
 		// end at different times would never be in an election at the same time.
 		return "backing off"
-	case a.detector.campaignIsSlow():
+	case a.detector.campaignIsSlow() || a.slowWinnerDidNotLast():
 		return "slow campaign"
 	case a.detector.suspects && a.raft.writeOverdue():
 		return "slow disk"

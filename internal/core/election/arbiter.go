@@ -110,6 +110,7 @@ func (a *Arbiter) step() {
 		if a.mode != Off {
 			a.roster.suspectSilent()
 			a.detector.update()
+			a.abstention.noteSlowCampaign()
 			a.contest.updateFence()
 			a.endorser.closeAttempt()
 			a.contest.endorse()

@@ -69,6 +69,31 @@ func TestSlowCandidateIsReplacedOnceItCannotWin(t *testing.T) {
 	}
 }
 
+func TestWinnerOfSlowCampaignIsLeftToRaftOnlyIfItSoonStalls(t *testing.T) {
+	for name, tc := range map[string]struct {
+		leadsFor     time.Duration
+		pauses       bool
+		wantElection bool
+	}{
+		"stalls soon":  {leadsFor: time.Second},
+		"stalls later": {leadsFor: 10 * time.Second, wantElection: true},
+		"pauses soon":  {leadsFor: time.Second, pauses: true, wantElection: true},
+	} {
+		b := slowCampaign(t)
+		for range tc.leadsFor / (100 * ms) {
+			b.lead(2, 6)
+			b.advance(100 * ms)
+		}
+
+		clear(b.out)
+		b.down[1] = tc.pauses
+		b.advance(1200 * ms)
+		if started := b.has(2, EventStarted); started != tc.wantElection {
+			t.Errorf("%s: an election started = %v, want %v", name, started, tc.wantElection)
+		}
+	}
+}
+
 func TestRepeatedAttemptWithSameNomineeSkipsNoTerm(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[1].Position(b.now, 5, 5, 11) // Only member 2 can win.

@@ -32,10 +32,6 @@ func (c *contest) inElection() bool {
 
 // updateFence starts or stops fencing the claimant.
 func (c *contest) updateFence() {
-	if c.detector.campaignIsSlow() {
-		c.abstention.report("slow campaign")
-	}
-
 	wanted := c.detector.suspects && !c.abstention.backingOff() && c.roster.majority(c.detector.sharesSuspicion)
 
 	// Unless a majority can endorse, a fence would only get in raft's way. The election is then over,

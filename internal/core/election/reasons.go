@@ -37,7 +37,7 @@ var explanations = map[EventKind]map[string]string{
 		"position unknown":      "it does not know yet where its log ends",
 		"restarted":             "it has just started",
 		"backing off":           "it is leaving the election to raft's timers after a failed attempt",
-		"slow campaign":         "a candidate's votes are late, so it is leaving the election to raft's timers",
+		"slow campaign":         "votes have been slow to arrive, so it is leaving the election to raft's timers",
 		"slow disk":             "its raft is waiting for a slow disk",
 		"term too far":          "its term is too far behind the cluster's",
 		"rolled back":           "its disk was rolled back",

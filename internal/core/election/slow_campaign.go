@@ -11,6 +11,31 @@ import (
 // could then agree on nominees much faster than any of them collects its votes. Each new campaign
 // would void the votes in flight, and its own requests would have to cross the same network.
 
+// slowCampaignMemory is how long a slow campaign is remembered, in units of Config.Backoff.
+const slowCampaignMemory = 10
+
+// noteSlowCampaign records and reports that the current campaign is slow, if it is.
+func (a *abstention) noteSlowCampaign() {
+	if a.detector.campaignIsSlow() {
+		a.slowCampaignAt = a.now
+		a.report("slow campaign")
+	}
+}
+
+// slowWinnerDidNotLast reports whether the leader has stalled or stepped down soon after a slow campaign,
+// although rows pass in both directions. The network is then the likely cause, and a fast election would
+// produce no better leader. A leader that has exited, or is silent or deaf, is replaced as usual.
+func (a *abstention) slowWinnerDidNotLast() bool {
+	recent := a.within(slowCampaignMemory*a.cfg.Backoff, a.slowCampaignAt)
+	if !recent || !a.leader.elected() || !a.detector.suspects {
+		return false
+	}
+
+	p := a.leader.claimant()
+	deaf := p != nil && p.announces(flagUnanswered)
+	return !deaf && a.roster.hears(a.leader.claim.member)
+}
+
 // campaignIsSlow reports whether the claimant is a candidate that has missed its deadline but can
 // still win. Such a candidate is not suspected. The arbiter no longer holds back its rivals either,
 // so raft's own timers decide when to try again.
