@@ -53,7 +53,7 @@ type Config struct {
 
 // Faults configures latency and random faults. The zero value has neither. Probabilities range from
 // 0 to 1 and apply per packet. If a Medium splits a frame into packets, a fault in one packet
-// affects the whole frame.
+// affects the whole frame, except that the packets that have arrived are kept.
 type Faults struct {
 	// Delay is the minimum latency of a packet. Jitter is the mean of an exponentially distributed
 	// extra latency.

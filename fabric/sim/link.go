@@ -98,6 +98,7 @@ type record struct {
 	at            int64 // when Send accepted the frame
 	sentAt        int64 // time of the last transmission
 	weight        int32
+	packets       int32 // how many have arrived, if the frame has several and the link loses some
 	kind          fabric.Kind
 	class         fabric.Class
 	resolved      bool // the sender has reported the frame as acknowledged or lost

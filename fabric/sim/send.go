@@ -151,8 +151,8 @@ func (n *Network) transmit(l *link, lane int, first, end uint64) {
 // packet sends ev over a link now, subject to the link's faults.
 func (n *Network) packet(l *link, ev event) { n.launch(l, ev, n.now, 1) }
 
-// launch sends ev at the given time as the given number of packets. If any of them is lost,
-// duplicated or corrupted, so is the whole event.
+// launch sends ev at the given time as the given number of packets. If any of them is duplicated
+// or corrupted, so is the whole event.
 func (n *Network) launch(l *link, ev event, at int64, packets int) {
 	f := l.faults
 	l.from.wire += n.weight(&ev)
@@ -161,7 +161,7 @@ func (n *Network) launch(l *link, ev event, at int64, packets int) {
 	}
 
 	// The order of the random draws is part of what a seed reproduces.
-	if n.drawFault(f.Loss, packets) {
+	if n.drawLoss(l, &ev, packets) {
 		return
 	}
 	if n.drawFault(f.Duplicate, packets) {
@@ -171,6 +171,26 @@ func (n *Network) launch(l *link, ev event, at int64, packets int) {
 		ev.corrupt = true
 	}
 	*n.q.push(n.arrival(l, &ev, at)) = ev
+}
+
+// drawLoss decides at random whether an event of the given number of packets fails to arrive. The
+// receiver keeps the packets of a frame, so a retransmission has to bring only the missing ones. A large
+// frame would otherwise never cross a lossy link.
+func (n *Network) drawLoss(l *link, ev *event, packets int) bool {
+	if ev.kind != evFrames || packets == 1 || l.faults.Loss == 0 {
+		return n.drawFault(l.faults.Loss, packets)
+	}
+
+	// A frame that is complete still needs one packet to cause another ack.
+	r := l.lanes[ev.lane].at(ev.lo)
+	r.packets = min(r.packets, int32(packets-1))
+
+	for range packets - int(r.packets) {
+		if !n.drawFault(l.faults.Loss, 1) {
+			r.packets++
+		}
+	}
+	return int(r.packets) < packets
 }
 
 // drawFault decides at random whether a fault hits any of the packets, given its probability for
