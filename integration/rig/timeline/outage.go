@@ -9,9 +9,11 @@ const (
 	// Tolerance is how much longer than its round trips a write may take in a healthy cluster.
 	Tolerance = 25 * time.Millisecond
 
-	// A probe is repeated after minProbeInterval, or after the time for which it has been overdue divided
-	// by probeDivisor if that is longer. The end of an outage is thus found to within 5 ms or 5 %.
+	// A probe is repeated after the time since the latest disturbance divided by probeDivisor, within
+	// these bounds. The end of a failover is thus found to within 5 ms or 5 %, while a cluster that stays
+	// slow, as under packet loss, is not flooded with probes.
 	minProbeInterval = 5 * time.Millisecond
+	maxProbeInterval = 500 * time.Millisecond
 	probeDivisor     = 20
 
 	// maxWaiting bounds the writes whose start an OutageMeter remembers.
@@ -100,8 +102,9 @@ func (m *OutageMeter) Probe(now time.Duration) bool {
 	m.Began(now)
 	m.probedAt = min(m.probedAt, now)
 
-	due := m.probedAt + m.roundTrip
-	m.probeAt = max(now, due) + max(minProbeInterval, (now-due)/probeDivisor)
+	interval := (now - m.disturbedAt - m.roundTrip) / probeDivisor
+	interval = min(max(interval, minProbeInterval), maxProbeInterval)
+	m.probeAt = max(now, m.probedAt+m.roundTrip) + interval
 	return true
 }
 

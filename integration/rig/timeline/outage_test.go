@@ -227,3 +227,22 @@ func TestWriteThatWasLostBeforeAFaultDoesNotLengthenItsOutage(t *testing.T) {
 		}
 	}
 }
+
+func TestClusterThatStaysSlowIsNotFloodedWithProbes(t *testing.T) {
+	const latency, duration = 200 * time.Millisecond, 20 * time.Second
+	m := NewOutageMeter(0, 1)
+
+	probes := 0
+	for began := time.Duration(0); began < duration; began += latency {
+		m.Began(began)
+		for now := m.Deadline(); now < began+latency; now = m.Deadline() {
+			m.Probe(now)
+			probes++
+		}
+		m.Acked(began+latency, began+latency-1, 1)
+	}
+
+	if writes := int(duration / latency); probes > 2*writes {
+		t.Errorf("%d writes caused %d probes, want at most twice as many", writes, probes)
+	}
+}
