@@ -151,3 +151,18 @@ func TestDoubledBackoffEndsSoonAfterLeaderReturns(t *testing.T) {
 		t.Errorf("member 2 still abstains: %s", why)
 	}
 }
+
+func TestSlowCandidateIsSuspectedIfNoMajorityHearsIt(t *testing.T) {
+	b := slowCampaign(t)
+	clear(b.out)
+
+	// Member 2 still hears all survivors, but only member 3 hears it.
+	for _, a := range b.arbiters[3:] {
+		a.Down(b.now, 2)
+	}
+	b.advance(20 * ms)
+
+	if e := b.event(2, EventSuspected); e.Member != 2 {
+		t.Errorf("member 3 does not suspect the candidate: %+v", b.out[2].Events)
+	}
+}

@@ -62,7 +62,7 @@ func (d *detector) candidateOverdueAt(p *peer) time.Duration {
 }
 
 // canWin reports whether a majority may vote for the claimant, given the last entry of its log and
-// the voters that it hears.
+// the voters that it hears. A vote needs a link that works in both directions.
 func (d *detector) canWin(last entry, hears func(fabric.MemberID) bool) bool {
 	c := d.leader.claim
 
@@ -78,6 +78,6 @@ func (d *detector) canWin(last entry, hears func(fabric.MemberID) bool) bool {
 
 		row := &d.roster.peer(id).row
 		followsRival := row.claim.ties(c) && row.claim != c
-		return !followsRival && !last.less(row.lower)
+		return row.hears(c.member) && !followsRival && !last.less(row.lower)
 	})
 }
