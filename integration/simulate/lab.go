@@ -215,7 +215,8 @@ func (t *labTrial) run() {
 	c := t.c
 	leader := t.warmUp()
 	if leader == nil {
-		c.fail("exercised", "no leader was elected before the start of the timeline")
+		c.fail("warm-up", "no leader committed an entry within %v: "+
+			"raise the election timeout, or lower the round-trip time or the loss", maxLeaderWait)
 		return
 	}
 	if h := c.cfg.hooks.beforeFault; h != nil {

@@ -47,7 +47,8 @@ func CheckSupported(steps timeline.Timeline) error {
 	var errs []error
 	for _, s := range steps {
 		if !slices.Contains(LabFaults(), s.Fault) {
-			errs = append(errs, fmt.Errorf("the simulator cannot inject the fault %s: use real processes", s.Fault))
+			errs = append(errs, fmt.Errorf("the simulator cannot inject the fault %s: "+
+				"use real processes, with storm --real or jepsen --scenario", s.Fault))
 		}
 	}
 	return errors.Join(errs...)

@@ -80,12 +80,18 @@ func (l *labLoad) write(m *member, isProbe bool) {
 	// The member's own timer lets a request wait while the member is paused, as its socket would.
 	n := m.node
 	n.sim.After(0, func() {
-		cmd := command{number: put.number, key: put.key}
-		if !n.propose(put, cmd.encode(l.t.Size)) {
-			put.over = true
-			put.rejected = true
-		}
+		// As in etcd-dv, a member that has just resumed first processes its other input.
+		wait := n.features.Gate.CaughtUp(n.instant()) - m.clock()
+		n.sim.After(max(wait, 0), func() { l.propose(n, put) })
 	})
+}
+
+func (l *labLoad) propose(n *node, put *call) {
+	cmd := command{number: put.number, key: put.key}
+	if !n.propose(put, cmd.encode(l.t.Size)) {
+		put.over = true
+		put.rejected = true
+	}
 }
 
 // answered records an acknowledged write.
@@ -97,7 +103,7 @@ func (l *labLoad) answered(put *call) {
 	t := l.t
 	if put.isProbe {
 		t.result.Probes++
-	} else {
+	} else if put.at >= t.start {
 		t.result.Acked++
 	}
 

@@ -38,7 +38,7 @@ func TestEveryPresetStrikesSafelyAndDeterministically(t *testing.T) {
 name: presets
 matrix: {transport: [stock, dv], members: 5, fault: [%s]}
 warm_up: 500ms
-duration: 3s
+duration: 4100ms
 workload: {rate: 20}
 seeds: {count: 1}
 expect: [missed.max = 0]

@@ -208,7 +208,7 @@ func (d *drawing) distributions() []byte {
 func (d *drawing) grid() []byte {
 	g := measure.Grid{
 		Title:  d.title(),
-		Note:   "Each point is one cell. Vertical bars are the 95% intervals of medians.",
+		Note:   "Each point is one cell, and the horizontal axis is not to scale. Vertical bars are the 95% intervals of medians.",
 		XLabel: d.Over,
 	}
 	g.Ticks, g.Connected = sortIfNumeric(d.sum.Spec.values(d.Over, d.Where))

@@ -24,7 +24,7 @@ func (m *metric) isTime() bool { return m.unit == "ms" }
 var metrics = []metric{
 	{name: "unavailable", unit: "ms", about: "longest outage, or 0 if there was none"},
 	{name: "downtime", unit: "ms", about: "sum of all outages"},
-	{name: "unrecovered", unit: "trials", about: "1 if the trial ended during an outage, otherwise 0"},
+	{name: "unrecovered", unit: "trials", about: "1 if the trial ended during its longest outage, otherwise 0"},
 	{
 		name:  "time_to_leader",
 		unit:  "ms",
@@ -58,7 +58,7 @@ var metrics = []metric{
 		about:         "bytes of frames, rows and acknowledgements per acknowledged write, without packet headers",
 		simulatedOnly: true,
 	},
-	{name: "missed", unit: "faults", about: "faults that were not injected, because they found no target"},
+	{name: "missed", unit: "faults", about: "faults that were not injected, because they found no target in time"},
 	{
 		name:  "failed",
 		unit:  "trials",

@@ -51,7 +51,8 @@ func (p *parser) variables(root *yaml.Node) {
 		case indexOf(dimensions, name) >= 0:
 			continue
 		case !mentions(steps, "$"+name) && !mentions(workload, "$"+name):
-			p.problem(key, where, "unknown key: use any of %s, or refer to it as $%s in the timeline or the workload",
+			p.problem(key, where, "unknown key: use any of %s, "+
+				"or write $%s as a whole value in the timeline or the workload",
 				strings.Join(namesOf(dimensions), ", "), name)
 		case !variableName.MatchString(name):
 			p.problem(key, where, "invalid name for a variable: use lowercase letters, digits and underscores")

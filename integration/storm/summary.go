@@ -1,7 +1,6 @@
 package storm
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -38,7 +37,7 @@ type Totals struct {
 	Failed uint64 `json:"failed"`
 	// Missed is the number of trials in which a fault found no target.
 	Missed uint64 `json:"missed"`
-	// Unrecovered is the number of trials that ended during an outage.
+	// Unrecovered is the number of trials that ended during their longest outage.
 	Unrecovered uint64 `json:"unrecovered"`
 	// Example describes a failed trial, preferably one that did not merely end without a leader.
 	Example string `json:"example,omitempty"`
@@ -69,10 +68,10 @@ func (t Totals) String() string {
 		text += " (" + t.Example + ")"
 	}
 	if t.Unrecovered > 0 {
-		text += fmt.Sprintf("; %d ended during an outage, which is thus longer than reported", t.Unrecovered)
+		text += fmt.Sprintf("; %d ended during their longest outage, which is thus longer than reported", t.Unrecovered)
 	}
 	if t.Missed > 0 {
-		text += fmt.Sprintf("; in %d of them, a fault found no target and was not injected", t.Missed)
+		text += fmt.Sprintf("; in %d of them, a fault was not injected for lack of a target or of time", t.Missed)
 	}
 	return text
 }
@@ -167,7 +166,7 @@ func (sum *Summary) table() [][]string {
 
 		failed := sum.values(side, cell, "failed")
 		row = append(row, side.String(), strconv.Itoa(len(failed)), formatValue(failed.Stat("sum")))
-		row = append(row, cmp.Or(sum.values(side, cell, "unavailable").Median().String(), missing))
+		row = append(row, formatMedian(sum.values(side, cell, "unavailable")))
 		for _, column := range columns {
 			metric, stat, _ := strings.Cut(column, ".")
 			row = append(row, formatValue(sum.values(side, cell, metric).Stat(stat)))
@@ -185,6 +184,14 @@ func formatValue(x float64) string {
 		return missing
 	}
 	return measure.Format(x)
+}
+
+// formatMedian adds the interval to a median of several values.
+func formatMedian(values measure.Values) string {
+	if len(values) < 2 {
+		return formatValue(values.Stat("p50"))
+	}
+	return values.Median().String()
 }
 
 // tableNote explains the table.

@@ -128,3 +128,17 @@ func TestViolatedInvariantFailsRunWithoutExpectations(t *testing.T) {
 		}
 	}
 }
+
+func TestOutageThatOutlastsItsTrialSatisfiesNoUpperLimit(t *testing.T) {
+	s := mustParse(t, `
+name: x
+matrix: {transport: stock, fault: crash-leader}
+duration: 500ms
+seeds: {count: 2}
+expect: [unavailable.max < 600ms, unavailable.min > 400ms]
+`)
+	verdicts := summarize(t, s, t.TempDir(), Selection{}, s.Simulate).Verdicts
+	if verdicts[0].Holds() || !verdicts[1].Holds() {
+		t.Errorf("want only the lower limit to hold:\n%v\n%v", &verdicts[0], &verdicts[1])
+	}
+}

@@ -17,6 +17,8 @@ type Verdict struct {
 	Cells     int
 	Violated  int
 	Unchecked int
+	// Unfinished is the number of violations that are due only to outages that outlasted their trials.
+	Unfinished int
 	// Unmeasured is set if no selected cell has run on this side, or if the side lacks the metric.
 	Unmeasured bool
 
@@ -58,6 +60,9 @@ func (sum *Summary) judge(side Side, e *Expectation) Verdict {
 		v.Cells++
 		if !e.holds(got, want) {
 			v.Violated++
+		} else if e.reliesOnUnfinishedOutage(sum.results[side][i]) {
+			v.Violated++
+			v.Unfinished++
 		}
 		if v.Cells == 1 || e.margin(got, want) < e.margin(v.Got, v.Want) {
 			v.Worst = c.describe(sum.swept)
@@ -73,6 +78,26 @@ func (sum *Summary) judge(side Side, e *Expectation) Verdict {
 		v.Example = -1
 	}
 	return v
+}
+
+// reliesOnUnfinishedOutage reports whether a fixed limit on outages would be violated if those that
+// outlasted their trials went on forever. A comparison with the baseline covers only the trial on both sides.
+func (e *Expectation) reliesOnUnfinishedOutage(results []Result) bool {
+	isOutage := e.Metric == "unavailable" || e.Metric == "downtime"
+	if !isOutage || e.Factor != 0 {
+		return false
+	}
+
+	var values measure.Values
+	for _, r := range results {
+		switch v := r.Values[metricIndex(e.Metric)]; {
+		case r.Values[metricIndex("unrecovered")] > 0:
+			values = append(values, math.MaxFloat32) // Infinities cannot be interpolated.
+		case !math.IsNaN(v):
+			values = append(values, v)
+		}
+	}
+	return !e.holds(values.Stat(e.Stat), e.Value)
 }
 
 // worstTrial returns the number of the trial whose own value fares worst in the comparison, or -1.
@@ -128,6 +153,9 @@ func (v *Verdict) Detail() string {
 
 	if v.Factor != 0 {
 		text += fmt.Sprintf(" and the limit is %s%s", measure.Format(v.Want), unit)
+	}
+	if v.Unfinished > 0 {
+		text += fmt.Sprintf(". In %s, outages had not ended: raise the duration", count(v.Unfinished, "cell"))
 	}
 	if v.Example >= 0 {
 		text += fmt.Sprintf(". See trial %d", v.Example)

@@ -125,7 +125,7 @@ func (l *trialLoad) send(ctx context.Context, c *trialClient, began time.Time) {
 			return
 		}
 
-		if !c.isProbe {
+		if !c.isProbe && !began.Before(l.start) {
 			l.acked++
 		}
 		l.meter.Acked(time.Since(l.start), began.Sub(l.start), r.Term)

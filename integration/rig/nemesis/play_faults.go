@@ -82,8 +82,8 @@ func CheckPlayable(t timeline.Timeline, available Equipment) error {
 			errs = append(errs, fmt.Errorf("the fault %s cannot be injected into real processes: "+
 				"run the scenario in the simulator", s.Fault))
 		} else if !available.Has(m.needs) {
-			errs = append(errs, fmt.Errorf("this tool lacks the equipment for the fault %s: use any of %v",
-				s.Fault, Playable(available)))
+			errs = append(errs, fmt.Errorf("this tool lacks the equipment for the fault %s: "+
+				"docs/research/scenarios.md says whether storm --real or jepsen --scenario has it", s.Fault))
 		}
 
 		if s.Phase != "" && phaseMessages[s.Phase] == "" {

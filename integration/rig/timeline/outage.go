@@ -56,7 +56,7 @@ type OutageMeter struct {
 type Outages struct {
 	Longest time.Duration
 	Total   time.Duration
-	// Ongoing is set if the last outage has not ended, so that its length is only a lower bound.
+	// Ongoing is set if the longest outage has not ended, so that its length is only a lower bound.
 	Ongoing bool
 }
 
@@ -154,7 +154,7 @@ func (m *OutageMeter) Outages(now time.Duration) Outages {
 	all := m.outages
 	if m.probeIsLate(now) {
 		all.add(m.overdue(now))
-		all.Ongoing = true
+		all.Ongoing = all.Longest > m.outages.Longest
 	}
 	return all
 }

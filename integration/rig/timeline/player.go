@@ -154,7 +154,7 @@ func NewPlayer(cfg Config) *Player {
 		}
 
 		p.cursors = append(p.cursors, c)
-		p.missed += c.total
+		p.missed += max(c.total, s.Count) // The timeline may be too short for the count.
 	}
 	return p
 }

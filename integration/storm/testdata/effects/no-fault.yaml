@@ -8,4 +8,5 @@ expect:
   - terms.max = 0
   - ops.max < 10 where rate = 2
   - ops.min > 150 where rate = 200
+  - ops.max < 200 where rtt = 200ms # Writes of the warm-up do not count.
   - bytes_per_op.p50 > 0.5 * baseline # Rows count too.

@@ -1,4 +1,5 @@
 name: threshold
+claim: A leader that survives a pause delays writes for another 50 ms, as etcd-dv does.
 matrix: {suspect_after: [50ms, 500ms]}
 timeline: [{fault: pause, target: leader, for: 200ms, every: 1s}]
 duration: 3s
@@ -6,5 +7,5 @@ seeds: {count: 2}
 expect:
   - elections.min >= 1 where suspect_after = 50ms
   - elections.max = 0 where suspect_after = 500ms
-  - downtime.min > 590ms where suspect_after = 500ms
-  - downtime.max < 650ms where suspect_after = 500ms
+  - downtime.min > 700ms where suspect_after = 500ms
+  - downtime.max < 800ms where suspect_after = 500ms
