@@ -27,9 +27,10 @@ const (
 // detectors see. The meter therefore asks for a probe, which is one write through every member, only
 // when a fault begins or ends or a write is overdue. A healthy leader answers it after one round trip.
 //
-// An outage lasts from the moment at which a write should have been acknowledged until any write is. It
-// counts if the term has changed, or if a probe has been late by more than Tolerance. Writes that are in
-// flight when a fault begins can change the result by one round trip in either direction.
+// An outage lasts from the moment at which a write should have been acknowledged until a probe or a later
+// write is. Each gap between two acknowledgements in that time counts if the term has changed, or if the
+// probe has been late by more than Tolerance. Writes that are in flight when a fault begins can change
+// the result by one round trip in either direction.
 //
 // The caller reports all writes, including probes, to Began and Acked. It sends a probe whenever Probe
 // returns true, which it calls when Deadline has come. An OutageMeter is not safe for concurrent use.
@@ -49,7 +50,9 @@ type OutageMeter struct {
 
 	// notBefore is the earliest possible start of the next outage.
 	notBefore time.Duration
-	outages   Outages
+	// current is the length so far of an outage that only writes older than its probe have interrupted.
+	current time.Duration
+	ended   Outages
 }
 
 // Outages summarizes the outages of a trial.
@@ -119,8 +122,15 @@ func (m *OutageMeter) Began(now time.Duration) {
 // time that was passed to Began. It is negative for a write that began before the timeline.
 func (m *OutageMeter) Acked(now, began time.Duration, term uint64) {
 	if term > m.term || m.probeIsLate(now) {
-		m.outages.add(m.overdue(now))
+		m.current += m.overdue(now)
 	}
+
+	// A leader that resumes completes the writes that it had replicated, even if it has been replaced.
+	if m.probedAt == Never || began >= m.probedAt {
+		m.ended.add(m.current)
+		m.current = 0
+	}
+
 	m.ackedAt = now
 	m.term = max(m.term, term)
 
@@ -151,10 +161,13 @@ func (m *OutageMeter) overdue(now time.Duration) time.Duration {
 
 // Outages returns the outages so far, including one that has not ended.
 func (m *OutageMeter) Outages(now time.Duration) Outages {
-	all := m.outages
+	last := m.current
 	if m.probeIsLate(now) {
-		all.add(m.overdue(now))
-		all.Ongoing = all.Longest > m.outages.Longest
+		last += m.overdue(now)
 	}
+
+	all := m.ended
+	all.Ongoing = last > all.Longest
+	all.add(last)
 	return all
 }

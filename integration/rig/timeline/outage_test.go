@@ -246,3 +246,18 @@ func TestClusterThatStaysSlowIsNotFloodedWithProbes(t *testing.T) {
 		t.Errorf("%d writes caused %d probes, want at most twice as many", writes, probes)
 	}
 }
+
+func TestWriteFromBeforeTheFaultDoesNotSplitItsOutage(t *testing.T) {
+	m := NewOutageMeter(0, 1)
+	m.Began(time.Second - time.Millisecond)
+	m.Disturbed(time.Second)
+	m.Probe(time.Second)
+
+	m.Acked(2*time.Second, time.Second-time.Millisecond, 1)
+	m.Acked(3*time.Second, time.Second, 2)
+
+	want := Outages{Longest: 2 * time.Second, Total: 2 * time.Second}
+	if got := m.Outages(4 * time.Second); got != want {
+		t.Errorf("Outages() = %+v, want %+v", got, want)
+	}
+}
