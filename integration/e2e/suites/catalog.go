@@ -123,9 +123,14 @@ func (s *suite) program(pkg string) string {
 	return name + ".test"
 }
 
-// expectsLeaderChanged names the tests that expect the error "leader changed". etcd-dv normally
-// avoids that error by retrying, so these tests run with --dv-retry=off.
-var expectsLeaderChanged = map[string]bool{"TestDropReadUnderNetworkPartition": true}
+// disabledFeatures lists the tests that rely on a read failing or waiting while the leader is unreachable,
+// and for each the features of etcd-dv that would serve the read. Those are off during the test.
+var disabledFeatures = map[string][]string{
+	// This test demands the error "leader changed".
+	"TestDropReadUnderNetworkPartition": {"RETRY", "QUORUM_READS"},
+	// This test takes a successful read as proof that a new leader has been elected.
+	"TestWaitLeader_MemberStop": {"QUORUM_READS"},
+}
 
 // A test is the unit of execution. Each runs in its own process and has its own stored results.
 type test struct {

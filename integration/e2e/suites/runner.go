@@ -234,8 +234,10 @@ func (r *runner) command(j job, s buildSet, dir string, out *os.File) command {
 	}
 	env := append(cleanEnv(), "TMPDIR="+filepath.Join(dir, "tmp"), "RESULTS_DIR="+filepath.Join(r.store.dir, "robustness"))
 	env = append(append(append(env, dvSettings(j.kind)...), j.test.suite.env...), j.test.env...)
-	if j.kind == dv && expectsLeaderChanged[j.test.name] {
-		env = append(env, dvEnvPrefix+"RETRY=off")
+	if j.kind == dv {
+		for _, feature := range disabledFeatures[j.test.name] {
+			env = append(env, dvEnvPrefix+feature+"=off")
+		}
 	}
 	return command{
 		argv: argv, dir: filepath.Join(dir, "tests", j.test.pkg), env: env, limit: limit + dumpGrace, log: out,
