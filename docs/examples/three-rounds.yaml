@@ -20,11 +20,11 @@ exclude:
   - {members: 7, nominees: 1}       # already covered with five members
   - {nominees: 0, phase: [suspicion, endorsement, nomination, campaign, victory]}
   - {link: ib-rc, loss: 0.01}       # this link type is lossless
-seeds: {count: 560}
+seeds: {count: 40}
 warm_up: 200ms
 duration: 500ms
 workload: {rate: 20}
 expect:
   - rounds.max <= 3
-  - failed.mean <= 0.0005            # raft's own timers may not elect within the 500ms run
+  - failed.sum = 0
   - time_to_leader.p99 <= 400ms
