@@ -114,6 +114,7 @@ type run struct {
 	stock    *recovery            // recovery of stock etcd; nil if it was not measured
 	rate     float64              // acknowledged puts per second before the failover
 	damage   string               // the outcome of flipping a bit; empty if none was flipped
+	routes   []string             // see noteRoutes
 }
 
 // Run runs the demo and prints its progress to w. It returns nil if every acknowledged write was
@@ -127,10 +128,13 @@ func Run(ctx context.Context, cfg Config, w io.Writer) error {
 	defer r.close()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	if err := each(ctx, r.start, r.show, r.write, r.compareOrder, r.waitForViewer, r.killLeader, r.linger, r.restart, r.check, r.compareOrder, r.compare, r.flipBit); err != nil {
+
+	err := each(ctx, r.start, r.show, r.write, r.compareOrder, r.waitForViewer, r.killLeader, r.linger,
+		r.restart, r.check, r.compareOrder, r.compare, r.noteRoutes, r.flipBit)
+	if err != nil {
 		return err
 	}
-	r.summary(ctx)
+	r.summary()
 	if cfg.Stay {
 		r.stay(ctx)
 	}

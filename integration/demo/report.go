@@ -1,7 +1,6 @@
 package demo
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -36,7 +35,7 @@ func (p *printer) line(lead, format string, args ...any) {
 	fmt.Fprintln(p.w, lead+fmt.Sprintf(format, args...))
 }
 
-func (r *run) summary(ctx context.Context) {
+func (r *run) summary() {
 	r.out.say("\nSummary")
 	r.out.say("  acknowledged puts   %d, none lost", r.acked.Writes())
 	r.out.say("  put/s               %.0f (%d writers)", r.rate, writers)
@@ -55,7 +54,7 @@ func (r *run) summary(ctx context.Context) {
 		r.out.say("  flipped bit         %s, and no client read the wrong value", r.damage)
 	}
 	r.out.say("  routes")
-	for _, l := range settledRoutes(ctx, r.cluster.Members()) {
+	for _, l := range r.routes {
 		r.out.say("    %s", l)
 	}
 	r.printManualCommands()

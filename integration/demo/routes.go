@@ -38,6 +38,13 @@ func lastElection(ctx context.Context, m *cluster.Member) *status.LastElection {
 	return states[0].Elections.Last
 }
 
+// noteRoutes records the routes for the summary. It precedes the step that flips a bit, which pauses a
+// member. On a busy machine, that member's peers can then use the stream fabric for a while.
+func (r *run) noteRoutes(ctx context.Context) error {
+	r.routes = settledRoutes(ctx, r.cluster.Members())
+	return nil
+}
+
 // settledRoutes waits up to settleTimeout until no route falls back to rafthttp, and returns the
 // routes.
 func settledRoutes(ctx context.Context, members []*cluster.Member) []string {
