@@ -119,7 +119,10 @@ var sizes = []size{
 	{of: "raftdv-lab storm docs/examples/failover.yaml --real", add: "--where=kind=kill,rtt=2ms --seeds=1", root: true},
 	{of: "raftdv-lab storm --real", add: "--seeds=1", root: true},
 	{of: "raftdv-lab storm docs/examples/lossy-links.yaml", add: "--where=loss=0 --seeds=1"},
-	{of: "raftdv-lab storm", add: "--seeds=1"},
+	{of: "raftdv-lab storm docs/examples/failover.yaml", add: "--seeds=1"},
+	{of: "raftdv-lab storm docs/examples/pausing-leader.yaml", add: "--seeds=1"},
+	{of: "raftdv-lab storm docs/examples/three-rounds.yaml", add: "--seeds=1"},
+	{of: "raftdv-lab storm", add: "docs/examples/failover.yaml --explain"},
 
 	{of: "raftdv-lab bench transport", add: "--members=2 --pairs=1 --duration=100ms --scheme?=http"},
 	{of: "raftdv-lab bench raft", add: "--members=3 --pairs=1 --duration=500ms --in-flight=1"},
