@@ -320,6 +320,8 @@ const (
 	maxShareLookback = 8
 	// maxRetainedBytes limits the size of the buffer that Reset keeps for reuse.
 	maxRetainedBytes = 1 << 20
+	// spareBytes is the room that reserve leaves for prefixes. If they need more, the buffer is copied.
+	spareBytes = 1 << 10
 )
 
 // A Label holds the frame metadata for a message. See fabric.Outgoing for the fields.
@@ -357,6 +359,7 @@ func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (s
 		i = b.findBody(to, m, l.Ticket)
 	}
 	if i < 0 {
+		b.reserve(EntriesSize(m))
 		start = len(b.bytes)
 		b.bytes = appendBody(b.bytes, m, asProto)
 		i = b.addFrame(slices.Clip(b.bytes[start:]), l)
@@ -368,6 +371,18 @@ func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (s
 	f.Prefix = append(f.Prefix, prefix)
 	b.refs[i] = append(b.refs[i], ref)
 	return len(prefix) + len(f.Body)
+}
+
+// reserve makes room for a body whose entries take size bytes, and for the prefixes that follow it.
+// Earlier frames keep the buffer that they were encoded into, so unlike append, it copies nothing.
+func (b *Batch) reserve(size int) {
+	size += spareBytes
+	if size <= cap(b.bytes)-len(b.bytes) {
+		return
+	}
+
+	doubled := min(2*cap(b.bytes), maxRetainedBytes)
+	b.bytes = make([]byte, 0, max(size, doubled))
 }
 
 // findBody returns the index of a recent frame that can also carry m to the member to, or -1.

@@ -789,3 +789,32 @@ func TestFastCheckForUnknownProtobufFieldsMatchesSlowCheck(t *testing.T) {
 		}
 	}
 }
+
+func TestBatchOfLargeAppendsAllocatesLittleMoreThanTheirSize(t *testing.T) {
+	const count = 8
+	const size = 1 << 20
+
+	var msgs []*raftpb.Message
+	for i := range count {
+		entry := &raftpb.Entry{Index: new(uint64(i + 1)), Data: bytes.Repeat([]byte{byte(i)}, size)}
+		msgs = append(msgs, &raftpb.Message{Type: raftpb.MsgApp.Enum(), Entries: []*raftpb.Entry{entry}})
+	}
+
+	var batch Batch
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for i, m := range msgs {
+		batch.Add(2, m, &Label{}, i)
+	}
+	runtime.ReadMemStats(&after)
+
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > (count+1)*size {
+		t.Errorf("encoding %d bytes allocated %d bytes", count*size, allocated)
+	}
+	for i, m := range msgs {
+		frame := batch.Out[i]
+		if !bytes.Equal(frame.Prefix[0], AppendPrefix(nil, m)) || !bytes.Equal(frame.Body, AppendBody(nil, m)) {
+			t.Errorf("frame %d differs from the encoding of its message", i)
+		}
+	}
+}
