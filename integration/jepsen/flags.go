@@ -83,11 +83,16 @@ func checkReserved(source, name, value string) error {
 		return fmt.Errorf("%s=%s cannot be passed, because the checkers read the logs: use info or debug", source, value)
 	}
 
+	remedy := "remove it"
+	if strings.HasPrefix(source, cluster.EnvPrefix) {
+		remedy = fmt.Sprintf(`run "unset %s"`, source)
+	}
+
 	for _, r := range reservedFlags {
 		for pattern := range strings.FieldsSeq(r.patterns) {
 			// The patterns are valid.
 			if matches, _ := path.Match(pattern, name); matches {
-				return fmt.Errorf("%s cannot be passed to the members, because %s: remove it", source, r.reason)
+				return fmt.Errorf("%s cannot be passed to the members, because %s: %s", source, r.reason, remedy)
 			}
 		}
 	}

@@ -79,3 +79,15 @@ func TestStoredTestWithUnknownSettingIsRefused(t *testing.T) {
 	_, err := ReadTest(dir)
 	wantError(t, err, `unknown field "ordered"`)
 }
+
+func TestErrorForUnrelatedVariableSaysToUnsetIt(t *testing.T) {
+	flags, err := ParseFlags(nil, []string{"ETCD_DOWNLOAD_URL=x"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	reason := complaint("m1 has exited:\nflag provided but not defined: -download-url\nUsage:\n")
+	wantError(t, flags.startError("etcd", reason), `"unset ETCD_DOWNLOAD_URL"`)
+
+	_, err = ParseFlags(nil, []string{"ETCD_VERSION=3.7.5"})
+	wantError(t, err, `"unset ETCD_VERSION"`)
+}

@@ -19,11 +19,22 @@ func (f Flags) Try(ctx context.Context, binary string) error {
 
 	c, err := cluster.New(ctx, cluster.Config{Binary: binary, Size: 1, Args: f.Args(), PeerTLS: f.NeedPeerTLS()})
 	if err != nil {
-		return fmt.Errorf("%s does not start with %v:\n%s\ncorrect the flags or the ETCD_* variables: see %[1]s --help",
-			binary, f, complaint(err.Error()))
+		return f.startError(binary, complaint(err.Error()))
 	}
 	c.Close()
 	return nil
+}
+
+// startError adds a remedy to the reason why a server does not start with the flags.
+func (f Flags) startError(binary, reason string) error {
+	remedy := "correct the flags or the ETCD_* variables"
+
+	// A variable that is not meant for etcd, such as ETCD_VER, cannot be told from a misspelled one.
+	if name, unknown := strings.CutPrefix(reason, "flag provided but not defined: -"); unknown {
+		variable := cluster.EnvPrefix + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+		remedy = fmt.Sprintf(`correct --%s, or run "unset %s" if it comes from that variable`, name, variable)
+	}
+	return fmt.Errorf("%s does not start with %v:\n%s\n%s: see %[1]s --help", binary, f, reason, remedy)
 }
 
 // complaint shortens an error of cluster.New, which ends with the member's output, to the reason.
