@@ -70,7 +70,7 @@ func (o *jepsenOptions) planScenario(out io.Writer, flags jepsen.Flags) ([][]*je
 	if err != nil {
 		return nil, fmt.Errorf("--where: %w", err)
 	}
-	if err := checkSweptFlags(spec, flags); err != nil {
+	if err := errors.Join(checkSweptFlags(spec, flags), checkSweptWorkload(spec)); err != nil {
 		return nil, err
 	}
 
@@ -142,6 +142,18 @@ func checkSweptFlags(spec *storm.Spec, flags jepsen.Flags) error {
 			if slices.ContainsFunc(cfg.Args, func(arg string) bool { return strings.HasPrefix(arg, "--"+name+"=") }) {
 				return fmt.Errorf("--%s is determined by the scenario: set it in the file's matrix", name)
 			}
+		}
+	}
+	return nil
+}
+
+// checkSweptWorkload refuses cells that differ in their workload, because their tests would be named after
+// a load that they have not run.
+func checkSweptWorkload(spec *storm.Spec) error {
+	for _, cell := range spec.Cells {
+		if first := &spec.Cells[0]; cell.Rate != first.Rate || cell.Size != first.Size {
+			return errors.New("the scenario sweeps its workload, which this command does not run: " +
+				"give the workload's variables one value each, and use --rate")
 		}
 	}
 	return nil

@@ -41,3 +41,21 @@ workload: {rate: 10}
 		t.Error("a flag overrode a dimension of the matrix")
 	}
 }
+
+func TestJepsenRefusesScenarioThatSweepsItsWorkload(t *testing.T) {
+	o := jepsenOptions{where: "x=1000", count: 1, concurrency: "2n"}
+	o.scenario = filepath.Join(t.TempDir(), "s.yaml")
+	o.test.Config = workload.Config{Workloads: workload.Names(), Rate: 1, OpsPerKey: 1}
+
+	for _, key := range []string{"rate", "size"} {
+		text := "name: sweep\nmatrix: {x: [100, 1000]}\nworkload: {" + key + ": $x}\n"
+		if err := os.WriteFile(o.scenario, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		_, err := o.planScenario(t.Output(), nil)
+		if err == nil || !strings.Contains(err.Error(), "sweeps its workload") {
+			t.Errorf("planScenario() = %v, want it to refuse the sweep of %s", err, key)
+		}
+	}
+}
