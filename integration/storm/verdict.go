@@ -19,6 +19,9 @@ type Verdict struct {
 	Unchecked int
 	// Unfinished is the number of violations that are due only to outages that outlasted their trials.
 	Unfinished int
+	// Truncated is the number of cells in which a comparison with the baseline holds, but might not if such
+	// outages had been measured to their ends. They are no violations, because both trials are equally long.
+	Truncated int
 	// Unmeasured is set if no selected cell has run on this side, or if the side lacks the metric.
 	Unmeasured bool
 
@@ -58,12 +61,17 @@ func (sum *Summary) judge(side Side, e *Expectation) Verdict {
 		}
 
 		v.Cells++
-		if !e.holds(got, want) {
+		unfinished := e.reliesOnUnfinishedOutage(sum.results[side][i], want)
+		switch {
+		case !e.holds(got, want):
 			v.Violated++
-		} else if e.reliesOnUnfinishedOutage(sum.results[side][i]) {
+		case unfinished && e.Factor != 0:
+			v.Truncated++
+		case unfinished:
 			v.Violated++
 			v.Unfinished++
 		}
+
 		if v.Cells == 1 || e.margin(got, want) < e.margin(v.Got, v.Want) {
 			v.Worst = c.describe(sum.swept)
 			v.Got = got
@@ -80,11 +88,11 @@ func (sum *Summary) judge(side Side, e *Expectation) Verdict {
 	return v
 }
 
-// reliesOnUnfinishedOutage reports whether a fixed limit on outages would be violated if those that
-// outlasted their trials went on forever. A comparison with the baseline covers only the trial on both sides.
-func (e *Expectation) reliesOnUnfinishedOutage(results []Result) bool {
+// reliesOnUnfinishedOutage reports whether a limit on outages would be violated if those that
+// outlasted their trials went on forever.
+func (e *Expectation) reliesOnUnfinishedOutage(results []Result, limit float64) bool {
 	isOutage := e.Metric == "unavailable" || e.Metric == "downtime"
-	if !isOutage || e.Factor != 0 {
+	if !isOutage {
 		return false
 	}
 
@@ -97,7 +105,7 @@ func (e *Expectation) reliesOnUnfinishedOutage(results []Result) bool {
 			values = append(values, v)
 		}
 	}
-	return !e.holds(values.Stat(e.Stat), e.Value)
+	return !e.holds(values.Stat(e.Stat), limit)
 }
 
 // worstTrial returns the number of the trial whose own value fares worst in the comparison, or -1.
@@ -156,6 +164,9 @@ func (v *Verdict) Detail() string {
 	}
 	if v.Unfinished > 0 {
 		text += fmt.Sprintf(". In %s, outages had not ended: raise the duration", count(v.Unfinished, "cell"))
+	}
+	if v.Truncated > 0 {
+		text += fmt.Sprintf(". In %s, it relies on outages that had not ended", count(v.Truncated, "cell"))
 	}
 	if v.Example >= 0 {
 		text += fmt.Sprintf(". See trial %d", v.Example)
