@@ -80,7 +80,8 @@ func ParseFlags(args, variables []string) (Flags, error) {
 func checkReserved(source, name, value string) error {
 	hidesMessages := name == "log-level" && value != "debug" && value != "info"
 	if hidesMessages {
-		return fmt.Errorf("%s=%s cannot be passed, because the checkers read the logs: use info or debug", source, value)
+		return fmt.Errorf("%s=%s cannot be passed, because the checkers read the logs: use info or debug",
+			source, value)
 	}
 
 	remedy := "remove it"

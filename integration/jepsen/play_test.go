@@ -82,7 +82,8 @@ func TestCellsHaveTheirOwnDirectoriesAndRows(t *testing.T) {
 	}
 
 	var table strings.Builder
-	WriteTable(&table, Compare([]Entry{{Test: one, Results: new(Results)}, {Test: other, Results: &Results{Missed: 2}}}))
+	entries := []Entry{{Test: one, Results: new(Results)}, {Test: other, Results: &Results{Missed: 2}}}
+	WriteTable(&table, Compare(entries))
 	wantText(t, table.String(), "link=m1->m2 | 0 | 0 / 0 / 0 | 0 |", "link=m1<>m2 | 0 | 0 / 0 / 0 | 2 |")
 }
 

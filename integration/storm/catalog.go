@@ -21,13 +21,56 @@ type Transport struct {
 // Transports returns all transports.
 func Transports() []Transport {
 	return []Transport{
-		{Name: "stock", About: "raft's own elections, with every message sent over a reliable connection", Stock: true, Retransmit: true},
-		{Name: "stock-lan", About: "stock with a tenth of the heartbeat interval and election timeout, as etcd's tuning guide suggests for a local network", Stock: true, Retransmit: true, LAN: true},
-		{Name: "dv", About: "acknowledged frames, acks in rows, retries of writes, the election arbiter and relays", Arbiter: true, RowAcks: true, Retransmit: true, Relays: true},
-		{Name: "dv-no-arbiter", About: "dv with raft's own elections", RowAcks: true, Retransmit: true, Relays: true},
-		{Name: "dv-no-retransmission", About: "dv without retransmission of lost packets", Arbiter: true, RowAcks: true, Relays: true},
-		{Name: "dv-no-relays", About: "dv without relays, so members communicate over direct links only", Arbiter: true, RowAcks: true, Retransmit: true},
-		{Name: "dv-no-row-acks", About: "dv with acks sent as ordinary raft messages", Arbiter: true, Retransmit: true, Relays: true},
+		{
+			Name:       "stock",
+			About:      "raft's own elections, with every message sent over a reliable connection",
+			Stock:      true,
+			Retransmit: true,
+		},
+		{
+			Name: "stock-lan",
+			About: "stock with a tenth of the heartbeat interval and election timeout, " +
+				"as etcd's tuning guide suggests for a local network",
+			Stock:      true,
+			Retransmit: true,
+			LAN:        true,
+		},
+		{
+			Name:       "dv",
+			About:      "acknowledged frames, acks in rows, retries of writes, the election arbiter and relays",
+			Arbiter:    true,
+			RowAcks:    true,
+			Retransmit: true,
+			Relays:     true,
+		},
+		{
+			Name:       "dv-no-arbiter",
+			About:      "dv with raft's own elections",
+			RowAcks:    true,
+			Retransmit: true,
+			Relays:     true,
+		},
+		{
+			Name:    "dv-no-retransmission",
+			About:   "dv without retransmission of lost packets",
+			Arbiter: true,
+			RowAcks: true,
+			Relays:  true,
+		},
+		{
+			Name:       "dv-no-relays",
+			About:      "dv without relays, so members communicate over direct links only",
+			Arbiter:    true,
+			RowAcks:    true,
+			Retransmit: true,
+		},
+		{
+			Name:       "dv-no-row-acks",
+			About:      "dv with acks sent as ordinary raft messages",
+			Arbiter:    true,
+			Retransmit: true,
+			Relays:     true,
+		},
 	}
 }
 

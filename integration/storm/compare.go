@@ -113,7 +113,9 @@ func Compare(dirA, dirB string, side Side, filter string) (*Comparison, error) {
 	}
 	c.OnlyA = uint64(len(first))
 	if c.Pairs == 0 {
-		return nil, fmt.Errorf("%s and %s have no results in common: results are comparable only if they have the same seed, workload and parameters (the transport may differ if each run uses only one)", dirA, dirB)
+		return nil, fmt.Errorf("%s and %s have no results in common: "+
+			"results are comparable only if they have the same seed, workload and parameters "+
+			"(the transport may differ if each run uses only one)", dirA, dirB)
 	}
 	for m := range metrics {
 		if p := &pairs[m]; len(p.difference) > 0 {
@@ -161,7 +163,8 @@ func (s *Spec) only(dimension string) string {
 func (c *Comparison) Write(w io.Writer) error {
 	fmt.Fprintf(w, "A: %s\nB: %s\n%d pairs of trials with the same cell and seed; %d trials of A and %d of B are unpaired\n\n", c.A, c.B, c.Pairs, c.OnlyA, c.OnlyB)
 	if len(c.Pooled) > 0 {
-		fmt.Fprintf(w, "The table combines all values of %s. Select one with --where.\n\n", strings.Join(c.Pooled, ", "))
+		fmt.Fprintf(w, "The table combines all values of %s. Select one with --where.\n\n",
+			strings.Join(c.Pooled, ", "))
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprint(t, "metric\tpairs\tA, median\tB, median\tB-A, median (95%)\tB/A, median (95%)\tB more\tB less\t\n")

@@ -198,7 +198,8 @@ func (d *drawing) distributions() []byte {
 	for _, s := range d.series {
 		l := d.legend(s)
 		cell := d.cells[place{by: s.value, over: s.value}]
-		curves = append(curves, measure.Curve{Name: l.Name, Colour: l.Colour, Values: d.sum.values(s.side, cell, metric)})
+		values := d.sum.values(s.side, cell, metric)
+		curves = append(curves, measure.Curve{Name: l.Name, Colour: l.Colour, Values: values})
 	}
 
 	title := fmt.Sprintf("%s: %s by %s", d.title(), metric, d.By)
@@ -207,8 +208,9 @@ func (d *drawing) distributions() []byte {
 
 func (d *drawing) grid() []byte {
 	g := measure.Grid{
-		Title:  d.title(),
-		Note:   "Each point is one cell, and the horizontal axis is not to scale. Vertical bars are the 95% intervals of medians.",
+		Title: d.title(),
+		Note: "Each point is one cell, and the horizontal axis is not to scale. " +
+			"Vertical bars are the 95% intervals of medians.",
 		XLabel: d.Over,
 	}
 	g.Ticks, g.Connected = sortIfNumeric(d.sum.Spec.values(d.Over, d.Where))

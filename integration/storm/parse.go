@@ -200,7 +200,8 @@ func (p *parser) schemaError(root *yaml.Node, e *jsonschema.ValidationError) {
 			return
 		}
 		if k.Got == "array" && len(k.Want) > 1 {
-			p.problem(n, where, "a list is not allowed here: list the values in the matrix, like x: [...], and write $x")
+			p.problem(n, where, "a list is not allowed here: "+
+				"list the values in the matrix, like x: [...], and write $x")
 			return
 		}
 		p.problem(n, where, "the value is %s, but must be %s", article(k.Got), strings.Join(articles(k.Want), " or "))
@@ -252,7 +253,8 @@ func (p *parser) dimensionError(n *yaml.Node, where string, d *dimension) {
 		_, err := d.parse(v.Value)
 		switch {
 		case err != nil && d.name == "fault" && slices.Contains(timeline.Faults(), timeline.Fault(v.Value)):
-			p.problem(v, at, "%s is not a preset: use it in the timeline, and give a variable for it another name", quoted(v))
+			p.problem(v, at, "%s is not a preset: "+
+				"use it in the timeline, and give a variable for it another name", quoted(v))
 		case v.Kind != yaml.ScalarNode, err != nil, !d.hasType(v):
 			p.problem(v, at, "%s: use %s", quoted(v), d.allowed())
 		case seen[v.Value]:

@@ -101,7 +101,8 @@ func TestParseReadsAllFields(t *testing.T) {
 	}
 
 	first, last := s.Expect[0], s.Expect[2]
-	if first.Metric != "rounds" || first.Stat != "max" || first.Op != "<=" || first.Value != 3 || first.Factor != 0 || first.Where["loss"] != "0.01" || first.Where["transport"] != "dv" {
+	if first.Metric != "rounds" || first.Stat != "max" || first.Op != "<=" || first.Value != 3 ||
+		first.Factor != 0 || first.Where["loss"] != "0.01" || first.Where["transport"] != "dv" {
 		t.Errorf("%+v", first)
 	}
 	if s.Expect[1].Value != 1500 || last.Factor != 0.9 || last.Value != 1 {

@@ -43,7 +43,8 @@ func (s *Spec) Processes(c *Cell) (clusterbench.TrialConfig, error) {
 	var errs []error
 	require := func(supported bool, dimension, reason string) {
 		if !supported {
-			errs = append(errs, fmt.Errorf("real processes cannot run %s=%s: %s", dimension, c.Value(dimension), reason))
+			errs = append(errs, fmt.Errorf("real processes cannot run %s=%s: %s",
+				dimension, c.Value(dimension), reason))
 		}
 	}
 	hasFlags := transport.Stock || (transport.RowAcks && transport.Retransmit)

@@ -53,7 +53,8 @@ func (s *Spec) create(dir string, h Shard, from measure.Origin, cpu string) erro
 		case err != nil:
 			return err
 		case string(text) != string(s.Text):
-			return fmt.Errorf("%s holds results of another specification: remove it, or use a different directory with --dir", dir)
+			return fmt.Errorf("%s holds results of another specification: "+
+				"remove it, or use a different directory with --dir", dir)
 		case before.Shard != h:
 			return fmt.Errorf("%s already holds the results of shard %d/%d: use a different directory", dir, before.Shard.I, before.Shard.N)
 		case before.Version != meta.Version:

@@ -31,17 +31,59 @@ func schema() object {
 		return object{"type": "integer", "minimum": from, "maximum": to, "description": about}
 	}
 	properties := object{
-		"name":     object{"type": "string", "pattern": `^[a-z0-9][a-z0-9-]{0,63}$`, "description": "Name used in file names and titles: lowercase letters, digits and hyphens."},
-		"claim":    object{"type": "string", "minLength": 1, "description": "The claim that the experiment tests, in a sentence or two."},
-		"matrix":   object{"type": "object", "properties": matrix, "additionalProperties": variable, "description": "One value or a list of values for each dimension and variable. Every combination is a cell."},
+		"name": object{
+			"type":        "string",
+			"pattern":     `^[a-z0-9][a-z0-9-]{0,63}$`,
+			"description": "Name used in file names and titles: lowercase letters, digits and hyphens.",
+		},
+		"claim": object{
+			"type":        "string",
+			"minLength":   1,
+			"description": "The claim that the experiment tests, in a sentence or two.",
+		},
+		"matrix": object{
+			"type":                 "object",
+			"properties":           matrix,
+			"additionalProperties": variable,
+			"description": "One value or a list of values for each dimension and variable. " +
+				"Every combination is a cell.",
+		},
 		"timeline": timelineSchema(),
-		"exclude":  object{"type": "array", "items": object{"type": "object", "properties": exclude, "additionalProperties": variable, "minProperties": 1}, "description": "Combinations to omit. A cell is omitted if it matches all values of an entry."},
+		"exclude": object{
+			"type": "array",
+			"items": object{
+				"type":                 "object",
+				"properties":           exclude,
+				"additionalProperties": variable,
+				"minProperties":        1,
+			},
+			"description": "Combinations to omit. A cell is omitted if it matches all values of an entry.",
+		},
 		"seeds":    object{"type": "object", "properties": object{"first": whole("The first seed. Default 1.", 0, 1<<53), "count": whole("Number of trials per cell. Default 100.", 1, maxSeeds)}, "additionalProperties": false, "description": "The seeds of each cell."},
 		"warm_up":  timeSchema("The time before the timeline starts. Default 2s."),
 		"duration": timeSchema("The length of the timeline. Default 5s."),
-		"workload": object{"type": "object", "properties": object{"rate": scalar("Writes per second. Default 100."), "size": scalar("Size of each write in bytes. Default 64.")}, "additionalProperties": false, "description": "The client workload."},
-		"baseline": object{"type": "string", "enum": TransportNames(), "description": "The transport that others are compared with. Default stock."},
-		"expect":   object{"type": "array", "maxItems": maxExpect, "items": object{"type": "string"}, "description": "Conditions on the results of each cell, which determine the exit status: METRIC.STATISTIC <= VALUE, optionally followed by \"* baseline\" and \"where DIMENSION = VALUE and ...\"."},
+		"workload": object{
+			"type": "object",
+			"properties": object{
+				"rate": scalar("Writes per second. Default 100."),
+				"size": scalar("Size of each write in bytes. Default 64."),
+			},
+			"additionalProperties": false,
+			"description":          "The client workload.",
+		},
+		"baseline": object{
+			"type":        "string",
+			"enum":        TransportNames(),
+			"description": "The transport that others are compared with. Default stock.",
+		},
+		"expect": object{
+			"type":     "array",
+			"maxItems": maxExpect,
+			"items":    object{"type": "string"},
+			"description": "Conditions on the results of each cell, which determine the exit status: " +
+				"METRIC.STATISTIC <= VALUE, optionally followed by " +
+				"\"* baseline\" and \"where DIMENSION = VALUE and ...\".",
+		},
 	}
 	return object{
 		"$schema": "https://json-schema.org/draft/2020-12/schema",

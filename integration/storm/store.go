@@ -46,7 +46,8 @@ func (h Shard) next(i uint64) uint64 {
 // truncated.
 func openStore(s *Spec, h Shard, path string) (_ *store, err error) {
 	st := &store{spec: s, shard: h, path: path, lines: map[uint64]string{}}
-	st.journal, err = journal.OpenLines(st.path, []byte(line(s.header())), s.checkHeader, s.visitor(func(r *Result) error {
+	header := []byte(line(s.header()))
+	st.journal, err = journal.OpenLines(st.path, header, s.checkHeader, s.visitor(func(r *Result) error {
 		if h.next(r.Trial) != r.Trial || st.done(r.Trial) {
 			return fmt.Errorf("%w: the result of simulation %d belongs to another shard or appears twice", errRow, r.Trial)
 		}

@@ -19,7 +19,10 @@ func storeSpec(t *testing.T) *Spec {
 // openStore must not modify a results file that it rejects.
 func TestRejectedResultsFileIsUnchanged(t *testing.T) {
 	s := storeSpec(t)
-	for name, text := range map[string]string{"other columns": "trial,seed\n", "other results": line(s.header()) + "1,2,3\n"} {
+	for name, text := range map[string]string{
+		"other columns": "trial,seed\n",
+		"other results": line(s.header()) + "1,2,3\n",
+	} {
 		dir := t.TempDir()
 		file := filepath.Join(dir, resultsFile)
 		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {

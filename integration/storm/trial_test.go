@@ -30,7 +30,11 @@ func TestMain(m *testing.M) {
 const elections = `
 name: elections
 claim: x
-matrix: {transport: [stock, stock-lan, dv, dv-no-arbiter, dv-no-retransmission, dv-no-relays, dv-no-row-acks], fault: crash-leader, loss: [0, 0.01], skew: [0, 20]}
+matrix:
+  transport: [stock, stock-lan, dv, dv-no-arbiter, dv-no-retransmission, dv-no-relays, dv-no-row-acks]
+  fault: crash-leader
+  loss: [0, 0.01]
+  skew: [0, 20]
 seeds: {count: 2}
 warm_up: 300ms
 duration: 2s

@@ -31,7 +31,8 @@ workload: {rate: 10}
 	}
 
 	got := out.String() + groups[1][0].Command()
-	for _, want := range []string{"key workload", "'transport=dv and delivery=direct'", "--concurrency 10", "--seed 8"} {
+	wants := []string{"key workload", "'transport=dv and delivery=direct'", "--concurrency 10", "--seed 8"}
+	for _, want := range wants {
 		if !strings.Contains(got, want) {
 			t.Errorf("want %q in:\n%s", want, got)
 		}

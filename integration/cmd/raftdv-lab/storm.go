@@ -87,7 +87,8 @@ Exit codes:
 	f.StringVar(&o.shard, "shard", "", "run only shard i of n, written i/n; auto/n takes i from a Kubernetes indexed job or a Slurm array")
 	f.BoolVar(&o.explain, "explain", false, "describe the scenario without running it")
 	f.BoolVar(&o.dry, "dry-run", false, "print the number of trials and estimate their running time from a sample")
-	f.BoolVar(&o.real, "real", false, "run real etcd-dv and stock etcd processes; rtt, loss and faults of links need root")
+	f.BoolVar(&o.real, "real", false,
+		"run real etcd-dv and stock etcd processes; rtt, loss and faults of links need root")
 	f.StringVar(&o.where, "where", "", whereUsage)
 	f.Uint64Var(&o.seeds, "seeds", 0,
 		fmt.Sprintf("run only this many of each cell's seeds (default: all, or %d with --real)", defaultRealSeeds))

@@ -75,8 +75,9 @@ func TestStormCommandExitCodeReflectsExperimentOutcome(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(whole, "results.csv"), []byte(strings.Join(lines[:5], "")), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if e := clitest.RunMain(t, dir, "storm", "report", whole); e.Code != 3 || !strings.Contains(e.Stderr, "not all of its 8 simulations") {
-		t.Errorf("report of a partial run = %+v, want exit code 3", e)
+	partial := clitest.RunMain(t, dir, "storm", "report", whole)
+	if partial.Code != 3 || !strings.Contains(partial.Stderr, "not all of its 8 simulations") {
+		t.Errorf("report of a partial run = %+v, want exit code 3", partial)
 	}
 	// An interrupted run is also incomplete.
 	spec := stormSpec(t, dir, 5000, satisfiedExpectation)
@@ -265,11 +266,13 @@ func TestStormSubcommandsInspectStoredExperimentResults(t *testing.T) {
 		{[]string{"storm", "--schema"}, 0, []string{`"$schema"`, "crash-leader"}},
 		{[]string{"storm", spec, "--explain"}, 0, []string{"cells", "12", "at 0s: crash leader", satisfiedExpectation}},
 		{[]string{"storm", spec, "--dry-run"}, 0, []string{"4 cells, 12 trials"}},
-		{[]string{"storm", spec, "--dry-run", "--real", "--where=transport=dv", "--seeds=2"}, 0, []string{"2 cells, 4 trials"}},
+		{[]string{"storm", spec, "--dry-run", "--real", "--where=transport=dv", "--seeds=2"}, 0,
+			[]string{"2 cells, 4 trials"}},
 		{[]string{"storm", spec, "--where=members=5"}, 2, []string{"no cell has members = 5"}},
 		{[]string{"storm", spec, "--seeds=4"}, 2, []string{"exceeds the scenario's 3"}},
 		{[]string{"storm", "replay", run, "7"}, 0, []string{"matches the stored result", "messages_per_op"}},
-		{[]string{"storm", "replay", run, "7", "--trace"}, 0, []string{"matches the stored result", "s  the timeline starts\n", " leads term "}},
+		{[]string{"storm", "replay", run, "7", "--trace"}, 0,
+			[]string{"matches the stored result", "s  the timeline starts\n", " leads term "}},
 		{[]string{"storm", "replay", run, "12"}, 1, []string{"has simulations 0 to 11"}},
 		{[]string{"storm", "report", run}, 0, []string{"report.html"}},
 		{[]string{"storm", "plot", run, "--metric=unavailable", "--by=transport", "--over=fault"}, 0, []string{"<svg", "crash-leader"}},

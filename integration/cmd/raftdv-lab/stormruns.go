@@ -141,7 +141,8 @@ func newStormPlotCmd() *cobra.Command {
 		Long: `Plot draws statistics of each cell. One dimension is the horizontal axis, another selects
 the series, and each combination of the others has its own panel. Use it for plots other
 than those of the report.`,
-		Example: `  raftdv-lab storm plot runs/lossy-links --metric=rounds.max --over=loss --where=members=3 --out=rounds.svg
+		Example: `  raftdv-lab storm plot runs/lossy-links --metric=rounds.max ` +
+			`--over=loss --where=members=3 --out=rounds.svg
   raftdv-lab storm plot runs/pausing-leader --metric=downtime --distribution --where=transport=dv`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, _, err := storm.Load(args[0])

@@ -117,7 +117,8 @@ func (g *Grid) drawPanel(b *strings.Builder, p *Panel) {
 	y := g.scale(p.Y)
 	for _, t := range y.ticks {
 		fmt.Fprintf(b, `<path class="grid" d="M%d %.1fH%d"/>`, panelLeft, y.at(t), right)
-		fmt.Fprintf(b, `<text class="faint" x="%d" y="%.1f" text-anchor="end">%s</text>`, panelLeft-6, y.at(t)+4, Format(t))
+		fmt.Fprintf(b, `<text class="faint" x="%d" y="%.1f" text-anchor="end">%s</text>`,
+			panelLeft-6, y.at(t)+4, Format(t))
 	}
 	fmt.Fprintf(b, `<text transform="translate(13 %d) rotate(-90)" text-anchor="middle">%s</text>`,
 		panelHeight/2, html.EscapeString(p.Y.Label))
