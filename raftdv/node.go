@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/library"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/internal/transport/raftlog"
@@ -85,6 +86,9 @@ func (e *RollbackError) Error() string { return (*transport.RollbackError)(e).Er
 // must be given the same peers in the same order, and each needs a URL in cfg.Network.Peers. A member
 // that joins an existing cluster must use [RestartNode] instead, or its log conflicts with the cluster's.
 //
+// A Node limits c.MaxInflightBytes to 6 MiB, or to c.MaxSizePerMsg if that is larger, because the
+// network queues no more for one peer.
+//
 // StartNode returns an error if a setting is invalid or unsupported, if cfg.Dir is in use or
 // belongs to another member, if the member has lost its log, or if it cannot listen.
 // cfg.Network.Listener is closed then.
@@ -143,6 +147,7 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	// A leader that is no longer a voter would answer reads alone if one voter remains.
 	c.StepDownOnRemoval = true
 	c.MaxSizePerMsg = min(c.MaxSizePerMsg, MaxProposal)
+	engine.LimitInflight(&c)
 	c.Logger = raftlog.NewLimiter(n.logger).Wrap(c.Logger)
 	c.Storage = library.Placeholders{Storage: n.storage}
 	n.raft, err = startRaft(&c, newRaft)

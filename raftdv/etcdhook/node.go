@@ -4,6 +4,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/etcd/guard"
 	"github.com/raftdv/dv/internal/etcd/raftnode"
 )
@@ -16,8 +17,13 @@ type Node struct {
 }
 
 // StartNode replaces raft.StartNode or, without peers, raft.RestartNode. Like them, it panics if cfg
-// is invalid. The server must pass the result to [Member.Connect].
+// is invalid. The server must pass the result to [Member.Connect]. Unless the transport is disabled,
+// StartNode limits cfg.MaxInflightBytes to what the transport can queue.
 func StartNode(cfg *raft.Config, peers []raft.Peer) *Node {
+	if Enabled() {
+		engine.LimitInflight(cfg)
+	}
+
 	n := new(Node)
 	switch {
 	case Current().Pipeline == SwitchOn:

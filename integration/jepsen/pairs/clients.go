@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// sessionTTL outlasts every event. A client renews after a third of it, plus up to half a second.
+	// sessionTTL outlasts every event, unless a member is slow to restart. A client renews after a third
+	// of it, plus up to half a second.
 	sessionTTL        = 5 * time.Second
 	sessionsPerClient = 5
 

@@ -70,7 +70,7 @@ func (m measure) margin() string {
 // A Round is one run of each system in the same cell.
 type Round struct{ DV, Stock *Result }
 
-// heldChange quotes the only exception in docs/operators/features.md that a cell can meet.
+// heldChange quotes the only exception in docs/operators/features.md that a verdict allows for.
 const heldChange = "Any member change waits, and may time out, while the leader cannot apply the previous one."
 
 // excepted reports whether heldChange explains why the measure m was exceeded.

@@ -5,6 +5,8 @@ package scenario
 import (
 	"context"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,7 +15,7 @@ import (
 
 const (
 	// A follower misses backlogEntries values of backlogValueBytes. These are too few entries for etcd to
-	// send a snapshot, so raft passes all 300 MB to the transport at once when the follower returns.
+	// send a snapshot, so the follower receives all 300 MB as appends.
 	backlogEntries    = 1000
 	backlogValueBytes = 300_000
 
@@ -23,6 +25,12 @@ const (
 	catchUpPutInterval = 10 * time.Millisecond
 	// catchUpMargin is how much longer than with stock etcd the slowest of these puts may take.
 	catchUpMargin = 500 * time.Millisecond
+	// catchUpRatio is how many times as long as with stock etcd the follower may take.
+	catchUpRatio = 3
+
+	// A burst consists of burstPuts concurrent puts of burstValueBytes each.
+	burstPuts       = 120
+	burstValueBytes = 1 << 20
 )
 
 // A catchUp describes what a client of the leader saw while a follower caught up.
@@ -34,10 +42,7 @@ type catchUp struct {
 
 // This test needs an idle machine.
 func TestReturningFollowerWithLargeBacklogDoesNotStallLeader(t *testing.T) {
-	var stock catchUp
-	t.Run("stock", func(t *testing.T) {
-		stock = measureCatchUp(t, cluster.Config{Binary: build(t, cluster.Etcd)})
-	})
+	stock := measureCatchUp(t, cluster.Config{Binary: build(t, cluster.Etcd)})
 
 	dv := build(t, cluster.EtcdDV)
 	for name, cfg := range map[string]cluster.Config{
@@ -49,6 +54,9 @@ func TestReturningFollowerWithLargeBacklogDoesNotStallLeader(t *testing.T) {
 			got := measureCatchUp(t, cfg)
 			if got.slowestPut > stock.slowestPut+catchUpMargin {
 				t.Errorf("the slowest put took %v, against %v with stock etcd", got.slowestPut, stock.slowestPut)
+			}
+			if got.took > catchUpRatio*stock.took {
+				t.Errorf("the follower caught up in %v, against %v with stock etcd", got.took, stock.took)
 			}
 			if got.newTerms > stock.newTerms {
 				t.Errorf("%d terms began, against %d with stock etcd", got.newTerms, stock.newTerms)
@@ -62,7 +70,7 @@ func TestReturningFollowerWithLargeBacklogDoesNotStallLeader(t *testing.T) {
 func measureCatchUp(t *testing.T, cfg cluster.Config) catchUp {
 	c, err := cluster.New(t.Context(), cfg)
 	must(t, err)
-	t.Cleanup(c.Close)
+	defer c.Close()
 
 	leader := c.Members()[0]
 	follower := c.Members()[1]
@@ -106,4 +114,50 @@ func measureCatchUp(t *testing.T, cfg cluster.Config) catchUp {
 
 	t.Logf("caught up in %v with %d new terms; the slowest put took %v", result.took, result.newTerms, result.slowestPut)
 	return result
+}
+
+// A burst is many times larger than the queue to a peer. This test needs an idle machine.
+func TestBurstOfLargePutsFailsNoMoreOftenThanWithStockEtcd(t *testing.T) {
+	for role, member := range map[string]int{"leader": 0, "follower": 1} {
+		t.Run(role, func(t *testing.T) {
+			stock := failedPutsOfBurst(t, cluster.Etcd, member)
+			dv := failedPutsOfBurst(t, cluster.EtcdDV, member)
+			if dv > stock {
+				t.Errorf("%d puts failed, against %d with stock etcd", dv, stock)
+			}
+		})
+	}
+}
+
+// failedPutsOfBurst starts a cluster that its first member leads, and sends a burst through the given member.
+func failedPutsOfBurst(t *testing.T, server cluster.Program, member int) int64 {
+	c, err := cluster.New(t.Context(), cluster.Config{Binary: build(t, server)})
+	must(t, err)
+	defer c.Close()
+
+	leader := c.Members()[0]
+	must(t, c.MoveLeader(t.Context(), leader))
+	client, err := c.Client(c.Members()[member])
+	must(t, err)
+	defer client.Close()
+
+	// The member must know the new leader, or stock etcd would drop proposals.
+	_, err = client.Get(t.Context(), "large")
+	must(t, err)
+
+	value := strings.Repeat("x", burstValueBytes)
+	started := time.Now()
+	var failed atomic.Int64
+	var puts sync.WaitGroup
+	for range burstPuts {
+		puts.Go(func() {
+			if _, err := client.Put(t.Context(), "large", value); err != nil {
+				failed.Add(1)
+			}
+		})
+	}
+	puts.Wait()
+
+	t.Logf("%s: %d of %d puts failed, and all took %v", server.Name, failed.Load(), burstPuts, time.Since(started))
+	return failed.Load()
 }

@@ -17,14 +17,6 @@ var appendTicket = wire.AppendTickets.Ticket(0)
 // report is enough to make raft probe, and the last loss of a burst is always reported.
 const reportEvery = 50 * time.Millisecond
 
-// maxBurstBytes bounds the appends that one call of Engine.Send passes to the ports for one peer. The
-// append that reaches the bound is the last one.
-//
-// When a lagging follower returns, raft sends all entries that it lacks at once, which in etcd can be
-// 512 MB. Frames are signed and encoded on raft's goroutine, so the leader would stall for seconds, only
-// to have nearly all of them refused: the queues of the fabrics hold no more than this bound.
-const maxBurstBytes = 8 << 20
-
 // flow follows the raft messages that are sent as frames. It leaves out entries that are already in
 // flight, and reports lost messages to raft, which retransmits them.
 type flow struct {
@@ -34,7 +26,6 @@ type flow struct {
 
 type peerFlow struct {
 	appends    appends
-	burstBytes int           // size of the appends for the ports since beginBurst
 	unreported bool          // a loss has not been reported to raft yet
 	reportAt   time.Duration // earliest time for the next report
 }
@@ -44,26 +35,6 @@ func (w *flow) removePeer(id fabric.MemberID) { w.byPeer.remove(id) }
 // forget records that whatever is in flight to p may be lost.
 func (w *flow) forget(p *peer) { w.byPeer.of(p.id).appends.lost() }
 
-// beginBurst records that a call of Engine.Send begins.
-func (w *flow) beginBurst() {
-	for _, s := range w.byPeer.states {
-		s.burstBytes = 0
-	}
-}
-
-// admit reports whether m is within maxBurstBytes. If not, it treats m as if a full queue had refused
-// it. Messages without entries are always admitted, because the follower's rejection of an empty append
-// tells raft where to continue.
-func (w *flow) admit(p *peer, m *raftpb.Message) bool {
-	appendsEntries := m.GetType() == raftpb.MsgApp && len(m.Entries) > 0
-	if !appendsEntries || w.byPeer.of(p.id).burstBytes < maxBurstBytes {
-		return true
-	}
-
-	w.refused(p, &Frame{M: m}, true)
-	return false
-}
-
 // trim returns what must be sent of a message that ordered delivery takes, or nil. See appends.next.
 func (w *flow) trim(p *peer, m *raftpb.Message, inOrder bool) *raftpb.Message {
 	return w.byPeer.of(p.id).appends.next(m, inOrder)
@@ -72,8 +43,7 @@ func (w *flow) trim(p *peer, m *raftpb.Message, inOrder bool) *raftpb.Message {
 // frame fills in f, which must be zero, for the message m. needed is false if nothing needs to be
 // sent.
 func (w *flow) frame(f *Frame, p *peer, m *raftpb.Message) (needed bool) {
-	state := w.byPeer.of(p.id)
-	appends := &state.appends
+	appends := &w.byPeer.of(p.id).appends
 	size, isAppend := wire.MaxSize(m)
 
 	// Without a route the message may go over rafthttp, which does not say what is in flight.
@@ -97,9 +67,6 @@ func (w *flow) frame(f *Frame, p *peer, m *raftpb.Message) (needed bool) {
 	}
 
 	w.label(f)
-	if m.GetType() == raftpb.MsgApp {
-		state.burstBytes += size
-	}
 	if isAppend && size >= largeAppend {
 		f.Ticket = appendTicket
 		appends.sent()

@@ -1,8 +1,28 @@
 package engine
 
 import (
+	"cmp"
+
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 )
+
+// maxInflightBytes bounds the entries that a leader has sent to one follower, and that the follower has
+// not acknowledged yet. Raft exceeds the bound by up to one append, and the sum should fit into the
+// queue of a fabric, which holds about 8 MiB.
+const maxInflightBytes = 6 << 20
+
+// LimitInflight lowers c.MaxInflightBytes to what the queue of a fabric holds, but not below
+// c.MaxSizePerMsg, as raft requires. It is meant for the raft node whose messages an engine sends.
+//
+// Without a limit, raft sends a returning follower all entries that it lacks in one Ready, which in etcd
+// can be 512 MB. Frames are encoded on raft's goroutine, so the leader would stall for seconds, only to
+// have nearly all of them refused.
+func LimitInflight(c *raft.Config) {
+	limit := max(maxInflightBytes, c.MaxSizePerMsg)
+	requested := cmp.Or(c.MaxInflightBytes, limit) // To raft, 0 means no limit.
+	c.MaxInflightBytes = min(requested, limit)
+}
 
 // appends tracks the log entries that are in flight to one follower, so that they are not sent
 // twice over a slow link.

@@ -23,6 +23,7 @@ type slowLink struct {
 	queue       []waiting
 	queued      int
 	sent        int  // total bytes queued so far
+	refusals    int  // number of frames that did not fit into the queue
 	lost        bool // raft must be told that the follower is unreachable
 }
 
@@ -41,6 +42,7 @@ func (l *slowLink) send(m *raftpb.Message) {
 	}
 	size := wire.EntriesSize(f.M) + 60
 	if l.queued+size > l.most {
+		l.refusals++
 		if l.testEngine == nil {
 			l.lost = true
 		} else {
@@ -80,7 +82,7 @@ type slowGroup struct {
 	back          [][]*raftpb.Message // responses to the leader, indexed by remaining delay in milliseconds
 }
 
-func newSlowGroup(t *testing.T, link *slowLink, entries, size int) *slowGroup {
+func newSlowGroup(t *testing.T, link *slowLink, entries, size int, options ...func(*raft.Config)) *slowGroup {
 	g := &slowGroup{t: t, link: link, back: make([][]*raftpb.Message, 10)}
 	for i := range g.logs {
 		s := raft.NewMemoryStorage()
@@ -92,10 +94,14 @@ func newSlowGroup(t *testing.T, link *slowLink, entries, size int) *slowGroup {
 		g.logs[i] = s
 	}
 	node := func(id uint64, s *raft.MemoryStorage) *raft.RawNode {
-		n, err := raft.NewRawNode(&raft.Config{
+		c := &raft.Config{
 			ID: id, ElectionTick: 1 << 20, HeartbeatTick: 1, Storage: s, MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 512, Applied: 1,
 			Logger: &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
-		})
+		}
+		for _, option := range options {
+			option(c)
+		}
+		n, err := raft.NewRawNode(c)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -219,6 +225,44 @@ func TestFollowerCatchesUpAtLinkSpeed(t *testing.T) {
 			t.Errorf("unfiltered raft caught up in %d ms, so the test does not exercise the filter", took)
 		}
 	})
+}
+
+// A refused frame has been encoded in vain, and is sent again only after the next heartbeat.
+func TestLargeBacklogFitsIntoQueueOnlyWithLimitInflight(t *testing.T) {
+	const (
+		entry   = 300_000
+		entries = 200
+		limit   = 5000 // milliseconds
+	)
+	refusals := func(options ...func(*raft.Config)) int {
+		link := &slowLink{testEngine: newTestEngine(t, 1, nil, 3), rate: 125_000, most: 8 << 20}
+		if took := newSlowGroup(t, link, entries, entry, options...).catchUp(0, limit); took == limit {
+			t.Errorf("the follower has not caught up after %d ms", limit)
+		}
+		return link.refusals
+	}
+
+	if n := refusals(LimitInflight); n > 0 {
+		t.Errorf("the queue refused %d frames", n)
+	}
+	if refusals() == 0 {
+		t.Error("the queue refused no frame without the limit, so the test does not exercise it")
+	}
+}
+
+func TestLimitInflightKeepsLowerLimitsAndRoomForOneMessage(t *testing.T) {
+	for _, c := range []struct{ message, inflight, want uint64 }{
+		{message: 1 << 20, inflight: 0, want: maxInflightBytes},
+		{message: 1 << 20, inflight: 2 << 20, want: 2 << 20},
+		{message: 1 << 20, inflight: 1 << 30, want: maxInflightBytes},
+		{message: 16 << 20, inflight: 0, want: 16 << 20},
+	} {
+		cfg := raft.Config{MaxSizePerMsg: c.message, MaxInflightBytes: c.inflight}
+		LimitInflight(&cfg)
+		if cfg.MaxInflightBytes != c.want {
+			t.Errorf("%+v: MaxInflightBytes = %d", c, cfg.MaxInflightBytes)
+		}
+	}
 }
 
 func appendOf(term, from, to uint64) *raftpb.Message {

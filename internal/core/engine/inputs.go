@@ -300,7 +300,6 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 	e.positions.sent(msgs)
 	e.early.sent(msgs)
 
-	e.flow.beginBurst()
 	for _, m := range e.merge.Merge(msgs) {
 		to := addressee(m)
 		m = e.early.outgoing(m)
@@ -311,9 +310,6 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 		p := e.peers.get(to)
 		if p == nil {
 			dst = append(dst, Frame{To: to, By: UnknownPeer, M: m})
-			continue
-		}
-		if admitted := e.flow.admit(p, m); !admitted {
 			continue
 		}
 		for _, part := range e.signer.prepare(p, m) {

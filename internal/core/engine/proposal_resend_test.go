@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -270,5 +271,42 @@ func TestProposalSentBackByPeerIsResentAfterDelay(t *testing.T) {
 	e.pass(ms)
 	if again := e.again(); again.Proposal.Number == f.Proposal.Number || again.M.GetType() != raftpb.MsgProp {
 		t.Errorf("resent with header %+v, want a MsgProp with a new number", again.Proposal)
+	}
+}
+
+func TestEveryRefusedProposalOfLargeBurstIsResent(t *testing.T) {
+	const burst = 200
+	e := newTestEngine(t, 1, nil, 2)
+	m := proposal12(strings.Repeat("x", 1<<20))
+
+	for range burst {
+		e.Refused(e.now(), e.send(m), true)
+	}
+	e.pass(resendEvery)
+
+	if resent := len(e.resent()); resent != burst {
+		t.Errorf("resent %d proposals, want %d", resent, burst)
+	}
+}
+
+func TestPeerCannotMakeMemberKeepUnboundedReturnedProposals(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
+	m := proposal12(strings.Repeat("x", 1<<20))
+	want := maxReturnedBytes / wire.EntriesSize(m)
+
+	for range 2 * want {
+		e.Returned(e.now(), 2, m, never)
+	}
+	e.pass(resendEvery)
+
+	frames := e.resent()
+	if len(frames) != want {
+		t.Errorf("resent %d proposals, want %d", len(frames), want)
+	}
+	for _, f := range frames {
+		e.Settled(e.now(), 2, f.Ticket, false)
+	}
+	if kept := e.keptProposals(); kept != 0 {
+		t.Errorf("keptProposals() = %d after all were acknowledged, want 0", kept)
 	}
 }
