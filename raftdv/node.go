@@ -87,7 +87,7 @@ func (e *RollbackError) Error() string { return (*transport.RollbackError)(e).Er
 // that joins an existing cluster must use [RestartNode] instead, or its log conflicts with the cluster's.
 //
 // A Node limits c.MaxInflightBytes to 6 MiB, or to c.MaxSizePerMsg if that is larger, because the
-// network queues no more for one peer.
+// network queues 8 MiB for one peer. Followers catch up more slowly if c.MaxSizePerMsg exceeds 2 MiB.
 //
 // StartNode returns an error if a setting is invalid or unsupported, if cfg.Dir is in use or
 // belongs to another member, if the member has lost its log, or if it cannot listen.

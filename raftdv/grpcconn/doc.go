@@ -18,7 +18,8 @@
 // A server may set keepalive.ServerParameters.MaxConnectionAge. When it tells a client to go away, each
 // connection continues in a new call, without loss or delay. MaxConnectionAgeGrace must leave the time to
 // open a socket and start that call. A proxy that ends calls without such notice breaks the connections,
-// and the members then dial again.
+// and the members then dial again. A connection can also miss a notice that arrives just as its call
+// starts. It then breaks when the grace period ends, which can cause an election.
 //
 // A member closes its listener when it stops, so it can be restarted only with a new server.
 package grpcconn

@@ -4,6 +4,7 @@ package scenario
 
 import (
 	"context"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -28,8 +29,7 @@ const (
 	// catchUpRatio is how many times as long as with stock etcd the follower may take.
 	catchUpRatio = 3
 
-	// A burst consists of burstPuts concurrent puts of burstValueBytes each.
-	burstPuts       = 120
+	// burstValueBytes is the size of each of the concurrent puts of a burst.
 	burstValueBytes = 1 << 20
 )
 
@@ -118,10 +118,26 @@ func measureCatchUp(t *testing.T, cfg cluster.Config) catchUp {
 
 // A burst is many times larger than the queue to a peer. This test needs an idle machine.
 func TestBurstOfLargePutsFailsNoMoreOftenThanWithStockEtcd(t *testing.T) {
-	for role, member := range map[string]int{"leader": 0, "follower": 1} {
-		t.Run(role, func(t *testing.T) {
-			stock := failedPutsOfBurst(t, cluster.Etcd, member)
-			dv := failedPutsOfBurst(t, cluster.EtcdDV, member)
+	for _, c := range []struct {
+		name   string
+		size   int
+		member int
+		puts   int
+		flags  []string
+	}{
+		{name: "leader", size: 3, member: 0, puts: 120},
+		{name: "follower", size: 3, member: 1, puts: 120},
+		// Ordered delivery sends each follower's part of a burst to all members, which takes longer.
+		{name: "ordered", size: 5, member: 0, puts: 50, flags: []string{"--dv-delivery=ordered"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			cfg := cluster.Config{Binary: build(t, cluster.Etcd), Size: c.size}
+			stock := failedPutsOfBurst(t, cfg, c.member, c.puts)
+
+			cfg.Binary = build(t, cluster.EtcdDV)
+			cfg.Args = c.flags
+			dv := failedPutsOfBurst(t, cfg, c.member, c.puts)
+
 			if dv > stock {
 				t.Errorf("%d puts failed, against %d with stock etcd", dv, stock)
 			}
@@ -130,8 +146,8 @@ func TestBurstOfLargePutsFailsNoMoreOftenThanWithStockEtcd(t *testing.T) {
 }
 
 // failedPutsOfBurst starts a cluster that its first member leads, and sends a burst through the given member.
-func failedPutsOfBurst(t *testing.T, server cluster.Program, member int) int64 {
-	c, err := cluster.New(t.Context(), cluster.Config{Binary: build(t, server)})
+func failedPutsOfBurst(t *testing.T, cfg cluster.Config, member, count int) int64 {
+	c, err := cluster.New(t.Context(), cfg)
 	must(t, err)
 	defer c.Close()
 
@@ -149,7 +165,7 @@ func failedPutsOfBurst(t *testing.T, server cluster.Program, member int) int64 {
 	started := time.Now()
 	var failed atomic.Int64
 	var puts sync.WaitGroup
-	for range burstPuts {
+	for range count {
 		puts.Go(func() {
 			if _, err := client.Put(t.Context(), "large", value); err != nil {
 				failed.Add(1)
@@ -158,6 +174,7 @@ func failedPutsOfBurst(t *testing.T, server cluster.Program, member int) int64 {
 	}
 	puts.Wait()
 
-	t.Logf("%s: %d of %d puts failed, and all took %v", server.Name, failed.Load(), burstPuts, time.Since(started))
+	server := filepath.Base(cfg.Binary)
+	t.Logf("%s: %d of %d puts failed, and all took %v", server, failed.Load(), count, time.Since(started))
 	return failed.Load()
 }

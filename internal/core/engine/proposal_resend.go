@@ -29,7 +29,7 @@ type Proposals struct {
 	inFlight map[uint64]*proposal // by the ticket of each copy
 	queued   []*proposal          // proposals that wait to be resent
 	nextAt   time.Duration        // when the first of queued is due
-	bytes    int                  // total size of the tracked proposals that peers have returned
+	bytes    int                  // total size of the tracked proposals
 	// fullUntil is the time until which no proposals are resent, because a port has refused one.
 	fullUntil perPeer[time.Duration]
 
@@ -47,12 +47,12 @@ const (
 	resendEvery     = 20 * time.Millisecond
 	proposalsAtOnce = 256
 	// maxProposals limits the number of tracked proposals across all peers. Further proposals are
-	// sent only once. As in rafthttp's queue, their size is not limited: a port's queue is much
-	// smaller than a burst of large writes can be, and a proposal that is refused and not tracked is lost.
+	// sent only once.
 	maxProposals = 4096
-	// maxReturnedBytes limits the total size of those that peers have returned, because a Byzantine
-	// peer can return proposals that this member never made.
-	maxReturnedBytes = 64 << 20
+	// maxProposalBytes limits the total size of the tracked proposals. A port refuses most of a burst of
+	// large writes, and those that are not tracked are then lost. The limit is therefore more than a link
+	// of 1 Gbit/s carries within resendFor. Rafthttp's queue limits only the number of proposals.
+	maxProposalBytes = 1 << 30
 )
 
 // proposal is a proposal that raft has forwarded to a peer.
@@ -93,14 +93,16 @@ func (q *Proposals) keep(p *peer, m *raftpb.Message) (ticket uint64, first wire.
 	return q.addCopy(prop), first
 }
 
-// newProposal assigns a number to m. It returns nil if too many proposals are tracked.
+// newProposal assigns a number to m. It returns nil if the limits do not allow tracking it.
 func (q *Proposals) newProposal(p *peer, m *raftpb.Message, until time.Duration) *proposal {
-	if q.isFull() {
+	size := wire.EntriesSize(m)
+	if q.isFull() || q.bytes+size > maxProposalBytes {
 		return nil
 	}
 
 	q.last++
-	return &proposal{to: p, m: m, number: q.last, incarnation: p.incarnation, until: until}
+	q.bytes += size
+	return &proposal{to: p, m: m, number: q.last, incarnation: p.incarnation, until: until, size: size}
 }
 
 func (q *Proposals) isFull() bool { return len(q.inFlight)+len(q.queued) >= maxProposals }
@@ -169,16 +171,9 @@ func (q *Proposals) await(p *peer, m *raftpb.Message) {
 func (q *Proposals) returned(p *peer, m *raftpb.Message, until time.Duration) {
 	until = min(until, q.now+resendFor) // Do not trust the peer's value.
 
-	size := wire.EntriesSize(m)
-	if q.bytes+size > maxReturnedBytes {
-		return
-	}
-
 	// The peer has seen the old number, so the proposal needs a new one. The delay keeps it from
 	// bouncing at network speed.
 	if prop := q.newProposal(p, m, until); prop != nil {
-		prop.size = size
-		q.bytes += size
 		q.queue(prop, q.now+resendEvery)
 	}
 }

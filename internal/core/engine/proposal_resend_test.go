@@ -292,14 +292,17 @@ func TestEveryRefusedProposalOfLargeBurstIsResent(t *testing.T) {
 func TestPeerCannotMakeMemberKeepUnboundedReturnedProposals(t *testing.T) {
 	e := newTestEngine(t, 1, nil, 2)
 	m := proposal12(strings.Repeat("x", 1<<20))
-	want := maxReturnedBytes / wire.EntriesSize(m)
+	want := maxProposalBytes / wire.EntriesSize(m)
 
 	for range 2 * want {
 		e.Returned(e.now(), 2, m, never)
 	}
-	e.pass(resendEvery)
 
-	frames := e.resent()
+	var frames []Frame
+	for range 2 * want / proposalsAtOnce {
+		e.pass(resendEvery)
+		frames = append(frames, e.resent()...)
+	}
 	if len(frames) != want {
 		t.Errorf("resent %d proposals, want %d", len(frames), want)
 	}
