@@ -69,6 +69,7 @@ var sizes = []size{
 	{of: "go test ./ordered -run TestPromiseNotToSendShortensPauseWhenIdleMemberFails", by: "make test"},
 	{of: "go test ./ordered -run ExampleGroup_Query", by: "make test"},
 	{of: "go test ./fabric/sim -run TestGuide", by: "make test"},
+	{of: "go test ./fabric/sim -run TestDocumentationMatchesModels", by: "make test"},
 	{of: "go test -kills", add: "-kills=10"},
 	{of: "go test -bench Growth", add: "-bench=Growth/ethernet/3$ -o=$other/"},
 	{of: "go test -bench", add: "-benchtime=1x -count=1 -o=$other/ -outputdir=$other"},
@@ -105,6 +106,7 @@ var sizes = []size{
 	{of: "raftdv evidence", add: clientFlags},
 	{of: "raftdv revision", by: "make test-e2e"}, // integration/e2e/etcddv runs it on clusters that have a history
 	{of: "raftdv trace", by: "make test-e2e"},    // integration/e2e/etcddv runs it on a cluster with ordered delivery
+	{of: "raftdv diff", by: "make test"},         // cmd/raftdv runs it on databases that differ
 	{of: "raftdv elections", add: clientFlags},
 	// an earlier raftdv-lab sim command writes this file
 	{of: "raftdv-lab sim --summary", add: "--results=sim.jsonl"},
