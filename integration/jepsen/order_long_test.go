@@ -17,7 +17,7 @@ func TestOrderCheckerCatchesBuildThatDeliversInAnotherOrder(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
 
-	const deliver = "o.log.Deliver(o.instant.Clock.Nanos, event, &o.scattering)"
+	const deliver = "o.log.Deliver(o.now, event, &o.scattering)"
 	const swap = `if all := o.scattering.Messages; len(all) > 1 && from != o.cfg.Self {
 		all[0], all[len(all)-1] = all[len(all)-1], all[0]
 	}
