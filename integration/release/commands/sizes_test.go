@@ -100,6 +100,11 @@ var sizes = []size{
 	},
 	{of: "raftdv-lab jepsen --scenario", add: "--store=tutorial --workload=register --where?=transport=dv", root: true},
 	{of: "raftdv-lab jepsen --nemesis partition", add: "--store=tutorial -w=register --time-limit=2", root: true},
+	{
+		of:   "raftdv-lab jepsen --nemesis=all",
+		add:  "--nemesis=kill --store=status --workload=register --nemesis-interval=0.5 --time-limit=2",
+		root: true,
+	},
 	{of: "raftdv-lab jepsen", add: "--workload=register --nemesis-interval=0.5 --time-limit=2", root: true},
 	// an earlier raftdv-lab attack command writes these files
 	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"},
