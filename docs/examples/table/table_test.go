@@ -113,7 +113,13 @@ func TestRestartedMembersRecoverAllWrites(t *testing.T) {
 				case <-nextBeat():
 				}
 				key, value := fmt.Sprint("key ", k%100), fmt.Sprint(k)
-				if err := members[0].put(ctx, key, value); err != nil {
+				err := members[0].put(ctx, key, value)
+				for errors.Is(err, ordered.ErrUncertain) && ctx.Err() == nil {
+					// Member 1 can be excluded when the restarts leave it without a majority. It is the
+					// only writer, so repeating its latest write is idempotent.
+					err = members[0].put(ctx, key, value)
+				}
+				if err != nil {
 					t.Errorf("write %d: %v", k, err)
 					return
 				}
