@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -111,7 +112,18 @@ func isCustom(err error) bool {
 
 // isCutShort reports whether a dial's connection was closed before a response arrived.
 func isCutShort(err error) bool {
-	return isClosed(err) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	eof := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	return eof || isClosed(err) || isClosedBeforeRequest(err)
+}
+
+// serverClosedIdle is the text of an error that net/http does not export.
+const serverClosedIdle = "http: server closed idle connection"
+
+// isClosedBeforeRequest reports whether net/http saw the end of a new connection before it had
+// written the request, as happens with a proxy that has no backend. Had the request been written
+// first, the error would be io.EOF.
+func isClosedBeforeRequest(err error) bool {
+	return strings.HasSuffix(err.Error(), serverClosedIdle)
 }
 
 // isClosed reports whether the remote end closed the connection, as the kernel does for a dead

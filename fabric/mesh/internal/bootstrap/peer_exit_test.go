@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
+	"net/http/httptrace"
 	"os"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/stream"
@@ -51,6 +54,34 @@ func TestDialErrorsAreClassifiedAsPeerExitOrInconclusive(t *testing.T) {
 			t.Errorf("isDeath(%v) = %v", c.err, got)
 		}
 	}
+}
+
+// The error comes from net/http itself, so this test fails if a release of Go changes it.
+func TestConnectionClosedBeforeRequestCountsAsCutShort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dial := func(context.Context, string, string) (net.Conn, error) {
+			local, remote := net.Pipe()
+			return local, remote.Close()
+		}
+		client := &http.Transport{DialContext: dial}
+
+		// The request waits until the client has read the end of the connection.
+		trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { synctest.Wait() }}
+		ctx := httptrace.WithClientTrace(t.Context(), trace)
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://peer", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		resp, err := client.RoundTrip(req)
+		if err == nil {
+			resp.Body.Close()
+			t.Fatal("a request on a closed connection succeeded")
+		}
+		if !isCutShort(err) {
+			t.Errorf("isCutShort(%q) = false, want true", err)
+		}
+	})
 }
 
 func TestLivenessProbeReportsEachPeerExitOnce(t *testing.T) {
