@@ -42,6 +42,21 @@ func TestFailoverIsFasterThanRaftTimers(t *testing.T) {
 	})
 }
 
+// Without a limit, raft would hand a follower's whole backlog to the transport at once.
+func TestLeaderLimitsBytesInFlightToFollower(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const backlogBytes = 64 << 20
+		c := startCluster(t, 3, Config{})
+
+		// Status returns a copy, so this does not affect the leader.
+		progress := c.members[1].Status().Progress[2]
+		progress.Inflights.Add(progress.Next, backlogBytes)
+		if !progress.Inflights.Full() {
+			t.Errorf("the leader would send more with %d bytes in flight", backlogBytes)
+		}
+	})
+}
+
 // The leader is cut off while proposals are on their way to it, and receives them later. Each caller
 // cancels its context as soon as Propose returns.
 func TestLostProposalIsCommittedExactlyOnce(t *testing.T) {
