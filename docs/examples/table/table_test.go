@@ -112,7 +112,9 @@ func TestRestartedMembersRecoverAllWrites(t *testing.T) {
 					return
 				case <-nextBeat():
 				}
-				key, value := fmt.Sprint("key ", k%100), fmt.Sprint(k)
+				// Each write has its own key, so that no later write hides its loss.
+				key := fmt.Sprint("key ", k)
+				value := fmt.Sprint(k)
 				err := members[0].put(ctx, key, value)
 				for errors.Is(err, ordered.ErrUncertain) && ctx.Err() == nil {
 					// Member 1 can be excluded when the restarts leave it without a majority. It is the
