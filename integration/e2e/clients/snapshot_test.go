@@ -77,6 +77,52 @@ func TestMemberSurvivesPermissionChecksWhileItAppliesASnapshot(t *testing.T) {
 	}
 }
 
+// Stock etcd 3.7.5 advances its applied index only for entries. After a snapshot, it therefore
+// believes that it has a backlog to apply, until another member's write reaches it.
+func TestMemberAcceptsWritesAfterSnapshotInIdleCluster(t *testing.T) {
+	t.Parallel()
+	const (
+		// The paused member later receives the appends that were in flight. These writes exceed their limit.
+		sequentialWrites = 700
+		// The other writes exceed the backlog of 5,000 entries at which etcd refuses proposals.
+		writers         = 64
+		writesPerWriter = 80
+	)
+	c := start(t, cluster.Config{Args: []string{"--snapshot-count=1000", "--snapshot-catchup-entries=5"}})
+	leader, followers := c.roles()
+	behind := followers[0]
+	atLeader := c.client(leader)
+	write := func(count int) {
+		for range count {
+			if _, err := atLeader.Put(c.ctx, "filler", ""); err != nil {
+				t.Error(err)
+				return
+			}
+		}
+	}
+
+	c.check(behind.Pause())
+	write(sequentialWrites)
+	var writing sync.WaitGroup
+	for range writers {
+		writing.Go(func() { write(writesPerWriter) })
+	}
+	writing.Wait()
+	c.check(behind.Resume())
+
+	atFollower := c.client(behind)
+	c.await("the member to catch up", func(ctx context.Context) bool {
+		_, err := atFollower.Get(ctx, "filler")
+		return err == nil
+	})
+	if c.countInLog(behind, `"applied snapshot"`) == 0 {
+		t.Fatal("the member caught up without a snapshot")
+	}
+
+	_, err := atFollower.Put(c.ctx, "after", "")
+	c.check(err)
+}
+
 // enableAuth creates the user root with the password root, and enables authentication.
 func (c *testCluster) enableAuth(cli *clientv3.Client) {
 	c.t.Helper()

@@ -326,15 +326,17 @@ var hooks = []hook{
 		edit: redirect{call: "backend.New", to: "dvNewBackend"},
 	},
 	{
-		name: "snapshot-auth",
+		name: "apply-snapshot",
 		purpose: "A member that applies a snapshot moves its auth store to the new database before it closes the " +
-			"old one, in which a permission check would otherwise panic.",
+			"old one, in which a permission check would otherwise panic. When it has finished, it advances its " +
+			"applied index, without which it would refuse writes and seem stalled until the next entry.",
 		flag: modeOff,
 		pkg:  "etcdserver",
 		in:   "EtcdServer.applySnapshot",
 		edit: insertAfter{
 			call: "newbe.SetTxPostLockInsideApplyHook",
-			stmt: "if s.authStore != nil {\ns.authStore.Recover(schema.NewAuthBackend(lg, newbe))\n}",
+			stmt: "if s.authStore != nil {\ns.authStore.Recover(schema.NewAuthBackend(lg, newbe))\n}\n" +
+				"defer s.setAppliedIndex(toApply.snapshot.Metadata.GetIndex())",
 		},
 	},
 	{
