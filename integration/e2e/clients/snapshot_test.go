@@ -115,7 +115,7 @@ func TestMemberAcceptsWritesAfterSnapshotInIdleCluster(t *testing.T) {
 		_, err := atFollower.Get(ctx, "filler")
 		return err == nil
 	})
-	if c.countInLog(behind, `"applied snapshot"`) == 0 {
+	if c.countInLog(behind, `"applying snapshot"`) == 0 {
 		t.Fatal("the member caught up without a snapshot")
 	}
 

@@ -329,14 +329,15 @@ var hooks = []hook{
 		name: "apply-snapshot",
 		purpose: "A member that applies a snapshot moves its auth store to the new database before it closes the " +
 			"old one, in which a permission check would otherwise panic. When it has finished, it advances its " +
-			"applied index, without which it would refuse writes and seem stalled until the next entry.",
+			"applied index and term, or it would refuse writes and seem stalled until the next entry.",
 		flag: modeOff,
 		pkg:  "etcdserver",
 		in:   "EtcdServer.applySnapshot",
 		edit: insertAfter{
 			call: "newbe.SetTxPostLockInsideApplyHook",
 			stmt: "if s.authStore != nil {\ns.authStore.Recover(schema.NewAuthBackend(lg, newbe))\n}\n" +
-				"defer s.setAppliedIndex(toApply.snapshot.Metadata.GetIndex())",
+				"defer s.setAppliedIndex(toApply.snapshot.Metadata.GetIndex())\n" +
+				"defer s.setTerm(toApply.snapshot.Metadata.GetTerm())",
 		},
 	},
 	{
