@@ -90,9 +90,9 @@ func (w *watcher) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// run runs a command and returns an error if it fails. If until is not empty, run interrupts the
+// run runs a command and returns an error if it fails. If s.until is not empty, run interrupts the
 // command when its output contains that text.
-func (r *runner) run(c command, until string) error {
+func (r *runner) run(c command, s *size) error {
 	for i := range c {
 		c[i] = os.Expand(c[i], func(name string) string { return r.values[name] })
 	}
@@ -100,6 +100,9 @@ func (r *runner) run(c command, until string) error {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, filepath.Join(r.dir, "bin", c[0]), c[1:]...)
 	cmd.Dir = r.dir
+	if s.inRepository {
+		cmd.Dir = r.values["root"]
+	}
 	if !strings.HasPrefix(c[0], "raftdv") {
 		cmd = exec.CommandContext(ctx, c[0], c[1:]...)
 		cmd.Dir = r.values["root"]
@@ -107,7 +110,7 @@ func (r *runner) run(c command, until string) error {
 		cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MAKE") })
 		cmd.Env = append(cmd.Env, "MAKEFLAGS=BIN="+r.values["bin"])
 	}
-	out := &watcher{until: until, seen: func() { cmd.Process.Signal(os.Interrupt) }}
+	out := &watcher{until: s.until, seen: func() { cmd.Process.Signal(os.Interrupt) }}
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = cleanupTimeout
@@ -127,7 +130,7 @@ func (r *runner) check(c command) error {
 		return nil
 	}
 
-	err := r.run(c.with(s.add), s.until)
+	err := r.run(c.with(s.add), s)
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == s.exit {
 		return nil
 	}

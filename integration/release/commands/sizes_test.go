@@ -22,6 +22,8 @@ type size struct {
 	exit int
 	// root marks a command that needs root.
 	root bool
+	// inRepository marks a command that builds programs, and thus cannot run in a temporary directory.
+	inRepository bool
 	// by names a command in .ci/run or a GitHub workflow that already exercises the documented
 	// command. If this field is set, the test does not run the documented command again.
 	by string
@@ -134,7 +136,12 @@ var sizes = []size{
 	{of: "raftdv-lab bench transport", add: "--members=2 --pairs=1 --duration=100ms --scheme?=http"},
 	{of: "raftdv-lab bench raft", add: "--members=3 --pairs=1 --duration=500ms --in-flight=1"},
 	{of: "raftdv-lab bench groups", add: "--groups=9 --idle-groups=30 --busy-groups=3 --trials=1 --idle-trials=1 --duration=300ms --assert=false"},
-	{of: "raftdv-lab bench ordered", add: "--message=1 --state=64 --batches=20 --trials=1 --duration=200ms --assert=false", root: true},
+	{
+		of:           "raftdv-lab bench ordered",
+		add:          "--message=1 --state=64 --batches=20 --trials=1 --duration=200ms --assert=false",
+		root:         true,
+		inRepository: true,
+	},
 	{of: "raftdv-lab bench --help"},
 	{of: "raftdv-lab bench etcd --namespaces", add: "--members=3 --pairs=1 --turns=1 --duration=500ms --clients=1", root: true},
 	{of: "raftdv-lab bench etcd", add: "--members=3 --pairs=1 --duration=500ms --clients=1"},
