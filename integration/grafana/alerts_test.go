@@ -191,7 +191,10 @@ var faults = map[string]struct {
 		return startAttack(t, "commit")
 	}},
 	"a leader acknowledges writes alone": {want: []string{"raftdvMembersConflict"}, do: func(t *testing.T) *watched {
-		return startAttack(t, "alone")
+		w := startAttack(t, "alone")
+		// Some time after the fork, the attacker is also named for its keys, and for not following the others' log.
+		w.ignored = append(w.ignored, "raftdvMemberDiverged", "raftdvMemberApplyStalled")
+		return w
 	}},
 	"a running member is impersonated": {want: []string{"raftdvMessagesRefused"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
