@@ -44,6 +44,9 @@ type System struct {
 	Pairs []Numbers
 }
 
+// String returns the system's name, by which [InTurn] identifies it in errors.
+func (s *System) String() string { return s.Name }
+
 // values returns the named value from each measurement that has it.
 func (s *System) values(name string) (v Values) {
 	for _, n := range s.Pairs {
