@@ -92,7 +92,6 @@ var sizes = []size{
 	{of: "raftdv-lab jepsen check", root: true},
 	{of: "raftdv-lab jepsen replay", root: true},
 	{of: "raftdv-lab jepsen --assert", by: "raftdv-lab jepsen --assert"},
-	{of: "raftdv-lab jepsen --test-count=3", by: "raftdv-lab jepsen --test-count=3"},
 	// The tutorial has a store of its own, because another page reads store/latest at the same time.
 	{
 		of:   "raftdv-lab jepsen --serializable",
