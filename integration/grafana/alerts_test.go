@@ -191,10 +191,7 @@ var faults = map[string]struct {
 		return startAttack(t, "commit")
 	}},
 	"a leader acknowledges writes alone": {want: []string{"raftdvMembersConflict"}, do: func(t *testing.T) *watched {
-		w := startAttack(t, "alone")
-		// Some time after the fork, the attacker is also named for its keys, and for not following the others' log.
-		w.ignored = append(w.ignored, "raftdvMemberDiverged", "raftdvMemberApplyStalled")
-		return w
+		return startAttack(t, "alone")
 	}},
 	"a running member is impersonated": {want: []string{"raftdvMessagesRefused"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
