@@ -103,6 +103,11 @@ func TestMemberAcceptsWritesAfterSnapshotInIdleCluster(t *testing.T) {
 
 	c.check(behind.Pause())
 	write(sequentialWrites)
+
+	// The paused member can learn the term of the applied entries only from the snapshot.
+	_, err := atLeader.MoveLeader(c.ctx, c.idOf(followers[1]))
+	c.check(err)
+
 	var writing sync.WaitGroup
 	for range writers {
 		writing.Go(func() { write(writesPerWriter) })
@@ -119,7 +124,15 @@ func TestMemberAcceptsWritesAfterSnapshotInIdleCluster(t *testing.T) {
 		t.Fatal("the member caught up without a snapshot")
 	}
 
-	_, err := atFollower.Put(c.ctx, "after", "")
+	want, err := atLeader.Get(c.ctx, "filler")
+	c.check(err)
+	got, err := atFollower.Get(c.ctx, "filler")
+	c.check(err)
+	if got.Header.RaftTerm != want.Header.RaftTerm {
+		t.Errorf("the member reports term %d, want %d", got.Header.RaftTerm, want.Header.RaftTerm)
+	}
+
+	_, err = atFollower.Put(c.ctx, "after", "")
 	c.check(err)
 }
 
