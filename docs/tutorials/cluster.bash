@@ -10,7 +10,7 @@ export ETCDCTL_ENDPOINTS=http://127.0.0.1:2391,http://127.0.0.1:2392,http://127.
 cluster_dir=$(mktemp -d)
 cluster_pids=()
 
-# start PROGRAM N starts member N. The flags are the same for etcd and etcd-dv.
+# start PROGRAM N [FLAG...] starts member N. The other flags are the same for etcd and etcd-dv.
 start() {
 	local client=http://127.0.0.1:239$2
 	local peer=http://127.0.0.1:249$2
@@ -19,7 +19,7 @@ start() {
 		--listen-client-urls="$client" --advertise-client-urls="$client" \
 		--listen-peer-urls="$peer" --initial-advertise-peer-urls="$peer" \
 		--initial-cluster=m1=http://127.0.0.1:2491,m2=http://127.0.0.1:2492,m3=http://127.0.0.1:2493 \
-		>>"$cluster_dir/m$2.log" 2>&1 &
+		"${@:3}" >>"$cluster_dir/m$2.log" 2>&1 &
 	cluster_pids[$2]=$!
 }
 

@@ -127,7 +127,7 @@ func Check(ctx context.Context, cfg Config, ops []*history.Op) (results []Result
 // nothing was written or because a member did not serve the final reads.
 func checkCoverage(members int, ops []*history.Op, r *Result) {
 	if !slices.ContainsFunc(ops, func(op *history.Op) bool { return op.Type == history.OK && op.Value.Wrote }) {
-		r.MarkUnknown("nothing was written: increase --time-limit or --rate")
+		r.MarkUnknown("nothing was written: increase --rate, --time-limit, or the scenario's duration")
 	}
 	finals := map[string][]*history.Op{}
 	for _, op := range ops {

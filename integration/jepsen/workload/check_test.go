@@ -79,7 +79,7 @@ func TestCheckersClassifyHandWrittenHistoriesCorrectly(t *testing.T) {
 		if got := strings.Join(slices.Sorted(maps.Keys(r.Counts)), " "); got != c.want || (r.Verdict == Valid) != (c.want == "") {
 			t.Errorf("%s: verdict %v with anomalies %q, want %q: %+v", c.name, r.Verdict, got, c.want, r)
 		}
-		if c.name == "a key expires late" && !strings.Contains(r.Note, "1 of them more than 1s late; the latest by 6.9s") {
+		if c.name == "a key expires late" && !strings.Contains(r.Note, "1 were overdue by more than 1s, and the latest by 6.9s") {
 			t.Errorf("%s: %s", c.name, r.Note)
 		}
 	}

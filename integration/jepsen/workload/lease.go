@@ -157,9 +157,12 @@ func checkLeases(_ context.Context, ops []*history.Op, r *Result) {
 			late++
 		}
 	}
-	r.Note = fmt.Sprintf("%d leases expired, %d of them more than %v late; the latest by %v", expired, late, lateThreshold, latest.Round(time.Millisecond))
+
+	// A lease that never expired can be overdue too.
+	r.Note = fmt.Sprintf("%d leases expired; %d were overdue by more than %v, and the latest by %v",
+		expired, late, lateThreshold, latest.Round(time.Millisecond))
 	if expired == 0 {
-		r.MarkUnknown("no lease expiry was observed: increase --time-limit")
+		r.MarkUnknown("no lease expiry was observed: increase --time-limit, or the scenario's duration")
 	}
 }
 
