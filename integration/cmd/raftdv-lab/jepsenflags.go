@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/rig/cluster"
@@ -22,10 +24,29 @@ func onlyMemberFlags(cmd *cobra.Command, args []string) error {
 	if dash := cmd.ArgsLenAtDash(); dash >= 0 {
 		args = args[:dash]
 	}
+
+	takesScenario := cmd.Flags().Lookup("scenario") != nil
+	if takesScenario && len(args) > 0 && isYAMLName(args[0]) {
+		return fmt.Errorf("unexpected argument %q: to run a scenario, use --scenario %s", args[0], args[0])
+	}
 	return cobra.NoArgs(cmd, args)
 }
 
+func isYAMLName(name string) bool {
+	return strings.HasSuffix(name, ".yaml") || strings.HasSuffix(name, ".yml")
+}
+
+// secondsFlags lists the flags that take a plain number of seconds, as the flags of Jepsen do.
+var secondsFlags = []string{"time-limit", "nemesis-interval", "check-time"}
+
+// jepsenFlagError adds advice and the exit code to an error of the flag parser.
 func jepsenFlagError(cmd *cobra.Command, err error) error {
+	invalid, ok := errors.AsType[*pflag.InvalidValueError](err)
+	if ok && slices.Contains(secondsFlags, invalid.GetFlag().Name) {
+		err = fmt.Errorf("invalid --%s=%s: use a number of seconds without a unit, such as 20 or 0.5",
+			invalid.GetFlag().Name, invalid.GetValue())
+	}
+
 	if strings.HasSuffix(cmd.Use, memberFlagsUsage) && strings.HasPrefix(err.Error(), "unknown flag") {
 		err = fmt.Errorf("%w: put flags for the members last, like -- --dv-delivery=ordered", err)
 	}
