@@ -103,6 +103,20 @@ func TestTutorialsPrintWhatTheyShow(t *testing.T) {
 	}
 }
 
+func TestTutorialClusterPassesExtraFlagsToMembers(t *testing.T) {
+	testenv.Require(t, testenv.Programs("bash")...)
+
+	const script = `source docs/tutorials/cluster.bash
+print_arguments() { printf '[%s]' "$@"; }
+start print_arguments 1 --dv-delivery=ordered '--log-outputs=a b'
+wait
+grep -F '[--dv-delivery=ordered][--log-outputs=a b]' "$cluster_dir/m1.log"
+`
+	if err := runScript(t, root, script); err != nil {
+		t.Errorf("the member did not receive the flags: %v", err)
+	}
+}
+
 func TestTutorialFailsOnlyWithFailingStepOrOtherOutput(t *testing.T) {
 	for page, wantFailure := range map[string]bool{
 		"```bash\necho 'a b c'\n```\n\n```text\na … c\n```": false,
