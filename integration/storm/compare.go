@@ -171,5 +171,6 @@ func (c *Comparison) Write(w io.Writer) error {
 	for _, e := range c.Effects {
 		fmt.Fprintf(t, "%s (%s)\t%d\t%s\t%s\t%s\t%s\t%d\t%d\t\n", e.Metric, e.Unit, e.Pairs, measure.Format(e.A.Median), measure.Format(e.B.Median), e.Difference, e.Ratio, e.More, e.Less)
 	}
+	fmt.Fprintln(t, measure.SmallSampleNote)
 	return t.Flush()
 }

@@ -54,6 +54,10 @@ type Interval struct {
 	Hi     float64 `json:"hi"`
 }
 
+// SmallSampleNote qualifies the intervals in a report. The range of n values misses the true median
+// with a probability of 2^(1-n), which is above 5% for up to five values.
+const SmallSampleNote = "With fewer than six values, an interval is only their range, and its confidence is below 95%."
+
 // Median returns the median with its 95% bootstrap interval, or NaNs for an empty sample. It does
 // not resample. The probability that a resample's median is at most the k'th of n values follows a
 // binomial distribution, so the interval is computed directly.
