@@ -54,9 +54,9 @@ type Interval struct {
 	Hi     float64 `json:"hi"`
 }
 
-// SmallSampleNote qualifies the intervals in a report. The range of n values misses the true median
-// with a probability of 2^(1-n), which is above 5% for up to five values.
-const SmallSampleNote = "With fewer than six values, an interval is only their range, and its confidence is below 95%."
+// SmallSampleNote qualifies the intervals in a report. A bootstrap interval can be too narrow for a
+// small sample. Even the whole range of n values misses the true median with a probability of 2^(1-n).
+const SmallSampleNote = "The 95% is approximate, and too high for few values: with three, the confidence is 75%."
 
 // Median returns the median with its 95% bootstrap interval, or NaNs for an empty sample. It does
 // not resample. The probability that a resample's median is at most the k'th of n values follows a
