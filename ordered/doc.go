@@ -11,7 +11,7 @@
 //
 //   - State transfer to members that join, and catch-up for members that return. See [GroupConfig].
 //   - Durability, so that the group survives the restart of all its members.
-//   - Queries, which all members answer at the same position in the order. See [Group.Query].
+//   - Queries, which the members answer at the same position in the order. See [Group.Query].
 //   - Ordered messages of any size. See [Group.SendLarge].
 //   - Messages that need no total order, and whose consumers learn when they have all of them. See
 //     [Key].

@@ -46,7 +46,7 @@ var errAskerExcluded = errors.New("ordered: the member was excluded during its q
 // GroupConfig.Answer after it has applied exactly the messages before that position. The replies
 // therefore describe one state of the group, which includes every message that was acknowledged
 // before the call. If the members divide the work, this is Derecho's atomic MapReduce (Jha et al.,
-// ACM TOCS 2019).
+// ACM TOCS 2019). A member that is still joining, and so lacks the state, does not reply.
 //
 // Query waits for a view like Send. If the local member is excluded meanwhile, it asks again when the
 // member has returned. A member that has stopped receiving is excluded after a few times StallAfter,
