@@ -226,6 +226,16 @@ func TestBadArgumentsExitWith254(t *testing.T) {
 		"pairs -- --typo": "not defined: -typo", "--transport stock -- --dv-drain=on": "only stock",
 		"--scenario x --members 5": "--members conflicts", "--scenario x": "no such file", "--where a=b": "--scenario",
 		"check": "1 arg", "check nowhere": "store/latest", "replay nowhere": "store/latest", "serve": "--store", "serve --prot 1": "unknown flag",
+
+		"--time-limit 20s":         "--time-limit=20s: use a number of seconds",
+		"--nemesis-interval 500ms": "--nemesis-interval=500ms: use a number of seconds",
+		"check x --check-time 2m":  "--check-time=2m: use a number of seconds",
+		"split.yaml":               "use --scenario split.yaml",
+		"split.yml -- --dv-drain":  "use --scenario split.yml",
+
+		// That advice would be wrong in these cases.
+		"--rate 20s":       "invalid argument",
+		"pairs split.yaml": "unknown command",
 	} {
 		if out := u.jepsen(254, args); !strings.Contains(out, want) {
 			t.Errorf("%s: output does not contain %q:\n%s", args, want, out)
