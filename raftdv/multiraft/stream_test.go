@@ -204,6 +204,9 @@ func TestSnapshotThatRaftIgnoresIsDiscarded(t *testing.T) {
 
 		c[2].awaitValue(0, "a")
 		awaitSleep(t, c)
+
+		// Snapshots are saved and discarded in the background, also while their group sleeps.
+		synctest.Wait()
 		if saved, left := receiver.files.Count(); saved != 2 || left != 0 {
 			t.Errorf("%d snapshots were saved and %d are left, want 2 and 0", saved, left)
 		}
