@@ -31,6 +31,9 @@ const (
 	minKeyLen = 16
 	// keepAlivesPerIdle is the number of keep-alives that an idle link sends per idle timeout.
 	keepAlivesPerIdle = 4
+	// maxKeepAlive limits their interval, and with it the backoff of retransmissions. A link with a long
+	// idle timeout thus recovers from an outage as quickly as one with the default.
+	maxKeepAlive = defaultIdleTimeout / keepAlivesPerIdle
 )
 
 // MaxPriority is the largest valid [Config.Priority]. Linux queueing disciplines distinguish 16

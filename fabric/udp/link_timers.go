@@ -117,7 +117,7 @@ func (l *link) compensateStall(now int64) {
 	// time since the previous tick.
 	late := now - max(l.deadline(), l.tickedAt)
 	l.tickedAt = now
-	if late < l.cfg.idleTimeout/keepAlivesPerIdle {
+	if late < l.cfg.keepAlive {
 		return
 	}
 

@@ -271,7 +271,7 @@ func (p *Port) newLink(id fabric.MemberID, s *Session) (*link, error) {
 		ticketTimeout: int64(c.TicketTimeout),
 		idleTimeout:   int64(c.IdleTimeout),
 		rowInterval:   int64(c.RowInterval),
-		keepAlive:     int64(c.IdleTimeout) / keepAlivesPerIdle,
+		keepAlive:     int64(min(c.IdleTimeout/keepAlivesPerIdle, maxKeepAlive)),
 		rekeyAfter:    c.rekeyAfter,
 		maxDatagram:   min(p.socket.maxDatagramSize(s.Addr), c.maxDatagram),
 		sendIndex:     s.SendIndex,

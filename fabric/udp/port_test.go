@@ -320,6 +320,31 @@ func TestKeyUpdatesSucceedUnderPacketLoss(t *testing.T) {
 	})
 }
 
+func TestLongIdleTimeoutDoesNotDelayRecoveryFromAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, func(c *Config) {
+			c.IdleTimeout = time.Minute
+			c.TicketTimeout = time.Minute
+		})
+		setLoss := func(share float64) {
+			p.net.mu.Lock()
+			defer p.net.mu.Unlock()
+			p.net.loss = share
+		}
+
+		setLoss(1)
+		sendWithCredit(t, p.a, frameTo(idB, fabric.LaneAppend, "x", 1))
+		time.Sleep(10 * time.Second)
+		setLoss(0)
+
+		healed := time.Now()
+		p.hb.await(t, "the frame arrives", func() bool { return len(p.hb.bodies[fabric.LaneAppend]) == 1 })
+		if took := time.Since(healed); took > 300*time.Millisecond {
+			t.Errorf("the frame arrived %v after the outage, want at most 300ms", took)
+		}
+	})
+}
+
 // While Deliver blocks for one peer, other peers must be served, and the blocked peer's frames must
 // be delivered afterwards.
 func TestBlockedHandlerDoesNotStallOtherPeers(t *testing.T) {

@@ -15,8 +15,8 @@ const (
 	// maxPTODoublings limits the exponent of the probe timeout's backoff, so that the shift cannot
 	// overflow.
 	maxPTODoublings = 16
-	// minProbesPerIdle caps the backoff at this fraction of the idle timeout.
-	minProbesPerIdle = 8
+	// minProbesPerKeepAlive caps the backoff at this fraction of the keep-alive interval.
+	minProbesPerKeepAlive = 2
 	// noTime stands for the absence of a time where 0 is a valid one. It precedes all times.
 	noTime int64 = -1
 )
@@ -292,7 +292,7 @@ func (l *link) recoveryDeadline() int64 {
 	// holds it at 250ms. It is never below one timeout, so an ack has time to cross a slow path.
 	pto := l.rtt.pto()
 	backoff := pto << min(l.ptoCount, maxPTODoublings)
-	limit := max(l.cfg.idleTimeout/minProbesPerIdle, pto)
+	limit := max(l.cfg.keepAlive/minProbesPerKeepAlive, pto)
 	return l.lastElicitingAt + min(backoff, limit)
 }
 

@@ -25,7 +25,8 @@ type writeGate struct {
 //
 //   - After this process has stalled, it waits up to 50 ms for the transport to read what peers
 //     sent in the meantime. This member may have been replaced as leader without knowing it, and a
-//     proposal that it accepted now would be lost.
+//     proposal that it accepted now would be lost. With Config.ProposalID, stalls that are well
+//     below Config.SuspectAfter do not count.
 //   - After startup, it waits up to a minute for the leader to learn this member's log position,
 //     and then up to half a second for a fabric to reach the leader. Otherwise the write could
 //     return to this member inside a snapshot, not as a log entry, and would never be answered.

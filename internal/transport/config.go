@@ -201,7 +201,6 @@ const (
 )
 
 func (c Config) withDefaults() Config {
-	c.Network = c.Network.WithDefaults()
 	if c.Rollback == RollbackOff {
 		c.LogPosition = nil
 	}
@@ -211,7 +210,34 @@ func (c Config) withDefaults() Config {
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, engine.DefaultElectionTimeout)
 	c.Heartbeat = cmp.Or(c.Heartbeat, engine.DefaultHeartbeat)
 	c.ProposalQueue = cmp.Or(c.ProposalQueue, defaultProposalQueue)
+	c.Network = c.networkWithDefaults()
 	return c
+}
+
+func (c Config) timers() engine.Timers {
+	return engine.Timers{
+		ElectionTimeout: c.ElectionTimeout,
+		Heartbeat:       c.Heartbeat,
+		SuspectAfter:    c.SuspectAfter,
+	}
+}
+
+// maxLinkTimeout limits how far a long leader timeout raises the timeouts of the network. The engine
+// must learn that a forwarded proposal was lost while it may still resend it.
+const maxLinkTimeout = engine.ResendFor - time.Second
+
+// networkWithDefaults returns c.Network with its defaults filled in.
+//
+// The timeouts of package mesh suit a leader that may be silent for at most the default election timeout.
+// They grow in proportion if it may be silent for longer. A pause that costs the leader nothing with
+// rafthttp would otherwise close its links, and lose the frames in flight.
+func (c Config) networkWithDefaults() mesh.Config {
+	network := c.Network
+	if silence := c.timers().LeaderTimeout(); silence > engine.DefaultElectionTimeout {
+		network.ControlTimeout = cmp.Or(network.ControlTimeout, min(silence, maxLinkTimeout))
+		network.AckTimeout = cmp.Or(network.AckTimeout, min(2*silence, maxLinkTimeout))
+	}
+	return network.WithDefaults()
 }
 
 // Validate checks the configuration. The returned error lists every problem and how to fix it.

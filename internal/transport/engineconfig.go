@@ -78,12 +78,7 @@ func (t *Transport) engineConfig() engine.Config {
 		}
 	}
 
-	timers := engine.Timers{
-		ElectionTimeout: t.cfg.ElectionTimeout,
-		Heartbeat:       t.cfg.Heartbeat,
-		SuspectAfter:    t.cfg.SuspectAfter,
-	}
-	timers.Apply(&cfg)
+	t.cfg.timers().Apply(&cfg)
 	if t.cfg.skipWarmUp {
 		cfg.WarmUp = 0
 	}

@@ -282,9 +282,9 @@ var options = []option{
 	{
 		name: "control-timeout",
 		arg:  "duration",
-		def:  defaultControlTimeout.String(),
-		help: "How long a peer URL may be silent before udp, shm and verbs are suspended for that peer.",
-		set:  func(s *Settings, v string) error { return setDuration(&s.ControlTimeout, v) },
+		help: "How long a peer URL may be silent before udp, shm and verbs are suspended for that peer " +
+			"(default: as long as the leader may be silent, but at least 1s and at most 4s).",
+		set: func(s *Settings, v string) error { return setDuration(&s.ControlTimeout, v) },
 	},
 }
 

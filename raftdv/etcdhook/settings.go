@@ -79,12 +79,11 @@ const (
 )
 
 const (
-	defaultHeartbeat      = 10 * time.Millisecond
-	minHeartbeat          = time.Millisecond
-	maxHeartbeat          = 16 * time.Millisecond
-	defaultControlTimeout = time.Second
-	minControlTimeout     = 100 * time.Millisecond
-	maxControlTimeout     = time.Minute
+	defaultHeartbeat  = 10 * time.Millisecond
+	minHeartbeat      = time.Millisecond
+	maxHeartbeat      = 16 * time.Millisecond
+	minControlTimeout = 100 * time.Millisecond
+	maxControlTimeout = time.Minute
 )
 
 // knownFabrics lists the valid names of fabrics, fastest first.
@@ -171,7 +170,8 @@ type Settings struct {
 	// default is 10ms.
 	Heartbeat time.Duration
 	// ControlTimeout is how long a peer's control stream may be silent before udp, shm and
-	// verbs are suspended for that peer. The default is 1s.
+	// verbs are suspended for that peer. The default is as long as the leader may be silent (see
+	// SuspectAfter), but at least 1s and at most 4s.
 	ControlTimeout time.Duration
 
 	// peerListeners holds the host:port of each TCP listener for peers. If it is nil, the advertised
@@ -202,7 +202,8 @@ func (s *Settings) SetPeerListener(urls string) {
 	}
 }
 
-// WithDefaults returns s with every zero field replaced by its default.
+// WithDefaults returns s with every zero field replaced by its default. SuspectAfter and ControlTimeout
+// stay zero, because their defaults depend on the server's election timeout.
 func (s Settings) WithDefaults() Settings {
 	s.Mode = cmp.Or(s.Mode, ModeAuto)
 
@@ -214,7 +215,6 @@ func (s Settings) WithDefaults() Settings {
 	s.Delivery = cmp.Or(s.Delivery, transport.DeliveryDirect.String())
 	s.Relays = cmp.Or(s.Relays, SwitchOn)
 	s.Heartbeat = cmp.Or(s.Heartbeat, defaultHeartbeat)
-	s.ControlTimeout = cmp.Or(s.ControlTimeout, defaultControlTimeout)
 
 	// What the transport adds to raft.
 	s.Elections = cmp.Or(s.Elections, defaultElections)
@@ -275,7 +275,7 @@ func (s Settings) Validate() error {
 		s.validQuarantine(),
 		s.validSuspectAfter(),
 		within("dv-heartbeat", s.Heartbeat, minHeartbeat, maxHeartbeat),
-		within("dv-control-timeout", s.ControlTimeout, minControlTimeout, maxControlTimeout),
+		s.validControlTimeout(),
 	)
 }
 
@@ -288,6 +288,13 @@ func (s Settings) validSuspectAfter() error {
 		return fmt.Errorf("dv-suspect-after=%v is too short: use at least %v", s.SuspectAfter, transport.MinSuspectAfter)
 	}
 	return nil
+}
+
+func (s Settings) validControlTimeout() error {
+	if s.ControlTimeout == 0 {
+		return nil
+	}
+	return within("dv-control-timeout", s.ControlTimeout, minControlTimeout, maxControlTimeout)
 }
 
 func (s Settings) validRecover() error {

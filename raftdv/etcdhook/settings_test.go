@@ -13,7 +13,7 @@ func TestZeroSettingsAreTheDefaults(t *testing.T) {
 		t.Error(err)
 	}
 	got := Settings{}.WithDefaults()
-	if got.Mode != ModeAuto || strings.Join(got.Fabrics, ",") != "udp,stream" || got.Liveness != LivenessPeerURL || got.ControlTimeout != time.Second {
+	if got.Mode != ModeAuto || strings.Join(got.Fabrics, ",") != "udp,stream" || got.Liveness != LivenessPeerURL || got.ControlTimeout != 0 {
 		t.Errorf("defaults: %+v", got)
 	}
 	if got.ListenUDP != "" || got.AdvertiseUDP != "" {

@@ -77,6 +77,7 @@ func newEnv(cfg Config, now ordered.Instant) (*env, error) {
 			return nil, err
 		}
 		v.arbiter = arbiter
+		v.stall.tolerated = toleratedStall(&cfg)
 	}
 	return v, nil
 }

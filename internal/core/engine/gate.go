@@ -106,10 +106,10 @@ func (g *Gate) CaughtUp(now ordered.Instant) time.Duration {
 	g.begin(now)
 
 	// Without peers, no other member can have become the leader.
-	if len(g.peers.all) == 0 || g.stall.caughtUpAt <= g.now {
+	if len(g.peers.all) == 0 || g.stall.proposeAt <= g.now {
 		return 0
 	}
-	return g.stall.caughtUpAt
+	return g.stall.proposeAt
 }
 
 // A leader whose process stalls, for example during a VM migration or for lack of CPU, is replaced
@@ -127,10 +127,27 @@ const (
 	maxCatchUp = reach.SuspectAfter
 )
 
+// toleratedStall returns how long this member can stall without being replaced as the leader, if the
+// leader timeout is raised, and otherwise 0. A leader under a CPU quota has short stalls all the time, and
+// would delay most proposals for no benefit. cfg.Elections must not be nil.
+func toleratedStall(cfg *Config) time.Duration {
+	// The peers' timeouts decide, and they can be shorter while the setting is being changed. Only a
+	// member that retries lost proposals can afford to assume that they equal its own.
+	if cfg.ProposalID == nil {
+		return 0
+	}
+
+	// As in stallThreshold, a third is left for the heartbeat interval that preceded the stall.
+	return cfg.Elections.LeaderTimeout * 2 / 3
+}
+
 // A stallDetector notices that this process has stalled, from an input that comes too late.
 type stallDetector struct {
+	tolerated time.Duration // a shorter stall delays no proposals; see toleratedStall
+
 	expectedAt time.Duration // the arbiter's deadline as of its last input, or never
 	caughtUpAt time.Duration // when the input that arrived during the last stall will be processed
+	proposeAt  time.Duration // caughtUpAt of the last stall in which a leader could have been replaced
 }
 
 func (s *stallDetector) expectInput(at time.Duration) {
@@ -138,7 +155,13 @@ func (s *stallDetector) expectInput(at time.Duration) {
 }
 
 func (s *stallDetector) input(now time.Duration) {
-	if late := now - s.expectedAt; late >= stallThreshold {
-		s.caughtUpAt = now + min(late, maxCatchUp)
+	late := now - s.expectedAt
+	if late < stallThreshold {
+		return
+	}
+
+	s.caughtUpAt = now + min(late, maxCatchUp)
+	if late >= s.tolerated {
+		s.proposeAt = s.caughtUpAt
 	}
 }

@@ -124,3 +124,35 @@ func TestProposalsAreDelayedAfterStall(t *testing.T) {
 		}
 	}
 }
+
+func TestStallThatPeersTolerateDelaysNoProposalThatCanBeRetried(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		retries    bool
+		late, want time.Duration
+	}{
+		{name: "tolerated stall", retries: true, late: 599 * ms, want: 0},
+		{name: "longer stall", retries: true, late: 600 * ms, want: maxCatchUp},
+		{name: "no retries", late: 100 * ms, want: maxCatchUp},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			e := newTestEngine(t, 1, func(cfg *Config) {
+				arbitrated(cfg)
+				cfg.Elections.LeaderTimeout = 900 * ms
+				if c.retries {
+					cfg.ProposalID = func(*raftpb.Entry) uint64 { return 1 }
+				}
+			}, 2, 3)
+			e.elect(1, 2, 3)
+			e.pass(time.Second)
+
+			e.at = e.Arbiter().Deadline() + c.late
+			if wait := max(e.Gate.CaughtUp(e.now())-e.at, 0); wait != c.want {
+				t.Errorf("proposals wait for %v, want %v", wait, c.want)
+			}
+			if grace := e.stall.caughtUpAt - e.at; grace != maxCatchUp {
+				t.Errorf("ordered delivery gets %v to catch up, want %v", grace, maxCatchUp)
+			}
+		})
+	}
+}

@@ -38,9 +38,9 @@ type Proposals struct {
 }
 
 const (
-	// resendFor is how long after its first transmission a proposal may be resent. etcd's clients
+	// ResendFor is how long after its first transmission a proposal may be resent. etcd's clients
 	// wait for 7 s with the default election timeout.
-	resendFor = 5 * time.Second
+	ResendFor = 5 * time.Second
 	// resendEvery is the retry interval while no port accepts a proposal. If a peer's queue is
 	// full, only one of its proposals is tried per interval. proposalsAtOnce limits how many
 	// proposals are resent to a peer in one step.
@@ -51,7 +51,7 @@ const (
 	maxProposals = 4096
 	// maxProposalBytes limits the total size of the tracked proposals. A port refuses most of a burst of
 	// large writes, and those that are not tracked are then lost. The limit is therefore more than a link
-	// of 1 Gbit/s carries within resendFor. Rafthttp's queue limits only the number of proposals.
+	// of 1 Gbit/s carries within ResendFor. Rafthttp's queue limits only the number of proposals.
 	maxProposalBytes = 1 << 30
 )
 
@@ -83,7 +83,7 @@ func (q *Proposals) keep(p *peer, m *raftpb.Message) (ticket uint64, first wire.
 		return 0, first
 	}
 
-	prop := q.newProposal(p, m, q.now+resendFor)
+	prop := q.newProposal(p, m, q.now+ResendFor)
 	if prop == nil {
 		return 0, first
 	}
@@ -169,7 +169,7 @@ func (q *Proposals) await(p *peer, m *raftpb.Message) {
 
 // returned handles a proposal that a peer has sent back without passing it to raft.
 func (q *Proposals) returned(p *peer, m *raftpb.Message, until time.Duration) {
-	until = min(until, q.now+resendFor) // Do not trust the peer's value.
+	until = min(until, q.now+ResendFor) // Do not trust the peer's value.
 
 	// The peer has seen the old number, so the proposal needs a new one. The delay keeps it from
 	// bouncing at network speed.

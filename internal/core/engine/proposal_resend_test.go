@@ -106,7 +106,7 @@ func TestLostProposalIsResent(t *testing.T) {
 			e.Settled(e.now(), 2, f.Ticket, true)
 		},
 		"proposal expired": func(e *testEngine, f *Frame) {
-			e.pass(resendFor)
+			e.pass(ResendFor)
 			e.Settled(e.now(), 2, f.Ticket, true)
 		},
 		"peer removed after the loss": func(e *testEngine, f *Frame) {

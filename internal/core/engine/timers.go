@@ -67,14 +67,14 @@ func (t Timers) applyToElections(cfg *election.Config) {
 	cfg.SuspectAfter = reach.SuspectAfter
 	cfg.Hold = HoldLimit
 	cfg.IdleBeat = idleBeat
-	cfg.LeaderTimeout = t.leaderTimeout()
+	cfg.LeaderTimeout = t.LeaderTimeout()
 	cfg.StallAfter = t.ElectionTimeout
 	cfg.Backoff = t.ElectionTimeout
 }
 
-// leaderTimeout returns the arbiter's LeaderTimeout. Unless SuspectAfter is set, an election timeout
+// LeaderTimeout returns the arbiter's LeaderTimeout. Unless SuspectAfter is set, an election timeout
 // above etcd's default is taken to mean that the operator wants slower failure detection.
-func (t Timers) leaderTimeout() time.Duration {
+func (t Timers) LeaderTimeout() time.Duration {
 	if t.SuspectAfter == 0 && t.ElectionTimeout > DefaultElectionTimeout {
 		return t.ElectionTimeout
 	}

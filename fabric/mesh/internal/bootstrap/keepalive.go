@@ -6,13 +6,11 @@ const (
 	// keepAlivesPerTimeout is the number of keep-alives per control timeout. It leaves time to
 	// retransmit a lost keep-alive.
 	keepAlivesPerTimeout = 5
-	// If the control timeout is relaxedTimeout or more, keep-alives are sent at most once per
-	// relaxedKeepAlive, because wake-ups dominate the CPU cost of an idle member.
+	// If the control timeout is relaxedTimeout or more, keep-alives are sent once per relaxedKeepAlive,
+	// because wake-ups dominate the CPU cost of an idle member. The interval grows no further, because
+	// the peer may have a shorter timeout than this member.
 	relaxedKeepAlive = time.Second / 3
 	relaxedTimeout   = time.Second
-	// maxKeepAlive is the longest keep-alive interval. A connection that is idle for the read timeout,
-	// by default 5 s, is closed.
-	maxKeepAlive = time.Second
 	// redialAfter is how long the direct connection to a peer must be silent before it is redialed,
 	// while that peer is reached through a relay. It is one and a half keep-alive intervals. TCP
 	// backs off on a broken link, so the old connection would be slow to notice a recovery.
@@ -21,11 +19,10 @@ const (
 
 // KeepAlive returns the keep-alive interval of control streams for the given control timeout.
 func KeepAlive(timeout time.Duration) time.Duration {
-	every := timeout / keepAlivesPerTimeout
 	if timeout >= relaxedTimeout {
-		every = max(every, relaxedKeepAlive)
+		return relaxedKeepAlive
 	}
-	return min(every, maxKeepAlive)
+	return timeout / keepAlivesPerTimeout
 }
 
 // On a congested link, the control timeout grows to one keep-alive interval plus controlRTTs round
@@ -39,7 +36,11 @@ const (
 // Timeout returns how long the control stream may be silent before the peer's URL is considered
 // dead.
 func (p *Peer) Timeout() time.Duration {
-	timeout := p.l.cfg.ControlTimeout
-	slow := KeepAlive(timeout) + controlRTTs*p.l.cfg.Stream.RTT(p.id)
-	return max(timeout, min(slow, maxControlTimeout))
+	return max(p.l.cfg.ControlTimeout, p.congestedTimeout())
+}
+
+// congestedTimeout returns the silence that the round-trip time of the control stream can explain.
+func (p *Peer) congestedTimeout() time.Duration {
+	slow := KeepAlive(p.l.cfg.ControlTimeout) + controlRTTs*p.l.cfg.Stream.RTT(p.id)
+	return min(slow, maxControlTimeout)
 }

@@ -132,8 +132,7 @@ func (r *relay) needed(link Link, isOpen bool) bool {
 // the peer, but over a different path than the one that s takes.
 func (p *Peer) relayIsSilent(s *controlStream) bool {
 	heard := p.l.cfg.Relay.LastKeepAlive(p.id)
-	limit := max(redialAfter, p.l.cfg.ControlTimeout/2)
-	return time.Since(heard) >= limit && time.Since(s.opened) >= limit
+	return time.Since(heard) >= redialAfter && time.Since(s.opened) >= redialAfter
 }
 
 // shouldReplace records whether the relay currently reaches the peer, and reports whether it has
@@ -170,7 +169,7 @@ func (p *Peer) replaceIfSilent() {
 // isSilent reports whether keep-alives have stopped arriving on s, which this member dialed directly.
 func (p *Peer) isSilent(s *controlStream) bool {
 	heard := p.l.cfg.Stream.LastKeepAlive(p.id)
-	limit := max(redialAfter, p.Timeout()/2)
+	limit := max(redialAfter, p.congestedTimeout()/2)
 	return time.Since(heard) >= limit && time.Since(s.opened) >= limit
 }
 

@@ -89,6 +89,22 @@ func TestControlStreamIsSilentOnlyIfKeepAlivesStop(t *testing.T) {
 	})
 }
 
+func TestLongControlTimeoutDoesNotDelayRedial(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		m := newMember(t, 1, options{})
+		p := m.NewPeer(2, m.cfg.URLs, new(testHandler))
+		p.l.cfg.ControlTimeout = time.Minute
+
+		s := &controlStream{opened: time.Now().Add(-redialAfter)}
+		if !p.isSilent(s) {
+			t.Errorf("a direct stream without a keep-alive for %v is not silent", redialAfter)
+		}
+		if !p.relayIsSilent(s) {
+			t.Errorf("a relayed stream without a keep-alive for %v is not silent", redialAfter)
+		}
+	})
+}
+
 // A relay is replaced after it has been unusable for relayGrace, but not after a brief
 // interruption.
 func TestRelayIsReplacedAfterGracePeriod(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
@@ -14,6 +15,13 @@ type udpPort struct {
 	*udp.Port
 	cfg Config
 }
+
+// A udp link that goes down loses its frames. A silent link therefore stays up for as long as a frame may
+// wait for its acknowledgment, within these bounds. The upper one is the idle timeout of the stream fabric.
+const (
+	minIdleTimeout = 2 * time.Second
+	maxIdleTimeout = 5 * time.Second
+)
 
 // OpenUDP opens the udp fabric on the configured address, or by default on the address of a peer
 // listener.
@@ -28,6 +36,7 @@ func OpenUDP(cfg Config, h fabric.Handler) (Port, error) {
 		Listen:        addr,
 		Priority:      cfg.Priority,
 		TicketTimeout: cfg.TicketTimeout,
+		IdleTimeout:   min(max(cfg.TicketTimeout, minIdleTimeout), maxIdleTimeout),
 		Spin:          max(cfg.Spin, 0), // For udp, 0 already disables polling.
 		RowInterval:   cfg.RowInterval,
 	}, h)
