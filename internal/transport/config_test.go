@@ -34,18 +34,13 @@ func TestLinkTimeoutsGrowWithTheSilenceThatIsAllowedToTheLeader(t *testing.T) {
 	}
 }
 
-// startWithElectionTimeouts starts one member for each timeout.
-func startWithElectionTimeouts(t *testing.T, timeouts ...time.Duration) *proxiedCluster {
-	return startProxied(t, len(timeouts), func(i int, o *nodeOptions) { o.config.ElectionTimeout = timeouts[i] })
-}
-
 func TestSilenceWithinTheElectionTimeoutLosesNoFrame(t *testing.T) {
 	const silence = 3 * time.Second
 
 	// The shorter timeout is the negative control.
 	for _, timeout := range []time.Duration{time.Second, 5 * time.Second} {
 		runVirtual(t, timeout.String(), func(t *testing.T) {
-			w := startWithElectionTimeouts(t, timeout, timeout)
+			w := startProxied(t, 2, func(_ int, o *nodeOptions) { o.config.ElectionTimeout = timeout })
 			a, b := w.nodes[0], w.nodes[1]
 			peer := a.dv.peer(b.id)
 			a.raft.update(func() { clear(a.raft.unreachable) })
@@ -70,8 +65,9 @@ func TestSilenceWithinTheElectionTimeoutLosesNoFrame(t *testing.T) {
 
 func TestMemberWithLongTimeoutsSendsKeepAlivesThatSuitADefaultPeer(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		w := startWithElectionTimeouts(t, time.Second, time.Minute)
-		peer := w.nodes[0].dv.peer(w.nodes[1].id)
+		// Without Config.Members, the members publish no rows, which would count as keep-alives.
+		nodes := startNodes(t, nodeOptions{}, nodeOptions{config: Config{ElectionTimeout: time.Minute}})
+		peer := nodes[0].dv.peer(nodes[1].id)
 		time.Sleep(time.Second)
 
 		// A member takes a relayed stream for broken after half its default timeout.
