@@ -34,7 +34,7 @@ func TestLinkTimeoutsGrowWithTheSilenceThatIsAllowedToTheLeader(t *testing.T) {
 	}
 }
 
-func TestSilenceWithinTheElectionTimeoutLosesNoFrame(t *testing.T) {
+func TestRaisedElectionTimeoutKeepsLinksThroughALongerSilence(t *testing.T) {
 	const silence = 3 * time.Second
 
 	// The shorter timeout is the negative control.

@@ -46,6 +46,9 @@ const (
 	// proposals are resent to a peer in one step.
 	resendEvery     = 20 * time.Millisecond
 	proposalsAtOnce = 256
+	// maxCopies limits the copies of one proposal that are in flight. Each change of route adds one, and a
+	// cut can take a proposal over udp and the stream before a relay delivers it.
+	maxCopies = 4
 	// maxProposals limits the number of tracked proposals across all peers. Further proposals are
 	// sent only once.
 	maxProposals = 4096
@@ -245,7 +248,7 @@ func (q *Proposals) routeChanged(p *peer) {
 	// Copies in flight on the old route may take long to arrive. Tickets increase, so sorting them
 	// keeps the order in which the copies were sent.
 	for _, ticket := range slices.Sorted(maps.Keys(q.inFlight)) {
-		if prop := q.inFlight[ticket]; prop.to == p && prop.copies == 1 && prop.taken {
+		if prop := q.inFlight[ticket]; prop.to == p && prop.copies < maxCopies && prop.taken {
 			q.queue(prop, 0)
 		}
 	}

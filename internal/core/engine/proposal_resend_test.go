@@ -203,6 +203,25 @@ func TestResentProposalUsesCurrentRoute(t *testing.T) {
 	}
 }
 
+func TestProposalFollowsSeveralRouteChangesWithoutWaitingForItsCopies(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
+	first := e.send(proposal12("x"))
+	e.Proposals.MarkSent([]Frame{*first})
+
+	for copies := 1; copies <= maxCopies; copies++ {
+		e.Link(e.now(), 2, udp, copies%2 == 0)
+		e.pass(0)
+
+		want := 1
+		if copies == maxCopies {
+			want = 0
+		}
+		if got := len(e.resent()); got != want {
+			t.Fatalf("with %d copies in flight, a new route got %d more, want %d", copies, got, want)
+		}
+	}
+}
+
 // Rafthttp cannot deduplicate, so it may carry a proposal only once, and only if no port has
 // accepted a copy.
 func TestOnlyUnsentProposalFallsBackToRafthttp(t *testing.T) {
