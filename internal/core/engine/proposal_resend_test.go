@@ -222,6 +222,37 @@ func TestProposalFollowsSeveralRouteChangesWithoutWaitingForItsCopies(t *testing
 	}
 }
 
+func TestCopiesDoNotCountAgainstTheLimitOfProposals(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
+	for range maxProposals - 1 {
+		e.Proposals.MarkSent([]Frame{*e.send(proposal12("x"))})
+	}
+
+	e.Link(e.now(), 2, udp, false)
+	resent := 0
+	for range maxProposals / proposalsAtOnce {
+		e.pass(resendEvery)
+		resent += len(e.resent())
+	}
+	if resent != maxProposals-1 {
+		t.Errorf("%d proposals were resent, want %d", resent, maxProposals-1)
+	}
+
+	if e.send(proposal12("last")).Proposal.Number == 0 {
+		t.Error("a proposal within the limit is not tracked")
+	}
+	if e.send(proposal12("excess")).Proposal.Number != 0 {
+		t.Error("a proposal beyond the limit is tracked")
+	}
+
+	for ticket := range e.Proposals.inFlight {
+		e.Settled(e.now(), 2, ticket, false)
+	}
+	if q := e.Proposals; q.tracked != 0 || q.bytes != 0 {
+		t.Errorf("%d proposals with %d bytes are still counted, want none", q.tracked, q.bytes)
+	}
+}
+
 // Rafthttp cannot deduplicate, so it may carry a proposal only once, and only if no port has
 // accepted a copy.
 func TestOnlyUnsentProposalFallsBackToRafthttp(t *testing.T) {
