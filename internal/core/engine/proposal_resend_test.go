@@ -71,7 +71,7 @@ func TestNumberSetHandlesMaxUint64(t *testing.T) {
 
 // keptProposals returns a nonzero value if the engine retains any state for proposals.
 func (e *Engine) keptProposals() int {
-	return len(e.Proposals.inFlight) + len(e.Proposals.queued) + e.Proposals.bytes
+	return len(e.Proposals.inFlight) + len(e.Proposals.queued) + e.Proposals.bytes + e.Proposals.tracked
 }
 
 // propose forwards a proposal to member 2 and marks its frame as sent.
