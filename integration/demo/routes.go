@@ -14,9 +14,8 @@ import (
 const (
 	stockRoute = "stock rafthttp"
 
-	// A restarted member falls back to rafthttp until its faster transports have connected. The
-	// demo waits up to settleTimeout for them before it prints the routes.
-	fallbackRoute = "rafthttp"
+	// A restarted member uses rafthttp and then the stream, until its preferred fabric has connected. The
+	// demo waits up to settleTimeout for that before it prints the routes.
 	settleEvery   = 100 * time.Millisecond
 	settleTimeout = 10 * time.Second
 )
@@ -45,7 +44,7 @@ func (r *run) noteRoutes(ctx context.Context) error {
 	return nil
 }
 
-// settledRoutes waits up to settleTimeout until no route falls back to rafthttp, and returns the
+// settledRoutes waits up to settleTimeout until every route is the preferred one, and returns the
 // routes.
 func settledRoutes(ctx context.Context, members []*cluster.Member) []string {
 	t := time.NewTicker(settleEvery)
@@ -60,12 +59,14 @@ func settledRoutes(ctx context.Context, members []*cluster.Member) []string {
 }
 
 // routes returns one line per member and peer that names the transport (fabric) in use. settled
-// reports whether all members responded and none is still falling back to rafthttp. A member that
+// reports whether all members responded and use their preferred fabric. A member that
 // reports no transport state is shown as using rafthttp.
 func routes(ctx context.Context, members []*cluster.Member) (lines []string, settled bool) {
 	settled = true
 	lines, complete := eachPeer(ctx, members, func(from, to string, p *status.Peer, _ func(fabric.MemberID) string) string {
-		settled = settled && p.Route != fallbackRoute
+		// The links are listed in order of preference.
+		preferred := len(p.Links) > 0 && p.Route == p.Links[0].Fabric
+		settled = settled && preferred
 		return fmt.Sprintf("%s -> %s: %s", from, to, p.Route)
 	})
 	return lines, settled && complete
