@@ -27,6 +27,9 @@ const (
 	// remoteTimeouts is the interval at which a remote must respond, in units of
 	// Config.Network.ControlTimeout.
 	remoteTimeouts = 5
+	// maxRemoteInterval limits that interval, so that a long control timeout does not let a stranger
+	// cause more dials.
+	maxRemoteInterval = 5 * time.Second
 )
 
 // addRemote makes a remote of an unknown member. It does nothing if the URL is unusable, or if the
@@ -76,9 +79,10 @@ func (t *Transport) trimRemotes(keep int) {
 // expireRemote checks the remote p periodically, and drops it if it does not respond. It returns
 // when p is no longer a remote.
 func (t *Transport) expireRemote(p *peer) {
+	interval := min(remoteTimeouts*t.cfg.Network.ControlTimeout, maxRemoteInterval)
 	for p.links.Provisional() {
 		select {
-		case <-time.After(remoteTimeouts * t.cfg.Network.ControlTimeout):
+		case <-time.After(interval):
 		case <-p.ctx.Done():
 			return
 		}
