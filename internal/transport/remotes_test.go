@@ -78,6 +78,31 @@ func TestOnlySilentRemoteExpires(t *testing.T) {
 	})
 }
 
+func TestLongElectionTimeoutDoesNotKeepSilentRemoteLonger(t *testing.T) {
+	const documented = 5 * time.Second // See SECURITY.md.
+
+	virtual(t, func(t *testing.T) {
+		tr := openWithRemote(t, Config{ElectionTimeout: time.Minute})[0].dv
+		responding := tr.peer(2)
+		tr.AddRemote(3, nowhere)
+
+		time.Sleep(documented - time.Millisecond)
+		if tr.peer(3) == nil {
+			t.Errorf("the silent remote was dropped before %v", documented)
+		}
+
+		time.Sleep(2 * time.Millisecond)
+		if tr.peer(3) != nil {
+			t.Errorf("the silent remote is still there after %v", documented)
+		}
+
+		time.Sleep(time.Minute)
+		if tr.peer(2) != responding {
+			t.Error("the remote that responds was dropped")
+		}
+	})
+}
+
 func TestUnacceptableMembersDoNotBecomeRemotes(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		tr := openAll(t, Config{}, listenAll(t, "http", 1))[0].dv
