@@ -29,7 +29,8 @@ type Proposals struct {
 	inFlight map[uint64]*proposal // by the ticket of each copy
 	queued   []*proposal          // proposals that wait to be resent
 	nextAt   time.Duration        // when the first of queued is due
-	bytes    int                  // total size of the tracked proposals
+	tracked  int                  // number of proposals that are in flight or queued
+	bytes    int                  // their total size
 	// fullUntil is the time until which no proposals are resent, because a port has refused one.
 	fullUntil perPeer[time.Duration]
 
@@ -46,6 +47,9 @@ const (
 	// proposals are resent to a peer in one step.
 	resendEvery     = 20 * time.Millisecond
 	proposalsAtOnce = 256
+	// maxCopies limits the copies of one proposal that are in flight. Each change of route adds one, and a
+	// cut can take a proposal over udp and the stream before a relay delivers it.
+	maxCopies = 4
 	// maxProposals limits the number of tracked proposals across all peers. Further proposals are
 	// sent only once.
 	maxProposals = 4096
@@ -64,11 +68,12 @@ type proposal struct {
 	until       time.Duration // when resending ends
 	after       time.Duration // earliest time for the next transmission
 
-	size   int // bytes counted in Proposals.bytes, or 0 once released
-	copies int // number of copies in flight
-	queued bool
-	taken  bool // a port has accepted a copy, so the peer may have received it
-	done   bool // a copy was acknowledged or passed to rafthttp
+	size     int // bytes counted in Proposals.bytes
+	copies   int // number of copies in flight
+	queued   bool
+	taken    bool // a port has accepted a copy, so the peer may have received it
+	done     bool // a copy was acknowledged or passed to rafthttp
+	released bool // the proposal no longer counts against the limits
 }
 
 func newProposals(env *env) *Proposals {
@@ -96,16 +101,15 @@ func (q *Proposals) keep(p *peer, m *raftpb.Message) (ticket uint64, first wire.
 // newProposal assigns a number to m. It returns nil if the limits do not allow tracking it.
 func (q *Proposals) newProposal(p *peer, m *raftpb.Message, until time.Duration) *proposal {
 	size := wire.EntriesSize(m)
-	if q.isFull() || q.bytes+size > maxProposalBytes {
+	if q.tracked >= maxProposals || q.bytes+size > maxProposalBytes {
 		return nil
 	}
 
 	q.last++
+	q.tracked++
 	q.bytes += size
 	return &proposal{to: p, m: m, number: q.last, incarnation: p.incarnation, until: until, size: size}
 }
-
-func (q *Proposals) isFull() bool { return len(q.inFlight)+len(q.queued) >= maxProposals }
 
 func (q *Proposals) header(prop *proposal) wire.ProposalHeader {
 	return wire.ProposalHeader{
@@ -148,12 +152,15 @@ func (q *Proposals) queue(prop *proposal, after time.Duration) {
 	q.nextAt = min(q.nextAt, after)
 }
 
-// release stops counting the size of a proposal that is neither in flight nor queued.
+// release stops counting a proposal that is neither in flight nor queued.
 func (q *Proposals) release(prop *proposal) {
-	if prop.copies == 0 && !prop.queued {
-		q.bytes -= prop.size
-		prop.size = 0
+	if prop.copies > 0 || prop.queued || prop.released {
+		return
 	}
+
+	prop.released = true
+	q.tracked--
+	q.bytes -= prop.size
 }
 
 // await queues m until the peer becomes reachable.
@@ -245,7 +252,7 @@ func (q *Proposals) routeChanged(p *peer) {
 	// Copies in flight on the old route may take long to arrive. Tickets increase, so sorting them
 	// keeps the order in which the copies were sent.
 	for _, ticket := range slices.Sorted(maps.Keys(q.inFlight)) {
-		if prop := q.inFlight[ticket]; prop.to == p && prop.copies == 1 && prop.taken {
+		if prop := q.inFlight[ticket]; prop.to == p && prop.copies < maxCopies && prop.taken {
 			q.queue(prop, 0)
 		}
 	}
@@ -322,7 +329,7 @@ func (q *Proposals) resend(prop *proposal) bool {
 		q.outbox.queue(Action{Frame: &Frame{To: p.id, By: NoCarrier, M: prop.m}})
 		return true
 	}
-	if !p.hasRoute() || q.isFull() {
+	if !p.hasRoute() {
 		return false
 	}
 

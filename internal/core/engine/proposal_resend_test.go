@@ -71,7 +71,7 @@ func TestNumberSetHandlesMaxUint64(t *testing.T) {
 
 // keptProposals returns a nonzero value if the engine retains any state for proposals.
 func (e *Engine) keptProposals() int {
-	return len(e.Proposals.inFlight) + len(e.Proposals.queued) + e.Proposals.bytes
+	return len(e.Proposals.inFlight) + len(e.Proposals.queued) + e.Proposals.bytes + e.Proposals.tracked
 }
 
 // propose forwards a proposal to member 2 and marks its frame as sent.
@@ -200,6 +200,56 @@ func TestResentProposalUsesCurrentRoute(t *testing.T) {
 	e.pass(0)
 	if f := e.again(); f.By != stream {
 		t.Errorf("the third copy uses port %d, want stream", f.By)
+	}
+}
+
+func TestProposalFollowsSeveralRouteChangesWithoutWaitingForItsCopies(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
+	first := e.send(proposal12("x"))
+	e.Proposals.MarkSent([]Frame{*first})
+
+	for copies := 1; copies <= maxCopies; copies++ {
+		e.Link(e.now(), 2, udp, copies%2 == 0)
+		e.pass(0)
+
+		want := 1
+		if copies == maxCopies {
+			want = 0
+		}
+		if got := len(e.resent()); got != want {
+			t.Fatalf("with %d copies in flight, a new route got %d more, want %d", copies, got, want)
+		}
+	}
+}
+
+func TestCopiesDoNotCountAgainstTheLimitOfProposals(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
+	for range maxProposals - 1 {
+		e.Proposals.MarkSent([]Frame{*e.send(proposal12("x"))})
+	}
+
+	e.Link(e.now(), 2, udp, false)
+	resent := 0
+	for range maxProposals / proposalsAtOnce {
+		e.pass(resendEvery)
+		resent += len(e.resent())
+	}
+	if resent != maxProposals-1 {
+		t.Errorf("%d proposals were resent, want %d", resent, maxProposals-1)
+	}
+
+	if e.send(proposal12("last")).Proposal.Number == 0 {
+		t.Error("a proposal within the limit is not tracked")
+	}
+	if e.send(proposal12("excess")).Proposal.Number != 0 {
+		t.Error("a proposal beyond the limit is tracked")
+	}
+
+	for ticket := range e.Proposals.inFlight {
+		e.Settled(e.now(), 2, ticket, false)
+	}
+	if q := e.Proposals; q.tracked != 0 || q.bytes != 0 {
+		t.Errorf("%d proposals with %d bytes are still counted, want none", q.tracked, q.bytes)
 	}
 }
 
