@@ -2,6 +2,7 @@ package memnet
 
 import (
 	"net"
+	"sync"
 	"time"
 )
 
@@ -11,12 +12,15 @@ const throttleStep = 16 << 10
 // Throttle returns c with a limit on the rate of each direction. The function rate returns the current
 // limit in bytes per second, or 0 for none. It is called concurrently.
 func Throttle(c net.Conn, rate func() int64) net.Conn {
-	return &throttledConn{Conn: c, rate: rate}
+	return &throttledConn{Conn: c, rate: rate, closed: make(chan struct{})}
 }
 
 type throttledConn struct {
 	net.Conn
 	rate func() int64
+
+	closeOnce sync.Once
+	closed    chan struct{}
 }
 
 func (c *throttledConn) Read(b []byte) (int, error) {
@@ -30,9 +34,22 @@ func (c *throttledConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// wait sleeps for as long as the transmission of n bytes takes.
+// Close closes the connection and, as net.Conn requires, unblocks its reads and writes.
+func (c *throttledConn) Close() error {
+	err := c.Conn.Close()
+	c.closeOnce.Do(func() { close(c.closed) })
+	return err
+}
+
+// wait blocks for as long as the transmission of n bytes takes, or until the connection is closed.
 func (c *throttledConn) wait(n int) {
-	if rate := c.rate(); rate > 0 {
-		time.Sleep(time.Duration(n) * time.Second / time.Duration(rate))
+	rate := c.rate()
+	if rate <= 0 {
+		return
+	}
+
+	select {
+	case <-time.After(time.Duration(n) * time.Second / time.Duration(rate)):
+	case <-c.closed:
 	}
 }
