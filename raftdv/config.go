@@ -27,7 +27,7 @@ type Config struct {
 	// A Node that has missed a configuration change must hear from a leader that it does not know. It
 	// therefore accepts up to 16 unknown members, and dials the URLs that they announce; Network.Dial
 	// can refuse those. They take no part in relays or in the audit, and are dropped within 5s if they
-	// do not respond. SECURITY.md has the details.
+	// never respond. SECURITY.md has the details.
 	//
 	// If the leader may be silent for more than 1s (see SuspectAfter), the defaults of ControlTimeout and
 	// AckTimeout grow in proportion, up to 4s.
