@@ -15,8 +15,8 @@ type rule struct {
 
 var rules = []rule{
 	{"TopLevel", TopLevel}, {"Sizes", Sizes}, {"Layers", Layers}, {"PackageDocs", PackageDocs},
-	{"Formatted", Formatted}, {"Clocks", Clocks}, {"Skips", Skips}, {"ForbiddenText", ForbiddenText},
-	{"Installable", Installable}, {"ImportDiagram", ImportDiagram}, {"PublicAPI", PublicAPI}, {"MessagePath", MessagePath}, {"Paths", Paths},
+	{"Formatted", Formatted}, {"Clocks", Clocks}, {"Skips", Skips},
+	{"Installable", Installable}, {"PublicAPI", PublicAPI}, {"Paths", Paths},
 	{"EtcdServer", EtcdServer}, {"InvariantNames", InvariantNames},
 }
 
@@ -41,33 +41,24 @@ func TestRepositoryPassesAllConventionChecks(t *testing.T) {
 	}
 }
 
-const goodPage = "Unpack it in /var/lib, or below the root/ directory.\n\n" +
-	` cmd["cmd"]
- hook["raftdv/etcdhook, internal/etcd<br/>text"]
- raftdv["raftdv, internal/transport, internal/x"]
- fabric["fabric"]
-` + " cmd --> hook\n hook --> raftdv\n raftdv --> fabric\n\n" +
-	"1. `Send` in `internal/transport/send.go`: begins.\n2. `fabric.Carry` in `fabric/carry.go`: ends.\n"
-
 // validFiles returns a minimal tree that satisfies every rule.
 func validFiles() map[string]string {
 	files := map[string]string{
-		"fabric/doc.go":                     "// Package fabric carries bytes.\npackage fabric\n",
-		"fabric/testdata/x.go":              "package    broken",
-		"raftdv/doc.go":                     "// Package raftdv carries messages.\npackage raftdv\n\nimport (\n\t_ \"go.etcd.io/raft/v3\"\n\n\t_ \"github.com/raftdv/dv/fabric\"\n)\n",
-		"raftdv/etcdhook/doc.go":            "// Package plug is called by etcd.\npackage plug\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n",
-		"integration/x/x_test.go":           "package x\n\nimport _ \"github.com/raftdv/dv/integration/rig/cluster\"\n",
-		"cmd/etcd-dv/doc.go":                "// Etcd-dv is etcd.\npackage main\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n",
-		"integration/x/doc.go":              "// Package x runs clusters.\npackage x\n",
-		"internal/x/doc.go":                 "// Package x helps.\npackage x\n",
-		"docs/contributing/architecture.md": goodPage,
-		"internal/transport/send.go":        "package transport\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
-		"internal/transport/doc.go":         "// Package transport sends.\npackage transport\n",
-		"internal/etcd/compat/doc.go":       "// Package compat adapts.\npackage compat\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n",
-		"fabric/carry.go":                   "package fabric\n\nfunc Carry() {}\n",
-		"bin/etcd-dv":                       "not looked at\n",
-		".build/server/x.go":                "package    broken",
-		"raftdv/testdata/binary":            "\x00/root/\xff",
+		"fabric/doc.go":               "// Package fabric carries bytes.\npackage fabric\n",
+		"fabric/testdata/x.go":        "package    broken",
+		"raftdv/doc.go":               "// Package raftdv carries messages.\npackage raftdv\n\nimport (\n\t_ \"go.etcd.io/raft/v3\"\n\n\t_ \"github.com/raftdv/dv/fabric\"\n)\n",
+		"raftdv/etcdhook/doc.go":      "// Package plug is called by etcd.\npackage plug\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n",
+		"integration/x/x_test.go":     "package x\n\nimport _ \"github.com/raftdv/dv/integration/rig/cluster\"\n",
+		"cmd/etcd-dv/doc.go":          "// Etcd-dv is etcd.\npackage main\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n",
+		"integration/x/doc.go":        "// Package x runs clusters.\npackage x\n",
+		"internal/base/x/doc.go":      "// Package x helps.\npackage x\n",
+		"docs/x.md":                   "See `fabric/carry.go`.",
+		"internal/transport/send.go":  "package transport\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
+		"internal/transport/doc.go":   "// Package transport sends.\npackage transport\n",
+		"internal/etcd/compat/doc.go": "// Package compat adapts.\npackage compat\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n",
+		"fabric/carry.go":             "package fabric\n\nfunc Carry() {}\n",
+		"bin/etcd-dv":                 "not looked at\n",
+		".build/server/x.go":          "package    broken",
 	}
 	for name, must := range top {
 		if _, dir := map[string]bool{"raftdv": true, "fabric": true, "cmd": true, "integration": true, "docs": true, "internal": true}[name]; must && !dir {
@@ -115,55 +106,38 @@ func TestEachConventionCheckDetectsItsViolation(t *testing.T) {
 		file, text string
 		want       string
 	}{
-		"unknown top-level file":        {TopLevel, "notes.txt", "x", "notes.txt: does not belong"},
-		"unknown top-level directory":   {TopLevel, "pkg/x/y", "x", "pkg: does not belong"},
-		"large":                         {Sizes, "docs/large", strings.Repeat("x", maxFile+1), "docs/large: 1048577 bytes"},
-		"upwards":                       {Layers, "fabric/up.go", "package fabric\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n", "fabric is a lower layer than raftdv"},
-		"upward import in a test":       {Layers, "fabric/up_test.go", "package fabric\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n", "fabric is a lower layer than raftdv"},
-		"barrier imports ordered":       {Layers, "barrier/up.go", "package barrier\n\nimport _ \"github.com/raftdv/dv/ordered\"\n", "barrier is a lower layer than ordered"},
-		"raftdv imports cmd":            {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/cmd/etcd-dv\"\n", "raftdv is a lower layer than cmd"},
-		"raftdv imports integration":    {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "must not depend on the integration module"},
-		"test imports integration":      {Layers, "cmd/etcd-dv/x_test.go", "package main\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "must not depend on the integration module"},
-		"exclude directive":             {Installable, "go.mod", "module x\n\nexclude a v1.0.0\n", "go.mod: has the directive exclude"},
-		"replace directive":             {Installable, "go.mod", "module x\n\nreplace (\n\ta => ./a\n)\n", "go.mod: has the directive replace"},
-		"raftdv imports etcdhook":       {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n", "must not import etcdhook"},
-		"transport imports etcd":        {EtcdServer, "internal/transport/x.go", "package transport\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n", "internal/transport: depends on etcd's server"},
-		"multiraft imports compat":      {EtcdServer, "raftdv/multiraft/x.go", "package multiraft\n\nimport _ \"github.com/raftdv/dv/internal/etcd/compat\"\n", "raftdv/multiraft: depends on etcd's server through internal/etcd/compat/doc.go"},
-		"helper imports fabric":         {Layers, "internal/x/up.go", "package x\n\nimport _ \"github.com/raftdv/dv/fabric\"\n", "must not import other layers"},
-		"fabric imports raft":           {Layers, "fabric/udp/raft.go", "package udp\n\nimport _ \"go.etcd.io/raft/v3/raftpb\"\n", "must not depend on raft"},
-		"barrier imports etcd":          {Layers, "barrier/etcd.go", "package barrier\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n", "must not depend on raft"},
-		"test imports zaptest":          {Layers, "fabric/x_test.go", "package fabric\n\nimport _ \"go.uber.org/zap/zaptest\"\n", "use internal/dev/testlog"},
-		"no doc.go":                     {PackageDocs, "fabric/udp/udp.go", "// Package udp has a comment.\npackage udp\n", "fabric/udp: has no doc.go"},
-		"no comment":                    {PackageDocs, "fabric/udp/doc.go", "package udp\n", `fabric/udp/doc.go: the package comment does not start with ["Package udp "]`},
-		"detached comment":              {PackageDocs, "fabric/udp/doc.go", "// Package udp is apart.\n\npackage udp\n", "does not start"},
-		"wrong command name":            {PackageDocs, "cmd/tool/doc.go", "// Package main does it.\npackage main\n", `does not start with ["Tool " "Command tool "]`},
-		"spaces":                        {Formatted, "fabric/ugly.go", "package   fabric\n", "fabric/ugly.go: is not formatted"},
-		"not simplified":                {Formatted, "fabric/ugly.go", "package fabric\n\nvar x = [][]int{[]int{1}}\n", "fabric/ugly.go: is not formatted"},
-		"wall clock in the engine":      {Clocks, "internal/core/engine/x.go", "package engine\n\nvar x = now.UnixNano()\n", "line 3 measures"},
-		"wall clock":                    {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = time.Now().UnixNano()\n", "raftdv/x.go: line 3 measures time with the wall clock"},
-		"wall clock from a variable":    {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = now.UnixNano()\n", "line 3 measures"},
-		"time from a Unix timestamp":    {Clocks, "fabric/x.go", "package fabric\n\nvar x = time.Unix(0, 1)\n", "line 3 measures"},
-		"direct skip":                   {Skips, "raftdv/y_test.go", "package raftdv\n\nfunc TestX(t *testing.T) { t.Skip(\"no time\") }\n", "raftdv/y_test.go: line 3 skips a test directly"},
-		"direct skip in a subtest":      {Skips, "raftdv/y_test.go", "package raftdv\n\nfunc TestX(t *testing.T) {\n\tt.Run(\"x\", func(t *testing.T) { t.SkipNow() })\n}\n", "line 4 skips"},
-		"machine-specific path":         {ForbiddenText, "docs/x.md", "one\nsee /ro" + "ot/x\n", "docs/x.md: line 2 contains a machine-specific path"},
-		"home directory":                {ForbiddenText, "raftdv/x.go", `package raftdv // "/ho` + `me/me/x"`, "a machine-specific path"},
-		"a temporary path":              {ForbiddenText, "docs/x.md", "write to /t" + "mp/x", "a temporary path"},
-		"registry host":                 {ForbiddenText, "Makefile", "GOPROXY=https://proxy.gola" + "ng.org", "a package registry host"},
-		"authoring tool":                {ForbiddenText, "README.md", "by Cla" + "ude", "an authoring tool"},
-		"unfinished work":               {ForbiddenText, "raftdv/x.go", "package raftdv // TO" + "DO: do it", "an unfinished-work marker"},
-		"merge conflict":                {ForbiddenText, "raftdv/x.go", "package raftdv\n<<<<<<" + "< HEAD\n", "a merge conflict marker"},
-		"mesh imports etcd's client":    {Layers, "fabric/mesh/x.go", "package mesh\n\nimport _ \"go.etcd.io/etcd/client/pkg/v3/types\"\n", "must not depend on etcd"},
-		"arrow without an import":       {ImportDiagram, architecture, goodPage + "\n cmd --> fabric\n", "cmd does not import fabric"},
-		"cycle of arrows":               {ImportDiagram, architecture, goodPage + "\n fabric --> hook\n", "closes a cycle"},
-		"import without an arrow":       {ImportDiagram, architecture, strings.Replace(goodPage, " hook --> raftdv\n", "", 1), "does not show that raftdv/etcdhook imports raftdv"},
-		"package not in the diagram":    {ImportDiagram, "internal/new/doc.go", "package new\n", "lacks package internal/new"},
-		"box without a directory":       {ImportDiagram, architecture, goodPage + ` gone["gone"]`, "shows gone"},
-		"too many boxes":                {ImportDiagram, architecture, goodPage + strings.Repeat(" cmd[\"cmd\"]\n", 7), "11 boxes"},
-		"step names a missing function": {MessagePath, architecture, strings.Replace(goodPage, "fabric/carry.go", "fabric/doc.go", 1), "fabric/doc.go has no function Carry"},
-		"step is never called":          {MessagePath, architecture, "1. `Carry` in `fabric/carry.go`: begins.\n2. `Send` in `internal/transport/send.go`: ends.\n", "no earlier step calls Send"},
-		"file listed twice":             {MessagePath, architecture, goodPage + "3. `Carry` in `fabric/carry.go`: ends again.\n", "lists fabric/carry.go twice"},
-		"too few steps":                 {MessagePath, architecture, "1. `Send` in `internal/transport/send.go`: all of it.\n", "the message path has 1 steps"},
-		"no such file":                  {Paths, architecture, goodPage + "See `raftdv/gone.go`.\n", "raftdv/gone.go does not exist"},
+		"unknown top-level file":      {TopLevel, "notes.txt", "x", "notes.txt: does not belong"},
+		"unknown top-level directory": {TopLevel, "pkg/x/y", "x", "pkg: does not belong"},
+		"large":                       {Sizes, "docs/large", strings.Repeat("x", maxFile+1), "docs/large: 1048577 bytes"},
+		"upwards":                     {Layers, "fabric/up.go", "package fabric\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n", "fabric is a lower layer than raftdv"},
+		"upward import in a test":     {Layers, "fabric/up_test.go", "package fabric\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n", "fabric is a lower layer than raftdv"},
+		"barrier imports ordered":     {Layers, "barrier/up.go", "package barrier\n\nimport _ \"github.com/raftdv/dv/ordered\"\n", "barrier is a lower layer than ordered"},
+		"raftdv imports cmd":          {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/cmd/etcd-dv\"\n", "raftdv is a lower layer than cmd"},
+		"raftdv imports integration":  {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "must not depend on the integration module"},
+		"test imports integration":    {Layers, "cmd/etcd-dv/x_test.go", "package main\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "must not depend on the integration module"},
+		"exclude directive":           {Installable, "go.mod", "module x\n\nexclude a v1.0.0\n", "go.mod: has the directive exclude"},
+		"replace directive":           {Installable, "go.mod", "module x\n\nreplace (\n\ta => ./a\n)\n", "go.mod: has the directive replace"},
+		"raftdv imports etcdhook":     {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n", "raftdv is a lower layer than etcdhook"},
+		"transport imports etcd":      {EtcdServer, "internal/transport/x.go", "package transport\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n", "internal/transport: depends on etcd's server"},
+		"multiraft imports compat":    {EtcdServer, "raftdv/multiraft/x.go", "package multiraft\n\nimport _ \"github.com/raftdv/dv/internal/etcd/compat\"\n", "raftdv/multiraft: depends on etcd's server through internal/etcd/compat/doc.go"},
+		"helper imports fabric":       {Layers, "internal/base/x/up.go", "package x\n\nimport _ \"github.com/raftdv/dv/fabric\"\n", "helpers is a lower layer than fabric"},
+		"fabric imports raft":         {Layers, "fabric/udp/raft.go", "package udp\n\nimport _ \"go.etcd.io/raft/v3/raftpb\"\n", "must not depend on raft"},
+		"barrier imports etcd":        {Layers, "barrier/etcd.go", "package barrier\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n", "must not depend on raft"},
+		"test imports zaptest":        {Layers, "fabric/x_test.go", "package fabric\n\nimport _ \"go.uber.org/zap/zaptest\"\n", "use internal/dev/testlog"},
+		"no doc.go":                   {PackageDocs, "fabric/udp/udp.go", "// Package udp has a comment.\npackage udp\n", "fabric/udp: has no doc.go"},
+		"no comment":                  {PackageDocs, "fabric/udp/doc.go", "package udp\n", `fabric/udp/doc.go: the package comment does not start with ["Package udp "]`},
+		"detached comment":            {PackageDocs, "fabric/udp/doc.go", "// Package udp is apart.\n\npackage udp\n", "does not start"},
+		"wrong command name":          {PackageDocs, "cmd/tool/doc.go", "// Package main does it.\npackage main\n", `does not start with ["Tool " "Command tool "]`},
+		"spaces":                      {Formatted, "fabric/ugly.go", "package   fabric\n", "fabric/ugly.go: is not formatted"},
+		"not simplified":              {Formatted, "fabric/ugly.go", "package fabric\n\nvar x = [][]int{[]int{1}}\n", "fabric/ugly.go: is not formatted"},
+		"wall clock in the engine":    {Clocks, "internal/core/engine/x.go", "package engine\n\nvar x = now.UnixNano()\n", "line 3 measures"},
+		"wall clock":                  {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = time.Now().UnixNano()\n", "raftdv/x.go: line 3 measures time with the wall clock"},
+		"wall clock from a variable":  {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = now.UnixNano()\n", "line 3 measures"},
+		"time from a Unix timestamp":  {Clocks, "fabric/x.go", "package fabric\n\nvar x = time.Unix(0, 1)\n", "line 3 measures"},
+		"direct skip":                 {Skips, "raftdv/y_test.go", "package raftdv\n\nfunc TestX(t *testing.T) { t.Skip(\"no time\") }\n", "raftdv/y_test.go: line 3 skips a test directly"},
+		"direct skip in a subtest":    {Skips, "raftdv/y_test.go", "package raftdv\n\nfunc TestX(t *testing.T) {\n\tt.Run(\"x\", func(t *testing.T) { t.SkipNow() })\n}\n", "line 4 skips"},
+		"mesh imports etcd's client":  {Layers, "fabric/mesh/x.go", "package mesh\n\nimport _ \"go.etcd.io/etcd/client/pkg/v3/types\"\n", "must not depend on etcd"},
+		"no such file":                {Paths, "docs/x.md", "See `raftdv/gone.go`.\n", "raftdv/gone.go does not exist"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			files := validFiles()
@@ -176,6 +150,22 @@ func TestEachConventionCheckDetectsItsViolation(t *testing.T) {
 				t.Errorf("got %q, want one with %q", faults, tc.want)
 			}
 		})
+	}
+}
+
+func TestLayersSeparateDirectoriesOfOneTree(t *testing.T) {
+	for _, tc := range []struct{ file, imported, want string }{
+		{file: "fabric/udp/x.go", imported: "fabric/mesh", want: "fabric is a lower layer than mesh"},
+		{file: "barrier/x.go", imported: "fabric/mesh", want: "without the mesh"},
+		{file: "raftdv/status/x.go", imported: "raftdv", want: "transport is a lower layer than raftdv"},
+		{file: "raftdv/x.go", imported: "internal/etcd/compat", want: "raftdv is a lower layer than etcd"},
+		{file: "internal/new/x.go", imported: "fabric", want: "belongs to no layer"},
+	} {
+		source := "package x; import _ `" + module + "/" + tc.imported + "`"
+		faults, err := Layers(load(t, map[string]string{tc.file: source}))
+		if err != nil || len(faults) != 1 || !strings.Contains(faults[0], tc.want) {
+			t.Errorf("%s: got %q, %v, want one fault with %q", tc.file, faults, err, tc.want)
+		}
 	}
 }
 

@@ -2,52 +2,69 @@ package archtest
 
 import (
 	"go/parser"
-	"go/token"
-	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
 
 const module = "github.com/raftdv/dv"
 
-// rank orders the layers. A package may import packages of its own rank and of lower ranks.
-var rank = map[string]int{
-	"internal": 0, "fabric": 1, "barrier": 2, "ordered": 3, "engine": 4, "raftdv": 5, "tools": 6, "integration": 7, "cmd": 8, "docs": 8,
+// A layer is a set of directories whose packages may import each other and those of lower layers.
+type layer struct {
+	name string
+	dirs []string
+	// testsUpTo, if not empty, names a higher layer up to which the tests may import.
+	testsUpTo string
 }
 
-// internalLayers assigns the directories below internal to layers. The first match counts. The
-// remaining directories hold helpers, which form the lowest layer, "internal".
-var internalLayers = []struct{ dir, layer string }{
-	{dir: "internal/core", layer: "engine"},
-	{dir: "internal/transport", layer: "raftdv"},
-	{dir: "internal/etcd/patch", layer: "internal"},
-	{dir: "internal/etcd", layer: "raftdv"},
-	{dir: "internal/ops", layer: "tools"},
+// layers lists the layers from the lowest to the highest.
+var layers = []layer{
+	{name: "helpers", dirs: []string{"internal/base", "internal/dev", "internal/etcd/patch"}},
+	{name: "fabric", dirs: []string{"fabric"}, testsUpTo: "mesh"},
+	{name: "mesh", dirs: []string{"fabric/mesh"}},
+	{name: "barrier", dirs: []string{"barrier"}},
+	{name: "ordered", dirs: []string{"ordered"}},
+	{name: "core", dirs: []string{"internal/core"}},
+	{name: "transport", dirs: []string{"internal/transport", "raftdv/status"}, testsUpTo: "etcd"},
+	{name: "raftdv", dirs: []string{"raftdv"}, testsUpTo: "etcd"},
+	{name: "etcd", dirs: []string{"internal/etcd"}},
+	{name: "etcdhook", dirs: []string{"raftdv/etcdhook"}},
+	{name: "ops", dirs: []string{"internal/ops"}},
+	{name: "integration", dirs: []string{"integration"}},
+	{name: "cmd", dirs: []string{"cmd", "docs"}},
 }
 
-// layerOf returns the layer of a file or package, given its path from the repository's root.
+// rank returns the index of the named layer, or -1 if there is none.
+func rank(name string) int {
+	return slices.IndexFunc(layers, func(l layer) bool { return l.name == name })
+}
+
+// layerOf returns the layer of the innermost listed directory that contains path, or "" if there is
+// none. The path starts at the repository's root.
 func layerOf(path string) string {
-	for _, l := range internalLayers {
-		if within(path, l.dir) {
-			return l.layer
+	var name, innermost string
+	for _, l := range layers {
+		for _, dir := range l.dirs {
+			if within(path, dir) && len(dir) > len(innermost) {
+				name = l.name
+				innermost = dir
+			}
 		}
 	}
-
-	top, _, _ := strings.Cut(path, "/")
-	return top
+	return name
 }
 
-// raftless lists the layers that must not depend on raft.
-var raftless = map[string]bool{"internal": true, "fabric": true, "barrier": true, "ordered": true}
-
-// raftTypes lists the import paths that those layers must not use.
-var raftTypes = []string{"go.etcd.io/raft", etcdServer}
-
-// Layers checks that imports point down the order cmd, integration, tools, raftdv, engine, ordered,
-// barrier, fabric, and that the root module does not import the integration module.
+// Layers checks that every file belongs to a layer, that imports point down the table of layers, that
+// the layers below the core know nothing of raft, and that the root module does not import the
+// integration module.
 func Layers(t Tree) (faults []string, err error) {
 	for _, f := range t.GoFiles() {
-		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(t.Root, filepath.FromSlash(f)), nil, parser.ImportsOnly)
+		if layerOf(f) == "" {
+			faults = append(faults, fault(f, "belongs to no layer: move it, or add its directory to the table"))
+			continue
+		}
+
+		file, err := t.parse(f, parser.ImportsOnly)
 		if err != nil {
 			return nil, err
 		}
@@ -69,35 +86,35 @@ func Layers(t Tree) (faults []string, err error) {
 func badImport(file, imported string) string {
 	layer := layerOf(file)
 	test := strings.HasSuffix(file, "_test.go")
-	if !test && raftless[layer] {
-		for _, p := range raftTypes {
-			if within(imported, p) {
-				return layer + " must not depend on raft"
-			}
+	if !test && rank(layer) < rank("core") {
+		if within(imported, "go.etcd.io/raft") || within(imported, etcdServer) {
+			return layer + " must not depend on raft"
 		}
-	}
-	if network := raftless[layer] && layer != "internal"; network && !test && within(imported, "go.etcd.io") {
-		return layer + " must not depend on etcd"
+		if layer != "helpers" && within(imported, "go.etcd.io") {
+			return layer + " must not depend on etcd"
+		}
 	}
 	if imported == "go.uber.org/zap/zaptest" && !within(file, "internal/dev/testlog") {
 		return "use internal/dev/testlog, which stops logging when the test ends"
 	}
+
 	rest, ours := strings.CutPrefix(imported, module+"/")
 	if !ours {
 		return ""
 	}
 	target := layerOf(rest)
+	highest := rank(layer)
+	if test {
+		highest = max(highest, rank(layers[highest].testsUpTo))
+	}
+
 	switch {
 	case target == "integration" && layer != "integration":
 		return "the root module must not depend on the integration module"
-	case target == "internal":
-		return ""
-	case layer == "internal" && !test:
-		return "helper packages in internal must not import other layers"
-	case rank[target] > rank[layer]:
+	case rank(target) > highest:
 		return layer + " is a lower layer than " + target
-	case within(rest, "raftdv/etcdhook") && layer == "raftdv" && !within(file, "raftdv/etcdhook"):
-		return "the transport must not import etcdhook"
+	case layer == "barrier" && target == "mesh" && !test:
+		return "barrier must work on any port, without the mesh"
 	}
 	return ""
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"go/parser"
+	"maps"
 	"os/exec"
 	"path"
 	"path/filepath"
@@ -21,7 +22,7 @@ func PackageDocs(t Tree) (faults []string, err error) {
 		}
 	}
 
-	for _, dir := range sortedKeys(dirs) {
+	for _, dir := range slices.Sorted(maps.Keys(dirs)) {
 		if !dirs[dir] {
 			faults = append(faults, fault(dir, "has no doc.go"))
 			continue
@@ -95,12 +96,14 @@ func findGofmt() (string, error) {
 // clock reading.
 var wallClock = regexp.MustCompile(`\btime\.Unix\(|(?i:now)(\(\))?\.UnixNano\(`)
 
+// monotonic lists the layers that Clocks checks.
+var monotonic = []string{"fabric", "mesh", "core", "transport", "raftdv", "etcd", "etcdhook"}
+
 // Clocks checks that the transport's packages do not measure time with the wall clock, which can
 // jump.
 func Clocks(t Tree) (faults []string, err error) {
 	for _, f := range t.GoFiles() {
-		checked := slices.Contains([]string{"fabric", "engine", "raftdv"}, layerOf(f)) ||
-			within(f, "internal/ops/sidecar")
+		checked := slices.Contains(monotonic, layerOf(f)) || within(f, "internal/ops/sidecar")
 		if !checked || strings.HasSuffix(f, "_test.go") {
 			continue
 		}

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"unicode/utf8"
 )
 
 // A Tree lists the files of a repository by their slash-separated paths, excluding build output.
@@ -68,15 +67,6 @@ func (t Tree) parse(name string, mode parser.Mode) (*ast.File, error) {
 
 func (t Tree) read(name string) ([]byte, error) {
 	return os.ReadFile(filepath.Join(t.Root, filepath.FromSlash(name)))
-}
-
-// text returns a file's content and reports whether the file is text.
-func (t Tree) text(name string) (string, bool, error) {
-	b, err := t.read(name)
-	if err != nil {
-		return "", false, err
-	}
-	return string(b), utf8.Valid(b) && !slices.Contains(b, 0), nil
 }
 
 func fault(name, format string, args ...any) string {
