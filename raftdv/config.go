@@ -82,9 +82,6 @@ type Config struct {
 	// Audit makes members sign their votes and log contents, and expose any member that sends
 	// conflicting statements to different peers.
 	Audit bool
-	// Quarantine, which requires Audit, excludes an exposed member from elections, as long as a
-	// majority remains without it.
-	Quarantine bool
 	// OrderedDelivery delivers the appends, vote requests and leadership transfers of all members in one
 	// global order, which [Node.Trace] shows. A leader's appends need no additional round trip for it. It
 	// takes effect when all voters set it, and in a cluster whose log began with a snapshot, at the next
@@ -181,7 +178,6 @@ func (c *Config) transport(rc *raft.Config) transport.Config {
 		EarlyCommit:     c.EarlyCommit,
 		Rollback:        transport.RollbackMode(c.Rollback),
 		Audit:           c.Audit,
-		Quarantine:      c.Quarantine,
 		Registerer:      c.Registerer,
 	}
 

@@ -35,17 +35,16 @@ var onlyFirst = []raft.Peer{{ID: 1}}
 
 func TestStartRefusesInvalidSettings(t *testing.T) {
 	for want, change := range map[string]func(*raft.Config, *Config){
-		"ReadOnlySafe":          func(rc *raft.Config, _ *Config) { rc.ReadOnlyOption, rc.CheckQuorum = raft.ReadOnlyLeaseBased, true },
-		"AsyncStorageWrites":    func(rc *raft.Config, _ *Config) { rc.AsyncStorageWrites = true },
-		"MaxSizePerMsg":         func(rc *raft.Config, _ *Config) { rc.MaxSizePerMsg = 0 },
-		"Storage is nil":        func(rc *raft.Config, _ *Config) { rc.Storage = nil },
-		"heartbeat tick":        func(rc *raft.Config, _ *Config) { rc.HeartbeatTick = 0 },
-		"DisableFastElections":  func(_ *raft.Config, c *Config) { c.TickInterval = time.Millisecond },
-		"is negative":           func(_ *raft.Config, c *Config) { c.RetryTimeout = -1 },
-		"Config.Dir is empty":   func(_ *raft.Config, c *Config) { c.Dir = "" },
-		"no URL for this":       func(_ *raft.Config, c *Config) { c.Network.Peers = nil },
-		"invalid URL":           func(_ *raft.Config, c *Config) { c.Network.Peers[2] = "host" },
-		"requires Config.Audit": func(_ *raft.Config, c *Config) { c.Quarantine = true },
+		"ReadOnlySafe":         func(rc *raft.Config, _ *Config) { rc.ReadOnlyOption, rc.CheckQuorum = raft.ReadOnlyLeaseBased, true },
+		"AsyncStorageWrites":   func(rc *raft.Config, _ *Config) { rc.AsyncStorageWrites = true },
+		"MaxSizePerMsg":        func(rc *raft.Config, _ *Config) { rc.MaxSizePerMsg = 0 },
+		"Storage is nil":       func(rc *raft.Config, _ *Config) { rc.Storage = nil },
+		"heartbeat tick":       func(rc *raft.Config, _ *Config) { rc.HeartbeatTick = 0 },
+		"DisableFastElections": func(_ *raft.Config, c *Config) { c.TickInterval = time.Millisecond },
+		"is negative":          func(_ *raft.Config, c *Config) { c.RetryTimeout = -1 },
+		"Config.Dir is empty":  func(_ *raft.Config, c *Config) { c.Dir = "" },
+		"no URL for this":      func(_ *raft.Config, c *Config) { c.Network.Peers = nil },
+		"invalid URL":          func(_ *raft.Config, c *Config) { c.Network.Peers[2] = "host" },
 	} {
 		t.Run(want, func(t *testing.T) {
 			rc, cfg := single(t)

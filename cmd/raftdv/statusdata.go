@@ -27,9 +27,6 @@ func dataText(s *status.Member, now time.Time) (lines []string) {
 		summary += "; no digests from " + strings.Join(ids, ", ")
 	}
 	summary += "; scrubbed " + countOf(d.ScrubPasses, "time")
-	if d.RefusesClients {
-		summary += "; this member refuses clients"
-	}
 	lines = append(lines, summary)
 
 	for i := range d.Findings {

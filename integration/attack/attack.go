@@ -19,9 +19,6 @@ type Config struct {
 	// only simulated. DV and Stock are the paths of etcd-dv and stock etcd for the honest members.
 	// If Stock is empty, stock etcd is not tested.
 	Byzantine, DV, Stock string
-	// Quarantine runs the honest members with --dv-exposed=quarantine, so that they act against a
-	// member that is proven to be Byzantine instead of only reporting it.
-	Quarantine bool
 	// Strict runs the honest members with --dv-audit=strict.
 	Strict bool
 	// Keep, if not empty, is a directory in which the evidence of each attack is saved, along with

@@ -39,7 +39,7 @@ func (t *trial) takeStep(ctx context.Context) error {
 			return err
 		}
 
-		// An attacker that is quarantined by now does not get the leadership back.
+		// An attacker that strict mode has barred by now does not get the leadership back.
 		back, cancel := context.WithTimeout(ctx, minWatch)
 		defer cancel()
 		_ = t.cluster.MoveLeader(back, members[attacker])

@@ -137,9 +137,6 @@ func (t *trial) clusterConfig() cluster.Config {
 	if t.attack.Flag != "" {
 		attackerArgs = append(attackerArgs, t.attack.Flag)
 	}
-	if t.cfg.Quarantine {
-		honestArgs = append(honestArgs, "--dv-exposed=quarantine")
-	}
 	if t.cfg.Strict {
 		honestArgs = append(honestArgs, "--dv-audit=strict")
 	}
@@ -350,14 +347,13 @@ func (t *trial) noteCrash(m *cluster.Member) {
 // observationTime returns for how long the attack must be observed, given the outcome so far.
 func (t *trial) observationTime() time.Duration {
 	want, _ := t.attack.Expectation(t.cfg.Strict)
-	awaitsQuarantine := t.cfg.Quarantine && want == audit.Exposed && !t.Replaced
 
 	switch {
 	case t.stock:
 		return minWatch
 	case want == "":
 		return quietWatch
-	case !t.Is(want) || awaitsQuarantine:
+	case !t.Is(want):
 		return maxWatch
 	}
 	return minWatch

@@ -25,7 +25,6 @@ func (t *Transport) newAudit() *auditor.Service {
 		TLSConfig:    t.cfg.Network.TLS,
 		CustomVerify: t.cfg.Network.Verify != nil,
 		Dir:          t.cfg.EvidenceDir,
-		Quarantine:   t.cfg.Quarantine,
 		Strict:       t.cfg.StrictAudit,
 		Logger:       t.lg.With(t.idField()),
 		Audited: func(out *audit.Output) {

@@ -158,11 +158,9 @@ type Config struct {
 
 	// Audit makes members sign their votes and log contents, and expose any member that sends
 	// conflicting statements to different peers. It requires Members, and the program must call
-	// Transport.Stored for every Ready. Quarantine additionally excludes an exposed member from
-	// elections and ordering, as long as a majority remains without it. Both default to false.
+	// Transport.Stored for every Ready. The default is false.
 	// EvidenceDir, if set, is the directory that stores evidence across restarts.
 	Audit       bool
-	Quarantine  bool
 	EvidenceDir string
 	// StrictAudit makes this member accept only entries that their leader has signed, and follow no member
 	// that cannot sign. It requires Audit, and a certificate and trusted CAs in Transport.TLSInfo. The
@@ -313,9 +311,6 @@ func (c *Config) checkFeatures() error {
 
 	if c.Audit && c.Members == nil {
 		errs = append(errs, errors.New("the option Audit requires Config.Members"))
-	}
-	if c.Quarantine && !c.Audit {
-		errs = append(errs, errors.New("the option Quarantine requires Config.Audit"))
 	}
 	if c.StrictAudit && !c.Audit {
 		errs = append(errs, errors.New("the option StrictAudit requires Config.Audit"))

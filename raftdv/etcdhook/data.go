@@ -31,12 +31,11 @@ func (m *Member) configureDataCheck() {
 	}
 
 	m.monitor = integrity.New(integrity.Config{
-		Logger:     m.cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
-		Server:     m.server,
-		Store:      m.store,
-		Transport:  m.transport,
-		Quarantine: m.settings.Exposed == ExposedQuarantine,
-		Start:      m.startRules(),
+		Logger:    m.cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
+		Server:    m.server,
+		Store:     m.store,
+		Transport: m.transport,
+		Start:     m.startRules(),
 	})
 	m.transport.Config.Data = m.monitor
 }
@@ -83,12 +82,4 @@ func (m *Member) ServeRead(kv mvcc.KV, read func(mvcc.KV)) error {
 		return integrity.ErrDamagedRecord
 	}
 	return nil
-}
-
-// Refusal returns an error while the member refuses clients because it is damaged, and otherwise nil.
-func (m *Member) Refusal() error {
-	if m.monitor == nil {
-		return nil
-	}
-	return m.monitor.Refusal()
 }

@@ -117,7 +117,6 @@ func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.
 		Audit:            s.Audit != SwitchOff,
 		StrictAudit:      s.Audit == AuditStrict,
 		Log:              server.DVLog(),
-		Quarantine:       s.Exposed == ExposedQuarantine,
 		QuorumReads:      s.QuorumReads == SwitchOn,
 		EarlyCommit:      s.EarlyCommit == SwitchOn,
 		ConfirmLeader:    true, // for leases.Lessor

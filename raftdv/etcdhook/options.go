@@ -263,15 +263,6 @@ var options = []option{
 		set: func(s *Settings, v string) error { return setString(&s.Audit, v) },
 	},
 	{
-		name: "exposed",
-		arg:  "report|quarantine",
-		def:  string(ExposedReport),
-		help: "report: report a member that is proven to have equivocated in the log, status and metrics; " +
-			"quarantine: also keep it from leading and voting, while the other members with this setting form " +
-			"a majority.",
-		set: func(s *Settings, v string) error { return setString(&s.Exposed, v) },
-	},
-	{
 		name: "heartbeat",
 		arg:  "duration",
 		def:  defaultHeartbeat.String(),

@@ -17,14 +17,14 @@ var allSettings = Settings{
 	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Liveness: LivenessFabric, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
 	Delivery: "ordered", Relays: SwitchOff, Heartbeat: 5 * time.Millisecond, QuorumReads: SwitchOff, EarlyCommit: SwitchOn, Rollback: RollbackOff,
 	DataCheck: SwitchOff, LeaderTransfer: SwitchOff, Drain: SwitchOn,
-	Audit: SwitchOn, Exposed: ExposedQuarantine, Retry: SwitchOff, Priority: 3, SuspectAfter: 200 * time.Millisecond,
+	Audit: SwitchOn, Retry: SwitchOff, Priority: 3, SuspectAfter: 200 * time.Millisecond,
 	WALZeroFill: SwitchOff, BatchRevocations: SwitchOff, GRPCTuning: SwitchOff, Pipeline: SwitchOn, BackgroundCommit: SwitchOff, RevisionIndex: SwitchOff,
 }
 
 var allSettingsByName = map[string]string{
 	"mode": "require", "fabrics": "stream, shm, verbs, udp", "listen-udp": "127.0.0.1:1", "advertise-udp": "127.0.0.1:2",
 	"shm-dir": "/run/dv", "rdma": "device=mlx5_0,traffic-class=106,peers=9", "liveness": "fabric", "elections": "observe", "control-timeout": "2s",
-	"delivery": "ordered", "relays": "off", "heartbeat": "5ms", "quorum-reads": "off", "early-commit": "on", "rollback": "off", "data-check": "off", "leader-transfer": "off", "drain": "on", "audit": "on", "exposed": "quarantine",
+	"delivery": "ordered", "relays": "off", "heartbeat": "5ms", "quorum-reads": "off", "early-commit": "on", "rollback": "off", "data-check": "off", "leader-transfer": "off", "drain": "on", "audit": "on",
 	"retry": "off", "priority": "3", "suspect-after": "200ms",
 	"wal-zero-fill": "off", "batch-revocations": "off", "grpc-tuning": "off", "pipeline": "on", "background-commit": "off", "revision-index": "off",
 }
@@ -137,7 +137,6 @@ dv:
   leader-transfer: off
   drain: on
   audit: on
-  exposed: quarantine
   heartbeat: 5ms
   control-timeout: 2s
 `, allSettings},

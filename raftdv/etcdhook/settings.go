@@ -66,18 +66,6 @@ const (
 	SwitchOff Switch = "off"
 )
 
-// Exposed selects what happens to a member that is proven to have signed conflicting statements,
-// such as two votes in one term.
-type Exposed string
-
-const (
-	// ExposedReport only reports the faulty member, in the log, the status and the metrics.
-	ExposedReport Exposed = "report"
-	// ExposedQuarantine reports the member and also excludes it from elections and ordered
-	// delivery, as long as the other members form a majority.
-	ExposedQuarantine Exposed = "quarantine"
-)
-
 const (
 	defaultHeartbeat  = 10 * time.Millisecond
 	minHeartbeat      = time.Millisecond
@@ -163,9 +151,6 @@ type Settings struct {
 	// Audit makes members compare their logs, sign their votes and entries, and report equivocation. It
 	// may also be AuditStrict. The default is on.
 	Audit Switch
-	// Exposed selects what happens to a member that is proven to have signed conflicting
-	// statements. The default is ExposedReport.
-	Exposed Exposed
 	// Heartbeat is the transport's heartbeat interval shortly after a sign of a failure. The
 	// default is 10ms.
 	Heartbeat time.Duration
@@ -226,7 +211,6 @@ func (s Settings) WithDefaults() Settings {
 	s.Drain = cmp.Or(s.Drain, SwitchOff)
 	s.Rollback = cmp.Or(s.Rollback, RollbackDetect)
 	s.Audit = cmp.Or(s.Audit, SwitchOn)
-	s.Exposed = cmp.Or(s.Exposed, ExposedReport)
 
 	// The changes to etcd's server.
 	s.WALZeroFill = cmp.Or(s.WALZeroFill, SwitchOn)
@@ -271,8 +255,6 @@ func (s Settings) Validate() error {
 		s.validRecover(),
 		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackRecover, RollbackOff),
 		oneOf("dv-audit", s.Audit, SwitchOn, AuditStrict, SwitchOff),
-		oneOf("dv-exposed", s.Exposed, ExposedReport, ExposedQuarantine),
-		s.validQuarantine(),
 		s.validSuspectAfter(),
 		within("dv-heartbeat", s.Heartbeat, minHeartbeat, maxHeartbeat),
 		s.validControlTimeout(),
@@ -300,13 +282,6 @@ func (s Settings) validControlTimeout() error {
 func (s Settings) validRecover() error {
 	if s.Rollback == RollbackRecover && s.DataCheck == SwitchOff {
 		return errors.New("dv-rollback=recover requires dv-data-check=on, which verifies the database")
-	}
-	return nil
-}
-
-func (s Settings) validQuarantine() error {
-	if s.Exposed == ExposedQuarantine && s.Audit == SwitchOff {
-		return errors.New("dv-exposed=quarantine requires the audit, because only the audit can prove a member faulty")
 	}
 	return nil
 }

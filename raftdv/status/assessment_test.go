@@ -164,8 +164,6 @@ func TestOnlyCurrentFindingsDegrade(t *testing.T) {
 		want  Condition
 	}{
 		"exposed":          {audit(VerdictExposed, 3, 24*time.Hour), Degraded},
-		"quarantined":      {audit(VerdictQuarantined, 3, 24*time.Hour), Degraded},
-		"released":         {audit(VerdictReleased, 3, 0), Healthy},
 		"recent suspicion": {audit("missing", 3, time.Minute), Degraded},
 		"old suspicion":    {audit("missing", 3, suspicionLifetime), Healthy},
 		"recent conflict":  {audit("fork", 0, suspicionLifetime), Degraded},

@@ -13,14 +13,12 @@ type Audit struct {
 	// Certified reports whether the member's signing key is signed by its peer certificate. If it
 	// is not, evidence against the member convinces its peers but no third party.
 	Certified bool `json:"certified"`
-	// Quarantine is the value of raftdv.Config.Quarantine.
-	Quarantine bool `json:"quarantine"`
 	// Strict reports whether the member accepts only entries that their leader has signed.
 	Strict bool `json:"strict"`
 	// Unaudited lists the peers that the member cannot audit completely.
 	Unaudited []Unaudited `json:"unaudited,omitempty"`
 	// Reports holds the findings about current members, oldest first, with at most one report for
-	// each member and verdict. VerdictQuarantined is listed only while the quarantine lasts.
+	// each member and verdict.
 	Reports []AuditReport `json:"reports,omitempty"`
 }
 
@@ -76,14 +74,8 @@ type AuditReport struct {
 
 // String describes the finding and what an operator should do about it.
 func (r *AuditReport) String() string {
-	switch r.Verdict {
-	case VerdictExposed:
+	if r.Verdict == VerdictExposed {
 		return "EXPOSED: " + r.Text + ". Stop it, save its data, then run: etcdctl member remove " + r.Member.String()
-	case VerdictQuarantined:
-		return r.Text + ". To end the quarantine, stop it, save its data, then run: etcdctl member remove " +
-			r.Member.String()
-	case VerdictReleased:
-		return r.Text
 	}
 	return "suspicion (" + string(r.Verdict) + "), no evidence: " + r.Text
 }
@@ -114,15 +106,6 @@ func (r *AuditReport) String() string {
 //   - "altered": a proposal was committed with other content than its proposer gave it.
 type Verdict string
 
-// Verdicts that are backed by evidence.
-const (
-	// VerdictExposed means that the member is provably faulty, because it has signed statements
-	// that contradict each other.
-	VerdictExposed Verdict = "exposed"
-	// VerdictQuarantined means that a provably faulty member is now excluded from elections and
-	// ordering. See raftdv.Config.Quarantine.
-	VerdictQuarantined Verdict = "quarantined"
-	// VerdictReleased means that a quarantined member is no longer excluded from elections and
-	// ordering.
-	VerdictReleased Verdict = "released"
-)
+// VerdictExposed means that the member is provably faulty, because it has signed statements that
+// contradict each other. No other verdict is backed by evidence.
+const VerdictExposed Verdict = "exposed"

@@ -17,8 +17,6 @@ type Data struct {
 	Unchecked []fabric.MemberID `json:"unchecked,omitempty"`
 	// ScrubPasses counts how often this process has reread all its live keys.
 	ScrubPasses uint64 `json:"scrub_passes"`
-	// RefusesClients reports whether this member is damaged and quarantined.
-	RefusesClients bool `json:"refuses_clients,omitempty"`
 	// Findings lists what is wrong now.
 	Findings []DataFinding `json:"findings,omitempty"`
 }

@@ -94,10 +94,8 @@ func (s *findingSet) addAudit(state *Member, now time.Time) {
 // current reports whether the finding still stands. Evidence never lapses.
 func (r *AuditReport) current(now time.Time) bool {
 	switch {
-	case r.Verdict == VerdictExposed, r.Verdict == VerdictQuarantined:
+	case r.Verdict == VerdictExposed:
 		return true
-	case r.Verdict == VerdictReleased:
-		return false
 	case r.Member == 0:
 		return now.Sub(r.Time) < conflictLifetime
 	}

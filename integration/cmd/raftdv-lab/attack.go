@@ -39,7 +39,7 @@ Without arguments, all of the following attacks run. The attacker is the leader,
 unless stated otherwise. It:
 ` + list.String(),
 		Example: `  raftdv-lab attack two-logs --keep=kept       # save the evidence
-  raftdv-lab attack two-logs --quarantine --members=5
+  raftdv-lab attack two-logs --members=5
   raftdv-lab attack unsigned handover --strict
   raftdv-lab attack --simulated --members=3,5,7`,
 		RunE: o.run,
@@ -47,7 +47,6 @@ unless stated otherwise. It:
 	f := cmd.Flags()
 	f.IntSliceVar(&o.members, "members", []int{3}, "cluster sizes, from 3 to 7")
 	f.BoolVar(&o.simulated, "simulated", false, "run only the simulator")
-	f.BoolVar(&o.Quarantine, "quarantine", false, "make the honest etcd-dv members quarantine an exposed member")
 	f.BoolVar(&o.Strict, "strict", false, "run the honest members with --dv-audit=strict")
 	f.StringVar(&o.Keep, "keep", "", "directory in which to save the evidence, the CA certificate and the member list")
 	f.BoolVar(&o.asJSON, "json", false, "print a JSON object for each attack, with times in nanoseconds")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/raftdv/dv/integration/attack"
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/core/audit"
 )
 
 // A real Byzantine leader sends conflicting logs to its followers. After the cluster has stopped,
@@ -38,9 +39,9 @@ func TestByzantineAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 	program, kept := built(cluster.Tool), t.TempDir()
 	built(cluster.Lab)
 	lab, _ := cluster.Build(t.Context(), cluster.Lab)
-	out, err := exec.CommandContext(t.Context(), lab, "attack", "two-logs", "--quarantine", "--json", "--keep", kept).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), lab, "attack", "two-logs", "--json", "--keep", kept).CombinedOutput()
 	var r attack.Result
-	if err != nil || json.Unmarshal(out, &r) != nil || !r.DV.Replaced || !r.Stock.Changed {
+	if err != nil || json.Unmarshal(out, &r) != nil || !r.DV.Is(audit.Exposed) || !r.Stock.Changed {
 		t.Fatalf("error %v, unexpected output: %s", err, out)
 	}
 

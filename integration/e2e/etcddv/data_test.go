@@ -176,15 +176,21 @@ func TestDamagedLeaderIsNamedYieldsAndServesNoWrongValue(t *testing.T) {
 	c.awaitEqual(c.Members()...)
 }
 
-func TestQuarantinedMemberRefusesClientsWhileMajorityServes(t *testing.T) {
-	c := startChecked(t, "--dv-exposed=quarantine")
+func TestDamagedMemberDrainsWhileMajorityServes(t *testing.T) {
+	c := startChecked(t, "--dv-drain=on")
 	_, followers := c.roles()
 	victim := followers[0]
 	c.damage(victim)
 
-	c.awaitHTTP(victim, "/readyz", http.StatusServiceUnavailable)
+	c.awaitHTTP(victim, "/dv/serving", http.StatusServiceUnavailable)
 	c.awaitHTTP(victim, "/livez", http.StatusOK)
 	c.readThroughAll()
+
+	direct := c.client(victim)
+	poll.Until(t, "the damaged member refuses a read of an intact key", func() bool {
+		_, err := direct.Get(t.Context(), "intact")
+		return strings.Contains(fmt.Sprint(err), "no connection available")
+	})
 
 	cli := c.client()
 	for range 30 {
@@ -194,7 +200,7 @@ func TestQuarantinedMemberRefusesClientsWhileMajorityServes(t *testing.T) {
 	c.check(err)
 
 	followers[1].Kill()
-	c.awaitHTTP(victim, "/readyz", http.StatusOK)
+	c.awaitHTTP(victim, "/dv/serving", http.StatusOK)
 	c.write(1, victim)
 }
 

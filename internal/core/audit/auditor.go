@@ -16,9 +16,6 @@ type Config struct {
 	// true if that member sent the key itself, without a relay. If Owns is nil, only keys that were
 	// received first hand are accepted.
 	Owns func(k *Key, firstHand bool) bool
-	// Quarantine enables the exclusion of exposed members; see Output.Quarantined. Otherwise they are
-	// only reported.
-	Quarantine bool
 	// Evidence is the evidence against other members that this member found before it restarted.
 	Evidence []*Evidence
 
@@ -51,10 +48,6 @@ type Input struct {
 	// Voters holds the incoming and the outgoing voters of raft's configuration. The second list is
 	// empty unless the configuration is joint.
 	Voters [2][]fabric.MemberID
-	// CannotVote is true while this member stays out of raft elections because its disk was, or may
-	// have been, rolled back. It then does not support quarantining a peer, because the remaining
-	// members might be unable to elect a leader.
-	CannotVote bool
 }
 
 // A Fact is an action of this member, or an observed action of a peer, such as casting a vote or
@@ -102,9 +95,6 @@ type Output struct {
 	// Summary is the audit section of this member's row. Its length is a multiple of 8 bytes.
 	Summary  []byte
 	Findings []Finding
-	// Quarantined lists the exposed members that a majority of the voters agrees to exclude. The
-	// caller must ignore their election and ordering messages.
-	Quarantined []fabric.MemberID
 	// Coverage lists the peers that are not audited completely.
 	Coverage []Coverage
 	// LeaderKeys holds, with Config.Strict, the key with which each peer signs its entries, if it is
@@ -116,13 +106,8 @@ type Output struct {
 }
 
 const (
-	// idleStep is the maximum time between two calls to Step. The shorter busyStep applies while
-	// any peer is quarantined or may have to be.
+	// idleStep is the maximum time between two calls to Step.
 	idleStep = time.Second
-	busyStep = 100 * time.Millisecond
-	// quarantineSupportTimeout is how long a peer's support for a quarantine counts after its last
-	// row.
-	quarantineSupportTimeout = 3 * idleStep / 2
 	// forgetAfter is how long the state of a removed peer is kept. etcd removes and re-adds all
 	// peers when it applies a snapshot.
 	forgetAfter = 10 * time.Second
@@ -170,7 +155,6 @@ type member struct {
 	// ID of the signing key in the latest evidence against the member, if that key could not be
 	// verified as the member's
 	unverifiedKey Hash
-	quarantined   bool
 }
 
 // New returns an Auditor for one incarnation of a member.
@@ -248,13 +232,12 @@ func (a *Auditor) Step(in *Input) Output {
 	}
 
 	// The summary comes first, because the checks of the peers read it.
-	a.summarize(in.CannotVote)
+	a.summarize()
 	for _, p := range a.peers() {
 		a.compare(p)
 		a.hurryComparison(p, len(in.Entries))
 		a.compareLogs(p)
 		a.checkObligations(p)
-		a.updateQuarantine(p)
 		a.describeCoverage(p)
 
 		a.requestLeaderKey(p)
@@ -359,44 +342,4 @@ func (a *Auditor) isMajority(f func(*member) bool) bool {
 		}
 	}
 	return len(a.voters[0]) > 0
-}
-
-// updateQuarantine decides whether p is quarantined. That is the case while there is evidence
-// against p, and a reachable majority of the voters, not counting p, announces that it has such
-// evidence and supports a quarantine.
-func (a *Auditor) updateQuarantine(p *member) {
-	if p.evidence == nil || !a.cfg.Quarantine || p.listedAt != a.now {
-		return
-	}
-
-	// The quarantine must end soon if the cluster cannot do without p.
-	a.stepBy(a.now + busyStep)
-	held := a.isMajority(func(v *member) bool { return a.supportsQuarantine(v, p.ID) })
-
-	switch {
-	case held && !p.quarantined:
-		a.report(p, Quarantined, "is quarantined: it can neither lead nor vote")
-	case !held && p.quarantined:
-		a.report(p, Released, "is no longer quarantined: there is no majority without it")
-	}
-
-	p.quarantined = held
-	if held {
-		a.out.Quarantined = append(a.out.Quarantined, p.ID)
-	}
-}
-
-// supportsQuarantine reports whether the voter v, which may be nil, counts towards the quarantine of
-// a member.
-func (a *Auditor) supportsQuarantine(v *member, id fabric.MemberID) bool {
-	if v == nil || v.evidence != nil {
-		return false
-	}
-	if !v.summary.quarantine || !slices.Contains(v.summary.exposed, id) {
-		return false
-	}
-
-	// The supporters must be able to elect a leader by themselves.
-	present := v.Reachable && a.now-v.LastReceived < quarantineSupportTimeout
-	return v == a.self || present
 }

@@ -119,9 +119,9 @@ func (a *Auditor) respond(p *member, b *keyLog, has []uint64) {
 
 // summarize builds the audit section of this member's row. It has heads for up to three keys: the
 // local key, the peer key that signed most recently, and one further key that rotates every second.
-func (a *Auditor) summarize(cannotVote bool) {
+func (a *Auditor) summarize() {
 	s := &a.self.summary
-	s.reset(a.cfg.Quarantine && !cannotVote)
+	s.reset()
 
 	rotating := a.keyLogs[int(a.now/idleStep)%len(a.keyLogs)]
 	shown := [maxHeads]*keyLog{a.keyLogs[0], a.changed, rotating}

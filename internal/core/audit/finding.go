@@ -30,14 +30,8 @@ func Involve(ids ...fabric.MemberID) []fabric.MemberID {
 // A Verdict classifies a Finding.
 type Verdict string
 
-// These verdicts rest on evidence.
-const (
-	// Exposed means that there is proof that the member signed contradictory statements.
-	// Quarantined and Released mean that the member entered or left Output.Quarantined.
-	Exposed     Verdict = "exposed"
-	Quarantined Verdict = "quarantined"
-	Released    Verdict = "released"
-)
+// Exposed means that there is proof that the member signed contradictory statements.
+const Exposed Verdict = "exposed"
 
 // These verdicts are suspicions of one member.
 const (
@@ -78,7 +72,7 @@ const (
 )
 
 // Suspicions lists the verdicts that accuse one member without proof, and Conflicts lists those that
-// involve several. An honest member can receive either kind, so they cause no quarantine.
+// involve several. An honest member can receive either kind.
 var (
 	Suspicions = []Verdict{
 		Missing, Mismatch, Unelected, TwoProcesses, Unproven, Impostor, Unsigned, FalseCommit, BadProposal,

@@ -134,16 +134,14 @@ func ParseMessage(b []byte) (m Message, err error) {
 // summary is the audit section of a row (fabric.SectionAudit).
 //
 //	offset  size  field
-//	     0     1  1 if the member supports quarantining exposed members
-//	     1     1  h, the number of heads; the first is for the member's own key
-//	     2     1  e, the number of exposed members
-//	     3     5  zero
+//	     0     1  h, the number of heads; the first is for the member's own key
+//	     1     1  e, the number of exposed members
+//	     2     6  zero
 //	     8   24h  heads
 //	     +    8e  IDs of the exposed members
 type summary struct {
-	quarantine bool
-	heads      []head
-	exposed    []fabric.MemberID
+	heads   []head
+	exposed []fabric.MemberID
 }
 
 // A head is a digest of the most recent statements under one key, up to the statement number last.
@@ -169,20 +167,16 @@ func (s *summary) key() uint64 {
 	return s.heads[0].key
 }
 
-// reset empties the lists of s and sets its flag.
-func (s *summary) reset(quarantine bool) {
-	s.quarantine = quarantine
+// reset empties the lists of s.
+func (s *summary) reset() {
 	s.heads = s.heads[:0]
 	s.exposed = s.exposed[:0]
 }
 
 func (s *summary) bytes() []byte {
 	b := make([]byte, 8, 8+24*len(s.heads)+8*len(s.exposed))
-	if s.quarantine {
-		b[0] = 1
-	}
-	b[1] = byte(len(s.heads))
-	b[2] = byte(len(s.exposed))
+	b[0] = byte(len(s.heads))
+	b[1] = byte(len(s.exposed))
 
 	for _, h := range s.heads {
 		b = le.AppendUint64(b, h.key)
@@ -201,14 +195,14 @@ func (s *summary) parse(b []byte) {
 	if len(b) < 8 {
 		return
 	}
-	heads := int(b[1])
-	exposed := int(b[2])
+	heads := int(b[0])
+	exposed := int(b[1])
 	validCounts := heads > 0 && heads <= maxHeads && exposed <= maxExposed
 	if !validCounts || len(b) < 8+24*heads+8*exposed {
 		return
 	}
 
-	s.reset(b[0]&1 != 0)
+	s.reset()
 	rest := b[8:]
 	for range heads {
 		s.heads = append(s.heads, head{key: le.Uint64(rest), last: le.Uint64(rest[8:]), digest: le.Uint64(rest[16:])})

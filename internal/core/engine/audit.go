@@ -304,14 +304,13 @@ func (a *Audit) deadline() time.Duration {
 }
 
 // advance emits the next batch if it is due.
-func (a *Audit) advance(canVote bool) {
+func (a *Audit) advance() {
 	if a.now < a.deadline() {
 		return
 	}
 
 	in := a.batch
 	in.Now = a.now
-	in.CannotVote = !canVote
 	in.Peers = make([]audit.Peer, len(a.peers.all))
 	for i, p := range a.peers.all {
 		s := a.byPeer.of(p.id)
@@ -375,22 +374,4 @@ func (a *Audit) appendSection(dst []byte, limit int) []byte {
 
 func (a *Audit) published() {
 	a.publishedAt = a.now
-}
-
-// allows reports whether m may be passed to raft as far as the quarantine is concerned. A
-// quarantined member can still follow the leader and serve its clients.
-func (a *Audit) allows(from fabric.MemberID, m *raftpb.Message) bool {
-	if !a.peers.isQuarantined(from) {
-		return true
-	}
-
-	switch m.GetType() {
-	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
-		// A higher term would depose the leader.
-		return m.GetTerm() <= a.term
-	case raftpb.MsgProp:
-		// A configuration change could remove the members that quarantine the sender.
-		return !slices.ContainsFunc(m.Entries, isConfChange)
-	}
-	return m.GetType() == raftpb.MsgReadIndex
 }

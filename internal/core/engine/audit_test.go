@@ -6,7 +6,6 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 )
 
@@ -45,25 +44,6 @@ func TestBacklogOfSlowAuditorIsBounded(t *testing.T) {
 	if len(in.Entries) > maxFactBytes>>20 || !in.LogReplaced {
 		t.Errorf("batch has %d entries and LogReplaced = %v, want at most %d and true",
 			len(in.Entries), in.LogReplaced, maxFactBytes>>20)
-	}
-}
-
-// A quarantined member may follow the leader and serve its clients, but none of its other messages
-// may reach raft.
-func TestQuarantinedMemberCanOnlyFollow(t *testing.T) {
-	p := newAuditedEngine(t)
-	p.send(newMessage(raftpb.MsgHeartbeat, 3, 1, 5, nil))
-	p.Audited(p.now(), &audit.Output{Quarantined: []fabric.MemberID{1}})
-	p.pass(100 * ms)
-	change := newMessage(raftpb.MsgProp, 2, 3, 0, func(m *raftpb.Message) { m.Entries = []*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum()}} })
-	for m, want := range map[*raftpb.Message]bool{
-		newMessage(raftpb.MsgAppResp, 1, 3, 5, nil): true, proposal12("put"): true, newMessage(raftpb.MsgReadIndex, 1, 3, 0, nil): true,
-		newMessage(raftpb.MsgAppResp, 1, 3, 6, nil): false, change: false, vote(1, 6, 5, 9): false, newMessage(raftpb.MsgVoteResp, 1, 3, 5, nil): false,
-		newMessage(raftpb.MsgApp, 1, 3, 6, nil): false, newMessage(raftpb.MsgTimeoutNow, 1, 3, 5, nil): false, newMessage(raftpb.MsgTransferLeader, 2, 3, 5, nil): false,
-	} {
-		if p.Receive(p.now(), 1, m) != want || p.Arbiter().Hears(1) {
-			t.Errorf("Receive(%v): want %v and a sender that the arbiter treats as dead; Hears() = %v", m, want, p.Arbiter().Hears(1))
-		}
 	}
 }
 

@@ -323,7 +323,7 @@ func (y *earlyCommit) majorityIndex(leaderEnd uint64) uint64 {
 			end = accepted.index
 		case id == accepted.leader:
 			end = leaderEnd
-		case p != nil && !y.peers.isQuarantined(id):
+		case p != nil:
 			end = p.reader.Accepted(accepted.leader, accepted.term)
 		}
 		y.ends = append(y.ends, end)

@@ -168,9 +168,9 @@ func (e *Engine) distribute(out election.Output) {
 	e.Audit.electionEvents(out.Events)
 	e.out.discard(out.Discard...)
 
-	// The sender may have been excluded, or a rollback detected, while a message was held.
+	// The sender may have been barred, or a rollback detected, while a message was held.
 	for _, m := range out.Release {
-		if e.peers.isExcluded(sender(m)) {
+		if e.peers.isBarred(sender(m)) {
 			e.out.discard(m)
 			continue
 		}

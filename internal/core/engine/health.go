@@ -70,7 +70,7 @@ func (h *Health) BeginTransfer(progress func(fabric.MemberID) (match uint64, ok 
 
 	return h.monitor.BeginTransfer(func(id fabric.MemberID) (uint64, bool) {
 		doubtful := slices.ContainsFunc(data, func(p datacheck.Peer) bool { return p.ID == id && p.Doubtful() })
-		if doubtful || slices.Contains(suspected, id) || h.peers.isExcluded(id) {
+		if doubtful || slices.Contains(suspected, id) || h.peers.isBarred(id) {
 			return 0, false
 		}
 		return progress(id)

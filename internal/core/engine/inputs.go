@@ -23,7 +23,7 @@ import (
 // Receive processes a raft message from a peer and reports whether the caller should pass it to
 // raft now.
 func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) (pass bool) {
-	if !IsAttempt(m) && !e.peers.isExcluded(from) {
+	if !IsAttempt(m) && !e.peers.isBarred(from) {
 		e.Rollback.notePeerTerm(from, m)
 	}
 	return e.ReceiveUnidentified(now, from, m)
@@ -41,7 +41,7 @@ func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, 
 	// An attempt carries the term in which it may be appended, which implies nothing about the
 	// sender's own term or log. The features that learn from terms must not see it.
 	if IsAttempt(m) {
-		if !e.Retries.admits(m) || !e.Audit.allows(from, m) {
+		if !e.Retries.admits(m) {
 			e.out.discard(m)
 			return false
 		}
@@ -50,8 +50,8 @@ func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, 
 	}
 
 	// An impostor must not pass for the leader with any of the features.
-	excluded := e.peers.isExcluded(from)
-	if !excluded && !e.leaders.admit(from, m) {
+	barred := e.peers.isBarred(from)
+	if !barred && !e.leaders.admit(from, m) {
 		e.out.discard(m)
 		return false
 	}
@@ -60,7 +60,7 @@ func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, 
 	if p != nil {
 		e.Audit.received(p, m)
 	}
-	if excluded {
+	if barred {
 		return e.arbitrate(from, m)
 	}
 
@@ -98,9 +98,9 @@ func (e *Engine) refuse(from fabric.MemberID, m *raftpb.Message) {
 func (e *Engine) arbitrate(from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	verdict := election.Pass
 	switch {
-	case !e.Audit.allows(from, m) || !e.verifier.allows(from, m) || e.refusesAck(from, m):
+	case !e.verifier.allows(from, m) || e.refusesAck(from, m):
 		verdict = election.Discard
-	case e.arbiter != nil && !e.peers.isExcluded(from):
+	case e.arbiter != nil && !e.peers.isBarred(from):
 		verdict = e.arbiter.Receive(e.now, m)
 		e.takeArbiter()
 	}
@@ -147,7 +147,7 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 
 // rowToDetectors passes a row to the state machines for which it is a sign of life.
 func (e *Engine) rowToDetectors(p *peer, row *fabric.Row, port int) (refused error) {
-	if e.peers.isExcluded(p.id) {
+	if p.barred {
 		e.router.RowArrived(p.id, port)
 		return nil
 	}
@@ -231,7 +231,7 @@ const heardEvery = 2 * time.Millisecond
 func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, direct bool) {
 	e.begin(now)
 	p := e.peers.get(from)
-	if p == nil || e.peers.isExcluded(from) {
+	if p == nil || e.peers.isBarred(from) {
 		return
 	}
 
@@ -257,7 +257,7 @@ func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, direct bool) {
 // other input until the queue is empty.
 func (e *Engine) Pending(now ordered.Instant, id fabric.MemberID) {
 	e.begin(now)
-	if e.peers.isExcluded(id) {
+	if e.peers.isBarred(id) {
 		return
 	}
 
@@ -328,8 +328,8 @@ func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
 	switch {
 	case p.paused:
 		return dst
-	case m.GetType() == raftpb.MsgTimeoutNow && e.peers.isExcluded(p.id):
-		// Do not transfer leadership to an excluded peer, which would get no votes.
+	case m.GetType() == raftpb.MsgTimeoutNow && p.barred:
+		// Do not transfer leadership to a barred peer, which would get no votes.
 		return dst
 	case m.GetType() == raftpb.MsgSnap:
 		return append(dst, Frame{To: p.id, By: ByTransfer, M: m})
@@ -532,14 +532,6 @@ func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 	e.Audit.finishBatch(out)
 	e.verifier.setKeys(out.LeaderKeys)
 	e.updateBars()
-
-	before := e.peers.quarantined
-	e.peers.quarantined = out.Quarantined
-	for _, id := range out.Quarantined {
-		if !slices.Contains(before, id) {
-			e.Gone(e.instant, id)
-		}
-	}
 }
 
 // BeginViews makes this member take part in views and ordered delivery, as soon as its startup
@@ -778,7 +770,7 @@ func (e *Engine) Advance(now ordered.Instant) {
 	e.updateRollback()
 	e.Rollback.advance()
 	e.updateBars()
-	e.Audit.advance(e.Rollback.isTrusted())
+	e.Audit.advance()
 }
 
 // Observe records when the ports last received data and acks from each peer. It must be called
@@ -808,7 +800,7 @@ func (e *Engine) Observe(now ordered.Instant, activity []reach.Activity) {
 
 func (e *Engine) observe(p *peer, a reach.Activity) {
 	e.Health.observe(p, a)
-	if e.peers.isExcluded(p.id) {
+	if p.barred {
 		a.Heard = 0
 	}
 	if !p.features.Rows {
@@ -934,7 +926,7 @@ func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool
 
 	// The arbiter is not told of a lost link, which does not prove that the peer is gone.
 	directUp := up && !e.cfg.Ports[port].Relay
-	if directUp && e.arbiter != nil && !e.peers.isExcluded(id) {
+	if directUp && e.arbiter != nil && !e.peers.isBarred(id) {
 		e.arbiter.Up(e.now, id)
 		e.takeArbiter()
 	}

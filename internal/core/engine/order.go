@@ -105,7 +105,7 @@ func (o *Order) includes(p *peer) bool {
 	if o.endpoint == nil || p == nil {
 		return false
 	}
-	return p.features.Ordered && !o.peers.isExcluded(p.id)
+	return p.features.Ordered && !p.barred
 }
 
 // updateLink tells the endpoint if p has become reachable or unreachable.

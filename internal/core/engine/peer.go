@@ -39,9 +39,6 @@ type peerSet struct {
 	// former lists the removed peers that are still remembered, oldest first. After applying a
 	// snapshot, a member removes all its peers and adds them again, although they have not restarted.
 	former []fabric.MemberID
-
-	// quarantined lists the members that the audit has found to be Byzantine.
-	quarantined []fabric.MemberID
 }
 
 // get returns the peer with the given ID, or nil.
@@ -67,13 +64,11 @@ func (s *peerSet) remove(p *peer) {
 
 func (s *peerSet) isFormer(id fabric.MemberID) bool { return slices.Contains(s.former, id) }
 
-func (s *peerSet) isQuarantined(id fabric.MemberID) bool { return slices.Contains(s.quarantined, id) }
-
-// isExcluded reports whether a member is quarantined or barred. The arbiter, the link table and the
+// isBarred reports whether strict mode keeps a member from leading. The arbiter, the link table and the
 // endpoint receive no signs of life from such a member, and treat it as dead.
-func (s *peerSet) isExcluded(id fabric.MemberID) bool {
+func (s *peerSet) isBarred(id fabric.MemberID) bool {
 	p := s.get(id)
-	return s.isQuarantined(id) || (p != nil && p.barred)
+	return p != nil && p.barred
 }
 
 // perPeer holds one feature's state for each peer. A peer's state starts as the zero value.

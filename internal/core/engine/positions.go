@@ -284,7 +284,7 @@ func (l *positions) appendSection(dst []byte, limit int, question, committable u
 
 // row reads the section of a peer's row, and reports whether there was one to read.
 func (l *positions) row(p *peer, row *fabric.Row) (updated bool, err error) {
-	if !l.enabled || l.peers.isQuarantined(p.id) || !p.reader.IsNewest(row) {
+	if !l.enabled || !p.reader.IsNewest(row) {
 		return false, nil
 	}
 

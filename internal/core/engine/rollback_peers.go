@@ -236,7 +236,7 @@ func (r *Rollback) maybeHandOver(p *peer) {
 	// A faulty peer must not be able to depose one leader after another.
 	h := r.histories.of(p.id)
 	needsNewLeader := h.section.FenceTerm >= r.leaders.ownTerm
-	if !needsNewLeader || r.now < h.cooldownUntil || r.peers.isQuarantined(p.id) {
+	if !needsNewLeader || r.now < h.cooldownUntil {
 		return
 	}
 

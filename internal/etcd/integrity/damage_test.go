@@ -22,7 +22,6 @@ type fakeMember struct {
 	locked   bool
 	keyBytes int
 	peers    []datacheck.Peer
-	down     types.ID
 	scrubbed int
 }
 
@@ -51,20 +50,14 @@ func (f *fakeMember) Scrub(maxKeys, maxBytes int) (keys, bytes int, finished boo
 	return keys, bytes, false
 }
 
-func (f *fakeMember) ActiveSince(id types.ID) time.Time {
-	if id == f.down {
-		return time.Time{}
-	}
-	return time.Now()
-}
+func (f *fakeMember) ActiveSince(types.ID) time.Time { return time.Now() }
 
 func (f *fakeMember) monitor() *Monitor {
 	return &Monitor{cfg: Config{
-		Logger:     zap.NewNop(),
-		Server:     f,
-		Store:      f,
-		Transport:  f,
-		Quarantine: true,
+		Logger:    zap.NewNop(),
+		Server:    f,
+		Store:     f,
+		Transport: f,
 	}}
 }
 
@@ -73,50 +66,6 @@ func runFor(t *testing.T, m *Monitor, d time.Duration) {
 	ctx, cancel := context.WithTimeout(t.Context(), d+time.Millisecond)
 	defer cancel()
 	m.Run(ctx)
-}
-
-func TestDamagedMemberRefusesOnlyIfSoundPeersAreAMajority(t *testing.T) {
-	for name, tc := range map[string]struct {
-		change func(*fakeMember)
-		want   bool
-	}{
-		"all peers are sound": {func(*fakeMember) {}, true},
-		"no damage":           {func(f *fakeMember) { f.damaged = 0 }, false},
-		"a peer is down":      {func(f *fakeMember) { f.down = 2 }, false},
-		"a peer is damaged":   {func(f *fakeMember) { f.peers[0].Damaged = true }, false},
-		"a peer has diverged": {func(f *fakeMember) { f.peers[0].Diverged = true }, false},
-		"a peer is a learner": {func(f *fakeMember) { f.peers[0].Voter = false }, false},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			f := newFakeMember()
-			tc.change(f)
-			m := f.monitor()
-			runFor(t, m, patrolInterval)
-
-			if refuses := m.Refusal() != nil; refuses != tc.want {
-				t.Errorf("%s: refuses clients is %v", name, refuses)
-			}
-		})
-	}
-}
-
-func TestRefusalNeedsQuarantineAndEndsWithTheDamage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFakeMember()
-		m := f.monitor()
-		for _, tc := range []struct {
-			quarantine bool
-			damaged    int
-			want       bool
-		}{{false, 1, false}, {true, 1, true}, {true, 0, false}} {
-			m.cfg.Quarantine = tc.quarantine
-			f.damaged = tc.damaged
-			runFor(t, m, patrolInterval)
-			if got := m.Refusal() != nil; got != tc.want {
-				t.Errorf("%+v: refuses clients is %v", tc, got)
-			}
-		}
-	})
 }
 
 func TestScrubberKeepsItsRate(t *testing.T) {

@@ -68,8 +68,6 @@ type Config struct {
 	Server    Server
 	Store     Store
 	Transport Transport
-	// Quarantine makes a damaged member refuse clients while a majority can serve them.
-	Quarantine bool
 	// Start holds the rules for a member that starts. If it is nil, differences are only reported.
 	Start *StartConfig
 }
@@ -85,7 +83,6 @@ type Monitor struct {
 	committed atomic.Uint64
 
 	scrubPasses atomic.Uint64
-	refusing    atomic.Bool
 }
 
 // New returns the monitor of a server that has opened its database and has not started yet.
@@ -186,7 +183,6 @@ func (m *Monitor) Local() datacheck.Local {
 // Describe implements transport.DataSource.
 func (m *Monitor) Describe(d *status.Data) {
 	d.ScrubPasses = m.scrubPasses.Load()
-	d.RefusesClients = m.refusing.Load()
 }
 
 // lastRequest returns the ID of the last request in the log at or before index, or 0 if it finds none.

@@ -526,7 +526,7 @@ var hooks = []hook{
 	{
 		name: "debug-handler",
 		purpose: "Every listener that serves the health endpoints also serves /dv/serving, and /debug/dv to callers " +
-			"that may list the members. A member that refuses clients is not ready.",
+			"that may list the members.",
 		flag:   modeOff,
 		pkg:    "embed",
 		places: 2,

@@ -289,8 +289,8 @@ func (m *model) reportedNotes(now time.Time) (all []note) {
 		}
 
 		for _, r := range cmp.Or(x.report.state.Audit, &status.Audit{}).Reports {
-			critical := r.Verdict == status.VerdictExposed || r.Verdict == status.VerdictQuarantined
-			recent := r.Verdict != status.VerdictReleased && now.Sub(r.Time) < auditRepeatInterval
+			critical := r.Verdict == status.VerdictExposed
+			recent := now.Sub(r.Time) < auditRepeatInterval
 			n := note{
 				key:      fmt.Sprint(r.Verdict, " ", r.Member, r.Involved),
 				Kind:     kindAudit,

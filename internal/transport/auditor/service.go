@@ -32,8 +32,7 @@ type Config struct {
 	CustomVerify bool
 	// Dir stores evidence and the first known address of each member. If it is empty, nothing is
 	// persisted.
-	Dir        string
-	Quarantine bool
+	Dir string
 	// Strict is audit.Config.Strict.
 	Strict bool
 	Logger *slog.Logger
@@ -81,7 +80,6 @@ func New(cfg Config) *Service {
 		members:       map[fabric.MemberID][]string{},
 		moved:         map[fabric.MemberID]bool{},
 	}
-	s.status.Quarantine = cfg.Quarantine
 	s.status.Strict = cfg.Strict
 
 	// The saved addresses come first, or the current ones would count as the first known.
@@ -92,7 +90,6 @@ func New(cfg Config) *Service {
 	s.startAuditor(audit.Config{
 		Signer:     s.signer,
 		Owns:       s.owns,
-		Quarantine: cfg.Quarantine,
 		Evidence:   s.load(),
 		Strict:     cfg.Strict,
 		Certifies:  s.certifies,
@@ -278,15 +275,6 @@ func (s *Service) record(r *status.AuditReport) {
 	defer s.mu.Unlock()
 
 	reports := s.status.Reports
-
-	// A release is not kept. It only removes the report of the quarantine.
-	if r.Verdict == status.VerdictReleased {
-		r.Count = 1
-		quarantine := status.AuditReport{Member: r.Member, Verdict: status.VerdictQuarantined}
-		s.status.Reports = slices.DeleteFunc(reports, repeats(&quarantine))
-		return
-	}
-
 	r.Count = 1
 	if i := slices.IndexFunc(reports, repeats(r)); i >= 0 {
 		r.Count += reports[i].Count
@@ -320,7 +308,7 @@ func (s *Service) isAboutStranger(r status.AuditReport) bool {
 }
 
 func lacksEvidence(r status.AuditReport) bool {
-	return r.Verdict != status.VerdictExposed && r.Verdict != status.VerdictQuarantined
+	return r.Verdict != status.VerdictExposed
 }
 
 // Status returns a copy of the status and the IDs of the current members.

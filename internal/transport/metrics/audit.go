@@ -11,9 +11,6 @@ var (
 	descExposed = auditFamilies.gauge("audit_exposed",
 		"1 if there is signed evidence that the member equivocated.",
 		"member")
-	descQuarantined = auditFamilies.gauge("audit_quarantined",
-		"1 while the exposed member is quarantined, that is, excluded from elections and ordered delivery.",
-		"member")
 	descSuspicions = auditFamilies.counter("audit_suspicions_total",
 		"Number of times that the member was suspected of misbehavior, counted at most once a minute. "+
 			"A suspicion is not evidence.",
@@ -54,7 +51,6 @@ func (m *Transport) collectAudit(e emitter) {
 
 		label := id.String()
 		e.flag(descExposed, counts[status.VerdictExposed] > 0, label)
-		e.flag(descQuarantined, counts[status.VerdictQuarantined] > 0, label)
 		for _, v := range audit.Suspicions {
 			e.count(descSuspicions, counts[status.Verdict(v)], label, string(v))
 		}

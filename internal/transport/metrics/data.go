@@ -20,8 +20,6 @@ var (
 		"Highest log index at which this member had the same keys as a peer.")
 	descDataScrubPasses = dataFamilies.counter("data_scrub_passes_total",
 		"Number of times that this member has reread and checked all its live keys.")
-	descDataRefusesClients = dataFamilies.gauge("data_refuses_clients",
-		"1 while this member is damaged and quarantined.")
 )
 
 func (m *Transport) collectData(e emitter) {
@@ -50,5 +48,4 @@ func (m *Transport) collectData(e emitter) {
 	e.flag(descDatabaseDiffers, disputed)
 	e.count(descDataComparedIndex, d.ComparedIndex)
 	e.count(descDataScrubPasses, d.ScrubPasses)
-	e.flag(descDataRefusesClients, d.RefusesClients)
 }

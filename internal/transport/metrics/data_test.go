@@ -30,7 +30,6 @@ func TestDataFindingsAreExported(t *testing.T) {
 		`raftdv_database_differs{local="1"} 1`,
 		`raftdv_data_compared_index{local="1"} 7`,
 		`raftdv_data_scrub_passes_total{local="1"} 3`,
-		`raftdv_data_refuses_clients{local="1"} 0`,
 	} {
 		if !strings.Contains(text, want+"\n") {
 			t.Errorf("%s is missing", want)
