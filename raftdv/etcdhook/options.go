@@ -231,8 +231,8 @@ var options = []option{
 		name: "leader-transfer",
 		arg:  "on|off",
 		def:  string(SwitchOn),
-		help: "on: a leader passes leadership on before it defragments, and if its disk is much slower than the " +
-			"others' or its data is damaged; off: it only reports that.",
+		help: "on: a leader passes leadership on if its disk is much slower than the others' or its data is " +
+			"damaged, and with dv-drain=on before it defragments; off: it only reports that.",
 		set: func(s *Settings, v string) error { return setString(&s.LeaderTransfer, v) },
 	},
 	{

@@ -140,8 +140,8 @@ type Settings struct {
 	// DataCheck makes the member check its records and compare its keys with its peers'. The default
 	// is on.
 	DataCheck Switch
-	// LeaderTransfer makes a leader pass leadership on before a defragmentation, and if its disk is slow or
-	// its data is damaged. The default is on.
+	// LeaderTransfer makes a leader pass leadership on if its disk is slow or its data is damaged, and with
+	// Drain before a defragmentation. The default is on.
 	LeaderTransfer Switch
 	// Drain makes an impaired member send clientv3 to another member. The default is off.
 	Drain Switch

@@ -86,7 +86,7 @@ func TestFaultFreeBenchmarkWritesWithAndWithoutCPULimit(t *testing.T) {
 // This is the negative control for the counts of drains and transfers. A defragmentation of the leader
 // causes one of each.
 func TestFaultFreeBenchmarkCountsDrainAndTransfer(t *testing.T) {
-	s, err := openSystem(t.Context(), DV, programs(t), clusterSpec{members: 3})
+	s, err := openSystem(t.Context(), DV, programs(t), clusterSpec{members: 3, args: []string{"--dv-drain=on"}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -262,15 +262,15 @@ func (c *testCluster) beginDefragment(m *cluster.Member, disk *fault.SyncGate) (
 	}
 }
 
-func TestLeaderTransfersLeadershipBeforeItDefragments(t *testing.T) {
+func TestDrainingLeaderTransfersLeadershipBeforeItDefragments(t *testing.T) {
 	t.Parallel()
-	c, disks := startWithDisks(t)
+	c, disks := startWithDisks(t, "--dv-drain=on")
 	leader, followers := c.roles()
 	old := c.idOf(leader)
 
 	var writers []*writer
-	for i, m := range append(followers, leader) {
-		w := c.startWriter(c.client(m), fmt.Sprintf("k/%d/", i))
+	for i, m := range followers {
+		w := c.startWriter(c.client(m, leader), fmt.Sprintf("k/%d/", i))
 		w.awaitProgress()
 		writers = append(writers, w)
 	}
@@ -284,7 +284,7 @@ func TestLeaderTransfersLeadershipBeforeItDefragments(t *testing.T) {
 	}
 
 	c.awaitSuccessor(followers[0], old)
-	for _, w := range writers[:len(followers)] {
+	for _, w := range writers {
 		w.awaitProgress()
 	}
 	finish()
@@ -293,12 +293,14 @@ func TestLeaderTransfersLeadershipBeforeItDefragments(t *testing.T) {
 	for _, w := range writers {
 		written += w.stop()
 	}
+	c.awaitDraining(leader, false)
 	c.expectWrittenOnce(c.client(leader), "k/", written)
 }
 
-func TestDefragmentingLeaderStaysIfTransfersAreOff(t *testing.T) {
+// A transfer restarts the TTL of all leases, so a periodic defragmentation would keep abandoned ones alive.
+func TestDefragmentingLeaderStaysByDefault(t *testing.T) {
 	t.Parallel()
-	c, disks := startWithDisks(t, "--dv-leader-transfer=off")
+	c, disks := startWithDisks(t)
 	leader, _ := c.roles()
 
 	finish := c.beginDefragment(leader, disks[leader])
@@ -306,13 +308,13 @@ func TestDefragmentingLeaderStaysIfTransfersAreOff(t *testing.T) {
 	finish()
 
 	if c.countInLog(leader, logTransfer) > 0 {
-		t.Errorf("%s has transferred leadership despite --dv-leader-transfer=off", leader.Name)
+		t.Errorf("%s has transferred leadership although draining is off", leader.Name)
 	}
 }
 
 func TestOnlyRootMovesLeadershipByDefragmenting(t *testing.T) {
 	t.Parallel()
-	c := start(t, cluster.Config{Args: []string{"--bcrypt-cost=4"}})
+	c := start(t, cluster.Config{Args: []string{"--bcrypt-cost=4", "--dv-drain=on"}})
 	c.awaitMeasured()
 	leader, _ := c.roles()
 	anonymous := c.client(leader)

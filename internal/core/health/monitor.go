@@ -19,7 +19,8 @@ type Config struct {
 	Transfers bool
 	// Retries declares that the member retries the proposals that a change of leader loses.
 	Retries bool
-	// Refuses declares that the member refuses clients while it drains.
+	// Refuses declares that the member refuses clients while it drains. Only such a member passes leadership
+	// on for a defragmentation.
 	Refuses bool
 }
 

@@ -20,7 +20,7 @@ func TestIncidentIsAttributedToItsMemberAndClearsAfterwards(t *testing.T) {
 		{name: "hung disk", inject: func(m *member) { m.frozen = true }, want: DiskHung, drains: true},
 		{name: "100 ms syncs", inject: func(m *member) { m.syncTime = 100 * ms }, want: DiskSlow, drains: true, transfers: true},
 		{name: "300 ms syncs", inject: func(m *member) { m.syncTime = 300 * ms }, want: DiskSlow, drains: true, transfers: true},
-		{name: "defragmentation", inject: func(m *member) { m.defragmenting = true }, want: Defragmenting, drains: true, transfers: true},
+		{name: "defragmentation", inject: func(m *member) { m.defragmenting = true }, want: Defragmenting, drains: true},
 		{name: "damage", inject: func(m *member) { m.damaged = true }, want: DamagedData, drains: true, transfers: true},
 		{name: "stalled apply", inject: func(m *member) { m.applyStopped = true }, want: ApplyStalled, drains: true, needsLoad: true},
 		{name: "cut", inject: func(m *member) { m.cut = true }, want: CutOff, drains: true},

@@ -43,7 +43,9 @@ func (m *Monitor) TransferCause() Symptoms {
 		return DamagedData
 	case !m.allRetry():
 		return 0
-	case m.defragRuns:
+	case m.defragRuns && m.cfg.Refuses:
+		// A transfer restarts the TTL of all leases, so a periodic defragmentation can keep abandoned ones
+		// alive forever. The operator accepts that cost by enabling draining.
 		return Defragmenting
 	case m.tooSlowToLead.on:
 		return DiskSlow

@@ -7,6 +7,29 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
+func refuseClients(cfg *Config) { cfg.Refuses = true }
+
+// Each transfer would restart the TTL of all leases. The defragmentation also stops the apply loop and
+// saturates the disk, which must not cause a transfer either.
+func TestRollingDefragmentationCausesNoTransferWithoutDraining(t *testing.T) {
+	for _, syncTime := range []time.Duration{2 * ms, 300 * ms, 900 * ms} {
+		c := newCluster(t, 3)
+		for _, m := range c.members {
+			m.defragmenting = true
+			m.syncTime = syncTime
+			c.run(10 * time.Second)
+			m.repair()
+		}
+		c.run(10 * time.Second)
+
+		for _, m := range c.members {
+			if m.everWanted != 0 {
+				t.Errorf("with syncs of %v, member %d wanted a transfer because of %b", syncTime, m.id, m.everWanted)
+			}
+		}
+	}
+}
+
 func TestLeaderTransfersOnlyToAMemberThatCanTakeOver(t *testing.T) {
 	defragments := func(m *member) { m.defragmenting = true }
 	damaged := func(m *member) { m.damaged = true }
@@ -31,7 +54,7 @@ func TestLeaderTransfersOnlyToAMemberThatCanTakeOver(t *testing.T) {
 		"all are damaged":                {[3]func(*member){damaged, damaged, damaged}, 0},
 		"the transfers are switched off": {[3]func(*member){func(m *member) { damaged(m); m.cfg.Transfers = false }, healthy, healthy}, 0},
 	} {
-		c := newCluster(t, 3)
+		c := newCluster(t, 3, refuseClients)
 		for i, change := range tc.members {
 			change(c.members[i])
 		}
@@ -45,7 +68,7 @@ func TestLeaderTransfersOnlyToAMemberThatCanTakeOver(t *testing.T) {
 }
 
 func TestPeerThatHasNotCaughtUpIsPassedOverWithoutAPause(t *testing.T) {
-	c := newCluster(t, 3)
+	c := newCluster(t, 3, refuseClients)
 	m := c.members[0]
 	m.defragmenting = true
 	c.run(100 * ms)

@@ -14,12 +14,23 @@ const (
 	preparationPoll = 5 * time.Millisecond
 )
 
-// BeginDefragment moves leadership and clients away from the member, as far as that succeeds within a
-// bounded time. The caller must then defragment the database, and call end afterwards.
+// BeginDefragment announces a defragmentation to the peers. With Config.Refuse, it also moves leadership and
+// clients away. The caller must then defragment the database, and call end afterwards.
 func (s *Supervisor) BeginDefragment(ctx context.Context) (end func()) {
 	s.defragmentations.Add(1)
 	s.cfg.Transport.UpdateHealth()
+	if s.cfg.Refuse {
+		s.prepareDefragment(ctx)
+	}
 
+	return func() {
+		s.defragmentations.Add(-1)
+		s.cfg.Transport.UpdateHealth()
+	}
+}
+
+// prepareDefragment moves leadership and clients away, as far as that succeeds within a bounded time.
+func (s *Supervisor) prepareDefragment(ctx context.Context) {
 	limit := preparationTimeouts * s.cfg.ElectionTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(deadline)/preparationShare)
@@ -28,7 +39,7 @@ func (s *Supervisor) BeginDefragment(ctx context.Context) (end func()) {
 	defer cancel()
 
 	// In a rolling defragmentation, the previous member may still be catching up.
-	if s.cfg.Refuse && s.othersAreMajority() {
+	if s.othersAreMajority() {
 		await(ctx, s.gate.closed)
 	}
 	s.transfer(ctx)
@@ -36,11 +47,6 @@ func (s *Supervisor) BeginDefragment(ctx context.Context) (end func()) {
 	// A write that was admitted cannot be refused any more, and would wait for the defragmentation.
 	if s.gate.closed() {
 		await(ctx, func() bool { return s.gate.writes.Load() == 0 })
-	}
-
-	return func() {
-		s.defragmentations.Add(-1)
-		s.cfg.Transport.UpdateHealth()
 	}
 }
 

@@ -121,9 +121,12 @@ func (f *fakeMember) UpdateHealth() {
 
 	var j transport.Judgment
 	if local.Defragmenting {
-		j = transport.Judgment{Cause: status.Defragmenting, Draining: f.mayDrain, ShouldTransfer: true}
+		j = transport.Judgment{Cause: status.Defragmenting, Draining: f.mayDrain, ShouldTransfer: f.cfg.Refuse}
 	}
 	f.Judged(j)
+
+	// The supervisor reacts before the caller continues, so that waits do not depend on the scheduler.
+	synctest.Wait()
 }
 
 func (f *fakeMember) BeginTransfer(progress func(fabric.MemberID) (uint64, bool)) (fabric.MemberID, status.Cause, bool) {
@@ -141,13 +144,14 @@ func (f *fakeMember) BeginTransfer(progress func(fabric.MemberID) (uint64, bool)
 
 func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 	for name, tc := range map[string]struct {
-		refuse        bool
+		drainOff      bool
 		timeout       time.Duration
 		change        func(*fakeMember)
 		wantTransfers []uint64
 		wantWait      time.Duration
 	}{
 		"leader":                          {change: func(*fakeMember) {}, wantTransfers: []uint64{2}, wantWait: transferTime},
+		"draining is off":                 {drainOff: true, change: func(*fakeMember) {}},
 		"follower":                        {change: func(f *fakeMember) { f.leader = 2 }},
 		"another transfer is in progress": {change: func(f *fakeMember) { f.status.LeadTransferee = 3 }},
 		"all peers are behind": {change: func(f *fakeMember) {
@@ -174,19 +178,18 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 			wantWait:      time.Second / patienceShare,
 		},
 		"no majority is healthy": {
-			refuse:        true,
 			change:        func(f *fakeMember) { f.mayDrain = false },
 			wantTransfers: []uint64{2},
 			wantWait:      preparationTimeouts * time.Second,
 		},
-		"the cluster is too small to drain": {refuse: true, change: func(f *fakeMember) {
+		"the cluster is too small to drain": {change: func(f *fakeMember) {
 			f.leader = 2
 			f.mayDrain = false
 			delete(f.status.Config.Voters[0], 3)
 		}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f := startFakeMember(t, tc.refuse, tc.change)
+			f := startFakeMember(t, !tc.drainOff, tc.change)
 			ctx := t.Context()
 			if tc.timeout != 0 {
 				var cancel context.CancelFunc

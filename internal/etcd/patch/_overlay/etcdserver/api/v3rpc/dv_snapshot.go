@@ -9,7 +9,7 @@ import (
 )
 
 // A dvMaintenanceServer is etcd's maintenance service with backups that include early commits, and with
-// defragmentations that move leadership and clients away first.
+// defragmentations that are announced first.
 type dvMaintenanceServer struct {
 	pb.MaintenanceServer
 	member *etcdhook.Member
