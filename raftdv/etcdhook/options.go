@@ -203,14 +203,6 @@ var options = []option{
 		set: func(s *Settings, v string) error { return setString(&s.Pipeline, v) },
 	},
 	{
-		name: "background-commit",
-		arg:  "on|off",
-		def:  string(SwitchOn),
-		help: "on: with dv-pipeline=on, entries are applied while the periodic database commit is written; off: " +
-			"they wait for it, as in etcd.",
-		set: func(s *Settings, v string) error { return setString(&s.BackgroundCommit, v) },
-	},
-	{
 		name: "revision-index",
 		arg:  "on|off",
 		def:  string(SwitchOn),

@@ -18,7 +18,7 @@ var allSettings = Settings{
 	Delivery: "ordered", Relays: SwitchOff, Heartbeat: 5 * time.Millisecond, QuorumReads: SwitchOff, EarlyCommit: SwitchOn, Rollback: RollbackOff,
 	DataCheck: SwitchOff, LeaderTransfer: SwitchOff, Drain: SwitchOn,
 	Audit: SwitchOn, Retry: SwitchOff, Priority: 3, SuspectAfter: 200 * time.Millisecond,
-	WALZeroFill: SwitchOff, BatchRevocations: SwitchOff, GRPCTuning: SwitchOff, Pipeline: SwitchOn, BackgroundCommit: SwitchOff, RevisionIndex: SwitchOff,
+	WALZeroFill: SwitchOff, BatchRevocations: SwitchOff, GRPCTuning: SwitchOff, Pipeline: SwitchOn, RevisionIndex: SwitchOff,
 }
 
 var allSettingsByName = map[string]string{
@@ -26,7 +26,7 @@ var allSettingsByName = map[string]string{
 	"shm-dir": "/run/dv", "rdma": "device=mlx5_0,traffic-class=106,peers=9", "liveness": "fabric", "elections": "observe", "control-timeout": "2s",
 	"delivery": "ordered", "relays": "off", "heartbeat": "5ms", "quorum-reads": "off", "early-commit": "on", "rollback": "off", "data-check": "off", "leader-transfer": "off", "drain": "on", "audit": "on",
 	"retry": "off", "priority": "3", "suspect-after": "200ms",
-	"wal-zero-fill": "off", "batch-revocations": "off", "grpc-tuning": "off", "pipeline": "on", "background-commit": "off", "revision-index": "off",
+	"wal-zero-fill": "off", "batch-revocations": "off", "grpc-tuning": "off", "pipeline": "on", "revision-index": "off",
 }
 
 // A field without an option could not be set by users, and the other tests would not notice.
@@ -116,7 +116,6 @@ dv:
   grpc-tuning: off
   revision-index: off
   pipeline: on
-  background-commit: off
   mode: require
   fabrics: [stream, shm, verbs, udp]
   shm-dir: /run/dv

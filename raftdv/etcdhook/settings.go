@@ -130,11 +130,9 @@ type Settings struct {
 	// GRPCTuning gives the client gRPC servers a worker pool and fixed flow-control windows. The
 	// default is on.
 	GRPCTuning Switch
-	// Pipeline lets raft continue while the WAL syncs. The default is off.
+	// Pipeline lets raft continue while the WAL syncs, and the apply loop during the periodic database
+	// commit. The default is off.
 	Pipeline Switch
-	// BackgroundCommit lets entries be applied during the periodic database commit. It has no
-	// effect unless Pipeline is on. The default is on.
-	BackgroundCommit Switch
 	// RevisionIndex makes the member keep an index from time to revision. The default is on.
 	RevisionIndex Switch
 	// DataCheck makes the member check its records and compare its keys with its peers'. The default
@@ -217,7 +215,6 @@ func (s Settings) WithDefaults() Settings {
 	s.BatchRevocations = cmp.Or(s.BatchRevocations, SwitchOn)
 	s.GRPCTuning = cmp.Or(s.GRPCTuning, SwitchOn)
 	s.Pipeline = cmp.Or(s.Pipeline, SwitchOff)
-	s.BackgroundCommit = cmp.Or(s.BackgroundCommit, SwitchOn)
 	s.RevisionIndex = cmp.Or(s.RevisionIndex, SwitchOn)
 
 	return s
@@ -247,7 +244,6 @@ func (s Settings) Validate() error {
 		oneOf("dv-batch-revocations", s.BatchRevocations, SwitchOn, SwitchOff),
 		oneOf("dv-grpc-tuning", s.GRPCTuning, SwitchOn, SwitchOff),
 		oneOf("dv-pipeline", s.Pipeline, SwitchOn, SwitchOff),
-		oneOf("dv-background-commit", s.BackgroundCommit, SwitchOn, SwitchOff),
 		oneOf("dv-revision-index", s.RevisionIndex, SwitchOn, SwitchOff),
 		oneOf("dv-data-check", s.DataCheck, SwitchOn, SwitchOff),
 		oneOf("dv-leader-transfer", s.LeaderTransfer, SwitchOn, SwitchOff),

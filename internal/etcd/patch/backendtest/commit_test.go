@@ -25,14 +25,27 @@ func (s *subject) apply(change func(backend.BatchTx)) {
 func (s *subject) commits() int64 { return s.Backend.(interface{ Commits() int64 }).Commits() }
 
 func TestOnlyBatchedDeletesForceNoCommit(t *testing.T) {
-	s := newSubject(t, func(_ *subject, cfg *backend.BackendConfig, _ *backend.DVOptions) { cfg.BatchInterval = time.Hour })
-	defer s.Close()
-	for b, want := range map[bucket]int64{leases: 0, users: 1} {
-		before := s.commits()
-		s.apply(func(tx backend.BatchTx) { tx.UnsafeDelete(b, number(1)) })
-		if got := s.commits() - before; got != want {
-			t.Errorf("a delete in %v caused %d commits, want %d", b, got, want)
-		}
+	t.Setenv("ETCD_VERIFY", "assert")
+	for name, batchingOnly := range map[string]bool{"batching": true, "pipelined": false} {
+		t.Run(name, func(t *testing.T) {
+			s := newSubject(t, func(s *subject, cfg *backend.BackendConfig, _ *backend.DVOptions) {
+				s.batchingOnly = batchingOnly
+				cfg.BatchInterval = time.Hour
+			})
+			defer s.Close()
+
+			for b, want := range map[bucket]int64{leases: 0, users: 1} {
+				s.apply(func(tx backend.BatchTx) { tx.UnsafePut(b, number(1), number(1)) })
+				before := s.commits()
+				s.apply(func(tx backend.BatchTx) { tx.UnsafeDelete(b, number(1)) })
+				if got := s.commits() - before; got != want {
+					t.Errorf("a delete in %v caused %d commits, want %d", b, got, want)
+				}
+
+				// etcd's self-check panics if a reader still sees the key.
+				backend.VerifyBackendConsistency(s, nil, false, b)
+			}
+		})
 	}
 }
 
@@ -43,7 +56,7 @@ func TestReadersDoNotWaitForTheLog(t *testing.T) {
 		"periodic": func(s *subject) { s.apply(put(1, 1)) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSubject(t, func(_ *subject, _ *backend.BackendConfig, o *backend.DVOptions) { o.Background = false })
+			s := newSubject(t, nil)
 			s.armed.Store(true)
 			go commit(s)
 			await(t, "a read", func() {

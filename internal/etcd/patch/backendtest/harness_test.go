@@ -85,12 +85,14 @@ type image struct {
 	logged int64 // the last entry for which AwaitLog had been called
 }
 
-// A subject is a backend from DVNew whose periodic commit can be held in AwaitLog.
+// A subject is a backend under test. If it is pipelined, its periodic commit can be held in AwaitLog.
 type subject struct {
 	backend.Backend
 	t     *testing.T
 	path  string
 	index atomic.Int64 // the consistent index
+	// batchingOnly selects DVNewBatching instead of DVNewPipelined.
+	batchingOnly bool
 
 	armed         atomic.Bool
 	held, proceed chan struct{}
@@ -108,11 +110,22 @@ func newSubject(t *testing.T, adjust func(*subject, *backend.BackendConfig, *bac
 	cfg := config(s.path)
 	cfg.BatchInterval = time.Millisecond
 	cfg.Hooks = backend.NewHooks(func(tx backend.UnsafeReadWriter) { tx.UnsafePut(meta, []byte("index"), number(s.index.Load())) })
-	o := backend.DVOptions{AwaitLog: s.awaitLog, BatchDeletes: leases, Background: true}
+	o := backend.DVOptions{AwaitLog: s.awaitLog, BatchDeletes: leases}
 	if adjust != nil {
 		adjust(s, &cfg, &o)
 	}
-	s.Backend = backend.DVNew(cfg, o)
+
+	if s.batchingOnly {
+		// This backend does not wait for the log, so the hook has to record the images.
+		hooks := cfg.Hooks
+		cfg.Hooks = backend.NewHooks(func(tx backend.UnsafeReadWriter) {
+			hooks.OnPreCommitUnsafe(tx)
+			s.awaitLog()
+		})
+		s.Backend = backend.DVNewBatching(cfg, o.BatchDeletes)
+	} else {
+		s.Backend = backend.DVNewPipelined(cfg, o)
+	}
 	createBuckets(s)
 	return s
 }

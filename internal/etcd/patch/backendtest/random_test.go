@@ -35,8 +35,8 @@ type comparison struct {
 	stock      backend.Backend
 	rand       *rand.Rand
 	batchLimit int
-	background bool
-	queued     int // an upper bound on the changes since the last hold
+	holds      bool // whether periodic commits are held
+	queued     int  // an upper bound on the changes since the last hold
 	// states lists, for each consistent index, the contents that the database had at that index.
 	states map[int64][]map[string]string
 
@@ -59,12 +59,19 @@ func (c *comparison) equal(what string, got, want any) {
 // compare runs the sequence for seed and returns the differences. The function plant, if not nil,
 // introduces a bug.
 func compare(t *testing.T, seed uint64, plant func(*subject, *backend.BackendConfig, *backend.DVOptions)) []string {
-	c := &comparison{rand: rand.New(rand.NewPCG(seed, 0)), batchLimit: 10000, background: seed%8 != 7, states: map[int64][]map[string]string{}}
+	batchingOnly := seed%8 == 4 || seed%8 == 7
+	c := &comparison{
+		rand:       rand.New(rand.NewPCG(seed, 0)),
+		batchLimit: 10000,
+		holds:      !batchingOnly && plant == nil, // A planted bug could turn a held commit into a deadlock.
+		states:     map[int64][]map[string]string{},
+	}
 	if seed%4 >= 2 {
 		c.batchLimit = 25
 	}
 	c.subject = newSubject(t, func(s *subject, cfg *backend.BackendConfig, o *backend.DVOptions) {
-		cfg.BatchLimit, o.Background = c.batchLimit, c.background
+		s.batchingOnly = batchingOnly
+		cfg.BatchLimit = c.batchLimit
 		if seed%2 == 1 {
 			cfg.MmapSize, o.MaxOverlap = 0, 2*time.Millisecond
 		}
@@ -110,7 +117,7 @@ func compare(t *testing.T, seed uint64, plant func(*subject, *backend.BackendCon
 
 func (c *comparison) step() {
 	switch n := c.rand.IntN(40); {
-	case n < 12 && !c.holding && c.background:
+	case n < 12 && !c.holding && c.holds:
 		c.hold(func(tx backend.BatchTx) { c.both(tx, c.beginEntry()) })
 		c.queued = 0
 	case n < 33:
@@ -321,8 +328,7 @@ func TestComparisonDetectsPlantedBugs(t *testing.T) {
 		"ahead of the log": func(_ *subject, _ *backend.BackendConfig, o *backend.DVOptions) { o.AwaitLog = nil },
 	} {
 		t.Run(want, func(t *testing.T) {
-			// With these seeds no commit is held, which a planted bug could turn into a deadlock.
-			for seed := uint64(7); seed < 80; seed += 8 {
+			for seed := range uint64(10) {
 				if strings.Contains(strings.Join(compare(t, seed, plant), "\n"), want) {
 					return
 				}

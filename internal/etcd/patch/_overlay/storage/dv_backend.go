@@ -30,11 +30,14 @@ func dvNewBackend(cfg backend.BackendConfig) backend.Backend {
 	s := etcdhook.Current()
 	batch := s.BatchRevocations == etcdhook.SwitchOn
 	pipeline := s.Pipeline == etcdhook.SwitchOn
-	if !batch && !pipeline {
+	switch {
+	case !pipeline && !batch:
 		return backend.New(cfg)
+	case !pipeline:
+		return backend.DVNewBatching(cfg, schema.Lease)
 	}
 
-	o := backend.DVOptions{Background: pipeline && s.BackgroundCommit == etcdhook.SwitchOn}
+	var o backend.DVOptions
 	if batch {
 		o.BatchDeletes = schema.Lease
 	}
@@ -42,5 +45,5 @@ func dvNewBackend(cfg backend.BackendConfig) backend.Backend {
 	if cfg.Hooks != nil {
 		o.AwaitLog = cfg.Hooks.DVAwaitLog
 	}
-	return backend.DVNew(cfg, o)
+	return backend.DVNewPipelined(cfg, o)
 }

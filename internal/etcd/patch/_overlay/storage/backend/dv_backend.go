@@ -7,16 +7,13 @@ import (
 	"time"
 )
 
-// DVOptions configures DVNew. With the zero value, the backend commits when etcd's would.
+// DVOptions configures DVNewPipelined.
 type DVOptions struct {
 	// AwaitLog, if not nil, is called for every commit, after the content of the transaction is
 	// fixed and before any of it is written.
 	AwaitLog func()
-	// BatchDeletes, if not nil, is a bucket in which a delete forces no commit. Read transactions
-	// see a deleted key until the next commit, so the bucket must be read only through BatchTx.
+	// BatchDeletes, if not nil, is a bucket in which a delete forces no commit, as with DVNewBatching.
 	BatchDeletes Bucket
-	// Background lets writers and readers continue during the periodic commit.
-	Background bool
 	// MaxOverlap replaces dvMaxOverlap if it is not zero.
 	MaxOverlap time.Duration
 }
@@ -35,8 +32,8 @@ type dvBackend struct {
 	stopped chan struct{}
 }
 
-// DVNew is like New, but applies the options.
-func DVNew(cfg BackendConfig, o DVOptions) Backend {
+// DVNewPipelined is like New, but writers and readers continue during the periodic commit.
+func DVNewPipelined(cfg BackendConfig, o DVOptions) Backend {
 	o.MaxOverlap = cmp.Or(o.MaxOverlap, dvMaxOverlap)
 	if o.AwaitLog == nil {
 		o.AwaitLog = func() {}
@@ -74,11 +71,7 @@ func (b *dvBackend) commitEvery(interval time.Duration) {
 		}
 
 		b.periodic.Lock()
-		if b.tx.options.Background {
-			b.tx.commitInBackground()
-		} else if b.tx.safePending() != 0 {
-			b.tx.Commit()
-		}
+		b.tx.commitInBackground()
 		b.periodic.Unlock()
 
 		timer.Reset(interval)
