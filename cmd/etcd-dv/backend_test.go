@@ -75,10 +75,10 @@ func expectFile(t *testing.T, path string, index uint64, leases int) {
 }
 
 func TestRevocationIsCommittedWithItsConsistentIndex(t *testing.T) {
-	for _, batch := range []etcdhook.Switch{"", etcdhook.SwitchOff} {
-		b, _, index, path := openBackend(t, etcdhook.Settings{BatchRevocations: batch}, time.Hour)
+	for _, disabled := range [][]etcdhook.Feature{nil, {etcdhook.BatchRevocations}} {
+		b, _, index, path := openBackend(t, etcdhook.Settings{Disable: disabled}, time.Hour)
 		applyAt(b, index, 2, revoke)
-		if batch != etcdhook.SwitchOff {
+		if disabled == nil {
 			expectFile(t, path, 1, 1)
 			b.ForceCommit()
 		}

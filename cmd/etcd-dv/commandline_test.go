@@ -72,12 +72,12 @@ func TestParseRecordsRelevantEtcdFlags(t *testing.T) {
 }
 
 func TestApplyToSetsFlagsAndReportsAllErrors(t *testing.T) {
-	s := etcdhook.Settings{Mode: etcdhook.ModeOff, Liveness: etcdhook.LivenessFabric}
+	s := etcdhook.Settings{Mode: etcdhook.ModeOff, Drain: etcdhook.SwitchOn}
 	cl := parse([]string{"etcd-dv", "--dv-mode=auto", "--dv-fabrics", "stream,udp"})
 	if err := cl.applyTo(&s); err != nil {
 		t.Fatal(err)
 	}
-	if s.Mode != etcdhook.ModeAuto || !slices.Equal(s.Fabrics, []string{"stream", "udp"}) || s.Liveness != etcdhook.LivenessFabric {
+	if s.Mode != etcdhook.ModeAuto || !slices.Equal(s.Fabrics, []string{"stream", "udp"}) || s.Drain != etcdhook.SwitchOn {
 		t.Errorf("got %+v", s)
 	}
 	cl = parse([]string{"etcd-dv", "--dv-mood=x", "--dv-control-timeout=soon", "--dv-mode"})

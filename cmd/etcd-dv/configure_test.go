@@ -15,13 +15,13 @@ import (
 )
 
 func TestSettingsFromFlagsAndEnvironment(t *testing.T) {
-	t.Setenv("ETCD_DV_LIVENESS", "fabric")
+	t.Setenv("ETCD_DV_DRAIN", "on")
 	t.Setenv("ETCD_DV_ADVERTISE_UDP", "")
 	s, err := settings(parse([]string{"etcd-dv", "--dv-mode=off"}))
-	if err != nil || s.Mode != etcdhook.ModeOff || s.Liveness != etcdhook.LivenessFabric {
+	if err != nil || s.Mode != etcdhook.ModeOff || s.Drain != etcdhook.SwitchOn {
 		t.Errorf("got %+v, %v", s, err)
 	}
-	for _, name := range []string{"ETCD_DV_LIVENESS", "ETCD_DV_ADVERTISE_UDP"} {
+	for _, name := range []string{"ETCD_DV_DRAIN", "ETCD_DV_ADVERTISE_UDP"} {
 		if _, ok := os.LookupEnv(name); ok {
 			t.Errorf("%s is still set, so etcd would warn about it", name)
 		}
@@ -51,9 +51,9 @@ func TestSettingsFromFile(t *testing.T) {
 			if name == "environment" {
 				t.Setenv("ETCD_CONFIG_FILE", path)
 			}
-			t.Setenv("ETCD_DV_LIVENESS", "fabric") // ignored when a file is used, like etcd's own variables
+			t.Setenv("ETCD_DV_DRAIN", "on") // ignored when a file is used, like etcd's own variables
 			s, err := settings(parse(append(args, "--dv-fabrics=stream")))
-			if err != nil || s.Mode != etcdhook.ModeOff || s.Liveness != "" || s.Fabrics != nil {
+			if err != nil || s.Mode != etcdhook.ModeOff || s.Drain != "" || s.Fabrics != nil {
 				t.Errorf("got %+v, %v", s, err)
 			}
 		})

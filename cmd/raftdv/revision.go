@@ -232,7 +232,7 @@ func lookUpRevision(ctx context.Context, client adminpb.AdminClient, at time.Tim
 	m := r.GetIndex()
 	if m == nil {
 		return revisionAnswer{err: errors.New(
-			"the member has no revision index: it runs with --dv-revision-index=off, or is starting or stopping")}
+			"the member has no revision index: it runs with --dv-disable=revision-index, or is starting or stopping")}
 	}
 
 	now := time.Unix(0, m.GetNowUnixNanos())

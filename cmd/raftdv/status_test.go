@@ -38,7 +38,7 @@ func lanes(control, appends status.Lane) []status.Lane {
 func healthy() status.Member {
 	s := status.Member{
 		Member: 0x8e9e05c52164694d, Cluster: "cdf818194e3a8c32", Incarnation: 1772366400000, Started: started,
-		WireMin: 1, WireMax: 1, Liveness: "peer-url", ClusterFeatures: []string{"row-acks", "snapshots"},
+		WireMin: 1, WireMax: 1, ClusterFeatures: []string{"row-acks", "snapshots"},
 		Elections: &status.Elections{
 			Mode: "on", ConfiguredMode: "on", Term: 7, LeaderOrCandidate: 0x91bc3c398fb3c146, HasLeader: true, Elections: 2, FalseSuspicions: 1, LeaderSuspectAfter: 60,
 			Last: &status.LastElection{
@@ -68,7 +68,8 @@ func healthy() status.Member {
 // degraded returns the state of a member with many kinds of problems.
 func degraded() status.Member {
 	s := healthy()
-	s.RequireFabric, s.Liveness, s.ClusterFeatures = true, "fabric", nil
+	s.RequireFabric = true
+	s.ClusterFeatures = nil
 	s.Elections = &status.Elections{
 		Mode: "off", ConfiguredMode: "on", ModeReason: "voter fd422379fda50e48 supports only rafthttp", Term: 7, LeaderOrCandidate: 0x91bc3c398fb3c146, Suspected: true,
 		AbstainReason: "position unknown",

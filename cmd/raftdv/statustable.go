@@ -47,8 +47,8 @@ func writeMember(w io.Writer, endpoint string, s *status.Member, now time.Time) 
 	if s.RequireFabric {
 		fallback = "not allowed"
 	}
-	fmt.Fprintf(w, "  incarnation %d, up for %v, wire version %d to %d, liveness %s, rafthttp fallback %s\n",
-		s.Incarnation, since(now, s.Started), s.WireMin, s.WireMax, s.Liveness, fallback)
+	fmt.Fprintf(w, "  incarnation %d, up for %v, wire version %d to %d, rafthttp fallback %s\n",
+		s.Incarnation, since(now, s.Started), s.WireMin, s.WireMax, fallback)
 	fmt.Fprintf(w, "  features supported by all members: %s\n", cmp.Or(strings.Join(s.ClusterFeatures, ", "), "none"))
 	for _, f := range s.Fabrics {
 		fmt.Fprintf(w, "  fabric %s: %s\n", f.Name, fabricText(f))

@@ -116,9 +116,6 @@ type Config struct {
 	// members that cannot reach each other communicate through members that can, in a cluster of up
 	// to 32 members.
 	DisableRelays bool
-	// TrustFabric keeps udp, shm and verbs in use while a peer's URL is not responding, provided that
-	// their addresses were configured explicitly. By default, blocking the URL isolates a member.
-	TrustFabric bool
 	// ControlTimeout is how long the control stream from a peer may be silent before udp, shm and
 	// verbs are no longer used with that peer. The default is 1s.
 	ControlTimeout time.Duration
@@ -235,12 +232,6 @@ func (c *Config) checkFabrics() error {
 		errs = append(errs, fmt.Errorf("RDMA: %w", err))
 	} else if c.RDMA != (verbs.Device{}) && !slices.Contains(c.Fabrics, FabricVerbs) {
 		errs = append(errs, errors.New("RDMA is set but Fabrics does not list verbs: add verbs or unset RDMA"))
-	}
-
-	explicit := cmp.Or(c.ListenUDP, c.AdvertiseUDP, c.ShmDir, c.RDMA.GID, c.RDMA.Listen)
-	if c.TrustFabric && explicit == "" {
-		errs = append(errs, errors.New("TrustFabric applies only to explicitly configured addresses: "+
-			"set ListenUDP, AdvertiseUDP, ShmDir or RDMA.GID"))
 	}
 	return errors.Join(errs...)
 }

@@ -108,23 +108,7 @@ func (h controlHandler) Responded() { h.peer.handler.Responded() }
 
 func (h controlHandler) Died() { h.peer.handler.Died() }
 
-func (h controlHandler) Failed(err error, notRunning bool) {
-	p := h.peer
-	if notRunning && p.links.cfg.TrustFabric && p.hasDirectLink() {
-		notRunning = false
-	}
-	p.handler.Failed(err, notRunning)
-}
-
-// hasDirectLink reports whether a link other than a relay is up.
-func (p *Peer) hasDirectLink() bool {
-	for i, up := range p.status().Up {
-		if up && p.links.fabrics[i] != p.links.relay {
-			return true
-		}
-	}
-	return false
-}
+func (h controlHandler) Failed(err error, notRunning bool) { h.peer.handler.Failed(err, notRunning) }
 
 // Link is called only if relays are enabled.
 func (h controlHandler) Link() bootstrap.Link {

@@ -41,7 +41,6 @@ func TestShmConfigIsValidated(t *testing.T) {
 		"none":         {Config{}, ""},
 		"default":      {Config{ShmDir: "/run/dv"}, ""},
 		"alone":        {Config{ShmDir: "/run/dv", Fabrics: []string{FabricShm}}, ""},
-		"trusted":      {Config{ShmDir: "/run/dv", TrustFabric: true}, ""},
 		"no directory": {Config{Fabrics: []string{FabricShm, FabricUDP}}, "set ShmDir"},
 		"not listed":   {Config{ShmDir: "/run/dv", Fabrics: []string{FabricUDP}}, "add shm"},
 		"unknown":      {Config{Fabrics: []string{"carrier pigeon"}}, "unknown fabric"},

@@ -243,19 +243,18 @@ func TestOpenListsEveryProblemAndClosesListener(t *testing.T) {
 	mustSucceed(t, err)
 
 	_, err = Open(Identity{ID: 1, Incarnation: 1}, Config{
-		Listener:    l,
-		Peers:       map[fabric.MemberID]string{0: "http://a:1", 1: "10.0.0.1:1", 2: "https://b:1", 3: "http://c:99999", 4: "http://d:1/"},
-		Verify:      func(fabric.MemberID, tls.ConnectionState) error { return nil },
-		Fabrics:     []string{"shm", "shm", "tcp"},
-		RDMA:        verbs.Device{Name: "mlx5_0"},
-		Priority:    -1,
-		AckTimeout:  -1,
-		TrustFabric: true,
+		Listener:   l,
+		Peers:      map[fabric.MemberID]string{0: "http://a:1", 1: "10.0.0.1:1", 2: "https://b:1", 3: "http://c:99999", 4: "http://d:1/"},
+		Verify:     func(fabric.MemberID, tls.ConnectionState) error { return nil },
+		Fabrics:    []string{"shm", "shm", "tcp"},
+		RDMA:       verbs.Device{Name: "mlx5_0"},
+		Priority:   -1,
+		AckTimeout: -1,
 	}, new(testMember))
 
 	for _, want := range []string{
 		"ID 0", "Peers[1]", "Peers[2]", "Verify", "twice", `"tcp"`, "set ShmDir", "add verbs",
-		"Peers[3]", "remove the path", "Priority", "AckTimeout", "TrustFabric",
+		"Peers[3]", "remove the path", "Priority", "AckTimeout",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not mention %q: %v", want, err)
@@ -265,7 +264,6 @@ func TestOpenListsEveryProblemAndClosesListener(t *testing.T) {
 		t.Error("the listener is still open")
 	}
 
-	// TrustFabric would accept this as an explicit address, so it is checked separately.
 	if err := (Config{AdvertiseUDP: "a"}).Validate(); err == nil {
 		t.Error("Validate accepts an AdvertiseUDP without a port")
 	}

@@ -107,17 +107,14 @@ func (p *Peer) reportNoSession(f *Fabric, why error) {
 	log("fabric cannot be used with this peer", slog.String("fabric", f.Name), slog.Any("error", why))
 }
 
-// updateGates enables udp, shm and verbs for the peer only while both control streams work. With
-// Config.TrustFabric, the fabrics with explicitly configured addresses stay enabled.
+// updateGates enables udp, shm and verbs for the peer only while both control streams work.
 func (p *Peer) updateGates() {
 	l := p.links
 	responds := p.status().Up[l.stream.Index] && p.Connected()
 
 	for _, f := range l.fabrics {
-		if f.session == nil {
-			continue
+		if f.session != nil {
+			f.session.SetGate(p.id, responds)
 		}
-		trusted := l.cfg.TrustFabric && f.session.Explicit()
-		f.session.SetGate(p.id, responds || trusted)
 	}
 }

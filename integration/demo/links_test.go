@@ -34,7 +34,7 @@ func TestCutLinkDemoShowsRelayedRoutes(t *testing.T) {
 // This is the negative control. With relays disabled, the peers must be reported as cut off.
 func TestCutLinkDemoShowsUnreachablePeersWhenRelayingIsDisabled(t *testing.T) {
 	var out strings.Builder
-	err := Links(t.Context(), LinksConfig{Binary: etcdDV(t), Duration: 4 * time.Second, Args: []string{"--dv-relays=off"}}, &out)
+	err := Links(t.Context(), LinksConfig{Binary: etcdDV(t), Duration: 4 * time.Second, Args: []string{"--dv-disable=relays"}}, &out)
 	if err != nil && !errors.Is(err, clusterbench.ErrMissed) {
 		t.Fatalf("%v\n%s", err, out.String())
 	}

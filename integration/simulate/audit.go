@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/audit/byzantine"
-	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
 const (
@@ -29,12 +29,6 @@ const (
 	attackerID = 2
 	witnessID  = 3
 )
-
-// isStrict reports whether the member accepts only signed entries. An attacker has no use for that.
-func (m *member) isStrict() bool {
-	isAttacker := m.c.cfg.attack != nil && m.id == attackerID
-	return m.c.cfg.Strict && !isAttacker
-}
 
 // newAuditor creates the signing key and the auditor of a process. The simulator has no certificates.
 // By default a key is trusted only if it is received directly from its owner. Strict mode requires
@@ -53,7 +47,7 @@ func (n *node) newAuditor() {
 		return s
 	}
 
-	cfg := audit.Config{Signer: newSigner(n.m.id), Strict: n.m.isStrict(), LeaderKeys: n.m.leaderKeys}
+	cfg := audit.Config{Signer: newSigner(n.m.id), Strict: n.options.Strict, LeaderKeys: n.m.leaderKeys}
 	if cfg.Strict {
 		cfg.Owns = func(k *audit.Key, _ bool) bool { return slices.Contains(n.c.member(k.Member).keys, k.Public) }
 	}
@@ -154,7 +148,9 @@ func (a *attackRun) excuses(check string) bool { return a != nil && a.began != 0
 // returns what the honest members detected. The cluster must have at least three members, and the attack
 // must not need etcd.
 func Attack(attack *byzantine.Attack, members int, strict bool, seed uint64) (*byzantine.Outcome, error) {
-	return runAttack(attack, Config{Seed: seed, Members: members, Strict: strict}, nil)
+	cfg := Config{Seed: seed, Members: members, Options: engine.Defaults()}
+	cfg.Strict = strict
+	return runAttack(attack, cfg, nil)
 }
 
 // withholdingTime is the further time for which the auditors wait for a statement that was announced.
@@ -164,9 +160,6 @@ const withholdingTime = 8 * time.Second
 func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byzantine.Outcome, error) {
 	defer seedEntropy(stream(cfg.Seed, streamRaft))()
 	a := &attackRun{attack: attack, outcome: byzantine.Outcome{Honest: cfg.Members - 1}}
-	cfg.Elections = election.On
-	cfg.Relays = true
-	cfg.Audit = true
 	cfg.attack = a
 
 	c, err := newCluster(cfg)

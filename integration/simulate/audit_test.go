@@ -6,7 +6,7 @@ import (
 
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/audit/byzantine"
-	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -26,6 +26,13 @@ func attack(t *testing.T, name string, cfg Config, then func(*cluster)) *byzanti
 	if err != nil {
 		t.Fatal(err)
 	}
+
+	// The tests name only their departures from the defaults.
+	departures := cfg.Options
+	cfg.Options = engine.Defaults()
+	cfg.Strict = departures.Strict
+	cfg.Ordered = departures.Ordered
+
 	o, err := runAttack(a, cfg, then)
 	if err != nil {
 		t.Fatal(err)
@@ -64,7 +71,7 @@ func TestAttacksSucceedWhenAuditorIsBroken(t *testing.T) {
 // operators to ignore real ones.
 func TestAuditorsSuspectNoMemberWithoutFaults(t *testing.T) {
 	for seed := range uint64(4) {
-		r := run(t, Config{Seed: seed, Members: 3, Elections: election.On, Relays: true, Audit: true, EarlyCommit: true, Only: []int{}, Duration: 20 * time.Second, Proposals: 1})
+		r := run(t, Config{Seed: seed, Members: 3, Options: engine.Defaults(), Only: []int{}, Duration: 20 * time.Second, Proposals: 1})
 		if r.Failed() || len(r.Suspicions) > 0 {
 			t.Errorf("%s: %v, %v", r.Replay(), r.Failures, r.Suspicions)
 		}

@@ -8,25 +8,24 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
 // BenchmarkRun measures complete runs with faults and checks. It reports network events and raft
 // messages per CPU second, so that other load on the machine does not affect the result.
 func BenchmarkRun(b *testing.B) {
 	defer debug.SetGCPercent(debug.SetGCPercent(200)) // same setting as raftdv-lab sim
-	for _, mode := range []election.Mode{election.Off, election.On} {
-		for _, members := range testMembers {
-			b.Run(fmt.Sprintf("elections=%v/members=%d", mode, members), func(b *testing.B) { benchmarkRun(b, mode, members) })
-		}
+	for _, members := range testMembers {
+		b.Run(fmt.Sprintf("members=%d", members), func(b *testing.B) { benchmarkRun(b, members) })
 	}
 }
 
-func benchmarkRun(b *testing.B, mode election.Mode, members int) {
+func benchmarkRun(b *testing.B, members int) {
 	var events, messages int
 	seed, used := uint64(0), cpuTime()
 	for b.Loop() {
 		seed++
-		r := run(b, Config{Seed: seed, Members: members, Elections: mode})
+		r := run(b, Config{Seed: seed, Members: members, Options: engine.Defaults()})
 		events, messages = events+int(r.Events), messages+r.Messages
 	}
 	s := (cpuTime() - used).Seconds()
@@ -47,7 +46,7 @@ func BenchmarkElection(b *testing.B) {
 
 func benchmarkElection(b *testing.B, members int) {
 	defer seedEntropy(stream(1, streamRaft))()
-	c, err := newCluster(Config{Seed: 2, Members: members, Elections: election.On, Only: []int{}})
+	c, err := newCluster(Config{Seed: 2, Members: members, Options: Options{Elections: election.On}, Only: []int{}})
 	if err != nil {
 		b.Fatal(err)
 	}

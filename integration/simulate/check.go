@@ -177,6 +177,7 @@ func (k *checks) end() {
 	k.c.clients.linearizable()
 	k.c.clients.answered()
 	k.c.caughtUp()
+	k.c.checkHealthy()
 	k.orders.settled()
 	k.c.checkEpisodesEnded()
 }

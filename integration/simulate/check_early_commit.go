@@ -70,7 +70,7 @@ func (k *earlyCheck) committed(n *node, m *raftpb.Message) {
 
 // read checks that a get reflects all puts that were acknowledged before it began.
 func (k *earlyCheck) read(n *node, r *read) {
-	if !n.c.cfg.EarlyCommit {
+	if !n.c.cfg.hasFastFollowers() {
 		return // the linearizability check covers plain raft reads
 	}
 	check := checkC4

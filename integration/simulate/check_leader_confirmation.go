@@ -42,7 +42,7 @@ func isFenced(e *raftpb.Entry) bool {
 // earlier leader can still consider itself the leader.
 func (n *node) fence(entries []*raftpb.Entry) (wait time.Duration) {
 	for _, e := range entries {
-		if n.c.cfg.Leases && isFenced(e) {
+		if n.c.cfg.usesLeases() && isFenced(e) {
 			wait = n.eng.Fence(n.instant(), e.GetTerm()) - n.m.clock()
 		}
 	}

@@ -21,7 +21,7 @@ func (c *cluster) caughtUp() {
 	}
 }
 
-// answered checks that at least one put succeeded after the last fault ended. With early commit,
+// answered checks that at least one put succeeded after the last fault ended. With quorum reads,
 // every get that began well after that time must also have succeeded.
 func (cs *clients) answered() {
 	if cs.healed < 0 {
@@ -29,7 +29,7 @@ func (cs *clients) answered() {
 	}
 	last := cs.c.net.Now() - settle
 	for _, c := range cs.calls {
-		if !c.put && !c.rejected && c.end == 0 && cs.c.cfg.EarlyCommit && c.at > last-calm/2 && c.at < last-callTimeout {
+		if !c.put && !c.rejected && c.end == 0 && cs.c.cfg.hasFastFollowers() && c.at > last-calm/2 && c.at < last-callTimeout {
 			cs.c.fail(checkLive, "a get that began at %v received no response", c.at)
 		}
 	}

@@ -46,7 +46,7 @@ func isCatchUp(m *raftpb.Message) bool {
 
 // routed records how the engine has chosen to send a message.
 func (n *node) routed(f *engine.Frame) {
-	if !n.ordered || !isOrderedKind(f.M) || f.By == engine.UnknownPeer {
+	if !n.options.Ordered || !isOrderedKind(f.M) || f.By == engine.UnknownPeer {
 		return
 	}
 

@@ -156,7 +156,7 @@ func (c *call) done(value uint64) {
 		t.load.answered(c)
 		return
 	}
-	if c.put && c.cs.c.cfg.EarlyCommit && c.cs.readBackRNG.IntN(2) == 0 {
+	if c.put && c.cs.c.cfg.hasFastFollowers() && c.cs.readBackRNG.IntN(2) == 0 {
 		c.cs.readBack(c)
 	}
 	c.next()

@@ -106,7 +106,8 @@ func newCluster(cfg Config) (*cluster, error) {
 	for _, m := range c.members {
 		m.start()
 	}
-	if c.wideArea = c.cfg.EarlyCommit && cfg.Seed%4 == 0; c.wideArea {
+	c.wideArea = cfg.lab == nil && cfg.hasFastFollowers() && cfg.Seed%4 == 0
+	if c.wideArea {
 		c.relink()
 	}
 	c.clients = newClients(c)
@@ -285,7 +286,7 @@ func (c *cluster) exercised() {
 	if r.Acked < c.cfg.Proposals {
 		c.fail("exercised", "%d proposals were acknowledged in %v, want %d", r.Acked, c.net.Now(), c.cfg.Proposals)
 	}
-	if c.cfg.Leases && r.Confirmations == 0 {
+	if c.cfg.usesLeases() && r.Confirmations == 0 {
 		c.fail("exercised", "no leader ever confirmed its leadership during the simulation")
 	}
 	if c.cfg.Audit && c.cfg.Members > 1 && r.AuditPackets == 0 {
@@ -297,11 +298,13 @@ func (c *cluster) exercised() {
 	if r.Elections == 0 {
 		c.fail("exercised", "no leader was elected")
 	}
-	// Require that a follower committed an entry ahead of the leader's announcement only if all
-	// members have that feature. Otherwise the only member that has it may be the leader
-	// throughout.
-	if c.cfg.EarlyCommit && c.cfg.Members > 1 && (r.QuorumReads == 0 || r.EarlyCommits == 0 && c.members[0].usesEarlyCommit()) {
-		c.fail("exercised", "%d early commits and %d quorum reads, want at least one of each", r.EarlyCommits, r.QuorumReads)
+	if c.cfg.QuorumReads && c.cfg.Members > 1 && r.QuorumReads == 0 {
+		c.fail("exercised", "quorum reads are enabled, but no follower served one")
+	}
+	// Early commit takes effect only if all voters have it.
+	commitsEarly := c.cfg.EarlyCommit && !c.cfg.Mixed
+	if commitsEarly && c.cfg.Members > 1 && r.EarlyCommits == 0 {
+		c.fail("exercised", "early commit is enabled, but no follower committed an entry early")
 	}
 }
 

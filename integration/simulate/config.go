@@ -11,8 +11,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/core/audit"
-	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -42,7 +42,7 @@ const (
 	ticketTimeout = 2 * time.Second
 )
 
-// Config describes one run. The zero value is seed 0 on three members.
+// Config describes one run. The zero value is seed 0 on three members that run raft unassisted.
 type Config struct {
 	// Seed determines all randomness: the network, disks, clients, fault schedule and raft's
 	// timeouts.
@@ -60,26 +60,10 @@ type Config struct {
 	// Only restricts the schedule to the faults with these numbers. Nil selects all faults, and an
 	// empty slice selects none.
 	Only []int
-	// Elections is the mode of coordinated elections on all members. The default is off, which
-	// leaves elections to raft.
-	Elections election.Mode
-	// Relays lets members reach each other through other members where links are cut. The default
-	// is false.
-	Relays bool
-	// Ordered makes members maintain group membership views and send raft's messages with totally
-	// ordered delivery. The default is false.
-	Ordered bool
-	// EarlyCommit lets followers detect commits before the leader announces them, and serve reads
-	// by querying a quorum. In a quarter of the seeds it also gives the links wide-area delays. The
-	// default is false.
-	EarlyCommit bool
-	// Leases simulates the needs of etcd's leases: leaders regularly confirm their leadership, and
-	// some entries wait until no earlier leader can be confirmed. The default is false.
-	Leases bool
-	// Retries makes members restrict each proposed put to one term, and retry the puts that are
-	// lost. In a quarter of the seeds the first member does not take part, like a stock etcd
-	// member. The default is false.
-	Retries bool
+	// Options selects the features of all members. engine.Defaults returns those of etcd-dv.
+	Options
+	// Mixed makes the first member run without retries, quorum reads and early commit.
+	Mixed bool
 	// Pipeline makes members write their logs in the background, with the code of --dv-pipeline,
 	// and adds faults that slow down all disks. In a third of the seeds, a member decides at each
 	// start whether it uses the pipeline. The default is false.
@@ -88,14 +72,8 @@ type Config struct {
 	// following election. Half of them occur before any other fault. The default is 0.
 	Failovers int
 	// Rollbacks is the number of additional faults that restart a member with a rolled-back disk.
-	// If it is 0, the default, rollback detection is disabled.
+	// It requires RollbackDetection. The default is 0.
 	Rollbacks int
-	// Audit makes members sign their actions and audit each other. They also compare their registers.
-	// The default is false.
-	Audit bool
-	// Strict makes members accept only entries that their leader has signed. It requires Audit. The default
-	// is false.
-	Strict bool
 	// Trace, if not nil, is called for faults, elections and other notable events. See TraceTo.
 	Trace func(at time.Duration, what string)
 
@@ -113,6 +91,7 @@ type hooks struct {
 	engine         func(n *node, e memberEngine) memberEngine // wraps the engine of each node
 	core           func(n *node, c pipelineCore) pipelineCore // wraps the write pipeline of each node
 	auditor        func(n *node, cfg *audit.Config)
+	health         func(*health.Local) // alters the measurements of each node
 	persist        func(m *member, w *write)
 	apply          func(m *member, index uint64, cmd *command)
 	sendBeforeSync func(m *member) bool // send responses before the write is durable
@@ -146,6 +125,7 @@ func (c *Config) Validate() error {
 	check(c.Duration >= 0 && c.Duration <= maxSimulated, "Duration is %v, want 0 (default: 60s) to %v", c.Duration, maxSimulated)
 	check(c.Failovers >= 0 && c.Failovers <= maxFailovers, "Failovers is %d, want 0 to %d", c.Failovers, maxFailovers)
 	check(c.Rollbacks >= 0 && c.Rollbacks <= maxRollbacks, "Rollbacks is %d, want 0 to %d", c.Rollbacks, maxRollbacks)
+	check(c.RollbackDetection || c.Rollbacks == 0, "Rollbacks requires RollbackDetection")
 	check(c.Audit || !c.Strict, "Strict requires Audit")
 	check(c.Proposals >= 0, "Proposals is %d, want 0 (default: 1000) or more", c.Proposals)
 	for _, i := range c.Only {

@@ -42,7 +42,7 @@ func TestRelaysBypassPartialPartitionsWithoutOrderedDelivery(t *testing.T) {
 // keep the membership state that they stored while it was first on.
 func TestRollingRestartSwitchesOrderedDeliveryOffAndOn(t *testing.T) {
 	direct := false
-	cfg := Config{Seed: 2, Members: 3, Relays: true, Ordered: true}
+	cfg := Config{Seed: 2, Members: 3, Options: Options{Relays: true, Ordered: true}}
 	cfg.hooks.direct = func(*member) bool { return direct }
 	c := clusterOf(t, cfg)
 	c.clients.start()
@@ -71,7 +71,7 @@ func TestRollingRestartSwitchesOrderedDeliveryOffAndOn(t *testing.T) {
 func TestRaftStaysAvailableWhileLinkIsCutWithoutRelays(t *testing.T) {
 	for name, cutsLeader := range map[string]bool{"between followers": false, "at the leader": true} {
 		t.Run(name, func(t *testing.T) {
-			c := clusterOf(t, Config{Seed: 2, Members: 3, Ordered: true})
+			c := clusterOf(t, Config{Seed: 2, Members: 3, Options: Options{Ordered: true}})
 			c.net.Advance(5 * time.Second)
 			leader := c.leader()
 			term, ends := leader.node.term, slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m == leader })

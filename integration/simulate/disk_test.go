@@ -190,7 +190,7 @@ func TestUnsyncedCommitBecomesDurableWithNextSync(t *testing.T) {
 // This is a regression test. When the disk model lost commit indexes permanently, members restarted
 // after a power loss with configurations that included removed members.
 func TestPowerLossKeepsConfigurations(t *testing.T) {
-	r := run(t, Config{Seed: 3898, Elections: election.On, Failovers: 2, Only: []int{1, 6, 7, 14}})
+	r := run(t, Config{Seed: 3898, Options: Options{Elections: election.On}, Failovers: 2, Only: []int{1, 6, 7, 14}})
 	if r.Failed() {
 		t.Error(r.Failures)
 	}

@@ -109,7 +109,8 @@ type driverState struct {
 	chain       digestChain
 	bypasses    bypassRecord
 	waits       waitRecord
-	ordered     bool // this process uses ordered delivery
+	options     Options // the features of this process
+	meter       diskMeter
 	synthetic   *syntheticSender
 	auditor     func(*audit.Input) audit.Output
 	signEntries func(term uint64, entries []*raftpb.Entry) []byte
@@ -131,72 +132,18 @@ type heldMessage struct {
 	timeoutFactor int64         // result of node.timeoutFactor when the message arrived
 }
 
-// Timers for coordinated elections and membership views. Odd seeds use the slow values, which
-// produce less heartbeat traffic and therefore simulate faster.
+// The checkers expect these timers of the arbiter.
 const (
-	electionHold           = 100 * time.Millisecond
+	electionHold           = engine.HoldLimit
 	electionAttemptTimeout = 20 * time.Millisecond
 	// electionWindow is how long an attempt to elect a leader that began before a member's restart
 	// may remain active.
 	electionWindow = 5 * electionAttemptTimeout
-	slowSuspicion  = 240 * time.Millisecond
-	slowBeat       = 20 * time.Millisecond
-	viewBeat       = 10 * time.Millisecond
-	viewIdleBeat   = 100 * time.Millisecond
 )
 
-// memberConfig returns the configuration of the node's engine.
-func (n *node) memberConfig() engine.Config {
-	c, max := &n.c.cfg, n.sim.Capabilities().MaxFrame
-	cfg := engine.Config{Self: n.m.id, Incarnation: n.inc, Ports: []reach.Fabric{{Stream: true, MaxFrame: max}, {Relay: true, MaxFrame: max}}}
-	cfg.Audit = c.Audit
-	cfg.Strict = n.m.isStrict()
-	cfg.SignEntries = n.signEntries
-	cfg.DataCheck = c.Audit
-	cfg.Ordered = n.ordered
-	slow := c.lab == nil && c.Seed%2 == 1
-	if c.Elections != election.Off {
-		cfg.Elections = &election.Config{Self: n.m.id, PreVote: c.preVote(), CheckQuorum: c.checkQuorum(), Hold: electionHold, AttemptTimeout: electionAttemptTimeout, ProbesDisk: true}
-		if slow {
-			cfg.Elections.SuspectAfter, cfg.Elections.Beat = slowSuspicion, slowBeat
-		}
-	}
-	if c.Rollbacks > 0 {
-		cfg.ElectionTimeout, cfg.Recover = electionTicks*raftTick, true
-	}
-	cfg.RaftTimeout, cfg.Confirm = electionTicks*raftTick, c.Leases
-	cfg.QuorumReads, cfg.EarlyCommit = n.m.usesEarlyCommit(), n.m.usesEarlyCommit()
-	if n.m.retries() {
-		cfg.ProposalID = proposalID
-	}
-	suspect := 60 * time.Millisecond
-	if slow {
-		suspect = slowSuspicion
-	}
-	if c.Relays {
-		cfg.Links = &reach.LinkConfig{SuspectAfter: suspect, Heartbeat: viewBeat, IdleHeartbeat: viewIdleBeat}
-	}
-	cfg.Order = ordered.EndpointConfig{
-		Settings: ordered.Settings{Settings: barrier.Settings{Self: n.m.id, Incarnation: n.inc, ExternalConfig: true, NewMember: n.m.disk.votes == nil}},
-		Detector: barrier.DetectorConfig{SuspectAfter: suspect}, Heartbeat: viewBeat, IdleHeartbeat: viewIdleBeat,
-	}
-	if c.lab != nil {
-		c.lab.applyTimers(&cfg)
-	}
-	return cfg
-}
-
-// usesEarlyCommit reports whether the member, as a follower, may commit entries before the leader
-// announces the commit. In some seeds the first member may not, like a stock etcd member.
-func (m *member) usesEarlyCommit() bool {
-	return m.c.cfg.EarlyCommit && (m.rank > 0 || m.c.cfg.Seed/4%4 != 3)
-}
-
 func (n *node) newEngine() error {
-	direct := n.c.cfg.hooks.direct
-	n.ordered = n.c.cfg.Ordered && (direct == nil || !direct(n.m))
 	n.newAuditor()
-	cfg := n.memberConfig()
+	cfg := n.engineConfig()
 	if h := n.c.cfg.hooks.member; h != nil {
 		h(&cfg)
 	}
@@ -227,7 +174,9 @@ func (n *node) newEngine() error {
 	n.must(err)
 	term, err := n.log.Term(index)
 	n.must(err)
-	n.eng.Position(n.rawNode().BasicStatus().GetTerm(), term, index)
+	if n.options.RollbackDetection {
+		n.eng.Position(n.rawNode().BasicStatus().GetTerm(), term, index)
+	}
 	return nil
 }
 
@@ -242,7 +191,7 @@ func (n *node) instant() ordered.Instant {
 // starts the group membership protocol once there is a configuration.
 func (n *node) reconfigured() {
 	conf := n.conf
-	if conf == nil && n.c.cfg.Rollbacks > 0 { // a joining member fetches the member list from its peers
+	if conf == nil && n.options.RollbackDetection { // a joining member fetches the member list from its peers
 		for _, o := range n.c.members {
 			if !o.dead && o.node.conf != nil && n.eng.Arbiter() != nil {
 				n.must(n.eng.SetMembers(n.instant(), election.MembersOf(o.node.conf)))
@@ -261,12 +210,15 @@ func (n *node) reconfigured() {
 	if n.eng.Arbiter() != nil {
 		m := election.MembersOf(conf)
 		m.Epoch = 1 + n.state.confs
-		if err := n.eng.SetMembers(n.instant(), m); err != nil {
+
+		// The arbiter refuses a cluster that is too large for it.
+		err := n.eng.SetMembers(n.instant(), m)
+		if err != nil && n.options.Elections != election.Off {
 			n.c.fail(checkElections, "%s: %v", n.m.id, err)
 		}
 	}
 	n.tellConfigured()
-	if !n.ordered {
+	if !n.options.Ordered {
 		return
 	}
 	cfg := barrier.Config{Epoch: 1 + n.state.confs, Voters: memberIDs(conf.GetVoters()), Outgoing: memberIDs(conf.GetVotersOutgoing()), Learners: memberIDs(conf.GetLearners())}
@@ -362,7 +314,7 @@ func (n *node) take() {
 		}
 	}
 	out := n.eng.Take()
-	if n.ordered {
+	if n.options.Ordered {
 		n.checkDigest(&out)
 		n.checkBypasses(&out)
 		n.checkWaits(out.Order)
@@ -374,7 +326,7 @@ func (n *node) take() {
 		n.m.disk.memory, n.m.disk.terms, n.m.disk.heard = out.PeerPositions, maps.Clone(n.terms), n.everHeard()
 	}
 	if out.ProbeDisk {
-		n.sim.After(n.m.probeTime(), func() {
+		n.sync(n.m.probeTime(), func() {
 			n.eng.DiskProbed(n.instant())
 			n.settle()
 		})
@@ -454,6 +406,7 @@ func (n *node) rearm() {
 		}
 		n.wakeAt = 0
 		if n.m.clock() >= due {
+			n.updateHealth()
 			n.updateData()
 			n.eng.Observe(n.instant(), nil)
 			n.eng.Advance(n.instant())

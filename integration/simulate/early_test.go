@@ -20,7 +20,7 @@ func TestEarlyCommitSavesRoundTrips(t *testing.T) {
 		puts, get float64
 	}{{3, false, 2, 2}, {5, false, 2, 2}, {3, true, 1, 1}, {5, true, 1.5, 1}} {
 		t.Run(fmt.Sprintf("%d members, %v", want.members, want.on), func(t *testing.T) {
-			cfg := Config{Seed: 1, Members: want.members, Elections: election.On, EarlyCommit: want.on, Only: []int{}}
+			cfg := Config{Seed: 1, Members: want.members, Options: Options{Elections: election.On, EarlyCommit: want.on, QuorumReads: want.on}, Only: []int{}}
 			cfg.hooks.network = func(c *sim.Config) { c.Faults = sim.Faults{Delay: roundTrip / 2} }
 			defer seedEntropy(stream(cfg.Seed, streamRaft))()
 			c, err := newCluster(cfg)

@@ -73,7 +73,7 @@ func TestCoordinatedElectionsFailOverQuickly(t *testing.T) {
 		{"without coordinated elections", election.Off, false, 900 * time.Millisecond, 10 * time.Second},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			c := clusterOf(t, Config{Seed: 2, Members: 5, Elections: tc.mode})
+			c := clusterOf(t, Config{Seed: 2, Members: 5, Options: Options{Elections: tc.mode}})
 			c.net.Advance(4 * time.Second)
 			was := c.mustLead(t)
 			was.kill()
@@ -92,7 +92,7 @@ func TestCoordinatedElectionsFailOverQuickly(t *testing.T) {
 // In observe mode, members publish which candidate they support but must not delay any raft
 // message.
 func TestObserveOnlyElectionModeDelaysNoMessages(t *testing.T) {
-	r := run(t, Config{Seed: 4, Duration: 20 * time.Second, Proposals: 1, MinFaults: -1, Elections: election.Observe})
+	r := run(t, Config{Seed: 4, Duration: 20 * time.Second, Proposals: 1, MinFaults: -1, Options: Options{Elections: election.Observe}})
 	if r.Failed() || r.Held != 0 || r.Endorsements == 0 || r.Elections == 0 {
 		t.Errorf("%d delayed messages, %d candidate endorsements, %d elections, failures %v; want no delayed messages or failures, and some of the rest", r.Held, r.Endorsements, r.Elections, r.Failures)
 	}
@@ -104,7 +104,7 @@ func TestObserveOnlyElectionModeDelaysNoMessages(t *testing.T) {
 
 // Runs with coordinated elections must be deterministic too.
 func TestCoordinatedElectionsAreDeterministicPerSeed(t *testing.T) {
-	cfg := Config{Seed: 3, Members: 5, Duration: 15 * time.Second, Proposals: 1, MinFaults: -1, Elections: election.On, Failovers: 2}
+	cfg := Config{Seed: 3, Members: 5, Duration: 15 * time.Second, Proposals: 1, MinFaults: -1, Options: Options{Elections: election.On}, Failovers: 2}
 	a, b := run(t, cfg), run(t, cfg)
 	if a.Hash != b.Hash || a.Endorsements != b.Endorsements || a.Held != b.Held {
 		t.Errorf("the same seed gave hash %#x with %d endorsements and %d delayed messages, and then %#x, %d, %d", a.Hash, a.Endorsements, a.Held, b.Hash, b.Endorsements, b.Held)

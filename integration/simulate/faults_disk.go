@@ -189,7 +189,7 @@ func (c *cluster) disturbed() bool {
 // configuration. Until then it may have no vote on the next view. Without ordered delivery, inView
 // is always true.
 func (m *member) inView() bool {
-	if !m.node.ordered {
+	if !m.node.options.Ordered {
 		return true
 	}
 	o := m.node.eng.Endpoint()

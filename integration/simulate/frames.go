@@ -316,8 +316,7 @@ func (n *node) Link(peer fabric.MemberID, state fabric.LinkState) { n.link(peer,
 func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
 	n.meet(peer)
 	if state.Up {
-		rows := n.c.cfg.lab == nil || n.c.cfg.lab.RowAcks
-		n.eng.Handshake(n.instant(), peer, state.Incarnation, engine.Features{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).usesEarlyCommit(), EarlyCommit: n.c.member(peer).usesEarlyCommit(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Rollback: n.c.cfg.Rollbacks > 0, Audit: n.c.cfg.Audit, SignsEntries: n.c.cfg.Audit, Strict: n.c.member(peer).isStrict(), Ordered: n.c.member(peer).node.ordered})
+		n.eng.Handshake(n.instant(), peer, state.Incarnation, n.c.member(peer).node.announced())
 		n.features.Proposals.Authenticated(peer, state.Incarnation)
 	}
 	n.eng.Link(n.instant(), peer, port, state.Up)

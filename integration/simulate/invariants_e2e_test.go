@@ -10,7 +10,42 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 )
+
+// invariantRuns returns runs with the defaults of etcd-dv in every cluster size, and runs with each departure.
+func invariantRuns() (runs []Config) {
+	for i := range *testSeeds {
+		defaults := Config{Seed: *firstSeed + uint64(i), Options: engine.Defaults(), Failovers: 2}
+		for _, members := range testMembers {
+			defaults.Members = members
+			runs = append(runs, defaults)
+		}
+
+		// The departures alternate between three and five members.
+		odd := i%2 == 1
+		defaults.Members = testMembers[i%2]
+
+		ordered := defaults
+		ordered.Ordered = true
+		ordered.EarlyCommit = !odd
+		ordered.Strict = !odd
+
+		// These seeds begin one later, so that two of them include one in which only some members pipeline.
+		pipelined := defaults
+		pipelined.Seed++
+		pipelined.Pipeline = true
+		pipelined.EarlyCommit = true
+		pipelined.Mixed = odd
+
+		rolledBack := defaults
+		rolledBack.Rollbacks = 2
+		rolledBack.Pipeline = odd
+
+		runs = append(runs, ordered, pipelined, rolledBack)
+	}
+	return runs
+}
 
 // TestInvariantsHoldAndInjectedBugsAreCaught runs seeds that must satisfy every invariant, and planted bugs that must each
 // violate one. It prints one summary line per invariant.
@@ -22,17 +57,8 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 	broken := map[string]int{}
 	seeds, sum := 0, newSummary()
 	t.Run("seeds", func(t *testing.T) {
-		var configs []Config
-		for _, members := range testMembers {
-			for i := range *testSeeds {
-				configs = append(configs, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Relays: true, Ordered: members <= 5 && (i+members/2)%2 == 0, Rollbacks: 2 * (i % 2), EarlyCommit: i%2 == 0, Leases: i%2 == 0, Retries: true, Audit: true, Strict: i%2 == 0})
-			}
-		}
-		for i := range *testSeeds {
-			// The seeds begin one later, so that two of them include one with a mixed cluster.
-			configs = append(configs, Config{Seed: *firstSeed + 1 + uint64(i), Members: 3 + i/2%2*2, Elections: mode, Failovers: 2, Relays: true, Rollbacks: 2 * (i % 2), EarlyCommit: i%2 == 0, Leases: i%2 == 0, Retries: true, Audit: true, Pipeline: true})
-		}
-		for _, cfg := range configs {
+		for _, cfg := range invariantRuns() {
+			cfg.Elections = mode
 			r := run(t, cfg)
 			seeds++
 			sum.add(r)
@@ -46,7 +72,7 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 		}
 	})
 	caught, planted := map[string]int{}, map[string]int{}
-	for _, p := range slices.Concat(plants, orderPlants, earlyPlants, confirmPlants, retryPlants, pipelinePlants, diskPlants, auditPlants) {
+	for _, p := range slices.Concat(plants, orderPlants, earlyPlants, confirmPlants, retryPlants, pipelinePlants, diskPlants, auditPlants, healthPlants) {
 		t.Run("planted/"+p.check+"/"+p.name, func(t *testing.T) {
 			id, _, _ := strings.Cut(p.check, ":")
 			planted[id]++

@@ -27,7 +27,7 @@ func run(t testing.TB, cfg Config) *Report {
 
 // invariants lists the IDs that TestInvariantsHoldAndInjectedBugsAreCaught reports on. Each ID is the name of a check or the
 // prefix of several.
-var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "W1", "W2", "W3", "W4", "H1", "H2", "H4", "H7", "I1", "A2", "raft", "linearizable"}
+var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "W1", "W2", "W3", "W4", "H1", "H2", "H4", "H7", "I1", "A2", "health", "raft", "linearizable"}
 
 func of(check, id string) bool { return check == id || strings.HasPrefix(check, id+":") }
 

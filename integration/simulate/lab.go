@@ -106,7 +106,7 @@ func (l *Lab) Validate() error {
 }
 
 // RunLab simulates a cluster under the timeline of lab, which lasts for cfg.Duration, and measures its
-// effect. It also uses the fields Seed, Members, Elections, Relays, Ordered, Retries and Trace of cfg. As
+// effect. It also uses the fields Seed, Members, Options and Trace of cfg. As
 // in the transport, features are disabled in clusters that exceed their size limits, and the arbiter is
 // disabled if raft's election timeout is too short for it.
 func RunLab(cfg Config, lab Lab) (*LabResult, error) {
@@ -172,21 +172,6 @@ func (l *Lab) network(seed uint64) sim.Config {
 		cfg.RetransmitAfter = lateRetransmit
 	}
 	return cfg
-}
-
-// applyTimers gives an engine the timers that it would have in etcd-dv.
-func (l *Lab) applyTimers(cfg *engine.Config) {
-	timers := engine.Timers{
-		ElectionTimeout: l.Election,
-		Heartbeat:       engine.DefaultHeartbeat,
-		SuspectAfter:    l.SuspectAfter,
-	}
-	timers.Apply(cfg)
-
-	// The first processes stand for members that have been running for a long time.
-	if cfg.Incarnation == 1 {
-		cfg.WarmUp = 0
-	}
 }
 
 // A labTrial is the state of one RunLab call.

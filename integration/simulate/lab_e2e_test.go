@@ -38,7 +38,7 @@ func BenchmarkLab(b *testing.B) {
 	l := labOf(b, crashLeaderStep)
 	l.Rate, l.WarmUp = 40, 300*time.Millisecond
 	for seed := uint64(0); b.Loop(); seed++ {
-		cfg := Config{Seed: seed, Members: 5, Duration: 500 * time.Millisecond, Elections: election.On, Relays: true}
+		cfg := Config{Seed: seed, Members: 5, Duration: 500 * time.Millisecond, Options: Options{Elections: election.On, Relays: true}}
 		if _, err := RunLab(cfg, l); err != nil {
 			b.Fatal(err)
 		}
@@ -85,7 +85,7 @@ func TestLogSkewSettingMakesMinorityOfFollowersLag(t *testing.T) {
 func TestRunLabFallsBackToRaftElectionsInLargeClusters(t *testing.T) {
 	l := labOf(t, crashLeaderStep)
 	l.Rate, l.WarmUp = 5, 300*time.Millisecond
-	r, err := RunLab(Config{Seed: 1, Members: 35, Duration: 3 * time.Second, Elections: election.On, Relays: true}, l)
+	r, err := RunLab(Config{Seed: 1, Members: 35, Duration: 3 * time.Second, Options: Options{Elections: election.On, Relays: true}}, l)
 	if err != nil || len(r.Failures) > 0 || !r.HasLeader || r.Elections != 1 {
 		t.Errorf("%+v, %v", r, err)
 	}
@@ -98,7 +98,7 @@ func TestCrashesStrikeNomineesInEveryPhase(t *testing.T) {
 	for _, phase := range timeline.Phases() {
 		for _, mode := range []election.Mode{election.Off, election.On} {
 			nominees := timeline.Step{Fault: timeline.Crash, Target: timeline.Nominee, Phase: phase, Count: 2}
-			cfg := Config{Seed: 4, Members: 7, Duration: 6 * time.Second, Elections: mode}
+			cfg := Config{Seed: 4, Members: 7, Duration: 6 * time.Second, Options: Options{Elections: mode}}
 			var c *cluster
 			cfg.hooks.beforeFault = func(running *cluster) { c = running }
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/integration/rig/timeline"
-	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
 // A writeCost describes the writes of one simulation, which go to random members.
@@ -44,13 +44,13 @@ func costLab(t *testing.T, link string, steps ...timeline.Step) Lab {
 func measureWrites(t *testing.T, lab Lab, seed uint64, members int, ordered bool) writeCost {
 	t.Helper()
 	cfg := Config{
-		Seed:      seed,
-		Members:   members,
-		Duration:  1500 * time.Millisecond,
-		Elections: election.On,
-		Relays:    true,
-		Ordered:   ordered,
+		Seed:     seed,
+		Members:  members,
+		Duration: 1500 * time.Millisecond,
+		Options:  engine.Defaults(),
 	}
+	cfg.Ordered = ordered
+
 	var c *cluster
 	cfg.hooks.beforeFault = func(running *cluster) { c = running }
 

@@ -8,33 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 )
 
 var orderSeeds = flag.Uint64("order-seeds", 3, "number of seeds for each scenario of ordered delivery")
-
-// etcdTimers sets the timers of internal/transport/engineconfig.go.
-func etcdTimers(c *engine.Config) {
-	const idleBeat = 10 * reach.SuspectAfter / 3
-	const orderIdleBeat = idleBeat * 6 / 5
-
-	c.WarmUp = 3 * time.Second
-	c.Elections.SuspectAfter = reach.SuspectAfter
-	c.Elections.IdleBeat = idleBeat
-
-	c.Order.Detector.SuspectAfter = reach.SuspectAfter
-	c.Order.IdleHeartbeat = orderIdleBeat
-	c.Order.IdleAfter = reach.WarmUpIdleAfter
-	c.Order.StallAfter = electionTicks * raftTick
-
-	if c.Links != nil {
-		c.Links.SuspectAfter = reach.SuspectAfter
-		c.Links.IdleHeartbeat = orderIdleBeat
-	}
-}
 
 // An orderRun is a cluster under load with ordered delivery and the timers of etcd-dv. Only raft
 // sends ordered frames.
@@ -53,14 +32,13 @@ func forOrderRuns(t *testing.T, relays bool, f func(*testing.T, orderRun)) {
 
 func newOrderRun(t *testing.T, seed uint64, members int, relays bool) orderRun {
 	cfg := Config{
-		Seed:      2 * seed, // Odd seeds have slow timers.
-		Members:   members,
-		Elections: election.On,
-		Relays:    relays,
-		Ordered:   true,
-		Trace:     func(at time.Duration, what string) { t.Logf("%14v  %s", at, what) },
+		Seed:    2 * seed,
+		Members: members,
+		Options: engine.Defaults(),
+		Trace:   func(at time.Duration, what string) { t.Logf("%14v  %s", at, what) },
 	}
-	cfg.hooks.member = etcdTimers
+	cfg.Relays = relays
+	cfg.Ordered = true
 	cfg.hooks.noSynthetic = true
 
 	// As in etcd-dv, a frame is much larger than raft's largest append.

@@ -186,7 +186,7 @@ func (n *node) runWriter() {
 		}
 		n.c.report.Pipelined++
 		d.pending, p.syncing, p.syncTicks = w, true, 0
-		n.sim.After(n.m.syncTime(), func() {
+		n.sync(n.m.syncTime(), func() {
 			d.pending, p.syncing = nil, false
 			d.settle(w)
 			n.m.saveDiskCopy()

@@ -16,7 +16,7 @@ var confirmPlants = []plant{
 
 func onLeases(wrap func(memberEngine) memberEngine) func(cfg *Config) {
 	return func(cfg *Config) {
-		cfg.Leases, cfg.Elections = true, election.On
+		cfg.Confirm, cfg.Elections = true, election.On
 		cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return wrap(e) }
 		cfg.hooks.schedule = func([]Fault) (faults []Fault) {
 			for i := range 8 {

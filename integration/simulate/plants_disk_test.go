@@ -38,6 +38,7 @@ var diskPlants = []plant{
 
 func onRollbacks(wrap func(n *node, e memberEngine) memberEngine, mute ...string) func(cfg *Config) {
 	return func(cfg *Config) {
+		cfg.RollbackDetection = true
 		cfg.Rollbacks, cfg.Elections, cfg.hooks.engine, cfg.hooks.mute = 4, election.On, wrap, map[string]bool{}
 		for _, check := range mute {
 			cfg.hooks.mute[check] = true

@@ -57,6 +57,7 @@ var earlyPlants = []plant{
 func onEarly(put func(cfg *Config)) func(cfg *Config) {
 	return func(cfg *Config) {
 		cfg.EarlyCommit = true
+		cfg.QuorumReads = true
 		put(cfg)
 	}
 }

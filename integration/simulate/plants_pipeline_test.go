@@ -105,7 +105,7 @@ func (j *joinsBegunRound) ReadIndexes() []pipeline.ReadIndex {
 // A disk that stalls for seconds is different. If the leader then makes its own writes, it signs its
 // entries late and is suspected, with or without a pipeline.
 func TestSlowDisksWithPipelineRaiseNoSuspicion(t *testing.T) {
-	cfg := Config{Seed: 1, Elections: election.On, Relays: true, Audit: true, Retries: true, Rollbacks: 1, Pipeline: true, Duration: 35 * time.Second, Proposals: 1}
+	cfg := Config{Seed: 1, Options: Options{Elections: election.On, Relays: true, Audit: true, Retries: true, DataCheck: true, RollbackDetection: true}, Rollbacks: 1, Pipeline: true, Duration: 35 * time.Second, Proposals: 1}
 	cfg.hooks.schedule = repeated(3*time.Second, "storage-slow-all", "storage-stall", "storage-slow")
 	stalled := run(t, cfg)
 	cfg.Pipeline = false

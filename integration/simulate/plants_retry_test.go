@@ -73,7 +73,7 @@ func (b ignoresAppended) Ready(now ordered.Instant, rd *raft.Ready) {
 func TestRetriedPutsSucceedAcrossLeaderChanges(t *testing.T) {
 	unanswered := func(retries bool) (n int) {
 		for seed := range uint64(3) {
-			cfg := Config{Seed: seed, Retries: retries, Elections: election.On}
+			cfg := Config{Seed: seed, Options: Options{Retries: retries, Elections: election.On}}
 			cfg.hooks.schedule = repeated(time.Second, "pause-leader", "transfer")
 			restore := seedEntropy(stream(seed, streamRaft))
 			c, err := newCluster(cfg)

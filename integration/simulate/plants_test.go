@@ -93,7 +93,7 @@ var plants = []plant{
 		}
 	}},
 	{checkI1, "one member writes the wrong register", 3, func(cfg *Config) {
-		cfg.Audit = true
+		cfg.DataCheck = true
 		cfg.Elections = election.On
 		cfg.hooks.mute = map[string]bool{checkMachine: true}
 		cfg.hooks.apply = func(m *member, _ uint64, cmd *command) {

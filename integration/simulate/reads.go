@@ -93,7 +93,7 @@ func (n *node) stepReads() {
 		case s.AskRaft || r.againAt != 0 && now.Mono >= r.againAt:
 			n.rawNode().ReadIndex(r.context())
 			r.round, r.againAt = 0, 0
-			if n.c.cfg.EarlyCommit {
+			if n.c.cfg.hasFastFollowers() {
 				r.againAt = now.Mono + readAgain
 			}
 		}

@@ -35,6 +35,10 @@ type relayPort struct {
 
 // relay opens a relay connection to peer if the engine needs one.
 func (n *node) relay(peer fabric.MemberID) {
+	if !n.options.Relays {
+		return
+	}
+
 	r, ok := n.eng.Router().Status(peer)
 	m := n.c.member(peer)
 	if !ok || !r.NeedsRelay || m == nil || m.dead || n.relays.ends[m.node] != nil {

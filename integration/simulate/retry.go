@@ -9,13 +9,6 @@ import (
 
 const checkX1 = "X1"
 
-// retries reports whether the member retries lost proposals. If so, each submission of a proposal
-// is valid in one Raft term only.
-func (m *member) retries() bool {
-	mixed := m.c.cfg.lab == nil && m.c.cfg.Seed/4%4 == 3
-	return m.c.cfg.Retries && (m.rank > 0 || !mixed)
-}
-
 // proposalID returns the number of the put in an entry, or 0 if the entry is not a put.
 func proposalID(e *raftpb.Entry) uint64 {
 	if e.GetType() != raftpb.EntryNormal || len(e.GetData()) == 0 {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
 // failIfInjected returns a port hook that fails the run if all given kinds of faults have been
@@ -93,11 +94,14 @@ func TestReportIncludesCommandToReplayRun(t *testing.T) {
 		only []int
 		want string
 	}{
-		{nil, "raftdv-lab sim --seed 9 --members 5 --hash --elections=observe --failovers=3 --relays=true"},
-		{[]int{}, "raftdv-lab sim --seed 9 --members 5 --hash --elections=observe --failovers=3 --relays=true --only=none"},
-		{[]int{3, 11}, "raftdv-lab sim --seed 9 --members 5 --hash --elections=observe --failovers=3 --relays=true --only=3,11"},
+		{nil, "raftdv-lab sim --seed 9 --members 5 --hash --failovers=3 --elections=observe --disable=relays"},
+		{[]int{}, "raftdv-lab sim --seed 9 --members 5 --hash --failovers=3 --elections=observe --disable=relays --only=none"},
+		{[]int{3, 11}, "raftdv-lab sim --seed 9 --members 5 --hash --failovers=3 --elections=observe --disable=relays --only=3,11"},
 	} {
-		r := Report{Seed: 9, Members: 5, cfg: &Config{Only: c.only, Elections: election.Observe, Failovers: 3, Relays: true}}
+		cfg := Config{Only: c.only, Options: engine.Defaults(), Failovers: 3}
+		cfg.Elections = election.Observe
+		cfg.Relays = false
+		r := Report{Seed: 9, Members: 5, cfg: &cfg}
 		if got := r.Replay(); got != c.want {
 			t.Errorf("Replay() = %q, want %q", got, c.want)
 		}

@@ -8,7 +8,6 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 )
@@ -38,12 +37,7 @@ func newStallRun(t *testing.T, cfg Config) *stallRun {
 
 // newDetectionRun starts a cluster under load whose members have the timers of etcd-dv.
 func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
-	cfg := Config{Seed: 2 * seed, Members: members, Elections: election.On, Relays: true}
-	cfg.hooks.member = func(c *engine.Config) {
-		c.WarmUp = 3 * time.Second
-		c.Elections.SuspectAfter, c.Elections.IdleBeat = reach.SuspectAfter, 10*reach.SuspectAfter/3
-		c.Links.Heartbeat, c.Links.IdleHeartbeat = 15*time.Millisecond, 200*time.Millisecond
-	}
+	cfg := Config{Seed: 2 * seed, Members: members, Options: Options{Elections: election.On, Relays: true}}
 	c := clusterOf(t, cfg)
 	c.clients.start()
 	c.net.Advance(4*time.Second + time.Duration(seed)*13*time.Millisecond)
@@ -94,7 +88,7 @@ func forStallSeeds(t *testing.T, name string, members int, f func(t *testing.T, 
 	for i := range uint64(stallSeeds) {
 		seed := 2 * i // odd seeds would use the slow failure detection timers
 		t.Run(fmt.Sprintf("%s/members=%d/seed=%d", name, members, seed), func(t *testing.T) {
-			f(t, Config{Seed: seed, Members: members, Elections: election.On})
+			f(t, Config{Seed: seed, Members: members, Options: Options{Elections: election.On}})
 		})
 	}
 }

@@ -45,54 +45,14 @@ func (s *Suite) Validate() error {
 
 // header is the first line of a results file.
 type header struct {
-	Version   string `json:"version"`
-	Elections string `json:"elections"`
-	Failovers int    `json:"failovers"`
-	Relays    bool   `json:"relays,omitempty"`
-	Ordered   bool   `json:"ordered,omitempty"`
-	Rollbacks int    `json:"rollbacks,omitempty"`
-	// These fields mirror those of Config.
-	EarlyCommit bool `json:"early_commit,omitempty"`
-	Audit       bool `json:"audit,omitempty"`
-	Strict      bool `json:"strict,omitempty"`
-	Leases      bool `json:"leases,omitempty"`
-	Retries     bool `json:"retries,omitempty"`
-	Pipeline    bool `json:"pipeline,omitempty"`
+	Version string `json:"version"`
+	Flags   string `json:"flags"`
 }
 
 // String describes the settings of the runs.
-func (h header) String() string {
-	s := fmt.Sprintf("elections %s, %d failovers, relays %v", h.Elections, h.Failovers, h.Relays)
-	if h.Ordered {
-		s += ", ordered delivery"
-	}
-	if h.Rollbacks > 0 {
-		s += fmt.Sprintf(", %d rollbacks", h.Rollbacks)
-	}
-	if h.EarlyCommit {
-		s += ", early commit"
-	}
-	if h.Audit {
-		s += ", audit"
-	}
-	if h.Strict {
-		s += " (strict)"
-	}
-	if h.Leases {
-		s += ", leases"
-	}
-	if h.Retries {
-		s += ", retries"
-	}
-	if h.Pipeline {
-		s += ", write pipeline"
-	}
-	return s
-}
+func (h header) String() string { return h.Flags }
 
-func (s *Suite) header() header {
-	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Relays, s.Config.Ordered, s.Config.Rollbacks, s.Config.EarlyCommit, s.Config.Audit, s.Config.Strict, s.Config.Leases, s.Config.Retries, s.Config.Pipeline}
-}
+func (s *Suite) header() header { return header{Version: s.Version, Flags: s.Config.flags()} }
 
 type runKey struct {
 	members int
@@ -157,7 +117,7 @@ func (s *Suite) open() (*journal.Journal, map[runKey]*Report, error) {
 
 func readHeader(take func(header) error) func([]byte) error {
 	return func(line []byte) error {
-		h := header{Elections: "off"} // older files omit the field
+		var h header
 		if err := json.Unmarshal(line, &h); err != nil {
 			return err
 		}

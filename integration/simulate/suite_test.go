@@ -98,8 +98,7 @@ func TestSuiteRejectsInvalidInput(t *testing.T) {
 	}
 }
 
-// A results file can only be resumed with the same settings. A header without a mode means that
-// elections are off.
+// A results file can only be resumed with the same settings.
 func TestSuiteRejectsResultsWithOtherSettings(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
 	s := smallSuite(file)
@@ -107,19 +106,13 @@ func TestSuiteRejectsResultsWithOtherSettings(t *testing.T) {
 	s.Config.Elections, s.Config.Failovers = election.On, 1
 	s.mustRun(t)
 	other := smallSuite(file)
-	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "elections on, 1 failovers, relays false, this run has elections off, 0 failovers, relays false") {
+	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "this run has --failovers=0 --elections=off") {
 		t.Errorf("Run() with another election mode = %v, want a settings error", err)
 	}
 	other = smallSuite(file)
 	other.Config.Elections, other.Config.Failovers, other.Config.Relays = election.On, 1, true
-	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "relays false, this run has elections on, 1 failovers, relays true") {
+	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "this run has --failovers=1 --disable=") {
 		t.Errorf("Run() with relays enabled = %v, want a settings error", err)
-	}
-	if err := os.WriteFile(file, []byte(`{"version":"v1"}`+"\n"), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := smallSuite(file).Run(t.Context()); err != nil {
-		t.Errorf("Run() with a header that has no mode = %v, want nil", err)
 	}
 }
 
@@ -140,7 +133,7 @@ func TestSummaryOfResultsFileMatchesOriginalRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	sum, about, err := Summarize(file)
-	if err != nil || about != "version v1, elections on, 1 failovers, relays false" {
+	if err != nil || about != "version v1, "+s.Config.flags() {
 		t.Fatalf("%q, %v", about, err)
 	}
 	var want, got strings.Builder

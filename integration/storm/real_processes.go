@@ -63,7 +63,7 @@ func (c *Cell) dvFlags() (flags []string) {
 		flags = append(flags, "--dv-elections=off")
 	}
 	if !transport.Relays {
-		flags = append(flags, "--dv-relays=off")
+		flags = append(flags, "--dv-disable=relays")
 	}
 	if threshold := c.Value("suspect_after"); threshold != automatic {
 		flags = append(flags, "--dv-suspect-after="+threshold)

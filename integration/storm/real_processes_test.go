@@ -18,7 +18,7 @@ matrix: {transport: [stock-lan, dv-no-relays], rtt: 30ms, loss: 0.1, suspect_aft
 	for i, want := range []string{
 		clusterbench.Stock + " 30ms 0.1 [--heartbeat-interval=10 --election-timeout=100 --pre-vote=true]",
 		clusterbench.DV + " 30ms 0.1 [--heartbeat-interval=100 --election-timeout=1000 --pre-vote=true " +
-			"--dv-relays=off --dv-suspect-after=100ms --dv-delivery=ordered]",
+			"--dv-disable=relays --dv-suspect-after=100ms --dv-delivery=ordered]",
 	} {
 		cfg, err := s.Processes(&s.Cells[i])
 		if got := fmt.Sprint(cfg.System, " ", cfg.RTT, cfg.Loss, cfg.Args); got != want || err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/simulate"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
 // simulated returns the simulator's configuration for a trial.
@@ -23,12 +24,7 @@ func (s *Spec) simulated(trial uint64) (simulate.Config, simulate.Lab, error) {
 		Seed:     seed,
 		Members:  c.int("members"),
 		Duration: s.Duration,
-		Relays:   transport.Relays,
-		Retries:  !transport.Stock,
-		Ordered:  !transport.Stock && c.Value("delivery") == "ordered",
-	}
-	if transport.Arbiter {
-		cfg.Elections = election.On
+		Options:  c.options(),
 	}
 
 	link, err := sim.ModelByName(c.Value("link"))
@@ -54,6 +50,27 @@ func (s *Spec) simulated(trial uint64) (simulate.Config, simulate.Lab, error) {
 		Size:         c.Size,
 	}
 	return cfg, lab, err
+}
+
+// options returns the features of the cell's members. They depart from the defaults of etcd-dv as its
+// dvFlags do.
+func (c *Cell) options() engine.Options {
+	transport := transportOf(c.Value("transport"))
+	if transport.Stock {
+		return engine.Options{}
+	}
+
+	o := engine.Defaults()
+	if !transport.Arbiter {
+		o.Elections = election.Off
+	}
+	if !transport.Relays {
+		o.Relays = false
+	}
+	if c.Value("delivery") == "ordered" {
+		o.Ordered = true
+	}
+	return o
 }
 
 // Simulate runs the simulation with the given number in this process. Concurrent calls are

@@ -173,10 +173,6 @@ type Config struct {
 	// Delivery selects how raft messages are delivered. The default is DeliveryDirect.
 	// DeliveryOrdered requires ViewFile, and Members with an Epoch.
 	Delivery Delivery
-	// Heartbeat is the longest interval between two broadcasts of this member's row while the cluster
-	// is active, that is, for one second after a member was suspected or an election message
-	// was seen. It must be between 1ms and 16ms. The default is 10ms.
-	Heartbeat time.Duration
 	// ProposalQueue limits how many forwarded proposals from one peer may wait for raft. The
 	// default is 4096, as in rafthttp.
 	ProposalQueue int
@@ -194,8 +190,6 @@ const MinSuspectAfter time.Duration = reach.SuspectAfter
 const (
 	minSnapshotWindow    = 4 * snapshot.Chunk
 	defaultProposalQueue = 4096
-	minBeat              = time.Millisecond
-	maxBeat              = 16 * time.Millisecond
 )
 
 func (c Config) withDefaults() Config {
@@ -206,7 +200,6 @@ func (c Config) withDefaults() Config {
 	c.SnapshotStallTimeout = cmp.Or(c.SnapshotStallTimeout, snapshot.DefaultStall)
 	c.SnapshotWindow = cmp.Or(c.SnapshotWindow, snapshot.DefaultWindow)
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, engine.DefaultElectionTimeout)
-	c.Heartbeat = cmp.Or(c.Heartbeat, engine.DefaultHeartbeat)
 	c.ProposalQueue = cmp.Or(c.ProposalQueue, defaultProposalQueue)
 	c.Network = c.networkWithDefaults()
 	return c
@@ -215,7 +208,6 @@ func (c Config) withDefaults() Config {
 func (c Config) timers() engine.Timers {
 	return engine.Timers{
 		ElectionTimeout: c.ElectionTimeout,
-		Heartbeat:       c.Heartbeat,
 		SuspectAfter:    c.SuspectAfter,
 	}
 }
@@ -255,9 +247,6 @@ func (c *Config) checkLimits() error {
 	checkTimeout("SnapshotStallTimeout", c.SnapshotStallTimeout)
 	checkTimeout("ElectionTimeout", c.ElectionTimeout)
 
-	if c.Heartbeat < minBeat || c.Heartbeat > maxBeat {
-		errs = append(errs, fmt.Errorf("Heartbeat is %v: use %v to %v", c.Heartbeat, minBeat, maxBeat))
-	}
 	if c.SuspectAfter != 0 && c.SuspectAfter < MinSuspectAfter {
 		errs = append(errs, fmt.Errorf("SuspectAfter is %v: use at least %v, or 0 for the default",
 			c.SuspectAfter, MinSuspectAfter))

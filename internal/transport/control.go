@@ -60,28 +60,11 @@ func (h *controlHandler) passFeatures() {
 	p := h.peer
 	h.driver.input(func(e *engine.Engine, now ordered.Instant) {
 		if m := p.newest.Load(); m != nil {
-			can := engineFeatures(m)
+			can := engineFeatures(m.Features)
 			can.Audit = can.Audit && !p.links.Provisional()
 			e.Handshake(now, p.member, m.Incarnation, can)
 		}
 	})
-}
-
-func engineFeatures(m *mesh.Process) engine.Features {
-	return engine.Features{
-		Rows:         m.Features&featureRowAcks != 0,
-		Elections:    m.Features&featureElections != 0,
-		Proposals:    m.Features&featureProposals != 0,
-		QuorumReads:  m.Features&featureQuorumReads != 0,
-		EarlyCommit:  m.Features&featureEarlyCommit != 0,
-		Confirms:     m.Features&featureConfirmations != 0,
-		Attempts:     m.Features&featureAttempts != 0,
-		Rollback:     m.Features&featureRollback != 0,
-		Audit:        m.Features&featureAudit != 0,
-		Strict:       m.Features&featureStrict != 0,
-		SignsEntries: m.Features&featureSignsEntries != 0,
-		Ordered:      m.Features&featureOrdered != 0,
-	}
 }
 
 // Connected is called when a control stream has been established or authenticated.

@@ -1,13 +1,6 @@
 package transport
 
-import (
-	"github.com/raftdv/dv/barrier"
-	"github.com/raftdv/dv/fabric/mesh/reach"
-	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/core/health"
-	"github.com/raftdv/dv/ordered"
-)
+import "github.com/raftdv/dv/internal/core/engine"
 
 // initEngine creates the engine and loads its saved state. The ports must be open.
 func (t *Transport) initEngine() error {
@@ -29,56 +22,45 @@ func (t *Transport) initEngine() error {
 	return t.loadLog()
 }
 
-func (t *Transport) engineConfig() engine.Config {
-	views := barrier.Settings{
-		Self:           t.self(),
-		Incarnation:    t.incarnation,
-		ExternalConfig: true, // Raft decides who the members are.
-		NewMember:      true,
+// EngineOptions returns the features that c enables.
+func (c Config) EngineOptions() engine.Options {
+	return engine.Options{
+		Elections:         c.Elections,
+		Relays:            !c.Network.DisableRelays,
+		RollbackDetection: c.LogPosition != nil,
+		Retries:           c.ProposalID != nil,
+		Health:            c.Health != nil,
+		LeaderTransfer:    c.Health != nil && c.Health.Transfers,
+		Drain:             c.Health != nil && c.Health.Refuses,
+		QuorumReads:       c.QuorumReads,
+		EarlyCommit:       c.EarlyCommit,
+		Confirm:           c.ConfirmLeader,
+		Audit:             c.Audit,
+		Strict:            c.StrictAudit,
+		DataCheck:         c.Data != nil,
+		Ordered:           c.Delivery == DeliveryOrdered,
 	}
+}
 
-	cfg := engine.Config{
-		Self:            t.self(),
-		Incarnation:     t.incarnation,
-		Ports:           t.links.RouterPorts(),
-		Rafthttp:        !t.cfg.RequireFabric,
-		ElectionTimeout: t.cfg.ElectionTimeout,
-		ProposalID:      t.cfg.ProposalID,
-		QuorumReads:     t.cfg.QuorumReads,
-		EarlyCommit:     t.cfg.EarlyCommit,
-		Confirm:         t.cfg.ConfirmLeader,
-		Audit:           t.cfg.Audit,
-		Strict:          t.cfg.StrictAudit,
-		DataCheck:       t.cfg.Data != nil,
-		Recover:         t.cfg.Rollback == RollbackRecover,
-		Ordered:         t.cfg.Delivery == DeliveryOrdered,
-		Order:           ordered.EndpointConfig{Settings: ordered.Settings{Settings: views}},
-	}
-	if h := t.cfg.Health; h != nil {
-		cfg.Health = &health.Config{
-			Self:            t.self(),
-			ElectionTimeout: t.cfg.ElectionTimeout,
-			Transfers:       h.Transfers,
-			Retries:         t.cfg.ProposalID != nil,
-			Refuses:         h.Refuses,
-		}
+func (t *Transport) engineConfig() engine.Config {
+	process := engine.Process{
+		Self:         t.self(),
+		Incarnation:  t.incarnation,
+		Ports:        t.links.RouterPorts(),
+		Rafthttp:     !t.cfg.RequireFabric,
+		ProposalID:   t.cfg.ProposalID,
+		KnowsMembers: t.cfg.Members != nil,
+		ProbesDisk:   t.cfg.LogDir != "",
+		PreVote:      t.cfg.PreVote,
+		CheckQuorum:  t.cfg.CheckQuorum,
+		Timers:       t.cfg.timers(),
 	}
 	if t.audit != nil {
-		cfg.SignEntries = t.audit.SignEntries
+		process.SignEntries = t.audit.SignEntries
 	}
 
-	// The arbiter exists even with ElectionsOff, because SetElections can turn it on.
-	if t.cfg.Members != nil {
-		cfg.Links = new(reach.LinkConfig)
-		cfg.Elections = &election.Config{
-			Self:        t.self(),
-			ProbesDisk:  t.cfg.LogDir != "",
-			PreVote:     t.cfg.PreVote,
-			CheckQuorum: t.cfg.CheckQuorum,
-		}
-	}
-
-	t.cfg.timers().Apply(&cfg)
+	cfg := t.cfg.EngineOptions().Config(process)
+	cfg.Recover = t.cfg.Rollback == RollbackRecover
 	if t.cfg.skipWarmUp {
 		cfg.WarmUp = 0
 	}

@@ -1,6 +1,10 @@
 package transport
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/raftdv/dv/internal/core/engine"
+)
 
 // These are the features of the protocol, which members exchange in the handshake. Bits are never
 // reused.
@@ -78,35 +82,41 @@ func describeFeatures(f uint64) []string {
 	return names
 }
 
-// features returns the features that this member advertises in its handshakes.
-func (t *Transport) features() uint64 {
-	f := allFeatures
-	if !t.cfg.QuorumReads {
-		f &^= featureQuorumReads
+// featureFields returns the fields of f by their bits.
+func featureFields(f *engine.Features) map[uint64]*bool {
+	return map[uint64]*bool{
+		featureRowAcks:       &f.Rows,
+		featureElections:     &f.Elections,
+		featureProposals:     &f.Proposals,
+		featureQuorumReads:   &f.QuorumReads,
+		featureEarlyCommit:   &f.EarlyCommit,
+		featureConfirmations: &f.Confirms,
+		featureAttempts:      &f.Attempts,
+		featureRollback:      &f.Rollback,
+		featureAudit:         &f.Audit,
+		featureStrict:        &f.Strict,
+		featureSignsEntries:  &f.SignsEntries,
+		featureOrdered:       &f.Ordered,
 	}
-	if !t.cfg.EarlyCommit {
-		f &^= featureEarlyCommit
-	}
-	if !t.cfg.ConfirmLeader {
-		f &^= featureConfirmations
-	}
-	if t.cfg.ProposalID == nil {
-		f &^= featureAttempts
-	}
-	if t.cfg.LogPosition == nil {
-		f &^= featureRollback
-	}
-	if !t.cfg.Audit {
-		f &^= featureAudit
-	}
-	if !t.cfg.Audit || !t.hasCertificate() {
-		f &^= featureSignsEntries
-	}
-	if !t.cfg.StrictAudit {
-		f &^= featureStrict
-	}
-	if t.cfg.Delivery != DeliveryOrdered {
-		f &^= featureOrdered
+}
+
+// engineFeatures decodes the features in a peer's handshake.
+func engineFeatures(bits uint64) (f engine.Features) {
+	for bit, enabled := range featureFields(&f) {
+		*enabled = bits&bit != 0
 	}
 	return f
+}
+
+// features returns the features that this member advertises in its handshakes.
+func (t *Transport) features() uint64 {
+	own := t.cfg.EngineOptions().Features(t.hasCertificate())
+
+	bits := allFeatures
+	for bit, enabled := range featureFields(&own) {
+		if !*enabled {
+			bits &^= bit
+		}
+	}
+	return bits
 }

@@ -18,14 +18,14 @@ const (
 	messageHeaderBytes = 5
 )
 
-// TuningOptions returns the options that --dv-grpc-tuning adds to a gRPC server for clients, or nil
+// TuningOptions returns the options that [GRPCTuning] adds to a gRPC server for clients, or nil
 // if it is off. maxRequestBytes is the size of the largest message that the server accepts.
 //
 // Fixed windows save the ping with which gRPC estimates the bandwidth-delay product whenever data
 // arrives. The window of a stream holds the largest request, up to 16 MiB, so that a distant client
 // sends it without waiting. It is no larger, because it bounds the unread data of a stream.
 func (m *Member) TuningOptions(maxRequestBytes uint) []grpc.ServerOption {
-	if m.settings.GRPCTuning != SwitchOn {
+	if m.isZero() || !m.settings.Uses(GRPCTuning) {
 		return nil
 	}
 

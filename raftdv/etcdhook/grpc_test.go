@@ -19,7 +19,11 @@ import (
 // serveTuned starts a server with the health service and the options of the given setting.
 func serveTuned(t *testing.T, tuning Switch, maxRequestBytes uint) (s *grpc.Server, addr string) {
 	t.Helper()
-	m := Member{settings: Settings{GRPCTuning: tuning}.WithDefaults()}
+	m := Member{server: &fakeServer{}}
+	if tuning == SwitchOff {
+		m.settings.Disable = []Feature{GRPCTuning}
+	}
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

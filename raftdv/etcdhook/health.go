@@ -31,7 +31,7 @@ func (m *Member) configureHealth() {
 	m.supervisor = impairment.New(cfg)
 	c.Health = &transport.HealthConfig{
 		Program:   m.supervisor,
-		Transfers: m.settings.LeaderTransfer == SwitchOn,
+		Transfers: m.settings.engineOptions().LeaderTransfer,
 		Refuses:   cfg.Refuse,
 	}
 }

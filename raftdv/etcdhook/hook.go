@@ -68,15 +68,7 @@ const evidenceDir = "dv-evidence"
 // newTransport creates the transport that replaces the given rafthttp transport. s must have its
 // defaults filled in.
 func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.Transport {
-	mode, err := transport.ParseElectionMode(string(s.Elections))
-	if err != nil {
-		panic("raftdv: " + err.Error()) // cannot happen, because the settings were validated
-	}
-	delivery, err := transport.ParseDelivery(s.Delivery)
-	if err != nil {
-		panic("raftdv: " + err.Error())
-	}
-
+	o := s.engineOptions()
 	cfg := server.Config()
 	t := compat.New(stock, transport.Config{
 		Network: mesh.Config{
@@ -86,9 +78,8 @@ func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.
 			ListenUDP:      s.ListenUDP,
 			AdvertiseUDP:   s.AdvertiseUDP,
 			Priority:       s.Priority,
-			TrustFabric:    s.Liveness == LivenessFabric,
 			ControlTimeout: s.ControlTimeout,
-			DisableRelays:  s.Relays == SwitchOff,
+			DisableRelays:  !o.Relays,
 		},
 		SettingNames: map[string]string{
 			"Fabrics":      "--dv-fabrics",
@@ -99,32 +90,33 @@ func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.
 		},
 		PeerListeners: s.peerListeners,
 		RequireFabric: s.Mode == ModeRequire,
-		Heartbeat:     s.Heartbeat,
 
 		IncarnationFile: filepath.Join(cfg.MemberDir(), incarnationFile),
 		ViewFile:        filepath.Join(cfg.MemberDir(), viewFile),
 		EvidenceDir:     filepath.Join(cfg.MemberDir(), evidenceDir),
 		LogDir:          cfg.WALDir(),
 
-		Elections:       mode,
+		Elections:       o.Elections,
 		SuspectAfter:    s.SuspectAfter,
 		ElectionTimeout: time.Duration(cfg.ElectionTicks) * time.Duration(cfg.TickMs) * time.Millisecond,
 		PreVote:         cfg.PreVote,
 		CheckQuorum:     true, // etcd always enables it.
 		Members:         membersOf(server),
 
-		Delivery:         delivery,
-		Audit:            s.Audit != SwitchOff,
-		StrictAudit:      s.Audit == AuditStrict,
+		Audit:            o.Audit,
+		StrictAudit:      o.Strict,
 		Log:              server.DVLog(),
-		QuorumReads:      s.QuorumReads == SwitchOn,
-		EarlyCommit:      s.EarlyCommit == SwitchOn,
-		ConfirmLeader:    true, // for leases.Lessor
-		HoldsConfChanges: true, // in guard.Node
+		QuorumReads:      o.QuorumReads,
+		EarlyCommit:      o.EarlyCommit,
+		ConfirmLeader:    o.Confirm, // for leases.Lessor
+		HoldsConfChanges: true,      // in guard.Node
 
 		Registerer: prometheus.DefaultRegisterer,
 	})
-	if s.Retry == SwitchOn {
+	if o.Ordered {
+		t.Config.Delivery = transport.DeliveryOrdered
+	}
+	if o.Retries {
 		t.Config.ProposalID = peek.ProposalID
 	}
 	return t

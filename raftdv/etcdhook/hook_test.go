@@ -152,7 +152,7 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 	got.Log = nil
 	got.Network.Logger = nil
 	want := transport.Config{
-		Network: mesh.Config{Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: allSettings.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2", Priority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, DisableRelays: true},
+		Network: mesh.Config{Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: allSettings.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2", Priority: 3, ControlTimeout: 2 * time.Second, DisableRelays: true},
 		SettingNames: map[string]string{
 			"Fabrics": "--dv-fabrics", "ShmDir": "--dv-shm-dir", "Priority": "--dv-priority",
 			"ListenUDP": "--dv-listen-udp", "AdvertiseUDP": "--dv-advertise-udp",
@@ -163,7 +163,7 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 		EarlyCommit: true, ConfirmLeader: true, Audit: true, EvidenceDir: "d/member/dv-evidence", Rollback: transport.RollbackOff,
 		HoldsConfChanges: true, Registerer: prometheus.DefaultRegisterer,
 
-		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered, Heartbeat: 5 * time.Millisecond,
+		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered,
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)

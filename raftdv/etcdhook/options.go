@@ -46,6 +46,9 @@ func (o option) env() string  { return FlagToEnv(o.flag()) }
 // acceptsOn reports whether "on" is one of the option's values.
 func (o option) acceptsOn() bool { return slices.Contains(strings.Split(o.arg, "|"), string(SwitchOn)) }
 
+// defaults holds the values that the help text shows.
+var defaults = Settings{}.WithDefaults()
+
 var options = []option{
 	{
 		name: "mode",
@@ -56,6 +59,18 @@ var options = []option{
 		set: func(s *Settings, v string) error { return setString(&s.Mode, v) },
 	},
 	{
+		name: "disable",
+		arg:  "list",
+		help: "Comma-separated features to turn off: any of " + joinList(knownFeatures) + ".",
+		set: func(s *Settings, v string) error {
+			// A repeated flag adds to the list. Replacing it would silently turn features on again.
+			if v != "" {
+				s.Disable = append(s.Disable, splitList[Feature](v)...)
+			}
+			return nil
+		},
+	},
+	{
 		name: "fabrics",
 		arg:  "list",
 		def:  strings.Join(mesh.Config{}.WithDefaults().Fabrics, ","),
@@ -63,7 +78,7 @@ var options = []option{
 			strings.Join(knownFabrics, ", ") +
 			" (shm comes first by default if dv-shm-dir is set).",
 		set: func(s *Settings, v string) error {
-			s.Fabrics = splitList(v)
+			s.Fabrics = splitList[string](v)
 			return nil
 		},
 	},
@@ -105,17 +120,9 @@ var options = []option{
 		},
 	},
 	{
-		name: "liveness",
-		arg:  "peer-url|fabric",
-		def:  string(LivenessPeerURL),
-		help: "peer-url: use udp, shm and verbs only while the peer's advertised URL responds; fabric: keep " +
-			"using them regardless, if their address was set explicitly.",
-		set: func(s *Settings, v string) error { return setString(&s.Liveness, v) },
-	},
-	{
 		name: "elections",
 		arg:  "off|observe|on",
-		def:  string(defaultElections),
+		def:  string(defaults.Elections),
 		help: "on: a majority selects one candidate, so elections take at most three rounds, if all voters run " +
 			"etcd-dv; observe: only report what would be done; off: use raft's own elections.",
 		set: func(s *Settings, v string) error { return setString(&s.Elections, v) },
@@ -139,98 +146,25 @@ var options = []option{
 		set: func(s *Settings, v string) error { return setString(&s.Delivery, v) },
 	},
 	{
-		name: "relays",
-		arg:  "on|off",
-		def:  string(SwitchOn),
-		help: "on: members that cannot reach each other communicate through a member that reaches both; off: " +
-			"this member neither uses relays nor acts as one.",
-		set: func(s *Settings, v string) error { return setString(&s.Relays, v) },
-	},
-	{
-		name: "retry",
-		arg:  "on|off",
-		def:  string(SwitchOn),
-		help: "on: the server retries a request that is lost in a leader change, and applies a write exactly " +
-			"once; off: the request fails or times out, as in stock etcd.",
-		set: func(s *Settings, v string) error { return setString(&s.Retry, v) },
-	},
-	{
-		name: "quorum-reads",
-		arg:  "on|off",
-		def:  string(SwitchOn),
-		help: "on: a follower serves a linearizable read after one round trip to a majority; off: it asks the " +
-			"leader, as etcd does.",
-		set: func(s *Settings, v string) error { return setString(&s.QuorumReads, v) },
-	},
-	{
 		name: "early-commit",
 		arg:  "on|off",
-		def:  string(SwitchOff),
+		def:  string(defaults.EarlyCommit),
 		help: "on: a write through a follower takes one round trip instead of two, if all voters have this " +
 			"enabled. Recommended for distant members.",
 		set: func(s *Settings, v string) error { return setString(&s.EarlyCommit, v) },
 	},
 	{
-		name: "wal-zero-fill",
-		arg:  "on|off",
-		def:  string(SwitchOn),
-		help: "on: WAL segments are filled with zeros in the background, so that a sync need not commit the " +
-			"file system's journal; off: they are only preallocated, as in etcd.",
-		set: func(s *Settings, v string) error { return setString(&s.WALZeroFill, v) },
-	},
-	{
-		name: "batch-revocations",
-		arg:  "on|off",
-		def:  string(SwitchOn),
-		help: "on: the revocation of a lease is written with the next periodic database commit; off: each one " +
-			"forces a commit, as in etcd.",
-		set: func(s *Settings, v string) error { return setString(&s.BatchRevocations, v) },
-	},
-	{
-		name: "grpc-tuning",
-		arg:  "on|off",
-		def:  string(SwitchOn),
-		help: "on: client calls are served by a pool of goroutines, with fixed flow-control windows; off: " +
-			"gRPC's defaults apply, as in etcd.",
-		set: func(s *Settings, v string) error { return setString(&s.GRPCTuning, v) },
-	},
-	{
 		name: "pipeline",
 		arg:  "on|off",
-		def:  string(SwitchOff),
+		def:  string(defaults.Pipeline),
 		help: "on: raft sends messages and applies committed entries while the WAL syncs, and each " +
 			"acknowledgment still waits for its sync; off: raft waits for every sync, as in etcd.",
 		set: func(s *Settings, v string) error { return setString(&s.Pipeline, v) },
 	},
 	{
-		name: "revision-index",
-		arg:  "on|off",
-		def:  string(SwitchOn),
-		help: "on: the member records the cluster's revision with one linearizable read a second, so that " +
-			"raftdv revision can map a time to a revision; off: it keeps no such index.",
-		set: func(s *Settings, v string) error { return setString(&s.RevisionIndex, v) },
-	},
-	{
-		name: "data-check",
-		arg:  "on|off",
-		def:  string(SwitchOn),
-		help: "on: check records when they are read and in the background, compare the keys with the other " +
-			"members', and name a member whose data is wrong; off: as in etcd, and --dv-rollback checks only " +
-			"the log.",
-		set: func(s *Settings, v string) error { return setString(&s.DataCheck, v) },
-	},
-	{
-		name: "leader-transfer",
-		arg:  "on|off",
-		def:  string(SwitchOn),
-		help: "on: a leader passes leadership on if its disk is much slower than the others' or its data is " +
-			"damaged, and with dv-drain=on before it defragments; off: it only reports that.",
-		set: func(s *Settings, v string) error { return setString(&s.LeaderTransfer, v) },
-	},
-	{
 		name: "drain",
 		arg:  "on|off",
-		def:  string(SwitchOff),
+		def:  string(defaults.Drain),
 		help: "on: an impaired member refuses clientv3's requests and ends its streams, so that they continue at " +
 			"another member, which requires that every client knows several endpoints; off: clients wait.",
 		set: func(s *Settings, v string) error { return setString(&s.Drain, v) },
@@ -247,20 +181,12 @@ var options = []option{
 	{
 		name: "audit",
 		arg:  "on|strict|off",
-		def:  string(SwitchOn),
+		def:  string(defaults.Audit),
 		help: "on: members compare their logs, sign their votes and entries, and report a fork or a member " +
 			"that equivocates; strict: this member also accepts only entries that their leader has signed, " +
 			"which needs etcd-dv and a peer certificate of its own at every voter; off: this member neither " +
 			"signs nor compares.",
 		set: func(s *Settings, v string) error { return setString(&s.Audit, v) },
-	},
-	{
-		name: "heartbeat",
-		arg:  "duration",
-		def:  defaultHeartbeat.String(),
-		help: "Heartbeat interval of the transport during the second after a suspicion, an election message or " +
-			"an ordered message.",
-		set: func(s *Settings, v string) error { return setDuration(&s.Heartbeat, v) },
 	},
 	{
 		name: "control-timeout",
@@ -277,12 +203,20 @@ func setString[T ~string](field *T, v string) error {
 	return nil
 }
 
-func splitList(v string) []string {
-	var out []string
+func splitList[T ~string](v string) []T {
+	var out []T
 	for f := range strings.SplitSeq(v, ",") {
-		out = append(out, strings.TrimSpace(f))
+		out = append(out, T(strings.TrimSpace(f)))
 	}
 	return out
+}
+
+func joinList[T ~string](list []T) string {
+	var names []string
+	for _, name := range list {
+		names = append(names, string(name))
+	}
+	return strings.Join(names, ", ")
 }
 
 func setNumber(n *int, v string) error {

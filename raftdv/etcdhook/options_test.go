@@ -13,20 +13,22 @@ import (
 
 // allSettings has a nonzero value in every exported field.
 var allSettings = Settings{
-	Mode: ModeRequire, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
-	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Liveness: LivenessFabric, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
-	Delivery: "ordered", Relays: SwitchOff, Heartbeat: 5 * time.Millisecond, QuorumReads: SwitchOff, EarlyCommit: SwitchOn, Rollback: RollbackOff,
-	DataCheck: SwitchOff, LeaderTransfer: SwitchOff, Drain: SwitchOn,
-	Audit: SwitchOn, Retry: SwitchOff, Priority: 3, SuspectAfter: 200 * time.Millisecond,
-	WALZeroFill: SwitchOff, BatchRevocations: SwitchOff, GRPCTuning: SwitchOff, Pipeline: SwitchOn, RevisionIndex: SwitchOff,
+	Disable: []Feature{Relays, Retry, QuorumReads, LeaderTransfer},
+	Mode:    ModeRequire, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
+	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
+	Delivery: "ordered", EarlyCommit: SwitchOn, Rollback: RollbackOff,
+	Drain: SwitchOn,
+	Audit: SwitchOn, Priority: 3, SuspectAfter: 200 * time.Millisecond,
+	Pipeline: SwitchOn,
 }
 
 var allSettingsByName = map[string]string{
-	"mode": "require", "fabrics": "stream, shm, verbs, udp", "listen-udp": "127.0.0.1:1", "advertise-udp": "127.0.0.1:2",
-	"shm-dir": "/run/dv", "rdma": "device=mlx5_0,traffic-class=106,peers=9", "liveness": "fabric", "elections": "observe", "control-timeout": "2s",
-	"delivery": "ordered", "relays": "off", "heartbeat": "5ms", "quorum-reads": "off", "early-commit": "on", "rollback": "off", "data-check": "off", "leader-transfer": "off", "drain": "on", "audit": "on",
-	"retry": "off", "priority": "3", "suspect-after": "200ms",
-	"wal-zero-fill": "off", "batch-revocations": "off", "grpc-tuning": "off", "pipeline": "on", "revision-index": "off",
+	"disable": "relays, retry,quorum-reads,leader-transfer",
+	"mode":    "require", "fabrics": "stream, shm, verbs, udp", "listen-udp": "127.0.0.1:1", "advertise-udp": "127.0.0.1:2",
+	"shm-dir": "/run/dv", "rdma": "device=mlx5_0,traffic-class=106,peers=9", "elections": "observe", "control-timeout": "2s",
+	"delivery": "ordered", "early-commit": "on", "rollback": "off", "drain": "on", "audit": "on",
+	"priority": "3", "suspect-after": "200ms",
+	"pipeline": "on",
 }
 
 // A field without an option could not be set by users, and the other tests would not notice.
@@ -111,12 +113,9 @@ func TestFromConfigFileReadsDVSection(t *testing.T) {
 		"all": {`
 name: m1
 dv:
-  wal-zero-fill: off
-  batch-revocations: off
-  grpc-tuning: off
-  revision-index: off
   pipeline: on
   mode: require
+  disable: [relays, retry, quorum-reads, leader-transfer]
   fabrics: [stream, shm, verbs, udp]
   shm-dir: /run/dv
   rdma: device=mlx5_0,traffic-class=106,peers=9
@@ -124,25 +123,18 @@ dv:
   advertise-udp: "127.0.0.1:2"
   priority: 3
   suspect-after: 200ms
-  liveness: fabric
   elections: observe
   delivery: ordered
-  relays: off
-  retry: off
-  quorum-reads: off
   early-commit: on
   rollback: off
-  data-check: off
-  leader-transfer: off
   drain: on
   audit: on
-  heartbeat: 5ms
   control-timeout: 2s
 `, allSettings},
 		"json":                        {`{"name": "m1", "dv": {"mode": "off"}}`, Settings{Mode: ModeOff}},
 		"bare off":                    {"dv:\n  mode: off\n", Settings{Mode: ModeOff}},
 		"bare on":                     {"dv:\n  elections: on\n", Settings{Elections: ElectionsOn}},
-		"relays on":                   {"dv:\n  relays: on\n", Settings{Relays: SwitchOn}},
+		"nothing disabled":            {"dv:\n  disable: []\n", Settings{}},
 		"elections off":               {"dv:\n  elections: off\n", Settings{Elections: ElectionsOff}},
 		"list as text":                {"dv:\n  fabrics: stream,udp\n", Settings{Fabrics: []string{"stream", "udp"}}},
 		"etcd's keys are not checked": {"name: a\nname: b\nno-such-setting: 1\n", Settings{}},
@@ -164,7 +156,7 @@ func TestFromConfigFileRejectsInvalidKeysAndValues(t *testing.T) {
 		text string
 		want []string
 	}{
-		"all unknown keys are listed": {"dv:\n  mood: x\n  fabric: udp\n", []string{"dv.mood is unknown: use any of dv.mode, dv.fabrics", "dv.fabric is unknown"}},
+		"all unknown keys are listed": {"dv:\n  mood: x\n  fabric: udp\n", []string{"dv.mood is unknown: use any of dv.mode, dv.disable", "dv.fabric is unknown"}},
 		"twice":                       {"dv:\n  mode: off\n  mode: auto\n", []string{"dv.mode is given twice"}},
 		"two maps":                    {"dv:\n  mode: off\ndv:\n  mode: auto\n", []string{"dv.mode is given twice"}},
 		"no map":                      {"dv: auto\n", []string{"dv: is string: write a map"}},

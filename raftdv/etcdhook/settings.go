@@ -14,6 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/fabric/verbs"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -29,19 +30,6 @@ const (
 	ModeOff Mode = "off"
 )
 
-// Liveness selects whether the udp, shm and verbs fabrics are used only while the peer URL is
-// reachable.
-type Liveness string
-
-const (
-	// LivenessPeerURL uses those fabrics only while the advertised peer URL responds, so blocking
-	// the peer URL isolates the member as it does in stock etcd.
-	LivenessPeerURL Liveness = "peer-url"
-	// LivenessFabric keeps using a fabric whose address was set explicitly, even if the peer URL is
-	// unreachable.
-	LivenessFabric Liveness = "fabric"
-)
-
 // Elections selects whether a majority agrees on one candidate before raft campaigns, which avoids
 // split votes.
 type Elections string
@@ -53,8 +41,6 @@ const (
 	ElectionsObserve Elections = "observe"
 	// ElectionsOn lets only the nominee campaign, if all voters use raftdv.
 	ElectionsOn Elections = "on"
-
-	defaultElections = ElectionsOn
 )
 
 // A Switch enables or disables a feature. The zero value selects the feature's default.
@@ -66,10 +52,14 @@ const (
 	SwitchOff Switch = "off"
 )
 
+func switchOf(on bool) Switch {
+	if on {
+		return SwitchOn
+	}
+	return SwitchOff
+}
+
 const (
-	defaultHeartbeat  = 10 * time.Millisecond
-	minHeartbeat      = time.Millisecond
-	maxHeartbeat      = 16 * time.Millisecond
 	minControlTimeout = 100 * time.Millisecond
 	maxControlTimeout = time.Minute
 )
@@ -81,6 +71,8 @@ var knownFabrics = mesh.KnownFabrics()
 type Settings struct {
 	// Mode selects when rafthttp is replaced. The default is ModeAuto.
 	Mode Mode
+	// Disable lists the features that are turned off. By default all of them are on.
+	Disable []Feature
 	// Fabrics lists the fabrics to use in order of preference. The default is udp and stream,
 	// preceded by shm if ShmDir is set.
 	Fabrics []string
@@ -99,9 +91,6 @@ type Settings struct {
 	// Priority is the socket priority (SO_PRIORITY) of the traffic to peers, except for snapshots. Zero
 	// leaves it unset.
 	Priority int
-	// Liveness selects whether the udp, shm and verbs fabrics are used only while the peer URL is
-	// reachable. The default is LivenessPeerURL.
-	Liveness Liveness
 	// Elections selects whether a majority agrees on one candidate before raft campaigns. The
 	// default is ElectionsOn.
 	Elections Elections
@@ -111,36 +100,12 @@ type Settings struct {
 	// Delivery is "direct" or "ordered", which delivers appends, vote requests and leadership
 	// transfers in one global order. The default is "direct".
 	Delivery string
-	// Relays lets members that cannot reach each other communicate through a third member. The
-	// default is on.
-	Relays Switch
-	// Retry makes the server retry requests that are lost in a leader change. The default is on.
-	Retry Switch
-	// QuorumReads lets a follower serve linearizable reads by asking a majority instead of the
-	// leader. The default is on.
-	QuorumReads Switch
 	// EarlyCommit lets a follower commit entries that a majority has stored without waiting for the
 	// leader's announcement. The default is off.
 	EarlyCommit Switch
-	// WALZeroFill fills WAL segments with zeros before they are used. The default is on.
-	WALZeroFill Switch
-	// BatchRevocations keeps the revocation of a lease from forcing a database commit. The default
-	// is on.
-	BatchRevocations Switch
-	// GRPCTuning gives the client gRPC servers a worker pool and fixed flow-control windows. The
-	// default is on.
-	GRPCTuning Switch
 	// Pipeline lets raft continue while the WAL syncs, and the apply loop during the periodic database
 	// commit. The default is off.
 	Pipeline Switch
-	// RevisionIndex makes the member keep an index from time to revision. The default is on.
-	RevisionIndex Switch
-	// DataCheck makes the member check its records and compare its keys with its peers'. The default
-	// is on.
-	DataCheck Switch
-	// LeaderTransfer makes a leader pass leadership on if its disk is slow or its data is damaged, and with
-	// Drain before a defragmentation. The default is on.
-	LeaderTransfer Switch
 	// Drain makes an impaired member send clientv3 to another member. The default is off.
 	Drain Switch
 	// Rollback selects what happens to a member whose data directory was rolled back. The default
@@ -149,9 +114,6 @@ type Settings struct {
 	// Audit makes members compare their logs, sign their votes and entries, and report equivocation. It
 	// may also be AuditStrict. The default is on.
 	Audit Switch
-	// Heartbeat is the transport's heartbeat interval shortly after a sign of a failure. The
-	// default is 10ms.
-	Heartbeat time.Duration
 	// ControlTimeout is how long a peer's control stream may be silent before udp, shm and
 	// verbs are suspended for that peer. The default is as long as the leader may be silent (see
 	// SuspectAfter), but at least 1s and at most 4s.
@@ -194,28 +156,18 @@ func (s Settings) WithDefaults() Settings {
 	if len(s.Fabrics) == 0 {
 		s.Fabrics = mesh.Config{ShmDir: s.ShmDir}.WithDefaults().Fabrics
 	}
-	s.Liveness = cmp.Or(s.Liveness, LivenessPeerURL)
 	s.Delivery = cmp.Or(s.Delivery, transport.DeliveryDirect.String())
-	s.Relays = cmp.Or(s.Relays, SwitchOn)
-	s.Heartbeat = cmp.Or(s.Heartbeat, defaultHeartbeat)
 
 	// What the transport adds to raft.
-	s.Elections = cmp.Or(s.Elections, defaultElections)
-	s.Retry = cmp.Or(s.Retry, SwitchOn)
-	s.QuorumReads = cmp.Or(s.QuorumReads, SwitchOn)
-	s.EarlyCommit = cmp.Or(s.EarlyCommit, SwitchOff)
-	s.DataCheck = cmp.Or(s.DataCheck, SwitchOn)
-	s.LeaderTransfer = cmp.Or(s.LeaderTransfer, SwitchOn)
-	s.Drain = cmp.Or(s.Drain, SwitchOff)
+	protocol := engine.Defaults()
+	s.Elections = cmp.Or(s.Elections, Elections(protocol.Elections.String()))
+	s.EarlyCommit = cmp.Or(s.EarlyCommit, switchOf(protocol.EarlyCommit))
+	s.Drain = cmp.Or(s.Drain, switchOf(protocol.Drain))
 	s.Rollback = cmp.Or(s.Rollback, RollbackDetect)
-	s.Audit = cmp.Or(s.Audit, SwitchOn)
+	s.Audit = cmp.Or(s.Audit, switchOf(protocol.Audit))
 
 	// The changes to etcd's server.
-	s.WALZeroFill = cmp.Or(s.WALZeroFill, SwitchOn)
-	s.BatchRevocations = cmp.Or(s.BatchRevocations, SwitchOn)
-	s.GRPCTuning = cmp.Or(s.GRPCTuning, SwitchOn)
 	s.Pipeline = cmp.Or(s.Pipeline, SwitchOff)
-	s.RevisionIndex = cmp.Or(s.RevisionIndex, SwitchOn)
 
 	return s
 }
@@ -225,6 +177,7 @@ func (s Settings) Validate() error {
 	s = s.WithDefaults()
 	return errors.Join(
 		oneOf("dv-mode", s.Mode, ModeAuto, ModeRequire, ModeOff),
+		validFeatures(s.Disable),
 		validFabrics(s.Fabrics),
 		validAddress("dv-listen-udp", s.ListenUDP, false),
 		validAddress("dv-advertise-udp", s.AdvertiseUDP, true),
@@ -232,27 +185,15 @@ func (s Settings) Validate() error {
 		s.validPriority(),
 		s.validShm(),
 		s.validRDMA(),
-		oneOf("dv-liveness", s.Liveness, LivenessPeerURL, LivenessFabric),
-		s.validLiveness(),
 		oneOf("dv-elections", s.Elections, ElectionsOff, ElectionsObserve, ElectionsOn),
 		oneOf("dv-delivery", s.Delivery, transport.DeliveryDirect.String(), transport.DeliveryOrdered.String()),
-		oneOf("dv-relays", s.Relays, SwitchOn, SwitchOff),
-		oneOf("dv-retry", s.Retry, SwitchOn, SwitchOff),
-		oneOf("dv-quorum-reads", s.QuorumReads, SwitchOn, SwitchOff),
 		oneOf("dv-early-commit", s.EarlyCommit, SwitchOn, SwitchOff),
-		oneOf("dv-wal-zero-fill", s.WALZeroFill, SwitchOn, SwitchOff),
-		oneOf("dv-batch-revocations", s.BatchRevocations, SwitchOn, SwitchOff),
-		oneOf("dv-grpc-tuning", s.GRPCTuning, SwitchOn, SwitchOff),
 		oneOf("dv-pipeline", s.Pipeline, SwitchOn, SwitchOff),
-		oneOf("dv-revision-index", s.RevisionIndex, SwitchOn, SwitchOff),
-		oneOf("dv-data-check", s.DataCheck, SwitchOn, SwitchOff),
-		oneOf("dv-leader-transfer", s.LeaderTransfer, SwitchOn, SwitchOff),
 		oneOf("dv-drain", s.Drain, SwitchOn, SwitchOff),
 		s.validRecover(),
 		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackRecover, RollbackOff),
 		oneOf("dv-audit", s.Audit, SwitchOn, AuditStrict, SwitchOff),
 		s.validSuspectAfter(),
-		within("dv-heartbeat", s.Heartbeat, minHeartbeat, maxHeartbeat),
 		s.validControlTimeout(),
 	)
 }
@@ -276,7 +217,7 @@ func (s Settings) validControlTimeout() error {
 }
 
 func (s Settings) validRecover() error {
-	if s.Rollback == RollbackRecover && s.DataCheck == SwitchOff {
+	if s.Rollback == RollbackRecover && !s.Uses(DataCheck) {
 		return errors.New("dv-rollback=recover requires dv-data-check=on, which verifies the database")
 	}
 	return nil
@@ -286,12 +227,17 @@ func oneOf[T ~string](name string, got T, valid ...T) error {
 	if slices.Contains(valid, got) {
 		return nil
 	}
+	return fmt.Errorf("%s=%q is unknown: use one of %s", name, got, joinList(valid))
+}
 
-	var names []string
-	for _, v := range valid {
-		names = append(names, string(v))
+func validFeatures(features []Feature) error {
+	var errs []error
+	for _, f := range features {
+		if !slices.Contains(knownFeatures, f) {
+			errs = append(errs, fmt.Errorf("dv-disable: %q is unknown: list any of %s", f, joinList(knownFeatures)))
+		}
 	}
-	return fmt.Errorf("%s=%q is unknown: use one of %s", name, got, strings.Join(names, ", "))
+	return errors.Join(errs...)
 }
 
 func validFabrics(names []string) error {
@@ -375,15 +321,6 @@ func (s Settings) validRDMA() error {
 		return errors.New("dv-rdma is set while dv-fabrics lists no verbs: add verbs or drop the settings")
 	}
 	return nil
-}
-
-func (s Settings) validLiveness() error {
-	explicit := s.hasUDPAddress() || s.ShmDir != ""
-	if s.Liveness != LivenessFabric || explicit {
-		return nil
-	}
-	return errors.New("dv-liveness=fabric requires an explicit address: " +
-		"set dv-listen-udp, dv-advertise-udp or dv-shm-dir, or use peer-url")
 }
 
 func within(name string, got, low, high time.Duration) error {

@@ -13,7 +13,7 @@ func TestZeroSettingsAreTheDefaults(t *testing.T) {
 		t.Error(err)
 	}
 	got := Settings{}.WithDefaults()
-	if got.Mode != ModeAuto || strings.Join(got.Fabrics, ",") != "udp,stream" || got.Liveness != LivenessPeerURL || got.ControlTimeout != 0 {
+	if got.Mode != ModeAuto || strings.Join(got.Fabrics, ",") != "udp,stream" || got.ControlTimeout != 0 {
 		t.Errorf("defaults: %+v", got)
 	}
 	if got.ListenUDP != "" || got.AdvertiseUDP != "" {
@@ -39,15 +39,14 @@ func TestValidateExplainsEachInvalidSetting(t *testing.T) {
 		"any port":                  {Settings{ListenUDP: "10.0.0.1:0"}, ""},
 		"v6":                        {Settings{ListenUDP: "[::1]:2380", AdvertiseUDP: "[2001:db8::1]:2380"}, ""},
 		"named":                     {Settings{AdvertiseUDP: "etcd-1.example.org:2380"}, ""},
-		"fabric liveness":           {Settings{Liveness: LivenessFabric, AdvertiseUDP: "10.0.0.1:2380"}, ""},
 		"shared memory":             {Settings{ShmDir: "/run/dv"}, ""},
-		"shared memory is trusted":  {Settings{ShmDir: "/run/dv", Liveness: LivenessFabric}, ""},
 		"shm without directory":     {Settings{Fabrics: []string{"shm"}}, "dv-fabrics lists shm while dv-shm-dir is not set"},
 		"directory without shm":     {Settings{Fabrics: []string{"udp"}, ShmDir: "/run/dv"}, "add shm or drop the directory"},
 		"relative directory":        {Settings{ShmDir: "dv"}, "dv-shm-dir: "},
 		"RDMA without verbs":        {Settings{RDMA: verbs.Device{Name: "x"}}, "add verbs or drop the settings"},
 		"mode":                      {Settings{Mode: "on"}, `dv-mode="on" is unknown: use one of auto, require, off`},
 		"fabric":                    {Settings{Fabrics: []string{"tcp"}}, `dv-fabrics: "tcp" is unknown: list any of shm, verbs, udp, stream`},
+		"feature":                   {Settings{Disable: []Feature{"relay"}}, `"relay" is unknown: list any of relays,`},
 		"empty fabric":              {Settings{Fabrics: []string{""}}, `dv-fabrics: "" is unknown`},
 		"fabric twice":              {Settings{Fabrics: []string{"udp", "stream", "udp"}}, `"udp" is listed twice`},
 		"no port":                   {Settings{ListenUDP: "10.0.0.1"}, "write it like 10.0.0.1:2380"},
@@ -59,8 +58,6 @@ func TestValidateExplainsEachInvalidSetting(t *testing.T) {
 		"UDP address without udp":   {Settings{Fabrics: []string{"stream"}, ListenUDP: ":1"}, "add udp or drop the address"},
 		"priority too high":         {Settings{Priority: 16}, "dv-priority=16 is out of range: use 0 to 15"},
 		"negative priority":         {Settings{Priority: -1}, "out of range"},
-		"liveness":                  {Settings{Liveness: "none"}, "use one of peer-url, fabric"},
-		"liveness without address":  {Settings{Liveness: LivenessFabric}, "set dv-listen-udp, dv-advertise-udp or dv-shm-dir"},
 		"control timeout too short": {Settings{ControlTimeout: time.Millisecond}, "out of range: use 100ms to 1m0s"},
 		"control timeout too long":  {Settings{ControlTimeout: time.Hour}, "out of range"},
 		"negative control timeout":  {Settings{ControlTimeout: -time.Second}, "out of range"},
@@ -80,9 +77,9 @@ func TestValidateExplainsEachInvalidSetting(t *testing.T) {
 func TestValidateReportsAllErrors(t *testing.T) {
 	err := Settings{
 		Mode: "x", Fabrics: []string{"y", "stream"}, ListenUDP: "z", AdvertiseUDP: ":1",
-		Liveness: "w", ControlTimeout: time.Hour, ShmDir: "/x", SuspectAfter: time.Millisecond,
+		Disable: []Feature{"w"}, ControlTimeout: time.Hour, ShmDir: "/x", SuspectAfter: time.Millisecond,
 	}.Validate()
-	for _, want := range []string{"dv-mode", "dv-fabrics", "dv-shm-dir", "dv-listen-udp", "dv-advertise-udp", "dv-liveness", "dv-control-timeout", "dv-suspect-after"} {
+	for _, want := range []string{"dv-mode", "dv-fabrics", "dv-shm-dir", "dv-listen-udp", "dv-advertise-udp", "dv-disable", "dv-control-timeout", "dv-suspect-after"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error does not mention %s: %v", want, err)
 		}

@@ -23,7 +23,7 @@ type WALFiller struct {
 // filling is switched off, cannot help or cannot start.
 func (f *WALFiller) Start(lg *zap.Logger, tail *os.File, limit int64) io.Writer {
 	f.Stop()
-	if Current().WALZeroFill != SwitchOn {
+	if !Current().Uses(WALZeroFill) {
 		return tail
 	}
 

@@ -15,7 +15,11 @@ func TestWALFillerFollowsItsFlagAndLogsItsDecisionOnce(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	for setting, wantLines := range map[Switch]int{SwitchOn: 1, SwitchOff: 0} {
 		reset(t)
-		if err := Configure(Settings{WALZeroFill: setting}); err != nil {
+		var s Settings
+		if setting == SwitchOff {
+			s.Disable = []Feature{WALZeroFill}
+		}
+		if err := Configure(s); err != nil {
 			t.Fatal(err)
 		}
 		core, logs := observer.New(zap.InfoLevel)

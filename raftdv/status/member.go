@@ -18,9 +18,6 @@ type Member struct {
 	WireMax int `json:"wire_max"`
 	// RequireFabric reports whether the fallback to rafthttp is disabled.
 	RequireFabric bool `json:"require_fabric"`
-	// Liveness is "peer-url" if udp, shm and verbs are used only while the peer URL responds, or
-	// "fabric" if they are trusted on their own.
-	Liveness string `json:"liveness"`
 	// ClusterFeatures lists the features that this member and all its peers support.
 	ClusterFeatures []string `json:"cluster_features"`
 	// Fabrics is in order of preference.

@@ -302,7 +302,7 @@ Scenarios:
 This benchmark needs root. Without root, it is reported as skipped.`,
 		Example: `  raftdv-lab bench partition # about half an hour
   raftdv-lab bench partition --scenario=chain-of-four,constrained --trials=10
-  raftdv-lab bench partition --scenario=constrained --dv-flags="--dv-relays=off"
+  raftdv-lab bench partition --scenario=constrained --dv-flags="--dv-disable=relays"
   raftdv-lab bench partition --scenario=quorum-loss --stock-flags="--pre-vote=false"`,
 	}
 
@@ -391,7 +391,7 @@ individually.
 
 This benchmark needs root. Without root, it is reported as skipped.`,
 		Example: `  raftdv-lab bench messages # about 15 minutes
-  raftdv-lab bench messages --members=5 --writers=1,32 --dv-flags="--dv-relays=off"`,
+  raftdv-lab bench messages --members=5 --writers=1,32 --dv-flags="--dv-disable=relays"`,
 	}
 
 	f := cmd.Flags()

@@ -8,13 +8,13 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/simulate"
 	"github.com/raftdv/dv/internal/base/version"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
 // simGCPercent is the GC target unless GOGC is set. A run allocates constantly and keeps tens of
@@ -28,37 +28,31 @@ const simFailovers = 2
 
 // simOptions holds the flags of "raftdv-lab sim".
 type simOptions struct {
-	seed      uint64
-	seeds     int
-	members   []int
-	duration  time.Duration
-	only      string
-	results   string
-	mode      string
-	failover  int
-	rollbacks int
-	hash      bool
-	trace     bool
-	shrink    bool
-	summary   bool
-	relays    bool
-	ordered   bool
-	early     bool
-	leases    bool
-	retries   bool
-	pipeline  bool
-	audit     bool
-	strict    bool
+	seed     uint64
+	seeds    int
+	members  []int
+	only     string
+	results  string
+	mode     string
+	failover int
+	hash     bool
+	trace    bool
+	shrink   bool
+	summary  bool
+	disable  []string
+	// config holds the settings that flags set directly.
+	config simulate.Config
 }
 
 func newSimCmd() *cobra.Command {
-	var o simOptions
+	o := simOptions{config: simulate.Config{Options: engine.Defaults()}}
 	cmd := &cobra.Command{
 		Use:   "sim",
 		Short: "Simulate clusters with faults in virtual time and check their invariants",
 		Long: `Sim runs a cluster of raft nodes with etcd's settings on a simulated network. It uses the
 transport's real protocol logic, simulates disks and clients, and injects faults into
-members, links, disks and clocks. The seed determines the entire run.
+members, links, disks and clocks. The seed determines the entire run. The members have
+the defaults of etcd-dv, and the flags name departures from them.
 
 If a check fails, sim prints the failure, a command that reproduces it, and the smallest
 fault schedule that still fails. See docs/research/simulator.md for what is simulated and checked.`,
@@ -75,19 +69,21 @@ fault schedule that still fails. See docs/research/simulator.md for what is simu
 	f.Uint64Var(&o.seed, "seed", 1, "first seed to run")
 	f.IntVar(&o.seeds, "seeds", 1, "number of consecutive seeds to run")
 	f.IntSliceVar(&o.members, "members", []int{3}, "cluster sizes")
-	f.DurationVar(&o.duration, "duration", 0, "minimum simulated time (default 1m)")
+	f.DurationVar(&o.config.Duration, "duration", 0, "minimum simulated time (default 1m)")
 	f.StringVar(&o.only, "only", "", "indexes of the scheduled faults to inject, or none (default all)")
-	f.StringVar(&o.mode, "elections", "on", "election mode: off (raft's own elections), observe or on")
+	f.StringVar(&o.mode, "elections", o.config.Elections.String(), "election mode: off (raft's own elections), observe or on")
 	f.IntVar(&o.failover, "failovers", -1, "number of additional elections during which nominees crash (default 2, or 0 with --elections=off)")
-	f.IntVar(&o.rollbacks, "rollbacks", 0, "number of disk rollbacks to inject; a positive number also enables rollback detection")
-	f.BoolVar(&o.relays, "relays", true, "relay between members whose link is cut")
-	f.BoolVar(&o.ordered, "ordered", false, "run views and deliver raft messages in one global order, like --dv-delivery=ordered")
-	f.BoolVar(&o.retries, "retries", false, "bind puts to a term and retry those that are lost")
-	f.BoolVar(&o.pipeline, "pipeline", false, "write the log in the background, like --dv-pipeline=on, and add faults that slow down all disks")
-	f.BoolVar(&o.leases, "leases", false, "make leaders confirm their leadership with a quorum, as they do for etcd's leases")
-	f.BoolVar(&o.early, "early-commit", false, "enable early commit and quorum reads")
-	f.BoolVar(&o.audit, "audit", false, "enable the audit, and check that no honest member is named")
-	f.BoolVar(&o.strict, "strict", false, "enable the audit in strict mode")
+	f.IntVar(&o.config.Rollbacks, "rollbacks", 0, "number of disk rollbacks to inject")
+	f.StringSliceVar(&o.disable, "disable", nil,
+		"features to turn off: any of "+strings.Join(simulate.FeatureNames(), ", "))
+	f.BoolVar(&o.config.Ordered, "ordered", o.config.Ordered,
+		"run views and deliver raft messages in one global order, like --dv-delivery=ordered")
+	f.BoolVar(&o.config.EarlyCommit, "early-commit", o.config.EarlyCommit,
+		"let followers commit entries, like --dv-early-commit=on")
+	f.BoolVar(&o.config.Strict, "strict", o.config.Strict, "accept only signed entries, like --dv-audit=strict")
+	f.BoolVar(&o.config.Pipeline, "pipeline", false,
+		"write the log in the background, like --dv-pipeline=on, and add faults that slow down all disks")
+	f.BoolVar(&o.config.Mixed, "mixed", false, "run the first member without retries, quorum reads and early commit")
 	f.StringVar(&o.results, "results", "", "file that records the result of each seed, so that an interrupted run can be resumed")
 	f.BoolVar(&o.hash, "hash", false, "print the hash of the run as the last line")
 	f.BoolVar(&o.trace, "trace", false, "print faults and leader changes as they happen")
@@ -105,22 +101,17 @@ func (o *simOptions) run(cmd *cobra.Command) error {
 		debug.SetGCPercent(simGCPercent)
 	}
 	out := cmd.OutOrStdout()
-	only, err := parseOnly(o.only)
+	cfg, err := o.simConfig()
 	if err != nil {
 		return err
 	}
-	mode, err := election.ParseMode(o.mode)
-	if err != nil {
-		return fmt.Errorf("--elections=%s: %w", o.mode, err)
-	}
-	if o.failover < 0 && mode == election.Off {
-		o.failover = 0
-	} else if o.failover < 0 {
-		o.failover = simFailovers
-	}
 	suite := simulate.Suite{
-		First: o.seed, Seeds: o.seeds, Members: o.members, Results: o.results, Version: version.Version(),
-		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Relays: o.relays, Ordered: o.ordered, Rollbacks: o.rollbacks, EarlyCommit: o.early, Leases: o.leases, Retries: o.retries, Pipeline: o.pipeline, Audit: o.audit || o.strict, Strict: o.strict},
+		First:   o.seed,
+		Seeds:   o.seeds,
+		Members: o.members,
+		Results: o.results,
+		Version: version.Version(),
+		Config:  cfg,
 	}
 	if o.trace {
 		suite.Config.Trace = simulate.TraceTo(out)
@@ -149,6 +140,28 @@ func (o *simOptions) run(cmd *cobra.Command) error {
 		fmt.Fprintf(out, "%016x\n", hash)
 	}
 	return err
+}
+
+// simConfig returns the configuration that the flags describe.
+func (o *simOptions) simConfig() (cfg simulate.Config, err error) {
+	cfg = o.config
+	if err := cfg.Disable(o.disable...); err != nil {
+		return cfg, fmt.Errorf("--disable: %w", err)
+	}
+
+	cfg.Elections, err = election.ParseMode(o.mode)
+	if err != nil {
+		return cfg, fmt.Errorf("--elections=%s: %w", o.mode, err)
+	}
+	switch {
+	case o.failover >= 0:
+		cfg.Failovers = o.failover
+	case cfg.Elections != election.Off:
+		cfg.Failovers = simFailovers
+	}
+
+	cfg.Only, err = parseOnly(o.only)
+	return cfg, err
 }
 
 // summarize prints a table of the results in o.results.

@@ -54,7 +54,7 @@ func TestSimFailurePrintsReplayCommand(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "1 of 1 runs failed") {
 		t.Errorf("error = %v, want one failed run; output:\n%s", err, out)
 	}
-	for _, want := range []string{"FAILED      exercised", "faults took effect, want at least 5", "replay with: raftdv-lab sim --seed 5 --members 3 --hash --elections=off --failovers=0 --relays=true --duration=11s\n", "the smallest schedule that fails has 0 of 0 faults"} {
+	for _, want := range []string{"FAILED      exercised", "faults took effect, want at least 5", "replay with: raftdv-lab sim --seed 5 --members 3 --hash --failovers=0 --elections=off --duration=11s\n", "the smallest schedule that fails has 0 of 0 faults"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("output does not contain %q:\n%s", want, out)
 		}
@@ -80,20 +80,22 @@ func TestSimResumesFromResultsFile(t *testing.T) {
 	}
 }
 
-// Coordinated elections and extra failovers are enabled by default. The replay command spells out
-// both settings, and includes --early-commit if it was set.
-func TestSimReplayCommandIncludesElectionFlags(t *testing.T) {
+// The replay command names every departure from the defaults of etcd-dv, so without flags it must name none.
+func TestSimRunsTheDefaultsUnlessAFlagDepartsFromThem(t *testing.T) {
 	on, err := runSim(t, "--seed", "5", "--duration", "11s", "--shrink=false")
-	if err == nil || !strings.Contains(on, " endorsements") || !strings.Contains(on, "--elections=on --failovers=2") {
+	if err == nil || !strings.Contains(on, " endorsements") || !strings.Contains(on, "--hash --failovers=2 --duration=11s") {
 		t.Errorf("with default flags: error %v, unexpected output:\n%s", err, on)
 	}
 	off, err := runSim(t, "--seed", "5", "--duration", "11s", "--shrink=false", "--elections=off")
-	if err == nil || strings.Contains(off, " endorsements") || !strings.Contains(off, "--elections=off --failovers=0") {
+	if err == nil || strings.Contains(off, " endorsements") || !strings.Contains(off, "--failovers=0 --elections=off") {
 		t.Errorf("with --elections=off: error %v, unexpected output:\n%s", err, off)
 	}
 	early, err := runSim(t, "--seed", "5", "--duration", "11s", "--shrink=false", "--early-commit")
 	if err == nil || !strings.Contains(early, " commits known early") || !strings.Contains(early, " --early-commit") || strings.Contains(on, "--early-commit") {
 		t.Errorf("with --early-commit: error %v, unexpected output:\n%s", err, early)
+	}
+	if _, err := runSim(t, "--disable=relay"); err == nil || !strings.Contains(err.Error(), "relays, retry") {
+		t.Errorf("error for --disable=relay = %v, want the list of features", err)
 	}
 	if _, err := runSim(t, "--elections=maybe"); err == nil || !strings.Contains(err.Error(), "use off, observe or on") {
 		t.Errorf("error for --elections=maybe = %v, want the list of valid modes", err)
@@ -109,7 +111,7 @@ func TestSimSummarizesResultsFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	out, err := runSim(t, "--results", file, "--summary")
-	if err != nil || !strings.Contains(out, "elections on, 2 failovers, relays true\n\n| members | 3 |") || !strings.Contains(out, "| seeds | 2 |") {
+	if err != nil || !strings.Contains(out, ", --failovers=2\n\n| members | 3 |") || !strings.Contains(out, "| seeds | 2 |") {
 		t.Errorf("sim returned %v and unexpected output:\n%s", err, out)
 	}
 	if _, err := runSim(t, "--summary"); err == nil || !strings.Contains(err.Error(), "requires --results") {

@@ -86,7 +86,7 @@ func (c *testCluster) retried(m *cluster.Member, reason string) bool {
 // the proposals that had been forwarded to it.
 func TestRequestsInFlightSucceedWhenLeaderHangs(t *testing.T) {
 	t.Parallel()
-	c := start(t, cluster.Config{Args: []string{"--dv-quorum-reads=off", "--dv-suspect-after=300ms"}})
+	c := start(t, cluster.Config{Args: []string{"--dv-disable=quorum-reads", "--dv-suspect-after=300ms"}})
 	leader, followers := c.roles()
 	old := c.connected(leader)
 	lease, err := old.Grant(c.ctx, 60)

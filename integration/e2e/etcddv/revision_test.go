@@ -259,9 +259,9 @@ func TestIndexIsDiscardedIfHistoryWasRewrittenWhileItWasOff(t *testing.T) {
 
 	c.check(backup.Restore(m))
 	c.check(os.WriteFile(file, index, 0o600))
-	c.SetArgs([]string{"--dv-revision-index=off"})
+	c.SetArgs([]string{"--dv-disable=revision-index"})
 	c.check(m.Restart(ctx))
-	c.wantError(c.revision(at), "--dv-revision-index=off")
+	c.wantError(c.revision(at), "--dv-disable=revision-index")
 	c.put("key", "another value at the same revision")
 	m.Stop()
 	c.SetArgs(nil)

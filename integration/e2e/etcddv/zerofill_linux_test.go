@@ -119,7 +119,7 @@ func TestWALIsFilledAfterStartCutAndCrashAndStockEtcdReadsIt(t *testing.T) {
 }
 
 func TestWALIsNotFilledIfSwitchedOffOrNeverSynced(t *testing.T) {
-	for _, flag := range []string{"--dv-wal-zero-fill=off", "--dv-mode=off", "--unsafe-no-fsync"} {
+	for _, flag := range []string{"--dv-disable=wal-zero-fill", "--dv-mode=off", "--unsafe-no-fsync"} {
 		t.Run(flag, func(t *testing.T) {
 			m := startOnExt4(t, flag)
 			m.put(100, 100)

@@ -125,11 +125,11 @@ func (s *suite) program(pkg string) string {
 
 // disabledFeatures lists the tests that rely on a read failing or waiting while the leader is unreachable,
 // and for each the features of etcd-dv that would serve the read. Those are off during the test.
-var disabledFeatures = map[string][]string{
+var disabledFeatures = map[string]string{
 	// This test demands the error "leader changed".
-	"TestDropReadUnderNetworkPartition": {"RETRY", "QUORUM_READS"},
+	"TestDropReadUnderNetworkPartition": "retry,quorum-reads",
 	// This test takes a successful read as proof that a new leader has been elected.
-	"TestWaitLeader_MemberStop": {"QUORUM_READS"},
+	"TestWaitLeader_MemberStop": "quorum-reads",
 }
 
 // A test is the unit of execution. Each runs in its own process and has its own stored results.

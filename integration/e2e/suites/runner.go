@@ -234,10 +234,12 @@ func (r *runner) command(j job, s buildSet, dir string, out *os.File) command {
 	}
 	env := append(cleanEnv(), "TMPDIR="+filepath.Join(dir, "tmp"), "RESULTS_DIR="+filepath.Join(r.store.dir, "robustness"))
 	env = append(append(append(env, dvSettings(j.kind)...), j.test.suite.env...), j.test.env...)
-	if j.kind == dv {
-		for _, feature := range disabledFeatures[j.test.name] {
-			env = append(env, dvEnvPrefix+feature+"=off")
+	if features := disabledFeatures[j.test.name]; j.kind == dv && features != "" {
+		const variable = dvEnvPrefix + "DISABLE"
+		if inherited := os.Getenv(variable); inherited != "" {
+			features += "," + inherited
 		}
+		env = append(env, variable+"="+features)
 	}
 	return command{
 		argv: argv, dir: filepath.Join(dir, "tests", j.test.pkg), env: env, limit: limit + dumpGrace, log: out,

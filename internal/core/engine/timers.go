@@ -14,9 +14,9 @@ const (
 	// MinElectionTimeout is the shortest raft election timeout with which an election that the arbiter
 	// starts can finish before raft's own timer fires.
 	MinElectionTimeout = 2 * (reach.SuspectAfter + HoldLimit)
-	// DefaultHeartbeat is the usual value of Timers.Heartbeat.
-	DefaultHeartbeat = 10 * time.Millisecond
 
+	// busyBeat is the heartbeat interval of link tracking and ordered delivery while they are busy.
+	busyBeat = 10 * time.Millisecond
 	// OrderIdleBeat is the heartbeat interval of link tracking and ordered delivery in an idle
 	// cluster. It is longer than idleBeat, so that the election heartbeats come first and make
 	// these unnecessary.
@@ -31,31 +31,28 @@ const (
 	warmUp = 3 * time.Second
 )
 
-// Timers holds the times that an operator can set. The transport and the simulator's experiments both
-// derive the timers of an Engine from them.
+// Timers holds the times that an operator can set.
 type Timers struct {
 	// ElectionTimeout is raft's election timeout. It is required.
 	ElectionTimeout time.Duration
-	// Heartbeat is the interval of link tracking and ordered delivery while they are busy. It is required.
-	Heartbeat time.Duration
 	// SuspectAfter is the minimum silence after which the leader is suspected, or 0 for the default.
 	SuspectAfter time.Duration
 }
 
-// Apply sets the timers of cfg, including those of cfg.Links and cfg.Elections unless these are nil.
-func (t Timers) Apply(cfg *Config) {
+// apply sets the timers of cfg, including those of cfg.Links and cfg.Elections unless these are nil.
+func (t Timers) apply(cfg *Config) {
 	cfg.WarmUp = warmUp
 	cfg.RaftTimeout = t.ElectionTimeout
 
 	cfg.Order.Detector = barrier.DetectorConfig{SuspectAfter: reach.SuspectAfter}
-	cfg.Order.Heartbeat = t.Heartbeat
-	cfg.Order.IdleHeartbeat = max(OrderIdleBeat, t.Heartbeat)
+	cfg.Order.Heartbeat = busyBeat
+	cfg.Order.IdleHeartbeat = OrderIdleBeat
 	cfg.Order.IdleAfter = reach.WarmUpIdleAfter
 	cfg.Order.StallAfter = t.ElectionTimeout
 
 	if cfg.Links != nil {
 		cfg.Links.SuspectAfter = reach.SuspectAfter
-		cfg.Links.Heartbeat = t.Heartbeat
+		cfg.Links.Heartbeat = busyBeat
 		cfg.Links.IdleHeartbeat = OrderIdleBeat
 	}
 	if cfg.Elections != nil {

@@ -21,9 +21,9 @@ type hook struct {
 
 const (
 	modeOff     = "--dv-mode=off"
-	retryOff    = "--dv-retry=off"
+	retryOff    = "--dv-disable=retry"
 	pipelineOff = "--dv-pipeline=off"
-	dataOff     = "--dv-data-check=off"
+	dataOff     = "--dv-disable=data-check"
 )
 
 // hooks lists every change to etcd's server. Functions and methods whose names begin with dv are
@@ -160,7 +160,7 @@ var hooks = []hook{
 		purpose: "A follower asks a majority for the index of a linearizable read, a leader waits for entries that " +
 			"were committed early, and a read survives a change of leader. With the pipeline, the reads of a " +
 			"leader overlap.",
-		flag:   "--dv-quorum-reads=off, with --dv-early-commit=off, --dv-retry=off and --dv-pipeline=off",
+		flag:   "--dv-disable=quorum-reads,retry, with --dv-early-commit=off and --dv-pipeline=off",
 		pkg:    "etcdserver",
 		places: 7,
 		edit:   redirect{call: "s.read.LinearizableReadNotify", to: "s.dvReadNotify"},
@@ -168,7 +168,7 @@ var hooks = []hook{
 	{
 		name:    "downgrade-reads",
 		purpose: "The handler for downgrade queries reads in the same way as the rest of the server.",
-		flag:    "--dv-quorum-reads=off, with --dv-early-commit=off and --dv-retry=off",
+		flag:    "--dv-disable=quorum-reads,retry, with --dv-early-commit=off",
 		pkg:     "etcdserver",
 		in:      "downgradeEnabledHandler.ServeHTTP",
 		edit:    redirect{call: "h.server.read.LinearizableReadNotify", to: "h.server.dvReadNotify"},
@@ -320,7 +320,7 @@ var hooks = []hook{
 		name: "backend",
 		purpose: "The revocation of a lease forces no commit. With the pipeline, every commit first waits for the " +
 			"WAL, and the periodic commit runs in the background.",
-		flag: "--dv-batch-revocations=off, with --dv-pipeline=off",
+		flag: "--dv-disable=batch-revocations, with --dv-pipeline=off",
 		pkg:  "storage",
 		in:   "newBackend",
 		edit: redirect{call: "backend.New", to: "dvNewBackend"},
@@ -418,7 +418,7 @@ var hooks = []hook{
 	{
 		name:    "revision-reads",
 		purpose: "The reads of the revision index bypass etcd's read loop, so that no client waits for them.",
-		flag:    "--dv-revision-index=off",
+		flag:    "--dv-disable=revision-index",
 		pkg:     "etcdserver",
 		in:      "raftNode.start",
 		edit:    insertBeforeIf{cond: "len(rd.ReadStates) != 0", stmt: "r.dv.TakeRevisionReads(&rd)"},
@@ -473,7 +473,7 @@ var hooks = []hook{
 	{
 		name:    "zero-fill-field",
 		purpose: "The storage holds the state of filling the WAL with zeros.",
-		flag:    "--dv-wal-zero-fill=off",
+		flag:    "--dv-disable=wal-zero-fill",
 		pkg:     "storage",
 		in:      "storage",
 		edit:    addField{field: "dvFiller etcdhook.WALFiller"},
@@ -481,7 +481,7 @@ var hooks = []hook{
 	{
 		name:    "zero-fill-encoder-field",
 		purpose: "The WAL's encoder records whether it has been offered to the filler.",
-		flag:    "--dv-wal-zero-fill=off",
+		flag:    "--dv-disable=wal-zero-fill",
 		pkg:     "storage/wal",
 		in:      "encoder",
 		edit:    addField{field: "dvWrapped bool"},
@@ -490,7 +490,7 @@ var hooks = []hook{
 		name: "zero-fill",
 		purpose: "The last segment of the WAL is filled with zeros ahead of its records, so that a sync need not " +
 			"commit the file system's journal.",
-		flag: "--dv-wal-zero-fill=off",
+		flag: "--dv-disable=wal-zero-fill",
 		pkg:  "storage",
 		in:   "storage.Save",
 		edit: redirect{call: "st.w.Save", to: "st.dvSave"},
@@ -498,7 +498,7 @@ var hooks = []hook{
 	{
 		name:    "zero-fill-close",
 		purpose: "The filling ends before the WAL is closed.",
-		flag:    "--dv-wal-zero-fill=off",
+		flag:    "--dv-disable=wal-zero-fill",
 		pkg:     "storage",
 		in:      "storage.Close",
 		edit:    insertBefore{call: "st.w.Close", stmt: "st.dvFiller.Stop()"},
@@ -507,7 +507,7 @@ var hooks = []hook{
 		name: "zero-fill-reopen",
 		purpose: "The filling ends before the WAL is reopened, because the new WAL truncates and appends to the " +
 			"same segment.",
-		flag: "--dv-wal-zero-fill=off",
+		flag: "--dv-disable=wal-zero-fill",
 		pkg:  "storage",
 		in:   "storage.MinimalEtcdVersion",
 		edit: insertBefore{call: "st.w.Reopen", stmt: "st.dvFiller.Stop()"},
@@ -515,7 +515,7 @@ var hooks = []hook{
 	{
 		name:    "grpc-tuning",
 		purpose: "The gRPC servers for clients use a pool of workers and fixed flow-control windows.",
-		flag:    "--dv-grpc-tuning=off",
+		flag:    "--dv-disable=grpc-tuning",
 		pkg:     "etcdserver/api/v3rpc",
 		in:      "Server",
 		edit: insertBefore{

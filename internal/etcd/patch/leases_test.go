@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// With --dv-batch-revocations, read transactions see a revoked lease until the next commit. That is
+// With batched revocations, read transactions see a revoked lease until the next commit. That is
 // safe for the uses in reviewedLeaseUses, for the reasons given. If this list no longer matches,
 // check that the new code reads leases only through BatchTx, or directly after a commit.
 var reviewedLeaseUses = []string{

@@ -29,7 +29,7 @@ const (
 	maxCleanupRetry = 2 * time.Second
 )
 
-// A Transport retries proposals, if it was created with --dv-retry=on.
+// A Transport retries proposals, unless --dv-disable lists retry.
 type Transport interface {
 	Propose(context.Context, transport.Proposal) error
 	RetriesEnabled() bool

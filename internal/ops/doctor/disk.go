@@ -208,7 +208,7 @@ func (r *DiskReport) conclusion() string {
 		return fmt.Sprintf(fills+"That makes the median sync %.0f %% shorter.", saved)
 	case saved < -noisePercent:
 		return fmt.Sprintf(fills+"That makes the median sync %.0f %% longer. "+
-			"If a second run agrees, set --dv-wal-zero-fill=off.", -saved)
+			"If a second run agrees, set --dv-disable=wal-zero-fill.", -saved)
 	}
-	return fills + "This disk gains nothing measurable from that. --dv-wal-zero-fill=off saves the additional writes."
+	return fills + "This disk gains nothing measurable from that. --dv-disable=wal-zero-fill saves the additional writes."
 }

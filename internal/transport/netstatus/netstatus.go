@@ -22,12 +22,8 @@ func Member(self mesh.Identity, cfg *mesh.Config, fabrics []*mesh.Fabric, relays
 		Incarnation:     self.Incarnation,
 		WireMin:         mesh.WireMin,
 		WireMax:         mesh.WireMax,
-		Liveness:        "peer-url",
 		ClusterFeatures: []string{},
 		Peers:           []status.Peer{},
-	}
-	if cfg.TrustFabric {
-		s.Liveness = "fabric"
 	}
 	if !cfg.DisableRelays {
 		s.Relays = new(status.Relays(relays))

@@ -19,8 +19,6 @@ type Port interface {
 	fabric.Port
 	// Address returns the port's local address, for display.
 	Address() string
-	// Explicit reports whether the address was configured explicitly.
-	Explicit() bool
 	// Offer returns the parameters that are advertised to peers.
 	Offer() bootstrap.Offer
 	// Connect sets up a session with a peer, replacing any session that has different keys.

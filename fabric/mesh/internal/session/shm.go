@@ -52,9 +52,6 @@ func OpenShm(cfg Config, h fabric.Handler) (Port, error) {
 
 func (s *shmPort) Address() string { return s.Socket() }
 
-// Explicit returns true, because shared memory is used only if a directory was configured.
-func (s *shmPort) Explicit() bool { return true }
-
 func (s *shmPort) Offer() bootstrap.Offer { return s.mine }
 
 func (s *shmPort) Connect(_ context.Context, peer fabric.MemberID, with bootstrap.Session) error {

@@ -52,8 +52,6 @@ func OpenUDP(cfg Config, h fabric.Handler) (Port, error) {
 
 func (s *udpPort) Address() string { return s.LocalAddr().String() }
 
-func (s *udpPort) Explicit() bool { return s.cfg.ListenUDP != "" || s.cfg.AdvertiseUDP != "" }
-
 func (s *udpPort) Offer() bootstrap.Offer {
 	offer := s.cfg.addressOffer(s.LocalAddr())
 	offer.Wire = udp.WireVersion

@@ -49,8 +49,6 @@ func (cfg *Config) addresses() (all []netip.Addr) {
 
 func (s *verbsPort) Address() string { return s.Port.Address().String() }
 
-func (s *verbsPort) Explicit() bool { return s.cfg.RDMA.GID != "" || s.cfg.RDMA.Listen != "" }
-
 func (s *verbsPort) Offer() bootstrap.Offer {
 	at := s.Port.Address().(*net.TCPAddr)
 	host := ""

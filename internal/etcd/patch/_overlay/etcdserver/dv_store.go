@@ -19,7 +19,7 @@ import (
 func (s *EtcdServer) dvNewStore(
 	lg *zap.Logger, b backend.Backend, le lease.Lessor, cfg mvcc.StoreConfig,
 ) mvcc.WatchableKV {
-	if etcdhook.Current().DataCheck == etcdhook.SwitchOff {
+	if !etcdhook.Current().Uses(etcdhook.DataCheck) {
 		return mvcc.New(lg, b, le, cfg)
 	}
 

@@ -28,7 +28,7 @@ func (bh *BackendHooks) DVAwaitLog() {
 // dvNewBackend replaces backend.New.
 func dvNewBackend(cfg backend.BackendConfig) backend.Backend {
 	s := etcdhook.Current()
-	batch := s.BatchRevocations == etcdhook.SwitchOn
+	batch := s.Uses(etcdhook.BatchRevocations)
 	pipeline := s.Pipeline == etcdhook.SwitchOn
 	switch {
 	case !pipeline && !batch:

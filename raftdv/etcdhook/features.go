@@ -1,0 +1,64 @@
+package etcdhook
+
+import (
+	"slices"
+
+	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/transport"
+)
+
+// A Feature is a part of etcd-dv that is on unless [Settings.Disable] lists it.
+type Feature string
+
+const (
+	// Relays lets members that cannot reach each other communicate through a third member.
+	Relays Feature = "relays"
+	// Retry makes the server retry requests that are lost in a leader change.
+	Retry Feature = "retry"
+	// QuorumReads lets a follower serve linearizable reads by asking a majority instead of the leader.
+	QuorumReads Feature = "quorum-reads"
+	// WALZeroFill fills WAL segments with zeros before they are used.
+	WALZeroFill Feature = "wal-zero-fill"
+	// BatchRevocations keeps the revocation of a lease from forcing a database commit.
+	BatchRevocations Feature = "batch-revocations"
+	// GRPCTuning gives the client gRPC servers a worker pool and fixed flow-control windows.
+	GRPCTuning Feature = "grpc-tuning"
+	// RevisionIndex makes the member keep an index from time to revision.
+	RevisionIndex Feature = "revision-index"
+	// DataCheck makes the member check its records and compare its keys with its peers'.
+	DataCheck Feature = "data-check"
+	// LeaderTransfer makes a leader pass leadership on if its disk is slow or its data is damaged, and with
+	// [Settings.Drain] before a defragmentation.
+	LeaderTransfer Feature = "leader-transfer"
+	// RollbackDetection reports a member whose data directory was rolled back or restored. That member
+	// exits if raft would panic, or if a majority agrees on other data.
+	RollbackDetection Feature = "rollback-detection"
+)
+
+var knownFeatures = []Feature{
+	Relays, Retry, QuorumReads, WALZeroFill, BatchRevocations, GRPCTuning, RevisionIndex, DataCheck,
+	LeaderTransfer, RollbackDetection,
+}
+
+// Uses reports whether f is on. It does not consider the mode.
+func (s Settings) Uses(f Feature) bool { return !slices.Contains(s.Disable, f) }
+
+// engineOptions returns the defaults of the protocol, with the departures that s asks for. s must be valid
+// and have its defaults filled in.
+func (s Settings) engineOptions() engine.Options {
+	o := engine.Defaults()
+	o.Relays = o.Relays && s.Uses(Relays)
+	o.Retries = o.Retries && s.Uses(Retry)
+	o.QuorumReads = o.QuorumReads && s.Uses(QuorumReads)
+	o.DataCheck = o.DataCheck && s.Uses(DataCheck)
+	o.LeaderTransfer = o.LeaderTransfer && s.Uses(LeaderTransfer)
+	o.RollbackDetection = o.RollbackDetection && s.Uses(RollbackDetection)
+
+	o.Elections, _ = transport.ParseElectionMode(string(s.Elections)) // Validate has checked the name.
+	o.Ordered = s.Delivery == transport.DeliveryOrdered.String()
+	o.EarlyCommit = s.EarlyCommit == SwitchOn
+	o.Drain = s.Drain == SwitchOn
+	o.Audit = s.Audit != SwitchOff
+	o.Strict = s.Audit == AuditStrict
+	return o
+}
