@@ -76,9 +76,10 @@ type Config struct {
 	// does not make a response current; only ReadIndex does.
 	EarlyCommit bool
 
-	// Rollback selects what happens when a member restarts with a log that lacks entries it had
-	// acknowledged, for example after a restore from backup. The default is RollbackDetect.
-	Rollback RollbackMode
+	// DisableRollbackDetection turns off the detection of members that restart with less state than they
+	// had acknowledged, for example after a restore from backup. By default such a member is reported in
+	// the log, the state and the metrics, and its Node fails with a *RollbackError where raft would panic.
+	DisableRollbackDetection bool
 	// Audit makes members sign their votes and log contents, and expose any member that sends
 	// conflicting statements to different peers.
 	Audit bool
@@ -96,26 +97,6 @@ type Config struct {
 
 // MinSuspectAfter is the minimum value of Config.SuspectAfter.
 const MinSuspectAfter = 50 * time.Millisecond
-
-// A RollbackMode selects how a Node handles a disk rollback, in which a member restarts with a log
-// or term that is older than what it had acknowledged.
-type RollbackMode uint8
-
-const (
-	// RollbackDetect reports the member in the log, the state and the metrics. If raft would panic,
-	// the member's Node fails with a *RollbackError instead.
-	RollbackDetect RollbackMode = iota
-	// RollbackRecover also keeps the member from voting until it has caught up, and transfers
-	// leadership so that it can. Every starting member waits for its peers for at most one election
-	// timeout. Only the log is recovered, so the state machine must not be newer than the log.
-	//
-	// Recovery relies on peers that remember the member's progress. If all of those are down when the
-	// member starts, it can help a lagging member to become leader, and commits can be lost. This is
-	// the only mode in which RestartNode accepts an empty Storage for a member that had a log.
-	RollbackRecover
-	// RollbackOff disables the detection of disk rollbacks.
-	RollbackOff
-)
 
 const (
 	defaultTickInterval      = 100 * time.Millisecond
@@ -176,7 +157,6 @@ func (c *Config) transport(rc *raft.Config) transport.Config {
 		LogDir:          c.Dir,
 		QuorumReads:     c.QuorumReads,
 		EarlyCommit:     c.EarlyCommit,
-		Rollback:        transport.RollbackMode(c.Rollback),
 		Audit:           c.Audit,
 		Registerer:      c.Registerer,
 	}

@@ -84,8 +84,8 @@
 //
 // Fast elections and retries are on by default. A retried proposal is committed at most once, but
 // may be committed after later proposals; see [Node.Propose]. [Config] also offers reads and writes
-// through followers in one round trip, recovery from rolled-back disks, detection of Byzantine
-// members, and ordered delivery. None of them adds a duty.
+// through followers in one round trip, detection of Byzantine members, and ordered delivery.
+// None of them adds a duty.
 //
 // Config.Network, a [mesh.Config], selects the fabrics, and accepts the program's own listener,
 // dialer and TLS configuration. Without mutual TLS, anyone who can reach a member's URL can

@@ -116,7 +116,6 @@ func TestStartRefusesUsedDirWithEmptyStorage(t *testing.T) {
 		cfg, empty := c.config(m), raftConfig(1, raft.NewMemoryStorage())
 		_, err := RestartNode(empty, cfg)
 		wantError(t, err, "had a log")
-		cfg.Rollback = RollbackRecover
 		_, err = StartNode(empty, onlyFirst, cfg)
 		wantError(t, err, "had a log")
 	})

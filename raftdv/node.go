@@ -165,8 +165,10 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	cfg.Members = n.cluster.members
 	cfg.Log = n.storage
 	cfg.ReceiveSnapshot = n.receiveSnapshot
-	cfg.LogPosition = func() (term, lastTerm, lastIndex uint64) {
-		return pos.term, pos.lastTerm, pos.lastIndex
+	if !n.cfg.DisableRollbackDetection {
+		cfg.LogPosition = func() (term, lastTerm, lastIndex uint64) {
+			return pos.term, pos.lastTerm, pos.lastIndex
+		}
 	}
 	n.transport, err = transport.Open(fabric.MemberID(c.ID), n.cfg.Dir, cfg, (*receiver)(n), failures)
 	return err
@@ -188,10 +190,8 @@ func (n *Node) openStorage(c *raft.Config, peers []raft.Peer) (position, error) 
 		return position{}, err
 	}
 
-	// Only a member that recovers from rollbacks may rejoin without its log, and it must not bootstrap.
 	lostLog := pos.isEmpty() && len(n.cluster.dir.Configs) > 0
-	mayRejoin := n.cfg.Rollback == RollbackRecover && len(peers) == 0
-	if lostLog && !mayRejoin {
+	if lostLog {
 		return position{}, fmt.Errorf("raft.Config.Storage is empty, "+
 			"but Config.Dir %s shows that this member had a log, and a member that forgets its log can undo commits: "+
 			"restore the log, or remove the member and add one with a new ID; "+

@@ -359,7 +359,7 @@ func TestJointChangeUsesURLsFromSetPeerURL(t *testing.T) {
 
 func TestClusterRestartsWithAllOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3, Config{EarlyCommit: true, QuorumReads: true, Audit: true, OrderedDelivery: true, Rollback: RollbackRecover})
+		c := startCluster(t, 3, Config{EarlyCommit: true, QuorumReads: true, Audit: true, OrderedDelivery: true})
 		c.members[2].compact(t)
 		for _, m := range c.members {
 			m.stop()

@@ -245,12 +245,9 @@ func rollbackText(s *status.Member, now time.Time) (lines []string) {
 			text += fmt.Sprintf(" (%d disk rollbacks so far)", r.Count)
 		}
 
-		switch {
-		case r.Recovered:
+		if r.Recovered {
 			text += "; recovered"
-		case r.BlockedReason != "":
-			text += "; " + r.BlockedReason
-		default:
+		} else {
 			text += "; not yet recovered: if this persists, check that member's log"
 		}
 		lines = append(lines, text)

@@ -102,21 +102,21 @@ var faults = map[string]struct {
 		w.restart(m)
 		return w
 	}},
-	"a disk is emptied": {want: []string{"raftdvDiskRolledBack"}, do: func(t *testing.T) *watched {
-		w := watch(t, cluster.Config{Args: []string{"--dv-rollback=recover"}})
+	"a disk is emptied, and the leader changes": {want: []string{"raftdvDiskRolledBack"}, do: func(t *testing.T) *watched {
+		w := watch(t, cluster.Config{})
 		_, followers := w.roles()
 		followers[0].Kill()
 		w.must(followers[0].Empty())
+		w.must(w.MoveLeader(t.Context(), followers[1]))
 		w.restart(followers[0])
 		return w
 	}},
-	"a disk is emptied while another member is down": {want: []string{"raftdvDiskNotRecovered", "raftdvDiskRolledBack"}, do: func(t *testing.T) *watched {
-		w := watch(t, cluster.Config{Args: []string{"--dv-rollback=recover"}})
-		w.ignored = []string{"raftdvMemberUnreachable", "raftdvMemberApplyStalled"}
+	"a disk is emptied": {want: []string{"raftdvDiskNotRecovered", "raftdvDiskRolledBack"}, do: func(t *testing.T) *watched {
+		w := watch(t, cluster.Config{})
+		w.ignored = []string{"raftdvMemberUnreachable"} // The member exits.
 		_, followers := w.roles()
 		followers[0].Kill()
 		w.must(followers[0].Empty())
-		followers[1].Kill()
 		w.expectRestart()
 		w.must(followers[0].Start())
 		return w

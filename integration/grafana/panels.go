@@ -40,7 +40,7 @@ var now = row{"Transport", []panel{{
 	queries:     []query{{expr: `sum(max by (peer) (raftdv_election_suspected{CLUSTER}))`}},
 }, {
 	title: "Unrecovered rollbacks", kind: stat, width: 4, alarm: "red",
-	description: "Members whose disk was rolled back and that have not caught up. With --dv-rollback=recover they do not vote.",
+	description: "Members whose disk was rolled back and that have not caught up.",
 	queries:     []query{{expr: `sum(max by (member) (raftdv_disk_unrecovered{CLUSTER}))`}},
 }, {
 	title: "Exposed members", kind: stat, width: 4, alarm: "red",

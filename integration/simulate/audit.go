@@ -125,7 +125,7 @@ func (n *node) found(f *audit.Finding) {
 	}
 
 	// A member whose disk was rolled back really does contradict its earlier process.
-	isTrue := f.Verdict == audit.TwoProcesses && n.c.cfg.Rollbacks > 0
+	isTrue := f.Verdict == audit.TwoProcesses && n.c.member(f.Member).rollback != nil
 	if isTrue {
 		n.c.report.Suspicions[string(f.Verdict)]++
 		return

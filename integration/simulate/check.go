@@ -51,7 +51,7 @@ type checks struct {
 	early        earlyCheck       // early commit and quorum reads (C1 to Q1)
 	confirms     confirmCheck     // no stale leader is confirmed (L1)
 	once         onceCheck        // no put is committed twice (X1)
-	disks        diskCheck        // detection of disk rollbacks and recovery (H1 to H7)
+	disks        diskCheck        // detection of disk rollbacks (H1 and H4)
 	queue        int              // queue limit of the ports, in bytes
 }
 

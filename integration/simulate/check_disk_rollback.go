@@ -1,49 +1,45 @@
 package simulate
 
 import (
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/core/wire"
 )
 
 const (
-	checkH1 = "H1"
-	checkH2 = "H2"
-	checkH4 = "H4"
-	checkH7 = "H7"
+	checkDetected  = "H1: rollbacks are detected"
+	checkBlameless = "H1: no intact member is blamed"
+	checkH4        = "H4"
 )
 
-// diskCheck checks the invariants for members whose disks were rolled back.
-type diskCheck struct{ c *cluster }
+// needDurableVotes lists the checks that can be the first to fail after a member has voted or
+// acknowledged against what it has forgotten.
+var needDurableVotes = []string{checkLeader, checkComplete, checkMachine}
 
-// restarted is called when m has restarted. If its disk was rolled back, every running member must
-// report the rollback soon (H1).
-func (k *diskCheck) restarted(m *member) {
-	b, n := m.rollback, m.node
-	if b == nil {
-		return
-	}
-	clear(m.reportedBy)
-	start := m.disk.position()
-	k.c.net.After(recoveryGrace-time.Millisecond, func() {
-		if m.node != n || m.dead {
-			return
-		}
-		// Before this restart, the member already recovered by receiving an entry from a later
-		// leader. That process exited before it asked any peer whether its disk was rolled back, so
-		// there is nothing left to report.
-		if len(m.reportedBy) == 0 && start.LastTerm > b.previous.Term {
-			k.c.trace("%s lost its log position %v and recovered to %v before any peer detected the disk rollback", m.id, b.previous, start)
-			m.rollback = nil
-			return
-		}
+// diskCheck checks the invariants for members whose disks were rolled back.
+type diskCheck struct {
+	c *cluster
+	// contradicted is true once a member has sent a vote or an ack that its lost state would have prevented.
+	contradicted bool
+}
+
+// rolledBack is called when m is about to start from a rolled-back disk. Every running member must report
+// that soon. If m exits, only its leader must, provided that it knew the lost state (invariant H1).
+func (k *diskCheck) rolledBack(m *member) {
+	b := m.rollback
+	k.c.net.After(detectionTime-time.Millisecond, func() {
 		for _, o := range k.c.members {
-			if !o.dead && o.paused == 0 && o.up <= k.c.net.Now()-recoveryGrace/2 && !m.reportedBy[o] {
-				k.c.fail(checkH1, "%s was rolled back from %v, but %s did not report it", m.id, b.previous, o.id)
+			mustReport := !o.dead && o.paused == 0 && o.up <= k.c.net.Now()-detectionTime/2
+			if b.stoppedBy != nil {
+				mustReport = o == b.stoppedBy && slices.Contains(b.witnesses, o.node)
+			}
+
+			if mustReport && !b.reportedBy[o] {
+				k.c.fail(checkDetected, "%s was rolled back, but %s did not report it", m.id, o.id)
 			}
 		}
 	})
@@ -51,74 +47,77 @@ func (k *diskCheck) restarted(m *member) {
 
 // event checks a disk rollback event that n reported.
 func (k *diskCheck) event(n *node, e *engine.RollbackEvent) {
-	m := k.c.member(e.Member)
-	b := m.rollback
 	k.c.trace("%s reports a disk rollback event: %+v", n.m.id, *e)
-	switch {
-	case e.Kind == engine.RollbackDetected && m.lost == nil:
-		k.c.fail(checkH1, "%s falsely reports that %s was rolled back from %v to %v", n.m.id, e.Member, e.Previous, e.Current)
-	case e.Kind == engine.RollbackDetected:
-		m.reportedBy[n.m] = true
-	case b == nil:
-	case e.Kind == engine.RollbackRecovered && m == n.m:
-		took := k.c.net.Now() - b.at
-		k.c.report.Recovered++
-		k.c.report.RecoveryTime += took
-		k.c.report.MaxRecoveryTime = max(k.c.report.MaxRecoveryTime, took)
-		m.rollback = nil
-	case e.Kind == engine.RollbackHandover:
-		k.leaderTransfer(n, e)
-	}
-}
+	m := k.c.member(e.Member)
 
-// leaderTransfer checks a leadership transfer that serves to recover a rolled-back member. Such
-// transfers must be rate-limited, and must never target a member that was rolled back or is still
-// querying its peers (invariant H7).
-func (k *diskCheck) leaderTransfer(n *node, e *engine.RollbackEvent) {
-	k.c.report.LeaderTransfers++
-	b, now, next := k.c.member(e.Member).rollback, k.c.net.Now(), k.c.member(e.Other)
-	if next.rollback != nil {
-		k.c.fail(checkH7, "%s transfers leadership to %s, whose disk was rolled back", n.m.id, next.id)
-	}
-	if s, ok := next.node.features.Rollback.State(next.id); ok && s.Querying && next.node.m.up < now-recoveryGrace {
-		k.c.fail(checkH7, "%s transfers leadership to %s, which is still asking its peers whether its disk was rolled back", n.m.id, next.id)
-	}
-	if b.transferredAt != 0 && now-b.transferredAt < recoveryGrace {
-		k.c.fail(checkH7, "leadership was transferred twice to recover %s, within %v", e.Member, now-b.transferredAt)
-	}
-	b.transferredAt = now
-}
-
-// sent checks an outgoing message of a member whose disk was rolled back. The member must not vote
-// or acknowledge in a term that it has forgotten, and may vote in later terms only after it has
-// received the state of all other voters (invariant H2).
-func (k *diskCheck) sent(n *node, m *raftpb.Message) {
-	b := n.m.rollback
-	if b == nil {
+	// A peer that was away may still report a member that has caught up, but nothing may stop that member.
+	b := m.rollback
+	if b == nil || (b.caughtUp && e.Kind == engine.RollbackFatal) {
+		k.c.fail(checkBlameless, "%s falsely reports that %s was rolled back from %v to %v",
+			n.m.id, m.id, e.Previous, e.Current)
 		return
 	}
-	votes := m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgVoteResp && !m.GetReject()
-	for _, id := range n.conf.GetVoters() {
-		if _, heard := n.heardOf[fabric.MemberID(id)]; votes && !heard && id != uint64(n.m.id) {
-			k.c.fail(checkH2, "%s lost its log position %v in a disk rollback, and votes in term %d before receiving the state of member %x", n.m.id, b.previous, m.GetTerm(), id)
+
+	switch {
+	case e.Kind == engine.RollbackDetected:
+		b.reportedBy[n.m] = true
+	case e.Kind == engine.RollbackFatal:
+		b.stoppedBy = k.c.member(e.Other)
+		n.sim.After(0, n.exitRolledBack)
+	case e.Kind == engine.RollbackRecovered && m == n.m && !b.caughtUp:
+		b.caughtUp = true
+		k.c.report.Recovered++
+	}
+}
+
+// sent notes whether a member contradicts a state that it has lost.
+func (k *diskCheck) sent(n *node, m *raftpb.Message) {
+	for i := range n.m.lost {
+		if k.contradicts(m, &n.m.lost[i]) {
+			k.c.trace("%s sends a %v that its lost state would have prevented", n.m.id, m.GetType())
+			k.contradicted = true
 		}
 	}
-	if m.GetTerm() > b.previous.Term {
-		return
+}
+
+// contradicts reports whether m is a vote or an ack that raft would not send with the disk lost.
+func (k *diskCheck) contradicts(m *raftpb.Message, lost *disk) bool {
+	if m.GetReject() {
+		return false
 	}
+
+	had := lost.position()
+	var candidate uint64
 	switch m.GetType() {
-	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp, raftpb.MsgVote, raftpb.MsgVoteResp:
-		k.c.fail(checkH2, "%s lost its log position %v in a disk rollback, and sends %v in the forgotten term %d", n.m.id, b.previous, m.GetType(), m.GetTerm())
+	case raftpb.MsgAppResp:
+		return m.GetTerm() < had.Term
+	case raftpb.MsgVote:
+		candidate = m.GetFrom()
+	case raftpb.MsgVoteResp:
+		candidate = m.GetTo()
+	default:
+		return false
 	}
+
+	candidateLog := k.c.member(fabric.MemberID(candidate)).disk.position()
+	return m.GetTerm() <= had.Term || candidateLog.Before(had)
+}
+
+// excuse reports whether a lost disk explains the failure of check. Raft guarantees nothing from then on,
+// so the run ends.
+func (k *diskCheck) excuse(check string) bool {
+	r := &k.c.report
+	if r.UnsafeRollbacks == 0 && k.contradicted && slices.Contains(needDurableVotes, check) {
+		k.c.trace("the run ends, because a rollback has broken %q", check)
+		r.UnsafeRollbacks++
+	}
+	return r.UnsafeRollbacks > 0
 }
 
 // stepped checks a message that is passed to raft. The commit index of a heartbeat must not exceed
 // the prefix that the leader's log and the local log have in common (invariant H4).
 func (k *diskCheck) stepped(n *node, m *raftpb.Message) {
 	from := fabric.MemberID(m.GetFrom())
-	if wire.ShowsTerm(m) {
-		n.terms[from] = max(n.terms[from], m.GetTerm())
-	}
 	l := n.c.member(from)
 	if m.GetType() != raftpb.MsgHeartbeat || l == nil || l.node == nil || l.node.term != m.GetTerm() || m.GetTerm() < n.term {
 		return

@@ -18,7 +18,7 @@ type ballot struct{ voter, term uint64 }
 func (v *voteCheck) sent(n *node, m *raftpb.Message) {
 	candidate := m.GetTo()
 	switch m.GetType() {
-	case raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgTimeoutNow:
+	case raftpb.MsgPreVote, raftpb.MsgPreVoteResp:
 		return // these messages may carry a term that no member ever enters
 	case raftpb.MsgVote:
 		candidate = m.GetFrom()
@@ -39,12 +39,13 @@ func (v *voteCheck) sent(n *node, m *raftpb.Message) {
 	v.spoken[n.m] = max(v.spoken[n.m], at.term)
 }
 
-// neverCampaigned forgets the votes that m cast for itself in terms greater than the given one. It
-// is called when a disk rollback has erased those votes and no peer has seen them, so only the
-// exited process could have counted them. Votes for other members are kept.
-func (v *voteCheck) neverCampaigned(m *member, after uint64) {
-	maps.DeleteFunc(v.cast, func(at ballot, candidate uint64) bool {
-		return at.voter == uint64(m.id) && candidate == at.voter && at.term > after
+// rolledBack forgets the votes and terms that m has lost with its disk.
+func (v *voteCheck) rolledBack(m *member) {
+	kept := m.disk.hard
+	v.spoken[m] = kept.GetTerm()
+	maps.DeleteFunc(v.cast, func(at ballot, _ uint64) bool {
+		lost := at.term > kept.GetTerm() || (at.term == kept.GetTerm() && kept.GetVote() == 0)
+		return at.voter == uint64(m.id) && lost
 	})
 }
 

@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/wire"
 )
 
 // idleCluster returns a three-member cluster that has had no election, for tests that call the
@@ -221,7 +220,7 @@ func message(typ raftpb.MessageType, from, to, term uint64) *raftpb.Message {
 }
 
 // The checks must report violations in hand-written event sequences. The test covers raft safety,
-// votes after a disk rollback (H2), and acknowledgements derived from a peer's row
+// also after a disk rollback, and acknowledgements derived from a peer's row
 // (R1).
 func TestRaftChecksReportViolations(t *testing.T) {
 	grant := func(to, term uint64) *raftpb.Message { return message(raftpb.MsgVoteResp, 1, to, term) }
@@ -242,34 +241,11 @@ func TestRaftChecksReportViolations(t *testing.T) {
 			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},
-		{"disk rollback loses a vote for another member", checkVotes + ": 1 votes for 2 and for 3 in term 4", func(c *cluster, a, _ *node) {
+		{"vote that a disk rollback has kept", checkVotes + ": 1 votes for 2 and for 3", func(c *cluster, a, _ *node) {
 			c.checks.votes.sent(a, grant(2, 4))
-			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
+			a.m.restoreDisk(&disk{hard: &raftpb.HardState{Term: new(uint64(4)), Vote: new(uint64(2))}})
+			c.checks.votes.rolledBack(a.m)
 			c.checks.votes.sent(a, grant(3, 4))
-		}},
-		{"disk rollback loses a campaign that a peer has seen", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
-			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
-			c.checks.disks.stepped(b, message(raftpb.MsgVote, 1, 2, 4))
-			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
-			c.checks.votes.sent(a, grant(3, 4))
-		}},
-		{"disk rollback loses a campaign whose term is on a dead member's disk", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
-			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
-			b.m.dead, b.m.disk.hard = true, &raftpb.HardState{Term: new(uint64(4))}
-			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
-			c.checks.votes.sent(a, grant(3, 4))
-		}},
-		{"response in a lost term that a peer has seen", checkH2 + ": 1 lost its log position", func(c *cluster, a, b *node) {
-			a.m.disk.hard = &raftpb.HardState{Term: new(uint64(6))}
-			c.checks.disks.stepped(b, message(raftpb.MsgVote, 1, 2, 4))
-			c.recordRollback(a.m, wire.LogPosition{Term: 1})
-			c.checks.disks.sent(a, message(raftpb.MsgAppResp, 1, 2, 4))
-		}},
-		{"response in a lost term that is on a dead member's disk", checkH2 + ": 1 lost its log position", func(c *cluster, a, b *node) {
-			a.m.disk.hard = &raftpb.HardState{Term: new(uint64(6))}
-			b.m.dead, b.m.disk.hard = true, &raftpb.HardState{Term: new(uint64(4))}
-			c.recordRollback(a.m, wire.LogPosition{Term: 1})
-			c.checks.disks.sent(a, message(raftpb.MsgAppResp, 1, 3, 4))
 		}},
 		{"restart in a lower term", checkVotes + ": 1 restarts in term 1 after sending messages in term 9", func(c *cluster, a, _ *node) {
 			c.checks.votes.sent(a, message(raftpb.MsgApp, 1, 2, 9))

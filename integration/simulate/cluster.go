@@ -61,11 +61,10 @@ type member struct {
 	up                 time.Duration // time of the last start or resume
 	dead               bool
 	// paused is the number of active faults that pause the member.
-	paused     int
-	copies     []disk           // earlier states of the disk; see faults_disk.go
-	lost       []disk           // state of the disk before each time it was rolled back
-	rollback   *rollback        // nil unless the member is rolled back
-	reportedBy map[*member]bool // members that have reported the disk rollback
+	paused   int
+	copies   []disk    // earlier states of the disk; see faults_disk.go
+	lost     []disk    // state of the disk before each time it was rolled back
+	rollback *rollback // nil if the disk was never rolled back
 
 	// keys holds the public signing keys that the member has created, and leaderKeys the keys of its peers
 	// that it has saved.
@@ -116,7 +115,7 @@ func newCluster(cfg Config) (*cluster, error) {
 
 // addMember creates the next member with an empty disk. It does not start the member.
 func (c *cluster) addMember() *member {
-	m := &member{c: c, id: fabric.MemberID(len(c.members) + 1), rank: len(c.members), dead: true, reportedBy: map[*member]bool{}}
+	m := &member{c: c, id: fabric.MemberID(len(c.members) + 1), rank: len(c.members), dead: true}
 	m.disk.latency = time.Duration(200+c.rng.IntN(2000)) * time.Microsecond
 	c.members = append(c.members, m)
 	return m
@@ -252,7 +251,7 @@ func (c *cluster) run() {
 	for c.net.Now() < end || c.report.Acked < c.cfg.Proposals && c.net.Now() < maxSimulated {
 		c.net.Advance(100 * time.Millisecond)
 		c.checks.look()
-		if len(c.report.Failures) > 0 {
+		if len(c.report.Failures) > 0 || c.report.UnsafeRollbacks > 0 {
 			return
 		}
 	}
@@ -311,7 +310,7 @@ func (c *cluster) exercised() {
 // fail records a failure of the named check. Only the first few failures are kept.
 func (c *cluster) fail(check, format string, args ...any) {
 	const enough = 10
-	if c.cfg.attack.excuses(check) {
+	if c.cfg.attack.excuses(check) || c.checks.disks.excuse(check) {
 		return
 	}
 	if len(c.report.Failures) < enough && !c.cfg.hooks.mute[check] {

@@ -5,9 +5,6 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-
-	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/wire"
 )
 
 // A disk is the part of a member that survives a crash: all synced writes, and a prefix of the
@@ -15,11 +12,7 @@ import (
 //
 // Invariant: entries follow or overlap the snapshot, without a gap.
 type disk struct {
-	memory []byte                     // the engine's record of its peers' log positions
-	terms  map[fabric.MemberID]uint64 // copy of node.terms from when the memory field was written; read-only
-	// heard holds the highest log positions of peers that any incarnation had seen when the memory
-	// field was written. It is read-only.
-	heard map[fabric.MemberID]wire.LogPosition
+	memory []byte // the engine's record of its peers' log positions
 
 	hard     *raftpb.HardState
 	snapshot *raftpb.Snapshot

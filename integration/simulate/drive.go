@@ -1,7 +1,6 @@
 package simulate
 
 import (
-	"maps"
 	"math"
 	"slices"
 	"time"
@@ -323,7 +322,7 @@ func (n *node) take() {
 		n.saveVotes(out.Save)
 	}
 	if out.PeerPositions != nil {
-		n.m.disk.memory, n.m.disk.terms, n.m.disk.heard = out.PeerPositions, maps.Clone(n.terms), n.everHeard()
+		n.m.disk.memory = out.PeerPositions
 	}
 	if out.ProbeDisk {
 		n.sync(n.m.probeTime(), func() {

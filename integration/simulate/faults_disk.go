@@ -1,9 +1,10 @@
 package simulate
 
 import (
-	"maps"
 	"slices"
 	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
@@ -11,17 +12,22 @@ import (
 
 // This file implements disk rollbacks: a member crashes and restarts with an old copy of its disk,
 // with an empty disk, or without its last writes. A rollback can only be detected if a peer
-// remembers the lost state. The member therefore restarts only when such a peer is reachable, and
-// no new fault begins until the member has queried its peers.
+// remembers the lost state. A disk is therefore rolled back only while such a peer is reachable, and
+// no new fault begins until the member has queried its peers. A member that exits is replaced.
 
 const (
 	// maxRollbacks is the largest number of disk rollbacks that Config.Rollbacks may request.
 	maxRollbacks = 16
 	// rollbackMargin is the minimum time between the last disk rollback and the end of the fault
-	// schedule. Recovery may wait ten election timeouts after a leadership transfer.
+	// schedule. The member may have to wait for other faults, and then be replaced.
 	rollbackMargin = 20 * time.Second
-	// recoveryGrace is how long new faults are suppressed after a rolled-back member starts.
-	recoveryGrace = 2 * electionTicks * raftTick
+	// detectionTime is how long new faults are suppressed after a rolled-back member starts.
+	detectionTime = 2 * electionTicks * raftTick
+	// A rollback waits at most maxRollbackDelay for other faults to end, and checks every rollbackRetry.
+	maxRollbackDelay = 10 * time.Second
+	rollbackRetry    = 100 * time.Millisecond
+	// minRollbackVoters is the size of the smallest cluster that can replace a member which has exited.
+	minRollbackVoters = 3
 	// maxCopies limits the saved copies of a disk. When it is exceeded, every second copy is
 	// dropped.
 	maxCopies = 128
@@ -32,9 +38,16 @@ const (
 // rollbackKinds are the faults that roll back a disk. They are scheduled by Config.Rollbacks and
 // are not part of the regular schedule.
 var rollbackKinds = []kind{
-	{"old-disk", 2, func(s *injection) func() { return s.rollBack((*member).anyCopy) }},
-	{"empty-disk", 2, func(s *injection) func() { return s.rollBack(func(*member, *injection) disk { return disk{} }) }},
-	{"lost-writes", 2, func(s *injection) func() { return s.rollBack((*member).lateCopy) }},
+	rollbackKind("old-disk", (*member).anyCopy),
+	rollbackKind("empty-disk", func(*member, *injection) disk { return disk{} }),
+	rollbackKind("lost-writes", (*member).lateCopy),
+}
+
+// A diskChoice returns the disk with which a member restarts.
+type diskChoice func(*member, *injection) disk
+
+func rollbackKind(name string, choose diskChoice) kind {
+	return kind{name: name, members: minRollbackVoters, start: func(s *injection) func() { return s.rollBack(choose) }}
 }
 
 // rollbacks returns the random disk rollback faults of a seed. They are numbered after the
@@ -67,7 +80,7 @@ func (m *member) saveDiskCopy() {
 }
 
 func (d *disk) copy() disk {
-	return disk{hard: d.hard, snapshot: d.snapshot, entries: slices.Clone(d.entries), votes: d.votes, memory: d.memory, terms: d.terms, heard: d.heard}
+	return disk{hard: d.hard, snapshot: d.snapshot, entries: slices.Clone(d.entries), votes: d.votes, memory: d.memory}
 }
 
 func (m *member) anyCopy(s *injection) disk { return m.copies[s.rng.IntN(len(m.copies))] }
@@ -93,85 +106,97 @@ func lacks(is, was wire.LogPosition) bool {
 	return is.Term < was.Term || is.Term == was.Term && was.LastTerm == was.Term && is.Before(was)
 }
 
-// A rollback describes a member whose disk was rolled back, until the member has recovered.
+// A rollback describes the latest rollback of a member's disk.
 type rollback struct {
-	previous      wire.LogPosition // upper bound of the log position before the disk was rolled back
-	current       wire.LogPosition // log position after the disk was rolled back
-	at            time.Duration
-	transferredAt time.Duration // time of the last leadership transfer made to recover the member; zero if none
+	witnesses  []*node // the processes that had seen the lost state when the member restarted
+	reportedBy map[*member]bool
+	stoppedBy  *member // the leader whose heartbeat made the member exit, or nil
+	caughtUp   bool
 }
 
 // rollBack crashes a member and later restarts it with the disk that choose returns.
-func (s *injection) rollBack(choose func(*member, *injection) disk) func() {
+func (s *injection) rollBack(choose diskChoice) func() {
 	m := s.leaderOrAnyone()
-	// While a member with a rolled-back disk is down, the peers that remember its lost state must
-	// stay alive, so no other disk may be rolled back.
-	awaited := func(o *member) bool { return !o.removed && o.dead && o.rollback != nil }
-	if m == nil || m.rollback != nil || !isVoter(m.node.conf, uint64(m.id)) || slices.ContainsFunc(s.c.members, awaited) {
+	if m == nil || len(m.copies) == 0 {
+		return nil
+	}
+	if conf := m.node.conf; !isVoter(conf, uint64(m.id)) || len(conf.GetVoters()) < minRollbackVoters {
 		return nil
 	}
 	s.crash(m)
-	// sometimes crash a second member
-	if other := s.anyone(); other != nil && s.c.size() > 2 && s.rng.IntN(2) == 0 {
-		if end := s.crash(other); end != nil {
-			s.c.net.After(s.For+rand64(s.rng, 3*time.Second), end)
-		}
+
+	// If a second member is down, the cluster may need the vote of the first.
+	if other := s.anyone(); other != nil && s.rng.IntN(3) == 0 {
+		s.c.net.After(s.For+rand64(s.rng, 3*time.Second), s.crash(other))
 	}
-	return func() { s.restartRolledBack(m, choose, 0) }
+	return func() { s.restartRolledBack(m, choose) }
 }
 
-// restartRolledBack restarts m. The disk is rolled back only if a running peer can detect the
-// rollback.
-func (s *injection) restartRolledBack(m *member, choose func(*member, *injection) disk, tries int) {
-	const again, enough = 100 * time.Millisecond, 100
-	switch {
-	case m.removed || !m.dead:
-		return
-	case m.rollback != nil && (!s.c.isRemembered(m) || s.c.disturbed()) && tries < 2*enough, s.c.unsafeToRollBack(m) && tries < enough:
-		// Delay the restart until a running peer can detect the disk rollback and no other fault is
-		// active. If waiting does not suffice, suppress new faults.
-		if m.rollback != nil && (len(m.reportedBy) == 0 || tries >= enough) {
-			s.c.faultsPausedUntil = s.c.net.Now() + recoveryGrace
-		}
-		s.c.net.After(again, func() { s.restartRolledBack(m, choose, tries+1) })
+// restartRolledBack restarts m. The disk is rolled back only if a running peer can detect that.
+func (s *injection) restartRolledBack(m *member, choose diskChoice) {
+	c := s.c
+	if m.removed || !m.dead {
 		return
 	}
-	s.c.report.Restarts++
-	s.c.faultsPausedUntil = s.c.net.Now() + recoveryGrace
-	if d := choose(m, s); m.rollback == nil && tries < enough && s.c.canDetect(m, d.position()) {
-		s.c.recordRollback(m, d.position())
-		m.lost = append(m.lost, m.disk.copy())
-		m.disk.hard, m.disk.snapshot, m.disk.entries, m.disk.votes = d.hard, d.snapshot, slices.Clone(d.entries), d.votes
-		m.disk.memory, m.disk.terms, m.disk.heard = d.memory, d.terms, d.heard
-		m.copies = append(m.copies[:0], m.disk.copy())
-		s.c.checks.votes.spoken[m] = d.position().Term
-		s.c.report.Rollbacks++
+
+	possible := c.canRollBack(m)
+	if !possible && c.net.Now() < s.At+s.For+maxRollbackDelay {
+		c.net.After(rollbackRetry, func() { s.restartRolledBack(m, choose) })
+		return
 	}
+
+	old := choose(m, s)
+	if witnesses := c.witnesses(m, old.position()); possible && len(witnesses) > 0 {
+		c.trace("%s is rolled back from %v to %v", m.id, m.disk.position(), old.position())
+		c.report.Rollbacks++
+		c.faultsPausedUntil = c.net.Now() + detectionTime
+
+		m.restoreDisk(&old)
+		m.rollback = &rollback{witnesses: witnesses, reportedBy: map[*member]bool{}}
+		c.checks.votes.rolledBack(m)
+		c.checks.disks.rolledBack(m)
+	}
+
+	c.report.Restarts++
 	m.start()
-	s.c.checks.disks.restarted(m)
-	if m.rollback != nil && s.rng.IntN(3) == 0 { // crash again, whether or not recovery has finished
-		s.c.net.After(rand64(s.rng, recoveryGrace/2), func() {
-			if !m.dead && m.paused == 0 {
-				s.c.trace("%s crashes again", m.id)
-				m.kill()
-				s.c.net.After(rand64(s.rng, recoveryGrace/2), func() { s.restartRolledBack(m, choose, 0) })
-			}
-		})
+}
+
+// restoreDisk replaces the contents of the member's disk with those of old.
+func (m *member) restoreDisk(old *disk) {
+	m.lost = append(m.lost, m.disk.copy())
+
+	m.disk.hard = old.hard
+	m.disk.snapshot = old.snapshot
+	m.disk.entries = slices.Clone(old.entries)
+	m.disk.votes = old.votes
+	m.disk.memory = old.memory
+	m.copies = []disk{m.disk.copy()}
+}
+
+// exitRolledBack ends the process, as etcd-dv does at a heartbeat that would make raft panic. An operator
+// then removes the member and adds a new one.
+func (n *node) exitRolledBack() {
+	c, m := n.c, n.m
+	c.trace("%s exits", m.id)
+	c.report.RollbackExits++
+	m.stop(true)
+
+	c.net.After(detectionTime, func() {
+		r := c.newReplacement(m)
+		r.begin(change(raftpb.ConfChangeRemoveNode, m), change(raftpb.ConfChangeAddNode, r.fresh))
+	})
+}
+
+// canRollBack reports whether the peers of m can respond to it, and have got over earlier rollbacks.
+func (c *cluster) canRollBack(m *member) bool {
+	if c.disturbed() || c.net.Now() < c.faultsPausedUntil {
+		return false
 	}
-}
 
-// crashable returns the members of ms that a scheduled fault may crash. A member that is still
-// recovering from a disk rollback is crashed only by the fault that rolled its disk back.
-func crashable(ms []*member) []*member {
-	return slices.DeleteFunc(slices.Clone(ms), func(m *member) bool { return m == nil || m.dead || m.rollback != nil })
-}
-
-// unsafeToRollBack reports whether rolling back the disk of m now could lose data permanently. That
-// is the case if a fault may prevent peers from responding to m, or if another member is rolled
-// back or outside the membership view.
-func (c *cluster) unsafeToRollBack(m *member) bool {
-	return c.disturbed() || slices.ContainsFunc(c.members, func(o *member) bool {
-		return o != m && !o.removed && (o.rollback != nil || (o.lost != nil || !o.dead) && !o.inView())
+	return !slices.ContainsFunc(c.members, func(o *member) bool {
+		needsView := o != m && (o.lost != nil || !o.dead) && !o.inView()
+		behind := o.rollback != nil && !o.rollback.caughtUp
+		return !o.removed && (behind || needsView)
 	})
 }
 
@@ -200,55 +225,14 @@ func (m *member) inView() bool {
 	return in && v.Config.Epoch == 1+m.node.state.confs
 }
 
-// canDetect reports whether a running peer has seen m at a later log position than the given one.
-func (c *cluster) canDetect(m *member, is wire.LogPosition) bool {
-	return slices.ContainsFunc(c.members, func(o *member) bool {
-		return o != m && !o.dead && o.paused == 0 && lacks(is, o.node.heardOf[m.id])
-	})
-}
-
-// recordRollback informs the checkers that m restarts with its log rolled back to the given
-// position.
-func (c *cluster) recordRollback(m *member, has wire.LogPosition) {
-	m.rollback = &rollback{previous: m.disk.position(), current: has, at: c.net.Now()}
-	c.trace("%s is rolled back from %v to %v", m.id, m.rollback.previous, has)
-	if known := max(c.knownTerm(m), has.Term); known < m.rollback.previous.Term {
-		c.trace("no peer knows that the rolled-back member campaigned after term %d", known)
-		m.rollback.previous.Term = known
-		c.checks.votes.neverCampaigned(m, known)
-	}
-}
-
-// knownTerm returns the highest term of m for which evidence may remain outside its own disk: the
-// terms of its peers, and the terms of m that they remember. In later terms m campaigned without
-// receiving votes, because a voter persists its vote before sending it.
-func (c *cluster) knownTerm(m *member) uint64 {
-	term := m.disk.position().LastTerm
+// witnesses returns the running peers that have seen m at a later log position than the given one.
+func (c *cluster) witnesses(m *member, is wire.LogPosition) (nodes []*node) {
 	for _, o := range c.members {
-		if o == m {
-			continue
-		}
-		if term = max(term, o.disk.position().Term, o.disk.terms[m.id]); !o.dead {
-			term = max(term, o.node.terms[m.id])
+		if o != m && !o.dead && o.paused == 0 && lacks(is, o.node.heardOf[m.id]) {
+			nodes = append(nodes, o.node)
 		}
 	}
-	return term
-}
-
-// isRemembered reports whether a running peer knows that the disk of m was rolled back and that m
-// has not yet recovered.
-func (c *cluster) isRemembered(m *member) bool {
-	return c.canDetect(m, m.rollback.current) || slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.dead && m.reportedBy[o] })
-}
-
-// wasLastWitness reports whether the removed member was the only one that could detect the rollback
-// of m's disk. For a member that is down, only its persisted state is considered.
-func (c *cluster) wasLastWitness(removed, m *member) bool {
-	knew := func(o *member) bool {
-		return m.reportedBy[o] || lacks(m.rollback.current, o.disk.heard[m.id]) ||
-			(o == removed || !o.dead) && o.node != nil && lacks(m.rollback.current, o.node.heardOf[m.id])
-	}
-	return knew(removed) && !slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.removed && knew(o) })
+	return nodes
 }
 
 // holds reports whether an entry is on the member's disk, or was there before the disk was rolled
@@ -264,18 +248,6 @@ func (n *node) heard(row *fabric.Row) {
 	}
 	var s wire.RollbackSection
 	if ok, err := s.Parse(row.Sections); ok && err == nil && lacks(n.heardOf[row.Owner], s.Position) {
-		n.heardOf[row.Owner], n.terms[row.Owner] = s.Position, max(n.terms[row.Owner], s.Position.Term)
+		n.heardOf[row.Owner] = s.Position
 	}
-}
-
-// everHeard returns the highest peer positions that this incarnation has seen or earlier
-// incarnations have persisted.
-func (n *node) everHeard() map[fabric.MemberID]wire.LogPosition {
-	all := maps.Clone(n.heardOf)
-	for id, s := range n.m.disk.heard {
-		if lacks(all[id], s) {
-			all[id] = s
-		}
-	}
-	return all
 }

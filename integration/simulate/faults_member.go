@@ -12,7 +12,10 @@ func crashLeader(s *injection) func() { return s.crash(s.leaderOr()) }
 
 func (s *injection) crash(ms ...*member) func() {
 	var down []*member
-	for _, m := range crashable(ms) {
+	for _, m := range ms {
+		if m == nil || m.dead {
+			continue
+		}
 		s.c.trace("%s crashes", m.id)
 		m.kill()
 		down = append(down, m)

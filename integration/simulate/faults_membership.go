@@ -1,6 +1,7 @@
 package simulate
 
 import (
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -22,24 +23,34 @@ func membership(s *injection) func() {
 	if old.joining { // old is still being added, and removing it now would conflict with that
 		return nil
 	}
-	fresh := s.c.addMember()
+
+	r := s.c.newReplacement(old)
+	add := change(raftpb.ConfChangeAddNode, r.fresh)
+	remove := change(raftpb.ConfChangeRemoveNode, old)
+	if s.rng.IntN(2) == 0 {
+		r.begin(change(raftpb.ConfChangeAddLearnerNode, r.fresh), add, remove)
+	} else {
+		r.begin(&raftpb.ConfChangeV2{Changes: slices.Concat(add.Changes, remove.Changes)})
+	}
+	return func() {}
+}
+
+// newReplacement starts the member that is to replace old.
+func (c *cluster) newReplacement(old *member) *replacement {
+	fresh := c.addMember()
 	fresh.joining = true
 	fresh.start()
-	s.c.relink()
-	s.c.trace("%s replaces %s", fresh.id, old.id)
-	r := &replacement{injection: s, old: old, fresh: fresh}
-	if s.rng.IntN(2) == 0 {
-		r.steps = []*raftpb.ConfChangeV2{
-			change(raftpb.ConfChangeAddLearnerNode, fresh), change(raftpb.ConfChangeAddNode, fresh), change(raftpb.ConfChangeRemoveNode, old)}
-	} else {
-		both := change(raftpb.ConfChangeAddNode, fresh)
-		both.Changes = append(both.Changes, change(raftpb.ConfChangeRemoveNode, old).Changes...)
-		r.steps = []*raftpb.ConfChangeV2{both}
-	}
-	s.c.checks.elections.violate(membersChange)
-	s.c.ongoing[membersChange]++
+	c.relink()
+	c.trace("%s replaces %s", fresh.id, old.id)
+	return &replacement{c: c, old: old, fresh: fresh}
+}
+
+// begin starts to propose the given changes, one after the other.
+func (r *replacement) begin(steps ...*raftpb.ConfChangeV2) {
+	r.steps = steps
+	r.c.checks.elections.violate(membersChange)
+	r.c.ongoing[membersChange]++
 	r.next()
-	return func() {}
 }
 
 func change(typ raftpb.ConfChangeType, m *member) *raftpb.ConfChangeV2 {
@@ -48,7 +59,7 @@ func change(typ raftpb.ConfChangeType, m *member) *raftpb.ConfChangeV2 {
 
 // A replacement models an operator who proposes each configuration change until it takes effect.
 type replacement struct {
-	*injection
+	c          *cluster
 	old, fresh *member
 	steps      []*raftpb.ConfChangeV2
 	tries      int
@@ -123,14 +134,6 @@ func (c *cluster) retire(m *member) {
 		m.kill()
 	}
 	m.removed = true
-	for _, o := range c.members {
-		// The removed member may have been the last to know that o's disk was rolled back, because
-		// members that joined while o was down have never seen o's log position.
-		if o.rollback != nil && o.dead && !o.removed && c.wasLastWitness(m, o) {
-			c.trace("no remaining member can detect that %s lost its log position %v", o.id, o.rollback.previous)
-			o.rollback = nil
-		}
-	}
 }
 
 // reconfigured records that a member has applied a configuration.

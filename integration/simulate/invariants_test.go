@@ -27,7 +27,7 @@ func run(t testing.TB, cfg Config) *Report {
 
 // invariants lists the IDs that TestInvariantsHoldAndInjectedBugsAreCaught reports on. Each ID is the name of a check or the
 // prefix of several.
-var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "W1", "W2", "W3", "W4", "H1", "H2", "H4", "H7", "I1", "A2", "health", "raft", "linearizable"}
+var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "W1", "W2", "W3", "W4", "H1", "H4", "I1", "A2", "health", "raft", "linearizable"}
 
 func of(check, id string) bool { return check == id || strings.HasPrefix(check, id+":") }
 
@@ -46,7 +46,6 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		all.Stalls += z.Stalls
 		all.StateWaits += z.StateWaits
 		all.Rollbacks += z.Rollbacks
-		all.LeaderTransfers += z.LeaderTransfers
 		all.Elections += z.Elections
 		all.Held += z.Held
 		all.Endorsements += z.Endorsements
@@ -70,10 +69,8 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		return fmt.Sprintf("%d views installed", all.Views), true
 	case "C1", "C2", "C3", "C4":
 		return fmt.Sprintf("%d commits known early", all.EarlyCommits), true
-	case "H1", "H2", "H4":
+	case "H1", "H4":
 		return fmt.Sprintf("%d disk rollbacks", all.Rollbacks), true
-	case "H7":
-		return fmt.Sprintf("%d leadership transfers", all.LeaderTransfers), true
 	case "L1":
 		return fmt.Sprintf("%d confirmations", all.Confirmations), true
 	case "X1":

@@ -122,7 +122,6 @@ func (n *node) engineConfig() engine.Config {
 		process.Timers.SuspectAfter = c.lab.SuspectAfter
 	}
 	cfg := n.options.Config(process)
-	cfg.Recover = c.Rollbacks > 0
 
 	// The first processes of an experiment stand for members that have been running for a long time.
 	if c.lab != nil && n.inc == 1 {

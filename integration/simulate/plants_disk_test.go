@@ -2,47 +2,37 @@ package simulate
 
 import (
 	"slices"
+	"testing"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/ordered"
 )
 
-// diskPlants are injected bugs in the detection of disk rollbacks and the recovery from them.
+// diskPlants are injected bugs in the detection of disk rollbacks.
 var diskPlants = []plant{
-	{checkH1, "a member overstates its log position", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.Position.LastIndex += 1000 })},
-	{checkH1, "a rolled-back member does not announce it", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.RolledBack, s.Previous, s.FenceTerm = false, wire.LogPosition{}, 0 })},
-	{checkH2, "peers deny the rollback", 3, alterRollbackSection(func(s *wire.RollbackSection) {
-		for i := range s.Answers {
-			s.Answers[i].FenceTerm = 0
-		}
-	}, checkH1)},
-	{checkH2, "a rolled-back member responds to leaders of lost terms", 3, alterRollbackSection(func(s *wire.RollbackSection) {
-		s.Position.Term = 1
-		for i := range s.Answers {
-			if s.Answers[i].Previous.Term = 1; s.Answers[i].FenceTerm != 0 {
-				s.Answers[i].FenceTerm = 1
-			}
-		}
-	}, checkH1)},
-	{checkH2, "a rolled-back member votes immediately", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return alwaysVotes{e} })},
-	{checkH4, "heartbeats reach raft with an unchecked commit index", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return uncheckedHeartbeats{e} })},
-	{checkH7, "leadership is transferred to the rolled-back member", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return wrongTransfer{e, true} })},
-	{checkH7, "leadership is transferred repeatedly", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return wrongTransfer{e, false} })},
+	diskPlant(checkBlameless, "a member understates its log at the start",
+		func(_ *node, e memberEngine) memberEngine { return understatedStart{e} }),
+	diskPlant(checkDetected, "a rolled-back member claims the position that it has lost",
+		func(n *node, e memberEngine) memberEngine { return concealedRollback{memberEngine: e, m: n.m} }),
+	diskPlant(checkH4, "heartbeats reach raft with an unchecked commit index",
+		func(_ *node, e memberEngine) memberEngine { return uncheckedHeartbeats{e} }),
 }
 
-func onRollbacks(wrap func(n *node, e memberEngine) memberEngine, mute ...string) func(cfg *Config) {
+func diskPlant(check, name string, wrap func(*node, memberEngine) memberEngine) plant {
+	return plant{check, name, 3, onRollbacks(wrap)}
+}
+
+func onRollbacks(wrap func(n *node, e memberEngine) memberEngine) func(cfg *Config) {
 	return func(cfg *Config) {
 		cfg.RollbackDetection = true
-		cfg.Rollbacks, cfg.Elections, cfg.hooks.engine, cfg.hooks.mute = 4, election.On, wrap, map[string]bool{}
-		for _, check := range mute {
-			cfg.hooks.mute[check] = true
-		}
+		cfg.Rollbacks = 4
+		cfg.Elections = election.On
+		cfg.hooks.engine = wrap
 		cfg.hooks.schedule = func(faults []Fault) []Fault { // add crashes that leave the disk intact
 			for i := range 6 {
 				faults = append(faults, Fault{i, "crash", time.Duration(4+4*i) * time.Second, 100 * time.Millisecond})
@@ -52,79 +42,56 @@ func onRollbacks(wrap func(n *node, e memberEngine) memberEngine, mute ...string
 	}
 }
 
-// alterRollbackSection injects a bug that modifies the data that members publish to their peers to
-// detect disk rollbacks.
-func alterRollbackSection(alter func(s *wire.RollbackSection), mute ...string) func(cfg *Config) {
-	return onRollbacks(func(_ *node, e memberEngine) memberEngine { return wrongRollbackSection{e, alter} }, mute...)
+// understatedStart is an engine that takes its log for shorter than it is when it starts.
+type understatedStart struct{ memberEngine }
+
+func (u understatedStart) Position(term, lastTerm, lastIndex uint64) {
+	u.memberEngine.Position(term, lastTerm, (lastIndex+1)/2)
 }
 
-// wrongRollbackSection is an engine that modifies the data that it publishes to its peers to detect
-// disk rollbacks.
-type wrongRollbackSection struct {
+// concealedRollback is an engine that starts at the position from before its disk was rolled back.
+type concealedRollback struct {
 	memberEngine
-	alter func(s *wire.RollbackSection)
+	m *member
 }
 
-func (l wrongRollbackSection) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
-	row, port, to, ok = altered(l.memberEngine, now)
-	var s wire.RollbackSection
-	if said, err := s.Parse(row.Sections); said && err == nil {
-		others := len(row.Sections) - len(s.AppendSection(nil, fabric.MaxRowSections, 0)) // the data to alter is at the end
-		l.alter(&s)
-		row.Sections = s.AppendSection(row.Sections[:others], fabric.MaxRowSections, 0)
+func (c concealedRollback) Position(term, lastTerm, lastIndex uint64) {
+	start := wire.LogPosition{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
+	if lost := c.m.lost; len(lost) > 0 {
+		start = lost[len(lost)-1].position()
 	}
-	return row, port, to, ok
+	c.memberEngine.Position(start.Term, start.LastTerm, start.LastIndex)
 }
 
-// alwaysVotes is an engine that takes part in all votes, even after its disk was rolled back.
-type alwaysVotes struct{ memberEngine }
-
-func isVoting(m *raftpb.Message) bool {
-	switch m.GetType() {
-	case raftpb.MsgVote, raftpb.MsgVoteResp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp:
-		return true
-	}
-	return false
-}
-
-func (v alwaysVotes) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
-	return isVoting(m) || v.memberEngine.Receive(now, from, m)
-}
-
-func (v alwaysVotes) Send(now ordered.Instant, msgs []*raftpb.Message, dst []engine.Frame) []engine.Frame {
-	votes := slices.DeleteFunc(slices.Clone(msgs), func(m *raftpb.Message) bool { return !isVoting(m) })
-	dst = slices.DeleteFunc(v.memberEngine.Send(now, msgs, dst), func(f engine.Frame) bool { return isVoting(f.M) })
-	for _, m := range votes {
-		f := engine.Frame{To: fabric.MemberID(m.GetTo()), By: directRoute, M: m}
-		f.Class, f.Lane = wire.Classify(m)
-		dst = append(dst, f)
-	}
-	return dst
-}
-
-// uncheckedHeartbeats is an engine that leaves the commit index of received heartbeats unchanged.
+// uncheckedHeartbeats is an engine that passes every heartbeat to raft as it was received.
 type uncheckedHeartbeats struct{ memberEngine }
 
-func (t uncheckedHeartbeats) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
-	said := m.Commit
-	defer func() { m.Commit = said }()
-	return t.memberEngine.Receive(now, from, m)
+func (u uncheckedHeartbeats) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgHeartbeat || u.memberEngine.Receive(now, from, m)
 }
 
-// wrongTransfer is an engine that transfers leadership either to the rolled-back member or twice.
-type wrongTransfer struct {
-	memberEngine
-	toRolledBack bool
-}
+func TestRollbackExcusesOnlyWhatAForgottenVoteBreaks(t *testing.T) {
+	const lostTerm = 4
+	for name, tc := range map[string]struct {
+		voteTerm uint64
+		check    string
+		excused  bool
+	}{
+		"two leaders after a vote in a lost term": {voteTerm: lostTerm, check: checkLeader, excused: true},
+		"two leaders after a vote in a new term":  {voteTerm: lostTerm + 1, check: checkLeader},
+		"blame after a vote in a lost term":       {voteTerm: lostTerm, check: checkBlameless},
+	} {
+		c, err := newCluster(Config{Members: 3})
+		if err != nil {
+			t.Fatal(err)
+		}
+		m := c.member(1)
+		m.lost = []disk{{hard: hard(lostTerm, 1)}}
 
-func (k wrongTransfer) Take() engine.Output {
-	out := k.memberEngine.Take()
-	for i, e := range out.Rollbacks {
-		if e.Kind == engine.RollbackHandover && k.toRolledBack {
-			out.Rollbacks[i].Other = e.Member
-		} else if e.Kind == engine.RollbackHandover {
-			out.Rollbacks = append(out.Rollbacks, e)
+		c.checks.disks.sent(m.node, message(raftpb.MsgVoteResp, 1, 2, tc.voteTerm))
+		c.fail(tc.check, "planted")
+		if c.report.Failed() == tc.excused {
+			t.Errorf("%s: got the failures %v, want excused = %v", name, c.report.Failures, tc.excused)
 		}
 	}
-	return out
 }

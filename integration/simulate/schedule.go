@@ -131,7 +131,7 @@ func (c *cluster) inject(faults []Fault) {
 		s := &injection{f, c, stream(c.cfg.Seed, streamFault+uint64(f.Number))}
 		c.net.At(f.At, func() {
 			if c.net.Now() < c.faultsPausedUntil {
-				c.trace("fault %s is skipped because a member is recovering from a disk rollback", f.Kind)
+				c.trace("fault %s is skipped because a rolled-back member is starting", f.Kind)
 				return
 			}
 			end := s.begin()

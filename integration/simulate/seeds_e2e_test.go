@@ -18,24 +18,12 @@ func TestPreviouslyFailingSeedsPass(t *testing.T) {
 		// Simulator bug: a delayed row from before a member's restart arrived after peers
 		// had forwarded a row from after the restart.
 		"row of a previous incarnation": {Seed: 250036, Members: 7, Only: []int{0, 1, 2, 4, 5, 15}},
-		// Checker bug: a rolled-back member received a later leader's entries before it had queried
-		// any peer.
-		"recovered before detection": {Seed: 201404, Rollbacks: 2, Options: Options{EarlyCommit: true, Audit: true, QuorumReads: true, DataCheck: true, RollbackDetection: true}, Only: []int{4, 14, 30, 31}},
-		// Checker bug: a disk rollback erased a failed campaign, and the only peer that had seen
-		// the campaign crashed.
-		"disk rollback erases a campaign that no peer remembers": {Seed: 600450, Rollbacks: 2, Options: Options{EarlyCommit: true, Audit: true, QuorumReads: true, DataCheck: true, RollbackDetection: true}, Only: []int{0, 1, 2, 14, 30, 31}},
 		// Simulator bug: one membership change kept adding a member that a concurrent change
 		// removed.
 		"concurrent membership changes": {Seed: 600365, Rollbacks: 2, Options: Options{EarlyCommit: true, Audit: true, QuorumReads: true, DataCheck: true, RollbackDetection: true}, Only: []int{2, 3}},
-		// Simulator bug: a rolled-back member restarted while the only peer that remembered its
-		// lost state was not processing input.
-		"no gap between faults": {Seed: 730258, Rollbacks: 2, Options: Options{EarlyCommit: true, Audit: true, QuorumReads: true, DataCheck: true, RollbackDetection: true}, Only: []int{1, 6, 7, 8, 14, 30, 31}},
 		// Simulator bug: the port refused a frame for one of two followers, and the acknowledgement
 		// of the other follower then never reached the engine.
 		"frame refused for one of two followers": {Seed: 910449, Rollbacks: 2, Options: Options{EarlyCommit: true, Audit: true, QuorumReads: true, DataCheck: true, RollbackDetection: true}, Only: []int{0, 2, 5, 14, 30, 31}},
-		// Checker bug: all peers that remembered the lost state of a rolled-back member were
-		// replaced while that member was down.
-		"all peers that remember the lost state are replaced": {Seed: 990283, Rollbacks: 2, Options: Options{EarlyCommit: true, Audit: true, QuorumReads: true, DataCheck: true, RollbackDetection: true}, Only: []int{3, 4, 8, 30, 31}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg.Elections, cfg.Relays, cfg.Failovers = election.On, true, 2

@@ -66,9 +66,8 @@ func (s *Summary) add(r *Report) {
 	z.Endorsements += r.Endorsements
 	z.Rollbacks += r.Rollbacks
 	z.Recovered += r.Recovered
-	z.RecoveryTime += r.RecoveryTime
-	z.MaxRecoveryTime = max(z.MaxRecoveryTime, r.MaxRecoveryTime)
-	z.LeaderTransfers += r.LeaderTransfers
+	z.RollbackExits += r.RollbackExits
+	z.UnsafeRollbacks += r.UnsafeRollbacks
 	z.EarlyCommits += r.EarlyCommits
 	z.QuorumReads += r.QuorumReads
 	z.Confirmations += r.Confirmations
@@ -126,7 +125,7 @@ func (s *Summary) Write(w io.Writer) {
 		fmt.Fprintf(w, "\n  failovers   %d, %v on average, at most %v; %d endorsements, %d messages held",
 			z.Failovers, mean(z.FailoverTime, z.Failovers), z.MaxFailoverTime.Round(time.Millisecond), z.Endorsements, z.Held)
 		if z.Rollbacks > 0 {
-			fmt.Fprintf(w, "\n  rollbacks   %d injected; %d recovered, %v on average, at most %v; %d leadership transfers", z.Rollbacks, z.Recovered, mean(z.RecoveryTime, z.Recovered), z.MaxRecoveryTime.Round(time.Millisecond), z.LeaderTransfers)
+			fmt.Fprintf(w, "\n  rollbacks   %s", z.describeRollbacks())
 		}
 		fmt.Fprintf(w, "\n  work        %d puts, %d gets, %d raft messages, %d reconstructed from rows; %d restarts, %d snapshots, %d configurations\n",
 			z.Acked, z.Reads, z.Messages, z.FromRows, z.Restarts, z.Snapshots, z.Reconfigs)

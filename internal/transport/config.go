@@ -103,10 +103,6 @@ type Config struct {
 	//     always so if raft.Config.AsyncStorageWrites is off.
 	ProposalID func(*raftpb.Entry) uint64
 
-	// Rollback selects what happens when a member restarts with a log that lacks entries it had
-	// acknowledged, for example after a restore from backup. It has no effect without LogPosition.
-	// The default is RollbackDetect.
-	Rollback RollbackMode
 	// LogPosition returns this member's current term and the term and index of the last entry on
 	// its disk, as they were before raft started. A program that sets it must call Transport.Stored
 	// for every Ready. If it is nil, disk rollbacks are not detected, and this member is not chosen
@@ -119,9 +115,7 @@ type Config struct {
 	// Registerer, if not nil, exports the transport's metrics until Stop. Start fails if they cannot be
 	// registered, except with a Fallback, where it only logs the error.
 	Registerer prometheus.Registerer
-	// Data, if not nil, makes the members compare their state machines. It requires Members. A member that
-	// sets both Data and RollbackRecover starts out unverified, and must call Transport.SetUnverified
-	// once it has checked its state.
+	// Data, if not nil, makes the members compare their state machines. It requires Members.
 	Data DataSource
 	// OnDuplicate, if not nil, is called when an older process with this member's ID responds at
 	// one of the member's peer URLs, which means that the data directory was copied. KnownURLs
@@ -193,10 +187,6 @@ const (
 )
 
 func (c Config) withDefaults() Config {
-	if c.Rollback == RollbackOff {
-		c.LogPosition = nil
-	}
-
 	c.SnapshotStallTimeout = cmp.Or(c.SnapshotStallTimeout, snapshot.DefaultStall)
 	c.SnapshotWindow = cmp.Or(c.SnapshotWindow, snapshot.DefaultWindow)
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, engine.DefaultElectionTimeout)
@@ -288,14 +278,6 @@ func (c *Config) checkFeatures() error {
 
 	if c.Health != nil && (c.Members == nil || c.LogDir == "") {
 		errs = append(errs, errors.New("the option Health requires Config.Members and Config.LogDir to be set"))
-	}
-
-	if c.Rollback > RollbackOff {
-		errs = append(errs, fmt.Errorf("Rollback is %d: use RollbackDetect, RollbackRecover or RollbackOff",
-			c.Rollback))
-	}
-	if c.Rollback == RollbackRecover && c.LogPosition == nil {
-		errs = append(errs, errors.New("RollbackRecover requires Config.LogPosition to be set"))
 	}
 
 	if c.Audit && c.Members == nil {

@@ -36,8 +36,6 @@
 //     configuration change, or an entry that would make an earlier leader's answers wrong.
 //  11. For ProposalID, propose through [Transport.Propose], and follow the rules in the
 //     documentation of Config.ProposalID.
-//  12. For RollbackRecover with Config.Data, verify the state machine and call
-//     [Transport.SetUnverified].
 //
 // Calling [Transport.CatchUp] before each proposal is optional. It avoids writes that would time
 // out after a restart or a stall.

@@ -203,6 +203,5 @@ var knownReasons = map[election.EventKind][]string{
 	election.EventAbstained: {
 		"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted",
 		"backing off", "slow campaign", "slow disk", "term too far", "rolled back", "rollback check",
-		"database not verified",
 	},
 }

@@ -60,7 +60,6 @@ func (t *Transport) engineConfig() engine.Config {
 	}
 
 	cfg := t.cfg.EngineOptions().Config(process)
-	cfg.Recover = t.cfg.Rollback == RollbackRecover
 	if t.cfg.skipWarmUp {
 		cfg.WarmUp = 0
 	}

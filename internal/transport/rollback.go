@@ -3,31 +3,12 @@ package transport
 import (
 	"fmt"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/transport/metrics"
-	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/status"
-)
-
-// A RollbackMode selects how a Transport handles a disk rollback, in which a member restarts with a
-// log or term that is older than what it had acknowledged.
-type RollbackMode uint8
-
-const (
-	// RollbackDetect reports the member in the log, the state and the metrics. It delays nothing
-	// and never changes the leader. If raft would panic, the member calls Config.OnFatal instead.
-	RollbackDetect RollbackMode = iota
-	// RollbackRecover also prevents the member from voting until it has caught up, and transfers
-	// leadership so that it can catch up. Every starting member waits for its peers for at most one
-	// election timeout. Only the log is recovered. A program whose state machine can be restored
-	// separately from the log must verify it; see Config.Data.
-	RollbackRecover
-	// RollbackOff disables the detection of disk rollbacks.
-	RollbackOff
 )
 
 // A RollbackError reports that the leader relies on entries that this member does not have. Either the
@@ -45,13 +26,6 @@ func (e *RollbackError) Error() string {
 		e.Leader, e.Commit, e.LastIndex)
 }
 
-// SetUnverified records whether the program has yet to verify that its state machine matches the
-// cluster's log. An unverified member does not campaign. SetUnverified has no effect without
-// RollbackRecover.
-func (t *Transport) SetUnverified(unverified bool) {
-	t.driver.input(func(e *engine.Engine, now ordered.Instant) { e.SetUnverified(now, unverified) })
-}
-
 // RolledBack reports whether this member is known to have started from a rolled-back log.
 func (t *Transport) RolledBack() bool {
 	t.driver.mu.Lock()
@@ -64,12 +38,8 @@ var rollbackKinds = map[engine.RollbackEventKind]struct {
 	name  string
 	level slog.Level
 }{
-	engine.RollbackDetected:    {"detected", slog.LevelWarn},
-	engine.RollbackRecovered:   {"recovered", slog.LevelInfo},
-	engine.RollbackHandover:    {"leader-transfer", slog.LevelInfo},
-	engine.RollbackNoSuccessor: {"transfer-blocked", slog.LevelWarn},
-	engine.RollbackWaiting:     {"waiting", slog.LevelWarn},
-	engine.RollbackNoHandover:  {"leader-unsupported", slog.LevelWarn},
+	engine.RollbackDetected:  {"detected", slog.LevelWarn},
+	engine.RollbackRecovered: {"recovered", slog.LevelInfo},
 }
 
 // A rollbackTracker records and reports the disk rollbacks that the engine detects.
@@ -86,7 +56,6 @@ type rollbackTracker struct {
 func (rb *rollbackTracker) setPosition() {
 	if rb.cfg.LogPosition != nil {
 		rb.driver.engine.Position(rb.cfg.LogPosition())
-		rb.driver.engine.SetUnverified(rb.driver.now(), rb.cfg.Data != nil)
 	}
 }
 
@@ -103,11 +72,6 @@ func (rb *rollbackTracker) handle(v *engine.RollbackEvent) {
 		}
 	case engine.RollbackRecovered:
 		r.Recovered = true
-		r.BlockedReason = ""
-	case engine.RollbackHandover:
-		r.BlockedReason = ""
-	case engine.RollbackNoSuccessor, engine.RollbackWaiting, engine.RollbackNoHandover:
-		r.BlockedReason = rollbackText(v)
 	}
 
 	rb.byMember[v.Member] = r
@@ -146,43 +110,24 @@ func (rb *rollbackTracker) fatal(err error) {
 	}
 }
 
+// rollbackText describes an event other than engine.RollbackFatal.
 func rollbackText(v *engine.RollbackEvent) string {
-	who := fmt.Sprintf("member %s", v.Member)
-	switch v.Kind {
-	case engine.RollbackDetected:
-		r := status.Rollback{
-			Member:   v.Member,
-			Previous: status.LogPosition(v.Previous),
-			Current:  status.LogPosition(v.Current),
-		}
-		if v.Other != 0 {
-			return fmt.Sprintf("%s, according to member %s", r.String(), v.Other)
-		}
-		return r.String()
-	case engine.RollbackRecovered:
+	if v.Kind == engine.RollbackRecovered {
 		if v.Took == 0 {
-			return who + " had already recovered when this member learned of its disk rollback"
+			return fmt.Sprintf("member %s had already recovered when this member learned of its disk rollback", v.Member)
 		}
-		return fmt.Sprintf("%s recovered %.1f s after its disk rollback", who, v.Took.Seconds())
-	case engine.RollbackHandover:
-		return fmt.Sprintf("transferring leadership to member %s so that %s can catch up", v.Other, who)
-	case engine.RollbackNoSuccessor:
-		if v.Other == 0 {
-			return fmt.Sprintf("cannot transfer leadership to let %s catch up: no other voter is available", who)
-		}
-		return fmt.Sprintf("cannot transfer leadership to let %s catch up: member %s is %d entries behind",
-			who, v.Other, v.Lacks)
-	case engine.RollbackWaiting:
-		var missing []string
-		for _, id := range v.Missing {
-			missing = append(missing, "member "+id.String())
-		}
-		return fmt.Sprintf("%s will not vote or acknowledge entries until it hears from %s: "+
-			"no other member may know its previous log position", who, strings.Join(missing, " and "))
+		return fmt.Sprintf("member %s recovered %.1f s after its disk rollback", v.Member, v.Took.Seconds())
 	}
 
-	return fmt.Sprintf("%s cannot catch up while member %s leads, "+
-		"because that member runs stock etcd or has recovery disabled: run etcdctl move-leader there", who, v.Other)
+	r := status.Rollback{
+		Member:   v.Member,
+		Previous: status.LogPosition(v.Previous),
+		Current:  status.LogPosition(v.Current),
+	}
+	if v.Other != 0 {
+		return fmt.Sprintf("%s, according to member %s", r.String(), v.Other)
+	}
+	return r.String()
 }
 
 // states returns an entry for this member and for each peer. Count is 0 for members that were never

@@ -171,11 +171,10 @@ var options = []option{
 	},
 	{
 		name: "rollback",
-		arg:  "detect|recover|off",
+		arg:  "detect|off",
 		def:  string(RollbackDetect),
 		help: "detect: report a member whose data directory was rolled back, which exits if it cannot continue " +
-			"with correct data; recover: also bring it up to date, at the cost of waiting for peers at every " +
-			"start; off: as in etcd.",
+			"with correct data; off: as in etcd.",
 		set: func(s *Settings, v string) error { return setString(&s.Rollback, v) },
 	},
 	{

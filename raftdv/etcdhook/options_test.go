@@ -209,7 +209,7 @@ func TestKubernetesServiceVariablesAreExplained(t *testing.T) {
 
 func TestConfigFileErrorNamesMisplacedOrUnknownKey(t *testing.T) {
 	for text, want := range map[string]string{
-		"dv-rollback: recover":  "write it as rollback in the map dv",
+		"dv-rollback: detect":   "write it as rollback in the map dv",
 		"dv: {no-such-key: on}": "dv.no-such-key is unknown",
 	} {
 		if _, err := FromConfigFile([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {

@@ -7,7 +7,6 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/raftdv/dv/internal/etcd/integrity"
-	"github.com/raftdv/dv/internal/transport"
 )
 
 // Rollback selects what happens to a member whose data directory was rolled back or restored.
@@ -16,8 +15,6 @@ type Rollback string
 const (
 	// RollbackDetect reports the member, which exits if raft would panic or a majority agrees on other data.
 	RollbackDetect Rollback = "detect"
-	// RollbackRecover also brings the member up to date. No member serves clients before its database is verified.
-	RollbackRecover Rollback = "recover"
 	// RollbackOff disables the detection of disk rollbacks.
 	RollbackOff Rollback = "off"
 )
@@ -33,16 +30,12 @@ const rejoinAdvice = "save this member's data directory by moving it to a safe p
 
 // configureRollback configures the transport's detection of disk rollbacks.
 func (m *Member) configureRollback() {
-	c := &m.transport.Config
-	switch m.settings.Rollback {
-	case RollbackOff:
-		c.Rollback = transport.RollbackOff
+	if m.settings.Rollback == RollbackOff {
 		return
-	case RollbackRecover:
-		c.Rollback = transport.RollbackRecover
 	}
 
 	// The transport detects a log that has lost entries, and a second process with this member's ID.
+	c := &m.transport.Config
 	c.PeerPositionsFile = filepath.Join(m.cfg.MemberDir(), peersFile)
 	c.LogPosition = m.server.DVLogPosition
 	c.OnFatal = m.exitRolledBack
@@ -58,7 +51,6 @@ func (m *Member) startRules() *integrity.StartConfig {
 	}
 	return &integrity.StartConfig{
 		SuspectFile: filepath.Join(m.cfg.MemberDir(), unverifiedFile),
-		Strict:      m.settings.Rollback == RollbackRecover,
 		Forced:      m.cfg.ForceNewCluster,
 		Diverged:    m.exitDiverged,
 	}
@@ -67,9 +59,7 @@ func (m *Member) startRules() *integrity.StartConfig {
 func (m *Member) exitRolledBack(err error) {
 	m.exit(err.Error() + ". Keep the data directory, and rule out the leader first. " +
 		"It is faulty if the index that it names exceeds its own raft index in 'etcdctl endpoint status': " +
-		"then stop the leader, and start this member again. If this member was rolled back, " + rejoinAdvice +
-		". If the directory is an older copy of this member's own, " +
-		"you can instead run all members with --dv-rollback=recover")
+		"then stop the leader, and start this member again. If this member was rolled back, " + rejoinAdvice)
 }
 
 func (m *Member) exitDiverged() {
@@ -83,21 +73,14 @@ func (m *Member) exitDiverged() {
 func (m *Member) reportDuplicate(url string) {
 	const text = "another process is running with this member's ID, " +
 		"and this process was started from a copy of its data directory: stop one of them"
-	fields := []zap.Field{zap.String("answers-at", url), zap.Strings("this-one-at", m.cfg.PeerURLs.StringSlice())}
-
-	if m.settings.Rollback == RollbackRecover {
-		m.exit(text, fields...)
-	}
-	m.cfg.Logger.Warn(text, fields...)
+	m.cfg.Logger.Warn(text, zap.String("answers-at", url), zap.Strings("this-one-at", m.cfg.PeerURLs.StringSlice()))
 }
 
 // exit logs one message and exits with status 1. It does not use the transport's ErrorC, because
 // etcd would then ask for the data directory to be deleted and exit with status 0.
-func (m *Member) exit(message string, fields ...zap.Field) {
-	fields = append(fields,
+func (m *Member) exit(message string) {
+	// A stack trace would make the exit look like a crash.
+	m.cfg.Logger.WithOptions(zap.AddStacktrace(zapcore.InvalidLevel)).Fatal(message,
 		zap.Stringer("local-member-id", m.server.MemberID()),
 		zap.String("data-dir", m.cfg.DataDir))
-
-	// A stack trace would make the exit look like a crash.
-	m.cfg.Logger.WithOptions(zap.AddStacktrace(zapcore.InvalidLevel)).Fatal(message, fields...)
 }

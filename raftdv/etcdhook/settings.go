@@ -190,8 +190,7 @@ func (s Settings) Validate() error {
 		oneOf("dv-early-commit", s.EarlyCommit, SwitchOn, SwitchOff),
 		oneOf("dv-pipeline", s.Pipeline, SwitchOn, SwitchOff),
 		oneOf("dv-drain", s.Drain, SwitchOn, SwitchOff),
-		s.validRecover(),
-		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackRecover, RollbackOff),
+		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackOff),
 		oneOf("dv-audit", s.Audit, SwitchOn, AuditStrict, SwitchOff),
 		s.validSuspectAfter(),
 		s.validControlTimeout(),
@@ -214,13 +213,6 @@ func (s Settings) validControlTimeout() error {
 		return nil
 	}
 	return within("dv-control-timeout", s.ControlTimeout, minControlTimeout, maxControlTimeout)
-}
-
-func (s Settings) validRecover() error {
-	if s.Rollback == RollbackRecover && !s.Uses(DataCheck) {
-		return errors.New("dv-rollback=recover requires dv-data-check=on, which verifies the database")
-	}
-	return nil
 }
 
 func oneOf[T ~string](name string, got T, valid ...T) error {

@@ -104,5 +104,5 @@
 //     other communicate through other hosts, provided that there are at most 32 hosts. A host that
 //     gets more than 31 peers uses only direct connections until it restarts.
 //   - CheckQuorum and lease-based reads depend on ticks, and are refused.
-//   - Early commit, auditing and the recovery from rolled-back disks are not available.
+//   - Early commit, auditing and the detection of rolled-back disks are not available.
 package multiraft

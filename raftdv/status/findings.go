@@ -1,7 +1,6 @@
 package status
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -128,7 +127,7 @@ func (s *findingSet) addRollbacks(state *Member) {
 	for _, r := range state.Rollbacks {
 		progress := "recovered"
 		if !r.Recovered {
-			progress = cmp.Or(r.BlockedReason, "not yet recovered: if this persists, check that member's log")
+			progress = "not yet recovered: if this persists, check that member's log"
 		}
 
 		text := r.String() + "; " + progress

@@ -14,10 +14,8 @@ type Rollback struct {
 	Time     time.Time       `json:"time"`
 	Previous LogPosition     `json:"previous"`
 	Current  LogPosition     `json:"current"`
-	// Recovered reports whether the member has caught up since. With RollbackRecover, it does not
-	// vote until then. BlockedReason explains what is delaying the recovery, if that is known.
-	Recovered     bool   `json:"recovered"`
-	BlockedReason string `json:"blocked_reason,omitempty"`
+	// Recovered reports whether the member has caught up since.
+	Recovered bool `json:"recovered"`
 	// Count is the number of times that the member's disk was rolled back since the reporting
 	// process started.
 	Count uint64 `json:"count"`
@@ -48,11 +46,10 @@ func (s LogPosition) last() string {
 	return fmt.Sprintf("%d (term %d)", s.LastIndex, s.LastTerm)
 }
 
-// A RollbackEvent reports a disk rollback or a step in the recovery from it. Event.Peer is the
+// A RollbackEvent reports a disk rollback, or that the member has caught up. Event.Peer is the
 // member whose disk was rolled back.
 type RollbackEvent struct {
-	// Kind is "detected", "recovered", "leader-transfer", "transfer-blocked", "waiting" or
-	// "leader-unsupported".
+	// Kind is "detected" or "recovered".
 	Kind string `json:"kind"`
 	Text string `json:"text"`
 }

@@ -44,7 +44,7 @@ func TestHooksHaveNoDataRace(t *testing.T) {
 	for name, cfg := range map[string]cluster.Config{
 		"default":       {TLS: true},
 		"pipeline":      {Args: []string{"--dv-pipeline=on"}},
-		"other options": {Args: []string{"--dv-early-commit=on", "--dv-rollback=recover"}},
+		"other options": {Args: []string{"--dv-early-commit=on"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runUnderRaceDetector(t, cluster.EtcdDVRace, cfg, func(report string) {

@@ -5,8 +5,8 @@
 //   - Members are swapped from stock etcd, or from an older etcd-dv, to etcd-dv and back (swap_long_test.go).
 //   - Members use early commit and quorum reads while leaders change (earlycommit_test.go), also when they are 50 ms
 //     apart (distant_long_test.go).
-//   - The disks of members are rolled back (rollback_test.go, rollback_long_test.go).
-//   - Members and whole clusters are restored from snapshots (restore_test.go, rollback_long_test.go).
+//   - The disks of members are rolled back (rollback_test.go).
+//   - Members and whole clusters are restored from snapshots (restore_test.go, restore_long_test.go).
 //
 // The tests that run under load use the clients, the history and the checkers of package workload. In the end the
 // history must be linearizable, and every member must hold every acknowledged write at the acknowledged revision. Gaps
@@ -17,6 +17,5 @@
 //
 //	make test-long PKG=./integration/jepsen/scenario
 //
-// The flag -from names an older etcd-dv for the rolling swap. The flags -rounds and -results repeat
-// the test of rollbacks under load and make it resumable.
+// The flag -from names an older etcd-dv for the rolling swap.
 package scenario

@@ -39,14 +39,14 @@ type restoreCluster struct {
 	ids          map[*cluster.Member]uint64
 }
 
-func newRestoreCluster(t *testing.T, mode string, args ...string) *restoreCluster {
+func newRestoreCluster(t *testing.T, args ...string) *restoreCluster {
 	t.Helper()
 	dv := build(t, cluster.EtcdDV)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*stepTimeout)
 	t.Cleanup(cancel)
 	s := &restoreCluster{T: t, ctx: ctx, ids: map[*cluster.Member]uint64{}}
 	var err error
-	s.c, err = cluster.New(ctx, cluster.Config{Binary: dv, Env: map[string]string{"ETCD_DV_ROLLBACK": mode}, Args: args})
+	s.c, err = cluster.New(ctx, cluster.Config{Binary: dv, Args: args})
 	s.must(err)
 	t.Cleanup(s.c.Close)
 	s.leader, err = s.c.Leader(ctx)
@@ -62,12 +62,6 @@ func newRestoreCluster(t *testing.T, mode string, args ...string) *restoreCluste
 	}
 	s.must(write(ctx, s.leader, 20))
 	return s
-}
-
-func inBothModes(t *testing.T, test func(s *restoreCluster), args ...string) {
-	for _, mode := range []string{"detect", "recover"} {
-		t.Run(mode, func(t *testing.T) { test(newRestoreCluster(t, mode, args...)) })
-	}
 }
 
 func (s *restoreCluster) must(errs ...error) {
@@ -165,113 +159,104 @@ func (s *restoreCluster) requireAgreement(members ...*cluster.Member) {
 }
 
 func TestFollowerRestoredFromOldSnapshotExits(t *testing.T) {
-	inBothModes(t, func(s *restoreCluster) {
-		s.restore(s.a, s.backup())
-		s.start(s.a)
-		s.requireExitBeforeServing(s.a, logRolledBack, logDiverged)
-		s.awaitLog(s.leader, fmt.Sprintf("member %x was rolled back from index", s.ids[s.a]))
-		s.requireAgreement(s.leader, s.b)
-	})
+	s := newRestoreCluster(t)
+	s.restore(s.a, s.backup())
+	s.start(s.a)
+	s.requireExitBeforeServing(s.a, logRolledBack, logDiverged)
+	s.awaitLog(s.leader, fmt.Sprintf("member %x was rolled back from index", s.ids[s.a]))
+	s.requireAgreement(s.leader, s.b)
 }
 
 // A new leader does not know how long the member's log used to be, so raft does not panic. Stock
 // etcd would silently diverge.
 func TestRestoredFormerLeaderExitsAtEveryStart(t *testing.T) {
-	inBothModes(t, func(s *restoreCluster) {
-		db := s.backup()
-		s.must(s.c.MoveLeader(s.ctx, s.a), write(s.ctx, s.leader, 1))
-		s.restore(s.leader, db)
-		s.must(s.c.MoveLeader(s.ctx, s.b))
-		for range 2 {
-			s.start(s.leader)
-			s.requireExitBeforeServing(s.leader, logDiverged)
-		}
-		s.requireAgreement(s.a, s.b)
-	})
+	s := newRestoreCluster(t)
+	db := s.backup()
+	s.must(s.c.MoveLeader(s.ctx, s.a), write(s.ctx, s.leader, 1))
+	s.restore(s.leader, db)
+	s.must(s.c.MoveLeader(s.ctx, s.b))
+	for range 2 {
+		s.start(s.leader)
+		s.requireExitBeforeServing(s.leader, logDiverged)
+	}
+	s.requireAgreement(s.a, s.b)
 }
 
 func TestTwoRestoredMembersDoNotOutvoteTheThird(t *testing.T) {
-	inBothModes(t, func(s *restoreCluster) {
-		db := s.backup()
-		s.leader.Stop()
-		s.restore(s.a, db)
-		s.restore(s.b, db)
-		s.start(s.leader, s.a)
-		s.await(s.a, "the member to exit or to be reported as rolled back", func() bool { return s.a.Pid() == 0 || s.logged(s.a, "was rolled back from index") })
-		s.start(s.b)
-		s.await(s.a, "a restored member to report the difference", func() bool {
-			return s.logged(s.a, logDiffers) || s.logged(s.b, logDiffers)
-		})
-		if s.logged(s.a, logDiverged) || s.logged(s.b, logDiverged) {
-			s.Error("a restored member exited although no majority agrees on other data")
-		}
-		if s.leader.Pid() == 0 || s.logged(s.a, logVerified) || s.logged(s.b, logVerified) {
-			s.Errorf("the intact member exited, or a restored member passed verification:\n%s", s.leader.LogTail())
-		}
+	s := newRestoreCluster(t)
+	db := s.backup()
+	s.leader.Stop()
+	s.restore(s.a, db)
+	s.restore(s.b, db)
+	s.start(s.leader, s.a)
+	s.await(s.a, "the member to exit or to be reported as rolled back", func() bool { return s.a.Pid() == 0 || s.logged(s.a, "was rolled back from index") })
+	s.start(s.b)
+	s.await(s.a, "a restored member to report the difference", func() bool {
+		return s.logged(s.a, logDiffers) || s.logged(s.b, logDiffers)
 	})
+	if s.logged(s.a, logDiverged) || s.logged(s.b, logDiverged) {
+		s.Error("a restored member exited although no majority agrees on other data")
+	}
+	if s.leader.Pid() == 0 || s.logged(s.a, logVerified) || s.logged(s.b, logVerified) {
+		s.Errorf("the intact member exited, or a restored member passed verification:\n%s", s.leader.LogTail())
+	}
 }
 
 func TestMemberWithDataFromBeforeClusterRestoreReportsDifference(t *testing.T) {
-	inBothModes(t, func(s *restoreCluster) {
-		db := s.backup()
-		s.leader.Kill()
-		s.restore(s.a, db)
-		s.restore(s.b, db)
-		s.start(s.a, s.b)
-		s.requireAgreement(s.a, s.b)
-		s.start(s.leader)
-		s.awaitLog(s.leader, logDiffers)
-		if s.logged(s.leader, logDiverged) || s.logged(s.leader, logVerified) {
-			s.Errorf("the only member with the latest writes exited or passed verification:\n%s", s.leader.LogTail())
-		}
-	})
+	s := newRestoreCluster(t)
+	db := s.backup()
+	s.leader.Kill()
+	s.restore(s.a, db)
+	s.restore(s.b, db)
+	s.start(s.a, s.b)
+	s.requireAgreement(s.a, s.b)
+	s.start(s.leader)
+	s.awaitLog(s.leader, logDiffers)
+	if s.logged(s.leader, logDiverged) || s.logged(s.leader, logVerified) {
+		s.Errorf("the only member with the latest writes exited or passed verification:\n%s", s.leader.LogTail())
+	}
 }
 
 func TestMemberRestoredFromAnotherSnapshotExits(t *testing.T) {
-	inBothModes(t, func(s *restoreCluster) {
-		older, newer := s.backup(), s.backup()
-		s.restore(s.leader, older)
-		s.restore(s.a, newer)
-		s.restore(s.b, newer)
-		s.start(s.leader, s.a, s.b)
-		s.requireExit(s.leader, logDiverged)
-		s.requireAgreement(s.a, s.b)
-	})
+	s := newRestoreCluster(t)
+	older, newer := s.backup(), s.backup()
+	s.restore(s.leader, older)
+	s.restore(s.a, newer)
+	s.restore(s.b, newer)
+	s.start(s.leader, s.a, s.b)
+	s.requireExit(s.leader, logDiverged)
+	s.requireAgreement(s.a, s.b)
 }
 
 // The leader's snapshot replaces the restored database, so there is no reason to exit.
 func TestRestoredMemberKeepsRunningIfLeaderSendsSnapshot(t *testing.T) {
-	inBothModes(t, func(s *restoreCluster) {
-		s.restore(s.a, s.backup())
-		s.must(write(s.ctx, s.leader, 120), s.c.MoveLeader(s.ctx, s.b))
-		s.start(s.a)
-		s.requireAgreement(s.a, s.b, s.leader)
-	}, "--snapshot-count=10", "--snapshot-catchup-entries=10")
+	s := newRestoreCluster(t, "--snapshot-count=10", "--snapshot-catchup-entries=10")
+	s.restore(s.a, s.backup())
+	s.must(write(s.ctx, s.leader, 120), s.c.MoveLeader(s.ctx, s.b))
+	s.start(s.a)
+	s.requireAgreement(s.a, s.b, s.leader)
 }
 
 func TestMemberRestoredFromBackupExitsWhenPeersRunStockEtcd(t *testing.T) {
 	stock := build(t, cluster.Etcd)
-	s := newRestoreCluster(t, "recover")
+	s := newRestoreCluster(t)
 	db := s.backup()
 	for _, m := range []*cluster.Member{s.b, s.leader} {
 		m.Stop()
 		m.SetBinary(stock)
 		s.must(m.Restart(s.ctx))
 	}
-	s.a.Stop()
-	s.start(s.a)
-	s.requireAgreement(s.a) // The member's own data directory passes verification.
 	s.must(s.c.MoveLeader(s.ctx, s.b))
 	s.restore(s.a, db)
 	s.must(s.c.MoveLeader(s.ctx, s.leader))
 	s.start(s.a)
-	s.requireExitBeforeServing(s.a, logDiverged, "does not reach with the same entries")
+	s.requireExit(s.a, logDiverged)
 }
 
 // Two of three virtual machines are rolled back to snapshots of different ages, and the third host
 // is lost.
-func TestRolledBackMajorityServesByDefault(t *testing.T) {
-	s := newRestoreCluster(t, "detect")
+func TestRolledBackMajorityServes(t *testing.T) {
+	s := newRestoreCluster(t)
 	s.a.Stop()
 	older, err := fault.CopyDataDir(s.ctx, s.a)
 	s.must(err, s.a.Restart(s.ctx), write(s.ctx, s.a, 20), s.c.MoveLeader(s.ctx, s.b), write(s.ctx, s.a, 5))
@@ -285,7 +270,7 @@ func TestRolledBackMajorityServesByDefault(t *testing.T) {
 }
 
 func TestMemberStartsWithDamagedTransportFiles(t *testing.T) {
-	s := newRestoreCluster(t, "detect")
+	s := newRestoreCluster(t)
 	for name, damage := range map[string]func(file string) error{
 		"empty":      func(file string) error { return os.WriteFile(file, nil, 0o600) },
 		"garbage":    func(file string) error { return os.WriteFile(file, []byte("garbage"), 0o600) },

@@ -78,11 +78,9 @@ type Peer struct {
 	// Log compares the requests that the two have committed.
 	Log Relation
 
-	Suspect bool
-	// Established is true if the peer is not suspect and has applied entries.
-	Established bool
-	Damaged     bool
-	Diverged    bool
+	Suspect  bool
+	Damaged  bool
+	Diverged bool
 }
 
 // Doubtful reports whether anything is known against the peer's data.
@@ -105,16 +103,15 @@ func (c *Checker) State() State {
 		}
 
 		p := Peer{
-			ID:          m.id,
-			Voter:       m.voter,
-			Publishes:   m.publishes,
-			Relation:    c.relation(m),
-			Index:       m.comparedAt,
-			Log:         m.log,
-			Suspect:     m.section.suspect,
-			Established: !m.section.suspect && m.section.history.Index > 0,
-			Damaged:     m.section.damage.Records > 0,
-			Diverged:    m.divergedAt != 0,
+			ID:        m.id,
+			Voter:     m.voter,
+			Publishes: m.publishes,
+			Relation:  c.relation(m),
+			Index:     m.comparedAt,
+			Log:       m.log,
+			Suspect:   m.section.suspect,
+			Damaged:   m.section.damage.Records > 0,
+			Diverged:  m.divergedAt != 0,
 		}
 		if c.hasOtherLog(m) {
 			p.Log = Different

@@ -27,13 +27,6 @@ type Witness struct {
 	Awaited bool
 }
 
-// A Verdict is the conclusion about the database of a starting member.
-type Verdict struct {
-	Verified bool
-	// MayLead is true if nothing so far disqualifies the member from becoming the leader.
-	MayLead bool
-}
-
 // Quorum returns the size of a majority of the voters.
 func (s *Start) Quorum() int { return (len(s.Witnesses)+s.votes())/2 + 1 }
 
@@ -44,24 +37,22 @@ func (s *Start) votes() int {
 	return 0
 }
 
-// Decide returns the verdict on a starting member.
+// Verified reports whether the database of a starting member belongs to the cluster's log.
 //
 // A majority verifies a database, with one exception. Two members that were restored from the same
 // backup and then received the third member's log agree with each other, but are both wrong. A suspect
 // therefore needs the agreement of a member that was not restored, if one applies the same log.
-func Decide(s Start) Verdict {
+func Verified(s Start) bool {
+	if !s.Ready {
+		return false
+	}
+
 	agreeing := s.votes()
-	unopposed := s.votes()
-	var witnessed, confirmed, established, awaited bool
+	var witnessed, confirmed, awaited bool
 	for _, w := range s.Witnesses {
-		switch {
-		case w.Relation == Equal:
+		if w.Relation == Equal {
 			agreeing++
-			unopposed++
-		case w.Relation == Unknown && (w.Silent || w.Log == Equal):
-			unopposed++
 		}
-		established = established || (w.Established && w.Reachable)
 
 		leads := w.ID == s.Leader
 		if w.Relation == Unknown && (w.Awaited || leads) {
@@ -79,19 +70,15 @@ func Decide(s Start) Verdict {
 		}
 	}
 
-	var verified bool
 	switch {
 	case !s.Suspect:
-		verified = agreeing >= s.Quorum()
+		return agreeing >= s.Quorum()
 	case witnessed:
-		verified = confirmed
+		return confirmed
 	default:
 		// A voter that was not restored could still overrule the majority.
-		verified = agreeing >= s.Quorum() && !awaited
+		return agreeing >= s.Quorum() && !awaited
 	}
-
-	yields := s.Suspect && established
-	return Verdict{Verified: verified && s.Ready, MayLead: unopposed >= s.Quorum() && !yields}
 }
 
 // Outvoted reports whether a majority of the voters differs from the starting member and agrees on other

@@ -17,7 +17,6 @@ func startWith(suspect bool, descriptions ...string) Start {
 		w.Reachable = !has("down") && !has("stopped")
 		w.Publishes = !has("stock") && !has("down")
 		w.Suspect = has("suspect")
-		w.Established = w.Publishes && !w.Suspect
 
 		switch {
 		case has("equal"):
@@ -41,33 +40,32 @@ func TestStartingMemberIsVerifiedByMajorityThatWasNotRestored(t *testing.T) {
 		ordinary = false
 		suspect  = true
 	)
-	both := Verdict{Verified: true, MayLead: true}
 	for name, tc := range map[string]struct {
 		start Start
-		want  Verdict
+		want  bool
 	}{
-		"alone":                       {startWith(ordinary), both},
-		"a majority agrees":           {startWith(ordinary, "equal", "differs"), both},
-		"nobody answers":              {startWith(ordinary, "down", "down"), Verdict{}},
-		"a peer may still object":     {startWith(ordinary, "awaited", "down"), Verdict{}},
-		"a peer has not objected":     {startWith(ordinary, "silent", "down"), Verdict{MayLead: true}},
-		"all differ":                  {startWith(ordinary, "differs", "differs"), Verdict{}},
-		"whole cluster restored":      {startWith(suspect, "suspect equal leads", "suspect equal"), both},
-		"restored, third is down":     {startWith(suspect, "suspect equal", "down"), both},
-		"restored, third is awaited":  {startWith(suspect, "suspect equal", "stock awaited"), Verdict{MayLead: true}},
-		"two restored, third differs": {startWith(suspect, "suspect equal", "differs"), Verdict{}},
-		"third differed and stopped":  {startWith(suspect, "suspect equal", "differs stopped"), both},
-		"leader is not compared":      {startWith(suspect, "suspect equal", "leads"), Verdict{}},
-		"stock leader differs":        {startWith(suspect, "suspect equal", "stock differs leads"), Verdict{MayLead: true}},
-		"third is left over":          {startWith(suspect, "suspect equal", "differs other log"), Verdict{Verified: true}},
-		"established peer agrees":     {startWith(suspect, "equal", "down"), Verdict{Verified: true}},
+		"alone":                       {startWith(ordinary), true},
+		"a majority agrees":           {startWith(ordinary, "equal", "differs"), true},
+		"nobody answers":              {startWith(ordinary, "down", "down"), false},
+		"a peer may still object":     {startWith(ordinary, "awaited", "down"), false},
+		"a peer has not objected":     {startWith(ordinary, "silent", "down"), false},
+		"all differ":                  {startWith(ordinary, "differs", "differs"), false},
+		"whole cluster restored":      {startWith(suspect, "suspect equal leads", "suspect equal"), true},
+		"restored, third is down":     {startWith(suspect, "suspect equal", "down"), true},
+		"restored, third is awaited":  {startWith(suspect, "suspect equal", "stock awaited"), false},
+		"two restored, third differs": {startWith(suspect, "suspect equal", "differs"), false},
+		"third differed and stopped":  {startWith(suspect, "suspect equal", "differs stopped"), true},
+		"leader is not compared":      {startWith(suspect, "suspect equal", "leads"), false},
+		"stock leader differs":        {startWith(suspect, "suspect equal", "stock differs leads"), false},
+		"third is left over":          {startWith(suspect, "suspect equal", "differs other log"), true},
+		"established peer agrees":     {startWith(suspect, "equal", "down"), true},
 	} {
-		if got := Decide(tc.start); got != tc.want {
+		if got := Verified(tc.start); got != tc.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, tc.want)
 		}
 
 		tc.start.Ready = false
-		if Decide(tc.start).Verified {
+		if Verified(tc.start) {
 			t.Errorf("%s: verified before the member has caught up", name)
 		}
 	}

@@ -19,7 +19,6 @@ func newFullEngine(t testing.TB, self fabric.MemberID, voters []fabric.MemberID)
 		c.Links = &reach.LinkConfig{Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms}
 		c.ElectionTimeout = time.Second
 		c.RaftTimeout = time.Second
-		c.Recover = true
 		c.QuorumReads = true
 		c.EarlyCommit = true
 		c.Confirm = true

@@ -40,10 +40,6 @@ type Config struct {
 	// ElectionTimeout is raft's election timeout. A nonzero value enables disk rollback detection
 	// (rollback.go), and the caller must then call Position and Stored.
 	ElectionTimeout time.Duration
-	// Recover makes a starting member wait for its peers before it acknowledges or votes, and makes
-	// a leader transfer leadership so that a rolled-back member can catch up. Without it the engine
-	// only reports that a disk was rolled back.
-	Recover bool
 	// RaftTimeout is raft's election timeout. It is required by QuorumReads, EarlyCommit and Confirm.
 	RaftTimeout time.Duration
 	// QuorumReads makes this member ask a majority for the index of its clients' reads (quorum_reads.go).

@@ -186,12 +186,10 @@ func (e *Engine) distribute(out election.Output) {
 	}
 
 	if m := out.Inject; m != nil {
-		if admitted := e.admit(m); admitted {
-			for _, rejection := range out.Rejections {
-				e.out.Raft = append(e.out.Raft, ToRaft{Message: rejection, Campaign: true})
-			}
-			e.out.Raft = append(e.out.Raft, ToRaft{Message: m, Campaign: m.GetType() == raftpb.MsgTimeoutNow})
+		for _, rejection := range out.Rejections {
+			e.out.Raft = append(e.out.Raft, ToRaft{Message: rejection, Campaign: true})
 		}
+		e.out.Raft = append(e.out.Raft, ToRaft{Message: m, Campaign: m.GetType() == raftpb.MsgTimeoutNow})
 	}
 
 	if out.Publish {
@@ -267,8 +265,8 @@ func (e *Engine) updateOrderLink(p *peer) {
 	}
 }
 
-// updateRollback ends the startup query and the recovery from a disk rollback when their conditions
-// are met, and starts what has waited for that.
+// updateRollback ends the startup query when it is complete, starts what has waited for that, and
+// reports the outcome of a disk rollback.
 func (e *Engine) updateRollback() {
 	e.updateAbstention()
 
@@ -277,7 +275,7 @@ func (e *Engine) updateRollback() {
 		_ = e.beginViews() // BeginViews has already returned any error.
 	}
 
-	e.Rollback.maybeEndRecovery()
+	e.Rollback.maybeReportRecovered()
 	e.updateAbstention()
 	e.Rollback.maybeReportFatal()
 }
@@ -301,7 +299,7 @@ func (e *Engine) updateBars() {
 // the commit index of a heartbeat.
 func (e *Engine) admit(m *raftpb.Message) bool {
 	// The gate would otherwise wait for a commit index that this leader never provides.
-	if dropped := e.Rollback.dropFalseCommit(m); dropped && e.Rollback.isTrusted() {
+	if dropped := e.Rollback.dropFalseCommit(m); dropped {
 		e.Gate.follow(sender(m))
 	}
 
@@ -311,5 +309,5 @@ func (e *Engine) admit(m *raftpb.Message) bool {
 	}
 
 	e.updateAbstention()
-	return e.Rollback.admit(m)
+	return true
 }

@@ -19,7 +19,7 @@ func TestAckBeyondLeadersLogIsRefusedAndReported(t *testing.T) {
 		"stored, and sent in snapshot": {sent: last + 1, stored: last + 9, acked: last + 9, wantPassed: true},
 		"neither":                      {sent: last + 1, stored: last + 1, acked: last + 2},
 	} {
-		p := newQueryingFollower(t, false)
+		p := newQueryingFollower(t)
 		p.receiveAnswer(1, after, after)
 		p.receiveAnswer(2, after, after)
 
@@ -43,7 +43,7 @@ func TestAckBeyondLeadersLogIsRefusedAndReported(t *testing.T) {
 }
 
 func TestAckBeyondLogIsRefusedBeforeFirstAppendOfTerm(t *testing.T) {
-	p := newQueryingFollower(t, false)
+	p := newQueryingFollower(t)
 	p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil))
 
 	for _, term := range []uint64{6, 7} {

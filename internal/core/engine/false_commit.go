@@ -51,12 +51,12 @@ func (r *Rollback) rulesOutRollback(commit leaderIndex) bool {
 
 	// A leader that was elected after it had answered has received acks from this process only.
 	answered := r.hasAnswered(commit.leader)
-	if answered && commit.term > r.recovery.fenceTerm {
+	if answered && commit.term > r.loss.fenceTerm {
 		return true
 	}
 
 	// The remaining arguments are weaker than a peer's memory of a longer log.
-	if r.recovery.needed {
+	if r.loss.pending {
 		return false
 	}
 
@@ -76,7 +76,7 @@ func (r *Rollback) rulesOutRollback(commit leaderIndex) bool {
 	// other voter knew when it answered began after this process did.
 	voters := r.otherVoters()
 	anySilent := slices.ContainsFunc(voters, func(id fabric.MemberID) bool { return !r.hasAnswered(id) })
-	return len(voters) > 0 && !anySilent && commit.term > r.recovery.fenceTerm
+	return len(voters) > 0 && !anySilent && commit.term > r.loss.fenceTerm
 }
 
 // hasAnswered reports whether a peer has itself answered this member's query. The answer that

@@ -15,12 +15,11 @@ import (
 const flipped = 38 | 1<<20
 
 // newQueryingFollower starts member 3 at the position after, with the peers 1 and 2.
-func newQueryingFollower(t *testing.T, recovers bool) *testEngine {
+func newQueryingFollower(t *testing.T) *testEngine {
 	t.Helper()
 	p := newTestEngine(t, 3, func(c *Config) {
 		arbitrated(c)
 		c.ElectionTimeout = electionTimeout
-		c.Recover = recovers
 		c.EarlyCommit = true
 	})
 	p.Position(after.Term, after.LastTerm, after.LastIndex)
@@ -110,41 +109,39 @@ func TestCommitIndexBeyondLogIsBlamedOnLeaderOnlyIfRollbackIsRuledOut(t *testing
 			from:    1, term: 6, commit: 139,
 		},
 	} {
-		for _, recovers := range []bool{false, true} {
-			p := newQueryingFollower(t, recovers)
-			c.prepare(p)
-			p.Take()
+		p := newQueryingFollower(t)
+		c.prepare(p)
+		p.Take()
 
-			beat := newMessage(raftpb.MsgHeartbeat, c.from, 3, c.term, func(m *raftpb.Message) { m.Commit = &c.commit })
-			delivered := p.delivers(beat)
-			out := p.Take()
+		beat := newMessage(raftpb.MsgHeartbeat, c.from, 3, c.term, func(m *raftpb.Message) { m.Commit = &c.commit })
+		delivered := p.delivers(beat)
+		out := p.Take()
 
-			if got := blames(out, fabric.MemberID(c.from)); got != c.leaderBlamed {
-				t.Errorf("%s, Recover=%v: leader blamed = %v, want %v", c.name, recovers, got, c.leaderBlamed)
-			}
-			wantExit := !c.leaderBlamed && !recovers
-			if got := slices.ContainsFunc(out.Rollbacks, isFatal); got != wantExit {
-				t.Errorf("%s, Recover=%v: member exits = %v, want %v", c.name, recovers, got, wantExit)
-			}
-			if !c.leaderBlamed {
-				continue
-			}
+		if got := blames(out, fabric.MemberID(c.from)); got != c.leaderBlamed {
+			t.Errorf("%s: leader blamed = %v, want %v", c.name, got, c.leaderBlamed)
+		}
+		wantExit := !c.leaderBlamed
+		if got := slices.ContainsFunc(out.Rollbacks, isFatal); got != wantExit {
+			t.Errorf("%s: member exits = %v, want %v", c.name, got, wantExit)
+		}
+		if !c.leaderBlamed {
+			continue
+		}
 
-			// The end of the log would be a guess, because its last entries may not be committed.
-			early := p.Engine.early.commit
-			if !delivered || beat.GetCommit() != 0 || early != 0 {
-				t.Errorf("%s, Recover=%v: delivered = %v with the commit index %d, and early commit knows %d; "+
-					"want a delivery without an index", c.name, recovers, delivered, beat.GetCommit(), early)
-			}
-			if p.Rollback.Detected() {
-				t.Errorf("%s, Recover=%v: the member considers itself rolled back", c.name, recovers)
-			}
+		// The end of the log would be a guess, because its last entries may not be committed.
+		early := p.Engine.early.commit
+		if !delivered || beat.GetCommit() != 0 || early != 0 {
+			t.Errorf("%s: delivered = %v with the commit index %d, and early commit knows %d; "+
+				"want a delivery without an index", c.name, delivered, beat.GetCommit(), early)
+		}
+		if p.Rollback.Detected() {
+			t.Errorf("%s: the member considers itself rolled back", c.name)
 		}
 	}
 }
 
 func TestFalseCommitIndexDuringStartupQueryWaitsForLeadersAnswer(t *testing.T) {
-	p := newQueryingFollower(t, false)
+	p := newQueryingFollower(t)
 	if p.delivers(commitUpTo(5, flipped)) {
 		t.Error("the heartbeat reached raft")
 	}
@@ -158,17 +155,17 @@ func TestFalseCommitIndexDuringStartupQueryWaitsForLeadersAnswer(t *testing.T) {
 	}
 }
 
-func TestRecoveringMemberCommitsNothingForUnexplainedIndex(t *testing.T) {
-	p := newQueryingFollower(t, true)
-	beat := commitUpTo(5, flipped)
-	if !p.delivers(beat) || beat.GetCommit() != 0 {
-		t.Errorf("the heartbeat has the commit index %d, want a delivery with 0", beat.GetCommit())
+func TestOldHeartbeatWithIndexBeyondLogCommitsNothing(t *testing.T) {
+	p := newQueryingFollower(t)
+	beat := commitUpTo(4, flipped)
+	if !p.admit(beat) || beat.GetCommit() != 0 {
+		t.Errorf("the heartbeat has the commit index %d, want it admitted with 0", beat.GetCommit())
 	}
 }
 
 // A starting member of etcd serves no client until its first proposal is committed.
 func TestMemberThatStartsUnderFalseCommitIndexMayPropose(t *testing.T) {
-	p := newQueryingFollower(t, false)
+	p := newQueryingFollower(t)
 	p.receiveAnswer(1, before, after)
 	p.receiveAnswer(2, before, after)
 	if p.Gate.MayPropose() {

@@ -75,9 +75,7 @@ func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, 
 		e.refuse(from, m)
 		return false
 	}
-	if e.Rollback.isTrusted() {
-		e.Gate.received(m)
-	}
+	e.Gate.received(m)
 
 	// Messages from unknown senders bypass the arbiter, because the application may reject them.
 	if p == nil {
@@ -191,7 +189,6 @@ func (e *Engine) rowToFeatures(p *peer, row *fabric.Row) error {
 	}
 	if updated {
 		e.updateRollback()
-		e.Rollback.maybeHandOver(p)
 	}
 
 	return cmp.Or(e.Confirmer.row(p, row), e.Data.row(p, row), e.Health.row(p, row))
@@ -275,7 +272,6 @@ func (e *Engine) Pending(now ordered.Instant, id fabric.MemberID) {
 func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) []Frame {
 	e.begin(now)
 
-	// The arbiter, the confirmer and the order must learn raft's term even from messages that are withheld.
 	if e.arbiter != nil {
 		e.arbiter.Sent(e.now, msgs)
 		e.takeArbiter()
@@ -283,10 +279,8 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 	e.Confirmer.sent(msgs)
 	e.leaders.sent(msgs)
 	e.Order.followTerm(msgs)
-
-	msgs = e.Rollback.sent(msgs)
+	e.Rollback.sent(msgs)
 	e.updateAbstention()
-	msgs = e.Rollback.withhold(msgs)
 
 	// A partial partition may have caused an election, and then a candidate needs relays to win it.
 	if slices.ContainsFunc(msgs, isElectionMessage) {
@@ -513,16 +507,6 @@ func (e *Engine) DiskProbed(now ordered.Instant) {
 	e.begin(now)
 	e.arbiter.DiskProbed(e.now)
 	e.takeArbiter()
-}
-
-// SetUnverified records whether the application has yet to verify that its state machine matches
-// the cluster's log. An unverified member does not campaign, so it cannot become the leader and
-// send snapshots. It also reports no peer as rolled back, because the positions that it remembers
-// may belong to another history. SetUnverified has no effect without Config.Recover.
-func (e *Engine) SetUnverified(now ordered.Instant, unverified bool) {
-	e.begin(now)
-	e.Rollback.setUnverified(unverified)
-	e.updateAbstention()
 }
 
 // Audited processes the auditor's result for Output.Audit. The engine emits no further batch until

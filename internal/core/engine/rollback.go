@@ -12,29 +12,17 @@ import (
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
-// Rollback detects rolled-back disks, and lets their members recover.
+// Rollback detects rolled-back disks.
 //
 // A disk is rolled back when a backup is restored or writes are lost. Other members then rely on
 // acks and votes that the member has forgotten. Each member therefore remembers the log position of
-// its peers, and a starting member queries its peers before it acknowledges or votes.
+// its peers, and a starting member queries them. An answer that shows a rollback is reported, even if
+// it arrives after the query has ended. The member then stays out of fast elections until raft has
+// brought it up to date. Raft's messages pass as usual, except for a heartbeat that would make raft
+// panic, which stops the member.
 //
-// With Config.Recover, a rolled-back member does not respond to any leader that may rely on the
-// lost state. The leader transfers leadership, and the new leader probes every follower's log
-// afresh, so the member can catch up. Without Config.Recover the same query only reports the
-// rollback. Raft messages then pass as usual, except for a heartbeat that would make raft panic.
-//
-// A member is in one of four phases. The query and the recovery can overlap, because one answer
-// proves a rollback, while later ones may show that more was lost:
-//
-//	query.open  recovery.needed
-//	true        false            starting; no answer has shown a rollback so far
-//	true        true             rolled back, and waiting for the remaining answers
-//	false       true             recovering
-//	false       false            running normally; a late answer can still begin a recovery
-//
-// This file holds the query and the recovery. rollback_filter.go restricts raft's messages
-// meanwhile, and rollback_peers.go answers and helps the peers. See
-// docs/decisions/0010-disk-rollback.md for the rules and their rationale.
+// This file holds the query. rollback_messages.go follows raft's messages, and rollback_peers.go
+// answers the peers. See docs/decisions/0010-disk-rollback.md for the rules and their rationale.
 type Rollback struct {
 	*env
 	enabled bool // beginQuery has started the detection
@@ -47,17 +35,15 @@ type Rollback struct {
 	// startPosition is the position that this process found on its disk.
 	startPosition wire.LogPosition
 
-	// voters lists the other voters of the applied configuration, which epoch identifies.
+	// voters lists the other voters of the applied configuration.
 	voters []fabric.MemberID
-	epoch  uint64
 
-	query    startupQuery
-	recovery recovery
-	leaders  knownLeaders
+	query   startupQuery
+	loss    loss
+	leaders knownLeaders
 
-	unverified        bool          // see Engine.SetUnverified
 	abstentionChanged bool          // the result of takeAbstention may differ from the last one
-	repeatAt          time.Duration // when the row is next sent during the query or the recovery
+	repeatAt          time.Duration // when the row is next sent while inDoubt is true
 
 	// fatal describes the first heartbeat whose commit index was beyond this member's log, which
 	// would have made raft panic. fatalReported is true once RollbackFatal was emitted for it.
@@ -82,13 +68,13 @@ type startupQuery struct {
 	answers perPeer[answer]
 }
 
-// recovery holds what the peers have revealed about this member's disk.
-type recovery struct {
-	// needed is true from the detection of a rollback until the member has caught up. detected stays
+// A loss holds what the peers have revealed about this member's disk.
+type loss struct {
+	// pending is true from the detection of a rollback until the member has caught up. detected stays
 	// true for the rest of the process.
 	//
-	// Invariant: needed implies detected.
-	needed   bool
+	// Invariant: pending implies detected.
+	pending  bool
 	detected bool
 	previous wire.LogPosition // the latest position that the member is known to have had before
 	// witness is the first peer whose answer has shown the rollback, or 0. Nothing can verify its word.
@@ -101,26 +87,16 @@ type recovery struct {
 	// Invariant: fenceTerm never decreases.
 	fenceTerm uint64
 
-	// announceUntil is the time until which this member announces a completed recovery, for peers
-	// that have not yet learned that its disk was rolled back.
+	// announceUntil is the time until which this member announces its rollback after it has caught
+	// up, for peers that have not learned of it yet.
 	announceUntil time.Duration
-	reportWaitAt  time.Duration // earliest time for the next RollbackWaiting event
-	transferAt    time.Duration // earliest time for the next transfer request to an unknown leader
-	reportedTerm  uint64        // last term for which RollbackNoHandover was emitted
 }
 
 // knownLeaders holds what raft's messages have shown this process about leaders and their logs.
 type knownLeaders struct {
-	// latestTerm is the highest term that is known to have a leader, and ownTerm is the highest in
-	// which that leader was this member.
-	//
-	// Invariant: ownTerm <= latestTerm, and neither decreases.
-	latestTerm uint64
-	ownTerm    uint64
-	ownCommit  uint64 // highest commit index that this member has sent as the leader
-
-	accepted leaderIndex // highest entry that this member has acknowledged to a leader
-	vouched  leaderIndex // commit index in the last heartbeat of a stock leader
+	latestTerm uint64      // highest term that is known to have a leader
+	accepted   leaderIndex // highest entry that this member has acknowledged to a leader
+	vouched    leaderIndex // commit index in the last heartbeat of a stock leader
 }
 
 // answer is a peer's part in this member's startup query.
@@ -128,31 +104,25 @@ type answer struct {
 	absent   bool // no process answers at the peer's URL
 	given    bool
 	position wire.LogPosition // of the peer when it first answered
-	epoch    uint64           // of the peer's configuration at that time
 }
 
 const (
-	// repeatsPerTimeout is how many times per election timeout this member sends its row during the
-	// query or the recovery.
+	// repeatsPerTimeout is how many times per election timeout this member sends its row while
+	// inDoubt is true.
 	repeatsPerTimeout = 10
-	// cooldownTimeouts is the minimum number of election timeouts between two leadership transfers
-	// for the same rolled-back member.
-	cooldownTimeouts = 10
+	// announceTimeouts is for how many election timeouts a member that has caught up still announces
+	// its rollback.
+	announceTimeouts = 10
 )
-
-func (r *Rollback) cooldown() time.Duration { return cooldownTimeouts * r.cfg.ElectionTimeout }
 
 // queryDeadline returns the time after which this member waits for no more answers.
 func (r *Rollback) queryDeadline() time.Duration { return r.query.beganAt + r.cfg.ElectionTimeout }
 
-// recovering reports whether the query has found a rollback from which this member has yet to recover.
-func (r *Rollback) recovering() bool { return r.recovery.needed && !r.query.open }
+// isBehind reports whether the query has found a rollback, and this member has not caught up since.
+func (r *Rollback) isBehind() bool { return r.loss.pending && !r.query.open }
 
-// inDoubt reports whether the query or the recovery is in progress.
-func (r *Rollback) inDoubt() bool { return r.query.open || r.recovery.needed }
-
-// isTrusted reports whether this member may acknowledge and vote without restrictions.
-func (r *Rollback) isTrusted() bool { return !r.cfg.Recover || !r.inDoubt() }
+// inDoubt reports whether this member may lack state on which its peers rely.
+func (r *Rollback) inDoubt() bool { return r.query.open || r.loss.pending }
 
 func (r *Rollback) emit(event RollbackEvent) {
 	r.out.Rollbacks = append(r.out.Rollbacks, event)
@@ -172,32 +142,19 @@ func (r *Rollback) beginQuery(start wire.LogPosition) {
 	r.abstentionChanged = true
 }
 
-func (r *Rollback) setUnverified(unverified bool) {
-	if !r.enabled || !r.cfg.Recover || r.unverified == unverified {
-		return
-	}
-
-	r.unverified = unverified
-	r.abstentionChanged = true
-	r.outbox.broadcast = true // The answers in the row depend on it.
-}
-
 // takeAbstention returns why this member must stay out of the arbiter's elections, or "" if it need
 // not.
 //
-// That applies without Config.Recover too, although raft's own elections then continue. Raft's timer
-// gives an existing leader the time to stop a rolled-back member before it votes, and a fast election
-// would not.
+// Raft's own elections continue. Their timer gives an existing leader the time to stop a rolled-back
+// member before it votes, and a fast election would not.
 func (r *Rollback) takeAbstention() string {
 	r.abstentionChanged = false
 
 	switch {
 	case r.query.open:
 		return "rollback check"
-	case r.recovery.needed:
+	case r.loss.pending:
 		return "rolled back"
-	case r.unverified:
-		return "database not verified"
 	}
 	return ""
 }
@@ -205,7 +162,6 @@ func (r *Rollback) takeAbstention() string {
 func (r *Rollback) setMembers(m *election.Members) {
 	if len(m.Voters) > 0 {
 		r.voters = without(slices.Concat(m.Voters, m.Outgoing), r.cfg.Self)
-		r.epoch = m.Epoch
 	}
 }
 
@@ -275,38 +231,38 @@ func (r *Rollback) takeAnswer(p *peer, s *wire.RollbackSection) {
 	a := &s.Answers[i]
 	state.given = true
 	state.position = s.Position
-	state.epoch = s.Epoch
-	r.recovery.fenceTerm = max(r.recovery.fenceTerm, s.Position.Term, a.Previous.Term, a.FenceTerm)
+	r.loss.fenceTerm = max(r.loss.fenceTerm, s.Position.Term, a.Previous.Term, a.FenceTerm)
 
 	// A nonzero FenceTerm means that the peer considers this member's disk rolled back. Ignore that
 	// if the member has since stored an entry of a later term, and so has recovered.
 	if a.FenceTerm != 0 && (r.query.open || r.position.LastTerm <= a.FenceTerm) {
-		r.recovery.witness = cmp.Or(r.recovery.witness, p.id)
+		r.loss.witness = cmp.Or(r.loss.witness, p.id)
 		r.markRolledBack(a.Previous)
 	}
 }
 
 // markRolledBack records that this member was rolled back from the position had.
 func (r *Rollback) markRolledBack(had wire.LogPosition) {
-	r.recovery.previous = newer(r.recovery.previous, had)
-	r.recovery.detected = true
-	if r.recovery.needed {
+	r.loss.previous = newer(r.loss.previous, had)
+	r.loss.detected = true
+	if r.loss.pending {
 		return
 	}
-	r.recovery.needed = true
+	r.loss.pending = true
 
 	// During the query, further answers may show that even more was lost.
 	if !r.query.open {
-		r.beginRecovery()
+		r.reportOwn()
 	}
 }
 
-func (r *Rollback) beginRecovery() {
+// reportOwn reports and announces the rollback of this member.
+func (r *Rollback) reportOwn() {
 	r.emit(RollbackEvent{
 		Kind:     RollbackDetected,
 		Member:   r.cfg.Self,
-		Other:    r.recovery.witness,
-		Previous: r.recovery.previous,
+		Other:    r.loss.witness,
+		Previous: r.loss.previous,
 		Current:  r.startPosition,
 	})
 	r.outbox.broadcast = true
@@ -324,39 +280,33 @@ func (r *Rollback) maybeEndQuery() (ended bool) {
 
 	r.query.open = false
 	r.abstentionChanged = true
-	if r.recovery.needed {
-		r.beginRecovery()
+	if r.loss.pending {
+		r.reportOwn()
 	}
 	return true
 }
 
-func (r *Rollback) maybeEndRecovery() {
-	if !r.recovering() || !r.hasCaughtUp() {
+func (r *Rollback) maybeReportRecovered() {
+	if !r.isBehind() || !r.hasCaughtUp() {
 		return
 	}
 
-	r.recovery.needed = false
+	r.loss.pending = false
 	r.abstentionChanged = true
-	r.recovery.announceUntil = r.now + r.cooldown()
+	r.loss.announceUntil = r.now + announceTimeouts*r.cfg.ElectionTimeout
 	r.outbox.broadcast = true
 	r.emit(RollbackEvent{Kind: RollbackRecovered, Member: r.cfg.Self, Took: r.now - r.query.beganAt})
 }
 
-// hasCaughtUp reports whether a rolled-back member has recovered.
+// hasCaughtUp reports whether raft has replaced what a rolled-back member had lost.
 func (r *Rollback) hasCaughtUp() bool {
 	// An entry of a leader that was elected after the restart follows all that was committed before.
-	//
-	// Having all committed entries would not be enough, because a lost ack can still commit one.
-	// Suppose that m1 leads five members, and that only m3 has acknowledged entry 8 when m3 loses it.
-	// m3 lacks nothing that is committed, and joins m5 in electing m4. Then entry 8 reaches m2, and m1
-	// commits it with the acks of m2 and m3, although the new leader does not have it.
-	if r.position.LastTerm > r.recovery.fenceTerm {
+	if r.position.LastTerm > r.loss.fenceTerm {
 		return true
 	}
 
-	// Without Config.Recover no leader forces a new term, so it is enough that the log has reached
-	// its previous position.
-	return !r.cfg.Recover && r.startPosition.Before(r.position) && !r.position.Before(r.recovery.previous)
+	// The term need not change, so it is also enough that the log has reached its previous position.
+	return r.startPosition.Before(r.position) && !r.position.Before(r.loss.previous)
 }
 
 // maybeReportFatal reports a heartbeat that would have made raft panic.
@@ -437,15 +387,14 @@ func (r *Rollback) prepareSection() (reserve int) {
 		Querying: r.query.open,
 		Start:    r.startPosition,
 		Position: r.position,
-		Epoch:    r.epoch,
 		Answers:  s.Answers[:0],
 	}
-	if r.recovering() || r.now < r.recovery.announceUntil {
+	if r.isBehind() || r.now < r.loss.announceUntil {
 		s.RolledBack = true
-		s.Previous = r.recovery.previous
+		s.Previous = r.loss.previous
 	}
-	if r.recovering() {
-		s.FenceTerm = r.recovery.fenceTerm
+	if r.isBehind() {
+		s.FenceTerm = r.loss.fenceTerm
 	}
 
 	for _, p := range r.peers.all {
@@ -454,9 +403,8 @@ func (r *Rollback) prepareSection() (reserve int) {
 			s.Querying = true
 		}
 
-		// An unverified member accuses no peer. See Engine.SetUnverified.
 		h := r.histories.of(p.id)
-		if h.section.Querying && (h.fenceTerm == 0 || !r.unverified) {
+		if h.section.Querying {
 			s.Answers = append(s.Answers, wire.RollbackAnswer{
 				Member:      p.id,
 				Incarnation: h.incarnation,
@@ -466,8 +414,8 @@ func (r *Rollback) prepareSection() (reserve int) {
 		}
 	}
 
-	// With 32 members not all sections may fit, so this one has priority only during a query or a
-	// recovery.
+	// With 32 members not all sections may fit, so this one has priority only during a query or after a
+	// rollback.
 	if s.Querying || s.RolledBack || len(s.Answers) > 0 {
 		return s.MinLen()
 	}

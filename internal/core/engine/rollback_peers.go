@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"encoding/binary"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -15,8 +14,7 @@ import (
 // removed, and is saved across restarts of this member.
 type peerHistory struct {
 	// incarnation, position and fenceTerm describe the peer's newest incarnation. fenceTerm is
-	// nonzero while the peer's disk is rolled back. The peer recovers only under a leader of a
-	// higher term.
+	// nonzero while the peer's disk is rolled back. See loss.fenceTerm.
 	incarnation uint64
 	position    wire.LogPosition
 	fenceTerm   uint64
@@ -26,15 +24,11 @@ type peerHistory struct {
 	pastFenceTerm uint64
 
 	// section is from the peer's latest row, without its answers.
-	section      wire.RollbackSection
-	reported     uint64 // last incarnation for which RollbackDetected was emitted
-	rolledBack   bool   // RollbackRecovered has not been emitted for that incarnation yet
-	reportedAt   time.Duration
-	answerAt     time.Duration // when the peer's query was last answered
-	reportedStay uint64        // last incarnation for which RollbackNoSuccessor was emitted
-	// cooldownUntil is the earliest time for another leadership transfer for this peer, which might
-	// be rolled back repeatedly.
-	cooldownUntil time.Duration
+	section    wire.RollbackSection
+	reported   uint64 // last incarnation for which RollbackDetected was emitted
+	rolledBack bool   // RollbackRecovered has not been emitted for that incarnation yet
+	reportedAt time.Duration
+	answerAt   time.Duration // when the peer's query was last answered
 }
 
 // newer returns the later of two positions, comparing first the terms and then the last entries.
@@ -56,8 +50,6 @@ func (h *peerHistory) setIncarnation(incarnation uint64) {
 		past:          newer(h.past, h.position),
 		pastFenceTerm: max(h.pastFenceTerm, h.fenceTerm),
 		reported:      h.reported,
-		reportedStay:  h.reportedStay,
-		cooldownUntil: h.cooldownUntil,
 	}
 }
 
@@ -104,8 +96,8 @@ func (r *Rollback) notePeerTerm(from fabric.MemberID, m *raftpb.Message) {
 		return
 	}
 
-	// Ignore an implausibly high term, because no leadership transfer could advance the cluster
-	// past it.
+	// Ignore an implausibly high term, because the cluster would never pass it, and the peer would
+	// count as rolled back at every start.
 	if m.GetTerm() >= r.position.Term+election.MaxTermLift {
 		return
 	}
@@ -118,12 +110,6 @@ func (r *Rollback) notePeerTerm(from fabric.MemberID, m *raftpb.Message) {
 		return
 	}
 	h.position.Term = max(h.position.Term, m.GetTerm())
-
-	// A stock peer publishes no position, but its ack shows how much of this leader's log it has.
-	if isStock(p) && isAck(m) && m.GetTerm() == r.leaders.ownTerm {
-		h.position.LastTerm = m.GetTerm()
-		h.position.LastIndex = m.GetIndex()
-	}
 }
 
 // row reads the section of a peer's row, and reports whether there was one to read.
@@ -190,9 +176,7 @@ func (r *Rollback) checkPeer(p *peer, start wire.LogPosition) {
 	r.nextSave = r.now + 1
 
 	// The peer may exit before it announces the rollback itself.
-	if !r.cfg.Recover {
-		r.reportPeer(p, h.past, start)
-	}
+	r.reportPeer(p, h.past, start)
 }
 
 // reportPeer emits RollbackDetected for a peer, once per incarnation.
@@ -206,123 +190,4 @@ func (r *Rollback) reportPeer(p *peer, had, has wire.LogPosition) {
 	h.reportedAt = r.now
 	h.rolledBack = true
 	r.emit(RollbackEvent{Kind: RollbackDetected, Member: p.id, Previous: had, Current: has})
-}
-
-// noteLeader records that term has a leader.
-func (r *Rollback) noteLeader(term uint64) {
-	if term <= r.leaders.latestTerm {
-		return
-	}
-
-	// A change of leader may have been a transfer on behalf of the rolled-back peers.
-	if r.leaders.latestTerm != 0 {
-		for _, p := range r.peers.all {
-			if h := r.histories.of(p.id); h.section.FenceTerm != 0 {
-				h.cooldownUntil = r.now + r.cooldown()
-			}
-		}
-	}
-	r.leaders.latestTerm = term
-}
-
-// maybeHandOver starts a leadership transfer if this member is the leader and p needs a new leader
-// to recover from a rollback.
-func (r *Rollback) maybeHandOver(p *peer) {
-	isLeader := r.leaders.ownTerm != 0 && r.leaders.ownTerm == r.position.Term
-	if !r.cfg.Recover || !isLeader || !r.isTrusted() {
-		return
-	}
-
-	// A faulty peer must not be able to depose one leader after another.
-	h := r.histories.of(p.id)
-	needsNewLeader := h.section.FenceTerm >= r.leaders.ownTerm
-	if !needsNewLeader || r.now < h.cooldownUntil {
-		return
-	}
-
-	// An entry that was committed with p's lost ack may now be stored on less than a majority, so
-	// winning the election does not prove that the successor has it.
-	next, has := r.successor(r.leaders.ownTerm)
-	if next != 0 && has >= r.leaders.ownCommit {
-		h.cooldownUntil = r.now + r.cooldown()
-		r.emit(RollbackEvent{Kind: RollbackHandover, Member: p.id, Other: next})
-		r.out.toRaft(&raftpb.Message{
-			Type: raftpb.MsgTransferLeader.Enum(),
-			From: new(uint64(next)),
-			To:   new(uint64(r.cfg.Self)),
-		})
-		return
-	}
-
-	// Give a successor the time to catch up before reporting that there is none.
-	if h.reportedStay != h.incarnation && r.now >= h.reportedAt+r.cfg.ElectionTimeout {
-		h.reportedStay = h.incarnation
-		lacks := r.leaders.ownCommit - min(has, r.leaders.ownCommit)
-		r.emit(RollbackEvent{Kind: RollbackNoSuccessor, Member: p.id, Other: next, Lacks: lacks})
-	}
-}
-
-// successor returns the voter that has the most entries from the leader of term, and its last
-// index. It returns 0 if no voter can lead.
-func (r *Rollback) successor(term uint64) (next fabric.MemberID, has uint64) {
-	for _, id := range r.otherVoters() {
-		if p := r.peers.get(id); p == nil || !r.canLead(p) {
-			continue
-		}
-		if at := r.histories.of(id).position; at.LastTerm == term && at.LastIndex > has {
-			next = id
-			has = at.LastIndex
-		}
-	}
-	return next, has
-}
-
-// canLead reports whether p is reachable, and neither querying nor rolled back.
-func (r *Rollback) canLead(p *peer) bool {
-	if h := r.histories.of(p.id); h.fenceTerm != 0 || h.section.Querying {
-		return false
-	}
-	return p.hasRoute() && (r.arbiter == nil || r.arbiter.Hears(p.id))
-}
-
-// toSuccessor returns a copy of the MsgTimeoutNow m that is extended with information about
-// rolled-back peers.
-//
-// Such a peer may have forgotten campaigns in terms that no other member reached, and recovers only
-// under a leader above those terms. The copy therefore carries the highest fence term as its term,
-// so that the successor campaigns for the term after it. The context, which raft ignores, holds the
-// leader's real term and the IDs of the rolled-back peers, which the successor may not know about.
-func (r *Rollback) toSuccessor(m *raftpb.Message) *raftpb.Message {
-	term := m.GetTerm()
-	context := binary.LittleEndian.AppendUint64(nil, term)
-	for _, p := range r.peers.all {
-		if fence := r.histories.of(p.id).section.FenceTerm; fence != 0 {
-			term = max(term, fence)
-			context = binary.LittleEndian.AppendUint64(context, uint64(p.id))
-		}
-	}
-
-	// The fence terms come from peers, which must not be able to use up the terms.
-	term = min(term, m.GetTerm()+election.MaxTermLift-1)
-	return &raftpb.Message{Type: m.Type, From: m.From, To: m.To, Term: &term, Context: context}
-}
-
-// acceptHandover reports whether the MsgTimeoutNow m comes from the leader of a current term. If
-// so, it suppresses further leadership transfers for a while for the rolled-back peers that m
-// lists.
-func (r *Rollback) acceptHandover(m *raftpb.Message) bool {
-	// Raft checks the term of a message that toSuccessor has not extended.
-	if len(m.Context) < 8 {
-		return true
-	}
-	if realTerm := binary.LittleEndian.Uint64(m.Context); realTerm < r.position.Term {
-		return false
-	}
-
-	for ids := m.Context[8:]; len(ids) >= 8; ids = ids[8:] {
-		if id := fabric.MemberID(binary.LittleEndian.Uint64(ids)); r.peers.get(id) != nil {
-			r.histories.of(id).cooldownUntil = r.now + r.cooldown()
-		}
-	}
-	return true
 }

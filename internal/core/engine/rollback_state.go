@@ -12,8 +12,7 @@ import (
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
-// A RollbackEvent reports progress in detecting or recovering from a disk rollback of this member
-// or a peer.
+// A RollbackEvent reports a disk rollback of this member or a peer, or its outcome.
 type RollbackEvent struct {
 	Kind   RollbackEventKind
 	Member fabric.MemberID
@@ -21,16 +20,10 @@ type RollbackEvent struct {
 	// back. They are set for RollbackDetected and RollbackFatal.
 	Previous wire.LogPosition
 	Current  wire.LogPosition
-	// Other is the successor for RollbackHandover, the best candidate or 0 for RollbackNoSuccessor,
-	// and the leader for RollbackNoHandover and RollbackFatal. If this member has detected its own rollback,
-	// Other is the peer that said so, or 0.
+	// Other is the leader for RollbackFatal. If this member has detected its own rollback, Other is the
+	// peer that said so, or 0.
 	Other fabric.MemberID
-	// Lacks is the number of committed entries that Other lacks. It is set for RollbackNoSuccessor.
-	Lacks uint64
-	// Missing lists the voters that have not answered the member's startup query. It is set for
-	// RollbackWaiting.
-	Missing []fabric.MemberID
-	// Took is the duration of the recovery. It is set for RollbackRecovered.
+	// Took is how long Member needed to catch up. It is set for RollbackRecovered.
 	Took time.Duration
 }
 
@@ -43,72 +36,15 @@ const (
 	RollbackDetected RollbackEventKind = iota + 1
 	// RollbackRecovered means that Member has caught up again.
 	RollbackRecovered
-	// RollbackHandover means that this member transfers leadership to Other, which will probe the
-	// log of Member afresh.
-	RollbackHandover
-	// RollbackNoSuccessor means that this member stays the leader because no other voter has all
-	// committed entries.
-	RollbackNoSuccessor
-	// RollbackWaiting means that this member does not vote until the voters in Missing have
-	// answered, because only they may know what it lost.
-	RollbackWaiting
-	// RollbackNoHandover means that this member needs a new leader to recover, but the leader Other
-	// does not transfer leadership. An operator can use etcdctl move-leader.
-	RollbackNoHandover
 	// RollbackFatal means that the leader Other has told this member to commit entries up to
 	// Previous.LastIndex, but its log ends at Current. Raft would panic, so the caller must stop
 	// the member. Either its disk was rolled back, or the leader is faulty. The event does not occur
-	// if a rollback is ruled out, nor with Config.Recover.
+	// if a rollback is ruled out.
 	RollbackFatal
 )
 
-// RollbackState describes a member's log position and whether its disk was rolled back.
-type RollbackState struct {
-	// Position is the member's latest known log position.
-	Position wire.LogPosition
-	// Querying is true while this member waits for answers to its startup query. It is always false
-	// for a peer.
-	Querying bool
-	// RolledBack is true if the member was rolled back from Previous to Current and has not
-	// recovered yet.
-	RolledBack bool
-	Previous   wire.LogPosition
-	Current    wire.LogPosition
-}
-
 // Detected reports whether this process is known to have started from a rolled-back disk.
-func (r *Rollback) Detected() bool { return r.recovery.detected }
-
-// State returns the state of the member id, which may be this member or a peer. ok is false if the
-// state is unknown.
-func (r *Rollback) State(id fabric.MemberID) (s RollbackState, ok bool) {
-	if !r.enabled {
-		return RollbackState{}, false
-	}
-	if id == r.cfg.Self {
-		return RollbackState{
-			Position:   r.position,
-			Querying:   r.query.open,
-			RolledBack: r.recovering(),
-			Previous:   r.recovery.previous,
-			Current:    r.startPosition,
-		}, true
-	}
-
-	if r.peers.get(id) == nil {
-		return RollbackState{}, false
-	}
-	h := r.histories.of(id)
-	if h.position.Term == 0 {
-		return RollbackState{}, false
-	}
-	return RollbackState{
-		Position:   h.position,
-		RolledBack: h.section.FenceTerm != 0,
-		Previous:   h.section.Previous,
-		Current:    h.section.Start,
-	}, true
-}
+func (r *Rollback) Detected() bool { return r.loss.detected }
 
 // saveEvery is the minimum interval between saves of the peer positions, except when a disk
 // rollback is detected.

@@ -220,8 +220,8 @@ func smallLane(m *raftpb.Message) fabric.Lane {
 }
 
 // ShowsTerm reports whether the term of m is the sender's current term. That is not the case for
-// pre-vote messages, which name a future term, or for MsgTimeoutNow, with which a leader may ask
-// its successor to skip terms.
+// pre-vote messages, which name a future term, or for MsgTimeoutNow, with which an arbiter or a
+// sidecar may make a candidate skip terms.
 func ShowsTerm(m *raftpb.Message) bool {
 	t := m.GetType()
 	return t != raftpb.MsgPreVote && t != raftpb.MsgPreVoteResp && t != raftpb.MsgTimeoutNow

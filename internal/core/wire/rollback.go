@@ -18,10 +18,9 @@ import (
 //	     0     4  flags            bit 0 is Querying, bit 1 is RolledBack
 //	     4     4  n, len(Answers)
 //	     8    24  Position         Term only increases
-//	    32     8  Epoch            only increases
-//	    40    24  Start            present if either flag is set; never changes
-//	    64    24  Previous         present if RolledBack is set
-//	    88     8  FenceTerm        present if RolledBack is set
+//	    32    24  Start            present if either flag is set; never changes
+//	    56    24  Previous         present if RolledBack is set
+//	    80     8  FenceTerm        present if RolledBack is set
 //	  next   48n  Answers          each is Member, Incarnation, Previous, FenceTerm
 //
 // Later versions may append fields after the answers.
@@ -30,14 +29,12 @@ type RollbackSection struct {
 	// restarted.
 	Querying bool
 	Position LogPosition
-	// Epoch identifies the member's current cluster configuration.
-	Epoch uint64
 	// Start is the log position at which this process started. It is set only if Querying or
 	// RolledBack is true.
 	Start LogPosition
 	// RolledBack is true if the member restarted behind Previous, a position that it had reached
-	// earlier. It stays true for a while after recovery. FenceTerm is nonzero until the member has
-	// recovered, which requires a leader of a higher term.
+	// earlier. It stays true for a while after the member has caught up. Until then, FenceTerm is the
+	// highest term in which the member may have forgotten something, and afterwards zero.
 	RolledBack bool
 	Previous   LogPosition
 	FenceTerm  uint64
@@ -62,8 +59,7 @@ type RollbackAnswer struct {
 	// Previous is the highest log position that the peer reached before it restarted.
 	Previous LogPosition
 	// FenceTerm is zero unless the peer restarted with a log position behind Previous. In that case
-	// it is the highest term known to the answering member, and the peer has recovered only once a
-	// leader of a higher term exists.
+	// it is the highest term known to the answering member.
 	FenceTerm uint64
 }
 
@@ -78,7 +74,7 @@ func (s LogPosition) Before(o LogPosition) bool {
 
 const (
 	rollbackVersion  = 1
-	rollbackFixedLen = 40
+	rollbackFixedLen = 32
 	rollbackMaxLen   = rollbackFixedLen + 56
 	answerLen        = 48
 	positionLen      = 24
@@ -135,7 +131,6 @@ func (s *RollbackSection) AppendSection(dst []byte, limit int, first uint64) []b
 	v := le.AppendUint32(room[:0], flags)
 	v = le.AppendUint32(v, uint32(answers))
 	v = s.Position.append(v)
-	v = le.AppendUint64(v, s.Epoch)
 	if flags != 0 {
 		v = s.Start.append(v)
 	}
@@ -185,13 +180,12 @@ func (s *RollbackSection) Parse(sections []byte) (ok bool, err error) {
 	}
 
 	s.Position = parsePosition(b[8:])
-	s.Epoch = le.Uint64(b[32:])
 	if s.Querying || s.RolledBack {
-		s.Start = parsePosition(b[40:])
+		s.Start = parsePosition(b[32:])
 	}
 	if s.RolledBack {
-		s.Previous = parsePosition(b[64:])
-		s.FenceTerm = le.Uint64(b[88:])
+		s.Previous = parsePosition(b[56:])
+		s.FenceTerm = le.Uint64(b[80:])
 	}
 
 	for b = b[begin:end]; len(b) > 0; b = b[answerLen:] {

@@ -20,11 +20,11 @@ func TestDiskRollbackStateEncodingMatchesGoldenBytes(t *testing.T) {
 		s    RollbackSection
 		want []byte
 	}{
-		{RollbackSection{Position: LogPosition{1, 2, 3}, Epoch: 4}, append([]byte{5, 0, 1, 0, 40, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}, words(1, 2, 3, 4)...)},
-		{RollbackSection{Querying: true, Position: LogPosition{1, 2, 3}, Epoch: 4, Start: LogPosition{5, 6, 7}, Answers: []RollbackAnswer{{0xa1, 8, LogPosition{9, 10, 11}, 12}}},
-			append([]byte{5, 0, 1, 0, 112, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0}, words(1, 2, 3, 4, 5, 6, 7, 0xa1, 8, 9, 10, 11, 12)...)},
-		{RollbackSection{RolledBack: true, Position: LogPosition{1, 2, 3}, Epoch: 4, Start: LogPosition{5, 6, 7}, Previous: LogPosition{8, 9, 10}, FenceTerm: 11},
-			append([]byte{5, 0, 1, 0, 96, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0}, words(1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11)...)},
+		{RollbackSection{Position: LogPosition{1, 2, 3}}, append([]byte{5, 0, 1, 0, 32, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}, words(1, 2, 3)...)},
+		{RollbackSection{Querying: true, Position: LogPosition{1, 2, 3}, Start: LogPosition{5, 6, 7}, Answers: []RollbackAnswer{{0xa1, 8, LogPosition{9, 10, 11}, 12}}},
+			append([]byte{5, 0, 1, 0, 104, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0}, words(1, 2, 3, 5, 6, 7, 0xa1, 8, 9, 10, 11, 12)...)},
+		{RollbackSection{RolledBack: true, Position: LogPosition{1, 2, 3}, Start: LogPosition{5, 6, 7}, Previous: LogPosition{8, 9, 10}, FenceTerm: 11},
+			append([]byte{5, 0, 1, 0, 88, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0}, words(1, 2, 3, 5, 6, 7, 8, 9, 10, 11)...)},
 	} {
 		got := c.s.AppendSection(nil, fabric.MaxRowSections, 0)
 		if !bytes.Equal(got, c.want) || len(got) != c.s.Len()+len(c.s.Answers)*answerLen {
@@ -65,7 +65,7 @@ func TestDiskRollbackStateParserRejectsMalformedInput(t *testing.T) {
 	good := RollbackSection{Querying: true, Answers: []RollbackAnswer{{Member: 1}}}
 	value := good.AppendSection(nil, fabric.MaxRowSections, 0)[fabric.SectionHeaderLen:]
 	for what, b := range map[string][]byte{
-		"short": value[:39], "truncated answer": value[:len(value)-1], "more": append(bytes.Clone(value), 1),
+		"short": value[:rollbackFixedLen-1], "truncated answer": value[:len(value)-1], "more": append(bytes.Clone(value), 1),
 		"an unknown flag": append([]byte{4}, value[1:]...), "count exceeds the answers present": append([]byte{1, 0, 0, 0, 2}, value[5:]...),
 	} {
 		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion, Value: b})

@@ -59,7 +59,6 @@ type Transport interface {
 	DataCompared(fabric.MemberID, datacheck.Relation)
 	ActiveSince(types.ID) time.Time
 	RolledBack() bool
-	SetUnverified(bool)
 }
 
 // Config holds the settings of a Monitor.

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/time/rate"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
@@ -30,10 +29,8 @@ const (
 	// absenceTime is how long a voter must have been unreachable before its objection no longer counts.
 	absenceTime = 5 * time.Second
 	// maxClientDelay limits how long the clients of a member whose database has probably diverged wait
-	// for a verdict, unless StartConfig.Strict is set.
+	// for a verdict.
 	maxClientDelay = 10 * time.Second
-	// warnEvery is the interval between warnings about a check that reaches no verdict.
-	warnEvery = 10 * time.Second
 )
 
 // StartConfig holds the settings for a member that starts.
@@ -41,8 +38,6 @@ type StartConfig struct {
 	// SuspectFile is the path of a marker file that exists while the database is suspect, so that this
 	// survives a restart. The file is empty unless the database has diverged.
 	SuspectFile string
-	// Strict makes the member serve no clients until its database is verified.
-	Strict bool
 	// Forced is true for a member that starts with --force-new-cluster, whose database is the
 	// cluster's by definition.
 	Forced bool
@@ -99,18 +94,14 @@ func (v *verifier) awaitVerdict(index uint64) bool {
 	v.readyRevision = v.cfg.Server.DVRevision()
 	close(v.ready)
 
-	var timeout <-chan time.Time
-	if !v.cfg.Start.Strict {
-		probablyDiverged := v.divergedBefore || (v.suspect.Load() && v.cfg.Transport.RolledBack())
-		if !probablyDiverged {
-			return true
-		}
-		timeout = time.After(maxClientDelay)
+	probablyDiverged := v.divergedBefore || (v.suspect.Load() && v.cfg.Transport.RolledBack())
+	if !probablyDiverged {
+		return true
 	}
 
 	select {
 	case <-v.verified:
-	case <-timeout:
+	case <-time.After(maxClientDelay):
 	case <-v.cfg.Server.StoppingNotify():
 		return false
 	}
@@ -156,20 +147,12 @@ func (v *verifier) run(ctx context.Context) {
 
 // verify applies the rules until they reach a verdict or ctx is done.
 func (v *verifier) verify(ctx context.Context) {
-	warn := rate.Sometimes{Interval: warnEvery}
 	for interval := startInterval; !isClosed(v.verified); {
 		if exit := v.round(ctx); exit {
 			// The marker is saved first, because Diverged ends the process.
 			v.markSuspect("a majority of the voters agrees on other data")
 			v.cfg.Start.Diverged()
 			return
-		}
-
-		if v.cfg.Start.Strict && !isClosed(v.verified) && time.Since(v.began) >= warnEvery {
-			warn.Do(func() {
-				v.cfg.Logger.Warn("this member serves no clients until a majority has confirmed its database: " +
-					"make the other members reachable, or restart this one with --dv-rollback=detect")
-			})
 		}
 
 		if v.readyFor(maxClientDelay) {
@@ -193,8 +176,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 // round applies the rules once, and reports whether the member must exit.
 func (v *verifier) round(ctx context.Context) (exit bool) {
-	// Until this member has replayed its own log, the absence of a difference means nothing. It must not
-	// lead on that basis, because nothing would depose it once the difference is found.
+	// Until this member has replayed its own log, the absence of a difference means nothing.
 	if v.replayedAt.IsZero() {
 		if !isClosed(v.ready) && v.cfg.Server.AppliedIndex() < v.replayTo {
 			return false
@@ -204,7 +186,7 @@ func (v *verifier) round(ctx context.Context) (exit bool) {
 
 	// HashKV stalls the peer's database, so an ordinary start does without it.
 	hashed := false
-	if isClosed(v.ready) && (v.cfg.Start.Strict || v.suspect.Load()) {
+	if isClosed(v.ready) && v.suspect.Load() {
 		hashed = v.hashSilentPeers(ctx)
 	}
 
@@ -217,15 +199,9 @@ func (v *verifier) round(ctx context.Context) (exit bool) {
 		}
 	}
 
-	verdict := datacheck.Decide(start)
-	if verdict.Verified && !state.Diverged {
+	if datacheck.Verified(start) && !state.Diverged {
 		v.accept()
-		return false
 	}
-
-	// A member that has not caught up may not know of the other voters yet.
-	alone := len(start.Witnesses) == 0
-	v.cfg.Transport.SetUnverified(!verdict.MayLead && !alone)
 	return false
 }
 
@@ -299,7 +275,6 @@ func (v *verifier) accept() {
 	}
 
 	wasSuspect := v.suspect.Swap(false)
-	v.cfg.Transport.SetUnverified(false)
 	close(v.verified)
 	if wasSuspect {
 		_ = durable.Remove(v.cfg.Start.SuspectFile) // If this fails, the next process verifies the database again.

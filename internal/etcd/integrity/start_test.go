@@ -27,14 +27,12 @@ type startingMember struct {
 	rolledBack bool
 	applied    uint64
 
-	unverified bool
-	exited     bool
+	exited bool
 }
 
 func (s *startingMember) AppliedIndex() uint64            { return s.applied }
 func (s *startingMember) DVRevision() int64               { return 1 }
 func (s *startingMember) RolledBack() bool                { return s.rolledBack }
-func (s *startingMember) SetUnverified(unverified bool)   { s.unverified = unverified }
 func (s *startingMember) StoppingNotify() <-chan struct{} { return nil }
 
 func (s *startingMember) DataState() datacheck.State {
@@ -49,7 +47,6 @@ func (s *startingMember) DataState() datacheck.State {
 
 func (s *startingMember) verifier(marker string, restored bool, replayTo uint64) *verifier {
 	s.fakeMember = newFakeMember()
-	s.unverified = true
 
 	cfg := s.monitor().cfg
 	cfg.Server = s
@@ -125,14 +122,14 @@ func TestClientsWaitOnlyAtMemberThatHasDivergedBefore(t *testing.T) {
 	}
 }
 
-func TestMemberMayLeadOnlyAfterReplayingItsLog(t *testing.T) {
+func TestMemberIsJudgedOnlyAfterReplayingItsLog(t *testing.T) {
 	for applied, want := range map[uint64]bool{9: false, 10: true} {
 		marker := filepath.Join(t.TempDir(), "marker")
 		synctest.Test(t, func(t *testing.T) {
-			s := &startingMember{relation: datacheck.Equal, applied: applied}
-			runVerifier(t, s.verifier(marker, false, 10))
-			if mayLead := !s.unverified; mayLead != want {
-				t.Errorf("at index %d of 10, may lead is %v", applied, mayLead)
+			s := &startingMember{relation: datacheck.Different, diverged: true, applied: applied}
+			runVerifier(t, s.verifier(marker, true, 10))
+			if s.exited != want {
+				t.Errorf("at index %d of 10, exited is %v", applied, s.exited)
 			}
 		})
 	}
@@ -179,10 +176,9 @@ func TestStalledStockPeerDoesNotDelayVerdict(t *testing.T) {
 	marker := filepath.Join(t.TempDir(), "marker")
 	synctest.Test(t, func(t *testing.T) {
 		s := &memberWithStalledPeer{startingMember: new(startingMember), agreesAt: time.Now().Add(2 * replyTime)}
-		v := s.verifier(marker, false, 0)
+		v := s.verifier(marker, true, 0)
 		v.cfg.Server = s
 		v.cfg.Transport = s
-		v.cfg.Start.Strict = true
 
 		go v.awaitVerdict(0)
 		runVerifier(t, v)

@@ -408,7 +408,7 @@ var hooks = []hook{
 	},
 	{
 		name: "await-database",
-		purpose: "With --dv-rollback=recover, or if its database has probably diverged, a member serves no client " +
+		purpose: "A member whose database has probably diverged serves no client " +
 			"until its database has been compared with its peers'.",
 		flag: "--dv-rollback=off",
 		pkg:  "etcdserver",

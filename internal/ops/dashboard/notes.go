@@ -267,7 +267,7 @@ func (m *model) reportedNotes(now time.Time) (all []note) {
 			if d.Recovered {
 				text += "recovered"
 			} else {
-				text += cmp.Or(d.BlockedReason, "not yet recovered")
+				text += "not yet recovered"
 			}
 			n := note{key: "disk " + d.Member.String(), Kind: kindRollback, Text: text, From: d.Time.UnixMilli()}
 			add(x, n, !d.Recovered)

@@ -12,8 +12,7 @@ var (
 		"Number of log entries that the member lost in its last disk rollback.",
 		"member")
 	descDiskUnrecovered = diskFamilies.gauge("disk_unrecovered",
-		"1 until the member has caught up after a disk rollback. With --dv-rollback=recover it does not vote "+
-			"or count toward commits in the meantime.",
+		"1 until the member has caught up after a disk rollback.",
 		"member")
 )
 
