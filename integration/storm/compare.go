@@ -167,10 +167,10 @@ func (c *Comparison) Write(w io.Writer) error {
 			strings.Join(c.Pooled, ", "))
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprint(t, "metric\tpairs\tA, median\tB, median\tB-A, median (95%)\tB/A, median (95%)\tB more\tB less\t\n")
+	fmt.Fprint(t, "metric\tpairs\tA, median\tB, median\tB-A, median\tB/A, median\tB more\tB less\t\n")
 	for _, e := range c.Effects {
 		fmt.Fprintf(t, "%s (%s)\t%d\t%s\t%s\t%s\t%s\t%d\t%d\t\n", e.Metric, e.Unit, e.Pairs, measure.Format(e.A.Median), measure.Format(e.B.Median), e.Difference, e.Ratio, e.More, e.Less)
 	}
-	fmt.Fprintln(t, measure.SmallSampleNote)
+	fmt.Fprintln(t, measure.IntervalNote)
 	return t.Flush()
 }

@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // storedRun stores a run whose results are produced by f, and returns its directory.
@@ -67,7 +65,7 @@ func TestComparePairsResultsOfTwoRunsBySeed(t *testing.T) {
 				t.Errorf("%+v", e)
 			}
 		case "rounds":
-			if e.Difference != (measure.Interval{}) || e.Ratio != (measure.Interval{Median: 1, Lo: 1, Hi: 1}) || e.More+e.Less != 0 {
+			if e.Difference.String() != "0 (0–0)" || e.Ratio.String() != "1 (1–1)" || e.More+e.Less != 0 {
 				t.Errorf("%+v", e)
 			}
 		case "time_to_leader":

@@ -210,7 +210,7 @@ func (d *drawing) grid() []byte {
 	g := measure.Grid{
 		Title: d.title(),
 		Note: "Each point is one cell, and the horizontal axis is not to scale. " +
-			"Vertical bars are the 95% intervals of medians. " + measure.SmallSampleNote,
+			"Vertical bars are the 95% intervals of medians, or the range of fewer than six trials.",
 		XLabel: d.Over,
 	}
 	g.Ticks, g.Connected = sortIfNumeric(d.sum.Spec.values(d.Over, d.Where))

@@ -195,8 +195,8 @@ func formatMedian(values measure.Values) string {
 }
 
 // tableNote explains the table.
-const tableNote = "Times are in ms. The median in each row has its 95% interval in parentheses.\n" +
-	measure.SmallSampleNote
+const tableNote = "Times are in ms. The median in each row has its confidence interval in parentheses.\n" +
+	measure.IntervalNote
 
 // Write prints the totals, the table of cells and the verdicts.
 func (sum *Summary) Write(w io.Writer) error {

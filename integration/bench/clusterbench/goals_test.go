@@ -26,7 +26,7 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 		return measure.Result{Bench: "partition", Ours: n{"available_percent": 100, "reach_percent": reach}, Base: n{"available_percent": 80, "reach_percent": 60}}
 	}
 	join := func(lo, hi float64) measure.Result {
-		return measure.Result{Bench: "join", Ratio: map[string]measure.Interval{"snapshot_p50_ms": {Median: 1, Lo: lo, Hi: hi}}}
+		return measure.Result{Bench: "join", Ratio: map[string]measure.Interval{"snapshot_p50_ms": {Median: 1, Lo: lo, Hi: hi, Confidence: 0.95}}}
 	}
 	latency := func(members int, rtt time.Duration, put, get float64) measure.Result {
 		return measure.Result{Bench: "latency", Setting: map[string]any{"members": members, "clients": 1, "rtt_ms": measure.Millis(rtt)}, Ours: n{"put_slowdown": put, "get_slowdown": get}}

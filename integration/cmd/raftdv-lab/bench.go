@@ -25,9 +25,9 @@ func newBenchCmd() *cobra.Command {
 benchmark alternates between the two systems in a single run. The transport and raft
 benchmarks run inside this process; the others start real clusters.
 
-Results are ratios with 95% bootstrap confidence intervals. An interval that contains 1
-means that no difference was detected. With few pairs the confidence is lower: with three,
-it is 75%. See docs/operators/performance.md for the method and its limits.`,
+Results are ratios with confidence intervals. An interval that contains 1 means that no
+difference was detected. The confidence is at least 95% with six or more pairs, and is
+printed otherwise. See docs/operators/performance.md for the method and its limits.`,
 		Args: cobra.NoArgs, // Without this, an unknown subcommand would print the help and succeed.
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}

@@ -96,7 +96,7 @@ func newStormCompareCmd() *cobra.Command {
 	var where string
 	var asJSON, isReal bool
 	cmd := &cobra.Command{
-		Use: "compare A B", Short: "Compare two runs: medians, differences and ratios with 95% confidence intervals", Args: cobra.ExactArgs(2),
+		Use: "compare A B", Short: "Compare two runs: medians, differences and ratios with confidence intervals", Args: cobra.ExactArgs(2),
 		Long: `Compare pairs the trials of two runs that have the same matrix cell and seed, and reports
 how each metric differs between A and B. If each run has a single transport, the transport
 is ignored when pairing. No effect was detected if the interval of B-A contains 0 or the

@@ -2,6 +2,6 @@
 //
 // Benchmarks report ratios and not absolute numbers, because performance varies between machines
 // and over time. The two systems are measured alternately in one run, and each pair of consecutive
-// measurements yields a ratio. The result is the median ratio with its 95% confidence interval. The
+// measurements yields a ratio. The result is the median ratio with its confidence interval. The
 // system that goes first changes with each pair, so that drift favors neither.
 package measure

@@ -42,7 +42,7 @@ const (
 	barHeight  = 16
 	barGap     = 12  // vertical space between groups
 	barSpace   = 440 // width of the bar area
-	barValue   = 180 // width reserved for the value next to a bar
+	barValue   = 215 // width reserved for the value next to a bar
 	colours    = 7   // number of colors in plotStyle
 )
 
@@ -118,7 +118,7 @@ type BarGroup struct {
 	Bars []Bar
 }
 
-// Bars returns an SVG bar chart of medians with their 95% confidence intervals. note is printed
+// Bars returns an SVG bar chart of medians with their confidence intervals. note is printed
 // below the chart.
 func Bars(title, note string, x Axis, groups []BarGroup) []byte {
 	height, low, high, label := plotTop+plotBottom, math.Inf(1), math.Inf(-1), 0
@@ -278,6 +278,6 @@ func plotOf(m Metric, results []Result) []byte {
 	if m.Less {
 		better = "lower is better"
 	}
-	label := fmt.Sprintf("ratio, median of %d pairs with its 95%% interval; %s", of.Pairs, better)
+	label := fmt.Sprintf("ratio, median of %d pairs with its confidence interval; %s", of.Pairs, better)
 	return Bars(fmt.Sprintf("%s, %s ÷ %s", m.Title, of.Systems[0], of.Systems[1]), "raftdv "+of.Version+"; "+of.Machine, Axis{Label: label, Mark: 1, MarkText: "equal"}, []BarGroup{all})
 }

@@ -74,7 +74,7 @@ type Result struct {
 	Systems [2]string `json:"systems"`
 	Ours    Numbers   `json:"ours"`
 	Base    Numbers   `json:"base"`
-	// Ratio holds, per metric, the median of the pairwise ratios of Ours to Base with its 95%
+	// Ratio holds, per metric, the median of the pairwise ratios of Ours to Base with its
 	// confidence interval.
 	Ratio map[string]Interval `json:"ratio"`
 

@@ -45,7 +45,7 @@ func someResults() []Result {
 func TestResultFormatsTableCSVAndJSON(t *testing.T) {
 	results := someResults()
 	r := results[0]
-	if r.Pairs != 6 || r.Ours["p50_ms"] != 3.5 || r.Base["max_ms"] != 12 || r.Ratio["p50_ms"] != (Interval{0.5, 0.5, 0.5}) || len(r.Ratio) != 2 {
+	if r.Pairs != 6 || r.Ours["p50_ms"] != 3.5 || r.Base["max_ms"] != 12 || r.Ratio["p50_ms"].String() != "0.5 (0.5–0.5)" || len(r.Ratio) != 2 {
 		t.Errorf("%+v", r)
 	}
 	if _, ok := r.Base["lost"]; ok && r.Base["lost"] != 0 {
@@ -169,7 +169,7 @@ func checkPlot(svg, table string, want int) error {
 			return fmt.Errorf("row %d: the table does not contain %s", i, text)
 		}
 		var median, lo, hi float64
-		if _, err := fmt.Sscanf(text, "%f (%f–%f)", &median, &lo, &hi); err != nil {
+		if _, err := fmt.Sscanf(text, "%f (%f–%f", &median, &lo, &hi); err != nil {
 			return fmt.Errorf("row %d: %q: %w", i, text, err)
 		}
 		for what, is := range map[string][2]float64{"bar": {p.at(p.bars[i][1]), median}, "lower end": {p.at(p.whiskers[i][0]), lo}, "upper end": {p.at(p.whiskers[i][1]), hi}} {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"golang.org/x/perf/benchmath"
 )
 
 // Values is an unordered sample of one quantity.
@@ -47,67 +49,63 @@ func quantile(sorted []float64, q float64) float64 {
 	return sorted[low] + (at-float64(low))*(sorted[high]-sorted[low])
 }
 
-// An Interval is a median with the bounds of its 95% bootstrap interval.
+// An Interval is a median with the bounds of its confidence interval.
 type Interval struct {
 	Median float64 `json:"median"`
 	Lo     float64 `json:"lo"`
 	Hi     float64 `json:"hi"`
+	// Confidence is the probability that such an interval of independent values contains the true median.
+	Confidence float64 `json:"confidence"`
 }
 
-// SmallSampleNote qualifies the intervals in a report. A bootstrap interval can be too narrow for a
-// small sample. Even the whole range of n values misses the true median with a probability of 2^(1-n).
-const SmallSampleNote = "The 95% is approximate, and too high for few values: with three, the confidence is 75%."
+// wantedConfidence is the least confidence of an interval, if the sample is large enough for it.
+const wantedConfidence = 0.95
 
-// Median returns the median with its 95% bootstrap interval, or NaNs for an empty sample. It does
-// not resample. The probability that a resample's median is at most the k'th of n values follows a
-// binomial distribution, so the interval is computed directly.
+// IntervalNote explains the results of Interval.String in a report.
+const IntervalNote = "Intervals have a confidence of at least 95%, unless they state a lower one."
+
+// Median returns the median with its distribution-free confidence interval, or NaNs for an empty sample.
+//
+// Fewer than six values have no finite 95% interval, and an infinite one would meet every goal. Their
+// interval is therefore their range, with the lower confidence that it has.
 func (v Values) Median() Interval {
 	if len(v) == 0 {
-		return Interval{math.NaN(), math.NaN(), math.NaN()}
+		return Interval{Median: math.NaN(), Lo: math.NaN(), Hi: math.NaN()}
 	}
-	sorted := slices.Sorted(slices.Values(v))
-	k := lowRank(len(v))
-	return Interval{quantile(sorted, 0.5), sorted[k-1], sorted[len(v)-k]}
-}
 
-const (
-	// tail is the probability below the interval's lower bound. tailWidth is the corresponding
-	// z-score.
-	tail      = 0.025
-	tailWidth = 1.959963984540054
-	// manyValues is the sample size from which the normal approximation of the binomial
-	// distribution is used.
-	manyValues = 500
-)
+	// The range misses the true median only if all values lie on the same side of it.
+	i := Interval{
+		Median:     v.Stat("p50"),
+		Lo:         slices.Min(v),
+		Hi:         slices.Max(v),
+		Confidence: 1 - math.Pow(0.5, float64(len(v)-1)),
+	}
+	if i.Confidence < wantedConfidence {
+		return i
+	}
 
-// lowRank returns the rank k of the lower bound of the bootstrap confidence interval for the median
-// of n values. That is the smallest k for which a resample's median is at most the k'th value with
-// a probability of at least 2.5%.
-func lowRank(n int) int {
-	if n >= manyValues {
-		return int(math.Ceil(float64(n)/2 - tailWidth*math.Sqrt(float64(n))/2))
-	}
-	logFactorial := func(x int) float64 { v, _ := math.Lgamma(float64(x) + 1); return v }
-	for k := 1; k < n; k++ {
-		p, chance := float64(k)/float64(n), 0.0
-		for i := (n + 1) / 2; i <= n; i++ { // exactly i of the n draws are among the first k values
-			chance += math.Exp(logFactorial(n) - logFactorial(i) - logFactorial(n-i) + float64(i)*math.Log(p) + float64(n-i)*math.Log1p(-p))
-		}
-		if chance >= tail {
-			return k
-		}
-	}
-	return 1
+	sample := benchmath.NewSample(slices.Clone(v), &benchmath.DefaultThresholds) // NewSample sorts in place.
+	summary := benchmath.AssumeNothing.Summary(sample, wantedConfidence)
+	i.Lo = summary.Lo
+	i.Hi = summary.Hi
+	i.Confidence = summary.Confidence
+	return i
 }
 
 // Contains reports whether x lies within the interval.
 func (i Interval) Contains(x float64) bool { return i.Lo <= x && x <= i.Hi }
 
+// String returns the median and the bounds, and also the confidence if it is below 95%.
 func (i Interval) String() string {
 	if !finite(i.Median) {
 		return ""
 	}
-	return fmt.Sprintf("%s (%s–%s)", Format(i.Median), Format(i.Lo), Format(i.Hi))
+
+	bounds := Format(i.Lo) + "–" + Format(i.Hi)
+	if i.Confidence < wantedConfidence {
+		bounds += fmt.Sprintf(", %d%%", int(100*i.Confidence))
+	}
+	return fmt.Sprintf("%s (%s)", Format(i.Median), bounds)
 }
 
 // MarshalJSON encodes the interval, or null if the median or a bound is not finite.
@@ -116,7 +114,12 @@ func (i Interval) MarshalJSON() ([]byte, error) {
 	if !finite(i.Median) || !finite(i.Lo) || !finite(i.Hi) {
 		return []byte("null"), nil
 	}
-	return json.Marshal(plain{Round(i.Median), Round(i.Lo), Round(i.Hi)})
+	return json.Marshal(plain{
+		Median:     Round(i.Median),
+		Lo:         Round(i.Lo),
+		Hi:         Round(i.Hi),
+		Confidence: Round(i.Confidence),
+	})
 }
 
 func finite(x float64) bool { return !math.IsNaN(x) && !math.IsInf(x, 0) }

@@ -3,6 +3,7 @@ package measure
 import (
 	"encoding/json"
 	"math"
+	"math/big"
 	"math/rand/v2"
 	"testing"
 )
@@ -53,6 +54,44 @@ func TestConfidenceIntervalCoversTrueRatio(t *testing.T) {
 	}
 }
 
+// An infinite bound would keep every goal from being missed.
+func TestIntervalIsFiniteAndHasTheConfidenceThatItStates(t *testing.T) {
+	var ranks Values
+	for n := int64(1); n <= 200; n++ {
+		ranks = append(ranks, float64(n))
+		got := ranks.Median()
+		if !finite(got.Lo) || !finite(got.Hi) {
+			t.Fatalf("%d values have the interval %v", n, got)
+		}
+
+		// The number of values below the true median has a binomial distribution.
+		exact := 0.0
+		for below := int64(got.Lo); below < int64(got.Hi); below++ {
+			ways, _ := new(big.Int).Binomial(n, below).Float64()
+			exact += math.Ldexp(ways, -int(n))
+		}
+		if math.Abs(got.Confidence-exact) > 0.002 {
+			t.Errorf("%d values: the stated confidence is %v, want %v", n, got.Confidence, exact)
+		}
+		if n >= 6 && exact < 0.95 {
+			t.Errorf("%d values: the confidence is %v, want at least 0.95", n, exact)
+		}
+	}
+}
+
+func TestIntervalPrintsAConfidenceBelow95Percent(t *testing.T) {
+	for want, values := range map[string]Values{
+		"":             nil,
+		"2 (1–3, 75%)": {3, 1, 2},
+		"3 (1–5, 93%)": {3, 1, 2, 5, 4},
+		"3.5 (1–6)":    {3, 1, 2, 6, 5, 4},
+	} {
+		if got := values.Median().String(); got != want {
+			t.Errorf("the median of %v is %q, want %q", values, got, want)
+		}
+	}
+}
+
 func TestFormatRoundsToFourDigits(t *testing.T) {
 	for x, want := range map[float64]string{
 		0: "0", 123456: "123500", 0.00123456: "0.001235", 1: "1", -9.87654: "-9.877", 0.3: "0.3", 1.2000000000000002: "1.2", 5e-05: "5e-05", 2e12: "2e+12",
@@ -64,7 +103,9 @@ func TestFormatRoundsToFourDigits(t *testing.T) {
 	if Format(math.NaN()) != "none" || !math.IsInf(Round(math.Inf(1)), 1) {
 		t.Error("NaN or infinity was turned into a finite number")
 	}
-	if b, err := json.Marshal([]Interval{{1.23456, 1, 2}, {math.NaN(), 1, 2}}); err != nil || string(b) != `[{"median":1.235,"lo":1,"hi":2},null]` {
+
+	b, err := json.Marshal([]Interval{Values{1.23456, 1, 2}.Median(), Values{}.Median()})
+	if err != nil || string(b) != `[{"median":1.235,"lo":1,"hi":2,"confidence":0.75},null]` {
 		t.Errorf("%s, %v", b, err)
 	}
 }
