@@ -21,7 +21,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/core/groups"
+	core "github.com/raftdv/dv/internal/core/multiraft"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/teststream"
@@ -306,7 +306,7 @@ func resetPeers(t *testing.T, members map[uint64]*member) {
 	resets.Add(len(members))
 	for _, m := range members {
 		calls.Go(func() {
-			err := m.do(func(c *groups.Core, now time.Duration) error {
+			err := m.do(func(c *core.Core, now time.Duration) error {
 				for id := range members {
 					c.RemovePeer(now, fabric.MemberID(id))
 					c.AddPeer(now, fabric.MemberID(id))

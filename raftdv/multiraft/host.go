@@ -21,8 +21,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/core/groups"
 	"github.com/raftdv/dv/internal/core/library"
+	core "github.com/raftdv/dv/internal/core/multiraft"
 	"github.com/raftdv/dv/internal/transport/datadir"
 	"github.com/raftdv/dv/internal/transport/raftlog"
 )
@@ -61,22 +61,22 @@ var (
 	// ErrStopped means that Stop has been called. It is raft.ErrStopped.
 	ErrStopped = raft.ErrStopped
 	// ErrUnknownGroup means that the host has no replica of the group.
-	ErrUnknownGroup = groups.ErrUnknownGroup
+	ErrUnknownGroup = core.ErrUnknownGroup
 	// ErrGroupExists means that the host already has a replica of the group.
-	ErrGroupExists = groups.ErrGroupExists
+	ErrGroupExists = core.ErrGroupExists
 	// ErrBusy means that the group has 4,096 outstanding proposals, or as many reads, on this host.
 	// It is raftdv.ErrBusy.
-	ErrBusy = groups.ErrBusy
+	ErrBusy = core.ErrBusy
 	// ErrNotLearner means that a configuration change makes a voter of a host that is not a learner
 	// in the configuration that this host has applied.
-	ErrNotLearner = groups.ErrNotLearner
+	ErrNotLearner = core.ErrNotLearner
 	// ErrTooLarge means that a proposal exceeds MaxProposal. It is raftdv.ErrTooLarge.
-	ErrTooLarge = groups.ErrTooLarge
+	ErrTooLarge = core.ErrTooLarge
 	// ErrReplicaStopped means that the host has stopped its replica of the group; see Ready.Err.
-	ErrReplicaStopped = groups.ErrReplicaStopped
+	ErrReplicaStopped = core.ErrReplicaStopped
 	// ErrLostEntries accompanies ErrReplicaStopped if the replica's log lacks entries that it has
 	// acknowledged, for example because it was restored from a backup.
-	ErrLostEntries = groups.ErrLostEntries
+	ErrLostEntries = core.ErrLostEntries
 )
 
 // Config configures a Host. A field that is zero takes the default stated in its comment.
@@ -142,10 +142,10 @@ type Host struct {
 	stopped chan struct{} // closed when all resources have been released
 
 	// The loop's goroutine (loop.go) owns these fields.
-	core      *groups.Core
+	core      *core.Core
 	snapshots snapshots
-	slowDisk  bool         // as last logged
-	final     groups.Stats // may be read once done is closed
+	slowDisk  bool       // as last logged
+	final     core.Stats // may be read once done is closed
 
 	// batchMu guards outstanding, and is held while the loop sends on readyC.
 	batchMu     sync.Mutex
@@ -170,7 +170,7 @@ func Start(cfg Config) (*Host, error) {
 		failureLog: failureLog,
 		raftLogs:   raftlog.NewLimiter(failureLog),
 		stopped:    make(chan struct{}),
-		started:    clockOrigin(cmp.Or(cfg.Heartbeat, groups.DefaultHeartbeat)),
+		started:    clockOrigin(cmp.Or(cfg.Heartbeat, core.DefaultHeartbeat)),
 		readyC:     make(chan []Ready, 1),
 		calls:      sync.Pool{New: newCall},
 		done:       make(chan struct{}),
@@ -218,8 +218,8 @@ func (h *Host) register() error {
 }
 
 // core returns the settings of the core.
-func (c *Config) core(incarnation uint64) groups.Config {
-	return groups.Config{
+func (c *Config) core(incarnation uint64) core.Config {
+	return core.Config{
 		Self:         c.ID,
 		Incarnation:  incarnation,
 		Heartbeat:    c.Heartbeat,
@@ -233,8 +233,8 @@ func (c *Config) core(incarnation uint64) groups.Config {
 
 // validate returns an error that lists every problem of c.
 func (c *Config) validate() error {
-	core := c.core(1) // The incarnation is not known until the directory is locked.
-	errs := []error{core.Validate(), c.Network.Validate()}
+	coreConfig := c.core(1) // The incarnation is not known until the directory is locked.
+	errs := []error{coreConfig.Validate(), c.Network.Validate()}
 	if c.Dir == "" {
 		errs = append(errs, errors.New("Config.Dir is empty: set a directory that is kept across restarts"))
 	}
@@ -274,7 +274,7 @@ func (h *Host) open() error {
 	}
 
 	// Opening the mesh may wait for DNS. That time must not count as silence of the peers.
-	h.core, err = groups.New(h.cfg.core(h.self.Incarnation), h.now())
+	h.core, err = core.New(h.cfg.core(h.self.Incarnation), h.now())
 	if err != nil {
 		h.inbox.close()
 		h.network.close()
@@ -301,7 +301,7 @@ func (h *Host) AddPeer(id fabric.MemberID, url string) error {
 	defer h.peersMu.Unlock()
 
 	// The core must know the peer before its first frame arrives.
-	err := h.do(func(c *groups.Core, now time.Duration) error {
+	err := h.do(func(c *core.Core, now time.Duration) error {
 		c.AddPeer(now, id)
 		return nil
 	})
@@ -316,7 +316,7 @@ func (h *Host) AddPeer(id fabric.MemberID, url string) error {
 func (h *Host) RemovePeer(id fabric.MemberID) {
 	h.peersMu.Lock()
 	defer h.peersMu.Unlock()
-	err := h.do(func(c *groups.Core, now time.Duration) error {
+	err := h.do(func(c *core.Core, now time.Duration) error {
 		c.RemovePeer(now, id)
 		return nil
 	})
@@ -344,8 +344,8 @@ func (h *Host) AddGroup(id GroupID, cfg *raft.Config) error {
 	rc := *cfg
 	rc.Logger = h.raftLogs.WrapGroup(cfg.Logger, uint64(id))
 
-	return h.do(func(c *groups.Core, now time.Duration) error {
-		if err := c.AddGroup(now, groups.ID(id), rc); err != nil {
+	return h.do(func(c *core.Core, now time.Duration) error {
+		if err := c.AddGroup(now, core.ID(id), rc); err != nil {
 			return err
 		}
 
@@ -363,10 +363,10 @@ func (h *Host) AddGroup(id GroupID, cfg *raft.Config) error {
 // group. If that has a streamed snapshot, the program must install or delete it.
 func (h *Host) RemoveGroup(id GroupID) error {
 	awaitSnapshots := func() {}
-	err := h.do(func(c *groups.Core, now time.Duration) error {
+	err := h.do(func(c *core.Core, now time.Duration) error {
 		h.loads.Delete(id)
 		awaitSnapshots = h.snapshots.cancel(id)
-		return c.RemoveGroup(now, groups.ID(id))
+		return c.RemoveGroup(now, core.ID(id))
 	})
 
 	awaitSnapshots()
@@ -443,20 +443,20 @@ func (h *Host) propose(ctx context.Context, id GroupID, e *raftpb.Entry) error {
 	v, ok := h.loads.Load(id)
 	if !ok {
 		// The group is unknown, its replica has stopped, or it does not forward proposals.
-		return h.do(func(c *groups.Core, now time.Duration) error {
-			return c.Propose(now, groups.ID(id), e, until)
+		return h.do(func(c *core.Core, now time.Duration) error {
+			return c.Propose(now, core.ID(id), e, until)
 		})
 	}
 
 	l := v.(*load)
-	f := func(c *groups.Core, now time.Duration) error {
-		err := c.Propose(now, groups.ID(id), e, until)
-		l.dequeued(c.Outstanding(groups.ID(id)))
+	f := func(c *core.Core, now time.Duration) error {
+		err := c.Propose(now, core.ID(id), e, until)
+		l.dequeued(c.Outstanding(core.ID(id)))
 		return err
 	}
 
 	bound := l.bound.Add(1)
-	mayBeRefused := bound > groups.MaxRequests || e.GetType() != raftpb.EntryNormal || len(e.Data) > h.core.MaxEntry()
+	mayBeRefused := bound > core.MaxRequests || e.GetType() != raftpb.EntryNormal || len(e.Data) > h.core.MaxEntry()
 	if mayBeRefused {
 		return h.do(f)
 	}
@@ -492,8 +492,8 @@ func (h *Host) ReadIndex(ctx context.Context, id GroupID, rctx []byte) error {
 		return err
 	}
 
-	return h.do(func(c *groups.Core, now time.Duration) error {
-		return c.ReadIndex(now, groups.ID(id), slices.Clone(rctx), until)
+	return h.do(func(c *core.Core, now time.Duration) error {
+		return c.ReadIndex(now, core.ID(id), slices.Clone(rctx), until)
 	})
 }
 
@@ -511,8 +511,8 @@ func (h *Host) retryUntil(ctx context.Context) (time.Duration, error) {
 // It returns ErrReplicaStopped if raft cannot apply the change, or if the replica has stopped since
 // the batch was delivered. Neither this entry nor the group's later ones may be applied then.
 func (h *Host) ApplyConfChange(id GroupID, cc raftpb.ConfChangeI) (cs *raftpb.ConfState, err error) {
-	err = h.do(func(c *groups.Core, now time.Duration) (err error) {
-		cs, err = c.ApplyConfChange(now, groups.ID(id), cc)
+	err = h.do(func(c *core.Core, now time.Duration) (err error) {
+		cs, err = c.ApplyConfChange(now, core.ID(id), cc)
 		return err
 	})
 	return cs, err
@@ -522,8 +522,8 @@ func (h *Host) ApplyConfChange(id GroupID, cc raftpb.ConfChangeI) (cs *raftpb.Co
 // for the result, and the request is not retried. Config.BalanceLeaders leaves the new leader in place
 // until the next election, unless its disk is slow.
 func (h *Host) TransferLeadership(id GroupID, to fabric.MemberID) error {
-	return h.do(func(c *groups.Core, now time.Duration) error {
-		return c.TransferLeadership(now, groups.ID(id), to)
+	return h.do(func(c *core.Core, now time.Duration) error {
+		return c.TransferLeadership(now, core.ID(id), to)
 	})
 }
 
@@ -531,8 +531,8 @@ func (h *Host) TransferLeadership(id GroupID, to fabric.MemberID) error {
 // A leader notices only after a delay that it is cut off, so the status is no basis for a linearizable
 // read.
 func (h *Host) Status(id GroupID) (s raft.Status, err error) {
-	err = h.do(func(c *groups.Core, _ time.Duration) (err error) {
-		s, err = c.Status(groups.ID(id))
+	err = h.do(func(c *core.Core, _ time.Duration) (err error) {
+		s, err = c.Status(core.ID(id))
 		return err
 	})
 	return s, err

@@ -20,7 +20,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/core/groups"
+	core "github.com/raftdv/dv/internal/core/multiraft"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -374,7 +374,7 @@ func TestProposeReportsBusyGroupAtItsLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newCluster(t, 1, nil)[1]
 		m.add(1, 1, 2) // The group cannot elect a leader.
-		for i := range groups.MaxRequests {
+		for i := range core.MaxRequests {
 			if err := m.Propose(t.Context(), 1, []byte("x")); err != nil {
 				t.Fatalf("proposal %d returned %v", i, err)
 			}

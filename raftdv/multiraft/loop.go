@@ -5,12 +5,12 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/base/timing"
-	"github.com/raftdv/dv/internal/core/groups"
+	core "github.com/raftdv/dv/internal/core/multiraft"
 )
 
 // A call is a function that runs on the loop's goroutine.
 type call struct {
-	f func(c *groups.Core, now time.Duration) error
+	f func(c *core.Core, now time.Duration) error
 	// done receives the result. It is nil if no goroutine waits for the result.
 	done chan error
 }
@@ -19,7 +19,7 @@ func newCall() any { return &call{done: make(chan error, 1)} }
 
 // do runs f on the loop's goroutine and returns its result, or that of Err. The loop never waits for
 // the program or the network, so do may be called from any other goroutine.
-func (h *Host) do(f func(c *groups.Core, now time.Duration) error) error {
+func (h *Host) do(f func(c *core.Core, now time.Duration) error) error {
 	c := h.calls.Get().(*call)
 	c.f = f
 
@@ -141,7 +141,7 @@ func (h *Host) emit(now time.Duration) {
 }
 
 // deliver passes the core's Readys to the program, as one batch.
-func (h *Host) deliver(rds []groups.Ready) {
+func (h *Host) deliver(rds []core.Ready) {
 	batch := make([]Ready, len(rds))
 	for i := range rds {
 		rd := &rds[i]

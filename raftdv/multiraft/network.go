@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/timing"
-	"github.com/raftdv/dv/internal/core/groups"
+	core "github.com/raftdv/dv/internal/core/multiraft"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
@@ -22,7 +22,7 @@ const protocol = "multiraft"
 // logInterval is the minimum time between two log messages about rejected frames.
 const logInterval = time.Second
 
-var groupsPrefix = [][]byte{{wire.MarkerGroups}}
+var groupsPrefix = [][]byte{{wire.MarkerMultiraft}}
 
 // A network connects a host to the mesh. It passes the frames of the groups to the inbox, and those of
 // snapshots to their transfers. It is safe for concurrent use.
@@ -107,12 +107,12 @@ func (n *network) peer(id fabric.MemberID) *snapshotPeer {
 }
 
 // send sends a frame of the core. It reports a refusal like a loss.
-func (n *network) send(f groups.Frame) {
+func (n *network) send(f core.Frame) {
 	out := fabric.Outgoing{To: []fabric.MemberID{f.To}, Prefix: groupsPrefix, Body: f.Body, Lane: f.Lane}
 
 	// A ticket of 0 asks for no outcome, so it must stay 0.
 	if f.Ticket != 0 {
-		out.Ticket = wire.GroupsTickets.Ticket(f.Ticket)
+		out.Ticket = wire.MultiraftTickets.Ticket(f.Ticket)
 	}
 
 	err := n.port.Send([]fabric.Outgoing{out})
@@ -157,7 +157,7 @@ func (n *network) Resolve(settled []fabric.Resolution) {
 	for _, s := range settled {
 		owner, number := wire.SplitTicket(s.Ticket)
 		switch owner {
-		case wire.GroupsTickets:
+		case wire.MultiraftTickets:
 			n.inbox.addOutcome(s.To, number, s.Acked())
 		case wire.SnapshotTickets:
 			n.transfers.Settled(s.Ticket, !s.Acked())

@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/groups"
+	core "github.com/raftdv/dv/internal/core/multiraft"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
@@ -93,10 +93,10 @@ func (s *snapshots) close() {
 
 // settle forgets the offered snapshots that are in the batch, and discards those that the core has ignored.
 // The batch is the latest result of c.Ready, and may be empty.
-func (s *snapshots) settle(c *groups.Core, batch []groups.Ready) {
+func (s *snapshots) settle(c *core.Core, batch []core.Ready) {
 	s.offered = slices.DeleteFunc(s.offered, func(o offeredSnapshot) bool {
-		id := groups.ID(o.group)
-		i := slices.IndexFunc(batch, func(rd groups.Ready) bool { return rd.Group == id })
+		id := core.ID(o.group)
+		i := slices.IndexFunc(batch, func(rd core.Ready) bool { return rd.Group == id })
 		if i < 0 && c.HasInput(id) {
 			return false
 		}
@@ -119,13 +119,13 @@ func (h *Host) newTransfers() *snapshot.Transfers {
 }
 
 // startTransfer sends a snapshot in the background, and reports the result to the core.
-func (h *Host) startTransfer(t *groups.Transfer) {
+func (h *Host) startTransfer(t *core.Transfer) {
 	users := h.snapshots.usersOf(GroupID(t.Group))
 	users.wg.Go(func() {
 		bytes, ok := h.sendSnapshot(users.ctx, t)
 
 		// The result does not matter once the host has stopped.
-		_ = h.do(func(c *groups.Core, now time.Duration) error {
+		_ = h.do(func(c *core.Core, now time.Duration) error {
 			c.SnapshotSent(now, t, bytes, ok)
 			return nil
 		})
@@ -133,7 +133,7 @@ func (h *Host) startTransfer(t *groups.Transfer) {
 }
 
 // sendSnapshot opens and sends a snapshot. It returns the bytes read, and whether the peer has received it.
-func (h *Host) sendSnapshot(ctx context.Context, t *groups.Transfer) (bytes uint64, ok bool) {
+func (h *Host) sendSnapshot(ctx context.Context, t *core.Transfer) (bytes uint64, ok bool) {
 	var meta *raftpb.SnapshotMetadata
 	src, openErr := snapshot.Open(ctx, t.Storage)
 	if openErr == nil {
@@ -142,7 +142,7 @@ func (h *Host) sendSnapshot(ctx context.Context, t *groups.Transfer) (bytes uint
 	}
 
 	var head *raftpb.Message
-	_ = h.do(func(c *groups.Core, now time.Duration) error {
+	_ = h.do(func(c *core.Core, now time.Duration) error {
 		head = c.SnapshotOpened(now, t, meta, openErr)
 		return nil
 	})
@@ -197,8 +197,8 @@ func (h *Host) receiveSnapshot(ctx context.Context, in *snapshot.Incoming) error
 	id := GroupID(in.Group)
 	var storage raft.Storage
 	var users *storageUsers
-	err := h.do(func(c *groups.Core, _ time.Duration) (err error) {
-		storage, err = c.Storage(groups.ID(id))
+	err := h.do(func(c *core.Core, _ time.Duration) (err error) {
+		storage, err = c.Storage(core.ID(id))
 		if err == nil {
 			users = h.snapshots.usersOf(id)
 			users.wg.Add(1)
@@ -221,7 +221,7 @@ func (h *Host) receiveSnapshot(ctx context.Context, in *snapshot.Incoming) error
 	}
 
 	offered := false
-	err = h.do(func(c *groups.Core, now time.Duration) error {
+	err = h.do(func(c *core.Core, now time.Duration) error {
 		// A replica that was added in place of a removed one has another storage.
 		if users.ctx.Err() != nil {
 			return ErrUnknownGroup
@@ -231,7 +231,7 @@ func (h *Host) receiveSnapshot(ctx context.Context, in *snapshot.Incoming) error
 			offered = true
 			h.snapshots.offered = append(h.snapshots.offered, offeredSnapshot{Saved: saved, group: id, users: users})
 		}
-		return c.ReceiveSnapshot(now, fabric.MemberID(in.Message.GetFrom()), groups.ID(id), in.Message)
+		return c.ReceiveSnapshot(now, fabric.MemberID(in.Message.GetFrom()), core.ID(id), in.Message)
 	})
 	if saved != nil && !offered {
 		saved.Discard()

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/raftdv/dv/internal/core/groups"
+	core "github.com/raftdv/dv/internal/core/multiraft"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/netstatus"
 	"github.com/raftdv/dv/raftdv/status"
@@ -66,8 +66,8 @@ type Stats struct {
 // Stats returns the host's statistics, or their final values after Stop. It takes time proportional
 // to the number of groups.
 func (h *Host) Stats() Stats {
-	var s groups.Stats
-	err := h.do(func(c *groups.Core, _ time.Duration) error {
+	var s core.Stats
+	err := h.do(func(c *core.Core, _ time.Duration) error {
 		s = c.Stats()
 		return nil
 	})

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/groups"
+	core "github.com/raftdv/dv/internal/core/multiraft"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -70,7 +70,7 @@ func FuzzSnapshotMessage(f *testing.F) {
 		synctest.Test(t, func(t *testing.T) {
 			m := newCluster(t, 1, nil)[1]
 			m.add(1, 1, 2)
-			_ = m.do(func(c *groups.Core, now time.Duration) error {
+			_ = m.do(func(c *core.Core, now time.Duration) error {
 				return c.ReceiveSnapshot(now, fabric.MemberID(message.GetFrom()), 1, message)
 			})
 

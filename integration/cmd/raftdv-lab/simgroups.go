@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/simulate/groupsim"
-	"github.com/raftdv/dv/internal/core/groups"
+	"github.com/raftdv/dv/internal/core/multiraft"
 )
 
 // simGroupsGCPercent is the GC target unless GOGC is set. A run keeps only a few megabytes live.
@@ -64,7 +64,7 @@ func (o *simGroupsOptions) run(cmd *cobra.Command) error {
 	out := cmd.OutOrStdout()
 	cfg := groupsim.Config{Seed: o.seed}
 	if o.trace {
-		cfg.Trace, cfg.TraceGroup, o.workers = out, groups.ID(o.group), 1
+		cfg.Trace, cfg.TraceGroup, o.workers = out, multiraft.ID(o.group), 1
 	} else if o.workers == 0 {
 		o.workers = runtime.GOMAXPROCS(0)
 	}

@@ -18,7 +18,7 @@ const (
 	writeInterval = 100 * time.Millisecond
 )
 
-// checkBalance checks the effects of groups.Config.BalanceLeaders while no other fault is active. Leaders
+// checkBalance checks the effects of multiraft.Config.BalanceLeaders while no other fault is active. Leaders
 // must return to their hosts after a rolling restart. They must leave one slow disk, return when it has
 // recovered, and stay while all disks are slow. No proposal may be lost meanwhile.
 func (c *cluster) checkBalance() {

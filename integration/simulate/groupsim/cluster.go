@@ -14,7 +14,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/core/groups"
+	"github.com/raftdv/dv/internal/core/multiraft"
 )
 
 const (
@@ -48,7 +48,7 @@ type cluster struct {
 	openSnapshot time.Duration // the longest time to open a snapshot
 	// savedSnapshots means that raft gets the snapshot on disk, and not one of the current state.
 	savedSnapshots bool
-	balance        bool // groups.Config.BalanceLeaders
+	balance        bool // multiraft.Config.BalanceLeaders
 
 	cuts     [maxHosts + 1][maxHosts + 1]int // active cuts, by sender and receiver
 	active   []*fault
@@ -58,7 +58,7 @@ type cluster struct {
 
 // A group holds what the simulator and its checkers know about one Raft group.
 type group struct {
-	id       groups.ID
+	id       multiraft.ID
 	size     int                    // the number of voters between moves
 	replicas [maxHosts + 1]*replica // by host ID; nil if the host has none
 	// tombstones holds the terms and votes of deleted replicas, by host ID.
@@ -166,14 +166,14 @@ func newCluster(cfg Config) *cluster {
 	for id := range fabric.MemberID(hosts) {
 		c.hosts = append(c.hosts, &host{c: c, id: id + 1, syncTime: c.between(200*time.Microsecond, 2*time.Millisecond)})
 	}
-	for id := range groups.ID(numGroups) {
+	for id := range multiraft.ID(numGroups) {
 		c.groups = append(c.groups, c.newGroup(id+1, pick(c, sizes...)))
 	}
 	return c
 }
 
 // newGroup creates the disks of a group on randomly chosen hosts.
-func (c *cluster) newGroup(id groups.ID, size int) *group {
+func (c *cluster) newGroup(id multiraft.ID, size int) *group {
 	conf := &raftpb.ConfState{}
 	for _, i := range c.rng.Perm(len(c.hosts))[:size] {
 		conf.Voters = append(conf.Voters, uint64(c.hosts[i].id))

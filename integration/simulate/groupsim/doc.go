@@ -1,5 +1,5 @@
 // Package groupsim is a deterministic simulator for hosts that run many Raft groups. It runs the
-// production core, internal/core/groups, in virtual time on the network of fabric/sim. Disks, state
+// production core, internal/core/multiraft, in virtual time on the network of fabric/sim. Disks, state
 // machines, clients and faults are modeled. A run uses one goroutine and derives all randomness from
 // its seed, so the same [Config] produces the same [Report.Hash]. Runs share no state and may
 // execute concurrently.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/core/groups"
+	"github.com/raftdv/dv/internal/core/multiraft"
 )
 
 const (
@@ -47,16 +47,16 @@ type host struct {
 
 // A process is the state of one incarnation of a host. It is zero while the host is down.
 type process struct {
-	core  *groups.Core
+	core  *multiraft.Core
 	port  *sim.Port
 	epoch time.Duration // the virtual time at which the process's clock reads zero
 
-	batch    []groups.Ready // the batch that is being stored
+	batch    []multiraft.Ready // the batch that is being stored
 	turnDue  bool
 	timerDue time.Duration // the earliest pending call of Tick, on the process's clock
 	frames   int           // the number of frames sent
 
-	transfers []*groups.Transfer // every snapshot that has been sent
+	transfers []*multiraft.Transfer // every snapshot that has been sent
 }
 
 func (h *host) now() time.Duration { return h.c.net.Now() - h.epoch }
@@ -79,7 +79,7 @@ func (h *host) start() {
 	var err error
 	h.port, err = c.net.Join(h.id, h)
 	h.must(err)
-	h.core, err = groups.New(groups.Config{
+	h.core, err = multiraft.New(multiraft.Config{
 		Self:                h.id,
 		Incarnation:         h.incarnation,
 		Heartbeat:           heartbeat,
@@ -129,7 +129,7 @@ func (h *host) crash(noticed bool) {
 	}
 }
 
-func (h *host) replica(id groups.ID) *replica { return h.c.groups[id-1].replicas[h.id] }
+func (h *host) replica(id multiraft.ID) *replica { return h.c.groups[id-1].replicas[h.id] }
 
 // after runs input in the host's process after d, or later if the host is paused. The input is
 // dropped if the host is down or crashes first.
@@ -178,7 +178,7 @@ func (h *host) turn() {
 }
 
 // sendSnapshot opens a snapshot and sends it in one frame. The replica may have changed since it asked.
-func (h *host) sendSnapshot(t *groups.Transfer) {
+func (h *host) sendSnapshot(t *multiraft.Transfer) {
 	snap, err := t.Storage.Snapshot()
 	m := h.core.SnapshotOpened(h.now(), t, snap.GetMetadata(), err)
 	if m == nil {
@@ -202,7 +202,7 @@ func (h *host) sendSnapshot(t *groups.Transfer) {
 }
 
 // beginBatch starts to store a batch, which takes one sync if any of its groups needs one.
-func (h *host) beginBatch(batch []groups.Ready) {
+func (h *host) beginBatch(batch []multiraft.Ready) {
 	c := h.c
 	if h.batch != nil {
 		c.fail(checkCore, nil, "host %v got a batch before it had advanced the previous one", h.id)
@@ -307,7 +307,7 @@ func (h *host) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 		}
 		m := &raftpb.Message{}
 		h.must(proto.Unmarshal(f.Body, m))
-		if err := h.core.ReceiveSnapshot(h.now(), from, groups.ID(f.Stream), m); err != nil {
+		if err := h.core.ReceiveSnapshot(h.now(), from, multiraft.ID(f.Stream), m); err != nil {
 			h.c.count("snapshots refused")
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/raftdv/dv/internal/core/groups"
+	"github.com/raftdv/dv/internal/core/multiraft"
 )
 
 // moveInterval is the mean time between two attempts to advance a move.
@@ -123,9 +123,9 @@ func (c *cluster) createReplica(g *group, h *host) {
 
 // takeUnknownGroups handles the reports of unknown groups in a batch, and returns the other Readys. It
 // creates the replicas that lazy moves have added.
-func (h *host) takeUnknownGroups(batch []groups.Ready) []groups.Ready {
+func (h *host) takeUnknownGroups(batch []multiraft.Ready) []multiraft.Ready {
 	c := h.c
-	return slices.DeleteFunc(batch, func(rd groups.Ready) bool {
+	return slices.DeleteFunc(batch, func(rd multiraft.Ready) bool {
 		if rd.UnknownFrom == 0 {
 			return false
 		}

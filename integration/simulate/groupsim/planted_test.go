@@ -8,7 +8,7 @@ import (
 )
 
 // coreDir contains the source of the core.
-const coreDir = "../../../internal/core/groups/"
+const coreDir = "../../../internal/core/multiraft/"
 
 // A plantedBug is a negative control for one checker.
 type plantedBug struct {

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/raftdv/dv/internal/core/groups"
+	"github.com/raftdv/dv/internal/core/multiraft"
 )
 
 // Config describes one run.
@@ -21,7 +21,7 @@ type Config struct {
 	Trace io.Writer
 	// TraceGroup, if not zero, restricts the timeline to one group and adds that group's requests,
 	// its writes and raft's log.
-	TraceGroup groups.ID
+	TraceGroup multiraft.ID
 
 	faults []faultKind // the faults to choose from; nil means all, and empty ends the run after the failover
 	// failedNominees, if not zero, replaces the run with one election in which that many nominees fail.
@@ -46,7 +46,7 @@ const (
 type Failure struct {
 	Check   string        // the name of the checker
 	At      time.Duration // virtual time
-	Group   groups.ID     // zero if the failure does not concern one group
+	Group   multiraft.ID  // zero if the failure does not concern one group
 	Message string
 }
 

@@ -7,12 +7,12 @@ package wire
 // its layout version instead, which is below 0x80. Markers are part of the wire format, and are never
 // reused.
 const (
-	MarkerSnapshot = 0x80 // a part of a snapshot transfer
-	MarkerProposal = 0x81 // a numbered proposal
-	MarkerReturned = 0x82 // a proposal that is sent back to its proposer
-	MarkerAudit    = 0x83 // statements and evidence
-	MarkerRequest  = 0x84 // a part of an HTTP request or response
-	MarkerGroups   = 0x85 // the messages of many raft groups
+	MarkerSnapshot  = 0x80 // a part of a snapshot transfer
+	MarkerProposal  = 0x81 // a numbered proposal
+	MarkerReturned  = 0x82 // a proposal that is sent back to its proposer
+	MarkerAudit     = 0x83 // statements and evidence
+	MarkerRequest   = 0x84 // a part of an HTTP request or response
+	MarkerMultiraft = 0x85 // the messages of many raft groups
 )
 
 // A TicketRange is the set of tickets that belongs to one sender of frames. Only the process that
@@ -21,14 +21,14 @@ type TicketRange uint64
 
 // The ranges fill the tickets up to mesh.MaxTicket, so another one needs a smaller ticketBits.
 const (
-	NoTicket        TicketRange = iota // the ticket 0, for which only a loss is reported
-	SnapshotTickets                    // numbered by transfer
-	RequestTickets                     // numbered by frame
-	GroupsTickets                      // numbered by package groups
-	ProposalTickets                    // numbered by transmission
-	OrderTickets                       // numbered by ordered frame
-	AppendTickets                      // large appends, which share one ticket
-	AuditTickets                       // frames of the audit, which share one ticket
+	NoTicket         TicketRange = iota // the ticket 0, for which only a loss is reported
+	SnapshotTickets                     // numbered by transfer
+	RequestTickets                      // numbered by frame
+	MultiraftTickets                    // numbered by package multiraft
+	ProposalTickets                     // numbered by transmission
+	OrderTickets                        // numbered by ordered frame
+	AppendTickets                       // large appends, which share one ticket
+	AuditTickets                        // frames of the audit, which share one ticket
 
 	ticketRanges // the number of ranges
 )

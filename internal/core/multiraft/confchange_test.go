@@ -1,0 +1,42 @@
+package multiraft
+
+import (
+	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+func TestConfChangeIsNotAppliedOnTopOfLaterSnapshot(t *testing.T) {
+	c := newCluster(t, 1)
+	leader, follower := c.roles(1)
+	h := c.hosts[follower]
+	s, err := h.Status(1)
+	c.must(err)
+	message := func(typ raftpb.MessageType) *raftpb.Message {
+		return &raftpb.Message{Type: &typ, From: new(uint64(leader)), To: new(uint64(follower)), Term: s.Term}
+	}
+	cc := &raftpb.ConfChange{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(4))}
+	typ, data, err := raftpb.MarshalConfChange(cc)
+	c.must(err)
+	app := message(raftpb.MsgApp)
+	app.Index, app.LogTerm, app.Commit = s.Commit, s.Term, new(s.GetCommit()+1)
+	app.Entries = []*raftpb.Entry{{Type: &typ, Term: s.Term, Index: app.Commit, Data: data}}
+	c.must(h.step(h.byID[1], leader, app))
+	h.touch(h.byID[1])
+	batch := h.Ready(c.now)
+
+	// While the program stores the batch, a snapshot arrives in which the learner has become a voter.
+	snap := message(raftpb.MsgSnap)
+	snap.Snapshot = &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(100)), Term: s.Term, ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3, 4}}}}
+	c.must(h.ReceiveSnapshot(c.now, leader, 1, snap))
+	c.must(h.stores[1].Append(batch[0].Entries))
+	_, err = h.ApplyConfChange(c.now, 1, cc)
+	c.must(err)
+	h.Advance(c.now)
+
+	// The leader sends the snapshot again if the follower still needs it.
+	c.must(h.ReceiveSnapshot(c.now, leader, 1, snap))
+	if s, _ := h.Status(1); len(s.Config.Voters.IDs()) != 4 {
+		t.Errorf("the configuration is %v, want the snapshot's four voters", s.Config)
+	}
+}
