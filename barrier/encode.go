@@ -4,8 +4,10 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"math"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/decode"
 )
 
 // appendView appends the encoding of v. Fields with a size in parentheses are little-endian, and
@@ -70,9 +72,9 @@ func AppendView(dst []byte, v *View) []byte { return appendView(dst, v) }
 // ParseView decodes and validates a view encoded by AppendView. b must contain nothing else. The
 // error wraps ErrView.
 func ParseView(b []byte) (*View, error) {
-	r := reader{b: b}
+	r := newReader(b)
 	v := r.view()
-	if r.bad || len(r.b) > 0 {
+	if !r.Done() {
 		return nil, fmt.Errorf("%w: cannot decode %d bytes", ErrView, len(b))
 	}
 	if err := v.validate(); err != nil {
@@ -131,65 +133,23 @@ func (v *View) validate() error {
 	return nil
 }
 
-// reader decodes values from a byte slice. After an error, bad is set and the values are
-// meaningless.
-type reader struct {
-	b   []byte
-	bad bool
-}
+// A reader decodes the types of this package. All their uvarints must be canonical.
+type reader struct{ decode.Reader }
 
-func (r *reader) fail() {
-	r.bad = true
-	r.b = nil
-}
+func newReader(b []byte) reader { return reader{Reader: decode.NewReader(b)} }
 
-func (r *reader) u64() uint64 {
-	if len(r.b) < 8 {
-		r.fail()
-		return 0
-	}
-	v := binary.LittleEndian.Uint64(r.b)
-	r.b = r.b[8:]
-	return v
-}
+func (r *reader) u32() uint32 { return uint32(r.AtMost(r.CanonicalUvarint(), math.MaxUint32)) }
 
-// uvarint reads a uvarint, and rejects any encoding other than the shortest.
-func (r *reader) uvarint() uint64 {
-	v, n := binary.Uvarint(r.b)
-	padded := n > 1 && r.b[n-1] == 0
-	if n <= 0 || padded {
-		r.fail()
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *reader) u32() uint32 {
-	v := r.uvarint()
-	if v>>32 != 0 {
-		r.bad = true
-	}
-	return uint32(v)
-}
-
-// count reads the length of a list, which must not exceed MaxMembers.
-func (r *reader) count() int {
-	n := r.uvarint()
-	if n > MaxMembers {
-		r.bad = true
-		return 0
-	}
-	return int(n)
-}
+// count reads the length of a list.
+func (r *reader) count() int { return int(r.AtMost(r.CanonicalUvarint(), MaxMembers)) }
 
 func (r *reader) timestamp() fabric.Timestamp {
-	return fabric.Timestamp{Time: int64(r.u64()), Logical: r.u32()}
+	return fabric.Timestamp{Time: int64(r.Uint64()), Logical: r.u32()}
 }
 
 func (r *reader) ids() (ids []fabric.MemberID) {
 	for range r.count() {
-		ids = append(ids, fabric.MemberID(r.u64()))
+		ids = append(ids, fabric.MemberID(r.Uint64()))
 	}
 	return ids
 }
@@ -197,24 +157,24 @@ func (r *reader) ids() (ids []fabric.MemberID) {
 // counts reads a list of uvarints and appends them to dst.
 func (r *reader) counts(dst []uint64) []uint64 {
 	for range r.count() {
-		dst = append(dst, r.uvarint())
+		dst = append(dst, r.CanonicalUvarint())
 	}
 	return dst
 }
 
 func (r *reader) view() *View {
 	v := &View{
-		Origin:       r.uvarint(),
-		Number:       r.uvarint(),
-		PreviousHash: r.u64(),
+		Origin:       r.CanonicalUvarint(),
+		Number:       r.CanonicalUvarint(),
+		PreviousHash: r.Uint64(),
 		Floor:        r.timestamp(),
-		Config:       Config{Epoch: r.uvarint(), Voters: r.ids(), Outgoing: r.ids(), Learners: r.ids()},
+		Config:       Config{Epoch: r.CanonicalUvarint(), Voters: r.ids(), Outgoing: r.ids(), Learners: r.ids()},
 	}
 
 	for range r.count() {
-		m := Instance{Member: fabric.MemberID(r.u64()), Incarnation: r.u64(), Generation: r.u32()}
+		m := Instance{Member: fabric.MemberID(r.Uint64()), Incarnation: r.Uint64(), Generation: r.u32()}
 		v.Members = append(v.Members, m)
-		v.Since = append(v.Since, r.uvarint())
+		v.Since = append(v.Since, r.CanonicalUvarint())
 	}
 	v.Cuts = r.counts(nil)
 	return v

@@ -175,19 +175,19 @@ func (s *section) parse(raw *fabric.Section) error {
 		raw:        s.raw,
 	}
 
-	r := reader{b: b[sectionFixedLen:]}
+	r := newReader(b[sectionFixedLen:])
 	s.received = r.counts(s.received)
 	if s.is(flagCut) {
 		s.cut = r.counts(s.cut)
 	}
 	if s.is(flagValue) {
 		// The value can be decoded only against its view, so checkRow does that.
-		s.value = r.b
-	} else if len(r.b) > 0 && raw.Version == sectionVersion {
-		r.bad = true // Only a later version may append fields.
+		s.value = r.Rest()
+	} else if r.Len() > 0 && raw.Version == sectionVersion {
+		r.Fail() // Only a later version may append fields.
 	}
 
-	if r.bad {
+	if r.Failed() {
 		return fmt.Errorf("barrier: peer's membership state (version %d, %d bytes) has malformed lists of frame counts",
 			raw.Version, len(b))
 	}
@@ -218,12 +218,12 @@ func LatestTimestamp(raw *fabric.Section) (fabric.Timestamp, error) {
 
 	// The floor of an accepted value counts too, because it advances all clocks if it is decided.
 	if flags := le.Uint32(b[20:]); flags&flagValue != 0 {
-		r := reader{b: b[sectionFixedLen:]}
+		r := newReader(b[sectionFixedLen:])
 		r.counts(nil) // received
 		if flags&flagCut != 0 {
 			r.counts(nil)
 		}
-		r.uvarint() // the value's flags
+		r.CanonicalUvarint() // the value's flags
 		high = max(high, r.timestamp().Time)
 	}
 	return fabric.Timestamp{Time: high}, nil
@@ -399,21 +399,21 @@ func parseValue(b []byte, previous *View) (*View, error) {
 		Config:       previous.Config,
 	}
 
-	r := reader{b: b}
-	flags := r.uvarint()
+	r := newReader(b)
+	flags := r.CanonicalUvarint()
 	v.Floor = r.timestamp()
 	if flags&valueSameConfig == 0 {
 		v.Config = r.configChange(&previous.Config)
 	}
 
-	mask := set(r.u64())
+	mask := set(r.Uint64())
 	for i, id := range v.Config.ids() {
 		if !mask.has(i) {
 			continue
 		}
 
 		m := Instance{Member: id}
-		if stays := r.uvarint() == 0; stays {
+		if stays := r.CanonicalUvarint() == 0; stays {
 			j, ok := previous.rankOf(id)
 			if !ok {
 				return nil, fmt.Errorf("%w: view %d: member %v is marked as continuing from the previous view, "+
@@ -422,7 +422,7 @@ func parseValue(b []byte, previous *View) (*View, error) {
 			m = previous.Members[j]
 			v.Since = append(v.Since, previous.Since[j])
 		} else {
-			m.Incarnation = r.u64()
+			m.Incarnation = r.Uint64()
 			m.Generation = r.u32()
 			v.Since = append(v.Since, v.Number)
 		}
@@ -430,9 +430,9 @@ func parseValue(b []byte, previous *View) (*View, error) {
 	}
 
 	for range previous.Members {
-		v.Cuts = append(v.Cuts, r.uvarint())
+		v.Cuts = append(v.Cuts, r.CanonicalUvarint())
 	}
-	if r.bad {
+	if r.Failed() {
 		return nil, fmt.Errorf("%w: view %d: cannot decode the proposed view (%d bytes)", ErrView, v.Number, len(b))
 	}
 	return v, v.validate()
@@ -440,12 +440,12 @@ func parseValue(b []byte, previous *View) (*View, error) {
 
 // configChange is the inverse of appendConfigChange.
 func (r *reader) configChange(previous *Config) Config {
-	cfg := Config{Epoch: r.uvarint()}
+	cfg := Config{Epoch: r.CanonicalUvarint()}
 	all := slices.Concat(previous.ids(), r.ids())
 	slices.Sort(all)
 
 	for _, ids := range [...]*[]fabric.MemberID{&cfg.Voters, &cfg.Outgoing, &cfg.Learners} {
-		mask := set(r.u64())
+		mask := set(r.Uint64())
 		for i, id := range all {
 			if mask.has(i) {
 				*ids = append(*ids, id)

@@ -159,27 +159,27 @@ func parseState(b []byte) (*state, error) {
 		returned:  flags&stateReturned != 0,
 	}
 
-	r := reader{b: slices.Clone(b[len(stateMagic)+1 : end])}
+	r := newReader(slices.Clone(b[len(stateMagic)+1 : end]))
 	s.view = r.view()
 	s.votes = r.votes()
 	initialID := r.id()
 	s.initialVotes = r.votes()
 	s.initialVotes.view = initialID
 	s.abandoned = r.id()
-	s.reservedUntil = int64(r.u64())
+	s.reservedUntil = int64(r.Uint64())
 
-	if r.bad || len(r.b) > 0 {
+	if !r.Done() {
 		return nil, bad
 	}
 	return s, s.view.validate()
 }
 
 func (r *reader) id() ViewID {
-	return ViewID{Origin: r.uvarint(), Number: r.uvarint(), Hash: r.u64()}
+	return ViewID{Origin: r.CanonicalUvarint(), Number: r.CanonicalUvarint(), Hash: r.Uint64()}
 }
 
 func (r *reader) ballot() ballot {
-	return ballot{round: r.u32(), owner: fabric.MemberID(r.u64())}
+	return ballot{round: r.u32(), owner: fabric.MemberID(r.Uint64())}
 }
 
 func (r *reader) votes() votes {

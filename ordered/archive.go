@@ -108,11 +108,11 @@ type archiveIndex struct {
 
 // parseArchiveIndex decodes the index of the archive in the named file.
 func parseArchiveIndex(name string, data []byte) (*archiveIndex, error) {
-	d := decoder{rest: data}
+	d := newDecoder(data)
 	index := &archiveIndex{start: d.version()}
 	hasSnapshot := d.bool()
 	snapshot := d.file()
-	if d.failed {
+	if d.Failed() {
 		return nil, fmt.Errorf("%w: cannot decode the index of the group's state", ErrMalformed)
 	}
 
@@ -120,6 +120,6 @@ func parseArchiveIndex(name string, data []byte) (*archiveIndex, error) {
 		index.snapshot = snapshot
 		index.snapshot.name = name
 	}
-	index.entries = d.rest
+	index.entries = d.Rest()
 	return index, nil
 }

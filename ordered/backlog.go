@@ -264,10 +264,10 @@ func (b *backlog) release() {
 
 // releaseSegment passes on the first events of a segment that is in memory.
 func (b *backlog) releaseSegment(segment *backlogEntry) {
-	d := decoder{rest: segment.data}
-	for n := 0; n < maxReleased && len(d.rest) > 0; n++ {
+	d := newDecoder(segment.data)
+	for n := 0; n < maxReleased && d.Len() > 0; n++ {
 		e := d.event()
-		if d.failed {
+		if d.Failed() {
 			b.err = fmt.Errorf("%w: cannot decode an event in %s", ErrMalformed, segment.file)
 			break
 		}
@@ -284,8 +284,8 @@ func (b *backlog) releaseSegment(segment *backlogEntry) {
 		b.accept(&e)
 	}
 
-	segment.data = d.rest
-	segment.size = len(d.rest)
+	segment.data = d.Rest()
+	segment.size = d.Len()
 }
 
 func (b *backlog) read(e *backlogEntry) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/decode"
 )
 
 // Packets, control messages, keyed records, the backlog and the log share one encoding.
@@ -92,84 +93,25 @@ func bit(b bool) uint64 {
 	return 0
 }
 
-// A decoder reads values from rest. After the first malformed value, failed is true and all methods
-// return zero values.
-type decoder struct {
-	rest   []byte
-	failed bool
-}
+// A decoder reads the types of this package.
+type decoder struct{ decode.Reader }
 
-func (d *decoder) fail() {
-	d.rest = nil
-	d.failed = true
-}
-
-func (d *decoder) uint() uint64 {
-	v, n := binary.Uvarint(d.rest)
-	if n <= 0 {
-		d.fail()
-		return 0
-	}
-	d.rest = d.rest[n:]
-	return v
-}
-
-// canonicalUint is like uint, but rejects an encoding that is padded with zeros.
-func (d *decoder) canonicalUint() uint64 {
-	v, n := binary.Uvarint(d.rest)
-	padded := n > 1 && d.rest[n-1] == 0
-	if n <= 0 || padded {
-		d.fail()
-		return 0
-	}
-
-	d.rest = d.rest[n:]
-	return v
-}
-
-// fixed64 reads a little-endian integer of eight bytes.
-func (d *decoder) fixed64() uint64 {
-	if len(d.rest) < 8 {
-		d.fail()
-		return 0
-	}
-
-	v := binary.LittleEndian.Uint64(d.rest)
-	d.rest = d.rest[8:]
-	return v
-}
+func newDecoder(b []byte) decoder { return decoder{Reader: decode.NewReader(b)} }
 
 // length reads an integer that must not exceed limit.
-func (d *decoder) length(limit int) int {
-	n := d.uint()
-	if n > uint64(limit) {
-		d.fail()
-		return 0
-	}
-	return int(n)
-}
+func (d *decoder) length(limit int) int { return int(d.AtMost(d.Uvarint(), uint64(limit))) }
 
 // bytes reads a byte string. The result aliases the input.
-func (d *decoder) bytes() []byte {
-	n := d.uint()
-	if n > uint64(len(d.rest)) {
-		d.fail()
-		return nil
-	}
+func (d *decoder) bytes() []byte { return d.Bytes(d.Uvarint()) }
 
-	b := d.rest[:n:n] // Appending to the result must not overwrite the values that follow.
-	d.rest = d.rest[n:]
-	return b
-}
-
-func (d *decoder) member() fabric.MemberID { return fabric.MemberID(d.uint()) }
+func (d *decoder) member() fabric.MemberID { return fabric.MemberID(d.Uvarint()) }
 
 func (d *decoder) instance() barrier.Instance {
-	return barrier.Instance{Member: d.member(), Incarnation: d.uint(), Generation: uint32(d.uint())}
+	return barrier.Instance{Member: d.member(), Incarnation: d.Uvarint(), Generation: uint32(d.Uvarint())}
 }
 
 func (d *decoder) position() position {
-	return position{view: d.uint(), index: d.uint()}
+	return position{view: d.Uvarint(), index: d.Uvarint()}
 }
 
 func (d *decoder) members() (ids []fabric.MemberID) {
@@ -181,10 +123,10 @@ func (d *decoder) members() (ids []fabric.MemberID) {
 
 func (d *decoder) bool() bool { return d.length(1) == 1 }
 
-func (d *decoder) size() int64 { return int64(d.uint() & math.MaxInt64) }
+func (d *decoder) size() int64 { return int64(d.Uvarint() & math.MaxInt64) }
 
 func (d *decoder) timestamp() fabric.Timestamp {
-	return fabric.Timestamp{Time: int64(d.uint()), Logical: uint32(d.uint())}
+	return fabric.Timestamp{Time: int64(d.Uvarint()), Logical: uint32(d.Uvarint())}
 }
 
 func (d *decoder) version() version {
@@ -202,7 +144,7 @@ func (d *decoder) event() (e Event) {
 	case eventView:
 		v, err := barrier.ParseView(d.bytes())
 		if err != nil {
-			d.fail()
+			d.Fail()
 			return Event{}
 		}
 		return Event{View: &barrier.Installed{View: v}}
@@ -213,8 +155,8 @@ func (d *decoder) event() (e Event) {
 	}
 
 	e.From = d.instance()
-	e.Class = fabric.Class(d.uint())
-	e.Seq = d.uint()
+	e.Class = fabric.Class(d.Uvarint())
+	e.Seq = d.Uvarint()
 	e.Timestamp = d.timestamp()
 	e.Safe = d.bool()
 	e.Relayed = d.bool()

@@ -92,11 +92,11 @@ func appendControl(dst []byte, c *control) []byte {
 }
 
 func parseControl(body []byte) (*control, error) {
-	d := decoder{rest: body}
+	d := newDecoder(body)
 	c := &control{
 		kind:         byte(d.length(kinds - 1)),
 		mode:         mode(d.length(int(modeDurable))),
-		id:           d.uint(),
+		id:           d.Uvarint(),
 		size:         d.size(),
 		indexSize:    d.size(),
 		sender:       d.member(),
@@ -104,17 +104,17 @@ func parseControl(body []byte) (*control, error) {
 		receivers:    d.members(),
 		reason:       string(d.bytes()),
 		announcement: announcement{base: d.version(), last: d.position(), intact: d.bool()},
-		recovery:     d.uint(),
+		recovery:     d.Uvarint(),
 	}
 	for range d.length(barrier.MaxMembers) {
 		c.joiners = append(c.joiners, joiner{member: d.member(), donor: d.member(), at: d.position()})
 	}
 
 	// A decoder that has failed has no bytes left, so this also catches all earlier errors.
-	if len(d.rest) != len(c.digest) || c.indexSize > c.size {
+	if d.Len() != len(c.digest) || c.indexSize > c.size {
 		return nil, fmt.Errorf("%w: cannot decode a %d-byte control message; "+
 			"check that all members use the same version of this package", ErrMalformed, len(body))
 	}
-	c.digest = digest(d.rest)
+	c.digest = digest(d.Rest())
 	return c, nil
 }

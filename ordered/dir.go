@@ -189,13 +189,13 @@ func (d *memberDir) encodeWrite(w *logWrite) logstore.Update {
 
 // parseLog reverses encodeWrite, and checks that the directory belongs to the member.
 func (d *memberDir) parseLog(stored *logstore.Contents, log *storedLog) error {
-	dec := decoder{rest: stored.Header}
-	if format := dec.uint(); format != logFormat {
+	dec := newDecoder(stored.Header)
+	if format := dec.Uvarint(); format != logFormat {
 		return fmt.Errorf("%w: %s has the format %d, but this program reads only format %d; use a newer program",
 			ErrDir, d.path, format, logFormat)
 	}
 
-	found := owner{member: dec.member(), cluster: dec.uint(), durable: dec.bool()}
+	found := owner{member: dec.member(), cluster: dec.Uvarint(), durable: dec.bool()}
 	if found != d.owner {
 		return fmt.Errorf("%w: %s belongs to %v, not to %v; correct the configuration, or use another directory",
 			ErrDir, d.path, found, d.owner)
@@ -216,16 +216,16 @@ func (d *memberDir) parseLog(stored *logstore.Contents, log *storedLog) error {
 			continue // The record is obsolete.
 		}
 
-		value := decoder{rest: r.Value}
+		value := newDecoder(r.Value)
 		e := value.event()
 		last = last.next(&e)
-		if value.failed || r.Key != logKey(last.at) {
+		if value.Failed() || r.Key != logKey(last.at) {
 			return damaged(d.file(logFile), fmt.Errorf("the entry %v is missing or malformed", last.at))
 		}
 		log.entries = append(log.entries, e)
 	}
 
-	if dec.failed || last.at != log.header.last {
+	if dec.Failed() || last.at != log.header.last {
 		return damaged(d.file(logFile), fmt.Errorf("the log ends at %v instead of %v", last.at, log.header.last))
 	}
 	return nil

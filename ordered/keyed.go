@@ -94,9 +94,9 @@ func appendKey(dst []byte, k *Key) []byte {
 }
 
 func parseKey(b []byte) (*Key, bool) {
-	d := decoder{rest: b}
-	k := &Key{Name: string(d.bytes()), View: d.uint(), Producers: d.members(), Consumers: d.members()}
-	return k, !d.failed && len(d.rest) == 0 && k.validate() == nil
+	d := newDecoder(b)
+	k := &Key{Name: string(d.bytes()), View: d.Uvarint(), Producers: d.members(), Consumers: d.members()}
+	return k, d.Done() && k.validate() == nil
 }
 
 func (s *service) channel(peer barrier.Instance) *channel {
@@ -294,7 +294,7 @@ func (s *service) breakChannel(c *channel) {
 
 // applyRecord processes a record, or returns false if the record has to wait.
 func (s *service) applyRecord(c *channel, record []byte) bool {
-	d := decoder{rest: record}
+	d := newDecoder(record)
 	kind := d.length(recordReply)
 	if kind == recordReply {
 		s.applyReply(c.peer, &d)
@@ -317,7 +317,7 @@ func (s *service) applyRecord(c *channel, record []byte) bool {
 		k.waiting = slices.Delete(k.waiting, i, i+1)
 		s.completeKey(string(id), k)
 	default:
-		s.out.ready = append(s.out.ready, Event{From: c.peer, Class: fabric.ClassFIFO, Key: k.key, Body: d.rest})
+		s.out.ready = append(s.out.ready, Event{From: c.peer, Class: fabric.ClassFIFO, Key: k.key, Body: d.Rest()})
 	}
 	return true
 }

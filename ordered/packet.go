@@ -47,23 +47,23 @@ func isPacket(f *fabric.Frame) bool {
 
 // parsePacket decodes the body of a frame for which isPacket is true. The data aliases body.
 func parsePacket(body []byte) (packet, error) {
-	d := decoder{rest: body[1:]}
+	d := newDecoder(body[1:])
 	p := packet{
 		to:     d.member(),
 		relays: d.length(barrier.MaxMembers),
 		isAck:  d.length(1) == 1,
-		flow:   flowID{transfer: d.uint(), view: d.uint()},
-		block:  d.uint(),
-		ack:    flowAck{received: d.uint(), limit: d.uint()},
+		flow:   flowID{transfer: d.Uvarint(), view: d.Uvarint()},
+		block:  d.Uvarint(),
+		ack:    flowAck{received: d.Uvarint(), limit: d.Uvarint()},
 		sender: d.instance(),
 	}
 	p.receivers = make([]barrier.Instance, d.length(barrier.MaxMembers))
 	for i := range p.receivers {
 		p.receivers[i] = d.instance()
 	}
-	p.data = d.rest
+	p.data = d.Rest()
 
-	if d.failed || len(p.receivers) == 0 || len(p.data) > maxBlock {
+	if d.Failed() || len(p.receivers) == 0 || len(p.data) > maxBlock {
 		return packet{}, fmt.Errorf("%w: cannot decode a %d-byte block or acknowledgement", ErrMalformed, len(body))
 	}
 	return p, nil

@@ -181,7 +181,7 @@ func (s *service) reply(e *Event, body []byte, failure string) {
 
 // applyReply processes the rest of a record of the kind recordReply.
 func (s *service) applyReply(from barrier.Instance, d *decoder) {
-	q := s.query(d.uint())
+	q := s.query(d.Uvarint())
 	failure := d.bytes()
 	if q == nil || !slices.Contains(q.waiting, from) {
 		return // The query was put to an earlier instance of the member.
@@ -192,7 +192,7 @@ func (s *service) applyReply(from barrier.Instance, d *decoder) {
 		q.err = fmt.Errorf("%w: member %v: %s", ErrAnswer, from.Member, failure)
 		return
 	}
-	q.replies.Bodies[from.Member] = d.rest
+	q.replies.Bodies[from.Member] = d.Rest()
 }
 
 // retainQueries stops waiting for instances that are not among members.

@@ -292,7 +292,7 @@ func (c *serviceChecker) checkKeyed(h *host, e *Event) {
 		got = &consumedKey{received: map[fabric.MemberID]uint64{}}
 		h.app.keys[e.Key.Name] = got
 	}
-	switch d := (decoder{rest: e.Body}); {
+	switch d := newDecoder(e.Body); {
 	case got.end != nil:
 		c.fail(errG4, h, "an event follows the end of %v", k.Key)
 	case e.Sealed != nil:
@@ -304,7 +304,7 @@ func (c *serviceChecker) checkKeyed(h *host, e *Event) {
 				c.fail(errG4, h, "%v ended with %d of %d messages of producer %v, sealed: %v", k.Key, got.received[p], k.sent[p], p, k.sealed[p])
 			}
 		}
-	case d.uint() != got.received[e.From.Member] || !k.consumedBy(h.id):
+	case d.Uvarint() != got.received[e.From.Member] || !k.consumedBy(h.id):
 		c.fail(errG3, h, "%v from %v, want message %d", k.Key, e.From, got.received[e.From.Member])
 	default:
 		got.received[e.From.Member]++

@@ -133,24 +133,24 @@ func parseMessage(from fabric.MemberID, f *fabric.Frame) (message, error) {
 		relayed:   f.Body[0]&flagForwarded != 0,
 	}
 
-	d := decoder{rest: f.Body[1:]}
-	m.view.Origin = d.canonicalUint()
-	m.view.Number = d.canonicalUint()
-	m.view.Hash = d.fixed64()
+	d := newDecoder(f.Body[1:])
+	m.view.Origin = d.CanonicalUvarint()
+	m.view.Number = d.CanonicalUvarint()
+	m.view.Hash = d.Uint64()
 
 	// The port has authenticated from. The origin that a forwarded frame names is only a claim.
 	m.from.Member = from
 	if m.relayed {
-		m.from.Member = fabric.MemberID(d.fixed64())
+		m.from.Member = fabric.MemberID(d.Uint64())
 	}
-	m.from.Incarnation = d.fixed64()
-	generation := d.canonicalUint()
-	if d.failed || generation > math.MaxUint32 {
+	m.from.Incarnation = d.Uint64()
+	generation := d.CanonicalUvarint()
+	if d.Failed() || generation > math.MaxUint32 {
 		return message{}, undecodable(from, f)
 	}
 	m.from.Generation = uint32(generation)
 
-	m.body = d.rest
+	m.body = d.Rest()
 	return m, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/decode"
 )
 
 // A datagram has this layout, with integers in little-endian order:
@@ -228,15 +229,15 @@ func nextChunk(b []byte, c *chunk) (rest []byte, err error) {
 				return nil, errMalformed
 			}
 		}
-		c.data = b[1 : len(b)-len(a.b)]
-		return a.b, nil
+		c.data = b[1 : len(b)-a.r.Len()]
+		return a.r.Rest(), nil
 	}
 	return nil, fmt.Errorf("%w: unknown or truncated chunk of type %d with %d bytes left", errMalformed, c.typ, len(b))
 }
 
 // An ackReader iterates over the ranges of an ack chunk in descending order.
 type ackReader struct {
-	b       []byte
+	r       decode.Reader
 	delay   uint64 // in microseconds
 	largest uint64
 	left    uint64 // number of ranges not yet returned by next
@@ -244,29 +245,14 @@ type ackReader struct {
 	low     uint64 // lower bound of the previous range
 }
 
-func (a *ackReader) uvarint() (uint64, bool) {
-	v, n := binary.Uvarint(a.b)
-	if n <= 0 {
-		return 0, false
-	}
-	a.b = a.b[n:]
-	return v, true
-}
-
 // open decodes the fields that precede the ranges and reports whether they are valid.
 func (a *ackReader) open(b []byte) (ok bool) {
-	a.b = b
+	a.r = decode.NewReader(b)
 	a.first = true
-	a.delay, ok = a.uvarint()
-	if !ok {
-		return false
-	}
-	a.largest, ok = a.uvarint()
-	if !ok {
-		return false
-	}
-	a.left, ok = a.uvarint()
-	if !ok || a.left >= maxAckRanges {
+	a.delay = a.r.Uvarint()
+	a.largest = a.r.Uvarint()
+	a.left = a.r.Uvarint()
+	if a.r.Failed() || a.left >= maxAckRanges {
 		return false
 	}
 
@@ -279,16 +265,16 @@ func (a *ackReader) open(b []byte) (ok bool) {
 func (a *ackReader) next() (lo, hi uint64, ok bool) {
 	hi = a.largest
 	if !a.first {
-		gap, ok := a.uvarint()
+		gap := a.r.Uvarint()
 		// Ranges are separated by at least one unacknowledged packet.
-		if !ok || a.low < 2 || gap > a.low-2 {
+		if a.low < 2 || gap > a.low-2 {
 			return 0, 0, false
 		}
 		hi = a.low - 2 - gap
 	}
 
-	n, ok := a.uvarint()
-	if !ok || n > hi {
+	n := a.r.Uvarint()
+	if a.r.Failed() || n > hi {
 		return 0, 0, false
 	}
 	a.first = false

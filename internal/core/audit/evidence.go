@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+
+	"github.com/raftdv/dv/internal/base/decode"
 )
 
 // Evidence proves that a member misbehaved. It consists of two things that the member has signed and
@@ -138,11 +140,11 @@ func decodeEvidence(b []byte) (e *Evidence, err error) {
 	}
 
 	b, ok := bytes.CutPrefix(b, []byte(evidenceMagic))
-	r := reader{b: b}
-	key := r.bytes()
-	first := r.bytes()
-	second := r.bytes()
-	if !ok || !r.done() {
+	r := decode.NewReader(b)
+	key := readBytes(&r)
+	first := readBytes(&r)
+	second := readBytes(&r)
+	if !ok || !r.Done() {
 		return nil, fmt.Errorf("%w: not an evidence file of version 1", errMalformed)
 	}
 
@@ -160,7 +162,7 @@ func decodeEvidence(b []byte) (e *Evidence, err error) {
 }
 
 func decodeReceipts(b []byte) (*Evidence, error) {
-	r := reader{b: b}
+	r := decode.NewReader(b)
 	first, err := readReceipt(&r)
 	if err != nil {
 		return nil, err
@@ -170,7 +172,7 @@ func decodeReceipts(b []byte) (*Evidence, error) {
 		return nil, err
 	}
 
-	if !r.done() {
+	if !r.Done() {
 		return nil, fmt.Errorf("%w: the evidence is followed by other data", errMalformed)
 	}
 	return &Evidence{Key: first.Key, Receipts: []*Receipt{first, second}}, nil

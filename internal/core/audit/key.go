@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/decode"
 )
 
 // An Owner identifies the incarnation to which a key belongs.
@@ -62,11 +63,11 @@ func (k *Key) Bytes() []byte { return k.encoded }
 func ParseKey(b []byte) (*Key, error) {
 	k := &Key{encoded: b, id: sha256.Sum256(b)}
 
-	r := reader{b: b}
-	r.fixed(&k.binding)
-	k.chain = r.bytes()
-	k.signature = r.bytes()
-	if !r.done() || len(b) > maxKey {
+	r := decode.NewReader(b)
+	r.Fixed(&k.binding)
+	k.chain = readBytes(&r)
+	k.signature = readBytes(&r)
+	if !r.Done() || len(b) > maxKey {
 		return nil, fmt.Errorf("%w: key of %d bytes (the limit is %d)", errMalformed, len(b), maxKey)
 	}
 	return k, nil

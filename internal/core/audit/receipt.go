@@ -9,6 +9,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/base/decode"
 )
 
 // In strict mode a follower accepts entries only with the leader's signature over their hash chain.
@@ -144,16 +146,16 @@ func (r *Receipt) bytes() []byte {
 // parseReceipt decodes the result of Receipt.bytes. It verifies nothing, and leaves the key nil.
 func parseReceipt(b []byte) (*Receipt, error) {
 	receipt := new(Receipt)
-	r := reader{b: b}
-	r.fixed(&receipt.receiptHeader)
-	for len(r.b) > 0 && len(receipt.entries) < MaxSigned {
+	r := decode.NewReader(b)
+	r.Fixed(&receipt.receiptHeader)
+	for r.Len() > 0 && len(receipt.entries) < MaxSigned {
 		var id entryID
-		r.fixed(&id)
+		r.Fixed(&id)
 		receipt.entries = append(receipt.entries, id)
 	}
 
 	overflows := receipt.First+uint64(len(receipt.entries)) < receipt.First
-	if !r.done() || len(receipt.entries) == 0 || overflows {
+	if !r.Done() || len(receipt.entries) == 0 || overflows {
 		return nil, fmt.Errorf("%w: cannot decode signed entries of %d bytes", errMalformed, len(b))
 	}
 	return receipt, nil
@@ -165,12 +167,12 @@ func (r *Receipt) appendWithKey(b []byte) []byte {
 }
 
 // readReceipt reads what Receipt.appendWithKey has appended.
-func readReceipt(r *reader) (*Receipt, error) {
-	key, err := ParseKey(r.bytes())
+func readReceipt(r *decode.Reader) (*Receipt, error) {
+	key, err := ParseKey(readBytes(r))
 	if err != nil {
 		return nil, err
 	}
-	receipt, err := parseReceipt(r.bytes())
+	receipt, err := parseReceipt(readBytes(r))
 	if err != nil {
 		return nil, err
 	}

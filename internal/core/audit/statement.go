@@ -4,6 +4,8 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"fmt"
+
+	"github.com/raftdv/dv/internal/base/decode"
 )
 
 // A Statement is a numbered batch of claims with one signature. It is immutable.
@@ -35,20 +37,20 @@ func (s *Signer) Sign(number uint64, claims ...Claim) *Statement {
 
 func parseStatement(b []byte) (*Statement, error) {
 	// The hash leaves out the signature, so that two signatures of one statement are no evidence.
-	r := reader{b: b[:max(0, len(b)-ed25519.SignatureSize)]}
-	s := &Statement{encoded: b, hash: sha256.Sum256(r.b)}
+	r := decode.NewReader(b[:max(0, len(b)-ed25519.SignatureSize)])
+	s := &Statement{encoded: b, hash: sha256.Sum256(r.Rest())}
 
-	r.fixed(&s.header)
-	for len(r.b) > 0 && len(s.Claims) < maxClaims {
+	r.Fixed(&s.header)
+	for r.Len() > 0 && len(s.Claims) < maxClaims {
 		var c Claim
-		r.fixed(&c)
+		r.Fixed(&c)
 		if !c.isValid() {
-			r.fail()
+			r.Fail()
 		}
 		s.Claims = append(s.Claims, c)
 	}
 
-	if !r.done() {
+	if !r.Done() {
 		return nil, fmt.Errorf("%w: cannot decode signed statement of %d bytes", errMalformed, len(b))
 	}
 	return s, nil

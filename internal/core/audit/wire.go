@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/decode"
 )
 
 // errMalformed means that a message, key, statement or evidence file cannot be decoded.
@@ -93,11 +94,11 @@ func (m *Message) Bytes() (b []byte) {
 
 // ParseMessage decodes a message. It verifies no signature.
 func ParseMessage(b []byte) (m Message, err error) {
-	r := reader{b: b}
-	for len(r.b) > 0 && err == nil {
+	r := decode.NewReader(b)
+	for r.Len() > 0 && err == nil {
 		var part byte
-		r.fixed(&part)
-		switch content := r.bytes(); part {
+		r.Fixed(&part)
+		switch content := readBytes(&r); part {
 		case partKey:
 			m.Key, err = ParseKey(content)
 		case partStatement:
@@ -117,7 +118,8 @@ func ParseMessage(b []byte) (m Message, err error) {
 			m.LogAnswer = new(LogAnswer)
 			_, err = binary.Decode(content, le, m.LogAnswer)
 		case partReceipt:
-			m.Receipt, err = readReceipt(&reader{b: content})
+			fields := decode.NewReader(content)
+			m.Receipt, err = readReceipt(&fields)
 		case partWantsLeaderKey:
 			m.WantsLeaderKey = true
 		case partLeaderKey:
@@ -125,7 +127,7 @@ func ParseMessage(b []byte) (m Message, err error) {
 		}
 	}
 
-	if err == nil && !r.done() {
+	if err == nil && !r.Done() {
 		err = fmt.Errorf("%w: cannot decode audit message of %d bytes", errMalformed, len(b))
 	}
 	return m, err
@@ -227,42 +229,8 @@ func appendBytes(b, content []byte) []byte {
 	return append(b, content...)
 }
 
-// A reader decodes a byte slice. After an error it returns no more data, and done returns false.
-type reader struct {
-	b      []byte
-	failed bool
-}
-
-func (r *reader) fail() {
-	r.b = nil
-	r.failed = true
-}
-
-// done reports whether all data has been decoded without an error.
-func (r *reader) done() bool {
-	return !r.failed && len(r.b) == 0
-}
-
-func (r *reader) fixed(v any) {
-	n, err := binary.Decode(r.b, le, v)
-	if err != nil {
-		r.fail()
-		return
-	}
-	r.b = r.b[n:]
-}
-
-// bytes reads a length-prefixed field. It returns a copy, so that a retained field does not keep
+// readBytes is the inverse of appendBytes. It returns a copy, so that a retained field does not keep
 // the whole message alive.
-func (r *reader) bytes() (content []byte) {
-	var n uint32
-	r.fixed(&n)
-	if uint64(n) > uint64(len(r.b)) {
-		r.fail()
-		return nil
-	}
-
-	content = bytes.Clone(r.b[:n])
-	r.b = r.b[n:]
-	return content
+func readBytes(r *decode.Reader) []byte {
+	return bytes.Clone(r.Bytes(uint64(r.Uint32())))
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/decode"
 	"github.com/raftdv/dv/internal/core/health"
 )
 
@@ -133,14 +134,14 @@ func (h *hostReport) append(b []byte) []byte {
 	return b
 }
 
-func (r *reader) hostReport() hostReport {
+func readHostReport(r *decode.Reader) hostReport {
 	h := hostReport{
-		writes:    r.uvarint(),
-		writeTime: time.Duration(r.uvarint()) * time.Microsecond,
-		slow:      r.uvarint() != 0,
+		writes:    r.Uvarint(),
+		writeTime: time.Duration(r.Uvarint()) * time.Microsecond,
+		slow:      r.Uvarint() != 0,
 	}
-	for n := r.uvarint(); n > 0 && !r.failed; n-- {
-		h.reaches = append(h.reaches, fabric.MemberID(r.uvarint()))
+	for n := r.Uvarint(); n > 0 && !r.Failed(); n-- {
+		h.reaches = append(h.reaches, fabric.MemberID(r.Uvarint()))
 	}
 	return h
 }
@@ -163,9 +164,9 @@ func (c *Core) sendHostReports() {
 
 // receiveHostReport processes the payload of a peer's report.
 func (c *Core) receiveHostReport(p *peer, payload []byte) error {
-	r := reader{b: payload}
-	h := r.hostReport()
-	if r.failed {
+	r := decode.NewReader(payload)
+	h := readHostReport(&r)
+	if r.Failed() {
 		return errMalformed
 	}
 

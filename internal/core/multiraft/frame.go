@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/decode"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
@@ -322,12 +323,12 @@ func (c *Core) Receive(now time.Duration, from fabric.MemberID, body []byte) err
 	c.heardFrom(p, h)
 
 	var first error
-	r := reader{b: body[headerLen:]}
-	for len(r.b) > 0 {
-		kind := r.bytes(1)
-		id := ID(r.uvarint())
-		payload := r.bytes(r.uvarint())
-		if r.failed {
+	r := decode.NewReader(body[headerLen:])
+	for r.Len() > 0 {
+		kind := r.Bytes(1)
+		id := ID(r.Uvarint())
+		payload := r.Bytes(r.Uvarint())
+		if r.Failed() {
 			return errMalformed
 		}
 
@@ -419,71 +420,38 @@ func (c *Core) receiveRecord(g *group, p *peer, kind byte, payload []byte) error
 		return err
 
 	case kindInquiry:
-		r := reader{b: payload}
-		q := r.inquiry()
-		if r.failed {
+		r := decode.NewReader(payload)
+		q := readInquiry(&r)
+		if r.Failed() {
 			return errMalformed
 		}
 		c.receiveInquiry(g, p, q)
 
 	case kindReceipt:
-		r := reader{b: payload}
-		rc := r.receipt()
-		if r.failed {
+		r := decode.NewReader(payload)
+		rc := readReceipt(&r)
+		if r.Failed() {
 			return errMalformed
 		}
 		c.receiveReceipt(g, p, rc)
 
 	case kindExclusion:
-		r := reader{b: payload}
-		at := position{term: r.uvarint(), index: r.uvarint()}
-		if r.failed {
+		r := decode.NewReader(payload)
+		at := position{term: r.Uvarint(), index: r.Uvarint()}
+		if r.Failed() {
 			return errMalformed
 		}
 		c.receiveExclusion(g, p.id, at)
 
 	case kindStranded:
-		r := reader{b: payload}
-		serial := r.uvarint()
-		if r.failed || serial == 0 {
+		r := decode.NewReader(payload)
+		serial := r.Uvarint()
+		if r.Failed() || serial == 0 {
 			return errMalformed
 		}
 		g.receiveStranded(p.id, serial)
 	}
 	return nil
-}
-
-// A reader decodes a payload. After an error, it sets failed and returns zero values.
-type reader struct {
-	b      []byte
-	failed bool
-}
-
-func (r *reader) fail() {
-	r.b = nil
-	r.failed = true
-}
-
-func (r *reader) uvarint() uint64 {
-	v, n := binary.Uvarint(r.b)
-	if n <= 0 {
-		r.fail()
-		return 0
-	}
-
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *reader) bytes(n uint64) []byte {
-	if n > uint64(len(r.b)) {
-		r.fail()
-		return nil
-	}
-
-	b := r.b[:n]
-	r.b = r.b[n:]
-	return b
 }
 
 func appendUvarints(b []byte, values ...uint64) []byte {

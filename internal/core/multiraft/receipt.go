@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
+
+	"github.com/raftdv/dv/internal/base/decode"
 )
 
 // A proposer sends an attempt again only if the leader lacks it. An attempt that merely waits, for a
@@ -28,8 +30,8 @@ func (q *inquiry) append(b []byte) []byte {
 	return appendUvarints(b, q.term, q.serial)
 }
 
-func (r *reader) inquiry() inquiry {
-	return inquiry{term: r.uvarint(), serial: r.uvarint()}
+func readInquiry(r *decode.Reader) inquiry {
+	return inquiry{term: r.Uvarint(), serial: r.Uvarint()}
 }
 
 // A receipt answers an inquiry.
@@ -44,10 +46,10 @@ func (rc *receipt) append(b []byte) []byte {
 	return appendUvarints(b, rc.serials[:]...)
 }
 
-func (r *reader) receipt() receipt {
-	rc := receipt{inquiry: r.inquiry()}
+func readReceipt(r *decode.Reader) receipt {
+	rc := receipt{inquiry: readInquiry(r)}
 	for class := range rc.serials {
-		rc.serials[class] = r.uvarint()
+		rc.serials[class] = r.Uvarint()
 	}
 	return rc
 }

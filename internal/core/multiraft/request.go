@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/decode"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
@@ -118,17 +119,17 @@ func (a *attempt) append(b []byte) []byte {
 }
 
 func parseAttempt(b []byte) (attempt, bool) {
-	r := reader{b: b}
+	r := decode.NewReader(b)
 	a := attempt{
-		term:      r.uvarint(),
-		serial:    r.uvarint(),
-		after:     r.uvarint(),
-		entryType: raftpb.EntryType(r.uvarint()),
+		term:      r.Uvarint(),
+		serial:    r.Uvarint(),
+		after:     r.Uvarint(),
+		entryType: raftpb.EntryType(r.Uvarint()),
 	}
 
 	// The data goes into the log, and outlives the frame.
-	a.data = bytes.Clone(r.b)
-	return a, !r.failed
+	a.data = bytes.Clone(r.Rest())
+	return a, !r.Failed()
 }
 
 func (a *attempt) entry() *raftpb.Entry {

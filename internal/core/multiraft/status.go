@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/decode"
 	"github.com/raftdv/dv/internal/core/election"
 )
 
@@ -42,18 +43,18 @@ func (s *status) append(b []byte) []byte {
 }
 
 func parseStatus(b []byte) (status, bool) {
-	r := reader{b: b}
+	r := decode.NewReader(b)
 	s := status{
-		term:       r.uvarint(),
-		lastTerm:   r.uvarint(),
-		lastIndex:  r.uvarint(),
-		nominee:    fabric.MemberID(r.uvarint()),
-		nomination: r.uvarint(),
-		flags:      r.uvarint(),
-		final:      position{term: r.uvarint(), index: r.uvarint()},
-		stranded:   r.uvarint(),
+		term:       r.Uvarint(),
+		lastTerm:   r.Uvarint(),
+		lastIndex:  r.Uvarint(),
+		nominee:    fabric.MemberID(r.Uvarint()),
+		nomination: r.Uvarint(),
+		flags:      r.Uvarint(),
+		final:      position{term: r.Uvarint(), index: r.Uvarint()},
+		stranded:   r.Uvarint(),
 	}
-	return s, !r.failed
+	return s, !r.Failed()
 }
 
 // deniesLeading reports whether the sender certainly does not lead the given term.

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/decode"
 )
 
 // A scattering is the body of an ordered frame. It holds raft messages for several members, which
@@ -121,25 +122,24 @@ func (s *Scattering) Parse(from fabric.MemberID, b []byte) error {
 }
 
 func (s *Scattering) parse(from fabric.MemberID, b []byte) error {
-	var ok bool
-	s.Bypassed, b, ok = cutUvarint(b)
-	if !ok {
+	r := decode.NewReader(b)
+	s.Bypassed = r.Uvarint()
+	if r.Failed() {
 		return errTruncated
 	}
 
 	// A message that shares a body takes few bytes. Without this limit, a short frame could make one
 	// member decode a large body many times.
-	budget := len(b)
+	budget := r.Len()
 	decoded := make(map[fabric.MemberID]int, 8)
 
-	for len(b) > 0 {
+	for r.Len() > 0 {
 		if len(s.Messages) == maxScattered {
 			return badMessage("it holds more than %d messages", maxScattered)
 		}
 
 		var m OrderedMessage
-		var err error
-		if b, err = s.cutMessage(&m, b); err != nil {
+		if err := s.readMessage(&r, &m); err != nil {
 			return err
 		}
 		if !IsOrdered(m.Header.Type) {
@@ -161,36 +161,30 @@ func (s *Scattering) parse(from fabric.MemberID, b []byte) error {
 	return nil
 }
 
-// cutMessage decodes the message at the start of b into m, and returns the rest of b.
-func (s *Scattering) cutMessage(m *OrderedMessage, b []byte) (rest []byte, err error) {
-	n, b, ok := cutUvarint(b)
-	if !ok || n > uint64(len(b)) {
-		return nil, errTruncated
+// readMessage decodes the next message into m.
+func (s *Scattering) readMessage(r *decode.Reader, m *OrderedMessage) error {
+	m.prefix = r.Bytes(r.Uvarint())
+	if r.Failed() {
+		return errTruncated
 	}
-	m.prefix = b[:n]
 	if err := parsePrefix(m.prefix, &m.Header); err != nil {
-		return nil, err
+		return err
 	}
 
-	distance, b, ok := cutUvarint(b[n:])
-	switch {
-	case !ok:
-		return nil, errTruncated
+	switch distance := r.Uvarint(); {
 	case distance > uint64(len(s.Messages)):
-		return nil, badMessage("a message refers to a body before the first one")
+		return badMessage("a message refers to a body before the first one")
 	case distance > 0:
 		m.body = s.Messages[len(s.Messages)-int(distance)].body
 	default:
-		if len(b) < 4 || uint64(binary.LittleEndian.Uint32(b)) > uint64(len(b)-4) {
-			return nil, errTruncated
-		}
-		end := 4 + int(binary.LittleEndian.Uint32(b))
-		m.body = slices.Clip(b[4:end])
-		b = b[end:]
+		m.body = r.Bytes(uint64(r.Uint32()))
+	}
+	if r.Failed() {
+		return errTruncated
 	}
 
 	m.Entries = declaredEntries(m.body, m.Header.isProto())
-	return b, nil
+	return nil
 }
 
 // declaredEntries returns the entry count in a body, which it does not validate.
@@ -205,12 +199,4 @@ func declaredEntries(body []byte, asProto bool) int {
 		return 0
 	}
 	return int(le.Uint32(body))
-}
-
-func cutUvarint(b []byte) (v uint64, rest []byte, ok bool) {
-	v, n := binary.Uvarint(b)
-	if n <= 0 {
-		return 0, nil, false
-	}
-	return v, b[n:], true
 }
