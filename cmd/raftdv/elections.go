@@ -80,15 +80,24 @@ func setElections(ctx context.Context, a *adminclient.Client, endpoint, mode str
 	defer conn.Close()
 
 	r, err := client.SetElections(ctx, &adminpb.SetElectionsRequest{Mode: mode})
-	switch status.Code(err) {
-	case codes.OK:
-		return r.GetMember(), nil
-	case codes.Unimplemented:
-		return "", errNoAdminAPI
-	case codes.PermissionDenied:
-		return "", fmt.Errorf("%s (use a client URL and pass --user root:PASSWORD)", status.Convert(err).Message())
-	case codes.DeadlineExceeded:
-		return "", adminclient.WithHint(context.DeadlineExceeded)
+	if err != nil {
+		return "", explainAdminError(err)
 	}
-	return "", fmt.Errorf("%s (is the member running, and is this its client URL?)", status.Convert(err).Message())
+	return r.GetMember(), nil
+}
+
+// explainAdminError adds a remedy to the error of a call that requires root.
+func explainAdminError(err error) error {
+	message := status.Convert(err).Message()
+	switch status.Code(err) {
+	case codes.Unimplemented:
+		return errNoAdminAPI
+	case codes.PermissionDenied:
+		return fmt.Errorf("%s (use a client URL and pass --user root:PASSWORD)", message)
+	case codes.DeadlineExceeded:
+		return adminclient.WithHint(context.DeadlineExceeded)
+	case codes.FailedPrecondition, codes.ResourceExhausted:
+		return errors.New(message)
+	}
+	return fmt.Errorf("%s (is the member running, and is this its client URL?)", message)
 }

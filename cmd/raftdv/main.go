@@ -16,6 +16,7 @@ func newRootCmd() *cobra.Command {
 		newTraceCmd(),
 		newElectionsCmd(),
 		newEvidenceCmd(),
+		newScrubCmd(),
 		newDiffCmd(),
 		newRevisionCmd(),
 		newSidecarCmd(),

@@ -125,6 +125,12 @@ var faults = map[string]struct {
 		w := watch(t, cluster.Config{})
 		_, followers := w.roles()
 		w.must(fault.DamageRecord(t.Context(), followers[0], "account", "balance=1000"))
+
+		// The member notices the damage when a client reads the record, and fails that read.
+		c, err := followers[0].Client()
+		w.must(err)
+		defer c.Close()
+		_, _ = c.Get(t.Context(), "account")
 		return w
 	}},
 	"a member is restored from an older snapshot": {

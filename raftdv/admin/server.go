@@ -32,19 +32,21 @@ type Authorizer struct {
 	// Read authorizes State, Watch, Trace and Revisions. It returns the caller's user name, or "" if
 	// authentication is disabled. If Read is nil, all callers may read.
 	Read func(context.Context) (user string, err error)
-	// Write authorizes SetElections. If Write is nil, all changes are denied.
+	// Write authorizes SetElections and Scrub. If Write is nil, all changes are denied.
 	Write func(context.Context) error
 }
 
 // A Server serves the API of one member on any number of gRPC servers, which share its limits on
 // concurrent calls. It is safe for concurrent use.
 type Server struct {
-	member   Member
-	watchers limit.Counter
-	queries  limit.Counter
+	member    Member
+	watchers  limit.Counter
+	queries   limit.Counter
+	scrubbing sync.Mutex // held during a call of Scrub
 
-	mu        sync.Mutex // guards revisions
+	mu        sync.Mutex // guards the fields below
 	revisions func() *adminpb.RevisionIndex
+	scrub     ScrubFunc
 }
 
 // NewServer returns a Server for m.

@@ -16,7 +16,8 @@ import (
 type Store interface {
 	Digest() uint64
 	Damage() (records int, revision int64)
-	Scrub(maxKeys, maxBytes int) (keys, bytes int, finished bool)
+	Keys() int
+	Scrub(from []byte, revision int64, maxRecords, maxBytes int) (next []byte, records, bytes int)
 	Recheck(number int)
 	Serve(read func(mvcc.KV)) (intact bool)
 }
@@ -38,6 +39,7 @@ func (m *Member) configureDataCheck() {
 		Start:     m.startRules(),
 	})
 	m.transport.Config.Data = m.monitor
+	m.admin.SetScrub(m.monitor.Scrub)
 }
 
 // CheckDatabase watches over the member's database until ctx is done. It exits the process if the

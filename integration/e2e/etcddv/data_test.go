@@ -140,12 +140,25 @@ func (c *testCluster) awaitHTTP(m *cluster.Member, path string, want int) {
 	})
 }
 
+// expectScrub runs "raftdv scrub" for a member, and checks its exit code and output.
+func (c *testCluster) expectScrub(m *cluster.Member, wantCode int, want string) {
+	c.t.Helper()
+	args := []string{"scrub", "--endpoints", m.ClientURL, "--timeout", poll.Timeout.String()}
+	cmd := exec.CommandContext(c.t.Context(), binary(c.t, cluster.Tool), args...)
+	output, err := cmd.CombinedOutput()
+	if cmd.ProcessState.ExitCode() != wantCode || !strings.Contains(string(output), want) {
+		c.t.Fatalf("the scrub of %s returned %v, want exit code %d and %q:\n%s", m.Name, err, wantCode, want, output)
+	}
+}
+
 func TestDamagedLeaderIsNamedYieldsAndServesNoWrongValue(t *testing.T) {
 	c := startChecked(t)
 	leader, followers := c.roles()
 	c.damage(leader)
 
-	// No client has read the record, so the scrubber must find it.
+	// No client has read the record, so a scrub must find it.
+	c.expectScrub(followers[0], 0, "checked, 0 damaged")
+	c.expectScrub(leader, 3, "checked, 1 damaged")
 	c.awaitFindings(leader, status.DataDamaged)
 	poll.Until(t, "another member leads", func() bool { now, _ := c.roles(); return now != leader })
 	c.awaitHTTP(leader, "/readyz", http.StatusOK)
@@ -181,6 +194,7 @@ func TestDamagedMemberDrainsWhileMajorityServes(t *testing.T) {
 	_, followers := c.roles()
 	victim := followers[0]
 	c.damage(victim)
+	c.expectScrub(victim, 3, "checked, 1 damaged")
 
 	c.awaitHTTP(victim, "/dv/serving", http.StatusServiceUnavailable)
 	c.awaitHTTP(victim, "/livez", http.StatusOK)

@@ -4,7 +4,7 @@
 // Package datacheck compares the sums of those hashes between the members. A [Monitor] does the rest:
 //
 //   - monitor.go records the digest after each entry, and offers it to the transport.
-//   - damage.go runs the scrubber.
+//   - scrub.go rereads the records, slowly by itself and quickly on request.
 //   - clients.go makes clients repeat a read of a damaged record at another member.
 //   - start.go verifies the database of a member that starts. It stops the member only if that was
 //     restored or rolled back, and a majority of the voters agrees on other data.

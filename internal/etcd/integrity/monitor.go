@@ -22,6 +22,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/datacheck"
 	"github.com/raftdv/dv/internal/etcd/peek"
+	"github.com/raftdv/dv/raftdv/admin/adminpb"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -49,7 +50,8 @@ type Server interface {
 type Store interface {
 	Digest() uint64
 	Damage() (records int, revision int64)
-	Scrub(maxKeys, maxBytes int) (keys, bytes int, finished bool)
+	Keys() int
+	Scrub(from []byte, revision int64, maxRecords, maxBytes int) (next []byte, records, bytes int)
 	Recheck(number int)
 }
 
@@ -81,12 +83,12 @@ type Monitor struct {
 	// committed is the highest commit index that was passed to Stored.
 	committed atomic.Uint64
 
-	scrubPasses atomic.Uint64
+	scrubber scrubber
 }
 
 // New returns the monitor of a server that has opened its database and has not started yet.
 func New(cfg Config) *Monitor {
-	m := &Monitor{cfg: cfg}
+	m := &Monitor{cfg: cfg, scrubber: scrubber{server: cfg.Server, store: cfg.Store}}
 	hard, _, _ := cfg.Server.DVLog().InitialState() // The log is in memory and returns no errors.
 	m.committed.Store(hard.GetCommit())
 
@@ -120,7 +122,7 @@ func (m *Monitor) Run(ctx context.Context) {
 	if m.start != nil {
 		wg.Go(func() { m.start.run(ctx) })
 	}
-	m.patrol(ctx)
+	m.scrubber.run(ctx)
 }
 
 // Ready must be called once, when the server has caught up and is about to serve clients. It blocks
@@ -157,6 +159,11 @@ func (m *Monitor) Stored(commit uint64) {
 	}
 }
 
+// Scrub makes one fast pass over the database, as the admin API's call of that name specifies.
+func (m *Monitor) Scrub(ctx context.Context, report func(*adminpb.ScrubResponse) error) error {
+	return m.scrubber.scrubNow(ctx, report)
+}
+
 // Damaged reports whether a record of this member is known to fail its check.
 func (m *Monitor) Damaged() bool {
 	records, _ := m.cfg.Store.Damage()
@@ -181,7 +188,7 @@ func (m *Monitor) Local() datacheck.Local {
 
 // Describe implements transport.DataSource.
 func (m *Monitor) Describe(d *status.Data) {
-	d.ScrubPasses = m.scrubPasses.Load()
+	d.ScrubPasses = m.scrubber.passes.Load()
 }
 
 // lastRequest returns the ID of the last request in the log at or before index, or 0 if it finds none.

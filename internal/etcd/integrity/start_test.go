@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api"
@@ -19,9 +21,12 @@ import (
 	"github.com/raftdv/dv/internal/core/datacheck"
 )
 
-// A startingMember is a fakeMember whose peers have all answered in the same way.
+// A startingMember is the server and transport of member 1, whose peers 2 and 3 have answered in the same way.
 type startingMember struct {
-	*fakeMember
+	Server
+	Transport
+
+	peers      []datacheck.Peer
 	relation   datacheck.Relation
 	diverged   bool
 	rolledBack bool
@@ -30,6 +35,8 @@ type startingMember struct {
 	exited bool
 }
 
+func (s *startingMember) Leader() types.ID                { return 1 }
+func (s *startingMember) ActiveSince(types.ID) time.Time  { return time.Now() }
 func (s *startingMember) AppliedIndex() uint64            { return s.applied }
 func (s *startingMember) DVRevision() int64               { return 1 }
 func (s *startingMember) RolledBack() bool                { return s.rolledBack }
@@ -46,11 +53,9 @@ func (s *startingMember) DataState() datacheck.State {
 }
 
 func (s *startingMember) verifier(marker string, restored bool, replayTo uint64) *verifier {
-	s.fakeMember = newFakeMember()
+	s.peers = []datacheck.Peer{{ID: 2, Voter: true}, {ID: 3, Voter: true}}
 
-	cfg := s.monitor().cfg
-	cfg.Server = s
-	cfg.Transport = s
+	cfg := Config{Logger: zap.NewNop(), Server: s, Store: &fakeDatabase{}, Transport: s}
 	cfg.Start = &StartConfig{SuspectFile: marker, Diverged: func() { s.exited = true }}
 	return newVerifier(cfg, restored, replayTo)
 }

@@ -39,6 +39,7 @@ var endlessStreams = map[string]bool{
 	v3electionpb.Election_Observe_FullMethodName: true,
 	healthpb.Health_Watch_FullMethodName:         true,
 	adminpb.Admin_Watch_FullMethodName:           true,
+	adminpb.Admin_Scrub_FullMethodName:           true, // It can last for hours.
 	adminpb.Admin_Trace_FullMethodName:           true,
 }
 

@@ -664,6 +664,96 @@ func (x *RevisionEntry) GetUntilUnixNanos() int64 {
 	return 0
 }
 
+type ScrubRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScrubRequest) Reset() {
+	*x = ScrubRequest{}
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScrubRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScrubRequest) ProtoMessage() {}
+
+func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScrubRequest.ProtoReflect.Descriptor instead.
+func (*ScrubRequest) Descriptor() ([]byte, []int) {
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{12}
+}
+
+type ScrubResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of records that this pass has read so far.
+	Checked uint64 `protobuf:"varint,1,opt,name=checked,proto3" json:"checked,omitempty"`
+	// The number of records that the member knows to be damaged. It remembers at most 64.
+	Damaged       uint64 `protobuf:"varint,2,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScrubResponse) Reset() {
+	*x = ScrubResponse{}
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScrubResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScrubResponse) ProtoMessage() {}
+
+func (x *ScrubResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScrubResponse.ProtoReflect.Descriptor instead.
+func (*ScrubResponse) Descriptor() ([]byte, []int) {
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ScrubResponse) GetChecked() uint64 {
+	if x != nil {
+		return x.Checked
+	}
+	return 0
+}
+
+func (x *ScrubResponse) GetDamaged() uint64 {
+	if x != nil {
+		return x.Damaged
+	}
+	return 0
+}
+
 var File_raftdv_admin_adminpb_admin_proto protoreflect.FileDescriptor
 
 const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
@@ -704,13 +794,18 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\rRevisionEntry\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12&\n" +
 	"\x0ffrom_unix_nanos\x18\x02 \x01(\x03R\rfromUnixNanos\x12(\n" +
-	"\x10until_unix_nanos\x18\x03 \x01(\x03R\x0euntilUnixNanos2\xd8\x02\n" +
+	"\x10until_unix_nanos\x18\x03 \x01(\x03R\x0euntilUnixNanos\"\x0e\n" +
+	"\fScrubRequest\"C\n" +
+	"\rScrubResponse\x12\x18\n" +
+	"\achecked\x18\x01 \x01(\x04R\achecked\x12\x18\n" +
+	"\adamaged\x18\x02 \x01(\x04R\adamaged2\x96\x03\n" +
 	"\x05Admin\x12:\n" +
 	"\x05State\x12\x17.raftdv.v1.StateRequest\x1a\x18.raftdv.v1.StateResponse\x12<\n" +
 	"\x05Watch\x12\x17.raftdv.v1.WatchRequest\x1a\x18.raftdv.v1.WatchResponse0\x01\x12O\n" +
 	"\fSetElections\x12\x1e.raftdv.v1.SetElectionsRequest\x1a\x1f.raftdv.v1.SetElectionsResponse\x12F\n" +
 	"\tRevisions\x12\x1b.raftdv.v1.RevisionsRequest\x1a\x1c.raftdv.v1.RevisionsResponse\x12<\n" +
-	"\x05Trace\x12\x17.raftdv.v1.TraceRequest\x1a\x18.raftdv.v1.TraceResponse0\x01B+Z)github.com/raftdv/dv/raftdv/admin/adminpbb\x06proto3"
+	"\x05Trace\x12\x17.raftdv.v1.TraceRequest\x1a\x18.raftdv.v1.TraceResponse0\x01\x12<\n" +
+	"\x05Scrub\x12\x17.raftdv.v1.ScrubRequest\x1a\x18.raftdv.v1.ScrubResponse0\x01B+Z)github.com/raftdv/dv/raftdv/admin/adminpbb\x06proto3"
 
 var (
 	file_raftdv_admin_adminpb_admin_proto_rawDescOnce sync.Once
@@ -724,7 +819,7 @@ func file_raftdv_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescData
 }
 
-var file_raftdv_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_raftdv_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_raftdv_admin_adminpb_admin_proto_goTypes = []any{
 	(*StateRequest)(nil),         // 0: raftdv.v1.StateRequest
 	(*StateResponse)(nil),        // 1: raftdv.v1.StateResponse
@@ -738,6 +833,8 @@ var file_raftdv_admin_adminpb_admin_proto_goTypes = []any{
 	(*RevisionsResponse)(nil),    // 9: raftdv.v1.RevisionsResponse
 	(*RevisionIndex)(nil),        // 10: raftdv.v1.RevisionIndex
 	(*RevisionEntry)(nil),        // 11: raftdv.v1.RevisionEntry
+	(*ScrubRequest)(nil),         // 12: raftdv.v1.ScrubRequest
+	(*ScrubResponse)(nil),        // 13: raftdv.v1.ScrubResponse
 }
 var file_raftdv_admin_adminpb_admin_proto_depIdxs = []int32{
 	10, // 0: raftdv.v1.RevisionsResponse.index:type_name -> raftdv.v1.RevisionIndex
@@ -747,13 +844,15 @@ var file_raftdv_admin_adminpb_admin_proto_depIdxs = []int32{
 	2,  // 4: raftdv.v1.Admin.SetElections:input_type -> raftdv.v1.SetElectionsRequest
 	8,  // 5: raftdv.v1.Admin.Revisions:input_type -> raftdv.v1.RevisionsRequest
 	6,  // 6: raftdv.v1.Admin.Trace:input_type -> raftdv.v1.TraceRequest
-	1,  // 7: raftdv.v1.Admin.State:output_type -> raftdv.v1.StateResponse
-	5,  // 8: raftdv.v1.Admin.Watch:output_type -> raftdv.v1.WatchResponse
-	3,  // 9: raftdv.v1.Admin.SetElections:output_type -> raftdv.v1.SetElectionsResponse
-	9,  // 10: raftdv.v1.Admin.Revisions:output_type -> raftdv.v1.RevisionsResponse
-	7,  // 11: raftdv.v1.Admin.Trace:output_type -> raftdv.v1.TraceResponse
-	7,  // [7:12] is the sub-list for method output_type
-	2,  // [2:7] is the sub-list for method input_type
+	12, // 7: raftdv.v1.Admin.Scrub:input_type -> raftdv.v1.ScrubRequest
+	1,  // 8: raftdv.v1.Admin.State:output_type -> raftdv.v1.StateResponse
+	5,  // 9: raftdv.v1.Admin.Watch:output_type -> raftdv.v1.WatchResponse
+	3,  // 10: raftdv.v1.Admin.SetElections:output_type -> raftdv.v1.SetElectionsResponse
+	9,  // 11: raftdv.v1.Admin.Revisions:output_type -> raftdv.v1.RevisionsResponse
+	7,  // 12: raftdv.v1.Admin.Trace:output_type -> raftdv.v1.TraceResponse
+	13, // 13: raftdv.v1.Admin.Scrub:output_type -> raftdv.v1.ScrubResponse
+	8,  // [8:14] is the sub-list for method output_type
+	2,  // [2:8] is the sub-list for method input_type
 	2,  // [2:2] is the sub-list for extension type_name
 	2,  // [2:2] is the sub-list for extension extendee
 	0,  // [0:2] is the sub-list for field type_name
@@ -774,7 +873,7 @@ func file_raftdv_admin_adminpb_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftdv_admin_adminpb_admin_proto_rawDesc), len(file_raftdv_admin_adminpb_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -32,6 +32,7 @@ const (
 	Admin_SetElections_FullMethodName = "/raftdv.v1.Admin/SetElections"
 	Admin_Revisions_FullMethodName    = "/raftdv.v1.Admin/Revisions"
 	Admin_Trace_FullMethodName        = "/raftdv.v1.Admin/Trace"
+	Admin_Scrub_FullMethodName        = "/raftdv.v1.Admin/Scrub"
 )
 
 // AdminClient is the client API for Admin service.
@@ -63,6 +64,11 @@ type AdminClient interface {
 	// is admitted. A slow reader never blocks the transport; it gets a gap in place of the entries that
 	// it has missed. Trace fails with FAILED_PRECONDITION if the member does not use ordered delivery.
 	Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceResponse], error)
+	// Scrub rereads and checks the latest record of every key, at a bounded rate, and streams its progress.
+	// If the call succeeds, the last response is the result. Canceling the call ends the pass. Scrub is
+	// authorized like SetElections. It fails with RESOURCE_EXHAUSTED while another such call runs, and with
+	// FAILED_PRECONDITION if the member has no data check.
+	Scrub(ctx context.Context, in *ScrubRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScrubResponse], error)
 }
 
 type adminClient struct {
@@ -141,6 +147,25 @@ func (c *adminClient) Trace(ctx context.Context, in *TraceRequest, opts ...grpc.
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Admin_TraceClient = grpc.ServerStreamingClient[TraceResponse]
 
+func (c *adminClient) Scrub(ctx context.Context, in *ScrubRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScrubResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Admin_ServiceDesc.Streams[2], Admin_Scrub_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ScrubRequest, ScrubResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Admin_ScrubClient = grpc.ServerStreamingClient[ScrubResponse]
+
 // AdminServer is the server API for Admin service.
 // All implementations must embed UnimplementedAdminServer
 // for forward compatibility.
@@ -170,6 +195,11 @@ type AdminServer interface {
 	// is admitted. A slow reader never blocks the transport; it gets a gap in place of the entries that
 	// it has missed. Trace fails with FAILED_PRECONDITION if the member does not use ordered delivery.
 	Trace(*TraceRequest, grpc.ServerStreamingServer[TraceResponse]) error
+	// Scrub rereads and checks the latest record of every key, at a bounded rate, and streams its progress.
+	// If the call succeeds, the last response is the result. Canceling the call ends the pass. Scrub is
+	// authorized like SetElections. It fails with RESOURCE_EXHAUSTED while another such call runs, and with
+	// FAILED_PRECONDITION if the member has no data check.
+	Scrub(*ScrubRequest, grpc.ServerStreamingServer[ScrubResponse]) error
 	mustEmbedUnimplementedAdminServer()
 }
 
@@ -194,6 +224,9 @@ func (UnimplementedAdminServer) Revisions(context.Context, *RevisionsRequest) (*
 }
 func (UnimplementedAdminServer) Trace(*TraceRequest, grpc.ServerStreamingServer[TraceResponse]) error {
 	return status.Error(codes.Unimplemented, "method Trace not implemented")
+}
+func (UnimplementedAdminServer) Scrub(*ScrubRequest, grpc.ServerStreamingServer[ScrubResponse]) error {
+	return status.Error(codes.Unimplemented, "method Scrub not implemented")
 }
 func (UnimplementedAdminServer) mustEmbedUnimplementedAdminServer() {}
 func (UnimplementedAdminServer) testEmbeddedByValue()               {}
@@ -292,6 +325,17 @@ func _Admin_Trace_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Admin_TraceServer = grpc.ServerStreamingServer[TraceResponse]
 
+func _Admin_Scrub_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ScrubRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(AdminServer).Scrub(m, &grpc.GenericServerStream[ScrubRequest, ScrubResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Admin_ScrubServer = grpc.ServerStreamingServer[ScrubResponse]
+
 // Admin_ServiceDesc is the grpc.ServiceDesc for Admin service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -321,6 +365,11 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Trace",
 			Handler:       _Admin_Trace_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "Scrub",
+			Handler:       _Admin_Scrub_Handler,
 			ServerStreams: true,
 		},
 	},

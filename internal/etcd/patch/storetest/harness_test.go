@@ -101,9 +101,18 @@ func (s *testStore) serves(key string, end []byte, options mvcc.RangeOptions) bo
 }
 
 // scrub makes one pass over all keys.
-func (s *testStore) scrub() {
-	for finished := false; !finished; {
-		_, _, finished = s.Scrub(7, 1<<20)
+func (s *testStore) scrub() { s.scrubUpTo(s.Rev()) }
+
+// scrubUpTo makes one pass over the keys that have not changed after a revision, and returns their number.
+func (s *testStore) scrubUpTo(revision int64) (checked int) {
+	var from []byte
+	for {
+		next, records, _ := s.Scrub(from, revision, 7, 1<<20)
+		checked += records
+		if next == nil {
+			return checked
+		}
+		from = next
 	}
 }
 

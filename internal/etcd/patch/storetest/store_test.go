@@ -246,10 +246,26 @@ func TestScrubStopsAtItsLimits(t *testing.T) {
 		s.put(fmt.Sprint("key", i), strings.Repeat("x", 1000))
 	}
 
-	if keys, _, finished := s.Scrub(5, 1<<20); keys > 5 || finished {
-		t.Errorf("a step of 5 keys has checked %d; finished is %v", keys, finished)
+	if next, records, _ := s.Scrub(nil, s.Rev(), 5, 1<<20); records > 5 || next == nil {
+		t.Errorf("a step of 5 records has checked %d, and continues at %q", records, next)
 	}
-	if keys, _, finished := s.Scrub(100, 1500); keys > 2 || finished {
-		t.Errorf("a step of 1,500 bytes has checked %d keys; finished is %v", keys, finished)
+	if next, records, _ := s.Scrub(nil, s.Rev(), 100, 1500); records > 2 || next == nil {
+		t.Errorf("a step of 1,500 bytes has checked %d records, and continues at %q", records, next)
+	}
+}
+
+func TestScrubGetsPastNewAndDeletedKeys(t *testing.T) {
+	s := newStore(t)
+	for i := range 20 {
+		s.put(fmt.Sprint("old", i), "")
+	}
+	s.DeleteRange([]byte("old3"), nil)
+
+	began := s.Rev()
+	for i := range 5000 {
+		s.put(fmt.Sprint("new", i), "")
+	}
+	if checked := s.scrubUpTo(began); checked != 19 {
+		t.Errorf("the pass has checked %d records, want the 19 that existed when it began", checked)
 	}
 }

@@ -33,8 +33,6 @@ type DVStore struct {
 	digest  atomic.Uint64
 	damage  dvDamage
 	buffers dvBuffers
-	// scrubFrom is the key at which Scrub continues.
-	scrubFrom []byte
 }
 
 // DVNew is like New. The store calls restored after a snapshot has replaced its contents.

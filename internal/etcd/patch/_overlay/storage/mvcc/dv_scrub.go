@@ -11,41 +11,49 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 )
 
-// dvMaxScrubTime is the time after which Scrub reads no further record. Its transaction delays
-// compactions and defragmentations, and every record may have to come from a slow disk.
-const dvMaxScrubTime = 2 * time.Millisecond
+const (
+	// dvMaxScrubTime is the time after which Scrub reads no further record. Its transaction delays
+	// compactions and defragmentations, and every record may have to come from a slow disk.
+	dvMaxScrubTime = 2 * time.Millisecond
+	// dvMaxScrubKeys bounds the keys that Scrub visits, because writes wait while it searches the index.
+	dvMaxScrubKeys = 4096
+)
 
-// Scrub checks the latest records of the next keys, in one short transaction. It returns after maxKeys
-// keys, as soon as it has read maxBytes, or at the last key, where it sets finished and starts over.
-// Deleted keys count until they are compacted.
-//
-// Only one goroutine may call Scrub and Recheck.
-func (s *DVStore) Scrub(maxKeys, maxBytes int) (keys, bytes int, finished bool) {
-	tx, revision := s.beginScrub()
+// Keys returns the number of keys. Deleted ones count until they are compacted.
+func (s *DVStore) Keys() int {
+	// A snapshot replaces the index.
+	s.store.mu.RLock()
+	defer s.store.mu.RUnlock()
+
+	index := s.kvindex.dvTree()
+	index.RLock()
+	defer index.RUnlock()
+	return index.tree.Len()
+}
+
+// Scrub checks the latest records of the keys that begin at from, in one short transaction. It skips the
+// keys that have changed after the given revision, and stops once it has read maxRecords or maxBytes. It
+// returns the key at which to continue, or nil after the last one.
+func (s *DVStore) Scrub(from []byte, revision int64, maxRecords, maxBytes int) (next []byte, records, bytes int) {
+	tx, current := s.beginScrub()
 	defer s.endScrub(tx)
 
-	records := s.recordsFrom(s.scrubFrom, maxKeys+1)
+	due, next := s.recordsFrom(from, min(revision, current), maxRecords)
 	began := time.Now()
-	for _, r := range records {
-		exhausted := keys == maxKeys || bytes >= maxBytes || time.Since(began) > dvMaxScrubTime
-		if keys > 0 && exhausted {
-			s.scrubFrom = r.key.key
-			return keys, bytes, false
+	for _, r := range due {
+		exhausted := bytes >= maxBytes || time.Since(began) > dvMaxScrubTime
+		if records > 0 && exhausted {
+			return r.key.key, records, bytes
 		}
 
-		keys++
-		if r.hash == 0 || r.revision.Main > revision {
-			continue // The key is deleted, or has just been written.
-		}
 		size, intact := dvReadRecord(tx, r)
+		records++
 		bytes += size
 		if !intact {
 			s.noteDamage(r)
 		}
 	}
-
-	s.scrubFrom = nil
-	return keys, bytes, true
+	return next, records, bytes
 }
 
 // Recheck forgets the damaged records that have been overwritten or deleted. It also reads the one with
@@ -86,16 +94,27 @@ func (s *DVStore) endScrub(tx backend.ReadTx) {
 	s.store.mu.RUnlock()
 }
 
-// recordsFrom returns the latest records of at most limit keys, beginning at the given one.
-func (s *DVStore) recordsFrom(key []byte, limit int) (records []dvRecord) {
+// recordsFrom returns the records of at most limit live keys that have not changed after the revision,
+// beginning at the given key. next is the first key that it has not considered, or nil.
+func (s *DVStore) recordsFrom(key []byte, revision int64, limit int) (records []dvRecord, next []byte) {
 	index := s.kvindex.dvTree()
 	index.RLock()
 	defer index.RUnlock()
+
+	visited := 0
 	index.unsafeVisit(key, nil, func(ki *keyIndex) (more bool) {
-		records = append(records, ki.dvLatest())
-		return len(records) < limit
+		if len(records) == limit || visited == dvMaxScrubKeys {
+			next = ki.key
+			return false
+		}
+
+		visited++
+		if ki.dvHash != 0 && ki.modified.Main <= revision {
+			records = append(records, ki.dvLatest())
+		}
+		return true
 	})
-	return records
+	return records, next
 }
 
 // dvReadRecord reads a record and checks it. Unlike a range, it survives a record that is missing or

@@ -1,0 +1,97 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/cli"
+	"github.com/raftdv/dv/raftdv/admin/adminpb"
+)
+
+var errDamaged = errors.New("the member is damaged: do not restart it, and follow docs/operators/data-check.md")
+
+func newScrubCmd() *cobra.Command {
+	var cfg adminclient.Config
+	cmd := &cobra.Command{
+		Use:   "scrub",
+		Short: "Check all records of running members now",
+		Long: `Scrub makes the voter at each endpoint, one after another, reread and check the latest
+record of every key. A member reads up to 1,000 records or 4 MiB a second, and stops if
+the command is interrupted. --timeout limits the member's silence, not the whole pass.
+If etcd authentication is enabled, --user must be root.
+
+The exit code is 3 if a member is damaged, and otherwise 1 if a pass did not finish.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return runScrub(cmd.Context(), cfg, cmd.OutOrStdout()) },
+	}
+
+	addEndpointFlags(cmd.Flags(), &cfg, "client URLs of the members to scrub")
+	return cmd
+}
+
+// runScrub scrubs the members in turn, so that at most one disk is busy.
+func runScrub(ctx context.Context, cfg adminclient.Config, w io.Writer) error {
+	a, err := adminclient.New(cfg)
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+
+	var errs []error
+	for _, e := range a.Endpoints {
+		fmt.Fprintf(w, "%s: scrubbing\n", e)
+		result, err := scrub(ctx, a, e)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", e, err))
+		} else {
+			fmt.Fprintf(w, "%s: %s checked, %d damaged\n", e, countOf(result.GetChecked(), "record"), result.GetDamaged())
+		}
+		if result.GetDamaged() > 0 {
+			errs = append(errs, fmt.Errorf("%s: %w", e, errDamaged))
+		}
+	}
+
+	err = errors.Join(errs...)
+	if errors.Is(err, errDamaged) {
+		return cli.Exit(exitDegraded, err)
+	}
+	return err
+}
+
+// scrub makes one member check its records. It returns the last response even if the pass fails.
+func scrub(ctx context.Context, a *adminclient.Client, endpoint string) (last *adminpb.ScrubResponse, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silence := time.AfterFunc(a.Timeout, func() { cancel(adminclient.WithHint(context.DeadlineExceeded)) })
+	defer silence.Stop()
+
+	ctx, client, conn, err := a.Connect(ctx, endpoint)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+	defer conn.Close()
+
+	stream, err := client.Scrub(ctx, &adminpb.ScrubRequest{})
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), explainAdminError(err))
+	}
+	for {
+		progress, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return last, nil
+		}
+		if err != nil {
+			return last, cmp.Or(context.Cause(ctx), explainAdminError(err))
+		}
+
+		last = progress
+		silence.Reset(a.Timeout)
+	}
+}
