@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
 	"github.com/raftdv/dv/internal/etcd/integrity"
+	"github.com/raftdv/dv/internal/etcd/redirect"
 )
 
 // Store lists what the hooks need of the patched server's *mvcc.DVStore. The methods are documented in
@@ -81,7 +82,7 @@ func (m *Member) ServeRead(kv mvcc.KV, read func(mvcc.KV)) error {
 	}
 
 	if intact := m.store.Serve(read); !intact {
-		return integrity.ErrDamagedRecord
+		return redirect.ErrDamagedRecord
 	}
 	return nil
 }

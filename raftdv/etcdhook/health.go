@@ -9,11 +9,16 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/etcd/impairment"
+	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/transport"
 )
 
 // configureHealth creates the supervisor of the member's health, and connects it to the transport.
 func (m *Member) configureHealth() {
+	if m.settings.Drain == SwitchOn {
+		m.drain = redirect.NewDrain()
+	}
+
 	c := &m.transport.Config
 	cfg := impairment.Config{
 		Logger:          m.cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
@@ -22,7 +27,7 @@ func (m *Member) configureHealth() {
 		RaftStatus:      func() raft.Status { return m.node.Status() },
 		RaftStep:        func(ctx context.Context, msg *raftpb.Message) error { return m.node.Step(ctx, msg) },
 		ElectionTimeout: c.ElectionTimeout,
-		Refuse:          m.settings.Drain == SwitchOn,
+		Drain:           m.drain,
 	}
 	if m.monitor != nil {
 		cfg.Damaged = m.monitor.Damaged
@@ -32,7 +37,7 @@ func (m *Member) configureHealth() {
 	c.Health = &transport.HealthConfig{
 		Program:   m.supervisor,
 		Transfers: m.settings.engineOptions().LeaderTransfer,
-		Refuses:   cfg.Refuse,
+		Refuses:   m.drain != nil,
 	}
 }
 

@@ -24,9 +24,9 @@ import (
 	"github.com/raftdv/dv/internal/etcd/integrity"
 	"github.com/raftdv/dv/internal/etcd/leases"
 	"github.com/raftdv/dv/internal/etcd/proposal"
+	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/etcd/retry"
 	"github.com/raftdv/dv/internal/etcd/revstore"
-	"github.com/raftdv/dv/internal/etcd/shutdown"
 	"github.com/raftdv/dv/raftdv/admin"
 )
 
@@ -86,6 +86,7 @@ type Member struct {
 	transport  *compat.Transport
 	admin      *admin.Server // shared by all client listeners
 	supervisor *impairment.Supervisor
+	drain      *redirect.Drain // nil unless draining is on
 
 	// These fields are nil if the data check is off.
 	store   Store
@@ -99,7 +100,7 @@ type Member struct {
 	proposed       proposal.Ledger
 	vacancy        retry.Vacancy
 	revisionReader revstore.Reader
-	drain          shutdown.Drain
+	shutdown       redirect.Shutdown
 	handOverFailed atomic.Bool
 }
 

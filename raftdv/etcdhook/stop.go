@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/etcd/shutdown"
 )
 
@@ -42,25 +43,19 @@ func (m *Member) HandOver(ctx context.Context, voters func() []types.ID, stock f
 	return err
 }
 
-// CallOptions returns the interceptors that let [Member.Drain] terminate the calls of a gRPC server, and
-// those that send the clients of an impaired member elsewhere. They must precede etcd's own.
+// CallOptions returns the interceptors that send clients elsewhere if the member stops, drains or has read
+// a damaged record. They must precede etcd's own.
 func (m *Member) CallOptions() []grpc.ServerOption {
-	options := m.drain.ServerOptions(m.server.KV)
-	if m.supervisor != nil {
-		options = append(options, m.supervisor.ServerOptions()...)
-	}
-	if m.monitor != nil {
-		options = append(options, m.monitor.ServerOptions()...)
-	}
-	return options
+	i := redirect.Interceptor{Shutdown: &m.shutdown, Drain: m.drain, Store: m.server.KV}
+	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(i.Unary), grpc.ChainStreamInterceptor(i.Stream)}
 }
 
 // Drain waits for the running requests of clients, or until ctx is done, and then ends the streams that
 // would stay open. The caller must have told the gRPC servers to stop accepting requests.
-func (m *Member) Drain(ctx context.Context) { m.drain.End(ctx) }
+func (m *Member) Drain(ctx context.Context) { m.shutdown.End(ctx) }
 
 // FinishDrain must be called before the server closes its store, which a drain reads.
-func (m *Member) FinishDrain() { m.drain.Close() }
+func (m *Member) FinishDrain() { m.shutdown.Close() }
 
 // CloseSilent returns a listener whose Close also closes the connections that have sent nothing yet,
 // for which a shutdown would otherwise wait.

@@ -14,12 +14,12 @@ const (
 	preparationPoll = 5 * time.Millisecond
 )
 
-// BeginDefragment announces a defragmentation to the peers. With Config.Refuse, it also moves leadership and
+// BeginDefragment announces a defragmentation to the peers. With Config.Drain, it also moves leadership and
 // clients away. The caller must then defragment the database, and call end afterwards.
 func (s *Supervisor) BeginDefragment(ctx context.Context) (end func()) {
 	s.defragmentations.Add(1)
 	s.cfg.Transport.UpdateHealth()
-	if s.cfg.Refuse {
+	if s.cfg.Drain != nil {
 		s.prepareDefragment(ctx)
 	}
 
@@ -40,13 +40,13 @@ func (s *Supervisor) prepareDefragment(ctx context.Context) {
 
 	// In a rolling defragmentation, the previous member may still be catching up.
 	if s.othersAreMajority() {
-		await(ctx, s.gate.closed)
+		await(ctx, s.cfg.Drain.Refusing)
 	}
 	s.transfer(ctx)
 
 	// A write that was admitted cannot be refused any more, and would wait for the defragmentation.
-	if s.gate.closed() {
-		await(ctx, func() bool { return s.gate.writes.Load() == 0 })
+	if s.cfg.Drain.Refusing() {
+		await(ctx, func() bool { return !s.cfg.Drain.Writing() })
 	}
 }
 

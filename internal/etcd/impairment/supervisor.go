@@ -17,6 +17,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -52,15 +53,14 @@ type Config struct {
 	Damaged func() bool
 	// ElectionTimeout is raft's, which also limits a transfer of leadership.
 	ElectionTimeout time.Duration
-	// Refuse makes the member refuse clients while it drains.
-	Refuse bool
+	// Drain refuses clients while the member drains. It is nil unless draining is on.
+	Drain *redirect.Drain
 }
 
 // A Supervisor acts on the health of one member. It implements transport.HealthProgram, and is safe for
 // concurrent use.
 type Supervisor struct {
-	cfg  Config
-	gate gate
+	cfg Config
 
 	judgment         atomic.Pointer[transport.Judgment]
 	defragmentations atomic.Int32
@@ -81,7 +81,6 @@ func New(cfg Config) *Supervisor {
 	}
 	s.judgment.Store(&transport.Judgment{})
 	s.alarms.Store(new([]string))
-	s.gate.set("")
 	return s
 }
 
@@ -122,11 +121,14 @@ func (s *Supervisor) Run(ctx context.Context) {
 	wg.Go(func() { onSignal(ctx, s.transferDue, func() { s.transfer(ctx) }) })
 	wg.Go(func() { s.watchAlarms(ctx) })
 
+	if s.cfg.Drain == nil {
+		return
+	}
 	onSignal(ctx, s.changed, func() {
 		if j := s.judgment.Load(); j.Draining {
-			s.gate.set(j.Cause)
+			s.cfg.Drain.Set(j.Cause)
 		} else {
-			s.gate.set("")
+			s.cfg.Drain.Set("")
 		}
 	})
 }

@@ -12,8 +12,11 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/quorum"
@@ -22,6 +25,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -55,6 +59,10 @@ func startFakeMember(t *testing.T, refuse bool, change func(*fakeMember)) *fakeM
 	}
 	change(f)
 
+	var drain *redirect.Drain
+	if refuse {
+		drain = redirect.NewDrain()
+	}
 	f.Supervisor = New(Config{
 		Logger:          zap.NewNop(),
 		Server:          f,
@@ -62,7 +70,7 @@ func startFakeMember(t *testing.T, refuse bool, change func(*fakeMember)) *fakeM
 		RaftStatus:      f.raftStatus,
 		RaftStep:        f.step,
 		ElectionTimeout: time.Second,
-		Refuse:          refuse,
+		Drain:           drain,
 	})
 	go f.Run(t.Context())
 	return f
@@ -121,7 +129,7 @@ func (f *fakeMember) UpdateHealth() {
 
 	var j transport.Judgment
 	if local.Defragmenting {
-		j = transport.Judgment{Cause: status.Defragmenting, Draining: f.mayDrain, ShouldTransfer: f.cfg.Refuse}
+		j = transport.Judgment{Cause: status.Defragmenting, Draining: f.mayDrain, ShouldTransfer: f.cfg.Drain != nil}
 	}
 	f.Judged(j)
 
@@ -215,8 +223,11 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 func TestDefragmentationLetsAdmittedWritesFinish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := startFakeMember(t, true, func(f *fakeMember) { f.leader = 2 })
+		clients := redirect.Interceptor{Shutdown: new(redirect.Shutdown), Drain: f.cfg.Drain}
+		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.MetadataClientAPIVersionKey, "3.7"))
+		succeed := func(context.Context, any) (any, error) { return nil, nil }
 		put := func(handler func(context.Context, any) (any, error)) error {
-			_, err := f.gate.serveUnary(clientv3Context(t), &pb.PutRequest{}, nil, handler)
+			_, err := clients.Unary(ctx, &pb.PutRequest{}, &grpc.UnaryServerInfo{}, handler)
 			return err
 		}
 
@@ -230,7 +241,7 @@ func TestDefragmentationLetsAdmittedWritesFinish(t *testing.T) {
 		synctest.Wait()
 
 		end := f.BeginDefragment(t.Context())
-		if len(finished) == 0 || put(succeed) != errTryElsewhere {
+		if len(finished) == 0 || put(succeed) == nil {
 			t.Error("the defragmentation may begin, although a write is running or can be admitted")
 		}
 

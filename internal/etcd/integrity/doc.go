@@ -5,7 +5,6 @@
 //
 //   - monitor.go records the digest after each entry, and offers it to the transport.
 //   - scrub.go rereads the records, slowly by itself and quickly on request.
-//   - clients.go makes clients repeat a read of a damaged record at another member.
 //   - start.go verifies the database of a member that starts. It stops the member only if that was
 //     restored or rolled back, and a majority of the voters agrees on other data.
 //   - hashkv.go compares a starting member with peers that publish no digests, such as stock etcd.

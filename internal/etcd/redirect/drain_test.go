@@ -1,4 +1,4 @@
-package impairment
+package redirect
 
 import (
 	"context"
@@ -22,10 +22,16 @@ func clientv3Context(t *testing.T) context.Context {
 	return metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.MetadataClientAPIVersionKey, "3.7"))
 }
 
-func newGate(cause status.Cause) *gate {
-	g := new(gate)
-	g.set(cause)
-	return g
+func newDrain(cause status.Cause) *Drain {
+	d := NewDrain()
+	d.Set(cause)
+	return d
+}
+
+func intercept(d *Drain) Interceptor { return Interceptor{Shutdown: new(Shutdown), Drain: d} }
+
+func call(ctx context.Context, d *Drain, req any, handler grpc.UnaryHandler) (any, error) {
+	return intercept(d).Unary(ctx, req, &grpc.UnaryServerInfo{}, handler)
 }
 
 func succeed(context.Context, any) (any, error) { return nil, nil }
@@ -58,11 +64,11 @@ func TestDrainingMemberRefusesOnlyWhatAnotherMemberServesBetter(t *testing.T) {
 		"defragmentation":         {&pb.DefragmentRequest{}, status.DiskHung, false},
 		"member removal":          {&pb.MemberRemoveRequest{}, status.DiskHung, false},
 	} {
-		g := newGate(tc.cause)
-		if _, err := g.serveUnary(clientv3Context(t), tc.req, nil, succeed); (err == errTryElsewhere) != tc.refused {
+		d := newDrain(tc.cause)
+		if _, err := call(clientv3Context(t), d, tc.req, succeed); (err == errTryElsewhere) != tc.refused {
 			t.Errorf("%s: got %v", name, err)
 		}
-		if _, err := g.serveUnary(t.Context(), tc.req, nil, succeed); err != nil {
+		if _, err := call(t.Context(), d, tc.req, succeed); err != nil {
 			t.Errorf("%s: a client other than clientv3 got %v", name, err)
 		}
 	}
@@ -82,9 +88,9 @@ func TestCallInProgressIsRefusedOnlyIfItIsARead(t *testing.T) {
 		"lock":          {&v3lockpb.LockRequest{}, errTimeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newGate("")
-			_, err := g.serveUnary(clientv3Context(t), tc.req, nil, func(ctx context.Context, _ any) (any, error) {
-				g.set(status.DiskHung)
+			d := newDrain("")
+			_, err := call(clientv3Context(t), d, tc.req, func(ctx context.Context, _ any) (any, error) {
+				d.Set(status.DiskHung)
 				synctest.Wait()
 				if ctx.Err() != nil {
 					return nil, ctx.Err()
@@ -100,15 +106,15 @@ func TestCallInProgressIsRefusedOnlyIfItIsARead(t *testing.T) {
 
 func TestHeldCallIsAdmittedWhenThePartitionEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(status.CutOff)
+		d := newDrain(status.CutOff)
 		result := make(chan error)
 		go func() {
-			_, err := g.serveUnary(clientv3Context(t), &pb.PutRequest{}, nil, succeed)
+			_, err := call(clientv3Context(t), d, &pb.PutRequest{}, succeed)
 			result <- err
 		}()
 
 		synctest.Wait()
-		g.set("")
+		d.Set("")
 		if err := <-result; err != nil {
 			t.Errorf("got %v", err)
 		}
@@ -130,12 +136,12 @@ func TestResumableStreamsEndEvenIfTheirHandlerIsBlocked(t *testing.T) {
 		pb.KV_RangeStream_FullMethodName:       false,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newGate("")
+			d := newDrain("")
 			release := make(chan struct{})
 			defer close(release)
 			serve := func() error {
 				info := &grpc.StreamServerInfo{FullMethod: method}
-				return g.serveStream(nil, fakeStream{ctx: clientv3Context(t)}, info, func(any, grpc.ServerStream) error {
+				return intercept(d).Stream(nil, fakeStream{ctx: clientv3Context(t)}, info, func(any, grpc.ServerStream) error {
 					<-release
 					return nil
 				})
@@ -144,7 +150,7 @@ func TestResumableStreamsEndEvenIfTheirHandlerIsBlocked(t *testing.T) {
 			result := make(chan error, 1)
 			go func() { result <- serve() }()
 			synctest.Wait()
-			g.set(status.Defragmenting)
+			d.Set(status.Defragmenting)
 			synctest.Wait()
 
 			if ended := len(result) > 0; ended != ends {

@@ -1,4 +1,4 @@
-package shutdown
+package redirect
 
 import (
 	"context"
@@ -29,8 +29,7 @@ func (readyStream) RecvMsg(any) error          { return nil }
 
 func TestShutdownEndsTraceThatIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var d Drain
-		d.init()
+		var s Shutdown
 		follow := func(_ any, ss grpc.ServerStream) error {
 			<-ss.Context().Done()
 			return ss.Context().Err()
@@ -38,9 +37,9 @@ func TestShutdownEndsTraceThatIsFollowed(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 
-		time.AfterFunc(time.Second, func() { d.End(t.Context()) })
+		time.AfterFunc(time.Second, func() { s.End(t.Context()) })
 		info := &grpc.StreamServerInfo{FullMethod: adminpb.Admin_Trace_FullMethodName}
-		if err := d.serveStream(nil, readyStream{ctx: ctx}, info, follow); !errors.Is(err, rpctypes.ErrGRPCStopped) {
+		if err := (Interceptor{Shutdown: &s}).Stream(nil, readyStream{ctx: ctx}, info, follow); !errors.Is(err, rpctypes.ErrGRPCStopped) {
 			t.Errorf("the trace ended with %v, want %v", err, rpctypes.ErrGRPCStopped)
 		}
 	})
@@ -49,8 +48,7 @@ func TestShutdownEndsTraceThatIsFollowed(t *testing.T) {
 func TestShutdownEndsKeepAliveStreamAfterCurrentRenewal(t *testing.T) {
 	const renewalTime = 2 * time.Second
 	synctest.Test(t, func(t *testing.T) {
-		var d Drain
-		d.init()
+		var s Shutdown
 		renewed := 0
 		renew := func(_ any, ss grpc.ServerStream) error {
 			for ss.RecvMsg(nil) == nil {
@@ -65,10 +63,10 @@ func TestShutdownEndsKeepAliveStreamAfterCurrentRenewal(t *testing.T) {
 			return nil
 		}
 		info := &grpc.StreamServerInfo{FullMethod: pb.Lease_LeaseKeepAlive_FullMethodName}
-		time.AfterFunc(renewalTime/2, func() { d.End(t.Context()) })
+		time.AfterFunc(renewalTime/2, func() { s.End(t.Context()) })
 		// The first stream is open when End is called, and the second is opened afterwards.
 		for i := range 2 {
-			if err := d.serveStream(nil, readyStream{ctx: t.Context()}, info, renew); !errors.Is(err, rpctypes.ErrGRPCStopped) || renewed != 1 {
+			if err := (Interceptor{Shutdown: &s}).Stream(nil, readyStream{ctx: t.Context()}, info, renew); !errors.Is(err, rpctypes.ErrGRPCStopped) || renewed != 1 {
 				t.Errorf("stream %d ended with %v after %d renewals, want %v after one", i, err, renewed, rpctypes.ErrGRPCStopped)
 			}
 		}
@@ -78,10 +76,10 @@ func TestShutdownEndsKeepAliveStreamAfterCurrentRenewal(t *testing.T) {
 // Without a quorum a call of Lock outlives the gRPC servers, and etcd closes its store meanwhile.
 func TestLockCallDoesNotReadStoreAfterShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var d Drain
-		d.End(t.Context())
-		d.Close()
-		_, err := d.serveLock(t.Context(), &v3lockpb.LockRequest{Name: []byte("l")}, func(context.Context, any) (any, error) {
+		var s Shutdown
+		s.End(t.Context())
+		s.Close()
+		_, err := s.serveLock(t.Context(), &v3lockpb.LockRequest{Name: []byte("l")}, func(context.Context, any) (any, error) {
 			<-time.After(3 * lockGrace)
 			return nil, rpctypes.ErrGRPCStopped
 		}, func() mvcc.WatchableKV {

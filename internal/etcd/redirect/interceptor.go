@@ -1,0 +1,72 @@
+package redirect
+
+import (
+	"context"
+	"errors"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+)
+
+// ErrDamagedRecord is the result of a read-only request that has touched a damaged record.
+var ErrDamagedRecord = errors.New(
+	"raftdv: a record that this request reads is damaged at this member: use another member")
+
+// An Interceptor intercepts the calls of a member's clients. It must precede etcd's own interceptors,
+// whose contexts carry errors that a derived context would lose.
+type Interceptor struct {
+	Shutdown *Shutdown
+	// Drain is nil unless draining is on.
+	Drain *Drain
+	// Store returns the member's key-value store.
+	Store func() mvcc.WatchableKV
+}
+
+// Unary is a grpc.UnaryServerInterceptor.
+func (i Interceptor) Unary(
+	ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
+) (any, error) {
+	// A call that waits for a lock may never finish, so a shutdown must not wait for it.
+	if lock, ok := req.(lockRequest); ok && kindOf(req) == wait {
+		serve := func(ctx context.Context, req any) (any, error) { return i.Drain.serveUnary(ctx, req, handler) }
+		return i.Shutdown.serveLock(ctx, lock, serve, i.Store)
+	}
+
+	requests := i.Shutdown.begin()
+	defer requests.Done()
+	resp, err := i.Drain.serveUnary(ctx, req, handler)
+	return resp, redirectIfDamaged(info.FullMethod, err)
+}
+
+// Stream is a grpc.StreamServerInterceptor.
+func (i Interceptor) Stream(
+	srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
+) error {
+	switch streamKinds[info.FullMethod] {
+	case resumable:
+		serve := func(srv any, ss grpc.ServerStream) error { return i.Drain.serveStream(srv, ss, handler) }
+		return i.Shutdown.serveStream(srv, ss, info, serve)
+	case lasting:
+		return i.Shutdown.serveStream(srv, ss, info, handler)
+	}
+	return redirectIfDamaged(info.FullMethod, handler(srv, ss))
+}
+
+// redirectIfDamaged replaces ErrDamagedRecord, of which etcd keeps only the message.
+func redirectIfDamaged(method string, err error) error {
+	if err == nil || status.Convert(err).Message() != ErrDamagedRecord.Error() {
+		return err
+	}
+
+	switch method {
+	case pb.KV_Range_FullMethodName, pb.KV_RangeStream_FullMethodName:
+		return status.Error(codes.Unavailable, ErrDamagedRecord.Error())
+	case pb.KV_Txn_FullMethodName:
+		return errTryElsewhere
+	}
+	return err // Other calls may have written before they read.
+}
