@@ -173,9 +173,7 @@ func (n *node) newEngine() error {
 	n.must(err)
 	term, err := n.log.Term(index)
 	n.must(err)
-	if n.options.RollbackDetection {
-		n.eng.Position(n.rawNode().BasicStatus().GetTerm(), term, index)
-	}
+	n.eng.Position(n.rawNode().BasicStatus().GetTerm(), term, index)
 	return nil
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/core/engine"
 )
 
 var orderSeeds = flag.Uint64("order-seeds", 3, "number of seeds for each scenario of ordered delivery")
@@ -34,11 +33,9 @@ func newOrderRun(t *testing.T, seed uint64, members int, relays bool) orderRun {
 	cfg := Config{
 		Seed:    2 * seed,
 		Members: members,
-		Options: engine.Defaults(),
+		Options: Options{Elections: election.On, Relays: relays, Ordered: true},
 		Trace:   func(at time.Duration, what string) { t.Logf("%14v  %s", at, what) },
 	}
-	cfg.Relays = relays
-	cfg.Ordered = true
 	cfg.hooks.noSynthetic = true
 
 	// As in etcd-dv, a frame is much larger than raft's largest append.

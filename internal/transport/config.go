@@ -108,6 +108,8 @@ type Config struct {
 	// for every Ready. If it is nil, disk rollbacks are not detected, and this member is not chosen
 	// as an election candidate until raft's messages have revealed its log position.
 	LogPosition func() (term, lastTerm, lastIndex uint64)
+	// IgnoreRollbacks turns the detection of disk rollbacks off. Elections still use LogPosition.
+	IgnoreRollbacks bool
 	// OnFatal is called with a *RollbackError when this member must stop because raft would panic
 	// on its rolled-back log. If it is nil, the error is sent to Transport.ErrorC.
 	OnFatal func(error)

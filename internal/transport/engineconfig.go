@@ -27,7 +27,7 @@ func (c Config) EngineOptions() engine.Options {
 	return engine.Options{
 		Elections:         c.Elections,
 		Relays:            !c.Network.DisableRelays,
-		RollbackDetection: c.LogPosition != nil,
+		RollbackDetection: c.LogPosition != nil && !c.IgnoreRollbacks,
 		Retries:           c.ProposalID != nil,
 		Health:            c.Health != nil,
 		LeaderTransfer:    c.Health != nil && c.Health.Transfers,

@@ -28,6 +28,6 @@ dv:
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(settings.Mode, settings.Fabrics, settings.WithDefaults().Rollback)
-	// Output: require [udp stream] detect
+	fmt.Println(settings.Mode, settings.Fabrics, settings.WithDefaults().Audit)
+	// Output: require [udp stream] on
 }

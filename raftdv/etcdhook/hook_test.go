@@ -150,6 +150,7 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 	got.Health = nil
 	got.CheckProposal = nil
 	got.Log = nil
+	got.LogPosition = nil
 	got.Network.Logger = nil
 	want := transport.Config{
 		Network: mesh.Config{Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: allSettings.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2", Priority: 3, ControlTimeout: 2 * time.Second, DisableRelays: true},
@@ -161,7 +162,7 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 		Elections: election.Observe, CheckQuorum: true, PreVote: true, ElectionTimeout: 1500 * time.Millisecond,
 		RequireFabric: true, IncarnationFile: "d/member/dv-incarnation",
 		EarlyCommit: true, ConfirmLeader: true, Audit: true, EvidenceDir: "d/member/dv-evidence",
-		HoldsConfChanges: true, Registerer: prometheus.DefaultRegisterer,
+		HoldsConfChanges: true, IgnoreRollbacks: true, Registerer: prometheus.DefaultRegisterer,
 
 		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered,
 	}

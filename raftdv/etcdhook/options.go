@@ -170,14 +170,6 @@ var options = []option{
 		set: func(s *Settings, v string) error { return setString(&s.Drain, v) },
 	},
 	{
-		name: "rollback",
-		arg:  "detect|off",
-		def:  string(RollbackDetect),
-		help: "detect: report a member whose data directory was rolled back, which exits if it cannot continue " +
-			"with correct data; off: as in etcd.",
-		set: func(s *Settings, v string) error { return setString(&s.Rollback, v) },
-	},
-	{
 		name: "audit",
 		arg:  "on|strict|off",
 		def:  string(defaults.Audit),

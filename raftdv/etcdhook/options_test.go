@@ -13,22 +13,41 @@ import (
 
 // allSettings has a nonzero value in every exported field.
 var allSettings = Settings{
-	Disable: []Feature{Relays, Retry, QuorumReads, LeaderTransfer},
-	Mode:    ModeRequire, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
-	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
-	Delivery: "ordered", EarlyCommit: SwitchOn, Rollback: RollbackOff,
-	Drain: SwitchOn,
-	Audit: SwitchOn, Priority: 3, SuspectAfter: 200 * time.Millisecond,
-	Pipeline: SwitchOn,
+	Disable:        []Feature{Relays, Retry, QuorumReads, LeaderTransfer, RollbackDetection},
+	Mode:           ModeRequire,
+	Fabrics:        []string{"stream", "shm", "verbs", "udp"},
+	ListenUDP:      "127.0.0.1:1",
+	AdvertiseUDP:   "127.0.0.1:2",
+	ShmDir:         "/run/dv",
+	RDMA:           verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9},
+	Elections:      ElectionsObserve,
+	ControlTimeout: 2 * time.Second,
+	Delivery:       "ordered",
+	EarlyCommit:    SwitchOn,
+	Drain:          SwitchOn,
+	Audit:          SwitchOn,
+	Priority:       3,
+	SuspectAfter:   200 * time.Millisecond,
+	Pipeline:       SwitchOn,
 }
 
 var allSettingsByName = map[string]string{
-	"disable": "relays, retry,quorum-reads,leader-transfer",
-	"mode":    "require", "fabrics": "stream, shm, verbs, udp", "listen-udp": "127.0.0.1:1", "advertise-udp": "127.0.0.1:2",
-	"shm-dir": "/run/dv", "rdma": "device=mlx5_0,traffic-class=106,peers=9", "elections": "observe", "control-timeout": "2s",
-	"delivery": "ordered", "early-commit": "on", "rollback": "off", "drain": "on", "audit": "on",
-	"priority": "3", "suspect-after": "200ms",
-	"pipeline": "on",
+	"disable":         "relays, retry,quorum-reads,leader-transfer, rollback-detection",
+	"mode":            "require",
+	"fabrics":         "stream, shm, verbs, udp",
+	"listen-udp":      "127.0.0.1:1",
+	"advertise-udp":   "127.0.0.1:2",
+	"shm-dir":         "/run/dv",
+	"rdma":            "device=mlx5_0,traffic-class=106,peers=9",
+	"elections":       "observe",
+	"control-timeout": "2s",
+	"delivery":        "ordered",
+	"early-commit":    "on",
+	"drain":           "on",
+	"audit":           "on",
+	"priority":        "3",
+	"suspect-after":   "200ms",
+	"pipeline":        "on",
 }
 
 // A field without an option could not be set by users, and the other tests would not notice.
@@ -115,7 +134,7 @@ name: m1
 dv:
   pipeline: on
   mode: require
-  disable: [relays, retry, quorum-reads, leader-transfer]
+  disable: [relays, retry, quorum-reads, leader-transfer, rollback-detection]
   fabrics: [stream, shm, verbs, udp]
   shm-dir: /run/dv
   rdma: device=mlx5_0,traffic-class=106,peers=9
@@ -126,7 +145,6 @@ dv:
   elections: observe
   delivery: ordered
   early-commit: on
-  rollback: off
   drain: on
   audit: on
   control-timeout: 2s
@@ -209,7 +227,7 @@ func TestKubernetesServiceVariablesAreExplained(t *testing.T) {
 
 func TestConfigFileErrorNamesMisplacedOrUnknownKey(t *testing.T) {
 	for text, want := range map[string]string{
-		"dv-rollback: detect":   "write it as rollback in the map dv",
+		"dv-audit: strict":      "write it as audit in the map dv",
 		"dv: {no-such-key: on}": "dv.no-such-key is unknown",
 	} {
 		if _, err := FromConfigFile([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {

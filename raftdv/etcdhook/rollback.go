@@ -9,16 +9,6 @@ import (
 	"github.com/raftdv/dv/internal/etcd/integrity"
 )
 
-// Rollback selects what happens to a member whose data directory was rolled back or restored.
-type Rollback string
-
-const (
-	// RollbackDetect reports the member, which exits if raft would panic or a majority agrees on other data.
-	RollbackDetect Rollback = "detect"
-	// RollbackOff disables the detection of disk rollbacks.
-	RollbackOff Rollback = "off"
-)
-
 // unverifiedFile exists in the member's directory until a restored or diverged database has been
 // verified.
 const unverifiedFile = "dv-unverified"
@@ -30,14 +20,15 @@ const rejoinAdvice = "save this member's data directory by moving it to a safe p
 
 // configureRollback configures the transport's detection of disk rollbacks.
 func (m *Member) configureRollback() {
-	if m.settings.Rollback == RollbackOff {
+	c := &m.transport.Config
+	c.LogPosition = m.server.DVLogPosition
+	c.IgnoreRollbacks = !m.settings.engineOptions().RollbackDetection
+	if c.IgnoreRollbacks {
 		return
 	}
 
 	// The transport detects a log that has lost entries, and a second process with this member's ID.
-	c := &m.transport.Config
 	c.PeerPositionsFile = filepath.Join(m.cfg.MemberDir(), peersFile)
-	c.LogPosition = m.server.DVLogPosition
 	c.OnFatal = m.exitRolledBack
 	c.KnownURLs = knownURLs(m.server, m.cfg.ForceNewCluster)
 	c.OnDuplicate = m.reportDuplicate
@@ -46,7 +37,7 @@ func (m *Member) configureRollback() {
 // startRules returns the settings by which the data check detects a database that does not belong to the
 // log, or nil if it must only report differences.
 func (m *Member) startRules() *integrity.StartConfig {
-	if m.settings.Rollback == RollbackOff {
+	if !m.settings.Uses(RollbackDetection) {
 		return nil
 	}
 	return &integrity.StartConfig{

@@ -108,9 +108,6 @@ type Settings struct {
 	Pipeline Switch
 	// Drain makes an impaired member send clientv3 to another member. The default is off.
 	Drain Switch
-	// Rollback selects what happens to a member whose data directory was rolled back. The default
-	// is RollbackDetect.
-	Rollback Rollback
 	// Audit makes members compare their logs, sign their votes and entries, and report equivocation. It
 	// may also be AuditStrict. The default is on.
 	Audit Switch
@@ -163,7 +160,6 @@ func (s Settings) WithDefaults() Settings {
 	s.Elections = cmp.Or(s.Elections, Elections(protocol.Elections.String()))
 	s.EarlyCommit = cmp.Or(s.EarlyCommit, switchOf(protocol.EarlyCommit))
 	s.Drain = cmp.Or(s.Drain, switchOf(protocol.Drain))
-	s.Rollback = cmp.Or(s.Rollback, RollbackDetect)
 	s.Audit = cmp.Or(s.Audit, switchOf(protocol.Audit))
 
 	// The changes to etcd's server.
@@ -190,7 +186,6 @@ func (s Settings) Validate() error {
 		oneOf("dv-early-commit", s.EarlyCommit, SwitchOn, SwitchOff),
 		oneOf("dv-pipeline", s.Pipeline, SwitchOn, SwitchOff),
 		oneOf("dv-drain", s.Drain, SwitchOn, SwitchOff),
-		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackOff),
 		oneOf("dv-audit", s.Audit, SwitchOn, AuditStrict, SwitchOff),
 		s.validSuspectAfter(),
 		s.validControlTimeout(),

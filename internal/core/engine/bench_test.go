@@ -17,7 +17,8 @@ func newFullEngine(t testing.TB, self fabric.MemberID, voters []fabric.MemberID)
 	e := newTestEngine(t, self, func(c *Config) {
 		arbitrated(c)
 		c.Links = &reach.LinkConfig{Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms}
-		c.ElectionTimeout = time.Second
+		c.RollbackDetection = true
+		c.RaftTimeout = time.Second
 		c.RaftTimeout = time.Second
 		c.QuorumReads = true
 		c.EarlyCommit = true

@@ -37,10 +37,11 @@ type Config struct {
 	// and sets election.Config.WarmUp. Members that start together are busy, and have not yet
 	// measured the delays from which failure detection derives its timeouts.
 	WarmUp time.Duration
-	// ElectionTimeout is raft's election timeout. A nonzero value enables disk rollback detection
-	// (rollback.go), and the caller must then call Position and Stored.
-	ElectionTimeout time.Duration
-	// RaftTimeout is raft's election timeout. It is required by QuorumReads, EarlyCommit and Confirm.
+	// RollbackDetection enables the detection of disk rollbacks (rollback.go). The caller must call Position
+	// and Stored.
+	RollbackDetection bool
+	// RaftTimeout is raft's election timeout. It is required by RollbackDetection, QuorumReads, EarlyCommit
+	// and Confirm.
 	RaftTimeout time.Duration
 	// QuorumReads makes this member ask a majority for the index of its clients' reads (quorum_reads.go).
 	// The caller must call Stored and Configured.

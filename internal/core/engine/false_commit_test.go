@@ -19,7 +19,8 @@ func newQueryingFollower(t *testing.T) *testEngine {
 	t.Helper()
 	p := newTestEngine(t, 3, func(c *Config) {
 		arbitrated(c)
-		c.ElectionTimeout = electionTimeout
+		c.RollbackDetection = true
+		c.RaftTimeout = electionTimeout
 		c.EarlyCommit = true
 	})
 	p.Position(after.Term, after.LastTerm, after.LastIndex)

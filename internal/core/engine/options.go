@@ -17,8 +17,6 @@ type Options struct {
 	Elections election.Mode
 	// Relays means that the caller connects to a peer through other members when the router asks for it.
 	Relays bool
-	// RollbackDetection means that the caller calls Engine.Position.
-	RollbackDetection bool
 	// Retries enables Config.ProposalID.
 	Retries bool
 	// Health enables Config.Health. LeaderTransfer and Drain say whether the caller moves leadership and
@@ -28,13 +26,14 @@ type Options struct {
 	Drain          bool
 
 	// Config documents these fields.
-	QuorumReads bool
-	EarlyCommit bool
-	Confirm     bool
-	Audit       bool
-	Strict      bool
-	DataCheck   bool
-	Ordered     bool
+	RollbackDetection bool
+	QuorumReads       bool
+	EarlyCommit       bool
+	Confirm           bool
+	Audit             bool
+	Strict            bool
+	DataCheck         bool
+	Ordered           bool
 }
 
 // Defaults returns the options of an etcd-dv that is started without flags. The simulator and the
@@ -77,19 +76,19 @@ type Process struct {
 // Config returns the configuration of an engine that runs in p.
 func (o Options) Config(p Process) Config {
 	cfg := Config{
-		Self:            p.Self,
-		Incarnation:     p.Incarnation,
-		Ports:           p.Ports,
-		Rafthttp:        p.Rafthttp,
-		SignEntries:     p.SignEntries,
-		ElectionTimeout: p.Timers.ElectionTimeout,
-		QuorumReads:     o.QuorumReads,
-		EarlyCommit:     o.EarlyCommit,
-		Confirm:         o.Confirm,
-		Audit:           o.Audit,
-		Strict:          o.Strict,
-		DataCheck:       o.DataCheck,
-		Ordered:         o.Ordered,
+		Self:              p.Self,
+		Incarnation:       p.Incarnation,
+		Ports:             p.Ports,
+		Rafthttp:          p.Rafthttp,
+		SignEntries:       p.SignEntries,
+		RollbackDetection: o.RollbackDetection,
+		QuorumReads:       o.QuorumReads,
+		EarlyCommit:       o.EarlyCommit,
+		Confirm:           o.Confirm,
+		Audit:             o.Audit,
+		Strict:            o.Strict,
+		DataCheck:         o.DataCheck,
+		Ordered:           o.Ordered,
 	}
 	cfg.Order.Settings.Settings = barrier.Settings{
 		Self:           p.Self,

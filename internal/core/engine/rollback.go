@@ -116,7 +116,7 @@ const (
 )
 
 // queryDeadline returns the time after which this member waits for no more answers.
-func (r *Rollback) queryDeadline() time.Duration { return r.query.beganAt + r.cfg.ElectionTimeout }
+func (r *Rollback) queryDeadline() time.Duration { return r.query.beganAt + r.cfg.RaftTimeout }
 
 // isBehind reports whether the query has found a rollback, and this member has not caught up since.
 func (r *Rollback) isBehind() bool { return r.loss.pending && !r.query.open }
@@ -130,7 +130,7 @@ func (r *Rollback) emit(event RollbackEvent) {
 
 // beginQuery starts the detection, if it is configured, for a member that starts at position start.
 func (r *Rollback) beginQuery(start wire.LogPosition) {
-	if r.cfg.ElectionTimeout == 0 {
+	if !r.cfg.RollbackDetection {
 		return
 	}
 
@@ -293,7 +293,7 @@ func (r *Rollback) maybeReportRecovered() {
 
 	r.loss.pending = false
 	r.abstentionChanged = true
-	r.loss.announceUntil = r.now + announceTimeouts*r.cfg.ElectionTimeout
+	r.loss.announceUntil = r.now + announceTimeouts*r.cfg.RaftTimeout
 	r.outbox.broadcast = true
 	r.emit(RollbackEvent{Kind: RollbackRecovered, Member: r.cfg.Self, Took: r.now - r.query.beganAt})
 }
@@ -364,7 +364,7 @@ func (r *Rollback) deadline() time.Duration {
 
 func (r *Rollback) advance() {
 	if r.inDoubt() && r.now >= r.repeatAt {
-		r.repeatAt = r.now + r.cfg.ElectionTimeout/repeatsPerTimeout
+		r.repeatAt = r.now + r.cfg.RaftTimeout/repeatsPerTimeout
 		r.outbox.broadcast = true
 	}
 

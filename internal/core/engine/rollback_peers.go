@@ -137,7 +137,7 @@ func (r *Rollback) row(p *peer, row *fabric.Row) (updated bool, err error) {
 
 	// Repeat the answer, in case it was lost, but not for every row. Two querying members would
 	// otherwise answer each other at network speed.
-	repeatDue := r.now >= h.answerAt+r.cfg.ElectionTimeout/(2*repeatsPerTimeout)
+	repeatDue := r.now >= h.answerAt+r.cfg.RaftTimeout/(2*repeatsPerTimeout)
 	if newQuery || (s.Querying && repeatDue) {
 		h.answerAt = r.now
 		r.outbox.sendRow(p)
@@ -155,7 +155,7 @@ func (r *Rollback) row(p *peer, row *fabric.Row) (updated bool, err error) {
 	s.Position.Term = max(s.Position.Term, h.position.Term)
 	changed := h.position != s.Position || h.section.FenceTerm != s.FenceTerm
 	if changed && r.nextSave == 0 {
-		r.nextSave = max(r.now+r.cfg.ElectionTimeout, r.lastSave+saveEvery)
+		r.nextSave = max(r.now+r.cfg.RaftTimeout, r.lastSave+saveEvery)
 	}
 
 	h.position = s.Position

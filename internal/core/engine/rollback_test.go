@@ -39,7 +39,8 @@ func newDetectingEngine(t *testing.T, start wire.LogPosition) *testEngine {
 	t.Helper()
 	p := newTestEngine(t, 3, func(c *Config) {
 		arbitrated(c)
-		c.ElectionTimeout = electionTimeout
+		c.RollbackDetection = true
+		c.RaftTimeout = electionTimeout
 	})
 	p.Position(start.Term, start.LastTerm, start.LastIndex)
 	for _, id := range []fabric.MemberID{1, 2} {
@@ -250,7 +251,10 @@ func TestSavedLogPositionsOfPeersSurviveRestart(t *testing.T) {
 	p := newDetectingEngine(t, before)
 	p.receiveRollbackRow(1, 1, wire.RollbackSection{Position: before})
 	saved := p.Rollback.PeerPositions()
-	p = newTestEngine(t, 3, func(c *Config) { c.ElectionTimeout = electionTimeout })
+	p = newTestEngine(t, 3, func(c *Config) {
+		c.RollbackDetection = true
+		c.RaftTimeout = electionTimeout
+	})
 	p.Position(5, 5, 139)
 	if err := p.Rollback.RestorePeerPositions(saved); err != nil {
 		t.Fatal(err)

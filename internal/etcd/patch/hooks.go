@@ -410,7 +410,7 @@ var hooks = []hook{
 		name: "await-database",
 		purpose: "A member whose database has probably diverged serves no client " +
 			"until its database has been compared with its peers'.",
-		flag: "--dv-rollback=off",
+		flag: "--dv-disable=rollback-detection",
 		pkg:  "etcdserver",
 		in:   "EtcdServer.publishV3",
 		edit: insertBefore{call: "close", stmt: "if !s.r.dv.AwaitDatabase() {\nreturn\n}"},
