@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/raftdv/dv/internal/base/limit"
-	"github.com/raftdv/dv/internal/etcd/impairment"
+	"github.com/raftdv/dv/internal/etcd/health"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -39,7 +39,7 @@ func (m *Member) HandleDebug(mux *http.ServeMux) {
 		needsTLS: slices.ContainsFunc(m.server.Config().ClientURLs, usesTLS),
 	}
 	mux.Handle(status.DebugPath, limit.Handler(page, limit.RequestTimeout))
-	mux.Handle(impairment.ServingPath, limit.Handler(m.supervisor, limit.RequestTimeout))
+	mux.Handle(health.ServingPath, limit.Handler(m.supervisor, limit.RequestTimeout))
 }
 
 func usesTLS(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs" }

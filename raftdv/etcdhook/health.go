@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/etcd/impairment"
+	"github.com/raftdv/dv/internal/etcd/health"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -20,7 +20,7 @@ func (m *Member) configureHealth() {
 	}
 
 	c := &m.transport.Config
-	cfg := impairment.Config{
+	cfg := health.Config{
 		Logger:          m.cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
 		Server:          m.server,
 		Transport:       m.transport,
@@ -33,7 +33,7 @@ func (m *Member) configureHealth() {
 		cfg.Damaged = m.monitor.Damaged
 	}
 
-	m.supervisor = impairment.New(cfg)
+	m.supervisor = health.New(cfg)
 	c.Health = &transport.HealthConfig{
 		Program:   m.supervisor,
 		Transfers: m.settings.engineOptions().LeaderTransfer,

@@ -20,7 +20,7 @@ import (
 
 	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/etcd/guard"
-	"github.com/raftdv/dv/internal/etcd/impairment"
+	"github.com/raftdv/dv/internal/etcd/health"
 	"github.com/raftdv/dv/internal/etcd/integrity"
 	"github.com/raftdv/dv/internal/etcd/leases"
 	"github.com/raftdv/dv/internal/etcd/proposal"
@@ -85,7 +85,7 @@ type Member struct {
 	settings   Settings
 	transport  *compat.Transport
 	admin      *admin.Server // shared by all client listeners
-	supervisor *impairment.Supervisor
+	supervisor *health.Supervisor
 	drain      *redirect.Drain // nil unless draining is on
 
 	// These fields are nil if the data check is off.

@@ -146,7 +146,7 @@ func (m *Monitor) examine(local *Local) report {
 	r.Symptoms.addIf(DamagedData, local.Damaged)
 	r.doubtsDisk = !m.defrag.active && (m.disk.overdue() || m.slow.rising())
 
-	r.Impaired = m.impairments(r.Symptoms)
+	r.Impaired = m.impairing(r.Symptoms)
 	r.Draining = r.Impaired.Has(draining)
 	r.Refusing = r.Draining && m.cfg.Refuses
 	return r

@@ -1,4 +1,4 @@
-package impairment
+package health
 
 import (
 	"context"

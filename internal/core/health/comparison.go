@@ -6,8 +6,8 @@ import "time"
 // the peers publish their rows every busyInterval.
 const maxProofDelay = 200 * time.Millisecond
 
-// impairments returns those of the symptoms for which a majority of the voters is healthier.
-func (m *Monitor) impairments(symptoms Symptoms) (impaired Symptoms) {
+// impairing returns those of the symptoms for which a majority of the voters is healthier.
+func (m *Monitor) impairing(symptoms Symptoms) (impaired Symptoms) {
 	for rest := symptoms; rest != 0; rest &^= rest.first() {
 		symptom := rest.first()
 
