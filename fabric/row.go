@@ -55,8 +55,8 @@ const (
 	SectionProgram = 8
 	// SectionDigest holds the digest of the frames that a raft member has delivered in order.
 	SectionDigest = 9
-	// SectionData holds the digests of a raft member's state machine at some recent indexes.
-	SectionData = 10
+	// SectionDataCheck holds the digests of a raft member's state machine at some recent indexes.
+	SectionDataCheck = 10
 	// SectionHealth holds a raft member's account of its own health.
 	SectionHealth = 11
 	// SectionConfirmation holds a leader's request to confirm its leadership, or a voter's

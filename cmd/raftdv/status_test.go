@@ -75,9 +75,9 @@ func degraded() status.Member {
 		AbstainReason: "position unknown",
 	}
 	s.Peers[1].Suspected = true
-	s.Data = &status.Data{
+	s.DataCheck = &status.DataCheck{
 		Equal: []fabric.MemberID{0x91bc3c398fb3c146}, ComparedIndex: 139, Unchecked: []fabric.MemberID{0xfd422379fda50e48}, ScrubPasses: 7,
-		Findings: []status.DataFinding{{
+		Findings: []status.DataCheckFinding{{
 			Member: 0x91bc3c398fb3c146, Fault: status.DataDamaged, Since: *at(time.Minute),
 			Text: "member 91bc3c398fb3c146 has a damaged record at revision 51",
 		}},

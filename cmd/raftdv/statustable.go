@@ -59,7 +59,7 @@ func writeMember(w io.Writer, endpoint string, s *status.Member, now time.Time) 
 		relayText(s.Relays),
 		followerText(s),
 		rollbackText(s, now),
-		dataText(s, now),
+		dataCheckText(s, now),
 		auditText(s.Audit, now),
 	)
 	for _, line := range lines {

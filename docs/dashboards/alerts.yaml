@@ -124,7 +124,7 @@ groups:
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmembermisbehaves
           summary: Messages of a member were refused, because they break the protocol.
       - alert: raftdvMemberDiverged
-        expr: max without (instance, pod, local, fault) (raftdv_data_wrong{fault="diverged"}) == 1
+        expr: max without (instance, pod, local, fault) (raftdv_data_check_wrong{fault="diverged"}) == 1
         for: 1m
         labels:
           severity: critical
@@ -133,7 +133,7 @@ groups:
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmemberdiverged
           summary: A member has other keys than the majority.
       - alert: raftdvDatabasesDiffer
-        expr: raftdv_database_differs == 1
+        expr: raftdv_data_check_disputed == 1
         for: 1m
         labels:
           severity: critical

@@ -55,10 +55,10 @@ tests:
   - name: diverged keys fire one alert for the member, and a brief difference or a damaged record does not
     interval: 1m
     input_series:
-      - {series: 'raftdv_data_wrong{job="etcd", instance="a", local="a", member="c", fault="diverged"}', values: 0 1x4 0}
-      - {series: 'raftdv_data_wrong{job="etcd", instance="b", local="b", member="c", fault="diverged"}', values: 0 1x4 0}
-      - {series: 'raftdv_data_wrong{job="healthy", instance="a", local="a", member="c", fault="diverged"}', values: 0 1 0x4}
-      - {series: 'raftdv_data_wrong{job="healthy", instance="a", local="a", member="b", fault="damaged"}', values: 1x7}
+      - {series: 'raftdv_data_check_wrong{job="etcd", instance="a", local="a", member="c", fault="diverged"}', values: 0 1x4 0}
+      - {series: 'raftdv_data_check_wrong{job="etcd", instance="b", local="b", member="c", fault="diverged"}', values: 0 1x4 0}
+      - {series: 'raftdv_data_check_wrong{job="healthy", instance="a", local="a", member="c", fault="diverged"}', values: 0 1 0x4}
+      - {series: 'raftdv_data_check_wrong{job="healthy", instance="a", local="a", member="b", fault="damaged"}', values: 1x7}
     promql_expr_test:
       - {eval_time: 1m, expr: *firing}
       - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberDiverged", job="etcd", member="c"}'}]}
@@ -67,8 +67,8 @@ tests:
   - name: a lasting difference between databases fires the alert, and a brief one does not
     interval: 1m
     input_series:
-      - {series: 'raftdv_database_differs{job="etcd", local="a"}', values: 0 1x4 0}
-      - {series: 'raftdv_database_differs{job="healthy", local="a"}', values: 0 1 0x4}
+      - {series: 'raftdv_data_check_disputed{job="etcd", local="a"}', values: 0 1x4 0}
+      - {series: 'raftdv_data_check_disputed{job="healthy", local="a"}', values: 0 1 0x4}
     promql_expr_test:
       - {eval_time: 1m, expr: *firing}
       - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvDatabasesDiffer", job="etcd", local="a"}'}]}

@@ -372,7 +372,7 @@ func (t *trial) collect(ctx context.Context, m *cluster.Member) error {
 		}
 
 		// Before a majority has compared its keys, a difference is only a dispute.
-		for _, d := range s.Data.Findings {
+		for _, d := range s.DataCheck.Findings {
 			if d.Fault != status.DataDisputed {
 				t.Add(&audit.Finding{Member: d.Member, Verdict: audit.Verdict(d.Fault)}, liar, d.Since.Sub(t.began))
 			}

@@ -26,7 +26,7 @@ func (r *run) flipBit(ctx context.Context) error {
 	members := r.cluster.Members()
 	victim := members[0]
 	witness := members[1]
-	data, err := dataOf(ctx, victim)
+	data, err := dataCheckOf(ctx, victim)
 	if err != nil || data == nil {
 		return err // Without the data check there is nothing to show.
 	}
@@ -56,7 +56,7 @@ func (r *run) flipBit(ctx context.Context) error {
 		}
 		reads++
 
-		if data, err = dataOf(ctx, witness); err != nil {
+		if data, err = dataCheckOf(ctx, witness); err != nil {
 			return err
 		}
 	}
@@ -73,11 +73,11 @@ func (r *run) flipBit(ctx context.Context) error {
 	return err
 }
 
-// dataOf returns the state of a member's data check, or nil if it has none.
-func dataOf(ctx context.Context, m *cluster.Member) (*status.Data, error) {
+// dataCheckOf returns the state of a member's data check, or nil if it has none.
+func dataCheckOf(ctx context.Context, m *cluster.Member) (*status.DataCheck, error) {
 	states, err := m.States(ctx)
 	if err != nil || len(states) == 0 {
 		return nil, err
 	}
-	return states[0].Data, nil
+	return states[0].DataCheck, nil
 }

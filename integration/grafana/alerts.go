@@ -33,12 +33,12 @@ var otherAlerts = []alert{{
 	description: "member {{ $labels.member }} is suspected, with the verdict {{ $labels.verdict }}.",
 }, {
 	name: "raftdvMemberDiverged", severity: "critical", lasts: "1m",
-	expr:        `max without (instance, pod, local, fault) (raftdv_data_wrong{fault="diverged"}) == 1`,
+	expr:        `max without (instance, pod, local, fault) (raftdv_data_check_wrong{fault="diverged"}) == 1`,
 	summary:     "A member has other keys than the majority.",
 	description: "the keys of member {{ $labels.member }} differ from those of a majority of the voters.",
 }, {
 	name: "raftdvDatabasesDiffer", severity: "critical", lasts: "1m",
-	expr:        `raftdv_database_differs == 1`,
+	expr:        `raftdv_data_check_disputed == 1`,
 	summary:     "Members have inconsistent data.",
 	description: "the database of member {{ $labels.local }} ({{ $labels.instance }}) differs from a peer's, and no majority decides it.",
 }, {

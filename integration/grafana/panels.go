@@ -62,7 +62,7 @@ var history = row{"Members", []panel{{
 }, {
 	title: "Data", kind: timeline, width: 24, states: []state{{"no finding", "green"}, {"wrong", "red"}},
 	description: "Whether each member has a damaged record, or other keys than a majority. raftdv status shows the finding.",
-	queries:     []query{{`max by (member) (raftdv_data_wrong{CLUSTER})`, "{{member}}"}},
+	queries:     []query{{`max by (member) (raftdv_data_check_wrong{CLUSTER})`, "{{member}}"}},
 }}}
 
 var elections = row{"Elections", []panel{{

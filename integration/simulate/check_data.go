@@ -7,15 +7,15 @@ import "github.com/raftdv/dv/internal/core/datacheck"
 
 const checkI1 = "I1"
 
-// updateData passes the digests of the node's registers to its engine if that is due.
-func (n *node) updateData() {
-	if now := n.instant(); n.features.Data.Due(now) {
-		n.features.Data.Update(now, datacheck.Local{History: n.history})
+// updateDataCheck passes the digests of the node's registers to its engine if that is due.
+func (n *node) updateDataCheck() {
+	if now := n.instant(); n.features.DataCheck.Due(now) {
+		n.features.DataCheck.Update(now, datacheck.Local{History: n.history})
 	}
 }
 
 func (n *node) checkData() {
-	for _, f := range n.features.Data.Findings() {
+	for _, f := range n.features.DataCheck.Findings() {
 		n.c.fail(checkI1, "%s reports that the data of %s is wrong: %+v", n.m.id, f.Member, f)
 	}
 }

@@ -156,7 +156,7 @@ func (n *node) newEngine() error {
 	n.features = e
 	n.loadAudit()
 	n.eng = soundEngine{e}
-	n.updateData()
+	n.updateDataCheck()
 	n.tickets = map[uint64]ticket{}
 	if h := n.c.cfg.hooks.engine; h != nil {
 		n.eng = h(n, n.eng)
@@ -334,7 +334,7 @@ func (n *node) take() {
 	for i := range out.Findings {
 		n.found(&out.Findings[i])
 	}
-	if out.DataFindings {
+	if out.DataCheckFindings {
 		n.checkData()
 	}
 	for i := range out.Elections {
@@ -404,7 +404,7 @@ func (n *node) rearm() {
 		n.wakeAt = 0
 		if n.m.clock() >= due {
 			n.updateHealth()
-			n.updateData()
+			n.updateDataCheck()
 			n.eng.Observe(n.instant(), nil)
 			n.eng.Advance(n.instant())
 		}

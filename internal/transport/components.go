@@ -48,16 +48,16 @@ type components struct {
 	router      router              // route.go: follows the route to each peer
 	monitor     monitor             // activity.go: detects peers whose keep-alives have stopped
 
-	elections  electionTracker // elections.go: election statistics and events
-	orderer    orderer         // order.go: group membership views, and reports on ordered delivery
-	rollbacks  rollbackTracker // rollback.go: reports members that restarted with an older log
-	data       dataReporter    // data.go: reports members whose state machine is wrong
-	health     healthReporter  // health.go: reports members that are impaired
-	membership membership      // membership.go: follows raft's configuration
-	writeGate  writeGate       // catchup.go: delays writes after a start or a stall
-	proposer   proposer        // propose.go: retries lost proposals
-	reads      quorumReads     // read.go: linearizable reads that ask a majority instead of the leader
-	confirmer  confirmer       // confirm.go: leader confirmation
+	elections  electionTracker   // elections.go: election statistics and events
+	orderer    orderer           // order.go: group membership views, and reports on ordered delivery
+	rollbacks  rollbackTracker   // rollback.go: reports members that restarted with an older log
+	dataCheck  dataCheckReporter // datacheck.go: reports members whose state machine is wrong
+	health     healthReporter    // health.go: reports members that are impaired
+	membership membership        // membership.go: follows raft's configuration
+	writeGate  writeGate         // catchup.go: delays writes after a start or a stall
+	proposer   proposer          // propose.go: retries lost proposals
+	reads      quorumReads       // read.go: linearizable reads that ask a majority instead of the leader
+	confirmer  confirmer         // confirm.go: leader confirmation
 }
 
 // assemble connects the components to each other. It performs no I/O and starts no goroutines.
@@ -128,7 +128,7 @@ func (t *Transport) assemble() {
 		errorC:   t.ErrorC,
 		byMember: map[fabric.MemberID]status.Rollback{},
 	}
-	t.data = dataReporter{env: e, driver: driver, notifier: &t.notifier}
+	t.dataCheck = dataCheckReporter{env: e, driver: driver, notifier: &t.notifier}
 	t.health = healthReporter{env: e, driver: driver, notifier: &t.notifier, transfers: map[status.Cause]uint64{}}
 	t.membership = membership{
 		env:       e,

@@ -117,8 +117,8 @@ type Config struct {
 	// Registerer, if not nil, exports the transport's metrics until Stop. Start fails if they cannot be
 	// registered, except with a Fallback, where it only logs the error.
 	Registerer prometheus.Registerer
-	// Data, if not nil, makes the members compare their state machines. It requires Members.
-	Data DataSource
+	// DataCheck, if not nil, makes the members compare their state machines. It requires Members.
+	DataCheck DataCheckSource
 	// OnDuplicate, if not nil, is called when an older process with this member's ID responds at
 	// one of the member's peer URLs, which means that the data directory was copied. KnownURLs
 	// returns the URLs to check, that is, those by which the other members know this member. The

@@ -29,7 +29,7 @@ import (
 //	                                     writeViewState       before a view vote is published
 //	PeerPositionsFile  dv-peers          writePeerPositions   after peers advance, and in Stop
 //	EvidenceDir        dv-evidence/      package auditor      for members' keys, and for evidence
-//	(package etcdhook) dv-unverified     package integrity    when the database does not match the log
+//	(package etcdhook) dv-unverified     package datacheck    when the database does not match the log
 //	(package etcdhook) dv-revisions      package revindex     after the revision changes, and at shutdown
 //	LogDir             wal/dv-probe.tmp  runProbes            by each disk probe; removed at a stop
 //

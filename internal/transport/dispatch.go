@@ -44,8 +44,8 @@ func (t *Transport) dispatch(out engine.Output) {
 	for i := range out.Rollbacks {
 		t.rollbacks.handle(&out.Rollbacks[i])
 	}
-	if out.DataFindings {
-		t.data.refresh()
+	if out.DataCheckFindings {
+		t.dataCheck.refresh()
 	}
 	if out.HealthChanged {
 		t.health.refresh()

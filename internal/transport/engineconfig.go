@@ -37,7 +37,7 @@ func (c Config) EngineOptions() engine.Options {
 		Confirm:           c.ConfirmLeader,
 		Audit:             c.Audit,
 		Strict:            c.StrictAudit,
-		DataCheck:         c.Data != nil,
+		DataCheck:         c.DataCheck != nil,
 		Ordered:           c.Delivery == DeliveryOrdered,
 	}
 }

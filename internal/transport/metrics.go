@@ -22,7 +22,7 @@ func (t *Transport) startMetrics() error {
 		Elections:   t.electionMetrics,
 		Order:       t.orderMetrics,
 		Disks:       t.rollbacks.stats,
-		Data:        t.data.describe,
+		DataCheck:   t.dataCheck.describe,
 		Audit:       t.audit.Status,
 	})
 	t.metrics = m

@@ -34,7 +34,7 @@ func (t *Transport) State() status.Member {
 		}
 	}
 	s.Health = t.health.describe()
-	s.Data, _ = t.data.describe()
+	s.DataCheck, _ = t.dataCheck.describe()
 
 	s.Audit, _ = t.audit.Status()
 	t.membership.describeElections(&s)

@@ -29,8 +29,8 @@ func (m *Member) configureHealth() {
 		ElectionTimeout: c.ElectionTimeout,
 		Drain:           m.drain,
 	}
-	if m.monitor != nil {
-		cfg.Damaged = m.monitor.Damaged
+	if m.dataCheck != nil {
+		cfg.Damaged = m.dataCheck.Damaged
 	}
 
 	m.supervisor = health.New(cfg)

@@ -19,9 +19,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/etcd/compat"
+	"github.com/raftdv/dv/internal/etcd/datacheck"
 	"github.com/raftdv/dv/internal/etcd/guard"
 	"github.com/raftdv/dv/internal/etcd/health"
-	"github.com/raftdv/dv/internal/etcd/integrity"
 	"github.com/raftdv/dv/internal/etcd/leases"
 	"github.com/raftdv/dv/internal/etcd/proposal"
 	"github.com/raftdv/dv/internal/etcd/redirect"
@@ -89,8 +89,8 @@ type Member struct {
 	drain      *redirect.Drain // nil unless draining is on
 
 	// These fields are nil if the data check is off.
-	store   Store
-	monitor *integrity.Monitor
+	store     Store
+	dataCheck *datacheck.Monitor
 
 	node     *guard.Node
 	pipeline *Pipeline         // nil unless the pipeline is on

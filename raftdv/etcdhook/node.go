@@ -84,7 +84,7 @@ func (m *Member) Stored(rd *raft.Ready) {
 		m.transport.Stored(rd)
 	}
 
-	if m.monitor != nil {
-		m.monitor.Stored(rd.HardState.GetCommit())
+	if m.dataCheck != nil {
+		m.dataCheck.Stored(rd.HardState.GetCommit())
 	}
 }

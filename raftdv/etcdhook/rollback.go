@@ -6,7 +6,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/raftdv/dv/internal/etcd/integrity"
+	"github.com/raftdv/dv/internal/etcd/datacheck"
 )
 
 // unverifiedFile exists in the member's directory until a restored or diverged database has been
@@ -36,11 +36,11 @@ func (m *Member) configureRollback() {
 
 // startRules returns the settings by which the data check detects a database that does not belong to the
 // log, or nil if it must only report differences.
-func (m *Member) startRules() *integrity.StartConfig {
+func (m *Member) startRules() *datacheck.StartConfig {
 	if !m.settings.Uses(RollbackDetection) {
 		return nil
 	}
-	return &integrity.StartConfig{
+	return &datacheck.StartConfig{
 		SuspectFile: filepath.Join(m.cfg.MemberDir(), unverifiedFile),
 		Forced:      m.cfg.ForceNewCluster,
 		Diverged:    m.exitDiverged,

@@ -168,7 +168,7 @@ func TestOnlyCurrentFindingsDegrade(t *testing.T) {
 		"old suspicion":    {audit("missing", 3, suspicionLifetime), Healthy},
 		"recent conflict":  {audit("fork", 0, suspicionLifetime), Degraded},
 		"old conflict":     {audit("fork", 0, conflictLifetime), Healthy},
-		"disputed data":    {Member{Data: &Data{Findings: []DataFinding{{Member: 3, Fault: DataDisputed}}}}, Degraded},
+		"disputed data":    {Member{DataCheck: &DataCheck{Findings: []DataCheckFinding{{Member: 3, Fault: DataDisputed}}}}, Degraded},
 		"digests differ":   {Member{Order: &Order{Mismatches: []DigestMismatch{{Peer: 3}}}}, Degraded},
 		"rolled back":      {Member{Rollbacks: []Rollback{{Member: 3}}}, Degraded},
 		"recovered":        {Member{Rollbacks: []Rollback{{Member: 3, Recovered: true}}}, Healthy},

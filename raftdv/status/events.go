@@ -10,21 +10,21 @@ import (
 // An Event reports a change in a transport. Exactly one of its pointer fields is set.
 type Event struct {
 	// Number increases by one with each event of the member, and starts at 1 in each incarnation.
-	Number   uint64          `json:"number"`
-	Time     time.Time       `json:"time"`
-	Member   fabric.MemberID `json:"member"` // the member that reports the event
-	Peer     fabric.MemberID `json:"peer"`   // the member concerned, or zero
-	Route    *RouteEvent     `json:"route,omitempty"`
-	Link     *LinkEvent      `json:"link,omitempty"`
-	Activity *ActivityEvent  `json:"activity,omitempty"`
-	Election *ElectionEvent  `json:"election,omitempty"`
-	View     *ViewEvent      `json:"view,omitempty"`
-	Bypass   *BypassEvent    `json:"bypass,omitempty"`
-	Mismatch *DigestMismatch `json:"mismatch,omitempty"`
-	Rollback *RollbackEvent  `json:"rollback,omitempty"`
-	Health   *HealthEvent    `json:"health,omitempty"`
-	Data     *DataFinding    `json:"data,omitempty"`
-	Audit    *AuditReport    `json:"audit,omitempty"`
+	Number    uint64            `json:"number"`
+	Time      time.Time         `json:"time"`
+	Member    fabric.MemberID   `json:"member"` // the member that reports the event
+	Peer      fabric.MemberID   `json:"peer"`   // the member concerned, or zero
+	Route     *RouteEvent       `json:"route,omitempty"`
+	Link      *LinkEvent        `json:"link,omitempty"`
+	Activity  *ActivityEvent    `json:"activity,omitempty"`
+	Election  *ElectionEvent    `json:"election,omitempty"`
+	View      *ViewEvent        `json:"view,omitempty"`
+	Bypass    *BypassEvent      `json:"bypass,omitempty"`
+	Mismatch  *DigestMismatch   `json:"mismatch,omitempty"`
+	Rollback  *RollbackEvent    `json:"rollback,omitempty"`
+	Health    *HealthEvent      `json:"health,omitempty"`
+	DataCheck *DataCheckFinding `json:"data_check,omitempty"`
+	Audit     *AuditReport      `json:"audit,omitempty"`
 }
 
 // String describes the event in one line.
@@ -53,8 +53,8 @@ func (e *Event) String() string {
 		return e.Rollback.Text
 	case e.Health != nil:
 		return e.Health.text()
-	case e.Data != nil:
-		return e.Data.String()
+	case e.DataCheck != nil:
+		return e.DataCheck.String()
 	case e.Audit != nil:
 		return e.Audit.String()
 	}

@@ -102,11 +102,11 @@ func (r *AuditReport) current(now time.Time) bool {
 }
 
 func (s *findingSet) addData(state *Member) {
-	if state.Data == nil {
+	if state.DataCheck == nil {
 		return
 	}
 
-	for _, f := range state.Data.Findings {
+	for _, f := range state.DataCheck.Findings {
 		kind := "data " + string(f.Fault)
 		s.add(state.Member, kind, Finding{Member: f.Member, Text: f.String(), Time: f.Since, Current: !f.Ended})
 	}

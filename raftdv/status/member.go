@@ -34,8 +34,8 @@ type Member struct {
 	// Rollbacks lists the members for which a disk rollback was detected while this process was
 	// running.
 	Rollbacks []Rollback `json:"rollbacks,omitempty"`
-	// Data is nil unless the member is an etcd member with the data check enabled.
-	Data *Data `json:"data,omitempty"`
+	// DataCheck is nil unless the member is an etcd member with the data check enabled.
+	DataCheck *DataCheck `json:"data_check,omitempty"`
 	// Audit is nil if the audit is disabled.
 	Audit *Audit `json:"audit,omitempty"`
 	Peers []Peer `json:"peers"`

@@ -51,7 +51,7 @@ func explained(page, message string) bool {
 
 var messageDirs = []string{
 	"raftdv", "fabric", "cmd", "internal/transport", "internal/base/durable",
-	"internal/etcd/compat", "internal/etcd/integrity", "internal/etcd/raftnode",
+	"internal/etcd/compat", "internal/etcd/datacheck", "internal/etcd/raftnode",
 	"internal/ops/adminclient", "internal/ops/doctor",
 }
 

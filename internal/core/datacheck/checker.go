@@ -126,7 +126,7 @@ func (c *Checker) Row(row *fabric.Row) error {
 		m.judgedAt = 0
 	}
 
-	raw, ok := fabric.FindSection(row.Sections, fabric.SectionData)
+	raw, ok := fabric.FindSection(row.Sections, fabric.SectionDataCheck)
 	if !ok || raw.Version != sectionVersion {
 		// A running member omits the section only if its row is full.
 		if restarted {

@@ -56,7 +56,7 @@ func (s *section) append(dst []byte) []byte {
 	for _, digest := range s.history.digests {
 		value = le.AppendUint64(value, digest)
 	}
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionData, Version: sectionVersion, Value: value})
+	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionDataCheck, Version: sectionVersion, Value: value})
 }
 
 // parseSection decodes the value of a section. It ignores trailing bytes and unknown flags.

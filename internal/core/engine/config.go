@@ -66,7 +66,7 @@ type Config struct {
 	// SignEntries, if not nil, signs the entries for followers in strict mode. See audit.Signer.SignEntries.
 	SignEntries func(term uint64, entries []*raftpb.Entry) []byte
 	// DataCheck makes members compare the digests of their state machines (data.go). The caller must call
-	// Configured and Data.Update.
+	// Configured and DataCheck.Update.
 	DataCheck bool
 	// Health, if not nil, makes this member judge and publish its health (health.go). The caller must call
 	// Configured and Health.Update.

@@ -44,6 +44,6 @@
 //     passing raft a message for which IsAttempt is true.
 //  11. With Config.Ordered, call BeginViews and SetVoters, and pass ordered frames to AgreedFrame.
 //     Pass the messages in Output.Ordered to Receive and to raft, one at a time and in order.
-//  12. With Config.DataCheck, also call Configured. Call Data.Update at the start, and before Advance
-//     whenever Data.Due is true.
+//  12. With Config.DataCheck, also call Configured. Call DataCheck.Update at the start, and before Advance
+//     whenever DataCheck.Due is true.
 package engine

@@ -30,7 +30,7 @@ type Engine struct {
 	Reads     *Reads     // serves linearizable reads
 	Rollback  *Rollback  // detects rolled-back disks
 	Audit     *Audit     // feeds the auditor
-	Data      *Data      // compares the members' state machines
+	DataCheck *DataCheck // compares the members' state machines
 	Health    *Health    // judges this member's health
 	Order     *Order     // delivers raft's messages in one order
 
@@ -53,7 +53,7 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 	}
 
 	positions := &positions{env: env, enabled: cfg.QuorumReads || cfg.EarlyCommit}
-	data := newData(env)
+	dataCheck := newDataCheck(env)
 	return &Engine{
 		env:       env,
 		Outbox:    &env.outbox,
@@ -64,8 +64,8 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 		Reads:     &Reads{env: env, log: positions},
 		Rollback:  &Rollback{env: env},
 		Audit:     &Audit{env: env, nextAt: now.Mono + auditEvery},
-		Data:      data,
-		Health:    newHealth(env, data),
+		DataCheck: dataCheck,
+		Health:    newHealth(env, dataCheck),
 		Order:     newOrder(env),
 		rows:      &rows{env: env, writer: wire.NewRowWriter(cfg.Self)},
 		flow:      &flow{env: env},

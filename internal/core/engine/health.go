@@ -19,12 +19,12 @@ import (
 // require Config.Health.
 type Health struct {
 	*env
-	data    *Data
-	monitor *health.Monitor // nil without Config.Health
+	dataCheck *DataCheck
+	monitor   *health.Monitor // nil without Config.Health
 }
 
-func newHealth(env *env, data *Data) *Health {
-	h := &Health{env: env, data: data}
+func newHealth(env *env, dataCheck *DataCheck) *Health {
+	h := &Health{env: env, dataCheck: dataCheck}
 	if env.cfg.Health != nil {
 		h.monitor = health.New(*env.cfg.Health, env.now)
 	}
@@ -66,10 +66,10 @@ func (h *Health) BeginTransfer(progress func(fabric.MemberID) (match uint64, ok 
 			}
 		}
 	}
-	data := h.data.State().Peers
+	compared := h.dataCheck.State().Peers
 
 	return h.monitor.BeginTransfer(func(id fabric.MemberID) (uint64, bool) {
-		doubtful := slices.ContainsFunc(data, func(p datacheck.Peer) bool { return p.ID == id && p.Doubtful() })
+		doubtful := slices.ContainsFunc(compared, func(p datacheck.Peer) bool { return p.ID == id && p.Doubtful() })
 		if doubtful || slices.Contains(suspected, id) || h.peers.isBarred(id) {
 			return 0, false
 		}

@@ -191,7 +191,7 @@ func (e *Engine) rowToFeatures(p *peer, row *fabric.Row) error {
 		e.updateRollback()
 	}
 
-	return cmp.Or(e.Confirmer.row(p, row), e.Data.row(p, row), e.Health.row(p, row))
+	return cmp.Or(e.Confirmer.row(p, row), e.DataCheck.row(p, row), e.Health.row(p, row))
 }
 
 // AgreedFrame processes a received frame that must be delivered in total order (fabric.ClassAgreed
@@ -416,7 +416,7 @@ func (e *Engine) Configured(now ordered.Instant, m election.Members) {
 	e.Audit.configured(&m)
 	e.leaders.configured(&m)
 	e.Confirmer.configured(&m)
-	e.Data.configured(&m)
+	e.DataCheck.configured(&m)
 	e.Health.configured(&m)
 	e.positions.configured(&m)
 
@@ -640,7 +640,7 @@ func (e *Engine) appendSections(b []byte, version uint64) []byte {
 	if e.endpoint != nil && len(b)+orderlog.SectionLen <= limit+len(links) {
 		b = e.Order.appendDigests(b)
 	}
-	b = e.Data.appendSection(b, limit+len(links))
+	b = e.DataCheck.appendSection(b, limit+len(links))
 	b = append(b, account...)
 	if confirmation != nil {
 		b = confirmation.AppendSection(b)
@@ -717,7 +717,7 @@ func (e *Engine) Deadline() time.Duration {
 		e.Confirmer.deadline(),
 		e.Proposals.deadline(),
 		e.Rollback.deadline(),
-		e.Data.deadline(),
+		e.DataCheck.deadline(),
 		e.Health.deadline(),
 		e.Audit.deadline(),
 		e.verifier.deadline(),
@@ -749,7 +749,7 @@ func (e *Engine) Advance(now ordered.Instant) {
 	e.Reads.advance()
 	e.Confirmer.advance()
 	e.Proposals.advance()
-	e.Data.advance()
+	e.DataCheck.advance()
 
 	e.updateRollback()
 	e.Rollback.advance()
@@ -774,7 +774,7 @@ func (e *Engine) Observe(now ordered.Instant, activity []reach.Activity) {
 	e.outbox.broadcast = false
 	e.rows.sendToAll()
 	e.router.Published(e.now)
-	e.Data.published()
+	e.DataCheck.published()
 	e.Health.published()
 	e.Audit.published()
 	if e.endpoint != nil {
@@ -869,7 +869,7 @@ func (e *Engine) Handshake(now ordered.Instant, id fabric.MemberID, incarnation 
 	}
 	e.router.Handshake(id, incarnation)
 	e.updateBars()
-	e.Data.handshake(p)
+	e.DataCheck.handshake(p)
 	e.updateOrderLink(p)
 
 	// The features may show that the peer will never answer the startup query.

@@ -28,8 +28,8 @@ type Output struct {
 	Audit *audit.Input
 	// Findings lists the misbehavior that the engine itself has noticed, with or without Config.Audit.
 	Findings []audit.Finding
-	// DataFindings is set when the result of Data.Findings has changed.
-	DataFindings bool
+	// DataCheckFindings is set when the result of DataCheck.Findings has changed.
+	DataCheckFindings bool
 	// HealthChanged is set when the cause of some member has changed, or whether it is impaired or drains.
 	HealthChanged bool
 	// Rollbacks lists events about members whose disks were rolled back.
@@ -70,7 +70,7 @@ func (o *Output) empty() bool {
 	forDisk := o.Save != nil || o.PeerPositions != nil || o.ProbeDisk
 	forAuditor := o.Audit != nil
 	forRequests := o.Read.Question != 0 || o.Confirm
-	forStatus := o.DataFindings || o.HealthChanged
+	forStatus := o.DataCheckFindings || o.HealthChanged
 	if forDisk || forAuditor || forRequests || forStatus {
 		return false
 	}

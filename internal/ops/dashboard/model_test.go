@@ -160,8 +160,8 @@ func TestDashboardShowsRolesLinksAndProblemsOfCluster(t *testing.T) {
 			}
 		}, healthy + " | According to m1, m2: EXPOSED: m0 lied. Stop it, save its data, then run: etcdctl member remove " + id(0) + "!"},
 		"a member is damaged": {func(s *fixture) {
-			damaged := status.DataFinding{Member: memberID(0), Fault: status.DataDamaged, Text: "member " + id(0) + " is damaged", Since: s.now}
-			s.answers[1].state.Data = &status.Data{Findings: []status.DataFinding{damaged}}
+			damaged := status.DataCheckFinding{Member: memberID(0), Fault: status.DataDamaged, Text: "member " + id(0) + " is damaged", Since: s.now}
+			s.answers[1].state.DataCheck = &status.DataCheck{Findings: []status.DataCheckFinding{damaged}}
 		}, healthy + " | According to m1: DAMAGED: m0 is damaged. Save every member's data with 'etcdctl snapshot save' and compare it with 'raftdv diff', then replace that member!"},
 		"expired audit suspicion": {func(s *fixture) {
 			s.answers[1].state.Audit = &status.Audit{Reports: []status.AuditReport{{Member: memberID(0), Verdict: "missing", Text: "none", Time: s.now.Add(-auditRepeatInterval)}}}

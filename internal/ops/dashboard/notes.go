@@ -34,7 +34,7 @@ const (
 	kindSuspicion = "suspicion" // raised by the failure detector
 	kindAudit     = "audit"
 	kindRollback  = "rollback"
-	kindData      = "data"
+	kindDataCheck = "data-check"
 	kindOrder     = "order"
 )
 
@@ -273,10 +273,10 @@ func (m *model) reportedNotes(now time.Time) (all []note) {
 			add(x, n, !d.Recovered)
 		}
 
-		for _, f := range cmp.Or(x.report.state.Data, &status.Data{}).Findings {
+		for _, f := range cmp.Or(x.report.state.DataCheck, &status.DataCheck{}).Findings {
 			n := note{
 				key:      string(f.Fault) + " " + f.Member.String(),
-				Kind:     kindData,
+				Kind:     kindDataCheck,
 				Text:     f.String(),
 				Critical: true,
 				From:     f.Since.UnixMilli(),

@@ -32,7 +32,7 @@ type Config struct {
 	Elections func() (Elections, bool)
 	Order     func() Order
 	Disks     func() []Disk
-	Data      func() (_ *status.Data, members []fabric.MemberID)
+	DataCheck func() (_ *status.DataCheck, members []fabric.MemberID)
 	Audit     func() (_ *status.Audit, members []fabric.MemberID)
 }
 
@@ -60,7 +60,7 @@ type Transport struct {
 func New(cfg Config) (*Transport, error) {
 	local := cfg.Local.String()
 	catalogs := []catalog{
-		peerFamilies, healthFamilies, electionFamilies, orderFamilies, diskFamilies, dataFamilies, auditFamilies,
+		peerFamilies, healthFamilies, electionFamilies, orderFamilies, diskFamilies, dataCheckFamilies, auditFamilies,
 	}
 	m := &Transport{
 		cfg:        cfg,
@@ -141,7 +141,7 @@ func (m *Transport) Collect(ch chan<- prometheus.Metric) {
 	m.collectElections(e)
 	m.collectOrder(e)
 	m.collectDisks(e)
-	m.collectData(e)
+	m.collectDataCheck(e)
 	m.collectAudit(e)
 	for _, p := range m.currentPeers() {
 		p.collect(e.with(p.peer))

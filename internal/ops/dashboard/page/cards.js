@@ -136,7 +136,7 @@ function election(view, e, open, longest) {
         facts(e.steps.map(s => [`+${latency(s.at)}`, s.round ? html("b", null, s.text) : s.text.replace("this member", () => e.reporter)]))]))
 }
 
-const suspicious = n => ["suspicion", "audit", "rollback", "data"].includes(n.kind)
+const suspicious = n => ["suspicion", "audit", "rollback", "data-check"].includes(n.kind)
 
 export function suspicions(view) {
   const stock = view.members.filter(m => m.server && m.server != "etcd-dv")

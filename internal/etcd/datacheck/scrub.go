@@ -1,4 +1,4 @@
-package integrity
+package datacheck
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package integrity
+package datacheck
 
 import (
 	"context"
@@ -57,8 +57,8 @@ type Store interface {
 
 // Transport is the part of the peer transport that a Monitor uses.
 type Transport interface {
-	DataState() datacheck.State
-	DataCompared(fabric.MemberID, datacheck.Relation)
+	DataCheckState() datacheck.State
+	DataCheckCompared(fabric.MemberID, datacheck.Relation)
 	ActiveSince(types.ID) time.Time
 	RolledBack() bool
 }
@@ -170,7 +170,7 @@ func (m *Monitor) Damaged() bool {
 	return records > 0
 }
 
-// Local implements transport.DataSource.
+// Local implements transport.DataCheckSource.
 func (m *Monitor) Local() datacheck.Local {
 	m.mu.Lock()
 	history := m.history
@@ -186,8 +186,8 @@ func (m *Monitor) Local() datacheck.Local {
 	}
 }
 
-// Describe implements transport.DataSource.
-func (m *Monitor) Describe(d *status.Data) {
+// Describe implements transport.DataCheckSource.
+func (m *Monitor) Describe(d *status.DataCheck) {
 	d.ScrubPasses = m.scrubber.passes.Load()
 }
 

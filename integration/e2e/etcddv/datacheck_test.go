@@ -56,7 +56,7 @@ func (c *testCluster) state(m *cluster.Member) (s status.Member) {
 }
 
 // awaitFindings waits until every running member reports exactly these faults of the culprit.
-func (c *testCluster) awaitFindings(culprit *cluster.Member, want ...status.DataFault) {
+func (c *testCluster) awaitFindings(culprit *cluster.Member, want ...status.DataCheckFault) {
 	c.t.Helper()
 	id := c.state(culprit).Member
 	for _, m := range c.Members() {
@@ -64,8 +64,10 @@ func (c *testCluster) awaitFindings(culprit *cluster.Member, want ...status.Data
 			continue
 		}
 		poll.NoError(c.t, fmt.Sprint(m.Name, " reports ", want), func() error {
-			findings := c.state(m).Data.Findings
-			matches := func(f status.DataFinding, fault status.DataFault) bool { return f.Member == id && f.Fault == fault }
+			findings := c.state(m).DataCheck.Findings
+			matches := func(f status.DataCheckFinding, fault status.DataCheckFault) bool {
+				return f.Member == id && f.Fault == fault
+			}
 			if !slices.EqualFunc(findings, want, matches) {
 				return fmt.Errorf("it reports %+v", findings)
 			}
@@ -83,7 +85,7 @@ func (c *testCluster) awaitEqual(members ...*cluster.Member) {
 
 	for _, m := range members {
 		poll.NoError(c.t, m.Name+" equals its peers", func() error {
-			d := c.state(m).Data
+			d := c.state(m).DataCheck
 			if len(d.Equal) != len(members)-1 || d.ComparedIndex < now.RaftAppliedIndex || len(d.Findings) > 0 {
 				return fmt.Errorf("it reports %+v", d)
 			}

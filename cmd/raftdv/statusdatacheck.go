@@ -8,14 +8,14 @@ import (
 	"github.com/raftdv/dv/raftdv/status"
 )
 
-// dataText returns a line on the comparison of the members' keys, and one for each finding.
-func dataText(s *status.Member, now time.Time) (lines []string) {
-	d := s.Data
+// dataCheckText returns a line on the comparison of the members' keys, and one for each finding.
+func dataCheckText(s *status.Member, now time.Time) (lines []string) {
+	d := s.DataCheck
 	if d == nil {
 		return nil
 	}
 
-	summary := fmt.Sprintf("data: equal to that of %d of %d peers", len(d.Equal), len(s.Peers))
+	summary := fmt.Sprintf("data check: equal to %d of %d peers", len(d.Equal), len(s.Peers))
 	if len(d.Equal) > 0 {
 		summary += fmt.Sprintf(" at index %d", d.ComparedIndex)
 	}

@@ -1,4 +1,4 @@
-package integrity
+package datacheck
 
 import (
 	"context"
@@ -46,7 +46,7 @@ type StartConfig struct {
 	Diverged func()
 }
 
-// A verifier applies the rules of package datacheck to a member that starts.
+// A verifier applies the rules of package core/datacheck to a member that starts.
 type verifier struct {
 	cfg Config
 	// replayTo is the index up to which the member must replay its log, or zero if its database already
@@ -190,7 +190,7 @@ func (v *verifier) round(ctx context.Context) (exit bool) {
 		hashed = v.hashSilentPeers(ctx)
 	}
 
-	state := v.cfg.Transport.DataState()
+	state := v.cfg.Transport.DataCheckState()
 	start := v.describe(state)
 	if start.Suspect || v.cfg.Transport.RolledBack() {
 		agree := func(a, b fabric.MemberID) bool { return v.peersAgree(ctx, a, b) }
@@ -240,7 +240,7 @@ func (v *verifier) describe(state datacheck.State) datacheck.Start {
 // hashSilentPeers compares this member with the voters that publish no digests and are not known to be
 // equal. It reports whether any comparison has ended since the last call.
 func (v *verifier) hashSilentPeers(ctx context.Context) (hashed bool) {
-	for _, w := range v.describe(v.cfg.Transport.DataState()).Witnesses {
+	for _, w := range v.describe(v.cfg.Transport.DataCheckState()).Witnesses {
 		if w.Silent && !w.Publishes && w.Relation != datacheck.Equal {
 			hashed = v.pollHash(ctx, w.ID) || hashed
 		}
@@ -251,7 +251,7 @@ func (v *verifier) hashSilentPeers(ctx context.Context) (hashed bool) {
 // hashDifferingPeers repeats the comparisons in which HashKV has found a difference. It returns false if
 // there are none.
 func (v *verifier) hashDifferingPeers(ctx context.Context) bool {
-	peers := slices.DeleteFunc(v.cfg.Transport.DataState().Peers, func(p datacheck.Peer) bool {
+	peers := slices.DeleteFunc(v.cfg.Transport.DataCheckState().Peers, func(p datacheck.Peer) bool {
 		return p.Publishes || p.Relation != datacheck.Different
 	})
 	for _, p := range peers {

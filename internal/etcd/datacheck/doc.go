@@ -1,7 +1,7 @@
-// Package integrity connects the data check to an etcd member, and acts on its findings.
+// Package datacheck connects the data check to an etcd member, and acts on its findings.
 //
 // The patched store hashes the latest record of every key, and checks the records that it reads.
-// Package datacheck compares the sums of those hashes between the members. A [Monitor] does the rest:
+// Package core/datacheck compares the sums of those hashes between the members. A [Monitor] does the rest:
 //
 //   - monitor.go records the digest after each entry, and offers it to the transport.
 //   - scrub.go rereads the records, slowly by itself and quickly on request.
@@ -10,4 +10,4 @@
 //   - hashkv.go compares a starting member with peers that publish no digests, such as stock etcd.
 //
 // docs/decisions/0028-data-check.md and docs/decisions/0010-disk-rollback.md give the reasons.
-package integrity
+package datacheck

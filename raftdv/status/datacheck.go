@@ -6,8 +6,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Data describes how an etcd member's keys compare with those of its peers.
-type Data struct {
+// DataCheck describes how an etcd member's keys compare with those of its peers.
+type DataCheck struct {
 	// Equal lists the peers that had the same keys as this member when they were last compared.
 	// ComparedIndex is the highest log index at which that was so.
 	Equal         []fabric.MemberID `json:"equal"`
@@ -18,26 +18,26 @@ type Data struct {
 	// ScrubPasses counts how often this process has reread all its live keys.
 	ScrubPasses uint64 `json:"scrub_passes"`
 	// Findings lists what is wrong now.
-	Findings []DataFinding `json:"findings,omitempty"`
+	Findings []DataCheckFinding `json:"findings,omitempty"`
 }
 
-// A DataFault is a kind of [DataFinding].
-type DataFault string
+// A DataCheckFault is a kind of [DataCheckFinding].
+type DataCheckFault string
 
 const (
 	// DataDamaged means that a record of the member has failed the member's own check.
-	DataDamaged DataFault = "damaged"
+	DataDamaged DataCheckFault = "damaged"
 	// DataDiverged means that a majority of the voters agrees on other keys. The majority may be wrong.
-	DataDiverged DataFault = "diverged"
+	DataDiverged DataCheckFault = "diverged"
 	// DataDisputed means that the member differs from the reporting one, and no majority decides between
 	// the two.
-	DataDisputed DataFault = "disputed"
+	DataDisputed DataCheckFault = "disputed"
 )
 
-// A DataFinding says what is wrong with the keys of a member.
-type DataFinding struct {
+// A DataCheckFinding says what is wrong with the keys of a member.
+type DataCheckFinding struct {
 	Member fabric.MemberID `json:"member"`
-	Fault  DataFault       `json:"fault"`
+	Fault  DataCheckFault  `json:"fault"`
 	// Since is when the reporting member made the finding.
 	Since time.Time `json:"since"`
 	Text  string    `json:"text"`
@@ -46,7 +46,7 @@ type DataFinding struct {
 }
 
 // String describes the finding and what to do about it.
-func (f *DataFinding) String() string {
+func (f *DataCheckFinding) String() string {
 	const advice = ". Save every member's data with 'etcdctl snapshot save' and compare it with 'raftdv diff'"
 	switch {
 	case f.Ended:

@@ -1,4 +1,4 @@
-package integrity
+package datacheck
 
 import (
 	"context"
@@ -42,7 +42,7 @@ func (s *startingMember) DVRevision() int64               { return 1 }
 func (s *startingMember) RolledBack() bool                { return s.rolledBack }
 func (s *startingMember) StoppingNotify() <-chan struct{} { return nil }
 
-func (s *startingMember) DataState() datacheck.State {
+func (s *startingMember) DataCheckState() datacheck.State {
 	state := datacheck.State{Voter: true, Diverged: s.diverged}
 	for _, p := range s.peers {
 		p.Publishes = true
@@ -152,9 +152,9 @@ func (s *memberWithStalledPeer) ActiveSince(types.ID) time.Time { return time.Un
 func (s *memberWithStalledPeer) DVPeerClient() *http.Client     { return new(http.Client) }
 func (s *memberWithStalledPeer) Cluster() api.Cluster           { return anyCluster{} }
 
-func (s *memberWithStalledPeer) DataCompared(fabric.MemberID, datacheck.Relation) {}
+func (s *memberWithStalledPeer) DataCheckCompared(fabric.MemberID, datacheck.Relation) {}
 
-func (s *memberWithStalledPeer) DataState() datacheck.State {
+func (s *memberWithStalledPeer) DataCheckState() datacheck.State {
 	peers := []datacheck.Peer{{ID: 2, Voter: true, Publishes: true}, {ID: 3, Voter: true}}
 	if time.Now().After(s.agreesAt) {
 		peers[0].Relation = datacheck.Equal

@@ -13,55 +13,55 @@ import (
 	"github.com/raftdv/dv/raftdv/status"
 )
 
-// A DataSource describes the program's state machine, so that the members can compare theirs. Its
+// A DataCheckSource describes the program's state machine, so that the members can compare theirs. Its
 // methods must not block or call the transport.
-type DataSource interface {
+type DataCheckSource interface {
 	// Local returns the current digests and damage. It is called a few times a second.
 	Local() datacheck.Local
 	// Describe fills in the fields that only the program knows.
-	Describe(*status.Data)
+	Describe(*status.DataCheck)
 }
 
-// DataState returns how the members' state machines compare. It requires Config.Data.
-func (t *Transport) DataState() datacheck.State {
+// DataCheckState returns how the members' state machines compare. It requires Config.DataCheck.
+func (t *Transport) DataCheckState() datacheck.State {
 	t.driver.mu.Lock()
 	defer t.driver.mu.Unlock()
-	return t.driver.engine.Data.State()
+	return t.driver.engine.DataCheck.State()
 }
 
-// DataCompared records the result of comparing the state machine, by other means, with that of a peer
+// DataCheckCompared records the result of comparing the state machine, by other means, with that of a peer
 // that publishes no digests.
-func (t *Transport) DataCompared(peer fabric.MemberID, r datacheck.Relation) {
-	t.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Data.Compared(peer, r) })
+func (t *Transport) DataCheckCompared(peer fabric.MemberID, r datacheck.Relation) {
+	t.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.DataCheck.Compared(peer, r) })
 }
 
 // checkData passes the state of the program's data to the engine if that is due. The caller must hold mu.
 func (d *driver) checkData(now ordered.Instant) {
-	if d.engine.Data.Due(now) {
-		d.engine.Data.Update(now, d.cfg.Data.Local())
+	if d.engine.DataCheck.Due(now) {
+		d.engine.DataCheck.Update(now, d.cfg.DataCheck.Local())
 	}
 }
 
-// A dataReporter reports the findings about the members' data.
-type dataReporter struct {
+// A dataCheckReporter reports the findings about the members' data.
+type dataCheckReporter struct {
 	*env
 	driver   *driver
 	notifier *notifier
 
 	// These fields are guarded by driver.mu.
-	findings []status.DataFinding
+	findings []status.DataCheckFinding
 	limit    reportLimit
 }
 
 // refresh takes the engine's findings, and reports those that have begun or ended. The caller must hold
 // driver.mu.
-func (r *dataReporter) refresh() {
+func (r *dataCheckReporter) refresh() {
 	ended := r.findings
 	r.findings = nil
 
-	for _, found := range r.driver.engine.Data.Findings() {
+	for _, found := range r.driver.engine.DataCheck.Findings() {
 		f := describeFinding(found)
-		i := slices.IndexFunc(ended, func(old status.DataFinding) bool {
+		i := slices.IndexFunc(ended, func(old status.DataCheckFinding) bool {
 			return old.Member == f.Member && old.Fault == f.Fault
 		})
 
@@ -81,20 +81,20 @@ func (r *dataReporter) refresh() {
 	}
 }
 
-func (r *dataReporter) report(level slog.Level, f status.DataFinding) {
+func (r *dataCheckReporter) report(level slog.Level, f status.DataCheckFinding) {
 	if !r.limit.allow(f.Member) {
 		return
 	}
 
 	r.notifier.post(func(at time.Time) {
-		r.events.add(status.Event{Time: at, Member: r.self(), Peer: f.Member, Data: &f})
+		r.events.add(status.Event{Time: at, Member: r.self(), Peer: f.Member, DataCheck: &f})
 		r.lg.Log(r.ctx, level, f.String(), r.idField())
 	})
 }
 
 // describeFinding puts a finding into words. Only a member that is at fault is called "member".
-func describeFinding(f datacheck.Finding) status.DataFinding {
-	d := status.DataFinding{Member: f.Member}
+func describeFinding(f datacheck.Finding) status.DataCheckFinding {
+	d := status.DataCheckFinding{Member: f.Member}
 	switch f.Kind {
 	case datacheck.Damaged:
 		d.Fault = status.DataDamaged
@@ -121,14 +121,14 @@ func describeFinding(f datacheck.Finding) status.DataFinding {
 
 // describe returns the state of the data check and the members that it covers. The state is nil if the
 // check is disabled.
-func (r *dataReporter) describe() (_ *status.Data, members []fabric.MemberID) {
-	if r.cfg.Data == nil {
+func (r *dataCheckReporter) describe() (_ *status.DataCheck, members []fabric.MemberID) {
+	if r.cfg.DataCheck == nil {
 		return nil, nil
 	}
 
 	r.driver.mu.Lock()
-	state := r.driver.engine.Data.State()
-	d := &status.Data{Equal: []fabric.MemberID{}, Findings: slices.Clone(r.findings)}
+	state := r.driver.engine.DataCheck.State()
+	d := &status.DataCheck{Equal: []fabric.MemberID{}, Findings: slices.Clone(r.findings)}
 	r.driver.mu.Unlock()
 
 	members = append(members, r.self())
@@ -143,6 +143,6 @@ func (r *dataReporter) describe() (_ *status.Data, members []fabric.MemberID) {
 		}
 	}
 
-	r.cfg.Data.Describe(d)
+	r.cfg.DataCheck.Describe(d)
 	return d, members
 }

@@ -1,4 +1,4 @@
-package integrity
+package datacheck
 
 import (
 	"context"
@@ -57,7 +57,7 @@ func (v *verifier) pollHash(ctx context.Context, peer fabric.MemberID) (ended bo
 		s.done = done
 		v.hashing.Go(func() {
 			defer close(done)
-			v.cfg.Transport.DataCompared(peer, v.compareHashKV(ctx, peer))
+			v.cfg.Transport.DataCheckCompared(peer, v.compareHashKV(ctx, peer))
 		})
 
 	case isClosed(s.done):

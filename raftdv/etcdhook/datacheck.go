@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
-	"github.com/raftdv/dv/internal/etcd/integrity"
+	"github.com/raftdv/dv/internal/etcd/datacheck"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 )
 
@@ -32,44 +32,44 @@ func (m *Member) configureDataCheck() {
 		return
 	}
 
-	m.monitor = integrity.New(integrity.Config{
+	m.dataCheck = datacheck.New(datacheck.Config{
 		Logger:    m.cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
 		Server:    m.server,
 		Store:     m.store,
 		Transport: m.transport,
 		Start:     m.startRules(),
 	})
-	m.transport.Config.Data = m.monitor
-	m.admin.SetScrub(m.monitor.Scrub)
+	m.transport.Config.DataCheck = m.dataCheck
+	m.admin.SetScrub(m.dataCheck.Scrub)
 }
 
-// CheckDatabase watches over the member's database until ctx is done. It exits the process if the
+// RunDataCheck watches over the member's database until ctx is done. It exits the process if the
 // member was restored or rolled back and a majority agrees on other data. The patched server runs it in
 // a separate goroutine.
-func (m *Member) CheckDatabase(ctx context.Context) {
-	if m.monitor != nil {
-		m.monitor.Run(ctx)
+func (m *Member) RunDataCheck(ctx context.Context) {
+	if m.dataCheck != nil {
+		m.dataCheck.Run(ctx)
 	}
 }
 
 // AwaitDatabase is called by the patched server before it serves clients. It waits for
-// CheckDatabase if the database must be verified first, and returns false if the server stops
+// RunDataCheck if the database must be verified first, and returns false if the server stops
 // during the wait.
 func (m *Member) AwaitDatabase() bool {
-	return m.monitor == nil || m.monitor.Ready()
+	return m.dataCheck == nil || m.dataCheck.Ready()
 }
 
 // Applied is called after the server has applied an entry.
 func (m *Member) Applied(index uint64) {
-	if m.monitor != nil {
-		m.monitor.Applied(index)
+	if m.dataCheck != nil {
+		m.dataCheck.Applied(index)
 	}
 }
 
 // Restored is called after a snapshot with the backend b has replaced the contents of the store.
 func (m *Member) Restored(b backend.Backend) {
-	if m.monitor != nil {
-		m.monitor.Restored(b)
+	if m.dataCheck != nil {
+		m.dataCheck.Restored(b)
 	}
 }
 

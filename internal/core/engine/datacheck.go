@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// The digests in the row are renewed at most every minDataInterval. They are renewed and sent at least
-	// every maxDataInterval, which is longer than the idle heartbeats, so that they need no row or timer of
+	// The digests in the row are renewed at most every minDigestInterval. They are renewed and sent at least
+	// every maxDigestInterval, which is longer than the idle heartbeats, so that they need no row or timer of
 	// their own.
-	minDataInterval = 25 * time.Millisecond
-	maxDataInterval = 250 * time.Millisecond
+	minDigestInterval = 25 * time.Millisecond
+	maxDigestInterval = 250 * time.Millisecond
 )
 
-// Data exchanges the digests of the members' state machines, and passes them to a datacheck.Checker.
-type Data struct {
+// DataCheck exchanges the digests of the members' state machines, and passes them to a datacheck.Checker.
+type DataCheck struct {
 	*env
 	checker *datacheck.Checker
 
@@ -27,54 +27,54 @@ type Data struct {
 	publishedAt time.Duration // when the row last went to all peers
 }
 
-func newData(env *env) *Data {
-	return &Data{
+func newDataCheck(env *env) *DataCheck {
+	return &DataCheck{
 		env:         env,
 		checker:     datacheck.New(env.cfg.Self),
-		updatedAt:   env.now - minDataInterval,
+		updatedAt:   env.now - minDigestInterval,
 		publishedAt: env.now,
 	}
 }
 
 // Due reports whether the caller must call Update before Engine.Advance.
-func (d *Data) Due(now ordered.Instant) bool {
-	return d.cfg.DataCheck && now.Mono >= d.updatedAt+minDataInterval
+func (d *DataCheck) Due(now ordered.Instant) bool {
+	return d.cfg.DataCheck && now.Mono >= d.updatedAt+minDigestInterval
 }
 
 // Update takes the state of this member's data. It must also be called before the first row is published.
-func (d *Data) Update(now ordered.Instant, local datacheck.Local) {
+func (d *DataCheck) Update(now ordered.Instant, local datacheck.Local) {
 	d.begin(now)
 	d.updatedAt = d.now
 
 	if changed := d.checker.Update(d.now, local); changed {
-		d.out.DataFindings = true
+		d.out.DataCheckFindings = true
 		d.outbox.broadcast = true // The peers learn of damage at once.
 	}
 }
 
 // Findings returns what is wrong with the members' data. The caller must not modify the result.
-func (d *Data) Findings() []datacheck.Finding { return d.checker.Findings() }
+func (d *DataCheck) Findings() []datacheck.Finding { return d.checker.Findings() }
 
 // State returns the results of the comparisons.
-func (d *Data) State() datacheck.State { return d.checker.State() }
+func (d *DataCheck) State() datacheck.State { return d.checker.State() }
 
 // Compared records the result of comparing this member with a peer that publishes no digests.
-func (d *Data) Compared(id fabric.MemberID, r datacheck.Relation) { d.checker.Compared(id, r) }
+func (d *DataCheck) Compared(id fabric.MemberID, r datacheck.Relation) { d.checker.Compared(id, r) }
 
-func (d *Data) configured(m *election.Members) {
+func (d *DataCheck) configured(m *election.Members) {
 	if d.cfg.DataCheck {
 		d.checker.SetMembers(m.Voters, m.Learners)
 	}
 }
 
-func (d *Data) handshake(p *peer) {
+func (d *DataCheck) handshake(p *peer) {
 	// A peer that publishes no rows runs stock etcd.
 	if !p.features.Elections {
 		d.checker.Withdrawn(p.id)
 	}
 }
 
-func (d *Data) row(p *peer, row *fabric.Row) error {
+func (d *DataCheck) row(p *peer, row *fabric.Row) error {
 	if !d.cfg.DataCheck || !p.reader.IsNewest(row) {
 		return nil
 	}
@@ -85,29 +85,29 @@ func (d *Data) row(p *peer, row *fabric.Row) error {
 }
 
 // appendSection appends the digests to a row unless the row would exceed limit.
-func (d *Data) appendSection(dst []byte, limit int) []byte {
+func (d *DataCheck) appendSection(dst []byte, limit int) []byte {
 	if len(dst)+datacheck.SectionLen > limit {
 		return dst
 	}
 	return append(dst, d.checker.Section()...)
 }
 
-func (d *Data) published() { d.publishedAt = d.now }
+func (d *DataCheck) published() { d.publishedAt = d.now }
 
-func (d *Data) deadline() time.Duration {
+func (d *DataCheck) deadline() time.Duration {
 	if !d.cfg.DataCheck {
 		return never
 	}
 
-	update := d.updatedAt + maxDataInterval
+	update := d.updatedAt + maxDigestInterval
 	if d.checker.Urgent() {
-		update = d.updatedAt + minDataInterval
+		update = d.updatedAt + minDigestInterval
 	}
-	return min(update, d.publishedAt+maxDataInterval)
+	return min(update, d.publishedAt+maxDigestInterval)
 }
 
-func (d *Data) advance() {
-	if d.cfg.DataCheck && d.now >= d.publishedAt+maxDataInterval {
+func (d *DataCheck) advance() {
+	if d.cfg.DataCheck && d.now >= d.publishedAt+maxDigestInterval {
 		d.publishedAt = d.now
 		d.outbox.broadcast = true
 	}
