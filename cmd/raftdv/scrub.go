@@ -27,6 +27,9 @@ record of every key. A member reads up to 1,000 records or 4 MiB a second, and s
 the command is interrupted. --timeout limits the member's silence, not the whole pass.
 If etcd authentication is enabled, --user must be root.
 
+Scrub finds damage that occurred since the member started or received a snapshot.
+Earlier damage appears in "raftdv status", as a member that has diverged.
+
 The exit code is 3 if a member is damaged, and otherwise 1 if a pass did not finish.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runScrub(cmd.Context(), cfg, cmd.OutOrStdout()) },

@@ -17,7 +17,7 @@ import (
 type Store interface {
 	Digest() uint64
 	Damage() (records int, revision int64)
-	Keys() int
+	Keys(revision int64) int
 	Scrub(from []byte, revision int64, maxRecords, maxBytes int) (next []byte, records, bytes int)
 	Recheck(number int)
 	Serve(read func(mvcc.KV)) (intact bool)

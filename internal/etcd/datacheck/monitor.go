@@ -50,7 +50,7 @@ type Server interface {
 type Store interface {
 	Digest() uint64
 	Damage() (records int, revision int64)
-	Keys() int
+	Keys(revision int64) int
 	Scrub(from []byte, revision int64, maxRecords, maxBytes int) (next []byte, records, bytes int)
 	Recheck(number int)
 }

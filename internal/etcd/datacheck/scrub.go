@@ -83,7 +83,10 @@ func (s *scrubber) run(ctx context.Context) {
 func (s *scrubber) scrubRoutinely(ctx context.Context) {
 	for {
 		next := time.Now().Add(scrubPeriod)
-		err := s.pass(ctx, routinePace(s.store.Keys()), func(int) error { return nil })
+		revision := s.server.DVRevision()
+		slow := routinePace(s.store.Keys(revision))
+
+		err := s.pass(ctx, revision, slow, func(int) error { return nil })
 		if err != nil || !sleep(ctx, time.Until(next)) {
 			return
 		}
@@ -93,16 +96,16 @@ func (s *scrubber) scrubRoutinely(ctx context.Context) {
 // scrubNow implements Monitor.Scrub.
 func (s *scrubber) scrubNow(ctx context.Context, report func(*adminpb.ScrubResponse) error) error {
 	fast := pace{stepRecords: maxStepRecords, bytesPerSecond: requestedRate}
-	return s.pass(ctx, fast, func(checked int) error {
+	return s.pass(ctx, s.server.DVRevision(), fast, func(checked int) error {
 		damaged, _ := s.store.Damage()
 		return report(&adminpb.ScrubResponse{Checked: uint64(checked), Damaged: uint64(damaged)})
 	})
 }
 
-// pass checks the records that exist now. It leaves later ones to the next pass, because it would never get
+// pass checks the records up to the revision. It leaves later ones to the next pass, because it would never get
 // past keys that are appended faster than it reads. It reports the number so far before each pause.
-func (s *scrubber) pass(ctx context.Context, p pace, report func(checked int) error) error {
-	c := cursor{revision: s.server.DVRevision()}
+func (s *scrubber) pass(ctx context.Context, revision int64, p pace, report func(checked int) error) error {
+	c := cursor{revision: revision}
 	for !c.finished {
 		pause, err := s.step(&c, p)
 		if err != nil {

@@ -26,7 +26,7 @@ type fakeDatabase struct {
 
 func (f *fakeDatabase) DVDatabaseLocked() bool { return f.locked }
 func (f *fakeDatabase) DVRevision() int64      { return 7 }
-func (f *fakeDatabase) Keys() int              { return f.keys }
+func (f *fakeDatabase) Keys(int64) int         { return f.keys }
 func (f *fakeDatabase) Damage() (int, int64)   { return 1, 7 }
 func (f *fakeDatabase) Recheck(int)            {}
 
@@ -122,6 +122,33 @@ func TestRequestedPassEndsWithItsCallAndWithTheMember(t *testing.T) {
 		database.reads = 0
 		if err := s.scrubNow(t.Context(), ignore); !errors.Is(err, rpctypes.ErrGRPCStopped) || database.reads > 0 {
 			t.Errorf("a pass at a stopped member returned %v after %d reads", err, database.reads)
+		}
+	})
+}
+
+// A growingDatabase gains a key with each read. Key i has the revision i+1.
+type growingDatabase struct{ fakeDatabase }
+
+func (g *growingDatabase) DVRevision() int64 { return int64(g.keys) }
+
+func (g *growingDatabase) Scrub(from []byte, revision int64, _, _ int) (next []byte, records, bytes int) {
+	key, _ := strconv.Atoi(string(from))
+	if int64(key) >= revision {
+		return nil, 0, 0
+	}
+
+	g.keys++
+	return []byte(strconv.Itoa(key + 1)), 1, 0
+}
+
+func TestPassEndsWhileKeysAreAppended(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		database := &growingDatabase{fakeDatabase: fakeDatabase{keys: 10}}
+		s := &scrubber{server: database, store: database}
+
+		ignore := func(*adminpb.ScrubResponse) error { return nil }
+		if err := s.scrubNow(justUnder(t, time.Minute), ignore); err != nil {
+			t.Errorf("the pass has not ended: %v", err)
 		}
 	})
 }

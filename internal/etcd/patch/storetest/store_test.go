@@ -265,6 +265,9 @@ func TestScrubGetsPastNewAndDeletedKeys(t *testing.T) {
 	for i := range 5000 {
 		s.put(fmt.Sprint("new", i), "")
 	}
+	if keys := s.Keys(began); keys != 19 {
+		t.Errorf("the pass is paced for %d keys, want 19", keys)
+	}
 	if checked := s.scrubUpTo(began); checked != 19 {
 		t.Errorf("the pass has checked %d records, want the 19 that existed when it began", checked)
 	}

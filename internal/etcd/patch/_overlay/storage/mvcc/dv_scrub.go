@@ -19,16 +19,21 @@ const (
 	dvMaxScrubKeys = 4096
 )
 
-// Keys returns the number of keys. Deleted ones count until they are compacted.
-func (s *DVStore) Keys() int {
-	// A snapshot replaces the index.
-	s.store.mu.RLock()
-	defer s.store.mu.RUnlock()
+// Keys returns the number of live keys that have not changed after the revision. It reads only the index, in
+// steps between which writes can proceed.
+func (s *DVStore) Keys(revision int64) (count int) {
+	var from []byte
+	for {
+		s.store.mu.RLock() // A snapshot replaces the index.
+		records, next := s.recordsFrom(from, revision, dvMaxScrubKeys)
+		s.store.mu.RUnlock()
 
-	index := s.kvindex.dvTree()
-	index.RLock()
-	defer index.RUnlock()
-	return index.tree.Len()
+		count += len(records)
+		if next == nil {
+			return count
+		}
+		from = next
+	}
 }
 
 // Scrub checks the latest records of the keys that begin at from, in one short transaction. It skips the
