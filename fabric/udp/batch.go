@@ -9,6 +9,7 @@ import (
 // A batch is a run of datagrams that one system call passes to the kernel. All datagrams have the
 // size seg, except that the last may be shorter.
 type batch struct {
+	out     sender // may keep a pointer into buf
 	buf     []byte // maxBatch bytes long
 	to      netip.AddrPort
 	n       int

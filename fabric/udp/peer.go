@@ -1,6 +1,7 @@
 package udp
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -43,8 +44,7 @@ type peer struct {
 	batchBlocked bool         // batch is encrypted and waits for socket buffer space
 	queued       bool         // the peer is queued for the pump
 	deadline     atomic.Int64 // the link's next timer deadline; written under mu, read without it
-	out          sender
-	batch        batch
+	batch        *batch       // nil if there is no session
 	inlineBudget int
 
 	row      []byte // the local member's newest row, encoded, or empty
@@ -66,7 +66,7 @@ type sequenceState struct {
 }
 
 func newPeer(p *Port, id fabric.MemberID) *peer {
-	pe := &peer{port: p, id: id, out: p.socket.newSender()}
+	pe := &peer{port: p, id: id}
 	pe.deadline.Store(farFuture)
 	return pe
 }
@@ -149,10 +149,11 @@ func (pe *peer) sendBatch(wait bool) (done bool) {
 	}
 
 	// A batch that found the socket buffer full is already encrypted, and goes first.
+	b := pe.batch
 	isNew := !pe.batchBlocked
 	if isNew {
-		pe.batch.fill(l, pe.port.now(), pe.port.info.gso)
-		if pe.batch.count == 0 {
+		b.fill(l, pe.port.now(), pe.port.info.gso)
+		if b.count == 0 {
 			return true
 		}
 	}
@@ -161,19 +162,21 @@ func (pe *peer) sendBatch(wait bool) (done bool) {
 	// While the lock is released, pe.flushing keeps other goroutines away from the batch.
 	pe.mu.Unlock()
 	if isNew {
-		pe.batch.encrypt()
+		b.encrypt()
 	}
-	n, err := pe.out.send(pe.batch.unsent(), pe.batch.seg, pe.batch.to, wait)
+	n, err := b.out.send(b.unsent(), b.seg, b.to, wait)
 	pe.mu.Lock()
 
-	pe.batch.sent += n
+	b.sent += n
 	switch {
+	case b != pe.batch:
+		// The peer was disconnected in the meantime.
 	case err == errAgain && !wait:
 		pe.batchBlocked = true
 		pe.port.pump.queue(pe)
 		return true
 	case err == errTooBig && l == pe.link:
-		if now := pe.port.now(); l.mtu.onTooBig(pe.batch.seg, now) {
+		if now := pe.port.now(); l.mtu.onTooBig(b.seg, now) {
 			l.mtuFailedAt = now
 		}
 	}
@@ -227,6 +230,9 @@ func (pe *peer) replace(l *link, s *Session, why error, notifyPeer bool, ev *eve
 	pe.link = l
 	pe.batchBlocked = false
 	if l == nil {
+		// The peer may never return, so it keeps only its numbering and its counters.
+		pe.batch = nil
+		pe.row = nil
 		return
 	}
 
@@ -259,8 +265,8 @@ func (pe *peer) replace(l *link, s *Session, why error, notifyPeer bool, ev *eve
 		l.setGate(now, false, ev)
 	}
 
-	if pe.batch.buf == nil {
-		pe.batch.buf = make([]byte, maxBatch)
+	if pe.batch == nil {
+		pe.batch = &batch{out: pe.port.socket.newSender(), buf: make([]byte, maxBatch)}
 	}
 }
 
@@ -341,7 +347,7 @@ func (pe *peer) nextEvents(now int64, ev *events) (more bool) {
 		if len(ev.list) > 0 {
 			return true
 		}
-		pe.retired = pe.retired[1:]
+		pe.retired = slices.Delete(pe.retired, 0, 1) // Reslicing would keep the link alive.
 		pe.passSequences(f, now)
 	}
 

@@ -97,11 +97,11 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 	}
 
 	t.trimRemotes(maxRemotes)
+	p = t.newPeer(id, urls) // This ends the deletion of the series that rafthttp is about to use.
 	if !t.cfg.RequireFabric {
 		t.inner.AddPeer(id, us)
 	}
 
-	p = t.newPeer(id, urls)
 	t.audit.SetPeer(p.member, us)
 	t.addPeer(p)
 }
@@ -174,8 +174,8 @@ func (t *Transport) RemovePeer(id types.ID) {
 
 func (t *Transport) removePeer(id types.ID) {
 	if p := t.peers.get(id); p != nil {
-		t.disconnect(p)
 		t.peers.removed.remember(id)
+		t.disconnect(p)
 		t.audit.SetPeer(p.member, nil)
 	}
 	t.inner.RemovePeer(id)
@@ -190,7 +190,15 @@ func (t *Transport) disconnect(p *peer) {
 	p.links.Remove()
 	p.stop()
 
-	t.driver.input(func(e *engine.Engine, now ordered.Instant) { e.RemovePeer(now, p.member) })
+	t.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		e.RemovePeer(now, p.member)
+		for id := range t.rollbacks.byMember {
+			remembered := t.peers.get(types.ID(id)) != nil || t.peers.removed.has(types.ID(id))
+			if !remembered && id != t.self() {
+				delete(t.rollbacks.byMember, id)
+			}
+		}
+	})
 	t.membership.refreshSoon()
 }
 

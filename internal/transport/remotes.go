@@ -100,10 +100,7 @@ func (t *Transport) expireRemote(p *peer) {
 // peers.mu.
 func (t *Transport) dropRemote(p *peer) {
 	t.disconnect(p)
-	t.driver.input(func(e *engine.Engine, _ ordered.Instant) {
-		e.ForgetPeer(p.member)
-		delete(t.rollbacks.byMember, p.member)
-	})
+	t.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.ForgetPeer(p.member) })
 }
 
 // promoteRemote makes an ordinary peer of the remote p, and keeps its connections. The caller must

@@ -253,6 +253,7 @@ func (p *Port) Disconnect(id fabric.MemberID) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
 	pe.setWanted(nil, errDisconnected)
+	pe.row = nil
 	pe.newest = 0 // accept any incarnation in the next Connect
 }
 

@@ -53,17 +53,29 @@ func (l *incarnations) isNew(incarnation, number uint64) bool {
 	return true
 }
 
+// trim frees the memory for the proposal numbers. Those that were skipped so far count as seen.
+func (l *incarnations) trim() {
+	for i := range l.list {
+		if n := &l.list[i].proposals; n.bits != nil {
+			*n = numberSet{floor: n.top}
+		}
+	}
+}
+
 // numberSet is a sliding-window set of mostly increasing numbers. Numbers that are numbersKept or
 // more below the highest one are reported as present, because their state has been forgotten.
 type numberSet struct {
-	top  uint64
-	bits []uint64
+	floor uint64 // if not zero, all numbers up to it are reported as present
+	top   uint64
+	bits  []uint64
 }
 
 const numbersKept = 1 << 17
 
 func (n *numberSet) has(i uint64) bool {
 	switch {
+	case n.floor != 0 && i <= n.floor:
+		return true
 	case n.bits == nil || i > n.top:
 		return false
 	case n.top-i >= numbersKept:

@@ -36,6 +36,7 @@ type Proposals struct {
 
 	// The state of a receiver.
 	received perPeer[incarnations]
+	trimAt   time.Duration // when the numbers of the removed peers may be trimmed, or 0
 }
 
 const (
@@ -259,9 +260,10 @@ func (q *Proposals) routeChanged(p *peer) {
 }
 
 // removePeer discards the proposals for a peer. The numbers that were received from the peer are
-// kept until forgetPeer.
+// kept for as long as it may resend the missing ones, and the highest is kept until forgetPeer.
 func (q *Proposals) removePeer(id fabric.MemberID) {
 	q.fullUntil.remove(id)
+	q.trimAt = q.now + ResendFor
 
 	for _, prop := range q.queued {
 		if prop.to.id == id {
@@ -280,12 +282,30 @@ func (q *Proposals) removePeer(id fabric.MemberID) {
 	}
 }
 
+// trimRemoved frees the numbers of the removed peers, if that is due.
+func (q *Proposals) trimRemoved() {
+	if q.trimAt == 0 || q.now < q.trimAt {
+		return
+	}
+
+	q.trimAt = 0
+	for _, id := range q.peers.former {
+		q.received.of(id).trim()
+	}
+}
+
 func (q *Proposals) forgetPeer(id fabric.MemberID) { q.received.remove(id) }
 
-func (q *Proposals) deadline() time.Duration { return q.nextAt }
+func (q *Proposals) deadline() time.Duration {
+	if q.trimAt != 0 {
+		return min(q.nextAt, q.trimAt)
+	}
+	return q.nextAt
+}
 
 // advance resends the queued proposals that are due.
 func (q *Proposals) advance() {
+	q.trimRemoved()
 	if q.now < q.nextAt {
 		return
 	}

@@ -51,6 +51,29 @@ func TestDuplicateProposalsAreDiscarded(t *testing.T) {
 	}
 }
 
+func TestRemovedPeerKeepsOnlyItsHighestProposalNumber(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
+	e.Proposals.Authenticated(2, 1)
+	isNew := func(number uint64) bool {
+		return e.Proposals.IsNew(2, &wire.ProposalHeader{Sender: 1, Number: number})
+	}
+	isNew(5)
+
+	e.RemovePeer(e.now(), 2)
+	e.pass(2 * ResendFor)
+	if kept := e.Proposals.received.of(2).list[0].proposals.bits; kept != nil {
+		t.Errorf("%d bytes are kept for a removed peer", 8*len(kept))
+	}
+
+	e.AddPeer(e.now(), 2, true)
+	if !isNew(7) || !isNew(6) {
+		t.Error("a new proposal was dropped after the peer's return")
+	}
+	if isNew(5) {
+		t.Error("a proposal from before the removal was accepted again")
+	}
+}
+
 // The sender chooses the proposal number, so it can be any uint64.
 func TestNumberSetHandlesMaxUint64(t *testing.T) {
 	const last = math.MaxUint64

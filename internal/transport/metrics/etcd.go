@@ -11,8 +11,7 @@ import (
 
 // etcdNetwork holds rafthttp's 15 metrics, which etcd's dashboards and alerts use for peer traffic.
 // rafthttp registers them at initialization. Registering the same name, labels and help text again
-// returns rafthttp's collectors, so that the traffic of both transports adds up. As in rafthttp,
-// the series of a removed peer are not deleted.
+// returns rafthttp's collectors, so that the traffic of both transports adds up.
 type etcdNetwork struct {
 	activePeers           *prometheus.GaugeVec
 	disconnectedPeers     *prometheus.CounterVec
@@ -29,6 +28,8 @@ type etcdNetwork struct {
 	snapshotRecvFails     *prometheus.CounterVec
 	snapshotRecvSeconds   *prometheus.HistogramVec
 	rtt                   *prometheus.HistogramVec
+
+	knownPeers *prometheus.GaugeVec // is set by etcd's package membership
 }
 
 // newEtcdNetwork registers the metrics with reg, or reuses those that are already registered. The
@@ -69,6 +70,8 @@ func newEtcdNetwork(reg prometheus.Registerer) (*etcdNetwork, error) {
 			"Total latency distributions of v3 snapshot receives", snapshotBuckets, "From"),
 		rtt: r.histogram("peer_round_trip_time_seconds",
 			"Round-Trip-Time histogram between peers", prometheus.ExponentialBuckets(0.0001, 2, 16), "To"),
+		knownPeers: r.gauge("known_peers",
+			"The current number of known peers.", "Local", "Remote"),
 	}
 	return n, errors.Join(r.errs...)
 }
@@ -173,6 +176,21 @@ func (n *etcdNetwork) peer(local, peer string, alone bool) *etcdPeer {
 		snapshotRecvSeconds:   n.snapshotRecvSeconds.WithLabelValues(peer),
 		rtt:                   n.rtt.WithLabelValues(peer),
 		alone:                 alone,
+	}
+}
+
+// forget deletes the series of a peer.
+func (n *etcdNetwork) forget(local, peer string) {
+	n.activePeers.DeleteLabelValues(local, peer)
+	n.disconnectedPeers.DeleteLabelValues(local, peer)
+	n.knownPeers.DeleteLabelValues(local, peer)
+
+	for _, vec := range []interface{ DeleteLabelValues(...string) bool }{
+		n.sentBytes, n.receivedBytes, n.sentFailures, n.recvFailures, n.rtt,
+		n.snapshotSend, n.snapshotSendInflights, n.snapshotSendFails, n.snapshotSendSeconds,
+		n.snapshotRecv, n.snapshotRecvInflights, n.snapshotRecvFails, n.snapshotRecvSeconds,
+	} {
+		vec.DeleteLabelValues(peer)
 	}
 }
 

@@ -52,7 +52,8 @@ type Transport struct {
 
 	mu      sync.Mutex // guards the fields below
 	peers   map[fabric.MemberID]*Peer
-	sampled time.Time // when round-trip times were last sampled
+	removed map[fabric.MemberID]time.Time // when each peer was removed; see sweep
+	sampled time.Time                     // when round-trip times were last sampled
 }
 
 // New registers a transport's metrics with cfg.Registry. The result is usable even after an error,
@@ -70,6 +71,7 @@ func New(cfg Config) (*Transport, error) {
 		elections:  newElectionHistograms(local),
 		rtt:        newRTTHistogram(local),
 		peers:      map[fabric.MemberID]*Peer{},
+		removed:    map[fabric.MemberID]time.Time{},
 	}
 	m.links = newLinks(cfg.Local, m.visitLinks)
 
@@ -182,18 +184,44 @@ func newRTTHistogram(local string) *prometheus.HistogramVec {
 	}, []string{"peer", "fabric", "lane"})
 }
 
-// Sample records the round-trip times of all links. It does nothing if the last sample is more
-// recent than rttSampleEvery.
+// Sample records the round-trip times of all links, and deletes etcd's series of removed peers. It does
+// nothing if the last sample is more recent than rttSampleEvery.
 func (m *Transport) Sample(now time.Time) {
 	m.mu.Lock()
 	due := now.Sub(m.sampled) >= rttSampleEvery
 	if due {
 		m.sampled = now
+		m.sweep(now)
 	}
 	m.mu.Unlock()
 
 	if due {
 		m.visitLinks(m.sampleLink)
+	}
+}
+
+// etcd's series of a peer are deleted repeatedly, from sweepFrom until sweepUntil after its removal.
+const (
+	// sweepFrom keeps the counters when etcd applies a snapshot, for which it removes and adds all peers.
+	sweepFrom = 2 * time.Second
+	// sweepUntil covers rafthttp's requests in flight, which create the series again when they end.
+	sweepUntil = 10 * time.Minute
+	// maxSwept limits the peers for which the deletion is repeated.
+	maxSwept = 64
+)
+
+// sweep deletes etcd's series of the removed peers. The caller must hold m.mu.
+func (m *Transport) sweep(now time.Time) {
+	for id, at := range m.removed {
+		age := now.Sub(at)
+		if age < sweepFrom {
+			continue
+		}
+
+		m.etcd.forget(m.local, id.String())
+		if age >= sweepUntil || len(m.removed) > maxSwept {
+			delete(m.removed, id)
+		}
 	}
 }
 

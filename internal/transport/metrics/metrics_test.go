@@ -24,6 +24,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	dto "github.com/prometheus/client_model/go"
 
+	_ "go.etcd.io/etcd/server/v3/etcdserver/api/membership" // registers etcd_network_known_peers
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -78,7 +79,7 @@ func TestEtcdNetworkMetricsMatchThoseOfRafthttp(t *testing.T) {
 	if err != nil {
 		t.Fatalf("metrics do not match those of rafthttp: %v", err)
 	}
-	if len(reg.fresh) > 0 || len(reg.known) != etcdSeries {
+	if len(reg.fresh) > 0 || len(reg.known) != etcdSeries+1 { // Package membership has one more.
 		t.Fatalf("rafthttp registered %d of our metrics; missing: %v", len(reg.known), reg.fresh)
 	}
 	alone, err := newEtcdNetwork(prometheus.NewRegistry())
@@ -344,6 +345,33 @@ func TestRemovedPeerSeriesAreDeleted(t *testing.T) {
 		t.Errorf("counters of a re-added peer were not reset:\n%s", text)
 	}
 	p2.Close()
+}
+
+func TestEtcdSeriesAreDeletedOnlyIfThePeerStaysRemoved(t *testing.T) {
+	reg := prometheus.NewRegistry()
+	m, p := openExample(t, reg, 1)
+	now := time.Now()
+	p.SentBytes(7)
+	p.Close()
+	m.Sample(now)
+	p = m.AddPeer(2, func() int { return 0 }, true)
+	m.Sample(now.Add(time.Minute))
+	if !strings.Contains(scrape(t, reg), `etcd_network_peer_sent_bytes_total{To="2"} 7`) {
+		t.Error("a peer that was removed and added again has lost its counter")
+	}
+
+	m.etcd.knownPeers.WithLabelValues("1", "2").Set(0)
+	p.Close()
+	for _, age := range []time.Duration{sweepUntil / 2, 2 * sweepUntil} {
+		m.etcd.sentFailures.WithLabelValues("2").Inc() // One of rafthttp's requests ends late.
+		m.Sample(now.Add(age))
+		if left := familiesOf(t, reg, "etcd_network_"); len(left) > 0 {
+			t.Errorf("%v after the removal, these metrics are left: %v", age, names(left))
+		}
+	}
+	if len(m.removed) > 0 {
+		t.Error("the removed peer is never forgotten")
+	}
 }
 
 func TestActivePeersAreCountedOnce(t *testing.T) {

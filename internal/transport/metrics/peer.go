@@ -74,16 +74,17 @@ type Peer struct {
 // negotiated wire version, or 0 if there is none. The caller sets alone if rafthttp does not record
 // metrics for this peer.
 func (m *Transport) AddPeer(id fabric.MemberID, wire func() int, alone bool) *Peer {
-	p := &Peer{t: m, id: id, peer: id.String(), wire: wire}
-	p.etcd = m.etcd.peer(m.local, p.peer, alone)
-
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	delete(m.removed, id)
+
+	p := &Peer{t: m, id: id, peer: id.String(), wire: wire}
+	p.etcd = m.etcd.peer(m.local, p.peer, alone)
 	m.peers[id] = p
 	return p
 }
 
-// Close deletes the peer's raftdv series.
+// Close deletes the peer's raftdv series. Transport.Sample deletes those of etcd a little later.
 func (p *Peer) Close() {
 	p.etcd.setActive(false)
 	p.t.mu.Lock()
@@ -92,6 +93,7 @@ func (p *Peer) Close() {
 	// The series may belong to a peer with the same ID that was added since.
 	if p.t.peers[p.id] == p {
 		delete(p.t.peers, p.id)
+		p.t.removed[p.id] = time.Now()
 		p.t.rtt.DeletePartialMatch(prometheus.Labels{"peer": p.peer})
 	}
 }
