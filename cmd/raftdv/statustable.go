@@ -332,7 +332,7 @@ func peerNotes(s *status.Member, p *status.Peer) (notes []string) {
 	// A route that is no fabric, such as rafthttp, carries no frames.
 	if best >= 0 && !p.Authenticated {
 		notes = append(notes,
-			"not authenticated: the receiver of our frames has not yet proven that it owns the peer URL")
+			"handshake incomplete: the receiver of our frames has not yet proven that it owns the peer URL")
 	}
 	return notes
 }

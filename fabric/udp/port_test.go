@@ -486,6 +486,9 @@ func TestSetGateBlocksAndUnblocksTrafficWithPeer(t *testing.T) {
 			t.Errorf("Send to a peer blocked with SetGate = %v, want ErrLinkDown and errGateClosed", err)
 		}
 		p.hb.await(t, "b sees the link go down", func() bool { return !p.hb.isUp() })
+		if n := p.a.Stats(nil)[0].Refused; n > 0 {
+			t.Errorf("%d datagrams at the closed gate count as failures of authentication", n)
+		}
 		p.a.SetGate(idB, true)
 		p.awaitUp(t)
 		p.exchange(t, "two")

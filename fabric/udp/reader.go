@@ -201,7 +201,7 @@ func (r *reader) selectKeys(pe *peer, list []inboundPacket) *link {
 
 		if v != accepted {
 			o.key = nil
-			l.stats.Refused++
+			l.countRefused(v)
 			r.port.countDrop(v, nil)
 		}
 	}
@@ -228,7 +228,7 @@ func (pe *peer) receive(now int64, list []inboundPacket, from netip.AddrPort, ev
 			l.stats.DatagramsReceived++
 			l.stats.BytesReceived += uint64(len(o.b))
 		default:
-			l.stats.Refused++
+			l.countRefused(v)
 			pe.port.countDrop(v, nil)
 		}
 

@@ -21,6 +21,14 @@ func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 	return dst
 }
 
+// countRefused counts a dropped datagram for the link. A closed gate does not count, because the two ends
+// of a new session open their gates at different times.
+func (l *link) countRefused(v verdict) {
+	if v != gateClosed {
+		l.stats.Refused++
+	}
+}
+
 // countDrop counts a dropped datagram for the port, and also for pe if pe is not nil.
 func (p *Port) countDrop(v verdict, pe *peer) {
 	p.refusals[v].Add(1)

@@ -38,6 +38,7 @@ func (h *controlHandler) Handshake(m mesh.Process) {
 
 	// Anybody can dial in the peer's name, so only a response from its URL settles who the peer is.
 	if m.Answered {
+		p.rafthttp.lastHandshake.Set(time.Now())
 		h.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Proposals.Authenticated(p.member, m.Incarnation) })
 		h.snapshots.transfers.CancelSends(p.member, m.Newest, fmt.Errorf("member %s was restarted", p.id))
 	}

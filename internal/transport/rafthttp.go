@@ -29,6 +29,7 @@ type fallback struct {
 
 	posts     postLog
 	refusedAt timing.Instant // when a rejected post of an unknown sender was last logged
+	earlyAt   timing.Instant // when errEarlyPost was last logged
 }
 
 // Process validates a message that was posted over rafthttp and passes it on to raft.
@@ -103,6 +104,8 @@ type rafthttpPeer struct {
 	lastMessage timing.Instant
 	// lastTrustedPost is when the last post was accepted because the peer was not connected.
 	lastTrustedPost timing.Instant
+	// lastHandshake is when the peer last answered a dial, and so received this member's token.
+	lastHandshake timing.Instant
 }
 
 // mayUseRafthttp reports whether messages to the peer may be sent over rafthttp.

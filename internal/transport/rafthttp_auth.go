@@ -2,6 +2,7 @@ package transport
 
 import (
 	"crypto/hmac"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -29,6 +30,7 @@ import (
 //     nothing, because NAT and proxies change it. It is recorded for the findings (rafthttp_posts.go).
 //   - A peer that has just become connected may still post what it queued before it had the token.
 //     Raft repeats all of those messages except proposals, which are therefore trusted for postGrace.
+//     The others are dropped, but for postGrace after a handshake they do not count as forgeries.
 //   - Messages that would make raft panic are rejected regardless of their sender.
 //
 // The proof is carried in the protobuf field proofField, which raft does not define. A member that has
@@ -40,6 +42,9 @@ const proofPurpose = "post"
 // postGrace is how long proposals need no proof after the last post that a peer made while it was
 // disconnected. It equals rafthttp's default timeout for one post.
 const postGrace = 5 * time.Second
+
+// errEarlyPost is the reason for dropping a post that is probably older than its sender's token.
+var errEarlyPost = errors.New("the message has no proof from the handshake that has just ended: send it again")
 
 // withProof returns a copy of m with a proof that this member is its sender. The proof is empty if the
 // peer has not issued a token yet. withProof returns m itself for a stock peer. It does not modify m,
@@ -121,6 +126,14 @@ func (fb *fallback) CheckPost(m *raftpb.Message, from types.ID, addr string) err
 		return nil
 	}
 
+	if errors.Is(err, errEarlyPost) {
+		if fb.earlyAt.Every(time.Now(), logInterval) {
+			fb.lg.Info("dropped a raft message that was posted while the peer connected",
+				fb.idField(), slog.String("remote-peer-id", from.String()), slog.String("remote-addr", addr))
+		}
+		return err
+	}
+
 	if p := fb.peers.get(from); p != nil {
 		p.refuse(fmt.Errorf("raft message in an HTTP POST from %s: %w", addr, err))
 	} else if fb.refusedAt.Every(time.Now(), logInterval) {
@@ -171,6 +184,9 @@ func (fb *fallback) authenticatePost(m *raftpb.Message, from fabric.MemberID) (p
 	isWrite := m.GetType() == raftpb.MsgProp && !IsConfChange(m)
 	if isWrite && p.rafthttp.lastTrustedPost.Within(postGrace) {
 		return false, nil
+	}
+	if p.rafthttp.lastHandshake.Within(postGrace) {
+		return false, errEarlyPost
 	}
 	return false, wire.Refused(from, wire.RefusedSender,
 		"%v sent by HTTP POST is not authenticated, which is required while the claimed sender is connected",

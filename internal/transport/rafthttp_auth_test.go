@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/version"
@@ -189,6 +191,34 @@ func TestWritesThatWereQueuedBeforeHandshakeAreAccepted(t *testing.T) {
 
 		time.Sleep(postGrace)
 		expect("a later write", write, http.StatusConflict)
+	})
+}
+
+// After a restart, rafthttp still posts the messages that were queued before the handshake.
+func TestPostWithoutProofIsReportedUnlessThePeerHasJustConnected(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		core, warnings := observer.New(zap.WarnLevel)
+		nodes := startNodes(t, nodeOptions{core: core}, nodeOptions{})
+		receiver := nodes[0]
+		sender := receiver.dv.peer(nodes[1].id)
+		poll.Until(t, "the members are connected", sender.links.Connected)
+
+		postAndExpectReports := func(want int) {
+			t.Helper()
+			if got := post(t, receiver, sender.id, beatMsg(sender.id, receiver.id, 5), ""); got != http.StatusConflict {
+				t.Errorf("status = %d, want 409", got)
+			}
+
+			logged := warnings.FilterMessage("rejected a message from peer").Len()
+			counted := sender.counted(t, "raftdv_refused_total", `,reason="sender"`)
+			if logged != want || counted != want {
+				t.Errorf("%d rejections were logged and %d counted, want %d", logged, counted, want)
+			}
+		}
+
+		postAndExpectReports(0)
+		time.Sleep(postGrace)
+		postAndExpectReports(1)
 	})
 }
 

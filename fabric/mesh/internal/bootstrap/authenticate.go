@@ -50,8 +50,8 @@ func (p *Peer) provenStream(theirs *hello) (*controlStream, *refusal) {
 
 	current := p.out != nil && bytes.Equal(p.out.theirs.Key, theirs.Key)
 	if !proven || !current {
-		return nil, refuse(http.StatusConflict,
-			"the authentication proof from member %s does not belong to its current control connection", p.id)
+		return nil, refuseRoutinely(http.StatusConflict,
+			"member %s has sent a proof for a control connection other than its current one", p.id)
 	}
 	return p.out, nil
 }

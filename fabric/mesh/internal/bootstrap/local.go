@@ -90,8 +90,8 @@ type Local struct {
 	lg         *slog.Logger
 	dialer     *http.Transport
 	instance   []byte
-	refused    rate.Sometimes // limits log messages about dials from unknown members
-	unmarked   sync.Once      // limits log messages about connections without the priority
+	refused    refusalLog // for dials from unknown members
+	unmarked   sync.Once  // limits log messages about connections without the priority
 	relayConns relayConns
 
 	ctx    context.Context
@@ -113,7 +113,6 @@ func (l *Local) Start(cfg Config) {
 	l.dialer.DialContext = l.marking(l.dialer.DialContext)
 	l.instance = randomBytes(instanceLen)
 	l.peers = map[fabric.MemberID]*Peer{}
-	l.refused.Interval = refuseLogEvery
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 }
 

@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"github.com/raftdv/dv/fabric"
 )
 
@@ -59,9 +57,9 @@ type Peer struct {
 	h              Handler
 	lg             *slog.Logger
 	urls           urlPicker
-	redial         chan struct{}  // signaled when the peer dials this member, its URLs change, or its stream is silent
-	connected      chan struct{}  // signaled when a direct control stream is established
-	refused        rate.Sometimes // limits log messages about rejected dials, which recur ten times a second
+	redial         chan struct{} // signaled when the peer dials this member, its URLs change, or its stream is silent
+	connected      chan struct{} // signaled when a direct control stream is established
+	refused        refusalLog
 	paused         atomic.Bool
 	provisional    atomic.Bool
 	authenticating atomic.Bool
@@ -103,7 +101,6 @@ func (l *Local) NewPeer(id fabric.MemberID, urls URLs, h Handler) *Peer {
 		lg:        l.lg.With(slog.String("remote-peer-id", id.String())),
 		redial:    make(chan struct{}, 1),
 		connected: make(chan struct{}, 1),
-		refused:   rate.Sometimes{Interval: refuseLogEvery},
 		token:     randomBytes(tokenLen),
 	}
 	p.relay.changed = make(chan struct{}, 1)
@@ -370,7 +367,7 @@ func (p *Peer) attachInbound(s *controlStream) error {
 	return nil
 }
 
-var errOvertaken = errors.New("the dial is not authenticated, and the peer has meanwhile authenticated another one")
+var errOvertaken = errors.New("the peer has meanwhile authenticated another dial")
 
 // attachOutbound installs a control stream that the peer dialed, on which this member sends frames.
 func (p *Peer) attachOutbound(s *controlStream, buffered []byte) error {

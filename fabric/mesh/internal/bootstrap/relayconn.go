@@ -91,7 +91,7 @@ func (p *Peer) serveVia(w http.ResponseWriter, r *http.Request, theirs *hello) *
 		return &refusal{status: http.StatusForbidden, err: err}
 	case !proven:
 		return refuse(http.StatusForbidden,
-			"relay request of member %s is not authenticated: retry after this member has dialed it", p.id)
+			"relay request of member %s has come before the handshake: retry after this member has dialed it", p.id)
 	case p.Provisional():
 		return refuse(http.StatusForbidden,
 			"member %s is not in the configuration of member %s: retry after that member has caught up", p.id, self)

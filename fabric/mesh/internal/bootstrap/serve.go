@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/base/limit"
+	"github.com/raftdv/dv/internal/base/timing"
 )
 
 const (
@@ -19,16 +20,52 @@ const (
 	upgradeTimeout = 5 * time.Second
 	// refuseLogEvery is the minimum interval between log messages about rejected dials.
 	refuseLogEvery = time.Second
+	// routineFor is how long a restart or a membership change explains refusals. It is twice the time
+	// for which the stream of a process that has vanished stays open.
+	routineFor = 2 * maxControlTimeout
+	// refusalGap is the pause that ends a series of refusals. A member redials several times a second.
+	refusalGap = 2 * time.Second
 )
 
 // A refusal is an error response to a bootstrap request.
 type refusal struct {
 	status int
 	err    error
+	// routine is true if restarts or membership changes cause such refusals for a moment.
+	routine bool
 }
 
 func refuse(status int, format string, args ...any) *refusal {
 	return &refusal{status: status, err: fmt.Errorf(format, args...)}
+}
+
+func refuseRoutinely(status int, format string, args ...any) *refusal {
+	return &refusal{status: status, err: fmt.Errorf(format, args...), routine: true}
+}
+
+// A refusalLog logs refused dials, which recur ten times a second. It is safe for concurrent use.
+type refusalLog struct {
+	began    timing.Instant // the first refusal of the current series
+	last     timing.Instant
+	informed timing.Instant
+	warned   timing.Instant
+}
+
+// add logs a refusal. A routine one becomes a warning only if refusals continue for routineFor.
+func (l *refusalLog) add(lg *slog.Logger, routine bool) {
+	now := time.Now()
+	if !l.last.Within(refusalGap) {
+		l.began.Set(now)
+	}
+	l.last.Set(now)
+
+	if routine && l.began.Within(routineFor) {
+		if l.informed.Every(now, refuseLogEvery) {
+			lg.Info("declined a dial, which is normal during a restart or a membership change")
+		}
+	} else if l.warned.Every(now, refuseLogEvery) {
+		lg.Warn("refused a peer's control stream")
+	}
 }
 
 // ServeHTTP serves the bootstrap requests of peers: control stream upgrades, authentication, requests
@@ -58,17 +95,17 @@ func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	if bad != nil {
-		l.logRefusal(p, r, bad.err)
+		l.logRefusal(p, r, bad)
 		http.Error(w, bad.err.Error(), bad.status)
 	}
 }
 
 // logRefusal logs why r was refused. p is nil unless r has passed admit.
-func (l *Local) logRefusal(p *Peer, r *http.Request, why error) {
+func (l *Local) logRefusal(p *Peer, r *http.Request, bad *refusal) {
 	lg := l.lg.With(
 		slog.String("remote-peer-id", r.Header.Get(fromHeader)),
 		slog.String("remote-addr", r.RemoteAddr),
-		slog.Any("error", why))
+		slog.Any("error", bad.err))
 
 	// A rejected relay request is routine, because the peer tries several relays and not all of
 	// them reach the destination.
@@ -84,11 +121,11 @@ func (l *Local) logRefusal(p *Peer, r *http.Request, why error) {
 	}
 
 	// Each peer has its own limit, so that requests in other names cannot drown out its refusals.
-	limiter := &l.refused
+	log := &l.refused
 	if p != nil {
-		limiter = &p.refused
+		log = &p.refused
 	}
-	limiter.Do(func() { lg.Warn("refused a peer's control stream") })
+	log.add(lg, bad.routine)
 }
 
 // headerSize returns the total length of the names and values in h.
@@ -127,7 +164,7 @@ func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
 	}
 
 	if l.cfg.Membership.IsRemoved(from) {
-		return nil, nil, refuse(http.StatusGone, "removed member")
+		return nil, nil, refuseRoutinely(http.StatusGone, "removed member")
 	}
 
 	p := l.peer(from)
@@ -135,7 +172,7 @@ func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
 		if urls := r.Header.Get(urlsHeader); urls != "" {
 			l.cfg.Membership.DialedByUnknown(from, strings.Split(urls, ","))
 		}
-		return nil, nil, refuse(http.StatusNotFound,
+		return nil, nil, refuseRoutinely(http.StatusNotFound,
 			"sender not found: this member has not applied the sender's membership change yet; the sender will retry")
 	}
 
@@ -159,9 +196,8 @@ func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *r
 	}
 	if !proven && p.authenticated() {
 		// Anybody can dial in the peer's name, and must not displace the peer itself.
-		return refuse(http.StatusConflict,
-			"member %s is already connected and this dial is not authenticated: retry after this member has dialed it",
-			p.id)
+		return refuseRoutinely(http.StatusConflict,
+			"member %s still has an earlier connection: retry after this member has dialed it", p.id)
 	}
 
 	relayed := r.Header.Get(relayedHeader) != ""

@@ -115,32 +115,56 @@ func (c *refusalCounter) Write(line []byte) (int, error) {
 }
 
 // Without a rate limit, any client that can reach the peer URL could flood the log.
-func TestRejectionLogIsRateLimited(t *testing.T) {
-	var warnings refusalCounter
+func TestRoutineRefusalsCauseLimitedWarningsOnlyIfTheyPersist(t *testing.T) {
 	for name, c := range map[string]struct {
 		from   fabric.MemberID
 		status int
 	}{
-		"strangers":          {100, http.StatusNotFound},
-		"a connected member": {2, http.StatusConflict},
+		"a new member":       {from: 100, status: http.StatusNotFound},
+		"a restarted member": {from: 2, status: http.StatusConflict},
 	} {
 		runVirtual(t, name, func(t *testing.T) {
+			var warnings refusalCounter
 			logger := slog.New(slog.NewTextHandler(&warnings, nil))
-			nodes := startMembers(t, options{logger: logger}, options{})
-			time.Sleep(refuseLogEvery) // let the rate limit recover from rejections during the handshake
-			warnings.Store(0)
-			const dials = 20
-			begin := time.Now()
-			for range dials {
-				if resp := dialRaw(t, nodes[0], c.from, func(*http.Request, *hello) {}); resp.StatusCode != c.status {
-					t.Errorf("got %s, want %d", resp.Status, c.status)
+			m := startMembers(t, options{logger: logger}, options{})[0]
+			dialFor := func(d time.Duration) {
+				for begin := time.Now(); time.Since(begin) < d; time.Sleep(refuseLogEvery / 4) {
+					if resp := dialRaw(t, m, c.from, func(*http.Request, *hello) {}); resp.StatusCode != c.status {
+						t.Fatalf("got %s, want %d", resp.Status, c.status)
+					}
 				}
 			}
-			if n, most := warnings.Load(), 1+int64(time.Since(begin)/refuseLogEvery); n < 1 || n > most {
-				t.Errorf("got %d warnings for %d dials, want 1 to %d", n, dials, most)
+
+			for range 2 {
+				time.Sleep(refusalGap)
+				dialFor(routineFor)
+			}
+			if n := warnings.Load(); n != 0 {
+				t.Fatalf("two short series of refusals caused %d warnings, want none", n)
+			}
+
+			dialFor(3 * refuseLogEvery)
+			if n := warnings.Load(); n != 3 {
+				t.Errorf("got %d warnings, want one for each of 3 intervals", n)
 			}
 		})
 	}
+}
+
+func TestWrongProofCausesAWarningAtOnce(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		var warnings refusalCounter
+		logger := slog.New(slog.NewTextHandler(&warnings, nil))
+		m := startMembers(t, options{logger: logger}, options{})[0]
+
+		dialRaw(t, m, 2, func(*http.Request, *hello) {}) // A routine refusal must not hide the next one.
+		dialRaw(t, m, 2, func(_ *http.Request, h *hello) {
+			h.addProof(issuedToken{token: randomBytes(tokenLen), incarnation: m.cfg.Incarnation})
+		})
+		if n := warnings.Load(); n != 1 {
+			t.Errorf("got %d warnings, want 1", n)
+		}
+	})
 }
 
 // An authentication proof is valid only for the connection whose public key it covers, so it cannot
