@@ -98,6 +98,7 @@ func (p *Peer) disconnect() {
 			f.stream.RemovePeer(p.id)
 		case f.session != nil:
 			f.session.Disconnect(p.id)
+			f.session.SetGate(p.id, true) // A port may remember a closed gate for ever.
 		}
 	}
 }
