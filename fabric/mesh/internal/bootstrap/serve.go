@@ -3,6 +3,7 @@ package bootstrap
 import (
 	"bufio"
 	"crypto/hmac"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -234,7 +235,10 @@ func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *r
 	if relayed {
 		attach = p.attachRelayedOutbound
 	}
-	if err := attach(s, buffered(rw.Reader)); err != nil {
+	err = attach(s, buffered(rw.Reader))
+	if errors.Is(err, errOvertaken) {
+		p.l.logRefusal(p, r, &refusal{err: err, routine: true})
+	} else if err != nil {
 		p.lg.Warn("failed to set up the control connection that the peer dialed", slog.Any("error", err))
 	}
 	return nil
