@@ -86,7 +86,7 @@ func (r *stallRun) replaced() bool { return r.leader() != nil && r.leader() != r
 
 func forStallSeeds(t *testing.T, name string, members int, f func(t *testing.T, cfg Config)) {
 	for i := range uint64(stallSeeds) {
-		seed := 2 * i // odd seeds would use the slow failure detection timers
+		seed := 2 * i
 		t.Run(fmt.Sprintf("%s/members=%d/seed=%d", name, members, seed), func(t *testing.T) {
 			f(t, Config{Seed: seed, Members: members, Options: Options{Elections: election.On}})
 		})

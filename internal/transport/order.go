@@ -35,20 +35,12 @@ const (
 
 var deliveryNames = [...]string{"direct", "ordered"}
 
-// String returns the name of the delivery mode, as accepted by ParseDelivery.
+// String returns the name of the delivery mode.
 func (d Delivery) String() string {
 	if int(d) < len(deliveryNames) {
 		return deliveryNames[d]
 	}
 	return fmt.Sprintf("delivery(%d)", uint8(d))
-}
-
-// ParseDelivery is the inverse of String.
-func ParseDelivery(s string) (Delivery, error) {
-	if i := slices.Index(deliveryNames[:], s); i >= 0 {
-		return Delivery(i), nil
-	}
-	return 0, fmt.Errorf("unknown delivery mode %q: use one of %v", s, deliveryNames)
 }
 
 // An orderer starts the group membership protocol of DeliveryOrdered, and reports on it. An

@@ -221,17 +221,6 @@ func TestGroupExclusionIsCountedOnlyIfMemberBelongedToPreviousView(t *testing.T)
 	}
 }
 
-func TestParseDelivery(t *testing.T) {
-	for _, d := range []Delivery{DeliveryDirect, DeliveryOrdered} {
-		if got, err := ParseDelivery(d.String()); err != nil || got != d {
-			t.Errorf("%v: %v, %v", d, got, err)
-		}
-	}
-	if _, err := ParseDelivery("fifo"); err == nil {
-		t.Error("ParseDelivery(fifo) returned no error")
-	}
-}
-
 // Members that replaced other members one at a time start from different configurations, but must
 // still reach a common view.
 func TestReplacementMembersAgreeOnGroupMembership(t *testing.T) {

@@ -21,7 +21,7 @@ type Witness struct {
 	Peer
 	// Reachable is true if the voter is connected, or was a moment ago. Otherwise Peer describes it as it was last seen.
 	Reachable bool
-	// Silent is true if the voter is reachable, and has had the time to contradict this member.
+	// Silent is true if the voter is reachable, and has had the time to publish a digest.
 	Silent bool
 	// Awaited is true if the voter is reachable, and a comparison with it may still succeed.
 	Awaited bool

@@ -164,9 +164,6 @@ func (a *Arbiter) AcceptsHeartbeat(heartbeat *raftpb.Message) bool {
 // AttemptTimeout returns Config.AttemptTimeout as scaled to the network.
 func (a *Arbiter) AttemptTimeout() time.Duration { return a.cfg.AttemptTimeout }
 
-// Hears reports whether a peer has been heard from and is not suspected.
-func (a *Arbiter) Hears(id fabric.MemberID) bool { return a.roster.hears(id) }
-
 // Endorsement returns a peer's latest endorsement. The nominee is 0 if there is none.
 func (a *Arbiter) Endorsement(id fabric.MemberID) (term uint64, attempt uint32, nominee fabric.MemberID) {
 	p := a.roster.peer(id)

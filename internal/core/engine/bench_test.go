@@ -19,7 +19,6 @@ func newFullEngine(t testing.TB, self fabric.MemberID, voters []fabric.MemberID)
 		c.Links = &reach.LinkConfig{Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms}
 		c.RollbackDetection = true
 		c.RaftTimeout = time.Second
-		c.RaftTimeout = time.Second
 		c.QuorumReads = true
 		c.EarlyCommit = true
 		c.Confirm = true

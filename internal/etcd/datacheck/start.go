@@ -230,7 +230,6 @@ func (v *verifier) describe(state datacheck.State) datacheck.Start {
 		// An agreement from before the member caught up says nothing about a snapshot that came since.
 		if start.Ready && p.Publishes && p.Relation == datacheck.Equal && p.Index < v.readyIndex {
 			w.Relation = datacheck.Unknown
-			w.Silent = true
 		}
 		start.Witnesses = append(start.Witnesses, w)
 	}
