@@ -101,8 +101,11 @@ func TestLeaseBucketIsReadOnlyThroughTheWriteTransaction(t *testing.T) {
 		t.Errorf("etcd's uses of the lease bucket differ from reviewedLeaseUses; review them:\n%s", strings.Join(got, "\n"))
 	}
 	for dir, want := range map[string][]string{
-		filepath.Join(root(t), "internal/etcd"): {"patch/_overlay/storage dvNewBackend: Lease"},
-		filepath.Join(root(t), "raftdv"):        nil,
+		filepath.Join(root(t), "internal/etcd"): {
+			"patch/_overlay/storage dvNewBackend: Lease",
+			"patch/_overlay/storage dvNewBackend: Lease in backend.DVNewBatching",
+		},
+		filepath.Join(root(t), "raftdv"): nil,
 	} {
 		if got := leaseUses(t, dir); !slices.Equal(got, want) {
 			t.Errorf("%s uses the lease bucket in %q, want %q", dir, got, want)
