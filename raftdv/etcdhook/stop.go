@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/raftdv/dv/internal/etcd/health"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/etcd/shutdown"
 )
@@ -31,10 +32,12 @@ func (m *Member) HandOver(ctx context.Context, voters func() []types.ID, stock f
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.ReqTimeout())
 	defer cancel()
 
+	raftStatus := m.node.Status()
 	handOver := shutdown.HandOver{
 		Self:       m.server.MemberID(),
 		Voters:     voters(),
 		Transport:  m.transport,
+		CaughtUp:   func(id types.ID) bool { return health.CaughtUp(&raftStatus, uint64(id)) },
 		Leader:     m.server.Leader,
 		MoveLeader: m.server.MoveLeader,
 	}

@@ -63,6 +63,10 @@ const (
 type Config struct {
 	// Self is the ID of this member. It is required.
 	Self fabric.MemberID
+	// ElectionTimeout is the election timeout that the operator has given this member's raft. In plain
+	// raft, a longer one keeps a member from leading, so the shorter one breaks ties between members
+	// that could lead. It sets no timer. The default is 1s, as in etcd.
+	ElectionTimeout time.Duration
 	// SuspectAfter is the minimum silence after which a peer is suspected. A peer in mode Off
 	// announces no heartbeats and is suspected only after MaxSuspectAfter. The default is 60ms.
 	SuspectAfter time.Duration
@@ -134,6 +138,7 @@ func orDefault[T comparable](v *T, d T) {
 }
 
 func (c Config) withDefaults() Config {
+	orDefault(&c.ElectionTimeout, time.Second)
 	orDefault(&c.SuspectAfter, 60*time.Millisecond)
 	orDefault(&c.MaxSuspectAfter, max(time.Second, c.SuspectAfter))
 	orDefault(&c.StallAfter, time.Second)
@@ -170,6 +175,7 @@ func (c Config) Validate() error {
 	}
 
 	bad(c.Self == 0, "Self: must not be 0")
+	positive("ElectionTimeout", c.ElectionTimeout)
 	positive("SuspectAfter", c.SuspectAfter)
 	positive("MaxSuspectAfter", c.MaxSuspectAfter)
 	positive("StallAfter", c.StallAfter)

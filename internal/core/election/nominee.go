@@ -2,6 +2,7 @@ package election
 
 import (
 	"slices"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -19,12 +20,13 @@ type candidate struct {
 	lower        entry
 	upper        entry
 	applyStalled bool
-	endorsed     int // number of peers that endorse it in this attempt
+	endorsed     int           // number of peers that endorse it in this attempt
+	timeout      time.Duration // its Config.ElectionTimeout
 }
 
 // choose returns the member to endorse, or 0 if there is none. It prefers the most up-to-date log,
-// then the most endorsements so far, then the lowest ID. If settled is false, some logs may still be
-// growing, and choose compares the upper bounds of their last entries.
+// then the most endorsements so far, then the shortest election timeout, then the lowest ID. If settled
+// is false, some logs may still be growing, and choose compares the upper bounds of their last entries.
 func (ch *chooser) choose(attempt uint32, settled bool, excluded []fabric.MemberID) fabric.MemberID {
 	// A member that cannot apply entries is the last resort. It is not chosen while another member can
 	// win, even one that has failed in this election, nor while the old leader may return.
@@ -64,6 +66,7 @@ func (ch *chooser) best(attempt uint32, settled bool, eligible func(candidate) b
 			}
 
 			c.endorsed = ch.endorsers(id, attempt)
+			c.timeout = ch.roster.electionTimeout(id)
 			if best.id == 0 || c.better(&best, highest, settled) {
 				best = c
 			}
@@ -150,6 +153,8 @@ func (c *candidate) better(o *candidate, highest entry, settled bool) bool {
 	case c.endorsed != o.endorsed:
 		// Following the earlier endorsements avoids a split.
 		return c.endorsed > o.endorsed
+	case c.timeout != o.timeout:
+		return c.timeout < o.timeout
 	}
 	return c.id < o.id
 }

@@ -116,6 +116,14 @@ func (r *roster) participates(p *peer) bool {
 	return p.row.is(flagActs) || (r.mode == Observe && p.row.is(flagObserves))
 }
 
+// electionTimeout implements Arbiter.ElectionTimeout.
+func (r *roster) electionTimeout(id fabric.MemberID) time.Duration {
+	if p := r.peer(id); p != nil && p.seen {
+		return p.row.electionTimeout
+	}
+	return r.cfg.ElectionTimeout
+}
+
 // leaderLastEntry returns the last entry that the leader id, in its row, reports having sent.
 func (r *roster) leaderLastEntry(id fabric.MemberID) entry {
 	if p := r.peer(id); p != nil && p.seen && p.row.claim.isLeader(id) {

@@ -109,7 +109,8 @@ func (k *electionRun) run() (r result, err error) {
 	if k.setup.mode == On && !k.skipBoundCheck && r.rounds > 1+r.failed {
 		w.fail("%w: %d rounds with %d failed nominees: %v", errE1, r.rounds, r.failed, w.rounds)
 	}
-	if k.setup.mode == On && !k.skipBoundCheck && w.attempts > maxAttempts {
+	// A liar can split the endorsements until raft's timers fire. That costs attempts, but no rounds.
+	if k.setup.mode == On && !k.skipBoundCheck && k.setup.liar == 0 && w.attempts > maxAttempts {
 		w.fail("%w: attempt %d", errAttempts, w.attempts)
 	}
 	return r, w.err()

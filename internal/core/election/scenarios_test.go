@@ -28,6 +28,10 @@ func TestElectionRoundsStayBoundedForEveryCombinationOfMessageDelays(t *testing.
 			for variant := range 4 {
 				for bits := range 1 << d {
 					k := scriptedScenario(voters, point, variant, bits, d)
+					if variant == 0 {
+						// Only equal logs leave a tie, and variant 2 has the IDs break it.
+						k.setup.timeout = descendingTimeouts
+					}
 					if _, err := k.run(); err != nil {
 						t.Fatalf("n=%d, crash at %d, variant %d, delays %b: %v", voters, point, variant, bits, err)
 					}

@@ -30,13 +30,14 @@ import (
 //	    80    16  log position, upper   any
 //	    96     8  reachability mask     any; bit i is set if the i-th peer is heard directly
 //	   104     8  attempt timeout       any; the current value in nanoseconds
-//	   112    8n  peer IDs              any
+//	   112     8  election timeout      none; the configured value in nanoseconds
+//	   120    8n  peer IDs              any
 //
 // A position may decrease, because a new leader may truncate the log. Later versions append fields
 // after the IDs.
 const (
 	sectionVersion  = 1
-	sectionFixedLen = 112
+	sectionFixedLen = 120
 )
 
 // Values of claim.kind: the term has no known candidate or leader, has a candidate, or has a
@@ -115,16 +116,17 @@ func (e entry) less(o entry) bool {
 
 // section is the decoded election section of a row.
 type section struct {
-	claim          claim
-	flags          uint32
-	endorsement    endorsement
-	progress       uint64
-	transfer       fabric.MemberID
-	lower          entry
-	upper          entry
-	heard          uint64
-	attemptTimeout time.Duration
-	ids            []fabric.MemberID
+	claim           claim
+	flags           uint32
+	endorsement     endorsement
+	progress        uint64
+	transfer        fabric.MemberID
+	lower           entry
+	upper           entry
+	heard           uint64
+	attemptTimeout  time.Duration
+	electionTimeout time.Duration
+	ids             []fabric.MemberID
 }
 
 // is reports whether s has one of the given flags.
@@ -181,6 +183,7 @@ func (s *section) append(dst []byte) []byte {
 	v = le.AppendUint64(v, s.upper.index)
 	v = le.AppendUint64(v, s.heard)
 	v = le.AppendUint64(v, uint64(s.attemptTimeout))
+	v = le.AppendUint64(v, uint64(s.electionTimeout))
 	for _, id := range s.ids {
 		v = le.AppendUint64(v, uint64(id))
 	}
@@ -219,13 +222,14 @@ func (s *section) parse(raw *fabric.Section) error {
 			attempt: le.Uint32(b[32:]),
 			nominee: fabric.MemberID(le.Uint64(b[40:])),
 		},
-		progress:       le.Uint64(b[48:]),
-		transfer:       fabric.MemberID(le.Uint64(b[56:])),
-		lower:          entry{term: le.Uint64(b[64:]), index: le.Uint64(b[72:])},
-		upper:          entry{term: le.Uint64(b[80:]), index: le.Uint64(b[88:])},
-		heard:          le.Uint64(b[96:]),
-		attemptTimeout: time.Duration(le.Uint64(b[104:])),
-		ids:            s.ids[:0],
+		progress:        le.Uint64(b[48:]),
+		transfer:        fabric.MemberID(le.Uint64(b[56:])),
+		lower:           entry{term: le.Uint64(b[64:]), index: le.Uint64(b[72:])},
+		upper:           entry{term: le.Uint64(b[80:]), index: le.Uint64(b[88:])},
+		heard:           le.Uint64(b[96:]),
+		attemptTimeout:  time.Duration(le.Uint64(b[104:])),
+		electionTimeout: time.Duration(le.Uint64(b[112:])),
+		ids:             s.ids[:0],
 	}
 	for i := range int(n) {
 		s.ids = append(s.ids, fabric.MemberID(le.Uint64(b[sectionFixedLen+8*i:])))
@@ -286,6 +290,9 @@ func (s *section) checkAfter(old *section) error {
 			old.endorsement, s.endorsement)
 	case s.progress < old.progress:
 		return fmt.Errorf("the peer's raft progress counter decreased from %d to %d", old.progress, s.progress)
+	case s.electionTimeout != old.electionTimeout:
+		return fmt.Errorf("the peer's election timeout changed from %v to %v without a restart",
+			old.electionTimeout, s.electionTimeout)
 	}
 	return nil
 }

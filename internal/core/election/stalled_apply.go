@@ -18,6 +18,10 @@ const (
 	handOverTimeouts = 2
 )
 
+// MaxSuccessorLag is how many entries a member may lack and still count as having caught up. During a
+// transfer of leadership, raft accepts no writes until the successor has them all.
+const MaxSuccessorLag = 1000
+
 // handOver transfers leadership, once, if this member was elected although it cannot apply. That
 // happens if it alone had the longest log. Its first entry brings the other logs up to date.
 type handOver struct {
@@ -63,7 +67,7 @@ func (h *handOver) update() {
 
 	var successor *peer
 	for _, p := range h.roster.peers {
-		if h.canTakeOver(p) && (successor == nil || successor.row.lower.less(p.row.lower)) {
+		if h.canTakeOver(p) && (successor == nil || isBetterSuccessor(p, successor)) {
 			successor = p
 		}
 	}
@@ -78,6 +82,15 @@ func (h *handOver) update() {
 		To:   new(uint64(h.cfg.Self)),
 		Term: new(term), // Raft ignores the request in a later term, instead of forwarding it.
 	}
+}
+
+// isBetterSuccessor prefers the shorter election timeout if the logs are close, and otherwise the longer log.
+func isBetterSuccessor(p, o *peer) bool {
+	lag := max(p.row.lower.index, o.row.lower.index) - min(p.row.lower.index, o.row.lower.index)
+	if lag <= MaxSuccessorLag && p.row.electionTimeout != o.row.electionTimeout {
+		return p.row.electionTimeout < o.row.electionTimeout
+	}
+	return o.row.lower.less(p.row.lower)
 }
 
 // canTakeOver reports whether a peer is a healthy voter that has stored an entry of this leader's term.

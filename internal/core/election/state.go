@@ -127,14 +127,15 @@ func (a *Arbiter) AppendSection(dst []byte) []byte {
 // section collects the election section of this member's row from the parts.
 func (a *Arbiter) section() section {
 	s := section{
-		claim:          a.leader.claim,
-		endorsement:    a.endorser.last,
-		progress:       a.raft.progress,
-		transfer:       a.leader.transfer,
-		lower:          a.raft.position.lower,
-		upper:          a.raft.position.highest(),
-		attemptTimeout: a.cfg.AttemptTimeout,
-		ids:            a.roster.voterIDs,
+		claim:           a.leader.claim,
+		endorsement:     a.endorser.last,
+		progress:        a.raft.progress,
+		transfer:        a.leader.transfer,
+		lower:           a.raft.position.lower,
+		upper:           a.raft.position.highest(),
+		attemptTimeout:  a.cfg.AttemptTimeout,
+		electionTimeout: a.cfg.ElectionTimeout,
+		ids:             a.roster.voterIDs,
 	}
 
 	s.setIf(flagSuspects, a.detector.suspects)
@@ -163,6 +164,12 @@ func (a *Arbiter) AcceptsHeartbeat(heartbeat *raftpb.Message) bool {
 
 // AttemptTimeout returns Config.AttemptTimeout as scaled to the network.
 func (a *Arbiter) AttemptTimeout() time.Duration { return a.cfg.AttemptTimeout }
+
+// ElectionTimeout returns the Config.ElectionTimeout of a member. A member that has published none, such
+// as stock etcd, is assumed to be configured like this one.
+func (a *Arbiter) ElectionTimeout(id fabric.MemberID) time.Duration {
+	return a.roster.electionTimeout(id)
+}
 
 // Endorsement returns a peer's latest endorsement. The nominee is 0 if there is none.
 func (a *Arbiter) Endorsement(id fabric.MemberID) (term uint64, attempt uint32, nominee fabric.MemberID) {

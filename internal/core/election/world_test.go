@@ -84,6 +84,14 @@ type setup struct {
 	sudden            bool           // slowdown applies only after the leader's crash
 	synchronizedTicks bool           // all members tick at about the same time
 	neverHold         bool           // planted bug: held messages reach raft anyway
+
+	// timeout, if set, returns the Config.ElectionTimeout with which a member starts. Raft's own timers
+	// are equal regardless.
+	timeout func(id uint64) time.Duration
+	// liar, if set, is a member that tells its peers different election timeouts.
+	liar uint64
+	// distance, if set, holds for some members the extra delay of all their frames.
+	distance map[uint64]time.Duration
 }
 
 const (
@@ -277,6 +285,11 @@ func (w *world) delay() time.Duration {
 	return w.stretched(d)
 }
 
+// delayBetween is like delay, and includes the distance of the two nodes.
+func (w *world) delayBetween(a, b *node) time.Duration {
+	return w.delay() + w.setup.distance[a.id] + w.setup.distance[b.id]
+}
+
 // stretched applies the configured slowdown to a delay.
 func (w *world) stretched(d time.Duration) time.Duration {
 	if w.counting || !w.setup.sudden {
@@ -306,6 +319,9 @@ func (w *world) start(n *node) {
 	}
 	cfg := w.setup.cfg
 	cfg.Self, cfg.PreVote, cfg.CheckQuorum = fabric.MemberID(n.id), w.setup.preVote, w.setup.checkQuorum
+	if w.setup.timeout != nil {
+		cfg.ElectionTimeout = w.setup.timeout(n.id)
+	}
 	n.arb, err = New(cfg, w.clock(n))
 	must(err)
 	n.arb.SetMode(w.clock(n), w.setup.mode)
@@ -368,7 +384,7 @@ func (w *world) crash(n *node, silent bool) {
 	}
 	for _, p := range w.nodes {
 		if p != n && p.up && p.arb != nil {
-			w.after(w.delay(), p, func() {
+			w.after(w.delayBetween(n, p), p, func() {
 				if !n.up {
 					p.arb.Down(w.clock(p), fabric.MemberID(n.id))
 					w.act(p)
@@ -564,7 +580,7 @@ func (w *world) route(n *node, m *raftpb.Message) {
 	if *verbose && w.counting && isCampaign(m) {
 		fmt.Printf("%v %d: > %v\n", w.now, n.id, raft.DescribeMessage(m, nil))
 	}
-	at := max(max(w.now, n.pausedUntil)+w.delay(), n.arrivals[to.id]+1)
+	at := max(max(w.now, n.pausedUntil)+w.delayBetween(n, to), n.arrivals[to.id]+1)
 	n.arrivals[to.id] = at
 	w.events.push(at, simEvent{n: to, incarnation: to.incarnation, m: m})
 }
@@ -680,15 +696,19 @@ func (w *world) restartAtOnce(n *node) {
 }
 
 // best returns the member that will be chosen as the first nominee: the one with the longest log,
-// and among those the lowest ID.
-func (w *world) best() (id uint64) {
-	var high entry
+// and among those the shortest election timeout and then the lowest ID.
+func (w *world) best() uint64 {
+	var best *node
 	for _, n := range w.nodes {
-		if at := n.last(); n.up && (id == 0 || high.less(at)) {
-			id, high = n.id, at
+		switch {
+		case !n.up:
+		case best == nil || best.last().less(n.last()):
+			best = n
+		case n.last() == best.last() && n.arb.cfg.ElectionTimeout < best.arb.cfg.ElectionTimeout:
+			best = n
 		}
 	}
-	return id
+	return best.id
 }
 
 func (n *node) last() entry {
@@ -725,7 +745,10 @@ func (w *world) publish(n *node) {
 		if p == n || !p.up || w.severed[[2]uint64{n.id, p.id}] {
 			continue
 		}
-		w.events.push(max(w.now, n.pausedUntil)+w.delay(), simEvent{n: p, incarnation: p.incarnation, row: row})
+		if n.id == w.setup.liar {
+			row = falsifyTimeout(*row, n, p)
+		}
+		w.events.push(max(w.now, n.pausedUntil)+w.delayBetween(n, p), simEvent{n: p, incarnation: p.incarnation, row: row})
 	}
 }
 

@@ -68,12 +68,17 @@ func (h *Health) BeginTransfer(progress func(fabric.MemberID) (match uint64, ok 
 	}
 	compared := h.dataCheck.State().Peers
 
-	return h.monitor.BeginTransfer(func(id fabric.MemberID) (uint64, bool) {
+	return h.monitor.BeginTransfer(func(id fabric.MemberID) (s health.Successor, ok bool) {
 		doubtful := slices.ContainsFunc(compared, func(p datacheck.Peer) bool { return p.ID == id && p.Doubtful() })
 		if doubtful || slices.Contains(suspected, id) || h.peers.isBarred(id) {
-			return 0, false
+			return s, false
 		}
-		return progress(id)
+
+		if h.arbiter != nil {
+			s.ElectionTimeout = h.arbiter.ElectionTimeout(id)
+		}
+		s.Match, ok = progress(id)
+		return s, ok
 	})
 }
 

@@ -66,6 +66,7 @@ func (t Timers) applyToElections(cfg *election.Config) {
 	cfg.IdleBeat = idleBeat
 	cfg.LeaderTimeout = t.LeaderTimeout()
 	cfg.StallAfter = t.ElectionTimeout
+	cfg.ElectionTimeout = t.ElectionTimeout
 	cfg.Backoff = t.ElectionTimeout
 }
 

@@ -216,4 +216,4 @@ func (c *cluster) wantNothingMoved() {
 }
 
 // caughtUp is the progress of peers that all have the same log.
-func caughtUp(fabric.MemberID) (uint64, bool) { return 1, true }
+func caughtUp(fabric.MemberID) (Successor, bool) { return Successor{Match: 1}, true }

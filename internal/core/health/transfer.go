@@ -60,31 +60,44 @@ func (m *Monitor) allRetry() bool {
 	return m.cfg.Retries && m.countVoters(loses) == 0
 }
 
+// A Successor describes a peer that could take over from the leader.
+type Successor struct {
+	// Match is the last index in the peer's log.
+	Match uint64
+	// ElectionTimeout is the peer's own. Operators lengthen it to keep a member from leading.
+	ElectionTimeout time.Duration
+}
+
 // BeginTransfer is called at a leader. It returns false unless the leader must transfer leadership now.
-// progress returns the last index in the log of a peer, and false if the peer must not lead, for example
-// because it has not caught up.
-func (m *Monitor) BeginTransfer(progress func(fabric.MemberID) (match uint64, ok bool)) (_ Transfer, ok bool) {
+// describe returns false if a peer must not lead, for example because it has not caught up.
+func (m *Monitor) BeginTransfer(describe func(fabric.MemberID) (Successor, bool)) (_ Transfer, ok bool) {
 	cause := m.TransferCause()
 	if cause == 0 {
 		return Transfer{}, false
 	}
 
 	var best *peer
-	var bestMatch uint64
+	var toBeat Successor
 	for _, p := range m.peers {
-		match, ok := progress(p.id)
+		s, ok := describe(p.id)
 		if !ok || !m.canTakeOver(p, cause) {
 			continue
 		}
 
-		// A member without symptoms comes first, and then the longest log.
-		better := best == nil || match > bestMatch
-		if best != nil && m.hasSymptoms(p) != m.hasSymptoms(best) {
+		var better bool
+		switch {
+		case best == nil:
+			better = true
+		case m.hasSymptoms(p) != m.hasSymptoms(best):
 			better = m.hasSymptoms(best)
+		case s.ElectionTimeout != toBeat.ElectionTimeout:
+			better = s.ElectionTimeout < toBeat.ElectionTimeout
+		default:
+			better = s.Match > toBeat.Match
 		}
 		if better {
 			best = p
-			bestMatch = match
+			toBeat = s
 		}
 	}
 	if best == nil {

@@ -60,7 +60,42 @@ func TestLeaderTransfersOnlyToAMemberThatCanTakeOver(t *testing.T) {
 		}
 		c.run(5 * time.Second)
 
-		got, _ := c.members[0].BeginTransfer(func(id fabric.MemberID) (uint64, bool) { return uint64(id), true })
+		got, _ := c.members[0].BeginTransfer(func(id fabric.MemberID) (Successor, bool) {
+			return Successor{Match: uint64(id)}, true
+		})
+		if got.To != tc.want {
+			t.Errorf("%s: got %+v, want the successor %d", name, got, tc.want)
+		}
+	}
+}
+
+func TestShorterElectionTimeoutDecidesAmongHealthySuccessorsThatHaveCaughtUp(t *testing.T) {
+	const distant, near = 2, 3
+	successors := map[fabric.MemberID]Successor{
+		distant: {Match: 11, ElectionTimeout: 5 * time.Second},
+		near:    {Match: 10, ElectionTimeout: time.Second},
+	}
+
+	for name, tc := range map[string]struct {
+		nearIsSlow bool
+		nearLags   bool
+		want       fabric.MemberID
+	}{
+		"both can take over": {want: near},
+		"slow disk":          {nearIsSlow: true, want: distant},
+		"not caught up":      {nearLags: true, want: distant},
+	} {
+		c := newCluster(t, 3)
+		leader := c.members[0]
+		leader.damaged = true
+		if tc.nearIsSlow {
+			c.members[near-1].syncTime = 100 * ms
+		}
+		c.run(5 * time.Second)
+
+		got, _ := leader.BeginTransfer(func(id fabric.MemberID) (Successor, bool) {
+			return successors[id], id != near || !tc.nearLags
+		})
 		if got.To != tc.want {
 			t.Errorf("%s: got %+v, want the successor %d", name, got, tc.want)
 		}
@@ -73,7 +108,7 @@ func TestPeerThatHasNotCaughtUpIsPassedOverWithoutAPause(t *testing.T) {
 	m.defragmenting = true
 	c.run(100 * ms)
 
-	if got, ok := m.BeginTransfer(func(fabric.MemberID) (uint64, bool) { return 1, false }); ok {
+	if got, ok := m.BeginTransfer(func(fabric.MemberID) (Successor, bool) { return Successor{}, false }); ok {
 		t.Errorf("got %+v", got)
 	}
 	if _, ok := m.BeginTransfer(caughtUp); !ok {

@@ -24,6 +24,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/transport"
@@ -164,7 +165,7 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 		"another transfer is in progress": {change: func(f *fakeMember) { f.status.LeadTransferee = 3 }},
 		"all peers are behind": {change: func(f *fakeMember) {
 			f.status.Progress[2] = tracker.Progress{State: tracker.StateSnapshot, Match: commitIndex}
-			f.status.Progress[3] = tracker.Progress{State: tracker.StateReplicate, Match: commitIndex - maxSuccessorLag - 1}
+			f.status.Progress[3] = tracker.Progress{State: tracker.StateReplicate, Match: commitIndex - election.MaxSuccessorLag - 1}
 		}},
 		"the transfer fails": {
 			change:        func(f *fakeMember) { f.successorDead = true },

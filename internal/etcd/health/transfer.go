@@ -7,20 +7,23 @@ import (
 
 	"go.uber.org/zap"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
-const (
-	// maxSuccessorLag is how many committed entries a successor may lack. Raft accepts no writes until the
-	// successor has caught up.
-	maxSuccessorLag = 1000
-	// A transfer is given one in patienceShare of the election timeout.
-	patienceShare = 4
-)
+// A transfer is given one in patienceShare of the election timeout.
+const patienceShare = 4
+
+// CaughtUp reports whether a follower of the leader with the given status could take over without delay.
+func CaughtUp(leader *raft.Status, follower uint64) bool {
+	p := leader.Progress[follower]
+	return p.State == tracker.StateReplicate && p.Match+election.MaxSuccessorLag >= leader.GetCommit()
+}
 
 // transfer passes leadership on if the transport says so. It first waits for a transfer that is in
 // progress, and returns early if ctx is done.
@@ -43,9 +46,7 @@ func (s *Supervisor) transfer(ctx context.Context) {
 	}
 
 	successor, cause, ok := s.cfg.Transport.BeginTransfer(func(id fabric.MemberID) (uint64, bool) {
-		p := raftStatus.Progress[uint64(id)]
-		keepsUp := p.State == tracker.StateReplicate && p.Match+maxSuccessorLag >= raftStatus.GetCommit()
-		return p.Match, keepsUp
+		return raftStatus.Progress[uint64(id)].Match, CaughtUp(&raftStatus, uint64(id))
 	})
 	if !ok {
 		return

@@ -1,6 +1,7 @@
 package shutdown
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -18,6 +19,7 @@ const handOverPoll = 20 * time.Millisecond
 type PeerMonitor interface {
 	ActiveSince(types.ID) time.Time
 	PeerHealth(types.ID) (suspected, applyStalled bool)
+	PeerElectionTimeout(types.ID) time.Duration
 }
 
 // A HandOver transfers the leadership of a member that shuts down.
@@ -28,6 +30,8 @@ type HandOver struct {
 	Self      types.ID
 	Voters    []types.ID
 	Transport PeerMonitor
+	// CaughtUp reports whether a voter's log is close to the leader's.
+	CaughtUp func(types.ID) bool
 	// Leader and MoveLeader are the server's methods of those names.
 	Leader     func() types.ID
 	MoveLeader func(ctx context.Context, from, to uint64) error
@@ -81,18 +85,20 @@ func (h HandOver) transfer(ctx context.Context, successor types.ID) error {
 	}
 }
 
-// successors returns the other voters in order of preference. Like etcd, it prefers those that have been
-// connected for longest. Voters that are suspected or cannot apply come last.
+// successors returns the other voters in order of preference. Those that are healthy and have caught up
+// come first, ordered by their election timeouts. As in etcd, the oldest connection breaks ties.
 func (h HandOver) successors() []types.ID {
 	// The times are read once, because a connection may come or go during the sort.
 	since := make(map[types.ID]time.Time)
+	timeout := make(map[types.ID]time.Duration)
 	for _, id := range h.Voters {
 		since[id] = h.Transport.ActiveSince(id)
+		timeout[id] = h.Transport.PeerElectionTimeout(id)
 	}
 	voters := slices.Clone(h.Voters)
 	slices.SortStableFunc(voters, func(a, b types.ID) int { return since[a].Compare(since[b]) })
 
-	var healthy, stalled, suspected []types.ID
+	var healthy, lagging, stalled, suspected []types.ID
 	for _, id := range voters {
 		isSuspected, isStalled := h.Transport.PeerHealth(id)
 		switch {
@@ -101,11 +107,15 @@ func (h HandOver) successors() []types.ID {
 			suspected = append(suspected, id)
 		case isStalled:
 			stalled = append(stalled, id)
+		case !h.CaughtUp(id):
+			lagging = append(lagging, id)
 		default:
 			healthy = append(healthy, id)
 		}
 	}
-	return slices.Concat(healthy, stalled, suspected)
+
+	slices.SortStableFunc(healthy, func(a, b types.ID) int { return cmp.Compare(timeout[a], timeout[b]) })
+	return slices.Concat(healthy, lagging, stalled, suspected)
 }
 
 // canWin reports whether the successor and a majority of the voters are connected.

@@ -14,6 +14,8 @@ import (
 // stoppingCluster is a cluster of five as its leader, member 1, sees it. Lower IDs connected earlier.
 type stoppingCluster struct {
 	suspected, stalled types.ID
+	lagging            types.ID
+	distant            []types.ID // the members with a longer election timeout
 	exiting            []types.ID // the members that exit when the first transfer begins
 	winner             types.ID   // the member that is elected in place of the successor, or 0
 
@@ -24,6 +26,13 @@ type stoppingCluster struct {
 
 func (c *stoppingCluster) PeerHealth(id types.ID) (suspected, applyStalled bool) {
 	return id == c.suspected, id == c.stalled
+}
+
+func (c *stoppingCluster) PeerElectionTimeout(id types.ID) time.Duration {
+	if slices.Contains(c.distant, id) {
+		return 5 * time.Second
+	}
+	return time.Second
 }
 
 func (c *stoppingCluster) ActiveSince(id types.ID) time.Time {
@@ -69,6 +78,9 @@ func TestHandOverWaitsOnlyForSuccessorThatCanWin(t *testing.T) {
 	}{
 		"healthy":              {cluster: &stoppingCluster{}, wantTried: ids{2}},
 		"impaired members":     {cluster: &stoppingCluster{suspected: 2, stalled: 3}, wantTried: ids{4}},
+		"longer timeouts":      {cluster: &stoppingCluster{distant: ids{2, 3}}, wantTried: ids{4}},
+		"near member lags":     {cluster: &stoppingCluster{distant: ids{3, 4, 5}, lagging: 2}, wantTried: ids{3}},
+		"near member stalls":   {cluster: &stoppingCluster{distant: ids{3, 4, 5}, stalled: 2}, wantTried: ids{3}},
 		"successor exits":      {cluster: &stoppingCluster{exiting: ids{2}}, wantTried: ids{2, 3}},
 		"majority exits":       {cluster: &stoppingCluster{exiting: ids{2, 4, 5}}, wantTried: ids{2}, wantError: true},
 		"another member leads": {cluster: &stoppingCluster{winner: 5}, wantTried: ids{2}},
@@ -80,6 +92,7 @@ func TestHandOverWaitsOnlyForSuccessorThatCanWin(t *testing.T) {
 				Self:       1,
 				Voters:     ids{5, 4, 3, 2, 1},
 				Transport:  c,
+				CaughtUp:   func(id types.ID) bool { return id != c.lagging },
 				Leader:     c.currentLeader,
 				MoveLeader: c.moveLeader,
 			}

@@ -118,15 +118,16 @@ type peer struct {
 // previous sidecar process may just have endorsed a nominee.
 func newCore(id identity, incarnation uint64) (*core, error) {
 	a, err := election.New(election.Config{
-		Self:           id.self,
-		Beat:           reportInterval,
-		IdleBeat:       reportInterval,
-		SuspectAfter:   reportTTL,
-		SettleTimeout:  attemptTimeout / 4,
-		AttemptTimeout: attemptTimeout,
-		Hold:           5 * attemptTimeout,
-		MaxHold:        5 * attemptTimeout,
-		Backoff:        id.election,
+		Self:            id.self,
+		ElectionTimeout: id.election,
+		Beat:            reportInterval,
+		IdleBeat:        reportInterval,
+		SuspectAfter:    reportTTL,
+		SettleTimeout:   attemptTimeout / 4,
+		AttemptTimeout:  attemptTimeout,
+		Hold:            5 * attemptTimeout,
+		MaxHold:         5 * attemptTimeout,
+		Backoff:         id.election,
 	}, 0)
 	if err != nil {
 		return nil, err

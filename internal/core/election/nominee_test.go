@@ -1,0 +1,147 @@
+package election
+
+import (
+	"errors"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// descendingTimeouts ranks the members in the opposite order to their IDs.
+func descendingTimeouts(id uint64) time.Duration { return time.Minute / time.Duration(id) }
+
+// rankedWorld returns a cluster of three with descending timeouts, in which member 2 has just been elected.
+// Member 1 is the given one-way delay away from the others.
+func rankedWorld(seed uint64, distance time.Duration, health Health) (*world, *node) {
+	w := newWorld(setup{
+		seed:        seed,
+		voters:      3,
+		mode:        On,
+		preVote:     true,
+		checkQuorum: true,
+		timeout:     descendingTimeouts,
+		distance:    map[uint64]time.Duration{1: distance},
+	})
+
+	leader := w.node(2)
+	leader.arb.SetHealth(health)
+	w.at(ms, func() {
+		must(leader.rn.Campaign())
+		w.pump(leader)
+	})
+	w.run(warmUp, nil)
+	return w, leader
+}
+
+func wantLeader(t *testing.T, w *world, want uint64) {
+	t.Helper()
+	if err := w.err(); err != nil {
+		t.Fatalf("seed %d: %v", w.setup.seed, err)
+	}
+	if w.leader() != w.node(want) {
+		t.Errorf("seed %d: the leaders by term are %v, want member %d to lead", w.setup.seed, w.leaders, want)
+	}
+}
+
+func TestShorterElectionTimeoutBreaksTiesButExcludesNoMember(t *testing.T) {
+	for name, tc := range map[string]struct {
+		distance   time.Duration
+		nearLags   bool
+		nearHealth Health
+		want       uint64
+	}{
+		"one site":     {want: 3},
+		"two sites":    {distance: 30 * ms, want: 3},
+		"shorter log":  {nearLags: true, want: 1},
+		"cannot apply": {nearHealth: Health{CannotApply: true}, want: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(10) {
+				w, leader := rankedWorld(seed, tc.distance, Health{})
+				w.node(3).arb.SetHealth(tc.nearHealth)
+				w.cut[[2]uint64{leader.id, 3}] = tc.nearLags
+				w.load(leader, false)
+				w.run(w.now+400*ms, nil)
+
+				// A follower's shorter timeout is no reason for a transfer.
+				wantLeader(t, w, leader.id)
+
+				silent := seed%2 == 0
+				w.crash(leader, silent)
+				w.run(w.now+400*ms, nil)
+				wantLeader(t, w, tc.want)
+			}
+		})
+	}
+}
+
+func TestNewLeaderThatCannotApplyHandsOverToShorterElectionTimeout(t *testing.T) {
+	w, _ := rankedWorld(1, 0, Health{CannotApply: true})
+	w.run(time.Second, nil)
+	wantLeader(t, w, 3)
+}
+
+func TestShorterElectionTimeoutDoesNotFavorSuccessorThatLags(t *testing.T) {
+	lagging := &peer{row: section{electionTimeout: time.Second}}
+	current := &peer{row: section{electionTimeout: time.Minute, lower: entry{index: MaxSuccessorLag + 1}}}
+
+	if isBetterSuccessor(lagging, current) || !isBetterSuccessor(current, lagging) {
+		t.Error("the successor that has caught up is not preferred")
+	}
+}
+
+func TestPeerMayChangeItsElectionTimeoutOnlyByRestarting(t *testing.T) {
+	c := newTestCluster(t, On, voters(1, 2), 1, 2)
+	c.exchange()
+	observer := c.arbiters[0]
+	peer := c.arbiters[1]
+
+	peer.cfg.ElectionTimeout = time.Minute
+	row := fabric.Row{Owner: 2, Incarnation: 1, Version: c.rowNum + 1, Sections: peer.AppendSection(nil)}
+	if err := observer.Row(c.now, &row); !errors.Is(err, ErrRow) {
+		t.Errorf("without a restart, Row() = %v, want ErrRow", err)
+	}
+
+	row.Incarnation++
+	must(observer.Row(c.now, &row))
+	if got := observer.ElectionTimeout(2); got != time.Minute {
+		t.Errorf("after a restart, the timeout is %v, want 1m", got)
+	}
+
+	// The peer may return as stock etcd.
+	observer.Down(c.now, 2)
+	if got := observer.ElectionTimeout(2); got != observer.cfg.ElectionTimeout {
+		t.Errorf("after an exit, the timeout is %v, want the observer's own", got)
+	}
+}
+
+// Members draw a new timeout whenever they start. In every other election, one of them also tells each peer
+// a different one.
+func TestElectionRoundsStayBoundedWithUnequalElectionTimeouts(t *testing.T) {
+	for _, voters := range []int{3, 4, 5, 7} {
+		for i := range uint64(*trials / 8) {
+			seed := *firstSeed + i
+			rng := rand.New(rand.NewPCG(seed, 6))
+
+			run := batchScenario(seed, voters, On)
+			run.setup.timeout = func(uint64) time.Duration { return time.Second << rng.IntN(3) }
+			if rng.IntN(2) == 0 {
+				run.setup.liar = 1 + rng.Uint64N(uint64(voters))
+			}
+
+			if _, err := run.run(); err != nil {
+				t.Errorf("%d voters, seed %d, liar %d: %v", voters, seed, run.setup.liar, err)
+			}
+		}
+	}
+}
+
+// falsifyTimeout returns a copy of the row of n with an extreme election timeout that depends on the receiver.
+func falsifyTimeout(row fabric.Row, n, receiver *node) *fabric.Row {
+	s := n.arb.section()
+	s.electionTimeout = time.Duration(receiver.id%2) * time.Hour
+	row.Sections = s.append(nil)
+	return &row
+}
