@@ -590,6 +590,12 @@ func (a *Arbiter) noteAlive(p *peer) {
 		a.guard.noteReturn(p)
 	}
 
+	// A member that learned to tolerate its own isolation would be slow to replace the next leader. A
+	// longer silence is an outage, which raises no threshold anyway.
+	if silence <= a.cfg.MaxSuspectAfter && a.detector.wasCutOffFrom(p) {
+		p.Last = a.now
+	}
+
 	falselySuspected := a.roster.heardFrom(p)
 	if falselySuspected && a.mode != Off && silence >= a.detector.patience() {
 		a.event(Event{Kind: EventFalseSuspicion, Member: p.id, Took: silence})

@@ -1,6 +1,7 @@
 package election
 
 import (
+	"slices"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -16,10 +17,16 @@ type detector struct {
 	lastHeard time.Duration // when the claimant last worked before it was suspected
 	// raftTimedOutAt is when this member last observed the election timer of any raft node firing.
 	raftTimedOutAt time.Duration
+	// unansweredAt is when this member, as the leader, last lacked the responses of a majority.
+	unansweredAt time.Duration
 }
 
 // update decides whether this member suspects the claimant.
 func (d *detector) update() {
+	if d.unanswered() {
+		d.unansweredAt = d.now
+	}
+
 	reason := d.suspicionReason()
 	wasSuspected := d.suspects
 	d.suspects = reason != ""
@@ -96,6 +103,14 @@ func reasonIf(yes bool, reason string) string {
 		return reason
 	}
 	return ""
+}
+
+// wasCutOffFrom reports whether the present silence of p is due to this member's own isolation.
+func (d *detector) wasCutOffFrom(p *peer) bool {
+	// A peer that does not hear this member gets no acknowledgements, so its link soon stops sending.
+	self := d.cfg.Self
+	unheard := p.seen && slices.Contains(p.row.ids, self) && !p.row.hears(self)
+	return unheard || d.unansweredAt > p.Last
 }
 
 // hasResigned reports whether the claimant p suspects itself, because its raft no longer leads or
