@@ -20,9 +20,7 @@ type Detector[ID ~uint64] struct {
 	now      time.Duration
 	deadline time.Duration
 
-	changes         uint64
-	falseSuspicions uint64
-	lateWakeups     uint64
+	changes uint64
 }
 
 // linkMonitor tracks the liveness of one peer and of the direct link to it.
@@ -92,7 +90,6 @@ func (d *Detector[ID]) advanceTo(now time.Duration) {
 		for i := range d.monitors {
 			d.excuse(&d.monitors[i], now) // d.now is still the time of the previous input.
 		}
-		d.lateWakeups++
 		d.deadline = now
 	}
 	d.now = now
@@ -119,10 +116,7 @@ func (d *Detector[ID]) Heard(now time.Duration, id ID, direct bool) {
 		d.changes++
 	}
 
-	falselySuspected := m.Alive(now, m.heartbeat, d.limits)
-	if falselySuspected {
-		d.falseSuspicions++
-	}
+	m.Alive(now, m.heartbeat, d.limits)
 	if direct {
 		m.heardDirectly = true
 		m.lastDirect = now
@@ -231,7 +225,3 @@ func (d *Detector[ID]) hears(m *linkMonitor) bool {
 	limit = max(limit, m.heartbeat+m.heartbeat/2)
 	return m.heardDirectly && !m.Down && d.now-m.lastDirect < limit
 }
-
-// Counts returns the number of timeouts that turned out to be false suspicions, and the number of
-// stalls of the caller's event loop.
-func (d *Detector[ID]) Counts() (falsely, late uint64) { return d.falseSuspicions, d.lateWakeups }

@@ -170,7 +170,7 @@ func (a *Arbiter) schedule() {
 // setNow advances the clock at the start of every input, and detects local stalls.
 func (a *Arbiter) setNow(now time.Duration) {
 	now = max(now, a.now)
-	late := now - a.deadline
+	late := a.Late(now)
 
 	// Rows that queued up during a stall look new although their endorsements are old. Even a short
 	// stall therefore keeps this member out of elections for a while.
@@ -210,6 +210,10 @@ func (a *Arbiter) Take() Output {
 
 // Deadline returns the time by which the caller must call Advance.
 func (a *Arbiter) Deadline() time.Duration { return a.deadline }
+
+// Late returns by how much an input at now misses the deadline, which is for how long the process has at
+// least been stalled. A caller that reacts to stalls too must ask before it passes that input.
+func (a *Arbiter) Late(now time.Duration) time.Duration { return now - a.deadline }
 
 // Advance moves the arbiter's clock to now and runs the timers that have expired.
 func (a *Arbiter) Advance(now time.Duration) {

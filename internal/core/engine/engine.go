@@ -160,7 +160,6 @@ func (e *Engine) takeArbiter() {
 	if !e.arbiter.Idle() {
 		e.distribute(e.arbiter.Take())
 	}
-	e.stall.expectInput(e.arbiter.Deadline())
 }
 
 func (e *Engine) distribute(out election.Output) {

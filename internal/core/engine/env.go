@@ -26,7 +26,7 @@ type env struct {
 
 	instant ordered.Instant // time of the current input
 	now     time.Duration   // instant.Mono
-	stall   stallDetector
+	stall   stallRecovery
 
 	peers peerSet
 
@@ -48,7 +48,6 @@ func newEnv(cfg Config, now ordered.Instant) (*env, error) {
 		cfg:     cfg,
 		instant: now,
 		now:     now.Mono,
-		stall:   stallDetector{expectedAt: never},
 		outbox:  Outbox{rows: newRowSchedule(len(cfg.Ports))},
 		router: reach.NewRouter(reach.Config{
 			Self:        cfg.Self,
@@ -87,7 +86,9 @@ func (v *env) begin(now ordered.Instant) {
 	now.Mono = max(now.Mono, v.now)
 	v.instant = now
 	v.now = now.Mono
-	v.stall.input(v.now)
+	if v.arbiter != nil {
+		v.stall.input(v.now, v.arbiter.Late(v.now))
+	}
 
 	if v.endpoint != nil && !v.warmedUp && v.now >= v.cfg.WarmUp {
 		v.warmedUp = true

@@ -141,21 +141,15 @@ func toleratedStall(cfg *Config) time.Duration {
 	return cfg.Elections.LeaderTimeout * 2 / 3
 }
 
-// A stallDetector notices that this process has stalled, from an input that comes too late.
-type stallDetector struct {
+// A stallRecovery knows until when this process catches up after a stall that the arbiter has measured.
+type stallRecovery struct {
 	tolerated time.Duration // a shorter stall delays no proposals; see toleratedStall
 
-	expectedAt time.Duration // the arbiter's deadline as of its last input, or never
 	caughtUpAt time.Duration // when the input that arrived during the last stall will be processed
 	proposeAt  time.Duration // caughtUpAt of the last stall in which a leader could have been replaced
 }
 
-func (s *stallDetector) expectInput(at time.Duration) {
-	s.expectedAt = max(at, 0)
-}
-
-func (s *stallDetector) input(now time.Duration) {
-	late := now - s.expectedAt
+func (s *stallRecovery) input(now, late time.Duration) {
 	if late < stallThreshold {
 		return
 	}
