@@ -149,24 +149,14 @@ func TestLostLeaderIsReplacedQuicklyAfterEarlierDisturbances(t *testing.T) {
 
 // A former leader must not mistake its own isolation for a pause of its successor.
 func TestSuccessorOfIsolatedLeaderIsReplacedQuickly(t *testing.T) {
-	for name, tc := range map[string]struct {
-		length   time.Duration
-		bothWays bool
-	}{
-		"cannot send": {length: 1400 * time.Millisecond},
-		"partitioned": {length: 700 * time.Millisecond, bothWays: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			r := newDetectionRun(t, 0, 3)
-			r.during(tc.length, r.cutLeader(true, tc.bothWays))
-			r.net.Advance(500 * time.Millisecond)
+	r := newDetectionRun(t, 0, 3)
+	r.during(700*time.Millisecond, r.cutLeader(true, true))
+	r.net.Advance(500 * time.Millisecond)
 
-			r.findLeader()
-			r.cutLeader(true, tc.bothWays)
-			if took := r.timeToReplace(); took > fastFailover {
-				t.Errorf("the second leader was replaced after %v, want at most %v", took, fastFailover)
-			}
-		})
+	r.findLeader()
+	r.cutLeader(true, true)
+	if took := r.timeToReplace(); took > fastFailover {
+		t.Errorf("the second leader was replaced after %v, want at most %v", took, fastFailover)
 	}
 }
 

@@ -748,7 +748,8 @@ func (w *world) publish(n *node) {
 		if n.id == w.setup.liar {
 			row = falsifyTimeout(*row, n, p)
 		}
-		w.events.push(max(w.now, n.pausedUntil)+w.delayBetween(n, p), simEvent{n: p, incarnation: p.incarnation, row: row})
+		at := max(w.now, n.pausedUntil) + w.delayBetween(n, p)
+		w.events.push(at, simEvent{n: p, incarnation: p.incarnation, row: row})
 	}
 }
 

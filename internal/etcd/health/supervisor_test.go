@@ -165,7 +165,8 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 		"another transfer is in progress": {change: func(f *fakeMember) { f.status.LeadTransferee = 3 }},
 		"all peers are behind": {change: func(f *fakeMember) {
 			f.status.Progress[2] = tracker.Progress{State: tracker.StateSnapshot, Match: commitIndex}
-			f.status.Progress[3] = tracker.Progress{State: tracker.StateReplicate, Match: commitIndex - election.MaxSuccessorLag - 1}
+			const match = commitIndex - election.MaxSuccessorLag - 1
+			f.status.Progress[3] = tracker.Progress{State: tracker.StateReplicate, Match: match}
 		}},
 		"the transfer fails": {
 			change:        func(f *fakeMember) { f.successorDead = true },

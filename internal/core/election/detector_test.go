@@ -1,0 +1,31 @@
+package election
+
+import "testing"
+
+func TestRepeatedCutsOfTheLeadersUplinkKeepFailoverFast(t *testing.T) {
+	w, _ := stableWorld()
+	for cut := range 3 {
+		leader := w.leader()
+		for _, n := range w.nodes {
+			w.severed[[2]uint64{leader.id, n.id}] = true
+		}
+		w.run(w.now+150*ms, nil)
+		if next := w.leader(); next == nil || next == leader {
+			t.Fatalf("the leader was not replaced within 150ms of cut %d", cut+1)
+		}
+
+		// The peers' links time out for lack of acknowledgements, less than a second before the cut ends.
+		w.run(w.now+550*ms, nil)
+		for _, n := range w.nodes {
+			w.severed[[2]uint64{n.id, leader.id}] = true
+		}
+		w.run(w.now+800*ms, nil)
+
+		clear(w.severed)
+		w.run(w.now+500*ms, nil)
+	}
+
+	if err := w.err(); err != nil {
+		t.Error(err)
+	}
+}
