@@ -22,7 +22,7 @@ const (
 	statusTTL        = 3 * pollInterval
 	// attemptTimeout is how long a sidecar stays committed to the nominee that it has endorsed. It is
 	// generous because a failed election is not retried. The event loop counts as delayed if it
-	// misses the arbiter's deadline by lateAfter.
+	// misses its deadline by lateAfter.
 	attemptTimeout = 100 * time.Millisecond
 	lateAfter      = attemptTimeout / 2
 	// After an endorsement, a sidecar pauses before the next one. The pause doubles at most
@@ -146,7 +146,7 @@ func newCore(id identity, incarnation uint64) (*core, error) {
 // input applies one event and returns the resulting actions. The function change applies the event
 // by calling a method such as setStatus or handleReport. It does nothing if only time has passed.
 func (o *core) input(now time.Duration, change func()) output {
-	if o.arbiter.Late(now) > lateAfter {
+	if now > o.deadline+lateAfter {
 		// The whole machine may have been paused, so recent observations are unreliable (invariant S5).
 		o.lateUntil = now + o.election
 	}
