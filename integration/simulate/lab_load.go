@@ -81,7 +81,7 @@ func (l *labLoad) write(m *member, isProbe bool) {
 	n := m.node
 	n.sim.After(0, func() {
 		// As in etcd-dv, a member that has just resumed first processes its other input.
-		wait := n.features.Gate.CaughtUp(n.instant()) - m.clock()
+		wait := n.features.WriteDelay.CaughtUp(n.instant()) - m.clock()
 		n.sim.After(max(wait, 0), func() { l.propose(n, put) })
 	})
 }

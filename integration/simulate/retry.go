@@ -42,7 +42,7 @@ func (n *node) attempt(p *proposal) bool {
 // transport, a member that was paused first processes its other pending input, so raft may have
 // moved to a later term by then.
 func (n *node) offerAttempt(from fabric.MemberID, m *raftpb.Message) {
-	wait := n.features.Gate.CaughtUp(n.instant()) - n.m.clock()
+	wait := n.features.WriteDelay.CaughtUp(n.instant()) - n.m.clock()
 	if wait <= 0 {
 		n.offer(from, m)
 		return

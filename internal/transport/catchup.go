@@ -11,9 +11,9 @@ import (
 // longWait is the delay above which CatchUp logs a message.
 const longWait = 100 * time.Millisecond
 
-// A writeGate delays client writes after a restart or a process stall, while they could be lost or
+// A writeDelay delays client writes after a restart or a process stall, while they could be lost or
 // go unanswered. See Transport.CatchUp.
-type writeGate struct {
+type writeDelay struct {
 	*env
 	driver     *driver
 	membership *membership
@@ -33,10 +33,10 @@ type writeGate struct {
 //     This wait requires Config.Members.
 //
 // A wait of 100 ms or more is logged.
-func (t *Transport) CatchUp(ctx context.Context) { t.writeGate.wait(ctx) }
+func (t *Transport) CatchUp(ctx context.Context) { t.writeDelay.wait(ctx) }
 
 // wait implements Transport.CatchUp.
-func (w *writeGate) wait(ctx context.Context) {
+func (w *writeDelay) wait(ctx context.Context) {
 	began := time.Now()
 	defer func() {
 		if took := time.Since(began); took >= longWait {
@@ -67,7 +67,7 @@ func (w *writeGate) wait(ctx context.Context) {
 func (d *driver) waitAfterStall(ctx context.Context, lock func()) bool {
 	lock()
 	now := d.now()
-	wait := d.engine.Gate.CaughtUp(now) - now.Mono
+	wait := d.engine.WriteDelay.CaughtUp(now) - now.Mono
 	d.mu.Unlock()
 	if wait <= 0 {
 		return ctx.Err() == nil

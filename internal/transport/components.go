@@ -54,7 +54,7 @@ type components struct {
 	dataCheck  dataCheckReporter // datacheck.go: reports members whose state machine is wrong
 	health     healthReporter    // health.go: reports members that are impaired
 	membership membership        // membership.go: follows raft's configuration
-	writeGate  writeGate         // catchup.go: delays writes after a start or a stall
+	writeDelay writeDelay        // catchup.go: delays writes after a start or a stall
 	proposer   proposer          // propose.go: retries lost proposals
 	reads      quorumReads       // read.go: linearizable reads that ask a majority instead of the leader
 	confirmer  confirmer         // confirm.go: leader confirmation
@@ -141,7 +141,7 @@ func (t *Transport) assemble() {
 		wanted:    e.cfg.Elections,
 	}
 
-	t.writeGate = writeGate{
+	t.writeDelay = writeDelay{
 		env:        e,
 		driver:     driver,
 		membership: &t.membership,

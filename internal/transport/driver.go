@@ -135,7 +135,7 @@ func (d *driver) take() {
 	if d.engine.Outbox.Waiting() {
 		signal(d.actions)
 	}
-	if !d.isWritable && d.engine.Gate.MayPropose() {
+	if !d.isWritable && d.engine.WriteDelay.MayPropose() {
 		d.isWritable = true
 		close(d.writable)
 	}

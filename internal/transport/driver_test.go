@@ -274,13 +274,13 @@ func TestPeerIsNotSuspectedWhileLocalRaftIsBlocked(t *testing.T) {
 		rafts := startRafts(t, 3, ElectionsOn)
 		leader := leaderOf(t, rafts)
 		waitArbitrated(t, rafts)
-		gate := make(chan struct{})
-		defer close(gate)
+		unblock := make(chan struct{})
+		defer close(unblock)
 		for _, r := range others(rafts, leader) {
 			r.node.raft.mu.Lock()
 			r.node.raft.process = func(ctx context.Context, m *raftpb.Message) error {
 				select {
-				case <-gate:
+				case <-unblock:
 				case <-ctx.Done():
 				}
 				return r.raft.Step(ctx, m)
@@ -336,13 +336,13 @@ func TestWithheldMessagesReachRaftBeforeLaterOnes(t *testing.T) {
 			s := n.dv.State().Elections
 			return s.InProgress && !g.receive(appendMsg(2, 1, 11, "first"))
 		})
-		entered, gate := make(chan struct{}), make(chan struct{})
+		entered, unblock := make(chan struct{}), make(chan struct{})
 		var once sync.Once
 		n.raft.mu.Lock()
 		n.raft.process = func(_ context.Context, m *raftpb.Message) error {
 			if m.GetType() == raftpb.MsgApp && m.GetIndex() == 10 {
 				once.Do(func() { close(entered) })
-				<-gate
+				<-unblock
 			}
 			return nil
 		}
@@ -361,7 +361,7 @@ func TestWithheldMessagesReachRaftBeforeLaterOnes(t *testing.T) {
 			defer n.raft.mu.Unlock()
 			return n.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp && m.GetIndex() == 11 })
 		})
-		close(gate)
+		close(unblock)
 		<-passed
 		if overtakes {
 			t.Error("raft received the second append before the first")
@@ -373,12 +373,12 @@ func TestWithheldMessagesReachRaftBeforeLaterOnes(t *testing.T) {
 func TestQueuedCampaignIsDroppedWhenElectionStateMachineIsDisabled(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		n := startAlone(t, ElectionsOn)
-		entered, gate := make(chan struct{}), make(chan struct{})
+		entered, unblock := make(chan struct{}), make(chan struct{})
 		n.raft.mu.Lock()
 		n.raft.process = func(_ context.Context, m *raftpb.Message) error {
 			if m.GetType() == raftpb.MsgHeartbeat {
 				close(entered)
-				<-gate
+				<-unblock
 			}
 			return nil
 		}
@@ -392,7 +392,7 @@ func TestQueuedCampaignIsDroppedWhenElectionStateMachineIsDisabled(t *testing.T)
 		if err := n.dv.SetElections(ElectionsOff); err != nil {
 			t.Fatal(err)
 		}
-		close(gate)
+		close(unblock)
 		if poll.Within(observeTime/4, func() bool {
 			n.raft.mu.Lock()
 			defer n.raft.mu.Unlock()
@@ -403,12 +403,12 @@ func TestQueuedCampaignIsDroppedWhenElectionStateMachineIsDisabled(t *testing.T)
 	})
 }
 
-// stuckCore is a log core that blocks on the first occurrence of one message until gate is closed.
+// stuckCore is a log core that blocks on the first occurrence of one message until unblock is closed.
 type stuckCore struct {
 	zapcore.Core
 	line     string
 	entered  chan struct{}
-	gate     chan struct{}
+	unblock  chan struct{}
 	happened atomic.Bool
 }
 
@@ -420,14 +420,14 @@ func (c *stuckCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Ch
 func (c *stuckCore) Write(e zapcore.Entry, _ []zapcore.Field) error {
 	if e.Message == c.line && !c.happened.Swap(true) {
 		close(c.entered)
-		<-c.gate
+		<-c.unblock
 	}
 	return nil
 }
 
 // Send must not block while the logger is blocked on a message about the election mode.
 func TestSlowLoggerDoesNotBlockSend(t *testing.T) {
-	core := &stuckCore{Core: zapcore.NewNopCore(), line: "fast elections are disabled, so raft uses its own timers", entered: make(chan struct{}), gate: make(chan struct{})}
+	core := &stuckCore{Core: zapcore.NewNopCore(), line: "fast elections are disabled, so raft uses its own timers", entered: make(chan struct{}), unblock: make(chan struct{})}
 	var members atomic.Pointer[Members]
 	members.Store(&Members{Voters: []fabric.MemberID{1}})
 	tr := &Transport{
@@ -441,7 +441,7 @@ func TestSlowLoggerDoesNotBlockSend(t *testing.T) {
 	members.Store(&Members{})
 	tr.membership.refreshSoon()
 	<-core.entered
-	defer close(core.gate)
+	defer close(core.unblock)
 
 	mustReturn(t, "Send blocked on the logger", func() { tr.Send([]*raftpb.Message{beatMsg(1, 2, 5)}) })
 }
@@ -452,11 +452,11 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 
 	var asks atomic.Int32
 	var slow atomic.Bool
-	entered, gate := make(chan struct{}), make(chan struct{})
+	entered, unblock := make(chan struct{}), make(chan struct{})
 	nodes := startNodes(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: func() Members {
 		if slow.Load() && asks.Add(1) == 1 {
 			close(entered)
-			<-gate
+			<-unblock
 			return Members{Voters: []fabric.MemberID{1}} // the stale result
 		}
 		return Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{7}}
@@ -476,7 +476,7 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 	}()
 	// Wait only briefly, because the second refresh may legitimately be blocked by the first.
 	poll.Within(observeTime/4, func() bool { return !open(again) })
-	close(gate)
+	close(unblock)
 	<-done
 	<-again
 	g.mu.Lock()

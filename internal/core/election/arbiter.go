@@ -39,7 +39,7 @@ type Arbiter struct {
 	contest    *contest         // the beginning and end of an election, and the fence
 
 	// What follows from it.
-	gate      *gate      // the messages that are withheld from raft
+	filter    *filter    // the messages that are withheld from raft
 	scaler    *scaler    // the timeouts for a slow network
 	handOver  *handOver  // the resignation of a new leader that cannot apply
 	publisher *publisher // when the row is published
@@ -85,7 +85,7 @@ func New(cfg Config, now time.Duration) (*Arbiter, error) {
 		guard:      a.guard,
 	}
 
-	a.gate = &gate{
+	a.filter = &filter{
 		facts:      f,
 		pledge:     a.pledge,
 		preVotes:   a.preVotes,
@@ -138,7 +138,7 @@ func (a *Arbiter) stepIfDue() {
 // reviewHeld releases or discards the held messages that need no longer be held. It reports whether
 // it released any.
 func (a *Arbiter) reviewHeld() (released bool) {
-	for m := a.gate.releaseNext(); m != nil; m = a.gate.releaseNext() {
+	for m := a.filter.releaseNext(); m != nil; m = a.filter.releaseNext() {
 		a.observeDelivered(m)
 		released = true
 	}
@@ -162,7 +162,7 @@ func (a *Arbiter) schedule() {
 	a.abstention.addTimers(&next)
 	a.endorser.addTimers(&next)
 	a.contest.addTimers(&next)
-	a.gate.addTimers(&next)
+	a.filter.addTimers(&next)
 
 	a.deadline = max(next.at, a.now+1)
 }
@@ -251,7 +251,7 @@ func (a *Arbiter) modeChanged() {
 		a.contest.reset()
 	}
 	if a.mode != On {
-		for _, m := range a.gate.releaseAll() {
+		for _, m := range a.filter.releaseAll() {
 			a.observeDelivered(m)
 		}
 	}
@@ -288,7 +288,7 @@ func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 		a.guard.noteCampaign(sender, m.GetTerm())
 	}
 
-	verdict, heldUntil := a.gate.admit(m)
+	verdict, heldUntil := a.filter.admit(m)
 	switch verdict {
 	case Hold:
 		a.deadline = min(a.deadline, heldUntil)
@@ -375,7 +375,7 @@ func (a *Arbiter) Sent(now time.Duration, msgs []*raftpb.Message) {
 // busy reports whether any input may enable a transition, because an election is in progress or
 // messages are held.
 func (a *Arbiter) busy() bool {
-	return a.contest.inElection() || len(a.gate.held) > 0
+	return a.contest.inElection() || len(a.filter.held) > 0
 }
 
 // observeSent updates the arbiter's model of raft from one outgoing message.
@@ -402,7 +402,7 @@ func (a *Arbiter) observeSent(m *raftpb.Message) {
 	case raftpb.MsgPreVote:
 		a.raft.campaigned(m)
 		a.detector.noteRaftTimeout()
-		if a.mode == On && a.contest.inElection() && !a.gate.isPreferred(m) {
+		if a.mode == On && a.contest.inElection() && !a.filter.isPreferred(m) {
 			// The other members will hold this pre-vote back.
 			a.preVotes.supersedeOwn()
 			return

@@ -358,7 +358,7 @@ func TestObserveModeDoesNotInterfereWithRaft(t *testing.T) {
 	if !b.has(1, EventNominated) || b.out[1].Inject != nil {
 		t.Errorf("nominated = %v and injected %v, want a nomination event without an injected message", b.has(1, EventNominated), b.out[1].Inject)
 	}
-	if v := b.arbiters[2].Receive(b.now, msg(raftpb.MsgHeartbeat, 1, 3, 5)); v != Pass || len(b.arbiters[2].gate.held) > 0 {
+	if v := b.arbiters[2].Receive(b.now, msg(raftpb.MsgHeartbeat, 1, 3, 5)); v != Pass || len(b.arbiters[2].filter.held) > 0 {
 		t.Errorf("verdict in mode Observe = %v, want Pass with nothing held", v)
 	}
 }
@@ -676,7 +676,7 @@ func TestCampaignAgainstHealthyLeaderIsDroppedOnlyWithPreVoteOrCheckQuorum(t *te
 			t.Fatal(v)
 		}
 		b.advance(101 * ms)
-		if released := slices.Contains(b.out[1].Release, m); released == guarded || b.has(1, EventDiscarded) != guarded || len(a.gate.held) > 0 {
+		if released := slices.Contains(b.out[1].Release, m); released == guarded || b.has(1, EventDiscarded) != guarded || len(a.filter.held) > 0 {
 			t.Errorf("with PreVote and CheckQuorum set to %v, released = %v", guarded, released)
 		}
 	}

@@ -62,8 +62,8 @@ var plantedBugs = []struct {
 	{"holds messages forever", errE3, 3, func(k *electionRun) {
 		k.plan, k.slow, k.setup.synchronizedTicks = nil, true, true
 		k.setup.tamper = func(a *Arbiter) {
-			for i := range a.gate.held {
-				a.gate.held[i].until = endless
+			for i := range a.filter.held {
+				a.filter.held[i].until = endless
 			}
 		}
 	}},

@@ -198,7 +198,7 @@ func (g *disruptionGuard) trustsClaim(p *peer) bool {
 
 // admitTerm reports whether the term of m may reach raft. If it may, and if it is higher than any
 // known term, it counts towards the sender's limits. Campaigns and the messages of leaders are left
-// to the gate.
+// to the filter.
 func (g *disruptionGuard) admitTerm(m *raftpb.Message) bool {
 	if m.GetTerm() <= g.raft.term || !raisesTerm(m) || g.mode != On {
 		return true

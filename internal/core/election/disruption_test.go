@@ -245,7 +245,7 @@ func TestOnlyLatestVoteRequestPerMemberIsBuffered(t *testing.T) {
 			a.Receive(b.now, msg(typ, 3, 2, 300+i))
 		}
 	}
-	if n := len(a.gate.held); n == 0 || n > 2 {
+	if n := len(a.filter.held); n == 0 || n > 2 {
 		t.Errorf("%d requests of one member are held, want 1 or 2", n)
 	}
 }

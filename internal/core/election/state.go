@@ -63,7 +63,7 @@ func (a *Arbiter) State() State {
 		Suspects:       a.detector.suspects,
 		Electing:       a.contest.electing,
 		Abstains:       a.abstention.reason(),
-		Held:           len(a.gate.held),
+		Held:           len(a.filter.held),
 		AttemptTimeout: a.cfg.AttemptTimeout,
 		Hold:           a.cfg.Hold,
 	}
@@ -159,7 +159,7 @@ func (a *Arbiter) section() section {
 // AcceptsHeartbeat reports whether a raft heartbeat would be passed to raft now and this member
 // does not suspect the leader. Unlike Receive, it does not update the failure detector.
 func (a *Arbiter) AcceptsHeartbeat(heartbeat *raftpb.Message) bool {
-	return !a.detector.suspects && a.gate.reasonToHold(heartbeat) == holdNone
+	return !a.detector.suspects && a.filter.reasonToHold(heartbeat) == holdNone
 }
 
 // AttemptTimeout returns Config.AttemptTimeout as scaled to the network.

@@ -641,7 +641,7 @@ func (w *world) act(n *node) {
 			w.checkE4(n, e)
 		}
 	}
-	for _, h := range n.arb.gate.held {
+	for _, h := range n.arb.filter.held {
 		w.checkE3(n, h.m)
 	}
 	for _, m := range out.Release {

@@ -23,16 +23,16 @@ type Engine struct {
 
 	Outbox *Outbox // rows and frames that wait for the ports
 
-	Gate      *Gate      // delays this member's proposals after a start or a stall
-	Proposals *Proposals // resends and deduplicates forwarded proposals
-	Retries   *Retries   // finds the writes that are certainly lost
-	Confirmer *Confirmer // lets a majority confirm the leader
-	Reads     *Reads     // serves linearizable reads
-	Rollback  *Rollback  // detects rolled-back disks
-	Audit     *Audit     // feeds the auditor
-	DataCheck *DataCheck // compares the members' state machines
-	Health    *Health    // judges this member's health
-	Order     *Order     // delivers raft's messages in one order
+	WriteDelay *WriteDelay // delays this member's proposals after a start or a stall
+	Proposals  *Proposals  // resends and deduplicates forwarded proposals
+	Retries    *Retries    // finds the writes that are certainly lost
+	Confirmer  *Confirmer  // lets a majority confirm the leader
+	Reads      *Reads      // serves linearizable reads
+	Rollback   *Rollback   // detects rolled-back disks
+	Audit      *Audit      // feeds the auditor
+	DataCheck  *DataCheck  // compares the members' state machines
+	Health     *Health     // judges this member's health
+	Order      *Order      // delivers raft's messages in one order
 
 	rows      *rows          // raft's acks in the row
 	flow      *flow          // appends in flight, and reports of lost messages
@@ -55,25 +55,25 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 	positions := &positions{env: env, enabled: cfg.QuorumReads || cfg.EarlyCommit}
 	dataCheck := newDataCheck(env)
 	return &Engine{
-		env:       env,
-		Outbox:    &env.outbox,
-		Gate:      newGate(env),
-		Proposals: newProposals(env),
-		Retries:   newRetries(env),
-		Confirmer: &Confirmer{env: env},
-		Reads:     &Reads{env: env, log: positions},
-		Rollback:  &Rollback{env: env},
-		Audit:     &Audit{env: env, nextAt: now.Mono + auditEvery},
-		DataCheck: dataCheck,
-		Health:    newHealth(env, dataCheck),
-		Order:     newOrder(env),
-		rows:      &rows{env: env, writer: wire.NewRowWriter(cfg.Self)},
-		flow:      &flow{env: env},
-		positions: positions,
-		early:     &earlyCommit{env: env, log: positions},
-		leaders:   &leaders{env: env},
-		signer:    &entrySigner{env: env},
-		verifier:  &entryVerifier{env: env},
+		env:        env,
+		Outbox:     &env.outbox,
+		WriteDelay: newWriteDelay(env),
+		Proposals:  newProposals(env),
+		Retries:    newRetries(env),
+		Confirmer:  &Confirmer{env: env},
+		Reads:      &Reads{env: env, log: positions},
+		Rollback:   &Rollback{env: env},
+		Audit:      &Audit{env: env, nextAt: now.Mono + auditEvery},
+		DataCheck:  dataCheck,
+		Health:     newHealth(env, dataCheck),
+		Order:      newOrder(env),
+		rows:       &rows{env: env, writer: wire.NewRowWriter(cfg.Self)},
+		flow:       &flow{env: env},
+		positions:  positions,
+		early:      &earlyCommit{env: env, log: positions},
+		leaders:    &leaders{env: env},
+		signer:     &entrySigner{env: env},
+		verifier:   &entryVerifier{env: env},
 	}, nil
 }
 
@@ -297,9 +297,9 @@ func (e *Engine) updateBars() {
 // admit shows m to rollback detection, and reports whether m may be passed to raft. It may lower
 // the commit index of a heartbeat.
 func (e *Engine) admit(m *raftpb.Message) bool {
-	// The gate would otherwise wait for a commit index that this leader never provides.
+	// The write delay would otherwise wait for a commit index that this leader never provides.
 	if dropped := e.Rollback.dropFalseCommit(m); dropped {
-		e.Gate.follow(sender(m))
+		e.WriteDelay.follow(sender(m))
 	}
 
 	if fatal := e.Rollback.incoming(m); fatal {

@@ -169,12 +169,12 @@ func TestMemberThatStartsUnderFalseCommitIndexMayPropose(t *testing.T) {
 	p := newQueryingFollower(t)
 	p.receiveAnswer(1, before, after)
 	p.receiveAnswer(2, before, after)
-	if p.Gate.MayPropose() {
+	if p.WriteDelay.MayPropose() {
 		t.Fatal("the member may propose before it has heard from the leader")
 	}
 
 	p.delivers(commitUpTo(5, flipped))
-	if !p.Gate.MayPropose() {
+	if !p.WriteDelay.MayPropose() {
 		t.Error("the member may not propose after the leader's heartbeat")
 	}
 }

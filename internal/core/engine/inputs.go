@@ -75,7 +75,7 @@ func (e *Engine) ReceiveUnidentified(now ordered.Instant, from fabric.MemberID, 
 		e.refuse(from, m)
 		return false
 	}
-	e.Gate.received(m)
+	e.WriteDelay.received(m)
 
 	// Messages from unknown senders bypass the arbiter, because the application may reject them.
 	if p == nil {
@@ -289,7 +289,7 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 
 	// The features see the whole batch before any of it is sent.
 	e.Audit.sent(msgs)
-	e.Gate.sent(msgs)
+	e.WriteDelay.sent(msgs)
 	e.Retries.sent(msgs)
 	e.positions.sent(msgs)
 	e.early.sent(msgs)
@@ -431,7 +431,7 @@ func (e *Engine) Configured(now ordered.Instant, m election.Members) {
 // SetMembers passes the configuration that raft has applied to the arbiter, which must exist.
 func (e *Engine) SetMembers(now ordered.Instant, m election.Members) error {
 	e.begin(now)
-	e.Gate.setMembers(&m)
+	e.WriteDelay.setMembers(&m)
 	e.Rollback.setMembers(&m)
 
 	err := e.arbiter.SetMembers(e.now, m)

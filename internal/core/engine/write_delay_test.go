@@ -45,10 +45,10 @@ func TestFirstProposalWaitsUntilLeaderKnowsLog(t *testing.T) {
 				}
 				e.Receive(e.now(), 2, c.heard)
 				e.Send(e.now(), c.sent, nil)
-				if got := e.Gate.MayPropose(); got != c.passes {
+				if got := e.WriteDelay.MayPropose(); got != c.passes {
 					t.Errorf("MayPropose() = %v, want %v", got, c.passes)
 				}
-				if e.pass(maxFirstAppend); !e.Gate.MayPropose() {
+				if e.pass(maxFirstAppend); !e.WriteDelay.MayPropose() {
 					t.Error("MayPropose() = false after maxFirstAppend")
 				}
 			}
@@ -68,10 +68,10 @@ func TestFirstProposalWaitsForConnectionToLeader(t *testing.T) {
 		e.AddPeer(e.now(), 2, false)
 		e.Handshake(e.now(), 2, 1, Features{Proposals: true})
 		e.send(message(raftpb.MsgAppResp, 1, 2, 7))
-		if e.Gate.MayPropose() {
+		if e.WriteDelay.MayPropose() {
 			t.Errorf("%s: MayPropose() = true during the handshake", name)
 		}
-		if end(e); !e.Gate.MayPropose() {
+		if end(e); !e.WriteDelay.MayPropose() {
 			t.Errorf("%s: MayPropose() = false, want true", name)
 		}
 	}
@@ -90,11 +90,11 @@ func TestSoleVoterProposesImmediately(t *testing.T) {
 		if err := e.SetMembers(e.now(), election.Members{Voters: c.voters, Learners: []fabric.MemberID{9}}); err != nil {
 			t.Fatal(err)
 		}
-		if got := e.Gate.MayPropose(); got != c.passes {
+		if got := e.WriteDelay.MayPropose(); got != c.passes {
 			t.Errorf("%s: MayPropose() = %v, want %v", name, got, c.passes)
 		}
 	}
-	if e := newTestEngine(t, 1, nil); !e.Gate.MayPropose() {
+	if e := newTestEngine(t, 1, nil); !e.WriteDelay.MayPropose() {
 		t.Error("MayPropose() = false without an arbiter")
 	}
 }
@@ -116,7 +116,7 @@ func TestProposalsAreDelayedAfterStall(t *testing.T) {
 				want = 0
 			}
 			for range 2 { // The delay must persist after the next Advance.
-				if wait := max(e.Gate.CaughtUp(e.now())-e.at, 0); wait != want {
+				if wait := max(e.WriteDelay.CaughtUp(e.now())-e.at, 0); wait != want {
 					t.Errorf("%s, %d peers: proposals wait for %v, want %v", name, len(peers), wait, want)
 				}
 				e.Advance(e.now())
@@ -147,7 +147,7 @@ func TestStallThatPeersTolerateDelaysNoProposalThatCanBeRetried(t *testing.T) {
 			e.pass(time.Second)
 
 			e.at = e.Arbiter().Deadline() + c.late
-			if wait := max(e.Gate.CaughtUp(e.now())-e.at, 0); wait != c.want {
+			if wait := max(e.WriteDelay.CaughtUp(e.now())-e.at, 0); wait != c.want {
 				t.Errorf("proposals wait for %v, want %v", wait, c.want)
 			}
 			if grace := e.stall.caughtUpAt - e.at; grace != maxCatchUp {

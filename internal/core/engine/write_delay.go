@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// A Gate delays this member's proposals while they are likely to be lost: after its start, and
+// A WriteDelay delays this member's proposals while they are likely to be lost: after its start, and
 // after a stall.
 //
 // A new process delays its proposals until it has accepted an append or a snapshot. A proposal that
@@ -20,10 +20,10 @@ import (
 // entry, so its proposer is never notified. etcd's first proposal publishes the member's name, and
 // etcd serves no clients until it is applied. Without the delay, joining members often became ready
 // only when etcd retried after 7 seconds.
-type Gate struct {
+type WriteDelay struct {
 	*env
-	open  bool          // the initial delay is over
-	until time.Duration // when the gate opens at the latest
+	over  bool          // the initial delay is over
+	until time.Duration // when the initial delay ends at the latest
 	// leader is the leader that knows this member's log position, or 0. It may so far be reachable
 	// only through rafthttp.
 	leader fabric.MemberID
@@ -36,63 +36,63 @@ const maxFirstAppend = time.Minute
 // connection to the leader other than rafthttp, once the leader knows its log position.
 const maxFirstLink = 500 * time.Millisecond
 
-func newGate(env *env) *Gate {
+func newWriteDelay(env *env) *WriteDelay {
 	// Without an arbiter the voters are unknown, so proposals are not delayed.
-	return &Gate{env: env, open: env.arbiter == nil, until: env.now + maxFirstAppend}
+	return &WriteDelay{env: env, over: env.arbiter == nil, until: env.now + maxFirstAppend}
 }
 
-func (g *Gate) setMembers(m *election.Members) {
-	isOther := func(id fabric.MemberID) bool { return id != g.cfg.Self }
+func (d *WriteDelay) setMembers(m *election.Members) {
+	isOther := func(id fabric.MemberID) bool { return id != d.cfg.Self }
 	othersVote := slices.ContainsFunc(m.Voters, isOther) || slices.ContainsFunc(m.Outgoing, isOther)
 
 	// The only voter has no other leader to wait for.
 	if len(m.Voters) > 0 && !othersVote {
-		g.open = true
+		d.over = true
 	}
 }
 
-func (g *Gate) received(m *raftpb.Message) {
+func (d *WriteDelay) received(m *raftpb.Message) {
 	// With a nonzero commit index, the leader knows part of this member's log and may send no append.
 	// As with rafthttp, this includes a restarted member that needs a snapshot because the leader has
 	// compacted its log. Its first proposal usually arrives after the snapshot was created.
 	if m.GetType() == raftpb.MsgHeartbeat && m.GetCommit() > 0 {
-		g.follow(sender(m))
+		d.follow(sender(m))
 	}
 }
 
-func (g *Gate) sent(msgs []*raftpb.Message) {
+func (d *WriteDelay) sent(msgs []*raftpb.Message) {
 	for _, m := range msgs {
 		switch {
 		case m.GetTo() == 0:
 			// The application has dropped the message.
 		case m.GetType() == raftpb.MsgApp:
 			// This member is the leader.
-			g.open = true
+			d.over = true
 		case isAck(m) && m.GetIndex() > 0:
-			g.follow(addressee(m))
+			d.follow(addressee(m))
 		}
 	}
 }
 
 // follow records that leader knows this member's log position.
-func (g *Gate) follow(leader fabric.MemberID) {
-	g.leader = leader
-	g.until = min(g.until, g.now+maxFirstLink)
+func (d *WriteDelay) follow(leader fabric.MemberID) {
+	d.leader = leader
+	d.until = min(d.until, d.now+maxFirstLink)
 }
 
 // MayPropose reports whether the initial delay of proposals is over. The delay lasts until the
 // leader knows this member's log position, and then briefly until a fabric reaches the leader.
-func (g *Gate) MayPropose() bool {
-	if !g.open {
-		g.open = g.now >= g.until || (g.leader != 0 && !g.awaitsRoute())
+func (d *WriteDelay) MayPropose() bool {
+	if !d.over {
+		d.over = d.now >= d.until || (d.leader != 0 && !d.awaitsRoute())
 	}
-	return g.open
+	return d.over
 }
 
 // awaitsRoute reports whether a route to the leader is worth waiting for. During the handshake the
 // leader may refuse a proposal that is posted over rafthttp, and that proposal would not be resent.
-func (g *Gate) awaitsRoute() bool {
-	p := g.peers.get(g.leader)
+func (d *WriteDelay) awaitsRoute() bool {
+	p := d.peers.get(d.leader)
 	if p == nil || p.hasRoute() {
 		return false
 	}
@@ -102,14 +102,14 @@ func (g *Gate) awaitsRoute() bool {
 // CaughtUp returns the time by which this member will have processed the input that arrived while
 // it was stalled. Proposals made before that time may be lost. The result is 0 if there is no need
 // to wait.
-func (g *Gate) CaughtUp(now ordered.Instant) time.Duration {
-	g.begin(now)
+func (d *WriteDelay) CaughtUp(now ordered.Instant) time.Duration {
+	d.begin(now)
 
 	// Without peers, no other member can have become the leader.
-	if len(g.peers.all) == 0 || g.stall.proposeAt <= g.now {
+	if len(d.peers.all) == 0 || d.stall.proposeAt <= d.now {
 		return 0
 	}
-	return g.stall.proposeAt
+	return d.stall.proposeAt
 }
 
 // A leader whose process stalls, for example during a VM migration or for lack of CPU, is replaced
