@@ -168,7 +168,7 @@ func TestEncodedStateOfLargestGroupFitsSizeLimit(t *testing.T) {
 	grows := section{view: was.ID(), generation: 1, flags: flagMember | flagValue | flagCut | flagLeads, accepted: ballot{1, 1}, promised: ballot{2, 1},
 		received: more.Cuts, cut: more.Cuts, value: appendValue(nil, more, was)}
 	for name, s := range map[string]section{"all join": joins, "all stay": stays, "cut": cuts, "grows": grows} {
-		const others = 64 + 8 + 112 + 8*MaxMembers // bytes used by the raft and election sections
+		const others = 64 + 8 + 120 + 8*MaxMembers // bytes used by the raft and election sections
 		if n := len(s.append(nil)); n+others > fabric.MaxRowSections {
 			t.Errorf("%s: the section takes %d bytes, but only %d are available", name, n, fabric.MaxRowSections-others)
 		}

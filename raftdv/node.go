@@ -165,10 +165,9 @@ func (n *Node) open(c raft.Config, peers []raft.Peer, newRaft func(*raft.Config)
 	cfg.Members = n.cluster.members
 	cfg.Log = n.storage
 	cfg.ReceiveSnapshot = n.receiveSnapshot
-	if !n.cfg.DisableRollbackDetection {
-		cfg.LogPosition = func() (term, lastTerm, lastIndex uint64) {
-			return pos.term, pos.lastTerm, pos.lastIndex
-		}
+	cfg.IgnoreRollbacks = n.cfg.DisableRollbackDetection
+	cfg.LogPosition = func() (term, lastTerm, lastIndex uint64) {
+		return pos.term, pos.lastTerm, pos.lastIndex
 	}
 	n.transport, err = transport.Open(fabric.MemberID(c.ID), n.cfg.Dir, cfg, (*receiver)(n), failures)
 	return err

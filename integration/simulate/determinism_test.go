@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
 // The same seed must produce an identical run, and different seeds different runs.
@@ -14,6 +15,9 @@ func TestSameSeedProducesSameRunHash(t *testing.T) {
 	for _, members := range []int{3, 5} {
 		for seed := uint64(1); seed <= 4; seed++ {
 			cfg := Config{Seed: seed, Members: members, Duration: 25 * time.Second, Proposals: 100, MinFaults: -1, Options: Options{EarlyCommit: seed%2 == 0, QuorumReads: seed%2 == 0}, Pipeline: seed > 2 && members == 3}
+			if seed == 1 {
+				cfg.Options = engine.Defaults()
+			}
 			a, b := run(t, cfg), run(t, cfg)
 			if a.Hash != b.Hash || a.Events != b.Events || a.Acked != b.Acked || a.Simulated != b.Simulated {
 				t.Errorf("seed %d, %d members: hash %#x after %d events, then %#x after %d", seed, members, a.Hash, a.Events, b.Hash, b.Events)

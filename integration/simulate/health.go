@@ -4,8 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"go.etcd.io/raft/v3/tracker"
-
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/health"
 )
@@ -76,8 +74,7 @@ func (n *node) transferLeadership() {
 	}
 
 	transfer, ok := n.features.Health.BeginTransfer(func(id fabric.MemberID) (uint64, bool) {
-		progress := status.Progress[uint64(id)]
-		return progress.Match, progress.State == tracker.StateReplicate
+		return status.Progress[uint64(id)].Match, health.CaughtUp(&status, uint64(id))
 	})
 	if !ok {
 		return

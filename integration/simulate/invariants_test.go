@@ -45,7 +45,7 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		all.Flushes += z.Flushes
 		all.Stalls += z.Stalls
 		all.StateWaits += z.StateWaits
-		all.Rollbacks += z.Rollbacks
+		all.Rollbacks += z.Rollbacks - z.UnsafeRollbacks // Those end a run before its final checks.
 		all.Elections += z.Elections
 		all.Held += z.Held
 		all.Endorsements += z.Endorsements

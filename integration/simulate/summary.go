@@ -64,6 +64,7 @@ func (s *Summary) add(r *Report) {
 	z.MaxFailoverTime = max(z.MaxFailoverTime, r.MaxFailoverTime)
 	z.Held += r.Held
 	z.Endorsements += r.Endorsements
+	z.HealthTransfers += r.HealthTransfers
 	z.Rollbacks += r.Rollbacks
 	z.Recovered += r.Recovered
 	z.RollbackExits += r.RollbackExits
@@ -130,6 +131,7 @@ func (s *Summary) Write(w io.Writer) {
 		fmt.Fprintf(w, "\n  work        %d puts, %d gets, %d raft messages, %d reconstructed from rows; %d restarts, %d snapshots, %d configurations\n",
 			z.Acked, z.Reads, z.Messages, z.FromRows, z.Restarts, z.Snapshots, z.Reconfigs)
 		z.writePipeline(w)
+		z.writeHealth(w)
 		if s := z.Wall.Seconds(); s > 0 {
 			fmt.Fprintf(w, "  speed       %.2f M fabric events/s, %.0f k raft messages/s\n", float64(z.Events)/s/1e6, float64(z.Messages)/s/1e3)
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/integration/bench/clusterbench"
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
 func TestCellBecomesFlagsOfRealProcesses(t *testing.T) {
@@ -24,6 +25,21 @@ matrix: {transport: [stock-lan, dv-no-relays], rtt: 30ms, loss: 0.1, suspect_aft
 		if got := fmt.Sprint(cfg.System, " ", cfg.RTT, cfg.Loss, cfg.Args); got != want || err != nil {
 			t.Errorf("cell %d runs as %q with the error %v, want %q", i, got, err, want)
 		}
+	}
+}
+
+func TestTransportDVRunsTheDefaultsOnBothSides(t *testing.T) {
+	s := mustParse(t, "{name: r, matrix: {transport: dv}}")
+	if flags := s.Cells[0].dvFlags(); len(flags) > 0 {
+		t.Errorf("real processes get the flags %v, want none", flags)
+	}
+
+	cfg, _, err := s.simulated(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := engine.Defaults(); cfg.Options != want {
+		t.Errorf("simulated members have %+v, want %+v", cfg.Options, want)
 	}
 }
 

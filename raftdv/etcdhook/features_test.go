@@ -70,6 +70,11 @@ func TestMemberWithoutFlagsRunsTheDefaultsOfTheSimulator(t *testing.T) {
 	if got, want := optionsInEffect(t), engine.Defaults(); got != want {
 		t.Errorf("etcd-dv runs with\n%+v, but the simulator with\n%+v", got, want)
 	}
+
+	// The simulator has these settings outside of its options.
+	if s := (Settings{}).WithDefaults(); s.Pipeline != SwitchOff || s.SuspectAfter != 0 {
+		t.Errorf("the defaults are %+v, but the simulator has no pipeline and no SuspectAfter by default", s)
+	}
 }
 
 func TestEachFlagChangesOnlyItsOwnOption(t *testing.T) {

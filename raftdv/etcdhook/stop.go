@@ -8,7 +8,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/etcd/health"
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/etcd/shutdown"
 )

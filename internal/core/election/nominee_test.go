@@ -85,7 +85,7 @@ func TestNewLeaderThatCannotApplyHandsOverToShorterElectionTimeout(t *testing.T)
 
 func TestShorterElectionTimeoutDoesNotFavorSuccessorThatLags(t *testing.T) {
 	lagging := &peer{row: section{electionTimeout: time.Second}}
-	current := &peer{row: section{electionTimeout: time.Minute, lower: entry{index: MaxSuccessorLag + 1}}}
+	current := &peer{row: section{electionTimeout: time.Minute, lower: entry{index: 1}}}
 
 	if isBetterSuccessor(lagging, current) || !isBetterSuccessor(current, lagging) {
 		t.Error("the successor that has caught up is not preferred")

@@ -18,10 +18,6 @@ const (
 	handOverTimeouts = 2
 )
 
-// MaxSuccessorLag is how many entries a member may lack and still count as having caught up. During a
-// transfer of leadership, raft accepts no writes until the successor has them all.
-const MaxSuccessorLag = 1000
-
 // handOver transfers leadership, once, if this member was elected although it cannot apply. That
 // happens if it alone had the longest log. Its first entry brings the other logs up to date.
 type handOver struct {
@@ -84,10 +80,10 @@ func (h *handOver) update() {
 	}
 }
 
-// isBetterSuccessor prefers the shorter election timeout if the logs are close, and otherwise the longer log.
+// isBetterSuccessor prefers the longer log, and then the shorter election timeout. There is only one attempt,
+// and a peer that is behind may have just stopped.
 func isBetterSuccessor(p, o *peer) bool {
-	lag := max(p.row.lower.index, o.row.lower.index) - min(p.row.lower.index, o.row.lower.index)
-	if lag <= MaxSuccessorLag && p.row.electionTimeout != o.row.electionTimeout {
+	if p.row.lower == o.row.lower {
 		return p.row.electionTimeout < o.row.electionTimeout
 	}
 	return o.row.lower.less(p.row.lower)

@@ -3,6 +3,9 @@ package health
 import (
 	"time"
 
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
+
 	"github.com/raftdv/dv/fabric"
 )
 
@@ -58,6 +61,16 @@ func (m *Monitor) TransferCause() Symptoms {
 func (m *Monitor) allRetry() bool {
 	loses := func(p *peer) bool { return m.hears(p) && (!m.isMeasured(p) || !p.report.retries) }
 	return m.cfg.Retries && m.countVoters(loses) == 0
+}
+
+// MaxSuccessorLag is how many entries a member may lack and still count as having caught up. During a
+// transfer of leadership, raft accepts no writes until the successor has them all.
+const MaxSuccessorLag = 1000
+
+// CaughtUp reports whether a follower of the leader with the given status could take over without delay.
+func CaughtUp(leader *raft.Status, follower uint64) bool {
+	p := leader.Progress[follower]
+	return p.State == tracker.StateReplicate && p.Match+MaxSuccessorLag >= leader.GetCommit()
 }
 
 // A Successor describes a peer that could take over from the leader.

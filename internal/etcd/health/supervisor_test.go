@@ -24,7 +24,6 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/transport"
@@ -165,7 +164,7 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 		"another transfer is in progress": {change: func(f *fakeMember) { f.status.LeadTransferee = 3 }},
 		"all peers are behind": {change: func(f *fakeMember) {
 			f.status.Progress[2] = tracker.Progress{State: tracker.StateSnapshot, Match: commitIndex}
-			const match = commitIndex - election.MaxSuccessorLag - 1
+			const match = commitIndex - health.MaxSuccessorLag - 1
 			f.status.Progress[3] = tracker.Progress{State: tracker.StateReplicate, Match: match}
 		}},
 		"the transfer fails": {

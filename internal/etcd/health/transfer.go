@@ -7,23 +7,15 @@ import (
 
 	"go.uber.org/zap"
 
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
 // A transfer is given one in patienceShare of the election timeout.
 const patienceShare = 4
-
-// CaughtUp reports whether a follower of the leader with the given status could take over without delay.
-func CaughtUp(leader *raft.Status, follower uint64) bool {
-	p := leader.Progress[follower]
-	return p.State == tracker.StateReplicate && p.Match+election.MaxSuccessorLag >= leader.GetCommit()
-}
 
 // transfer passes leadership on if the transport says so. It first waits for a transfer that is in
 // progress, and returns early if ctx is done.
@@ -46,7 +38,7 @@ func (s *Supervisor) transfer(ctx context.Context) {
 	}
 
 	successor, cause, ok := s.cfg.Transport.BeginTransfer(func(id fabric.MemberID) (uint64, bool) {
-		return raftStatus.Progress[uint64(id)].Match, CaughtUp(&raftStatus, uint64(id))
+		return raftStatus.Progress[uint64(id)].Match, health.CaughtUp(&raftStatus, uint64(id))
 	})
 	if !ok {
 		return
