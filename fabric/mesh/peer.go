@@ -82,6 +82,11 @@ func (p *Peer) Remove() {
 
 	p.control.Stop() // Stop first, because the peer's goroutines may still open sessions.
 	p.disconnect()
+	for _, f := range l.fabrics {
+		if f.session != nil {
+			f.session.SetGate(p.id, true) // A port may remember a closed gate for ever.
+		}
+	}
 
 	if !p.Provisional() {
 		l.mu.Lock()
@@ -98,7 +103,6 @@ func (p *Peer) disconnect() {
 			f.stream.RemovePeer(p.id)
 		case f.session != nil:
 			f.session.Disconnect(p.id)
-			f.session.SetGate(p.id, true) // A port may remember a closed gate for ever.
 		}
 	}
 }

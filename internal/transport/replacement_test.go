@@ -34,6 +34,9 @@ func TestTwentyReplacementsLeaveNoSeriesOrBuffers(t *testing.T) {
 		maxKept = 32 << 10
 	)
 
+	// The series with the label Local="abcdef…" are those of the replaced members themselves.
+	ofRemoved := regexp.MustCompile(`(To|From|Remote|peer|member|nominee)="abcdef`)
+
 	// Members that share memory also connect over udp, the stream fabric and rafthttp.
 	o := nodeOptions{config: withShm(t), core: zapcore.NewNopCore()}
 	survivor := startNodes(t, o)[0]
@@ -50,6 +53,9 @@ func TestTwentyReplacementsLeaveNoSeriesOrBuffers(t *testing.T) {
 		arrival := appendMsg(survivor.id, id, 7, "x")
 		survivor.tr.Send([]*raftpb.Message{arrival})
 		arrives(t, survivor, n, arrival)
+		if id == firstID && !ofRemoved.MatchString(scrape(t)) {
+			t.Fatal("the pattern matches no series of a present member")
+		}
 
 		survivor.raft.update(func() { survivor.raft.removed[uint64(id)] = true })
 		survivor.tr.RemovePeer(id)
@@ -62,8 +68,6 @@ func TestTwentyReplacementsLeaveNoSeriesOrBuffers(t *testing.T) {
 		joinAndLeave(firstID + 1 + i)
 	}
 
-	// The series with the label Local="abcdef…" are those of the replaced members themselves.
-	ofRemoved := regexp.MustCompile(`(To|From|Remote|peer|member|nominee)="abcdef`)
 	later := time.Now()
 	poll.Until(t, "the series of the removed members are gone", func() bool {
 		later = later.Add(time.Second)

@@ -51,7 +51,6 @@ func (s *Service) SetPeer(id fabric.MemberID, urls []string) {
 		s.unsaved = true
 		if len(s.firstAddrs) > maxAddresses {
 			maps.DeleteFunc(s.firstAddrs, func(id fabric.MemberID, _ []string) bool { return s.members[id] == nil })
-			maps.DeleteFunc(s.moved, func(id fabric.MemberID, _ bool) bool { return s.members[id] == nil })
 		}
 	}
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 )
 
 // etcdNetwork holds rafthttp's 15 metrics, which etcd's dashboards and alerts use for peer traffic.
@@ -183,7 +184,13 @@ func (n *etcdNetwork) peer(local, peer string, alone bool) *etcdPeer {
 func (n *etcdNetwork) forget(local, peer string) {
 	n.activePeers.DeleteLabelValues(local, peer)
 	n.disconnectedPeers.DeleteLabelValues(local, peer)
-	n.knownPeers.DeleteLabelValues(local, peer)
+
+	// If etcd still knows the peer, it is in the middle of applying a snapshot, and will not set this again.
+	var known dto.Metric
+	err := n.knownPeers.WithLabelValues(local, peer).Write(&known)
+	if err == nil && known.GetGauge().GetValue() == 0 {
+		n.knownPeers.DeleteLabelValues(local, peer)
+	}
 
 	for _, vec := range []interface{ DeleteLabelValues(...string) bool }{
 		n.sentBytes, n.receivedBytes, n.sentFailures, n.recvFailures, n.rtt,
