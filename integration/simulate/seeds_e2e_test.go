@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 )
 
 // These seeds failed in the past. Each is restricted to the faults that its failure needed.
@@ -50,6 +51,19 @@ func TestAuditSuspectsNobodyInPreviouslyFailingSeeds(t *testing.T) {
 		cfg.EarlyCommit = true
 		cfg.Confirm = true
 		cfg.Retries = true
+
+		if r := run(t, cfg); r.Failed() {
+			t.Errorf("%s: %v", name, r.Failures)
+		}
+	}
+}
+
+func TestPreviouslyFailingSeedsPassWithTheDefaults(t *testing.T) {
+	for name, cfg := range map[string]Config{
+		"a member with a hung disk misses the change of voters before an election": {Seed: 2023},
+	} {
+		cfg.Options = engine.Defaults()
+		cfg.Failovers = 2
 
 		if r := run(t, cfg); r.Failed() {
 			t.Errorf("%s: %v", name, r.Failures)

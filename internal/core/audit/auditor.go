@@ -83,6 +83,8 @@ type Peer struct {
 	Signs bool
 	// Reachable is true if the transport has a route to the peer.
 	Reachable bool
+	// Ahead is true if the peer has led with a configuration that may be newer than Input.Voters.
+	Ahead bool
 	// LastReceived is when the peer's last row arrived. Summary is the audit section of
 	// that row.
 	LastReceived time.Duration

@@ -331,7 +331,7 @@ func (a *Auditor) isSigned(p *member, c *Claim) bool {
 func (a *Auditor) mayBeElected(p *member, leads *pendingClaim) bool {
 	// Other members may have been the voters at the time.
 	votersChanged := a.reconfiguredAt != 0 && leads.observedAt-a.reconfiguredAt < signingTimeout
-	if votersChanged || !slices.Contains(a.voters[0], p.ID) {
+	if votersChanged || p.Ahead || !slices.Contains(a.voters[0], p.ID) {
 		return true
 	}
 

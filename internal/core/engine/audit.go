@@ -31,6 +31,8 @@ type Audit struct {
 
 	term  uint64 // highest term in which this member's raft has sent a message
 	leads uint64 // highest term in which this member was the leader
+	// applied is the index as of which batch.Voters is the configuration.
+	applied uint64
 	// startTerm is raft's term at the start. An earlier process may have voted in it.
 	startTerm uint64
 	// claimed is the last of its own entries that this member has given the auditor to sign.
@@ -49,6 +51,10 @@ type auditPeer struct {
 	leads    uint64        // last term in which the peer was recorded as the leader
 	endorsed electionRound // of the peer's last endorsement
 	queued   int           // bytes of the peer's packets in the next batch
+
+	// firstCommit is the commit index of the first append that has arrived in the peer's latest term. The
+	// configuration that has elected the peer is not newer.
+	firstCommit leaderIndex
 }
 
 type electionRound struct {
@@ -77,6 +83,7 @@ func (a *Audit) resetPeer(id fabric.MemberID) { a.byPeer.remove(id) }
 func (a *Audit) configured(m *election.Members) {
 	if a.cfg.Audit {
 		a.batch.Voters = [2][]fabric.MemberID{slices.Clone(m.Voters), slices.Clone(m.Outgoing)}
+		a.applied = m.Applied
 	}
 }
 
@@ -118,7 +125,17 @@ func (a *Audit) received(p *peer, m *raftpb.Message) {
 		return
 	}
 
-	a.noteMessage(p.id, m, &a.byPeer.of(p.id).leads)
+	s := a.byPeer.of(p.id)
+	a.noteMessage(p.id, m, &s.leads)
+	if m.GetType() == raftpb.MsgApp && m.GetTerm() > s.firstCommit.term {
+		s.firstCommit = leaderIndex{leader: p.id, term: m.GetTerm(), index: m.GetCommit()}
+	}
+}
+
+// lagsElectionOf reports whether a peer may have been elected by voters that this member does not know yet,
+// because its raft has not answered in that term, or because it has not applied enough.
+func (a *Audit) lagsElectionOf(s *auditPeer) bool {
+	return a.term < s.leads || a.applied < s.firstCommit.index
 }
 
 func (a *Audit) sent(msgs []*raftpb.Message) {
@@ -319,6 +336,7 @@ func (a *Audit) advance() {
 			Incarnation:  p.incarnation,
 			Signs:        p.features.Audit,
 			Reachable:    p.canSend(),
+			Ahead:        a.lagsElectionOf(s),
 			LastReceived: s.heardAt,
 			Summary:      s.summary,
 		}

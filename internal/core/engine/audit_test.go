@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/core/audit"
+	"github.com/raftdv/dv/internal/core/election"
 )
 
 func newAuditedEngine(t *testing.T) *testEngine {
@@ -54,5 +55,35 @@ func TestRaftMessagesDoNotShowThatPeersStatementsCanArrive(t *testing.T) {
 
 	if heardAt := e.Audit.byPeer.of(2).heardAt; heardAt != 0 {
 		t.Errorf("the peer counts as heard at %v", heardAt)
+	}
+}
+
+func TestMemberJudgesAnElectionOnlyOnceItHasCaughtUp(t *testing.T) {
+	const commit = 10
+	for name, tc := range map[string]struct {
+		answers bool
+		applied uint64
+		lags    bool
+	}{
+		"caught up":     {answers: true, applied: commit},
+		"hung disk":     {applied: commit, lags: true},
+		"stalled apply": {answers: true, applied: commit - 1, lags: true},
+	} {
+		a := newAuditedEngine(t).Audit
+		a.configured(&election.Members{Applied: tc.applied})
+
+		// A later append must not move the mark, or a member would always lag under load.
+		for _, index := range []uint64{commit, 2 * commit} {
+			m := newMessage(raftpb.MsgApp, 2, 3, claimedTerm, nil)
+			m.Commit = &index
+			a.received(a.peers.get(2), m)
+		}
+		if tc.answers {
+			a.sent([]*raftpb.Message{newMessage(raftpb.MsgHeartbeatResp, 3, 2, claimedTerm, nil)})
+		}
+
+		if got := a.lagsElectionOf(a.byPeer.of(2)); got != tc.lags {
+			t.Errorf("%s: the member lags: %v, want %v", name, got, tc.lags)
+		}
 	}
 }
