@@ -50,10 +50,10 @@ func (i Interceptor) Stream(
 	case resumable:
 		serve := func(srv any, ss grpc.ServerStream) error { return i.Drain.serveStream(srv, ss, handler) }
 		return i.Shutdown.serveStream(srv, ss, info, serve)
-	case lasting:
-		return i.Shutdown.serveStream(srv, ss, info, handler)
+	case finite:
+		return redirectIfDamaged(info.FullMethod, handler(srv, ss))
 	}
-	return redirectIfDamaged(info.FullMethod, handler(srv, ss))
+	return i.Shutdown.serveStream(srv, ss, info, handler)
 }
 
 // redirectIfDamaged replaces ErrDamagedRecord, of which etcd keeps only the message.
