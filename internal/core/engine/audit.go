@@ -132,6 +132,16 @@ func (a *Audit) received(p *peer, m *raftpb.Message) {
 	}
 }
 
+// limitFirstCommits keeps a leader from evading judgment with a commit index that no member will reach. Its
+// election has preceded every entry of its term.
+func (a *Audit) limitFirstCommits(stored *raftpb.Entry) {
+	for _, s := range a.byPeer.states {
+		if s.firstCommit.term == stored.GetTerm() {
+			s.firstCommit.index = min(s.firstCommit.index, stored.GetIndex()-1)
+		}
+	}
+}
+
 // lagsElectionOf reports whether a peer may have been elected by voters that this member does not know yet,
 // because its raft has not answered in that term, or because it has not applied enough.
 func (a *Audit) lagsElectionOf(s *auditPeer) bool {
@@ -206,6 +216,7 @@ func (a *Audit) stored(entries []*raftpb.Entry, leader termClaim) {
 	if len(a.peers.all) > 0 {
 		a.claimEntries(entries, true)
 	}
+	a.limitFirstCommits(entries[len(entries)-1])
 
 	for _, entry := range entries {
 		if a.entryBytes >= maxFactBytes {

@@ -63,11 +63,17 @@ func TestMemberJudgesAnElectionOnlyOnceItHasCaughtUp(t *testing.T) {
 	for name, tc := range map[string]struct {
 		answers bool
 		applied uint64
+		stored  []*raftpb.Entry
 		lags    bool
 	}{
 		"caught up":     {answers: true, applied: commit},
 		"hung disk":     {applied: commit, lags: true},
 		"stalled apply": {answers: true, applied: commit - 1, lags: true},
+		"inflated commit index": {
+			answers: true,
+			applied: 2,
+			stored:  []*raftpb.Entry{{Term: new(uint64(claimedTerm)), Index: new(uint64(3))}},
+		},
 	} {
 		a := newAuditedEngine(t).Audit
 		a.configured(&election.Members{Applied: tc.applied})
@@ -78,6 +84,7 @@ func TestMemberJudgesAnElectionOnlyOnceItHasCaughtUp(t *testing.T) {
 			m.Commit = &index
 			a.received(a.peers.get(2), m)
 		}
+		a.stored(tc.stored, termClaim{})
 		if tc.answers {
 			a.sent([]*raftpb.Message{newMessage(raftpb.MsgHeartbeatResp, 3, 2, claimedTerm, nil)})
 		}
