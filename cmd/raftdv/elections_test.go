@@ -36,7 +36,7 @@ func (m *authMember) Authenticate(_ context.Context, r *etcdserverpb.Authenticat
 func (m *authMember) SetElections(ctx context.Context, r *adminpb.SetElectionsRequest) (*adminpb.SetElectionsResponse, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	if token := md.Get("token"); m.requireAuth && (len(token) != 1 || token[0] != "let me in") {
-		return nil, status.Error(codes.PermissionDenied, "user name is empty: only root may change this")
+		return nil, status.Error(codes.PermissionDenied, "user name is empty: only root may do this")
 	}
 	m.mode = r.GetMode()
 	if m.member == "" {

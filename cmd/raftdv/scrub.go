@@ -13,9 +13,10 @@ import (
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/cli"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
-var errDamaged = errors.New("the member is damaged: do not restart it, and follow docs/operators/data-check.md")
+var errWrongData = errors.New("the member's data may be wrong: do not restart it, and follow docs/operators/data-check.md")
 
 func newScrubCmd() *cobra.Command {
 	var cfg adminclient.Config
@@ -28,9 +29,10 @@ the command is interrupted. --timeout limits the member's silence, not the whole
 If etcd authentication is enabled, --user must be root.
 
 Scrub finds damage that occurred since the member started or received a snapshot.
-Earlier damage appears in "raftdv status", as a member that has diverged.
+Earlier damage appears only as a difference from its peers, which scrub reports too.
 
-The exit code is 3 if a member is damaged, and otherwise 1 if a pass did not finish.`,
+The exit code is 3 if a member is damaged or differs, and otherwise 1 if a pass did
+not finish.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runScrub(cmd.Context(), cfg, cmd.OutOrStdout()) },
 	}
@@ -49,21 +51,47 @@ func runScrub(ctx context.Context, cfg adminclient.Config, w io.Writer) error {
 
 	var errs []error
 	for _, e := range a.Endpoints {
-		fmt.Fprintf(w, "%s: scrubbing\n", e)
-		result, err := scrub(ctx, a, e)
-		if err != nil {
+		if err := checkMember(ctx, a, e, w); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", e, err))
-		} else {
-			fmt.Fprintf(w, "%s: %s checked, %d damaged\n", e, countOf(result.GetChecked(), "record"), result.GetDamaged())
 		}
-		if result.GetDamaged() > 0 {
-			errs = append(errs, fmt.Errorf("%s: %w", e, errDamaged))
+		if ctx.Err() != nil {
+			break
 		}
 	}
 
 	err = errors.Join(errs...)
-	if errors.Is(err, errDamaged) {
+	if errors.Is(err, errWrongData) {
 		return cli.Exit(exitDegraded, err)
+	}
+	return err
+}
+
+// checkMember scrubs one member, and prints the result and what the member has found about its own data.
+func checkMember(ctx context.Context, a *adminclient.Client, endpoint string, w io.Writer) error {
+	fmt.Fprintf(w, "%s: scrubbing\n", endpoint)
+	result, err := scrub(ctx, a, endpoint)
+	if err == nil {
+		checked := countOf(result.GetChecked(), "record")
+		fmt.Fprintf(w, "%s: %s checked, %d damaged\n", endpoint, checked, result.GetDamaged())
+	}
+	if result.GetDamaged() > 0 {
+		return errors.Join(errWrongData, err)
+	}
+	if err != nil {
+		return err
+	}
+
+	members, err := a.States(ctx, endpoint)
+	for _, m := range members {
+		if m.DataCheck == nil {
+			continue
+		}
+		for _, f := range m.DataCheck.Findings {
+			if f.Member == m.Member || f.Fault == status.DataDisputed {
+				fmt.Fprintf(w, "%s: %s\n", endpoint, f.Text)
+				return errWrongData
+			}
+		}
 	}
 	return err
 }

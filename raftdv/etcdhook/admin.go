@@ -58,7 +58,7 @@ func permitRoot(a authServer) func(context.Context) error {
 			err = a.AuthStore().IsAdminPermitted(who)
 		}
 		if err != nil {
-			return status.Error(codes.PermissionDenied, err.Error()+": only root may change this")
+			return status.Error(codes.PermissionDenied, err.Error()+": only root may do this")
 		}
 		return nil
 	}

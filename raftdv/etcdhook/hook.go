@@ -45,6 +45,10 @@ func New(server Server, stock *rafthttp.Transport) Transport {
 		return injectFaults(stock, stock.ID)
 	}
 
+	if len(s.Disable) > 0 {
+		stock.Logger.Info("raftdv: features are disabled", zap.String("features", joinList(s.Disable)))
+	}
+
 	m := server.DVMember()
 	m.init(server, s.WithDefaults(), stock)
 	return injectFaults(m.transport, stock.ID)

@@ -221,7 +221,8 @@ func validFeatures(features []Feature) error {
 	var errs []error
 	for _, f := range features {
 		if !slices.Contains(knownFeatures, f) {
-			errs = append(errs, fmt.Errorf("dv-disable: %q is unknown: list any of %s", f, joinList(knownFeatures)))
+			errs = append(errs, fmt.Errorf("dv-disable: %q is unknown: list any of %s; "+
+				"other features have flags of their own, such as dv-audit=off", f, joinList(knownFeatures)))
 		}
 	}
 	return errors.Join(errs...)

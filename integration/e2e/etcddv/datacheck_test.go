@@ -230,6 +230,7 @@ func TestDamageFromBeforeTheStartShowsAsDivergence(t *testing.T) {
 	c.check(os.Truncate(victim.LogPath(), 0))
 	c.check(victim.Restart(t.Context()))
 	c.awaitFindings(victim, status.DataDiverged)
+	c.expectScrub(victim, 3, "differs from a majority")
 
 	c.write(1, victim)
 	log, err := os.ReadFile(victim.LogPath())
