@@ -113,7 +113,10 @@ var plants = []plant{
 		}
 	}},
 	{"E1", "two members campaign without endorsements", 5, onElections(func(n *node, e memberEngine) memberEngine { return unendorsedCampaigns{e, n} })},
-	{"E2", "rejected votes count as granted", 5, onElections(func(_ *node, e memberEngine) memberEngine { return forgedVotes{e} })},
+	{"E2", "rejected votes count as granted", 5, func(cfg *Config) {
+		onElections(func(_ *node, e memberEngine) memberEngine { return forgedVotes{e} })(cfg)
+		cfg.hooks.schedule = splits // Otherwise the arbiter leaves hardly any vote to reject.
+	}},
 	{"E2", "lease-based reads are combined with forced campaigns", 3, func(cfg *Config) {
 		onElections(nil)(cfg)
 		cfg.hooks.raft = func(rc *raft.Config) { rc.ReadOnlyOption = raft.ReadOnlyLeaseBased }
