@@ -216,9 +216,9 @@ func (a *Audit) stored(entries []*raftpb.Entry, leader termClaim) {
 	if len(a.peers.all) > 0 {
 		a.claimEntries(entries, true)
 	}
-	a.limitFirstCommits(entries[len(entries)-1])
 
 	for _, entry := range entries {
+		a.limitFirstCommits(entry)
 		if a.entryBytes >= maxFactBytes {
 			a.replaceLog()
 		}

@@ -72,7 +72,10 @@ func TestMemberJudgesAnElectionOnlyOnceItHasCaughtUp(t *testing.T) {
 		"inflated commit index": {
 			answers: true,
 			applied: 2,
-			stored:  []*raftpb.Entry{{Term: new(uint64(claimedTerm)), Index: new(uint64(3))}},
+			stored: []*raftpb.Entry{
+				{Term: new(uint64(claimedTerm)), Index: new(uint64(3))},
+				{Term: new(uint64(claimedTerm)), Index: new(uint64(4))},
+			},
 		},
 	} {
 		a := newAuditedEngine(t).Audit
