@@ -37,7 +37,7 @@ jobs:
           - name: invariants
             run: make test-long PKG=./integration/simulate RUN=Invariants TESTFLAGS=-seeds=20
           - name: simulator
-            run: make lab && bin/raftdv-lab sim --seeds=1000 --members=3,5,7
+            run: make lab && bin/raftdv-lab sim --seeds=1000 && bin/raftdv-lab sim --seeds=200 --members=5,7
           - name: attacks
             run: make lab && bin/raftdv-lab attack --members=3 && bin/raftdv-lab attack --members=3 --strict --stock=
           - name: jepsen

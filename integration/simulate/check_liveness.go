@@ -29,7 +29,9 @@ func (cs *clients) answered() {
 	}
 	last := cs.c.net.Now() - settle
 	for _, c := range cs.calls {
-		if !c.put && !c.rejected && c.end == 0 && cs.c.cfg.hasFastFollowers() && c.at > last-calm/2 && c.at < last-callTimeout {
+		unanswered := !c.put && !c.rejected && c.end == 0
+		hadTime := c.at > last-calm/2 && c.at < last-callTimeout
+		if unanswered && hadTime && cs.c.cfg.hasFastFollowers() {
 			cs.c.fail(checkLive, "a get that began at %v received no response", c.at)
 		}
 	}
