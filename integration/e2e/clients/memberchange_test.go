@@ -107,16 +107,21 @@ func TestConsecutiveMemberChangesSucceedThroughFollower(t *testing.T) {
 func TestMemberRemovalDoesNotCostTheQuorumWhenLeaderHangs(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{Args: []string{"--dv-suspect-after=300ms"}})
-	leader, followers := c.roles()
-	cli := c.connected(followers[0])
-	other := c.idOf(followers[1])
+
 	// etcd allows membership changes only after the members have been connected for five seconds.
 	c.await("a healthy cluster", func(ctx context.Context) bool {
-		states, err := followers[0].States(ctx)
+		states, err := c.Members()[0].States(ctx)
 		return err == nil && time.Since(states[0].Started) > 7*time.Second
 	})
 
+	leader, followers := c.roles()
+	cli := c.connected(followers[0])
+	other := c.idOf(followers[1])
+
+	// A leader that still runs would rightly accept the removal.
 	c.check(leader.Pause())
+	c.check(leader.WaitPaused(c.ctx))
+
 	r := &requests{c: c}
 	r.expect("update of a member", nil, func(ctx context.Context) error {
 		return errorOf(cli.MemberUpdate(ctx, other, []string{followers[1].PeerURL}))
