@@ -66,15 +66,15 @@ func showAuditReports(ctx context.Context, cfg adminclient.Config, w io.Writer) 
 
 	var errs []error
 	for _, e := range a.Endpoints {
-		s := fetchStatus(ctx, a, e)
-		if err := s.err(); err != nil {
-			errs = append(errs, err)
+		states, err := a.States(ctx, e)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", e, err))
 			continue
 		}
 
 		lines := []string{"auditing is disabled"}
-		if len(s.Members) > 0 && s.Members[0].Audit != nil {
-			lines = auditText(s.Members[0].Audit, time.Now())
+		if len(states) > 0 && states[0].Audit != nil {
+			lines = auditText(states[0].Audit, time.Now())
 		}
 		for _, line := range lines {
 			fmt.Fprintf(w, "%s: %s\n", e, line)

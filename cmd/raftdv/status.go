@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/cli"
 	"github.com/raftdv/dv/internal/ops/sidecar"
+	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -24,13 +25,17 @@ const (
 	exitUnavailable = 4
 )
 
-var errNoState = errors.New("no member knows its cluster yet: wait until one has started, or pass other endpoints")
+// stopRetryInterval is the pause between two inspections for --wait.
+const stopRetryInterval = 500 * time.Millisecond
 
 type statusConfig struct {
 	adminclient.Config
 	details bool
 	json    bool
 	watch   bool
+	// stop is the member that --ok-to-stop names, and wait is how long to wait for a yes.
+	stop string
+	wait time.Duration
 }
 
 func newStatusCmd() *cobra.Command {
@@ -40,37 +45,48 @@ func newStatusCmd() *cobra.Command {
 		Short: "Show whether a cluster is healthy, and what to do if it is not",
 		Long: `Status prints whether the cluster is healthy, degraded or unavailable, and how many
 further failures it tolerates. It then lists each member with its role, its lag in
-entries, the time that its disk takes to sync, and what is wrong with it. Findings about
-a member's data or behavior follow, and advice for each problem.
+entries, the time that its disk takes to sync, and what is wrong with it. A line on the
+features of etcd-dv follows, and then each problem with advice. The members may run
+etcd-dv, stock etcd, or a mixture.
 
-One endpoint is enough. If a member is unreachable or cut off, status also asks the other
-members at their advertised client URLs. After the first answer, it waits for the rest
-for a fifth of --timeout.
+One endpoint is enough, because status also asks the other members at their advertised
+client URLs. After the first answer, it waits for the rest for a fifth of --timeout. It
+then lists etcd's alarms twice through each voter. That changes no key, but passes
+through raft's log as a write does. Each such request has three fifths of --timeout.
 
 The exit status is 0 if the cluster is healthy, 3 if it is degraded, 4 if it is
 unavailable, and 1 if status could not find out or was used incorrectly.
+
+With --ok-to-stop, the exit status is 0 if the other voters include a majority that works
+and is directly connected, and otherwise 1. What status cannot establish counts as no.
+The answer holds for one member at a time, and may miss a fault of the last ten seconds.
 
 With --details, status also prints the transport state of the member at each endpoint:
 its fabrics and its election state and, for each peer, the route, how long the peer has
 been active, the suspicion timeout, round-trip time, queue length, losses, and why a
 preferred fabric is not in use.
 
-An endpoint is one of a member's --listen-client-urls or --listen-metrics-urls. Status
-calls the gRPC service raftdv.v1.Admin and falls back to ` + status.DebugPath + `. If etcd
-authentication is enabled or clients use TLS, pass a client URL and the same
-credentials as to etcdctl.
+An endpoint is one of a member's --listen-client-urls or --listen-metrics-urls. If etcd
+authentication is enabled or clients use TLS, pass a client URL and the same credentials
+as to etcdctl. For a stock member with --listen-client-http-urls, pass that URL too.
 
 An endpoint can also be the --listen-metrics address of "raftdv sidecar". Status then
-prints the state of the sidecar, which does not support --watch. Sidecars, programs that
-use the library, and older members do not report health. If no endpoint does, status
-prints their details without a verdict, and fails if any of them does not respond.
+prints the state of the sidecar, which does not support --watch. Sidecars and programs that
+use the library do not report health. If no endpoint does, status prints their details
+without a verdict, and fails if any of them does not respond.
 
 With --watch, status needs client URLs. It runs until interrupted and prints events:
 changes of health and of routes, links going up or down, peers becoming active or
 inactive, suspicions, elections and, with ordered delivery, views, episodes of bypassing
 and digest mismatches. It reconnects to members that become unreachable.`,
-		Args: cobra.NoArgs,
+		Example: "  raftdv status --ok-to-stop=etcd2 --wait=2m && ssh etcd2 sudo systemctl restart etcd",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			// An unset variable in a script must not turn the question into another one.
+			asksToStop := cmd.Flags().Changed("ok-to-stop") || cmd.Flags().Changed("wait")
+			if asksToStop && cfg.stop == "" {
+				return errors.New("no member to ask about: pass its name or ID to --ok-to-stop")
+			}
 			return runStatus(cmd.Context(), cfg, cmd.OutOrStdout())
 		},
 	}
@@ -80,6 +96,9 @@ and digest mismatches. It reconnects to members that become unreachable.`,
 	f.BoolVar(&cfg.details, "details", false, "also print the transport state of the member at each endpoint")
 	f.BoolVar(&cfg.json, "json", false, "print the endpoints, their states and the assessment as JSON")
 	f.BoolVar(&cfg.watch, "watch", false, "keep running and print events; with --json, print one object per line")
+	f.StringVar(&cfg.stop, "ok-to-stop", "", "succeed only if writes would continue without this `member` (name or ID)")
+	f.DurationVar(&cfg.wait, "wait", 0, "with --ok-to-stop, keep asking for this long until the answer is yes")
+	cmd.MarkFlagsMutuallyExclusive("watch", "ok-to-stop")
 	return cmd
 }
 
@@ -104,91 +123,129 @@ type endpointStatus struct {
 	Members  []status.Member `json:"members"`
 	Sidecar  *sidecar.State  `json:"sidecar,omitempty"`
 	// Assessment describes the whole cluster, and is the same for all endpoints.
-	Assessment *status.Assessment `json:"assessment,omitempty"`
+	Assessment *survey.Assessment `json:"assessment,omitempty"`
 }
 
-// err returns an error that names the endpoint if it has failed, and otherwise nil.
-func (e *endpointStatus) err() error {
-	if e.Error == "" {
-		return nil
+// givenEndpoints returns the responses of the endpoints that the user has given.
+func givenEndpoints(a *survey.Assessment) (all []endpointStatus) {
+	for _, answer := range a.Answers() {
+		if answer.Discovered {
+			continue
+		}
+
+		// The JSON has an empty list for an endpoint without members, not null.
+		e := endpointStatus{
+			Endpoint: answer.Endpoint,
+			Members:  append([]status.Member{}, answer.States...),
+			Sidecar:  answer.Sidecar,
+		}
+		if answer.Err != nil {
+			e.Error = answer.Err.Error()
+		}
+		all = append(all, e)
 	}
-	return fmt.Errorf("%s: %s", e.Endpoint, e.Error)
+	return all
+}
+
+// endpointErrors returns the errors of the given endpoints.
+func endpointErrors(a *survey.Assessment) error {
+	var errs []error
+	for _, answer := range a.Answers() {
+		if answer.Err != nil && !answer.Discovered {
+			errs = append(errs, fmt.Errorf("%s: %w", answer.Endpoint, answer.Err))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
-	a, err := adminclient.New(cfg.Config)
+	client, err := adminclient.New(cfg.Config)
 	if err != nil {
 		return err
 	}
-	defer a.Close()
+	defer client.Close()
+	collector := survey.NewCollector(client)
+	defer collector.Close()
 
-	if cfg.watch {
-		watch := &watcher{Client: a, details: cfg.details, json: cfg.json, w: w}
-		return watch.run(ctx)
+	switch {
+	case cfg.watch:
+		watch := &watcher{Client: client, details: cfg.details, json: cfg.json, w: w}
+		return watch.run(ctx, collector)
+	case cfg.stop != "":
+		return runOKToStop(ctx, cfg, collector, w)
 	}
 
-	s := &survey{client: a, grace: a.Timeout / graceDivisor}
-	s.run(ctx)
-	if err := ctx.Err(); err != nil {
+	a, err := inspect(ctx, collector)
+	if err != nil {
 		return err
 	}
-
-	assessment := assess(s.states())
-	if assessment == nil {
-		return reportWithoutVerdict(w, cfg, s.given)
-	}
-	if err := s.checkOneCluster(); err != nil {
+	if err := writeAll(w, cfg, a); err != nil {
 		return err
 	}
-	if err := writeAll(w, cfg, assessment, s.given); err != nil {
-		return err
-	}
-	return verdictError(assessment.Verdict)
+	return verdictError(a)
 }
 
-// assess returns the assessment of the states, or nil if none of them includes health.
-func assess(states []status.Member) *status.Assessment {
-	a, ok := status.Assess(states...)
-	if !ok {
-		return nil
+func inspect(ctx context.Context, collector *survey.Collector) (*survey.Assessment, error) {
+	a := collector.Inspect(ctx)
+	if err := endpointErrors(a); errors.Is(err, survey.ErrOtherCluster) {
+		return nil, err
 	}
-	return &a
+	return a, ctx.Err()
+}
+
+// runOKToStop prints one line for a yes. For a no, it prints the whole report, which has the advice.
+func runOKToStop(ctx context.Context, cfg statusConfig, collector *survey.Collector, w io.Writer) error {
+	deadline := time.Now().Add(cfg.wait)
+	for {
+		a, err := inspect(ctx, collector)
+		if err != nil {
+			return err
+		}
+
+		refusal := a.CheckStop(cfg.stop)
+		switch {
+		case refusal == nil && cfg.json:
+			return writeAll(w, cfg, a)
+		case refusal == nil:
+			_, err := fmt.Fprintf(w, "ok to stop %s: the other voters include a connected, working majority\n", cfg.stop)
+			for _, alarm := range a.Alarms {
+				fmt.Fprintf(w, "Writes fail either way, because of the alarm %s.\n", alarm)
+			}
+			return err
+		case errors.Is(refusal, survey.ErrFinal) || time.Now().After(deadline):
+			return errors.Join(writeAll(w, cfg, a), fmt.Errorf("not ok to stop %s: %w", cfg.stop, refusal))
+		}
+
+		select {
+		case <-time.After(stopRetryInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 // verdictError returns the error that makes the process exit with the verdict's code.
-func verdictError(verdict status.Condition) error {
-	err := fmt.Errorf("the cluster is %s", verdict)
-	switch verdict {
-	case status.Healthy:
-		return nil
-	case status.Degraded:
-		return cli.Exit(exitDegraded, err)
+func verdictError(a *survey.Assessment) error {
+	// Without a verdict, no endpoint can speak for another, so each one that has failed is an error.
+	if !hasVerdict(a) {
+		return endpointErrors(a)
 	}
-	return cli.Exit(exitUnavailable, err)
+
+	err := fmt.Errorf("the cluster is %s", a.Verdict)
+	switch a.Verdict {
+	case survey.Healthy:
+		return nil
+	case survey.Degraded:
+		return cli.Exit(exitDegraded, err)
+	case survey.Unavailable:
+		return cli.Exit(exitUnavailable, err)
+	}
+	return errors.New("the state of the cluster is unknown")
 }
 
-// reportWithoutVerdict writes the responses of endpoints of which none reports health. No endpoint can
-// then speak for another, so each one that has failed is an error.
-func reportWithoutVerdict(w io.Writer, cfg statusConfig, all []endpointStatus) error {
-	var errs []error
-	for _, e := range all {
-		if err := e.err(); err != nil {
-			errs = append(errs, err)
-		}
-	}
-
-	// The text would consist of the error alone, which the caller prints.
-	if len(all) == 1 && len(errs) == 1 && !cfg.json {
-		return errs[0]
-	}
-
-	// Success would tell a script that a cluster is healthy although its members are only starting.
-	if len(errs) == 0 && !slices.ContainsFunc(all, neverReportsHealth) {
-		errs = append(errs, errNoState)
-	}
-
-	errs = append(errs, writeAll(w, cfg, nil, all))
-	return errors.Join(errs...)
+// hasVerdict returns false if the endpoints are not those of etcd members.
+func hasVerdict(a *survey.Assessment) bool {
+	return a.Verdict != survey.Unknown || !slices.ContainsFunc(givenEndpoints(a), neverReportsHealth)
 }
 
 // neverReportsHealth reports whether the endpoint is a sidecar, or a running member without health.
@@ -196,13 +253,16 @@ func neverReportsHealth(e endpointStatus) bool {
 	return e.Sidecar != nil || slices.ContainsFunc(e.Members, func(m status.Member) bool { return m.Health == nil })
 }
 
-func writeAll(w io.Writer, cfg statusConfig, a *status.Assessment, all []endpointStatus) error {
+func writeAll(w io.Writer, cfg statusConfig, a *survey.Assessment) error {
 	if !cfg.json {
-		return writeReport(w, a, all, cfg.details, time.Now())
+		return writeReport(w, a, cfg.details, time.Now())
 	}
 
-	for i := range all {
-		all[i].Assessment = a
+	all := givenEndpoints(a)
+	if hasVerdict(a) {
+		for i := range all {
+			all[i].Assessment = a
+		}
 	}
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")

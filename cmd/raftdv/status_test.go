@@ -138,7 +138,6 @@ func TestStatusTextMatchesGoldenFile(t *testing.T) {
 		{Endpoint: "http://10.0.0.2:2379", Members: []status.Member{bad}},
 		{Endpoint: "http://10.0.0.3:2379", Members: []status.Member{broken}},
 		{Endpoint: "http://10.0.0.4:2379"},
-		{Endpoint: "http://10.0.0.5:2379", Error: "connection refused"},
 	}, now)
 	if err != nil {
 		t.Fatal(err)
@@ -227,8 +226,8 @@ func TestStatusJSONIncludesFailedEndpoints(t *testing.T) {
 	if len(got) != 2 || len(got[0].Members) != 1 || got[0].Members[0].Peers[1].Links[0].RTT != 41.7 || got[0].Error != "" {
 		t.Errorf("statuses = %+v, want two, of which the first has the healthy state", got)
 	}
-	if got[1].Endpoint != bad.URL || got[1].Members == nil || !strings.Contains(got[1].Error, "stock etcd") {
-		t.Errorf("second status = %+v, want no members and an error about stock etcd", got[1])
+	if got[1].Endpoint != bad.URL || got[1].Members == nil || !strings.Contains(got[1].Error, "--listen-client-urls") {
+		t.Errorf("second status = %+v, want no members and an error about the URL", got[1])
 	}
 }
 
@@ -255,15 +254,15 @@ func TestStatusErrorsSuggestAFix(t *testing.T) {
 		want     string
 	}{
 		"connection refused":   {"http://127.0.0.1:1", nil, "is the member running"},
-		"stock":                {serve(t, http.NotFound).URL, nil, "the server is stock etcd"},
+		"not etcd":             {serve(t, http.NotFound).URL, nil, "--listen-client-urls"},
 		"failing":              {serve(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "x", 500) }).URL, nil, "check the member's log"},
 		"invalid response":     {serve(t, func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte("hello")) }).URL, nil, "same raftdv version as the member"},
 		"needs TLS":            {strings.Replace(tlsServer.URL, "https", "http", 1), nil, "requires TLS: use https://"},
 		"no TLS":               {overTLS, nil, "use http://"},
 		"closes connection":    {"https://" + closingServer(t), nil, "use http://"},
 		"no CA":                {tlsServer.URL, nil, "pass the members' CA bundle with --cacert"},
-		"with CA":              {tlsServer.URL, []string{"--cacert", ca}, "stock etcd"},
-		"verification skipped": {tlsServer.URL, []string{"--insecure-skip-tls-verify"}, "stock etcd"},
+		"with CA":              {tlsServer.URL, []string{"--cacert", ca}, "--listen-client-urls"},
+		"verification skipped": {tlsServer.URL, []string{"--insecure-skip-tls-verify"}, "--listen-client-urls"},
 		"no cert":              {demanding.URL, []string{"--insecure-skip-tls-verify"}, "pass --cert and --key"},
 		"invalid host":         {"http://a b", nil, "use a URL such as http://"},
 	} {
@@ -370,9 +369,11 @@ func TestStatusMentionsMessagesOutsideTheOrderForEveryReason(t *testing.T) {
 
 func TestStatusReportsErrorOfSingleEndpointOnce(t *testing.T) {
 	endpoint := serve(t, http.NotFound).URL
-	if out, err := runStatusCmd(t, "--endpoints", endpoint); err == nil || out != "" {
-		t.Errorf("status printed %q and returned %v, want only an error", out, err)
+	out, err := runStatusCmd(t, "--endpoints", endpoint)
+	if err == nil || !strings.HasPrefix(out, "unknown: ") || strings.Count(out+err.Error(), endpoint) != 1 {
+		t.Errorf("status printed %q and returned %v, want the verdict unknown, and the endpoint once", out, err)
 	}
+
 	if out, err := runStatusCmd(t, "--json", "--endpoints", endpoint); err == nil || !json.Valid([]byte(out)) {
 		t.Errorf("status --json printed %q and returned %v, want JSON and an error", out, err)
 	}

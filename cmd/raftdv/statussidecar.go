@@ -2,28 +2,12 @@ package main
 
 import (
 	"cmp"
-	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
 
-	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/sidecar"
 )
-
-func fetchSidecarState(ctx context.Context, a *adminclient.Client, endpoint string) (*sidecar.State, error) {
-	page, err := a.Get(ctx, endpoint, sidecar.StatePath)
-	if err != nil {
-		return nil, err
-	}
-
-	s := new(sidecar.State)
-	if err := json.Unmarshal(page, s); err != nil {
-		return nil, fmt.Errorf("decode sidecar state: %w: use the same raftdv version as the sidecar", err)
-	}
-	return s, nil
-}
 
 func writeSidecar(w io.Writer, endpoint string, s *sidecar.State) {
 	fmt.Fprintf(w, "sidecar for %s at %s\n", s.Name, endpoint)

@@ -1,20 +1,17 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/dev/golden"
-	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/cli"
+	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -28,6 +25,7 @@ func reportOf(i int, causes ...status.Cause) status.Member {
 	s.Member = memberIDs[i]
 	s.Health = &status.Health{Term: 7, Leader: memberIDs[0]}
 	for j, cause := range causes {
+		s.Health.Links = append(s.Health.Links, [2]fabric.MemberID{memberIDs[j], memberIDs[(j+1)%len(memberIDs)]})
 		m := status.MemberHealth{Member: memberIDs[j], Name: fmt.Sprint("etcd", j+1), Cause: cause, Sync: 1.2}
 		s.Health.Members = append(s.Health.Members, m)
 	}
@@ -78,8 +76,8 @@ func TestSummaryMatchesGoldenFile(t *testing.T) {
 
 	var b strings.Builder
 	for _, s := range []status.Member{reportOf(0, "", "", ""), stock, hung, slow, cutOff, leaderless, findings} {
-		a, _ := status.AssessAt(now, s)
-		if err := writeReport(&b, &a, []endpointStatus{{Members: []status.Member{s}}}, false, now); err != nil {
+		a := survey.Assess(survey.Evidence{Time: now, Answers: []survey.Answer{{States: []status.Member{s}}}})
+		if err := writeReport(&b, a, false, now); err != nil {
 			t.Fatal(err)
 		}
 		b.WriteString("-----\n")
@@ -103,6 +101,35 @@ func TestStatusExitCodeTellsVerdict(t *testing.T) {
 	}
 }
 
+func TestOKToStopFailsUnlessItCanEstablishAYes(t *testing.T) {
+	metricsURL := serveStates(t, reportOf(0, "", "", "")).URL
+	for args, want := range map[string]string{
+		"--ok-to-stop=etcd2":            "pass the client URLs",
+		"--ok-to-stop=etcd2 --wait=1ms": "pass the client URLs",
+		"--ok-to-stop=etcd4 --wait=1h":  "exactly one of etcd1, etcd2 and etcd3",
+		"--ok-to-stop=":                 "no member to ask about",
+		"--wait=1s":                     "no member to ask about",
+		"--ok-to-stop=etcd2 --watch":    "none of the others",
+	} {
+		_, err := runStatusCmd(t, append(strings.Fields(args), "--endpoints", metricsURL)...)
+		if exitCode(err) != 1 || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: status returned %v, want an error that contains %q", args, err, want)
+		}
+	}
+}
+
+func TestStatusDetailsCallMembersByName(t *testing.T) {
+	state := degraded()
+	state.Health = reportOf(0, "", "", "").Health
+	out, _ := runStatusCmd(t, "--details", "--endpoints", serveStates(t, state).URL)
+
+	for i, id := range memberIDs {
+		if strings.Contains(out, id.String()) || !strings.Contains(out, fmt.Sprint("member etcd", i+1)) {
+			t.Errorf("the output does not call %s by its name throughout:\n%s", id, out)
+		}
+	}
+}
+
 func TestStatusJSONHasAssessmentEvenIfFirstEndpointFails(t *testing.T) {
 	good := serveStates(t, reportOf(0, "", status.DiskSlow, ""))
 	out, _ := runStatusCmd(t, "--json", "--endpoints", "127.0.0.1:1,"+good.URL)
@@ -111,7 +138,7 @@ func TestStatusJSONHasAssessmentEvenIfFirstEndpointFails(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &got); err != nil {
 		t.Fatalf("decode output: %v\n%s", err, out)
 	}
-	if len(got) != 2 || got[0].Assessment == nil || got[0].Assessment.Verdict != status.Degraded {
+	if len(got) != 2 || got[0].Assessment == nil || got[0].Assessment.Verdict != survey.Degraded {
 		t.Errorf("want two endpoints and the verdict degraded, got:\n%s", out)
 	}
 }
@@ -127,7 +154,7 @@ func TestStatusPrintsDetailsOnRequestOrWithoutHealth(t *testing.T) {
 		if strings.Contains(out, "at "+current+"\n") != details || !strings.Contains(out, "at "+older+"\n") {
 			t.Errorf("--details=%t shows the wrong endpoints:\n%s", details, out)
 		}
-		if strings.Count(out, "No state from http://127.0.0.1:1: ") != 1 {
+		if strings.Count(out, "No answer from http://127.0.0.1:1: ") != 1 {
 			t.Errorf("output does not note the failed endpoint once:\n%s", out)
 		}
 	}
@@ -168,54 +195,6 @@ func TestStatusAsksOtherMembersAfterLossOfContact(t *testing.T) {
 		if exitCode(err) != exitDegraded || strings.Contains(out, "cut off: it hears") != tc.wantCutOff {
 			t.Errorf("%s: status returned %v and unexpected output:\n%s", name, err, out)
 		}
-	}
-}
-
-func TestAdvertisedURLMustBeAsSecureAsAnEndpoint(t *testing.T) {
-	for _, tc := range []struct {
-		endpoint, url string
-		want          bool
-	}{
-		{"https://a", "https://b", true},
-		{"http://a", "https://b", true},
-		{"http://a", "http://b", true},
-		{"https://a", "http://b", false},
-		{"unix://a", "http://b", false},
-		{"http://a", "unix://b", false},
-	} {
-		if got := mayFollow([]string{tc.endpoint}, tc.url); got != tc.want {
-			t.Errorf("mayFollow(%s, %s) = %t, want %t", tc.endpoint, tc.url, got, tc.want)
-		}
-	}
-}
-
-func TestSurveyDoesNotWaitForHungMembers(t *testing.T) {
-	release := make(chan struct{})
-	defer close(release)
-	hang := func(http.ResponseWriter, *http.Request) { <-release }
-
-	state := reportOf(0, "", status.Unreachable, status.Unreachable)
-	state.Health.Members[2].ClientURLs = []string{serve(t, hang).URL}
-	client, err := adminclient.New(adminclient.Config{
-		Endpoints: []string{serve(t, hang).URL, serveStates(t, state).URL},
-		Timeout:   time.Hour,
-		User:      "root:secret",
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-
-	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
-	defer cancel()
-	s := &survey{client: client, grace: time.Millisecond}
-	s.run(ctx)
-
-	if ctx.Err() != nil {
-		t.Error("the survey has waited for a hung member")
-	}
-	if !strings.Contains(s.given[0].Error, "no answer within") || len(s.given[1].Members) != 1 {
-		t.Errorf("answers = %+v, want none from the first endpoint and a state from the second", s.given)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -23,12 +24,10 @@ func writeStatus(w io.Writer, all []endpointStatus, now time.Time) error {
 		}
 
 		switch {
-		case e.Error != "":
-			fmt.Fprintf(w, "%s: %s\n", e.Endpoint, e.Error)
 		case e.Sidecar != nil:
 			writeSidecar(w, e.Endpoint, e.Sidecar)
 		case len(e.Members) == 0:
-			fmt.Fprintf(w, "%s: no transport is running: the member is starting or stopping\n", e.Endpoint)
+			fmt.Fprintf(w, "%s: no transport is running: the member is stock etcd, or is starting or stopping\n", e.Endpoint)
 		}
 
 		for j := range e.Members {
@@ -41,7 +40,8 @@ func writeStatus(w io.Writer, all []endpointStatus, now time.Time) error {
 }
 
 func writeMember(w io.Writer, endpoint string, s *status.Member, now time.Time) error {
-	fmt.Fprintf(w, "member %s of cluster %s at %s\n", s.Member, s.Cluster, endpoint)
+	names := namesIn(*s)
+	fmt.Fprintf(w, "member %s of cluster %s at %s\n", names.Name(s.Member), s.Cluster, endpoint)
 
 	fallback := "allowed"
 	if s.RequireFabric {
@@ -63,7 +63,7 @@ func writeMember(w io.Writer, endpoint string, s *status.Member, now time.Time) 
 		auditText(s.Audit, now),
 	)
 	for _, line := range lines {
-		fmt.Fprintf(w, "  %s\n", line)
+		fmt.Fprintf(w, "  %s\n", names.WithNames(line))
 	}
 
 	if len(s.Peers) == 0 {
@@ -72,13 +72,13 @@ func writeMember(w io.Writer, endpoint string, s *status.Member, now time.Time) 
 	}
 
 	fmt.Fprintln(w)
-	if err := writePeers(w, s, now); err != nil {
+	if err := writePeers(w, s, names, now); err != nil {
 		return err
 	}
 
 	for i := range s.Peers {
 		for _, note := range peerNotes(s, &s.Peers[i]) {
-			fmt.Fprintf(w, "  peer %s: %s\n", s.Peers[i].Member, note)
+			fmt.Fprintf(w, "  peer %s: %s\n", names.Name(s.Peers[i].Member), names.WithNames(note))
 		}
 	}
 	return nil
@@ -96,7 +96,7 @@ func fabricText(f status.Fabric) string {
 	return text
 }
 
-func writePeers(w io.Writer, s *status.Member, now time.Time) error {
+func writePeers(w io.Writer, s *status.Member, names *survey.Assessment, now time.Time) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "  PEER\tROUTE\tACTIVE FOR\tSUSPECT AFTER\tRTT\tQUEUED\t"+
 		"SENT\tRECEIVED\tLOST\tNO CREDIT\tRETRANSMITTED\tDISCARDED")
@@ -105,7 +105,7 @@ func writePeers(w io.Writer, s *status.Member, now time.Time) error {
 		p := &s.Peers[i]
 		sum := sumLinks(p)
 		fmt.Fprintf(t, "  %s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%d\t%d\n",
-			p.Member, p.Route, activeFor(p, now), suspectAfter(p), routeRTT(p), queued(&sum),
+			names.Name(p.Member), p.Route, activeFor(p, now), suspectAfter(p), routeRTT(p), queued(&sum),
 			sum.sent, sum.received, sum.lost, sum.noCredit, sum.retransmitted, sum.refused)
 	}
 	return t.Flush()
@@ -315,7 +315,7 @@ func peerNotes(s *status.Member, p *status.Peer) (notes []string) {
 		if i == best || f.Name == mesh.FabricRelay || f.Name == mesh.FabricBulk {
 			break
 		}
-		notes = append(notes, fmt.Sprintf("%s is not used: %s", f.Name, whyUnused(f, p)))
+		notes = append(notes, fmt.Sprintf("%s is not used: %s", f.Name, survey.WhyUnused(f, p)))
 	}
 
 	if p.Relay != 0 && p.Route == mesh.FabricRelay {
@@ -335,27 +335,6 @@ func peerNotes(s *status.Member, p *status.Peer) (notes []string) {
 			"handshake incomplete: the receiver of our frames has not yet proven that it owns the peer URL")
 	}
 	return notes
-}
-
-func whyUnused(f status.Fabric, p *status.Peer) string {
-	if f.Error != "" {
-		return f.Error
-	}
-
-	for _, l := range p.Links {
-		if l.Fabric != f.Name {
-			continue
-		}
-		switch {
-		case l.Up && p.Route == mesh.FabricRelay:
-			return "the link is up, but the members could not reach each other over it or the fabric is not enabled"
-		case l.Up:
-			return "the link is up, but the fabric has recently lost frames (see the log) or is not enabled"
-		case l.DownReason != "":
-			return l.DownReason
-		}
-	}
-	return cmp.Or(p.SessionError, "the link has never been up")
 }
 
 // since returns the time from then to now, rounded for display.

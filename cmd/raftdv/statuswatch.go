@@ -14,6 +14,7 @@ import (
 	grpcstatus "google.golang.org/grpc/status"
 
 	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -35,22 +36,28 @@ type watcher struct {
 	w       io.Writer
 }
 
-// watchLine is one line of JSON output. Exactly one field besides Endpoint is set.
+// watchLine is one line of JSON output. Exactly one exported field besides Endpoint is set.
 type watchLine struct {
 	Endpoint string          `json:"endpoint"`
 	Members  []status.Member `json:"members,omitempty"`
 	Event    *status.Event   `json:"event,omitempty"`
 	Missed   uint64          `json:"missed,omitempty"`
 	Error    string          `json:"error,omitempty"`
+
+	names *survey.Assessment // is set with Event
 }
 
 // run watches all endpoints until ctx is canceled or every endpoint has failed permanently.
 // Cancellation is not an error.
-func (w *watcher) run(ctx context.Context) error {
+func (w *watcher) run(ctx context.Context, collector *survey.Collector) error {
 	errs := make([]error, len(w.Endpoints))
 	var wg sync.WaitGroup
 	for i, e := range w.Endpoints {
 		wg.Go(func() { errs[i] = w.follow(ctx, e) })
+	}
+
+	if !w.json {
+		w.printSummary(collector.Inspect(ctx))
 	}
 	wg.Wait()
 	return errors.Join(errs...)
@@ -109,6 +116,7 @@ func (w *watcher) watch(ctx context.Context, endpoint string, lastError *string)
 		return err
 	}
 
+	names := namesIn(members...)
 	for {
 		r, err := stream.Recv()
 		if err != nil {
@@ -121,7 +129,7 @@ func (w *watcher) watch(ctx context.Context, endpoint string, lastError *string)
 
 		// A later version may send responses of other kinds.
 		if event != nil || r.GetMissed() > 0 {
-			w.print(watchLine{Endpoint: endpoint, Event: event, Missed: r.GetMissed()})
+			w.print(watchLine{Endpoint: endpoint, Event: event, Missed: r.GetMissed(), names: names})
 		}
 	}
 }
@@ -157,13 +165,26 @@ func (w *watcher) print(l watchLine) {
 		_ = json.NewEncoder(w.w).Encode(l)
 	case l.Event != nil:
 		at := l.Event.Time.Local().Format("15:04:05.000")
-		fmt.Fprintf(w.w, "%s member %s: %s\n", at, l.Event.Member, l.Event)
+		fmt.Fprintf(w.w, "%s member %s: %s\n", at, l.names.Name(l.Event.Member), l.names.WithNames(l.Event.String()))
 	case l.Missed > 0:
 		fmt.Fprintf(w.w, "%s: %d events were missed\n", l.Endpoint, l.Missed)
 	case l.Error != "":
 		fmt.Fprintf(w.w, "%s: watch failed, retrying: %s\n", l.Endpoint, l.Error)
 	default:
-		all := []endpointStatus{{Endpoint: l.Endpoint, Members: l.Members}}
-		_ = writeReport(w.w, assess(l.Members), all, w.details, time.Now())
+		e := endpointStatus{Endpoint: l.Endpoint, Members: l.Members}
+		if w.details || neverReportsHealth(e) {
+			_ = writeStatus(w.w, []endpointStatus{e}, time.Now())
+		} else {
+			fmt.Fprintf(w.w, "%s: watching\n", l.Endpoint)
+		}
+	}
+}
+
+// printSummary prints nothing for an unknown verdict, because each watch reports its own failure.
+func (w *watcher) printSummary(a *survey.Assessment) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if a.Verdict != survey.Unknown {
+		_ = writeSummary(w.w, a, time.Now())
 	}
 }

@@ -97,14 +97,14 @@ tests:
       - {eval_time: 6m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvDiskNotRecovered", job="etcd", member="c"}'}]}
       - {eval_time: 11m, expr: *firing}
 
-  - name: a lasting link failure fires the alert, and a five-minute failure does not
-    interval: 1m
+  - name: a link failure fires the alert within a minute, and one that a single scrape sees does not
+    interval: 15s
     input_series:
-      - {series: 'raftdv_relay_used{job="etcd", local="a", peer="b"}', values: 0 1x14 0}
-      - {series: 'raftdv_relay_used{job="healthy", local="a", peer="b"}', values: 0x6 1x4 0x5}
+      - {series: 'raftdv_relay_used{job="etcd", local="a", peer="b"}', values: 0x3 1x8 0x55}
+      - {series: 'raftdv_relay_used{job="healthy", local="a", peer="b"}', values: 0x7 1 0x60}
     promql_expr_test:
-      - {eval_time: 10m, expr: *firing}
-      - {eval_time: 11m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvLinkCut", job="etcd", local="a", peer="b"}'}]}
+      - {eval_time: 1m, expr: *firing}
+      - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvLinkCut", job="etcd", local="a", peer="b"}'}]}
       - {eval_time: 16m, expr: *firing}
 
   - name: a disruptive member fires the alert, and ordinary elections do not

@@ -57,7 +57,7 @@ var otherAlerts = []alert{{
 	summary:     "A member has not recovered from a disk rollback.",
 	description: "member {{ $labels.member }} has not caught up since its disk was rolled back.",
 }, {
-	name: "raftdvLinkCut", severity: "warning", lasts: "10m",
+	name: "raftdvLinkCut", severity: "warning", lasts: "30s",
 	expr:        `raftdv_relay_used == 1`,
 	summary:     "Two members can communicate only through a relay.",
 	description: "member {{ $labels.local }} ({{ $labels.instance }}) reaches member {{ $labels.peer }} only through a relay.",

@@ -55,7 +55,7 @@ func membersWith(cause status.Cause, matchers string) string {
 
 // causeStates returns the states of the timeline of causes. State i+1 is status.Causes()[i].
 func causeStates() []state {
-	states := []state{{string(status.Healthy), "green"}}
+	states := []state{{"healthy", "green"}}
 	for _, cause := range status.Causes() {
 		color := "orange"
 		if m := (status.MemberHealth{Cause: cause}); !m.Replicates() {
@@ -103,8 +103,8 @@ const memberName = "{{name}}"
 
 var health = row{"Health", []panel{{
 	title: "Failures tolerated", kind: stat, width: 8, states: []state{{"none", "red"}},
-	description: "Further voters that may fail. A voter that is unreachable, is cut off or has a hung disk has " +
-		"failed already. This is the median of the members' reports, because one that is cut off reports none.",
+	description: "Further voters that may fail, whichever they are. This is the median of the members' reports, " +
+		"because one that is cut off reports none. With stock voters or without relays, ask raftdv status.",
 	queries: []query{{expr: `floor(quantile(0.5, raftdv_health_tolerated_failures{CLUSTER}))`}},
 }, {
 	title: "Draining members", kind: stat, width: 8, alarm: "orange",

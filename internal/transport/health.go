@@ -242,6 +242,7 @@ func (r *healthReporter) describe() *status.Health {
 		Term:      arbiter.State().Term,
 		Leader:    arbiter.TrustedLeader(),
 		Members:   []status.MemberHealth{},
+		Links:     r.driver.engine.Router().DirectLinks(),
 		Alarms:    r.cfg.Health.Program.Alarms(),
 		Transfers: maps.Clone(r.transfers),
 	}

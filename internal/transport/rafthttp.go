@@ -127,7 +127,7 @@ func (p *peer) isRafthttpOnly() bool {
 		return false
 	}
 
-	// rafthttp considers a partitioned or hung peer active for minutes, so look for a sign of life.
+	// rafthttp considers a partitioned or hung peer active for five seconds, so look for a sign of life.
 	return p.links.Connected() || p.rafthttp.lastMessage.Within(interval)
 }
 

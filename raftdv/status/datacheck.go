@@ -38,6 +38,8 @@ const (
 type DataCheckFinding struct {
 	Member fabric.MemberID `json:"member"`
 	Fault  DataCheckFault  `json:"fault"`
+	// Revision is that of the first damaged record that the member has found. It is set for DataDamaged.
+	Revision int64 `json:"revision,omitempty"`
 	// Since is when the reporting member made the finding.
 	Since time.Time `json:"since"`
 	Text  string    `json:"text"`

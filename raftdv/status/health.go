@@ -2,6 +2,7 @@ package status
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,10 +17,18 @@ type Health struct {
 	Leader fabric.MemberID `json:"leader,omitempty"`
 	// Members is sorted by name. It is empty until the reporting member knows the membership.
 	Members []MemberHealth `json:"members"`
+	// Links lists the pairs of members that hear each other without a relay, according to their last
+	// reports. It is nil if relays are disabled, and it lacks stock members.
+	Links [][2]fabric.MemberID `json:"links,omitzero"`
 	// Alarms lists the kinds of etcd's alarms that are active, such as "NOSPACE".
 	Alarms []string `json:"alarms,omitempty"`
 	// Transfers counts the transfers of leadership that the reporting member has begun, by cause.
 	Transfers map[Cause]uint64 `json:"transfers,omitempty"`
+}
+
+// Linked reports whether Links includes a pair, in either order.
+func (h *Health) Linked(a, b fabric.MemberID) bool {
+	return slices.Contains(h.Links, [2]fabric.MemberID{a, b}) || slices.Contains(h.Links, [2]fabric.MemberID{b, a})
 }
 
 // MemberHealth is the health of one member. Each member judges itself and tells the others, so all
@@ -74,6 +83,12 @@ func (m *MemberHealth) Label() string {
 // Replicates reports whether the member can store entries, and so counts toward a quorum if it votes.
 func (m *MemberHealth) Replicates() bool {
 	return m.Cause != Unreachable && m.Cause != CutOff && m.Cause != DiskHung
+}
+
+// KeepsUp reports whether the member's cause lets it both store and apply entries. A member that does not
+// apply entries may not be receiving them either, so it cannot stand in for one that fails.
+func (m *MemberHealth) KeepsUp() bool {
+	return m.Replicates() && m.Cause != ApplyStalled && m.Cause != Defragmenting
 }
 
 // Detail returns the measurement behind the member's cause, such as "syncs take 300 ms". It is empty if
@@ -138,15 +153,12 @@ func Causes() []Cause {
 	}
 }
 
-// runbookURL is the address of the runbook, which has a heading for each cause.
-const runbookURL = "https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md"
-
-// AlarmRunbook is the address of the runbook's entry for etcd's alarms.
-const AlarmRunbook = runbookURL + "#etcds-alarms"
+// RunbookURL is the address of the runbook, which has a heading for each cause.
+const RunbookURL = "https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md"
 
 // Runbook returns the address of the cause's entry in the runbook.
 func (c Cause) Runbook() string {
-	return runbookURL + "#" + strings.ToLower(strings.ReplaceAll(string(c), " ", "-"))
+	return RunbookURL + "#" + strings.ToLower(strings.ReplaceAll(string(c), " ", "-"))
 }
 
 // Advice returns the first thing to do about the cause, as a sentence. It is empty for an unknown cause.

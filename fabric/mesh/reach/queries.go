@@ -46,6 +46,29 @@ func (r *Router) Status(id fabric.MemberID) (s Status, ok bool) {
 	return s, true
 }
 
+// DirectLinks returns the pairs of members that hear each other, according to the link table. The entry of
+// a peer that is not heard may be stale. It returns nil only if relays are not used.
+func (r *Router) DirectLinks() [][2]fabric.MemberID {
+	if r.table == nil {
+		return nil
+	}
+
+	links := [][2]fabric.MemberID{}
+	g := r.table.graphOf(r.peers)
+	self := len(r.peers)
+	for i, p := range r.peers {
+		if g.linked(self, i) {
+			links = append(links, [2]fabric.MemberID{r.cfg.Self, p.id})
+		}
+		for j, other := range r.peers[:i] {
+			if g.linked(j, i) {
+				links = append(links, [2]fabric.MemberID{other.id, p.id})
+			}
+		}
+	}
+	return links
+}
+
 // Peer returns the routing state of a peer, or nil if the peer is unknown. The result stays current
 // until the peer is removed. The caller may only query it.
 func (r *Router) Peer(id fabric.MemberID) *Peer {

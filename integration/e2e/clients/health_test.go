@@ -23,6 +23,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/internal/dev/testenv"
+	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -55,7 +56,7 @@ func startWithDisks(t *testing.T, args ...string) (*testCluster, map[*cluster.Me
 // not count, because that depends on the machine and moves nothing.
 func (c *testCluster) awaitMeasured() {
 	c.t.Helper()
-	inDoubt := func(h status.MemberHealth) bool {
+	inDoubt := func(h *survey.Member) bool {
 		return h.Unmeasured || (h.Cause != "" && h.Cause != status.StarvedOfCPU)
 	}
 
@@ -380,7 +381,7 @@ func TestSoleVoterIsHealthy(t *testing.T) {
 
 	c.await("a healthy verdict that names the leader", func(ctx context.Context) bool {
 		a, err := m.Assess(ctx)
-		return err == nil && a.Verdict == status.Healthy && uint64(a.Leader) == id
+		return err == nil && a.Verdict == survey.Healthy && uint64(a.Leader) == id
 	})
 	c.awaitDraining(m, false)
 }

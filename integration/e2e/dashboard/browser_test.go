@@ -4,6 +4,7 @@ package dashboard
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/url"
@@ -15,9 +16,12 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/raftdv/dv/integration/rig/browser"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testenv"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/dashboard"
@@ -75,9 +79,8 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 	old.Kill()
 	next := must(c.Leader(t.Context()))(t)
 	p.waitForText("h1", old.Name+": unreachable")
-	p.waitForText(".verdict", next.Name+" is the leader")
+	p.waitForText(".node.leader", next.Name)
 	p.waitForText(".node.down", old.Name)
-	p.waitForText("#suspicions li", old.Name+" is suspected by")
 	p.waitForCount("#routes td.absent", 4)
 	p.Click(".flag .pin")
 	p.waitForText(".election[aria-expanded=true]", old.Name+" → "+next.Name)
@@ -91,7 +94,7 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 
 	check(t, old.Empty())
 	check(t, old.Restart(t.Context()))
-	p.waitForText("#suspicions .over", "Disk rollback: "+old.Name)
+	p.waitForText("#suspicions .over", old.Name+" was rolled back")
 	p.waitForText(".pill", "Healthy")
 	p.waitForText("#incidents .over", old.Name+": unreachable")
 	p.waitForLatencyCurve(8)
@@ -110,6 +113,60 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 	p.waitForText("#elections", old.Name+" → "+next.Name)
 }
 
+func TestBrowserSaysWhomToStartAfterLossOfQuorum(t *testing.T) {
+	p := tab{browser.Start(t)}
+	c := newCluster(t, cluster.Config{})
+	startWriter(t, c)
+	d := start(t, dashboard.Config{Client: firstEndpoint(c)})
+	p.Navigate(d.URL())
+	p.waitForLatencyCurve(5)
+
+	leader := must(c.Leader(t.Context()))(t)
+	followers := slices.DeleteFunc(slices.Clone(c.Members()), func(m *cluster.Member) bool { return m == leader })
+	began := time.Now()
+	for _, m := range followers {
+		m.Kill()
+	}
+	p.waitForText("h1", "The quorum is lost")
+	p.waitForText(".verdict", fmt.Sprintf("Start %s and %s", followers[0].Name, followers[1].Name))
+	p.waitForCount(".members .ill", len(followers))
+	await(t, d, "failed writes", func(v *dashboard.View) bool { return v.Recent != nil && v.Recent.Failed > 2 })
+	p.CheckLayout("no-quorum")
+
+	check(t, followers[0].Restart(t.Context()))
+	v := await(t, d, "the election", func(v *dashboard.View) bool {
+		return len(v.Elections) > 0 && v.Elections[len(v.Elections)-1].At > began.UnixMilli()
+	})
+
+	// The last heartbeat may have preceded the kills.
+	last := v.Elections[len(v.Elections)-1]
+	shown := time.Duration(last.Detection+last.Duration) * time.Millisecond
+	if outage := time.Since(began); shown > outage+time.Second {
+		t.Errorf("an outage of at most %v is shown as %v", outage, shown)
+	}
+}
+
+func TestBrowserShowsFailingWritesAndQuotaWhenDatabaseIsFull(t *testing.T) {
+	p := tab{browser.Start(t)}
+	c := newCluster(t, cluster.Config{Args: []string{"--quota-backend-bytes=4194304"}})
+	startWriter(t, c)
+	p.Navigate(start(t, dashboard.Config{Client: firstEndpoint(c)}).URL())
+	p.waitForLatencyCurve(3)
+
+	cli := must(c.Client())(t)
+	defer cli.Close()
+	poll.Until(t, "the database is full", func() bool {
+		_, err := cli.Put(t.Context(), "large", strings.Repeat("x", 100<<10))
+		return errors.Is(err, rpctypes.ErrNoSpace)
+	})
+
+	p.waitForText("h1", "Writes fail because of the alarm NOSPACE")
+	p.waitForText(".verdict", "of its quota of 4.0 MiB")
+	p.waitForText(".verdict", "etcdctl alarm disarm")
+	p.waitForText(".tile", "failed in")
+	p.CheckLayout("no-space")
+}
+
 func TestBrowserNamesHungDisk(t *testing.T) {
 	p := tab{browser.Start(t)}
 	c, disks := newClusterWithGates(t)
@@ -123,9 +180,9 @@ func TestBrowserNamesHungDisk(t *testing.T) {
 	disks[follower].Stall()
 	p.waitForText("h1", c.Members()[follower].Name+": disk hung")
 	p.waitForText(".pill", "Degraded")
-	p.waitForText(".tile", "none may fail")
+	p.waitForText(".tile", "tolerates no further failure")
 	p.waitForText(".members .ill", "a write has been waiting")
-	p.waitForCount(`.members a[href$="#disk-hung"]`, 1)
+	p.waitForCount(`.verdict a[href$="#disk-hung"]`, 1)
 	p.waitForLatencyCurve(3)
 	p.CheckLayout("hung")
 
@@ -166,7 +223,7 @@ func TestBrowserSwitchesAndRemembersTheme(t *testing.T) {
 		p.Wait(fmt.Sprintf(`getComputedStyle(document.body).backgroundColor.match(/\d+/) < 128 == %v`, is))
 	}
 	p.Navigate(d.URL())
-	p.waitForText("h1", "No member responds")
+	p.waitForText("h1", "No member answers")
 	p.waitForText(".verdict", "is the member running")
 	p.CheckLayout("unreachable")
 	dark(false)
@@ -202,7 +259,10 @@ func TestBrowserShowsCutLinks(t *testing.T) {
 	check(t, network.Only(netns.Both(leader, far)))
 	p.waitForCount("#routes td.relay", 2)
 	p.waitForText(".verdict", "through m")
+	p.waitForText(".tile", "tolerates 1 further failure")
 	p.waitForLatencyCurve(3)
+	p.CheckLayout("relayed")
+
 	check(t, network.Only(append(netns.Around(lone, size), netns.Both(leader, far)...)))
 	p.waitForCount("#routes td.cut", 2*(size-1))
 	p.waitForText(".node.leaderless", members[lone].Name)
@@ -270,7 +330,7 @@ func TestBrowserShowsStockMembersAndLearners(t *testing.T) {
 	p.waitForCount("#routes td.absent", 2*8)
 	p.waitForCount("#routes td.cut", 0)
 	p.waitForText("#routes td.up", "rafthttp")
-	p.waitForText("#routes td.unknown", "rafthttp?") // from a stock follower to another follower
+	p.waitForCount("#routes td.unknown", 0)
 	p.Wait(`!document.querySelector("main img, main script")`)
 	p.CheckLayout("nine")
 

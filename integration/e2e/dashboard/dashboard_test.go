@@ -21,6 +21,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/testenv"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/dashboard"
+	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -181,16 +182,15 @@ func TestDashboardStartsFromMemberThatDefragments(t *testing.T) {
 
 	d := start(t, dashboard.Config{Client: firstEndpoint(c)})
 	await(t, d, "the cause", func(v *dashboard.View) bool {
-		if v.Verdict != status.Degraded || roles(v) != "follower follower leader" {
+		if v.Verdict != survey.Degraded || roles(v) != "follower follower leader" {
 			return false
 		}
-		h := v.Members[0].Health
-		return h != nil && h.Cause == status.Defragmenting
+		return v.Members[0].Health.Cause == status.Defragmenting
 	})
 
 	disks[0].Resume()
 	check(t, <-defragmented)
-	await(t, d, "a healthy cluster", func(v *dashboard.View) bool { return v.Verdict == status.Healthy })
+	await(t, d, "a healthy cluster", func(v *dashboard.View) bool { return v.Verdict == survey.Healthy })
 }
 
 func TestWritesAreCountedOnceWithDuplicateEndpoints(t *testing.T) {

@@ -27,6 +27,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/testenv"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/dashboard"
+	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -192,9 +193,8 @@ func awaitWarmUp(t *testing.T, c *cluster.Cluster) {
 
 	for _, m := range c.Members() {
 		poll.Until(t, m.Name+" has warmed up and finds the cluster healthy", func() bool {
-			states, err := m.States(t.Context())
-			a, ok := status.Assess(states...)
-			return err == nil && ok && a.Verdict == status.Healthy && time.Since(states[0].Started) > warmUp
+			a, err := m.Assess(t.Context())
+			return err == nil && a.Verdict == survey.Healthy && time.Since(a.Answers()[0].States[0].Started) > warmUp
 		})
 	}
 }
@@ -205,11 +205,11 @@ type diagnosis struct {
 	cause  status.Cause
 }
 
-func (d diagnosis) verdict() status.Condition {
+func (d diagnosis) verdict() survey.Verdict {
 	if d.cause == "" {
-		return status.Healthy
+		return survey.Healthy
 	}
-	return status.Degraded
+	return survey.Degraded
 }
 
 func (d diagnosis) causeOf(member string) status.Cause {
@@ -233,7 +233,7 @@ func statusCommand(name, tool, endpoint string) observer {
 		out, err := cmd.Output()
 
 		wantExit := 0
-		if want.verdict() == status.Degraded {
+		if want.verdict() == survey.Degraded {
 			wantExit = exitDegraded
 		}
 		if cmd.ProcessState.ExitCode() != wantExit || !summaryShows(string(out), want) {
@@ -295,7 +295,7 @@ func dashboardView(d *dashboard.Dashboard) observer {
 			errs = append(errs, fmt.Errorf("it shows %d members and the verdict %q", len(v.Members), v.Verdict))
 		}
 		for _, m := range v.Members {
-			if m.Health == nil || m.Health.Cause != want.causeOf(m.Name) {
+			if m.Health.Cause != want.causeOf(m.Name) {
 				errs = append(errs, fmt.Errorf("it shows %s as %+v", m.Name, m.Health))
 			}
 		}
@@ -440,7 +440,7 @@ func TestNothingMovesWhenAllDisksFreeze(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if slices.ContainsFunc(a.Members, func(m status.MemberHealth) bool { return m.Cause != status.DiskHung }) {
+		if slices.ContainsFunc(a.Members, func(m *survey.Member) bool { return m.Cause != status.DiskHung }) {
 			return fmt.Errorf("the members are %+v", a.Members)
 		}
 		return nil

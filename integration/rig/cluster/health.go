@@ -4,20 +4,21 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"time"
 
-	"github.com/raftdv/dv/raftdv/status"
+	"github.com/raftdv/dv/internal/ops/survey"
 )
 
 // Assess returns the health of the cluster as this member sees it.
-func (m *Member) Assess(ctx context.Context) (status.Assessment, error) {
+func (m *Member) Assess(ctx context.Context) (*survey.Assessment, error) {
 	states, err := m.States(ctx)
 	if err != nil {
-		return status.Assessment{}, err
+		return nil, err
 	}
 
-	a, ok := status.Assess(states...)
-	if !ok {
-		return status.Assessment{}, fmt.Errorf("%s reports no health", m.Name)
+	a := survey.Assess(survey.Evidence{Time: time.Now(), Answers: []survey.Answer{{States: states}}})
+	if a.Verdict == survey.Unknown {
+		return nil, fmt.Errorf("%s reports no health", m.Name)
 	}
 	return a, nil
 }

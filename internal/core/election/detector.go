@@ -19,12 +19,16 @@ type detector struct {
 	raftTimedOutAt time.Duration
 	// unansweredAt is when this member, as the leader, last lacked the responses of a majority.
 	unansweredAt time.Duration
+	// answeredAt is when it last had them. Only events depend on it.
+	answeredAt time.Duration
 }
 
 // update decides whether this member suspects the claimant.
 func (d *detector) update() {
 	if d.unanswered() {
 		d.unansweredAt = d.now
+	} else if d.raft.role == roleLeader && d.roster.hearsMajority() {
+		d.answeredAt = d.now
 	}
 
 	reason := d.suspicionReason()
@@ -35,8 +39,13 @@ func (d *detector) update() {
 	}
 
 	switch p := d.leader.claimant(); {
-	case p == nil || !d.leader.elected():
+	case !d.leader.elected():
 		d.lastHeard = d.leader.since
+	case reason == "removed":
+		d.lastHeard = d.now
+	case p == nil:
+		// This member was the leader. The time in which it worked is no part of the outage.
+		d.lastHeard = max(d.leader.since, d.answeredAt)
 	case reason == "deaf":
 		// A deaf leader is still heard, so report when it stopped hearing.
 		d.lastHeard = d.deafSince(p)

@@ -42,6 +42,29 @@ func TestElectionEndsWhenLeaderProvesAlive(t *testing.T) {
 	}
 }
 
+func TestOutageOfLeaderThatLostItsMajorityExcludesItsTimeInOffice(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	for range 90 {
+		b.lead(1, 5)
+		b.advance(100 * ms)
+	}
+
+	const outage = 3 * time.Second
+	b.down[1] = true
+	b.down[2] = true
+	b.advance(outage)
+
+	// The leader's raft has stepped down, and a follower returns.
+	b.arbiters[0].Sent(b.now, []*raftpb.Message{msg(raftpb.MsgPreVote, 1, 2, 6)})
+	b.down[1] = false
+	b.advance(200 * ms)
+
+	e := b.event(0, EventSuspected)
+	if e.Reason != "lost" || (e.Took-outage).Abs() > time.Second {
+		t.Errorf("an outage of %v is reported as %+v", outage, e)
+	}
+}
+
 // Encoding a member's state for a single peer, for example to acknowledge an append, must not
 // suppress the publication of a change to all peers.
 func TestStateChangeSentToOnePeerIsStillBroadcastToAll(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
@@ -13,18 +12,18 @@ import (
 
 	"github.com/raftdv/dv/internal/base/limit"
 	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/survey"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
 	// DefaultListen is a loopback address because the page has no authentication.
 	DefaultListen = "127.0.0.1:8379"
 
-	// PollInterval is the length of a polling round. Members are polled at the start of each round,
-	// and again at the next tick after a change of leader, route, health or peer activity.
-	PollInterval = time.Second
-	tickInterval = 100 * time.Millisecond
-	// minLoginInterval is the minimum time between two logins.
-	minLoginInterval = 5 * time.Second
+	// PollInterval is the time between two polling rounds. After a change of leader, route, health or peer
+	// activity, the next round begins sooner, but not within minPollInterval.
+	PollInterval    = time.Second
+	minPollInterval = 250 * time.Millisecond
 	// viewerTimeout is how long the page counts as open after a browser last fetched its data.
 	viewerTimeout = 3 * time.Second
 
@@ -47,17 +46,18 @@ type Config struct {
 // A Dashboard polls a cluster and serves a web page that shows its state.
 type Dashboard struct {
 	client    *adminclient.Client
+	collector *survey.Collector
 	address   *net.TCPAddr
 	hosts     []string
 	server    *http.Server
 	stop      context.CancelFunc
 	running   sync.WaitGroup
-	needLogin chan struct{} // signaled when a member requires authentication
+	pollNow   chan struct{} // signaled after an event that the page should show
 
 	mu         sync.Mutex // guards the fields below
 	model      *model
-	token      string
-	lastViewed time.Time // when a browser last fetched the page's data
+	watching   map[string]bool // the endpoints whose events are being received
+	lastViewed time.Time       // when a browser last fetched the page's data
 }
 
 // Start starts serving the page and polling the members. Unreachable members are shown on the page
@@ -83,14 +83,15 @@ func Start(cfg Config) (*Dashboard, error) {
 		address:   l.Addr().(*net.TCPAddr),
 		hosts:     append([]string{"localhost", host}, cfg.Hosts...),
 		stop:      stop,
-		needLogin: make(chan struct{}, 1),
-		model:     newModel(client.Endpoints, time.Now()),
+		collector: survey.NewCollector(client),
+		pollNow:   make(chan struct{}, 1),
+		model:     newModel(time.Now()),
+		watching:  make(map[string]bool),
 	}
 	d.server = limit.Server(d.handler())
 
 	d.running.Go(func() { _ = d.server.Serve(netutil.LimitListener(l, maxConnections)) })
 	d.running.Go(func() { d.run(ctx) })
-	d.running.Go(func() { d.keepLoggedIn(ctx) })
 	return d, nil
 }
 
@@ -100,6 +101,7 @@ func (d *Dashboard) Close() {
 	d.stop()
 	d.server.Close()
 	d.running.Wait()
+	d.collector.Close()
 	d.client.Close()
 }
 
@@ -121,77 +123,59 @@ func (d *Dashboard) Watched() bool {
 	return time.Since(d.lastViewed) < viewerTimeout
 }
 
-// run advances the model on every tick and maintains one poller for each endpoint that the model
-// needs. It wakes all pollers at once, so that their reports describe the same moment.
+// run polls the cluster until ctx ends.
 func (d *Dashboard) run(ctx context.Context) {
-	pollers := map[string]*poller{}
-	t := time.NewTicker(tickInterval)
+	t := time.NewTicker(minPollInterval)
 	defer t.Stop()
 
-	const ticksPerRound = int(PollInterval / tickInterval)
-	for n := 0; ctx.Err() == nil; n++ {
-		round := n / ticksPerRound
-		begins := n%ticksPerRound == 0
+	for ctx.Err() == nil {
+		began := time.Now()
+		next := time.After(PollInterval)
+		t.Reset(minPollInterval)
+		d.poll(ctx, began)
 
+		select {
+		case <-next:
+		case <-d.pollNow:
+			<-t.C
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (d *Dashboard) poll(ctx context.Context, began time.Time) {
+	a := d.collector.Observe(ctx)
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.model.update(a, began)
+
+	// Learners refuse the call.
+	for _, m := range a.Members {
+		if m.State != nil && !m.Learner && !d.watching[m.Endpoint] {
+			d.watching[m.Endpoint] = true
+			d.running.Go(func() { d.watch(ctx, m.Endpoint) })
+		}
+	}
+}
+
+// watch passes a member's events to the model, which ignores duplicates. It returns at the first error, and
+// the next poll starts it again.
+func (d *Dashboard) watch(ctx context.Context, endpoint string) {
+	tracker := new(electionTracker)
+	_ = d.collector.Watch(ctx, endpoint, func(e *status.Event) {
 		d.mu.Lock()
-		pollNow := d.model.advance(time.Now(), begins)
-		wanted := d.model.endpoints()
-		d.mu.Unlock()
+		defer d.mu.Unlock()
 
-		for endpoint, p := range pollers {
-			if !slices.Contains(wanted, endpoint) {
-				p.stop()
-				delete(pollers, endpoint)
+		if changed := d.model.event(tracker, e); changed {
+			select {
+			case d.pollNow <- struct{}{}:
+			default:
 			}
 		}
+	})
 
-		for _, endpoint := range wanted {
-			isNew := pollers[endpoint] == nil
-			if isNew {
-				pollers[endpoint] = d.startPoller(ctx, endpoint)
-			}
-
-			// A poller that waits for a stalled member must not hold up the others.
-			if isNew || begins || pollNow {
-				trySend(pollers[endpoint].wake, round)
-			}
-		}
-		<-t.C
-	}
-}
-
-// trySend sends v on c unless the send would block.
-func trySend[T any](c chan<- T, v T) {
-	select {
-	case c <- v:
-	default:
-	}
-}
-
-// keepLoggedIn logs in only when a member demands it, because every login is written to the raft
-// log. The token is shared by all pollers. It is also valid at learners, which do not accept
-// logins, and while the cluster has no leader.
-func (d *Dashboard) keepLoggedIn(ctx context.Context) {
-	t := time.NewTicker(minLoginInterval)
-	defer t.Stop()
-	for {
-		select {
-		case <-d.needLogin:
-			d.login(ctx)
-		case <-ctx.Done():
-			return
-		}
-
-		t.Reset(minLoginInterval)
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-		}
-
-		// Discard a pending request, which may have been caused by the previous token.
-		select {
-		case <-d.needLogin:
-		default:
-		}
-	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.watching, endpoint)
 }

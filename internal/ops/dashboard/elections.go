@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -45,7 +46,7 @@ func summarizeElection(e *status.LastElection) *Election {
 		Term:      e.Term,
 		Leader:    optionalID(e.Leader),
 		Previous:  optionalID(e.Previous),
-		Reason:    clip(e.Reason, maxName),
+		Reason:    survey.Clip(e.Reason, survey.MaxName),
 		Detection: sanitize(e.Detection),
 		Duration:  sanitize(e.Duration),
 		Rounds:    e.Rounds,
@@ -54,6 +55,14 @@ func summarizeElection(e *status.LastElection) *Election {
 
 // recordElection keeps the best report of each term's election.
 func (m *model) recordElection(a *Election) {
+	// The names are filled in now, so that they outlast the removal of a member.
+	a.Leader = m.text(a.Leader)
+	a.Previous = m.text(a.Previous)
+	a.Reporter = m.text(a.Reporter)
+	for i := range a.Steps {
+		a.Steps[i].Text = m.text(a.Steps[i].Text)
+	}
+
 	i, found := slices.BinarySearchFunc(m.elections, a.Term, func(e *Election, term uint64) int {
 		return cmp.Compare(e.Term, term)
 	})
@@ -152,10 +161,10 @@ func (a *Election) addSteps(events []status.Event, end time.Time) {
 			continue
 		}
 
-		s := electionStep{At: at, Text: clip(e.String(), maxText)}
+		s := electionStep{At: at, Text: survey.Clip(e.String(), survey.MaxText)}
 		switch e.Election.Kind {
 		case election.EventSuspected.String():
-			a.Reason = clip(e.Election.Reason, maxName)
+			a.Reason = survey.Clip(e.Election.Reason, survey.MaxName)
 		case election.EventStarted.String():
 			a.Previous = optionalID(e.Peer)
 		case election.EventElected.String():

@@ -20,26 +20,17 @@ const (
 	// failedMetric counts failed proposals. It includes writes that timed out, which requestMetric
 	// counts as successful.
 	failedMetric = "etcd_server_proposals_failed_total"
-	// These two metrics are the only information that stock etcd provides about its peer
-	// connections.
-	activeMetric   = "etcd_network_active_peers"
-	receivedMetric = "etcd_network_peer_received_bytes_total"
+	// handledMetric counts gRPC calls by result. Only it shows the writes that an alarm has refused.
+	handledMetric = "grpc_server_handled_total"
 )
 
-// readRequestTypes lists the request types that do not cause a proposal.
-var readRequestTypes = []string{"Range", "ReadonlyTxn"}
-
-// metrics holds the subset of a member's metrics that the dashboard uses.
-type metrics struct {
-	writes writes // since the member started
-	peers  map[string]peerMetrics
-}
-
-type peerMetrics struct {
-	active     bool // can stay true for minutes while packets are being dropped
-	received   float64
-	idleRounds int // consecutive polling rounds in which nothing was received from the peer
-}
+var (
+	// ignoredTypes lists the types of requests that write nothing. A refused write causes one of type Alarm.
+	ignoredTypes = []string{"Range", "ReadonlyTxn", "Alarm"}
+	// A refused write is a call of one of these methods that ends with one of these codes.
+	writeMethods = []string{"Put", "Txn", "DeleteRange", "LeaseGrant"}
+	refusalCodes = []string{"ResourceExhausted", "DataLoss"}
+)
 
 // writes is a latency histogram of proposals.
 type writes struct {
@@ -48,8 +39,9 @@ type writes struct {
 	failed     float64
 }
 
-// parseMetrics parses the Prometheus text format. It returns nil if page is malformed.
-func parseMetrics(page []byte) *metrics {
+// parseWrites returns a member's writes since it started. It returns nil unless page has them in the text
+// format of Prometheus.
+func parseWrites(page []byte) *writes {
 	// Parse only the few lines that are needed. That drops the TYPE comments, so all metrics but the
 	// histogram are untyped.
 	wanted := bytes.NewBufferString("# TYPE " + requestMetric + " histogram\n")
@@ -61,38 +53,37 @@ func parseMetrics(page []byte) *metrics {
 
 	parser := expfmt.NewTextParser(prom.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(wanted)
-	if err != nil {
+	if err != nil || len(families) == 0 {
 		return nil
 	}
 
-	m := &metrics{peers: map[string]peerMetrics{}}
-	for _, series := range families[receivedMetric].GetMetric() {
-		m.peers[label(series, "From")] = peerMetrics{received: series.GetUntyped().GetValue()}
+	w := new(writes)
+	for _, series := range families[failedMetric].GetMetric() {
+		w.failed = sanitize(series.GetUntyped().GetValue())
 	}
-	for _, series := range families[activeMetric].GetMetric() {
-		id := label(series, "Remote")
-		m.peers[id] = peerMetrics{active: series.GetUntyped().GetValue() > 0, received: m.peers[id].received}
+	for _, series := range families[handledMetric].GetMetric() {
+		isWrite := slices.Contains(writeMethods, label(series, "grpc_method"))
+		if isWrite && slices.Contains(refusalCodes, label(series, "grpc_code")) {
+			w.failed += sanitize(series.GetUntyped().GetValue())
+		}
 	}
 
-	for _, series := range families[failedMetric].GetMetric() {
-		m.writes.failed = sanitize(series.GetUntyped().GetValue())
-	}
 	for _, series := range families[requestMetric].GetMetric() {
 		if !countsWrites(series) {
 			continue
 		}
 
 		h := series.GetHistogram()
-		m.writes.millis += sanitize(h.GetSampleSum() * 1000)
+		w.millis += sanitize(h.GetSampleSum() * 1000)
 		for i, b := range h.GetBucket()[:min(len(h.GetBucket()), buckets)] {
-			m.writes.cumulative[i] += float64(b.GetCumulativeCount())
+			w.cumulative[i] += float64(b.GetCumulativeCount())
 		}
 	}
-	return m
+	return w
 }
 
 func isWanted(line []byte) bool {
-	for _, name := range []string{requestMetric, failedMetric, activeMetric, receivedMetric} {
+	for _, name := range []string{requestMetric, failedMetric, handledMetric} {
 		if bytes.HasPrefix(line, []byte(name)) {
 			return true
 		}
@@ -102,19 +93,7 @@ func isWanted(line []byte) bool {
 
 // countsWrites reports whether a series of requestMetric counts successful proposals.
 func countsWrites(series *dto.Metric) bool {
-	return label(series, "success") == "true" && !slices.Contains(readRequestTypes, label(series, "type"))
-}
-
-// compareWith updates the idle counters from the previous round's metrics and returns the writes
-// that happened in between.
-func (m *metrics) compareWith(before *metrics) *writes {
-	for id, p := range m.peers {
-		if old, ok := before.peers[id]; ok && old.received == p.received {
-			p.idleRounds = old.idleRounds + 1
-			m.peers[id] = p
-		}
-	}
-	return new(m.writes.since(before.writes))
+	return label(series, "success") == "true" && !slices.Contains(ignoredTypes, label(series, "type"))
 }
 
 func label(m *dto.Metric, name string) string {

@@ -2,11 +2,11 @@ package dashboard
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 	"time"
 
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -15,6 +15,8 @@ const (
 	maxPoints = 120
 	// recentSamples is the number of samples that the summary at the top of the page averages over.
 	recentSamples = 5
+	// sampleTTL is how long the newest sample counts as recent.
+	sampleTTL = 4 * PollInterval
 )
 
 // A View is the data that the page renders. Times are in milliseconds. Members are referred to by
@@ -25,11 +27,13 @@ type View struct {
 	Cluster string `json:"cluster"` // empty until a member has responded
 	Leader  string `json:"leader"`
 	Term    uint64 `json:"term"` // zero if no member responds
-	// Verdict and the counts of voters are those of a [status.Assessment]. They are zero if no member responds.
-	Verdict     status.Condition `json:"verdict"`
-	Voters      int              `json:"voters"`
-	Replicating int              `json:"replicating"`
-	Tolerates   int              `json:"tolerates"`
+	// These fields are those of a [survey.Assessment]. Verdict is empty until the first round has ended.
+	Verdict   survey.Verdict   `json:"verdict"`
+	Voters    int              `json:"voters"`
+	Working   int              `json:"working"`
+	Tolerance string           `json:"tolerance"`
+	Problems  []survey.Problem `json:"problems"`
+	Features  string           `json:"features"`
 	// Failures lists the errors of configured endpoints that do not belong to any known member.
 	Failures  []string     `json:"failures"`
 	Members   []memberView `json:"members"`
@@ -45,25 +49,49 @@ type memberView struct {
 	Name     string `json:"name"`
 	Role     string `json:"role"`
 	Learner  bool   `json:"learner"`
-	Absent   bool   `json:"absent"`
 	Server   string `json:"server"`
 	Endpoint string `json:"endpoint"`
 	Spans    []span `json:"spans"`
-	// Health is nil if no member reports it. It may be known although the member does not respond.
-	Health *healthView `json:"health"`
+	// Health may be known although the member does not respond.
+	Health healthView `json:"health"`
 	// Error explains why the member does not respond. If it is set, the fields below are empty.
-	Error     string `json:"error"`
-	Version   string `json:"version,omitempty"`
-	Term      uint64 `json:"term,omitempty"`
-	Applied   uint64 `json:"applied,omitempty"`
-	Size      int64  `json:"size,omitempty"`
-	Started   int64  `json:"started,omitempty"`
-	Elections string `json:"elections,omitempty"`
+	Error   string `json:"error"`
+	Version string `json:"version,omitempty"`
+	Term    uint64 `json:"term,omitempty"`
+	Applied uint64 `json:"applied,omitempty"`
+	Size    int64  `json:"size,omitempty"`
+	Quota   int64  `json:"quota,omitempty"`
+	Started int64  `json:"started,omitempty"`
 	// Order is nil unless the member uses ordered delivery.
 	Order *orderView `json:"order,omitempty"`
 }
 
-// A link is the connection from one member to another, as reported by the first.
+// A healthView describes the health of a member.
+type healthView struct {
+	// Cause is empty if nothing is wrong.
+	Cause  status.Cause `json:"cause"`
+	Detail string       `json:"detail"`
+	Works  bool         `json:"works"`
+	// Measured reports whether the fields below are current. Sync is in milliseconds.
+	Measured       bool    `json:"measured"`
+	Sync           float64 `json:"sync"`
+	Lag            uint64  `json:"lag"`
+	Draining       bool    `json:"draining"`
+	RefusesClients bool    `json:"refusesClients"`
+}
+
+// An orderView describes a member's ordered delivery.
+type orderView struct {
+	View   uint64 `json:"view"`
+	Member bool   `json:"member"`
+	// Episodes counts the episodes of bypassing, and LastBypass is when the latest one began.
+	Episodes    uint64 `json:"episodes"`
+	LastBypass  int64  `json:"lastBypass"`
+	Comparisons uint64 `json:"comparisons"`
+	Mismatches  int    `json:"mismatches"`
+}
+
+// A link is the connection from one member to another. Its route is as the first reports it.
 type link struct {
 	From  string  `json:"from"`
 	To    string  `json:"to"`
@@ -83,181 +111,156 @@ const (
 	linkUnknown = "unknown"
 )
 
-const rafthttp = "rafthttp"
-
-func (m *model) link(from, to *member) link {
-	// A member that reports no state uses rafthttp.
-	l := link{From: from.id, To: to.id, State: linkUp, Route: rafthttp}
-	if p := from.peer(to); p != nil {
-		l.Route = clip(p.Route, maxName)
-		l.Error = clip(cmp.Or(p.DialError, p.RelayError), maxText)
+func (m *model) link(from, to *survey.Member) link {
+	l := link{From: from.Member.String(), To: to.Member.String(), State: linkUp}
+	if from.IsStock() {
+		l.Route = survey.Rafthttp
+	}
+	if p := from.Peer(to); p != nil {
+		l.Route = survey.Clip(p.Route, survey.MaxName)
+		l.Error = m.text(cmp.Or(p.DialError, p.RelayError))
+		l.Via = optionalID(p.Relay)
 		for _, f := range p.Links {
 			if f.Fabric == p.Route {
 				l.RTT = sanitize(f.RTT / 1000)
 			}
 		}
-		if p.Route == mesh.FabricRelay {
-			l.State = linkRelay
-			l.Via = optionalID(p.Relay)
-		}
 	}
 
-	switch heard, known := from.receivesFrom(to); {
-	case from.absent() || to.absent():
+	switch state := m.current.Link(from, to); {
+	case !from.Running || !to.Running:
 		l.State = linkAbsent
-	case !known:
-		l.State = linkUnknown
-		if from.report == nil {
-			l.Route = ""
-		}
-	case !heard:
+	case state == survey.Cut:
 		l.State = linkCut
+	case state == survey.Untested || l.Route == "":
+		l.State = linkUnknown
+	case l.Route == mesh.FabricRelay:
+		l.State = linkRelay
 	}
 	return l
 }
 
 // view returns the current state and the history of the given window before now.
 func (m *model) view(now time.Time, window time.Duration) *View {
+	a := m.current
 	from := now.Add(-window)
 	v := &View{
-		Now:      now.UnixMilli(),
-		Began:    m.began.UnixMilli(),
-		Leader:   m.leader,
-		Term:     m.term,
-		Failures: m.failures(),
-		Points:   points(m.samples, from, window/maxPoints),
+		Now:       now.UnixMilli(),
+		Began:     m.began.UnixMilli(),
+		Cluster:   m.cluster,
+		Leader:    optionalID(a.Leader),
+		Term:      a.Term,
+		Verdict:   a.Verdict,
+		Voters:    a.Voters,
+		Working:   a.Working,
+		Tolerance: a.Tolerance(),
+		Features:  a.FeatureLine(),
+		Failures:  m.failures(),
+		Notes:     m.allNotes(),
+		Points:    points(m.samples, from, window/maxPoints),
 
 		// The page's scripts expect arrays, and a nil slice is encoded as null.
+		Problems:  append([]survey.Problem{}, a.Problems...),
 		Members:   []memberView{},
 		Links:     []link{},
 		Elections: []Election{},
-		Notes:     []note{},
 	}
-	if m.cluster != 0 {
-		v.Cluster = idText(m.cluster)
-	}
-	if n := len(m.samples); n > 0 && now.Sub(m.samples[n-1].to) < PollInterval+reportTTL {
+	if n := len(m.samples); n > 0 && now.Sub(m.samples[n-1].to) < sampleTTL {
 		v.Recent = new(sum(m.samples[max(0, n-recentSamples):]))
 	}
 
-	for _, x := range m.members {
+	for _, x := range a.Members {
 		v.Members = append(v.Members, m.memberView(x, from))
-		for _, to := range m.members {
+		for _, to := range a.Members {
 			if to != x {
-				l := m.link(x, to)
-				l.Error = m.withNames(l.Error)
-				v.Links = append(v.Links, l)
+				v.Links = append(v.Links, m.link(x, to))
 			}
 		}
 	}
 
 	for _, e := range m.elections {
-		// Names go into a copy, because the model keeps IDs.
-		a := *e
-		a.Steps = append([]electionStep{}, a.Steps...)
-		a.eachText(func(t *string) { *t = m.withNames(*t) })
-		v.Elections = append(v.Elections, a)
+		shown := *e
+		shown.Steps = append([]electionStep{}, e.Steps...)
+		v.Elections = append(v.Elections, shown)
 	}
-
-	for _, n := range m.notes {
-		// Link problems are shown only after minNoteDuration. Other problems are shown immediately,
-		// as role changes are.
-		if n.To != 0 || n.Kind != kindLink || v.Now-n.From >= minNoteDuration.Milliseconds() {
-			v.Notes = append(v.Notes, *n)
-		}
-	}
-
-	v.Notes = append(v.Notes, m.reportedNotes(now)...)
-	slices.SortStableFunc(v.Notes, func(a, b note) int { return cmp.Compare(a.From, b.From) })
-	for i := range v.Notes {
-		v.Notes[i].Text = m.withNames(v.Notes[i].Text)
-	}
-
-	m.conclude(v)
 	return v
 }
 
-func (m *model) memberView(x *member, from time.Time) memberView {
-	v := memberView{ID: x.id, Name: x.name, Role: x.role, Learner: x.learner(), Absent: x.absent(), Server: x.server}
-	v.Health = m.healthView(x)
+// allNotes returns the notes of the history, and those of the members' findings.
+func (m *model) allNotes() []note {
+	all := []note{}
+	for _, n := range m.notes {
+		all = append(all, *n)
+	}
+	for _, p := range m.current.Problems {
+		if p.Kind == survey.KindFinding {
+			all = append(all, noteOf(&p, p.Time))
+		}
+	}
+
+	slices.SortStableFunc(all, func(a, b note) int { return cmp.Compare(a.From, b.From) })
+	return all
+}
+
+func (m *model) memberView(x *survey.Member, from time.Time) memberView {
+	h := m.members[x.Member]
+	v := memberView{
+		ID:       x.Member.String(),
+		Name:     x.Label(),
+		Role:     m.roleOf(x),
+		Learner:  x.Learner,
+		Server:   h.server,
+		Endpoint: survey.Clip(x.Endpoint, survey.MaxText),
+		Health: healthView{
+			Cause:          x.Cause,
+			Detail:         x.Reason,
+			Works:          x.Works,
+			Measured:       x.HasProgress(),
+			Sync:           sanitize(x.Sync),
+			Lag:            x.Lag,
+			Draining:       x.Draining,
+			RefusesClients: x.RefusesClients,
+		},
+		Version: survey.Clip(x.Status.GetVersion(), survey.MaxName),
+		Term:    x.Status.GetRaftTerm(),
+		Applied: x.Status.GetRaftAppliedIndex(),
+		Size:    x.Status.GetDbSize(),
+		Quota:   x.Status.GetDbSizeQuota(),
+	}
+	if x.Err != nil {
+		v.Error = m.text(x.Err.Error())
+	}
 
 	// Begin with the span that covers the start of the window.
 	first := 0
-	for first+1 < len(x.spans) && x.spans[first+1].From < from.UnixMilli() {
+	for first+1 < len(h.spans) && h.spans[first+1].From < from.UnixMilli() {
 		first++
 	}
-	v.Spans = slices.Clone(x.spans[first:])
+	v.Spans = slices.Clone(h.spans[first:])
 
-	endpoint := m.endpointOf(x)
-	v.Endpoint = clip(endpoint, maxText)
-	if x.report == nil {
-		v.Error = "the member advertises no usable client URL: add one to --endpoints"
-		if endpoint != "" {
-			v.Error = m.failure(endpoint)
-		}
-		return v
+	if x.State != nil {
+		v.Started = x.State.Started.UnixMilli()
 	}
-
-	s := x.report.status
-	v.Version = clip(s.GetVersion(), maxName)
-	v.Term = s.GetRaftTerm()
-	v.Applied = s.GetRaftAppliedIndex()
-	v.Size = s.GetDbSize()
-	v.Order = x.orderView()
-
-	if state := x.report.state; state != nil {
-		v.Started = state.Started.UnixMilli()
-		if e := state.Elections; e != nil {
-			v.Elections = clip(e.Mode, maxName)
-			if e.Mode != e.ConfiguredMode && e.ModeReason != "" {
-				v.Elections = m.withNames(clip(e.Mode+": "+e.ModeReason, maxText))
-			}
+	if o := x.Order(); o != nil {
+		v.Order = &orderView{
+			View:        o.View,
+			Member:      o.Member,
+			Episodes:    o.BypassEpisodes,
+			LastBypass:  o.LastBypass.UnixMilli(),
+			Comparisons: o.Comparisons,
+			Mismatches:  len(o.Mismatches),
 		}
 	}
 	return v
 }
 
-// endpointOf returns the URL at which a member responds or is expected to, or "" if there is none.
-func (m *model) endpointOf(x *member) string {
-	if x.report != nil || slices.Contains(m.configured, x.endpoint) {
-		return x.endpoint
-	}
-
-	urls := x.listed.GetClientURLs()
-	if i := slices.IndexFunc(urls, m.mayPoll); i >= 0 {
-		return urls[i]
-	}
-	return ""
-}
-
-// failure explains why the expected member does not respond at an endpoint.
-func (m *model) failure(endpoint string) string {
-	switch r := m.reports[endpoint]; {
-	case r == nil:
-		return "no response yet"
-	case errors.Is(r.err, errLoginRequired) && m.loginError != nil:
-		return clip(m.loginError.Error(), maxText)
-	case r.err != nil:
-		return clip(r.err.Error(), maxText)
-	case !m.sameCluster(r):
-		return "the endpoint belongs to a different cluster"
-	case m.member(r.id()) == nil || m.member(r.id()).report != nil:
-		return "the endpoint belongs to a different member: add this member's client URL to --endpoints"
-	}
-
-	// The last report was good, but has expired.
-	return "request timed out: check for a stalled member or a firewall"
-}
-
-// failures returns the errors of configured endpoints that do not belong to any known member.
+// failures returns the errors of the given endpoints that do not belong to any known member.
 func (m *model) failures() []string {
 	all := []string{}
-	for _, e := range m.configured {
-		r := m.reports[e]
-		failed := r != nil && (r.err != nil || !m.sameCluster(r))
-		hasMember := slices.ContainsFunc(m.members, func(x *member) bool { return m.endpointOf(x) == e })
-		if failed && !hasMember {
-			all = append(all, e+": "+m.failure(e))
+	for _, answer := range m.current.Answers() {
+		isOwner := func(x *survey.Member) bool { return x.Endpoint == answer.Endpoint }
+		if answer.Err != nil && !answer.Discovered && !slices.ContainsFunc(m.current.Members, isOwner) {
+			all = append(all, answer.Endpoint+": "+m.text(answer.Err.Error()))
 		}
 	}
 	return all

@@ -3,6 +3,7 @@ package metrics
 import (
 	"strings"
 
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -36,7 +37,7 @@ var (
 		"Share of packets that the member's worst link loses. 0 unless a link is lossy.",
 		"member", "name")
 	descTolerated = healthFamilies.gauge("health_tolerated_failures",
-		"Number of further voters that may fail, as far as this member knows.")
+		"Number of further voters that may fail, whichever they are. Absent with stock voters or without relays.")
 	descTransfers = healthFamilies.counter("health_leader_transfers_total",
 		"Number of transfers of leadership that this member has begun because of its health, by cause.",
 		"cause")
@@ -50,12 +51,13 @@ func (m *Transport) collectHealth(e emitter) {
 	}
 
 	h := m.cfg.Health()
-	assessment, ok := status.Assess(status.Member{Member: m.cfg.Local, Health: h})
-	if !ok {
+	if h == nil || len(h.Members) == 0 {
 		return
 	}
 
-	e.value(descTolerated, float64(assessment.Tolerates))
+	if n, known := toleratedFailures(h); known {
+		e.value(descTolerated, float64(n))
+	}
 	for _, cause := range status.Causes() {
 		e.count(descTransfers, h.Transfers[cause], string(cause))
 	}
@@ -65,6 +67,28 @@ func (m *Transport) collectHealth(e emitter) {
 		name := strings.ToValidUTF8(member.Label(), "?")
 		collectMemberHealth(e.with(member.Member.String(), name), &member)
 	}
+}
+
+// toleratedFailures returns false if this member cannot know whether some voter or link works.
+func toleratedFailures(h *status.Health) (n int, known bool) {
+	t := health.Topology{Leader: h.Leader, Linked: h.Linked}
+	for _, m := range h.Members {
+		if m.Learner {
+			continue
+		}
+
+		t.Voters++
+		if !m.KeepsUp() {
+			continue
+		}
+		if m.Unmeasured {
+			return 0, false
+		}
+		t.Working = append(t.Working, m.Member)
+	}
+
+	n, _ = t.Tolerates()
+	return n, h.Links != nil
 }
 
 func collectMemberHealth(e emitter, m *status.MemberHealth) {

@@ -56,7 +56,6 @@ func TestHealthOfAllMembersIsExported(t *testing.T) {
 		`lag_entries{local="1",member="2",name="b"} 7`,
 		`cpu_wait_ratio{local="1",member="1",name="a"} 0.25`,
 		`loss_ratio{local="1",member="1",name="a"} 0.125`,
-		`tolerated_failures{local="1"} 1`,
 		`leader_transfers_total{cause="disk slow",local="1"} 2`,
 		`leader_transfers_total{cause="defragmenting",local="1"} 0`,
 	} {
@@ -74,6 +73,31 @@ func TestHealthOfAllMembersIsExported(t *testing.T) {
 	problems, err := testutil.GatherAndLint(reg)
 	if err != nil || len(problems) > 0 {
 		t.Errorf("GatherAndLint() = %v, %v, want no problems", problems, err)
+	}
+}
+
+func TestToleratedFailuresCountOnlyWhatIsKnownToWork(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(*status.Health)
+		want   string
+	}{
+		"healthy":       {change: func(*status.Health) {}, want: "1"},
+		"relayed link":  {change: func(h *status.Health) { h.Links = h.Links[1:] }, want: "0"},
+		"stalled apply": {change: func(h *status.Health) { h.Members[2].Cause = status.ApplyStalled }, want: "0"},
+		"stock voter":   {change: func(h *status.Health) { h.Members[2].Unmeasured = true }},
+		"no link table": {change: func(h *status.Health) { h.Links = nil }},
+	} {
+		h := &status.Health{
+			Leader:  1,
+			Members: []status.MemberHealth{{Member: 1}, {Member: 2}, {Member: 3}},
+			Links:   [][2]fabric.MemberID{{3, 2}, {1, 2}, {1, 3}},
+		}
+		tc.change(h)
+
+		_, rest, _ := strings.Cut(scrape(t, exportHealth(t, h)), `raftdv_health_tolerated_failures{local="1"} `)
+		if got, _, _ := strings.Cut(rest, "\n"); got != tc.want {
+			t.Errorf("%s: the series has the value %q, want %q", name, got, tc.want)
+		}
 	}
 }
 

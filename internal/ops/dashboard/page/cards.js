@@ -3,7 +3,7 @@
 import {html, svg} from "./dom.js"
 import {roles, age, bytes, count, describe, latency, moment, nameOf, number, short, tone, took, via} from "./format.js"
 
-// maxProblems is the number of problems that the summary lists. The cards list all of them.
+// maxProblems is the number of problems that the summary lists after the first. The cards list all of them.
 const maxProblems = 2
 
 const reasons = {closed: "its connections closed", silence: "it was silent", stalled: "it stalled"}
@@ -12,49 +12,71 @@ const verdicts = {
   healthy: {level: "good", word: "Healthy"},
   degraded: {level: "warn", word: "Degraded"},
   unavailable: {level: "bad", word: "Unavailable"},
+  unknown: {level: "bad", word: "Unknown"},
+}
+const signs = {good: "✓ ", warn: "▲ ", bad: "✕ ", idle: ""}
+
+// sentence capitalizes a clause, unless it begins with the name of a member.
+function sentence(view, text) {
+  return view.members.some(m => m.name == text.split(/[ ,:]/)[0]) ? text : text[0].toUpperCase() + text.slice(1)
 }
 
-// causes names the members that have each cause, as in "m1, m2: disk slow". The members that do not count toward a quorum come first.
-function causes(view) {
-  const ill = view.members.filter(m => m.health?.cause && m.role != "added").sort((a, b) => a.health.replicates - b.health.replicates)
-  return [...Map.groupBy(ill, m => m.health.cause)].map(([cause, all]) => `${all.map(m => m.name).join(", ")}: ${cause}`)
-}
-
-// verdict summarizes the cluster's health. Its level is good, warn, bad or idle.
+// verdict summarizes the cluster's health. Its level is good, warn, bad or idle, and cause is the problem behind it.
 export function verdict(view) {
-  if (!view.verdict) {
-    const why = [...view.failures, ...view.members.map(m => `${m.name}: ${m.error}`)]
-    return why.length ? {level: "bad", word: "Unreachable", headline: "No member responds", problems: why}
-      : {level: "idle", word: "Waiting", headline: "Connecting to the members", problems: []}
-  }
+  if (!view.verdict) return {level: "idle", word: "Waiting", headline: "Connecting to the members"}
 
-  const ongoing = view.notes.filter(n => !n.to && n.kind != "suspicion" && n.kind != "health" && !n.text.startsWith("No leader"))
-    .sort((a, b) => b.critical - a.critical || (a.kind == "link") - (b.kind == "link"))
-  const leader = view.leader ? `${nameOf(view, view.leader)} is the leader` : "No leader"
-  const [headline, ...rest] = [...causes(view), leader]
-  const texts = critical => ongoing.filter(n => n.critical == critical).map(n => n.text)
   const {level, word} = verdicts[view.verdict]
-  return {level: texts(true).length ? "bad" : level, word, headline, problems: [...texts(true), ...rest, ...texts(false), ...view.failures]}
+  if (view.verdict == "healthy") return {level, word, headline: `${nameOf(view, view.leader)} is the leader`}
+
+  const cause = view.problems[0]
+  return {level: cause.severity == "critical" ? "bad" : level, word, headline: sentence(view, cause.title), cause}
 }
+
+const advice = p => p?.advice && html("p.advice", null, html("b", null, "What to do: "), p.advice, " ",
+  p.runbook && html("a", {href: p.runbook, target: "_blank", rel: "noreferrer"}, "Runbook"))
 
 export function summary(view) {
-  const {level, word, headline, problems} = verdict(view), last = view.elections.at(-1), recent = view.recent
-  const tile = (name, value, detail) => html("div.tile", null, html("dt", null, name), html("dd.value", null, value), html("dd", null, detail))
-  const none = recent?.failed ? "all writes fail" : recent ? "no writes" : "unknown"
-  const spare = 2 * view.replicating <= view.voters ? "no majority" : `${view.tolerates || "none"} may fail`
+  const {level, word, headline, cause} = verdict(view)
+  const silent = view.verdict == "unknown" ? view.members.map(m => `${m.name}: ${m.error}`) : []
+  const others = [...view.problems.filter(p => p != cause && !p.past).map(p => p.title), ...view.failures, ...silent]
+  const hidden = others.length - maxProblems
+  const calm = view.members.length > 1 ? `All members follow it in term ${view.term}.` : "It is the only member."
+
   return [
     html("div.verdict", {role: "status"},
-      html("div.headline", null, html("h1", null, headline), html(`span.pill.${level}`, null, {good: "✓ ", warn: "▲ ", bad: "✕ ", idle: ""}[level] + word)),
-      html("ul", null, problems.slice(0, maxProblems).map((p, i) => html("li", null, p,
-        i == maxProblems - 1 && problems.length > maxProblems && ` (and ${problems.length - maxProblems} more)`)),
-        level == "good" && !problems.length && html("li", null, view.members.length > 1 ? `All members follow it in term ${view.term}.` : "It is the only member."))),
-    view.members.length > 0 && html("dl.tiles", null,
-      view.voters ? tile("Voters working", `${view.replicating} of ${view.voters}`, spare) : tile("Voters working", "–", "unknown"),
-      tile("Last election", last && took(last) ? latency(took(last)) : "–",
-        last ? `${took(last) ? "with detection" : "not timed"}, ${age(view.now - last.at)} ago` : "none seen"),
-      tile("Commit latency", recent?.rate ? latency(recent.mean) : "–", recent?.rate ? `p99 ${latency(recent.p99)}` : none),
-      tile("Writes", recent ? `${number(recent.rate)}/s` : "–", recent?.failed ? `${number(recent.failed)} failed` : recent?.rate ? "none timed out" : none)),
+      html("div.headline", null, html("h1", null, headline), html(`span.pill.${level}`, null, signs[level] + word)),
+      cause?.detail && html("p", null, sentence(view, cause.detail)),
+      advice(cause),
+      html("ul", null, others.slice(0, maxProblems).map(text => html("li", null, text)),
+        hidden > 0 && html("li", null, `and ${hidden} more`),
+        level == "good" && !others.length && html("li", null, calm))),
+    view.members.length > 0 && html("div.figures", null, tiles(view),
+      view.features && html("p.features.quiet", null, html("b", null, "Features: "), view.features)),
   ]
+}
+
+function tiles(view) {
+  const tile = (name, value, detail) =>
+    html("div.tile", null, html("dt", null, name), html("dd.value", null, value), html("dd", null, detail))
+  const last = view.elections.at(-1)
+  const recent = view.recent
+  const failing = view.verdict == "unavailable"
+  const writing = !failing && recent?.rate > 0
+  const none = failing || recent?.failed ? "writes fail" : recent ? "no writes" : "unknown"
+
+  // The dashboard writes nothing, and only a write shows whether the disk of a stock member works.
+  const untested = !writing && !failing && view.members.some(m => m.server == "stock etcd")
+  const tolerance = view.leader ? view.tolerance + (untested ? ", unless a disk hangs" : "")
+    : `${Math.floor(view.voters / 2) + 1} are needed`
+
+  return html("dl.tiles", null,
+    view.verdict == "unknown" ? tile("Voters working", "–", "unknown")
+      : tile("Voters working", `${view.working} of ${view.voters}`, tolerance),
+    tile("Last failover", last && took(last) ? latency(took(last)) : "–",
+      last ? `${took(last) ? "without a leader" : "not timed"}, ${age(view.now - last.at)} ago` : "none seen"),
+    tile("Commit latency", writing ? latency(recent.mean) : "–", writing ? `p99 ${latency(recent.p99)}` : none),
+    tile("Writes", failing ? "failing" : recent ? `${number(recent.rate)}/s` : "–",
+      recent?.failed ? `${number(recent.failed)} failed in ${age(recent.to - recent.from)}` : writing ? "none failed" : none))
 }
 
 const facts = pairs => html("dl.facts", null, pairs.filter(([, value]) => value).map(([name, value]) => [html("dt", null, name), html("dd", null, value)]))
@@ -67,26 +89,31 @@ const orderFacts = (view, o) => !o ? [] : [
 ]
 
 // health shows a member's cause, its measurements, and what to do.
-const health = h => h && html("div.health", null,
-  h.cause && html("p", null, html("b.cause", null, `${h.replicates ? "▲" : "✕"} ${h.cause}`), h.detail),
-  h.measured && html("p.quiet", null, !h.cause && html("span.calm", null, "✓ healthy, "),
-    `sync ${h.sync ? latency(h.sync) : "–"}, lag ${number(h.lag)}`,
-    h.draining && [", ", html("b", null, "draining"), h.refusesClients ? " (it refuses clients)" : " (clients should use another member)"]),
-  h.advice && html("p", null, h.advice, " ", html("a", {href: h.runbook, target: "_blank", rel: "noreferrer"}, "Runbook")))
+function health(view, m) {
+  const h = m.health
+  const problem = view.problems.find(p => p.kind == "member" && p.member == m.id)
+  const draining = h.refusesClients ? " (it refuses clients)" : " (clients should use another member)"
+  return html("div.health", null,
+    h.cause && html("p", null, html("b.cause", null, `${h.works ? "▲" : "✕"} ${h.cause}`), h.detail),
+    h.measured && html("p.quiet", null, !h.cause && html("span.calm", null, "✓ running, "),
+      `sync ${h.sync ? latency(h.sync) : "–"}, lag ${number(h.lag)}`,
+      h.draining && (h.cause || h.refusesClients) && [", ", html("b", null, "draining"), draining]),
+    problem != view.problems[0] && advice(problem))
+}
 
 export function members(view, ui) {
   return html("ul.members", null, view.members.map(m => {
     const {sign, word} = roles[m.role], open = ui.member == m.id
-    return html(m.health?.cause ? `li.ill.${tone(m.health)}` : "li", null,
+    return html(m.health.cause ? `li.ill.${tone(m.health)}` : "li", null,
       html("button.row.member", {type: "button", "data-member": m.id, "aria-expanded": open},
         html("b", null, m.name),
         html(`span.role.${m.role}`, null, `${sign} ${word}`),
         html("span.quiet", null, [m.server, m.learner && m.role != "learner" && "learner"].filter(Boolean).join(", ")),
         html("span.quiet.last", null, `for ${m.spans.at(-1).from - view.began < 2500 ? "≥ " : ""}${age(view.now - m.spans.at(-1).from)}`)),
-      health(m.health),
+      health(view, m),
       open && facts([
         ["ID", m.id], ["Client URL", m.endpoint], ["Error", m.error], ["Version", m.version], ["Running for", m.started && age(view.now - m.started)],
-        ["Term", m.term], ["Applied index", m.applied && number(m.applied)], ["Database", m.size && bytes(m.size)], ["Fast elections", m.elections],
+        ["Term", m.term], ["Applied index", m.applied && number(m.applied)], ["Database", m.size && bytes(m.size)], ["Quota", m.quota && bytes(m.quota)],
         ...orderFacts(view, m.order),
         ...view.links.filter(l => l.from == m.id && !m.error).map(l => ["Route", describe(view, l) + (l.state != "up" && l.error ? ` (${l.error})` : "")]),
       ]))
@@ -108,12 +135,10 @@ export function routes(view, ui) {
 
 export function elections(view, ui) {
   const longest = Math.max(...view.elections.map(took))
-  const off = view.members.find(m => m.elections?.startsWith("off"))
   const swatch = (kind, word) => html("span", null, svg("svg", {width: 14, height: 10}, svg(`rect.${kind}`, kind == "round" ? {x: 6, width: 2, height: 10} : {width: 14, height: 10})), word)
   return [
     html("div.bar", null, html("h2", null, "Elections"),
       longest > 0 && html("p.legend", null, swatch("detection", "detection"), swatch("voting", "election"), swatch("round", "round"))),
-    off && html("p.quiet", null, `Fast elections on ${off.name} are ${off.elections}.`),
     view.elections.length ? html("ul.rows.scroll", null, view.elections.toReversed().map(e => election(view, e, ui.election == e.term, longest)))
       : html("p.quiet", null, "None seen yet."),
   ]
@@ -136,17 +161,16 @@ function election(view, e, open, longest) {
         facts(e.steps.map(s => [`+${latency(s.at)}`, s.round ? html("b", null, s.text) : s.text.replace("this member", () => e.reporter)]))]))
 }
 
-const suspicious = n => ["suspicion", "audit", "rollback", "data-check"].includes(n.kind)
+const suspicious = n => ["suspicion", "finding"].includes(n.kind)
 
 export function suspicions(view) {
   const stock = view.members.filter(m => m.server && m.server != "etcd-dv")
-  const off = view.members.filter(m => m.elections?.startsWith("off")), names = all => all.map(m => m.name).join(", ")
+  const names = all => all.map(m => m.name).join(", ")
   const silent = !view.term || stock.length == view.members.length
   return [
     html("h2", null, "Suspicions"),
-    !silent && !view.notes.some(n => suspicious(n) && !n.to) && html("p.calm", null, `✓ No member is ${off.length ? "" : "suspected or "}exposed, and no disk is rolled back.`),
+    !silent && !view.notes.some(n => suspicious(n) && !n.to) && html("p.calm", null, "✓ No member is reported as Byzantine, damaged or rolled back."),
     stock.length > 0 && html("p.quiet", null, `No information from ${names(stock)}: stock etcd's transport does not report suspicions.`),
-    off.length > 0 && html("p.quiet", null, `Failure detection is disabled on ${names(off)}, because fast elections are off.`),
     !view.term && html("p.quiet", null, "Unknown while no member responds."),
     notes(view, view.notes.filter(suspicious)),
   ]

@@ -5,7 +5,7 @@ export const roles = {
   follower: {sign: "●", word: "follower"},
   learner: {sign: "○", word: "learner"},
   leaderless: {sign: "!", word: "sees no leader"},
-  running: {sign: "?", word: "seen by peers"},
+  running: {sign: "?", word: "running"},
   down: {sign: "✕", word: "down"},
   unknown: {sign: "?", word: "no response"},
   added: {sign: "+", word: "not started"},
@@ -40,7 +40,7 @@ export const nameOf = (view, id) => view.members.find(m => m.id == id)?.name ?? 
 export const via = (view, l) => `via ${short(nameOf(view, l.via), 8) || "relay"}`
 
 // tone returns the class of a member's cause: bad if the member does not count toward a quorum, and otherwise warn.
-export const tone = health => health.replicates ? "warn" : "bad"
+export const tone = health => health.works ? "warn" : "bad"
 
 // took returns how long the cluster had no leader during an election, or 0 if that was not measured.
 export const took = e => e.detection + e.duration
@@ -50,7 +50,7 @@ export function describe(view, l) {
   return `${from} → ${to}: ` + {
     up: l.route + rtt,
     relay: `relayed through ${nameOf(view, l.via) || "a relay"}${rtt}`,
-    cut: `cut, ${from} receives nothing from ${to}`,
+    cut: "cut in at least one direction",
     absent: "one of the two members is not running",
     unknown: l.route ? `${l.route}; ${from} does not report the state of this link` : `unknown, ${from} does not respond`,
   }[l.state]

@@ -1,0 +1,230 @@
+package survey
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	grpcstatus "google.golang.org/grpc/status"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/internal/ops/sidecar"
+	"github.com/raftdv/dv/raftdv/admin/adminpb"
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+var (
+	// ErrOtherCluster is wrapped by the error of an endpoint that belongs to another cluster than the rest.
+	ErrOtherCluster = errors.New("pass the endpoints of one cluster")
+
+	errLoginRequired = errors.New("authentication is required: pass --user, or --cert and --key")
+	errDenied        = errors.New("the user may not read the member's status: pass one with the role root")
+	errLoginStalled  = errors.New("the login did not complete: it needs a quorum and the client URL of a working " +
+		"voter, whereas --cert without --user does not")
+	errNotEtcd = errors.New("the URL is not one of a member's --listen-client-urls or --listen-metrics-urls")
+)
+
+// An Answer is what one endpoint has said. Any part may be missing: stock etcd has no States, a learner
+// refuses to give a List, a metrics URL serves no gRPC, and a disk that hangs can block Status and Metrics.
+type Answer struct {
+	Endpoint string
+	// Discovered is set if a member has advertised the endpoint, and the user has not given it.
+	Discovered bool
+	// Err is set if the endpoint has said nothing useful. The fields below are then empty.
+	Err error
+
+	States  []status.Member
+	Sidecar *sidecar.State
+	Status  *pb.StatusResponse
+	List    *pb.MemberListResponse
+	Metrics []byte // in Prometheus's text format
+}
+
+// header returns the header of one of etcd's responses, or nil if there is none.
+func (a *Answer) header() *pb.ResponseHeader {
+	return cmp.Or(a.Status.GetHeader(), a.List.GetHeader())
+}
+
+// cluster returns the ID of the endpoint's etcd cluster, or "" if the answer does not say.
+func (a *Answer) cluster() string {
+	if h := a.header(); h != nil {
+		return strconv.FormatUint(h.GetClusterId(), 16)
+	}
+	if s := a.state(); s != nil {
+		return s.Cluster
+	}
+	return ""
+}
+
+// state returns the state of an etcd-dv member that knows its cluster, or nil.
+func (a *Answer) state() *status.Member {
+	for i, s := range a.States {
+		if s.Health != nil && len(s.Health.Members) > 0 {
+			return &a.States[i]
+		}
+	}
+	return nil
+}
+
+// roster returns the IDs, names, client URLs and kinds of the members that the endpoint knows.
+func (a *Answer) roster() (members []status.MemberHealth) {
+	add := func(id fabric.MemberID, name string, urls []string, learner bool) {
+		members = append(members, status.MemberHealth{
+			Member:     id,
+			Name:       Clip(name, MaxName),
+			ClientURLs: urls[:min(len(urls), maxURLs)],
+			Learner:    learner,
+		})
+	}
+
+	// etcd's gRPC proxy lists proxies instead of members, and gives them no ID.
+	for _, m := range a.List.GetMembers() {
+		if m.GetID() != 0 {
+			add(fabric.MemberID(m.GetID()), m.GetName(), m.GetClientURLs(), m.GetIsLearner())
+		}
+	}
+	if s := a.state(); s != nil && len(members) == 0 {
+		for _, m := range s.Health.Members {
+			add(m.Member, m.Name, m.ClientURLs, m.Learner)
+		}
+	}
+
+	// A part of the list would give a wrong majority.
+	if len(members) > maxMembers {
+		return nil
+	}
+	return members
+}
+
+// applied returns the applied index of the endpoint's member, or 0 if the answer does not say.
+func (a *Answer) applied() uint64 {
+	var own status.MemberHealth
+	if s := a.state(); s != nil {
+		own, _ = accountOf(s, s.Member)
+	}
+	return max(own.Applied, a.Status.GetRaftAppliedIndex())
+}
+
+// accountOf returns what a state says about the member with the given ID. The state may be nil.
+func accountOf(s *status.Member, id fabric.MemberID) (_ status.MemberHealth, ok bool) {
+	if s != nil {
+		for _, m := range s.Health.Members {
+			if m.Member == id {
+				return m, true
+			}
+		}
+	}
+	return status.MemberHealth{}, false
+}
+
+var (
+	serverIDSeries   = regexp.MustCompile(`etcd_server_id\{server_id="([0-9a-f]+)"\} 1\n`)
+	activePeerSeries = regexp.MustCompile(`etcd_network_active_peers\{Local="[0-9a-f]+",Remote="([0-9a-f]+)"\} 1\n`)
+)
+
+// idsIn returns the member IDs that a pattern finds in a page of metrics.
+func idsIn(page []byte, series *regexp.Regexp) (ids []fabric.MemberID) {
+	for _, match := range series.FindAllSubmatch(page, maxMembers) {
+		if id, err := strconv.ParseUint(string(match[1]), 16, 64); err == nil {
+			ids = append(ids, fabric.MemberID(id))
+		}
+	}
+	return ids
+}
+
+// ask requests all parts of an answer at once, because some of them may block until ctx ends. It calls
+// found with each roster as soon as that has arrived.
+func (c *Collector) ask(ctx context.Context, endpoint string, found func([]status.MemberHealth)) Answer {
+	conn, err := c.connection(endpoint)
+	if err != nil {
+		return Answer{Endpoint: endpoint, Err: err}
+	}
+
+	a := Answer{Endpoint: endpoint}
+	var stateErr, statusErr error
+	var calls sync.WaitGroup
+	calls.Go(func() {
+		a.States, stateErr = c.askState(ctx, conn, endpoint)
+		found((&Answer{States: a.States}).roster())
+	})
+	calls.Go(func() {
+		a.List, _ = pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
+		found((&Answer{List: a.List}).roster())
+	})
+	calls.Go(func() { a.Status, statusErr = pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}) })
+	calls.Go(func() {
+		if page, err := c.client.Get(ctx, endpoint, "/metrics"); err == nil && serverIDSeries.Match(page) {
+			a.Metrics = page
+		}
+	})
+	calls.Wait()
+
+	switch {
+	case needsLogin(statusErr):
+		// Older versions of etcd list their members to anybody, but want a login for their status.
+		return Answer{Endpoint: endpoint, Err: errLoginRequired}
+	case grpcstatus.Code(statusErr) == codes.PermissionDenied:
+		return Answer{Endpoint: endpoint, Err: errDenied}
+	case a.header() != nil, stateErr == nil:
+		return a
+	case errors.Is(stateErr, adminclient.ErrUnauthorized):
+		return Answer{Endpoint: endpoint, Err: errLoginRequired}
+	case errors.Is(stateErr, adminclient.ErrNotFound) && a.Metrics != nil:
+		return a
+	case ctx.Err() != nil:
+		return Answer{Endpoint: endpoint, Err: context.Cause(ctx)}
+	case errors.Is(stateErr, adminclient.ErrNotFound):
+		a.Sidecar, a.Err = c.askSidecar(ctx, endpoint)
+		return a
+	}
+	return Answer{Endpoint: endpoint, Err: stateErr}
+}
+
+// askState falls back to HTTP, which learners and metrics URLs serve, and whose errors say more.
+func (c *Collector) askState(ctx context.Context, conn *grpc.ClientConn, endpoint string) ([]status.Member, error) {
+	response, err := adminpb.NewAdminClient(conn).State(ctx, &adminpb.StateRequest{})
+	if err != nil {
+		return c.client.DebugStatus(ctx, endpoint)
+	}
+
+	state, err := adminclient.DecodeState(response)
+	if err != nil {
+		return nil, err
+	}
+	return []status.Member{state}, nil
+}
+
+func (c *Collector) askSidecar(ctx context.Context, endpoint string) (*sidecar.State, error) {
+	page, err := c.client.Get(ctx, endpoint, sidecar.StatePath)
+	if errors.Is(err, adminclient.ErrNotFound) {
+		return nil, errNotEtcd
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	s := new(sidecar.State)
+	if err := json.Unmarshal(page, s); err != nil {
+		return nil, fmt.Errorf("decode sidecar state: %w: use the same raftdv version as the sidecar", err)
+	}
+	return s, nil
+}
+
+func needsLogin(err error) bool {
+	if grpcstatus.Code(err) == codes.Unauthenticated {
+		return true
+	}
+
+	err = rpctypes.Error(err)
+	return errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, rpctypes.ErrAuthOldRevision)
+}

@@ -1,0 +1,71 @@
+package survey
+
+import (
+	"regexp"
+	"strings"
+	"unicode"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// These limits, in bytes, apply to the messages and names that come from members.
+const (
+	MaxText = 600
+	MaxName = 128
+)
+
+// Clip truncates an untrusted string to n bytes. It removes control characters, which a terminal would
+// obey, and format characters, such as those that reverse the direction of the text.
+func Clip(s string, n int) string {
+	s = strings.Map(func(r rune) rune {
+		if unicode.In(r, unicode.Cc, unicode.Cf) {
+			return -1
+		}
+		return r
+	}, s)
+
+	// The cut may fall inside a character.
+	if len(s) > n {
+		return strings.ToValidUTF8(s[:n], "") + "…"
+	}
+	return s
+}
+
+// Name returns the name of a member, or its ID if it has none or is unknown.
+func (a *Assessment) Name(id fabric.MemberID) string {
+	if m := a.Member(id); m != nil {
+		return m.Label()
+	}
+	return id.String()
+}
+
+// idPattern matches a member ID together with the etcdctl command or the file name that contains it.
+var idPattern = regexp.MustCompile(`(member remove |[/-])?\b[0-9a-f]{10,16}\b`)
+
+// WithNames replaces the member IDs in text with names, except in commands and file names.
+func (a *Assessment) WithNames(text string) string {
+	return idPattern.ReplaceAllStringFunc(text, func(match string) string {
+		for _, m := range a.Members {
+			if m.Member.String() == match {
+				return m.Label()
+			}
+		}
+		return match
+	})
+}
+
+// list returns the members' names, as in "m1, m2 and m3".
+func list(members []*Member) string {
+	var b strings.Builder
+	for i, m := range members {
+		switch i {
+		case 0:
+		case len(members) - 1:
+			b.WriteString(" and ")
+		default:
+			b.WriteString(", ")
+		}
+		b.WriteString(m.Label())
+	}
+	return b.String()
+}

@@ -1,0 +1,269 @@
+package survey
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/ops/adminclient"
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+// maxProblems bounds the problems of an assessment. The most severe ones are kept.
+const maxProblems = 50
+
+// A Severity says how much a problem matters.
+type Severity string
+
+const (
+	// Outage means that writes fail, or that nothing is known.
+	Outage Severity = "outage"
+	// Critical means that a member's behavior or data is wrong.
+	Critical Severity = "critical"
+	// Warning is the severity of all other faults.
+	Warning Severity = "warning"
+	// Notice is the severity of what a healthy cluster may have.
+	Notice Severity = "notice"
+)
+
+var severities = []Severity{Outage, Critical, Warning, Notice}
+
+// A Kind says what a problem concerns.
+type Kind string
+
+// A finding says that a member's behavior or data cannot be trusted. The other kinds concern what they name.
+const (
+	KindCluster Kind = "cluster"
+	KindMember  Kind = "member"
+	KindLink    Kind = "link"
+	KindOrder   Kind = "order"
+	KindFinding Kind = "finding"
+)
+
+// A Problem is something that an operator should know. Its texts call members by their names.
+type Problem struct {
+	Kind     Kind     `json:"kind"`
+	Severity Severity `json:"severity"`
+	// Title is a short clause, which stays the same while the problem lasts. The other texts may be empty.
+	Title   string `json:"title"`
+	Detail  string `json:"detail,omitempty"`
+	Advice  string `json:"advice,omitempty"`
+	Runbook string `json:"runbook,omitempty"`
+	// Member is the member concerned, if there is a single one.
+	Member fabric.MemberID `json:"member,omitempty"`
+	// Time is when a finding was made. Past is set if it no longer applies.
+	Time time.Time `json:"time,omitzero"`
+	Past bool      `json:"past,omitempty"`
+
+	unconfirmed bool // evidence is lacking, and there may be no fault
+}
+
+// Text returns the title and the detail.
+func (p *Problem) Text() string {
+	if p.Detail == "" {
+		return p.Title
+	}
+	return p.Title + ": " + p.Detail
+}
+
+// report adds a problem, unless it is nil.
+func (a *Assessment) report(p *Problem) {
+	if p != nil {
+		p.Title = Clip(p.Title, MaxText)
+		p.Detail = Clip(a.WithNames(p.Detail), MaxText)
+		a.Problems = append(a.Problems, *p)
+	}
+}
+
+func (a *Assessment) findProblems() {
+	a.report(a.checkCommits())
+	for _, kind := range a.Alarms {
+		a.report(a.alarmProblem(kind))
+	}
+
+	shared := a.sharedDamage()
+	a.report(shared)
+	for _, m := range a.Members {
+		if shared == nil || m.Cause != status.DamagedData {
+			a.report(memberProblem(m))
+		}
+	}
+
+	// A member that is out of contact has one problem, not one for each of its links.
+	for x, y := range pairs(a.membersWhere(func(m *Member) bool { return !m.OutOfContact() })) {
+		matters := x.Works && y.Works && !x.Learner && !y.Learner
+		if matters || a.Link(x, y) != Untested {
+			a.report(a.pairProblem(x, y))
+		}
+	}
+
+	a.reportFindings(shared != nil)
+	a.reportOrder()
+
+	slices.SortStableFunc(a.Problems, func(p, q Problem) int {
+		return cmp.Or(
+			cmp.Compare(slices.Index(severities, p.Severity), slices.Index(severities, q.Severity)),
+			cmp.Compare(a.urgency(&q), a.urgency(&p)))
+	})
+	a.Problems = a.Problems[:min(len(a.Problems), maxProblems)]
+}
+
+// urgency orders problems of equal severity. A cut link comes before the members that it may explain.
+func (a *Assessment) urgency(p *Problem) int {
+	switch {
+	case p.Kind == KindMember && !a.Member(p.Member).KeepsUp():
+		return 2
+	case p.Kind == KindLink:
+		return 1
+	}
+	return 0
+}
+
+func (a *Assessment) reportSilence() {
+	p := &Problem{
+		Kind:     KindCluster,
+		Severity: Outage,
+		Title:    "no member answers",
+		Advice: "Check the endpoints and credentials, and that the members run. A member that has started " +
+			"without a quorum does not answer until a majority of the voters runs: start the others too.",
+		Runbook: status.RunbookURL + "#lost-quorum",
+	}
+
+	switch {
+	case a.isRefused():
+		p.Title = "the members refuse access"
+		p.Advice = "Pass the same credentials as to etcdctl."
+		p.Runbook = ""
+	case a.anyAnswerIs(errLoginStalled):
+		p.Title = "no login completes, so the quorum may be lost"
+		p.Advice = "Start the members that do not answer at all. If all run, pass the endpoints of all."
+	case a.anyAnswerIs(nil):
+		p.Title = "no endpoint lists the members"
+		p.Advice = "Pass the client URL of a voter. " + p.Advice
+	}
+	a.report(p)
+}
+
+func (a *Assessment) isRefused() bool {
+	return slices.ContainsFunc([]error{errLoginRequired, errDenied, adminclient.ErrLogin}, a.anyAnswerIs)
+}
+
+func (a *Assessment) anyAnswerIs(err error) bool {
+	return slices.ContainsFunc(a.Answers(), func(answer Answer) bool { return errors.Is(answer.Err, err) })
+}
+
+// checkCommits returns the problem that keeps the cluster from committing entries, or nil.
+func (a *Assessment) checkCommits() *Problem {
+	p := &Problem{Kind: KindCluster, Severity: Outage, Runbook: status.RunbookURL + "#lost-quorum"}
+	spare := a.Voters - a.quorum()
+	down := a.voters(isUnreachable)
+	failed := a.voters(func(m *Member) bool { return !m.Replicates() })
+	leader := a.Member(a.Leader)
+
+	switch probes := a.evidence.Probes; {
+	case len(down) > spare:
+		p.Title = "the quorum is lost, as far as can be seen from here"
+		p.Advice = fmt.Sprintf("Start %s; at least %d must return. If they run already, repair the network to them. "+
+			"Leave the other members running.", list(down), len(down)-spare)
+	case len(failed) > spare:
+		p.Title = "the quorum is lost"
+		p.Advice = fmt.Sprintf("Repair %s; at least %d must return.", list(failed), len(failed)-spare)
+	case leader == nil || !leader.Replicates():
+		p.Title = "there is no working leader"
+		p.Advice = "If this lasts longer than a few seconds, check the voters' disks and the network between them."
+	case len(probes) > 0 && !anySucceeded(probes):
+		first := a.voters(func(m *Member) bool { return probes[m.Member] != nil })
+		p.Title = "no write completes"
+		if len(first) > 0 {
+			p.Detail = probes[first[0].Member].Error()
+		}
+		p.Advice = "Check the voters' disks and their load. If the cluster is only slow, increase --timeout."
+	default:
+		return nil
+	}
+	return p
+}
+
+func (a *Assessment) alarmProblem(kind string) *Problem {
+	p := &Problem{
+		Kind:     KindCluster,
+		Severity: Outage,
+		Title:    "writes fail because of the alarm " + kind,
+		Advice:   "Remove its cause, and run 'etcdctl alarm disarm'.",
+		Runbook:  status.RunbookURL + "#etcds-alarms",
+	}
+	if kind != "NOSPACE" {
+		return p
+	}
+
+	p.Advice = "Delete keys that are not needed, and run 'etcdctl compact REVISION' and 'etcdctl defrag --cluster', " +
+		"or raise --quota-backend-bytes. Then run 'etcdctl alarm disarm'."
+
+	room := func(m *Member) int64 { return m.Status.GetDbSizeQuota() - m.Status.GetDbSize() }
+	if sized := a.membersWhere(func(m *Member) bool { return m.Status.GetDbSizeQuota() > 0 }); len(sized) > 0 {
+		const mebibyte = 1 << 20
+		fullest := slices.MinFunc(sized, func(x, y *Member) int { return cmp.Compare(room(x), room(y)) })
+		s := fullest.Status
+		p.Detail = fmt.Sprintf("the database of %s takes %.1f MiB of its quota of %.1f MiB; the revision is %d",
+			fullest.Label(), float64(s.GetDbSize())/mebibyte, float64(s.GetDbSizeQuota())/mebibyte,
+			s.GetHeader().GetRevision())
+	}
+	return p
+}
+
+func memberProblem(m *Member) *Problem {
+	p := &Problem{Kind: KindMember, Member: m.Member}
+	switch {
+	case m.Cause != "":
+		p.Severity = Warning
+		p.Title = fmt.Sprintf("%s: %s", m.Label(), m.Cause)
+		p.Detail = m.Reason
+		p.Advice = m.Advice()
+		if p.Advice != "" {
+			p.Runbook = m.Cause.Runbook()
+		}
+		p.unconfirmed = m.Cause == Unconfirmed
+	case m.Err != nil:
+		p.Severity = Notice
+		p.Title = m.Label() + " answers only its peers"
+		p.Detail = m.Err.Error()
+	default:
+		return nil
+	}
+	return p
+}
+
+// reportOrder reports the current exceptions from ordered delivery.
+func (a *Assessment) reportOrder() {
+	// A member that is cut off still reports an earlier view.
+	newest := new(status.Order)
+	for _, m := range a.Members {
+		o := m.Order()
+		if o != nil && cmp.Or(cmp.Compare(o.Origin, newest.Origin), cmp.Compare(o.View, newest.View)) > 0 {
+			newest = o
+		}
+	}
+
+	notice := func(title, detail string) {
+		a.report(&Problem{Kind: KindOrder, Severity: Notice, Title: title, Detail: detail})
+	}
+	for _, m := range a.Members {
+		if o := m.Order(); o != nil && o.Bypassing != "" {
+			notice(m.Label()+" sends messages outside the order", status.ExplainBypass(o.Bypassing))
+		}
+		if m.Running && slices.Contains(newest.Outside, m.Member) {
+			notice(m.Label()+" is not in the view", "messages to it travel outside the order")
+		}
+	}
+}
+
+// Order returns the member's state of ordered delivery, or nil if it reports none.
+func (m *Member) Order() *status.Order {
+	if m.State == nil || m.State.Order == nil || m.State.Order.Delivery != "ordered" {
+		return nil
+	}
+	return m.State.Order
+}
