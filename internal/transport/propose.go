@@ -2,8 +2,10 @@ package transport
 
 import (
 	"context"
+	"sync"
 	"time"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/core/engine"
@@ -82,6 +84,10 @@ type proposer struct {
 	// driver.mu guards the fields below.
 	lost   []engine.LostAttempt // waiting to be retried
 	counts metrics.Retries
+
+	// passed holds the arguments of stepped until the next attempt or Ready, so at most one for each caller.
+	passedMu sync.Mutex
+	passed   []*raftpb.Message
 }
 
 // attempt submits the proposal once. ctx must be p.ctx or a result of p.retryContext.
@@ -100,9 +106,12 @@ func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
 	var own *raftpb.Message
 	var bound bool
 	s := scratches.Get().(*scratch)
-	pr.driver.request(func(e *engine.Engine, now ordered.Instant) {
+	pr.driver.lockForWrite()
+	pr.reportPassed()
+	pr.driver.inputLocked(func(e *engine.Engine, now ordered.Instant) {
 		own, s.frames, bound = e.Propose(now, p.Entry, now.Mono+window, p, s.frames)
 	})
+	pr.driver.mu.Unlock()
 	pr.sender.transmit(s)
 
 	switch {
@@ -116,11 +125,30 @@ func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
 	return nil
 }
 
-// stepped notifies the engine that this leader's own proposal m has been passed to raft.
+// stepped records that this leader's own proposal m has been passed to raft. The engine needs to know only
+// at the next Ready, so the caller does not queue for the driver's lock a second time.
 func (pr *proposer) stepped(m *raftpb.Message) {
-	pr.driver.lockForRequest()
-	defer pr.driver.mu.Unlock()
-	pr.driver.engine.Retries.Stepped(m)
+	pr.passedMu.Lock()
+	defer pr.passedMu.Unlock()
+	pr.passed = append(pr.passed, m)
+}
+
+// ready passes a Ready to the engine's retries. The caller must hold driver.mu.
+func (pr *proposer) ready(now ordered.Instant, rd *raft.Ready) {
+	pr.reportPassed()
+	pr.driver.engine.Retries.Ready(now, rd)
+}
+
+// reportPassed tells the engine about the calls of stepped. The caller must hold driver.mu.
+func (pr *proposer) reportPassed() {
+	pr.passedMu.Lock()
+	defer pr.passedMu.Unlock()
+
+	for _, m := range pr.passed {
+		pr.driver.engine.Retries.Stepped(m)
+	}
+	clear(pr.passed)
+	pr.passed = pr.passed[:0]
 }
 
 // addLost schedules retries. The caller must hold driver.mu.
@@ -180,7 +208,7 @@ func (pr *proposer) retry(lost engine.LostAttempt) {
 		return
 	}
 
-	pr.driver.lockForRequest()
+	pr.driver.lockForWrite()
 	switch lost.Reason {
 	case engine.RetryTermEnded:
 		pr.counts.TermEnded++

@@ -129,6 +129,23 @@ func TestCatchUpWaitsAfterProcessStall(t *testing.T) {
 	})
 }
 
+// An overloaded member has thousands of writes in the queue for the driver's lock.
+func TestOnlyAnAttemptItselfQueuesBehindOtherWrites(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		tr := bareTransport(t, Config{Members: votersOf(1, 2)}, newIdlePort(), 2)
+		d := &tr.driver
+		d.waitAfterStall(t.Context(), d.lockForWrite)
+
+		d.writers.Lock()
+		defer d.writers.Unlock()
+		d.waitAfterStall(t.Context(), func() { t.Fatal("each write asks the engine about stalls") })
+
+		// These calls would block if they joined the queue.
+		tr.proposer.stepped(new(raftpb.Message))
+		tr.CanConfirmLeader()
+	})
+}
+
 // starvation is long enough to count as a stall of the process.
 const starvation = 10 * reach.SuspectAfter
 
