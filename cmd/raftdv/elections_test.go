@@ -128,8 +128,8 @@ func TestStatusLogsInWithUserFlag(t *testing.T) {
 		"--password":     {"--user", "root"},
 		"pass --user":    {"--watch"},
 	} {
-		if out, err := runStatusCmd(t, append(args, "--endpoints", endpoint)...); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("status %v: error does not contain %q: %v\n%s", args, want, err, out)
+		if out, err := runStatusCmd(t, append(args, "--endpoints", endpoint)...); err == nil || !strings.Contains(out+err.Error(), want) {
+			t.Errorf("status %v: output does not contain %q: %v\n%s", args, want, err, out)
 		}
 	}
 }

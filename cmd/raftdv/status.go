@@ -79,7 +79,7 @@ With --watch, status needs client URLs. It runs until interrupted and prints eve
 changes of health and of routes, links going up or down, peers becoming active or
 inactive, suspicions, elections and, with ordered delivery, views, episodes of bypassing
 and digest mismatches. It reconnects to members that become unreachable.`,
-		Example: "  raftdv status --ok-to-stop=etcd2 --wait=2m && ssh etcd2 sudo systemctl restart etcd",
+		Example: "  raftdv status --ok-to-stop=etcd2 --wait=2m",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			// An unset variable in a script must not turn the question into another one.

@@ -193,6 +193,9 @@ func (c *Collector) ask(ctx context.Context, endpoint string, found func([]statu
 // askState falls back to HTTP, which learners and metrics URLs serve, and whose errors say more.
 func (c *Collector) askState(ctx context.Context, conn *grpc.ClientConn, endpoint string) ([]status.Member, error) {
 	response, err := adminpb.NewAdminClient(conn).State(ctx, &adminpb.StateRequest{})
+	if needsLogin(err) {
+		return nil, adminclient.ErrUnauthorized
+	}
 	if err != nil {
 		return c.client.DebugStatus(ctx, endpoint)
 	}
