@@ -170,7 +170,7 @@ groups:
           summary: A member has not recovered from a disk rollback.
       - alert: raftdvLinkCut
         expr: raftdv_relay_used == 1
-        for: 10m
+        for: 30s
         labels:
           severity: warning
         annotations:
