@@ -109,6 +109,7 @@ func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
 	pr.driver.lockForWrite()
 	pr.reportPassed()
 	pr.driver.inputLocked(func(e *engine.Engine, now ordered.Instant) {
+		pr.driver.checkStall(now) // Otherwise new writes would queue behind all attempts just to ask.
 		own, s.frames, bound = e.Propose(now, p.Entry, now.Mono+window, p, s.frames)
 	})
 	pr.driver.mu.Unlock()
