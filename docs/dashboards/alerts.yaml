@@ -46,7 +46,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): damaged data. Save every member''s data, compare it with ''raftdv diff'', and replace the member.'
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): damaged data. Do not restart the member. Check all members with ''raftdv scrub'': if they have the same damage, replacing them repairs nothing.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#damaged-data
           summary: 'A member is not healthy: damaged data.'
       - alert: raftdvMemberStarvedOfCPU

@@ -98,6 +98,7 @@ func describeFinding(f datacheck.Finding) status.DataCheckFinding {
 	switch f.Kind {
 	case datacheck.Damaged:
 		d.Fault = status.DataDamaged
+		d.Revision = f.Damage.Revision
 		d.Text = fmt.Sprintf("member %s has a damaged record at revision %d", f.Member, f.Damage.Revision)
 		if others := f.Damage.Records - 1; others > 0 {
 			d.Text += fmt.Sprintf(", and at least %d more", others)

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"strings"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -54,7 +55,7 @@ func (f *DataCheckFinding) String() string {
 	case f.Ended:
 		return "no longer true: " + f.Text
 	case f.Fault == DataDamaged:
-		return "DAMAGED: " + f.Text + advice + ", then replace that member"
+		return "DAMAGED: " + f.Text + ". " + strings.TrimSuffix(DamagedData.Advice(), ".")
 	}
 	return "DIVERGED: " + f.Text + advice + " before you replace any member, because even a majority may be wrong"
 }

@@ -173,7 +173,8 @@ func (c Cause) Advice() string {
 	case DiskHung:
 		return "Check the volume that holds the member's data, and the kernel log of its host."
 	case DamagedData:
-		return "Save every member's data, compare it with 'raftdv diff', and replace the member."
+		return "Do not restart the member. Check all members with 'raftdv scrub': " +
+			"if they have the same damage, replacing them repairs nothing."
 	case StarvedOfCPU:
 		return "Raise the member's CPU limit, or move other work off its host."
 	case DiskSlow:
