@@ -6,11 +6,13 @@ import (
 
 	"google.golang.org/grpc"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/etcd/guard"
+	"github.com/raftdv/dv/internal/etcd/proposal"
 	"github.com/raftdv/dv/internal/etcd/retry"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -22,12 +24,16 @@ func (m *Member) Retries() bool { return !m.isZero() && m.transport.RetriesEnabl
 // gRPC. The request must remain valid regardless of which member is the leader.
 func Retryable(ctx context.Context) context.Context { return retry.Retryable(ctx) }
 
-// Propose replaces node.Propose. A member that has just started or resumed first waits until it knows
-// the leader.
-func (m *Member) Propose(ctx context.Context, node raft.Node, data []byte) error {
+// Propose replaces node.Propose for the request r, whose encoding is data. It refuses a request on which
+// etcd is known to panic. A member that has just started or resumed first waits until it knows the leader.
+func (m *Member) Propose(ctx context.Context, node raft.Node, r *pb.InternalRaftRequest, data []byte) error {
 	once := func(ctx context.Context) error { return guard.ProposeOnce(ctx, node, data) }
 	if m.isZero() {
 		return once(ctx)
+	}
+
+	if err := proposal.CheckRequest(r); err != nil {
+		return err
 	}
 
 	// This wait applies even if retries are off.
@@ -38,8 +44,9 @@ func (m *Member) Propose(ctx context.Context, node raft.Node, data []byte) error
 	return retry.Propose(ctx, m.transport, transport.Proposal{Entry: entry, Unbound: once})
 }
 
-// ProposeConfChange replaces node.ProposeConfChange. If lost is not nil, a change that is certain never
-// to be committed is not retried, and lost is called with the error for the client.
+// ProposeConfChange replaces node.ProposeConfChange. It refuses a change on which etcd is known to panic. If
+// lost is not nil, a change that is certain never to be committed is not retried, and lost is called with
+// the error for the client.
 func (m *Member) ProposeConfChange(ctx context.Context, node raft.Node, cc raftpb.ConfChangeI, lost func(error)) error {
 	once := func(ctx context.Context) error { return node.ProposeConfChange(ctx, cc) }
 	if m.isZero() {
@@ -50,14 +57,17 @@ func (m *Member) ProposeConfChange(ctx context.Context, node raft.Node, cc raftp
 	if err != nil {
 		return err
 	}
-
-	proposal := transport.Proposal{Entry: &raftpb.Entry{Type: typ.Enum(), Data: data}, Unbound: once}
-	if lost != nil {
-		proposal.Lost = func() { lost(guard.ErrMemberChangeLost) }
+	if err := proposal.CheckMemberChange(data); err != nil {
+		return err
 	}
 
-	m.proposed.Add(ctx, proposal.Entry, m.server.Lead())
-	return retry.Propose(retry.Retryable(ctx), m.transport, proposal)
+	change := transport.Proposal{Entry: &raftpb.Entry{Type: typ.Enum(), Data: data}, Unbound: once}
+	if lost != nil {
+		change.Lost = func() { lost(guard.ErrMemberChangeLost) }
+	}
+
+	m.proposed.Add(ctx, change.Entry, m.server.Lead())
+	return retry.Propose(retry.Retryable(ctx), m.transport, change)
 }
 
 // RequiredLeader returns the leader of s, for a request that requires one. If the leader was lost just

@@ -7,10 +7,14 @@ import (
 	"context"
 	"net/http"
 	"strconv"
+	"strings"
 	"testing"
 
+	"google.golang.org/grpc/codes"
+	grpcstatus "google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -47,6 +51,22 @@ func (c *testCluster) propose(m *cluster.Member, entry *raftpb.Entry) int {
 	return response.StatusCode
 }
 
+// expectInvalidRequestsRefused sends m requests that pass etcd's own checks.
+func (c *testCluster) expectInvalidRequestsRefused(m *cluster.Member) {
+	c.t.Helper()
+	cli := c.connected(m)
+	members := pb.NewClusterClient(cli.ActiveConnection())
+
+	for name, err := range map[string]error{
+		"role":          errorOf(cli.RoleAdd(c.ctx, strings.Repeat("r", 1<<16))),
+		"member change": errorOf(members.MemberUpdate(c.ctx, &pb.MemberUpdateRequest{ID: c.idOf(m)})),
+	} {
+		if grpcstatus.Code(err) != codes.InvalidArgument {
+			c.t.Errorf("%s answered an invalid %s with %v, want InvalidArgument", m.Name, name, err)
+		}
+	}
+}
+
 // Each of the refused entries would stop all members of a stock cluster, and again after every restart.
 func TestClusterSurvivesProposalsThatCannotBeApplied(t *testing.T) {
 	t.Parallel()
@@ -54,6 +74,8 @@ func TestClusterSurvivesProposalsThatCannotBeApplied(t *testing.T) {
 	leader, followers := c.roles()
 
 	for _, m := range []*cluster.Member{leader, followers[0]} {
+		c.expectInvalidRequestsRefused(m)
+
 		if got := c.propose(m, &raftpb.Entry{}); got != http.StatusNoContent {
 			t.Errorf("%s answered a harmless proposal with status %d, want 204", m.Name, got)
 		}

@@ -24,6 +24,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
+	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
@@ -32,6 +33,8 @@ var histories = flag.Int("histories", 30, "the number of random histories that a
 // A store is etcd's own applier on a new database, which holds the key "k".
 type store struct {
 	lg      *zap.Logger
+	backend backend.Backend
+	kv      mvcc.KV
 	applier apply.UberApplier
 	index   cindex.ConsistentIndexer
 	broken  bool // it has panicked, and may hold locks
@@ -73,7 +76,7 @@ func newStore(t *testing.T) *store {
 	const cheapestHash = 4
 	users := auth.NewAuthStore(lg, schema.NewAuthBackend(lg, be), tokens, cheapestHash)
 
-	s := &store{lg: lg, index: cindex.NewConsistentIndex(be)}
+	s := &store{lg: lg, backend: be, kv: kv, index: cindex.NewConsistentIndex(be)}
 	s.applier = apply.NewUberApplier(apply.ApplierOptions{
 		Logger:          lg,
 		KV:              kv,
@@ -108,8 +111,17 @@ func (s *store) apply(e *raftpb.Entry) (panicked any) {
 		s.broken = s.broken || panicked != nil
 	}()
 
-	apply.Apply(s.lg, e, s.applier, stub{}, membership.ApplyBoth)
+	result, _ := apply.Apply(s.lg, e, s.applier, stub{}, membership.ApplyBoth)
 	s.index.SetConsistentIndex(s.index.ConsistentIndex()+1, 1)
+	if result.Physc != nil {
+		<-result.Physc // The next request sees the effects of a compaction.
+	}
+
+	// The server also uses the response, and may read the entry again.
+	if result.Err == nil && result.Resp != nil && !result.Resp.ProtoReflect().IsValid() {
+		panic("the response is a nil pointer")
+	}
+	wal.MinimalEtcdVersion([]*raftpb.Entry{e})
 	return nil
 }
 
@@ -131,11 +143,11 @@ func TestEtcdAppliesRandomRequestsThatValidatorAccepts(t *testing.T) {
 	for seed := range uint64(*histories) {
 		passed := t.Run("", func(t *testing.T) {
 			s := newStore(t)
-			g := generator{Rand: rand.New(rand.NewPCG(seed, 0))}
+			g := generator{source: rand.New(rand.NewPCG(seed, 0))}
 			for range requestsPerHistory {
 				r := g.request()
 				e := normal(r)
-				if validator.Check(e) != nil {
+				if validator.Check(e) != nil || s.meetsListedLimit(t, r) {
 					continue
 				}
 				if panicked := s.apply(e); panicked != nil {
@@ -151,7 +163,10 @@ func TestEtcdAppliesRandomRequestsThatValidatorAccepts(t *testing.T) {
 
 // A generator makes random requests from their protobuf descriptors, so it also covers the requests of
 // later releases. It draws from few values, so that the requests refer to each other's keys and users.
-type generator struct{ *rand.Rand }
+type generator struct{ source }
+
+// A source makes the decisions of a generator.
+type source interface{ IntN(n int) int }
 
 func pick[T any](g generator, values ...T) T { return values[g.IntN(len(values))] }
 
@@ -166,7 +181,7 @@ func (g generator) request() *pb.InternalRaftRequest {
 	// The operations on keys have the most variants.
 	field := fields.Get(g.IntN(fields.Len()))
 	if g.IntN(2) == 0 {
-		field = fields.ByName(pick[protoreflect.Name](g, "txn", "txn", "put"))
+		field = fields.ByName(pick[protoreflect.Name](g, "txn", "txn", "txn", "txn", "put", "put", "compaction"))
 	}
 	g.set(m, field, maxDepth)
 	return r
@@ -190,9 +205,9 @@ func (g generator) value(field protoreflect.FieldDescriptor, empty protoreflect.
 	case protoreflect.BoolKind:
 		return protoreflect.ValueOf(g.IntN(2) == 0)
 	case protoreflect.EnumKind:
-		return protoreflect.ValueOf(pick[protoreflect.EnumNumber](g, 0, 1, 2, 3, 4, 9, -1))
+		return protoreflect.ValueOf(pick[protoreflect.EnumNumber](g, 0, 0, 1, 1, 2, 2, 3, 4, 9, -1))
 	case protoreflect.Int64Kind:
-		return protoreflect.ValueOf(pick[int64](g, 0, 0, 0, 1, 2, 5, -1, math.MaxInt64, math.MinInt64))
+		return protoreflect.ValueOf(pick[int64](g, 0, 0, 0, 0, 1, 2, 3, 5, -1, math.MaxInt64, math.MinInt64))
 	case protoreflect.Uint64Kind:
 		return protoreflect.ValueOf(pick[uint64](g, 0, 1, 2, math.MaxUint64))
 	case protoreflect.StringKind:
@@ -210,11 +225,12 @@ func (g generator) fill(m protoreflect.Message, depth int) {
 		return
 	}
 
-	// The last field that is set wins in a union, so the order is random.
+	// The last field that is set wins in a union, so the first one is random.
 	fields := m.Descriptor().Fields()
-	for _, i := range g.Perm(fields.Len()) {
+	first := g.IntN(max(fields.Len(), 1))
+	for i := range fields.Len() {
 		if g.IntN(3) > 0 {
-			g.set(m, fields.Get(i), depth)
+			g.set(m, fields.Get((first+i)%fields.Len()), depth)
 		}
 	}
 }

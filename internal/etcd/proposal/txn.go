@@ -3,105 +3,190 @@ package proposal
 import (
 	"bytes"
 	"errors"
-	"fmt"
+	"math"
 	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// maxComparisons limits how many pairs of a put and a deletion are compared in one transaction. Further
-// pairs are accepted unchecked. With etcd's default of 128 operations, there are a few thousand.
-const maxComparisons = 1 << 24
-
-func checkRange(r *pb.RangeRequest) error {
-	if _, known := pb.RangeRequest_SortTarget_name[int32(r.GetSortTarget())]; !known {
-		return fmt.Errorf("a range has the unknown sort target %d", r.GetSortTarget())
-	}
-	return nil
-}
+// maxTxnDepth bounds the nesting of transactions to what protobuf decodes. Each level takes two messages.
+// The enclosing request and the innermost operation take one each.
+const maxTxnDepth = (protowire.DefaultRecursionLimit - 2) / 2
 
 func checkTxn(r *pb.TxnRequest) error {
-	if r == nil {
-		return nil
-	}
-	var w txnWalker
-	return w.txn(r)
-}
-
-// A txnWalker checks the operations of a transaction in the order in which etcd may apply them.
-type txnWalker struct {
-	deletions   []*pb.DeleteRangeRequest // those that may precede the current operation
-	comparisons int
-}
-
-func (w *txnWalker) txn(r *pb.TxnRequest) error {
-	before := len(w.deletions)
-	if err := w.operations(r.GetSuccess()); err != nil {
+	var s survey
+	if err := s.add(r, 1); err != nil {
 		return err
 	}
-
-	// The two branches exclude each other, but either may precede what follows the transaction.
-	onSuccess := slices.Clone(w.deletions[before:])
-	w.deletions = w.deletions[:before]
-	if err := w.operations(r.GetFailure()); err != nil {
-		return err
+	if s.deletes && s.needsKey && newPlan(r).hasConflict() {
+		return blameless("operations of the transaction conflict on a key; send them separately")
 	}
-	w.deletions = append(w.deletions, onSuccess...)
 	return nil
 }
 
-func (w *txnWalker) operations(ops []*pb.RequestOp) error {
-	for _, op := range ops {
-		if err := w.operation(op); err != nil {
-			return err
+// needsKey reports whether r is valid only for a key that exists.
+func needsKey(r *pb.PutRequest) bool { return r.GetIgnoreValue() || r.GetIgnoreLease() }
+
+// A survey records which kinds of operations a transaction has, without allocating memory.
+type survey struct {
+	deletes  bool
+	needsKey bool
+}
+
+// add records the operations of r, which is at the given depth, and returns an error if one is invalid by itself.
+func (s *survey) add(r *pb.TxnRequest, depth int) error {
+	if depth > maxTxnDepth {
+		return blameless("transactions are nested more than %d levels deep", maxTxnDepth)
+	}
+
+	for _, branch := range [][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
+		for _, op := range branch {
+			if err := s.addOperation(op, depth); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-func (w *txnWalker) operation(op *pb.RequestOp) error {
+func (s *survey) addOperation(op *pb.RequestOp, depth int) error {
 	switch r := op.GetRequest().(type) {
 	case nil:
 		return errors.New("a transaction has an operation that is empty or unknown")
 	case *pb.RequestOp_RequestRange:
 		return checkRange(r.RequestRange)
 	case *pb.RequestOp_RequestPut:
-		return w.put(r.RequestPut)
+		s.needsKey = s.needsKey || needsKey(r.RequestPut)
 	case *pb.RequestOp_RequestDeleteRange:
-		w.deletions = append(w.deletions, r.RequestDeleteRange)
+		s.deletes = true
 	case *pb.RequestOp_RequestTxn:
-		return w.txn(r.RequestTxn)
+		return s.add(r.RequestTxn, depth+1)
 	}
 	return nil
 }
 
-// put refuses a put that keeps the value or the lease of a key which the transaction may have deleted.
-// etcd checks that the key exists before it applies the first operation, and relies on that.
+// A plan says which operations of a transaction can run before which.
 //
-// etcd's API refuses most puts that overlap with a deletion, but overlooks a deletion that has no upper
-// end. The sender may therefore be passing on a client's request.
-func (w *txnWalker) put(r *pb.PutRequest) error {
-	needsKey := r.GetIgnoreValue() || r.GetIgnoreLease()
-	if !needsKey || w.comparisons >= maxComparisons {
-		return nil
+// It orders the operations twice. An operation's index is its position if every success branch is listed
+// before its failure branch, and its rank is its position if every failure branch is listed first. The two
+// orders disagree on exactly those pairs of operations that exclude each other. One operation can
+// therefore run before another if both its index and its rank are lower.
+type plan struct {
+	ops []*pb.RequestOp // by index, without the nested transactions themselves
+	// The rank of ops[i] is i plus the sum of shifts[:i+1]. In this form, two branches change places in
+	// constant time.
+	shifts []int
+	// keys holds the keys that operations need, sorted.
+	keys [][]byte
+}
+
+func newPlan(r *pb.TxnRequest) *plan {
+	p := &plan{shifts: []int{0}}
+	p.addTxn(r)
+	slices.SortFunc(p.keys, bytes.Compare)
+	return p
+}
+
+func (p *plan) addTxn(r *pb.TxnRequest) {
+	begin := len(p.ops)
+	p.addBranch(r.GetSuccess())
+	if len(r.GetCompare()) == 0 {
+		return // The transaction cannot fail.
 	}
 
-	w.comparisons += len(w.deletions)
-	for _, d := range w.deletions {
-		if deletes(d, r.GetKey()) {
-			return blameless("a transaction keeps the value or the lease of a key that it has deleted")
+	middle := len(p.ops)
+	p.addBranch(r.GetFailure())
+	end := len(p.ops)
+
+	p.shift(begin, middle, end-middle)
+	p.shift(middle, end, begin-middle)
+}
+
+func (p *plan) addBranch(ops []*pb.RequestOp) {
+	for _, op := range ops {
+		if nested := op.GetRequestTxn(); nested != nil {
+			p.addTxn(nested)
+			continue
+		}
+
+		p.ops = append(p.ops, op)
+		p.shifts = append(p.shifts, 0)
+		if put := op.GetRequestPut(); needsKey(put) {
+			p.keys = append(p.keys, put.Key)
 		}
 	}
-	return nil
 }
 
-// deletes reports whether key lies in the range of d.
-func deletes(d *pb.DeleteRangeRequest, key []byte) bool {
-	end := d.GetRangeEnd()
-	if len(end) == 0 {
-		return bytes.Equal(key, d.GetKey())
-	}
+// shift adds delta to the ranks of ops[begin:end].
+func (p *plan) shift(begin, end, delta int) {
+	p.shifts[begin] += delta
+	p.shifts[end] -= delta
+}
 
-	unbounded := bytes.Equal(end, []byte{0})
-	return bytes.Compare(key, d.GetKey()) >= 0 && (unbounded || bytes.Compare(key, end) < 0)
+// hasConflict reports whether one operation can invalidate a later one.
+func (p *plan) hasConflict() bool {
+	deletedAt := newMinTree(len(p.keys)) // the lowest rank so far, for each key
+	shift := 0
+
+	for index, op := range p.ops {
+		shift += p.shifts[index]
+		rank := index + shift
+
+		if deletion := op.GetRequestDeleteRange(); deletion != nil {
+			begin, end := p.keysIn(deletion)
+			deletedAt.lower(begin, end, rank)
+		}
+		if put := op.GetRequestPut(); needsKey(put) && deletedAt.get(p.search(put.Key)) < rank {
+			return true
+		}
+	}
+	return false
+}
+
+// keysIn returns the part of p.keys that lies in the range of r. It is empty if end is not above begin.
+func (p *plan) keysIn(r *pb.DeleteRangeRequest) (begin, end int) {
+	begin = p.search(r.Key)
+	switch string(r.RangeEnd) {
+	case "":
+		return begin, p.search(slices.Concat(r.Key, []byte{0}))
+	case "\x00":
+		return begin, len(p.keys)
+	}
+	return begin, p.search(r.RangeEnd)
+}
+
+// search returns the position of the first element of p.keys that is not below key.
+func (p *plan) search(key []byte) int {
+	i, _ := slices.BinarySearchFunc(p.keys, key, bytes.Compare)
+	return i
+}
+
+// A minTree is a segment tree over n integers, whose methods take O(log n) time. The leaves are its second
+// half, and node i has the parent i/2. Each integer is the minimum on the path from its leaf to the root.
+type minTree []int
+
+func newMinTree(n int) minTree { return slices.Repeat(minTree{math.MaxInt}, 2*n) }
+
+// lower reduces the integers at the positions [begin, end) to at most limit.
+func (t minTree) lower(begin, end, limit int) {
+	begin += len(t) / 2
+	end += len(t) / 2
+
+	for begin < end {
+		// The nodes between the two outer ones are left to their parents.
+		t[begin] = min(t[begin], limit)
+		t[end-1] = min(t[end-1], limit)
+		begin = (begin + 1) / 2
+		end /= 2
+	}
+}
+
+func (t minTree) get(position int) int {
+	value := math.MaxInt
+	for node := position + len(t)/2; node > 0; node /= 2 {
+		value = min(value, t[node])
+	}
+	return value
 }

@@ -1,12 +1,13 @@
 package proposal
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 
 	"github.com/coreos/go-semver/semver"
-	"go.etcd.io/bbolt"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -21,8 +22,8 @@ import (
 	"github.com/raftdv/dv/internal/transport"
 )
 
-// A Validator recognizes the entries on which etcd panics. Once such an entry is committed, it stops
-// every member, and does so again after each restart.
+// A Validator recognizes the entries on which etcd panics. Once such an entry is committed, it can stop
+// every member, and do so again after each restart.
 //
 // A Validator is no second API layer. It accepts unknown fields, and requests that etcd applies with an
 // error. Its errors never quote the entry, which may be large or secret.
@@ -52,8 +53,11 @@ func (v Validator) checkRequest(data []byte) error {
 		return nil // etcd skips an empty entry.
 	}
 
+	// The higher limit leaves a client's excessive nesting to checkTxn, which does not blame the sender.
+	decoder := proto.UnmarshalOptions{RecursionLimit: 2 * protowire.DefaultRecursionLimit}
+
 	var r pb.InternalRaftRequest
-	if err := proto.Unmarshal(data, &r); err != nil {
+	if err := decoder.Unmarshal(data, &r); err != nil {
 		// etcd 3.6 passes on such a string from its client.
 		if _, badString := errors.AsType[invalidUTF8Error](err); badString {
 			return blameless("the request has a string that is not UTF-8")
@@ -70,10 +74,7 @@ func (v Validator) checkRequest(data []byte) error {
 
 	// etcd applies only one operation of a request that has several, but all of them are checked.
 	return errors.Join(
-		checkRange(r.Range),
-		checkTxn(r.Txn),
-		checkName(r.AuthUserAdd.GetName()),
-		checkName(r.AuthRoleAdd.GetName()),
+		checkContent(&r),
 		checkClusterVersion(r.ClusterVersionSet),
 		checkDowngrade(&r),
 		v.checkAttributes(r.ClusterMemberAttrSet),
@@ -93,16 +94,6 @@ func hasOperation(r *pb.InternalRaftRequest) (found bool) {
 		return !found
 	})
 	return found
-}
-
-// checkName checks the name of a new user or role, which becomes a key in the database. etcd's API
-// does not limit its length.
-func checkName(name string) error {
-	if len(name) > bbolt.MaxKeySize {
-		return blameless("the name of a user or role has %d bytes, but the database allows %d",
-			len(name), bbolt.MaxKeySize)
-	}
-	return nil
 }
 
 func checkClusterVersion(r *membershippb.ClusterVersionSetRequest) error {
@@ -177,7 +168,7 @@ func checkMemberChange(data []byte) error {
 		if json.Unmarshal(cc.Context, &member) != nil {
 			return errMalformedContext
 		}
-		return errors.Join(checkID(&cc, &member), checkURLs(&member))
+		return cmp.Or(checkID(&cc, &member), checkURLs(&member))
 	case raftpb.ConfChangeRemoveNode:
 		return nil // guard.Node refuses to remove the last voter, because only it knows the voters.
 	}
@@ -220,7 +211,7 @@ func checkID(cc *raftpb.ConfChange, member *membership.Member) error {
 
 func checkURLs(member *membership.Member) error {
 	if _, err := types.NewURLs(member.PeerURLs); err != nil {
-		return fmt.Errorf("the member change gives member %s no peer URL or an invalid one", member.ID)
+		return blameless("the member change gives member %s no peer URL or an invalid one", member.ID)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/membershippb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -66,7 +67,17 @@ func txn(ops ...*pb.RequestOp) *raftpb.Entry {
 }
 
 func nested(success, failure *pb.RequestOp) *pb.RequestOp {
-	r := &pb.TxnRequest{Success: []*pb.RequestOp{success}, Failure: []*pb.RequestOp{failure}}
+	return txnOp(&pb.TxnRequest{
+		Compare: []*pb.Compare{{Key: []byte("absent")}},
+		Success: []*pb.RequestOp{success},
+		Failure: []*pb.RequestOp{failure},
+	})
+}
+
+// unreachable returns a transaction that never runs ops.
+func unreachable(ops ...*pb.RequestOp) *pb.RequestOp { return txnOp(&pb.TxnRequest{Failure: ops}) }
+
+func txnOp(r *pb.TxnRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: r}}
 }
 
@@ -83,6 +94,15 @@ func keepValueOp(key string) *pb.RequestOp {
 func sortOp(target pb.RangeRequest_SortTarget) *pb.RequestOp {
 	r := &pb.RangeRequest{Key: []byte("k"), SortTarget: target}
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
+}
+
+func alarm(action pb.AlarmRequest_AlarmAction, typ pb.AlarmType) *raftpb.Entry {
+	return request(&pb.InternalRaftRequest{Alarm: &pb.AlarmRequest{Action: action, Alarm: typ}})
+}
+
+func permission(typ authpb.Permission_Type) *raftpb.Entry {
+	r := &pb.AuthRoleGrantPermissionRequest{Perm: &authpb.Permission{PermType: typ}}
+	return request(&pb.InternalRaftRequest{AuthRoleGrantPermission: r})
 }
 
 func clusterVersion(v string) *raftpb.Entry {
@@ -128,7 +148,7 @@ func verdictOn(e *raftpb.Entry) verdict {
 
 const peerURL = "http://127.0.0.1:2380"
 
-// samples lists entries with their verdicts. If panics is set, etcd's applier panics at once. The
+// samples lists entries with their verdicts. If panics is set, store.apply reports a panic. The
 // other entries that are refused take effect later or elsewhere.
 var samples = []struct {
 	name   string
@@ -138,7 +158,6 @@ var samples = []struct {
 }{
 	{"put", putEntry(7, "v"), accepted, false},
 	{"unknown fields", request(withField(&pb.InternalRaftRequest{Put: withField(&pb.PutRequest{})})), accepted, false},
-	{"unknown alarm", request(&pb.InternalRaftRequest{Alarm: &pb.AlarmRequest{Action: 1, Alarm: 9}}), accepted, false},
 	{"junk", &raftpb.Entry{Data: []byte("junk")}, blamed, true},
 	{"no header", normal(&pb.InternalRaftRequest{Put: &pb.PutRequest{}}), blamed, true},
 	{"no operation", request(&pb.InternalRaftRequest{}), blamed, true},
@@ -149,12 +168,19 @@ var samples = []struct {
 	{"nested unknown operation", txn(nested(withField(&pb.RequestOp{}), sortOp(0))), blamed, true},
 	{"sorted range", txn(sortOp(pb.RangeRequest_VALUE)), accepted, false},
 	{"unknown sort target", txn(nested(sortOp(9), sortOp(0))), blamed, true},
-	{"value kept after deletion", txn(deleteOp("a", "\x00"), keepValueOp("k")), refused, true},
-	{"value kept after nested deletion", txn(nested(deleteOp("k", ""), sortOp(0)), keepValueOp("k")), refused, true},
-	{"value kept before deletion", txn(keepValueOp("k"), deleteOp("a", "\x00")), accepted, false},
-	{"value kept in other branch", txn(nested(deleteOp("k", ""), keepValueOp("k"))), accepted, false},
-	{"value kept beyond deletion", txn(deleteOp("a", "k"), keepValueOp("k")), accepted, false},
+	{"conflict", txn(deleteOp("a", "z"), keepValueOp("k")), refused, true},
+	{"nested conflict", txn(nested(deleteOp("k", ""), sortOp(0)), keepValueOp("k")), refused, true},
+	{"unreachable conflict", txn(unreachable(deleteOp("k", ""), keepValueOp("k"))), accepted, false},
+	{"harmless order", txn(keepValueOp("k"), deleteOp("a", "z")), accepted, false},
+	{"different branches", txn(nested(deleteOp("k", ""), keepValueOp("k"))), accepted, false},
+	{"different keys", txn(deleteOp("a", "k"), keepValueOp("k")), accepted, false},
 
+	{"alarm", alarm(pb.AlarmRequest_ACTIVATE, pb.AlarmType_CORRUPT), accepted, false},
+	{"unknown action", alarm(9, pb.AlarmType_NONE), refused, true},
+	{"unknown alarm", alarm(pb.AlarmRequest_ACTIVATE, 9), refused, true},
+	{"end of an unknown alarm", alarm(pb.AlarmRequest_DEACTIVATE, 9), accepted, true},
+	{"permission", permission(authpb.Permission_READWRITE), accepted, false},
+	{"unknown permission", permission(9), refused, true},
 	{"role", addRole("r"), accepted, false},
 	{"role with a long name", addRole(strings.Repeat("r", 1<<15+1)), refused, true},
 	{"role that is not UTF-8", addRole("\xff"), refused, true},
@@ -178,12 +204,12 @@ var samples = []struct {
 	{"addition without a member", changeWith(raftpb.ConfChangeAddNode, 2, "text"), blamed, false},
 	{"addition of another ID", changeWith(raftpb.ConfChangeAddNode, 2, member(3, false, peerURL)), blamed, false},
 	{"addition of ID 0", changeWith(raftpb.ConfChangeAddNode, 0, member(0, false, peerURL)), blamed, false},
-	{"addition without URLs", changeWith(raftpb.ConfChangeAddNode, 2, member(2, false)), blamed, false},
+	{"addition without URLs", changeWith(raftpb.ConfChangeAddNode, 2, member(2, false)), refused, false},
 	{"voter that is a learner", changeWith(raftpb.ConfChangeAddNode, 2, member(2, true, peerURL)), blamed, false},
 	{"promotion to a learner", changeWith(raftpb.ConfChangeAddLearnerNode, 2, promotion(2)), blamed, false},
 	{"update without a member", changeWith(raftpb.ConfChangeUpdateNode, 2, "text"), blamed, false},
 	{"update of another ID", changeWith(raftpb.ConfChangeUpdateNode, 2, member(3, false, peerURL)), blamed, false},
-	{"update with a bad URL", changeWith(raftpb.ConfChangeUpdateNode, 2, member(2, false, "x")), blamed, false},
+	{"update with a bad URL", changeWith(raftpb.ConfChangeUpdateNode, 2, member(2, false, "x")), refused, false},
 	{"unknown change", changeWith(9, 2, nil), blamed, false},
 	{"joint change", &raftpb.Entry{Type: raftpb.EntryConfChangeV2.Enum()}, blamed, false},
 	{"unknown entry type", &raftpb.Entry{Type: raftpb.EntryType(9).Enum()}, blamed, false},

@@ -13,9 +13,15 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// dvPropose proposes an encoded request.
-func (s *EtcdServer) dvPropose(ctx context.Context, data []byte) error {
-	return s.r.dv.Propose(ctx, s.r.Node, data)
+// A dvRequest is a request that the server is about to propose.
+type dvRequest struct {
+	server  *EtcdServer
+	decoded *pb.InternalRaftRequest
+}
+
+// propose proposes the request, whose encoding is data.
+func (r dvRequest) propose(ctx context.Context, data []byte) error {
+	return r.server.r.dv.Propose(ctx, r.server.r.Node, r.decoded, data)
 }
 
 // dvProposeConfChange proposes a member change.
