@@ -162,8 +162,8 @@ type sample struct {
 	writes
 }
 
-// A point aggregates consecutive samples. Times are in milliseconds, and Rate is in writes per
-// second.
+// A point aggregates consecutive samples. Times are in milliseconds, and Rate is in successful writes
+// per second.
 type point struct {
 	From   int64   `json:"from"`
 	To     int64   `json:"to"`
@@ -184,7 +184,7 @@ func sum(samples []sample) point {
 	return point{
 		From:   samples[0].from.UnixMilli(),
 		To:     samples[len(samples)-1].to.UnixMilli(),
-		Rate:   sanitize(w.count() / took.Seconds()),
+		Rate:   sanitize((w.count() - w.failed) / took.Seconds()),
 		Mean:   sanitize(w.millis / w.count()),
 		P99:    w.quantile(0.99),
 		Failed: sanitize(w.failed),

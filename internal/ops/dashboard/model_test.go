@@ -263,13 +263,13 @@ func TestWriteRateAndLatencyAreComputedFromHistograms(t *testing.T) {
 	for i := range time.Duration(90) {
 		samples = append(samples, sample{begin.Add(i * time.Second), begin.Add((i + 1) * time.Second), after.since(before)})
 	}
-	if got := sum(samples[:2]); got.Rate != 100 || got.Mean != 3 || got.P99 != 15.2 || got.Failed != 4 {
-		t.Errorf("sum() = %+v, want rate 100, mean 3, p99 15.2 and 4 failures", got)
+	if got := sum(samples[:2]); got.Rate != 98 || got.Mean != 3 || got.P99 != 15.2 || got.Failed != 4 {
+		t.Errorf("sum() = %+v, want rate 98, mean 3, p99 15.2 and 4 failures", got)
 	}
 	if got := before.since(after); got != before {
 		t.Errorf("since() after a restart = %+v, want the new counters unchanged", got)
 	}
-	if got := points(samples, begin.Add(time.Minute), 10*time.Second); len(got) != 4 || got[1].To-got[1].From != 10e3 || got[1].Rate != 100 {
-		t.Errorf("points() = %+v, want 4 points of 10s with rate 100", got)
+	if got := points(samples, begin.Add(time.Minute), 10*time.Second); len(got) != 4 || got[1].To-got[1].From != 10e3 || got[1].Rate != 98 {
+		t.Errorf("points() = %+v, want 4 points of 10s with rate 98", got)
 	}
 }

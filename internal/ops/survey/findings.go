@@ -143,7 +143,7 @@ func (a *Assessment) sharedDamage() *Problem {
 		Severity: Critical,
 		Title:    fmt.Sprintf("%s have the same damaged record, at revision %d", list(damaged), first.Revision),
 		Advice: "A bug in etcd is the likely cause. Check all members with 'raftdv scrub'. " +
-			"If all have it, a new member would copy it: keep the members, and write the key again.",
+			"If all have it, a new member would copy it: keep the members, do not restart them, and see the runbook.",
 		Runbook: status.DamagedData.Runbook(),
 		Time:    first.Since,
 	}

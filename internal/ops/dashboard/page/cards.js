@@ -73,7 +73,7 @@ function tiles(view) {
     view.verdict == "unknown" ? tile("Voters working", "–", "unknown")
       : tile("Voters working", `${view.working} of ${view.voters}`, tolerance),
     tile("Last failover", last && took(last) ? latency(took(last)) : "–",
-      last ? `${took(last) ? "without a leader" : "not timed"}, ${age(view.now - last.at)} ago` : "none seen"),
+      last ? `${took(last) ? "" : "not timed, "}${age(view.now - last.at)} ago` : "none seen"),
     tile("Commit latency", writing ? latency(recent.mean) : "–", writing ? `p99 ${latency(recent.p99)}` : none),
     tile("Writes", failing ? "failing" : recent ? `${number(recent.rate)}/s` : "–",
       recent?.failed ? `${number(recent.failed)} failed in ${age(recent.to - recent.from)}` : writing ? "none failed" : none))
