@@ -167,7 +167,7 @@ func (a *Assessment) checkCommits() *Problem {
 	case len(down) > spare:
 		p.Title = "the quorum is lost, as far as can be seen from here"
 		p.Advice = fmt.Sprintf("Start %s; at least %d must return. If they run already, repair the network to them. "+
-			"Leave the other members running.", list(down), len(down)-spare)
+			"Leave the other members running, and do not force a new cluster.", list(down), len(down)-spare)
 	case len(failed) > spare:
 		p.Title = "the quorum is lost"
 		p.Advice = fmt.Sprintf("Repair %s; at least %d must return.", list(failed), len(failed)-spare)
@@ -199,8 +199,8 @@ func (a *Assessment) alarmProblem(kind string) *Problem {
 		return p
 	}
 
-	p.Advice = "Delete keys that are not needed, and run 'etcdctl compact REVISION' and 'etcdctl defrag --cluster', " +
-		"or raise --quota-backend-bytes. Then run 'etcdctl alarm disarm'."
+	p.Advice = "Discard history with 'etcdctl compact REVISION' and run 'etcdctl defrag --cluster', which blocks " +
+		"each member in turn, or raise --quota-backend-bytes. Then run 'etcdctl alarm disarm'."
 
 	room := func(m *Member) int64 { return m.Status.GetDbSizeQuota() - m.Status.GetDbSize() }
 	if sized := a.membersWhere(func(m *Member) bool { return m.Status.GetDbSizeQuota() > 0 }); len(sized) > 0 {
