@@ -166,6 +166,28 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 
 // Add adds a new member to the running cluster and waits until the member is ready.
 func (c *Cluster) Add(ctx context.Context) (*Member, error) {
+	m, err := c.register(ctx, clientv3.Cluster.MemberAdd)
+	if err != nil {
+		return nil, err
+	}
+	return m, m.Restart(ctx)
+}
+
+// AddLearner adds a learner to the running cluster and starts it. It does not wait until the learner
+// is ready, because a learner serves no linearizable reads.
+func (c *Cluster) AddLearner(ctx context.Context) (*Member, error) {
+	m, err := c.register(ctx, clientv3.Cluster.MemberAddAsLearner)
+	if err != nil {
+		return nil, err
+	}
+	return m, m.Start()
+}
+
+// An addMethod is the method of the client that adds a voter or a learner.
+type addMethod func(clientv3.Cluster, context.Context, []string) (*clientv3.MemberAddResponse, error)
+
+// register adds a new member to the cluster's configuration without starting it.
+func (c *Cluster) register(ctx context.Context, add addMethod) (*Member, error) {
 	m, err := c.addMember("existing")
 	if err != nil {
 		return nil, err
@@ -174,14 +196,14 @@ func (c *Cluster) Add(ctx context.Context) (*Member, error) {
 		if slices.ContainsFunc(now, m.is) {
 			return nil
 		}
-		_, err := cli.MemberAdd(ctx, []string{m.PeerURL})
+		_, err := add(cli, ctx, []string{m.PeerURL})
 		return err
 	})
 	if err != nil {
 		c.forget(m)
 		return nil, fmt.Errorf("add member %s to the cluster: %w", m.Name, err)
 	}
-	return m, m.Restart(ctx)
+	return m, nil
 }
 
 // Remove removes m from the cluster, stops it and deletes its directory.

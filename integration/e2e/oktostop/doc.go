@@ -1,0 +1,13 @@
+// Package oktostop tests the answers of "raftdv status --ok-to-stop" on real clusters. It contains only tests.
+//
+// The test draws the state of a cluster from a seed, builds that state in network namespaces, and lets it
+// settle. It then asks about one member, stops that member whatever the answer was, and writes. A yes is
+// wrong if the writes fail. A no is wrong if the other members include a majority of the voters that are
+// healthy and directly connected to each other. Both answers are allowed if the writes succeed only through
+// a relay or an impaired member.
+//
+// The test knows the faults that it has injected and uses etcd's own API, so it shares no code with the command.
+// It needs root and nftables:
+//
+//	make test-long PKG=./integration/e2e/oktostop
+package oktostop
