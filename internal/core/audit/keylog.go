@@ -22,6 +22,10 @@ type keyLog struct {
 	key           *Key
 	authenticated bool         // the key is known to belong to the member that it names
 	statements    []*Statement // sorted by number
+
+	// digest caches the digest in the head of statements[:digested]. It is valid unless digested is zero.
+	digest   uint64
+	digested int
 }
 
 // upTo returns the statements whose number is at most number.
@@ -36,6 +40,7 @@ func (b *keyLog) has(s *Statement) bool {
 }
 
 func (b *keyLog) add(s *Statement) {
+	b.digested = 0
 	b.statements = slices.Insert(b.statements, len(b.upTo(s.Number)), s)
 	if len(b.statements) > maxStatements {
 		b.statements = slices.Delete(b.statements, 0, 1)
@@ -56,11 +61,16 @@ func (b *keyLog) head(last uint64) (h head, ok bool) {
 	const covered = maxStatements / 2
 	all := b.upTo(last)
 
-	hashes := make([]byte, 0, covered*sha256.Size)
-	for _, s := range all[max(0, len(all)-covered):] {
-		hashes = append(hashes, s.hash[:]...)
+	cached := b.digested != 0 && b.digested == len(all)
+	if !cached {
+		hashes := make([]byte, 0, covered*sha256.Size)
+		for _, s := range all[max(0, len(all)-covered):] {
+			hashes = append(hashes, s.hash[:]...)
+		}
+		b.digest = short(sha256.Sum256(hashes))
+		b.digested = len(all)
 	}
-	h = head{key: short(b.key.id), last: last, digest: short(sha256.Sum256(hashes))}
+	h = head{key: short(b.key.id), last: last, digest: b.digest}
 
 	// A log that is not full has discarded nothing.
 	return h, len(all) >= covered || len(b.statements) < maxStatements
