@@ -231,3 +231,15 @@ func TestDeliveryBenchmarkComparesBothModes(t *testing.T) {
 		t.Errorf("a put took less than a round trip: %+v", put)
 	}
 }
+
+// This test runs, on real clusters, the quickest partition scenario in which members must relay
+// messages for each other.
+func TestRunPartitionsMeasuresAvailability(t *testing.T) {
+	p := programs(t)
+	cfg := DefaultPartition()
+	cfg.Programs, cfg.Scenarios, cfg.Duration, cfg.Trials = p, []string{"chain-of-four"}, 3*time.Second, 1
+	r := result(t, p, RunPartitions, cfg, testenv.Bridges()...)
+	if r.Ours["writes"] == 0 || r.Base["writes"] == 0 || r.Ours["available_percent"] <= 0 || r.Ours["reach_percent"] <= 0 || r.Ours["reach_percent"] > 100 {
+		t.Errorf("%+v", r)
+	}
+}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/netns"
-	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
 // reachable returns the members that are connected to from, directly or indirectly, by links that
@@ -106,18 +105,6 @@ func stepsWithin(s PartitionScenario, d time.Duration) (steps []nemesis.Step) {
 		}
 	}
 	return steps
-}
-
-// This test runs, on real clusters, the quickest partition scenario in which members must relay
-// messages for each other.
-func TestRunPartitionsMeasuresAvailability(t *testing.T) {
-	p := programs(t)
-	cfg := DefaultPartition()
-	cfg.Programs, cfg.Scenarios, cfg.Duration, cfg.Trials = p, []string{"chain-of-four"}, 3*time.Second, 1
-	r := result(t, p, RunPartitions, cfg, testenv.Bridges()...)
-	if r.Ours["writes"] == 0 || r.Base["writes"] == 0 || r.Ours["available_percent"] <= 0 || r.Ours["reach_percent"] <= 0 || r.Ours["reach_percent"] > 100 {
-		t.Errorf("%+v", r)
-	}
 }
 
 func TestPartitionConfigReportsAllErrors(t *testing.T) {
