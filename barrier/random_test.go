@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // walk performs random actions. One seed in four uses walkWeighted, which looks for actions that
@@ -203,7 +204,7 @@ func (w *world) describe() (s []string) {
 }
 
 var (
-	worlds     = flag.Int("worlds", 400, "number of random schedules for each group size")
+	worlds     = flag.Int("worlds", sweep.Size(50, 400), "number of random schedules for each group size")
 	firstWorld = flag.Uint64("world", 1, "seed of the first random schedule")
 )
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // simulateForwarding applies a forwarding rule until nothing changes. hops[j][i] is the number of
@@ -121,7 +122,7 @@ func TestForwardingDeliversOnceOverShortestPath(t *testing.T) {
 		}
 	}
 	r := rand.New(rand.NewPCG(1, 2))
-	for range 3000 {
+	for range sweep.Size(300, 3000) {
 		hears := make([]set, 5+r.IntN(MaxMembers-4))
 		links := r.IntN(5)
 		for i := range hears {

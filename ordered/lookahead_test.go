@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // oneWay is the one-way network delay in these tests.
@@ -85,7 +86,7 @@ func (c *timed) sendFor(length, pause time.Duration, senders int) {
 // does at the sender. A member that sends while another message is in flight may have to deliver
 // its own message first. That requires a majority to receive it, which adds less than one delay.
 func TestDeliveryTakesOneNetworkDelayIfIdleMembersPromiseNotToSend(t *testing.T) {
-	for _, n := range []int{3, 5, 9} {
+	for _, n := range sweep.Size([]int{3, 5}, []int{3, 5, 9}) {
 		for _, v := range []struct {
 			name    string
 			senders int

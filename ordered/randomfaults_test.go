@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 var (
@@ -29,7 +30,7 @@ func TestRandomFaultsWithTurnsKeepInvariants(t *testing.T) {
 
 // runStorms injects random faults into groups of several sizes, which must then recover in time.
 func runStorms(t *testing.T, cfg EndpointConfig, recovery time.Duration) {
-	for _, n := range []int{2, 3, 4, 5, 7} {
+	for _, n := range sweep.Size([]int{2, 3, 4}, []int{2, 3, 4, 5, 7}) {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			var sum struct{ views, delivered, refused, kills, lost, configs int }
 			for seed := *stormSeed; seed < *stormSeed+uint64(*storms); seed++ {

@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // A scenario is a simulation without random faults.
@@ -89,7 +90,7 @@ func TestPipelineReachesEveryNodeOnceAndSendsOneCopyPerLink(t *testing.T) {
 
 func TestLargeMessageTakesLittleLongerForManyReceivers(t *testing.T) {
 	const size, rate = 8 << 20, 100e6 / 8
-	for _, n := range []int{2, 3, 6, 8, 13} {
+	for _, n := range sweep.Size([]int{2, 3, 6}, []int{2, 3, 6, 8, 13}) {
 		w := newServiceSim(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 100 * time.Microsecond}, Medium: sim.Medium{Name: "slow", Rate: rate}}, modeStateless)
 		w.cfg.blockSize = maxBlock
 		s := startScenario(t, w)

@@ -5,6 +5,8 @@ package demo
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -35,7 +38,7 @@ func stock(t *testing.T) string {
 }
 
 func TestRunPrintsEachStep(t *testing.T) {
-	for name, tc := range map[string]struct {
+	variants := map[string]struct {
 		cfg    Config
 		routes []string
 	}{
@@ -44,7 +47,10 @@ func TestRunPrintsEachStep(t *testing.T) {
 		"ordered":   {Config{Ordered: true}, []string{"all 3 members delivered the same messages in the same order"}},
 		"stream":    {Config{Args: []string{"--dv-fabrics=stream"}}, []string{"m1 -> m2: stream", "m3 -> m1: stream"}},
 		"off":       {Config{Args: []string{"--dv-mode=off"}}, []string{"m1 -> all peers: stock rafthttp", "m3 -> all peers: stock rafthttp"}},
-	} {
+	}
+
+	for _, name := range sweep.Size([]string{"plaintext", "ordered"}, slices.Sorted(maps.Keys(variants))) {
+		tc := variants[name]
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder
 			cfg := tc.cfg

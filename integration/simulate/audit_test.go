@@ -7,6 +7,7 @@ import (
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/audit/byzantine"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/dev/sweep"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -70,7 +71,7 @@ func TestAttacksSucceedWhenAuditorIsBroken(t *testing.T) {
 // Auditors must suspect no member in a run without faults, because false suspicions would teach
 // operators to ignore real ones.
 func TestAuditorsSuspectNoMemberWithoutFaults(t *testing.T) {
-	for seed := range uint64(4) {
+	for _, seed := range sweep.Size([]uint64{1}, []uint64{0, 1, 2, 3}) {
 		r := run(t, Config{Seed: seed, Members: 3, Options: engine.Defaults(), Only: []int{}, Duration: 20 * time.Second, Proposals: 1})
 		if r.Failed() || len(r.Suspicions) > 0 {
 			t.Errorf("%s: %v, %v", r.Replay(), r.Failures, r.Suspicions)

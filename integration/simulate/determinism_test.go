@@ -7,12 +7,13 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // The same seed must produce an identical run, and different seeds different runs.
 func TestSameSeedProducesSameRunHash(t *testing.T) {
 	hashes := map[uint64]uint64{}
-	for _, members := range []int{3, 5} {
+	for _, members := range sweep.Size([]int{3}, []int{3, 5}) {
 		for seed := uint64(1); seed <= 4; seed++ {
 			cfg := Config{Seed: seed, Members: members, Duration: 25 * time.Second, Proposals: 100, MinFaults: -1, Options: Options{EarlyCommit: seed%2 == 0, QuorumReads: seed%2 == 0}, Pipeline: seed > 2 && members == 3}
 			if seed == 1 {

@@ -5,15 +5,17 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 var (
-	testSeeds = flag.Int("seeds", 2, "number of seeds for each cluster size")
+	testSeeds = flag.Int("seeds", sweep.Size(1, 2), "number of seeds for each cluster size")
 	elections = flag.String("elections", "on", "election mode: off, observe or on")
 	firstSeed = flag.Uint64("first-seed", 1, "first seed")
 )
 
-var testMembers = []int{3, 5, 7}
+var testMembers = sweep.Size([]int{3, 5}, []int{3, 5, 7})
 
 // run calls Run and fails the test on error.
 func run(t testing.TB, cfg Config) *Report {

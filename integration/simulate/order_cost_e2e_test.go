@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // A writeCost describes the writes of one simulation, which go to random members.
@@ -111,7 +112,7 @@ func TestOrderedDeliveryProlongsFailoverByAtMostOneViewChange(t *testing.T) {
 		sync      = 2 * time.Millisecond
 	)
 
-	for _, members := range []int{3, 5} {
+	for _, members := range sweep.Size([]int{3}, []int{3, 5}) {
 		t.Run(fmt.Sprint("members=", members), func(t *testing.T) {
 			lab := costLab(t, roundTrip.String(), crashLeaderStep)
 			pause := func(ordered bool) time.Duration {

@@ -10,9 +10,13 @@ import (
 
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
-var orderSeeds = flag.Uint64("order-seeds", 3, "number of seeds for each scenario of ordered delivery")
+var orderSeeds = flag.Uint64("order-seeds", sweep.Size[uint64](1, 3), "seeds for each scenario of ordered delivery")
+
+// The sample omits seed 0, which writes large entries and is several times as slow.
+var firstOrderSeed = sweep.Size[uint64](1, 0)
 
 // An orderRun is a cluster under load with ordered delivery and the timers of etcd-dv. Only raft
 // sends ordered frames.
@@ -21,7 +25,8 @@ type orderRun struct{ *stallRun }
 // forOrderRuns calls f for several seeds with three and with five members.
 func forOrderRuns(t *testing.T, relays bool, f func(*testing.T, orderRun)) {
 	for _, members := range []int{3, 5} {
-		for seed := range *orderSeeds {
+		for i := range *orderSeeds {
+			seed := firstOrderSeed + i
 			t.Run(fmt.Sprintf("members=%d/seed=%d", members, seed), func(t *testing.T) {
 				f(t, newOrderRun(t, seed, members, relays))
 			})
@@ -348,7 +353,8 @@ func TestVerySlowLinkMakesOneMemberLeaveViewAndRetryRarely(t *testing.T) {
 // A view change needs the disks of all members that stay, whereas raft needs only a majority.
 func TestSlowDiskDuringViewChangeCausesReportedEpisodeAndNoOutage(t *testing.T) {
 	const stall = 3 * time.Second
-	for seed := range *orderSeeds {
+	for i := range *orderSeeds {
+		seed := firstOrderSeed + i
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			r := newOrderRun(t, seed, 5, true)
 			r.freeze(1, 0, stall)

@@ -82,6 +82,7 @@ func onOrder(wrap func(n *node, e memberEngine) memberEngine, mute ...string) fu
 		cfg.Duration = 20 * time.Second
 		cfg.hooks.engine = wrap
 		cfg.hooks.schedule = stalledViewChange
+		cfg.hooks.size = commandLen // Large entries only slow the search down.
 
 		cfg.hooks.mute = map[string]bool{}
 		for _, check := range mute {

@@ -10,6 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/dev/sweep"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -72,7 +73,7 @@ func (b ignoresAppended) Ready(now ordered.Instant, rd *raft.Ready) {
 // loses some.
 func TestRetriedPutsSucceedAcrossLeaderChanges(t *testing.T) {
 	unanswered := func(retries bool) (n int) {
-		for seed := range uint64(3) {
+		for _, seed := range sweep.Size([]uint64{1}, []uint64{0, 1, 2}) {
 			cfg := Config{Seed: seed, Options: Options{Retries: retries, Elections: election.On}}
 			cfg.hooks.schedule = repeated(time.Second, "pause-leader", "transfer")
 			restore := seedEntropy(stream(seed, streamRaft))

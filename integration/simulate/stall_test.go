@@ -10,10 +10,11 @@ import (
 
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
-// stallSeeds is how many seeds each scenario of this file runs with.
-const stallSeeds = 4
+// stallSeeds are the seeds of each scenario of this file. Seeds 0 and 4 write large entries, which is slow.
+var stallSeeds = sweep.Size([]uint64{2}, []uint64{0, 2, 4, 6})
 
 // A stallRun is a cluster under client load. Its field ordered lists the members with the leader
 // first.
@@ -85,8 +86,7 @@ func (r *stallRun) newTerms(d time.Duration) (n uint64) {
 func (r *stallRun) replaced() bool { return r.leader() != nil && r.leader() != r.ordered[0] }
 
 func forStallSeeds(t *testing.T, name string, members int, f func(t *testing.T, cfg Config)) {
-	for i := range uint64(stallSeeds) {
-		seed := 2 * i
+	for _, seed := range stallSeeds {
 		t.Run(fmt.Sprintf("%s/members=%d/seed=%d", name, members, seed), func(t *testing.T) {
 			f(t, Config{Seed: seed, Members: members, Options: Options{Elections: election.On}})
 		})

@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // TestMain runs as a worker process if STORM_WORKER is set.
@@ -27,7 +29,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-const elections = `
+var elections = fmt.Sprintf(`
 name: elections
 claim: x
 matrix:
@@ -35,14 +37,14 @@ matrix:
   fault: crash-leader
   loss: [0, 0.01]
   skew: [0, 20]
-seeds: {count: 2}
+seeds: {count: %d}
 warm_up: 300ms
 duration: 2s
 baseline: stock
 expect:
   - rounds.max <= 3 where transport = dv
   - time_to_leader.p50 < 0.2 * baseline where transport = dv
-`
+`, sweep.Size(1, 2))
 
 // For every transport, simulations in worker processes must give the same results as simulations in
 // this process.

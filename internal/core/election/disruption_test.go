@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // disruptiveMember describes a simulation in which the last member repeatedly attacks the cluster.
@@ -135,7 +136,7 @@ func TestWritesContinueDespiteDisruptiveMember(t *testing.T) {
 	} {
 		k := c.attacker
 		k.mode, k.duration = On, max(k.duration, 6*time.Second)
-		for seed := range uint64(5) {
+		for seed := range sweep.Size[uint64](1, 5) {
 			got, of, leaders := k.play(t, seed)
 			t.Logf("%s, seed %d: %d of %d writes, %d leaders", c.name, seed, got, of, leaders)
 			if got*100 < of*c.percent || leaders > c.leaders {

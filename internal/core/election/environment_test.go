@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // This file covers conditions that the random scenarios do not generate. Every test checks that a
@@ -23,7 +25,8 @@ func TestRestartedMemberDoesNotSupportTwoCandidatesInOneElectionAttempt(t *testi
 		}
 		t.Run(name, func(t *testing.T) {
 			restarts, endorsed := 0, 0
-			for seed := range uint64(80) {
+			elections := sweep.Size(20, 80)
+			for seed := range uint64(elections) {
 				k := restarting(seed, point)
 				r, err := k.run()
 				if err != nil {
@@ -32,8 +35,8 @@ func TestRestartedMemberDoesNotSupportTwoCandidatesInOneElectionAttempt(t *testi
 				restarts += r.failed + k.quickRestarts - r.quickRestarts
 				endorsed += r.seen[EventEndorsed]
 			}
-			if restarts < 80 || endorsed < 80 {
-				t.Errorf("only %d restarts and %d endorsements in 80 elections, want at least 80 of each", restarts, endorsed)
+			if restarts < elections || endorsed < elections {
+				t.Errorf("only %d restarts and %d endorsements in %d elections", restarts, endorsed, elections)
 			}
 		})
 	}
@@ -75,7 +78,7 @@ func TestCheckerCatchesMemberSupportingTwoCandidatesAcrossRestart(t *testing.T) 
 func TestElectionRoundsStayBoundedWithClockSkew(t *testing.T) {
 	for _, voters := range []int{3, 5, 7} {
 		var y tally
-		for seed := range uint64(max(150, *trials/4)) {
+		for seed := range uint64(max(sweep.Size(30, 150), *trials/4)) {
 			k := scenario(seed, voters, On)
 			k.skewed = true
 			k.setup.cfg = Config{AttemptTimeout: 25 * time.Millisecond, Hold: 120 * time.Millisecond}

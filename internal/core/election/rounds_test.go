@@ -7,10 +7,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 var (
-	trials    = flag.Int("trials", 400, "number of simulated elections per cluster size")
+	trials    = flag.Int("trials", sweep.Size(48, 400), "number of simulated elections per cluster size")
 	verbose   = flag.Bool("events", false, "print the arbiters' events")
 	firstSeed = flag.Uint64("seed", 1, "seed of the first election")
 )

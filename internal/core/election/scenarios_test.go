@@ -10,9 +10,12 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
-var depth = flag.Int("depth", 5, "number of frames after the leader's crash whose delays are enumerated")
+var depth = flag.Int("depth", sweep.Size(3, 5),
+	"number of frames after the leader's crash whose delays are enumerated")
 
 // This test enumerates every assignment of the shortest and the longest delay to the first frames
 // after the leader's crash. It does so for each phase in which the nominee can crash, with and
@@ -74,7 +77,7 @@ func TestElectionSucceedsWithAnyPreVoteAndCheckQuorumSetting(t *testing.T) {
 	for i := range 4 {
 		preVote, checkQuorum := i&1 != 0, i&2 != 0
 		var y tally
-		for seed := range uint64(150) {
+		for seed := range sweep.Size[uint64](30, 150) {
 			k := scenario(seed, 5, On)
 			k.setup.preVote, k.setup.checkQuorum, k.skipBoundCheck = preVote, checkQuorum, !preVote
 			r, err := k.run()
@@ -104,7 +107,7 @@ func TestElectionsAreNoWorseThanPlainRaftUnderAdverseConditions(t *testing.T) {
 		{"log positions unknown after restart", func(k *electionRun) { k.setup.unknownPositions = true }},
 	} {
 		t.Run(o.name, func(t *testing.T) {
-			n := max(100, *trials/4)
+			n := max(sweep.Size(30, 100), *trials/4)
 			var sum [2]tally
 			for i, mode := range []Mode{On, Off} {
 				for seed := range uint64(n) {
