@@ -13,7 +13,7 @@ import (
 // The auditors must reach the expected verdict on every attack (invariant A1) without accusing an
 // honest member (A2).
 func TestByzantineAttacksReceiveExpectedVerdicts(t *testing.T) {
-	checkVerdicts(t, Config{Members: 3}, Config{Members: 5}, Config{Members: 3, Options: Options{Strict: true}})
+	checkVerdicts(t, Config{Members: 3}, Config{Members: 3, Options: Options{Strict: true}})
 }
 
 // checkVerdicts runs every attack on each of the given clusters.

@@ -4,7 +4,7 @@ package simulate
 
 import "testing"
 
-// This takes almost as long as the other three clusters together, because five members verify every batch.
-func TestByzantineAttacksOnFiveStrictMembersReceiveExpectedVerdicts(t *testing.T) {
-	checkVerdicts(t, Config{Members: 5, Options: Options{Strict: true}})
+// Five members take long, above all in strict mode, in which each of them verifies every batch.
+func TestByzantineAttacksOnFiveMembersReceiveExpectedVerdicts(t *testing.T) {
+	checkVerdicts(t, Config{Members: 5}, Config{Members: 5, Options: Options{Strict: true}})
 }
