@@ -111,6 +111,7 @@ type peerSignatures struct {
 	refusedAt   time.Duration
 	refusedTerm uint64
 	barredUntil time.Duration // 0 unless the peer is barred for the appends that it has sent
+	probeAt     time.Duration // when raft may next get an append whose entries were all refused
 }
 
 // These times are in election timeouts.
@@ -125,6 +126,9 @@ const (
 	// minRefusals is the number of refused appends that amount to one election timeout at the least. A
 	// single pause between two of them proves nothing, because this member may have been stalled.
 	minRefusals = 5
+	// maxProbes bounds how often in one election timeout raft gets a peer's append whose entries were all
+	// refused. Each answer can make the leader send those entries again.
+	maxProbes = 10
 )
 
 func (v *entryVerifier) removePeer(id fabric.MemberID) { v.byPeer.remove(id) }
@@ -149,7 +153,7 @@ func (v *entryVerifier) setKeys(keys []*audit.Key) {
 	v.keys = keys
 }
 
-// admit reports whether m may be passed to raft, and replaces its entries with those that were verified.
+// admit reports whether m may be passed to raft, and replaces its entries with those that are accepted.
 // p is nil if the sender is unknown.
 func (v *entryVerifier) admit(p *peer, m *raftpb.Message) bool {
 	if !v.cfg.Strict || m.GetType() != raftpb.MsgApp || len(m.Entries) == 0 {
@@ -157,15 +161,7 @@ func (v *entryVerifier) admit(p *peer, m *raftpb.Message) bool {
 	}
 
 	if p == nil {
-		// A member that lags cannot verify a leader that it does not know. The entry that adds the leader
-		// precedes the leader's term, so the member needs no other entries to learn of it.
-		isOwn := func(e *raftpb.Entry) bool { return e.GetTerm() == m.GetTerm() }
-		if i := slices.IndexFunc(m.Entries, isOwn); i >= 0 {
-			m.Entries = m.Entries[:i]
-		}
-		m.Entries = withoutReceipts(m.Entries)
-
-		// Even an empty append must reach raft, whose rejection makes the leader go back in its log.
+		keepEarlierTerms(m)
 		return true
 	}
 
@@ -181,20 +177,57 @@ func (v *entryVerifier) admit(p *peer, m *raftpb.Message) bool {
 		}
 	}
 
+	// Without a route, the key may be that of an earlier process, and rafthttp may have dropped the signature.
+	checked := key != nil && p.hasRoute()
+	if checked {
+		v.countRefusal(s, m.GetTerm(), unsignedTimeouts)
+		return false
+	}
+
+	if cut := keepEarlierTerms(m); cut {
+		v.countRefusal(s, m.GetTerm(), uncheckedTimeouts)
+	}
+	if s.barredUntil != 0 {
+		return false
+	}
+	if len(m.Entries) > 0 {
+		return true
+	}
+
+	// Even an empty append must reach raft, whose rejection makes the leader go back in its log.
+	if v.now < s.probeAt {
+		return false
+	}
+	s.probeAt = v.now + v.raftTimeout()/maxProbes
+	return true
+}
+
+// keepEarlierTerms removes the entries of the leader's own term from an append that cannot be verified, and
+// reports whether there were any. A member that lags needs the earlier entries to obtain the leader's key,
+// because one of them may add the leader or change its peer URL.
+func keepEarlierTerms(m *raftpb.Message) (cut bool) {
+	own := slices.IndexFunc(m.Entries, func(e *raftpb.Entry) bool { return e.GetTerm() >= m.GetTerm() })
+	if own >= 0 {
+		m.Entries = m.Entries[:own]
+	}
+	m.Entries = withoutReceipts(m.Entries)
+	return own >= 0
+}
+
+// countRefusal records that entries from the leader of term were refused. It bars that leader once this has
+// gone on for the given number of election timeouts.
+func (v *entryVerifier) countRefusal(s *peerSignatures, term uint64, timeouts int) {
 	// The time is counted as if the limit were always uncheckedTimeouts.
 	elapsed := min(v.now-s.refusedAt, v.raftTimeout()/minRefusals)
-	if key != nil && p.hasRoute() {
-		elapsed *= uncheckedTimeouts / unsignedTimeouts
-	}
+	elapsed *= time.Duration(uncheckedTimeouts / timeouts)
 	s.refusedAt = v.now
-	s.refusedTerm = max(s.refusedTerm, m.GetTerm())
+	s.refusedTerm = max(s.refusedTerm, term)
 	s.refusedFor += elapsed
 
 	if s.refusedFor >= uncheckedTimeouts*v.raftTimeout() {
 		s.refusedFor = 0
 		s.barredUntil = v.now + barTimeouts*v.raftTimeout()
 	}
-	return false
 }
 
 // dropReceipts removes the receipts from a proposal. Nobody has verified them, and raft would store them.
@@ -266,9 +299,9 @@ func (v *entryVerifier) reasonForBar(p *peer) string {
 	case cannotSign(p):
 		return "it cannot sign: run it as etcd-dv with the audit and a peer certificate, or move the leadership"
 	case !p.hasRoute():
-		return "no fabric reaches it, and rafthttp does not carry signatures"
+		return "no fabric reaches it, and rafthttp does not carry signatures: move the leadership"
 	case v.keyOf(p.id) == nil:
-		return "it has shown no key with a valid certificate for its peer URL"
+		return "it has shown no key with a valid certificate for its peer URL: move the leadership"
 	}
 	return "its entries have no valid signature"
 }

@@ -61,9 +61,10 @@ func TestStrictFollowerAcceptsOnlySignedEntries(t *testing.T) {
 	altered := signed(signer, appendWithTerms(2, 1, claimedTerm))
 	altered.Entries[0].Data = []byte("delete")
 	for name, m := range map[string]*raftpb.Message{
-		"unsigned":    appendWithTerms(2, 1, claimedTerm),
-		"altered":     altered,
-		"another key": signed(newTestSigner(t, 3), appendWithTerms(2, 1, claimedTerm)),
+		"unsigned":     appendWithTerms(2, 1, claimedTerm),
+		"earlier term": appendWithTerms(2, 1, claimedTerm-1),
+		"altered":      altered,
+		"another key":  signed(newTestSigner(t, 3), appendWithTerms(2, 1, claimedTerm)),
 	} {
 		if e.Receive(e.now(), 2, m) {
 			t.Errorf("%s: raft got the entries", name)
@@ -134,18 +135,50 @@ func TestMemberThatCannotSignCannotLeadButCountsForQuorum(t *testing.T) {
 	}
 }
 
-func TestStrictFollowerTakesOnlyEarlierEntriesFromUnknownLeader(t *testing.T) {
-	e, _ := newStrictFollower(t)
+func TestStrictFollowerTakesOnlyEarlierEntriesFromLeaderThatItCannotVerify(t *testing.T) {
+	for name, leader := range map[string]fabric.MemberID{
+		"unknown":                 stranger,
+		"no key":                  3,
+		"an old key and no route": 2,
+	} {
+		e, signer := newStrictFollower(t)
+		e.Link(e.now(), 2, stream, false)
 
-	m := appendWithTerms(stranger, 1, claimedTerm-1, claimedTerm)
-	if !e.Receive(e.now(), stranger, m) || len(m.Entries) != 1 {
-		t.Errorf("raft got %v, want only the entry that may add the leader", m.Entries)
+		// This is a new leader's first append, which raft must get the chance to reject.
+		m := appendWithTerms(leader, 1, claimedTerm)
+		if !e.Receive(e.now(), leader, m) || len(m.Entries) != 0 {
+			t.Errorf("%s: entries = %v, want an empty append passed to raft", name, m.Entries)
+		}
+
+		m = appendWithTerms(leader, 1, claimedTerm-1, claimedTerm+1, claimedTerm)
+		earlier := m.Entries[:1]
+		copy(earlier, signer.Key.VerifyEntries(1, earlier, signer.SignEntries(1, earlier)))
+		if !e.Receive(e.now(), leader, m) || len(m.Entries) != 1 || audit.HasReceipt(m.Entries[0]) {
+			t.Errorf("%s: entries = %v, want the earlier one passed to raft without its receipt", name, m.Entries)
+		}
+	}
+}
+
+func TestLongBacklogDoesNotBarLeaderWithoutKey(t *testing.T) {
+	e, _ := newStrictFollower(t)
+	for end := e.at + 2*uncheckedTimeouts*defaultRaftTimeout; e.at < end; e.pass(100 * ms) {
+		if !e.Receive(e.now(), 3, appendWithTerms(3, 1, claimedTerm-1)) {
+			t.Fatalf("an entry of an earlier term was refused at %v", e.at)
+		}
+	}
+}
+
+func TestRefusedEntriesAreAnsweredAtBoundedRate(t *testing.T) {
+	e, _ := newStrictFollower(t)
+	passed := 0
+	for end := e.at + defaultRaftTimeout; e.at < end; e.pass(ms) {
+		if e.Receive(e.now(), 3, appendWithTerms(3, 1, claimedTerm)) {
+			passed++
+		}
 	}
 
-	// This is a new leader's first append, which raft must get the chance to reject.
-	m = appendWithTerms(stranger, 1, claimedTerm)
-	if !e.Receive(e.now(), stranger, m) || len(m.Entries) != 0 {
-		t.Errorf("raft got %v, want an append without the unsigned entry", m.Entries)
+	if passed != maxProbes {
+		t.Errorf("raft got %d appends in one election timeout, want %d", passed, maxProbes)
 	}
 }
 
@@ -162,6 +195,7 @@ func TestReceiptInProposalNeverReachesRaft(t *testing.T) {
 
 func TestRefusedAppendDoesNotChangeWhoIsHeldToHaveSentEntries(t *testing.T) {
 	e, signer := newStrictFollower(t)
+	e.Audited(e.now(), &audit.Output{LeaderKeys: []*audit.Key{signer.Key, newTestSigner(t, 3).Key}, Next: never})
 	e.Receive(e.now(), 2, signed(signer, appendWithTerms(2, 1, claimedTerm)))
 
 	refused := appendWithTerms(3, 1, claimedTerm)
