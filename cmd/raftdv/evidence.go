@@ -39,7 +39,8 @@ no running cluster.
 
 This command does not check who signed the evidence; use "raftdv evidence verify" for
 that. See docs/operators/audit.md for how to respond to an exposed member. The exit code reports
-only whether everything could be read, so alert on the raftdv_audit_exposed metric.`,
+only whether everything could be read, so alert on the metrics raftdv_audit_exposed and
+raftdv_audit_conflicts_total.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, paths []string) error {
 			if len(paths) == 0 {
@@ -183,11 +184,14 @@ func newVerifyCmd() *cobra.Command {
 both are signed, and that the signing keys belong to the accused member. It
 needs no running cluster and trusts only the CA certificate and the member list.
 
+Evidence that the members could not attribute to one of them accuses a peer certificate
+instead. Verify then names that certificate and no member.
+
 Exit codes:
   0  proven
   1  not proven
   2  undecided: the cluster has no peer TLS, the certificate matches several members
-     or has expired, or an argument is invalid`,
+     or has expired, the evidence names two certificates, or an argument is invalid`,
 		Example: `  raftdv evidence verify 8e9e05c52164694d.evidence --cacert=ca.pem --members=members.json`,
 		Args:    func(cmd *cobra.Command, args []string) error { return undecided(cobra.ExactArgs(1)(cmd, args)) },
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -222,9 +226,14 @@ func verifyEvidence(path string, roster *audit.Roster, w io.Writer) error {
 		return cli.Exit(exitNotProven, fmt.Errorf("not proven: %w", err))
 	}
 
-	fmt.Fprintf(w, "proven: %v\nThe member's peer URL is %s.\n", e, roster.URLs[e.Key.Member][0])
+	fmt.Fprintf(w, "proven: %v\n", e)
+	if e.NamesCertificate {
+		fmt.Fprintln(w, "The evidence names no member. Find out which host holds the certificate's private key.")
+	} else {
+		fmt.Fprintf(w, "The member's peer URL is %s.\n", roster.URLs[e.Key.Member][0])
+	}
 	if e.SpansProcesses() {
-		fmt.Fprintln(w, "The member is at fault unless the cluster was restored with the same IDs between the "+
+		fmt.Fprintln(w, "The signer is at fault unless the cluster was restored with the same IDs between the "+
 			"starts of the two processes. A disk that was rolled back or copied has the same effect as an attack.")
 	}
 	return nil

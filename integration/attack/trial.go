@@ -159,6 +159,12 @@ func (t *trial) clusterConfig() cluster.Config {
 
 // arrange gives the attacker its role. It sets t.Barred if the honest members refuse that, as they must.
 func (t *trial) arrange(ctx context.Context) error {
+	if t.attack.Step == byzantine.DisownKey {
+		if err := t.disownKey(ctx); err != nil {
+			return fmt.Errorf("change the members before the attack: %w", err)
+		}
+	}
+
 	mustBeBarred := t.cfg.Strict && !t.stock && t.attack.Flag != ""
 	electing := ctx
 	if mustBeBarred {
@@ -367,6 +373,9 @@ func (t *trial) collect(ctx context.Context, m *cluster.Member) error {
 	for _, s := range states {
 		for _, r := range s.Audit.Reports {
 			f := audit.Finding{Member: r.Member, Involved: r.Involved, Verdict: audit.Verdict(r.Verdict)}
+			if r.Verdict == status.VerdictExposedCertificate && t.namesAttackersCertificate(r.File) {
+				f.Member = liar
+			}
 			t.Add(&f, liar, r.Time.Sub(t.began))
 			t.evidence = cmp.Or(r.File, t.evidence)
 		}

@@ -58,7 +58,7 @@ func (u *Unaudited) String() string {
 
 // An AuditReport is the most recent finding with a given verdict about a member.
 type AuditReport struct {
-	// Member is the ID of the accused member. It is 0 for a conflict.
+	// Member is the ID of the accused member. It is 0 for a conflict and for an exposed certificate.
 	Member fabric.MemberID `json:"member"`
 	// Involved is set for a conflict. It lists the members between which the conflict has arisen.
 	Involved []fabric.MemberID `json:"involved,omitempty"`
@@ -76,6 +76,9 @@ type AuditReport struct {
 func (r *AuditReport) String() string {
 	if r.Verdict == VerdictExposed {
 		return "EXPOSED: " + r.Text + ". Stop it, save its data, then run: etcdctl member remove " + r.Member.String()
+	}
+	if r.Verdict == VerdictExposedCertificate {
+		return "EXPOSED: " + r.Text + ". Find out which host holds the private key, and save the data of all members"
 	}
 	return "suspicion (" + string(r.Verdict) + "), no evidence: " + r.Text
 }
@@ -107,5 +110,9 @@ func (r *AuditReport) String() string {
 type Verdict string
 
 // VerdictExposed means that the member is provably faulty, because it has signed statements that
-// contradict each other. No other verdict is backed by evidence.
+// contradict each other.
 const VerdictExposed Verdict = "exposed"
+
+// VerdictExposedCertificate means that there is such proof, but that it cannot be attributed to a member.
+// The report's text names the peer certificate that was used. Only these two verdicts are backed by evidence.
+const VerdictExposedCertificate Verdict = "exposed-certificate"

@@ -9,7 +9,8 @@
 // A process signs its claims in numbered [Statement]s with a [Key] that lasts only as long as the
 // process. Two contradicting statements under one key are [Evidence]. Evidence is self-contained,
 // so it can be checked offline with [ParseEvidence] and [Key.Verify].
-// A member against which there is evidence is exposed.
+// A member against which there is evidence is exposed. If the key cannot be attributed to a member, the
+// evidence names its certificate instead.
 //
 // Statements follow their actions, so a member can withhold them. In strict mode, a follower accepts
 // entries only with a signature, which it keeps as a [Receipt]. Two receipts that differ at an index

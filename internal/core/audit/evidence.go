@@ -17,6 +17,25 @@ type Evidence struct {
 	// Receipts has two elements if A and B are nil. The first is signed with Key. The second may be
 	// signed with another key of the same member.
 	Receipts []*Receipt
+	// NamesCertificate is true if the keys could not be attributed to the member that they name. The evidence
+	// then accuses whoever holds their certificate. Only a file has this mark, and no message.
+	NamesCertificate bool
+}
+
+// keys returns the keys with which the two halves are signed.
+func (e *Evidence) keys() []*Key {
+	if e.Receipts != nil {
+		return []*Key{e.Key, e.Receipts[1].Key}
+	}
+	return []*Key{e.Key}
+}
+
+// Finding returns the finding that e supports.
+func (e *Evidence) Finding() Finding {
+	if e.NamesCertificate {
+		return Finding{Verdict: ExposedCertificate, Text: e.String(), Evidence: e}
+	}
+	return Finding{Member: e.Key.Member, Verdict: Exposed, Text: e.String(), Evidence: e}
 }
 
 // equivocation describes how the two halves conflict, or returns "" if they do not.
@@ -60,8 +79,13 @@ func (e *Evidence) SpansProcesses() bool {
 	return e.Receipts != nil && e.Receipts[0].Key.Incarnation != e.Receipts[1].Key.Incarnation
 }
 
-// Verify returns nil if all keys in e can have been created only by the accused member. See Key.Verify.
+// Verify returns nil if all keys in e can have been created only by the accused member, or by a holder of the
+// accused certificate. See Key.Verify.
 func (e *Evidence) Verify(r *Roster) error {
+	if e.NamesCertificate {
+		return e.verifyCertificates(r)
+	}
+
 	err := e.Key.Verify(r)
 	if e.Receipts == nil {
 		return err
@@ -77,6 +101,9 @@ func (e *Evidence) Verify(r *Roster) error {
 
 // String describes the equivocation in one sentence.
 func (e *Evidence) String() string {
+	if e.NamesCertificate {
+		return e.holders() + " signed " + e.equivocation()
+	}
 	return fmt.Sprintf("member %s signed %s", e.Key.Member, e.equivocation())
 }
 
@@ -86,6 +113,8 @@ func (e *Evidence) check() error {
 		return errors.New("the two statements do not contradict each other")
 	case !e.isSigned():
 		return errors.New("a statement in the evidence has no valid signature by the accused member's key")
+	case e.NamesCertificate && len(e.Certificates()) == 0:
+		return errors.New("the evidence lacks the certificate that it accuses")
 	}
 	return nil
 }
@@ -101,6 +130,8 @@ const (
 	// An evidence file begins with evidenceMagic if it holds statements, and otherwise with receiptsMagic.
 	evidenceMagic = "raftdv evidence 1\n"
 	receiptsMagic = "raftdv evidence 1, signed entries\n"
+	// certificateMark precedes either of them if Evidence.NamesCertificate is set.
+	certificateMark = "against a certificate: "
 	// Extension is the file name extension of evidence files.
 	Extension = ".evidence"
 	// MaxEvidence bounds encoded evidence, in bytes.
@@ -110,12 +141,17 @@ const (
 // Bytes returns the content of an evidence file, which is a magic line followed by the key and the
 // two statements, or by two pairs of a key and a receipt. Each part is prefixed with its length.
 func (e *Evidence) Bytes() []byte {
+	var b []byte
+	if e.NamesCertificate {
+		b = []byte(certificateMark)
+	}
+
 	if e.Receipts != nil {
-		b := e.Receipts[0].appendWithKey([]byte(receiptsMagic))
+		b = e.Receipts[0].appendWithKey(append(b, receiptsMagic...))
 		return e.Receipts[1].appendWithKey(b)
 	}
 
-	b := appendBytes([]byte(evidenceMagic), e.Key.encoded)
+	b = appendBytes(append(b, evidenceMagic...), e.Key.encoded)
 	b = appendBytes(b, e.A.encoded)
 	return appendBytes(b, e.B.encoded)
 }
@@ -123,10 +159,13 @@ func (e *Evidence) Bytes() []byte {
 // ParseEvidence decodes the output of Evidence.Bytes. It fails unless both halves are signed and
 // contradict each other. The caller must use Evidence.Verify to establish who owns the keys.
 func ParseEvidence(b []byte) (*Evidence, error) {
+	b, marked := bytes.CutPrefix(b, []byte(certificateMark))
 	e, err := decodeEvidence(b)
 	if err != nil {
 		return nil, err
 	}
+
+	e.NamesCertificate = marked
 	if err := e.check(); err != nil {
 		return nil, err
 	}

@@ -12,11 +12,12 @@ type Finding struct {
 	// Member is the accused member. It is 0 if the finding accuses nobody in particular.
 	Member fabric.MemberID
 	// Involved is set if Member is 0. It is sorted, and lists the members between which the conflict
-	// has arisen. One of them is faulty, unless another member has voted for two leaders.
+	// has arisen. One of them is faulty, unless another member has voted for two leaders. It is
+	// empty for ExposedCertificate.
 	Involved []fabric.MemberID
 	Verdict  Verdict
 	Text     string
-	// Evidence is set if the verdict is Exposed.
+	// Evidence is set if the verdict is Exposed or ExposedCertificate.
 	Evidence *Evidence
 }
 
@@ -32,6 +33,10 @@ type Verdict string
 
 // Exposed means that there is proof that the member signed contradictory statements.
 const Exposed Verdict = "exposed"
+
+// ExposedCertificate means that there is such proof, but that it shows only which certificate was used. It
+// counts as a conflict, because it names no member.
+const ExposedCertificate Verdict = "exposed-certificate"
 
 // These verdicts are suspicions of one member.
 const (
@@ -77,7 +82,7 @@ var (
 	Suspicions = []Verdict{
 		Missing, Mismatch, Unelected, TwoProcesses, Unproven, Impostor, Unsigned, FalseCommit, BadProposal,
 	}
-	Conflicts = []Verdict{Fork, TwoLeaders, Altered}
+	Conflicts = []Verdict{Fork, TwoLeaders, Altered, ExposedCertificate}
 )
 
 const (

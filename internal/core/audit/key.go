@@ -59,6 +59,15 @@ func (b *binding) message() []byte {
 // Bytes returns the encoding of k, which the caller must not modify.
 func (k *Key) Bytes() []byte { return k.encoded }
 
+// Leaf returns the certificate that claims to have signed k, or nil. It verifies nothing.
+func (k *Key) Leaf() *x509.Certificate {
+	chain, err := x509.ParseCertificates(k.chain)
+	if err != nil || len(chain) == 0 {
+		return nil
+	}
+	return chain[0]
+}
+
 // ParseKey decodes the result of Key.Bytes. It verifies nothing, and retains b.
 func ParseKey(b []byte) (*Key, error) {
 	k := &Key{encoded: b, id: sha256.Sum256(b)}
@@ -156,26 +165,13 @@ var ErrUndecided = errors.New("ownership of the signing key cannot be decided")
 // other member's. Any error other than ErrUndecided means that the key does not belong to the
 // member.
 func (k *Key) Verify(r *Roster) error {
-	switch {
-	case len(k.chain) == 0:
-		return fmt.Errorf("%w: the key has no certificate, as in a cluster without peer TLS, "+
-			"so anyone could have created it", ErrUndecided)
-	case r.Roots == nil:
-		return fmt.Errorf("%w without the CA certificate", ErrUndecided)
-	case k.Cluster != r.Cluster:
-		return fmt.Errorf("the key belongs to cluster %x, but the member list is for cluster %x", k.Cluster, r.Cluster)
-	case len(r.URLs[k.Member]) == 0:
-		return fmt.Errorf("%w: member %s is not in the member list: use a member list from before its removal",
-			ErrUndecided, k.Member)
-	}
-
-	leaf, err := k.certificate(r)
+	leaf, err := k.VerifyCertificate(r)
 	if err != nil {
 		return err
 	}
-	if r.Allows != nil && !r.Allows(leaf) {
-		return fmt.Errorf("the key's certificate (%s) is revoked, or has none of the names that are allowed for peers",
-			leaf.Subject)
+	if len(r.URLs[k.Member]) == 0 {
+		return fmt.Errorf("%w: member %s is not in the member list: use a member list from before its removal",
+			ErrUndecided, k.Member)
 	}
 
 	fits := func(peerURL string) bool {
@@ -195,6 +191,31 @@ func (k *Key) Verify(r *Roster) error {
 		}
 	}
 	return nil
+}
+
+// VerifyCertificate returns the certificate that has signed the key, provided that it is valid for a peer on
+// any host. It ignores r.URLs, and its errors are like those of Verify.
+func (k *Key) VerifyCertificate(r *Roster) (*x509.Certificate, error) {
+	switch {
+	case len(k.chain) == 0:
+		return nil, fmt.Errorf("%w: the key has no certificate, as in a cluster without peer TLS, "+
+			"so anyone could have created it", ErrUndecided)
+	case r.Roots == nil:
+		return nil, fmt.Errorf("%w without the CA certificate", ErrUndecided)
+	case k.Cluster != r.Cluster:
+		return nil, fmt.Errorf("the key belongs to cluster %x, but the member list is for cluster %x",
+			k.Cluster, r.Cluster)
+	}
+
+	leaf, err := k.certificate(r)
+	if err != nil {
+		return nil, err
+	}
+	if r.Allows != nil && !r.Allows(leaf) {
+		return nil, fmt.Errorf("the key's certificate (%s) is revoked, "+
+			"or has none of the names that are allowed for peers", leaf.Subject)
+	}
+	return leaf, nil
 }
 
 // certificate verifies and returns the certificate that signed the key.

@@ -218,6 +218,7 @@ func (a *Auditor) handleStatement(from *member, s *Statement) {
 			case other == b && (x != nil || o.Number == s.Number):
 				// Only a conflict under one key is evidence. An honest member whose disk was rolled back
 				// may contradict its earlier incarnation (invariant A2).
+				from.exchange.pay(keyCost)
 				a.accuse(from, &Evidence{Key: b.key, A: o, B: s}, b.authenticated)
 				return
 			case x == nil || !m.isAccountableFor(b) || !m.isAccountableFor(other):
@@ -254,10 +255,7 @@ func (a *Auditor) handleEvidence(from *member, e *Evidence) {
 	}
 
 	if e.Receipts != nil {
-		// An honest peer can know more about the keys than this member, so it is not suspected.
-		if m != a.self && a.acceptsReceipts(e) {
-			a.accuse(from, e, true)
-		}
+		a.handleReceipts(from, e)
 		return
 	}
 
@@ -269,8 +267,8 @@ func (a *Auditor) handleEvidence(from *member, e *Evidence) {
 }
 
 // accuse handles evidence against a member. If owned is true, the key in the evidence is
-// authenticated as that member's, and accuse reports the member as Exposed. Otherwise it only
-// reports a suspicion.
+// authenticated as that member's, and accuse reports the member as Exposed. Otherwise it reports
+// a suspicion, and the key's certificate if that is valid.
 func (a *Auditor) accuse(from *member, e *Evidence, owned bool) {
 	m := a.member(e.Key.Member)
 	if !owned {
@@ -281,11 +279,12 @@ func (a *Auditor) accuse(from *member, e *Evidence, owned bool) {
 			a.suspect(from, Unproven, "accuses member %s with a key that is not authenticated as that member's", m.ID)
 		}
 		m.unverifiedKey = e.Key.id
+		a.exposeCertificate(e, nil)
 		return
 	}
 
 	m.evidence = e
-	a.out.Findings = append(a.out.Findings, Finding{Member: m.ID, Verdict: Exposed, Text: e.String(), Evidence: e})
+	a.out.Findings = append(a.out.Findings, e.Finding())
 
 	// Pass the evidence on in this step (invariant A1).
 	for _, p := range a.peers() {

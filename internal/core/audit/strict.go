@@ -120,8 +120,7 @@ func (a *Auditor) isOwned(k *Key) bool {
 
 // compareReceipts compares this member's receipt for an entry with that of p, whose entry differs.
 func (a *Auditor) compareReceipts(p *member, own, theirs *Receipt) {
-	signer := a.member(own.Key.Member)
-	if signer == nil || signer.evidence != nil || !own.sameSigner(theirs) {
+	if a.isExposed(own.Key.Member) || !own.sameSigner(theirs) {
 		return
 	}
 
@@ -140,24 +139,34 @@ func (a *Auditor) compareReceipts(p *member, own, theirs *Receipt) {
 	if theirs.Key.binding == own.Key.binding {
 		theirs.Key = own.Key
 	}
-	if !a.isOwned(own.Key) || !a.isOwned(theirs.Key) {
-		return
-	}
 
-	if own.Term == theirs.Term {
-		a.accuse(p, &Evidence{Key: own.Key, Receipts: []*Receipt{own, theirs}}, true)
-		return
+	e := &Evidence{Key: own.Key, Receipts: []*Receipt{own, theirs}}
+	signer := a.member(own.Key.Member)
+	owned := signer != nil && a.isOwned(own.Key) && a.isOwned(theirs.Key)
+	switch {
+	case own.Term == theirs.Term && owned:
+		a.accuse(p, e, true)
+	case own.Term == theirs.Term:
+		a.exposeCertificate(e, own.Key)
+	case owned:
+		// Between its two terms, a faulty leader may have replaced the entry in the signer's own log.
+		a.suspect(signer, Mismatch, "signed one version of entry %d as the leader of term %d, and another in term %d",
+			index, own.Term, theirs.Term)
 	}
-
-	// Between its two terms, a faulty leader may have replaced the entry in the signer's own log.
-	a.suspect(signer, Mismatch, "signed one version of entry %d as the leader of term %d, and another in term %d",
-		index, own.Term, theirs.Term)
 }
 
-// acceptsReceipts reports whether valid evidence that consists of receipts, and that a peer has passed
-// on, is proof for this member.
-func (a *Auditor) acceptsReceipts(e *Evidence) bool {
+// handleReceipts handles valid evidence that consists of receipts, and that a peer has passed on. An honest
+// peer can know more about the keys than this member, so it is never suspected.
+func (a *Auditor) handleReceipts(from *member, e *Evidence) {
 	// Only a member that holds the earlier of the two receipts itself knows that it does not come from
 	// before a restore.
-	return !e.SpansProcesses() && a.isOwned(e.Receipts[0].Key) && a.isOwned(e.Receipts[1].Key)
+	if e.SpansProcesses() || e.Key.Member == a.self.ID {
+		return
+	}
+
+	if a.isOwned(e.Receipts[0].Key) && a.isOwned(e.Receipts[1].Key) {
+		a.accuse(from, e, true)
+	} else {
+		a.exposeCertificate(e, nil)
+	}
 }

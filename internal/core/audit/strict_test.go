@@ -154,19 +154,24 @@ func TestForgedEntryOfEarlierTermDoesNotHideEquivocation(t *testing.T) {
 	forged := slices.Repeat([]string{"x"}, len(earlier))
 	next := uint64(len(earlier) + 1)
 
-	w := newStrictWorld(2)
-	w.trust(leader)
-	for _, n := range w.nodes {
-		n.leaderKeys = []*Key{leader.Key}
-	}
-	w.nodes[0].store(0, signedLog(leader, 2, logOf(2, 1, earlier...), 1))
-	w.nodes[1].store(0, signedLog(leader, 3, logOf(2, 1, forged...), 1))
-	w.nodes[0].store(0, signedLog(leader, 3, logOf(3, next, "b", "c"), 1))
-	w.nodes[1].store(0, signedLog(leader, 3, logOf(3, next, "b", "y"), 1))
+	for name, passedOn := range map[string][]*raftpb.Entry{
+		"signed":   signedLog(leader, 3, logOf(2, 1, forged...), 1),
+		"unsigned": logOf(2, 1, forged...),
+	} {
+		w := newStrictWorld(2)
+		w.trust(leader)
+		for _, n := range w.nodes {
+			n.leaderKeys = []*Key{leader.Key}
+		}
+		w.nodes[0].store(0, signedLog(leader, 2, logOf(2, 1, earlier...), 1))
+		w.nodes[1].store(0, passedOn)
+		w.nodes[0].store(0, signedLog(leader, 3, logOf(3, next, "b", "c"), 1))
+		w.nodes[1].store(0, signedLog(leader, 3, logOf(3, next, "b", "y"), 1))
 
-	w.advance(3 * time.Second)
-	if w.count(Exposed) != 2 {
-		t.Errorf("findings = %v, want two exposures", w.findings)
+		w.advance(3 * time.Second)
+		if w.count(Exposed) != 2 {
+			t.Errorf("%s: findings = %v, want two exposures", name, w.findings)
+		}
 	}
 }
 

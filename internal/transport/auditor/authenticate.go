@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 
@@ -107,6 +108,23 @@ func (s *Service) owns(k *audit.Key, firstHand bool) bool {
 	r.Roots = s.roots()
 	r.Allows = allows
 	return r.Roots != nil && k.Verify(&r) == nil
+}
+
+// trusts implements audit.Config.Trusts.
+func (s *Service) trusts(k *audit.Key) bool {
+	allows, err := s.policy()
+	if err != nil {
+		return false
+	}
+
+	r := audit.Roster{Cluster: s.cfg.Owner.Cluster, Roots: s.roots(), Allows: allows}
+
+	// A leader must not escape by signing under a certificate that is about to expire.
+	if leaf := k.Leaf(); leaf != nil && time.Now().After(leaf.NotAfter) {
+		r.At = leaf.NotAfter
+	}
+	_, err = k.VerifyCertificate(&r)
+	return err == nil
 }
 
 // policy returns the value for audit.Roster.Allows, which applies etcd's restrictions on peer certificates.

@@ -90,6 +90,7 @@ func New(cfg Config) *Service {
 	s.startAuditor(audit.Config{
 		Signer:     s.signer,
 		Owns:       s.owns,
+		Trusts:     s.trusts,
 		Evidence:   s.load(),
 		Strict:     cfg.Strict,
 		Certifies:  s.certifies,
@@ -258,14 +259,14 @@ func (s *Service) Report(r status.AuditReport) {
 }
 
 func (s *Service) log(r *status.AuditReport) {
-	if r.Verdict == status.VerdictExposed {
+	if r.Verdict == status.VerdictExposed || r.Verdict == status.VerdictExposedCertificate {
 		s.cfg.Logger.Error(r.String(), slog.String("evidence", r.File))
 	} else {
 		s.cfg.Logger.Warn(r.String())
 	}
 }
 
-// maxReports bounds the retained reports. Those that rest on evidence are dropped last.
+// maxReports bounds the retained reports. Those that expose a member are dropped last.
 const maxReports = 256
 
 // record stores r in place of the previous report for the same member and verdict, and sets
@@ -286,16 +287,19 @@ func (s *Service) record(r *status.AuditReport) {
 		// An impostor can invent IDs, and must not be able to displace other reports that way.
 		i := slices.IndexFunc(reports, s.isAboutStranger)
 		if i < 0 {
-			i = max(slices.IndexFunc(reports, lacksEvidence), 0)
+			i = max(slices.IndexFunc(reports, exposesNoMember), 0)
 		}
 		reports = slices.Delete(reports, i, i+1)
 	}
 	s.status.Reports = reports
 }
 
-// repeats returns a predicate for the report with the same verdict on the same members as r.
+// repeats returns a predicate for the report with the same verdict on the same members or certificates as r.
 func repeats(r *status.AuditReport) func(status.AuditReport) bool {
 	return func(o status.AuditReport) bool {
+		if r.Verdict == status.VerdictExposedCertificate && o.File != r.File {
+			return false
+		}
 		return o.Verdict == r.Verdict && o.Member == r.Member && slices.Equal(o.Involved, r.Involved)
 	}
 }
@@ -304,10 +308,10 @@ func repeats(r *status.AuditReport) func(status.AuditReport) bool {
 // hold mu.
 func (s *Service) isAboutStranger(r status.AuditReport) bool {
 	isStranger := func(id fabric.MemberID) bool { return id != 0 && s.firstAddrs[id] == nil }
-	return lacksEvidence(r) && (isStranger(r.Member) || slices.ContainsFunc(r.Involved, isStranger))
+	return exposesNoMember(r) && (isStranger(r.Member) || slices.ContainsFunc(r.Involved, isStranger))
 }
 
-func lacksEvidence(r status.AuditReport) bool {
+func exposesNoMember(r status.AuditReport) bool {
 	return r.Verdict != status.VerdictExposed
 }
 

@@ -156,3 +156,39 @@ func TestAddressesFileHasDecimalKeys(t *testing.T) {
 		t.Errorf("loadAddresses() = %v, want an address for member 1a", loaded)
 	}
 }
+
+// The key names member 2, but the certificate is that of another host.
+func TestEvidenceAgainstCertificateExposesNoMemberAfterRestart(t *testing.T) {
+	s := start(Config{Dir: t.TempDir(), TLS: certificate(t, "192.0.2.3")})
+	for id := range fabric.MemberID(maxFiles) {
+		s.save(against(s, 10+id))
+	}
+
+	accusation := &audit.Message{Evidence: against(s, 2)}
+	in := &audit.Input{
+		Peers:   []audit.Peer{{ID: 2}, {ID: 3, Signs: true, Reachable: true}},
+		Packets: []audit.Packet{{Peer: 3, Body: accusation.Bytes()}},
+	}
+	for _, f := range s.step(in).Findings {
+		s.save(f.Evidence)
+	}
+	if got := len(s.files()); got != maxFiles+1 {
+		t.Fatalf("%d evidence files, want one in addition to the %d against members", got, maxFiles)
+	}
+
+	s = start(s.cfg)
+	state, _ := s.Status()
+	if len(state.Reports) != 1 || state.Reports[0].Verdict != status.VerdictExposedCertificate {
+		t.Errorf("reports = %+v, want only the exposed certificate", state.Reports)
+	}
+
+	out := s.step(in)
+	if len(out.Packets) != 0 {
+		t.Error("the evidence is passed on as if member 2 were exposed")
+	}
+	for _, f := range out.Findings {
+		if f.Evidence != nil {
+			t.Errorf("the evidence is reported again: %s", f.Text)
+		}
+	}
+}

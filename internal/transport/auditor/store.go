@@ -7,14 +7,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/core/audit"
-	"github.com/raftdv/dv/raftdv/status"
 )
 
-// maxFiles bounds the number of evidence files, of which there is one for each exposed member. The
-// oldest file is deleted first.
+// maxFiles bounds the number of evidence files, of which there is one for each exposed member, and
+// separately the number of those that name certificates. The oldest file is deleted first.
 const maxFiles = 64
 
 // files lists the evidence files, oldest first.
@@ -49,13 +49,9 @@ func (s *Service) load() (all []*audit.Evidence) {
 		}
 
 		all = append(all, e)
-		s.record(&status.AuditReport{
-			Member:  e.Key.Member,
-			Verdict: status.VerdictExposed,
-			Text:    e.String(),
-			Time:    info.ModTime(),
-			File:    file,
-		})
+		r := NewReport(info.ModTime(), new(e.Finding()))
+		r.File = file
+		s.record(&r)
 	}
 	return all
 }
@@ -68,9 +64,13 @@ func readEvidence(file string) (*audit.Evidence, error) {
 	return audit.ParseEvidence(b)
 }
 
-// makeRoom deletes the oldest evidence files until there is room for another.
-func (s *Service) makeRoom() error {
-	for files := s.files(); len(files) >= maxFiles; files = files[1:] {
+// makeRoom deletes the oldest evidence files of the same kind as e until there is room for another.
+func (s *Service) makeRoom(e *audit.Evidence) error {
+	files := slices.DeleteFunc(s.files(), func(info fs.FileInfo) bool {
+		return strings.HasPrefix(info.Name(), audit.CertificatePrefix) != e.NamesCertificate
+	})
+
+	for ; len(files) >= maxFiles; files = files[1:] {
 		if err := durable.Remove(filepath.Join(s.cfg.Dir, files[0].Name())); err != nil {
 			return err
 		}
@@ -84,8 +84,8 @@ func (s *Service) save(e *audit.Evidence) string {
 		return ""
 	}
 
-	name := e.Key.Member.String() + audit.Extension
-	err := s.makeRoom()
+	name := e.FileName()
+	err := s.makeRoom(e)
 	if err == nil {
 		err = s.write(name, e.Bytes())
 	}

@@ -3,6 +3,8 @@ package auditor
 import (
 	"path/filepath"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
@@ -63,6 +65,21 @@ func TestRenewedCertificateTakesThePlaceOfRevokedOne(t *testing.T) {
 	if k := s.currentKey(); !s.certifies(k) || k.Public != s.signer.Key.Public {
 		t.Error("want the same key accepted with the renewed certificate")
 	}
+}
+
+func TestExpiredCertificateCanBeNamedUnlessItIsForeign(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := start(Config{TLS: certificate(t, "192.0.2.1")})
+		foreign := start(Config{TLS: certificate(t, "192.0.2.1")})
+		time.Sleep(time.Until(s.signer.Key.Leaf().NotAfter) + time.Hour)
+
+		if !s.trusts(s.signer.Key) {
+			t.Error("an expired certificate of the peers' CA cannot be named")
+		}
+		if s.trusts(foreign.signer.Key) {
+			t.Error("an expired certificate of another CA can be named")
+		}
+	})
 }
 
 func TestLeaderKeysSurviveRestart(t *testing.T) {

@@ -16,8 +16,9 @@ var (
 			"A suspicion is not evidence.",
 		"member", "verdict")
 	descConflicts = auditFamilies.counter("audit_conflicts_total",
-		"Number of times that this member noticed a fork, two leaders of one term or an altered proposal, "+
-			"counted at most once a minute. A conflict does not show which member is at fault.",
+		"Number of times that this member noticed a fork, two leaders of one term, an altered proposal "+
+			"or an exposed certificate, counted at most once a minute. "+
+			"A conflict does not show which member is at fault.",
 		"verdict")
 )
 

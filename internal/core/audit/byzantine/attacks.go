@@ -64,6 +64,9 @@ const (
 	HandOver
 	// Restart restarts the attacker after the first write.
 	Restart
+	// DisownKey makes and undoes two member changes before the attack, and restarts the attacker. Its new key
+	// can then be attributed to no member.
+	DisownKey
 	// WriteThroughWitness makes the client write through an honest follower instead of the attacker.
 	WriteThroughWitness
 	// PostAsStranger posts an append to the victim under the ID Stranger.
@@ -141,6 +144,16 @@ var Attacks = []Attack{
 		facts:      otherLog,
 		message:    showKey,
 		twoKeys:    true,
+	},
+	{
+		Name:       "disowned",
+		About:      "sends two logs after member changes that make its key unattributable",
+		Want:       audit.Fork,
+		WantStrict: audit.ExposedCertificate,
+		Step:       DisownKey,
+		NeedsEtcd:  true,
+		raft:       otherEntries,
+		facts:      otherLog,
 	},
 	{
 		Name:            "unsigned",

@@ -34,7 +34,7 @@ func (o *Outcome) Add(f *audit.Finding, attacker fabric.MemberID, at time.Durati
 	switch {
 	case f.Member == attacker, f.Member == Stranger, slices.Contains(f.Involved, attacker):
 		o.Found[f.Verdict] = append(o.Found[f.Verdict], at)
-	case f.Verdict == audit.Exposed:
+	case f.Verdict == audit.Exposed, f.Verdict == audit.ExposedCertificate:
 		o.Framed++
 	case f.Verdict == audit.Unelected, f.Verdict == audit.TwoLeaders, f.Verdict == audit.Fork:
 		// A voter that votes twice, or does not sign its vote, causes these about the candidates.
