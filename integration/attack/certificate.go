@@ -41,6 +41,15 @@ func (t *trial) disownKey(ctx context.Context) error {
 			return err
 		}
 	}
+
+	// A linearizable read makes each member apply the changes before it meets the new key.
+	for _, c := range t.clients {
+		if _, err := c.MemberList(ctx); err != nil {
+			return err
+		}
+	}
+
+	member.Stop()
 	return member.Restart(ctx)
 }
 

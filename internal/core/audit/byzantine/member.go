@@ -209,6 +209,9 @@ func (l *Member) forge(kind raftpb.MessageType, term uint64, to []fabric.MemberI
 // Step takes the place of audit.Auditor.Step. It steps both of the attacker's auditors, and sends
 // the packets of one to the victim and those of the other to the remaining peers.
 func (l *Member) Step(in *audit.Input) (out audit.Output) {
+	if !l.begun {
+		l.peers = nil // A member that has been removed must not become the victim.
+	}
 	for _, p := range in.Peers {
 		l.meet(p.ID)
 	}

@@ -79,5 +79,8 @@ func (o *Outcome) String() string {
 	for _, v := range slices.Sorted(maps.Keys(o.Found)) {
 		all = append(all, fmt.Sprintf("%s, %d ms", v, slices.Min(o.Found[v]).Milliseconds()))
 	}
+	if len(o.Found[audit.ExposedCertificate]) > 0 {
+		return "proven: " + strings.Join(all, "; ")
+	}
 	return "noticed: " + strings.Join(all, "; ")
 }
