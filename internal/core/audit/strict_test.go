@@ -175,6 +175,30 @@ func TestForgedEntryOfEarlierTermDoesNotHideEquivocation(t *testing.T) {
 	}
 }
 
+// Only the first member can use the two receipts, and it cannot know how many entries the second has unsigned.
+func TestUnsignedEntriesOfPeerDoNotHideEquivocationInTwoProcesses(t *testing.T) {
+	leader := signerOf(3, 1, nil)
+	laterProcess := signerOf(3, 2, nil)
+	earlier := slices.Repeat([]string{"a"}, 2*maxSearches)
+	forged := slices.Repeat([]string{"x"}, len(earlier))
+	next := uint64(len(earlier) + 1)
+
+	w := newStrictWorld(2)
+	w.trust(leader, laterProcess)
+	w.nodes[0].leaderKeys = []*Key{leader.Key}
+	w.nodes[0].store(0, signedLog(leader, 2, logOf(2, 1, earlier...), 1))
+	w.nodes[0].store(0, signedLog(leader, 3, logOf(3, next, "b"), 1))
+
+	w.nodes[1].leaderKeys = []*Key{laterProcess.Key}
+	w.nodes[1].store(0, logOf(2, 1, forged...))
+	w.nodes[1].store(0, signedLog(laterProcess, 3, logOf(3, next, "y"), 1))
+
+	w.advance(20 * time.Second)
+	if w.count(Exposed) != 1 {
+		t.Errorf("findings = %v, want one exposure", w.findings)
+	}
+}
+
 // Any member can point another member's URL at itself, and then show a certificate for that URL.
 func TestKeyThatMayOnlyLeadExposesNobody(t *testing.T) {
 	hijacker := signerOf(3, 1, nil)
