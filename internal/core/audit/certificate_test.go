@@ -2,6 +2,7 @@ package audit
 
 import (
 	"crypto/tls"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -103,5 +104,32 @@ func TestOnlyHolderOfValidCertificateCanGetItNamed(t *testing.T) {
 				t.Errorf("%s, %s: findings = %v, want %d exposed certificates", name, kind, w.findings, c.want)
 			}
 		}
+	}
+}
+
+func TestReceiptsOfRemovedLeaderAreEvidenceAfterRestart(t *testing.T) {
+	var older []*Key
+	for incarnation := range uint64(maxRemovedKeys) {
+		older = append(older, signerOf(8, incarnation, nil).Key)
+	}
+	removed := signerOf(9, 1, new(testcert.NewAuthority("root").Issue("c.example")))
+
+	// Each member saves its keys when it accepts that of the other.
+	w := newStrictWorld(2)
+	for _, n := range w.nodes {
+		n.leaderKeys = slices.Concat(older, []*Key{removed.Key})
+	}
+	w.advance(time.Second)
+	if got := len(w.nodes[0].saved); got != maxRemovedKeys+1 {
+		t.Errorf("%d keys are saved, want the peer's and %d of removed members", got, maxRemovedKeys)
+	}
+
+	for i, data := range []string{"a", "b"} {
+		w.start(i)
+		w.nodes[i].store(0, signedLog(removed, 2, logOf(2, 1, data), 1))
+	}
+	w.advance(time.Second)
+	if w.count(ExposedCertificate) != 2 {
+		t.Errorf("findings = %v, want each member to expose the certificate", w.findings)
 	}
 }

@@ -16,6 +16,8 @@ const (
 	// maxLeaderKeys bounds the certified keys that are kept for each member. A receipt in the log is of
 	// no use after a restart unless its key was kept.
 	maxLeaderKeys = 16
+	// maxRemovedKeys bounds the certified keys that are kept for all removed members together.
+	maxRemovedKeys = 64
 )
 
 // certification is the state of fetching the certified key of a peer's current incarnation.
@@ -63,17 +65,22 @@ func (a *Auditor) handleLeaderKey(p *member, k *Key) {
 	p.certification.key = k
 
 	// The new key replaces an earlier certification of itself, or else the member's oldest key.
-	keys := slices.DeleteFunc(slices.Clone(a.leaderKeys), func(o *Key) bool {
-		return o.binding == k.binding || a.member(o.Member) == nil
-	})
-	isSibling := func(o *Key) bool { return o.Member == p.ID }
-	if count(keys, isSibling) >= maxLeaderKeys {
-		oldest := slices.IndexFunc(keys, isSibling)
+	keys := slices.DeleteFunc(slices.Clone(a.leaderKeys), func(o *Key) bool { return o.binding == k.binding })
+	keys = append(keys, k)
+	keys = keepNewest(keys, maxLeaderKeys, func(o *Key) bool { return o.Member == p.ID })
+
+	// A leader must not be able to void its receipts by removing itself.
+	a.leaderKeys = keepNewest(keys, maxRemovedKeys, func(o *Key) bool { return a.member(o.Member) == nil })
+	a.out.SaveKeys = a.leaderKeys
+}
+
+// keepNewest deletes all but the last n of the keys that match.
+func keepNewest(keys []*Key, n int, matches func(*Key) bool) []*Key {
+	for range count(keys, matches) - n {
+		oldest := slices.IndexFunc(keys, matches)
 		keys = slices.Delete(keys, oldest, oldest+1)
 	}
-
-	a.leaderKeys = append(keys, k)
-	a.out.SaveKeys = a.leaderKeys
+	return keys
 }
 
 func count[T any](s []T, f func(T) bool) (n int) {
