@@ -58,7 +58,7 @@ func (u *Unaudited) String() string {
 
 // An AuditReport is the most recent finding with a given verdict about a member.
 type AuditReport struct {
-	// Member is the ID of the accused member. It is 0 for a conflict and for an exposed certificate.
+	// Member is the ID of the accused member. It is 0 for a conflict and for a verdict on certificates.
 	Member fabric.MemberID `json:"member"`
 	// Involved is set for a conflict. It lists the members between which the conflict has arisen.
 	Involved []fabric.MemberID `json:"involved,omitempty"`
@@ -79,6 +79,9 @@ func (r *AuditReport) String() string {
 	}
 	if r.Verdict == VerdictExposedCertificate {
 		return "EXPOSED: " + r.Text + ". Find out which host holds the private key, and save the data of all members"
+	}
+	if r.Verdict == VerdictTwoCertificates {
+		return "undecided: " + r.Text + ". Save the data of all members, and revoke nothing yet"
 	}
 	return "suspicion (" + string(r.Verdict) + "), no evidence: " + r.Text
 }
@@ -114,5 +117,9 @@ type Verdict string
 const VerdictExposed Verdict = "exposed"
 
 // VerdictExposedCertificate means that there is such proof, but that it cannot be attributed to a member.
-// The report's text names the peer certificate that was used. Only these two verdicts are backed by evidence.
+// The report's text names the peer certificate that was used.
 const VerdictExposedCertificate Verdict = "exposed-certificate"
+
+// VerdictTwoCertificates means that contradictory entries were signed in one leader's name under two
+// certificates, one of which may be an honest member's. Only these three verdicts come with an evidence file.
+const VerdictTwoCertificates Verdict = "two-certificates"

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // A member can change the member list so that its peers can no longer tell whether a key is its own. It cannot
@@ -19,8 +20,8 @@ const (
 	maxExposedCertificates = 64
 )
 
-// exposeCertificate reports valid evidence whose keys cannot be attributed to a member. certified is a key
-// whose certificate this member has accepted earlier, or nil.
+// exposeCertificate reports valid evidence whose keys cannot be attributed to a member. certified is the key
+// of the half that is in this member's own log, or nil if peers have supplied both halves.
 func (a *Auditor) exposeCertificate(pair *Evidence, certified *Key) {
 	e := *pair
 	e.NamesCertificate = true
@@ -29,9 +30,16 @@ func (a *Auditor) exposeCertificate(pair *Evidence, certified *Key) {
 		return
 	}
 
-	// Anyone can make up a certificate, or attach another member's to a key.
+	// Any follower can contradict an honest leader's receipt under its own certificate.
+	holdsHalf := certified != nil
+	if !holdsHalf && len(e.Certificates()) > 1 {
+		return
+	}
+
+	// Anyone can make up a certificate, or attach another member's to a key. An expired certificate counts only
+	// against the log: its private key may have been discarded carelessly, but a leader must not escape by expiry.
 	for _, k := range e.keys() {
-		if k != certified && !a.cfg.Trusts(k) {
+		if k != certified && !a.cfg.Trusts(k, holdsHalf) {
 			return
 		}
 	}
@@ -82,7 +90,8 @@ func (e *Evidence) holders() string {
 		for _, ip := range c.IPAddresses {
 			hosts = append(hosts, ip.String())
 		}
-		names = append(names, fmt.Sprintf("%q (serial number %X, hosts %q)", c.Subject, c.SerialNumber, hosts))
+		names = append(names, fmt.Sprintf("%q (serial number %X, hosts %q, valid until %s)",
+			c.Subject, c.SerialNumber, hosts, c.NotAfter.Format(time.RFC3339)))
 	}
 
 	if len(names) == 1 {

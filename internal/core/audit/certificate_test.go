@@ -15,7 +15,7 @@ func newWorldWithoutOwners(ca *testcert.Authority) *world {
 	w := newStrictWorld(2)
 	w.trust()
 	for _, n := range w.nodes {
-		n.cfg.Trusts = func(k *Key) bool {
+		n.cfg.Trusts = func(k *Key, _ bool) bool {
 			_, err := k.VerifyCertificate(rosterOf(ca))
 			return err == nil
 		}
@@ -46,8 +46,12 @@ func TestForkUnderUnattributableKeyNamesCertificate(t *testing.T) {
 		}
 		w.advance(2 * time.Second)
 
-		if w.count(ExposedCertificate) != 2 || w.count(Exposed) != 0 {
-			t.Errorf("%s: findings = %v, want each member to expose the certificate once", name, w.findings)
+		verdict := ExposedCertificate
+		if c.want == "undecided" {
+			verdict = TwoCertificates
+		}
+		if w.count(verdict) != 2 || w.count(Exposed) != 0 {
+			t.Errorf("%s: findings = %v, want each member to report %s once", name, w.findings, verdict)
 		}
 		for _, f := range w.findings {
 			if f.Evidence == nil {
@@ -131,5 +135,46 @@ func TestReceiptsOfRemovedLeaderAreEvidenceAfterRestart(t *testing.T) {
 	w.advance(time.Second)
 	if w.count(ExposedCertificate) != 2 {
 		t.Errorf("findings = %v, want each member to expose the certificate", w.findings)
+	}
+}
+
+func TestFollowerCannotGetAnotherHostsCertificateExposed(t *testing.T) {
+	ca := testcert.NewAuthority("root")
+	leader := signerOf(3, 1, new(ca.Issue("c.example")))
+	forger := must(NewSigner(leader.Key.Owner, [32]byte{0xff}, new(ca.Issue("d.example"))))
+	expired := must(NewSigner(leader.Key.Owner, [32]byte{0xee}, new(ca.Issue("c.example"))))
+
+	forward := func(a, b *Signer) Message {
+		receipts := []*Receipt{receiptOf(a, 2, logOf(2, 1, "a")), receiptOf(b, 2, logOf(2, 1, "b"))}
+		return Message{Evidence: &Evidence{Key: a.Key, Receipts: receipts}}
+	}
+	answer := func(s *Signer) Message {
+		return Message{LogAnswer: &LogAnswer{First: 1, Last: 1, Term: 2}, Receipt: receiptOf(s, 2, logOf(2, 1, "b"))}
+	}
+
+	for name, c := range map[string]struct {
+		message   Message
+		undecided int
+	}{
+		"a forwarded rival":             {message: forward(leader, forger)},
+		"a rival in an answer":          {message: answer(forger), undecided: 1},
+		"two expired receipts":          {message: forward(expired, expired)},
+		"two expired statements":        {message: Message{Evidence: twoVotes(expired)}},
+		"an expired rival in an answer": {message: answer(expired), undecided: 1},
+	} {
+		w := newWorldWithoutOwners(ca)
+		w.byzantineReachable = true
+		n := w.nodes[0]
+		n.cfg.Trusts = func(k *Key, allowExpired bool) bool { return allowExpired || k.id != expired.Key.id }
+		n.leaderKeys = []*Key{leader.Key}
+		n.store(0, signedLog(leader, 2, logOf(2, 1, "a"), 1))
+		w.advance(SignInterval)
+
+		w.inject(0, c.message)
+		w.advance(SignInterval)
+		exposures := w.count(Exposed) + w.count(ExposedCertificate)
+		if exposures != 0 || w.count(TwoCertificates) != c.undecided {
+			t.Errorf("%s: findings = %v, want no exposure and %d undecided", name, w.findings, c.undecided)
+		}
 	}
 }

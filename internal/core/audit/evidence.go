@@ -32,6 +32,9 @@ func (e *Evidence) keys() []*Key {
 
 // Finding returns the finding that e supports.
 func (e *Evidence) Finding() Finding {
+	if e.NamesCertificate && len(e.Certificates()) > 1 {
+		return Finding{Verdict: TwoCertificates, Text: e.String(), Evidence: e}
+	}
 	if e.NamesCertificate {
 		return Finding{Verdict: ExposedCertificate, Text: e.String(), Evidence: e}
 	}

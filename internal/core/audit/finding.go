@@ -13,11 +13,11 @@ type Finding struct {
 	Member fabric.MemberID
 	// Involved is set if Member is 0. It is sorted, and lists the members between which the conflict
 	// has arisen. One of them is faulty, unless another member has voted for two leaders. It is
-	// empty for ExposedCertificate.
+	// empty for ExposedCertificate and TwoCertificates.
 	Involved []fabric.MemberID
 	Verdict  Verdict
 	Text     string
-	// Evidence is set if the verdict is Exposed or ExposedCertificate.
+	// Evidence is set if the verdict is Exposed, ExposedCertificate or TwoCertificates.
 	Evidence *Evidence
 }
 
@@ -37,6 +37,10 @@ const Exposed Verdict = "exposed"
 // ExposedCertificate means that there is such proof, but that it shows only which certificate was used. It
 // counts as a conflict, because it names no member.
 const ExposedCertificate Verdict = "exposed-certificate"
+
+// TwoCertificates means that contradictory entries were signed in one leader's name under two certificates.
+// It exposes neither, because a follower can cause it under an honest leader.
+const TwoCertificates Verdict = "two-certificates"
 
 // These verdicts are suspicions of one member.
 const (
@@ -82,7 +86,7 @@ var (
 	Suspicions = []Verdict{
 		Missing, Mismatch, Unelected, TwoProcesses, Unproven, Impostor, Unsigned, FalseCommit, BadProposal,
 	}
-	Conflicts = []Verdict{Fork, TwoLeaders, Altered, ExposedCertificate}
+	Conflicts = []Verdict{Fork, TwoLeaders, Altered, ExposedCertificate, TwoCertificates}
 )
 
 const (

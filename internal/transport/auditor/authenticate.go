@@ -111,16 +111,14 @@ func (s *Service) owns(k *audit.Key, firstHand bool) bool {
 }
 
 // trusts implements audit.Config.Trusts.
-func (s *Service) trusts(k *audit.Key) bool {
+func (s *Service) trusts(k *audit.Key, allowExpired bool) bool {
 	allows, err := s.policy()
 	if err != nil {
 		return false
 	}
 
 	r := audit.Roster{Cluster: s.cfg.Owner.Cluster, Roots: s.roots(), Allows: allows}
-
-	// A leader must not escape by signing under a certificate that is about to expire.
-	if leaf := k.Leaf(); leaf != nil && time.Now().After(leaf.NotAfter) {
+	if leaf := k.Leaf(); allowExpired && leaf != nil && time.Now().After(leaf.NotAfter) {
 		r.At = leaf.NotAfter
 	}
 	_, err = k.VerifyCertificate(&r)

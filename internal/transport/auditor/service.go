@@ -297,7 +297,7 @@ func (s *Service) record(r *status.AuditReport) {
 // repeats returns a predicate for the report with the same verdict on the same members or certificates as r.
 func repeats(r *status.AuditReport) func(status.AuditReport) bool {
 	return func(o status.AuditReport) bool {
-		if r.Verdict == status.VerdictExposedCertificate && o.File != r.File {
+		if r.Member == 0 && o.File != r.File {
 			return false
 		}
 		return o.Verdict == r.Verdict && o.Member == r.Member && slices.Equal(o.Involved, r.Involved)

@@ -73,10 +73,13 @@ func TestExpiredCertificateCanBeNamedUnlessItIsForeign(t *testing.T) {
 		foreign := start(Config{TLS: certificate(t, "192.0.2.1")})
 		time.Sleep(time.Until(s.signer.Key.Leaf().NotAfter) + time.Hour)
 
-		if !s.trusts(s.signer.Key) {
+		if s.trusts(s.signer.Key, false) {
+			t.Error("an expired certificate can be named although the caller does not allow it")
+		}
+		if !s.trusts(s.signer.Key, true) {
 			t.Error("an expired certificate of the peers' CA cannot be named")
 		}
-		if s.trusts(foreign.signer.Key) {
+		if s.trusts(foreign.signer.Key, true) {
 			t.Error("an expired certificate of another CA can be named")
 		}
 	})

@@ -17,7 +17,7 @@ var (
 		"member", "verdict")
 	descConflicts = auditFamilies.counter("audit_conflicts_total",
 		"Number of times that this member noticed a fork, two leaders of one term, an altered proposal "+
-			"or an exposed certificate, counted at most once a minute. "+
+			"or evidence that names certificates, counted at most once a minute. "+
 			"A conflict does not show which member is at fault.",
 		"verdict")
 )
