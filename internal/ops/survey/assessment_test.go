@@ -457,6 +457,25 @@ func TestFindingsAreMergedAndOnlyCurrentOnesDegrade(t *testing.T) {
 	}
 }
 
+func TestEvidenceThatNamesCertificatesStaysCritical(t *testing.T) {
+	for verdict, label := range map[status.Verdict]string{
+		status.VerdictExposedCertificate: "EXPOSED: ",
+		status.VerdictTwoCertificates:    "undecided: ",
+	} {
+		reports := []status.AuditReport{{Verdict: verdict, Time: assessedAt.Add(-2 * conflictLifetime)}}
+		s := scene{edit: editStates(func(m *status.Member) { m.Audit.Reports = reports })}
+		problems := s.assess().Problems
+		if len(problems) != 1 {
+			t.Fatalf("%s: problems = %+v, want one", verdict, problems)
+		}
+
+		p := problems[0]
+		if p.Severity != Critical || p.Past || !strings.Contains(p.Detail, label) {
+			t.Errorf("%s: problem = %+v, want a current, critical one that says %q", verdict, p, label)
+		}
+	}
+}
+
 func TestNamesReplaceIDsExceptInCommandsAndFileNames(t *testing.T) {
 	const text = "%s lied; see evidence/%s.json, and run etcdctl member remove %[2]s"
 	got := new(scene).assess().WithNames(fmt.Sprintf(text, idOf(2), idOf(2)))

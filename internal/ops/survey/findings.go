@@ -16,6 +16,9 @@ const (
 	// conflictLifetime is how long a conflict stays current. A conflict may occur only once, but it shows
 	// that some member is faulty, so it lasts as long as its alert does.
 	conflictLifetime = time.Hour
+
+	// listEvidence is the advice for findings about certificates, of which a problem shows only the first.
+	listEvidence = "Run 'raftdv evidence' to list all certificates that are named."
 )
 
 // reportFindings merges the members' findings. Each names its reporters, because they may be at fault too.
@@ -62,6 +65,14 @@ func (a *Assessment) auditFindings(s *status.Member) (all []Problem) {
 			// Evidence never lapses.
 			p.Severity = Critical
 			p.Title = a.Name(r.Member) + " is Byzantine"
+		case r.Verdict == status.VerdictExposedCertificate:
+			p.Severity = Critical
+			p.Title = "the holder of a peer certificate is Byzantine"
+			p.Advice = listEvidence
+		case r.Verdict == status.VerdictTwoCertificates:
+			p.Severity = Critical
+			p.Title = "signatures under two peer certificates conflict"
+			p.Advice = listEvidence
 		case r.Member == 0:
 			involved := a.membersWhere(func(m *Member) bool { return slices.Contains(r.Involved, m.Member) })
 			p.Title = fmt.Sprintf("a conflict (%s) involves %s", r.Verdict, list(involved))

@@ -144,8 +144,7 @@ func (s *Service) certificate() (*tls.Certificate, error) {
 // not block, because the engine produces no further input until Config.Audited has been called.
 func (s *Service) Queue(in *audit.Input) { s.inputs <- in }
 
-// reminderInterval is how often the log message about an exposed member is repeated until that member
-// is removed.
+// reminderInterval is how often the log message about an exposed member or certificate is repeated.
 const reminderInterval = time.Minute
 
 // Run processes queued input until ctx is done.
@@ -162,7 +161,7 @@ func (s *Service) Run(ctx context.Context) {
 		case <-remind.C:
 			state, _ := s.Status()
 			for _, r := range state.Reports {
-				if r.Verdict == status.VerdictExposed {
+				if isExposure(&r) {
 					s.log(&r)
 				}
 			}
@@ -259,11 +258,15 @@ func (s *Service) Report(r status.AuditReport) {
 }
 
 func (s *Service) log(r *status.AuditReport) {
-	if r.Verdict == status.VerdictExposed || r.Verdict == status.VerdictExposedCertificate {
+	if isExposure(r) {
 		s.cfg.Logger.Error(r.String(), slog.String("evidence", r.File))
 	} else {
 		s.cfg.Logger.Warn(r.String())
 	}
+}
+
+func isExposure(r *status.AuditReport) bool {
+	return r.Verdict == status.VerdictExposed || r.Verdict == status.VerdictExposedCertificate
 }
 
 // maxReports bounds the retained reports. Those that expose a member are dropped last.

@@ -1,6 +1,7 @@
 package auditor
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"log/slog"
@@ -8,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
@@ -191,4 +193,21 @@ func TestEvidenceAgainstCertificateExposesNoMemberAfterRestart(t *testing.T) {
 			t.Errorf("the evidence is reported again: %s", f.Text)
 		}
 	}
+}
+
+func TestExposedCertificateIsLoggedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		s := start(Config{})
+		s.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		s.record(&status.AuditReport{Verdict: status.VerdictExposedCertificate})
+
+		ctx, cancel := context.WithTimeout(t.Context(), reminderInterval*3/2)
+		defer cancel()
+		s.Run(ctx)
+
+		if strings.Count(log.String(), "EXPOSED") != 1 {
+			t.Errorf("log = %q, want one reminder", log.String())
+		}
+	})
 }
