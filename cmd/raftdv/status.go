@@ -75,7 +75,7 @@ prints the state of the sidecar, which does not support --watch. Sidecars and pr
 use the library do not report health. If no endpoint does, status prints their details
 without a verdict, and fails if any of them does not respond.
 
-With --watch, status needs client URLs. It runs until interrupted and prints events:
+With --watch, status needs client URLs of etcd-dv. It prints events until interrupted:
 changes of health and of routes, links going up or down, peers becoming active or
 inactive, suspicions, elections and, with ordered delivery, views, episodes of bypassing
 and digest mismatches. It reconnects to members that become unreachable.`,

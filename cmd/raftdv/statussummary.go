@@ -60,6 +60,10 @@ func writeParagraph(w io.Writer, lines []string) {
 
 func verdictText(a *survey.Assessment) string {
 	voters := fmt.Sprintf("%d of %s working", a.Working, countOf(uint64(a.Voters), "voter"))
+	if slices.ContainsFunc(a.Members, func(m *survey.Member) bool { return m.Cause == survey.Unconfirmed }) {
+		voters = "at least " + voters
+	}
+
 	switch a.Verdict {
 	case survey.Unknown:
 		return fmt.Sprintf("%s: %s", a.Verdict, a.Problems[0].Title)

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -47,6 +48,9 @@ type Judgment struct {
 func (t *Transport) UpdateHealth() {
 	t.driver.input(func(_ *engine.Engine, now ordered.Instant) { t.driver.updateHealth(now) })
 }
+
+// AnnounceStop sets status.Health.Stopping, so that nobody relies on a member that is about to exit.
+func (t *Transport) AnnounceStop() { t.health.stopping.Store(true) }
 
 // BeginTransfer returns the peer to which this member, as the leader, must now transfer leadership, and
 // why. It returns false if there is no cause or no successor. progress returns the last index in the log
@@ -142,6 +146,7 @@ type healthReporter struct {
 	*env
 	driver   *driver
 	notifier *notifier
+	stopping atomic.Bool
 
 	// These fields are guarded by driver.mu.
 	labels    map[fabric.MemberID]Label
@@ -243,6 +248,7 @@ func (r *healthReporter) describe() *status.Health {
 		Leader:    arbiter.TrustedLeader(),
 		Members:   []status.MemberHealth{},
 		Links:     r.driver.engine.Router().DirectLinks(),
+		Stopping:  r.stopping.Load(),
 		Alarms:    r.cfg.Health.Program.Alarms(),
 		Transfers: maps.Clone(r.transfers),
 	}

@@ -20,6 +20,8 @@ type Health struct {
 	// Links lists the pairs of members that hear each other without a relay, according to their last
 	// reports. It is nil if relays are disabled, and it lacks stock members.
 	Links [][2]fabric.MemberID `json:"links,omitzero"`
+	// Stopping is set once the reporting member has begun to shut down.
+	Stopping bool `json:"stopping,omitempty"`
 	// Alarms lists the kinds of etcd's alarms that are active, such as "NOSPACE".
 	Alarms []string `json:"alarms,omitempty"`
 	// Transfers counts the transfers of leadership that the reporting member has begun, by cause.

@@ -25,7 +25,7 @@ import (
 
 var (
 	// ErrOtherCluster is wrapped by the error of an endpoint that belongs to another cluster than the rest.
-	ErrOtherCluster = errors.New("pass the endpoints of one cluster")
+	ErrOtherCluster = errors.New("pass the endpoints of one cluster, or look for a member that has lost its flags")
 
 	errLoginRequired = errors.New("authentication is required: pass --user, or --cert and --key")
 	errDenied        = errors.New("the user may not read the member's status: pass one with the role root")

@@ -157,7 +157,7 @@ func (a *Assessment) Tolerance() string {
 		return fmt.Sprintf("tolerates %d further failures", a.Tolerates)
 	case a.Tolerates == 1:
 		return "tolerates 1 further failure"
-	case unconfirmed:
+	case unconfirmed || a.Verdict == Unknown:
 		return "not known to tolerate a further failure"
 	}
 	return "tolerates no further failure"
@@ -177,6 +177,9 @@ func (a *Assessment) CheckStop(name string) error {
 	}
 
 	matches := a.membersWhere(func(m *Member) bool { return m.Label() == name || m.Member.String() == name })
+	if len(matches) == 0 && a.Members[0].Name == "" {
+		return fmt.Errorf("no member is called %q yet; %s has not started", name, a.Members[0].Label())
+	}
 	if len(matches) != 1 {
 		return fmt.Errorf("%q is not the name or ID of exactly one of %s, so %w", name, list(a.Members), ErrFinal)
 	}

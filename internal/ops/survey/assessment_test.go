@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -72,9 +73,9 @@ func (s *scene) leaderOf(i int) fabric.MemberID {
 }
 
 func (s *scene) answer(i int) Answer {
-	a := Answer{Endpoint: urlOf(i)}
+	a := Answer{Endpoint: urlOf(i), Discovered: true}
 	if slices.Contains(s.dead, i) || slices.Contains(s.hidden, i) {
-		a.Err = errors.New("connection refused")
+		a.Err = errors.New("no answer in time")
 		return a
 	}
 
@@ -298,6 +299,18 @@ func TestVerdictToleranceAndProblemsFollowFromAnswers(t *testing.T) {
 				}
 			}},
 			want: "healthy, tolerates 1, may stop [m1, m2 and m3]",
+		},
+		"a leader that shuts down still serves clients": {
+			scene: scene{edit: func(i int, a *Answer) { a.States[0].Health.Stopping = i == 1 }},
+			want:  "degraded, tolerates 0, may stop [m1] | m1: unconfirmed",
+		},
+		"a member that has closed its client port still replicates": {
+			scene: scene{edit: func(i int, a *Answer) {
+				if i == 3 {
+					*a = Answer{Endpoint: a.Endpoint, Discovered: true, Err: syscall.ECONNREFUSED}
+				}
+			}},
+			want: "degraded, tolerates 0, may stop [m3] | m3: unconfirmed",
 		},
 		"a login is missing": {
 			scene: scene{edit: func(_ int, a *Answer) { *a = Answer{Err: errLoginRequired} }},

@@ -119,7 +119,8 @@ func (c *Collector) selectCluster(answers []Answer) {
 
 	for i, a := range answers {
 		if a.cluster() != "" && !isSelected(a) {
-			err := fmt.Errorf("it belongs to cluster %s, not %s: %w", a.cluster(), c.cluster, ErrOtherCluster)
+			const format = "it belongs to cluster %s, and an earlier endpoint to %s: %w"
+			err := fmt.Errorf(format, a.cluster(), c.cluster, ErrOtherCluster)
 			answers[i] = Answer{Endpoint: a.Endpoint, Discovered: a.Discovered, Err: err}
 		}
 	}

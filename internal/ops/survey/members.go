@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"syscall"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -40,7 +41,10 @@ type Member struct {
 	Metrics []byte             `json:"-"`
 
 	activePeers []fabric.MemberID // from Metrics
-	overdue     bool              // only Evidence.Due shows that the member is behind
+	peerURLs    []string
+	// withinReach is set if a client URL of the member should work from here.
+	withinReach bool
+	overdue     bool // only Evidence.Due shows that the member is behind
 }
 
 // Member returns the member with the given ID, or nil.
@@ -98,6 +102,12 @@ func (a *Assessment) distribute(answer *Answer) {
 	state := answer.state()
 	scraped := idsIn(answer.Metrics, serverIDSeries)
 
+	for _, listed := range answer.List.GetMembers() {
+		if m := a.Member(fabric.MemberID(listed.GetID())); m != nil {
+			m.peerURLs = listed.GetPeerURLs()
+		}
+	}
+
 	for _, m := range a.Members {
 		isOwn := func(h *pb.ResponseHeader) bool { return h != nil && fabric.MemberID(h.GetMemberId()) == m.Member }
 		answered := isOwn(answer.List.GetHeader())
@@ -118,6 +128,11 @@ func (a *Assessment) distribute(answer *Answer) {
 			m.Endpoint = answer.Endpoint
 			answered = true
 		}
+
+		// A URL that is only advertised may be behind a firewall, or lead to another member.
+		leadsToHost := !answer.Discovered || answered || errors.Is(answer.Err, syscall.ECONNREFUSED)
+		leadsToOther := answer.Err == nil && !answered
+		m.withinReach = m.withinReach || (isAdvertised && leadsToHost && !leadsToOther)
 
 		failedHere := isAdvertised && answer.Err != nil
 		if m.Err != nil && (answered || failedHere) {
@@ -247,7 +262,9 @@ func (a *Assessment) judgeContact(m *Member) {
 	deaf := a.witnesses(m, unheard)
 	switch {
 	case m.Name == "":
-		m.blame(status.Unreachable, "it was added, but has never started")
+		m.blame(status.Unreachable, fmt.Sprintf("it was added with the peer URLs %v, but has not started", m.peerURLs))
+	case errors.Is(m.Err, ErrOtherCluster) && len(deaf) > 0:
+		m.blame(status.Unreachable, "another cluster answers at its client URL: check its flags and data directory")
 	case len(deaf) > 1, len(deaf) == len(peers), a.Leader == 0:
 		m.blame(status.Unreachable, "it is down or cut off")
 	case len(deaf) == 1:
@@ -284,6 +301,8 @@ func (a *Assessment) progressOf(m *Member) (_ status.Cause, reason string) {
 	leader, namesLeader := m.Follows()
 
 	switch {
+	case m.State != nil && m.State.Health.Stopping:
+		return Unconfirmed, "it is shutting down"
 	case probeErr != nil && anySucceeded(a.evidence.Probes):
 		return Behind, "a write through it failed: " + probeErr.Error()
 	case !m.HasProgress() && m.Err != nil:
@@ -297,6 +316,8 @@ func (a *Assessment) progressOf(m *Member) (_ status.Cause, reason string) {
 	case !probed && m.KeepsUp() && m.Applied < a.evidence.Due:
 		m.overdue = true
 		return Behind, "it does not apply what the leader has committed"
+	case m.withinReach && m.Status == nil:
+		return Unconfirmed, "it replicates but does not serve clients, as while it starts or shuts down"
 	}
 	return "", ""
 }

@@ -142,7 +142,7 @@ func (a *Assessment) reportSilence() {
 		p.Advice = "Start the members that do not answer at all. If all run, pass the endpoints of all."
 	case a.anyAnswerIs(nil):
 		p.Title = "no endpoint lists the members"
-		p.Advice = "Pass the client URL of a voter. " + p.Advice
+		p.Advice = "Pass the client URL of a voter, not that of a learner or a proxy. " + p.Advice
 	}
 	a.report(p)
 }
@@ -200,7 +200,7 @@ func (a *Assessment) alarmProblem(kind string) *Problem {
 	}
 
 	p.Advice = "Discard history with 'etcdctl compact REVISION' and run 'etcdctl defrag --cluster', which blocks " +
-		"each member in turn, or raise --quota-backend-bytes. Then run 'etcdctl alarm disarm'."
+		"each member in turn, or raise --quota-backend-bytes. Once there is room, run 'etcdctl alarm disarm'."
 
 	room := func(m *Member) int64 { return m.Status.GetDbSizeQuota() - m.Status.GetDbSize() }
 	if sized := a.membersWhere(func(m *Member) bool { return m.Status.GetDbSizeQuota() > 0 }); len(sized) > 0 {
