@@ -68,7 +68,7 @@ type Config struct {
 	ConfChangeTimeout time.Duration
 
 	// QuorumReads lets a follower obtain a read index from a majority in one round trip, wherever
-	// the leader is.
+	// the leader is. Such a read trusts every voter to report the end of its log truthfully.
 	QuorumReads bool
 	// EarlyCommit lets followers determine on their own which entries are committed, so that a
 	// write through a follower takes one round trip. It takes effect while all voters have it set.

@@ -297,7 +297,7 @@ func (c *cluster) exercised() {
 	if r.Elections == 0 {
 		c.fail("exercised", "no leader was elected")
 	}
-	if c.cfg.QuorumReads && c.cfg.Members > 1 && r.QuorumReads == 0 {
+	if c.cfg.QuorumReads && !c.cfg.Strict && c.cfg.Members > 1 && r.QuorumReads == 0 {
 		c.fail("exercised", "quorum reads are enabled, but no follower served one")
 	}
 	// Early commit takes effect only if all voters have it.

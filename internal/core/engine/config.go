@@ -44,7 +44,7 @@ type Config struct {
 	// and Confirm.
 	RaftTimeout time.Duration
 	// QuorumReads makes this member ask a majority for the index of its clients' reads (quorum_reads.go).
-	// The caller must call Stored and Configured.
+	// With Strict, it only answers the questions of its peers. The caller must call Stored and Configured.
 	QuorumReads bool
 	// EarlyCommit lets followers determine on their own which entries are committed
 	// (early_commit.go). The caller must call Stored and Configured, and must delay responses that

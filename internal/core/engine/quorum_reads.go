@@ -122,6 +122,11 @@ func (q *Reads) Begin(now ordered.Instant, leads bool) Read {
 	if !q.cfg.QuorumReads || leads {
 		return Read{leads: leads}
 	}
+
+	// One voter that understates its log can make a quorum read stale, and leaves no evidence.
+	if q.cfg.Strict {
+		return Read{}
+	}
 	q.begin(now)
 
 	// A majority could answer without a leader, but clients and health checks use reads to test

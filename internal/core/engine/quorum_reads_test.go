@@ -294,3 +294,19 @@ func TestQuorumReadRequestIsNotDelayedWhenNoneIsInFlight(t *testing.T) {
 		t.Errorf("the next question was sent to %v, want both peers", to[udp])
 	}
 }
+
+func TestStrictMemberReadsThroughTheLeaderAndAnswersItsPeers(t *testing.T) {
+	p := newFollower(t)
+	p.cfg.Strict = true
+
+	r := p.read(0)
+	if step := p.Reads.Step(p.now(), &r, 10); step.Done || !step.AskRaft {
+		t.Errorf("the first step is %+v, want to ask raft", step)
+	}
+
+	p.receiveEarlyRow(3, 1, wire.EarlyCommitSection{ClientWaiting: true, ReadSeq: 1})
+	p.published()
+	if answers := p.positions.own.PeerReads; len(answers) != 1 {
+		t.Errorf("the row has the answers %v, want one", answers)
+	}
+}
