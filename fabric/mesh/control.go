@@ -40,7 +40,11 @@ type PeerHandler interface {
 // A Process describes one incarnation of a peer, as it announced itself in a handshake.
 type Process struct {
 	Incarnation uint64
-	Features    uint64
+	// Features is zero unless Proven is true.
+	Features uint64
+	// Proven is true if the process has answered, or has proved in its dial that it owns the peer's URL.
+	// Otherwise Incarnation only tells who claims to receive this member's frames.
+	Proven bool
 	// Answered is true if the process responded at the peer's URL, directly or through a relay.
 	// Otherwise it dialed this member, which any client can do in the peer's name.
 	Answered bool

@@ -30,13 +30,20 @@ type controlHandler struct {
 // before the first frame from that incarnation arrives.
 func (h *controlHandler) Handshake(m mesh.Process) {
 	p := h.peer
+	if !m.Proven {
+		// Frames must be addressed to the process that receives them. It can be honest and never obtain a
+		// proof, for example while this member cannot resolve its URL.
+		p.newest.Store(m.Newest)
+		h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Announced(now, p.member, m.Incarnation) })
+		return
+	}
 	h.setProcess(m)
 
 	if m.Disowned {
 		h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Restarted(now, p.member, m.Incarnation) })
 	}
 
-	// Anybody can dial in the peer's name, so only a response from its URL settles who the peer is.
+	// Only a response from the peer's URL settles which of its processes is the current one.
 	if m.Answered {
 		p.rafthttp.lastHandshake.Set(time.Now())
 		h.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Proposals.Authenticated(p.member, m.Incarnation) })
@@ -44,11 +51,12 @@ func (h *controlHandler) Handshake(m mesh.Process) {
 	}
 }
 
-// setProcess stores what a peer announced and passes its features to the engine.
+// setProcess stores a proven handshake and passes its features to the engine.
 func (h *controlHandler) setProcess(m mesh.Process) {
 	p := h.peer
 	wasStock := p.isStock()
-	p.newest.Store(&m)
+	p.newest.Store(m.Newest)
+	p.proven.Store(&m)
 	h.passFeatures()
 
 	if wasStock != p.isStock() {
@@ -56,11 +64,11 @@ func (h *controlHandler) setProcess(m mesh.Process) {
 	}
 }
 
-// passFeatures passes the peer's most recent handshake, if there is one, to the engine.
+// passFeatures passes the peer's last proven handshake, if there is one, to the engine.
 func (h *controlHandler) passFeatures() {
 	p := h.peer
 	h.driver.input(func(e *engine.Engine, now ordered.Instant) {
-		if m := p.newest.Load(); m != nil {
+		if m := p.proven.Load(); m != nil {
 			can := engineFeatures(m.Features)
 			can.Audit = can.Audit && !p.links.Provisional()
 			e.Handshake(now, p.member, m.Incarnation, can)

@@ -38,9 +38,10 @@ type peer struct {
 	snapshotUnanswered atomic.Bool // the peer did not respond to the last snapshot
 	proposals          chan *raftpb.Message
 	route              atomic.Int32 // an index into ports.list, routeRafthttp or routeNone
-	// newest is the peer's most recent handshake, or nil before the first one. Its Incarnation is
+	// proven is the peer's last proven handshake, or nil before the first one. Its Incarnation is
 	// zero if the peer runs unmodified etcd.
-	newest   atomic.Pointer[mesh.Process]
+	proven   atomic.Pointer[mesh.Process]
+	newest   atomic.Uint64 // see incarnation
 	rafthttp rafthttpPeer
 
 	refusedAt timing.Instant // when a rejected message was last logged
@@ -61,9 +62,9 @@ func (p *peer) stop() {
 	p.metrics.Close()
 }
 
-// process returns the peer's most recent handshake, or the zero value if there has been none.
+// process returns the peer's last proven handshake, or the zero value if there has been none.
 func (p *peer) process() (m mesh.Process) {
-	if known := p.newest.Load(); known != nil {
+	if known := p.proven.Load(); known != nil {
 		m = *known
 	}
 	return m
@@ -86,13 +87,13 @@ func (p *peer) responds() bool { return p.links.Dialed() || p.links.Relayed() }
 
 // isStock reports whether a dial has shown that the peer does not run this transport.
 func (p *peer) isStock() bool {
-	known := p.newest.Load()
+	known := p.proven.Load()
 	return known != nil && known.Incarnation == 0
 }
 
 // incarnation returns the highest incarnation that the peer has announced. It is known before the
 // first frame from that incarnation arrives.
-func (p *peer) incarnation() uint64 { return p.process().Newest }
+func (p *peer) incarnation() uint64 { return p.newest.Load() }
 
 func (p *peer) routeName() string { return p.ports.routeName(p.route.Load()) }
 

@@ -17,6 +17,7 @@ type peer struct {
 	incarnation   uint64 // newest known incarnation, or 0 before the first handshake
 	features      Features
 	featuresKnown bool // a handshake has taken place, so features is valid
+	unproven      bool // the latest handshake had no proof, so features may describe an earlier process
 	paused        bool
 	barred        bool // strict mode keeps the peer from leading; see entryVerifier
 

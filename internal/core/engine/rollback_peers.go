@@ -78,12 +78,14 @@ func (h *peerHistory) checkStart(start wire.LogPosition, known uint64) {
 	}
 }
 
-// restarted forgets a peer's position, which may have come from an impostor that used a higher
-// incarnation.
+// restarted forgets a peer's position if it came from a higher incarnation, which may have been an
+// impostor. Any other position is kept, or one forged dial would hide a rollback.
 func (r *Rollback) restarted(p *peer) {
 	h := r.histories.of(p.id)
-	h.position = wire.LogPosition{}
-	h.fenceTerm = 0
+	if h.incarnation > p.incarnation {
+		h.position = wire.LogPosition{}
+		h.fenceTerm = 0
+	}
 }
 
 // notePeerTerm updates a peer's position from one of its messages, in case its row was lost.
@@ -93,6 +95,11 @@ func (r *Rollback) notePeerTerm(from fabric.MemberID, m *raftpb.Message) {
 	}
 	p := r.peers.get(from)
 	if p == nil || from != sender(m) || !wire.ShowsTerm(m) {
+		return
+	}
+
+	// Anybody can post this type in the name of a connected peer, because its From names the transferee.
+	if m.GetType() == raftpb.MsgTransferLeader {
 		return
 	}
 

@@ -383,3 +383,23 @@ func TestLeaderReportsDiskRollbackButKeepsLeadership(t *testing.T) {
 		t.Errorf("got events %+v and raft messages %+v, want none", out.Rollbacks, out.Raft)
 	}
 }
+
+func TestUnprovenClaimsLeaveAPeersPositionUnchanged(t *testing.T) {
+	for name, claim := range map[string]func(*testEngine){
+		"a dial with a false incarnation": func(p *testEngine) {
+			p.Announced(p.now(), 1, 99)
+			p.Restarted(p.now(), 1, 2)
+		},
+		"a transfer with a false term": func(p *testEngine) {
+			p.delivers(newMessage(raftpb.MsgTransferLeader, 1, 3, before.Term+1, nil))
+		},
+	} {
+		p := newDetectingEngine(t, before)
+		p.receiveAnswer(1, before, before)
+
+		claim(p)
+		if got := p.Rollback.histories.of(1).position; got != before {
+			t.Errorf("after %s the position is %v, want %v", name, got, before)
+		}
+	}
+}

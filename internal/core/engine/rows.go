@@ -38,7 +38,9 @@ func (r *rows) absorb(p *peer, m *raftpb.Message) bool {
 // sendToAll schedules the row to be sent to all peers that a port reaches.
 func (r *rows) sendToAll() {
 	for _, p := range r.peers.all {
-		if p.paused || !p.features.Elections {
+		// A peer that has dialed this member expects its rows, even if it cannot be dialed in return.
+		expectsRows := p.features.Elections || p.unproven
+		if p.paused || !expectsRows {
 			continue
 		}
 

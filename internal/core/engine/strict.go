@@ -44,7 +44,10 @@ func (s *entrySigner) prepare(p *peer, m *raftpb.Message) []*raftpb.Message {
 	if entries[0].GetTerm() < m.GetTerm() && slices.ContainsFunc(entries, audit.HasReceipt) {
 		m = withEntries(m, m.Index, m.LogTerm, withoutReceipts(entries))
 	}
-	if !p.features.Strict || s.cfg.SignEntries == nil {
+
+	// A peer that this member cannot dial has no way to prove that it is in strict mode too.
+	mayBeStrict := p.features.Strict || (p.unproven && s.cfg.Strict)
+	if !mayBeStrict || s.cfg.SignEntries == nil {
 		s.parts = append(s.parts, m)
 		return s.parts
 	}

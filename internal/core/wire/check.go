@@ -55,10 +55,14 @@ func (d *Decoder) Receive(f *fabric.Frame, peer, self fabric.MemberID) (*raftpb.
 // without a term, or of a local type, as locally generated.
 //
 // MsgProp, MsgReadIndex and MsgTransferLeader keep their original From when they are forwarded, so
-// they may name any member.
+// they may name any member, including self.
 func CheckHeader(h *MessageHeader, peer, self fabric.MemberID) error {
 	forwarded := h.Type == raftpb.MsgProp || h.Type == raftpb.MsgReadIndex || h.Type == raftpb.MsgTransferLeader
 	switch {
+	case peer == self:
+		// Raft would follow itself, or count the message as its own vote or acknowledgment.
+		return Refused(peer, RefusedSender,
+			"%v was sent under the ID of its receiver, which no correct member does", h.Type)
 	case h.From == 0, h.From != peer && !forwarded:
 		return Refused(peer, RefusedSender,
 			"%v claims to be from member %s; check whether two members share a key or certificate", h.Type, h.From)

@@ -20,8 +20,8 @@ const (
 // acceptProof verifies an authentication request and marks the stream that the peer dialed as
 // authenticated.
 func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
-	p.outboundMu.Lock()
-	defer p.outboundMu.Unlock()
+	p.attachMu.Lock()
+	defer p.attachMu.Unlock()
 
 	s, bad := p.provenStream(theirs)
 	if bad != nil {
@@ -31,6 +31,7 @@ func (p *Peer) acceptProof(w http.ResponseWriter, theirs *hello) *refusal {
 	p.mu.Lock()
 	s.authenticated = true
 	p.verified = max(p.verified, theirs.Incarnation)
+	p.takeToken(s.theirs) // An impostor may have delivered another one meanwhile.
 	p.mu.Unlock()
 
 	p.Go(func() { p.h.Connected(false) }) // Use a new goroutine, because the handler may block.

@@ -127,8 +127,8 @@ var errControlEnded = errors.New("the control stream has ended")
 // attachBulk gives bulk to the bulk port, unless control has ended meanwhile. The dialer may then no
 // longer own the peer's URL. It closes bulk on error.
 func (p *Peer) attachBulk(control, bulk *controlStream, buffered []byte) error {
-	p.outboundMu.Lock()
-	defer p.outboundMu.Unlock()
+	p.attachMu.Lock()
+	defer p.attachMu.Unlock()
 
 	p.mu.Lock()
 	current := p.out == control && control.isOpen()

@@ -355,6 +355,8 @@ func (p *Peer) readResponse(resp *http.Response) (*hello, error) {
 	case resp.Header.Get(versionHeader) == "" && resp.StatusCode == http.StatusNotFound:
 		// A mesh sets that header in every response.
 		return nil, ErrNoMesh
+	case resp.StatusCode == http.StatusForbidden && strings.HasSuffix(reason, invalidProof):
+		p.dropToken()
 	case resp.StatusCode == http.StatusConflict:
 		return nil, fmt.Errorf("%w: %s", errConnected, reason)
 	case resp.StatusCode == http.StatusNotFound:

@@ -158,17 +158,17 @@ func TestUnauthenticatedDialerIsForgottenOnceRealPeerResponds(t *testing.T) {
 			k := new(testHandler)
 			p := m.NewPeer(2, m.cfg.URLs, k)
 			dialed := &hello{Incarnation: 9, Features: 1}
-			p.recordHello(dialed, false)
+			p.recordHello(&controlStream{theirs: dialed}, false)
 			p.out, p.theirs = &controlStream{theirs: dialed, authenticated: proven, done: make(chan struct{})}, issuedToken{randomBytes(tokenLen), 9}
 			if proven {
 				p.verified = 9
 			}
-			p.recordHello(&hello{Incarnation: 5, Features: testFeatures}, true)
-			want := Process{Incarnation: 5, Features: testFeatures, Answered: true, Newest: 5, Disowned: true}
+			p.recordHello(&controlStream{theirs: &hello{Incarnation: 5, Features: testFeatures}}, true)
+			want := Process{Incarnation: 5, Features: testFeatures, Proven: true, Answered: true, Newest: 5, Disowned: true}
 			if proven {
 				want.Newest, want.Disowned = 9, false
 			}
-			if first := (Process{Incarnation: 9, Features: 1, Newest: 9}); len(k.met) != 2 || k.met[0] != first || k.met[1] != want {
+			if first := (Process{Incarnation: 9, Newest: 9}); len(k.met) != 2 || k.met[0] != first || k.met[1] != want {
 				t.Errorf("handler got %+v, want %+v and %+v", k.met, first, want)
 			}
 			if (p.theirs.token != nil) != proven {

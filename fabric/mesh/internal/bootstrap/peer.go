@@ -44,6 +44,7 @@ type Handler interface {
 type Process struct {
 	Incarnation uint64
 	Features    uint64
+	Proven      bool
 	Answered    bool
 	Newest      uint64
 	Disowned    bool
@@ -70,8 +71,9 @@ type Peer struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	outboundMu sync.Mutex // serializes replaceOutbound and acceptProof; acquired before helloMu
-	helloMu    sync.Mutex // serializes calls to Handler.Handshake
+	// attachMu serializes the attachment and authentication of streams, and thus the calls of
+	// Handler.Handshake. It is acquired before mu and relay.mu.
+	attachMu sync.Mutex
 
 	mu      sync.Mutex // guards the fields below
 	stopped bool
@@ -287,14 +289,20 @@ func (p *Peer) ExpectedProof(purpose string, feature uint64) []byte {
 	return proof(s.token, uint64(p.id), uint64(p.l.cfg.ID), s.theirs.Incarnation, p.l.cfg.Incarnation, []byte(purpose))
 }
 
-// recordHello records the peer's handshake message and passes it to the handler. answered is true
+// recordHello records the peer's handshake message on s and passes it to the handler. answered is true
 // if the message is a response from the peer's URL, and false if it came with an incoming dial.
-func (p *Peer) recordHello(h *hello, answered bool) {
-	p.helloMu.Lock()
-	defer p.helloMu.Unlock()
+// p.attachMu must be held.
+func (p *Peer) recordHello(s *controlStream, answered bool) {
+	h := s.theirs
+	m := Process{Incarnation: h.Incarnation, Answered: answered}
 
 	p.mu.Lock()
-	m := Process{Incarnation: h.Incarnation, Features: h.Features, Answered: answered}
+	// The delayed dial of a process that has been replaced still has a valid proof.
+	m.Proven = answered || (s.authenticated && h.Incarnation >= p.verified)
+	if m.Proven {
+		m.Features = h.Features
+	}
+
 	p.greeted = true
 	p.newest = max(p.newest, h.Incarnation)
 	if answered {
@@ -339,8 +347,10 @@ func (p *Peer) isConnected(incarnation uint64) bool {
 // arrive.
 func (p *Peer) attachInbound(s *controlStream) error {
 	// The handler must know the process before its first frame arrives.
-	p.recordHello(s.theirs, true)
+	p.attachMu.Lock()
+	p.recordHello(s, true)
 	if err := s.receive(p.l.cfg.Stream); err != nil {
+		p.attachMu.Unlock()
 		return err
 	}
 
@@ -353,6 +363,7 @@ func (p *Peer) attachInbound(s *controlStream) error {
 	p.dialErr = ""
 	p.verified = max(p.verified, s.theirs.Incarnation)
 	p.mu.Unlock()
+	p.attachMu.Unlock()
 
 	if moved {
 		// Close the relayed connections, because they were authorized with the old token or lead to
@@ -367,7 +378,25 @@ func (p *Peer) attachInbound(s *controlStream) error {
 	return nil
 }
 
-var errOvertaken = errors.New("the peer has meanwhile authenticated another dial")
+var errOvertaken = errors.New("the peer has meanwhile connected in another way")
+
+// needsProof reports whether a dial in the name of the given incarnation must be refused unless it has a
+// proof. Anybody can dial in the peer's name, and must not displace the peer itself.
+func (p *Peer) needsProof(incarnation uint64) bool {
+	// Only the next answer from the peer's URL corrects a false incarnation, and there may be none for as
+	// long as a stream from that URL stays open.
+	contradicts := func(s *controlStream) bool { return s.isOpen() && s.theirs.Incarnation != incarnation }
+
+	p.relay.mu.Lock()
+	relayed := p.relay.stream
+	p.relay.mu.Unlock()
+
+	p.mu.Lock()
+	direct := p.in
+	p.mu.Unlock()
+
+	return p.authenticated() || contradicts(direct) || contradicts(relayed)
+}
 
 // attachOutbound installs a control stream that the peer dialed, on which this member sends frames.
 func (p *Peer) attachOutbound(s *controlStream, buffered []byte) error {
@@ -388,16 +417,16 @@ func (p *Peer) attachOutbound(s *controlStream, buffered []byte) error {
 // replaceOutbound gives s to the stream port and records it, in one step. After concurrent dials, the
 // session keys could otherwise derive from a stream that the port has closed. It closes s on error.
 func (p *Peer) replaceOutbound(s *controlStream, buffered []byte) error {
-	p.outboundMu.Lock()
-	defer p.outboundMu.Unlock()
+	p.attachMu.Lock()
+	defer p.attachMu.Unlock()
 
 	// The dial has passed this check before, but the dialer can delay its handshake for seconds.
-	if !s.authenticated && p.authenticated() {
+	if !s.authenticated && p.needsProof(s.theirs.Incarnation) {
 		s.conn.Close()
 		return errOvertaken
 	}
 
-	p.recordHello(s.theirs, false)
+	p.recordHello(s, false)
 	if err := s.send(p.l.cfg.Stream, buffered); err != nil {
 		return err
 	}
@@ -432,6 +461,18 @@ func (p *Peer) keepToken(theirs *hello) {
 func (p *Peer) takeToken(theirs *hello) {
 	if len(theirs.Token) == tokenLen && theirs.Incarnation >= p.theirs.incarnation {
 		p.theirs = issuedToken{token: theirs.Token, incarnation: theirs.Incarnation}
+	}
+}
+
+// dropToken discards the token after the peer has rejected a proof. An impostor may have delivered it, and
+// every further dial would fail too. The token of the stream that the peer has open, if any, takes its place.
+func (p *Peer) dropToken() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.theirs = issuedToken{}
+	if p.out.isOpen() {
+		p.takeToken(p.out.theirs)
 	}
 }
 

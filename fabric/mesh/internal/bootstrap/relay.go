@@ -248,7 +248,10 @@ func (s *controlStream) Close() error { return s.conn.Close() }
 
 // attachRelayedInbound is like attachInbound, for a stream opened by dialVia.
 func (p *Peer) attachRelayedInbound(s *controlStream) error {
-	p.recordHello(s.theirs, true)
+	p.attachMu.Lock()
+	defer p.attachMu.Unlock()
+
+	p.recordHello(s, true)
 	if err := s.receive(p.l.cfg.Relay); err != nil {
 		return err
 	}
@@ -266,13 +269,16 @@ func (p *Peer) attachRelayedInbound(s *controlStream) error {
 // attachRelayedOutbound installs a control stream that the peer dialed through a relay. It makes
 // this member dial through a relay too, so that frames flow in both directions.
 func (p *Peer) attachRelayedOutbound(s *controlStream, buffered []byte) error {
+	p.attachMu.Lock()
+	defer p.attachMu.Unlock()
+
 	// The check is repeated for the same reason as in replaceOutbound.
-	if !s.authenticated && p.authenticated() {
+	if !s.authenticated && p.needsProof(s.theirs.Incarnation) {
 		s.conn.Close()
 		return errOvertaken
 	}
 
-	p.recordHello(s.theirs, false)
+	p.recordHello(s, false)
 	if err := s.send(p.l.cfg.Relay, buffered); err != nil {
 		return err
 	}

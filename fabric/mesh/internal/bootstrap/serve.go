@@ -195,8 +195,7 @@ func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *r
 	if err != nil {
 		return &refusal{status: http.StatusForbidden, err: err}
 	}
-	if !proven && p.authenticated() {
-		// Anybody can dial in the peer's name, and must not displace the peer itself.
+	if !proven && p.needsProof(theirs.Incarnation) {
 		return refuseRoutinely(http.StatusConflict,
 			"member %s still has an earlier connection: retry after this member has dialed it", p.id)
 	}
@@ -328,6 +327,9 @@ func buffered(r *bufio.Reader) []byte {
 	return append([]byte(nil), b...)
 }
 
+// invalidProof ends the text by which a dialer recognizes that its proof was rejected.
+const invalidProof = "an invalid authentication proof"
+
 // checkProof reports whether the dialer holds the token that this member sent to the peer's URL. A
 // wrong proof is an error. A missing proof is not, because the peer may not have been dialed yet.
 // After a URL change, a wrong proof counts as missing until the peer receives the new token,
@@ -347,5 +349,5 @@ func (p *Peer) checkProof(theirs *hello) (bool, error) {
 	if p.moving {
 		return false, nil
 	}
-	return false, fmt.Errorf("%w: member %s sent an invalid authentication proof", ErrIdentity, p.id)
+	return false, fmt.Errorf("%w: member %s sent %s", ErrIdentity, p.id, invalidProof)
 }

@@ -133,7 +133,8 @@ func TestProcessAtFormerURLIsForgottenOnceNewURLResponds(t *testing.T) {
 		a, b := members[0], members[1]
 		p := a.peer(b.id)
 		p.Update(mustURLs("http://127.0.0.1:1"))
-		p.recordHello(&hello{Incarnation: b.cfg.Incarnation - 1}, true) // a response from the new URL
+		answer := &controlStream{theirs: &hello{Incarnation: b.cfg.Incarnation - 1}}
+		p.recordHello(answer, true) // a response from the new URL
 		k := a.handler(b.id)
 		k.with(func() {
 			if last := k.met[len(k.met)-1]; !last.Disowned {
