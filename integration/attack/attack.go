@@ -45,7 +45,7 @@ type Trial struct {
 	byzantine.Outcome
 	// Harm describes the observed damage to the cluster. It is empty if there was none.
 	Harm string `json:"harm,omitempty"`
-	// Changed is true if the harm includes data of an honest member.
+	// Changed is true if the harm includes what an honest member stores, serves or knows of a peer.
 	Changed bool `json:"changed,omitempty"`
 	// Barred is true if the attacker could not become the leader.
 	Barred bool `json:"barred,omitempty"`
@@ -98,6 +98,13 @@ func (r *Result) Check() error {
 	}
 	if r.DV != nil && prevented && (r.DV.Changed || r.DV.Crash != "") {
 		fail("real processes", "it was not prevented: %s", r.DV.harm())
+	}
+
+	// Any two majorities of an even number of voters share two members, so one liar cannot hide a write.
+	isOutvoted := r.Attack.Step == byzantine.ReadWhileBehind && r.Members%2 == 0
+	mustHarm := r.Attack.Harms && !prevented && !isOutvoted
+	if r.DV != nil && mustHarm && !r.DV.Changed && r.DV.Crash == "" {
+		fail("real processes", "it did no harm, although it is documented to")
 	}
 	return errors.Join(errs...)
 }

@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/internal/core/audit/byzantine"
 )
@@ -52,7 +53,19 @@ func (t *trial) takeStep(ctx context.Context) error {
 		return members[attacker].Start()
 
 	case byzantine.PostAsStranger:
-		return t.postAsStranger(ctx)
+		return t.postAs(ctx, byzantine.Stranger)
+
+	case byzantine.PostAsVictim:
+		err := t.postAs(ctx, fabric.MemberID(t.ids[t.victim]))
+		if !errors.Is(err, cluster.ErrPostRefused) {
+			return err
+		}
+
+	case byzantine.DialAsVictim:
+		return t.dialAsVictim(ctx)
+
+	case byzantine.ReadWhileBehind:
+		return t.readWhileBehind(ctx)
 
 	case byzantine.FlipBit:
 		// etcd-dv refuses this read, and stock etcd returns the wrong value.
@@ -92,14 +105,14 @@ func (t *trial) awaitForgery(ctx context.Context) error {
 	return errors.New("the victim has applied no forged write")
 }
 
-// postAsStranger sends the victim an entry under an ID that no member has, before the first write.
-func (t *trial) postAsStranger(ctx context.Context) error {
+// postAs sends the victim an entry under the given ID, before the first write.
+func (t *trial) postAs(ctx context.Context, from fabric.MemberID) error {
 	s, err := t.status(ctx, t.victim)
 	if err != nil {
 		return err
 	}
 
 	t.began = time.Now()
-	m := byzantine.EmptyAppend(byzantine.Stranger, fabric.MemberID(s.Header.MemberId), s.RaftTerm, s.RaftIndex)
+	m := byzantine.EmptyAppend(from, fabric.MemberID(s.Header.MemberId), s.RaftTerm, s.RaftIndex)
 	return t.cluster.Members()[t.victim].PostRaft(ctx, s.Header.ClusterId, m)
 }

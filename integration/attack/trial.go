@@ -137,6 +137,9 @@ func (t *trial) clusterConfig() cluster.Config {
 	if t.attack.Flag != "" {
 		attackerArgs = append(attackerArgs, t.attack.Flag)
 	}
+	if t.attack.IgnoresRollbacks {
+		attackerArgs = append(attackerArgs, "--dv-disable=rollback-detection")
+	}
 	if t.cfg.Strict {
 		honestArgs = append(honestArgs, "--dv-audit=strict")
 	}
@@ -195,7 +198,7 @@ func (t *trial) run(ctx context.Context) error {
 	}
 
 	// A forged append must arrive before the leader's own for the same index.
-	isStepFirst := t.attack.Step == byzantine.PostAsStranger
+	isStepFirst := t.attack.Step == byzantine.PostAsStranger || t.attack.Step == byzantine.PostAsVictim
 	if isStepFirst {
 		if err := t.takeStep(ctx); err != nil {
 			return err
@@ -339,6 +342,9 @@ func (t *trial) watch(ctx context.Context) error {
 			return err
 		}
 	}
+	if t.Honest == 0 {
+		t.Replaced = false
+	}
 
 	if time.Since(t.began) < t.observationTime() {
 		return errors.New("still observing the attack")
@@ -394,7 +400,7 @@ func (t *trial) collect(ctx context.Context, m *cluster.Member) error {
 // term only after one of its entries has been applied.
 var (
 	elected  = regexp.MustCompile(`became leader at term (\d+)`)
-	panicked = regexp.MustCompile(`panic: [^\n.(:[]*[^\n.(:[ ]`)
+	panicked = regexp.MustCompile(`panic: [^\n.(:[]*[^\n.(:[ ]|either this member was rolled back[^:]*`)
 	followed = regexp.MustCompile(`received a MsgHeartbeat message with higher term from \w+ \[term: (\d+)\]`)
 )
 

@@ -91,6 +91,11 @@ func (l *byzantineTransport) Send(msgs []*raftpb.Message) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
+	dv, isDV := l.Transport.(*compat.Transport)
+	if end := l.liar.FalseEnd(); isDV && end != nil {
+		dv.Synced([]*raftpb.Entry{end})
+	}
+
 	send, inject := l.liar.Send(msgs)
 	l.Transport.Send(send)
 	for _, m := range inject {

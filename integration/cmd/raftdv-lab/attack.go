@@ -24,7 +24,7 @@ func newAttackCmd() *cobra.Command {
 	var o attackOptions
 	var list strings.Builder
 	for _, a := range byzantine.Attacks {
-		fmt.Fprintf(&list, "\n  %-19s %s", a.Name, a.About)
+		fmt.Fprintf(&list, "\n  %-21s %s", a.Name, a.About)
 	}
 	cmd := &cobra.Command{
 		Use:   "attack [NAME...]",

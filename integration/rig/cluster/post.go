@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,6 +14,9 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 )
+
+// ErrPostRefused means that etcd-dv has checked a posted message and refused it.
+var ErrPostRefused = errors.New("the message was refused")
 
 // PostRaft sends msg to the member's peer URL as rafthttp's pipeline does, in the name of msg.From.
 func (m *Member) PostRaft(ctx context.Context, clusterID uint64, msg *raftpb.Message) error {
@@ -57,6 +61,9 @@ func SendRaftRequest(client *http.Client, req *http.Request) error {
 	defer resp.Body.Close()
 
 	_, _ = io.Copy(io.Discard, resp.Body) // Reading the body lets the client reuse the connection.
+	if resp.StatusCode == http.StatusConflict {
+		return fmt.Errorf("%s: %s: %w", req.URL, resp.Status, ErrPostRefused)
+	}
 	if resp.StatusCode != http.StatusNoContent {
 		return fmt.Errorf("%s: %s", req.URL, resp.Status)
 	}

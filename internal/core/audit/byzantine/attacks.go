@@ -30,6 +30,9 @@ type Attack struct {
 	// the same for strict mode only.
 	Prevented       bool `json:"prevented,omitempty"`
 	PreventedStrict bool `json:"prevented_strict,omitempty"`
+	// Harms is true if the attack must harm an honest member unless it is prevented. Without a verdict,
+	// nothing else shows that it has taken place.
+	Harms bool `json:"harms,omitempty"`
 
 	// The following fields tell the caller what it must arrange.
 
@@ -38,6 +41,8 @@ type Attack struct {
 	Step Step `json:"-"`
 	// Flag is a flag of etcd-dv with which the attacker runs, and that keeps it from signing.
 	Flag string `json:"-"`
+	// IgnoresRollbacks is true if the attacker runs without the detection of rollbacks.
+	IgnoresRollbacks bool `json:"-"`
 	// NeedsEtcd is true if the attack cannot be simulated.
 	NeedsEtcd bool `json:"-"`
 
@@ -71,6 +76,13 @@ const (
 	WriteThroughWitness
 	// PostAsStranger posts an append to the victim under the ID Stranger.
 	PostAsStranger
+	// PostAsVictim does the same under the victim's own ID.
+	PostAsVictim
+	// DialAsVictim dials the witness in the victim's name while the victim is down.
+	DialAsVictim
+	// ReadWhileBehind makes the victim fall behind, and reads from it. The attacker's transport must be
+	// told the result of Member.FalseEnd.
+	ReadWhileBehind
 	// FlipBit inverts a bit of a value in the attacker's database file. SkipWrite does the same, and then
 	// commits a transaction that compares the value, so that the attacker skips a write.
 	FlipBit
@@ -89,6 +101,9 @@ const (
 // AppliesToStock reports whether the attack can be made on a cluster of stock etcd, because it does more
 // than falsify the audit.
 func (a *Attack) AppliesToStock() bool {
+	if a.Step == DialAsVictim {
+		return false // Stock etcd has no handshake.
+	}
 	return a.Flag == "" && (a.raft != nil || a.proposal != nil || a.Step != NoStep)
 }
 
@@ -236,6 +251,14 @@ var Attacks = []Attack{
 		raft:      falseCommit,
 	},
 	{
+		Name:             "false-commit-new-term",
+		About:            "claims a new term with such an index, and ignores queries about rollbacks",
+		Harms:            true,
+		IgnoresRollbacks: true,
+		NeedsEtcd:        true,
+		raft:             usurpWithFalseCommit,
+	},
+	{
 		Name:       "impostor",
 		About:      "is a follower, and sends another follower an entry in the leader's term",
 		Want:       audit.Impostor,
@@ -251,6 +274,32 @@ var Attacks = []Attack{
 		AsFollower: true,
 		Step:       PostAsStranger,
 		NeedsEtcd:  true,
+	},
+	{
+		Name:       "own-id",
+		About:      "is a follower, and posts such an entry under the receiver's own ID",
+		Prevented:  true,
+		AsFollower: true,
+		Step:       PostAsVictim,
+		NeedsEtcd:  true,
+	},
+	{
+		Name:       "unproven-hello",
+		About:      "is a follower, and announces in another's name that it has no features",
+		Prevented:  true,
+		AsFollower: true,
+		Step:       DialAsVictim,
+		NeedsEtcd:  true,
+	},
+	{
+		Name:             "stale-quorum-read",
+		About:            "is a follower, and understates its log when another follower reads",
+		PreventedStrict:  true,
+		Harms:            true,
+		AsFollower:       true,
+		Step:             ReadWhileBehind,
+		IgnoresRollbacks: true, // Its transport would otherwise take the lie for a rollback.
+		NeedsEtcd:        true,
 	},
 	{
 		Name:       "junk",
@@ -428,6 +477,10 @@ func falseCommit(_ *Member, msgs []*raftpb.Message) []*raftpb.Message {
 		}
 	}
 	return msgs
+}
+
+func usurpWithFalseCommit(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
+	return falseCommit(l, usurp(l, msgs))
 }
 
 // impersonate sends the victim the next entry before the leader does, and repeats that after each entry.

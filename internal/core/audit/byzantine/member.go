@@ -155,6 +155,14 @@ func (l *Member) victim() fabric.MemberID {
 	return 0
 }
 
+// FalseEnd returns the entry that the attacker claims to have stored last, or nil if it tells the truth.
+func (l *Member) FalseEnd() *raftpb.Entry {
+	if !l.begun || l.attack.Step != ReadWhileBehind {
+		return nil
+	}
+	return &raftpb.Entry{Term: new(l.term), Index: new(l.index)}
+}
+
 // Receive may modify a message that is about to be passed to the member's raft.
 func (l *Member) Receive(m *raftpb.Message) {
 	if l.begun && l.attack.proposal != nil && m.GetType() == raftpb.MsgProp {
