@@ -39,6 +39,20 @@ func impostor(t *testing.T, a, b *node) net.Conn {
 	return conn
 }
 
+// dialDuringOutage breaks the connections between a and b until a has accepted a dial in the name of a newer
+// process of b. A connection in either direction would keep that dial out.
+func dialDuringOutage(t *testing.T, a, b *node, header http.Header) {
+	t.Helper()
+	poll.Until(t, "the impostor's dial is accepted", func() bool {
+		a.conns.cut()
+		b.conns.cut()
+
+		resp, conn := dialRaw(t, a, b.id, header, asNewer(b))
+		conn.Close()
+		return resp.StatusCode == http.StatusSwitchingProtocols
+	})
+}
+
 func testImpostorLockout(t *testing.T, self, member types.ID) {
 	a, b := newNode(t, self, nodeOptions{}), newNode(t, member, nodeOptions{})
 	a.start(t, nodeOptions{})
@@ -68,12 +82,7 @@ func TestStoppedCloneDoesNotLockOutMember(t *testing.T) {
 			a, b := nodes[0], nodes[1]
 			onRoute(t, mesh.FabricUDP, nodes...)
 			poll.Until(t, "b's stream is authenticated", func() bool { return authenticated(a, b) })
-			for status := 0; status != http.StatusSwitchingProtocols; {
-				a.conns.cut() // a brief network outage
-				resp, conn := dialRaw(t, a, b.id, nil, asNewer(b))
-				status = resp.StatusCode
-				conn.Close()
-			}
+			dialDuringOutage(t, a, b, nil)
 			onRoute(t, mesh.FabricUDP, nodes...)
 			poll.Until(t, "b's stream is authenticated again", func() bool { return authenticated(a, b) })
 			exchange(t, nodes)
@@ -109,12 +118,7 @@ func TestImpostorDoesNotBlockRelays(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
-		for status := 0; status != http.StatusSwitchingProtocols; {
-			a.conns.cut()
-			resp, conn := dialRaw(t, a, b.id, http.Header{"X-Dv-Relayed": {c.id.String()}}, asNewer(b))
-			status = resp.StatusCode
-			conn.Close()
-		}
+		dialDuringOutage(t, a, b, http.Header{"X-Dv-Relayed": {c.id.String()}})
 		poll.Until(t, "b's stream is authenticated again", func() bool { return authenticated(a, b) })
 		w.cut(a, b, true)
 		poll.Until(t, "a reaches b through a relay", func() bool {
@@ -152,6 +156,8 @@ func TestCutPeerStaysInEffectAfterImpostorIsDiscarded(t *testing.T) {
 		// b dials again at once, and may keep the impostor out or displace it before it is seen.
 		poll.Until(t, "a has seen the impostor", func() bool {
 			a.conns.cut()
+			b.conns.cut()
+			synctest.Wait()
 			_, conn := dialRaw(t, a, b.id, nil, asNewer(b))
 			conn.Close()
 			synctest.Wait()
