@@ -257,7 +257,10 @@ func onRoute(t testing.TB, path string, nodes ...*node) {
 				continue
 			}
 			poll.Until(t, fmt.Sprintf("member %s reaches %s over %s", n.id, peer.id, path), func() bool {
-				return n.dv.peer(peer.id).routeName() == path
+				// The peer's dial alone opens a stream, but may not tell the peer's features.
+				p := n.dv.peer(peer.id)
+				awaitsAnswer := path == mesh.FabricStream && !p.responds()
+				return p.routeName() == path && !awaitsAnswer
 			})
 		}
 	}
