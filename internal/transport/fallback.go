@@ -39,7 +39,8 @@ type FallbackHost interface {
 	// returns a RefusedError for a message that must not reach raft.
 	Raft
 	// ProcessFrom takes the place of Process for a message on a connection that this member has dialed
-	// to the URL of peer. It counts and logs a message that it refuses, and returns no error for it.
+	// to the URL of peer, and for a post by peer that names another member in From. It counts and logs
+	// a message that it refuses, and returns no error for it.
 	ProcessFrom(ctx context.Context, peer types.ID, m *raftpb.Message) error
 	// CheckPost must be called for a message on a connection that the sender has dialed, before
 	// anything is written to disk. It returns an error if the message must be rejected. from is the

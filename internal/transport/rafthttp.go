@@ -37,7 +37,8 @@ func (fb *fallback) Process(ctx context.Context, m *raftpb.Message) error {
 	return fb.process(ctx, fabric.MemberID(m.GetFrom()), m)
 }
 
-// ProcessFrom is like Process, for a message that arrived on the stream from a peer.
+// ProcessFrom is like Process, for a message that arrived on the stream from a peer, or that its sender
+// has forwarded in a post.
 func (fb *fallback) ProcessFrom(ctx context.Context, id types.ID, m *raftpb.Message) error {
 	from := fabric.MemberID(id)
 	if err := fb.checkHeader(m, from); err != nil {

@@ -151,8 +151,11 @@ func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID, addr stri
 	if err != nil {
 		return err
 	}
+	if err := wire.CheckMessage(m, from); err != nil {
+		return err
+	}
 
-	// A proposal is checked here, because Process does not learn who has posted it.
+	// A proposal is checked here, because Process does not learn whether its sender is proven.
 	if proven {
 		return fb.stepper.checkProposal(from, "", m)
 	}

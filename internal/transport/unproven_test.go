@@ -77,3 +77,30 @@ func TestProposalsReachARestartedPeerThatCannotBeDialed(t *testing.T) {
 		poll.Until(t, "the proposal has arrived", func() bool { return b.proposed()["write"] == 1 })
 	})
 }
+
+func TestForwardedPostIsNotAttributedToTheMemberThatItNames(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		const stranger = 9
+		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
+		a := nodes[0]
+		named := a.dv.peer(nodes[1].id)
+
+		empty := proposalOf(raftpb.EntryNormal, nil)
+		empty.Entries = nil
+		if got := post(t, a, stranger, empty, ""); got != http.StatusConflict {
+			t.Errorf("empty proposal: status = %d, want 409", got)
+		}
+		if _, blamed := named.refusedAt.Get(); blamed {
+			t.Error("the empty proposal was logged against the member that it names")
+		}
+
+		read := proposalOf(raftpb.EntryNormal, []byte("context"))
+		read.Type = raftpb.MsgReadIndex.Enum()
+		if got := post(t, a, stranger, read, ""); got != http.StatusNoContent {
+			t.Errorf("read: status = %d, want 204", got)
+		}
+		if _, heard := named.rafthttp.lastMessage.Get(); heard {
+			t.Error("the read counts as a sign of life of the member that it names")
+		}
+	})
+}

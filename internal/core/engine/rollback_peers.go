@@ -98,11 +98,6 @@ func (r *Rollback) notePeerTerm(from fabric.MemberID, m *raftpb.Message) {
 		return
 	}
 
-	// Anybody can post this type in the name of a connected peer, because its From names the transferee.
-	if m.GetType() == raftpb.MsgTransferLeader {
-		return
-	}
-
 	// Ignore an implausibly high term, because the cluster would never pass it, and the peer would
 	// count as rolled back at every start.
 	if m.GetTerm() >= r.position.Term+election.MaxTermLift {

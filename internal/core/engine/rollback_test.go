@@ -391,7 +391,8 @@ func TestUnprovenClaimsLeaveAPeersPositionUnchanged(t *testing.T) {
 			p.Restarted(p.now(), 1, 2)
 		},
 		"a transfer with a false term": func(p *testEngine) {
-			p.delivers(newMessage(raftpb.MsgTransferLeader, 1, 3, before.Term+1, nil))
+			const stranger = 9
+			p.Receive(p.now(), stranger, newMessage(raftpb.MsgTransferLeader, 1, 3, before.Term+1, nil))
 		},
 	} {
 		p := newDetectingEngine(t, before)

@@ -2,6 +2,7 @@ package compat
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -98,8 +99,26 @@ func (f *fallback) authenticatePosts(inner http.Handler) http.Handler {
 			http.Error(w, "the sender has been removed from the cluster", http.StatusForbidden)
 			return
 		}
+
+		if r.URL.Path == rafthttp.RaftPrefix && from != types.ID(m.GetFrom()) {
+			f.serveForwarded(w, r, from, m)
+			return
+		}
 		inner.ServeHTTP(w, r)
 	})
+}
+
+// serveForwarded processes a post in which the member from forwards another member's message. rafthttp's
+// handler would not tell the host who has posted it.
+func (f *fallback) serveForwarded(w http.ResponseWriter, r *http.Request, from types.ID, m *raftpb.Message) {
+	w.Header().Set("X-Etcd-Cluster-ID", f.ClusterID.String())
+
+	// As in rafthttp, a proposal keeps waiting for a leader after the post has timed out.
+	if err := f.host.ProcessFrom(context.WithoutCancel(r.Context()), from, m); err != nil {
+		http.Error(w, "process forwarded raft message: "+err.Error(), http.StatusInternalServerError)
+		return
+	}
+	w.WriteHeader(http.StatusNoContent)
 }
 
 // rejectStreams rejects rafthttp streams from peers with which rafthttp is not in use. Those peers
