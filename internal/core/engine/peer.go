@@ -16,8 +16,9 @@ type peer struct {
 	id            fabric.MemberID
 	incarnation   uint64 // newest known incarnation, or 0 before the first handshake
 	features      Features
-	featuresKnown bool // a handshake has taken place, so features is valid
-	unproven      bool // the latest handshake had no proof, so features may describe an earlier process
+	featuresKnown bool   // a handshake has taken place, so features is valid
+	featuresOf    uint64 // the incarnation that features describes
+	unproven      bool   // another incarnation has dialed since, without a proof
 	paused        bool
 	barred        bool // strict mode keeps the peer from leading; see entryVerifier
 

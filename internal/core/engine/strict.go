@@ -45,8 +45,8 @@ func (s *entrySigner) prepare(p *peer, m *raftpb.Message) []*raftpb.Message {
 		m = withEntries(m, m.Index, m.LogTerm, withoutReceipts(entries))
 	}
 
-	// A peer that this member cannot dial has no way to prove that it is in strict mode too.
-	mayBeStrict := p.features.Strict || (p.unproven && s.cfg.Strict)
+	// A peer that this member cannot dial has no way to prove that it is in strict mode.
+	mayBeStrict := p.features.Strict || p.unproven
 	if !mayBeStrict || s.cfg.SignEntries == nil {
 		s.parts = append(s.parts, m)
 		return s.parts

@@ -248,6 +248,11 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 			g.noteTransfer(m)
 		}
 
+	case raftpb.MsgTransferLeader:
+		if g.node.BasicStatus().RaftState != raft.StateLeader {
+			return nil // Raft would forward it again, and panic because it has a term.
+		}
+
 	case raftpb.MsgReadIndex:
 		if !c.readable(g) {
 			return nil // The sender repeats the request.

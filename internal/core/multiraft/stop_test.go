@@ -254,3 +254,15 @@ func TestConcurrentRemovalsLeaveOneVoter(t *testing.T) {
 		t.Errorf("the configuration is %v, want one voter", s.Config)
 	}
 }
+
+func TestForwardedTransferDoesNotStopAFollower(t *testing.T) {
+	c := newCluster(t, 1)
+	leader, follower := c.roles(1)
+	h := c.hosts[follower]
+
+	transfer := c.messageTo(follower, leader, raftpb.MsgTransferLeader)
+	c.must(h.Receive(c.now, leader, frameOf(transfer)))
+	if _, err := h.Status(1); err != nil {
+		t.Errorf("the replica has stopped: %v", err)
+	}
+}
