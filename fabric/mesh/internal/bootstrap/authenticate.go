@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -124,6 +125,9 @@ func (p *Peer) sendProof(h *hello) error {
 	}
 	defer resp.Body.Close()
 
+	if resp.StatusCode == http.StatusForbidden && strings.HasSuffix(responseText(resp), invalidProof) {
+		p.dropToken()
+	}
 	if resp.StatusCode != http.StatusNoContent {
 		return fmt.Errorf("peer %s responded with %s", p.id, resp.Status)
 	}

@@ -387,15 +387,45 @@ func (p *Peer) needsProof(incarnation uint64) bool {
 	// long as a stream from that URL stays open.
 	contradicts := func(s *controlStream) bool { return s.isOpen() && s.theirs.Incarnation != incarnation }
 
+	// A silent stream may be left over from a host that has lost its power.
+	direct, relayed := p.inbound()
+	answersDirectly := contradicts(direct) && !p.isSilent(direct)
+	answersByRelay := contradicts(relayed) && !p.relayIsSilent(relayed)
+	return p.authenticated() || answersDirectly || answersByRelay
+}
+
+// inbound returns the streams that this member has dialed. Either may be nil.
+func (p *Peer) inbound() (direct, relayed *controlStream) {
 	p.relay.mu.Lock()
-	relayed := p.relay.stream
+	relayed = p.relay.stream
 	p.relay.mu.Unlock()
 
 	p.mu.Lock()
-	direct := p.in
-	p.mu.Unlock()
+	defer p.mu.Unlock()
+	return p.in, relayed
+}
 
-	return p.authenticated() || contradicts(direct) || contradicts(relayed)
+// acceptDial records the hello of a stream that the peer has dialed, or closes that stream and returns an
+// error. p.attachMu must be held.
+func (p *Peer) acceptDial(s *controlStream) error {
+	if !s.authenticated {
+		// The dial has passed this check before, but the dialer can delay its handshake for seconds.
+		if p.needsProof(s.theirs.Incarnation) {
+			s.conn.Close()
+			return errOvertaken
+		}
+
+		// If a silent stream recovered, no new answer would correct a false incarnation.
+		direct, relayed := p.inbound()
+		for _, in := range []*controlStream{direct, relayed} {
+			if in.isOpen() && in.theirs.Incarnation < s.theirs.Incarnation {
+				in.conn.Close()
+			}
+		}
+	}
+
+	p.recordHello(s, false)
+	return nil
 }
 
 // attachOutbound installs a control stream that the peer dialed, on which this member sends frames.
@@ -420,13 +450,9 @@ func (p *Peer) replaceOutbound(s *controlStream, buffered []byte) error {
 	p.attachMu.Lock()
 	defer p.attachMu.Unlock()
 
-	// The dial has passed this check before, but the dialer can delay its handshake for seconds.
-	if !s.authenticated && p.needsProof(s.theirs.Incarnation) {
-		s.conn.Close()
-		return errOvertaken
+	if err := p.acceptDial(s); err != nil {
+		return err
 	}
-
-	p.recordHello(s, false)
 	if err := s.send(p.l.cfg.Stream, buffered); err != nil {
 		return err
 	}
@@ -465,13 +491,13 @@ func (p *Peer) takeToken(theirs *hello) {
 }
 
 // dropToken discards the token after the peer has rejected a proof. An impostor may have delivered it, and
-// every further dial would fail too. The token of the stream that the peer has open, if any, takes its place.
+// every further dial would fail too. The token of the peer's authenticated stream, if any, takes its place.
 func (p *Peer) dropToken() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	p.theirs = issuedToken{}
-	if p.out.isOpen() {
+	if p.out.isOpen() && p.out.authenticated {
 		p.takeToken(p.out.theirs)
 	}
 }

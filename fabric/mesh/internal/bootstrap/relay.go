@@ -272,13 +272,9 @@ func (p *Peer) attachRelayedOutbound(s *controlStream, buffered []byte) error {
 	p.attachMu.Lock()
 	defer p.attachMu.Unlock()
 
-	// The check is repeated for the same reason as in replaceOutbound.
-	if !s.authenticated && p.needsProof(s.theirs.Incarnation) {
-		s.conn.Close()
-		return errOvertaken
+	if err := p.acceptDial(s); err != nil {
+		return err
 	}
-
-	p.recordHello(s, false)
 	if err := s.send(p.l.cfg.Relay, buffered); err != nil {
 		return err
 	}

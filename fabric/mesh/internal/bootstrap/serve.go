@@ -196,6 +196,9 @@ func (p *Peer) upgrade(w http.ResponseWriter, r *http.Request, theirs *hello) *r
 		return &refusal{status: http.StatusForbidden, err: err}
 	}
 	if !proven && p.needsProof(theirs.Incarnation) {
+		// If the peer has restarted, it needs this member's dial to obtain a token.
+		p.limitDial()
+		signal(p.redial)
 		return refuseRoutinely(http.StatusConflict,
 			"member %s still has an earlier connection: retry after this member has dialed it", p.id)
 	}

@@ -1,9 +1,14 @@
 package bootstrap
 
 import (
+	"bufio"
 	"bytes"
+	"net"
 	"net/http"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/dev/poll"
@@ -77,24 +82,99 @@ func TestUnprovenDialMustNameTheIncarnationThatAnswers(t *testing.T) {
 	}
 }
 
-func TestForgedTokenDoesNotKeepAMemberFromDialing(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		a, b := startOneWay(t)
-		dialRaw(t, a, b.id, func(_ *http.Request, h *hello) {
-			h.Incarnation = b.cfg.Incarnation
-			h.Token = randomBytes(tokenLen)
-		})
+func TestForgedTokenIsDiscardedAtItsFirstRejection(t *testing.T) {
+	for name, use := range map[string]func(*Peer){
+		"in a late proof": (*Peer).Authenticate,
+		"in a dial":       func(p *Peer) { p.open(p.ctx, func() {}, p.l.dialer, p.urls.pick(), 0) },
+	} {
+		runVirtual(t, name, func(t *testing.T) {
+			a, b := startOneWay(t)
+			p := a.peer(b.id)
 
-		p := a.peer(b.id)
-		inbound := func() *controlStream {
+			// The impostor's stream stays open. The flag delays the late proof that its dial causes.
+			p.authenticating.Store(true)
+			dialRaw(t, a, b.id, func(_ *http.Request, h *hello) {
+				h.Incarnation = b.cfg.Incarnation
+				h.Token = randomBytes(tokenLen)
+			})
+			synctest.Wait()
+			p.authenticating.Store(false)
+			if p.Proof("test") == nil {
+				t.Fatal("the forged token has not arrived")
+			}
+
+			use(p)
+			synctest.Wait()
+			if p.Proof("test") != nil {
+				t.Error("the member still uses the forged token")
+			}
+		})
+	}
+}
+
+// A mutingWriter hijacks a connection whose writes vanish while muted is set, as after a loss of power.
+type mutingWriter struct {
+	http.ResponseWriter
+	muted *atomic.Bool
+}
+
+func (w mutingWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, rw, err := http.NewResponseController(w.ResponseWriter).Hijack()
+	return mutingConn{Conn: conn, muted: w.muted}, rw, err
+}
+
+type mutingConn struct {
+	net.Conn
+	muted *atomic.Bool
+}
+
+func (c mutingConn) Write(b []byte) (int, error) {
+	if c.muted.Load() {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
+func TestDialOfARestartedPeerReplacesItsSilentStream(t *testing.T) {
+	for name, c := range map[string]struct {
+		relay         string
+		authenticated bool
+		want          int
+	}{
+		"directly":                       {want: http.StatusSwitchingProtocols},
+		"through a relay":                {relay: "3", want: http.StatusSwitchingProtocols},
+		"beside an authenticated stream": {authenticated: true, want: http.StatusConflict},
+	} {
+		runVirtual(t, name, func(t *testing.T) {
+			var muted atomic.Bool
+			members := startMembers(t, options{}, options{wrap: func(h http.Handler) http.Handler {
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					h.ServeHTTP(mutingWriter{ResponseWriter: w, muted: &muted}, r)
+				})
+			}})
+			a := members[0]
+			b := members[1]
+			muted.Store(true)
+			time.Sleep(redialAfter + time.Millisecond)
+
+			p := a.peer(b.id)
 			p.mu.Lock()
-			defer p.mu.Unlock()
-			return p.in
-		}
-		broken := inbound()
-		broken.Close()
-		poll.Until(t, "the peer has answered again", func() bool { return inbound() != broken })
-	})
+			silent := p.in
+			p.out.authenticated = c.authenticated
+			p.mu.Unlock()
+
+			resp := dialRaw(t, a, b.id, func(r *http.Request, h *hello) {
+				r.Header.Set(relayedHeader, c.relay)
+				h.Incarnation = b.cfg.Incarnation + 1
+			})
+			if resp.StatusCode != c.want {
+				t.Errorf("got %s, want %d", resp.Status, c.want)
+			}
+			if !poll.Within(redialAfter, func() bool { return !silent.isOpen() }) {
+				t.Error("the silent stream is still open")
+			}
+		})
+	}
 }
 
 func TestDialTellsFeaturesOnlyWithTheProofOfACurrentProcess(t *testing.T) {
