@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -49,8 +48,19 @@ func (t *Transport) UpdateHealth() {
 	t.driver.input(func(_ *engine.Engine, now ordered.Instant) { t.driver.updateHealth(now) })
 }
 
-// AnnounceStop sets status.Health.Stopping, so that nobody relies on a member that is about to exit.
-func (t *Transport) AnnounceStop() { t.health.stopping.Store(true) }
+// AnnounceStop sets status.MemberHealth.Stopping, so that nobody relies on a member that is about to exit.
+func (t *Transport) AnnounceStop() {
+	if t.cfg.Health == nil {
+		return
+	}
+
+	t.driver.input(func(_ *engine.Engine, now ordered.Instant) {
+		t.driver.stopping = true
+		if t.ctx.Err() == nil {
+			t.driver.updateHealth(now)
+		}
+	})
+}
 
 // BeginTransfer returns the peer to which this member, as the leader, must now transfer leadership, and
 // why. It returns false if there is no cause or no successor. progress returns the last index in the log
@@ -109,6 +119,7 @@ func (d *driver) measureNetwork() (local health.Local) {
 func (d *driver) updateHealth(now ordered.Instant) {
 	local := d.network
 	local.Disk = d.disk.read()
+	local.Stopping = d.stopping
 	d.cfg.Health.Program.Measure(&local)
 	d.engine.Health.Update(now, &local)
 
@@ -146,7 +157,6 @@ type healthReporter struct {
 	*env
 	driver   *driver
 	notifier *notifier
-	stopping atomic.Bool
 
 	// These fields are guarded by driver.mu.
 	labels    map[fabric.MemberID]Label
@@ -214,6 +224,7 @@ func (r *healthReporter) describeMember(member *health.Member) status.MemberHeal
 		m.Impaired = member.Impaired != 0
 		m.Draining = member.Draining
 		m.RefusesClients = member.Refusing
+		m.Stopping = member.Stopping
 		m.Lag = uint64(member.Lag)
 		m.ApplyWait = milliseconds(member.ApplyWait)
 		m.Sync = milliseconds(member.Sync)
@@ -248,7 +259,6 @@ func (r *healthReporter) describe() *status.Health {
 		Leader:    arbiter.TrustedLeader(),
 		Members:   []status.MemberHealth{},
 		Links:     r.driver.engine.Router().DirectLinks(),
-		Stopping:  r.stopping.Load(),
 		Alarms:    r.cfg.Health.Program.Alarms(),
 		Transfers: maps.Clone(r.transfers),
 	}

@@ -20,8 +20,6 @@ type Health struct {
 	// Links lists the pairs of members that hear each other without a relay, according to their last
 	// reports. It is nil if relays are disabled, and it lacks stock members.
 	Links [][2]fabric.MemberID `json:"links,omitzero"`
-	// Stopping is set once the reporting member has begun to shut down.
-	Stopping bool `json:"stopping,omitempty"`
 	// Alarms lists the kinds of etcd's alarms that are active, such as "NOSPACE".
 	Alarms []string `json:"alarms,omitempty"`
 	// Transfers counts the transfers of leadership that the reporting member has begun, by cause.
@@ -56,6 +54,8 @@ type MemberHealth struct {
 	// balancers. RefusesClients is set if it also refuses their requests, with --dv-drain=on.
 	Draining       bool `json:"draining,omitempty"`
 	RefusesClients bool `json:"refuses_clients,omitempty"`
+	// Stopping is set once the member has begun to shut down.
+	Stopping bool `json:"stopping,omitempty"`
 
 	// Applied is the member's applied index, and Lag is the number of committed entries that follow it.
 	// ApplyWait is how long, in milliseconds, a committed entry has been waiting.

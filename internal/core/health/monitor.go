@@ -33,6 +33,8 @@ type Local struct {
 	// Defragmenting is set from the request for a defragmentation until its end.
 	Defragmenting bool
 	Damaged       bool
+	// Stopping is set once the member has begun to shut down.
+	Stopping bool
 
 	Disk Disk
 	// Links may be renewed less often than the other fields, because its counters are cumulative.
@@ -129,6 +131,7 @@ func (m *Monitor) examine(local *Local) report {
 
 	r := report{
 		Account: Account{
+			Stopping:  local.Stopping,
 			Applied:   local.Applied,
 			Lag:       saturate(committed - local.Applied),
 			ApplyWait: m.behind.wait,

@@ -22,6 +22,8 @@ type Account struct {
 	// Draining is set while clients should use another member, and Refusing if they are also refused.
 	Draining bool
 	Refusing bool
+	// Stopping is only passed on to operators. No decision of a member depends on it.
+	Stopping bool
 
 	// Lag is the number of committed entries after Applied, and ApplyWait is how long one of them has
 	// been waiting.
@@ -57,9 +59,10 @@ type report struct {
 }
 
 // flags lists the Boolean fields in the order of their bits.
-func (r *report) flags() [7]*bool {
+func (r *report) flags() [8]*bool {
 	return [...]*bool{
 		&r.Draining, &r.Refusing, &r.retries, &r.cannotApply, &r.doubtsDisk, &r.diskProven, &r.doubtsLinks,
+		&r.Stopping,
 	}
 }
 

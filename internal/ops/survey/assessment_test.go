@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -300,16 +299,11 @@ func TestVerdictToleranceAndProblemsFollowFromAnswers(t *testing.T) {
 			}},
 			want: "healthy, tolerates 1, may stop [m1, m2 and m3]",
 		},
-		"a leader that shuts down still serves clients": {
-			scene: scene{edit: func(i int, a *Answer) { a.States[0].Health.Stopping = i == 1 }},
-			want:  "degraded, tolerates 0, may stop [m1] | m1: unconfirmed",
-		},
-		"a member that has closed its client port still replicates": {
-			scene: scene{edit: func(i int, a *Answer) {
-				if i == 3 {
-					*a = Answer{Endpoint: a.Endpoint, Discovered: true, Err: syscall.ECONNREFUSED}
-				}
-			}},
+		"a member that shuts down has closed its client port, but still replicates": {
+			scene: scene{
+				hidden: []int{3},
+				edit:   editStates(func(s *status.Member) { s.Health.Members[2].Stopping = true }),
+			},
 			want: "degraded, tolerates 0, may stop [m3] | m3: unconfirmed",
 		},
 		"a login is missing": {

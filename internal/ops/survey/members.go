@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"syscall"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -42,8 +41,6 @@ type Member struct {
 
 	activePeers []fabric.MemberID // from Metrics
 	peerURLs    []string
-	// withinReach is set if a client URL of the member should work from here.
-	withinReach bool
 	overdue     bool // only Evidence.Due shows that the member is behind
 }
 
@@ -128,11 +125,6 @@ func (a *Assessment) distribute(answer *Answer) {
 			m.Endpoint = answer.Endpoint
 			answered = true
 		}
-
-		// A URL that is only advertised may be behind a firewall, or lead to another member.
-		leadsToHost := !answer.Discovered || answered || errors.Is(answer.Err, syscall.ECONNREFUSED)
-		leadsToOther := answer.Err == nil && !answered
-		m.withinReach = m.withinReach || (isAdvertised && leadsToHost && !leadsToOther)
 
 		failedHere := isAdvertised && answer.Err != nil
 		if m.Err != nil && (answered || failedHere) {
@@ -301,7 +293,7 @@ func (a *Assessment) progressOf(m *Member) (_ status.Cause, reason string) {
 	leader, namesLeader := m.Follows()
 
 	switch {
-	case m.State != nil && m.State.Health.Stopping:
+	case m.Stopping:
 		return Unconfirmed, "it is shutting down"
 	case probeErr != nil && anySucceeded(a.evidence.Probes):
 		return Behind, "a write through it failed: " + probeErr.Error()
@@ -316,8 +308,6 @@ func (a *Assessment) progressOf(m *Member) (_ status.Cause, reason string) {
 	case !probed && m.KeepsUp() && m.Applied < a.evidence.Due:
 		m.overdue = true
 		return Behind, "it does not apply what the leader has committed"
-	case m.withinReach && m.Status == nil:
-		return Unconfirmed, "it replicates but does not serve clients, as while it starts or shuts down"
 	}
 	return "", ""
 }

@@ -78,7 +78,7 @@ func toleratedFailures(h *status.Health) (n int, known bool) {
 		}
 
 		t.Voters++
-		if !m.KeepsUp() {
+		if !m.KeepsUp() || m.Stopping {
 			continue
 		}
 		if m.Unmeasured {
