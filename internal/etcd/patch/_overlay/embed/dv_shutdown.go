@@ -16,6 +16,7 @@ func (e *Etcd) dvStopClients() {
 		return
 	}
 	member := e.Server.DVMember()
+	member.AnnounceStop()
 	defer member.FinishDrain()
 
 	// Transfer leadership first only if lost proposals are retried. Raft drops writes during a
