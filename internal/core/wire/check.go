@@ -59,8 +59,9 @@ func (d *Decoder) Receive(f *fabric.Frame, peer, self fabric.MemberID) (*raftpb.
 func CheckHeader(h *MessageHeader, peer, self fabric.MemberID) error {
 	forwarded := h.Type == raftpb.MsgProp || h.Type == raftpb.MsgReadIndex || h.Type == raftpb.MsgTransferLeader
 	switch {
-	case peer == self:
-		// Raft would follow itself, or count the message as its own vote or acknowledgment.
+	case peer == self && h.Type != raftpb.MsgTimeoutNow:
+		// Raft would follow itself, or count the message as its own vote or acknowledgment. A sidecar asks
+		// its member to campaign under that ID, and raft ignores the sender of such a request.
 		return Refused(peer, RefusedSender,
 			"%v was sent under the ID of its receiver, which no correct member does", h.Type)
 	case h.From == 0, h.From != peer && !forwarded:
