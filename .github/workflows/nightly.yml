@@ -28,11 +28,11 @@ jobs:
             run: make test-long PKG=./internal/transport TESTFLAGS=-race && make test-long PKG=./integration/bench/clusterbench TESTFLAGS=-race
           - name: laboratory with the race detector
             run: |
-              for dir in bench/... demo e2e/clients e2e/examples e2e/shards e2e/suites \
-                jepsen/history jepsen/pairs jepsen/scenario jepsen/workload release/packaging; do
-                packages="$packages ./integration/$dir"
-              done
-              make test test-e2e PKG="$packages" TESTFLAGS=-race
+              make test test-e2e TESTFLAGS=-race PKG=./integration/bench/...
+              make test test-e2e TESTFLAGS=-race PKG=./integration/demo
+              make test test-e2e TESTFLAGS=-race PKG=./integration/e2e/...
+              make test test-e2e TESTFLAGS=-race PKG=./integration/jepsen/...
+              make test test-e2e TESTFLAGS=-race PKG=./integration/release/packaging
           - name: property tests with random seeds
             run: RAPID_SEED=0 make test
           - name: view exploration
