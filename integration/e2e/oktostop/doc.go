@@ -6,6 +6,9 @@
 // healthy and directly connected to each other. Both answers are allowed if the writes succeed only through
 // a relay or an impaired member.
 //
+// A member that has no leader because its link with the leader is cut counts as impaired, as it does for
+// "etcdctl endpoint health". No entry reaches it, so it looks the same whether or not it could store one.
+//
 // The test knows the faults that it has injected and uses etcd's own API, so it shares no code with the command.
 // It needs root and nftables:
 //

@@ -19,8 +19,10 @@ var (
 // An outcome records what happened in one state.
 type outcome struct {
 	state state
-	yes   bool // the answer
-	wrote bool // whether the cluster accepted writes after the target had stopped
+	// leaderless lists the members that had no leader because of a cut link with the leader.
+	leaderless []int
+	yes        bool // the answer
+	wrote      bool // whether the cluster accepted writes after the target had stopped
 }
 
 // judge returns an error if the answer was wrong, or if the cluster should have accepted writes and did not.
@@ -28,12 +30,22 @@ func judge(o outcome) error {
 	switch {
 	case o.state.restIsHealthy() && !o.wrote:
 		return errOutage
-	case o.state.restIsHealthy() && !o.yes:
+	case o.mustBeYes() && !o.yes:
 		return errWrongNo
 	case o.yes && !o.wrote:
 		return errWrongYes
 	}
 	return nil
+}
+
+// mustBeYes reports whether the rest is healthy even without the leaderless members.
+func (o outcome) mustBeYes() bool {
+	s := o.state
+	s.members = slices.Clone(s.members)
+	for _, i := range o.leaderless {
+		s.members[i].condition = lagging
+	}
+	return s.restIsHealthy()
 }
 
 // restIsHealthy reports whether the members other than the target include a majority of the voters that are
@@ -56,6 +68,15 @@ func (s state) extendsToMajority(group []int, next int) bool {
 		}
 	}
 	return false
+}
+
+func TestLeaderlessMemberExcusesANoOnlyIfTheMajorityNeedsIt(t *testing.T) {
+	for voters, want := range map[int]error{3: nil, 5: errWrongNo} {
+		s := state{voters: voters, members: make([]member, voters), cuts: netns.Both(0, 1)}
+		if got := judge(outcome{state: s, leaderless: []int{1}, wrote: true}); !errors.Is(got, want) {
+			t.Errorf("%d voters: got %v, want %v", voters, got, want)
+		}
+	}
 }
 
 func TestJudgeRejectsExactlyTheWrongAnswers(t *testing.T) {

@@ -95,6 +95,7 @@ func play(t *testing.T, seed uint64) outcome {
 	}
 	leaders := s.settle(settleTime)
 	s.checkFaults()
+	o.leaderless = s.leaderless()
 
 	var output string
 	o.yes, output = s.ask()

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -263,12 +264,7 @@ func (s *site) leaders() string {
 			continue
 		}
 
-		// The client's own Status method would open a connection for every call.
-		maintenance := etcdserverpb.NewMaintenanceClient(s.clients[i].ActiveConnection())
-		ctx, cancel := context.WithTimeout(s.t.Context(), requestTimeout)
-		resp, err := maintenance.Status(ctx, &etcdserverpb.StatusRequest{})
-		cancel()
-
+		resp, err := s.status(i)
 		if err != nil {
 			views = append(views, m.Name+" does not answer")
 			continue
@@ -276,6 +272,38 @@ func (s *site) leaders() string {
 		views = append(views, fmt.Sprintf("%s follows %s in term %d", m.Name, s.names[resp.Leader], resp.RaftTerm))
 	}
 	return strings.Join(views, ", ")
+}
+
+func (s *site) status(member int) (*etcdserverpb.StatusResponse, error) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), requestTimeout)
+	defer cancel()
+
+	// The client's own Status method would open a connection for every call.
+	maintenance := etcdserverpb.NewMaintenanceClient(s.clients[member].ActiveConnection())
+	return maintenance.Status(ctx, &etcdserverpb.StatusRequest{})
+}
+
+// leaderless returns the members that report no leader, and whose link with the others' leader is cut.
+func (s *site) leaderless() (members []int) {
+	var leaderName string
+	for i, m := range s.state.members {
+		if m.condition != healthy {
+			continue
+		}
+
+		resp, err := s.status(i)
+		switch {
+		case err != nil:
+			// Silence excuses nothing.
+		case resp.Leader == 0:
+			members = append(members, i)
+		default:
+			leaderName = s.names[resp.Leader]
+		}
+	}
+
+	leader := slices.IndexFunc(s.cluster.Members(), func(m *cluster.Member) bool { return m.Name == leaderName })
+	return slices.DeleteFunc(members, func(i int) bool { return !s.state.isCut(i, leader) && !s.state.isCut(leader, i) })
 }
 
 // ask runs the command once, without letting it wait for a yes.
