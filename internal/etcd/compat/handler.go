@@ -58,7 +58,8 @@ func (f *fallback) addSender(inner http.Handler) http.Handler {
 		urls := strings.Split(announced, ",")
 		_, urlErr := types.NewURLs(urls) // AddRemote panics on an invalid URL.
 		sameCluster := r.Header.Get("X-Etcd-Cluster-ID") == f.ClusterID.String()
-		if idErr == nil && urlErr == nil && sameCluster && !f.host.IsIDRemoved(uint64(from)) {
+		isOther := idErr == nil && from != f.ID
+		if isOther && urlErr == nil && sameCluster && !f.host.IsIDRemoved(uint64(from)) {
 			f.AddRemote(from, urls)
 		}
 
