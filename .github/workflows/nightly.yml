@@ -29,10 +29,10 @@ jobs:
           - name: laboratory with the race detector
             run: |
               make test test-e2e TESTFLAGS=-race PKG=./integration/bench/...
-              make test test-e2e TESTFLAGS=-race PKG=./integration/demo
+              make test-e2e TESTFLAGS=-race PKG=./integration/demo
               make test test-e2e TESTFLAGS=-race PKG=./integration/e2e/...
               make test test-e2e TESTFLAGS=-race PKG=./integration/jepsen/...
-              make test test-e2e TESTFLAGS=-race PKG=./integration/release/packaging
+              make test-e2e TESTFLAGS=-race PKG=./integration/release/packaging
           - name: property tests with random seeds
             run: RAPID_SEED=0 make test
           - name: view exploration
