@@ -223,7 +223,7 @@ func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool)
 
 	h := header{index: l.cfg.sendIndex, number: number, gen: byte(key.Generation)}
 	size := len(w) + tagLen
-	if rec.inFlight && l.shouldRequestAck(size) {
+	if rec.inFlight && l.shouldRequestAck(now, size) {
 		h.flags |= flagAckNow
 	}
 	putHeader(w, &h)
@@ -245,16 +245,17 @@ func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool)
 }
 
 // shouldRequestAck reports whether a packet of the given size should request an immediate
-// acknowledgement. Probes always do. Other packets do so only while at least half of the congestion
-// window is in flight, and then once for each third of a window sent. Without a request, the peer
-// sends the acknowledgement with its next packet or after ackDelay.
+// acknowledgement. Probes always do. So do keep-alives, because a delay would wake two idle members
+// again. Other packets do so only while at least half of the congestion window is in flight, and then
+// once for each third of a window sent. Without a request, the peer sends the acknowledgement with its
+// next packet or after ackDelay.
 //
 // A sender that has filled its window stops until an ack arrives. The initial window holds fewer than
 // ackEvery full packets, so a peer with nothing to send would let it wait for the whole ackDelay.
-func (l *link) shouldRequestAck(size int) bool {
+func (l *link) shouldRequestAck(now int64, size int) bool {
 	l.bytesSinceAckNow += uint64(size)
 	w := l.window()
-	isProbe := l.phase != phaseUp || l.ptoProbes > 0
+	isProbe := l.phase != phaseUp || l.ptoProbes > 0 || l.keepAliveDueSoon(now)
 	windowFilling := l.bytesSinceAckNow >= w/3 && l.cc.inFlight+uint64(size) >= w/2
 	if !isProbe && !windowFilling {
 		return false

@@ -107,6 +107,11 @@ func (l *link) tickUp(now int64, ev *events) {
 	l.onProbeTimeout(now)
 }
 
+// keepAliveDueSoon reports whether a packet that is sent anyway should serve as the next keep-alive.
+func (l *link) keepAliveDueSoon(now int64) bool {
+	return now-l.lastElicitingAt >= l.cfg.keepAlive*2/3
+}
+
 // compensateStall extends the idle timeouts if tick is called much too late. In that case the local
 // process was stalled, and the peer's packets may still be waiting in the socket buffer.
 //

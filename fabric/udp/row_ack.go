@@ -52,7 +52,7 @@ func (r *rowAckPolicy) shouldRequest(now int64) bool {
 // onRowSent records that the packet being built in w carries a row, and appends a ping chunk if the
 // row should request an acknowledgement. w must have space for the ping.
 func (l *link) onRowSent(now int64, w []byte, rec *sentPacket) []byte {
-	if !rec.inFlight && l.rowAcks.shouldRequest(now) {
+	if !rec.inFlight && (l.keepAliveDueSoon(now) || l.rowAcks.shouldRequest(now)) {
 		w = append(w, chunkPing)
 		rec.inFlight = true
 	}

@@ -101,8 +101,15 @@ func TestInfrequentStateUpdatesRequestFewAcks(t *testing.T) {
 		publishSlowRows(s, a, 2*slowStreamRows+lost, honest)
 		rows := a.l.stats.RowsSent
 		const n = 10 * rowAckEvery
+		datagrams := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent
 		asked := publishSlowRows(s, a, n, honest)
-		if rows = a.l.stats.RowsSent - rows; rows != n || asked != n/rowAckEvery {
+
+		// Every second row serves as a keep-alive. Those of the peer need a ping and an ack per three rows.
+		const most = n + n/2 + 2*(n/3+1)
+		if got := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent - datagrams; got > most {
+			t.Errorf("%d datagrams were sent for %d rows, want at most %d", got, n, most)
+		}
+		if rows = a.l.stats.RowsSent - rows; rows != n || asked != n/2 {
 			t.Errorf("%d rows were sent for %d published, and %d requested an ack", rows, n, asked)
 		}
 		if took := loseRow(s, a, b); took > int64(slowRowAckTimeout)+a.l.rtt.pto()+5*ms {
@@ -128,8 +135,9 @@ func TestIrregularStateUpdatesRequestFewAcks(t *testing.T) {
 	idle(2 * slowStreamRows)
 	rows := a.l.stats.RowsSent
 	const n = 10 * rowAckEvery
+	const rowsPerKeepAlive = 7
 	asked := idle(n)
-	if rows = a.l.stats.RowsSent - rows; rows != n || asked != n/rowAckEvery {
+	if rows = a.l.stats.RowsSent - rows; rows != n || asked > n/rowsPerKeepAlive+1 {
 		t.Errorf("%d rows were sent for %d published, and %d requested an ack", rows, n, asked)
 	}
 	if took := loseRow(s, a, b); took > int64(slowRowAckTimeout)+a.l.rtt.pto()+5*ms {

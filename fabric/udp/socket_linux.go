@@ -303,7 +303,9 @@ func (m *message) setBuffer(b []byte) {
 	m.hdr.Name = (*byte)(unsafe.Pointer(&m.addr.raw))
 }
 
-// linuxSender implements sender with sendmsg.
+// linuxSender implements sender with sendmsg. Like linuxReceiver it makes raw system calls, which is safe
+// because they never block. An ordinary call would wake the runtime's monitor thread, which then polls and
+// hands the processor to yet another thread.
 type linuxSender struct {
 	s    *linuxSocket
 	m    message
@@ -314,7 +316,7 @@ func (s *linuxSocket) newSender() sender {
 	x := &linuxSender{s: s}
 	x.m.call = func(fd uintptr) {
 		for x.m.err = unix.EINTR; x.m.err == unix.EINTR; {
-			_, _, x.m.err = unix.Syscall(unix.SYS_SENDMSG, fd, uintptr(unsafe.Pointer(&x.m.hdr)), unix.MSG_DONTWAIT)
+			_, _, x.m.err = unix.RawSyscall(unix.SYS_SENDMSG, fd, uintptr(unsafe.Pointer(&x.m.hdr)), unix.MSG_DONTWAIT)
 		}
 	}
 	return x
@@ -417,7 +419,7 @@ func (s *linuxSocket) newReceiver() receiver {
 			x.m.hdr.Namelen = uint32(unsafe.Sizeof(x.m.addr.raw))
 			x.m.hdr.SetControllen(len(x.m.oob))
 			var n uintptr
-			n, _, x.m.err = unix.Syscall(unix.SYS_RECVMSG, fd, uintptr(unsafe.Pointer(&x.m.hdr)), unix.MSG_DONTWAIT)
+			n, _, x.m.err = unix.RawSyscall(unix.SYS_RECVMSG, fd, uintptr(unsafe.Pointer(&x.m.hdr)), unix.MSG_DONTWAIT)
 			x.m.n = int(n)
 		}
 	}
