@@ -144,43 +144,20 @@ func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
 	}
 }
 
-// runProposals passes a peer's forwarded proposals to raft. It has its own goroutine because raft
-// blocks proposals while there is no leader, and that must not delay other messages.
-func (st *stepper) runProposals(p *peer) {
-	for {
-		select {
-		case m := <-p.proposals:
-			if !st.driver.waitAfterStall(p.ctx, st.driver.mu.Lock) {
-				return
-			}
-			queued := len(p.proposals)
-			st.stepOne(p, m)
-
-			// The queued proposals share that wait. A member that is starved of CPU time stalls
-			// again during every wait, and would otherwise accept only a few proposals a second.
-			for range queued {
-				if p.ctx.Err() != nil {
-					return
-				}
-				st.stepOne(p, <-p.proposals)
-			}
-		case <-p.ctx.Done():
-			return
-		}
-	}
-}
-
 func (st *stepper) isNewProposal(from fabric.MemberID, h *wire.ProposalHeader) bool {
 	st.driver.mu.Lock()
 	defer st.driver.mu.Unlock()
 	return st.driver.engine.Proposals.IsNew(from, h)
 }
 
-// stepped notifies the engine that the proposal in m has been passed to raft.
-func (st *stepper) stepped(m *raftpb.Message) {
+// stepped notifies the engine that attempts have been passed to raft.
+func (st *stepper) stepped(attempts ...*raftpb.Message) {
 	st.driver.mu.Lock()
 	defer st.driver.mu.Unlock()
-	st.driver.engine.Retries.Stepped(m)
+
+	for _, m := range attempts {
+		st.driver.engine.Retries.Stepped(m)
+	}
 }
 
 // run passes the messages in the releaseQueue to raft. It has its own goroutine because raft may
