@@ -21,7 +21,7 @@ const (
 	WALZeroFill Feature = "wal-zero-fill"
 	// BatchRevocations keeps the revocation of a lease from forcing a database commit.
 	BatchRevocations Feature = "batch-revocations"
-	// GRPCTuning gives the client gRPC servers a worker pool and fixed flow-control windows.
+	// GRPCTuning gives client calls larger initial stacks and fixed flow-control windows.
 	GRPCTuning Feature = "grpc-tuning"
 	// RevisionIndex makes the member keep an index from time to revision.
 	RevisionIndex Feature = "revision-index"

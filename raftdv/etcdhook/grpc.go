@@ -3,11 +3,6 @@ package etcdhook
 import "google.golang.org/grpc"
 
 const (
-	// grpcWorkers is the number of goroutines that a gRPC server keeps for serving calls. A worker's
-	// stack has already grown, which saves CPU time. A stream occupies a worker for as long as it is
-	// open, and gRPC has no way to prevent that. If no worker is idle, gRPC starts a goroutine for
-	// the call, as it does in stock etcd, so no call waits for a worker.
-	grpcWorkers = 512
 	// maxWindowBytes is the largest flow-control window that gRPC's own estimation reaches. It is
 	// the window of a connection, which gRPC replenishes on receipt and which thus limits no memory.
 	maxWindowBytes = 16 << 20
@@ -32,7 +27,6 @@ func (m *Member) TuningOptions(maxRequestBytes uint) []grpc.ServerOption {
 	largestMessage := min(maxRequestBytes, maxWindowBytes-messageHeaderBytes) + messageHeaderBytes
 	window := max(minWindowBytes, largestMessage)
 	return []grpc.ServerOption{
-		grpc.NumStreamWorkers(grpcWorkers),
 		grpc.StaticStreamWindowSize(int32(window)),
 		grpc.StaticConnWindowSize(maxWindowBytes),
 	}
