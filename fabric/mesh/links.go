@@ -73,6 +73,8 @@ type Links struct {
 	relay   *Fabric // nil if relays are disabled
 	bulk    *Fabric // nil without Config.Priority; otherwise the last of fabrics
 
+	// ticker paces the monitor, the stream ports and, through LinksConfig.Checked, the program.
+	ticker *timing.Ticker
 	// lastStall is when the monitor last found that this process had been stalled, for example by
 	// SIGSTOP or CPU starvation.
 	lastStall timing.Instant
@@ -97,6 +99,8 @@ func NewLinks(cfg Config, program LinksConfig) (*Links, error) {
 	}
 	l.lg = l.cfg.Logger.With(slog.String("local-member-id", program.Identity.ID.String()))
 	l.ctx, l.cancel = context.WithCancel(context.Background())
+	l.ticker = timing.NewTicker(l.cfg.checkInterval())
+	context.AfterFunc(l.ctx, l.ticker.Stop)
 
 	if err := l.open(); err != nil {
 		l.cancel()

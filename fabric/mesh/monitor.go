@@ -5,11 +5,12 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/fabric/shm"
 )
 
-// The monitor checks the control streams checksPerTimeout times per Config.ControlTimeout, and at
+// The monitor checks the control streams checksPerTimeout times per timeout, and at
 // least every maxCheckInterval. That interval also bounds how long a recovered peer remains unused.
 const (
 	checksPerTimeout = 4
@@ -21,16 +22,25 @@ const (
 // then, except those that had already been silent for longer than this.
 const maxSilenceBeforeStall = 10 * time.Second
 
+// checkInterval returns the longest time between two runs of the periodic work.
+func (c *Config) checkInterval() time.Duration {
+	timeout := min(c.ControlTimeout, c.AckTimeout)
+	interval := min(timeout/checksPerTimeout, bootstrap.KeepAlive(c.ControlTimeout), maxCheckInterval)
+	return max(interval, minCheckInterval)
+}
+
+// CheckEarly starts the periodic check of the peers now, if it is due soon. A program whose own heartbeats
+// wake all members can call it with each of them, which saves CPU time in an idle cluster. CheckEarly does
+// not block.
+func (l *Links) CheckEarly() { l.ticker.TickEarly() }
+
 // monitor does the periodic work for all peers, until Links is closed.
 func (l *Links) monitor() {
-	interval := min(l.cfg.ControlTimeout/checksPerTimeout, maxCheckInterval)
-	tick := time.NewTicker(max(interval, minCheckInterval))
-	defer tick.Stop()
-
+	ticks := l.ticker.Subscribe()
 	last := time.Now()
 	for {
 		select {
-		case <-tick.C:
+		case <-ticks:
 		case <-l.ctx.Done():
 			return
 		}

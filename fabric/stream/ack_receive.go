@@ -219,8 +219,9 @@ func (c *sendConn) resolve() {
 // tick sends keep-alives and checks the connection for timeouts. The argument since is when the
 // local process last resumed after a stall. Earlier time does not count towards the timeouts.
 func (c *sendConn) tick(now, since int64) {
+	// A keep-alive that is nearly due goes now, because the next tick may be a whole interval away.
 	c.mu.Lock()
-	if !c.probe && now-c.lastProbe >= int64(c.p.cfg.KeepAlive) {
+	if now-c.lastProbe >= int64(c.p.cfg.KeepAlive)*2/3 {
 		c.probe = true
 	}
 	c.mu.Unlock()

@@ -43,7 +43,7 @@ type Config struct {
 	// TicketTimeout is how long a connection may go without any new data being acknowledged before
 	// its frames are reported as lost. The default is 5s.
 	TicketTimeout time.Duration
-	// KeepAlive is the interval between keep-alives. The default is 200ms.
+	// KeepAlive is the approximate interval between keep-alives. The default is 200ms.
 	KeepAlive time.Duration
 	// IdleTimeout is how long a connection may be silent before the port closes it. The default is
 	// 5s.
@@ -51,6 +51,9 @@ type Config struct {
 	// RowInterval is how long a row may be delayed for peers that are not listed in the prompt
 	// argument of Publish. The default is 10ms.
 	RowInterval time.Duration
+	// Ticks, if not nil, replaces the port's timer for keep-alives and timeouts, so that a program needs
+	// only one. It must deliver at least one tick per KeepAlive, and four per timeout.
+	Ticks <-chan time.Time
 	// Detached, if not nil, is called with a [*ConnError] when a connection has closed. It is
 	// called without locks held, before the done channel from AttachSend or AttachReceive is
 	// closed. It must not call Close.

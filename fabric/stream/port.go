@@ -306,13 +306,15 @@ func (s *sendCall) send(to fabric.MemberID, o *fabric.Outgoing, prefix []byte) e
 // process was stalled, so watch restarts the timeouts instead of blaming the peers.
 func (p *Port) watch() {
 	every := p.cfg.tick()
-	tick := time.NewTicker(every)
-	defer tick.Stop()
+	ticks := p.cfg.Ticks
+	if ticks == nil {
+		ticks = time.Tick(every)
+	}
 
 	var since int64 // when the process last resumed after a stall
 	for last := p.now(); ; {
 		select {
-		case <-tick.C:
+		case <-ticks:
 		case <-p.stop:
 			return
 		}
@@ -339,7 +341,6 @@ func (p *Port) watch() {
 		case <-p.stop:
 			return
 		}
-		tick.Reset(every)
 		last = p.now() // The sleep was not a stall.
 	}
 }

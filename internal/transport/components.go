@@ -46,7 +46,6 @@ type components struct {
 	fallback    fallback            // rafthttp.go: decides when etcd's transport is used, and validates its input
 	requests    requestRouter       // requests.go: HTTP requests between members
 	router      router              // route.go: follows the route to each peer
-	monitor     monitor             // activity.go: detects peers whose keep-alives have stopped
 
 	elections  electionTracker   // elections.go: election statistics and events
 	orderer    orderer           // order.go: group membership views, and reports on ordered delivery
@@ -58,6 +57,7 @@ type components struct {
 	proposer   proposer          // propose.go: retries lost proposals
 	reads      quorumReads       // read.go: linearizable reads that ask a majority instead of the leader
 	confirmer  confirmer         // confirm.go: leader confirmation
+	monitor    monitor           // activity.go: does the periodic work
 }
 
 // assemble connects the components to each other. It performs no I/O and starts no goroutines.
@@ -107,7 +107,6 @@ func (t *Transport) assemble() {
 	t.fallback = fallback{env: e, inner: t.inner, peers: peers, stepper: &t.stepper, urls: t.URLs}
 	t.requests.init(e, peers, driver)
 	t.router = router{env: e, ports: ports, peers: peers, driver: driver, notifier: &t.notifier, requests: &t.requests}
-	t.monitor = monitor{env: e, peers: peers, requests: &t.requests}
 
 	t.elections = electionTracker{env: e, notifier: &t.notifier}
 	t.elections.record.init()
@@ -150,6 +149,7 @@ func (t *Transport) assemble() {
 	t.proposer = proposer{env: e, driver: driver, stepper: &t.stepper, sender: &t.sender, wake: newSignal()}
 	t.reads = quorumReads{env: e, driver: driver}
 	t.confirmer = confirmer{env: e, driver: driver}
+	t.monitor = monitor{env: e, peers: peers, driver: driver, requests: &t.requests, membership: &t.membership}
 }
 
 // startWorkers starts the goroutines that act on the engine's output. The ports must be open.

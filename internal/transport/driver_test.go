@@ -561,9 +561,10 @@ func TestMembershipIsPolledWhileElectionStateMachineIsOff(t *testing.T) {
 			return m
 		}}})
 		waitIdle(t, &nodes[0].dv.driver)
+		const interval = 500 * time.Millisecond
 		before := asked.Load()
-		if !poll.Within(2*membersInterval, func() bool { return asked.Load() > before }) {
-			t.Errorf("Config.Members was not called within %v", 2*membersInterval)
+		if !poll.Within(interval, func() bool { return asked.Load() > before }) {
+			t.Errorf("Config.Members was not called within %v", interval)
 		}
 	})
 }

@@ -64,13 +64,9 @@ func (m Members) internal() election.Members {
 	}
 }
 
-const (
-	// membersInterval is how often Config.Members is polled.
-	membersInterval = 250 * time.Millisecond
-	// MinElectionTimeout is the shortest raft election timeout with which an election that the
-	// transport starts can finish before raft's own timer fires.
-	MinElectionTimeout = engine.MinElectionTimeout
-)
+// MinElectionTimeout is the shortest raft election timeout with which an election that the
+// transport starts can finish before raft's own timer fires.
+const MinElectionTimeout = engine.MinElectionTimeout
 
 var (
 	errNoMembers = errors.New("elections require the cluster membership: set Config.Members")
@@ -105,18 +101,14 @@ type membership struct {
 // MembersChanged makes the transport call Config.Members now instead of at its next poll.
 func (t *Transport) MembersChanged() { t.membership.refreshSoon() }
 
-// refreshSoon asks run to refresh the configuration without waiting for the next tick.
+// refreshSoon asks run to refresh the configuration. The monitor calls it periodically.
 func (s *membership) refreshSoon() { signal(s.wake) }
 
 // run refreshes the configuration until the transport stops. It has its own goroutine because
 // Config.Members may block, and that must not delay the engine's timers.
 func (s *membership) run() {
-	tick := time.NewTicker(membersInterval)
-	defer tick.Stop()
-
 	for {
 		select {
-		case <-tick.C:
 		case <-s.wake:
 		case <-s.ctx.Done():
 			return

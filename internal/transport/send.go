@@ -3,12 +3,14 @@ package transport
 import (
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/transport/metrics"
@@ -32,6 +34,10 @@ func (t *Transport) Send(msgs []*raftpb.Message) {
 
 	// Encoding and system calls happen outside the driver's lock.
 	t.sender.transmit(s)
+
+	if slices.ContainsFunc(msgs, election.IsPeriodic) {
+		t.links.CheckEarly()
+	}
 }
 
 // A sender passes outgoing messages to ports, to the snapshotter or to rafthttp, as the engine

@@ -3,6 +3,7 @@ package election
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -361,6 +362,11 @@ func (a *Arbiter) Sent(now time.Duration, msgs []*raftpb.Message) {
 		if m.GetFrom() == uint64(a.cfg.Self) {
 			a.observeSent(m)
 		}
+	}
+
+	if slices.ContainsFunc(msgs, IsPeriodic) && a.publisher.beatEarly() {
+		a.step()
+		return
 	}
 
 	// Ordinary replication needs no step.

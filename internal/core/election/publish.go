@@ -1,6 +1,10 @@
 package election
 
-import "time"
+import (
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
 
 // A publisher decides when this member's row is published. Rows also serve as heartbeats.
 type publisher struct {
@@ -27,6 +31,24 @@ func (p *publisher) update(s section) {
 	if s.isActive(p.cfg.Self) {
 		p.activeUntil = p.now + p.cfg.Backoff
 	}
+}
+
+// IsPeriodic reports whether m is one of raft's periodic heartbeats, or the response to one. All members are
+// awake while they exchange these, so that is the cheapest time for other periodic work.
+func IsPeriodic(m *raftpb.Message) bool {
+	isHeartbeat := m.GetType() == raftpb.MsgHeartbeat || m.GetType() == raftpb.MsgHeartbeatResp
+	return isHeartbeat && len(m.GetContext()) == 0
+}
+
+// beatEarly publishes the row if half of IdleBeat has passed, and reports whether it did.
+func (p *publisher) beatEarly() bool {
+	if p.mode == Off || p.now < p.publishedAt+p.cfg.IdleBeat/2 {
+		return false
+	}
+
+	p.output.Publish = true
+	p.publishedAt = p.now
+	return true
 }
 
 // nextBeat returns when the row must be published even if it has not changed.

@@ -12,9 +12,15 @@ const alarmInterval = time.Second
 // Alarms implements transport.HealthProgram.
 func (s *Supervisor) Alarms() []string { return *s.alarms.Load() }
 
+// pollAlarms asks watchAlarms for a new copy if one is due, so that it needs no timer of its own.
+func (s *Supervisor) pollAlarms() {
+	if s.alarmsPolled.Every(time.Now(), alarmInterval) {
+		signal(s.alarmsDue)
+	}
+}
+
 // watchAlarms keeps a copy of etcd's alarms, because their lock can be held while the disk hangs.
 func (s *Supervisor) watchAlarms(ctx context.Context) {
-	tick := time.Tick(alarmInterval)
 	for {
 		var kinds []string
 		for _, alarm := range s.cfg.Server.Alarms() {
@@ -24,7 +30,7 @@ func (s *Supervisor) watchAlarms(ctx context.Context) {
 		s.alarms.Store(new(slices.Compact(kinds)))
 
 		select {
-		case <-tick:
+		case <-s.alarmsDue:
 		case <-ctx.Done():
 			return
 		}

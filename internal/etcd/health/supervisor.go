@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/transport"
@@ -65,7 +66,9 @@ type Supervisor struct {
 	judgment         atomic.Pointer[transport.Judgment]
 	defragmentations atomic.Int32
 	alarms           atomic.Pointer[[]string]
+	alarmsPolled     timing.Instant
 
+	alarmsDue    chan struct{} // signaled when the alarms must be read again
 	changed      chan struct{} // signaled when the judgment has changed
 	transferDue  chan struct{} // signaled while the judgment asks for a transfer
 	transferring chan struct{} // holds an element during a transfer
@@ -75,6 +78,7 @@ type Supervisor struct {
 func New(cfg Config) *Supervisor {
 	s := &Supervisor{
 		cfg:          cfg,
+		alarmsDue:    make(chan struct{}, 1),
 		changed:      make(chan struct{}, 1),
 		transferDue:  make(chan struct{}, 1),
 		transferring: make(chan struct{}, 1),
@@ -95,6 +99,8 @@ func (s *Supervisor) Measure(local *health.Local) {
 
 // Judged implements transport.HealthProgram.
 func (s *Supervisor) Judged(j transport.Judgment) {
+	s.pollAlarms()
+
 	if *s.judgment.Load() != j {
 		s.judgment.Store(new(j))
 		signal(s.changed)
