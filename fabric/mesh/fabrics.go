@@ -142,7 +142,7 @@ func (l *Links) openStream(f *Fabric, h *linkHandler) error {
 		RowInterval:   rowInterval,
 		TicketTimeout: l.cfg.AckTimeout,
 		KeepAlive:     bootstrap.KeepAlive(l.cfg.ControlTimeout),
-		Ticks:         l.ticker.Subscribe(),
+		Ticks:         l.Ticks(),
 		Detached:      h.detached,
 	}, h)
 	if err != nil {

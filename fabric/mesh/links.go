@@ -73,7 +73,7 @@ type Links struct {
 	relay   *Fabric // nil if relays are disabled
 	bulk    *Fabric // nil without Config.Priority; otherwise the last of fabrics
 
-	// ticker paces the monitor, the stream ports and, through LinksConfig.Checked, the program.
+	// ticker paces the monitor, the stream ports and the program.
 	ticker *timing.Ticker
 	// lastStall is when the monitor last found that this process had been stalled, for example by
 	// SIGSTOP or CPU starvation.

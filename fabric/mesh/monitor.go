@@ -34,9 +34,13 @@ func (c *Config) checkInterval() time.Duration {
 // not block.
 func (l *Links) CheckEarly() { l.ticker.TickEarly() }
 
+// Ticks returns a new channel that receives a value whenever a periodic check is due, until Links is closed.
+// Unlike LinksConfig.Checked it does not wait for the check, which blocks if the logger does.
+func (l *Links) Ticks() <-chan time.Time { return l.ticker.Subscribe() }
+
 // monitor does the periodic work for all peers, until Links is closed.
 func (l *Links) monitor() {
-	ticks := l.ticker.Subscribe()
+	ticks := l.Ticks()
 	last := time.Now()
 	for {
 		select {

@@ -15,14 +15,12 @@ import (
 // the links, so an idle member needs no second timer.
 type monitor struct {
 	*env
-	peers      *peerSet
-	driver     *driver
-	requests   *requestRouter
-	membership *membership
+	peers    *peerSet
+	driver   *driver
+	requests *requestRouter
 }
 
 func (mo *monitor) check() {
-	mo.membership.refreshSoon()
 	mo.driver.advance() // This postpones the engine's periodic deadlines beyond the next check.
 
 	for _, p := range mo.peers.all() {

@@ -149,14 +149,14 @@ func (t *Transport) assemble() {
 	t.proposer = proposer{env: e, driver: driver, stepper: &t.stepper, sender: &t.sender, wake: newSignal()}
 	t.reads = quorumReads{env: e, driver: driver}
 	t.confirmer = confirmer{env: e, driver: driver}
-	t.monitor = monitor{env: e, peers: peers, driver: driver, requests: &t.requests, membership: &t.membership}
+	t.monitor = monitor{env: e, peers: peers, driver: driver, requests: &t.requests}
 }
 
 // startWorkers starts the goroutines that act on the engine's output. The ports must be open.
 func (t *Transport) startWorkers() {
 	if t.cfg.Members != nil {
 		t.membership.refresh() // The engine knows the members before Start returns.
-		t.wg.Go(t.membership.run)
+		t.wg.Go(func() { t.membership.run(t.links.Ticks()) })
 		t.wg.Go(t.files.runProbes)
 	}
 	if t.audit != nil {

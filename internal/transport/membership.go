@@ -101,14 +101,15 @@ type membership struct {
 // MembersChanged makes the transport call Config.Members now instead of at its next poll.
 func (t *Transport) MembersChanged() { t.membership.refreshSoon() }
 
-// refreshSoon asks run to refresh the configuration. The monitor calls it periodically.
+// refreshSoon asks run to refresh the configuration without waiting for the next tick.
 func (s *membership) refreshSoon() { signal(s.wake) }
 
 // run refreshes the configuration until the transport stops. It has its own goroutine because
 // Config.Members may block, and that must not delay the engine's timers.
-func (s *membership) run() {
+func (s *membership) run(ticks <-chan time.Time) {
 	for {
 		select {
+		case <-ticks:
 		case <-s.wake:
 		case <-s.ctx.Done():
 			return

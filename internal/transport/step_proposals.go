@@ -52,12 +52,13 @@ func (st *stepper) stepQueued(p *peer, m *raftpb.Message) {
 	st.stepJoined(p, batch)
 }
 
-// canJoin reports whether a and b are attempts of the same term to append one small, ordinary entry.
+// canJoin reports whether a and b are attempts of one member and term to append one small, ordinary entry.
 func canJoin(a, b *raftpb.Message) bool {
 	isSmall := func(m *raftpb.Message) bool {
 		return len(m.Entries) == 1 && len(m.Entries[0].GetData()) <= maxJoinableBytes && !IsConfChange(m)
 	}
-	return engine.IsAttempt(a) && a.GetTerm() == b.GetTerm() && isSmall(a) && isSmall(b)
+	sameHeader := a.GetFrom() == b.GetFrom() && a.GetTerm() == b.GetTerm()
+	return engine.IsAttempt(a) && sameHeader && isSmall(a) && isSmall(b)
 }
 
 // stepJoined is like stepOne, for a single proposal or for attempts that canJoin accepts. It overwrites batch.

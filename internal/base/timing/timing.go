@@ -50,7 +50,7 @@ func (a *Alarm) Set(due, now time.Duration) {
 }
 
 // Fired records that the alarm has fired. Call it after receiving from C, before processing expired
-// deadlines and calling Set.
+// deadlines and calling Set. An additional call only makes the next Set reset the timer.
 func (a *Alarm) Fired() { a.at = math.MaxInt64 }
 
 // Stop stops the timer.

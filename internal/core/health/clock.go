@@ -7,7 +7,7 @@ const (
 	// interval does not divide the 100 ms after which Linux renews a CPU quota.
 	busyInterval = 40 * time.Millisecond
 	// Otherwise it is updated after minIdleInterval to maxIdleInterval, so that it can share the timer of
-	// the idle heartbeats.
+	// the other periodic work.
 	minIdleInterval = 100 * time.Millisecond
 	maxIdleInterval = 250 * time.Millisecond
 
