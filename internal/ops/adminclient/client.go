@@ -325,8 +325,8 @@ func WithHint(err error) error {
 	case strings.Contains(text, "HTTP response to HTTPS client"):
 		hint = hintUseHTTP
 	case errors.Is(err, io.EOF) && strings.HasPrefix(urlErr.URL, "https:"):
-		// etcd closes a connection whose protocol it does not recognize.
-		hint = hintUseHTTP
+		// etcd closes a connection whose protocol it does not recognize, and so does a URL that serves only gRPC.
+		hint = "if the member has --listen-client-http-urls, pass that URL; otherwise " + hintUseHTTP
 	case strings.Contains(text, "malformed HTTP response"), errors.Is(err, io.EOF):
 		hint = hintUseHTTPS
 	case strings.Contains(text, "unknown authority"):
