@@ -15,7 +15,7 @@ jobs:
     # The tests need root for network namespaces, and some download Debian packages.
     container:
       image: golang:1.26-bookworm
-      options: --privileged --init
+      options: --privileged --init --shm-size=10g
     timeout-minutes: 350
     strategy:
       fail-fast: false

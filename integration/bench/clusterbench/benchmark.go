@@ -110,7 +110,7 @@ func inTurnsMedian(turns int, f func(context.Context, *system) (measure.Numbers,
 		}
 
 		for _, s := range r.systems {
-			// A cut link may have changed the routes since startup.
+			// The load may have changed the routes since startup.
 			if fabrics := s.fabricsNow(ctx); fabrics != nil {
 				s.fabrics = fabrics
 			}
@@ -251,9 +251,6 @@ func (p *Programs) withClusters(
 	}
 
 	for _, s := range systems {
-		if spec.restore != nil {
-			err = errors.Join(err, spec.restore(s))
-		}
 		err = errors.Join(err, s.verify(ctx))
 	}
 	return err

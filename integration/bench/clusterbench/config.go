@@ -27,6 +27,9 @@ const (
 	withSidecars = "beside"
 )
 
+// etcdArgs limit the size of the data directories, for runs that write for minutes.
+var etcdArgs = []string{"--max-wals=2", "--max-snapshots=2"}
+
 // bothSystems lists the systems that a benchmark compares by default.
 var bothSystems = []string{Stock, DV}
 
@@ -81,6 +84,14 @@ func (p *Programs) logf(format string, args ...any) {
 	if p.Progress != nil {
 		p.Progress(format, args...)
 	}
+}
+
+// withMutualTLS returns a copy of p with TLS on both ports, and a certificate for each member.
+func (p *Programs) withMutualTLS() Programs {
+	secure := *p
+	secure.TLS = true
+	secure.PeerTLS = true
+	return secure
 }
 
 // command returns a configuration that runs the named system. The user's arguments follow args, so

@@ -3,9 +3,9 @@
 // Every benchmark is a preset of one of two runners. The steady runner (runner_steady.go) measures a
 // cluster under a constant load:
 //
-//   - [RunEtcd] and [RunDisk] measure throughput and latency, in memory and on disks.
+//   - [RunCost] compares CPU time, throughput and memory with a budget.
+//   - [RunDisk] measures throughput and latency on disks.
 //   - [RunLatency] compares request latency through followers and through the leader.
-//   - [RunMessages] counts packets.
 //
 // The fault runner (runner_fault.go) disturbs a cluster under load, and records what clients see:
 //
@@ -28,6 +28,6 @@
 //
 // # Adding a benchmark
 //
-// Start from preset_messages.go for a steady load, or from preset_partition.go for a fault. Add its
+// Start from preset_disk.go for a steady load, or from preset_partition.go for a fault. Add its
 // goals to goals.go, its command to raftdv-lab, and its metrics to docs/operators/performance.md.
 package clusterbench

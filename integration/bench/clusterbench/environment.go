@@ -3,6 +3,7 @@ package clusterbench
 import (
 	"context"
 	"errors"
+	"net"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
@@ -25,6 +26,7 @@ type environment struct {
 	// At most one of the networks is set.
 	links    *netns.Network
 	emulated *netns.Emulated
+	loopback *netns.Network // has one namespace, which all members share
 
 	// If freezable is set, each member has its data on a file system of its own, which can be
 	// frozen to simulate a stalled disk. The members' logs are stored elsewhere.
@@ -96,6 +98,14 @@ func (e *environment) open(ctx context.Context, spec clusterSpec, dir string) er
 
 func (e *environment) openNetwork(ctx context.Context, spec clusterSpec) error {
 	switch {
+	case spec.ethernetMTU:
+		network, err := netns.New(ctx, 1)
+		if err != nil {
+			return err
+		}
+		e.loopback = network
+		return network.Run(ctx, 0, "ip link set lo mtu 1500")
+
 	case spec.rtt > 0 || spec.needs.Has(nemesis.EmulatedLinks):
 		network, err := netns.NewEmulated(ctx, spec.members)
 		if err != nil {
@@ -152,12 +162,22 @@ func (e *environment) place(i int, dir string) (cluster.Placement, error) {
 
 func (e *environment) placeInNetwork(i int, dir string) (cluster.Placement, error) {
 	switch {
+	case e.loopback != nil:
+		p, err := e.loopback.Placement(0, dir)
+		return cluster.Placement{Command: p.Command}, err
 	case e.links != nil:
 		return e.links.Placement(i, dir)
 	case e.emulated != nil:
 		return e.emulated.Placement(i, dir)
 	}
 	return cluster.Placement{}, nil
+}
+
+// dialLoopback connects to a TCP address in the namespace that the members share.
+func (e *environment) dialLoopback(ctx context.Context, address string) (net.Conn, error) {
+	return netns.Inside(e.loopback.Path(0), func() (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", address)
+	})
 }
 
 // scene returns a scene with the given hosts and the environment's equipment.
@@ -214,6 +234,9 @@ func (e *environment) close() error {
 		errs = append(errs, e.slowDisks.Close())
 	}
 
+	if e.loopback != nil {
+		errs = append(errs, e.loopback.Close())
+	}
 	if e.links != nil {
 		errs = append(errs, e.links.Close())
 	}

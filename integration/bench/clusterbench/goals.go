@@ -37,6 +37,22 @@ const (
 	orderedFailoverMs = 80
 )
 
+// These apply to all rows of RunCost. CostRows has the rest of the budget.
+const (
+	maxCostMemory = 1.25
+	// minCostTurns is the least number of ratios whose 95 % interval excludes the best and the worst of them.
+	minCostTurns = 9
+	// maxCostDoubt is the share by which a median may miss its limit if its interval reaches the limit.
+	// Otherwise enough noise would let any result pass.
+	maxCostDoubt = 0.05
+)
+
+// With FailoverConfig.Request, the slowest failover may take requestFailoverMs and requestFailoverTrips round trips.
+const (
+	requestFailoverMs    = 200
+	requestFailoverTrips = 12
+)
+
 // failoverGoals holds the upper bounds on etcd-dv's failover metrics with one writer, by fault.
 var failoverGoals = map[any]measure.Numbers{
 	Kill:  {"p50_ms": 15, "p99_ms": 50, "not_within": 0, "failed": 0},
@@ -84,6 +100,8 @@ func Check(r measure.Result) error {
 	switch r.Bench {
 	case "attack":
 		v.atLeast("kept_percent", minKeptPercent)
+	case "cost":
+		v.checkCost()
 	case "delivery":
 		v.checkDelivery()
 	case "disk":
@@ -146,6 +164,45 @@ func (v *verdict) hasSidecars() bool {
 	return slices.Contains(v.Systems[:], withSidecars)
 }
 
+func (v *verdict) checkCost() {
+	if v.Pairs < minCostTurns {
+		v.missf("%d turns are too few to judge: use at least %d over all pairs", v.Pairs, minCostTurns)
+		return
+	}
+
+	for _, row := range CostRows() {
+		if row.Name == v.Name {
+			v.checkCostRatio(row.metric, row.limit)
+		}
+	}
+	v.checkCostRatio(costMemory, maxCostMemory)
+	v.atMost("terms", 0)
+	v.atMost("route_changes", 0)
+}
+
+// checkCostRatio checks that the interval of a ratio reaches the limit, and that its median is close.
+func (v *verdict) checkCostRatio(metric string, limit float64) {
+	ratio, measured := v.Ratio[metric]
+	want := "at most"
+	reaches := ratio.Lo <= limit
+	isClose := ratio.Median <= limit*(1+maxCostDoubt)
+	if metric == opsPerSecond {
+		want = "at least"
+		reaches = ratio.Hi >= limit
+		isClose = ratio.Median >= limit*(1-maxCostDoubt)
+	}
+
+	const miss = "%s is %v times that of stock etcd, want %s %v"
+	switch {
+	case !measured:
+		v.missf("%s was not measured", metric)
+	case !reaches:
+		v.missf(miss, metric, ratio, want, limit)
+	case !isClose:
+		v.missf(miss+": the result is too noisy, so use an idle machine or more pairs", metric, ratio, want, limit)
+	}
+}
+
 // checkDelivery reports a ratio only if its whole confidence interval misses the goal.
 func (v *verdict) checkDelivery() {
 	ratioAtMost := func(metric string, bound float64) {
@@ -206,6 +263,11 @@ func (v *verdict) checkDisk() {
 }
 
 func (v *verdict) checkFailover() {
+	if request, _ := v.Setting["request"].(string); request != "" {
+		v.checkRequestFailover(request)
+		return
+	}
+
 	fault := v.Setting["fault"]
 	if v.hasSidecars() {
 		if share, ok := sidecarGoals[fault]; ok {
@@ -219,6 +281,21 @@ func (v *verdict) checkFailover() {
 			v.atMost(metric, bound)
 		}
 	}
+}
+
+// checkRequestFailover checks the failover of a cluster that has only one client.
+func (v *verdict) checkRequestFailover(request string) {
+	v.atMost("not_within", 0)
+	if ratio, measured := v.Ratio["p50_ms"]; !measured || ratio.Lo > 1 {
+		v.missf("p50_ms is %v times that of the baseline, want at most 1", ratio)
+	}
+	if request == RequestNone || v.hasSidecars() {
+		return
+	}
+
+	rtt, _ := v.Setting["rtt_ms"].(float64)
+	v.atMost("max_ms", requestFailoverMs+requestFailoverTrips*rtt)
+	v.atMost("failed", 0)
 }
 
 func (v *verdict) checkJoin() {

@@ -37,6 +37,14 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 			Ratio: map[string]measure.Interval{metric: {Median: median, Lo: median - 0.1, Hi: median + 0.1}},
 		}
 	}
+	onlyClient := func(lo float64, ours n) measure.Result {
+		return measure.Result{
+			Bench:   "failover",
+			Setting: map[string]any{"request": RequestRead},
+			Ours:    ours,
+			Ratio:   map[string]measure.Interval{"p50_ms": {Median: 1.2, Lo: lo, Hi: 1.3}},
+		}
+	}
 	const block = "block:1ms"
 	const far, near = 50 * time.Millisecond, 2 * time.Millisecond
 	for name, tc := range map[string]struct {
@@ -50,6 +58,10 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 		"slow recovery from a stall": {after(Stall, 1, n{"max_ms": 1201}), "max_ms is 1201"},
 		"never":                      {after(Stall, 1, n{"not_within": 1}), "not_within is 1"},
 		"failed request":             {after(Cut, 1, n{"p50_ms": 50, "failed": 1}), "failed is 1, want at most 0"},
+		"only client":                {onlyClient(1, nil), ""},
+		"only client, slower":        {onlyClient(1.1, nil), "want at most 1"},
+		"only client, late":          {onlyClient(0.7, n{"max_ms": 900}), "max_ms is 900"},
+		"only client, failed":        {onlyClient(1, n{"failed": 1}), "failed is 1"},
 		"no goal":                    {after(Kill, 16, n{"p50_ms": 1000}), ""},
 		"not measured":               {measure.Result{Bench: "failover", Skipped: "root"}, "was not measured: root"},
 		"quiet":                      {quiet(0, 0, 5), ""},

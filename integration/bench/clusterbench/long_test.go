@@ -174,31 +174,25 @@ func TestRunLatencyReflectsRoundTripTime(t *testing.T) {
 	}
 }
 
-func TestTrafficBenchmarkCountsPacketsPerWrite(t *testing.T) {
-	p := programs(t)
-	cfg := MessagesConfig{Programs: p, Members: []int{3}, Writers: []int{0, 1}, Duration: time.Second, Trials: 1}
-	got := results(t, RunMessages, cfg)
-	checkCleanedUp(t, p.Dir)
-	if len(got) > 0 && got[0].Skipped != "" {
-		testenv.SkipOrFail(t, got[0].Skipped, testenv.Bridges()...)
-	}
-	if len(got) != 2 {
-		t.Fatalf("%+v", got)
-	}
-	for _, n := range []measure.Numbers{got[1].Base, got[1].Ours} {
-		// A write needs at least one message to a follower and one response.
-		if x := n["packets_per_write"]; n["writes_per_s"] <= 0 || x < 2 || n["packets_per_write_min"] != x || n["packets_per_write_max"] != x || n["bytes_per_write"] < 100 {
-			t.Errorf("%+v", n)
+// Stock etcd serves none of these requests until its election timeout has passed, so a shorter time
+// would mean that the old leader has answered.
+func TestFailoverOfOnlyClientIncludesElectionOfStockEtcd(t *testing.T) {
+	for i, request := range failoverRequests {
+		cfg := DefaultFailover()
+		cfg.Programs = programs(t)
+		cfg.Faults = []string{Stop}
+		cfg.Members = []int{3}
+		cfg.Trials = 1
+		cfg.Deadline = shortDeadline
+		cfg.Together = true
+		cfg.Request = request
+		cfg.Idle = time.Duration(i%2) * time.Second
+
+		r := result(t, cfg.Programs, RunFailover, cfg)
+		recovered := r.Ours["not_within"] == 0 && r.Base["not_within"] == 0
+		if !recovered || r.Base["min_ms"] < electionMs/2 {
+			t.Errorf("%s: %+v", request, r)
 		}
-	}
-	for _, n := range []measure.Numbers{got[0].Base, got[0].Ours} {
-		if n["packets_per_s"] <= 0 || n["writes_per_s"] != 0 || n["packets_per_write"] != 0 {
-			t.Errorf("without load: %+v", n)
-		}
-	}
-	cfg.Writers = []int{0} // a run without any writes must pass verification
-	if got := results(t, RunMessages, cfg); len(got) != 1 {
-		t.Errorf("want one result for an idle cluster, got %+v", got)
 	}
 }
 

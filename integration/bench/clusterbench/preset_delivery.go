@@ -34,8 +34,7 @@ const (
 	manyClients = 32
 	// idleAfter is how long the members take to slow their heartbeats once the writes have ended.
 	idleAfter = 2 * time.Second
-	// idleShare is the length of an idle measurement in units of DeliveryConfig.Duration. The kernel
-	// reports CPU time in steps of 10 ms.
+	// idleShare is the length of an idle measurement in units of DeliveryConfig.Duration.
 	idleShare = 6
 )
 
@@ -98,8 +97,8 @@ func (c DeliveryConfig) Validate() error {
 }
 
 // DeliveryMetrics lists the metrics of the part PartLoad of RunDelivery. The CPU time per put is summed
-// over all members, and that of an idle cluster is in percent of one CPU per member. Packets are counted
-// as by RunMessages.
+// over all members, and that of an idle cluster is in percent of one CPU per member. Every packet that
+// leaves a member's network device counts, including TCP acknowledgments and heartbeats.
 var DeliveryMetrics = []measure.Metric{
 	{Name: "puts_per_s", Title: "Puts per second"},
 	{Name: "p50_ms", Title: "Median time of a put", Less: true},

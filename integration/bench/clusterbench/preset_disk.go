@@ -186,14 +186,17 @@ func (c DiskConfig) cluster() clusterSpec {
 		spec.disk = &model
 	}
 
-	spec.prepare = func(ctx context.Context, s *system) error {
-		write := load.Put(s.clients[s.leader], s.ledger, existingKey, 1).Do(ctx, requestTimeout)
-		if write.Err != nil {
-			return fmt.Errorf("the %s cluster did not acknowledge its first write: %w", s.name, write.Err)
-		}
-		return nil
-	}
+	spec.prepare = writeExisting
 	return spec
+}
+
+// writeExisting writes existingKey through the leader.
+func writeExisting(ctx context.Context, s *system) error {
+	write := load.Put(s.clients[s.leader], s.ledger, existingKey, 1).Do(ctx, requestTimeout)
+	if write.Err != nil {
+		return fmt.Errorf("the %s cluster did not acknowledge its first write: %w", s.name, write.Err)
+	}
+	return nil
 }
 
 // measure records every turn of every cluster under one load.

@@ -78,6 +78,11 @@ type FailoverConfig struct {
 	// succession. This halves the running time and exposes both to the same background load, which
 	// helps when the systems differ by only a few percent. It supports only Kill and Stop.
 	Together bool
+	// Request, if set, replaces all writers and probes with one client, which sends such requests through a
+	// follower. The failover ends when one of them succeeds.
+	Request string
+	// Idle, if not 0, leaves the cluster without requests for this long before each fault. It needs Request.
+	Idle time.Duration
 }
 
 // DefaultFailover returns the default configuration of RunFailover.
@@ -108,6 +113,13 @@ func (c FailoverConfig) Validate() error {
 	errs.add(c.Bound <= 0, "invalid bound %v on the failover time: must be positive", c.Bound)
 	errs.positive("deadline", c.Deadline)
 	errs.add(c.RTT < 0 || c.RTT > maxRTT, "invalid round-trip time %v: must be between 0 and %v", c.RTT, maxRTT)
+
+	errs.add(c.Request != "" && !slices.Contains(failoverRequests, c.Request),
+		"request %q is unknown: use one of %v", c.Request, failoverRequests)
+	errs.add(c.Request != "" && slices.Contains(c.Faults, Stall),
+		"a leader whose disk stalls can still answer a single client: select other faults than %s", Stall)
+	errs.add(c.Idle < 0, "invalid idle time %v: must not be negative", c.Idle)
+	errs.add(c.Idle > 0 && c.Request == "", "a cluster with writers is never idle: select a request")
 
 	cutOrStall := slices.Contains(c.Faults, Cut) || slices.Contains(c.Faults, Stall)
 	errs.add(c.RTT > 0 && cutOrStall, "an emulated round-trip time supports only the faults %s and %s", Kill, Stop)
@@ -148,7 +160,7 @@ func RunFailover(ctx context.Context, cfg FailoverConfig, report func(measure.Re
 }
 
 func (c FailoverConfig) benchmark() *benchmark {
-	perTrial := trialTime
+	perTrial := trialTime + 2*c.Idle
 	if c.Together {
 		perTrial /= 2
 	}
@@ -175,6 +187,11 @@ func (c FailoverConfig) plan(fault string, members, writers int) plan {
 		f.warmUps = append(f.warmUps, warmUp+time.Duration(rng.Int64N(int64(maxPhase))))
 	}
 
+	clients := fmt.Sprintf("%d writers", writers)
+	if c.Request != "" {
+		clients = fmt.Sprintf("request %s, idle %v", c.Request, c.Idle)
+	}
+
 	return plan{
 		cluster: clusterSpec{members: members, needs: leaderFaults[fault].Needs, rtt: c.RTT},
 		rounds:  (c.Trials + trialsPerCluster - 1) / trialsPerCluster,
@@ -182,7 +199,7 @@ func (c FailoverConfig) plan(fault string, members, writers int) plan {
 		// would distort each other's results.
 		schedule: sideBySideIf(c.Together),
 		cases: []benchCase{{
-			name: fmt.Sprintf("%s, %d members, %d writers", fault, members, writers),
+			name: fmt.Sprintf("%s, %d members, %s", fault, members, clients),
 			setting: map[string]any{
 				"fault":       fault,
 				"members":     members,
@@ -191,6 +208,8 @@ func (c FailoverConfig) plan(fault string, members, writers int) plan {
 				"rtt_ms":      measure.Millis(c.RTT),
 				"deadline_ms": measure.Millis(c.Deadline),
 				"together":    c.Together,
+				"request":     c.Request,
+				"idle_ms":     measure.Millis(c.Idle),
 				"storage":     c.storage(),
 			},
 			measure: f.measure,
@@ -208,6 +227,11 @@ type failoverCase struct {
 
 // measure measures the failovers that belong to a round.
 func (c failoverCase) measure(ctx context.Context, r round) error {
+	run := c.trial
+	if c.Request != "" {
+		run = c.requestTrial
+	}
+
 	first := r.number * trialsPerCluster
 	end := min(first+trialsPerCluster, c.Trials)
 	for trial := first; trial < end; trial++ {
@@ -216,7 +240,7 @@ func (c failoverCase) measure(ctx context.Context, r round) error {
 			slices.Reverse(systems)
 		}
 
-		numbers, err := c.trial(ctx, systems, c.warmUps[trial])
+		numbers, err := run(ctx, systems, trial)
 		if err != nil {
 			return fmt.Errorf("measure failover number %d: %w", trial+1, err)
 		}
@@ -236,7 +260,7 @@ type failover struct {
 
 // trial measures one failover on each system. It injects the fault into each leader in turn, and
 // then repairs all systems concurrently.
-func (c failoverCase) trial(ctx context.Context, systems []*system, warm time.Duration) ([]measure.Numbers, error) {
+func (c failoverCase) trial(ctx context.Context, systems []*system, trial int) ([]measure.Numbers, error) {
 	var failovers []failover
 	for _, s := range systems {
 		// The leader has no clients, because they would measure their own failure detection.
@@ -245,7 +269,7 @@ func (c failoverCase) trial(ctx context.Context, systems []*system, warm time.Du
 
 		run := faultRun{
 			load:     s.writers(c.writers, writeTimeout+tripsOfPut*c.RTT, s.followers()...),
-			warmUp:   warm,
+			warmUp:   c.warmUps[trial],
 			disturb:  c.failLeader,
 			duration: minFaultDuration,
 		}
@@ -264,10 +288,15 @@ func (c failoverCase) trial(ctx context.Context, systems []*system, warm time.Du
 		writes := s.ledger.Writes() - before
 		failovers = append(failovers, failover{outage: o, sequential: sequential, allWrites: writes})
 	}
+	return c.finishAll(ctx, failovers)
+}
+
+// finishAll repairs the clusters concurrently, once the last fault has lasted long enough.
+func (c failoverCase) finishAll(ctx context.Context, failovers []failover) ([]measure.Numbers, error) {
 	failovers[len(failovers)-1].sleepUntil(ctx, minFaultDuration)
 
-	numbers := make([]measure.Numbers, len(systems))
-	errs := inParallel(len(systems), func(i int) (err error) {
+	numbers := make([]measure.Numbers, len(failovers))
+	errs := inParallel(len(failovers), func(i int) (err error) {
 		numbers[i], err = failovers[i].finish(ctx, c.Bound)
 		return err
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/load"
@@ -32,8 +33,6 @@ type steadyRun struct {
 	what     string // names the operations in errors
 	warmUp   time.Duration
 	duration time.Duration
-	// mayFail accepts a measurement in which some operations failed.
-	mayFail bool
 }
 
 // run starts the load, lets it warm up, and measures the operations that complete within the
@@ -55,7 +54,7 @@ func (r steadyRun) run(ctx context.Context, s *system) (window, error) {
 
 	failed := running.Requests().Failed
 	stuck := len(r.load.Clients) > 0 && len(w.latencies) == 0
-	if stuck || (failed > 0 && !r.mayFail) {
+	if stuck || failed > 0 {
 		return w, fmt.Errorf("%d %s were acknowledged within %v and %d failed with %d clients: "+
 			"the cluster is unhealthy or the duration is too short",
 			len(w.latencies), r.what, r.duration, failed, len(r.load.Clients))
@@ -163,7 +162,8 @@ type window struct {
 
 // usage holds the resources that all members of a cluster have used.
 type usage struct {
-	cpuSeconds float64
+	cpuSeconds  float64
+	residentMiB float64 // at the end of the measurement
 	// The traffic is counted only with clusterSpec.countPackets.
 	packets float64
 	bytes   float64
@@ -197,6 +197,7 @@ func (s *system) meter(run func() (measure.Values, error)) (w window, err error)
 
 	after, err := s.usage()
 	w.cpuSeconds = after.cpuSeconds - before.cpuSeconds
+	w.residentMiB = after.residentMiB
 	w.packets = after.packets - before.packets
 	w.bytes = after.bytes - before.bytes
 	return w, err
@@ -205,15 +206,9 @@ func (s *system) meter(run func() (measure.Values, error)) (w window, err error)
 // usage returns what the members have used so far.
 func (s *system) usage() (u usage, err error) {
 	for _, m := range s.cluster.Members() {
-		p, err := procfs.NewProc(m.Pid())
-		if err != nil {
-			return u, fmt.Errorf("read CPU time of %s: %w", m.Name, err)
+		if err := u.addProcess(m.Pid()); err != nil {
+			return u, fmt.Errorf("read the CPU time and memory of %s: %w", m.Name, err)
 		}
-		stat, err := p.Stat()
-		if err != nil {
-			return u, fmt.Errorf("read CPU time of %s: %w", m.Name, err)
-		}
-		u.cpuSeconds += stat.CPUTime()
 	}
 
 	if s.spec.countPackets {
@@ -225,4 +220,27 @@ func (s *system) usage() (u usage, err error) {
 		u.bytes = float64(sent.Bytes)
 	}
 	return u, nil
+}
+
+// addProcess adds the CPU time and the memory of a process.
+func (u *usage) addProcess(pid int) error {
+	p, err := procfs.NewProc(pid)
+	if err != nil {
+		return err
+	}
+	stat, err := p.Stat()
+	if err != nil {
+		return err
+	}
+	u.residentMiB += float64(stat.ResidentMemory()) / (1 << 20)
+
+	// The CPU time in stat has steps of 10 ms, which is all that an idle member uses in a second. This is
+	// the clock that clock_getcpuclockid(3) returns.
+	clock := int32(^pid<<3 | 2)
+	var used unix.Timespec
+	if err := unix.ClockGettime(clock, &used); err != nil {
+		return err
+	}
+	u.cpuSeconds += time.Duration(used.Nano()).Seconds()
+	return nil
 }

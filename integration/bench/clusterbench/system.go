@@ -31,6 +31,11 @@ type clusterSpec struct {
 	needs nemesis.Equipment
 	// rtt selects emulated links with this round-trip time.
 	rtt time.Duration
+	// ethernetMTU runs all members in one namespace, whose loopback device has an MTU of 1500 bytes. The
+	// usual 64 KiB would spare UDP most of its cost. It excludes rtt and links in needs.
+	ethernetMTU bool
+	// splitHTTP sets --listen-client-http-urls.
+	splitHTTP bool
 	// disk selects emulated disks.
 	disk *slowdisk.Model
 	// cpuPercent limits each member to a share of one CPU, once the cluster is stable.
@@ -50,8 +55,6 @@ type clusterSpec struct {
 
 	// prepare is called when the new cluster is stable.
 	prepare func(context.Context, *system) error
-	// restore is called before the writes are read back.
-	restore func(*system) error
 }
 
 // A system is a running cluster of one of the servers that are compared.
@@ -71,6 +74,8 @@ type system struct {
 	// fabrics lists the fabrics that the cluster used after startup. After a fault, the cluster
 	// counts as recovered only once it uses no others.
 	fabrics []string
+	// routeChanges is the number of changes that noteChanges has found so far.
+	routeChanges int
 	// leadership is what the members last agreed on.
 	leadership
 }
@@ -118,8 +123,12 @@ func (s *system) start(ctx context.Context, p Programs) (err error) {
 	cfg.Size = s.spec.members
 	cfg.Dir = s.dir
 	cfg.PeerTLS = p.PeerTLS
-	if !p.TLS { // TLS is supported only on loopback.
+	cfg.SplitHTTP = s.spec.splitHTTP
+	if !p.TLS || s.spec.ethernetMTU { // TLS is supported only on loopback.
 		cfg.Placement = s.env.place
+	}
+	if s.spec.ethernetMTU {
+		cfg.Dial = s.env.dialLoopback
 	}
 	s.hasSidecars = cfg.Sidecar != nil
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/raftdv/dv/integration/rig/nemesis"
 )
@@ -31,9 +32,10 @@ func TestLeadershipTransferMeasuresLowerBoundOfFailoverTime(t *testing.T) {
 	defer s.close()
 	cfg := failoverCase{FailoverConfig: DefaultFailover(), fault: s.transferLeadership, writers: 1}
 	cfg.Deadline = shortDeadline
+	cfg.warmUps = []time.Duration{warmUp}
 	for range 3 {
 		before := s.leadership
-		all, err := cfg.trial(t.Context(), []*system{s}, warmUp)
+		all, err := cfg.trial(t.Context(), []*system{s}, 0)
 		if err != nil {
 			t.Fatal(err)
 		}

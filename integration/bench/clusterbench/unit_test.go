@@ -137,11 +137,11 @@ func TestConfigsReportAllErrors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	run, quiet, attack, partition, links, join, messages, etcd := DefaultFailover(), DefaultQuiet(), DefaultAttack(), DefaultPartition(), DefaultLinks(), DefaultJoin(), DefaultMessages(), DefaultEtcd()
-	for _, p := range []*Programs{&run.Programs, &quiet.Programs, &attack.Programs, &partition.Programs, &links.Programs, &join.Programs, &messages.Programs, &etcd.Programs} {
+	run, quiet, attack, partition, links, join := DefaultFailover(), DefaultQuiet(), DefaultAttack(), DefaultPartition(), DefaultLinks(), DefaultJoin()
+	for _, p := range []*Programs{&run.Programs, &quiet.Programs, &attack.Programs, &partition.Programs, &links.Programs, &join.Programs} {
 		p.Stock, p.DV = self, self
 	}
-	if err := errors.Join(run.Validate(), quiet.Validate(), attack.Validate(), partition.Validate(), links.Validate(), join.Validate(), messages.Validate(), etcd.Validate()); err != nil {
+	if err := errors.Join(run.Validate(), quiet.Validate(), attack.Validate(), partition.Validate(), links.Validate(), join.Validate()); err != nil {
 		t.Errorf("a default configuration is invalid: %v", err)
 	}
 	for _, err := range []error{
@@ -210,14 +210,5 @@ func TestCPUHogsExitWhenStopped(t *testing.T) {
 func TestKillFaultNeedsNoPrivileges(t *testing.T) {
 	if err := new(environment).open(t.Context(), clusterSpec{members: 3, needs: leaderFaults[Kill].Needs}, t.TempDir()); err != nil {
 		t.Errorf("open() = %v, want nil", err)
-	}
-}
-
-func TestEtcdConfigReportsAllErrors(t *testing.T) {
-	err := EtcdConfig{Programs: Programs{Stock: "/no/such/etcd"}, Members: []int{0}, Clients: []int{-1}, Pairs: -1, Turns: -1, Duration: -1}.Validate()
-	for _, want := range []string{"stock etcd: ", "etcd-dv: ", "0 members", "-1 clients", "-1 pairs", "-1 turns", "must not be negative"} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("want %q in the error, got %v", want, err)
-		}
 	}
 }

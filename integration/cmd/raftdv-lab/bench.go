@@ -34,7 +34,7 @@ printed otherwise. See docs/operators/performance.md for the method and its limi
 	cmd.AddCommand(
 		newBenchTransportCmd(),
 		newBenchRaftCmd(),
-		newBenchEtcdCmd(),
+		newBenchCostCmd(),
 		newBenchDiskCmd(),
 		newBenchLatencyCmd(),
 		newBenchDeliveryCmd(),
@@ -44,7 +44,6 @@ printed otherwise. See docs/operators/performance.md for the method and its limi
 		newBenchPartitionCmd(),
 		newBenchLinksCmd(),
 		newBenchJoinCmd(),
-		newBenchMessagesCmd(),
 		newBenchGroupsCmd(),
 		newBenchOrderedCmd(),
 	)

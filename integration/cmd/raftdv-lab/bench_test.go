@@ -127,7 +127,7 @@ func TestBenchWritesSVGPlots(t *testing.T) {
 
 func TestBenchHelpMatchesGoldenFile(t *testing.T) {
 	var all strings.Builder
-	for _, name := range []string{"", "transport", "raft", "etcd", "latency", "failover", "quiet", "attack", "partition", "links", "join", "messages", "groups", "ordered"} {
+	for _, name := range []string{"", "transport", "raft", "cost", "latency", "failover", "quiet", "attack", "partition", "links", "join", "groups", "ordered"} {
 		out, _, err := runBench(t, strings.Fields(name+" --help")...)
 		if err != nil {
 			t.Fatal(err)
@@ -156,8 +156,8 @@ func TestBenchRejectsInvalidFlags(t *testing.T) {
 		"command":   {[]string{"rafft"}, "unknown command"},
 		"number":    {[]string{"raft", "--pairs=x"}, "invalid argument"},
 		"members":   {[]string{"transport", "--members=1"}, "is too small"},
-		"stock":     {[]string{"etcd", "--stock=/no/such/etcd", "--dv=/no/such/dv"}, "stock etcd: "},
-		"no dv":     {[]string{"etcd"}, "make build"},
+		"stock":     {[]string{"cost", "--stock=/no/such/etcd", "--dv=/no/such/dv"}, "stock etcd: "},
+		"no dv":     {[]string{"cost"}, "make build"},
 		"argument":  {[]string{"transport", "x"}, "unknown command"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -212,8 +212,8 @@ func undocumentedFields(text string) (faults []string) {
 			names = append(names, name)
 		}
 	}
-	for _, m := range slices.Concat(bench.TransportMetrics, bench.RaftMetrics, clusterbench.EtcdMetrics, clusterbench.DiskMetrics, clusterbench.LatencyMetrics, clusterbench.FailoverMetrics, clusterbench.QuietMetrics, clusterbench.AttackMetrics,
-		clusterbench.PartitionMetrics, clusterbench.LinkMetrics, clusterbench.JoinMetrics, clusterbench.MessagesMetrics) {
+	for _, m := range slices.Concat(bench.TransportMetrics, bench.RaftMetrics, clusterbench.CostMetrics, clusterbench.DiskMetrics, clusterbench.LatencyMetrics, clusterbench.FailoverMetrics, clusterbench.QuietMetrics, clusterbench.AttackMetrics,
+		clusterbench.PartitionMetrics, clusterbench.LinkMetrics, clusterbench.JoinMetrics) {
 		names = append(names, m.Name)
 	}
 	for _, name := range names {

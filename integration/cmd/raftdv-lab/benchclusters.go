@@ -21,36 +21,37 @@ func preset[C any](run func(context.Context, C, func(measure.Result)) error, cfg
 	}
 }
 
-func newBenchEtcdCmd() *cobra.Command {
-	cfg := clusterbench.DefaultEtcd()
+func newBenchCostCmd() *cobra.Command {
+	cfg := clusterbench.DefaultCost()
+	var list strings.Builder
+	for _, row := range clusterbench.CostRows() {
+		fmt.Fprintf(&list, "  %-12s %s\n", row.Name, row.What)
+	}
+
 	cmd := &cobra.Command{
-		Use:   "etcd",
-		Short: "Compare put throughput and latency with stock etcd",
-		Long: `Etcd alternates between clusters of stock etcd and etcd-dv, and runs the same write load
-against each. The data directories are on a tmpfs if one is available. At the end, every
-acknowledged write is read back from all members.`,
-		Example: `  raftdv-lab bench etcd                                 # about eleven minutes
-  raftdv-lab bench etcd --dv-flags=--dv-fabrics=stream --tls --members=3 --svg=plots
-  raftdv-lab bench etcd --namespaces                    # over a bridge, as between hosts
-  raftdv-lab bench etcd --pairs=6 --turns=12 --duration=500ms
-  raftdv-lab bench etcd --namespaces --cut=followers --members=3 --turns=12 --duration=500ms`,
+		Use:   "cost",
+		Short: "Compare the CPU time, throughput and memory of a healthy cluster with stock etcd",
+		Long: `Cost runs three members each of stock etcd and etcd-dv, with mutual TLS on both ports, data
+on a tmpfs, and an MTU of 1500 bytes. The two clusters take turns to serve the same number
+of requests, over one connection to each member. Every request must succeed, and every
+member and watcher must get every put; otherwise the exit code is 1.
+
+Rows:
+` + list.String() + `
+This benchmark needs root, an idle machine and 8 GB of memory. More turns need more memory,
+whereas more pairs do not. Without root, it is reported as skipped.`,
+		Example: `  raftdv-lab bench cost --assert # about five minutes
+  raftdv-lab bench cost --rows=puts,puts-1m --dv-flags=--dv-fabrics=stream`,
 	}
 
 	f := cmd.Flags()
-	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "cluster sizes")
-	f.IntSliceVar(&cfg.Clients, "clients", cfg.Clients, "numbers of clients")
-	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "number of measurements of each system")
-	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
-	f.IntVar(&cfg.Value, "value", cfg.Value, "value size in bytes")
-	f.BoolVar(&cfg.TLS, "tls", cfg.TLS, "use mutual TLS for peers and clients")
-	f.IntVar(&cfg.Turns, "turns", cfg.Turns, turnsUsage)
-	f.BoolVar(&cfg.Namespaces, "namespaces", cfg.Namespaces,
-		"run each member in its own network namespace, with an MTU of 1500 as between hosts; needs root")
-	f.StringVar(&cfg.Cut, "cut", cfg.Cut,
-		"cut one link in both clusters: followers (between two followers) or "+
-			"leader (between the leader and a follower, which clients then avoid); needs --namespaces")
+	f.StringSliceVar(&cfg.Rows, "rows", nil, "comma-separated rows to measure (default all)")
+	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "number of clusters of each system")
+	f.IntVar(&cfg.Turns, "turns", cfg.Turns, "number of measurements of each cluster in each row")
 
-	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunEtcd, &cfg))
+	cmd = clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunCost, &cfg))
+	f.Lookup("peer-tls").Hidden = true
+	return cmd
 }
 
 func newBenchDiskCmd() *cobra.Command {
@@ -189,6 +190,12 @@ member therefore also has two clients that send one request at a time: one write
 other does linearizable reads. The columns failed, slowest_p50_ms and slowest_max_ms show
 how many of their requests failed and how long the slowest request of a trial took.
 
+With --request, the cluster instead has one client, which uses one follower and tries again
+after --deadline. The time ends with the first success of a request that began after the
+fault. The request none only polls the follower's status, and fails until that names a new
+leader. A read may succeed without an election. To compare two builds of etcd-dv, pass one
+of them as --stock.
+
 Faults:
   kill   send SIGKILL to the leader
   stop   send SIGSTOP to the leader
@@ -199,6 +206,7 @@ The faults cut and stall need root. Without root, they are reported as skipped.`
 		Example: `  raftdv-lab bench failover                              # 30 trials of each fault: over an hour
   raftdv-lab bench failover --fault=kill --members=3 --writers=1,16 --csv=trials.csv
   raftdv-lab bench failover --fault=kill --rtt=100ms     # members on different continents
+  raftdv-lab bench failover --fault=stop --members=3 --request=renew --idle=1m --together
   raftdv-lab bench failover --fault=stop --dv-flags="--dv-fabrics=stream" --svg=plots`,
 	}
 
@@ -211,6 +219,8 @@ The faults cut and stall need root. Without root, they are reported as skipped.`
 	f.DurationVar(&cfg.Deadline, "deadline", cfg.Deadline, "deadline of the sequential clients' requests")
 	f.DurationVar(&cfg.RTT, "rtt", cfg.RTT,
 		"round-trip time between members; only for kill and stop, and needs root (default: loopback)")
+	f.StringVar(&cfg.Request, "request", "", "measure a single client that sends these: write, read, renew or none")
+	f.DurationVar(&cfg.Idle, "idle", 0, "with --request, send nothing for this long before each fault")
 	f.BoolVar(&cfg.Together, "together", false,
 		"run both clusters at once and inject their faults back to back, "+
 			"to resolve differences of a few percent; only for kill and stop")
@@ -375,30 +385,4 @@ when it retries after 7 s.`,
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of members to replace in each system")
 
 	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunJoins, &cfg))
-}
-
-func newBenchMessagesCmd() *cobra.Command {
-	cfg := clusterbench.DefaultMessages()
-	cmd := &cobra.Command{
-		Use:   "messages",
-		Short: "Count the packets that members exchange per write and while idle",
-		Long: `Messages starts clusters of stock etcd and etcd-dv with default timeouts, with each member
-in its own network namespace. Clients write through the leader over a socket that is not
-counted. The benchmark counts every packet that leaves the members' network interfaces,
-including TCP acknowledgements and heartbeats, in the same way for both systems.
-Segmentation offload is disabled, so packets that the kernel would batch are counted
-individually.
-
-This benchmark needs root. Without root, it is reported as skipped.`,
-		Example: `  raftdv-lab bench messages # about 15 minutes
-  raftdv-lab bench messages --members=5 --writers=1,32 --dv-flags="--dv-disable=relays"`,
-	}
-
-	f := cmd.Flags()
-	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "cluster sizes")
-	f.IntSliceVar(&cfg.Writers, "writers", cfg.Writers, "numbers of clients; 0 measures an idle cluster")
-	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
-	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "number of clusters of each system")
-
-	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunMessages, &cfg))
 }

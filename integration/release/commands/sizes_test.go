@@ -144,8 +144,7 @@ var sizes = []size{
 		inRepository: true,
 	},
 	{of: "raftdv-lab bench --help"},
-	{of: "raftdv-lab bench etcd --namespaces", add: "--members=3 --pairs=1 --turns=1 --duration=500ms --clients=1", root: true},
-	{of: "raftdv-lab bench etcd", add: "--members=3 --pairs=1 --duration=500ms --clients=1"},
+	{of: "raftdv-lab bench cost", add: "--rows=puts --pairs=1 --turns=1 --assert=false", root: true},
 	{of: "raftdv-lab bench disk", add: "--load=clients-1 --modes=default --turns=1 --duration=500ms --assert=false", root: true},
 	{of: "raftdv-lab bench latency", add: "--members=3 --rtt=2ms --pairs=1 --assert=false --results=", root: true},
 	{
@@ -154,6 +153,7 @@ var sizes = []size{
 		root: true,
 	},
 	{of: "raftdv-lab bench failover --sidecar", add: "--fault=kill --trials=1"},
+	{of: "raftdv-lab bench failover --idle=1m", add: "--idle=1s --trials=1 --deadline=2s"},
 	{of: "raftdv-lab bench quiet", add: "--duration=2s", root: true},
 	{of: "raftdv-lab bench attack", add: "--duration=2s --trials=1"},
 	{of: "raftdv-lab bench failover --svg=plots", add: "--members=3 --trials=1 --deadline=2s", root: true}, // with all faults
@@ -161,7 +161,6 @@ var sizes = []size{
 	{of: "raftdv-lab bench partition", add: "--scenario?=followers --trials=1 --duration=2s", root: true},
 	{of: "raftdv-lab bench links", add: "--links=rate-10 --pairs=1 --duration=5s --assert=false --results=", root: true},
 	{of: "raftdv-lab bench join", add: "--trials=1 --size=4 --writers=1"},
-	{of: "raftdv-lab bench messages", add: "--members=3 --writers=1 --trials=1 --duration=1s", root: true},
 }
 
 // sizeOf returns the first table entry that matches c and says how to run it with a minimal

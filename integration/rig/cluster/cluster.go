@@ -135,8 +135,12 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 		place.Host = fmt.Sprintf("127.0.0.%d", firstOwnAddress+c.created)
 	}
 
-	var urls [2]string
-	for i, tls := range []*tlsFiles{c.tls, c.peerTLS} {
+	listeners := []*tlsFiles{c.tls, c.peerTLS}
+	if c.cfg.SplitHTTP {
+		listeners = append(listeners, c.tls)
+	}
+	var urls [3]string
+	for i, tls := range listeners {
 		p, err := FreePort()
 		if err != nil {
 			return nil, err
@@ -157,7 +161,7 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 	c.created++
 	m := &Member{
 		Name: name, Dir: dir,
-		ClientURL: urls[0], PeerURL: urls[1],
+		ClientURL: urls[0], PeerURL: urls[1], httpURL: urls[2],
 		cluster: c, place: place, tls: certs, binary: cmp.Or(place.Binary, c.cfg.Binary), state: state,
 	}
 	c.members = append(c.members, m)
@@ -387,13 +391,20 @@ func (c *Cluster) client(urls []string) (*clientv3.Client, error) {
 	c.mu.Unlock()
 	again := backoff.DefaultConfig
 	again.BaseDelay, again.MaxDelay = redialFirst, redialMax
+	options := []grpc.DialOption{
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: again, MinConnectTimeout: dialTimeout}),
+	}
+	if c.cfg.Dial != nil {
+		options = append(options, grpc.WithContextDialer(c.cfg.Dial))
+	}
+
 	return clientv3.New(clientv3.Config{
 		Endpoints:   urls,
 		TLS:         tls,
 		Token:       token,
 		DialTimeout: dialTimeout,
 		Logger:      zap.NewNop(),
-		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{Backoff: again, MinConnectTimeout: dialTimeout})},
+		DialOptions: options,
 	})
 }
 

@@ -2,9 +2,11 @@ package cluster
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -32,6 +34,10 @@ type Config struct {
 	// PeerTLS enables mutual TLS for peers even if clients use none, and gives every member a certificate
 	// that fits no other. A member without a Placement.Host gets a loopback address of its own.
 	PeerTLS bool
+	// SplitHTTP gives each member a port for --listen-client-http-urls. It excludes Placement.Socket.
+	SplitHTTP bool
+	// Dial, if not nil, opens the TCP connections of the cluster's clients.
+	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Args are appended to the arguments of every member.
 	Args []string
 	// BinaryArgs holds further arguments by the path of a binary. A member gets them while it runs that binary.

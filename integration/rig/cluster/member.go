@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,6 +41,7 @@ type Member struct {
 	cluster *Cluster
 	place   Placement
 	tls     *tlsFiles
+	httpURL string // set with Config.SplitHTTP
 
 	mu      sync.Mutex
 	binary  string
@@ -141,6 +143,9 @@ func (m *Member) args() []string {
 		"--initial-cluster", c.initialCluster(),
 		"--initial-cluster-token", c.token,
 		"--initial-cluster-state", m.state,
+	}
+	if m.httpURL != "" {
+		args = append(args, "--listen-client-http-urls", m.httpURL)
 	}
 	args = append(args, m.tls.peerArgs()...)
 	if c.cfg.TLS {
@@ -284,6 +289,9 @@ func (m *Member) HTTPClient() (*http.Client, error) {
 		return nil, err
 	}
 	t := &http.Transport{TLSClientConfig: tls}
+	if dial := m.cluster.cfg.Dial; dial != nil {
+		t.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) { return dial(ctx, address) }
+	}
 	if m.place.Socket != "" {
 		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", m.place.Socket)
@@ -292,12 +300,12 @@ func (m *Member) HTTPClient() (*http.Client, error) {
 	return &http.Client{Transport: t}, nil
 }
 
-// WebURL returns the base URL of the member's client listener, for use with HTTPClient.
+// WebURL returns the base URL of the member's HTTP endpoints, for use with HTTPClient.
 func (m *Member) WebURL() string {
 	if m.place.Socket != "" {
 		return m.cluster.tls.scheme() + "://localhost"
 	}
-	return m.ClientURL
+	return cmp.Or(m.httpURL, m.ClientURL)
 }
 
 // Status returns the member's response to etcd's Status RPC.

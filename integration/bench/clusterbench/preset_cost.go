@@ -1,0 +1,202 @@
+package clusterbench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/integration/rig/measure"
+)
+
+const (
+	costCPU     = "cpu_us"
+	costIdleCPU = "idle_cpu_percent"
+	costMemory  = "rss_mib"
+
+	// lightRate is the number of requests per second of a light load.
+	lightRate = 200
+	// clientGCPercent makes this process collect garbage rarely. The clients share the CPUs with the
+	// members, so their own cost pulls each ratio of throughput toward 1.
+	clientGCPercent = 400
+)
+
+// A costGroup names the rows that are measured on the same clusters.
+type costGroup string
+
+const (
+	smallValues costGroup = "small values"
+	splitPorts  costGroup = "separate HTTP port"
+	largeValues costGroup = "large values"
+)
+
+// A CostRow is a load that RunCost can measure, with its part of the budget.
+type CostRow struct {
+	// Name selects the row in CostConfig.Rows, and What describes it.
+	Name string
+	What string
+
+	group costGroup
+	load  costLoad
+	// limit bounds the ratio of metric to that of stock etcd.
+	metric string
+	limit  float64
+}
+
+func (r CostRow) String() string { return r.Name }
+
+// CostRows returns all rows in the order in which they run.
+func CostRows() []CostRow {
+	puts := costLoad{requests: 6000, clients: 64, valueSize: putBytes}
+	return []CostRow{
+		{
+			Name: "idle", What: "no requests",
+			group: smallValues, metric: costIdleCPU, limit: 1.1,
+		},
+		{
+			Name: "puts-light", What: "200 puts of 256 bytes per second",
+			group: smallValues, metric: costCPU, limit: 1.1,
+			load: costLoad{requests: lightRate, rate: lightRate, clients: 64, valueSize: putBytes},
+		},
+		{
+			Name: "watches", What: "puts-light, with 30 watchers of all keys",
+			group: smallValues, metric: costCPU, limit: 1.1,
+			load: costLoad{requests: lightRate, rate: lightRate, clients: 64, valueSize: putBytes, watchers: 30},
+		},
+		{
+			Name: "reads-light", What: "200 linearizable reads per second",
+			group: smallValues, metric: costCPU, limit: 1.1,
+			load: costLoad{requests: lightRate, rate: lightRate, clients: 64, reads: true},
+		},
+		{
+			Name: "reads", What: "64 clients read linearizably",
+			group: smallValues, metric: costCPU, limit: 1.1,
+			load: costLoad{requests: 4000, clients: 64, reads: true},
+		},
+		{
+			Name: "puts", What: "64 clients put 256 bytes",
+			group: smallValues, metric: opsPerSecond, limit: 0.95,
+			load: puts,
+		},
+		{
+			Name: "puts-split", What: "the same, with --listen-client-http-urls on both systems",
+			group: splitPorts, metric: opsPerSecond, limit: 0.95,
+			load: puts,
+		},
+		{
+			Name: "puts-100k", What: "16 clients put 100 KiB",
+			group: largeValues, metric: opsPerSecond, limit: 0.8,
+			load: costLoad{requests: 300, clients: 16, valueSize: 100 << 10},
+		},
+		{
+			Name: "puts-1m", What: "16 clients put 1 MiB",
+			group: largeValues, metric: opsPerSecond, limit: 0.75,
+			load: costLoad{requests: 40, clients: 16, valueSize: 1 << 20},
+		},
+	}
+}
+
+// CostConfig configures RunCost. Start from DefaultCost.
+type CostConfig struct {
+	// Programs.TLS and Programs.PeerTLS are implied.
+	Programs
+	// Rows names elements of CostRows. If it is empty, all are measured.
+	Rows []string
+	// Pairs is the number of clusters of each system for each row. The leader and the memory layout are
+	// fixed for the life of a cluster, so a single pair understates the variance.
+	Pairs int
+	// Turns is the number of times that each of those clusters is measured.
+	Turns int
+}
+
+// DefaultCost returns the default configuration of RunCost.
+func DefaultCost() CostConfig { return CostConfig{Pairs: 3, Turns: 3} }
+
+// Validate reports all errors in the configuration.
+func (c CostConfig) Validate() error {
+	errs := c.Programs.validate()
+	errs.add(!inMemory(c.dir()), "the data directories would not be on a tmpfs: pass one with --dir")
+	errs.pairs(c.Pairs)
+	errs.turns(c.Turns)
+
+	_, unknown := selectByName(CostRows(), c.Rows)
+	return errors.Join(append(errs, unknown...)...)
+}
+
+// CostMetrics lists the metrics of RunCost. The CPU time of a request and the packets are summed over
+// the members. Idle CPU time and resident memory are those of the average member.
+var CostMetrics = []measure.Metric{
+	{Name: opsPerSecond, Title: "Requests per second"},
+	{Name: costCPU, Title: "CPU time of a request", Less: true},
+	{Name: costIdleCPU, Title: "CPU time of an idle member", Less: true},
+	{Name: costMemory, Title: "Resident memory of a member", Less: true},
+	{Name: "p50_ms"},
+	{Name: "packets_per_s"},
+	{Name: "terms", Stat: "sum"},
+	{Name: "route_changes", Stat: "sum"},
+}
+
+// RunCost compares healthy clusters whose disks are not the bottleneck, and calls report for each row.
+func RunCost(ctx context.Context, cfg CostConfig, report func(measure.Result)) error {
+	if err := cfg.Validate(); err != nil {
+		return err
+	}
+
+	gcPercent := debug.SetGCPercent(clientGCPercent)
+	defer debug.SetGCPercent(gcPercent)
+
+	b := benchmark{Programs: cfg.withMutualTLS(), name: "cost", metrics: CostMetrics}
+	for _, group := range []costGroup{smallValues, splitPorts, largeValues} {
+		if p := cfg.plan(group); len(p.cases) > 0 {
+			b.plans = append(b.plans, p)
+		}
+	}
+	return b.run(ctx, report)
+}
+
+// plan returns the plan for the selected rows of a group.
+func (c CostConfig) plan(group costGroup) plan {
+	p := plan{name: string(group), cluster: costCluster(), rounds: c.Pairs, schedule: sideBySide}
+	p.cluster.splitHTTP = group == splitPorts
+
+	rows, _ := selectByName(CostRows(), c.Rows)
+	for _, row := range rows {
+		if row.group != group {
+			continue
+		}
+		p.cases = append(p.cases, benchCase{
+			name:    row.Name,
+			setting: map[string]any{"pairs": c.Pairs, "turns": c.Turns},
+			measure: func(ctx context.Context, r round) error { return c.measure(ctx, r, row) },
+		})
+	}
+	return p
+}
+
+func costCluster() clusterSpec {
+	return clusterSpec{
+		members:     minMembers,
+		ethernetMTU: true,
+		valueSize:   putBytes,
+		settleFor:   500 * time.Millisecond,
+		prepare:     fillForCost,
+	}
+}
+
+// measure records every turn of both clusters.
+func (c CostConfig) measure(ctx context.Context, r round, row CostRow) error {
+	if row.metric == costIdleCPU {
+		return measureIdle(ctx, r, c.Turns)
+	}
+
+	turn := func(ctx context.Context, s *system) (measure.Numbers, error) {
+		resting := r.systems[1-slices.Index(r.systems, s)]
+		return row.load.turn(ctx, s, resting)
+	}
+	if err := inTurns(c.Turns, turn)(ctx, r); err != nil {
+		return fmt.Errorf("%v: %w", row, err)
+	}
+	return nil
+}

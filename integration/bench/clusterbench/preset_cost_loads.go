@@ -1,0 +1,290 @@
+package clusterbench
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/procfs"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/measure"
+)
+
+const (
+	// restBeforeIdle is how long a cluster gets no request before it counts as idle.
+	restBeforeIdle = 12 * time.Second
+	// idleTurn is long enough to include the periodic work of both systems.
+	idleTurn = 4 * time.Second
+	// deferredWait is the time for the work that members defer, such as commits of the database and hashing.
+	deferredWait = 300 * time.Millisecond
+	// bytesPerClient sets the number of keys: 64 clients with small values write about 10,000, and a
+	// client with large values writes one.
+	bytesPerClient = 40_000
+	// turnTimeout bounds a turn, which usually takes a second.
+	turnTimeout = 2 * time.Minute
+)
+
+// errWrongWork is returned if a cluster has done more or less than a load has asked of it.
+var errWrongWork = errors.New("the cluster did not do the work that was measured")
+
+// A costLoad is a number of requests, which are spread over the members. The number is fixed, so that both
+// systems hold the same data when their memory is compared.
+type costLoad struct {
+	requests int
+	clients  int     // the most requests in flight
+	rate     float64 // requests per second, or 0 for as many as possible
+
+	reads     bool // the requests are linearizable reads instead of puts
+	valueSize int
+	watchers  int
+}
+
+// fillForCost warms up a new cluster, and gives its background tasks some keys to work on.
+func fillForCost(ctx context.Context, s *system) error {
+	// The members have changed routes while they connected.
+	if err := s.noteChanges(ctx, measure.Numbers{}); err != nil {
+		return err
+	}
+
+	if err := writeExisting(ctx, s); err != nil {
+		return err
+	}
+	_, err := costLoad{requests: 1000, clients: 64, valueSize: putBytes}.send(ctx, s)
+	return err
+}
+
+// turn measures the load once on s, while the other cluster of the pair rests.
+func (l costLoad) turn(ctx context.Context, s, resting *system) (measure.Numbers, error) {
+	ctx, cancel := context.WithTimeout(ctx, turnTimeout)
+	defer cancel()
+
+	first, err := s.revision(ctx)
+	if err != nil {
+		return nil, err
+	}
+	watchers := s.watch(ctx, l.watchers)
+
+	var rest window
+	sending, err := s.meter(func() (_ measure.Values, err error) {
+		rest, err = resting.meter(func() (measure.Values, error) { return l.send(ctx, s) })
+		return rest.latencies, err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	deferred, err := s.meter(func() (measure.Values, error) {
+		err := l.awaitEffects(ctx, s, first, watchers)
+		load.Sleep(ctx, deferredWait)
+		return nil, err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	n := measure.Numbers{
+		costCPU:    (sending.cpuSeconds + deferred.cpuSeconds) * 1e6 / float64(l.requests),
+		costMemory: deferred.residentMiB / float64(s.spec.members),
+		"p50_ms":   sending.latencies.Stat("p50"),
+	}
+	if l.rate == 0 {
+		// A system must gain neither from deferring its work, nor from slowing its rival down while it rests.
+		correction := (deferred.cpuSeconds - rest.cpuSeconds) / float64(runtime.GOMAXPROCS(0))
+		n[opsPerSecond] = float64(l.requests) / (sending.length.Seconds() + correction)
+	}
+	return n, s.noteChanges(ctx, n)
+}
+
+// send sends the requests and returns their latencies. It fails unless all of them succeed.
+func (l costLoad) send(ctx context.Context, s *system) (measure.Values, error) {
+	members := s.cluster.Members()
+	written := s.ledger.Writes()
+	s.ledger.ValueSize = l.valueSize
+
+	request := func(ctx context.Context, i, client int) error {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+
+		cli := s.clients[members[i%len(members)]]
+		if l.reads {
+			return readExisting(ctx, cli)
+		}
+
+		// The ledger needs one writer for each key, and numbers that increase.
+		number := written + uint64(i)
+		keys := uint64(bytesPerClient/l.valueSize + 1)
+		key := fmt.Sprintf("%scost/%d/%d", load.Prefix, client, number%keys)
+		_, err := s.ledger.Put(ctx, cli, key, number)
+		return err
+	}
+
+	if l.rate > 0 {
+		duration := time.Duration(float64(l.requests) / l.rate * float64(time.Second))
+		return load.FixedRate{Rate: l.rate, Slots: l.clients}.Run(ctx, duration, request)
+	}
+
+	latencies := make(measure.Values, l.requests)
+	var begun atomic.Int64
+	errs := inParallel(l.clients, func(client int) error {
+		for {
+			i := int(begun.Add(1)) - 1
+			if i >= l.requests {
+				return nil
+			}
+
+			begin := time.Now()
+			if err := request(ctx, i, client); err != nil {
+				return err
+			}
+			latencies[i] = measure.Millis(time.Since(begin))
+		}
+	})
+	return latencies, cmp.Or(errs...)
+}
+
+// awaitEffects checks that every member and every watcher has exactly one revision after first for each put.
+func (l costLoad) awaitEffects(ctx context.Context, s *system, first int64, watchers []clientv3.WatchChan) error {
+	want := first
+	if !l.reads {
+		want += int64(l.requests)
+	}
+
+	got, err := s.revision(ctx)
+	if err != nil {
+		return err
+	}
+	if got != want {
+		return fmt.Errorf("%w: the revision is %d, want %d", errWrongWork, got, want)
+	}
+
+	for _, watcher := range watchers {
+		if err := awaitEvents(watcher, first+1, want); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitEvents checks that a watcher receives the revisions from next to last in order.
+func awaitEvents(watcher clientv3.WatchChan, next, last int64) error {
+	for response := range watcher {
+		for _, event := range response.Events {
+			if event.Kv.ModRevision != next {
+				return fmt.Errorf("%w: a watcher got revision %d, want %d", errWrongWork, event.Kv.ModRevision, next)
+			}
+			next++
+		}
+		if next > last {
+			return nil
+		}
+	}
+	return fmt.Errorf("%w: a watch ended before revision %d", errWrongWork, next)
+}
+
+// watch creates n watchers of all keys, which are spread over the members. The clients buffer the events.
+func (s *system) watch(ctx context.Context, n int) []clientv3.WatchChan {
+	members := s.cluster.Members()
+	return inParallel(n, func(i int) clientv3.WatchChan {
+		return s.clients[members[i%len(members)]].Watch(ctx, load.Prefix, clientv3.WithPrefix())
+	})
+}
+
+// revision waits until all members have applied the acknowledged writes, and returns their revision.
+func (s *system) revision(ctx context.Context) (revision int64, err error) {
+	for i, m := range s.cluster.Members() {
+		resp, err := s.clients[m].Get(ctx, existingKey)
+		if err != nil {
+			return 0, fmt.Errorf("read the revision of %s: %w", m.Name, err)
+		}
+
+		got := resp.Header.Revision
+		if i > 0 && got != revision {
+			return 0, fmt.Errorf("%w: members have the revisions %d and %d", errWrongWork, revision, got)
+		}
+		revision = got
+	}
+	return revision, nil
+}
+
+// noteChanges adds the numbers of new terms and of route changes since its last call to n. After an
+// election, it waits until the cluster is stable again.
+func (s *system) noteChanges(ctx context.Context, n measure.Numbers) error {
+	// The logs also show a change that has been undone, and a snapshot does not reset them as it does metrics.
+	logs, err := s.readLogs()
+	if err != nil {
+		return err
+	}
+	total := bytes.Count(logs, []byte("peer route changed"))
+	n["route_changes"] = float64(total - s.routeChanges)
+	s.routeChanges = total
+
+	before := s.term
+	if term, _ := maxTerm(s.statuses(ctx, s.cluster.Members())); term != before {
+		_, err = s.settle(ctx)
+	}
+	n["terms"] = float64(s.term - before)
+	return err
+}
+
+// readLogs returns the logs of all members.
+func (s *system) readLogs() (logs []byte, err error) {
+	for _, m := range s.cluster.Members() {
+		log, err := os.ReadFile(m.LogPath())
+		if err != nil {
+			return nil, err
+		}
+		logs = append(logs, log...)
+	}
+	return logs, nil
+}
+
+// measureIdle measures the clusters at the same time, so that they find the CPUs in the same state.
+func measureIdle(ctx context.Context, r round, turns int) error {
+	load.Sleep(ctx, restBeforeIdle)
+
+	errs := inParallel(len(r.systems), func(i int) error {
+		for range turns {
+			if err := r.take(ctx, r.systems[i], idleCost); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return errors.Join(errs...)
+}
+
+func idleCost(ctx context.Context, s *system) (measure.Numbers, error) {
+	before, beforeErr := s.loopbackPackets()
+	w, err := steadyRun{duration: idleTurn}.run(ctx, s)
+	after, afterErr := s.loopbackPackets()
+	if err := errors.Join(beforeErr, err, afterErr); err != nil {
+		return nil, err
+	}
+
+	members := float64(s.spec.members)
+	n := measure.Numbers{
+		costIdleCPU:     100 * w.cpuSeconds / w.length.Seconds() / members,
+		costMemory:      w.residentMiB / members,
+		"packets_per_s": float64(after-before) / w.length.Seconds(),
+	}
+	return n, s.noteChanges(ctx, n)
+}
+
+// loopbackPackets returns the number of packets that have been sent in the members' namespace.
+func (s *system) loopbackPackets() (uint64, error) {
+	p, err := procfs.NewProc(s.leader.Pid())
+	if err != nil {
+		return 0, err
+	}
+	devices, err := p.NetDev()
+	return devices["lo"].TxPackets, err
+}
