@@ -1,7 +1,9 @@
 package wire
 
 import (
+	"runtime"
 	"testing"
+	"weak"
 
 	"google.golang.org/protobuf/proto"
 
@@ -42,4 +44,38 @@ func TestAppendsWithSameEntriesShareOneFrameAndDecodeUnchanged(t *testing.T) {
 		}
 		b.Reset()
 	}
+}
+
+func proposalOfSize(size int) *raftpb.Message {
+	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), Entries: []*raftpb.Entry{{Data: make([]byte, size)}}}
+}
+
+func TestBatchReusesItsBufferForEtcdsLargestRequest(t *testing.T) {
+	m := proposalOfSize(1536 << 10)
+	var b Batch
+	encode := func() *byte {
+		defer b.Reset()
+		b.Add(2, m, &Label{}, 0)
+		return &b.Out[0].Body[0]
+	}
+
+	encode() // The first prefix precedes the buffer.
+	before := encode()
+	if encode() != before {
+		t.Error("the message was encoded into a new buffer")
+	}
+}
+
+func TestResetFreesBufferThatIsTooLargeToRetain(t *testing.T) {
+	var b Batch
+	b.Add(2, proposalOfSize(maxRetainedBytes), &Label{}, 0)
+	b.Add(2, proposalOfSize(1), &Label{}, 1)
+	buffer := weak.Make(&b.Out[0].Body[0])
+
+	b.Reset()
+	runtime.GC()
+	if buffer.Value() != nil {
+		t.Error("the batch keeps the buffer alive")
+	}
+	runtime.KeepAlive(&b)
 }

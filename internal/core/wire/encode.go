@@ -318,8 +318,11 @@ const (
 	// maxShareLookback limits how many recent frames Add searches for a shareable body. A short
 	// search is enough because raft sends the same entries to each follower in turn.
 	maxShareLookback = 8
-	// maxRetainedBytes limits the size of the buffer that Reset keeps for reuse.
-	maxRetainedBytes = 1 << 20
+	// maxRetainedBytes limits the size of the buffer that Reset keeps for reuse. It leaves room for the
+	// largest request that etcd accepts by default.
+	maxRetainedBytes = 2 << 20
+	// maxDoubledBytes limits the size to which the buffer grows ahead of need.
+	maxDoubledBytes = 1 << 20
 	// spareBytes is the room that reserve leaves for prefixes. If they need more, the buffer is copied.
 	spareBytes = 1 << 10
 )
@@ -381,8 +384,9 @@ func (b *Batch) reserve(size int) {
 		return
 	}
 
-	doubled := min(2*cap(b.bytes), maxRetainedBytes)
-	b.bytes = make([]byte, 0, max(size, doubled))
+	// When the buffer is reused, a prefix also precedes the body.
+	doubled := min(2*cap(b.bytes), maxDoubledBytes)
+	b.bytes = make([]byte, 0, max(size+spareBytes, doubled))
 }
 
 // findBody returns the index of a recent frame that can also carry m to the member to, or -1.
@@ -431,6 +435,12 @@ func (b *Batch) Ref(frame int, to fabric.MemberID) int {
 func (b *Batch) Reset() {
 	clear(b.msgs)
 	b.msgs = b.msgs[:0]
+
+	// The frames must not keep the buffers alive that reserve has replaced.
+	for i := range b.Out {
+		b.Out[i].Body = nil
+		clear(b.Out[i].Prefix)
+	}
 	b.Out = b.Out[:0]
 
 	b.bytes = b.bytes[:0]

@@ -1,6 +1,10 @@
 package wire
 
-import "go.etcd.io/raft/v3/raftpb"
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
 
 // Raft retains entries for a long time (etcd keeps the last ten thousand) but drops messages
 // immediately, so entries and messages are allocated separately. Small objects are carved from
@@ -84,7 +88,7 @@ func (s *slabs) entry(data int) *entrySlab {
 func (s *slabs) copy(b []byte) []byte {
 	n := len(b)
 	if n >= minUnpooledData {
-		return append(make([]byte, 0, n), b...)
+		return slices.Clip(slices.Clone(b)) // Unlike make, Clone does not zero the memory first.
 	}
 
 	// Even an empty copy needs a chunk, because a slice of nil is nil.
