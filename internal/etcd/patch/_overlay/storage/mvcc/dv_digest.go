@@ -33,6 +33,9 @@ type DVStore struct {
 	digest  atomic.Uint64
 	damage  dvDamage
 	buffers dvBuffers
+	// probe is the item with which a write searches the index, whose lock guards it. A local variable
+	// would escape to the heap.
+	probe keyIndex
 }
 
 // DVNew is like New. The store calls restored after a snapshot has replaced its contents.
@@ -132,26 +135,28 @@ type dvTxnWrite struct {
 func (tw *dvTxnWrite) End() {
 	if changes := tw.Changes(); len(changes) > 0 {
 		delta := uint64(dvRevisionWeight)
-		index := tw.store.kvindex.dvTree()
 		for _, kv := range changes {
-			delta += index.dvReplaceHash(kv)
+			delta += tw.store.replaceHash(kv)
 		}
 		tw.store.digest.Add(delta)
 	}
 	tw.TxnWrite.End()
 }
 
-// dvReplaceHash stores the hash of a record that has just been written, and returns how much the
+// replaceHash stores the hash of a record that has just been written, and returns how much the
 // sum of all hashes has grown.
-func (ti *treeIndex) dvReplaceHash(kv *mvccpb.KeyValue) (delta uint64) {
+func (s *DVStore) replaceHash(kv *mvccpb.KeyValue) (delta uint64) {
 	var hash uint64
 	if deleted := kv.CreateRevision == 0; !deleted {
 		hash = dvHashRecord(kv)
 	}
 
-	ti.Lock()
-	defer ti.Unlock()
-	ki := ti.keyIndex(&keyIndex{key: kv.Key})
+	index := s.kvindex.dvTree()
+	index.Lock()
+	defer index.Unlock()
+
+	s.probe.key = kv.Key
+	ki := index.keyIndex(&s.probe)
 	delta = hash - ki.dvHash
 	ki.dvHash = hash
 	return delta
