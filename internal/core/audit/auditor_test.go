@@ -24,7 +24,7 @@ func TestEquivocationDuringPartitionIsProvenAfterHealing(t *testing.T) {
 			twins[i].claim(Claim{Kind: Log, Term: 2, First: index, Last: index}, entry)
 			w.inject(i, Message{Key: s.Key, Statements: []*Statement{twins[i].sign(w.now, s)}})
 		}
-		w.advance(SignInterval)
+		w.advance(RangeInterval)
 	}
 	before := w.count(Exposed)
 	cut = false
@@ -48,8 +48,8 @@ func TestEvidenceIsAcceptedOnceKeyIsAuthenticated(t *testing.T) {
 	}
 }
 
-// A leader that appends entries sends one signed statement every 50 ms, and each member compares its log
-// with each peer's four times a second. Idle members send nothing.
+// A leader that appends entries sends one signed statement every 250 ms, and each member compares its log
+// with each peer's once a second. Idle members send nothing.
 func TestTrafficIsProportionalToTimeAndEndsWhenIdle(t *testing.T) {
 	w := newWorld(3)
 	w.advance(time.Second)
@@ -60,16 +60,17 @@ func TestTrafficIsProportionalToTimeAndEndsWhenIdle(t *testing.T) {
 		w.replicate(1, logOf(2, 1+3*step, "a", "b", "c"), true)
 		w.advance(SignInterval)
 	}
-	w.advance(time.Second)
+	w.advance(2 * restInterval)
 
 	statements := 0
 	for _, packet := range w.sent {
 		statements += len(must(ParseMessage(packet)).Statements)
 	}
-	const comparisons = 3 * 2 * (steps*SignInterval/compareInterval + 2)
-	if others := len(w.sent) - statements; statements != 2*steps || others > 2*int(comparisons) {
+	const comparisons = 3 * 2 * (steps*SignInterval/restInterval + 2)
+	const signed = 1 + int((steps-1)*SignInterval/RangeInterval)
+	if others := len(w.sent) - statements; statements != 2*signed || others > 2*int(comparisons) {
 		t.Errorf("sent %d statements and %d other packets, want %d and at most %d",
-			statements, others, 2*steps, 2*int(comparisons))
+			statements, others, 2*signed, 2*int(comparisons))
 	}
 
 	w.sent = nil
@@ -173,5 +174,49 @@ func TestPeerThatIsRarelyHeardIsSuspectedForUnsignedVote(t *testing.T) {
 	}
 	if w.count(Missing) != 1 {
 		t.Errorf("findings = %v, want one suspicion", w.findings)
+	}
+}
+
+func TestVotesAndEndorsementsAreSignedSoonerThanEntries(t *testing.T) {
+	signer := signerOf(1, 1, nil)
+	for kind, want := range map[Kind]time.Duration{
+		Vote:        SignInterval,
+		Endorsement: SignInterval,
+		Log:         RangeInterval,
+		Frames:      RangeInterval,
+	} {
+		var builder statementBuilder
+		builder.claim(Claim{Kind: Log, Term: 2, First: 1, Last: 1}, Hash{})
+		builder.sign(0, signer)
+
+		builder.claim(Claim{Kind: Log, Term: 2, First: 2, Last: 2}, Hash{})
+		builder.claim(Claim{Kind: kind, Term: 3}, Hash{})
+		if builder.sign(want-1, signer) != nil || builder.sign(want, signer) == nil {
+			t.Errorf("a claim of kind %d is not signed after exactly %v", kind, want)
+		}
+	}
+}
+
+func TestLeaderIsNotSuspectedIfItsAuditorStallsAndItsStatementIsLost(t *testing.T) {
+	w := newWorld(2)
+	follower := w.nodes[1]
+	w.advance(time.Second)
+	w.replicate(1, logOf(2, 1, "a"), true)
+
+	// The leader's rows keep arriving.
+	for end := w.now + RangeInterval + time.Second; w.now < end; {
+		w.now += obligationStep
+		w.step(follower)
+	}
+	w.step(w.nodes[0])
+	follower.in.Packets = nil
+
+	for end := w.now + 2*signingTimeout; w.now < end; {
+		w.now += obligationStep
+		w.step(follower)
+		w.step(w.nodes[0])
+	}
+	if len(w.findings) > 0 {
+		t.Errorf("findings = %v, want none", w.findings)
 	}
 }

@@ -9,6 +9,9 @@ const (
 	// SignInterval is the minimum time between two statements of a member. Claims made within the
 	// interval are batched.
 	SignInterval = 50 * time.Millisecond
+	// RangeInterval takes the place of SignInterval for a statement that covers only entries and frames.
+	// A busy leader makes those all the time, and each one wakes all of its peers.
+	RangeInterval = 250 * time.Millisecond
 	// maxUnsigned bounds the claims that wait to be signed. Further claims are dropped.
 	maxUnsigned = 4 * maxClaims
 )
@@ -21,7 +24,7 @@ type statementBuilder struct {
 	newest   [Leads]Claim // the latest claim of each kind, indexed by Kind
 	unsigned []Claim
 	number   uint64 // number of the last statement
-	signAt   time.Duration
+	signedAt time.Duration
 }
 
 // claim adds one of this member's actions, such as a vote or an appended log entry, to the statement
@@ -54,15 +57,28 @@ func (n *statementBuilder) claim(c Claim, item Hash) {
 	n.unsigned = append(n.unsigned, c)
 }
 
+// dueAt returns the earliest time at which the waiting claims are signed.
+func (n *statementBuilder) dueAt() time.Duration {
+	if n.number == 0 {
+		return 0
+	}
+
+	hasChoice := slices.ContainsFunc(n.unsigned, func(c Claim) bool { return !c.Kind.isRange() })
+	if hasChoice || len(n.unsigned) >= maxClaims {
+		return n.signedAt + SignInterval
+	}
+	return n.signedAt + RangeInterval
+}
+
 // sign returns the statement that is due, or nil.
 func (n *statementBuilder) sign(now time.Duration, s *Signer) *Statement {
-	if len(n.unsigned) == 0 || now < n.signAt {
+	if len(n.unsigned) == 0 || now < n.dueAt() {
 		return nil
 	}
 
 	claims := slices.Clone(n.unsigned[:min(len(n.unsigned), maxClaims)])
 	n.unsigned = slices.Delete(n.unsigned, 0, len(claims))
 	n.number++
-	n.signAt = now + SignInterval
+	n.signedAt = now
 	return s.Sign(n.number, claims...)
 }

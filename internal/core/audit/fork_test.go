@@ -291,3 +291,50 @@ func TestPeerThatClaimsToLackAllEntriesIsListed(t *testing.T) {
 		t.Errorf("coverage = %v, want the peer listed", w.nodes[0].out.Coverage)
 	}
 }
+
+func TestComparisonRestsOnlyWhileNothingIsAmiss(t *testing.T) {
+	const exchange = 3 * SignInterval
+	newLeader := func(w *world) { w.nodes[0].in.Facts = []Fact{{Kind: Leads, Member: 2, Term: 3}} }
+	restart := func(w *world) { w.start(2) }
+	suspicion := func(w *world) { w.nodes[0].in.Packets = []Packet{{Peer: 3, Body: []byte{partKey}}} }
+
+	for name, tc := range map[string]struct {
+		strict bool
+		lags   bool
+		event  func(*world)
+		rests  bool
+	}{
+		"equal logs":     {rests: true},
+		"strict mode":    {strict: true},
+		"a lagging peer": {lags: true},
+		"a new leader":   {event: newLeader},
+		"a restart":      {event: restart},
+		"a suspicion":    {event: suspicion},
+	} {
+		w := newWorld(3)
+		first := w.nodes[0]
+		second := w.nodes[1]
+		first.cfg.Strict = tc.strict
+		first.store(0, logOf(2, 1, "a"))
+		second.store(0, logOf(2, 1, "a"))
+		if tc.lags {
+			first.store(0, logOf(2, 2, "b"))
+		}
+		w.advance(exchange)
+
+		first.store(0, logOf(2, 2, "b"))
+		second.store(0, logOf(2, 2, "x"))
+		if tc.event != nil {
+			tc.event(w)
+		}
+		w.advance(compareInterval + exchange)
+		if rests := w.count(Fork) == 0; rests != tc.rests {
+			t.Errorf("%s: the comparison rests: %v, want %v", name, rests, tc.rests)
+		}
+
+		w.advance(restInterval - compareInterval)
+		if w.count(Fork) != 2 {
+			t.Errorf("%s: findings = %v, want a fork from both members", name, w.findings)
+		}
+	}
+}

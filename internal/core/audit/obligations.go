@@ -208,7 +208,11 @@ func (a *Auditor) handleFact(f *Fact) {
 	case f.Kind == Leads:
 		a.handleLeader(m, c)
 	case m == a.self:
-		a.builder.claim(c, contentHash(f.Type, f.Data))
+		content := contentHash(f.Type, f.Data)
+		a.builder.claim(c, content)
+		if f.Kind == Log {
+			a.claimed.add(f, content)
+		}
 	case !a.expectsSignatures(m) || m.hadJustRestarted(a.now):
 	case f.Kind == Frames:
 		if d.frames.term != f.Term {
@@ -235,6 +239,7 @@ func (a *Auditor) handleLeader(m *member, c Claim) {
 		return
 	}
 	m.led = c.Term
+	a.endRests()
 
 	isNew := a.term != 0
 	a.term = max(a.term, c.Term)

@@ -46,11 +46,12 @@ type Audit struct {
 type auditPeer struct {
 	// heardAt is when the peer's last row arrived. Raft's messages do not count, because rafthttp may still
 	// carry them while the connection for rows and statements is broken.
-	heardAt  time.Duration
-	summary  []byte
-	leads    uint64        // last term in which the peer was recorded as the leader
-	endorsed electionRound // of the peer's last endorsement
-	queued   int           // bytes of the peer's packets in the next batch
+	heardAt   time.Duration
+	summary   []byte
+	leads     uint64        // last term in which the peer was recorded as the leader
+	endorsed  electionRound // of the peer's last endorsement
+	queued    int           // bytes of the peer's packets in the next batch
+	reachable bool          // as the last batch has described the peer
 
 	// firstCommit is the commit index of the first append that has arrived in the peer's latest term. The
 	// configuration that has elected the peer is not newer.
@@ -66,6 +67,12 @@ const (
 	// auditEvery is the minimum interval between auditor runs that are triggered by input from
 	// peers.
 	auditEvery = 10 * time.Millisecond
+	// idleAuditAfter is the time after which the auditor runs along with any timer of the engine. The
+	// auditor asks for a step every second, which thus needs no wake-up of its own.
+	idleAuditAfter = 750 * time.Millisecond
+	// promptBytes is the size of the queued entries or observations from which they do not wait for
+	// audit.RangeInterval. It keeps the auditor's steps short, so that a vote does not wait behind one.
+	promptBytes = 1 << 20
 	// summaryEvery is the interval at which this member's row is sent to all peers just to
 	// distribute the audit summary. The arbiter, if enabled, sends the row more often.
 	summaryEvery = 200 * time.Millisecond
@@ -95,7 +102,12 @@ func (a *Audit) note(f audit.Fact) {
 
 	a.batch.Facts = append(a.batch.Facts, f)
 	a.factBytes += auditOverhead + len(f.Data)
-	a.nextAt = min(a.nextAt, a.now+audit.SignInterval)
+
+	if f.Kind == audit.Log || f.Kind == audit.Frames {
+		a.runLater()
+	} else {
+		a.nextAt = min(a.nextAt, a.now+audit.SignInterval)
+	}
 }
 
 // noteMessage records the leadership claim or vote that m implies. leads points to the last term in
@@ -228,7 +240,7 @@ func (a *Audit) stored(entries []*raftpb.Entry, leader termClaim) {
 		a.batch.Entries = append(a.batch.Entries, audit.Entry{Entry: entry, Sender: leader.leader, FromAuthor: fromAuthor})
 		a.entryBytes += auditOverhead + len(entry.GetData())
 	}
-	a.nextAt = min(a.nextAt, a.now+audit.SignInterval)
+	a.runLater()
 }
 
 // replaceLog makes the auditor forget the entries that it knows, and drops those that wait for it.
@@ -278,9 +290,12 @@ func (a *Audit) row(p *peer, row *fabric.Row) {
 
 	s := a.byPeer.of(p.id)
 	s.heardAt = a.now
-	section, ok := fabric.FindSection(row.Sections, fabric.SectionAudit)
-	if ok && !bytes.Equal(section.Value, s.summary) {
-		s.summary = bytes.Clone(section.Value)
+	if section, ok := fabric.FindSection(row.Sections, fabric.SectionAudit); ok {
+		a.noteSummary(s, section.Value)
+	}
+
+	// In strict mode, the peer's entries are refused until the auditor has fetched its key.
+	if !s.reachable && p.canSend() {
 		a.runSoon()
 	}
 
@@ -298,6 +313,19 @@ func (a *Audit) row(p *peer, row *fabric.Row) {
 	if a.term != 0 && term >= a.term {
 		a.noteEndorsement(p.id, nominee, in)
 	}
+}
+
+// noteSummary records a peer's summary. Only the first one is urgent, because it announces the peer's key.
+// Statements arrive unasked, and the auditor runs often while it waits for one.
+func (a *Audit) noteSummary(s *auditPeer, summary []byte) {
+	if bytes.Equal(summary, s.summary) {
+		return
+	}
+
+	if len(s.summary) == 0 {
+		a.runSoon()
+	}
+	s.summary = bytes.Clone(summary)
 }
 
 // Frame queues a copy of the body of a frame for which wire.IsAuditFrame is true. direct is false
@@ -324,6 +352,15 @@ func (a *Audit) runSoon() {
 	a.nextAt = min(a.nextAt, earliest)
 }
 
+// runLater schedules a batch for the input that every write causes.
+func (a *Audit) runLater() {
+	delay := audit.RangeInterval
+	if max(a.factBytes, a.entryBytes) >= promptBytes {
+		delay = audit.SignInterval
+	}
+	a.nextAt = min(a.nextAt, a.now+delay)
+}
+
 func (a *Audit) deadline() time.Duration {
 	if !a.cfg.Audit || a.running {
 		return never
@@ -333,7 +370,8 @@ func (a *Audit) deadline() time.Duration {
 
 // advance emits the next batch if it is due.
 func (a *Audit) advance() {
-	if a.now < a.deadline() {
+	isDue := a.now >= min(a.nextAt, a.lastAt+idleAuditAfter)
+	if !a.cfg.Audit || a.running || !isDue {
 		return
 	}
 
@@ -342,11 +380,12 @@ func (a *Audit) advance() {
 	in.Peers = make([]audit.Peer, len(a.peers.all))
 	for i, p := range a.peers.all {
 		s := a.byPeer.of(p.id)
+		s.reachable = p.canSend()
 		in.Peers[i] = audit.Peer{
 			ID:           p.id,
 			Incarnation:  p.incarnation,
 			Signs:        p.features.Audit,
-			Reachable:    p.canSend(),
+			Reachable:    s.reachable,
 			Ahead:        a.lagsElectionOf(s),
 			LastReceived: s.heardAt,
 			Summary:      s.summary,
@@ -355,11 +394,11 @@ func (a *Audit) advance() {
 	}
 	a.out.Audit = &in
 
-	// The auditor may run concurrently, so the slices cannot be reused.
-	a.batch.Facts = nil
+	// The auditor may run concurrently, so the slices cannot be reused. The next batch is probably as large.
+	a.batch.Facts = make([]audit.Fact, 0, len(in.Facts))
 	a.batch.Packets = nil
 	a.factBytes = 0
-	a.batch.Entries = nil
+	a.batch.Entries = make([]audit.Entry, 0, len(in.Entries))
 	a.batch.LogReplaced = false
 	a.entryBytes = 0
 

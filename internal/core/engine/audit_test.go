@@ -6,6 +6,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
 )
@@ -95,5 +96,60 @@ func TestMemberJudgesAnElectionOnlyOnceItHasCaughtUp(t *testing.T) {
 		if got := a.lagsElectionOf(a.byPeer.of(2)); got != tc.lags {
 			t.Errorf("%s: the member lags: %v, want %v", name, got, tc.lags)
 		}
+	}
+}
+
+// newIdleAudit returns an engine whose auditor has just run, and has asked for its next step in a second.
+func newIdleAudit(t *testing.T) *testEngine {
+	e := newTestEngine(t, 1, func(c *Config) { c.Audit = true }, 2, 3)
+	e.pass(auditEvery)
+	e.Take()
+	e.Audited(e.now(), &audit.Output{Next: e.at + time.Second})
+	return e
+}
+
+func TestOnlyUrgentInputWakesAuditorPromptly(t *testing.T) {
+	store := func(size int) func(*testEngine) {
+		return func(e *testEngine) { e.Stored(e.now(), nil, []*raftpb.Entry{entryOf6(1, size)}) }
+	}
+	summaryAfter := func(before []byte) func(*testEngine) {
+		return func(e *testEngine) { e.Audit.noteSummary(&auditPeer{summary: before}, []byte{2}) }
+	}
+	vote := func(e *testEngine) { e.send(newMessage(raftpb.MsgVoteResp, 1, 2, claimedTerm, nil)) }
+	packet := func(e *testEngine) { e.Audit.Frame(e.now(), 2, []byte{0}, true) }
+	newPeer := func(e *testEngine) {
+		const id fabric.MemberID = 4
+		e.meet(id)
+		e.peers.get(id).features.Audit = true
+		e.seesFollow(id, 2)
+	}
+
+	for name, tc := range map[string]struct {
+		input func(*testEngine)
+		want  time.Duration
+	}{
+		"a packet":         {input: packet, want: auditEvery},
+		"a new peer's row": {input: newPeer, want: auditEvery},
+		"a vote":           {input: vote, want: audit.SignInterval},
+		"a large entry":    {input: store(promptBytes), want: audit.SignInterval},
+		"a small entry":    {input: store(100), want: audit.RangeInterval},
+		"a first summary":  {input: summaryAfter(nil), want: auditEvery},
+		"a later summary":  {input: summaryAfter([]byte{1}), want: time.Second},
+	} {
+		e := newIdleAudit(t)
+		tc.input(e)
+		if got := e.Audit.deadline() - e.at; got != tc.want {
+			t.Errorf("%s wakes the auditor after %v, want %v", name, got, tc.want)
+		}
+	}
+}
+
+func TestIdleAuditorRunsAlongWithOtherTimers(t *testing.T) {
+	e := newIdleAudit(t)
+	e.at += idleAuditAfter
+	e.Advance(e.now())
+
+	if e.Take().Audit == nil {
+		t.Error("the engine emitted no audit batch")
 	}
 }
