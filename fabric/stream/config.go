@@ -105,8 +105,9 @@ const (
 	// number of rows that triggers an immediate ack.
 	rowWindow   = 16
 	rowAckEvery = 4
-	// maxRetainedReassembly is the largest reassembly buffer that each lane keeps for reuse.
-	maxRetainedReassembly = 1 << 20
+	// maxRetainedReassembly is the largest reassembly buffer that each lane keeps for reuse. It holds the
+	// largest request that etcd accepts by default. Growing a new buffer copies a frame several times.
+	maxRetainedReassembly = 2 << 20
 	// ticksPerTimeout is the minimum number of timeout checks within the shortest timeout.
 	ticksPerTimeout = 8
 	// Frames that are still unwritten expire earlier than written frames, by

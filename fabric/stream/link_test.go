@@ -354,6 +354,15 @@ func TestReassemblyMemoryIsBounded(t *testing.T) {
 		if n := held(2); n > maxRetainedReassembly {
 			t.Errorf("after a %d-byte frame the lane retains %d bytes, want at most %d", total, n, maxRetainedReassembly)
 		}
+
+		const request = (1536 << 10) / fragmentLen * fragmentLen
+		for i := range uint32(request / fragmentLen) {
+			far.Write(fragment(fabric.LaneBulk, 2, i, request/fragmentLen, request, fragmentLen))
+		}
+		<-seen
+		if n := held(3); n < request {
+			t.Errorf("after a %d-byte frame the lane retains %d bytes, want the buffer kept for reuse", request, n)
+		}
 	})
 }
 
