@@ -200,6 +200,22 @@ func TestFirstConfigurationIsNotCountedAsUncompared(t *testing.T) {
 	}
 }
 
+func TestLeaderWithMuchToHashHasLongerToSign(t *testing.T) {
+	w := newWorld(2)
+	w.advance(time.Second)
+	w.replicate(1, logOf(2, 1, strings.Repeat("a", 5*slowHashRate)), false)
+
+	w.advance(2 * signingTimeout)
+	if len(w.findings) > 0 {
+		t.Errorf("findings = %v, want none while the leader may be hashing", w.findings)
+	}
+
+	w.advance((fetchPatience - 2) * signingTimeout)
+	if w.count(Missing) != 1 {
+		t.Errorf("findings = %v, want one suspicion in the end", w.findings)
+	}
+}
+
 func TestUnsignedEntriesOutliveTheirTerm(t *testing.T) {
 	for _, signs := range []bool{true, false} {
 		w := newWorld(3)

@@ -10,8 +10,11 @@ const (
 	// signingTimeout is how long a peer may take to sign a claim for one of its actions. The
 	// timeout does not run while the peer is crashed or partitioned.
 	signingTimeout = 2 * time.Second
-	// fetchPatience is the factor by which the timeout grows for a statement that the peer has announced.
+	// fetchPatience is the factor by which the timeout grows for a statement that the peer has announced,
+	// and while the peer may still be hashing.
 	fetchPatience = 5
+	// slowHashRate is the rate, in bytes per second, at which an overloaded peer is expected to hash entries.
+	slowHashRate = 4 << 20
 	// maxSilence is the longest time without a row in which a peer counts as active. To measure
 	// that, the auditor runs every obligationStep while the peer owes a signature.
 	maxSilence     = 700 * time.Millisecond
@@ -170,10 +173,17 @@ func (a *Auditor) timeToSign(m *member, heard *Peer) time.Duration {
 	}
 
 	// A bad link may pass the row that announces a statement, and not the request for it.
-	if m.summary.key() != 0 && a.lacksStatementsOf(m) {
+	isAnnounced := m.summary.key() != 0 && a.lacksStatementsOf(m)
+	if isAnnounced || a.now < a.hashingUntil {
 		return elapsed / fetchPatience
 	}
 	return elapsed
+}
+
+// expectHashing records that the peers, like this member, must hash data before they can sign anything later.
+func (a *Auditor) expectHashing(data []byte) {
+	work := time.Duration(len(data)) * time.Second / slowHashRate
+	a.hashingUntil = min(max(a.hashingUntil, a.now)+work, a.now+fetchPatience*signingTimeout)
 }
 
 // lacksStatementsOf reports whether m has announced a statement that this member has not received.
