@@ -120,7 +120,8 @@ type Config struct {
 	// verbs are no longer used with that peer. The default is 1s.
 	ControlTimeout time.Duration
 	// AckTimeout is how long a frame may remain unacknowledged before it is reported lost. The
-	// default is 2s. A silent udp link goes down after the same time, but within 2s to 5s.
+	// default is 2s. A silent udp link goes down after the same time, but within 2s to 5s. See
+	// LinksConfig.HasFallback for an exception.
 	AckTimeout time.Duration
 	// RetryInterval is the delay before an incompatible peer is dialed again, and before a failed
 	// DNS lookup is repeated. The default is 2s.

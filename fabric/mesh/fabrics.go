@@ -135,7 +135,7 @@ func (l *Links) openStream(f *Fabric, h *linkHandler) error {
 	}
 	queues[fabric.LaneAppend].Bytes = streamQueueBytes
 
-	port, err := stream.New(stream.Config{
+	cfg := stream.Config{
 		Self:          l.program.Identity.ID,
 		Incarnation:   l.program.Identity.Incarnation,
 		Queues:        queues,
@@ -144,7 +144,16 @@ func (l *Links) openStream(f *Fabric, h *linkHandler) error {
 		KeepAlive:     bootstrap.KeepAlive(l.cfg.ControlTimeout),
 		Ticks:         l.Ticks(),
 		Detached:      h.detached,
-	}, h)
+	}
+
+	// Both timeouts close the control stream, and no new connection may be possible, for example while DNS
+	// is down. The stream must outlast every pause that the fallback's own connections would survive.
+	if f.Name == FabricStream && l.program.HasFallback {
+		cfg.TicketTimeout = max(cfg.TicketTimeout, l.server.ReadTimeout)
+		cfg.IdleTimeout = max(DefaultReadTimeout, l.server.ReadTimeout)
+	}
+
+	port, err := stream.New(cfg, h)
 	if err != nil {
 		return err
 	}

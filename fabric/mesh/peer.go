@@ -150,6 +150,10 @@ func (p *Peer) Dialed() bool { return p.control.Dialed() }
 // Relayed reports whether the peer's keep-alives are arriving through a relay.
 func (p *Peer) Relayed() bool { return p.control.Relayed() }
 
+// ClockLead returns a lower bound on how far this member's wall clock is ahead of the peer's, or 0 if
+// there is no direct control stream.
+func (p *Peer) ClockLead() time.Duration { return p.links.stream.stream.ClockLead(p.id) }
+
 // BulkFabric returns the fabric for a frame in the bulk lane, given the one that reach.Router.BulkPort
 // has chosen, which may be nil. It replaces a fabric that carries Config.Priority by the bulk fabric,
 // if the peer has that too. It does so even while that link is down, because congestion is the likely

@@ -93,10 +93,10 @@ func (a *ack) follows(b *ack) bool {
 	return a.rows >= b.rows
 }
 
-// onEcho processes the echo of a keep-alive and takes an RTT sample.
+// onEcho processes the echo of a keep-alive. It takes an RTT sample and compares the wall clocks.
 func (c *sendConn) onEcho(body []byte) error {
-	if len(body) != 8 {
-		return fmt.Errorf("%w: keep-alive body has %d bytes, want 8", errInvalidAck, len(body))
+	if len(body) != 16 {
+		return fmt.Errorf("%w: keep-alive echo has %d bytes, want 16", errInvalidAck, len(body))
 	}
 
 	sent := int64(binary.LittleEndian.Uint64(body))
@@ -107,9 +107,14 @@ func (c *sendConn) onEcho(body []byte) error {
 	}
 
 	c.lastEcho = sent
+	wall := time.Now()
 	rtt := time.Duration(max(c.p.now()-sent, 0))
 	c.q.stats.RTT.Add(rtt)
 	c.onProbeEchoed(rtt)
+
+	// The peer read its clock after the keep-alive was sent, so a delay can only reduce the lead.
+	echoed := time.UnixMicro(int64(binary.LittleEndian.Uint64(body[8:])))
+	c.clockLead.Store(int64(wall.Add(-rtt).Sub(echoed)))
 	return nil
 }
 

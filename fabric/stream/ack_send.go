@@ -130,6 +130,7 @@ func (a *acker) encode() {
 	if a.echoNumber != 0 {
 		a.frame.Kind = fabric.KindKeepalive
 		a.body = binary.LittleEndian.AppendUint64(a.body[:0], a.echoNumber)
+		a.body = binary.LittleEndian.AppendUint64(a.body, uint64(time.Now().UnixMicro()))
 		a.out = fabric.AppendFrame(a.out, &a.frame, nil, a.body)
 		a.echoNumber = 0
 	}

@@ -23,7 +23,7 @@
 //     cannot delay a more urgent lane for long.
 //   - KindVoid in place of frames that expired before they were written (F2).
 //   - KindRow with the newest row. At most 16 rows may be unacknowledged.
-//   - KindKeepalive with a number that the receiver echoes.
+//   - KindKeepalive with a number that the receiver echoes, together with its wall clock.
 //
 // The receiver writes keep-alive echoes and cumulative acks (KindAck). It acks immediately after 64
 // KiB or a quarter of a lane's window, and otherwise 20ms after the first unacknowledged frame. A

@@ -82,7 +82,7 @@ func FuzzAcks(f *testing.F) {
 	w := &wire{}
 	good := ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 3, bytes: 40}, {next: 1}}}
 	f.Add(w.encode(fabric.KindAck, 0, 0, good.append(nil)))
-	f.Add(w.encode(fabric.KindKeepalive, 0, 0, u64(1)))
+	f.Add(w.encode(fabric.KindKeepalive, 0, 0, u64(1, 0)))
 	f.Add(w.encode(fabric.KindData, 0, 0, nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := &recorder{}

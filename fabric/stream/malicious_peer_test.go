@@ -206,8 +206,8 @@ func TestInvalidAcksCloseConnection(t *testing.T) {
 		{"frame", w.encode(fabric.KindData, fabric.LaneAppend, 1, nil), errUnexpectedFrame},
 		{"row", w.encode(fabric.KindRow, 0, 0, nil), errUnexpectedFrame},
 		{"preface", w.encode(fabric.KindCredit, 0, 0, nil), errUnexpectedFrame},
-		{"keep-alive never sent", w.encode(fabric.KindKeepalive, 0, 0, u64(math.MaxInt64)), errInvalidAck},
-		{"keep-alive with an invalid time", w.encode(fabric.KindKeepalive, 0, 0, u64(math.MaxUint64)), errInvalidAck},
+		{"keep-alive never sent", w.encode(fabric.KindKeepalive, 0, 0, u64(math.MaxInt64, 0)), errInvalidAck},
+		{"keep-alive with an invalid time", w.encode(fabric.KindKeepalive, 0, 0, u64(math.MaxUint64, 0)), errInvalidAck},
 		{"keep-alive without a number", w.encode(fabric.KindKeepalive, 0, 0, nil), errInvalidAck},
 		{"magic", changed(same, 0, 'G'), fabric.ErrMalformed},
 		{"corrupted", changed(encodeAck(func(*ack) {}), 50, 0xff), fabric.ErrChecksum},
@@ -282,7 +282,7 @@ func TestValidAcksKeepConnectionOpen(t *testing.T) {
 			time.Sleep(time.Millisecond) // Give the round trip a duration.
 			w.write(fabric.KindAck, 0, 0, a.append(nil))
 		}
-		w.write(fabric.KindKeepalive, 0, 0, echo.Body)
+		w.write(fabric.KindKeepalive, 0, 0, echoOf(echo.Body, time.Now()))
 		r.until(t, "all are acked", func() bool { return len(r.resolutions) == 50 && r.lost() == 0 })
 		if got := r.snapshot().ended; len(got) != 0 {
 			t.Errorf("connections closed unexpectedly: %v", got)

@@ -220,6 +220,20 @@ func (p *Port) RTT(id fabric.MemberID) time.Duration {
 	return 0
 }
 
+// ClockLead returns a lower bound on how far the local wall clock was ahead of the peer's at the last
+// keep-alive. It returns 0 if no keep-alive has been echoed on the current sending connection.
+func (p *Port) ClockLead(id fabric.MemberID) time.Duration {
+	q := p.peer(id)
+	if q == nil {
+		return 0
+	}
+	c := q.send.Load()
+	if c == nil {
+		return 0
+	}
+	return time.Duration(c.clockLead.Load())
+}
+
 // LastHeard implements [fabric.ContactReporter].
 func (p *Port) LastHeard(id fabric.MemberID) time.Time { return p.LastKeepAlive(id) }
 

@@ -44,6 +44,7 @@ type sendConn struct {
 	lossRate lossMeter // guarded by q.mu
 
 	lastRead   atomic.Int64 // when the ack reader last received data
+	clockLead  atomic.Int64 // see Port.ClockLead
 	writeStart atomic.Int64 // when the write in progress began, or 0
 	inResolve  atomic.Bool  // the ack reader is calling Handler.Resolve
 

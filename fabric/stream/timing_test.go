@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"net"
@@ -180,7 +181,7 @@ func TestUnackedFramesTimeOut(t *testing.T) {
 					return
 				}
 				if f.Kind == fabric.KindKeepalive {
-					far.Write(w.encode(fabric.KindKeepalive, 0, 0, f.Body))
+					far.Write(w.encode(fabric.KindKeepalive, 0, 0, echoOf(f.Body, time.Now())))
 				}
 			}
 		}()
@@ -194,6 +195,29 @@ func TestUnackedFramesTimeOut(t *testing.T) {
 		checkTimedOut(t, r.snapshot().resolutions, 2)
 		p.Close()
 	})
+}
+
+// echoOf returns the echo of a keep-alive by a peer whose wall clock shows now.
+func echoOf(keepAlive []byte, now time.Time) []byte {
+	return append(bytes.Clone(keepAlive), u64(uint64(now.UnixMicro()))...)
+}
+
+func TestClockLeadExcludesTheDelayOfTheEcho(t *testing.T) {
+	for _, want := range []time.Duration{0, time.Minute, -time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newTestPort(t, Config{}, &recorder{})
+			far, _ := attachSend(t, p, checksumSession)
+			w := &wire{tb: t, c: far, has: fabric.HasCRC}
+			echo := echoOf(w.next(fabric.KindKeepalive).Body, time.Now().Add(-want))
+
+			time.Sleep(2 * time.Second)
+			w.write(fabric.KindKeepalive, 0, 0, echo)
+			synctest.Wait()
+			if got := p.ClockLead(remote).Round(time.Millisecond); got != want {
+				t.Errorf("ClockLead = %v, want %v", got, want)
+			}
+		})
+	}
 }
 
 // The connection must close if the sender does not read acks.

@@ -25,6 +25,9 @@ func (mo *monitor) check() {
 
 	for _, p := range mo.peers.all() {
 		p.checkActivity()
+		p.countActivity()
+		p.checkRafthttp()
+		p.checkClock(p.links.ClockLead())
 	}
 
 	signal(mo.requests.rerouted)
@@ -53,27 +56,68 @@ func (p *peer) activeSince() time.Time {
 	if !since.IsZero() || p.env.cfg.RequireFabric {
 		return since
 	}
-	return p.inner.ActiveSince(p.id)
+	return p.rafthttpActiveSince()
+}
+
+// countActivity updates etcd's metrics of active and disconnected peers.
+func (p *peer) countActivity() {
+	overRafthttp := p.rafthttpActiveSince()
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ctx.Err() != nil {
+		return // The metrics of a removed peer are gone.
+	}
+
+	since := p.activeFrom
+	if since.IsZero() && !p.env.cfg.RequireFabric {
+		since = overRafthttp
+	}
+	if since.After(p.countedFrom) {
+		p.metrics.Active(false) // The peer has been inactive since the last call.
+	}
+	p.metrics.Active(!since.IsZero())
+	p.countedFrom = since
+}
+
+// These are the limit and the interval of rafthttp's warning about clock drift.
+const (
+	maxClockDrift      = time.Second
+	clockDriftInterval = 30 * time.Second
+)
+
+// checkClock warns if lead, by which this member's clock is ahead of the peer's, is too large. It stands in
+// for rafthttp's prober, and uses the same words because operators search for them.
+func (p *peer) checkClock(lead time.Duration) {
+	replacesProber := p.env.hasFallback && !p.rafthttp.run.running.Load()
+	if !replacesProber || lead <= maxClockDrift {
+		return
+	}
+
+	if p.driftAt.Every(time.Now(), clockDriftInterval) {
+		p.env.lg.Warn("prober found high clock drift", p.env.idField(),
+			slog.String("remote-peer-id", p.id.String()), slog.Duration("clock-drift", lead))
+	}
 }
 
 // activate marks the peer active. If it was already active over rafthttp, the earlier time is kept,
 // because a change of fabric is not an interruption.
 func (p *peer) activate() {
 	since := time.Now()
-	if over := p.inner.ActiveSince(p.id); !over.IsZero() && over.Before(since) {
+	if over := p.rafthttpActiveSince(); !over.IsZero() && over.Before(since) {
 		since = over
 	}
 
-	// A late call must not revive a removed peer, whose metrics are gone.
+	// A late call must not revive a removed peer.
 	p.mu.Lock()
 	changed := p.activeFrom.IsZero() && p.ctx.Err() == nil
 	if changed {
 		p.activeFrom = since
-		p.metrics.Active(true)
 	}
 	p.mu.Unlock()
 
 	if changed {
+		p.countActivity()
 		p.publish(status.Event{Activity: &status.ActivityEvent{Active: true}})
 	}
 }
@@ -87,7 +131,7 @@ func (p *peer) deactivate(why error) {
 		return
 	}
 
-	p.metrics.Active(false)
+	p.countActivity()
 	p.publish(status.Event{Activity: &status.ActivityEvent{Reason: errorText(why)}})
 	p.env.lg.Info("peer became inactive", slog.String("remote-peer-id", p.id.String()),
 		slog.Duration("was-heard-for", time.Since(was)), slog.Any("error", why))

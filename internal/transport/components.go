@@ -23,7 +23,7 @@ import (
 //   - The driver passes the engine's output to dispatch (dispatch.go).
 //
 // Locks are acquired in this order: peerSet.mu, membership.refreshMu or orderedStepper.draining,
-// driver.mu, and last the locks of single peers and queues.
+// rafthttpRun.mu, driver.mu, and last the locks of single peers and queues.
 type components struct {
 	env // env.go
 
@@ -196,7 +196,6 @@ func (t *Transport) newControlHandler(p *peer) *controlHandler {
 	return &controlHandler{
 		env:        &t.env,
 		peer:       p,
-		inner:      t.inner,
 		driver:     &t.driver,
 		snapshots:  &t.snapshots,
 		fallback:   &t.fallback,

@@ -40,7 +40,10 @@ func TestRaisedElectionTimeoutKeepsLinksThroughALongerSilence(t *testing.T) {
 	// The shorter timeout is the negative control.
 	for _, timeout := range []time.Duration{time.Second, 5 * time.Second} {
 		runVirtual(t, timeout.String(), func(t *testing.T) {
-			w := startProxied(t, 2, func(_ int, o *nodeOptions) { o.config.ElectionTimeout = timeout })
+			w := startProxied(t, 2, func(_ int, o *nodeOptions) {
+				o.config.ElectionTimeout = timeout
+				o.config.RequireFabric = true // With a fallback, every control stream survives this silence.
+			})
 			a, b := w.nodes[0], w.nodes[1]
 			peer := a.dv.peer(b.id)
 			a.raft.update(func() { clear(a.raft.unreachable) })

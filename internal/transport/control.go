@@ -18,7 +18,6 @@ import (
 type controlHandler struct {
 	*env
 	peer       *peer
-	inner      Fallback
 	driver     *driver
 	snapshots  *snapshotter
 	fallback   *fallback
@@ -92,9 +91,9 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 
 	// A peer that does not know this member can learn of it only over rafthttp.
 	if h.hasFallback && h.cfg.RequireFabric && stranger {
-		h.inner.AddPeer(p.id, p.links.URLs()) // Repeated calls have no effect.
 		p.rafthttp.unknownToPeer.Store(true)
 	}
+	p.checkRafthttp()
 
 	// Raft sends the peer nothing else until it learns that its snapshot has failed.
 	if mesh.Incompatible(err) || stranger || notRunning {
@@ -131,9 +130,7 @@ func (h *controlHandler) Responded() {
 	p := h.peer
 
 	// The peer now knows this member, or has restarted with another transport.
-	if p.rafthttp.unknownToPeer.Swap(false) {
-		h.wg.Go(func() { h.fallback.disconnect(p) })
-	}
+	p.rafthttp.unknownToPeer.Store(false)
 	h.fallback.reconnect(p)
 }
 

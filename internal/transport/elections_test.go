@@ -579,7 +579,7 @@ func TestVoterReachableOnlyOverRafthttpDisablesElectionStateMachine(t *testing.T
 		nodes := startNodes(t, nodeOptions{config: Config{Network: mesh.Config{RetryInterval: time.Hour}}}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		p := nodes[0].dv.peer(2)
-		poll.Until(t, "rafthttp is connected too", func() bool { return !nodes[0].dv.inner.ActiveSince(2).IsZero() })
+		poll.Until(t, "keep-alives arrive", p.links.Connected)
 		if p.isRafthttpOnly() {
 			t.Error("a peer on a fabric counts as rafthttp-only")
 		}
@@ -613,6 +613,8 @@ func TestPartitionedVoterIsNotMistakenForUnmodifiedEtcd(t *testing.T) {
 		nodes[1].tr.AddPeer(1, []string{nodes[0].url})
 		onRoute(t, mesh.FabricStream, nodes...)
 		tr, p := nodes[0].dv, nodes[0].dv.peer(2)
+		p.demandRafthttp(0)
+		nodes[1].dv.peer(1).demandRafthttp(0)
 		poll.Until(t, "rafthttp is connected too", func() bool { return !tr.inner.ActiveSince(2).IsZero() })
 		hole.cut()
 		poll.Until(t, "the peer is silent and does not count as rafthttp-only", func() bool {

@@ -27,10 +27,8 @@ type Fallback interface {
 	UpdatePeer(id types.ID, urls []string)
 	RemovePeer(id types.ID)
 	ActiveSince(id types.ID) time.Time
-	Pause()
-	Resume()
-	CutPeer(id types.ID)
-	MendPeer(id types.ID)
+	// PausePeer starts or stops dropping the messages of a peer, if it has been added.
+	PausePeer(id types.ID, on bool)
 }
 
 // FallbackHost is the part of a transport that its Fallback calls. It is safe for concurrent use.
@@ -46,8 +44,13 @@ type FallbackHost interface {
 	// anything is written to disk. It returns an error if the message must be rejected. from is the
 	// member that the client at addr claims to be.
 	CheckPost(m *raftpb.Message, from types.ID, addr string) error
-	// InUse reports whether the fallback may be used with a member.
-	InUse(id types.ID) bool
+	// AdmitStream reports whether the fallback should handle a member's request for a stream. It may wait
+	// for half of the read timeout, in case the member is added to the fallback.
+	AdmitStream(ctx context.Context, id types.ID) bool
+	// IsPeer reports whether a member is a peer of the host, which adds it to the fallback on demand.
+	IsPeer(id types.ID) bool
+	// Needs reports whether the host depends on the fallback to reach a member.
+	Needs(id types.ID) bool
 }
 
 // A RefusedError is the reason why a message from a Fallback was not passed to raft.
@@ -69,7 +72,4 @@ func (noFallback) AddPeer(types.ID, []string)     {}
 func (noFallback) UpdatePeer(types.ID, []string)  {}
 func (noFallback) RemovePeer(types.ID)            {}
 func (noFallback) ActiveSince(types.ID) time.Time { return time.Time{} }
-func (noFallback) Pause()                         {}
-func (noFallback) Resume()                        {}
-func (noFallback) CutPeer(types.ID)               {}
-func (noFallback) MendPeer(types.ID)              {}
+func (noFallback) PausePeer(types.ID, bool)       {}

@@ -13,12 +13,10 @@ func (t *Transport) Pause() {
 	for _, p := range t.peers.all() {
 		t.pause(p, true)
 	}
-	t.inner.Pause()
 }
 
 // Resume undoes Pause.
 func (t *Transport) Resume() {
-	t.inner.Resume()
 	for _, p := range t.peers.all() {
 		t.pause(p, false)
 	}
@@ -30,12 +28,10 @@ func (t *Transport) CutPeer(id types.ID) {
 	if p := t.peers.get(id); p != nil {
 		t.pause(p, true)
 	}
-	t.inner.CutPeer(id)
 }
 
 // MendPeer undoes CutPeer.
 func (t *Transport) MendPeer(id types.ID) {
-	t.inner.MendPeer(id)
 	if p := t.peers.get(id); p != nil {
 		t.pause(p, false)
 	}
@@ -44,6 +40,10 @@ func (t *Transport) MendPeer(id types.ID) {
 // pause starts or stops dropping the traffic of one peer. Rows are dropped too, because they would
 // show that the member is alive.
 func (t *Transport) pause(p *peer, on bool) {
+	p.rafthttp.run.mu.Lock()
 	p.links.Pause(on)
+	t.inner.PausePeer(p.id, on)
+	p.rafthttp.run.mu.Unlock()
+
 	t.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Pause(p.member, on) })
 }

@@ -45,6 +45,7 @@ type peer struct {
 	rafthttp rafthttpPeer
 
 	refusedAt timing.Instant // when a rejected message was last logged
+	driftAt   timing.Instant // when clock drift was last logged
 	inboxes   []inbox        // receive buffers, one for each port; only that port's receiver uses its entry
 	// inRaft counts the peer's messages that are waiting for raft to accept them.
 	inRaft atomic.Int32
@@ -52,12 +53,17 @@ type peer struct {
 	ctx    context.Context // canceled when the peer is removed, and by Stop
 	cancel context.CancelFunc
 
-	mu         sync.Mutex // guards the fields below
-	activeFrom time.Time  // zero while the peer is inactive
+	mu          sync.Mutex // guards the fields below
+	activeFrom  time.Time  // zero while the peer is inactive
+	countedFrom time.Time  // the result of activeSince that the metrics reflect
 }
 
-// stop marks the peer inactive and removes its metrics. Its links must have been closed.
+// stop stops rafthttp for the peer, marks it inactive and removes its metrics. Its links must have been closed.
 func (p *peer) stop() {
+	p.rafthttp.run.mu.Lock()
+	p.stopRafthttpLocked()
+	p.rafthttp.run.mu.Unlock()
+
 	p.deactivate(errors.New("peer removed"))
 	p.metrics.Close()
 }
@@ -99,6 +105,10 @@ func (p *peer) routeName() string { return p.ports.routeName(p.route.Load()) }
 
 // updateURLs changes the peer's URLs, and notes whether rafthttp may still be using a removed one.
 func (p *peer) updateURLs(urls types.URLs) {
+	p.rafthttp.run.mu.Lock()
+	defer p.rafthttp.run.mu.Unlock()
+
+	p.inner.UpdatePeer(p.id, urls.StringSlice())
 	for _, former := range p.links.URLs() {
 		if !slices.Contains(urls.StringSlice(), former) {
 			p.rafthttp.urlChanged.Set(time.Now())

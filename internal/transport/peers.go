@@ -97,11 +97,7 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 	}
 
 	t.trimRemotes(maxRemotes)
-	p = t.newPeer(id, urls) // This ends the deletion of the series that rafthttp is about to use.
-	if !t.cfg.RequireFabric {
-		t.inner.AddPeer(id, us)
-	}
-
+	p = t.newPeer(id, urls)
 	t.audit.SetPeer(p.member, us)
 	t.addPeer(p)
 }
@@ -131,7 +127,7 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 
 	p.links = t.links.NewPeer(p.member, urls, t.newControlHandler(p))
 	p.ctx, p.cancel = context.WithCancel(p.links.Context())
-	p.metrics = t.metrics.AddPeer(p.member, p.links.Wire, t.cfg.RequireFabric)
+	p.metrics = t.metrics.AddPeer(p.member, p.links.Wire)
 	p.requests = peerhttp.NewLink(p.ctx, peerhttp.Config{
 		Peer:    p.member,
 		Logger:  t.lg,
@@ -142,6 +138,7 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 	// No fabric reaches the peer until its handshake is complete.
 	p.route.Store(t.ports.lastResort())
 	p.rafthttp.noFabricSince.Set(time.Now())
+	p.rafthttp.run.started = make(chan struct{})
 	return p
 }
 
@@ -178,7 +175,6 @@ func (t *Transport) removePeer(id types.ID) {
 		t.disconnect(p)
 		t.audit.SetPeer(p.member, nil)
 	}
-	t.inner.RemovePeer(id)
 }
 
 // disconnect reverses addPeer. The caller must hold peers.mu.
@@ -226,7 +222,6 @@ func (t *Transport) UpdatePeer(id types.ID, us []string) {
 	}
 
 	t.audit.SetPeer(p.member, us)
-	t.inner.UpdatePeer(id, us)
 	p.updateURLs(urls)
 }
 

@@ -17,9 +17,9 @@ import (
 	"github.com/raftdv/dv/internal/transport/metrics"
 )
 
-// fallback controls when the inner rafthttp transport is connected to a peer, and checks what arrives
-// through it (rafthttp_auth.go). It is the FallbackHost that the inner transport calls. Most of
-// its state is the rafthttpPeer in each peer.
+// fallback controls when the inner rafthttp transport runs for a peer (rafthttp_demand.go), and checks
+// what arrives through it (rafthttp_auth.go). It is the FallbackHost that the inner transport calls.
+// Most of its state is the rafthttpPeer in each peer.
 type fallback struct {
 	*env
 	inner   Fallback
@@ -66,6 +66,9 @@ func (fb *fallback) process(ctx context.Context, from fabric.MemberID, m *raftpb
 	if p != nil {
 		p.metrics.Received(m.GetType(), metrics.FormRafthttp)
 		p.rafthttp.lastMessage.Set(time.Now())
+		if p.mayUseRafthttp() {
+			p.demandRafthttpFor(m)
+		}
 	}
 
 	shown, rest := splitProof(m)
@@ -86,11 +89,16 @@ func (fb *fallback) IsIDRemoved(id uint64) bool { return fb.raft.IsIDRemoved(id)
 func (fb *fallback) ReportUnreachable(id uint64) { fb.raft.ReportUnreachable(id) }
 
 func (fb *fallback) ReportSnapshot(id uint64, status raft.SnapshotStatus) {
+	if p := fb.peers.get(types.ID(id)); p != nil {
+		p.rafthttp.run.sendsSnapshot.Store(false)
+	}
 	fb.raft.ReportSnapshot(id, status)
 }
 
 // rafthttpPeer holds the state that decides whether rafthttp is used with a peer, and at which URL.
 type rafthttpPeer struct {
+	run rafthttpRun
+
 	// unknownToPeer is set while the peer does not know this member and therefore does not dial it.
 	// The peer learns of this member from raft's messages, so they use rafthttp until then, even
 	// with Config.RequireFabric.
@@ -124,30 +132,14 @@ func (p *peer) isRafthttpOnly() bool {
 	if !noFabric || p.rafthttp.noFabricSince.Within(interval) {
 		return false
 	}
-	if p.inner.ActiveSince(p.id).IsZero() {
-		return false
+
+	// A peer that has a fabric for its own messages serves no stream before the first post.
+	if p.links.Connected() {
+		return p.mayUseRafthttp()
 	}
 
 	// rafthttp considers a partitioned or hung peer active for five seconds, so look for a sign of life.
-	return p.links.Connected() || p.rafthttp.lastMessage.Within(interval)
-}
-
-// settleTime is how long rafthttp stays connected to a peer that has just learned of this member,
-// so that messages in flight can arrive.
-const settleTime = time.Second
-
-// disconnect removes a peer from rafthttp after settleTime, once the peer knows this member. A peer
-// with RequireFabric rejects rafthttp's streams, so rafthttp would otherwise redial them forever.
-func (fb *fallback) disconnect(p *peer) {
-	select {
-	case <-time.After(settleTime):
-	case <-p.ctx.Done(): // RemovePeer or Stop cleans up rafthttp.
-		return
-	}
-
-	if !p.rafthttp.unknownToPeer.Load() {
-		fb.inner.RemovePeer(p.id)
-	}
+	return !p.rafthttpActiveSince().IsZero() && p.rafthttp.lastMessage.Within(interval)
 }
 
 // reconnect makes rafthttp redial a peer that has just responded at a new URL. Otherwise rafthttp
@@ -159,29 +151,15 @@ func (fb *fallback) reconnect(p *peer) {
 	}
 
 	p.rafthttp.urlChanged.Clear()
-	if since := fb.inner.ActiveSince(p.id); since.IsZero() || since.After(at) {
+	if since := p.rafthttpActiveSince(); since.IsZero() || since.After(at) {
 		return // No stream from before the change is left.
 	}
 
-	// Use a new goroutine to avoid a deadlock: RemovePeer holds the lock needed below while it
-	// waits for the calling goroutine.
+	// Stopping waits for rafthttp's goroutines, which must not delay the caller.
 	fb.wg.Go(func() {
-		fb.peers.mu.Lock()
-		defer fb.peers.mu.Unlock()
-		if fb.peers.stopped || fb.peers.get(p.id) != p {
-			return
-		}
-
-		fb.inner.RemovePeer(p.id)
-		fb.inner.AddPeer(p.id, p.links.URLs())
-		if p.links.Paused() {
-			fb.inner.CutPeer(p.id)
-		}
+		p.rafthttp.run.mu.Lock()
+		defer p.rafthttp.run.mu.Unlock()
+		p.stopRafthttpLocked()
+		p.startRafthttpLocked()
 	})
-}
-
-// InUse reports whether rafthttp may be used with a member, which need not be a peer.
-func (fb *fallback) InUse(id types.ID) bool {
-	p := fb.peers.get(id)
-	return p == nil || p.mayUseRafthttp()
 }

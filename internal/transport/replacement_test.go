@@ -37,7 +37,7 @@ func TestTwentyReplacementsLeaveNoSeriesOrBuffers(t *testing.T) {
 	// The series with the label Local="abcdef…" are those of the replaced members themselves.
 	ofRemoved := regexp.MustCompile(`(To|From|Remote|peer|member|nominee)="abcdef`)
 
-	// Members that share memory also connect over udp, the stream fabric and rafthttp.
+	// Members that share memory also connect over udp and the stream fabric.
 	o := nodeOptions{config: withShm(t), core: zapcore.NewNopCore()}
 	survivor := startNodes(t, o)[0]
 	joinAndLeave := func(id types.ID) {

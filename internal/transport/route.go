@@ -41,8 +41,7 @@ func (rt *router) linkChanged(p *peer, r *mesh.Fabric, s fabric.LinkState) {
 }
 
 // follow switches the peer's messages to the port that the engine has chosen. If none reaches the
-// peer, messages use rafthttp, which stays connected at all times. The caller must hold driver.mu, so
-// changes are applied in order.
+// peer, messages use rafthttp. The caller must hold driver.mu, so changes are applied in order.
 func (rt *router) follow(p *peer, c reach.RouteChange) {
 	name := func(port int) string {
 		if port == reach.None {

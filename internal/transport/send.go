@@ -81,7 +81,7 @@ func (sn *sender) transmit(s *scratch) {
 		case f.By == engine.ByOrder:
 			p.metrics.Sent(f.M.GetType(), metrics.FormOrdered)
 		case f.By == engine.NoCarrier && p.mayUseRafthttp():
-			inner = append(inner, p.withProof(f.M))
+			inner = append(inner, p.viaRafthttp(f.M))
 			p.metrics.Sent(f.M.GetType(), metrics.FormRafthttp)
 			if p.onFabric() {
 				p.metrics.Fallback(metrics.FallbackTooLarge)

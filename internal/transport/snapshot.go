@@ -65,7 +65,7 @@ func (t *Transport) SendDatabase(m *snapshot.Message, closed func(error), fallba
 		t.snapshots.sendFrames(p, m, closed)
 	case p.mayUseRafthttp():
 		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
-		fallback(p.withProof(m.Message))
+		fallback(p.viaRafthttp(m.Message))
 	default:
 		t.snapshots.failed(p, m, closed, fmt.Errorf("no fabric reaches member %s", p.id))
 	}
@@ -94,7 +94,7 @@ func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
 	// Without rafthttp, the transfer waits for a fabric and reports a failure if none appears.
 	if !p.canSendSnapshotFrames() && p.mayUseRafthttp() {
 		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
-		ss.inner.Send([]*raftpb.Message{p.withProof(m)})
+		ss.inner.Send([]*raftpb.Message{p.viaRafthttp(m)})
 		return
 	}
 

@@ -303,6 +303,9 @@ func TestRequireFabricRejectsRafthttpStreamsWithoutLoggingWarnings(t *testing.T)
 					return nil
 				},
 			}, peer)
+			if name == "auto" {
+				nodes[1].dv.peer(1).demandRafthttp(maxSettleTime)
+			}
 			poll.Until(t, "the peer has dialed rafthttp streams several times", func() bool { return dials.Load() > 4 })
 			if n := warnings.Load(); n > 0 {
 				t.Errorf("%d warnings were logged for %d dials, want none", n, dials.Load())

@@ -37,6 +37,10 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 	}
 	onRoute(t, mesh.FabricUDP, both...)
 
+	a.dv.peer(b.id).demandRafthttp(maxSettleTime)
+	b.dv.peer(a.id).demandRafthttp(maxSettleTime)
+	poll.Until(t, "rafthttp is connected too", func() bool { return !a.dv.inner.ActiveSince(b.id).IsZero() })
+
 	// b's TLS listener accepts connections but does not serve yet.
 	secure := newNode(t, member, o)
 	var serves atomic.Bool

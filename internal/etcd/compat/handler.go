@@ -58,8 +58,8 @@ func (f *fallback) addSender(inner http.Handler) http.Handler {
 		urls := strings.Split(announced, ",")
 		_, urlErr := types.NewURLs(urls) // AddRemote panics on an invalid URL.
 		sameCluster := r.Header.Get("X-Etcd-Cluster-ID") == f.ClusterID.String()
-		isOther := idErr == nil && from != f.ID
-		if isOther && urlErr == nil && sameCluster && !f.host.IsIDRemoved(uint64(from)) {
+		isUnknown := idErr == nil && from != f.ID && !f.host.IsPeer(from)
+		if isUnknown && urlErr == nil && sameCluster && !f.host.IsIDRemoved(uint64(from)) {
 			f.AddRemote(from, urls)
 		}
 
@@ -127,7 +127,8 @@ func (f *fallback) serveForwarded(w http.ResponseWriter, r *http.Request, from t
 func (f *fallback) rejectStreams(inner http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from, err := types.IDFromString(path.Base(r.URL.Path))
-		if err != nil || f.host.InUse(from) {
+		sameCluster := r.Header.Get("X-Etcd-Cluster-ID") == f.ClusterID.String()
+		if err != nil || !sameCluster || f.host.AdmitStream(r.Context(), from) {
 			inner.ServeHTTP(w, r)
 			return
 		}
@@ -135,7 +136,7 @@ func (f *fallback) rejectStreams(inner http.Handler) http.Handler {
 		// The dialer checks the version before it looks at the status.
 		w.Header().Set("X-Etcd-Cluster-ID", f.ClusterID.String())
 		w.Header().Set("X-Server-Version", version.Version)
-		http.Error(w, "rafthttp is disabled on this member", http.StatusNotFound)
+		http.Error(w, "this member does not use rafthttp with the sender", http.StatusNotFound)
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/exp/zapslog"
+	"go.uber.org/zap/zapcore"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
@@ -84,6 +85,10 @@ type fallback struct {
 func (f *fallback) Start(host transport.FallbackHost) error {
 	f.host = host
 	f.Raft = receiver{Raft: host}
+	if f.Logger != nil {
+		filter := func(c zapcore.Core) zapcore.Core { return stopFilter{Core: c, host: host} }
+		f.Logger = f.Logger.WithOptions(zap.WrapCore(filter))
+	}
 
 	if f.ServerStats == nil { // rafthttp requires non-nil statistics.
 		f.ServerStats = stats.NewServerStats(f.ID.String(), f.ID.String())
@@ -113,6 +118,21 @@ func (f *fallback) AddRemote(id types.ID, urls []string) {
 	f.raftMu.Lock()
 	defer f.raftMu.Unlock()
 	f.Transport.AddRemote(id, urls)
+}
+
+// PausePeer pauses or resumes a peer. rafthttp's CutPeer would also stop a remote with the same ID, and
+// panics if it does that twice.
+func (f *fallback) PausePeer(id types.ID, on bool) {
+	p, ok := f.Get(id).(rafthttp.Pausable)
+	if !ok {
+		return
+	}
+
+	if on {
+		p.Pause()
+	} else {
+		p.Resume()
+	}
 }
 
 // ReadTimeout returns rafthttp's read timeout, which etcd sets from a flag.

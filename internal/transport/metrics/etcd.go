@@ -3,8 +3,8 @@ package metrics
 import (
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
@@ -12,7 +12,8 @@ import (
 
 // etcdNetwork holds rafthttp's 15 metrics, which etcd's dashboards and alerts use for peer traffic.
 // rafthttp registers them at initialization. Registering the same name, labels and help text again
-// returns rafthttp's collectors, so that the traffic of both transports adds up.
+// returns rafthttp's collectors, so that the traffic of both transports adds up. The first two
+// metrics are the exception; see takeOver.
 type etcdNetwork struct {
 	activePeers           *prometheus.GaugeVec
 	disconnectedPeers     *prometheus.CounterVec
@@ -41,10 +42,14 @@ func newEtcdNetwork(reg prometheus.Registerer) (*etcdNetwork, error) {
 
 	// A registry rejects a metric whose help text differs from rafthttp's in any way.
 	n := &etcdNetwork{
-		activePeers: r.gauge("active_peers",
-			"The current number of active peer connections.", "Local", "Remote"),
-		disconnectedPeers: r.counter("disconnected_peers_total",
-			"The total number of disconnected peers.", "Local", "Remote"),
+		activePeers: takeOver(&r, "active_peers", prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "etcd_network_active_peers",
+			Help: "The current number of active peer connections.",
+		}, []string{"Local", "Remote"})),
+		disconnectedPeers: takeOver(&r, "disconnected_peers_total", prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "etcd_network_disconnected_peers_total",
+			Help: "The total number of disconnected peers.",
+		}, []string{"Local", "Remote"})),
 		sentBytes: r.counter("peer_sent_bytes_total",
 			"The total number of bytes sent to peers.", "To"),
 		receivedBytes: r.counter("peer_received_bytes_total",
@@ -117,6 +122,25 @@ func reuse[C prometheus.Collector](r *etcdRegistry, name string, c C) C {
 	return known
 }
 
+// A takenOver marks a collector that has replaced rafthttp's.
+type takenOver struct{ prometheus.Collector }
+
+// takeOverMu serializes takeOver among the transports of a process.
+var takeOverMu sync.Mutex
+
+// takeOver is like reuse, but replaces rafthttp's collector by c, so that only transports update the
+// metric. rafthttp would count a peer that a fabric reaches twice, and as disconnected when it is stopped.
+func takeOver[C prometheus.Collector](r *etcdRegistry, name string, c C) C {
+	takeOverMu.Lock()
+	defer takeOverMu.Unlock()
+
+	// This succeeds unless a transport's collector, or one that does not match, is registered.
+	if known, err := registerOrReuse(r.reg, c); err == nil {
+		r.reg.Unregister(known)
+	}
+	return reuse(r, name, takenOver{Collector: c}).Collector.(C)
+}
+
 // registerOrReuse registers and returns c. If an equivalent collector of the same type is already
 // registered, registerOrReuse returns that collector instead.
 func registerOrReuse[C prometheus.Collector](reg prometheus.Registerer, c C) (C, error) {
@@ -154,12 +178,10 @@ type etcdPeer struct {
 	snapshotRecvInflights prometheus.Gauge
 	snapshotRecvSeconds   prometheus.Observer
 
-	// alone is true if rafthttp does not record this peer's activity and round-trip times.
-	alone    bool
 	isActive atomic.Bool
 }
 
-func (n *etcdNetwork) peer(local, peer string, alone bool) *etcdPeer {
+func (n *etcdNetwork) peer(local, peer string) *etcdPeer {
 	return &etcdPeer{
 		sentBytes:             n.sentBytes.WithLabelValues(peer),
 		receivedBytes:         n.receivedBytes.WithLabelValues(peer),
@@ -176,7 +198,6 @@ func (n *etcdNetwork) peer(local, peer string, alone bool) *etcdPeer {
 		snapshotSendSeconds:   n.snapshotSendSeconds.WithLabelValues(peer),
 		snapshotRecvSeconds:   n.snapshotRecvSeconds.WithLabelValues(peer),
 		rtt:                   n.rtt.WithLabelValues(peer),
-		alone:                 alone,
 	}
 }
 
@@ -202,11 +223,8 @@ func (n *etcdNetwork) forget(local, peer string) {
 }
 
 // setActive updates the gauge of active peers, and counts a change from active to inactive as a
-// disconnection. It does nothing for a peer that rafthttp already counts.
+// disconnection.
 func (p *etcdPeer) setActive(active bool) {
-	if !p.alone {
-		return
-	}
 	was := p.isActive.Swap(active)
 	if was == active {
 		return
@@ -218,10 +236,4 @@ func (p *etcdPeer) setActive(active bool) {
 	}
 	p.active.Dec()
 	p.disconnected.Inc()
-}
-
-func (p *etcdPeer) observeRTT(rtt time.Duration) {
-	if p.alone {
-		p.rtt.Observe(rtt.Seconds())
-	}
 }

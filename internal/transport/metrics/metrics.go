@@ -240,7 +240,11 @@ func (m *Transport) sampleLink(name string, l *fabric.LinkStats) {
 			m.rtt.WithLabelValues(p.peer, name, lane.String()).Observe(rtt.Seconds())
 		}
 	}
-	if l.Up && l.RTT > 0 {
-		p.etcd.observeRTT(l.RTT)
+
+	// etcd's alert on slow peers must not fire for a link that raft does not use.
+	route := p.routeInUse.Load()
+	isRoute := route != nil && *route == name
+	if isRoute && l.Up && l.RTT > 0 {
+		p.etcd.rtt.Observe(l.RTT.Seconds())
 	}
 }

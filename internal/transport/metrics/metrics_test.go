@@ -63,6 +63,10 @@ type recordingRegisterer struct {
 
 func (r *recordingRegisterer) Register(c prometheus.Collector) error {
 	err := r.Registerer.Register(c)
+	if _, ok := c.(takenOver); ok {
+		return err // takeOver has looked for rafthttp's collector before.
+	}
+
 	if already, ok := errors.AsType[prometheus.AlreadyRegisteredError](err); ok {
 		r.known = append(r.known, already.ExistingCollector)
 	} else {
@@ -72,7 +76,7 @@ func (r *recordingRegisterer) Register(c prometheus.Collector) error {
 }
 
 // TestEtcdNetworkMetricsMatchThoseOfRafthttp checks that the names, help texts and labels match those of rafthttp, and
-// that rafthttp's collectors are reused.
+// that rafthttp's collectors are reused, except for the activity of peers.
 func TestEtcdNetworkMetricsMatchThoseOfRafthttp(t *testing.T) {
 	reg := &recordingRegisterer{Registerer: prometheus.DefaultRegisterer}
 	ours, err := newEtcdNetwork(reg)
@@ -87,8 +91,9 @@ func TestEtcdNetworkMetricsMatchThoseOfRafthttp(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, c := range ours.collectors() {
-		if !slices.Contains(reg.known, c) {
-			t.Errorf("%v is not rafthttp's collector", descsOf(c))
+		wantShared := c != ours.activePeers && c != ours.disconnectedPeers
+		if shared := slices.Contains(reg.known, c); shared != wantShared {
+			t.Errorf("%v is rafthttp's collector: %v, want %v", descsOf(c), shared, wantShared)
 		}
 		if got, want := descsOf(alone.collectors()[i]), descsOf(c); !slices.Equal(got, want) {
 			t.Errorf("descriptors = %v, want rafthttp's %v", got, want)
@@ -96,8 +101,8 @@ func TestEtcdNetworkMetricsMatchThoseOfRafthttp(t *testing.T) {
 	}
 	// rafthttp must not have any etcd_network_ metric that this package lacks.
 	const peer = "contract"
-	touch(ours.peer(peer, peer, true))
-	touch(alone.peer(peer, peer, true))
+	touch(ours.peer(peer, peer))
+	touch(alone.peer(peer, peer))
 	theirs := familiesOf(t, prometheus.DefaultGatherer, "etcd_network_")
 	if len(theirs) != etcdSeries {
 		t.Errorf("rafthttp has %d metrics, want %d: %v", len(theirs), etcdSeries, names(theirs))
@@ -160,7 +165,7 @@ func TestMismatchedEtcdMetricsAreReported(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "etcd_network_peer_sent_bytes_total") || !strings.Contains(err.Error(), "etcd_network_active_peers") {
 		t.Fatalf("error does not name the mismatched metrics: %v", err)
 	}
-	touch(n.peer("1", "2", true)) // Updating the metrics must not panic after the failed registration.
+	touch(n.peer("1", "2")) // Updating the metrics must not panic after the failed registration.
 	if got := len(familiesOf(t, reg, "etcd_network_")); got != etcdSeries-2 {
 		t.Errorf("%d metrics are exported, want all except the two mismatched ones", got)
 	}
@@ -197,7 +202,7 @@ func openExample(t *testing.T, reg prometheus.Registerer, local fabric.MemberID)
 		t.Fatal(err)
 	}
 	t.Cleanup(m.Close)
-	return m, m.AddPeer(2, func() int { return 1 }, true)
+	return m, m.AddPeer(2, func() int { return 1 })
 }
 
 // exercise updates every metric at least once.
@@ -311,7 +316,7 @@ func TestSecondTransportOfMemberIsRefusedWithoutHarm(t *testing.T) {
 		t.Errorf("New() = %v, want an error that names the member", err)
 	}
 
-	exercise(second, second.AddPeer(2, func() int { return 1 }, true))
+	exercise(second, second.AddPeer(2, func() int { return 1 }))
 	scrape(t, reg) // must not fail on duplicate series
 	second.Close()
 	if text := scrape(t, reg); !strings.Contains(text, `local="3"`) || !strings.Contains(text, "raftdv_build_info") {
@@ -339,7 +344,7 @@ func TestRemovedPeerSeriesAreDeleted(t *testing.T) {
 	if !strings.Contains(text, `etcd_network_active_peers{Local="1",Remote="2"} 0`) {
 		t.Error("removed peer is still counted as active")
 	}
-	p2 := m.AddPeer(2, func() int { return 0 }, true)
+	p2 := m.AddPeer(2, func() int { return 0 })
 	p.Close() // a late Close must not affect the new peer
 	if text := scrape(t, reg); !strings.Contains(text, `raftdv_peer_wire_version{local="1",peer="2"} 0`) || strings.Contains(text, "raftdv_messages_total{") {
 		t.Errorf("counters of a re-added peer were not reset:\n%s", text)
@@ -354,7 +359,7 @@ func TestEtcdSeriesAreDeletedOnlyIfThePeerStaysRemoved(t *testing.T) {
 	p.SentBytes(7)
 	p.Close()
 	m.Sample(now)
-	p = m.AddPeer(2, func() int { return 0 }, true)
+	p = m.AddPeer(2, func() int { return 0 })
 	m.Sample(now.Add(time.Minute))
 	if !strings.Contains(scrape(t, reg), `etcd_network_peer_sent_bytes_total{To="2"} 7`) {
 		t.Error("a peer that was removed and added again has lost its counter")
@@ -379,7 +384,7 @@ func TestActivePeersAreCountedOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := n.peer("1", "2", true)
+	p := n.peer("1", "2")
 	for _, on := range []bool{true, true, false, false, true} {
 		p.setActive(on)
 	}
@@ -388,12 +393,6 @@ func TestActivePeersAreCountedOnce(t *testing.T) {
 	}
 	if got := testutil.ToFloat64(n.disconnectedPeers); got != 1 {
 		t.Errorf("disconnected peers = %v, want 1", got)
-	}
-	shared := n.peer("1", "3", false) // rafthttp counts this peer
-	shared.setActive(true)
-	shared.observeRTT(time.Second)
-	if got := testutil.ToFloat64(n.activePeers.WithLabelValues("1", "3")); got != 0 {
-		t.Errorf("active peers = %v, want 0 because rafthttp counts the peer", got)
 	}
 }
 
@@ -430,7 +429,7 @@ func TestCountersAreAllocationFreeAndConcurrent(t *testing.T) {
 			for range 50 {
 				exercise(m, p)
 				if i == 0 {
-					m.AddPeer(fabric.MemberID(5), func() int { return 1 }, false).Close()
+					m.AddPeer(fabric.MemberID(5), func() int { return 1 }).Close()
 				}
 			}
 		})
@@ -458,7 +457,7 @@ func TestCountersBeginAtZero(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	m.AddPeer(2, func() int { return 1 }, true)
+	m.AddPeer(2, func() int { return 1 })
 	text := scrape(t, reg)
 	for _, series := range []string{
 		`raftdv_fallbacks_total{local="1",peer="2",reason="timeout"}`, `raftdv_fallbacks_total{local="1",peer="2",reason="too-large"}`,
@@ -540,7 +539,7 @@ func BenchmarkCountMessage(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	p := m.AddPeer(2, func() int { return 1 }, true)
+	p := m.AddPeer(2, func() int { return 1 })
 	b.ReportAllocs()
 	for b.Loop() {
 		p.Sent(raftpb.MsgApp, FormFrame)

@@ -71,15 +71,14 @@ type Peer struct {
 }
 
 // AddPeer creates the series of a peer, replacing any existing ones. The function wire returns the
-// negotiated wire version, or 0 if there is none. The caller sets alone if rafthttp does not record
-// metrics for this peer.
-func (m *Transport) AddPeer(id fabric.MemberID, wire func() int, alone bool) *Peer {
+// negotiated wire version, or 0 if there is none.
+func (m *Transport) AddPeer(id fabric.MemberID, wire func() int) *Peer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.removed, id)
 
 	p := &Peer{t: m, id: id, peer: id.String(), wire: wire}
-	p.etcd = m.etcd.peer(m.local, p.peer, alone)
+	p.etcd = m.etcd.peer(m.local, p.peer)
 	m.peers[id] = p
 	return p
 }
@@ -156,7 +155,7 @@ func (p *Peer) Route(name string) { p.routeInUse.Store(&name) }
 // Fallback counts a change to a less preferred fabric.
 func (p *Peer) Fallback(r FallbackReason) { p.fallbacks[r].Add(1) }
 
-// Active updates etcd_network_active_peers, unless rafthttp already counts the peer.
+// Active updates etcd_network_active_peers and etcd_network_disconnected_peers_total.
 func (p *Peer) Active(on bool) { p.etcd.setActive(on) }
 
 // SnapshotSending counts an outgoing snapshot as in flight until done is called.
