@@ -17,7 +17,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
-// After applying a snapshot, etcd removes all peers and adds them again. A peer that is added again
+// A peer that is added again
 // with the same URLs keeps its authentication tokens, and a peer with different URLs does not.
 func TestReaddedPeerKeepsAuthTokensOnlyForSameURLs(t *testing.T) {
 	virtual(t, func(t *testing.T) {

@@ -43,6 +43,8 @@ type peer struct {
 	proven   atomic.Pointer[mesh.Process]
 	newest   atomic.Uint64 // see incarnation
 	rafthttp rafthttpPeer
+	// awaitsURLs is set from RemoveAllPeers until AddPeer. peerSet.mu guards it.
+	awaitsURLs bool
 
 	refusedAt timing.Instant // when a rejected message was last logged
 	driftAt   timing.Instant // when clock drift was last logged

@@ -79,7 +79,7 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 	}
 
 	p := t.peers.get(id)
-	if p != nil && !p.links.Provisional() {
+	if p != nil && !p.links.Provisional() && !p.awaitsURLs {
 		return
 	}
 	urls, err := types.NewURLs(us)
@@ -87,13 +87,23 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 		panic(fmt.Sprintf("invalid peer URLs %q: %v", us, err))
 	}
 
-	// The member has dialed before the program added it; see remotes.go.
 	if p != nil {
-		if slices.Equal(p.links.URLs(), urls.StringSlice()) {
+		p.awaitsURLs = false
+		sameURLs := slices.Equal(p.links.URLs(), urls.StringSlice())
+		isRemote := p.links.Provisional() // It has dialed before the program added it; see remotes.go.
+
+		// Whoever is at another URL must not keep its connections.
+		switch {
+		case sameURLs && isRemote:
 			t.promoteRemote(p)
 			return
+		case sameURLs:
+			return
+		case isRemote:
+			t.dropRemote(p)
+		default:
+			t.removePeer(id)
 		}
-		t.dropRemote(p) // Whoever is at the other URL must not keep its connections.
 	}
 
 	t.trimRemotes(maxRemotes)
@@ -198,13 +208,20 @@ func (t *Transport) disconnect(p *peer) {
 	t.membership.refreshSoon()
 }
 
-// RemoveAllPeers removes every peer.
+// RemoveAllPeers prepares for the members of a snapshot, each of which the caller must then pass to
+// AddPeer. Unlike rafthttp, it removes only the peers for which Raft.IsIDRemoved is true. The others keep
+// their connections unless their URLs have changed, because no new connection may be possible.
 func (t *Transport) RemoveAllPeers() {
 	t.peers.mu.Lock()
 	defer t.peers.mu.Unlock()
 	for _, p := range t.peers.all() {
-		t.removePeer(p.id)
+		if t.raft.IsIDRemoved(uint64(p.id)) {
+			t.removePeer(p.id)
+		} else {
+			p.awaitsURLs = true
+		}
 	}
+	t.membership.refreshSoon()
 }
 
 // UpdatePeer changes a peer's URLs. It ignores unknown peers, and panics if a URL is invalid.

@@ -127,11 +127,11 @@ func TestRafthttpFallbackStopsOncePeerLearnsOfThisMember(t *testing.T) {
 			})
 			b.tr.AddPeer(a.id, []string{a.url}) // as when b applies the configuration change
 		},
-		"b applies a snapshot": func(t *testing.T, a, b *node) {
+		"b removes a and adds it again": func(t *testing.T, a, b *node) {
 			a.tr.AddPeer(b.id, []string{b.url})
 			b.tr.AddPeer(a.id, []string{a.url})
 			onRoute(t, mesh.FabricStream, a, b)
-			b.dv.RemoveAllPeers() // etcd removes all peers and then adds those in the snapshot.
+			b.dv.RemovePeer(a.id)
 			time.Sleep(5 * time.Millisecond)
 			b.tr.AddPeer(a.id, []string{a.url})
 		},
@@ -204,4 +204,34 @@ func TestServerAndLeaderStatsMayBeNil(t *testing.T) {
 	defer tr.Stop()
 	tr.AddPeer(2, []string{"http://127.0.0.1:1"})
 	tr.Send([]*raftpb.Message{{Type: raftpb.MsgApp.Enum(), From: new(uint64(1)), To: new(uint64(2))}})
+}
+
+// etcd calls RemoveAllPeers and AddPeer after it has applied a snapshot.
+func TestSnapshotKeepsTheConnectionsOfUnchangedPeers(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, make([]nodeOptions, 4)...)
+		onRoute(t, mesh.FabricStream, nodes...)
+		time.Sleep(2 * settleTime)
+		for _, n := range nodes {
+			n.listener.Close()
+		}
+
+		const moved, removed = 3, 4
+		const newURL = "http://127.0.0.1:1"
+		a := nodes[0]
+		unchanged := nodes[1]
+		a.raft.update(func() { a.raft.removed[removed] = true })
+		a.tr.RemoveAllPeers()
+		a.tr.AddPeer(unchanged.id, []string{unchanged.url})
+		a.tr.AddPeer(moved, []string{newURL})
+
+		expectPromptDelivery(t, a, unchanged)
+		expectPromptDelivery(t, unchanged, a)
+		if links := a.dv.peer(moved).links; links.URLs()[0] != newURL || links.Dialed() {
+			t.Error("the member that has moved is still reached at its former URL")
+		}
+		if a.dv.peer(removed) != nil {
+			t.Error("the removed member is still a peer")
+		}
+	})
 }

@@ -178,8 +178,7 @@ func testRelayBypassesCut(t *testing.T, secure bool) {
 	})
 }
 
-// A relay is re-established after a member removes all peers and adds them again, as etcd does when
-// it applies a snapshot.
+// A relay is re-established after a member removes all peers and adds them again.
 func TestRelayResumesAfterPeersAreReadded(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
@@ -191,7 +190,9 @@ func TestRelayResumesAfterPeersAreReadded(t *testing.T) {
 		for _, p := range a.dv.peers.all() {
 			urls[p.id] = p.links.URLs()
 		}
-		a.tr.RemoveAllPeers()
+		for _, p := range a.dv.peers.all() {
+			a.tr.RemovePeer(p.id)
+		}
 		for id, us := range urls {
 			a.tr.AddPeer(id, us)
 		}

@@ -78,7 +78,7 @@ type routedPeer struct {
 }
 
 // formerPeer is the state that is kept for a removed peer. After applying a snapshot, a member
-// removes all its peers and adds them again, although they have not restarted.
+// may remove its peers and add them again, although they have not restarted.
 type formerPeer struct {
 	id          fabric.MemberID
 	incarnation uint64

@@ -39,7 +39,7 @@ type peerSet struct {
 	all []*peer // sorted by ID
 
 	// former lists the removed peers that are still remembered, oldest first. After applying a
-	// snapshot, a member removes all its peers and adds them again, although they have not restarted.
+	// snapshot, a member may remove its peers and add them again, although they have not restarted.
 	former []fabric.MemberID
 }
 

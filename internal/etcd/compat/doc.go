@@ -14,6 +14,7 @@
 //   - Raft.Process is called on the goroutine that received the message. While it blocks, the
 //     sending peer runs out of flow-control credit, drops messages and reports the loss; rafthttp
 //     drops them at the receiver instead. Forwarded proposals have their own queue and goroutine.
+//   - RemoveAllPeers keeps the connections to the members that etcd is about to add again.
 //   - A message is rejected if its From field does not match the member that sent it, also on
 //     rafthttp's own streams.
 package compat

@@ -330,7 +330,7 @@ func (s *Service) Status() (state *status.Audit, members []fabric.MemberID) {
 		members = append(members, id)
 	}
 
-	// Reports about removed members are hidden but kept, because etcd removes and re-adds all peers
+	// Reports about removed members are hidden but kept, because etcd removes and re-adds moved peers
 	// when it applies a snapshot. A conflict stays, because the remaining members may bear its effects.
 	state = new(s.status)
 	state.Reports = nil

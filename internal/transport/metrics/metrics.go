@@ -202,7 +202,7 @@ func (m *Transport) Sample(now time.Time) {
 
 // etcd's series of a peer are deleted repeatedly, from sweepFrom until sweepUntil after its removal.
 const (
-	// sweepFrom keeps the counters when etcd applies a snapshot, for which it removes and adds all peers.
+	// sweepFrom keeps the counters when etcd applies a snapshot, for which it removes and adds moved peers.
 	sweepFrom = 2 * time.Second
 	// sweepUntil covers rafthttp's requests in flight, which create the series again when they end.
 	sweepUntil = 10 * time.Minute
