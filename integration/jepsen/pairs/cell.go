@@ -26,6 +26,8 @@ type condition struct {
 	// leaderSessions is the number of sessions that an additional client keeps alive over one stream to
 	// the leader.
 	leaderSessions int
+	// minUptime is as for an event.
+	minUptime time.Duration
 }
 
 // An event is a fault that is healed after a short time.
@@ -51,6 +53,8 @@ const (
 	healthInterval = 5 * time.Second
 	// Stock etcd waits drainTime for open streams when it shuts down.
 	drainTime = 7 * time.Second
+	// By rafthttpGone, etcd-dv has stopped rafthttp, and rafthttp's idle connections have timed out.
+	rafthttpGone = 13 * time.Second
 )
 
 var conditions = []condition{
@@ -64,7 +68,7 @@ var conditions = []condition{
 	{name: "defrag", faults: []string{"defragment follower"}, blocksApply: true},
 	{name: stalledApply, faults: []string{"stall-apply leader"}, blocksApply: true, withFive: true},
 	{name: "slow-disk", faults: []string{"slow-disk leader"}},
-	{name: "no-new-connections", faults: []string{"no-new-connections all"}},
+	{name: "no-new-connections", faults: []string{"no-new-connections all"}, minUptime: rafthttpGone},
 	{name: "packet-loss", faults: []string{"loss-5 all"}},
 	{name: "distant", faults: []string{"delay-50ms all"}, early: true},
 	{name: "member-down", faults: []string{"kill follower"}, early: true},

@@ -132,7 +132,7 @@ func (r *run) perform(ctx context.Context) error {
 // measure starts the applications and the condition, injects the event, and waits for its aftermath.
 func (r *run) measure(ctx context.Context, load *workload.Load) error {
 	event := r.spec.event()
-	earliest := time.Now().Add(max(warmUp, event.minUptime))
+	earliest := time.Now().Add(max(warmUp, event.minUptime, r.spec.condition().minUptime))
 	if err := r.startApplications(ctx); err != nil {
 		return err
 	}
