@@ -201,5 +201,6 @@ func (t *Transport) newControlHandler(p *peer) *controlHandler {
 		fallback:   &t.fallback,
 		requests:   &t.requests,
 		membership: &t.membership,
+		fail:       t.fail,
 	}
 }

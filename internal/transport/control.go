@@ -23,6 +23,7 @@ type controlHandler struct {
 	fallback   *fallback
 	requests   *requestRouter
 	membership *membership
+	fail       func(error) // tells the program that this member must stop
 }
 
 // Handshake records the incarnation and features that a peer announced in a handshake. It is called
@@ -88,6 +89,9 @@ func (h *controlHandler) Connected(dialed bool) {
 func (h *controlHandler) Failed(err error, notRunning bool) {
 	p := h.peer
 	stranger := errors.Is(err, mesh.ErrUnknownMember)
+	if p.reportedRemoval.Load() {
+		h.fail(ErrMemberRemoved)
+	}
 
 	// A peer that does not know this member can learn of it only over rafthttp.
 	if h.hasFallback && h.cfg.RequireFabric && stranger {

@@ -36,6 +36,7 @@ type peer struct {
 	metrics  *metrics.Peer
 
 	snapshotUnanswered atomic.Bool // the peer did not respond to the last snapshot
+	reportedRemoval    atomic.Bool // the peer has said that this member was removed; see removal.go
 	proposals          chan *raftpb.Message
 	route              atomic.Int32 // an index into ports.list, routeRafthttp or routeNone
 	// proven is the peer's last proven handshake, or nil before the first one. Its Incarnation is

@@ -141,7 +141,7 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 	p.requests = peerhttp.NewLink(p.ctx, peerhttp.Config{
 		Peer:    p.member,
 		Logger:  t.lg,
-		Handler: &t.requests,
+		Handler: p.acceptRemoval(&t.requests),
 		Sent:    p.metrics.RequestSent,
 	})
 
@@ -174,6 +174,10 @@ func (t *Transport) AddRemote(id types.ID, us []string) {
 
 // RemovePeer removes a peer and drops the messages in flight to it.
 func (t *Transport) RemovePeer(id types.ID) {
+	if p := t.peers.get(id); p != nil && t.hasFallback && t.raft.IsIDRemoved(uint64(id)) {
+		p.notifyRemoval()
+	}
+
 	t.peers.mu.Lock()
 	defer t.peers.mu.Unlock()
 	t.removePeer(id)

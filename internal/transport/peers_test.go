@@ -235,3 +235,23 @@ func TestSnapshotKeepsTheConnectionsOfUnchangedPeers(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyARemovedMemberStopsWhileNoNewConnectionIsPossible(t *testing.T) {
+	for name, removed := range map[string]bool{"removed": true, "disconnected": false} {
+		runVirtual(t, name, func(t *testing.T) {
+			nodes := startNodes(t, nodeOptions{}, nodeOptions{})
+			a := nodes[0]
+			b := nodes[1]
+			time.Sleep(2 * settleTime)
+			a.listener.Close()
+			b.listener.Close()
+
+			a.raft.update(func() { a.raft.removed[uint64(b.id)] = removed })
+			a.tr.RemovePeer(b.id)
+			time.Sleep(time.Second)
+			if stops := len(b.errorC) > 0; stops != removed {
+				t.Errorf("the member was told to stop: %v, want %v", stops, removed)
+			}
+		})
+	}
+}
