@@ -146,9 +146,9 @@ func (l *Links) openStream(f *Fabric, h *linkHandler) error {
 		Detached:      h.detached,
 	}
 
-	// Both timeouts close the control stream, and no new connection may be possible, for example while DNS
+	// Both timeouts close the connection, and no new one may be possible, for example while DNS
 	// is down. The stream must outlast every pause that the fallback's own connections would survive.
-	if f.Name == FabricStream && l.program.HasFallback {
+	if f.Name != FabricRelay && l.program.HasFallback {
 		cfg.TicketTimeout = max(cfg.TicketTimeout, l.server.ReadTimeout)
 		cfg.IdleTimeout = max(DefaultReadTimeout, l.server.ReadTimeout)
 	}

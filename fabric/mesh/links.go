@@ -38,8 +38,8 @@ type LinksConfig struct {
 	// Membership decides about members that are not peers. By default they are refused.
 	Membership Membership
 	// HasFallback means that the program has another way to reach its peers, so that NewLinks
-	// succeeds even if none of Config.Fabrics can be opened. Control streams then wait for acks for at
-	// least Server.ReadTimeout, so that the fallback needs no standing connections.
+	// succeeds even if none of Config.Fabrics can be opened. Control and bulk streams then wait for acks
+	// for at least Server.ReadTimeout, so that the fallback needs no standing connections.
 	HasFallback bool
 	// Checked is called after each periodic check of the peers, at least four times a second.
 	Checked func()

@@ -24,14 +24,33 @@ func (mo *monitor) check() {
 	mo.driver.advance() // This postpones the engine's periodic deadlines beyond the next check.
 
 	for _, p := range mo.peers.all() {
-		p.checkActivity()
-		p.countActivity()
-		p.checkRafthttp()
+		mo.checkPeer(p)
 		p.checkClock(p.links.ClockLead())
 	}
 
 	signal(mo.requests.rerouted)
 	mo.metrics.Sample(time.Now())
+}
+
+// checkPeer updates the peer's activity and its demand for rafthttp.
+func (mo *monitor) checkPeer(p *peer) {
+	usesRafthttp := p.rafthttp.run.running.Load() || p.needsRafthttp()
+	if !usesRafthttp {
+		p.checkActivity()
+		p.countActivity()
+		return
+	}
+
+	// Every call to rafthttp can block for seconds, while it removes a peer whose stream is stalled.
+	if !p.checking.CompareAndSwap(false, true) {
+		return
+	}
+	mo.wg.Go(func() {
+		defer p.checking.Store(false)
+		p.checkActivity()
+		p.countActivity()
+		p.checkRafthttp()
+	})
 }
 
 // checkActivity marks the peer active while its keep-alives arrive, and inactive after a long silence.

@@ -79,6 +79,7 @@ func (h *controlHandler) passFeatures() {
 // Connected is called when a control stream has been established or authenticated.
 func (h *controlHandler) Connected(dialed bool) {
 	if dialed {
+		h.peer.reportedRemoval.Clear()
 		h.peer.activate()
 	}
 	signal(h.requests.rerouted)
@@ -89,7 +90,7 @@ func (h *controlHandler) Connected(dialed bool) {
 func (h *controlHandler) Failed(err error, notRunning bool) {
 	p := h.peer
 	stranger := errors.Is(err, mesh.ErrUnknownMember)
-	if p.reportedRemoval.Load() {
+	if p.reportedRemoval.Within(removalMemory) {
 		h.fail(ErrMemberRemoved)
 	}
 

@@ -35,8 +35,9 @@ type peer struct {
 	requests *peerhttp.Link
 	metrics  *metrics.Peer
 
-	snapshotUnanswered atomic.Bool // the peer did not respond to the last snapshot
-	reportedRemoval    atomic.Bool // the peer has said that this member was removed; see removal.go
+	snapshotUnanswered atomic.Bool    // the peer did not respond to the last snapshot
+	reportedRemoval    timing.Instant // when the peer sent removedNotice
+	checking           atomic.Bool    // the monitor is checking the peer in the background
 	proposals          chan *raftpb.Message
 	route              atomic.Int32 // an index into ports.list, routeRafthttp or routeNone
 	// proven is the peer's last proven handshake, or nil before the first one. Its Incarnation is

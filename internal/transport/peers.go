@@ -141,7 +141,7 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 	p.requests = peerhttp.NewLink(p.ctx, peerhttp.Config{
 		Peer:    p.member,
 		Logger:  t.lg,
-		Handler: p.acceptRemoval(&t.requests),
+		Handler: p.acceptNotices(&t.requests),
 		Sent:    p.metrics.RequestSent,
 	})
 
@@ -175,7 +175,7 @@ func (t *Transport) AddRemote(id types.ID, us []string) {
 // RemovePeer removes a peer and drops the messages in flight to it.
 func (t *Transport) RemovePeer(id types.ID) {
 	if p := t.peers.get(id); p != nil && t.hasFallback && t.raft.IsIDRemoved(uint64(id)) {
-		p.notifyRemoval()
+		p.notify(removedNotice, removalTimeout)
 	}
 
 	t.peers.mu.Lock()

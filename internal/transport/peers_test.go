@@ -255,3 +255,22 @@ func TestOnlyARemovedMemberStopsWhileNoNewConnectionIsPossible(t *testing.T) {
 		})
 	}
 }
+
+func TestRemovalNoticeExpires(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
+		a := nodes[0]
+		b := nodes[1]
+		time.Sleep(2 * settleTime)
+
+		a.dv.peer(b.id).notify(removedNotice, removalTimeout)
+		time.Sleep(removalMemory)
+		a.srv.Close()
+		a.stop()
+
+		time.Sleep(settleTime)
+		if len(b.errorC) > 0 {
+			t.Errorf("the member was told to stop: %v", <-b.errorC)
+		}
+	})
+}

@@ -90,7 +90,7 @@ func (fb *fallback) ReportUnreachable(id uint64) { fb.raft.ReportUnreachable(id)
 
 func (fb *fallback) ReportSnapshot(id uint64, status raft.SnapshotStatus) {
 	if p := fb.peers.get(types.ID(id)); p != nil {
-		p.rafthttp.run.sendsSnapshot.Store(false)
+		p.rafthttp.run.snapshotEnded()
 	}
 	fb.raft.ReportSnapshot(id, status)
 }

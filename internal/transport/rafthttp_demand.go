@@ -34,8 +34,8 @@ const (
 
 // rafthttpRun records whether rafthttp runs for a peer, and until when.
 type rafthttpRun struct {
-	// sendsSnapshot is set until rafthttp reports the result of a snapshot, which may take any time.
-	sendsSnapshot atomic.Bool
+	// snapshots counts the snapshots whose result rafthttp has yet to report, which may take any time.
+	snapshots atomic.Int32
 
 	// mu serializes adding the peer to rafthttp and removing it, and writes to the fields below.
 	// rafthttp's reports and its logger must not take mu, because the removal waits for them.
@@ -48,7 +48,17 @@ type rafthttpRun struct {
 // expired reports whether rafthttp runs although there is no more demand.
 func (r *rafthttpRun) expired() bool {
 	until, _ := r.until.Get()
-	return r.running.Load() && !r.sendsSnapshot.Load() && time.Now().After(until)
+	return r.running.Load() && r.snapshots.Load() == 0 && time.Now().After(until)
+}
+
+// snapshotEnded counts the result of a snapshot. That can arrive after a stop has reset the count.
+func (r *rafthttpRun) snapshotEnded() {
+	for {
+		n := r.snapshots.Load()
+		if n == 0 || r.snapshots.CompareAndSwap(n, n-1) {
+			return
+		}
+	}
 }
 
 // needsRafthttp reports whether rafthttp must be ready to carry messages to or from the peer.
@@ -93,7 +103,7 @@ func (p *peer) demandRafthttpFor(m *raftpb.Message) {
 func (p *peer) viaRafthttp(m *raftpb.Message) *raftpb.Message {
 	p.demandRafthttpFor(m)
 	if m.GetType() == raftpb.MsgSnap {
-		p.rafthttp.run.sendsSnapshot.Store(true)
+		p.rafthttp.run.snapshots.Add(1)
 	}
 	return p.withProof(m)
 }
@@ -113,11 +123,29 @@ func (p *peer) checkRafthttp() {
 	// Stopping waits for rafthttp's goroutines, which must not delay the caller.
 	p.env.wg.Go(func() {
 		r.mu.Lock()
-		defer r.mu.Unlock()
-		if r.expired() {
+		expired := r.expired()
+		if expired {
 			p.stopRafthttpLocked()
 		}
+		r.mu.Unlock()
+
+		if expired {
+			p.notify(stoppedNotice, p.inner.ReadTimeout())
+		}
 	})
+}
+
+// discardRafthttpStreams makes rafthttp post its next messages. That takes a restart, which is omitted if it
+// would abort a snapshot.
+func (p *peer) discardRafthttpStreams() {
+	r := &p.rafthttp.run
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.running.Load() && r.snapshots.Load() == 0 {
+		p.stopRafthttpLocked()
+		p.startRafthttpLocked()
+	}
 }
 
 func (p *peer) startRafthttpLocked() {
@@ -141,7 +169,7 @@ func (p *peer) stopRafthttpLocked() {
 	r.running.Store(false)
 	r.started = make(chan struct{})
 	p.inner.RemovePeer(p.id)
-	r.sendsSnapshot.Store(false)
+	r.snapshots.Store(0)
 }
 
 // rafthttpActiveSince returns the time since which rafthttp has reached the peer, or the zero time.

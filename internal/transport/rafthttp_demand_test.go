@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric/mesh"
@@ -268,4 +269,66 @@ func TestClockDriftIsLoggedWithoutRafthttp(t *testing.T) {
 		time.Sleep(clockDriftInterval)
 		expectWarnings(4*time.Second, 2)
 	})
+}
+
+func TestMessageArrivesAfterOnlyItsReceiverHasStoppedRafthttp(t *testing.T) {
+	var withoutFabric nodeOptions
+	withoutFabric.config.Network.Fabrics = []string{mesh.FabricUDP}
+
+	for name, sender := range map[string]nodeOptions{"with a fabric": {}, "without a fabric": withoutFabric} {
+		runVirtual(t, name, func(t *testing.T) {
+			nodes := startNodes(t, nodeOptions{}, sender)
+			a := nodes[0]
+			b := nodes[1]
+			time.Sleep(2 * settleTime)
+
+			toA := b.dv.peer(a.id)
+			toB := a.dv.peer(b.id)
+			toA.demandRafthttp(time.Minute)
+			toB.demandRafthttp(0)
+			time.Sleep(settleTime)
+			poll.Until(t, "the receiver has stopped rafthttp", func() bool { return !toB.rafthttp.run.running.Load() })
+			time.Sleep(10 * time.Millisecond)
+
+			b.dv.inner.Send([]*raftpb.Message{toA.viaRafthttp(proposalMsg(b, a, "first"))})
+			time.Sleep(time.Second)
+			if n := a.proposed()["first"]; n != 1 {
+				t.Errorf("the proposal has arrived %d times, want once", n)
+			}
+		})
+	}
+}
+
+func TestRafthttpRunsUntilOverlappingSnapshotsHaveEnded(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		a := startNodes(t, nodeOptions{}, nodeOptions{})[0]
+		p := a.dv.peer(2)
+		for range 2 {
+			p.viaRafthttp(&raftpb.Message{Type: raftpb.MsgSnap.Enum()})
+		}
+
+		for i, want := range []bool{true, false} {
+			a.dv.fallback.ReportSnapshot(2, raft.SnapshotFinish)
+			time.Sleep(2 * settleTime)
+			if got := p.rafthttp.run.running.Load(); got != want {
+				t.Errorf("rafthttp runs after %d reports: %v, want %v", i+1, got, want)
+			}
+		}
+	})
+}
+
+// This test runs in real time, because virtual time stands still while a goroutine waits for a mutex.
+func TestMonitorDoesNotWaitForRafthttp(t *testing.T) {
+	a := startNodes(t, nodeOptions{}, nodeOptions{stock: true})[0]
+	p := a.dv.peer(2)
+	p.rafthttp.run.mu.Lock()
+	defer p.rafthttp.run.mu.Unlock()
+
+	var returned atomic.Bool
+	go func() {
+		mo := monitor{env: p.env}
+		mo.checkPeer(p)
+		returned.Store(true)
+	}()
+	poll.Until(t, "the check has returned", returned.Load)
 }
