@@ -6,6 +6,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdmain"
 
+	"github.com/raftdv/dv/internal/etcd/passwords"
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
@@ -25,6 +26,7 @@ func main() {
 		return
 	default:
 		start(cl)
+		passwords.AllowExtraProcessor()
 	}
 
 	etcdmain.Main(cl.etcdArgs)

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/etcd/guard"
+	"github.com/raftdv/dv/internal/etcd/passwords"
 	"github.com/raftdv/dv/internal/etcd/proposal"
 	"github.com/raftdv/dv/internal/etcd/retry"
 	"github.com/raftdv/dv/internal/transport"
@@ -32,6 +33,7 @@ func (m *Member) Propose(ctx context.Context, node raft.Node, r *pb.InternalRaft
 		return once(ctx)
 	}
 
+	passwords.BeforePropose(ctx)
 	if err := proposal.CheckRequest(r); err != nil {
 		return err
 	}
@@ -85,7 +87,12 @@ func (m *Member) Read(ctx context.Context, askLeader func(context.Context) error
 	if m.isZero() {
 		return askLeader(ctx)
 	}
-	return retry.Read(ctx, m.transport, func() error { return readOnce(ctx, m.transport, m.server, askLeader) })
+
+	err := retry.Read(ctx, m.transport, func() error { return readOnce(ctx, m.transport, m.server, askLeader) })
+	if err != nil {
+		return err
+	}
+	return passwords.AfterRead(ctx)
 }
 
 // A reader is the part of the transport that serves linearizable reads.

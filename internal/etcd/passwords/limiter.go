@@ -1,0 +1,134 @@
+package passwords
+
+import (
+	"container/list"
+	"context"
+	"os"
+	"runtime"
+	"strconv"
+	"sync"
+	"time"
+)
+
+// extraProcessorTime is how long an additional processor is kept. Each change briefly stops all goroutines,
+// and the runtime does not follow a new CPU limit until the processor is removed.
+const extraProcessorTime = 3 * time.Second
+
+// process is shared by all servers of the process, as Go's processors are.
+var process limiter
+
+// AllowExtraProcessor lets the package raise GOMAXPROCS by one while hashes wait for a slot. Only a
+// program that never sets GOMAXPROCS itself may call it.
+func AllowExtraProcessor() {
+	process.mu.Lock()
+	defer process.mu.Unlock()
+	process.mayExtend = true
+}
+
+// A limiter has one slot for each of Go's processors. It refuses nobody, so its queue is bounded only by
+// the number of calls that the server admits.
+type limiter struct {
+	mu      sync.Mutex
+	running int
+	waiting list.List // of *waiter, oldest first
+
+	mayExtend bool
+	// extendedFrom is the regular number of processors while there is an additional one, and otherwise 0.
+	extendedFrom int
+}
+
+type waiter struct {
+	halfTime time.Time     // halfway to the call's deadline, or zero if it has none
+	admitted chan struct{} // closed under limiter.mu when the waiter gets a slot
+}
+
+// acquire waits for a slot, and returns the function that frees it.
+func (l *limiter) acquire(ctx context.Context) (release func(), err error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+
+	w := &waiter{admitted: make(chan struct{})}
+	if deadline, ok := ctx.Deadline(); ok {
+		w.halfTime = deadline.Add(-time.Until(deadline) / 2)
+	}
+
+	l.mu.Lock()
+	place := l.waiting.PushBack(w)
+	l.admit()
+	l.mu.Unlock()
+
+	select {
+	case <-w.admitted:
+		return l.release, nil
+	case <-ctx.Done():
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	select {
+	case <-w.admitted:
+		l.running--
+		l.admit()
+	default:
+		l.waiting.Remove(place)
+	}
+	return nil, ctx.Err()
+}
+
+func (l *limiter) release() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	l.running--
+	l.admit()
+}
+
+// admit gives the free slots to waiters. The caller must hold mu.
+func (l *limiter) admit() {
+	slots := l.extendedFrom
+	if slots == 0 {
+		slots = runtime.GOMAXPROCS(0)
+	}
+
+	for l.running < slots && l.waiting.Len() > 0 {
+		w := l.waiting.Remove(l.next()).(*waiter)
+		l.running++
+		close(w.admitted)
+	}
+
+	if l.waiting.Len() > 0 && l.mayExtend && l.extendedFrom == 0 {
+		l.extendedFrom = slots
+		go l.extend(slots)
+	}
+}
+
+// next returns the oldest waiter, or the newest if the oldest has used up half of its time.
+//
+// In order of arrival, each hash ends no later than if all shared the processors, as they do in stock etcd.
+// But if logins arrive faster than they are served, the oldest is always about to expire, and none would succeed.
+func (l *limiter) next() *list.Element {
+	oldest := l.waiting.Front().Value.(*waiter)
+	if !oldest.halfTime.IsZero() && time.Now().After(oldest.halfTime) {
+		return l.waiting.Back()
+	}
+	return l.waiting.Front()
+}
+
+// extend adds a processor for extraProcessorTime. It does not hold mu meanwhile, because changing
+// GOMAXPROCS waits for the garbage collector.
+func (l *limiter) extend(regular int) {
+	runtime.GOMAXPROCS(regular + 1)
+	time.Sleep(extraProcessorTime)
+
+	if fixed, _ := strconv.Atoi(os.Getenv("GOMAXPROCS")); fixed > 0 {
+		runtime.GOMAXPROCS(regular)
+	} else {
+		runtime.SetDefaultGOMAXPROCS()
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.extendedFrom = 0
+	l.admit()
+}
