@@ -190,10 +190,15 @@ func (p *Peer) status() reach.Status {
 // timedStatus is like status, and also returns the time on the router's clock.
 func (p *Peer) timedStatus() (reach.Status, time.Duration) {
 	s, now := p.handler.Status()
+	return p.orDown(s), now
+}
+
+// orDown replaces the zero status of a removed peer with one in which all links are down.
+func (p *Peer) orDown(s reach.Status) reach.Status {
 	if s.Up == nil {
-		s = reach.Status{Route: reach.None, Up: make([]bool, len(p.links.routable()))}
+		return reach.Status{Route: reach.None, Up: make([]bool, len(p.links.routable()))}
 	}
-	return s, now
+	return s
 }
 
 // setDownReason records why the link on f is down, or nil if it is up. It reports whether why is a
@@ -274,7 +279,10 @@ type PeerState struct {
 }
 
 // State returns the current state of the links to the peer.
-func (p *Peer) State() PeerState {
+func (p *Peer) State() PeerState { return p.StateWith(p.status()) }
+
+// StateWith is like State, but takes the router's view of the peer instead of calling the handler.
+func (p *Peer) StateWith(status reach.Status) PeerState {
 	control := p.control.State()
 	s := PeerState{
 		URLs:          p.URLs(),
@@ -290,7 +298,7 @@ func (p *Peer) State() PeerState {
 		s.RelayError = control.RelayError.Error()
 	}
 
-	status := p.status()
+	status = p.orDown(status)
 	s.Direct = status.Direct
 	if status.Route != reach.None {
 		s.Route = p.links.fabrics[status.Route].Name

@@ -95,12 +95,6 @@ func (c *confirmer) wakeWaiters() {
 	}
 }
 
-func (c *confirmer) stats() metrics.Confirmations {
-	c.driver.mu.Lock()
-	defer c.driver.mu.Unlock()
-	return c.counts
-}
-
 // CanConfirmLeader reports whether ConfirmLeader is available; see ErrCannotConfirm.
 func (t *Transport) CanConfirmLeader() bool {
 	t.driver.lockForRequest()

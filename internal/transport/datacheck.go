@@ -127,10 +127,12 @@ func (r *dataCheckReporter) describe() (_ *status.DataCheck, members []fabric.Me
 		return nil, nil
 	}
 
-	r.driver.mu.Lock()
-	state := r.driver.engine.DataCheck.State()
-	d := &status.DataCheck{Equal: []fabric.MemberID{}, Findings: slices.Clone(r.findings)}
-	r.driver.mu.Unlock()
+	var state datacheck.State
+	d := &status.DataCheck{Equal: []fabric.MemberID{}}
+	r.driver.inspect(func(e *engine.Engine) {
+		state = e.DataCheck.State()
+		d.Findings = slices.Clone(r.findings)
+	})
 
 	members = append(members, r.self())
 	for _, p := range state.Peers {

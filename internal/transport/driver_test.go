@@ -710,7 +710,7 @@ func TestSendLeavesOrderedDeliveryBroadcastsToAnotherGoroutine(t *testing.T) {
 		poll.Until(t, "a view with one member is installed", func() bool {
 			g.input(func(m *engine.Engine, now ordered.Instant) { m.Advance(now) })
 			s := status.Member{}
-			tr.orderer.describe(&s)
+			g.input(func(*engine.Engine, ordered.Instant) { tr.orderer.describe(&s) })
 			return s.Order.Member
 		})
 		port.rows = nil

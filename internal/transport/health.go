@@ -244,14 +244,11 @@ func (r *healthReporter) describeMember(member *health.Member) status.MemberHeal
 	return m
 }
 
-// describe returns the health of all members, or nil without Config.Health.
+// describe returns the health of all members, or nil without Config.Health. The caller must hold driver.mu.
 func (r *healthReporter) describe() *status.Health {
 	if r.cfg.Health == nil {
 		return nil
 	}
-
-	r.driver.mu.Lock()
-	defer r.driver.mu.Unlock()
 
 	arbiter := r.driver.engine.Arbiter()
 	h := &status.Health{

@@ -244,16 +244,16 @@ func (s *membership) checkMode(m election.Mode) error {
 	return nil
 }
 
-// describeElections fills in the election fields of state and of its peers.
-func (s *membership) describeElections(state *status.Member) {
+// describeElections returns the status of elections, which is nil without an arbiter, and the state from which
+// it is derived. The caller must hold driver.mu.
+func (s *membership) describeElections() (*status.Elections, election.State) {
 	if s.cfg.Members == nil {
-		return
+		return nil, election.State{}
 	}
 
-	s.driver.mu.Lock()
 	a := s.driver.engine.Arbiter().State()
 	r := &s.elections.record
-	state.Elections = &status.Elections{
+	elections := &status.Elections{
 		Mode:               a.Mode.String(),
 		ConfiguredMode:     s.wanted.String(),
 		ModeReason:         s.reason,
@@ -269,21 +269,24 @@ func (s *membership) describeElections(state *status.Member) {
 		FalseSuspicions:    r.counts[eventCount{kind: election.EventFalseSuspicion}],
 		Last:               r.last,
 	}
-	s.driver.mu.Unlock()
+	return elections, a
+}
 
+// describeSuspicions fills in what the arbiter knows of each peer.
+func describeSuspicions(peers []status.Peer, a *election.State) {
 	byID := map[fabric.MemberID]election.PeerState{}
 	for _, p := range a.Peers {
 		byID[p.ID] = p
 	}
-	for i := range state.Peers {
-		if p, ok := byID[state.Peers[i].Member]; ok {
+	for i := range peers {
+		if p, ok := byID[peers[i].Member]; ok {
 			// Report the peer as suspected only in the election modes "on" and "observe". In mode
 			// "off" a peer may run unmodified etcd, which can be silent while it is healthy.
 			if a.Mode != election.Off {
-				state.Peers[i].Suspected = p.Suspected
-				state.Peers[i].SuspectAfter = milliseconds(p.SuspectAfter)
+				peers[i].Suspected = p.Suspected
+				peers[i].SuspectAfter = milliseconds(p.SuspectAfter)
 			}
-			state.Peers[i].ElectionMode = p.Mode.String()
+			peers[i].ElectionMode = p.Mode.String()
 		}
 	}
 }

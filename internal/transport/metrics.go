@@ -5,6 +5,7 @@ import (
 	"maps"
 
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/netstatus"
 	"github.com/raftdv/dv/raftdv/status"
@@ -18,7 +19,7 @@ func (t *Transport) startMetrics() error {
 		Local:       t.self(),
 		Fabrics:     mesh.KnownFabrics(),
 		Links:       netstatus.LinkSource(t.ports.list),
-		Health:      t.health.describe,
+		Health:      t.healthMetrics,
 		Elections:   t.electionMetrics,
 		Order:       t.orderMetrics,
 		Disks:       t.rollbacks.stats,
@@ -41,33 +42,41 @@ func (t *Transport) electionMetrics() (f metrics.Elections, ok bool) {
 		return f, false
 	}
 
-	t.driver.mu.Lock()
-	defer t.driver.mu.Unlock()
-	return metrics.Elections{
-		State:      t.driver.engine.Arbiter().State(),
-		Configured: t.membership.wanted,
-		Events:     t.elections.record.countedEvents(),
-		Nominees:   maps.Clone(t.elections.record.nominees),
-	}, true
+	t.driver.inspect(func(e *engine.Engine) {
+		f = metrics.Elections{
+			State:      e.Arbiter().State(),
+			Configured: t.membership.wanted,
+			Events:     t.elections.record.countedEvents(),
+			Nominees:   maps.Clone(t.elections.record.nominees),
+		}
+	})
+	return f, true
+}
+
+func (t *Transport) healthMetrics() (h *status.Health) {
+	t.driver.inspect(func(*engine.Engine) { h = t.health.describe() })
+	return h
 }
 
 func (t *Transport) orderMetrics() metrics.Order {
-	var s status.Member
-	t.orderer.describe(&s)
+	f := metrics.Order{Relays: status.Relays(t.links.RelayStats())}
+	peers := t.peers.all()
+	for _, p := range peers {
+		f.Peers = append(f.Peers, metrics.OrderPeer{Peer: p.id.String(), Relayed: p.routeName() == mesh.FabricRelay})
+	}
 
-	f := metrics.Order{
-		Delivery:      *s.Order,
-		Relays:        status.Relays(t.links.RelayStats()),
-		Follower:      status.Follower(t.driver.roundTrips()),
-		Confirmations: t.confirmer.stats(),
-		Retries:       t.proposer.stats(),
-	}
-	for _, p := range t.peers.all() {
-		f.Peers = append(f.Peers, metrics.OrderPeer{
-			Peer:    p.id.String(),
-			Direct:  t.driver.reach(p).Direct,
-			Relayed: p.routeName() == mesh.FabricRelay,
-		})
-	}
+	t.driver.inspect(func(e *engine.Engine) {
+		var s status.Member
+		t.orderer.describe(&s)
+		f.Delivery = *s.Order
+		f.Follower = status.Follower(e.ServeCounts())
+		f.Confirmations = t.confirmer.counts
+		f.Retries = t.proposer.counts
+
+		for i, p := range peers {
+			route, _ := e.Router().Status(p.member)
+			f.Peers[i].Direct = route.Direct
+		}
+	})
 	return f
 }

@@ -223,16 +223,8 @@ func (od *orderer) handleFault(f ordered.Fault) {
 	})
 }
 
-// describe fills in the fields of s that concern views and ordering.
+// describe fills in the fields of s that concern views and ordering. The caller must hold driver.mu.
 func (od *orderer) describe(s *status.Member) {
-	od.driver.mu.Lock()
-	defer od.driver.mu.Unlock()
-
-	for i := range s.Peers {
-		r, _ := od.driver.engine.Router().Status(s.Peers[i].Member)
-		s.Peers[i].Direct = r.Direct
-	}
-
 	if od.cfg.Delivery == DeliveryDirect {
 		s.Order = &status.Order{Delivery: DeliveryDirect.String(), Members: []fabric.MemberID{}}
 		return

@@ -220,9 +220,3 @@ func (pr *proposer) retry(lost engine.LostAttempt) {
 
 	_ = pr.attempt(ctx, p) // Propose has already returned, so an error surfaces only as the caller's timeout.
 }
-
-func (pr *proposer) stats() metrics.Retries {
-	pr.driver.mu.Lock()
-	defer pr.driver.mu.Unlock()
-	return pr.counts
-}

@@ -131,15 +131,13 @@ func rollbackText(v *engine.RollbackEvent) string {
 }
 
 // states returns an entry for this member and for each peer. Count is 0 for members that were never
-// rolled back.
+// rolled back. The caller must hold driver.mu.
 func (rb *rollbackTracker) states() (all []status.Rollback) {
 	ids := []fabric.MemberID{rb.self()}
 	for _, p := range rb.peers.all() {
 		ids = append(ids, p.member)
 	}
 
-	rb.driver.mu.Lock()
-	defer rb.driver.mu.Unlock()
 	for _, id := range ids {
 		r := rb.byMember[id]
 		r.Member = id
@@ -149,7 +147,10 @@ func (rb *rollbackTracker) states() (all []status.Rollback) {
 }
 
 func (rb *rollbackTracker) stats() (all []metrics.Disk) {
-	for _, r := range rb.states() {
+	var states []status.Rollback
+	rb.driver.inspect(func(*engine.Engine) { states = rb.states() })
+
+	for _, r := range states {
 		d := metrics.Disk{Member: r.Member, Rollbacks: r.Count, Unrecovered: r.Count > 0 && !r.Recovered}
 		if r.Previous.LastIndex > r.Current.LastIndex {
 			d.Lost = r.Previous.LastIndex - r.Current.LastIndex

@@ -2,6 +2,8 @@ package transport
 
 import (
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/transport/netstatus"
 	"github.com/raftdv/dv/raftdv/status"
@@ -24,29 +26,38 @@ func (t *Transport) State() status.Member {
 	s.RequireFabric = t.cfg.RequireFabric
 	s.ClusterFeatures = describeFeatures(t.clusterFeatures())
 
-	for _, p := range t.peers.all() {
-		s.Peers = append(s.Peers, p.state())
-	}
-
-	for _, r := range t.rollbacks.states() {
-		if r.Count > 0 {
-			s.Rollbacks = append(s.Rollbacks, r)
+	peers := t.peers.all()
+	routes := make([]reach.Status, len(peers))
+	var detected election.State
+	t.driver.inspect(func(e *engine.Engine) {
+		for i, p := range peers {
+			routes[i], _ = e.Router().Status(p.member)
 		}
-	}
-	s.Health = t.health.describe()
-	s.DataCheck, _ = t.dataCheck.describe()
+		for _, r := range t.rollbacks.states() {
+			if r.Count > 0 {
+				s.Rollbacks = append(s.Rollbacks, r)
+			}
+		}
 
-	s.Audit, _ = t.audit.Status()
-	t.membership.describeElections(&s)
-	t.orderer.describe(&s)
-	if t.cfg.QuorumReads || t.cfg.EarlyCommit {
-		s.Follower = new(status.Follower(t.driver.roundTrips()))
+		s.Health = t.health.describe()
+		s.Elections, detected = t.membership.describeElections()
+		t.orderer.describe(&s)
+		if t.cfg.QuorumReads || t.cfg.EarlyCommit {
+			s.Follower = new(status.Follower(e.ServeCounts()))
+		}
+	})
+
+	for i, p := range peers {
+		s.Peers = append(s.Peers, p.state(routes[i]))
 	}
+	describeSuspicions(s.Peers, &detected)
+	s.DataCheck, _ = t.dataCheck.describe()
+	s.Audit, _ = t.audit.Status()
 	return s
 }
 
-func (p *peer) state() status.Peer {
-	s := netstatus.Peer(p.member, p.links.State(), p.ports.list)
+func (p *peer) state(route reach.Status) status.Peer {
+	s := netstatus.Peer(p.member, p.links.StateWith(route), p.ports.list)
 	s.Route = p.routeName()
 	s.Paused = p.links.Paused()
 	s.Incarnation = p.incarnation() // It returns to 0 if the peer is replaced by stock etcd.
@@ -58,8 +69,16 @@ func (p *peer) state() status.Peer {
 	return s
 }
 
-func (d *driver) roundTrips() engine.ServeCounts {
+// inspect calls read with mu held, on behalf of the status or the metrics. read must only copy state. However
+// many callers there are, a heartbeat waits for at most one of them.
+//
+// A copy that could be read without mu would have to be renewed all the time, or it could claim that a member
+// may stop just after another has failed.
+func (d *driver) inspect(read func(e *engine.Engine)) {
+	d.scrapes.Lock()
+	defer d.scrapes.Unlock()
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.engine.ServeCounts()
+	read(d.engine)
 }
