@@ -3,8 +3,8 @@
 //
 // A [Router] makes these decisions for all peers of a member. It is a pure state machine without
 // goroutines, clocks, locks or I/O, and knows nothing of raft. It holds a [Peer] for each peer, which
-// chooses among the ports (fallback.go, lossy_fallback.go), and the link table, which records who
-// hears whom and finds the relays (link_table.go, relay_graph.go).
+// chooses among the ports (fallback.go, lossy_fallback.go, silent_route.go), and the link table, which
+// records who hears whom and finds the relays (link_table.go, relay_graph.go).
 //
 // # Duties of the caller
 //
@@ -36,8 +36,8 @@
 //     queueing delay on the path.
 //  4. A fabric that performs badly is replaced only by one that performs better. If many datagrams
 //     are retransmitted, the next fabric is tried briefly and is kept if it carries at least 25%
-//     more frames. If a fabric stops acknowledging while the next one still does, the route
-//     switches immediately. The preferred fabric is retried with exponential backoff. Being slow or
-//     idle is not a reason to replace a fabric.
+//     more frames. If a fabric stops acknowledging while the next one answers three rows in
+//     succession, the route switches. The preferred fabric is retried with exponential backoff. Being
+//     slow, busy or idle is not a reason to replace a fabric.
 //  5. If messages use datagrams, snapshots use the stream fabric whenever it is up.
 package reach

@@ -68,6 +68,7 @@ type Peer struct {
 	ackedAt          time.Duration // when the link last worked in both directions
 	minRTT           time.Duration // shortest round-trip time observed
 	queueDelay       time.Duration // latest round-trip time minus minRTT
+	loadDelay        time.Duration // the latest Activity.LoadDelay
 	bulkBackoffUntil time.Duration // until then, snapshots use the same fabric as other messages
 }
 
@@ -186,7 +187,8 @@ func (p *Peer) relayDelay() time.Duration {
 	if !p.everLinked {
 		return StartupRelayDelay
 	}
-	return min(minRelayDelay+latenessFactor*p.lateness+queueFactor*p.queueDelay, maxRelayDelay)
+	delay := minRelayDelay + latenessFactor*p.lateness + queueFactor*p.queueDelay
+	return min(max(delay, p.loadDelay), maxRelayDelay)
 }
 
 // latenessFactor is the multiple of Peer.lateness that is added to minRelayDelay.
@@ -199,6 +201,9 @@ const queueFactor = 4
 // which it must be called again, or zero if no switch is pending.
 func (p *Peer) advance(now time.Duration) (next time.Duration) {
 	p.decayLateness(now)
+	if p.useRelay {
+		p.choose(now) // The direct link may have failed again before the relay was used.
+	}
 
 	switch {
 	case p.direct && p.useRelay:
@@ -225,6 +230,10 @@ func (p *Peer) advance(now time.Duration) (next time.Duration) {
 
 // choose recomputes the route.
 func (p *Peer) choose(now time.Duration) {
+	// A busy peer accepts a relay connection only when it runs again, and is then heard directly too.
+	relayed := p.Route() != None && p.fabrics[p.Route()].Relay
+	preferRelay := p.useRelay && (relayed || !p.direct)
+
 	route := None
 	for i, f := range p.fabrics {
 		if !p.up[i] || f.Unlisted {
@@ -233,7 +242,7 @@ func (p *Peer) choose(now time.Duration) {
 
 		// A relay that is needed wins even over a fabric that is up. The link table shows a cut after
 		// a few missed rows, whereas a port reports its link as up until its idle timeout, for seconds.
-		if route == None || (p.useRelay && f.Relay) {
+		if route == None || (preferRelay && f.Relay) {
 			route = i
 		}
 	}

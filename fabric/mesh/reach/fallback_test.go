@@ -60,6 +60,14 @@ func TestRouteFollowsLinkState(t *testing.T) {
 			// slow.
 			{9000 * ms, cut, udp}, {9040 * ms, wait, relay},
 		},
+		"relay that opens after the peer is heard again is used only at the next cut": {
+			{at: 1000 * ms, do: cut, route: udp},
+			{at: 1040 * ms, do: wait, route: udp},
+			{at: 1100 * ms, do: heard, route: udp},
+			{at: 1110 * ms, do: up(relay), route: udp},
+			{at: 1200 * ms, do: cut, route: udp},
+			{at: 1200 * ms, do: wait, route: relay},
+		},
 		"detour disappears before it is used": {
 			{0, up(relay), udp}, {1000 * ms, cut, udp}, {1030 * ms, func(p *Peer, now time.Duration) { p.SetConnectivity(now, false, false) }, udp}, {2000 * ms, wait, udp},
 		},
@@ -185,39 +193,6 @@ func TestPreferredFabricIsRestoredAfterLossEnds(t *testing.T) {
 	run(p, 1000*second, 1010*second, policed)
 	if p.Route() != udp {
 		t.Error("the route switched to a fabric that is down")
-	}
-}
-
-// When datagrams are dropped, the route must switch to the stream long before the port reports the
-// link down, but not before a retransmission has had a chance to succeed.
-func TestOverdueAckSwitchesToWorkingFabric(t *testing.T) {
-	for _, c := range []struct {
-		name string
-		// owes is the age of the oldest unacknowledged datagram, and stream is the age of the last
-		// ack on the stream.
-		rtt, owes, stream time.Duration
-		route             int
-	}{
-		{"ack not yet overdue", ms, 50 * ms, ms, udp},
-		{"ack overdue", ms, 90 * ms, ms, stream},
-		{"all fabrics are silent", ms, 90 * ms, 91 * ms, udp},
-		{"long round-trip time", 50 * ms, 90 * ms, ms, udp},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			p := newTestPeer()
-			p.sample(second, udp, Sample{Span: second, Frames: 100, Sent: 100, RTT: c.rtt})
-			p.checkAckTimeout(2*second, 2*second-c.owes, 2*second-c.stream)
-			if p.Route() != c.route {
-				t.Errorf("Route() = %d, want %d", p.Route(), c.route)
-			}
-			p.sample(2*second+trialDuration, p.Route(), Sample{Span: trialDuration, Frames: 100, Sent: 100})
-			if p.Route() != c.route {
-				t.Errorf("Route() = %d after the trial, want %d", p.Route(), c.route)
-			}
-			if p.sample(2*second+trialBackoff, p.Route(), Sample{Span: second, Frames: 100, Sent: 100}); p.Route() != udp {
-				t.Errorf("Route() = %d after the backoff, want UDP", p.Route())
-			}
-		})
 	}
 }
 

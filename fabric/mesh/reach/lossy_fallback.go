@@ -24,9 +24,6 @@ const (
 	// is compared again. It doubles with each comparison, up to maxTrialBackoff.
 	trialBackoff    = 5 * time.Second
 	maxTrialBackoff = 5 * time.Minute
-	// ackTimeout is how long an ack may be outstanding on the current route while another fabric is
-	// being acknowledged. A multiple of the round-trip time is added to it.
-	ackTimeout = 80 * time.Millisecond
 )
 
 // The throughput of the alternative fabric in a trial, as a percentage of the preferred fabric's.
@@ -184,31 +181,6 @@ func (t *trial) lossTolerance() time.Duration {
 	// retransmitted is not zero, because a lossy sample has just been added.
 	scaled := float64(maxLossTolerance) * float64(t.sent) / float64(t.retransmitted*lossThreshold)
 	return max(time.Duration(scaled), minLossTolerance)
-}
-
-// checkAckTimeout switches to the next fabric if the current route has stopped acknowledging while
-// another fabric still works. since is when the route began waiting for an ack, and other is the
-// time of the latest ack on any other direct fabric. This reacts faster than the port, which must
-// tolerate a brief stall of all fabrics before it reports a link down.
-func (p *Peer) checkAckTimeout(now, since, other time.Duration) {
-	route := p.Route()
-	direct := route != None && !p.fabrics[route].Relay
-	if !direct || p.trial.active || p.nextDirect(route) == None {
-		return
-	}
-
-	// If a firewall starts to drop UDP, acks stop on the route but continue on the stream, and a
-	// switch helps. If no other fabric was acknowledged either, the peer or the whole path has
-	// stalled. A switch would then only keep the traffic off the better fabric after the stall.
-	timeout := ackTimeout + queueFactor*(p.minRTT+p.queueDelay)
-	if now-since < timeout || other < since {
-		return
-	}
-
-	// Against a throughput of zero, the alternative wins its trial.
-	p.trial.preferred = throughput{}
-	p.trial.begin(now)
-	p.choose(now)
 }
 
 func (t *trial) begin(now time.Duration) {

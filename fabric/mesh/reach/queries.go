@@ -119,7 +119,7 @@ func (r *Router) RowPorts(now time.Duration, id fabric.MemberID) (route, extra i
 	case route == None || r.cfg.Ports[route].Relay || p.needsRelay():
 		// Probe the direct link, so that both members notice when it works.
 		extra = r.directPort(p)
-	case p.ackOverdue || onProbation:
+	case p.silence.overdue || onProbation:
 		extra = r.stream
 	}
 

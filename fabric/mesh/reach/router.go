@@ -68,11 +68,12 @@ type routedPeer struct {
 	incarnation uint64 // newest known incarnation, or 0 before the first handshake
 	former      uint64 // incarnation at the time when the peer was last removed
 
-	switchAt   time.Duration // when Peer.advance must next be called, or never
-	reported   int           // the route as of the last RouteChange; equals Route() between inputs
-	movedAt    time.Duration // when the route last changed, or 0 if never
-	proven     bool          // a row of the peer has arrived over the current route
-	ackOverdue bool          // an ack on the route has been outstanding for AckOverdueAfter
+	switchAt time.Duration // when Peer.advance must next be called, or never
+	reported int           // the route as of the last RouteChange; equals Route() between inputs
+	movedAt  time.Duration // when the route last changed, or 0 if never
+	proven   bool          // a row of the peer has arrived over the current route
+	silence  silence
+	lateAck  lateAck
 
 	links peerLinks
 }
@@ -346,6 +347,9 @@ type Activity struct {
 	AckedElsewhere time.Duration
 	// UnackedSince is the time since which an ack has been outstanding on Route, or 0 if none is.
 	UnackedSince time.Duration
+	// LoadDelay is how long the caller's load may keep either member from responding, or 0 if unknown.
+	// A shorter silence changes no route.
+	LoadDelay time.Duration
 }
 
 // Receiving reports whether data has arrived so recently that the peer must not be suspected.
@@ -368,17 +372,8 @@ func (r *Router) Observe(now time.Duration, a Activity) {
 		r.Pending(r.now, p.id)
 	}
 	p.acked(a.Acked)
-
-	// An ack that is outstanding on an earlier route says nothing about the current one.
-	var waited time.Duration
-	if a.UnackedSince != 0 && a.Route == p.Route() {
-		waited = r.now - a.UnackedSince
-	}
-	p.ackOverdue = waited > AckOverdueAfter
-	if waited >= ackTimeout {
-		p.checkAckTimeout(peerTime(r.now), a.UnackedSince, a.AckedElsewhere)
-		r.reportRoute(p, CauseSilence)
-	}
+	p.loadDelay = a.LoadDelay
+	r.observeSilence(p, &a)
 }
 
 // BulkLost records that the stream port has lost a frame of a bulk transfer. For a minute,
@@ -415,7 +410,7 @@ func (r *Router) Published(now time.Duration) {
 func (r *Router) Deadline() time.Duration {
 	due := r.tableDeadline()
 	for _, p := range r.peers {
-		due = min(due, p.switchAt)
+		due = min(due, p.switchAt, cmp.Or(p.silence.checkAt, never))
 	}
 	return due
 }
@@ -435,6 +430,9 @@ func (r *Router) Advance(now time.Duration) {
 	}
 	for _, p := range r.peers {
 		r.advancePeer(p)
+		if r.now >= p.silence.checkAt {
+			p.silence.checkAt = 0
+		}
 	}
 }
 
@@ -496,6 +494,7 @@ func (r *Router) reportRoute(p *routedPeer, cause Cause) {
 	p.reported = route
 	p.movedAt = r.now
 	p.proven = false
+	p.silence = silence{}
 
 	// The peer has not heard this member since the direct link failed, so show that it is alive.
 	if route != None && r.cfg.Ports[route].Relay {
