@@ -317,6 +317,7 @@ func (a *Arbiter) observeDelivered(m *raftpb.Message) {
 		a.raiseTerm(term)
 		a.raft.receivedFromLeader(m)
 		a.adoptClaim(leaderClaim(term, from))
+		a.detector.noteLoad(m)
 
 	case raftpb.MsgVote:
 		if term <= a.raft.term {
@@ -361,6 +362,7 @@ func (a *Arbiter) Sent(now time.Duration, msgs []*raftpb.Message) {
 	for _, m := range msgs {
 		if m.GetFrom() == uint64(a.cfg.Self) {
 			a.observeSent(m)
+			a.detector.noteLoad(m)
 		}
 	}
 

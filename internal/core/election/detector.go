@@ -11,7 +11,8 @@ import (
 // deaf_leader.go and stalled_leader.go.
 type detector struct {
 	facts
-	disk *diskProbe
+	disk    *diskProbe
+	backlog backlog
 
 	suspects  bool          // this member suspects the claimant
 	lastHeard time.Duration // when the claimant last worked before it was suspected

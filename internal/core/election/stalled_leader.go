@@ -125,7 +125,7 @@ func (d *detector) checkStalled(p *peer) bool {
 	return diskWorks && d.now >= d.disk.graceUntil && d.waitedForLeader(d.activeAt(p))
 }
 
-// waitedForLeader reports whether Config.LeaderTimeout and Config.WarmUp allow this member to
+// waitedForLeader reports whether Config.LeaderTimeout, Config.WarmUp and the load allow this member to
 // suspect a leader that has been silent, unable to receive or stalled since the given time. These
 // settings do not apply to candidates.
 func (d *detector) waitedForLeader(since time.Duration) bool {
@@ -152,5 +152,5 @@ func (d *detector) patience() time.Duration {
 	if warmingUp && !slices.ContainsFunc(d.roster.voterIDs, d.sharesSuspicion) {
 		return d.cfg.StallAfter
 	}
-	return d.cfg.LeaderTimeout
+	return max(d.cfg.LeaderTimeout, d.loadDelay())
 }
