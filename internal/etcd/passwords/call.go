@@ -17,6 +17,7 @@ type Server interface {
 
 // A call is a request that hashes a password. It belongs to the goroutine that serves the request.
 type call struct {
+	isLogin bool
 	release func() // nil unless the call has a slot
 }
 
@@ -44,7 +45,7 @@ func Serve(s Server, handler grpc.UnaryHandler) grpc.UnaryHandler {
 			return handler(ctx, req) // etcd hashes nothing, and the client continues without a token.
 		}
 
-		c := new(call)
+		c := &call{isLogin: isLogin}
 		defer c.endHash()
 
 		// A login begins with a linearizable read, and takes its slot in AfterRead.
@@ -81,7 +82,7 @@ func BeforePropose(ctx context.Context) {
 
 func (c *call) beginHash(ctx context.Context) (err error) {
 	if c.release == nil {
-		c.release, err = process.acquire(ctx)
+		c.release, err = process.acquire(ctx, c.isLogin)
 	}
 	return err
 }

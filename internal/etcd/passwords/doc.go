@@ -6,7 +6,7 @@
 //
 // This package runs no more hashes at once than Go has processors. After [AllowExtraProcessor], it also adds
 // a processor while further hashes wait, so that one stays free. Running one hash fewer would do that too, but
-// would halve the rate of logins on two CPUs.
+// would halve the rate of logins on two CPUs. Logins exceed the limit if other requests saturate the member.
 //
 // A call occupies a slot only while it hashes, and not while it waits for raft. [Serve], [AfterRead] and
 // [BeforePropose] mark those points.

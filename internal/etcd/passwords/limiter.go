@@ -1,6 +1,7 @@
 package passwords
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"os"
@@ -15,7 +16,7 @@ import (
 const extraProcessorTime = 3 * time.Second
 
 // process is shared by all servers of the process, as Go's processors are.
-var process limiter
+var process = limiter{goroutinesWait: goroutinesWait}
 
 // AllowExtraProcessor lets the package raise GOMAXPROCS by one while hashes wait for a slot. Only a
 // program that never sets GOMAXPROCS itself may call it.
@@ -28,9 +29,12 @@ func AllowExtraProcessor() {
 // A limiter has one slot for each of Go's processors. It refuses nobody, so its queue is bounded only by
 // the number of calls that the server admits.
 type limiter struct {
-	mu      sync.Mutex
-	running int
-	waiting list.List // of *waiter, oldest first
+	goroutinesWait func() bool
+
+	mu       sync.Mutex
+	running  int
+	waiting  list.List // of *waiter, oldest first
+	watching bool      // a goroutine runs watch
 
 	mayExtend bool
 	// extendedFrom is the regular number of processors while there is an additional one, and otherwise 0.
@@ -39,18 +43,23 @@ type limiter struct {
 
 type waiter struct {
 	halfTime time.Time     // halfway to the call's deadline, or zero if it has none
+	urgentAt time.Time     // zero unless the call is a login with a deadline
 	admitted chan struct{} // closed under limiter.mu when the waiter gets a slot
 }
 
 // acquire waits for a slot, and returns the function that frees it.
-func (l *limiter) acquire(ctx context.Context) (release func(), err error) {
+func (l *limiter) acquire(ctx context.Context, isLogin bool) (release func(), err error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 
 	w := &waiter{admitted: make(chan struct{})}
 	if deadline, ok := ctx.Deadline(); ok {
-		w.halfTime = deadline.Add(-time.Until(deadline) / 2)
+		now := time.Now()
+		w.halfTime = now.Add(deadline.Sub(now) / 2)
+		if isLogin {
+			w.urgentAt = now.Add(deadline.Sub(now) / urgentShare)
+		}
 	}
 
 	l.mu.Lock()
@@ -86,21 +95,32 @@ func (l *limiter) release() {
 
 // admit gives the free slots to waiters. The caller must hold mu.
 func (l *limiter) admit() {
-	slots := l.extendedFrom
-	if slots == 0 {
-		slots = runtime.GOMAXPROCS(0)
-	}
-
+	slots := l.slots()
 	for l.running < slots && l.waiting.Len() > 0 {
-		w := l.waiting.Remove(l.next()).(*waiter)
-		l.running++
-		close(w.admitted)
+		l.start(l.next())
+	}
+	if l.waiting.Len() == 0 {
+		return
 	}
 
-	if l.waiting.Len() > 0 && l.mayExtend && l.extendedFrom == 0 {
+	if l.mayExtend && l.extendedFrom == 0 {
 		l.extendedFrom = slots
 		go l.extend(slots)
 	}
+	if !l.watching {
+		l.watching = true
+		go l.watch()
+	}
+}
+
+func (l *limiter) slots() int {
+	return cmp.Or(l.extendedFrom, runtime.GOMAXPROCS(0))
+}
+
+func (l *limiter) start(place *list.Element) {
+	w := l.waiting.Remove(place).(*waiter)
+	l.running++
+	close(w.admitted)
 }
 
 // next returns the oldest waiter, or the newest if the oldest has used up half of its time.

@@ -28,8 +28,11 @@ func withProcessors(t *testing.T, n int, test func(*testing.T)) {
 	before := runtime.GOMAXPROCS(n)
 	defer runtime.GOMAXPROCS(before)
 
-	process = limiter{}
-	synctest.Test(t, test)
+	process = limiter{goroutinesWait: func() bool { return false }}
+	synctest.Test(t, func(t *testing.T) {
+		test(t)
+		time.Sleep(2 * sampleInterval) // The limiter stops watching.
+	})
 	if process.running != 0 || process.waiting.Len() != 0 {
 		t.Errorf("%d slots and %d waiters are left", process.running, process.waiting.Len())
 	}
@@ -130,7 +133,7 @@ func TestCallThatWaitsForRaftOrFailsDelaysNoLogin(t *testing.T) {
 
 func TestWaitingCallEndsWithItsContext(t *testing.T) {
 	withProcessors(t, 1, func(t *testing.T) {
-		release, _ := process.acquire(t.Context())
+		release, _ := process.acquire(t.Context(), false)
 		defer release()
 
 		for _, req := range requests {
@@ -144,10 +147,23 @@ func TestWaitingCallEndsWithItsContext(t *testing.T) {
 
 func TestLoginNeedsNoSlotWhileAuthenticationIsOff(t *testing.T) {
 	withProcessors(t, 1, func(t *testing.T) {
-		release, _ := process.acquire(t.Context())
+		release, _ := process.acquire(t.Context(), false)
 		defer release()
 
 		_, err := fakeServer{authOff: true}.call(login, time.Second)
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestLoginNeedsNoSlotWhileOtherRequestsSaturateTheMember(t *testing.T) {
+	withProcessors(t, 1, func(t *testing.T) {
+		process.goroutinesWait = func() bool { return true }
+		release, _ := process.acquire(t.Context(), false)
+		defer release()
+
+		_, err := fakeServer{}.call(login, time.Second)
 		if err != nil {
 			t.Error(err)
 		}
@@ -187,10 +203,10 @@ func TestProcessorIsAddedOnlyWhileHashesWait(t *testing.T) {
 			}
 		}
 
-		release, _ := process.acquire(t.Context())
+		release, _ := process.acquire(t.Context(), false)
 		defer release()
 		waiting, cancel := context.WithCancel(t.Context())
-		go process.acquire(waiting)
+		go process.acquire(waiting, false)
 		expect("without permission", 1)
 
 		AllowExtraProcessor()
