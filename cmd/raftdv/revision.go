@@ -43,12 +43,14 @@ func newRevisionCmd() *cobra.Command {
 		Short: "Print the revision that the cluster had at a time",
 		Long: `Revision prints the revision that the cluster had at a time, for "etcdctl get --rev".
 
+At least one member must have been running with --dv-revision-index=on at that time.
+
 Members record the revision once a second, so the answer is a range, which is printed
 on standard error. Standard output has only the lowest revision of that range, which
 contains no write that was made after the time.
 
 Times refer to this machine's clock. A time without a date is today, and a time without
-a zone is local. One etcd-dv member is enough, but pass all of them: they fill each
+a zone is local. One such member is enough, but pass all of them: they fill each
 other's gaps, and their answers are compared.`,
 		Example: `  raftdv revision --at -90s
   raftdv revision --at 12:03:00
@@ -232,7 +234,8 @@ func lookUpRevision(ctx context.Context, client adminpb.AdminClient, at time.Tim
 	m := r.GetIndex()
 	if m == nil {
 		return revisionAnswer{err: errors.New(
-			"the member has no revision index: it runs with --dv-disable=revision-index, or is starting or stopping")}
+			"the member has no revision index, or is starting or stopping: " +
+				"start it with --dv-revision-index=on to record revisions from then on")}
 	}
 
 	now := time.Unix(0, m.GetNowUnixNanos())

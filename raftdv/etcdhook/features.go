@@ -23,8 +23,6 @@ const (
 	BatchRevocations Feature = "batch-revocations"
 	// GRPCTuning gives client calls larger initial stacks and fixed flow-control windows.
 	GRPCTuning Feature = "grpc-tuning"
-	// RevisionIndex makes the member keep an index from time to revision.
-	RevisionIndex Feature = "revision-index"
 	// DataCheck makes the member check its records and compare its keys with its peers'.
 	DataCheck Feature = "data-check"
 	// LeaderTransfer makes a leader pass leadership on if its disk is slow or its data is damaged, and with
@@ -36,7 +34,7 @@ const (
 )
 
 var knownFeatures = []Feature{
-	Relays, Retry, QuorumReads, WALZeroFill, BatchRevocations, GRPCTuning, RevisionIndex, DataCheck,
+	Relays, Retry, QuorumReads, WALZeroFill, BatchRevocations, GRPCTuning, DataCheck,
 	LeaderTransfer, RollbackDetection,
 }
 

@@ -162,6 +162,14 @@ var options = []option{
 		set: func(s *Settings, v string) error { return setString(&s.Pipeline, v) },
 	},
 	{
+		name: "revision-index",
+		arg:  "on|off",
+		def:  string(defaults.RevisionIndex),
+		help: "on: this member records the cluster's revision once a second, so that raftdv revision can find " +
+			"the revision at a past time.",
+		set: func(s *Settings, v string) error { return setString(&s.RevisionIndex, v) },
+	},
+	{
 		name: "drain",
 		arg:  "on|off",
 		def:  string(defaults.Drain),

@@ -29,6 +29,7 @@ var allSettings = Settings{
 	Priority:       3,
 	SuspectAfter:   200 * time.Millisecond,
 	Pipeline:       SwitchOn,
+	RevisionIndex:  SwitchOn,
 }
 
 var allSettingsByName = map[string]string{
@@ -48,6 +49,7 @@ var allSettingsByName = map[string]string{
 	"priority":        "3",
 	"suspect-after":   "200ms",
 	"pipeline":        "on",
+	"revision-index":  "on",
 }
 
 // A field without an option could not be set by users, and the other tests would not notice.
@@ -133,6 +135,7 @@ func TestFromConfigFileReadsDVSection(t *testing.T) {
 name: m1
 dv:
   pipeline: on
+  revision-index: on
   mode: require
   disable: [relays, retry, quorum-reads, leader-transfer, rollback-detection]
   fabrics: [stream, shm, verbs, udp]

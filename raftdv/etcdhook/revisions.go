@@ -17,10 +17,10 @@ import (
 const revisionsFile = "dv-revisions"
 
 // RecordRevisions maintains the member's index from time to revision until ctx is done. It returns
-// at once with --dv-disable=revision-index. The patched server runs it in a separate goroutine when it
+// at once without --dv-revision-index=on. The patched server runs it in a separate goroutine when it
 // is ready for clients.
 func (m *Member) RecordRevisions(ctx context.Context) {
-	if m.isZero() || !m.settings.Uses(RevisionIndex) {
+	if m.isZero() || m.settings.RevisionIndex != SwitchOn {
 		return
 	}
 

@@ -106,6 +106,8 @@ type Settings struct {
 	// Pipeline lets raft continue while the WAL syncs, and the apply loop during the periodic database
 	// commit. The default is off.
 	Pipeline Switch
+	// RevisionIndex makes the member keep an index from time to revision. The default is off.
+	RevisionIndex Switch
 	// Drain makes an impaired member send clientv3 to another member. The default is off.
 	Drain Switch
 	// Audit makes members compare their logs, sign their votes and entries, and report equivocation. It
@@ -164,6 +166,7 @@ func (s Settings) WithDefaults() Settings {
 
 	// The changes to etcd's server.
 	s.Pipeline = cmp.Or(s.Pipeline, SwitchOff)
+	s.RevisionIndex = cmp.Or(s.RevisionIndex, SwitchOff)
 
 	return s
 }
@@ -185,6 +188,7 @@ func (s Settings) Validate() error {
 		oneOf("dv-delivery", s.Delivery, transport.DeliveryDirect.String(), transport.DeliveryOrdered.String()),
 		oneOf("dv-early-commit", s.EarlyCommit, SwitchOn, SwitchOff),
 		oneOf("dv-pipeline", s.Pipeline, SwitchOn, SwitchOff),
+		oneOf("dv-revision-index", s.RevisionIndex, SwitchOn, SwitchOff),
 		oneOf("dv-drain", s.Drain, SwitchOn, SwitchOff),
 		oneOf("dv-audit", s.Audit, SwitchOn, AuditStrict, SwitchOff),
 		s.validSuspectAfter(),

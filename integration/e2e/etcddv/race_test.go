@@ -65,7 +65,7 @@ func runUnderRaceDetector(t *testing.T, p cluster.Program, cfg cluster.Config, f
 	cfg.Binary = binary(t, p)
 	cfg.Env = map[string]string{"GORACE": "atexit_sleep_ms=0 log_path=" + filepath.Join(reports, "race")}
 	cfg.Args = append(cfg.Args, fmt.Sprint("--snapshot-count=", snapshotCount), "--snapshot-catchup-entries=5")
-	cfg.Args = append(cfg.Args, "--listen-metrics-urls=http://127.0.0.1:0")
+	cfg.Args = append(cfg.Args, "--listen-metrics-urls=http://127.0.0.1:0", "--dv-revision-index=on")
 	cfg.StopTimeout = poll.Timeout
 
 	c := startCluster(t, cfg)

@@ -20,6 +20,8 @@ import (
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
+const indexOn = "--dv-revision-index=on"
+
 // An indexedCluster is a cluster on which a test runs raftdv revision.
 type indexedCluster struct {
 	*cluster.Cluster
@@ -33,6 +35,7 @@ func startIndexed(t *testing.T, cfg cluster.Config) *indexedCluster {
 	var err error
 	binary(t, cluster.Tool) // The build must not count toward the timeout of a later wait.
 	cfg.Binary = binary(t, cluster.EtcdDV)
+	cfg.Args = append(cfg.Args, indexOn)
 	c.Cluster, err = cluster.New(t.Context(), cfg)
 	c.check(err)
 	t.Cleanup(c.Close)
@@ -259,12 +262,12 @@ func TestIndexIsDiscardedIfHistoryWasRewrittenWhileItWasOff(t *testing.T) {
 
 	c.check(backup.Restore(m))
 	c.check(os.WriteFile(file, index, 0o600))
-	c.SetArgs([]string{"--dv-disable=revision-index"})
+	c.SetArgs(nil)
 	c.check(m.Restart(ctx))
-	c.wantError(c.revision(at), "--dv-disable=revision-index")
+	c.wantError(c.revision(at), indexOn)
 	c.put("key", "another value at the same revision")
 	m.Stop()
-	c.SetArgs(nil)
+	c.SetArgs([]string{indexOn})
 	c.check(m.Restart(ctx))
 	c.wantError(c.revision(at), "precedes the index")
 }

@@ -270,7 +270,7 @@ func TestRolledBackMajorityServes(t *testing.T) {
 }
 
 func TestMemberStartsWithDamagedTransportFiles(t *testing.T) {
-	s := newRestoreCluster(t)
+	s := newRestoreCluster(t, "--dv-revision-index=on")
 	for name, damage := range map[string]func(file string) error{
 		"empty":      func(file string) error { return os.WriteFile(file, nil, 0o600) },
 		"garbage":    func(file string) error { return os.WriteFile(file, []byte("garbage"), 0o600) },
