@@ -50,7 +50,7 @@ type Config struct {
 	// SuspectAfter is the minimum silence after which this member suspects the leader. A leader
 	// whose process has exited is replaced without this wait. The default and minimum is
 	// MinSuspectAfter. If the election timeout exceeds 1s, the default is the election timeout.
-	// Members wait longer in their first 3s, and for a leader that has been idle for 10s; see
+	// Members wait longer in their first 3s, and while no request waits at a follower; see
 	// docs/research/elections.md.
 	SuspectAfter time.Duration
 

@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
+	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/sweep"
@@ -65,6 +66,32 @@ func (r *stallRun) freeze(i int, from, until time.Duration) {
 // pauseLeader stops the leader's process for d.
 func (r *stallRun) pauseLeader(d time.Duration) {
 	r.net.After(d, (&injection{c: r.cluster}).pause(r.ordered[0]))
+}
+
+// cutLeader cuts the leader's outgoing links, its incoming links, or both.
+func (r *stallRun) cutLeader(from, to bool) (end func()) {
+	var links [][2]*member
+	for _, m := range r.ordered[1:] {
+		if from {
+			links = append(links, [2]*member{r.ordered[0], m})
+		}
+		if to {
+			links = append(links, [2]*member{m, r.ordered[0]})
+		}
+	}
+	return r.faults().cut(links)
+}
+
+func (r *stallRun) faults() *injection { return &injection{c: r.cluster} }
+
+// alterLinks changes all links until end is called.
+func (r *stallRun) alterLinks(alter func(*sim.Faults)) (end func()) {
+	r.linkFaults = []*linkFault{{alter: alter}}
+	r.relink()
+	return func() {
+		r.linkFaults = nil
+		r.relink()
+	}
 }
 
 // newTerms advances time by d and returns the largest increase of any member's term since the

@@ -53,6 +53,7 @@ type peer struct {
 	inboxes   []inbox        // receive buffers, one for each port; only that port's receiver uses its entry
 	// inRaft counts the peer's messages that are waiting for raft to accept them.
 	inRaft atomic.Int32
+	open   openRequests
 
 	ctx    context.Context // canceled when the peer is removed, and by Stop
 	cancel context.CancelFunc

@@ -22,7 +22,7 @@ import (
 // change from one fabric to another. If the peer restarts, or the route changes between a fabric and
 // none, a GET is repeated and any other request fails at once; the peer may have served it.
 func (t *Transport) RoundTripper(direct http.RoundTripper) http.RoundTripper {
-	return roundTripper{peers: &t.peers, direct: direct}
+	return roundTripper{peers: &t.peers, driver: &t.driver, direct: direct}
 }
 
 // HandleRequests sets the handler for requests that peers send with [Transport.RoundTripper].
@@ -31,6 +31,7 @@ func (t *Transport) HandleRequests(h http.Handler) { t.requests.handler.Store(&h
 
 type roundTripper struct {
 	peers  *peerSet
+	driver *driver
 	direct http.RoundTripper
 }
 
@@ -39,11 +40,19 @@ func (r roundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
 	for _, p := range r.peers.all() {
 		for _, u := range p.links.URLs() {
 			if strings.HasPrefix(target, u+"/") {
-				return p.requests.RoundTrip(req, r.direct)
+				return r.roundTripTo(p, req)
 			}
 		}
 	}
 	return r.direct.RoundTrip(req)
+}
+
+func (r roundTripper) roundTripTo(p *peer, req *http.Request) (*http.Response, error) {
+	p.open.count.Add(1)
+	defer p.open.count.Add(-1)
+
+	r.driver.watchRequests(p)
+	return p.requests.RoundTrip(req, r.direct)
 }
 
 // A requestRouter serves the HTTP requests that peers send as frames, and keeps each peer's

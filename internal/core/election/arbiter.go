@@ -31,9 +31,11 @@ type Arbiter struct {
 	leader   *leadership // the highest claim, and leadership transfers
 	pledge   *pledge     // the candidate for which raft may have voted
 	preVotes *preVotes   // the best of the members that ask for pre-votes
+	requests *requests   // whether a client waits for the leader
 
 	// The election.
 	detector   *detector        // whether the claimant has failed
+	prober     *prober          // whether the leader must send frequent heartbeats
 	abstention *abstention      // whether this member may endorse
 	endorser   *endorser        // its endorsement, and its own nomination
 	guard      *disruptionGuard // which peers campaign too often
@@ -64,9 +66,11 @@ func New(cfg Config, now time.Duration) (*Arbiter, error) {
 	a.leader = &leadership{env: e, roster: a.roster, since: now}
 	a.pledge = &pledge{env: e, roster: a.roster, raft: a.raft}
 	a.preVotes = &preVotes{env: e, roster: a.roster}
+	a.requests = &requests{env: e}
 
 	f := facts{env: e, roster: a.roster, raft: a.raft, leader: a.leader}
 	a.detector = &detector{facts: f, disk: a.disk}
+	a.prober = &prober{facts: f, requests: a.requests, detector: a.detector}
 	a.abstention = &abstention{facts: f, detector: a.detector}
 	a.endorser = &endorser{
 		facts:      f,
@@ -98,7 +102,7 @@ func New(cfg Config, now time.Duration) (*Arbiter, error) {
 	}
 	a.scaler = &scaler{facts: f, detector: a.detector, contest: a.contest}
 	a.handOver = &handOver{facts: f, abstention: a.abstention}
-	a.publisher = &publisher{facts: f, publishedAt: now}
+	a.publisher = &publisher{facts: f, prober: a.prober, publishedAt: now}
 	return a, nil
 }
 
@@ -110,6 +114,7 @@ func (a *Arbiter) step() {
 	for range maxPasses {
 		if a.mode != Off {
 			a.roster.suspectSilent()
+			a.prober.update()
 			a.detector.update()
 			a.abstention.noteSlowCampaign()
 			a.contest.updateFence()
@@ -157,9 +162,9 @@ func (a *Arbiter) schedule() {
 	next.add(a.leader.campaignDeadline())
 	next.add(a.pledge.until)
 	next.add(a.preVotes.until)
-	next.add(a.publisher.idleAt())
 	a.roster.addTimers(&next)
 	a.detector.addTimers(&next)
+	a.prober.addTimers(&next)
 	a.abstention.addTimers(&next)
 	a.endorser.addTimers(&next)
 	a.contest.addTimers(&next)
@@ -197,6 +202,10 @@ func (a *Arbiter) setNow(now time.Duration) {
 		a.deadline = now
 	}
 	a.now = now
+
+	if late > a.cfg.Beat && a.raft.role == roleLeader {
+		a.prober.notePause()
+	}
 }
 
 // Idle reports whether Take would return an empty Output, as it does after most inputs.
@@ -210,7 +219,10 @@ func (a *Arbiter) Take() Output {
 }
 
 // Deadline returns the time by which the caller must call Advance.
-func (a *Arbiter) Deadline() time.Duration { return a.deadline }
+func (a *Arbiter) Deadline() time.Duration {
+	// The time of the next probe changes with every request and response, which take no step.
+	return min(a.deadline, max(a.prober.due(), a.now))
+}
 
 // Late returns by how much an input at now misses the deadline, which is for how long the process has at
 // least been stalled. A caller that reacts to stalls too must ask before it passes that input.
@@ -248,6 +260,7 @@ func (a *Arbiter) modeChanged() {
 	if a.mode == Off {
 		a.pledge.release()
 		a.detector.reset()
+		a.prober.reset()
 		a.endorser.reset()
 		a.contest.reset()
 	}
@@ -348,6 +361,10 @@ func (a *Arbiter) observeDelivered(m *raftpb.Message) {
 			a.raiseTerm(term)
 		}
 	}
+
+	if from == a.leader.claim.member {
+		a.requests.delivered(m)
+	}
 }
 
 // Sent records the messages that raft is about to send, in order. They are the only reliable
@@ -370,14 +387,29 @@ func (a *Arbiter) Sent(now time.Duration, msgs []*raftpb.Message) {
 		a.step()
 		return
 	}
+	// An idle leader has no frequent steps in which it would notice that it is deaf.
+	mayBeDeaf := a.prober.idle && a.detector.unanswered()
 
 	// Ordinary replication needs no step.
 	changed := a.leader.claim != oldClaim || a.leader.transfer != oldTransfer
-	if changed || a.busy() || a.publisher.leftIdle() {
+	if changed || mayBeDeaf || a.busy() {
 		a.step()
 		return
 	}
 	a.stepIfDue()
+}
+
+// Proposed records a MsgProp that the caller sends to the leader without raft.
+func (a *Arbiter) Proposed(now time.Duration, m *raftpb.Message) {
+	a.setNow(now)
+	a.requests.sent(m)
+}
+
+// Expect records that a request other than a raft message has waited for the leader since the given
+// time. Any later sign of the leader counts as the response, so the caller repeats the call for a request
+// that stays open. Expect may change the deadline, but produces no output.
+func (a *Arbiter) Expect(since time.Duration) {
+	a.prober.expect(since)
 }
 
 // busy reports whether any input may enable a transition, because an election is in progress or
@@ -395,6 +427,7 @@ func (a *Arbiter) observeSent(m *raftpb.Message) {
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
 		a.raiseTerm(term)
 		a.raft.sentAsLeader(m)
+		a.prober.sentAsLeader(m)
 		a.adoptClaim(leaderClaim(term, a.cfg.Self))
 		a.scaler.measure(m)
 		a.detector.expectAnswer(to)
@@ -442,6 +475,9 @@ func (a *Arbiter) observeSent(m *raftpb.Message) {
 	case raftpb.MsgTimeoutNow:
 		a.raiseTerm(term)
 		a.leader.beginTransfer(to)
+
+	case raftpb.MsgProp, raftpb.MsgReadIndex:
+		a.requests.sent(m)
 	}
 }
 
@@ -510,6 +546,7 @@ func (a *Arbiter) adoptClaim(c claim) {
 	}
 
 	a.leader.adopt(c)
+	a.requests.claimAdopted()
 	a.detector.claimAdopted()
 	a.abstention.claimAdopted(c)
 	a.endorser.claimAdopted(c)
@@ -597,6 +634,7 @@ func (a *Arbiter) noteAlive(p *peer) {
 	}
 
 	wasSuspected := p.suspected()
+	wasProbed := p.probed
 	silence := a.now - p.Last
 	if !p.Heard || silence >= a.cfg.Backoff/2 {
 		a.guard.noteReturn(p)
@@ -608,6 +646,7 @@ func (a *Arbiter) noteAlive(p *peer) {
 		p.Last = a.now
 	}
 
+	a.prober.noteSilence(p, a.now-p.Last)
 	falselySuspected := a.roster.heardFrom(p)
 	if falselySuspected && a.mode != Off && silence >= a.detector.patience() {
 		a.event(Event{Kind: EventFalseSuspicion, Member: p.id, Took: silence})
@@ -617,7 +656,7 @@ func (a *Arbiter) noteAlive(p *peer) {
 		// The response to the timed append would measure the absence, not the network.
 		p.rtt.stopTiming()
 	}
-	if wasSuspected || a.publisher.last.is(flagUnanswered) {
+	if wasSuspected || wasProbed || a.publisher.last.is(flagUnanswered) {
 		// This member's row may change, so make the next call of stepIfDue take a step.
 		a.deadline = a.now
 	}
@@ -643,12 +682,20 @@ func (a *Arbiter) Pending(now time.Duration, id fabric.MemberID) {
 // Receiving records that bytes are arriving from a peer although no complete row or raft message
 // has. The peer then counts as alive, but for at most MaxSuspectAfter after its last row or
 // message, because the network may still be delivering data from a member that has crashed.
-func (a *Arbiter) Receiving(now time.Duration, id fabric.MemberID) {
+// The latest bytes arrived at heardAt.
+func (a *Arbiter) Receiving(now time.Duration, id fabric.MemberID, heardAt time.Duration) {
 	a.setNow(now)
 	p := a.roster.peer(id)
-	if p != nil && !p.suspected() && now-p.lastMessageAt < a.cfg.MaxSuspectAfter {
-		p.Last = now
+	if p == nil || p.suspected() || now-p.lastMessageAt >= a.cfg.MaxSuspectAfter {
+		return
 	}
+
+	if p.announces(flagIdle) && !p.probed {
+		// A probe is due so soon that the bytes may be those of the leader's last message.
+		p.Last = max(p.Last, heardAt)
+		return
+	}
+	p.Last = now
 }
 
 // Down records that the transport has lost its link to a peer. The peer is suspected immediately.

@@ -116,9 +116,12 @@ type Config struct {
 	// IdleBeat is the heartbeat interval of all other members, which are suspected only after
 	// missing three such heartbeats. The default is 5 × Beat.
 	IdleBeat time.Duration
-	// IdleAfter is how long a leader must have had no entry to replicate and no read to confirm
-	// before it switches to IdleBeat. The default is 10s.
+	// IdleAfter is how long a leader keeps to Beat after its election, and after a peer last needed
+	// that. It then switches to IdleBeat until it is probed. The default is 500ms.
 	IdleAfter time.Duration
+	// MeasuresStalls keeps the deadline of an idle leader within Beat, so that Late reveals every stall
+	// during which it may have been replaced.
+	MeasuresStalls bool
 	// MaxHeld and MaxHeldBytes bound the number and size of held messages. Further messages go to
 	// raft immediately. The defaults are 1024 messages and 16 MiB.
 	MaxHeld      int
@@ -149,7 +152,7 @@ func (c Config) withDefaults() Config {
 	orDefault(&c.Backoff, time.Second)
 	orDefault(&c.Beat, min(20*time.Millisecond, c.SuspectAfter/suspect.MissedBeats))
 	orDefault(&c.IdleBeat, 5*c.Beat)
-	orDefault(&c.IdleAfter, 10*time.Second)
+	orDefault(&c.IdleAfter, 500*time.Millisecond)
 	orDefault(&c.MaxHeld, 1024)
 	orDefault(&c.MaxHeldBytes, 16<<20)
 	return c

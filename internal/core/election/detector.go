@@ -53,6 +53,8 @@ func (d *detector) update() {
 	case reason == "stalled":
 		// So is a stalled leader. Report when it last made progress.
 		d.lastHeard = d.activeAt(p)
+	case p.probed:
+		d.lastHeard = p.heardBeforeProbe
 	default:
 		d.lastHeard = p.Last
 	}

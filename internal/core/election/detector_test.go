@@ -9,6 +9,10 @@ func TestRepeatedCutsOfTheLeadersUplinkKeepFailoverFast(t *testing.T) {
 		for _, n := range w.nodes {
 			w.severed[[2]uint64{leader.id, n.id}] = true
 		}
+
+		follower := w.nodes[int(leader.id)%len(w.nodes)]
+		must(follower.rn.Propose([]byte("write")))
+		w.pump(follower)
 		w.run(w.now+150*ms, nil)
 		if next := w.leader(); next == nil || next == leader {
 			t.Fatalf("the leader was not replaced within 150ms of cut %d", cut+1)

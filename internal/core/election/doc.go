@@ -21,11 +21,14 @@
 //     per attempt. When a majority endorses a member, that member's raft is told to campaign.
 //   - A member is pledged when its raft has voted, or may have voted, for a candidate. It endorses
 //     no other member until that campaign is over.
+//   - A leader is idle while no peer needs frequent heartbeats from it. A follower probes an idle
+//     leader, by asking for them, when a request is overdue.
 //
 // # The caller's duties
 //
 //  1. Serialize all calls and pass a monotonic time. The time may start at any value.
-//  2. Pass every outgoing raft message to Sent before sending it.
+//  2. Pass every outgoing raft message to Sent before sending it. Report the requests that reach
+//     the leader in other ways with Proposed or Expect.
 //  3. Pass every incoming message to Receive before raft sees it. Step messages with the verdict
 //     Pass into raft in the order of the calls. The arbiter keeps those with the verdict Hold until
 //     an Output releases them. Drop those with the verdict Discard.

@@ -122,6 +122,9 @@ type Output struct {
 	Inject *raftpb.Message
 	// Publish asks the caller to publish this member's row.
 	Publish bool
+	// Urgent is set with Publish if the row is a probe or the answer to one. The caller should send it
+	// over a second path too, because there is no time to find out that the first has failed.
+	Urgent bool
 	// ProbeDisk asks the caller to write and sync a file on the disk of raft's log, and then to call
 	// DiskProbed. It is set only with Config.ProbesDisk, and never while a probe is outstanding.
 	ProbeDisk bool
@@ -130,7 +133,7 @@ type Output struct {
 }
 
 func (o *Output) empty() bool {
-	requests := o.Inject != nil || o.Publish || o.ProbeDisk
+	requests := o.Inject != nil || o.Publish || o.Urgent || o.ProbeDisk
 	return !requests && len(o.Release)+len(o.Discard)+len(o.Rejections)+len(o.Events) == 0
 }
 

@@ -10,8 +10,10 @@ import (
 // peer holds the arbiter's knowledge of another member.
 type peer struct {
 	suspect.Monitor
-	id            fabric.MemberID
-	lastMessageAt time.Duration // when the peer's last row or raft message arrived
+	id               fabric.MemberID
+	lastMessageAt    time.Duration // when the peer's last row or raft message arrived
+	probed           bool          // this member has probed the peer since then
+	heardBeforeProbe time.Duration // Last before that probe moved it; only events depend on it
 
 	incarnation uint64
 	version     uint64
@@ -59,10 +61,15 @@ func (p *peer) beat(cfg *Config) time.Duration {
 	switch {
 	case !p.announces(flagActs | flagObserves):
 		return 0
-	case p.row.isActive(p.id):
+	case p.probed || p.row.isActive(p.id):
 		return cfg.Beat
 	}
 	return cfg.IdleBeat
+}
+
+// wasDelayed reports whether recent delays have raised the peer's threshold for frequent heartbeats.
+func (p *peer) wasDelayed(cfg *Config) bool {
+	return p.Threshold(cfg.Beat, cfg.limits()) > cfg.SuspectAfter
 }
 
 // endorsementIn returns the peer's nominee in the given attempt, if that is known.

@@ -94,7 +94,8 @@ func TestPeerReportedDownStaysSuspectedDespiteInFlightFrames(t *testing.T) {
 }
 
 func TestStateReportsTimeoutForSuspectingLeader(t *testing.T) {
-	b, cfg := idleCluster(t)
+	b := newIdleCluster(t)
+	cfg := b.cfg
 	want := func(when string, i int, threshold, least time.Duration) {
 		t.Helper()
 		if s := b.arbiters[i].State(); s.LeaderSuspectAfter != threshold || s.MinLeaderSuspectAfter != least {

@@ -9,6 +9,7 @@ import (
 // A publisher decides when this member's row is published. Rows also serve as heartbeats.
 type publisher struct {
 	facts
+	prober *prober
 
 	last        section // the election section as of the last step
 	publishedAt time.Duration
@@ -18,11 +19,13 @@ type publisher struct {
 // update asks the caller to publish the row if its section s has news, or if a heartbeat is due.
 func (p *publisher) update(s section) {
 	news := s.needsPublishing(&p.last)
+	answersProbe := p.last.is(flagIdle) && p.prober.asked
 	p.last = s
 
 	beatDue := p.mode != Off && p.now >= p.nextBeat()
 	if news || beatDue {
 		p.output.Publish = true
+		p.output.Urgent = p.output.Urgent || answersProbe || p.prober.probing()
 		p.publishedAt = p.now
 	}
 
@@ -53,7 +56,7 @@ func (p *publisher) beatEarly() bool {
 
 // nextBeat returns when the row must be published even if it has not changed.
 func (p *publisher) nextBeat() time.Duration {
-	if p.last.isActive(p.cfg.Self) || p.now < p.activeUntil {
+	if p.last.isActive(p.cfg.Self) || p.now < p.activeUntil || p.prober.probing() {
 		return p.publishedAt + p.cfg.Beat
 	}
 	return p.publishedAt + p.cfg.IdleBeat
@@ -62,19 +65,4 @@ func (p *publisher) nextBeat() time.Duration {
 // replyToLeader speeds up the heartbeats for a leader that has set flagUnanswered.
 func (p *publisher) replyToLeader() {
 	p.activeUntil = max(p.activeUntil, p.now+replyBeats*p.cfg.Beat)
-}
-
-// idle reports whether this member leads and has had no work for IdleAfter. The failure of an idle
-// leader need not be detected quickly.
-func (p *publisher) idle() bool {
-	return p.raft.role == roleLeader && p.leader.claim.isLeader(p.cfg.Self) && p.now >= p.idleAt()
-}
-
-func (p *publisher) idleAt() time.Duration {
-	return max(p.raft.lastWork, p.leader.since) + p.cfg.IdleAfter
-}
-
-// leftIdle reports whether the row still announces an idle leader although that is no longer true.
-func (p *publisher) leftIdle() bool {
-	return p.last.is(flagIdle) && !p.idle()
 }

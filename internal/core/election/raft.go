@@ -29,9 +29,6 @@ type localRaft struct {
 	// writeAt is when raft last answered an append, or last received entries while it had no others
 	// waiting to be written.
 	writeAt time.Duration
-	// lastWork is when the local raft, as leader, last sent an entry or a snapshot or confirmed a
-	// read with a majority.
-	lastWork time.Duration
 }
 
 // enterTerm records that raft has adopted a higher term, in which it begins as a follower.
@@ -59,11 +56,6 @@ func (r *localRaft) sentAsLeader(m *raftpb.Message) {
 	r.role = roleLeader
 	if m.GetType() == raftpb.MsgApp {
 		r.position.appended(m)
-	}
-
-	// A heartbeat has a context if it confirms a read.
-	if len(m.GetEntries()) > 0 || len(m.GetContext()) > 0 || m.GetType() == raftpb.MsgSnap {
-		r.lastWork = r.now
 	}
 }
 

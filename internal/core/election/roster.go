@@ -136,7 +136,21 @@ func (r *roster) leaderLastEntry(id fabric.MemberID) entry {
 // failure.
 func (r *roster) heardFrom(p *peer) (falselySuspected bool) {
 	p.lastMessageAt = r.now
-	return p.Alive(r.now, p.beat(&r.cfg), r.cfg.limits())
+	if !p.probed {
+		return p.Alive(r.now, p.beat(&r.cfg), r.cfg.limits())
+	}
+	p.probed = false
+
+	// After a delay this member asks for frequent heartbeats, so a leader that is still idle does not hear
+	// it. The gaps between the messages of a deaf leader must not keep raising the threshold.
+	expected := r.cfg.Beat
+	if p.wasDelayed(&r.cfg) {
+		expected = r.cfg.IdleBeat
+	}
+
+	falselySuspected = p.Alive(r.now, expected, r.cfg.limits())
+	p.SetBeat(p.beat(&r.cfg), r.cfg.limits())
+	return falselySuspected
 }
 
 // installRow makes p.next, which was decoded from row, the peer's current row.

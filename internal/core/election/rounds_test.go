@@ -33,6 +33,7 @@ type electionRun struct {
 	// before schedules additional events around the time of the leader's crash.
 	before       func(w *world, leader *node, at time.Duration)
 	restartDelay time.Duration // minimum time before a crashed member restarts
+	calm         time.Duration // additional time between the load and the leader's crash
 }
 
 // result is the outcome of an election.
@@ -84,7 +85,7 @@ func (k *electionRun) run() (r result, err error) {
 	l := w.nodes[w.rng.IntN(k.setup.voters)]
 	w.at(time.Millisecond, func() { must(l.rn.Campaign()); w.pump(l) })
 	w.at(early+w.between(warmUp/2, warmUp), func() { w.load(l, k.unequal) })
-	w.run(early+warmUp*2, nil)
+	w.run(early+warmUp*2+k.calm, nil)
 	if w.leader() != l && len(w.errs) == 0 {
 		w.fail("%w: the initial leader was not elected", errLive)
 	}

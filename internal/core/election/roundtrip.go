@@ -20,6 +20,10 @@ const (
 	tripsPerAttempt = 2
 	// minSamples is the number of samples required before an estimate is used.
 	minSamples = 4
+	// A peer is near if one of its last nearSamples heartbeats was answered within Config.Beat divided
+	// by nearTripsPerBeat. The other responses may have waited for a disk.
+	nearSamples      = 3
+	nearTripsPerBeat = 4
 )
 
 // rttEstimator estimates the round-trip time to a peer. A response to an append identifies the
@@ -34,6 +38,7 @@ type rttEstimator struct {
 	beatAt   time.Duration // when the last heartbeat was sent
 	beatGap  time.Duration // time between the last two heartbeats
 	beatDone bool          // the last heartbeat was answered
+	nearFor  int           // the number of slow responses after which the peer is no longer near
 
 	samples   int
 	mean      time.Duration
@@ -60,7 +65,7 @@ func (r *rttEstimator) appendAnswered(now time.Duration, index uint64) {
 		return
 	}
 
-	d := now - r.timedAt
+	d := max(now-r.timedAt, 1) // 0 means that there is no sample.
 	r.stopTiming()
 	r.lastAppends[1] = r.lastAppends[0]
 	r.lastAppends[0] = d
@@ -77,18 +82,39 @@ func (r *rttEstimator) beatSent(now time.Duration) {
 	r.beatDone = false
 }
 
-func (r *rttEstimator) beatAnswered(now time.Duration) {
+// beatAnswered records a response to a heartbeat. beat is Config.Beat.
+func (r *rttEstimator) beatAnswered(now, beat time.Duration) {
+	if r.beatDone {
+		return
+	}
+
 	// Use the faster of the two appends, because one may have waited for a disk.
 	fast := r.lastAppends[0]
 	if r.lastAppends[1] != 0 {
 		fast = min(fast, r.lastAppends[1])
 	}
-	if r.beatDone || fast == 0 || fast >= r.beatGap {
+	attributable := fast != 0 && fast < r.beatGap
+	took := now - r.beatAt
+
+	// Reads make heartbeats too frequent to attribute. The appends must then bound the round trip.
+	near := beat / nearTripsPerBeat
+	switch {
+	case took <= near && attributable:
+		r.nearFor = nearSamples
+	case took > near || fast > beat:
+		r.nearFor = max(r.nearFor-1, 0)
+	}
+	if !attributable {
 		return
 	}
 
 	r.beatDone = true
-	r.add(now - r.beatAt)
+	r.add(took)
+}
+
+// isNear reports whether the round trip is known to be negligible for a probe.
+func (r *rttEstimator) isNear() bool {
+	return r.nearFor > 0
 }
 
 func (r *rttEstimator) add(d time.Duration) {
@@ -140,7 +166,7 @@ func (s *scaler) measure(m *raftpb.Message) {
 			return
 		}
 		if m.GetType() == raftpb.MsgHeartbeatResp {
-			p.rtt.beatAnswered(s.now)
+			p.rtt.beatAnswered(s.now, s.cfg.Beat)
 		} else if !m.GetReject() {
 			p.rtt.appendAnswered(s.now, m.GetIndex())
 		}

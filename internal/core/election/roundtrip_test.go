@@ -113,7 +113,8 @@ func TestRoundTripEstimateIsCorrectWithPipelinedMessages(t *testing.T) {
 					event{at, func(r *rttEstimator, now time.Duration) { r.appendSent(now, uint64(i)+1) }},
 					event{at + c.trip, func(r *rttEstimator, now time.Duration) { r.appendAnswered(now, uint64(i)+1) }})
 			}
-			events = append(events, event{at, (*rttEstimator).beatSent}, event{at + c.trip, (*rttEstimator).beatAnswered})
+			answered := func(r *rttEstimator, now time.Duration) { r.beatAnswered(now, 0) }
+			events = append(events, event{at, (*rttEstimator).beatSent}, event{at + c.trip, answered})
 		}
 		slices.SortStableFunc(events, func(a, b event) int { return int(a.at - b.at) })
 		var r rttEstimator

@@ -19,7 +19,8 @@ import (
 //	    16     4  claim kind            increases within a term: 0 none, 1 candidate, 2 leader
 //	    20     4  flags                 any: 1 suspects the claim, 2 fenced, 4 can endorse,
 //	                                    8 mode Observe, 16 mode On, 32 pledged, 64 idle leader,
-//	                                    128 leader without responses from a majority, 256 cannot apply
+//	                                    128 leader without responses from a majority, 256 cannot apply,
+//	                                    512 wants frequent heartbeats from the leader
 //	    24     8  endorsement term      increases
 //	    32     4  endorsement attempt   increases within a term
 //	    36     4  number of peer IDs    any
@@ -58,6 +59,7 @@ const (
 	flagIdle
 	flagUnanswered
 	flagApplyStalled
+	flagWantsBeats
 	knownFlags = 1<<iota - 1
 )
 

@@ -30,8 +30,8 @@ type State struct {
 	// AttemptTimeout and Hold are the configured timeouts as scaled to the network.
 	AttemptTimeout time.Duration
 	Hold           time.Duration
-	// LeaderSuspectAfter is the silence after which this member would suspect its leader, if that
-	// leader has work to do. It is 0 unless another member leads. MinLeaderSuspectAfter is the value
+	// LeaderSuspectAfter is the silence after which this member would suspect its leader, while a
+	// request waits for it. It is 0 unless another member leads. MinLeaderSuspectAfter is the value
 	// to which it returns when no delays are observed. Both are StallAfter unless the mode is On.
 	LeaderSuspectAfter    time.Duration
 	MinLeaderSuspectAfter time.Duration
@@ -85,6 +85,9 @@ func (a *Arbiter) State() State {
 	}
 	return s
 }
+
+// Claimant returns State.Claimant.
+func (a *Arbiter) Claimant() fabric.MemberID { return a.leader.claim.member }
 
 // TrustedLeader returns the leader of the highest term that this member knows. It returns 0 if there
 // is none, or if this member suspects it. In mode Off, no leader is ever suspected.
@@ -144,7 +147,8 @@ func (a *Arbiter) section() section {
 	s.setIf(flagPledged, a.pledge.binds())
 	s.setIf(flagObserves, a.mode == Observe)
 	s.setIf(flagActs, a.mode == On)
-	s.setIf(flagIdle, a.publisher.idle())
+	s.setIf(flagIdle, a.prober.idle)
+	s.setIf(flagWantsBeats, a.prober.wantsBeats())
 	s.setIf(flagUnanswered, a.detector.unanswered())
 	s.setIf(flagApplyStalled, a.raft.isLastResort())
 

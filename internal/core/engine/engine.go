@@ -194,6 +194,9 @@ func (e *Engine) distribute(out election.Output) {
 	if out.Publish {
 		e.outbox.broadcast = true
 	}
+	if out.Urgent {
+		e.outbox.urgent = true
+	}
 	if out.ProbeDisk {
 		e.out.ProbeDisk = true
 	}

@@ -22,6 +22,7 @@ const never time.Duration = math.MaxInt64
 // and the two places to which they write their results. It refers to no feature.
 type env struct {
 	cfg      Config
+	stream   int // the index of the stream port, or reach.None
 	maxFrame int // the stream port's limit
 
 	instant ordered.Instant // time of the current input
@@ -46,6 +47,7 @@ type env struct {
 func newEnv(cfg Config, now ordered.Instant) (*env, error) {
 	v := &env{
 		cfg:     cfg,
+		stream:  reach.None,
 		instant: now,
 		now:     now.Mono,
 		outbox:  Outbox{rows: newRowSchedule(len(cfg.Ports))},
@@ -58,8 +60,9 @@ func newEnv(cfg Config, now ordered.Instant) (*env, error) {
 			WarmUp:      cfg.WarmUp,
 		}, now.Mono),
 	}
-	for _, port := range cfg.Ports {
+	for i, port := range cfg.Ports {
 		if port.Stream {
+			v.stream = i
 			v.maxFrame = port.MaxFrame
 			break
 		}
@@ -68,6 +71,9 @@ func newEnv(cfg Config, now ordered.Instant) (*env, error) {
 	if cfg.Elections != nil {
 		elections := *cfg.Elections
 		elections.WarmUp = cfg.WarmUp
+		// Without retries, only WriteDelay saves the writes of a leader that was replaced during a stall.
+		// Ordered delivery must not blame its peers for a stall.
+		elections.MeasuresStalls = cfg.ProposalID == nil || cfg.Ordered
 		if cfg.Ordered {
 			elections.CampaignGrace = MaxHold
 		}

@@ -19,6 +19,7 @@ type Outbox struct {
 	actions   []Action // oldest first
 	rows      rowSchedule
 	broadcast bool // the row must be sent to all peers
+	urgent    bool // that broadcast must also use the stream port
 }
 
 // Waiting reports whether actions are queued for Engine.Next.

@@ -237,6 +237,11 @@ func (q *Reads) ask() {
 		q.timedAt = q.now
 	}
 	q.log.publish()
+
+	// A majority may answer without the leader, but not for long; see Begin.
+	if q.arbiter != nil {
+		q.arbiter.Expect(q.now)
+	}
 }
 
 // question returns the question for the next row.

@@ -4,6 +4,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
@@ -35,8 +36,9 @@ func (r *rows) absorb(p *peer, m *raftpb.Message) bool {
 	return true
 }
 
-// sendToAll schedules the row to be sent to all peers that a port reaches.
-func (r *rows) sendToAll() {
+// sendToAll schedules the row to be sent to all peers that a port reaches. An urgent row also goes
+// over the stream port.
+func (r *rows) sendToAll(urgent bool) {
 	for _, p := range r.peers.all {
 		// A peer that has dialed this member expects its rows, even if it cannot be dialed in return.
 		expectsRows := p.features.Elections || p.unproven
@@ -47,6 +49,11 @@ func (r *rows) sendToAll() {
 		route, extra := r.router.RowPorts(r.now, p.id)
 		r.outbox.rows.add(route, p.id)
 		r.outbox.rows.add(extra, p.id)
+
+		direct := route != reach.None && !r.cfg.Ports[route].Relay
+		if urgent && direct {
+			r.outbox.rows.add(r.stream, p.id)
+		}
 	}
 }
 

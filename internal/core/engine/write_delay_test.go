@@ -48,7 +48,9 @@ func TestFirstProposalWaitsUntilLeaderKnowsLog(t *testing.T) {
 				if got := e.WriteDelay.MayPropose(); got != c.passes {
 					t.Errorf("MayPropose() = %v, want %v", got, c.passes)
 				}
-				if e.pass(maxFirstAppend); !e.WriteDelay.MayPropose() {
+				e.pass(maxFirstAppend)
+				e.Advance(e.now())
+				if !e.WriteDelay.MayPropose() {
 					t.Error("MayPropose() = false after maxFirstAppend")
 				}
 			}
