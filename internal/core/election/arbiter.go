@@ -383,16 +383,11 @@ func (a *Arbiter) Sent(now time.Duration, msgs []*raftpb.Message) {
 		}
 	}
 
-	if slices.ContainsFunc(msgs, IsPeriodic) && a.publisher.beatEarly() {
-		a.step()
-		return
-	}
-	// An idle leader has no frequent steps in which it would notice that it is deaf.
-	mayBeDeaf := a.prober.idle && a.detector.unanswered()
+	published := slices.ContainsFunc(msgs, IsPeriodic) && a.publisher.beatEarly()
 
 	// Ordinary replication needs no step.
 	changed := a.leader.claim != oldClaim || a.leader.transfer != oldTransfer
-	if changed || mayBeDeaf || a.busy() {
+	if changed || published || a.prober.mustLeaveIdle() || a.busy() {
 		a.step()
 		return
 	}
@@ -403,7 +398,11 @@ func (a *Arbiter) Sent(now time.Duration, msgs []*raftpb.Message) {
 func (a *Arbiter) Proposed(now time.Duration, m *raftpb.Message) {
 	a.setNow(now)
 	a.requests.sent(m)
+	a.detector.noteLoad(m)
 }
+
+// MeasureStalls changes Config.MeasuresStalls, with effect from the next step.
+func (a *Arbiter) MeasureStalls(on bool) { a.cfg.MeasuresStalls = on }
 
 // Expect records that a request other than a raft message has waited for the leader since the given
 // time. Any later sign of the leader counts as the response, so the caller repeats the call for a request

@@ -113,7 +113,7 @@ type Config struct {
 	// Beat is the heartbeat interval: a leader, a candidate and every member in an election publish
 	// their rows at least this often. It must not exceed a third of SuspectAfter. The default is 20ms.
 	Beat time.Duration
-	// IdleBeat is the heartbeat interval of all other members, which are suspected only after
+	// IdleBeat is the longest heartbeat interval of all other members, which are suspected only after
 	// missing three such heartbeats. The default is 5 × Beat.
 	IdleBeat time.Duration
 	// IdleAfter is how long a leader keeps to Beat after its election, and after a peer last needed

@@ -47,9 +47,10 @@ func (d *detector) noteLoad(m *raftpb.Message) {
 	d.backlog.add(d.loadClock(), bytes)
 }
 
-// loadClock returns the time by which the backlog is measured. It stands still while the leader is silent.
+// loadClock returns the time by which the backlog is measured. It stands still while a heartbeat of the
+// leader is awaited.
 func (d *detector) loadClock() time.Duration {
-	if p := d.leader.claimant(); p != nil {
+	if p := d.leader.claimant(); p != nil && (p.probed || !p.announces(flagIdle)) {
 		return p.lastMessageAt
 	}
 	return d.now
@@ -62,6 +63,3 @@ func (d *detector) loadDelay() time.Duration {
 
 // LoadDelay returns for how long the size of the recent entries may keep a healthy member from responding.
 func (a *Arbiter) LoadDelay() time.Duration { return a.detector.loadDelay() }
-
-// AddLoad records the size of a proposal that is sent to the leader without passing through Sent.
-func (a *Arbiter) AddLoad(m *raftpb.Message) { a.detector.noteLoad(m) }

@@ -38,7 +38,10 @@ func TestLeaderGetsMoreTimeOnlyAfterMegabytesOfEntries(t *testing.T) {
 			} else {
 				follower.Receive(b.now, m)
 			}
-			b.rows(0, tc.rest)
+			for range tc.rest / (100 * ms) {
+				b.advance(100 * ms)
+				b.lead(1, 5)
+			}
 
 			b.down[0] = true
 			if tc.exits {
@@ -53,5 +56,21 @@ func TestLeaderGetsMoreTimeOnlyAfterMegabytesOfEntries(t *testing.T) {
 				t.Errorf("the leader was suspected after %v, want %v", took, tc.want)
 			}
 		})
+	}
+}
+
+func TestIdleLeaderGetsAllItsTimeForLargeProposalLongAfterHeartbeat(t *testing.T) {
+	c := newIdleCluster(t)
+	c.down[0] = true
+	c.advance(90 * ms)
+
+	proposal := msg(raftpb.MsgProp, 2, 1, 5)
+	proposal.Entries = []*raftpb.Entry{{Data: make([]byte, 1<<20)}}
+	c.follower.Proposed(c.now, proposal)
+	for range 110 {
+		c.advance(ms)
+	}
+	if c.follower.State().Suspects {
+		t.Error("the leader was suspected within 110 ms, want 125 ms for a MiB")
 	}
 }

@@ -78,6 +78,12 @@ func (pr *prober) beatsNeeded() bool {
 	return distant || pr.asked || pr.wantsBeats() || pr.detector.unanswered()
 }
 
+// mustLeaveIdle reports whether this idle leader has just become loaded, or may be deaf. It has no frequent
+// steps in which it would notice that.
+func (pr *prober) mustLeaveIdle() bool {
+	return pr.idle && (pr.neededAt == pr.now || pr.detector.unanswered())
+}
+
 // sentAsLeader adds an outgoing message to the leader's load.
 func (pr *prober) sentAsLeader(m *raftpb.Message) {
 	if pr.now >= pr.loadSince+pr.cfg.IdleAfter {

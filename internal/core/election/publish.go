@@ -14,18 +14,22 @@ type publisher struct {
 	last        section // the election section as of the last step
 	publishedAt time.Duration
 	activeUntil time.Duration // until then, the heartbeat interval is Beat and not IdleBeat
+	urgentUntil time.Duration // until then, heartbeats count as the answer to a probe
 }
 
 // update asks the caller to publish the row if its section s has news, or if a heartbeat is due.
 func (p *publisher) update(s section) {
 	news := s.needsPublishing(&p.last)
-	answersProbe := p.last.is(flagIdle) && p.prober.asked
+	if p.last.is(flagIdle) && p.prober.asked {
+		// The route may have failed unnoticed, and the peers now expect every heartbeat.
+		p.urgentUntil = p.now + p.cfg.IdleBeat
+	}
 	p.last = s
 
 	beatDue := p.mode != Off && p.now >= p.nextBeat()
 	if news || beatDue {
 		p.output.Publish = true
-		p.output.Urgent = p.output.Urgent || answersProbe || p.prober.probing()
+		p.output.Urgent = p.output.Urgent || p.now < p.urgentUntil || p.prober.probing()
 		p.publishedAt = p.now
 	}
 

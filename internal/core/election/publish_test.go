@@ -7,8 +7,9 @@ import (
 )
 
 func TestIdleRowGoesWithRaftsHeartbeatAndPostponesItsOwnTimer(t *testing.T) {
-	b, cfg := idleCluster(t)
-	follower := b.arbiters[1]
+	b := newIdleCluster(t)
+	cfg := b.cfg
+	follower := b.follower
 	response := []*raftpb.Message{msg(raftpb.MsgHeartbeatResp, 2, 1, 5)}
 	for follower.publisher.publishedAt != b.now {
 		b.advance(ms)
@@ -26,5 +27,18 @@ func TestIdleRowGoesWithRaftsHeartbeatAndPostponesItsOwnTimer(t *testing.T) {
 	}
 	if got, want := follower.publisher.nextBeat(), early+cfg.IdleBeat; got != want {
 		t.Errorf("the next heartbeat is due at %v, want %v", got, want)
+	}
+}
+
+func TestHeartbeatsStayUrgentForOneIdleIntervalAfterProbe(t *testing.T) {
+	c := newIdleCluster(t)
+	c.request(c.follower, raftpb.MsgReadIndex)
+	c.advance(c.cfg.Beat)
+
+	for after := c.cfg.Beat; after < 2*c.cfg.IdleBeat; after += c.cfg.Beat {
+		c.leader.Advance(c.now + after)
+		if got, want := c.leader.Take().Urgent, after < c.cfg.IdleBeat; got != want {
+			t.Errorf("after %v: urgent = %v, want %v", after, got, want)
+		}
 	}
 }

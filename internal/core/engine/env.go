@@ -3,6 +3,7 @@ package engine
 import (
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -71,9 +72,7 @@ func newEnv(cfg Config, now ordered.Instant) (*env, error) {
 	if cfg.Elections != nil {
 		elections := *cfg.Elections
 		elections.WarmUp = cfg.WarmUp
-		// Without retries, only WriteDelay saves the writes of a leader that was replaced during a stall.
-		// Ordered delivery must not blame its peers for a stall.
-		elections.MeasuresStalls = cfg.ProposalID == nil || cfg.Ordered
+		elections.MeasuresStalls = v.mustMeasureStalls()
 		if cfg.Ordered {
 			elections.CampaignGrace = MaxHold
 		}
@@ -150,4 +149,12 @@ func (v *env) returnProposal(p *peer, m *raftpb.Message, h wire.ProposalHeader) 
 	}
 	f.Proposal = wire.ProposalHeader{Sender: h.Sender, Until: h.Until, Returned: true}
 	v.outbox.queue(Action{Frame: f})
+}
+
+// mustMeasureStalls reports whether this member must notice its short stalls even as an idle leader. If it or
+// a peer does not retry, only WriteDelay saves the writes that reach it after it was replaced during a stall.
+// Ordered delivery must not blame the peers for a stall.
+func (v *env) mustMeasureStalls() bool {
+	lacksRetries := func(p *peer) bool { return p.features.Elections && !p.features.Attempts }
+	return v.cfg.ProposalID == nil || v.cfg.Ordered || slices.ContainsFunc(v.peers.all, lacksRetries)
 }

@@ -21,7 +21,7 @@ const (
 	// cluster. It is longer than idleBeat, so that the election heartbeats come first and make
 	// these unnecessary.
 	OrderIdleBeat = idleBeat * 6 / 5
-	// idleBeat is the heartbeat interval of a member that no peer is waiting for. It is long
+	// idleBeat is the longest heartbeat interval of a member that no peer is waiting for. It is long
 	// because every heartbeat wakes all peers. Such a member is suspected after three missed
 	// heartbeats.
 	idleBeat = 10 * reach.SuspectAfter / 3
