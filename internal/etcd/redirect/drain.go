@@ -79,9 +79,9 @@ func (d *Drain) admit(ctx context.Context, isStream bool) *phase {
 	return d.phase.Load()
 }
 
-// serveUnary serves or refuses a request. A nil Drain serves all.
+// serveUnary serves or refuses a request.
 func (d *Drain) serveUnary(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
-	if d == nil || !isClientv3(ctx) {
+	if !isClientv3(ctx) {
 		return handler(ctx, req)
 	}
 	kind := kindOf(req)
@@ -110,6 +110,11 @@ func (d *Drain) serveUnary(ctx context.Context, req any, handler grpc.UnaryHandl
 		}
 	}
 	return handler(ctx, req)
+}
+
+// wrap returns a handler that calls serveUnary.
+func (d *Drain) wrap(handler grpc.UnaryHandler) grpc.UnaryHandler {
+	return func(ctx context.Context, req any) (any, error) { return d.serveUnary(ctx, req, handler) }
 }
 
 // serveRead cancels and refuses a read if the phase in which it was admitted ends.
