@@ -204,7 +204,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": the leader keeps pausing, so members wait up to {{ $value | humanizeDuration }} before they suspect it.'
+          description: 'etcd cluster "{{ $labels.job }}": the leader keeps pausing or handles large writes, so members wait up to {{ $value | humanizeDuration }} before they suspect it.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvfailoverslow
           summary: Failover would be slow if the leader hung.
       - alert: raftdvOrderBypassed

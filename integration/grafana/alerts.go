@@ -81,7 +81,7 @@ var otherAlerts = []alert{{
   raftdv_election_leader_suspect_after_seconds > 0.25 > raftdv_election_leader_suspect_after_min_seconds
 )`,
 	summary:     "Failover would be slow if the leader hung.",
-	description: "the leader keeps pausing, so members wait up to {{ $value | humanizeDuration }} before they suspect it.",
+	description: "the leader keeps pausing or handles large writes, so members wait up to {{ $value | humanizeDuration }} before they suspect it.",
 }, {
 	name: "raftdvOrderBypassed", severity: "warning", lasts: "1m",
 	// The counter shows episodes between two scrapes. The gauge shows one that began before the first

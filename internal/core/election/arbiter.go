@@ -404,6 +404,14 @@ func (a *Arbiter) Proposed(now time.Duration, m *raftpb.Message) {
 // MeasureStalls changes Config.MeasuresStalls, with effect from the next step.
 func (a *Arbiter) MeasureStalls(on bool) { a.cfg.MeasuresStalls = on }
 
+// MeasureStallsUntil has the effect of Config.MeasuresStalls from now until the given time.
+func (a *Arbiter) MeasureStallsUntil(until time.Duration) {
+	a.prober.measureUntil = until
+	if a.prober.idle {
+		a.deadline = min(a.deadline, a.now+a.cfg.Beat)
+	}
+}
+
 // Expect records that a request other than a raft message has waited for the leader since the given
 // time. Any later sign of the leader counts as the response, so the caller repeats the call for a request
 // that stays open. Expect may change the deadline, but produces no output.

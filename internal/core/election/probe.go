@@ -51,6 +51,8 @@ type prober struct {
 	neededAt  time.Duration // when this member, as the leader, last had a reason not to be idle
 	load      int           // what it has sent since loadSince; see heavyLoad
 	loadSince time.Duration
+
+	measureUntil time.Duration // see Arbiter.MeasureStallsUntil
 }
 
 // update starts a probe if one is due, and decides whether this member is an idle leader.
@@ -189,7 +191,8 @@ func (pr *prober) reset() {
 }
 
 func (pr *prober) addTimers(next *earliest) {
-	if pr.idle && pr.cfg.MeasuresStalls && len(pr.roster.voterIDs) > 0 {
+	measuresStalls := pr.cfg.MeasuresStalls || pr.now < pr.measureUntil
+	if pr.idle && measuresStalls && len(pr.roster.voterIDs) > 0 {
 		next.add(pr.now + pr.cfg.Beat)
 	}
 }

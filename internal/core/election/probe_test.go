@@ -221,6 +221,23 @@ func TestProbeAndAnswerAreUrgent(t *testing.T) {
 	}
 }
 
+func TestIdleLeaderMeasuresStallsOnlyUntilTheGivenTime(t *testing.T) {
+	c := newIdleCluster(t)
+	for c.leader.publisher.publishedAt != c.now {
+		c.advance(ms) // No heartbeat may be due during the test.
+	}
+
+	until := c.now + 2*c.cfg.Beat
+	c.leader.MeasureStallsUntil(until)
+
+	for c.now <= until {
+		if got, want := c.leader.Deadline() <= c.now+c.cfg.Beat, c.now < until; got != want {
+			t.Errorf("%v before the end: measuring = %v, want %v", until-c.now, got, want)
+		}
+		c.advance(c.cfg.Beat)
+	}
+}
+
 func TestIdleLeaderMeasuresStallsOnRequest(t *testing.T) {
 	c := newIdleCluster(t)
 	c.leader.cfg.MeasuresStalls = true

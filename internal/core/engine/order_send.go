@@ -224,6 +224,9 @@ func (o *Order) hold(m *raftpb.Message) {
 	if m.GetTerm() >= o.term {
 		o.unsent = append(o.unsent, heldMessage{m: m, since: o.now})
 	}
+	if o.arbiter != nil {
+		o.arbiter.MeasureStallsUntil(o.now + MaxHold) // See excuseStall.
+	}
 }
 
 // followTerm learns raft's term from its outgoing messages, and discards the held messages of earlier
