@@ -42,10 +42,10 @@ func dvSystem(port string, cfg transport.Config) *system {
 }
 
 // dvReady returns nil once member m reaches all peers over the transport named by the parameter
-// port (such as udp), and the fallback transport, rafthttp, has opened all its streams.
+// port (such as udp), and the fallback transport, rafthttp, has posted no message.
 func dvReady(m *member, port string) error {
 	s := m.unwrapped().(*compat.Transport).State()
-	errs := []error{m.streams.complete(m.peers)}
+	errs := []error{m.streams.checkNoPosts()}
 	for _, f := range s.Fabrics {
 		if f.Name == port && f.Error != "" {
 			errs = append(errs, errors.New(f.Error))

@@ -86,12 +86,22 @@ func (c *streamCount) opened(path string) (done func()) {
 	}
 }
 
-func (c *streamCount) complete(want int) error {
+func (c *streamCount) checkNoPosts() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.posts > 0 {
 		return fmt.Errorf("%w: rafthttp sent %d messages as separate HTTP requests (its pipeline) instead of over a stream", errDisturbed, c.posts)
 	}
+	return nil
+}
+
+func (c *streamCount) complete(want int) error {
+	if err := c.checkNoPosts(); err != nil {
+		return err
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, p := range streamPaths {
 		if c.open[p] != want {
 			return fmt.Errorf("only %d of %d peers have opened the rafthttp stream %s", c.open[p], want, p)
