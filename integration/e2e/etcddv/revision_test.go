@@ -35,7 +35,11 @@ func startIndexed(t *testing.T, cfg cluster.Config) *indexedCluster {
 	var err error
 	binary(t, cluster.Tool) // The build must not count toward the timeout of a later wait.
 	cfg.Binary = binary(t, cluster.EtcdDV)
-	cfg.Args = append(cfg.Args, indexOn)
+	if mayRunStock := cfg.Placement != nil; mayRunStock {
+		cfg.BinaryArgs = map[string][]string{cfg.Binary: {indexOn}}
+	} else {
+		cfg.Args = append(cfg.Args, indexOn)
+	}
 	c.Cluster, err = cluster.New(t.Context(), cfg)
 	c.check(err)
 	t.Cleanup(c.Close)
