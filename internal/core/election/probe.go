@@ -107,7 +107,11 @@ func (pr *prober) sentAsLeader(m *raftpb.Message) {
 // due returns when this member must probe the leader if nothing arrives from it.
 func (pr *prober) due() time.Duration {
 	p := pr.leader.claimant()
-	if pr.mode == Off || p == nil || !p.announces(flagIdle) || p.probed || p.suspected() {
+	followsIdleLeader := p != nil && p.announces(flagIdle)
+	if pr.mode == Off || !followsIdleLeader {
+		return never
+	}
+	if alreadyInDoubt := p.probed || p.suspected(); alreadyInDoubt {
 		return never
 	}
 
