@@ -71,6 +71,9 @@ func (cfg *Config) newDialer() *http.Transport {
 	}
 
 	dialer.DialContext = hedgedDial(dialer.DialContext)
+	if cfg.Dial == nil {
+		dialer.DialContext = newStaleDialer(dialer.DialContext).dial
+	}
 	return dialer
 }
 
