@@ -2,6 +2,7 @@ package passwords
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -17,8 +18,9 @@ type Server interface {
 
 // A call is a request that hashes a password. It belongs to the goroutine that serves the request.
 type call struct {
-	isLogin bool
-	release func() // nil unless the call has a slot
+	isLogin  bool
+	release  func()    // nil unless the call has a slot
+	admitted time.Time // when the call got a slot, or zero
 }
 
 type callKey struct{}
@@ -46,7 +48,7 @@ func Serve(s Server, handler grpc.UnaryHandler) grpc.UnaryHandler {
 		}
 
 		c := &call{isLogin: isLogin}
-		defer c.endHash()
+		defer c.end()
 
 		// A login begins with a linearizable read, and takes its slot in AfterRead.
 		if !isLogin {
@@ -80,11 +82,25 @@ func BeforePropose(ctx context.Context) {
 	}
 }
 
-func (c *call) beginHash(ctx context.Context) (err error) {
-	if c.release == nil {
-		c.release, err = process.acquire(ctx, c.isLogin)
+func (c *call) beginHash(ctx context.Context) error {
+	if c.release != nil {
+		return nil
 	}
-	return err
+
+	release, err := process.acquire(ctx, c.isLogin)
+	if err != nil {
+		return err
+	}
+	c.release = release
+	c.admitted = time.Now()
+	return nil
+}
+
+func (c *call) end() {
+	if !c.admitted.IsZero() {
+		process.served(c.admitted)
+	}
+	c.endHash()
 }
 
 func (c *call) endHash() {

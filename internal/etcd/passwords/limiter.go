@@ -15,6 +15,9 @@ import (
 // and the runtime does not follow a new CPU limit until the processor is removed.
 const extraProcessorTime = 3 * time.Second
 
+// A waiter is likely to meet its deadline if serviceMargin times limiter.serviceTime is left.
+const serviceMargin = 2
+
 // process is shared by all servers of the process, as Go's processors are.
 var process = limiter{goroutinesWait: goroutinesWait}
 
@@ -35,6 +38,8 @@ type limiter struct {
 	running  int
 	waiting  list.List // of *waiter, oldest first
 	watching bool      // a goroutine runs watch
+	// serviceTime is how long the last call took from getting its slot to its end.
+	serviceTime time.Duration
 
 	mayExtend bool
 	// extendedFrom is the regular number of processors while there is an additional one, and otherwise 0.
@@ -42,7 +47,7 @@ type limiter struct {
 }
 
 type waiter struct {
-	halfTime time.Time     // halfway to the call's deadline, or zero if it has none
+	deadline time.Time     // zero if the call has none
 	urgentAt time.Time     // zero unless the call is a login with a deadline
 	admitted chan struct{} // closed under limiter.mu when the waiter gets a slot
 }
@@ -56,7 +61,7 @@ func (l *limiter) acquire(ctx context.Context, isLogin bool) (release func(), er
 	w := &waiter{admitted: make(chan struct{})}
 	if deadline, ok := ctx.Deadline(); ok {
 		now := time.Now()
-		w.halfTime = now.Add(deadline.Sub(now) / 2)
+		w.deadline = deadline
 		if isLogin {
 			w.urgentAt = now.Add(deadline.Sub(now) / urgentShare)
 		}
@@ -123,16 +128,26 @@ func (l *limiter) start(place *list.Element) {
 	close(w.admitted)
 }
 
-// next returns the oldest waiter, or the newest if the oldest has used up half of its time.
+// next returns the oldest waiter that is likely to meet its deadline, or the oldest if none is.
 //
 // In order of arrival, each hash ends no later than if all shared the processors, as they do in stock etcd.
 // But if logins arrive faster than they are served, the oldest is always about to expire, and none would succeed.
 func (l *limiter) next() *list.Element {
-	oldest := l.waiting.Front().Value.(*waiter)
-	if !oldest.halfTime.IsZero() && time.Now().After(oldest.halfTime) {
-		return l.waiting.Back()
+	end := time.Now().Add(serviceMargin * l.serviceTime)
+	for place := l.waiting.Front(); place != nil; place = place.Next() {
+		w := place.Value.(*waiter)
+		if w.deadline.IsZero() || w.deadline.After(end) {
+			return place
+		}
 	}
 	return l.waiting.Front()
+}
+
+// served records the end of a call that got its slot at the given time.
+func (l *limiter) served(admitted time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.serviceTime = time.Since(admitted)
 }
 
 // extend adds a processor for extraProcessorTime. It does not hold mu meanwhile, because changing

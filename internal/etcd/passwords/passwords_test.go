@@ -193,6 +193,25 @@ func TestLoginsSucceedAtFullRateWhileTooManyArrive(t *testing.T) {
 	})
 }
 
+// With stock etcd, each of these logins takes 1.7 s.
+func TestClientsThatKeepLoggingInStarveNoOther(t *testing.T) {
+	withProcessors(t, 1, func(t *testing.T) {
+		var wg sync.WaitGroup
+		for range 17 {
+			wg.Go(func() {
+				for range 10 {
+					_, err := fakeServer{}.call(login, 2*time.Second)
+					if err != nil {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
+		wg.Wait()
+	})
+}
+
 func TestProcessorIsAddedOnlyWhileHashesWait(t *testing.T) {
 	withProcessors(t, 1, func(t *testing.T) {
 		expect := func(when string, want int) {
