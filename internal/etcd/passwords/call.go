@@ -48,7 +48,7 @@ func Serve(s Server, handler grpc.UnaryHandler) grpc.UnaryHandler {
 		}
 
 		c := &call{isLogin: isLogin}
-		defer c.end()
+		defer c.end(ctx)
 
 		// A login begins with a linearizable read, and takes its slot in AfterRead.
 		if !isLogin {
@@ -96,9 +96,9 @@ func (c *call) beginHash(ctx context.Context) error {
 	return nil
 }
 
-func (c *call) end() {
+func (c *call) end(ctx context.Context) {
 	if !c.admitted.IsZero() {
-		process.served(c.admitted)
+		process.served(c.admitted, ctx.Err() != nil)
 	}
 	c.endHash()
 }

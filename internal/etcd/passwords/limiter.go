@@ -40,6 +40,8 @@ type limiter struct {
 	watching bool      // a goroutine runs watch
 	// serviceTime is how long the last call took from getting its slot to its end.
 	serviceTime time.Duration
+	// overloaded is set when a hash was wasted because its caller had given up, until the queue is empty.
+	overloaded bool
 
 	mayExtend bool
 	// extendedFrom is the regular number of processors while there is an additional one, and otherwise 0.
@@ -105,6 +107,7 @@ func (l *limiter) admit() {
 		l.start(l.next())
 	}
 	if l.waiting.Len() == 0 {
+		l.overloaded = false
 		return
 	}
 
@@ -128,11 +131,15 @@ func (l *limiter) start(place *list.Element) {
 	close(w.admitted)
 }
 
-// next returns the oldest waiter that is likely to meet its deadline, or the oldest if none is.
+// next returns the oldest waiter. Under overload, it prefers those that are likely to meet their deadline.
 //
 // In order of arrival, each hash ends no later than if all shared the processors, as they do in stock etcd.
 // But if logins arrive faster than they are served, the oldest is always about to expire, and none would succeed.
 func (l *limiter) next() *list.Element {
+	if !l.overloaded {
+		return l.waiting.Front()
+	}
+
 	end := time.Now().Add(serviceMargin * l.serviceTime)
 	for place := l.waiting.Front(); place != nil; place = place.Next() {
 		w := place.Value.(*waiter)
@@ -144,10 +151,14 @@ func (l *limiter) next() *list.Element {
 }
 
 // served records the end of a call that got its slot at the given time.
-func (l *limiter) served(admitted time.Time) {
+func (l *limiter) served(admitted time.Time, tooLate bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.serviceTime = time.Since(admitted)
+	if tooLate {
+		l.overloaded = true
+	}
 }
 
 // extend adds a processor for extraProcessorTime. It does not hold mu meanwhile, because changing

@@ -173,12 +173,16 @@ func TestLoginNeedsNoSlotWhileOtherRequestsSaturateTheMember(t *testing.T) {
 func TestLoginsSucceedAtFullRateWhileTooManyArrive(t *testing.T) {
 	withProcessors(t, 1, func(t *testing.T) {
 		const capacity, excess = 200, 4
+		// The limiter notices the overload when the first login ends too late. The hashes that start while
+		// that login commits are wasted too.
+		const commitTime = 3 * hashTime
+		const want = int32(capacity - 1 - commitTime/hashTime)
 
 		var succeeded atomic.Int32
 		var wg sync.WaitGroup
 		for range excess * capacity {
 			wg.Go(func() {
-				_, err := fakeServer{commitTime: 3 * hashTime}.call(login, time.Second)
+				_, err := fakeServer{commitTime: commitTime}.call(login, time.Second)
 				if err == nil {
 					succeeded.Add(1)
 				}
@@ -187,17 +191,17 @@ func TestLoginsSucceedAtFullRateWhileTooManyArrive(t *testing.T) {
 		}
 		wg.Wait()
 
-		if n := succeeded.Load(); n < capacity {
-			t.Errorf("%d logins succeeded, want at least %d", n, capacity)
+		if n := succeeded.Load(); n < want {
+			t.Errorf("%d logins succeeded, want at least %d", n, want)
 		}
 	})
 }
 
-// With stock etcd, each of these logins takes 1.7 s.
+// With stock etcd, each of these logins takes 1.9 s.
 func TestClientsThatKeepLoggingInStarveNoOther(t *testing.T) {
 	withProcessors(t, 1, func(t *testing.T) {
 		var wg sync.WaitGroup
-		for range 17 {
+		for range 19 {
 			wg.Go(func() {
 				for range 10 {
 					_, err := fakeServer{}.call(login, 2*time.Second)
