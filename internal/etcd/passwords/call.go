@@ -98,7 +98,10 @@ func (c *call) beginHash(ctx context.Context) error {
 
 func (c *call) end(ctx context.Context) {
 	if !c.admitted.IsZero() {
-		process.served(c.admitted, ctx.Err() != nil)
+		// A caller that cancels early says nothing about the load.
+		deadline, hasDeadline := ctx.Deadline()
+		tooLate := hasDeadline && !time.Now().Before(deadline)
+		process.served(c.admitted, tooLate)
 	}
 	c.endHash()
 }

@@ -40,7 +40,7 @@ type limiter struct {
 	watching bool      // a goroutine runs watch
 	// serviceTime is how long the last call took from getting its slot to its end.
 	serviceTime time.Duration
-	// overloaded is set when a hash was wasted because its caller had given up, until the queue is empty.
+	// overloaded is set when a call has missed its deadline in spite of a slot, until the queue is empty.
 	overloaded bool
 
 	mayExtend bool

@@ -201,6 +201,13 @@ func TestLoginsSucceedAtFullRateWhileTooManyArrive(t *testing.T) {
 func TestClientsThatKeepLoggingInStarveNoOther(t *testing.T) {
 	withProcessors(t, 1, func(t *testing.T) {
 		var wg sync.WaitGroup
+
+		// One caller disconnects during its hash, while the others wait.
+		ctx, disconnect := context.WithCancel(t.Context())
+		time.AfterFunc(hashTime/2, disconnect)
+		wg.Go(func() { Serve(fakeServer{}, fakeServer{}.handle)(ctx, login) })
+		time.Sleep(hashTime * 3 / 4)
+
 		for range 19 {
 			wg.Go(func() {
 				for range 10 {
