@@ -20,8 +20,8 @@ import (
 // WireMin and WireMax are the oldest and newest versions of the peer protocol that this release
 // speaks. Two members use the newest version that both support.
 const (
-	WireMin = 2
-	WireMax = 2
+	WireMin = 3
+	WireMax = 3
 )
 
 // LinksConfig connects [Links] to the program. Identity and Receiver are required.

@@ -140,7 +140,12 @@ func (p *Peer) dial() (s *controlStream, err error) {
 		}
 	}()
 
-	s, err = p.open(ctx, func() { cancel(nil) }, p.l.dialer, u, 0)
+	// Only the result of a new connection says whether the peer is running.
+	closed := func() { cancel(nil) }
+	s, err = p.openStandby(ctx, closed)
+	if err != nil {
+		s, err = p.open(ctx, closed, p.l.dialer, u, 0)
+	}
 	over(err)
 	if err != nil {
 		return nil, err

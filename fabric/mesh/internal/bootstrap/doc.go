@@ -26,6 +26,9 @@
 // The last request is needed because a dialed first, when it had no token from b yet. A hello also
 // lists the member's protocol, wire versions, features and fabrics.
 //
+// A member also keeps one idle connection to each peer's URL, and upgrades that first when a control
+// stream ends; see standby.go.
+//
 // # Authentication
 //
 //   - TLS authenticates the owner of a URL. Without [Config].Verify it does not identify the

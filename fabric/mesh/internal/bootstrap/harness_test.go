@@ -150,6 +150,8 @@ type options struct {
 	logger *slog.Logger
 	wrap   func(http.Handler) http.Handler
 	bulk   bool // use bulk connections
+	// dial, if not nil, dials in virtual time in place of Config.Dial, so that the member has standby connections.
+	dial dialFunc
 }
 
 // newMember starts a member that has no peers.
@@ -229,6 +231,10 @@ func newMember(t *testing.T, id fabric.MemberID, o options) *member {
 	client, err := transport.NewTimeoutTransport(o.tls, 0, cfg.ReadTimeout, cfg.ReadTimeout)
 	if err != nil {
 		t.Fatal(err)
+	}
+	if o.dial != nil {
+		cfg.Dial = nil
+		client.DialContext = o.dial
 	}
 	cfg.Client = client
 	m.Start(cfg)

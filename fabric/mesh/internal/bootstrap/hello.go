@@ -55,8 +55,8 @@ const (
 
 // WireMin and WireMax are the oldest and newest supported wire protocol versions.
 const (
-	WireMin = 2
-	WireMax = 2
+	WireMin = 3
+	WireMax = 3
 )
 
 // A hello is the handshake message, which identifies a member and lists its capabilities. It is

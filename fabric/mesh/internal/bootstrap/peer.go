@@ -66,6 +66,7 @@ type Peer struct {
 	authenticating atomic.Bool
 	probe          livenessProbe
 	relay          relay
+	standby        *standby // nil with Config.Dial, whose connections may not depend on DNS or certificates
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -105,6 +106,9 @@ func (l *Local) NewPeer(id fabric.MemberID, urls URLs, h Handler) *Peer {
 		connected: make(chan struct{}, 1),
 		token:     randomBytes(tokenLen),
 	}
+	if l.cfg.Dial == nil {
+		p.standby = newStandby(l.dialer)
+	}
 	p.relay.changed = make(chan struct{}, 1)
 	p.urls.update(urls)
 	p.ctx, p.cancel = context.WithCancel(l.ctx)
@@ -121,6 +125,9 @@ func (p *Peer) Start() {
 	p.l.mu.Unlock()
 
 	p.wg.Go(p.dialLoop)
+	if p.standby != nil {
+		p.wg.Go(p.standbyLoop)
+	}
 	if p.l.cfg.Relay != nil {
 		p.wg.Go(p.relayLoop)
 	}

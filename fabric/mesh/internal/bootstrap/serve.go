@@ -70,7 +70,7 @@ func (l *refusalLog) add(lg *slog.Logger, routine bool) {
 }
 
 // ServeHTTP serves the bootstrap requests of peers: control stream upgrades, authentication, requests
-// for bulk and relay connections, and duplicate probes.
+// for bulk and relay connections, duplicate probes, and the keep-alives of standby connections.
 func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	maps.Copy(w.Header(), l.header())
 	if headerSize(r.Header) > limit.MaxHeaderBytes {
@@ -79,6 +79,10 @@ func (l *Local) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if l.serveDuplicateProbe(w, r) {
+		return
+	}
+	if r.Method == http.MethodHead {
+		w.WriteHeader(http.StatusNoContent)
 		return
 	}
 
