@@ -29,7 +29,7 @@ func TestMetricsAreExportedUntilStop(t *testing.T) {
 		for _, want := range []string{
 			`raftdv_route{fabric="stream",local="1",peer="2"} 1`,
 			`raftdv_route{fabric="rafthttp",local="1",peer="2"} 0`,
-			`raftdv_peer_wire_version{local="1",peer="2"} 2`,
+			`raftdv_peer_wire_version{local="1",peer="2"} 3`,
 			`raftdv_messages_total{direction="sent",form="frame",local="1",peer="2",type="MsgApp"} 1`,
 			`raftdv_messages_total{direction="received",form="frame",local="2",peer="1",type="MsgApp"} 1`,
 			`raftdv_messages_total{direction="sent",form="row",local="2",peer="1",type="MsgAppResp"} 1`,

@@ -12,9 +12,9 @@ import (
 	"github.com/raftdv/dv/internal/base/timing"
 )
 
-// standbyMargin is the fraction of Config.ReadTimeout by which a keep-alive precedes the time at which both
-// ends would close the idle connection.
-const standbyMargin = 5
+// Keep-alives are sent at standbyPercent of the read timeout, after which either end would close the idle
+// connection. The peer's timeout is unknown, so a longer one than the default does not count.
+const standbyPercent = 80
 
 var errNoStandby = errors.New("there is no standby connection")
 
@@ -27,6 +27,8 @@ type noDialKey struct{}
 // Broken DNS or an expired certificate prevents new connections, but leaves the existing ones intact. Stock
 // etcd has several to each peer, and so survives a reset of any one of them. Without a standby, the reset
 // of a control stream would cut the link until new connections are possible again.
+//
+// A peer URL with a Unix socket gets no standby, because a cloned http.Transport knows only http and https.
 type standby struct {
 	client   *http.Transport // its pool holds the connection
 	answered timing.Instant  // when the peer last answered a keep-alive
@@ -49,8 +51,8 @@ func newStandby(dialer *http.Transport) *standby {
 func (p *Peer) standbyLoop() {
 	defer p.standby.client.CloseIdleConnections()
 
-	timeout := p.l.cfg.ReadTimeout
-	tick := time.NewTicker(timeout - timeout/standbyMargin)
+	timeout := min(p.l.cfg.ReadTimeout, maxControlTimeout)
+	tick := time.NewTicker(timeout * standbyPercent / 100)
 	defer tick.Stop()
 
 	for {
@@ -100,9 +102,14 @@ func (p *Peer) openStandby(ctx context.Context, closed func()) (*controlStream, 
 
 	// Whatever has ended the stream may drop the packets of this connection without notice.
 	ctx, cancel := context.WithCancel(ctx)
-	limit := time.AfterFunc(p.Timeout(), cancel)
+	limit := time.AfterFunc(p.congestedTimeout(), cancel)
 	defer limit.Stop()
 
 	ctx = context.WithValue(ctx, noDialKey{}, true)
-	return p.open(ctx, closed, p.standby.client, last.url, 0)
+	s, err := p.open(ctx, closed, p.standby.client, last.url, 0)
+	if !errors.Is(err, errNoStandby) {
+		// After a refusal, further attempts would only delay the dials that detect an exit.
+		p.standby.answered.Clear()
+	}
+	return s, err
 }

@@ -88,7 +88,7 @@ func TestStandbyConnectionThatHangsDelaysANewOneByOneTimeout(t *testing.T) {
 
 		hangs.Store(true)
 		resetStream(a, b)
-		time.Sleep(a.peer(b.id).Timeout() + time.Millisecond)
+		time.Sleep(a.peer(b.id).congestedTimeout() + time.Millisecond)
 		if !a.peer(b.id).Dialed() {
 			t.Errorf("the stream was not replaced: %+v", a.peer(b.id).State())
 		}
