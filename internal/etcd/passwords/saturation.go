@@ -1,6 +1,7 @@
 package passwords
 
 import (
+	"runtime"
 	"runtime/metrics"
 	"time"
 )
@@ -19,11 +20,16 @@ const (
 	maxHashesPerSlot = 16
 )
 
-// goroutinesWait reports whether some goroutine is waiting for a processor.
+// goroutinesWait reports whether more goroutines are waiting for a processor than there are processors. A few
+// wait on any busy host. They take little from the hashes, whereas a burst of further hashes would make
+// logins fail that have already waited for most of their time.
 func goroutinesWait() bool {
 	sample := []metrics.Sample{{Name: "/sched/goroutines/runnable:goroutines"}}
 	metrics.Read(sample)
-	return sample[0].Value.Kind() == metrics.KindUint64 && sample[0].Value.Uint64() > 0
+	if sample[0].Value.Kind() != metrics.KindUint64 {
+		return false
+	}
+	return sample[0].Value.Uint64() > uint64(runtime.GOMAXPROCS(0))
 }
 
 // watch admits urgent logins while the member is saturated. It returns when no call waits.
