@@ -326,7 +326,6 @@ func (p *Peer) roundTrip(
 	}
 
 	ctx = context.WithValue(ctx, requestKey{}, ctx)
-	ctx = context.WithValue(ctx, verifiedKey{}, verifiesName(p.l.dialer, u))
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: gotConn})
 	req, err := h.request(ctx, u, &p.l.cfg, more)
 	if err != nil {

@@ -71,9 +71,6 @@ func (cfg *Config) newDialer() *http.Transport {
 	}
 
 	dialer.DialContext = hedgedDial(dialer.DialContext)
-	if cfg.Dial == nil {
-		dialer.DialContext = newStaleDialer(dialer.DialContext).dial
-	}
 	return dialer
 }
 

@@ -7,14 +7,23 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
+	"sync/atomic"
 	"time"
 
+	"github.com/raftdv/dv/fabric/internal/wrapped"
 	"github.com/raftdv/dv/internal/base/timing"
 )
 
-// Keep-alives are sent at standbyPercent of the read timeout, after which either end would close the idle
-// connection. The peer's timeout is unknown, so a longer one than the default does not count.
-const standbyPercent = 80
+const (
+	// standbyInterval is the time between two keep-alives, which is that of rafthttp's prober. etcd's listener
+	// closes a connection that has been idle for 10 s.
+	standbyInterval = 4 * time.Second
+	// standbyTimeout is how long a peer may take to answer one. After a longer pause, it has lost its own standby.
+	standbyTimeout = 15 * time.Second
+	// minReadTimeout tells a timeout of one read from a deadline that has passed for good.
+	minReadTimeout = 100 * time.Millisecond
+)
 
 var errNoStandby = errors.New("there is no standby connection")
 
@@ -25,8 +34,8 @@ type noDialKey struct{}
 // ends. It is safe for concurrent use.
 //
 // Broken DNS or an expired certificate prevents new connections, but leaves the existing ones intact. Stock
-// etcd has several to each peer, and so survives a reset of any one of them. Without a standby, the reset
-// of a control stream would cut the link until new connections are possible again.
+// etcd has several to each peer, and so survives a reset of any one of them, or a pause of up to 10 s. Either
+// ends a control stream, and would otherwise cut the link until new connections are possible again.
 //
 // A peer URL with a Unix socket gets no standby, because a cloned http.Transport knows only http and https.
 type standby struct {
@@ -38,21 +47,50 @@ type standby struct {
 func newStandby(dialer *http.Transport) *standby {
 	client := dialer.Clone()
 	client.MaxIdleConnsPerHost = 1
+	client.ResponseHeaderTimeout = 0 // Each request has its own limit.
 	client.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if ctx.Value(noDialKey{}) != nil {
 			return nil, errNoStandby
 		}
-		return dialer.DialContext(ctx, network, addr)
+
+		conn, err := dialer.DialContext(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return &standbyConn{Conn: conn}, nil
 	}
 	return &standby{client: client}
+}
+
+// A standbyConn ignores the read timeout of Config.Client until it is upgraded, so that it outlasts the control
+// stream. The client reads from a connection even while that is idle.
+type standbyConn struct {
+	net.Conn
+	upgraded atomic.Bool
+}
+
+func (c *standbyConn) Read(b []byte) (int, error) {
+	for {
+		began := time.Now()
+		n, err := c.Conn.Read(b)
+
+		timedOut := n == 0 && errors.Is(err, os.ErrDeadlineExceeded) && time.Since(began) >= minReadTimeout
+		if !timedOut || c.upgraded.Load() {
+			return n, err
+		}
+	}
+}
+
+func isStandbyConn(c net.Conn) bool {
+	_, ok := c.(*standbyConn)
+	return ok
 }
 
 // standbyLoop opens a standby connection and keeps it alive, while this member has a control stream to the peer.
 func (p *Peer) standbyLoop() {
 	defer p.standby.client.CloseIdleConnections()
 
-	timeout := min(p.l.cfg.ReadTimeout, maxControlTimeout)
-	tick := time.NewTicker(timeout * standbyPercent / 100)
+	tick := time.NewTicker(standbyInterval)
 	defer tick.Stop()
 
 	for {
@@ -71,7 +109,7 @@ func (p *Peer) standbyLoop() {
 
 // keepStandbyAlive sends a request to u, which opens the standby connection if there is none.
 func (p *Peer) keepStandbyAlive(u url.URL) error {
-	ctx, cancel := context.WithTimeout(p.ctx, p.l.cfg.ReadTimeout)
+	ctx, cancel := context.WithTimeout(p.ctx, standbyTimeout)
 	defer cancel()
 	ctx = context.WithValue(ctx, requestKey{}, ctx)
 
@@ -92,7 +130,7 @@ func (p *Peer) keepStandbyAlive(u url.URL) error {
 // openStandby is like open, but upgrades the standby connection. It does so only in place of a control stream
 // that has ended. A stream that is merely silent suggests a cut link, on which a new connection recovers sooner.
 func (p *Peer) openStandby(ctx context.Context, closed func()) (*controlStream, error) {
-	if p.standby == nil || !p.standby.answered.Within(p.l.cfg.ReadTimeout) {
+	if p.standby == nil || !p.standby.answered.Within(standbyTimeout) {
 		return nil, errNoStandby
 	}
 	last, _ := p.inbound()
@@ -107,9 +145,18 @@ func (p *Peer) openStandby(ctx context.Context, closed func()) (*controlStream, 
 
 	ctx = context.WithValue(ctx, noDialKey{}, true)
 	s, err := p.open(ctx, closed, p.standby.client, last.url, 0)
-	if !errors.Is(err, errNoStandby) {
-		// After a refusal, further attempts would only delay the dials that detect an exit.
-		p.standby.answered.Clear()
+	if errors.Is(err, errNoStandby) {
+		return nil, err // A keep-alive may be waiting for its response.
 	}
-	return s, err
+
+	// After a refusal, further attempts would only delay the dials that detect an exit.
+	p.standby.answered.Clear()
+	if err != nil {
+		return nil, err
+	}
+
+	if c, ok := wrapped.Find(s.conn, isStandbyConn).(*standbyConn); ok {
+		c.upgraded.Store(true)
+	}
+	return s, nil
 }
