@@ -17,7 +17,7 @@ import (
 
 const (
 	// standbyInterval is the time between two keep-alives, which is that of rafthttp's prober. etcd's listener
-	// closes a connection that has been idle for 10 s.
+	// closes a connection that has been idle for 5 s, or for 10 s if it loses the race described at upgradeBody.
 	standbyInterval = 4 * time.Second
 	// standbyTimeout is how long a peer may take to answer one. After a longer pause, it has lost its own standby.
 	standbyTimeout = 15 * time.Second
@@ -34,8 +34,8 @@ type noDialKey struct{}
 // ends. It is safe for concurrent use.
 //
 // Broken DNS or an expired certificate prevents new connections, but leaves the existing ones intact. Stock
-// etcd has several to each peer, and so survives a reset of any one of them, or a pause of up to 10 s. Either
-// ends a control stream, and would otherwise cut the link until new connections are possible again.
+// etcd has several to each peer, and so survives a reset of any one of them, and often a pause of a little
+// more than 5 s. Either ends a control stream, and would otherwise cut the link until a new connection is possible.
 //
 // A peer URL with a Unix socket gets no standby, because a cloned http.Transport knows only http and https.
 type standby struct {
