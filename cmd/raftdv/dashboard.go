@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/dashboard"
 )
 
@@ -42,7 +43,7 @@ that the --cert or --user credentials give access to. Keys and values are never 
 	}
 
 	f := cmd.Flags()
-	addEndpointFlags(f, &cfg.Client, "client URLs of one or more members")
+	adminclient.AddFlags(f, &cfg.Client, "client URLs of one or more members")
 	f.StringVar(&cfg.Listen, "listen", dashboard.DefaultListen,
 		"host:port to serve the dashboard on; port 0 picks a free port")
 	f.StringSliceVar(&cfg.Hosts, "allow-host", nil,

@@ -45,7 +45,7 @@ shows the effective mode and why it differs from the configured one, if it does.
 		},
 	}
 
-	addEndpointFlags(cmd.Flags(), &cfg, "client URLs of the members to change")
+	adminclient.AddFlags(cmd.Flags(), &cfg, "client URLs of the members to change")
 	return cmd
 }
 

@@ -14,11 +14,11 @@ import (
 func parseEndpointFlags(t *testing.T, args ...string) (cfg adminclient.Config) {
 	t.Helper()
 	flags := pflag.NewFlagSet("test", pflag.ContinueOnError)
-	addEndpointFlags(flags, &cfg, "")
+	adminclient.AddFlags(flags, &cfg, "")
 	if err := flags.Parse(args); err != nil {
 		t.Fatal(err)
 	}
-	if err := applyEnvironment(flags); err != nil {
+	if err := adminclient.ApplyEnvironment(flags); err != nil {
 		t.Fatal(err)
 	}
 	return cfg

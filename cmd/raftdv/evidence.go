@@ -53,7 +53,7 @@ raftdv_audit_conflicts_total.`,
 		},
 	}
 
-	addEndpointFlags(cmd.Flags(), &cfg, "client or metrics URLs of the members to query")
+	adminclient.AddFlags(cmd.Flags(), &cfg, "client or metrics URLs of the members to query")
 	cmd.AddCommand(newVerifyCmd())
 	return cmd
 }

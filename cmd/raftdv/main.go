@@ -3,6 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/cli"
 	"github.com/raftdv/dv/internal/ops/doctor"
 )
@@ -22,6 +23,6 @@ func newRootCmd() *cobra.Command {
 		newSidecarCmd(),
 		newDoctorCmd(doctor.Run),
 	)
-	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return applyEnvironment(cmd.Flags()) }
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return adminclient.ApplyEnvironment(cmd.Flags()) }
 	return root
 }

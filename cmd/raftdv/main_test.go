@@ -10,8 +10,10 @@ import (
 
 func TestMain(m *testing.M) {
 	// The developer's settings for etcdctl must not affect the tests.
-	for _, variable := range endpointVariables {
-		os.Unsetenv(variable)
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "ETCDCTL_") {
+			os.Unsetenv(name)
+		}
 	}
 	clitest.Main(m, main)
 }

@@ -71,7 +71,7 @@ other's gaps, and their answers are compared.`,
 	}
 
 	cmd.Flags().StringVar(&at, "at", "", "a negative duration, a time of day, or a date and time")
-	addEndpointFlags(cmd.Flags(), &cfg, "client URLs of the members to ask")
+	adminclient.AddFlags(cmd.Flags(), &cfg, "client URLs of the members to ask")
 	return cmd
 }
 

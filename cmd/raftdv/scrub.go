@@ -37,7 +37,7 @@ not finish.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runScrub(cmd.Context(), cfg, cmd.OutOrStdout()) },
 	}
 
-	addEndpointFlags(cmd.Flags(), &cfg, "client URLs of the members to scrub")
+	adminclient.AddFlags(cmd.Flags(), &cfg, "client URLs of the members to scrub")
 	return cmd
 }
 

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/internal/ops/cli"
@@ -92,7 +91,7 @@ and digest mismatches. It reconnects to members that become unreachable.`,
 	}
 
 	f := cmd.Flags()
-	addEndpointFlags(f, &cfg.Config, "client or metrics URLs of the members to query")
+	adminclient.AddFlags(f, &cfg.Config, "client or metrics URLs of the members to query")
 	f.BoolVar(&cfg.details, "details", false, "also print the transport state of the member at each endpoint")
 	f.BoolVar(&cfg.json, "json", false, "print the endpoints, their states and the assessment as JSON")
 	f.BoolVar(&cfg.watch, "watch", false, "keep running and print events; with --json, print one object per line")
@@ -100,20 +99,6 @@ and digest mismatches. It reconnects to members that become unreachable.`,
 	f.DurationVar(&cfg.wait, "wait", 0, "with --ok-to-stop, keep asking for this long until the answer is yes")
 	cmd.MarkFlagsMutuallyExclusive("watch", "ok-to-stop")
 	return cmd
-}
-
-// addEndpointFlags adds the flags that select endpoints and credentials. The endpoints argument is
-// the help text of --endpoints.
-func addEndpointFlags(f *pflag.FlagSet, cfg *adminclient.Config, endpoints string) {
-	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{adminclient.DefaultEndpoint}, endpoints)
-	f.DurationVar(&cfg.Timeout, "timeout", adminclient.DefaultTimeout, "timeout for each endpoint")
-	f.StringVar(&cfg.TLS.TrustedCAFile, "cacert", "", "verify the members' certificates with this CA bundle")
-	f.StringVar(&cfg.TLS.CertFile, "cert", "", "client certificate to present to the members")
-	f.StringVar(&cfg.TLS.KeyFile, "key", "", "private key for --cert")
-	f.StringVar(&cfg.User, "user", "", "name[:password] for etcd authentication")
-	f.StringVar(&cfg.Password, "password", "", "password for --user; if set, --user is only the name")
-	f.BoolVar(&cfg.SkipVerify, "insecure-skip-tls-verify", false, "do not verify the members' certificates")
-	bindEndpointVariables(f)
 }
 
 // endpointStatus is the response of one endpoint.

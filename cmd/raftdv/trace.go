@@ -56,7 +56,7 @@ cluster. It keeps the entries around elections and view changes much longer, and
 	}
 
 	f := cmd.Flags()
-	addEndpointFlags(f, &cfg.Config, "client URL of one member")
+	adminclient.AddFlags(f, &cfg.Config, "client URL of one member")
 	f.BoolVarP(&cfg.Follow, "follow", "f", false, "keep running and print new entries")
 	f.BoolVar(&cfg.Elections, "elections", false, "omit all appends but the first of each term and view")
 	f.BoolVar(&cfg.json, "json", false, "print one JSON object per line, with all fields")

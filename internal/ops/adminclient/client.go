@@ -82,7 +82,7 @@ func New(cfg Config) (*Client, error) {
 	if (cfg.TLS.CertFile == "") != (cfg.TLS.KeyFile == "") {
 		return nil, errors.New("--cert and --key must be used together")
 	}
-	if _, _, err := cfg.credentials(); err != nil {
+	if _, _, err := cfg.Credentials(); err != nil {
 		return nil, err
 	}
 	if len(cfg.Endpoints) == 0 {
@@ -132,6 +132,9 @@ func (c *Config) tlsConfig() (*tls.Config, error) {
 	}
 	return config, nil
 }
+
+// TLSConfig returns a copy of the configuration for https endpoints.
+func (c *Client) TLSConfig() *tls.Config { return c.tls.Clone() }
 
 // Close closes idle HTTP connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
@@ -199,7 +202,7 @@ func (c *Client) Dial(endpoint string) (*grpc.ClientConn, error) {
 
 	creds := insecure.NewCredentials()
 	if u.Scheme == "https" {
-		creds = credentials.NewTLS(c.tls.Clone())
+		creds = credentials.NewTLS(c.TLSConfig())
 	}
 	target := "passthrough:///" + u.Host
 	if path, ok := strings.CutPrefix(endpoint, "unix://"); ok {

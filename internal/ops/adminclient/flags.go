@@ -1,4 +1,4 @@
-package main
+package adminclient
 
 import (
 	"fmt"
@@ -23,19 +23,40 @@ var endpointVariables = map[string]string{
 	"insecure-skip-tls-verify": "ETCDCTL_INSECURE_SKIP_TLS_VERIFY",
 }
 
-// bindEndpointVariables marks the endpoint flags for applyEnvironment. The variables do not become the
-// flags' defaults, because the help would then print the password.
-func bindEndpointVariables(flags *pflag.FlagSet) {
-	for name, variable := range endpointVariables {
+// AddFlags adds the flags that select endpoints and credentials. usage is the help text of --endpoints.
+func AddFlags(f *pflag.FlagSet, cfg *Config, usage string) {
+	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{DefaultEndpoint}, usage)
+	f.DurationVar(&cfg.Timeout, "timeout", DefaultTimeout, "timeout for each endpoint")
+	bindVariables(f, "endpoints", "timeout")
+
+	AddCredentialFlags(f, cfg)
+}
+
+// AddCredentialFlags adds etcdctl's flags for TLS and for users.
+func AddCredentialFlags(f *pflag.FlagSet, cfg *Config) {
+	f.StringVar(&cfg.TLS.TrustedCAFile, "cacert", "", "verify the members' certificates with this CA bundle")
+	f.StringVar(&cfg.TLS.CertFile, "cert", "", "client certificate to present to the members")
+	f.StringVar(&cfg.TLS.KeyFile, "key", "", "private key for --cert")
+	f.StringVar(&cfg.User, "user", "", "name[:password] for etcd authentication")
+	f.StringVar(&cfg.Password, "password", "", "password for --user; if set, --user is only the name")
+	f.BoolVar(&cfg.SkipVerify, "insecure-skip-tls-verify", false, "do not verify the members' certificates")
+	bindVariables(f, "cacert", "cert", "key", "user", "password", "insecure-skip-tls-verify")
+}
+
+// bindVariables marks the named flags for ApplyEnvironment. The variables do not become the flags' defaults,
+// because the help would then print the password.
+func bindVariables(flags *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		variable := endpointVariables[name]
 		f := flags.Lookup(name)
 		f.Annotations = map[string][]string{variableAnnotation: {variable}}
 		f.Usage += " [$" + variable + "]"
 	}
 }
 
-// applyEnvironment sets each marked flag that the command line omits from its variable, unless that is
-// empty.
-func applyEnvironment(flags *pflag.FlagSet) error {
+// ApplyEnvironment sets each flag of this package that the command line omits from etcdctl's variable, unless
+// that is empty.
+func ApplyEnvironment(flags *pflag.FlagSet) error {
 	for name, variable := range endpointVariables {
 		f := flags.Lookup(name)
 		if f == nil || f.Changed || f.Annotations[variableAnnotation] == nil {
