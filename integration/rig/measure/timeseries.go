@@ -1,9 +1,11 @@
 package measure
 
 import (
+	"cmp"
 	"fmt"
 	"html"
 	"math"
+	"slices"
 	"strings"
 )
 
@@ -14,6 +16,9 @@ const (
 	// timelineDot is the size of a point in pixels. Only one of several overlapping points is
 	// drawn.
 	timelineDot = 2
+	// laneHeight is the height in pixels of each row of bars below a plot, and laneGap the space between bars.
+	laneHeight = 18
+	laneGap    = 3
 )
 
 // A Point is a value at a time in seconds.
@@ -35,7 +40,7 @@ type Band struct {
 }
 
 // Course returns an SVG plot of time series from 0 to the given number of seconds, with the bands
-// shaded in the background.
+// shaded in the background. If bands overlap, each also gets a bar with its name below the plot.
 func Course(title string, seconds float64, y Axis, series []Series, bands []Band) []byte {
 	low, high := math.Inf(1), math.Inf(-1)
 	for _, s := range series {
@@ -46,7 +51,17 @@ func Course(title string, seconds float64, y Axis, series []Series, bands []Band
 	const bottom, right = timelineHeight - plotBottom, timelineWidth - timelineRight
 	across, up := newAxis(0, seconds, Axis{Label: "seconds"}, plotLeft, right), newAxis(low, high, y, bottom, plotTop)
 	var b strings.Builder
-	open(&b, title, "", timelineWidth, timelineHeight)
+	var bars []bar
+	height := timelineHeight
+	if overlap(bands) {
+		var lanes int
+		bars, lanes = arrange(bands, across)
+		height += lanes * laneHeight
+	}
+	open(&b, title, "", timelineWidth, height)
+	for _, bar := range bars {
+		bar.draw(&b)
+	}
 	for _, t := range up.ticks {
 		fmt.Fprintf(&b, `<path class="grid" d="M%d %.1fH%d"/><text class="faint" x="%d" y="%.1f" text-anchor="end">%s</text>`, plotLeft, up.at(t), right, plotLeft-8, up.at(t)+4, Format(t))
 	}
@@ -56,7 +71,7 @@ func Course(title string, seconds float64, y Axis, series []Series, bands []Band
 		x, name := across.at(band.From), html.EscapeString(band.Name)
 		width := max(across.at(band.To)-x, 1)
 		fmt.Fprintf(&b, `<rect class="f6" opacity=".16" x="%.1f" y="%d" width="%.1f" height="%d"><title>%s</title></rect>`, x, plotTop, width, bottom-plotTop, name)
-		if width > 1.5*plotLetter {
+		if bars == nil && width > 1.5*plotLetter {
 			fmt.Fprintf(&b, `<text class="faint" font-size="11" transform="translate(%.1f %d) rotate(-90)" text-anchor="end">%s</text>`, x+width-3, plotTop+4, name)
 		}
 	}
@@ -67,6 +82,52 @@ func Course(title string, seconds float64, y Axis, series []Series, bands []Band
 	}
 	b.WriteString("</svg>\n")
 	return []byte(b.String())
+}
+
+func overlap(bands []Band) bool {
+	for i, a := range bands {
+		if slices.ContainsFunc(bands[:i], func(b Band) bool { return a.From < b.To && b.From < a.To }) {
+			return true
+		}
+	}
+	return false
+}
+
+// A bar shows a band in a lane below the plot. x and width are in pixels.
+type bar struct {
+	name     string
+	lane     int
+	x, width float64
+}
+
+// arrange puts the bands into as few lanes as possible, so that neither their bars nor their names overlap.
+func arrange(bands []Band, across *axis) (bars []bar, lanes int) {
+	byStart := func(a, b Band) int { return cmp.Compare(a.From, b.From) }
+
+	var freeFrom []float64 // for each lane
+	for _, band := range slices.SortedStableFunc(slices.Values(bands), byStart) {
+		x := across.at(band.From)
+		width := max(across.at(band.To)-x, 1)
+
+		lane := slices.IndexFunc(freeFrom, func(free float64) bool { return free <= x })
+		if lane < 0 {
+			lane = len(freeFrom)
+			freeFrom = append(freeFrom, 0)
+		}
+		freeFrom[lane] = x + max(width, plotLetter*float64(len(band.Name))) + laneGap
+
+		bars = append(bars, bar{name: band.Name, lane: lane, x: x, width: width})
+	}
+	return bars, len(freeFrom)
+}
+
+func (r bar) draw(b *strings.Builder) {
+	const height = laneHeight - laneGap
+	y := timelineHeight + r.lane*laneHeight
+
+	fmt.Fprintf(b, `<rect class="f6" opacity=".3" x="%.1f" y="%d" width="%.1f" height="%d"/>`, r.x, y, r.width, height)
+	fmt.Fprintf(b, `<text font-size="11" x="%.1f" y="%d">%s</text>`,
+		r.x+laneGap, y+height-laneGap, html.EscapeString(r.name))
 }
 
 func (s *Series) draw(b *strings.Builder, across, up *axis) {
