@@ -45,6 +45,11 @@ type Results struct {
 	Missed int `json:"missed,omitempty"`
 	// BaselineGap is the longest time without an acknowledged write while no fault was active.
 	BaselineGap time.Duration `json:"baseline_gap"`
+
+	// These fields are set only for an existing cluster, whose faults are unknown.
+	Elections    []Election `json:"elections,omitempty"`
+	WriteLatency Latency    `json:"write_latency,omitzero"`
+	ReadLatency  Latency    `json:"read_latency,omitzero"`
 }
 
 // An Outcome describes the effect of one fault.
@@ -103,9 +108,11 @@ func Check(ctx context.Context, dir string, limits Limits) (Entry, error) {
 	if e.Results = analyze(limited, e.Test, ops); ctx.Err() != nil {
 		return e, context.Cause(ctx)
 	}
-	findings := checkFindings(dir)
-	e.Results.Checkers = append(e.Results.Checkers, findings)
-	e.Results.Verdict = max(e.Results.Verdict, findings.Verdict)
+	if hasLogs := e.Test.Existing == nil; hasLogs {
+		findings := checkFindings(dir)
+		e.Results.Checkers = append(e.Results.Checkers, findings)
+		e.Results.Verdict = max(e.Results.Verdict, findings.Verdict)
+	}
 	if e.Test.checksOrder() {
 		order := checkOrder(dir)
 		e.Results.Checkers = append(e.Results.Checkers, order)
@@ -162,11 +169,17 @@ func analyze(ctx context.Context, t *Test, ops []*history.Op) *Results {
 		}
 	}
 
-	checkFaults := r.checkNemesis
-	if t.Scenario != nil {
-		checkFaults = r.checkTimeline
+	r.Checkers = workload.Check(ctx, t.Config, ops)
+	switch {
+	case t.Existing != nil:
+		r.Checkers = append(r.Checkers, checkExisting(t, ops)...)
+		r.Elections = findElections(ops)
+		r.WriteLatency, r.ReadLatency = measureLatencies(ops)
+	case t.Scenario != nil:
+		r.Checkers = append(r.Checkers, checkReplicas(ops), r.checkTimeline(t, ops))
+	default:
+		r.Checkers = append(r.Checkers, checkReplicas(ops), r.checkNemesis(t, ops))
 	}
-	r.Checkers = append(workload.Check(ctx, t.Config, ops), checkReplicas(ops), checkFaults(t, ops))
 	for _, c := range r.Checkers {
 		r.Verdict = max(r.Verdict, c.Verdict)
 	}

@@ -94,6 +94,10 @@ func plots(r *Results, ops []*history.Op) (latency, rate []byte) {
 	for _, f := range r.Faults {
 		bands = append(bands, measure.Band{Name: f.Fault, From: f.Begin.Seconds(), To: f.Healed.Seconds()})
 	}
+	for _, e := range r.Elections {
+		name := fmt.Sprintf("election of term %d", e.Term)
+		bands = append(bands, measure.Band{Name: name, From: (e.At - e.Gap).Seconds(), To: e.At.Seconds()})
+	}
 	// Plot only the operations that --rate controls. Watchers and lease holders run at their own
 	// pace.
 	ops = history.Filter(ops, func(op *history.Op) bool {

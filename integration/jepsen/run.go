@@ -33,9 +33,9 @@ const (
 	opHeal  = "heal"
 	opRead  = "read" // reads through every member
 	opCrash = "crash"
-	// Only a timeline has these two.
+	// A schedule has neither of these two.
 	opEffect = "effect" // observes the effect of a fault
-	opFinish = "finish" // ends the timeline
+	opFinish = "finish" // ends a timeline, or the test of an existing cluster
 	// opCompare hashes the data of every member.
 	opCompare = "compare"
 )
@@ -43,8 +43,13 @@ const (
 // A run holds the state of a running test.
 type run struct {
 	lab
+	recorder
+	load *workload.Load
+}
+
+// A recorder adds the operations of the nemesis to a history, and logs the notable ones.
+type recorder struct {
 	history *history.Writer
-	load    *workload.Load
 	log     io.Writer
 }
 
@@ -56,7 +61,7 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	if err != nil {
 		return err
 	}
-	r := &run{lab: lab{dir: dir}, log: log}
+	r := &run{lab: lab{dir: dir}, recorder: recorder{log: log}}
 	if r.test, err = ReadTest(dir); err != nil {
 		return err
 	}
@@ -207,12 +212,12 @@ func (r *run) compare(ctx context.Context, fault string) bool {
 
 // record calls do and records it in the history as an operation of the nemesis. It reports whether
 // the operation succeeded.
-func (r *run) record(name, fault string, do func(*history.Value) error) bool {
+func (r *recorder) record(name, fault string, do func(*history.Value) error) bool {
 	return r.recordValue(name, history.Value{Fault: fault}, do)
 }
 
 // recordValue is like record, and takes the value of the invocation.
-func (r *run) recordValue(name string, value history.Value, do func(*history.Value) error) bool {
+func (r *recorder) recordValue(name string, value history.Value, do func(*history.Value) error) bool {
 	op := history.Op{Process: history.Nemesis, F: name, Value: value}
 	r.history.Do(&op, func() history.Type {
 		v := op.Value

@@ -104,6 +104,10 @@ func CompareAvailability(entries []Entry) (rows [][]string) {
 // tests, with a column for each combination of transport and cluster size. The first row holds the
 // headings. A scenario can have many cells, so its table has a row for each, and no flags: see [CellFlags].
 func Compare(entries []Entry) (rows [][]string) {
+	if entries[0].Test.Existing != nil {
+		return summarizeExisting(entries[0])
+	}
+
 	t := newTable("longest time without a write, ms", entries)
 	t.row("between faults", func(all []*Results) string {
 		return millis(slices.MaxFunc(all, func(a, b *Results) int { return int(a.BaselineGap - b.BaselineGap) }).BaselineGap)
@@ -129,6 +133,25 @@ func Compare(entries []Entry) (rows [][]string) {
 	t.flagRows()
 	t.row("verdict", worstVerdict)
 	return t.rows
+}
+
+// summarizeExisting returns the table of a test of an existing cluster.
+func summarizeExisting(e Entry) [][]string {
+	r := e.Results
+	latency := func(l Latency) string {
+		return fmt.Sprintf("%.1f / %.1f", measure.Millis(l.Median), measure.Millis(l.P99))
+	}
+	operations := fmt.Sprintf("%d / %d / %d", r.Ops[history.OK], r.Ops[history.Fail], r.Ops[history.Info])
+
+	return [][]string{
+		{"existing cluster", e.Test.Heading()},
+		{"writes: median / p99, ms", latency(r.WriteLatency)},
+		{"reads: median / p99, ms", latency(r.ReadLatency)},
+		{"longest time without a write, ms", millis(r.BaselineGap)},
+		{"elections", strconv.Itoa(len(r.Elections))},
+		{"operations: ok / fail / info", operations},
+		{"verdict", r.Verdict.String()},
+	}
 }
 
 // CellFlags returns a table of the flags of each cell of a scenario. The first row holds the headings.

@@ -32,7 +32,7 @@ const (
 
 // A Test describes one run on one cluster. Durations are encoded in JSON as nanoseconds.
 type Test struct {
-	// Transport is DV or Stock.
+	// Transport is DV or Stock, or Mixed for an existing cluster.
 	Transport string `json:"transport"`
 	workload.Config
 	Nemeses []string `json:"nemeses"`
@@ -53,6 +53,8 @@ type Test struct {
 	Schedule []Fault `json:"schedule"`
 	// Scenario, if not nil, takes the place of Nemeses, Interval and Schedule.
 	Scenario *Scenario `json:"scenario,omitempty"`
+	// Existing, if not nil, is the cluster to test. There are then neither faults, flags nor binaries.
+	Existing *Existing `json:"existing,omitempty"`
 	// Binaries maps each transport that Transports returns to its server binary.
 	Binaries map[string]Binary `json:"binaries"`
 }
@@ -78,6 +80,9 @@ func NewBinary(path string) (Binary, error) {
 // Transports returns the transports whose binaries the test runs. The swap nemesis needs both,
 // because it restarts members with the other binary.
 func (t *Test) Transports() []string {
+	if t.Existing != nil {
+		return nil
+	}
 	if t.swaps() {
 		return []string{DV, Stock}
 	}
@@ -101,7 +106,9 @@ func (t *Test) Validate() error {
 			add(slices.Contains(names[:i], name), "--%s=%s: specify each value only once", flag, name)
 		}
 	}
-	among("transport", []string{DV, Stock}, t.Transport)
+	if t.Existing == nil {
+		among("transport", []string{DV, Stock}, t.Transport)
+	}
 	among("workload", workload.Names(), t.Workloads...)
 	among("nemesis", Nemeses(), t.Nemeses...)
 	add(len(t.Workloads) == 0, "--workload: specify one or more of %s", strings.Join(workload.Names(), ", "))
@@ -109,9 +116,12 @@ func (t *Test) Validate() error {
 	add(!(t.Rate >= minRate), "invalid --rate=%v: use %d or more operations per second", t.Rate, minRate)
 	add(t.OpsPerKey < 1, "invalid --ops-per-key=%d: use 1 or more", t.OpsPerKey)
 	add(t.TimeLimit <= 0 || t.TimeLimit > maxTimeLimit, "invalid --time-limit=%v: use more than 0 and at most %v seconds", t.TimeLimit.Seconds(), maxTimeLimit.Seconds())
-	if t.Scenario != nil {
+	switch {
+	case t.Existing != nil:
+		errs = append(errs, t.Existing.validate(t))
+	case t.Scenario != nil:
 		errs = append(errs, t.Scenario.validate(t))
-	} else {
+	default:
 		add(t.Members < minMembers || t.Members > maxMembers,
 			"invalid --members=%d: use %d to %d", t.Members, minMembers, maxMembers)
 		add(t.Interval < minInterval || t.Interval > maxTimeLimit,
@@ -142,6 +152,9 @@ func (t *Test) Name() string {
 	if t.Scenario != nil {
 		faults = t.Scenario.dirName()
 	}
+	if t.Existing != nil {
+		faults = "existing"
+	}
 	return fmt.Sprintf("%s-%d_%s_%s", t.Transport, t.Members, some(t.Workloads, workload.Names()), faults)
 }
 
@@ -155,6 +168,9 @@ func (t *Test) Heading() string {
 
 // clusterArgs returns the arguments that select the cluster and its faults.
 func (t *Test) clusterArgs() string {
+	if t.Existing != nil {
+		return fmt.Sprintf("%s --time-limit %v", t.Existing.args(), t.TimeLimit.Seconds())
+	}
 	if s := t.Scenario; s != nil {
 		where := slices.Clone(s.Cell)
 		if len(t.ComparedWith) > 0 {

@@ -31,7 +31,12 @@ func (t *Test) ChosenFlags() Flags {
 }
 
 // effectiveFlags returns the tool's own tunables, overridden by the chosen flags.
-func (t *Test) effectiveFlags() Flags { return frequentSnapshotFlags.With(t.ChosenFlags()) }
+func (t *Test) effectiveFlags() Flags {
+	if t.Existing != nil {
+		return nil
+	}
+	return frequentSnapshotFlags.With(t.ChosenFlags())
+}
 
 // setupFlags returns the flags that determine the clients and the certificates.
 func (t *Test) setupFlags() Flags { return t.ChosenFlags().With(t.ComparedWith) }

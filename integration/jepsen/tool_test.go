@@ -233,6 +233,12 @@ func TestBadArgumentsExitWith254(t *testing.T) {
 		"split.yaml":               "use --scenario split.yaml",
 		"split.yml -- --dv-drain":  "use --scenario split.yml",
 
+		"--endpoints a --nemesis kill": "inject faults yourself",
+		"--endpoints a --rate 5000":    "at most 1000",
+		"--endpoints a -- --name=x":    "set them on your hosts",
+		"--endpoints=":                 "must not be empty",
+		"--cacert ca.crt":              "specify its --endpoints",
+
 		// That advice would be wrong in these cases.
 		"--rate 20s":       "invalid argument",
 		"pairs split.yaml": "unknown command",

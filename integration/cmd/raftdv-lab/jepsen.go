@@ -24,6 +24,7 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/existing"
 	"github.com/raftdv/dv/internal/ops/cli"
 )
 
@@ -57,6 +58,7 @@ type jepsenOptions struct {
 	dv, stock           string
 	checkSeconds        float64
 	checkMemory         string
+	existing            existing.Config
 }
 
 func newJepsenCmd() *cobra.Command {
@@ -66,9 +68,13 @@ func newJepsenCmd() *cobra.Command {
 		Short: "Run Jepsen-style fault tests and check the clients' histories",
 		Long: `Jepsen starts a local cluster, runs workloads against it while a nemesis injects process,
 network and disk faults, and checks the resulting history. The workloads run concurrently,
-and the faults occur one at a time. The command needs neither root nor SSH, and never
-connects to an existing cluster. Each test stores its history, results, logs and report in
-store/<name>/<time>/. See docs/research/jepsen.md for the workloads, faults and verdicts.
+and the faults occur one at a time. The command needs neither root nor SSH. Each test
+stores its history, results, logs and report in store/<name>/<time>/. See
+docs/research/jepsen.md for the workloads, faults and verdicts.
+
+With --endpoints, it tests a cluster that is already running, and you inject the faults. It
+writes only below a new prefix in raftdv-lab/, stops at half of the quota, and removes its
+keys and leases, also after Ctrl-C. The flags for TLS and users are those of etcdctl.
 
 These flags have the same meaning as in Jepsen and its etcd test: --workload, --nemesis,
 --time-limit, --rate, --concurrency, --ops-per-key, --nemesis-interval, --test-count and
@@ -93,6 +99,7 @@ determines the exit code. After Ctrl-C, the exit code is 130.`,
   raftdv-lab jepsen --members 5 --nemesis all --time-limit 300 -- --dv-delivery=ordered
   raftdv-lab jepsen --nemesis all --time-limit 600 --assert
   raftdv-lab jepsen --scenario docs/examples/split-and-pause.yaml --where transport=dv
+  raftdv-lab jepsen --endpoints https://etcd1:2379,https://etcd2:2379,https://etcd3:2379 --cacert ca.crt
   raftdv-lab jepsen --workload register --nemesis partition --serializable   # finds stale reads`,
 		Args: jepsenArgs(onlyMemberFlags),
 		RunE: jepsenRun(o.run),
@@ -118,6 +125,7 @@ determines the exit code. After Ctrl-C, the exit code is 130.`,
 	f.IntSliceVar(&o.members, "members", []int{3}, "cluster sizes, from 3 to 9")
 	f.BoolVar(&o.resume, "resume", false, "skip tests that the store already has with the same flags, seed and binaries")
 	f.StringVar(&o.table, "table", "", "file to which to write the summary table")
+	addExistingFlags(f, &o.existing)
 	o.addRunFlags(f)
 	cmd.AddCommand(o.newCheckCmd(), o.newReplayCmd(), o.newServeCmd(), newPairsCmd(), &cobra.Command{
 		Use: "inside DIR", Hidden: true, Args: cobra.ExactArgs(1),
@@ -245,12 +253,11 @@ func (o *jepsenOptions) plan(flags jepsen.Flags) (groups [][]*jepsen.Test, err e
 }
 
 func (o *jepsenOptions) run(cmd *cobra.Command, args []string) error {
-	if err := checkScenarioConflicts(cmd); err != nil {
+	if err := checkExistingConflicts(cmd, args); err != nil {
 		return badArguments(err)
 	}
-	flags, err := takeMemberFlags(cmd, args)
-	if err != nil {
-		return err
+	if err := checkScenarioConflicts(cmd); err != nil {
+		return badArguments(err)
 	}
 
 	if !cmd.Flags().Changed("seed") {
@@ -269,6 +276,14 @@ func (o *jepsenOptions) run(cmd *cobra.Command, args []string) error {
 	}
 	if slices.Equal(o.test.Workloads, []string{"all"}) {
 		o.test.Workloads = workload.Names()
+	}
+
+	if cmd.Flags().Changed("endpoints") {
+		return o.runExisting(cmd)
+	}
+	flags, err := takeMemberFlags(cmd, args)
+	if err != nil {
+		return err
 	}
 
 	var groups [][]*jepsen.Test
@@ -361,24 +376,32 @@ func (o *jepsenOptions) runAll(ctx context.Context, out io.Writer, groups [][]*j
 			asserted = append(asserted, jepsen.Assert(group[dv], done[dv].Results, done[1-dv].Results))
 		}
 	}
+	err = o.writeTables(out, entries)
+	jepsen.WriteResults(out, asserted...)
+	if err != nil {
+		return err
+	}
+	return verdictOf(entries, asserted...)
+}
+
+// writeTables prints the tables that summarize the tests, and writes them to the file of --table.
+func (o *jepsenOptions) writeTables(out io.Writer, entries []jepsen.Entry) error {
 	var table strings.Builder
 	jepsen.WriteTable(&table, jepsen.Compare(entries))
-	if tests[0].Scenario != nil {
+	if entries[0].Test.Scenario != nil {
 		fmt.Fprintln(&table)
 		jepsen.WriteTable(&table, jepsen.CellFlags(entries))
 	}
-	if tests[0].Availability {
+	if entries[0].Test.Availability {
 		fmt.Fprintln(&table)
 		jepsen.WriteTable(&table, jepsen.CompareAvailability(entries))
 	}
+
 	fmt.Fprint(out, &table)
-	jepsen.WriteResults(out, asserted...)
-	if o.table != "" {
-		if err := os.WriteFile(o.table, []byte(table.String()), 0o644); err != nil {
-			return err
-		}
+	if o.table == "" {
+		return nil
 	}
-	return verdictOf(entries, asserted...)
+	return os.WriteFile(o.table, []byte(table.String()), 0o644)
 }
 
 // runBatch runs tests concurrently and returns their entries in the same order. It checks the

@@ -58,6 +58,10 @@ processes, so the history differs from run to run.`,
 			if err != nil {
 				return badArguments(err)
 			}
+			if t.Existing != nil {
+				return badArguments(fmt.Errorf("the test used an existing cluster: to repeat it, add your credentials to %s",
+					t.Command()))
+			}
 			if err := checkReplayVariables(cmd, t); err != nil {
 				return err
 			}

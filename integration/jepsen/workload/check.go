@@ -111,7 +111,11 @@ func Check(ctx context.Context, cfg Config, ops []*history.Op) (results []Result
 	for _, k := range kinds {
 		if slices.Contains(cfg.Workloads, k.name) {
 			own := history.Filter(ops, func(op *history.Op) bool { return op.Workload == k.name })
-			checkCoverage(cfg.Members, own, run(k.name, k.check, own))
+			r := run(k.name, k.check, own)
+			checkCoverage(cfg.Members, own, r)
+			if k.name == watchName && !cfg.OthersCompact {
+				checkCompactions(own, r)
+			}
 		}
 	}
 	if cfg.ChangeLogs {

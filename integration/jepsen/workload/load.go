@@ -70,7 +70,7 @@ func Names() (names []string) {
 }
 
 // Config configures the clients of a test. All fields are required except ActiveMembers,
-// ChangeLogs, Serializable and Seed.
+// ChangeLogs, OthersCompact, Serializable and Seed.
 type Config struct {
 	Workloads []string `json:"workloads"`
 	// Rate is the target number of operations per second for all clients together. Slow responses
@@ -86,6 +86,8 @@ type Config struct {
 	// ChangeLogs makes the load read every member's change log at the end, and enables their checker. Workloads must
 	// then be a subset of ChangeLogWorkloads.
 	ChangeLogs bool `json:"change_logs,omitempty"`
+	// OthersCompact means that the cluster is compacted by someone else, if at all, and never by the clients.
+	OthersCompact bool `json:"others_compact,omitempty"`
 	// OpsPerKey is the number of operations on a register, set or key group before the workload
 	// moves on to the next one.
 	OpsPerKey int `json:"ops_per_key"`
@@ -108,6 +110,9 @@ type Load struct {
 	// Roaming, if not nil, is a connection to all members, which every second client and watcher uses
 	// instead of its own member. The final reads do not. It must be set before Run is called.
 	Roaming *clientv3.Client
+	// FirstRevision is the revision at which watchers start, which spares a cluster the search through
+	// its earlier history. The default is 1. It must be set before Run is called.
+	FirstRevision int64
 
 	history   *history.Writer
 	client    func(i int) Client

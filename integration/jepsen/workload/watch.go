@@ -32,7 +32,7 @@ type watch struct {
 }
 
 func (w *watch) next(l *Load) history.Op {
-	if last := w.last.Load(); last > 0 && l.rng.IntN(compactEvery) == 0 {
+	if last := w.last.Load(); last > 0 && !l.OthersCompact && l.rng.IntN(compactEvery) == 0 {
 		return history.Op{F: "compact", Value: history.Value{From: last}}
 	}
 	return history.Op{F: "write", Value: history.Value{Value: l.nextValue()}}
@@ -53,7 +53,7 @@ func (w *watch) final(*Load) []history.Op {
 // last write or has made finalTries attempts.
 func (w *watch) runBackground(ctx context.Context, p *process, i int, stop <-chan struct{}) {
 	rng := rand.New(rand.NewPCG(p.Seed, uint64(i+1)))
-	for from, tries := int64(1), 0; tries < finalTries && pause(ctx, time.Duration(rng.Int64N(int64(watchPause)))); {
+	for from, tries := max(p.FirstRevision, 1), 0; tries < finalTries && pause(ctx, time.Duration(rng.Int64N(int64(watchPause)))); {
 		if closed(stop) {
 			if tries++; from > w.last.Load() {
 				return
@@ -152,11 +152,10 @@ func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 			continue
 		}
 		compacted++
-		asked := func(c *history.Op) bool {
-			return c.F == "compact" && c.Type != history.Fail && c.Value.From == v.Compacted && c.Begin < op.End
-		}
-		if v.Compacted <= v.From || !slices.ContainsFunc(ops, asked) {
-			r.AddAnomaly("false-compaction", of(op), "a watch from revision %d was canceled by a compaction at revision %d, which was never requested or does not affect the watch", v.From, v.Compacted)
+		if v.Compacted <= v.From {
+			r.AddAnomaly("false-compaction", of(op),
+				"a watch from revision %d was canceled by a compaction at revision %d, which does not affect it",
+				v.From, v.Compacted)
 		}
 	}
 	for _, watches := range byKey(watches) {
@@ -168,6 +167,25 @@ func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 		r.MarkUnknown("no watch delivered any event")
 	}
 	r.Note = fmt.Sprintf("%d events in %d watches, %d of which were canceled by a compaction", events, len(watches), compacted)
+}
+
+// checkCompactions verifies that a client has requested each compaction that canceled a watch.
+func checkCompactions(ops []*history.Op, r *Result) {
+	for _, op := range ops {
+		v := &op.Value
+		if v.Compacted <= v.From {
+			continue // There was no compaction, or checkWatch reports it.
+		}
+
+		requests := func(c *history.Op) bool {
+			return c.F == "compact" && c.Type != history.Fail && c.Value.From == v.Compacted && c.Begin < op.End
+		}
+		if !slices.ContainsFunc(ops, requests) {
+			r.AddAnomaly("false-compaction", of(op),
+				"a watch from revision %d was canceled by a compaction at revision %d, which was never requested",
+				v.From, v.Compacted)
+		}
+	}
 }
 
 // revisionsOf maps each revision to the write that created it, according to write responses and

@@ -90,6 +90,7 @@ var sizes = []size{
 	{of: "raftdv sidecar", add: "--help"}, // integration/e2e/sidecar runs real sidecars
 	{of: "raftdv-lab jepsen serve", add: "--port=0", until: "until Ctrl-C", root: true},
 	{of: "raftdv-lab jepsen pairs", add: "--conditions=stock-voter --events=cut --members=3", root: true},
+	{of: "raftdv-lab jepsen --cacert=ca.crt", add: clientFlags + " --shared --store=existing -w=register --time-limit=2"},
 	{of: "raftdv-lab jepsen check", root: true},
 	{of: "raftdv-lab jepsen replay", root: true},
 	{of: "raftdv-lab jepsen --assert", by: "raftdv-lab jepsen --assert"},

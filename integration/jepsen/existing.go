@@ -1,0 +1,208 @@
+package jepsen
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/rig/existing"
+)
+
+const (
+	// Mixed is the Test.Transport of an existing cluster that has both kinds of member.
+	Mixed = "mixed"
+	// MaxExistingRate bounds Config.Rate on an existing cluster, so that its database grows little between two
+	// measurements.
+	MaxExistingRate = 1000
+)
+
+// Existing describes a cluster that the test did not start. It holds no credentials.
+type Existing struct {
+	Servers []existing.Server `json:"servers"`
+	// Prefix is the prefix of all keys that the test has written.
+	Prefix string `json:"prefix"`
+	// Shared means that the cluster may have other users. Its members are then not compared, because that
+	// makes each read its whole database.
+	Shared bool `json:"shared,omitempty"`
+}
+
+// UseExisting makes t a test of the cluster c, which was opened with the given value of Config.Shared.
+func (t *Test) UseExisting(c *existing.Cluster, shared bool) {
+	t.Existing = &Existing{Prefix: c.Prefix, Shared: shared}
+	t.Members = len(c.Members)
+	t.OthersCompact = true
+
+	t.Transport = c.Members[0].Kind
+	for _, m := range c.Members {
+		t.Existing.Servers = append(t.Existing.Servers, m.Server)
+		if m.Kind != t.Transport {
+			t.Transport = Mixed
+		}
+	}
+}
+
+func (e *Existing) validate(t *Test) error {
+	switch {
+	case t.Rate > MaxExistingRate:
+		return fmt.Errorf("invalid --rate=%v: use at most %d with --endpoints", t.Rate, MaxExistingRate)
+	case len(t.Nemeses) > 0 || t.Scenario != nil:
+		return errors.New("the test has both an existing cluster and faults: remove one")
+	}
+	return nil
+}
+
+// args returns the arguments that select the cluster, without the credentials.
+func (e *Existing) args() string {
+	var endpoints []string
+	for _, s := range e.Servers {
+		endpoints = append(endpoints, s.Endpoint)
+	}
+
+	args := "--endpoints " + shellQuote(strings.Join(endpoints, ","))
+	if e.Shared {
+		args += " --shared"
+	}
+	return args
+}
+
+// An existingRun holds the state of a running test of an existing cluster.
+type existingRun struct {
+	recorder
+	test    *Test
+	cluster *existing.Cluster
+	clients []workload.Client
+}
+
+// RunExisting runs the test in dir against c, and writes its history and its log there. It injects no
+// fault, and does not close c. Misbehavior of the cluster is recorded in the history, and is no error.
+func RunExisting(ctx context.Context, dir string, c *existing.Cluster, out io.Writer) (err error) {
+	r := &existingRun{cluster: c}
+	for _, m := range c.Members {
+		r.clients = append(r.clients, workload.Client{Client: m.Client, Member: m.Name})
+	}
+	if r.test, err = ReadTest(dir); err != nil {
+		return err
+	}
+
+	log, err := os.Create(filepath.Join(dir, runLogFile))
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	file, err := os.Create(filepath.Join(dir, historyFile))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+
+	r.log = io.MultiWriter(log, out)
+	r.history = history.NewWriter(file)
+	return errors.Join(r.run(ctx), r.history.Err(), ctx.Err())
+}
+
+func (r *existingRun) run(ctx context.Context) error {
+	load := workload.New(r.test.Config, r.history, func(i int) workload.Client { return r.clients[i] })
+	err := retry(ctx, recoverTimeout, func(ctx context.Context) (err error) {
+		load.FirstRevision, err = r.readFromAll(ctx)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	fmt.Fprintf(r.log, "The clients write below %s for %v. You can inject faults now; repair them before the end.\n",
+		r.cluster.Prefix, r.test.TimeLimit)
+	stop := make(chan struct{})
+	var clients sync.WaitGroup
+	clients.Go(func() { load.Run(ctx, stop) })
+	full := r.awaitEnd(ctx)
+	close(stop)
+
+	r.record(opFinish, "", func(*history.Value) error { return full })
+	clients.Wait()
+
+	if !r.test.Existing.Shared && ctx.Err() == nil {
+		r.record(opCompare, "", func(v *history.Value) (err error) {
+			// The last revisions are not compared, because another test may be running.
+			v.Digests, err = digestsOf(ctx, r.clients, false)
+			return err
+		})
+	}
+	return nil
+}
+
+// awaitEnd waits until the time limit is over and all members have had time to recover from the user's
+// faults. It returns early with an error if a database is too full for further writes.
+func (r *existingRun) awaitEnd(ctx context.Context) (full error) {
+	ctx, end := context.WithCancel(ctx)
+	defer end()
+
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		full = r.cluster.AwaitFull(ctx)
+		end()
+	})
+
+	if sleep(ctx.Done(), r.test.TimeLimit) {
+		r.awaitRecovery(ctx)
+	}
+	end()
+	watching.Wait()
+	return full
+}
+
+// awaitRecovery waits until every member serves reads. If one does not, the checkers miss its final reads.
+func (r *existingRun) awaitRecovery(ctx context.Context) {
+	var told sync.Once
+	_ = retry(ctx, recoverTimeout, func(attempt context.Context) error {
+		_, err := r.readFromAll(attempt)
+		if err != nil && ctx.Err() == nil {
+			told.Do(func() { fmt.Fprintf(r.log, "Waiting up to %v for all members: %v\n", recoverTimeout, err) })
+		}
+		return err
+	})
+}
+
+// readFromAll performs a linearizable read through every member, and returns the last one's revision.
+func (r *existingRun) readFromAll(ctx context.Context) (revision int64, err error) {
+	for _, c := range r.clients {
+		resp, err := c.Get(ctx, workload.Probe)
+		if err != nil {
+			return 0, fmt.Errorf("read through %s: %w", c.Member, err)
+		}
+		revision = resp.Header.Revision
+	}
+	return revision, nil
+}
+
+// checkExisting returns the results of the checkers that a test of an existing cluster has in addition to
+// those of the workloads.
+func checkExisting(t *Test, ops []*history.Op) []workload.Result {
+	duration := workload.Result{Checker: "duration"}
+	i := slices.IndexFunc(ops, func(op *history.Op) bool { return op.Process == history.Nemesis && op.F == opFinish })
+	if i < 0 {
+		duration.MarkUnknown("the test was interrupted")
+	} else {
+		finish := ops[i]
+		duration.Note = fmt.Sprintf("%v of %v", finish.Begin.Round(time.Second), t.TimeLimit)
+		if finish.Type != history.OK {
+			duration.MarkUnknown("the clients stopped early: %s", finish.Error)
+		} else if finish.Begin < t.TimeLimit {
+			duration.MarkUnknown("the test was interrupted")
+		}
+	}
+
+	if t.Existing.Shared {
+		return []workload.Result{duration}
+	}
+	return []workload.Result{checkReplicas(ops), duration}
+}

@@ -1,0 +1,77 @@
+package existing
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+const (
+	// quotaPercent is the share of its quota that a member's database may reach. A member that exceeds
+	// the quota makes the whole cluster refuse writes, and deleting keys frees nothing before a compaction.
+	quotaPercent = 50
+	// defaultQuota is etcd's default in bytes, which is assumed for members that report none.
+	defaultQuota = 2 << 30
+	// sizeInterval is the time between two measurements of a database.
+	sizeInterval = 250 * time.Millisecond
+)
+
+// checkRoom returns an error if a member's database has reached quotaPercent.
+func checkRoom(st *etcdserverpb.StatusResponse) error {
+	quota := cmp.Or(max(st.DbSizeQuota, 0), defaultQuota)
+	if 100*st.DbSize < quotaPercent*quota {
+		return nil
+	}
+	return fmt.Errorf("the database has %s, which is at least %d %% of its quota of %s: compact and defragment it",
+		humanize.IBytes(uint64(st.DbSize)), quotaPercent, humanize.IBytes(uint64(quota)))
+}
+
+// AwaitFull waits until the database of some member has reached half of its quota, and returns an error that
+// says so. It returns nil when ctx is done.
+func (c *Cluster) AwaitFull(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	// Each member has a goroutine, so that one that does not respond delays no other.
+	full := make(chan error, len(c.Members))
+	var wg sync.WaitGroup
+	for _, m := range c.Members {
+		wg.Go(func() {
+			if err := m.awaitFull(ctx); err != nil {
+				full <- fmt.Errorf("%s: %w", m.Name, err)
+				cancel()
+			}
+		})
+	}
+
+	wg.Wait()
+	close(full)
+	return <-full
+}
+
+func (m *Member) awaitFull(ctx context.Context) error {
+	tick := time.NewTicker(sizeInterval)
+	defer tick.Stop()
+
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return nil
+		}
+
+		st, err := m.status(ctx)
+		if err != nil {
+			continue
+		}
+		if err := checkRoom(st); err != nil {
+			return err
+		}
+	}
+}
