@@ -28,6 +28,8 @@ const (
 // Existing describes a cluster that the test did not start. It holds no credentials.
 type Existing struct {
 	Servers []existing.Server `json:"servers"`
+	// Voters is the number of the cluster's voters, including those that have no element in Servers.
+	Voters int `json:"voters"`
 	// Prefix is the prefix of all keys that the test has written.
 	Prefix string `json:"prefix"`
 	// Shared means that the cluster may have other users. Its members are then not compared, because that
@@ -37,7 +39,7 @@ type Existing struct {
 
 // UseExisting makes t a test of the cluster c, which was opened with the given value of Config.Shared.
 func (t *Test) UseExisting(c *existing.Cluster, shared bool) {
-	t.Existing = &Existing{Prefix: c.Prefix, Shared: shared}
+	t.Existing = &Existing{Voters: c.Voters, Prefix: c.Prefix, Shared: shared}
 	t.Members = len(c.Members)
 	t.OthersCompact = true
 
@@ -59,6 +61,9 @@ func (e *Existing) validate(t *Test) error {
 	}
 	return nil
 }
+
+// comparesMembers reports whether the test compares the members' hashes at its end.
+func (e *Existing) comparesMembers() bool { return !e.Shared && len(e.Servers) > 1 }
 
 // args returns the arguments that select the cluster, without the credentials.
 func (e *Existing) args() string {
@@ -105,19 +110,19 @@ func RunExisting(ctx context.Context, dir string, c *existing.Cluster, out io.Wr
 	defer func() { err = errors.Join(err, file.Close()) }()
 
 	r.log = io.MultiWriter(log, out)
-	r.history = history.NewWriter(file)
-	return errors.Join(r.run(ctx), r.history.Err(), ctx.Err())
-}
-
-func (r *existingRun) run(ctx context.Context) error {
-	load := workload.New(r.test.Config, r.history, func(i int) workload.Client { return r.clients[i] })
-	err := retry(ctx, recoverTimeout, func(ctx context.Context) (err error) {
-		load.FirstRevision, err = r.readFromAll(ctx)
-		return err
-	})
+	revision, err := r.awaitMembers(ctx)
 	if err != nil {
 		return err
 	}
+
+	r.history = history.NewWriter(file)
+	r.run(ctx, revision)
+	return errors.Join(r.history.Err(), ctx.Err())
+}
+
+func (r *existingRun) run(ctx context.Context, firstRevision int64) {
+	load := workload.New(r.test.Config, r.history, func(i int) workload.Client { return r.clients[i] })
+	load.FirstRevision = firstRevision
 
 	fmt.Fprintf(r.log, "The clients write below %s for %v. You can inject faults now; repair them before the end.\n",
 		r.cluster.Prefix, r.test.TimeLimit)
@@ -130,14 +135,13 @@ func (r *existingRun) run(ctx context.Context) error {
 	r.record(opFinish, "", func(*history.Value) error { return full })
 	clients.Wait()
 
-	if !r.test.Existing.Shared && ctx.Err() == nil {
+	if r.test.Existing.comparesMembers() && ctx.Err() == nil {
 		r.record(opCompare, "", func(v *history.Value) (err error) {
 			// The last revisions are not compared, because another test may be running.
 			v.Digests, err = digestsOf(ctx, r.clients, false)
 			return err
 		})
 	}
-	return nil
 }
 
 // awaitEnd waits until the time limit is over and all members have had time to recover from the user's
@@ -153,33 +157,31 @@ func (r *existingRun) awaitEnd(ctx context.Context) (full error) {
 	})
 
 	if sleep(ctx.Done(), r.test.TimeLimit) {
-		r.awaitRecovery(ctx)
+		// If a member does not recover, the checkers miss its final reads.
+		_, _ = r.awaitMembers(ctx)
 	}
 	end()
 	watching.Wait()
 	return full
 }
 
-// awaitRecovery waits until every member serves reads. If one does not, the checkers miss its final reads.
-func (r *existingRun) awaitRecovery(ctx context.Context) {
-	var told sync.Once
-	_ = retry(ctx, recoverTimeout, func(attempt context.Context) error {
-		_, err := r.readFromAll(attempt)
-		if err != nil && ctx.Err() == nil {
-			told.Do(func() { fmt.Fprintf(r.log, "Waiting up to %v for all members: %v\n", recoverTimeout, err) })
-		}
-		return err
-	})
-}
-
-// readFromAll performs a linearizable read through every member, and returns the last one's revision.
-func (r *existingRun) readFromAll(ctx context.Context) (revision int64, err error) {
+// awaitMembers waits until every member has served a linearizable read, and returns the last one's revision.
+func (r *existingRun) awaitMembers(ctx context.Context) (revision int64, err error) {
 	for _, c := range r.clients {
-		resp, err := c.Get(ctx, workload.Probe)
+		told := false
+		err := retry(ctx, recoverTimeout, func(attempt context.Context) error {
+			resp, err := c.Get(attempt, workload.Probe)
+			if err == nil {
+				revision = resp.Header.Revision
+			} else if !told && ctx.Err() == nil {
+				told = true
+				fmt.Fprintf(r.log, "Waiting up to %v for %s: %v\n", recoverTimeout, c.Member, err)
+			}
+			return err
+		})
 		if err != nil {
 			return 0, fmt.Errorf("read through %s: %w", c.Member, err)
 		}
-		revision = resp.Header.Revision
 	}
 	return revision, nil
 }
@@ -201,7 +203,7 @@ func checkExisting(t *Test, ops []*history.Op) []workload.Result {
 		}
 	}
 
-	if t.Existing.Shared {
+	if !t.Existing.comparesMembers() {
 		return []workload.Result{duration}
 	}
 	return []workload.Result{checkReplicas(ops), duration}

@@ -263,7 +263,14 @@ func TestUserNeedsAccessOnlyToTheToolsPrefix(t *testing.T) {
 	wantText(t, o.jepsen(255, "--user tester:secret", nil), "permission denied", "--shared")
 	wantText(t, o.jepsen(255, "--user guest:secret --shared", nil), "must be allowed")
 
-	out := o.jepsen(0, "--user tester:secret --shared --time-limit 1 --workload register,watch", nil)
+	root, err := clientv3.New(clientv3.Config{Endpoints: o.cluster.Endpoints(), Username: "root", Password: "secret"})
+	o.must(err)
+	defer root.Close()
+	o.client.KV = root.KV
+
+	// A new password invalidates the user's tokens.
+	invalidateTokens := func(*os.Process) { must(root.UserChangePassword(ctx, "tester", "secret")) }
+	out := o.jepsen(0, "--user tester:secret --shared --time-limit 3 --workload register,watch", invalidateTokens)
 	stored, err := os.ReadFile(filepath.Join(o.store.Entries()[0].Dir, testFile))
 	o.must(err)
 	if strings.Contains(out+string(stored), "secret") {

@@ -236,6 +236,7 @@ func TestBadArgumentsExitWith254(t *testing.T) {
 		"--endpoints a --nemesis kill": "inject faults yourself",
 		"--endpoints a --rate 5000":    "at most 1000",
 		"--endpoints a -- --name=x":    "set them on your hosts",
+		"--endpoints a --user root":    "has no password",
 		"--endpoints=":                 "must not be empty",
 		"--cacert ca.crt":              "specify its --endpoints",
 

@@ -114,12 +114,13 @@ func (o *jepsenOptions) planExisting() (*jepsen.Test, error) {
 	t.Nemeses = nil
 	t.Members = len(o.existing.Access.Endpoints)
 	t.TimeLimit = fromSeconds(o.timeLimit)
-	if t.Members == 0 {
-		return nil, errors.New("--endpoints must not be empty")
+	if err := o.existing.Validate(); err != nil {
+		return nil, err
 	}
 
 	var err error
-	if t.Concurrency, err = o.clients(t.Members); err != nil {
+	t.Concurrency, err = o.clients(t.Members)
+	if err != nil {
 		return nil, err
 	}
 	return &t, t.Validate()

@@ -13,10 +13,8 @@ import (
 )
 
 const (
-	// cleanupTimeout is how long Close keeps trying while no member serves it.
-	cleanupTimeout = 30 * time.Second
-	// cleanupPause is the time between two rounds of attempts.
-	cleanupPause = 500 * time.Millisecond
+	// cleanupRounds is how often Close tries each member. That suffices for an election and a new login.
+	cleanupRounds = 3
 	// deleteBatch bounds the keys of one deletion, which delays all other writes.
 	deleteBatch = 1000
 	// maxLeases is the number of recent leases that Close revokes. Older ones expire by themselves.
@@ -67,38 +65,32 @@ func (l loggedLease) Grant(ctx context.Context, ttl int64) (*clientv3.LeaseGrant
 }
 
 // Close removes the keys and leases of the members' clients, and closes these. No request may be started
-// afterwards. If no member serves Close for 30 s, it returns an error that says how to remove the keys.
+// afterwards. If keys may remain, Close returns an error that says how to remove them.
 func (c *Cluster) Close() error {
 	defer c.disconnect()
 
-	deadline := time.Now().Add(cleanupTimeout)
-	for {
-		err := c.cleanThroughAll()
-		if err == nil {
+	// One member would suffice, but a write that its client has given up may still be queued at another.
+	pending := c.Members
+	for round := 1; ; round++ {
+		var failed []*Member
+		var errs []error
+		for _, m := range pending {
+			if err := c.cleanThrough(m); err != nil {
+				failed = append(failed, m)
+				errs = append(errs, fmt.Errorf("remove the test's keys through %s: %w", m.Name, err))
+			}
+		}
+
+		if len(failed) == 0 {
 			return nil
 		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("remove the test's keys: %w\nOnce the cluster works, run: etcdctl del --prefix %s",
-				err, c.Prefix)
+		if round == cleanupRounds {
+			return fmt.Errorf("%w\nSome keys may remain. Once all members work, run: etcdctl del --prefix %s",
+				errors.Join(errs...), c.Prefix)
 		}
-		time.Sleep(cleanupPause)
+		pending = failed
+		time.Sleep(minLoginInterval)
 	}
-}
-
-// cleanThroughAll cleans up through every member, and fails only if none succeeds. One would suffice, but a
-// write that its client has given up may still be queued at another.
-func (c *Cluster) cleanThroughAll() error {
-	var errs []error
-	for _, m := range c.Members {
-		if err := c.cleanThrough(m); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", m.Name, err))
-		}
-	}
-
-	if len(errs) < len(c.Members) {
-		return nil
-	}
-	return errors.Join(errs...)
 }
 
 func (c *Cluster) cleanThrough(m *Member) error {

@@ -52,6 +52,15 @@ type Config struct {
 	Shared bool
 }
 
+// Validate checks the endpoints and the credentials without connecting.
+func (c Config) Validate() error {
+	admin, err := adminclient.New(c.Access)
+	if err == nil {
+		admin.Close()
+	}
+	return err
+}
+
 // A Server describes the member at an endpoint.
 type Server struct {
 	Name     string `json:"name"`
@@ -123,7 +132,7 @@ func (c *Cluster) connect(ctx context.Context, admin *adminclient.Client, endpoi
 	if err != nil {
 		return err
 	}
-	client, err := newClient(admin, endpoint)
+	client, err := newClient(ctx, admin, endpoint)
 	if err != nil {
 		return err
 	}
@@ -137,7 +146,9 @@ func (c *Cluster) connect(ctx context.Context, admin *adminclient.Client, endpoi
 	st, err := m.status(ctx)
 	switch {
 	case err != nil:
-		return fmt.Errorf("get the status: %w", err)
+		return fmt.Errorf("get the status, which some versions of etcd show only to root: %w", err)
+	case strings.HasPrefix(st.Version, "3.4.") || strings.HasPrefix(st.Version, "3.5."):
+		return fmt.Errorf("etcd %s does not report its quota: upgrade it to 3.6 or later", st.Version)
 	case st.IsLearner:
 		return errors.New("the member is a learner, which serves no writes: remove it from --endpoints")
 	case len(st.Errors) > 0:
@@ -164,9 +175,9 @@ func kindOf(ctx context.Context, admin *adminclient.Client, endpoint string) (st
 	return "", adminclient.WithHint(err)
 }
 
-func newClient(admin *adminclient.Client, endpoint string) (*clientv3.Client, error) {
-	user, password, err := admin.Credentials()
-	if err != nil {
+func newClient(ctx context.Context, admin *adminclient.Client, endpoint string) (*clientv3.Client, error) {
+	user := &login{admin: admin, endpoint: endpoint}
+	if err := user.renew(ctx); err != nil {
 		return nil, err
 	}
 
@@ -177,12 +188,10 @@ func newClient(admin *adminclient.Client, endpoint string) (*clientv3.Client, er
 
 	cfg := clientv3.Config{
 		Endpoints:            []string{endpoint},
-		Username:             user,
-		Password:             password,
 		DialTimeout:          requestTimeout,
 		DialKeepAliveTime:    pingInterval,
 		DialKeepAliveTimeout: requestTimeout,
-		DialOptions:          []grpc.DialOption{grpc.WithConnectParams(connect)},
+		DialOptions:          append(user.dialOptions(), grpc.WithConnectParams(connect)),
 		Logger:               zap.NewNop(),
 	}
 	if strings.HasPrefix(endpoint, "https:") {
@@ -195,7 +204,7 @@ func (m *Member) status(ctx context.Context) (*etcdserverpb.StatusResponse, erro
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	// The client's own method Status would open a connection and log in for each call.
+	// The client's own method Status would open a connection for each call.
 	maintenance := etcdserverpb.NewMaintenanceClient(m.Client.ActiveConnection())
 	return maintenance.Status(ctx, new(etcdserverpb.StatusRequest))
 }

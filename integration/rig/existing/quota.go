@@ -16,7 +16,7 @@ const (
 	// quotaPercent is the share of its quota that a member's database may reach. A member that exceeds
 	// the quota makes the whole cluster refuse writes, and deleting keys frees nothing before a compaction.
 	quotaPercent = 50
-	// defaultQuota is etcd's default in bytes, which is assumed for members that report none.
+	// defaultQuota is etcd's default in bytes, which some versions report as 0.
 	defaultQuota = 2 << 30
 	// sizeInterval is the time between two measurements of a database.
 	sizeInterval = 250 * time.Millisecond

@@ -82,7 +82,7 @@ func New(cfg Config) (*Client, error) {
 	if (cfg.TLS.CertFile == "") != (cfg.TLS.KeyFile == "") {
 		return nil, errors.New("--cert and --key must be used together")
 	}
-	if _, _, err := cfg.Credentials(); err != nil {
+	if _, _, err := cfg.credentials(); err != nil {
 		return nil, err
 	}
 	if len(cfg.Endpoints) == 0 {

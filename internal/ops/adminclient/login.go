@@ -19,8 +19,8 @@ import (
 // password.
 var ErrLogin = errors.New("failed to log in")
 
-// Credentials returns the user name and password, interpreting User and Password as etcdctl does.
-func (c *Config) Credentials() (name, password string, err error) {
+// credentials returns the user name and password, interpreting User and Password as etcdctl does.
+func (c *Config) credentials() (name, password string, err error) {
 	if c.User == "" || c.Password != "" {
 		return c.User, c.Password, nil
 	}
@@ -36,7 +36,7 @@ func (c *Config) Credentials() (name, password string, err error) {
 // authentication is disabled, or the endpoint is not an etcd server. Logging in appends an entry to
 // the raft log, so it requires a leader.
 func (c *Client) Login(ctx context.Context, conn *grpc.ClientConn) (token string, err error) {
-	name, password, err := c.Credentials()
+	name, password, err := c.credentials()
 	if err != nil || name == "" {
 		return "", err
 	}
