@@ -16,7 +16,7 @@ import (
 )
 
 // existingConflicts lists the flags that cannot be combined with --endpoints.
-var existingConflicts = []struct{ flags, remedy string }{
+var existingConflicts = []conflict{
 	{flags: "nemesis nemesis-interval scenario where", remedy: "inject faults yourself while the test runs"},
 	{flags: "transport members dv stock", remedy: "the cluster determines that, so omit it"},
 	{flags: "assert availability parallel", remedy: "it needs clusters that the tool starts, so omit it"},
@@ -48,13 +48,7 @@ func checkExistingConflicts(cmd *cobra.Command, memberFlags []string) error {
 		return errors.Join(errs...)
 	}
 
-	for _, c := range existingConflicts {
-		for flag := range strings.FieldsSeq(c.flags) {
-			if changed(flag) {
-				errs = append(errs, fmt.Errorf("--%s conflicts with --endpoints: %s", flag, c.remedy))
-			}
-		}
-	}
+	errs = append(errs, checkConflicts(cmd, "endpoints", existingConflicts))
 	if len(memberFlags) > 0 {
 		errs = append(errs, errors.New("flags for the members conflict with --endpoints: set them on your hosts"))
 	}

@@ -16,8 +16,24 @@ import (
 	"github.com/raftdv/dv/integration/storm"
 )
 
+// A conflict names flags, separated by spaces, that cannot be combined with another one.
+type conflict struct{ flags, remedy string }
+
+// checkConflicts returns an error for each flag that is set although it conflicts with the flag named with.
+func checkConflicts(cmd *cobra.Command, with string, conflicts []conflict) error {
+	var errs []error
+	for _, c := range conflicts {
+		for flag := range strings.FieldsSeq(c.flags) {
+			if cmd.Flags().Changed(flag) {
+				errs = append(errs, fmt.Errorf("--%s conflicts with --%s: %s", flag, with, c.remedy))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
 // scenarioConflicts lists the flags that cannot be combined with --scenario.
-var scenarioConflicts = []struct{ flags, remedy string }{
+var scenarioConflicts = []conflict{
 	{flags: "nemesis nemesis-interval", remedy: "put the faults into the file's timeline"},
 	{flags: "transport members", remedy: "set it in the file's matrix, and select cells with --where"},
 	{flags: "time-limit", remedy: "set the file's duration"},
@@ -41,16 +57,7 @@ func checkScenarioConflicts(cmd *cobra.Command) error {
 		}
 		return nil
 	}
-
-	var errs []error
-	for _, c := range scenarioConflicts {
-		for flag := range strings.FieldsSeq(c.flags) {
-			if cmd.Flags().Changed(flag) {
-				errs = append(errs, fmt.Errorf("--%s conflicts with --scenario: %s", flag, c.remedy))
-			}
-		}
-	}
-	return errors.Join(errs...)
+	return checkConflicts(cmd, "scenario", scenarioConflicts)
 }
 
 // planScenario returns a group of tests for each seed, with a test for each selected cell.
