@@ -46,7 +46,7 @@ type Results struct {
 	// BaselineGap is the longest time without an acknowledged write while no fault was active.
 	BaselineGap time.Duration `json:"baseline_gap"`
 
-	// These fields are set only for an existing cluster, whose faults are unknown.
+	// These fields are set only for an existing cluster, whose faults may be unknown.
 	Elections    []Election `json:"elections,omitempty"`
 	WriteLatency Latency    `json:"write_latency,omitzero"`
 	ReadLatency  Latency    `json:"read_latency,omitzero"`
@@ -170,15 +170,12 @@ func analyze(ctx context.Context, t *Test, ops []*history.Op) *Results {
 	}
 
 	r.Checkers = workload.Check(ctx, t.Config, ops)
-	switch {
-	case t.Existing != nil:
-		r.Checkers = append(r.Checkers, checkExisting(t, ops)...)
+	if t.Existing != nil {
+		r.Checkers = append(r.Checkers, r.checkExisting(t, ops)...)
 		r.Elections = findElections(ops)
 		r.WriteLatency, r.ReadLatency = measureLatencies(ops)
-	case t.Scenario != nil:
-		r.Checkers = append(r.Checkers, checkReplicas(ops), r.checkTimeline(t, ops))
-	default:
-		r.Checkers = append(r.Checkers, checkReplicas(ops), r.checkNemesis(t, ops))
+	} else {
+		r.Checkers = append(r.Checkers, checkReplicas(ops), r.checkFaults(t, ops))
 	}
 	for _, c := range r.Checkers {
 		r.Verdict = max(r.Verdict, c.Verdict)
@@ -186,6 +183,14 @@ func analyze(ctx context.Context, t *Test, ops []*history.Op) *Results {
 	r.MeasureGaps(ops)
 	r.measureAvailability(ops)
 	return r
+}
+
+// checkFaults checks the faults of the test's scenario or schedule.
+func (r *Results) checkFaults(t *Test, ops []*history.Op) workload.Result {
+	if t.Scenario != nil {
+		return r.checkTimeline(t, ops)
+	}
+	return r.checkNemesis(t, ops)
 }
 
 // checkNemesis fills in r.Faults, and reports an anomaly for every member that exited unexpectedly.

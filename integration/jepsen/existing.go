@@ -1,6 +1,7 @@
 package jepsen
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,13 +18,9 @@ import (
 	"github.com/raftdv/dv/integration/rig/existing"
 )
 
-const (
-	// Mixed is the Test.Transport of an existing cluster that has both kinds of member.
-	Mixed = "mixed"
-	// MaxExistingRate bounds Config.Rate on an existing cluster, so that its database grows little between two
-	// measurements.
-	MaxExistingRate = 1000
-)
+// MaxExistingRate bounds Config.Rate on an existing cluster, so that its database grows little between two
+// measurements.
+const MaxExistingRate = 1000
 
 // Existing describes a cluster that the test did not start. It holds no credentials.
 type Existing struct {
@@ -35,29 +32,38 @@ type Existing struct {
 	// Shared means that the cluster may have other users. Its members are then not compared, because that
 	// makes each read its whole database.
 	Shared bool `json:"shared,omitempty"`
+	// Faults is the path of the file of fault commands, or empty if the test injects no faults.
+	Faults string `json:"faults,omitempty"`
 }
 
-// UseExisting makes t a test of the cluster c, which was opened with the given value of Config.Shared.
-func (t *Test) UseExisting(c *existing.Cluster, shared bool) {
-	t.Existing = &Existing{Voters: c.Voters, Prefix: c.Prefix, Shared: shared}
-	t.Members = len(c.Members)
+// UseExisting completes t.Existing with the description of the cluster c.
+func (t *Test) UseExisting(c *existing.Cluster) {
+	t.Transport = c.Kind()
 	t.OthersCompact = true
 
-	t.Transport = c.Members[0].Kind
+	t.Existing.Voters = c.Voters
+	t.Existing.Prefix = c.Prefix
 	for _, m := range c.Members {
 		t.Existing.Servers = append(t.Existing.Servers, m.Server)
-		if m.Kind != t.Transport {
-			t.Transport = Mixed
-		}
 	}
 }
 
 func (e *Existing) validate(t *Test) error {
+	hasFaults := len(t.Nemeses) > 0 || t.Scenario != nil
 	switch {
 	case t.Rate > MaxExistingRate:
 		return fmt.Errorf("invalid --rate=%v: use at most %d with --endpoints", t.Rate, MaxExistingRate)
-	case len(t.Nemeses) > 0 || t.Scenario != nil:
-		return errors.New("the test has both an existing cluster and faults: remove one")
+	case hasFaults && e.Faults == "":
+		return errors.New("faults on an existing cluster need commands: pass a file such as ssh.yaml with --faults, " +
+			"or inject faults yourself while the test runs")
+	case !hasFaults && e.Faults != "":
+		return errors.New("--faults only says how to inject faults: select some with --nemesis or --scenario")
+	case hasFaults && t.Members < minMembers:
+		return fmt.Errorf("faults need %d or more voters: list all in --endpoints", minMembers)
+	case t.Scenario != nil:
+		return t.Scenario.Timeline.Validate(t.Members, t.TimeLimit)
+	case hasFaults:
+		return t.validateInterval()
 	}
 	return nil
 }
@@ -76,6 +82,9 @@ func (e *Existing) args() string {
 	if e.Shared {
 		args += " --shared"
 	}
+	if e.Faults != "" {
+		args += " --faults " + shellQuote(e.Faults)
+	}
 	return args
 }
 
@@ -84,13 +93,17 @@ type existingRun struct {
 	recorder
 	test    *Test
 	cluster *existing.Cluster
+	control *existing.Control // nil if the test has no faults
 	clients []workload.Client
 }
 
-// RunExisting runs the test in dir against c, and writes its history and its log there. It injects no
-// fault, and does not close c. Misbehavior of the cluster is recorded in the history, and is no error.
-func RunExisting(ctx context.Context, dir string, c *existing.Cluster, out io.Writer) (err error) {
-	r := &existingRun{cluster: c}
+// RunExisting runs the test in dir against c, and writes its history and its log there. The argument control
+// is nil if the test has no faults. RunExisting does not close c.
+// Misbehavior of the cluster is recorded in the history, and is no error.
+func RunExisting(
+	ctx context.Context, dir string, c *existing.Cluster, control *existing.Control, out io.Writer,
+) (err error) {
+	r := &existingRun{cluster: c, control: control}
 	for _, m := range c.Members {
 		r.clients = append(r.clients, workload.Client{Client: m.Client, Member: m.Name})
 	}
@@ -124,15 +137,18 @@ func (r *existingRun) run(ctx context.Context, firstRevision int64) {
 	load := workload.New(r.test.Config, r.history, func(i int) workload.Client { return r.clients[i] })
 	load.FirstRevision = firstRevision
 
-	fmt.Fprintf(r.log, "The clients write below %s for %v. You can inject faults now; repair them before the end.\n",
-		r.cluster.Prefix, r.test.TimeLimit)
+	fmt.Fprintf(r.log, "The clients write below %s for %v.\n", r.cluster.Prefix, r.test.TimeLimit)
+	if r.control == nil {
+		fmt.Fprintln(r.log, "You can inject faults now. Repair them before the end.")
+	}
+
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
 	clients.Go(func() { load.Run(ctx, stop) })
-	full := r.awaitEnd(ctx)
+	early := r.awaitEnd(ctx)
 	close(stop)
 
-	r.record(opFinish, "", func(*history.Value) error { return full })
+	r.record(opFinish, "", func(*history.Value) error { return early })
 	clients.Wait()
 
 	if r.test.Existing.comparesMembers() && ctx.Err() == nil {
@@ -144,25 +160,27 @@ func (r *existingRun) run(ctx context.Context, firstRevision int64) {
 	}
 }
 
-// awaitEnd waits until the time limit is over and all members have had time to recover from the user's
-// faults. It returns early with an error if a database is too full for further writes.
-func (r *existingRun) awaitEnd(ctx context.Context) (full error) {
+// awaitEnd waits until the time limit is over and all members have had time to recover from the
+// faults. It returns early with an error if a fault fails, or a database is too full for further writes.
+func (r *existingRun) awaitEnd(ctx context.Context) error {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
 
+	var full error
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		full = r.cluster.AwaitFull(ctx)
 		end()
 	})
 
-	if sleep(ctx.Done(), r.test.TimeLimit) {
+	err := r.disturb(ctx)
+	if err == nil {
 		// If a member does not recover, the checkers miss its final reads.
 		_, _ = r.awaitMembers(ctx)
 	}
 	end()
 	watching.Wait()
-	return full
+	return cmp.Or(full, err)
 }
 
 // awaitMembers waits until every member has served a linearizable read, and returns the last one's revision.
@@ -188,9 +206,10 @@ func (r *existingRun) awaitMembers(ctx context.Context) (revision int64, err err
 
 // checkExisting returns the results of the checkers that a test of an existing cluster has in addition to
 // those of the workloads.
-func checkExisting(t *Test, ops []*history.Op) []workload.Result {
+func (r *Results) checkExisting(t *Test, ops []*history.Op) []workload.Result {
 	duration := workload.Result{Checker: "duration"}
-	i := slices.IndexFunc(ops, func(op *history.Op) bool { return op.Process == history.Nemesis && op.F == opFinish })
+	isFinish := func(op *history.Op) bool { return op.Process == history.Nemesis && op.F == opFinish }
+	i := slices.IndexFunc(ops, isFinish)
 	if i < 0 {
 		duration.MarkUnknown("the test was interrupted")
 	} else {
@@ -203,8 +222,13 @@ func checkExisting(t *Test, ops []*history.Op) []workload.Result {
 		}
 	}
 
-	if !t.Existing.comparesMembers() {
-		return []workload.Result{duration}
+	var results []workload.Result
+	if t.Existing.comparesMembers() {
+		results = append(results, checkReplicas(ops))
 	}
-	return []workload.Result{checkReplicas(ops), duration}
+	if t.Existing.Faults != "" {
+		withoutFinish := history.Filter(ops, func(op *history.Op) bool { return !isFinish(op) })
+		results = append(results, r.checkFaults(t, withoutFinish))
+	}
+	return append(results, duration)
 }

@@ -236,16 +236,6 @@ func (l *lab) leader(ctx context.Context) (leaderHost int, term uint64, err erro
 	return leaderHost, term, err
 }
 
-// order returns all hosts in the order in which fault f targets them: the leader's host first, and
-// then the hosts of the followers.
-func (l *lab) order(leaderHost int, f *Fault) []int {
-	order := []int{leaderHost}
-	for _, place := range f.Followers {
-		order = append(order, (leaderHost+1+place)%len(l.hosts))
-	}
-	return order
-}
-
 func (l *lab) close() (err error) {
 	for i, h := range l.hosts {
 		if h.member != nil {

@@ -74,9 +74,9 @@ var faultKinds = []faultKind{
 
 // scene describes the cluster for the fault f, given the host of the current leader.
 func (l *lab) scene(leaderHost int, f *Fault) *nemesis.Scene {
-	s := l.sceneOf(l.order(leaderHost, f))
+	s := l.sceneOf(f.order(leaderHost))
 	s.Duration = f.For
-	s.Seed = l.test.Seed<<32 + uint64(l.faultCount)
+	s.Seed = l.test.faultSeed(l.faultCount)
 	return s
 }
 

@@ -123,13 +123,17 @@ func (r *run) play(ctx context.Context) {
 // stageOps holds the operations that stand for the stages of an injection.
 var stageOps = map[nemesis.Stage]string{nemesis.Beginning: opStart, nemesis.TookEffect: opEffect, nemesis.Ended: opHeal}
 
-// recordEvent adds an event to the history. Injections overlap, whereas the operations of a process must
-// not. Each stage is therefore an operation without a duration, whose key is the injection's number.
+// recordEvent adds an event to the history, after any crashes that have preceded it.
 func (r *run) recordEvent(e nemesis.Event, numbers map[*timeline.Injection]int) {
 	// Look for crashes first, so that a fault which is about to stop a member does not hide one.
 	r.recordCrashes()
 	r.expectedDown = e.Down
+	r.recordStage(e, numbers)
+}
 
+// recordStage adds an event to the history. Injections overlap, whereas the operations of a process must
+// not. Each stage is therefore an operation without a duration, whose key is the injection's number.
+func (r *recorder) recordStage(e nemesis.Event, numbers map[*timeline.Injection]int) {
 	name, ok := stageOps[e.Stage]
 	if !ok {
 		return

@@ -29,6 +29,20 @@ type Fault struct {
 // Name returns the nemesis and the target, such as "kill leader".
 func (f *Fault) Name() string { return f.Nemesis + " " + f.Target }
 
+// order returns all hosts in the order in which the fault targets them: the leader's host first, and
+// then the hosts of the followers.
+func (f *Fault) order(leaderHost int) []int {
+	hosts := len(f.Followers) + 1
+	order := []int{leaderHost}
+	for _, place := range f.Followers {
+		order = append(order, (leaderHost+1+place)%hosts)
+	}
+	return order
+}
+
+// faultSeed returns the seed of the fault with the given number, which starts at 1.
+func (t *Test) faultSeed(number int) uint64 { return t.Seed<<32 + uint64(number) }
+
 func (f *Fault) validFor(t *Test) bool {
 	places := slices.Sorted(slices.Values(f.Followers))
 	for i, place := range places {

@@ -143,15 +143,26 @@ func summarizeExisting(e Entry) [][]string {
 	}
 	operations := fmt.Sprintf("%d / %d / %d", r.Ops[history.OK], r.Ops[history.Fail], r.Ops[history.Info])
 
-	return [][]string{
+	rows := [][]string{
 		{"existing cluster", e.Test.Heading()},
 		{"writes: median / p99, ms", latency(r.WriteLatency)},
 		{"reads: median / p99, ms", latency(r.ReadLatency)},
-		{"longest time without a write, ms", millis(r.BaselineGap)},
 		{"elections", strconv.Itoa(len(r.Elections))},
 		{"operations: ok / fail / info", operations},
-		{"verdict", r.Verdict.String()},
 	}
+
+	const gap = "longest time without a write, ms"
+	if len(r.Faults) == 0 {
+		rows = append(rows, []string{gap, millis(r.BaselineGap)})
+	} else {
+		rows = append(rows, []string{gap + ": between faults", millis(r.BaselineGap)})
+	}
+	for _, name := range newTable("", []Entry{e}).faultNames() {
+		if cell := gaps([]*Results{r}, name); cell != "" {
+			rows = append(rows, []string{gap + ": " + name, cell})
+		}
+	}
+	return append(rows, []string{"verdict", r.Verdict.String()})
 }
 
 // CellFlags returns a table of the flags of each cell of a scenario. The first row holds the headings.

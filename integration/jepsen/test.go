@@ -32,7 +32,7 @@ const (
 
 // A Test describes one run on one cluster. Durations are encoded in JSON as nanoseconds.
 type Test struct {
-	// Transport is DV or Stock, or Mixed for an existing cluster.
+	// Transport is DV or Stock, or existing.Mixed for an existing cluster.
 	Transport string `json:"transport"`
 	workload.Config
 	Nemeses []string `json:"nemeses"`
@@ -53,7 +53,7 @@ type Test struct {
 	Schedule []Fault `json:"schedule"`
 	// Scenario, if not nil, takes the place of Nemeses, Interval and Schedule.
 	Scenario *Scenario `json:"scenario,omitempty"`
-	// Existing, if not nil, is the cluster to test. There are then neither faults, flags nor binaries.
+	// Existing, if not nil, is the cluster to test. There are then neither flags nor binaries.
 	Existing *Existing `json:"existing,omitempty"`
 	// Binaries maps each transport that Transports returns to its server binary.
 	Binaries map[string]Binary `json:"binaries"`
@@ -124,9 +124,7 @@ func (t *Test) Validate() error {
 	default:
 		add(t.Members < minMembers || t.Members > maxMembers,
 			"invalid --members=%d: use %d to %d", t.Members, minMembers, maxMembers)
-		add(t.Interval < minInterval || t.Interval > maxTimeLimit,
-			"invalid --nemesis-interval=%v: use %v to %v seconds",
-			t.Interval.Seconds(), minInterval.Seconds(), maxTimeLimit.Seconds())
+		errs = append(errs, t.validateInterval())
 	}
 	add(t.Availability && len(t.Nemeses) == 0, "--availability and --assert measure the effect of faults: specify a --nemesis")
 	errs = append(errs, t.validateFlags())
@@ -134,6 +132,14 @@ func (t *Test) Validate() error {
 		add(!f.validFor(t), "the schedule contains the fault %q, which is invalid for this test", f.Name())
 	}
 	return errors.Join(errs...)
+}
+
+func (t *Test) validateInterval() error {
+	if t.Interval < minInterval || t.Interval > maxTimeLimit {
+		return fmt.Errorf("invalid --nemesis-interval=%v: use %v to %v seconds",
+			t.Interval.Seconds(), minInterval.Seconds(), maxTimeLimit.Seconds())
+	}
+	return nil
 }
 
 // Name returns the name of the test's directory in a store, such as dv-3_all_partition-kill.
@@ -153,7 +159,7 @@ func (t *Test) Name() string {
 		faults = t.Scenario.dirName()
 	}
 	if t.Existing != nil {
-		faults = "existing"
+		faults = "existing-" + faults
 	}
 	return fmt.Sprintf("%s-%d_%s_%s", t.Transport, t.Members, some(t.Workloads, workload.Names()), faults)
 }
@@ -169,8 +175,21 @@ func (t *Test) Heading() string {
 // clusterArgs returns the arguments that select the cluster and its faults.
 func (t *Test) clusterArgs() string {
 	if t.Existing != nil {
-		return fmt.Sprintf("%s --time-limit %v", t.Existing.args(), t.TimeLimit.Seconds())
+		return t.Existing.args() + " " + t.faultArgs()
 	}
+	if t.Scenario != nil {
+		return t.faultArgs()
+	}
+
+	transports := t.Transport
+	if len(t.ComparedWith) > 0 {
+		transports = DV + "," + Stock
+	}
+	return fmt.Sprintf("--transport %s --members %d %s", transports, t.Members, t.faultArgs())
+}
+
+// faultArgs returns the arguments that select the faults and the duration.
+func (t *Test) faultArgs() string {
 	if s := t.Scenario; s != nil {
 		where := slices.Clone(s.Cell)
 		if len(t.ComparedWith) > 0 {
@@ -184,13 +203,9 @@ func (t *Test) clusterArgs() string {
 		return args
 	}
 
-	transports := t.Transport
-	if len(t.ComparedWith) > 0 {
-		transports = DV + "," + Stock
-	}
 	nemeses := cmp.Or(strings.Join(t.Nemeses, ","), "none")
-	return fmt.Sprintf("--transport %s --members %d --nemesis %s --time-limit %v --nemesis-interval %v",
-		transports, t.Members, nemeses, t.TimeLimit.Seconds(), t.Interval.Seconds())
+	return fmt.Sprintf("--nemesis %s --time-limit %v --nemesis-interval %v",
+		nemeses, t.TimeLimit.Seconds(), t.Interval.Seconds())
 }
 
 // Command returns a command line that runs the same test again. If ComparedWith is set, the command

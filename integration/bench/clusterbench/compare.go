@@ -41,7 +41,7 @@ func (c *comparison) add(system, fabrics string, n measure.Numbers) {
 
 	c.numbers[system] = append(c.numbers[system], n)
 	c.fabrics[system] = fabrics
-	c.bench.logf("%s: %s %d: %s", c.name, c.label(system), len(c.numbers[system]), c.describe(n))
+	c.bench.logf("%s: %s %d: %s", c.name, c.label(system), len(c.numbers[system]), describeNumbers(c.bench.metrics, n))
 }
 
 // label returns the name under which a system appears in results.
@@ -52,10 +52,10 @@ func (c *comparison) label(system string) string {
 	return system
 }
 
-// describe formats a measurement, with its values in the order of the metrics.
-func (c *comparison) describe(n measure.Numbers) string {
+// describeNumbers formats a measurement, with its values in the order of the metrics.
+func describeNumbers(metrics []measure.Metric, n measure.Numbers) string {
 	var values []string
-	for _, m := range c.bench.metrics {
+	for _, m := range metrics {
 		name := cmp.Or(m.Of, m.Name)
 		x, ok := n[name]
 		if !ok {

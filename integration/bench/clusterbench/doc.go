@@ -16,6 +16,7 @@
 //   - [RunJoins] measures the replacement of a member.
 //
 // [RunTrial] uses neither runner. It plays the timeline of a scenario on a single real cluster.
+// Neither does an [ExistingBenchmark], which measures a cluster that is already running.
 //
 // The loads come from package load, and the faults from the catalog in package nemesis.
 //

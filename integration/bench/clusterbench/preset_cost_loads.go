@@ -15,6 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
@@ -106,15 +107,25 @@ func (l costLoad) turn(ctx context.Context, s, resting *system) (measure.Numbers
 
 // send sends the requests and returns their latencies. It fails unless all of them succeed.
 func (l costLoad) send(ctx context.Context, s *system) (measure.Values, error) {
-	members := s.cluster.Members()
-	written := s.ledger.Writes()
-	s.ledger.ValueSize = l.valueSize
+	var members []*clientv3.Client
+	for _, m := range s.cluster.Members() {
+		members = append(members, s.clients[m])
+	}
+	return l.sendThrough(ctx, members, s.ledger)
+}
+
+// sendThrough is like send, given a connection to each member.
+func (l costLoad) sendThrough(
+	ctx context.Context, members []*clientv3.Client, writes *ledger.Ledger,
+) (measure.Values, error) {
+	written := writes.Writes()
+	writes.ValueSize = l.valueSize
 
 	request := func(ctx context.Context, i, client int) error {
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
 
-		cli := s.clients[members[i%len(members)]]
+		cli := members[i%len(members)]
 		if l.reads {
 			return readExisting(ctx, cli)
 		}
@@ -123,7 +134,7 @@ func (l costLoad) send(ctx context.Context, s *system) (measure.Values, error) {
 		number := written + uint64(i)
 		keys := uint64(bytesPerClient/l.valueSize + 1)
 		key := fmt.Sprintf("%scost/%d/%d", load.Prefix, client, number%keys)
-		_, err := s.ledger.Put(ctx, cli, key, number)
+		_, err := writes.Put(ctx, cli, key, number)
 		return err
 	}
 

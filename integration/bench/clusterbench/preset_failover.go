@@ -99,19 +99,13 @@ func DefaultFailover() FailoverConfig {
 
 // Validate reports all errors in the configuration.
 func (c FailoverConfig) Validate() error {
-	errs := c.Programs.validate()
-	for _, f := range c.Faults {
-		errs.add(!slices.Contains(Faults(), f), "fault %q is unknown: use any of %v", f, Faults())
-	}
+	errs := append(c.Programs.validate(), c.validateTrials()...)
 	for _, n := range c.Members {
 		errs.add(n < minMembers, "%d members cannot tolerate a failure: use %d or more", n, minMembers)
 	}
 	for _, n := range c.Writers {
 		errs.writers(n, 1)
 	}
-	errs.trials(c.Trials)
-	errs.add(c.Bound <= 0, "invalid bound %v on the failover time: must be positive", c.Bound)
-	errs.positive("deadline", c.Deadline)
 	errs.add(c.RTT < 0 || c.RTT > maxRTT, "invalid round-trip time %v: must be between 0 and %v", c.RTT, maxRTT)
 
 	errs.add(c.Request != "" && !slices.Contains(failoverRequests, c.Request),
@@ -126,6 +120,17 @@ func (c FailoverConfig) Validate() error {
 	errs.add(c.Together && cutOrStall,
 		"when the stock etcd and etcd-dv clusters run together, only the faults %s and %s are supported", Kill, Stop)
 	return errors.Join(errs...)
+}
+
+// validateTrials checks the fields that also apply to an existing cluster.
+func (c FailoverConfig) validateTrials() (errs configErrors) {
+	for _, f := range c.Faults {
+		errs.add(!slices.Contains(Faults(), f), "fault %q is unknown: use any of %v", f, Faults())
+	}
+	errs.trials(c.Trials)
+	errs.add(c.Bound <= 0, "invalid bound %v on the failover time: must be positive", c.Bound)
+	errs.positive("deadline", c.Deadline)
+	return errs
 }
 
 // FailoverMetrics lists the metrics of RunFailover. Times are measured from the fault to the first acknowledged

@@ -23,7 +23,8 @@ func newBenchCmd() *cobra.Command {
 		Short: "Compare the transport with rafthttp, and etcd-dv with etcd",
 		Long: `Bench compares the raftdv transport with rafthttp, and etcd-dv with stock etcd. Each
 benchmark alternates between the two systems in a single run. The transport and raft
-benchmarks run inside this process; the others start real clusters.
+benchmarks run inside this process; the others start real clusters. With --endpoints, cost
+and failover measure a cluster of yours instead, and compare shows two such results.
 
 Results are ratios with confidence intervals. An interval that contains 1 means that no
 difference was detected. The confidence is at least 95% with six or more pairs, and is
@@ -39,6 +40,7 @@ printed otherwise. See docs/operators/performance.md for the method and its limi
 		newBenchLatencyCmd(),
 		newBenchDeliveryCmd(),
 		newBenchFailoverCmd(),
+		newBenchCompareCmd(),
 		newBenchQuietCmd(),
 		newBenchAttackCmd(),
 		newBenchPartitionCmd(),

@@ -39,7 +39,13 @@ member and watcher must get every put; otherwise the exit code is 1.
 Rows:
 ` + list.String() + `
 This benchmark needs root, an idle machine and 8 GB of memory. More turns need more memory,
-whereas more pairs do not. Without root, it is reported as skipped.`,
+whereas more pairs do not. Without root, it is reported as skipped.
+
+With --endpoints, it measures a running cluster instead, in six turns by default and without
+root. The default rows are puts-light, reads-light, reads and puts, which write about 20 MB.
+With --shared they are only the first two, because the others saturate the cluster. You can
+also select the large values, which write up to 42 MB in each turn. CPU time and memory come
+from /metrics at the endpoints, and include the work for other clients.`,
 		Example: `  raftdv-lab bench cost --assert # about five minutes
   raftdv-lab bench cost --rows=puts,puts-1m --dv-flags=--dv-fabrics=stream`,
 	}
@@ -51,7 +57,7 @@ whereas more pairs do not. Without root, it is reported as skipped.`,
 
 	cmd = clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunCost, &cfg))
 	f.Lookup("peer-tls").Hidden = true
-	return cmd
+	return costWithEndpoints(cmd, &cfg)
 }
 
 func newBenchDiskCmd() *cobra.Command {
@@ -202,7 +208,12 @@ Faults:
   cut    disconnect the leader's network namespace; clients use Unix sockets
   stall  freeze the file system that holds the leader's data directory
 
-The faults cut and stall need root. Without root, they are reported as skipped.`,
+The faults cut and stall need root. Without root, they are reported as skipped.
+
+With --endpoints and --faults, it measures a running cluster instead, by default with six
+trials each of kill, stop and cut. The fault stop runs the file's commands for pause. The
+followers are probed every 5 ms, and gap_ms is the longest time without an acknowledged
+write. It cannot be much less than calm_gap_ms, which is the same figure before the fault.`,
 		Example: `  raftdv-lab bench failover                              # 30 trials of each fault: over an hour
   raftdv-lab bench failover --fault=kill --members=3 --writers=1,16 --csv=trials.csv
   raftdv-lab bench failover --fault=kill --rtt=100ms     # members on different continents
@@ -225,7 +236,8 @@ The faults cut and stall need root. Without root, they are reported as skipped.`
 		"run both clusters at once and inject their faults back to back, "+
 			"to resolve differences of a few percent; only for kill and stop")
 
-	return clusterBench(cmd, &cfg.Programs, withSidecarFlag(cmd, &cfg.Programs, preset(clusterbench.RunFailover, &cfg)))
+	run := withSidecarFlag(cmd, &cfg.Programs, preset(clusterbench.RunFailover, &cfg))
+	return failoverWithEndpoints(clusterBench(cmd, &cfg.Programs, run), &cfg)
 }
 
 func newBenchQuietCmd() *cobra.Command {

@@ -59,6 +59,7 @@ type jepsenOptions struct {
 	checkSeconds        float64
 	checkMemory         string
 	existing            existing.Config
+	faults              string
 }
 
 func newJepsenCmd() *cobra.Command {
@@ -72,9 +73,10 @@ and the faults occur one at a time. The command needs neither root nor SSH. Each
 stores its history, results, logs and report in store/<name>/<time>/. See
 docs/research/jepsen.md for the workloads, faults and verdicts.
 
-With --endpoints, it tests a cluster that is already running, and you inject the faults. It
-writes only below a new prefix in raftdv-lab/, stops at half of the quota, and removes its
-keys and leases, also after Ctrl-C. The flags for TLS and users are those of etcdctl.
+With --endpoints, it tests a cluster that is already running. You inject the faults yourself,
+or pass commands for them with --faults. It writes only below a new prefix in raftdv-lab/ and
+stops at half of the quota. It repairs its faults and removes its keys and leases, also after
+Ctrl-C. The flags for TLS and users are those of etcdctl.
 
 These flags have the same meaning as in Jepsen and its etcd test: --workload, --nemesis,
 --time-limit, --rate, --concurrency, --ops-per-key, --nemesis-interval, --test-count and
@@ -126,6 +128,7 @@ determines the exit code. After Ctrl-C, the exit code is 130.`,
 	f.BoolVar(&o.resume, "resume", false, "skip tests that the store already has with the same flags, seed and binaries")
 	f.StringVar(&o.table, "table", "", "file to which to write the summary table")
 	addExistingFlags(f, &o.existing)
+	f.StringVar(&o.faults, "faults", "", faultsUsage)
 	o.addRunFlags(f)
 	cmd.AddCommand(o.newCheckCmd(), o.newReplayCmd(), o.newServeCmd(), newPairsCmd(), &cobra.Command{
 		Use: "inside DIR", Hidden: true, Args: cobra.ExactArgs(1),
@@ -211,18 +214,30 @@ func (o *jepsenOptions) clients(members int) (int, error) {
 	return int(clients), nil
 }
 
+// setNemeses sets the nemeses of t and their timing. The argument all is the meaning of --nemesis=all.
+func (o *jepsenOptions) setNemeses(t *jepsen.Test, all []string) {
+	if slices.Equal(t.Nemeses, []string{"all"}) {
+		t.Nemeses = all
+	} else if slices.Equal(t.Nemeses, []string{"none"}) {
+		t.Nemeses = nil
+	}
+
+	t.TimeLimit = fromSeconds(o.timeLimit)
+	t.Interval = fromSeconds(o.interval)
+	if o.interval == 0 {
+		intervals := max(jepsen.IntervalsPerRound(t.Nemeses), 2)
+		longest := t.TimeLimit / time.Duration(intervals)
+		t.Interval = min(defaultNemesisInterval, longest).Truncate(100 * time.Millisecond)
+	}
+}
+
 // plan returns the tests to run, in groups that share a fault schedule.
 func (o *jepsenOptions) plan(flags jepsen.Flags) (groups [][]*jepsen.Test, err error) {
 	base := o.test
-	if slices.Equal(base.Nemeses, []string{"all"}) {
-		onlyDV := len(flags.ExcludingStock()) > 0
-		base.Nemeses = slices.DeleteFunc(jepsen.Nemeses(), func(name string) bool { return onlyDV && name == "swap" })
-	} else if slices.Equal(base.Nemeses, []string{"none"}) {
-		base.Nemeses = nil
-	}
-	if base.TimeLimit, base.Interval = fromSeconds(o.timeLimit), fromSeconds(o.interval); o.interval == 0 {
-		base.Interval = min(defaultNemesisInterval, base.TimeLimit/time.Duration(max(jepsen.IntervalsPerRound(base.Nemeses), 2))).Truncate(100 * time.Millisecond)
-	}
+	onlyDV := len(flags.ExcludingStock()) > 0
+	all := slices.DeleteFunc(jepsen.Nemeses(), func(name string) bool { return onlyDV && name == "swap" })
+	o.setNemeses(&base, all)
+
 	switch {
 	case o.count < 1 || len(o.members) == 0 || len(o.transports) == 0:
 		return nil, errors.New("no tests to run: --test-count must be positive, and --members and --transport must not be empty")
@@ -388,7 +403,7 @@ func (o *jepsenOptions) runAll(ctx context.Context, out io.Writer, groups [][]*j
 func (o *jepsenOptions) writeTables(out io.Writer, entries []jepsen.Entry) error {
 	var table strings.Builder
 	jepsen.WriteTable(&table, jepsen.Compare(entries))
-	if entries[0].Test.Scenario != nil {
+	if t := entries[0].Test; t.Scenario != nil && t.Existing == nil {
 		fmt.Fprintln(&table)
 		jepsen.WriteTable(&table, jepsen.CellFlags(entries))
 	}

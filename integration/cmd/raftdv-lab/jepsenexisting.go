@@ -4,11 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/rig/existing"
@@ -17,42 +15,17 @@ import (
 
 // existingConflicts lists the flags that cannot be combined with --endpoints.
 var existingConflicts = []conflict{
-	{flags: "nemesis nemesis-interval scenario where", remedy: "inject faults yourself while the test runs"},
 	{flags: "transport members dv stock", remedy: "the cluster determines that, so omit it"},
 	{flags: "assert availability parallel", remedy: "it needs clusters that the tool starts, so omit it"},
 	{flags: "test-count resume", remedy: "run the command once for each test"},
 }
 
-// accessFlags lists the flags that have no effect without --endpoints.
-const accessFlags = "shared cacert cert key user password insecure-skip-tls-verify"
-
-// addExistingFlags adds the flags that select an existing cluster. ETCDCTL_ENDPOINTS is ignored, because a
-// variable that the user has forgotten must not direct a test at their cluster.
-func addExistingFlags(f *pflag.FlagSet, cfg *existing.Config) {
-	f.StringSliceVar(&cfg.Access.Endpoints, "endpoints", nil,
-		"client URLs of the voters of an existing cluster, which is tested instead of a new one")
-	f.BoolVar(&cfg.Shared, "shared", false, "with --endpoints, accept a cluster that holds other keys")
-	adminclient.AddCredentialFlags(f, &cfg.Access)
-}
-
 func checkExistingConflicts(cmd *cobra.Command, memberFlags []string) error {
-	changed := cmd.Flags().Changed
-	var errs []error
-
-	if !changed("endpoints") {
-		for flag := range strings.FieldsSeq(accessFlags) {
-			if changed(flag) {
-				errs = append(errs, fmt.Errorf("--%s applies to an existing cluster: specify its --endpoints", flag))
-			}
-		}
-		return errors.Join(errs...)
+	err := checkExistingFlags(cmd, existingConflicts)
+	if cmd.Flags().Changed("endpoints") && len(memberFlags) > 0 {
+		return errors.Join(err, errors.New("flags for the members conflict with --endpoints: set them on your hosts"))
 	}
-
-	errs = append(errs, checkConflicts(cmd, "endpoints", existingConflicts))
-	if len(memberFlags) > 0 {
-		errs = append(errs, errors.New("flags for the members conflict with --endpoints: set them on your hosts"))
-	}
-	return errors.Join(errs...)
+	return err
 }
 
 // runExisting tests the cluster at --endpoints.
@@ -65,7 +38,7 @@ func (o *jepsenOptions) runExisting(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	t, err := o.planExisting()
+	t, faults, err := o.planExisting(out)
 	if err != nil {
 		return badArguments(err)
 	}
@@ -74,13 +47,21 @@ func (o *jepsenOptions) runExisting(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	t.UseExisting(cluster, o.existing.Shared)
+	t.UseExisting(cluster)
 	fmt.Fprintln(out, t.Command())
 	describeCluster(out, cluster)
 
+	var control *existing.Control
+	if faults != nil {
+		control, err = cluster.Control(ctx, *faults)
+		if err != nil {
+			return errors.Join(err, cluster.Close())
+		}
+	}
+
 	dir, runErr := jepsen.Store(o.store).Create(t, time.Now())
 	if runErr == nil {
-		runErr = jepsen.RunExisting(ctx, dir, cluster, out)
+		runErr = jepsen.RunExisting(ctx, dir, cluster, control, out)
 	}
 	fmt.Fprintln(out, "Removing the test's keys and leases.")
 	closeErr := cluster.Close()
@@ -101,15 +82,42 @@ func (o *jepsenOptions) runExisting(cmd *cobra.Command) error {
 	return errors.Join(verdictOf(entries), closeErr)
 }
 
-// planExisting returns a valid test that lacks only the description of its cluster.
-func (o *jepsenOptions) planExisting() (*jepsen.Test, error) {
-	t := o.test
-	t.Existing = new(jepsen.Existing)
-	t.Nemeses = nil
-	t.Members = len(o.existing.Access.Endpoints)
-	t.TimeLimit = fromSeconds(o.timeLimit)
+// planExisting returns a valid test that lacks only the description of its cluster, and its faults if it has any.
+func (o *jepsenOptions) planExisting(out io.Writer) (*jepsen.Test, *existing.FaultPlan, error) {
+	if o.faults == "" {
+		t, err := o.existingTest(out, jepsen.Nemeses())
+		return t, nil, err
+	}
+
+	commands, err := existing.ReadCommands(o.faults)
+	if err != nil {
+		return nil, nil, err
+	}
+	t, err := o.existingTest(out, jepsen.NemesesWith(commands))
+	if err != nil {
+		return nil, nil, err
+	}
+
+	faults, err := t.FaultPlan(commands)
+	faults.Log = out
+	faults.Grace = graceAt(out)
+	return t, &faults, err
+}
+
+// existingTest returns the test that the flags describe. The argument all is the meaning of --nemesis=all.
+func (o *jepsenOptions) existingTest(out io.Writer, all []string) (*jepsen.Test, error) {
 	if err := o.existing.Validate(); err != nil {
 		return nil, err
+	}
+
+	t := o.test
+	t.Existing = &jepsen.Existing{Shared: o.existing.Shared, Faults: o.faults}
+	t.Members = len(o.existing.Access.Endpoints)
+	o.setNemeses(&t, all)
+	if o.scenario != "" {
+		if err := o.setTimeline(out, &t); err != nil {
+			return nil, err
+		}
 	}
 
 	var err error
@@ -117,15 +125,8 @@ func (o *jepsenOptions) planExisting() (*jepsen.Test, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &t, t.Validate()
-}
-
-func describeCluster(out io.Writer, c *existing.Cluster) {
-	for _, m := range c.Members {
-		fmt.Fprintf(out, "  %s: %s %s at %s\n", m.Name, m.Kind, m.Version, m.Endpoint)
+	if err := t.Validate(); err != nil {
+		return nil, err
 	}
-	if len(c.Members) < c.Voters {
-		fmt.Fprintf(out, "The endpoints cover only %d of %d voters. The others' responses are not checked.\n",
-			len(c.Members), c.Voters)
-	}
+	return &t, t.Plan()
 }

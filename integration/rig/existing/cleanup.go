@@ -64,11 +64,19 @@ func (l loggedLease) Grant(ctx context.Context, ttl int64) (*clientv3.LeaseGrant
 	return resp, err
 }
 
-// Close removes the keys and leases of the members' clients, and closes these. No request may be started
-// afterwards. If keys may remain, Close returns an error that says how to remove them.
+// Close repairs all faults, removes the keys and leases of the members' clients, and closes these. No request
+// may be started afterwards. If faults or keys may remain, Close returns an error that says how to remove them.
 func (c *Cluster) Close() error {
 	defer c.disconnect()
 
+	var repairErr error
+	if c.control != nil {
+		repairErr = c.control.close()
+	}
+	return errors.Join(repairErr, c.clean())
+}
+
+func (c *Cluster) clean() error {
 	// One member would suffice, but a write that its client has given up may still be queued at another.
 	pending := c.Members
 	for round := 1; ; round++ {

@@ -44,6 +44,9 @@ const (
 	Stock = "stock"
 )
 
+// Mixed is the kind of a cluster that has both kinds of member.
+const Mixed = "mixed"
+
 // Config selects a cluster.
 type Config struct {
 	// Access has the endpoints and the credentials. Each endpoint must lead to a different voter.
@@ -76,11 +79,12 @@ type Member struct {
 	// Client adds Cluster.Prefix to all keys, and records the leases that it grants.
 	Client *clientv3.Client
 
-	id      uint64
-	allKeys clientv3.KV // has no prefix
+	id       uint64
+	peerURLs []string
+	allKeys  clientv3.KV // has no prefix
 }
 
-// A Cluster is a running cluster. Its methods other than Close are safe for concurrent use.
+// A Cluster is a running cluster. Its methods other than Control and Close are safe for concurrent use.
 type Cluster struct {
 	// Members has an element for each endpoint, in their order.
 	Members []*Member
@@ -88,7 +92,9 @@ type Cluster struct {
 	Voters int
 	Prefix string
 
-	leases leaseLog
+	admin   *adminclient.Client
+	leases  leaseLog
+	control *Control // nil unless faults are planned
 }
 
 // Open connects to all endpoints and writes no key. It fails unless they lead to different voters of one
@@ -98,19 +104,18 @@ func Open(ctx context.Context, cfg Config) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer admin.Close()
 
-	c := &Cluster{Prefix: Root + strings.ToLower(rand.Text()[:prefixLetters]) + "/"}
-	if err := c.open(ctx, admin, cfg.Shared); err != nil {
+	c := &Cluster{Prefix: Root + strings.ToLower(rand.Text()[:prefixLetters]) + "/", admin: admin}
+	if err := c.open(ctx, cfg.Shared); err != nil {
 		c.disconnect()
 		return nil, err
 	}
 	return c, nil
 }
 
-func (c *Cluster) open(ctx context.Context, admin *adminclient.Client, shared bool) error {
-	for _, endpoint := range admin.Endpoints {
-		if err := c.connect(ctx, admin, endpoint); err != nil {
+func (c *Cluster) open(ctx context.Context, shared bool) error {
+	for _, endpoint := range c.admin.Endpoints {
+		if err := c.connect(ctx, endpoint); err != nil {
 			return fmt.Errorf("use %s: %w", endpoint, err)
 		}
 	}
@@ -127,12 +132,12 @@ func (c *Cluster) open(ctx context.Context, admin *adminclient.Client, shared bo
 }
 
 // connect adds the member at an endpoint.
-func (c *Cluster) connect(ctx context.Context, admin *adminclient.Client, endpoint string) error {
-	kind, err := kindOf(ctx, admin, endpoint)
+func (c *Cluster) connect(ctx context.Context, endpoint string) error {
+	kind, err := kindOf(ctx, c.admin, endpoint)
 	if err != nil {
 		return err
 	}
-	client, err := newClient(ctx, admin, endpoint)
+	client, err := newClient(ctx, c.admin, endpoint)
 	if err != nil {
 		return err
 	}
@@ -157,7 +162,7 @@ func (c *Cluster) connect(ctx context.Context, admin *adminclient.Client, endpoi
 
 	m.id = st.Header.MemberId
 	m.Version = st.Version
-	return checkRoom(st)
+	return checkRoom(st, 0)
 }
 
 // kindOf returns DV if the endpoint serves the admin API. Unlike clientv3, it reports the cause of a failure
@@ -220,16 +225,16 @@ func (c *Cluster) nameMembers(ctx context.Context) error {
 		return fmt.Errorf("list the members at %s: %w: check that the cluster has a quorum", first.Endpoint, err)
 	}
 
-	names := map[uint64]string{}
+	byID := map[uint64]*etcdserverpb.Member{}
 	for _, listed := range list.Members {
-		names[listed.ID] = listed.Name
+		byID[listed.ID] = listed
 		if !listed.IsLearner {
 			c.Voters++
 		}
 	}
 
 	for i, m := range c.Members {
-		name, isListed := names[m.id]
+		listed, isListed := byID[m.id]
 		if !isListed {
 			return fmt.Errorf("%s and %s belong to different clusters: correct --endpoints", first.Endpoint, m.Endpoint)
 		}
@@ -240,7 +245,10 @@ func (c *Cluster) nameMembers(ctx context.Context) error {
 				earlier[j].Endpoint, m.Endpoint)
 		}
 
+		m.peerURLs = listed.PeerURLs
+
 		// etcd does not require names to differ, but histories do.
+		name := listed.Name
 		isTaken := slices.ContainsFunc(earlier, func(o *Member) bool { return o.Name == name })
 		if isTaken {
 			name = ""
@@ -292,6 +300,7 @@ func (c *Cluster) checkPermission(ctx context.Context) error {
 }
 
 func (c *Cluster) disconnect() {
+	c.admin.Close()
 	for _, m := range c.Members {
 		m.Client.Close()
 	}

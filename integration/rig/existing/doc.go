@@ -6,4 +6,6 @@
 //  1. neither compacts, defragments nor changes members, and limits its rate of requests,
 //  2. stops writing when [Cluster.AwaitFull] returns, and
 //  3. calls [Cluster.Close], which removes the clients' keys and leases, even if it was interrupted.
+//
+// Faults need [Commands], which the user writes. A [Control] runs them, and Close repairs what is left.
 package existing

@@ -22,14 +22,34 @@ const (
 	sizeInterval = 250 * time.Millisecond
 )
 
-// checkRoom returns an error if a member's database has reached quotaPercent.
-func checkRoom(st *etcdserverpb.StatusResponse) error {
+// checkRoom returns an error if a member's database reaches quotaPercent after growing by some bytes.
+func checkRoom(st *etcdserverpb.StatusResponse, growth int64) error {
 	quota := cmp.Or(max(st.DbSizeQuota, 0), defaultQuota)
-	if 100*st.DbSize < quotaPercent*quota {
+	if 100*(st.DbSize+growth) < quotaPercent*quota {
 		return nil
 	}
+
+	size := humanize.IBytes(uint64(st.DbSize))
+	if growth > 0 {
+		size += " and could grow to " + humanize.IBytes(uint64(st.DbSize+growth))
+	}
 	return fmt.Errorf("the database has %s, which is at least %d %% of its quota of %s: compact and defragment it",
-		humanize.IBytes(uint64(st.DbSize)), quotaPercent, humanize.IBytes(uint64(quota)))
+		size, quotaPercent, humanize.IBytes(uint64(quota)))
+}
+
+// CheckRoom returns an error unless every member's database can grow by the given number of bytes, and stay
+// below half of its quota.
+func (c *Cluster) CheckRoom(ctx context.Context, growth int64) error {
+	for _, m := range c.Members {
+		st, err := m.status(ctx)
+		if err == nil {
+			err = checkRoom(st, growth)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", m.Name, err)
+		}
+	}
+	return nil
 }
 
 // AwaitFull waits until the database of some member has reached half of its quota, and returns an error that
@@ -70,7 +90,7 @@ func (m *Member) awaitFull(ctx context.Context) error {
 		if err != nil {
 			continue
 		}
-		if err := checkRoom(st); err != nil {
+		if err := checkRoom(st, 0); err != nil {
 			return err
 		}
 	}

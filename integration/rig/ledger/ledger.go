@@ -137,8 +137,8 @@ func (l *Ledger) compare(got map[string]string) error {
 	return fmt.Errorf("%w: %d of %d keys, such as %s", ErrLost, len(lost), len(l.acked), strings.Join(lost[:min(len(lost), listedKeys)], ", "))
 }
 
-// readAll reads all keys page by page, at the revision of the first page. The first read is
-// linearizable, so that revision includes every write that was acknowledged earlier.
+// readAll reads all keys page by page. Each read is linearizable, so it includes every write that was
+// acknowledged earlier. The pages name no revision, which someone else might compact.
 func (l *Ledger) readAll(ctx context.Context, kv clientv3.KV) (map[string]string, error) {
 	got := map[string]string{}
 	opts := []clientv3.OpOption{clientv3.WithRange(clientv3.GetPrefixRangeEnd(l.prefix)), clientv3.WithLimit(pageSize)}
@@ -152,9 +152,6 @@ func (l *Ledger) readAll(ctx context.Context, kv clientv3.KV) (map[string]string
 		}
 		if !resp.More {
 			return got, nil
-		}
-		if from == l.prefix {
-			opts = append(opts, clientv3.WithRev(resp.Header.Revision))
 		}
 		from = string(resp.Kvs[len(resp.Kvs)-1].Key) + "\x00"
 	}

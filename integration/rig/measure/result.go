@@ -17,15 +17,16 @@ import (
 // A Metric describes a value that a Result reports for both systems.
 type Metric struct {
 	// Name identifies the metric in JSON, tables and file names. It ends with the unit.
-	Name string
+	Name string `json:"name"`
 	// Of is the name of the raw value in each measurement from which the metric is computed, and
 	// defaults to Name. Stat is the statistic that aggregates the raw values. It is one of
 	// Statistics, and defaults to p50.
-	Of, Stat string
+	Of   string `json:"of,omitempty"`
+	Stat string `json:"stat,omitempty"`
 	// Title is the title of the plot of the ratios. If it is empty, no ratios are computed.
-	Title string
+	Title string `json:"title,omitempty"`
 	// Less is true if lower values of the metric are better.
-	Less bool
+	Less bool `json:"less,omitempty"`
 }
 
 func (m Metric) of() string {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // None is the name of the fault that does nothing, for baselines.
@@ -25,14 +26,14 @@ var catalog = []Fault{
 	{Name: None, MinMembers: 1, inject: func(context.Context, *Scene, *Injection) error { return nil }},
 
 	// Processes.
-	onMembers("kill leader", kill, leader),
-	onMembers("kill follower", kill, follower),
-	onMembers("kill majority", kill, majority),
-	onMembers("kill all", kill, everyone),
-	onMembers("pause leader", pause, leader),
-	onMembers("pause follower", pause, follower),
-	onMembers("pause majority", pause, majority),
-	onMembers("terminate leader", terminate, leader),
+	onMembers("kill leader", kill, leader).orCommand(timeline.Kill),
+	onMembers("kill follower", kill, follower).orCommand(timeline.Kill),
+	onMembers("kill majority", kill, majority).orCommand(timeline.Kill),
+	onMembers("kill all", kill, everyone).orCommand(timeline.Kill),
+	onMembers("pause leader", pause, leader).orCommand(timeline.Pause),
+	onMembers("pause follower", pause, follower).orCommand(timeline.Pause),
+	onMembers("pause majority", pause, majority).orCommand(timeline.Pause),
+	onMembers("terminate leader", terminate, leader).orCommand(timeline.Terminate),
 	onMembers("restart peer-down", restartWithPeerDown, follower).needing(Links),
 	onMembers("swap leader", swap, leader),
 	onMembers("swap follower", swap, follower),
@@ -132,5 +133,10 @@ func (f Fault) needing(e Equipment) Fault {
 
 func (f Fault) from(members int) Fault {
 	f.MinMembers = members
+	return f
+}
+
+func (f Fault) orCommand(command timeline.Fault) Fault {
+	f.Command = command
 	return f
 }

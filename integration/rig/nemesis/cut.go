@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 const (
@@ -33,7 +34,14 @@ type Step struct {
 type schedule func(*Scene) iter.Seq[Step]
 
 func cut(name string, steps schedule) Fault {
-	return Fault{Name: name, Needs: Links, MinMembers: faultTolerant, Steps: steps, inject: steps.inject}
+	return Fault{
+		Name:       name,
+		Needs:      Links,
+		MinMembers: faultTolerant,
+		Steps:      steps,
+		Command:    timeline.Cut,
+		inject:     steps.inject,
+	}
 }
 
 // inject takes the first step, and leaves the others to a goroutine.
@@ -79,7 +87,7 @@ func (steps schedule) inject(ctx context.Context, s *Scene, in *Injection) error
 func describe(hosts []Host, links []netns.Link) string {
 	name := map[int]string{}
 	for _, h := range hosts {
-		name[h.Index] = h.Member.Name
+		name[h.Index] = h.name()
 	}
 
 	var all []string

@@ -13,4 +13,6 @@
 //
 // A [Play] injects the faults of a scenario instead. It uses the same injectors, but package timeline
 // chooses their times and their victims.
+//
+// In an [ExistingScene], the user's commands take the place of the injectors.
 package nemesis

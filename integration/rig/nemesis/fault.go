@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 const (
@@ -50,6 +51,9 @@ type Fault struct {
 	Steps func(*Scene) iter.Seq[Step]
 	// Shape is the impairment of a fault that impairs links.
 	Shape netns.Shape
+	// Command selects the commands that inject the fault into an existing cluster. It is empty if the fault
+	// is not allowed there.
+	Command timeline.Fault
 
 	target selector // nil unless the fault acts on members
 	inject injector
@@ -79,7 +83,11 @@ func (f Fault) Inject(ctx context.Context, s *Scene) (*Injection, error) {
 	}
 
 	in.victims = f.Victims(s)
-	if err := f.inject(ctx, s, in); err != nil {
+	inject := f.inject
+	if s.control != nil && len(in.victims) > 0 {
+		inject = byCommand(f.Command)
+	}
+	if err := inject(ctx, s, in); err != nil {
 		return in, err
 	}
 	return in, in.awaitEffect(ctx)

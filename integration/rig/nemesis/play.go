@@ -20,7 +20,8 @@ import (
 // until its victims' earlier faults that [timeline.Fault.Excludes] it are healed.
 type Play struct {
 	// Scene must have the equipment that [Needs] returns. Its hosts may be in any order, and their
-	// members must be named m1, m2 and so on. Its Duration and Seed are not used.
+	// members must be named m1, m2 and so on, except in an [ExistingScene].
+	// Its Duration and Seed are not used.
 	Scene    *Scene
 	Timeline timeline.Timeline
 	Duration time.Duration
@@ -91,12 +92,12 @@ func (p Play) Run(ctx context.Context) (Outcome, error) {
 	defer cancel()
 
 	for member, h := range d.hosts {
-		client, err := h.Member.Client()
+		client, release, err := h.connect()
 		if err != nil {
 			return Outcome{}, err
 		}
 		polls.Go(func() {
-			defer client.Close()
+			defer release()
 			d.watcher.poll(ctx, member, client)
 		})
 	}
@@ -131,28 +132,44 @@ func newDriver(p Play) (*driver, error) {
 	if err := p.Timeline.Validate(size, p.Duration); err != nil {
 		return nil, err
 	}
-	if err := CheckPlayable(p.Timeline, p.Scene.equipment()); err != nil {
+	hosts, err := p.numberHosts()
+	if err != nil {
 		return nil, err
 	}
 
-	var hosts []Host
-	for member := range size {
-		name := timeline.MemberName(member)
-		i := slices.IndexFunc(p.Scene.Hosts, func(h Host) bool { return h.Member.Name == name })
-		if i < 0 {
-			return nil, fmt.Errorf("cannot play a timeline without the member %s: use a new cluster", name)
+	// CommandsFor has checked the timeline of an existing cluster.
+	if p.Scene.control == nil {
+		if err := CheckPlayable(p.Timeline, p.Scene.equipment()); err != nil {
+			return nil, err
 		}
-		hosts = append(hosts, p.Scene.Hosts[i])
 	}
 
 	return &driver{
 		Play:        p,
 		hosts:       hosts,
-		watcher:     newWatcher(hosts),
+		watcher:     newWatcher(hosts, p.Scene.control),
 		network:     &network{scene: p.Scene, base: p.Shape, crashed: map[int]bool{}},
 		nominations: make(chan nomination),
 		down:        make([]bool, size),
 	}, nil
+}
+
+// numberHosts returns the hosts of m1, m2 and so on. An existing cluster with other names keeps its order.
+func (p Play) numberHosts() ([]Host, error) {
+	var hosts []Host
+	for member := range p.Scene.Hosts {
+		name := timeline.MemberName(member)
+		i := slices.IndexFunc(p.Scene.Hosts, func(h Host) bool { return h.name() == name })
+		switch {
+		case i >= 0:
+			hosts = append(hosts, p.Scene.Hosts[i])
+		case p.Scene.control != nil:
+			return p.Scene.Hosts, nil
+		default:
+			return nil, fmt.Errorf("cannot play a timeline without the member %s: use a new cluster", name)
+		}
+	}
+	return hosts, nil
 }
 
 func (d *driver) run(ctx context.Context) (Outcome, error) {
@@ -239,7 +256,7 @@ func (d *driver) report(e Event) {
 	defer d.mu.Unlock()
 
 	if e.Injection != nil {
-		if method, _ := methodOf(e.Injection.Step); method.stops {
+		if d.methodOf(e.Injection.Step).stops {
 			for _, member := range e.Injection.Members {
 				d.down[member] = e.Stage != Ended
 			}

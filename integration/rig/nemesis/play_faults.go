@@ -15,6 +15,17 @@ type method struct {
 	inject injector
 	// stops is set if the victims' processes may exit.
 	stops bool
+	// isolates is set if the victims' links are cut for the duration of the fault.
+	isolates bool
+}
+
+// methodOf returns the method of a step in the driver's cluster.
+func (d *driver) methodOf(s timeline.Step) method {
+	if d.Scene.control != nil {
+		return method{inject: byCommand(s.Fault)}
+	}
+	m, _ := methodOf(s)
+	return m
 }
 
 // methodOf returns false if only the simulator can inject the step's fault.
@@ -24,7 +35,7 @@ func methodOf(s timeline.Step) (method, bool) {
 		return method{inject: kill, stops: true}, true
 	case timeline.Crash:
 		// The links must be cut before the kernel closes the connections, and only emulated ones are cut at once.
-		return method{needs: Links | EmulatedLinks, inject: kill, stops: true}, true
+		return method{needs: Links | EmulatedLinks, inject: kill, stops: true, isolates: true}, true
 	case timeline.Terminate:
 		return method{inject: terminate, stops: true}, true
 	case timeline.Pause:

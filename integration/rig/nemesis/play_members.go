@@ -96,11 +96,11 @@ func (d *driver) endStrike(in *timeline.Injection) {
 // inject applies the fault, and waits until it has taken effect or lasting is done.
 func (d *driver) inject(ctx, lasting context.Context, s *strike) {
 	d.report(Event{Stage: Beginning, Injection: s.Injection})
-	if s.Fault == timeline.Crash {
+	method := d.methodOf(s.Step)
+	if method.isolates {
 		d.fail(d.network.setCrashed(ctx, s.victims, true))
 	}
 
-	method, _ := methodOf(s.Step)
 	observed, err := s.eachPart(func(in *Injection) (string, error) {
 		err := method.inject(ctx, d.Scene, in)
 		return in.Observed, err
@@ -117,7 +117,7 @@ func (d *driver) inject(ctx, lasting context.Context, s *strike) {
 
 func (d *driver) heal(ctx context.Context, s *strike) {
 	d.report(Event{Stage: Ending, Injection: s.Injection})
-	if s.Fault == timeline.Crash {
+	if d.methodOf(s.Step).isolates {
 		d.fail(d.network.setCrashed(ctx, s.victims, false))
 	}
 

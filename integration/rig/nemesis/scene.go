@@ -7,7 +7,10 @@ import (
 	"strings"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/existing"
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/netns"
 )
@@ -34,6 +37,8 @@ type Scene struct {
 	// pace from it and from Seed.
 	Duration time.Duration
 	Seed     uint64
+
+	control *existing.Control // set only by ExistingScene
 }
 
 // A Host is a member and its equipment.
@@ -48,6 +53,24 @@ type Host struct {
 	MemoryDisk    *fault.MemoryDisk
 	FreezableDisk *fault.FreezableDisk
 	CPU           *fault.CPUGroup
+
+	existing *existing.Member // takes the place of Member in an ExistingScene
+}
+
+func (h Host) name() string {
+	if h.existing != nil {
+		return h.existing.Name
+	}
+	return h.Member.Name
+}
+
+// connect returns a client of the host's member, and a function that releases it.
+func (h Host) connect() (client *clientv3.Client, release func(), err error) {
+	if h.existing != nil {
+		return h.existing.Client, func() {}, nil
+	}
+	client, err = h.Member.Client()
+	return client, func() { client.Close() }, err
 }
 
 // A Cutter is a network whose links can be cut.
@@ -131,7 +154,7 @@ func members(hosts []Host) (all []*cluster.Member) {
 func names(hosts []Host) string {
 	var all []string
 	for _, h := range hosts {
-		all = append(all, h.Member.Name)
+		all = append(all, h.name())
 	}
 	return strings.Join(all, ", ")
 }

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/raftdv/dv/integration/rig/existing"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
@@ -18,6 +19,8 @@ const (
 	// statusInterval is the pause between two polls of a member, and statusTimeout bounds each poll.
 	statusInterval = 5 * time.Millisecond
 	statusTimeout  = 500 * time.Millisecond
+	// existingStatusInterval limits the load on an existing cluster, whose commands are slower anyway.
+	existingStatusInterval = 50 * time.Millisecond
 	// leaderTimeout bounds the wait for a leader before a timeline starts.
 	leaderTimeout = time.Minute
 )
@@ -25,8 +28,9 @@ const (
 // A watcher tracks the leader of a cluster. It polls each member separately, so that one that does not
 // respond does not delay the others. It is safe for concurrent use.
 type watcher struct {
-	// pid returns the ID of a member's current process, or 0.
-	pid func(member int) int
+	// pid returns a number that changes when a member's process ends.
+	pid      func(member int) int
+	interval time.Duration
 
 	mu        sync.Mutex
 	statuses  []memberStatus
@@ -54,11 +58,18 @@ type leadership struct {
 	elections []time.Time
 }
 
-func newWatcher(hosts []Host) *watcher {
-	return &watcher{
+// newWatcher returns a watcher of the hosts. The argument control is nil unless the cluster is an existing one.
+func newWatcher(hosts []Host, control *existing.Control) *watcher {
+	w := &watcher{
 		pid:      func(member int) int { return hosts[member].Member.Pid() },
+		interval: statusInterval,
 		statuses: make([]memberStatus, len(hosts)),
 	}
+	if control != nil {
+		w.pid = func(member int) int { return control.Incarnation(hosts[member].Index) }
+		w.interval = existingStatusInterval
+	}
+	return w
 }
 
 // poll polls a member until ctx is done.
@@ -66,7 +77,7 @@ func (w *watcher) poll(ctx context.Context, member int, client *clientv3.Client)
 	// The client's own method Status would open a connection for each call.
 	maintenance := etcdserverpb.NewMaintenanceClient(client.ActiveConnection())
 
-	for sleep(ctx, statusInterval) {
+	for sleep(ctx, w.interval) {
 		pid := w.pid(member)
 		polling, cancel := context.WithTimeout(ctx, statusTimeout)
 		status, _ := maintenance.Status(polling, new(etcdserverpb.StatusRequest))

@@ -1,0 +1,51 @@
+package existing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/timeline"
+)
+
+// witnessInterval is the pause before each read of a witness. The first one lets a signal arrive.
+const witnessInterval = 100 * time.Millisecond
+
+// ErrNoEffect is returned if a member has served a linearizable read that a fault should have prevented.
+var ErrNoEffect = errors.New("the fault had no effect, or ended early")
+
+// A witness checks that a member serves no linearizable read during a fault. A script can succeed without
+// having an effect, and a test would then pass without having tested anything.
+type witness struct {
+	stop   context.CancelFunc
+	result chan error
+}
+
+func newWitness(m *Member, fault timeline.Fault) *witness {
+	ctx, stop := context.WithCancel(context.Background())
+	w := &witness{stop: stop, result: make(chan error, 1)}
+
+	go func() {
+		defer close(w.result)
+		for ctx.Err() == nil {
+			load.Sleep(ctx, witnessInterval)
+			if m.read(ctx) == nil {
+				w.result <- fmt.Errorf("%w: %s served a read during %s: check that the command reaches that member, "+
+					"and that nothing restarts it or bypasses the firewall", ErrNoEffect, m.Name, fault)
+				return
+			}
+		}
+	}()
+	return w
+}
+
+// finish stops the witness, which may be nil, and returns its result. It must be called before the repair.
+func (w *witness) finish() error {
+	if w == nil {
+		return nil
+	}
+	w.stop()
+	return <-w.result
+}
