@@ -16,6 +16,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/existing"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // MaxExistingRate bounds Config.Rate on an existing cluster, so that its database grows little between two
@@ -61,7 +62,8 @@ func (e *Existing) validate(t *Test) error {
 	case hasFaults && t.Members < minMembers:
 		return fmt.Errorf("faults need %d or more voters: list all in --endpoints", minMembers)
 	case t.Scenario != nil:
-		return t.Scenario.Timeline.Validate(t.Members, t.TimeLimit)
+		s := t.Scenario
+		return errors.Join(timeline.CheckFirstLeader(s.FirstLeader, t.Members), s.Timeline.Validate(t.Members, t.TimeLimit))
 	case hasFaults:
 		return t.validateInterval()
 	}

@@ -101,11 +101,12 @@ func (r *existingRun) play(ctx context.Context) error {
 
 	numbers := map[*timeline.Injection]int{}
 	play := nemesis.Play{
-		Scene:    nemesis.ExistingScene(r.cluster, r.control, hosts),
-		Timeline: r.test.Scenario.Timeline,
-		Duration: r.test.TimeLimit,
-		Seed:     r.test.Seed,
-		Report:   func(e nemesis.Event) { r.recordStage(e, numbers) },
+		Scene:       nemesis.ExistingScene(r.cluster, r.control, hosts),
+		Timeline:    r.test.Scenario.Timeline,
+		FirstLeader: r.test.Scenario.FirstLeader,
+		Duration:    r.test.TimeLimit,
+		Seed:        r.test.Seed,
+		Report:      func(e nemesis.Event) { r.recordStage(e, numbers) },
 	}
 	if _, err := play.Run(ctx); err != nil {
 		return err

@@ -166,7 +166,7 @@ func (t *Test) Name() string {
 
 // Heading distinguishes the test from the others that one command runs with the same seed.
 func (t *Test) Heading() string {
-	if t.Scenario != nil && len(t.Scenario.Cell) > 0 {
+	if t.Scenario != nil && len(t.Scenario.Cell) > 0 && t.Existing == nil {
 		return strings.Join(t.Scenario.Cell, " ")
 	}
 	return fmt.Sprintf("%s, %d members", t.Transport, t.Members)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -129,4 +130,36 @@ func (o *jepsenOptions) existingTest(out io.Writer, all []string) (*jepsen.Test,
 		return nil, err
 	}
 	return &t, t.Plan()
+}
+
+// setTimeline gives a test of an existing cluster the timeline on which the selected cells of --scenario agree.
+func (o *jepsenOptions) setTimeline(out io.Writer, t *jepsen.Test) error {
+	spec, cells, err := o.readScenario(out)
+	if err != nil {
+		return err
+	}
+
+	first := cells[0]
+	for _, cell := range cells {
+		if cell.Value("loss") != "0" {
+			return errors.New("packet loss is not allowed on an existing cluster: select cells with loss=0")
+		}
+		if !slices.Equal(cell.Timeline, first.Timeline) || cell.FirstLeader != first.FirstLeader {
+			return fmt.Errorf("the scenario has several timelines: select one with --where, by the dimensions %v",
+				spec.Swept(nil))
+		}
+	}
+	fmt.Fprintln(out, "The scenario's transport, members, distances and settings do not apply: the cluster has its own.")
+
+	t.TimeLimit = spec.Duration
+	t.Scenario = &jepsen.Scenario{
+		Name:        spec.Name,
+		File:        o.scenario,
+		FirstLeader: first.FirstLeader,
+		Timeline:    first.Timeline,
+	}
+	if o.where != "" {
+		t.Scenario.Cell = []string{o.where}
+	}
+	return nil
 }

@@ -65,17 +65,9 @@ func (o *jepsenOptions) planScenario(out io.Writer, flags jepsen.Flags) ([][]*je
 	if o.count < 1 {
 		return nil, errors.New("no tests to run: --test-count must be positive")
 	}
-	text, err := os.ReadFile(o.scenario)
-	if err != nil {
-		return nil, fmt.Errorf("--scenario: %w", err)
-	}
-	spec, err := storm.Parse(o.scenario, text)
+	spec, cells, err := o.readScenario(out)
 	if err != nil {
 		return nil, err
-	}
-	where, err := spec.ParseWhere(o.where)
-	if err != nil {
-		return nil, fmt.Errorf("--where: %w", err)
 	}
 	if err := errors.Join(checkSweptFlags(spec, flags), checkSweptWorkload(spec)); err != nil {
 		return nil, err
@@ -83,12 +75,7 @@ func (o *jepsenOptions) planScenario(out io.Writer, flags jepsen.Flags) ([][]*je
 
 	swept := spec.Swept(nil)
 	groups := make([][]*jepsen.Test, o.count)
-	for i := range spec.Cells {
-		cell := &spec.Cells[i]
-		if !cell.Matches(where) {
-			continue
-		}
-
+	for _, cell := range cells {
 		first, err := o.testOfCell(spec, cell, swept)
 		if err != nil {
 			return nil, fmt.Errorf("cannot test the cell %v; change it, or select others with --where:\n%w", cell, err)
@@ -99,7 +86,31 @@ func (o *jepsenOptions) planScenario(out io.Writer, flags jepsen.Flags) ([][]*je
 			groups[n] = append(groups[n], &t)
 		}
 	}
-	return groups, noteUnusedKeys(out, text)
+	return groups, nil
+}
+
+// readScenario returns the file of --scenario, and the cells that --where selects.
+func (o *jepsenOptions) readScenario(out io.Writer) (*storm.Spec, []*storm.Cell, error) {
+	text, err := os.ReadFile(o.scenario)
+	if err != nil {
+		return nil, nil, fmt.Errorf("--scenario: %w", err)
+	}
+	spec, err := storm.Parse(o.scenario, text)
+	if err != nil {
+		return nil, nil, err
+	}
+	where, err := spec.ParseWhere(o.where)
+	if err != nil {
+		return nil, nil, fmt.Errorf("--where: %w", err)
+	}
+
+	var cells []*storm.Cell
+	for i := range spec.Cells {
+		if cell := &spec.Cells[i]; cell.Matches(where) {
+			cells = append(cells, cell)
+		}
+	}
+	return spec, cells, noteUnusedKeys(out, text)
 }
 
 // testOfCell returns the test of a cell with the first seed.

@@ -1,0 +1,89 @@
+package measure
+
+import (
+	"encoding/xml"
+	"math/rand/v2"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func gapSample(system string, gaps ...float64) Sample {
+	s := Sample{Name: "failover kill", System: system, Metrics: []Metric{{Name: "gap_ms", Title: "Gap", Less: true}}}
+	for _, gap := range gaps {
+		s.Measurements = append(s.Measurements, Numbers{"gap_ms": gap})
+	}
+	return s
+}
+
+func saved(t *testing.T, samples ...Sample) string {
+	path := filepath.Join(t.TempDir(), "results.json")
+	for _, s := range samples {
+		if err := AppendSamples(path, s); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return path
+}
+
+func TestComparisonPoolsRunsAndJudgesOnlyWithConfidence(t *testing.T) {
+	before := saved(t, gapSample("stock", 100, 100), gapSample("stock", 100, 100))
+	for want, after := range map[string]Sample{
+		"gap_ms 100 25 0.25 (0.1–0.4) better": gapSample("dv", 10, 20, 30, 40),
+		"gap_ms 100 200 2 (2–2) worse":        gapSample("dv", 200, 200, 200, 200),
+		"0.8 (0.8–1.1) Intervals":             gapSample("dv", 80, 80, 80, 110),
+		"0.1 (0.1–0.1, 60%) Intervals":        gapSample("dv", 10),
+	} {
+		c, err := CompareFiles(before, saved(t, after))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var table strings.Builder
+		c.Write(&table)
+		if words := strings.Join(strings.Fields(table.String()), " "); !strings.Contains(words, want) {
+			t.Errorf("the table lacks %q:\n%s", want, &table)
+		}
+		if err := xml.Unmarshal(c.Plot(), new(struct{})); err != nil {
+			t.Errorf("the plot is malformed: %v", err)
+		}
+	}
+}
+
+func TestIncomparableFilesAreRefused(t *testing.T) {
+	otherSetting := gapSample("dv", 1)
+	otherSetting.Setting = "--deadline=1s"
+
+	for want, after := range map[string]string{
+		"with the same flags":   saved(t, otherSetting),
+		"move one to another":   saved(t, gapSample("stock", 1), gapSample("dv", 1)),
+		"have no row in common": saved(t, Sample{Name: "cost puts", Measurements: []Numbers{{}}}),
+		"is not a result":       "comparison_test.go",
+	} {
+		_, err := CompareFiles(saved(t, gapSample("stock", 1)), after)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got the error %v, want one with %q", err, want)
+		}
+	}
+}
+
+func TestUnpairedIntervalHasItsConfidence(t *testing.T) {
+	const trials = 4000
+	rng := rand.New(rand.NewPCG(1, 2))
+	draw := func(factor float64) (v Values) {
+		for range 6 {
+			v = append(v, factor*rng.ExpFloat64())
+		}
+		return v
+	}
+
+	hits := 0.0
+	for range trials {
+		if unpairedRatio(draw(3), draw(1)).Contains(3) {
+			hits++
+		}
+	}
+	if share := hits / trials; share < 0.95 || share > 0.97 {
+		t.Errorf("%.3f of the intervals contain the true ratio, want about 0.959", share)
+	}
+}
