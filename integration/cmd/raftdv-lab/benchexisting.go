@@ -147,7 +147,8 @@ and --save, and prints their figures with the ratio of AFTER to BEFORE.
 An interval that contains 1 means that no difference was detected. It covers only the
 variation among the saved measurements. The leader and the hosts' other load may have
 changed too, so repeat both runs before you trust a small difference: measurements of
-the same row in one file are pooled.`,
+the same row in one file are pooled. If their versions, routes or flags differ, the
+latest count.`,
 		Example: `  raftdv-lab bench compare stock.json dv.json --svg=comparison.svg`,
 		Args:    cobra.ExactArgs(2),
 	}

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// cleanupRounds is how often Close tries each member. That suffices for an election and a new login.
-	cleanupRounds = 3
+	// cleanupTime is how long Close keeps trying. That suffices for a restart, an election and a new login.
+	cleanupTime = 30 * time.Second
 	// deleteBatch bounds the keys of one deletion, which delays all other writes.
 	deleteBatch = 1000
 	// maxLeases is the number of recent leases that Close revokes. Older ones expire by themselves.
@@ -79,7 +79,8 @@ func (c *Cluster) Close() error {
 func (c *Cluster) clean() error {
 	// One member would suffice, but a write that its client has given up may still be queued at another.
 	pending := c.Members
-	for round := 1; ; round++ {
+	deadline := time.Now().Add(cleanupTime)
+	for {
 		var failed []*Member
 		var errs []error
 		for _, m := range pending {
@@ -92,7 +93,7 @@ func (c *Cluster) clean() error {
 		if len(failed) == 0 {
 			return nil
 		}
-		if round == cleanupRounds {
+		if time.Now().After(deadline) {
 			return fmt.Errorf("%w\nSome keys may remain. Once all members work, run: etcdctl del --prefix %s",
 				errors.Join(errs...), c.Prefix)
 		}

@@ -58,6 +58,8 @@ type FaultPlan struct {
 type Control struct {
 	plan  FaultPlan
 	hosts []*host
+	// bypassesKernel is set if some members exchange messages that a firewall does not see.
+	bypassesKernel bool
 	// signals keeps a second Ctrl-C from ending the process before the repairs.
 	signals chan os.Signal
 
@@ -94,7 +96,17 @@ func (c *Cluster) Control(ctx context.Context, plan FaultPlan) (*Control, error)
 	if err != nil {
 		return nil, err
 	}
-	control := &Control{plan: plan, hosts: hosts, signals: make(chan os.Signal, 1)}
+	routes, err := c.Routes(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	control := &Control{
+		plan:           plan,
+		hosts:          hosts,
+		bypassesKernel: slices.Contains(routes, "verbs") || slices.Contains(routes, "shm"),
+		signals:        make(chan os.Signal, 1),
+	}
 	if err := control.announce(ctx); err != nil {
 		return nil, err
 	}
@@ -173,12 +185,21 @@ func (c *Control) run(host int, purpose, script string, vars variables) error {
 	return nil
 }
 
-// eachHost calls do for all hosts concurrently, and joins the errors.
+// eachHost calls each for all hosts.
 func (c *Control) eachHost(do func(host int) error) error {
-	errs := make([]error, len(c.hosts))
+	var all []int
+	for host := range c.hosts {
+		all = append(all, host)
+	}
+	return each(all, do)
+}
+
+// each calls do for the hosts concurrently, and joins the errors.
+func each(hosts []int, do func(host int) error) error {
+	errs := make([]error, len(hosts))
 	var wg sync.WaitGroup
-	for i := range c.hosts {
-		wg.Go(func() { errs[i] = do(i) })
+	for i, host := range hosts {
+		wg.Go(func() { errs[i] = do(host) })
 	}
 	wg.Wait()
 	return errors.Join(errs...)

@@ -45,7 +45,7 @@ func unreachableCluster() *Cluster {
 	c := &Cluster{Voters: 3}
 	for i := 1; i <= c.Voters; i++ {
 		c.Members = append(c.Members, &Member{
-			Server:   Server{Name: fmt.Sprintf("m%d", i), Endpoint: fmt.Sprintf("http://host%d:2379", i)},
+			Server:   Server{Name: fmt.Sprintf("m%d", i), Endpoint: fmt.Sprintf("http://host%d:2379", i), Kind: Stock},
 			Client:   &clientv3.Client{KV: fixedKV{err: io.EOF}},
 			peerURLs: []string{fmt.Sprintf("http://peer%d:2380", i)},
 		})
@@ -147,6 +147,13 @@ func TestInterruptedRunOnlyRepairs(t *testing.T) {
 	wantCalls(t, "m2 accept", "m2 drop peer1 2380")
 }
 
+func TestCutThatNothingConfirmsIsRefusedWithRDMA(t *testing.T) {
+	c := recordingControl(t)
+	c.bypassesKernel = true
+	wantError(t, c.Cut(t.Context(), netns.Both(0, 1)), "bypass firewalls")
+	must(t, c.Cut(t.Context(), netns.Around(0, 3)))
+}
+
 func TestUnsuitableClusterGetsNoFaults(t *testing.T) {
 	for want, spoil := range map[string]func(*Cluster){
 		"cover 3 of 5 voters": func(c *Cluster) { c.Voters = 5 },
@@ -180,7 +187,6 @@ func TestWitnessReportsOnlyMemberThatServes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for answer, want := range map[error]error{nil: ErrNoEffect, io.EOF: nil} {
 			w := newWitness(&Member{Client: &clientv3.Client{KV: fixedKV{err: answer}}}, timeline.Kill)
-			time.Sleep(2 * witnessInterval)
 			if got := w.finish(); !errors.Is(got, want) {
 				t.Errorf("reads return %v: got %v, want %v", answer, got, want)
 			}

@@ -22,15 +22,32 @@ func (c *Control) Cut(ctx context.Context, links []netns.Link) error {
 	}
 
 	effect := c.finishCutWitnesses()
-	c.cut = slices.Clone(links)
-	if err := c.eachHost(c.applyCut); err != nil {
-		return errors.Join(effect, err)
+	var isolated, connected []int
+	for host := range c.hosts {
+		if isIsolated(host, len(c.hosts), links) {
+			isolated = append(isolated, host)
+		} else {
+			connected = append(connected, host)
+		}
 	}
 
-	for i, h := range c.hosts {
-		if isIsolated(i, len(c.hosts), links) {
-			c.witnesses = append(c.witnesses, newWitness(h.member, timeline.Cut))
+	isPartial := len(links) > 0 && len(isolated) == 0
+	if isPartial && c.bypassesKernel {
+		return errors.Join(effect, errors.New("cannot confirm a cut that isolates no member, "+
+			"because verbs and shm bypass firewalls: use a partition"))
+	}
+
+	// The majority goes first. Otherwise a leader would stop committing while its followers still hear it, and
+	// the delay between the commands would count as part of the failover.
+	c.cut = slices.Clone(links)
+	for _, hosts := range [][]int{connected, isolated} {
+		if err := each(hosts, c.applyCut); err != nil {
+			return errors.Join(effect, err)
 		}
+	}
+
+	for _, host := range isolated {
+		c.witnesses = append(c.witnesses, newWitness(c.hosts[host].member, timeline.Cut))
 	}
 	return effect
 }

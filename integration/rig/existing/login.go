@@ -22,8 +22,10 @@ type login struct {
 	admin    *adminclient.Client
 	endpoint string
 
-	mu       sync.Mutex
-	token    string // empty without a user
+	mu    sync.Mutex
+	token string // empty without a user
+
+	renewing sync.Mutex // held during a login; guards renewsAt
 	renewsAt time.Time
 }
 
@@ -38,7 +40,8 @@ func (l *login) attach(ctx context.Context) context.Context {
 	return adminclient.WithToken(ctx, l.token)
 }
 
-// call is a grpc.UnaryClientInterceptor. It repeats no request.
+// call is a grpc.UnaryClientInterceptor. It repeats a request once if the token has expired, which etcd checks
+// before it proposes anything.
 func (l *login) call(
 	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker,
 	opts ...grpc.CallOption,
@@ -49,6 +52,9 @@ func (l *login) call(
 	if errors.Is(cause, rpctypes.ErrInvalidAuthToken) || errors.Is(cause, rpctypes.ErrAuthOldRevision) {
 		// A login that fails is repeated after a later request.
 		_ = l.renew(context.WithoutCancel(ctx))
+	}
+	if errors.Is(cause, rpctypes.ErrInvalidAuthToken) {
+		return invoke(l.attach(ctx), method, req, reply, cc, opts...)
 	}
 	return err
 }
@@ -61,11 +67,15 @@ func (l *login) stream(
 	return open(l.attach(ctx), desc, cc, method, opts...)
 }
 
-// renew logs in, unless another call has begun to do so within minLoginInterval.
+// renew logs in, unless another call has tried to within minLoginInterval.
 func (l *login) renew(ctx context.Context) error {
-	if !l.mayRenew() {
+	l.renewing.Lock()
+	defer l.renewing.Unlock()
+	if time.Now().Before(l.renewsAt) {
 		return nil
 	}
+	defer func() { l.renewsAt = time.Now().Add(minLoginInterval) }()
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
@@ -83,16 +93,4 @@ func (l *login) renew(ctx context.Context) error {
 	defer l.mu.Unlock()
 	l.token = token
 	return nil
-}
-
-func (l *login) mayRenew() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	now := time.Now()
-	if now.Before(l.renewsAt) {
-		return false
-	}
-	l.renewsAt = now.Add(minLoginInterval)
-	return true
 }

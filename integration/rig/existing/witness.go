@@ -10,8 +10,12 @@ import (
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
-// witnessInterval is the pause before each read of a witness. The first one lets a signal arrive.
-const witnessInterval = 100 * time.Millisecond
+const (
+	// witnessInterval is the pause before each read of a witness. The first one lets a signal arrive.
+	witnessInterval = 100 * time.Millisecond
+	// minWitnessTime gives the first read time to succeed. It prolongs shorter faults.
+	minWitnessTime = 400 * time.Millisecond
+)
 
 // ErrNoEffect is returned if a member has served a linearizable read that a fault should have prevented.
 var ErrNoEffect = errors.New("the fault had no effect, or ended early")
@@ -19,13 +23,14 @@ var ErrNoEffect = errors.New("the fault had no effect, or ended early")
 // A witness checks that a member serves no linearizable read during a fault. A script can succeed without
 // having an effect, and a test would then pass without having tested anything.
 type witness struct {
+	began  time.Time
 	stop   context.CancelFunc
 	result chan error
 }
 
 func newWitness(m *Member, fault timeline.Fault) *witness {
 	ctx, stop := context.WithCancel(context.Background())
-	w := &witness{stop: stop, result: make(chan error, 1)}
+	w := &witness{began: time.Now(), stop: stop, result: make(chan error, 1)}
 
 	go func() {
 		defer close(w.result)
@@ -46,6 +51,7 @@ func (w *witness) finish() error {
 	if w == nil {
 		return nil
 	}
+	time.Sleep(minWitnessTime - time.Since(w.began))
 	w.stop()
 	return <-w.result
 }

@@ -27,7 +27,7 @@ func saved(t *testing.T, samples ...Sample) string {
 }
 
 func TestComparisonPoolsRunsAndJudgesOnlyWithConfidence(t *testing.T) {
-	before := saved(t, gapSample("stock", 100, 100), gapSample("stock", 100, 100))
+	before := saved(t, gapSample("replaced", 1), gapSample("stock", 100, 100), gapSample("stock", 100, 100))
 	for want, after := range map[string]Sample{
 		"gap_ms 100 25 0.25 (0.1–0.4) better": gapSample("dv", 10, 20, 30, 40),
 		"gap_ms 100 200 2 (2–2) worse":        gapSample("dv", 200, 200, 200, 200),
@@ -56,7 +56,6 @@ func TestIncomparableFilesAreRefused(t *testing.T) {
 
 	for want, after := range map[string]string{
 		"with the same flags":   saved(t, otherSetting),
-		"move one to another":   saved(t, gapSample("stock", 1), gapSample("dv", 1)),
 		"have no row in common": saved(t, Sample{Name: "cost puts", Measurements: []Numbers{{}}}),
 		"is not a result":       "comparison_test.go",
 	} {

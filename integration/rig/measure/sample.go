@@ -70,8 +70,8 @@ func AppendSamples(path string, samples ...Sample) error {
 	return errors.Join(err, file.Close())
 }
 
-// ReadSamples reads a file that AppendSamples has written, and pools the samples that have the same name. It
-// fails if these describe different systems or settings.
+// ReadSamples reads a file that AppendSamples has written, and pools the samples that have the same name. A
+// sample with another system or setting replaces the earlier ones instead.
 func ReadSamples(path string) ([]Sample, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -95,8 +95,7 @@ func ReadSamples(path string) ([]Sample, error) {
 		case earlier.conditions() == s.conditions():
 			earlier.Measurements = append(earlier.Measurements, s.Measurements...)
 		default:
-			return nil, fmt.Errorf("%s:%d has %q for %s, but an earlier line has %q: move one to another file",
-				path, i+1, s.conditions(), s.Name, earlier.conditions())
+			*earlier = s
 		}
 	}
 	return samples, nil

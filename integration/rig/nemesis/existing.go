@@ -5,10 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/raftdv/dv/integration/rig/existing"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
+
+// maxCommandLag bounds how long a change of the links may wait for the commands of earlier ones.
+const maxCommandLag = 10 * time.Second
 
 // ExistingScene describes a cluster that the laboratory did not start. Its hosts are the members with the given
 // indexes, in that order. Only the faults that control has planned may be injected into it.
@@ -44,12 +48,17 @@ func CommandsFor(t timeline.Timeline, commands *existing.Commands) ([]timeline.F
 // byCommand returns an injector that runs the user's commands for a fault of the victims' processes.
 func byCommand(fault timeline.Fault) injector {
 	return func(ctx context.Context, s *Scene, in *Injection) error {
+		injectErr := eachAtOnce(in.victims, func(h Host) error { return s.control.Inject(ctx, h.Index, fault) })
+
 		in.Observed = fmt.Sprintf("the command for %s succeeded on %s", fault, names(in.victims))
 		in.heal = func(context.Context) (string, error) {
-			err := eachAtOnce(in.victims, func(h Host) error { return s.control.Repair(h.Index) })
-			return names(in.victims) + " served no read meanwhile", err
+			repairErr := eachAtOnce(in.victims, func(h Host) error { return s.control.Repair(h.Index) })
+			if injectErr != nil || repairErr != nil {
+				return "", repairErr
+			}
+			return names(in.victims) + " served no read meanwhile", nil
 		}
-		return eachAtOnce(in.victims, func(h Host) error { return s.control.Inject(ctx, h.Index, fault) })
+		return injectErr
 	}
 }
 

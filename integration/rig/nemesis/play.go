@@ -120,6 +120,7 @@ type driver struct {
 	linksChanged chan struct{} // closed when the latest change of the links is complete
 
 	running sync.WaitGroup
+	lagged  sync.Once    // reports that the commands of an existing cluster are too slow
 	skipped atomic.Int64 // strikes that were over before their victims were free
 
 	mu   sync.Mutex // guards the following fields, and serializes the calls of Report

@@ -80,6 +80,7 @@ func (d *driver) changeLinks(ctx context.Context, actions []timeline.Action) {
 		}
 	}
 
+	due := d.now()
 	previous := d.linksChanged
 	changed := make(chan struct{})
 	d.linksChanged = changed
@@ -88,6 +89,14 @@ func (d *driver) changeLinks(ctx context.Context, actions []timeline.Action) {
 		defer close(changed)
 		if previous != nil {
 			<-previous
+		}
+
+		// The links that remain cut are restored when the cluster is closed.
+		if d.Scene.control != nil && d.now()-due > maxCommandLag {
+			d.lagged.Do(func() {
+				d.fail(fmt.Errorf("the commands are %v behind the timeline: change the links less often", maxCommandLag))
+			})
+			return
 		}
 		d.applyLinks(ctx, actions, states)
 	})
