@@ -70,6 +70,8 @@ type Faults struct {
 	// that later packets overtake it.
 	Reorder   float64
 	ReorderBy time.Duration
+	// RetransmitLater is added to Config.RetransmitAfter, for a link that is longer than the others.
+	RetransmitLater time.Duration
 	// Handling is the time that a receiver spends on each frame.
 	Handling time.Duration
 
@@ -127,6 +129,7 @@ func (f *Faults) Validate() error {
 	p.duration("Faults.Delay", f.Delay)
 	p.duration("Faults.Jitter", f.Jitter)
 	p.duration("Faults.ReorderBy", f.ReorderBy)
+	p.duration("Faults.RetransmitLater", f.RetransmitLater)
 	p.duration("Faults.Handling", f.Handling)
 	p.duration("Faults.ClockError", f.ClockError)
 

@@ -9,7 +9,7 @@ import (
 )
 
 // SetLink overrides the faults of the link from one member to another. Only the per-packet fields
-// of f and Handling apply.
+// of f and Handling apply. The members need not have joined yet.
 func (n *Network) SetLink(from, to fabric.MemberID, f Faults) error {
 	if err := f.Validate(); err != nil {
 		return err
@@ -19,9 +19,14 @@ func (n *Network) SetLink(from, to fabric.MemberID, f Faults) error {
 	}
 
 	// Links are replaced when a member restarts, so keep the faults for future links too.
-	pair := [2]int{n.port(from).rank, n.port(to).rank}
-	n.faults[pair] = &f
-	if l := n.port(from).known[pair[1]]; l != nil {
+	n.faults[[2]fabric.MemberID{from, to}] = &f
+
+	_, fromJoined := n.rank[from]
+	rank, toJoined := n.rank[to]
+	if !fromJoined || !toJoined {
+		return nil
+	}
+	if l := n.port(from).known[rank]; l != nil {
 		l.faults = &f
 	}
 	return nil

@@ -159,7 +159,7 @@ func (n *Network) connect(a, b *Port) {
 
 func (n *Network) newLink(from, to *Port) *link {
 	l := &link{from: from, to: to, faults: &n.cfg.Faults}
-	if f := n.faults[[2]int{from.rank, to.rank}]; f != nil {
+	if f := n.faults[[2]fabric.MemberID{from.m.id, to.m.id}]; f != nil {
 		l.faults = f
 	}
 

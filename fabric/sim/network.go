@@ -23,7 +23,7 @@ type Network struct {
 	members []*member // indexed by rank, which is the order of first Join
 	rank    map[fabric.MemberID]int
 	cut     map[[2]int]int // number of Cut calls in effect, by the indexes of sender and receiver
-	faults  map[[2]int]*Faults
+	faults  map[[2]fabric.MemberID]*Faults
 
 	arena    []byte
 	freeRuns []*packetRun // packetRun values kept for reuse
@@ -51,7 +51,7 @@ func New(cfg Config) (*Network, error) {
 		rng:    rand.New(rand.NewPCG(cfg.Seed, 0x9e37_79b9_7f4a_7c15)),
 		rank:   make(map[fabric.MemberID]int),
 		cut:    make(map[[2]int]int),
-		faults: make(map[[2]int]*Faults),
+		faults: make(map[[2]fabric.MemberID]*Faults),
 	}
 	n.mix(cfg.Seed)
 	n.startNemesis()

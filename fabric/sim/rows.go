@@ -44,7 +44,7 @@ func (n *Network) sendRow(l *link) {
 		l.from.stats(l.to.rank).RowsSent++
 		n.packet(l, event{kind: evRow, link: l, row: l.from.row, lo: l.row.sent})
 	}
-	n.armRow(l, n.now+n.rto(l.row.backoff))
+	n.armRow(l, n.now+n.rto(l, l.row.backoff))
 }
 
 // armRow ensures that the link's row timer fires no later than at.

@@ -42,7 +42,7 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 		if !p.n.hasMedium() {
 			p.n.transmit(t.l, t.lane, t.first, t.l.lanes[t.lane].next)
 		}
-		p.n.arm(t.l, t.lane, p.n.now+int64(p.n.cfg.RetransmitAfter))
+		p.n.arm(t.l, t.lane, p.n.now+p.n.firstRTO(t.l))
 	}
 	p.touched = p.touched[:0]
 	return r.Err()
@@ -262,8 +262,12 @@ func (l *lane) expiryTime(timeout time.Duration) int64 {
 // maxBackoff is the number of times that the retransmission timeout doubles.
 const maxBackoff = 4
 
-func (n *Network) rto(backoff uint8) int64 {
-	return min(int64(n.cfg.RetransmitAfter)<<min(backoff, maxBackoff), int64(n.cfg.TicketTimeout))
+func (n *Network) firstRTO(l *link) int64 {
+	return int64(n.cfg.RetransmitAfter + l.faults.RetransmitLater)
+}
+
+func (n *Network) rto(l *link, backoff uint8) int64 {
+	return min(n.firstRTO(l)<<min(backoff, maxBackoff), int64(n.cfg.TicketTimeout))
 }
 
 // timer expires old frames and retransmits unacked ones.
@@ -289,9 +293,9 @@ func (n *Network) timer(l *link, lane uint8) {
 	}
 	ln.trim()
 
-	n.retransmit(l, int(lane), n.now-n.rto(ln.backoff), lost)
+	n.retransmit(l, int(lane), n.now-n.rto(l, ln.backoff), lost)
 	if ln.awaitsAck() {
-		n.arm(l, int(lane), n.now+n.rto(ln.backoff))
+		n.arm(l, int(lane), n.now+n.rto(l, ln.backoff))
 	}
 
 	// The handler may call Send, so call it only once the lane is consistent.
@@ -372,7 +376,7 @@ func (n *Network) ack(l *link, ev *event) {
 		n.retransmit(l, int(ev.lane), n.now-1, false)
 	}
 	if ln.awaitsAck() {
-		n.arm(l, int(ev.lane), n.now+n.rto(ln.backoff))
+		n.arm(l, int(ev.lane), n.now+n.rto(l, ln.backoff))
 	}
 	l.flush()
 }

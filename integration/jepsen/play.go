@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/netns"
@@ -36,6 +38,10 @@ type Scenario struct {
 	// RTT and the probability Loss apply to every link.
 	RTT  time.Duration `json:"rtt"`
 	Loss float64       `json:"loss"`
+	// Distances replaces RTT on the links between sites.
+	Distances timeline.Distances `json:"distances,omitempty"`
+	// FirstLeader, if not empty, names the member that leads when the timeline starts.
+	FirstLeader string `json:"first_leader,omitempty"`
 	// WarmUp is how long the cluster is idle before the clients and the timeline start.
 	WarmUp   time.Duration     `json:"warm_up"`
 	Timeline timeline.Timeline `json:"timeline"`
@@ -51,12 +57,17 @@ func (s *Scenario) validate(t *Test) error {
 		return errors.New("the links are invalid: use an rtt of 0 or more, and a loss from 0 to below 1")
 	}
 
-	return errors.Join(s.Timeline.Validate(t.Members, t.TimeLimit), nemesis.CheckPlayable(s.Timeline, equipment))
+	return errors.Join(
+		s.Distances.Validate(t.Members),
+		timeline.CheckFirstLeader(s.FirstLeader, t.Members),
+		s.Timeline.Validate(t.Members, t.TimeLimit),
+		nemesis.CheckPlayable(s.Timeline, equipment),
+	)
 }
 
 func (s *Scenario) needs() nemesis.Equipment {
 	needs := nemesis.Needs(s.Timeline)
-	if s.RTT > 0 || s.Loss > 0 {
+	if s.RTT > 0 || s.Loss > 0 || len(s.Distances) > 0 {
 		needs |= nemesis.EmulatedLinks
 	}
 	return needs
@@ -83,7 +94,7 @@ func (t *Test) CheckMachine() error {
 	tun, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
 	if err != nil {
 		return fmt.Errorf("the scenario needs emulated links: %w: get access to that device, "+
-			"or use no rtt, loss, delay or crash", err)
+			"or use no rtt, sites, loss, delay or crash", err)
 	}
 	return tun.Close()
 }
@@ -92,9 +103,22 @@ func (t *Test) CheckMachine() error {
 func (l *lab) shapeLinks(loss float64) netns.Shape {
 	shape := netns.Shape{Delay: l.test.Scenario.RTT / 2, Loss: percent * loss}
 	if l.emulated != nil {
-		l.emulated.Set(shape)
+		nemesis.ShapeLinks(l.emulated, shape, l.test.Scenario.Distances)
 	}
 	return shape
+}
+
+// moveToFirstLeader anticipates the transfer of nemesis.Play, so that it does not disturb the clients.
+func (l *lab) moveToFirstLeader(ctx context.Context) error {
+	if l.test.Scenario == nil {
+		return nil
+	}
+
+	var clients []*clientv3.Client
+	for _, h := range l.hosts {
+		clients = append(clients, h.client)
+	}
+	return nemesis.MoveLeader(ctx, clients, l.test.Scenario.FirstLeader)
 }
 
 // play plays the scenario's timeline, and lets the cluster recover on links that lose no packets.
@@ -112,6 +136,9 @@ func (r *run) play(ctx context.Context) {
 		Seed:     r.test.Seed,
 		Shape:    r.shapeLinks(r.test.Scenario.Loss),
 		Report:   func(e nemesis.Event) { r.recordEvent(e, numbers) },
+
+		Distances:   r.test.Scenario.Distances,
+		FirstLeader: r.test.Scenario.FirstLeader,
 	}
 	_, err := play.Run(ctx)
 	r.record(opFinish, "", func(*history.Value) error { return err })

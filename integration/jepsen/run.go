@@ -81,6 +81,9 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	if err := retry(ctx, recoverTimeout, r.readFromAll); err != nil { // Wait until all clients are connected.
 		return err
 	}
+	if err := r.moveToFirstLeader(ctx); err != nil {
+		return err
+	}
 	r.warmUp(ctx)
 	if r.test.checksOrder() {
 		finish := r.watchOrder(ctx)

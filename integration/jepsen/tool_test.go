@@ -191,8 +191,9 @@ func TestScenarioRunsWithoutRootAndIsReplayedWithoutItsFile(t *testing.T) {
 	u.needsNamespaces()
 
 	const scenario = `name: overlap
+first_leader: m3
 timeline:
-  - {at: 0s, fault: cut, target: m1->m2}
+  - {at: 0s, fault: cut, target: leader->m2}
   - {at: 0s, fault: kill, target: first-follower, for: 500ms}
 warm_up: 1s
 duration: 2s
@@ -207,7 +208,7 @@ duration: 2s
 	}
 
 	os.Remove(file)
-	wantText(t, u.jepsen(0, "replay store/latest"), "2 faults", "digests compared")
+	wantText(t, u.jepsen(0, "replay store/latest"), "2 faults", "digests compared", "lost on m3")
 	for _, name := range []string{ReportFile, "m1/" + logFile} {
 		text, _ := os.ReadFile(filepath.Join(u.entries()[0].Dir, name))
 		wantText(t, string(text), "--snapshot-count=77")

@@ -102,6 +102,9 @@ func newCluster(cfg Config) (*cluster, error) {
 		}
 		m.disk.hard = &raftpb.HardState{Term: new(uint64(firstTerm)), Commit: new(uint64(firstIndex))}
 	}
+	if err := c.linkSites(); err != nil {
+		return nil, err
+	}
 	for _, m := range c.members {
 		m.start()
 	}

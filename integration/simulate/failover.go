@@ -148,7 +148,7 @@ func (m *member) notifyClosed() {
 		if o == m || o.dead || n.eng.Arbiter() == nil {
 			continue
 		}
-		n.sim.After(trips*m.c.base.Delay, func() {
+		n.sim.After(trips*m.c.siteLink(m, o).Delay, func() {
 			if m.c.cut[[2]*member{m, o}] > 0 || m.node.inc != inc {
 				return
 			}

@@ -1,6 +1,7 @@
 package simulate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -33,6 +34,8 @@ type Lab struct {
 	// Link is the network model. Loss is a packet loss probability that is added to the model's own.
 	Link sim.Model
 	Loss float64
+	// Distances replaces the model's delay on the links between sites.
+	Distances timeline.Distances
 	// Heartbeat is raft's tick interval. Election is its election timeout and must be a multiple of
 	// Heartbeat.
 	Heartbeat time.Duration
@@ -48,6 +51,8 @@ type Lab struct {
 
 	// Timeline may use the faults that LabFaults returns.
 	Timeline timeline.Timeline
+	// FirstLeader, if not empty, names the member that leads when the timeline starts.
+	FirstLeader string
 	// Skew is the number of entries by which a minority of followers lags when the timeline starts.
 	Skew int
 	// WarmUp is the time before the timeline starts. It is extended until there is a leader.
@@ -113,7 +118,13 @@ func RunLab(cfg Config, lab Lab) (*LabResult, error) {
 	cfg.lab = &lab
 	cfg.MinFaults = -1
 	cfg = cfg.withDefaults()
-	if err := errors.Join(lab.Validate(), lab.Timeline.Validate(cfg.Members, cfg.Duration)); err != nil {
+	err := errors.Join(
+		lab.Validate(),
+		lab.Timeline.Validate(cfg.Members, cfg.Duration),
+		lab.Distances.Validate(cfg.Members),
+		timeline.CheckFirstLeader(lab.FirstLeader, cfg.Members),
+	)
+	if err != nil {
 		return nil, err
 	}
 
@@ -200,8 +211,12 @@ func (t *labTrial) run() {
 	c := t.c
 	leader := t.warmUp()
 	if leader == nil {
-		c.fail("warm-up", "no leader committed an entry within %v: "+
-			"raise the election timeout, or lower the round-trip time or the loss", maxLeaderWait)
+		problem := "no leader committed an entry"
+		if t.FirstLeader != "" {
+			problem = t.FirstLeader + " did not become the first leader"
+		}
+		c.fail("warm-up", "%s within %v: "+
+			"raise the election timeout, or lower the round-trip time or the loss", problem, maxLeaderWait)
 		return
 	}
 	if h := c.cfg.hooks.beforeFault; h != nil {
@@ -215,7 +230,7 @@ func (t *labTrial) run() {
 	c.trace("the timeline starts")
 	t.start = c.net.Now()
 	t.elections = newLabElections(&t.result, leader.node.term)
-	t.load.measure(leader.node.term)
+	t.load.measure(leader)
 	t.faults = newLabFaults(t, leader)
 	t.faults.advance()
 	t.advance(c.cfg.Duration)
@@ -238,8 +253,9 @@ func (t *labTrial) warmUp() *member {
 	c.checks.elections.violate("experiment")
 
 	// The first election is not measured, so one member campaigns early to save time.
-	n := c.members[t.rng.IntN(len(c.members))].node
-	c.net.After(firstCampaign+2*c.base.Delay, func() {
+	random := c.members[t.rng.IntN(len(c.members))]
+	n := cmp.Or(t.firstLeader(), random).node
+	c.net.After(firstCampaign+max(2*c.base.Delay, t.Distances.Longest()), func() {
 		_ = n.rawNode().Campaign()
 		n.settle()
 	})
@@ -256,10 +272,27 @@ func (t *labTrial) warmUp() *member {
 	return t.awaitLeader()
 }
 
-// awaitLeader returns the leader as soon as there is one that has committed an entry, or else nil.
+// firstLeader returns the member that must lead when the timeline starts, or nil if any may.
+func (t *labTrial) firstLeader() *member {
+	for _, m := range t.c.members {
+		if timeline.MemberName(m.rank) == t.FirstLeader {
+			return m
+		}
+	}
+	return nil
+}
+
+// awaitLeader returns the leader as soon as there is one that has committed an entry, or else nil. If the
+// trial has a first leader, any other is asked to hand over to it.
 func (t *labTrial) awaitLeader() *member {
+	wanted := t.firstLeader()
 	for range maxLeaderWait / checkInterval {
-		if m := t.c.leader(); m != nil {
+		switch m := t.c.leader(); {
+		case m == nil:
+		case wanted != nil && m != wanted:
+			m.node.rawNode().TransferLeader(uint64(wanted.id))
+			m.node.settle()
+		default:
 			term, _ := m.node.log.Term(m.node.applied)
 			if term == m.node.term {
 				return m

@@ -141,7 +141,7 @@ func (f *labFaults) relink() {
 				down = append(down, [2]*member{from, to})
 			}
 
-			link := c.base
+			link := c.siteLink(from, to)
 			link.Delay += state.Delay
 			link.Loss = state.LossWith(link.Loss)
 			if err := c.net.SetLink(from.id, to.id, link); err != nil {

@@ -17,15 +17,21 @@ type labLoad struct {
 }
 
 // measure starts to measure outages.
-func (l *labLoad) measure(term uint64) {
-	link := &l.t.Link
-	oneWay := link.Faults.Delay + link.Faults.Jitter + link.Medium.Cycle
-	if l.t.c.cfg.Members == 1 {
-		oneWay = 0
+func (l *labLoad) measure(leader *member) {
+	l.meter = timeline.NewOutageMeter(l.roundTrip(leader, nil), leader.node.term)
+	l.alarm = l.t.newAlarm(l.probe)
+}
+
+// roundTrip returns the time in which the leader hears from a majority under the active injections.
+func (l *labLoad) roundTrip(leader *member, active []*timeline.Injection) time.Duration {
+	members := l.t.c.cfg.Members
+	if members == 1 {
+		return 0
 	}
 
-	l.meter = timeline.NewOutageMeter(2*oneWay, term)
-	l.alarm = l.t.newAlarm(l.probe)
+	link := &l.t.Link
+	rtt := l.t.Distances.ToMajority(leader.rank, members, 2*link.Faults.Delay, active)
+	return rtt + 2*(link.Faults.Jitter+link.Medium.Cycle)
 }
 
 // writeLater schedules the next write of the workload.
@@ -108,5 +114,8 @@ func (l *labLoad) answered(put *call) {
 	}
 
 	l.meter.Acked(t.now(), put.at-t.start, put.by.node.term)
+	if leader := t.c.leader(); leader != nil && t.c.hasSites() {
+		l.meter.Adapt(l.roundTrip(leader, t.faults.player.Active()))
+	}
 	l.alarm.set(l.meter.Deadline())
 }

@@ -46,7 +46,7 @@ func (n *node) relay(peer fabric.MemberID) {
 	}
 	a, b := &relayEnd{n: n, to: m.node}, &relayEnd{n: m.node, to: n}
 	n.relays.ends[b.n], b.n.relays.ends[a.n] = a, b
-	n.c.net.After(handshake+4*n.c.base.Delay, func() { a.look(b) })
+	n.c.net.After(handshake+2*n.c.relayDelay(n.m, m), func() { a.look(b) })
 }
 
 // wanted reports whether this end needs the connection or needed it within relayLinger.
@@ -115,7 +115,7 @@ func (c *cluster) hasRelayPath(from, to *member) bool {
 // sent earlier has arrived.
 func (e *relayEnd) pass(arrive func()) {
 	c := e.n.c
-	e.arrival = max(e.arrival, c.net.Now()+2*c.base.Delay)
+	e.arrival = max(e.arrival, c.net.Now()+c.relayDelay(e.n.m, e.to.m))
 	e.to.sim.After(e.arrival-c.net.Now(), func() {
 		if e.up && e.to.m.node == e.to {
 			arrive()
@@ -143,7 +143,7 @@ func (p *relayPort) Send(batch []fabric.Outgoing) error {
 			p.n.c.report.Relayed++
 			e.pass(func() {
 				e.to.deliver(p.n.m.id, []fabric.Frame{f}, relayRoute)
-				p.n.sim.After(2*p.n.c.base.Delay, func() {
+				p.n.sim.After(p.n.c.relayDelay(e.to.m, e.n.m), func() {
 					if e.up && len(e.sent) > 0 { // acknowledgements arrive in order
 						e.sent = e.sent[1:]
 						p.n.Resolve([]fabric.Resolution{r})

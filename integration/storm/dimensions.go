@@ -56,8 +56,8 @@ var dimensions = []dimension{
 	{
 		name:         "rtt",
 		defaultValue: automatic,
-		about:        "round-trip time between any two members; auto is that of the link model",
-		duration:     &[2]time.Duration{time.Microsecond, 2 * time.Second},
+		about:        "round-trip time between two members of one site; auto is that of the link model",
+		duration:     &[2]time.Duration{minRTT, maxRTT},
 	},
 	{
 		name:         "loss",

@@ -49,6 +49,12 @@ func (s *Spec) explainTimelines(w io.Writer) {
 
 		var text strings.Builder
 		fmt.Fprintf(&text, "  throughout: %d writes of %d bytes a second, through random members\n", c.Rate, c.Size)
+		for _, distance := range c.Distances {
+			fmt.Fprintf(&text, "  throughout: %v\n", distance)
+		}
+		if c.FirstLeader != "" {
+			fmt.Fprintf(&text, "  at first: %s leads\n", c.FirstLeader)
+		}
 		for _, step := range c.Timeline {
 			fmt.Fprintf(&text, "  %v\n", step)
 		}

@@ -199,6 +199,10 @@ func (p *parser) schemaError(root *yaml.Node, e *jsonschema.ValidationError) {
 			p.problem(n, where, "%s is not a duration: include a unit, like 1.5s or 200ms", quoted(n))
 			return
 		}
+		if strings.HasPrefix(where, "sites.") {
+			p.problem(n, where, "%s is not a group of members: join their names, like m1+m2", quoted(n))
+			return
+		}
 		if k.Got == "array" && len(k.Want) > 1 {
 			p.problem(n, where, "a list is not allowed here: "+
 				"list the values in the matrix, like x: [...], and write $x")

@@ -48,7 +48,18 @@ func schema() object {
 			"description": "One value or a list of values for each dimension and variable. " +
 				"Every combination is a cell.",
 		},
-		"timeline": timelineSchema(),
+		"sites": object{
+			"type":                 "object",
+			"additionalProperties": object{"type": "string"},
+			"description":          "The members of each site, like east: m1+m2. By default, all share one site.",
+		},
+		"distances": object{
+			"type":                 "object",
+			"additionalProperties": scalar("A round-trip time."),
+			"description":          "The round-trip time between each pair of sites, like east<->west: 40ms.",
+		},
+		"first_leader": scalar("The member that leads when the timeline starts, like m1. By default, any may."),
+		"timeline":     timelineSchema(),
 		"exclude": object{
 			"type": "array",
 			"items": object{

@@ -64,7 +64,7 @@ func (s *Spec) SelectedCells(selection Selection) (cells []int) {
 }
 
 // CheckSupported returns an error that names each fault and setting of the selected cells that the
-// selected side cannot reproduce.
+// selected side cannot reproduce or measure.
 func (s *Spec) CheckSupported(selection Selection) error {
 	var reasons []string
 	someSupported := false
@@ -88,9 +88,9 @@ func (s *Spec) CheckSupported(selection Selection) error {
 
 func (s *Spec) checkCell(side Side, c *Cell) error {
 	if side == Simulated {
-		return simulate.CheckSupported(c.Timeline)
+		return errors.Join(simulate.CheckSupported(c.Timeline), checkDelays(c.Timeline))
 	}
 
 	cfg, err := s.Processes(c)
-	return errors.Join(err, cfg.CheckSupported())
+	return errors.Join(err, cfg.CheckSupported(), checkDelays(c.Timeline))
 }

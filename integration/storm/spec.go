@@ -76,6 +76,10 @@ type Cell struct {
 	// Timeline holds the steps of the preset and those of the scenario, with the cell's values in the
 	// place of variables.
 	Timeline timeline.Timeline
+	// Distances holds the round-trip times between sites.
+	Distances timeline.Distances
+	// FirstLeader, if not empty, names the member that leads when the timeline starts.
+	FirstLeader string
 	// Rate is the number of writes per second, and Size the size of each write in bytes.
 	Rate int
 	Size int

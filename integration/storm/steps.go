@@ -40,20 +40,17 @@ func (p *parser) variables(root *yaml.Node) {
 	s.dimensions = slices.Clone(dimensions)
 
 	_, matrix := entry(root, "matrix")
-	_, steps := entry(root, "timeline")
-	_, workload := entry(root, "workload")
-	for i := 0; matrix != nil && i < len(matrix.Content); i += 2 {
-		key := matrix.Content[i]
+	for key := range keysOf(matrix) {
 		name := key.Value
 		where := join("matrix", name)
 
 		switch {
 		case indexOf(dimensions, name) >= 0:
 			continue
-		case !mentions(steps, "$"+name) && !mentions(workload, "$"+name):
+		case !usesVariable(root, name):
 			p.problem(key, where, "unknown key: use any of %s, "+
-				"or write $%s as a whole value in the timeline or the workload",
-				strings.Join(namesOf(dimensions), ", "), name)
+				"or write $%s as a whole value in any of %s",
+				strings.Join(namesOf(dimensions), ", "), name, strings.Join(keysWithVariables, ", "))
 		case !variableName.MatchString(name):
 			p.problem(key, where, "invalid name for a variable: use lowercase letters, digits and underscores")
 		case slices.Contains(s.header(), name):
@@ -61,6 +58,16 @@ func (p *parser) variables(root *yaml.Node) {
 		}
 		s.dimensions = append(s.dimensions, dimension{name: name, about: "variable"})
 	}
+}
+
+// keysWithVariables lists the keys of a scenario under which variables are replaced.
+var keysWithVariables = []string{"timeline", "workload", "sites", "distances", "first_leader"}
+
+func usesVariable(root *yaml.Node, name string) bool {
+	return slices.ContainsFunc(keysWithVariables, func(key string) bool {
+		_, value := entry(root, key)
+		return mentions(value, "$"+name)
+	})
 }
 
 // mentions reports whether n, which may be nil, contains the given scalar.
@@ -71,7 +78,7 @@ func mentions(n *yaml.Node, value string) bool {
 	return n.Value == value || slices.ContainsFunc(n.Content, func(c *yaml.Node) bool { return mentions(c, value) })
 }
 
-// timelines gives each cell its workload and its timeline.
+// timelines gives each cell its workload, its first leader, its distances and its timeline.
 func (p *parser) timelines(root *yaml.Node) {
 	_, workload := entry(root, "workload")
 	_, matrix := entry(root, "matrix")
@@ -85,12 +92,19 @@ func (p *parser) timelines(root *yaml.Node) {
 		c.Size = r.integer("size", defaultSize, simulate.MinWriteSize, maxSize)
 		p.report(workload, "workload", r.err)
 
+		c.FirstLeader = p.firstLeader(root, c)
+		topology := p.topology(root, c)
+		if topology == nil {
+			continue // The steps may refer to the invalid sites.
+		}
+		c.Distances = topology.Distances
+
 		preset := c.Value("fault")
 		for _, step := range stepsOf(presets()[preset]) {
-			p.report(presetChoice, "preset "+preset, c.addStep(step, p.spec.Duration))
+			p.report(presetChoice, "preset "+preset, c.addStep(step, topology, p.spec.Duration))
 		}
 		for k, step := range stepsOf(root) {
-			p.report(step, fmt.Sprintf("timeline[%d]", k), c.addStep(step, p.spec.Duration))
+			p.report(step, fmt.Sprintf("timeline[%d]", k), c.addStep(step, topology, p.spec.Duration))
 		}
 	}
 }
@@ -103,11 +117,11 @@ func stepsOf(scenario *yaml.Node) []*yaml.Node {
 }
 
 // addStep appends a step to the cell's timeline, which lasts for the given duration.
-func (c *Cell) addStep(mapping *yaml.Node, duration time.Duration) error {
+func (c *Cell) addStep(mapping *yaml.Node, topology *timeline.Topology, duration time.Duration) error {
 	r := cellReader{cell: c, mapping: mapping}
 	step := timeline.Step{
 		Fault:  timeline.Fault(r.text("fault")),
-		Target: timeline.Target(r.text("target")),
+		Target: topology.Resolve(timeline.Target(r.text("target"))),
 		At:     r.duration("at"),
 		For:    r.duration("for"),
 		Every:  r.duration("every"),

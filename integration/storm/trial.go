@@ -36,6 +36,8 @@ func (s *Spec) simulated(trial uint64) (simulate.Config, simulate.Lab, error) {
 	lab := simulate.Lab{
 		Link:         link,
 		Loss:         c.float("loss"),
+		Distances:    c.Distances,
+		FirstLeader:  c.FirstLeader,
 		Heartbeat:    heartbeat,
 		Election:     timeout,
 		SuspectAfter: c.time("suspect_after"),

@@ -111,7 +111,7 @@ func (e *environment) openNetwork(ctx context.Context, spec clusterSpec) error {
 		if err != nil {
 			return err
 		}
-		network.Set(netns.Shape{Delay: spec.rtt / 2})
+		nemesis.ShapeLinks(network, netns.Shape{Delay: spec.rtt / 2}, spec.distances)
 		e.emulated = network
 
 	case spec.needs.Has(nemesis.Links):

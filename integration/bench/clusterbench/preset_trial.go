@@ -41,6 +41,10 @@ type TrialConfig struct {
 	// the warm-up until the end of the timeline.
 	RTT  time.Duration
 	Loss float64
+	// Distances replaces RTT on the links between sites.
+	Distances timeline.Distances
+	// FirstLeader, if not empty, names the member that leads when the timeline starts.
+	FirstLeader string
 
 	Timeline timeline.Timeline
 	// WarmUp is how long clients write before the timeline, and Duration is the length of the timeline.
@@ -83,6 +87,8 @@ func (c TrialConfig) CheckSupported() error {
 	errs.add(c.Members < 1 || c.Members > maxTrialMembers,
 		"cannot run %d members as real processes: use 1 to %d", c.Members, maxTrialMembers)
 	errs.add(c.RTT < 0 || c.RTT > maxRTT, "cannot emulate a round-trip time of %v: use 0 to %v", c.RTT, maxRTT)
+	errs.add(c.Distances.Longest() > maxRTT,
+		"cannot emulate a distance of %v: use at most %v", c.Distances.Longest(), maxRTT)
 	errs.add(c.WarmUp+c.Duration > maxTrial,
 		"cannot run real processes for %v after a warm-up of %v: use at most %v in total",
 		c.Duration, c.WarmUp, maxTrial)
@@ -96,6 +102,7 @@ func (c TrialConfig) CheckSupported() error {
 // Validate reports all errors in the configuration, including those of CheckSupported.
 func (c TrialConfig) Validate() error {
 	errs := append(c.Programs.validate(), c.CheckSupported(), c.Timeline.Validate(c.Members, c.Duration))
+	errs = append(errs, c.Distances.Validate(c.Members), timeline.CheckFirstLeader(c.FirstLeader, c.Members))
 	errs.add(c.System != Stock && c.System != DV, "unknown system %q: use %s or %s", c.System, Stock, DV)
 	errs.add(c.Loss < 0 || c.Loss >= 1, "invalid loss %v: use a probability below 1", c.Loss)
 	errs.add(c.WarmUp < 0, "invalid warm-up %v: must not be negative", c.WarmUp)
@@ -106,15 +113,15 @@ func (c TrialConfig) Validate() error {
 
 func (c TrialConfig) needs() nemesis.Equipment {
 	needs := nemesis.Needs(c.Timeline)
-	if c.RTT > 0 || c.Loss > 0 {
+	if c.RTT > 0 || c.Loss > 0 || len(c.Distances) > 0 {
 		needs |= nemesis.EmulatedLinks
 	}
 	return needs
 }
 
 // RunTrial starts a cluster, plays the timeline under write load, and measures elections and outages. It
-// then heals the cluster and verifies that no acknowledged write was lost. It needs root, unless RTT and
-// Loss are 0 and the timeline only kills, terminates and pauses members.
+// then heals the cluster and verifies that no acknowledged write was lost. It needs root, unless RTT,
+// Loss and Distances are zero and the timeline only kills, terminates and pauses members.
 func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 	if err := cfg.Validate(); err != nil {
 		return r, err
@@ -126,6 +133,7 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 		valueSize:    cfg.Size,
 		needs:        cfg.needs(),
 		rtt:          cfg.RTT,
+		distances:    cfg.Distances,
 		settleFor:    trialSettleFor,
 		routesChange: true,
 	}
@@ -153,8 +161,8 @@ func (c TrialConfig) measure(ctx context.Context, s *system) (TrialResult, error
 
 	shape := netns.Shape{Delay: c.RTT / 2, Loss: 100 * c.Loss}
 	if c.Loss > 0 {
-		s.env.emulated.Set(shape)
-		defer s.env.emulated.Set(netns.Shape{Delay: shape.Delay})
+		nemesis.ShapeLinks(s.env.emulated, shape, c.Distances)
+		defer nemesis.ShapeLinks(s.env.emulated, netns.Shape{Delay: shape.Delay}, c.Distances)
 	}
 
 	clients := newTrialLoad(c, puts)
@@ -163,12 +171,14 @@ func (c TrialConfig) measure(ctx context.Context, s *system) (TrialResult, error
 	load.Sleep(ctx, c.WarmUp)
 
 	outcome, err := nemesis.Play{
-		Scene:    s.scene(),
-		Timeline: c.Timeline,
-		Duration: c.Duration,
-		Seed:     c.Seed,
-		Shape:    shape,
-		Report:   clients.observe,
+		Scene:       s.scene(),
+		Timeline:    c.Timeline,
+		Duration:    c.Duration,
+		Seed:        c.Seed,
+		Shape:       shape,
+		Distances:   c.Distances,
+		FirstLeader: c.FirstLeader,
+		Report:      clients.observe,
 	}.Run(ctx)
 	return clients.result(outcome), err
 }

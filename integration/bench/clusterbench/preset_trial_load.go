@@ -3,6 +3,7 @@ package clusterbench
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -38,6 +39,8 @@ type trialLoad struct {
 	probers    []trialClient
 	meter      *timeline.OutageMeter // nil before and after the timeline
 	start      time.Time
+	leader     func() int
+	active     []*timeline.Injection
 	firstFault time.Duration // timeline.Never until there is one
 	acked      uint64
 	outages    timeline.Outages
@@ -116,7 +119,7 @@ func (l *trialLoad) send(ctx context.Context, c *trialClient, began time.Time) {
 	c.inFlight++
 
 	l.running.Go(func() {
-		r := c.put.Do(ctx, trialWriteTimeout+tripsOfPut*l.cfg.RTT)
+		r := c.put.Do(ctx, trialWriteTimeout+tripsOfPut*max(l.cfg.RTT, l.cfg.Distances.Longest()))
 
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -129,8 +132,19 @@ func (l *trialLoad) send(ctx context.Context, c *trialClient, began time.Time) {
 			l.acked++
 		}
 		l.meter.Acked(time.Since(l.start), began.Sub(l.start), r.Term)
+		l.adaptMeter()
 		l.reschedule()
 	})
+}
+
+// adaptMeter tells the meter how far the leader is from a majority. l.mu must be held.
+func (l *trialLoad) adaptMeter() {
+	if len(l.cfg.Distances) == 0 {
+		return
+	}
+	if leader := l.leader(); leader != timeline.NoMember {
+		l.meter.Adapt(l.cfg.Distances.ToMajority(leader, l.cfg.Members, l.cfg.RTT, l.active))
+	}
 }
 
 func (l *trialLoad) reschedule() {
@@ -149,10 +163,17 @@ func (l *trialLoad) observe(e nemesis.Event) {
 	case e.Stage == nemesis.Started:
 		l.start = time.Now()
 		l.meter = timeline.NewOutageMeter(l.cfg.RTT, e.Term)
+		l.leader = e.Leader
+		l.adaptMeter()
 	case l.meter == nil:
 	case e.Stage == nemesis.Beginning:
 		l.firstFault = min(l.firstFault, e.At)
-	case e.Stage == nemesis.Applied, e.Stage == nemesis.Ended:
+	case e.Stage == nemesis.Applied:
+		l.active = append(l.active, e.Injection)
+		l.meter.Disturbed(time.Since(l.start))
+		l.reschedule()
+	case e.Stage == nemesis.Ended:
+		l.active = slices.DeleteFunc(l.active, func(in *timeline.Injection) bool { return in == e.Injection })
 		l.meter.Disturbed(time.Since(l.start))
 		l.reschedule()
 	case e.Stage == nemesis.Finished:

@@ -45,3 +45,30 @@ func TestInjectedLeaderFaultIsFollowedByObservedElection(t *testing.T) {
 		})
 	}
 }
+
+// Only the first leader's exit causes an election, whose votes must then cross the distance. The cut makes
+// the trial shape its links again.
+func TestTrialHasItsFirstLeaderAndItsDistances(t *testing.T) {
+	const distance = 200 * time.Millisecond
+
+	r, err := RunTrial(t.Context(), TrialConfig{
+		Programs:    programs(t),
+		System:      DV,
+		Members:     3,
+		Distances:   timeline.Distances{{A: []int{0, 1}, B: []int{2}, RTT: distance}},
+		FirstLeader: "m2",
+		Timeline:    timeline.Timeline{{Fault: timeline.Cut, Target: "m3->m2"}, {Fault: timeline.Kill, Target: "m2"}},
+		Duration:    4 * time.Second,
+		Rate:        100,
+	})
+	if errors.Is(err, ErrUnavailable) {
+		testenv.SkipOrFail(t, err.Error(), testenv.TUN()...)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if r.TimeToLeader < distance {
+		t.Errorf("RunTrial() = %+v, want an election that takes at least %v", r, distance)
+	}
+}

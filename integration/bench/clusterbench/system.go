@@ -16,6 +16,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/slowdisk"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 const verifyTimeout = 2 * time.Minute
@@ -31,6 +32,8 @@ type clusterSpec struct {
 	needs nemesis.Equipment
 	// rtt selects emulated links with this round-trip time.
 	rtt time.Duration
+	// distances replaces rtt between sites. It needs emulated links.
+	distances timeline.Distances
 	// ethernetMTU runs all members in one namespace, whose loopback device has an MTU of 1500 bytes. The
 	// usual 64 KiB would spare UDP most of its cost. It excludes rtt and links in needs.
 	ethernetMTU bool

@@ -137,13 +137,15 @@ func (o *jepsenOptions) testOfCell(spec *storm.Spec, cell *storm.Cell, swept []s
 	}
 
 	t.Scenario = &jepsen.Scenario{
-		Name:     spec.Name,
-		File:     o.scenario,
-		Flags:    flags,
-		RTT:      cfg.RTT,
-		Loss:     cfg.Loss,
-		WarmUp:   cfg.WarmUp,
-		Timeline: cfg.Timeline,
+		Name:        spec.Name,
+		File:        o.scenario,
+		Flags:       flags,
+		RTT:         cfg.RTT,
+		Loss:        cfg.Loss,
+		Distances:   cfg.Distances,
+		FirstLeader: cfg.FirstLeader,
+		WarmUp:      cfg.WarmUp,
+		Timeline:    cfg.Timeline,
 	}
 	for _, name := range swept {
 		t.Scenario.Cell = append(t.Scenario.Cell, name+"="+cell.Value(name))

@@ -64,8 +64,8 @@ Exit codes:
   1  an expectation is violated, or a trial has failed for more than the lack of a leader
   2  the scenario is invalid, or has a fault or setting that cannot be run this way
   3  the run is incomplete`,
-		Example: `  raftdv-lab storm docs/examples/pausing-leader.yaml
-  raftdv-lab storm docs/examples/pausing-leader.yaml --real --where=transport=dv,suspect_after=200ms
+		Example: `  raftdv-lab storm docs/examples/crashing-leader.yaml
+  raftdv-lab storm docs/examples/pausing-leader.yaml --real --where=transport=dv,suspect_after=400ms
   raftdv-lab storm docs/examples/three-rounds.yaml --explain
   raftdv-lab storm docs/examples/three-rounds.yaml --dry-run    # estimate the running time
   raftdv-lab storm spec.yaml --shard=2/4 --dir=part2            # on one of four machines

@@ -131,6 +131,7 @@ var sizes = []size{
 	{of: "raftdv-lab storm --real", add: "--seeds=1", root: true},
 	{of: "raftdv-lab storm docs/examples/lossy-links.yaml", add: "--where=loss=0 --seeds=1"},
 	{of: "raftdv-lab storm docs/examples/failover.yaml", add: "--seeds=1"},
+	{of: "raftdv-lab storm docs/examples/crashing-leader.yaml", add: "--seeds=1"},
 	{of: "raftdv-lab storm docs/examples/pausing-leader.yaml", add: "--seeds=1"},
 	{of: "raftdv-lab storm docs/examples/three-rounds.yaml", add: "--seeds=1"},
 	{of: "raftdv-lab storm", add: "docs/examples/failover.yaml --explain"},

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/integration/rig/timeline"
@@ -26,8 +28,11 @@ type Play struct {
 	Timeline timeline.Timeline
 	Duration time.Duration
 	Seed     uint64
-	// Shape is what the caller has applied to all links of Scene.Emulated. Faults add to it.
-	Shape netns.Shape
+	// Shape and Distances are what the caller has applied to Scene.Emulated with ShapeLinks. Faults add to them.
+	Shape     netns.Shape
+	Distances timeline.Distances
+	// FirstLeader, if not empty, names the member that Run makes the leader before the timeline starts.
+	FirstLeader string
 
 	// Report, if not nil, receives all events. It is called by one goroutine at a time, and delays
 	// all injections until it returns.
@@ -56,6 +61,9 @@ type Event struct {
 	// At is the time since the start of the timeline, and Term the highest term reported so far.
 	At   time.Duration
 	Term uint64
+	// Leader is set for Started. It returns the current leader or timeline.NoMember, and any goroutine
+	// may call it until the timeline has finished.
+	Leader func() int
 
 	// Observed describes the evidence for TookEffect and Ended. It is valid only if Err is nil.
 	Observed string
@@ -91,15 +99,21 @@ func (p Play) Run(ctx context.Context) (Outcome, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
+	var clients []*clientv3.Client
 	for member, h := range d.hosts {
 		client, release, err := h.connect()
 		if err != nil {
 			return Outcome{}, err
 		}
+		clients = append(clients, client)
 		polls.Go(func() {
 			defer release()
 			d.watcher.poll(ctx, member, client)
 		})
+	}
+
+	if err := MoveLeader(ctx, clients, p.FirstLeader); err != nil {
+		return Outcome{}, err
 	}
 	return d.run(ctx)
 }
@@ -149,7 +163,7 @@ func newDriver(p Play) (*driver, error) {
 		Play:        p,
 		hosts:       hosts,
 		watcher:     newWatcher(hosts, p.Scene.control),
-		network:     &network{scene: p.Scene, base: p.Shape, crashed: map[int]bool{}},
+		network:     &network{scene: p.Scene, base: p.Shape, distances: p.Distances, crashed: map[int]bool{}},
 		nominations: make(chan nomination),
 		down:        make([]bool, size),
 	}, nil
@@ -193,7 +207,7 @@ func (d *driver) run(ctx context.Context) (Outcome, error) {
 	}
 
 	d.start = time.Now()
-	d.report(Event{Stage: Started})
+	d.report(Event{Stage: Started, Leader: func() int { return d.watcher.leadership().leader }})
 	for now := d.now(); now < d.Duration && playing.Err() == nil; now = d.now() {
 		d.perform(ctx, d.player.Advance(now, d.watcher.leadership().leader))
 		d.awaitDeadline(playing)

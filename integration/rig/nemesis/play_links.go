@@ -12,13 +12,30 @@ import (
 // percent converts a probability to the unit of netns.Shape.Loss.
 const percent = 100
 
+// ShapeLinks gives all links a shape, whose delay the distances replace between sites. The index of each
+// host must be the timeline's number of its member, as it is in a new cluster.
+func ShapeLinks(network *netns.Emulated, shape netns.Shape, distances timeline.Distances) {
+	for _, link := range network.Links() {
+		network.Set(shapeOf(link, shape, distances), link)
+	}
+}
+
+// shapeOf returns the shape of a link without faults.
+func shapeOf(link netns.Link, shape netns.Shape, distances timeline.Distances) netns.Shape {
+	if rtt, distant := distances.Between(link.From, link.To); distant {
+		shape.Delay = rtt / 2
+	}
+	return shape
+}
+
 // linkStates holds the state of every link, by the indexes of its hosts.
 type linkStates map[netns.Link]timeline.LinkState
 
 // A network combines the faults of the links with the crashes of hosts. It is safe for concurrent use.
 type network struct {
-	scene *Scene
-	base  netns.Shape
+	scene     *Scene
+	base      netns.Shape
+	distances timeline.Distances
 
 	mu      sync.Mutex
 	states  linkStates
@@ -33,7 +50,8 @@ func (n *network) set(ctx context.Context, states linkStates) error {
 	n.states = states
 	if n.scene.Emulated != nil {
 		for link, state := range states {
-			n.scene.Emulated.Set(impaired(n.base, state), link)
+			shape := shapeOf(link, n.base, n.distances)
+			n.scene.Emulated.Set(impaired(shape, state), link)
 		}
 	}
 	return n.cut(ctx)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"os"
@@ -84,6 +85,13 @@ func (e *Emulated) open(ctx context.Context, members int) error {
 	}
 	e.wg.Go(func() { e.transit.run(e.done) })
 	return nil
+}
+
+// Links returns all links, in no particular order.
+func (e *Emulated) Links() []Link {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.Collect(maps.Keys(e.lines))
 }
 
 // Set applies the impairments in s to the given links, or to all links if none are given.

@@ -74,6 +74,15 @@ func NewOutageMeter(roundTrip time.Duration, term uint64) *OutageMeter {
 	return &OutageMeter{roundTrip: roundTrip, term: term, probedAt: Never, probeAt: Never}
 }
 
+// Adapt changes the round-trip time, which depends on the leader and the faults if there are several sites.
+// The caller calls it after Acked. It has no effect while a probe is due or unanswered, so that an outage is
+// measured with the round-trip time that the cluster had before it.
+func (m *OutageMeter) Adapt(roundTrip time.Duration) {
+	if m.probeAt == Never {
+		m.roundTrip = roundTrip
+	}
+}
+
 // Disturbed records that a fault has begun or ended.
 func (m *OutageMeter) Disturbed(now time.Duration) {
 	// Only an overdue probe shows that an outage has begun already. Other writes may have gone to a

@@ -323,6 +323,9 @@ func (p *Player) Link(l Link) LinkState {
 	return state
 }
 
+// Active returns the injections that have begun and not ended. The caller must not modify them.
+func (p *Player) Active() []*Injection { return p.active }
+
 // Finish returns the actions that end all remaining faults. No fault begins afterwards.
 func (p *Player) Finish() []Action {
 	p.cursors = nil

@@ -47,6 +47,35 @@ func memberNumber(name string) (member int, ok bool) {
 	return n - 1, MemberName(n-1) == name
 }
 
+// ParseMember returns the number of the named member in a cluster of the given size.
+func ParseMember(name string, members int) (int, error) {
+	member, ok := memberNumber(name)
+	if !ok || member >= members {
+		return NoMember, fmt.Errorf("the cluster has no member %q: use m1 to m%d", name, members)
+	}
+	return member, nil
+}
+
+// CheckFirstLeader returns an error unless the name is empty, or that of a member.
+func CheckFirstLeader(name string, members int) error {
+	if name == "" {
+		return nil
+	}
+	if _, err := ParseMember(name, members); err != nil {
+		return fmt.Errorf("invalid first leader: %w", err)
+	}
+	return nil
+}
+
+// groupName returns the target that selects the members, such as "m1+m2".
+func groupName(members []int) string {
+	var names []string
+	for _, member := range members {
+		names = append(names, MemberName(member))
+	}
+	return strings.Join(names, "+")
+}
+
 // A selection is a parsed Target.
 type selection struct {
 	from []string
@@ -79,6 +108,12 @@ func (t Target) words() []string {
 
 // HasNominee reports whether the target refers to the nominee.
 func (t Target) HasNominee() bool { return slices.Contains(t.words(), Nominee) }
+
+// IsFixed reports whether the target selects the same members in every run.
+func (t Target) IsFixed() bool {
+	varies := func(word string) bool { return word != All && slices.Contains(roles, word) }
+	return !slices.ContainsFunc(t.words(), varies)
+}
 
 // validate checks the target for a cluster of the given size.
 func (t Target) validate(members int) error {

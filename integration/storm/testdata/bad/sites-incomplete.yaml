@@ -1,0 +1,3 @@
+name: x
+sites: {east: m1, west: m2}
+first_leader: $first
