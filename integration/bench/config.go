@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
@@ -68,7 +69,13 @@ func (c *Config) validate(least, most int) (errs []error) {
 	all := []string{BothSchemes, HTTP, HTTPS}
 	bad(!slices.Contains(all, c.Scheme), "scheme=%q is unknown: use %s", c.Scheme, strings.Join(all, ", "))
 	for i, name := range c.Ports {
-		bad(!slices.Contains(known, name), "transport %q is unknown: use any of %s", name, strings.Join(known, ", "))
+		missing := !slices.Contains(known, name)
+		if name == mesh.FabricVerbs {
+			bad(missing, "transport %q needs RDMA support, which this binary lacks: "+
+				"use raftdv-lab-verbs from a release archive, or build with make lab VARIANT=verbs", name)
+		} else {
+			bad(missing, "transport %q is unknown: use any of %s", name, strings.Join(known, ", "))
+		}
 		bad(slices.Contains(c.Ports[:i], name), "transport %q is listed twice", name)
 	}
 	for _, n := range c.Members {

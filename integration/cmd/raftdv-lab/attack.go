@@ -34,7 +34,9 @@ react. It runs each attack in the simulator, on etcd-dv processes and on stock e
 processes. It fails if the attack is not detected as expected or if an honest member is
 blamed. It never connects to an existing cluster.
 
-The Byzantine member is a separate binary, etcd-dv-byzantine, which "make lab" builds.
+The Byzantine member is a separate binary, etcd-dv-byzantine, which "make lab" builds in
+a clone of the repository. Releases omit it, and --simulated does not need it.
+
 Without arguments, all of the following attacks run. The attacker is the leader,
 unless stated otherwise. It:
 ` + list.String(),
@@ -110,6 +112,9 @@ func (o *attackOptions) findBinaries(cmd *cobra.Command) error {
 		}
 	}
 	find(&o.Byzantine, "byzantine", "etcd-dv-byzantine", "lab")
+	if len(errs) > 0 {
+		errs = append(errs, errors.New("releases omit it: without Go and a clone of the repository, use --simulated"))
+	}
 	find(&o.DV, "dv", "etcd-dv", "build")
 	find(&o.Stock, "stock", "etcd", "stock")
 	return errors.Join(errs...)

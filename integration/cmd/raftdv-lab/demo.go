@@ -63,9 +63,13 @@ func newDemoCmd() *cobra.Command {
 			if links {
 				return demo.Links(cmd.Context(), demo.LinksConfig{Binary: cfg.Binary, Stock: cfg.Stock, Args: cfg.Args, Duration: cfg.Load}, cmd.OutOrStdout())
 			}
-			cfg.Lab, cfg.Tool = os.Args[0], filepath.Join(filepath.Dir(os.Args[0]), "raftdv")
+
+			// The demo prints commands for a shell, so a leading "./" must stay.
+			dir, _ := filepath.Split(os.Args[0])
+			cfg.Lab = os.Args[0]
+			cfg.Tool = dir + "raftdv"
 			if _, err := exec.LookPath("etcdctl"); err != nil {
-				cfg.Etcdctl = filepath.Join(filepath.Dir(os.Args[0]), "etcdctl")
+				cfg.Etcdctl = dir + "etcdctl"
 			}
 			if !cmd.Flags().Changed("stay") {
 				cfg.Stay = isTerminal(os.Stdin) && isTerminal(os.Stdout)

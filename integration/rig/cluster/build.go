@@ -94,7 +94,7 @@ func disableTestCache() {
 func build(ctx context.Context, p Program) (string, error) {
 	root, err := toolchain.RepositoryRoot(ctx)
 	if err != nil {
-		return "", err
+		return "", fmt.Errorf("this needs Go, and must run in a clone of the repository: %w", err)
 	}
 	path := filepath.Join(root, ".build", "bin", p.Name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
