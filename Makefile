@@ -27,7 +27,7 @@ LICENSES  := go tool -modfile=$(CURDIR)/internal/dev/tools/licenses/go.mod go-li
 
 .PHONY: help build lab stock etcdctl etcdutl demo clean
 .PHONY: test test-e2e check test-long test-rdma test-kubernetes package-test etcd-suites-smoke robustness
-.PHONY: install uninstall notices dist
+.PHONY: install uninstall notices dist dist-images
 
 ##@ Build and run
 
@@ -36,6 +36,7 @@ help: ## Print this list
 
 # Without libibverbs-dev, the RDMA test runner provides the headers from Debian's packages.
 VERBS_CFLAGS = $(if $(wildcard /usr/include/infiniband/verbs.h),,$$(go run -C integration ./rig/vm/run -cflags))
+VERBS_ENV    = CGO_ENABLED=1 CGO_CFLAGS="$(VERBS_CFLAGS)"
 
 build: ## Build bin/etcd-dv and bin/raftdv (VARIANT=verbs adds RDMA support)
 	@echo "The first build compiles etcd, which takes up to 5 minutes on 2 cores."
@@ -43,14 +44,18 @@ build: ## Build bin/etcd-dv and bin/raftdv (VARIANT=verbs adds RDMA support)
 	go build $(MODFILE) -o $(BIN)/ ./cmd/etcd-dv
 	go build -o $(BIN)/ ./cmd/raftdv
 ifeq ($(VARIANT),verbs)
-	CGO_ENABLED=1 CGO_CFLAGS="$(VERBS_CFLAGS)" go build $(MODFILE) -tags verbs -o $(BIN)/etcd-dv-verbs ./cmd/etcd-dv
+	$(VERBS_ENV) go build $(MODFILE) -tags verbs -o $(BIN)/etcd-dv-verbs ./cmd/etcd-dv
 else ifdef VARIANT
 	$(error unknown VARIANT "$(VARIANT)": the only variant is verbs)
 endif
 
+ifeq ($(VARIANT),verbs)
+BUILD_LAB = $(VERBS_ENV) go build -C integration -tags verbs -o $(OUT)/ ./cmd/raftdv-lab
+else
 BUILD_LAB = go build -C integration -o $(OUT)/ ./cmd/raftdv-lab
+endif
 
-lab: build stock ## Build bin/raftdv-lab and the servers that it runs
+lab: build stock ## Build bin/raftdv-lab and the servers that it runs (VARIANT=verbs adds RDMA support)
 	$(BUILD_LAB)
 	go build $(MODFILE) -tags byzantine -o $(BIN)/etcd-dv-byzantine ./cmd/etcd-dv
 
@@ -156,7 +161,8 @@ uninstall: ## Remove the installed files, but not settings or data
 	[ ! -d "$(DESTDIR)$(DOCDIR)" ] || rmdir --ignore-fail-on-non-empty "$(DESTDIR)$(DOCDIR)"
 
 # The commands whose licenses make notices collects. The integration module can resolve all of them.
-NOTICES := github.com/raftdv/dv/cmd/etcd-dv github.com/raftdv/dv/cmd/raftdv
+NOTICES := github.com/raftdv/dv/cmd/etcd-dv github.com/raftdv/dv/cmd/raftdv ./cmd/raftdv-lab
+NOTICES += go.etcd.io/etcd/server/v3 go.etcd.io/etcd/etcdctl/v3 go.etcd.io/etcd/etcdutl/v3
 
 notices: ## Collect the licenses of the linked modules in bin/THIRD-PARTY
 	rm -rf $(BIN)/THIRD-PARTY
@@ -165,7 +171,16 @@ notices: ## Collect the licenses of the linked modules in bin/THIRD-PARTY
 	install -D -m 644 -t $(BIN)/THIRD-PARTY/go "$$(go env GOROOT)"/{LICENSE,PATENTS}
 	chmod -R u+w,go+rX $(BIN)/THIRD-PARTY
 
-dist: notices ## Build release archives in .build/dist; needs goreleaser
-	@command -v goreleaser >/dev/null || { echo "goreleaser not found: see https://goreleaser.com/install" >&2; exit 1; }
+ARCHS     = $(shell go env GOHOSTARCH)
+RELEASE   = .build/dist/raftdv-$(shell git describe --tags --match 'v*' --always --dirty)-linux
+CHECKSUMS = cd .build/dist && sha256sum *gz >SHA256SUMS
+
+dist: notices ## Build the release archive in .build/dist (ARCHS='amd64 arm64'); needs libibverbs-dev
 	$(PATCH)
-	VERSION=$$(git describe --tags --always --dirty) THIRD_PARTY=$(BIN)/THIRD-PARTY goreleaser release --snapshot --clean
+	rm -rf .build/dist
+	for arch in $(ARCHS); do .ci/dist $$arch $(RELEASE)-$$arch $(BIN)/THIRD-PARTY; done
+	$(CHECKSUMS)
+
+dist-images: dist ## Also build a container image from each archive; needs buildah
+	for arch in $(ARCHS); do .ci/dist-image $$arch $(RELEASE)-$$arch; done
+	$(CHECKSUMS)

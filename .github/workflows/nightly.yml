@@ -70,7 +70,7 @@ jobs:
           - name: RDMA
             run: RAFTDV_HAS=all make test-rdma
           - name: packages
-            packages: buildah podman crun debootstrap systemd
+            packages: buildah podman crun debootstrap systemd crossbuild-essential-arm64 libibverbs-dev qemu-user-static
             run: RAFTDV_HAS=all make package-test
           - name: Kubernetes
             packages: haproxy
@@ -83,11 +83,6 @@ jobs:
           git config --global --add safe.directory "$PWD"
           apt-get update -q
           apt-get install -qy --no-install-recommends iproute2 nftables e2fsprogs ${{ matrix.packages }}
-      - if: matrix.name == 'packages'
-        uses: goreleaser/goreleaser-action@v6
-        with:
-          version: v2.11.2
-          install-only: true
       - if: matrix.kubernetes
         name: Install Kubernetes
         run: |

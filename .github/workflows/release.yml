@@ -10,22 +10,23 @@ permissions:
 jobs:
   release:
     runs-on: ubuntu-24.04
+    # The RDMA variant is linked with this system's C library. buildah needs the privileges.
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the version is derived from the tags
-      - uses: actions/setup-go@v6
-        with:
-          go-version: "1.26"
-          check-latest: true
-          cache: false
-      - uses: goreleaser/goreleaser-action@v6
-        with:
-          version: v2.11.2
-          install-only: true
-      - run: make dist
+      - name: Install packages
+        run: |
+          git config --global --add safe.directory "$PWD"
+          apt-get update -q
+          apt-get install -qy --no-install-recommends buildah crossbuild-essential-arm64 gh libibverbs-dev
+      - run: make dist-images ARCHS='amd64 arm64'
       - name: Create a draft release
-        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." .build/dist/*.tar.gz .build/dist/SHA256SUMS
+        working-directory: .build/dist
+        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." *gz SHA256SUMS
         env:
           GH_TOKEN: ${{ github.token }}

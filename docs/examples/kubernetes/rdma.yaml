@@ -16,7 +16,7 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       containers:
         - name: etcd
-          # Built with docker build --target verbs.
+          # Built from ../images/rdma.Dockerfile.
           image: localhost/raftdv-verbs/etcd:3.7.5-dv
           env:
             - name: ETCD_DV_FABRICS

@@ -6,7 +6,7 @@
 #   kubectl -n storm wait --for=condition=complete --timeout=1h job/storm
 #   kubectl -n storm apply -f docs/examples/storm/merge.yaml
 #
-# Build the Dockerfile's target "lab", push it to a registry that your nodes can
+# Build ../images/lab.Dockerfile, push it to a registry that your nodes can
 # reach, and replace "localhost/raftdv-lab/etcd:3.7.5-dv" below. When a pod is
 # evicted or fails, its replacement resumes the shard and repeats only the trials
 # that were in progress.

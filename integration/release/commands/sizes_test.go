@@ -62,6 +62,7 @@ var sizes = []size{
 	{of: "make etcd-suites-smoke", by: "make etcd-suites-smoke"},
 	{of: "make robustness", by: "make robustness"},
 	{of: "make dist", by: "make package-test"},
+	{of: "make dist-images", by: "make dist-images"},
 
 	{of: "go run -C integration ./e2e/suites", by: "go run -C integration ./e2e/suites"},
 	{of: "go run ./internal/etcd/patch"},

@@ -8,5 +8,5 @@
 //
 // "make package-test" also builds the image from the Dockerfile and runs the example deployments in
 // private network namespaces. It needs root, buildah, podman and crun, but no image registry. The
-// RDMA image also needs debootstrap and a Debian mirror, and the release archives need goreleaser.
+// RDMA image also needs debootstrap and a Debian mirror, and the release archives need a cross compiler.
 package packaging

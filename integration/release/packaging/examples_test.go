@@ -233,6 +233,17 @@ func TestFlagTableMapsVariablesToFlags(t *testing.T) {
 	}
 }
 
+// Without BuildKit, Docker runs all stages, including those that the last one does not use.
+func TestDockerfileHasNoUnusedStage(t *testing.T) {
+	text, err := os.ReadFile(filepath.Join(root, "Dockerfile"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if stages := strings.Count(string(text), "\nFROM "); stages != 2 {
+		t.Errorf("the Dockerfile has %d stages, want only the build and the image", stages)
+	}
+}
+
 func TestDockerfileIsValidAndMatchesEtcdImage(t *testing.T) {
 	all, err := ReadManifest(t.Context(), checker(t), "dockerfile", filepath.Join(root, "Dockerfile"))
 	if err != nil {

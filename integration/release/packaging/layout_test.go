@@ -118,6 +118,9 @@ func checkLicenses(binary, licenses string) error {
 	}
 	var errs []error
 	for _, module := range info.Deps {
+		if module.Path == "github.com/raftdv/dv" {
+			continue // The laboratory depends on the root module, which is no third party.
+		}
 		if _, err := os.Stat(filepath.Join(licenses, module.Path)); err != nil {
 			errs = append(errs, fmt.Errorf("no license for module %s", module.Path))
 		}

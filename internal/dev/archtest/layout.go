@@ -18,7 +18,7 @@ var top = map[string]bool{
 	"Dockerfile": true, "Makefile": true,
 	"README.md": true, "LICENSE": true, "CHANGELOG.md": true, "CONTRIBUTING.md": true, "SECURITY.md": true,
 	".ci": true, ".gitignore": true,
-	"NOTICE": true, ".github": true, ".golangci.yml": true, ".goreleaser.yaml": true,
+	"NOTICE": true, ".github": true, ".golangci.yml": true,
 }
 
 // TopLevel checks that the top level has all required entries and no unknown ones.
