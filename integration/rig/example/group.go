@@ -82,6 +82,10 @@ type member struct {
 // New builds an example and creates its disks below dir, which also receives the members' logs. It starts
 // no member. The caller must close the group.
 func New(ctx context.Context, kind Kind, model slowdisk.Model, dir string) (*Group, error) {
+	binary, err := cluster.Build(ctx, kind.Program)
+	if err != nil {
+		return nil, err
+	}
 	disks, err := slowdisk.New(model)
 	if err != nil {
 		return nil, err
@@ -91,16 +95,17 @@ func New(ctx context.Context, kind Kind, model slowdisk.Model, dir string) (*Gro
 		Disks:        disks,
 		canLosePower: model.Kind == slowdisk.Block,
 		kind:         kind,
+		binary:       binary,
 		dir:          dir,
 		client:       &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: maxIdleConns}},
 	}
-	if err := g.prepare(ctx); err != nil {
+	if err := g.prepare(); err != nil {
 		return nil, errors.Join(err, disks.Close())
 	}
 	return g, nil
 }
 
-func (g *Group) prepare(ctx context.Context) (err error) {
+func (g *Group) prepare() error {
 	for i := range g.members {
 		peerPort, peerErr := cluster.FreePort()
 		clientPort, clientErr := cluster.FreePort()
@@ -114,9 +119,7 @@ func (g *Group) prepare(ctx context.Context) (err error) {
 			clientAddr: fmt.Sprint("127.0.0.1:", clientPort),
 		}
 	}
-
-	g.binary, err = cluster.Build(ctx, g.kind.Program)
-	return err
+	return nil
 }
 
 // Start starts the given members.
