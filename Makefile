@@ -26,7 +26,7 @@ LINT_PATH := go tool -n -modfile=$(CURDIR)/internal/dev/tools/lint/go.mod golang
 LICENSES  := go tool -modfile=$(CURDIR)/internal/dev/tools/licenses/go.mod go-licenses
 
 .PHONY: help build lab stock etcdctl etcdutl demo clean
-.PHONY: test test-e2e check test-long test-rdma test-kubernetes package-test etcd-suites-smoke robustness
+.PHONY: test test-e2e check test-long test-rdma test-kubernetes test-deploy package-test etcd-suites-smoke robustness
 .PHONY: install uninstall notices dist dist-images
 
 ##@ Build and run
@@ -119,9 +119,12 @@ test-long: ## Run the slow tests, many of which need root
 test-rdma: ## Run the RDMA tests in a virtual machine; needs Debian 12
 	@.ci/test-rdma $(TEST_ARGS)
 
-test-kubernetes: etcdctl ## Test failover and latency under real API servers; needs root and Kubernetes
+test-kubernetes: ## Test failover and latency under real API servers; needs root and Kubernetes
 	@mkdir -p .build
-	@PATH="$(OUT):$$PATH" .ci/test long ./integration/e2e/kubernetes -outputdir $(CURDIR)/.build $(TEST_ARGS)
+	@.ci/test long ./integration/e2e/kubernetes -outputdir $(CURDIR)/.build $(TEST_ARGS)
+
+test-deploy: ## Test the deployments under systemd, Docker and kubelets; needs root and Kubernetes
+	@.ci/test long './integration/rig/hosts ./integration/e2e/deploy' -parallel 2 $(TEST_ARGS)
 
 package-test: ## Test the container image, release archives and go install; needs root
 	@.ci/test long './integration/release/packaging ./integration/release/goinstall' $(TEST_ARGS)

@@ -70,12 +70,16 @@ jobs:
           - name: RDMA
             run: RAFTDV_HAS=all make test-rdma
           - name: packages
-            packages: buildah podman crun debootstrap systemd crossbuild-essential-arm64 libibverbs-dev qemu-user-static
+            packages: buildah debootstrap systemd crossbuild-essential-arm64 libibverbs-dev qemu-user-static
             run: RAFTDV_HAS=all make package-test
           - name: Kubernetes
             packages: haproxy
             kubernetes: v1.34.1
             run: RAFTDV_HAS=all make test-kubernetes
+          - name: deployments
+            packages: mmdebstrap openssh-client
+            kubernetes: v1.34.1
+            run: RAFTDV_HAS=all make test-deploy
     steps:
       - uses: actions/checkout@v5
       - name: Install packages
@@ -86,7 +90,7 @@ jobs:
       - if: matrix.kubernetes
         name: Install Kubernetes
         run: |
-          for name in kubeadm kubectl kube-apiserver kube-controller-manager; do
+          for name in kubeadm kubectl kubelet kube-apiserver kube-controller-manager kube-scheduler; do
             curl -fsSL -o "/usr/local/bin/$name" "https://dl.k8s.io/release/${{ matrix.kubernetes }}/bin/linux/amd64/$name"
             chmod +x "/usr/local/bin/$name"
           done

@@ -66,6 +66,23 @@ func buildImage(t *testing.T, builder *hosts.Host, variable string) {
 		t.Fatalf("%s: %v", command, err)
 	}
 	wantText(t, builder.Run(t, documented(t, installPage, "docker run")), "raftdv Hook: etcd server")
+	checkImage(t, builder)
+}
+
+// checkImage checks the image's configuration, and that it has the files of a released image.
+func checkImage(t *testing.T, builder *hosts.Host) {
+	t.Helper()
+	const format = "{{with .Config}}{{.Entrypoint}} {{.Cmd}} {{.Env}} " +
+		"{{.ExposedPorts}} [{{.User}}] {{.WorkingDir}}{{end}}"
+	const config = "[] [/usr/local/bin/etcd-dv] [PATH=/usr/local/bin] " +
+		"map[2379/tcp:{} 2380/tcp:{} 2380/udp:{}] [] /var/lib/etcd"
+	wantText(t, builder.Run(t, "docker inspect --format='"+format+"' "+image), config)
+
+	builder.Run(t, "mkdir /image && docker export $(docker create "+image+") | tar -x -C /image")
+	for line := range strings.Lines(read(t, "integration/release/packaging/testdata/image.txt")) {
+		builder.Run(t, "test -e /image"+strings.Fields(line)[1])
+	}
+	wantText(t, builder.Run(t, "/go/root/bin/go version -m /image/usr/local/bin/etcd-dv"), "-trimpath=true")
 }
 
 // archive records whether imageArchive has saved the image.

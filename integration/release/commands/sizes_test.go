@@ -58,6 +58,7 @@ var sizes = []size{
 	{of: "make test-long", by: "make test-long"},
 	{of: "make test-rdma", by: "make test-rdma"},
 	{of: "make test-kubernetes", by: "make test-kubernetes"},
+	{of: "make test-deploy", by: "make test-deploy"},
 	{of: "make package-test", by: "make package-test"},
 	{of: "make etcd-suites-smoke", by: "make etcd-suites-smoke"},
 	{of: "make robustness", by: "make robustness"},

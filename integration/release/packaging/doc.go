@@ -6,7 +6,6 @@
 // settings are parsed with the flags that etcd-dv registers, so renaming a flag fails the test
 // until the examples follow.
 //
-// "make package-test" also builds the image from the Dockerfile and runs the example deployments in
-// private network namespaces. It needs root, buildah, podman and crun, but no image registry. The
-// RDMA image also needs debootstrap and a Debian mirror, and the release archives need a cross compiler.
+// "make package-test" also builds the release archives and their images. It needs root, buildah, a cross
+// compiler, debootstrap and a Debian mirror, but no image registry. Package deploy runs the examples.
 package packaging

@@ -13,41 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/ops/doctor"
 )
 
-const (
-	operations = root + "/docs/operators/operations.md"
-	runbook    = root + "/docs/operators/runbook.md"
-)
-
-var nftBlock = regexp.MustCompile("(?s)```nft\n(.*?)```")
-
-// documentedFirewall returns the nftables ruleset from the operations guide.
-func documentedFirewall(t *testing.T) string {
-	t.Helper()
-	page, err := os.ReadFile(operations)
-	if err != nil {
-		t.Fatal(err)
-	}
-	m := nftBlock.FindStringSubmatch(string(page))
-	if m == nil {
-		t.Fatalf("%s contains no nft code block", operations)
-	}
-	return m[1]
-}
-
-// explained reports whether the documentation page has a heading that matches the error message. An
-// ellipsis in the heading matches any text.
-func explained(page, message string) bool {
-	for _, m := range Messages(page) {
-		parts := strings.Split(m, placeholder)
-		for i, p := range parts {
-			parts[i] = regexp.QuoteMeta(p)
-		}
-		if regexp.MustCompile(strings.Join(parts, ".*")).MatchString(message) {
-			return true
-		}
-	}
-	return false
-}
+const runbook = root + "/docs/operators/runbook.md"
 
 var messageDirs = []string{
 	"raftdv", "fabric", "cmd", "internal/transport", "internal/base/durable",
@@ -106,9 +72,6 @@ func TestDocumentedMessageMissingFromCodeIsDetected(t *testing.T) {
 	page := "# Title\n\n### `… from …: a heading`\n\n`a code line`\n\n## `code` and words\n"
 	if got := Messages(page); len(got) != 1 || got[0] != "… from …: a heading" {
 		t.Errorf("Messages() = %q, want only the heading that consists of code", got)
-	}
-	if !explained(page, "no answer from 10.0.0.1: a heading") || explained(page, "no answer") {
-		t.Error("explained() must accept the full message and reject a prefix of it")
 	}
 }
 

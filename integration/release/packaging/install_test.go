@@ -3,26 +3,18 @@
 package packaging
 
 import (
-	"context"
 	"io/fs"
 	"maps"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 )
-
-// startTimeout bounds the time that a member may take to become ready.
-const startTimeout = time.Minute
 
 func build(t *testing.T, programs ...cluster.Program) (dir string) {
 	t.Helper()
@@ -154,39 +146,5 @@ func TestServerHelpListsFlagsDefinedInEtcdMainPackage(t *testing.T) {
 		if !regexp.MustCompile(`--` + name + `\b`).MatchString(help) {
 			t.Errorf("etcd-dv --help has no --%s", name)
 		}
-	}
-}
-
-// The unit has Type=notify, so etcd-dv must send READY=1 to the notification socket.
-func TestServerNotifiesSystemdWhenReady(t *testing.T) {
-	bin := build(t, cluster.EtcdDV)
-	dir := t.TempDir()
-	socket := filepath.Join(dir, "notify")
-	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, filepath.Join(bin, "etcd-dv"), "--log-outputs", filepath.Join(dir, "log"),
-		"--listen-peer-urls=unix://"+filepath.Join(dir, "peer"), "--listen-client-urls=unix://"+filepath.Join(dir, "client"),
-		"--advertise-client-urls=http://127.0.0.1:1", "--dv-mode=auto")
-	cmd.Dir, cmd.Env = dir, []string{"NOTIFY_SOCKET=" + socket, "ETCD_DATA_DIR=" + filepath.Join(dir, "data")}
-	runtime.LockOSThread() // Pdeathsig fires when the thread that started the child exits
-	defer runtime.UnlockOSThread()
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer cmd.Wait()
-	defer cmd.Process.Signal(syscall.SIGTERM)
-	deadline, _ := ctx.Deadline()
-	conn.SetReadDeadline(deadline)
-	text := make([]byte, 256)
-	n, err := conn.Read(text)
-	if err != nil || !strings.Contains(string(text[:n]), "READY=1") {
-		log, _ := os.ReadFile(filepath.Join(dir, "log"))
-		t.Errorf("notification socket received %q, %v; want READY=1; log:\n%s", text[:n], err, log)
 	}
 }

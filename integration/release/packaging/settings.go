@@ -29,7 +29,6 @@ type ProcessSpec struct {
 	Image   string   `json:"image"`
 	Command []string `json:"command"` // empty for the image's default command
 	Env     []Var    `json:"env"`
-	Check   []string `json:"check"` // health check command
 	Ports   []string `json:"ports"` // set only for a Dockerfile
 	Dir     string   `json:"dir"`   // set only for a Dockerfile
 }
@@ -37,8 +36,7 @@ type ProcessSpec struct {
 // serverCommands are the names under which the server is installed.
 var serverCommands = []string{"etcd", "etcd-dv", "etcd-dv-verbs"}
 
-// etcdctlVars are the etcdctl variables that the examples use. The image test verifies that etcdctl
-// has the corresponding flags.
+// etcdctlVars are the etcdctl variables that the examples use.
 var etcdctlVars = []string{"ETCDCTL_ENDPOINTS", "ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY"}
 
 // A flagTable holds the flags of etcd-dv and maps environment variables to them.

@@ -76,8 +76,5 @@ func serviceContainer(file string, s types.ServiceConfig) Container {
 		c.Env = append(c.Env, v)
 	}
 	slices.SortFunc(c.Env, func(a, b Var) int { return strings.Compare(a.Name, b.Name) })
-	if s.HealthCheck != nil && len(s.HealthCheck.Test) > 1 {
-		c.Check = s.HealthCheck.Test[1:]
-	}
 	return c
 }

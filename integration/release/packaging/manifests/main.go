@@ -16,8 +16,6 @@ type Container struct {
 	Env     []Var    `json:"env"`             // in file order
 	Ports   []string `json:"ports,omitempty"` // set only for a Dockerfile
 	Dir     string   `json:"dir,omitempty"`   // set only for a Dockerfile
-	// Check is the health check command.
-	Check []string `json:"check,omitempty"`
 }
 
 // A Var is an environment variable. Field is the Kubernetes field reference that supplies the
