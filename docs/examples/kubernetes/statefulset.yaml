@@ -86,7 +86,8 @@ spec:
         - name: etcd
           image: localhost/raftdv/etcd:3.7.5-dv
           imagePullPolicy: IfNotPresent
-          command: [etcd-dv]
+          # Stock images have this command too, so the image alone selects the server.
+          command: [etcd]
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
