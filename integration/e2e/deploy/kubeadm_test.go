@@ -60,7 +60,8 @@ func TestKubeadmClusterSwitchesToEtcdDVAndBack(t *testing.T) {
 	setManifestImage(t, victim, pushedImage)
 	awaitRoute(t, members, "udp")
 
-	alias := "shopt -s expand_aliases\n" + replace(t, documented(t, kubernetesPage, "alias etcdctl"), "cp1", "m1") + "\n"
+	alias := replace(t, documented(t, kubernetesPage, "alias etcdctl"), "cp1", "m1")
+	alias += "\nshopt -s expand_aliases\n"
 	first.Await(t, alias+documented(t, kubernetesPage, "downgrade validate"))
 	first.Run(t, alias+documented(t, kubernetesPage, "downgrade enable"))
 	awaitStatus(t, members, "storageVersion", "3.6.0")
