@@ -114,6 +114,7 @@ func startKubernetes(t *testing.T, etcd string) (*hosts.Network, []member) {
 	}
 
 	first.LogOnFailure(t, "kubectl get nodes,pods --all-namespaces --output=wide; kubectl events -A | tail -20")
+	first.Await(t, "curl -fsS --insecure https://127.0.0.1:6443/readyz")
 	first.Await(t, "kubectl wait --for=condition=Ready node m1 m2 m3")
 	return n, hostMembers(n, withTLS(etcdPKI))
 }
