@@ -44,10 +44,10 @@ func TestKubeadmClusterSwitchesToEtcdDVAndBack(t *testing.T) {
 	pushedImage := extract(t, kubernetesPage, `docker push (\S+)`)
 	createConfigMap(t, first, "before")
 
-	switchMembers(t, members, func(m member) {
+	for _, m := range leaderLast(t, members) {
 		m.host.Run(t, ctrImages+" tag "+image+" "+pushedImage)
-		swapImage(t, m.host, pushedImage)
-	})
+		switchMember(t, m, func() { swapImage(t, m.host, pushedImage) })
+	}
 	awaitRoute(t, members, "udp")
 	awaitStatus(t, members, "storageVersion", "3.7.0")
 	createConfigMap(t, first, "between")
@@ -67,13 +67,16 @@ func TestKubeadmClusterSwitchesToEtcdDVAndBack(t *testing.T) {
 	awaitStatus(t, members, "storageVersion", "3.6.0")
 	wantText(t, first.Run(t, alias+documented(t, kubernetesPage, "endpoint status")), "STORAGE VERSION")
 
-	switchMembers(t, members, func(m member) {
+	for _, m := range leaderLast(t, members) {
+		// etcd 3.6 reports only its link with the leader, so it would never be ok to stop that.
 		if leader, followers := roles(t, members); leader == m {
 			m.run(t, "etcdctl move-leader "+followers[0].id(t))
 		}
-		setManifestImage(t, m.host, stockImage)
-		m.await(t, "raftdv status | grep '^ *"+m.name+" .*stock'")
-	})
+		switchMember(t, m, func() {
+			setManifestImage(t, m.host, stockImage)
+			m.await(t, "raftdv status | grep '^"+m.name+" .*stock etcd'")
+		})
+	}
 	awaitStatus(t, members, "version", previousEtcd)
 	createConfigMap(t, first, "after")
 	first.Run(t, "kubectl get configmap before between after")

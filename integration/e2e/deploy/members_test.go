@@ -136,19 +136,23 @@ func wantKeys(t *testing.T, members []member, keys ...string) {
 	}
 }
 
-// switchMembers follows the operations guide's procedure for members that run directly on their hosts.
-// The function restart must return only when the member's old process has ended.
-func switchMembers(t *testing.T, members []member, restart func(member)) {
+// leaderLast returns the members in the order in which they should be restarted.
+func leaderLast(t *testing.T, members []member) []member {
+	t.Helper()
+	leader, followers := roles(t, members)
+	return append(followers, leader)
+}
+
+// switchMember follows the operations guide's procedure for a member in its host's network. The function
+// restart must return only when the member's old process has ended.
+func switchMember(t *testing.T, m member, restart func()) {
 	t.Helper()
 	// etcdctl rejects a flag whose variable is also set.
 	const setMember = "MEMBER=${ETCDCTL_ENDPOINTS:-127.0.0.1:2379}; unset ETCDCTL_ENDPOINTS; "
 
-	leader, followers := roles(t, members)
-	for _, m := range append(followers, leader) {
-		m.run(t, setMember+documented(t, operationsPage, ">members.before"))
-		m.run(t, replace(t, documented(t, operationsPage, "--ok-to-stop="), "etcd2", m.name))
-		restart(m)
-		m.await(t, "raftdv status")
-		m.run(t, setMember+documented(t, operationsPage, "diff members.before"))
-	}
+	m.run(t, setMember+documented(t, operationsPage, ">members.before"))
+	m.run(t, replace(t, documented(t, operationsPage, "--ok-to-stop="), "etcd2", m.name))
+	restart()
+	m.await(t, "raftdv status")
+	m.run(t, setMember+documented(t, operationsPage, "diff members.before"))
 }

@@ -61,14 +61,16 @@ func TestExistingUnitSwitchesToEtcdDVAndBack(t *testing.T) {
 	_, members := startStockEtcd(t)
 	put(t, members, "before")
 
-	switchMembers(t, members, func(m member) {
+	for _, m := range leaderLast(t, members) {
 		makeInstall(t, m.host)
-		restartAs(t, m, documented(t, installPage, "/usr/local/bin/etcd-dv"))
-	})
+		switchMember(t, m, func() { restartAs(t, m, documented(t, installPage, "/usr/local/bin/etcd-dv")) })
+	}
 	awaitRoute(t, members, "udp")
 	put(t, members, "between")
 
-	switchMembers(t, members, func(m member) { restartAs(t, m, "/usr/bin/etcd") })
+	for _, m := range leaderLast(t, members) {
+		switchMember(t, m, func() { restartAs(t, m, "/usr/bin/etcd") })
+	}
 	wantKeys(t, members, "before", "between")
 }
 
