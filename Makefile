@@ -126,7 +126,7 @@ test-kubernetes: ## Test failover and latency under real API servers; needs root
 test-deploy: ## Test the deployments under systemd, Docker and kubelets; needs root and Kubernetes
 	@.ci/test long './integration/rig/hosts ./integration/e2e/deploy' -parallel 2 $(TEST_ARGS)
 
-package-test: ## Test the container image, release archives and go install; needs root
+package-test: ## Test the release archives, their images and go install; needs root
 	@.ci/test long './integration/release/packaging ./integration/release/goinstall' $(TEST_ARGS)
 
 RUNS ?= 40

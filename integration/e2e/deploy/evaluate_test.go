@@ -1,0 +1,183 @@
+//go:build long
+
+package deploy
+
+import (
+	"bytes"
+	"context"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/hosts"
+)
+
+const (
+	evaluatePage = "docs/tutorials/evaluate.md"
+	// labTimeout bounds a script that runs the laboratory.
+	labTimeout = 10 * time.Minute
+	// jepsenOverSSH tests the cluster of startStockEtcd from a workstation.
+	jepsenOverSSH = "./raftdv-lab jepsen --endpoints=10.0.0.11:2379,10.0.0.12:2379,10.0.0.13:2379 " +
+		"--faults=faults/ssh.yaml --shared --rate=50 "
+)
+
+// everyFault has the faults that both shipped files support. One member restarts during a cut.
+const everyFault = `name: every-fault
+duration: 36s
+first_leader: m2
+timeline:
+  - {at: 1s, fault: pause, target: leader, for: 3s}
+  - {at: 6s, fault: partition, target: leader, for: 4s}
+  - {at: 13s, fault: cut, target: m1->m3, for: 8s}
+  - {at: 15s, fault: terminate, target: m3, for: 3s}
+  - {at: 30s, fault: kill, target: all, for: 3s}
+`
+
+// longFaults leaves the cluster without a quorum until the faults are repaired.
+const longFaults = `name: long-faults
+duration: 10s
+timeline:
+  - {fault: partition, target: m1}
+  - {fault: pause, target: m2}
+  - {fault: crash, target: m3}
+`
+
+// A workstation has a directory like an unpacked release, and reaches a cluster only by its network.
+type workstation struct {
+	network *hosts.Network
+	dir     string
+}
+
+func newWorkstation(t *testing.T, n *hosts.Network) workstation {
+	t.Helper()
+	w := workstation{network: n, dir: t.TempDir()}
+	for _, p := range []cluster.Program{cluster.EtcdDV, cluster.Etcdctl, cluster.Tool, cluster.Lab} {
+		path := build(t, p)
+		must(t, os.Symlink(path, filepath.Join(w.dir, filepath.Base(path))))
+	}
+
+	must(t, os.CopyFS(filepath.Join(w.dir, "faults"), os.DirFS(repository+"/docs/examples/faults")))
+	must(t, os.WriteFile(filepath.Join(w.dir, "every-fault.yaml"), []byte(everyFault), 0o644))
+	must(t, os.WriteFile(filepath.Join(w.dir, "long-faults.yaml"), []byte(longFaults), 0o644))
+	return w
+}
+
+// run runs a script, requires its exit code, and returns its output. It calls during, if that is not nil, once
+// the script has started.
+func (w workstation) run(t *testing.T, code int, script string, during func(*os.Process)) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), labTimeout)
+	defer cancel()
+
+	var out bytes.Buffer
+	cmd := w.network.Command(ctx, "bash", "-ec", script)
+	cmd.Dir = w.dir
+	cmd.Stdout = &out
+	cmd.Stderr = &out
+	must(t, cmd.Start())
+	if during != nil {
+		during(cmd.Process)
+	}
+
+	err := cmd.Wait()
+	if got := cmd.ProcessState.ExitCode(); got != code {
+		t.Fatalf("%s: exit code %d (%v), want %d:\n%s", script, got, err, code, &out)
+	}
+	return out.String()
+}
+
+// wantNoFaults checks that ssh.yaml has left nothing on the hosts.
+func wantNoFaults(t *testing.T, n *hosts.Network) {
+	t.Helper()
+	for _, h := range n.Hosts {
+		if left := h.Run(t, "nft list tables; systemctl list-timers"); strings.Contains(left, "raftdv") {
+			t.Errorf("%s has remains of a fault:\n%s", h.Name, left)
+		}
+	}
+}
+
+// This test is not parallel, because its benchmarks need a leader that stays.
+func TestEvaluationTutorialComparesStockWithEtcdDV(t *testing.T) {
+	n, members := startStockEtcd(t)
+	w := newWorkstation(t, n)
+
+	var steps strings.Builder
+	for _, step := range regexp.MustCompile("(?s)```bash\n(.*?)```").FindAllStringSubmatch(read(t, evaluatePage), -1) {
+		steps.WriteString(step[1])
+	}
+	script := replace(t, steps.String(), "bench cost", "bench cost --turns=1")
+	script = replace(t, script, "bench failover", "bench failover --trials=1 --deadline=2s")
+	script = replace(t, script, "--time-limit=60", "--time-limit=10")
+
+	out := w.run(t, 0, script, nil)
+	for _, text := range []string{"stock.json (stock 3.", "dv.json (dv 3.", "over udp", "cpu_us", "valid: "} {
+		wantText(t, out, text)
+	}
+	plot := w.run(t, 0, "cat comparison.svg", nil)
+	wantText(t, plot, "cost puts-light")
+	wantText(t, plot, "failover cut")
+
+	wantNoFaults(t, n)
+	for _, m := range members {
+		m.run(t, "cmp /opt/bin/etcd /proc/$(systemctl show --value -p MainPID etcd)/exe")
+		m.run(t, "etcdctl get --prefix '' --keys-only | cmp - /dev/null")
+	}
+}
+
+func TestFaultsOverSSHFindStaleReadsAndKeepOtherData(t *testing.T) {
+	t.Parallel()
+	n, members := startStockEtcd(t)
+	w := newWorkstation(t, n)
+
+	const contents = "{ etcdctl get --prefix '' -w json | jq .kvs; etcdctl lease list; }"
+	m := members[0]
+	m.run(t, "etcdctl put mine value --lease=$(etcdctl lease grant 3600 | cut -d ' ' -f 2)")
+	m.run(t, contents+" >/root/before")
+
+	w.run(t, 0, jepsenOverSSH+"--scenario=every-fault.yaml", nil)
+	const staleReads = "--nemesis=partition --time-limit=20 --workload=register --concurrency=10n --serializable"
+	wantText(t, w.run(t, 1, jepsenOverSSH+staleReads, nil), "stale")
+
+	wantNoFaults(t, n)
+	m.await(t, contents+" | diff /root/before -")
+}
+
+func TestClusterRecoversWhenLaboratoryIsInterruptedOrKilled(t *testing.T) {
+	t.Parallel()
+	n, members := startStockEtcd(t)
+	w := newWorkstation(t, n)
+
+	duringFaults := func(signal os.Signal) func(*os.Process) {
+		return func(lab *os.Process) {
+			n.Hosts[0].Await(t, "nft list table inet raftdv_lab")
+			n.Hosts[1].Await(t, "grep stopped /proc/$(systemctl show --value -p MainPID etcd)/status")
+			n.Hosts[2].Await(t, "test $(systemctl show --value -p MainPID etcd) = 0")
+			must(t, lab.Signal(signal))
+		}
+	}
+	const script = "exec " + jepsenOverSSH + "--scenario=long-faults.yaml"
+
+	w.run(t, 130, script, duringFaults(os.Interrupt))
+	wantNoFaults(t, n)
+	awaitHealthy(t, members)
+	members[0].run(t, "etcdctl get --prefix '' --keys-only | cmp - /dev/null")
+
+	w.run(t, -1, script, duringFaults(os.Kill))
+	put(t, members, "after")
+}
+
+func TestFaultsOfDockerTakeEffect(t *testing.T) {
+	t.Parallel()
+	h, members := startCompose(t)
+	h.Copy(t, build(t, cluster.Lab), "/usr/bin/raftdv-lab")
+	h.WriteFile(t, "/root/every-fault.yaml", everyFault)
+
+	command := documented(t, "docs/examples/faults/docker.yaml", "raftdv-lab jepsen")
+	command = replace(t, command, "--nemesis=all", "--scenario=every-fault.yaml --rate=50")
+	h.Run(t, "cd /root && cp /src/docs/examples/faults/docker.yaml . && "+command)
+	awaitRoute(t, members, "udp")
+}
