@@ -74,6 +74,7 @@ var targetTags = map[string][]string{
 	"test-e2e":        {"patched", "e2e"},
 	"test-long":       {"patched", "e2e", "long"},
 	"test-kubernetes": {"patched", "e2e", "long"},
+	"test-deploy":     {"patched", "e2e", "long"},
 	"package-test":    {"patched", "e2e", "long"},
 	"test-rdma":       {"verbs"},
 }

@@ -8,7 +8,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/raftdv/dv/internal/dev/poll"
@@ -28,6 +30,9 @@ type Host struct {
 
 	dir string // a directory on this machine, for the files of guard.sh and init.sh
 	pid string // the process ID of the host's systemd on this machine
+
+	// systemd refers to that process even after its ID has been reused.
+	systemd *os.Process
 }
 
 // powerOn begins to boot the host.
@@ -64,6 +69,15 @@ func (h *Host) awaitBoot(tb testing.TB) {
 		return nil
 	})
 
+	pid, err := strconv.Atoi(h.pid)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	h.systemd, err = os.FindProcess(pid)
+	if err != nil {
+		tb.Fatal(err)
+	}
+
 	h.LogOnFailure(tb, "journalctl --no-pager --lines=30")
 	h.Await(tb, "systemctl is-active multi-user.target")
 }
@@ -72,9 +86,15 @@ func (h *Host) awaitBoot(tb testing.TB) {
 // command's process, so it does not receive that process's signals. It ends with the host at the latest.
 func (h *Host) Command(ctx context.Context, args ...string) *exec.Cmd {
 	enter := []string{"--target", h.pid, "--mount", "--uts", "--ipc", "--pid", "--net", "--cgroup", "--root", "--wd"}
+	enter = append(enter, "setpriv", "--bounding-set=-sys_module,-sys_time,-sys_boot")
 	cmd := exec.CommandContext(ctx, "nsenter", append(enter, args...)...)
 	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin", "HOME=/root"}
 	cmd.WaitDelay = outputDelay
+
+	// With a reused process ID, the program would run as root on this machine.
+	if err := h.systemd.Signal(syscall.Signal(0)); err != nil {
+		cmd.Err = fmt.Errorf("the host %s is not running: %w", h.Name, err)
+	}
 	return cmd
 }
 

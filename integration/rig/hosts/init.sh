@@ -36,6 +36,7 @@ mount -t proc proc proc
 mount --bind proc/sys/net proc/sys/net
 mount --rbind proc/sys proc/sys
 mount -o remount,bind,ro proc/sys
+[[ ! -e proc/sysrq-trigger ]] || mount --bind /dev/null proc/sysrq-trigger
 mount -t sysfs sysfs sys
 mount -o remount,bind,ro sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
