@@ -35,14 +35,14 @@ func TestImageChecksRejectBadBinaries(t *testing.T) {
 	if want := []string{"drwxr-xr-x /bin", "Lrwxrwxrwx /bin/test -> " + self}; err != nil || !slices.Equal(lines, want) {
 		t.Errorf("Layout() = %q, %v, want %q", lines, err, want)
 	}
-	if err := CheckPrograms(filepath.Join(dir, "bin")); err == nil {
-		t.Error("CheckPrograms accepted a test binary built without -trimpath")
+	if err := checkProgram(self); err == nil {
+		t.Error("checkProgram accepted a test binary built without -trimpath")
 	}
 	if err := os.WriteFile(filepath.Join(dir, "bin", "text"), bytes.Repeat([]byte("x"), 64), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := CheckPrograms(filepath.Join(dir, "bin")); err == nil || !strings.Contains(err.Error(), "text: ") {
-		t.Errorf("CheckPrograms() = %v, want an error for the text file", err)
+	if err := checkProgram(filepath.Join(dir, "bin", "text")); err == nil {
+		t.Error("checkProgram accepted a text file")
 	}
 }
 
@@ -71,22 +71,7 @@ func Layout(dir string) (lines []string, err error) {
 	return lines, err
 }
 
-// CheckPrograms verifies that every file in dir is a static binary, built without cgo and with
-// -trimpath.
-func CheckPrograms(dir string) error {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return err
-	}
-	var errs []error
-	for _, e := range entries {
-		if err := checkProgram(filepath.Join(dir, e.Name())); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", e.Name(), err))
-		}
-	}
-	return errors.Join(errs...)
-}
-
+// checkProgram verifies that a file is a static binary, built without cgo and with -trimpath.
 func checkProgram(path string) error {
 	f, err := elf.Open(path)
 	if err != nil {
