@@ -114,3 +114,15 @@ func TestInsufficientHistoryGivesUnknownVerdict(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckedKeyIsDrawnAfterTheTimeLimit(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	l := linearizabilityChecker{Result: new(Result)}
+	l.check(ctx, of(at(0, ok, "write", value{Value: 1})), registerModel)
+
+	cancel()
+	l.draw()
+	if l.Visualization == nil {
+		t.Error("the key was not drawn")
+	}
+}

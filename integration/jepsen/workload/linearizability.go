@@ -26,13 +26,6 @@ type linearizabilityChecker struct {
 // succeeded, or have timed out (Info) and be known to have taken effect. The model receives the
 // *history.Op as its input.
 func (l *linearizabilityChecker) check(ctx context.Context, ops []*history.Op, model porcupine.Model) {
-	step := model.Step
-	model.Step = func(state, in, _ any) (bool, any) {
-		if ctx.Err() != nil { // Rejecting every step aborts the search.
-			return false, state
-		}
-		return step(state, in, nil)
-	}
 	model.DescribeOperation = func(in, _ any) string { return in.(*history.Op).String() }
 	model.DescribeOperationMetadata = func(member any) string { return member.(string) }
 	calls, rows, score := make([]porcupine.Operation, len(ops)), []time.Duration{}, 1
@@ -46,7 +39,7 @@ func (l *linearizabilityChecker) check(ctx context.Context, ops []*history.Op, m
 		}
 		calls[i] = porcupine.Operation{ClientId: row, Input: op, Call: int64(op.Begin), Return: int64(op.Latest()), Metadata: op.Member}
 	}
-	result, info := porcupine.CheckOperationsVerbose(model, calls, 0)
+	result, info := porcupine.CheckOperationsVerbose(cancelable(ctx, model), calls, 0)
 	if ctx.Err() != nil || l.Verdict == Invalid && result == porcupine.Ok {
 		return
 	}
@@ -57,6 +50,19 @@ func (l *linearizabilityChecker) check(ctx context.Context, ops []*history.Op, m
 		op := firstUnordered(ops, info)
 		l.AddAnomaly("not-linearizable", of(op), "no linearization of the operations on #%d explains %s", op.Value.Key, op)
 	}
+}
+
+// cancelable returns a model that rejects every step once ctx is done, which aborts a search. It must not be
+// visualized, because porcupine repeats the accepted steps then, and panics if one is rejected.
+func cancelable(ctx context.Context, model porcupine.Model) porcupine.Model {
+	step := model.Step
+	model.Step = func(state, in, out any) (bool, any) {
+		if ctx.Err() != nil {
+			return false, state
+		}
+		return step(state, in, out)
+	}
+	return model
 }
 
 // firstUnordered returns the earliest-completing operation that the longest partial linearization
