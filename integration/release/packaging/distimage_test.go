@@ -34,7 +34,11 @@ func (s imageStore) buildah(t *testing.T, args ...string) string {
 func (r release) loadImage(t *testing.T) imageStore {
 	t.Helper()
 	store := imageStore(t.TempDir())
-	store.buildah(t, "pull", "docker-archive:"+r.image)
+
+	// Debian 12's buildah fails on the compressed archive.
+	archive := filepath.Join(t.TempDir(), "image.tar")
+	run(t, "sh", "-c", `gzip --decompress <"$0" >"$1"`, r.image, archive)
+	store.buildah(t, "pull", "docker-archive:"+archive)
 	return store
 }
 
