@@ -4,10 +4,10 @@ import (
 	"crypto/tls"
 	"errors"
 	"testing"
-	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestGroupRefusesTLSThatDoesNotIdentifyMembers(t *testing.T) {
@@ -32,7 +32,7 @@ func TestGroupRefusesTLSThatDoesNotIdentifyMembers(t *testing.T) {
 }
 
 func TestGroupFollowsAddedAndRemovedPeers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		gs := p.openAll()
 		waitForView(t, gs[0], 3)

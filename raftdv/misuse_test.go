@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
@@ -66,7 +66,7 @@ func TestStartRefusesVoterWithoutURL(t *testing.T) {
 
 // The transport panics on a malformed URL, so the node must check each source of URLs.
 func TestMalformedURLNeverReachesTransport(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const bad = "http://no-port"
 		c := startCluster(t, 1, Config{})
 		m := c.members[1]
@@ -89,7 +89,7 @@ func TestMalformedURLNeverReachesTransport(t *testing.T) {
 }
 
 func TestDirServesOneMemberAtATime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, Config{})
 		start := func(id, clusterID uint64) error {
 			rc, cfg := single(t)
@@ -109,7 +109,7 @@ func TestDirServesOneMemberAtATime(t *testing.T) {
 }
 
 func TestStartRefusesUsedDirWithEmptyStorage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, Config{})
 		m := c.members[1]
 		m.stop()
@@ -122,7 +122,7 @@ func TestStartRefusesUsedDirWithEmptyStorage(t *testing.T) {
 }
 
 func TestLargestProposalIsCommittedAndLargerOneIsRefused(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		if err := c.members[1].Propose(t.Context(), make([]byte, MaxProposal+1)); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("Propose returned %v, want ErrTooLarge", err)
@@ -133,7 +133,7 @@ func TestLargestProposalIsCommittedAndLargerOneIsRefused(t *testing.T) {
 
 // The program skips entries that it has applied, but its storage does not have their configuration.
 func TestRestartRefusesOutdatedConfState(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, Config{})
 		m := c.members[1]
 		restart := func() error {
@@ -167,7 +167,7 @@ func TestNodeFailsWhenReadyLoopNeglectsDuty(t *testing.T) {
 		{"change applied twice", "not the next committed change", func(n *Node, _ func()) { n.ApplyConfChange(add(1)); n.ApplyConfChange(add(1)) }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				rc, cfg := single(t)
 				cfg.ConfChangeTimeout = 200 * time.Millisecond
 				n, err := StartNode(rc, onlyFirst, cfg)
@@ -191,7 +191,7 @@ func TestNodeFailsWhenReadyLoopNeglectsDuty(t *testing.T) {
 }
 
 func TestRejectedConfChangeIsAcceptedAfterAdvance(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		rc, cfg := single(t)
 		n, err := StartNode(rc, onlyFirst, cfg)
 		must(t, err)

@@ -8,8 +8,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestWritesThroughFollowerOnLimitedLinkKeepUpWithLeader(t *testing.T) {
@@ -23,7 +24,7 @@ func TestWritesThroughFollowerOnLimitedLinkKeepUpWithLeader(t *testing.T) {
 	// measure returns the number of writes through a member. Member 1 leads.
 	measure := func(at uint64) int64 {
 		var done atomic.Int64
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			c := newCluster(t, Config{})
 			c.connect = throttled(c, func(_, _ uint64) int64 { return linkRate })
 			c.start(3)

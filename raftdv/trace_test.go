@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -50,7 +51,7 @@ func traceError(trace iter.Seq2[status.TraceEntry, error]) (err error) {
 }
 
 func TestTraceShowsTheSameLeadershipTransferAtAllNodes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := startOrderedCluster(t)
 		c.write(1, "before")
 		c.waitApplied("before")
@@ -87,7 +88,7 @@ func TestTraceShowsTheSameLeadershipTransferAtAllNodes(t *testing.T) {
 }
 
 func TestBlockedReaderDelaysNoWriteAndThenGetsTheNewEntries(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := startOrderedCluster(t)
 		m := c.members[1]
 		ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
@@ -113,7 +114,7 @@ func TestBlockedReaderDelaysNoWriteAndThenGetsTheNewEntries(t *testing.T) {
 }
 
 func TestTraceWithoutFollowEndsAlthoughWritesContinue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := startOrderedCluster(t)
 		c.write(1, "first")
 		time.Sleep(time.Second)
@@ -130,7 +131,7 @@ func TestTraceWithoutFollowEndsAlthoughWritesContinue(t *testing.T) {
 }
 
 func TestTraceEndsWithItsContextOrTheNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := startOrderedCluster(t).members[1]
 		n := m.Node
 		follow := status.TraceOptions{Follow: true}
@@ -155,7 +156,7 @@ func TestTraceEndsWithItsContextOrTheNode(t *testing.T) {
 }
 
 func TestTraceFailsWithoutOrderedDelivery(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := startCluster(t, 1, Config{}).members[1]
 		if err := traceError(m.Trace(t.Context(), status.TraceOptions{})); !errors.Is(err, ErrNotOrdered) {
 			t.Errorf("the trace ended with %v, want ErrNotOrdered", err)

@@ -11,12 +11,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testlog"
@@ -115,7 +115,7 @@ type testCluster struct {
 
 // runCluster calls f once the members of a new cluster are connected.
 func runCluster(t *testing.T, f func(*testing.T, *testCluster)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		// The clock stops when the test ends, so let the goroutines that wait for a timeout exit first.
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 

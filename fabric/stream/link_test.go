@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -39,7 +40,7 @@ func twoPortsWith(t *testing.T, cfg Config) (a, b *Port, ra, rb *recorder) {
 // When a connection is replaced, its unacknowledged frames must be reported as lost, sequence
 // numbers must continue, and the receiver must report exactly the lost frames as a gap.
 func TestReplacingConnectionReportsUnackedFramesAsLostAtBothEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		a, b, ra, rb := twoPorts(t)
 		first, done := attachSend(t, a, checksumSession)
 		go drain(first) // Read everything but never acknowledge.
@@ -73,7 +74,7 @@ func TestReplacingConnectionReportsUnackedFramesAsLostAtBothEnds(t *testing.T) {
 }
 
 func TestPartlySentFrameIsReportedAsMissingAfterReconnect(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		a, b, ra, rb := twoPorts(t)
 		near, far := net.Pipe()
 		if _, err := a.AttachSend(remote, checksumSession, near, nil); err != nil {
@@ -124,7 +125,7 @@ func waitAllAcked(t *testing.T, p *Port) {
 }
 
 func TestPeerRestartClosesOldConnections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		out, sendDone := attachSend(t, p, Session{PeerIncarnation: 5, Checksum: true})
@@ -173,7 +174,7 @@ func TestPeerRestartClosesOldConnections(t *testing.T) {
 // When a peer is removed and added again, the sequence numbers of frames to it must restart at 1
 // without causing a gap.
 func TestRemovingAndAddingPeerRestartsSequenceNumbers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		a, b, ra, rb := twoPorts(t)
 		for round := range 3 {
 			connect(t, a, b)
@@ -212,7 +213,7 @@ func TestRemovingAndAddingPeerRestartsSequenceNumbers(t *testing.T) {
 // Handler calls for one peer must stay serialized and ordered, even if the peer is removed and
 // added again during a call.
 func TestHandlerCallsStaySerializedWhenPeerIsRemovedAndAddedAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := &recorder{gate: make(chan struct{})}
 		p := newTestPort(t, Config{}, r)
 		w := &wire{has: fabric.HasCRC}
@@ -281,7 +282,7 @@ func TestInvalidCallsReturnErrors(t *testing.T) {
 }
 
 func TestLargeFramesAreReassembled(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		a, b, ra, rb := twoPorts(t)
 		a.cfg.MaxFrame, b.cfg.MaxFrame = 8<<20, 8<<20
 		a.caps.MaxFrame = 8 << 20
@@ -318,7 +319,7 @@ func TestLargeFramesAreReassembled(t *testing.T) {
 // Reassembly must use memory only for fragments that have arrived, and must release large buffers
 // afterwards.
 func TestReassemblyMemoryIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		const total = 500 * fragmentLen
 		p := newTestPort(t, Config{MaxFrame: total}, r)
@@ -375,7 +376,7 @@ func maximizeWindows(p *Port) {
 }
 
 func TestControlFramesOvertakeQueuedBulkData(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		far, _ := attachSend(t, p, checksumSession)
@@ -409,7 +410,7 @@ func TestControlFramesOvertakeQueuedBulkData(t *testing.T) {
 }
 
 // The window must limit the unacknowledged bytes on a connection, and acks must let sending resume.
-func TestWindowLimitsUnackedBytes(t *testing.T) { synctest.Test(t, testWindow) }
+func TestWindowLimitsUnackedBytes(t *testing.T) { bubble.Test(t, testWindow) }
 
 func testWindow(t *testing.T) {
 	r := &recorder{}
@@ -456,7 +457,7 @@ func testWindow(t *testing.T) {
 }
 
 func TestEmptyQueueAcceptsFrameLargerThanItsLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		cfg := Config{}
 		cfg.Queues[fabric.LaneControl].Bytes = 1000
@@ -473,7 +474,7 @@ func TestEmptyQueueAcceptsFrameLargerThanItsLimit(t *testing.T) {
 // Send must flush every destination, even if there are more than the maxTouched connections for
 // which it defers flushing.
 func TestSendFlushesManyDestinations(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		var to []fabric.MemberID

@@ -4,10 +4,10 @@ package stream
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // slowLink is an experiment that overloads a link with a long queue before its bottleneck.
@@ -83,7 +83,7 @@ func TestWithoutRaceDetectorControlLatencyIsBoundedOnSlowLink(t *testing.T) {
 		"10 Gbit/s, 0.05 ms": {rate: 10e9 / 8, delay: 50 * time.Microsecond, duration: time.Second / 10},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, l.run)
+			bubble.Test(t, l.run)
 			if bound := l.delay + 4*targetQueueDelay; l.control > bound || l.ended > 0 {
 				t.Errorf("a control frame took %v, want at most %v; %d connections ended", l.control, bound, l.ended)
 			}
@@ -100,7 +100,7 @@ func TestWithoutRaceDetectorControlLatencyIsBoundedOnSlowLink(t *testing.T) {
 func TestWithoutRaceDetectorVerySlowLinkDoesNotTimeOut(t *testing.T) {
 	for mbit, control := range map[float64]time.Duration{0.5: 4 * time.Second, 1: 2 * time.Second} {
 		l := slowLink{rate: int(mbit * 1e6 / 8), delay: 5 * time.Millisecond, duration: 40 * time.Second}
-		synctest.Test(t, l.run)
+		bubble.Test(t, l.run)
 		if l.ended > 0 || l.busy < 0.7 || l.control > control {
 			t.Errorf("%v Mbit/s: %d connections ended, the link was %.0f%% busy, a control frame took %v", mbit, l.ended, l.busy*100, l.control)
 		}
@@ -116,7 +116,7 @@ func TestWithoutRaceDetectorNonAdaptiveSendWindowsDelayControlFrames(t *testing.
 			maximizeWindows(p)
 		}
 	}
-	synctest.Test(t, l.run)
+	bubble.Test(t, l.run)
 	if l.control < l.delay+4*targetQueueDelay && l.ended == 0 {
 		t.Errorf("negative control: max control frame latency was only %v, and no connection was closed", l.control)
 	}
@@ -128,7 +128,7 @@ func TestWithoutRaceDetectorSendWindowsGrowOnFastLink(t *testing.T) {
 	bound := 4*startShift*delay + 2*size*time.Second/rate
 	run := func(meant func(*Port)) time.Duration {
 		l := slowLink{rate: rate, delay: delay, duration: 4 * bound, targetBytes: size, hook: meant}
-		synctest.Test(t, l.run)
+		bubble.Test(t, l.run)
 		return l.filled
 	}
 	if took := run(nil); took == 0 || took > bound {

@@ -9,7 +9,6 @@ import (
 	"runtime/debug"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -18,6 +17,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
@@ -39,7 +39,7 @@ func virtual(t *testing.T, f func(*testing.T)) {
 	memory = new(memnet.Network)
 	defer func() { memory = nil }()
 
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		// The members' tickers keep the clock running, so synctest does not detect a test that hangs.
 		watchdog := time.AfterFunc(maxVirtualTime, func() {
 			debug.SetTraceback("all")

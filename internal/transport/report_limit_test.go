@@ -2,12 +2,13 @@ package transport
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestFlappingMemberDoesNotSilenceReportsAboutOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var l reportLimit
 		allowed := 0
 		for range 1000 {

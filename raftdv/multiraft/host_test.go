@@ -21,11 +21,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	core "github.com/raftdv/dv/internal/core/multiraft"
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 func TestGroupsFailOverAndRestartedHostCatchesUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const n = 60
 		c := newCluster(t, 3, nil)
 		addEverywhere(c, n)
@@ -48,7 +49,7 @@ func TestGroupsFailOverAndRestartedHostCatchesUp(t *testing.T) {
 }
 
 func TestExitOfLeaderIsDetectedWithoutTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		checkFailoverAfterExit(t, newCluster(t, 3, slowHeartbeats), mesh.FabricStream)
 	})
 }
@@ -119,7 +120,7 @@ func (c *cutter) cutOff(url string) {
 }
 
 func TestGroupCommitsThroughRelayWhenItsOnlyLinkIsCut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		dialers := map[fabric.MemberID]*cutter{}
 		c := newCluster(t, 3, func(cfg *Config) {
 			dialers[cfg.ID] = &cutter{connect: cfg.Network.Dial, cut: map[string]bool{}, conns: map[string][]net.Conn{}}
@@ -142,7 +143,7 @@ func TestGroupCommitsThroughRelayWhenItsOnlyLinkIsCut(t *testing.T) {
 }
 
 func TestNewHostReceivesSnapshotsOfSeveralGroups(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const n = 6
 		c := newCluster(t, 2, func(cfg *Config) {
 			cfg.MaxSnapshots = n // more than a host receives at a time
@@ -179,7 +180,7 @@ func TestNewHostReceivesSnapshotsOfSeveralGroups(t *testing.T) {
 }
 
 func TestHeartbeatsAndCallsContinueWhileProgramSyncs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) { cfg.StallAfter = poll.Timeout })
 		addEverywhere(c, 1)
 		c[1].lead(0)
@@ -202,7 +203,7 @@ func TestHeartbeatsAndCallsContinueWhileProgramSyncs(t *testing.T) {
 }
 
 func TestProposalsOfOneBatchTravelInOneMessage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const n = 200
 		c := newCluster(t, 3, func(cfg *Config) { cfg.StallAfter = poll.Timeout })
 		addEverywhere(c, 1)
@@ -225,7 +226,7 @@ func TestProposalsOfOneBatchTravelInOneMessage(t *testing.T) {
 }
 
 func TestReadIndexAtFollowerCoversCommittedEntry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		addEverywhere(c, 1)
 		c[1].lead(0)
@@ -243,7 +244,7 @@ func TestReadIndexAtFollowerCoversCommittedEntry(t *testing.T) {
 }
 
 func TestProposalIsRetriedOnlyUntilItsDeadline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2, nil)
 		c[1].add(0, 1, 2)
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
@@ -260,7 +261,7 @@ func TestProposalIsRetriedOnlyUntilItsDeadline(t *testing.T) {
 }
 
 func TestStartRefusesInvalidConfigurationAndClosesListener(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		used := t.TempDir()
 		newCluster(t, 1, func(c *Config) { c.Dir = used })
 		for want, change := range map[string]func(*Config){
@@ -284,7 +285,7 @@ func TestStartRefusesInvalidConfigurationAndClosesListener(t *testing.T) {
 }
 
 func TestMisuseIsRefused(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newCluster(t, 1, nil)[1]
 		m.add(0, 1)
 		storage := raft.NewMemoryStorage()
@@ -326,7 +327,7 @@ func TestMisuseIsRefused(t *testing.T) {
 }
 
 func TestMetricsArePerHostAndEndWithStop(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		registry := prometheus.NewPedanticRegistry()
 		c := newCluster(t, 3, func(cfg *Config) { cfg.Registerer = registry })
 		addEverywhere(c, 5)
@@ -355,7 +356,7 @@ func TestMetricsArePerHostAndEndWithStop(t *testing.T) {
 }
 
 func TestFullInboxBlocksDeliveryUntilLoopTakesIt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var in inbox
 		in.init()
 		in.addFrame(2, make([]byte, maxInboxBytes))
@@ -371,7 +372,7 @@ func TestFullInboxBlocksDeliveryUntilLoopTakesIt(t *testing.T) {
 }
 
 func TestProposeReportsBusyGroupAtItsLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := newCluster(t, 1, nil)[1]
 		m.add(1, 1, 2) // The group cannot elect a leader.
 		for i := range core.MaxRequests {

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -61,7 +62,7 @@ func wantSilence(t *testing.T, members ...*member) {
 }
 
 func TestProgramLearnsOfLostLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		dialers := map[fabric.MemberID]*cutter{}
 		c := newCluster(t, 3, func(cfg *Config) {
 			dialers[cfg.ID] = &cutter{connect: cfg.Network.Dial, cut: map[string]bool{}, conns: map[string][]net.Conn{}}
@@ -89,7 +90,7 @@ func TestProgramLearnsOfLostLeader(t *testing.T) {
 }
 
 func TestProgramLearnsThatLeaderHasRegainedItsMajority(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		for _, m := range c {
 			m.add(0, 1, 2, 3, 4, 5)
@@ -111,7 +112,7 @@ func TestProgramLearnsThatLeaderHasRegainedItsMajority(t *testing.T) {
 }
 
 func TestProgramLearnsOfReplicasRemovedWhileDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const n = 50
 		c := newCluster(t, 4, nil)
 		for id := range GroupID(n + 1) {
@@ -144,7 +145,7 @@ func TestProgramLearnsOfReplicasRemovedWhileDown(t *testing.T) {
 func TestProgramLearnsOfRemovalOfRunningReplica(t *testing.T) {
 	for name, removed := range map[string]uint64{"leader": 1, "follower": 3} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, nil)
 				addEverywhere(c, 1)
 				c[1].lead(0)
@@ -163,7 +164,7 @@ func TestProgramLearnsOfRemovalOfRunningReplica(t *testing.T) {
 }
 
 func TestUnknownGroupIsReportedOnlyOnRequest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) { cfg.ReportUnknownGroups = cfg.ID == 2 })
 		c[1].add(0, 1)
 		c[1].proposeAll(1, "a")
@@ -190,7 +191,7 @@ func TestUnknownGroupIsReportedOnlyOnRequest(t *testing.T) {
 // The program takes a snapshot at every configuration change. That is too early for a replica that returns,
 // which accepts only one of a later term.
 func TestReplicaReturnsWithRequestedSnapshot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
 		for id := range uint64(3) {
 			c[id+1].add(0, 1, 2, 3)
@@ -229,7 +230,7 @@ func TestReplicaReturnsWithRequestedSnapshot(t *testing.T) {
 }
 
 func TestIdleGroupsWithoutMajoritySendNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const n = 100
 		c := newCluster(t, 5, nil)
 		for id := range GroupID(n) {

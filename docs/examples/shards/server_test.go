@@ -11,10 +11,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv/multiraft"
@@ -108,7 +108,7 @@ var keyInShardOne = func() string {
 }()
 
 func TestEveryHostServesEveryKeyAcrossRestart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c, key := startCluster(t, t.TempDir()), "/keys/"+keyInShardOne
 		c.expect(4, "GET "+key, "", http.StatusNotFound, "")
 		c.expect(4, "PUT "+key+"?if=", "blue", http.StatusNoContent, "")
@@ -132,7 +132,7 @@ func TestEveryHostServesEveryKeyAcrossRestart(t *testing.T) {
 }
 
 func TestMoveCopiesShardAndDeletesOldReplica(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c, key := startCluster(t, t.TempDir()), "/keys/"+keyInShardOne
 		c.expect(1, "PUT "+key, "blue", http.StatusNoContent, "")
 		c.expect(1, "DELETE /shards/1/replicas/2", "", http.StatusBadRequest, "fewer than 3 voters")
@@ -152,7 +152,7 @@ func TestMoveCopiesShardAndDeletesOldReplica(t *testing.T) {
 }
 
 func TestHostThatWasDownDuringMoveDeletesItsReplica(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := startCluster(t, t.TempDir())
 		c.stops[2]()
 		c.expect(4, "POST /shards/1/move/2", "", http.StatusNoContent, "")
@@ -165,7 +165,7 @@ func TestHostThatWasDownDuringMoveDeletesItsReplica(t *testing.T) {
 }
 
 func TestFailedWriteSaysWhetherItMayTakeEffect(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c, key := startCluster(t, t.TempDir()), "/keys/"+keyInShardOne
 		c.stops[1]()
 		c.stops[2]()

@@ -5,14 +5,14 @@ package main
 import (
 	"strings"
 	"testing"
-	"testing/synctest"
 
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 // Under the race detector, the copies of the value take several seconds of CPU time.
 func TestJoiningMemberReceivesTableLargerThanAFrame(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		first := c.start(1, true)
 		defer first.close()

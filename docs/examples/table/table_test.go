@@ -14,13 +14,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/ordered"
@@ -86,7 +86,7 @@ func (m *member) copy() (map[string]string, bool) {
 // Members restart during a stream of writes. Eventually all members must have the same table,
 // including every acknowledged write.
 func TestRestartedMembersRecoverAllWrites(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		var members [3]*member
 		for i := range members {
@@ -158,7 +158,7 @@ func TestRestartedMembersRecoverAllWrites(t *testing.T) {
 }
 
 func TestHTTPPutAndGet(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.start(1, true)
 		defer m.close()
@@ -199,7 +199,7 @@ func TestInvalidArgumentsAreRefused(t *testing.T) {
 // During concurrent writes, snapshots of the same instant are equal on all members, and snapshots
 // of different instants differ. Snapshots also complete when there are no writes.
 func TestSnapshotsOfSameInstantAreEqual(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 		defer cancel()

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // Requests during the warm-up must not be counted, and a leader change must invalidate all samples.
@@ -30,7 +30,7 @@ func TestLatencySamplingIgnoresWarmUpAndDetectsLeaderChange(t *testing.T) {
 		"a failed call":                    {[]time.Duration{10 * ms}, 0, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				number := 0
 				request := func(context.Context) (uint64, error) {
 					time.Sleep(tc.takes[min(number, len(tc.takes)-1)])

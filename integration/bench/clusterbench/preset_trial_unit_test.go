@@ -4,12 +4,12 @@ import (
 	"context"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestTrialConfigReportsAllErrors(t *testing.T) {
@@ -56,7 +56,7 @@ func TestTrialMeasuresOutageHoweverManyWritesHang(t *testing.T) {
 		{rate: 4 * maxTrialWrites, outage: 0},
 		{rate: 4 * maxTrialWrites, outage: 800 * time.Millisecond},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			recovery := time.Now().Add(tc.outage)
 			hang := func(ctx context.Context) (uint64, error) {
 				<-ctx.Done()

@@ -10,13 +10,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/integration/rig/timeline"
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // recordingCommands appends a line to the file "calls" for each script. A script fails while a file has its name.
@@ -184,7 +184,7 @@ func TestInvalidCommandsAreRefused(t *testing.T) {
 }
 
 func TestWitnessReportsOnlyMemberThatServes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		for answer, want := range map[error]error{nil: ErrNoEffect, io.EOF: nil} {
 			w := newWitness(&Member{Client: &clientv3.Client{KV: fixedKV{err: answer}}}, timeline.Kill)
 			if got := w.finish(); !errors.Is(got, want) {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -14,6 +13,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // idleScene returns a scene whose members are not running.
@@ -50,7 +50,7 @@ func TestEveryCutBeginsAtOnceAndEndsWhenHealed(t *testing.T) {
 		if f.Steps == nil {
 			continue
 		}
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			var cuts recordedCuts
 			scene := idleScene(f.MinMembers)
 			scene.Links = &cuts
@@ -83,7 +83,7 @@ func TestFaultThatCannotTakeEffectFails(t *testing.T) {
 		"slow-disk leader":   "no fsync call",
 		"stall-apply leader": "no fsync call",
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			_, err := Named(name).Inject(t.Context(), idleScene(3))
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: Inject() = %v, want an error that contains %q", name, err, want)
@@ -93,7 +93,7 @@ func TestFaultThatCannotTakeEffectFails(t *testing.T) {
 }
 
 func TestMemberChangesTakeEffectOnlyIfOneSucceedsAndNoneIsRefused(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		done := requestChange(t.Context(), "done", func(context.Context) error { return nil })
 		refused := requestChange(t.Context(), "refused", func(context.Context) error { return rpctypes.ErrUnhealthy })
 		held := requestChange(t.Context(), "held", func(ctx context.Context) error {

@@ -7,10 +7,11 @@ import (
 	"os"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/nettest"
+
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestConnectionsConformToNetConn(t *testing.T) {
@@ -25,7 +26,7 @@ func TestConnectionsConformToNetConn(t *testing.T) {
 }
 
 func TestNetworkReturnsErrorsOfSocketsInVirtualTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		expect := func(what string, got, want error) {
 			t.Helper()
 			if !errors.Is(got, want) {

@@ -3,12 +3,13 @@ package memnet
 import (
 	"net"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestCloseInterruptsThrottledWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		defer far.Close()
 		conn := Throttle(near, func() int64 { return 1 })

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/datacheck"
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A startingMember is the server and transport of member 1, whose peers 2 and 3 have answered in the same way.
@@ -94,7 +94,7 @@ func TestMemberExitsOnlyIfRestoredOrRolledBackAndOutvoted(t *testing.T) {
 		},
 	} {
 		marker := filepath.Join(t.TempDir(), "marker")
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			v := tc.member.verifier(marker, tc.restored, 0)
 			go v.awaitVerdict(tc.readyIndex)
 			runVerifier(t, v)
@@ -117,7 +117,7 @@ func TestClientsWaitOnlyAtMemberThatHasDivergedBefore(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			began := time.Now()
 			new(startingMember).verifier(marker, false, 0).awaitVerdict(0)
 			if waited := time.Since(began); waited != want {
@@ -130,7 +130,7 @@ func TestClientsWaitOnlyAtMemberThatHasDivergedBefore(t *testing.T) {
 func TestMemberIsJudgedOnlyAfterReplayingItsLog(t *testing.T) {
 	for applied, want := range map[uint64]bool{9: false, 10: true} {
 		marker := filepath.Join(t.TempDir(), "marker")
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := &startingMember{relation: datacheck.Different, diverged: true, applied: applied}
 			runVerifier(t, s.verifier(marker, true, 10))
 			if s.exited != want {
@@ -179,7 +179,7 @@ func (anyCluster) Member(id types.ID) *membership.Member {
 
 func TestStalledStockPeerDoesNotDelayVerdict(t *testing.T) {
 	marker := filepath.Join(t.TempDir(), "marker")
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := &memberWithStalledPeer{startingMember: new(startingMember), agreesAt: time.Now().Add(2 * replyTime)}
 		v := s.verifier(marker, true, 0)
 		v.cfg.Server = s

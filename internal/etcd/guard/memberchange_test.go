@@ -18,6 +18,8 @@ import (
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const (
@@ -205,7 +207,7 @@ func (l *testLeader) depose(typ raftpb.EntryType) {
 func withAndWithoutGuard(t *testing.T, test func(t *testing.T, guarded bool)) {
 	for name, guarded := range map[string]bool{"guarded": true, "plain raft": false} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { test(t, guarded) })
+			bubble.Test(t, func(t *testing.T) { test(t, guarded) })
 		})
 	}
 }
@@ -264,7 +266,7 @@ func TestMemberChangeSucceedsIfItArrivesBeforeLeaderAdvances(t *testing.T) {
 }
 
 func TestHeldMemberChangeIsAbandonedAtItsDeadline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newTestLeader(t, 5, true)
 		l.stalled = true
 		l.propose(raftpb.ConfChangeRemoveNode, 5)
@@ -284,7 +286,7 @@ func TestHeldMemberChangeIsAbandonedAtItsDeadline(t *testing.T) {
 
 // The member may be the only one that can win.
 func TestDeposedLeaderCampaignsWithVotersThatAreOneChangeOld(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newTestLeader(t, 3, true)
 		l.stalled = true
 		l.propose(raftpb.ConfChangeAddNode, 4)
@@ -343,7 +345,7 @@ func TestLeaderRefusesMemberChangeThatWouldCostTheQuorum(t *testing.T) {
 		"addition of a learner":               {voters: 3, down: []uint64{3}, typ: addLearner, id: 4},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				l := newTestLeader(t, c.voters, true, c.down...)
 				result := l.propose(c.typ, c.id)
 				l.run(2 * time.Second)
@@ -360,7 +362,7 @@ func TestLeaderRefusesMemberChangeThatWouldCostTheQuorum(t *testing.T) {
 }
 
 func TestVoterThatHasNotStartedDoesNotCountTowardsTheQuorum(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newTestLeader(t, 2, true, 3, 4)
 		first := l.propose(raftpb.ConfChangeAddNode, 3)
 		l.run(0)
@@ -376,7 +378,7 @@ func TestVoterThatHasNotStartedDoesNotCountTowardsTheQuorum(t *testing.T) {
 
 // Raft panics when it applies the removal of the last voter.
 func TestLeaderRefusesToRemoveLastVoter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newTestLeader(t, 1, true)
 		before := l.loggedChanges()
 

@@ -25,6 +25,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv/status"
@@ -197,7 +198,7 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 			delete(f.status.Config.Voters[0], 3)
 		}},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			f := startFakeMember(t, !tc.drainOff, tc.change)
 			ctx := t.Context()
 			if tc.timeout != 0 {
@@ -222,7 +223,7 @@ func TestDefragmentationWaitsForItsPreparationButNotForLong(t *testing.T) {
 }
 
 func TestDefragmentationLetsAdmittedWritesFinish(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := startFakeMember(t, true, func(f *fakeMember) { f.leader = 2 })
 		clients := redirect.Interceptor{Shutdown: new(redirect.Shutdown), Drain: f.cfg.Drain}
 		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.MetadataClientAPIVersionKey, "3.7"))
@@ -255,7 +256,7 @@ func TestDefragmentationLetsAdmittedWritesFinish(t *testing.T) {
 }
 
 func TestEachKindOfAlarmIsListedOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := startFakeMember(t, false, func(*fakeMember) {})
 		synctest.Wait()
 		if got := f.Supervisor.Alarms(); !slices.Equal(got, []string{"NOSPACE"}) {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -19,6 +18,8 @@ import (
 	"go.etcd.io/etcd/server/v3/lease/leasehttp"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A recordingLessor answers with each lease's ID as its TTL, and records when it was last renewed.
@@ -97,7 +98,7 @@ func TestBatchAcknowledgesOnlyRenewalsThatNeedNotWait(t *testing.T) {
 		"no majority":          {cutOff: true},
 	} {
 		for _, forwarded := range []bool{false, true} {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				inner := &recordingLessor{missing: tc.missing, slow: tc.slow}
 				leader := new(Lessor)
 				wrap(leader, inner, &fakeLeader{stuck: true, cutOff: tc.cutOff})
@@ -160,7 +161,7 @@ func TestLeaderThatIsBehindReportsRevocationEarlyOnlyIfItIsCertain(t *testing.T)
 		"corruption alarm":    {log: requests{byOwner}, server: &fakeLeader{committed: 1, alarms: corrupt}},
 		"users are not known": {log: requests{byOwner}, server: &fakeLeader{committed: 1, defragments: true}},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			server := tc.server
 			server.stuck = true
 			server.users = ownerAuthStore{}

@@ -11,6 +11,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/lease"
+
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // A renewingClient has sent renewals of the leases 1 to total, and has closed its side of the stream.
@@ -88,7 +90,7 @@ func TestKeepAliveStreamAnswersInOrderWithFewWaits(t *testing.T) {
 		"a lease must wait": {leases: 1000, server: countingRenewer{blocked: 500}, batches: 3, singles: 1},
 		"stock leader":      {leases: 1000, server: countingRenewer{err: errNoBatches}, batches: 1, singles: 1000},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			stream := NewKeepAliveStream(&renewingClient{ctx: t.Context(), total: tc.leases}, &tc.server)
 			synctest.Wait()
 
@@ -106,7 +108,7 @@ func TestKeepAliveStreamAnswersInOrderWithFewWaits(t *testing.T) {
 }
 
 func TestKeepAliveStreamReadsAheadByAtMostOneBatch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		client := &renewingClient{ctx: t.Context(), total: 10 * maxBatchLeases}
 		NewKeepAliveStream(client, &countingRenewer{})
 		synctest.Wait()
@@ -118,7 +120,7 @@ func TestKeepAliveStreamReadsAheadByAtMostOneBatch(t *testing.T) {
 }
 
 func TestKeepAliveStreamRepeatsRenewalsThatClientWasSlowToRead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var server countingRenewer
 		stream := NewKeepAliveStream(&renewingClient{ctx: t.Context(), total: 10}, &server)
 		synctest.Wait()

@@ -13,6 +13,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 const (
@@ -135,7 +137,7 @@ func (s *server) commitWithSlowDisk(t *testing.T) uint64 {
 }
 
 func TestAwaitAppliedWaitsForLeadersOwnSync(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		leader := startLeader(t)
 		index := leader.commitWithSlowDisk(t)
 		leader.AwaitApplied()
@@ -147,7 +149,7 @@ func TestAwaitAppliedWaitsForLeadersOwnSync(t *testing.T) {
 
 func TestFlushAndStopWriteEntriesAndCommitIndex(t *testing.T) {
 	for name, f := range map[string]func(*Node){"Flush": (*Node).Flush, "Stop": (*Node).Stop} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			leader := startLeader(t)
 			index := leader.commitWithSlowDisk(t)
 			f(leader.Node)
@@ -159,7 +161,7 @@ func TestFlushAndStopWriteEntriesAndCommitIndex(t *testing.T) {
 }
 
 func TestProposalWaitsForLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		servers := startCluster(t)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -179,7 +181,7 @@ func TestProposalWaitsForLeader(t *testing.T) {
 }
 
 func TestStopEndsWaitingProposal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := startCluster(t)[0]
 		time.AfterFunc(time.Second, s.Stop)
 		if err := s.Propose(t.Context(), nil); !errors.Is(err, raft.ErrStopped) {
@@ -189,7 +191,7 @@ func TestStopEndsWaitingProposal(t *testing.T) {
 }
 
 func TestConcurrentReadsTakeLittleMoreThanOneRoundTrip(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		leader := startLeader(t)
 		_, _, applied := leader.state()
 		took := make([]time.Duration, 100)
@@ -212,7 +214,7 @@ func TestConcurrentReadsTakeLittleMoreThanOneRoundTrip(t *testing.T) {
 }
 
 func TestFollowerHasNoLeaderReadIndex(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		if index := startCluster(t)[0].LeaderReadIndex(t.Context()); index != 0 {
 			t.Errorf("read index = %d, want 0", index)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -15,6 +14,7 @@ import (
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -86,7 +86,7 @@ func TestRequestsThatTheServerMakesForAClientAreRetried(t *testing.T) {
 }
 
 func TestKeyOfACanceledLockIsNotDeletedMuchLater(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		data, err := proto.Marshal(&pb.InternalRaftRequest{DeleteRange: &pb.DeleteRangeRequest{}})
 		if err != nil {
 			t.Fatal(err)
@@ -142,7 +142,7 @@ func (s electingServer) Leader() types.ID {
 }
 
 func TestRequestWaitsForNewLeaderOnlyShortlyAfterLeaderLoss(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var v Vacancy
 		s, tr := electingServer{elected: make(chan struct{})}, &fakeRetrier{on: true}
 		expect := func(when string, leader types.ID, wait time.Duration) {

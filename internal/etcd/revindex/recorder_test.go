@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/raftdv/admin"
 )
 
@@ -69,7 +70,7 @@ func TestIndexSurvivesRestartOnlyWithSameHistory(t *testing.T) {
 		"other history":  {history: 1, revision: 9, entries: 1, discarded: 1},
 		"corrupt file":   {corrupt: true, revision: 9, entries: 1, discarded: 1},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "index")
 			record(t, newTestRecorder(file, 0), 5, 6)
 			if c.corrupt {
@@ -86,7 +87,7 @@ func TestIndexSurvivesRestartOnlyWithSameHistory(t *testing.T) {
 }
 
 func TestStoreWithoutWritesGetsNoFile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "index")
 		record(t, newTestRecorder(file, 0), emptyRevision)
 
@@ -103,7 +104,7 @@ func TestWritesAreLimitedAndDiskFaultsStopNothing(t *testing.T) {
 		"full": {1, 35, 5, 5},
 		"hung": {1, 35, 1, 0},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			var writes atomic.Int32
 			r := newTestRecorder(filepath.Join(t.TempDir(), "index"), 0)
 			r.write = func(string, []byte) error {
@@ -132,7 +133,7 @@ func TestMetricsHaveValuesAndAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := newTestRecorder(filepath.Join(t.TempDir(), "index"), 0)
 		record(t, r, 5, 0, 6)
 		r.Registerer.MustRegister(r) // This panics unless the recorder has unregistered itself.

@@ -7,11 +7,12 @@ import (
 	"io"
 	"math/rand/v2"
 	"testing"
-	"testing/synctest"
+
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 func TestStreamMayExceedFourGiB(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const size = 1<<32 + 1
 		sent, received := crc32.NewIEEE(), crc32.NewIEEE()
 		from := &streamer{source: io.TeeReader(io.LimitReader(rand.NewChaCha8([32]byte{}), size), sent)}

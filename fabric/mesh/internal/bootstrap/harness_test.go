@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/stream"
+	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testlog"
@@ -35,7 +35,7 @@ func virtual(t *testing.T, f func(*testing.T)) {
 	memory = new(memnet.Network)
 	defer func() { memory = nil }()
 
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		// The clock stops when the test ends, so let the goroutines that wait for a timeout exit first.
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 		f(t)

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
+	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
 // lookup resolves addresses and the names "dual", "v6" and "self". It hangs for any other name.
@@ -41,7 +41,7 @@ func configWith(listeners, advertised string) Config {
 }
 
 func TestUDPBindsListenerThatPeersReachInAnyOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		for _, c := range []struct{ listeners, advertised, want string }{
 			{"localhost:7", "localhost:7", "localhost:7"},
 			{"127.0.0.1:7 192.0.2.1:7", "192.0.2.1:7", "192.0.2.1:7"},
