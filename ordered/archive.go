@@ -3,6 +3,8 @@ package ordered
 import (
 	"fmt"
 	"io"
+
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // An archive is what a donor sends to joiners: a version to start from, a snapshot of the state at
@@ -113,7 +115,7 @@ func parseArchiveIndex(name string, data []byte) (*archiveIndex, error) {
 	hasSnapshot := d.bool()
 	snapshot := d.file()
 	if d.Failed() {
-		return nil, fmt.Errorf("%w: cannot decode the index of the group's state", ErrMalformed)
+		return nil, fmt.Errorf("%w: cannot decode the index of the group's state", endpoint.ErrMalformed)
 	}
 
 	if hasSnapshot {

@@ -5,8 +5,9 @@ import (
 	"hash/crc32"
 	"slices"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 const (
@@ -268,7 +269,7 @@ func (b *backlog) releaseSegment(segment *backlogEntry) {
 	for n := 0; n < maxReleased && d.Len() > 0; n++ {
 		e := d.event()
 		if d.Failed() {
-			b.err = fmt.Errorf("%w: cannot decode an event in %s", ErrMalformed, segment.file)
+			b.err = fmt.Errorf("%w: cannot decode an event in %s", endpoint.ErrMalformed, segment.file)
 			break
 		}
 
@@ -279,7 +280,7 @@ func (b *backlog) releaseSegment(segment *backlogEntry) {
 		}
 		if e.View == nil {
 			// The next message may have the same timestamp and another sender.
-			b.passed = timestampBefore(e.Timestamp)
+			b.passed = endpoint.TimestampBefore(e.Timestamp)
 		}
 		b.accept(&e)
 	}

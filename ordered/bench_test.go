@@ -10,60 +10,33 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/dev/testenv"
+	"github.com/raftdv/dv/internal/order/ordertest"
 )
-
-// echo is a handler that replies to every frame from member 1, and signals the arrival of any other
-// frame.
-type echo struct {
-	port  fabric.Port
-	came  chan struct{}
-	ready chan struct{}
-	once  sync.Once
-}
-
-func (e *echo) Deliver(from fabric.MemberID, frames []fabric.Frame) {
-	for range frames {
-		if from == 1 {
-			_ = e.port.Send([]fabric.Outgoing{{To: []fabric.MemberID{1}, Body: []byte("x"), Lane: fabric.LaneAppend}})
-		} else {
-			e.came <- struct{}{}
-		}
-	}
-}
-func (e *echo) Gap(fabric.MemberID, fabric.Gap) {}
-func (e *echo) Row(fabric.MemberID, fabric.Row) {}
-func (e *echo) Resolve([]fabric.Resolution)     {}
-func (e *echo) Link(_ fabric.MemberID, s fabric.LinkState) {
-	if s.Up {
-		e.once.Do(func() { close(e.ready) })
-	}
-}
 
 // pinger returns a function that measures one round trip of the fabric's ports.
 func pinger(b *testing.B, name string) func() time.Duration {
 	p := newTestGroups(b, name, 2)
-	var es []*echo
+	var es []*ordertest.Echo
 	for _, id := range p.voters {
-		e := &echo{came: make(chan struct{}, 1), ready: make(chan struct{})}
+		e := ordertest.NewEcho()
 		port, err := attachMesh(id, p.meshConfig(id))(e, uint64(time.Now().UnixMicro()))
 		if err != nil {
 			b.Fatal(err)
 		}
 		b.Cleanup(func() { port.Close() })
-		e.port = port
+		e.Port = port
 		es = append(es, e)
 	}
 	for _, e := range es {
-		<-e.ready
+		<-e.Ready
 	}
 	return func() time.Duration {
 		start := time.Now()
-		if err := es[0].port.Send([]fabric.Outgoing{{To: []fabric.MemberID{2}, Body: []byte("x"), Lane: fabric.LaneAppend}}); err != nil {
+		if err := es[0].Port.Send([]fabric.Outgoing{{To: []fabric.MemberID{2}, Body: []byte("x"), Lane: fabric.LaneAppend}}); err != nil {
 			b.Fatal(err)
 		}
-		<-es[0].came
+		<-es[0].Replies
 		return time.Since(start)
 	}
 }
@@ -179,96 +152,6 @@ func benchmarkThroughput(b *testing.B, tune func(*GroupConfig)) {
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "messages/s")
 		})
 	}
-}
-
-// BenchmarkGrowth measures latency by group size in virtual time, using the link models of
-// docs/research/link-models.md. One message is sent at a time, and its latency ends when the last
-// member delivers it. The baseline is a plain round trip in the same model.
-func BenchmarkGrowth(b *testing.B) {
-	for _, name := range []string{"ethernet", "ib-rc", "data-vortex", "wan"} {
-		model, err := sim.ModelByName(name)
-		if err != nil {
-			b.Fatal(err)
-		}
-		for _, n := range []int{3, 5, 9, 16, 32} {
-			b.Run(fmt.Sprintf("%s/%d", name, n), func(b *testing.B) {
-				cfg := sim.Config{Seed: 1}
-				model.Apply(&cfg)
-				var p50, p99 [2]time.Duration
-				for b.Loop() {
-					c := newCluster(b, n, cfg, EndpointConfig{})
-					if !c.until(5*time.Second, c.allInView) || c.err != nil {
-						b.Fatalf("no view formed: %v", c.err)
-					}
-					for i, class := range []fabric.Class{fabric.ClassAgreed, fabric.ClassSafe} {
-						times := c.latencies(b, class, 200)
-						p50[i], p99[i] = times[len(times)/2], times[len(times)*99/100]
-					}
-				}
-				rtt := roundTrip(b, cfg)
-				b.ReportMetric(0, "ns/op")
-				b.ReportMetric(float64(rtt)/1e3, "rtt-µs")
-				b.ReportMetric(float64(p50[0])/1e3, "agreed-p50-µs")
-				b.ReportMetric(float64(p99[0])/1e3, "agreed-p99-µs")
-				b.ReportMetric(float64(p50[1])/1e3, "safe-p50-µs")
-				b.ReportMetric(float64(p50[0])/float64(rtt), "agreed/rtt")
-				b.ReportMetric(float64(p50[1])/float64(rtt), "safe/rtt")
-			})
-		}
-	}
-}
-
-// latencies sends n messages from the members in turn and returns the sorted delivery latencies.
-func (c *cluster) latencies(b *testing.B, class fabric.Class, n int) (times []time.Duration) {
-	got, last := 0, time.Duration(0)
-	c.onEvent = func(_ *member, e Event) {
-		if e.View == nil {
-			got, last = got+1, c.net.Now()
-		}
-	}
-	for k := range n {
-		c.net.Advance(1700 * time.Microsecond)
-		got = 0
-		sent := c.net.Now()
-		if err := c.members[k%len(c.members)].send(class, uint64(class)<<32|uint64(k)); err != nil {
-			b.Fatal(err)
-		}
-		for got < len(c.members) && c.net.Now()-sent < time.Second && c.net.Step() {
-		}
-		times = append(times, last-sent)
-	}
-	slices.Sort(times)
-	return times
-}
-
-// roundTrip returns the median round-trip time of a small frame.
-func roundTrip(b *testing.B, cfg sim.Config) time.Duration {
-	net, err := sim.New(cfg)
-	if err != nil {
-		b.Fatal(err)
-	}
-	es := [2]*echo{}
-	for i := range es {
-		es[i] = &echo{came: make(chan struct{}, 1), ready: make(chan struct{})}
-		if es[i].port, err = net.Join(fabric.MemberID(i+1), es[i]); err != nil {
-			b.Fatal(err)
-		}
-	}
-	net.Advance(time.Second)
-	var times []time.Duration
-	for range 200 {
-		net.Advance(500 * time.Microsecond)
-		sent := net.Now()
-		if err := es[0].port.Send([]fabric.Outgoing{{To: []fabric.MemberID{2}, Body: make([]byte, 32), Lane: fabric.LaneAppend}}); err != nil {
-			b.Fatal(err)
-		}
-		for len(es[0].came) == 0 && net.Step() {
-		}
-		<-es[0].came
-		times = append(times, net.Now()-sent)
-	}
-	slices.Sort(times)
-	return times[len(times)/2]
 }
 
 // BenchmarkIdle measures the CPU usage of an idle member.

@@ -4,9 +4,9 @@ import (
 	"encoding/binary"
 	"math"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/decode"
+	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // Packets, control messages, keyed records, the backlog and the log share one encoding.

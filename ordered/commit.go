@@ -5,8 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // In a durable group, each member orders a report whenever it has synced more entries. A report names
@@ -79,7 +80,7 @@ func (s *service) acknowledge(e *Event) {
 // Receivers cannot refuse such messages, because the reports that commit them come after them.
 func (s *service) checkPending() error {
 	c := &s.commits
-	if c.pending >= s.endpoint.cfg.Window || c.pendingBytes >= s.endpoint.cfg.WindowBytes {
+	if c.pending >= s.endpoint.Config().Window || c.pendingBytes >= s.endpoint.Config().WindowBytes {
 		return fmt.Errorf("%w: %d messages (%d bytes) are not yet on the disks of all members",
 			ErrWindowFull, c.pending, c.pendingBytes)
 	}
@@ -125,7 +126,7 @@ func (s *service) sendReport() {
 func (s *service) applyReport(from fabric.MemberID, at position) {
 	// A cut can have gaps, so that a position in a report means another entry here than at its sender.
 	// The next view commits what remains of this one.
-	if s.view != s.endpoint.core.view {
+	if s.view != s.endpoint.View() {
 		return
 	}
 
@@ -181,7 +182,7 @@ func (s *service) runLog() {
 }
 
 // logWritten processes the outcome of serviceOutput.logWrite.
-func (s *service) logWritten(now Instant, err error) {
+func (s *service) logWritten(now endpoint.Instant, err error) {
 	s.now = now
 	if err != nil {
 		s.fail(fmt.Errorf("write the log: %w; free space or replace the disk, and restart the member", err))
@@ -191,7 +192,7 @@ func (s *service) logWritten(now Instant, err error) {
 }
 
 // logSnapshotWritten takes ownership of a snapshot that the log has asked for.
-func (s *service) logSnapshotWritten(now Instant, taken snapshot, err error) {
+func (s *service) logSnapshotWritten(now endpoint.Instant, taken snapshot, err error) {
 	s.now = now
 	if err != nil {
 		s.fail(fmt.Errorf("write a snapshot, without which the log cannot be trimmed: %w", err))
@@ -214,12 +215,12 @@ func (s *service) checkDisk() {
 		c.delayedSince = s.now.Mono
 	}
 
-	stalled := c.delayedSince != never && s.now.Mono-c.delayedSince >= s.endpoint.cfg.StallAfter
-	if stalled && !s.endpoint.withdrawn {
+	stalled := c.delayedSince != never && s.now.Mono-c.delayedSince >= s.endpoint.Config().StallAfter
+	if stalled && !s.endpoint.Withdrawn() {
 		s.warn("a write to the log has taken %v longer than those of the others, "+
-			"so this member leaves the view until the write completes; check its disk", s.endpoint.cfg.StallAfter)
+			"so this member leaves the view until the write completes; check its disk", s.endpoint.Config().StallAfter)
 	}
-	s.endpoint.setWithdrawn(stalled)
+	s.endpoint.SetWithdrawn(stalled)
 }
 
 // lagsBehindMajority reports whether a majority of the voters has synced what the local member is still
@@ -238,7 +239,7 @@ func (s *service) lagsBehindMajority() bool {
 // changes at a time, and only after a commit with the current voters (Ongaro, "Consensus: Bridging
 // Theory and Practice", 2014, section 4.1).
 func (s *service) checkDurableConfig(cfg barrier.Config) error {
-	current := s.endpoint.core.barrier.Config()
+	current := s.endpoint.Barrier().Config()
 	if cfg.Epoch <= current.Epoch {
 		return nil // The call has no effect.
 	}

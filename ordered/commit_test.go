@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // hangLogs withholds the writes to the logs of some members until the returned function is called.

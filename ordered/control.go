@@ -3,8 +3,9 @@ package ordered
 import (
 	"fmt"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // The first byte of every ordered message of a Group is its kind. All kinds except kindMessage and
@@ -113,7 +114,7 @@ func parseControl(body []byte) (*control, error) {
 	// A decoder that has failed has no bytes left, so this also catches all earlier errors.
 	if d.Len() != len(c.digest) || c.indexSize > c.size {
 		return nil, fmt.Errorf("%w: cannot decode a %d-byte control message; "+
-			"check that all members use the same version of this package", ErrMalformed, len(body))
+			"check that all members use the same version of this package", endpoint.ErrMalformed, len(body))
 	}
 	c.digest = digest(d.Rest())
 	return c, nil

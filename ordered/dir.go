@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/base/logstore"
+	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // The contents of GroupConfig.Dir.

@@ -61,9 +61,6 @@
 //
 // # Further reading
 //
-// An Endpoint is the ordering protocol alone, for callers that supply their own event loop. It is a
-// deterministic state machine that receives the current time with every input.
-//
 // See docs/library/ordered.md for a guide, docs/examples/table for a complete application,
 // docs/decisions/0005-groups.md for the design, and docs/research/time-triggered.md for lookahead,
 // which reduces latency to half a round trip.
@@ -78,11 +75,8 @@
 //
 // # Invariants
 //
-//   - O1 to O4 and B2 are described in package barrier.
-//   - O5: Memory is bounded. Send waits while Settings.Window frames or Settings.WindowBytes bytes
-//     are not yet known to have reached all members. A member of a group of n therefore holds up to
-//     n windows, and up to n more for the next view. A faulty member can force each of these to
-//     MaxWindow frames and MaxWindowBytes bytes.
+// docs/contributing/invariants.md lists those of views and of the order. The services add these:
+//
 //   - G1: With state transfer, all applications that reach the same point in the order have the
 //     same state. A snapshot or a member's earlier state and the entries that follow it have no gap and no
 //     overlap.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Kinds of callback.
@@ -91,7 +92,7 @@ func (s *service) prepareArchive(upload uint64, from version) {
 var errArchiveUnneeded = errors.New("ordered: the snapshot is no longer needed")
 
 // archiveProgress records that an archive is being written. It returns an error if that should stop.
-func (s *service) archiveProgress(now Instant, a *archive) error {
+func (s *service) archiveProgress(now endpoint.Instant, a *archive) error {
 	s.now = now
 	t := s.upload(a.upload)
 	if t == nil || t.err != nil {
@@ -102,7 +103,7 @@ func (s *service) archiveProgress(now Instant, a *archive) error {
 }
 
 // archiveWritten takes ownership of the file of an archive, or records why there is none.
-func (s *service) archiveWritten(now Instant, a *archive, file spoolFile, indexSize int64, err error) {
+func (s *service) archiveWritten(now endpoint.Instant, a *archive, file spoolFile, indexSize int64, err error) {
 	s.files.release(a.files()...)
 
 	unneeded := s.archiveProgress(now, a)

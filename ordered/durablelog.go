@@ -4,8 +4,9 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 const (
@@ -331,7 +332,7 @@ func (l *durableLog) next() Event {
 		v := e.View.View
 		e.View = &barrier.Installed{View: v, Member: l.member, Stayed: l.member && v.Number > 1}
 	} else {
-		l.passed = timestampBefore(e.Timestamp) // The next message may have the same timestamp.
+		l.passed = endpoint.TimestampBefore(e.Timestamp) // The next message may have the same timestamp.
 	}
 	return e
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 const (
@@ -74,7 +75,7 @@ func (s *queueStatus) add(e *Event, n int) (drained bool) {
 	allDrained := s.all.add(e, n)
 
 	if n < 0 {
-		s.received += cost(e.Body)
+		s.received += endpoint.Cost(e.Body)
 	}
 	return drained || allDrained
 }

@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/ordered"
@@ -137,10 +136,8 @@ func ExampleGroup_Query() {
 			Network:   mesh.Config{Peers: urls, Listener: listeners[id]},
 			Answer:    b.answer,
 			// The accounts are not replicated, so the members wait long for each other.
-			Endpoint: ordered.EndpointConfig{
-				Detector:   barrier.DetectorConfig{SuspectAfter: 20 * time.Second},
-				StallAfter: 20 * time.Second,
-			},
+			SuspectAfter: 20 * time.Second,
+			StallAfter:   20 * time.Second,
 		})
 		if err != nil {
 			log.Fatal(err)

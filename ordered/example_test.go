@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/ordered"
@@ -46,11 +45,9 @@ func Example() {
 			Dir:       filepath.Join(dir, fmt.Sprint(id)),
 			NewMember: true, // only on the first start
 			// The default timeouts are much shorter. These suit a machine that may be overloaded.
-			Endpoint: ordered.EndpointConfig{
-				Detector:   barrier.DetectorConfig{SuspectAfter: 10 * time.Second},
-				StallAfter: 20 * time.Second,
-			},
-			Network: mesh.Config{Peers: urls, Listener: listeners[id]},
+			SuspectAfter: 10 * time.Second,
+			StallAfter:   20 * time.Second,
+			Network:      mesh.Config{Peers: urls, Listener: listeners[id]},
 		})
 		if err != nil {
 			log.Fatal(err)

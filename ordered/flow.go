@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // A flow is a reliable byte stream from one instance to one or more others, outside the total

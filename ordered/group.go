@@ -13,9 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // GroupConfig configures one member of a group. Zero values select the defaults.
@@ -94,12 +95,31 @@ type GroupConfig struct {
 	// Answer returns the member's reply to a query, of at most MaxMessage bytes. See Group.Query. Receive
 	// calls it at the query's position in the order. It must not change the replicated state, because
 	// queries are not replayed to members that return. A member is excluded if one call takes much longer
-	// than Endpoint.StallAfter.
+	// than StallAfter.
 	Answer func(Query) []byte
 
-	// Endpoint holds the protocol settings. Open overwrites Self, Incarnation, Config and
-	// NewMember.
-	Endpoint EndpointConfig
+	// Heartbeat is the longest time for which a member of an active group is silent. After a second
+	// without messages, the interval is up to ten times as long. Raise it to about the round-trip time
+	// between distant members. The default is 10ms, and the maximum is a third of SuspectAfter.
+	Heartbeat time.Duration
+	// SuspectAfter is the least silence after which a member is suspected of having failed. The timeout
+	// grows to at most a second when heartbeats are rare or late. The default is 60ms.
+	SuspectAfter time.Duration
+	// StallAfter is how long a responsive member may block the others before it is excluded. It stays
+	// out equally long, and twice as long if it stalls again soon. The default is 1s or SuspectAfter,
+	// whichever is longer, and the minimum is SuspectAfter.
+	StallAfter time.Duration
+	// DisableLookahead makes every message wait for a response from this member. By default, a member
+	// that is not sending promises so in advance, which saves the others half a round trip. Members may
+	// differ in this setting. See docs/research/time-triggered.md.
+	DisableLookahead bool
+
+	// Window limits the number of the member's messages that are not yet known to have reached all
+	// members. The default is 1024, and the maximum is 16384. Members may use different windows.
+	Window int
+	// WindowBytes limits the total size of those messages, although a single larger one is allowed. The
+	// default is 16 MiB, and the maximum is 64 MiB.
+	WindowBytes int
 	// MaxEvents limits the number of events queued for Receive. The default is 4096. At the limit
 	// the member admits frames only at half the rate at which the application receives events, which
 	// slows down all senders. It is excluded if it admits none for StallAfter. Frames in flight and
@@ -145,7 +165,7 @@ const overhead = 64
 
 // Validate applies the defaults and returns an error that lists every invalid setting.
 func (c GroupConfig) Validate() error {
-	errs := settingErrors{c.Endpoint.Validate()}
+	errs := settingErrors{c.endpointConfig(0).Validate()}
 
 	if c.Self == 0 {
 		errs.add("Self must be set to the local member's ID")
@@ -173,13 +193,6 @@ func (c GroupConfig) Validate() error {
 	}
 	if c.MaxHistory < 0 {
 		errs.add("MaxHistory is %d: want a positive number of bytes", c.MaxHistory)
-	}
-	if c.Snapshot != nil && c.Endpoint.ExternalConfig {
-		errs.add("Endpoint.ExternalConfig must not be set with Snapshot, " +
-			"because it lets a group start over without its state")
-	}
-	if c.Endpoint.Turns {
-		errs.add("Endpoint.Turns must not be set, because WaitDelivered needs promises that follow the clock")
 	}
 	if c.MaxBacklog != 0 && c.MaxBacklog < minBacklog {
 		errs.add("MaxBacklog is %d: want at least %d bytes", c.MaxBacklog, minBacklog)
@@ -211,8 +224,15 @@ func (c *GroupConfig) mode() mode {
 }
 
 // endpointConfig returns the configuration of the endpoint of a process.
-func (c *GroupConfig) endpointConfig(incarnation uint64) EndpointConfig {
-	e := c.Endpoint
+func (c *GroupConfig) endpointConfig(incarnation uint64) endpoint.Config {
+	e := endpoint.Config{
+		Settings:         endpoint.Settings{Window: c.Window, WindowBytes: c.WindowBytes},
+		Detector:         barrier.DetectorConfig{SuspectAfter: c.SuspectAfter},
+		Heartbeat:        c.Heartbeat,
+		StallAfter:       c.StallAfter,
+		DisableLookahead: c.DisableLookahead,
+	}.Scaled()
+
 	e.Self = c.Self
 	e.Incarnation = incarnation
 	e.NewMember = false // openDir saves the initial state of a new member.
@@ -235,9 +255,9 @@ type Group struct {
 	loop    loop
 
 	// These fields are owned by the goroutine that is processing inputs.
-	endpoint      *Endpoint
+	endpoint      *endpoint.Endpoint
 	service       *service
-	driver        *portDriver
+	driver        *endpoint.Driver
 	tickets       map[ownFrame]*Ticket // outstanding agreed and safe messages
 	directTickets map[uint64]*Ticket   // outstanding FIFO and unordered messages, keyed by the port's ticket
 	streams       [2]uint64            // last sequence numbers assigned to unordered and to FIFO frames
@@ -409,7 +429,7 @@ func (g *Group) start(contents *dirContents) (err error) {
 		return fmt.Errorf("%w: the port's MaxFrame is %d: want at least %d bytes", ErrSettings, maxFrame, minFrame)
 	}
 
-	g.endpoint, err = NewEndpoint(g.cfg.endpointConfig(contents.incarnation), contents.votes, g.now())
+	g.endpoint, err = endpoint.New(g.cfg.endpointConfig(contents.incarnation), contents.votes, g.now())
 	if errors.Is(err, barrier.ErrState) {
 		return damaged(g.dir.file(viewFile), err)
 	}
@@ -425,7 +445,7 @@ func (g *Group) start(contents *dirContents) (err error) {
 		maxBacklog:   g.cfg.MaxBacklog,
 		timeout:      g.cfg.TransferTimeout,
 	}, g.endpoint, &contents.log)
-	g.driver = newPortDriver(g.endpoint, g.port)
+	g.driver = endpoint.NewDriver(g.endpoint, g.port)
 	g.updateState(&serviceOutput{})
 
 	g.workers.Go(g.writeVotes)
@@ -433,15 +453,15 @@ func (g *Group) start(contents *dirContents) (err error) {
 	g.workers.Go(g.loop.background)
 	g.workers.Go(func() {
 		g.spool.run(func(op *diskOp) {
-			g.loop.post(func(now Instant) { g.service.diskDone(now, op) })
+			g.loop.post(func(now endpoint.Instant) { g.service.diskDone(now, op) })
 		})
 	})
 	g.loop.begin()
 	return nil
 }
 
-func (g *Group) now() Instant {
-	return Instant{Mono: time.Since(g.started), Clock: g.port.Now()}
+func (g *Group) now() endpoint.Instant {
+	return endpoint.Instant{Mono: time.Since(g.started), Clock: g.port.Now()}
 }
 
 // Self returns the ID of the local member.
@@ -458,7 +478,7 @@ func (g *Group) Self() fabric.MemberID { return g.cfg.Self }
 // The error wraps ErrTooLarge, ErrClass, ErrClosed or the context's error. No member then receives
 // the message.
 func (g *Group) Send(ctx context.Context, class fabric.Class, body []byte) (*Ticket, error) {
-	return g.send(class, body, func(try func(Instant) error) error { return g.await(ctx, &g.blockedSends, try) })
+	return g.send(class, body, func(try func(endpoint.Instant) error) error { return g.await(ctx, &g.blockedSends, try) })
 }
 
 // TrySend is like Send, but does not wait. It fails instead with an error that wraps ErrWindowFull,
@@ -468,13 +488,13 @@ func (g *Group) TrySend(class fabric.Class, body []byte) (*Ticket, error) {
 }
 
 // send implements Send and TrySend, which differ in how they run the attempt.
-func (g *Group) send(class fabric.Class, body []byte, run func(try func(Instant) error) error) (*Ticket, error) {
-	if err := cmp.Or(checkOrdered(class), g.checkSize(body)); err != nil {
+func (g *Group) send(class fabric.Class, body []byte, run func(try func(endpoint.Instant) error) error) (*Ticket, error) {
+	if err := cmp.Or(endpoint.CheckClass(class), g.checkSize(body)); err != nil {
 		return nil, err
 	}
 
 	t := newTicket(1)
-	err := run(func(now Instant) error {
+	err := run(func(now endpoint.Instant) error {
 		seq, err := g.service.send(now, class, body)
 		if err == nil {
 			g.track(t, g.service.self, seq)
@@ -517,7 +537,7 @@ func (g *Group) SendTo(to []fabric.MemberID, class fabric.Class, body []byte) (*
 	}
 
 	t := newTicket(len(to))
-	return t, g.loop.do(func(Instant) error { return g.sendTo(to, class, body, t) })
+	return t, g.loop.do(func(endpoint.Instant) error { return g.sendTo(to, class, body, t) })
 }
 
 // WaitDelivered blocks until Receive has returned every agreed and safe message since the member
@@ -525,7 +545,7 @@ func (g *Group) SendTo(to []fabric.MemberID, class fabric.Class, body []byte) (*
 // stay in the same views have then received the same messages.
 //
 // t.Time refers to the port's clock, which is the wall clock in Unix nanoseconds on all real ports.
-// WaitDelivered returns up to one IdleHeartbeat after the slowest clock in the view has reached t.
+// WaitDelivered returns up to ten Heartbeats after the slowest clock in the view has reached t.
 // It may return earlier, because timestamps can be ahead of all clocks.
 //
 // WaitDelivered keeps waiting while the member is in no view. It fails with ErrMissed, ErrClosed or
@@ -542,7 +562,7 @@ func (g *Group) WaitDelivered(ctx context.Context, t fabric.Timestamp) error {
 // A durable group adds or removes one voter at a time, and the epoch must be the next one. Its members
 // fail with barrier.ErrWedged until the group has committed a view with the current voters. Retry then.
 func (g *Group) SetConfig(cfg barrier.Config) error {
-	return g.loop.do(func(now Instant) error { return g.service.setConfig(now, cfg) })
+	return g.loop.do(func(now endpoint.Instant) error { return g.service.setConfig(now, cfg) })
 }
 
 // State returns a snapshot of the local member's status.

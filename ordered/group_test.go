@@ -18,12 +18,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // inMemory names a mesh over in-memory connections, which must be used in a synctest bubble.
@@ -343,7 +343,7 @@ const (
 func startBusyGroup(t *testing.T, stallAfter time.Duration) (gs []*Group, until func(func(context.Context))) {
 	p := newTestGroups(t, inMemory, 3)
 	p.tune = func(c *GroupConfig) {
-		c.MaxEvents, c.Endpoint.Window, c.Endpoint.StallAfter = smallMaxEvents, smallWindow, stallAfter
+		c.MaxEvents, c.Window, c.StallAfter = smallMaxEvents, smallWindow, stallAfter
 	}
 	gs = p.openAll()
 	for _, g := range gs {
@@ -414,7 +414,7 @@ func TestGroupBoundsQueueOfSendOnlyMember(t *testing.T) {
 			const most, window = 32, 16
 			p.tune = func(c *GroupConfig) {
 				c.MaxEvents = most
-				c.Endpoint.Window = window
+				c.Window = window
 			}
 			gs := p.openAll()
 			ctx, cancel := context.WithCancel(context.Background())
@@ -506,9 +506,9 @@ func TestGroupCloseDoesNotDeadlockWithDeliver(t *testing.T) {
 		p := &scriptedPort{}
 		g, err := Open(GroupConfig{
 			Self: 1, Voters: []fabric.MemberID{1, 2, 3}, Dir: t.TempDir(), NewMember: true, MaxEvents: 2,
-			Endpoint: EndpointConfig{ // prevent timers from firing during the test
-				Detector: barrier.DetectorConfig{SuspectAfter: time.Hour, MaxSuspectAfter: 10 * time.Hour}, Heartbeat: 10 * time.Minute, StallAfter: time.Hour,
-			},
+			// No timer fires during the test.
+			Heartbeat:    10 * time.Minute,
+			SuspectAfter: time.Hour,
 			Attach: func(h fabric.Handler, _ uint64) (fabric.Port, error) {
 				p.handler = h
 				return p, nil
@@ -601,8 +601,8 @@ func TestGroupRemovesAndReaddsVoter(t *testing.T) {
 
 func TestGroupReportsInvalidConfigAndState(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		err := GroupConfig{MaxEvents: -1, MaxBacklog: 1, TransferTimeout: -1, Restore: func(io.Reader) error { return nil }, Endpoint: EndpointConfig{Heartbeat: time.Second, ProposeStagger: -1}}.Validate()
-		for _, want := range []string{"Self", "Voters", "Dir", "Peers", "MaxEvents", "MaxBacklog", "TransferTimeout", "Snapshot", "Heartbeat", "ProposeStagger"} {
+		err := GroupConfig{MaxEvents: -1, MaxBacklog: 1, TransferTimeout: -1, Restore: func(io.Reader) error { return nil }, Heartbeat: time.Second, Window: -1}.Validate()
+		for _, want := range []string{"Self", "Voters", "Dir", "Peers", "MaxEvents", "MaxBacklog", "TransferTimeout", "Snapshot", "Heartbeat", "Window"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("Validate() does not mention %q: %v", want, err)
 			}

@@ -16,10 +16,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // The burst is longer than the event queue and the window together, and the queue of a slow member takes
@@ -48,7 +48,7 @@ func TestBurstSlowsTheSendersAndExcludesNobody(t *testing.T) {
 				all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *GroupConfig) {
 					cfg.Durable = c.durable
 					cfg.MaxEvents = defaultMaxEvents / scale
-					cfg.Endpoint.Window = 1024 / scale
+					cfg.Window = 1024 / scale
 				})
 				for _, i := range c.slow {
 					all[i].perMessage.Store(int64(scale) * int64(time.Millisecond))
@@ -77,7 +77,7 @@ func TestOneBigMessageDoesNotExcludeASlowReceiver(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *GroupConfig) {
 			cfg.MaxEvents = 512
-			cfg.Endpoint.Window = 64
+			cfg.Window = 64
 		})
 		all[2].perMessage.Store(int64(10 * time.Millisecond))
 

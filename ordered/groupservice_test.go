@@ -20,11 +20,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // patient keeps a busy machine from causing view changes.
 func patient(c *GroupConfig) {
-	c.Endpoint.Detector.SuspectAfter, c.Endpoint.StallAfter = 5*time.Second, 10*time.Second
+	c.SuspectAfter, c.StallAfter = 5*time.Second, 10*time.Second
 }
 
 func openPatient(t *testing.T, fabricName string, n int) []*Group {
@@ -99,7 +100,7 @@ func testGroupDeliversLargeMessages(t *testing.T, fabricName string) {
 // stallDisk blocks the spool of g until the returned function is called.
 func stallDisk(t *testing.T, g *Group) (resume func()) {
 	done := make(chan struct{})
-	g.loop.do(func(Instant) error {
+	g.loop.do(func(endpoint.Instant) error {
 		g.spool.hashes["stall"] = stallingHash{sha256.New(), done}
 		os.WriteFile(g.spool.path("stall"), nil, 0o600)
 		g.spool.submit([]*diskOp{{kind: diskAppend, name: "stall", last: true}, {kind: diskRemove, name: "stall"}})
@@ -209,7 +210,7 @@ func testGroupEndsKeyAfterAllItsMessages(t *testing.T, fabricName string) {
 	p := newTestGroups(t, fabricName, 3)
 	p.tune = func(c *GroupConfig) {
 		patient(c)
-		c.Endpoint.WindowBytes = 4 << 10 // Producers must wait.
+		c.WindowBytes = 4 << 10 // Producers must wait.
 	}
 	gs, ctx := p.openAll(), deadlineContext(t)
 	waitForView(t, gs[0], 3)

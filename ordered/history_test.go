@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // newScenarioWithMode returns a settled group of n members.
@@ -56,7 +57,7 @@ func TestTwoPausesAndACrashDoNotStopTheGroup(t *testing.T) {
 	run := func(t *testing.T, mode mode, maxHistory int64) (s scenario, continued bool) {
 		network := sim.Config{Seed: 1, Medium: sim.Medium{Name: "100 Mbit/s", Rate: 100e6 / 8}}
 		w := newServiceSim(t, 3, network, mode)
-		w.endpoint = EndpointConfig{}
+		w.endpoint = endpoint.Config{}
 		w.maxEvents = defaultMaxEvents
 		w.stateSize = 64 << 20
 		w.cfg.blockSize = maxBlock
@@ -216,7 +217,7 @@ func TestSendersDoNotOutrunATransferOfTheState(t *testing.T) {
 // The donor's disk delays the first block of the state for longer than StallAfter.
 func TestSendersWaitBrieflyForTheFirstBlockOfTheState(t *testing.T) {
 	s := newScenario(t, 3)
-	stallAfter := s.host(1).endpoint.cfg.StallAfter
+	stallAfter := s.host(1).endpoint.Config().StallAfter
 	s.net.Advance(stallAfter) // The zero value of downloadedAt must not count as recent.
 
 	s.restart(3)

@@ -8,8 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Keyed messages and seals travel in one flow from each producer to each consumer, so a seal
@@ -120,9 +121,9 @@ func (s *service) openChannels() {
 
 // produce sends a message or a seal to all consumers of a valid key, or to none. It returns
 // ErrWindowFull if the caller should try again later.
-func (s *service) produce(now Instant, k *Key, body []byte, seal bool) error {
+func (s *service) produce(now endpoint.Instant, k *Key, body []byte, seal bool) error {
 	s.now = now
-	self := s.endpoint.cfg.Self
+	self := s.endpoint.Config().Self
 	id := appendKey(s.scratch[:0], k)
 
 	switch {
@@ -151,7 +152,7 @@ func (s *service) produce(now Instant, k *Key, body []byte, seal bool) error {
 		if !listed || !s.presentSince(c.peer.Member, k.View) {
 			continue
 		}
-		if c.out.buffered >= s.endpoint.cfg.WindowBytes {
+		if c.out.buffered >= s.endpoint.Config().WindowBytes {
 			s.probe(c.peer.Member)
 			return ErrWindowFull
 		}
@@ -196,14 +197,14 @@ func (s *service) probe(members ...fabric.MemberID) {
 
 	sent := s.order(control{kind: kindProbe, receivers: members})
 	if sent {
-		s.keyed.probeAt = s.now.Mono + s.endpoint.cfg.StallAfter
+		s.keyed.probeAt = s.now.Mono + s.endpoint.Config().StallAfter
 	}
 }
 
 // applyProbe makes a member that has stopped receiving refuse further ordered messages, including
 // the next probe. It is then excluded like any member that blocks the order.
 func (s *service) applyProbe(c *control) {
-	if slices.Contains(c.receivers, s.self.Member) && s.now.Mono-s.receivedAt >= s.endpoint.cfg.StallAfter {
+	if slices.Contains(c.receivers, s.self.Member) && s.now.Mono-s.receivedAt >= s.endpoint.Config().StallAfter {
 		s.blocking = true
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // ErrTransfer is returned by SendLarge if a member could not store the message, or if the transfer
@@ -58,12 +59,12 @@ type largeSend struct {
 // ErrClosed, the context's error, the error from r or from the disk, or barrier.ErrNotMember if the
 // member was excluded during the transfer.
 func (g *Group) SendLarge(ctx context.Context, class fabric.Class, r io.Reader) (*Ticket, error) {
-	if err := checkOrdered(class); err != nil {
+	if err := endpoint.CheckClass(class); err != nil {
 		return nil, err
 	}
 
 	// Do not consume r if the member cannot send.
-	if err := g.await(ctx, &g.blockedCalls, func(Instant) error { return g.service.checkSender() }); err != nil {
+	if err := g.await(ctx, &g.blockedCalls, func(endpoint.Instant) error { return g.service.checkSender() }); err != nil {
 		return nil, err
 	}
 
@@ -86,7 +87,7 @@ func (g *Group) SendLarge(ctx context.Context, class fabric.Class, r io.Reader) 
 
 	send := largeSend{ticket: newTicket(1), done: make(chan error, 1)}
 	var id uint64
-	err = g.await(ctx, &g.blockedCalls, func(now Instant) (err error) {
+	err = g.await(ctx, &g.blockedCalls, func(now endpoint.Instant) (err error) {
 		id, err = g.service.sendLarge(now, class, file)
 		if err == nil {
 			g.largeSends[id] = send
@@ -101,7 +102,7 @@ func (g *Group) SendLarge(ctx context.Context, class fabric.Class, r io.Reader) 
 	// Cancellation only requests an abort. The commit may already be on its way, and an error must
 	// mean that no member delivers the message, so wait for the outcome in any case.
 	stop := context.AfterFunc(ctx, func() {
-		g.loop.post(func(Instant) { g.service.abort(id, ctx.Err()) })
+		g.loop.post(func(endpoint.Instant) { g.service.abort(id, ctx.Err()) })
 	})
 	defer stop()
 

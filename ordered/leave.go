@@ -7,8 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // ErrUnsent is returned by Close and Leave if messages or seals that Produce or Seal had accepted may
@@ -33,12 +34,12 @@ var errLeaving = fmt.Errorf("%w: Leave has been called", ErrClosed)
 // The application must keep calling Receive meanwhile. The member remains a voter; see SetConfig.
 //
 // Leave gives up when ctx is done, or when the member has been unable to take part in a view for
-// Endpoint.StallAfter, because it hears no majority or is stalled itself. That is the case for the last
+// StallAfter, because it hears no majority or is stalled itself. That is the case for the last
 // one if all members leave. It then closes the group anyway, and returns an error that says what was
 // unfinished and may wrap ErrLastCopy, ErrUnsent or the context's error.
 func (g *Group) Leave(ctx context.Context) error {
 	var unfinished error
-	err := g.await(ctx, &g.blockedCalls, func(Instant) error {
+	err := g.await(ctx, &g.blockedCalls, func(endpoint.Instant) error {
 		g.service.departure.begun = true
 		unfinished = g.checkFinished()
 		if unfinished != nil && !g.service.isAlone() {
@@ -116,7 +117,7 @@ func (s *service) checkFinished() error {
 func (s *service) handOver() bool {
 	hasOldState := !s.state.version.isZero()
 	if s.view == nil {
-		isVoter := slices.Contains(s.endpoint.core.barrier.Voters(), s.endpoint.cfg.Self)
+		isVoter := slices.Contains(s.endpoint.Barrier().Voters(), s.endpoint.Config().Self)
 		return !hasOldState || !isVoter
 	}
 
@@ -176,11 +177,11 @@ func (s *service) applyLeaving(e *Event, at position) {
 
 // isAlone reports whether waiting for other members is pointless.
 func (s *service) isAlone() bool {
-	isOnlyVoter := slices.Equal(s.endpoint.core.barrier.Voters(), []fabric.MemberID{s.endpoint.cfg.Self})
+	isOnlyVoter := slices.Equal(s.endpoint.Barrier().Voters(), []fabric.MemberID{s.endpoint.Config().Self})
 	if isOnlyVoter && s.departure.delivered {
 		return true
 	}
-	return s.now.Mono-s.departure.connectedAt >= s.endpoint.cfg.StallAfter
+	return s.now.Mono-s.departure.connectedAt >= s.endpoint.Config().StallAfter
 }
 
 // owedConsumers returns the other members that have not acknowledged all keyed messages and seals.

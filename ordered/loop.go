@@ -8,8 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Kinds of input.
@@ -31,13 +32,13 @@ type input struct {
 	row     fabric.Row
 	up      bool
 	settled fabric.Resolution
-	posted  func(Instant)
+	posted  func(endpoint.Instant)
 	request *request
 }
 
 // A request is a call from the application. err is written before done is closed.
 type request struct {
-	call func(Instant) error
+	call func(endpoint.Instant) error
 	done chan struct{}
 	err  error
 }
@@ -175,12 +176,12 @@ func (l *loop) background() {
 }
 
 // post queues a function to be run by the goroutine that processes inputs, and does not wait for it.
-func (l *loop) post(f func(Instant)) {
+func (l *loop) post(f func(endpoint.Instant)) {
 	l.input(input{kind: inputPosted, posted: f})
 }
 
 // do is like post, but waits for the result. It returns ErrClosed if call is not run.
-func (l *loop) do(call func(Instant) error) error {
+func (l *loop) do(call func(endpoint.Instant) error) error {
 	r := &request{call: call, done: make(chan struct{})}
 	l.mu.Lock()
 	if l.stopped {
@@ -258,7 +259,7 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 			}
 			g.frame(now, in)
 		case inputRow:
-			_ = g.driver.row(now, &in.row) // errors are reported in Actions.Faults
+			_ = g.driver.Row(now, &in.row) // errors are reported in Actions.Faults
 		case inputLink:
 			e.Link(now, in.from, in.up)
 		case inputSettled:
@@ -310,7 +311,7 @@ func (l *loop) setTimer(at, now time.Duration) {
 }
 
 // act performs the work that the service has requested.
-func (g *Group) act(now Instant, out *serviceOutput) {
+func (g *Group) act(now endpoint.Instant, out *serviceOutput) {
 	a := &out.Actions
 	if a.Save != nil {
 		select { // replace an older state that has not been written yet
@@ -337,8 +338,8 @@ func (g *Group) act(now Instant, out *serviceOutput) {
 	}
 	g.events.pass(g.service.passed())
 
-	g.driver.transmit(now, a)
-	g.driver.sendPackets(out.packets)
+	g.driver.Transmit(now, a)
+	g.driver.SendPackets(out.packets)
 	g.spool.submit(out.disk)
 	for _, archive := range out.archives {
 		go g.writeArchive(archive, nil)
@@ -359,9 +360,9 @@ func (g *Group) settleTickets(out *serviceOutput) {
 		}
 	}
 
-	self := g.endpoint.core.barrier.Self()
-	for i := range out.Events {
-		if in := out.Events[i].View; in == nil || in.Stayed {
+	self := g.endpoint.Barrier().Self()
+	for i := range out.reached {
+		if in := out.reached[i].View; in == nil || in.Stayed {
 			continue
 		}
 
@@ -377,7 +378,7 @@ func (g *Group) settleTickets(out *serviceOutput) {
 
 // updateState updates the GroupState and logs changes.
 func (g *Group) updateState(out *serviceOutput) {
-	b := g.endpoint.core.barrier
+	b := g.endpoint.Barrier()
 	v, member := b.View()
 	changing := member && !b.CanSend()
 	joining := g.service.isJoining()
@@ -387,7 +388,7 @@ func (g *Group) updateState(out *serviceOutput) {
 	viewChanged := s.View.Number != v.Number || s.Member != member
 	readinessChanged := s.Changing != changing || s.Joining != joining
 
-	s.count(out.Events)
+	s.count(out.reached)
 	s.observe(g.service)
 	for _, f := range out.Faults {
 		s.Faults++
@@ -403,7 +404,7 @@ func (g *Group) updateState(out *serviceOutput) {
 	s.Member = member
 	s.Changing = changing
 	s.Joining = joining
-	s.Suspects = g.endpoint.suspects
+	s.Suspects = g.endpoint.Suspects()
 	g.stateMu.Unlock()
 
 	// Log without the lock, because the application's logger may call State.
@@ -478,8 +479,7 @@ func (g *Group) track(t *Ticket, from barrier.Instance, seq uint64) {
 
 func (g *Group) sendTo(to []fabric.MemberID, class fabric.Class, body []byte, t *Ticket) error {
 	// The port reports all outcomes to one handler, so share the driver's sequence of tickets.
-	g.driver.ticket++
-	ticket := g.driver.ticket
+	ticket := g.driver.NextTicket()
 	g.directTickets[ticket] = t
 
 	stream := &g.streams[class-fabric.ClassUnordered]
@@ -521,10 +521,10 @@ func (g *Group) finish(ticket uint64) {
 }
 
 // frame processes a received frame. FIFO and unordered frames become events immediately.
-func (g *Group) frame(now Instant, in *input) {
+func (g *Group) frame(now endpoint.Instant, in *input) {
 	f := &in.frame
 	if f.Class >= fabric.ClassAgreed {
-		_ = g.driver.dispatch(now, in.from, f, g.service) // errors are reported in Actions.Faults
+		_ = g.driver.Dispatch(now, in.from, f, g.service.packet) // errors are reported in Actions.Faults
 		return
 	}
 	g.endpoint.Heard(now, in.from)
@@ -532,10 +532,10 @@ func (g *Group) frame(now Instant, in *input) {
 }
 
 // resolved processes the outcome of a frame for one destination.
-func (g *Group) resolved(now Instant, r *fabric.Resolution) {
+func (g *Group) resolved(now endpoint.Instant, r *fabric.Resolution) {
 	t := g.directTickets[r.Ticket]
 	if t == nil {
-		g.driver.settle(now, r.To, r.Ticket, !r.Acked())
+		g.driver.Settle(now, r.To, r.Ticket, !r.Acked())
 		return
 	}
 
@@ -559,7 +559,7 @@ func (g *Group) writeVotes() {
 
 		for {
 			err := g.dir.writeVotes(b)
-			g.loop.post(func(now Instant) { g.votesWritten(now, err) })
+			g.loop.post(func(now endpoint.Instant) { g.votesWritten(now, err) })
 			if err == nil {
 				break
 			}
@@ -573,7 +573,7 @@ func (g *Group) writeVotes() {
 	}
 }
 
-func (g *Group) votesWritten(now Instant, err error) {
+func (g *Group) votesWritten(now endpoint.Instant, err error) {
 	g.stateMu.Lock()
 	g.state.SaveError = err
 	g.stateMu.Unlock()
@@ -594,7 +594,7 @@ func (g *Group) writeLog() {
 		select {
 		case w := <-g.logWrites:
 			err := g.dir.writeLog(w)
-			g.loop.post(func(now Instant) { g.service.logWritten(now, err) })
+			g.loop.post(func(now endpoint.Instant) { g.service.logWritten(now, err) })
 		case <-g.stop:
 			return
 		}

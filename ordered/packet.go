@@ -5,12 +5,13 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // A packet is a block of a flow or an acknowledgement. It travels in a frame of class agreed whose
-// first byte is flagPacket, and it is not ordered.
+// first byte is endpoint.FlagPacket, and it is not ordered.
 type packet struct {
 	to     fabric.MemberID // final destination
 	relays int             // number of relays that the packet has passed
@@ -28,7 +29,7 @@ type packet struct {
 const maxPacketHeader = 4 + 6*binary.MaxVarintLen64 + (1+barrier.MaxMembers)*maxInstanceSize
 
 func appendPacket(dst []byte, p *packet) []byte {
-	dst = append(dst, flagPacket)
+	dst = append(dst, endpoint.FlagPacket)
 	dst = appendUints(dst, uint64(p.to), uint64(p.relays), bit(p.isAck))
 	dst = appendUints(dst, p.flow.transfer, p.flow.view, p.block)
 	dst = appendUints(dst, p.ack.received, p.ack.limit)
@@ -41,11 +42,7 @@ func appendPacket(dst []byte, p *packet) []byte {
 	return append(dst, p.data...)
 }
 
-func isPacket(f *fabric.Frame) bool {
-	return f.Class == fabric.ClassAgreed && len(f.Body) > 0 && f.Body[0] == flagPacket
-}
-
-// parsePacket decodes the body of a frame for which isPacket is true. The data aliases body.
+// parsePacket decodes the body of a frame that begins with endpoint.FlagPacket. The data aliases body.
 func parsePacket(body []byte) (packet, error) {
 	d := newDecoder(body[1:])
 	p := packet{
@@ -64,7 +61,7 @@ func parsePacket(body []byte) (packet, error) {
 	p.data = d.Rest()
 
 	if d.Failed() || len(p.receivers) == 0 || len(p.data) > maxBlock {
-		return packet{}, fmt.Errorf("%w: cannot decode a %d-byte block or acknowledgement", ErrMalformed, len(body))
+		return packet{}, fmt.Errorf("%w: cannot decode a %d-byte block or acknowledgement", endpoint.ErrMalformed, len(body))
 	}
 	return p, nil
 }
@@ -82,7 +79,7 @@ func (p *packet) lane() fabric.Lane {
 
 // route sends a packet toward its destination, through a relay if the direct link is cut.
 func (s *service) route(p *packet) {
-	b := s.endpoint.core.barrier
+	b := s.endpoint.Barrier()
 	next := p.to
 	if !b.Linked(next) {
 		if relays := b.Relays(next); len(relays) > 0 {
@@ -133,7 +130,7 @@ func (s *service) sendAck(sender barrier.Instance, flow flowID, r *flowReceiver)
 
 // packet processes a received packet and retains its body. Packets of unknown flows are dropped.
 // They are either late, or early enough to be retransmitted.
-func (s *service) packet(now Instant, body []byte) error {
+func (s *service) packet(now endpoint.Instant, body []byte) error {
 	s.now = now
 	p, err := parsePacket(body)
 	if err != nil {
@@ -141,11 +138,11 @@ func (s *service) packet(now Instant, body []byte) error {
 	}
 
 	switch {
-	case p.to != s.endpoint.cfg.Self:
+	case p.to != s.endpoint.Config().Self:
 		// Routes can contain loops while the members' rows differ. No valid route has as many relays
 		// as there are peers.
 		p.relays++
-		if p.relays < min(len(s.endpoint.peers), barrier.MaxMembers) {
+		if p.relays < min(s.endpoint.NumPeers(), barrier.MaxMembers) {
 			s.route(&p)
 		}
 	case p.isAck:

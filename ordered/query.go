@@ -7,8 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // maxQueries bounds the queries of one member that are waiting for replies.
@@ -62,7 +63,7 @@ func (g *Group) Query(ctx context.Context, body []byte) (Replies, error) {
 
 	for {
 		done := make(chan *openQuery, 1)
-		err := g.await(ctx, &g.blockedCalls, func(now Instant) error {
+		err := g.await(ctx, &g.blockedCalls, func(now endpoint.Instant) error {
 			return g.service.ask(now, body, func(q *openQuery) { done <- q })
 		})
 		if err != nil {
@@ -98,7 +99,7 @@ func (g *Group) answer(e Event) {
 
 	// Wait until the reply has been copied, because the application may reuse its memory. The only
 	// error is that the group is closed.
-	_ = g.loop.do(func(Instant) error {
+	_ = g.loop.do(func(endpoint.Instant) error {
 		g.service.reply(&e, body, failure)
 		return nil
 	})
@@ -117,7 +118,7 @@ type openQuery struct {
 }
 
 // ask sends a query, and calls done when it has ended.
-func (s *service) ask(now Instant, body []byte, done func(*openQuery)) error {
+func (s *service) ask(now endpoint.Instant, body []byte, done func(*openQuery)) error {
 	s.now = now
 	if len(s.queries) >= maxQueries {
 		return fmt.Errorf("%w: %d queries are waiting for replies", ErrWindowFull, len(s.queries))
@@ -222,7 +223,7 @@ func (s *service) retainQueries(members []barrier.Instance) {
 func (s *service) runQueries() {
 	s.endQueries()
 	for _, q := range s.queries {
-		if q.delivered && s.now.Mono-q.askedAt >= s.endpoint.cfg.StallAfter {
+		if q.delivered && s.now.Mono-q.askedAt >= s.endpoint.Config().StallAfter {
 			s.probe(memberIDs(q.waiting)...)
 		}
 	}

@@ -8,7 +8,8 @@ import (
 	"io"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 const (
@@ -75,7 +76,7 @@ func (g *Group) Receive(ctx context.Context) (Event, error) {
 // takeFile opens the file of an event, and drops the event's reference to it.
 func (g *Group) takeFile(file spoolFile) (spoolReader, error) {
 	r, err := g.spool.open(file)
-	g.loop.post(func(Instant) { g.service.files.release(file.name) })
+	g.loop.post(func(endpoint.Instant) { g.service.files.release(file.name) })
 	return r, err
 }
 
@@ -92,7 +93,7 @@ func (g *Group) call(c *callback) error {
 		g.snapshotForLog(c.snapshot.version)
 	}
 
-	g.loop.post(func(Instant) { g.service.callbackDone(c) })
+	g.loop.post(func(endpoint.Instant) { g.service.callbackDone(c) })
 	return nil
 }
 
@@ -114,7 +115,7 @@ func (g *Group) snapshotForLog(v version) {
 	write := g.snapshot()
 	go func() {
 		file, err := g.spool.create(true, func() error { return nil }, write)
-		g.loop.post(func(now Instant) { g.service.logSnapshotWritten(now, snapshot{version: v, file: file}, err) })
+		g.loop.post(func(now endpoint.Instant) { g.service.logSnapshotWritten(now, snapshot{version: v, file: file}, err) })
 	}()
 }
 
@@ -127,13 +128,13 @@ func (g *Group) writeArchive(a *archive, capture func() func(io.Writer) error) {
 			return nil
 		}
 		reportedAt = time.Now()
-		return g.loop.do(func(now Instant) error { return g.service.archiveProgress(now, a) })
+		return g.loop.do(func(now endpoint.Instant) error { return g.service.archiveProgress(now, a) })
 	}
 
 	var indexSize int64
 	finish := func(file spoolFile, err error) {
 		g.archiveWriters.Add(-1)
-		g.loop.post(func(now Instant) { g.service.archiveWritten(now, a, file, indexSize, err) })
+		g.loop.post(func(now endpoint.Instant) { g.service.archiveWritten(now, a, file, indexSize, err) })
 	}
 	if writers := g.archiveWriters.Add(1); writers > maxArchiveWriters {
 		finish(spoolFile{}, fmt.Errorf("%d earlier snapshots are still being written", maxArchiveWriters))

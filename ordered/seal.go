@@ -6,8 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // A Key identifies a set of messages, such as one batch or one time window, whose consumers need to
@@ -108,7 +109,7 @@ func (g *Group) produce(ctx context.Context, key *Key, body []byte, seal bool) e
 		return err
 	}
 
-	return g.await(ctx, &g.blockedCalls, func(now Instant) error {
+	return g.await(ctx, &g.blockedCalls, func(now endpoint.Instant) error {
 		return g.service.produce(now, key, body, seal)
 	})
 }

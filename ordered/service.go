@@ -6,8 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // serviceConfig configures a service. All fields are required.
@@ -34,8 +35,8 @@ type serviceConfig struct {
 // instead of SetFull.
 type service struct {
 	cfg      serviceConfig
-	endpoint *Endpoint
-	now      Instant
+	endpoint *endpoint.Endpoint
+	now      endpoint.Instant
 	out      serviceOutput
 	// These slices are the storage of the last output, which the next take reuses.
 	events       []Event
@@ -45,9 +46,9 @@ type service struct {
 	failure      error // why the member cannot continue; the caller must then stop it
 
 	queue        queueStatus
-	downloaded   int64         // bytes of an archive that have arrived since the last call of setQueue
-	downloadedAt time.Duration // when the latest of them, or the offer, arrived
-	allowance    allowance     // what the application may send although its queue is full
+	downloaded   int64              // bytes of an archive that have arrived since the last call of setQueue
+	downloadedAt time.Duration      // when the latest of them, or the offer, arrived
+	allowance    endpoint.Allowance // what the application may send although its queue is full
 	// receivedAt is the last time at which the application took an event, had none to take, or was
 	// running a callback. blocking means that it has stopped receiving and that a producer is waiting.
 	receivedAt time.Duration
@@ -78,11 +79,13 @@ type service struct {
 
 // serviceOutput lists the work that the caller must perform. It is valid until the next take.
 type serviceOutput struct {
-	// Actions is the endpoint's output. Its Events lists the views and application messages that have
-	// reached their position in the order, including those that the application does not see yet.
-	Actions
+	// Actions is the endpoint's output, without its Events.
+	endpoint.Actions
+	// reached lists the views and application messages that have reached their position in the order,
+	// including those that the application does not see yet.
+	reached []Event
 	// results must be reported before the tickets of acknowledged are completed, and those before the
-	// views among Events fail any tickets.
+	// views in reached fail any tickets.
 	results      []largeResult
 	acknowledged []acknowledgement
 	// ready lists the events to queue for the application.
@@ -101,15 +104,15 @@ type serviceOutput struct {
 
 // newService returns the service for a process that has just started. stored is used only in a durable
 // group.
-func newService(cfg serviceConfig, e *Endpoint, stored *storedLog) *service {
+func newService(cfg serviceConfig, e *endpoint.Endpoint, stored *storedLog) *service {
 	s := &service{cfg: cfg, endpoint: e}
 	s.files = spoolFiles{out: &s.out, shared: map[string]int{}}
 	s.keyed = keyed{open: map[string]*openKey{}, sealed: map[string]bool{}, unsealed: map[string]bool{}}
 	s.retention.progress = map[fabric.MemberID]position{}
 	s.commits.delayedSince = never
 	s.state.announced = true
-	s.readyAt = e.now.Mono
-	s.departure.connectedAt = e.now.Mono
+	s.readyAt = e.Now().Mono
+	s.departure.connectedAt = e.Now().Mono
 	s.backlog = backlog{
 		segmentBytes: cfg.segmentBytes,
 		limit:        cfg.maxBacklog,
@@ -132,7 +135,7 @@ var errJoining = fmt.Errorf("%w: the member is waiting for the group's state", b
 // checkCurrent returns an error unless the local instance belongs to the view and has the state.
 func (s *service) checkCurrent() error {
 	switch {
-	case s.view == nil || s.self != s.endpoint.core.barrier.Self():
+	case s.view == nil || s.self != s.endpoint.Barrier().Self():
 		return barrier.ErrNotMember
 	case s.state.joining:
 		return errJoining
@@ -149,7 +152,7 @@ func (s *service) checkSender() error {
 }
 
 // send sends a message of the application. See Endpoint.Send.
-func (s *service) send(now Instant, class fabric.Class, body []byte) (seq uint64, err error) {
+func (s *service) send(now endpoint.Instant, class fabric.Class, body []byte) (seq uint64, err error) {
 	s.now = now
 	seq, err = s.sendBody(class, kindMessage, body)
 	if err == nil {
@@ -163,7 +166,7 @@ func (s *service) sendBody(class fabric.Class, kind byte, body []byte) (seq uint
 	if err := cmp.Or(s.checkSender(), s.checkSpace(), s.checkPending()); err != nil {
 		return 0, err
 	}
-	if s.view != s.endpoint.core.view {
+	if s.view != s.endpoint.View() {
 		return 0, barrier.ErrWedged // The service has not processed the latest view yet.
 	}
 
@@ -171,13 +174,13 @@ func (s *service) sendBody(class fabric.Class, kind byte, body []byte) (seq uint
 
 	s.scratch = append(s.scratch[:0], kind)
 	s.scratch = append(s.scratch, body...)
-	return s.endpoint.send(s.now, class, s.scratch)
+	return s.endpoint.SendWhileFull(s.now, class, s.scratch)
 }
 
 // countSent counts a message that the local member has sent. The body of a large message is nil.
 func (s *service) countSent(body []byte) {
-	if s.endpoint.core.full {
-		s.allowance.spend(body)
+	if s.endpoint.Full() {
+		s.allowance.Spend(body)
 	}
 	if s.log != nil {
 		s.commits.pending++
@@ -207,18 +210,18 @@ func (s *service) order(c control) bool {
 
 func (s *service) orderAs(class fabric.Class, c control) (seq uint64, ok bool) {
 	// The endpoint may have installed a view that the service has not processed yet.
-	if s.view != s.endpoint.core.view || !s.endpoint.core.barrier.CanSend() {
+	if s.view != s.endpoint.View() || !s.endpoint.Barrier().CanSend() {
 		return 0, false
 	}
 
 	c.mode = s.cfg.mode
-	seq, err := s.endpoint.send(s.now, class, appendControl(nil, &c))
+	seq, err := s.endpoint.SendWhileFull(s.now, class, appendControl(nil, &c))
 	return seq, err == nil
 }
 
 // setQueue records the status of the application's event queue. The caller must call it before each
 // batch of inputs and after it has added events.
-func (s *service) setQueue(now Instant, q queueStatus) {
+func (s *service) setQueue(now endpoint.Instant, q queueStatus) {
 	idle := q.all.events == 0 && !q.inAnswer
 	receiving := q.received != s.queue.received || idle || q.inCallback
 	if receiving {
@@ -252,7 +255,7 @@ func (s *service) applyBackpressure() {
 		full = true
 	}
 
-	if full != s.endpoint.core.full {
+	if full != s.endpoint.Full() {
 		s.endpoint.SetFull(s.now, full)
 	}
 }
@@ -265,27 +268,26 @@ func (s *service) isStopped() bool {
 }
 
 // take advances time to now, and returns the work that has accumulated since the last call.
-func (s *service) take(now Instant) serviceOutput {
+func (s *service) take(now endpoint.Instant) serviceOutput {
 	s.now = now
 	clear(s.ready)
 	s.out.ready = s.ready[:0]
 	s.out.acknowledged = s.acknowledged[:0]
 	s.out.Actions = s.endpoint.Take(now)
 
-	// Two slices of events alternate. The core fills the previous one while the caller reads this one.
-	events := s.out.Events
 	clear(s.events)
-	s.endpoint.core.output.Events = s.events[:0]
+	events := appendEvents(s.events[:0], s.out.Actions.Events)
 	s.events = events
+	s.endpoint.Recycle(&s.out.Actions)
 
 	// Filter out the control messages in place.
-	s.out.Events = events[:0]
+	s.out.reached = events[:0]
 	for i := range events {
 		if s.failure != nil {
 			break // Later events would follow a gap.
 		}
 		if visible := s.apply(&events[i]); visible {
-			s.out.Events = append(s.out.Events, events[i])
+			s.out.reached = append(s.out.reached, events[i])
 		}
 	}
 
@@ -318,18 +320,18 @@ const noViewStalls = 10
 // checkView notes whether the member hears a majority, and warns if it has long been without a view.
 func (s *service) checkView() {
 	e := s.endpoint
-	if !e.isIsolated(e.suspects) {
+	if !e.Isolated() {
 		s.departure.connectedAt = s.now.Mono
 	}
 
-	b := e.core.barrier
+	b := e.Barrier()
 	if b.CanSend() {
 		s.readyAt = s.now.Mono
-	} else if waited := s.now.Mono - s.readyAt; waited >= noViewStalls*e.cfg.StallAfter {
+	} else if waited := s.now.Mono - s.readyAt; waited >= noViewStalls*e.Config().StallAfter {
 		s.readyAt = s.now.Mono
 		s.warn("this member has had no usable view for %v, and hears the members %v; a view needs a majority "+
 			"of the voters %v, each with its own directory or, at its first start, with NewMember",
-			waited.Round(time.Second), e.hears, b.Voters())
+			waited.Round(time.Second), e.Hears(), b.Voters())
 	}
 }
 
@@ -345,7 +347,7 @@ func (s *service) deadline() time.Duration {
 	moreLog := s.log != nil && !s.queue.all.full && s.log.canRelease()
 	moreKeyed := !s.queue.keyed.full && s.keyed.more
 	moreEvents := s.canReleaseBacklog() || moreLog || moreKeyed
-	if moreEvents || !s.endpoint.core.isIdle() {
+	if moreEvents || s.endpoint.HasOutput() {
 		return s.now.Mono
 	}
 
@@ -473,14 +475,14 @@ func (s *service) runBacklog() {
 // passed returns a timestamp up to which all messages have been queued for the application.
 func (s *service) passed() fabric.Timestamp {
 	// The core's answer holds only if nothing that it has delivered is still on its way to the queue.
-	delayed := s.backlog.active() || s.failure != nil || len(s.endpoint.core.output.Events) > 0
+	delayed := s.backlog.active() || s.failure != nil || s.endpoint.HasEvents()
 	switch {
 	case s.log != nil && (delayed || !s.log.isDrained()):
 		return s.log.passed
 	case delayed:
 		return s.backlog.passed
 	}
-	return s.endpoint.core.deliveredUpTo()
+	return s.endpoint.DeliveredUpTo()
 }
 
 // isJoining reports whether the local member belongs to the view, but its application has not been sent
@@ -508,7 +510,7 @@ func (s *service) install(in *barrier.Installed) {
 	s.self = barrier.Instance{}
 	if in.Member {
 		s.view = in.View
-		s.self = in.View.Members[s.rank(s.endpoint.cfg.Self)]
+		s.self = in.View.Members[s.rank(s.endpoint.Config().Self)]
 		s.openChannels()
 	}
 
@@ -530,7 +532,7 @@ func (s *service) presentSince(id fabric.MemberID, view uint64) bool {
 // blame reports a message that violates the protocol, unless its origin may be forged.
 func (s *service) blame(e *Event, err error) {
 	if !e.Relayed {
-		s.endpoint.blame(e.From.Member, err)
+		s.endpoint.Blame(e.From.Member, err)
 	}
 }
 
@@ -546,7 +548,7 @@ func (s *service) fail(err error) {
 }
 
 // diskDone processes a completed operation from serviceOutput.disk.
-func (s *service) diskDone(now Instant, op *diskOp) {
+func (s *service) diskDone(now endpoint.Instant, op *diskOp) {
 	s.now = now
 	if op.done != nil {
 		op.done(op)

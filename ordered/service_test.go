@@ -8,10 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/dev/sweep"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // A scenario is a simulation without random faults.
@@ -374,7 +375,7 @@ func TestSlowConsumerNeverBlocksTheOrder(t *testing.T) {
 	if s.until(5*time.Second, func() bool {
 		for s.host(1).produceNext(k, false) == nil {
 		}
-		return s.host(3).endpoint.core.full
+		return s.host(3).endpoint.Full()
 	}) || s.err != nil || s.host(1).keyed.probeAt == 0 {
 		t.Errorf("the consumer refused ordered messages, or never delayed its producer: %v", s.err)
 	}
@@ -436,7 +437,7 @@ func TestLargeMessagesWaitForMemberThatHasNotReceivedEarlierOnes(t *testing.T) {
 
 func TestProducerCannotOpenMoreKeysThanConsumersAccept(t *testing.T) {
 	w := newServiceSim(t, 1, sim.Config{Seed: 1}, modeStateless)
-	w.endpoint.WindowBytes = MaxWindowBytes
+	w.endpoint.WindowBytes = endpoint.MaxWindowBytes
 	h := startScenario(t, w).host(1)
 	produce := func(i int, seal bool) error {
 		return h.produce(h.instant(), &Key{Name: fmt.Sprint(i), View: 1, Producers: w.voters()}, nil, seal)
@@ -481,7 +482,7 @@ func TestChannelIgnoresBlocksOfAnEarlierView(t *testing.T) {
 
 func TestOpenKeysAreBoundedAndResumeWhenProducersCatchUp(t *testing.T) {
 	w := newServiceSim(t, 2, sim.Config{Seed: 1}, modeStateless)
-	w.cfg.blockSize, w.endpoint.WindowBytes = maxBlock, MaxWindowBytes
+	w.cfg.blockSize, w.endpoint.WindowBytes = maxBlock, endpoint.MaxWindowBytes
 	w.after = func(_ *host, out *serviceOutput) { out.ready = nil }
 	s := startScenario(t, w)
 	sealAll := func(h *host) {
@@ -514,7 +515,7 @@ func FuzzServiceInput(f *testing.F) {
 		peer := s.host(2)
 		peer.endpoint.Send(peer.instant(), fabric.ClassAgreed, data)
 		for _, h := range s.running() {
-			h.packet(h.instant(), append([]byte{flagPacket}, data...))
+			h.packet(h.instant(), append([]byte{endpoint.FlagPacket}, data...))
 			peer.channel(h.self).out.write(data)
 		}
 		s.net.Advance(50 * time.Millisecond)

@@ -8,12 +8,15 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // Violations of the invariants in the package documentation, and of liveness.
 var (
+	errO1      = errors.New("O1: two members that continued into the next view received different events")
+	errO5      = errors.New("O5: memory is not bounded")
+	errB2      = errors.New("B2: delivered out of order")
 	errG1      = errors.New("G1: members have different states at the same point")
 	errG2      = errors.New("G2: a delivered large message was damaged, or its send had failed")
 	errG3      = errors.New("G3: keyed messages arrived with a gap, twice, or at the wrong member")

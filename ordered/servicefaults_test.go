@@ -12,10 +12,13 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/ordertest"
 )
 
 // effectiveSeeds is a number of seeds that exercises every service and every kind of fault.
 const effectiveSeeds = 20
+
+var stormSeed = flag.Uint64("storm", 1, "first seed of the randomized tests")
 
 var serviceSeeds = flag.Uint64("seeds", effectiveSeeds,
 	"number of seeds in the tests of services and of durable groups under random faults")
@@ -32,7 +35,7 @@ func volatileMode(seed uint64) mode {
 // the group recover. The seed also determines the size of the group and of its history.
 func runServiceFaults(t testing.TB, seed uint64, mode mode, plant func(*serviceSim)) *serviceSim {
 	r := rand.New(rand.NewPCG(seed, 0))
-	cfg := stormOf(seed, r)
+	cfg := ordertest.Storm(seed, r)
 	faster := time.Duration(4 << r.IntN(3)) // Frequent restarts make transfers overlap.
 	cfg.Faults.KillEvery, cfg.Faults.KillFor = cfg.Faults.KillEvery/faster, cfg.Faults.KillFor/faster
 	cfg.Faults.PauseFor, cfg.Faults.StallFor = cfg.Faults.PauseFor/4, cfg.Faults.StallFor/4
@@ -137,7 +140,7 @@ func (w *serviceSim) finish() {
 	var dump []byte
 	for _, h := range w.running() {
 		dump = fmt.Appendf(dump, "\n%v in %v: %+v, %d uploads, %d downloads, %d events, backlog %d, suspects %v",
-			h.self, h.endpoint.core.viewID, h.state, len(h.uploads), len(h.downloads), len(h.queue), h.backlog.bytes, h.endpoint.suspects)
+			h.self, h.endpoint.Barrier().ViewID(), h.state, len(h.uploads), len(h.downloads), len(h.queue), h.backlog.bytes, h.endpoint.Suspects())
 	}
 	w.fail(errStuck, w.running()[0], "%s", dump)
 }

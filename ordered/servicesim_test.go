@@ -12,9 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // A serviceSim runs services and their applications on a simulated fabric and simulated disks.
@@ -23,7 +24,7 @@ type serviceSim struct {
 	net         *sim.Network
 	rand        *rand.Rand
 	cfg         serviceConfig
-	endpoint    EndpointConfig
+	endpoint    endpoint.Config
 	hosts       []*host // the latest process of each member; nil if it has not started
 	disks       []*simDisk
 	firstVoters []fabric.MemberID
@@ -44,7 +45,7 @@ type host struct {
 	sim    *serviceSim
 	id     fabric.MemberID
 	port   *sim.Port
-	driver *portDriver
+	driver *endpoint.Driver
 	timer  time.Duration
 
 	disk     *simDisk
@@ -81,7 +82,7 @@ func newServiceSim(t testing.TB, n int, cfg sim.Config, mode mode) *serviceSim {
 			maxHistory:   64 * entryOverhead,
 			timeout:      3 * time.Second,
 		},
-		endpoint:  EndpointConfig{Settings: Settings{Window: 16, WindowBytes: 4 << 10}},
+		endpoint:  endpoint.Config{Settings: endpoint.Settings{Window: 16, WindowBytes: 4 << 10}},
 		stateSize: 10 << 10,
 		maxEvents: 16,
 	}
@@ -159,10 +160,10 @@ func (w *serviceSim) until(limit time.Duration, f func() bool) bool {
 func (w *serviceSim) settled() bool {
 	all := w.running()
 	return !slices.ContainsFunc(all, func(h *host) bool {
-		c := h.endpoint.core
-		return h.checkCurrent() != nil || c.viewID != all[0].endpoint.core.viewID || len(h.view.Members) != len(all) || c.barrier.Wedged() ||
+		b := h.endpoint.Barrier()
+		return h.checkCurrent() != nil || b.ViewID() != all[0].endpoint.Barrier().ViewID() || len(h.view.Members) != len(all) || b.Wedged() ||
 			len(h.queue)+len(h.uploads)+len(h.downloads) > 0 || h.busy || h.backlog.active() || h.isLogging() || len(h.queries) > 0 ||
-			slices.ContainsFunc(c.streams, func(s stream) bool { return len(s.messages) > 0 }) ||
+			h.endpoint.HasUnstable() ||
 			slices.ContainsFunc(h.keyed.channels, func(c *channel) bool { return c.out.buffered > 0 })
 	})
 }
@@ -195,17 +196,19 @@ func (h *host) attach() {
 	if !slices.Contains(w.firstVoters, h.id) {
 		cfg.Settings.Config.Voters = w.voters()
 	}
-	e, err := NewEndpoint(cfg, h.disk.votes, h.instant())
+	e, err := endpoint.New(cfg, h.disk.votes, h.instant())
 	if err != nil {
 		panic(err)
 	}
 
 	h.service = newService(w.cfg, e, stored)
-	h.driver = newPortDriver(e, h.port)
+	h.driver = endpoint.NewDriver(e, h.port)
 	h.act()
 }
 
-func (h *host) instant() Instant { return Instant{h.sim.net.Now(), h.port.Now()} }
+func (h *host) instant() endpoint.Instant {
+	return endpoint.Instant{Mono: h.sim.net.Now(), Clock: h.port.Now()}
+}
 
 // later runs f in the process after a delay, unless the process is killed.
 func (h *host) later(d time.Duration, f func()) {
@@ -253,8 +256,8 @@ func (h *host) act() {
 	}
 	h.setQueue(now, h.status)
 	h.receive()
-	h.driver.transmit(now, &out.Actions)
-	h.driver.sendPackets(out.packets)
+	h.driver.Transmit(now, &out.Actions)
+	h.driver.SendPackets(out.packets)
 	if at := h.deadline(); at < h.timer {
 		h.timer = at
 		h.port.After(max(at-now.Mono, time.Microsecond), func() {
@@ -435,7 +438,7 @@ func (h *host) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	h.attach()
 	for _, f := range frames {
 		f.Body = bytes.Clone(f.Body)
-		h.driver.dispatch(h.instant(), from, &f, h.service)
+		h.driver.Dispatch(h.instant(), from, &f, h.service.packet)
 	}
 	h.act()
 }
@@ -444,14 +447,14 @@ func (h *host) Gap(fabric.MemberID, fabric.Gap) {}
 
 func (h *host) Row(_ fabric.MemberID, row fabric.Row) {
 	h.attach()
-	h.driver.row(h.instant(), &row)
+	h.driver.Row(h.instant(), &row)
 	h.act()
 }
 
 func (h *host) Resolve(settled []fabric.Resolution) {
 	h.attach()
 	for _, r := range settled {
-		h.driver.settle(h.instant(), r.To, r.Ticket, !r.Acked())
+		h.driver.Settle(h.instant(), r.To, r.Ticket, !r.Acked())
 	}
 	h.act()
 }

@@ -6,8 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // A member of a view is either current or a joiner. A current member has everything that its
@@ -349,7 +350,7 @@ func (s *service) applyCommitState(e *Event, c *control) {
 
 	// The archive includes everything before its mark.
 	if t == nil || t.index == nil || !s.backlog.discardBefore(t.at) {
-		s.fail(fmt.Errorf("%w: member %v committed a state that has not arrived", ErrMalformed, e.From.Member))
+		s.fail(fmt.Errorf("%w: member %v committed a state that has not arrived", endpoint.ErrMalformed, e.From.Member))
 		return
 	}
 
@@ -365,7 +366,7 @@ func (s *service) applyCommitState(e *Event, c *control) {
 func (s *service) beginArchive(index *archiveIndex) {
 	needsSnapshot := s.needsSnapshot(index)
 	if needsSnapshot && index.snapshot.name == "" {
-		s.fail(fmt.Errorf("%w: the donor's entries do not continue this member's history", ErrMalformed))
+		s.fail(fmt.Errorf("%w: the donor's entries do not continue this member's history", endpoint.ErrMalformed))
 		return
 	}
 
@@ -466,8 +467,8 @@ func (s *service) checkRecovery() error {
 }
 
 // setConfig is like Endpoint.SetConfig, but refuses to remove all members that have the state.
-func (s *service) setConfig(now Instant, cfg barrier.Config) error {
-	current := s.endpoint.core.barrier.Config()
+func (s *service) setConfig(now endpoint.Instant, cfg barrier.Config) error {
+	current := s.endpoint.Barrier().Config()
 	sameVoters := slices.Equal(slices.Sorted(slices.Values(cfg.Voters)), current.Voters)
 	if cfg.Epoch == 0 || (cfg.Epoch == current.Epoch && !sameVoters) {
 		return fmt.Errorf("%w: the epoch %d has the voters %v; use a higher one to change them",

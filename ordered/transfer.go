@@ -6,8 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // A transfer copies a file, which is a large message or an archive, to other members:
@@ -121,7 +122,7 @@ func (s *service) download(from barrier.Instance, id uint64) *download {
 
 // sendLarge starts to send a file as a large message. Unless it fails, it takes ownership of the file,
 // and serviceOutput.results later reports the outcome under the returned ID.
-func (s *service) sendLarge(now Instant, class fabric.Class, file spoolFile) (id uint64, err error) {
+func (s *service) sendLarge(now endpoint.Instant, class fabric.Class, file spoolFile) (id uint64, err error) {
 	s.now = now
 	if err := s.checkSender(); err != nil {
 		return 0, err
@@ -409,7 +410,7 @@ func (s *service) applyOffer(e *Event, c *control) {
 	}
 	if len(s.downloads) >= maxDownloads || s.download(e.From, c.id) != nil {
 		s.blame(e, fmt.Errorf("%w: transfer %d is a duplicate, or exceeds the limit of %d transfers",
-			ErrMalformed, c.id, maxDownloads))
+			endpoint.ErrMalformed, c.id, maxDownloads))
 		return
 	}
 
@@ -482,7 +483,7 @@ func (s *service) applyCommitLarge(e *Event, c *control) bool {
 	file := s.endTransfer(e.From, c.id)
 	if file.name == "" {
 		// Other members may deliver the message, so this one cannot skip it and continue.
-		s.fail(fmt.Errorf("%w: member %v committed a large message that has not arrived", ErrMalformed, e.From.Member))
+		s.fail(fmt.Errorf("%w: member %v committed a large message that has not arrived", endpoint.ErrMalformed, e.From.Member))
 		return false
 	}
 

@@ -6,7 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // errEarlierSends is the reason why a call of Send waits behind others.
@@ -19,7 +20,7 @@ func isTemporary(err error) bool {
 
 // A waiter is a blocked call of the application.
 type waiter struct {
-	try  func(Instant) error
+	try  func(endpoint.Instant) error
 	err  error         // result of the latest attempt
 	done chan struct{} // closed when err is final
 }
@@ -33,7 +34,7 @@ type waitList struct {
 }
 
 // retry repeats the blocked calls, and reports whether one of them has ended.
-func (l *waitList) retry(now Instant) bool {
+func (l *waitList) retry(now endpoint.Instant) bool {
 	before := len(l.waiters)
 	for i := 0; i < len(l.waiters); {
 		w := l.waiters[i]
@@ -68,13 +69,13 @@ func (l *waitList) remove(w *waiter) bool {
 
 // await calls try on the goroutine that processes inputs, until it returns nil or a permanent error.
 // If await returns an error, no call of try has succeeded.
-func (g *Group) await(ctx context.Context, list *waitList, try func(Instant) error) error {
+func (g *Group) await(ctx context.Context, list *waitList, try func(endpoint.Instant) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 
 	var w *waiter
-	err := g.loop.do(func(now Instant) error {
+	err := g.loop.do(func(now endpoint.Instant) error {
 		err := errEarlierSends
 		if !list.inOrder || len(list.waiters) == 0 {
 			err = try(now)
@@ -97,7 +98,7 @@ func (g *Group) await(ctx context.Context, list *waitList, try func(Instant) err
 	}
 
 	// The call may succeed until it has been removed from the list.
-	err = g.loop.do(func(Instant) error {
+	err = g.loop.do(func(endpoint.Instant) error {
 		if list.remove(w) {
 			return fmt.Errorf("%w (while waiting because of: %v)", ctx.Err(), w.err)
 		}

@@ -36,9 +36,11 @@ jobs:
           - name: property tests with random seeds
             run: RAPID_SEED=0 make test
           - name: view exploration
-            run: make test-long PKG=./barrier TESTFLAGS='-deep -states=1500000 -worlds=2000'
+            run: make test-long PKG=./internal/order/barrier TESTFLAGS='-deep -states=1500000 -worlds=2000'
           - name: ordered delivery
-            run: make test-long PKG=./ordered RUN=MoreSeeds TESTFLAGS='-storms=180 -seeds=1000'
+            run: make test-long PKG=./internal/order/endpoint RUN=MoreSeeds TESTFLAGS=-storms=180
+          - name: ordered groups
+            run: make test-long PKG=./ordered RUN=MoreSeeds TESTFLAGS=-seeds=1000
           - name: elections
             run: make test-long PKG=./internal/core/election RUN=TestBatchOfElections TESTFLAGS=-elections=6000
           - name: invariants

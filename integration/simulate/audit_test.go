@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/internal/core/audit/byzantine"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/sweep"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 var auditPlants = []plant{
@@ -48,7 +48,7 @@ type withoutAuditSummary struct {
 	n *node
 }
 
-func (u withoutAuditSummary) Audited(now ordered.Instant, out *audit.Output) {
+func (u withoutAuditSummary) Audited(now endpoint.Instant, out *audit.Output) {
 	if u.n.c.cfg.attack.began != 0 {
 		out.Summary = nil
 	}

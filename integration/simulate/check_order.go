@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/orderlog"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Names of the checks for views and ordered delivery.
@@ -114,11 +114,11 @@ func (k *orderCheck) init(c *cluster) {
 }
 
 // sent records an ordered frame that n sends.
-func (k *orderCheck) sent(n *node, s *ordered.Send) {
+func (k *orderCheck) sent(n *node, s *endpoint.Send) {
 	if len(s.Body) == 0 || s.Body[0] != 0 { // forwarded for another member, or not an ordered frame
 		return
 	}
-	le, key := binary.LittleEndian, agreedKey{seq: s.Stream} // see ordered/wire.go
+	le, key := binary.LittleEndian, agreedKey{seq: s.Stream} // see endpoint/wire.go
 	origin, i := binary.Uvarint(s.Body[1:])
 	number, j := binary.Uvarint(s.Body[1+i:])
 	rest := s.Body[1+i+j:]
@@ -199,7 +199,7 @@ func (k *orderCheck) passes(life barrier.Instance, v *barrier.View, now fabric.T
 }
 
 // event checks a delivery or a view installation.
-func (k *orderCheck) event(n *node, e *ordered.Event) {
+func (k *orderCheck) event(n *node, e *endpoint.Event) {
 	if h := k.c.cfg.hooks.orderEvent; h != nil && !h(n, e) {
 		return
 	}
@@ -262,7 +262,7 @@ func (k *orderCheck) traced(n *node) {
 
 // safe checks a frame that is delivered with the "safe" guarantee: all members of the view must
 // already have received it (invariant O3).
-func (k *orderCheck) safe(n *node, e *ordered.Event) {
+func (k *orderCheck) safe(n *node, e *endpoint.Event) {
 	r := &n.seen
 	of := slices.Index(r.members, e.From)
 	for _, life := range r.members {

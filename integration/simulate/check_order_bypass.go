@@ -5,10 +5,10 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // This file checks that an append, vote request or leadership transfer for a member of the sender's

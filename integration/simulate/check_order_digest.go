@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // This file checks that a member's digest covers exactly the frames that it has delivered, and that
@@ -35,7 +35,7 @@ func (d *digestChain) extend(body []byte, fields ...uint64) {
 }
 
 // add follows a delivery or a view.
-func (d *digestChain) add(e *ordered.Event) {
+func (d *digestChain) add(e *endpoint.Event) {
 	if e.View == nil {
 		d.frames++
 		d.extend(e.Body, uint64(e.From.Member), e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical))
@@ -67,7 +67,7 @@ func (n *node) checkDigest(out *engine.Output) {
 }
 
 // messagesForRaft returns how many messages in a delivery must be passed to this member's raft.
-func (n *node) messagesForRaft(e *ordered.Event) (count int) {
+func (n *node) messagesForRaft(e *endpoint.Event) (count int) {
 	if e.View != nil || e.Relayed {
 		return 0
 	}

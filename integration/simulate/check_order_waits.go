@@ -6,10 +6,10 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // This file checks that no message waits more than maxWait for a view, the window or a turn (invariant
@@ -147,7 +147,7 @@ func (n *node) sentInOrder(view barrier.ViewID, s fabric.Timestamp, body []byte)
 
 // checkWaits follows the views in a member's output. It then checks all members, because this one may
 // have granted a turn.
-func (n *node) checkWaits(events []ordered.Event) {
+func (n *node) checkWaits(events []endpoint.Event) {
 	for _, e := range events {
 		if in := e.View; in != nil {
 			n.endWaits(func(w *waitingMessage) bool { return w.wasSentIn(n.waits.view) && bothStay(in, w.to) })

@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/health"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // These raft settings match etcd 3.7: see bootstrap.go in etcdserver, and the defaults of
@@ -98,7 +98,7 @@ type hooks struct {
 	staleReads     func(m *member) bool // serve reads from local state without ReadIndex
 	network        func(*sim.Config)
 	schedule       func([]Fault) []Fault
-	orderEvent     func(n *node, e *ordered.Event) bool // alters an ordering event before it is checked; false hides it
+	orderEvent     func(n *node, e *endpoint.Event) bool // alters an ordering event before it is checked; false hides it
 	barrier        func(n *node, s fabric.Timestamp) fabric.Timestamp
 	// reports whether a starting member should run without ordered delivery, overriding
 	// Config.Ordered

@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/audit"
@@ -16,72 +15,73 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // memberEngine is implemented by soundEngine. Tests wrap it to inject bugs into its inputs and
 // outputs.
 type memberEngine interface {
-	Absent(ordered.Instant, fabric.MemberID)
-	Advance(ordered.Instant)
-	AddPeer(ordered.Instant, fabric.MemberID, bool)
-	AgreedFrame(ordered.Instant, fabric.MemberID, *fabric.Frame)
+	Absent(endpoint.Instant, fabric.MemberID)
+	Advance(endpoint.Instant)
+	AddPeer(endpoint.Instant, fabric.MemberID, bool)
+	AgreedFrame(endpoint.Instant, fabric.MemberID, *fabric.Frame)
 	Arbiter() *election.Arbiter
-	Audited(ordered.Instant, *audit.Output)
-	BeginRead(ordered.Instant, bool) engine.Read
-	BeginViews(ordered.Instant, barrier.Config, []byte) error
-	Configured(ordered.Instant, election.Members)
-	Confirm(ordered.Instant, time.Duration, bool) engine.ConfirmResult
+	Audited(endpoint.Instant, *audit.Output)
+	BeginRead(endpoint.Instant, bool) engine.Read
+	BeginViews(endpoint.Instant, barrier.Config, []byte) error
+	Configured(endpoint.Instant, election.Members)
+	Confirm(endpoint.Instant, time.Duration, bool) engine.ConfirmResult
 	Deadline() time.Duration
-	DiskProbed(ordered.Instant)
-	Endpoint() *ordered.Endpoint
-	Fence(ordered.Instant, uint64) time.Duration
-	Gone(ordered.Instant, fabric.MemberID)
-	Heard(ordered.Instant, fabric.MemberID, bool)
-	Link(ordered.Instant, fabric.MemberID, int, bool)
-	Observe(ordered.Instant, []reach.Activity)
-	Lost(ordered.Instant, *engine.Frame)
-	Handshake(ordered.Instant, fabric.MemberID, uint64, engine.Features)
-	Next(ordered.Instant) (engine.Action, bool)
-	NextRow(ordered.Instant) (fabric.Row, int, []fabric.MemberID, bool)
+	DiskProbed(endpoint.Instant)
+	Endpoint() *endpoint.Endpoint
+	Fence(endpoint.Instant, uint64) time.Duration
+	Gone(endpoint.Instant, fabric.MemberID)
+	Heard(endpoint.Instant, fabric.MemberID, bool)
+	Link(endpoint.Instant, fabric.MemberID, int, bool)
+	Observe(endpoint.Instant, []reach.Activity)
+	Lost(endpoint.Instant, *engine.Frame)
+	Handshake(endpoint.Instant, fabric.MemberID, uint64, engine.Features)
+	Next(endpoint.Instant) (engine.Action, bool)
+	NextRow(endpoint.Instant) (fabric.Row, int, []fabric.MemberID, bool)
 	Position(term, lastTerm, lastIndex uint64)
-	Propose(ordered.Instant, *raftpb.Entry, time.Duration, any, []engine.Frame) (*raftpb.Message, []engine.Frame, bool)
-	Queued(ordered.Instant, []*raftpb.Entry)
+	Propose(endpoint.Instant, *raftpb.Entry, time.Duration, any, []engine.Frame) (*raftpb.Message, []engine.Frame, bool)
+	Queued(endpoint.Instant, []*raftpb.Entry)
 	Router() *reach.Router
-	ReadStep(ordered.Instant, *engine.Read, uint64) engine.ReadStep
-	Ready(ordered.Instant, *raft.Ready)
-	Receive(ordered.Instant, fabric.MemberID, *raftpb.Message) bool
-	Refused(ordered.Instant, *engine.Frame, bool) bool
-	Returned(ordered.Instant, fabric.MemberID, *raftpb.Message, time.Duration)
-	Row(ordered.Instant, *fabric.Row, int, []*raftpb.Message) ([]*raftpb.Message, error)
-	Saved(ordered.Instant)
-	Send(ordered.Instant, []*raftpb.Message, []engine.Frame) []engine.Frame
-	SendAgreed(ordered.Instant, fabric.Class, []byte) error
-	SetMembers(ordered.Instant, election.Members) error
-	SetMode(ordered.Instant, election.Mode)
-	SetVoters(ordered.Instant, barrier.Config, bool) error
-	Settled(ordered.Instant, fabric.MemberID, uint64, bool) bool
-	Stored(ordered.Instant, *raftpb.Snapshot, []*raftpb.Entry)
-	Synced(ordered.Instant, *raftpb.Snapshot, []*raftpb.Entry)
+	ReadStep(endpoint.Instant, *engine.Read, uint64) engine.ReadStep
+	Ready(endpoint.Instant, *raft.Ready)
+	Receive(endpoint.Instant, fabric.MemberID, *raftpb.Message) bool
+	Refused(endpoint.Instant, *engine.Frame, bool) bool
+	Returned(endpoint.Instant, fabric.MemberID, *raftpb.Message, time.Duration)
+	Row(endpoint.Instant, *fabric.Row, int, []*raftpb.Message) ([]*raftpb.Message, error)
+	Saved(endpoint.Instant)
+	Send(endpoint.Instant, []*raftpb.Message, []engine.Frame) []engine.Frame
+	SendAgreed(endpoint.Instant, fabric.Class, []byte) error
+	SetMembers(endpoint.Instant, election.Members) error
+	SetMode(endpoint.Instant, election.Mode)
+	SetVoters(endpoint.Instant, barrier.Config, bool) error
+	Settled(endpoint.Instant, fabric.MemberID, uint64, bool) bool
+	Stored(endpoint.Instant, *raftpb.Snapshot, []*raftpb.Entry)
+	Synced(endpoint.Instant, *raftpb.Snapshot, []*raftpb.Entry)
 	Take() engine.Output
 }
 
 // soundEngine is the engine without bugs. It adds the methods of features that tests wrap.
 type soundEngine struct{ *engine.Engine }
 
-func (e soundEngine) BeginRead(now ordered.Instant, leads bool) engine.Read {
+func (e soundEngine) BeginRead(now endpoint.Instant, leads bool) engine.Read {
 	return e.Reads.Begin(now, leads)
 }
 
-func (e soundEngine) ReadStep(now ordered.Instant, r *engine.Read, applied uint64) engine.ReadStep {
+func (e soundEngine) ReadStep(now endpoint.Instant, r *engine.Read, applied uint64) engine.ReadStep {
 	return e.Reads.Step(now, r, applied)
 }
 
-func (e soundEngine) Confirm(now ordered.Instant, since time.Duration, fresh bool) engine.ConfirmResult {
+func (e soundEngine) Confirm(now endpoint.Instant, since time.Duration, fresh bool) engine.ConfirmResult {
 	return e.Confirmer.Confirm(now, since, fresh)
 }
 
-func (e soundEngine) Ready(now ordered.Instant, rd *raft.Ready) { e.Retries.Ready(now, rd) }
+func (e soundEngine) Ready(now endpoint.Instant, rd *raft.Ready) { e.Retries.Ready(now, rd) }
 
 // Indexes of a node's ports in the engine.
 const (
@@ -179,9 +179,9 @@ func (n *node) newEngine() error {
 
 // instant returns the member's current time. The clocks of different members are offset from each
 // other.
-func (n *node) instant() ordered.Instant {
+func (n *node) instant() endpoint.Instant {
 	now := n.m.clock()
-	return ordered.Instant{Mono: now, Clock: fabric.Time{Nanos: int64(now) + int64(n.m.rank)*int64(time.Second), Logical: true}}
+	return endpoint.Instant{Mono: now, Clock: fabric.Time{Nanos: int64(now) + int64(n.m.rank)*int64(time.Second), Logical: true}}
 }
 
 // reconfigured passes the applied raft configuration to the engine. With ordered delivery it also

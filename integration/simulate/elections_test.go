@@ -13,7 +13,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // clusterWithArbiters returns a cluster with coordinated elections whose time the test advances. A
@@ -370,7 +370,7 @@ func TestDelayedMessageIsCheckedAgainstTimeLimitAtItsArrival(t *testing.T) {
 // holdEverything is an engine that holds every received message.
 type holdEverything struct{ memberEngine }
 
-func (holdEverything) Receive(ordered.Instant, fabric.MemberID, *raftpb.Message) bool { return false }
+func (holdEverything) Receive(endpoint.Instant, fabric.MemberID, *raftpb.Message) bool { return false }
 
 // While coordinated elections are on, a violation of raft safety must also be reported as a
 // violation of invariant E2, which says that they preserve raft safety.
@@ -445,7 +445,7 @@ type waker struct {
 
 func (w *waker) Deadline() time.Duration { return w.due }
 
-func (w *waker) Advance(now ordered.Instant) { w.at, w.due = append(w.at, now.Mono), math.MaxInt64 }
+func (w *waker) Advance(now endpoint.Instant) { w.at, w.due = append(w.at, now.Mono), math.MaxInt64 }
 
 // A message that the arbiter discards, immediately or after holding it, must no
 // longer count as held.

@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // send passes raft's outgoing messages through the engine to the ports.
@@ -156,7 +156,7 @@ func (n *node) publish() {
 // simulator uses the header to identify frames for the checkers.
 const prefixAgreed = 0xa0
 
-func agreedPrefix(s *ordered.Send) []byte {
+func agreedPrefix(s *endpoint.Send) []byte {
 	le := binary.LittleEndian
 	b := []byte{prefixAgreed, byte(s.Class)}
 	b = le.AppendUint64(b, s.Stream)

@@ -5,7 +5,7 @@ import (
 
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // confirmPlants are injected bugs that let a deposed leader be confirmed as the current one.
@@ -30,13 +30,13 @@ func onLeases(wrap func(memberEngine) memberEngine) func(cfg *Config) {
 
 type unfenced struct{ memberEngine }
 
-func (u unfenced) Fence(now ordered.Instant, term uint64) time.Duration {
+func (u unfenced) Fence(now endpoint.Instant, term uint64) time.Duration {
 	u.memberEngine.Fence(now, term)
 	return 0
 }
 
 type overconfident struct{ memberEngine }
 
-func (o overconfident) Confirm(now ordered.Instant, since time.Duration, fresh bool) engine.ConfirmResult {
+func (o overconfident) Confirm(now endpoint.Instant, since time.Duration, fresh bool) engine.ConfirmResult {
 	return o.memberEngine.Confirm(now, max(0, since-time.Second), fresh)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // diskPlants are injected bugs in the detection of disk rollbacks.
@@ -66,7 +66,7 @@ func (c concealedRollback) Position(term, lastTerm, lastIndex uint64) {
 // uncheckedHeartbeats is an engine that passes every heartbeat to raft as it was received.
 type uncheckedHeartbeats struct{ memberEngine }
 
-func (u uncheckedHeartbeats) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
+func (u uncheckedHeartbeats) Receive(now endpoint.Instant, from fabric.MemberID, m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgHeartbeat || u.memberEngine.Receive(now, from, m)
 }
 

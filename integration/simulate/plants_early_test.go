@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // earlyPlants are injected bugs in early commit and quorum reads.
@@ -74,7 +74,7 @@ type wrongEarlySection struct {
 	alter func(n *node, s *wire.EarlyCommitSection)
 }
 
-func (l wrongEarlySection) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+func (l wrongEarlySection) NextRow(now endpoint.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = l.memberEngine.NextRow(now)
 	var s wire.EarlyCommitSection
 	if said, err := s.Parse(row.Sections); said && err == nil {
@@ -88,7 +88,7 @@ func (l wrongEarlySection) NextRow(now ordered.Instant) (row fabric.Row, port in
 // overstatedApplied is an engine that is given an applied index that is too high.
 type overstatedApplied struct{ memberEngine }
 
-func (a overstatedApplied) Configured(now ordered.Instant, m election.Members) {
+func (a overstatedApplied) Configured(now endpoint.Instant, m election.Members) {
 	m.Applied += 1000
 	a.memberEngine.Configured(now, m)
 }
@@ -125,7 +125,7 @@ type prematureReads struct {
 	n *node
 }
 
-func (i prematureReads) ReadStep(now ordered.Instant, r *engine.Read, applied uint64) engine.ReadStep {
+func (i prematureReads) ReadStep(now endpoint.Instant, r *engine.Read, applied uint64) engine.ReadStep {
 	if i.n.leads {
 		applied = math.MaxUint64
 	}
@@ -136,11 +136,11 @@ func (i prematureReads) ReadStep(now ordered.Instant, r *engine.Read, applied ui
 // responses without delay.
 type prematureReadIndex struct{ memberEngine }
 
-func (u prematureReadIndex) BeginRead(now ordered.Instant, _ bool) engine.Read {
+func (u prematureReadIndex) BeginRead(now endpoint.Instant, _ bool) engine.Read {
 	return u.memberEngine.BeginRead(now, true)
 }
 
-func (u prematureReadIndex) Send(now ordered.Instant, msgs []*raftpb.Message, dst []engine.Frame) []engine.Frame {
+func (u prematureReadIndex) Send(now endpoint.Instant, msgs []*raftpb.Message, dst []engine.Frame) []engine.Frame {
 	was := map[*raftpb.Message]*uint64{}
 	for _, m := range msgs {
 		if m.GetType() == raftpb.MsgReadIndexResp {
@@ -163,7 +163,7 @@ func (d unreachableReadIndex) Take() engine.Output {
 	return out
 }
 
-func (d unreachableReadIndex) ReadStep(now ordered.Instant, r *engine.Read, applied uint64) engine.ReadStep {
+func (d unreachableReadIndex) ReadStep(now endpoint.Instant, r *engine.Read, applied uint64) engine.ReadStep {
 	s := d.memberEngine.ReadStep(now, r, applied)
 	s.AskRaft = s.AskRaft && r.Question == 0
 	return s

@@ -8,7 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // orderPlants are the bugs for the invariants O6 to O9. Those that need an edit to the code are in
@@ -36,7 +36,7 @@ var orderPlants = []plant{
 		name:    "the digest covers a frame that is not delivered",
 		members: 3,
 		put: onOrderOutput(func(out *engine.Output) {
-			out.Order = slices.DeleteFunc(out.Order, func(e ordered.Event) bool { return e.View == nil && len(e.Body) == 1 })
+			out.Order = slices.DeleteFunc(out.Order, func(e endpoint.Event) bool { return e.View == nil && len(e.Body) == 1 })
 		}),
 	},
 	{
@@ -122,8 +122,8 @@ type otherFrames struct {
 	body []byte
 }
 
-func (o otherFrames) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabric.Frame) {
-	// Such a frame consists of the header of ordered/wire.go and a single zero.
+func (o otherFrames) AgreedFrame(now endpoint.Instant, from fabric.MemberID, f *fabric.Frame) {
+	// Such a frame consists of the header of endpoint/wire.go and a single zero.
 	const openingLen = 1 + 2 + 8 + 8 + 1 + 1
 	if o.n.m.id == 2 && len(f.Body) == openingLen && f.Body[0] == 0 {
 		f.Body = append(f.Body[:openingLen-1], o.body...)
@@ -134,7 +134,7 @@ func (o otherFrames) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *f
 // directAppends is an engine that sends a direct copy of each ordered append.
 type directAppends struct{ memberEngine }
 
-func (d directAppends) Send(now ordered.Instant, msgs []*raftpb.Message, dst []engine.Frame) []engine.Frame {
+func (d directAppends) Send(now endpoint.Instant, msgs []*raftpb.Message, dst []engine.Frame) []engine.Frame {
 	dst = d.memberEngine.Send(now, msgs, dst)
 	for i := range dst {
 		if f := &dst[i]; f.By == engine.ByOrder && f.M.GetType() == raftpb.MsgApp {
@@ -149,7 +149,7 @@ func (d directAppends) Send(now ordered.Instant, msgs []*raftpb.Message, dst []e
 // neverBypasses is an engine that keeps the messages which ordered delivery gives up.
 type neverBypasses struct{ memberEngine }
 
-func (b neverBypasses) Next(now ordered.Instant) (engine.Action, bool) {
+func (b neverBypasses) Next(now endpoint.Instant) (engine.Action, bool) {
 	for {
 		a, ok := b.memberEngine.Next(now)
 		if a.Frame == nil || !isOrderedKind(a.Frame.M) {

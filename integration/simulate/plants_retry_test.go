@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/sweep"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // retryPlants are injected bugs in the retry of proposals.
@@ -43,7 +43,7 @@ func onRetries(wrap func(memberEngine) memberEngine) func(cfg *Config) {
 // proposal in any term.
 type unbound struct{ memberEngine }
 
-func (u unbound) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
+func (u unbound) Receive(now endpoint.Instant, from fabric.MemberID, m *raftpb.Message) bool {
 	if engine.IsAttempt(m) {
 		m.Term = nil
 	}
@@ -52,7 +52,7 @@ func (u unbound) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Me
 
 type ignoresCommitted struct{ memberEngine }
 
-func (f ignoresCommitted) Ready(now ordered.Instant, rd *raft.Ready) {
+func (f ignoresCommitted) Ready(now endpoint.Instant, rd *raft.Ready) {
 	without := *rd
 	without.CommittedEntries = nil
 	for _, e := range rd.CommittedEntries {
@@ -63,7 +63,7 @@ func (f ignoresCommitted) Ready(now ordered.Instant, rd *raft.Ready) {
 
 type ignoresAppended struct{ memberEngine }
 
-func (b ignoresAppended) Ready(now ordered.Instant, rd *raft.Ready) {
+func (b ignoresAppended) Ready(now endpoint.Instant, rd *raft.Ready) {
 	without := *rd
 	without.Entries = nil
 	b.memberEngine.Ready(now, &without)

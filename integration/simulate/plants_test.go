@@ -17,7 +17,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // A plant is a deliberately injected bug that the named check must catch within plantSeeds seeds.
@@ -146,7 +146,7 @@ var plants = []plant{
 	})},
 	{checkO1, "a delivery is missing", 3, onViews(func(cfg *Config) {
 		calls := 0
-		cfg.hooks.orderEvent = func(n *node, e *ordered.Event) bool {
+		cfg.hooks.orderEvent = func(n *node, e *endpoint.Event) bool {
 			if n.m.id == 2 && e.View == nil {
 				calls++
 			}
@@ -154,7 +154,7 @@ var plants = []plant{
 		}
 	})},
 	{checkO2, "a payload is altered", 3, onViews(func(cfg *Config) {
-		cfg.hooks.orderEvent = func(n *node, e *ordered.Event) bool {
+		cfg.hooks.orderEvent = func(n *node, e *endpoint.Event) bool {
 			if n.m.id == 2 && e.View == nil && len(e.Body) > 0 {
 				e.Body = append(slices.Clone(e.Body), 1)
 			}
@@ -162,7 +162,7 @@ var plants = []plant{
 		}
 	})},
 	{checkO2, "a frame is delivered that was never sent", 3, onViews(func(cfg *Config) {
-		cfg.hooks.orderEvent = func(_ *node, e *ordered.Event) bool {
+		cfg.hooks.orderEvent = func(_ *node, e *endpoint.Event) bool {
 			if e.View == nil {
 				e.Seq += 1000
 			}
@@ -170,7 +170,7 @@ var plants = []plant{
 		}
 	})},
 	{checkO3, "agreed delivery is reported as safe", 5, onViews(func(cfg *Config) {
-		cfg.hooks.orderEvent = func(_ *node, e *ordered.Event) bool {
+		cfg.hooks.orderEvent = func(_ *node, e *endpoint.Event) bool {
 			if e.View == nil {
 				e.Class, e.Safe = fabric.ClassSafe, true
 			}
@@ -178,7 +178,7 @@ var plants = []plant{
 		}
 	})},
 	{checkV1, "a member installs a different view", 3, onViews(func(cfg *Config) {
-		cfg.hooks.orderEvent = func(n *node, e *ordered.Event) bool {
+		cfg.hooks.orderEvent = func(n *node, e *endpoint.Event) bool {
 			if n.m.id == 3 && e.View != nil {
 				in, v := *e.View, *e.View.View
 				v.Floor.Logical++
@@ -235,7 +235,7 @@ func (r unendorsedCampaigns) Take() engine.Output {
 	return out
 }
 
-func (r unendorsedCampaigns) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
+func (r unendorsedCampaigns) Receive(now endpoint.Instant, from fabric.MemberID, m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgVote || r.memberEngine.Receive(now, from, m)
 }
 
@@ -265,7 +265,7 @@ func (a unsavedVotes) Take() engine.Output {
 
 // altered returns the next row that the engine publishes, with a copy of its contents that
 // the caller may modify.
-func altered(e memberEngine, now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+func altered(e memberEngine, now endpoint.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = e.NextRow(now)
 	row.Sections = bytes.Clone(row.Sections)
 	return row, port, to, ok
@@ -279,7 +279,7 @@ type doubleEndorser struct {
 	rows int
 }
 
-func (c *doubleEndorser) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+func (c *doubleEndorser) NextRow(now endpoint.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = altered(c.memberEngine, now)
 	if s, found := fabric.FindSection(row.Sections, fabric.SectionElection); found && c.id == 3 {
 		if c.rows++; c.rows%2 == 0 && binary.LittleEndian.Uint64(s.Value[endorsedNominee:]) != 0 {
@@ -296,7 +296,7 @@ type decreasingTerm struct {
 	rows int
 }
 
-func (f *decreasingTerm) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+func (f *decreasingTerm) NextRow(now endpoint.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = altered(f.memberEngine, now)
 	if s, found := fabric.FindSection(row.Sections, fabric.SectionElection); found {
 		if f.rows++; f.rows%100 == 0 {
@@ -474,7 +474,7 @@ type mismatchedAck struct {
 	greatest uint64
 }
 
-func (w *mismatchedAck) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+func (w *mismatchedAck) NextRow(now endpoint.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	if row, port, to, ok = altered(w.memberEngine, now); ok {
 		index := row.Sections[ackIndex:]
 		if w.greatest = max(w.greatest, binary.LittleEndian.Uint64(index)); binary.LittleEndian.Uint64(index) != 0 {
@@ -487,7 +487,7 @@ func (w *mismatchedAck) NextRow(now ordered.Instant) (row fabric.Row, port int, 
 // oneMore is an engine that acknowledges one index more than was written.
 type oneMore struct{ memberEngine }
 
-func (w oneMore) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+func (w oneMore) NextRow(now endpoint.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	if row, port, to, ok = altered(w.memberEngine, now); ok {
 		if index := binary.LittleEndian.Uint64(row.Sections[ackIndex:]); index > 100 {
 			binary.LittleEndian.PutUint64(row.Sections[ackIndex:], index+1)
@@ -499,7 +499,7 @@ func (w oneMore) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 // forgedVotes is an engine that turns rejected votes into granted ones.
 type forgedVotes struct{ memberEngine }
 
-func (f forgedVotes) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
+func (f forgedVotes) Receive(now endpoint.Instant, from fabric.MemberID, m *raftpb.Message) bool {
 	if t := m.GetType(); t == raftpb.MsgVoteResp || t == raftpb.MsgPreVoteResp {
 		m.Reject = nil
 	}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/auditor"
-	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -28,7 +28,7 @@ func (t *Transport) newAudit() *auditor.Service {
 		Strict:       t.cfg.StrictAudit,
 		Logger:       t.lg.With(t.idField()),
 		Audited: func(out *audit.Output) {
-			t.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Audited(now, out) })
+			t.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Audited(now, out) })
 		},
 		Found: func(r status.AuditReport) {
 			t.events.add(status.Event{Time: r.Time, Member: t.self(), Peer: r.Member, Audit: &r})
@@ -104,7 +104,7 @@ func (t *Transport) Report(f audit.Finding) { t.driver.report(f) }
 
 // report passes a finding to the engine, which limits its rate. The caller must not hold mu.
 func (d *driver) report(f audit.Finding) {
-	d.input(func(e *engine.Engine, now ordered.Instant) { e.Report(now, f) })
+	d.input(func(e *engine.Engine, now endpoint.Instant) { e.Report(now, f) })
 }
 
 // reportFinding reports misbehavior that the engine has noticed. Without an audit, it is only logged.

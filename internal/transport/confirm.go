@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
-	"github.com/raftdv/dv/ordered"
 )
 
 // ErrCannotConfirm is returned by Transport.ConfirmLeader if some voter does not have
@@ -47,7 +47,7 @@ func (c *confirmer) confirm(ctx context.Context, fresh bool) error {
 	for first := true; ; first = false {
 		var result engine.ConfirmResult
 		var changed <-chan struct{}
-		c.driver.request(func(e *engine.Engine, now ordered.Instant) {
+		c.driver.request(func(e *engine.Engine, now endpoint.Instant) {
 			if first {
 				since = now.Mono
 			}
@@ -114,7 +114,7 @@ func (t *Transport) CanConfirmLeader() bool {
 // trips, and never for longer than Config.ElectionTimeout.
 func (t *Transport) Fence(term uint64) {
 	var wait time.Duration
-	t.driver.input(func(e *engine.Engine, now ordered.Instant) { wait = e.Fence(now, term) - now.Mono })
+	t.driver.input(func(e *engine.Engine, now endpoint.Instant) { wait = e.Fence(now, term) - now.Mono })
 	if wait <= 0 {
 		return
 	}

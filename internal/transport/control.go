@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
-	"github.com/raftdv/dv/ordered"
 )
 
 // A controlHandler applies the events on one peer's control streams: handshakes, failed dials and
@@ -34,19 +34,19 @@ func (h *controlHandler) Handshake(m mesh.Process) {
 		// Frames must be addressed to the process that receives them. It can be honest and never obtain a
 		// proof, for example while this member cannot resolve its URL.
 		p.newest.Store(m.Newest)
-		h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Announced(now, p.member, m.Incarnation) })
+		h.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Announced(now, p.member, m.Incarnation) })
 		return
 	}
 	h.setProcess(m)
 
 	if m.Disowned {
-		h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Restarted(now, p.member, m.Incarnation) })
+		h.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Restarted(now, p.member, m.Incarnation) })
 	}
 
 	// Only a response from the peer's URL settles which of its processes is the current one.
 	if m.Answered {
 		p.rafthttp.lastHandshake.Set(time.Now())
-		h.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Proposals.Authenticated(p.member, m.Incarnation) })
+		h.driver.input(func(e *engine.Engine, _ endpoint.Instant) { e.Proposals.Authenticated(p.member, m.Incarnation) })
 		h.snapshots.transfers.CancelSends(p.member, m.Newest, fmt.Errorf("member %s was restarted", p.id))
 	}
 }
@@ -67,7 +67,7 @@ func (h *controlHandler) setProcess(m mesh.Process) {
 // passFeatures passes the peer's last proven handshake, if there is one, to the engine.
 func (h *controlHandler) passFeatures() {
 	p := h.peer
-	h.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	h.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		if m := p.proven.Load(); m != nil {
 			can := engineFeatures(m.Features)
 			can.Audit = can.Audit && !p.links.Provisional()
@@ -105,7 +105,7 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 		h.snapshots.transfers.CancelSends(p.member, 0, fmt.Errorf("member %s exited or was restarted: %w", p.id, err))
 	}
 	if notRunning {
-		h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Absent(now, p.member) })
+		h.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Absent(now, p.member) })
 	}
 
 	if !p.links.Relayed() {
@@ -119,7 +119,7 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 // Died reports the peer's exit to the engine, which would otherwise have to wait for a timeout.
 func (h *controlHandler) Died() {
 	p := h.peer
-	h.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	h.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		// An election may begin now, in which the member's health counts.
 		if h.cfg.Health != nil {
 			h.driver.updateHealth(now)
@@ -149,5 +149,5 @@ func (h *controlHandler) Status() (reach.Status, time.Duration) {
 
 // Sample passes a link's statistics to the engine, whose router compares the fabrics.
 func (h *controlHandler) Sample(port int, s reach.Sample) {
-	h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Sample(now, h.peer.member, port, s) })
+	h.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Sample(now, h.peer.member, port, s) })
 }

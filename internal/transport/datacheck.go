@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/datacheck"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -32,11 +32,11 @@ func (t *Transport) DataCheckState() datacheck.State {
 // DataCheckCompared records the result of comparing the state machine, by other means, with that of a peer
 // that publishes no digests.
 func (t *Transport) DataCheckCompared(peer fabric.MemberID, r datacheck.Relation) {
-	t.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.DataCheck.Compared(peer, r) })
+	t.driver.input(func(e *engine.Engine, _ endpoint.Instant) { e.DataCheck.Compared(peer, r) })
 }
 
 // checkData passes the state of the program's data to the engine if that is due. The caller must hold mu.
-func (d *driver) checkData(now ordered.Instant) {
+func (d *driver) checkData(now endpoint.Instant) {
 	if d.engine.DataCheck.Due(now) {
 		d.engine.DataCheck.Update(now, d.cfg.DataCheck.Local())
 	}

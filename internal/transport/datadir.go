@@ -13,10 +13,10 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // This file contains the transport's disk I/O. The table lists every file that a member writes
@@ -124,7 +124,7 @@ func (sf *stateFiles) readViewState(cfg barrier.Config) ([]byte, error) {
 func (sf *stateFiles) writeViewState(b []byte) {
 	for {
 		err := durable.Write(sf.cfg.ViewFile, b)
-		sf.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		sf.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 			sf.viewErr = err
 			if err == nil {
 				e.Saved(now)
@@ -210,7 +210,7 @@ func (sf *stateFiles) runProbes() {
 		sf.disk.begin(probeWriter)
 		err := writeAndSync(path)
 		sf.disk.end(probeWriter, err == nil)
-		sf.driver.input(func(e *engine.Engine, now ordered.Instant) { e.DiskProbed(now) })
+		sf.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.DiskProbed(now) })
 
 		if err != nil {
 			warning.Do(func() {

@@ -24,7 +24,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -94,12 +94,12 @@ func lead(t *testing.T, g *driver) (second, third *simulatedPeer) {
 
 // receive passes a message from a simulated peer to the engine.
 func (g *driver) receive(m *raftpb.Message) (pass bool) {
-	g.input(func(e *engine.Engine, now ordered.Instant) { pass = e.Receive(now, fabric.MemberID(m.GetFrom()), m) })
+	g.input(func(e *engine.Engine, now endpoint.Instant) { pass = e.Receive(now, fabric.MemberID(m.GetFrom()), m) })
 	return pass
 }
 
 func (g *driver) row(row *fabric.Row) (err error) {
-	g.input(func(e *engine.Engine, now ordered.Instant) { _, err = e.Row(now, row, g.ports.stream().Index, nil) })
+	g.input(func(e *engine.Engine, now endpoint.Instant) { _, err = e.Row(now, row, g.ports.stream().Index, nil) })
 	return err
 }
 
@@ -644,10 +644,10 @@ func bareTransport(t *testing.T, cfg Config, port fabric.Port, peers ...types.ID
 // reach adds a peer and marks its link on the only fabric as up.
 func (t *Transport) reach(id types.ID) {
 	p := t.newPeer(id, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
-	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AddPeer(now, p.member, true) })
+	t.driver.input(func(m *engine.Engine, now endpoint.Instant) { m.AddPeer(now, p.member, true) })
 	t.peers.add(p)
 	t.newControlHandler(p).setProcess(mesh.Process{Incarnation: 1, Newest: 1, Features: allFeatures})
-	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, p.member, 0, true) })
+	t.driver.input(func(m *engine.Engine, now endpoint.Instant) { m.Link(now, p.member, 0, true) })
 }
 
 // mustReturn fails the test with the message what if f does not return.
@@ -708,9 +708,9 @@ func TestSendLeavesOrderedDeliveryBroadcastsToAnotherGoroutine(t *testing.T) {
 		tr.wg.Go(g.runPublisher)
 		tr.membership.refresh()
 		poll.Until(t, "a view with one member is installed", func() bool {
-			g.input(func(m *engine.Engine, now ordered.Instant) { m.Advance(now) })
+			g.input(func(m *engine.Engine, now endpoint.Instant) { m.Advance(now) })
 			s := status.Member{}
-			g.input(func(*engine.Engine, ordered.Instant) { tr.orderer.describe(&s) })
+			g.input(func(*engine.Engine, endpoint.Instant) { tr.orderer.describe(&s) })
 			return s.Order.Member
 		})
 		port.rows = nil

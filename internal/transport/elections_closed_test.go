@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -214,7 +214,7 @@ func leadAs(t *testing.T, d *driver, n *node) {
 	third.Receive(2*time.Second, beatMsg(2, 3, 5))
 	d.receive(beatMsg(2, 1, 5))
 	var err error
-	d.input(func(e *engine.Engine, now ordered.Instant) {
+	d.input(func(e *engine.Engine, now endpoint.Instant) {
 		e.Restarted(now, 2, n.dv.incarnation)
 		_, err = e.Row(now, second.row(), d.ports.stream().Index, nil)
 	})

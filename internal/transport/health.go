@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/health"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -45,7 +45,7 @@ type Judgment struct {
 
 // UpdateHealth measures the program at once, and tells the peers. It requires Config.Health.
 func (t *Transport) UpdateHealth() {
-	t.driver.input(func(_ *engine.Engine, now ordered.Instant) { t.driver.updateHealth(now) })
+	t.driver.input(func(_ *engine.Engine, now endpoint.Instant) { t.driver.updateHealth(now) })
 }
 
 // AnnounceStop sets status.MemberHealth.Stopping, so that nobody relies on a member that is about to exit.
@@ -54,7 +54,7 @@ func (t *Transport) AnnounceStop() {
 		return
 	}
 
-	t.driver.input(func(_ *engine.Engine, now ordered.Instant) {
+	t.driver.input(func(_ *engine.Engine, now endpoint.Instant) {
 		t.driver.stopping = true
 		if t.ctx.Err() == nil {
 			t.driver.updateHealth(now)
@@ -116,7 +116,7 @@ func (d *driver) measureNetwork() (local health.Local) {
 
 // updateHealth passes new measurements to the engine, and the result to the program. The caller must
 // hold mu.
-func (d *driver) updateHealth(now ordered.Instant) {
+func (d *driver) updateHealth(now endpoint.Instant) {
 	local := d.network
 	local.Disk = d.disk.read()
 	local.Stopping = d.stopping

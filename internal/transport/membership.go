@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -132,7 +132,7 @@ func (s *membership) refresh() {
 	network := s.driver.measureNetwork()
 
 	var log func()
-	s.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	s.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		s.driver.network = network
 		s.health.labels = members.Labels
 		s.applyMembers(e, now, m)
@@ -143,7 +143,7 @@ func (s *membership) refresh() {
 }
 
 // applyMembers passes a configuration to the engine. The caller must hold driver.mu.
-func (s *membership) applyMembers(e *engine.Engine, now ordered.Instant, m election.Members) {
+func (s *membership) applyMembers(e *engine.Engine, now endpoint.Instant, m election.Members) {
 	// The applied index advances even while the members stay the same.
 	e.Configured(now, m)
 	if sameMembers(&m, &s.members) {
@@ -160,7 +160,7 @@ func (s *membership) applyMembers(e *engine.Engine, now ordered.Instant, m elect
 
 // applyMode puts the arbiter into the wanted mode, or turns it off and returns the reason. The caller
 // must hold driver.mu.
-func (s *membership) applyMode(e *engine.Engine, now ordered.Instant) (whyOff string) {
+func (s *membership) applyMode(e *engine.Engine, now endpoint.Instant) (whyOff string) {
 	mode := s.wanted
 	if s.cfg.ElectionTimeout < MinElectionTimeout && mode != election.Off {
 		mode = election.Off

@@ -10,12 +10,12 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -72,7 +72,7 @@ func (od *orderer) configure(m *election.Members) {
 	stock := od.directVoter(slices.Concat(m.Voters, m.Outgoing))
 	cfg := barrier.Config{Epoch: m.Epoch, Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners}
 	began := false
-	od.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	od.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		od.stock = stock
 		began = e.Endpoint() != nil
 		od.record.configErr = e.SetVoters(now, cfg, stock != "")
@@ -87,7 +87,7 @@ func (od *orderer) beginViews(cfg barrier.Config) {
 	saved, err := od.files.readViewState(cfg) // This may wait for the disk, so driver.mu is not held.
 
 	changed := false
-	od.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	od.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		if err == nil {
 			if refused := e.BeginViews(now, cfg, saved); refused != nil {
 				err = fmt.Errorf("%s: %w", od.cfg.ViewFile, refused)
@@ -122,7 +122,7 @@ func (od *orderer) directVoter(voters []fabric.MemberID) string {
 }
 
 // handle records a delivery or a new view. The caller must hold driver.mu.
-func (od *orderer) handle(e *ordered.Event) {
+func (od *orderer) handle(e *endpoint.Event) {
 	r := &od.record
 	if e.View == nil {
 		r.delivered++
@@ -214,7 +214,7 @@ func (od *orderer) handleMismatch(found engine.DigestMismatch) {
 }
 
 // handleFault counts a peer's protocol violation and reports it. The caller must hold driver.mu.
-func (od *orderer) handleFault(f ordered.Fault) {
+func (od *orderer) handleFault(f endpoint.Fault) {
 	od.record.faults++
 	od.notifier.post(func(time.Time) {
 		if p := od.peers.get(types.ID(f.Member)); p != nil {

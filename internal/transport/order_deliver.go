@@ -10,8 +10,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
-	"github.com/raftdv/dv/ordered"
 )
 
 // An orderedStepper passes the messages that the engine delivers in order to raft.
@@ -49,7 +49,7 @@ func (s *orderedStepper) add(msgs []wire.OrderedMessage) {
 
 // receive passes frames of the ordered classes to the engine, and what they make deliverable to raft.
 func (s *orderedStepper) receive(p *peer, frames []fabric.Frame) {
-	s.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	s.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		for i := range frames {
 			e.AgreedFrame(now, p.member, &frames[i])
 		}
@@ -121,7 +121,7 @@ func (s *orderedStepper) step(encoded []wire.OrderedMessage) {
 		s.msgs = append(s.msgs, m)
 	}
 
-	s.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	s.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		s.msgs = slices.DeleteFunc(s.msgs, func(m *raftpb.Message) bool { return !e.Receive(now, p.member, m) })
 	})
 	s.stepper.stepBatch(p, s.msgs)

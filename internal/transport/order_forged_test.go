@@ -11,12 +11,12 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -38,7 +38,7 @@ func forgeNext(t *testing.T, sender, leader, to *raftNode, msgs ...*raftpb.Messa
 	t.Helper()
 	f := fabric.Outgoing{To: []fabric.MemberID{to.member()}, Lane: fabric.LaneAppend, Class: fabric.ClassAgreed}
 
-	leader.dv.driver.input(func(e *engine.Engine, _ ordered.Instant) {
+	leader.dv.driver.input(func(e *engine.Engine, _ endpoint.Instant) {
 		b := e.Endpoint().Barrier()
 		v, _ := b.View()
 		f.Stream = b.Received(slices.Index(v.Members, b.Self())) + 1
@@ -53,7 +53,7 @@ func forgeNext(t *testing.T, sender, leader, to *raftNode, msgs ...*raftpb.Messa
 	}
 }
 
-// orderedHeader returns the header that ordered/wire.go describes.
+// orderedHeader returns the header that endpoint/wire.go describes.
 func orderedHeader(view barrier.ViewID, origin barrier.Instance, forwarded bool) []byte {
 	le := binary.LittleEndian
 	b := []byte{0}

@@ -12,10 +12,10 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -213,7 +213,7 @@ func TestGroupExclusionIsCountedOnlyIfMemberBelongedToPreviousView(t *testing.T)
 		od := &orderer{notifier: &notifier{wake: newSignal()}}
 		for i := range c.views {
 			c.views[i].View = &barrier.View{Number: uint64(i + 1)}
-			od.handle(&ordered.Event{View: &c.views[i]})
+			od.handle(&endpoint.Event{View: &c.views[i]})
 		}
 		if left := od.record.left; left != c.want {
 			t.Errorf("%s: counted %d exclusions, want %d", c.name, left, c.want)

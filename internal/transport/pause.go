@@ -4,7 +4,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Pause silently drops all traffic to and from all peers until Resume is called. It is intended for
@@ -45,5 +45,5 @@ func (t *Transport) pause(p *peer, on bool) {
 	t.inner.PausePeer(p.id, on)
 	p.rafthttp.run.mu.Unlock()
 
-	t.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Pause(p.member, on) })
+	t.driver.input(func(e *engine.Engine, _ endpoint.Instant) { e.Pause(p.member, on) })
 }

@@ -14,8 +14,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
-	"github.com/raftdv/dv/ordered"
 )
 
 // A peerSet holds the transport's peers. Readers need no lock, because writers replace the whole
@@ -117,7 +117,7 @@ func (t *Transport) addPeer(p *peer) {
 	t.peers.removed.drop(p.id)
 
 	// The engine must know the peer before its links can report anything.
-	t.driver.input(func(e *engine.Engine, now ordered.Instant) { e.AddPeer(now, p.member, p.links.Restored()) })
+	t.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.AddPeer(now, p.member, p.links.Restored()) })
 	t.peers.add(p)
 	t.startPeer(p)
 	t.membership.refreshSoon()
@@ -200,7 +200,7 @@ func (t *Transport) disconnect(p *peer) {
 	p.links.Remove()
 	p.stop()
 
-	t.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	t.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		e.RemovePeer(now, p.member)
 		for id := range t.rollbacks.byMember {
 			remembered := t.peers.get(types.ID(id)) != nil || t.peers.removed.has(types.ID(id))

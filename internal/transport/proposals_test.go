@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 func proposalMsg(from, to *node, data string) *raftpb.Message {
@@ -300,7 +300,7 @@ func TestDuplicateProposalIsDroppedAcrossFabrics(t *testing.T) {
 	a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, 7, "x")})
 	<-blocked
 	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "once")})
-	a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, fabric.MemberID(b.id), 0, false) })
+	a.dv.driver.input(func(m *engine.Engine, now endpoint.Instant) { m.Link(now, fabric.MemberID(b.id), 0, false) })
 
 	// There is no retransmission if the original was acknowledged before the link went down.
 	arrived := func() bool { return b.proposed()["once"] > 0 }

@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
-	"github.com/raftdv/dv/ordered"
 )
 
 // maxRetryWindow limits retries of a proposal whose context has no deadline. The proposal is
@@ -108,7 +108,7 @@ func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
 	s := scratches.Get().(*scratch)
 	pr.driver.lockForWrite()
 	pr.reportPassed()
-	pr.driver.inputLocked(func(e *engine.Engine, now ordered.Instant) {
+	pr.driver.inputLocked(func(e *engine.Engine, now endpoint.Instant) {
 		pr.driver.checkStall(now) // Otherwise new writes would queue behind all attempts just to ask.
 		own, s.frames, bound = e.Propose(now, p.Entry, now.Mono+window, p, s.frames)
 	})
@@ -135,7 +135,7 @@ func (pr *proposer) stepped(m *raftpb.Message) {
 }
 
 // ready passes a Ready to the engine's retries. The caller must hold driver.mu.
-func (pr *proposer) ready(now ordered.Instant, rd *raft.Ready) {
+func (pr *proposer) ready(now endpoint.Instant, rd *raft.Ready) {
 	pr.reportPassed()
 	pr.driver.engine.Retries.Ready(now, rd)
 }

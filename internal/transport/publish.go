@@ -5,7 +5,7 @@ import (
 	"log/slog"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // rowPublisher ensures that only one goroutine at a time publishes this member's row. driver.mu
@@ -22,7 +22,7 @@ func (d *driver) rowDue() bool {
 
 // publish sends this member's row to the peers that are waiting for it, unless another goroutine is
 // doing that already. The caller must hold mu, which publish releases while it calls a port.
-func (d *driver) publish(now ordered.Instant) {
+func (d *driver) publish(now endpoint.Instant) {
 	if d.rows.active || !d.rowDue() {
 		return
 	}
@@ -49,7 +49,7 @@ func (d *driver) publishInBackground() {
 
 // publishNow sends this member's row to the peers that are due to receive it.
 // The caller must hold mu and be the one goroutine that is currently publishing.
-func (d *driver) publishNow(now ordered.Instant) {
+func (d *driver) publishNow(now endpoint.Instant) {
 	if d.engine.Outbox.HasBroadcast() {
 		// The row says whom this member hears, so bring that up to date first.
 		d.mu.Unlock()

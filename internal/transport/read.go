@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // StateMachine is the part of a program that Transport.Read needs. Its methods must be safe for
@@ -123,7 +123,7 @@ func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(c
 
 func (q *quorumReads) begin(leads bool) *reader {
 	r := new(reader)
-	q.driver.request(func(e *engine.Engine, now ordered.Instant) {
+	q.driver.request(func(e *engine.Engine, now endpoint.Instant) {
 		r.Read = e.Reads.Begin(now, leads)
 		if r.Question != 0 {
 			r.answer = make(chan uint64, 1)

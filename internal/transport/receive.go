@@ -10,10 +10,10 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
 	"github.com/raftdv/dv/internal/transport/snapshot"
-	"github.com/raftdv/dv/ordered"
 )
 
 // A receiver handles the callbacks of one port. They run on the port's goroutines. Its only state is
@@ -60,7 +60,7 @@ func (r *receiver) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 
 		if wire.IsAuditFrame(f) {
 			if !p.links.Provisional() {
-				r.driver.input(func(e *engine.Engine, now ordered.Instant) {
+				r.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 					e.Audit.Frame(now, from, f.Body, direct)
 				})
 			}
@@ -77,7 +77,7 @@ func (r *receiver) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	p.metrics.ReceivedBytes(size)
 
 	// The whole batch shares one input, and thus one lock and one reading of the clock.
-	r.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	r.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		e.Heard(now, from, direct)
 		in.msgs = slices.DeleteFunc(in.msgs, func(msg *raftpb.Message) bool { return !e.Receive(now, from, msg) })
 	})
@@ -121,7 +121,7 @@ func (r *receiver) decode(p *peer, d *wire.Decoder, f *fabric.Frame) (*raftpb.Me
 			return nil, wire.Refused(p.member, wire.RefusedUnsafe,
 				"the peer sent back a forwarded proposal that cannot be applied: %w", err)
 		}
-		r.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Returned(now, p.member, m, h.Until) })
+		r.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Returned(now, p.member, m, h.Until) })
 		return nil, nil
 	}
 
@@ -154,7 +154,7 @@ func (r *receiver) Row(from fabric.MemberID, row fabric.Row) {
 
 	in := &p.inboxes[r.port.Index]
 	var err error
-	r.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	r.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		in.msgs, err = e.Row(now, &row, r.port.Index, in.msgs[:0])
 	})
 
@@ -172,7 +172,7 @@ func (r *receiver) Row(from fabric.MemberID, row fabric.Row) {
 // reported. Acks are reported only if the sender asked for them, which it does for snapshots, HTTP
 // requests, totally ordered messages, proposals and large appends.
 func (r *receiver) Resolve(settled []fabric.Resolution) {
-	r.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	r.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		for i := range settled {
 			s := &settled[i]
 			wasMessage := e.Settled(now, s.To, s.Ticket, !s.Acked())

@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // proxiedCluster is a cluster whose links can be cut individually, because each member dials each
@@ -383,7 +383,7 @@ func TestRelayStaysOpenWhilePeerNeedsIt(t *testing.T) {
 		w.cut(a, b, true)
 		w.onRoute(t, b, a, mesh.FabricRelay)
 		for asked := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-			a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) {
+			a.dv.driver.input(func(m *engine.Engine, now endpoint.Instant) {
 				m.Observe(now, []reach.Activity{{Peer: fabric.MemberID(b.id), Acked: now.Mono}})
 			})
 			if route := b.dv.peer(a.id).routeName(); route != mesh.FabricRelay {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // A remote is a peer that the program has not added, but that has dialed a transport without a
@@ -100,7 +100,7 @@ func (t *Transport) expireRemote(p *peer) {
 // peers.mu.
 func (t *Transport) dropRemote(p *peer) {
 	t.disconnect(p)
-	t.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.ForgetPeer(p.member) })
+	t.driver.input(func(e *engine.Engine, _ endpoint.Instant) { e.ForgetPeer(p.member) })
 }
 
 // promoteRemote makes an ordinary peer of the remote p, and keeps its connections. The caller must

@@ -6,7 +6,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // requestCheckInterval is how often the engine is told of open HTTP requests. It is the time after
@@ -36,7 +36,7 @@ func (d *driver) checkRequests(p *peer) {
 
 	leads := true
 	if p.open.count.Load() > 0 {
-		d.input(func(e *engine.Engine, now ordered.Instant) {
+		d.input(func(e *engine.Engine, now endpoint.Instant) {
 			leads = e.Awaiting(now, p.member, now.Mono-requestCheckInterval)
 		})
 	}

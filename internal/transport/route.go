@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
-	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -28,7 +28,7 @@ type router struct {
 // linkChanged passes a port's new link state to the engine, and reports the change.
 func (rt *router) linkChanged(p *peer, r *mesh.Fabric, s fabric.LinkState) {
 	was := false
-	rt.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	rt.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		if reached, ok := e.Router().Status(p.member); ok {
 			was = reached.Up[r.Index]
 		}

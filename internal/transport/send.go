@@ -13,8 +13,8 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
-	"github.com/raftdv/dv/ordered"
 )
 
 // Send sends each message to the peer in its To field. It never blocks. As in rafthttp, messages to
@@ -22,7 +22,7 @@ import (
 // raft as unreachable.
 func (t *Transport) Send(msgs []*raftpb.Message) {
 	s := scratches.Get().(*scratch)
-	t.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	t.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		s.frames = e.Send(now, msgs, s.frames)
 		t.driver.publishInBackground()
 
@@ -88,7 +88,7 @@ func (sn *sender) transmit(s *scratch) {
 			}
 		case f.By == engine.NoCarrier:
 			p.metrics.SendFailed()
-			sn.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Lost(now, f) })
+			sn.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Lost(now, f) })
 		default: // f.By is the index of a port.
 			size := s.batches[f.By].Add(f.To, f.M, &f.Label, i)
 			p.metrics.Sent(f.M.GetType(), metrics.FormFrame)
@@ -139,7 +139,7 @@ func (sn *sender) refused(frames []engine.Frame, b *wire.Batch, err error) {
 		return
 	}
 
-	sn.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	sn.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		for _, r := range refused.Refused {
 			f := &frames[b.Ref(r.Index, r.To)]
 			if known := e.Refused(now, f, errors.Is(r.Err, fabric.ErrNoCredit)); known {
@@ -166,7 +166,7 @@ func (sn *sender) run() {
 		for sn.ctx.Err() == nil {
 			var a engine.Action
 			var ok bool
-			sn.driver.input(func(e *engine.Engine, now ordered.Instant) { a, ok = e.Next(now) })
+			sn.driver.input(func(e *engine.Engine, now endpoint.Instant) { a, ok = e.Next(now) })
 			if !ok {
 				break
 			}
@@ -214,7 +214,7 @@ func (sn *sender) sendOrdered(a *engine.Action) {
 
 		// A port does not resolve a frame that it has refused, so report the loss in its place.
 		if refused, ok := errors.AsType[*fabric.SendError](err); ok {
-			sn.driver.input(func(e *engine.Engine, now ordered.Instant) {
+			sn.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 				for _, r := range refused.Refused {
 					e.Settled(now, r.To, a.Ticket, true)
 				}

@@ -15,9 +15,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/snapshot"
-	"github.com/raftdv/dv/ordered"
 )
 
 var errMemberNotFound = errors.New("member not found")
@@ -135,7 +135,7 @@ func (ss *snapshotter) failed(p *peer, m *snapshot.Message, closed func(error), 
 func (ss *snapshotter) settled(port *mesh.Fabric, s *fabric.Resolution) {
 	// Snapshots prefer the stream fabric. After a loss there, the router tries another one.
 	if p := ss.peers.get(types.ID(s.To)); p != nil && !s.Acked() && port.Name == mesh.FabricStream {
-		ss.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Router().BulkLost(now.Mono, p.member) })
+		ss.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Router().BulkLost(now.Mono, p.member) })
 	}
 
 	ss.transfers.Settled(s.Ticket, !s.Acked())

@@ -22,9 +22,9 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/snapshot"
-	"github.com/raftdv/dv/ordered"
 )
 
 func snapMsg(from, to, index uint64) *raftpb.Message {
@@ -296,7 +296,7 @@ func TestSnapshotsPreferTCPStreamOverUDP(t *testing.T) {
 	}
 	want("all links up", mesh.FabricStream)
 	link := func(up bool) {
-		a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, p.member, stream.Index, up) })
+		a.dv.driver.input(func(m *engine.Engine, now endpoint.Instant) { m.Link(now, p.member, stream.Index, up) })
 	}
 	link(false)
 	want("stream down", mesh.FabricUDP)

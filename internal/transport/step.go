@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // A stepper passes received messages to Raft.Process. Most messages are passed on the goroutine
@@ -43,7 +43,7 @@ func (st *stepper) stepFrom(ctx context.Context, from fabric.MemberID, m *raftpb
 }
 
 // A receiveFunc is Engine.Receive or Engine.ReceiveUnidentified.
-type receiveFunc func(*engine.Engine, ordered.Instant, fabric.MemberID, *raftpb.Message) bool
+type receiveFunc func(*engine.Engine, endpoint.Instant, fabric.MemberID, *raftpb.Message) bool
 
 // stepVia is like stepFrom, but shows the message to the engine by calling receive.
 func (st *stepper) stepVia(ctx context.Context, from fabric.MemberID, m *raftpb.Message, receive receiveFunc) error {
@@ -56,7 +56,7 @@ func (st *stepper) stepVia(ctx context.Context, from fabric.MemberID, m *raftpb.
 	}
 
 	var pass bool
-	st.driver.input(func(e *engine.Engine, now ordered.Instant) { pass = receive(e, now, from, m) })
+	st.driver.input(func(e *engine.Engine, now endpoint.Instant) { pass = receive(e, now, from, m) })
 	if !pass {
 		return nil
 	}
@@ -124,7 +124,7 @@ func (st *stepper) logError(p *peer, err error) {
 func (st *stepper) enqueueOrReturn(p *peer, m *raftpb.Message, h wire.ProposalHeader) error {
 	err := st.enqueue(p, m)
 	if h.Number != 0 && errors.Is(err, errProposalsFull) {
-		st.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Proposals.Return(now, p.member, m, h) })
+		st.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Proposals.Return(now, p.member, m, h) })
 	}
 	return err
 }

@@ -6,7 +6,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Up to maxJoinedAttempts attempts that are queued together, of up to maxJoinableBytes each, enter raft as
@@ -75,7 +75,7 @@ func (st *stepper) stepJoined(p *peer, batch []*raftpb.Message) {
 		}
 		return err != nil
 	})
-	st.driver.input(func(e *engine.Engine, now ordered.Instant) {
+	st.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		batch = slices.DeleteFunc(batch, func(m *raftpb.Message) bool { return !e.Receive(now, p.member, m) })
 	})
 	if len(batch) == 0 {

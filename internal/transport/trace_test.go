@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/raftdv/status"
 )
 

@@ -150,9 +150,8 @@ func (m *member) open(step) (measure.Numbers, error) {
 	}
 	if m.Patient {
 		cfg.Network.ControlTimeout = 5 * time.Second
-		cfg.Endpoint.Detector.SuspectAfter = 5 * time.Second
-		cfg.Endpoint.StallAfter = 10 * time.Second
-		cfg.Endpoint.JoinWait = time.Second
+		cfg.SuspectAfter = 5 * time.Second
+		cfg.StallAfter = 10 * time.Second
 	}
 	if m.state != nil {
 		cfg.Snapshot = m.state.snapshot

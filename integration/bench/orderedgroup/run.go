@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/integration/bench/hostproc"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // The values of Config.Rows.

@@ -44,7 +44,7 @@ type group struct {
 
 // open returns a group whose members have all joined and agree on the membership. The caller must
 // close it. listen opens a member's UDP port.
-func open(t *testing.T, endpoint ordered.EndpointConfig, listen func(i int, cfg udp.Config, h fabric.Handler) (*udp.Port, error)) *group {
+func open(t *testing.T, lookahead bool, listen func(i int, cfg udp.Config, h fabric.Handler) (*udp.Port, error)) *group {
 	t.Helper()
 	g := &group{t: t}
 	g.ctx, g.cancel = context.WithTimeout(t.Context(), groupTimeout)
@@ -55,7 +55,7 @@ func open(t *testing.T, endpoint ordered.EndpointConfig, listen func(i int, cfg 
 	for i, id := range voters {
 		var err error
 		g.members[i], err = ordered.Open(ordered.GroupConfig{
-			Self: id, Voters: voters, Dir: t.TempDir(), NewMember: true, Endpoint: endpoint,
+			Self: id, Voters: voters, Dir: t.TempDir(), NewMember: true, DisableLookahead: !lookahead,
 			Attach: func(h fabric.Handler, incarnation uint64) (_ fabric.Port, err error) {
 				incarnations[i] = incarnation
 				ports[i], err = listen(i, udp.Config{Self: id}, h)

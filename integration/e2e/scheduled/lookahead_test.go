@@ -14,7 +14,6 @@ import (
 	"github.com/raftdv/dv/integration/rig/guard"
 	"github.com/raftdv/dv/integration/rig/netns"
 	"github.com/raftdv/dv/internal/dev/testenv"
-	"github.com/raftdv/dv/ordered"
 )
 
 const (
@@ -79,7 +78,7 @@ func TestAnnouncingIdlenessInAdvanceReducesOrderedDeliveryLatency(t *testing.T) 
 
 // measure opens a new group and returns the latencies of messages from its first member.
 func measure(t *testing.T, network *netns.Emulated, ahead bool) (all times) {
-	g := open(t, ordered.EndpointConfig{DisableLookahead: !ahead}, func(i int, cfg udp.Config, h fabric.Handler) (*udp.Port, error) {
+	g := open(t, ahead, func(i int, cfg udp.Config, h fabric.Handler) (*udp.Port, error) {
 		cfg.Listen = netns.Host(i) + ":0"
 		return netns.Inside(network.Path(i), func() (*udp.Port, error) { return udp.New(cfg, h) })
 	})

@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Audit is the engine's part in detecting Byzantine members. It records the actions of all members
@@ -264,7 +264,7 @@ func (a *Audit) orderedFrame(from fabric.MemberID, generation, seq uint64, body 
 }
 
 // delivered records the ordered frames of peers.
-func (a *Audit) delivered(events []ordered.Event) {
+func (a *Audit) delivered(events []endpoint.Event) {
 	for i := range events {
 		// A frame that a third member has forwarded proves nothing about its sender.
 		event := &events[i]
@@ -330,7 +330,7 @@ func (a *Audit) noteSummary(s *auditPeer, summary []byte) {
 
 // Frame queues a copy of the body of a frame for which wire.IsAuditFrame is true. direct is false
 // if the frame came through a relay.
-func (a *Audit) Frame(now ordered.Instant, from fabric.MemberID, body []byte, direct bool) {
+func (a *Audit) Frame(now endpoint.Instant, from fabric.MemberID, body []byte, direct bool) {
 	a.begin(now)
 	if !a.cfg.Audit || a.peers.get(from) == nil {
 		return

@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Config holds the settings of an Engine. A zero value disables the feature unless a default is
@@ -32,7 +32,7 @@ type Config struct {
 	Ordered bool
 	// Order holds the settings of views and ordered delivery, except for the list of members, the
 	// window and the rule of turns, which the engine sets.
-	Order ordered.EndpointConfig
+	Order endpoint.Config
 	// WarmUp is the period after a member's start during which failure detection is more tolerant,
 	// and sets election.Config.WarmUp. Members that start together are busy, and have not yet
 	// measured the delays from which failure detection derives its timeouts.

@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/internal/core/datacheck"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 const (
@@ -37,12 +37,12 @@ func newDataCheck(env *env) *DataCheck {
 }
 
 // Due reports whether the caller must call Update before Engine.Advance.
-func (d *DataCheck) Due(now ordered.Instant) bool {
+func (d *DataCheck) Due(now endpoint.Instant) bool {
 	return d.cfg.DataCheck && now.Mono >= d.updatedAt+minDigestInterval
 }
 
 // Update takes the state of this member's data. It must also be called before the first row is published.
-func (d *DataCheck) Update(now ordered.Instant, local datacheck.Local) {
+func (d *DataCheck) Update(now endpoint.Instant, local datacheck.Local) {
 	d.begin(now)
 	d.updatedAt = d.now
 

@@ -5,7 +5,7 @@
 //
 // An [Engine] is a deterministic state machine without goroutines, clocks, locks or sockets. The
 // transport drives it with real ports and timers, and the simulator drives the same code from an
-// event queue. The engine is built on election.Arbiter, ordered.Endpoint, reach.Router and the row
+// event queue. The engine is built on election.Arbiter, endpoint.Endpoint, reach.Router and the row
 // encoding of package wire.
 //
 // # Structure

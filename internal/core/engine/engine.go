@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // An Engine is the protocol state machine between one member's raft and its fabrics. It is not safe
@@ -45,7 +45,7 @@ type Engine struct {
 }
 
 // New returns the engine of a process that starts at now.
-func New(cfg Config, now ordered.Instant) (*Engine, error) {
+func New(cfg Config, now endpoint.Instant) (*Engine, error) {
 	cfg.IdleAfter = cmp.Or(cfg.IdleAfter, time.Second)
 	env, err := newEnv(cfg, now)
 	if err != nil {
@@ -96,7 +96,7 @@ func (e *Engine) Arbiter() *election.Arbiter { return e.arbiter }
 
 // Endpoint returns the endpoint for views and ordered delivery, or nil if there is none. The caller
 // may only query it.
-func (e *Engine) Endpoint() *ordered.Endpoint { return e.endpoint }
+func (e *Engine) Endpoint() *endpoint.Endpoint { return e.endpoint }
 
 // ServeCounts counts how a follower learned of commits and served reads.
 type ServeCounts struct {

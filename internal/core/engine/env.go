@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // never is the deadline of a timer that is not running.
@@ -26,8 +26,8 @@ type env struct {
 	stream   int // the index of the stream port, or reach.None
 	maxFrame int // the stream port's limit
 
-	instant ordered.Instant // time of the current input
-	now     time.Duration   // instant.Mono
+	instant endpoint.Instant // time of the current input
+	now     time.Duration    // instant.Mono
 	stall   stallRecovery
 
 	peers peerSet
@@ -35,9 +35,9 @@ type env struct {
 	// Features may query these state machines. Only the engine, and Order in the case of the endpoint,
 	// give them inputs that produce output, because that output concerns several features.
 	router   *reach.Router
-	arbiter  *election.Arbiter // nil if Config.Elections is nil
-	endpoint *ordered.Endpoint // nil while this member does not take part in views
-	warmedUp bool              // the endpoint was notified of the end of the warm-up period
+	arbiter  *election.Arbiter  // nil if Config.Elections is nil
+	endpoint *endpoint.Endpoint // nil while this member does not take part in views
+	warmedUp bool               // the endpoint was notified of the end of the warm-up period
 
 	out      Output
 	throttle audit.Throttle // limits out.Findings
@@ -45,7 +45,7 @@ type env struct {
 	streams  [fabric.ClassSafe + 1]uint64 // last stream sequence number of each class
 }
 
-func newEnv(cfg Config, now ordered.Instant) (*env, error) {
+func newEnv(cfg Config, now endpoint.Instant) (*env, error) {
 	v := &env{
 		cfg:     cfg,
 		stream:  reach.None,
@@ -87,7 +87,7 @@ func newEnv(cfg Config, now ordered.Instant) (*env, error) {
 }
 
 // begin records the time of an input and keeps it monotonic.
-func (v *env) begin(now ordered.Instant) {
+func (v *env) begin(now endpoint.Instant) {
 	now.Mono = max(now.Mono, v.now)
 	v.instant = now
 	v.now = now.Mono

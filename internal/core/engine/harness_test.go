@@ -7,11 +7,11 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 const ms = time.Millisecond
@@ -37,8 +37,8 @@ func newTestEngine(t testing.TB, self fabric.MemberID, change func(*Config), pee
 	cfg := Config{
 		Self: self, Incarnation: 1, Rafthttp: true,
 		Ports: []reach.Fabric{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, MaxFrame: 32 << 20}, {Relay: true, MaxFrame: 32 << 20}},
-		Order: ordered.EndpointConfig{
-			Settings: ordered.Settings{Settings: barrier.Settings{Self: self, Incarnation: 1, ExternalConfig: true, NewMember: true}},
+		Order: endpoint.Config{
+			Settings: endpoint.Settings{Settings: barrier.Settings{Self: self, Incarnation: 1, ExternalConfig: true, NewMember: true}},
 			Detector: barrier.DetectorConfig{SuspectAfter: reach.SuspectAfter}, Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms,
 		},
 	}
@@ -65,8 +65,8 @@ func (p *testEngine) meet(id fabric.MemberID) {
 	p.Link(p.now(), id, udp, true)
 }
 
-func (p *testEngine) now() ordered.Instant {
-	return ordered.Instant{Mono: p.at, Clock: fabric.Time{Nanos: int64(p.at), Logical: true}}
+func (p *testEngine) now() endpoint.Instant {
+	return endpoint.Instant{Mono: p.at, Clock: fabric.Time{Nanos: int64(p.at), Logical: true}}
 }
 
 // pass advances the clock by d and calls Advance at every deadline.

@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Health connects a health.Monitor to the rows and the arbiter. Its exported methods other than Due
@@ -32,10 +32,10 @@ func newHealth(env *env, dataCheck *DataCheck) *Health {
 }
 
 // Due reports whether the caller must call Update before Engine.Advance.
-func (h *Health) Due(now ordered.Instant) bool { return h.monitor != nil && h.monitor.Due(now.Mono) }
+func (h *Health) Due(now endpoint.Instant) bool { return h.monitor != nil && h.monitor.Due(now.Mono) }
 
 // Update takes this member's measurements.
-func (h *Health) Update(now ordered.Instant, local *health.Local) {
+func (h *Health) Update(now endpoint.Instant, local *health.Local) {
 	h.begin(now)
 	out := h.monitor.Update(h.now, local)
 	h.outbox.broadcast = h.outbox.broadcast || out.Publish

@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // A Confirmer lets a majority confirm that this member is the leader, without involving the disk or
@@ -93,7 +93,7 @@ const (
 //
 // If fresh is set, only a request that was made at or after since counts. That takes a round trip,
 // and proves that no entry at all of a later term was committed before since.
-func (c *Confirmer) Confirm(now ordered.Instant, since time.Duration, fresh bool) ConfirmResult {
+func (c *Confirmer) Confirm(now endpoint.Instant, since time.Duration, fresh bool) ConfirmResult {
 	c.begin(now)
 	if !c.Available() {
 		return ConfirmUnavailable

@@ -5,13 +5,13 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Order is the state of ordered delivery, which begins with Engine.BeginViews. Between the members of
@@ -41,7 +41,7 @@ type views struct {
 
 // flight is an ordered frame whose outcome is still unknown for some destinations.
 type flight struct {
-	send ordered.Send
+	send endpoint.Send
 	left int
 }
 
@@ -63,14 +63,14 @@ func (o *Order) prepare(cfg barrier.Config, saved []byte) {
 }
 
 // newEndpoint creates an endpoint from the arguments of prepare.
-func (o *Order) newEndpoint(rolledBack bool) (*ordered.Endpoint, error) {
+func (o *Order) newEndpoint(rolledBack bool) (*endpoint.Endpoint, error) {
 	cfg := o.cfg.Order
 	cfg.Settings.Config = o.prepared.cfg
 	cfg.Turns = true
 
 	// A receiver admits up to the maximum, and hears late what the other receivers have.
-	cfg.Window = ordered.MaxWindow / 2
-	cfg.WindowBytes = ordered.MaxWindowBytes / 2
+	cfg.Window = endpoint.MaxWindow / 2
+	cfg.WindowBytes = endpoint.MaxWindowBytes / 2
 
 	// A rolled-back member may have lost its votes on views too.
 	saved := o.prepared.saved
@@ -78,7 +78,7 @@ func (o *Order) newEndpoint(rolledBack bool) (*ordered.Endpoint, error) {
 		cfg.Settings.NewMember = false
 		saved = nil
 	}
-	return ordered.NewEndpoint(cfg, saved, o.instant)
+	return endpoint.New(cfg, saved, o.instant)
 }
 
 // start starts the endpoint if prepare was called.
@@ -87,12 +87,12 @@ func (o *Order) start(rolledBack bool) (started bool, err error) {
 		return false, nil
 	}
 
-	endpoint, err := o.newEndpoint(rolledBack)
+	created, err := o.newEndpoint(rolledBack)
 	o.prepared = nil
 	if err != nil {
 		return false, err
 	}
-	o.endpoint = endpoint
+	o.endpoint = created
 	return true, nil
 }
 
@@ -166,7 +166,7 @@ func (o *Order) setVoters(cfg barrier.Config, mixed bool) (changed bool, err err
 type orderOutput struct {
 	// sent lists this member's new frames, and events the deliveries and views.
 	sent   []sentFrame
-	events []ordered.Event
+	events []endpoint.Event
 	// direct lists messages that had been waiting for the order, and must now be sent without it.
 	direct []*raftpb.Message
 	// missed lists the peers that may have missed ordered messages of this member.
@@ -225,7 +225,7 @@ func (o *Order) knowsView() bool {
 	return o.view == v
 }
 
-func (o *Order) scheduleRows(out *ordered.Actions) {
+func (o *Order) scheduleRows(out *endpoint.Actions) {
 	if out.Publish {
 		o.outbox.broadcast = true
 		return

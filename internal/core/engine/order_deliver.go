@@ -1,11 +1,11 @@
 package engine
 
 import (
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // orderReceiver is the part of Order that concerns delivered frames.
@@ -59,12 +59,12 @@ func (o *Order) Trace(after uint64, limit int) (entries []orderlog.Entry, last u
 }
 
 // deliver records a frame, and passes on its messages for this member.
-func (o *Order) deliver(event *ordered.Event) {
+func (o *Order) deliver(event *endpoint.Event) {
 	// Every member records a malformed frame in the same way. A forwarded one proves nothing about its
 	// sender.
 	from := event.From.Member
 	if err := o.scattering.Parse(from, event.Body); err != nil && !event.Relayed {
-		o.out.Faults = append(o.out.Faults, ordered.Fault{Member: from, Err: err})
+		o.out.Faults = append(o.out.Faults, endpoint.Fault{Member: from, Err: err})
 	}
 	o.log.Deliver(o.now, event, &o.scattering)
 

@@ -9,10 +9,10 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // This file decides what becomes of raft's messages of the ordered kinds. Each is either exempt from
@@ -440,7 +440,7 @@ func (o *Order) openTurn() error {
 func (o *Order) sendFrame(class fabric.Class, body []byte) (seq uint64, err error) {
 	seq, err = o.endpoint.Send(o.instant, class, body)
 	if err != nil {
-		o.windowFull = errors.Is(err, ordered.ErrWindowFull)
+		o.windowFull = errors.Is(err, endpoint.ErrWindowFull)
 		return 0, err
 	}
 

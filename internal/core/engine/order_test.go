@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // outsiderRow returns the row of member 2, which is in no view and asks to join one.

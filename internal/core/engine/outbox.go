@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // An Outbox holds what waits to be passed to the ports. The features fill it, and the caller
@@ -83,7 +83,7 @@ type Frame struct {
 // which is empty if no destination is reachable. Frame is a raft message that the engine generates
 // or resends. Audit is an audit frame, to be sent on Port.
 type Action struct {
-	Order      *ordered.Send
+	Order      *endpoint.Send
 	Deliveries []Delivery
 	Lane       fabric.Lane
 	Ticket     uint64

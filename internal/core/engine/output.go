@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Output holds the work that the engine requests from its caller, other than calls to ports. The
@@ -50,7 +50,7 @@ type Output struct {
 	Unreachable []fabric.MemberID
 	// Elections lists election events, and Order lists ordered deliveries and view changes.
 	Elections []election.Event
-	Order     []ordered.Event
+	Order     []endpoint.Event
 	// Ordered lists the messages for this member in those deliveries. The caller must decode them and
 	// pass them to Receive and to raft, in this order.
 	Ordered []wire.OrderedMessage
@@ -59,7 +59,7 @@ type Output struct {
 	Bypasses   []BypassEvent
 	Mismatches []DigestMismatch
 	// Faults lists violations of the ordering protocol by peers.
-	Faults []ordered.Fault
+	Faults []endpoint.Fault
 	// Routes lists route changes, and Links lists the peers whose direct or relayed connectivity
 	// has changed.
 	Routes []reach.RouteChange

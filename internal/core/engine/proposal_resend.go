@@ -9,7 +9,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Proposals resends forwarded proposals. Raft retransmits all other messages, but if a proposal
@@ -384,7 +384,7 @@ func (q *Proposals) IsNew(from fabric.MemberID, h *wire.ProposalHeader) bool {
 
 // Return sends a proposal back to the peer that forwarded it, because raft's queue is full. h is
 // the header with which the proposal arrived.
-func (q *Proposals) Return(now ordered.Instant, to fabric.MemberID, m *raftpb.Message, h wire.ProposalHeader) {
+func (q *Proposals) Return(now endpoint.Instant, to fabric.MemberID, m *raftpb.Message, h wire.ProposalHeader) {
 	q.begin(now)
 	if p := q.peers.get(to); p != nil {
 		q.returnProposal(p, m, h)

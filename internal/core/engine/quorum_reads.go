@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Reads serves this member's linearizable reads, through raft or as quorum reads.
@@ -117,7 +117,7 @@ type ReadStep struct {
 func (q *Reads) Floor() uint64 { return q.log.currentFloor().index }
 
 // Begin begins a linearizable read. leads is true if raft considers this member the leader.
-func (q *Reads) Begin(now ordered.Instant, leads bool) Read {
+func (q *Reads) Begin(now endpoint.Instant, leads bool) Read {
 	// A leader always asks raft, because that is how it finds out that it was replaced.
 	if !q.cfg.QuorumReads || leads {
 		return Read{leads: leads}
@@ -141,7 +141,7 @@ func (q *Reads) Begin(now ordered.Instant, leads bool) Read {
 }
 
 // Step returns the next step of the read r, given the applied index.
-func (q *Reads) Step(now ordered.Instant, r *Read, applied uint64) ReadStep {
+func (q *Reads) Step(now endpoint.Instant, r *Read, applied uint64) ReadStep {
 	raftIndex := max(r.index, r.floor.index)
 	byMajority := r.majority != 0 && applied >= r.majority
 	byRaft := r.answered && applied >= raftIndex

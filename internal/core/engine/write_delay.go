@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // A WriteDelay delays this member's proposals while they are likely to be lost: after its start, and
@@ -102,7 +102,7 @@ func (d *WriteDelay) awaitsRoute() bool {
 // CaughtUp returns the time by which this member will have processed the input that arrived while
 // it was stalled. Proposals made before that time may be lost. The result is 0 if there is no need
 // to wait.
-func (d *WriteDelay) CaughtUp(now ordered.Instant) time.Duration {
+func (d *WriteDelay) CaughtUp(now endpoint.Instant) time.Duration {
 	d.begin(now)
 
 	// Without peers, no other member can have become the leader.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // Retries determines when a proposal is certainly lost, so that its proposer can retry it. See
@@ -226,7 +226,7 @@ func (r *Retries) Stepped(m *raftpb.Message) {
 
 // Ready must be called for every Ready if Config.ProposalID is set, after the Ready is stored or
 // queued, and before raft is advanced.
-func (r *Retries) Ready(now ordered.Instant, rd *raft.Ready) {
+func (r *Retries) Ready(now endpoint.Instant, rd *raft.Ready) {
 	r.begin(now)
 	if !r.enabled() {
 		return

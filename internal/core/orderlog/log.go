@@ -6,15 +6,15 @@ import (
 	"hash"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // maxFrames is the number of frames whose digests are kept. A peer's position can be compared only
 // while it is among them. It exceeds the largest window, which bounds how far a member can be ahead.
-const maxFrames = 2 * ordered.MaxWindow
+const maxFrames = 2 * endpoint.MaxWindow
 
 // A Digest is the SHA-256 chain over the frames of a view up to some position.
 type Digest [sha256.Size]byte
@@ -78,7 +78,7 @@ func (l *Log) Install(now time.Duration, in *barrier.Installed) {
 
 // Deliver records a frame of the current view. s is its decoded body, which is empty if the body is
 // malformed.
-func (l *Log) Deliver(now time.Duration, e *ordered.Event, s *wire.Scattering) {
+func (l *Log) Deliver(now time.Duration, e *endpoint.Event, s *wire.Scattering) {
 	l.extend(e.Body, uint64(e.From.Member), e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical))
 	l.trace.deliver(now, e, s)
 	l.frames.add(frame{timestamp: e.Timestamp, digest: shorten(l.digest), traced: l.trace.recent.last})

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // viewNumbered returns a view that differs from all others with another number.
@@ -44,9 +44,9 @@ func (m *member) leave(view uint64) {
 }
 
 // nextFrame returns the next frame of the view, which member 1 has sent.
-func (m *member) nextFrame(body string) *ordered.Event {
+func (m *member) nextFrame(body string) *endpoint.Event {
 	delivered, _ := m.Delivered()
-	return &ordered.Event{
+	return &endpoint.Event{
 		From:      barrier.Instance{Member: 1},
 		Seq:       delivered + 1,
 		Timestamp: fabric.Timestamp{Time: int64(delivered + 1)},
@@ -87,7 +87,7 @@ func TestDigestIsSHA256ChainOverViewAndFrames(t *testing.T) {
 
 	m := newMember()
 	m.deliver("first")
-	second := &ordered.Event{
+	second := &endpoint.Event{
 		From:      barrier.Instance{Member: 7},
 		Seq:       8,
 		Timestamp: fabric.Timestamp{Time: 9, Logical: 10},
@@ -102,7 +102,7 @@ func TestDigestIsSHA256ChainOverViewAndFrames(t *testing.T) {
 
 // O7: The digest covers the sender, sequence number, timestamp and body of every frame, and nothing else.
 func TestDigestCoversExactlyWhatAllMembersDeliver(t *testing.T) {
-	digestAfter := func(change func(*member, *ordered.Event)) Digest {
+	digestAfter := func(change func(*member, *endpoint.Event)) Digest {
 		m := newMember()
 		e := m.nextFrame("body")
 		change(m, e)
@@ -110,27 +110,27 @@ func TestDigestCoversExactlyWhatAllMembersDeliver(t *testing.T) {
 		m.deliver("a later frame")
 		return m.digest()
 	}
-	unchanged := digestAfter(func(*member, *ordered.Event) {})
+	unchanged := digestAfter(func(*member, *endpoint.Event) {})
 
-	for name, change := range map[string]func(*member, *ordered.Event){
-		"the view":         func(m *member, _ *ordered.Event) { m.join(2) },
-		"an earlier frame": func(m *member, _ *ordered.Event) { m.deliver("") },
-		"the sender":       func(_ *member, e *ordered.Event) { e.From.Member++ },
-		"the number":       func(_ *member, e *ordered.Event) { e.Seq++ },
-		"the time":         func(_ *member, e *ordered.Event) { e.Timestamp.Time++ },
-		"the logical time": func(_ *member, e *ordered.Event) { e.Timestamp.Logical++ },
-		"the body":         func(_ *member, e *ordered.Event) { e.Body[3]++ },
+	for name, change := range map[string]func(*member, *endpoint.Event){
+		"the view":         func(m *member, _ *endpoint.Event) { m.join(2) },
+		"an earlier frame": func(m *member, _ *endpoint.Event) { m.deliver("") },
+		"the sender":       func(_ *member, e *endpoint.Event) { e.From.Member++ },
+		"the number":       func(_ *member, e *endpoint.Event) { e.Seq++ },
+		"the time":         func(_ *member, e *endpoint.Event) { e.Timestamp.Time++ },
+		"the logical time": func(_ *member, e *endpoint.Event) { e.Timestamp.Logical++ },
+		"the body":         func(_ *member, e *endpoint.Event) { e.Body[3]++ },
 	} {
 		if digestAfter(change) == unchanged {
 			t.Errorf("the digest does not cover %s", name)
 		}
 	}
 
-	for name, change := range map[string]func(*member, *ordered.Event){
-		"the local clock":  func(m *member, _ *ordered.Event) { m.now++ },
-		"the route":        func(_ *member, e *ordered.Event) { e.Relayed = true },
-		"the confirmation": func(_ *member, e *ordered.Event) { e.Safe = true },
-		"the wait":         func(_ *member, e *ordered.Event) { e.WaitedFor = 2 },
+	for name, change := range map[string]func(*member, *endpoint.Event){
+		"the local clock":  func(m *member, _ *endpoint.Event) { m.now++ },
+		"the route":        func(_ *member, e *endpoint.Event) { e.Relayed = true },
+		"the confirmation": func(_ *member, e *endpoint.Event) { e.Safe = true },
+		"the wait":         func(_ *member, e *endpoint.Event) { e.WaitedFor = 2 },
 	} {
 		if digestAfter(change) != unchanged {
 			t.Errorf("the digest covers %s, which differs between members", name)

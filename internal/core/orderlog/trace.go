@@ -5,10 +5,10 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 const (
@@ -113,7 +113,7 @@ func (t *trace) leave(now time.Duration) {
 	t.confirm(t.recent.last)
 }
 
-func (t *trace) deliver(now time.Duration, e *ordered.Event, s *wire.Scattering) {
+func (t *trace) deliver(now time.Duration, e *endpoint.Event, s *wire.Scattering) {
 	if s.Bypassed > 0 {
 		t.addPositioned(Entry{Time: now, Kind: Bypass, From: e.From.Member, Count: s.Bypassed})
 	}

@@ -22,7 +22,7 @@ var layers = []layer{
 	{name: "helpers", dirs: []string{"internal/base", "internal/dev", "internal/etcd/patch"}},
 	{name: "fabric", dirs: []string{"fabric"}, testsUpTo: "mesh"},
 	{name: "mesh", dirs: []string{"fabric/mesh"}},
-	{name: "barrier", dirs: []string{"barrier"}},
+	{name: "order", dirs: []string{"internal/order"}},
 	{name: "ordered", dirs: []string{"ordered"}},
 	{name: "core", dirs: []string{"internal/core"}},
 	{name: "transport", dirs: []string{"internal/transport", "raftdv/status"}, testsUpTo: "etcd"},
@@ -113,8 +113,10 @@ func badImport(file, imported string) string {
 		return "the root module must not depend on the integration module"
 	case rank(target) > highest:
 		return layer + " is a lower layer than " + target
-	case layer == "barrier" && target == "mesh" && !test:
-		return "barrier must work on any port, without the mesh"
+	case layer == "order" && target == "mesh" && !test:
+		return "the ordering protocol must work on any port, without the mesh"
+	case target == "ordered" && layer != target && rank(layer) < rank("integration"):
+		return "raft needs only internal/order/endpoint, without the sockets and files of a group"
 	}
 	return ""
 }

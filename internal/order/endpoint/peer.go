@@ -1,0 +1,71 @@
+package endpoint
+
+import (
+	"maps"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+)
+
+// peer holds the endpoint's state for another member, apart from the state in the core and the
+// failure detector.
+type peer struct {
+	id fabric.MemberID
+
+	incarnation   uint64 // incarnation of the newest row
+	version       uint64 // version of the newest row
+	directVersion uint64 // version of the newest row that arrived without a relay
+	latestTime    int64  // latest timestamp in the newest row, even if that row was rejected
+
+	isBehind    bool          // whether the peer's row shows an older view
+	behindSince time.Duration // when that began, or when the peer was last sent the view
+
+	stall  stallState
+	unsent []Send // frames waiting for retransmission to the peer
+}
+
+// notifyNonMember sends the current view to a non-member whose row shows an older view. That
+// process may have been unreachable when it was removed. Each one is notified at most once per
+// IdleHeartbeat.
+func (e *Endpoint) notifyNonMember(row *fabric.Row) {
+	raw, ok := fabric.FindSection(row.Sections, fabric.SectionBarrier)
+	if !ok {
+		return
+	}
+	view, known := barrier.SectionView(&raw)
+	if !known || !e.core.viewID.Replaces(view) {
+		return
+	}
+
+	now := e.now.Mono
+	if !e.canReach(row.Owner) || now < e.notifyAgainAt[row.Owner] {
+		return
+	}
+
+	// The configuration does not bound the number of non-members, so drop the expired entries.
+	maps.DeleteFunc(e.notifyAgainAt, func(_ fabric.MemberID, again time.Duration) bool { return now >= again })
+	e.notifyAgainAt[row.Owner] = now + e.cfg.IdleHeartbeat
+	e.core.sendView(row.Owner)
+}
+
+// setMember adds a peer to a set or removes it. It deletes the key, so that the set does not grow
+// as members are replaced.
+func setMember(set map[fabric.MemberID]bool, peer fabric.MemberID, in bool) {
+	if in {
+		set[peer] = true
+	} else {
+		delete(set, peer)
+	}
+}
+
+// Restarted discards the recorded incarnation of a peer, so that its next row is accepted even if
+// the incarnation is lower. Call it when the recorded incarnation turns out to be wrong.
+func (e *Endpoint) Restarted(id fabric.MemberID) {
+	if p := e.peer(id); p != nil {
+		p.incarnation = 0
+		p.version = 0
+		p.directVersion = 0
+	}
+	e.core.barrier.ForgetRow(id)
+}

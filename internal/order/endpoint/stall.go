@@ -1,0 +1,250 @@
+package endpoint
+
+import (
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+)
+
+// stallState tracks whether a responsive peer is making progress. A peer that blocks the other
+// members or violates the protocol is suspected temporarily.
+type stallState struct {
+	progress   uint64        // barrier.Core.PeerProgress at the last check
+	progressAt time.Duration // last time at which the peer made progress or was not blocking anyone
+
+	suspectedUntil time.Duration
+	expelled       bool          // whether that suspicion is an expulsion; see expel.go
+	suspicions     int           // number of recent suspicions, each of which doubles the duration of the next
+	suspicionAt    time.Duration // when suspicions was last changed
+
+	view barrier.ViewID
+	lags []lag // indexed by the sender's rank in view
+
+	missing      uint64        // number of frames that the peer must still receive before the view change can complete
+	missingSince time.Duration // when missing last changed, regardless of new ballots
+	repairedAt   time.Duration // when those missing frames were last retransmitted
+}
+
+// suspected reports whether the peer is suspected because of a stall or a violation.
+func (s *stallState) suspected(now time.Duration) bool {
+	return s.suspectedUntil > now
+}
+
+// A lag records how long a peer has been missing the next frame of one sender.
+type lag struct {
+	received uint64
+	since    time.Duration
+	resentAt time.Duration // time of the last retransmission
+	resent   int           // frame limit of the last retransmission
+	upTo     uint64        // sequence number of the last retransmitted frame
+}
+
+const (
+	// maxStallDoublings is the maximum number of times that the duration of a suspicion is doubled.
+	maxStallDoublings = 5
+	// forgiveStallsAfter is how long a peer must go without being suspected, in units of
+	// StallAfter, before the duration of its next suspicion is halved again.
+	forgiveStallsAfter = 64
+	// maxLagStalls is how long, in units of StallAfter, a member may lack one frame while it
+	// receives others. A port may need several retransmissions with backoff to deliver that frame.
+	maxLagStalls = 4
+	// stallChecks is the number of checks per StallAfter.
+	stallChecks = 8
+)
+
+func (e *Endpoint) stallCheckEvery() time.Duration {
+	return e.cfg.StallAfter / stallChecks
+}
+
+// checkStalls suspects the peers that have blocked progress for too long.
+func (e *Endpoint) checkStalls() {
+	now := e.now.Mono
+	if now < e.stallsCheckedAt+e.stallCheckEvery() {
+		return
+	}
+
+	// If this check is very late, the local process was paused, and the peers are not at fault.
+	late := now > e.stallsCheckedAt+e.cfg.StallAfter/2
+	e.stallsCheckedAt = now
+
+	for _, p := range e.peers {
+		e.checkStall(p, late)
+	}
+}
+
+// checkStall suspects a peer that has stalled, and retransmits to one that is about to. If late is
+// true, all measurements start again.
+func (e *Endpoint) checkStall(p *peer, late bool) {
+	s := &p.stall
+	b := e.core.barrier
+	now := e.now.Mono
+
+	// Time counts against a peer only while others are waiting for it. A member that holds frames back
+	// may only be waiting for itself.
+	progress := b.PeerProgress(p.id)
+	excused := late || s.suspected(now) || e.core.holdsBack()
+	if excused || progress != s.progress || !b.Blocks(p.id) {
+		s.progress = progress
+		s.progressAt = now
+	}
+
+	if s.suspicions > 0 && now-s.suspicionAt > forgiveStallsAfter*e.cfg.StallAfter {
+		s.suspicions--
+		s.suspicionAt = now
+	}
+
+	lacking := e.lacksCutFor(p, late)
+	if now-s.progressAt >= e.cfg.StallAfter {
+		e.suspectForStall(p)
+		return
+	}
+
+	// A peer can make progress in general and still never get the frame that matters.
+	stuckOnFrame := e.checkLags(p, late)
+	stuckOnCut := !s.suspected(now) && lacking >= maxLagStalls*e.cfg.StallAfter
+	if stuckOnFrame || stuckOnCut {
+		e.suspectForStall(p)
+		return
+	}
+
+	repairEvery := e.cfg.StallAfter / 2
+	if lacking >= repairEvery && now-s.repairedAt >= repairEvery && b.Wedged() {
+		e.repairCut(p)
+	}
+}
+
+// repairCut retransmits the frames that a peer needs before the view change can complete.
+func (e *Endpoint) repairCut(p *peer) {
+	relays := e.core.barrier.Relays(p.id)
+	switch {
+	case e.canResend(p):
+		p.stall.repairedAt = e.now.Mono
+		e.core.repair(p.id)
+	case !e.canReach(p.id) && len(relays) > 0 && !e.cfg.Turns:
+		p.stall.repairedAt = e.now.Mono
+		e.core.repairVia(relays[0], p.id)
+	}
+}
+
+// lacksCutFor returns how long a peer has lacked the same frames that it needs before the view
+// change can complete. Votes do not count as progress here. With a long StallAfter, new ballots
+// start before it elapses, and a stalled peer would vote in each of them.
+func (e *Endpoint) lacksCutFor(p *peer, late bool) time.Duration {
+	s := &p.stall
+	missing, known := e.core.barrier.MissingFromCut(p.id)
+	_, running := e.core.barrier.Ballot()
+
+	changed := known && missing != s.missing
+	if late || !running || changed {
+		s.missing = missing
+		s.missingSince = e.now.Mono
+	}
+
+	if s.missing == 0 {
+		return 0
+	}
+	return e.now.Mono - s.missingSince
+}
+
+// checkLags reports whether a peer has lacked the same frame for too long, regardless of what else
+// it receives. Without that frame the peer cannot deliver later frames of the same sender. Until
+// the limit is reached, checkLags retransmits the frame. The port will not do so, because the
+// frame was acknowledged before it was dropped.
+func (e *Endpoint) checkLags(p *peer, restart bool) (stuck bool) {
+	s := &p.stall
+	now := e.now.Mono
+	if s.view != e.core.viewID {
+		// Ranks have a meaning only within one view.
+		s.view = e.core.viewID
+		s.lags = make([]lag, len(e.core.streams))
+		restart = true
+	}
+
+	// If the peer has made no progress for half of StallAfter, retransmit now, before it is
+	// suspected.
+	idle := now-s.progressAt >= e.cfg.StallAfter/2
+
+	for k := range s.lags {
+		got, lags := e.core.barrier.Lags(p.id, k)
+		l := &s.lags[k]
+
+		// Do not suspect the peer again while it is suspected, but keep retransmitting, because no
+		// view may be able to form without it.
+		if s.suspected(now) {
+			l.since = now
+		}
+
+		advanced := got != l.received
+		caughtUp := !lags || (advanced && got > l.upTo)
+		resendDue := now-l.resentAt >= e.cfg.StallAfter || (idle && l.resentAt <= s.progressAt)
+		switch {
+		case restart || caughtUp:
+			// Once the peer is beyond the retransmitted frames, the rest is arriving normally.
+			*l = lag{received: got, since: now, resentAt: now}
+		case advanced:
+			l.received = got
+			l.since = now
+			// If the peer has received the retransmitted frames and nothing after them, retransmit
+			// twice as many.
+			if got == l.upTo && e.canResend(p) {
+				e.resendLacked(p, k, 2*l.resent)
+			}
+		case now-l.since >= maxLagStalls*e.cfg.StallAfter:
+			stuck = true
+		case resendDue && e.canResend(p):
+			// Begin with one frame, because the others may be waiting in the peer's reorder queue.
+			e.resendLacked(p, k, 1)
+		}
+	}
+	return stuck
+}
+
+// resendLacked retransmits up to n frames of the sender with the rank origin to a peer.
+func (e *Endpoint) resendLacked(p *peer, origin, n int) {
+	l := &p.stall.lags[origin]
+	l.resentAt = e.now.Mono
+	l.resent = n
+	l.upTo = e.core.resend(p.id, origin, n)
+}
+
+// canResend reports whether a retransmission to the peer is worthwhile. While the peer is
+// unreachable or the port is congested, it would only grow the local backlog.
+func (e *Endpoint) canResend(p *peer) bool {
+	return len(p.unsent) == 0 && e.canReach(p.id)
+}
+
+// suspectForStall suspects a peer for StallAfter, doubled for each recent suspicion.
+func (e *Endpoint) suspectForStall(p *peer) {
+	s := &p.stall
+	s.suspectedUntil = e.now.Mono + e.cfg.StallAfter<<s.suspicions
+	s.expelled = false
+	s.suspicions = min(s.suspicions+1, maxStallDoublings)
+	s.suspicionAt = e.now.Mono
+
+	// The time of the suspicion does not count toward the next one.
+	s.progressAt = s.suspectedUntil
+	s.missingSince = s.suspectedUntil
+
+	e.suspectsDueAt = e.now.Mono
+}
+
+// maxFaults bounds the number of faults queued for Take.
+const maxFaults = 64
+
+// Blame records a protocol violation and suspects the offending member. It does nothing if err is
+// nil.
+func (e *Endpoint) Blame(id fabric.MemberID, err error) {
+	if err == nil {
+		return
+	}
+
+	if len(e.faults) < maxFaults {
+		e.faults = append(e.faults, Fault{Member: id, Err: err})
+	}
+
+	// A burst of violations counts as one suspicion, instead of doubling its duration each time.
+	if p := e.peer(id); p != nil && !p.stall.suspected(e.now.Mono) {
+		e.suspectForStall(p)
+	}
+}
