@@ -28,18 +28,14 @@ const (
 // a state transfer. The group therefore need not stop for a joiner or a donor. At other times,
 // events pass through it without delay.
 type backlog struct {
-	segmentBytes int
-	limit        int64
-	out          *serviceOutput
-	files        *spoolFiles
-	accept       func(*Event) // receives the events that leave the backlog
+	*local
+	replica *replica // receives the events that leave the backlog
 
 	queue []*backlogEntry // entries that the application will receive
 	// held is empty except on a joiner, where it begins with a mark. The position of the archive
 	// determines which suffix of it is appended to queue.
 	held        []*backlogEntry
 	downloading bool // whether an archive is arriving
-	callbacks   int  // callbacks that delay events, and that have been queued and have not returned
 
 	bytes     int64 // total size of queue and held
 	allowance int64 // size above which a member that is catching up admits no frames
@@ -49,14 +45,15 @@ type backlog struct {
 	err       error            // a failure of the disk
 }
 
-// A backlogEntry is a segment of consecutive events, a single event, a step or a mark. A mark is a
-// position at which a donor may have been assigned. Its event is the notice that the application
-// receives if it starts there.
+// A backlogEntry is a segment of consecutive events, a single event, the start of a received archive, a
+// request for an archive, or a mark. A mark is a position at which a donor may have been assigned. Its event
+// is the notice that the application receives if it starts there.
 type backlogEntry struct {
-	event *Event
-	step  func() // runs when all earlier events have left the backlog
-	mark  position
-	size  int // Anything but a segment counts as a full one, which bounds the number of entries.
+	event   *Event
+	archive *archiveIndex
+	request *archiveRequest
+	mark    position
+	size    int // Anything but a segment counts as a full one, which bounds the number of entries.
 
 	data     []byte // encoded events, or nil while they are on disk
 	file     string // holds the segment, or is the archive from which it came
@@ -64,17 +61,24 @@ type backlogEntry struct {
 	reading  bool
 }
 
+// An archiveRequest stands for an archive that the local member prepares once all earlier events have left
+// the backlog.
+type archiveRequest struct {
+	upload uint64
+	from   version // what the joiners have, or zero
+}
+
 // active reports whether events are being delayed.
 func (b *backlog) active() bool {
-	return len(b.queue) > 0 || len(b.held) > 0 || b.callbacks > 0
+	return len(b.queue) > 0 || len(b.held) > 0 || b.replica.callbacks > 0
 }
 
 // isDiskBehind reports whether too many segments are waiting in memory for the disk.
-func (b *backlog) isDiskBehind() bool { return b.unwritten > maxUnwrittenSegments*b.segmentBytes }
+func (b *backlog) isDiskBehind() bool { return b.unwritten > maxUnwrittenSegments*b.cfg.segmentBytes }
 
 // isFull reports whether the member must slow the senders down.
 func (b *backlog) isFull() bool {
-	return !b.mayGrow() && b.bytes > min(b.allowance, b.limit)
+	return !b.mayGrow() && b.bytes > min(b.allowance, b.cfg.maxBacklog)
 }
 
 // mayGrow reports whether the member is waiting for something that slower senders would not speed up: the
@@ -83,7 +87,7 @@ func (b *backlog) mayGrow() bool {
 	if len(b.held) > 0 {
 		return !b.downloading
 	}
-	return b.callbacks > 0 && b.bytes <= b.limit
+	return b.replica.callbacks > 0 && b.bytes <= b.cfg.maxBacklog
 }
 
 // updateAllowance lets the backlog grow for as long as the application has to wait. Afterwards the
@@ -94,7 +98,7 @@ func (b *backlog) updateAllowance() {
 	}
 }
 
-func (b *backlog) resetAllowance() { b.allowance = b.bytes + int64(slackSegments*b.segmentBytes) }
+func (b *backlog) resetAllowance() { b.allowance = b.bytes + int64(slackSegments*b.cfg.segmentBytes) }
 
 // add appends a copy of e.
 func (b *backlog) add(e *Event) {
@@ -105,21 +109,17 @@ func (b *backlog) add(e *Event) {
 
 	switch {
 	case !b.active():
-		b.accept(e)
+		b.replica.accept(e)
 	case e.View != nil || e.Large != nil || e.query != nil:
-		b.push(list, &backlogEntry{event: new(*e), size: b.segmentBytes})
+		b.push(list, &backlogEntry{event: new(*e), size: b.cfg.segmentBytes})
 	default:
 		b.addMessage(list, e)
 	}
 }
 
-// do calls step when all earlier events have left the backlog. The local member must be current.
-func (b *backlog) do(step func()) {
-	if !b.active() {
-		step()
-		return
-	}
-	b.push(&b.queue, &backlogEntry{step: step, size: b.segmentBytes})
+// addRequest appends a request, which run later returns. The local member must be current.
+func (b *backlog) addRequest(r *archiveRequest) {
+	b.push(&b.queue, &backlogEntry{request: r, size: b.cfg.segmentBytes})
 }
 
 // addMessage appends a small message to the open segment of a list, and starts one if necessary.
@@ -134,7 +134,7 @@ func (b *backlog) addMessage(list *[]*backlogEntry, e *Event) {
 	b.bytes += int64(len(segment.data) - segment.size)
 	segment.size = len(segment.data)
 
-	if segment.size >= b.segmentBytes {
+	if segment.size >= b.cfg.segmentBytes {
 		b.write(segment)
 	}
 }
@@ -180,7 +180,7 @@ func (b *backlog) hold(at position, v *barrier.View) {
 	b.push(&b.held, &backlogEntry{
 		mark:  at,
 		event: &Event{View: &barrier.Installed{View: v, Member: true}, Notice: true},
-		size:  b.segmentBytes,
+		size:  b.cfg.segmentBytes,
 	})
 }
 
@@ -230,8 +230,28 @@ func (b *backlog) resume(first []*backlogEntry, recovered bool) {
 	b.resetAllowance()
 }
 
-func (b *backlog) canRelease() bool {
-	return len(b.queue) > 0 && !b.queue[0].reading
+// canRelease reports whether there are delayed events for which the next stages have space.
+func (b *backlog) canRelease(queue usage) bool {
+	isReady := len(b.queue) > 0 && !b.queue[0].reading
+	return isReady && !queue.full && b.replica.hasRoom()
+}
+
+// run passes delayed events on as far as there is space. It returns the request whose turn has come, or nil.
+func (b *backlog) run(queue usage, downloading bool) (due *archiveRequest) {
+	b.downloading = downloading
+	b.updateAllowance()
+	if b.canRelease(queue) {
+		due = b.queue[0].request
+		b.release()
+	}
+
+	if b.err != nil {
+		b.fail(fmt.Errorf("access the backlog of messages: %w", b.err))
+	} else if len(b.held) > 0 && b.bytes > b.cfg.maxBacklog {
+		b.fail(fmt.Errorf("more than %d bytes of messages arrived during the state transfer; "+
+			"raise GroupConfig.MaxBacklog or reduce the load", b.cfg.maxBacklog))
+	}
+	return due
 }
 
 // release passes the next events on, or starts to read them from disk.
@@ -240,10 +260,12 @@ func (b *backlog) release() {
 	size := e.size
 	switch {
 	case e.event != nil:
-		b.accept(e.event)
+		b.replica.accept(e.event)
 		e.size = 0
-	case e.step != nil:
-		e.step()
+	case e.archive != nil:
+		b.replica.beginArchive(e.archive)
+		e.size = 0
+	case e.request != nil:
 		e.size = 0
 	case e.data == nil:
 		b.read(e)
@@ -282,7 +304,7 @@ func (b *backlog) releaseSegment(segment *backlogEntry) {
 			// The next message may have the same timestamp and another sender.
 			b.passed = endpoint.TimestampBefore(e.Timestamp)
 		}
-		b.accept(&e)
+		b.replica.accept(&e)
 	}
 
 	segment.data = d.Rest()

@@ -3,6 +3,7 @@ package ordered
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/decode"
@@ -162,4 +163,23 @@ func (d *decoder) event() (e Event) {
 	e.Relayed = d.bool()
 	e.WaitedFor = d.member()
 	return e
+}
+
+// appendKey appends an encoding of k that does not depend on the order of its lists.
+func appendKey(dst []byte, k *Key) []byte {
+	dst = appendBytes(dst, k.Name)
+	dst = appendUints(dst, k.View)
+	for _, ids := range [...][]fabric.MemberID{k.Producers, k.Consumers} {
+		if !slices.IsSorted(ids) {
+			ids = slices.Sorted(slices.Values(ids)) // The caller owns the list, so sort a copy.
+		}
+		dst = appendMembers(dst, ids)
+	}
+	return dst
+}
+
+func parseKey(b []byte) (*Key, bool) {
+	d := newDecoder(b)
+	k := &Key{Name: string(d.bytes()), View: d.Uvarint(), Producers: d.members(), Consumers: d.members()}
+	return k, d.Done() && k.validate() == nil
 }

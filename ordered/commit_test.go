@@ -73,13 +73,13 @@ func TestNobodyIsExcludedWhileAllDisksHang(t *testing.T) {
 func TestMessagesShareSyncs(t *testing.T) {
 	s := newScenarioWithMode(t, 3, modeDurable)
 	h := s.host(1)
-	before := h.log.writes
+	before := h.replica.log.writes
 	for range 10 {
 		h.sendSmall()
 	}
 
-	if s.end(); h.acknowledged != 10 || h.log.writes-before > 3 {
-		t.Errorf("%d messages took %d writes, want 10 and at most 3", h.acknowledged, h.log.writes-before)
+	if s.end(); h.acknowledged != 10 || h.replica.log.writes-before > 3 {
+		t.Errorf("%d messages took %d writes, want 10 and at most 3", h.acknowledged, h.replica.log.writes-before)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestStaleLogsDoNotRestartTheGroup(t *testing.T) {
 		s.before = plant
 		s.after = func(_ *host, out *serviceOutput) { out.archives = nil }
 		s.start(2, 3)
-		s.wait("both have joined", func() bool { return len(s.host(1).uploads) > 0 && len(s.host(1).view.Members) == 3 })
+		s.wait("both have joined", func() bool { return len(s.host(1).uploader.uploads) > 0 && len(s.host(1).view.Members) == 3 })
 		s.net.Advance(100 * time.Millisecond)
 
 		s.after = nil
@@ -141,7 +141,7 @@ func TestStaleLogsDoNotRestartTheGroup(t *testing.T) {
 	s.start(1)
 	s.end()
 
-	control := run(func(h *host) { h.log.intact = true })
+	control := run(func(h *host) { h.replica.log.intact = true })
 	if !errors.Is(control.err, errG5) {
 		t.Errorf("with a lost log that counts as intact, the checker reports %v, want %v", control.err, errG5)
 	}
@@ -153,7 +153,7 @@ func TestCommitsContinueWhileAMemberCatchesUp(t *testing.T) {
 	s.sendFor(1, time.Second)
 	s.start(3)
 	s.host(3).stuck = true // Its Restore does not return.
-	s.wait("the member has the state", func() bool { return s.host(3).state.restores == 1 })
+	s.wait("the member has the state", func() bool { return s.host(3).replica.restores == 1 })
 
 	before := s.host(1).acknowledged
 	s.sendFor(1, 500*time.Millisecond)
@@ -174,7 +174,7 @@ func TestNothingIsCommittedThatAMemberWhichIsCatchingUpLacks(t *testing.T) {
 	s := startScenario(t, w)
 	s.after = func(_ *host, out *serviceOutput) { out.archives = nil }
 	s.restart(3)
-	s.wait("the member is joining", func() bool { return len(s.host(1).uploads) > 0 })
+	s.wait("the member is joining", func() bool { return len(s.host(1).uploader.uploads) > 0 })
 	s.net.Advance(50 * time.Millisecond)
 
 	// The member receives nothing, but its promises follow the clock.
@@ -183,7 +183,7 @@ func TestNothingIsCommittedThatAMemberWhichIsCatchingUpLacks(t *testing.T) {
 	s.host(1).sendSmall()
 	s.net.Advance(100 * time.Millisecond)
 
-	synced := s.host(1).log.synced
+	synced := s.host(1).replica.log.synced
 	if synced.index != 1 || s.host(1).acknowledged > 0 {
 		t.Errorf("the sender has synced %v and has %d acknowledgements, want one message and none",
 			synced, s.host(1).acknowledged)

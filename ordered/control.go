@@ -8,6 +8,10 @@ import (
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
+// MaxMessage is the maximum size in bytes of a message for Send and Produce. Larger frames would
+// delay the order for so long that live members are suspected. SendLarge has no limit.
+const MaxMessage = 1 << 20
+
 // The first byte of every ordered message of a Group is its kind. All kinds except kindMessage and
 // kindQuery are control messages.
 const (
@@ -118,4 +122,20 @@ func parseControl(body []byte) (*control, error) {
 	}
 	c.digest = digest(d.Rest())
 	return c, nil
+}
+
+// A joiner records which archive a member is waiting for.
+type joiner struct {
+	member fabric.MemberID
+	donor  fabric.MemberID // 0 until one is assigned
+	at     position        // value of stateTransfer.position when the donor was assigned
+}
+
+// An announcement tells the other members what a joiner still has.
+type announcement struct {
+	// base is the version from which the joiner can continue. It is zero if there is none.
+	base version
+	// last is the position of its last entry. In a durable group, that need not be committed.
+	last   position
+	intact bool // see logHeader.intact
 }

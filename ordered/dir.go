@@ -28,22 +28,6 @@ const (
 // logFormat is the first value of the log's header.
 const logFormat = 1
 
-// Errors returned by Open.
-var (
-	// ErrDir is returned if GroupConfig.Dir is in use, or was created for another member, another
-	// cluster ID or another value of Durable. Open has then changed nothing.
-	ErrDir = errors.New("ordered: wrong directory")
-	// ErrDamaged is returned, also by Receive, if a file in GroupConfig.Dir is missing or is not as
-	// it was written.
-	ErrDamaged = errors.New("ordered: damaged directory")
-)
-
-// damaged returns an error that wraps ErrDamaged and cause.
-func damaged(path string, cause error) error {
-	return fmt.Errorf("%w: %s: %w; check the disk, move the member's whole directory away, and restart it "+
-		"without NewMember, so that it obtains the state from the others", ErrDamaged, path, cause)
-}
-
 // An owner identifies the member to which a directory belongs.
 type owner struct {
 	member  fabric.MemberID

@@ -15,53 +15,9 @@ const (
 	// maxUnsyncedBytes bounds what a member that is catching up moves from its backlog to its log ahead
 	// of the disk.
 	maxUnsyncedBytes = 4 * maxWriteBytes
+	// maxHistoryFactor bounds the entries that wait for a snapshot, as a multiple of MaxHistory.
+	maxHistoryFactor = 4
 )
-
-// A snapshot is the stored state of the application at a version.
-type snapshot struct {
-	version version
-	file    spoolFile // zero for the initial state, whose version is zero too
-}
-
-// A logHeader describes the stored log.
-type logHeader struct {
-	// intact reports that the log has every committed entry that this member has ever reported as
-	// synced. It is false from the loss of a disk until the member has received the history.
-	intact    bool
-	base      version // precedes the first entry
-	snapshot  snapshot
-	committed position // may be outdated
-	last      position
-}
-
-// A logWrite is a change of the stored log, which the caller of the service must write atomically,
-// sync, and pass to logWritten.
-type logWrite struct {
-	header  logHeader
-	after   position // entries replaces all stored entries that follow this position
-	entries []*entry
-
-	obsolete []string // files to which the log no longer refers after the write
-}
-
-// A storedLog is the log that a process finds when it starts.
-type storedLog struct {
-	header  logHeader
-	entries []Event
-}
-
-// files returns the files to which the log refers, once for each reference.
-func (l *storedLog) files() (files []spoolFile) {
-	if f := l.header.snapshot.file; f.name != "" {
-		files = append(files, f)
-	}
-	for i := range l.entries {
-		if large := l.entries[i].Large; large != nil {
-			files = append(files, large.file)
-		}
-	}
-	return files
-}
 
 // A durableLog stands between the backlog and the application of a durable group. It has the history
 // written to disk, passes entries on when they are committed, and has snapshots taken.

@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/raftdv/dv/internal/order/endpoint"
@@ -22,4 +23,51 @@ type settingErrors []error
 // add appends an error that wraps ErrSettings.
 func (e *settingErrors) add(format string, args ...any) {
 	*e = append(*e, fmt.Errorf("%w: %s", ErrSettings, fmt.Sprintf(format, args...)))
+}
+
+// ErrClosed is returned after the group has been closed.
+var ErrClosed = errors.New("ordered: the group is closed")
+
+var errLeaving = fmt.Errorf("%w: Leave has been called", ErrClosed)
+
+// ErrMissed is returned by WaitDelivered if the member joined or rejoined the group after the
+// requested timestamp. The application must obtain earlier messages from another member.
+var ErrMissed = errors.New("ordered: member joined after the requested timestamp and may have missed messages; " +
+	"use a later timestamp or another member")
+
+// ErrTooLarge is returned if a message exceeds MaxMessage or the port's maximum frame size.
+var ErrTooLarge = errors.New("ordered: message too large")
+
+// ErrDestination is returned if the list of destinations is invalid.
+var ErrDestination = errors.New("ordered: invalid destinations")
+
+// ErrTransfer is returned by SendLarge if a member could not store the message, or if the transfer
+// made no progress for GroupConfig.TransferTimeout.
+var ErrTransfer = errors.New("ordered: transfer failed")
+
+// ErrAnswer is returned by Query if a member has no Answer function, or if its reply is too large.
+var ErrAnswer = errors.New("ordered: a member cannot answer")
+
+// ErrUnsent is returned by Close and Leave if messages or seals that Produce or Seal had accepted may
+// not have reached their consumers. Such a consumer finds the member in Sealed.Missing, or does not
+// learn of the key at all.
+var ErrUnsent = errors.New("ordered: keyed messages may not have reached their consumers")
+
+// ErrLastCopy is returned by Leave if no other member of a volatile group is known to keep the state.
+var ErrLastCopy = errors.New("ordered: no other member keeps the group's state")
+
+// Errors returned by Open.
+var (
+	// ErrDir is returned if GroupConfig.Dir is in use, or was created for another member, another
+	// cluster ID or another value of Durable. Open has then changed nothing.
+	ErrDir = errors.New("ordered: wrong directory")
+	// ErrDamaged is returned, also by Receive, if a file in GroupConfig.Dir is missing or is not as
+	// it was written.
+	ErrDamaged = errors.New("ordered: damaged directory")
+)
+
+// damaged returns an error that wraps ErrDamaged and cause.
+func damaged(path string, cause error) error {
+	return fmt.Errorf("%w: %s: %w; check the disk, move the member's whole directory away, and restart it "+
+		"without NewMember, so that it obtains the state from the others", ErrDamaged, path, cause)
 }

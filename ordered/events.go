@@ -220,8 +220,6 @@ func (q *eventQueue) noteCallback() {
 	q.restoring = next.isRestore()
 }
 
-func (e *Event) isRestore() bool { return e.callback != nil && e.callback.kind == callRestore }
-
 // pop is like take for a list that is not empty. The caller must hold mu.
 func (q *eventQueue) pop() (e Event, drained bool) {
 	e = q.list[0]

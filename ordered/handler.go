@@ -7,18 +7,21 @@ import (
 )
 
 // handler implements fabric.Handler by queuing the port's callbacks as inputs to the group.
-type handler struct{ g *Group }
+type handler struct {
+	loop   *loop
+	events *eventQueue
+}
 
 // Deliver implements fabric.Handler. It blocks while the queues are full.
 func (h handler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
-	l := &h.g.loop
+	l := h.loop
 	l.mu.Lock()
 	for i := range frames {
 		// The port reuses the body's memory when Deliver returns.
 		f := fabric.Frame{Header: frames[i].Header, Body: bytes.Clone(frames[i].Body)}
 		if f.Class < fabric.ClassAgreed {
 			// No window limits these frames, so blocking the port is their only back-pressure.
-			l.waitNotFull(from)
+			h.waitNotFull(from)
 			l.unordered++
 		}
 		l.add(input{kind: inputFrame, from: from, frame: f})
@@ -28,10 +31,10 @@ func (h handler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 }
 
 // waitNotFull blocks until the event queue can accept another FIFO or unordered frame. The caller
-// must hold mu.
-func (l *loop) waitNotFull(from fabric.MemberID) {
-	events := &l.g.events
-	for events.isFull(l.unordered) && !l.stopped {
+// must hold the loop's mutex.
+func (h handler) waitNotFull(from fabric.MemberID) {
+	l := h.loop
+	for h.events.isFull(l.unordered) && !l.stopped {
 		l.workIfFree()
 		if l.stopped {
 			return // workIfFree may have released mu, and nothing would wake this goroutine any more.
@@ -43,7 +46,7 @@ func (l *loop) waitNotFull(from fabric.MemberID) {
 			l.progress.Wait() // wait for the queued frames to reach the event queue
 		} else {
 			l.mu.Unlock()
-			events.wait()
+			h.events.wait()
 			l.mu.Lock()
 		}
 
@@ -62,12 +65,12 @@ func (h handler) Gap(fabric.MemberID, fabric.Gap) {}
 func (h handler) Row(from fabric.MemberID, row fabric.Row) {
 	row.Owner = from
 	row.Sections = bytes.Clone(row.Sections)
-	h.g.loop.input(input{kind: inputRow, row: row})
+	h.loop.input(input{kind: inputRow, row: row})
 }
 
 // Resolve implements fabric.Handler.
 func (h handler) Resolve(settled []fabric.Resolution) {
-	l := &h.g.loop
+	l := h.loop
 	l.mu.Lock()
 	for _, r := range settled {
 		l.add(input{kind: inputSettled, settled: r})
@@ -78,5 +81,5 @@ func (h handler) Resolve(settled []fabric.Resolution) {
 
 // Link implements fabric.Handler.
 func (h handler) Link(peer fabric.MemberID, state fabric.LinkState) {
-	h.g.loop.input(input{kind: inputLink, from: peer, up: state.Up})
+	h.loop.input(input{kind: inputLink, from: peer, up: state.Up})
 }

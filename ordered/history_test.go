@@ -127,7 +127,7 @@ func TestMemberWhoseHistoryIsTooOldGetsASnapshot(t *testing.T) {
 		s.write(1)
 		s.pause(3, 1, time.Second)
 		s.end()
-		if st := s.host(3).state; st.restores != 1 || st.catchUps != 0 {
+		if st := s.host(3).replica; st.restores != 1 || st.catchUps != 0 {
 			t.Errorf("%d restores and %d catch-ups, want 1 and 0", st.restores, st.catchUps)
 		}
 	})
@@ -148,7 +148,7 @@ func TestMemberWhoseHistoryHasDivergedGetsASnapshot(t *testing.T) {
 	s.end()
 
 	// Member 5 has not delivered its own message, because no majority had it.
-	if diverged, behind := s.host(4).state, s.host(5).state; diverged.restores != 1 || behind.catchUps != 1 {
+	if diverged, behind := s.host(4).replica, s.host(5).replica; diverged.restores != 1 || behind.catchUps != 1 {
 		t.Errorf("member 4 had %d restores and member 5 had %d catch-ups, want 1 each", diverged.restores, behind.catchUps)
 	}
 }
@@ -200,12 +200,12 @@ func TestSendersDoNotOutrunATransferOfTheState(t *testing.T) {
 		}
 	}
 
-	s.wait("the transfer has begun", func() bool { return len(joiner.downloads) > 0 })
+	s.wait("the transfer has begun", func() bool { return len(joiner.downloader.downloads) > 0 })
 	s.wait("the state has arrived", func() bool {
 		for second(s.host(2).send(s.host(2).instant(), fabric.ClassAgreed, make([]byte, 1<<10))) == nil {
 		}
 		s.host(2).act()
-		return !joiner.state.joining
+		return !joiner.roster.joining
 	})
 
 	if backlog := joiner.backlog.bytes; backlog > 2*int64(s.stateSize) || s.host(1).view.Number != 2 {
@@ -224,9 +224,9 @@ func TestSendersWaitBrieflyForTheFirstBlockOfTheState(t *testing.T) {
 	donor := s.host(1)
 	sender := s.host(2)
 	joiner := s.host(3)
-	s.wait("the donor prepares the state", func() bool { return len(donor.uploads) > 0 })
+	s.wait("the donor prepares the state", func() bool { return len(donor.uploader.uploads) > 0 })
 	donor.diskFree = s.net.Now() + 2*stallAfter
-	s.wait("the offer has arrived", func() bool { return len(joiner.downloads) > 0 })
+	s.wait("the offer has arrived", func() bool { return len(joiner.downloader.downloads) > 0 })
 	view := donor.view.Number
 
 	// sendFor returns the number of messages that are acknowledged meanwhile.
@@ -247,7 +247,7 @@ func TestSendersWaitBrieflyForTheFirstBlockOfTheState(t *testing.T) {
 	if n := sendFor(stallAfter); n == 0 {
 		t.Errorf("the sender still waits, want it to continue after %v", pause)
 	}
-	if joiner.downloads[0].flow.received > 0 {
+	if joiner.downloader.downloads[0].flow.received > 0 {
 		t.Fatal("a block has arrived, so the test is ineffective")
 	}
 
@@ -265,11 +265,11 @@ func TestHistoryGrowsOnlyBrieflyForAMemberThatHasLeft(t *testing.T) {
 		s.pause(3, 1, 200*time.Millisecond)
 		s.wait("the member is back", s.settled)
 
-		if s.host(1).history.size().total <= s.cfg.maxHistory {
+		if s.host(1).replica.history.size().total <= s.cfg.maxHistory {
 			t.Fatal("the history has not outgrown MaxHistory, so the test is ineffective")
 		}
 		s.net.Advance(returnGrace)
-		if size := s.host(1).history.size().total; size > s.cfg.maxHistory || s.counts["restores"] > 0 {
+		if size := s.host(1).replica.history.size().total; size > s.cfg.maxHistory || s.counts["restores"] > 0 {
 			t.Errorf("the history has %d bytes after %d restores, want at most %d and none",
 				size, s.counts["restores"], s.cfg.maxHistory)
 		}
@@ -282,7 +282,7 @@ func TestVolatileHistoryIsShortWhileAllVotersKeepUp(t *testing.T) {
 	s := startScenario(t, w)
 
 	s.sendFor(1, time.Second)
-	if size := s.host(1).history.size().total; size > w.cfg.maxHistory/10 {
+	if size := s.host(1).replica.history.size().total; size > w.cfg.maxHistory/10 {
 		t.Errorf("the history has %d bytes, want at most a tenth of MaxHistory", size)
 	}
 
@@ -309,14 +309,14 @@ func TestJoinerIsNotExcludedWhileItsDownloadPauses(t *testing.T) {
 		}
 	}
 
-	s.wait("the transfer has begun", func() bool { return len(joiner.downloads) > 0 })
+	s.wait("the transfer has begun", func() bool { return len(joiner.downloader.downloads) > 0 })
 	s.until(3*time.Second, func() bool {
 		s.host(2).send(s.host(2).instant(), fabric.ClassAgreed, make([]byte, 1<<10))
 		s.host(2).act()
-		return joiner.state.restores > 0
+		return joiner.replica.restores > 0
 	})
-	if number := s.host(1).view.Number; joiner.state.restores == 0 || number != 2 {
-		t.Errorf("%d restores in view %d, want the state to arrive in view 2", joiner.state.restores, number)
+	if number := s.host(1).view.Number; joiner.replica.restores == 0 || number != 2 {
+		t.Errorf("%d restores in view %d, want the state to arrive in view 2", joiner.replica.restores, number)
 	}
 }
 
@@ -333,7 +333,7 @@ func TestTwoLeaversNeverCountOnEachOther(t *testing.T) {
 		finished := map[fabric.MemberID]bool{}
 		s.before = func(h *host) {
 			if leaving[h.id] && !finished[h.id] && h.service != nil {
-				finished[h.id] = h.checkFinished() == nil
+				finished[h.id] = h.departure.checkFinished() == nil
 			}
 		}
 
@@ -360,11 +360,11 @@ func TestLeaverDoesNotCountOnAMemberThatTheCutExcludes(t *testing.T) {
 	s.restart(3)
 	leaver := s.host(1)
 	joiner := s.host(3)
-	s.wait("member 3 is joining", func() bool { return len(leaver.uploads) > 0 })
+	s.wait("member 3 is joining", func() bool { return len(leaver.uploader.uploads) > 0 })
 
 	// Member 2 becomes the donor, so that no upload keeps member 1 from leaving.
 	leaver.snapshotErr = errors.New("injected failure")
-	s.wait("member 1 is no longer the donor", func() bool { return len(leaver.uploads) == 0 })
+	s.wait("member 1 is no longer the donor", func() bool { return len(leaver.uploader.uploads) == 0 })
 	leaver.snapshotErr = nil
 	s.kill(2)
 
@@ -377,8 +377,8 @@ func TestLeaverDoesNotCountOnAMemberThatTheCutExcludes(t *testing.T) {
 			deliveredByCut = true
 		}
 
-		finished = h.checkFinished() == nil
-		if finished && isJoiner(h.state.joiners, joiner.id) {
+		finished = h.departure.checkFinished() == nil
+		if finished && isJoiner(h.roster.joiners, joiner.id) {
 			t.Error("member 1 has finished with the last copy of the state")
 		}
 	}

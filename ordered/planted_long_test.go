@@ -32,26 +32,26 @@ var plantedServiceBugs = []struct {
 		}
 	}},
 	{name: "a joiner drops messages during the transfer", want: errO1, before: func(h *host) {
-		if b := &h.backlog; openSegment(b.held) != nil {
+		if b := h.backlog; openSegment(b.held) != nil {
 			b.held = b.held[:len(b.held)-1]
 		}
 	}},
 	{name: "a joiner replays messages from before the second donor's snapshot", want: errG1, before: func(h *host) {
-		if b := &h.backlog; len(b.held) > 0 && len(h.downloads) == 0 {
-			b.held[0].mark = h.state.position
+		if b := h.backlog; len(b.held) > 0 && len(h.downloader.downloads) == 0 {
+			b.held[0].mark = h.roster.position
 		}
 	}},
 	{name: "delayed messages are reported as passed", want: errB2, after: func(h *host, _ *serviceOutput) {
 		h.backlog.passed = h.endpoint.DeliveredUpTo()
 	}},
 	{name: "a failed donor is not replaced", want: errStuck, before: func(h *host) {
-		for _, t := range h.uploads {
+		for _, t := range h.uploader.uploads {
 			t.ending = t.ending || t.isArchive() && t.err != nil
 		}
 	}},
 	{name: "a large message ignores members that joined meanwhile", want: errStopped, before: func(h *host) {
-		for _, t := range h.uploads {
-			for _, m := range h.lacking(t) {
+		for _, t := range h.uploader.uploads {
+			for _, m := range h.uploader.lacking(t) {
 				if t.flow != nil && !slices.Contains(t.flow.receivers, m) {
 					t.stored = append(t.stored, m)
 				}
@@ -63,14 +63,14 @@ var plantedServiceBugs = []struct {
 		out.ready = slices.DeleteFunc(out.ready, func(e Event) bool { return h.id == 2 && e.Large != nil })
 	}},
 	{name: "digests are not verified", want: errG2, before: func(h *host) {
-		for _, t := range h.downloads {
+		for _, t := range h.downloader.downloads {
 			if t.err == errDigest && t.at == (position{}) {
 				t.err, t.verified = nil, true
 			}
 		}
 	}},
 	{name: "a sender reads its file without limit", want: errO5, before: func(h *host) {
-		for _, t := range h.uploads {
+		for _, t := range h.uploader.uploads {
 			if t.flow != nil && !t.reading {
 				t.flow.write(h.files[t.file.name][t.offset:])
 				t.offset = t.file.size
@@ -81,7 +81,7 @@ var plantedServiceBugs = []struct {
 		out.disk = slices.DeleteFunc(out.disk, func(op *diskOp) bool { return op.kind == diskRemove })
 	}},
 	{name: "lost blocks are not retransmitted", want: errStuck, before: func(h *host) {
-		for _, c := range h.keyed.channels {
+		for _, c := range h.channels.all {
 			c.out.deadline = never
 		}
 	}},
@@ -91,10 +91,10 @@ var plantedServiceBugs = []struct {
 		}
 	}},
 	{name: "a key ends at its first seal", want: errG4, after: func(h *host, out *serviceOutput) {
-		for _, id := range slices.Sorted(maps.Keys(h.keyed.open)) {
-			if k := h.keyed.open[id]; len(k.waiting)+len(k.missing) < len(k.key.Producers) {
+		for _, id := range slices.Sorted(maps.Keys(h.consumer.open)) {
+			if k := h.consumer.open[id]; len(k.waiting)+len(k.missing) < len(k.key.Producers) {
 				k.waiting = nil
-				h.completeKey(id, k)
+				h.consumer.completeKey(id, k)
 			}
 		}
 		out.ready = append(out.ready, h.out.ready...)
@@ -129,11 +129,11 @@ var plantedServiceBugs = []struct {
 		}
 	}},
 	{name: "entries are reported before they are synced", want: errG5, durable: true, before: func(h *host) {
-		h.log.synced = h.history.last().version.at
+		h.replica.log.synced = h.replica.history.last().version.at
 	}},
 	{name: "entries are delivered when the local member has synced them", want: errG5, durable: true, before: func(h *host) {
-		if h.checkCurrent() == nil {
-			h.commits.upTo = h.state.last.at
+		if h.roster.checkCurrent() == nil {
+			h.commits.upTo = h.last.at
 		}
 	}},
 	{name: "a restart ignores which log is the newest", want: errG5, durable: true, before: func(h *host) {
@@ -143,8 +143,8 @@ var plantedServiceBugs = []struct {
 		}
 	}},
 	{name: "a restarted member applies its uncommitted entries", want: errG5, durable: true, before: func(h *host) {
-		if h.state.position.isZero() {
-			h.log.committed = h.log.synced
+		if h.roster.position.isZero() {
+			h.replica.log.committed = h.replica.log.synced
 		}
 	}},
 	{name: "received files are not synced", want: errG5, durable: true, after: func(_ *host, out *serviceOutput) {
@@ -153,13 +153,13 @@ var plantedServiceBugs = []struct {
 		}
 	}},
 	{name: "files are removed before the log has dropped them", want: errG5, durable: true, before: func(h *host) {
-		if w := h.log.writing; w != nil {
+		if w := h.replica.log.writing; w != nil {
 			h.service.files.release(w.obsolete...)
 			w.obsolete = nil
 		}
 	}},
 	{name: "the log is never trimmed", want: errO5, durable: true, before: func(h *host) {
-		h.log.limit = 1 << 40
+		h.replica.log.limit = 1 << 40
 	}},
 }
 

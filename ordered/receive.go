@@ -93,7 +93,7 @@ func (g *Group) call(c *callback) error {
 		g.snapshotForLog(c.snapshot.version)
 	}
 
-	g.loop.post(func(endpoint.Instant) { g.service.callbackDone(c) })
+	g.loop.post(func(endpoint.Instant) { g.service.replica.callbackDone(c) })
 	return nil
 }
 
@@ -115,7 +115,8 @@ func (g *Group) snapshotForLog(v version) {
 	write := g.snapshot()
 	go func() {
 		file, err := g.spool.create(true, func() error { return nil }, write)
-		g.loop.post(func(now endpoint.Instant) { g.service.logSnapshotWritten(now, snapshot{version: v, file: file}, err) })
+		taken := snapshot{version: v, file: file}
+		g.loop.post(func(endpoint.Instant) { g.service.replica.logSnapshotWritten(taken, err) })
 	}()
 }
 
@@ -128,13 +129,13 @@ func (g *Group) writeArchive(a *archive, capture func() func(io.Writer) error) {
 			return nil
 		}
 		reportedAt = time.Now()
-		return g.loop.do(func(now endpoint.Instant) error { return g.service.archiveProgress(now, a) })
+		return g.loop.do(func(now endpoint.Instant) error { return g.service.donor.archiveProgress(now, a) })
 	}
 
 	var indexSize int64
 	finish := func(file spoolFile, err error) {
 		g.archiveWriters.Add(-1)
-		g.loop.post(func(now endpoint.Instant) { g.service.archiveWritten(now, a, file, indexSize, err) })
+		g.loop.post(func(now endpoint.Instant) { g.service.donor.archiveWritten(now, a, file, indexSize, err) })
 	}
 	if writers := g.archiveWriters.Add(1); writers > maxArchiveWriters {
 		finish(spoolFile{}, fmt.Errorf("%d earlier snapshots are still being written", maxArchiveWriters))
@@ -168,13 +169,4 @@ func (g *Group) restore(file spoolFile) error {
 		return fmt.Errorf("restore snapshot: %w", err)
 	}
 	return nil
-}
-
-// fail closes the group because of an error, unless it is closed already. It does not wait.
-func (g *Group) fail(cause error) {
-	if first := g.events.close(fmt.Errorf("%w: %w", ErrClosed, cause)); first {
-		g.log.Error("leaving the group; correct the error and restart the member", "error", cause)
-		// Close waits for the goroutine that processes inputs, which may be the caller.
-		go g.Close()
-	}
 }

@@ -10,10 +10,8 @@ import (
 
 const (
 	// A history may grow to maxHistoryFactor times MaxHistory for returnGrace after a member has left, so
-	// that a short pause costs no snapshot even at high rates. The same bound applies to the entries of a
-	// durable group that wait for a snapshot.
-	maxHistoryFactor = 4
-	returnGrace      = 2 * time.Second
+	// that a short pause costs no snapshot even at high rates.
+	returnGrace = 2 * time.Second
 
 	// progressPerHistory is how often a member of a volatile group announces its progress while it delivers
 	// MaxHistory bytes.
@@ -26,6 +24,10 @@ const (
 // ask for entries before its announced position, so the history is short while all keep up. A durable
 // group does not do this, because a member that restarts falls back to what its disk knows as committed.
 type retention struct {
+	*local
+	roster  *roster
+	replica *replica
+
 	graceUntil time.Duration // returnGrace after the latest view that a member has left
 
 	progress       map[fabric.MemberID]position // the latest announcement of each voter
@@ -33,19 +35,23 @@ type retention struct {
 	unannounced    footprint // of the entries that the local member has delivered since its announcement
 }
 
+// countDelivered counts a message that the local member has delivered.
+func (r *retention) countDelivered(e *Event) { r.unannounced = r.unannounced.plus(e) }
+
+// memberLeft starts the grace period for a member that has just left the view.
+func (r *retention) memberLeft() { r.graceUntil = r.now.Mono + returnGrace }
+
 // sendProgress announces how far the local member has delivered, if that is due.
-func (s *service) sendProgress() {
-	r := &s.retention
-	isDue := s.cfg.mode == modeVolatile && r.unannounced.total > s.cfg.maxHistory/progressPerHistory
-	if isDue && !s.state.joining && s.order(control{kind: kindProgress, at: s.state.last.at}) {
+func (r *retention) sendProgress() {
+	isDue := r.cfg.mode == modeVolatile && r.unannounced.total > r.cfg.maxHistory/progressPerHistory
+	if isDue && !r.roster.joining && r.order(control{kind: kindProgress, at: r.last.at}) {
 		r.unannounced = footprint{}
 	}
 }
 
 // applyProgress records how far a member has delivered.
-func (s *service) applyProgress(from fabric.MemberID, at position) {
-	r := &s.retention
-	voters := slices.Concat(s.view.Config.Voters, s.view.Config.Outgoing)
+func (r *retention) applyProgress(from fabric.MemberID, at position) {
+	voters := slices.Concat(r.view.Config.Voters, r.view.Config.Outgoing)
 	maps.DeleteFunc(r.progress, func(id fabric.MemberID, _ position) bool { return !slices.Contains(voters, id) })
 	r.progress[from] = at
 
@@ -56,20 +62,21 @@ func (s *service) applyProgress(from fabric.MemberID, at position) {
 }
 
 // historyLimit returns how many bytes of entries the member keeps at most.
-func (s *service) historyLimit() int64 {
-	if s.now.Mono < s.retention.graceUntil {
-		return maxHistoryFactor * s.cfg.maxHistory
+func (r *retention) historyLimit() int64 {
+	if r.now.Mono < r.graceUntil {
+		return maxHistoryFactor * r.cfg.maxHistory
 	}
-	return s.cfg.maxHistory
+	return r.cfg.maxHistory
 }
 
 // trimHistory drops the oldest entries.
-func (s *service) trimHistory() {
-	if s.log != nil {
-		s.log.trim(s.historyLimit())
+func (r *retention) trimHistory() {
+	if r.replica.log != nil {
+		r.replica.log.trim(r.historyLimit())
 		return
 	}
 
-	s.files.release(s.history.trim(0, s.retention.deliveredByAll)...)
-	s.files.release(s.history.trim(s.historyLimit(), s.history.last().version.at)...)
+	h := &r.replica.history
+	r.files.release(h.trim(0, r.deliveredByAll)...)
+	r.files.release(h.trim(r.historyLimit(), h.last().version.at)...)
 }

@@ -62,7 +62,7 @@ func (s scenario) end() {
 }
 
 func (h *host) halfway() bool {
-	return len(h.downloads) > 0 && h.downloads[0].written >= h.downloads[0].file.size/2
+	return len(h.downloader.downloads) > 0 && h.downloader.downloads[0].written >= h.downloader.downloads[0].file.size/2
 }
 
 func (h *host) warned(text string) func() bool {
@@ -111,7 +111,7 @@ func TestFlowKeepsQueueShortOnSlowLinks(t *testing.T) {
 		w.cfg.blockSize = maxBlock
 		s, most := startScenario(t, w), 0
 		s.host(1).sendRandom(rate / 2)
-		u := s.host(1).uploads[0]
+		u := s.host(1).uploader.uploads[0]
 		s.wait("the message has arrived", func() bool {
 			if u.flow != nil {
 				most = max(most, u.flow.buffered-len(u.flow.unsent))
@@ -190,8 +190,8 @@ func TestNextDonorTakesOver(t *testing.T) {
 				}
 				return s.counts["restores"] == 1
 			})
-			if first.state.snapshots != 1 || s.host(2).state.snapshots != 1 {
-				t.Errorf("members 1 and 2 were donors %d and %d times, want once each", first.state.snapshots, s.host(2).state.snapshots)
+			if first.donor.snapshots != 1 || s.host(2).donor.snapshots != 1 {
+				t.Errorf("members 1 and 2 were donors %d and %d times, want once each", first.donor.snapshots, s.host(2).donor.snapshots)
 			}
 			first.stuck = false
 			s.end()
@@ -204,7 +204,7 @@ func TestJoinersOfOneViewShareOneSnapshot(t *testing.T) {
 	s.write(1)
 	s.restart(5, 6, 7)
 	s.end()
-	if got := s.host(1).state.snapshots; got != 1 || s.counts["restores"] != 3 {
+	if got := s.host(1).donor.snapshots; got != 1 || s.counts["restores"] != 3 {
 		t.Errorf("%d snapshots served %d joiners, want 1 and 3", got, s.counts["restores"])
 	}
 }
@@ -217,20 +217,22 @@ func TestSimultaneousCommitsLeaveNoJoinerInTheTable(t *testing.T) {
 	donor.stuck = true
 	for i := range 2 {
 		s.restart(fabric.MemberID(4 + i))
-		s.wait("the donor is assigned", func() bool { return len(donor.uploads) == 1+i })
+		s.wait("the donor is assigned", func() bool { return len(donor.uploader.uploads) == 1+i })
 	}
 	s.before = func(*host) { // Withhold the commits.
-		for _, u := range donor.uploads {
+		for _, u := range donor.uploader.uploads {
 			u.ending = u.ending || u.flow != nil
 		}
 	}
 	donor.stuck = false
-	s.wait("both snapshots are stored", func() bool { return len(donor.lacking(donor.uploads[0]))+len(donor.lacking(donor.uploads[1])) == 0 })
-	s.before, donor.uploads[0].ending, donor.uploads[1].ending = nil, false, false
+	s.wait("both snapshots are stored", func() bool {
+		return len(donor.uploader.lacking(donor.uploader.uploads[0]))+len(donor.uploader.lacking(donor.uploader.uploads[1])) == 0
+	})
+	s.before, donor.uploader.uploads[0].ending, donor.uploader.uploads[1].ending = nil, false, false
 	s.end()
 	for _, h := range s.running() {
-		if len(h.state.joiners) > 0 {
-			t.Errorf("member %v still lists the joiners %v", h.id, h.state.joiners)
+		if len(h.roster.joiners) > 0 {
+			t.Errorf("member %v still lists the joiners %v", h.id, h.roster.joiners)
 		}
 	}
 }
@@ -292,7 +294,7 @@ func TestMixedModesAreReportedOnBothSides(t *testing.T) {
 
 func TestJoinerFailsInsteadOfSkippingMessages(t *testing.T) {
 	for want, fault := range map[string]func(*host){
-		"MaxBacklog": func(h *host) { h.backlog.limit = 300 },
+		"MaxBacklog": func(h *host) { h.cfg.maxBacklog = 300 },
 		"disk full":  func(h *host) { h.diskErr = errors.New("disk full") },
 		"is corrupt": func(h *host) {
 			for name, data := range h.files {
@@ -376,7 +378,7 @@ func TestSlowConsumerNeverBlocksTheOrder(t *testing.T) {
 		for s.host(1).produceNext(k, false) == nil {
 		}
 		return s.host(3).endpoint.Full()
-	}) || s.err != nil || s.host(1).keyed.probeAt == 0 {
+	}) || s.err != nil || s.host(1).throttle.probeAt == 0 {
 		t.Errorf("the consumer refused ordered messages, or never delayed its producer: %v", s.err)
 	}
 }
@@ -389,7 +391,7 @@ func TestBacklogDoesNotOverfillTheEventQueue(t *testing.T) {
 	s.wait("a segment is full", func() bool {
 		for s.host(2).sendSmall() == nil {
 		}
-		return joiner.backlog.bytes > 2*segmentBytes && !joiner.state.joining
+		return joiner.backlog.bytes > 2*segmentBytes && !joiner.roster.joining
 	})
 	joiner.stuck = false
 	s.wait("the joiner has caught up", func() bool {
@@ -406,7 +408,7 @@ func TestDonorThatStopsReceivingIsExcluded(t *testing.T) {
 		s := newScenario(t, 3)
 		s.host(1).stuck = true
 		s.restart(3)
-		s.wait("the donor is assigned", func() bool { return len(s.host(1).uploads) > 0 })
+		s.wait("the donor is assigned", func() bool { return len(s.host(1).uploader.uploads) > 0 })
 		k := s.addKey(Key{Name: "k", View: 1, Producers: []fabric.MemberID{2}})
 		s.wait("the donor is excluded", func() bool {
 			if keyed {
@@ -475,7 +477,7 @@ func TestChannelIgnoresBlocksOfAnEarlierView(t *testing.T) {
 	s.wait("the member is back", s.settled)
 	h, from := s.host(3), s.host(1).self
 	h.packet(h.instant(), appendPacket(nil, &packet{to: 3, sender: from, flow: flowID{view: 1}, receivers: []barrier.Instance{h.self}, data: []byte("old")}))
-	if h.channel(from).in.received != 0 {
+	if h.channels.find(from).in.received != 0 {
 		t.Error("the block was accepted")
 	}
 }
@@ -492,11 +494,11 @@ func TestOpenKeysAreBoundedAndResumeWhenProducersCatchUp(t *testing.T) {
 	}
 	sealAll(s.host(1))
 	s.wait("the consumer warns", s.host(2).warned("not complete"))
-	if open, sealed := len(s.host(2).keyed.open), len(s.host(1).keyed.sealed); open != maxOpenKeys || sealed != maxSealedKeys {
+	if open, sealed := len(s.host(2).consumer.open), len(s.host(1).producer.sealed); open != maxOpenKeys || sealed != maxSealedKeys {
 		t.Errorf("%d open keys and %d remembered seals, want %d and %d", open, sealed, maxOpenKeys, maxSealedKeys)
 	}
 	sealAll(s.host(2))
-	s.wait("all keys have ended", func() bool { return s.host(2).keyed.completed == maxOpenKeys+10 })
+	s.wait("all keys have ended", func() bool { return s.host(2).consumer.completed == maxOpenKeys+10 })
 }
 
 // Whatever a peer sends as a packet, a keyed record or a control message, no member panics.
@@ -516,7 +518,7 @@ func FuzzServiceInput(f *testing.F) {
 		peer.endpoint.Send(peer.instant(), fabric.ClassAgreed, data)
 		for _, h := range s.running() {
 			h.packet(h.instant(), append([]byte{endpoint.FlagPacket}, data...))
-			peer.channel(h.self).out.write(data)
+			peer.channels.find(h.self).out.write(data)
 		}
 		s.net.Advance(50 * time.Millisecond)
 		s.restart(2)

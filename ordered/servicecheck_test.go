@@ -121,7 +121,7 @@ func (c *serviceChecker) checkOutput(h *host, out *serviceOutput) {
 		c.lastAcknowledged = messageID{from: from, seq: ack.frame.seq}
 		c.acknowledged[c.lastAcknowledged] = h.ackView
 	}
-	h.ackView = h.state.position.view
+	h.ackView = h.roster.position.view
 	if c.durable && len(out.acknowledged) > 0 {
 		c.checkSynced(h)
 	}
@@ -140,7 +140,7 @@ func (c *serviceChecker) checkOutput(h *host, out *serviceOutput) {
 	if p := h.passed(); h.app.passed.Before(p) {
 		h.app.passed = p
 	}
-	for _, t := range h.uploads {
+	for _, t := range h.uploader.uploads {
 		if t.flow != nil && t.flow.buffered > (maxFlowWindow+2*readBlocks)*h.cfg.blockSize {
 			c.fail(errO5, h, "a flow holds %d bytes", t.flow.buffered)
 		}
@@ -277,9 +277,9 @@ func (c *serviceChecker) checkLosses(h *host) {
 
 // unusedFiles returns the files of a member to which neither its history nor its log refers.
 func (h *host) unusedFiles() []string {
-	used := appendFiles(nil, h.history.entries...)
-	if h.log != nil {
-		used = append(used, h.log.snapshot.file.name)
+	used := appendFiles(nil, h.replica.history.entries...)
+	if h.replica.log != nil {
+		used = append(used, h.replica.log.snapshot.file.name)
 	}
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(h.files)), func(name string) bool {
 		return slices.Contains(used, name)
@@ -326,12 +326,12 @@ func (c *serviceChecker) checkEnd(hosts []*host) {
 			c.fail(errO1, h, "in the last view")
 		case c.stateful && h.app.state != first.state:
 			c.fail(errG1, h, "at the end")
-		case len(h.sending)+len(h.keyed.open) > 0:
-			c.fail(errStuck, h, "%d large sends and %d keys are pending", len(h.sending), len(h.keyed.open))
+		case len(h.sending)+len(h.consumer.open) > 0:
+			c.fail(errStuck, h, "%d large sends and %d keys are pending", len(h.sending), len(h.consumer.open))
 		case len(h.unusedFiles()) > 0 || h.backlog.bytes != 0:
 			c.fail(errLeak, h, "files %v, backlog of %d bytes", h.unusedFiles(), h.backlog.bytes)
-		case h.history.size().total > h.historyLimit()+h.cfg.maxHistory:
-			c.fail(errO5, h, "the history holds %d bytes", h.history.size().total)
+		case h.replica.history.size().total > h.retention.historyLimit()+h.cfg.maxHistory:
+			c.fail(errO5, h, "the history holds %d bytes", h.replica.history.size().total)
 		case h.commits.pending != 0 || h.commits.pendingBytes != 0:
 			c.fail(errStuck, h, "%d messages were not acknowledged", h.commits.pending)
 		case c.stateful:

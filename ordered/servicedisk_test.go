@@ -71,13 +71,13 @@ func (h *host) writeLog(write *logWrite) {
 		if h.logErr == nil {
 			h.disk.apply(new(memberDir).encodeWrite(write))
 		}
-		h.later(w.delay(h.perSync/2), func() { h.logWritten(h.instant(), h.logErr) })
+		h.later(w.delay(h.perSync/2), func() { h.replica.logWritten(h.logErr) })
 	})
 }
 
 // isLogging reports whether a durable member has unfinished work.
 func (h *host) isLogging() bool {
-	l := h.log
+	l := h.replica.log
 	return l != nil && (!l.isDrained() || l.writing != nil || l.snapshotting || len(l.obsolete) > 0)
 }
 
@@ -85,7 +85,7 @@ func (h *host) isLogging() bool {
 func (w *serviceSim) cutPower(mean time.Duration) {
 	w.counts["power cuts"]++
 	for _, h := range w.running() {
-		if h.log != nil && h.log.synced != h.history.last().version.at {
+		if h.replica.log != nil && h.replica.log.synced != h.replica.history.last().version.at {
 			w.counts["lost writes"]++
 		}
 	}
@@ -114,6 +114,6 @@ func (w *serviceSim) mayLoseDisk() bool {
 	}
 
 	return !slices.ContainsFunc(all, func(h *host) bool {
-		return h.log == nil || !h.log.member || !h.disk.isNew
+		return h.replica.log == nil || !h.replica.log.member || !h.disk.isNew
 	})
 }

@@ -101,7 +101,7 @@ func (h *host) randomStep(keys []*simKey) []*simKey {
 		h.later(w.delay(500*time.Millisecond), func() { h.stuck = false })
 	case p < 6:
 		for id := range h.sending { // There is at most one.
-			h.abort(id, context.Canceled)
+			h.uploader.abort(id, context.Canceled)
 		}
 	case p < 20 && len(h.sending) == 0:
 		h.sendRandom(w.rand.IntN(128 << w.rand.IntN(8)))
@@ -140,7 +140,7 @@ func (w *serviceSim) finish() {
 	var dump []byte
 	for _, h := range w.running() {
 		dump = fmt.Appendf(dump, "\n%v in %v: %+v, %d uploads, %d downloads, %d events, backlog %d, suspects %v",
-			h.self, h.endpoint.Barrier().ViewID(), h.state, len(h.uploads), len(h.downloads), len(h.queue), h.backlog.bytes, h.endpoint.Suspects())
+			h.self, h.endpoint.Barrier().ViewID(), *h.roster, len(h.uploader.uploads), len(h.downloader.downloads), len(h.queue), h.backlog.bytes, h.endpoint.Suspects())
 	}
 	w.fail(errStuck, w.running()[0], "%s", dump)
 }
@@ -171,7 +171,7 @@ func runSeeds(t *testing.T, test string, modeOf func(seed uint64) mode, expected
 		}
 		total["acknowledged"] += len(w.acknowledged)
 		for _, h := range w.running() {
-			total["catch-ups"] += int(h.state.catchUps)
+			total["catch-ups"] += int(h.replica.catchUps)
 		}
 	}
 

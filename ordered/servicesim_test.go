@@ -161,10 +161,10 @@ func (w *serviceSim) settled() bool {
 	all := w.running()
 	return !slices.ContainsFunc(all, func(h *host) bool {
 		b := h.endpoint.Barrier()
-		return h.checkCurrent() != nil || b.ViewID() != all[0].endpoint.Barrier().ViewID() || len(h.view.Members) != len(all) || b.Wedged() ||
-			len(h.queue)+len(h.uploads)+len(h.downloads) > 0 || h.busy || h.backlog.active() || h.isLogging() || len(h.queries) > 0 ||
+		return h.roster.checkCurrent() != nil || b.ViewID() != all[0].endpoint.Barrier().ViewID() || len(h.view.Members) != len(all) || b.Wedged() ||
+			len(h.queue)+len(h.uploader.uploads)+len(h.downloader.downloads) > 0 || h.busy || h.backlog.active() || h.isLogging() || len(h.queries.open) > 0 ||
 			h.endpoint.HasUnstable() ||
-			slices.ContainsFunc(h.keyed.channels, func(c *channel) bool { return c.out.buffered > 0 })
+			slices.ContainsFunc(h.channels.all, func(c *channel) bool { return c.out.buffered > 0 })
 	})
 }
 
@@ -331,7 +331,7 @@ func (h *host) receive() {
 	h.later(h.sim.delay(mean), func() {
 		switch {
 		case e.query != nil:
-			h.reply(&e, h.app.state[:], "")
+			h.queries.reply(&e, h.app.state[:], "")
 		case e.callback != nil:
 			h.call(e.callback)
 		default:
@@ -344,7 +344,7 @@ func (h *host) receive() {
 
 // call runs a callback of the application.
 func (h *host) call(c *callback) {
-	defer h.callbackDone(c)
+	defer h.replica.callbackDone(c)
 	w := h.sim
 	if c.kind == callRestore {
 		copy(h.app.state[:], h.takeFile(c.snapshot.file))
@@ -360,7 +360,7 @@ func (h *host) call(c *callback) {
 	}
 	h.later(w.delay(10*time.Millisecond), func() {
 		w.counts["snapshots of logs"]++
-		h.logSnapshotWritten(h.instant(), snapshot{version: c.snapshot.version, file: h.create(state)}, h.snapshotErr)
+		h.replica.logSnapshotWritten(snapshot{version: c.snapshot.version, file: h.create(state)}, h.snapshotErr)
 	})
 }
 
@@ -380,13 +380,13 @@ func (h *host) writeArchive(a *archive, state []byte, err error) {
 	h.later(w.delay(10*time.Millisecond), func() {
 		if err != nil {
 			w.counts["failed snapshots"]++
-			h.archiveWritten(h.instant(), a, spoolFile{}, 0, err)
+			h.donor.archiveWritten(h.instant(), a, spoolFile{}, 0, err)
 			return
 		}
 
 		var data bytes.Buffer
 		indexSize, err := a.write(&data, writeState, copyFile)
-		h.archiveWritten(h.instant(), a, h.create(data.Bytes()), indexSize, err)
+		h.donor.archiveWritten(h.instant(), a, h.create(data.Bytes()), indexSize, err)
 	})
 }
 

@@ -100,3 +100,15 @@ func (e *LostError) Error() string {
 
 // Unwrap returns the port's error.
 func (e *LostError) Unwrap() error { return e.Err }
+
+// lost records that the frame did not reach a destination.
+func (t *Ticket) lost(to fabric.MemberID, err error) {
+	t.err = errors.Join(t.err, &LostError{To: to, Err: err})
+	t.outstanding--
+}
+
+// A largeSend is a call of SendLarge that is waiting for its transfer.
+type largeSend struct {
+	ticket *Ticket
+	done   chan error // capacity 1
+}

@@ -1,7 +1,6 @@
 package ordered
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -18,9 +17,12 @@ func isTemporary(err error) bool {
 	return errors.Is(err, ErrWindowFull) || errors.Is(err, barrier.ErrWedged) || errors.Is(err, barrier.ErrNotMember)
 }
 
+// An attempt runs a call of the application once, on the goroutine that processes inputs.
+type attempt = func(endpoint.Instant) error
+
 // A waiter is a blocked call of the application.
 type waiter struct {
-	try  func(endpoint.Instant) error
+	try  attempt
 	err  error         // result of the latest attempt
 	done chan struct{} // closed when err is final
 }
@@ -65,65 +67,4 @@ func (l *waitList) remove(w *waiter) bool {
 	}
 	l.waiters = slices.Delete(l.waiters, i, i+1)
 	return true
-}
-
-// await calls try on the goroutine that processes inputs, until it returns nil or a permanent error.
-// If await returns an error, no call of try has succeeded.
-func (g *Group) await(ctx context.Context, list *waitList, try func(endpoint.Instant) error) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-
-	var w *waiter
-	err := g.loop.do(func(now endpoint.Instant) error {
-		err := errEarlierSends
-		if !list.inOrder || len(list.waiters) == 0 {
-			err = try(now)
-		}
-		if isTemporary(err) {
-			w = &waiter{try: try, err: err, done: make(chan struct{})}
-			list.waiters = append(list.waiters, w)
-		}
-		return err
-	})
-	if w == nil {
-		return g.explainClosed(err)
-	}
-
-	select {
-	case <-w.done:
-		return w.err
-	case <-g.stop:
-	case <-ctx.Done():
-	}
-
-	// The call may succeed until it has been removed from the list.
-	err = g.loop.do(func(endpoint.Instant) error {
-		if list.remove(w) {
-			return fmt.Errorf("%w (while waiting because of: %v)", ctx.Err(), w.err)
-		}
-		return nil
-	})
-	if err == ErrClosed {
-		g.loop.waitIdle()
-	}
-
-	select {
-	case <-w.done:
-		return w.err
-	default:
-		return g.explainClosed(err)
-	}
-}
-
-// explainClosed replaces ErrClosed with an error that includes the cause, if the group has closed
-// itself.
-func (g *Group) explainClosed(err error) error {
-	if err != ErrClosed {
-		return err
-	}
-	if cause := g.events.err(); cause != nil {
-		return cause
-	}
-	return err
 }

@@ -1,0 +1,133 @@
+package ordered
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/endpoint"
+)
+
+// Open starts a member and returns without waiting for a view. The first view forms once a majority
+// of the voters is running, and a member that starts later joins the next view. The error wraps
+// ErrSettings, ErrDir or ErrDamaged, or comes from the disk or the network.
+func Open(cfg GroupConfig) (*Group, error) {
+	g, err := openGroup(cfg)
+	if err != nil && cfg.Network.Listener != nil {
+		cfg.Network.Listener.Close()
+	}
+	return g, err
+}
+
+func openGroup(cfg GroupConfig) (*Group, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	cfg = cfg.withDefaults()
+
+	started := time.Now()
+	dir, contents, err := openDir(&cfg, started)
+	if err != nil {
+		return nil, err
+	}
+
+	g := &Group{
+		cfg:           cfg,
+		started:       started,
+		log:           cfg.Network.Logger,
+		dir:           dir,
+		blockedSends:  waitList{inOrder: true},
+		logWrites:     make(chan *logWrite, 1),
+		tickets:       map[ownFrame]*Ticket{},
+		directTickets: map[uint64]*Ticket{},
+		largeSends:    map[uint64]largeSend{},
+		largeTurn:     make(chan struct{}, 1),
+		saves:         make(chan []byte, 1),
+		stop:          make(chan struct{}),
+		closed:        make(chan struct{}),
+		state:         GroupState{Waited: map[fabric.MemberID]uint64{}},
+	}
+	g.events.init(cfg.MaxEvents)
+	g.loop.init(g.run, g.stop)
+
+	if err := g.open(contents); err != nil {
+		g.loop.stop()
+		return nil, errors.Join(err, dir.close())
+	}
+	return g, nil
+}
+
+// open opens the spool and the port, and starts the protocol.
+func (g *Group) open(contents *dirContents) (err error) {
+	g.spool, err = openSpool(g.dir.file(spoolDir), contents.log.files(), g.stop)
+	if err != nil {
+		return err
+	}
+
+	// The port may call the handler at once. The loop queues that input until start is done.
+	g.port, err = g.openPort(contents.incarnation)
+	if err != nil {
+		return fmt.Errorf("ordered: open the port: %w", err)
+	}
+
+	if err := g.start(contents); err != nil {
+		g.loop.stop() // Close waits for the port's callbacks.
+		return errors.Join(err, g.port.Close())
+	}
+	return nil
+}
+
+// protocol is the name under which groups run on the mesh.
+const protocol = "ordered"
+
+// openPort opens the port on which the group runs.
+func (g *Group) openPort(incarnation uint64) (fabric.Port, error) {
+	h := handler{loop: &g.loop, events: &g.events}
+	if g.cfg.Attach != nil {
+		return g.cfg.Attach(h, incarnation)
+	}
+
+	self := mesh.Identity{ID: g.cfg.Self, Incarnation: incarnation, Protocol: protocol}
+	return mesh.Open(self, g.cfg.Network, h)
+}
+
+// start runs the protocol on the group's port.
+func (g *Group) start(contents *dirContents) (err error) {
+	maxFrame := g.port.Capabilities().MaxFrame
+	if maxFrame < minFrame {
+		return fmt.Errorf("%w: the port's MaxFrame is %d: want at least %d bytes", ErrSettings, maxFrame, minFrame)
+	}
+
+	g.endpoint, err = endpoint.New(g.cfg.endpointConfig(contents.incarnation), contents.votes, g.now())
+	if errors.Is(err, barrier.ErrState) {
+		return damaged(g.dir.file(viewFile), err)
+	}
+	if err != nil {
+		return err
+	}
+
+	g.service = newService(serviceConfig{
+		mode:         g.cfg.mode(),
+		maxHistory:   g.cfg.MaxHistory,
+		blockSize:    min(maxBlock, maxFrame-maxPacketHeader),
+		segmentBytes: segmentBytes,
+		maxBacklog:   g.cfg.MaxBacklog,
+		timeout:      g.cfg.TransferTimeout,
+	}, g.endpoint, &contents.log)
+	g.driver = endpoint.NewDriver(g.endpoint, g.port)
+	g.updateState(&serviceOutput{})
+
+	g.workers.Go(g.writeVotes)
+	g.workers.Go(g.writeLog)
+	g.workers.Go(g.loop.background)
+	g.workers.Go(func() {
+		g.spool.run(func(op *diskOp) {
+			g.loop.post(func(now endpoint.Instant) { g.service.diskDone(now, op) })
+		})
+	})
+	g.loop.begin()
+	return nil
+}

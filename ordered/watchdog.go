@@ -1,0 +1,68 @@
+package ordered
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// A watchdog reports mistakes in the setup of a group: members with different modes, and the lack of a view.
+type watchdog struct {
+	*local
+
+	otherMode bool // whether a member of this view has another mode
+	modeSent  bool
+	// readyAt is the last time at which the member could send, or warned that it could not.
+	readyAt time.Duration
+}
+
+// install prepares for a new view.
+func (w *watchdog) install() {
+	w.otherMode = false
+	w.modeSent = false
+}
+
+// checkMode warns, once per view, if the sender of a control message has another mode. It stops a member
+// that has strayed into a durable group.
+func (w *watchdog) checkMode(from fabric.MemberID, c *control) {
+	if c.mode == w.cfg.mode {
+		return
+	}
+
+	err := fmt.Errorf("member %v has %v, but this member has %v; "+
+		"set Snapshot, Restore and Durable on all members or on none", from, c.mode, w.cfg.mode)
+	if !w.otherMode {
+		w.otherMode = true
+		w.warn("%w", err)
+	}
+
+	// The durable members would wait for this one's reports forever.
+	if c.kind == kindReport {
+		w.fail(err)
+	}
+}
+
+// sendMode lets a member with another mode notice the difference too.
+func (w *watchdog) sendMode() {
+	if w.otherMode && !w.modeSent {
+		w.modeSent = w.order(control{kind: kindMode})
+	}
+}
+
+// noViewStalls is how long, in units of StallAfter, a member waits for a view between two warnings.
+const noViewStalls = 10
+
+// checkView warns if the member has long been without a view.
+func (w *watchdog) checkView() {
+	e := w.endpoint
+	b := e.Barrier()
+	if b.CanSend() {
+		w.readyAt = w.now.Mono
+	} else if waited := w.now.Mono - w.readyAt; waited >= noViewStalls*e.Config().StallAfter {
+		w.readyAt = w.now.Mono
+		w.warn("this member has had no usable view for %v, and hears the members %v; a view needs a majority "+
+			"of the voters %v, each with its own directory or, at its first start, with NewMember",
+			waited.Round(time.Second), e.Hears(), b.Voters())
+	}
+}
