@@ -1,20 +1,21 @@
 package mesh
 
 import (
+	"slices"
 	"testing"
 
-	"github.com/raftdv/dv/fabric/mesh/internal/bootstrap"
+	"github.com/raftdv/dv/internal/peernet"
 )
 
 // The public constants are spelled out, so that the documentation shows their values.
-func TestConstantsMatchHandshake(t *testing.T) {
-	if WireMin != bootstrap.WireMin {
-		t.Errorf("WireMin = %d, want %d", WireMin, bootstrap.WireMin)
+func TestConstantsMatchImplementation(t *testing.T) {
+	got := []string{FabricShm, FabricVerbs, FabricUDP, FabricStream, FabricRelay, FabricBulk}
+	want := append(peernet.KnownFabrics(), peernet.FabricRelay, peernet.FabricBulk)
+	if !slices.Equal(got, want) {
+		t.Errorf("the fabrics are named %q, want %q", got, want)
 	}
-	if WireMax != bootstrap.WireMax {
-		t.Errorf("WireMax = %d, want %d", WireMax, bootstrap.WireMax)
-	}
-	if Path != bootstrap.Path {
-		t.Errorf("Path = %q, want %q", Path, bootstrap.Path)
+
+	if MaxTicket != peernet.MaxTicket {
+		t.Errorf("MaxTicket = %d, want %d", uint64(MaxTicket), uint64(peernet.MaxTicket))
 	}
 }

@@ -11,8 +11,7 @@
 // resulting connection, the control stream. A sender is therefore always the owner of its URL, as
 // verified by TLS and [Config].Verify, and not merely a client that claims an ID. The handshake
 // negotiates the wire version, and yields the addresses and keys of the udp, shm and verbs
-// sessions. Package reach chooses among the fabrics and finds the relays. See docs/protocol.md for the
-// formats and SECURITY.md for the threats.
+// sessions. See docs/protocol.md for the formats and SECURITY.md for the threats.
 //
 // # What a Port guarantees
 //
@@ -27,17 +26,4 @@
 //  3. Link sequence numbers and gaps refer to the fabric that carried the frames.
 //  4. A link is up while the peer has a route, which may be a relay.
 //  5. Tickets must not exceed [MaxTicket], nor rows [MaxRowSections].
-//
-// # Running the router yourself
-//
-// A Port consists of [Links], which connects, and a [reach.Router], which decides. A program whose
-// protocol is a pure state machine can make the router a part of it. The two then share one lock,
-// one heartbeat and one simulation. The transport of package raftdv does that. Such a program must
-//
-//  1. call [NewLinks], create the router from [Links.RouterPorts], and call [Links.Start];
-//  2. for each peer, call [Links.NewPeer], add it to the router, and call [Peer.Start];
-//  3. follow the duties that package reach lists, with the help of [PeerHandler], [Peer.Activity]
-//     and [Peer.ConnectivityChanged]; and
-//  4. send and publish on the ports of [Links.Fabrics] that the router chooses, and pass its
-//     choice for a snapshot through [Peer.BulkFabric].
 package mesh

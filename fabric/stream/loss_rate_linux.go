@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/fabric/internal/wrapped"
+	"github.com/raftdv/dv/internal/base/wrapped"
 )
 
 // newLossMeter returns a meter for conn, which counts nothing unless conn leads to a TCP socket. socket

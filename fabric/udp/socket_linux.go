@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/fabric/internal/priority"
+	"github.com/raftdv/dv/internal/base/priority"
 )
 
 // linuxSocket calls sendmsg and recvmsg directly. If the kernel supports UDP_SEGMENT and UDP_GRO,

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // Options selects the features of the simulated members.

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // lanDelay is the one-way delay between members that are near each other.

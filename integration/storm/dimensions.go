@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // A dimension is a parameter that an experiment can vary, such as the cluster size. Each value has

@@ -7,7 +7,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/internal/peernet/reach"
 	"github.com/raftdv/dv/raftdv/status"
 )
 

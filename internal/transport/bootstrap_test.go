@@ -22,6 +22,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/peernet"
 )
 
 // dialRaw opens a control stream to n without a transport, claiming to be member from. It calls
@@ -34,14 +35,14 @@ func dialRaw(t *testing.T, n *node, from types.ID, header http.Header, change fu
 	}
 	h := map[string]any{
 		"cluster": testCluster, "from": from, "to": n.id, "incarnation": 1, "instance": make([]byte, 16),
-		"wire_min": mesh.WireMin, "wire_max": mesh.WireMax, "features": allFeatures, "key": priv.PublicKey().Bytes(),
+		"wire_min": peernet.WireMin, "wire_max": peernet.WireMax, "features": allFeatures, "key": priv.PublicKey().Bytes(),
 	}
 	change(h)
 	text, err := json.Marshal(h)
 	if err != nil {
 		t.Fatal(err)
 	}
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.url+mesh.Path, strings.NewReader("raftdv\n"))
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.url+peernet.Path, strings.NewReader("raftdv\n"))
 	if err != nil {
 		t.Fatal(err)
 	}

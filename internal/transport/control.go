@@ -5,15 +5,15 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/peernet"
+	"github.com/raftdv/dv/internal/peernet/reach"
 	"github.com/raftdv/dv/internal/transport/metrics"
 )
 
 // A controlHandler applies the events on one peer's control streams: handshakes, failed dials and
-// queries of the router. It implements mesh.PeerHandler, runs on the mesh's goroutines, and has no
+// queries of the router. It implements peernet.PeerHandler, runs on the mesh's goroutines, and has no
 // state of its own.
 type controlHandler struct {
 	*env
@@ -28,7 +28,7 @@ type controlHandler struct {
 
 // Handshake records the incarnation and features that a peer announced in a handshake. It is called
 // before the first frame from that incarnation arrives.
-func (h *controlHandler) Handshake(m mesh.Process) {
+func (h *controlHandler) Handshake(m peernet.Process) {
 	p := h.peer
 	if !m.Proven {
 		// Frames must be addressed to the process that receives them. It can be honest and never obtain a
@@ -52,7 +52,7 @@ func (h *controlHandler) Handshake(m mesh.Process) {
 }
 
 // setProcess stores a proven handshake and passes its features to the engine.
-func (h *controlHandler) setProcess(m mesh.Process) {
+func (h *controlHandler) setProcess(m peernet.Process) {
 	p := h.peer
 	wasStock := p.isStock()
 	p.newest.Store(m.Newest)
@@ -89,7 +89,7 @@ func (h *controlHandler) Connected(dialed bool) {
 // process is running at the peer's URL.
 func (h *controlHandler) Failed(err error, notRunning bool) {
 	p := h.peer
-	stranger := errors.Is(err, mesh.ErrUnknownMember)
+	stranger := errors.Is(err, peernet.ErrUnknownMember)
 	if p.reportedRemoval.Within(removalMemory) {
 		h.fail(ErrMemberRemoved)
 	}
@@ -101,7 +101,7 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 	p.checkRafthttp()
 
 	// Raft sends the peer nothing else until it learns that its snapshot has failed.
-	if mesh.Incompatible(err) || stranger || notRunning {
+	if peernet.Incompatible(err) || stranger || notRunning {
 		h.snapshots.transfers.CancelSends(p.member, 0, fmt.Errorf("member %s exited or was restarted: %w", p.id, err))
 	}
 	if notRunning {
@@ -111,8 +111,8 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 	if !p.links.Relayed() {
 		p.deactivate(err)
 	}
-	if errors.Is(err, mesh.ErrNoMesh) {
-		h.setProcess(mesh.Process{}) // The peer runs stock etcd now.
+	if errors.Is(err, peernet.ErrNoMesh) {
+		h.setProcess(peernet.Process{}) // The peer runs stock etcd now.
 	}
 }
 

@@ -31,6 +31,7 @@ import (
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testlog"
+	"github.com/raftdv/dv/internal/peernet"
 )
 
 const testCluster = 0xc1
@@ -394,6 +395,6 @@ func (t *Transport) decoderFor(id types.ID) func(*fabric.Frame) (*raftpb.Message
 var hostFabrics = []string{mesh.FabricShm, mesh.FabricUDP, mesh.FabricStream}
 
 // stream returns the stream fabric.
-func (ps *portSet) stream() *mesh.Fabric {
-	return ps.list[slices.IndexFunc(ps.list, func(f *mesh.Fabric) bool { return f.Name == mesh.FabricStream })]
+func (ps *portSet) stream() *peernet.Fabric {
+	return ps.list[slices.IndexFunc(ps.list, func(f *peernet.Fabric) bool { return f.Name == mesh.FabricStream })]
 }

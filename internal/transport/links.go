@@ -12,17 +12,17 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/peernet"
 )
 
 // protocol is the name under which the transport runs on the mesh.
 const protocol = "raft"
 
-// openLinks opens the network layer. The transport uses mesh.Links and not a mesh.Port, because its
+// openLinks opens the network layer. The transport uses peernet.Links and not a peernet.Port, because its
 // router is a part of the engine.
 func (t *Transport) openLinks() error {
-	program := mesh.LinksConfig{
-		Identity: mesh.Identity{
+	program := peernet.LinksConfig{
+		Identity: peernet.Identity{
 			ID:          t.self(),
 			Incarnation: t.incarnation,
 			Protocol:    protocol,
@@ -43,7 +43,7 @@ func (t *Transport) openLinks() error {
 		}
 	}
 
-	t.links, err = mesh.NewLinks(t.cfg.Network, program)
+	t.links, err = peernet.NewLinks(peernet.Config(t.cfg.Network), program)
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (t *Transport) fail(err error) {
 	}
 }
 
-// admission implements mesh.Membership with raft's configuration.
+// admission implements peernet.Membership with raft's configuration.
 type admission struct{ t *Transport }
 
 func (a admission) IsRemoved(id fabric.MemberID) bool { return a.t.raft.IsIDRemoved(uint64(id)) }
@@ -72,14 +72,14 @@ func (a admission) ReportedRemoved() { a.t.fail(ErrMemberRemoved) }
 
 // peerServer describes the server on which the program serves Handler. Peers are dialed and checked
 // exactly as rafthttp does it, so that the same certificates, proxies and versions work.
-func (t *Transport) peerServer() (*mesh.Server, error) {
+func (t *Transport) peerServer() (*peernet.Server, error) {
 	timeout := t.inner.ReadTimeout()
 	client, err := transport.NewTimeoutTransport(t.TLSInfo, t.DialTimeout, timeout, timeout)
 	if err != nil {
 		return nil, fmt.Errorf("peer TLS: %w", err)
 	}
 
-	s := &mesh.Server{
+	s := &peernet.Server{
 		URLs:      t.URLs,
 		Addresses: t.cfg.PeerListeners,
 		Client:    client,

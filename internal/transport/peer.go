@@ -13,9 +13,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/peernet"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
 	"github.com/raftdv/dv/raftdv/status"
@@ -31,7 +31,7 @@ type peer struct {
 
 	id       types.ID
 	member   fabric.MemberID
-	links    *mesh.Peer
+	links    *peernet.Peer
 	requests *peerhttp.Link
 	metrics  *metrics.Peer
 
@@ -42,7 +42,7 @@ type peer struct {
 	route              atomic.Int32 // an index into ports.list, routeRafthttp or routeNone
 	// proven is the peer's last proven handshake, or nil before the first one. Its Incarnation is
 	// zero if the peer runs unmodified etcd.
-	proven   atomic.Pointer[mesh.Process]
+	proven   atomic.Pointer[peernet.Process]
 	newest   atomic.Uint64 // see incarnation
 	rafthttp rafthttpPeer
 	// awaitsURLs is set from RemoveAllPeers until AddPeer. peerSet.mu guards it.
@@ -74,7 +74,7 @@ func (p *peer) stop() {
 }
 
 // process returns the peer's last proven handshake, or the zero value if there has been none.
-func (p *peer) process() (m mesh.Process) {
+func (p *peer) process() (m peernet.Process) {
 	if known := p.proven.Load(); known != nil {
 		m = *known
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/peernet"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
 	"github.com/raftdv/dv/internal/transport/snapshot"
@@ -20,7 +21,7 @@ import (
 // the port's inbox in each peer.
 type receiver struct {
 	*env
-	port      *mesh.Fabric
+	port      *peernet.Fabric
 	peers     *peerSet
 	driver    *driver
 	stepper   *stepper

@@ -14,8 +14,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // nowhere is a URL at which nothing responds.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/fabric/mesh/reach"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // The request stands for a lease renewal that follows an idle minute.

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/peernet"
+	"github.com/raftdv/dv/internal/peernet/reach"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -26,7 +26,7 @@ type router struct {
 }
 
 // linkChanged passes a port's new link state to the engine, and reports the change.
-func (rt *router) linkChanged(p *peer, r *mesh.Fabric, s fabric.LinkState) {
+func (rt *router) linkChanged(p *peer, r *peernet.Fabric, s fabric.LinkState) {
 	was := false
 	rt.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		if reached, ok := e.Router().Status(p.member); ok {

@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // When the queue overflows, it drops the oldest messages.

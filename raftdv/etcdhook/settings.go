@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/fabric/verbs"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/peernet"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -65,7 +66,7 @@ const (
 )
 
 // knownFabrics lists the valid names of fabrics, fastest first.
-var knownFabrics = mesh.KnownFabrics()
+var knownFabrics = peernet.KnownFabrics()
 
 // Settings are the process-wide settings of the transport. A zero field selects its default.
 type Settings struct {

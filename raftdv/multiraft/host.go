@@ -23,6 +23,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/library"
 	core "github.com/raftdv/dv/internal/core/multiraft"
+	"github.com/raftdv/dv/internal/peernet"
 	"github.com/raftdv/dv/internal/transport/datadir"
 	"github.com/raftdv/dv/internal/transport/raftlog"
 )
@@ -122,7 +123,7 @@ type Config struct {
 // for the program's Ready loop, so that loop may call them.
 type Host struct {
 	cfg       Config
-	self      mesh.Identity
+	self      peernet.Identity
 	lg        *slog.Logger
 	started   time.Time
 	lock      io.Closer // on Config.Dir
@@ -261,7 +262,7 @@ func (h *Host) open() error {
 	h.lock = lock
 
 	file := filepath.Join(h.cfg.Dir, datadir.IncarnationFile)
-	h.self = mesh.Identity{
+	h.self = peernet.Identity{
 		ID:          h.cfg.ID,
 		Incarnation: datadir.NextIncarnation(file, time.Now(), h.lg),
 		Protocol:    protocol,

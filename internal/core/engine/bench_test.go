@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // newFullEngine returns the engine of one of voters, with all features other than ordered delivery,

@@ -9,11 +9,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // never is the deadline of a timer that is not running.

@@ -4,10 +4,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // Options selects the features of a member. The zero value leaves raft unassisted. The transport and the

@@ -8,10 +8,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // An orderedPair consists of the voters 1 and 2, of which the first sends raft messages. Member 3 is

@@ -4,11 +4,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // Output holds the work that the engine requests from its caller, other than calls to ports. The

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // peer holds what all features know of another member. What only one feature knows is kept by that

@@ -4,8 +4,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // rows holds this member's row, and sends raft's acks as part of it instead of as messages.

@@ -8,10 +8,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 // Acks that repeat the previous index must be batched into few rows, but must still

@@ -3,9 +3,9 @@ package engine
 import (
 	"time"
 
-	"github.com/raftdv/dv/fabric/mesh/reach"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
 const (

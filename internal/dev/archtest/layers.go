@@ -21,7 +21,7 @@ type layer struct {
 var layers = []layer{
 	{name: "helpers", dirs: []string{"internal/base", "internal/dev", "internal/etcd/patch"}},
 	{name: "fabric", dirs: []string{"fabric"}, testsUpTo: "mesh"},
-	{name: "mesh", dirs: []string{"fabric/mesh"}},
+	{name: "mesh", dirs: []string{"fabric/mesh", "internal/peernet"}},
 	{name: "order", dirs: []string{"internal/order"}},
 	{name: "ordered", dirs: []string{"ordered"}},
 	{name: "core", dirs: []string{"internal/core"}},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/peernet"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -15,13 +16,15 @@ import (
 const NoRoute = "none"
 
 // Member returns the parts of a member's status that concern the network, without its peers.
-func Member(self mesh.Identity, cfg *mesh.Config, fabrics []*mesh.Fabric, relays mesh.RelayStats) status.Member {
+func Member(
+	self peernet.Identity, cfg *mesh.Config, fabrics []*peernet.Fabric, relays peernet.RelayStats,
+) status.Member {
 	s := status.Member{
 		Member:          self.ID,
 		Cluster:         strconv.FormatUint(cfg.ClusterID, 16),
 		Incarnation:     self.Incarnation,
-		WireMin:         mesh.WireMin,
-		WireMax:         mesh.WireMax,
+		WireMin:         peernet.WireMin,
+		WireMax:         peernet.WireMax,
 		ClusterFeatures: []string{},
 		Peers:           []status.Peer{},
 	}
@@ -41,7 +44,7 @@ func Member(self mesh.Identity, cfg *mesh.Config, fabrics []*mesh.Fabric, relays
 }
 
 // Peer returns the parts of a peer's status that concern the network.
-func Peer(id fabric.MemberID, state mesh.PeerState, fabrics []*mesh.Fabric) status.Peer {
+func Peer(id fabric.MemberID, state peernet.PeerState, fabrics []*peernet.Fabric) status.Peer {
 	s := status.Peer{
 		Member:        id,
 		URLs:          state.URLs,
@@ -93,7 +96,7 @@ func link(name string, l *fabric.LinkStats) status.Link {
 }
 
 // LinkSource returns the source of the metrics of the links on fabrics.
-func LinkSource(fabrics []*mesh.Fabric) metrics.LinkSource {
+func LinkSource(fabrics []*peernet.Fabric) metrics.LinkSource {
 	return func(visit func(name string, stats fabric.StatsReporter)) {
 		for _, f := range fabrics {
 			if stats, ok := f.Port.(fabric.StatsReporter); ok {
