@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/dev/golden"
 
 	"github.com/raftdv/dv/fabric"
@@ -39,7 +40,7 @@ func captures() (all []capture) {
 		all = append(all, frameCapture("section-"+s.name, "one section: "+s.name, sample(s.bit)))
 	}
 	row := fabric.Row{Owner: 0xa1, Incarnation: 2, Version: 3}
-	row.Sections = fabric.AppendSection(row.Sections, fabric.Section{ID: fabric.SectionRaft, Version: 1, Value: []byte("acks")})
+	row.Sections = fabric.AppendSection(row.Sections, fabric.Section{ID: sectionid.Raft, Version: 1, Value: []byte("acks")})
 	row.Sections = fabric.AppendSection(row.Sections, fabric.Section{ID: 77, Version: 5, Value: []byte("unknown")})
 	row.Sections = fabric.AppendSection(row.Sections, fabric.Section{ID: 0xfffe})
 	bodies := map[fabric.Kind][]byte{

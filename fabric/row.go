@@ -29,41 +29,6 @@ const (
 	MaxRowSections = 1024
 )
 
-// These IDs identify the sections of a row in protocol version 1. The package that encodes a
-// section documents its fields and how they may change.
-const (
-	// SectionRaft holds a raft member's acknowledgements of the leader's messages.
-	SectionRaft = 1
-	// SectionElection holds the state of a raft member's arbiter.
-	SectionElection = 3
-	// SectionBarrier holds a member's view and promise. Package barrier uses both for totally
-	// ordered delivery.
-	SectionBarrier = 2
-	// SectionEarlyCommit holds the position of a raft member's durable log, from which followers
-	// learn of commits without waiting for the leader.
-	SectionEarlyCommit = 4
-	// SectionRollback holds a raft member's progress and what it remembers of its peers from before
-	// they restarted. It is used to detect that a member's disk was rolled back to an older state.
-	SectionRollback = 5
-	// SectionAudit holds a summary of the statements that a member has stored to detect Byzantine
-	// peers.
-	SectionAudit = 6
-	// SectionLinks lists the members from which a member receives traffic directly, without a
-	// relay.
-	SectionLinks = 7
-	// SectionProgram holds the whole row of a program that publishes through a port of package mesh.
-	SectionProgram = 8
-	// SectionDigest holds the digest of the frames that a raft member has delivered in order.
-	SectionDigest = 9
-	// SectionDataCheck holds the digests of a raft member's state machine at some recent indexes.
-	SectionDataCheck = 10
-	// SectionHealth holds a raft member's account of its own health.
-	SectionHealth = 11
-	// SectionConfirmation holds a leader's request to confirm its leadership, or a voter's
-	// response.
-	SectionConfirmation = 16
-)
-
 // Newer reports whether r supersedes old, comparing incarnations first and then versions.
 func (r *Row) Newer(old *Row) bool {
 	if r.Incarnation != old.Incarnation {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 var rowCases = []testCase{
@@ -60,7 +61,7 @@ func rowSections(incarnation, version uint64) []byte {
 		n = int(version-hugeRow) - 8 // The section's header takes the rest.
 	}
 	value := cutPattern(version*31+incarnation, n)
-	return fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRaft, Version: 1, Value: value})
+	return fabric.AppendSection(nil, fabric.Section{ID: sectionid.Raft, Version: 1, Value: value})
 }
 
 func (e *env) publish(id fabric.MemberID, version uint64, prompt []fabric.MemberID) error {

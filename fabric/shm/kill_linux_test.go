@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/fabric/fabrictest"
+	"github.com/raftdv/dv/fabric/internal/killtest"
 )
 
 // These flags limit the test that kills a peer process. For a full run, use -tags e2e
@@ -25,7 +25,7 @@ func TestKilledPeerCorruptsAndLeaksNothing(t *testing.T) { killPeers(t, *kills, 
 // killPeers kills the given number of peers, unless the time runs out, and then checks for leaks.
 func killPeers(t *testing.T, kills int, limit time.Duration) {
 	dir, files := testDir(t), openFiles(t)
-	fabrictest.RunKilledWriter(t, openMember, dir, kills, limit, *killSeed)
+	killtest.RunKilledWriter(t, openMember, dir, kills, limit, *killSeed)
 	maps, err := os.ReadFile("/proc/self/maps")
 	if err != nil {
 		t.Fatal(err)
@@ -39,5 +39,5 @@ func killPeers(t *testing.T, kills int, limit time.Duration) {
 }
 
 func TestLinkSurvivesSuspendedPeerProcess(t *testing.T) {
-	fabrictest.RunStoppedWriter(t, openMember, testDir(t))
+	killtest.RunStoppedWriter(t, openMember, testDir(t))
 }

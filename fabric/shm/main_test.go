@@ -9,15 +9,15 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/fabrictest"
+	"github.com/raftdv/dv/fabric/internal/killtest"
 )
 
 func TestMain(m *testing.M) {
-	fabrictest.RunWriterProcess(openMember)
+	killtest.RunWriterProcess(openMember)
 	goleak.VerifyTestMain(m)
 }
 
-// openMember is the fabrictest.Opener for the tests that use two processes.
+// openMember is the killtest.Opener for the tests that use two processes.
 func openMember(dir string, self fabric.MemberID, incarnation uint64, h fabric.Handler) (fabric.Port, func(fabric.MemberID, uint64) error, error) {
 	// The writer is suspended for twice the ticket timeout.
 	options := Options{Self: self, Incarnation: incarnation, TicketTimeout: 250 * time.Millisecond}

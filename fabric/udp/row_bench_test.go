@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
@@ -45,7 +46,7 @@ func BenchmarkRowAfterPause(b *testing.B) {
 				ids = append(ids, id)
 			}
 			poll.Until(b, "the links are up", func() bool { return h.up.Load() >= int64(n) })
-			row := fabric.Row{Owner: 1, Incarnation: 1, Sections: fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionElection, Version: 1, Value: make([]byte, 180)})}
+			row := fabric.Row{Owner: 1, Incarnation: 1, Sections: fabric.AppendSection(nil, fabric.Section{ID: sectionid.Election, Version: 1, Value: make([]byte, 180)})}
 			var took []time.Duration
 			cpu := testenv.CPUTime()
 			for b.Loop() {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/fabrictest"
+	"github.com/raftdv/dv/fabric/internal/killtest"
 	"github.com/raftdv/dv/fabric/shm"
 )
 
@@ -32,7 +32,7 @@ func BenchmarkFrame(b *testing.B) {
 	}
 }
 
-func frameCost(b *testing.B, open fabrictest.Opener, place string, n int) {
+func frameCost(b *testing.B, open killtest.Opener, place string, n int) {
 	h, batch := newAckWaiter(b, open, place), frames(n)
 	var before, after syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &before)

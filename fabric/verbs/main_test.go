@@ -7,22 +7,22 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/fabrictest"
+	"github.com/raftdv/dv/fabric/internal/killtest"
 )
 
 func TestMain(m *testing.M) {
-	fabrictest.RunWriterProcess(openMember)
+	killtest.RunWriterProcess(openMember)
 	goleak.VerifyTestMain(m)
 }
 
-// openMember is the fabrictest.Opener for the tests that use two processes. The receiving member
+// openMember is the killtest.Opener for the tests that use two processes. The receiving member
 // listens on the TCP address place.
 func openMember(place string, self fabric.MemberID, incarnation uint64, h fabric.Handler) (fabric.Port, func(fabric.MemberID, uint64) error, error) {
 	cfg := Config{
 		Options: Options{Self: self, Incarnation: incarnation, MaxFrame: 1 << 15, Slots: [fabric.Lanes]int{64, 64, 64}},
 		Device:  Device{Name: fmt.Sprintf("rxe%d", self)},
 	}
-	if self == fabrictest.Reader {
+	if self == killtest.Reader {
 		cfg.Listen = place
 	}
 	p, err := New(cfg, h)

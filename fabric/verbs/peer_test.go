@@ -17,6 +17,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
+	"github.com/raftdv/dv/fabric/internal/killtest"
 	"github.com/raftdv/dv/fabric/internal/onesided"
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 	"github.com/raftdv/dv/internal/dev/poll"
@@ -27,12 +28,12 @@ const readerAddress = "10.8.0.2:4000"
 
 func TestKilledPeerCorruptsAndLeaksNothing(t *testing.T) {
 	before := resourceUsage(t)
-	fabrictest.RunKilledWriter(t, openMember, readerAddress, 200, 10*time.Minute, 1)
+	killtest.RunKilledWriter(t, openMember, readerAddress, 200, 10*time.Minute, 1)
 	awaitNoLeak(t, before)
 }
 
 func TestLinkSurvivesSuspendedPeerProcess(t *testing.T) {
-	fabrictest.RunStoppedWriter(t, openMember, readerAddress)
+	killtest.RunStoppedWriter(t, openMember, readerAddress)
 }
 
 // resourceUsage returns the machine's RDMA resources and this process's pinned memory and
@@ -60,7 +61,7 @@ func awaitNoLeak(t *testing.T, before string) {
 
 // A thousand sessions leak no resources, regardless of the state in which they end.
 func TestReconnectsLeakNothing(t *testing.T) {
-	ids := []fabric.MemberID{fabrictest.Writer, fabrictest.Reader}
+	ids := []fabric.MemberID{killtest.Writer, killtest.Reader}
 	var ports [2]*Port
 	var connect [2]func(fabric.MemberID, uint64) error
 	for i, id := range ids {
@@ -126,19 +127,19 @@ func (h *ackWaiter) send(tb testing.TB, batch []fabric.Outgoing) {
 }
 
 // newAckWaiter connects two ports and returns the handler of the sending one.
-func newAckWaiter(tb testing.TB, open fabrictest.Opener, place string) *ackWaiter {
+func newAckWaiter(tb testing.TB, open killtest.Opener, place string) *ackWaiter {
 	h := &ackWaiter{woken: make(chan struct{}, 1)}
 	up := func(p fabric.Port) bool { return p.(fabric.StatsReporter).Stats(nil)[0].Up }
-	for id, handler := range map[fabric.MemberID]fabric.Handler{fabrictest.Writer: h, fabrictest.Reader: nopHandler{}} {
+	for id, handler := range map[fabric.MemberID]fabric.Handler{killtest.Writer: h, killtest.Reader: nopHandler{}} {
 		p, connect, err := open(place, id, 1, handler)
 		if err != nil {
 			tb.Fatal(err)
 		}
 		tb.Cleanup(func() { p.Close() })
-		if err := connect(fabrictest.Writer+fabrictest.Reader-id, 1); err != nil {
+		if err := connect(killtest.Writer+killtest.Reader-id, 1); err != nil {
 			tb.Fatal(err)
 		}
-		if id == fabrictest.Writer {
+		if id == killtest.Writer {
 			h.port = p
 		}
 	}
@@ -155,7 +156,7 @@ func newAckWaiter(tb testing.TB, open fabrictest.Opener, place string) *ackWaite
 func frames(n int) []fabric.Outgoing {
 	all := make([]fabric.Outgoing, n)
 	for i := range all {
-		all[i] = fabric.Outgoing{To: []fabric.MemberID{fabrictest.Reader}, Lane: fabric.LaneAppend, Ticket: 1, Prefix: [][]byte{make([]byte, 72)}, Body: make([]byte, 256)}
+		all[i] = fabric.Outgoing{To: []fabric.MemberID{killtest.Reader}, Lane: fabric.LaneAppend, Ticket: 1, Prefix: [][]byte{make([]byte, 72)}, Body: make([]byte, 256)}
 	}
 	return all
 }
@@ -251,14 +252,14 @@ func TestLinkStaysDownWithoutRDMAPath(t *testing.T) {
 				}
 			}()
 			a, b := linkCount{n: new(atomic.Int32)}, linkCount{n: new(atomic.Int32)}
-			p, connectA, err1 := openMember(readerAddress, fabrictest.Writer, 1, a)
-			q, connectB, err2 := openMember(readerAddress, fabrictest.Reader, 1, b)
+			p, connectA, err1 := openMember(readerAddress, killtest.Writer, 1, a)
+			q, connectB, err2 := openMember(readerAddress, killtest.Reader, 1, b)
 			if err := errors.Join(err1, err2); err != nil {
 				t.Fatal(err)
 			}
 			defer p.Close()
 			defer q.Close()
-			if err := errors.Join(connectB(fabrictest.Writer, 1), connectA(fabrictest.Reader, 1)); err != nil {
+			if err := errors.Join(connectB(killtest.Writer, 1), connectA(killtest.Reader, 1)); err != nil {
 				t.Fatal(err)
 			}
 			noLink(t, p, frames(1), ibv.Unanswered)

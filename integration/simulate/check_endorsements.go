@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // This file checks that a member supports at most one candidate in each attempt to elect a leader,
@@ -42,7 +43,7 @@ type endorsement struct {
 }
 
 func (k *endorsementCheck) published(n *node, row *fabric.Row) {
-	s, ok := fabric.FindSection(row.Sections, fabric.SectionElection)
+	s, ok := fabric.FindSection(row.Sections, sectionid.Election)
 	if !ok || len(s.Value) < endorsedNominee+8 {
 		return
 	}

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
@@ -290,7 +291,7 @@ func TestCheckerReportsSupportForTwoCandidatesInOneElectionAttempt(t *testing.T)
 				binary.LittleEndian.PutUint32(v[endorsedAttempt:], attempt)
 				binary.LittleEndian.PutUint64(v[endorsedNominee:], nominee)
 				a.inc = inc
-				k.published(a, &fabric.Row{Sections: fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionElection, Value: v})})
+				k.published(a, &fabric.Row{Sections: fabric.AppendSection(nil, fabric.Section{ID: sectionid.Election, Value: v})})
 			}
 			say(1, 1, 2, 1)
 			c.net.Advance(tc.after)

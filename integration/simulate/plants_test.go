@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/core/engine"
 
 	"go.etcd.io/raft/v3"
@@ -281,7 +282,7 @@ type doubleEndorser struct {
 
 func (c *doubleEndorser) NextRow(now endpoint.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = altered(c.memberEngine, now)
-	if s, found := fabric.FindSection(row.Sections, fabric.SectionElection); found && c.id == 3 {
+	if s, found := fabric.FindSection(row.Sections, sectionid.Election); found && c.id == 3 {
 		if c.rows++; c.rows%2 == 0 && binary.LittleEndian.Uint64(s.Value[endorsedNominee:]) != 0 {
 			binary.LittleEndian.PutUint64(s.Value[endorsedNominee:], uint64(c.id))
 		}
@@ -298,7 +299,7 @@ type decreasingTerm struct {
 
 func (f *decreasingTerm) NextRow(now endpoint.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = altered(f.memberEngine, now)
-	if s, found := fabric.FindSection(row.Sections, fabric.SectionElection); found {
+	if s, found := fabric.FindSection(row.Sections, sectionid.Election); found {
 		if f.rows++; f.rows%100 == 0 {
 			clear(s.Value[:20])
 		}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/verbs"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
@@ -275,7 +276,7 @@ func FuzzProgramRowIsWellFormed(f *testing.F) {
 	f.Add([]byte{1})
 	f.Fuzz(func(t *testing.T, value []byte) {
 		value = value[:min(len(value), MaxRowSections)]
-		outer := fabric.Row{Sections: fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionProgram, Value: value})}
+		outer := fabric.Row{Sections: fabric.AppendSection(nil, fabric.Section{ID: sectionid.Program, Value: value})}
 
 		if inner, err := programRow(&outer); err == nil {
 			_, err = fabric.ParseRow(fabric.AppendRow(nil, &inner))

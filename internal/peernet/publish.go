@@ -8,11 +8,12 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
-// On the fabrics, a Port's row has two sections: fabric.SectionLinks for the router, and
-// fabric.SectionProgram for the program. The latter holds the version of the program's row, in 8
+// On the fabrics, a Port's row has two sections: sectionid.Links for the router, and
+// sectionid.Program for the program. The latter holds the version of the program's row, in 8
 // little-endian bytes, and then its sections. The router's heartbeats thus never look like a sign of
 // life of the program.
 const versionLen = 8
@@ -29,7 +30,7 @@ type rowPublisher struct {
 	// has been overtaken.
 	mu sync.Mutex
 
-	program        []byte // the value of fabric.SectionProgram, or nil before the first Publish
+	program        []byte // the value of sectionid.Program, or nil before the first Publish
 	programVersion uint64
 	version        uint64
 	observedAt     time.Duration
@@ -114,7 +115,7 @@ func (p *Port) publishLocked(prompt []fabric.MemberID) error {
 	})
 
 	if r.program != nil {
-		section := fabric.Section{ID: fabric.SectionProgram, Version: 1, Value: r.program}
+		section := fabric.Section{ID: sectionid.Program, Version: 1, Value: r.program}
 		r.sections = fabric.AppendSection(r.sections, section)
 	}
 	r.version++
@@ -142,7 +143,7 @@ func (r *rowPublisher) promptOn(port int, id fabric.MemberID) {
 // programRow returns the row that the program has published in row. Its Version is 0 if there is
 // none. The result aliases row.
 func programRow(row *fabric.Row) (fabric.Row, error) {
-	section, ok := fabric.FindSection(row.Sections, fabric.SectionProgram)
+	section, ok := fabric.FindSection(row.Sections, sectionid.Program)
 	if !ok {
 		return fabric.Row{}, nil
 	}

@@ -133,7 +133,7 @@ func ParseMessage(b []byte) (m Message, err error) {
 	return m, err
 }
 
-// summary is the audit section of a row (fabric.SectionAudit).
+// summary is the audit section of a row (sectionid.Audit).
 //
 //	offset  size  field
 //	     0     1  h, the number of heads; the first is for the member's own key

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // disputeDelay is how long a difference must remain without a majority on either side before it is
@@ -126,7 +127,7 @@ func (c *Checker) Row(row *fabric.Row) error {
 		m.judgedAt = 0
 	}
 
-	raw, ok := fabric.FindSection(row.Sections, fabric.SectionDataCheck)
+	raw, ok := fabric.FindSection(row.Sections, sectionid.DataCheck)
 	if !ok || raw.Version != sectionVersion {
 		// A running member omits the section only if its row is full.
 		if restarted {

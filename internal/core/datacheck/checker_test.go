@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 const (
@@ -339,7 +340,7 @@ func TestSectionRoundTrip(t *testing.T) {
 	want.history.Add(1<<14, 7)
 
 	encoded := want.append(nil)
-	raw, _ := fabric.FindSection(encoded, fabric.SectionDataCheck)
+	raw, _ := fabric.FindSection(encoded, sectionid.DataCheck)
 	if got, err := parseSection(append(raw.Value, 0)); got != want || err != nil || len(encoded) != SectionLen {
 		t.Errorf("got %+v and error %v from %d bytes, want %+v", got, err, len(encoded), want)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 const (
@@ -56,7 +57,7 @@ func (s *section) append(dst []byte) []byte {
 	for _, digest := range s.history.digests {
 		value = le.AppendUint64(value, digest)
 	}
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionDataCheck, Version: sectionVersion, Value: value})
+	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.DataCheck, Version: sectionVersion, Value: value})
 }
 
 // parseSection decodes the value of a section. It ignores trailing bytes and unknown flags.

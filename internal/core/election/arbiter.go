@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // This file shows how each input passes through the parts of an Arbiter. An input sets the clock,
@@ -576,7 +577,7 @@ func (a *Arbiter) Row(now time.Duration, row *fabric.Row) error {
 	}
 	restarted := row.Incarnation != p.incarnation
 
-	raw, ok := fabric.FindSection(row.Sections, fabric.SectionElection)
+	raw, ok := fabric.FindSection(row.Sections, sectionid.Election)
 	if !ok {
 		a.noteAlive(p)
 		if restarted {

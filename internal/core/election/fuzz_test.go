@@ -5,17 +5,18 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 func FuzzElectionState(f *testing.F) {
 	encode := func(s *section) []byte {
-		raw, _ := fabric.FindSection(s.append(nil), fabric.SectionElection)
+		raw, _ := fabric.FindSection(s.append(nil), sectionid.Election)
 		return raw.Value
 	}
 	f.Add(encode(&section{claim: claim{term: 2, member: 1, kind: claimLead}, ids: []fabric.MemberID{1, 2}}), false)
 
 	f.Fuzz(func(t *testing.T, b []byte, newer bool) {
-		raw := fabric.Section{ID: fabric.SectionElection, Version: sectionVersion, Value: b}
+		raw := fabric.Section{ID: sectionid.Election, Version: sectionVersion, Value: b}
 		if newer {
 			raw.Version++
 		}

@@ -8,9 +8,10 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
-// The election section of a row (fabric.SectionElection, version 1) has the following layout. All
+// The election section of a row (sectionid.Election, version 1) has the following layout. All
 // numbers are little-endian. The last column states how a field may change within one incarnation.
 //
 //	offset  size  field                 allowed changes
@@ -190,7 +191,7 @@ func (s *section) append(dst []byte) []byte {
 		v = le.AppendUint64(v, uint64(id))
 	}
 
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionElection, Version: sectionVersion, Value: v})
+	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.Election, Version: sectionVersion, Value: v})
 }
 
 // parse decodes raw into s, reusing s.ids. After an error, the contents of s are undefined.

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
@@ -290,7 +291,7 @@ func (a *Audit) row(p *peer, row *fabric.Row) {
 
 	s := a.byPeer.of(p.id)
 	s.heardAt = a.now
-	if section, ok := fabric.FindSection(row.Sections, fabric.SectionAudit); ok {
+	if section, ok := fabric.FindSection(row.Sections, sectionid.Audit); ok {
 		a.noteSummary(s, section.Value)
 	}
 
@@ -437,7 +438,7 @@ func (a *Audit) appendSection(dst []byte, limit int) []byte {
 	if !a.cfg.Audit || len(dst)+fabric.SectionHeaderLen+len(a.summary) > limit {
 		return dst
 	}
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionAudit, Version: 1, Value: a.summary})
+	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.Audit, Version: 1, Value: a.summary})
 }
 
 func (a *Audit) published() {

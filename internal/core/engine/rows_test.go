@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/core/wire"
@@ -213,7 +214,7 @@ func testRowFitsWhileAllPeersQuery(t *testing.T, size int, reading bool) {
 		}
 
 		// Reads must not displace the member's health in a cluster of any usual size.
-		if _, ok := fabric.FindSection(sections, fabric.SectionHealth); !ok && size <= 15 {
+		if _, ok := fabric.FindSection(sections, sectionid.Health); !ok && size <= 15 {
 			t.Fatal("the row lacks the member's health")
 		}
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // A peer is another member of the configuration. Its times are running times.
@@ -77,7 +78,7 @@ func (m *Monitor) Row(now time.Duration, row *fabric.Row) error {
 	}
 	p.hear(m.clock.read(now))
 
-	section, ok := fabric.FindSection(row.Sections, fabric.SectionHealth)
+	section, ok := fabric.FindSection(row.Sections, sectionid.Health)
 	if !ok {
 		return nil
 	}

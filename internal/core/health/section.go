@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 const (
@@ -89,7 +90,7 @@ func (r *report) append(dst []byte) []byte {
 	value = le.AppendUint32(value, r.Lag)
 	value = le.AppendUint32(value, saturate(r.ApplyWait.Milliseconds()))
 	value = le.AppendUint32(value, saturate(r.DiskWait.Milliseconds()))
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionHealth, Version: sectionVersion, Value: value})
+	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.Health, Version: sectionVersion, Value: value})
 }
 
 // parseReport decodes the value of a section. It ignores trailing bytes, and unknown flags and symptoms.

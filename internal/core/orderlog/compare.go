@@ -5,9 +5,10 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
-// The value of fabric.SectionDigest consists of two checkpoints: the last confirmed position of the
+// The value of sectionid.Digest consists of two checkpoints: the last confirmed position of the
 // member's view, and the end of the previous view if the member stayed. Each has the view's hash (8
 // bytes), the number of frames (8) and the first 16 bytes of the digest, or is all zero.
 const (
@@ -48,7 +49,7 @@ func (l *Log) AppendSection(dst []byte) []byte {
 	var room [2 * checkpointLen]byte
 	value := l.confirmed.append(room[:0])
 	value = l.previous.append(value)
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionDigest, Version: sectionVersion, Value: value})
+	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.Digest, Version: sectionVersion, Value: value})
 }
 
 // A Comparison is the result of comparing a peer's digests with this member's.
@@ -66,7 +67,7 @@ type Comparison struct {
 // Compare compares the digests in the sections of a peer's row with this member's. It fails if the
 // section is malformed.
 func (l *Log) Compare(sections []byte) (c Comparison, err error) {
-	s, ok := fabric.FindSection(sections, fabric.SectionDigest)
+	s, ok := fabric.FindSection(sections, sectionid.Digest)
 	if !ok || s.Version != sectionVersion {
 		return c, nil
 	}

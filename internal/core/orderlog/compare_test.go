@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // wantComparison checks what m concludes from the row of peer.
@@ -144,16 +145,16 @@ func TestCompareAcceptsLaterFormatsAndRefusesShortSection(t *testing.T) {
 		want    Comparison
 		fails   bool
 	}{
-		{name: "another section", section: fabric.Section{ID: fabric.SectionProgram, Version: 1, Value: value}},
-		{name: "another version", section: fabric.Section{ID: fabric.SectionDigest, Version: 2, Value: value}},
+		{name: "another section", section: fabric.Section{ID: sectionid.Program, Version: 1, Value: value}},
+		{name: "another version", section: fabric.Section{ID: sectionid.Digest, Version: 2, Value: value}},
 		{
 			name:    "a longer value",
-			section: fabric.Section{ID: fabric.SectionDigest, Version: 1, Value: append(value, 7)},
+			section: fabric.Section{ID: sectionid.Digest, Version: 1, Value: append(value, 7)},
 			want:    Comparison{Frames: 1},
 		},
 		{
 			name:    "a shorter value",
-			section: fabric.Section{ID: fabric.SectionDigest, Version: 1, Value: value[:len(value)-1]},
+			section: fabric.Section{ID: sectionid.Digest, Version: 1, Value: value[:len(value)-1]},
 			fails:   true,
 		},
 	} {
@@ -175,7 +176,7 @@ func FuzzCompare(f *testing.F) {
 	m.confirm(1)
 	own := m.AppendSection(nil)
 	f.Add(own)
-	f.Add(fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionDigest, Version: sectionVersion}))
+	f.Add(fabric.AppendSection(nil, fabric.Section{ID: sectionid.Digest, Version: sectionVersion}))
 
 	f.Fuzz(func(t *testing.T, sections []byte) {
 		c, err := m.Compare(sections)

@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // A Confirmation is a leader's request to have its leadership confirmed, or a voter's assurance in
 // response to such a request. An assurance repeats the request, possibly with a shorter duration. The
 // protocol is described in docs/decisions/0014-leases.md.
 //
-// Version 1 of the row section fabric.SectionConfirmation has this layout:
+// Version 1 of the row section sectionid.Confirmation has this layout:
 //
 //	offset  size  field     allowed changes
 //	     0     8  flags     any; bit 0 is Request
@@ -53,12 +54,12 @@ func (c *Confirmation) AppendSection(dst []byte) []byte {
 	for _, v := range [...]uint64{flags, c.Term, uint64(c.Time), uint64(c.Duration)} {
 		value = binary.LittleEndian.AppendUint64(value, v)
 	}
-	return appendSection(dst, fabric.SectionConfirmation, confirmationVersion, value)
+	return appendSection(dst, sectionid.Confirmation, confirmationVersion, value)
 }
 
 // Parse decodes c from the sections of a row, and reports whether it is present and valid.
 func (c *Confirmation) Parse(sections []byte) (ok bool, err error) {
-	section, ok := fabric.FindSection(sections, fabric.SectionConfirmation)
+	section, ok := fabric.FindSection(sections, sectionid.Confirmation)
 	if !ok {
 		return false, nil
 	}

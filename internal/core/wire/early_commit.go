@@ -5,13 +5,14 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // EarlyCommitSection is the row section that lets followers detect commits early and serve quorum
 // reads (see docs/decisions/0009-early-commit.md). A member publishes it while any member has
 // waiting clients.
 //
-// Version 1 of fabric.SectionEarlyCommit has this layout:
+// Version 1 of sectionid.EarlyCommit has this layout:
 //
 //	offset  size  field                allowed changes
 //	     0     4  flags                any; bit 0 is ClientWaiting
@@ -86,13 +87,13 @@ func (s *EarlyCommitSection) AppendSection(dst []byte) []byte {
 			value = le.AppendUint64(value, v)
 		}
 	}
-	return appendSection(dst, fabric.SectionEarlyCommit, earlyVersion, value)
+	return appendSection(dst, sectionid.EarlyCommit, earlyVersion, value)
 }
 
 // Parse decodes s from the sections of a row, and reports whether it is present and valid. If not,
 // s is unchanged. Parse reuses the backing array of s.PeerReads.
 func (s *EarlyCommitSection) Parse(sections []byte) (ok bool, err error) {
-	section, ok := fabric.FindSection(sections, fabric.SectionEarlyCommit)
+	section, ok := fabric.FindSection(sections, sectionid.EarlyCommit)
 	if !ok {
 		return false, nil
 	}

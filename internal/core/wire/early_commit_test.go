@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // The encoding must not change, because members running other versions read it.
@@ -33,7 +34,7 @@ func TestEarlyCommitParserRejectsMalformedInput(t *testing.T) {
 	value := good.AppendSection(nil)[fabric.SectionHeaderLen:]
 	parse := func(version uint16, change func(b []byte) []byte) (bool, error) {
 		b := change(bytes.Clone(value))
-		return new(EarlyCommitSection).Parse(fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionEarlyCommit, Version: version, Value: b}))
+		return new(EarlyCommitSection).Parse(fabric.AppendSection(nil, fabric.Section{ID: sectionid.EarlyCommit, Version: version, Value: b}))
 	}
 	set := func(at int, v byte) func([]byte) []byte {
 		return func(b []byte) []byte { b[at] = v; return b }
@@ -66,7 +67,7 @@ func FuzzEarlyCommitEncodingIsCanonical(f *testing.F) {
 		f.Add(s.AppendSection(nil)[fabric.SectionHeaderLen:])
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
-		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionEarlyCommit, Version: earlyVersion, Value: value})
+		row := fabric.AppendSection(nil, fabric.Section{ID: sectionid.EarlyCommit, Version: earlyVersion, Value: value})
 		var s EarlyCommitSection
 		if ok, err := s.Parse(row); ok != (err == nil) {
 			t.Fatal(ok, err)

@@ -5,13 +5,14 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // RollbackSection is the row section with which members detect that a disk was rolled back, for
 // example by restoring a backup. It holds the member's own log position and what the member
 // remembers about earlier incarnations of its peers. See docs/decisions/0010-disk-rollback.md.
 //
-// Version 1 of fabric.SectionRollback has this layout. A LogPosition is encoded as its three fields
+// Version 1 of sectionid.Rollback has this layout. A LogPosition is encoded as its three fields
 // in order.
 //
 //	offset  size  field            notes
@@ -146,13 +147,13 @@ func (s *RollbackSection) AppendSection(dst []byte, limit int, first uint64) []b
 		v = a.Previous.append(v)
 		v = le.AppendUint64(v, a.FenceTerm)
 	}
-	return appendSection(dst, fabric.SectionRollback, rollbackVersion, v)
+	return appendSection(dst, sectionid.Rollback, rollbackVersion, v)
 }
 
 // Parse decodes s from the sections of a row, and reports whether it is present and valid. It
 // reuses the backing array of s.Answers.
 func (s *RollbackSection) Parse(sections []byte) (ok bool, err error) {
-	section, ok := fabric.FindSection(sections, fabric.SectionRollback)
+	section, ok := fabric.FindSection(sections, sectionid.Rollback)
 	if !ok {
 		return false, nil
 	}

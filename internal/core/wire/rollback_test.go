@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // The encoding must not change, because members running other versions read it.
@@ -44,7 +45,7 @@ func TestAnswersToDiskRollbackQueriesAreSentInTurnsIfTooLarge(t *testing.T) {
 	for i := range 31 {
 		s.Answers = append(s.Answers, RollbackAnswer{Member: fabric.MemberID(i + 1)})
 	}
-	others := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRaft, Value: make([]byte, 500)})
+	others := fabric.AppendSection(nil, fabric.Section{ID: sectionid.Raft, Value: make([]byte, 500)})
 	seen := map[fabric.MemberID]bool{}
 	for version := range uint64(31) {
 		row := s.AppendSection(bytes.Clone(others), fabric.MaxRowSections, version)
@@ -68,12 +69,12 @@ func TestDiskRollbackStateParserRejectsMalformedInput(t *testing.T) {
 		"short": value[:rollbackFixedLen-1], "truncated answer": value[:len(value)-1], "more": append(bytes.Clone(value), 1),
 		"an unknown flag": append([]byte{4}, value[1:]...), "count exceeds the answers present": append([]byte{1, 0, 0, 0, 2}, value[5:]...),
 	} {
-		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion, Value: b})
+		row := fabric.AppendSection(nil, fabric.Section{ID: sectionid.Rollback, Version: rollbackVersion, Value: b})
 		if ok, err := new(RollbackSection).Parse(row); ok || err == nil {
 			t.Errorf("%s: Parse accepted the section, want an error", what)
 		}
 	}
-	later := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion + 1, Value: append(bytes.Clone(value), 1)})
+	later := fabric.AppendSection(nil, fabric.Section{ID: sectionid.Rollback, Version: rollbackVersion + 1, Value: append(bytes.Clone(value), 1)})
 	if ok, err := new(RollbackSection).Parse(later); !ok || err != nil {
 		t.Errorf("Parse rejected a later version: %v", err)
 	}
@@ -85,7 +86,7 @@ func FuzzDiskRollbackStateEncodingIsCanonical(f *testing.F) {
 		f.Add(s.AppendSection(nil, fabric.MaxRowSections, 0)[fabric.SectionHeaderLen:])
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
-		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion, Value: value})
+		row := fabric.AppendSection(nil, fabric.Section{ID: sectionid.Rollback, Version: rollbackVersion, Value: value})
 		var s RollbackSection
 		if ok, err := s.Parse(row); ok != (err == nil) {
 			t.Fatal(ok, err)

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // Acknowledgments are replicated as state instead of being sent as messages. A follower's accepts
@@ -50,7 +51,7 @@ import (
 // so that the heartbeat response does not make the leader resend entries that were just
 // acknowledged.
 //
-// # Layout of fabric.SectionRaft, version 1
+// # Layout of sectionid.Raft, version 1
 //
 // "ack" is the accept and "hb" is the heartbeat response.
 //
@@ -225,7 +226,7 @@ func (w *RowWriter) AppendSection(dst []byte) []byte {
 		flags = rowHasContext
 	}
 	value = le.AppendUint64(value, flags)
-	return appendSection(dst, fabric.SectionRaft, rowSectionVersion, value)
+	return appendSection(dst, sectionid.Raft, rowSectionVersion, value)
 }
 
 func parseRowSection(s *fabric.Section) (ack, hb rowCell, err error) {

@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // A RowReader synthesizes raft messages from the rows of one peer. It is not safe for concurrent
@@ -62,7 +63,7 @@ func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.M
 		return dst, nil
 	}
 
-	section, ok := fabric.FindSection(row.Sections, fabric.SectionRaft)
+	section, ok := fabric.FindSection(row.Sections, sectionid.Raft)
 	if !ok {
 		return dst, nil
 	}

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // rowSim runs real raft nodes whose successful append responses and heartbeat responses are carried
@@ -479,7 +480,7 @@ func checkQuorumScenario(scheme rowScheme, stuck bool) (led bool, err error) {
 		s.frames, s.rows = nil, nil
 		for _, n := range s.nodes[1:] { // Parts of the row that are unrelated to raft keep changing.
 			s.publish(n)
-			n.row.Sections = fabric.AppendSection(n.row.Sections, fabric.Section{ID: fabric.SectionBarrier, Value: readCounter(n.row.Version)})
+			n.row.Sections = fabric.AppendSection(n.row.Sections, fabric.Section{ID: sectionid.Barrier, Value: readCounter(n.row.Version)})
 			if err := s.deliverRow(simRow{n.row, leader.id}); err != nil {
 				return false, err
 			}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/dev/golden"
 
 	"google.golang.org/protobuf/proto"
@@ -133,7 +134,7 @@ type anyAddresseeReader struct{ RowReader }
 
 func (r *anyAddresseeReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.Message, error) {
 	self := r.self
-	if s, ok := fabric.FindSection(row.Sections, fabric.SectionRaft); ok {
+	if s, ok := fabric.FindSection(row.Sections, sectionid.Raft); ok {
 		r.self = fabric.MemberID(binary.LittleEndian.Uint64(s.Value[8:]))
 	}
 	msgs, err := r.RowReader.Observe(dst, row)
@@ -328,7 +329,7 @@ func (m *rowModel) oddEmission(to, term uint64) *raftpb.Message {
 // changed.
 func (m *rowModel) publish() {
 	m.current.row.Version++
-	sections := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionBarrier, Value: readCounter(m.current.row.Version)})
+	sections := fabric.AppendSection(nil, fabric.Section{ID: sectionid.Barrier, Value: readCounter(m.current.row.Version)})
 	m.current.row.Sections = m.writer.AppendSection(sections)
 	m.history = append(m.history, m.current)
 }
@@ -581,7 +582,7 @@ func TestAckStateEncodingMatchesGoldenFileAndRejectsMalformedInput(t *testing.T)
 	}
 	golden.Compare(t, "testdata/rowack.golden", hex.Dump(row[len("before"):]))
 
-	s, ok := fabric.FindSection(row[len("before"):], fabric.SectionRaft)
+	s, ok := fabric.FindSection(row[len("before"):], sectionid.Raft)
 	if !ok {
 		t.Fatal("the row has no raft section")
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // inventView makes the Byzantine member report a view that was never decided. The view has contents
@@ -48,14 +49,14 @@ func (w *replacingWorld) inventView(r *rand.Rand, byzantine, to int) {
 // may be false.
 func (w *replacingWorld) votesFalsely(r *rand.Rand, byzantine, to int) {
 	from := w.nodes[byzantine].core
-	raw, _ := fabric.FindSection([]byte(w.nodes[byzantine].row), fabric.SectionBarrier)
+	raw, _ := fabric.FindSection([]byte(w.nodes[byzantine].row), sectionid.Barrier)
 	s, honest := &section{}, &section{}
 	if err := errors.Join(s.parse(&raw), honest.parse(&raw)); err != nil {
 		panic(err)
 	}
 	corruptRow(r, s, []*section{honest})
 	s.sent, s.promise, s.barrier, s.highest, s.received = honest.sent, honest.promise, honest.barrier, honest.highest, honest.received
-	forged, _ := fabric.FindSection(s.append(nil), fabric.SectionBarrier)
+	forged, _ := fabric.FindSection(s.append(nil), sectionid.Barrier)
 	_ = w.nodes[to].core.Row(from.self.Member, from.self.Incarnation, &forged)
 	w.drive(to)
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // corruptRow randomly modifies a member's row s, sometimes with plausible values taken
@@ -109,7 +110,7 @@ func queryAll(c *Core) {
 // occasionally a view that was never decided. It returns the uncorrupted state.
 func (w *replacingWorld) sendCorruptRows(r *rand.Rand, i, j int, pool []*section) *section {
 	from, to := w.nodes[i].core, w.nodes[j].core
-	raw, _ := fabric.FindSection([]byte(w.nodes[i].row), fabric.SectionBarrier)
+	raw, _ := fabric.FindSection([]byte(w.nodes[i].row), sectionid.Barrier)
 	s, honest := &section{}, &section{}
 	if err := errors.Join(s.parse(&raw), honest.parse(&raw)); err != nil {
 		panic(err)
@@ -117,7 +118,7 @@ func (w *replacingWorld) sendCorruptRows(r *rand.Rand, i, j int, pool []*section
 	pool = append(pool, honest)
 	for range r.IntN(4) {
 		corruptRow(r, s, pool)
-		forged, _ := fabric.FindSection(s.append(nil), fabric.SectionBarrier)
+		forged, _ := fabric.FindSection(s.append(nil), sectionid.Barrier)
 		_ = to.Row(from.self.Member, from.self.Incarnation, &forged)
 		queryAll(to)
 	}

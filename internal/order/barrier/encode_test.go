@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 func instances(ls ...Instance) []Instance { return ls }
@@ -182,7 +183,7 @@ func TestMembershipStateEncodingRoundTrips(t *testing.T) {
 		highest: fabric.Timestamp{Time: 5, Logical: 6}, hears: 5, suspects: 2, excluded: 4, received: []uint64{1, 2, 300}, cut: []uint64{1, 2, 301}, value: []byte("value"),
 	}
 	b := s.append(nil)
-	raw, ok := fabric.FindSection(b, fabric.SectionBarrier)
+	raw, ok := fabric.FindSection(b, sectionid.Barrier)
 	if !ok {
 		t.Fatal("the row has no barrier section")
 	}
@@ -207,7 +208,7 @@ func TestMembershipStateEncodingRoundTrips(t *testing.T) {
 	} {
 		bad := s
 		f(&bad)
-		raw, _ := fabric.FindSection(bad.append(nil), fabric.SectionBarrier)
+		raw, _ := fabric.FindSection(bad.append(nil), sectionid.Barrier)
 		if _, err := parseSection(&raw); err == nil {
 			t.Errorf("%s: parseSection accepted the section", name)
 		}
@@ -286,16 +287,16 @@ func FuzzMembershipStateParsing(f *testing.F) {
 	w := newWorld(3, budget{})
 	w.settle()
 	for _, n := range w.nodes {
-		raw, _ := fabric.FindSection([]byte(n.row), fabric.SectionBarrier)
+		raw, _ := fabric.FindSection([]byte(n.row), sectionid.Barrier)
 		f.Add(raw.Value)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		raw := fabric.Section{ID: fabric.SectionBarrier, Version: sectionVersion, Value: b}
+		raw := fabric.Section{ID: sectionid.Barrier, Version: sectionVersion, Value: b}
 		s, err := parseSection(&raw)
 		if err != nil {
 			return
 		}
-		again, _ := fabric.FindSection(s.append(nil), fabric.SectionBarrier)
+		again, _ := fabric.FindSection(s.append(nil), sectionid.Barrier)
 		if !bytes.Equal(again.Value, b) {
 			t.Errorf("%x decoded as %+v, which re-encodes as %x", b, s, again.Value)
 		}
@@ -317,13 +318,13 @@ func TestWellFormedButImpossiblePeerStateIsRejected(t *testing.T) {
 		"maximum round": func(s *section) { s.flags, s.promised = s.flags|flagLeads, ballot{math.MaxUint32, 3} },
 	} {
 		w := settledWorld(t, 3)
-		raw, _ := fabric.FindSection([]byte(w.nodes[memberC].row), fabric.SectionBarrier)
+		raw, _ := fabric.FindSection([]byte(w.nodes[memberC].row), sectionid.Barrier)
 		s, err := parseSection(&raw)
 		if err != nil {
 			t.Fatal(err)
 		}
 		change(s)
-		bad, _ := fabric.FindSection(s.append(nil), fabric.SectionBarrier)
+		bad, _ := fabric.FindSection(s.append(nil), sectionid.Barrier)
 		if err := w.nodes[memberA].core.Row(3, w.nodes[memberC].core.self.Incarnation, &bad); !errors.Is(err, ErrRow) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -345,7 +346,7 @@ func TestParseClearsReusedDestination(t *testing.T) {
 	second := &section{generation: 2, flags: flagMember, received: []uint64{7}}
 	var s section
 	for _, want := range []*section{first, second, first} {
-		raw, _ := fabric.FindSection(want.append(nil), fabric.SectionBarrier)
+		raw, _ := fabric.FindSection(want.append(nil), sectionid.Barrier)
 		if err := s.parse(&raw); err != nil {
 			t.Fatal(err)
 		}

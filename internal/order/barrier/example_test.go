@@ -5,6 +5,7 @@ import (
 	"log"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/order/barrier"
 )
 
@@ -32,7 +33,7 @@ func Example() {
 				if out.Save != nil {
 					c.Saved() // A real program first writes out.Save to disk.
 				}
-				section, _ := fabric.FindSection(c.AppendSection(nil), fabric.SectionBarrier)
+				section, _ := fabric.FindSection(c.AppendSection(nil), sectionid.Barrier)
 				if err := cores[1-i].Row(c.Self().Member, c.Self().Incarnation, &section); err != nil {
 					log.Fatal(err)
 				}

@@ -7,9 +7,10 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
-// The row section fabric.SectionBarrier holds a member's view state and the state of its agreed
+// The row section sectionid.Barrier holds a member's view state and the state of its agreed
 // frames. Masks are indexed by the sorted IDs of the view's configuration, and lists by rank in the
 // view. Integers are little-endian. This is the layout of version 1, with the changes that are
 // allowed within one incarnation:
@@ -140,7 +141,7 @@ func (s *section) append(dst []byte) []byte {
 	}
 	v = append(v, s.value...)
 
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionBarrier, Version: sectionVersion, Value: v})
+	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.Barrier, Version: sectionVersion, Value: v})
 }
 
 // parse decodes raw into s. It reuses the memory of s and keeps no reference to raw. After an

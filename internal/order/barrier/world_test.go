@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // The invariant violations that the checker reports.
@@ -423,7 +424,7 @@ func (w *world) read(from, to int) bool {
 		return false
 	}
 	w.rows[w.pair(from, to)] = nil
-	s, _ := fabric.FindSection(r.section, fabric.SectionBarrier)
+	s, _ := fabric.FindSection(r.section, sectionid.Barrier)
 	if err := w.mutable(to).core.Row(fabric.MemberID(from+1), r.incarnation, &s); err != nil && !errors.Is(err, ErrUnknownMember) && w.tamper == nil {
 		panic(err)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/order/barrier"
 )
 
@@ -129,7 +130,7 @@ type floorRaisingPort struct {
 func (r floorRaisingPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	// offsets and flags of the state that package barrier encodes
 	const fixed, flags, flagCut, flagValue = 128, 20, 4, 8
-	s, _ := fabric.FindSection(row.Sections, fabric.SectionBarrier)
+	s, _ := fabric.FindSection(row.Sections, sectionid.Barrier)
 	s.Value = append([]byte{}, s.Value...)
 	at, is := fixed, binary.LittleEndian.Uint32(s.Value[flags:])
 	skip := func() {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/order/barrier"
 )
 
@@ -285,7 +286,7 @@ func (w *world) row(from, to int) bool {
 	} else {
 		*seen = raw
 	}
-	s, _ := fabric.FindSection([]byte(raw), fabric.SectionBarrier)
+	s, _ := fabric.FindSection([]byte(raw), sectionid.Barrier)
 	if err := b.row(a.Self().Member, a.Self().Incarnation, &s); err != nil {
 		panic(err)
 	}

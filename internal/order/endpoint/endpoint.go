@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/order/barrier"
 )
 
@@ -281,7 +282,7 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 	e.detector.Heard(now.Mono, row.Owner, direct)
 
 	// Most rows repeat the previous section.
-	raw, ok := fabric.FindSection(row.Sections, fabric.SectionBarrier)
+	raw, ok := fabric.FindSection(row.Sections, sectionid.Barrier)
 	if !ok || e.core.barrier.HasRow(row.Owner, row.Incarnation, &raw) {
 		return true, nil
 	}

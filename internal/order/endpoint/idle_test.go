@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/order/barrier"
 )
 
@@ -92,6 +93,6 @@ func TestIdleMemberIsNotMistakenForStalledDisk(t *testing.T) {
 }
 
 func barrierSection(sections []byte) *fabric.Section {
-	s, _ := fabric.FindSection(sections, fabric.SectionBarrier)
+	s, _ := fabric.FindSection(sections, sectionid.Barrier)
 	return &s
 }

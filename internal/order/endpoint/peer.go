@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/order/barrier"
 )
 
@@ -29,7 +30,7 @@ type peer struct {
 // process may have been unreachable when it was removed. Each one is notified at most once per
 // IdleHeartbeat.
 func (e *Endpoint) notifyNonMember(row *fabric.Row) {
-	raw, ok := fabric.FindSection(row.Sections, fabric.SectionBarrier)
+	raw, ok := fabric.FindSection(row.Sections, sectionid.Barrier)
 	if !ok {
 		return
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 // exchange sends from the given members for the duration d, and returns the number of events that
@@ -89,7 +90,7 @@ type underreportingPort struct{ fabric.Port }
 
 func (d underreportingPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	const fixed = 128 // size of the fixed part of the state that package barrier encodes
-	s, _ := fabric.FindSection(row.Sections, fabric.SectionBarrier)
+	s, _ := fabric.FindSection(row.Sections, sectionid.Barrier)
 	v, rest := append([]byte{}, s.Value[:fixed]...), s.Value[fixed:]
 	count, n := binary.Uvarint(rest)
 	v, rest = binary.AppendUvarint(v, count), rest[n:]

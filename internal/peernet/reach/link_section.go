@@ -6,9 +6,10 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
-// linkEntry is the content of the row section fabric.SectionLinks, from which members choose relays.
+// linkEntry is the content of the row section sectionid.Links, from which members choose relays.
 // Version 1 has the following little-endian fields, and a later version may append more:
 //
 //	offset  size  field
@@ -34,10 +35,10 @@ func (l *linkEntry) appendSection(dst []byte) []byte {
 	for _, id := range l.hears {
 		v = binary.LittleEndian.AppendUint64(v, uint64(id))
 	}
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionLinks, Version: 1, Value: v})
+	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.Links, Version: 1, Value: v})
 }
 
-// parseLinks decodes the value of a section fabric.SectionLinks.
+// parseLinks decodes the value of a section sectionid.Links.
 func parseLinks(v []byte) (linkEntry, error) {
 	if len(v) < linksFixedLen || len(v) < linksFixedLen+8*int(v[4]) {
 		return linkEntry{}, fmt.Errorf("peer's list of direct links is truncated (%d bytes)", len(v))

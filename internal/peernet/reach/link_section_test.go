@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
 func TestParseLinksRejectsTruncatedInput(t *testing.T) {
 	want := linkEntry{heartbeat: 10 * time.Millisecond, hears: []fabric.MemberID{2, 1 << 63}}
-	s, _ := fabric.FindSection(want.appendSection(nil), fabric.SectionLinks)
+	s, _ := fabric.FindSection(want.appendSection(nil), sectionid.Links)
 	for _, v := range [][]byte{s.Value, append(s.Value, "a later field"...)} {
 		if got, err := parseLinks(v); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("parseLinks(%x) = %v, %v, want %v", v, got, err, want)
@@ -31,7 +32,7 @@ func FuzzLinks(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, _ := fabric.FindSection(links.appendSection(nil), fabric.SectionLinks)
+		again, _ := fabric.FindSection(links.appendSection(nil), sectionid.Links)
 		if !bytes.HasPrefix(b, again.Value) {
 			t.Errorf("%x is encoded again as %x", b, again.Value)
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/base/suspect"
 )
 
@@ -225,7 +226,7 @@ func (t *linkTable) row(now time.Duration, l *peerLinks, row *fabric.Row, direct
 	l.version = max(l.version, row.Version)
 	t.detector.Heard(now, row.Owner, newestDirect)
 
-	section, ok := fabric.FindSection(row.Sections, fabric.SectionLinks)
+	section, ok := fabric.FindSection(row.Sections, sectionid.Links)
 	if !newest || !ok || bytes.Equal(section.Value, l.value) {
 		return true, nil
 	}

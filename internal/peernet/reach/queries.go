@@ -144,7 +144,7 @@ func (r *Router) directPort(p *routedPeer) int {
 	return None
 }
 
-// Section returns the section fabric.SectionLinks of this member's row, with its header, or nil if
+// Section returns the section sectionid.Links of this member's row, with its header, or nil if
 // relays are not used. The result is valid until the next input.
 func (r *Router) Section() []byte {
 	if r.table == nil {

@@ -1,4 +1,4 @@
-package fabrictest
+package killtest
 
 import (
 	"bytes"
@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/dev/poll"
 )
 
@@ -35,7 +36,7 @@ const (
 
 // writerEnv is the environment variable that makes the test binary run as the writer process. Its
 // value holds the incarnation and the directory or address to pass to the Opener.
-const writerEnv = "FABRICTEST_WRITER"
+const writerEnv = "KILLTEST_WRITER"
 
 // RunWriterProcess must be called at the start of TestMain. In a child process started by
 // [RunKilledWriter] or [RunStoppedWriter], it sends frames until the process is killed. In any
@@ -150,7 +151,7 @@ func writerRow(owner fabric.MemberID, incarnation, version uint64) fabric.Row {
 		Owner:       owner,
 		Incarnation: incarnation,
 		Version:     version,
-		Sections:    fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRaft, Version: 1, Value: value}),
+		Sections:    fabric.AppendSection(nil, fabric.Section{ID: sectionid.Raft, Version: 1, Value: value}),
 	}
 }
 
@@ -414,3 +415,5 @@ func RunStoppedWriter(t *testing.T, open Opener, place string) {
 	w.kill(t)
 	p.Close()
 }
+
+func one(id fabric.MemberID) []fabric.MemberID { return []fabric.MemberID{id} }

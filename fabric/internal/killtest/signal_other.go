@@ -1,6 +1,6 @@
 //go:build !unix
 
-package fabrictest
+package killtest
 
 import (
 	"errors"
