@@ -163,7 +163,7 @@ func (c *cluster) connect(t *transport.Transport) {
 	c.connected = urls
 }
 
-// setURL implements Node.SetPeerURL.
+// setURL implements Node.AddPeer.
 func (c *cluster) setURL(id uint64, url string) error {
 	if err := c.checkURL(url); err != nil {
 		return fmt.Errorf("raftdv: member %d: %w", id, err)
@@ -250,7 +250,7 @@ func (c *cluster) check(cc *raftpb.ConfChangeV2) error {
 		hasURL := id == withURL || c.given[id] != "" || c.dir.URLs[id] != ""
 		if !hasURL {
 			return fmt.Errorf("raftdv: cannot add member %d, because it has no valid URL: "+
-				"put one into the change's Context, or call SetPeerURL", id)
+				"put one into the change's Context, or call AddPeer", id)
 		}
 	}
 	return nil

@@ -70,9 +70,9 @@ func TestMalformedURLNeverReachesTransport(t *testing.T) {
 		const bad = "http://no-port"
 		c := startCluster(t, 1, Config{})
 		m := c.members[1]
-		wantError(t, m.SetPeerURL(2, bad), "invalid URL")
+		wantError(t, m.AddPeer(2, bad), "invalid URL")
 
-		// Another member may have known the URL from SetPeerURL, and proposed any Context.
+		// Another member may have known the URL from AddPeer, and proposed any Context.
 		must(t, m.raft.ProposeConfChange(t.Context(), &raftpb.ConfChange{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(2)), Context: []byte(bad)}))
 		poll.Until(t, "the learner is added", func() bool { return len(m.cluster.members().Learners) == 1 })
 		must(t, m.cluster.receiveSnapshot(&raftpb.Message{Context: []byte(`{"urls":{"3":"` + bad + `","4":"http://127.0.0.1:1"}}`)}))

@@ -64,9 +64,9 @@ type leadership struct {
 	changed chan struct{} // closed at the next SoftState
 }
 
-// ErrMemberRemoved is the error of a Node that has stopped because a peer reported that this member
+// ErrRemoved is the error of a Node that has stopped because a peer reported that this member
 // was removed from the cluster. A peer does so only when a majority has confirmed its configuration.
-var ErrMemberRemoved = transport.ErrMemberRemoved
+var ErrRemoved = transport.ErrRemoved
 
 // A RollbackError is the error of a Node that has stopped because the leader relies on entries that
 // this member does not have. Either the member has lost entries that it had acknowledged, or the leader
@@ -321,7 +321,7 @@ func (n *Node) Stop() {
 func (n *Node) Done() <-chan struct{} { return n.done }
 
 // Err returns nil while the node runs, and raft.ErrStopped after Stop. If the node has failed, it
-// returns the reason: [ErrMemberRemoved], a [*RollbackError], an I/O error, or a description of the
+// returns the reason: [ErrRemoved], a [*RollbackError], an I/O error, or a description of the
 // duty that the program has neglected. A failure is also written to Config.Network.Logger, or to
 // slog.Default if there is none, and is returned by Propose, ProposeConfChange and ReadIndex.
 func (n *Node) Err() error { return context.Cause(n.ctx) }

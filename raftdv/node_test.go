@@ -324,8 +324,8 @@ func TestRemovedLeaderStopsAndItsIDIsNotReused(t *testing.T) {
 		removed, m := c.members[1], c.members[2]
 		must(t, m.ProposeConfChange(t.Context(), &raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: &removed.id}))
 		poll.Until(t, "the removed member stops", func() bool { return removed.Err() != nil })
-		if err := removed.Propose(t.Context(), []byte("x")); !errors.Is(err, ErrMemberRemoved) {
-			t.Errorf("Propose at the removed member returned %v, want ErrMemberRemoved", err)
+		if err := removed.Propose(t.Context(), []byte("x")); !errors.Is(err, ErrRemoved) {
+			t.Errorf("Propose at the removed member returned %v, want ErrRemoved", err)
 		}
 		c.write(2, "after")
 		m.compact(t)
@@ -338,7 +338,7 @@ func TestRemovedLeaderStopsAndItsIDIsNotReused(t *testing.T) {
 	})
 }
 
-func TestJointChangeUsesURLsFromSetPeerURL(t *testing.T) {
+func TestJointChangeUsesURLsFromAddPeer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, Config{})
 		first, cc := c.members[1], new(raftpb.ConfChangeV2)
@@ -348,9 +348,9 @@ func TestJointChangeUsesURLsFromSetPeerURL(t *testing.T) {
 			c.run(m, RestartNode)
 		}
 		wantError(t, first.ProposeConfChange(t.Context(), cc), "no valid URL")
-		wantError(t, first.SetPeerURL(2, "localhost"), "invalid URL")
-		must(t, first.SetPeerURL(2, c.members[2].url))
-		must(t, first.SetPeerURL(3, c.members[3].url))
+		wantError(t, first.AddPeer(2, "localhost"), "invalid URL")
+		must(t, first.AddPeer(2, c.members[2].url))
+		must(t, first.AddPeer(3, c.members[3].url))
 		must(t, first.ProposeConfChange(t.Context(), cc))
 		c.write(3, "joined")
 		waitSameEpoch(c, 3)

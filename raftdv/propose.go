@@ -55,7 +55,7 @@ func (n *Node) Propose(ctx context.Context, data []byte) error {
 //
 // To add a member, put its URL into the change's Context. Every member then learns the URL from the
 // log or from a snapshot, and remembers it across restarts. If the change adds several members, or
-// the program uses Context for something else, call SetPeerURL at every member instead.
+// the program uses Context for something else, call AddPeer at every member instead.
 //
 // ProposeConfChange returns an error if cc adds a member whose URL is unknown, or reuses the ID of a
 // removed member. If raft adds such an ID nevertheless, as in a log that plain raft wrote, the ID is

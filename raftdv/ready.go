@@ -288,10 +288,10 @@ func (n *Node) ApplyConfChange(cc raftpb.ConfChangeI) *raftpb.ConfState {
 	return conf
 }
 
-// SetPeerURL sets the URL at which this member reaches member id, until the node stops. Use it when
+// AddPeer sets the URL at which this member reaches member id, until the node stops. Use it when
 // a member has moved, or before adding one whose URL is not in the configuration change; see
 // [Node.ProposeConfChange]. It returns an error if the URL is malformed, or if id is 0, this member
-// or a removed member.
-func (n *Node) SetPeerURL(id fabric.MemberID, url string) error {
+// or a removed member. It does not change raft's configuration.
+func (n *Node) AddPeer(id fabric.MemberID, url string) error {
 	return n.cluster.setURL(uint64(id), url)
 }

@@ -116,7 +116,7 @@ func TestRemovedMemberStopsOnceAMajorityConfirmsItsRemoval(t *testing.T) {
 		must(t, removed.Err())
 
 		c.run(c.members[2], RestartNode)
-		poll.Until(t, "the removed member stops", func() bool { return errors.Is(removed.Err(), ErrMemberRemoved) })
+		poll.Until(t, "the removed member stops", func() bool { return errors.Is(removed.Err(), ErrRemoved) })
 	})
 }
 

@@ -91,7 +91,7 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 	p := h.peer
 	stranger := errors.Is(err, peernet.ErrUnknownMember)
 	if p.reportedRemoval.Within(removalMemory) {
-		h.fail(ErrMemberRemoved)
+		h.fail(ErrRemoved)
 	}
 
 	// A peer that does not know this member can learn of it only over rafthttp.

@@ -68,7 +68,7 @@ func (a admission) DialedByUnknown(id fabric.MemberID, urls []string) {
 	a.t.AddRemote(types.ID(id), urls)
 }
 
-func (a admission) ReportedRemoved() { a.t.fail(ErrMemberRemoved) }
+func (a admission) ReportedRemoved() { a.t.fail(ErrRemoved) }
 
 // peerServer describes the server on which the program serves Handler. Peers are dialed and checked
 // exactly as rafthttp does it, so that the same certificates, proxies and versions work.

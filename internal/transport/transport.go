@@ -36,7 +36,7 @@ type Transport struct {
 	// Snapshotter saves the databases that peers send with SendDatabase. If it is nil, they are
 	// rejected.
 	Snapshotter snapshot.Store
-	// ErrorC receives an error when this member must stop: ErrMemberRemoved, or a *RollbackError
+	// ErrorC receives an error when this member must stop: ErrRemoved, or a *RollbackError
 	// unless Config.OnFatal is set.
 	ErrorC chan error
 
@@ -52,9 +52,9 @@ type Transport struct {
 	components
 }
 
-// ErrMemberRemoved is sent to ErrorC when a peer reports that this member has been removed from the
+// ErrRemoved is sent to ErrorC when a peer reports that this member has been removed from the
 // cluster.
-var ErrMemberRemoved = peernet.ErrRemoved
+var ErrRemoved = peernet.ErrRemoved
 
 // Start opens the fabrics and starts the transport's goroutines. A fabric that cannot be opened is
 // skipped, and the reason appears in the log and in State. Start fails if the configuration is

@@ -254,7 +254,7 @@ func TestRemovedMemberReceivesError(t *testing.T) {
 		select {
 		case err := <-nodes[1].errorC:
 			if !strings.Contains(err.Error(), "removed") {
-				t.Errorf("ErrorC received %v, want ErrMemberRemoved", err)
+				t.Errorf("ErrorC received %v, want ErrRemoved", err)
 			}
 		case <-time.After(poll.Timeout):
 			t.Fatal("ErrorC received no error")

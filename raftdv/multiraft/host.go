@@ -113,9 +113,9 @@ type Config struct {
 	// and a host with a slow disk leads none. Set it on all hosts: a host without it neither gives nor
 	// receives leadership. By default, a leader stays until it fails or the program transfers it.
 	BalanceLeaders bool
-	// Registerer, if not nil, exports the host's Stats until Stop is called. The metrics are named
-	// raftdv_multiraft_* and have the label "host". It also exports the metrics of the links between
-	// hosts.
+	// Registerer, if not nil, exports the host's Stats as raftdv_multiraft_*, and the metrics of its links,
+	// until it stops. Their label "local" is the host's ID, so several hosts can share a registry. A host
+	// does not start if the registry already has the metrics of its ID.
 	Registerer prometheus.Registerer
 }
 

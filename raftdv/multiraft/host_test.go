@@ -348,6 +348,9 @@ func TestMetricsArePerHostAndEndWithStop(t *testing.T) {
 			if len(f.Metric) != 2 {
 				t.Errorf("%s has %d series, want one for each running host", f.GetName(), len(f.Metric))
 			}
+			if label := f.Metric[0].Label[0]; label.GetName() != "local" || label.GetValue() != "1" {
+				t.Errorf("%s has the label %v, want local=1", f.GetName(), label)
+			}
 			if got := f.Metric[0].GetGauge().GetValue(); f.GetName() == "raftdv_multiraft_groups" && got != 5 {
 				t.Errorf("%s = %v, want 5", f.GetName(), got)
 			}

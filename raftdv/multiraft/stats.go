@@ -228,7 +228,7 @@ type collector struct {
 
 func newCollector(h *Host) *collector {
 	c := &collector{host: h}
-	labels := prometheus.Labels{"host": h.self.ID.String()}
+	labels := prometheus.Labels{"local": h.self.ID.String()}
 	for _, m := range statsMetrics {
 		c.descs = append(c.descs, prometheus.NewDesc("raftdv_multiraft_"+m.name, m.help, nil, labels))
 	}

@@ -162,8 +162,8 @@ func TestMembersAreAddedAndRemovedThroughHTTP(t *testing.T) {
 		case <-time.After(timeout):
 			t.Fatal("the removed member did not stop")
 		}
-		if !errors.Is(first.err, raftdv.ErrMemberRemoved) {
-			t.Errorf("the removed member stopped with %v, want ErrMemberRemoved", first.err)
+		if !errors.Is(first.err, raftdv.ErrRemoved) {
+			t.Errorf("the removed member stopped with %v, want ErrRemoved", first.err)
 		}
 		for i, m := range added {
 			added[i] = c.restart(m)
