@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/raftdv/dv/internal/etcd/environ"
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
@@ -54,7 +55,7 @@ func takeEnviron() (s etcdhook.Settings, variables []string, err error) {
 	s, err = etcdhook.FromEnviron()
 	for _, kv := range os.Environ() {
 		name, _, _ := strings.Cut(kv, "=")
-		if strings.HasPrefix(name, etcdhook.EnvPrefix) {
+		if strings.HasPrefix(name, environ.Prefix) {
 			variables = append(variables, name)
 			os.Unsetenv(name)
 		}
@@ -67,7 +68,7 @@ func takeEnviron() (s etcdhook.Settings, variables []string, err error) {
 func checkConflicts(cl commandLine, variables []string) error {
 	var errs []error
 	for _, f := range cl.dvFlags {
-		if v := etcdhook.FlagToEnv(f.name); slices.Contains(variables, v) {
+		if v := environ.ForFlag(f.name); slices.Contains(variables, v) {
 			errs = append(errs, fmt.Errorf("--%s and %s are both set: drop one", f.name, v))
 		}
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/raftdv/dv/fabric/verbs"
 	"github.com/raftdv/dv/internal/base/version"
-	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // printVersion prints etcd's version lines first and unchanged, because other programs parse them.
@@ -20,7 +19,7 @@ func printVersion(w io.Writer) {
 	fmt.Fprintf(w, "Go OS/Arch: %s/%s\n", runtime.GOOS, runtime.GOARCH)
 
 	fmt.Fprintf(w, "raftdv Version: %s\n", version.Version())
-	if server, ok := etcdhook.Hooked(); ok {
+	if server, ok := version.PatchedServer(); ok {
 		fmt.Fprintf(w, "raftdv Hook: etcd server %s\n", server)
 	} else {
 		fmt.Fprintln(w, "raftdv Hook: absent (build with make build)")

@@ -19,9 +19,9 @@
 //
 // # Hooks
 //
-// The rest of this package is for the patched server, which is another module and cannot import the
-// packages below internal/etcd that do the work. Each server has a [Member], whose methods are the
-// hooks and which holds their state. They reach etcd through the interface [Server].
+// Programs must not call the rest of this package, except [Usage] and [Retryable]. It is exported for the
+// patched server, which is another module and cannot import internal packages. Each server has a [Member],
+// whose methods are the hooks and which holds their state. They reach etcd through the interface [Server].
 //
 // The settings apply to the whole process, because etcd's configuration has no room for them. Metrics
 // are in Prometheus's default registry, which is the only one that etcd serves.

@@ -28,6 +28,6 @@ dv:
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(settings.Mode, settings.Fabrics, settings.WithDefaults().Audit)
-	// Output: require [udp stream] on
+	fmt.Println(settings.Mode, settings.Fabrics)
+	// Output: require [udp stream]
 }

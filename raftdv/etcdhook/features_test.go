@@ -62,7 +62,7 @@ func optionsInEffect(t *testing.T, flags ...string) engine.Options {
 	if s.Uses(DataCheck) {
 		server.member.SetStore(emptyStore{})
 	}
-	server.member.init(server, s.WithDefaults(), &rafthttp.Transport{ID: 1, Logger: zap.NewNop()})
+	server.member.init(server, s.withDefaults(), &rafthttp.Transport{ID: 1, Logger: zap.NewNop()})
 	return server.member.transport.Config.EngineOptions()
 }
 
@@ -72,7 +72,7 @@ func TestMemberWithoutFlagsRunsTheDefaultsOfTheSimulator(t *testing.T) {
 	}
 
 	// The simulator has these settings outside of its options.
-	if s := (Settings{}).WithDefaults(); s.Pipeline != SwitchOff || s.SuspectAfter != 0 {
+	if s := (Settings{}).withDefaults(); s.Pipeline != SwitchOff || s.SuspectAfter != 0 {
 		t.Errorf("the defaults are %+v, but the simulator has no pipeline and no SuspectAfter by default", s)
 	}
 }

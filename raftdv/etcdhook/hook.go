@@ -50,7 +50,7 @@ func New(server Server, stock *rafthttp.Transport) Transport {
 	}
 
 	m := server.DVMember()
-	m.init(server, s.WithDefaults(), stock)
+	m.init(server, s.withDefaults(), stock)
 	return injectFaults(m.transport, stock.ID)
 }
 

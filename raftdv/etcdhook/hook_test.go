@@ -26,6 +26,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/base/version"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -35,14 +36,18 @@ import (
 func reset(t *testing.T) {
 	t.Helper()
 	process.Lock()
-	hooked := process.hooked
-	process.configured, process.settings, process.hooked = false, Settings{}, "v3.7.0"
+	hooked, _ := version.PatchedServer()
+	process.configured = false
+	process.settings = Settings{}
+	MarkHooked("v3.7.0")
 	process.Unlock()
 	enabled.Store(nil)
 	t.Cleanup(func() {
 		enabled.Store(nil)
 		process.Lock()
-		process.configured, process.settings, process.hooked = false, Settings{}, hooked
+		process.configured = false
+		process.settings = Settings{}
+		MarkHooked(hooked)
 		process.Unlock()
 	})
 }
@@ -79,7 +84,7 @@ func TestNewTransportCopiesEveryRafthttpField(t *testing.T) {
 		ID: 1, URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}), ClusterID: 2, Raft: noRaft{}, Snapshotter: snap.New(nil, "d"),
 		ServerStats: stats.NewServerStats("n", "1"), LeaderStats: stats.NewLeaderStats(nil, "1"), ErrorC: make(chan error),
 	}
-	got := reflect.ValueOf(newTransport(Settings{}.WithDefaults(), &fakeServer{}, stock)).Elem()
+	got := reflect.ValueOf(newTransport(Settings{}.withDefaults(), &fakeServer{}, stock)).Elem()
 	from := reflect.ValueOf(stock).Elem()
 	for i := range from.NumField() {
 		f := from.Type().Field(i)
@@ -127,7 +132,7 @@ func (s *fakeServer) DVWithBackend(func(backend.Backend))               {}
 func newMember(s Settings, cfg config.ServerConfig) *Member {
 	cfg.Logger = zap.NewNop()
 	server := &fakeServer{cfg: cfg}
-	server.member.init(server, s.WithDefaults(), &rafthttp.Transport{ID: 1, Logger: cfg.Logger})
+	server.member.init(server, s.withDefaults(), &rafthttp.Transport{ID: 1, Logger: cfg.Logger})
 	return &server.member
 }
 
@@ -245,14 +250,14 @@ func TestInvalidEnvironmentFailsStart(t *testing.T) {
 	}
 }
 
-func TestHookedReturnsVersionPassedToMarkHooked(t *testing.T) {
+func TestMarkHookedRecordsVersionOfServer(t *testing.T) {
 	reset(t)
 	MarkHooked("")
-	if v, ok := Hooked(); ok {
-		t.Errorf("Hooked() = %q, true before MarkHooked", v)
+	if v, ok := version.PatchedServer(); ok {
+		t.Errorf("version.PatchedServer() = %q, true before MarkHooked", v)
 	}
 	MarkHooked("v3.7.3")
-	if v, ok := Hooked(); !ok || v != "v3.7.3" {
+	if v, ok := version.PatchedServer(); !ok || v != "v3.7.3" {
 		t.Errorf("got %q, %v", v, ok)
 	}
 }

@@ -15,13 +15,12 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/verbs"
+	"github.com/raftdv/dv/internal/etcd/environ"
 	"github.com/raftdv/dv/internal/transport"
 )
 
 const (
 	flagPrefix = "dv-"
-	// EnvPrefix is the prefix of every environment variable that this package reads.
-	EnvPrefix = "ETCD_DV_"
 	// priorityName is the only numeric option.
 	priorityName = "priority"
 	// fileKey is the top-level key of the configuration file.
@@ -41,13 +40,13 @@ type option struct {
 }
 
 func (o option) flag() string { return flagPrefix + o.name }
-func (o option) env() string  { return FlagToEnv(o.flag()) }
+func (o option) env() string  { return environ.ForFlag(o.flag()) }
 
 // acceptsOn reports whether "on" is one of the option's values.
 func (o option) acceptsOn() bool { return slices.Contains(strings.Split(o.arg, "|"), string(SwitchOn)) }
 
 // defaults holds the values that the help text shows.
-var defaults = Settings{}.WithDefaults()
+var defaults = Settings{}.withDefaults()
 
 var options = []option{
 	{
@@ -259,11 +258,6 @@ func Usage() string {
 	return b.String()
 }
 
-// FlagToEnv returns the name of the environment variable that corresponds to a flag.
-func FlagToEnv(name string) string {
-	return "ETCD_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
-}
-
 // FromEnviron reads the ETCD_DV_* variables. The error lists every variable
 // that is unknown or cannot be parsed.
 func FromEnviron() (Settings, error) {
@@ -272,7 +266,7 @@ func FromEnviron() (Settings, error) {
 	for _, kv := range os.Environ() {
 		// As in etcd, an empty variable counts as unset.
 		name, value, _ := strings.Cut(kv, "=")
-		if !strings.HasPrefix(name, EnvPrefix) || value == "" {
+		if !strings.HasPrefix(name, environ.Prefix) || value == "" {
 			continue
 		}
 
@@ -285,7 +279,7 @@ func FromEnviron() (Settings, error) {
 
 // serviceVariable matches the environment variables that Kubernetes injects for a Service whose
 // name begins with etcd-dv.
-var serviceVariable = regexp.MustCompile("^" + EnvPrefix + `(\w+_)?(SERVICE_HOST|SERVICE_PORT|PORT)(_\w+)?$`)
+var serviceVariable = regexp.MustCompile("^" + environ.Prefix + `(\w+_)?(SERVICE_HOST|SERVICE_PORT|PORT)(_\w+)?$`)
 
 // explainService adds a hint to err if the variable appears to have been injected by Kubernetes.
 func explainService(name string, err error) error {

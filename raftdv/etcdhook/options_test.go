@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/verbs"
+	"github.com/raftdv/dv/internal/etcd/environ"
 )
 
 // allSettings has a nonzero value in every exported field.
@@ -102,7 +103,7 @@ func TestUsageNamesEveryFlag(t *testing.T) {
 
 func TestFromEnvironReadsEverySetting(t *testing.T) {
 	for name, v := range allSettingsByName {
-		t.Setenv(FlagToEnv("dv-"+name), v)
+		t.Setenv(environ.ForFlag("dv-"+name), v)
 	}
 	t.Setenv("ETCD_NAME", "not ours")
 	s, err := FromEnviron()

@@ -4,32 +4,21 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+
+	"github.com/raftdv/dv/internal/base/version"
 )
 
 // process is the only state that the servers of a process share. etcd's configuration has no room
 // for settings of ours, and some hooks run before a server exists.
 var process struct {
 	sync.Mutex
-	hooked     string // version of the patched server that is linked in
 	configured bool
 	settings   Settings
 }
 
 // MarkHooked records that the patched server is linked into this binary. The server calls it with
 // its version during initialization.
-func MarkHooked(version string) {
-	process.Lock()
-	defer process.Unlock()
-	process.hooked = version
-}
-
-// Hooked returns the version of the patched server in this binary. ok is false if the binary was
-// built with the unpatched server, whose transport cannot be replaced.
-func Hooked() (version string, ok bool) {
-	process.Lock()
-	defer process.Unlock()
-	return process.hooked, process.hooked != ""
-}
+func MarkHooked(server string) { version.SetPatchedServer(server) }
 
 // ErrNotPatched means that the program was built with etcd's own server, which calls no hooks and
 // would ignore all settings.
@@ -47,7 +36,7 @@ build etcd-dv with make build, and a program that embeds etcd with
 // The error then lists every problem, and in the second case wraps [ErrNotPatched].
 func Configure(s Settings) error {
 	err := s.Validate()
-	if _, ok := Hooked(); !ok {
+	if _, ok := version.PatchedServer(); !ok {
 		err = errors.Join(ErrNotPatched, err)
 	}
 	if err != nil {
@@ -93,7 +82,7 @@ func Hook[F any](stock, hook F) F {
 // settings are reported by the transport that [New] returns.
 func Current() Settings {
 	s, _ := current()
-	return s.WithDefaults()
+	return s.withDefaults()
 }
 
 // current returns the settings in force.

@@ -21,7 +21,7 @@ func TestReportsDoNotReadTheServersConfiguration(t *testing.T) {
 		core, logs := observer.New(zap.WarnLevel)
 		logger := zap.New(core, zap.WithFatalHook(zapcore.WriteThenGoexit))
 		server := &fakeServer{cfg: config.ServerConfig{Logger: logger}}
-		server.member.init(server, Settings{}.WithDefaults(), &rafthttp.Transport{ID: 1, Logger: logger})
+		server.member.init(server, Settings{}.withDefaults(), &rafthttp.Transport{ID: 1, Logger: logger})
 
 		server.cfg.Logger = zap.NewNop().WithOptions(zap.WithFatalHook(zapcore.WriteThenGoexit))
 		var reporting sync.WaitGroup

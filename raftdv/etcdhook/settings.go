@@ -147,9 +147,9 @@ func (s *Settings) SetPeerListener(urls string) {
 	}
 }
 
-// WithDefaults returns s with every zero field replaced by its default. SuspectAfter and ControlTimeout
+// withDefaults returns s with every zero field replaced by its default. SuspectAfter and ControlTimeout
 // stay zero, because their defaults depend on the server's election timeout.
-func (s Settings) WithDefaults() Settings {
+func (s Settings) withDefaults() Settings {
 	s.Mode = cmp.Or(s.Mode, ModeAuto)
 
 	// The network.
@@ -174,7 +174,7 @@ func (s Settings) WithDefaults() Settings {
 
 // Validate returns an error that lists every invalid setting and how to correct it.
 func (s Settings) Validate() error {
-	s = s.WithDefaults()
+	s = s.withDefaults()
 	return errors.Join(
 		oneOf("dv-mode", s.Mode, ModeAuto, ModeRequire, ModeOff),
 		validFeatures(s.Disable),

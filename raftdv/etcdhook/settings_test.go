@@ -12,7 +12,7 @@ func TestZeroSettingsAreTheDefaults(t *testing.T) {
 	if err := (Settings{}).Validate(); err != nil {
 		t.Error(err)
 	}
-	got := Settings{}.WithDefaults()
+	got := Settings{}.withDefaults()
 	if got.Mode != ModeAuto || strings.Join(got.Fabrics, ",") != "udp,stream" || got.ControlTimeout != 0 {
 		t.Errorf("defaults: %+v", got)
 	}
@@ -22,8 +22,8 @@ func TestZeroSettingsAreTheDefaults(t *testing.T) {
 }
 
 func TestWithDefaultsReturnsIndependentSlices(t *testing.T) {
-	Settings{}.WithDefaults().Fabrics[0] = "x"
-	if got := (Settings{}).WithDefaults().Fabrics[0]; got != "udp" {
+	Settings{}.withDefaults().Fabrics[0] = "x"
+	if got := (Settings{}).withDefaults().Fabrics[0]; got != "udp" {
 		t.Errorf("first default fabric = %q after a caller modified its copy, want udp", got)
 	}
 }

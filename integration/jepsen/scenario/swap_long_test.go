@@ -16,6 +16,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/internal/etcd/environ"
 	"github.com/raftdv/dv/raftdv/etcdhook"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -81,7 +82,7 @@ func (s *loadedCluster) swapAll(old, dv string) (routes []routeCounts) {
 func transportEnv() map[string]string {
 	env := map[string]string{}
 	for _, kv := range os.Environ() {
-		if name, value, _ := strings.Cut(kv, "="); strings.HasPrefix(name, etcdhook.EnvPrefix) {
+		if name, value, _ := strings.Cut(kv, "="); strings.HasPrefix(name, environ.Prefix) {
 			env[name] = value
 		}
 	}
@@ -93,7 +94,7 @@ func transportEnv() map[string]string {
 // never be reached over one, and an older etcd-dv must have been at least once.
 func checkRoutes(t *testing.T, routes []routeCounts) {
 	t.Helper()
-	if os.Getenv(etcdhook.FlagToEnv("dv-mode")) == string(etcdhook.ModeOff) {
+	if os.Getenv(environ.ForFlag("dv-mode")) == string(etcdhook.ModeOff) {
 		t.Log("the raftdv transport is disabled, so its use between members is not checked")
 		return
 	}

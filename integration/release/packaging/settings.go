@@ -11,6 +11,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/raftdv/dv/internal/etcd/environ"
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
@@ -65,7 +66,7 @@ func newFlagTable() *flagTable {
 	t.flags.String("config-file", "", "")
 	t.flags.Func("initial-cluster-state", "", clusterState)
 	t.settings.AddFlags(t.flags)
-	t.flags.VisitAll(func(f *flag.Flag) { t.byEnv[etcdhook.FlagToEnv(f.Name)] = f.Name })
+	t.flags.VisitAll(func(f *flag.Flag) { t.byEnv[environ.ForFlag(f.Name)] = f.Name })
 	return t
 }
 

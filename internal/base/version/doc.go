@@ -1,2 +1,2 @@
-// Package version reports the module version that a binary was built from.
+// Package version reports the module versions that a binary was built from.
 package version

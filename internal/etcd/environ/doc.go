@@ -1,0 +1,2 @@
+// Package environ names the environment variables that configure etcd-dv.
+package environ
