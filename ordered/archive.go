@@ -12,14 +12,15 @@ import (
 //
 //	the snapshot, if there is one
 //	the contents of the large messages among the entries
-//	the index: the version, the snapshot's place in the file, and the encoded entries
+//	the index: the version and its Event.Index, the snapshot's place in the file, and the encoded entries
 //
 // The joiners read the snapshot and the large messages in place, as sections of the file.
 type archive struct {
-	upload   uint64 // ID of the upload that is waiting for the file
-	start    version
-	snapshot spoolFile // a stored snapshot, or zero
-	entries  []*entry
+	upload     uint64 // ID of the upload that is waiting for the file
+	start      version
+	startIndex uint64    // Event.Index of start
+	snapshot   spoolFile // a stored snapshot, or zero
+	entries    []*entry
 }
 
 // files returns the names of the files that write reads.
@@ -68,7 +69,7 @@ func (a *archive) write(w io.Writer, state func(io.Writer) error, copyFile fileC
 // for so long that it could be suspected.
 func (a *archive) writeIndex(w io.Writer, hasSnapshot bool, snapshot spoolFile) error {
 	buf := appendVersion(nil, a.start)
-	buf = appendUints(buf, bit(hasSnapshot))
+	buf = appendUints(buf, a.startIndex, bit(hasSnapshot))
 	buf = appendFile(buf, snapshot)
 	if _, err := w.Write(buf); err != nil {
 		return err
@@ -103,15 +104,16 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 
 // An archiveIndex is the index of an archive that a joiner has received.
 type archiveIndex struct {
-	start    version
-	snapshot spoolFile // zero if there is none
-	entries  []byte    // encoded; the files of large messages have no names
+	start      version
+	startIndex uint64    // Event.Index of start
+	snapshot   spoolFile // zero if there is none
+	entries    []byte    // encoded; the files of large messages have no names
 }
 
 // parseArchiveIndex decodes the index of the archive in the named file.
 func parseArchiveIndex(name string, data []byte) (*archiveIndex, error) {
 	d := newDecoder(data)
-	index := &archiveIndex{start: d.version()}
+	index := &archiveIndex{start: d.version(), startIndex: d.Uvarint()}
 	hasSnapshot := d.bool()
 	snapshot := d.file()
 	if d.Failed() {

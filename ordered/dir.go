@@ -158,6 +158,7 @@ func (d *memberDir) encodeWrite(w *logWrite) logstore.Update {
 	header := appendUints(nil, logFormat, uint64(d.owner.member), d.owner.cluster, bit(d.owner.durable))
 	header = appendUints(header, bit(h.intact))
 	header = appendVersion(header, h.base)
+	header = appendUints(header, h.baseIndex)
 	header = appendVersion(header, h.snapshot.version)
 	header = appendFile(header, h.snapshot.file)
 	header = appendPosition(header, h.committed)
@@ -188,6 +189,7 @@ func (d *memberDir) parseLog(stored *logstore.Contents, log *storedLog) error {
 	log.header = logHeader{
 		intact:    dec.bool(),
 		base:      dec.version(),
+		baseIndex: dec.Uvarint(),
 		snapshot:  snapshot{version: dec.version(), file: dec.file()},
 		committed: dec.position(),
 		last:      dec.position(),

@@ -90,4 +90,6 @@
 //   - G6: If a volatile group with state transfer loses an acknowledged message, a later view event
 //     has Recovered set.
 //   - G7: All replies to a query are given at the same position in the order.
+//   - G8: With state transfer, the index of a message or view is the number of messages and views that have
+//     led to the application's state, including itself.
 package ordered

@@ -59,6 +59,7 @@ func (d *donor) prepareArchive(r *archiveRequest) {
 		d.snapshots++
 		if d.replica.log == nil {
 			a.start = d.replica.history.last().version
+			a.startIndex = d.replica.history.last().event.Index
 			d.replica.emit(&Event{callback: &callback{kind: callSnapshotForDonor, archive: a}})
 			return
 		}
@@ -68,6 +69,7 @@ func (d *donor) prepareArchive(r *archiveRequest) {
 		a.snapshot = d.replica.log.snapshot.file
 	}
 
+	a.startIndex = d.replica.history.at(a.start.at).event.Index
 	a.entries = slices.Clone(d.replica.history.after(a.start.at))
 	d.files.share(a.files()...)
 	d.out.archives = append(d.out.archives, a)

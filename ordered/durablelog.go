@@ -64,7 +64,7 @@ type waitingEvent struct {
 // load initializes the log from disk. The application then receives the committed part of it.
 func (l *durableLog) load(stored *storedLog) {
 	h := &stored.header
-	l.history.reset(h.base)
+	l.history.reset(h.base, h.baseIndex)
 	for i := range stored.entries {
 		l.history.append(&stored.entries[i])
 	}
@@ -154,7 +154,7 @@ func (l *durableLog) begin(index *archiveIndex) {
 		return // The log may go beyond the snapshot, and must then not be replaced by it.
 	}
 
-	l.obsolete = append(l.obsolete, l.history.reset(start)...)
+	l.obsolete = append(l.obsolete, l.history.reset(start, index.startIndex)...)
 	l.files.share(index.snapshot.name)
 	l.setSnapshot(snapshot{version: start, file: index.snapshot})
 	l.rewind(l.committed)
@@ -230,6 +230,7 @@ func (l *durableLog) write() {
 		header: logHeader{
 			intact:    l.wasIntact,
 			base:      l.history.base.version,
+			baseIndex: l.history.base.event.Index,
 			snapshot:  l.snapshot,
 			committed: l.committed,
 			last:      l.written,

@@ -9,6 +9,19 @@ import (
 // An Event is a view change if View is not nil, the end of a key if Sealed is not nil, and
 // otherwise a delivered message.
 type Event struct {
+	// Index numbers the agreed and safe messages and the views of a group with state transfer, starting
+	// at 1. It is the same on all members, and continues across snapshots and restarts. Each such event has
+	// the index of the previous one plus 1. After Restore, the previous one is the last event that preceded the
+	// call of Snapshot, so an application that needs the index of its state writes it into the snapshot.
+	//
+	// In a durable group, an index always means the same event. A volatile group reuses the indexes of
+	// events that it has lost, which only members that have left the view can have received. If such a
+	// member returns, it gets a call of Restore.
+	//
+	// Index is 0 in all other events, including notices. It is always 0 without Snapshot and Restore,
+	// because a member that joins then learns nothing about the past. Functions that save nothing suffice.
+	Index uint64
+
 	// From, Class, Seq and Timestamp describe a delivered message. Seq is the sequence number that
 	// Ticket.ID returned to the sender. The numbers of a Group have gaps, because it
 	// also sends messages of its own.

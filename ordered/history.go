@@ -96,7 +96,7 @@ func (f footprint) minus(o footprint) footprint {
 // A history holds the latest entries of a member, from which other members can catch up. It owns one
 // reference to the file of each large message. The zero value is an empty history.
 type history struct {
-	base    entry // precedes entries; it has no event
+	base    entry // precedes entries; its event has only an Index
 	entries []*entry
 	unused  []entry // memory for the next entries
 }
@@ -143,7 +143,7 @@ func (h *history) between(from, to position) footprint {
 // size returns the size of all entries.
 func (h *history) size() footprint { return h.last().sum.minus(h.base.sum) }
 
-// append adds a copy of e.
+// append adds a copy of e with the next index.
 func (h *history) append(e *Event) {
 	if len(h.unused) == 0 {
 		h.unused = make([]entry, entriesPerAllocation)
@@ -153,6 +153,7 @@ func (h *history) append(e *Event) {
 
 	last := h.last()
 	next.event = *e
+	next.event.Index = last.event.Index + 1
 	next.version = last.version.next(e)
 	next.sum = last.sum.plus(e)
 	h.entries = append(h.entries, next)
@@ -165,7 +166,7 @@ func (h *history) trim(limit int64, upTo position) (files []string) {
 		first := h.entries[0]
 		files = appendFiles(files, first)
 
-		h.base = entry{version: first.version, sum: first.sum}
+		h.base = entry{event: Event{Index: first.event.Index}, version: first.version, sum: first.sum}
 		h.entries[0] = nil
 		h.entries = h.entries[1:]
 	}
@@ -180,10 +181,10 @@ func (h *history) truncate(p position) (files []string) {
 	return files
 }
 
-// reset removes all entries, and lets the history continue after v.
-func (h *history) reset(v version) (files []string) {
+// reset removes all entries, and lets the history continue after the entry with the given version and index.
+func (h *history) reset(v version, index uint64) (files []string) {
 	files = appendFiles(nil, h.entries...)
-	*h = history{base: entry{version: v}}
+	*h = history{base: entry{event: Event{Index: index}, version: v}}
 	return files
 }
 

@@ -158,6 +158,18 @@ var plantedServiceBugs = []struct {
 			w.obsolete = nil
 		}
 	}},
+	{name: "indexes start again after a snapshot", want: errG8, before: func(h *host) {
+		for _, t := range h.downloader.downloads {
+			if t.index != nil {
+				t.index.startIndex = 0
+			}
+		}
+	}},
+	{name: "the log does not store its first index", want: errG8, durable: true, before: func(h *host) {
+		if w := h.replica.log.writing; w != nil {
+			w.header.baseIndex = 0
+		}
+	}},
 	{name: "the log is never trimmed", want: errO5, durable: true, before: func(h *host) {
 		h.replica.log.limit = 1 << 40
 	}},

@@ -43,6 +43,7 @@ func (r *replica) accept(e *Event) {
 	if r.cfg.mode == modeVolatile && e.isEntry() {
 		r.files.share(e.file().name)
 		r.history.append(e)
+		e = &r.history.last().event
 	}
 	r.emit(e)
 }
@@ -80,7 +81,7 @@ func (r *replica) beginArchive(index *archiveIndex) {
 	case r.log != nil:
 		r.log.begin(index)
 	case needsSnapshot:
-		r.files.release(r.history.reset(index.start)...)
+		r.files.release(r.history.reset(index.start, index.startIndex)...)
 		r.files.share(index.snapshot.name)
 		r.emit(new(restoreEvent(snapshot{version: index.start, file: index.snapshot})))
 	}

@@ -24,6 +24,7 @@ var (
 	errG5      = errors.New("G5: a durable group lost or changed a message that was delivered or acknowledged")
 	errG6      = errors.New("G6: an acknowledged message was lost without Recovered")
 	errG7      = errors.New("G7: the replies to a query do not describe one recent state")
+	errG8      = errors.New("G8: an event has the wrong index")
 	errStuck   = errors.New("work did not finish although all members are healthy")
 	errLeak    = errors.New("a file was not removed")
 	errStopped = errors.New("a healthy member failed or was blamed")
@@ -68,6 +69,9 @@ type serviceChecker struct {
 	acknowledged     map[messageID]uint64 // the view in which each message was acknowledged
 	lastAcknowledged messageID
 	lastRecovery     uint64 // the latest view whose event had Recovered set
+
+	// wrongIndex is reported only at the end, because a wrong state causes it too and is the better diagnosis.
+	wrongIndex error
 }
 
 type messageID struct {
@@ -79,6 +83,7 @@ type messageID struct {
 type transition struct {
 	parent  digest
 	message messageID
+	index   uint64 // number of entries that have led to the state
 }
 
 func newServiceChecker(mode mode) *serviceChecker {
@@ -163,6 +168,8 @@ func (c *serviceChecker) checkSynced(h *host) {
 
 // checkEvent applies an event to the application of h.
 func (c *serviceChecker) checkEvent(h *host, e *Event) {
+	c.checkIndex(h, e)
+
 	switch a := &h.app; {
 	case e.Key != nil:
 		c.checkKeyed(h, e)
@@ -183,12 +190,24 @@ func (c *serviceChecker) checkEvent(h *host, e *Event) {
 	}
 }
 
+// checkIndex checks the index of an event that the application of h is about to apply.
+func (c *serviceChecker) checkIndex(h *host, e *Event) {
+	var want uint64
+	if c.stateful && e.Key == nil && !e.Notice {
+		want = c.parents[h.app.state].index + 1
+	}
+
+	if e.Index != want && c.wrongIndex == nil {
+		c.wrongIndex = fmt.Errorf("%w: member %v at %v: got %d, want %d", errG8, h.id, h.sim.net.Now(), e.Index, want)
+	}
+}
+
 // advance applies an entry to the state of the application of h.
 func (c *serviceChecker) advance(h *host, entry []byte, message messageID) {
 	parent := h.app.state
 	state := sha256.Sum256(slices.Concat(entry, parent[:]))
 	h.app.state = state
-	c.parents[state] = transition{parent: parent, message: message}
+	c.parents[state] = transition{parent: parent, message: message, index: c.parents[parent].index + 1}
 
 	if other, ok := c.children[parent]; ok && other != state && c.durable {
 		c.fail(errG5, h, "another application has received something else instead of %v", message)
@@ -348,5 +367,9 @@ func (c *serviceChecker) checkEnd(hosts []*host) {
 				c.fail(errG4, h, "producers %v of %v are reported missing, but not all of them have left", got.end.Missing, k.Key)
 			}
 		}
+	}
+
+	if c.err == nil {
+		c.err = c.wrongIndex
 	}
 }

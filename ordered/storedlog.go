@@ -6,6 +6,7 @@ type logHeader struct {
 	// synced. It is false from the loss of a disk until the member has received the history.
 	intact    bool
 	base      version // precedes the first entry
+	baseIndex uint64  // Event.Index of base
 	snapshot  snapshot
 	committed position // may be outdated
 	last      position
