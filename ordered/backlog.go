@@ -49,7 +49,7 @@ type backlog struct {
 // request for an archive, or a mark. A mark is a position at which a donor may have been assigned. Its event
 // is the notice that the application receives if it starts there.
 type backlogEntry struct {
-	event   *Event
+	event   *event
 	archive *archiveIndex
 	request *archiveRequest
 	mark    position
@@ -101,7 +101,7 @@ func (b *backlog) updateAllowance() {
 func (b *backlog) resetAllowance() { b.allowance = b.bytes + int64(slackSegments*b.cfg.segmentBytes) }
 
 // add appends a copy of e.
-func (b *backlog) add(e *Event) {
+func (b *backlog) add(e *event) {
 	list := &b.queue
 	if len(b.held) > 0 {
 		list = &b.held
@@ -123,7 +123,7 @@ func (b *backlog) addRequest(r *archiveRequest) {
 }
 
 // addMessage appends a small message to the open segment of a list, and starts one if necessary.
-func (b *backlog) addMessage(list *[]*backlogEntry, e *Event) {
+func (b *backlog) addMessage(list *[]*backlogEntry, e *event) {
 	segment := openSegment(*list)
 	if segment == nil {
 		segment = &backlogEntry{}
@@ -179,7 +179,7 @@ func (b *backlog) write(e *backlogEntry) {
 func (b *backlog) hold(at position, v *barrier.View) {
 	b.push(&b.held, &backlogEntry{
 		mark:  at,
-		event: &Event{View: &barrier.Installed{View: v, Member: true}, Notice: true},
+		event: &event{View: &barrier.Installed{View: v, Member: true}, Notice: true},
 		size:  b.cfg.segmentBytes,
 	})
 }
@@ -249,7 +249,7 @@ func (b *backlog) run(queue usage, downloading bool) (due *archiveRequest) {
 		b.fail(fmt.Errorf("access the backlog of messages: %w", b.err))
 	} else if len(b.held) > 0 && b.bytes > b.cfg.maxBacklog {
 		b.fail(fmt.Errorf("more than %d bytes of messages arrived during the state transfer; "+
-			"raise GroupConfig.MaxBacklog or reduce the load", b.cfg.maxBacklog))
+			"raise Config.MaxBacklog or reduce the load", b.cfg.maxBacklog))
 	}
 	return due
 }

@@ -100,13 +100,13 @@ func BenchmarkThroughput(b *testing.B) { benchmarkThroughput(b, nil) }
 // BenchmarkThroughputWithHistory is like BenchmarkThroughput for a group with state transfer, whose
 // members keep the latest messages.
 func BenchmarkThroughputWithHistory(b *testing.B) {
-	benchmarkThroughput(b, func(c *GroupConfig) {
+	benchmarkThroughput(b, func(c *Config) {
 		c.Snapshot = func() func(io.Writer) error { return func(io.Writer) error { return nil } }
 		c.Restore = func(io.Reader) error { return nil }
 	})
 }
 
-func benchmarkThroughput(b *testing.B, tune func(*GroupConfig)) {
+func benchmarkThroughput(b *testing.B, tune func(*Config)) {
 	for _, name := range fabrics() {
 		b.Run(name+"/3", func(b *testing.B) {
 			const n = 3
@@ -184,7 +184,7 @@ func BenchmarkProduce(b *testing.B) {
 		waitForView(b, g, 3)
 		consumers.Go(func() {
 			for {
-				if e, err := g.Receive(b.Context()); err != nil || e.Sealed != nil {
+				if e, err := g.Receive(b.Context()); err != nil || e.Kind == KindSealed {
 					return
 				}
 			}

@@ -28,13 +28,13 @@ type callback struct {
 // durable group wait in the log instead while it takes a snapshot, so that commits continue.
 func (c *callback) delaysEvents() bool { return c.kind != callSnapshotForLog }
 
-func restoreEvent(s snapshot) Event {
-	return Event{callback: &callback{kind: callRestore, snapshot: s}}
+func restoreEvent(s snapshot) event {
+	return event{callback: &callback{kind: callRestore, snapshot: s}}
 }
 
-func (e *Event) isRestore() bool { return e.callback != nil && e.callback.kind == callRestore }
+func (e *event) isRestore() bool { return e.callback != nil && e.callback.kind == callRestore }
 
-// A Query is a question that Group.Query has put to all members. See GroupConfig.Answer.
+// A Query is a question that Group.Query has put to all members. See Config.Answer.
 type Query struct {
 	// From is the member that asks.
 	From fabric.MemberID

@@ -67,7 +67,7 @@ const (
 
 // appendEvent appends an ordered message or a view. Of a view, it keeps only what is the same on all
 // members.
-func appendEvent(dst []byte, e *Event) []byte {
+func appendEvent(dst []byte, e *event) []byte {
 	if e.View != nil {
 		dst = appendUints(dst, eventView)
 		return appendBytes(dst, barrier.AppendView(nil, e.View.View))
@@ -140,15 +140,15 @@ func (d *decoder) file() spoolFile {
 	return f
 }
 
-func (d *decoder) event() (e Event) {
+func (d *decoder) event() (e event) {
 	switch d.length(eventView) {
 	case eventView:
 		v, err := barrier.ParseView(d.bytes())
 		if err != nil {
 			d.Fail()
-			return Event{}
+			return event{}
 		}
-		return Event{View: &barrier.Installed{View: v}}
+		return event{View: &barrier.Installed{View: v}}
 	case eventLarge:
 		e.Large = &Large{file: d.file()}
 	default:

@@ -75,7 +75,7 @@ func (c *commits) countSent(body []byte) {
 
 // acknowledge reports the success of the local member's message e, which was just delivered. In a
 // durable group, that waits until the message is committed.
-func (c *commits) acknowledge(e *Event) {
+func (c *commits) acknowledge(e *event) {
 	ack := acknowledgement{frame: ownFrame{generation: e.From.Generation, seq: e.Seq}, safe: e.Safe}
 	if c.log == nil {
 		c.out.acknowledged = append(c.out.acknowledged, ack)
@@ -84,12 +84,12 @@ func (c *commits) acknowledge(e *Event) {
 	c.own = append(c.own, ownEntry{at: c.last.at, size: len(e.Body), ack: ack})
 }
 
-// checkPending returns ErrWindowFull if the local member has a full window of uncommitted messages.
+// checkPending returns ErrBusy if the local member has a full window of uncommitted messages.
 // Receivers cannot refuse such messages, because the reports that commit them come after them.
 func (c *commits) checkPending() error {
 	if c.pending >= c.endpoint.Config().Window || c.pendingBytes >= c.endpoint.Config().WindowBytes {
 		return fmt.Errorf("%w: %d messages (%d bytes) are not yet on the disks of all members",
-			ErrWindowFull, c.pending, c.pendingBytes)
+			ErrBusy, c.pending, c.pendingBytes)
 	}
 	return nil
 }

@@ -9,17 +9,19 @@ import (
 	"slices"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
-// GroupConfig configures one member of a group. Zero values select the defaults.
-type GroupConfig struct {
-	// Self is the ID of the local member. It is required.
-	Self fabric.MemberID
-	// Voters lists the initial members, at most barrier.MaxMembers. It is required and must be the
+// Config configures one member of a group. Zero values select the defaults.
+type Config struct {
+	// ID identifies the local member. It is required.
+	ID fabric.MemberID
+	// Voters lists the initial members, at most MaxMembers. It is required and must be the
 	// same on all members. Once the member knows a view, the view's configuration takes precedence.
 	Voters []fabric.MemberID
 	// Dir is the directory in which the member stores its votes on views, the log of a durable group,
@@ -41,6 +43,10 @@ type GroupConfig struct {
 	// Attach, if not nil, opens another port to use instead of Network, such as a single fabric that
 	// the program connects itself. The port must pass its input to h. The group closes it.
 	Attach func(h fabric.Handler, incarnation uint64) (fabric.Port, error)
+	// Registerer, if not nil, exports the numbers in State until the group closes. The metrics are named
+	// raftdv_ordered_*, and their label local is the member's ID. Open fails if that ID is registered
+	// already; use prometheus.WrapRegistererWith to tell several groups apart.
+	Registerer prometheus.Registerer
 
 	// Snapshot and Restore enable state transfer. They must be set on all members or on none, and the
 	// members of the first view must start with equal states. A member that returns to the group
@@ -124,7 +130,7 @@ type GroupConfig struct {
 	MaxEvents int
 }
 
-// Defaults and limits of GroupConfig.
+// Defaults and limits of Config.
 const (
 	defaultMaxEvents       = 4096
 	defaultMaxHistory      = 64 << 20
@@ -136,11 +142,11 @@ const (
 )
 
 // Validate applies the defaults and returns an error that lists every invalid setting.
-func (c GroupConfig) Validate() error {
+func (c Config) Validate() error {
 	errs := settingErrors{c.endpointConfig(0).Validate()}
 
-	if c.Self == 0 {
-		errs.add("Self must be set to the local member's ID")
+	if c.ID == 0 {
+		errs.add("ID must be set to the local member's ID")
 	}
 	if len(c.Voters) == 0 || len(c.Voters) > barrier.MaxMembers {
 		errs.add("%d Voters: want 1 to %d", len(c.Voters), barrier.MaxMembers)
@@ -177,7 +183,7 @@ func (c GroupConfig) Validate() error {
 }
 
 // checkNetwork returns an error that lists the problems of c.Network.
-func (c *GroupConfig) checkNetwork() error {
+func (c *Config) checkNetwork() error {
 	if c.Attach != nil {
 		if len(c.Network.Peers) > 0 || c.Network.Listener != nil {
 			return fmt.Errorf("%w: Attach replaces Network: set only one of them", ErrSettings)
@@ -186,8 +192,8 @@ func (c *GroupConfig) checkNetwork() error {
 	}
 
 	errs := []error{c.Network.Validate()}
-	if c.Network.Peers[c.Self] == "" {
-		errs = append(errs, fmt.Errorf("Peers has no URL for this member (ID %d): add one", c.Self))
+	if c.Network.Peers[c.ID] == "" {
+		errs = append(errs, fmt.Errorf("Peers has no URL for this member (ID %d): add one", c.ID))
 	}
 
 	if t := c.Network.TLS; t != nil && c.Network.Verify == nil {
@@ -207,7 +213,7 @@ func (c *GroupConfig) checkNetwork() error {
 	return nil
 }
 
-func (c GroupConfig) withDefaults() GroupConfig {
+func (c Config) withDefaults() Config {
 	c.MaxEvents = cmp.Or(c.MaxEvents, defaultMaxEvents)
 	c.MaxHistory = cmp.Or(c.MaxHistory, defaultMaxHistory)
 	c.MaxBacklog = cmp.Or(c.MaxBacklog, defaultMaxBacklog)
@@ -216,7 +222,7 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	return c
 }
 
-func (c *GroupConfig) mode() mode {
+func (c *Config) mode() mode {
 	switch {
 	case c.Durable:
 		return modeDurable
@@ -227,7 +233,7 @@ func (c *GroupConfig) mode() mode {
 }
 
 // endpointConfig returns the configuration of the endpoint of a process.
-func (c *GroupConfig) endpointConfig(incarnation uint64) endpoint.Config {
+func (c *Config) endpointConfig(incarnation uint64) endpoint.Config {
 	e := endpoint.Config{
 		Settings:         endpoint.Settings{Window: c.Window, WindowBytes: c.WindowBytes},
 		Detector:         barrier.DetectorConfig{SuspectAfter: c.SuspectAfter},
@@ -236,7 +242,7 @@ func (c *GroupConfig) endpointConfig(incarnation uint64) endpoint.Config {
 		DisableLookahead: c.DisableLookahead,
 	}.Scaled()
 
-	e.Self = c.Self
+	e.Self = c.ID
 	e.Incarnation = incarnation
 	e.NewMember = false // openDir saves the initial state of a new member.
 	e.Config = barrier.Config{Epoch: 1, Voters: c.Voters}

@@ -22,8 +22,8 @@ type consumer struct {
 	open map[string]*openKey // keys that have been seen and are not complete, by their encoding
 	more bool                // whether a channel has used its share of the event queue
 
-	completed  uint64 // see GroupState.SealedKeys
-	incomplete uint64 // see GroupState.IncompleteKeys
+	completed  uint64 // see State.SealedKeys
+	incomplete uint64 // see State.IncompleteKeys
 }
 
 type openKey struct {
@@ -109,7 +109,7 @@ func (co *consumer) applyRecord(c *channel, record []byte) bool {
 		k.waiting = slices.Delete(k.waiting, i, i+1)
 		co.completeKey(string(id), k)
 	default:
-		co.out.ready = append(co.out.ready, Event{From: c.peer, Class: fabric.ClassFIFO, Key: k.key, Body: d.Rest()})
+		co.out.ready = append(co.out.ready, event{From: c.peer, Class: fabric.ClassFIFO, Key: k.key, Body: d.Rest()})
 	}
 	return true
 }
@@ -161,7 +161,7 @@ func (co *consumer) completeKey(id string, k *openKey) {
 	}
 
 	slices.Sort(k.missing)
-	co.out.ready = append(co.out.ready, Event{Class: fabric.ClassFIFO, Key: k.key, Sealed: &Sealed{Missing: k.missing}})
+	co.out.ready = append(co.out.ready, event{Class: fabric.ClassFIFO, Key: k.key, Sealed: &keyEnd{Missing: k.missing}})
 }
 
 // drain processes channels that have been closed. Their peers are missing from every key whose seal has not

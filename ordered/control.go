@@ -8,6 +8,9 @@ import (
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
+// MaxMembers is the maximum number of voters in a group, which is 32.
+const MaxMembers = barrier.MaxMembers
+
 // MaxMessage is the maximum size in bytes of a message for Send and Produce. Larger frames would
 // delay the order for so long that live members are suspected. SendLarge has no limit.
 const MaxMessage = 1 << 20

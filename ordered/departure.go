@@ -110,7 +110,7 @@ func (d *departure) hasSuccessor() bool {
 }
 
 // applyLeaving processes the kindLeaving e, whose position is zero if its sender was a joiner.
-func (d *departure) applyLeaving(e *Event, at position) {
+func (d *departure) applyLeaving(e *event, at position) {
 	d.leavers = slices.DeleteFunc(d.leavers, func(l leaver) bool {
 		return l.instance == e.From || !slices.Contains(d.view.Members, l.instance)
 	})

@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/internal/order/barrier"
 )
 
-// The contents of GroupConfig.Dir.
+// The contents of Config.Dir.
 const (
 	// logFile names the directory's owner, and is the lock of the directory. In a durable group it also
 	// holds the log.
@@ -39,7 +39,7 @@ func (o owner) String() string {
 	return fmt.Sprintf("member %v with ClusterID %d and Durable %t", o.member, o.cluster, o.durable)
 }
 
-// A memberDir is an open and locked GroupConfig.Dir.
+// A memberDir is an open and locked Config.Dir.
 type memberDir struct {
 	path  string
 	owner owner
@@ -54,14 +54,14 @@ type dirContents struct {
 }
 
 // openDir locks and reads the member's directory, and begins a new incarnation.
-func openDir(cfg *GroupConfig, now time.Time) (*memberDir, *dirContents, error) {
+func openDir(cfg *Config, now time.Time) (*memberDir, *dirContents, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, nil, fmt.Errorf("ordered: create state directory: %w", err)
 	}
 
 	d := &memberDir{
 		path:  cfg.Dir,
-		owner: owner{member: cfg.Self, cluster: cfg.Network.ClusterID, durable: cfg.Durable},
+		owner: owner{member: cfg.ID, cluster: cfg.Network.ClusterID, durable: cfg.Durable},
 	}
 	store, stored, err := logstore.Open(d.file(logFile))
 	switch {
@@ -87,7 +87,7 @@ func (d *memberDir) file(name string) string { return filepath.Join(d.path, name
 func (d *memberDir) close() error { return d.store.Close() }
 
 // read returns the contents of the directory, and initializes it if it is new.
-func (d *memberDir) read(cfg *GroupConfig, stored *logstore.Contents, now time.Time) (*dirContents, error) {
+func (d *memberDir) read(cfg *Config, stored *logstore.Contents, now time.Time) (*dirContents, error) {
 	c := &dirContents{}
 	var err error
 	c.votes, err = os.ReadFile(d.file(viewFile))

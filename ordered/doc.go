@@ -1,15 +1,15 @@
-// Package ordered delivers messages to all members of a group in the same order. It builds on
-// package barrier, which decides the membership and how far the order is final. The delivery
-// classes are those of Totem:
+// Package ordered delivers messages to all members of a group in the same order. Changes of
+// membership, called views, have positions in that order too. The delivery classes
+// are those of Totem:
 //
-//   - An agreed message is delivered in timestamp order as soon as the barrier has passed it.
+//   - An agreed message is delivered in timestamp order as soon as no earlier one can arrive.
 //   - A safe message is delivered in the same order, but only after every member of the view is
 //     known to have received it.
 //
-// Applications use a Group, which runs the protocol on package [github.com/raftdv/dv/fabric/mesh].
-// A Group also provides:
+// A Group is one member. It runs the protocol on package [github.com/raftdv/dv/fabric/mesh].
+// It also provides:
 //
-//   - State transfer to members that join, and catch-up for members that return. See [GroupConfig].
+//   - State transfer to members that join, and catch-up for members that return. See [Config].
 //   - Durability, so that the group survives the restart of all its members.
 //   - Queries, which the members answer at the same position in the order. See [Group.Query].
 //   - Ordered messages of any size. See [Group.SendLarge].
@@ -17,15 +17,13 @@
 //     [Key].
 //   - FIFO and unordered messages to individual members. See [Group.SendTo].
 //
-// Package barrier defines the terms that this package uses, such as row, view, promise and cut.
-//
 // # Replicating a state
 //
 // Each member opens the group with its own ID and directory, and with two functions that save and
 // replace the application's state:
 //
-//	g, err := ordered.Open(ordered.GroupConfig{
-//		Self:      id,
+//	g, err := ordered.Open(ordered.Config{
+//		ID:        id,
 //		Voters:    []fabric.MemberID{1, 2, 3},
 //		Dir:       dir,
 //		NewMember: firstStart,               // from a flag: only for a member that has never run
@@ -43,7 +41,7 @@
 //		if err != nil {
 //			return err
 //		}
-//		if e.View == nil {
+//		if e.Kind == ordered.KindMessage {
 //			apply(e.Body) // SendLarge and Produce, if they are used, cause further kinds of event.
 //		}
 //	}
@@ -57,7 +55,7 @@
 //	}
 //
 // The local state can lag behind the tickets, and behind the other members. For a read that reflects
-// all completed tickets, set GroupConfig.Answer and call [Group.Query]. To stop, call [Group.Leave].
+// all completed tickets, set Config.Answer and call [Group.Query]. To stop, call [Group.Leave].
 //
 // # Further reading
 //

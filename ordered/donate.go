@@ -16,7 +16,7 @@ type donor struct {
 	backlog  *backlog
 	uploader *uploader
 
-	snapshots uint64 // see GroupState.Snapshots
+	snapshots uint64 // see State.Snapshots
 }
 
 // donate starts to send the state to joiners that have just been assigned to the local member. Joiners
@@ -60,7 +60,7 @@ func (d *donor) prepareArchive(r *archiveRequest) {
 		if d.replica.log == nil {
 			a.start = d.replica.history.last().version
 			a.startIndex = d.replica.history.last().event.Index
-			d.replica.emit(&Event{callback: &callback{kind: callSnapshotForDonor, archive: a}})
+			d.replica.emit(&event{callback: &callback{kind: callSnapshotForDonor, archive: a}})
 			return
 		}
 

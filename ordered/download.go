@@ -66,7 +66,7 @@ func (d *downloader) find(from barrier.Instance, id uint64) *download {
 	return nil
 }
 
-func (d *downloader) applyOffer(e *Event, c *control) {
+func (d *downloader) applyOffer(e *event, c *control) {
 	if !slices.Contains(c.receivers, d.self.Member) {
 		return
 	}

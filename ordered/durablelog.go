@@ -28,7 +28,7 @@ type durableLog struct {
 	history *history
 	files   *spoolFiles
 	out     *serviceOutput
-	limit   int64 // see GroupConfig.MaxHistory
+	limit   int64 // see Config.MaxHistory
 
 	intact       bool // see logHeader.intact
 	wasIntact    bool // whether the latest write has said so
@@ -58,7 +58,7 @@ type durableLog struct {
 // A waitingEvent is a notice or a query, which is released after the entry at a position.
 type waitingEvent struct {
 	after position
-	event Event
+	event event
 }
 
 // load initializes the log from disk. The application then receives the committed part of it.
@@ -94,7 +94,7 @@ var errForeignLog = errors.New("this member's log contradicts the group's histor
 	"check that no member was started with NewMember after losing its directory, and move this member's directory away")
 
 // accept takes an event from the backlog.
-func (l *durableLog) accept(e *Event) error {
+func (l *durableLog) accept(e *event) error {
 	if e.isEntry() {
 		return l.append(e)
 	}
@@ -112,7 +112,7 @@ func (l *durableLog) accept(e *Event) error {
 //
 // The log is truncated only at a conflict, as in Raft. Other entries after committed may be committed
 // without this member knowing it, and a crash before they were written again would lose them.
-func (l *durableLog) append(e *Event) error {
+func (l *durableLog) append(e *event) error {
 	previous := l.matched
 	l.matched = previous.next(e)
 	if previous == l.history.last().version {
@@ -181,7 +181,7 @@ func (l *durableLog) leave() {
 }
 
 // notify queues the notice that the member is outside the view.
-func (l *durableLog) notify(notice *Event) {
+func (l *durableLog) notify(notice *event) {
 	l.waiting = append(l.waiting, waitingEvent{after: l.committed, event: *notice})
 }
 
@@ -263,7 +263,7 @@ func (l *durableLog) waitingIsDue() bool {
 }
 
 // next returns the next event for the application. canRelease must be true.
-func (l *durableLog) next() Event {
+func (l *durableLog) next() event {
 	switch {
 	case l.restore:
 		l.restore = false

@@ -4,13 +4,17 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 var (
-	// ErrWindowFull is returned if too many messages are in flight or waiting to be received. Retry
+	// ErrBusy is returned if too many messages are in flight or waiting to be received. Retry
 	// after messages have been delivered.
-	ErrWindowFull = endpoint.ErrWindowFull
+	ErrBusy = endpoint.ErrBusy
+	// ErrNotReady is returned if the member cannot send because it is in no view, the view is changing,
+	// its disk is stalled, or it is waiting for the group's state. See Group.WaitReady.
+	ErrNotReady = barrier.ErrNotReady
 	// ErrClass is returned if the method does not support the requested delivery class.
 	ErrClass = endpoint.ErrClass
 	// ErrSettings is wrapped by all configuration errors.
@@ -42,14 +46,14 @@ var ErrTooLarge = errors.New("ordered: message too large")
 var ErrDestination = errors.New("ordered: invalid destinations")
 
 // ErrTransfer is returned by SendLarge if a member could not store the message, or if the transfer
-// made no progress for GroupConfig.TransferTimeout.
+// made no progress for Config.TransferTimeout.
 var ErrTransfer = errors.New("ordered: transfer failed")
 
 // ErrAnswer is returned by Query if a member has no Answer function, or if its reply is too large.
 var ErrAnswer = errors.New("ordered: a member cannot answer")
 
 // ErrUnsent is returned by Close and Leave if messages or seals that Produce or Seal had accepted may
-// not have reached their consumers. Such a consumer finds the member in Sealed.Missing, or does not
+// not have reached their consumers. Such a consumer finds the member in Event.Missing, or does not
 // learn of the key at all.
 var ErrUnsent = errors.New("ordered: keyed messages may not have reached their consumers")
 
@@ -58,10 +62,10 @@ var ErrLastCopy = errors.New("ordered: no other member keeps the group's state")
 
 // Errors returned by Open.
 var (
-	// ErrDir is returned if GroupConfig.Dir is in use, or was created for another member, another
+	// ErrDir is returned if Config.Dir is in use, or was created for another member, another
 	// cluster ID or another value of Durable. Open has then changed nothing.
 	ErrDir = errors.New("ordered: wrong directory")
-	// ErrDamaged is returned, also by Receive, if a file in GroupConfig.Dir is missing or is not as
+	// ErrDamaged is returned, also by Receive, if a file in Config.Dir is missing or is not as
 	// it was written.
 	ErrDamaged = errors.New("ordered: damaged directory")
 )

@@ -11,7 +11,7 @@ import (
 
 const (
 	// maxEventBytes bounds the total size of the bodies in the event queue, in addition to
-	// GroupConfig.MaxEvents.
+	// Config.MaxEvents.
 	maxEventBytes = 64 << 20
 	// Keyed messages may fill one part in keyedShare of the queue. A slow consumer therefore keeps
 	// admitting ordered messages.
@@ -32,7 +32,7 @@ type usage struct {
 
 // add counts an event that was added (n = 1) or removed (n = -1), and reports whether that ended
 // the full condition.
-func (u *usage) add(e *Event, n int) (drained bool) {
+func (u *usage) add(e *event, n int) (drained bool) {
 	u.events += n
 	u.bytes += n * len(e.Body)
 
@@ -65,7 +65,7 @@ func newQueueStatus(limit int) queueStatus {
 }
 
 // add is like usage.add for all usages to which the event belongs.
-func (s *queueStatus) add(e *Event, n int) (drained bool) {
+func (s *queueStatus) add(e *event, n int) (drained bool) {
 	switch {
 	case e.Key != nil:
 		drained = s.keyed.add(e, n)
@@ -83,8 +83,8 @@ func (s *queueStatus) add(e *Event, n int) (drained bool) {
 // eventQueue holds events until Receive returns them.
 type eventQueue struct {
 	mu        sync.Mutex
-	list      []Event
-	storage   []Event // the array of list, from its start
+	list      []event
+	storage   []event // the array of list, from its start
 	limit     int
 	counts    queueStatus
 	closed    error         // why the queue was closed, or nil
@@ -120,7 +120,7 @@ func (q *eventQueue) status() queueStatus {
 }
 
 // add appends copies of the events.
-func (q *eventQueue) add(es []Event) {
+func (q *eventQueue) add(es []event) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.discarded {
@@ -149,7 +149,7 @@ func (q *eventQueue) reserve(n int) {
 		return
 	}
 	if 2*needed > len(q.storage) {
-		q.storage = make([]Event, 2*needed)
+		q.storage = make([]event, 2*needed)
 	}
 
 	// The two parts do not overlap, because the list fills at most half of the array.
@@ -167,7 +167,7 @@ func laterTimestamp(a, b fabric.Timestamp) fabric.Timestamp {
 
 // gapUpTo reports whether the application may have missed messages before e, and up to which
 // timestamp.
-func (e *Event) gapUpTo() (t fabric.Timestamp, gap bool) {
+func (e *event) gapUpTo() (t fabric.Timestamp, gap bool) {
 	switch {
 	case e.callback != nil:
 		return e.callback.snapshot.version.timestamp, e.isRestore()
@@ -180,7 +180,7 @@ func (e *Event) gapUpTo() (t fabric.Timestamp, gap bool) {
 
 // take removes and returns the first event, blocking until there is one. drained reports that some
 // usage of the queue is no longer full.
-func (q *eventQueue) take(ctx context.Context) (e Event, drained bool, err error) {
+func (q *eventQueue) take(ctx context.Context) (e event, drained bool, err error) {
 	for {
 		q.mu.Lock()
 		q.noteCallback()
@@ -207,7 +207,7 @@ func (q *eventQueue) take(ctx context.Context) (e Event, drained bool, err error
 // noteCallback records which function of the application runs next. Receive runs it between the take that
 // returns its event and the following one. The caller must hold mu.
 func (q *eventQueue) noteCallback() {
-	next := &Event{}
+	next := &event{}
 	if len(q.list) > 0 {
 		next = &q.list[0]
 	}
@@ -221,9 +221,9 @@ func (q *eventQueue) noteCallback() {
 }
 
 // pop is like take for a list that is not empty. The caller must hold mu.
-func (q *eventQueue) pop() (e Event, drained bool) {
+func (q *eventQueue) pop() (e event, drained bool) {
 	e = q.list[0]
-	q.list[0] = Event{} // The array must not keep the body alive.
+	q.list[0] = event{} // The array must not keep the body alive.
 	q.list = q.list[1:]
 	if len(q.list) == 0 {
 		q.list = q.storage[:0] // The start of the array is still in the cache.

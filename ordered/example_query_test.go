@@ -48,7 +48,7 @@ func (b *branch) run() {
 		if err != nil {
 			return
 		}
-		if e.View != nil {
+		if e.Kind != ordered.KindMessage {
 			continue
 		}
 
@@ -128,8 +128,8 @@ func ExampleGroup_Query() {
 	var all []*branch
 	for _, id := range voters {
 		b := newBranch(id)
-		b.group, err = ordered.Open(ordered.GroupConfig{
-			Self:      id,
+		b.group, err = ordered.Open(ordered.Config{
+			ID:        id,
 			Voters:    voters,
 			Dir:       filepath.Join(dir, fmt.Sprint(id)),
 			NewMember: true,

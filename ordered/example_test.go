@@ -39,8 +39,8 @@ func Example() {
 
 	var groups []*ordered.Group
 	for _, id := range voters {
-		g, err := ordered.Open(ordered.GroupConfig{
-			Self:      id,
+		g, err := ordered.Open(ordered.Config{
+			ID:        id,
 			Voters:    voters,
 			Dir:       filepath.Join(dir, fmt.Sprint(id)),
 			NewMember: true, // only on the first start
@@ -58,7 +58,7 @@ func Example() {
 
 	// Each member sends one message, and waits until its position in the order is final.
 	for _, g := range groups {
-		ticket, err := g.Send(ctx, fabric.ClassAgreed, fmt.Appendf(nil, "hello from %v", g.Self()))
+		ticket, err := g.Send(ctx, fabric.ClassAgreed, fmt.Appendf(nil, "hello from %v", g.ID()))
 		if err != nil {
 			log.Fatal(err)
 		}
@@ -74,8 +74,8 @@ func Example() {
 			if err != nil {
 				log.Fatal(err)
 			}
-			if event.View == nil {
-				fmt.Printf("member %v received %q\n", g.Self(), event.Body)
+			if event.Kind == ordered.KindMessage {
+				fmt.Printf("member %v received %q\n", g.ID(), event.Body)
 				received++
 			}
 		}

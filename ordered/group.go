@@ -23,12 +23,13 @@ import (
 // processing inputs. The processing goroutine owns the endpoint, the service and the driver. No
 // lock is held during calls to the port.
 type Group struct {
-	cfg     GroupConfig
+	cfg     Config
 	started time.Time
 	log     *slog.Logger
 	dir     *memberDir
 	port    fabric.Port
 	loop    loop
+	metrics *collector
 
 	// These fields are owned by the goroutine that is processing inputs.
 	endpoint      *endpoint.Endpoint
@@ -54,15 +55,16 @@ type Group struct {
 	workers   sync.WaitGroup
 
 	stateMu sync.Mutex
-	state   GroupState
+	state   State // without its View
+	view    barrier.View
 }
 
 func (g *Group) now() endpoint.Instant {
 	return endpoint.Instant{Mono: time.Since(g.started), Clock: g.port.Now()}
 }
 
-// Self returns the ID of the local member.
-func (g *Group) Self() fabric.MemberID { return g.cfg.Self }
+// ID returns the ID of the local member.
+func (g *Group) ID() fabric.MemberID { return g.cfg.ID }
 
 // WaitDelivered blocks until Receive has returned every agreed and safe message since the member
 // joined whose timestamp is at or before t. Another goroutine must be calling Receive. Members that
@@ -84,24 +86,26 @@ func (g *Group) WaitDelivered(ctx context.Context, t fabric.Timestamp) error {
 // member that has the state refuses a configuration that would remove all such members.
 //
 // A durable group adds or removes one voter at a time, and the epoch must be the next one. Its members
-// fail with barrier.ErrWedged until the group has committed a view with the current voters. Retry then.
+// fail with ErrNotReady until the group has committed a view with the current voters. Retry then.
 func (g *Group) SetConfig(cfg barrier.Config) error {
 	return g.loop.do(func(now endpoint.Instant) error { return g.service.setConfig(now, cfg) })
 }
 
 // State returns a snapshot of the local member's status.
-func (g *Group) State() GroupState {
+func (g *Group) State() State {
 	g.stateMu.Lock()
 	defer g.stateMu.Unlock()
 
-	// updateState modifies Waited and Incoming in place.
+	// The caller gets its own maps and slices, because the group keeps using them.
 	s := g.state
+	s.View = newView(&g.view)
+	s.Suspects = slices.Clone(s.Suspects)
 	s.Waited = maps.Clone(s.Waited)
 	s.Incoming = slices.Clone(s.Incoming)
 	return s
 }
 
-// WaitReady blocks until the local instance belongs to the view and no view change is in progress, so
+// WaitReady blocks until the local member belongs to the view and no view change is in progress, so
 // that it can send. With state transfer, it also waits until the group's state has arrived, which
 // requires the members to call Receive. It does not wait until the application has received that
 // state.
@@ -112,7 +116,7 @@ func (g *Group) WaitReady(ctx context.Context) error {
 		if err := g.events.err(); err != nil {
 			return err
 		}
-		if s := g.State(); s.Member && !s.Changing && !s.Joining {
+		if s := g.State(); s.isReady() {
 			return nil
 		}
 
@@ -134,6 +138,7 @@ func (g *Group) Close() error {
 		return nil
 	}
 	defer close(g.closed)
+	g.metrics.unregister()
 
 	// Release the port's callbacks that are blocked on the event queue before closing the port.
 	g.events.close(ErrClosed)

@@ -35,7 +35,7 @@ type testGroups struct {
 	voters []fabric.MemberID
 	dir    string
 	fabric string
-	tune   func(*GroupConfig)
+	tune   func(*Config)
 
 	network memnet.Network // used only by inMemory
 
@@ -87,7 +87,7 @@ func (p *testGroups) meshConfig(id fabric.MemberID) mesh.Config {
 	return cfg
 }
 
-// attachMesh returns a GroupConfig.Attach that opens a mesh.
+// attachMesh returns a Config.Attach that opens a mesh.
 func attachMesh(id fabric.MemberID, cfg mesh.Config) func(fabric.Handler, uint64) (fabric.Port, error) {
 	return func(h fabric.Handler, incarnation uint64) (fabric.Port, error) {
 		return mesh.Open(mesh.Identity{ID: id, Incarnation: incarnation}, cfg, h)
@@ -97,7 +97,7 @@ func attachMesh(id fabric.MemberID, cfg mesh.Config) func(fabric.Handler, uint64
 func (p *testGroups) open(id fabric.MemberID) *Group {
 	dir := filepath.Join(p.dir, fmt.Sprint(id))
 	_, err := os.Stat(dir)
-	cfg := GroupConfig{Self: id, Voters: p.voters, Dir: dir, NewMember: errors.Is(err, os.ErrNotExist), Network: p.meshConfig(id)}
+	cfg := Config{ID: id, Voters: p.voters, Dir: dir, NewMember: errors.Is(err, os.ErrNotExist), Network: p.meshConfig(id)}
 	if p.tune != nil {
 		p.tune(&cfg)
 	}
@@ -149,7 +149,7 @@ func waitForView(t testing.TB, g *Group, n int) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			t.Fatalf("member %v is not in a view with %d members: %+v", g.Self(), n, g.State())
+			t.Fatalf("member %v is not in a view with %d members: %+v", g.ID(), n, g.State())
 		}
 	}
 }
@@ -160,10 +160,10 @@ func messages(t testing.TB, g *Group, n int) (list []string) {
 	for ctx := deadlineContext(t); len(list) < n; {
 		e, err := g.Receive(ctx)
 		if err != nil {
-			t.Fatalf("member %v: Receive() after %d messages: %v; state %+v", g.Self(), len(list), err, g.State())
+			t.Fatalf("member %v: Receive() after %d messages: %v; state %+v", g.ID(), len(list), err, g.State())
 		}
 		if e.View == nil {
-			list = append(list, fmt.Sprintf("%v %v %s", e.From.Member, e.Class, e.Body))
+			list = append(list, fmt.Sprintf("%v %v %s", e.From, e.Class, e.Body))
 		}
 	}
 	return list
@@ -198,18 +198,18 @@ func testGroupDeliversInSameOrderEverywhere(t *testing.T, fabricName string) {
 				var err error
 				poll.Within(poll.Timeout, func() bool {
 					ticket, err = g.TrySend(fabric.ClassAgreed+fabric.Class(k%2), fmt.Append(nil, k))
-					return !errors.Is(err, ErrWindowFull) && !errors.Is(err, barrier.ErrWedged)
+					return !errors.Is(err, ErrBusy) && !errors.Is(err, barrier.ErrWedged)
 				})
 				if err != nil {
-					t.Errorf("%v: %v", g.Self(), err)
+					t.Errorf("%v: %v", g.ID(), err)
 					return
 				}
 				if k%50 == 0 {
 					if err := ticket.Wait(ctx); err != nil {
-						t.Errorf("%v: message %d: %v", g.Self(), k, err)
+						t.Errorf("%v: message %d: %v", g.ID(), k, err)
 					}
 					if k%2 == 1 && !ticket.Safe() {
-						t.Errorf("%v: Safe() = false for completed safe message %d", g.Self(), k)
+						t.Errorf("%v: Safe() = false for completed safe message %d", g.ID(), k)
 					}
 				}
 			}
@@ -241,7 +241,7 @@ func testGroupSurvivesMemberRestart(t *testing.T, fabricName string) {
 		waitForView(t, g, 3)
 	}
 	ctx := deadlineContext(t)
-	was := gs[2].State().Self
+	was := gs[2].State().Incarnation
 	if err := gs[2].Close(); err != nil {
 		t.Error(err)
 	}
@@ -260,8 +260,8 @@ func testGroupSurvivesMemberRestart(t *testing.T, fabricName string) {
 	for _, g := range gs {
 		waitForView(t, g, 3)
 	}
-	if now := gs[2].State().Self; now.Incarnation <= was.Incarnation {
-		t.Errorf("incarnation after restart = %d, want more than %d", now.Incarnation, was.Incarnation)
+	if now := gs[2].State().Incarnation; now <= was {
+		t.Errorf("incarnation after restart = %d, want more than %d", now, was)
 	}
 	if ticket, err = gs[2].TrySend(fabric.ClassAgreed, []byte("back")); err != nil {
 		t.Fatal(err)
@@ -297,7 +297,7 @@ func TestGroupSendToDeliversFIFOAndUnordered(t *testing.T) {
 		for _, g := range gs[1:] {
 			for k, m := range messages(t, g, 100) {
 				if want := fmt.Sprintf("1 fifo %d", k); m != want {
-					t.Fatalf("member %v received %q, want %q", g.Self(), m, want)
+					t.Fatalf("member %v received %q, want %q", g.ID(), m, want)
 				}
 			}
 		}
@@ -342,7 +342,7 @@ const (
 // members 1 and 2 receive.
 func startBusyGroup(t *testing.T, stallAfter time.Duration) (gs []*Group, until func(func(context.Context))) {
 	p := newTestGroups(t, inMemory, 3)
-	p.tune = func(c *GroupConfig) {
+	p.tune = func(c *Config) {
 		c.MaxEvents, c.Window, c.StallAfter = smallMaxEvents, smallWindow, stallAfter
 	}
 	gs = p.openAll()
@@ -412,7 +412,7 @@ func TestGroupBoundsQueueOfSendOnlyMember(t *testing.T) {
 		for _, n := range []int{1, 3} {
 			p := newTestGroups(t, inMemory, n)
 			const most, window = 32, 16
-			p.tune = func(c *GroupConfig) {
+			p.tune = func(c *Config) {
 				c.MaxEvents = most
 				c.Window = window
 			}
@@ -436,8 +436,8 @@ func TestGroupBoundsQueueOfSendOnlyMember(t *testing.T) {
 					err = ticket.Wait(deadlineContext(t))
 				}
 			}
-			if !errors.Is(err, ErrWindowFull) {
-				t.Errorf("n=%d: Send() = %v, want ErrWindowFull", n, err)
+			if !errors.Is(err, ErrBusy) {
+				t.Errorf("n=%d: Send() = %v, want ErrBusy", n, err)
 			}
 			if k := gs[0].events.waiting(); k > most+window {
 				t.Errorf("n=%d: %d events are queued, which exceeds the bound", n, k)
@@ -504,8 +504,8 @@ func (p *scriptedPort) deliver(from fabric.MemberID, n int) (done <-chan struct{
 func TestGroupCloseDoesNotDeadlockWithDeliver(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &scriptedPort{}
-		g, err := Open(GroupConfig{
-			Self: 1, Voters: []fabric.MemberID{1, 2, 3}, Dir: t.TempDir(), NewMember: true, MaxEvents: 2,
+		g, err := Open(Config{
+			ID: 1, Voters: []fabric.MemberID{1, 2, 3}, Dir: t.TempDir(), NewMember: true, MaxEvents: 2,
 			// No timer fires during the test.
 			Heartbeat:    10 * time.Minute,
 			SuspectAfter: time.Hour,
@@ -548,18 +548,18 @@ func TestGroupCloseDoesNotDeadlockWithDeliver(t *testing.T) {
 
 // Exclusions counts only views that the member had belonged to and then left.
 func TestGroupStateCountsHowOftenMemberWasExcluded(t *testing.T) {
-	out, joins, stays := Event{View: &barrier.Installed{}}, Event{View: &barrier.Installed{Member: true}}, Event{View: &barrier.Installed{Member: true, Stayed: true}}
-	var s GroupState
+	out, joins, stays := event{View: &barrier.Installed{}}, event{View: &barrier.Installed{Member: true}}, event{View: &barrier.Installed{Member: true, Stayed: true}}
+	var s State
 	for i, c := range []struct {
-		events []Event
+		events []event
 		left   uint64
 	}{
-		{[]Event{out, out}, 0}, // views that do not contain the member, as a learner would see them
-		{[]Event{joins, {}, stays}, 0},
-		{[]Event{out}, 1},
-		{[]Event{out, joins}, 1},
-		{[]Event{joins}, 2}, // the member missed a view
-		{[]Event{out, joins, out}, 4},
+		{[]event{out, out}, 0}, // views that do not contain the member, as a learner would see them
+		{[]event{joins, {}, stays}, 0},
+		{[]event{out}, 1},
+		{[]event{out, joins}, 1},
+		{[]event{joins}, 2}, // the member missed a view
+		{[]event{out, joins, out}, 4},
 	} {
 		if s.count(c.events); s.Exclusions != c.left {
 			t.Errorf("step %d: Exclusions = %d, want %d", i, s.Exclusions, c.left)
@@ -601,14 +601,14 @@ func TestGroupRemovesAndReaddsVoter(t *testing.T) {
 
 func TestGroupReportsInvalidConfigAndState(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		err := GroupConfig{MaxEvents: -1, MaxBacklog: 1, TransferTimeout: -1, Restore: func(io.Reader) error { return nil }, Heartbeat: time.Second, Window: -1}.Validate()
-		for _, want := range []string{"Self", "Voters", "Dir", "Peers", "MaxEvents", "MaxBacklog", "TransferTimeout", "Snapshot", "Heartbeat", "Window"} {
+		err := Config{MaxEvents: -1, MaxBacklog: 1, TransferTimeout: -1, Restore: func(io.Reader) error { return nil }, Heartbeat: time.Second, Window: -1}.Validate()
+		for _, want := range []string{"ID", "Voters", "Dir", "Peers", "MaxEvents", "MaxBacklog", "TransferTimeout", "Snapshot", "Heartbeat", "Window"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("Validate() does not mention %q: %v", want, err)
 			}
 		}
 		dir := t.TempDir()
-		cfg := GroupConfig{Self: 1, Voters: []fabric.MemberID{1}, Dir: dir, Attach: func(fabric.Handler, uint64) (fabric.Port, error) {
+		cfg := Config{ID: 1, Voters: []fabric.MemberID{1}, Dir: dir, Attach: func(fabric.Handler, uint64) (fabric.Port, error) {
 			return nil, errors.New("no fabric here")
 		}}
 		if _, err := Open(cfg); err == nil || !strings.Contains(err.Error(), "no fabric here") {
@@ -649,8 +649,8 @@ func TestGroupLoggerMayCallState(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 2)
 		logs := &stateQueryingHandler{Handler: slog.DiscardHandler}
-		p.tune = func(c *GroupConfig) {
-			if c.Self == 1 {
+		p.tune = func(c *Config) {
+			if c.ID == 1 {
 				c.Network.Logger = slog.New(logs)
 			}
 		}
@@ -682,8 +682,8 @@ func TestGroupSendResultIdentifiesDeliveredMessage(t *testing.T) {
 			e, err := g.Receive(t.Context())
 			for ; err == nil && e.View != nil; e, err = g.Receive(t.Context()) {
 			}
-			if from, seq := ticket.ID(); err != nil || from != e.From || seq != e.Seq || seq == 0 {
-				t.Errorf("Ticket.ID() = %v, %d, but the event has %v, %d; error: %v", from, seq, e.From, e.Seq, err)
+			if id := ticket.ID(); err != nil || id != e.ID || id.seq == 0 {
+				t.Errorf("Ticket.ID() = %v, but the event has %v; error: %v", id, e.ID, err)
 			}
 		}
 	})
@@ -707,7 +707,7 @@ func TestGroupSecondCloseWaitsForFirst(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 1)
 		s := slowToClose{closing: make(chan struct{}), let: make(chan struct{})}
-		p.tune = func(c *GroupConfig) {
+		p.tune = func(c *Config) {
 			attach := attachMesh(1, c.Network)
 			c.Network = mesh.Config{}
 			c.Attach = func(h fabric.Handler, i uint64) (fabric.Port, error) {

@@ -21,15 +21,15 @@ type counter struct {
 	perMessage atomic.Int64 // time that the application needs for a message
 	recoveries atomic.Int64
 	keyed      atomic.Int64
-	sealed     chan *Sealed
+	sealed     chan []fabric.MemberID
 	stopped    chan struct{}
 	err        error // why Receive has failed; valid when stopped is closed
 }
 
 // openCounter starts a member with the default settings, changed by tune unless that is nil.
-func openCounter(p *testGroups, id fabric.MemberID, tune func(*GroupConfig)) *counter {
-	c := &counter{sealed: make(chan *Sealed, 1), stopped: make(chan struct{})}
-	p.tune = func(cfg *GroupConfig) {
+func openCounter(p *testGroups, id fabric.MemberID, tune func(*Config)) *counter {
+	c := &counter{sealed: make(chan []fabric.MemberID, 1), stopped: make(chan struct{})}
+	p.tune = func(cfg *Config) {
 		cfg.Snapshot = c.snapshot
 		cfg.Restore = c.restore
 		cfg.Answer = func(Query) []byte { return binary.AppendUvarint(nil, c.count.Load()) }
@@ -45,7 +45,7 @@ func openCounter(p *testGroups, id fabric.MemberID, tune func(*GroupConfig)) *co
 }
 
 // openCounters starts all members, and waits until they form a view.
-func openCounters(p *testGroups, tune func(*GroupConfig)) (all []*counter) {
+func openCounters(p *testGroups, tune func(*Config)) (all []*counter) {
 	for _, id := range p.voters {
 		all = append(all, openCounter(p, id, tune))
 	}
@@ -55,7 +55,7 @@ func openCounters(p *testGroups, tune func(*GroupConfig)) (all []*counter) {
 	return all
 }
 
-func durably(cfg *GroupConfig) { cfg.Durable = true }
+func durably(cfg *Config) { cfg.Durable = true }
 
 func (c *counter) snapshot() func(io.Writer) error {
 	state := [2]uint64{c.count.Load(), c.sum.Load()}
@@ -80,8 +80,8 @@ func (c *counter) run() {
 			return
 		case e.View != nil:
 			c.recoveries.Add(int64(bit(e.Recovered)))
-		case e.Sealed != nil:
-			c.sealed <- e.Sealed
+		case e.Kind == KindSealed:
+			c.sealed <- e.Missing
 		case e.Key != nil:
 			c.keyed.Add(1)
 		default:
@@ -118,7 +118,7 @@ func (c *counter) add(t testing.TB, n int) {
 			err = ticket.Wait(ctx)
 		}
 		if err != nil {
-			t.Fatalf("message %d of member %v: %v; state %+v", i, c.Self(), err, c.State())
+			t.Fatalf("message %d of member %v: %v; state %+v", i, c.ID(), err, c.State())
 		}
 	}
 }
@@ -128,10 +128,10 @@ func waitForCount(t *testing.T, n int, all ...*counter) {
 	t.Helper()
 	for _, c := range all {
 		if !poll.Within(poll.Timeout, func() bool { return c.count.Load() >= uint64(n) }) || c.count.Load() != uint64(n) {
-			t.Fatalf("member %v has %d messages, want %d; state %+v", c.Self(), c.count.Load(), n, c.State())
+			t.Fatalf("member %v has %d messages, want %d; state %+v", c.ID(), c.count.Load(), n, c.State())
 		}
 		if c.sum.Load() != all[0].sum.Load() {
-			t.Fatalf("members %v and %v have different messages", c.Self(), all[0].Self())
+			t.Fatalf("members %v and %v have different messages", c.ID(), all[0].ID())
 		}
 	}
 }

@@ -19,7 +19,6 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // The burst is longer than the event queue and the window together, and the queue of a slow member takes
@@ -45,7 +44,7 @@ func TestBurstSlowsTheSendersAndExcludesNobody(t *testing.T) {
 				}
 
 				burst := 9000 / scale
-				all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *GroupConfig) {
+				all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *Config) {
 					cfg.Durable = c.durable
 					cfg.MaxEvents = defaultMaxEvents / scale
 					cfg.Window = 1024 / scale
@@ -75,7 +74,7 @@ func TestBurstSlowsTheSendersAndExcludesNobody(t *testing.T) {
 
 func TestOneBigMessageDoesNotExcludeASlowReceiver(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *GroupConfig) {
+		all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *Config) {
 			cfg.MaxEvents = 512
 			cfg.Window = 64
 		})
@@ -95,8 +94,8 @@ func TestGroupSendWaitsForAViewAndSaysWhyItTimedOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		first := openCounter(p, 1, nil)
-		if _, err := first.TrySend(fabric.ClassAgreed, nil); !errors.Is(err, barrier.ErrNotMember) {
-			t.Errorf("TrySend() = %v, want ErrNotMember", err)
+		if _, err := first.TrySend(fabric.ClassAgreed, nil); !errors.Is(err, ErrNotReady) {
+			t.Errorf("TrySend() = %v, want ErrNotReady", err)
 		}
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -133,7 +132,7 @@ func TestGroupTotalRestartKeepsNewestState(t *testing.T) {
 func testTotalRestartKeepsNewestState(t *testing.T, fabricName string) {
 	for _, maxHistory := range []int64{defaultMaxHistory, 8 * entryOverhead} {
 		p := newTestGroups(t, fabricName, 3)
-		tune := func(cfg *GroupConfig) {
+		tune := func(cfg *Config) {
 			patient(cfg)
 			cfg.Durable = true
 			cfg.MaxHistory = maxHistory
@@ -172,7 +171,7 @@ func TestGroupLogIsTrimmedAtSnapshots(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const maxHistory = 50 * entryOverhead
 		p := newTestGroups(t, inMemory, 1)
-		tune := func(cfg *GroupConfig) {
+		tune := func(cfg *Config) {
 			cfg.Durable = true
 			cfg.MaxHistory = maxHistory
 		}
@@ -215,7 +214,7 @@ func TestOpenRefusesDamagedDirectoryAndMemberRecoversWithoutIt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				p := newTestGroups(t, inMemory, 3)
-				tune := func(cfg *GroupConfig) {
+				tune := func(cfg *Config) {
 					cfg.Durable = true
 					cfg.MaxHistory = 8 * entryOverhead
 				}
@@ -240,7 +239,7 @@ func TestOpenRefusesDamagedDirectoryAndMemberRecoversWithoutIt(t *testing.T) {
 				}
 
 				os.RemoveAll(cfg.Dir)
-				all[2] = openCounter(p, 3, func(cfg *GroupConfig) {
+				all[2] = openCounter(p, 3, func(cfg *Config) {
 					tune(cfg)
 					cfg.NewMember = false
 				})
@@ -294,7 +293,7 @@ func TestMemberWithoutDurableStopsAndTheGroupContinues(t *testing.T) {
 func TestGroupWaitDeliveredWaitsForRestore(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 1)
-		tune := func(cfg *GroupConfig) {
+		tune := func(cfg *Config) {
 			cfg.Durable = true
 			cfg.MaxHistory = 10 * entryOverhead
 
@@ -327,7 +326,7 @@ func TestGroupDirIsLockedAndTiedToItsMember(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 2)
 		all := openCounters(p, nil)
-		open := func(change func(*GroupConfig)) error {
+		open := func(change func(*Config)) error {
 			cfg := all[0].cfg
 			cfg.Network.Listener = nil
 			change(&cfg)
@@ -336,7 +335,7 @@ func TestGroupDirIsLockedAndTiedToItsMember(t *testing.T) {
 		}
 
 		for _, self := range p.voters {
-			err := open(func(cfg *GroupConfig) { cfg.Self = self })
+			err := open(func(cfg *Config) { cfg.ID = self })
 			if !errors.Is(err, ErrDir) || !strings.Contains(err.Error(), "in use") {
 				t.Errorf("member %v opened the directory of a running member: %v", self, err)
 			}
@@ -346,9 +345,9 @@ func TestGroupDirIsLockedAndTiedToItsMember(t *testing.T) {
 		}
 
 		all[0].stop()
-		for name, change := range map[string]func(*GroupConfig){
-			"Self":      func(cfg *GroupConfig) { cfg.Self = 2 },
-			"ClusterID": func(cfg *GroupConfig) { cfg.Network.ClusterID = 7 },
+		for name, change := range map[string]func(*Config){
+			"ID":        func(cfg *Config) { cfg.ID = 2 },
+			"ClusterID": func(cfg *Config) { cfg.Network.ClusterID = 7 },
 			"Durable":   durably,
 		} {
 			if err := open(change); !errors.Is(err, ErrDir) || !strings.Contains(err.Error(), "belongs to member 1") {
@@ -382,8 +381,8 @@ func TestGroupLeaveDeliversWhatWasSentProducedAndSealed(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if sealed := <-all[1].sealed; all[1].keyed.Load() != 1000 || len(sealed.Missing) > 0 {
-			t.Errorf("%d of 1000 messages arrived; missing producers: %v", all[1].keyed.Load(), sealed.Missing)
+		if missing := <-all[1].sealed; all[1].keyed.Load() != 1000 || len(missing) > 0 {
+			t.Errorf("%d of 1000 messages arrived; missing producers: %v", all[1].keyed.Load(), missing)
 		}
 		waitForCount(t, 1, all[1:]...)
 	})
@@ -430,7 +429,7 @@ func TestGroupLastMemberToLeaveGivesUpAndReportsTheLostState(t *testing.T) {
 	inBothModes(t, func(t *testing.T, mode mode) {
 		for _, n := range []int{1, 3} {
 			bubble.Test(t, func(t *testing.T) {
-				all := openCounters(newTestGroups(t, inMemory, n), func(cfg *GroupConfig) { cfg.Durable = mode == modeDurable })
+				all := openCounters(newTestGroups(t, inMemory, n), func(cfg *Config) { cfg.Durable = mode == modeDurable })
 				errs := make([]error, n)
 				var leavers sync.WaitGroup
 				for i, c := range all {
@@ -450,7 +449,7 @@ func TestGroupLastMemberToLeaveGivesUpAndReportsTheLostState(t *testing.T) {
 func TestGroupThatCannotFormWarnsAboutNewMember(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 2)
-		forgetful := func(cfg *GroupConfig) { cfg.NewMember = false }
+		forgetful := func(cfg *Config) { cfg.NewMember = false }
 		first, _ := openCounter(p, 1, forgetful), openCounter(p, 2, forgetful)
 		poll.Until(t, "the member warns", func() bool { return first.State().Warnings > 0 })
 		if err := first.State().LastWarning; !strings.Contains(err.Error(), "NewMember") {
@@ -462,9 +461,9 @@ func TestGroupThatCannotFormWarnsAboutNewMember(t *testing.T) {
 func TestUndeliveredReplyIsNotReportedAsUnsent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var all []*counter
-		all = openCounters(newTestGroups(t, inMemory, 2), func(cfg *GroupConfig) {
+		all = openCounters(newTestGroups(t, inMemory, 2), func(cfg *Config) {
 			cfg.Answer = func(Query) []byte {
-				if cfg.Self == 2 {
+				if cfg.ID == 2 {
 					all[0].Close()
 				}
 				return nil
@@ -482,7 +481,7 @@ func TestUndeliveredReplyIsNotReportedAsUnsent(t *testing.T) {
 func TestGroupQueryGetsOneStateFromAllMembers(t *testing.T) {
 	inBothModes(t, func(t *testing.T, mode mode) {
 		bubble.Test(t, func(t *testing.T) {
-			all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *GroupConfig) { cfg.Durable = mode == modeDurable })
+			all := openCounters(newTestGroups(t, inMemory, 3), func(cfg *Config) { cfg.Durable = mode == modeDurable })
 			all[2].perMessage.Store(int64(time.Millisecond))
 			var sender sync.WaitGroup
 			defer sender.Wait()
@@ -520,15 +519,15 @@ func TestGroupQueryNamesMembersThatLeaveOrCannotAnswer(t *testing.T) {
 			answer:  func(*counter, <-chan struct{}) []byte { return make([]byte, MaxMessage+1) },
 			wantErr: "member 3: its reply",
 		},
-		"no function": {wantErr: "member 3: set GroupConfig.Answer"},
+		"no function": {wantErr: "member 3: set Config.Answer"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				released := make(chan struct{})
 				defer close(released)
 				var all []*counter
-				all = openCounters(newTestGroups(t, inMemory, 3), func(cfg *GroupConfig) {
-					if cfg.Self != 3 {
+				all = openCounters(newTestGroups(t, inMemory, 3), func(cfg *Config) {
+					if cfg.ID != 3 {
 						return
 					}
 					cfg.Answer = nil

@@ -24,7 +24,7 @@ import (
 )
 
 // patient keeps a busy machine from causing view changes.
-func patient(c *GroupConfig) {
+func patient(c *Config) {
 	c.SuspectAfter, c.StallAfter = 5*time.Second, 10*time.Second
 }
 
@@ -50,7 +50,7 @@ func nextEvent(t *testing.T, g *Group) Event {
 	for ctx := deadlineContext(t); ; {
 		e, err := g.Receive(ctx)
 		if err != nil {
-			t.Fatalf("member %v: %v; state %+v", g.Self(), err, g.State())
+			t.Fatalf("member %v: %v; state %+v", g.ID(), err, g.State())
 		}
 		if e.View == nil {
 			return e
@@ -87,8 +87,8 @@ func testGroupDeliversLargeMessages(t *testing.T, fabricName string) {
 			for _, g := range gs {
 				e := nextEvent(t, g)
 				got, err := io.ReadAll(e.Large)
-				if from, seq := ticket.ID(); err != nil || !bytes.Equal(got, want) || e.Large.Size() != int64(size) || e.Large.Digest() != sha256.Sum256(want) || e.From != from || e.Seq != seq {
-					t.Errorf("member %v read %d bytes of %+v with error %v, want message %d with %d bytes", g.Self(), len(got), e, err, seq, size)
+				if id := ticket.ID(); err != nil || !bytes.Equal(got, want) || e.Large.Size() != int64(size) || e.Large.Digest() != sha256.Sum256(want) || e.ID != id {
+					t.Errorf("member %v read %d bytes of %+v with error %v, want message %v with %d bytes", g.ID(), len(got), e, err, id, size)
 				}
 				e.Large.Close()
 			}
@@ -208,7 +208,7 @@ func TestGroupEndsKeyAfterAllItsMessages(t *testing.T) {
 
 func testGroupEndsKeyAfterAllItsMessages(t *testing.T, fabricName string) {
 	p := newTestGroups(t, fabricName, 3)
-	p.tune = func(c *GroupConfig) {
+	p.tune = func(c *Config) {
 		patient(c)
 		c.WindowBytes = 4 << 10 // Producers must wait.
 	}
@@ -220,7 +220,7 @@ func testGroupEndsKeyAfterAllItsMessages(t *testing.T, fabricName string) {
 	defer producers.Wait()
 	for _, g := range gs[:2] {
 		producers.Go(func() {
-			key := Key{Name: "k", View: view, Producers: []fabric.MemberID{g.Self(), 3 - g.Self()}}
+			key := Key{Name: "k", View: view, Producers: []fabric.MemberID{g.ID(), 3 - g.ID()}}
 			for _, n := range sizes {
 				g.Produce(ctx, key, data[:n])
 			}
@@ -230,11 +230,11 @@ func testGroupEndsKeyAfterAllItsMessages(t *testing.T, fabricName string) {
 	for _, g := range gs {
 		var got [3][]int
 		e := nextEvent(t, g)
-		for ; e.Sealed == nil && bytes.HasPrefix(data, e.Body); e = nextEvent(t, g) {
-			got[e.From.Member] = append(got[e.From.Member], len(e.Body))
+		for ; e.Kind != KindSealed && bytes.HasPrefix(data, e.Body); e = nextEvent(t, g) {
+			got[e.From] = append(got[e.From], len(e.Body))
 		}
-		if !slices.Equal(got[1], sizes) || !slices.Equal(got[2], sizes) || len(e.Sealed.Missing) > 0 || g.State().SealedKeys != 1 {
-			t.Errorf("member %v received the sizes %v and then %+v, want %v from both producers", g.Self(), got, e.Sealed, sizes)
+		if !slices.Equal(got[1], sizes) || !slices.Equal(got[2], sizes) || len(e.Missing) > 0 || g.State().SealedKeys != 1 {
+			t.Errorf("member %v received the sizes %v and then %+v, want %v from both producers", g.ID(), got, e.Missing, sizes)
 		}
 	}
 }
@@ -251,7 +251,7 @@ type journal struct {
 // openJournal starts a member. Its Restore function first calls restoring, unless that is nil.
 func openJournal(p *testGroups, id fabric.MemberID, restoring func() error) *journal {
 	j := &journal{stopped: make(chan error, 1)}
-	p.tune = func(c *GroupConfig) {
+	p.tune = func(c *Config) {
 		patient(c)
 		c.MaxEvents = 8
 		c.MaxHistory = 64 << 10 // The history must not keep the large messages.

@@ -59,7 +59,7 @@ type version struct {
 func (v version) isZero() bool { return v == version{} }
 
 // next returns the version of the entry e if it follows v.
-func (v version) next(e *Event) version {
+func (v version) next(e *event) version {
 	if e.View != nil {
 		return version{at: position{view: e.View.View.Number}, timestamp: e.View.View.Floor}
 	}
@@ -73,7 +73,7 @@ func (v version) next(e *Event) version {
 // An entry is an ordered message or a view of a group with state transfer. It is never modified, so
 // other goroutines may read it.
 type entry struct {
-	event   Event
+	event   event
 	version version
 	sum     footprint // of this entry and all earlier ones
 }
@@ -84,7 +84,7 @@ type footprint struct {
 	total  int64 // includes the files of large messages
 }
 
-func (f footprint) plus(e *Event) footprint {
+func (f footprint) plus(e *event) footprint {
 	memory := int64(entryOverhead + len(e.Body))
 	return footprint{memory: f.memory + memory, total: f.total + memory + e.file().size}
 }
@@ -144,7 +144,7 @@ func (h *history) between(from, to position) footprint {
 func (h *history) size() footprint { return h.last().sum.minus(h.base.sum) }
 
 // append adds a copy of e with the next index.
-func (h *history) append(e *Event) {
+func (h *history) append(e *event) {
 	if len(h.unused) == 0 {
 		h.unused = make([]entry, entriesPerAllocation)
 	}
@@ -166,7 +166,7 @@ func (h *history) trim(limit int64, upTo position) (files []string) {
 		first := h.entries[0]
 		files = appendFiles(files, first)
 
-		h.base = entry{event: Event{Index: first.event.Index}, version: first.version, sum: first.sum}
+		h.base = entry{event: event{Index: first.event.Index}, version: first.version, sum: first.sum}
 		h.entries[0] = nil
 		h.entries = h.entries[1:]
 	}
@@ -184,7 +184,7 @@ func (h *history) truncate(p position) (files []string) {
 // reset removes all entries, and lets the history continue after the entry with the given version and index.
 func (h *history) reset(v version, index uint64) (files []string) {
 	files = appendFiles(nil, h.entries...)
-	*h = history{base: entry{event: Event{Index: index}, version: v}}
+	*h = history{base: entry{event: event{Index: index}, version: v}}
 	return files
 }
 

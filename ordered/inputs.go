@@ -218,7 +218,7 @@ func (s *service) sendControls() {
 
 // apply processes an event of the endpoint. If the event concerns the application, apply converts
 // it to the form that the application sees and returns true.
-func (s *service) apply(e *Event) bool {
+func (s *service) apply(e *event) bool {
 	switch {
 	case e.View != nil:
 		s.install(e.View)
@@ -272,7 +272,7 @@ func (s *service) apply(e *Event) bool {
 
 // deliver passes an ordered message to the application, or to the backlog if the application cannot
 // take it yet.
-func (s *service) deliver(e *Event) {
+func (s *service) deliver(e *event) {
 	s.last = s.last.next(e)
 	s.retention.countDelivered(e)
 	if e.From == s.self {

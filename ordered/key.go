@@ -31,12 +31,8 @@ type Key struct {
 	Consumers []fabric.MemberID
 }
 
-// Sealed reports that a consumer will receive no more messages for a key.
-type Sealed struct {
-	// Missing lists, in ascending order, the producers whose seal had not arrived when they or the
-	// consumer left the view. The consumer has received a prefix of the messages of each, and all
-	// messages of the other producers. Consumers may differ in Missing, but those for which it is
-	// empty have received the same messages.
+// A keyEnd reports that a consumer will receive no more messages for a key. See Event.Missing.
+type keyEnd struct {
 	Missing []fabric.MemberID
 }
 

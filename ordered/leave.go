@@ -45,7 +45,7 @@ func (g *Group) Leave(ctx context.Context) error {
 }
 
 // errUnfinished makes await repeat the check of Leave.
-var errUnfinished = fmt.Errorf("%w: the member's work is unfinished", ErrWindowFull)
+var errUnfinished = fmt.Errorf("%w: the member's work is unfinished", ErrBusy)
 
 // checkFinished returns an error while the application or other members depend on the local member.
 func (g *Group) checkFinished() error {

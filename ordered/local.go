@@ -15,9 +15,9 @@ type serviceConfig struct {
 	mode         mode
 	blockSize    int           // at most maxBlock
 	segmentBytes int           // size at which a segment of the backlog is written to disk
-	maxBacklog   int64         // see GroupConfig.MaxBacklog
-	maxHistory   int64         // see GroupConfig.MaxHistory
-	timeout      time.Duration // see GroupConfig.TransferTimeout
+	maxBacklog   int64         // see Config.MaxBacklog
+	maxHistory   int64         // see Config.MaxHistory
+	timeout      time.Duration // see Config.TransferTimeout
 }
 
 // A local is what all parts of a service share: the local member's place in the order, the time, and the
@@ -90,7 +90,7 @@ func (l *local) orderAs(class fabric.Class, c control) (seq uint64, ok bool) {
 }
 
 // blame reports a message that violates the protocol, unless its origin may be forged.
-func (l *local) blame(e *Event, err error) {
+func (l *local) blame(e *event, err error) {
 	if !e.Relayed {
 		l.endpoint.Blame(e.From.Member, err)
 	}

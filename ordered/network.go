@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 )
 
-var errOwnPort = errors.New("ordered: the group runs on a port from GroupConfig.Attach: change the peers of that port")
+var errOwnPort = errors.New("ordered: the group runs on a port from Config.Attach: change the peers of that port")
 
 // AddPeer connects to a member that is not in Network.Peers, or changes a member's URL. It does not
 // change the voters; see SetConfig. Peers are not stored: after a restart, list them in

@@ -13,8 +13,8 @@ import (
 
 // Open starts a member and returns without waiting for a view. The first view forms once a majority
 // of the voters is running, and a member that starts later joins the next view. The error wraps
-// ErrSettings, ErrDir or ErrDamaged, or comes from the disk or the network.
-func Open(cfg GroupConfig) (*Group, error) {
+// ErrSettings, ErrDir or ErrDamaged, or comes from the disk, the network or the Registerer.
+func Open(cfg Config) (*Group, error) {
 	g, err := openGroup(cfg)
 	if err != nil && cfg.Network.Listener != nil {
 		cfg.Network.Listener.Close()
@@ -22,7 +22,7 @@ func Open(cfg GroupConfig) (*Group, error) {
 	return g, err
 }
 
-func openGroup(cfg GroupConfig) (*Group, error) {
+func openGroup(cfg Config) (*Group, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -48,12 +48,17 @@ func openGroup(cfg GroupConfig) (*Group, error) {
 		saves:         make(chan []byte, 1),
 		stop:          make(chan struct{}),
 		closed:        make(chan struct{}),
-		state:         GroupState{Waited: map[fabric.MemberID]uint64{}},
+		state:         State{Waited: map[fabric.MemberID]uint64{}},
 	}
 	g.events.init(cfg.MaxEvents)
 	g.loop.init(g.run, g.stop)
 
+	g.metrics, err = registerMetrics(cfg.Registerer, cfg.ID, g.State)
+	if err != nil {
+		return nil, errors.Join(err, dir.close())
+	}
 	if err := g.open(contents); err != nil {
+		g.metrics.unregister()
 		g.loop.stop()
 		return nil, errors.Join(err, dir.close())
 	}
@@ -90,7 +95,7 @@ func (g *Group) openPort(incarnation uint64) (fabric.Port, error) {
 		return g.cfg.Attach(h, incarnation)
 	}
 
-	self := mesh.Identity{ID: g.cfg.Self, Incarnation: incarnation, Protocol: protocol}
+	self := mesh.Identity{ID: g.cfg.ID, Incarnation: incarnation, Protocol: protocol}
 	return mesh.Open(self, g.cfg.Network, h)
 }
 

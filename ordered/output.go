@@ -12,13 +12,13 @@ type serviceOutput struct {
 	endpoint.Actions
 	// reached lists the views and application messages that have reached their position in the order,
 	// including those that the application does not see yet.
-	reached []Event
+	reached []event
 	// results must be reported before the tickets of acknowledged are completed, and those before the
 	// views in reached fail any tickets.
 	results      []largeResult
 	acknowledged []acknowledgement
 	// ready lists the events to queue for the application.
-	ready []Event
+	ready []event
 	// packets may be lost.
 	packets []fabric.Outgoing
 	// disk lists operations to perform in order. Each must then be passed to diskDone.

@@ -60,7 +60,7 @@ var plantedServiceBugs = []struct {
 	}},
 	{name: "one member skips large messages", want: errO1, after: func(h *host, out *serviceOutput) {
 		h.sim.stateful = false // Leave the detection to the comparison of deliveries.
-		out.ready = slices.DeleteFunc(out.ready, func(e Event) bool { return h.id == 2 && e.Large != nil })
+		out.ready = slices.DeleteFunc(out.ready, func(e event) bool { return h.id == 2 && e.Large != nil })
 	}},
 	{name: "digests are not verified", want: errG2, before: func(h *host) {
 		for _, t := range h.downloader.downloads {
@@ -114,7 +114,7 @@ var plantedServiceBugs = []struct {
 		}
 	}},
 	{name: "a returning member skips the views that it missed", want: errO1, after: func(h *host, out *serviceOutput) {
-		out.ready = slices.DeleteFunc(out.ready, func(e Event) bool {
+		out.ready = slices.DeleteFunc(out.ready, func(e event) bool {
 			return h.sim.stateful && e.View != nil && !e.Notice && !e.View.Member
 		})
 	}},

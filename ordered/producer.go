@@ -26,7 +26,7 @@ type producer struct {
 }
 
 // produce sends a message or a seal to all consumers of a valid key, or to none. It returns
-// ErrWindowFull if the caller should try again later.
+// ErrBusy if the caller should try again later.
 func (p *producer) produce(k *Key, body []byte, seal bool) error {
 	self := p.endpoint.Config().Self
 	id := appendKey(p.scratch[:0], k)
@@ -35,7 +35,7 @@ func (p *producer) produce(k *Key, body []byte, seal bool) error {
 	case !slices.Contains(k.Producers, self):
 		return fmt.Errorf("%w: member %v is not among the producers %v of %q", ErrKey, self, k.Producers, k.Name)
 	case k.View > p.last.at.view:
-		return ErrWindowFull // Another member may have installed the view first.
+		return ErrBusy // Another member may have installed the view first.
 	case p.view == nil || !p.presentSince(self, k.View):
 		return fmt.Errorf("%w: member %v has not belonged to every view since view %d, so it is missing from %q; "+
 			"use a key of the current view", ErrStaleKey, self, k.View, k.Name)
@@ -57,7 +57,7 @@ func (p *producer) produce(k *Key, body []byte, seal bool) error {
 		}
 		if c.out.buffered >= p.endpoint.Config().WindowBytes {
 			p.throttle.probe(c.peer.Member)
-			return ErrWindowFull
+			return ErrBusy
 		}
 		consumers = append(consumers, c)
 	}

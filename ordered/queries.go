@@ -48,10 +48,10 @@ type queries struct {
 	open []*openQuery
 }
 
-// checkLimit returns ErrWindowFull if the local member cannot ask another query yet.
+// checkLimit returns ErrBusy if the local member cannot ask another query yet.
 func (qs *queries) checkLimit() error {
 	if len(qs.open) >= maxQueries {
-		return fmt.Errorf("%w: %d queries are waiting for replies", ErrWindowFull, len(qs.open))
+		return fmt.Errorf("%w: %d queries are waiting for replies", ErrBusy, len(qs.open))
 	}
 	return nil
 }
@@ -77,7 +77,7 @@ func (qs *queries) find(seq uint64) *openQuery {
 }
 
 // apply passes the query e to the application, unless the local member is a joiner.
-func (qs *queries) apply(e *Event, body []byte) {
+func (qs *queries) apply(e *event, body []byte) {
 	if qs.roster.joining {
 		return
 	}
@@ -90,11 +90,11 @@ func (qs *queries) apply(e *Event, body []byte) {
 	}
 
 	query := &Query{From: e.From.Member, Body: body, Members: qs.roster.currentMembers()}
-	qs.backlog.add(&Event{From: e.From, Seq: e.Seq, Body: body, query: query})
+	qs.backlog.add(&event{From: e.From, Seq: e.Seq, Body: body, query: query})
 }
 
 // reply sends the application's reply to the query e, or the reason why there is none.
-func (qs *queries) reply(e *Event, body []byte, failure string) {
+func (qs *queries) reply(e *event, body []byte, failure string) {
 	c := qs.channels.find(e.From)
 	if c == nil {
 		return // One of the two members has left the view.

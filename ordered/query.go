@@ -9,7 +9,7 @@ import (
 
 // Query asks all members a question, including the local one, and waits for their replies. The
 // question has at most MaxMessage bytes. It takes a position in the total order, and each member calls
-// GroupConfig.Answer after it has applied exactly the messages before that position. The replies
+// Config.Answer after it has applied exactly the messages before that position. The replies
 // therefore describe one state of the group, which includes every message that was acknowledged
 // before the call. If the members divide the work, this is Derecho's atomic MapReduce (Jha et al.,
 // ACM TOCS 2019). A member that is still joining, and so lacks the state, does not reply.
@@ -49,11 +49,11 @@ func (g *Group) Query(ctx context.Context, body []byte) (Replies, error) {
 }
 
 // answer passes a query to the application, and sends its reply.
-func (g *Group) answer(e Event) {
+func (g *Group) answer(e event) {
 	var body []byte
 	var failure string
 	if g.cfg.Answer == nil {
-		failure = "set GroupConfig.Answer on all members"
+		failure = "set Config.Answer on all members"
 	} else {
 		body = g.cfg.Answer(*e.query)
 	}

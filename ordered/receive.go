@@ -26,7 +26,7 @@ var errConcurrentReceive = errors.New("ordered: concurrent calls of Receive; " +
 // Receive returns the next event, blocking until one is available or ctx is done. Each event is
 // returned to exactly one caller.
 //
-// Receive also calls the functions Snapshot, Restore and Answer of GroupConfig when they are due, and
+// Receive also calls the functions Snapshot, Restore and Answer of Config when they are due, and
 // does not interrupt them when ctx is done. An application that sets any of them must apply each event
 // before it calls Receive again. A concurrent call then fails.
 //
@@ -49,12 +49,14 @@ func (g *Group) Receive(ctx context.Context) (Event, error) {
 		}
 
 		switch {
+		case err != nil:
+			return Event{}, err
 		case e.Large != nil:
 			// The history shares the event's Large, so the application gets its own.
 			e.Large = &Large{file: e.Large.file}
 			e.Large.r, err = g.takeFile(e.Large.file)
 			if err == nil {
-				return e, nil
+				return e.export(), nil
 			}
 			err = fmt.Errorf("open large message: %w", err)
 		case e.query != nil:
@@ -62,7 +64,7 @@ func (g *Group) Receive(ctx context.Context) (Event, error) {
 		case e.callback != nil:
 			err = g.call(e.callback)
 		default:
-			return e, err
+			return e.export(), nil
 		}
 
 		if err != nil {
@@ -103,7 +105,7 @@ func (g *Group) snapshot() func(io.Writer) error {
 	if write := g.cfg.Snapshot(); write != nil {
 		return write
 	}
-	return func(io.Writer) error { return errors.New("GroupConfig.Snapshot returned nil") }
+	return func(io.Writer) error { return errors.New("Config.Snapshot returned nil") }
 }
 
 // snapshotForLog captures the application's state, which has the version v, and starts to store it.

@@ -15,8 +15,8 @@ type replica struct {
 	log       *durableLog // nil unless the group is durable
 	callbacks int         // callbacks that delay events, and that have been queued and have not returned
 
-	restores uint64 // see GroupState.Restores
-	catchUps uint64 // see GroupState.CatchUps
+	restores uint64 // see State.Restores
+	catchUps uint64 // see State.CatchUps
 }
 
 func newReplica(l *local, stored *storedLog) *replica {
@@ -32,7 +32,7 @@ func newReplica(l *local, stored *storedLog) *replica {
 func (r *replica) hasRoom() bool { return r.log == nil || r.log.hasRoom() }
 
 // accept takes an event that leaves the backlog.
-func (r *replica) accept(e *Event) {
+func (r *replica) accept(e *event) {
 	if r.log != nil {
 		if err := r.log.accept(e); err != nil {
 			r.fail(err)
@@ -49,7 +49,7 @@ func (r *replica) accept(e *Event) {
 }
 
 // emit queues an event for the application, which then owns the reference to its file.
-func (r *replica) emit(e *Event) {
+func (r *replica) emit(e *event) {
 	if e.callback != nil && e.callback.delaysEvents() {
 		r.callbacks++
 	}
@@ -108,7 +108,7 @@ func (r *replica) runLog(committed position, queue usage) {
 	}
 
 	if c := l.snapshotDue(); c != nil {
-		r.emit(&Event{callback: c})
+		r.emit(&event{callback: c})
 	}
 
 	l.write()

@@ -36,7 +36,7 @@ type retention struct {
 }
 
 // countDelivered counts a message that the local member has delivered.
-func (r *retention) countDelivered(e *Event) { r.unannounced = r.unannounced.plus(e) }
+func (r *retention) countDelivered(e *event) { r.unannounced = r.unannounced.plus(e) }
 
 // memberLeft starts the grace period for a member that has just left the view.
 func (r *retention) memberLeft() { r.graceUntil = r.now.Mono + returnGrace }

@@ -74,7 +74,7 @@ func (g *Group) frame(now endpoint.Instant, in *input) {
 		return
 	}
 	g.endpoint.Heard(now, in.from)
-	g.events.add([]Event{{From: barrier.Instance{Member: in.from}, Class: f.Class, Seq: f.Stream, Body: f.Body}})
+	g.events.add([]event{{From: barrier.Instance{Member: in.from}, Class: f.Class, Seq: f.Stream, Body: f.Body}})
 }
 
 // act performs the work that the service has requested.
@@ -117,7 +117,7 @@ func (g *Group) act(now endpoint.Instant, out *serviceOutput) {
 	}
 }
 
-// updateState updates the GroupState and logs changes.
+// updateState updates the State and logs changes.
 func (g *Group) updateState(out *serviceOutput) {
 	b := g.endpoint.Barrier()
 	v, member := b.View()
@@ -126,7 +126,7 @@ func (g *Group) updateState(out *serviceOutput) {
 
 	g.stateMu.Lock()
 	s := &g.state
-	viewChanged := s.View.Number != v.Number || s.Member != member
+	viewChanged := g.view.Number != v.Number || s.Member != member
 	readinessChanged := s.Changing != changing || s.Joining != joining
 
 	s.count(out.reached)
@@ -140,8 +140,8 @@ func (g *Group) updateState(out *serviceOutput) {
 		s.LastWarning = err
 	}
 
-	s.Self = b.Self()
-	s.View = *v
+	s.Incarnation = b.Self().Incarnation
+	g.view = *v
 	s.Member = member
 	s.Changing = changing
 	s.Joining = joining

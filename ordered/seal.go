@@ -8,13 +8,13 @@ import (
 )
 
 // Produce sends a copy of body, which has at most MaxMessage bytes, to the consumers of a key. They
-// receive it as an event whose Key is set. While both stay in the view, a consumer receives a
+// receive it as an event of KindKeyed. While both stay in the view, a consumer receives a
 // producer's messages exactly once and in the order in which they were sent. The messages are not
 // ordered relative to those of other producers, to ordered messages or to views. They can even
 // precede a joiner's first view, so their effects must be kept out of Snapshot and Restore.
 //
 // Produce returns when the message is queued; use Leave to stop without losing it. It blocks until the
-// member has reached Key.View, and while a consumer is more than Settings.WindowBytes behind, so it
+// member has reached Key.View, and while a consumer is more than Config.WindowBytes behind, so it
 // should not be called from the goroutine that calls Receive. A consumer that blocks a producer and
 // has stopped receiving is excluded after a few times StallAfter, unless it is running Snapshot or
 // Restore.
@@ -30,7 +30,7 @@ func (g *Group) Produce(ctx context.Context, key Key, body []byte) error {
 
 // Seal declares that the local member will send no more messages for a key. Every producer must
 // call it, even if it has sent nothing. When each producer has sealed the key or left the view, a
-// consumer receives an event whose Key and Sealed are set, after all messages of the key. A
+// consumer receives an event of KindSealed, after all messages of the key. A
 // consumer that no message or seal of the key has reached receives no event.
 //
 // Seal blocks and fails like Produce. Repeating a recent seal has no effect.

@@ -27,8 +27,8 @@ func (g *Group) Send(ctx context.Context, class fabric.Class, body []byte) (*Tic
 	return g.send(class, body, func(try attempt) error { return g.await(ctx, &g.blockedSends, try) })
 }
 
-// TrySend is like Send, but does not wait. It fails instead with an error that wraps ErrWindowFull,
-// barrier.ErrNotMember or barrier.ErrWedged.
+// TrySend is like Send, but does not wait. It fails instead with an error that wraps ErrBusy or
+// ErrNotReady.
 func (g *Group) TrySend(class fabric.Class, body []byte) (*Ticket, error) {
 	return g.send(class, body, g.loop.do)
 }
@@ -63,8 +63,7 @@ func (g *Group) checkSize(body []byte) error {
 
 // track associates a ticket with the ordered message that the local member has just sent.
 func (g *Group) track(t *Ticket, from barrier.Instance, seq uint64) {
-	t.from = from
-	t.seq = seq
+	t.id = MessageID{from: from, seq: seq}
 	g.tickets[ownFrame{generation: from.Generation, seq: seq}] = t
 }
 

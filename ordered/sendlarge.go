@@ -10,10 +10,10 @@ import (
 )
 
 // SendLarge sends the contents of r, of any size, as one message in total order. The class must be
-// fabric.ClassAgreed or fabric.ClassSafe. Members receive the message as an event whose Large is
-// set.
+// fabric.ClassAgreed or fabric.ClassSafe. Members receive the message as an event of
+// KindLarge.
 //
-// SendLarge waits for a view like Send, copies r to a file in GroupConfig.Dir, and blocks until every
+// SendLarge waits for a view like Send, copies r to a file in Config.Dir, and blocks until every
 // member of the view has a copy. The receivers forward blocks to each other, so this takes little
 // longer than sending one copy. Only then does the message get its position in the order, so other
 // messages never wait for it. The returned ticket has the same meaning as that of Send. Concurrent
@@ -21,7 +21,7 @@ import (
 // Neither ctx nor Close interrupts a blocked read of r.
 //
 // If SendLarge fails, no member delivers the message. The error wraps ErrTransfer, ErrClass,
-// ErrClosed, the context's error, the error from r or from the disk, or barrier.ErrNotMember if the
+// ErrClosed, the context's error, the error from r or from the disk, or ErrNotReady if the
 // member was excluded during the transfer.
 func (g *Group) SendLarge(ctx context.Context, class fabric.Class, r io.Reader) (*Ticket, error) {
 	if err := endpoint.CheckClass(class); err != nil {

@@ -51,8 +51,8 @@ type service struct {
 	departure *departure
 
 	// These slices are the storage of the last output, which the next take reuses.
-	events       []Event
-	ready        []Event
+	events       []event
+	ready        []event
 	acknowledged []acknowledgement
 	scratch      []byte
 }

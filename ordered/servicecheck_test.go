@@ -42,7 +42,7 @@ type application struct {
 
 type consumedKey struct {
 	received map[fabric.MemberID]uint64
-	end      *Sealed
+	end      *keyEnd
 }
 
 // A simKey records what the producers of a key have really done.
@@ -167,7 +167,7 @@ func (c *serviceChecker) checkSynced(h *host) {
 }
 
 // checkEvent applies an event to the application of h.
-func (c *serviceChecker) checkEvent(h *host, e *Event) {
+func (c *serviceChecker) checkEvent(h *host, e *event) {
 	c.checkIndex(h, e)
 
 	switch a := &h.app; {
@@ -191,7 +191,7 @@ func (c *serviceChecker) checkEvent(h *host, e *Event) {
 }
 
 // checkIndex checks the index of an event that the application of h is about to apply.
-func (c *serviceChecker) checkIndex(h *host, e *Event) {
+func (c *serviceChecker) checkIndex(h *host, e *event) {
 	var want uint64
 	if c.stateful && e.Key == nil && !e.Notice {
 		want = c.parents[h.app.state].index + 1
@@ -224,7 +224,7 @@ func (c *serviceChecker) messagesOf(state digest) map[messageID]bool {
 	return messages
 }
 
-func (c *serviceChecker) checkView(h *host, e *Event) {
+func (c *serviceChecker) checkView(h *host, e *event) {
 	c.counts["recoveries"] += int(bit(e.Recovered))
 	if e.Recovered && c.durable {
 		c.fail(errG5, h, "Recovered is set")
@@ -305,7 +305,7 @@ func (h *host) unusedFiles() []string {
 	})
 }
 
-func (c *serviceChecker) checkKeyed(h *host, e *Event) {
+func (c *serviceChecker) checkKeyed(h *host, e *event) {
 	if h.app.keys == nil {
 		h.app.keys = map[string]*consumedKey{}
 	}

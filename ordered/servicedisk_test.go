@@ -13,7 +13,7 @@ import (
 // A simDisk is the directory of a simulated member. Every end of a process is a loss of power, which
 // leaves only what was synced.
 type simDisk struct {
-	isNew   bool // see GroupConfig.NewMember
+	isNew   bool // see Config.NewMember
 	votes   []byte
 	log     logstore.Contents
 	highest logstore.Key // of all records that have been stored

@@ -122,7 +122,7 @@ func (w *serviceSim) finish() {
 	const limit = time.Minute
 	for _, name := range slices.Sorted(maps.Keys(w.keys)) {
 		for _, h := range w.running() {
-			if !w.until(limit, func() bool { return !errors.Is(h.produceNext(w.keys[name], true), ErrWindowFull) }) {
+			if !w.until(limit, func() bool { return !errors.Is(h.produceNext(w.keys[name], true), ErrBusy) }) {
 				w.fail(errStuck, h, "cannot seal %s", name)
 			}
 		}

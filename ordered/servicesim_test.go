@@ -30,7 +30,7 @@ type serviceSim struct {
 	firstVoters []fabric.MemberID
 	names       int // source of unique names
 
-	maxEvents int     // see GroupConfig.MaxEvents
+	maxEvents int     // see Config.MaxEvents
 	stateSize int     // minimum size of a snapshot
 	faultRate float64 // probability that a snapshot fails, or that a received file is damaged
 
@@ -55,7 +55,7 @@ type host struct {
 	perSync  time.Duration     // mean duration of a write to the log
 	logErr   error             // result of all writes to the log, if not nil
 
-	queue        []Event
+	queue        []event
 	status       queueStatus
 	perEvent     time.Duration // mean time that the application needs for an event
 	busy         bool          // the application is processing an event

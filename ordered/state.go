@@ -5,15 +5,15 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 )
 
-// GroupState is a snapshot of the local member's status.
-type GroupState struct {
-	Self barrier.Instance
-	// View is the latest known view. Member reports whether the local instance belongs to it. A
+// State is a snapshot of the local member's status.
+type State struct {
+	// Incarnation identifies the run of the member. It grows with each call of Open.
+	Incarnation uint64
+	// View is the latest known view. Member reports whether the local member belongs to it. A
 	// voter that does not belong to it waits to join the next view.
-	View   barrier.View
+	View   View
 	Member bool
 	// Changing reports that sending is blocked, because the view is changing or the local disk is
 	// stalled.
@@ -51,7 +51,7 @@ type GroupState struct {
 	Snapshots uint64
 	Restores  uint64
 	CatchUps  uint64
-	// History is the size in bytes of the messages that the member keeps. See GroupConfig.MaxHistory.
+	// History is the size in bytes of the messages that the member keeps. See Config.MaxHistory.
 	History int64
 	// LogWrites counts the synced writes to the log of a durable group.
 	LogWrites uint64
@@ -74,8 +74,11 @@ type Transfer struct {
 	Size     int64
 }
 
+// isReady reports whether the member can send.
+func (s *State) isReady() bool { return s.Member && !s.Changing && !s.Joining }
+
 // observe copies the gauges and counters of the service.
-func (s *GroupState) observe(from *service) {
+func (s *State) observe(from *service) {
 	s.Backlog = from.backlog.bytes
 	s.Snapshots = from.donor.snapshots
 	s.Restores = from.replica.restores
@@ -101,7 +104,7 @@ func (s *GroupState) observe(from *service) {
 }
 
 // count updates the counters. s.Member must still have its value from before the events.
-func (s *GroupState) count(events []Event) {
+func (s *State) count(events []event) {
 	for i := range events {
 		in := events[i].View
 		if in == nil {

@@ -38,7 +38,7 @@ func (s *stateTransfer) install(in *barrier.Installed, previous *barrier.View) {
 		s.roster.joining = s.cfg.mode != modeStateless && isLateJoin
 	}
 
-	e := &Event{View: in}
+	e := &event{View: in}
 	s.last = s.last.next(e)
 	s.roster.position = position{view: in.View.Number}
 	s.announcements = map[fabric.MemberID]announcement{}
@@ -64,7 +64,7 @@ func (s *stateTransfer) install(in *barrier.Installed, previous *barrier.View) {
 }
 
 // continueInto processes the view e at a member that was current in the previous one and has stayed.
-func (s *stateTransfer) continueInto(e *Event, previous *barrier.View) {
+func (s *stateTransfer) continueInto(e *event, previous *barrier.View) {
 	if s.replica.log == nil && majorityHasLeft(previous, s.view) {
 		e.Recovered = true
 		s.roster.recovery = s.view.Number
@@ -117,7 +117,7 @@ func (s *stateTransfer) leaveHistory(in *barrier.Installed, wasCurrent bool) {
 
 	// The application must learn now that its state is stale, not only after the transfer.
 	if wasCurrent || !in.Member {
-		add(&Event{View: &barrier.Installed{View: in.View}, Notice: true})
+		add(&event{View: &barrier.Installed{View: in.View}, Notice: true})
 	}
 }
 
@@ -160,7 +160,7 @@ func (s *stateTransfer) sendAnnouncement() {
 }
 
 // applyJoining processes the announcement e of a joiner.
-func (s *stateTransfer) applyJoining(e *Event, a announcement) {
+func (s *stateTransfer) applyJoining(e *event, a announcement) {
 	if _, known := s.announcements[e.From.Member]; known {
 		return
 	}
@@ -235,7 +235,7 @@ func (s *stateTransfer) replaceDonor(donor fabric.MemberID, c *control) {
 }
 
 // applyCommitState processes the commit e of an archive, which makes its receivers current.
-func (s *stateTransfer) applyCommitState(e *Event, c *control) {
+func (s *stateTransfer) applyCommitState(e *event, c *control) {
 	if c.at != s.roster.position {
 		// Another message has changed the joiners since the donor listed them, so it must try again.
 		if t := s.transfers.uploader.find(c.id); t != nil && e.From == s.self {
@@ -312,7 +312,7 @@ func (s *stateTransfer) recoverState() {
 	if s.replica.log != nil {
 		s.replica.log.matched = s.replica.history.last().version
 	}
-	view := &backlogEntry{event: &Event{View: &barrier.Installed{View: s.view}}, size: s.cfg.segmentBytes}
+	view := &backlogEntry{event: &event{View: &barrier.Installed{View: s.view}}, size: s.cfg.segmentBytes}
 	s.becomeCurrent([]*backlogEntry{view})
 
 	for _, m := range s.view.Members {

@@ -25,7 +25,7 @@ type logWrite struct {
 // A storedLog is the log that a process finds when it starts.
 type storedLog struct {
 	header  logHeader
-	entries []Event
+	entries []event
 }
 
 // files returns the files to which the log refers, once for each reference.

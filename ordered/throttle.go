@@ -111,7 +111,7 @@ func (t *throttle) noteDownloaded(bytes int64) {
 	t.backlog.allowance += bytes
 }
 
-// checkSpace returns ErrWindowFull if the application has no space for a message of its own member.
+// checkSpace returns ErrBusy if the application has no space for a message of its own member.
 func (t *throttle) checkSpace() error {
 	if t.endpoint.Full() && !t.allowance.Admits() {
 		return endpoint.ErrQueueFull

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // ErrUncertain is the result of an agreed or safe message that was in flight when its sender was
@@ -27,8 +26,7 @@ var ErrUncertain = errors.New("ordered: the sender was excluded from the group; 
 //   - For a FIFO or unordered message, it completes when the message has reached the memory of each
 //     destination or has been lost. Arrival does not imply that the destination's process is alive.
 type Ticket struct {
-	from        barrier.Instance
-	seq         uint64
+	id          MessageID
 	done        chan struct{}
 	err         error // written before done is closed
 	safe        bool
@@ -40,9 +38,9 @@ func newTicket(outstanding int) *Ticket {
 	return &Ticket{done: make(chan struct{}), outstanding: outstanding}
 }
 
-// ID identifies an agreed or safe message. The results equal Event.From and Event.Seq on every
-// member that delivers it. Other messages have no ID.
-func (t *Ticket) ID() (from barrier.Instance, seq uint64) { return t.from, t.seq }
+// ID identifies an agreed or safe message. The result equals Event.ID on every member that delivers
+// it. It is zero for other messages.
+func (t *Ticket) ID() MessageID { return t.id }
 
 // Done returns a channel that is closed when the outcome of the send is known.
 func (t *Ticket) Done() <-chan struct{} { return t.done }

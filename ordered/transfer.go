@@ -41,7 +41,7 @@ func (ts *transfers) discard(from barrier.Instance, id uint64) {
 }
 
 // applyCommitLarge turns e into the delivery of a large message, and reports whether it could.
-func (ts *transfers) applyCommitLarge(e *Event, c *control) bool {
+func (ts *transfers) applyCommitLarge(e *event, c *control) bool {
 	file := ts.end(e.From, c.id)
 	if file.name == "" {
 		// Other members may deliver the message, so this one cannot skip it and continue.

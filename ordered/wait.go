@@ -5,16 +5,15 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 // errEarlierSends is the reason why a call of Send waits behind others.
-var errEarlierSends = fmt.Errorf("%w: earlier calls of Send are waiting", ErrWindowFull)
+var errEarlierSends = fmt.Errorf("%w: earlier calls of Send are waiting", ErrBusy)
 
 // isTemporary reports whether a call that failed with err can succeed later.
 func isTemporary(err error) bool {
-	return errors.Is(err, ErrWindowFull) || errors.Is(err, barrier.ErrWedged) || errors.Is(err, barrier.ErrNotMember)
+	return errors.Is(err, ErrBusy) || errors.Is(err, ErrNotReady)
 }
 
 // An attempt runs a call of the application once, on the goroutine that processes inputs.

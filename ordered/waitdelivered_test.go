@@ -16,8 +16,8 @@ func TestWaitDeliveredWaitsForBarrierAndReceive(t *testing.T) {
 	var q eventQueue
 	q.init(10)
 	at := func(time int64) fabric.Timestamp { return fabric.Timestamp{Time: time} }
-	join := func(floor int64) Event {
-		return Event{View: &barrier.Installed{Member: true, View: &barrier.View{Floor: at(floor)}}}
+	join := func(floor int64) event {
+		return event{View: &barrier.Installed{Member: true, View: &barrier.View{Floor: at(floor)}}}
 	}
 	waits := errors.New("waits")
 	want := func(when string, time int64, want error) {
@@ -36,7 +36,7 @@ func TestWaitDeliveredWaitsForBarrierAndReceive(t *testing.T) {
 		}
 	}
 	want("without a view", 1, waits)
-	q.add([]Event{join(10), {Class: fabric.ClassFIFO}, {Class: fabric.ClassAgreed, Timestamp: at(20)}})
+	q.add([]event{join(10), {Class: fabric.ClassFIFO}, {Class: fabric.ClassAgreed, Timestamp: at(20)}})
 	q.pass(at(30))
 	want("timestamp before joining", 10, ErrMissed)
 	want("view not yet received", 15, waits)
@@ -50,7 +50,7 @@ func TestWaitDeliveredWaitsForBarrierAndReceive(t *testing.T) {
 
 	done := make(chan error)
 	go func() { done <- q.waitPassed(t.Context(), at(40)) }()
-	q.add([]Event{join(50)})
+	q.add([]event{join(50)})
 	q.pass(at(50))
 	if err := <-done; !errors.Is(err, ErrMissed) {
 		t.Errorf("waitPassed() after rejoining = %v, want ErrMissed", err)
@@ -66,12 +66,12 @@ func TestWaitDeliveredWaitsForBarrierAndReceive(t *testing.T) {
 
 // On every fabric, WaitDelivered returns for a message's timestamp once the message has been
 // received, and also returns for a time at which no message was sent. With DisableLookahead, the
-// message must wait for the other member, which GroupState.Waited counts.
+// message must wait for the other member, which State.Waited counts.
 func TestGroupWaitDeliveredReturnsAfterReceive(t *testing.T) {
 	for _, name := range fabrics() {
 		t.Run(name, func(t *testing.T) {
 			p := newTestGroups(t, name, 2) // with two members, neither can be excluded
-			p.tune = func(c *GroupConfig) { c.DisableLookahead = true }
+			p.tune = func(c *Config) { c.DisableLookahead = true }
 			gs, ctx := p.openAll(), deadlineContext(t)
 			waitForView(t, gs[1], 2)
 			for waitForView(t, gs[0], 2); ; waitForView(t, gs[0], 2) {

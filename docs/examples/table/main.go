@@ -57,8 +57,8 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
-	m, err := start(ordered.GroupConfig{
-		Self:       fabric.MemberID(*id),
+	m, err := start(ordered.Config{
+		ID:         fabric.MemberID(*id),
 		Dir:        *dir,
 		NewMember:  *isNew,
 		Network:    network,
@@ -94,7 +94,7 @@ type member struct {
 }
 
 // start starts a member of the group that consists of cfg.Network.Peers.
-func start(cfg ordered.GroupConfig) (*member, error) {
+func start(cfg ordered.Config) (*member, error) {
 	m := &member{table: newTable(), done: make(chan struct{})}
 	cfg.Voters = slices.Sorted(maps.Keys(cfg.Network.Peers))
 	cfg.Snapshot = m.save

@@ -10,7 +10,7 @@ import (
 
 // routes describes how the member reaches each peer, in the format of a raft member's status.
 func (m *member) routes() status.Member {
-	s := status.Member{Member: m.group.Self()}
+	s := status.Member{Member: m.group.ID()}
 	peers := m.group.Peers()
 
 	for _, id := range slices.Sorted(maps.Keys(peers)) {

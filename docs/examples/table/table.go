@@ -42,7 +42,7 @@ type snapshot struct {
 
 func newTable() *table { return &table{cells: map[string]string{}, interrupt: func() {}} }
 
-// save implements ordered.GroupConfig.Snapshot.
+// save implements ordered.Config.Snapshot.
 func (t *table) save() func(io.Writer) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -50,7 +50,7 @@ func (t *table) save() func(io.Writer) error {
 	return func(w io.Writer) error { return gob.NewEncoder(w).Encode(cells) }
 }
 
-// restore implements ordered.GroupConfig.Restore.
+// restore implements ordered.Config.Restore.
 func (t *table) restore(r io.Reader) error {
 	cells := map[string]string{}
 	if err := gob.NewDecoder(r).Decode(&cells); err != nil {
@@ -159,17 +159,21 @@ func (t *table) receive() (ordered.Event, error) {
 func (t *table) run() error {
 	for {
 		e, err := t.receive()
-		switch {
-		case errors.Is(err, context.Canceled):
+		if errors.Is(err, context.Canceled) {
 			continue
-		case err != nil:
-		case e.View != nil:
+		}
+		if err != nil {
+			return err
+		}
+
+		switch e.Kind {
+		case ordered.KindView, ordered.KindNotice:
 			t.mu.Lock()
-			t.complete = e.View.Member
+			t.complete = e.Member
 			t.mu.Unlock()
-		case e.Large != nil:
+		case ordered.KindLarge:
 			err = errors.Join(t.apply(e.Timestamp, e.Large), e.Large.Close())
-		default:
+		case ordered.KindMessage:
 			err = t.apply(e.Timestamp, bytes.NewReader(e.Body))
 		}
 		if err != nil {

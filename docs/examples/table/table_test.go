@@ -65,8 +65,8 @@ func (c *cluster) start(id int, isNew bool) *member {
 		network.Peers[fabric.MemberID(i+1)] = "http://" + address
 	}
 
-	m, err := start(ordered.GroupConfig{
-		Self:      fabric.MemberID(id),
+	m, err := start(ordered.Config{
+		ID:        fabric.MemberID(id),
 		Dir:       filepath.Join(c.dir, fmt.Sprint(id)),
 		NewMember: isNew,
 		Network:   network,

@@ -152,12 +152,12 @@ func (m *member) applyToState() error {
 			return err
 		}
 		if e.Recovered {
-			return fmt.Errorf("no member of view %d had the state", e.View.View.Number)
+			return fmt.Errorf("no member of view %d had the state", e.View.Number)
 		}
 		s.mu.Lock()
 		if e.View != nil {
-			s.current = e.View.Member
-		} else if len(e.Body) == 0 && e.From.Member == m.ID {
+			s.current = e.Member
+		} else if len(e.Body) == 0 && e.From == m.ID {
 			s.sizes <- s.size
 		} else {
 			_, err = s.file.Write(e.Body)

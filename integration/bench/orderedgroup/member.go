@@ -134,8 +134,8 @@ func (m *member) open(step) (measure.Numbers, error) {
 		return nil, err
 	}
 
-	cfg := ordered.GroupConfig{
-		Self:      m.ID,
+	cfg := ordered.Config{
+		ID:        m.ID,
 		Voters:    m.voters(),
 		Dir:       m.Dir,
 		NewMember: true,
@@ -169,7 +169,7 @@ func (m *member) open(step) (measure.Numbers, error) {
 }
 
 func (m *member) connect(s step) (measure.Numbers, error) {
-	var state ordered.GroupState
+	var state ordered.State
 	err := m.until(func() bool {
 		state = m.group.State()
 		return state.Member && len(state.View.Members) == s.Members && m.routes() == s.Members-1

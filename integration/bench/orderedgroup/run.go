@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/integration/bench/hostproc"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/netns"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/ordered"
 )
 
 // The values of Config.Rows.
@@ -79,8 +79,8 @@ func Run(ctx context.Context, c Config, report func(measure.Result)) error {
 	if meshFabrics[c.Fabric] == "" {
 		errs = append(errs, fmt.Errorf("fabric %q is unknown: use tcp or udp", c.Fabric))
 	}
-	if c.Receivers < 2 || c.Receivers >= barrier.MaxMembers {
-		errs = append(errs, fmt.Errorf("%d receivers are invalid: use 2 to %d", c.Receivers, barrier.MaxMembers-1))
+	if c.Receivers < 2 || c.Receivers >= ordered.MaxMembers {
+		errs = append(errs, fmt.Errorf("%d receivers are invalid: use 2 to %d", c.Receivers, ordered.MaxMembers-1))
 	}
 	if min(c.MessageMiB, c.RateMbit, c.StateMiB, c.Batches, c.Trials) < 1 {
 		errs = append(errs, errors.New("invalid size, rate, or number of batches or trials: use 1 or more"))

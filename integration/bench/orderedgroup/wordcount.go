@@ -205,11 +205,11 @@ func (m *member) wordCount(s step) (measure.Numbers, error) {
 		case err != nil:
 			return nil, err
 		case e.View != nil:
-			if v := e.View.View; v.Number > s.View && (len(v.Members) < counters || slices.Max(v.Since) > s.View) {
+			if v := e.View; v.Number > s.View && (len(v.Members) < counters || slices.Max(v.Since) > s.View) {
 				return nil, errViewChanged
 			}
-		case e.Sealed != nil:
-			if len(e.Sealed.Missing) > 0 {
+		case e.Kind == ordered.KindSealed:
+			if len(e.Missing) > 0 {
 				return nil, errViewChanged
 			}
 			complete++

@@ -54,8 +54,8 @@ func open(t *testing.T, lookahead bool, listen func(i int, cfg udp.Config, h fab
 	var incarnations [members]uint64
 	for i, id := range voters {
 		var err error
-		g.members[i], err = ordered.Open(ordered.GroupConfig{
-			Self: id, Voters: voters, Dir: t.TempDir(), NewMember: true, DisableLookahead: !lookahead,
+		g.members[i], err = ordered.Open(ordered.Config{
+			ID: id, Voters: voters, Dir: t.TempDir(), NewMember: true, DisableLookahead: !lookahead,
 			Attach: func(h fabric.Handler, incarnation uint64) (_ fabric.Port, err error) {
 				incarnations[i] = incarnation
 				ports[i], err = listen(i, udp.Config{Self: id}, h)
@@ -78,7 +78,7 @@ func open(t *testing.T, lookahead bool, listen func(i int, cfg udp.Config, h fab
 		for complete := false; !complete; {
 			e, err := m.Receive(g.ctx)
 			check(t, err)
-			complete = e.View != nil && len(e.View.View.Members) == members
+			complete = e.View != nil && len(e.View.Members) == members
 		}
 		check(t, m.WaitReady(g.ctx))
 	}

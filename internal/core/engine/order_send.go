@@ -440,7 +440,7 @@ func (o *Order) openTurn() error {
 func (o *Order) sendFrame(class fabric.Class, body []byte) (seq uint64, err error) {
 	seq, err = o.endpoint.Send(o.instant, class, body)
 	if err != nil {
-		o.windowFull = errors.Is(err, endpoint.ErrWindowFull)
+		o.windowFull = errors.Is(err, endpoint.ErrBusy)
 		return 0, err
 	}
 

@@ -159,12 +159,14 @@ var (
 	ErrRow = errors.New("barrier: peer published inconsistent state")
 	// ErrTimestamp is returned for a frame whose timestamp breaks its sender's promise.
 	ErrTimestamp = errors.New("barrier: frame timestamp is not above the lower bound that its sender announced")
+	// ErrNotReady is wrapped by ErrNotMember and ErrWedged. Package ordered exports it.
+	ErrNotReady = errors.New("ordered: not ready")
 	// ErrNotMember is returned when this instance cannot send because it is not a member of a view.
-	ErrNotMember = errors.New("barrier: this process is not a member of the current view")
+	ErrNotMember = fmt.Errorf("%w: this process is not a member of the current view", ErrNotReady)
 	// ErrWedged is returned when sending is temporarily blocked, because the view is changing or
 	// this member's reservation has not been renewed on disk in time. The caller should retry when
 	// CanSend reports true.
-	ErrWedged = errors.New("barrier: sending is blocked by a view change or a slow disk")
+	ErrWedged = fmt.Errorf("%w: sending is blocked by a view change or a slow disk", ErrNotReady)
 )
 
 // New returns the Core for a process that has just started. saved is the last Output.Save that an

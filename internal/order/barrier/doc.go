@@ -6,8 +6,8 @@
 // those rows.
 //
 // A Core is a deterministic state machine without goroutines, clocks or I/O, and it never sees a
-// frame's payload. The caller passes inputs to it and collects the resulting work with Take. Most
-// applications should use package ordered instead.
+// frame's payload. The caller passes inputs to it and collects the resulting work with Take.
+// Package endpoint is that caller.
 //
 // # Terms
 //

@@ -55,18 +55,18 @@ func (s Settings) validate() error {
 // Errors returned by Send and by validation. Send can also fail with barrier.ErrNotMember or
 // barrier.ErrWedged, in which case the caller should retry after the next view is installed.
 var (
-	// ErrWindowFull is returned if too many frames are in flight or waiting to be received. Retry
+	// ErrBusy is returned if too many frames are in flight or waiting to be received. Retry
 	// after frames have been delivered.
-	ErrWindowFull = errors.New("ordered: window is full")
+	ErrBusy = errors.New("ordered: window is full")
 	// ErrClass is returned if the method does not support the requested delivery class.
 	ErrClass = errors.New("ordered: unsupported delivery class")
 	// ErrSettings is wrapped by all configuration errors.
 	ErrSettings = errors.New("ordered: invalid settings")
 )
 
-// ErrQueueFull is the ErrWindowFull of a member whose own event queue is full.
+// ErrQueueFull is the ErrBusy of a member whose own event queue is full.
 var ErrQueueFull = fmt.Errorf("%w: the event queue is full because the application is not calling Receive "+
-	"often enough", ErrWindowFull)
+	"often enough", ErrBusy)
 
 // coreOutput lists the actions that the caller must perform, in the order of the fields.
 type coreOutput struct {
@@ -248,7 +248,7 @@ func (c *core) send(now int64, class fabric.Class, body []byte) (seq uint64, err
 	return seq, nil
 }
 
-// checkWindow returns ErrWindowFull if the local member has no room for another frame of its own.
+// checkWindow returns ErrBusy if the local member has no room for another frame of its own.
 func (c *core) checkWindow(body []byte) error {
 	if c.rank < 0 {
 		return nil // A non-member has no window. AssignTimestamp refuses its frames.
@@ -257,7 +257,7 @@ func (c *core) checkWindow(body []byte) error {
 	own := &c.streams[c.rank]
 	if own.isFull(c.settings.Window, c.settings.WindowBytes, body) {
 		return fmt.Errorf("%w: %d frames (%d bytes) are not yet acknowledged by all %d members",
-			ErrWindowFull, len(own.messages), own.bytes, len(c.view.Members))
+			ErrBusy, len(own.messages), own.bytes, len(c.view.Members))
 	}
 	return nil
 }

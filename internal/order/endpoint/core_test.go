@@ -381,7 +381,7 @@ func (w *world) walk(r *rand.Rand, steps int) (refused int) {
 			w.saved(i)
 		case x < 98:
 			number++
-			if errors.Is(w.send(i, fabric.ClassAgreed+fabric.Class(r.IntN(2)), number), ErrWindowFull) {
+			if errors.Is(w.send(i, fabric.ClassAgreed+fabric.Class(r.IntN(2)), number), ErrBusy) {
 				refused++
 			}
 		default:
@@ -410,7 +410,7 @@ func (w *world) checkDelivery(t *testing.T) {
 				if err == nil {
 					break
 				}
-				if !errors.Is(err, ErrWindowFull) || turn == 99 {
+				if !errors.Is(err, ErrBusy) || turn == 99 {
 					w.fail(errLoss, "%v", err)
 				}
 				w.stepAll()
@@ -527,8 +527,8 @@ func TestSendReturnsDocumentedErrors(t *testing.T) {
 		t.Errorf("send() of a single frame larger than the window = %v, want nil", err)
 	}
 	w.act(0)
-	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, ErrWindowFull) {
-		t.Errorf("send() after an oversized frame = %v, want ErrWindowFull", err)
+	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, ErrBusy) {
+		t.Errorf("send() after an oversized frame = %v, want ErrBusy", err)
 	}
 	for range 20 {
 		for w.stepAll() {
@@ -538,8 +538,8 @@ func TestSendReturnsDocumentedErrors(t *testing.T) {
 		}
 		w.act(0)
 	}
-	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, make([]byte, 6)); !errors.Is(err, ErrWindowFull) {
-		t.Errorf("send() of 12 bytes into a 10-byte window = %v, want ErrWindowFull", err)
+	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, make([]byte, 6)); !errors.Is(err, ErrBusy) {
+		t.Errorf("send() of 12 bytes into a 10-byte window = %v, want ErrBusy", err)
 	}
 	w.nodes[1].core.setSuspects([]fabric.MemberID{3})
 	w.nodes[0].core.setSuspects([]fabric.MemberID{3})
@@ -713,8 +713,8 @@ func TestDuplicatesDoNotCountTowardReorderBufferLimit(t *testing.T) {
 	if err := c.buffer(1, again); err != nil {
 		t.Errorf("buffer() of a duplicate = %v, want nil", err)
 	}
-	if err := c.buffer(1, l); !errors.Is(err, ErrWindowFull) {
-		t.Errorf("buffer() beyond MaxWindow = %v, want ErrWindowFull", err)
+	if err := c.buffer(1, l); !errors.Is(err, ErrBusy) {
+		t.Errorf("buffer() beyond MaxWindow = %v, want ErrBusy", err)
 	}
 }
 
@@ -750,7 +750,7 @@ func TestReorderBufferIsBoundedInBytes(t *testing.T) {
 	for i, f := range []struct {
 		size int
 		want error
-	}{{MaxWindowBytes + 1, nil}, {0, nil}, {1, ErrWindowFull}} {
+	}{{MaxWindowBytes + 1, nil}, {0, nil}, {1, ErrBusy}} {
 		l := message{from: c.view.Members[0], view: c.viewID, seq: uint64(2 + i), class: fabric.ClassAgreed, body: make([]byte, f.size)} // frame 1 is missing
 		if err := c.buffer(1, l); !errors.Is(err, f.want) {
 			t.Errorf("buffer() of frame %d with %d bytes = %v, want %v", l.seq, f.size, err, f.want)

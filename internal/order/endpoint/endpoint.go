@@ -186,7 +186,7 @@ func (e *Endpoint) setNow(now Instant) {
 }
 
 // Send sends a copy of body as an agreed or safe frame to all members of the view, including the
-// local one, and returns the frame's sequence number. It fails with ErrClass, ErrWindowFull,
+// local one, and returns the frame's sequence number. It fails with ErrClass, ErrBusy,
 // barrier.ErrNotMember or barrier.ErrWedged.
 func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint64, err error) {
 	if e.core.full {
@@ -427,7 +427,7 @@ func (e *Endpoint) SetIdleAfter(now Instant, d time.Duration) {
 }
 
 // SetFull records whether the application's event queue is full. While it is, the endpoint admits
-// no frames and Send fails with ErrWindowFull. The other members wait, and exclude the local member
+// no frames and Send fails with ErrBusy. The other members wait, and exclude the local member
 // after StallAfter.
 func (e *Endpoint) SetFull(now Instant, full bool) {
 	e.setNow(now)

@@ -45,7 +45,7 @@ func (p *partition) tolerates(t *testing.T, told bool, plant func(*cluster)) err
 	c.cutAllBut(p.left)
 	for k := range uint64(40) { // keep sending while the members adapt
 		for _, m := range c.members {
-			if err := m.send(fabric.ClassAgreed+fabric.Class(k%2), k); err != nil && !errors.Is(err, ErrWindowFull) {
+			if err := m.send(fabric.ClassAgreed+fabric.Class(k%2), k); err != nil && !errors.Is(err, ErrBusy) {
 				return fmt.Errorf("%v: %w", m.id, err)
 			}
 		}

@@ -36,7 +36,7 @@ func (q *reorderQueue) insert(m message) error {
 	}
 	if q.isFull(m.body) {
 		return fmt.Errorf("%w: reorder buffer already holds %d frames (%d bytes) from %v, "+
-			"and more would exceed the maximum send window", ErrWindowFull, len(q.messages), q.bytes, m.from)
+			"and more would exceed the maximum send window", ErrBusy, len(q.messages), q.bytes, m.from)
 	}
 
 	q.messages = slices.Insert(q.messages, at, m)
@@ -103,7 +103,7 @@ func (c *core) queueFor(from barrier.Instance, view barrier.ViewID) (*reorderQue
 	if i < 0 {
 		if len(c.reorder) >= maxQueues {
 			return nil, fmt.Errorf("%w: cannot buffer an out-of-order frame from %v: all %d reorder queues are in use",
-				ErrWindowFull, from, len(c.reorder))
+				ErrBusy, from, len(c.reorder))
 		}
 		i = len(c.reorder)
 		c.reorder = append(c.reorder, reorderQueue{from: from, view: view, messages: c.spareQueue})

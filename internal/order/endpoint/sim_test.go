@@ -387,7 +387,7 @@ func (c *cluster) checkRecovery(most time.Duration) {
 			var err error
 			if !c.until(time.Second, func() bool {
 				err = m.send(fabric.ClassAgreed+fabric.Class(k%2), c.recoveries<<40+k)
-				return !errors.Is(err, ErrWindowFull)
+				return !errors.Is(err, ErrBusy)
 			}) || err != nil {
 				c.fail(errV2, "%v cannot send: %v", m.core.barrier.Self(), err)
 				return
