@@ -31,7 +31,7 @@ var plantedBugs = []plantedBug{
 	{name: "installs a view without a vote", want: errV1, members: 5, plant: func(_ *world, n *node) {
 		c := n.core
 		if cut, whole := c.computeCut(); c.leading && c.rank >= 0 && cut != nil && whole {
-			if v := c.nextView(cut); v != nil {
+			if v := c.nextView(&c.nextConfig, cut); v != nil {
 				c.adopt(v)
 			}
 		}

@@ -80,6 +80,9 @@ type Core struct {
 	// votes cast on the group's first view, kept in case the member has to vote on that view again
 	initialVotes votes
 
+	proposed   *Config // see ProposeVoters
+	savedEpoch uint64  // see SavedEpoch
+
 	config  Config // newest configuration known to this member
 	peers   []*peer
 	peerIDs []fabric.MemberID // IDs of the elements of peers
@@ -198,6 +201,7 @@ func New(s Settings, saved []byte) (*Core, error) {
 		externalConfig:   s.ExternalConfig,
 		abandoned:        old.abandoned,
 		initialVotes:     old.initialVotes,
+		savedEpoch:       old.votingEpoch(),
 		config:           config,
 		now:              s.Now,
 		reservedUntil:    old.reservedUntil,
@@ -340,6 +344,7 @@ func (c *Core) enterView(v *View, stays bool) {
 	c.cut = nil
 	c.leading = false
 	c.wedged = false
+	c.proposed = nil
 
 	c.updatePeers()
 	c.resetStreams(previous, stays)

@@ -146,11 +146,14 @@ func (c *Core) peer(id fabric.MemberID) *peer {
 }
 
 // updatePeers keeps one peer for every other member of the view's configuration, the newest
-// configuration, and the configuration of the accepted value. All three take part in decisions.
+// configuration, the proposed one, and that of the accepted value. All of them take part in decisions.
 func (c *Core) updatePeers() {
 	ids := slices.Concat(c.configIDs, c.config.ids())
 	if c.votes.value != nil {
 		ids = append(ids, c.votes.value.Config.ids()...)
+	}
+	if c.proposed != nil {
+		ids = append(ids, c.proposed.Voters...)
 	}
 	slices.Sort(ids)
 

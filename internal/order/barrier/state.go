@@ -56,6 +56,7 @@ func InitialState(s Settings) ([]byte, error) {
 // saving describes a write to stable storage that is in progress.
 type saving struct {
 	votes         votes
+	epoch         uint64 // see Core.SavedEpoch
 	reservedUntil int64
 	since         int64 // start of the write on the fabric's clock
 }
@@ -79,7 +80,7 @@ func (c *Core) save() {
 		c.farAhead = c.clock.Time
 	}
 
-	c.output.Save = appendState(&state{
+	s := &state{
 		view:          c.view,
 		votes:         c.saving.votes,
 		initialVotes:  c.initialVotes,
@@ -87,7 +88,9 @@ func (c *Core) save() {
 		reservedUntil: c.saving.reservedUntil,
 		votesLost:     c.votesLost,
 		returned:      c.returned,
-	})
+	}
+	c.saving.epoch = s.votingEpoch()
+	c.output.Save = appendState(s)
 }
 
 func appendState(s *state) []byte {
@@ -135,6 +138,7 @@ func (c *Core) Saved() {
 
 	// Only what the write contained is durable. c.votes may have moved on since it began.
 	c.savedVotes = c.saving.votes
+	c.savedEpoch = c.saving.epoch
 	c.reservedUntil = c.saving.reservedUntil
 	c.saving = nil
 

@@ -155,7 +155,7 @@ func (c *Core) WantsChange() (exclude []fabric.MemberID, change bool) {
 	if c.turns {
 		exclude = c.keepExclusions(exclude)
 	}
-	if len(exclude) > 0 || !sameConfig(cfg, &c.view.Config) {
+	if len(exclude) > 0 || !sameConfig(cfg, &c.view.Config) || c.canProposeVoters() {
 		return exclude, true
 	}
 
@@ -337,7 +337,10 @@ func (c *Core) maybeLead() bool {
 	if !c.nextConfig.Majority(c.promisedBy) {
 		return false
 	}
-	v := c.nextView(cut)
+	v := c.proposedView(cut)
+	if v == nil {
+		v = c.nextView(&c.nextConfig, cut)
+	}
 	if v == nil {
 		return false
 	}
@@ -404,19 +407,19 @@ func (c *Core) computeCut() (cut []uint64, complete bool) {
 }
 
 // nextView builds the next view from the remaining members and those waiting to join. It returns
-// nil if they do not form a majority of the next configuration's voters.
-func (c *Core) nextView(cut []uint64) *View {
+// nil if they do not form a majority of the voters of cfg.
+func (c *Core) nextView(cfg *Config, cut []uint64) *View {
 	v := &View{
 		Origin:       c.viewID.Origin,
 		Number:       c.viewID.Number + 1,
 		PreviousHash: c.viewID.Hash,
-		Config:       c.nextConfig,
+		Config:       *cfg,
 		Cuts:         cut,
 		Floor:        c.nextFloor(),
 	}
 
-	for _, id := range c.nextConfig.ids() {
-		if !c.nextConfig.isVoter(id) {
+	for _, id := range cfg.ids() {
+		if !cfg.isVoter(id) {
 			continue
 		}
 
