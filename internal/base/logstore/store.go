@@ -9,6 +9,7 @@ import (
 	"hash/fnv"
 	"os"
 	"runtime/debug"
+	"syscall"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -27,6 +28,8 @@ var (
 	recordsBucket = []byte("records")
 	headerBucket  = []byte("header")
 	headerKey     = []byte("header")
+	summaryBucket = []byte("summary")
+	summaryKey    = []byte("summary")
 
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
@@ -48,6 +51,8 @@ type Record struct {
 type Contents struct {
 	// Header is nil if the store has never been written.
 	Header []byte
+	// Summary is the latest Update.Summary, or nil.
+	Summary []byte
 	// Records is sorted by key. It may begin with obsolete records; see Update.Obsolete.
 	Records []Record
 }
@@ -56,6 +61,9 @@ type Contents struct {
 type Update struct {
 	// Header replaces the header.
 	Header []byte
+	// Summary, unless it is nil, replaces the caller's description of the obsolete records. It may be large,
+	// because other updates do not rewrite it.
+	Summary []byte
 	// Records replaces all records whose keys are above After. It must be sorted by key.
 	After   Key
 	Records []Record
@@ -67,8 +75,8 @@ type Update struct {
 // A Store is an open file. It is not safe for concurrent use.
 type Store struct {
 	db *bbolt.DB
-	// sum is the sum of the checksums of all records. It is stored in front of the header, and reveals
-	// records that are missing or outdated.
+	// sum is the sum of the checksums of all records and of the summary. It is stored in front of the header,
+	// and reveals values that are missing or outdated.
 	sum uint32
 }
 
@@ -143,10 +151,12 @@ func classify(err error) error {
 	switch {
 	case errors.Is(err, berrors.ErrTimeout):
 		return ErrLocked
-	case errors.Is(err, berrors.ErrInvalid), errors.Is(err, berrors.ErrChecksum):
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	case errors.As(err, new(syscall.Errno)):
+		return err
 	}
-	return err
+
+	// Whatever the system has not reported concerns the contents. Not all such errors have a name in bbolt.
+	return fmt.Errorf("%w: %w", ErrDamaged, err)
 }
 
 // read copies the contents out of the file.
@@ -165,6 +175,15 @@ func (s *Store) read(tx *bbolt.Tx, c *Contents) error {
 		return err
 	}
 	c.Header = sumAndHeader[crc32.Size:]
+
+	if summary := tx.Bucket(summaryBucket); summary != nil {
+		stored := summary.Get(summaryKey)
+		c.Summary, err = verify(summaryKey, stored)
+		if err != nil {
+			return err
+		}
+		s.sum += storedChecksum(stored)
+	}
 
 	cursor := records.Cursor()
 	for key, _ := cursor.First(); key != nil; key, _ = cursor.Next() {
@@ -240,6 +259,12 @@ func (s *Store) Write(u Update) error {
 			}
 		}
 
+		if u.Summary != nil {
+			if err := s.writeSummary(tx, u.Summary); err != nil {
+				return err
+			}
+		}
+
 		header, err := tx.CreateBucketIfNotExists(headerBucket)
 		if err != nil {
 			return err
@@ -247,6 +272,20 @@ func (s *Store) Write(u Update) error {
 		sumAndHeader := append(binary.LittleEndian.AppendUint32(nil, s.sum), u.Header...)
 		return header.Put(headerKey, protect(headerKey, sumAndHeader))
 	})
+}
+
+func (s *Store) writeSummary(tx *bbolt.Tx, summary []byte) error {
+	bucket, err := tx.CreateBucketIfNotExists(summaryBucket)
+	if err != nil {
+		return err
+	}
+	if old := bucket.Get(summaryKey); old != nil {
+		s.sum -= storedChecksum(old)
+	}
+
+	stored := protect(summaryKey, summary)
+	s.sum += storedChecksum(stored)
+	return bucket.Put(summaryKey, stored)
 }
 
 // deletions returns the keys that the update deletes.

@@ -70,6 +70,36 @@ func TestObsoleteRecordsAreDeletedGradually(t *testing.T) {
 	}
 }
 
+func TestSummaryStaysUntilItIsReplaced(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "log")
+	for _, want := range []string{"first", "second"} {
+		got := write(t, path, Update{Summary: []byte(want)}, Update{Records: records(1, 2, "a")})
+		if string(got.Summary) != want {
+			t.Errorf("the summary is %q, want %q", got.Summary, want)
+		}
+	}
+}
+
+func TestTruncatedFileIsDamaged(t *testing.T) {
+	for _, size := range []int64{1, 100, 4096, 5000, 8192, 20_000, 50_000} {
+		path := filepath.Join(t.TempDir(), "log")
+		write(t, path, Update{Records: records(1, 1000, "a")})
+		if err := os.Truncate(path, size); err != nil {
+			t.Fatal(err)
+		}
+
+		if _, _, err := Open(path); !errors.Is(err, ErrDamaged) {
+			t.Errorf("Open() of the first %d bytes = %v, want ErrDamaged", size, err)
+		}
+	}
+}
+
+func TestErrorOfSystemIsNoDamage(t *testing.T) {
+	if _, _, err := Open(t.TempDir()); err == nil || errors.Is(err, ErrDamaged) {
+		t.Errorf("Open() of a directory = %v, want the system's error", err)
+	}
+}
+
 func TestOpenStoreIsLocked(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	s, _, err := Open(path)
