@@ -12,7 +12,7 @@ import (
 //
 //	the snapshot, if there is one
 //	the contents of the large messages among the entries
-//	the index: the version and its Event.Index, the snapshot's place in the file, and the encoded entries
+//	the index: the version and its Event.Index, the snapshot's place in the file, its lineage, and the encoded entries
 //
 // The joiners read the snapshot and the large messages in place, as sections of the file.
 type archive struct {
@@ -20,6 +20,7 @@ type archive struct {
 	start      version
 	startIndex uint64    // Event.Index of start
 	snapshot   spoolFile // a stored snapshot, or zero
+	lineage    lineage   // of a stored snapshot
 	entries    []*entry
 }
 
@@ -71,6 +72,7 @@ func (a *archive) writeIndex(w io.Writer, hasSnapshot bool, snapshot spoolFile) 
 	buf := appendVersion(nil, a.start)
 	buf = appendUints(buf, a.startIndex, bit(hasSnapshot))
 	buf = appendFile(buf, snapshot)
+	buf = appendLineage(buf, a.lineage)
 	if _, err := w.Write(buf); err != nil {
 		return err
 	}
@@ -107,7 +109,8 @@ type archiveIndex struct {
 	start      version
 	startIndex uint64    // Event.Index of start
 	snapshot   spoolFile // zero if there is none
-	entries    []byte    // encoded; the files of large messages have no names
+	lineage    lineage
+	entries    []byte // encoded; the files of large messages have no names
 }
 
 // parseArchiveIndex decodes the index of the archive in the named file.
@@ -116,6 +119,7 @@ func parseArchiveIndex(name string, data []byte) (*archiveIndex, error) {
 	index := &archiveIndex{start: d.version(), startIndex: d.Uvarint()}
 	hasSnapshot := d.bool()
 	snapshot := d.file()
+	index.lineage = d.lineage()
 	if d.Failed() {
 		return nil, fmt.Errorf("%w: cannot decode the index of the group's state", endpoint.ErrMalformed)
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // hangLogs withholds the writes to the logs of some members until the returned function is called.
@@ -49,8 +48,8 @@ func TestMessageWaitsForEveryDiskUntilAHungOneIsExcluded(t *testing.T) {
 	}
 
 	s.net.Advance(5 * time.Second)
-	if number := s.host(1).view.Number; number != 2 {
-		t.Errorf("the group is in view %d, want the member to stay out of view 2", number)
+	if number := s.host(1).view.Number; number != s.first+1 {
+		t.Errorf("the group is in view %d, want the member to stay out of the second view", number)
 	}
 	resume()
 	s.end()
@@ -65,8 +64,8 @@ func TestNobodyIsExcludedWhileAllDisksHang(t *testing.T) {
 	}
 
 	resume()
-	if s.end(); s.host(1).view.Number != 1 {
-		t.Errorf("the group is in view %d, want 1", s.host(1).view.Number)
+	if s.end(); s.host(1).view.Number != s.first {
+		t.Errorf("the group is in view %d, want the first", s.host(1).view.Number)
 	}
 }
 
@@ -119,7 +118,7 @@ func TestStaleLogsDoNotRestartTheGroup(t *testing.T) {
 		s.write(1)
 
 		s.kill(2)
-		s.disks[1] = newSimDisk(false)
+		s.disks[1] = newSimDisk()
 		s.before = plant
 		s.after = func(_ *host, out *serviceOutput) { out.archives = nil }
 		s.start(2, 3)
@@ -188,42 +187,6 @@ func TestNothingIsCommittedThatAMemberWhichIsCatchingUpLacks(t *testing.T) {
 		t.Errorf("the sender has synced %v and has %d acknowledgements, want one message and none",
 			synced, s.host(1).acknowledged)
 	}
-}
-
-func TestDurableGroupChangesOneVoterAtATime(t *testing.T) {
-	w := newServiceSim(t, 4, sim.Config{Seed: 1, Faults: sim.Faults{Delay: time.Millisecond}}, modeDurable)
-	w.firstVoters = []fabric.MemberID{1, 2, 3}
-	s := scenario{serviceSim: w, t: t}
-	s.start(1, 2, 3)
-	s.write(1)
-
-	set := func(epoch uint64, voters ...fabric.MemberID) error {
-		h := s.host(2)
-		defer h.act()
-		return h.setConfig(h.instant(), barrier.Config{Epoch: epoch, Voters: voters})
-	}
-	for i, c := range []struct{ got, want error }{
-		{got: set(1, 1, 2), want: barrier.ErrConfig},
-		{got: set(2, 2, 3, 4), want: barrier.ErrConfig},
-		{got: set(3, 1, 2, 3, 4), want: barrier.ErrConfig},
-		{got: set(2, 1, 2, 3, 4), want: nil},
-		{got: set(3, 2, 3, 4), want: barrier.ErrWedged},
-	} {
-		if !errors.Is(c.got, c.want) {
-			t.Errorf("call %d returned %v, want %v", i, c.got, c.want)
-		}
-	}
-
-	s.start(4)
-	s.wait("the next change is accepted", func() bool { return set(3, 2, 3, 4) == nil })
-	s.wait("member 1 is removed", func() bool { return s.host(2).rank(1) < 0 })
-	s.kill(1)
-	s.write(4)
-
-	s.kill(2, 3, 4)
-	s.start(3, 4)
-	s.write(4)
-	s.end()
 }
 
 func TestReturningMemberWhoseDiskStillHangsLeavesAgain(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,24 +20,16 @@ import (
 type Config struct {
 	// ID identifies the local member. It is required.
 	ID fabric.MemberID
-	// Voters lists the initial members, at most MaxMembers. It is required and must be the
-	// same on all members. Once the member knows a view, the view's configuration takes precedence.
-	Voters []fabric.MemberID
 	// Dir is the directory in which the member stores its votes on views, the log of a durable group,
 	// and large messages, snapshots and the backlog, all unencrypted. It is required, and is created if
 	// necessary. Open locks it, and refuses the directory of another member. Never replace it with an
 	// older copy; a member that has lost it must start with an empty one.
 	Dir string
-	// NewMember declares that the member has never run before if Dir contains no votes. Otherwise
-	// such a member is assumed to have lost its disk, and does not vote until a view contains it.
-	// Setting NewMember after losing Dir lets the member vote twice, so that two different views
-	// with the same number can be decided (invariant V1), and a durable group can lose messages. It has
-	// no effect on a directory that has been used. A new group forms only if a majority sets it. Take it
-	// from the operator, for example as a flag, and not from whether Dir exists.
-	NewMember bool
 
-	// Network connects the members over udp, TCP, shared memory or RDMA. Its Peers are required, and
-	// its Logger also receives view changes and errors. If TLS is set, it must authenticate both ends.
+	// Network connects the members over udp, TCP, shared memory or RDMA. Its Peers must list this member, and
+	// at least one voter if Dir is empty. The member learns and stores the URLs of the other voters, but Peers
+	// takes precedence. Its Logger also receives view changes and errors. If TLS is set, it must authenticate both
+	// ends.
 	Network mesh.Config
 	// Attach, if not nil, opens another port to use instead of Network, such as a single fabric that
 	// the program connects itself. The port must pass its input to h. The group closes it.
@@ -48,8 +39,8 @@ type Config struct {
 	// already; use prometheus.WrapRegistererWith to tell several groups apart.
 	Registerer prometheus.Registerer
 
-	// Snapshot and Restore enable state transfer. They must be set on all members or on none, and the
-	// members of the first view must start with equal states. A member that returns to the group
+	// Snapshot and Restore enable state transfer. They must be set on all members or on none, and all
+	// processes must start with equal states. A member that returns to the group
 	// receives the messages and views that it has missed, if another member's history still has them.
 	// Otherwise it gets a call of Restore, and then every message and view that follows the snapshot.
 	// Receive calls both functions, and the group continues while they run.
@@ -148,13 +139,6 @@ func (c Config) Validate() error {
 	if c.ID == 0 {
 		errs.add("ID must be set to the local member's ID")
 	}
-	if len(c.Voters) == 0 || len(c.Voters) > barrier.MaxMembers {
-		errs.add("%d Voters: want 1 to %d", len(c.Voters), barrier.MaxMembers)
-	}
-	if slices.Contains(c.Voters, 0) {
-		errs.add("Voters contains the invalid member ID 0")
-	}
-
 	if c.Dir == "" {
 		errs.add("Dir must be set, because a member without saved state could vote twice")
 	}
@@ -244,7 +228,5 @@ func (c *Config) endpointConfig(incarnation uint64) endpoint.Config {
 
 	e.Self = c.ID
 	e.Incarnation = incarnation
-	e.NewMember = false // openDir saves the initial state of a new member.
-	e.Config = barrier.Config{Epoch: 1, Voters: c.Voters}
 	return e
 }

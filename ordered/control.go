@@ -31,6 +31,7 @@ const (
 	kindReport             // the sender has synced its log up to a position; see commit.go
 	kindLeaving            // the sender is about to leave a volatile group
 	kindProgress           // the sender has delivered the entries up to a position; see retention.go
+	kindConfirm            // the sender is about to change the voters; see change.go
 	kinds
 )
 

@@ -7,12 +7,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/base/logstore"
-	"github.com/raftdv/dv/internal/order/barrier"
 )
 
 // The contents of Config.Dir.
@@ -25,7 +23,8 @@ const (
 	spoolDir        = "spool"
 )
 
-// logFormat is the first value of the log's header.
+// logFormat is the first value of the log's header, and covers all files of the directory. Every version from
+// 0.1.0 on reads the formats of the earlier ones.
 const logFormat = 1
 
 // An owner identifies the member to which a directory belongs.
@@ -48,13 +47,12 @@ type memberDir struct {
 
 // dirContents is what a process finds in its directory.
 type dirContents struct {
-	incarnation uint64
-	votes       []byte // the saved view state, or nil
-	log         storedLog
+	votes []byte // the saved view state, or nil
+	log   storedLog
 }
 
-// openDir locks and reads the member's directory, and begins a new incarnation.
-func openDir(cfg *Config, now time.Time) (*memberDir, *dirContents, error) {
+// openDir locks and reads the member's directory.
+func openDir(cfg *Config) (*memberDir, *dirContents, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, nil, fmt.Errorf("ordered: create state directory: %w", err)
 	}
@@ -75,7 +73,7 @@ func openDir(cfg *Config, now time.Time) (*memberDir, *dirContents, error) {
 	}
 	d.store = store
 
-	contents, err := d.read(cfg, &stored, now)
+	contents, err := d.read(&stored)
 	if err != nil {
 		return nil, nil, errors.Join(err, d.close())
 	}
@@ -87,7 +85,7 @@ func (d *memberDir) file(name string) string { return filepath.Join(d.path, name
 func (d *memberDir) close() error { return d.store.Close() }
 
 // read returns the contents of the directory, and initializes it if it is new.
-func (d *memberDir) read(cfg *Config, stored *logstore.Contents, now time.Time) (*dirContents, error) {
+func (d *memberDir) read(stored *logstore.Contents) (*dirContents, error) {
 	c := &dirContents{}
 	var err error
 	c.votes, err = os.ReadFile(d.file(viewFile))
@@ -103,30 +101,12 @@ func (d *memberDir) read(cfg *Config, stored *logstore.Contents, now time.Time) 
 	case hasVotes:
 		err = damaged(d.file(logFile), errors.New("the file is missing or empty"))
 	default:
-		c.log.header.intact = cfg.NewMember
 		err = d.create(&c.log.header)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	c.incarnation, err = durable.NextIncarnation(d.file(incarnationFile), now)
-	if err != nil {
-		return nil, fmt.Errorf("ordered: %w", err)
-	}
-
-	// Record that a new member has never voted. If it crashed before its first vote and restarted
-	// without NewMember, it would otherwise appear to have lost its disk.
-	isUnused := !hasVotes && c.log.header.last.isZero()
-	if isUnused && cfg.NewMember {
-		c.votes, err = barrier.InitialState(cfg.endpointConfig(c.incarnation).Settings.Settings)
-		if err != nil {
-			return nil, fmt.Errorf("ordered: %w", err)
-		}
-		if err := d.writeVotes(c.votes); err != nil {
-			return nil, fmt.Errorf("ordered: persist initial view state: %w", err)
-		}
-	}
 	return c, nil
 }
 
@@ -156,7 +136,7 @@ func (d *memberDir) writeLog(w *logWrite) error { return d.store.Write(d.encodeW
 func (d *memberDir) encodeWrite(w *logWrite) logstore.Update {
 	h := &w.header
 	header := appendUints(nil, logFormat, uint64(d.owner.member), d.owner.cluster, bit(d.owner.durable))
-	header = appendUints(header, bit(h.intact))
+	header = appendUints(header, h.group, bit(h.intact))
 	header = appendVersion(header, h.base)
 	header = appendUints(header, h.baseIndex)
 	header = appendVersion(header, h.snapshot.version)
@@ -165,6 +145,9 @@ func (d *memberDir) encodeWrite(w *logWrite) logstore.Update {
 	header = appendPosition(header, h.last)
 
 	update := logstore.Update{Header: header, After: logKey(w.after), Obsolete: logKey(h.base.at)}
+	if len(w.lineage) > 0 {
+		update.Summary = appendLineage(nil, w.lineage)
+	}
 	for _, e := range w.entries {
 		record := logstore.Record{Key: logKey(e.version.at), Value: appendEvent(nil, &e.event)}
 		update.Records = append(update.Records, record)
@@ -187,12 +170,21 @@ func (d *memberDir) parseLog(stored *logstore.Contents, log *storedLog) error {
 	}
 
 	log.header = logHeader{
+		group:     dec.Uvarint(),
 		intact:    dec.bool(),
 		base:      dec.version(),
 		baseIndex: dec.Uvarint(),
 		snapshot:  snapshot{version: dec.version(), file: dec.file()},
 		committed: dec.position(),
 		last:      dec.position(),
+	}
+
+	if stored.Summary != nil {
+		summary := newDecoder(stored.Summary)
+		log.lineage = summary.lineage()
+		if summary.Failed() {
+			return damaged(d.file(logFile), errors.New("the list of earlier views is malformed"))
+		}
 	}
 
 	last := log.header.base

@@ -67,6 +67,7 @@ func (d *donor) prepareArchive(r *archiveRequest) {
 		// A new snapshot would have to wait for a commit, which may need these joiners.
 		a.start = d.replica.log.snapshot.version
 		a.snapshot = d.replica.log.snapshot.file
+		a.lineage = d.replica.log.lineage.upTo(a.start.at)
 	}
 
 	a.startIndex = d.replica.history.at(a.start.at).event.Index

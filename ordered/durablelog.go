@@ -1,8 +1,8 @@
 package ordered
 
 import (
-	"errors"
 	"slices"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/order/barrier"
@@ -15,6 +15,9 @@ const (
 	// maxUnsyncedBytes bounds what a member that is catching up moves from its backlog to its log ahead
 	// of the disk.
 	maxUnsyncedBytes = 4 * maxWriteBytes
+	// commitWriteDelay is how long the stored position of the last commit waits for a write of further entries.
+	// A member notices the loss of committed entries only up to that position.
+	commitWriteDelay = 250 * time.Millisecond
 	// maxHistoryFactor bounds the entries that wait for a snapshot, as a multiple of MaxHistory.
 	maxHistoryFactor = 4
 )
@@ -29,6 +32,11 @@ type durableLog struct {
 	files   *spoolFiles
 	out     *serviceOutput
 	limit   int64 // see Config.MaxHistory
+
+	lineage   lineage       // of the whole history
+	stored    logHeader     // of the latest completed write
+	busyAt    time.Duration // when a write was last in progress
+	discarded bool          // whether uncommitted entries have been replaced, and that has not been reported
 
 	intact       bool // see logHeader.intact
 	wasIntact    bool // whether the latest write has said so
@@ -64,9 +72,11 @@ type waitingEvent struct {
 // load initializes the log from disk. The application then receives the committed part of it.
 func (l *durableLog) load(stored *storedLog) {
 	h := &stored.header
+	l.stored = *h
+	l.lineage = stored.lineage
 	l.history.reset(h.base, h.baseIndex)
 	for i := range stored.entries {
-		l.history.append(&stored.entries[i])
+		l.extend(&stored.entries[i])
 	}
 	l.files.adopt(stored.files())
 
@@ -89,9 +99,22 @@ func (l *durableLog) found() {
 	l.intact = true
 }
 
-// errForeignLog is the failure of a member whose committed entries are not those of the group.
-var errForeignLog = errors.New("this member's log contradicts the group's history; " +
-	"check that no member was started with NewMember after losing its directory, and move this member's directory away")
+// setIntact records that the log has every committed entry for which the group counts on it.
+func (l *durableLog) setIntact() {
+	if !l.intact {
+		l.intact = true
+		l.changed = true
+	}
+}
+
+// extend adds an entry to the end of the history.
+func (l *durableLog) extend(e *event) {
+	if e.View != nil {
+		id := e.View.View.ID()
+		l.lineage = l.lineage.plus(viewStart{number: id.Number, hash: id.Hash, after: l.history.last().version.at})
+	}
+	l.history.append(e)
+}
 
 // accept takes an event from the backlog.
 func (l *durableLog) accept(e *event) error {
@@ -100,9 +123,8 @@ func (l *durableLog) accept(e *event) error {
 	}
 
 	// The notice that the member has the state follows the donor's whole history.
-	if e.Notice && !l.intact {
-		l.intact = true
-		l.changed = true
+	if e.Notice {
+		l.setIntact()
 	}
 	l.waiting = append(l.waiting, waitingEvent{after: l.matched.at, event: *e})
 	return nil
@@ -116,7 +138,7 @@ func (l *durableLog) append(e *event) error {
 	previous := l.matched
 	l.matched = previous.next(e)
 	if previous == l.history.last().version {
-		l.history.append(e)
+		l.extend(e)
 		return nil
 	}
 
@@ -126,12 +148,14 @@ func (l *durableLog) append(e *event) error {
 		return nil
 	}
 	if previous.at.before(l.committed) || !l.history.has(previous) {
-		return errForeignLog
+		return diverged("the group has other entries in view %d than this member has committed", previous.at.view)
 	}
 
 	l.obsolete = append(l.obsolete, l.history.truncate(previous.at)...)
+	l.lineage = l.lineage.upTo(previous.at)
+	l.discarded = true
 	l.rewind(previous.at)
-	l.history.append(e)
+	l.extend(e)
 	return nil
 }
 
@@ -147,12 +171,18 @@ func (l *durableLog) needsSnapshot(v version) bool {
 }
 
 // begin prepares for the entries of an archive, which must have a snapshot if the log needs one.
-func (l *durableLog) begin(index *archiveIndex) {
+func (l *durableLog) begin(index *archiveIndex) error {
 	start := index.start
 	l.matched = start
 	if !l.needsSnapshot(start) {
-		return // The log may go beyond the snapshot, and must then not be replaced by it.
+		return nil // The log may go beyond the snapshot, and must then not be replaced by it.
 	}
+
+	if err := index.lineage.checkIncludes(l.lineage, l.committed); err != nil {
+		return err
+	}
+	l.discarded = index.lineage.checkIncludes(l.lineage, l.history.last().version.at) != nil
+	l.lineage = index.lineage
 
 	l.obsolete = append(l.obsolete, l.history.reset(start, index.startIndex)...)
 	l.files.share(index.snapshot.name)
@@ -163,6 +193,7 @@ func (l *durableLog) begin(index *archiveIndex) {
 	l.committed = start.at
 	l.released = start.at
 	l.restore = true
+	return nil
 }
 
 func (l *durableLog) setSnapshot(s snapshot) {
@@ -200,9 +231,13 @@ func (l *durableLog) trim(limit int64) {
 
 // write starts the next write, if one is needed and none is in progress. Entries that arrive during
 // a write thus share the next sync.
-func (l *durableLog) write() {
+func (l *durableLog) write(now time.Duration, group uint64) {
 	if l.writing != nil {
+		l.busyAt = now
 		return
+	}
+	if l.stored.committed != l.committed && now-l.busyAt >= commitWriteDelay {
+		l.changed = true
 	}
 
 	// If a snapshot has replaced the log, the entries continue after it.
@@ -228,6 +263,7 @@ func (l *durableLog) write() {
 
 	l.writing = &logWrite{
 		header: logHeader{
+			group:     group,
 			intact:    l.wasIntact,
 			base:      l.history.base.version,
 			baseIndex: l.history.base.event.Index,
@@ -239,6 +275,11 @@ func (l *durableLog) write() {
 		entries:  slices.Clone(entries[:n]),
 		obsolete: l.obsolete,
 	}
+	if base := l.history.base.version.at; base.view != l.stored.base.at.view {
+		l.writing.lineage = l.lineage.upTo(base)
+	}
+
+	l.busyAt = now
 	l.obsolete = nil
 	l.changed = false
 	l.out.logWrite = l.writing
@@ -248,6 +289,7 @@ func (l *durableLog) write() {
 func (l *durableLog) writeDone() {
 	// rewind has lowered written if the history has changed since the write began.
 	l.synced = l.written
+	l.stored = l.writing.header
 	l.files.release(l.writing.obsolete...)
 	l.writing = nil
 	l.writes++

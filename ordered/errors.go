@@ -60,6 +60,29 @@ var ErrUnsent = errors.New("ordered: keyed messages may not have reached their c
 // ErrLastCopy is returned by Leave if no other member of a volatile group is known to keep the state.
 var ErrLastCopy = errors.New("ordered: no other member keeps the group's state")
 
+// Errors returned by AddVoter and RemoveVoter. The call has then not changed the voters.
+var (
+	// ErrRefused is returned if the change is invalid, or if the group could not work after it.
+	ErrRefused = errors.New("ordered: the change of voters is refused")
+	// ErrConflict is returned if another member has changed the voters during the call.
+	ErrConflict = errors.New("ordered: another change of voters came first")
+)
+
+// ErrRemoved is returned by Receive if the member has been removed from the group. If it is opened again, it
+// waits to be added.
+var ErrRemoved = errors.New("ordered: this member has been removed from the group")
+
+// ErrDiverged is returned by Receive if the member cannot follow the other members without discarding what it
+// has committed. They have founded another group, or one of them was restored from a backup. The member's log
+// is unchanged, and may be the only copy of some messages. See [Recover].
+var ErrDiverged = errors.New("ordered: this member's history is not that of the group")
+
+// diverged returns an error that wraps ErrDiverged.
+func diverged(format string, args ...any) error {
+	return fmt.Errorf("%w: %s; keep this member's directory, and either continue from it with Recover, "+
+		"or start the member on an empty one to accept the group's history", ErrDiverged, fmt.Sprintf(format, args...))
+}
+
 // Errors returned by Open.
 var (
 	// ErrDir is returned if Config.Dir is in use, or was created for another member, another
@@ -73,5 +96,5 @@ var (
 // damaged returns an error that wraps ErrDamaged and cause.
 func damaged(path string, cause error) error {
 	return fmt.Errorf("%w: %s: %w; check the disk, move the member's whole directory away, and restart it "+
-		"without NewMember, so that it obtains the state from the others", ErrDamaged, path, cause)
+		"on an empty one, so that it obtains the state from the others", ErrDamaged, path, cause)
 }

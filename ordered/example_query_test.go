@@ -128,17 +128,23 @@ func ExampleGroup_Query() {
 	var all []*branch
 	for _, id := range voters {
 		b := newBranch(id)
-		b.group, err = ordered.Open(ordered.Config{
-			ID:        id,
-			Voters:    voters,
-			Dir:       filepath.Join(dir, fmt.Sprint(id)),
-			NewMember: true,
-			Network:   mesh.Config{Peers: urls, Listener: listeners[id]},
-			Answer:    b.answer,
+		cfg := ordered.Config{
+			ID:      id,
+			Dir:     filepath.Join(dir, fmt.Sprint(id)),
+			Network: mesh.Config{Peers: urls, Listener: listeners[id]},
+			Answer:  b.answer,
 			// The accounts are not replicated, so the members wait long for each other.
 			SuspectAfter: 20 * time.Second,
 			StallAfter:   20 * time.Second,
-		})
+		}
+		if id == 1 {
+			// A real program does this once, on an operator's command.
+			if err := ordered.Found(cfg); err != nil {
+				log.Fatal(err)
+			}
+		}
+
+		b.group, err = ordered.Open(cfg)
 		if err != nil {
 			log.Fatal(err)
 		}
@@ -149,6 +155,12 @@ func ExampleGroup_Query() {
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	for _, id := range voters[1:] {
+		if err := all[0].group.AddVoter(ctx, id, urls[id]); err != nil {
+			log.Fatal(err)
+		}
+	}
+
 	var senders sync.WaitGroup
 	for _, b := range all {
 		senders.Go(func() { b.transferAtRandom(ctx) })

@@ -39,21 +39,33 @@ func Example() {
 
 	var groups []*ordered.Group
 	for _, id := range voters {
-		g, err := ordered.Open(ordered.Config{
-			ID:        id,
-			Voters:    voters,
-			Dir:       filepath.Join(dir, fmt.Sprint(id)),
-			NewMember: true, // only on the first start
+		cfg := ordered.Config{
+			ID:  id,
+			Dir: filepath.Join(dir, fmt.Sprint(id)),
 			// The default timeouts are much shorter. These suit a machine that may be overloaded.
 			SuspectAfter: 10 * time.Second,
 			StallAfter:   20 * time.Second,
 			Network:      mesh.Config{Peers: urls, Listener: listeners[id]},
-		})
+		}
+		if id == 1 {
+			// A real program does this once, on an operator's command.
+			if err := ordered.Found(cfg); err != nil {
+				log.Fatal(err)
+			}
+		}
+
+		g, err := ordered.Open(cfg)
 		if err != nil {
 			log.Fatal(err)
 		}
 		defer g.Close()
 		groups = append(groups, g)
+	}
+
+	for _, id := range voters[1:] {
+		if err := groups[0].AddVoter(ctx, id, urls[id]); err != nil {
+			log.Fatal(err)
+		}
 	}
 
 	// Each member sends one message, and waits until its position in the order is final.

@@ -28,6 +28,7 @@ type Group struct {
 	log     *slog.Logger
 	dir     *memberDir
 	port    fabric.Port
+	peers   *peerTable
 	loop    loop
 	metrics *collector
 
@@ -44,6 +45,7 @@ type Group struct {
 
 	spool          *spool
 	largeTurn      chan struct{} // held by the call of SendLarge whose transfer is running; capacity 1
+	changeTurn     chan struct{} // held by the running call of AddVoter or RemoveVoter; capacity 1
 	receiving      atomic.Bool   // a call of Receive is in progress in a group with callbacks
 	archiveWriters atomic.Int32
 
@@ -78,17 +80,6 @@ func (g *Group) ID() fabric.MemberID { return g.cfg.ID }
 // the context's error.
 func (g *Group) WaitDelivered(ctx context.Context, t fabric.Timestamp) error {
 	return g.events.waitPassed(ctx, t)
-}
-
-// SetConfig changes the voters, starting with the next view. The epoch must exceed that of the current
-// view's configuration; repeating an earlier change has no effect. Every member should make the same
-// call, for example on delivery of an agreed message that announces the change. With state transfer, a
-// member that has the state refuses a configuration that would remove all such members.
-//
-// A durable group adds or removes one voter at a time, and the epoch must be the next one. Its members
-// fail with ErrNotReady until the group has committed a view with the current voters. Retry then.
-func (g *Group) SetConfig(cfg barrier.Config) error {
-	return g.loop.do(func(now endpoint.Instant) error { return g.service.setConfig(now, cfg) })
 }
 
 // State returns a snapshot of the local member's status.
@@ -168,7 +159,7 @@ func (g *Group) Close() error {
 // fail closes the group because of an error, unless it is closed already. It does not wait.
 func (g *Group) fail(cause error) {
 	if first := g.events.close(fmt.Errorf("%w: %w", ErrClosed, cause)); first {
-		g.log.Error("leaving the group; correct the error and restart the member", "error", cause)
+		g.log.Error("this member stops", "error", cause)
 		// Close waits for the goroutine that processes inputs, which may be the caller.
 		go g.Close()
 	}

@@ -94,13 +94,35 @@ func attachMesh(id fabric.MemberID, cfg mesh.Config) func(fabric.Handler, uint64
 	}
 }
 
+// establish prepares the directory of one of several voters that have no history yet. It lets the tests of other
+// features than membership begin with the same events at all members.
+func establish(tb testing.TB, cfg Config, voters []fabric.MemberID) {
+	tb.Helper()
+	state, err := barrier.InitialState(barrier.Settings{Config: barrier.Config{Epoch: simGroupID, Voters: voters}})
+	if err != nil {
+		tb.Fatal(err)
+	}
+
+	err = withDir(&cfg, func(d *memberDir, _ *dirContents) error {
+		write := &logWrite{header: logHeader{group: simGroupID, intact: true}}
+		return errors.Join(d.writeLog(write), d.writeVotes(encodeVotes(state, nil)))
+	})
+	if err != nil {
+		tb.Fatal(err)
+	}
+}
+
+// open starts a member. Its directory is established if it does not exist.
 func (p *testGroups) open(id fabric.MemberID) *Group {
 	dir := filepath.Join(p.dir, fmt.Sprint(id))
-	_, err := os.Stat(dir)
-	cfg := Config{ID: id, Voters: p.voters, Dir: dir, NewMember: errors.Is(err, os.ErrNotExist), Network: p.meshConfig(id)}
+	cfg := Config{ID: id, Dir: dir, Network: p.meshConfig(id)}
 	if p.tune != nil {
 		p.tune(&cfg)
 	}
+	if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) {
+		establish(p.tb, cfg, p.voters)
+	}
+
 	g, err := Open(cfg)
 	if err != nil {
 		p.tb.Fatal(err)
@@ -458,7 +480,7 @@ func TestGroupFormsAfterRestartBeforeFirstView(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		for _, g := range p.openAll() { // NewMember is now false
+		for _, g := range p.openAll() {
 			defer waitForView(t, g, 3)
 		}
 	})
@@ -505,7 +527,7 @@ func TestGroupCloseDoesNotDeadlockWithDeliver(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &scriptedPort{}
 		g, err := Open(Config{
-			ID: 1, Voters: []fabric.MemberID{1, 2, 3}, Dir: t.TempDir(), NewMember: true, MaxEvents: 2,
+			ID: 1, Dir: t.TempDir(), MaxEvents: 2,
 			// No timer fires during the test.
 			Heartbeat:    10 * time.Minute,
 			SuspectAfter: time.Hour,
@@ -570,45 +592,16 @@ func TestGroupStateCountsHowOftenMemberWasExcluded(t *testing.T) {
 	}
 }
 
-func TestGroupRemovesAndReaddsVoter(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		p := newTestGroups(t, inMemory, 4)
-		gs := p.openAll()
-		for _, g := range gs {
-			waitForView(t, g, 4)
-		}
-		for epoch, n := range map[uint64]int{2: 3} {
-			for _, g := range gs {
-				if err := g.SetConfig(barrier.Config{Epoch: epoch, Voters: p.voters[:n]}); err != nil {
-					t.Fatal(err)
-				}
-			}
-			waitForView(t, gs[0], n)
-		}
-		for _, g := range gs[:3] {
-			if err := g.SetConfig(barrier.Config{Epoch: 3, Voters: p.voters}); err != nil {
-				t.Fatal(err)
-			}
-		}
-		for _, g := range gs {
-			waitForView(t, g, 4)
-		}
-		if err := gs[0].SetConfig(barrier.Config{Epoch: 9}); !errors.Is(err, barrier.ErrConfig) {
-			t.Errorf("SetConfig() without voters = %v, want ErrConfig", err)
-		}
-	})
-}
-
 func TestGroupReportsInvalidConfigAndState(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		err := Config{MaxEvents: -1, MaxBacklog: 1, TransferTimeout: -1, Restore: func(io.Reader) error { return nil }, Heartbeat: time.Second, Window: -1}.Validate()
-		for _, want := range []string{"ID", "Voters", "Dir", "Peers", "MaxEvents", "MaxBacklog", "TransferTimeout", "Snapshot", "Heartbeat", "Window"} {
+		for _, want := range []string{"ID", "Dir", "Peers", "MaxEvents", "MaxBacklog", "TransferTimeout", "Snapshot", "Heartbeat", "Window"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("Validate() does not mention %q: %v", want, err)
 			}
 		}
 		dir := t.TempDir()
-		cfg := Config{ID: 1, Voters: []fabric.MemberID{1}, Dir: dir, Attach: func(fabric.Handler, uint64) (fabric.Port, error) {
+		cfg := Config{ID: 1, Dir: dir, Attach: func(fabric.Handler, uint64) (fabric.Port, error) {
 			return nil, errors.New("no fabric here")
 		}}
 		if _, err := Open(cfg); err == nil || !strings.Contains(err.Error(), "no fabric here") {

@@ -234,14 +234,14 @@ func TestOpenRefusesDamagedDirectoryAndMemberRecoversWithoutIt(t *testing.T) {
 				}
 
 				cfg.Network = p.meshConfig(3)
-				if _, err := Open(cfg); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "without NewMember") {
+				if _, err := Open(cfg); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "on an empty one") {
 					t.Fatalf("Open() = %v, want ErrDamaged with advice", err)
 				}
 
 				os.RemoveAll(cfg.Dir)
 				all[2] = openCounter(p, 3, func(cfg *Config) {
 					tune(cfg)
-					cfg.NewMember = false
+					os.Mkdir(cfg.Dir, 0o700)
 				})
 				waitForCount(t, 21, all...)
 			})
@@ -273,7 +273,7 @@ func TestMemberStopsIfItsLogContradictsTheGroup(t *testing.T) {
 
 		old := openCounter(p, 3, durably)
 		time.Sleep(5 * time.Second)
-		if err := old.events.err(); !errors.Is(err, errForeignLog) {
+		if err := old.events.err(); !errors.Is(err, ErrDiverged) {
 			t.Errorf("the old member has the error %v and the state %+v", err, old.State())
 		}
 	})
@@ -446,14 +446,14 @@ func TestGroupLastMemberToLeaveGivesUpAndReportsTheLostState(t *testing.T) {
 	})
 }
 
-func TestGroupThatCannotFormWarnsAboutNewMember(t *testing.T) {
+func TestGroupThatCannotFormWarnsAboutFounding(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 2)
-		forgetful := func(cfg *Config) { cfg.NewMember = false }
+		forgetful := func(cfg *Config) { os.Mkdir(cfg.Dir, 0o700) }
 		first, _ := openCounter(p, 1, forgetful), openCounter(p, 2, forgetful)
 		poll.Until(t, "the member warns", func() bool { return first.State().Warnings > 0 })
-		if err := first.State().LastWarning; !strings.Contains(err.Error(), "NewMember") {
-			t.Errorf("the warning is %v, want a hint at NewMember", err)
+		if err := first.State().LastWarning; !strings.Contains(err.Error(), "Found") {
+			t.Errorf("the warning is %v, want a hint at Found", err)
 		}
 	})
 }

@@ -112,7 +112,7 @@ func TestReturningMemberReceivesMissedViewsAndLargeMessagesInOrder(t *testing.T)
 		s.net.Resume(5)
 		s.end()
 
-		if want := []uint64{2, 3, 4}; !slices.Equal(views, want) {
+		if want := []uint64{s.first + 1, s.first + 2, s.first + 3}; !slices.Equal(views, want) {
 			t.Errorf("the member received the views %v, want %v", views, want)
 		}
 		if s.counts["large messages"] != 5 || s.counts["restores"] != 0 {
@@ -208,8 +208,8 @@ func TestSendersDoNotOutrunATransferOfTheState(t *testing.T) {
 		return !joiner.roster.joining
 	})
 
-	if backlog := joiner.backlog.bytes; backlog > 2*int64(s.stateSize) || s.host(1).view.Number != 2 {
-		t.Errorf("the backlog has %d bytes in view %d, want at most twice the state in view 2", backlog, s.host(1).view.Number)
+	if backlog := joiner.backlog.bytes; backlog > 2*int64(s.stateSize) || s.host(1).view.Number != s.first+1 {
+		t.Errorf("the backlog has %d bytes in view %d, want at most twice the state in the second view", backlog, s.host(1).view.Number)
 	}
 	s.end()
 }
@@ -224,7 +224,6 @@ func TestSendersWaitBrieflyForTheFirstBlockOfTheState(t *testing.T) {
 	donor := s.host(1)
 	sender := s.host(2)
 	joiner := s.host(3)
-	s.wait("the donor prepares the state", func() bool { return len(donor.uploader.uploads) > 0 })
 	donor.diskFree = s.net.Now() + 2*stallAfter
 	s.wait("the offer has arrived", func() bool { return len(joiner.downloader.downloads) > 0 })
 	view := donor.view.Number
@@ -315,8 +314,8 @@ func TestJoinerIsNotExcludedWhileItsDownloadPauses(t *testing.T) {
 		s.host(2).act()
 		return joiner.replica.restores > 0
 	})
-	if number := s.host(1).view.Number; joiner.replica.restores == 0 || number != 2 {
-		t.Errorf("%d restores in view %d, want the state to arrive in view 2", joiner.replica.restores, number)
+	if number := s.host(1).view.Number; joiner.replica.restores == 0 || number != s.first+1 {
+		t.Errorf("%d restores in view %d, want the state to arrive in the second view", joiner.replica.restores, number)
 	}
 }
 

@@ -76,6 +76,12 @@ func (s *service) produce(now endpoint.Instant, k *Key, body []byte, seal bool) 
 	return s.producer.produce(k, body, seal)
 }
 
+// changeVoters starts a change, whose fields later report the outcome. No other may be in progress.
+func (s *service) changeVoters(now endpoint.Instant, ch *change) {
+	s.now = now
+	s.changer.begin(ch)
+}
+
 // setQueue records the status of the application's event queue. The caller must call it before each
 // batch of inputs and after it has added events.
 func (s *service) setQueue(now endpoint.Instant, q queueStatus) {
@@ -85,8 +91,12 @@ func (s *service) setQueue(now endpoint.Instant, q queueStatus) {
 
 // packet processes a received packet and retains its body. Packets of unknown flows are dropped.
 // They are either late, or early enough to be retransmitted.
-func (s *service) packet(now endpoint.Instant, body []byte) error {
+func (s *service) packet(now endpoint.Instant, from fabric.MemberID, body []byte) error {
 	s.now = now
+	if body[0] == endpoint.FlagBeacon {
+		return s.receiveBeacon(from, body)
+	}
+
 	p, err := parsePacket(body)
 	if err != nil {
 		return err
@@ -101,6 +111,14 @@ func (s *service) packet(now endpoint.Instant, body []byte) error {
 		s.receiveBlock(&p)
 	}
 	return nil
+}
+
+func (s *service) receiveBeacon(from fabric.MemberID, body []byte) error {
+	b, err := parseBeacon(body)
+	if err == nil && s.failure == nil {
+		s.membership.receive(from, b)
+	}
+	return err
 }
 
 func (s *service) receiveAck(p *packet) {
@@ -169,6 +187,10 @@ func (s *service) take(now endpoint.Instant) serviceOutput {
 		s.finishRound()
 	}
 
+	if s.out.Save != nil {
+		s.out.Save = encodeVotes(s.out.Save, s.membership.own.addresses)
+	}
+
 	out := s.out
 	s.out = serviceOutput{}
 	s.ready = out.ready
@@ -199,6 +221,8 @@ func (s *service) finishRound() {
 		s.commits.checkDisk()
 	}
 
+	s.membership.run()
+	s.changer.run()
 	s.sendControls()
 	s.throttle.applyBackpressure()
 	s.departure.run()
@@ -262,6 +286,8 @@ func (s *service) apply(e *event) bool {
 		s.retention.applyProgress(e.From.Member, c.at)
 	case kindLeaving:
 		s.departure.applyLeaving(e, c.at)
+	case kindConfirm:
+		s.changer.applyConfirm(e)
 	case kindProbe:
 		s.throttle.applyProbe(c)
 	case kindReport:

@@ -17,7 +17,7 @@ import (
 //   - in a volatile group with state transfer, another member has the state, and has not begun to
 //     leave before this one.
 //
-// The application must keep calling Receive meanwhile. The member remains a voter; see SetConfig.
+// The application must keep calling Receive meanwhile. The member remains a voter; see RemoveVoter.
 //
 // Leave gives up when ctx is done, or when the member has been unable to take part in a view for
 // StallAfter, because it hears no majority or is stalled itself. That is the case for the last

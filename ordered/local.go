@@ -10,9 +10,10 @@ import (
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
-// serviceConfig configures a service. All fields are required.
+// serviceConfig configures a service. All fields but url are required.
 type serviceConfig struct {
 	mode         mode
+	url          string        // of the local member
 	blockSize    int           // at most maxBlock
 	segmentBytes int           // size at which a segment of the backlog is written to disk
 	maxBacklog   int64         // see Config.MaxBacklog

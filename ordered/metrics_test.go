@@ -59,7 +59,6 @@ func TestGroupThatFailsToOpenLeavesTheRegistryUnchanged(t *testing.T) {
 		open := func(id fabric.MemberID) error {
 			_, err := Open(Config{
 				ID:         id,
-				Voters:     []fabric.MemberID{id},
 				Dir:        t.TempDir(),
 				Attach:     func(fabric.Handler, uint64) (fabric.Port, error) { return nil, errNoPort },
 				Registerer: registry,

@@ -24,7 +24,7 @@ func TestGroupRefusesTLSThatDoesNotIdentifyMembers(t *testing.T) {
 		"no client certificate": {network: mesh.Config{TLS: &tls.Config{}}, want: ErrSettings},
 	} {
 		tc.network.Peers = map[fabric.MemberID]string{1: "https://a:1"}
-		cfg := Config{ID: 1, Voters: []fabric.MemberID{1}, Dir: "dir", Network: tc.network}
+		cfg := Config{ID: 1, Dir: "dir", Network: tc.network}
 		if err := cfg.Validate(); !errors.Is(err, tc.want) {
 			t.Errorf("%s: Validate() = %v, want %v", name, err, tc.want)
 		}

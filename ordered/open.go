@@ -7,13 +7,15 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
-// Open starts a member and returns without waiting for a view. The first view forms once a majority
-// of the voters is running, and a member that starts later joins the next view. The error wraps
-// ErrSettings, ErrDir or ErrDamaged, or comes from the disk, the network or the Registerer.
+// Open starts a member and returns without waiting for a view, which forms once a majority of the voters is
+// running. A member with an empty directory waits until [Group.AddVoter] adds it, or obtains the state again if it
+// is a voter already. Open never creates a group; see [Found]. The error wraps ErrSettings, ErrDir or ErrDamaged,
+// or comes from the disk, the network or the Registerer.
 func Open(cfg Config) (*Group, error) {
 	g, err := openGroup(cfg)
 	if err != nil && cfg.Network.Listener != nil {
@@ -29,7 +31,7 @@ func openGroup(cfg Config) (*Group, error) {
 	cfg = cfg.withDefaults()
 
 	started := time.Now()
-	dir, contents, err := openDir(&cfg, started)
+	dir, contents, err := openDir(&cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -45,6 +47,7 @@ func openGroup(cfg Config) (*Group, error) {
 		directTickets: map[uint64]*Ticket{},
 		largeSends:    map[uint64]largeSend{},
 		largeTurn:     make(chan struct{}, 1),
+		changeTurn:    make(chan struct{}, 1),
 		saves:         make(chan []byte, 1),
 		stop:          make(chan struct{}),
 		closed:        make(chan struct{}),
@@ -72,13 +75,19 @@ func (g *Group) open(contents *dirContents) (err error) {
 		return err
 	}
 
+	// This is the first write. It comes after the spool has dropped partial downloads, which may fill the disk.
+	incarnation, err := durable.NextIncarnation(g.dir.file(incarnationFile), g.started)
+	if err != nil {
+		return fmt.Errorf("ordered: %w", err)
+	}
+
 	// The port may call the handler at once. The loop queues that input until start is done.
-	g.port, err = g.openPort(contents.incarnation)
+	g.port, err = g.openPort(incarnation)
 	if err != nil {
 		return fmt.Errorf("ordered: open the port: %w", err)
 	}
 
-	if err := g.start(contents); err != nil {
+	if err := g.start(incarnation, contents); err != nil {
 		g.loop.stop() // Close waits for the port's callbacks.
 		return errors.Join(err, g.port.Close())
 	}
@@ -100,13 +109,22 @@ func (g *Group) openPort(incarnation uint64) (fabric.Port, error) {
 }
 
 // start runs the protocol on the group's port.
-func (g *Group) start(contents *dirContents) (err error) {
+func (g *Group) start(incarnation uint64, contents *dirContents) (err error) {
 	maxFrame := g.port.Capabilities().MaxFrame
 	if maxFrame < minFrame {
 		return fmt.Errorf("%w: the port's MaxFrame is %d: want at least %d bytes", ErrSettings, maxFrame, minFrame)
 	}
 
-	g.endpoint, err = endpoint.New(g.cfg.endpointConfig(contents.incarnation), contents.votes, g.now())
+	cfg := serviceConfig{
+		url:          g.cfg.Network.Peers[g.cfg.ID],
+		mode:         g.cfg.mode(),
+		maxHistory:   g.cfg.MaxHistory,
+		blockSize:    min(maxBlock, maxFrame-maxPacketHeader),
+		segmentBytes: segmentBytes,
+		maxBacklog:   g.cfg.MaxBacklog,
+		timeout:      g.cfg.TransferTimeout,
+	}
+	g.service, err = startService(cfg, g.cfg.endpointConfig(incarnation), contents, g.now())
 	if errors.Is(err, barrier.ErrState) {
 		return damaged(g.dir.file(viewFile), err)
 	}
@@ -114,19 +132,14 @@ func (g *Group) start(contents *dirContents) (err error) {
 		return err
 	}
 
-	g.service = newService(serviceConfig{
-		mode:         g.cfg.mode(),
-		maxHistory:   g.cfg.MaxHistory,
-		blockSize:    min(maxBlock, maxFrame-maxPacketHeader),
-		segmentBytes: segmentBytes,
-		maxBacklog:   g.cfg.MaxBacklog,
-		timeout:      g.cfg.TransferTimeout,
-	}, g.endpoint, &contents.log)
+	g.endpoint = g.service.endpoint
+	g.peers = newPeerTable(g.cfg.ID, g.port, &g.cfg.Network)
 	g.driver = endpoint.NewDriver(g.endpoint, g.port)
 	g.updateState(&serviceOutput{})
 
 	g.workers.Go(g.writeVotes)
 	g.workers.Go(g.writeLog)
+	g.workers.Go(func() { g.peers.run(g.stop) })
 	g.workers.Go(g.loop.background)
 	g.workers.Go(func() {
 		g.spool.run(func(op *diskOp) {

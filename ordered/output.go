@@ -27,8 +27,17 @@ type serviceOutput struct {
 	archives []*archive
 	// logWrite is the next write to the log, or nil.
 	logWrite *logWrite
+	// peers lists members to connect to.
+	peers []peerURL
 	// warnings lists problems that an operator should know about.
 	warnings []error
+}
+
+// A peerURL is the address of a voter, or of a newcomer that is about to be added.
+type peerURL struct {
+	member     fabric.MemberID
+	url        string
+	isNewcomer bool
 }
 
 // ownFrame identifies a totally ordered frame that this process has sent.

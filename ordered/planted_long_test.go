@@ -195,3 +195,48 @@ func TestServiceSimulationDetectsPlantedBugs(t *testing.T) {
 		})
 	}
 }
+
+var plantedMembershipBugs = []struct {
+	name   string
+	want   error
+	before func(*host)
+}{
+	{name: "a removal returns before the remaining voters have saved it", want: errStuck, before: func(h *host) {
+		h.membership.settledEpoch = h.endpoint.View().Config.Epoch
+	}},
+	{name: "a change trusts an outdated view", want: errG9, before: func(h *host) {
+		if c := h.changer.current; c != nil && c.epoch == 0 {
+			c.epoch = h.endpoint.View().Config.Epoch
+		}
+	}},
+	{name: "a newcomer does not count toward a restart", want: errStuck, before: func(h *host) {
+		if h.roster.joining && h.replica.history.last().version.isZero() {
+			h.replica.log.intact = false
+		}
+	}},
+	{name: "a change waits neither for a commit nor for the state", want: errG5, before: func(h *host) {
+		h.commits.epoch = h.endpoint.View().Config.Epoch
+		for _, b := range h.membership.heard {
+			b.hasState = true
+		}
+	}},
+}
+
+func TestServiceSimulationDetectsPlantedBugsOfMembership(t *testing.T) {
+	const seeds = 300
+	for _, b := range plantedMembershipBugs {
+		t.Run(b.name, func(t *testing.T) {
+			for seed := uint64(1); seed <= seeds; seed++ {
+				w := runServiceFaults(t, seed, modeDurable, func(w *serviceSim) {
+					withChanges(w)
+					w.before = b.before
+				})
+				if errors.Is(w.err, b.want) {
+					t.Logf("seed %d: %.150v", seed, w.err)
+					return
+				}
+			}
+			t.Errorf("none of %d seeds failed with %q", seeds, b.want)
+		})
+	}
+}

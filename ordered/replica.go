@@ -33,6 +33,9 @@ func (r *replica) hasRoom() bool { return r.log == nil || r.log.hasRoom() }
 
 // accept takes an event that leaves the backlog.
 func (r *replica) accept(e *event) {
+	if r.failure != nil {
+		return // The event would follow a gap.
+	}
 	if r.log != nil {
 		if err := r.log.accept(e); err != nil {
 			r.fail(err)
@@ -79,7 +82,9 @@ func (r *replica) beginArchive(index *archiveIndex) {
 
 	switch {
 	case r.log != nil:
-		r.log.begin(index)
+		if err := r.log.begin(index); err != nil {
+			r.fail(err)
+		}
 	case needsSnapshot:
 		r.files.release(r.history.reset(index.start, index.startIndex)...)
 		r.files.share(index.snapshot.name)
@@ -111,7 +116,13 @@ func (r *replica) runLog(committed position, queue usage) {
 		r.emit(&event{callback: c})
 	}
 
-	l.write()
+	l.write(r.now.Mono, r.endpoint.View().Origin)
+
+	if l.discarded {
+		l.discarded = false
+		r.warn("this member has replaced the last entries of its log, whose commit it had not recorded; " +
+			"that is normal after a crash or a partition, and loses nothing unless a directory was restored")
+	}
 
 	overfull := l.isOverfull()
 	if overfull && !l.wasOverfull {

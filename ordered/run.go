@@ -108,6 +108,9 @@ func (g *Group) act(now endpoint.Instant, out *serviceOutput) {
 	g.driver.Transmit(now, a)
 	g.driver.SendPackets(out.packets)
 	g.spool.submit(out.disk)
+	for _, p := range out.peers {
+		g.peers.submit(p)
+	}
 	for _, archive := range out.archives {
 		go g.writeArchive(archive, nil)
 	}
@@ -141,6 +144,7 @@ func (g *Group) updateState(out *serviceOutput) {
 	}
 
 	s.Incarnation = b.Self().Incarnation
+	s.GroupID = v.Origin
 	g.view = *v
 	s.Member = member
 	s.Changing = changing

@@ -1,9 +1,11 @@
 package ordered
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
@@ -20,7 +22,7 @@ import (
 // in the list of fields, and none refers to the service.
 //
 // The caller passes packets to the service and all other network input to the endpoint. It uses the
-// service's send, setConfig, take and deadline instead of those of the endpoint, and calls setQueue
+// service's send, take and deadline instead of those of the endpoint, and calls setQueue
 // instead of SetFull. It reports the outcome of a write or a callback to the part that has asked for it.
 type service struct {
 	*local
@@ -48,7 +50,10 @@ type service struct {
 	consumer *consumer
 	producer *producer
 
-	departure *departure
+	// These parts add and remove members.
+	membership *membership
+	changer    *changer
+	departure  *departure
 
 	// These slices are the storage of the last output, which the next take reuses.
 	events       []event
@@ -57,9 +62,32 @@ type service struct {
 	scratch      []byte
 }
 
+// startService returns the service and the endpoint of a process that has just started. The error wraps
+// barrier.ErrState if the votes are damaged or do not belong to the log.
+func startService(cfg serviceConfig, ec endpoint.Config, dir *dirContents, now endpoint.Instant) (*service, error) {
+	state, addresses, err := parseVotes(dir.votes)
+	if err != nil {
+		return nil, err
+	}
+
+	// Without saved votes, the member waits in this configuration for a view, and does not vote.
+	group := dir.log.header.group
+	ec.Config = barrier.Config{Epoch: group, Voters: []fabric.MemberID{ec.Self}}
+	e, err := endpoint.New(ec, state, now)
+	if err != nil {
+		return nil, err
+	}
+
+	if group != 0 && group != e.View().Origin {
+		return nil, fmt.Errorf("%w: the votes belong to the group %x, but the log to %x (if Recover was interrupted, "+
+			"repeat it instead of what follows)", barrier.ErrState, e.View().Origin, group)
+	}
+	return newService(cfg, e, &dir.log, addresses), nil
+}
+
 // newService returns the service for a process that has just started. stored is used only in a durable
 // group.
-func newService(cfg serviceConfig, e *endpoint.Endpoint, stored *storedLog) *service {
+func newService(cfg serviceConfig, e *endpoint.Endpoint, stored *storedLog, addresses addressBook) *service {
 	l := newLocal(cfg, e)
 	s := &service{local: l}
 	s.router = &router{local: l}
@@ -99,6 +127,9 @@ func newService(cfg serviceConfig, e *endpoint.Endpoint, stored *storedLog) *ser
 		sealed:   map[string]bool{},
 	}
 
+	s.membership = &membership{local: l, roster: s.roster, backlog: s.backlog, log: s.replica.log}
+	s.membership.load(addresses)
+	s.changer = &changer{local: l, membership: s.membership, state: s.state, commits: s.commits}
 	s.departure = &departure{
 		local:       l,
 		roster:      s.roster,
@@ -154,5 +185,5 @@ func (s *service) deadline() time.Duration {
 	if moreEvents || s.endpoint.HasOutput() {
 		return s.now.Mono
 	}
-	return min(at, s.uploader.deadline(), s.channels.deadline())
+	return min(at, s.uploader.deadline(), s.channels.deadline(), s.membership.dueAt)
 }

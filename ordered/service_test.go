@@ -18,7 +18,8 @@ import (
 // A scenario is a simulation without random faults.
 type scenario struct {
 	*serviceSim
-	t testing.TB
+	t     testing.TB
+	first uint64 // number of the view in which the test begins
 }
 
 // newScenario returns a settled group of n members with state transfer.
@@ -27,10 +28,38 @@ func newScenario(t testing.TB, n int) scenario {
 }
 
 func startScenario(t testing.TB, w *serviceSim) scenario {
-	s := scenario{w, t}
+	s := scenario{serviceSim: w, t: t}
 	s.start(s.voters()...)
-	s.wait("the first view has formed", s.settled)
+	s.grow(s.voters()...)
+
+	// The tests count from here.
+	s.first = s.operator.latest.Number
+	clear(s.counts)
+	for _, h := range s.running() {
+		h.donor.snapshots = 0
+		h.replica.restores = 0
+		h.replica.catchUps = 0
+	}
 	return s
+}
+
+// grow adds members that are running.
+func (s scenario) grow(ids ...fabric.MemberID) {
+	s.t.Helper()
+	s.wait("the members are added", func() bool { return s.operator.grow(ids...) && s.settled() })
+	s.wait("the last call has returned", func() bool {
+		return !slices.ContainsFunc(s.running(), func(h *host) bool { return h.pending != nil })
+	})
+}
+
+// change calls AddVoter or RemoveVoter at a member, and requires the result.
+func (s scenario) change(at, member fabric.MemberID, add bool, want error) {
+	s.t.Helper()
+	c := s.operator.begin(s.host(at), member, add)
+	s.until(time.Minute, func() bool { return c.done })
+	if !c.done || !errors.Is(c.err, want) {
+		s.t.Fatalf("the change of member %v has the result %v (%v), want %v", member, c.err, s.err, want)
+	}
 }
 
 func (s scenario) host(id fabric.MemberID) *host { return s.hosts[id-1] }
@@ -98,8 +127,8 @@ func TestLargeMessageTakesLittleLongerForManyReceivers(t *testing.T) {
 		start := s.net.Now()
 		s.host(2).sendRandom(size)
 		s.wait("all members have the message", func() bool { return s.counts["large messages"] == n })
-		if copies := (s.net.Now() - start).Seconds() * rate / size; copies > 1.3 || s.host(1).view.Number != 1 {
-			t.Errorf("%d members: the message took as long as %.2f copies and arrived in view %d, want at most 1.3 and view 1", n, copies, s.host(1).view.Number)
+		if copies := (s.net.Now() - start).Seconds() * rate / size; copies > 1.3 || s.host(1).view.Number != s.first {
+			t.Errorf("%d members: the message took as long as %.2f copies and arrived in view %d, want at most 1.3 and the first view", n, copies, s.host(1).view.Number)
 		}
 	}
 }
@@ -261,21 +290,10 @@ func TestRemovingTheAbsentVoterEndsTheWaitForItsState(t *testing.T) {
 	s := newScenario(t, 3)
 	s.kill(3)
 	s.restart(1, 2)
-	s.wait("the others wait", s.host(1).warned("SetConfig"))
-	for _, h := range s.running() {
-		if err := h.setConfig(h.instant(), barrier.Config{Epoch: 2, Voters: []fabric.MemberID{1, 2}}); err != nil {
-			t.Fatal(err)
-		}
-	}
+	s.wait("the others wait", s.host(1).warned("RemoveVoter"))
+	s.change(1, 3, false, nil)
 	s.write(2)
 	s.end()
-}
-
-func TestConfigurationMustKeepAMemberWithTheState(t *testing.T) {
-	h := newScenario(t, 3).host(1)
-	if err := h.setConfig(h.instant(), barrier.Config{Epoch: 2, Voters: []fabric.MemberID{4, 5, 6}}); !errors.Is(err, barrier.ErrConfig) {
-		t.Errorf("replacing all voters returned %v, want ErrConfig", err)
-	}
 }
 
 func TestMixedModesAreReportedOnBothSides(t *testing.T) {
@@ -339,7 +357,7 @@ func TestJoinerCatchesUpUnderSaturatingLoad(t *testing.T) {
 func TestPausedConsumerDoesNotDelayOtherConsumers(t *testing.T) {
 	s := newScenario(t, 4)
 	s.net.Pause(4)
-	k, start := s.addKey(Key{Name: "k", View: 1, Producers: []fabric.MemberID{1, 2}}), s.net.Now()
+	k, start := s.addKey(Key{Name: "k", View: s.first, Producers: []fabric.MemberID{1, 2}}), s.net.Now()
 	for _, id := range k.Producers {
 		s.host(id).produceNext(k, false)
 		s.host(id).produceNext(k, true)
@@ -353,7 +371,7 @@ func TestPausedConsumerDoesNotDelayOtherConsumers(t *testing.T) {
 func TestConsumerThatStopsReceivingIsExcluded(t *testing.T) {
 	s := newScenario(t, 3)
 	s.host(3).stuck = true
-	k := s.addKey(Key{Name: "k", View: 1, Producers: []fabric.MemberID{1}})
+	k := s.addKey(Key{Name: "k", View: s.first, Producers: []fabric.MemberID{1}})
 	s.wait("the producer blocks", func() bool { return s.host(1).produceNext(k, false) != nil })
 	s.wait("the producer continues", func() bool { return s.host(1).produceNext(k, false) == nil && len(s.host(1).view.Members) == 2 })
 	s.host(3).stuck = false
@@ -373,7 +391,7 @@ func productionScenario(t *testing.T) scenario {
 func TestSlowConsumerNeverBlocksTheOrder(t *testing.T) {
 	s := productionScenario(t)
 	s.host(3).perEvent = 2 * time.Millisecond
-	k := s.addKey(Key{Name: "k", View: 1, Producers: []fabric.MemberID{1}, Consumers: []fabric.MemberID{3}})
+	k := s.addKey(Key{Name: "k", View: s.first, Producers: []fabric.MemberID{1}, Consumers: []fabric.MemberID{3}})
 	if s.until(5*time.Second, func() bool {
 		for s.host(1).produceNext(k, false) == nil {
 		}
@@ -409,7 +427,7 @@ func TestDonorThatStopsReceivingIsExcluded(t *testing.T) {
 		s.host(1).stuck = true
 		s.restart(3)
 		s.wait("the donor is assigned", func() bool { return len(s.host(1).uploader.uploads) > 0 })
-		k := s.addKey(Key{Name: "k", View: 1, Producers: []fabric.MemberID{2}})
+		k := s.addKey(Key{Name: "k", View: s.first, Producers: []fabric.MemberID{2}})
 		s.wait("the donor is excluded", func() bool {
 			if keyed {
 				s.host(2).produceNext(k, false)
@@ -457,7 +475,7 @@ func TestProducerCannotOpenMoreKeysThanConsumersAccept(t *testing.T) {
 
 func TestRestartedProducerIsMissingAndCannotSeal(t *testing.T) {
 	s := newScenario(t, 3)
-	k := s.addKey(Key{Name: "k", View: 1, Producers: []fabric.MemberID{3, 1}})
+	k := s.addKey(Key{Name: "k", View: s.first, Producers: []fabric.MemberID{3, 1}})
 	s.host(3).produceNext(k, false)
 	s.wait("the message has arrived", s.settled)
 	s.restart(3)
@@ -476,7 +494,7 @@ func TestChannelIgnoresBlocksOfAnEarlierView(t *testing.T) {
 	s.restart(3)
 	s.wait("the member is back", s.settled)
 	h, from := s.host(3), s.host(1).self
-	h.packet(h.instant(), appendPacket(nil, &packet{to: 3, sender: from, flow: flowID{view: 1}, receivers: []barrier.Instance{h.self}, data: []byte("old")}))
+	h.packet(h.instant(), 2, appendPacket(nil, &packet{to: 3, sender: from, flow: flowID{view: 1}, receivers: []barrier.Instance{h.self}, data: []byte("old")}))
 	if h.channels.find(from).in.received != 0 {
 		t.Error("the block was accepted")
 	}
@@ -489,7 +507,7 @@ func TestOpenKeysAreBoundedAndResumeWhenProducersCatchUp(t *testing.T) {
 	s := startScenario(t, w)
 	sealAll := func(h *host) {
 		for i := range maxOpenKeys + 10 {
-			h.produce(h.instant(), &Key{Name: fmt.Sprint(i), View: 1, Producers: s.voters(), Consumers: []fabric.MemberID{2}}, nil, true)
+			h.produce(h.instant(), &Key{Name: fmt.Sprint(i), View: s.first, Producers: s.voters(), Consumers: []fabric.MemberID{2}}, nil, true)
 		}
 	}
 	sealAll(s.host(1))
@@ -517,7 +535,7 @@ func FuzzServiceInput(f *testing.F) {
 		peer := s.host(2)
 		peer.endpoint.Send(peer.instant(), fabric.ClassAgreed, data)
 		for _, h := range s.running() {
-			h.packet(h.instant(), append([]byte{endpoint.FlagPacket}, data...))
+			h.packet(h.instant(), 2, append([]byte{endpoint.FlagPacket}, data...))
 			peer.channels.find(h.self).out.write(data)
 		}
 		s.net.Advance(50 * time.Millisecond)

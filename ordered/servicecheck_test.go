@@ -113,7 +113,8 @@ func (c *serviceChecker) addKey(k Key) *simKey {
 }
 
 func (c *serviceChecker) checkOutput(h *host, out *serviceOutput) {
-	if h.failure != nil || len(out.Faults) > 0 {
+	isRemoved := errors.Is(h.failure, ErrRemoved)
+	if (h.failure != nil && !isRemoved) || len(out.Faults) > 0 {
 		c.fail(errStopped, h, "failure %v, faults %v", h.failure, out.Faults)
 	}
 	for _, r := range out.results {
@@ -152,13 +153,12 @@ func (c *serviceChecker) checkOutput(h *host, out *serviceOutput) {
 	}
 }
 
-// checkSynced checks that the disks of a majority have reached the position that h has committed. A disk
-// that was destroyed may have.
+// checkSynced checks that the disks of a majority have reached the position that h has committed.
 func (c *serviceChecker) checkSynced(h *host) {
 	committed := logKey(h.commits.upTo)
 	hasSynced := func(id fabric.MemberID) bool {
 		d := h.sim.disks[id-1]
-		return !d.isNew || bytes.Compare(d.highest[:], committed[:]) >= 0
+		return bytes.Compare(d.highest[:], committed[:]) >= 0
 	}
 
 	if h.view != nil && !h.view.Config.Majority(hasSynced) {

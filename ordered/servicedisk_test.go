@@ -13,16 +13,15 @@ import (
 // A simDisk is the directory of a simulated member. Every end of a process is a loss of power, which
 // leaves only what was synced.
 type simDisk struct {
-	isNew   bool // see Config.NewMember
 	votes   []byte
 	log     logstore.Contents
-	highest logstore.Key // of all records that have been stored
+	highest logstore.Key // of all records that the member has stored, also on earlier disks
 	files   map[string][]byte
 	synced  map[string]bool
 }
 
-func newSimDisk(isNew bool) *simDisk {
-	return &simDisk{isNew: isNew, files: map[string][]byte{}, synced: map[string]bool{}}
+func newSimDisk() *simDisk {
+	return &simDisk{files: map[string][]byte{}, synced: map[string]bool{}}
 }
 
 // apply does what logstore.Store.Write does, and also leaves an obsolete record behind.
@@ -30,7 +29,11 @@ func (d *simDisk) apply(u logstore.Update) {
 	records := slices.DeleteFunc(d.log.Records, func(r logstore.Record) bool {
 		return bytes.Compare(r.Key[:], u.Obsolete[:]) < 0 || bytes.Compare(r.Key[:], u.After[:]) > 0
 	})
-	d.log = logstore.Contents{Header: u.Header, Records: append(records, u.Records...)}
+	d.log.Header = u.Header
+	d.log.Records = append(records, u.Records...)
+	if u.Summary != nil {
+		d.log.Summary = u.Summary
+	}
 
 	for _, r := range u.Records {
 		if bytes.Compare(r.Key[:], d.highest[:]) > 0 {
@@ -39,14 +42,20 @@ func (d *simDisk) apply(u logstore.Update) {
 	}
 }
 
+func (d *simDisk) readLog() (*storedLog, error) {
+	stored := &storedLog{}
+	if d.log.Header == nil {
+		return stored, nil
+	}
+	return stored, new(memberDir).parseLog(&d.log, stored)
+}
+
 // reboot reads the disk as Open does.
 func (h *host) reboot() *storedLog {
 	d := h.disk
-	stored := &storedLog{header: logHeader{intact: d.isNew}}
-	if d.log.Header != nil {
-		if err := new(memberDir).parseLog(&d.log, stored); err != nil {
-			h.sim.fail(errG5, h, "%v", err)
-		}
+	stored, err := d.readLog()
+	if err != nil {
+		h.sim.fail(errG5, h, "%v", err)
 	}
 
 	kept := map[string][]byte{}
@@ -106,14 +115,27 @@ func (w *serviceSim) stopFor(id fabric.MemberID, d time.Duration) {
 	})
 }
 
+// destroyDisk restarts a member with an empty directory.
+func (w *serviceSim) destroyDisk(id fabric.MemberID) {
+	w.stopFor(id, w.delay(50*time.Millisecond))
+	empty := newSimDisk()
+	empty.highest = w.disks[id-1].highest
+	w.disks[id-1] = empty
+}
+
 // mayLoseDisk reports whether the group survives the loss of one disk, because all are complete.
 func (w *serviceSim) mayLoseDisk() bool {
-	all := w.running()
-	if len(w.hosts) < 3 || len(all) < len(w.hosts) {
+	cfg := &w.operator.latest.Config
+	if len(cfg.Voters) < 3 || slices.ContainsFunc(w.voters(), w.operator.isChanging) {
 		return false
 	}
 
-	return !slices.ContainsFunc(all, func(h *host) bool {
-		return h.replica.log == nil || !h.replica.log.member || !h.disk.isNew
+	return !slices.ContainsFunc(cfg.Voters, func(id fabric.MemberID) bool {
+		h := w.hosts[id-1]
+		if h == nil || h.service == nil {
+			return true
+		}
+		own := &h.membership.own
+		return !own.hasState || !own.isIntact || own.savedEpoch != cfg.Epoch
 	})
 }

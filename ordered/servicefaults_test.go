@@ -47,7 +47,9 @@ func runServiceFaults(t testing.TB, seed uint64, mode mode, plant func(*serviceS
 	}
 	w.start(w.voters()...)
 	var keys []*simKey
-	for w.net.Now() < 4*time.Second && w.err == nil {
+	isComplete := func() bool { return w.operator.grow(w.voters()...) }
+	w.until(4*time.Second, isComplete)
+	for end := w.net.Now() + 4*time.Second; w.net.Now() < end && w.err == nil; {
 		w.net.Advance(w.delay(3 * time.Millisecond))
 		if id := fabric.MemberID(1 + r.IntN(len(w.hosts))); r.IntN(300) == 0 {
 			w.net.Pause(id) // After a short pause, a member can usually catch up.
@@ -59,6 +61,9 @@ func runServiceFaults(t testing.TB, seed uint64, mode mode, plant func(*serviceS
 		if all := w.running(); len(all) > 0 {
 			h := all[r.IntN(len(all))]
 			h.later(0, func() { keys = h.randomStep(keys) })
+			if w.operator.recycles {
+				h.later(0, func() { w.operator.randomChange(h) })
+			}
 		}
 	}
 	w.faultRate = 0
@@ -67,6 +72,12 @@ func runServiceFaults(t testing.TB, seed uint64, mode mode, plant func(*serviceS
 	for _, h := range w.running() {
 		h.stuck = false
 		h.perSync = time.Millisecond
+		w.operator.cancel(h)
+	}
+
+	// A canceled removal can still be decided.
+	if !w.until(time.Minute, func() bool { return isComplete() && w.settled() }) {
+		w.failStuck()
 	}
 	w.finish()
 	return w
@@ -82,8 +93,7 @@ func (w *serviceSim) randomDiskFault() {
 		w.hosts[id-1].perSync = 200 * time.Microsecond << w.rand.IntN(10)
 	case p < 22 && w.mayLoseDisk():
 		w.counts["lost disks"]++
-		w.stopFor(id, w.delay(50*time.Millisecond))
-		w.disks[id-1] = newSimDisk(false)
+		w.destroyDisk(id)
 	}
 }
 
@@ -137,31 +147,50 @@ func (w *serviceSim) finish() {
 		w.checkEnd(w.running())
 		return
 	}
-	var dump []byte
+	w.failStuck()
+}
+
+func (w *serviceSim) failStuck() {
+	dump := fmt.Appendf(nil, "the latest view is %+v", w.operator.latest)
 	for _, h := range w.running() {
 		dump = fmt.Appendf(dump, "\n%v in %v: %+v, %d uploads, %d downloads, %d events, backlog %d, suspects %v",
 			h.self, h.endpoint.Barrier().ViewID(), *h.roster, len(h.uploader.uploads), len(h.downloader.downloads), len(h.queue), h.backlog.bytes, h.endpoint.Suspects())
+		dump = fmt.Appendf(dump, "\n\t%+v, change %+v", h.membership.own.standing, h.changer.current)
 	}
 	w.fail(errStuck, w.running()[0], "%s", dump)
 }
 
 func TestServicesKeepInvariantsUnderRandomFaults(t *testing.T) {
-	runSeeds(t, "TestServicesKeepInvariants", volatileMode,
+	runSeeds(t, "TestServicesKeepInvariants", volatileMode, nil,
 		"large messages", "failed large sends", "restores", "catch-ups", "failed snapshots",
 		"recoveries", "backlog files", "keys", "keys with missing producers", "queries", "queries with members that left")
 }
 
 func TestDurableGroupsKeepInvariantsUnderRandomFaults(t *testing.T) {
-	runSeeds(t, "TestDurableGroupsKeepInvariants", func(uint64) mode { return modeDurable },
+	runSeeds(t, "TestDurableGroupsKeepInvariants", func(uint64) mode { return modeDurable }, nil,
 		"power cuts", "lost writes", "lost disks",
 		"snapshots of logs", "restores", "catch-ups", "large messages", "queries")
 }
 
+// withChanges makes a simulation change its voters at random.
+func withChanges(w *serviceSim) { w.operator.recycles = true }
+
+func TestChangesOfVotersKeepInvariantsUnderRandomFaults(t *testing.T) {
+	mostlyDurable := func(seed uint64) mode {
+		if seed%5 == 0 {
+			return volatileMode(seed)
+		}
+		return modeDurable
+	}
+	runSeeds(t, "TestChangesOfVoters", mostlyDurable, withChanges, "power cuts", "additions", "removals",
+		"refused changes", "conflicting changes", "members told of their removal", "destroyed disks of removed members")
+}
+
 // runSeeds runs the seeds that the flags select, and checks that everything in expected has happened.
-func runSeeds(t *testing.T, test string, modeOf func(seed uint64) mode, expected ...string) {
+func runSeeds(t *testing.T, test string, modeOf func(seed uint64) mode, setup func(*serviceSim), expected ...string) {
 	total := map[string]int{}
 	for seed := *stormSeed; seed < *stormSeed+*serviceSeeds; seed++ {
-		w := runServiceFaults(t, seed, modeOf(seed), nil)
+		w := runServiceFaults(t, seed, modeOf(seed), setup)
 		if w.err != nil {
 			t.Errorf("%v\nreplay: go test ./ordered -run %s -storm=%d -seeds=1", w.err, test, seed)
 		}

@@ -21,14 +21,14 @@ import (
 // A serviceSim runs services and their applications on a simulated fabric and simulated disks.
 type serviceSim struct {
 	*serviceChecker
-	net         *sim.Network
-	rand        *rand.Rand
-	cfg         serviceConfig
-	endpoint    endpoint.Config
-	hosts       []*host // the latest process of each member; nil if it has not started
-	disks       []*simDisk
-	firstVoters []fabric.MemberID
-	names       int // source of unique names
+	net      *sim.Network
+	rand     *rand.Rand
+	cfg      serviceConfig
+	endpoint endpoint.Config
+	hosts    []*host // the latest process of each member; nil if it has not started
+	disks    []*simDisk
+	operator *operator
+	names    int // source of unique names
 
 	maxEvents int     // see Config.MaxEvents
 	stateSize int     // minimum size of a snapshot
@@ -47,6 +47,9 @@ type host struct {
 	port   *sim.Port
 	driver *endpoint.Driver
 	timer  time.Duration
+
+	pending  *changeCall
+	observed *barrier.View // the latest view that the operator has checked
 
 	disk     *simDisk
 	files    map[string][]byte // those of disk
@@ -86,10 +89,11 @@ func newServiceSim(t testing.TB, n int, cfg sim.Config, mode mode) *serviceSim {
 		stateSize: 10 << 10,
 		maxEvents: 16,
 	}
-	for id := range fabric.MemberID(n) {
-		w.disks = append(w.disks, newSimDisk(true))
-		w.firstVoters = append(w.firstVoters, id+1)
+	for range n {
+		w.disks = append(w.disks, newSimDisk())
 	}
+	w.operator = &operator{sim: w}
+	w.operator.found(1, simGroupID)
 
 	cfg.Restart = func(id fabric.MemberID, _ uint64) fabric.Handler {
 		h := w.newHost(id)
@@ -187,22 +191,15 @@ func (h *host) attach() {
 	stored := h.reboot()
 
 	cfg := w.endpoint
-	cfg.Settings.Settings = barrier.Settings{
-		Self:        h.id,
-		Incarnation: h.port.Incarnation(),
-		NewMember:   h.disk.isNew,
-		Config:      barrier.Config{Epoch: 1, Voters: w.firstVoters},
-	}
-	if !slices.Contains(w.firstVoters, h.id) {
-		cfg.Settings.Config.Voters = w.voters()
-	}
-	e, err := endpoint.New(cfg, h.disk.votes, h.instant())
+	cfg.Self = h.id
+	cfg.Incarnation = h.port.Incarnation()
+	var err error
+	h.service, err = startService(w.cfg, cfg, &dirContents{votes: h.disk.votes, log: *stored}, h.instant())
 	if err != nil {
 		panic(err)
 	}
 
-	h.service = newService(w.cfg, e, stored)
-	h.driver = endpoint.NewDriver(e, h.port)
+	h.driver = endpoint.NewDriver(h.endpoint, h.port)
 	h.act()
 }
 
@@ -229,6 +226,7 @@ func (h *host) act() {
 		w.after(h, &out)
 	}
 	w.checkOutput(h, &out)
+	w.operator.observe(h)
 	h.results, h.warnings = append(h.results, out.results...), append(h.warnings, out.warnings...)
 	if save := out.Save; save != nil {
 		h.later(time.Millisecond, func() {

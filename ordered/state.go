@@ -9,6 +9,8 @@ import (
 
 // State is a snapshot of the local member's status.
 type State struct {
+	// GroupID is the random ID that Found or Recover has given to the group. It is zero until the member knows it.
+	GroupID uint64
 	// Incarnation identifies the run of the member. It grows with each call of Open.
 	Incarnation uint64
 	// View is the latest known view. Member reports whether the local member belongs to it. A

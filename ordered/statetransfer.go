@@ -55,7 +55,7 @@ func (s *stateTransfer) install(in *barrier.Installed, previous *barrier.View) {
 	case s.cfg.mode == modeStateless:
 		s.backlog.add(e)
 	case in.Member:
-		// Only the members of the first view need no donor, because they start with equal states.
+		// The first view begins with the initial state, so the founder needs no donor.
 		if s.replica.log != nil {
 			s.replica.log.found()
 		}
@@ -102,8 +102,7 @@ func (s *stateTransfer) leaveHistory(in *barrier.Installed, wasCurrent bool) {
 		s.version = s.last
 	}
 	if last := s.replica.history.last().version.at; in.Member && last.view >= in.View.Number {
-		s.fail(fmt.Errorf("this member has entries of view %d, but the group is only at view %d; "+
-			"check that no member was started with NewMember after losing its directory", last.view, in.View.Number))
+		s.fail(diverged("it has entries of view %d, but the group is only at view %d", last.view, in.View.Number))
 	}
 
 	// What the member held for an earlier archive is useless.
@@ -323,6 +322,12 @@ func (s *stateTransfer) recoverState() {
 	s.assignNewJoiners()
 }
 
+// isStranded reports whether no member of the view has the state, and they cannot recover it.
+func (s *stateTransfer) isStranded() bool {
+	hasOnlyJoiners := s.roster.joining && len(s.announcements) == len(s.view.Members)
+	return hasOnlyJoiners && s.checkRecovery() != nil
+}
+
 // checkRecovery returns an error if a voter that has not announced a state could have a newer one.
 func (s *stateTransfer) checkRecovery() error {
 	cfg := &s.view.Config
@@ -338,7 +343,7 @@ func (s *stateTransfer) checkRecovery() error {
 	voters := slices.Concat(cfg.Voters, cfg.Outgoing)
 	absent := slices.DeleteFunc(voters, func(id fabric.MemberID) bool { return s.rank(id) >= 0 })
 	if len(absent) > 0 {
-		return fmt.Errorf("start the voters %v, which may have it, or remove them with SetConfig", absent)
+		return fmt.Errorf("start the voters %v, which may have it, or remove them with RemoveVoter", absent)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package ordered
 
 // A logHeader describes the stored log.
 type logHeader struct {
+	group uint64 // the ID of the group, or zero if the member has not joined one
 	// intact reports that the log has every committed entry that this member has ever reported as
 	// synced. It is false from the loss of a disk until the member has received the history.
 	intact    bool
@@ -18,6 +19,7 @@ type logWrite struct {
 	header  logHeader
 	after   position // entries replaces all stored entries that follow this position
 	entries []*entry
+	lineage lineage // up to header.base, or empty if it is unchanged
 
 	obsolete []string // files to which the log no longer refers after the write
 }
@@ -25,6 +27,7 @@ type logWrite struct {
 // A storedLog is the log that a process finds when it starts.
 type storedLog struct {
 	header  logHeader
+	lineage lineage // up to header.base
 	entries []event
 }
 

@@ -1,74 +1,96 @@
 package ordered
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
-// setConfig is like Endpoint.SetConfig, but refuses to remove all members that have the state.
-func (s *service) setConfig(now endpoint.Instant, cfg barrier.Config) error {
-	current := s.endpoint.Barrier().Config()
-	sameVoters := slices.Equal(slices.Sorted(slices.Values(cfg.Voters)), current.Voters)
-	if cfg.Epoch == 0 || (cfg.Epoch == current.Epoch && !sameVoters) {
-		return fmt.Errorf("%w: the epoch %d has the voters %v; use a higher one to change them",
-			barrier.ErrConfig, current.Epoch, current.Voters)
+// AddVoter adds a member to the group. Call it at any one voter. The new member must be running on an empty
+// directory, or on the one with which it was removed, and must list this member in Network.Peers. The members
+// tell each other its URL and store it. An empty url stands for the one in Network.Peers, and is required with
+// Attach.
+//
+// AddVoter returns nil when a majority has stored the change, also if the member was a voter already. The new
+// member then obtains the state. A durable group that needs it for a majority, as a group of one does, commits
+// nothing until it has the state. So to replace a dead member, remove that one first.
+//
+// AddVoter waits for a view and for earlier changes to take effect. The members must be calling Receive, on other
+// goroutines. It fails with ErrRefused if the new member is silent for five times StallAfter or does not fit the
+// group, and with ErrConflict. After ErrClosed or the context's error the change may still happen, and the call
+// can be repeated.
+func (g *Group) AddVoter(ctx context.Context, id fabric.MemberID, url string) error {
+	return g.changeVoters(ctx, &change{member: id, add: true, url: url})
+}
+
+// RemoveVoter removes a member from the group. Call it at any one voter, which may be that member. It returns nil
+// when the group no longer needs the member, also if it was no voter. As soon as the removed member hears of
+// that, it closes itself, and its Receive returns ErrRemoved.
+//
+// RemoveVoter fails with ErrRefused unless a majority of the remaining voters is running, and waits until such a
+// majority has the state. Otherwise it is like [Group.AddVoter].
+func (g *Group) RemoveVoter(ctx context.Context, id fabric.MemberID) error {
+	return g.changeVoters(ctx, &change{member: id})
+}
+
+func (g *Group) changeVoters(ctx context.Context, ch *change) error {
+	if ch.member == 0 {
+		return refused("0 is not a member's ID")
 	}
 
-	if s.losesState(cfg) {
-		return fmt.Errorf("%w: none of the voters %v has the group's state; "+
-			"add them first, and remove the old voters when the new ones are ready", barrier.ErrConfig, cfg.Voters)
+	select {
+	case g.changeTurn <- struct{}{}:
+		defer func() { <-g.changeTurn }()
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	if s.replica.log != nil {
-		if err := s.checkDurableConfig(cfg); err != nil {
+
+	if ch.add {
+		if err := g.connectNewcomer(ch); err != nil {
 			return err
 		}
 	}
-	return s.endpoint.SetConfig(now, cfg)
-}
 
-// losesState reports whether cfg is known to be a new configuration without any current member.
-func (s *service) losesState(cfg barrier.Config) bool {
-	// Only a current member knows who else is current.
-	if s.cfg.mode == modeStateless || s.roster.checkCurrent() != nil {
-		return false
-	}
-	if cfg.Epoch <= s.view.Config.Epoch {
-		return false
-	}
-
-	return !slices.ContainsFunc(slices.Concat(cfg.Voters, cfg.Outgoing), func(id fabric.MemberID) bool {
-		return s.rank(id) >= 0 && !isJoiner(s.roster.joiners, id)
-	})
-}
-
-// checkDurableConfig returns an error unless a durable group can change to cfg. Every majority of the
-// new voters must include a member that has the committed entries. As in Raft, that holds if one voter
-// changes at a time, and only after a commit with the current voters (Ongaro, "Consensus: Bridging
-// Theory and Practice", 2014, section 4.1).
-func (s *service) checkDurableConfig(cfg barrier.Config) error {
-	current := s.endpoint.Barrier().Config()
-	if cfg.Epoch <= current.Epoch {
-		return nil // The call has no effect.
-	}
-	if s.commits.epoch != current.Epoch {
-		return fmt.Errorf("%w: this member has not seen a commit with the voters %v yet; retry",
-			barrier.ErrWedged, current.Voters)
-	}
-
-	changes := 0
-	for _, id := range slices.Concat(current.Voters, cfg.Voters) {
-		if slices.Contains(current.Voters, id) != slices.Contains(cfg.Voters, id) {
-			changes++
+	begun := false
+	err := g.await(ctx, &g.blockedCalls, func(now endpoint.Instant) error {
+		if !begun {
+			begun = true
+			g.service.changeVoters(now, ch)
 		}
+		if !ch.done {
+			return waitError{reason: ch.err}
+		}
+		return ch.err
+	})
+
+	// This fails only if the group is closed, which has ended the change too.
+	_ = g.loop.do(func(endpoint.Instant) error {
+		g.service.changer.end()
+		return nil
+	})
+	return err
+}
+
+// connectNewcomer completes the URL of a change, and connects to it.
+func (g *Group) connectNewcomer(ch *change) error {
+	if ch.url == "" {
+		ch.url = g.peers.url(ch.member)
+		return nil
 	}
-	if cfg.Epoch != current.Epoch+1 || changes > 1 || len(cfg.Outgoing) > 0 {
-		return fmt.Errorf("%w: a durable group changes one voter at a time: "+
-			"use the epoch %d, no Outgoing, and the voters %v with one added or removed",
-			barrier.ErrConfig, current.Epoch+1, current.Voters)
+
+	// A mistaken call must not cut the link to a voter.
+	if ch.member == g.cfg.ID || slices.Contains(g.State().View.Voters, ch.member) {
+		if known := g.peers.url(ch.member); known != "" && known != ch.url {
+			return refused("member %v is a voter at %s; remove it first, or move it with AddPeer", ch.member, known)
+		}
+		return nil
+	}
+
+	if err := g.AddPeer(ch.member, ch.url); err != nil {
+		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	return nil
 }

@@ -11,8 +11,16 @@ import (
 // errEarlierSends is the reason why a call of Send waits behind others.
 var errEarlierSends = fmt.Errorf("%w: earlier calls of Send are waiting", ErrBusy)
 
+// A waitError makes a call wait for the given reason.
+type waitError struct{ reason error }
+
+func (e waitError) Error() string { return e.reason.Error() }
+
 // isTemporary reports whether a call that failed with err can succeed later.
 func isTemporary(err error) bool {
+	if _, waits := err.(waitError); waits {
+		return true
+	}
 	return errors.Is(err, ErrBusy) || errors.Is(err, ErrNotReady)
 }
 

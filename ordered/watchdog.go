@@ -2,6 +2,7 @@ package ordered
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -59,10 +60,21 @@ func (w *watchdog) checkView() {
 	b := e.Barrier()
 	if b.CanSend() {
 		w.readyAt = w.now.Mono
-	} else if waited := w.now.Mono - w.readyAt; waited >= noViewStalls*e.Config().StallAfter {
-		w.readyAt = w.now.Mono
-		w.warn("this member has had no usable view for %v, and hears the members %v; a view needs a majority "+
-			"of the voters %v, each with its own directory or, at its first start, with NewMember",
-			waited.Round(time.Second), e.Hears(), b.Voters())
+		return
 	}
+
+	waited := w.now.Mono - w.readyAt
+	if waited < noViewStalls*e.Config().StallAfter {
+		return
+	}
+	w.readyAt = w.now.Mono
+
+	if e.View().Origin == 0 || !slices.Contains(b.Voters(), e.Config().Self) {
+		w.warn("this member is no voter of any group, and is linked to the members %v; "+
+			"add it with AddVoter at one of them, or create a group with Found", e.Linked())
+		return
+	}
+	w.warn("this member has had no usable view for %v, and hears the members %v; a view needs a majority "+
+		"of the voters %v with their directories; if those are lost for good, see Recover",
+		waited.Round(time.Second), e.Hears(), b.Voters())
 }

@@ -84,15 +84,6 @@ func (s *state) votingEpoch() uint64 {
 	return s.view.Config.Epoch
 }
 
-// SavedView returns the view of a saved state. The error wraps ErrState or ErrView.
-func SavedView(saved []byte) (*View, error) {
-	s, err := parseState(saved)
-	if err != nil {
-		return nil, err
-	}
-	return s.view, nil
-}
-
 // FoundingState returns the state to save for the only voter of a new group with the given origin. If the
 // group continues the history of another, its views follow the view with the number after, and its timestamps
 // are above floor. Otherwise both are zero.

@@ -369,6 +369,10 @@ func (c *core) row(from fabric.MemberID, incarnation uint64, raw *fabric.Section
 
 // learn processes a view that a peer reports as decided.
 func (c *core) learn(v *barrier.View) error {
+	if c.barrier.IsForeign(v.ID()) {
+		return nil
+	}
+
 	err := c.barrier.Learn(v)
 	c.advance()
 	return err

@@ -110,7 +110,7 @@ func (s *Driver) SendPackets(packets []fabric.Outgoing) {
 }
 
 // A PacketHandler processes the body of a packet. It returns an error if the packet violates the protocol.
-type PacketHandler func(now Instant, body []byte) error
+type PacketHandler func(now Instant, from fabric.MemberID, body []byte) error
 
 // Dispatch processes an agreed or safe frame. It passes a packet to the handler, and any other frame to
 // the endpoint. Errors are also reported in Actions.Faults.
@@ -119,8 +119,11 @@ func (s *Driver) Dispatch(now Instant, from fabric.MemberID, f *fabric.Frame, pa
 		return s.frame(now, from, f)
 	}
 
-	s.endpoint.Heard(now, from)
-	err := packet(now, f.Body)
+	// A beacon may come from another group, and does not show that a member of this one is alive.
+	if f.Body[0] != FlagBeacon {
+		s.endpoint.Heard(now, from)
+	}
+	err := packet(now, from, f.Body)
 	return s.endpoint.reportFault(now, from, err)
 }
 

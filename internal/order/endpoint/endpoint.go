@@ -62,6 +62,8 @@ type Endpoint struct {
 	relayed       map[fabric.MemberID]bool          // peers that are reachable through relays
 	notifyAgainAt map[fabric.MemberID]time.Duration // when a non-member may be sent the view again
 
+	linkChanges uint64 // see LinkChanges
+
 	// suspects, expelled and hears are the lists that updateSuspects last passed to the core.
 	suspects        []fabric.MemberID
 	expelled        []fabric.MemberID
@@ -246,6 +248,9 @@ func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, dir
 func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, err error) {
 	e.setNow(now)
 	e.updatePeers()
+	if e.isForeign(row) {
+		return false, nil
+	}
 
 	p := e.peer(row.Owner)
 	if p == nil {
@@ -293,6 +298,20 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 	return true, err
 }
 
+// isForeign reports whether a row comes from another group. It must not even count as a heartbeat then.
+func (e *Endpoint) isForeign(row *fabric.Row) bool {
+	if e.cfg.ExternalConfig {
+		return false
+	}
+	raw, ok := fabric.FindSection(row.Sections, sectionid.Barrier)
+	if !ok {
+		return false
+	}
+
+	view, known := barrier.SectionView(&raw)
+	return known && e.core.barrier.IsForeign(view)
+}
+
 // applySection passes the section of a peer's newest row to the core, unless its timestamps are too
 // far ahead.
 func (e *Endpoint) applySection(p *peer, row *fabric.Row, raw *fabric.Section) error {
@@ -323,6 +342,7 @@ func (e *Endpoint) reportFault(now Instant, id fabric.MemberID, err error) error
 func (e *Endpoint) Link(now Instant, peer fabric.MemberID, up bool) {
 	e.setNow(now)
 	setMember(e.up, peer, up)
+	e.linkChanges++
 
 	if up {
 		e.detector.Up(now.Mono, peer)

@@ -24,6 +24,7 @@ import (
 //	4: another member's row follows, encoded by package fabric
 //	8: a forwarding request; the destination's ID (8) and the body of a forwarded frame follow
 //	16: a packet of a flow follows; only an ordered.Group sends these
+//	32: a beacon of a group follows
 //
 // A forwarded frame keeps the stream number and timestamp of its original sender. The sender of any
 // other frame is identified by the port.
@@ -34,8 +35,11 @@ const (
 	flagForwardTo = 8
 )
 
-// FlagPacket is the first byte of a packet, which a Driver passes to its caller.
-const FlagPacket = 16
+// A Driver passes the frames that begin with these bytes to its caller.
+const (
+	FlagPacket = 16
+	FlagBeacon = 32
+)
 
 // typicalHeader is enough bytes for that header, unless its numbers are very large.
 const typicalHeader = 32
@@ -172,5 +176,5 @@ func undecodable(from fabric.MemberID, f *fabric.Frame) error {
 }
 
 func isPacket(f *fabric.Frame) bool {
-	return f.Class == fabric.ClassAgreed && len(f.Body) > 0 && f.Body[0] == FlagPacket
+	return f.Class == fabric.ClassAgreed && len(f.Body) > 0 && (f.Body[0] == FlagPacket || f.Body[0] == FlagBeacon)
 }

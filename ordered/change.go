@@ -1,0 +1,262 @@
+package ordered
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+)
+
+// newcomerStalls is how long AddVoter waits for a silent newcomer, in units of StallAfter.
+const newcomerStalls = 5
+
+// A change is a call of AddVoter or RemoveVoter.
+type change struct {
+	member fabric.MemberID
+	add    bool
+	url    string
+
+	// done reports that the change has ended with err. Until then, err says what it is waiting for.
+	done bool
+	err  error
+
+	epoch   uint64        // of the voters that it changes, or zero until a view has been confirmed
+	heardAt time.Duration // when the newcomer was last known to run
+	attempt changeAttempt
+}
+
+// A changeAttempt is the progress of a change in one view and with one process of the newcomer.
+type changeAttempt struct {
+	view      *barrier.View
+	newcomer  process
+	seq       uint64 // of the kindConfirm, or zero until it has been sent
+	confirmed bool
+	proposed  bool
+}
+
+func (c *change) holdsIn(cfg *barrier.Config) bool {
+	return slices.Contains(cfg.Voters, c.member) == c.add
+}
+
+// applyTo returns the configuration that results from the change.
+func (c *change) applyTo(cfg *barrier.Config) *barrier.Config {
+	voters := slices.DeleteFunc(slices.Clone(cfg.Voters), func(id fabric.MemberID) bool { return id == c.member })
+	if c.add {
+		voters = append(voters, c.member)
+	}
+	return &barrier.Config{Epoch: cfg.Epoch + 1, Voters: voters}
+}
+
+// A change waits for these reasons.
+var (
+	errAwaitsView     = errors.New("this member is not in a working view")
+	errAwaitsCommit   = errors.New("the present voters have not committed anything yet")
+	errAwaitsNewcomer = errors.New("the new member has not answered")
+	errAwaitsState    = errors.New("too few of the new voters have caught up and are linked to this member")
+	errAwaitsDecision = errors.New("the voters have not decided and saved the change")
+)
+
+func refused(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrRefused, fmt.Sprintf(format, args...))
+}
+
+// A changer is the part of a service that changes the voters. It makes one change at a time, in these steps, and
+// starts over if another view intervenes:
+//
+//  1. It confirms that the view is the latest and that its members are running, by sending them a safe message.
+//  2. It checks that the new voters would have a majority, and invites a newcomer.
+//  3. It proposes the new voters for the next view.
+//  4. It waits until they are settled.
+type changer struct {
+	*local
+	membership *membership
+	state      *stateTransfer
+	commits    *commits
+
+	current *change
+}
+
+// begin starts a change. No other may be in progress.
+func (c *changer) begin(ch *change) {
+	ch.heardAt = c.now.Mono
+	ch.err = errAwaitsView
+	c.current = ch
+}
+
+// end abandons the change in progress, if there is one.
+func (c *changer) end() {
+	if c.current != nil {
+		c.restart(changeAttempt{})
+		c.current = nil
+	}
+}
+
+// restart withdraws the current attempt in favor of another.
+func (c *changer) restart(next changeAttempt) {
+	if c.current.attempt.proposed {
+		c.endpoint.ProposeVoters(c.now, nil)
+	}
+	c.membership.invite(process{})
+	c.current.attempt = next
+}
+
+// run advances the change in progress.
+func (c *changer) run() {
+	ch := c.current
+	if ch == nil {
+		return
+	}
+
+	ch.err = c.advance(ch)
+	if ch.err == nil || errors.Is(ch.err, ErrRefused) || errors.Is(ch.err, ErrConflict) {
+		ch.done = true
+		c.end()
+	}
+}
+
+// advance takes the steps that are possible, and returns the outcome or the reason for waiting.
+func (c *changer) advance(ch *change) error {
+	view := c.membership.latest()
+	cfg := &view.Config
+
+	isDecided := ch.epoch != 0 && ch.holdsIn(cfg)
+	switch {
+	case isDecided && c.membership.isSettled():
+		return nil
+	case isDecided:
+		return errAwaitsDecision
+	case ch.epoch != 0 && cfg.Epoch != ch.epoch:
+		return fmt.Errorf("%w: the voters are now %v; repeat the call if it is still needed", ErrConflict, cfg.Voters)
+	}
+
+	newcomer, err := c.findNewcomer(ch, cfg)
+	if a := &ch.attempt; a.view != view || a.newcomer != newcomer {
+		c.restart(changeAttempt{view: view, newcomer: newcomer})
+	}
+
+	switch {
+	case err != nil && c.endpoint.Barrier().Wedged():
+		return errAwaitsDecision // A refusal could be false, because the next view may have the newcomer.
+	case err != nil:
+		return err
+	case !ch.attempt.confirmed:
+		return c.confirm(&ch.attempt)
+	case !ch.attempt.proposed:
+		return c.propose(ch, ch.applyTo(cfg))
+	}
+	return errAwaitsDecision
+}
+
+// findNewcomer returns the process that the change adds to cfg, if there is one.
+func (c *changer) findNewcomer(ch *change, cfg *barrier.Config) (process, error) {
+	if !ch.add || ch.holdsIn(cfg) {
+		return process{}, nil
+	}
+
+	b := c.membership.beaconOf(ch.member)
+	patience := c.membership.stalls(newcomerStalls)
+	switch {
+	case b == nil && c.now.Mono-ch.heardAt < patience:
+		return process{}, errAwaitsNewcomer
+	case b == nil:
+		return process{}, refused("member %v has not answered for %v; start it first, "+
+			"with this member among its peers and with the same ClusterID", ch.member, patience)
+	case c.membership.isForeign(b):
+		return process{}, refused("member %v belongs to the group %x; stop all members of that group, "+
+			"and start this one on an empty directory", ch.member, b.view.Origin)
+	case b.mode != c.cfg.mode:
+		return process{}, refused("member %v has %v, but the group has %v", ch.member, b.mode, c.cfg.mode)
+	}
+
+	ch.heardAt = c.now.Mono
+	return process{member: ch.member, incarnation: b.incarnation}, nil
+}
+
+// confirm sends the message of step 1.
+func (c *changer) confirm(a *changeAttempt) error {
+	if c.view != a.view {
+		return errAwaitsView
+	}
+
+	// Every majority of the new voters must include a member that has the committed entries. As in Raft, that
+	// holds if one voter changes at a time, and only after a commit with the present ones (Ongaro, "Consensus:
+	// Bridging Theory and Practice", 2014, section 4.1).
+	if c.cfg.mode == modeDurable && c.commits.epoch != c.view.Config.Epoch {
+		return errAwaitsCommit
+	}
+
+	if a.seq == 0 {
+		a.seq, _ = c.orderAs(fabric.ClassSafe, control{kind: kindConfirm})
+	}
+	return errAwaitsView
+}
+
+// applyConfirm processes the delivery of a kindConfirm.
+func (c *changer) applyConfirm(e *event) {
+	ch := c.current
+	if ch == nil || ch.attempt.view != c.view {
+		return
+	}
+
+	if e.From == c.self && e.Seq == ch.attempt.seq {
+		ch.attempt.confirmed = true
+		ch.epoch = c.view.Config.Epoch
+	}
+}
+
+// propose takes the steps 2 and 3.
+func (c *changer) propose(ch *change, next *barrier.Config) error {
+	newcomer := ch.attempt.newcomer
+	isRunning := func(id fabric.MemberID) bool { return c.rank(id) >= 0 || id == newcomer.member }
+	switch {
+	case len(next.Voters) == 0 || len(next.Voters) > barrier.MaxMembers:
+		return refused("a group has 1 to %d voters", barrier.MaxMembers)
+	case !next.Majority(isRunning):
+		return refused("the voters %v would have no majority, because %v are not running; start or remove those first",
+			next.Voters, slices.DeleteFunc(slices.Clone(next.Voters), isRunning))
+	}
+
+	if ch.add {
+		c.invite(ch, next)
+		if b := c.membership.beaconOf(ch.member); !b.isIntact || b.savedEpoch != ch.epoch {
+			return errAwaitsNewcomer
+		}
+	}
+
+	// A volatile group without its state waits for all voters, so it must be able to give up an absent one.
+	givesUpVoter := c.cfg.mode == modeVolatile && c.state.isStranded() && !isRunning(ch.member)
+	isReady := func(id fabric.MemberID) bool { return id == newcomer.member || c.isReady(id, ch) }
+	if !givesUpVoter && !next.Majority(isReady) {
+		return errAwaitsState
+	}
+
+	c.endpoint.ProposeVoters(c.now, next.Voters)
+	ch.attempt.proposed = true
+	return errAwaitsDecision
+}
+
+// invite lets the newcomer enroll, and spreads its address.
+func (c *changer) invite(ch *change, next *barrier.Config) {
+	m := c.membership
+	if m.invited == ch.attempt.newcomer {
+		return
+	}
+
+	earlier := m.own.addresses.lookup(ch.member)
+	m.learn(address{member: ch.member, url: ch.url, epoch: next.Epoch, attempt: earlier.attempt + 1})
+	m.invite(ch.attempt.newcomer)
+}
+
+// isReady reports whether the group can rely on a present voter after the change, even if all members restart.
+func (c *changer) isReady(id fabric.MemberID, ch *change) bool {
+	b := c.membership.beaconOf(id)
+	if b == nil || c.rank(id) < 0 || b.view.Number != c.view.Number {
+		return false
+	}
+
+	lacksAddress := ch.add && b.addresses.lookup(ch.member) != c.membership.own.addresses.lookup(ch.member)
+	return b.hasState && b.isIntact && !lacksAddress
+}

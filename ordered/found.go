@@ -1,0 +1,100 @@
+package ordered
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
+)
+
+// maxGroupID bounds the ID of a group, which is part of every frame.
+const maxGroupID = 1 << 48
+
+// Found creates a group with a random ID, whose only voter is the member of cfg. It prepares cfg.Dir and starts
+// nothing. Afterwards, open the member and the others, and add those with [Group.AddVoter].
+//
+// Call Found once in the life of a group, at one member, on an operator's command. A program that called it
+// at every start would found a second, empty group after the loss of its disk.
+//
+// Found fails with ErrDir if the directory belongs to a group already, and otherwise like [Open].
+func Found(cfg Config) error {
+	return withDir(&cfg, func(d *memberDir, c *dirContents) error {
+		if c.votes != nil || !c.log.header.last.isZero() {
+			return fmt.Errorf("%w: %s belongs to a group already; open it, or use an empty directory", ErrDir, cfg.Dir)
+		}
+		return d.found(c)
+	})
+}
+
+// Recover continues a durable group from one member's directory, after a majority of the voters has lost theirs
+// for good. Like [Found], it makes that member the only voter of a group with a new ID, but keeps its whole log.
+// Messages that the member had not received are lost, even if they were acknowledged, and their indexes are
+// used again.
+//
+// Stop all members of the old group first. Afterwards, open this member, start the others on empty directories,
+// and add them with [Group.AddVoter]. Members of the old group cannot join the new one.
+//
+// Recover fails with ErrDir if the directory has no log, and otherwise like [Open]. It can be repeated.
+func Recover(cfg Config) error {
+	errNoLog := fmt.Errorf("%w: %s holds no log of a durable group; use another member's directory", ErrDir, cfg.Dir)
+	if _, err := os.Stat(filepath.Join(cfg.Dir, logFile)); errors.Is(err, os.ErrNotExist) {
+		return errNoLog
+	}
+
+	return withDir(&cfg, func(d *memberDir, c *dirContents) error {
+		if c.log.header.last.isZero() {
+			return errNoLog
+		}
+		if _, err := openSpool(d.file(spoolDir), c.log.files(), nil); err != nil {
+			return err
+		}
+		return d.found(c)
+	})
+}
+
+// withDir calls f while it holds the lock of the member's directory.
+func withDir(cfg *Config, f func(*memberDir, *dirContents) error) error {
+	if err := cfg.Validate(); err != nil {
+		return err
+	}
+
+	d, contents, err := openDir(new(cfg.withDefaults()))
+	if err != nil {
+		return err
+	}
+	return errors.Join(f(d, contents), d.close())
+}
+
+// found turns the directory into that of a new group. The votes are written last. If that fails, they do not
+// match the log, so that the member can act in neither group.
+func (d *memberDir) found(c *dirContents) error {
+	write, votes := founding(d.owner.member, 1+rand.Uint64N(maxGroupID-1), &c.log)
+	err := d.writeLog(write)
+	if err == nil {
+		err = d.writeVotes(votes)
+	}
+	if err != nil {
+		return fmt.Errorf("ordered: found a group in %s: %w; correct that and repeat the call", d.path, err)
+	}
+	return nil
+}
+
+// founding returns what the founder of a group must write. The group's history begins with the log.
+func founding(founder fabric.MemberID, group uint64, log *storedLog) (write *logWrite, votes []byte) {
+	last := log.header.base
+	for i := range log.entries {
+		last = last.next(&log.entries[i])
+	}
+
+	write = &logWrite{header: log.header, after: last.at}
+	write.header.group = group
+	write.header.intact = true
+	write.header.committed = last.at
+
+	state := barrier.FoundingState(founder, group, last.at.view, last.timestamp)
+	return write, encodeVotes(state, nil)
+}

@@ -1,0 +1,134 @@
+package ordered
+
+import (
+	"errors"
+	"log/slog"
+	"maps"
+	"sync"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
+)
+
+var errOwnPort = errors.New("ordered: the group runs on a port from Attach: change the peers of that port")
+
+// A peerTable connects a mesh to the peers that the application names, and to those that the service learns of.
+// It is safe for concurrent use.
+type peerTable struct {
+	self fabric.MemberID
+	port *mesh.Port // nil if the group does not run on a mesh
+	log  *slog.Logger
+
+	mu    sync.Mutex // guards the fields below, and is held during calls to the port
+	urls  map[fabric.MemberID]string
+	named map[fabric.MemberID]string // the URLs that the application has given
+
+	// The port's callbacks may run the service, and must not change the peers. They queue what it learns.
+	queueMu sync.Mutex
+	queue   map[fabric.MemberID]peerURL
+	wake    chan struct{} // capacity 1
+}
+
+func newPeerTable(self fabric.MemberID, port fabric.Port, cfg *mesh.Config) *peerTable {
+	t := &peerTable{
+		self:  self,
+		log:   cfg.Logger,
+		urls:  map[fabric.MemberID]string{},
+		named: map[fabric.MemberID]string{},
+		queue: map[fabric.MemberID]peerURL{},
+		wake:  make(chan struct{}, 1),
+	}
+	t.port, _ = port.(*mesh.Port)
+	maps.Copy(t.urls, cfg.Peers)
+	maps.Copy(t.named, cfg.Peers)
+	return t
+}
+
+// url returns the URL of a member, or "" if it is unknown.
+func (t *peerTable) url(id fabric.MemberID) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.urls[id]
+}
+
+// add connects to a peer that the application names.
+func (t *peerTable) add(id fabric.MemberID, url string) error {
+	if t.port == nil {
+		return errOwnPort
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.port.AddPeer(id, url); err != nil {
+		return err
+	}
+	t.urls[id] = url
+	t.named[id] = url
+	return nil
+}
+
+func (t *peerTable) remove(id fabric.MemberID) error {
+	if t.port == nil {
+		return errOwnPort
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.port.RemovePeer(id)
+	delete(t.urls, id)
+	delete(t.named, id)
+	return nil
+}
+
+// submit queues a URL that the service has learned. It does not block.
+func (t *peerTable) submit(p peerURL) {
+	if t.port == nil || p.member == t.self {
+		return
+	}
+
+	t.queueMu.Lock()
+	t.queue[p.member] = p
+	t.queueMu.Unlock()
+
+	select {
+	case t.wake <- struct{}{}:
+	default:
+	}
+}
+
+// run connects to the queued peers until stop is closed.
+func (t *peerTable) run(stop <-chan struct{}) {
+	for {
+		select {
+		case <-t.wake:
+		case <-stop:
+			return
+		}
+
+		t.queueMu.Lock()
+		queued := maps.Clone(t.queue)
+		clear(t.queue)
+		t.queueMu.Unlock()
+
+		for _, p := range queued {
+			t.connect(p)
+		}
+	}
+}
+
+func (t *peerTable) connect(p peerURL) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	// The application knows better where a voter is now, but a newcomer may have the ID of a former one.
+	if t.named[p.member] != "" && !p.isNewcomer {
+		return
+	}
+
+	err := t.port.AddPeer(p.member, p.url)
+	if err == nil {
+		t.urls[p.member] = p.url
+	} else if !errors.Is(err, fabric.ErrClosed) {
+		t.log.Warn("cannot use the URL of a voter; give another in Network.Peers", "member", p.member, "error", err)
+	}
+}
