@@ -22,16 +22,15 @@
 // Each member opens the group with its own ID and directory, and with two functions that save and
 // replace the application's state:
 //
-//	g, err := ordered.Open(ordered.Config{
-//		ID:        id,
-//		Voters:    []fabric.MemberID{1, 2, 3},
-//		Dir:       dir,
-//		NewMember: firstStart,               // from a flag: only for a member that has never run
-//		Network:   mesh.Config{Peers: urls}, // all members, such as 1: "http://10.0.0.1:7001"
-//		Snapshot:  snapshot,
-//		Restore:   restore,
-//		Durable:   true, // keep the messages on disk
-//	})
+//	cfg := ordered.Config{
+//		ID:       id,
+//		Dir:      dir,
+//		Network:  mesh.Config{Peers: urls}, // such as 1: "http://10.0.0.1:7001"
+//		Snapshot: snapshot,
+//		Restore:  restore,
+//		Durable:  true, // keep the messages on disk
+//	}
+//	g, err := ordered.Open(cfg)
 //
 // One goroutine then receives the events for as long as the group is open, and is the only one that
 // changes the state. Every member does so, also for the messages that it has sent itself:
@@ -56,6 +55,19 @@
 //
 // The local state can lag behind the tickets, and behind the other members. For a read that reflects
 // all completed tickets, set Config.Answer and call [Group.Query]. To stop, call [Group.Leave].
+//
+// # Members
+//
+// The members of a group are its voters, and it works while a majority of them does. A group begins with one:
+// call [Found] once, before that member's first Open. Then open each further member on an empty directory, and
+// call [Group.AddVoter] at any voter. To replace a dead member, open the new one, and call at any voter:
+//
+//	err := g.RemoveVoter(ctx, 3)
+//	if err == nil {
+//		err = g.AddVoter(ctx, 4, "http://10.0.0.4:7001")
+//	}
+//
+// If a majority is lost for good, [Recover] continues from one member's directory.
 //
 // # Further reading
 //
@@ -90,4 +102,5 @@
 //   - G7: All replies to a query are given at the same position in the order.
 //   - G8: With state transfer, the index of a message or view is the number of messages and views that have
 //     led to the application's state, including itself.
+//   - G9: A change of voters succeeds only if a view that was current during the call shows it.
 package ordered
