@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/library"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -55,8 +56,8 @@ type Config struct {
 	SuspectAfter time.Duration
 
 	// DisableRetry passes proposals to raft once, so that they may be lost when the leader changes.
-	// Set it if proposals must be committed in the order of the calls, or are valid only while
-	// their proposer leads. raft.Config.DisableProposalForwarding implies it.
+	// Set it if proposals are valid only while their proposer leads.
+	// raft.Config.DisableProposalForwarding implies it.
 	DisableRetry bool
 	// RetryTimeout limits the retries of a proposal or read whose context has no deadline. The
 	// default is 10s.
@@ -153,6 +154,8 @@ func (c *Config) transport(rc *raft.Config) transport.Config {
 		ElectionTimeout: c.electionTimeout(rc),
 		PreVote:         rc.PreVote,
 		CheckQuorum:     rc.CheckQuorum,
+		OrderProposals:  true,
+		ProposalQueue:   engine.MaxOrderedProposals,
 		SuspectAfter:    c.SuspectAfter,
 		LogDir:          c.Dir,
 		QuorumReads:     c.QuorumReads,

@@ -82,8 +82,8 @@
 //
 // # Options
 //
-// Fast elections and retries are on by default. A retried proposal is committed at most once, but
-// may be committed after later proposals; see [Node.Propose]. [Config] also offers reads and writes
+// Fast elections and retries are on by default. Proposals are committed at most once, and in
+// order while the leader stays; see [Node.Propose]. [Config] also offers reads and writes
 // through followers in one round trip, detection of Byzantine members, and ordered delivery.
 // None of them adds a duty.
 //

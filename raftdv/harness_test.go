@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 	"google.golang.org/protobuf/proto"
@@ -56,6 +57,7 @@ type testCluster struct {
 	t            *testing.T
 	cfg          Config
 	electionTick int // if not 0, replaces the value from raftConfig
+	syncTime     time.Duration
 	members      map[uint64]*testMember
 	network      memnet.Network
 	listen       func(addr string) (net.Listener, error)
@@ -104,9 +106,8 @@ func newCluster(t *testing.T, cfg Config) *testCluster {
 	return c
 }
 
-// start starts the members 1 to n, and waits until member 1 leads.
-func (c *testCluster) start(n uint64) {
-	t := c.t
+// launch starts the members 1 to n.
+func (c *testCluster) launch(n uint64) {
 	var peers []raft.Peer
 	for id := uint64(1); id <= n; id++ {
 		c.newMember(id)
@@ -116,6 +117,12 @@ func (c *testCluster) start(n uint64) {
 		m.peers = c.urls()
 		c.run(m, func(rc *raft.Config, cfg Config) (*Node, error) { return StartNode(rc, peers, cfg) })
 	}
+}
+
+// start starts the members 1 to n, and waits until member 1 leads.
+func (c *testCluster) start(n uint64) {
+	t := c.t
+	c.launch(n)
 	c.waitConnected()
 	first := c.members[1]
 	poll.Until(t, "member 1 has applied the initial configuration", func() bool { return first.Status().Applied >= n })
@@ -180,7 +187,7 @@ func (c *testCluster) run(m *testMember, start func(*raft.Config, Config) (*Node
 	must(c.t, err)
 
 	toApply := make(chan raft.Ready, 1024)
-	m.wg.Go(func() { m.loop(c.t, toApply) })
+	m.wg.Go(func() { m.loop(c.t, c.syncTime, toApply) })
 	m.wg.Go(func() {
 		for rd := range toApply {
 			m.apply(rd)
@@ -189,7 +196,7 @@ func (c *testCluster) run(m *testMember, start func(*raft.Config, Config) (*Node
 	c.t.Cleanup(func() { c.hold(nil); m.stop() })
 }
 
-func (m *testMember) loop(t *testing.T, toApply chan<- raft.Ready) {
+func (m *testMember) loop(t *testing.T, syncTime time.Duration, toApply chan<- raft.Ready) {
 	defer close(toApply)
 	for {
 		select {
@@ -201,6 +208,9 @@ func (m *testMember) loop(t *testing.T, toApply chan<- raft.Ready) {
 				rd.Snapshot = &raftpb.Snapshot{Metadata: rd.Snapshot.Metadata, Data: m.files.Take(rd.Snapshot.Data)}
 			}
 			save(m.storage, rd)
+			if rd.MustSync {
+				time.Sleep(syncTime)
+			}
 			m.Advance()
 			toApply <- rd
 		case <-m.Done():

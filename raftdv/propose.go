@@ -33,11 +33,18 @@ var (
 // Unless Config.DisableRetry is set, a proposal that is lost for certain, because the leader failed
 // or dropped it, is proposed again in the background. Each call commits at most one entry. Retries
 // end at the deadline of ctx, or after Config.RetryTimeout if it has none. Canceling ctx after
-// Propose has returned does not end them. A retried proposal may be committed after later ones.
+// Propose has returned does not end them.
+//
+// While the leader stays, a proposal is never committed after one that was made on this Node after its call
+// had returned. A proposal that the leader has dropped is therefore retried only if all later ones were dropped
+// too. When the leader changes, the lost proposals are retried in their order, ahead of new ones. They may
+// then follow a later proposal that survived the change or could not be retried. Propose blocks while 65,536
+// proposals wait behind retries.
 //
 // A proposal can still be lost, so the program needs a timeout. In particular, it is not retried if
 // data is empty, if it may be contained in a snapshot that this member receives, or if another
 // proposal with the same data is in flight. Include a request ID in data to avoid the last case.
+// A follower also drops proposals while 65,536 others, or 1 GiB, are on their way to the leader.
 //
 // With raft.Config.DisableProposalForwarding, nothing is retried, and a member that does not lead returns
 // raft.ErrProposalDropped.
@@ -51,7 +58,8 @@ func (n *Node) Propose(ctx context.Context, data []byte) error {
 // ProposeConfChange proposes a configuration change, and retries it as Propose does. A change that
 // the leader drops because another one is pending is retried too. Retries end if the log gains a
 // removal that was not committed before the call: a promotion could otherwise add the removed member
-// again, and a second removal could destroy the majority.
+// again, and a second removal could destroy the majority. A change keeps its place among the
+// proposals unless it is retried, so wait until it is applied before proposing anything that depends on it.
 //
 // To add a member, put its URL into the change's Context. Every member then learns the URL from the
 // log or from a snapshot, and remembers it across restarts. If the change adds several members, or
@@ -89,7 +97,7 @@ func (n *Node) propose(ctx context.Context, p transport.Proposal) error {
 		return fmt.Errorf("raftdv: entry of %d bytes exceeds the limit of %d: %w", size, MaxProposal, ErrTooLarge)
 	}
 
-	// The transport would queue the proposal until there is a leader, but would not keep the order.
+	// The transport would queue the proposal until there is a leader, but raft.Node blocks.
 	for l := n.leader.Load(); l.id == raft.None; l = n.leader.Load() {
 		select {
 		case <-l.changed:

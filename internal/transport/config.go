@@ -102,6 +102,10 @@ type Config struct {
 	//  3. Raft computes a Ready only after the previous one was passed to the transport. That is
 	//     always so if raft.Config.AsyncStorageWrites is off.
 	ProposalID func(*raftpb.Entry) uint64
+	// OrderProposals keeps the order of each member's proposals while the leader stays, so that a proposal may
+	// wait for the retry of another. All members must agree on it, and none may use rafthttp. See
+	// docs/decisions/0015-proposal-retry.md.
+	OrderProposals bool
 
 	// LogPosition returns this member's current term and the term and index of the last entry on
 	// its disk, as they were before raft started. A program that sets it must call Transport.Stored

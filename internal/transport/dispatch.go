@@ -31,6 +31,9 @@ func (t *Transport) dispatch(out engine.Output) {
 	if len(out.Raft) > 0 {
 		t.stepper.released.add(out.Raft, time.Since(t.started))
 	}
+	for _, f := range out.Forwarded {
+		t.stepper.enqueueOrDrop(f)
+	}
 	if len(out.Unreachable) > 0 {
 		t.unreachable.add(out.Unreachable)
 	}

@@ -60,6 +60,7 @@ func (t *Transport) engineConfig() engine.Config {
 	}
 
 	cfg := t.cfg.EngineOptions().Config(process)
+	cfg.OrderProposals = t.cfg.OrderProposals
 	if t.cfg.skipWarmUp {
 		cfg.WarmUp = 0
 	}

@@ -30,7 +30,8 @@ type Proposal struct {
 	// be committed. Set it for an entry whose validity depends on the time at which it was proposed.
 	Lost func()
 	// MayRetry, if not nil, is called before an entry that was sent is retried, and ends the retries by
-	// returning false. It may block until its context is done.
+	// returning false. It may block until its context is done, so the retry does not keep its place
+	// under Config.OrderProposals.
 	MayRetry func(context.Context) bool
 	// Until, if not zero, is the time at which retries end. The context of Propose then applies
 	// only to the call itself.
@@ -63,6 +64,18 @@ func (t *Transport) RetriesEnabled() bool { return t.cfg.ProposalID != nil }
 type proposeCall struct {
 	ctx context.Context
 	Proposal
+	place uint64 // the position among all calls, with Config.OrderProposals; guarded by driver.mu
+}
+
+// window returns how long an attempt that begins now may take to be found lost.
+func (p *proposeCall) window(ctx context.Context) time.Duration {
+	if !p.Until.IsZero() {
+		return time.Until(p.Until)
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		return time.Until(deadline)
+	}
+	return maxRetryWindow
 }
 
 // retryContext returns the context for one retry.
@@ -83,6 +96,7 @@ type proposer struct {
 
 	// driver.mu guards the fields below.
 	lost   []engine.LostAttempt // waiting to be retried
+	queue  proposalQueue
 	counts metrics.Retries
 
 	// passed holds the arguments of stepped until the next attempt or Ready, so at most one for each caller.
@@ -96,17 +110,20 @@ func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
 		return err
 	}
 
-	window := maxRetryWindow
-	if !p.Until.IsZero() {
-		window = time.Until(p.Until)
-	} else if deadline, ok := ctx.Deadline(); ok {
-		window = time.Until(deadline)
+	if pr.cfg.OrderProposals && pr.cfg.ProposalID != nil {
+		return pr.attemptInOrder(ctx, p)
 	}
 
+	window := p.window(ctx)
+	pr.driver.lockForWrite()
+	return pr.submitAndUnlock(ctx, p, window)
+}
+
+// submitAndUnlock begins an attempt, unlocks driver.mu, which the caller must hold, and sends the attempt.
+func (pr *proposer) submitAndUnlock(ctx context.Context, p *proposeCall, window time.Duration) error {
 	var own *raftpb.Message
 	var bound bool
 	s := scratches.Get().(*scratch)
-	pr.driver.lockForWrite()
 	pr.reportPassed()
 	pr.driver.inputLocked(func(e *engine.Engine, now endpoint.Instant) {
 		pr.driver.checkStall(now) // Otherwise new writes would queue behind all attempts just to ask.
@@ -138,6 +155,9 @@ func (pr *proposer) stepped(m *raftpb.Message) {
 func (pr *proposer) ready(now endpoint.Instant, rd *raft.Ready) {
 	pr.reportPassed()
 	pr.driver.engine.Retries.Ready(now, rd)
+	if len(pr.queue.waiting) > 0 {
+		signal(pr.queue.wake)
+	}
 }
 
 // reportPassed tells the engine about the calls of stepped. The caller must hold driver.mu.
@@ -154,7 +174,15 @@ func (pr *proposer) reportPassed() {
 
 // addLost schedules retries. The caller must hold driver.mu.
 func (pr *proposer) addLost(lost []engine.LostAttempt) {
-	pr.lost = append(pr.lost, lost...)
+	for _, l := range lost {
+		p := l.Tag.(*proposeCall)
+		unconditional := p.Lost == nil && p.MayRetry == nil
+		if pr.cfg.OrderProposals && unconditional {
+			pr.queue.add(l)
+		} else {
+			pr.lost = append(pr.lost, l)
+		}
+	}
 	signal(pr.wake)
 }
 
@@ -210,13 +238,18 @@ func (pr *proposer) retry(lost engine.LostAttempt) {
 	}
 
 	pr.driver.lockForWrite()
-	switch lost.Reason {
+	pr.count(lost.Reason)
+	pr.driver.mu.Unlock()
+
+	_ = pr.attempt(ctx, p) // Propose has already returned, so an error surfaces only as the caller's timeout.
+}
+
+// count counts a retry. The caller must hold driver.mu.
+func (pr *proposer) count(reason engine.RetryReason) {
+	switch reason {
 	case engine.RetryTermEnded:
 		pr.counts.TermEnded++
 	case engine.RetryDropped:
 		pr.counts.Dropped++
 	}
-	pr.driver.mu.Unlock()
-
-	_ = pr.attempt(ctx, p) // Propose has already returned, so an error surfaces only as the caller's timeout.
 }

@@ -134,6 +134,11 @@ func (r *receiver) decode(p *peer, d *wire.Decoder, f *fabric.Frame) (*raftpb.Me
 	if m.GetType() != raftpb.MsgProp {
 		return m, nil
 	}
+
+	if r.cfg.OrderProposals {
+		r.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Proposals.Sequence(now, p.member, m, h) })
+		return nil, nil
+	}
 	return nil, r.stepper.enqueueOrReturn(p, m, h)
 }
 

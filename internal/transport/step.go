@@ -129,6 +129,21 @@ func (st *stepper) enqueueOrReturn(p *peer, m *raftpb.Message, h wire.ProposalHe
 	return err
 }
 
+// enqueueOrDrop queues a proposal that the engine has put in order. If the queue is full, the proposal is not
+// sent back, because it would lose its place. The caller must hold driver.mu.
+func (st *stepper) enqueueOrDrop(f engine.ForwardedProposal) {
+	p := st.peers.get(types.ID(f.From))
+	if p == nil {
+		return
+	}
+
+	select {
+	case p.proposals <- f.Message:
+	default:
+		p.metrics.Refused(wire.RefusedBusy)
+	}
+}
+
 // enqueue queues a proposal for runProposals, and passes any other message to raft at once.
 func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
 	if m.GetType() != raftpb.MsgProp {

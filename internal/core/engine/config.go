@@ -57,6 +57,10 @@ type Config struct {
 	// restricted to one term and retried when it is lost (write_retry.go), and the caller must call
 	// Retries.Ready and Retries.Stepped.
 	ProposalID func(*raftpb.Entry) uint64
+	// OrderProposals keeps the order of each member's proposals (proposal_order.go). All members must agree
+	// on it, and none may use Rafthttp. The caller must call Proposals.Sequence, and may call Propose only
+	// while Retries.CanKeepOrder is true.
+	OrderProposals bool
 	// Audit makes members sign statements about their actions and check those of their peers
 	// (audit.go). The caller must call Stored, Configured, Audit.Frame and Audited.
 	Audit bool

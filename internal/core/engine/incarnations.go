@@ -20,6 +20,7 @@ type incarnations struct {
 type process struct {
 	incarnation uint64
 	proposals   numberSet
+	sequence    sequence // used with Config.OrderProposals
 }
 
 // add records an authenticated incarnation. It must be called before proposals from that
@@ -51,6 +52,14 @@ func (l *incarnations) isNew(incarnation, number uint64) bool {
 
 	l.list[i].proposals.add(number)
 	return true
+}
+
+// discardHeld discards the proposals that wait for their predecessors.
+func (l *incarnations) discardHeld() {
+	for i := range l.list {
+		s := &l.list[i].sequence
+		*s = sequence{last: s.last}
+	}
 }
 
 // trim frees the memory for the proposal numbers. Those that were skipped so far count as seen.

@@ -44,6 +44,9 @@ type Output struct {
 	// Lost lists the attempts that will certainly never be committed and can therefore be retried,
 	// oldest first.
 	Lost []LostAttempt
+	// Forwarded lists the proposals that Proposals.Sequence has put in order. The caller must pass each
+	// peer's to Receive and to raft in this order, or drop them.
+	Forwarded []ForwardedProposal
 	// Discarded lists received messages that will never be passed to raft.
 	Discarded []*raftpb.Message
 	// Unreachable lists the peers that the caller must report to raft as unreachable.
@@ -75,7 +78,7 @@ func (o *Output) empty() bool {
 		return false
 	}
 
-	forRaft := len(o.Raft) + len(o.Lost) + len(o.Discarded) + len(o.Unreachable)
+	forRaft := len(o.Raft) + len(o.Lost) + len(o.Forwarded) + len(o.Discarded) + len(o.Unreachable)
 	events := len(o.Findings) + len(o.Rollbacks) + len(o.Elections) + len(o.Routes) + len(o.Links)
 	order := len(o.Order) + len(o.Ordered) + len(o.Bypasses) + len(o.Mismatches) + len(o.Faults)
 	return forRaft+events+order == 0

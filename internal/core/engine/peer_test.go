@@ -32,6 +32,7 @@ func TestNoFeatureKeepsStateOfForgottenPeer(t *testing.T) {
 	e.flow.byPeer.of(2)
 	e.positions.byPeer.of(2)
 	e.Proposals.fullUntil.of(2)
+	e.Proposals.latest.of(2)
 	e.Confirmer.received.of(2)
 	e.Rollback.histories.of(2)
 	e.Audit.byPeer.of(2)

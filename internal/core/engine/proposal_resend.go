@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -33,10 +34,13 @@ type Proposals struct {
 	bytes    int                  // their total size
 	// fullUntil is the time until which no proposals are resent, because a port has refused one.
 	fullUntil perPeer[time.Duration]
+	// latest is the last proposal for each peer, with Config.OrderProposals.
+	latest perPeer[predecessor]
 
 	// The state of a receiver.
-	received perPeer[incarnations]
-	trimAt   time.Duration // when the numbers of the removed peers may be trimmed, or 0
+	received  perPeer[incarnations]
+	trimAt    time.Duration // when the numbers of the removed peers may be trimmed, or 0
+	releaseAt time.Duration // when a wait for a predecessor may end
 }
 
 const (
@@ -68,6 +72,7 @@ type proposal struct {
 	incarnation uint64        // the peer's incarnation at the first transmission
 	until       time.Duration // when resending ends
 	after       time.Duration // earliest time for the next transmission
+	previous    predecessor   // zero without Config.OrderProposals
 
 	size     int // bytes counted in Proposals.bytes
 	copies   int // number of copies in flight
@@ -78,7 +83,7 @@ type proposal struct {
 }
 
 func newProposals(env *env) *Proposals {
-	return &Proposals{env: env, inFlight: map[uint64]*proposal{}, nextAt: never}
+	return &Proposals{env: env, inFlight: map[uint64]*proposal{}, nextAt: never, releaseAt: never}
 }
 
 // keep tracks m so that it is resent if lost, and returns the ticket and header of its first copy.
@@ -101,15 +106,26 @@ func (q *Proposals) keep(p *peer, m *raftpb.Message) (ticket uint64, first wire.
 
 // newProposal assigns a number to m. It returns nil if the limits do not allow tracking it.
 func (q *Proposals) newProposal(p *peer, m *raftpb.Message, until time.Duration) *proposal {
+	limit := maxProposals
+	if q.cfg.OrderProposals {
+		limit = MaxOrderedProposals
+	}
 	size := wire.EntriesSize(m)
-	if q.tracked >= maxProposals || q.bytes+size > maxProposalBytes {
+	if q.tracked >= limit || q.bytes+size > maxProposalBytes {
 		return nil
 	}
 
 	q.last++
 	q.tracked++
 	q.bytes += size
-	return &proposal{to: p, m: m, number: q.last, incarnation: p.incarnation, until: until, size: size}
+	prop := &proposal{to: p, m: m, number: q.last, incarnation: p.incarnation, until: until, size: size}
+
+	if q.cfg.OrderProposals {
+		latest := q.latest.of(p.id)
+		prop.previous = *latest
+		*latest = predecessor{number: prop.number, incarnation: prop.incarnation, until: until}
+	}
+	return prop
 }
 
 func (q *Proposals) header(prop *proposal) wire.ProposalHeader {
@@ -263,6 +279,8 @@ func (q *Proposals) routeChanged(p *peer) {
 // kept for as long as it may resend the missing ones, and the highest is kept until forgetPeer.
 func (q *Proposals) removePeer(id fabric.MemberID) {
 	q.fullUntil.remove(id)
+	q.latest.remove(id)
+	q.received.of(id).discardHeld()
 	q.trimAt = q.now + ResendFor
 
 	for _, prop := range q.queued {
@@ -298,14 +316,15 @@ func (q *Proposals) forgetPeer(id fabric.MemberID) { q.received.remove(id) }
 
 func (q *Proposals) deadline() time.Duration {
 	if q.trimAt != 0 {
-		return min(q.nextAt, q.trimAt)
+		return min(q.nextAt, q.releaseAt, q.trimAt)
 	}
-	return q.nextAt
+	return min(q.nextAt, q.releaseAt)
 }
 
 // advance resends the queued proposals that are due.
 func (q *Proposals) advance() {
 	q.trimRemoved()
+	q.releaseOverdue()
 	if q.now < q.nextAt {
 		return
 	}
@@ -313,6 +332,10 @@ func (q *Proposals) advance() {
 	queued := q.queued
 	q.queued = nil
 	q.nextAt = never
+	if q.cfg.OrderProposals {
+		// The receiver waits for the oldest.
+		slices.SortFunc(queued, func(a, b *proposal) int { return cmp.Compare(a.number, b.number) })
+	}
 
 	resent := map[*peer]int{}
 	for _, prop := range queued {
@@ -353,7 +376,7 @@ func (q *Proposals) resend(prop *proposal) bool {
 		return false
 	}
 
-	f := q.newFrame(p, prop.m)
+	f := q.newFrame(p, q.message(prop))
 	if f.By == NoCarrier {
 		return false
 	}

@@ -41,6 +41,11 @@ type Retries struct {
 	committedTerm uint64 // term of the last committed entry or snapshot
 	sweepAt       time.Duration
 
+	// The state of a proposer with Config.OrderProposals.
+	sentTerm uint64            // term of the last attempt
+	latest   uint64            // serial number of the last attempt that was not reported as dropped
+	withheld map[uint64]uint64 // by serial number, the IDs of dropped attempts that precede latest
+
 	// The state of a leader. leads is the latest term in which this process has led. It may be ahead of
 	// term, because a leader sends its messages before it has stored their Ready.
 	leads    uint64
@@ -92,6 +97,7 @@ type LostAttempt struct {
 type attempt struct {
 	term     uint64 // the only term in which it may be appended, or 0 if there was no leader
 	serial   uint64
+	previous uint64 // Retries.latest before this attempt
 	deadline time.Duration
 	tag      any
 }
@@ -111,6 +117,7 @@ func newRetries(env *env) *Retries {
 	return &Retries{
 		env:      env,
 		open:     map[uint64]attempt{},
+		withheld: map[uint64]uint64{},
 		watched:  map[uint64]*watchedAttempt{},
 		stepping: map[*raftpb.Message]*watchedAttempt{},
 	}
@@ -153,7 +160,7 @@ func (r *Retries) lead(term uint64) {
 // propose begins an attempt if it can, and returns its message, which is nil while there is no
 // leader. See Engine.Propose.
 func (r *Retries) propose(entry *raftpb.Entry, deadline time.Duration, tag any) (m *raftpb.Message, bound bool) {
-	if !r.enabled() || len(r.open) >= maxAttempts {
+	if !r.enabled() {
 		return nil, false
 	}
 	if r.leader != 0 && !r.canBindToTerm() {
@@ -162,7 +169,12 @@ func (r *Retries) propose(entry *raftpb.Entry, deadline time.Duration, tag any) 
 
 	// The ID is how the entry is recognized when it is committed.
 	id := r.cfg.ProposalID(entry)
-	if _, taken := r.open[id]; taken || id == 0 {
+	_, taken := r.open[id]
+	retryable := id != 0 && !taken && len(r.open) < maxAttempts
+
+	// A proposal that goes through raft waits for a Ready, and the next attempt would overtake it.
+	keepsOrder := r.cfg.OrderProposals && r.leader != 0
+	if !retryable && !keepsOrder {
 		return nil, false
 	}
 
@@ -172,12 +184,30 @@ func (r *Retries) propose(entry *raftpb.Entry, deadline time.Duration, tag any) 
 		return nil, true
 	}
 
-	r.open[id] = attempt{term: r.term, serial: r.serial, deadline: deadline, tag: tag}
+	if retryable {
+		r.open[id] = attempt{term: r.term, serial: r.serial, previous: r.latest, deadline: deadline, tag: tag}
+	}
+	r.latest = r.serial
+	r.sentTerm = r.term
+
 	m = attemptMessage(r.cfg.Self, r.leader, r.term, r.serial, entry)
-	if r.leader == r.cfg.Self {
+	if retryable && r.leader == r.cfg.Self {
 		r.watchID(id, r.cfg.Self, m)
 	}
 	return m, true
+}
+
+// CanKeepOrder reports whether a proposal would be sent now, by the same path as the following ones, and
+// without overtaking the retries of an earlier term. If not, the caller asks again after the next Ready.
+func (r *Retries) CanKeepOrder() bool {
+	if r.leader != r.cfg.Self {
+		if p := r.peers.get(r.leader); p == nil || !p.featuresKnown {
+			return false
+		}
+	}
+
+	undecided := len(r.open) > 0 && r.committedTerm <= r.sentTerm
+	return r.sentTerm == r.term || !undecided
 }
 
 // canBindToTerm reports whether proposals for the current leader can be restricted to its term.
@@ -248,6 +278,7 @@ func (r *Retries) Ready(now endpoint.Instant, rd *raft.Ready) {
 	if sweep {
 		r.sweepAt = r.now + sweepEvery
 		maps.DeleteFunc(r.open, func(_ uint64, a attempt) bool { return a.wasSent() && a.deadline <= r.now })
+		maps.DeleteFunc(r.withheld, func(serial, id uint64) bool { return r.open[id].serial != serial })
 	}
 }
 
@@ -324,7 +355,36 @@ func (r *Retries) dropped(m *raftpb.Message) {
 		return
 	}
 
+	// Raft drops a configuration change while another is pending, so its retry cannot keep its place.
+	if r.cfg.OrderProposals && m.Entries[0].GetType() == raftpb.EntryNormal {
+		r.withheld[a.serial] = id
+	} else {
+		r.reportDropped(id)
+	}
+	r.reportWithheld()
+}
+
+// reportWithheld reports the dropped attempts whose successors have all been dropped too. Any other retry could
+// follow a later proposal into the log, so that attempt stays open until it expires or its term ends.
+func (r *Retries) reportWithheld() {
+	reported := len(r.out.Lost)
+	for {
+		id, ok := r.withheld[r.latest]
+		if !ok || r.open[id].serial != r.latest {
+			break
+		}
+		delete(r.withheld, r.latest)
+		r.reportDropped(id)
+	}
+	slices.Reverse(r.out.Lost[reported:])
+}
+
+func (r *Retries) reportDropped(id uint64) {
+	a := r.open[id]
 	delete(r.open, id)
+	if r.latest == a.serial {
+		r.latest = a.previous
+	}
 	r.out.Lost = append(r.out.Lost, LostAttempt{Tag: a.tag, Reason: RetryDropped})
 }
 
