@@ -46,7 +46,9 @@ func (h *controlHandler) Handshake(m peernet.Process) {
 	// Only a response from the peer's URL settles which of its processes is the current one.
 	if m.Answered {
 		p.rafthttp.lastHandshake.Set(time.Now())
-		h.driver.input(func(e *engine.Engine, _ endpoint.Instant) { e.Proposals.Authenticated(p.member, m.Incarnation) })
+		h.driver.input(func(e *engine.Engine, _ endpoint.Instant) {
+			e.Proposals.Authenticated(p.member, m.Incarnation)
+		})
 		h.snapshots.transfers.CancelSends(p.member, m.Newest, fmt.Errorf("member %s was restarted", p.id))
 	}
 }
