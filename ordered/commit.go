@@ -6,9 +6,10 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/barrier"
 )
 
-// In a durable group, each member orders a report whenever it has synced more entries. A report names
+// In a durable group, each member sends a report whenever it has synced more entries. A report names
 // a position in the current view. The zero position instead means that the member is catching up, and
 // that the others need not wait for it. An entry is committed when
 //
@@ -16,19 +17,26 @@ import (
 //  2. all that are not catching up have synced the entry, and
 //  3. those form a majority of the voters.
 //
+// Reports are ordered until every member of the view has reported a position. From then on a commit needs all
+// members, so the order of the reports does not matter, and they are sent directly, as packets. Ordering them
+// would make every member publish its row once for each report.
+//
 // See docs/decisions/0030-history-and-durable-groups.md for why a committed entry is never lost.
 
 // commits is the part of a service that decides which entries are committed. It describes the current
 // view, except where noted.
 type commits struct {
 	*local
+	router  *router
 	roster  *roster
 	backlog *backlog
 	log     *durableLog // nil unless the group is durable
 
-	reports  map[fabric.MemberID]position
-	reported bool     // whether the local member has sent a report
-	sent     position // its latest report
+	reports  map[fabric.MemberID]position // the latest ordered report of each member
+	direct   map[fabric.MemberID]position // the latest direct one
+	reported bool                         // whether the local member has sent a report
+	sent     position                     // its latest report
+	sentAt   time.Duration                // when it has last sent a direct report to the members that it waits for
 
 	// upTo is the last committed position that the local instance has seen, in any view.
 	upTo position
@@ -61,6 +69,7 @@ func (c *commits) install(stayed bool) {
 		c.pendingBytes = 0
 	}
 	c.reports = map[fabric.MemberID]position{}
+	c.direct = map[fabric.MemberID]position{}
 	c.reported = false
 	c.sent = position{}
 }
@@ -97,7 +106,15 @@ func (c *commits) checkPending() error {
 // isSyncing reports whether a member has reported a position in this view.
 func (c *commits) isSyncing(id fabric.MemberID) bool { return !c.reports[id].isZero() }
 
-// sendReport orders a report, if there is anything new to report.
+// allSyncing reports whether all members of the view have reported a position. This then holds until the view ends.
+func (c *commits) allSyncing() bool {
+	return !slices.ContainsFunc(c.view.Members, func(m barrier.Instance) bool { return !c.isSyncing(m.Member) })
+}
+
+// syncedBy returns the latest position that a member has reported in either way.
+func (c *commits) syncedBy(id fabric.MemberID) position { return latest(c.reports[id], c.direct[id]) }
+
+// sendReport sends a report, if there is anything new to report.
 func (c *commits) sendReport() {
 	if c.log == nil || c.roster.checkCurrent() != nil {
 		return // A joiner's announcement serves as its report.
@@ -113,22 +130,70 @@ func (c *commits) sendReport() {
 		return
 	}
 
-	// A member that is catching up must at least have received what is committed without it. The cut
-	// could otherwise lack a committed entry if only such members stayed in the view.
-	class := fabric.ClassAgreed
-	for _, m := range c.view.Members {
-		if !c.isSyncing(m.Member) {
-			class = fabric.ClassSafe
+	if c.allSyncing() {
+		c.sent = at
+		c.sentAt = c.now.Mono
+		for _, m := range c.view.Members {
+			if m != c.self {
+				c.sendDirect(packetReport, m)
+			}
 		}
+		return
 	}
 
-	if _, sent := c.orderAs(class, control{kind: kindReport, at: at}); sent {
+	// A member that is catching up must at least have received what is committed without it. The cut
+	// could otherwise lack a committed entry if only such members stayed in the view.
+	if _, sent := c.orderAs(fabric.ClassSafe, control{kind: kindReport, at: at}); sent {
 		c.reported = true
 		c.sent = at
 	}
 }
 
-// applyReport records a member's report, and commits what it allows.
+// sendDirect sends the local member's latest report in a packet of the given kind.
+func (c *commits) sendDirect(kind int, to barrier.Instance) {
+	p := packet{to: to.Member, kind: kind, sender: c.self, receivers: []barrier.Instance{to}, synced: c.sent}
+	c.router.route(&p)
+}
+
+// receiveDirect records a direct report, and answers a poll.
+func (c *commits) receiveDirect(p *packet) {
+	inView := c.view != nil && p.synced.view == c.view.Number && slices.Contains(c.view.Members, p.sender)
+	if !inView || p.receivers[0] != c.self {
+		return
+	}
+
+	from := p.sender.Member
+	c.direct[from] = latest(c.direct[from], p.synced)
+	if p.kind == packetPoll {
+		c.sendDirect(packetReport, p.sender)
+	}
+}
+
+// run commits what all members have synced. Since packets can be lost, it polls the members whose reports lag
+// behind the local one, at most once per heartbeat. The service must have processed the endpoint's latest view.
+func (c *commits) run() {
+	upTo := c.log.stable()
+	if c.view == nil || !c.upTo.before(upTo) || !c.allSyncing() {
+		return
+	}
+
+	isPollDue := c.now.Mono-c.sentAt >= c.endpoint.Config().Heartbeat
+	for _, m := range c.view.Members {
+		if m == c.self {
+			continue
+		}
+
+		synced := c.syncedBy(m.Member)
+		upTo = earliest(upTo, synced)
+		if isPollDue && synced.before(c.sent) {
+			c.sendDirect(packetPoll, m)
+			c.sentAt = c.now.Mono
+		}
+	}
+	c.commit(upTo)
+}
+
+// applyReport records a member's ordered report, and commits what it allows.
 func (c *commits) applyReport(from fabric.MemberID, at position) {
 	if c.log == nil {
 		return
@@ -151,6 +216,11 @@ func (c *commits) applyReport(from fabric.MemberID, at position) {
 			upTo = earliest(upTo, synced)
 		}
 	}
+	c.commit(upTo)
+}
+
+// commit records that the entries up to a position are committed, and acknowledges the local member's.
+func (c *commits) commit(upTo position) {
 	c.upTo = latest(c.upTo, upTo)
 	c.epoch = c.view.Config.Epoch
 
@@ -191,6 +261,5 @@ func (c *commits) lagsBehindMajority() bool {
 		return false
 	}
 
-	reports := c.reports
-	return c.view.Config.Majority(func(id fabric.MemberID) bool { return c.log.synced.before(reports[id]) })
+	return c.view.Config.Majority(func(id fabric.MemberID) bool { return c.log.synced.before(c.syncedBy(id)) })
 }

@@ -199,3 +199,64 @@ func TestReturningMemberWhoseDiskStillHangsLeavesAgain(t *testing.T) {
 		t.Errorf("the view is %v and the warnings are %v, want member 3 to withdraw", s.host(1).view.Members, s.host(3).warnings)
 	}
 }
+
+func TestLostDirectReportsAreRepeated(t *testing.T) {
+	s := newScenarioWithMode(t, 3, modeDurable)
+	s.after = func(h *host, out *serviceOutput) {
+		if h.id == 3 {
+			out.packets = nil
+		}
+	}
+
+	s.host(1).sendSmall()
+	s.wait("member 3 has seen the commit", func() bool { return s.host(3).app.count == 1 })
+	s.net.Advance(100 * time.Millisecond)
+	if s.host(1).acknowledged > 0 {
+		t.Fatal("the message was acknowledged without the report of member 3")
+	}
+
+	s.after = nil
+	s.end()
+	if number := s.host(1).view.Number; number != 1 {
+		t.Errorf("the group is in view %d, want 1", number)
+	}
+}
+
+// messageCost returns how many rows and frames arrive for each message, including heartbeats, if n members take
+// turns in sending one message at a time.
+func messageCost(t *testing.T, n int, mode mode) (rows, frames int) {
+	const messages = 16
+	faults := sim.Faults{Delay: 100 * time.Microsecond}
+	w := newServiceSim(t, n, sim.Config{Seed: 1, Faults: faults}, mode)
+	w.cfg.maxHistory = defaultMaxHistory
+	s := startScenario(t, w)
+
+	clear(s.counts)
+	for i := range messages {
+		h := s.hosts[i%n]
+		if _, err := h.send(h.instant(), fabric.ClassAgreed, nil); err != nil {
+			t.Fatal(err)
+		}
+		h.act()
+		s.net.Advance(20 * time.Millisecond)
+	}
+
+	if len(s.acknowledged) != messages {
+		t.Fatalf("%d messages were acknowledged, want %d", len(s.acknowledged), messages)
+	}
+	return s.counts["rows"] / messages, s.counts["frames"] / messages
+}
+
+func TestDurabilityCostsOneReportForEachPairOfMembers(t *testing.T) {
+	for _, n := range []int{3, 5, 8, 16} {
+		volatileRows, volatileFrames := messageCost(t, n, modeVolatile)
+		rows, frames := messageCost(t, n, modeDurable)
+		t.Logf("%d members: volatile %d rows and %d frames, durable %d and %d",
+			n, volatileRows, volatileFrames, rows, frames)
+
+		pairs := n * (n - 1)
+		if extra := rows + frames - volatileRows - volatileFrames; extra > pairs*3/2 {
+			t.Errorf("durability costs %d members %d rows and frames, want about %d", n, extra, pairs)
+		}
+	}
+}

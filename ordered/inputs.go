@@ -105,10 +105,12 @@ func (s *service) packet(now endpoint.Instant, from fabric.MemberID, body []byte
 	switch {
 	case p.to != s.endpoint.Config().Self:
 		s.router.relay(&p)
-	case p.isAck:
+	case p.kind == packetAck:
 		s.receiveAck(&p)
-	default:
+	case p.kind == packetBlock:
 		s.receiveBlock(&p)
+	default:
+		s.commits.receiveDirect(&p)
 	}
 	return nil
 }
@@ -217,6 +219,7 @@ func (s *service) moveData() {
 func (s *service) finishRound() {
 	s.retention.trimHistory()
 	if s.cfg.mode == modeDurable {
+		s.commits.run()
 		s.replica.runLog(s.commits.upTo, s.throttle.queue.all)
 		s.commits.checkDisk()
 	}

@@ -9,29 +9,40 @@ import (
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
-// A packet is a block of a flow or an acknowledgement. It travels in a frame of class agreed whose
+// Kinds of packets.
+const (
+	packetBlock = iota
+	packetAck
+	packetReport // a direct report; see commit.go
+	packetPoll   // a direct report that asks for the receiver's
+	packetKinds
+)
+
+// A packet is a block of a flow, an acknowledgement or a report. It travels in a frame of class agreed whose
 // first byte is endpoint.FlagPacket, and it is not ordered.
 type packet struct {
 	to     fabric.MemberID // final destination
 	relays int             // number of relays that the packet has passed
-	isAck  bool
-	sender barrier.Instance // sender of the flow
+	kind   int
+	sender barrier.Instance // sender of the flow or the report
 	flow   flowID
-	// receivers lists all receivers of a block, or only the receiver that sends an acknowledgement.
+	// receivers lists all receivers of a block or a report, or only the receiver that sends an acknowledgement.
 	receivers []barrier.Instance
 	block     uint64
 	ack       flowAck
+	synced    position // of a report
 	data      []byte
 }
 
 // maxPacketHeader is the maximum size of a packet without its data.
-const maxPacketHeader = 4 + 6*binary.MaxVarintLen64 + (1+barrier.MaxMembers)*maxInstanceSize
+const maxPacketHeader = 4 + 8*binary.MaxVarintLen64 + (1+barrier.MaxMembers)*maxInstanceSize
 
 func appendPacket(dst []byte, p *packet) []byte {
 	dst = append(dst, endpoint.FlagPacket)
-	dst = appendUints(dst, uint64(p.to), uint64(p.relays), bit(p.isAck))
+	dst = appendUints(dst, uint64(p.to), uint64(p.relays), uint64(p.kind))
 	dst = appendUints(dst, p.flow.transfer, p.flow.view, p.block)
 	dst = appendUints(dst, p.ack.received, p.ack.limit)
+	dst = appendPosition(dst, p.synced)
 	dst = appendInstance(dst, p.sender)
 
 	dst = appendUints(dst, uint64(len(p.receivers)))
@@ -47,10 +58,11 @@ func parsePacket(body []byte) (packet, error) {
 	p := packet{
 		to:     d.member(),
 		relays: d.length(barrier.MaxMembers),
-		isAck:  d.length(1) == 1,
+		kind:   d.length(packetKinds - 1),
 		flow:   flowID{transfer: d.Uvarint(), view: d.Uvarint()},
 		block:  d.Uvarint(),
 		ack:    flowAck{received: d.Uvarint(), limit: d.Uvarint()},
+		synced: d.position(),
 		sender: d.instance(),
 	}
 	p.receivers = make([]barrier.Instance, d.length(barrier.MaxMembers))
@@ -60,8 +72,7 @@ func parsePacket(body []byte) (packet, error) {
 	p.data = d.Rest()
 
 	if d.Failed() || len(p.receivers) == 0 || len(p.data) > maxBlock {
-		return packet{}, fmt.Errorf("%w: cannot decode a %d-byte block or acknowledgement",
-			endpoint.ErrMalformed, len(body))
+		return packet{}, fmt.Errorf("%w: cannot decode a %d-byte packet", endpoint.ErrMalformed, len(body))
 	}
 	return p, nil
 }
@@ -69,7 +80,7 @@ func parsePacket(body []byte) (packet, error) {
 // lane returns the priority of the packet. Large messages and snapshots yield to everything else.
 func (p *packet) lane() fabric.Lane {
 	switch {
-	case p.isAck:
+	case p.kind != packetBlock:
 		return fabric.LaneControl
 	case p.flow.isKeyed():
 		return fabric.LaneAppend

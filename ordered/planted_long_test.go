@@ -170,6 +170,11 @@ var plantedServiceBugs = []struct {
 			w.header.baseIndex = 0
 		}
 	}},
+	{name: "direct reports are not awaited", want: errG5, durable: true, before: func(h *host) {
+		for id := range h.commits.direct {
+			h.commits.direct[id] = h.last.at
+		}
+	}},
 	{name: "the log is never trimmed", want: errO5, durable: true, before: func(h *host) {
 		h.replica.log.limit = 1 << 40
 	}},

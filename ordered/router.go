@@ -5,7 +5,7 @@ import (
 	"github.com/raftdv/dv/internal/order/barrier"
 )
 
-// A router sends the packets of flows.
+// A router sends packets.
 type router struct{ *local }
 
 // route sends a packet toward its destination, through a relay if the direct link is cut.
@@ -61,7 +61,7 @@ func (r *router) sendAck(sender barrier.Instance, flow flowID, in *flowReceiver)
 
 	r.route(&packet{
 		to:        sender.Member,
-		isAck:     true,
+		kind:      packetAck,
 		sender:    sender,
 		flow:      flow,
 		receivers: []barrier.Instance{r.self},

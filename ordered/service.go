@@ -98,7 +98,14 @@ func newService(cfg serviceConfig, e *endpoint.Endpoint, stored *storedLog, addr
 	s.retention = &retention{local: l, roster: s.roster, replica: s.replica, progress: map[fabric.MemberID]position{}}
 	s.backlog = &backlog{local: l, replica: s.replica}
 	s.throttle = &throttle{local: l, backlog: s.backlog, log: s.replica.log}
-	s.commits = &commits{local: l, roster: s.roster, backlog: s.backlog, log: s.replica.log, delayedSince: never}
+	s.commits = &commits{
+		local:        l,
+		router:       s.router,
+		roster:       s.roster,
+		backlog:      s.backlog,
+		log:          s.replica.log,
+		delayedSince: never,
+	}
 
 	s.uploader = &uploader{local: l, router: s.router, roster: s.roster, throttle: s.throttle, commits: s.commits}
 	s.downloader = &downloader{local: l, router: s.router, backlog: s.backlog, throttle: s.throttle}

@@ -435,6 +435,7 @@ func (h *host) produceNext(k *simKey, seal bool) error {
 func (h *host) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	h.attach()
 	for _, f := range frames {
+		h.sim.counts["frames"]++
 		f.Body = bytes.Clone(f.Body)
 		h.driver.Dispatch(h.instant(), from, &f, h.service.packet)
 	}
@@ -444,6 +445,7 @@ func (h *host) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 func (h *host) Gap(fabric.MemberID, fabric.Gap) {}
 
 func (h *host) Row(_ fabric.MemberID, row fabric.Row) {
+	h.sim.counts["rows"]++
 	h.attach()
 	h.driver.Row(h.instant(), &row)
 	h.act()
