@@ -24,6 +24,18 @@
 // that has survived. With --durable on all members and new directories, a write succeeds only when it
 // is on their disks, and the table survives the restart of all of them.
 //
+// With --durable, clients can also follow the table without being members. GET /?subscribe returns lines of
+// JSON, so keys and values should be UTF-8. The first line has the table, and each further one has a write or
+// stands for a view change:
+//
+//	{"Index":2,"Cells":{"colour":"blue"}}
+//	{"Index":3,"Write":{"Key":"colour","Value":"red"}}
+//	{"Index":4}
+//
+// If the stream ends, or is silent because its member is cut off, GET /?subscribe&after=4 resumes it at any
+// member. The response begins when that member has the next update. Its status is 410 if the update precedes
+// the member's latest 16 MiB of writes, or a snapshot that it has restored. No member waits for a subscriber.
+//
 // Package [github.com/raftdv/dv/docs/examples/netflags] describes the flags for shared memory, RDMA
 // and TLS. This shows which fabric reaches each peer:
 //

@@ -89,13 +89,14 @@ func run(args []string) error {
 // member serves a table over HTTP.
 type member struct {
 	*table
-	done chan struct{} // closed when run has returned
-	err  error         // the result of run
+	durable bool
+	done    chan struct{} // closed when run has returned
+	err     error         // the result of run
 }
 
 // start starts a member of the group that consists of cfg.Network.Peers.
 func start(cfg ordered.Config) (*member, error) {
-	m := &member{table: newTable(), done: make(chan struct{})}
+	m := &member{table: newTable(), durable: cfg.Durable, done: make(chan struct{})}
 	cfg.Voters = slices.Sorted(maps.Keys(cfg.Network.Peers))
 	cfg.Snapshot = m.save
 	cfg.Restore = m.restore
@@ -131,6 +132,7 @@ const (
 
 // ServeHTTP writes a value on PUT and reads it on GET, using the path as the key. GET /?at=SECONDS
 // returns a snapshot of the table at the given Unix time, and GET /debug/dv the routes to the peers.
+// GET /?subscribe streams the table and its changes.
 func (m *member) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key := strings.TrimPrefix(r.URL.Path, "/")
 	switch {
@@ -138,6 +140,8 @@ func (m *member) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		status.DebugHandler(m.routes).ServeHTTP(w, r)
 	case r.Method == http.MethodGet && r.URL.Query().Has("at"):
 		m.serveSnapshot(w, r)
+	case r.Method == http.MethodGet && r.URL.Query().Has("subscribe"):
+		m.serveSubscriber(w, r)
 	case r.Method == http.MethodPut:
 		value, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxValue))
 		if err != nil {

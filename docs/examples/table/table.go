@@ -22,10 +22,12 @@ type write struct{ Key, Value string }
 // table is one member's replica.
 type table struct {
 	group *ordered.Group
+	feed  *feed
 
 	mu       sync.Mutex
 	complete bool // the member belongs to the group and has its state
 	cells    map[string]string
+	index    uint64 // of the last applied event
 
 	latest    fabric.Timestamp   // timestamp of the last applied message
 	snapshots []*snapshot        // pending snapshot requests
@@ -40,25 +42,40 @@ type snapshot struct {
 	cells  chan map[string]string // receives the result, or nil if the replica was incomplete; capacity 1
 }
 
-func newTable() *table { return &table{cells: map[string]string{}, interrupt: func() {}} }
+func newTable() *table {
+	return &table{feed: newFeed(), cells: map[string]string{}, interrupt: func() {}}
+}
+
+// current returns a copy of the table with its index.
+func (t *table) current() update {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return update{Index: t.index, Cells: maps.Clone(t.cells)}
+}
+
+// publish records that an event has been applied. The caller holds mu.
+func (t *table) publish(u update) {
+	t.index = u.Index
+	t.feed.add(u)
+}
 
 // save implements ordered.Config.Snapshot.
 func (t *table) save() func(io.Writer) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	cells := maps.Clone(t.cells)
-	return func(w io.Writer) error { return gob.NewEncoder(w).Encode(cells) }
+	state := t.current()
+	return func(w io.Writer) error { return gob.NewEncoder(w).Encode(state) }
 }
 
 // restore implements ordered.Config.Restore.
 func (t *table) restore(r io.Reader) error {
-	cells := map[string]string{}
-	if err := gob.NewDecoder(r).Decode(&cells); err != nil {
+	state := update{Cells: map[string]string{}}
+	if err := gob.NewDecoder(r).Decode(&state); err != nil {
 		return err
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.cells = cells
+	t.cells = state.Cells
+	t.index = state.Index
+	t.feed.reset(state.Index)
 	return nil
 }
 
@@ -170,11 +187,14 @@ func (t *table) run() error {
 		case ordered.KindView, ordered.KindNotice:
 			t.mu.Lock()
 			t.complete = e.Member
+			if e.Kind == ordered.KindView {
+				t.publish(update{Index: e.Index})
+			}
 			t.mu.Unlock()
 		case ordered.KindLarge:
-			err = errors.Join(t.apply(e.Timestamp, e.Large), e.Large.Close())
+			err = errors.Join(t.apply(e.Index, e.Timestamp, e.Large), e.Large.Close())
 		case ordered.KindMessage:
-			err = t.apply(e.Timestamp, bytes.NewReader(e.Body))
+			err = t.apply(e.Index, e.Timestamp, bytes.NewReader(e.Body))
 		}
 		if err != nil {
 			return err
@@ -182,7 +202,7 @@ func (t *table) run() error {
 	}
 }
 
-func (t *table) apply(stamp fabric.Timestamp, message io.Reader) error {
+func (t *table) apply(index uint64, stamp fabric.Timestamp, message io.Reader) error {
 	var w write
 	if err := gob.NewDecoder(message).Decode(&w); err != nil {
 		return fmt.Errorf("decode message: %w", err)
@@ -193,6 +213,9 @@ func (t *table) apply(stamp fabric.Timestamp, message io.Reader) error {
 	// cannot be used here, because it may be set as soon as Receive returns this message, even if
 	// the message belongs in the snapshot.
 	t.takeSnapshots(func(s *snapshot) bool { return s.at.Before(stamp) })
-	t.latest, t.cells[w.Key] = stamp, w.Value
+
+	t.latest = stamp
+	t.cells[w.Key] = w.Value
+	t.publish(update{Index: index, Write: &w})
 	return nil
 }

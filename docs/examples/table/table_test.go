@@ -43,6 +43,7 @@ type cluster struct {
 	dir       string
 	addresses []string
 	network   memnet.Network
+	durable   bool
 }
 
 func newCluster(t *testing.T, n int) *cluster {
@@ -70,6 +71,7 @@ func (c *cluster) start(id int, isNew bool) *member {
 		Dir:       filepath.Join(c.dir, fmt.Sprint(id)),
 		NewMember: isNew,
 		Network:   network,
+		Durable:   c.durable,
 	})
 	if err != nil {
 		c.t.Fatal(err)
@@ -265,7 +267,7 @@ func TestSnapshotIncludesWriteThatIsReceivedButNotYetApplied(t *testing.T) {
 	for i, value := range []string{"before", "after"} {
 		var message bytes.Buffer
 		gob.NewEncoder(&message).Encode(write{"k", value})
-		if err := tab.apply(fabric.Timestamp{Time: int64(10 + 20*i)}, &message); err != nil {
+		if err := tab.apply(uint64(1+i), fabric.Timestamp{Time: int64(10 + 20*i)}, &message); err != nil {
 			t.Fatal(err)
 		}
 	}
