@@ -202,6 +202,7 @@ func TestReturningMemberWhoseDiskStillHangsLeavesAgain(t *testing.T) {
 
 func TestLostDirectReportsAreRepeated(t *testing.T) {
 	s := newScenarioWithMode(t, 3, modeDurable)
+	before := s.host(1).view.Number
 	s.after = func(h *host, out *serviceOutput) {
 		if h.id == 3 {
 			out.packets = nil
@@ -217,8 +218,8 @@ func TestLostDirectReportsAreRepeated(t *testing.T) {
 
 	s.after = nil
 	s.end()
-	if number := s.host(1).view.Number; number != 1 {
-		t.Errorf("the group is in view %d, want 1", number)
+	if number := s.host(1).view.Number; number != before {
+		t.Errorf("the group is in view %d, want %d", number, before)
 	}
 }
 
