@@ -2,11 +2,23 @@
 // agreed message, so all members apply the same writes in the same order. The example shows how to
 // use an ordered.Group, and how a joining member obtains the existing data by state transfer.
 //
+// Found the group, once. This command prepares the directory of the first member and exits:
+//
+//	go run ./docs/examples/table found --id 1 --peers http://127.0.0.1:7001 --dir ~/table1
+//
 // Start three members in separate terminals:
 //
-//	go run ./docs/examples/table --id 1 --peers http://127.0.0.1:7001,http://127.0.0.1:7002,http://127.0.0.1:7003 --listen 127.0.0.1:8001 --dir ~/table1 --new
-//	go run ./docs/examples/table --id 2 --peers http://127.0.0.1:7001,http://127.0.0.1:7002,http://127.0.0.1:7003 --listen 127.0.0.1:8002 --dir ~/table2 --new
-//	go run ./docs/examples/table --id 3 --peers http://127.0.0.1:7001,http://127.0.0.1:7002,http://127.0.0.1:7003 --listen 127.0.0.1:8003 --dir ~/table3 --new
+//	go run ./docs/examples/table --id 1 --peers http://127.0.0.1:7001,http://127.0.0.1:7002,http://127.0.0.1:7003 --listen 127.0.0.1:8001 --dir ~/table1
+//	go run ./docs/examples/table --id 2 --peers http://127.0.0.1:7001,http://127.0.0.1:7002,http://127.0.0.1:7003 --listen 127.0.0.1:8002 --dir ~/table2
+//	go run ./docs/examples/table --id 3 --peers http://127.0.0.1:7001,http://127.0.0.1:7002,http://127.0.0.1:7003 --listen 127.0.0.1:8003 --dir ~/table3
+//
+// Add the other two to the group:
+//
+//	curl -X PUT "http://127.0.0.1:8001/?voter=2"
+//	curl -X PUT "http://127.0.0.1:8001/?voter=3"
+//
+// Append &url=URL for a member that is missing from the others' --peers. To remove a voter, send DELETE
+// instead of PUT to another member. The removed member exits. Like writes, these requests are not authenticated.
 //
 // Write to one member and read from another:
 //
@@ -18,10 +30,10 @@
 //
 //	at=$(($(date +%s) + 2)); curl "http://127.0.0.1:8001/?at=$at" & curl "http://127.0.0.1:8003/?at=$at"
 //
-// If you stop one member with Ctrl-C, the others continue. Restart it without --new, and it
+// If you stop one member with Ctrl-C, the others continue. Restart it, and it
 // receives their data. The table is kept only in memory. If more than half of the members stop at
 // the same time, the group waits until all are running again, and continues with the newest copy
-// that has survived. With --durable on all members and new directories, a write succeeds only when it
+// that has survived. With --durable in all four commands and new directories, a write succeeds only when it
 // is on their disks, and the table survives the restart of all of them.
 //
 // With --durable, clients can also follow the table without being members. GET /?subscribe returns lines of

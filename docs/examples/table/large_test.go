@@ -14,12 +14,12 @@ import (
 func TestJoiningMemberReceivesTableLargerThanAFrame(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
-		first := c.start(1, true)
+		first := c.startNew(1)
 		defer first.close()
-		defer c.start(2, true).close()
+		defer c.startNew(2).close()
 		want := strings.Repeat("\xff", 33<<20)
 		poll.Until(t, "the value is written", func() bool { return first.put(t.Context(), "k", want) == nil })
-		joiner := c.start(3, true)
+		joiner := c.startNew(3)
 		defer joiner.close()
 		poll.Until(t, "the joiner has the value", func() bool {
 			got, _, _ := joiner.get("k")

@@ -7,12 +7,10 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"maps"
 	"net"
 	"net/http"
 	"os"
 	"os/signal"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -32,17 +30,26 @@ func main() {
 }
 
 func run(args []string) error {
+	// Founding is a command that exits. As a flag, it could stay in a start-up script, and found a second
+	// group after the loss of a disk.
+	founding := len(args) > 0 && args[0] == "found"
+	if founding {
+		args = args[1:]
+	}
+
 	flags := flag.NewFlagSet("table", flag.ContinueOnError)
 	id := flags.Int("id", 0, "ID of this member: its position in --peers, starting at 1")
 	peers := flags.String("peers", "", "comma-separated URLs of the members 1, 2, and so on")
 	listen := flags.String("listen", "127.0.0.1:8001", "address on which to serve HTTP clients")
 	dir := flags.String("dir", "", "state directory of this member; must not be shared")
-	isNew := flags.Bool("new", false, "set only when this member starts for the first time")
 	durable := flags.Bool("durable", false, "keep the table on disk; must be the same on all members")
 	maxHistory := flags.Int64("max-history", 0, "bytes of writes to keep for returning members (default 64 MiB)")
 	networkFlags := netflags.Register(flags)
 	if err := flags.Parse(args); err != nil {
 		return err
+	}
+	if flags.NArg() > 0 {
+		return fmt.Errorf("unexpected argument %q; usage: table [found] flags", flags.Arg(0))
 	}
 
 	network, err := networkFlags.Config(*peers)
@@ -53,18 +60,34 @@ func run(args []string) error {
 		return fmt.Errorf("--id is %d: want 1 to %d, the number of --peers", *id, len(network.Peers))
 	}
 
-	l, err := net.Listen("tcp", *listen)
-	if err != nil {
-		return err
-	}
-	m, err := start(ordered.Config{
+	cfg := ordered.Config{
 		ID:         fabric.MemberID(*id),
 		Dir:        *dir,
-		NewMember:  *isNew,
 		Network:    network,
 		Durable:    *durable,
 		MaxHistory: *maxHistory,
-	})
+	}
+	if founding {
+		return found(cfg)
+	}
+	return serve(cfg, *listen)
+}
+
+// found prepares cfg.Dir as that of the only voter of a new group.
+func found(cfg ordered.Config) error {
+	t := newTable()
+	cfg.Snapshot = t.save
+	cfg.Restore = t.restore
+	return ordered.Found(cfg)
+}
+
+// serve runs a member until it stops or the process is interrupted.
+func serve(cfg ordered.Config, address string) error {
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return err
+	}
+	m, err := start(cfg)
 	if err != nil {
 		return err
 	}
@@ -94,10 +117,9 @@ type member struct {
 	err     error         // the result of run
 }
 
-// start starts a member of the group that consists of cfg.Network.Peers.
+// start starts a member. On an empty directory, it waits until a group admits it.
 func start(cfg ordered.Config) (*member, error) {
 	m := &member{table: newTable(), durable: cfg.Durable, done: make(chan struct{})}
-	cfg.Voters = slices.Sorted(maps.Keys(cfg.Network.Peers))
 	cfg.Snapshot = m.save
 	cfg.Restore = m.restore
 
@@ -132,7 +154,7 @@ const (
 
 // ServeHTTP writes a value on PUT and reads it on GET, using the path as the key. GET /?at=SECONDS
 // returns a snapshot of the table at the given Unix time, and GET /debug/dv the routes to the peers.
-// GET /?subscribe streams the table and its changes.
+// GET /?subscribe streams the table and its changes. PUT and DELETE /?voter=ID change the voters.
 func (m *member) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key := strings.TrimPrefix(r.URL.Path, "/")
 	switch {
@@ -142,6 +164,8 @@ func (m *member) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		m.serveSnapshot(w, r)
 	case r.Method == http.MethodGet && r.URL.Query().Has("subscribe"):
 		m.serveSubscriber(w, r)
+	case r.URL.Query().Has("voter"):
+		m.serveVoter(w, r)
 	case r.Method == http.MethodPut:
 		value, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxValue))
 		if err != nil {

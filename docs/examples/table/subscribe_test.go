@@ -39,7 +39,7 @@ func newService(t *testing.T) *service {
 	})
 
 	for id := 1; id <= 3; id++ {
-		s.serve(id, s.start(id, true))
+		s.serve(id, s.startNew(id))
 	}
 	for id := 1; id <= 3; id++ {
 		s.put(id, "ready", "")
@@ -211,12 +211,12 @@ func TestSubscriberResumesAtAMemberThatLagsBehindIt(t *testing.T) {
 		s.stop(2)
 
 		// Member 3 cannot catch up while it is alone.
-		s.serve(3, s.start(3, false))
+		s.serve(3, s.start(3))
 		done := make(chan error, 1)
 		go func() { done <- sub.follow(s, 3) }()
 		synctest.Wait()
 
-		s.serve(2, s.start(2, false))
+		s.serve(2, s.start(2))
 		s.put(2, lastKey, "")
 		if err := <-done; err != nil {
 			t.Fatal(err)

@@ -80,7 +80,7 @@ func (t *table) restore(r io.Reader) error {
 }
 
 // errNotReady is returned while the replica is waiting for a state transfer.
-var errNotReady = errors.New("state transfer has not completed; retry or use another member")
+var errNotReady = errors.New("this member has no current table; add it if it is new, retry, or use another member")
 
 // put writes a value. If put succeeds, every member that stays in the group applies the write
 // before any later message.

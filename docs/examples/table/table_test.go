@@ -44,6 +44,7 @@ type cluster struct {
 	addresses []string
 	network   memnet.Network
 	durable   bool
+	founder   *member
 }
 
 func newCluster(t *testing.T, n int) *cluster {
@@ -54,27 +55,52 @@ func newCluster(t *testing.T, n int) *cluster {
 	return c
 }
 
-func (c *cluster) start(id int, isNew bool) *member {
+func (c *cluster) config(id int) ordered.Config {
+	network := mesh.Config{Peers: map[fabric.MemberID]string{}, Dial: c.network.Dial}
+	for i, address := range c.addresses {
+		network.Peers[fabric.MemberID(i+1)] = "http://" + address
+	}
+
+	return ordered.Config{
+		ID:      fabric.MemberID(id),
+		Dir:     filepath.Join(c.dir, fmt.Sprint(id)),
+		Network: network,
+		Durable: c.durable,
+	}
+}
+
+func (c *cluster) start(id int) *member {
 	c.t.Helper()
 	l, err := c.network.Listen(c.addresses[id-1])
 	if err != nil {
 		c.t.Fatal(err)
 	}
 
-	network := mesh.Config{Peers: map[fabric.MemberID]string{}, Listener: l, Dial: c.network.Dial}
-	for i, address := range c.addresses {
-		network.Peers[fabric.MemberID(i+1)] = "http://" + address
-	}
-
-	m, err := start(ordered.Config{
-		ID:        fabric.MemberID(id),
-		Dir:       filepath.Join(c.dir, fmt.Sprint(id)),
-		NewMember: isNew,
-		Network:   network,
-		Durable:   c.durable,
-	})
+	cfg := c.config(id)
+	cfg.Network.Listener = l
+	m, err := start(cfg)
 	if err != nil {
 		c.t.Fatal(err)
+	}
+	return m
+}
+
+// startNew starts a member for the first time. The first one founds the group, and adds the later ones.
+func (c *cluster) startNew(id int) *member {
+	c.t.Helper()
+	if c.founder == nil {
+		if err := found(c.config(id)); err != nil {
+			c.t.Fatal(err)
+		}
+		c.founder = c.start(id)
+		return c.founder
+	}
+
+	m := c.start(id)
+	ctx, cancel := context.WithTimeout(c.t.Context(), poll.Timeout)
+	defer cancel()
+	if err := c.founder.group.AddVoter(ctx, fabric.MemberID(id), ""); err != nil {
+		c.t.Fatal(errors.Join(err, m.close()))
 	}
 	return m
 }
@@ -92,7 +118,7 @@ func TestRestartedMembersRecoverAllWrites(t *testing.T) {
 		c := newCluster(t, 3)
 		var members [3]*member
 		for i := range members {
-			members[i] = c.start(i+1, true)
+			members[i] = c.startNew(i + 1)
 		}
 		defer func() {
 			for _, m := range members {
@@ -139,7 +165,7 @@ func TestRestartedMembersRecoverAllWrites(t *testing.T) {
 			if err := members[i].close(); err != nil {
 				t.Error(err)
 			}
-			members[i] = c.start(i+1, false)
+			members[i] = c.start(i + 1)
 		}
 		for i, m := range members {
 			poll.Until(t, fmt.Sprintf("member %d has the table", i+1), func() bool {
@@ -162,7 +188,7 @@ func TestRestartedMembersRecoverAllWrites(t *testing.T) {
 func TestHTTPPutAndGet(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
-		m := c.start(1, true)
+		m := c.startNew(1)
 		defer m.close()
 		call := func(method, path, body string) (int, string) {
 			w := httptest.NewRecorder()
@@ -191,6 +217,7 @@ func TestInvalidArgumentsAreRefused(t *testing.T) {
 		{"--id", "1", "--peers", "a,b"},
 		{"--id", "1", "--peers", "http://127.0.0.1:1", "--listen", "127.0.0.1:0"},
 		{"--what"},
+		{"found", "--id", "1", "--peers", "http://127.0.0.1:1", "--dir", t.TempDir(), "durable"},
 	} {
 		if err := run(args); err == nil {
 			t.Errorf("run(%q) succeeded, want an error", args)
@@ -207,7 +234,7 @@ func TestSnapshotsOfSameInstantAreEqual(t *testing.T) {
 		defer cancel()
 		var members [3]*member
 		for i := range members {
-			members[i] = c.start(i+1, true)
+			members[i] = c.startNew(i + 1)
 			defer members[i].close()
 		}
 		writing, stop := context.WithCancel(ctx)
