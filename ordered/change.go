@@ -138,12 +138,12 @@ func (c *changer) advance(ch *change) error {
 	}
 
 	switch {
-	case err != nil && c.endpoint.Barrier().Wedged():
-		return errAwaitsDecision // A refusal could be false, because the next view may have the newcomer.
+	case err != nil && !c.endpoint.Barrier().CanSend():
+		return errAwaitsView // A refusal could be false, because the next view may have the newcomer.
 	case err != nil:
 		return err
 	case !ch.attempt.confirmed:
-		return c.confirm(&ch.attempt)
+		return c.confirm(ch)
 	case !ch.attempt.proposed:
 		return c.propose(ch, ch.applyTo(cfg))
 	}
@@ -176,15 +176,13 @@ func (c *changer) findNewcomer(ch *change, cfg *barrier.Config) (process, error)
 }
 
 // confirm sends the message of step 1.
-func (c *changer) confirm(a *changeAttempt) error {
+func (c *changer) confirm(ch *change) error {
+	a := &ch.attempt
 	if c.view != a.view {
 		return errAwaitsView
 	}
 
-	// Every majority of the new voters must include a member that has the committed entries. As in Raft, that
-	// holds if one voter changes at a time, and only after a commit with the present ones (Ongaro, "Consensus:
-	// Bridging Theory and Practice", 2014, section 4.1).
-	if c.cfg.mode == modeDurable && c.commits.epoch != c.view.Config.Epoch {
+	if c.cfg.mode == modeDurable && !c.keepsCommits(ch) {
 		return errAwaitsCommit
 	}
 
@@ -192,6 +190,22 @@ func (c *changer) confirm(a *changeAttempt) error {
 		a.seq, _ = c.orderAs(fabric.ClassSafe, control{kind: kindConfirm})
 	}
 	return errAwaitsView
+}
+
+// keepsCommits reports whether every majority of the new voters includes a member that has the committed entries.
+// As in Raft, that holds if one voter changes at a time, and only after a commit with the present ones (Ongaro,
+// "Consensus: Bridging Theory and Practice", 2014, section 4.1).
+func (c *changer) keepsCommits(ch *change) bool {
+	present := &c.view.Config
+	committed := &c.commits.config
+	if committed.Epoch == present.Epoch {
+		return true
+	}
+
+	// An addition that blocks the commits can be undone, because a majority of the earlier voters overlaps the
+	// majorities of both configurations.
+	restoresVoters := !ch.add && slices.Equal(ch.applyTo(present).Voters, committed.Voters)
+	return restoresVoters && committed.Epoch+1 == present.Epoch
 }
 
 // applyConfirm processes the delivery of a kindConfirm.

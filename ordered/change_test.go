@@ -117,6 +117,32 @@ func TestMemberLearnsOfItsRemovalWhenItReturnsAndCanBeAddedAgain(t *testing.T) {
 	s.end()
 }
 
+func TestMemberThatKeptRunningFindsVotersThatItNeverKnew(t *testing.T) {
+	s := newScenarioWithSpare(t, 3)
+	s.net.Pause(3)
+	s.start(4)
+	s.add(1, 4, nil)
+	s.remove(2, 1, nil)
+	s.kill(1, 2)
+	s.net.Advance(time.Second)
+
+	s.net.Resume(3)
+	s.write(4)
+	s.end()
+}
+
+func TestAdditionThatBlocksCommitsCanBeUndone(t *testing.T) {
+	s := newScenarioWithSpare(t, 1)
+	s.start(2)
+	s.host(2).diskFree = time.Hour // The state cannot arrive.
+	s.add(1, 2, nil)
+
+	s.remove(1, 2, nil)
+	s.kill(2)
+	s.write(1)
+	s.end()
+}
+
 func TestSurvivorOfTwoCrashesDoesNotStop(t *testing.T) {
 	s := newScenarioWithMode(t, 3, modeDurable)
 	s.kill(2, 3)

@@ -40,8 +40,8 @@ type commits struct {
 
 	// upTo is the last committed position that the local instance has seen, in any view.
 	upTo position
-	// epoch is that of the latest configuration under which this process has seen a commit.
-	epoch uint64
+	// config is the latest configuration under which this process has seen a commit.
+	config barrier.Config
 
 	// own lists the local instance's messages that have a position and are not committed. pending and
 	// pendingBytes also count those that have no position yet.
@@ -222,7 +222,7 @@ func (c *commits) applyReport(from fabric.MemberID, at position) {
 // commit records that the entries up to a position are committed, and acknowledges the local member's.
 func (c *commits) commit(upTo position) {
 	c.upTo = latest(c.upTo, upTo)
-	c.epoch = c.view.Config.Epoch
+	c.config = c.view.Config
 
 	n := 0
 	for ; n < len(c.own) && !c.upTo.before(c.own[n].at); n++ {

@@ -61,9 +61,9 @@ type Event struct {
 	// the index of the previous one plus 1. After Restore, the previous one is the last event that preceded the
 	// call of Snapshot, so an application that needs the index of its state writes it into the snapshot.
 	//
-	// In a durable group, an index always means the same event. A volatile group reuses the indexes of
-	// events that it has lost, which only members that have left the view can have received. If such a
-	// member returns, it gets a call of Restore.
+	// In a durable group, an index always means the same event, as long as State.GroupID is the same. A volatile
+	// group reuses the indexes of events that it has lost, which only members that have left the view can have
+	// received. If such a member returns, it gets a call of Restore.
 	//
 	// Index is 0 in all other events, including notices. It is always 0 without Snapshot and Restore,
 	// because a member that joins then learns nothing about the past. Functions that save nothing suffice.

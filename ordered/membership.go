@@ -53,7 +53,7 @@ func (m *membership) load(addresses addressBook) {
 	m.noteVoter()
 
 	for _, a := range addresses {
-		m.out.peers = append(m.out.peers, peerURL{member: a.member, url: a.url})
+		m.connect(a)
 	}
 }
 
@@ -81,6 +81,12 @@ func (m *membership) beaconOf(id fabric.MemberID) *beacon {
 func (m *membership) isForeign(b *beacon) bool {
 	group := m.latest().Origin
 	return group != 0 && b.view.Origin != 0 && b.view.Origin != group
+}
+
+// isStranger reports whether a peer is known to belong to another group.
+func (m *membership) isStranger(id fabric.MemberID) bool {
+	h, ok := m.heard[id]
+	return ok && m.isForeign(h.beacon)
 }
 
 // receive processes the beacon of a peer.
@@ -129,7 +135,8 @@ func (m *membership) mustTrust(v *barrier.View) bool {
 	}
 
 	hasMissedVoters := known.Number == 0 || v.Config.Epoch > known.Config.Epoch
-	return !isMember && hasMissedVoters
+	isLeftBehind := !isMember || v.Number > known.Number+1
+	return isLeftBehind && hasMissedVoters
 }
 
 // enroll lets a newcomer vote and count toward a restart, although its directory may be empty.
@@ -146,11 +153,15 @@ func (m *membership) enroll() {
 
 // learn records the address of a member, and passes it on if it is new.
 func (m *membership) learn(a address) {
-	cfg := &m.latest().Config
-	if m.own.addresses.add(a, cfg) {
-		m.out.peers = append(m.out.peers, peerURL{member: a.member, url: a.url, isNewcomer: a.isPending(cfg)})
+	if m.own.addresses.add(a, &m.latest().Config) {
+		m.connect(a)
 		m.dueAt = m.now.Mono
 	}
+}
+
+func (m *membership) connect(a address) {
+	isNewcomer := a.isPending(&m.latest().Config)
+	m.out.peers = append(m.out.peers, peerURL{member: a.member, url: a.url, isNewcomer: isNewcomer})
 }
 
 // run sends a beacon if one is due.
@@ -188,7 +199,7 @@ func (m *membership) standing() standing {
 		settledEpoch: m.settledEpoch,
 		isWorking:    b.CanSend(),
 		hasState:     m.view == m.latest() && m.roster.checkCurrent() == nil && !m.backlog.active(),
-		isIntact:     b.SavedEpoch() != 0,
+		isIntact:     b.SavedEpoch() != 0 && !m.isRemoved(),
 		invited:      m.invited,
 	}
 	if m.log != nil {
@@ -239,11 +250,12 @@ func (m *membership) noteVoter() {
 	}
 }
 
+func (m *membership) isRemoved() bool { return m.wasVoter && !m.isVoterIn(m.latest()) }
+
 // checkRemoved stops a member that has been removed. Until the change is settled, the other members may need its
 // vote to decide the change again after a crash.
 func (m *membership) checkRemoved() {
-	isRemoved := m.wasVoter && !m.isVoterIn(m.latest())
-	if isRemoved && m.isSettled() && m.hasSavedEpoch(m.id()) {
+	if m.isRemoved() && m.isSettled() && m.hasSavedEpoch(m.id()) {
 		m.fail(ErrRemoved)
 	}
 }

@@ -8,10 +8,11 @@ import (
 // AddPeer changes the URL at which this member reaches another, or connects to a further one. It does not change
 // the voters; see AddVoter. The URL is not stored: after a restart, list it in Network.Peers. AddPeer fails if the
 // ID or URL is invalid, or if the group does not run on a mesh.
-func (g *Group) AddPeer(id fabric.MemberID, url string) error { return g.peers.add(id, url) }
+func (g *Group) AddPeer(id fabric.MemberID, url string) error { return g.peers.add(id, url, true) }
 
 // RemovePeer disconnects from a member. A removed voter stays connected until then, or until this member restarts,
-// so that it can learn of its removal. RemovePeer fails only if the group does not run on a mesh.
+// so that it can learn of its removal, and can use SendTo meanwhile. RemovePeer
+// fails only if the group does not run on a mesh.
 func (g *Group) RemovePeer(id fabric.MemberID) error { return g.peers.remove(id) }
 
 // Peers returns the route and the state of the links to each peer, or nil if the group does not run

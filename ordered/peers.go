@@ -51,8 +51,8 @@ func (t *peerTable) url(id fabric.MemberID) string {
 	return t.urls[id]
 }
 
-// add connects to a peer that the application names.
-func (t *peerTable) add(id fabric.MemberID, url string) error {
+// add connects to a peer. isNamed says that the URL takes precedence over those of voters that the service learns.
+func (t *peerTable) add(id fabric.MemberID, url string, isNamed bool) error {
 	if t.port == nil {
 		return errOwnPort
 	}
@@ -63,7 +63,9 @@ func (t *peerTable) add(id fabric.MemberID, url string) error {
 		return err
 	}
 	t.urls[id] = url
-	t.named[id] = url
+	if isNamed {
+		t.named[id] = url
+	}
 	return nil
 }
 

@@ -220,7 +220,7 @@ var plantedMembershipBugs = []struct {
 		}
 	}},
 	{name: "a change waits neither for a commit nor for the state", want: errG5, before: func(h *host) {
-		h.commits.epoch = h.endpoint.View().Config.Epoch
+		h.commits.config = h.endpoint.View().Config
 		for _, b := range h.membership.heard {
 			b.hasState = true
 		}

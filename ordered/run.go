@@ -73,6 +73,10 @@ func (g *Group) frame(now endpoint.Instant, in *input) {
 		_ = g.driver.Dispatch(now, in.from, f, g.service.packet) // errors are reported in Actions.Faults
 		return
 	}
+	if g.service.membership.isStranger(in.from) {
+		return
+	}
+
 	g.endpoint.Heard(now, in.from)
 	g.events.add([]event{{From: barrier.Instance{Member: in.from}, Class: f.Class, Seq: f.Stream, Body: f.Body}})
 }

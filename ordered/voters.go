@@ -10,9 +10,9 @@ import (
 )
 
 // AddVoter adds a member to the group. Call it at any one voter. The new member must be running on an empty
-// directory, or on the one with which it was removed, and must list this member in Network.Peers. The members
-// tell each other its URL and store it. An empty url stands for the one in Network.Peers, and is required with
-// Attach.
+// directory, or on the one with which it has stopped with ErrRemoved, and must list this member in Network.Peers.
+// The members tell each other its URL and store it. An empty url stands for the one in Network.Peers, and is
+// required with Attach.
 //
 // AddVoter returns nil when a majority has stored the change, also if the member was a voter already. The new
 // member then obtains the state. A durable group that needs it for a majority, as a group of one does, commits
@@ -89,7 +89,7 @@ func (g *Group) connectNewcomer(ch *change) error {
 		return nil
 	}
 
-	if err := g.AddPeer(ch.member, ch.url); err != nil {
+	if err := g.peers.add(ch.member, ch.url, false); err != nil {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	return nil

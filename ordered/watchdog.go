@@ -75,6 +75,7 @@ func (w *watchdog) checkView() {
 		return
 	}
 	w.warn("this member has had no usable view for %v, and hears the members %v; a view needs a majority "+
-		"of the voters %v with their directories; if those are lost for good, see Recover",
+		"of the voters %v with their directories; check that this member is still a voter, "+
+		"and that Network.Peers lists the present ones",
 		waited.Round(time.Second), e.Hears(), b.Voters())
 }
