@@ -64,7 +64,7 @@ func (c *Config) durableOnce(ctx context.Context, kind example.Kind, disk slowdi
 	defer func() { err = errors.Join(err, g.Close()) }()
 
 	all := []int{0, 1, 2}
-	if err := g.Start(all...); err != nil {
+	if err := g.Form(ctx); err != nil {
 		return nil, err
 	}
 	for _, i := range all {

@@ -42,10 +42,7 @@ func (c *Config) prepareJoin(old, joiner group) error {
 	if _, err := joiner.do(step{Op: opState}); err != nil {
 		return err
 	}
-	if _, err := old.do(step{Op: opState, Size: c.StateMiB << 20}); err != nil {
-		return err
-	}
-	if _, err := old.open(); err != nil {
+	if err := old.openWithState(c.StateMiB << 20); err != nil {
 		return err
 	}
 	_, err := old.do(step{Op: opCaughtUp}, joinLoad)
@@ -134,11 +131,16 @@ func (s *fileState) restore(r io.Reader) error {
 	return err
 }
 
-func (m *member) createState(s step) (measure.Numbers, error) {
+func (m *member) createState(step) (measure.Numbers, error) {
 	if err := os.MkdirAll(m.Dir, 0o700); err != nil {
 		return nil, err
 	}
 	m.state = &fileState{dir: m.Dir, sizes: make(chan int64, 1)}
+	return nil, m.state.restore(randomData(0))
+}
+
+func (m *member) fillState(s step) (measure.Numbers, error) {
+	m.baseline = m.group.State()
 	if err := m.state.restore(randomData(s.Size)); err != nil {
 		return nil, err
 	}
@@ -217,10 +219,10 @@ func (m *member) digest(s step) (measure.Numbers, error) {
 	}
 	state := m.group.State()
 	n := measure.Numbers{
-		"exclusions": float64(state.Exclusions),
-		"snapshots":  float64(state.Snapshots),
-		"restores":   float64(state.Restores),
-		"catch_ups":  float64(state.CatchUps),
+		"exclusions": float64(state.Exclusions - m.baseline.Exclusions),
+		"snapshots":  float64(state.Snapshots - m.baseline.Snapshots),
+		"restores":   float64(state.Restores - m.baseline.Restores),
+		"catch_ups":  float64(state.CatchUps - m.baseline.CatchUps),
 	}
 	if n["digest"], err = digestOf(m.state.contents()); err != nil {
 		return nil, err

@@ -53,10 +53,7 @@ func pauseTwiceAndCrash(g group, pause time.Duration) (measure.Numbers, error) {
 	// The time between the faults is far too short for a state transfer.
 	const between = time.Second
 
-	if _, err := g.do(step{Op: opState, Size: 64 << 20}); err != nil {
-		return nil, err
-	}
-	if _, err := g.open(); err != nil {
+	if err := g.openWithState(64 << 20); err != nil {
 		return nil, err
 	}
 	if _, err := g[:1].do(joinLoad); err != nil {

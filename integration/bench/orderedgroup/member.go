@@ -27,6 +27,8 @@ const (
 	lifetime = 5 * time.Minute
 	// poll is the interval at which a member checks a condition.
 	poll = time.Millisecond
+	// founder is the member that founds the group and adds the others.
+	founder fabric.MemberID = 1
 )
 
 // A setup is the first message to a member's process.
@@ -51,11 +53,13 @@ type op int
 
 const (
 	opOpen      op = iota // open the group unless it is open
+	opGrow                // at the founder, add voters until there are Members
 	opConnect             // wait for a view of Members members, and for routes to them over the fabric
 	opLoad                // start sending messages of Size bytes, at most one per Interval
 	opStopLoad            // stop sending, and report the latencies
 	opLarge               // send or receive a large message of Size bytes
-	opState               // enable state transfer, with an initial state of Size bytes
+	opState               // enable state transfer, with an empty state
+	opFill                // replace the state with Size bytes, and start counting transfers
 	opHalfway             // wait until half of a snapshot has arrived
 	opCaughtUp            // wait until the state is restored and the backlog is empty
 	opSize                // report the size of the state after the load
@@ -71,6 +75,7 @@ type member struct {
 
 	group     *ordered.Group
 	state     *fileState
+	baseline  ordered.State // the counters at opFill
 	stopLoad  chan struct{}
 	latencies chan measure.Values
 }
@@ -86,8 +91,19 @@ func Serve(in io.Reader, out io.Writer) error {
 	defer cancel()
 	m.ctx, m.fail = context.WithCancelCause(ctx)
 	ops := map[op]func(step) (measure.Numbers, error){
-		opOpen: m.open, opConnect: m.connect, opLoad: m.load, opStopLoad: m.endLoad, opLarge: m.large,
-		opState: m.createState, opHalfway: m.halfway, opCaughtUp: m.caughtUp, opSize: m.size, opDigest: m.digest, opWordCount: m.wordCount,
+		opOpen:      m.open,
+		opGrow:      m.grow,
+		opConnect:   m.connect,
+		opLoad:      m.load,
+		opStopLoad:  m.endLoad,
+		opLarge:     m.large,
+		opState:     m.createState,
+		opFill:      m.fillState,
+		opHalfway:   m.halfway,
+		opCaughtUp:  m.caughtUp,
+		opSize:      m.size,
+		opDigest:    m.digest,
+		opWordCount: m.wordCount,
 	}
 	for result := (measure.Numbers{}); ; {
 		var s step
@@ -135,10 +151,8 @@ func (m *member) open(step) (measure.Numbers, error) {
 	}
 
 	cfg := ordered.Config{
-		ID:        m.ID,
-		Voters:    m.voters(),
-		Dir:       m.Dir,
-		NewMember: true,
+		ID:  m.ID,
+		Dir: m.Dir,
 		Network: mesh.Config{
 			Peers:    m.Peers,
 			Listener: l,
@@ -158,12 +172,30 @@ func (m *member) open(step) (measure.Numbers, error) {
 		cfg.Restore = m.state.restore
 	}
 
+	if m.ID == founder {
+		if err := ordered.Found(cfg); err != nil {
+			return nil, err
+		}
+	}
 	m.group, err = ordered.Open(cfg)
 	if err != nil {
 		return nil, err
 	}
 	if m.state != nil {
 		m.background(m.applyToState)
+	}
+	return nil, nil
+}
+
+func (m *member) grow(s step) (measure.Numbers, error) {
+	if m.ID != founder {
+		return nil, nil
+	}
+
+	for _, id := range m.voters()[1:s.Members] {
+		if err := m.group.AddVoter(m.ctx, id, ""); err != nil {
+			return nil, fmt.Errorf("add member %d: %w", id, err)
+		}
 	}
 	return nil, nil
 }

@@ -195,9 +195,22 @@ func (g group) do(steps ...step) (a hostproc.Answers, err error) {
 	return a, err
 }
 
-// open starts the members that are not running yet, and waits until they form a view.
+// open starts and adds the members that are not running yet, and waits until they form a view.
 func (g group) open() (hostproc.Answers, error) {
-	return g.do(step{Op: opOpen}, step{Op: opConnect, Members: len(g)})
+	return g.do(step{Op: opOpen}, step{Op: opGrow, Members: len(g)}, step{Op: opConnect, Members: len(g)})
+}
+
+// openWithState forms a group whose members have the same state of size bytes. Each writes its own copy
+// once it has joined, which saves a transfer for each.
+func (g group) openWithState(size int) error {
+	if _, err := g.do(step{Op: opState}); err != nil {
+		return err
+	}
+	if _, err := g.open(); err != nil {
+		return err
+	}
+	_, err := g.do(step{Op: opCaughtUp}, step{Op: opFill, Size: size})
+	return err
 }
 
 // checkDigests returns an error unless all members have reported the same digest.

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -66,7 +67,6 @@ type home struct {
 	dir      string
 	certFile string
 	keyFile  string
-	used     bool
 }
 
 // newHome returns an empty directory, and a certificate for the name of member id.
@@ -133,9 +133,9 @@ func (g *group) close() {
 	g.client.CloseIdleConnections()
 }
 
-// start starts member id. Impostors too trust the group's authority, so that it is the others who
+// args returns the flags of member id. Impostors too trust the group's authority, so that it is the others who
 // must refuse.
-func (g *group) start(id fabric.MemberID, h *home) {
+func (g *group) args(id fabric.MemberID, h *home) []string {
 	m := g.members[id]
 	var urls []string
 	for _, to := range everyone {
@@ -146,7 +146,7 @@ func (g *group) start(id fabric.MemberID, h *home) {
 		urls = append(urls, "https://"+addr.String())
 	}
 
-	args := append(g.flags(id),
+	return append(g.flags(id),
 		fmt.Sprintf("--id=%d", id),
 		g.example.urlsFlag+"="+strings.Join(urls, ","),
 		"--listen="+m.clientAddr.String(),
@@ -155,12 +155,29 @@ func (g *group) start(id fabric.MemberID, h *home) {
 		"--cert-file="+h.certFile,
 		"--key-file="+h.keyFile,
 	)
-	if !h.used {
-		args = append(args, g.example.firstStart...)
-		h.used = true
+}
+
+// startNew starts a member for the first time, and makes it a voter. Member 1 must be the first.
+func (g *group) startNew(id fabric.MemberID, h *home) {
+	if g.example.grows && id == 1 {
+		found := exec.CommandContext(g.t.Context(), g.binary, append([]string{"found"}, g.args(id, h)...)...)
+		if output, err := found.CombinedOutput(); err != nil {
+			g.t.Fatalf("found the group: %v: %s", err, output)
+		}
 	}
 
-	process, err := cluster.StartProcess(g.binary, args, nil, m.log, nil)
+	g.start(id, h)
+	if g.example.grows && id != 1 {
+		poll.NoError(g.t, fmt.Sprintf("member %d is a voter", id), func() error {
+			_, err := g.request(1, http.MethodPut, fmt.Sprintf("/?voter=%d", id), "")
+			return err
+		})
+	}
+}
+
+func (g *group) start(id fabric.MemberID, h *home) {
+	m := g.members[id]
+	process, err := cluster.StartProcess(g.binary, g.args(id, h), nil, m.log, nil)
 	must(g.t, err)
 	m.process = process
 }

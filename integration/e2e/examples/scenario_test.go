@@ -18,14 +18,14 @@ import (
 
 // An example describes how the command line of one program differs from the other's.
 type example struct {
-	name       string
-	urlsFlag   string
-	firstStart []string // flags for a member that has never run
+	name     string
+	urlsFlag string
+	grows    bool // the group is founded at one member, which adds the others
 }
 
 var examples = []example{
 	{name: "kv", urlsFlag: "--cluster"},
-	{name: "table", urlsFlag: "--peers", firstStart: []string{"--new"}},
+	{name: "table", urlsFlag: "--peers", grows: true},
 }
 
 // runScenario takes three members of an example through a crash, two impostors, a restart and a cut
@@ -41,7 +41,7 @@ func runScenario(t *testing.T, e example, binary, route string, flags func(fabri
 	homes := map[fabric.MemberID]*home{}
 	for _, id := range everyone {
 		homes[id] = newHome(t, g.authority, id)
-		g.start(id, homes[id])
+		g.startNew(id, homes[id])
 	}
 	g.awaitRoutes(route, everyone...)
 	g.checkCarries(route, 1, 2, 3)

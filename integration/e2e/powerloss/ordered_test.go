@@ -55,7 +55,10 @@ func newTableSite(t *testing.T, kind example.Kind) *tableSite {
 	s := &tableSite{Group: g, acknowledged: map[string]int{}, recent: map[string]int{}}
 	ctx, cancel := context.WithTimeout(t.Context(), roundTimeout)
 	defer cancel()
-	must(t, s.restart(ctx, []int{0, 1, 2}, 0))
+	must(t, s.Form(ctx))
+	for i := range example.Size {
+		must(t, s.check(ctx, i, nil))
+	}
 	return s
 }
 
@@ -123,13 +126,14 @@ func (s *tableSite) run(ctx context.Context, slow int, large bool) error {
 	for i := range example.Size {
 		s.Disks.Disk(i).SetDelay(writeDelay)
 	}
-	return s.restart(ctx, order, 2)
+	return s.restart(ctx, order)
 }
 
 // restart starts the first members of order, which must continue alone, and then the rest. It checks the
 // recent writes on each.
-func (s *tableSite) restart(ctx context.Context, order []int, first int) error {
-	for _, members := range [][]int{order[:first], order[first:]} {
+func (s *tableSite) restart(ctx context.Context, order []int) error {
+	const majority = example.Size/2 + 1
+	for _, members := range [][]int{order[:majority], order[majority:]} {
 		if err := s.Start(members...); err != nil {
 			return err
 		}

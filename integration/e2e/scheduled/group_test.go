@@ -53,15 +53,22 @@ func open(t *testing.T, lookahead bool, listen func(i int, cfg udp.Config, h fab
 	var ports [members]*udp.Port
 	var incarnations [members]uint64
 	for i, id := range voters {
-		var err error
-		g.members[i], err = ordered.Open(ordered.Config{
-			ID: id, Voters: voters, Dir: t.TempDir(), NewMember: true, DisableLookahead: !lookahead,
+		cfg := ordered.Config{
+			ID:               id,
+			Dir:              t.TempDir(),
+			DisableLookahead: !lookahead,
 			Attach: func(h fabric.Handler, incarnation uint64) (_ fabric.Port, err error) {
 				incarnations[i] = incarnation
 				ports[i], err = listen(i, udp.Config{Self: id}, h)
 				return ports[i], err
 			},
-		})
+		}
+		if i == 0 {
+			check(t, ordered.Found(cfg))
+		}
+
+		var err error
+		g.members[i], err = ordered.Open(cfg)
 		check(t, err)
 	}
 	for i, port := range ports {
@@ -73,6 +80,10 @@ func open(t *testing.T, lookahead bool, listen func(i int, cfg udp.Config, h fab
 				check(t, port.Connect(voters[j], s))
 			}
 		}
+	}
+
+	for _, id := range voters[1:] {
+		check(t, g.members[0].AddVoter(g.ctx, id, ""))
 	}
 	for _, m := range g.members {
 		for complete := false; !complete; {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -34,10 +35,10 @@ var ErrNoKey = errors.New("no such key")
 
 // A Kind describes an example and its command line.
 type Kind struct {
-	Program    cluster.Program
-	Flags      []string // for every start
-	urlsFlag   string
-	firstFlags []string // for a member's first start
+	Program  cluster.Program
+	Flags    []string // for every start
+	urlsFlag string
+	grows    bool // the group is founded at one member, which adds the others
 }
 
 // KV returns the key-value example on raft.
@@ -51,10 +52,10 @@ func KV() Kind {
 // DurableTable returns the table example as a durable ordered group.
 func DurableTable() Kind {
 	return Kind{
-		Program:    cluster.Program{Name: "table", Package: "github.com/raftdv/dv/docs/examples/table"},
-		Flags:      []string{"--durable"},
-		urlsFlag:   "--peers",
-		firstFlags: []string{"--new"},
+		Program:  cluster.Program{Name: "table", Package: "github.com/raftdv/dv/docs/examples/table"},
+		Flags:    []string{"--durable"},
+		urlsFlag: "--peers",
+		grows:    true,
 	}
 }
 
@@ -75,7 +76,6 @@ type Group struct {
 type member struct {
 	peerURL    string
 	clientAddr string
-	used       bool
 	process    *cluster.Process // nil while the member is down
 }
 
@@ -122,34 +122,53 @@ func (g *Group) prepare() error {
 	return nil
 }
 
-// Start starts the given members.
+// Form starts all members for the first time, and makes them the voters of a new group.
+func (g *Group) Form(ctx context.Context) error {
+	if g.kind.grows {
+		found := exec.CommandContext(ctx, g.binary, append([]string{"found"}, g.args(0)...)...)
+		if output, err := found.CombinedOutput(); err != nil {
+			return fmt.Errorf("found the group: %w: %s", err, output)
+		}
+	}
+
+	for i := range Size {
+		if err := g.Start(i); err != nil {
+			return err
+		}
+		if g.kind.grows && i > 0 {
+			if err := g.PutEventually(ctx, 0, fmt.Sprint("?voter=", i+1), ""); err != nil {
+				return fmt.Errorf("add member %d: %w", i, err)
+			}
+		}
+	}
+	return nil
+}
+
+// Start starts the given members of a group that has been formed.
 func (g *Group) Start(members ...int) error {
+	for _, i := range members {
+		process, err := cluster.StartProcess(g.binary, g.args(i), nil, g.logPath(i), g.Disks.Disk(i).Prepare)
+		if err != nil {
+			return err
+		}
+		g.members[i].process = process
+	}
+	return nil
+}
+
+// args returns the flags of a member.
+func (g *Group) args(i int) []string {
 	var urls []string
 	for _, m := range g.members {
 		urls = append(urls, m.peerURL)
 	}
 
-	for _, i := range members {
-		m := &g.members[i]
-		disk := g.Disks.Disk(i)
-		args := slices.Concat(g.kind.Flags, []string{
-			fmt.Sprint("--id=", i+1),
-			g.kind.urlsFlag + "=" + strings.Join(urls, ","),
-			"--listen=" + m.clientAddr,
-			"--dir=" + filepath.Join(disk.Dir(), "data"),
-		})
-		if !m.used {
-			args = append(args, g.kind.firstFlags...)
-			m.used = true
-		}
-
-		var err error
-		m.process, err = cluster.StartProcess(g.binary, args, nil, g.logPath(i), disk.Prepare)
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return slices.Concat(g.kind.Flags, []string{
+		fmt.Sprint("--id=", i+1),
+		g.kind.urlsFlag + "=" + strings.Join(urls, ","),
+		"--listen=" + g.members[i].clientAddr,
+		"--dir=" + filepath.Join(g.Disks.Disk(i).Dir(), "data"),
+	})
 }
 
 func (g *Group) logPath(i int) string { return filepath.Join(g.dir, fmt.Sprintf("member-%d.log", i)) }
