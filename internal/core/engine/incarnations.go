@@ -14,6 +14,11 @@ const incarnationsKept = 4
 // restarting.
 type incarnations struct {
 	list []process // most recently authenticated last
+
+	// stranger is the last incarnation whose proposals were discarded because it was not in list, and
+	// discarded is the highest of their numbers.
+	stranger  uint64
+	discarded uint64
 }
 
 // process is one incarnation of a peer and the numbers of the proposals that it has forwarded.
@@ -46,7 +51,15 @@ func (l *incarnations) index(incarnation uint64) int {
 // false for an unknown or evicted incarnation, whose duplicates cannot be detected.
 func (l *incarnations) isNew(incarnation, number uint64) bool {
 	i := l.index(incarnation)
-	if i < 0 || l.list[i].proposals.has(number) {
+	if i < 0 {
+		if incarnation != l.stranger {
+			l.stranger = incarnation
+			l.discarded = 0
+		}
+		l.discarded = max(l.discarded, number)
+		return false
+	}
+	if l.list[i].proposals.has(number) {
 		return false
 	}
 

@@ -94,6 +94,11 @@ func (q *Proposals) Sequence(now endpoint.Instant, from fabric.MemberID, m *raft
 	}
 	m.Commit = nil // Raft may forward m to a member for which the number means nothing.
 
+	// The port has acknowledged the proposals that IsNew discarded, so they will not be resent.
+	if h.Sender == known.stranger && arrived.previous <= known.discarded {
+		arrived.previous = 0
+	}
+
 	s := &known.list[i].sequence
 	s.add(arrived, &q.out)
 	q.releaseAt = min(q.releaseAt, s.release(q.now, &q.out))

@@ -144,3 +144,14 @@ func TestDroppedProposalDoesNotWaitForOthersByDefault(t *testing.T) {
 	p.Returned(p.now(), 1, frames[0].M, 0)
 	p.expectLost("while 2 may be appended", LostAttempt{Tag: byte(1), Reason: RetryDropped})
 }
+
+func TestProposalDoesNotWaitForOneThatArrivedBeforeAuthentication(t *testing.T) {
+	leader, follower := newOrderingPair(t)
+	follower.cfg.Incarnation++
+	frames := follower.framesFor(1, 2, 3, 4)
+	leader.sequenceFrames(frames[1], frames[0])
+
+	leader.Proposals.Authenticated(2, follower.cfg.Incarnation)
+	leader.sequenceFrames(frames[3], frames[2])
+	leader.expectForwarded("after the authentication", 3, 4)
+}
