@@ -155,3 +155,20 @@ func TestProposalDoesNotWaitForOneThatArrivedBeforeAuthentication(t *testing.T) 
 	leader.sequenceFrames(frames[3], frames[2])
 	leader.expectForwarded("after the authentication", 3, 4)
 }
+
+func TestDroppedConfChangeDoesNotPreventTheRetryOfEarlierProposals(t *testing.T) {
+	_, p := newOrderingPair(t)
+	change := entryWithID(2, 0)
+	change.Type = raftpb.EntryConfChange.Enum()
+	frames := p.framesFor(1)
+	_, frames, _ = p.Propose(p.now(), change, time.Hour, byte(2), frames)
+	frames = append(frames, p.framesFor(3)...)
+
+	for _, f := range frames {
+		p.Returned(p.now(), 1, f.M, 0)
+	}
+	p.expectLost("after all are dropped",
+		LostAttempt{Tag: byte(2), Reason: RetryDropped},
+		LostAttempt{Tag: byte(1), Reason: RetryDropped},
+		LostAttempt{Tag: byte(3), Reason: RetryDropped})
+}

@@ -382,10 +382,26 @@ func (r *Retries) reportWithheld() {
 func (r *Retries) reportDropped(id uint64) {
 	a := r.open[id]
 	delete(r.open, id)
-	if r.latest == a.serial {
-		r.latest = a.previous
+	if r.cfg.OrderProposals {
+		r.unlink(a)
 	}
 	r.out.Lost = append(r.out.Lost, LostAttempt{Tag: a.tag, Reason: RetryDropped})
+}
+
+// unlink removes a dropped attempt from the chain that reportWithheld follows.
+func (r *Retries) unlink(a attempt) {
+	if r.latest == a.serial {
+		r.latest = a.previous
+		return
+	}
+
+	// Only a configuration change is reported before its successor.
+	for id, next := range r.open {
+		if next.previous == a.serial {
+			next.previous = a.previous
+			r.open[id] = next
+		}
+	}
 }
 
 // closeCommitted stops tracking the attempts that are or may be committed, and reports whether
