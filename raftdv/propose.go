@@ -45,6 +45,7 @@ var (
 // data is empty, if it may be contained in a snapshot that this member receives, or if another
 // proposal with the same data is in flight. Include a request ID in data to avoid the last case.
 // A follower also drops proposals while 65,536 others, or 1 GiB, are on their way to the leader.
+// Only with DisableRetry does a leader return raft.ErrProposalDropped, as for MaxUncommittedEntriesSize.
 //
 // With raft.Config.DisableProposalForwarding, nothing is retried, and a member that does not lead returns
 // raft.ErrProposalDropped.

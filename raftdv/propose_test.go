@@ -173,9 +173,9 @@ func TestDroppedProposalsKeepTheirOrder(t *testing.T) {
 				poll.Until(t, "a transfer begins", func() bool { return leader.Status().LeadTransferee != raft.None })
 
 				m := c.members[id]
-				values := numbers(20)
-				m.proposeEach(t, values, 0)
-				poll.Until(t, "the proposals are retried", func() bool { return m.count("19") > 0 })
+				values := numbers(60)
+				m.proposeEach(t, values[:20], 0)
+				m.proposeEach(t, values[20:], 30*time.Millisecond) // These outlast the transfer.
 				wantValues(t, c.finish(m), values)
 			})
 		})

@@ -58,7 +58,7 @@ func (pr *proposer) attemptInOrder(ctx context.Context, p *proposeCall) error {
 	p.place = q.places
 
 	isNext := len(q.waiting) == 0 && !q.submitting
-	if isNext && pr.driver.engine.Retries.CanKeepOrder() {
+	if isNext && pr.backoff() == 0 && pr.driver.engine.Retries.CanKeepOrder() {
 		<-q.slots
 		return pr.submitAndUnlock(ctx, p, window)
 	}
@@ -66,6 +66,11 @@ func (pr *proposer) attemptInOrder(ctx context.Context, p *proposeCall) error {
 	q.add(engine.LostAttempt{Tag: p, Reason: engine.RetryNotSent})
 	pr.driver.mu.Unlock()
 	return nil
+}
+
+// backoff returns how long first attempts must wait. The caller must hold driver.mu.
+func (pr *proposer) backoff() time.Duration {
+	return pr.driver.engine.Retries.Backoff(time.Since(pr.started))
 }
 
 // runQueue submits the queued proposals, one at a time.
@@ -91,6 +96,9 @@ func (pr *proposer) drainQueue() (pause time.Duration) {
 	for pr.ctx.Err() == nil {
 		pr.driver.lockForWrite()
 		pause = time.Until(q.resumeAt)
+		if len(q.waiting) > 0 && q.waiting[0].Reason == engine.RetryNotSent {
+			pause = max(pause, pr.backoff())
+		}
 		q.submitting = len(q.waiting) > 0 && pause <= 0 && pr.driver.engine.Retries.CanKeepOrder()
 		if !q.submitting {
 			pr.driver.mu.Unlock()

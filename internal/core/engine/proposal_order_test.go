@@ -172,3 +172,22 @@ func TestDroppedConfChangeDoesNotPreventTheRetryOfEarlierProposals(t *testing.T)
 		LostAttempt{Tag: byte(1), Reason: RetryDropped},
 		LostAttempt{Tag: byte(3), Reason: RetryDropped})
 }
+
+func TestBackoffAfterADropEnds(t *testing.T) {
+	_, p := newOrderingPair(t)
+	frames := p.framesFor(1, 2, 3)
+	p.Returned(p.now(), 1, frames[0].M, 0)
+	p.commits(entryWithID(2, 5))
+	if got := p.Retries.Backoff(p.at); got != maxBackoff {
+		t.Errorf("while the last attempt is open, the backoff is %v, want %v", got, maxBackoff)
+	}
+	if got := p.Retries.Backoff(p.at + maxBackoff); got != 0 {
+		t.Errorf("at its limit, the backoff is %v, want 0", got)
+	}
+
+	p.commits(entryWithID(3, 5))
+	p.framesFor(4)
+	if got := p.Retries.Backoff(p.at); got != 0 {
+		t.Errorf("after the last attempt is committed, the backoff is %v, want 0", got)
+	}
+}

@@ -45,6 +45,7 @@ type Retries struct {
 	sentTerm uint64            // term of the last attempt
 	latest   uint64            // serial number of the last attempt that was not reported as dropped
 	withheld map[uint64]uint64 // by serial number, the IDs of dropped attempts that precede latest
+	resumeAt time.Duration     // when Backoff ends at the latest
 
 	// The state of a leader. leads is the latest term in which this process has led. It may be ahead of
 	// term, because a leader sends its messages before it has stored their Ready.
@@ -63,6 +64,8 @@ const (
 	// that a leader checks for being dropped by raft. Beyond that limit, a proposer submits
 	// proposals in the ordinary way, without retries, and a leader does not report drops.
 	maxAttempts = 1 << 16
+	// maxBackoff limits how long new proposals wait after a drop, because the report of the next may be lost.
+	maxBackoff = time.Second
 	// sweepEvery is the interval at which attempts whose deadline has passed are discarded.
 	sweepEvery = time.Second
 	// readysToAppear is the number of raft Ready batches within which a proposal must show up in
@@ -208,6 +211,15 @@ func (r *Retries) CanKeepOrder() bool {
 
 	undecided := len(r.open) > 0 && r.committedTerm <= r.sentTerm
 	return r.sentTerm == r.term || !undecided
+}
+
+// Backoff returns how long new proposals should wait, although a Ready may end the wait sooner. After a drop
+// they wait for the outcome of the open attempts, none of which could be retried behind an appended proposal.
+func (r *Retries) Backoff(now time.Duration) time.Duration {
+	if len(r.open) <= len(r.withheld) {
+		return 0
+	}
+	return max(r.resumeAt-now, 0)
 }
 
 // canBindToTerm reports whether proposals for the current leader can be restricted to its term.
@@ -358,6 +370,7 @@ func (r *Retries) dropped(m *raftpb.Message) {
 	// Raft drops a configuration change while another is pending, so its retry cannot keep its place.
 	if r.cfg.OrderProposals && m.Entries[0].GetType() == raftpb.EntryNormal {
 		r.withheld[a.serial] = id
+		r.resumeAt = r.now + maxBackoff
 	} else {
 		r.reportDropped(id)
 	}
@@ -419,9 +432,15 @@ func (r *Retries) closeCommitted(rd *raft.Ready) (termEnded bool) {
 
 	for _, entry := range rd.CommittedEntries {
 		r.committedTerm = max(r.committedTerm, entry.GetTerm())
-		if len(r.open) > 0 {
-			delete(r.open, r.cfg.ProposalID(entry))
+		if len(r.open) == 0 {
+			continue
 		}
+
+		id := r.cfg.ProposalID(entry)
+		if r.resumeAt != 0 && r.open[id].serial == r.latest {
+			r.resumeAt = 0 // The leader appends proposals again.
+		}
+		delete(r.open, id)
 	}
 	return r.committedTerm != before
 }
