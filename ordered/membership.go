@@ -118,7 +118,9 @@ func (m *membership) receive(from fabric.MemberID, b *beacon) {
 	for _, a := range b.addresses {
 		m.learn(a)
 	}
-	if isInvited && b.view.Config.Epoch == m.latest().Config.Epoch {
+
+	// The invitation stays in the beacons until the addition is settled, but ends when it is decided.
+	if isInvited && !m.isVoterIn(b.view) && b.view.Config.Epoch == m.latest().Config.Epoch {
 		m.enroll()
 	}
 }
