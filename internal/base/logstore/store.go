@@ -83,6 +83,11 @@ type Store struct {
 // Open opens or creates a file, and reads and verifies all its contents.
 func Open(path string) (s *Store, c Contents, err error) {
 	var db *bbolt.DB
+	var file *os.File
+	openFile := func(name string, flag int, mode os.FileMode) (_ *os.File, err error) {
+		file, err = os.OpenFile(name, flag, mode)
+		return file, err
+	}
 
 	// bbolt reports most damage by a panic, or by following a bad offset out of its mapping.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
@@ -90,6 +95,9 @@ func Open(path string) (s *Store, c Contents, err error) {
 		if cause := recover(); cause != nil {
 			s = nil
 			err = fmt.Errorf("%w: %v", ErrDamaged, cause)
+			if db == nil {
+				abandon(file)
+			}
 		}
 		if err != nil && db != nil {
 			db.Close()
@@ -97,7 +105,7 @@ func Open(path string) (s *Store, c Contents, err error) {
 	}()
 
 	// The shortest timeout makes bbolt try the lock once.
-	db, err = bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Nanosecond})
+	db, err = bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Nanosecond, OpenFile: openFile})
 	if err != nil {
 		return nil, Contents{}, classify(err)
 	}

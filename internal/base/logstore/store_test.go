@@ -88,8 +88,10 @@ func TestTruncatedFileIsDamaged(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if _, _, err := Open(path); !errors.Is(err, ErrDamaged) {
-			t.Errorf("Open() of the first %d bytes = %v, want ErrDamaged", size, err)
+		for range 2 { // The first call must not leave the file locked.
+			if _, _, err := Open(path); !errors.Is(err, ErrDamaged) {
+				t.Errorf("Open() of the first %d bytes = %v, want ErrDamaged", size, err)
+			}
 		}
 	}
 }
