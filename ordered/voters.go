@@ -2,6 +2,7 @@ package ordered
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -89,7 +90,11 @@ func (g *Group) connectNewcomer(ch *change) error {
 		return nil
 	}
 
-	if err := g.peers.add(ch.member, ch.url, false); err != nil {
+	err := g.peers.add(ch.member, ch.url, false)
+	if errors.Is(err, fabric.ErrClosed) {
+		return g.explainClosed(ErrClosed)
+	}
+	if err != nil {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	return nil
