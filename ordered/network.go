@@ -6,8 +6,8 @@ import (
 )
 
 // AddPeer changes the URL at which this member reaches another, or connects to a further one. It does not change
-// the voters; see AddVoter. The URL is not stored: after a restart, list it in Network.Peers. AddPeer fails if the
-// ID or URL is invalid, or if the group does not run on a mesh.
+// the voters; see AddVoter. The URL is neither stored nor passed on: list it in Network.Peers, also at members
+// that are added later. AddPeer fails if the ID or URL is invalid, or if the group does not run on a mesh.
 func (g *Group) AddPeer(id fabric.MemberID, url string) error { return g.peers.add(id, url, true) }
 
 // RemovePeer disconnects from a member. A removed voter stays connected until then, or until this member restarts,
