@@ -1,0 +1,152 @@
+package ordered
+
+import (
+	"archive/zip"
+	"crypto/sha256"
+	"encoding/hex"
+	"os"
+	"reflect"
+	"testing"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/logstore"
+	"github.com/raftdv/dv/internal/order/barrier"
+)
+
+// These are samples of format 1. Never change them or testdata/format1.zip, because users have such directories.
+// A new format gets a new value of logFormat and further samples.
+const (
+	format1Header = "01020901f40301060ae8071c011d060bd00f150208736e617073686f741e1f203e23e8160039594a33894f65" +
+		"64e1b1348bbd7a0088d42c4acb73eeaed59c009d060c0700"
+	format1Summary = "0106d8040520"
+	format1Message = "00076d65737361676502ac02040314d00f15010003"
+	format1Large   = "01056c61726765181920ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb02ac" +
+		"02040216b81717000100"
+	format1View = "0259f403075802000000000000a00f0000000000001bf6030301000000000000000200000000000000030000" +
+		"000000000000000202000000000000002c01000000000000040503000000000000002d010000000000000107" +
+		"021a16"
+	format1Votes = "05737461746501020a687474703a2f2f623a31f503033650c392"
+)
+
+func unhex(t *testing.T, text string) []byte {
+	t.Helper()
+	b, err := hex.DecodeString(text)
+	mustSucceed(t, err)
+	return b
+}
+
+// format1Log returns the meaning of the samples. Neighboring fields differ, so that an exchange is noticed.
+func format1Log() storedLog {
+	sender := barrier.Instance{Member: 2, Incarnation: 300, Generation: 4}
+	message := event{
+		From:      sender,
+		Class:     fabric.ClassSafe,
+		Seq:       20,
+		Timestamp: fabric.Timestamp{Time: 2000, Logical: 21},
+		Body:      []byte("message"),
+		Safe:      true,
+		WaitedFor: 3,
+	}
+	large := event{
+		From:      sender,
+		Class:     fabric.ClassAgreed,
+		Seq:       22,
+		Timestamp: fabric.Timestamp{Time: 3000, Logical: 23},
+		Large:     &Large{file: spoolFile{name: "large", offset: 24, size: 25, digest: sha256.Sum256([]byte("a"))}},
+		Relayed:   true,
+	}
+	view := &barrier.View{
+		Origin:       500,
+		Number:       7,
+		PreviousHash: 600,
+		Config:       barrier.Config{Epoch: 502, Voters: []fabric.MemberID{1, 2, 3}},
+		Members:      []barrier.Instance{sender, {Member: 3, Incarnation: 301, Generation: 1}},
+		Since:        []uint64{5, 7},
+		Cuts:         []uint64{26, 22},
+		Floor:        fabric.Timestamp{Time: 4000, Logical: 27},
+	}
+
+	base := version{at: position{view: 6, index: 10}, timestamp: fabric.Timestamp{Time: 1000, Logical: 28}, from: 1}
+	return storedLog{
+		header: logHeader{
+			group:     500,
+			intact:    true,
+			base:      base,
+			baseIndex: 29,
+			snapshot: snapshot{
+				version: base.next(&message),
+				file:    spoolFile{name: "snapshot", offset: 30, size: 31, digest: sha256.Sum256([]byte("b"))},
+			},
+			committed: position{view: 6, index: 12},
+			last:      position{view: 7},
+		},
+		lineage: lineage{{number: 6, hash: 600, after: position{view: 5, index: 32}}},
+		entries: []event{message, large, {View: &barrier.Installed{View: view}}},
+	}
+}
+
+func TestLogOfFormat1StaysReadable(t *testing.T) {
+	stored := &logstore.Contents{
+		Header:  unhex(t, format1Header),
+		Summary: unhex(t, format1Summary),
+		Records: []logstore.Record{
+			{Key: logstore.Key{7: 6, 15: 11}, Value: unhex(t, format1Message)},
+			{Key: logstore.Key{7: 6, 15: 12}, Value: unhex(t, format1Large)},
+			{Key: logstore.Key{7: 7}, Value: unhex(t, format1View)},
+		},
+	}
+	d := &memberDir{owner: owner{member: 2, cluster: 9, durable: true}}
+
+	var got storedLog
+	mustSucceed(t, d.parseLog(stored, &got))
+	if want := format1Log(); !reflect.DeepEqual(got, want) {
+		t.Fatalf("the log is\n%+v, want\n%+v", got, want)
+	}
+
+	// Summaries and votes refer to views by their hashes.
+	const wantHash uint64 = 0xe57a0b6963739131
+	if hash := got.entries[2].View.View.ID().Hash; hash != wantHash {
+		t.Errorf("the view has the hash %#x, want %#x", hash, wantHash)
+	}
+
+	stored.Header[0] = logFormat + 1
+	mustFailWith(t, d.parseLog(stored, &got), ErrDir)
+}
+
+func TestVotesOfFormat1StayReadable(t *testing.T) {
+	state, addresses, err := parseVotes(unhex(t, format1Votes))
+	mustSucceed(t, err)
+
+	// Package barrier has a sample of the state.
+	want := addressBook{{member: 2, url: "http://b:1", epoch: 501, attempt: 3}}
+	if string(state) != "state" || !reflect.DeepEqual(addresses, want) {
+		t.Errorf("parseVotes() = %q, %+v, want \"state\", %+v", state, addresses, want)
+	}
+}
+
+// The archive holds the directories of the members 2 and 3 of a group of three, from a little-endian machine.
+// Each has a snapshot, a summary, a message, a large message, a view, and the URLs.
+func TestGroupContinuesFromDirectoriesOfFormat1(t *testing.T) {
+	const (
+		wantCount = 106
+		wantSum   = 0x4bc8897a
+	)
+
+	atSite(t, func(t *testing.T, s *site) {
+		dirs, err := zip.OpenReader("testdata/format1.zip")
+		mustSucceed(t, err)
+		defer dirs.Close()
+		mustSucceed(t, os.CopyFS(s.root, dirs))
+
+		s.start(2)
+		s.start(3)
+		waitForCount(t, wantCount, s.members[2], s.members[3])
+		if sum := s.members[2].sum.Load(); sum != wantSum {
+			t.Errorf("the messages have the checksum %#x, want %#x", sum, uint64(wantSum))
+		}
+
+		s.written = wantCount
+		s.start(1, 2)
+		s.checkWorking(1, 2, 3)
+	})
+}
