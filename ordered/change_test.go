@@ -103,6 +103,18 @@ func TestOneOfTwoSimultaneousChangesFails(t *testing.T) {
 	s.remove(2, 4, nil)
 }
 
+func TestLatestNewcomerLearnsOfItsRemoval(t *testing.T) {
+	s := newScenarioWithMode(t, 3, modeDurable)
+	for range 3 {
+		s.remove(1, 3, nil)
+		s.wait("the member stops", func() bool { return errors.Is(s.host(3).failure, ErrRemoved) })
+
+		s.restart(3)
+		s.add(1, 3, nil)
+		s.write(3)
+	}
+}
+
 func TestMemberLearnsOfItsRemovalWhenItReturnsAndCanBeAddedAgain(t *testing.T) {
 	s := newScenarioWithMode(t, 3, modeDurable)
 	s.kill(3)
