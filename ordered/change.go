@@ -152,6 +152,10 @@ func (c *changer) advance(ch *change) error {
 
 // findNewcomer returns the process that the change adds to cfg, if there is one.
 func (c *changer) findNewcomer(ch *change, cfg *barrier.Config) (process, error) {
+	if ch.add && c.membership.isStranger(ch.member) {
+		return process{}, refused("member %v belongs to another group, and either group may be the one with your "+
+			"data; find out which, stop all members of the other, and only then empty their directories", ch.member)
+	}
 	if !ch.add || ch.holdsIn(cfg) {
 		return process{}, nil
 	}
@@ -164,9 +168,6 @@ func (c *changer) findNewcomer(ch *change, cfg *barrier.Config) (process, error)
 	case b == nil:
 		return process{}, refused("member %v has not answered for %v; start it first, "+
 			"with this member among its peers and with the same ClusterID", ch.member, patience)
-	case c.membership.isForeign(b):
-		return process{}, refused("member %v belongs to the group %x; stop all members of that group, "+
-			"and start this one on an empty directory", ch.member, b.view.Origin)
 	case b.mode != c.cfg.mode:
 		return process{}, refused("member %v has %v, but the group has %v", ch.member, b.mode, c.cfg.mode)
 	}

@@ -155,6 +155,15 @@ func TestAdditionThatBlocksCommitsCanBeUndone(t *testing.T) {
 	s.end()
 }
 
+func TestVoterThatHasFoundedAnotherGroupIsNotReportedAsAdded(t *testing.T) {
+	s := newScenarioWithMode(t, 3, modeStateless)
+	s.kill(3)
+	s.operator.found(3, 2*simGroupID)
+	s.start(3)
+	s.wait("member 1 has noticed", s.host(1).warned("is ignored"))
+	s.add(1, 3, ErrRefused)
+}
+
 func TestSurvivorOfTwoCrashesDoesNotStop(t *testing.T) {
 	s := newScenarioWithMode(t, 3, modeDurable)
 	s.kill(2, 3)

@@ -70,12 +70,12 @@ var (
 
 // ErrRemoved is returned by Receive if the member has been removed from the group. If it is opened again, it
 // waits to be added.
-var ErrRemoved = errors.New("ordered: this member has been removed from the group")
+var ErrRemoved = errors.New("this member has been removed from the group")
 
 // ErrDiverged is returned by Receive if the member cannot follow the other members without discarding what it
 // has committed. They have founded another group, or one of them was restored from a backup. The member's log
 // is unchanged, and may be the only copy of some messages. See [Recover].
-var ErrDiverged = errors.New("ordered: this member's history is not that of the group")
+var ErrDiverged = errors.New("this member's history is not that of the group")
 
 // diverged returns an error that wraps ErrDiverged.
 func diverged(format string, args ...any) error {

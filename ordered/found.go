@@ -35,8 +35,9 @@ func Found(cfg Config) error {
 // Messages that the member had not received are lost, even if they were acknowledged, and their indexes are
 // used again.
 //
-// Stop all members of the old group first. Afterwards, open this member, start the others on empty directories,
-// and add them with [Group.AddVoter]. Members of the old group cannot join the new one.
+// Choose the member that reaches the highest Event.Index when it is opened, which needs no majority. Then stop all
+// members, because Recover cannot tell whether the old group still works. Afterwards, open this member, start the
+// others on directories that were emptied after that stop, and add them with [Group.AddVoter].
 //
 // Recover fails with ErrDir if the directory has no log, and otherwise like [Open]. It can be repeated.
 func Recover(cfg Config) error {

@@ -148,7 +148,6 @@ func (m *membership) mustTrust(v *barrier.View) bool {
 func (m *membership) enroll() {
 	m.wasVoter = false
 	m.endpoint.Enroll(m.now)
-	m.noteVoter() // The invitation is repeated until the addition is settled.
 	if m.log != nil {
 		m.log.setIntact()
 	}

@@ -149,7 +149,9 @@ func (g *Group) updateState(out *serviceOutput) {
 
 	s.Incarnation = b.Self().Incarnation
 	s.GroupID = v.Origin
-	g.view = *v
+	if v.Origin != 0 {
+		g.view = *v // A member without a group has only a placeholder.
+	}
 	s.Member = member
 	s.Changing = changing
 	s.Joining = joining

@@ -12,17 +12,17 @@ import (
 
 // AddVoter adds a member to the group. Call it at any one voter. The new member must be running on an empty
 // directory, or on the one with which it has stopped with ErrRemoved, and must list this member in Network.Peers.
-// The members tell each other its URL and store it. An empty url stands for the one in Network.Peers, and is
-// required with Attach.
+// The members tell each other its URL and store it. Leave url empty if all of them list it in Network.Peers, or
+// use Attach. The ID of a removed member may be used again.
 //
 // AddVoter returns nil when a majority has stored the change, also if the member was a voter already. The new
 // member then obtains the state. A durable group that needs it for a majority, as a group of one does, commits
 // nothing until it has the state. So to replace a dead member, remove that one first.
 //
-// AddVoter waits for a view and for earlier changes to take effect. The members must be calling Receive, on other
-// goroutines. It fails with ErrRefused if the new member is silent for five times StallAfter or does not fit the
-// group, and with ErrConflict. After ErrClosed or the context's error the change may still happen, and the call
-// can be repeated.
+// AddVoter waits for a view and for earlier changes to take effect. With state transfer, that requires the members
+// to call Receive, on other goroutines. It fails with ErrRefused if the new member is silent for five times
+// StallAfter or does not fit the group, and with ErrConflict. After ErrClosed or the context's error the change may
+// still happen, and the call can be repeated.
 func (g *Group) AddVoter(ctx context.Context, id fabric.MemberID, url string) error {
 	return g.changeVoters(ctx, &change{member: id, add: true, url: url})
 }
@@ -75,17 +75,19 @@ func (g *Group) changeVoters(ctx context.Context, ch *change) error {
 	return err
 }
 
-// connectNewcomer completes the URL of a change, and connects to it.
+// connectNewcomer connects to the URL of a change.
 func (g *Group) connectNewcomer(ch *change) error {
 	if ch.url == "" {
-		ch.url = g.peers.url(ch.member)
+		if g.cfg.Attach == nil && g.peers.url(ch.member) == "" {
+			return refused("the URL of member %v is unknown; pass it to AddVoter", ch.member)
+		}
 		return nil
 	}
 
 	// A mistaken call must not cut the link to a voter.
 	if ch.member == g.cfg.ID || slices.Contains(g.State().View.Voters, ch.member) {
 		if known := g.peers.url(ch.member); known != "" && known != ch.url {
-			return refused("member %v is a voter at %s; remove it first, or move it with AddPeer", ch.member, known)
+			return refused("member %v is a voter at %s; to move it, remove it and add it again", ch.member, known)
 		}
 		return nil
 	}

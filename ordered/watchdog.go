@@ -76,6 +76,6 @@ func (w *watchdog) checkView() {
 	}
 	w.warn("this member has had no usable view for %v, and hears the members %v; a view needs a majority "+
 		"of the voters %v with their directories; check that this member is still a voter, "+
-		"and that Network.Peers lists the present ones",
+		"and that Network.Peers lists the present ones; if most directories are lost for good, see Recover",
 		waited.Round(time.Second), e.Hears(), b.Voters())
 }
