@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/dev/poll"
 )
 
 func TestGroupOfOneAddsAVoter(t *testing.T) {
@@ -280,6 +282,12 @@ func TestGroupTellsTheNewURLOfAnIDToAMemberThatWasCutOff(t *testing.T) {
 				mustSucceed(t, s.members[absent].AddPeer(id, s.url(id)))
 			}
 			s.checkWorking(1, 2, 3, 4, 5)
+
+			poll.Until(t, "the two are linked directly", func() bool {
+				there := s.members[absent].Peers()[reused]
+				back := s.members[reused].Peers()[absent]
+				return there.Route == mesh.FabricStream && back.Route == mesh.FabricStream
+			})
 
 			// Without the others, no member can relay between the two.
 			for _, id := range []fabric.MemberID{3, 4, 5} {
