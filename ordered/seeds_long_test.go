@@ -14,4 +14,5 @@ func TestSimulationsPassWithMoreSeeds(t *testing.T) {
 
 	t.Run("services", TestServicesKeepInvariantsUnderRandomFaults)
 	t.Run("durable groups", TestDurableGroupsKeepInvariantsUnderRandomFaults)
+	t.Run("changes of voters", TestChangesOfVotersKeepInvariantsUnderRandomFaults)
 }

@@ -522,12 +522,12 @@ func TestOpenKeysAreBoundedAndResumeWhenProducersCatchUp(t *testing.T) {
 // Whatever a peer sends as a packet, a keyed record or a control message, no member panics.
 func FuzzServiceInput(f *testing.F) {
 	one := barrier.Instance{Member: 1, Incarnation: 1, Generation: 1}
-	f.Add(appendPacket(nil, &packet{to: 1, kind: packetAck, sender: one, flow: flowID{view: 1}, receivers: []barrier.Instance{one}, ack: flowAck{1 << 63, 1}})[1:])
-	f.Add(appendBytes([]byte{7, 0, 0, 0, 1}, appendKey(nil, &Key{View: 1, Producers: []fabric.MemberID{2}})))
-	poll := packet{to: 1, kind: packetPoll, sender: one, receivers: []barrier.Instance{one}, synced: position{view: 2}}
+	f.Add(appendPacket(nil, &packet{to: 1, kind: packetAck, sender: one, flow: flowID{view: 2}, receivers: []barrier.Instance{one}, ack: flowAck{1 << 63, 1}})[1:])
+	f.Add(appendBytes([]byte{7, 0, 0, 0, 1}, appendKey(nil, &Key{View: 3, Producers: []fabric.MemberID{2}})))
+	poll := packet{to: 1, kind: packetPoll, sender: one, receivers: []barrier.Instance{one}, synced: position{view: 4}}
 	f.Add(appendPacket(nil, &poll)[1:])
 	for kind := range byte(kinds) {
-		f.Add(appendControl(nil, &control{kind: kind, id: 1, sender: 1, receivers: []fabric.MemberID{1, 3}, at: position{view: 2}, joiners: []joiner{{member: 9, donor: 2}}}))
+		f.Add(appendControl(nil, &control{kind: kind, id: 1, sender: 1, receivers: []fabric.MemberID{1, 3}, at: position{view: 4}, joiners: []joiner{{member: 9, donor: 2}}}))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := newScenario(t, 3)
@@ -538,6 +538,7 @@ func FuzzServiceInput(f *testing.F) {
 		peer.endpoint.Send(peer.instant(), fabric.ClassAgreed, data)
 		for _, h := range s.running() {
 			h.packet(h.instant(), 2, append([]byte{endpoint.FlagPacket}, data...))
+			h.packet(h.instant(), 2, append([]byte{endpoint.FlagBeacon}, data...))
 			peer.channels.find(h.self).out.write(data)
 		}
 		s.net.Advance(50 * time.Millisecond)
