@@ -165,31 +165,6 @@ func steadyCluster(t testing.TB, mode Mode, m Members, self ...fabric.MemberID) 
 	return b
 }
 
-func TestLowestIDIsChosenAsCandidateAmongEqualLogs(t *testing.T) {
-	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.kill(0)
-	b.advance(2 * ms)
-	if m := b.out[1].Inject; m == nil || m.GetType() != raftpb.MsgTimeoutNow || m.GetTerm() != 5 || m.GetTo() != 2 || m.GetFrom() != 2 {
-		t.Fatalf("member 2 injected %v, want MsgTimeoutNow for term 5", m)
-	}
-	if b.out[2].Inject != nil {
-		t.Error("member 3 was told to campaign as well as member 2")
-	}
-	if e := b.event(1, EventSuspected); e.Reason != "closed" || e.Member != 1 {
-		t.Errorf("suspicion event = %+v, want member 1 with reason closed", e)
-	}
-}
-
-func TestLongestLogIsPreferredToLowestID(t *testing.T) {
-	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbiters[2].Position(b.now, 5, 5, 11)
-	b.kill(0)
-	b.advance(2 * ms)
-	if b.out[1].Inject != nil || b.out[2].Inject == nil {
-		t.Errorf("injected %v at member 2 and %v at member 3, want a campaign at member 3 only", b.out[1].Inject, b.out[2].Inject)
-	}
-}
-
 // A member must not endorse a nominee whose log may be behind its own, counting entries that its
 // raft has not acknowledged yet.
 func TestMemberDoesNotSupportCandidateWhoseLogMayBeBehindItsOwn(t *testing.T) {
@@ -208,30 +183,6 @@ func TestMemberDoesNotSupportCandidateWhoseLogMayBeBehindItsOwn(t *testing.T) {
 	}
 	if b.out[1].Inject != nil {
 		t.Error("member 2 was nominated although its log may be behind")
-	}
-}
-
-func TestSilentLeaderIsSuspectedOnlyAfterThreshold(t *testing.T) {
-	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.down[0] = true
-	b.advance(40 * ms)
-	if b.out[1].Inject != nil {
-		t.Fatal("the leader was replaced before the suspicion threshold")
-	}
-	b.advance(60 * ms)
-	if b.out[1].Inject == nil || b.event(1, EventSuspected).Reason != "silence" {
-		t.Errorf("injected %v after %+v, want a campaign after a suspicion for silence", b.out[1].Inject, b.event(1, EventSuspected))
-	}
-}
-
-// A single member's suspicion must not start an election while a majority hears the leader.
-func TestOneFollowerSuspectingLeaderStartsNoElection(t *testing.T) {
-	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbiters[1].Down(b.now, 1)
-	b.exchange()
-	b.arbiters[1].Advance(b.now)
-	if !b.has(1, EventSuspected) || b.has(1, EventStarted) || b.has(2, EventStarted) {
-		t.Errorf("events of member 2 = %+v, want a suspicion but no election", b.out[1].Events)
 	}
 }
 
@@ -428,21 +379,6 @@ func TestWithheldRaftMessagesAreBoundedInCountAndSize(t *testing.T) {
 	}
 }
 
-func TestChosenCandidateThatDoesNotCampaignIsReplacedByNextMember(t *testing.T) {
-	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.kill(0)
-	b.advance(30 * ms)
-	if b.out[1].Inject == nil || b.out[2].Inject == nil {
-		t.Fatalf("injected %v at member 2 and %v at member 3, want a campaign at both in turn", b.out[1].Inject, b.out[2].Inject)
-	}
-	if e := b.event(2, EventFailed); e.Member != 2 || e.Reason != "timeout" {
-		t.Errorf("failure event = %+v, want member 2 with reason timeout", e)
-	}
-	if got := b.arbiters[2].endorser.last; got != (endorsement{5, 2, 3}) {
-		t.Errorf("member 3 endorses %+v, want itself in attempt 2", got)
-	}
-}
-
 // After three consecutive failed campaigns, the arbiter lets raft's own timers expire before it
 // tries again.
 func TestElectionsBackOffAfterThreeFailedCampaigns(t *testing.T) {
@@ -598,21 +534,6 @@ func TestImplausiblyHighTermAnnouncedByPeerIsIgnored(t *testing.T) {
 	b.exchange()
 	if !b.has(1, EventRefusedTerm) || b.arbiters[1].leader.claim.term != 5 {
 		t.Errorf("claim = %+v, want term 5 and an EventRefusedTerm", b.arbiters[1].leader.claim)
-	}
-}
-
-func TestElectionIsLeftToRaftWhenMostLastLogIndexesAreUnknown(t *testing.T) {
-	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbiters[2].raft.position = position{}
-	b.arbiters[2].Advance(b.now)
-	b.advance(10 * ms)
-	b.kill(0)
-	b.advance(50 * ms)
-	if b.out[1].Inject != nil || b.event(1, EventAbstained).Reason != "majority unknown" {
-		t.Errorf("injected %v with event %+v, want member 2 to abstain", b.out[1].Inject, b.event(1, EventAbstained))
-	}
-	if v := b.arbiters[1].Receive(b.now, msg(raftpb.MsgPreVote, 3, 2, 6)); v != Pass {
-		t.Errorf("verdict for raft's own pre-vote = %v, want Pass", v)
 	}
 }
 

@@ -279,21 +279,6 @@ func TestWritesContinueDuringCampaignFlood(t *testing.T) {
 	}
 }
 
-// Raft silently refuses to campaign while it has an unapplied configuration change. The next best
-// member must then be chosen as the nominee.
-func TestNextMemberIsChosenAsCandidateWhenRaftRefusesToCampaign(t *testing.T) {
-	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.kill(0)
-	b.advance(2 * ms)
-	if b.out[1].Inject == nil {
-		t.Fatal("member 2 was not nominated")
-	}
-	b.advance(25 * ms) // Member 2's raft does not campaign.
-	if b.out[2].Inject == nil {
-		t.Error("member 3 was not nominated after member 2 failed")
-	}
-}
-
 func TestSimulationIsDeterministic(t *testing.T) {
 	course := func() uint64 {
 		h := fnv.New64a()

@@ -43,6 +43,7 @@ type world struct {
 	script   []time.Duration // If set, script fixes the delays of the first frames after the leader's crash.
 	scripted int
 	check    func(*world, *node)
+	log      *eventLog // records what the members do, if set
 
 	plan         []crash
 	restartDelay time.Duration
@@ -85,6 +86,8 @@ type setup struct {
 	synchronizedTicks bool           // all members tick at about the same time
 	neverHold         bool           // planted bug: held messages reach raft anyway
 
+	// fixedDelay, if set, is the time that every frame and every disk write takes.
+	fixedDelay time.Duration
 	// timeout, if set, returns the Config.ElectionTimeout with which a member starts. Raft's own timers
 	// are equal regardless.
 	timeout func(id uint64) time.Duration
@@ -117,6 +120,7 @@ type node struct {
 	arb          *Arbiter
 	busy         bool
 	leads        bool
+	refuses      bool // raft ignores the order to campaign
 	applied      uint64
 	version      uint64
 	wake         time.Duration
@@ -266,6 +270,9 @@ func (w *world) between(low, high time.Duration) time.Duration {
 
 // delay returns the network delay of the next frame.
 func (w *world) delay() time.Duration {
+	if w.setup.fixedDelay > 0 {
+		return w.setup.fixedDelay
+	}
 	if w.script != nil {
 		if w.counting && w.scripted < len(w.script) {
 			w.scripted++
@@ -288,6 +295,14 @@ func (w *world) delay() time.Duration {
 // delayBetween is like delay, and includes the distance of the two nodes.
 func (w *world) delayBetween(a, b *node) time.Duration {
 	return w.delay() + w.setup.distance[a.id] + w.setup.distance[b.id]
+}
+
+// syncDelay returns the duration of the next disk write.
+func (w *world) syncDelay() time.Duration {
+	if w.setup.fixedDelay > 0 {
+		return w.setup.fixedDelay
+	}
+	return w.stretched(w.between(minSync, maxSync))
 }
 
 // stretched applies the configured slowdown to a delay.
@@ -377,6 +392,7 @@ func (w *world) tick(n *node) {
 // crash stops a node, which loses its unsynced state. Unless silent is set, its peers are notified
 // that it is down.
 func (w *world) crash(n *node, silent bool) {
+	w.log.add(w.now, n, "crashes")
 	n.up = false
 	n.incarnation++
 	if silent {
@@ -501,7 +517,7 @@ func (w *world) pump(n *node) {
 			finish()
 			continue
 		}
-		w.after(w.stretched(w.between(minSync, maxSync)), n, func() {
+		w.after(w.syncDelay(), n, func() {
 			finish()
 			w.pump(n)
 		})
@@ -573,6 +589,8 @@ func (w *world) send(n *node, msgs []*raftpb.Message) {
 func (w *world) planned(at phase) bool { return w.counting && len(w.plan) > 0 && w.plan[0].at == at }
 
 func (w *world) route(n *node, m *raftpb.Message) {
+	w.log.sent(w.now, n, m)
+
 	to := w.node(m.GetTo())
 	if to == nil || !to.up || w.cut[[2]uint64{n.id, to.id}] || w.severed[[2]uint64{n.id, to.id}] {
 		return
@@ -632,6 +650,7 @@ func (w *world) act(n *node) {
 		w.check(w, n)
 	}
 	out := n.arb.Take()
+	w.log.output(w.now, n, &out)
 	for _, e := range out.Events {
 		w.seen[e.Kind]++
 		if *verbose && w.counting {
@@ -660,7 +679,7 @@ func (w *world) act(n *node) {
 	for _, m := range out.Rejections {
 		_ = n.rn.Step(m)
 	}
-	if out.Inject != nil {
+	if out.Inject != nil && !n.refuses {
 		_ = n.rn.Step(out.Inject)
 		if w.crashAsPlanned(n, atInjected) {
 			return

@@ -244,8 +244,7 @@ func TestPeerStateThatMovesBackwardsIsRejected(t *testing.T) {
 }
 
 func TestSavedStateIsRestoredAndCorruptionDetected(t *testing.T) {
-	w := settledWorld(t, 3)
-	olderValue(t, w)
+	w := replay(t, "competing_ballots.txt", nil)
 	disk := w.nodes[memberC].disk
 	c, err := New(Settings{Self: 3, Incarnation: 77, Config: w.configs[0]}, disk)
 	if err != nil {

@@ -132,7 +132,7 @@ func actions(n int, turns bool) (all []action) {
 				continue
 			}
 			add("row "+id(i)+id(j), func(w *world) bool { return w.nodes[i].row != w.seen[w.pair(i, j)] },
-				func(w *world) bool { return w.publish(i, j) && w.read(i, j) })
+				func(w *world) bool { return w.showRow(i, j) })
 			add("frame "+id(i)+id(j), func(w *world) bool { return len(w.frames[w.pair(i, j)]) > 0 }, func(w *world) bool { return w.arrive(i, j) })
 			add("view "+id(i)+id(j), func(w *world) bool { return w.nodes[i].core.viewID.Replaces(w.nodes[j].core.viewID) },
 				func(w *world) bool { return w.learn(i, j) })

@@ -37,7 +37,7 @@ func (w *world) walkUniform(r *rand.Rand, steps int) {
 		case x < 45:
 			w.read(i, j)
 		case x < 60:
-			_ = w.publish(i, j) && w.read(i, j)
+			w.showRow(i, j)
 		case x < 75:
 			w.arrive(i, j)
 		case x < 80:
@@ -61,7 +61,7 @@ func (w *world) walkWeighted(r *rand.Rand, steps int) {
 	n := len(w.nodes)
 	kinds := []func(i, j int) bool{
 		w.publish, w.read,
-		func(i, j int) bool { return w.publish(i, j) && w.read(i, j) },
+		func(i, j int) bool { return w.showRow(i, j) },
 		w.arrive, w.forward, w.learn,
 		func(i, _ int) bool { return w.saved(i) },
 		func(i, _ int) bool { return w.send(i) },

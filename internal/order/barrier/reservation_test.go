@@ -28,8 +28,8 @@ func (w *world) restartAt(i int, now time.Duration) {
 func TestPromiseNotToUseTimestampsIsHonoredAfterRestart(t *testing.T) {
 	w := settledWorld(t, 3)
 	both := func(a, b int) {
-		_ = w.publish(a, b) && w.read(a, b)
-		_ = w.publish(b, a) && w.read(b, a)
+		w.showRow(a, b)
+		w.showRow(b, a)
 	}
 	// Decide view 2, which contains A and B. C remains a voter.
 	w.propose(memberA, 1<<memberC)
@@ -60,7 +60,7 @@ func TestPromiseNotToUseTimestampsIsHonoredAfterRestart(t *testing.T) {
 	both(memberA, memberC)
 	w.propose(memberC, 1<<memberA|1<<memberB)
 	w.saved(memberC)
-	_ = w.publish(memberC, memberA) && w.read(memberC, memberA)
+	w.showRow(memberC, memberA)
 	w.saved(memberA) // A saves its Paxos promise, and restarts before publishing it.
 	w.restartAt(memberA, time.Hour+7*time.Millisecond)
 	if w.nodes[memberA].core.savedVotes.promised == (ballot{}) {

@@ -80,7 +80,7 @@ func (w *replacingWorld) step(r *rand.Rand, slow set) {
 	}
 	switch x := r.IntN(100); {
 	case x < 50:
-		_ = w.publish(i, j) && w.read(i, j)
+		w.showRow(i, j)
 	case x < 70:
 		w.saved(i)
 	case x < 78:

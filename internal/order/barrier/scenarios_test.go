@@ -42,156 +42,10 @@ func (w *world) saveAndPublish(t *testing.T, from int, to ...int) {
 	}
 }
 
-// olderValue runs a schedule in which the value of ballot 1, accepted only by its owner, is decided
-// in ballot 3. In between, a member admits a frame for ballot 2 that ballot 1 leaves out of the
-// view.
-//
-//  1. A proposes the view {A, B} without C's frame f, and B promises the ballot.
-//  2. B starts a ballot that excludes A. C promises it and reports f, and B admits f.
-//  3. A starts another ballot, which C promises. A must propose its first value again, and C
-//     accepts it.
-//  4. B learns the decision and stays in the view. It must not deliver f.
-func olderValue(t *testing.T, w *world) {
-	w.send(memberC) // This is frame f.
-	w.send(memberA)
-	for _, to := range []int{memberB, memberC} {
-		w.arrive(memberA, to)
-		w.saveAndPublish(t, memberA, to)
-	}
-	w.saveAndPublish(t, memberB, memberA)
-	w.saveAndPublish(t, memberC, memberA)
-
-	w.propose(memberA, 1<<memberC)
-	w.saveAndPublish(t, memberA, memberB)
-	w.saveAndPublish(t, memberB, memberA)
-	if w.nodes[memberA].core.votes.value == nil {
-		t.Fatal("A has not proposed a view")
-	}
-	w.propose(memberB, 1<<memberA)
-	w.saveAndPublish(t, memberB, memberC)
-	w.arrive(memberC, memberB)
-	w.saveAndPublish(t, memberC, memberB, memberA)
-	w.readRows(memberC, memberB)
-	w.propose(memberA, 0)
-	w.saveAndPublish(t, memberA, memberC)
-	w.saveAndPublish(t, memberC, memberA)
-	w.saveAndPublish(t, memberA, memberC)
-	w.saveAndPublish(t, memberC, memberA)
-	w.readRows(memberB, memberA, memberC)
-	w.learn(memberA, memberB)
-}
-
 // readRows delivers the newest row of the members in from to the member to.
 func (w *world) readRows(to int, from ...int) {
 	for _, i := range from {
-		_ = w.publish(i, to) && w.read(i, to)
-	}
-}
-
-// Members that continue into the next view must deliver the same frames (invariant O1), even when
-// Paxos proposes an older value again.
-func TestMembersDeliverSameFramesWhenPaxosReproposesOlderView(t *testing.T) {
-	w := settledWorld(t, 3)
-	olderValue(t, w)
-	if w.err != nil {
-		t.Fatal(w.err)
-	}
-	for _, i := range []int{memberA, memberB} {
-		n := w.nodes[i]
-		if v, member := n.core.View(); v.Number != 2 || !member || len(v.Members) != 2 || v.Cuts[memberC] != 0 {
-			t.Errorf("%c is in view %+v, want view 2 with A and B and without C's frame", 'A'+i, v)
-		}
-	}
-	if _, member := w.nodes[memberC].core.View(); member {
-		t.Error("C is still a member")
-	}
-	if w.settle(); w.err != nil {
-		t.Fatal(w.err)
-	}
-}
-
-// This negative control lists the bugs that the olderValue schedule detects.
-func TestPaxosReproposalScheduleDetectsPlantedBugs(t *testing.T) {
-	for name, plant := range map[string]func(*world, *node){
-		"admits frames of a member that an earlier ballot excluded": func(_ *world, n *node) { n.core.everExcluded = n.core.excluded },
-		"delivers frames that were admitted only for a cut": func(_ *world, n *node) {
-			for i := range n.core.streams {
-				l := &n.core.streams[i]
-				l.barrier = maxTimestamp(l.barrier, l.lastTimestamp)
-			}
-			n.core.raiseBarrier()
-		},
-		"delivers frames beyond the cut": nil,
-	} {
-		w := settledWorld(t, 3)
-		w.tamper, w.deliversBeyondCut = plant, plant == nil
-		if olderValue(t, w); !errors.Is(w.err, errO1) {
-			t.Errorf("%s: got %v, want a violation of O1", name, w.err)
-		}
-	}
-}
-
-// In the schedule that olderValue runs, B accepts C's frame only during a view change that later
-// fails. If C counted B's ack toward a majority, C would deliver a frame that the surviving
-// majority never delivers, which violates invariant O4.
-func TestAcksSentDuringViewChangeDoNotCountTowardMajority(t *testing.T) {
-	w := settledWorld(t, 3)
-	w.tamper = func(_ *world, n *node) {
-		for _, p := range n.core.peers {
-			if p.row != nil {
-				r := *p.row
-				r.flags &^= flagWedged
-				p.row = &r
-			}
-		}
-	}
-	if olderValue(t, w); !errors.Is(w.err, errO4) {
-		t.Errorf("got %v, want a violation of O4", w.err)
-	}
-}
-
-// lostVote runs a schedule in which B crashes right after its vote has decided A's view. B and C
-// then decide a view without hearing from A. save is called before a member publishes a vote.
-func lostVote(t *testing.T, w *world, save func(int) bool) {
-	show := func(from, to int) {
-		save(from)
-		_ = w.publish(from, to) && w.read(from, to)
-	}
-	w.propose(memberA, 1<<memberC)
-	w.saveAndPublish(t, memberA, memberB)
-	show(memberB, memberA)
-	w.saveAndPublish(t, memberA, memberB)
-	show(memberB, memberA)
-	if v, _ := w.nodes[memberA].core.View(); v.Number != 2 {
-		t.Fatalf("A is in view %d, want 2", v.Number)
-	}
-	w.crash(memberB, true)
-	w.saveAndPublish(t, memberB, memberC)
-	w.saveAndPublish(t, memberC, memberB)
-	w.propose(memberC, 1<<memberA|1<<memberB)
-	for range 4 {
-		show(memberC, memberB)
-		w.saved(memberB)
-		show(memberB, memberC)
-		w.saved(memberC)
-	}
-	if v, _ := w.nodes[memberC].core.View(); v.Number != 2 {
-		t.Fatalf("C is in view %d, want 2", v.Number)
-	}
-}
-
-// If a vote were published before it is saved, a crash could lead to two different views with the
-// same number (invariant V1).
-func TestVoteIsPublishedOnlyAfterItIsSaved(t *testing.T) {
-	w := settledWorld(t, 3)
-	lostVote(t, w, w.saved)
-	if w.err != nil || w.nodes[memberA].core.viewID != w.nodes[memberC].core.viewID {
-		t.Errorf("error %v, A in view %v, C in view %v; want no error and the same view", w.err, w.nodes[memberA].core.viewID, w.nodes[memberC].core.viewID)
-	}
-	w = settledWorld(t, 3)
-	w.tamper = func(_ *world, n *node) { n.core.savedVotes = n.core.votes }
-	if lostVote(t, w, func(int) bool { return false }); !errors.Is(w.err, errV1) {
-		t.Errorf("with votes published before they are saved: got %v, want a violation of V1", w.err)
+		w.showRow(i, to)
 	}
 }
 
@@ -201,8 +55,8 @@ func TestVoteIsPublishedOnlyAfterItIsSaved(t *testing.T) {
 // disk in time.
 func restartWithoutA(t *testing.T, w *world, saves bool) {
 	both := func(a, b int) {
-		_ = w.publish(a, b) && w.read(a, b)
-		_ = w.publish(b, a) && w.read(b, a)
+		w.showRow(a, b)
+		w.showRow(b, a)
 	}
 	for range 6 {
 		for i := range w.nodes {
@@ -278,8 +132,8 @@ func TestRestartsDoNotAccumulateTimestampDrift(t *testing.T) {
 		both := func() {
 			w.saved(a)
 			w.saved(b)
-			_ = w.publish(a, b) && w.read(a, b)
-			_ = w.publish(b, a) && w.read(b, a)
+			w.showRow(a, b)
+			w.showRow(b, a)
 		}
 		both()
 		w.propose(a, 1<<off|1<<a|1<<b)

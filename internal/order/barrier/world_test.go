@@ -80,10 +80,11 @@ type world struct {
 	tamper            func(*world, *node)
 	beforeSend        func(*Core) // plants a bug that no row shows until the frame is sent
 	losesDisks        bool
-	deliversBeyondCut bool // planted bug: deliver frames beyond the cut
-	externalConfig    bool // Settings.ExternalConfig
-	turns             bool // Settings.Turns
-	gone              set  // nodes that were removed and have stopped
+	deliversBeyondCut bool      // planted bug: deliver frames beyond the cut
+	externalConfig    bool      // Settings.ExternalConfig
+	turns             bool      // Settings.Turns
+	gone              set       // nodes that were removed and have stopped
+	log               *eventLog // records what the members do, if set
 	err               error
 }
 
@@ -205,6 +206,7 @@ func (w *world) drive(i int) {
 	if w.tamper != nil {
 		w.tamper(w, n)
 	}
+	w.log.votes(n)
 	o := n.core.Take()
 	if o.Save != nil {
 		n.pending = o.Save
@@ -213,6 +215,7 @@ func (w *world) drive(i int) {
 		w.installed(n, in)
 	}
 	w.offer(n)
+	w.log.votes(n)
 	if w.tamper != nil {
 		w.tamper(w, n)
 	}
@@ -275,6 +278,7 @@ func (w *world) installed(n *node, in Installed) {
 	w.checkFloors(id, in.View.Floor, in.View.Floor)
 	n.since, n.view = maxTimestamp(n.since, in.View.Floor), in.View
 	n.held, n.delivered, n.kept = nil, nil, nil
+	w.log.installed(n, in)
 }
 
 // checkFloors checks that barriers never decrease across views and members (invariant B1). No
@@ -332,6 +336,7 @@ func (w *world) offer(n *node) {
 func (w *world) take(n *node, l testFrame) {
 	n.held, n.kept = grow(n.held, l), grow(n.kept, l)
 	w.check.take(n.core.Self(), l)
+	w.log.taken(n, l)
 }
 
 func (w *world) deliver(n *node, upTo fabric.Timestamp) {
@@ -385,6 +390,7 @@ func (w *world) recordDelivery(n *node, l testFrame) {
 		w.fail(errB2, "%v: %v after %v", n.core.Self(), l, n.delivered[len(n.delivered)-1])
 	}
 	n.delivered = grow(n.delivered, l)
+	w.log.delivered(n, l)
 }
 
 func (w *world) checkSafe(n *node) {
@@ -430,6 +436,11 @@ func (w *world) read(from, to int) bool {
 	}
 	w.drive(to)
 	return true
+}
+
+// showRow passes the newest row of the member from to the member to without delay.
+func (w *world) showRow(from, to int) bool {
+	return w.publish(from, to) && w.read(from, to)
 }
 
 func (w *world) send(i int) bool {
