@@ -2,7 +2,6 @@ package simulate
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -37,7 +36,8 @@ func (n *node) newAuditor() {
 	if !n.c.cfg.Audit {
 		return
 	}
-	random := entropy{stream(n.c.cfg.Seed, streamKeys+uint64(n.m.id)<<20+n.inc)}
+
+	random := entropy{rng: stream(n.c.cfg.Seed, streamKeys+uint64(n.m.id)<<20+n.inc)}
 	newSigner := func(id fabric.MemberID) *audit.Signer {
 		var seed [32]byte
 		_, _ = random.Read(seed[:]) // never fails
@@ -108,6 +108,7 @@ func (n *node) audit(in *audit.Input) {
 		for i := range out.Findings {
 			n.found(&out.Findings[i])
 		}
+
 		n.eng.Audited(n.instant(), &out)
 		n.settle()
 	})
@@ -163,9 +164,13 @@ func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byza
 	cfg.attack = a
 
 	c, err := newCluster(cfg)
-	if err != nil || cfg.Members < 3 || attack.NeedsEtcd {
-		return nil, cmp.Or(err, errors.New("simulate: an attack requires at least 3 members, and must not need etcd"))
+	if err != nil {
+		return nil, err
 	}
+	if cfg.Members < 3 || attack.NeedsEtcd {
+		return nil, errors.New("simulate: an attack requires at least 3 members, and must not need etcd")
+	}
+
 	c.clients.start()
 	c.net.Advance(faultFree)
 
@@ -176,7 +181,8 @@ func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byza
 	c.transferTo(leader)
 	c.net.Advance(time.Second)
 	if !leader.node.leads || c.report.Failed() {
-		return nil, fmt.Errorf("simulate: seed %d: cluster is not ready for the attack (member %s leads: %v, failures: %v)",
+		return nil, fmt.Errorf(
+			"simulate: seed %d: cluster is not ready for the attack (member %s leads: %v, failures: %v)",
 			cfg.Seed, leader.id, leader.node.leads, c.report.Failures)
 	}
 

@@ -28,13 +28,15 @@ func checkVerdicts(t *testing.T, clusters ...Config) {
 			want, prevented := a.Expectation(cfg.Strict)
 			o := attack(t, a.Name, cfg, func(c *cluster) {
 				if prevented && honestLogsDiffer(c) {
-					t.Errorf("attack %s with %d members (strict: %v) has forked the log", a.Name, cfg.Members, cfg.Strict)
+					t.Errorf("attack %s with %d members (strict: %v) has forked the log",
+						a.Name, cfg.Members, cfg.Strict)
 				}
 			})
 
 			t.Logf("%s, %d members, strict %v: %v", a.Name, cfg.Members, cfg.Strict, o)
 			if !o.Is(want) {
-				t.Errorf("attack %s with %d members (strict: %v) did not get the verdict %q", a.Name, cfg.Members, cfg.Strict, want)
+				t.Errorf("attack %s with %d members (strict: %v) did not get the verdict %q",
+					a.Name, cfg.Members, cfg.Strict, want)
 			}
 		}
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 var auditPlants = []plant{
-	{checkA2, "a member reuses its key after a restart", 3, func(cfg *Config) {
+	{check: checkA2, name: "a member reuses its key after a restart", members: 3, put: func(cfg *Config) {
 		onRollbacks(nil)(cfg)
 		cfg.Audit = true
 		cfg.hooks.auditor = func(n *node, c *audit.Config) {
@@ -57,10 +57,11 @@ func (u withoutAuditSummary) Audited(now endpoint.Instant, out *audit.Output) {
 
 func TestAttacksSucceedWhenAuditorIsBroken(t *testing.T) {
 	cfg := Config{Members: 3}
-	cfg.hooks.engine = func(n *node, e memberEngine) memberEngine { return withoutAuditSummary{e, n} }
+	cfg.hooks.engine = func(n *node, e memberEngine) memberEngine { return withoutAuditSummary{memberEngine: e, n: n} }
 	if o := attack(t, "two-logs", cfg, nil); o.Is(audit.Exposed) {
 		t.Errorf("the attacker was proven Byzantine although members exchange no audit summaries: %v", o)
 	}
+
 	cfg = Config{Members: 3}
 	cfg.hooks.auditor = func(_ *node, c *audit.Config) { c.Owns = func(*audit.Key, bool) bool { return true } }
 	if o := attack(t, "frame-up", cfg, nil); o.Framed == 0 || o.Is(audit.Unproven) {
@@ -72,7 +73,14 @@ func TestAttacksSucceedWhenAuditorIsBroken(t *testing.T) {
 // operators to ignore real ones.
 func TestAuditorsSuspectNoMemberWithoutFaults(t *testing.T) {
 	for _, seed := range sweep.Size([]uint64{1}, []uint64{0, 1, 2, 3}) {
-		r := run(t, Config{Seed: seed, Members: 3, Options: engine.Defaults(), Only: []int{}, Duration: 20 * time.Second, Proposals: 1})
+		r := run(t, Config{
+			Seed:      seed,
+			Members:   3,
+			Options:   engine.Defaults(),
+			Only:      []int{},
+			Duration:  20 * time.Second,
+			Proposals: 1,
+		})
 		if r.Failed() || len(r.Suspicions) > 0 {
 			t.Errorf("%s: %v, %v", r.Replay(), r.Failures, r.Suspicions)
 		}

@@ -22,12 +22,15 @@ func BenchmarkRun(b *testing.B) {
 
 func benchmarkRun(b *testing.B, members int) {
 	var events, messages int
-	seed, used := uint64(0), cpuTime()
+	seed := uint64(0)
+	used := cpuTime()
 	for b.Loop() {
 		seed++
 		r := run(b, Config{Seed: seed, Members: members, Options: engine.Defaults()})
-		events, messages = events+int(r.Events), messages+r.Messages
+		events += int(r.Events)
+		messages += r.Messages
 	}
+
 	s := (cpuTime() - used).Seconds()
 	b.ReportMetric(float64(events)/s/1e6, "Mevents/cpu-s")
 	b.ReportMetric(float64(messages)/s/1e3, "kmessages/cpu-s")
@@ -51,21 +54,28 @@ func benchmarkElection(b *testing.B, members int) {
 		b.Fatal(err)
 	}
 	c.net.Advance(time.Second)
+
 	var virtual, used time.Duration
 	for b.Loop() {
-		l, term := c.leader(), c.checks.rounds.term
-		from, before := c.net.Now(), cpuTime()
+		l := c.leader()
+		term := c.checks.rounds.term
+		from := c.net.Now()
+		before := cpuTime()
+
 		l.kill()
 		l.notifyClosed()
 		for c.checks.rounds.term == term {
 			c.net.Step()
 		}
-		virtual, used = virtual+c.net.Now()-from, used+cpuTime()-before
+		virtual += c.net.Now() - from
+		used += cpuTime() - before
+
 		b.StopTimer()
 		l.start()
 		c.net.Advance(500 * time.Millisecond)
 		b.StartTimer()
 	}
+
 	if r := c.report; r.Failed() || r.Rounds != r.Elections {
 		b.Errorf("%d rounds for %d elections, %v", r.Rounds, r.Elections, r.Failures)
 	}

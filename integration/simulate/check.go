@@ -63,6 +63,7 @@ func (k *checks) init(c *cluster) {
 		h(&cfg)
 		k.queue = cfg.QueueBytes
 	}
+
 	k.ledger = newLedger(c)
 	k.rows.seen = map[ackKey]struct{}{}
 	k.leaders.of = map[uint64]*member{}
@@ -76,8 +77,10 @@ func (k *checks) init(c *cluster) {
 	k.disks.c = c
 	k.once = onceCheck{}
 	k.early.heard = map[*node]time.Duration{}
+
 	if c.cfg.Elections != election.Off {
-		k.holds.limit, k.endorsements.window = electionHold, electionWindow
+		k.holds.limit = electionHold
+		k.endorsements.window = electionWindow
 	}
 }
 
@@ -103,6 +106,7 @@ func (k *checks) role(n *node) {
 func (k *checks) stepped(n *node, m *raftpb.Message) {
 	k.early.stepped(n, m)
 	k.disks.stepped(n, m)
+
 	if m.GetType() == raftpb.MsgVote {
 		k.rounds.stepped(n, m)
 		k.elections.stepped(m)
@@ -184,6 +188,7 @@ func (k *checks) end() {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
+// digest returns a hash of an entry's data, term and type.
 func digest(e *raftpb.Entry) uint64 {
 	return uint64(crc32.Checksum(e.GetData(), castagnoli))<<32 ^ e.GetTerm()<<4 ^ uint64(e.GetType())
 }

@@ -30,16 +30,21 @@ func (k *commitCheck) last() uint64 { return firstIndex + uint64(len(k.entries))
 
 func (k *commitCheck) committed(n *node, entries []*raftpb.Entry) {
 	for _, e := range entries {
-		index, is := e.GetIndex(), committedEntry{e.GetTerm(), digest(e)}
+		index := e.GetIndex()
+		is := committedEntry{term: e.GetTerm(), digest: digest(e)}
+
 		switch {
 		case index == k.last()+1:
-			k.entries, k.in, k.states = append(k.entries, is), append(k.in, n.term), append(k.states, 0)
+			k.entries = append(k.entries, is)
+			k.in = append(k.in, n.term)
+			k.states = append(k.states, 0)
 			k.durable(n, e)
 		case index > k.last():
 			n.c.fail(checkMachine, "%s applies index %d, but no member has applied index %d", n.m.id, index, k.last()+1)
 			return
 		case k.entries[index-firstIndex-1] != is:
-			n.c.fail(checkMachine, "%s applies a different entry at index %d (term %d) than other members (term %d)", n.m.id, index, is.term, k.entries[index-firstIndex-1].term)
+			n.c.fail(checkMachine, "%s applies a different entry at index %d (term %d) than other members (term %d)",
+				n.m.id, index, is.term, k.entries[index-firstIndex-1].term)
 		}
 	}
 }
@@ -53,8 +58,10 @@ func (k *commitCheck) durable(n *node, e *raftpb.Entry) {
 				holders++
 			}
 		}
+
 		if len(voters) > 0 && holders <= len(voters)/2 {
-			n.c.fail(checkDurable, "%s commits index %d of term %d, which %d of %d voters have on disk", n.m.id, e.GetIndex(), e.GetTerm(), holders, len(voters))
+			n.c.fail(checkDurable, "%s commits index %d of term %d, which %d of %d voters have on disk",
+				n.m.id, e.GetIndex(), e.GetTerm(), holders, len(voters))
 		}
 	}
 }
@@ -68,13 +75,17 @@ func (k *commitCheck) applied(n *node, index uint64) {
 }
 
 func (k *commitCheck) restored(n *node, s *raftpb.Snapshot) {
-	if index := s.GetMetadata().GetIndex(); index > firstIndex && index <= k.last() && k.states[index-firstIndex-1] != 0 {
+	index := s.GetMetadata().GetIndex()
+	recorded := index > firstIndex && index <= k.last()
+	if recorded && k.states[index-firstIndex-1] != 0 {
 		k.compare(n, index)
 	}
 }
 
+// compare checks the state of n against that of the first member that applied the index.
 func (k *commitCheck) compare(n *node, index uint64) {
-	is, was := n.state.digest(), &k.states[index-firstIndex-1]
+	is := n.state.digest()
+	was := &k.states[index-firstIndex-1]
 	if *was == 0 {
 		*was = is
 	}
@@ -84,7 +95,7 @@ func (k *commitCheck) compare(n *node, index uint64) {
 }
 
 // newLeader records the entries that were committed when n was elected. Its log must contain them.
-func (k *commitCheck) newLeader(n *node) { n.promoted = &promotion{n.term, k.last()} }
+func (k *commitCheck) newLeader(n *node) { n.promoted = &promotion{term: n.term, known: k.last()} }
 
 // complete checks the log of a new leader after its first write. The leader may have stalled since
 // its election, so entries that were committed in a later term are not required.
@@ -94,12 +105,17 @@ func (k *commitCheck) complete(n *node) {
 		return
 	}
 	n.promoted = nil
+
 	first, err := n.log.FirstIndex()
 	n.must(err)
 	for index := max(first, firstIndex+1); index <= p.known; index++ {
 		e := k.entries[index-firstIndex-1]
-		if term, err := n.log.Term(index); (err != nil || term != e.term) && k.in[index-firstIndex-1] < p.term {
-			n.c.fail(checkComplete, "%s leads term %d but lacks the committed index %d of term %d: Term() = %d, %v", n.m.id, p.term, index, e.term, term, err)
+		term, err := n.log.Term(index)
+		missing := err != nil || term != e.term
+		committedEarlier := k.in[index-firstIndex-1] < p.term
+		if missing && committedEarlier {
+			n.c.fail(checkComplete, "%s leads term %d but lacks the committed index %d of term %d: Term() = %d, %v",
+				n.m.id, p.term, index, e.term, term, err)
 			return
 		}
 	}

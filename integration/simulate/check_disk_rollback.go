@@ -33,7 +33,7 @@ func (k *diskCheck) rolledBack(m *member) {
 	b := m.rollback
 	k.c.net.After(detectionTime-time.Millisecond, func() {
 		for _, o := range k.c.members {
-			mustReport := !o.dead && o.paused == 0 && o.up <= k.c.net.Now()-detectionTime/2
+			mustReport := o.running() && o.up <= k.c.net.Now()-detectionTime/2
 			if b.stoppedBy != nil {
 				mustReport = o == b.stoppedBy && slices.Contains(b.witnesses, o.node)
 			}
@@ -117,17 +117,26 @@ func (k *diskCheck) excuse(check string) bool {
 // stepped checks a message that is passed to raft. The commit index of a heartbeat must not exceed
 // the prefix that the leader's log and the local log have in common (invariant H4).
 func (k *diskCheck) stepped(n *node, m *raftpb.Message) {
-	from := fabric.MemberID(m.GetFrom())
-	l := n.c.member(from)
-	if m.GetType() != raftpb.MsgHeartbeat || l == nil || l.node == nil || l.node.term != m.GetTerm() || m.GetTerm() < n.term {
+	if m.GetType() != raftpb.MsgHeartbeat || m.GetTerm() < n.term {
 		return
 	}
-	if last, err := n.log.LastIndex(); err == nil && m.GetCommit() > last {
-		k.c.fail(checkH4, "%s receives a heartbeat from %s with commit index %d, but its last index is %d", n.m.id, l.id, m.GetCommit(), last)
+
+	// The sender's log is the reference only while the sender is in the heartbeat's term.
+	l := n.c.member(fabric.MemberID(m.GetFrom()))
+	if l == nil || l.node == nil || l.node.term != m.GetTerm() {
+		return
 	}
-	here, err := n.log.Term(m.GetCommit())
-	there, err2 := l.node.log.Term(m.GetCommit())
-	if err == nil && err2 == nil && here != there {
-		k.c.fail(checkH4, "%s receives a heartbeat from %s with commit index %d, but its entry there has term %d, not %d", n.m.id, l.id, m.GetCommit(), here, there)
+
+	if last, err := n.log.LastIndex(); err == nil && m.GetCommit() > last {
+		k.c.fail(checkH4, "%s receives a heartbeat from %s with commit index %d, but its last index is %d",
+			n.m.id, l.id, m.GetCommit(), last)
+	}
+
+	here, errHere := n.log.Term(m.GetCommit())
+	there, errThere := l.node.log.Term(m.GetCommit())
+	if errHere == nil && errThere == nil && here != there {
+		k.c.fail(checkH4,
+			"%s receives a heartbeat from %s with commit index %d, but its entry there has term %d, not %d",
+			n.m.id, l.id, m.GetCommit(), here, there)
 	}
 }

@@ -39,9 +39,11 @@ func (k *earlyCheck) stepped(n *node, m *raftpb.Message) {
 			k.heard[n] = n.m.clock()
 			return
 		}
+
 		n.c.report.EarlyCommits++
 		if silent := n.m.clock() - k.heard[n]; silent > electionTicks*raftTick/4 {
-			n.c.fail(checkC3, "%s synthesizes a heartbeat from leader %x, which has been silent for %v", n.m.id, m.GetFrom(), silent)
+			n.c.fail(checkC3, "%s synthesizes a heartbeat from leader %x, which has been silent for %v",
+				n.m.id, m.GetFrom(), silent)
 		}
 		k.committed(n, m)
 	}
@@ -51,19 +53,30 @@ func (k *earlyCheck) stepped(n *node, m *raftpb.Message) {
 // The entry must be from the leader's term and be on the disks of the leader, of n and of a
 // majority (invariant C1). No unapplied entry up to it may change the configuration (C2).
 func (k *earlyCheck) committed(n *node, m *raftpb.Message) {
-	index, voters, holders := m.GetCommit(), n.conf.GetVoters(), 0
+	index := m.GetCommit()
+	voters := n.conf.GetVoters()
 	holds := func(id uint64) bool { return n.c.member(fabric.MemberID(id)).holds(index, m.GetTerm()) }
+
+	holders := 0
 	for _, id := range voters {
 		if holds(id) {
 			holders++
 		}
 	}
-	if !holds(m.GetFrom()) || !holds(uint64(n.m.id)) || holders <= len(voters)/2 || !slices.Contains(voters, uint64(n.m.id)) {
-		n.c.fail(checkC1, "%s considers index %d of term %d committed, but only %d of %d voters have it on disk", n.m.id, index, m.GetTerm(), holders, len(voters))
+
+	self := uint64(n.m.id)
+	durable := holds(m.GetFrom()) && holds(self) && holders > len(voters)/2
+	if !durable || !slices.Contains(voters, self) {
+		n.c.fail(checkC1, "%s considers index %d of term %d committed, but only %d of %d voters have it on disk",
+			n.m.id, index, m.GetTerm(), holders, len(voters))
 	}
+
 	for _, e := range n.m.disk.entries {
-		if e.GetIndex() > n.applied && e.GetIndex() <= index && e.GetType() != raftpb.EntryNormal {
-			n.c.fail(checkC2, "%s considers index %d committed but has not applied the configuration change at index %d", n.m.id, index, e.GetIndex())
+		unapplied := e.GetIndex() > n.applied && e.GetIndex() <= index
+		if unapplied && e.GetType() != raftpb.EntryNormal {
+			n.c.fail(checkC2,
+				"%s considers index %d committed but has not applied the configuration change at index %d",
+				n.m.id, index, e.GetIndex())
 		}
 	}
 }
@@ -71,14 +84,17 @@ func (k *earlyCheck) committed(n *node, m *raftpb.Message) {
 // read checks that a get reflects all puts that were acknowledged before it began.
 func (k *earlyCheck) read(n *node, r *read) {
 	if !n.c.cfg.hasFastFollowers() {
-		return // the linearizability check covers plain raft reads
+		return // The linearizability check covers plain raft reads.
 	}
+
 	check := checkC4
 	if r.tries == 0 {
 		check = checkQ1
 		n.c.report.QuorumReads++
 	}
+
 	if n.applied < r.call.minIndex {
-		n.c.fail(check, "%s serves a get at index %d, but the put at index %d was acknowledged before the get began", n.m.id, n.applied, r.call.minIndex)
+		n.c.fail(check, "%s serves a get at index %d, but the put at index %d was acknowledged before the get began",
+			n.m.id, n.applied, r.call.minIndex)
 	}
 }

@@ -61,7 +61,8 @@ type electionCheck struct {
 
 func (k *electionCheck) init(c *cluster) {
 	k.c = c
-	k.asked, k.violations = map[ballot]bool{}, map[string]int{}
+	k.asked = map[ballot]bool{}
+	k.violations = map[string]int{}
 	k.now = &electionRecord{begun: -1, after: firstTerm}
 }
 
@@ -69,8 +70,10 @@ func (k *electionCheck) init(c *cluster) {
 // same reason.
 func (k *electionCheck) violate(why string) { k.violations[why]++ }
 
+// restore ends one call of violate. The assumption remains violated during the aftermath.
 func (k *electionCheck) restore(why string, aftermath time.Duration) {
-	if k.violations[why]--; k.violations[why] == 0 {
+	k.violations[why]--
+	if k.violations[why] == 0 {
 		delete(k.violations, why)
 	}
 	k.violateUntil(why, k.c.net.Now()+aftermath)
@@ -92,17 +95,23 @@ func (k *electionCheck) faultEnds(kind string) {
 // violateUntil marks the timing assumption of elections as violated until the given time.
 func (k *electionCheck) violateUntil(why string, until time.Duration) {
 	if until > k.violatedUntil {
-		k.violatedUntil, k.why = until, why
+		k.violatedUntil = until
+		k.why = why
 	}
 }
 
 // touch records election activity now and returns the record of the current election, which it
 // starts if necessary.
 func (k *electionCheck) touch() *electionRecord {
-	p, now := k.now, k.c.net.Now()
-	if p.begun < 0 || p.rounds == 0 && now > p.seen+abandoned {
-		p.begun, p.nominees = now, nil
+	p := k.now
+	now := k.c.net.Now()
+
+	isAbandoned := p.rounds == 0 && now > p.seen+abandoned
+	if p.begun < 0 || isAbandoned {
+		p.begun = now
+		p.nominees = nil
 	}
+
 	p.seen = now
 	return p
 }
@@ -130,11 +139,12 @@ func isVote(m *raftpb.Message) bool {
 // stepped records that a message is passed to raft. A round is attributed to the election of its
 // term, even if it arrives after that election ended.
 func (k *electionCheck) stepped(m *raftpb.Message) {
-	at := ballot{m.GetFrom(), m.GetTerm()}
+	at := ballot{voter: m.GetFrom(), term: m.GetTerm()}
 	if m.GetType() != raftpb.MsgVote || k.asked[at] {
 		return
 	}
 	k.asked[at] = true
+
 	switch {
 	case at.term > k.now.after:
 		p := k.touch()
@@ -167,21 +177,29 @@ func (k *electionCheck) elected(n *node) {
 	if n.term <= k.now.after {
 		return
 	}
+
 	p := k.now
 	if p.begun < 0 {
 		p.begun = k.c.net.Now()
 	}
-	p.led, p.ended = n.term, k.c.net.Now()
+	p.led = n.term
+	p.ended = k.c.net.Now()
+
 	for _, m := range p.nominees {
-		if m.dead || m.died >= p.begun && m.died > 0 {
+		diedMeanwhile := m.died > 0 && m.died >= p.begun
+		if m.dead || diedMeanwhile {
 			p.failed++
 		}
 	}
-	if p.outside = k.violation(p.begun); p.outside == "" && p.failed > 2 {
+	p.outside = k.violation(p.begun)
+	if p.outside == "" && p.failed > 2 {
 		p.outside = "three nominees failed"
 	}
+
+	// Late vote requests count only toward the latest election, so the one before it is now final.
 	k.settled(k.last)
-	k.last, k.now = p, &electionRecord{begun: -1, after: n.term}
+	k.last = p
+	k.now = &electionRecord{begun: -1, after: n.term}
 	k.judge(p)
 }
 
@@ -201,12 +219,16 @@ func (k *electionCheck) violation(begun time.Duration) string {
 	return ""
 }
 
+// judge reports an election that took too many rounds, at most once.
 func (k *electionCheck) judge(p *electionRecord) {
-	if k.c.cfg.Elections != election.On || p.outside != "" || p.rounds <= 1+p.failed || p.reported {
+	boundApplies := k.c.cfg.Elections == election.On && p.outside == ""
+	if !boundApplies || p.rounds <= 1+p.failed || p.reported {
 		return
 	}
+
 	p.reported = true
-	k.c.fail("E1", "the election of term %d, begun at %v, took %d rounds although only %d candidates crashed", p.led, p.begun, p.rounds, p.failed)
+	k.c.fail("E1", "the election of term %d, begun at %v, took %d rounds although only %d candidates crashed",
+		p.led, p.begun, p.rounds, p.failed)
 }
 
 // settled adds an election to the report once no more of its messages can arrive.
@@ -214,12 +236,14 @@ func (k *electionCheck) settled(p *electionRecord) {
 	if p == nil {
 		return
 	}
+
 	r := &k.c.report
 	if p.outside == "" {
 		r.Inside[fmt.Sprintf("%d failed, %d rounds", p.failed, p.rounds)]++
 		r.InsideTime += p.ended - p.begun
 		return
 	}
+
 	r.Outside[fmt.Sprintf("%d rounds", p.rounds)]++
 	r.OutsideWhy[p.outside]++
 }
@@ -251,6 +275,7 @@ func (c *cluster) majorityAlive() bool {
 	if newest == nil {
 		return false
 	}
+
 	for _, voters := range [][]uint64{newest.conf.GetVoters(), newest.conf.GetVotersOutgoing()} {
 		lives := 0
 		for _, id := range voters {

@@ -10,7 +10,8 @@ import (
 // are on. Coordinated elections must preserve raft's safety properties under any faults (invariant
 // E2).
 func (c *cluster) failedE2(check, what string) {
-	if c.cfg.Elections == election.On && (strings.HasPrefix(check, "raft") || check == checkLinear) {
+	isSafety := strings.HasPrefix(check, "raft") || check == checkLinear
+	if isSafety && c.cfg.Elections == election.On {
 		c.fail("E2", "raft safety was violated with coordinated elections enabled: %s: %s", check, what)
 	}
 }

@@ -47,16 +47,22 @@ func (k *endorsementCheck) published(n *node, row *fabric.Row) {
 	if !ok || len(s.Value) < endorsedNominee+8 {
 		return
 	}
+
 	le := binary.LittleEndian
-	is := endorsement{fabric.MemberID(le.Uint64(s.Value[endorsedNominee:])), n.inc, n.m.clock()}
+	is := endorsement{nominee: fabric.MemberID(le.Uint64(s.Value[endorsedNominee:])), inc: n.inc, at: n.m.clock()}
 	if is.nominee == 0 {
 		return
 	}
-	at := attempt{n.m, le.Uint64(s.Value[endorsedTerm:]), le.Uint32(s.Value[endorsedAttempt:])}
+
+	at := attempt{member: n.m, term: le.Uint64(s.Value[endorsedTerm:]), number: le.Uint32(s.Value[endorsedAttempt:])}
 	was, said := k.seen[at]
-	if said && was.nominee != is.nominee && (was.inc == is.inc || is.at < was.at+k.window) {
-		n.c.fail("E4", "member %s supports candidate %s in election attempt %d of term %d, %v after supporting candidate %s", n.m.id, is.nominee, at.number, at.term, is.at-was.at, was.nominee)
+	stillBinding := said && (was.inc == is.inc || is.at < was.at+k.window)
+	if stillBinding && was.nominee != is.nominee {
+		n.c.fail("E4",
+			"member %s supports candidate %s in election attempt %d of term %d, %v after supporting candidate %s",
+			n.m.id, is.nominee, at.number, at.term, is.at-was.at, was.nominee)
 	}
+
 	if !said || was.inc != is.inc {
 		n.c.report.Endorsements++
 		k.seen[at] = is

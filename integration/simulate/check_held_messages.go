@@ -18,25 +18,29 @@ type heldCheck struct{ limit time.Duration }
 // overdue reports whether h has been held for too long. It allows a small margin because a timer
 // may fire a nanosecond late for each change of the clock rate.
 func (k *heldCheck) overdue(n *node, h *heldMessage) bool {
-	return k.limit > 0 && n.m.clock() > max(h.since, n.m.upClock)+time.Duration(h.timeoutFactor)*k.limit+time.Microsecond
+	deadline := max(h.since, n.m.upClock) + time.Duration(h.timeoutFactor)*k.limit
+	return k.limit > 0 && n.m.clock() > deadline+time.Microsecond
 }
 
 // released checks a held message when it is passed to raft or discarded.
 func (k *heldCheck) released(n *node, h *heldMessage) {
 	if k.overdue(n, h) {
-		n.c.fail("E3", "member %s delayed %v from %x for %v, which exceeds the limit", n.m.id, h.m.GetType(), h.m.GetFrom(), n.m.clock()-h.since)
+		n.c.fail("E3", "member %s delayed %v from %x for %v, which exceeds the limit",
+			n.m.id, h.m.GetType(), h.m.GetFrom(), n.m.clock()-h.since)
 	}
 }
 
 // look reports messages that are overdue and still held.
 func (k *heldCheck) look(c *cluster) {
 	for _, m := range c.members {
-		if m.dead || m.paused > 0 {
+		if !m.running() {
 			continue
 		}
+
 		for i := range m.node.held {
 			if h := &m.node.held[i]; k.overdue(m.node, h) {
-				c.fail("E3", "member %s has not passed %v from %x to raft: it arrived at %v and has waited %v so far", m.id, h.m.GetType(), h.m.GetFrom(), h.since, m.clock()-h.since)
+				c.fail("E3", "member %s has not passed %v from %x to raft: it arrived at %v and has waited %v so far",
+					m.id, h.m.GetType(), h.m.GetFrom(), h.since, m.clock()-h.since)
 				return
 			}
 		}

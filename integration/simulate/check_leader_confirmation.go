@@ -53,10 +53,14 @@ func (n *node) fence(entries []*raftpb.Entry) (wait time.Duration) {
 // checks the answer.
 func (n *node) confirm() {
 	n.sim.After(confirmEvery, n.confirm)
-	k, now := &n.c.checks.confirms, n.c.net.Now()
+	k := &n.c.checks.confirms
+	now := n.c.net.Now()
+
+	// Confirmation assumes accurate clocks. Faults that have ended may leave a rounding error in skew.
 	if n.m.skew < -1e-9 || n.m.skew > 1e-9 {
 		k.excusedUntil = max(k.excusedUntil, now+longestAssurance)
 	}
+
 	if !n.leads {
 		return
 	}
@@ -64,13 +68,18 @@ func (n *node) confirm() {
 	if n.eng.Confirm(n.instant(), n.m.clock(), false) != engine.Confirmed {
 		return
 	}
+
 	n.c.report.Confirmations++
 	switch {
 	case now < k.excusedUntil:
 	case k.fenced > n.term:
-		n.c.fail(checkL1, "%s confirms its leadership of term %d, but a lease-related entry of the later term %d is already committed", n.m.id, n.term, k.fenced)
+		n.c.fail(checkL1, "%s confirms its leadership of term %d, "+
+			"but a lease-related entry of the later term %d is already committed",
+			n.m.id, n.term, k.fenced)
 	case k.confirmed > n.term:
-		n.c.fail(checkL1, "%s confirms its leadership of term %d, but the leader of the later term %d has already confirmed its own", n.m.id, n.term, k.confirmed)
+		n.c.fail(checkL1,
+			"%s confirms its leadership of term %d, but the leader of the later term %d has already confirmed its own",
+			n.m.id, n.term, k.confirmed)
 	}
 	k.confirmed = max(k.confirmed, n.term)
 }

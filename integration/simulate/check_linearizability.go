@@ -36,7 +36,8 @@ func (cs *clients) linearizable() {
 	case porcupine.Illegal:
 		cs.c.fail(checkLinear, "the history of %d calls is not linearizable", len(cs.calls))
 	case porcupine.Unknown:
-		cs.c.fail(checkLinear, "the history of %d calls could not be checked within %v", len(cs.calls), porcupineTimeout)
+		cs.c.fail(checkLinear, "the history of %d calls could not be checked within %v",
+			len(cs.calls), porcupineTimeout)
 	}
 }
 
@@ -50,6 +51,7 @@ func (cs *clients) history() (ops []porcupine.Operation) {
 			seen[c.got] = true
 		}
 	}
+
 	for _, c := range cs.calls {
 		end := c.end
 		if end == 0 {

@@ -11,12 +11,14 @@ func (c *cluster) caughtUp() {
 		c.fail(checkLive, "no leader at the end of the run")
 		return
 	}
+
 	for _, m := range c.members {
-		if m.removed || m.dead || m.paused > 0 || !isVoter(leader.node.conf, uint64(m.id)) {
+		if !m.isRunningVoter(leader.node.conf) {
 			continue
 		}
 		if n := m.node; n.applied != leader.node.applied || n.state != leader.node.state {
-			c.fail(checkLive, "%s has applied index %d at the end of the run, but leader %s has applied %d", m.id, n.applied, leader.id, leader.node.applied)
+			c.fail(checkLive, "%s has applied index %d at the end of the run, but leader %s has applied %d",
+				m.id, n.applied, leader.id, leader.node.applied)
 		}
 	}
 }
@@ -27,6 +29,7 @@ func (cs *clients) answered() {
 	if cs.healed < 0 {
 		return
 	}
+
 	last := cs.c.net.Now() - settle
 	for _, c := range cs.calls {
 		unanswered := !c.put && !c.rejected && c.end == 0
@@ -35,6 +38,7 @@ func (cs *clients) answered() {
 			cs.c.fail(checkLive, "a get that began at %v received no response", c.at)
 		}
 	}
+
 	for _, c := range cs.calls[cs.healed:] {
 		if c.put && c.end != 0 {
 			return

@@ -18,19 +18,23 @@ func (l *logCheck) stored(n *node, w *write) {
 	for _, e := range w.entries {
 		before, err := n.log.Term(e.GetIndex() - 1)
 		if err != nil {
-			continue // compacted into a snapshot
+			continue // The predecessor was compacted into a snapshot.
 		}
-		at, is := position{e.GetIndex(), e.GetTerm()}, logRecord{digest(e), before, n.m}
 		if before > e.GetTerm() {
-			n.c.fail(checkLog, "%s has term %d at index %d, after an entry of the higher term %d", n.m.id, e.GetTerm(), e.GetIndex(), before)
+			n.c.fail(checkLog, "%s has term %d at index %d, after an entry of the higher term %d",
+				n.m.id, e.GetTerm(), e.GetIndex(), before)
 		}
+
+		at := position{index: e.GetIndex(), term: e.GetTerm()}
+		is := logRecord{digest: digest(e), before: before, by: n.m}
 		was, ok := l.seen[at]
 		if !ok {
 			l.seen[at] = is
 			continue
 		}
 		if was.digest != is.digest || was.before != is.before {
-			n.c.fail(checkLog, "%s and %s have different logs up to index %d of term %d", was.by.id, n.m.id, at.index, at.term)
+			n.c.fail(checkLog, "%s and %s have different logs up to index %d of term %d",
+				was.by.id, n.m.id, at.index, at.term)
 		}
 	}
 }

@@ -108,27 +108,39 @@ type orderRecord struct {
 }
 
 func (k *orderCheck) init(c *cluster) {
-	*k = orderCheck{c: c, frames: map[agreedKey]agreedRecord{}, views: map[viewNumber]barrier.ViewID{}, between: map[[2]barrier.ViewID]betweenRecord{}, taken: map[incarnationView][]uint64{}}
-	k.trace = map[tracePosition]orderlog.Entry{}
-	k.reached = map[memberInView]fabric.Timestamp{}
+	*k = orderCheck{
+		c:       c,
+		frames:  map[agreedKey]agreedRecord{},
+		views:   map[viewNumber]barrier.ViewID{},
+		between: map[[2]barrier.ViewID]betweenRecord{},
+		taken:   map[incarnationView][]uint64{},
+		trace:   map[tracePosition]orderlog.Entry{},
+		reached: map[memberInView]fabric.Timestamp{},
+	}
 }
 
 // sent records an ordered frame that n sends.
 func (k *orderCheck) sent(n *node, s *endpoint.Send) {
-	if len(s.Body) == 0 || s.Body[0] != 0 { // forwarded for another member, or not an ordered frame
-		return
+	if len(s.Body) == 0 || s.Body[0] != 0 {
+		return // The frame is forwarded for another member, or is not ordered.
 	}
-	le, key := binary.LittleEndian, agreedKey{seq: s.Stream} // see endpoint/wire.go
+
+	// The layout of the header is defined in endpoint/wire.go.
+	le := binary.LittleEndian
 	origin, i := binary.Uvarint(s.Body[1:])
 	number, j := binary.Uvarint(s.Body[1+i:])
 	rest := s.Body[1+i+j:]
 	generation, size := binary.Uvarint(rest[16:])
-	key.view = barrier.ViewID{Origin: origin, Number: number, Hash: le.Uint64(rest)}
-	key.life = barrier.Instance{Member: n.m.id, Incarnation: le.Uint64(rest[8:]), Generation: uint32(generation)}
+	key := agreedKey{
+		life: barrier.Instance{Member: n.m.id, Incarnation: le.Uint64(rest[8:]), Generation: uint32(generation)},
+		view: barrier.ViewID{Origin: origin, Number: number, Hash: le.Uint64(rest)},
+		seq:  s.Stream,
+	}
+
 	if _, repeated := k.frames[key]; !repeated {
 		n.sentInOrder(key.view, s.Timestamp, rest[16+size:])
 	}
-	k.frames[key] = agreedRecord{s.Class, s.Body, s.Timestamp}
+	k.frames[key] = agreedRecord{class: s.Class, body: s.Body, timestamp: s.Timestamp}
 }
 
 // acted is called after the ordered-delivery layer has processed an input. The barrier is the
@@ -142,18 +154,23 @@ func (k *orderCheck) acted(n *node) {
 	if h := k.c.cfg.hooks.barrier; h != nil {
 		now = h(n, now)
 	}
+
 	if now.Before(r.barrier) {
-		k.c.fail(checkB1, "%s: the timestamp up to which frames may be delivered decreases from %v to %v", b.Self(), r.barrier, now)
+		k.c.fail(checkB1, "%s: the timestamp up to which frames may be delivered decreases from %v to %v",
+			b.Self(), r.barrier, now)
 	}
 	passed := r.barrier
 	r.barrier = now
+
 	v, member := b.View()
 	if member {
 		k.passes(b.Self(), v, now)
 	}
 	if !member || b.ViewID() != r.view {
-		return // wait until the view has been reported
+		return // Frames are checked only after their view has been reported.
 	}
+
+	// The frames that were received before the view was reported are the starting point.
 	moved := r.received == nil
 	if moved {
 		r.received = make([]uint64, len(v.Members))
@@ -161,18 +178,23 @@ func (k *orderCheck) acted(n *node) {
 			r.received[i] = b.Received(i)
 		}
 	}
+
 	for i, life := range v.Members {
 		for seq := r.received[i] + 1; seq <= b.Received(i); seq++ {
-			if s := k.frames[agreedKey{life, r.view, seq}].timestamp; !s.IsZero() && !passed.Before(s) {
-				k.c.fail(checkB2, "%s accepts frame %d from %s with timestamp %v, although it already allowed delivery up to timestamp %v", b.Self(), seq, life, s, passed)
+			s := k.frames[agreedKey{life: life, view: r.view, seq: seq}].timestamp
+			if !s.IsZero() && !passed.Before(s) {
+				k.c.fail(checkB2, "%s accepts frame %d from %s with timestamp %v, "+
+					"although it already allowed delivery up to timestamp %v", b.Self(), seq, life, s, passed)
 			}
 		}
 		if n := b.Received(i); n > r.received[i] {
-			r.received[i], moved = n, true
+			r.received[i] = n
+			moved = true
 		}
 	}
+
 	if moved {
-		k.taken[incarnationView{b.Self(), r.view}] = slices.Clone(r.received)
+		k.taken[incarnationView{life: b.Self(), view: r.view}] = slices.Clone(r.received)
 	}
 }
 
@@ -180,19 +202,23 @@ func (k *orderCheck) acted(n *node) {
 // membership view to the next, across all members and restarts (invariant B1). A view must not
 // start below a timestamp that any member reached in an earlier view.
 func (k *orderCheck) passes(life barrier.Instance, v *barrier.View, now fabric.Timestamp) {
-	number := viewNumber{v.Origin, v.Number}
+	number := viewNumber{origin: v.Origin, number: v.Number}
 	at, known := slices.BinarySearchFunc(k.floors, number, func(f viewFloor, v viewNumber) int { return f.compare(v) })
 	if known && !k.floors[at].passed.Before(now) {
 		return
 	}
+
 	if !known {
 		k.floors = slices.Insert(k.floors, at, viewFloor{viewNumber: number, floor: v.Floor})
 	}
 	k.floors[at].passed = now
+
 	for i, f := range k.floors {
 		for _, next := range k.floors[i+1:] {
 			if next.origin == f.origin && next.floor.Before(f.passed) {
-				k.c.fail(checkB1, "%s: membership view %d starts at timestamp %v, but a member of the earlier view %d already reached %v", life, next.number, next.floor, f.number, f.passed)
+				k.c.fail(checkB1, "%s: membership view %d starts at timestamp %v, "+
+					"but a member of the earlier view %d already reached %v",
+					life, next.number, next.floor, f.number, f.passed)
 			}
 		}
 	}
@@ -207,12 +233,15 @@ func (k *orderCheck) event(n *node, e *endpoint.Event) {
 		k.installed(n, e.View)
 		return
 	}
+
 	r := &n.seen
-	key := agreedKey{e.From, r.view, e.Seq}
+	key := agreedKey{life: e.From, view: r.view, seq: e.Seq}
 	f, known := k.frames[key]
+	alone := len(r.members) == 1 && e.From == r.members[0]
 	switch {
-	case !known && len(r.members) == 1 && e.From == r.members[0]: // a view of one member sends nothing
-		k.frames[key] = agreedRecord{e.Class, e.Body, e.Timestamp}
+	case !known && alone:
+		// A view of one member sends nothing, so its frames are first seen here.
+		k.frames[key] = agreedRecord{class: e.Class, body: e.Body, timestamp: e.Timestamp}
 	case !known:
 		k.c.fail(checkO2, "%s delivers %v in %v, which was never sent", n.m.id, key, r.view)
 	case !bytes.HasSuffix(f.body, e.Body):
@@ -220,18 +249,27 @@ func (k *orderCheck) event(n *node, e *endpoint.Event) {
 	case r.delivered[key]:
 		k.c.fail(checkO2, "%s delivers %v twice", n.m.id, key)
 	}
-	if e.Timestamp.Before(r.last) || e.Timestamp == r.last && e.From.Member <= r.lastBy {
-		k.c.fail(checkB2, "%s delivers frame %v from %s with timestamp %v after a frame with timestamp %v", n.m.id, e.Seq, e.From, e.Timestamp, r.last)
+
+	// Frames with equal timestamps are ordered by their senders.
+	breaksTieWrongly := e.Timestamp == r.last && e.From.Member <= r.lastBy
+	if e.Timestamp.Before(r.last) || breaksTieWrongly {
+		k.c.fail(checkB2, "%s delivers frame %v from %s with timestamp %v after a frame with timestamp %v",
+			n.m.id, e.Seq, e.From, e.Timestamp, r.last)
 	}
 	if e.Class == fabric.ClassSafe && e.Safe {
 		k.safe(n, e)
 	}
+
 	if r.delivered == nil {
 		r.delivered = map[agreedKey]bool{}
 	}
 	r.delivered[key] = true
-	r.last, r.lastBy = e.Timestamp, e.From.Member
-	r.digest = (r.digest^e.Seq^uint64(e.From.Member)<<32)*0x9e37_79b9_7f4a_7c15 ^ e.From.Incarnation<<8 ^ uint64(e.From.Generation)
+	r.last = e.Timestamp
+	r.lastBy = e.From.Member
+
+	r.digest ^= e.Seq ^ uint64(e.From.Member)<<32
+	r.digest *= 0x9e37_79b9_7f4a_7c15
+	r.digest ^= e.From.Incarnation<<8 ^ uint64(e.From.Generation)
 	r.count++
 	k.c.report.Delivered++
 }
@@ -245,7 +283,7 @@ func (k *orderCheck) traced(n *node) {
 			continue
 		}
 
-		at := tracePosition{viewNumber{e.View.Origin, e.View.Number}, e.Position}
+		at := tracePosition{viewNumber: viewNumber{origin: e.View.Origin, number: e.View.Number}, position: e.Position}
 
 		// These fields differ between members.
 		e.Number = 0
@@ -266,34 +304,48 @@ func (k *orderCheck) safe(n *node, e *endpoint.Event) {
 	r := &n.seen
 	of := slices.Index(r.members, e.From)
 	for _, life := range r.members {
-		if got := k.taken[incarnationView{life, r.view}]; of < 0 || of >= len(got) || got[of] < e.Seq {
-			k.c.fail(checkO3, "%s delivers frame %d from %s as safe in %v, but %s has not received it", n.m.id, e.Seq, e.From, r.view, life)
+		got := k.taken[incarnationView{life: life, view: r.view}]
+		received := of >= 0 && of < len(got) && got[of] >= e.Seq
+		if !received {
+			k.c.fail(checkO3, "%s delivers frame %d from %s as safe in %v, but %s has not received it",
+				n.m.id, e.Seq, e.From, r.view, life)
 		}
 	}
 }
 
+// installed checks that members agree on each view (invariant V1), and that those who move between the
+// same two views have delivered the same frames (O1).
 func (k *orderCheck) installed(n *node, in *barrier.Installed) {
 	id := in.View.ID()
 	k.c.report.Views++
 	k.c.trace("%s installs view %d with %v", n.m.id, id.Number, in.View.Members)
-	number := viewNumber{id.Origin, id.Number}
+
+	number := viewNumber{origin: id.Origin, number: id.Number}
 	if was, known := k.views[number]; known && was != id {
 		k.c.fail(checkV1, "%s installs %v, but another member installed %v", n.m.id, id, was)
 	}
 	k.views[number] = id
+
 	r := &n.seen
 	if in.Stayed {
 		key := [2]barrier.ViewID{r.view, id}
 		b, known := k.between[key]
 		if !known {
-			k.between[key] = betweenRecord{n.m.id, r.digest, r.count}
+			k.between[key] = betweenRecord{by: n.m.id, digest: r.digest, count: r.count}
 		} else if b.digest != r.digest || b.count != r.count {
-			k.c.fail(checkO1, "between %v and %v, %s delivered %d frames (digest %x) but %s delivered %d (digest %x)", key[0], key[1], n.m.id, r.count, r.digest, b.by, b.count, b.digest)
+			k.c.fail(checkO1, "between %v and %v, %s delivered %d frames (digest %x) but %s delivered %d (digest %x)",
+				key[0], key[1], n.m.id, r.count, r.digest, b.by, b.count, b.digest)
 		}
 	}
-	r.view, r.members, r.digest, r.count, r.received = id, in.View.Members, 0, 0, nil
+
+	r.view = id
+	r.members = in.View.Members
+	r.digest = 0
+	r.count = 0
+	r.received = nil
 	if !in.Stayed {
-		r.last, r.lastBy = in.View.Floor, 0
+		r.last = in.View.Floor
+		r.lastBy = 0
 	}
 }
 
@@ -318,8 +370,7 @@ func (c *cluster) awaitExpelled() {
 		}
 
 		isOutside := func(m *member) bool {
-			running := !m.removed && !m.dead && m.paused == 0
-			return running && isVoter(leader.node.conf, uint64(m.id)) && rankIn(leader.node.bypasses.view, m.id) < 0
+			return m.isRunningVoter(leader.node.conf) && rankIn(leader.node.bypasses.view, m.id) < 0
 		}
 		if !slices.ContainsFunc(c.members, isOutside) {
 			return
@@ -331,24 +382,35 @@ func (c *cluster) awaitExpelled() {
 func (k *orderCheck) settled() {
 	leader := k.c.leader()
 	if leader == nil || leader.node.eng.Endpoint() == nil {
-		return // the liveness check reports a missing leader
+		return // The liveness check reports a missing leader.
 	}
-	if r := &k.c.report; r.Rollbacks > 0 && (k.c.cfg.Members < 3 || r.Faults["membership"] > 0) {
-		return // a rolled-back member and a removed member may form a majority
+
+	r := &k.c.report
+	fragileMajority := k.c.cfg.Members < 3 || r.Faults["membership"] > 0
+	if r.Rollbacks > 0 && fragileMajority {
+		return // A rolled-back member and a removed member may form a majority.
 	}
+
 	want, _ := leader.node.eng.Endpoint().Barrier().View()
 	for _, m := range k.c.members {
-		if m.removed || m.dead || m.paused > 0 || !isVoter(leader.node.conf, uint64(m.id)) {
+		if !m.isRunningVoter(leader.node.conf) {
 			continue
 		}
+
 		n := m.node
 		if n.eng.Endpoint() == nil {
 			k.c.fail(checkV2, "%s is not running the group membership protocol at the end of the simulation", m.id)
 			continue
 		}
+
 		b := n.eng.Endpoint().Barrier()
-		if v, member := b.View(); !member || !b.CanSend() || v.ID() != want.ID() || k.c.cfg.hooks.orderEvent != nil && n.seen.view != want.ID() {
-			k.c.fail(checkV2, "%s ends the simulation in view %v (member: %v, can send: %v), but leader %s is in view %v", m.id, v.ID(), member, b.CanSend(), leader.id, want.ID())
+		v, member := b.View()
+		inLeadersView := member && b.CanSend() && v.ID() == want.ID()
+		hiddenByHook := inLeadersView && k.c.cfg.hooks.orderEvent != nil && n.seen.view != want.ID()
+		if !inLeadersView || hiddenByHook {
+			k.c.fail(checkV2,
+				"%s ends the simulation in view %v (member: %v, can send: %v), but leader %s is in view %v",
+				m.id, v.ID(), member, b.CanSend(), leader.id, want.ID())
 		}
 	}
 }

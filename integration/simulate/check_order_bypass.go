@@ -120,8 +120,9 @@ func rankIn(v *barrier.View, id fabric.MemberID) int {
 // episode that never ends would excuse everything.
 func (c *cluster) checkEpisodesEnded() {
 	for _, m := range c.members {
-		running := !m.removed && !m.dead && m.paused == 0
-		if r := &m.node.bypasses; running && r.view != nil && r.inEpisode {
+		r := &m.node.bypasses
+		bypassing := r.view != nil && r.inEpisode
+		if bypassing && !m.removed && m.running() {
 			c.fail(checkO8, "%s still bypasses the order at the end of the simulation", m.id)
 		}
 	}

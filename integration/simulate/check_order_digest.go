@@ -57,7 +57,8 @@ func (n *node) checkDigest(out *engine.Output) {
 		forRaft += n.messagesForRaft(&out.Order[i])
 	}
 	if forRaft != len(out.Ordered) {
-		n.c.fail(checkO7, "%s delivers %d messages for itself, but passes %d to raft", n.m.id, forRaft, len(out.Ordered))
+		n.c.fail(checkO7, "%s delivers %d messages for itself, but passes %d to raft",
+			n.m.id, forRaft, len(out.Ordered))
 	}
 
 	if got := n.features.Order.Deliveries(); got.Frames != n.chain.frames || got.Digest != n.chain.digest {

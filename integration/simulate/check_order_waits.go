@@ -169,7 +169,7 @@ func (n *node) checkWaits(events []endpoint.Event) {
 		return known && !w.turn.first.IsZero() && !s.Before(w.turn.first)
 	}
 	for _, m := range n.c.members {
-		if !m.dead && m.paused == 0 {
+		if m.running() {
 			m.node.endWaits(isGranted)
 		}
 	}

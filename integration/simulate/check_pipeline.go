@@ -29,14 +29,17 @@ func (n *node) checkAcknowledgment(m *raftpb.Message) {
 	if n.pipe == nil || m.GetReject() || d.hard.GetTerm() > m.GetTerm() {
 		return
 	}
+
 	switch m.GetType() {
 	case raftpb.MsgVoteResp:
 		if d.hard.GetTerm() != m.GetTerm() || d.hard.GetVote() != m.GetTo() {
-			n.c.fail(checkW1, "%s votes for %x in term %d before the vote is on its disk", n.m.id, m.GetTo(), m.GetTerm())
+			n.c.fail(checkW1, "%s votes for %x in term %d before the vote is on its disk",
+				n.m.id, m.GetTo(), m.GetTerm())
 		}
 	case raftpb.MsgAppResp:
 		if !n.hasSynced(m.GetIndex()) {
-			n.c.fail(checkW1, "%s acknowledges index %d to %x, but its disk is at %v", n.m.id, m.GetIndex(), m.GetTo(), d.position())
+			n.c.fail(checkW1, "%s acknowledges index %d to %x, but its disk is at %v",
+				n.m.id, m.GetIndex(), m.GetTo(), d.position())
 		}
 	}
 }
@@ -47,9 +50,11 @@ func (n *node) checkOwnAcknowledgment() {
 	if !n.leads || n.rawNode().BasicStatus().RaftState != raft.StateLeader {
 		return
 	}
+
 	n.rawNode().WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if id == uint64(n.m.id) && !n.hasSynced(pr.Match) {
-			n.c.fail(checkW1, "leader %s acknowledges index %d to itself, but its disk is at %v", n.m.id, pr.Match, n.m.disk.position())
+			n.c.fail(checkW1, "leader %s acknowledges index %d to itself, but its disk is at %v",
+				n.m.id, pr.Match, n.m.disk.position())
 		}
 	})
 }
@@ -69,12 +74,15 @@ func (n *node) hasSynced(index uint64) bool {
 // entries and advances the commit index (invariant W2).
 func (n *node) checkQueuedWrite(w *write) {
 	d := &n.m.disk
+	changesVote := w.hard != nil && (w.hard.GetTerm() != d.hard.GetTerm() || w.hard.GetVote() != d.hard.GetVote())
+
 	switch {
 	case d.pending != nil:
 		n.c.fail(checkW2, "%s begins a background write during another write", n.m.id)
 	case len(w.entries) > 0 && w.entries[0].GetIndex() != d.position().LastIndex+1:
-		n.c.fail(checkW2, "%s writes index %d in the background, but its disk is at %v", n.m.id, w.entries[0].GetIndex(), d.position())
-	case w.hard != nil && (w.hard.GetTerm() != d.hard.GetTerm() || w.hard.GetVote() != d.hard.GetVote()):
+		n.c.fail(checkW2, "%s writes index %d in the background, but its disk is at %v",
+			n.m.id, w.entries[0].GetIndex(), d.position())
+	case changesVote:
 		n.c.fail(checkW2, "%s changes its hard state from %v to %v in the background", n.m.id, d.hard, w.hard)
 	}
 }
@@ -85,7 +93,8 @@ func (n *node) checkLoopMayWrite() {
 	last, err := n.log.LastIndex()
 	n.must(err)
 	if n.m.disk.pending != nil || !n.hasSynced(last) {
-		n.c.fail(checkW2, "the Ready loop of %s writes before the queued entries up to index %d are on disk", n.m.id, last)
+		n.c.fail(checkW2, "the Ready loop of %s writes before the queued entries up to index %d are on disk",
+			n.m.id, last)
 	}
 }
 
@@ -93,17 +102,21 @@ func (n *node) checkLoopMayWrite() {
 // becomes durable (invariant W3).
 func (n *node) checkDurableState(index, term uint64) {
 	if !n.m.disk.holds(index, term) {
-		n.c.fail(checkW3, "%s makes its state at index %d durable, but its log on disk is at %v", n.m.id, index, n.m.disk.position())
+		n.c.fail(checkW3, "%s makes its state at index %d durable, but its log on disk is at %v",
+			n.m.id, index, n.m.disk.position())
 	}
 }
 
 // checkSnapshotRecord checks that neither the entries nor the commit index in the log file are
 // behind a snapshot that is added to it (invariant W3). etcd ignores such a snapshot at a restart.
 func (n *node) checkSnapshotRecord(s *raftpb.Snapshot) {
-	d, index := &n.m.disk, s.GetMetadata().GetIndex()
+	d := &n.m.disk
+	index := s.GetMetadata().GetIndex()
 	n.checkDurableState(index, s.GetMetadata().GetTerm())
+
 	if commit := max(d.hard.GetCommit(), d.unsynced.GetCommit()); commit < index {
-		n.c.fail(checkW3, "%s saves a snapshot at index %d, but has written only the commit index %d", n.m.id, index, commit)
+		n.c.fail(checkW3, "%s saves a snapshot at index %d, but has written only the commit index %d",
+			n.m.id, index, commit)
 	}
 }
 
@@ -128,6 +141,7 @@ func (n *node) knownCommitted() uint64 {
 // joined it. Clients rarely observe a violation, because a leader has usually applied more.
 func (n *node) checkRoundIndex(r *read, index uint64) {
 	if index < r.committed {
-		n.c.fail(checkRound, "%s gives a get the read index %d, but index %d was committed before the get began", n.m.id, index, r.committed)
+		n.c.fail(checkRound, "%s gives a get the read index %d, but index %d was committed before the get began",
+			n.m.id, index, r.committed)
 	}
 }

@@ -23,13 +23,15 @@ type ackKey struct {
 	has                    bool // whether there is a context, which may be zero
 }
 
+// keyOf returns the key of m, and reports whether m is an acknowledgement that a row can carry.
 func keyOf(m *raftpb.Message) (k ackKey, plain bool) {
 	k = ackKey{typ: m.GetType(), from: m.GetFrom(), to: m.GetTo(), term: m.GetTerm(), number: m.GetIndex()}
 	switch m.GetType() {
 	case raftpb.MsgAppResp:
 		return k, !m.GetReject() && m.Context == nil
 	case raftpb.MsgHeartbeatResp:
-		if k.has = len(m.Context) == 8; k.has {
+		k.has = len(m.Context) == 8
+		if k.has {
 			k.number = binary.LittleEndian.Uint64(m.Context)
 		}
 		return k, k.has || len(m.Context) == 0
@@ -43,10 +45,16 @@ func (r *emittedAcks) emitted(m *raftpb.Message) {
 	}
 }
 
+// made checks an acknowledgement that n has reconstructed from a row.
 func (r *emittedAcks) made(n *node, m *raftpb.Message) {
 	n.c.report.FromRows++
+
 	k, plain := keyOf(m)
-	if _, ok := r.seen[k]; !ok || !plain || m.LogTerm != nil || m.Commit != nil || len(m.Entries) > 0 || m.GetTo() != uint64(n.m.id) {
-		n.c.fail("R1", "%s derived an acknowledgement from a row, but the raft node of %x never emitted it: %v", n.m.id, m.GetFrom(), m)
+	_, seen := r.seen[k]
+	hasOtherFields := m.LogTerm != nil || m.Commit != nil || len(m.Entries) > 0
+	emitted := seen && plain && !hasOtherFields
+	if !emitted || m.GetTo() != uint64(n.m.id) {
+		n.c.fail("R1", "%s derived an acknowledgement from a row, but the raft node of %x never emitted it: %v",
+			n.m.id, m.GetFrom(), m)
 	}
 }

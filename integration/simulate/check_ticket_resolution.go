@@ -23,17 +23,22 @@ func (l *ledger) resolved(n *node, r *fabric.Resolution) {
 		l.c.fail("F2", "the outcome of frame %d from %s to %s is reported twice", r.Ticket, n.m.id, r.To)
 		return
 	case l.overdue(p):
-		l.c.fail("F2", "the outcome of frame %d from %s to %s is reported late, %v after it was sent", r.Ticket, n.m.id, r.To, l.c.net.Now()-p.at)
+		l.c.fail("F2", "the outcome of frame %d from %s to %s is reported late, %v after it was sent",
+			r.Ticket, n.m.id, r.To, l.c.net.Now()-p.at)
 	}
+
 	b := &l.lanesOf(p.from, p.to)[p.lane]
 	p.fate = lost
+	// If either end has restarted, the lane's counters were reset and no longer include the frame.
 	if b.fromInc == p.fromInc && b.toInc == p.toInc {
 		b.openBytes -= int(p.weight)
 	}
 	if !r.Acked() {
 		return
 	}
-	p.fate, b.moved = acked, l.c.net.Now()
+
+	p.fate = acked
+	b.moved = l.c.net.Now()
 	if !p.delivered && b.toInc == p.toInc {
 		b.ackedBytes += int(p.weight)
 		l.held(p, b)
@@ -50,20 +55,23 @@ func (l *ledger) overdue(p *sentFrame) bool {
 
 // running reports whether the incarnation that sent p is alive and not paused.
 func (p *sentFrame) running() bool {
-	return !p.from.dead && p.from.paused == 0 && p.from.node.inc == p.fromInc
+	return p.from.running() && p.from.node.inc == p.fromInc
 }
 
+// look reports a frame whose outcome is overdue.
 func (l *ledger) look() {
 	for l.oldest < len(l.frames) && l.frames[l.oldest].fate != open {
 		l.oldest++
 	}
+
 	for i := l.oldest; i < len(l.frames); i++ {
 		p := &l.frames[i]
 		if l.c.net.Now()-p.at < ticketTimeout {
-			return
+			return // All later frames are younger still.
 		}
 		if p.fate == open && p.running() && l.overdue(p) {
-			l.c.fail("F2", "a frame from %s to %s, sent at %v, was never reported as acknowledged or lost", p.from.id, p.to.id, p.at)
+			l.c.fail("F2", "a frame from %s to %s, sent at %v, was never reported as acknowledged or lost",
+				p.from.id, p.to.id, p.at)
 			return
 		}
 	}
@@ -74,10 +82,11 @@ func (l *ledger) look() {
 // sender that has restarted are exempt, because the receiver may drop them.
 func (l *ledger) end() {
 	l.look()
+
 	for i := range l.frames {
 		p := &l.frames[i]
-		there := !p.to.dead && p.to.node.inc == p.toInc && p.to.paused == 0 && p.from.node.inc == p.fromInc
-		if p.fate == acked && !p.delivered && there {
+		deliverable := p.to.running() && p.to.node.inc == p.toInc && p.from.node.inc == p.fromInc
+		if p.fate == acked && !p.delivered && deliverable {
 			l.c.fail("F2", "a frame from %s to %s, sent at %v, was acked and never delivered", p.from.id, p.to.id, p.at)
 			return
 		}

@@ -19,7 +19,7 @@ func (v *voteCheck) sent(n *node, m *raftpb.Message) {
 	candidate := m.GetTo()
 	switch m.GetType() {
 	case raftpb.MsgPreVote, raftpb.MsgPreVoteResp:
-		return // these messages may carry a term that no member ever enters
+		return // These messages may carry a term that no member ever enters.
 	case raftpb.MsgVote:
 		candidate = m.GetFrom()
 		n.c.report.VotesAsked++
@@ -31,10 +31,12 @@ func (v *voteCheck) sent(n *node, m *raftpb.Message) {
 		v.spoken[n.m] = max(v.spoken[n.m], m.GetTerm())
 		return
 	}
-	at := ballot{uint64(n.m.id), m.GetTerm()}
+
+	at := ballot{voter: uint64(n.m.id), term: m.GetTerm()}
 	if was, ok := v.cast[at]; ok && was != candidate {
 		n.c.fail(checkVotes, "%s votes for %x and for %x in term %d", n.m.id, was, candidate, at.term)
 	}
+
 	v.cast[at] = candidate
 	v.spoken[n.m] = max(v.spoken[n.m], at.term)
 }

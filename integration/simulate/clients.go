@@ -47,13 +47,22 @@ const (
 )
 
 func newClients(c *cluster) *clients {
-	cs := &clients{c: c, rng: stream(c.cfg.Seed, streamClients), size: commandLen, healed: -1, readBackRNG: stream(c.cfg.Seed, streamReadBacks)}
-	switch cs.rng.IntN(8) { // most entries are small
+	cs := &clients{
+		c:           c,
+		rng:         stream(c.cfg.Seed, streamClients),
+		size:        commandLen,
+		healed:      -1,
+		readBackRNG: stream(c.cfg.Seed, streamReadBacks),
+	}
+
+	// In most seeds the entries are small.
+	switch cs.rng.IntN(8) {
 	case 0:
 		cs.size = 64 << 10 // large enough to fill the queue of a broken link
 	case 1, 2:
 		cs.size = 1 << 10
 	}
+
 	if size := c.cfg.hooks.size; size > 0 {
 		cs.size = size
 	}
@@ -68,6 +77,7 @@ func (cs *clients) start() {
 
 func (cs *clients) stop() { cs.stopped = true }
 
+// later schedules a client's next call after a random pause.
 func (cs *clients) later(client int) {
 	cs.c.net.After(time.Duration(cs.rng.ExpFloat64()*float64(think)), func() { cs.begin(client) })
 }
@@ -81,23 +91,32 @@ func (cs *clients) begin(client int) {
 	if cs.stopped {
 		return
 	}
+
 	m := cs.c.members[cs.rng.IntN(len(cs.c.members))]
 	c := &call{
-		cs: cs, number: uint64(len(cs.calls) + 1), key: uint8(cs.rng.IntN(keys)), put: cs.rng.IntN(100) < putShare,
-		client: client, begun: cs.tick(), at: cs.c.net.Now(),
+		cs:     cs,
+		number: uint64(len(cs.calls) + 1),
+		key:    uint8(cs.rng.IntN(keys)),
+		put:    cs.rng.IntN(100) < putShare,
+		client: client,
+		begun:  cs.tick(),
+		at:     cs.c.net.Now(),
 	}
 	cs.call(c, m)
 }
 
+// call records c and sends it to m. The client moves on if the call is rejected or times out.
 func (cs *clients) call(c *call, m *member) {
 	cs.calls = append(cs.calls, c)
 	c.minIndex = cs.c.checks.early.acked
+
 	if !c.send(m) {
 		c.rejected = true
 		c.over = true
 		c.next()
 		return
 	}
+
 	if !c.over {
 		cs.c.net.After(callTimeout, func() {
 			if !c.over {
@@ -121,17 +140,28 @@ func (c *call) next() {
 func (cs *clients) readBack(put *call) {
 	m := cs.c.members[cs.readBackRNG.IntN(len(cs.c.members))]
 	cs.c.net.After(0, func() {
-		cs.call(&call{cs: cs, number: uint64(len(cs.calls) + 1), key: put.key, client: put.client, begun: cs.tick(), at: cs.c.net.Now(), isReadBack: true}, m)
+		get := &call{
+			cs:         cs,
+			number:     uint64(len(cs.calls) + 1),
+			key:        put.key,
+			client:     put.client,
+			begun:      cs.tick(),
+			at:         cs.c.net.Now(),
+			isReadBack: true,
+		}
+		cs.call(get, m)
 	})
 }
 
+// send passes the call to m, and reports whether m accepted it.
 func (c *call) send(m *member) bool {
 	c.by = m
 	switch {
-	case m.dead || m.paused > 0:
+	case !m.running():
 		return false
 	case c.put:
-		if !m.node.propose(c, (&command{c.number, c.key}).encode(c.cs.size)) {
+		cmd := command{number: c.number, key: c.key}
+		if !m.node.propose(c, cmd.encode(c.cs.size)) {
 			return false
 		}
 		c.cs.c.report.Proposals++
@@ -145,17 +175,24 @@ func (c *call) done(value uint64) {
 	if c.over {
 		return
 	}
-	c.over, c.got, c.end, c.took = true, value, c.cs.tick(), c.cs.c.net.Now()-c.at
+
+	c.over = true
+	c.got = value
+	c.end = c.cs.tick()
+	c.took = c.cs.c.net.Now() - c.at
+
 	r := &c.cs.c.report
 	if c.put {
 		r.Acked++
 	} else {
 		r.Reads++
 	}
+
 	if t := c.cs.c.trial; t != nil {
 		t.load.answered(c)
 		return
 	}
+
 	if c.put && c.cs.c.cfg.hasFastFollowers() && c.cs.readBackRNG.IntN(2) == 0 {
 		c.cs.readBack(c)
 	}

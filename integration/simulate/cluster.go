@@ -25,8 +25,8 @@ type cluster struct {
 
 	hash    uint64 // digest of all applied entries
 	streams uint64 // number of frames sent directly
-	// number of frames sent through relays, plus 1<<63 so that their IDs differ from those of
-	// direct frames
+	// relayed is the number of frames sent through relays, plus 1<<63 so that their IDs differ from
+	// those of direct frames.
 	relayed    uint64
 	linkFaults []*linkFault
 	cut        map[[2]*member]int // number of active cuts for each directed link
@@ -73,23 +73,36 @@ type member struct {
 }
 
 // firstIndex and firstTerm are the position of the empty log that all members start with.
-const firstIndex, firstTerm = 1, 1
+const (
+	firstIndex = 1
+	firstTerm  = 1
+)
 
 func newCluster(cfg Config) (*cluster, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+
 	c := &cluster{
-		cfg: cfg.withDefaults(), lostAt: -1, relayed: 1 << 63,
-		cut: map[[2]*member]int{}, ongoing: map[string]int{}, kernelRNG: stream(cfg.Seed, streamKernels), rng: stream(cfg.Seed, streamCluster), diskRNG: stream(cfg.Seed, streamDisk),
+		cfg:         cfg.withDefaults(),
+		lostAt:      -1,
+		relayed:     1 << 63,
+		cut:         map[[2]*member]int{},
+		ongoing:     map[string]int{},
+		kernelRNG:   stream(cfg.Seed, streamKernels),
+		rng:         stream(cfg.Seed, streamCluster),
+		diskRNG:     stream(cfg.Seed, streamDisk),
 		pipelineRNG: stream(cfg.Seed, streamPipeline),
 	}
 	c.report = newReport(&c.cfg)
+
 	var err error
-	if c.net, err = sim.New(c.network()); err != nil {
+	c.net, err = sim.New(c.network())
+	if err != nil {
 		return nil, err
 	}
 	c.checks.init(c)
+
 	voters := &raftpb.ConfState{}
 	for i := range c.cfg.Members {
 		voters.Voters = append(voters.Voters, uint64(i+1))
@@ -97,21 +110,28 @@ func newCluster(cfg Config) (*cluster, error) {
 	for range voters.Voters {
 		m := c.addMember()
 		m.disk.snapshot = &raftpb.Snapshot{
-			Data:     new(state).encode(),
-			Metadata: &raftpb.SnapshotMetadata{ConfState: voters, Index: new(uint64(firstIndex)), Term: new(uint64(firstTerm))},
+			Data: new(state).encode(),
+			Metadata: &raftpb.SnapshotMetadata{
+				ConfState: voters,
+				Index:     new(uint64(firstIndex)),
+				Term:      new(uint64(firstTerm)),
+			},
 		}
 		m.disk.hard = &raftpb.HardState{Term: new(uint64(firstTerm)), Commit: new(uint64(firstIndex))}
 	}
+
 	if err := c.linkSites(); err != nil {
 		return nil, err
 	}
 	for _, m := range c.members {
 		m.start()
 	}
+
 	c.wideArea = cfg.lab == nil && cfg.hasFastFollowers() && cfg.Seed%4 == 0
 	if c.wideArea {
 		c.relink()
 	}
+
 	c.clients = newClients(c)
 	return c, nil
 }
@@ -159,12 +179,14 @@ func (c *cluster) leader() (leader *member) {
 	term := uint64(0)
 	for _, m := range c.members {
 		if n := m.node; !m.dead && n.leads && n.term > term {
-			leader, term = m, n.term
+			leader = m
+			term = n.term
 		}
 	}
 	return leader
 }
 
+// mix adds x to the hash of the run.
 func (c *cluster) mix(x uint64) {
 	c.hash = bits.RotateLeft64((c.hash^x)*0x9fb2_1c65_1e98_df25, 29) + 0x1656_67b1_9e37_79f9
 }
@@ -175,6 +197,14 @@ func (c *cluster) trace(format string, args ...any) {
 	}
 }
 
+// running reports whether the member is neither dead nor paused.
+func (m *member) running() bool { return !m.dead && m.paused == 0 }
+
+// isRunningVoter reports whether the member is running and has a vote in conf.
+func (m *member) isRunningVoter(conf *raftpb.ConfState) bool {
+	return !m.removed && m.running() && isVoter(conf, uint64(m.id))
+}
+
 // start starts or restarts the member.
 func (m *member) start() {
 	n, err := newNode(m)
@@ -182,9 +212,12 @@ func (m *member) start() {
 		m.c.fail("raft", "start member %s: %v", m.id, err)
 		return
 	}
-	m.node, m.dead = n, false
+
+	m.node = n
+	m.dead = false
 	m.markRunning()
 	m.c.checks.elections.checkMajority()
+
 	if m.paused > 0 {
 		m.c.net.Pause(m.id)
 	}
@@ -192,7 +225,10 @@ func (m *member) start() {
 }
 
 // markRunning records that the member was started or resumed.
-func (m *member) markRunning() { m.up, m.upClock = m.c.net.Now(), m.clock() }
+func (m *member) markRunning() {
+	m.up = m.c.net.Now()
+	m.upClock = m.clock()
+}
 
 // kill crashes either the member's process or its machine.
 func (m *member) kill() { m.stop(m.c.kernelRNG.IntN(2) == 0) }
@@ -201,9 +237,11 @@ func (m *member) kill() { m.stop(m.c.kernelRNG.IntN(2) == 0) }
 func (m *member) stop(kernelSurvives bool) {
 	m.c.leaderless(m)
 	m.c.net.Kill(m.id)
-	m.dead, m.died = true, m.c.net.Now()
+	m.dead = true
+	m.died = m.c.net.Now()
 	m.c.checks.elections.checkMajority()
 	m.node.leads = false
+
 	if kernelSurvives {
 		m.notifyClosed()
 	}
@@ -230,6 +268,7 @@ func Run(cfg Config) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.guarded(c.run)
 	c.finish()
 	c.report.Wall = time.Since(started)
@@ -246,18 +285,22 @@ func (c *cluster) guarded(f func()) {
 	f()
 }
 
+// run injects the faults while the clients work, lets the cluster become idle, and runs the final checks.
 func (c *cluster) run() {
 	end := c.cfg.Duration
 	schedule := c.schedule(end - calm)
 	c.inject(schedule)
 	c.clients.start()
-	for c.net.Now() < end || c.report.Acked < c.cfg.Proposals && c.net.Now() < maxSimulated {
+
+	needsProposals := func() bool { return c.report.Acked < c.cfg.Proposals && c.net.Now() < maxSimulated }
+	for c.net.Now() < end || needsProposals() {
 		c.net.Advance(100 * time.Millisecond)
 		c.checks.look()
 		if len(c.report.Failures) > 0 || c.report.UnsafeRollbacks > 0 {
 			return
 		}
 	}
+
 	c.clients.stop()
 	c.awaitExpelled()
 	c.net.Advance(settle)
@@ -268,9 +311,11 @@ func (c *cluster) run() {
 // finish completes the report.
 func (c *cluster) finish() {
 	r := &c.report
-	r.Simulated, r.Events = c.net.Now(), c.net.Events()
+	r.Simulated = c.net.Now()
+	r.Events = c.net.Events()
 	c.mix(c.net.Hash())
 	r.Hash = c.hash
+
 	for _, m := range c.members {
 		r.Syncs += m.disk.syncs
 		for _, peer := range m.node.sim.Stats(nil) {
@@ -288,6 +333,7 @@ func (c *cluster) exercised() {
 	if r.Acked < c.cfg.Proposals {
 		c.fail("exercised", "%d proposals were acknowledged in %v, want %d", r.Acked, c.net.Now(), c.cfg.Proposals)
 	}
+
 	if c.cfg.usesLeases() && r.Confirmations == 0 {
 		c.fail("exercised", "no leader ever confirmed its leadership during the simulation")
 	}
@@ -300,9 +346,12 @@ func (c *cluster) exercised() {
 	if r.Elections == 0 {
 		c.fail("exercised", "no leader was elected")
 	}
-	if c.cfg.QuorumReads && !c.cfg.Strict && c.cfg.Members > 1 && r.QuorumReads == 0 {
+
+	readsFromQuorum := c.cfg.QuorumReads && !c.cfg.Strict
+	if readsFromQuorum && c.cfg.Members > 1 && r.QuorumReads == 0 {
 		c.fail("exercised", "quorum reads are enabled, but no follower served one")
 	}
+
 	// Early commit takes effect only if all voters have it.
 	commitsEarly := c.cfg.EarlyCommit && !c.cfg.Mixed
 	if commitsEarly && c.cfg.Members > 1 && r.EarlyCommits == 0 {
@@ -316,6 +365,7 @@ func (c *cluster) fail(check, format string, args ...any) {
 	if c.cfg.attack.excuses(check) || c.checks.disks.excuse(check) {
 		return
 	}
+
 	if len(c.report.Failures) < enough && !c.cfg.hooks.mute[check] {
 		what := fmt.Sprintf(format, args...)
 		c.report.Failures = append(c.report.Failures, Failure{Check: check, At: c.net.Now(), Message: what})

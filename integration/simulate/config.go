@@ -98,10 +98,12 @@ type hooks struct {
 	staleReads     func(m *member) bool // serve reads from local state without ReadIndex
 	network        func(*sim.Config)
 	schedule       func([]Fault) []Fault
-	orderEvent     func(n *node, e *endpoint.Event) bool // alters an ordering event before it is checked; false hides it
 	barrier        func(n *node, s fabric.Timestamp) fabric.Timestamp
-	// reports whether a starting member should run without ordered delivery, overriding
-	// Config.Ordered
+
+	// orderEvent alters an ordering event before it is checked, or hides it by returning false.
+	orderEvent func(n *node, e *endpoint.Event) bool
+
+	// direct reports whether a starting member runs without ordered delivery despite Config.Ordered.
 	direct      func(m *member) bool
 	beforeFault func(c *cluster) // called just before RunLab starts its timeline
 	noSynthetic bool             // only raft's messages are sent in the order
@@ -117,12 +119,15 @@ func (c *Config) Validate() error {
 			errs = append(errs, fmt.Errorf("simulate: "+format, args...))
 		}
 	}
+
 	most := maxMembers
 	if c.lab != nil {
 		most = maxLabMembers
 	}
+
 	check(c.Members >= 0 && c.Members <= most, "Members is %d, want 0 (default: 3) to %d", c.Members, most)
-	check(c.Duration >= 0 && c.Duration <= maxSimulated, "Duration is %v, want 0 (default: 60s) to %v", c.Duration, maxSimulated)
+	check(c.Duration >= 0 && c.Duration <= maxSimulated, "Duration is %v, want 0 (default: 60s) to %v",
+		c.Duration, maxSimulated)
 	check(c.Failovers >= 0 && c.Failovers <= maxFailovers, "Failovers is %d, want 0 to %d", c.Failovers, maxFailovers)
 	check(c.Rollbacks >= 0 && c.Rollbacks <= maxRollbacks, "Rollbacks is %d, want 0 to %d", c.Rollbacks, maxRollbacks)
 	check(c.RollbackDetection || c.Rollbacks == 0, "Rollbacks requires RollbackDetection")
@@ -147,7 +152,7 @@ func (c Config) withDefaults() Config {
 	if c.MinFaults == 0 {
 		c.MinFaults = 5
 		if c.Only != nil {
-			c.MinFaults = 0 // a shrunk schedule may have any number of faults
+			c.MinFaults = 0 // A shrunk schedule may have any number of faults.
 		}
 	}
 	return c
@@ -160,14 +165,18 @@ func (c *cluster) network() sim.Config {
 		c.base = cfg.Faults
 		return cfg
 	}
+
 	delay := time.Duration(20+c.rng.IntN(480)) * time.Microsecond
 	cfg := sim.Config{
-		Seed:     c.cfg.Seed,
-		MaxFrame: maxFrame, QueueBytes: queueBytes, TicketTimeout: ticketTimeout,
-		Faults: sim.Faults{Delay: delay, Jitter: delay / 4},
-		Wire:   c.rng.IntN(4) == 0, // in a quarter of the seeds, pass all traffic through the wire codec
+		Seed:          c.cfg.Seed,
+		MaxFrame:      maxFrame,
+		QueueBytes:    queueBytes,
+		TicketTimeout: ticketTimeout,
+		Faults:        sim.Faults{Delay: delay, Jitter: delay / 4},
+		Wire:          c.rng.IntN(4) == 0, // A quarter of the seeds pass all traffic through the wire codec.
 	}
 	c.base = cfg.Faults
+
 	if c.cfg.hooks.network != nil {
 		c.cfg.hooks.network(&cfg)
 	}

@@ -19,20 +19,27 @@ func TestRelaysBypassPartialPartitionsWithoutOrderedDelivery(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newDetectionRun(t, 1, 5)
-			k, links := &cuts{c: r.cluster}, between(r.ordered, keep)
+			k := &cuts{c: r.cluster}
+			links := between(r.ordered, keep)
+
 			for _, route := range []int{relayRoute, directRoute} {
-				if k.set(links); route == directRoute {
+				k.set(links)
+				if route == directRoute {
 					k.set(nil)
 				}
 				r.net.Advance(bound)
 				for _, l := range links {
 					if got, _ := l[0].node.eng.Router().Status(l[1].id); got.Route != route {
-						t.Errorf("route from %s to %s = %d after %v, want %d", l[0].id, l[1].id, got.Route, bound, route)
+						t.Errorf("route from %s to %s = %d after %v, want %d",
+							l[0].id, l[1].id, got.Route, bound, route)
 					}
 				}
 			}
-			if slices.ContainsFunc(r.members, func(m *member) bool { return m.node.eng.Endpoint() != nil || m.disk.votes != nil }) {
-				t.Error("a member runs the group membership protocol or has stored its state, although ordered delivery is off")
+
+			usesViews := func(m *member) bool { return m.node.eng.Endpoint() != nil || m.disk.votes != nil }
+			if slices.ContainsFunc(r.members, usesViews) {
+				t.Error("a member runs the group membership protocol or has stored its state, " +
+					"although ordered delivery is off")
 			}
 		})
 	}
@@ -47,21 +54,28 @@ func TestRollingRestartSwitchesOrderedDeliveryOffAndOn(t *testing.T) {
 	c := clusterOf(t, cfg)
 	c.clients.start()
 	c.net.Advance(3 * time.Second)
+
 	for _, direct = range []bool{true, false} {
 		for _, m := range c.members {
 			m.kill()
 			m.start()
 			acked := c.report.Acked
-			if c.net.Advance(4 * time.Second); c.report.Acked == acked {
+			c.net.Advance(4 * time.Second)
+			if c.report.Acked == acked {
 				t.Errorf("no write was acknowledged after %s restarted (ordered delivery disabled: %v)", m.id, direct)
 			}
 		}
+
 		before := c.report.OrderedMessages
-		if c.net.Advance(time.Second); (c.report.OrderedMessages == before) != direct {
-			t.Errorf("%d messages used ordered delivery (ordered delivery disabled: %v)", c.report.OrderedMessages-before, direct)
+		c.net.Advance(time.Second)
+		if (c.report.OrderedMessages == before) != direct {
+			t.Errorf("%d messages used ordered delivery (ordered delivery disabled: %v)",
+				c.report.OrderedMessages-before, direct)
 		}
 	}
-	if c.checks.orders.settled(); c.report.Failed() {
+
+	c.checks.orders.settled()
+	if c.report.Failed() {
 		t.Errorf("checks failed: %v", c.report.Failures)
 	}
 }
@@ -74,28 +88,35 @@ func TestRaftStaysAvailableWhileLinkIsCutWithoutRelays(t *testing.T) {
 			c := clusterOf(t, Config{Seed: 2, Members: 3, Options: Options{Ordered: true}})
 			c.net.Advance(5 * time.Second)
 			leader := c.leader()
-			term, ends := leader.node.term, slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m == leader })
+			term := leader.node.term
+			ends := slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m == leader })
 			if cutsLeader {
 				ends[1] = leader
 			}
+
 			k := &cuts{c: c}
 			k.set(between(ends, func(a, b int) bool { return false }))
 			c.net.Advance(5 * time.Second)
+
 			applied := leader.node.applied
 			if err := leader.node.rn.Propose(nil); err != nil {
 				t.Fatal(err)
 			}
 			c.net.Advance(500 * time.Millisecond)
 			if leader.node.term != term || leader.node.applied <= applied {
-				t.Errorf("the leader went from term %d to %d and from index %d to %d, want the same term and a higher index", term, leader.node.term, applied, leader.node.applied)
+				t.Errorf(
+					"the leader went from term %d to %d and from index %d to %d, want the same term and a higher index",
+					term, leader.node.term, applied, leader.node.applied)
 			}
+
 			k.set(nil)
 			c.net.Advance(3 * time.Second)
 			before := c.report.OrderedMessages
 			if err := leader.node.rn.Propose(nil); err != nil {
 				t.Fatal(err)
 			}
-			if c.net.Advance(time.Second); c.report.OrderedMessages == before {
+			c.net.Advance(time.Second)
+			if c.report.OrderedMessages == before {
 				t.Error("ordered delivery did not resume after the link was restored")
 			}
 		})

@@ -51,40 +51,47 @@ var histories = []struct {
 	rest time.Duration // between the end of the disturbance and the loss of the leader
 	run  func(*stallRun)
 }{
-	{"nothing", 0, func(*stallRun) {}},
-	{"a mixed cluster", 200 * time.Millisecond, func(r *stallRun) {
-		// as when a voter runs stock etcd, raft's heartbeats are the only regular traffic
+	{name: "nothing", rest: 0, run: func(*stallRun) {}},
+	{name: "a mixed cluster", rest: 200 * time.Millisecond, run: func(r *stallRun) {
+		// As when a voter runs stock etcd, raft's heartbeats are the only regular traffic.
 		r.setElections(election.Off)
 		r.during(25*time.Second, func() { r.setElections(election.On) })
 	}},
-	{"short pauses of every member", 4 * time.Second, func(r *stallRun) {
+	{name: "short pauses of every member", rest: 4 * time.Second, run: func(r *stallRun) {
 		for _, d := range []time.Duration{90, 200, 700} {
 			for _, m := range r.members {
 				r.during(d*time.Millisecond, r.faults().pause(m))
 			}
 		}
 	}},
-	{"flapping links", 4 * time.Second, func(r *stallRun) {
+	{name: "flapping links", rest: 4 * time.Second, run: func(r *stallRun) {
 		for i := range time.Duration(6) {
 			r.during((200+130*i)*time.Millisecond, r.cutLeader(true, true))
 			r.net.Advance(400 * time.Millisecond)
 			r.findLeader()
 		}
 	}},
-	{"a slow network", 4 * time.Second, func(r *stallRun) {
-		r.during(8*time.Second, r.alterLinks(func(f *sim.Faults) { f.Delay, f.Jitter = 80*time.Millisecond, 70*time.Millisecond }))
+	{name: "a slow network", rest: 4 * time.Second, run: func(r *stallRun) {
+		r.during(8*time.Second, r.alterLinks(func(f *sim.Faults) {
+			f.Delay = 80 * time.Millisecond
+			f.Jitter = 70 * time.Millisecond
+		}))
 	}},
-	{"packet loss", 4 * time.Second, func(r *stallRun) {
+	{name: "packet loss", rest: 4 * time.Second, run: func(r *stallRun) {
 		r.during(8*time.Second, r.alterLinks(func(f *sim.Faults) { f.Loss = 0.3 }))
 	}},
-	{"frozen disks", 2 * time.Second, func(r *stallRun) {
+	{name: "frozen disks", rest: 2 * time.Second, run: func(r *stallRun) {
 		for i := range r.members {
 			r.freeze(i, 0, 3*time.Second)
 		}
 		r.net.Advance(3 * time.Second)
 	}},
-	{"a long partition", time.Second, func(r *stallRun) { r.during(3*time.Second, r.cutLeader(true, true)) }},
-	{"the restart of half of the followers", time.Second, func(r *stallRun) {
+	{
+		name: "a long partition",
+		rest: time.Second,
+		run:  func(r *stallRun) { r.during(3*time.Second, r.cutLeader(true, true)) },
+	},
+	{name: "the restart of half of the followers", rest: time.Second, run: func(r *stallRun) {
 		r.during(300*time.Millisecond, r.faults().crash(r.ordered[1:1+len(r.members)/2]...))
 	}},
 }
@@ -92,8 +99,10 @@ var histories = []struct {
 // timeToReplace returns how long it takes until a member other than the original leader leads a
 // later term.
 func (r *stallRun) timeToReplace() time.Duration {
+	isSuccessor := func(m *member) bool { return m.node.leads && m.node.term > r.term }
+
 	began := r.net.Now()
-	for r.net.Now() < began+5*time.Second && !slices.ContainsFunc(r.ordered[1:], func(m *member) bool { return m.node.leads && m.node.term > r.term }) {
+	for r.net.Now() < began+5*time.Second && !slices.ContainsFunc(r.ordered[1:], isSuccessor) {
 		r.net.Advance(time.Millisecond)
 	}
 	return r.net.Now() - began
@@ -112,14 +121,16 @@ func TestLostLeaderIsReplacedQuicklyAfterEarlierDisturbances(t *testing.T) {
 	for i, history := range histories {
 		for j, fault := range leaderFaults {
 			if silent := len(leaderFaults) - 1; i > 0 && j < silent && j != i%silent {
-				continue // followers cannot tell these faults apart, so test only one after each disturbance
+				continue // Followers cannot tell these faults apart, so one per disturbance is enough.
 			}
+
 			members := 3 + 2*(i%2)
 			t.Run(fmt.Sprintf("%s/%s/members=%d", history.name, fault.name, members), func(t *testing.T) {
 				r := newDetectionRun(t, uint64(j), members)
 				history.run(r)
 				r.net.Advance(history.rest)
 				r.findLeader()
+
 				skipsTerms := r.hasAbandonedAttempt()
 				end := fault.start(r)
 				took := r.timeToReplace()
@@ -127,7 +138,8 @@ func TestLostLeaderIsReplacedQuicklyAfterEarlierDisturbances(t *testing.T) {
 				if fault.name == "cannot receive" {
 					limit = deafFailover
 				}
-				if t.Log(took); took > limit {
+				t.Log(took)
+				if took > limit {
 					t.Errorf("the leader was replaced after %v, want at most %v", took, limit)
 				}
 
@@ -200,6 +212,7 @@ func TestPeriodicPausesStopCausingElections(t *testing.T) {
 		}
 		return terms
 	}
+
 	hiccups(2 * len(r.members))
 	if n := hiccups(4); n != 0 {
 		t.Errorf("the term still rose by %d after every member had time to pause twice", n)

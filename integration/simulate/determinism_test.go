@@ -15,14 +15,26 @@ func TestSameSeedProducesSameRunHash(t *testing.T) {
 	hashes := map[uint64]uint64{}
 	for _, members := range sweep.Size([]int{3}, []int{3, 5}) {
 		for seed := uint64(1); seed <= 4; seed++ {
-			cfg := Config{Seed: seed, Members: members, Duration: 25 * time.Second, Proposals: 100, MinFaults: -1, Options: Options{EarlyCommit: seed%2 == 0, QuorumReads: seed%2 == 0}, Pipeline: seed > 2 && members == 3}
+			cfg := Config{
+				Seed:      seed,
+				Members:   members,
+				Duration:  25 * time.Second,
+				Proposals: 100,
+				MinFaults: -1,
+				Options:   Options{EarlyCommit: seed%2 == 0, QuorumReads: seed%2 == 0},
+				Pipeline:  seed > 2 && members == 3,
+			}
 			if seed == 1 {
 				cfg.Options = engine.Defaults()
 			}
-			a, b := run(t, cfg), run(t, cfg)
+
+			a := run(t, cfg)
+			b := run(t, cfg)
 			if a.Hash != b.Hash || a.Events != b.Events || a.Acked != b.Acked || a.Simulated != b.Simulated {
-				t.Errorf("seed %d, %d members: hash %#x after %d events, then %#x after %d", seed, members, a.Hash, a.Events, b.Hash, b.Events)
+				t.Errorf("seed %d, %d members: hash %#x after %d events, then %#x after %d",
+					seed, members, a.Hash, a.Events, b.Hash, b.Events)
 			}
+
 			if other, ok := hashes[a.Hash]; ok {
 				t.Errorf("seeds %d and %d have the same hash", seed, other)
 			}
@@ -49,6 +61,7 @@ func TestHashDetectsNondeterminism(t *testing.T) {
 		}
 		return run(t, cfg).Hash
 	}
+
 	first := disordered()
 	for range 40 {
 		if disordered() != first {

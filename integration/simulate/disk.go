@@ -44,10 +44,12 @@ type write struct {
 func (m *member) syncTime() time.Duration {
 	d := &m.disk
 	d.syncs++
+
 	took := d.latency/2 + time.Duration(m.c.diskRNG.ExpFloat64()*float64(d.latency)/2)
 	took *= time.Duration(max(1, d.factor))
 	took += d.delay
 	took = max(took, d.stallUntil-m.c.net.Now()+took)
+
 	if took > slowSync {
 		m.c.checks.elections.violateUntil("slow sync", m.c.net.Now()+took)
 	}
@@ -70,7 +72,8 @@ func (d *disk) write(h *raftpb.HardState) {
 // flush makes the unsynced hard state durable.
 func (d *disk) flush() {
 	if d.unsynced != nil {
-		d.hard, d.unsynced = d.unsynced, nil
+		d.hard = d.unsynced
+		d.unsynced = nil
 	}
 }
 
@@ -90,7 +93,8 @@ func (d *disk) settle(w *write) {
 // after returns the entries that follow snapshot s, or nil if the log does not contain the
 // snapshot's last entry.
 func after(entries []*raftpb.Entry, s *raftpb.Snapshot) []*raftpb.Entry {
-	at, term := s.GetMetadata().GetIndex(), s.GetMetadata().GetTerm()
+	at := s.GetMetadata().GetIndex()
+	term := s.GetMetadata().GetTerm()
 	for i, e := range entries {
 		if e.GetIndex() == at && e.GetTerm() == term {
 			return entries[i+1:]
@@ -104,6 +108,7 @@ func (d *disk) append(entries []*raftpb.Entry) {
 	if len(entries) == 0 {
 		return
 	}
+
 	keep := len(d.entries)
 	for keep > 0 && d.entries[keep-1].GetIndex() >= entries[0].GetIndex() {
 		keep--
@@ -114,7 +119,8 @@ func (d *disk) append(entries []*raftpb.Entry) {
 // compact stores snapshot s and drops the entries up to index.
 func (d *disk) compact(s *raftpb.Snapshot, index uint64) {
 	d.snapshot = s
-	d.flush() // recording a snapshot syncs the WAL
+	d.flush() // Recording a snapshot syncs the WAL.
+
 	i := 0
 	for i < len(d.entries) && d.entries[i].GetIndex() <= index {
 		i++
@@ -125,13 +131,17 @@ func (d *disk) compact(s *raftpb.Snapshot, index uint64) {
 // crash randomly decides how much of the writes in progress survives. A prefix of the entries is
 // kept, and the hard state only if all entries are kept.
 func (m *member) crash() {
-	d, rng := &m.disk, m.c.diskRNG
+	d := &m.disk
+	rng := m.c.diskRNG
 	w := d.pending
 	d.pending = nil
+
 	if d.unsynced != nil && rng.IntN(2) == 0 {
 		d.flush()
 	}
-	if w != nil && w.snapshot == nil { // a snapshot is renamed into place atomically
+
+	// A snapshot is renamed into place atomically, so no part of its write survives.
+	if w != nil && w.snapshot == nil {
 		n := rng.IntN(len(w.entries) + 2)
 		if n > len(w.entries) {
 			d.settle(w)
@@ -141,6 +151,7 @@ func (m *member) crash() {
 		}
 	}
 	d.unsynced = nil
+
 	if d.pendingVotes != nil && rng.IntN(2) == 0 {
 		d.votes = d.pendingVotes
 	}
@@ -160,6 +171,7 @@ func (d *disk) load() (*raft.MemoryStorage, error) {
 			return nil, err
 		}
 	}
+
 	var fresh []*raftpb.Entry
 	for _, e := range d.entries {
 		if e.GetIndex() > d.snapshot.GetMetadata().GetIndex() {
@@ -177,6 +189,7 @@ func (d *disk) holds(index, term uint64) bool {
 	if len(d.entries) == 0 || index < d.entries[0].GetIndex() {
 		return false
 	}
+
 	i := index - d.entries[0].GetIndex()
 	return i < uint64(len(d.entries)) && d.entries[i].GetTerm() == term
 }

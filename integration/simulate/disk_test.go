@@ -2,6 +2,7 @@ package simulate
 
 import (
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -24,7 +25,10 @@ func entries(term, from, to uint64) (es []*raftpb.Entry) {
 
 func snapshotAt(index, term uint64) *raftpb.Snapshot {
 	return &raftpb.Snapshot{Data: new(state).encode(), Metadata: &raftpb.SnapshotMetadata{
-		Index: new(index), Term: new(term), ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}}}
+		Index:     new(index),
+		Term:      new(term),
+		ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}},
+	}}
 }
 
 func hard(term, commit uint64) *raftpb.HardState {
@@ -38,6 +42,7 @@ func newDisk(t *testing.T, seed uint64) *member {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m := &member{c: &cluster{net: net, diskRNG: rand.New(rand.NewPCG(seed, 1))}}
 	m.disk = disk{snapshot: snapshotAt(1, 1), hard: hard(1, 1), latency: time.Millisecond}
 	return m
@@ -51,6 +56,7 @@ func logOf(t *testing.T, d *disk) (first uint64, terms []uint64, hard *raftpb.Ha
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	first, _ = log.FirstIndex()
 	last, _ := log.LastIndex()
 	for i := first; i <= last; i++ {
@@ -66,23 +72,12 @@ func logOf(t *testing.T, d *disk) (first uint64, terms []uint64, hard *raftpb.Ha
 	if d.holds(last+1, 1) {
 		t.Errorf("holds(%d) = true, but the last index is %d", last+1, last)
 	}
+
 	hard, _, err = log.InitialState()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return first, terms, hard
-}
-
-func same(a, b []uint64) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	for i := range a {
-		if a[i] != b[i] {
-			return false
-		}
-	}
-	return true
 }
 
 func TestDiskKeepsSyncedWrites(t *testing.T) {
@@ -92,11 +87,12 @@ func TestDiskKeepsSyncedWrites(t *testing.T) {
 	d.settle(&write{entries: entries(2, 5, 7), hard: hard(2, 4)}) // replaces 5 and 6
 	m.crash()
 	first, terms, h := logOf(t, d)
-	if first != 2 || !same(terms, []uint64{1, 1, 1, 2, 2, 2}) || h.GetTerm() != 2 || h.GetCommit() != 4 {
+	if first != 2 || !slices.Equal(terms, []uint64{1, 1, 1, 2, 2, 2}) || h.GetTerm() != 2 || h.GetCommit() != 4 {
 		t.Errorf("after the crash: first index %d, terms %v, hard state %v", first, terms, h)
 	}
+
 	d.compact(snapshotAt(5, 2), 3)
-	if first, terms, _ := logOf(t, d); first != 6 || !same(terms, []uint64{2, 2}) {
+	if first, terms, _ := logOf(t, d); first != 6 || !slices.Equal(terms, []uint64{2, 2}) {
 		t.Errorf("after a snapshot at index 5: first index %d, terms %v; want 6, [2 2]", first, terms)
 	}
 	if len(d.entries) != 4 { // indexes 4 to 7
@@ -113,14 +109,14 @@ func TestSnapshotReplacesConflictingLog(t *testing.T) {
 		first uint64
 		left  []uint64
 	}{
-		{"ahead", snapshotAt(20, 3), 21, nil},
-		{"matching log", snapshotAt(4, 1), 5, []uint64{1, 1}},
-		{"conflicting log", snapshotAt(4, 2), 5, nil},
+		{name: "ahead", at: snapshotAt(20, 3), first: 21, left: nil},
+		{name: "matching log", at: snapshotAt(4, 1), first: 5, left: []uint64{1, 1}},
+		{name: "conflicting log", at: snapshotAt(4, 2), first: 5, left: nil},
 	} {
 		m := newDisk(t, 1)
 		m.disk.settle(&write{entries: entries(1, 2, 6), hard: hard(1, 2)})
 		m.disk.settle(&write{snapshot: c.at, hard: hard(3, c.at.GetMetadata().GetIndex())})
-		if first, terms, _ := logOf(t, &m.disk); first != c.first || !same(terms, c.left) {
+		if first, terms, _ := logOf(t, &m.disk); first != c.first || !slices.Equal(terms, c.left) {
 			t.Errorf("%s: first index %d, terms %v; want %d, %v", c.name, first, terms, c.first, c.left)
 		}
 	}
@@ -129,13 +125,16 @@ func TestSnapshotReplacesConflictingLog(t *testing.T) {
 // A crash keeps a prefix of the entries being written, and keeps the hard state only with all of
 // them. An unsynced hard state may be lost.
 func TestCrashLosesSuffixOfPendingWrite(t *testing.T) {
-	lengths, hards, lazy := map[int]int{}, 0, 0
+	lengths := map[int]int{}
+	hards := 0
+	lazy := 0
 	for seed := range uint64(200) {
 		m := newDisk(t, seed)
 		m.disk.settle(&write{entries: entries(1, 2, 4), hard: hard(1, 2)})
 		m.disk.unsynced = hard(1, 3)
 		m.disk.pending = &write{entries: entries(2, 4, 6), hard: hard(2, 4)}
 		m.crash()
+
 		_, terms, h := logOf(t, &m.disk)
 		n := 0 // surviving entries of the pending write
 		for _, term := range terms {
@@ -143,11 +142,15 @@ func TestCrashLosesSuffixOfPendingWrite(t *testing.T) {
 				n++
 			}
 		}
-		if n == 0 && !same(terms, []uint64{1, 1, 1}) || n > 0 && len(terms) != 2+n {
+
+		keptOldLog := n == 0 && slices.Equal(terms, []uint64{1, 1, 1})
+		keptPrefix := n > 0 && len(terms) == 2+n
+		if !keptOldLog && !keptPrefix {
 			t.Fatalf("seed %d: the log has unexpected terms %v after the crash", seed, terms)
 		}
 		if h.GetTerm() == 2 {
-			if hards++; n != 3 {
+			hards++
+			if n != 3 {
 				t.Errorf("seed %d: hard state survived without all of its entries: %v", seed, terms)
 			}
 		} else if h.GetCommit() == 3 {
@@ -156,13 +159,16 @@ func TestCrashLosesSuffixOfPendingWrite(t *testing.T) {
 		if n > 0 && h.GetCommit() < 3 {
 			t.Errorf("seed %d: entries survived but the commit index written before them did not", seed)
 		}
+
 		lengths[n]++
 		if m.disk.pending != nil || m.disk.unsynced != nil {
 			t.Errorf("seed %d: a write is still pending after the crash", seed)
 		}
 	}
+
 	if len(lengths) != 4 || hards == 0 || hards == 200 || lazy == 0 {
-		t.Errorf("crash outcomes do not vary enough: surviving entries %v, %d synced and %d unsynced hard states", lengths, hards, lazy)
+		t.Errorf("crash outcomes do not vary enough: surviving entries %v, %d synced and %d unsynced hard states",
+			lengths, hards, lazy)
 	}
 }
 
@@ -202,7 +208,8 @@ func TestCrashNeverKeepsHalfASnapshot(t *testing.T) {
 		m.disk.pending = &write{snapshot: snapshotAt(9, 2), entries: entries(2, 10, 11), hard: hard(2, 10)}
 		m.crash()
 		if first, terms, h := logOf(t, &m.disk); first != 2 || len(terms) != 0 || h.GetTerm() != 1 {
-			t.Fatalf("after the crash: first index %d, terms %v, hard state %v; want the original empty log", first, terms, h)
+			t.Fatalf("after the crash: first index %d, terms %v, hard state %v; want the original empty log",
+				first, terms, h)
 		}
 	}
 }
@@ -220,11 +227,14 @@ func TestSyncTimeReflectsDiskFaults(t *testing.T) {
 	if mean := sum / 1000; mean < 900*time.Microsecond || mean > 1100*time.Microsecond {
 		t.Errorf("mean %v, want about 1ms", mean)
 	}
+
 	m.disk.stallUntil = 3 * time.Second
 	if took := m.syncTime(); took < 3*time.Second {
 		t.Errorf("syncTime() = %v during a stall of 3s, want at least 3s", took)
 	}
-	m.disk.stallUntil, m.disk.factor = 0, 50
+
+	m.disk.stallUntil = 0
+	m.disk.factor = 50
 	if took := m.syncTime(); took < 25*time.Millisecond {
 		t.Errorf("syncTime() = %v with factor 50, want at least 25ms", took)
 	}

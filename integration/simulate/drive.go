@@ -140,12 +140,14 @@ const (
 	electionWindow = 5 * electionAttemptTimeout
 )
 
+// newEngine creates the node's engine, and tells it about the peers and the log on disk.
 func (n *node) newEngine() error {
 	n.newAuditor()
 	cfg := n.engineConfig()
 	if h := n.c.cfg.hooks.member; h != nil {
 		h(&cfg)
 	}
+
 	e, err := engine.New(cfg, n.instant())
 	if err != nil {
 		return err
@@ -153,22 +155,26 @@ func (n *node) newEngine() error {
 	if n.m.disk.memory != nil {
 		n.must(e.Rollback.RestorePeerPositions(n.m.disk.memory))
 	}
+
 	n.features = e
 	n.loadAudit()
-	n.eng = soundEngine{e}
+	n.eng = soundEngine{Engine: e}
 	n.updateDataCheck()
 	n.tickets = map[uint64]ticket{}
 	if h := n.c.cfg.hooks.engine; h != nil {
 		n.eng = h(n, n.eng)
 	}
+
 	n.relays = relayPort{n: n, ends: map[*node]*relayEnd{}}
-	n.ports, n.batches = []fabric.Port{n.port, &n.relays}, make([]wire.Batch, 2)
+	n.ports = []fabric.Port{n.port, &n.relays}
+	n.batches = make([]wire.Batch, 2)
 	for _, id := range n.c.others(n.m) {
 		n.eng.AddPeer(n.instant(), id, true)
 	}
 	if cfg.Elections != nil {
 		n.eng.SetMode(n.instant(), n.c.cfg.Elections)
 	}
+
 	index, err := n.log.LastIndex()
 	n.must(err)
 	term, err := n.log.Term(index)
@@ -181,14 +187,18 @@ func (n *node) newEngine() error {
 // other.
 func (n *node) instant() endpoint.Instant {
 	now := n.m.clock()
-	return endpoint.Instant{Mono: now, Clock: fabric.Time{Nanos: int64(now) + int64(n.m.rank)*int64(time.Second), Logical: true}}
+	return endpoint.Instant{
+		Mono:  now,
+		Clock: fabric.Time{Nanos: int64(now) + int64(n.m.rank)*int64(time.Second), Logical: true},
+	}
 }
 
 // reconfigured passes the applied raft configuration to the engine. With ordered delivery it also
 // starts the group membership protocol once there is a configuration.
 func (n *node) reconfigured() {
 	conf := n.conf
-	if conf == nil && n.options.RollbackDetection { // a joining member fetches the member list from its peers
+	if conf == nil && n.options.RollbackDetection {
+		// A joining member fetches the member list from its peers.
 		for _, o := range n.c.members {
 			if !o.dead && o.node.conf != nil && n.eng.Arbiter() != nil {
 				n.must(n.eng.SetMembers(n.instant(), election.MembersOf(o.node.conf)))
@@ -199,11 +209,12 @@ func (n *node) reconfigured() {
 	if conf == nil || len(conf.GetVoters()) == 0 {
 		return
 	}
-	for _, ids := range [][]uint64{conf.GetVoters(), conf.GetVotersOutgoing(), conf.GetLearners(), conf.GetLearnersNext()} {
-		for _, id := range ids {
-			n.meet(fabric.MemberID(id))
-		}
+
+	members := slices.Concat(conf.GetVoters(), conf.GetVotersOutgoing(), conf.GetLearners(), conf.GetLearnersNext())
+	for _, id := range members {
+		n.meet(fabric.MemberID(id))
 	}
+
 	if n.eng.Arbiter() != nil {
 		m := election.MembersOf(conf)
 		m.Epoch = 1 + n.state.confs
@@ -214,26 +225,45 @@ func (n *node) reconfigured() {
 			n.c.fail(checkElections, "%s: %v", n.m.id, err)
 		}
 	}
+
 	n.tellConfigured()
-	if !n.options.Ordered {
-		return
+	if n.options.Ordered {
+		n.configureViews(conf)
 	}
-	cfg := barrier.Config{Epoch: 1 + n.state.confs, Voters: memberIDs(conf.GetVoters()), Outgoing: memberIDs(conf.GetVotersOutgoing()), Learners: memberIDs(conf.GetLearners())}
+}
+
+// configureViews passes conf to the group membership protocol, which it starts if necessary.
+func (n *node) configureViews(conf *raftpb.ConfState) {
+	cfg := barrier.Config{
+		Epoch:    1 + n.state.confs,
+		Voters:   memberIDs(conf.GetVoters()),
+		Outgoing: memberIDs(conf.GetVotersOutgoing()),
+		Learners: memberIDs(conf.GetLearners()),
+	}
 	if n.eng.Endpoint() != nil {
 		n.must(n.eng.SetVoters(n.instant(), cfg, false))
 		return
 	}
+
 	if n.m.disk.votes == nil {
-		b, err := barrier.InitialState(barrier.Settings{Self: n.m.id, Incarnation: n.inc, Config: cfg, ExternalConfig: true, NewMember: true})
+		b, err := barrier.InitialState(barrier.Settings{
+			Self:           n.m.id,
+			Incarnation:    n.inc,
+			Config:         cfg,
+			ExternalConfig: true,
+			NewMember:      true,
+		})
 		n.must(err)
 		n.m.disk.votes = b
 	}
+
 	if err := n.eng.BeginViews(n.instant(), cfg, n.m.disk.votes); err != nil {
 		n.c.fail(checkOrder, "%s: %v", n.m.id, err)
 		return
 	}
 	if n.synthetic == nil {
-		n.seen, n.synthetic = orderRecord{}, newSyntheticSender(n)
+		n.seen = orderRecord{}
+		n.synthetic = newSyntheticSender(n)
 	}
 }
 
@@ -269,9 +299,11 @@ func (n *node) meet(id fabric.MemberID) {
 // settle processes the engine's output and raft's Ready loop until neither has work left. It must
 // be called after every input.
 func (n *node) settle() {
+	// An output can cause another input, whose results the outer call then processes.
 	if n.settling {
 		return
 	}
+
 	n.settling = true
 	for !n.m.dead {
 		n.act()
@@ -280,6 +312,7 @@ func (n *node) settle() {
 		}
 	}
 	n.settling = false
+
 	if !n.m.dead {
 		n.rearm()
 	}
@@ -298,24 +331,15 @@ func (n *node) act() {
 // take processes the engine's output. Frames are sent first, so that the checkers have recorded a
 // frame before it is delivered.
 func (n *node) take() {
-	for a, ok := n.eng.Next(n.instant()); ok; a, ok = n.eng.Next(n.instant()) {
-		switch {
-		case a.Frame != nil:
-			n.routed(a.Frame)
-			n.transmit([]engine.Frame{*a.Frame})
-		case a.Audit != nil:
-			n.assignTicket(a.Port, a.Audit, ticket{of: a.Audit.Ticket})
-			n.refused(n.ports[a.Port].Send([]fabric.Outgoing{*a.Audit}))
-		default:
-			n.agreed(&a)
-		}
-	}
+	n.sendPending()
+
 	out := n.eng.Take()
 	if n.options.Ordered {
 		n.checkDigest(&out)
 		n.checkBypasses(&out)
 		n.checkWaits(out.Order)
 	}
+
 	if out.Save != nil {
 		n.saveVotes(out.Save)
 	}
@@ -328,6 +352,7 @@ func (n *node) take() {
 			n.settle()
 		})
 	}
+
 	if out.Audit != nil {
 		n.audit(out.Audit)
 	}
@@ -343,6 +368,7 @@ func (n *node) take() {
 	for i := range out.Rollbacks {
 		n.c.checks.disks.event(n, &out.Rollbacks[i])
 	}
+
 	for _, m := range out.Discarded {
 		n.released(m)
 	}
@@ -360,19 +386,52 @@ func (n *node) take() {
 		n.c.report.Unreachable++
 		n.rawNode().ReportUnreachable(uint64(id))
 	}
+
+	n.takeOrder(&out)
+	for _, id := range out.Links {
+		n.relay(id)
+	}
+}
+
+// sendPending sends the frames that the engine has queued.
+func (n *node) sendPending() {
+	for {
+		a, ok := n.eng.Next(n.instant())
+		if !ok {
+			return
+		}
+
+		switch {
+		case a.Frame != nil:
+			n.routed(a.Frame)
+			n.transmit([]engine.Frame{*a.Frame})
+		case a.Audit != nil:
+			n.assignTicket(a.Port, a.Audit, ticket{of: a.Audit.Ticket})
+			n.refused(n.ports[a.Port].Send([]fabric.Outgoing{*a.Audit}))
+		default:
+			n.agreed(&a)
+		}
+	}
+}
+
+// takeOrder processes the part of the engine's output that concerns ordered delivery.
+func (n *node) takeOrder(out *engine.Output) {
 	if n.eng.Endpoint() != nil {
-		n.c.checks.orders.acted(n)
+		orders := &n.c.checks.orders
+		orders.acted(n)
 		for i := range out.Order {
-			n.c.checks.orders.event(n, &out.Order[i])
+			orders.event(n, &out.Order[i])
 		}
-		if len(out.Order) > 0 { // a new view may start with frames that arrived earlier
-			n.c.checks.orders.acted(n)
+		if len(out.Order) > 0 {
+			orders.acted(n) // A new view may start with frames that arrived earlier.
 		}
-		n.c.checks.orders.traced(n)
+		orders.traced(n)
+
 		for i := range out.Ordered {
 			n.deliverOrdered(&out.Ordered[i])
 		}
 	}
+
 	for _, e := range out.Bypasses {
 		n.c.report.BypassedMessages += int(e.Messages)
 		n.c.trace("%s: bypassing the order: %+v", n.m.id, e)
@@ -381,26 +440,25 @@ func (n *node) take() {
 		n.c.fail(checkO6, "%s: the digest of %s differs in view %d", n.m.id, m.Peer, m.View)
 	}
 	for _, f := range out.Faults {
-		// all members are honest, so any reported fault is a bug
+		// All members are honest, so any reported fault is a bug.
 		n.c.fail(checkOrder, "%s: %s: %v", n.m.id, f.Member, f.Err)
-	}
-	for _, id := range out.Links {
-		n.relay(id)
 	}
 }
 
 // rearm sets a timer for the engine's next deadline.
 func (n *node) rearm() {
 	due := n.eng.Deadline()
-	if due == math.MaxInt64 || n.wakeAt != 0 && n.wakeAt <= due {
+	wakesInTime := n.wakeAt != 0 && n.wakeAt <= due
+	if due == math.MaxInt64 || wakesInTime {
 		return
 	}
+
 	n.wakeAt = due
-	wait := time.Duration(float64(due-n.m.clock())/n.m.pace()) + 1
-	n.sim.After(max(1, wait), func() {
+	n.sim.After(n.m.until(due), func() {
 		if n.wakeAt != due {
-			return // superseded by an earlier timer
+			return // An earlier timer has superseded this one.
 		}
+
 		n.wakeAt = 0
 		if n.m.clock() >= due {
 			n.updateHealth()
@@ -418,7 +476,8 @@ func (n *node) saveVotes(b []byte) {
 	d := &n.m.disk
 	d.pendingVotes = b
 	n.sim.After(n.m.syncTime(), func() {
-		d.votes, d.pendingVotes = b, nil
+		d.votes = b
+		d.pendingVotes = nil
 		n.eng.Saved(n.instant())
 		n.settle()
 	})
@@ -428,7 +487,6 @@ func (n *node) saveVotes(b []byte) {
 // snapshots are replaced with the newest state.
 func (n *node) outgoing(msgs []*raftpb.Message) []*raftpb.Message {
 	answered := false
-	superseded := func(m *raftpb.Message) bool { return m.GetTo() == raft.None }
 	for i, m := range slices.Backward(msgs) {
 		switch {
 		case m.GetType() == raftpb.MsgAppResp && answered:
@@ -439,6 +497,8 @@ func (n *node) outgoing(msgs []*raftpb.Message) []*raftpb.Message {
 			msgs[i] = n.freshSnapshot(m)
 		}
 	}
+
+	superseded := func(m *raftpb.Message) bool { return m.GetTo() == raft.None }
 	return slices.DeleteFunc(msgs, superseded)
 }
 
@@ -446,11 +506,14 @@ func (n *node) outgoing(msgs []*raftpb.Message) []*raftpb.Message {
 // taken before the receiver joined the cluster.
 func (n *node) freshSnapshot(m *raftpb.Message) *raftpb.Message {
 	term, err := n.log.Term(n.applied)
-	if err != nil { // the applied entry is not yet in the local log
-		return m
+	if err != nil {
+		return m // The applied entry is not yet in the local log.
 	}
+
 	fresh := raftpb.Message{Type: m.Type, To: m.To, From: m.From, Term: m.Term}
-	fresh.Snapshot = &raftpb.Snapshot{Data: n.state.encode(), Metadata: &raftpb.SnapshotMetadata{
-		ConfState: n.conf, Index: new(n.applied), Term: new(term)}}
+	fresh.Snapshot = &raftpb.Snapshot{
+		Data:     n.state.encode(),
+		Metadata: &raftpb.SnapshotMetadata{ConfState: n.conf, Index: new(n.applied), Term: new(term)},
+	}
 	return &fresh
 }

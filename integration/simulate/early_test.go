@@ -18,10 +18,21 @@ func TestEarlyCommitSavesRoundTrips(t *testing.T) {
 		members   int
 		on        bool
 		puts, get float64
-	}{{3, false, 2, 2}, {5, false, 2, 2}, {3, true, 1, 1}, {5, true, 1.5, 1}} {
+	}{
+		{members: 3, on: false, puts: 2, get: 2},
+		{members: 5, on: false, puts: 2, get: 2},
+		{members: 3, on: true, puts: 1, get: 1},
+		{members: 5, on: true, puts: 1.5, get: 1},
+	} {
 		t.Run(fmt.Sprintf("%d members, %v", want.members, want.on), func(t *testing.T) {
-			cfg := Config{Seed: 1, Members: want.members, Options: Options{Elections: election.On, EarlyCommit: want.on, QuorumReads: want.on}, Only: []int{}}
+			cfg := Config{
+				Seed:    1,
+				Members: want.members,
+				Options: Options{Elections: election.On, EarlyCommit: want.on, QuorumReads: want.on},
+				Only:    []int{},
+			}
 			cfg.hooks.network = func(c *sim.Config) { c.Faults = sim.Faults{Delay: roundTrip / 2} }
+
 			defer seedEntropy(stream(cfg.Seed, streamRaft))()
 			c, err := newCluster(cfg)
 			if err != nil {
@@ -31,6 +42,7 @@ func TestEarlyCommitSavesRoundTrips(t *testing.T) {
 			if len(c.report.Failures) > 0 {
 				t.Fatal(c.report.Failures)
 			}
+
 			var puts, gets []time.Duration
 			for _, call := range c.clients.calls {
 				switch {
@@ -41,13 +53,18 @@ func TestEarlyCommitSavesRoundTrips(t *testing.T) {
 					gets = append(gets, call.took)
 				}
 			}
+
 			for what, took := range map[string][]time.Duration{"put": puts, "get": gets} {
 				slices.Sort(took)
 				n := want.get
 				if what == "put" {
 					n = want.puts
 				}
-				if median := took[len(took)/2]; median < time.Duration(n*float64(roundTrip)) || median > time.Duration((n+0.2)*float64(roundTrip)) {
+
+				median := took[len(took)/2]
+				least := time.Duration(n * float64(roundTrip))
+				most := time.Duration((n + 0.2) * float64(roundTrip))
+				if median < least || median > most {
 					t.Errorf("a %s by a follower takes %v, want %v round trips of %v", what, median, n, roundTrip)
 				} else {
 					t.Logf("a %s by a follower takes %v", what, median)

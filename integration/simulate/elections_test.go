@@ -69,21 +69,31 @@ func TestCoordinatedElectionsFailOverQuickly(t *testing.T) {
 		told        bool
 		least, most time.Duration
 	}{
-		{"told", election.On, true, 0, 20 * time.Millisecond},
-		{"silent", election.On, false, 0, 100 * time.Millisecond},
-		{"without coordinated elections", election.Off, false, 900 * time.Millisecond, 10 * time.Second},
+		{name: "told", mode: election.On, told: true, least: 0, most: 20 * time.Millisecond},
+		{name: "silent", mode: election.On, told: false, least: 0, most: 100 * time.Millisecond},
+		{
+			name:  "without coordinated elections",
+			mode:  election.Off,
+			told:  false,
+			least: 900 * time.Millisecond,
+			most:  10 * time.Second,
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := clusterOf(t, Config{Seed: 2, Members: 5, Options: Options{Elections: tc.mode}})
 			c.net.Advance(4 * time.Second)
+
 			was := c.mustLead(t)
 			was.kill()
 			if tc.told {
 				was.notifyClosed()
 			}
 			c.net.Advance(10 * time.Second)
+
 			took := c.report.MaxFailoverTime
-			if l := c.leader(); l == nil || l == was || c.report.Failovers != 1 || took < tc.least || took > tc.most {
+			l := c.leader()
+			replacedOnce := l != nil && l != was && c.report.Failovers == 1
+			if !replacedOnce || took < tc.least || took > tc.most {
 				t.Errorf("%d failovers, %v, want one within %v to %v", c.report.Failovers, took, tc.least, tc.most)
 			}
 		})
@@ -93,10 +103,19 @@ func TestCoordinatedElectionsFailOverQuickly(t *testing.T) {
 // In observe mode, members publish which candidate they support but must not delay any raft
 // message.
 func TestObserveOnlyElectionModeDelaysNoMessages(t *testing.T) {
-	r := run(t, Config{Seed: 4, Duration: 20 * time.Second, Proposals: 1, MinFaults: -1, Options: Options{Elections: election.Observe}})
+	r := run(t, Config{
+		Seed:      4,
+		Duration:  20 * time.Second,
+		Proposals: 1,
+		MinFaults: -1,
+		Options:   Options{Elections: election.Observe},
+	})
 	if r.Failed() || r.Held != 0 || r.Endorsements == 0 || r.Elections == 0 {
-		t.Errorf("%d delayed messages, %d candidate endorsements, %d elections, failures %v; want no delayed messages or failures, and some of the rest", r.Held, r.Endorsements, r.Elections, r.Failures)
+		t.Errorf("%d delayed messages, %d candidate endorsements, %d elections, failures %v; "+
+			"want no delayed messages or failures, and some of the rest",
+			r.Held, r.Endorsements, r.Elections, r.Failures)
 	}
+
 	c, _, _ := idleCluster(t)
 	if c.cfg.Elections != election.Off {
 		t.Error("elections are enabled in the zero Config")
@@ -105,14 +124,26 @@ func TestObserveOnlyElectionModeDelaysNoMessages(t *testing.T) {
 
 // Runs with coordinated elections must be deterministic too.
 func TestCoordinatedElectionsAreDeterministicPerSeed(t *testing.T) {
-	cfg := Config{Seed: 3, Members: 5, Duration: 15 * time.Second, Proposals: 1, MinFaults: -1, Options: Options{Elections: election.On}, Failovers: 2}
-	a, b := run(t, cfg), run(t, cfg)
-	if a.Hash != b.Hash || a.Endorsements != b.Endorsements || a.Held != b.Held {
-		t.Errorf("the same seed gave hash %#x with %d endorsements and %d delayed messages, and then %#x, %d, %d", a.Hash, a.Endorsements, a.Held, b.Hash, b.Endorsements, b.Held)
+	cfg := Config{
+		Seed:      3,
+		Members:   5,
+		Duration:  15 * time.Second,
+		Proposals: 1,
+		MinFaults: -1,
+		Options:   Options{Elections: election.On},
+		Failovers: 2,
 	}
+	a := run(t, cfg)
+	b := run(t, cfg)
+	if a.Hash != b.Hash || a.Endorsements != b.Endorsements || a.Held != b.Held {
+		t.Errorf("the same seed gave hash %#x with %d endorsements and %d delayed messages, and then %#x, %d, %d",
+			a.Hash, a.Endorsements, a.Held, b.Hash, b.Endorsements, b.Held)
+	}
+
 	cfg.Elections = election.Off
 	if r := run(t, cfg); r.Hash == a.Hash || r.Endorsements != 0 {
-		t.Errorf("without coordinated elections: hash %#x and %d endorsements, want a different hash and none", r.Hash, r.Endorsements)
+		t.Errorf("without coordinated elections: hash %#x and %d endorsements, want a different hash and none",
+			r.Hash, r.Endorsements)
 	}
 }
 
@@ -125,8 +156,12 @@ func TestAddingFailoversLeavesOtherScheduledFaultsUnchanged(t *testing.T) {
 	if !slices.Equal(more[:len(plain)], plain) {
 		t.Errorf("regular schedule %v is not a prefix of %v", plain, more)
 	}
+
 	for i, f := range more[len(plain):] {
-		if f.Kind != failovers.name || f.Number != maxScheduledFaults+i || i%2 == 0 && f.At+f.For > faultFree || i%2 == 1 && f.At < faultFree {
+		endsTooLate := i%2 == 0 && f.At+f.For > faultFree
+		beginsTooEarly := i%2 == 1 && f.At < faultFree
+		mistimed := endsTooLate || beginsTooEarly
+		if f.Kind != failovers.name || f.Number != maxScheduledFaults+i || mistimed {
 			t.Errorf("failover %d has the wrong kind, number or time: %v", i, f)
 		}
 	}
@@ -144,17 +179,24 @@ func TestMajorityAliveHandlesJointConfiguration(t *testing.T) {
 			m.node.conf = conf
 		}
 	}
-	if set(); !c.majorityAlive() {
+
+	set()
+	if !c.majorityAlive() {
 		t.Error("majorityAlive() = false with all members alive")
 	}
-	if a.m.dead = true; !c.majorityAlive() {
+
+	a.m.dead = true
+	if !c.majorityAlive() {
 		t.Error("majorityAlive() = false with two of three members alive")
 	}
+
 	conf.VotersOutgoing = []uint64{1, 2}
 	if c.majorityAlive() {
 		t.Error("majorityAlive() = true with one of two outgoing voters alive")
 	}
-	conf.VotersOutgoing, c.members[1].dead = nil, true
+
+	conf.VotersOutgoing = nil
+	c.members[1].dead = true
 	if c.majorityAlive() {
 		t.Error("majorityAlive() = true with one of three members alive")
 	}
@@ -174,70 +216,147 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 		outside string
 		breaks  bool
 	}{
-		{"one round", func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)) }, 1, 0, "", false},
-		{"duplicate vote request", func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)); k.stepped(vote(1, 2)) }, 1, 0, "", false},
-		{"two rounds", func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)); k.stepped(vote(2, 2)) }, 2, 0, "", true},
-		{"vote request for an old term", func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)); k.stepped(vote(2, 1)) }, 1, 0, "", false},
-		{"a nominee crashed", func(c *cluster, k *electionCheck) {
-			k.event(&election.Event{Kind: election.EventEndorsed, Member: 3, Term: 1})
-			k.stepped(vote(3, 2))
-			c.members[2].dead = true
-			k.stepped(vote(1, 3))
-		}, 2, 1, "", false},
-		{"a candidate restarted", func(c *cluster, k *electionCheck) {
-			k.emitted(c.members[1].node, vote(2, 2))
-			c.members[1].died = c.net.Now()
-			k.stepped(vote(2, 2))
-			k.stepped(vote(1, 3))
-		}, 2, 1, "", false},
-		{"active fault", func(_ *cluster, k *electionCheck) {
-			k.faultBegins("split")
-			k.stepped(vote(1, 2))
-			k.stepped(vote(2, 2))
-		}, 2, 0, "split", false},
-		{"two active faults", func(_ *cluster, k *electionCheck) {
-			k.faultBegins("split")
-			k.faultBegins("loss")
-			k.stepped(vote(1, 2))
-		}, 1, 0, "several faults", false},
-		{"recent fault", func(_ *cluster, k *electionCheck) {
-			k.faultBegins("split")
-			k.faultEnds("split")
-			k.stepped(vote(1, 2))
-		}, 1, 0, "split", false},
-		{"a crash is allowed", func(_ *cluster, k *electionCheck) {
-			k.faultBegins("crash")
-			k.stepped(vote(1, 2))
-		}, 1, 0, "", false},
-		{"no majority", func(c *cluster, k *electionCheck) {
-			c.members[1].dead, c.members[2].dead = true, true
-			k.checkMajority()
-			k.stepped(vote(1, 2))
-		}, 1, 0, "no majority alive", false},
-		{"a slow frame", func(c *cluster, k *electionCheck) {
-			k.stepped(vote(1, 2))
-			k.violateUntil("slow frame", c.net.Now())
-		}, 1, 0, "slow frame", false},
-		{"positions unknown", func(_ *cluster, k *electionCheck) {
-			k.event(&election.Event{Kind: election.EventStarted})
-			k.event(&election.Event{Kind: election.EventAbstained, Reason: "majority unknown"})
-			k.stepped(vote(1, 2))
-		}, 1, 0, "positions unknown", false},
+		{
+			name:   "one round",
+			do:     func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)) },
+			rounds: 1,
+		},
+		{
+			name: "duplicate vote request",
+			do: func(_ *cluster, k *electionCheck) {
+				k.stepped(vote(1, 2))
+				k.stepped(vote(1, 2))
+			},
+			rounds: 1,
+		},
+		{
+			name: "two rounds",
+			do: func(_ *cluster, k *electionCheck) {
+				k.stepped(vote(1, 2))
+				k.stepped(vote(2, 2))
+			},
+			rounds: 2,
+			breaks: true,
+		},
+		{
+			name: "vote request for an old term",
+			do: func(_ *cluster, k *electionCheck) {
+				k.stepped(vote(1, 2))
+				k.stepped(vote(2, 1))
+			},
+			rounds: 1,
+		},
+		{
+			name: "a nominee crashed",
+			do: func(c *cluster, k *electionCheck) {
+				k.event(&election.Event{Kind: election.EventEndorsed, Member: 3, Term: 1})
+				k.stepped(vote(3, 2))
+				c.members[2].dead = true
+				k.stepped(vote(1, 3))
+			},
+			rounds: 2,
+			failed: 1,
+		},
+		{
+			name: "a candidate restarted",
+			do: func(c *cluster, k *electionCheck) {
+				k.emitted(c.members[1].node, vote(2, 2))
+				c.members[1].died = c.net.Now()
+				k.stepped(vote(2, 2))
+				k.stepped(vote(1, 3))
+			},
+			rounds: 2,
+			failed: 1,
+		},
+		{
+			name: "active fault",
+			do: func(_ *cluster, k *electionCheck) {
+				k.faultBegins("split")
+				k.stepped(vote(1, 2))
+				k.stepped(vote(2, 2))
+			},
+			rounds:  2,
+			outside: "split",
+		},
+		{
+			name: "two active faults",
+			do: func(_ *cluster, k *electionCheck) {
+				k.faultBegins("split")
+				k.faultBegins("loss")
+				k.stepped(vote(1, 2))
+			},
+			rounds:  1,
+			outside: "several faults",
+		},
+		{
+			name: "recent fault",
+			do: func(_ *cluster, k *electionCheck) {
+				k.faultBegins("split")
+				k.faultEnds("split")
+				k.stepped(vote(1, 2))
+			},
+			rounds:  1,
+			outside: "split",
+		},
+		{
+			name: "a crash is allowed",
+			do: func(_ *cluster, k *electionCheck) {
+				k.faultBegins("crash")
+				k.stepped(vote(1, 2))
+			},
+			rounds: 1,
+		},
+		{
+			name: "no majority",
+			do: func(c *cluster, k *electionCheck) {
+				c.members[1].dead = true
+				c.members[2].dead = true
+				k.checkMajority()
+				k.stepped(vote(1, 2))
+			},
+			rounds:  1,
+			outside: "no majority alive",
+		},
+		{
+			name: "a slow frame",
+			do: func(c *cluster, k *electionCheck) {
+				k.stepped(vote(1, 2))
+				k.violateUntil("slow frame", c.net.Now())
+			},
+			rounds:  1,
+			outside: "slow frame",
+		},
+		{
+			name: "positions unknown",
+			do: func(_ *cluster, k *electionCheck) {
+				k.event(&election.Event{Kind: election.EventStarted})
+				k.event(&election.Event{Kind: election.EventAbstained, Reason: "majority unknown"})
+				k.stepped(vote(1, 2))
+			},
+			rounds:  1,
+			outside: "positions unknown",
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c, a, _ := idleCluster(t)
 			c.cfg.Elections = election.On
-			c.net.Advance(500 * time.Millisecond) // stay below raft's election timeout
+			c.net.Advance(500 * time.Millisecond) // This is less than raft's election timeout.
+
 			k := &c.checks.elections
 			tc.do(c, k)
 			a.term = 5
 			k.elected(a)
-			if p := k.last; p.rounds != tc.rounds || p.failed != tc.failed || p.outside != tc.outside || c.report.Failed() != tc.breaks {
+
+			p := k.last
+			recorded := p.rounds == tc.rounds && p.failed == tc.failed && p.outside == tc.outside
+			if !recorded || c.report.Failed() != tc.breaks {
 				t.Errorf("%+v, %v", p, c.report.Failures)
 			}
+
 			k.settled(k.last)
 			if in := total(c.report.Inside); in != 1-total(c.report.Outside) || (in == 1) != (tc.outside == "") {
-				t.Errorf("the report misclassifies the election: round bound applied to %v, did not apply to %v", c.report.Inside, c.report.Outside)
+				t.Errorf("the report misclassifies the election: round bound applied to %v, did not apply to %v",
+					c.report.Inside, c.report.Outside)
 			}
 		})
 	}
@@ -248,11 +367,12 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 func TestLateVoteRequestCountsAsRound(t *testing.T) {
 	c, a, _ := idleCluster(t)
 	c.cfg.Elections = election.On
-	c.net.Advance(500 * time.Millisecond) // stay below raft's election timeout
+	c.net.Advance(500 * time.Millisecond) // This is less than raft's election timeout.
 	k := &c.checks.elections
 	for i, candidate := range []uint64{1, 2} {
 		k.stepped(&raftpb.Message{Type: raftpb.MsgVote.Enum(), From: &candidate, Term: new(uint64(3))})
-		if a.term = 3; i == 0 {
+		a.term = 3
+		if i == 0 {
 			k.elected(a)
 		}
 	}
@@ -266,20 +386,37 @@ func TestLateVoteRequestCountsAsRound(t *testing.T) {
 func TestCheckerReportsSupportForTwoCandidatesInOneElectionAttempt(t *testing.T) {
 	for _, tc := range []struct {
 		name            string
-		again           uint64        // incarnation of the member when it declares support for a candidate the second time
+		again           uint64        // incarnation of the member at the second declaration of support
 		after           time.Duration // delay of the second declaration of support
 		nominee         uint64
 		term            uint64
 		attempt         uint32
 		breaks, counted bool
 	}{
-		{"again", 1, 0, 1, 2, 1, false, false},
-		{"another", 1, time.Second, 3, 2, 1, true, false},
-		{"another attempt", 1, 0, 3, 2, 2, false, true},
-		{"another term", 1, 0, 3, 3, 1, false, true},
-		{"at once after a restart", 2, electionWindow - 1, 3, 2, 1, true, true},
-		{"later after a restart", 2, electionWindow, 3, 2, 1, false, true},
-		{"nobody", 1, 0, 0, 2, 1, false, false},
+		{name: "again", again: 1, after: 0, nominee: 1, term: 2, attempt: 1, breaks: false, counted: false},
+		{name: "another", again: 1, after: time.Second, nominee: 3, term: 2, attempt: 1, breaks: true, counted: false},
+		{name: "another attempt", again: 1, after: 0, nominee: 3, term: 2, attempt: 2, breaks: false, counted: true},
+		{name: "another term", again: 1, after: 0, nominee: 3, term: 3, attempt: 1, breaks: false, counted: true},
+		{
+			name:    "at once after a restart",
+			again:   2,
+			after:   electionWindow - 1,
+			nominee: 3,
+			term:    2,
+			attempt: 1,
+			breaks:  true,
+			counted: true,
+		},
+		{
+			name:    "later after a restart",
+			again:   2,
+			after:   electionWindow,
+			nominee: 3,
+			term:    2,
+			attempt: 1,
+			counted: true,
+		},
+		{name: "nobody", again: 1, after: 0, nominee: 0, term: 2, attempt: 1, breaks: false, counted: false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c, a, _ := idleCluster(t)
@@ -291,8 +428,11 @@ func TestCheckerReportsSupportForTwoCandidatesInOneElectionAttempt(t *testing.T)
 				binary.LittleEndian.PutUint32(v[endorsedAttempt:], attempt)
 				binary.LittleEndian.PutUint64(v[endorsedNominee:], nominee)
 				a.inc = inc
-				k.published(a, &fabric.Row{Sections: fabric.AppendSection(nil, fabric.Section{ID: sectionid.Election, Value: v})})
+				k.published(a, &fabric.Row{
+					Sections: fabric.AppendSection(nil, fabric.Section{ID: sectionid.Election, Value: v}),
+				})
 			}
+
 			say(1, 1, 2, 1)
 			c.net.Advance(tc.after)
 			say(tc.again, tc.nominee, tc.term, tc.attempt)
@@ -308,25 +448,33 @@ func TestCheckerReportsSupportForTwoCandidatesInOneElectionAttempt(t *testing.T)
 func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 	c, a, _ := idleCluster(t)
 	c.checks.holds.limit = electionHold
-	a.eng = holdEverything{a.eng}
+	a.eng = holdEverything{memberEngine: a.eng}
 	hold := func() *raftpb.Message {
-		m := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1))}
+		m := message(raftpb.MsgHeartbeat, 2, 1, 1)
 		a.offer(2, m)
 		return m
 	}
-	stepped, dropped := hold(), hold()
+
+	stepped := hold()
+	dropped := hold()
 	c.net.Advance(electionHold)
 	a.released(stepped)
 	a.released(dropped)
-	if c.checks.look(); c.report.Failed() || len(a.held) != 0 || c.report.Held != 2 {
-		t.Fatalf("failures = %v, %d still held, %d held in total; want none, 0, 2", c.report.Failures, len(a.held), c.report.Held)
+	c.checks.look()
+	if c.report.Failed() || len(a.held) != 0 || c.report.Held != 2 {
+		t.Fatalf("failures = %v, %d still held, %d held in total; want none, 0, 2",
+			c.report.Failures, len(a.held), c.report.Held)
 	}
+
 	a.m.setSkew(0.25)
 	quick := hold()
 	c.net.Advance(electionHold)
-	if a.released(quick); len(c.report.Failures) != 1 || c.report.Failures[0].Check != "E3" {
-		t.Errorf("with a fast clock: failures = %v, want one report of a message delayed too long (E3)", c.report.Failures)
+	a.released(quick)
+	if len(c.report.Failures) != 1 || c.report.Failures[0].Check != "E3" {
+		t.Errorf("with a fast clock: failures = %v, want one report of a message delayed too long (E3)",
+			c.report.Failures)
 	}
+
 	a.m.setSkew(0)
 	hold()
 	a.m.paused++
@@ -334,11 +482,14 @@ func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 	c.checks.holds.look(c)
 	a.m.paused--
 	a.m.markRunning()
-	if c.checks.holds.look(c); len(c.report.Failures) != 1 {
+	c.checks.holds.look(c)
+	if len(c.report.Failures) != 1 {
 		t.Errorf("after a pause: failures = %v, want no new failure", c.report.Failures)
 	}
+
 	c.net.Advance(electionHold + time.Millisecond)
-	if c.checks.holds.look(c); len(c.report.Failures) != 2 || !strings.Contains(c.report.Failures[1].Message, "so far") {
+	c.checks.holds.look(c)
+	if len(c.report.Failures) != 2 || !strings.Contains(c.report.Failures[1].Message, "so far") {
 		t.Errorf("message never released: failures = %v, want a second failure", c.report.Failures)
 	}
 }
@@ -348,22 +499,26 @@ func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 func TestDelayedMessageIsCheckedAgainstTimeLimitAtItsArrival(t *testing.T) {
 	c, a, _ := idleCluster(t)
 	c.checks.holds.limit = electionHold
-	a.eng = holdEverything{a.eng}
+	a.eng = holdEverything{memberEngine: a.eng}
 	hold := func() *raftpb.Message {
-		m := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1))}
+		m := message(raftpb.MsgHeartbeat, 2, 1, 1)
 		a.offer(2, m)
 		return m
 	}
+
 	c.electionEvent(a, election.Event{Kind: election.EventAttemptTimeout, Took: 4 * electionAttemptTimeout})
 	slow := hold()
 	c.electionEvent(a, election.Event{Kind: election.EventAttemptTimeout, Took: electionAttemptTimeout})
 	c.net.Advance(2 * electionHold)
 	quick := hold()
 	c.net.Advance(2 * electionHold)
-	if a.released(slow); c.report.Failed() {
+
+	a.released(slow)
+	if c.report.Failed() {
 		t.Errorf("message released within its limit: failures = %v, want none", c.report.Failures)
 	}
-	if a.released(quick); !c.report.Failed() {
+	a.released(quick)
+	if !c.report.Failed() {
 		t.Error("message held beyond its limit was not reported")
 	}
 }
@@ -386,7 +541,7 @@ func TestRaftSafetyViolationIsAlsoAttributedToCoordinatedElections(t *testing.T)
 				if mode == election.On && check != "F1" {
 					want = 2
 				}
-				if len(c.report.Failures) != want || want == 2 && c.report.Failures[1].Check != "E2" {
+				if len(c.report.Failures) != want || (want == 2 && c.report.Failures[1].Check != "E2") {
 					t.Errorf("%v", c.report.Failures)
 				}
 			})
@@ -398,14 +553,17 @@ func TestRaftSafetyViolationIsAlsoAttributedToCoordinatedElections(t *testing.T)
 func TestMemberClockFollowsSkew(t *testing.T) {
 	c, a, _ := idleCluster(t)
 	was := a.m.clock()
-	if a.m.setSkew(0.5); a.m.clock() != was {
+	a.m.setSkew(0.5)
+	if a.m.clock() != was {
 		t.Errorf("clock jumped by %v when the skew changed", a.m.clock()-was)
 	}
 	c.net.Advance(time.Second)
 	if d := a.m.clock() - was; d != 1500*time.Millisecond {
 		t.Errorf("clock advanced by %v in one second, want 1.5s", d)
 	}
-	if a.m.setSkew(-0.9); a.m.clock() != was+1500*time.Millisecond {
+
+	a.m.setSkew(-0.9)
+	if a.m.clock() != was+1500*time.Millisecond {
 		t.Error("clock jumped when the skew changed")
 	}
 	c.net.Advance(time.Second)
@@ -420,6 +578,7 @@ func TestEngineIsWokenAtDeadline(t *testing.T) {
 	c, a, _ := idleCluster(t)
 	w := &waker{memberEngine: a.eng, n: a}
 	a.eng = w
+
 	base := a.m.clock()
 	for _, due := range []time.Duration{time.Second, 200 * time.Millisecond, 300 * time.Millisecond} {
 		w.due = base + due
@@ -430,6 +589,7 @@ func TestEngineIsWokenAtDeadline(t *testing.T) {
 	if len(w.at) != 0 {
 		t.Errorf("engine woken early at %v", w.at)
 	}
+
 	c.net.Advance(2 * time.Second)
 	if len(w.at) != 1 || w.at[0] < base+300*time.Millisecond || w.at[0] > base+300*time.Millisecond+10 {
 		t.Errorf("woken at %v, want once at %v", w.at, base+300*time.Millisecond)
@@ -446,7 +606,10 @@ type waker struct {
 
 func (w *waker) Deadline() time.Duration { return w.due }
 
-func (w *waker) Advance(now endpoint.Instant) { w.at, w.due = append(w.at, now.Mono), math.MaxInt64 }
+func (w *waker) Advance(now endpoint.Instant) {
+	w.at = append(w.at, now.Mono)
+	w.due = math.MaxInt64
+}
 
 // A message that the arbiter discards, immediately or after holding it, must no
 // longer count as held.
@@ -454,12 +617,20 @@ func TestDiscardedVoteMessagesNoLongerCountAsWithheldFromRaft(t *testing.T) {
 	c := clusterWithArbiters(t, Config{Seed: 2, Members: 5})
 	c.net.Advance(time.Second)
 	n := c.members[3].node
-	vote := &raftpb.Message{Type: raftpb.MsgVote.Enum(), From: new(uint64(5)), To: new(uint64(4)), Term: new(n.term + 1), Index: new(uint64(99)), LogTerm: new(n.term)}
+	vote := &raftpb.Message{
+		Type:    raftpb.MsgVote.Enum(),
+		From:    new(uint64(5)),
+		To:      new(uint64(4)),
+		Term:    new(n.term + 1),
+		Index:   new(uint64(99)),
+		LogTerm: new(n.term),
+	}
 	n.offer(5, vote)
 	if len(n.held) != 1 {
 		t.Fatalf("%d messages held after a vote request under a healthy leader, want 1", len(n.held))
 	}
-	grant := &raftpb.Message{Type: raftpb.MsgPreVoteResp.Enum(), From: new(uint64(5)), To: new(uint64(4)), Term: new(n.term + 1)}
+
+	grant := message(raftpb.MsgPreVoteResp, 5, 4, n.term+1)
 	n.offer(5, grant)
 	c.net.Advance(electionHold + time.Millisecond)
 	c.checks.look()

@@ -27,7 +27,8 @@ func (e *entropy) Read(b []byte) (int, error) {
 func seedEntropy(rng *mathrand.Rand) (restore func()) {
 	entropyMu.Lock()
 	was := rand.Reader
-	rand.Reader = io.Reader(&entropy{rng})
+	rand.Reader = io.Reader(&entropy{rng: rng})
+
 	return func() {
 		rand.Reader = was
 		entropyMu.Unlock()

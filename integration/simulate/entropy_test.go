@@ -22,14 +22,18 @@ func TestSeedEntropyReplacesAndRestoresCryptoRandReader(t *testing.T) {
 		}
 		return ns
 	}
-	a, b, c := draw(1), draw(1), draw(2)
+
+	a := draw(1)
+	b := draw(1)
+	c := draw(2)
 	if !slices.Equal(a, b) || slices.Equal(a, c) {
 		t.Errorf("seed 1 gave %v and %v, seed 2 gave %v; want equal values only for equal seeds", a, b, c)
 	}
 	if rand.Reader != was {
 		t.Error("rand.Reader was not restored")
 	}
-	e := &entropy{stream(1, 1)}
+
+	e := &entropy{rng: stream(1, 1)}
 	long := make([]byte, 13)
 	if n, err := e.Read(long); n != len(long) || err != nil || bytes.Equal(long[8:], make([]byte, 5)) {
 		t.Errorf("Read() = %d, buffer %v, error %v; want a full buffer", n, long, err)

@@ -46,16 +46,23 @@ type failover struct {
 }
 
 // phases lists the election events that can trigger the crash of a candidate.
-var phases = []election.EventKind{election.EventEndorsed, election.EventNominated, election.EventRound, election.EventElected}
+var phases = []election.EventKind{
+	election.EventEndorsed,
+	election.EventNominated,
+	election.EventRound,
+	election.EventElected,
+}
 
 func failoverFault(s *injection) func() {
 	l := s.leaderOr()
 	if l == nil || !s.c.majorityAlive() {
 		return nil
 	}
+
 	f := &failover{injection: s, victims: s.rng.IntN(1 + (s.c.cfg.Members-1)/2)}
 	s.c.failover = f
 	f.crash(l)
+
 	return func() {
 		f.over = true
 		for _, end := range f.down {
@@ -66,15 +73,18 @@ func failoverFault(s *injection) func() {
 
 // crash crashes m unless that would leave no majority.
 func (f *failover) crash(m *member) {
-	if f.over || m.dead || m.paused > 0 {
+	if f.over || !m.running() {
 		return
 	}
+
+	// The member is marked as dead for a moment, to count the majority without it.
 	m.dead = true
 	lives := f.c.majorityAlive()
 	m.dead = false
 	if !lives {
 		return
 	}
+
 	if ends := f.injection.crash(m); ends != nil {
 		f.down = append(f.down, ends)
 	}
@@ -84,9 +94,11 @@ func (f *failover) crash(m *member) {
 // maybeCrashNominee crashes n shortly after election event e, if n is the candidate that e is about
 // and e is the kind of event that was chosen to trigger a crash.
 func (f *failover) maybeCrashNominee(n *node, e *election.Event) {
-	if f.over || f.victims == 0 || e.Kind != f.phase || e.Member != n.m.id {
+	triggers := e.Kind == f.phase && e.Member == n.m.id
+	if f.over || f.victims == 0 || !triggers {
 		return
 	}
+
 	f.victims--
 	f.c.net.After(rand64(f.rng, 3*time.Millisecond), func() {
 		if m := n.m; m.node == n {
@@ -100,10 +112,12 @@ func (c *cluster) electionEvent(n *node, e election.Event) {
 	if c.cfg.Trace != nil {
 		c.trace("%s: %v of %s in term %d, attempt %d %s", n.m.id, e.Kind, e.Member, e.Term, e.Attempt, e.Reason)
 	}
+
 	c.checks.elections.event(&e)
 	if c.trial != nil {
 		c.trial.electionEvent(n, &e)
 	}
+
 	if e.Kind == election.EventAttemptTimeout {
 		n.attemptTimeout = e.Took
 	}
@@ -125,6 +139,7 @@ func (c *cluster) led() {
 	if c.lostAt < 0 {
 		return
 	}
+
 	took := c.net.Now() - c.lostAt
 	c.lostAt = -1
 	c.report.Failovers++
@@ -148,6 +163,7 @@ func (m *member) notifyClosed() {
 		if o == m || o.dead || n.eng.Arbiter() == nil {
 			continue
 		}
+
 		n.sim.After(trips*m.c.siteLink(m, o).Delay, func() {
 			if m.c.cut[[2]*member{m, o}] > 0 || m.node.inc != inc {
 				return

@@ -55,7 +55,11 @@ func rollbackKind(name string, choose diskChoice) kind {
 func (c *cluster) rollbacks(end time.Duration) (faults []Fault) {
 	rng := stream(c.cfg.Seed, streamRollbacks)
 	for i := range c.cfg.Rollbacks {
-		f := Fault{Number: maxScheduledFaults + maxFailovers + i, Kind: rollbackKinds[rng.IntN(len(rollbackKinds))].name, At: faultFree}
+		f := Fault{
+			Number: maxScheduledFaults + maxFailovers + i,
+			Kind:   rollbackKinds[rng.IntN(len(rollbackKinds))].name,
+			At:     faultFree,
+		}
 		if end > faultFree+rollbackMargin {
 			f.At += rand64(rng, end-faultFree-rollbackMargin)
 		}
@@ -71,7 +75,9 @@ func (m *member) saveDiskCopy() {
 	if m.c.cfg.Rollbacks == 0 {
 		return
 	}
-	if m.copies = append(m.copies, m.disk.copy()); len(m.copies) > maxCopies {
+
+	m.copies = append(m.copies, m.disk.copy())
+	if len(m.copies) > maxCopies {
 		for i := range maxCopies / 2 {
 			m.copies[i] = m.copies[2*i]
 		}
@@ -92,9 +98,11 @@ func (m *member) lateCopy(s *injection) disk {
 // position returns the term and last log position on the disk.
 func (d *disk) position() (s wire.LogPosition) {
 	s.Term = d.hard.GetTerm()
-	s.LastTerm, s.LastIndex = d.snapshot.GetMetadata().GetTerm(), d.snapshot.GetMetadata().GetIndex()
+	s.LastTerm = d.snapshot.GetMetadata().GetTerm()
+	s.LastIndex = d.snapshot.GetMetadata().GetIndex()
 	if n := len(d.entries); n > 0 && d.entries[n-1].GetIndex() > s.LastIndex {
-		s.LastTerm, s.LastIndex = d.entries[n-1].GetTerm(), d.entries[n-1].GetIndex()
+		s.LastTerm = d.entries[n-1].GetTerm()
+		s.LastIndex = d.entries[n-1].GetIndex()
 	}
 	return s
 }
@@ -103,7 +111,8 @@ func (d *disk) position() (s wire.LogPosition) {
 // only a disk rollback explains. Either its term is lower, or it lacks entries that the leader of
 // the same term wrote.
 func lacks(is, was wire.LogPosition) bool {
-	return is.Term < was.Term || is.Term == was.Term && was.LastTerm == was.Term && is.Before(was)
+	lacksEntries := is.Term == was.Term && was.LastTerm == was.Term && is.Before(was)
+	return is.Term < was.Term || lacksEntries
 }
 
 // A rollback describes the latest rollback of a member's disk.
@@ -176,7 +185,8 @@ func (m *member) restoreDisk(old *disk) {
 // exitRolledBack ends the process, as etcd-dv does at a heartbeat that would make raft panic. An operator
 // then removes the member and adds a new one.
 func (n *node) exitRolledBack() {
-	c, m := n.c, n.m
+	c := n.c
+	m := n.m
 	c.trace("%s exits", m.id)
 	c.report.RollbackExits++
 	m.stop(true)
@@ -217,6 +227,7 @@ func (m *member) inView() bool {
 	if !m.node.options.Ordered {
 		return true
 	}
+
 	o := m.node.eng.Endpoint()
 	if o == nil {
 		return false
@@ -228,7 +239,7 @@ func (m *member) inView() bool {
 // witnesses returns the running peers that have seen m at a later log position than the given one.
 func (c *cluster) witnesses(m *member, is wire.LogPosition) (nodes []*node) {
 	for _, o := range c.members {
-		if o != m && !o.dead && o.paused == 0 && lacks(is, o.node.heardOf[m.id]) {
+		if o != m && o.running() && lacks(is, o.node.heardOf[m.id]) {
 			nodes = append(nodes, o.node)
 		}
 	}
@@ -246,8 +257,10 @@ func (n *node) heard(row *fabric.Row) {
 	if n.c.cfg.Rollbacks == 0 {
 		return
 	}
+
 	var s wire.RollbackSection
-	if ok, err := s.Parse(row.Sections); ok && err == nil && lacks(n.heardOf[row.Owner], s.Position) {
+	ok, err := s.Parse(row.Sections)
+	if ok && err == nil && lacks(n.heardOf[row.Owner], s.Position) {
 		n.heardOf[row.Owner] = s.Position
 	}
 }

@@ -22,12 +22,14 @@ func (c *cluster) relink() {
 			if a == b || a.node == nil || b.node == nil {
 				continue
 			}
+
 			f := c.baseOf(a, b)
 			for _, w := range c.linkFaults {
 				if w.of == nil || w.of == a || w.of == b {
 					w.alter(&f)
 				}
 			}
+
 			if err := c.net.SetLink(a.id, b.id, f); err != nil {
 				c.fail("exercised", "%v", err)
 			}
@@ -40,6 +42,7 @@ func (c *cluster) relink() {
 func (c *cluster) baseOf(a, b *member) sim.Faults {
 	f := c.base
 	if c.wideArea {
+		// The stream depends only on the pair, so every call and both directions get the same delay.
 		rng := stream(c.cfg.Seed, streamPairs+uint64(min(a.id, b.id))<<16+uint64(max(a.id, b.id)))
 		f.Delay = 5*time.Millisecond + rand64(rng, 55*time.Millisecond)
 		f.Jitter = f.Delay / 16
@@ -51,13 +54,16 @@ func (c *cluster) baseOf(a, b *member) sim.Faults {
 func (s *injection) degradeLinks(alter func(f *sim.Faults)) func() {
 	w := &linkFault{alter: alter}
 	if s.rng.IntN(2) == 0 {
-		if w.of = s.leaderOr(); w.of == nil {
+		w.of = s.leaderOr()
+		if w.of == nil {
 			return nil
 		}
 	}
+
 	s.c.trace("%s begins", s.Kind)
 	s.c.linkFaults = append(s.c.linkFaults, w)
 	s.c.relink()
+
 	return func() {
 		s.c.linkFaults = slices.DeleteFunc(s.c.linkFaults, func(o *linkFault) bool { return o == w })
 		s.c.relink()
@@ -79,8 +85,12 @@ func delay(s *injection) func() {
 
 // reorder delays a random fraction of the packets, so that later packets overtake them.
 func reorder(s *injection) func() {
-	p, by := 0.1+0.4*s.rng.Float64(), time.Millisecond+rand64(s.rng, 200*time.Millisecond)
-	return s.degradeLinks(func(f *sim.Faults) { f.Reorder, f.ReorderBy = p, by })
+	p := 0.1 + 0.4*s.rng.Float64()
+	by := time.Millisecond + rand64(s.rng, 200*time.Millisecond)
+	return s.degradeLinks(func(f *sim.Faults) {
+		f.Reorder = p
+		f.ReorderBy = by
+	})
 }
 
 func duplicate(s *injection) func() {

@@ -6,10 +6,11 @@ import (
 )
 
 // crash crashes a random member.
-
 func crash(s *injection) func()       { return s.crash(s.anyone()) }
 func crashLeader(s *injection) func() { return s.crash(s.leaderOr()) }
 
+// crash crashes those of ms that are alive. It returns a function that restarts them, or nil if there
+// were none.
 func (s *injection) crash(ms ...*member) func() {
 	var down []*member
 	for _, m := range ms {
@@ -23,6 +24,7 @@ func (s *injection) crash(ms ...*member) func() {
 	if len(down) == 0 {
 		return nil
 	}
+
 	return func() {
 		for _, m := range down {
 			if m.dead && !m.removed {
@@ -43,16 +45,19 @@ func (s *injection) pause(m *member) func() {
 	if m == nil {
 		return nil
 	}
+
 	s.c.trace("%s is paused", m.id)
 	s.c.leaderless(m)
 	m.paused++
 	s.c.net.Pause(m.id)
+
 	return func() {
-		if m.paused--; m.paused == 0 && !m.removed {
+		m.paused--
+		if m.paused == 0 && !m.removed {
 			m.markRunning()
 			s.c.net.Resume(m.id)
 			if s.c.leader() == m {
-				s.c.lostAt = -1
+				s.c.lostAt = -1 // The leader was not replaced, so this was no failover.
 			}
 		}
 	}
@@ -64,9 +69,11 @@ func stuckHandler(s *injection) func() {
 	if m == nil {
 		return nil
 	}
+
 	s.c.trace("the handler of %s is blocked", m.id)
 	s.c.net.Stall(m.id)
 	n := m.node
+
 	return func() {
 		if m.node == n && !m.dead {
 			s.c.net.Unstall(m.id)
@@ -80,10 +87,12 @@ func clockSkew(s *injection) func() {
 	if m == nil {
 		return nil
 	}
+
 	skew := (s.rng.Float64() - 0.5) * 2 / 3
 	s.c.trace("the clock of %s runs at %.2f times the normal speed", m.id, 1+skew)
 	m.setSkew(m.skew + skew)
 	s.c.net.SetClock(m.id, rand64(s.rng, time.Second), m.pace()-1)
+
 	return func() {
 		m.setSkew(m.skew - skew)
 		s.c.net.SetClock(m.id, 0, m.pace()-1)
@@ -95,6 +104,7 @@ func storageStall(s *injection) func() {
 	if m == nil {
 		return nil
 	}
+
 	s.c.trace("the disk of %s stalls", m.id)
 	m.disk.stallUntil = max(m.disk.stallUntil, s.At+s.For)
 	return func() {}
@@ -106,6 +116,7 @@ func storageSlow(s *injection) func() {
 	if m == nil {
 		return nil
 	}
+
 	factor := 20 + s.rng.IntN(80)
 	m.disk.factor += factor
 	s.c.trace("the disk of %s is %d times slower", m.id, m.disk.factor)
@@ -118,10 +129,13 @@ func transfer(s *injection) func() {
 	if l == nil || l.paused > 0 {
 		return nil
 	}
-	to := s.pick(slices.DeleteFunc(s.alive(), func(m *member) bool { return m == l || !isVoter(l.node.conf, uint64(m.id)) }))
+
+	ineligible := func(m *member) bool { return m == l || !isVoter(l.node.conf, uint64(m.id)) }
+	to := s.pick(slices.DeleteFunc(s.alive(), ineligible))
 	if to == nil {
 		return nil
 	}
+
 	s.c.trace("%s is asked to transfer leadership to %s", l.id, to.id)
 	l.node.rawNode().TransferLeader(uint64(to.id))
 	l.node.settle()

@@ -15,13 +15,20 @@ import (
 // promotes a learner or uses a joint configuration.
 func membership(s *injection) func() {
 	l := s.c.leader()
-	if l == nil || l.paused > 0 || len(l.node.conf.GetVotersOutgoing()) > 0 || len(s.c.members) > s.c.cfg.Members+maxScheduledFaults {
+	if l == nil || l.paused > 0 {
 		return nil
 	}
+
+	joint := len(l.node.conf.GetVotersOutgoing()) > 0
+	full := len(s.c.members) > s.c.cfg.Members+maxScheduledFaults
+	if joint || full {
+		return nil
+	}
+
 	voters := l.node.conf.GetVoters()
 	old := s.c.member(fabric.MemberID(voters[s.rng.IntN(len(voters))]))
-	if old.joining { // old is still being added, and removing it now would conflict with that
-		return nil
+	if old.joining {
+		return nil // A removal would conflict with the addition that is in progress.
 	}
 
 	r := s.c.newReplacement(old)
@@ -75,12 +82,14 @@ const (
 	maxTries = 100
 )
 
+// next proposes the first change that is not yet in effect. When none is left, it retires the old member.
 func (r *replacement) next() {
 	if l := r.c.leader(); l != nil && l.paused == 0 {
 		conf := l.node.conf
 		for len(r.steps) > 0 && inEffect(r.steps[0], conf) {
 			r.steps = r.steps[1:]
 		}
+
 		if len(r.steps) == 0 && len(conf.GetVotersOutgoing()) == 0 {
 			r.fresh.joining = false
 			r.c.net.After(time.Second, func() {
@@ -90,12 +99,15 @@ func (r *replacement) next() {
 			})
 			return
 		}
+
 		if len(r.steps) > 0 {
-			_ = l.node.rawNode().ProposeConfChange(r.steps[0]) // rejected proposals are retried
+			_ = l.node.rawNode().ProposeConfChange(r.steps[0]) // A rejected proposal is retried.
 			l.node.settle()
 		}
 	}
-	if r.tries++; r.tries < maxTries {
+
+	r.tries++
+	if r.tries < maxTries {
 		r.c.net.After(proposeEvery, r.next)
 	}
 }
@@ -103,10 +115,9 @@ func (r *replacement) next() {
 // inEffect reports whether conf reflects the change cc.
 func inEffect(cc *raftpb.ConfChangeV2, conf *raftpb.ConfState) bool {
 	for _, s := range cc.Changes {
-		voter, learner := isVoter(conf, s.GetNodeId()), false
-		for _, id := range conf.GetLearners() {
-			learner = learner || id == s.GetNodeId()
-		}
+		voter := isVoter(conf, s.GetNodeId())
+		learner := slices.Contains(conf.GetLearners(), s.GetNodeId())
+
 		switch s.GetType() {
 		case raftpb.ConfChangeAddNode:
 			if !voter {
@@ -140,5 +151,6 @@ func (c *cluster) retire(m *member) {
 func (c *cluster) reconfigured(n *node) {
 	c.report.Reconfigs++
 	c.checks.elections.checkMajority()
-	c.trace("%s: voters %v %v, learners %v", n.m.id, n.conf.GetVoters(), n.conf.GetVotersOutgoing(), n.conf.GetLearners())
+	c.trace("%s: voters %v %v, learners %v",
+		n.m.id, n.conf.GetVoters(), n.conf.GetVotersOutgoing(), n.conf.GetLearners())
 }

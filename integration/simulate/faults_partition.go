@@ -17,6 +17,7 @@ func (k *cuts) set(links [][2]*member) {
 		k.c.net.Restore(l[0].id, l[1].id)
 		k.c.cut[l]--
 	}
+
 	k.on = links
 	for _, l := range links {
 		k.c.net.Cut(l[0].id, l[1].id)
@@ -42,6 +43,7 @@ func (s *injection) cut(links [][2]*member) func() {
 	if len(links) == 0 {
 		return nil
 	}
+
 	s.c.trace("%s: %d links are cut", s.Kind, len(links))
 	k := &cuts{c: s.c}
 	k.set(links)
@@ -59,6 +61,7 @@ func (s *injection) stages(stages ...[][2]*member) func() {
 			}
 		})
 	}
+
 	return func() {
 		over = true
 		k.set(nil)
@@ -133,8 +136,10 @@ func split(s *injection) func() {
 func flapping(s *injection) func() {
 	ms := s.shuffled()
 	link := [][2]*member{{ms[0], ms[1]}, {ms[1], ms[0]}}
+	interval := 20*time.Millisecond + rand64(s.rng, 400*time.Millisecond)
+
 	var stages [][][2]*member
-	for range 2 + int(s.For/(20*time.Millisecond+rand64(s.rng, 400*time.Millisecond))) {
+	for range 2 + int(s.For/interval) {
 		if len(stages)%2 == 0 {
 			stages = append(stages, link)
 		} else {

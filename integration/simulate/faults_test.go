@@ -12,6 +12,7 @@ import (
 // probeStream is the lowest sequence number of the probe frames that these tests send.
 const probeStream = 1 << 60
 
+// probed is a handler that reports probe frames to heard, and hides them from the node.
 type probed struct {
 	fabric.Handler
 	heard func(from fabric.MemberID)
@@ -36,15 +37,18 @@ type reachability struct {
 func newReachability(t *testing.T, members int, seed uint64) *reachability {
 	r := &reachability{heard: map[[2]fabric.MemberID]bool{}}
 	cfg := Config{Seed: seed, Members: members, Only: []int{}}
-	cfg.hooks.mute = map[string]bool{"F1": true} // probes consume link sequence numbers
+	cfg.hooks.mute = map[string]bool{"F1": true} // Probes consume link sequence numbers.
 	cfg.hooks.handler = func(_ *cluster, id fabric.MemberID, h fabric.Handler) fabric.Handler {
-		return probed{h, func(from fabric.MemberID) { r.heard[[2]fabric.MemberID{from, id}] = true }}
+		return probed{Handler: h, heard: func(from fabric.MemberID) { r.heard[[2]fabric.MemberID{from, id}] = true }}
 	}
+
 	t.Cleanup(seedEntropy(stream(seed, streamRaft)))
 	var err error
-	if r.c, err = newCluster(cfg); err != nil {
+	r.c, err = newCluster(cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.c.clients.start()
 	r.c.net.Advance(4 * time.Second)
 	if r.c.leader() == nil {
@@ -56,14 +60,19 @@ func newReachability(t *testing.T, members int, seed uint64) *reachability {
 // probe returns the directed links that currently deliver frames.
 func (r *reachability) probe() map[[2]fabric.MemberID]bool {
 	clear(r.heard)
-	r.c.streams += 10 // skip to an unused sequence
+	r.c.streams += 10 // The probes need an unused sequence number.
 	for _, a := range r.c.members {
 		for _, b := range r.c.members {
 			if a != b && !a.dead && !b.dead {
-				_ = a.node.sim.Send([]fabric.Outgoing{{To: []fabric.MemberID{b.id}, Stream: probeStream + r.c.streams, Lane: fabric.LaneControl}})
+				_ = a.node.sim.Send([]fabric.Outgoing{{
+					To:     []fabric.MemberID{b.id},
+					Stream: probeStream + r.c.streams,
+					Lane:   fabric.LaneControl,
+				}})
 			}
 		}
 	}
+
 	r.c.net.Advance(20 * time.Millisecond)
 	return r.heard
 }
@@ -92,13 +101,13 @@ func TestPartitionsHaveExpectedTopology(t *testing.T) {
 		after time.Duration // time since the fault began
 		want  map[int]int   // expected result of degrees
 	}{
-		{"chained", 0, map[int]int{3: 2, 4: 3}},
-		{"quorum-loss", 0, map[int]int{4: 1, 1: 4}},
-		// the follower that will connect the others is isolated first
-		{"constrained", 100 * time.Millisecond, map[int]int{3: 4, 0: 1}},
-		{"constrained", 500 * time.Millisecond, map[int]int{3: 1, 1: 3, 0: 1}},
-		{"rotating-hub", 100 * time.Millisecond, map[int]int{4: 1, 1: 4}},
-		{"bridge", 0, map[int]int{4: 1, 2: 4}},
+		{kind: "chained", after: 0, want: map[int]int{3: 2, 4: 3}},
+		{kind: "quorum-loss", after: 0, want: map[int]int{4: 1, 1: 4}},
+		// The follower that will connect the others is isolated first.
+		{kind: "constrained", after: 100 * time.Millisecond, want: map[int]int{3: 4, 0: 1}},
+		{kind: "constrained", after: 500 * time.Millisecond, want: map[int]int{3: 1, 1: 3, 0: 1}},
+		{kind: "rotating-hub", after: 100 * time.Millisecond, want: map[int]int{4: 1, 1: 4}},
+		{kind: "bridge", after: 0, want: map[int]int{4: 1, 2: 4}},
 	} {
 		t.Run(c.kind, func(t *testing.T) {
 			r := newReachability(t, 5, 3)
@@ -107,6 +116,7 @@ func TestPartitionsHaveExpectedTopology(t *testing.T) {
 			if got := degrees(r.c.members, r.probe()); !maps.Equal(got, c.want) {
 				t.Errorf("degrees() = %v, want %v", got, c.want)
 			}
+
 			end()
 			r.c.net.Advance(time.Second)
 			if got := degrees(r.c.members, r.probe()); !maps.Equal(got, map[int]int{4: 5}) {
@@ -120,7 +130,9 @@ func TestPartitionsHaveExpectedTopology(t *testing.T) {
 func (r *reachability) inject(t *testing.T, kind string, length time.Duration) (end func()) {
 	t.Helper()
 	f := Fault{Kind: kind, At: r.c.net.Now(), For: length}
-	if end = (&injection{f, r.c, stream(9, 9)}).begin(); end == nil {
+	s := &injection{Fault: f, c: r.c, rng: stream(9, 9)}
+	end = s.begin()
+	if end == nil {
 		t.Fatalf("fault %s found no member to affect", kind)
 	}
 	return end
@@ -134,10 +146,12 @@ func TestOneWayCutKeepsReverseDirection(t *testing.T) {
 			leader := r.c.leader()
 			end := r.inject(t, kind, time.Second)
 			heard := r.probe()
+
 			missing := 0
 			for _, a := range r.c.members {
 				for _, b := range r.c.members {
-					there, back := heard[[2]fabric.MemberID{a.id, b.id}], heard[[2]fabric.MemberID{b.id, a.id}]
+					there := heard[[2]fabric.MemberID{a.id, b.id}]
+					back := heard[[2]fabric.MemberID{b.id, a.id}]
 					if a == b || there {
 						continue
 					}
@@ -162,13 +176,17 @@ func TestOneWayCutKeepsReverseDirection(t *testing.T) {
 func TestFlappingTogglesLink(t *testing.T) {
 	r := newReachability(t, 3, 5)
 	end := r.inject(t, "flapping", 2*time.Second)
-	up, changes, was := 0, 0, -1
+
+	up := 0
+	changes := 0
+	was := -1
 	for range 90 {
 		n := len(r.probe())
 		if n != was {
 			changes++
 		}
-		if was = n; n == 6 {
+		was = n
+		if n == 6 {
 			up++
 		}
 	}
@@ -186,7 +204,9 @@ const singleFaultSeed = 3
 func runSingleFault(t *testing.T, kind string, members int) *Report {
 	t.Helper()
 	cfg := Config{Seed: singleFaultSeed, Members: members, Duration: 25 * time.Second, Proposals: 1, MinFaults: 1}
-	cfg.hooks.schedule = func([]Fault) []Fault { return []Fault{{0, kind, 5 * time.Second, 4 * time.Second}} }
+	cfg.hooks.schedule = func([]Fault) []Fault {
+		return []Fault{{Number: 0, Kind: kind, At: 5 * time.Second, For: 4 * time.Second}}
+	}
 	return run(t, cfg)
 }
 
@@ -198,6 +218,7 @@ func TestEveryFaultKindHasAnEffect(t *testing.T) {
 	if quiet.Failed() || quiet.Elections != 1 || quiet.Lost+quiet.Refused+quiet.Restarts > 20 {
 		t.Fatalf("without faults: %+v", quiet)
 	}
+
 	// Negative control: an event that does nothing must leave the message and write counts
 	// unchanged.
 	cfg := calm
@@ -208,6 +229,7 @@ func TestEveryFaultKindHasAnEffect(t *testing.T) {
 	if r := run(t, cfg); r.Messages != quiet.Messages || r.Acked != quiet.Acked || r.Hash == quiet.Hash {
 		t.Errorf("a no-op event changed the message count from %d to %d", quiet.Messages, r.Messages)
 	}
+
 	shows := map[string]func(r *Report) bool{
 		"crash":         func(r *Report) bool { return r.Restarts == 1 },
 		"crash-leader":  func(r *Report) bool { return r.Restarts == 1 && r.Elections > 1 },
@@ -223,6 +245,7 @@ func TestEveryFaultKindHasAnEffect(t *testing.T) {
 		"storage-slow":  func(r *Report) bool { return r.Messages != quiet.Messages },
 		"storage-stall": func(r *Report) bool { return r.Messages != quiet.Messages },
 	}
+
 	for _, k := range kinds {
 		t.Run(k.name, func(t *testing.T) {
 			r := runSingleFault(t, k.name, members)
@@ -230,9 +253,9 @@ func TestEveryFaultKindHasAnEffect(t *testing.T) {
 				r.Write(os.Stdout)
 				t.Fatal(r.Failures)
 			}
-			troubled := func(r *Report) bool {
-				return r.Retransmissions+r.Lost+r.Refused+r.Gaps+r.Unknown > quiet.Retransmissions+quiet.Lost+quiet.Refused+quiet.Gaps+quiet.Unknown || r.Acked < quiet.Acked
-			}
+
+			mishaps := func(r *Report) int { return r.Retransmissions + r.Lost + r.Refused + r.Gaps + r.Unknown }
+			troubled := func(r *Report) bool { return mishaps(r) > mishaps(quiet) || r.Acked < quiet.Acked }
 			if show := shows[k.name]; show != nil {
 				troubled = show
 			}
@@ -250,10 +273,14 @@ func TestSmallClustersSurviveEveryFault(t *testing.T) {
 	for _, members := range []int{1, 2} {
 		for _, k := range kinds {
 			cfg := Config{Seed: 2, Members: members, Duration: 25 * time.Second, Proposals: 1, MinFaults: -1}
-			cfg.hooks.schedule = func([]Fault) []Fault { return []Fault{{0, k.name, 5 * time.Second, 2 * time.Second}} }
+			cfg.hooks.schedule = func([]Fault) []Fault {
+				return []Fault{{Number: 0, Kind: k.name, At: 5 * time.Second, For: 2 * time.Second}}
+			}
 			r := run(t, cfg)
-			if r.Failed() || k.members > members && r.Faults[k.name] > 0 {
-				t.Errorf("%s, %d members: injected %d times, failures: %v", k.name, members, r.Faults[k.name], r.Failures)
+			wronglyInjected := k.members > members && r.Faults[k.name] > 0
+			if r.Failed() || wronglyInjected {
+				t.Errorf("%s, %d members: injected %d times, failures: %v",
+					k.name, members, r.Faults[k.name], r.Failures)
 			}
 		}
 	}
@@ -271,12 +298,14 @@ func TestOverlappingFaultsAccumulate(t *testing.T) {
 	if m.pace() == 1 || m.pace() < 0.25 || m.disk.factor < 60 {
 		t.Errorf("during the faults: clock rate %v, disk factor %d", m.pace(), m.disk.factor)
 	}
+
 	for _, end := range ends {
 		end()
 	}
 	if p := m.pace(); p < 0.999 || p > 1.001 || m.disk.factor != 0 {
 		t.Errorf("after the faults: clock rate %v, disk factor %d; want 1, 0", p, m.disk.factor)
 	}
+
 	m.skew = -3
 	if m.pace() != 0.25 {
 		t.Errorf("minimum clock rate = %v, want 0.25", m.pace())
@@ -301,11 +330,13 @@ func TestFaultScheduleEndsInTimeAndCoversAllFaultKinds(t *testing.T) {
 			drawn[f.Kind] = true
 		}
 	}
+
 	for _, k := range Kinds() {
 		if !drawn[k] {
 			t.Errorf("no seed schedules the fault %s", k)
 		}
 	}
+
 	c := &cluster{cfg: Config{Seed: 1}}
 	if faults := c.schedule(time.Second); len(faults) != 0 {
 		t.Errorf("schedule has %d faults in a run that is too short for any", len(faults))

@@ -24,16 +24,19 @@ func (n *node) send(msgs []*raftpb.Message) {
 	if len(msgs) == 0 {
 		return
 	}
+
 	for _, m := range msgs {
 		n.c.report.Messages++
 		n.c.checks.emitted(n, m)
 	}
+
 	n.frames = n.eng.Send(n.instant(), msgs, n.frames[:0])
 	for i := range n.frames {
 		n.c.checks.sent(n, n.frames[i].M)
 		n.routed(&n.frames[i])
 	}
 	n.sentByRaft(msgs)
+
 	n.take()
 	if n.features.Outbox.HasBroadcast() {
 		n.eng.Observe(n.instant(), nil)
@@ -61,24 +64,35 @@ func (n *node) transmit(frames []engine.Frame) {
 			n.eng.Lost(n.instant(), f)
 		}
 	}
+
 	for port := range n.batches {
-		if b := &n.batches[port]; len(b.Out) > 0 {
-			for i := range b.Out {
-				o := &b.Out[i]
-				n.assignTicket(port, o, ticket{of: o.Ticket, snapshot: frames[b.Ref(i, o.To[0])].By == engine.ByTransfer})
-			}
-			err := n.ports[port].Send(b.Out)
-			for _, r := range n.refused(err) {
-				if n.ticket(r.Ticket).snapshot {
-					n.snapshotEnds(r.To, false)
-				} else {
-					n.eng.Refused(n.instant(), &frames[b.Ref(r.Index, r.To)], errors.Is(r.Err, fabric.ErrNoCredit))
-				}
-			}
-			b.Reset()
-		}
+		n.sendBatch(port, frames)
 	}
 	n.features.Proposals.MarkSent(frames)
+}
+
+// sendBatch sends and empties the batch of a port, which was built from frames.
+func (n *node) sendBatch(port int, frames []engine.Frame) {
+	b := &n.batches[port]
+	if len(b.Out) == 0 {
+		return
+	}
+
+	for i := range b.Out {
+		o := &b.Out[i]
+		f := &frames[b.Ref(i, o.To[0])]
+		n.assignTicket(port, o, ticket{of: o.Ticket, snapshot: f.By == engine.ByTransfer})
+	}
+
+	err := n.ports[port].Send(b.Out)
+	for _, r := range n.refused(err) {
+		if n.ticket(r.Ticket).snapshot {
+			n.snapshotEnds(r.To, false)
+		} else {
+			n.eng.Refused(n.instant(), &frames[b.Ref(r.Index, r.To)], errors.Is(r.Err, fabric.ErrNoCredit))
+		}
+	}
+	b.Reset()
 }
 
 // assignTicket gives a frame a unique ID (its ticket), under which the port reports delivery or
@@ -87,7 +101,8 @@ func (n *node) transmit(frames []engine.Frame) {
 func (n *node) assignTicket(port int, o *fabric.Outgoing, t ticket) {
 	if port == directRoute {
 		n.c.streams++
-		o.Stream, o.Ticket = n.c.streams, n.c.streams
+		o.Stream = n.c.streams
+		o.Ticket = n.c.streams
 	} else {
 		n.c.relayed++
 		o.Ticket = n.c.relayed
@@ -111,11 +126,13 @@ func (n *node) refused(err error) []fabric.Refusal {
 	if err == nil {
 		return nil
 	}
+
 	refused, ok := errors.AsType[*fabric.SendError](err)
 	if !ok {
 		n.must(err)
 		return nil
 	}
+
 	for _, r := range refused.Refused {
 		n.c.report.Refused++
 		if errors.Is(r.Err, fabric.ErrNoCredit) {
@@ -131,6 +148,7 @@ func (n *node) snapshotEnds(to fabric.MemberID, arrived bool) {
 	if arrived {
 		status = raft.SnapshotFinish
 	}
+
 	n.sim.After(0, func() {
 		n.rawNode().ReportSnapshot(uint64(to), status)
 		n.settle()
@@ -144,6 +162,7 @@ func (n *node) publish() {
 		if !ok {
 			return
 		}
+
 		n.c.checks.published(n, &row)
 		if err := n.ports[port].Publish(row, to); err != nil && !errors.Is(err, fabric.ErrClosed) {
 			n.must(err)
@@ -164,11 +183,16 @@ func agreedPrefix(s *endpoint.Send) []byte {
 	return le.AppendUint32(b, s.Timestamp.Logical)
 }
 
+// agreedFrame returns a copy of f whose header has the fields that agreedPrefix encoded.
 func agreedFrame(f *fabric.Frame) *fabric.Frame {
-	le, b := binary.LittleEndian, f.Prefix
+	le := binary.LittleEndian
+	b := f.Prefix
+
 	own := &fabric.Frame{Body: bytes.Clone(f.Body)}
-	own.Class, own.Has = fabric.Class(b[1]), fabric.HasTimestamp
-	own.Stream, own.Timestamp = le.Uint64(b[2:]), fabric.Timestamp{Time: int64(le.Uint64(b[10:])), Logical: le.Uint32(b[18:])}
+	own.Class = fabric.Class(b[1])
+	own.Has = fabric.HasTimestamp
+	own.Stream = le.Uint64(b[2:])
+	own.Timestamp = fabric.Timestamp{Time: int64(le.Uint64(b[10:])), Logical: le.Uint32(b[18:])}
 	return own
 }
 
@@ -181,6 +205,7 @@ func (n *node) agreed(a *engine.Action) {
 		for range d.To {
 			o.Prefix = append(o.Prefix, agreedPrefix(a.Order))
 		}
+
 		for _, r := range n.refused(n.ports[d.Port].Send([]fabric.Outgoing{o})) {
 			n.eng.Settled(n.instant(), r.To, a.Ticket, true)
 		}
@@ -200,6 +225,7 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 	for len(n.decoders) <= rank {
 		n.decoders = append(n.decoders, new(wire.Decoder))
 	}
+
 	n.meet(from)
 	for i := range frames {
 		f := &frames[i]
@@ -211,13 +237,15 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 			n.features.Audit.Frame(n.instant(), from, f.Body, direct)
 			continue
 		}
+
 		m, h, err := n.decoders[rank].Receive(f, from, n.m.id)
 		if err != nil {
-			n.c.fail("codec", "%s: %v", n.m.id, err) // all members are honest, so a decoding error is a bug
+			n.c.fail("codec", "%s: %v", n.m.id, err) // All members are honest, so this is a bug.
 			return
 		}
 		n.receive(from, m, h)
 	}
+
 	n.eng.Heard(n.instant(), from, direct)
 	n.settle()
 }
@@ -229,6 +257,7 @@ func (n *node) receive(from fabric.MemberID, m *raftpb.Message, h wire.ProposalH
 	case h.Returned:
 		n.eng.Returned(n.instant(), from, m, h.Until)
 	case h.Number != 0 && !n.features.Proposals.IsNew(from, &h):
+		// The proposal is a duplicate.
 	case engine.IsAttempt(m):
 		n.offerAttempt(from, m)
 	default:
@@ -256,10 +285,11 @@ func (n *node) deliverOrdered(a *wire.OrderedMessage) {
 func (n *node) offer(from fabric.MemberID, m *raftpb.Message) {
 	pass := n.eng.Receive(n.instant(), from, m)
 	if !pass {
-		n.held = append(n.held, heldMessage{m, n.m.clock(), n.timeoutFactor()})
+		n.held = append(n.held, heldMessage{m: m, since: n.m.clock(), timeoutFactor: n.timeoutFactor()})
 		n.c.report.Held++
 	}
-	n.take() // release previously delayed messages first
+
+	n.take() // Messages that were held earlier go first.
 	if pass {
 		n.step(m)
 	}
@@ -283,20 +313,23 @@ func (n *node) Row(_ fabric.MemberID, row fabric.Row) {
 func (n *node) takeRow(row *fabric.Row, port int) {
 	n.meet(row.Owner)
 	n.heard(row)
+
 	msgs, err := n.eng.Row(n.instant(), row, port, n.rowMsgs[:0])
 	if errors.Is(err, election.ErrRow) {
-		// all members are honest, so an invalid row is a bug
+		// All members are honest, so an invalid row is a bug.
 		n.c.fail(checkElections, "%s: %v", n.m.id, err)
 	} else if err != nil && row.Incarnation == n.c.member(row.Owner).node.inc {
 		// Errors are tolerated for a row that the sender published before its restart, which may
 		// just have arrived late.
 		n.c.fail("R1", "%s: %v", n.m.id, err)
 	}
+
 	n.take()
 	for _, m := range msgs {
 		n.c.checks.fromRow(n, m)
 		n.step(m)
 	}
+
 	clear(msgs)
 	n.rowMsgs = msgs[:0]
 	n.settle()

@@ -93,8 +93,7 @@ func (c *cluster) checkHealthy() {
 	}
 
 	for _, m := range c.members {
-		running := !m.dead && m.paused == 0
-		if !running || !isVoter(leader.node.conf, uint64(m.id)) {
+		if !m.running() || !isVoter(leader.node.conf, uint64(m.id)) {
 			continue
 		}
 		if own := m.node.features.Health.Monitor().Own(); own.Symptoms != 0 {

@@ -12,11 +12,29 @@ type step struct {
 	key        uint8
 }
 
+// putStep and getStep return operations on the first register.
+func putStep(begin, end int64, value uint64) step {
+	return step{begin: begin, end: end, put: true, value: value}
+}
+
+func getStep(begin, end int64, value uint64) step {
+	return step{begin: begin, end: end, value: value}
+}
+
 func historyOf(t *testing.T, steps []step) *clients {
 	c, _, _ := idleCluster(t)
 	cs := c.clients
 	for i, s := range steps {
-		call := &call{cs: cs, number: s.value, key: s.key, put: s.put, client: i, begun: s.begin, end: s.end, got: s.value}
+		call := &call{
+			cs:     cs,
+			number: s.value,
+			key:    s.key,
+			put:    s.put,
+			client: i,
+			begun:  s.begin,
+			end:    s.end,
+			got:    s.value,
+		}
 		if s.put {
 			call.got = 0
 		}
@@ -31,20 +49,40 @@ func TestLinearizabilityCheckClassifiesHistories(t *testing.T) {
 		steps []step
 		good  bool
 	}{
-		{"empty", nil, true},
-		{"put, then get", []step{{1, 2, true, 7, 0}, {3, 4, false, 7, 0}}, true},
-		{"stale get", []step{{1, 2, true, 7, 0}, {3, 4, false, 0, 0}}, false},
-		{"concurrent get returns old value", []step{{1, 4, true, 7, 0}, {2, 3, false, 0, 0}}, true},
-		{"concurrent get returns new value", []step{{1, 4, true, 7, 0}, {2, 3, false, 7, 0}}, true},
-		{"new value, then old value", []step{{1, 6, true, 7, 0}, {2, 3, false, 7, 0}, {4, 5, false, 0, 0}}, false},
-		{"another register", []step{{1, 2, true, 7, 0}, {3, 4, false, 0, 1}}, true},
-		{"value that was never written", []step{{1, 2, false, 9, 0}}, false},
-		{"timed-out put is read", []step{{1, 0, true, 7, 0}, {8, 9, false, 7, 0}}, true},
-		{"timed-out put is read and then disappears", []step{{1, 0, true, 7, 0}, {8, 9, false, 7, 0}, {10, 11, false, 0, 0}}, false},
-		{"timed-out put is never read", []step{{1, 0, true, 7, 0}, {8, 9, false, 0, 0}}, true},
-		{"timed-out put is read before it began", []step{{2, 3, false, 7, 0}, {5, 0, true, 7, 0}}, false},
-		{"timed-out get", []step{{1, 2, true, 7, 0}, {3, 0, false, 99, 0}}, true},
-		{"overwritten value reappears", []step{{1, 2, true, 7, 0}, {3, 4, true, 8, 0}, {5, 6, false, 7, 0}}, false},
+		{name: "empty", steps: nil, good: true},
+		{name: "put, then get", steps: []step{putStep(1, 2, 7), getStep(3, 4, 7)}, good: true},
+		{name: "stale get", steps: []step{putStep(1, 2, 7), getStep(3, 4, 0)}, good: false},
+		{name: "concurrent get returns old value", steps: []step{putStep(1, 4, 7), getStep(2, 3, 0)}, good: true},
+		{name: "concurrent get returns new value", steps: []step{putStep(1, 4, 7), getStep(2, 3, 7)}, good: true},
+		{
+			name:  "new value, then old value",
+			steps: []step{putStep(1, 6, 7), getStep(2, 3, 7), getStep(4, 5, 0)},
+			good:  false,
+		},
+		{
+			name:  "another register",
+			steps: []step{putStep(1, 2, 7), {begin: 3, end: 4, put: false, value: 0, key: 1}},
+			good:  true,
+		},
+		{name: "value that was never written", steps: []step{getStep(1, 2, 9)}, good: false},
+		{name: "timed-out put is read", steps: []step{putStep(1, 0, 7), getStep(8, 9, 7)}, good: true},
+		{
+			name:  "timed-out put is read and then disappears",
+			steps: []step{putStep(1, 0, 7), getStep(8, 9, 7), getStep(10, 11, 0)},
+			good:  false,
+		},
+		{name: "timed-out put is never read", steps: []step{putStep(1, 0, 7), getStep(8, 9, 0)}, good: true},
+		{
+			name:  "timed-out put is read before it began",
+			steps: []step{getStep(2, 3, 7), putStep(5, 0, 7)},
+			good:  false,
+		},
+		{name: "timed-out get", steps: []step{putStep(1, 2, 7), getStep(3, 0, 99)}, good: true},
+		{
+			name:  "overwritten value reappears",
+			steps: []step{putStep(1, 2, 7), putStep(3, 4, 8), getStep(5, 6, 7)},
+			good:  false,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cs := historyOf(t, c.steps)
@@ -61,14 +99,16 @@ func TestLinearizabilityCheckClassifiesHistories(t *testing.T) {
 func TestLinearizabilityHistoryOmitsUnobservedTimedOutCalls(t *testing.T) {
 	var steps []step
 	for i := range int64(400) {
-		steps = append(steps, step{1 + i, 0, true, uint64(1000 + i), 0})
+		steps = append(steps, putStep(1+i, 0, uint64(1000+i)))
 	}
-	steps = append(steps, step{500, 501, false, 1200, 0}, step{502, 503, true, 5, 0}, step{504, 505, false, 5, 0})
+	steps = append(steps, getStep(500, 501, 1200), putStep(502, 503, 5), getStep(504, 505, 5))
+
 	cs := historyOf(t, steps)
 	if n := len(cs.history()); n != 4 {
 		t.Errorf("history has %d calls, want the 3 completed calls and the put that was read", n)
 	}
-	if cs.linearizable(); len(cs.c.report.Failures) > 0 {
+	cs.linearizable()
+	if len(cs.c.report.Failures) > 0 {
 		t.Error(cs.c.report.Failures)
 	}
 }
@@ -82,6 +122,7 @@ func TestCallCompletesOnlyOnce(t *testing.T) {
 	if call.end != 0 || c.report.Acked != 0 {
 		t.Errorf("%+v, %d acknowledged", call, c.report.Acked)
 	}
+
 	call.over = false
 	call.done(0)
 	end := call.end
@@ -96,8 +137,9 @@ func TestStateMachineEncodingRoundTrips(t *testing.T) {
 	if a.digest() != b.digest() || a.digest() == 0 {
 		t.Error("equal states have different digests, or a digest is zero")
 	}
+
 	for i := range uint64(20) {
-		cmd, err := decodeCommand((&command{100 + i, uint8(i % keys)}).encode(64))
+		cmd, err := decodeCommand((&command{number: 100 + i, key: uint8(i % keys)}).encode(64))
 		if err != nil || cmd.number != 100+i {
 			t.Fatal(cmd, err)
 		}
@@ -106,6 +148,7 @@ func TestStateMachineEncodingRoundTrips(t *testing.T) {
 	if a.digest() == b.digest() {
 		t.Error("different states have equal digests")
 	}
+
 	if err := b.decode(a.encode()); err != nil || a != b {
 		t.Errorf("%v: %v, want %v", err, b, a)
 	}

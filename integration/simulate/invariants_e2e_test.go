@@ -47,15 +47,17 @@ func invariantRuns() (runs []Config) {
 	return runs
 }
 
-// TestInvariantsHoldAndInjectedBugsAreCaught runs seeds that must satisfy every invariant, and planted bugs that must each
-// violate one. It prints one summary line per invariant.
+// TestInvariantsHoldAndInjectedBugsAreCaught runs seeds that must satisfy every invariant, and planted bugs
+// that must each violate one. It prints one summary line per invariant.
 func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 	mode, err := election.ParseMode(*elections)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	broken := map[string]int{}
-	seeds, sum := 0, newSummary()
+	seeds := 0
+	sum := newSummary()
 	t.Run("seeds", func(t *testing.T) {
 		for _, cfg := range invariantRuns() {
 			cfg.Elections = mode
@@ -71,8 +73,12 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 			}
 		}
 	})
-	caught, planted := map[string]int{}, map[string]int{}
-	for _, p := range slices.Concat(plants, orderPlants, earlyPlants, confirmPlants, retryPlants, pipelinePlants, diskPlants, auditPlants, healthPlants) {
+
+	caught := map[string]int{}
+	planted := map[string]int{}
+	allPlants := slices.Concat(plants, orderPlants, earlyPlants, confirmPlants, retryPlants,
+		pipelinePlants, diskPlants, auditPlants, healthPlants)
+	for _, p := range allPlants {
 		t.Run("planted/"+p.check+"/"+p.name, func(t *testing.T) {
 			id, _, _ := strings.Cut(p.check, ":")
 			planted[id]++
@@ -84,6 +90,7 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 			}
 		})
 	}
+
 	for _, id := range invariants {
 		line := fmt.Sprintf("%s holds", id)
 		for check, n := range broken {
@@ -91,13 +98,15 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 				line = fmt.Sprintf("%s IS BROKEN in %d", id, n)
 			}
 		}
-		line += fmt.Sprintf(" in %d seeds (n = %s), ", seeds, strings.Trim(strings.ReplaceAll(fmt.Sprint(testMembers), " ", ", "), "[]"))
+		line += fmt.Sprintf(" in %d seeds (n = %s), ",
+			seeds, strings.Trim(strings.ReplaceAll(fmt.Sprint(testMembers), " ", ", "), "[]"))
 		if evidence, ok := sum.evidence(id); ok {
 			line += evidence + ", "
 			if seeds > 0 && mode == election.On && strings.HasPrefix(evidence, "0 ") {
 				t.Errorf("the simulations never exercised invariant %s: %s", id, evidence)
 			}
 		}
+
 		switch {
 		case planted[id] == 0:
 			line += "NO BUG WAS PLANTED"

@@ -27,18 +27,27 @@ func run(t testing.TB, cfg Config) *Report {
 	return r
 }
 
-// invariants lists the IDs that TestInvariantsHoldAndInjectedBugsAreCaught reports on. Each ID is the name of a check or the
-// prefix of several.
-var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "W1", "W2", "W3", "W4", "H1", "H4", "I1", "A2", "health", "raft", "linearizable"}
+// invariants lists the IDs that TestInvariantsHoldAndInjectedBugsAreCaught reports on. Each ID is the name
+// of a check or the prefix of several.
+var invariants = []string{
+	"F1", "F2", "F3", "R1",
+	"E1", "E2", "E3", "E4",
+	"B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2",
+	"C1", "C2", "C3", "C4", "Q1", "L1", "X1",
+	"W1", "W2", "W3", "W4",
+	"H1", "H4", "I1", "A2", "health", "raft", "linearizable",
+}
 
 func of(check, id string) bool { return check == id || strings.HasPrefix(check, id+":") }
 
 // evidence describes how often the runs exercised an invariant.
 func (s *Summary) evidence(id string) (what string, ok bool) {
 	var all Report
-	inside, outside := 0, 0
+	inside := 0
+	outside := 0
 	for _, z := range s.sizes {
-		inside, outside = inside+total(z.Inside), outside+total(z.Outside)
+		inside += total(z.Inside)
+		outside += total(z.Outside)
 		all.EarlyCommits += z.EarlyCommits
 		all.QuorumReads += z.QuorumReads
 		all.Confirmations += z.Confirmations
@@ -58,6 +67,7 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		all.Delivered += z.Delivered
 		all.Relayed += z.Relayed
 	}
+
 	switch id {
 	case "E1":
 		return fmt.Sprintf("%d elections inside its assumption and %d outside", inside, outside), true

@@ -310,7 +310,8 @@ func (t *labTrial) isolateLaggards() *cuts {
 		return k
 	}
 
-	members := (&injection{c: t.c, rng: t.rng}).shuffled()
+	in := injection{c: t.c, rng: t.rng}
+	members := in.shuffled()
 	current := len(members) - (len(members)-1)/2
 	k.set(between(members, func(a, b int) bool { return a < current && b < current }))
 	for range t.Skew {

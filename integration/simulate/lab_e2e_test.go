@@ -19,13 +19,28 @@ func labOf(t testing.TB, steps ...timeline.Step) Lab {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Lab{Link: m, Heartbeat: 100 * time.Millisecond, Election: time.Second, PreVote: true, CheckQuorum: true, RowAcks: true, Retransmit: true,
-		Timeline: steps, WarmUp: time.Second, Rate: 60, Size: 64}
+
+	return Lab{
+		Link:        m,
+		Heartbeat:   100 * time.Millisecond,
+		Election:    time.Second,
+		PreVote:     true,
+		CheckQuorum: true,
+		RowAcks:     true,
+		Retransmit:  true,
+		Timeline:    steps,
+		WarmUp:      time.Second,
+		Rate:        60,
+		Size:        64,
+	}
 }
 
 func TestLabValidateListsAllErrors(t *testing.T) {
 	l := labOf(t, timeline.Step{Fault: "nonsense"})
-	l.Election, l.Loss, l.Rate = 150*time.Millisecond, 2, 0
+	l.Election = 150 * time.Millisecond
+	l.Loss = 2
+	l.Rate = 0
+
 	err := l.Validate()
 	for _, want := range []string{"nonsense", "multiple of Heartbeat", "Loss", "Rate"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -36,9 +51,15 @@ func TestLabValidateListsAllErrors(t *testing.T) {
 
 func BenchmarkLab(b *testing.B) {
 	l := labOf(b, crashLeaderStep)
-	l.Rate, l.WarmUp = 40, 300*time.Millisecond
+	l.Rate = 40
+	l.WarmUp = 300 * time.Millisecond
 	for seed := uint64(0); b.Loop(); seed++ {
-		cfg := Config{Seed: seed, Members: 5, Duration: 500 * time.Millisecond, Options: Options{Elections: election.On, Relays: true}}
+		cfg := Config{
+			Seed:     seed,
+			Members:  5,
+			Duration: 500 * time.Millisecond,
+			Options:  Options{Elections: election.On, Relays: true},
+		}
 		if _, err := RunLab(cfg, l); err != nil {
 			b.Fatal(err)
 		}
@@ -59,15 +80,18 @@ func TestLogSkewSettingMakesMinorityOfFollowersLag(t *testing.T) {
 					if n := len(m.disk.entries); n > 0 {
 						last = m.disk.entries[n-1].GetIndex()
 					}
-					lag[i], most = -int(last), max(most, last)
+					lag[i] = -int(last)
+					most = max(most, last)
 				}
 				for i := range lag {
 					lag[i] += int(most)
 				}
 			}}}
+
 			if r, err := RunLab(cfg, l); err != nil || len(r.Failures) > 0 {
 				t.Fatalf("%+v, %v", r, err)
 			}
+
 			late := 0
 			for _, n := range lag {
 				if n >= 30 {
@@ -75,7 +99,8 @@ func TestLogSkewSettingMakesMinorityOfFollowersLag(t *testing.T) {
 				}
 			}
 			if want := min(skew, 2); late != want {
-				t.Errorf("skew %d, seed %d: members lag by %v, want two of them by 30 or more: %v", skew, seed, lag, skew > 0)
+				t.Errorf("skew %d, seed %d: members lag by %v, want two of them by 30 or more: %v",
+					skew, seed, lag, skew > 0)
 			}
 		}
 	}
@@ -84,11 +109,18 @@ func TestLogSkewSettingMakesMinorityOfFollowersLag(t *testing.T) {
 // A cluster that is too large for coordinated elections must fall back to raft's elections.
 func TestRunLabFallsBackToRaftElectionsInLargeClusters(t *testing.T) {
 	l := labOf(t, crashLeaderStep)
-	l.Rate, l.WarmUp = 5, 300*time.Millisecond
-	r, err := RunLab(Config{Seed: 1, Members: 35, Duration: 3 * time.Second, Options: Options{Elections: election.On, Relays: true}}, l)
+	l.Rate = 5
+	l.WarmUp = 300 * time.Millisecond
+	r, err := RunLab(Config{
+		Seed:     1,
+		Members:  35,
+		Duration: 3 * time.Second,
+		Options:  Options{Elections: election.On, Relays: true},
+	}, l)
 	if err != nil || len(r.Failures) > 0 || !r.HasLeader || r.Elections != 1 {
 		t.Errorf("%+v, %v", r, err)
 	}
+
 	if _, err := RunLab(Config{Members: 102}, l); err == nil || !strings.Contains(err.Error(), "102") {
 		t.Errorf("RunLab() with 102 members = %v, want an error", err)
 	}

@@ -51,9 +51,8 @@ func (c *cluster) relayDelay(from, to *member) time.Duration {
 	delays := []time.Duration{max(2*c.base.Delay, c.cfg.lab.Distances.Longest())}
 	for _, via := range c.members {
 		isEnd := via == from || via == to
-		runs := !via.dead && via.paused == 0
 		isConnected := c.cut[[2]*member{from, via}] == 0 && c.cut[[2]*member{via, to}] == 0
-		if !isEnd && runs && isConnected {
+		if !isEnd && via.running() && isConnected {
 			delays = append(delays, c.siteLink(from, via).Delay+c.siteLink(via, to).Delay)
 		}
 	}

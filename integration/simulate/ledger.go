@@ -61,11 +61,13 @@ const frameOverhead = 32
 
 func newLedger(c *cluster) ledger { return ledger{c: c, start: []int{0, 0}} }
 
+// lanesOf returns the lanes from one member to another. The table grows as members join.
 func (l *ledger) lanesOf(from, to *member) *[fabric.Lanes]laneState {
 	n := max(from.rank, to.rank)
 	for len(l.lanes) <= n {
 		l.lanes = append(l.lanes, nil)
 	}
+
 	row := l.lanes[from.rank]
 	for len(row) <= n {
 		row = append(row, new([fabric.Lanes]laneState))
@@ -79,6 +81,7 @@ func (l *ledger) find(stream uint64, to *member) *sentFrame {
 	if stream == 0 || stream+1 >= uint64(len(l.start)) {
 		return nil
 	}
+
 	for i := l.start[stream]; i < l.start[stream+1]; i++ {
 		if p := &l.frames[i]; p.to == to {
 			return p
@@ -102,7 +105,7 @@ func (c *cluster) portOf(n *node) fabric.Port {
 	if h := c.cfg.hooks.port; h != nil {
 		p = h(c, n.m.id, p)
 	}
-	return &watchedPort{p, n}
+	return &watchedPort{Port: p, n: n}
 }
 
 // Send records the batch before passing it on, because the port may call its handler synchronously.
@@ -112,6 +115,7 @@ func (w *watchedPort) Send(batch []fabric.Outgoing) error {
 	for i := range batch {
 		l.enter(w.n, &batch[i])
 	}
+
 	err := w.Port.Send(batch)
 	if se, ok := errors.AsType[*fabric.SendError](err); ok {
 		for _, r := range se.Refused {
@@ -120,6 +124,8 @@ func (w *watchedPort) Send(batch []fabric.Outgoing) error {
 			}
 		}
 	}
+
+	// Refused frames take no sequence number, so the others can be numbered only now.
 	for i := l.start[first]; i < len(l.frames); i++ {
 		if p := &l.frames[i]; p.fate != refused {
 			l.accept(p)
@@ -128,17 +134,25 @@ func (w *watchedPort) Send(batch []fabric.Outgoing) error {
 	return err
 }
 
+// enter adds a record for each destination of o.
 func (l *ledger) enter(n *node, o *fabric.Outgoing) {
 	for i, to := range o.To {
 		b := &l.lanesOf(n.m, l.c.member(to))[o.Lane]
 		l.frames = append(l.frames, sentFrame{
-			from: n.m, to: l.c.member(to), fromInc: n.inc, toInc: b.toInc, at: l.c.net.Now(), lane: o.Lane,
-			digest: sum(o.Prefix[i], o.Body), weight: int32(len(o.Prefix[i]) + len(o.Body) + frameOverhead),
+			from:    n.m,
+			to:      l.c.member(to),
+			fromInc: n.inc,
+			toInc:   b.toInc,
+			at:      l.c.net.Now(),
+			lane:    o.Lane,
+			digest:  sum(o.Prefix[i], o.Body),
+			weight:  int32(len(o.Prefix[i]) + len(o.Body) + frameOverhead),
 		})
 	}
 	l.start = append(l.start, len(l.frames))
 }
 
+// accept gives a frame that the port did not refuse its sequence number on the link.
 func (l *ledger) accept(p *sentFrame) {
 	b := &l.lanesOf(p.from, p.to)[p.lane]
 	b.accepted++
@@ -151,7 +165,7 @@ func (l *ledger) accept(p *sentFrame) {
 type watchedHandler struct{ n *node }
 
 func (c *cluster) handlerOf(n *node) fabric.Handler {
-	var h fabric.Handler = &watchedHandler{n}
+	var h fabric.Handler = &watchedHandler{n: n}
 	if wrap := c.cfg.hooks.handler; wrap != nil {
 		h = wrap(c, n.m.id, h)
 	}
@@ -186,12 +200,18 @@ func (w *watchedHandler) Resolve(settled []fabric.Resolution) {
 // Link resets the frame numbering when a link comes up after either end has restarted.
 func (w *watchedHandler) Link(peer fabric.MemberID, s fabric.LinkState) {
 	if s.Up {
-		l, to := &w.n.c.checks.ledger, w.n.c.member(peer)
-		for i := range l.lanesOf(w.n.m, to) {
-			if b := &l.lanesOf(w.n.m, to)[i]; b.fromInc != w.n.inc || b.toInc != s.Incarnation {
-				b.fromInc, b.toInc, b.accepted, b.openBytes, b.ackedBytes = w.n.inc, s.Incarnation, 0, 0, 0
+		lanes := w.n.c.checks.ledger.lanesOf(w.n.m, w.n.c.member(peer))
+		for i := range lanes {
+			b := &lanes[i]
+			if b.fromInc != w.n.inc || b.toInc != s.Incarnation {
+				b.fromInc = w.n.inc
+				b.toInc = s.Incarnation
+				b.accepted = 0
+				b.openBytes = 0
+				b.ackedBytes = 0
 			}
 		}
 	}
+
 	w.n.Link(peer, s)
 }

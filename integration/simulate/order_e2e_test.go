@@ -49,7 +49,7 @@ func newOrderRun(t *testing.T, seed uint64, members int, relays bool) orderRun {
 		n.QueueBytes = 2 * n.MaxFrame
 	}
 
-	r := orderRun{&stallRun{cluster: clusterOf(t, cfg), t: t}}
+	r := orderRun{stallRun: &stallRun{cluster: clusterOf(t, cfg), t: t}}
 	r.clients.start()
 	r.net.Advance(5*time.Second + time.Duration(seed)*13*time.Millisecond)
 	r.findLeader()

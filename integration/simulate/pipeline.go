@@ -66,14 +66,17 @@ func (c *Config) mixesPipeline() bool { return c.Seed%3 == 0 }
 // newRaft creates the node's raft, with or without a write pipeline.
 func (n *node) newRaft(rc *raft.Config) (err error) {
 	cfg := &n.c.cfg
-	if !cfg.Pipeline || cfg.mixesPipeline() && n.c.pipelineRNG.IntN(2) == 0 {
+	optsOut := cfg.Pipeline && cfg.mixesPipeline() && n.c.pipelineRNG.IntN(2) == 0
+	if !cfg.Pipeline || optsOut {
 		n.rn, err = raft.NewRawNode(rc)
 		return err
 	}
+
 	core, err := pipeline.New(rc)
 	if err != nil {
 		return err
 	}
+
 	n.c.trace("%s starts with the write pipeline", n.m.id)
 	n.pipe = &pipelineState{core: core}
 	if h := cfg.hooks.core; h != nil {
@@ -119,7 +122,7 @@ func (n *node) advance(rd raft.Ready) {
 
 // pumpPipeline implements pump for a node with a write pipeline.
 func (n *node) pumpPipeline() (moved bool) {
-	for ; !n.m.dead; moved = true {
+	for !n.m.dead {
 		rd, ok := n.pipe.core.Ready(n.m.clock())
 		ended := n.endRounds()
 		if ok {
@@ -128,6 +131,7 @@ func (n *node) pumpPipeline() (moved bool) {
 			n.wakeForRound()
 			break
 		}
+		moved = true
 	}
 	return moved
 }
@@ -135,10 +139,12 @@ func (n *node) pumpPipeline() (moved bool) {
 // continueLoop runs the next step of the Ready loop, either at once or after a short delay.
 func (n *node) continueLoop(step func()) {
 	rng := n.c.pipelineRNG
-	if n.writing = rng.IntN(loopDelayEvery) == 0; !n.writing {
+	n.writing = rng.IntN(loopDelayEvery) == 0
+	if !n.writing {
 		step()
 		return
 	}
+
 	n.sim.After(rand64(rng, maxLoopDelay), func() {
 		n.writing = false
 		step()
@@ -151,6 +157,7 @@ func (n *node) continueLoop(step func()) {
 func (n *node) save(rd raft.Ready, w *write, msgs []*raftpb.Message) {
 	p := n.pipe
 	n.commitState()
+
 	pipelined := p.core.Save()
 	switch blocked := p.core.Blocked(); {
 	case blocked && pipelined:
@@ -158,6 +165,7 @@ func (n *node) save(rd raft.Ready, w *write, msgs []*raftpb.Message) {
 	case blocked:
 		n.c.report.Flushes++
 	}
+
 	n.writing = true
 	p.resume = func() {
 		if pipelined {
@@ -165,6 +173,7 @@ func (n *node) save(rd raft.Ready, w *write, msgs []*raftpb.Message) {
 			n.continueLoop(func() { n.written(rd, w, msgs) })
 			return
 		}
+
 		n.checkLoopMayWrite()
 		n.writing = false
 		n.write(rd, w, msgs)
@@ -175,7 +184,8 @@ func (n *node) save(rd raft.Ready, w *write, msgs []*raftpb.Message) {
 // runWriter starts the next background write, if there is one, and then resumes the Ready loop
 // unless it is still blocked.
 func (n *node) runWriter() {
-	p, d := n.pipe, &n.m.disk
+	p := n.pipe
+	d := &n.m.disk
 	if next, ok := p.core.NextWrite(); ok {
 		w := &write{hard: next.HardState, entries: next.Entries}
 		n.checkQueuedWrite(w)
@@ -184,10 +194,14 @@ func (n *node) runWriter() {
 			n.endWrite()
 			return
 		}
+
 		n.c.report.Pipelined++
-		d.pending, p.syncing, p.syncTicks = w, true, 0
+		d.pending = w
+		p.syncing = true
+		p.syncTicks = 0
 		n.sync(n.m.syncTime(), func() {
-			d.pending, p.syncing = nil, false
+			d.pending = nil
+			p.syncing = false
 			d.settle(w)
 			n.m.saveDiskCopy()
 			n.eng.Synced(n.instant(), nil, w.entries)
@@ -195,6 +209,7 @@ func (n *node) runWriter() {
 			n.settle()
 		})
 	}
+
 	if resume := p.resume; resume != nil && !p.core.Blocked() {
 		p.resume = nil
 		resume()
@@ -206,6 +221,7 @@ func (n *node) endWrite() {
 	p := n.pipe
 	p.core.Written()
 	n.checkOwnAcknowledgment()
+
 	waiters := p.waiters
 	p.waiters = nil
 	for _, w := range waiters {
@@ -225,19 +241,23 @@ func (n *node) afterWrite(write uint64, then func()) {
 		then()
 		return
 	}
+
 	n.c.report.StateWaits++
-	n.pipe.waiters = append(n.pipe.waiters, writeWaiter{write, then})
+	n.pipe.waiters = append(n.pipe.waiters, writeWaiter{write: write, then: then})
 }
 
 // commitState models a commit of etcd's database, which may begin whenever entries have been
 // applied. A member restarts from its snapshot, so the commit is checked but stores nothing.
 func (n *node) commitState() {
-	p, index := n.pipe, n.applied
+	p := n.pipe
+	index := n.applied
 	if p.committing {
 		return
 	}
+
 	term, err := n.log.Term(index)
 	n.must(err)
+
 	p.committing = true
 	n.afterWrite(p.core.AppliedWrite(), func() {
 		p.committing = false
@@ -257,7 +277,8 @@ func (n *node) saveSnapshotAfterFlush(s *raftpb.Snapshot) {
 // joinRound makes a read at the leader wait for a read index round. After an election timeout, the
 // read falls back to an ordinary ReadIndex request.
 func (n *node) joinRound(r *read) {
-	r.round, r.againAt = n.pipe.core.Read(), n.m.clock()+electionTicks*raftTick
+	r.round = n.pipe.core.Read()
+	r.againAt = n.m.clock() + electionTicks*raftTick
 	r.committed = n.knownCommitted()
 }
 
@@ -268,19 +289,24 @@ func (n *node) endRounds() bool {
 	if len(results) == 0 {
 		return false
 	}
+
 	for _, r := range n.reads {
 		i := slices.IndexFunc(results, func(result pipeline.ReadIndex) bool { return r.round <= result.Round })
 		switch {
 		case r.round == 0 || i < 0:
+			// The read waits for no round, or for a later one.
 		case results[i].Index == 0: // The round was abandoned, so the read falls back at once.
-			r.round, r.againAt = 0, n.m.clock()
+			r.round = 0
+			r.againAt = n.m.clock()
 		default:
 			n.c.report.RoundReads++
 			n.checkRoundIndex(r, results[i].Index)
 			r.Raft(results[i].Index)
-			r.round, r.againAt = 0, 0
+			r.round = 0
+			r.againAt = 0
 		}
 	}
+
 	n.stepReads()
 	return true
 }
@@ -292,8 +318,9 @@ func (n *node) wakeForRound() {
 	if due == math.MaxInt64 || due == p.roundAt {
 		return
 	}
+
 	p.roundAt = due
-	n.sim.After(max(1, time.Duration(float64(due-n.m.clock())/n.m.pace())+1), func() {
+	n.sim.After(n.m.until(due), func() {
 		if p.roundAt == due {
 			p.roundAt = 0
 			n.settle()

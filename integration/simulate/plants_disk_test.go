@@ -16,15 +16,15 @@ import (
 // diskPlants are injected bugs in the detection of disk rollbacks.
 var diskPlants = []plant{
 	diskPlant(checkBlameless, "a member understates its log at the start",
-		func(_ *node, e memberEngine) memberEngine { return understatedStart{e} }),
+		func(_ *node, e memberEngine) memberEngine { return understatedStart{memberEngine: e} }),
 	diskPlant(checkDetected, "a rolled-back member claims the position that it has lost",
 		func(n *node, e memberEngine) memberEngine { return concealedRollback{memberEngine: e, m: n.m} }),
 	diskPlant(checkH4, "heartbeats reach raft with an unchecked commit index",
-		func(_ *node, e memberEngine) memberEngine { return uncheckedHeartbeats{e} }),
+		func(_ *node, e memberEngine) memberEngine { return uncheckedHeartbeats{memberEngine: e} }),
 }
 
 func diskPlant(check, name string, wrap func(*node, memberEngine) memberEngine) plant {
-	return plant{check, name, 3, onRollbacks(wrap)}
+	return plant{check: check, name: name, members: 3, put: onRollbacks(wrap)}
 }
 
 func onRollbacks(wrap func(n *node, e memberEngine) memberEngine) func(cfg *Config) {
@@ -33,11 +33,20 @@ func onRollbacks(wrap func(n *node, e memberEngine) memberEngine) func(cfg *Conf
 		cfg.Rollbacks = 4
 		cfg.Elections = election.On
 		cfg.hooks.engine = wrap
-		cfg.hooks.schedule = func(faults []Fault) []Fault { // add crashes that leave the disk intact
+
+		// Crashes that leave the disk intact give the peers a chance to blame the wrong member.
+		cfg.hooks.schedule = func(faults []Fault) []Fault {
 			for i := range 6 {
-				faults = append(faults, Fault{i, "crash", time.Duration(4+4*i) * time.Second, 100 * time.Millisecond})
+				faults = append(faults, Fault{
+					Number: i,
+					Kind:   "crash",
+					At:     time.Duration(4+4*i) * time.Second,
+					For:    100 * time.Millisecond,
+				})
 			}
-			return slices.DeleteFunc(faults, func(f Fault) bool { return f.Number < maxScheduledFaults && f.Kind != "crash" })
+			return slices.DeleteFunc(faults, func(f Fault) bool {
+				return f.Number < maxScheduledFaults && f.Kind != "crash"
+			})
 		}
 	}
 }

@@ -17,41 +17,76 @@ import (
 
 // earlyPlants are injected bugs in early commit and quorum reads.
 var earlyPlants = []plant{
-	{checkC1, "a member overstates its durable index", 3, onEarly(alterEarlySection(func(_ *node, s *wire.EarlyCommitSection) {
-		if s.Disk.Term != 0 {
-			s.Disk.Index++
-		}
-		if s.Committable != 0 {
-			s.Committable = s.Disk.Index
-		}
-	}))},
-	{checkC1, "entries count before they are written", 3, onEarly(func(cfg *Config) {
+	{
+		check:   checkC1,
+		name:    "a member overstates its durable index",
+		members: 3,
+		put: onEarly(alterEarlySection(func(_ *node, s *wire.EarlyCommitSection) {
+			if s.Disk.Term != 0 {
+				s.Disk.Index++
+			}
+			if s.Committable != 0 {
+				s.Committable = s.Disk.Index
+			}
+		})),
+	},
+	{check: checkC1, name: "entries count before they are written", members: 3, put: onEarly(func(cfg *Config) {
 		cfg.hooks.persist = func(m *member, w *write) { m.node.eng.Stored(m.node.instant(), w.snapshot, w.entries) }
 	})},
-	{checkC1, "an ack from another term counts", 5, onEarly(func(cfg *Config) {
+	{check: checkC1, name: "an ack from another term counts", members: 5, put: onEarly(func(cfg *Config) {
 		onEngine(func(_ *node, e memberEngine) memberEngine { return &mismatchedAck{memberEngine: e} })(cfg)
-		cfg.hooks.schedule, cfg.hooks.mute = minorities, map[string]bool{"R1": true}
+		cfg.hooks.schedule = minorities
+		cfg.hooks.mute = map[string]bool{"R1": true}
 	})},
-	{checkC2, "the applied index of the configuration is overstated", 3, onEarly(func(cfg *Config) {
-		cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return overstatedApplied{e} }
-		cfg.hooks.schedule = replaceMember
-	})},
-	{checkC3, "a silent leader is considered alive", 3, onEarly(func(cfg *Config) {
+	{
+		check:   checkC2,
+		name:    "the applied index of the configuration is overstated",
+		members: 3,
+		put: onEarly(func(cfg *Config) {
+			cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return overstatedApplied{memberEngine: e} }
+			cfg.hooks.schedule = replaceMember
+		}),
+	},
+	{check: checkC3, name: "a silent leader is considered alive", members: 3, put: onEarly(func(cfg *Config) {
 		cfg.hooks.member = func(c *engine.Config) { c.RaftTimeout *= 1000 }
 		cfg.hooks.network = func(c *sim.Config) { c.Faults.Delay = 20 * time.Millisecond }
 		cfg.hooks.schedule = crashDuringStall
 	})},
-	{checkC3, "responses to synthetic heartbeats reach the leader", 3, onEarly(onEngine(func(_ *node, e memberEngine) memberEngine { return unmarked{e} }))},
-	{checkC4, "reads at the leader ignore early commits", 3, onEarly(onEngine(func(n *node, e memberEngine) memberEngine { return prematureReads{e, n} }))},
-	{checkC4, "ReadIndex responses ignore early commits", 3, onEarly(func(cfg *Config) {
-		cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return prematureReadIndex{e} }
+	{
+		check:   checkC3,
+		name:    "responses to synthetic heartbeats reach the leader",
+		members: 3,
+		put:     onEarly(onEngine(func(_ *node, e memberEngine) memberEngine { return unmarked{memberEngine: e} })),
+	},
+	{
+		check:   checkC4,
+		name:    "reads at the leader ignore early commits",
+		members: 3,
+		put: onEarly(onEngine(func(n *node, e memberEngine) memberEngine {
+			return prematureReads{memberEngine: e, n: n}
+		})),
+	},
+	{check: checkC4, name: "ReadIndex responses ignore early commits", members: 3, put: onEarly(func(cfg *Config) {
+		cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return prematureReadIndex{memberEngine: e} }
 	})},
-	{checkQ1, "responses that predate a quorum read count", 3, onEarly(alterEarlySection(func(_ *node, s *wire.EarlyCommitSection) {
-		for i := range s.PeerReads {
-			s.PeerReads[i].Seq++
-		}
-	}))},
-	{checkLive, "a quorum read waits forever without falling back to raft", 3, onEarly(onEngine(func(_ *node, e memberEngine) memberEngine { return unreachableReadIndex{e} }))},
+	{
+		check:   checkQ1,
+		name:    "responses that predate a quorum read count",
+		members: 3,
+		put: onEarly(alterEarlySection(func(_ *node, s *wire.EarlyCommitSection) {
+			for i := range s.PeerReads {
+				s.PeerReads[i].Seq++
+			}
+		})),
+	},
+	{
+		check:   checkLive,
+		name:    "a quorum read waits forever without falling back to raft",
+		members: 3,
+		put: onEarly(onEngine(func(_ *node, e memberEngine) memberEngine {
+			return unreachableReadIndex{memberEngine: e}
+		})),
+	},
 }
 
 func onEarly(put func(cfg *Config)) func(cfg *Config) {
@@ -65,7 +100,9 @@ func onEarly(put func(cfg *Config)) func(cfg *Config) {
 // alterEarlySection injects a bug that modifies the data that members publish so that followers can
 // detect commits.
 func alterEarlySection(alter func(n *node, s *wire.EarlyCommitSection)) func(cfg *Config) {
-	return onEngine(func(n *node, e memberEngine) memberEngine { return wrongEarlySection{e, n, alter} })
+	return onEngine(func(n *node, e memberEngine) memberEngine {
+		return wrongEarlySection{memberEngine: e, n: n, alter: alter}
+	})
 }
 
 type wrongEarlySection struct {
@@ -78,7 +115,7 @@ func (l wrongEarlySection) NextRow(now endpoint.Instant) (row fabric.Row, port i
 	row, port, to, ok = l.memberEngine.NextRow(now)
 	var s wire.EarlyCommitSection
 	if said, err := s.Parse(row.Sections); said && err == nil {
-		others := len(row.Sections) - len(s.AppendSection(nil)) // the data to alter is at the end
+		others := len(row.Sections) - len(s.AppendSection(nil)) // The section to alter is the last one.
 		l.alter(l.n, &s)
 		row.Sections = s.AppendSection(bytes.Clone(row.Sections[:others]))
 	}
@@ -94,14 +131,19 @@ func (a overstatedApplied) Configured(now endpoint.Instant, m election.Members) 
 }
 
 // replaceMember returns a schedule with one membership change.
-func replaceMember([]Fault) []Fault { return []Fault{{0, "membership", 4 * time.Second, time.Second}} }
+func replaceMember([]Fault) []Fault {
+	return []Fault{{Number: 0, Kind: "membership", At: 4 * time.Second, For: time.Second}}
+}
 
 // crashDuringStall returns a schedule that crashes leaders while a disk is stalled. The stalled
 // write then completes long after the leader's last message.
 func crashDuringStall([]Fault) (faults []Fault) {
 	for i := range 6 {
 		at := time.Duration(4+4*i) * time.Second
-		faults = append(faults, Fault{2 * i, "storage-stall", at, time.Second}, Fault{2*i + 1, "crash-leader", at + 100*time.Millisecond, 3 * time.Second})
+		faults = append(faults,
+			Fault{Number: 2 * i, Kind: "storage-stall", At: at, For: time.Second},
+			Fault{Number: 2*i + 1, Kind: "crash-leader", At: at + 100*time.Millisecond, For: 3 * time.Second},
+		)
 	}
 	return faults
 }
@@ -144,9 +186,11 @@ func (u prematureReadIndex) Send(now endpoint.Instant, msgs []*raftpb.Message, d
 	was := map[*raftpb.Message]*uint64{}
 	for _, m := range msgs {
 		if m.GetType() == raftpb.MsgReadIndexResp {
-			was[m], m.Index = m.Index, new(uint64(math.MaxUint64))
+			was[m] = m.Index
+			m.Index = new(uint64(math.MaxUint64))
 		}
 	}
+
 	dst = u.memberEngine.Send(now, msgs, dst)
 	for m, index := range was {
 		m.Index = index

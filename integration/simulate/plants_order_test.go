@@ -36,7 +36,9 @@ var orderPlants = []plant{
 		name:    "the digest covers a frame that is not delivered",
 		members: 3,
 		put: onOrderOutput(func(out *engine.Output) {
-			out.Order = slices.DeleteFunc(out.Order, func(e endpoint.Event) bool { return e.View == nil && len(e.Body) == 1 })
+			out.Order = slices.DeleteFunc(out.Order, func(e endpoint.Event) bool {
+				return e.View == nil && len(e.Body) == 1
+			})
 		}),
 	},
 	{
@@ -49,7 +51,7 @@ var orderPlants = []plant{
 		check:   checkO8,
 		name:    "appends are also sent outside the order",
 		members: 3,
-		put:     onOrder(func(_ *node, e memberEngine) memberEngine { return directAppends{e} }),
+		put:     onOrder(func(_ *node, e memberEngine) memberEngine { return directAppends{memberEngine: e} }),
 	},
 	{
 		check:   checkO8,
@@ -71,7 +73,7 @@ var orderPlants = []plant{
 		check:   checkO9,
 		name:    "messages that have waited too long are never sent",
 		members: 3,
-		put:     onOrder(func(_ *node, e memberEngine) memberEngine { return neverBypasses{e} }),
+		put:     onOrder(func(_ *node, e memberEngine) memberEngine { return neverBypasses{memberEngine: e} }),
 	},
 }
 

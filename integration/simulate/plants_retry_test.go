@@ -16,16 +16,36 @@ import (
 
 // retryPlants are injected bugs in the retry of proposals.
 var retryPlants = []plant{
-	{checkX1, "attempts are not bound to a term", 3, onRetries(func(e memberEngine) memberEngine { return unbound{e} })},
-	{checkX1, "the proposer overlooks committed attempts", 3, onRetries(func(e memberEngine) memberEngine { return ignoresCommitted{e} })},
-	{checkX1, "the leader overlooks appended attempts", 3, onRetries(func(e memberEngine) memberEngine { return ignoresAppended{e} })},
+	{
+		check:   checkX1,
+		name:    "attempts are not bound to a term",
+		members: 3,
+		put:     onRetries(func(e memberEngine) memberEngine { return unbound{memberEngine: e} }),
+	},
+	{
+		check:   checkX1,
+		name:    "the proposer overlooks committed attempts",
+		members: 3,
+		put:     onRetries(func(e memberEngine) memberEngine { return ignoresCommitted{memberEngine: e} }),
+	},
+	{
+		check:   checkX1,
+		name:    "the leader overlooks appended attempts",
+		members: 3,
+		put:     onRetries(func(e memberEngine) memberEngine { return ignoresAppended{memberEngine: e} }),
+	},
 }
 
 // repeated returns a schedule in which the given faults take turns, four seconds apart.
 func repeated(length time.Duration, names ...string) func([]Fault) []Fault {
 	return func([]Fault) (faults []Fault) {
 		for i := range 7 {
-			faults = append(faults, Fault{i, names[i%len(names)], time.Duration(4+4*i) * time.Second, length})
+			faults = append(faults, Fault{
+				Number: i,
+				Kind:   names[i%len(names)],
+				At:     time.Duration(4+4*i) * time.Second,
+				For:    length,
+			})
 		}
 		return faults
 	}
@@ -33,7 +53,8 @@ func repeated(length time.Duration, names ...string) func([]Fault) []Fault {
 
 func onRetries(wrap func(memberEngine) memberEngine) func(cfg *Config) {
 	return func(cfg *Config) {
-		cfg.Retries, cfg.Elections = true, election.On
+		cfg.Retries = true
+		cfg.Elections = election.On
 		cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return wrap(e) }
 		cfg.hooks.schedule = repeated(time.Second, "pause-leader", "split")
 	}
@@ -50,6 +71,7 @@ func (u unbound) Receive(now endpoint.Instant, from fabric.MemberID, m *raftpb.M
 	return u.memberEngine.Receive(now, from, m)
 }
 
+// ignoresCommitted is an engine that does not recognize its proposals among the committed entries.
 type ignoresCommitted struct{ memberEngine }
 
 func (f ignoresCommitted) Ready(now endpoint.Instant, rd *raft.Ready) {
@@ -61,6 +83,7 @@ func (f ignoresCommitted) Ready(now endpoint.Instant, rd *raft.Ready) {
 	f.memberEngine.Ready(now, &without)
 }
 
+// ignoresAppended is an engine that does not see the entries that raft appends.
 type ignoresAppended struct{ memberEngine }
 
 func (b ignoresAppended) Ready(now endpoint.Instant, rd *raft.Ready) {
@@ -76,6 +99,7 @@ func TestRetriedPutsSucceedAcrossLeaderChanges(t *testing.T) {
 		for _, seed := range sweep.Size([]uint64{1}, []uint64{0, 1, 2}) {
 			cfg := Config{Seed: seed, Options: Options{Retries: retries, Elections: election.On}}
 			cfg.hooks.schedule = repeated(time.Second, "pause-leader", "transfer")
+
 			restore := seedEntropy(stream(seed, streamRaft))
 			c, err := newCluster(cfg)
 			if err != nil {
@@ -86,15 +110,20 @@ func TestRetriedPutsSucceedAcrossLeaderChanges(t *testing.T) {
 			if c.report.Failed() {
 				t.Fatal(c.report.Failures)
 			}
+
 			for _, call := range c.clients.calls {
-				if call.put && !call.rejected && call.end == 0 && call.at > faultFree {
+				timedOut := !call.rejected && call.end == 0
+				if call.put && timedOut && call.at > faultFree {
 					n++
 				}
 			}
 		}
 		return n
 	}
-	if with, without := unanswered(true), unanswered(false); with != 0 || without == 0 {
+
+	with := unanswered(true)
+	without := unanswered(false)
+	if with != 0 || without == 0 {
 		t.Errorf("%d puts timed out with retries and %d without, want none and some", with, without)
 	}
 }

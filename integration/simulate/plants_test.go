@@ -35,6 +35,7 @@ func (p *plant) run(t *testing.T) *Report {
 	for seed := range uint64(plantSeeds) {
 		cfg := Config{Seed: seed + 1, Members: p.members, Duration: 40 * time.Second, Proposals: 1, MinFaults: -1}
 		p.put(&cfg)
+
 		r := run(t, cfg)
 		for _, f := range r.Failures {
 			if f.Check == p.check {
@@ -46,54 +47,86 @@ func (p *plant) run(t *testing.T) *Report {
 }
 
 var plants = []plant{
-	{"F1", "two frames are swapped", 3, onHandler(func(h *badHandler) { h.swap = true })},
-	{"F1", "a frame is delivered twice", 3, onHandler(func(h *badHandler) { h.twice = true })},
-	{"F1", "a frame is dropped and no gap reported", 3, onHandler(func(h *badHandler) { h.drop = true })},
-	{"F1", "a frame is altered", 3, onHandler(func(h *badHandler) { h.alter = true })},
-	{"F2", "a ticket never resolves", 3, onHandler(func(h *badHandler) { h.swallow = true })},
-	{"F2", "a ticket resolves twice", 3, onHandler(func(h *badHandler) { h.again = true })},
-	{"F2", "a lost frame is reported as acked", 3, onHandler(func(h *badHandler) { h.falseAck = true })},
-	{"F3", "the port ignores flow control", 3, congested(func(cfg *Config) {
-		cfg.hooks.port = func(_ *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port { return unboundedPort{p} }
+	{check: "F1", name: "two frames are swapped", members: 3, put: onHandler(func(h *badHandler) { h.swap = true })},
+	{
+		check:   "F1",
+		name:    "a frame is delivered twice",
+		members: 3,
+		put:     onHandler(func(h *badHandler) { h.twice = true }),
+	},
+	{
+		check:   "F1",
+		name:    "a frame is dropped and no gap reported",
+		members: 3,
+		put:     onHandler(func(h *badHandler) { h.drop = true }),
+	},
+	{check: "F1", name: "a frame is altered", members: 3, put: onHandler(func(h *badHandler) { h.alter = true })},
+	{
+		check:   "F2",
+		name:    "a ticket never resolves",
+		members: 3,
+		put:     onHandler(func(h *badHandler) { h.swallow = true }),
+	},
+	{check: "F2", name: "a ticket resolves twice", members: 3, put: onHandler(func(h *badHandler) { h.again = true })},
+	{
+		check:   "F2",
+		name:    "a lost frame is reported as acked",
+		members: 3,
+		put:     onHandler(func(h *badHandler) { h.falseAck = true }),
+	},
+	{check: "F3", name: "the port ignores flow control", members: 3, put: congested(func(cfg *Config) {
+		cfg.hooks.port = func(_ *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port {
+			return unboundedPort{Port: p}
+		}
 	})},
-	{"R1", "an ack pairs the newest term with the highest index ever", 5, func(cfg *Config) {
+	{check: "R1", name: "an ack pairs the newest term with the highest index ever", members: 5, put: func(cfg *Config) {
 		onEngine(func(_ *node, e memberEngine) memberEngine { return &mismatchedAck{memberEngine: e} })(cfg)
 		cfg.hooks.schedule = minorities
 	}},
-	{"R1", "an ack exceeds the written index by one", 3, onEngine(func(_ *node, e memberEngine) memberEngine { return oneMore{e} })},
-	{checkLeader, "rejected votes count as granted", 5, func(cfg *Config) {
-		onEngine(func(_ *node, e memberEngine) memberEngine { return forgedVotes{e} })(cfg)
+	{
+		check:   "R1",
+		name:    "an ack exceeds the written index by one",
+		members: 3,
+		put:     onEngine(func(_ *node, e memberEngine) memberEngine { return oneMore{memberEngine: e} }),
+	},
+	{check: checkLeader, name: "rejected votes count as granted", members: 5, put: func(cfg *Config) {
+		onEngine(func(_ *node, e memberEngine) memberEngine { return forgedVotes{memberEngine: e} })(cfg)
 		cfg.hooks.schedule = splits
 	}},
-	{checkVotes, "term and vote are not written", 3, onPersist(func(_ *member, w *write) {
+	{check: checkVotes, name: "term and vote are not written", members: 3, put: onPersist(func(_ *member, w *write) {
 		if w.hard != nil {
 			w.hard = &raftpb.HardState{Term: new(uint64(firstTerm)), Commit: w.hard.Commit}
 		}
 	}, checkLog, checkDurable)},
-	{checkLog, "an entry is corrupted before it is written", 3, onPersist(func(m *member, w *write) {
-		if m.id == 2 && len(w.entries) > 0 {
-			w.entries = slices.Clone(w.entries)
-			w.entries[0] = proto.CloneOf(w.entries[0])
-			w.entries[0].Data = append([]byte{1}, w.entries[0].Data...)
-		}
-	})},
-	{checkDurable, "responses are sent before the write is durable", 3, func(cfg *Config) {
+	{
+		check:   checkLog,
+		name:    "an entry is corrupted before it is written",
+		members: 3,
+		put: onPersist(func(m *member, w *write) {
+			if m.id == 2 && len(w.entries) > 0 {
+				w.entries = slices.Clone(w.entries)
+				w.entries[0] = proto.CloneOf(w.entries[0])
+				w.entries[0].Data = append([]byte{1}, w.entries[0].Data...)
+			}
+		}),
+	},
+	{check: checkDurable, name: "responses are sent before the write is durable", members: 3, put: func(cfg *Config) {
 		cfg.hooks.sendBeforeSync = func(*member) bool { return true }
 	}},
-	{checkComplete, "the disk drops synced entries", 3, onPersist(func(_ *member, w *write) {
+	{check: checkComplete, name: "the disk drops synced entries", members: 3, put: onPersist(func(_ *member, w *write) {
 		w.entries = nil
 		if w.hard != nil {
 			w.hard.Commit = new(uint64(firstIndex))
 		}
 	}, checkDurable, checkVotes, checkLog, checkMachine)},
-	{checkMachine, "one member applies a different command", 3, func(cfg *Config) {
+	{check: checkMachine, name: "one member applies a different command", members: 3, put: func(cfg *Config) {
 		cfg.hooks.apply = func(m *member, index uint64, cmd *command) {
 			if m.id == 3 && index%64 == 0 {
 				cmd.key = (cmd.key + 1) % keys
 			}
 		}
 	}},
-	{checkI1, "one member writes the wrong register", 3, func(cfg *Config) {
+	{check: checkI1, name: "one member writes the wrong register", members: 3, put: func(cfg *Config) {
 		cfg.DataCheck = true
 		cfg.Elections = election.On
 		cfg.hooks.mute = map[string]bool{checkMachine: true}
@@ -103,49 +136,74 @@ var plants = []plant{
 			}
 		}
 	}},
-	{checkLinear, "reads are served from local state", 3, func(cfg *Config) {
+	{check: checkLinear, name: "reads are served from local state", members: 3, put: func(cfg *Config) {
 		cfg.hooks.staleReads = func(*member) bool { return true }
 	}},
-	{checkLinear, "an acknowledged put is lost on all members", 3, func(cfg *Config) {
+	{check: checkLinear, name: "an acknowledged put is lost on all members", members: 3, put: func(cfg *Config) {
 		cfg.hooks.apply = func(_ *member, index uint64, cmd *command) {
 			if index%128 == 0 {
 				cmd.key = (cmd.key + 1) % keys
 			}
 		}
 	}},
-	{"E1", "two members campaign without endorsements", 5, onElections(func(n *node, e memberEngine) memberEngine { return unendorsedCampaigns{e, n} })},
-	{"E2", "rejected votes count as granted", 5, func(cfg *Config) {
-		onElections(func(_ *node, e memberEngine) memberEngine { return forgedVotes{e} })(cfg)
+	{
+		check:   "E1",
+		name:    "two members campaign without endorsements",
+		members: 5,
+		put: onElections(func(n *node, e memberEngine) memberEngine {
+			return unendorsedCampaigns{memberEngine: e, n: n}
+		}),
+	},
+	{check: "E2", name: "rejected votes count as granted", members: 5, put: func(cfg *Config) {
+		onElections(func(_ *node, e memberEngine) memberEngine { return forgedVotes{memberEngine: e} })(cfg)
 		cfg.hooks.schedule = splits // Otherwise the arbiter leaves hardly any vote to reject.
 	}},
-	{"E2", "lease-based reads are combined with forced campaigns", 3, func(cfg *Config) {
+	{check: "E2", name: "lease-based reads are combined with forced campaigns", members: 3, put: func(cfg *Config) {
 		onElections(nil)(cfg)
 		cfg.hooks.raft = func(rc *raft.Config) { rc.ReadOnlyOption = raft.ReadOnlyLeaseBased }
 		cfg.hooks.schedule = minorities
 	}},
-	{"E3", "held messages are never released", 3, onElections(func(_ *node, e memberEngine) memberEngine { return neverReleases{e} })},
-	{"E3", "the arbiter delays messages for too long", 3, func(cfg *Config) {
+	{
+		check:   "E3",
+		name:    "held messages are never released",
+		members: 3,
+		put:     onElections(func(_ *node, e memberEngine) memberEngine { return neverReleases{memberEngine: e} }),
+	},
+	{check: "E3", name: "the arbiter delays messages for too long", members: 3, put: func(cfg *Config) {
 		onElections(nil)(cfg)
 		cfg.hooks.member = func(c *engine.Config) { c.Elections.Hold *= 3 }
 	}},
-	{"E4", "a member supports a second candidate", 3, onElections(func(n *node, e memberEngine) memberEngine { return &doubleEndorser{memberEngine: e, id: n.m.id} })},
-	{checkElections, "the term that a member publishes decreases", 3, onElections(func(_ *node, e memberEngine) memberEngine { return &decreasingTerm{memberEngine: e} })},
-	{checkB1, "a barrier decreases", 3, onViews(func(cfg *Config) {
+	{
+		check:   "E4",
+		name:    "a member supports a second candidate",
+		members: 3,
+		put: onElections(func(n *node, e memberEngine) memberEngine {
+			return &doubleEndorser{memberEngine: e, id: n.m.id}
+		}),
+	},
+	{
+		check:   checkElections,
+		name:    "the term that a member publishes decreases",
+		members: 3,
+		put:     onElections(func(_ *node, e memberEngine) memberEngine { return &decreasingTerm{memberEngine: e} }),
+	},
+	{check: checkB1, name: "a barrier decreases", members: 3, put: onViews(func(cfg *Config) {
 		calls := 0
 		cfg.hooks.barrier = func(_ *node, s fabric.Timestamp) fabric.Timestamp {
-			if calls++; calls%100 == 0 {
+			calls++
+			if calls%100 == 0 {
 				return fabric.Timestamp{}
 			}
 			return s
 		}
 	})},
-	{checkB2, "a barrier runs ahead", 3, onViews(func(cfg *Config) {
+	{check: checkB2, name: "a barrier runs ahead", members: 3, put: onViews(func(cfg *Config) {
 		cfg.hooks.barrier = func(_ *node, s fabric.Timestamp) fabric.Timestamp {
 			s.Time += int64(time.Second)
 			return s
 		}
 	})},
-	{checkO1, "a delivery is missing", 3, onViews(func(cfg *Config) {
+	{check: checkO1, name: "a delivery is missing", members: 3, put: onViews(func(cfg *Config) {
 		calls := 0
 		cfg.hooks.orderEvent = func(n *node, e *endpoint.Event) bool {
 			if n.m.id == 2 && e.View == nil {
@@ -154,7 +212,7 @@ var plants = []plant{
 			return n.m.id != 2 || e.View != nil || calls%5 != 0
 		}
 	})},
-	{checkO2, "a payload is altered", 3, onViews(func(cfg *Config) {
+	{check: checkO2, name: "a payload is altered", members: 3, put: onViews(func(cfg *Config) {
 		cfg.hooks.orderEvent = func(n *node, e *endpoint.Event) bool {
 			if n.m.id == 2 && e.View == nil && len(e.Body) > 0 {
 				e.Body = append(slices.Clone(e.Body), 1)
@@ -162,7 +220,7 @@ var plants = []plant{
 			return true
 		}
 	})},
-	{checkO2, "a frame is delivered that was never sent", 3, onViews(func(cfg *Config) {
+	{check: checkO2, name: "a frame is delivered that was never sent", members: 3, put: onViews(func(cfg *Config) {
 		cfg.hooks.orderEvent = func(_ *node, e *endpoint.Event) bool {
 			if e.View == nil {
 				e.Seq += 1000
@@ -170,33 +228,40 @@ var plants = []plant{
 			return true
 		}
 	})},
-	{checkO3, "agreed delivery is reported as safe", 5, onViews(func(cfg *Config) {
+	{check: checkO3, name: "agreed delivery is reported as safe", members: 5, put: onViews(func(cfg *Config) {
 		cfg.hooks.orderEvent = func(_ *node, e *endpoint.Event) bool {
 			if e.View == nil {
-				e.Class, e.Safe = fabric.ClassSafe, true
+				e.Class = fabric.ClassSafe
+				e.Safe = true
 			}
 			return true
 		}
 	})},
-	{checkV1, "a member installs a different view", 3, onViews(func(cfg *Config) {
+	{check: checkV1, name: "a member installs a different view", members: 3, put: onViews(func(cfg *Config) {
 		cfg.hooks.orderEvent = func(n *node, e *endpoint.Event) bool {
 			if n.m.id == 3 && e.View != nil {
-				in, v := *e.View, *e.View.View
+				in := *e.View
+				v := *e.View.View
 				v.Floor.Logical++
-				in.View, e.View = &v, &in
+				in.View = &v
+				e.View = &in
 			}
 			return true
 		}
 	})},
-	{checkV2, "a member stops persisting view votes", 3, onViews(func(cfg *Config) {
-		cfg.hooks.engine = func(n *node, e memberEngine) memberEngine { return unsavedVotes{e, n} }
+	{check: checkV2, name: "a member stops persisting view votes", members: 3, put: onViews(func(cfg *Config) {
+		cfg.hooks.engine = func(n *node, e memberEngine) memberEngine { return unsavedVotes{memberEngine: e, n: n} }
 		// After all members restart, each must persist a new range of timestamps before it can
 		// send, which exposes the bug.
 		cfg.Duration = 20 * time.Second
-		cfg.hooks.schedule = func([]Fault) []Fault { return []Fault{{0, "power-loss", 6 * time.Second, time.Second}} }
+		cfg.hooks.schedule = func([]Fault) []Fault {
+			return []Fault{{Number: 0, Kind: "power-loss", At: 6 * time.Second, For: time.Second}}
+		}
 	})},
-	{checkLive, "all members stop sending", 3, func(cfg *Config) {
-		cfg.hooks.port = func(c *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port { return mutedPort{p, c} }
+	{check: checkLive, name: "all members stop sending", members: 3, put: func(cfg *Config) {
+		cfg.hooks.port = func(c *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port {
+			return mutedPort{Port: p, c: c}
+		}
 	}},
 }
 
@@ -208,13 +273,19 @@ func onEngine(wrap func(n *node, e memberEngine) memberEngine) func(cfg *Config)
 // onElections injects a bug by wrapping the engine, in runs with coordinated elections and extra
 // failovers.
 func onElections(wrap func(n *node, e memberEngine) memberEngine) func(cfg *Config) {
-	return func(cfg *Config) { cfg.Elections, cfg.hooks.engine, cfg.Failovers = election.On, wrap, 6 }
+	return func(cfg *Config) {
+		cfg.Elections = election.On
+		cfg.hooks.engine = wrap
+		cfg.Failovers = 6
+	}
 }
 
 // onViews plants a bug in runs with ordered delivery.
 func onViews(put func(cfg *Config)) func(cfg *Config) {
 	return func(cfg *Config) {
-		cfg.Relays, cfg.Ordered, cfg.Elections = true, true, election.On
+		cfg.Relays = true
+		cfg.Ordered = true
+		cfg.Elections = election.On
 		put(cfg)
 	}
 }
@@ -230,7 +301,10 @@ func (r unendorsedCampaigns) Take() engine.Output {
 	out := r.memberEngine.Take()
 	for _, e := range out.Elections {
 		if id := uint64(r.n.m.id); e.Kind == election.EventStarted && id <= 2 {
-			out.Raft = append(out.Raft, engine.ToRaft{Message: &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &id, To: &id, Term: new(r.n.term)}, Campaign: true})
+			out.Raft = append(out.Raft, engine.ToRaft{
+				Message:  &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &id, To: &id, Term: new(r.n.term)},
+				Campaign: true,
+			})
 		}
 	}
 	return out
@@ -283,7 +357,8 @@ type doubleEndorser struct {
 func (c *doubleEndorser) NextRow(now endpoint.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = altered(c.memberEngine, now)
 	if s, found := fabric.FindSection(row.Sections, sectionid.Election); found && c.id == 3 {
-		if c.rows++; c.rows%2 == 0 && binary.LittleEndian.Uint64(s.Value[endorsedNominee:]) != 0 {
+		c.rows++
+		if c.rows%2 == 0 && binary.LittleEndian.Uint64(s.Value[endorsedNominee:]) != 0 {
 			binary.LittleEndian.PutUint64(s.Value[endorsedNominee:], uint64(c.id))
 		}
 	}
@@ -300,19 +375,22 @@ type decreasingTerm struct {
 func (f *decreasingTerm) NextRow(now endpoint.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = altered(f.memberEngine, now)
 	if s, found := fabric.FindSection(row.Sections, sectionid.Election); found {
-		if f.rows++; f.rows%100 == 0 {
+		f.rows++
+		if f.rows%100 == 0 {
 			clear(s.Value[:20])
 		}
 	}
 	return row, port, to, ok
 }
 
+// onHandler plants a bug between member 2 and its port.
 func onHandler(set func(h *badHandler)) func(cfg *Config) {
 	return func(cfg *Config) {
 		cfg.hooks.handler = func(_ *cluster, id fabric.MemberID, h fabric.Handler) fabric.Handler {
 			if id != 2 {
 				return h
 			}
+
 			b := &badHandler{Handler: h}
 			set(b)
 			return b
@@ -328,13 +406,19 @@ func onPersist(h func(m *member, w *write), mute ...string) func(cfg *Config) {
 		for _, m := range mute {
 			cfg.hooks.mute[m] = true
 		}
+
 		cfg.hooks.schedule = func([]Fault) (faults []Fault) {
 			for i := range 8 {
 				kind := "crash"
 				if i%2 == 1 {
 					kind = "power-loss"
 				}
-				faults = append(faults, Fault{i, kind, time.Duration(4+3*i) * time.Second, 200 * time.Millisecond})
+				faults = append(faults, Fault{
+					Number: i,
+					Kind:   kind,
+					At:     time.Duration(4+3*i) * time.Second,
+					For:    200 * time.Millisecond,
+				})
 			}
 			return faults
 		}
@@ -345,10 +429,19 @@ func onPersist(h func(m *member, w *write), mute ...string) func(cfg *Config) {
 func congested(more func(cfg *Config)) func(cfg *Config) {
 	return func(cfg *Config) {
 		cfg.hooks.size = 16 << 10
-		cfg.hooks.network = func(n *sim.Config) { n.MaxFrame, n.QueueBytes = 64<<10, 96<<10 }
+		cfg.hooks.network = func(n *sim.Config) {
+			n.MaxFrame = 64 << 10
+			n.QueueBytes = 96 << 10
+		}
+
 		cfg.hooks.schedule = func([]Fault) (faults []Fault) {
 			for i := range 4 {
-				faults = append(faults, Fault{i, "stuck-handler", time.Duration(4+4*i) * time.Second, 3 * time.Second})
+				faults = append(faults, Fault{
+					Number: i,
+					Kind:   "stuck-handler",
+					At:     time.Duration(4+4*i) * time.Second,
+					For:    3 * time.Second,
+				})
 			}
 			return faults
 		}
@@ -359,9 +452,12 @@ func congested(more func(cfg *Config)) func(cfg *Config) {
 // splits returns a schedule of repeated leader crashes on a lossy, slow network.
 func splits([]Fault) (faults []Fault) {
 	for i := range 6 {
-		faults = append(faults, Fault{2 * i, "loss", time.Duration(4+4*i) * time.Second, 3500 * time.Millisecond},
-			Fault{2*i + 1, "delay", time.Duration(4+4*i) * time.Second, 3500 * time.Millisecond},
-			Fault{100 + i, "crash-leader", time.Duration(4+4*i)*time.Second + 10*time.Millisecond, 2 * time.Second})
+		at := time.Duration(4+4*i) * time.Second
+		faults = append(faults,
+			Fault{Number: 2 * i, Kind: "loss", At: at, For: 3500 * time.Millisecond},
+			Fault{Number: 2*i + 1, Kind: "delay", At: at, For: 3500 * time.Millisecond},
+			Fault{Number: 100 + i, Kind: "crash-leader", At: at + 10*time.Millisecond, For: 2 * time.Second},
+		)
 	}
 	return faults
 }
@@ -370,7 +466,12 @@ func splits([]Fault) (faults []Fault) {
 // replaced.
 func minorities([]Fault) (faults []Fault) {
 	for i := range 8 {
-		faults = append(faults, Fault{i, "split", time.Duration(4+4*i) * time.Second, time.Duration(1600+100*i) * time.Millisecond})
+		faults = append(faults, Fault{
+			Number: i,
+			Kind:   "split",
+			At:     time.Duration(4+4*i) * time.Second,
+			For:    time.Duration(1600+100*i) * time.Millisecond,
+		})
 	}
 	return faults
 }
@@ -389,7 +490,9 @@ const badEvery = 50
 func (h *badHandler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	h.calls++
 	f := frames[len(frames)-1]
-	f.Body, f.Prefix = bytes.Clone(f.Body), bytes.Clone(f.Prefix)
+	f.Body = bytes.Clone(f.Body)
+	f.Prefix = bytes.Clone(f.Prefix)
+
 	switch {
 	case from != 1 || h.calls < badEvery:
 	case h.swap && h.held == nil && f.Lane == fabric.LaneAppend:
@@ -398,7 +501,8 @@ func (h *badHandler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	case h.swap && h.held != nil && f.Lane == fabric.LaneAppend:
 		h.Handler.Deliver(from, frames)
 		h.Handler.Deliver(from, []fabric.Frame{*h.held})
-		h.held, h.calls = nil, 0
+		h.held = nil
+		h.calls = 0
 		return
 	case h.twice:
 		h.Handler.Deliver(from, frames)
@@ -438,7 +542,10 @@ func (h unboundedPort) Send(batch []fabric.Outgoing) error {
 	if !ok {
 		return err
 	}
-	se.Refused = slices.DeleteFunc(se.Refused, func(r fabric.Refusal) bool { return errors.Is(r.Err, fabric.ErrNoCredit) })
+
+	se.Refused = slices.DeleteFunc(se.Refused, func(r fabric.Refusal) bool {
+		return errors.Is(r.Err, fabric.ErrNoCredit)
+	})
 	if len(se.Refused) == 0 {
 		return nil
 	}
@@ -455,6 +562,7 @@ func (m mutedPort) Send(batch []fabric.Outgoing) error {
 	if m.c.net.Now() < 20*time.Second {
 		return m.Port.Send(batch)
 	}
+
 	se := &fabric.SendError{}
 	for i, o := range batch {
 		for _, to := range o.To {
@@ -476,9 +584,11 @@ type mismatchedAck struct {
 }
 
 func (w *mismatchedAck) NextRow(now endpoint.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
-	if row, port, to, ok = altered(w.memberEngine, now); ok {
+	row, port, to, ok = altered(w.memberEngine, now)
+	if ok {
 		index := row.Sections[ackIndex:]
-		if w.greatest = max(w.greatest, binary.LittleEndian.Uint64(index)); binary.LittleEndian.Uint64(index) != 0 {
+		w.greatest = max(w.greatest, binary.LittleEndian.Uint64(index))
+		if binary.LittleEndian.Uint64(index) != 0 {
 			binary.LittleEndian.PutUint64(index, w.greatest)
 		}
 	}
@@ -489,7 +599,8 @@ func (w *mismatchedAck) NextRow(now endpoint.Instant) (row fabric.Row, port int,
 type oneMore struct{ memberEngine }
 
 func (w oneMore) NextRow(now endpoint.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
-	if row, port, to, ok = altered(w.memberEngine, now); ok {
+	row, port, to, ok = altered(w.memberEngine, now)
+	if ok {
 		if index := binary.LittleEndian.Uint64(row.Sections[ackIndex:]); index > 100 {
 			binary.LittleEndian.PutUint64(row.Sections[ackIndex:], index+1)
 		}

@@ -40,20 +40,24 @@ func (n *node) read(call *call) bool {
 		call.done(n.state.value[call.key])
 		return true
 	}
+
 	n.reads = append(n.reads, r)
 	n.stepReads()
 	n.settle()
 	return true
 }
 
+// readStates passes raft's read indexes to the reads that requested them.
 func (n *node) readStates(states []raft.ReadState) {
 	for _, rs := range states {
-		i := slices.IndexFunc(n.reads, func(r *read) bool { return r.tries > 0 && string(r.context()) == string(rs.RequestCtx) })
+		i := slices.IndexFunc(n.reads, func(r *read) bool {
+			return r.tries > 0 && string(r.context()) == string(rs.RequestCtx)
+		})
 		if i >= 0 {
 			r := n.reads[i]
 			r.Raft(rs.Index)
 			r.againAt = 0
-			n.reads = append(slices.Delete(n.reads, i, i+1), r) // complete reads in response order
+			n.reads = append(slices.Delete(n.reads, i, i+1), r) // Reads complete in the order of the responses.
 		}
 	}
 	n.stepReads()
@@ -74,7 +78,9 @@ func (n *node) stepReads() {
 	if len(n.reads) == 0 {
 		return
 	}
-	now, next := n.instant(), time.Duration(0)
+
+	now := n.instant()
+	next := time.Duration(0)
 	var done []*read
 	n.reads = slices.DeleteFunc(n.reads, func(r *read) bool {
 		s := n.eng.ReadStep(now, &r.Read, n.applied)
@@ -84,19 +90,23 @@ func (n *node) stepReads() {
 		if s.Done || r.call.over {
 			return true
 		}
+
 		if s.AskRaft {
 			r.tries++
 		}
+		retryDue := r.againAt != 0 && now.Mono >= r.againAt
 		switch {
 		case s.AskRaft && n.pipe != nil && n.leads:
 			n.joinRound(r)
-		case s.AskRaft || r.againAt != 0 && now.Mono >= r.againAt:
+		case s.AskRaft || retryDue:
 			n.rawNode().ReadIndex(r.context())
-			r.round, r.againAt = 0, 0
+			r.round = 0
+			r.againAt = 0
 			if n.c.cfg.hasFastFollowers() {
 				r.againAt = now.Mono + readAgain
 			}
 		}
+
 		for _, at := range [...]time.Duration{s.Until, r.againAt} {
 			if at != 0 && (next == 0 || at < next) {
 				next = at
@@ -104,6 +114,7 @@ func (n *node) stepReads() {
 		}
 		return false
 	})
+
 	n.wakeReads(next)
 	for _, r := range done {
 		n.c.checks.read(n, r)
@@ -113,11 +124,13 @@ func (n *node) stepReads() {
 
 // wakeReads schedules stepReads for the given local time. It does nothing if at is zero.
 func (n *node) wakeReads(at time.Duration) {
-	if at == 0 || n.readsAt != 0 && n.readsAt <= at {
+	wakesInTime := n.readsAt != 0 && n.readsAt <= at
+	if at == 0 || wakesInTime {
 		return
 	}
+
 	n.readsAt = at
-	n.sim.After(max(1, time.Duration(float64(at-n.m.clock())/n.m.pace())+1), func() {
+	n.sim.After(n.m.until(at), func() {
 		if n.readsAt == at {
 			n.readsAt = 0
 			n.stepReads()

@@ -40,12 +40,18 @@ func (n *node) relay(peer fabric.MemberID) {
 	}
 
 	r, ok := n.eng.Router().Status(peer)
-	m := n.c.member(peer)
-	if !ok || !r.NeedsRelay || m == nil || m.dead || n.relays.ends[m.node] != nil {
+	if !ok || !r.NeedsRelay {
 		return
 	}
-	a, b := &relayEnd{n: n, to: m.node}, &relayEnd{n: m.node, to: n}
-	n.relays.ends[b.n], b.n.relays.ends[a.n] = a, b
+	m := n.c.member(peer)
+	if m == nil || m.dead || n.relays.ends[m.node] != nil {
+		return
+	}
+
+	a := &relayEnd{n: n, to: m.node}
+	b := &relayEnd{n: m.node, to: n}
+	n.relays.ends[b.n] = a
+	b.n.relays.ends[a.n] = b
 	n.c.net.After(handshake+2*n.c.relayDelay(n.m, m), func() { a.look(b) })
 }
 
@@ -61,23 +67,31 @@ func (e *relayEnd) wanted() bool {
 // look periodically updates the link state at both ends, until neither needs the connection.
 func (e *relayEnd) look(o *relayEnd) {
 	c := e.n.c
-	lives := e.n.m.node == e.n && !e.n.m.dead && o.n.m.node == o.n && !o.n.m.dead
-	here, there := e.wanted(), o.wanted()
-	up := lives && (here || there) && c.hasRelayPath(e.n.m, o.n.m) && c.hasRelayPath(o.n.m, e.n.m)
+
+	// Both ends must be asked, because each records when it last needed the connection.
+	here := e.wanted()
+	there := o.wanted()
+	lives := e.n.alive() && o.n.alive()
+	keep := lives && (here || there)
+
+	up := keep && c.hasRelayPath(e.n.m, o.n.m) && c.hasRelayPath(o.n.m, e.n.m)
 	e.set(up)
 	o.set(up)
-	if lives && (here || there) {
+	if keep {
 		c.net.After(lookEvery, func() { e.look(o) })
 		return
 	}
+
 	delete(e.n.relays.ends, o.n)
 	delete(o.n.relays.ends, e.n)
 }
 
+// set reports a change of the link state to the node. A link that fails loses its unacknowledged frames.
 func (e *relayEnd) set(up bool) {
-	if e.up == up || e.n.m.dead || e.n.m.node != e.n {
+	if e.up == up || !e.n.alive() {
 		return
 	}
+
 	e.up = up
 	if !up {
 		lost := e.sent
@@ -92,19 +106,24 @@ func (e *relayEnd) set(up bool) {
 
 // hasRelayPath reports whether from can reach to through other members.
 func (c *cluster) hasRelayPath(from, to *member) bool {
-	seen, next := map[*member]bool{from: true}, []*member{from}
+	seen := map[*member]bool{from: true}
+	next := []*member{from}
 	for len(next) > 0 {
 		m := next[0]
 		next = next[1:]
+
 		for _, o := range c.members {
-			if seen[o] || o.dead || c.cut[[2]*member{m, o}] > 0 || m == from && o == to {
+			reachable := !o.dead && c.cut[[2]*member{m, o}] == 0
+			isDirectLink := m == from && o == to
+			if seen[o] || !reachable || isDirectLink {
 				continue
 			}
 			if o == to {
 				return true
 			}
 			if o.paused == 0 {
-				seen[o], next = true, append(next, o)
+				seen[o] = true
+				next = append(next, o)
 			}
 		}
 	}
@@ -123,6 +142,34 @@ func (e *relayEnd) pass(arrive func()) {
 	})
 }
 
+// send passes o to the other end, and acknowledges it after the way back.
+func (e *relayEnd) send(o *fabric.Outgoing, prefix []byte) {
+	f := fabric.Frame{Prefix: bytes.Clone(prefix), Body: bytes.Clone(o.Body)}
+	f.Class = o.Class
+	f.Lane = o.Lane
+	f.Stream = o.Stream
+	f.Timestamp = o.Timestamp
+	if !o.Timestamp.IsZero() {
+		f.Has = fabric.HasTimestamp
+	}
+
+	n := e.n
+	r := fabric.Resolution{To: e.to.m.id, Ticket: o.Ticket, Lane: o.Lane}
+	e.sent = append(e.sent, r)
+	n.c.report.Relayed++
+
+	acknowledge := func() {
+		if e.up && len(e.sent) > 0 {
+			e.sent = e.sent[1:] // Acknowledgements arrive in order.
+			n.Resolve([]fabric.Resolution{r})
+		}
+	}
+	e.pass(func() {
+		e.to.deliver(n.m.id, []fabric.Frame{f}, relayRoute)
+		n.sim.After(n.c.relayDelay(e.to.m, n.m), acknowledge)
+	})
+}
+
 func (p *relayPort) Send(batch []fabric.Outgoing) error {
 	se := &fabric.SendError{}
 	for i := range batch {
@@ -130,28 +177,18 @@ func (p *relayPort) Send(batch []fabric.Outgoing) error {
 		for k, to := range o.To {
 			e := p.ends[p.n.c.member(to).node]
 			if e == nil || !e.up {
-				se.Refused = append(se.Refused, fabric.Refusal{Index: i, To: to, Ticket: o.Ticket, Err: fabric.ErrLinkDown})
+				se.Refused = append(se.Refused, fabric.Refusal{
+					Index:  i,
+					To:     to,
+					Ticket: o.Ticket,
+					Err:    fabric.ErrLinkDown,
+				})
 				continue
 			}
-			f := fabric.Frame{Prefix: bytes.Clone(o.Prefix[k]), Body: bytes.Clone(o.Body)}
-			f.Class, f.Lane, f.Stream, f.Timestamp = o.Class, o.Lane, o.Stream, o.Timestamp
-			if !o.Timestamp.IsZero() {
-				f.Has = fabric.HasTimestamp
-			}
-			r := fabric.Resolution{To: to, Ticket: o.Ticket, Lane: o.Lane}
-			e.sent = append(e.sent, r)
-			p.n.c.report.Relayed++
-			e.pass(func() {
-				e.to.deliver(p.n.m.id, []fabric.Frame{f}, relayRoute)
-				p.n.sim.After(p.n.c.relayDelay(e.to.m, e.n.m), func() {
-					if e.up && len(e.sent) > 0 { // acknowledgements arrive in order
-						e.sent = e.sent[1:]
-						p.n.Resolve([]fabric.Resolution{r})
-					}
-				})
-			})
+			e.send(o, o.Prefix[k])
 		}
 	}
+
 	if len(se.Refused) > 0 {
 		return se
 	}

@@ -1,6 +1,8 @@
 package simulate
 
 import (
+	"time"
+
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
@@ -29,8 +31,14 @@ type proposal struct {
 func (n *node) attempt(p *proposal) bool {
 	own, frames, bound := n.eng.Propose(n.instant(), p.entry, n.m.clock()+callTimeout, p, nil)
 	if !bound {
-		return n.stepRaft(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(n.m.id)), Entries: []*raftpb.Entry{{Data: p.entry.Data}}}) == nil
+		err := n.stepRaft(&raftpb.Message{
+			Type:    raftpb.MsgProp.Enum(),
+			From:    new(uint64(n.m.id)),
+			Entries: []*raftpb.Entry{{Data: p.entry.Data}},
+		})
+		return err == nil
 	}
+
 	if own != nil {
 		n.step(own)
 	}
@@ -47,6 +55,7 @@ func (n *node) offerAttempt(from fabric.MemberID, m *raftpb.Message) {
 		n.offer(from, m)
 		return
 	}
+
 	n.sim.After(wait, func() {
 		n.offer(from, m)
 		n.settle()
@@ -56,16 +65,16 @@ func (n *node) offerAttempt(from fabric.MemberID, m *raftpb.Message) {
 // retry proposes a lost put again unless the call's timeout has passed. It does so even if the call
 // has completed, because an application may be slow to cancel its context.
 func (n *node) retry(lost engine.LostAttempt) {
-	p, pause := lost.Tag.(*proposal), engine.RetryPause
+	var pause time.Duration
 	switch lost.Reason {
 	case engine.RetryDropped:
 		n.c.report.DropRetries++
+		pause = engine.RetryPause
 	case engine.RetryTermEnded:
 		n.c.report.Retries++
-		fallthrough
-	default:
-		pause = 0
 	}
+
+	p := lost.Tag.(*proposal)
 	n.sim.After(pause, func() {
 		if n.c.net.Now() < p.call.at+callTimeout {
 			n.attempt(p)
@@ -80,7 +89,8 @@ type onceCheck map[uint64]uint64
 
 func (k onceCheck) applied(n *node, number, index uint64) {
 	if first, ok := k[number]; ok && first != index {
-		n.c.fail(checkX1, "%s applies put %d at index %d, but it was already committed at index %d", n.m.id, number, index, first)
+		n.c.fail(checkX1, "%s applies put %d at index %d, but it was already committed at index %d",
+			n.m.id, number, index, first)
 	}
 	k[number] = index
 }

@@ -13,10 +13,11 @@ type rounds struct {
 func (r *rounds) init() { r.asked = map[ballot]bool{} }
 
 func (r *rounds) stepped(n *node, m *raftpb.Message) {
-	at := ballot{m.GetFrom(), m.GetTerm()}
+	at := ballot{voter: m.GetFrom(), term: m.GetTerm()}
 	if m.GetType() != raftpb.MsgVote || r.asked[at] {
 		return
 	}
+
 	r.asked[at] = true
 	r.since++
 	n.c.report.Rounds++
@@ -27,10 +28,12 @@ func (r *rounds) elected(n *node) {
 		return
 	}
 	r.term = n.term
+
 	rep := &n.c.report
 	rep.Elections++
 	rep.MaxRounds = max(rep.MaxRounds, r.since)
 	r.since = 0
+
 	n.c.led()
 	n.c.trace("%s leads term %d", n.m.id, n.term)
 }

@@ -19,7 +19,8 @@ type Fault struct {
 
 // String formats the fault as one line of a schedule.
 func (f Fault) String() string {
-	return fmt.Sprintf("%3d  %-16s at %-10v for %v", f.Number, f.Kind, f.At.Round(time.Millisecond), f.For.Round(time.Millisecond))
+	return fmt.Sprintf("%3d  %-16s at %-10v for %v",
+		f.Number, f.Kind, f.At.Round(time.Millisecond), f.For.Round(time.Millisecond))
 }
 
 // A kind is a type of fault that requires a cluster of at least the given number of members. start
@@ -40,36 +41,36 @@ type injection struct {
 // kinds lists the faults of the regular schedule, which are equally likely.
 // docs/research/simulator.md cites their sources.
 var kinds = []kind{
-	{"crash", 1, crash},
-	{"crash-leader", 1, crashLeader},
-	{"power-loss", 1, powerLoss},
-	{"pause", 1, pause},
-	{"pause-leader", 1, pauseLeader},
-	{"stuck-handler", 1, stuckHandler},
-	{"one-way-cut", 2, oneWayCut},
-	{"deaf-leader", 2, deafLeader},
-	{"chained", 3, chained},
-	{"quorum-loss", 3, quorumLoss},
-	{"constrained", 3, constrained},
-	{"rotating-hub", 3, rotatingHub},
-	{"bridge", 3, bridge},
-	{"flapping", 2, flapping},
-	{"split", 2, split},
-	{"loss", 1, loss},
-	{"delay", 1, delay},
-	{"reorder", 1, reorder},
-	{"duplicate", 1, duplicate},
-	{"corrupt", 1, corrupt},
-	{"clock-skew", 1, clockSkew},
-	{"storage-stall", 1, storageStall},
-	{"storage-slow", 1, storageSlow},
-	{"membership", 1, membership},
-	{"transfer", 1, transfer},
+	{name: "crash", members: 1, start: crash},
+	{name: "crash-leader", members: 1, start: crashLeader},
+	{name: "power-loss", members: 1, start: powerLoss},
+	{name: "pause", members: 1, start: pause},
+	{name: "pause-leader", members: 1, start: pauseLeader},
+	{name: "stuck-handler", members: 1, start: stuckHandler},
+	{name: "one-way-cut", members: 2, start: oneWayCut},
+	{name: "deaf-leader", members: 2, start: deafLeader},
+	{name: "chained", members: 3, start: chained},
+	{name: "quorum-loss", members: 3, start: quorumLoss},
+	{name: "constrained", members: 3, start: constrained},
+	{name: "rotating-hub", members: 3, start: rotatingHub},
+	{name: "bridge", members: 3, start: bridge},
+	{name: "flapping", members: 2, start: flapping},
+	{name: "split", members: 2, start: split},
+	{name: "loss", members: 1, start: loss},
+	{name: "delay", members: 1, start: delay},
+	{name: "reorder", members: 1, start: reorder},
+	{name: "duplicate", members: 1, start: duplicate},
+	{name: "corrupt", members: 1, start: corrupt},
+	{name: "clock-skew", members: 1, start: clockSkew},
+	{name: "storage-stall", members: 1, start: storageStall},
+	{name: "storage-slow", members: 1, start: storageSlow},
+	{name: "membership", members: 1, start: membership},
+	{name: "transfer", members: 1, start: transfer},
 }
 
 // failovers is the fault that crashes the leader and then candidates. Config.Failovers schedules it
 // separately from the other faults.
-var failovers = kind{"failover", 2, failoverFault}
+var failovers = kind{name: "failover", members: 2, start: failoverFault}
 
 // Kinds returns the names of the faults in the regular schedule.
 func Kinds() (names []string) {
@@ -97,16 +98,20 @@ func (c *cluster) schedule(end time.Duration) []Fault {
 			faults = append(faults, f)
 		}
 	}
+
 	faults = append(faults, c.failovers(end)...)
 	faults = append(faults, c.rollbacks(end)...)
 	faults = append(faults, c.slowDisks(end)...)
+
 	if h := c.cfg.hooks.schedule; h != nil {
 		faults = h(faults)
 	}
 	if c.cfg.Only != nil {
 		faults = only(faults, c.cfg.Only)
 	}
-	c.report.Schedule, c.report.Scheduled = faults, len(faults)
+
+	c.report.Schedule = faults
+	c.report.Scheduled = len(faults)
 	return faults
 }
 
@@ -128,29 +133,35 @@ func (c *cluster) inject(faults []Fault) {
 	healed := time.Duration(0)
 	for _, f := range faults {
 		healed = max(healed, f.At+f.For)
-		s := &injection{f, c, stream(c.cfg.Seed, streamFault+uint64(f.Number))}
-		c.net.At(f.At, func() {
-			if c.net.Now() < c.faultsPausedUntil {
-				c.trace("fault %s is skipped because a rolled-back member is starting", f.Kind)
-				return
-			}
-			end := s.begin()
-			if end == nil {
-				c.trace("fault %s is skipped because no member is a suitable target", f.Kind)
-				return
-			}
-			c.report.Faults[f.Kind]++
-			c.ongoing[f.Kind]++
-			c.checks.elections.faultBegins(f.Kind)
-			c.net.At(f.At+f.For, func() {
-				c.trace("%s ends", f.Kind)
-				c.ongoing[f.Kind]--
-				end()
-				c.checks.elections.faultEnds(f.Kind)
-			})
-		})
+		s := &injection{Fault: f, c: c, rng: stream(c.cfg.Seed, streamFault+uint64(f.Number))}
+		c.net.At(f.At, s.run)
 	}
 	c.net.At(healed, func() { c.clients.healed = len(c.clients.calls) })
+}
+
+// run starts the fault and schedules its end, unless the fault has to be skipped.
+func (s *injection) run() {
+	c := s.c
+	if c.net.Now() < c.faultsPausedUntil {
+		c.trace("fault %s is skipped because a rolled-back member is starting", s.Kind)
+		return
+	}
+
+	end := s.begin()
+	if end == nil {
+		c.trace("fault %s is skipped because no member is a suitable target", s.Kind)
+		return
+	}
+	c.report.Faults[s.Kind]++
+	c.ongoing[s.Kind]++
+	c.checks.elections.faultBegins(s.Kind)
+
+	c.net.At(s.At+s.For, func() {
+		c.trace("%s ends", s.Kind)
+		c.ongoing[s.Kind]--
+		end()
+		c.checks.elections.faultEnds(s.Kind)
+	})
 }
 
 // begin starts the fault if the cluster is large enough.
@@ -166,6 +177,7 @@ func kindOf(name string) *kind {
 	if name == failovers.name {
 		return &failovers
 	}
+
 	for _, of := range [][]kind{kinds, rollbackKinds, pipelineKinds} {
 		for i := range of {
 			if of[i].name == name {
@@ -179,7 +191,7 @@ func kindOf(name string) *kind {
 // alive returns the members that are neither dead nor paused, in order.
 func (s *injection) alive() (ms []*member) {
 	for _, m := range s.c.members {
-		if !m.dead && m.paused == 0 {
+		if m.running() {
 			ms = append(ms, m)
 		}
 	}
@@ -221,6 +233,7 @@ func (s *injection) shuffled() []*member {
 		}
 	}
 	s.rng.Shuffle(len(ms), func(i, j int) { ms[i], ms[j] = ms[j], ms[i] })
+
 	leader := s.c.leader()
 	for i, m := range ms {
 		if m == leader {

@@ -21,13 +21,37 @@ func TestPreviouslyFailingSeedsPass(t *testing.T) {
 		"row of a previous incarnation": {Seed: 250036, Members: 7, Only: []int{0, 1, 2, 4, 5, 15}},
 		// Simulator bug: one membership change kept adding a member that a concurrent change
 		// removed.
-		"concurrent membership changes": {Seed: 600365, Rollbacks: 2, Options: Options{EarlyCommit: true, Audit: true, QuorumReads: true, DataCheck: true, RollbackDetection: true}, Only: []int{2, 3}},
+		"concurrent membership changes": {
+			Seed:      600365,
+			Rollbacks: 2,
+			Options: Options{
+				EarlyCommit:       true,
+				Audit:             true,
+				QuorumReads:       true,
+				DataCheck:         true,
+				RollbackDetection: true,
+			},
+			Only: []int{2, 3},
+		},
 		// Simulator bug: the port refused a frame for one of two followers, and the acknowledgement
 		// of the other follower then never reached the engine.
-		"frame refused for one of two followers": {Seed: 910449, Rollbacks: 2, Options: Options{EarlyCommit: true, Audit: true, QuorumReads: true, DataCheck: true, RollbackDetection: true}, Only: []int{0, 2, 5, 14, 30, 31}},
+		"frame refused for one of two followers": {
+			Seed:      910449,
+			Rollbacks: 2,
+			Options: Options{
+				EarlyCommit:       true,
+				Audit:             true,
+				QuorumReads:       true,
+				DataCheck:         true,
+				RollbackDetection: true,
+			},
+			Only: []int{0, 2, 5, 14, 30, 31},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg.Elections, cfg.Relays, cfg.Failovers = election.On, true, 2
+			cfg.Elections = election.On
+			cfg.Relays = true
+			cfg.Failovers = 2
 			if r := run(t, cfg); r.Failed() {
 				t.Errorf("%v", r.Failures)
 			}

@@ -24,8 +24,10 @@ func TestPreviouslyFailingSeedsPassWithOrderedDelivery(t *testing.T) {
 		"barrier regresses with five members":     {Seed: 200227, Members: 5, Only: []int{8, 9, 11, 15}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg.Elections, cfg.Failovers = election.On, 2
-			cfg.Relays, cfg.Ordered = true, true
+			cfg.Elections = election.On
+			cfg.Failovers = 2
+			cfg.Relays = true
+			cfg.Ordered = true
 			if r := run(t, cfg); r.Failed() {
 				t.Errorf("checks failed: %v", r.Failures)
 			}

@@ -15,9 +15,12 @@ func Shrink(cfg Config, failed *Report, progress func(faults int)) (*Report, err
 	if !failed.Failed() {
 		return failed, nil
 	}
+
 	check := failed.Failures[0].Check
-	best, numbers := failed, numbersOf(failed.Schedule)
+	best := failed
+	numbers := numbersOf(failed.Schedule)
 	runs := 0
+
 	try := func(numbers []int) (bool, error) {
 		runs++
 		cfg.Only = numbers
@@ -25,23 +28,27 @@ func Shrink(cfg Config, failed *Report, progress func(faults int)) (*Report, err
 		if err != nil {
 			return false, err
 		}
-		if ok := slices.ContainsFunc(r.Failures, func(f Failure) bool { return f.Check == check }); !ok {
+		if !slices.ContainsFunc(r.Failures, func(f Failure) bool { return f.Check == check }) {
 			return false, nil
 		}
 		best = r
 		return true, nil
 	}
+
 	for part := (len(numbers) + 1) / 2; part > 0 && runs < maxShrinkRuns; {
 		smaller := false
 		for at := 0; at < len(numbers) && runs < maxShrinkRuns; {
-			// non-nil, because nil selects all faults
-			rest := append(append([]int{}, numbers[:at]...), numbers[min(at+part, len(numbers)):]...)
+			// The slice must not be nil, which would select all faults.
+			rest := append([]int{}, numbers[:at]...)
+			rest = append(rest, numbers[min(at+part, len(numbers)):]...)
 			ok, err := try(rest)
 			if err != nil {
 				return nil, err
 			}
+
 			if ok {
-				numbers, smaller = rest, true
+				numbers = rest
+				smaller = true
 			} else {
 				at += part
 			}
@@ -49,6 +56,8 @@ func Shrink(cfg Config, failed *Report, progress func(faults int)) (*Report, err
 				progress(len(numbers))
 			}
 		}
+
+		// Single faults are tried again until none of them can be removed.
 		switch {
 		case part > 1:
 			part = (part + 1) / 2

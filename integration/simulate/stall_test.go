@@ -32,9 +32,10 @@ func newStallRun(t *testing.T, cfg Config) *stallRun {
 	c.net.Advance(12 * time.Second)
 	c.clients.start()
 	c.net.Advance(time.Second + time.Duration(cfg.Seed)*13*time.Millisecond)
-	l := c.mustLead(t)
-	followers := slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m == l })
-	return &stallRun{c, t, append([]*member{l}, followers...), l.node.rn.BasicStatus().GetTerm()}
+
+	r := &stallRun{cluster: c, t: t}
+	r.findLeader()
+	return r
 }
 
 // newDetectionRun starts a cluster under load whose members have the timers of etcd-dv.
@@ -43,6 +44,7 @@ func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
 	c := clusterOf(t, cfg)
 	c.clients.start()
 	c.net.Advance(4*time.Second + time.Duration(seed)*13*time.Millisecond)
+
 	r := &stallRun{cluster: c, t: t}
 	r.findLeader()
 	return r
@@ -52,7 +54,8 @@ func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
 // newTerms counts.
 func (r *stallRun) findLeader() {
 	l := r.mustLead(r.t)
-	r.ordered = append([]*member{l}, slices.DeleteFunc(slices.Clone(r.members), func(m *member) bool { return m == l })...)
+	followers := slices.DeleteFunc(slices.Clone(r.members), func(m *member) bool { return m == l })
+	r.ordered = append([]*member{l}, followers...)
 	r.term = l.node.rn.BasicStatus().GetTerm()
 }
 
@@ -210,7 +213,9 @@ func withElectionTimeout(cfg Config, leaderTimeouts ...time.Duration) Config {
 	cfg.hooks.raft = func(c *raft.Config) { c.ElectionTick = int(timeout / raftTick) }
 	cfg.hooks.member = func(c *engine.Config) {
 		e := c.Elections
-		e.StallAfter, e.Backoff, e.LeaderTimeout = timeout, timeout, timeout
+		e.StallAfter = timeout
+		e.Backoff = timeout
+		e.LeaderTimeout = timeout
 		if i := int(c.Self) - 1; i < len(leaderTimeouts) {
 			e.LeaderTimeout = leaderTimeouts[i]
 		}
@@ -228,12 +233,43 @@ func TestLeaderTimeoutDelaysFailoverAfterPauseOrStallButNotCrash(t *testing.T) {
 		// times after the fault at which the leader must still lead and must have been replaced
 		kept, replaced time.Duration
 	}{
-		{"pause", nil, pause, 4800 * ms, 10200 * ms},
-		{"stall", nil, func(r *stallRun) { r.freeze(0, 0, time.Minute) }, 4800 * ms, 10500 * ms},
-		{"crash", nil, func(r *stallRun) { r.ordered[0].kill(); r.ordered[0].notifyClosed() }, 0, 50 * ms},
-		{"pause with explicit timeouts", []time.Duration{300 * ms, 300 * ms, 300 * ms}, pause, 250 * ms, 400 * ms},
-		{"pause with different timeouts", []time.Duration{0, 0, 2000 * ms}, pause, 1900 * ms, 2100 * ms},
-		{"pause when one follower keeps the default timeout", []time.Duration{0, 0}, pause, 4800 * ms, 10200 * ms},
+		{name: "pause", fault: pause, kept: 4800 * ms, replaced: 10200 * ms},
+		{
+			name:     "stall",
+			fault:    func(r *stallRun) { r.freeze(0, 0, time.Minute) },
+			kept:     4800 * ms,
+			replaced: 10500 * ms,
+		},
+		{
+			name: "crash",
+			fault: func(r *stallRun) {
+				r.ordered[0].kill()
+				r.ordered[0].notifyClosed()
+			},
+			kept:     0,
+			replaced: 50 * ms,
+		},
+		{
+			name:           "pause with explicit timeouts",
+			leaderTimeouts: []time.Duration{300 * ms, 300 * ms, 300 * ms},
+			fault:          pause,
+			kept:           250 * ms,
+			replaced:       400 * ms,
+		},
+		{
+			name:           "pause with different timeouts",
+			leaderTimeouts: []time.Duration{0, 0, 2000 * ms},
+			fault:          pause,
+			kept:           1900 * ms,
+			replaced:       2100 * ms,
+		},
+		{
+			name:           "pause when one follower keeps the default timeout",
+			leaderTimeouts: []time.Duration{0, 0},
+			fault:          pause,
+			kept:           4800 * ms,
+			replaced:       10200 * ms,
+		},
 	} {
 		forStallSeeds(t, tc.name, 3, func(t *testing.T, cfg Config) {
 			r := newStallRun(t, withElectionTimeout(cfg, tc.leaderTimeouts...))

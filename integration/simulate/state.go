@@ -26,6 +26,7 @@ func (s *state) decode(b []byte) error {
 	if len(b) != 8*(keys+1) {
 		return fmt.Errorf("invalid snapshot: got %d bytes, want %d", len(b), 8*(keys+1))
 	}
+
 	s.confs = binary.LittleEndian.Uint64(b[8*keys:])
 	for i := range s.value {
 		s.value[i] = binary.LittleEndian.Uint64(b[8*i:])
@@ -53,7 +54,7 @@ func decodeCommand(b []byte) (cmd command, err error) {
 	if len(b) < commandLen || b[8] >= keys {
 		return cmd, fmt.Errorf("entry of %d bytes is not a valid command", len(b))
 	}
-	return command{binary.LittleEndian.Uint64(b), b[8]}, nil
+	return command{number: binary.LittleEndian.Uint64(b), key: b[8]}, nil
 }
 
 // digest returns a non-zero hash of the registers.

@@ -66,33 +66,40 @@ func (s *Suite) Run(ctx context.Context) (*Summary, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
+
 	sum := newSummary()
 	file, done, err := s.open()
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close()
+
 	members := s.Members
 	if len(members) == 0 {
 		members = []int{3}
 	}
+
 	for i := range max(1, s.Seeds) {
 		for _, n := range members {
 			if err := ctx.Err(); err != nil {
 				return sum, err
 			}
-			key := runKey{n, s.First + uint64(i)}
+
+			key := runKey{members: n, seed: s.First + uint64(i)}
 			r, old := done[key]
 			if !old {
 				cfg := s.Config
-				cfg.Seed, cfg.Members = key.seed, key.members
-				if r, err = Run(cfg); err != nil {
+				cfg.Seed = key.seed
+				cfg.Members = key.members
+				r, err = Run(cfg)
+				if err != nil {
 					return sum, err
 				}
 				if err := file.Add(r); err != nil {
 					return sum, err
 				}
 			}
+
 			sum.add(r)
 			if s.Done != nil {
 				s.Done(r, old)
@@ -107,8 +114,10 @@ func (s *Suite) open() (*journal.Journal, map[runKey]*Report, error) {
 	if s.Results == "" {
 		return nil, nil, nil
 	}
+
 	done := map[runKey]*Report{}
-	j, err := journal.Open(s.Results, s.header(), readHeader(s.checkHeader), readReport(func(r *Report) { done[runKey{r.Members, r.Seed}] = r }))
+	remember := func(r *Report) { done[runKey{members: r.Members, seed: r.Seed}] = r }
+	j, err := journal.Open(s.Results, s.header(), readHeader(s.checkHeader), readReport(remember))
 	if err != nil {
 		return nil, nil, fmt.Errorf("simulate: %w", err)
 	}
@@ -144,11 +153,13 @@ func Summarize(results string) (sum *Summary, about string, err error) {
 		return nil, "", err
 	}
 	defer file.Close()
+
 	sum = newSummary()
-	_, err = journal.Read(file, readHeader(func(h header) error {
+	describe := func(h header) error {
 		about = fmt.Sprintf("version %s, %v", h.Version, h)
 		return nil
-	}), readReport(sum.add))
+	}
+	_, err = journal.Read(file, readHeader(describe), readReport(sum.add))
 	if err != nil {
 		return nil, "", fmt.Errorf("simulate: results in %s: %w", results, err)
 	}
@@ -157,7 +168,8 @@ func Summarize(results string) (sum *Summary, about string, err error) {
 
 func (s *Suite) checkHeader(h header) error {
 	if h.Version != s.Version {
-		return fmt.Errorf("the results are from version %q, this is %q: use another file or delete it", h.Version, s.Version)
+		return fmt.Errorf("the results are from version %q, this is %q: use another file or delete it",
+			h.Version, s.Version)
 	}
 	if want := s.header(); h != want {
 		return fmt.Errorf("the results are from runs with %v, this run has %v: use another file or delete it", h, want)

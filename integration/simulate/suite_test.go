@@ -13,7 +13,9 @@ import (
 
 func smallSuite(results string) *Suite {
 	return &Suite{First: 10, Seeds: 3, Members: []int{1, 3}, Results: results, Version: "v1", Config: Config{
-		Duration: 6 * time.Second, Proposals: 1, Only: []int{},
+		Duration:  6 * time.Second,
+		Proposals: 1,
+		Only:      []int{},
 	}}
 }
 
@@ -26,6 +28,7 @@ func (s *Suite) mustRun(t *testing.T) (sum *Summary, fresh, old int) {
 			fresh++
 		}
 	}
+
 	sum, err := s.Run(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -41,6 +44,7 @@ func TestSuiteResumesFromResultsFile(t *testing.T) {
 	if fresh != 6 || old != 0 {
 		t.Fatalf("%d new runs and %d from the file, want 6 and 0", fresh, old)
 	}
+
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -53,6 +57,7 @@ func TestSuiteResumesFromResultsFile(t *testing.T) {
 	if err := os.WriteFile(file, []byte(cut), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	again, fresh, old := smallSuite(file).mustRun(t)
 	if fresh != 3 || old != 3 {
 		t.Errorf("%d runs, %d from the file, want 3 and 3", fresh, old)
@@ -62,7 +67,9 @@ func TestSuiteResumesFromResultsFile(t *testing.T) {
 			t.Errorf("%d members: %+v, want %+v", n, a, z)
 		}
 	}
-	if _, fresh, old = smallSuite(file).mustRun(t); fresh != 0 || old != 6 {
+
+	_, fresh, old = smallSuite(file).mustRun(t)
+	if fresh != 0 || old != 6 {
 		t.Errorf("%d runs, %d from the file, want all from the file", fresh, old)
 	}
 }
@@ -72,23 +79,32 @@ func TestSuiteRejectsInvalidInput(t *testing.T) {
 	s := smallSuite(file)
 	s.Seeds = 1
 	s.mustRun(t)
+
 	other := smallSuite(file)
 	other.Version = "v2"
 	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), `version "v1", this is "v2"`) {
 		t.Errorf("Run() with another version = %v, want a version error", err)
 	}
+
 	if err := os.WriteFile(file, []byte("{}x\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Run(t.Context()); err == nil || !strings.Contains(err.Error(), file) {
 		t.Errorf("Run() with a malformed file = %v, want an error that names the file", err)
 	}
-	bad := Suite{Seeds: -1, Members: []int{0, 99}, Config: Config{Members: -3, Duration: -1, Proposals: -1, Only: []int{-2}}}
+
+	bad := Suite{
+		Seeds:   -1,
+		Members: []int{0, 99},
+		Config:  Config{Members: -3, Duration: -1, Proposals: -1, Only: []int{-2}},
+	}
 	_, err := bad.Run(t.Context())
 	if err == nil {
 		t.Fatal("Run() accepted an invalid suite")
 	}
-	for _, want := range []string{"Seeds is -1", "holds 0", "holds 99", "Members is -3", "Duration is", "Proposals is -1", "Only holds -2"} {
+	for _, want := range []string{
+		"Seeds is -1", "holds 0", "holds 99", "Members is -3", "Duration is", "Proposals is -1", "Only holds -2",
+	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("error does not contain %q: %v", want, err)
 		}
@@ -102,16 +118,24 @@ func TestSuiteRejectsInvalidInput(t *testing.T) {
 func TestSuiteRejectsResultsWithOtherSettings(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
 	s := smallSuite(file)
-	s.Seeds, s.Members = 1, []int{3}
-	s.Config.Elections, s.Config.Failovers = election.On, 1
+	s.Seeds = 1
+	s.Members = []int{3}
+	s.Config.Elections = election.On
+	s.Config.Failovers = 1
 	s.mustRun(t)
+
 	other := smallSuite(file)
-	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "this run has --failovers=0 --elections=off") {
+	_, err := other.Run(t.Context())
+	if err == nil || !strings.Contains(err.Error(), "this run has --failovers=0 --elections=off") {
 		t.Errorf("Run() with another election mode = %v, want a settings error", err)
 	}
+
 	other = smallSuite(file)
-	other.Config.Elections, other.Config.Failovers, other.Config.Relays = election.On, 1, true
-	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "this run has --failovers=1 --disable=") {
+	other.Config.Elections = election.On
+	other.Config.Failovers = 1
+	other.Config.Relays = true
+	_, err = other.Run(t.Context())
+	if err == nil || !strings.Contains(err.Error(), "this run has --failovers=1 --disable=") {
 		t.Errorf("Run() with relays enabled = %v, want a settings error", err)
 	}
 }
@@ -121,9 +145,11 @@ func TestSuiteRejectsResultsWithOtherSettings(t *testing.T) {
 func TestSummaryOfResultsFileMatchesOriginalRuns(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
 	s := smallSuite(file)
-	s.Config.Elections, s.Config.Failovers = election.On, 1
+	s.Config.Elections = election.On
+	s.Config.Failovers = 1
 	s.Config.Only = []int{maxScheduledFaults} // only the failover
 	ran, _, _ := s.mustRun(t)
+
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -132,21 +158,28 @@ func TestSummaryOfResultsFileMatchesOriginalRuns(t *testing.T) {
 	if err := os.WriteFile(file, text, 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	sum, about, err := Summarize(file)
 	if err != nil || about != "version v1, "+s.Config.flags() {
 		t.Fatalf("%q, %v", about, err)
 	}
+
 	var want, got strings.Builder
 	ran.Table(&want)
 	sum.Table(&got)
 	if got.String() != want.String() {
 		t.Errorf("\n%s\nwant\n%s", got.String(), want.String())
 	}
-	for _, line := range []string{"| members | 1 | 3 |\n| --- | --- | --- |\n| seeds | 3 | 3 |\n| failed | 0 | 0 |", "| fault: failover | 0 | 3 |", "0 failed, 1 rounds × "} {
+	for _, line := range []string{
+		"| members | 1 | 3 |\n| --- | --- | --- |\n| seeds | 3 | 3 |\n| failed | 0 | 0 |",
+		"| fault: failover | 0 | 3 |",
+		"0 failed, 1 rounds × ",
+	} {
 		if !strings.Contains(got.String(), line) {
 			t.Errorf("table does not contain %q:\n%s", line, got.String())
 		}
 	}
+
 	if after, err := os.ReadFile(file); err != nil || string(after) != string(text) {
 		t.Errorf("the file changed: %v", err)
 	}
@@ -174,16 +207,29 @@ func TestSuiteStopsWhenCanceled(t *testing.T) {
 func TestSummaryCountsFailuresByCheck(t *testing.T) {
 	s := newSummary()
 	for seed := range uint64(4) {
-		r := &Report{Seed: seed, Members: 3, Wall: time.Second, Events: 1e6, Messages: 5e4, MaxRounds: int(seed % 2), Faults: map[string]int{"crash": 2}}
+		r := &Report{
+			Seed:      seed,
+			Members:   3,
+			Wall:      time.Second,
+			Events:    1e6,
+			Messages:  5e4,
+			MaxRounds: int(seed % 2),
+			Faults:    map[string]int{"crash": 2},
+		}
 		if seed >= 2 {
 			r.Failures = []Failure{{Check: checkLinear}}
 		}
 		s.add(r)
 	}
+
 	var b strings.Builder
 	s.Write(&b)
 	for _, want := range []string{
-		"3 members: 4 seeds, 2 failed", "faults      8: crash 8", "2×0 2×1", "1.00 M fabric events/s, 50 k raft messages/s", "FAILED      linearizable: 2 seeds, the first is 2",
+		"3 members: 4 seeds, 2 failed",
+		"faults      8: crash 8",
+		"2×0 2×1",
+		"1.00 M fabric events/s, 50 k raft messages/s",
+		"FAILED      linearizable: 2 seeds, the first is 2",
 	} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("summary does not contain %q:\n%s", want, b.String())

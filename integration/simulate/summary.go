@@ -30,6 +30,12 @@ func total(of map[string]int) (n int) {
 	return n
 }
 
+func addCounts(to, from map[string]int) {
+	for what, n := range from {
+		to[what] += n
+	}
+}
+
 // Failed returns the number of failed runs.
 func (s *Summary) Failed() (n int) {
 	for _, z := range s.sizes {
@@ -41,23 +47,28 @@ func (s *Summary) Failed() (n int) {
 func (s *Summary) add(r *Report) {
 	z := s.sizes[r.Members]
 	if z == nil {
-		z = &sizeSummary{seedsByMaxRounds: map[int]int{}, failuresOf: map[string]int{}, firstOfFailure: map[string]uint64{}}
-		z.Faults, z.Inside, z.Outside, z.OutsideWhy = map[string]int{}, map[string]int{}, map[string]int{}, map[string]int{}
+		z = &sizeSummary{
+			seedsByMaxRounds: map[int]int{},
+			failuresOf:       map[string]int{},
+			firstOfFailure:   map[string]uint64{},
+		}
+		z.Faults = map[string]int{}
+		z.Inside = map[string]int{}
+		z.Outside = map[string]int{}
+		z.OutsideWhy = map[string]int{}
 		z.Members = r.Members
 		s.sizes[r.Members] = z
 	}
+
 	z.seeds++
 	z.Simulated += r.Simulated
 	z.Wall += r.Wall
 	z.Events += r.Events
-	for kind, n := range r.Faults {
-		z.Faults[kind] += n
-	}
-	for _, c := range [][2]map[string]int{{z.Inside, r.Inside}, {z.Outside, r.Outside}, {z.OutsideWhy, r.OutsideWhy}} {
-		for what, n := range c[1] {
-			c[0][what] += n
-		}
-	}
+	addCounts(z.Faults, r.Faults)
+
+	addCounts(z.Inside, r.Inside)
+	addCounts(z.Outside, r.Outside)
+	addCounts(z.OutsideWhy, r.OutsideWhy)
 	z.InsideTime += r.InsideTime
 	z.Failovers += r.Failovers
 	z.FailoverTime += r.FailoverTime
@@ -65,27 +76,32 @@ func (s *Summary) add(r *Report) {
 	z.Held += r.Held
 	z.Endorsements += r.Endorsements
 	z.HealthTransfers += r.HealthTransfers
+
 	z.Rollbacks += r.Rollbacks
 	z.Recovered += r.Recovered
 	z.RollbackExits += r.RollbackExits
 	z.UnsafeRollbacks += r.UnsafeRollbacks
+
 	z.EarlyCommits += r.EarlyCommits
 	z.QuorumReads += r.QuorumReads
 	z.Confirmations += r.Confirmations
 	z.Retries += r.Retries
 	z.DropRetries += r.DropRetries
+
 	z.Pipelined += r.Pipelined
 	z.Flushes += r.Flushes
 	z.Stalls += r.Stalls
 	z.StateWaits += r.StateWaits
 	z.RoundReads += r.RoundReads
 	z.UnsyncedAtCrash += r.UnsyncedAtCrash
+
 	z.Views += r.Views
 	z.SyntheticFrames += r.SyntheticFrames
 	z.OrderedMessages += r.OrderedMessages
 	z.BypassEpisodes += r.BypassEpisodes
 	z.Delivered += r.Delivered
 	z.Relayed += r.Relayed
+
 	z.Elections += r.Elections
 	z.Rounds += r.Rounds
 	z.Acked += r.Acked
@@ -96,12 +112,14 @@ func (s *Summary) add(r *Report) {
 	z.Reconfigs += r.Reconfigs
 	z.Restarts += r.Restarts
 	z.seedsByMaxRounds[r.MaxRounds]++
+
 	if !r.Failed() {
 		return
 	}
 	z.failed++
 	check := r.Failures[0].Check
-	if z.failuresOf[check]++; z.failuresOf[check] == 1 {
+	z.failuresOf[check]++
+	if z.failuresOf[check] == 1 {
 		z.firstOfFailure[check] = r.Seed
 	}
 }
@@ -110,7 +128,8 @@ func (s *Summary) add(r *Report) {
 func (s *Summary) Write(w io.Writer) {
 	for _, members := range slices.Sorted(maps.Keys(s.sizes)) {
 		z := s.sizes[members]
-		fmt.Fprintf(w, "%d members: %d seeds, %d failed; %v simulated in %v\n", members, z.seeds, z.failed, z.Simulated.Round(time.Second), z.Wall.Round(time.Millisecond))
+		fmt.Fprintf(w, "%d members: %d seeds, %d failed; %v simulated in %v\n",
+			members, z.seeds, z.failed, z.Simulated.Round(time.Second), z.Wall.Round(time.Millisecond))
 		fmt.Fprintf(w, "  faults      %d:", z.faultsInjected())
 		for i, kind := range slices.Sorted(maps.Keys(z.Faults)) {
 			if i > 0 {
@@ -118,25 +137,33 @@ func (s *Summary) Write(w io.Writer) {
 			}
 			fmt.Fprintf(w, " %s %d", kind, z.Faults[kind])
 		}
+
 		fmt.Fprintf(w, "\n  elections   %d in %d rounds; seeds by their longest election:", z.Elections, z.Rounds)
 		for _, n := range slices.Sorted(maps.Keys(z.seedsByMaxRounds)) {
 			fmt.Fprintf(w, " %d×%d", z.seedsByMaxRounds[n], n)
 		}
-		fmt.Fprintf(w, "\n  inside E1's assumption: %s (%v on average); outside: %s (%s)", counts(z.Inside), mean(z.InsideTime, total(z.Inside)), counts(z.Outside), counts(z.OutsideWhy))
+		fmt.Fprintf(w, "\n  inside E1's assumption: %s (%v on average); outside: %s (%s)",
+			counts(z.Inside), mean(z.InsideTime, total(z.Inside)), counts(z.Outside), counts(z.OutsideWhy))
 		fmt.Fprintf(w, "\n  failovers   %d, %v on average, at most %v; %d endorsements, %d messages held",
-			z.Failovers, mean(z.FailoverTime, z.Failovers), z.MaxFailoverTime.Round(time.Millisecond), z.Endorsements, z.Held)
+			z.Failovers, mean(z.FailoverTime, z.Failovers), z.MaxFailoverTime.Round(time.Millisecond),
+			z.Endorsements, z.Held)
 		if z.Rollbacks > 0 {
 			fmt.Fprintf(w, "\n  rollbacks   %s", z.describeRollbacks())
 		}
-		fmt.Fprintf(w, "\n  work        %d puts, %d gets, %d raft messages, %d reconstructed from rows; %d restarts, %d snapshots, %d configurations\n",
+
+		fmt.Fprintf(w, "\n  work        %d puts, %d gets, %d raft messages, %d reconstructed from rows; "+
+			"%d restarts, %d snapshots, %d configurations\n",
 			z.Acked, z.Reads, z.Messages, z.FromRows, z.Restarts, z.Snapshots, z.Reconfigs)
 		z.writePipeline(w)
 		z.writeHealth(w)
 		if s := z.Wall.Seconds(); s > 0 {
-			fmt.Fprintf(w, "  speed       %.2f M fabric events/s, %.0f k raft messages/s\n", float64(z.Events)/s/1e6, float64(z.Messages)/s/1e3)
+			fmt.Fprintf(w, "  speed       %.2f M fabric events/s, %.0f k raft messages/s\n",
+				float64(z.Events)/s/1e6, float64(z.Messages)/s/1e3)
 		}
+
 		for _, check := range slices.Sorted(maps.Keys(z.failuresOf)) {
-			fmt.Fprintf(w, "  FAILED      %s: %d seeds, the first is %d\n", check, z.failuresOf[check], z.firstOfFailure[check])
+			fmt.Fprintf(w, "  FAILED      %s: %d seeds, the first is %d\n",
+				check, z.failuresOf[check], z.firstOfFailure[check])
 		}
 	}
 }

@@ -19,6 +19,7 @@ func (s *Summary) Table(w io.Writer) {
 		}
 		fmt.Fprintln(w)
 	}
+
 	row("members", func(z *sizeSummary) string { return fmt.Sprint(z.Members) })
 	row("---", func(*sizeSummary) string { return "---" })
 	row("seeds", func(z *sizeSummary) string { return fmt.Sprint(z.seeds) })
@@ -29,6 +30,7 @@ func (s *Summary) Table(w io.Writer) {
 		return fmt.Sprintf("%d: %s", z.failed, counts(z.failuresOf))
 	})
 	row("simulated", func(z *sizeSummary) string { return z.Simulated.Round(time.Minute).String() })
+
 	for _, kind := range s.kinds() {
 		row("fault: "+kind, func(z *sizeSummary) string { return fmt.Sprint(z.Faults[kind]) })
 	}
@@ -36,14 +38,20 @@ func (s *Summary) Table(w io.Writer) {
 		return fmt.Sprintf("%d, %d, %d", z.Restarts, z.Snapshots, z.Reconfigs)
 	})
 	row("puts, gets answered", func(z *sizeSummary) string { return fmt.Sprintf("%d, %d", z.Acked, z.Reads) })
+
 	row("elections, rounds", func(z *sizeSummary) string { return fmt.Sprintf("%d, %d", z.Elections, z.Rounds) })
 	row("inside E1's assumption", func(z *sizeSummary) string { return cell(z.Inside) })
 	row("outside", func(z *sizeSummary) string { return cell(z.Outside) })
-	row("inside: mean election time", func(z *sizeSummary) string { return mean(z.InsideTime, total(z.Inside)).String() })
-	row("leader crashed or paused: count, mean, max", func(z *sizeSummary) string {
-		return fmt.Sprintf("%d, %v, %v", z.Failovers, mean(z.FailoverTime, z.Failovers), z.MaxFailoverTime.Round(time.Millisecond))
+	row("inside: mean election time", func(z *sizeSummary) string {
+		return mean(z.InsideTime, total(z.Inside)).String()
 	})
-	row("endorsements, messages held", func(z *sizeSummary) string { return fmt.Sprintf("%d, %d", z.Endorsements, z.Held) })
+	row("leader crashed or paused: count, mean, max", func(z *sizeSummary) string {
+		return fmt.Sprintf("%d, %v, %v",
+			z.Failovers, mean(z.FailoverTime, z.Failovers), z.MaxFailoverTime.Round(time.Millisecond))
+	})
+	row("endorsements, messages held", func(z *sizeSummary) string {
+		return fmt.Sprintf("%d, %d", z.Endorsements, z.Held)
+	})
 	row("CPU time", func(z *sizeSummary) string { return z.Wall.Round(time.Second).String() })
 }
 

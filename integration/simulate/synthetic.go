@@ -34,9 +34,11 @@ func newSyntheticSender(n *node) *syntheticSender {
 
 func (c *syntheticSender) later() {
 	mean := syntheticInterval
-	if c.count++; c.count%syntheticBurst == 0 {
+	c.count++
+	if c.count%syntheticBurst == 0 {
 		mean = syntheticPause
 	}
+
 	c.n.sim.After(time.Duration(c.rng.ExpFloat64()*float64(mean)), func() {
 		c.later()
 		c.send()
@@ -46,8 +48,8 @@ func (c *syntheticSender) later() {
 // send broadcasts one test frame with totally ordered delivery. It does nothing if the node is not
 // in a membership view, or if the clients have stopped.
 func (c *syntheticSender) send() {
-	if c.n.eng.Endpoint() == nil { // the group membership protocol has not started yet
-		return
+	if c.n.eng.Endpoint() == nil {
+		return // The group membership protocol has not started yet.
 	}
 	if c.n.c.clients.stopped {
 		return

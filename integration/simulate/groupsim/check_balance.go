@@ -24,6 +24,7 @@ const (
 func (c *cluster) checkBalance() {
 	c.count("balance checks")
 	c.net.Advance(livenessBound)
+
 	homes := map[*group]*host{}
 	for _, g := range c.groups {
 		homes[g] = g.leader().host

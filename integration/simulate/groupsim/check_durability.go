@@ -23,9 +23,10 @@ func (c *cluster) checkDurability(g *group, index, term uint64) {
 			stored |= 1 << id
 		}
 	}
-	if !slices.ContainsFunc(g.confs[max(0, len(g.confs)-2):], func(conf configuration) bool {
-		return isMajority(stored, conf.Voters) && isMajority(stored, conf.VotersOutgoing)
-	}) {
+
+	hasMajority := func(conf configuration) bool { return isQuorum(stored, conf.ConfState) }
+	lastTwo := g.confs[max(0, len(g.confs)-2):]
+	if !slices.ContainsFunc(lastTwo, hasMajority) {
 		c.fail(checkDurable, g, "index %d is applied before a majority has stored it%s", index, g.describe())
 	}
 }

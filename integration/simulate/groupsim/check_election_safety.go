@@ -4,7 +4,8 @@ const checkElection = "election safety"
 
 // checkElectionSafety checks that r, which is a leader, is the only leader of its term.
 func (c *cluster) checkElectionSafety(r *replica) {
-	switch other, ok := r.g.leaders[r.term]; {
+	other, ok := r.g.leaders[r.term]
+	switch {
 	case !ok:
 		r.g.leaders[r.term] = r.host.id
 		c.count("leaders elected")

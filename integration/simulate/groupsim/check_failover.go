@@ -21,8 +21,10 @@ const (
 // round plus one per failed nominee, and the survivors must get similar shares of the groups.
 func (c *cluster) checkFailover() {
 	order := c.rng.Perm(numHosts)
-	victim, second := c.hosts[order[0]], c.hosts[order[1]]
+	victim := c.hosts[order[0]]
+	second := c.hosts[order[1]]
 	c.concentrateLeaders(victim)
+
 	var orphans []*group
 	for _, g := range c.groups {
 		g.campaigns = 0
@@ -39,12 +41,16 @@ func (c *cluster) checkFailover() {
 	} else {
 		defer victim.kill(kind == "exit")()
 	}
+
 	failed := 0 // nominees
 	if c.chance(0.3) {
 		failed++
-		for deadline := c.net.Now() + failoverBound; c.net.Now() < deadline && !slices.ContainsFunc(orphans, func(g *group) bool { return g.campaigns > 0 }); {
+		hasCampaigned := func(g *group) bool { return g.campaigns > 0 }
+		deadline := c.net.Now() + failoverBound
+		for c.net.Now() < deadline && !slices.ContainsFunc(orphans, hasCampaigned) {
 			c.net.Step()
 		}
+
 		c.net.Advance(c.between(0, 2*time.Millisecond))
 		c.trace(nil, "failover: exit of host %v", second.id)
 		defer second.kill(true)()
@@ -82,7 +88,8 @@ func (c *cluster) concentrateLeaders(h *host) {
 func (c *cluster) checkElectionRounds(failed int, bound time.Duration) {
 	c.net.Advance(bound)
 	late := slices.IndexFunc(c.groups, func(g *group) bool { return g.leader() == nil && c.hasConnectedMajority(g) })
-	c.net.Advance(failoverBound) // further campaigns count too
+	c.net.Advance(failoverBound) // Further campaigns count too.
+
 	for _, g := range c.groups {
 		if !c.hasConnectedMajority(g) {
 			continue
@@ -94,6 +101,7 @@ func (c *cluster) checkElectionRounds(failed int, bound time.Duration) {
 			c.count(fmt.Sprintf("failover elections of %d rounds", g.campaigns))
 		}
 	}
+
 	if late >= 0 {
 		c.fail(checkLive, c.groups[late], "there was no new leader %v after the failure", bound)
 	}

@@ -15,8 +15,11 @@ func (c *cluster) checkLeaderCompleteness(r *replica) {
 	for r.g.committed[index].by >= r.term {
 		index--
 	}
+
 	// checkStateMachine covers the entries that a snapshot has replaced.
-	if term, err := r.Term(index); !errors.Is(err, raft.ErrCompacted) && term != r.g.committed[index].term {
-		c.fail(checkComplete, r.g, "host %v leads term %d without the committed entry at index %d", r.host.id, r.term, index)
+	term, err := r.Term(index)
+	if !errors.Is(err, raft.ErrCompacted) && term != r.g.committed[index].term {
+		c.fail(checkComplete, r.g, "host %v leads term %d without the committed entry at index %d",
+			r.host.id, r.term, index)
 	}
 }

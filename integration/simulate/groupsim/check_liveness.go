@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 const (
@@ -23,6 +25,7 @@ func (c *cluster) checkMajoritiesCommit() {
 	// In half of the episodes the groups first have time to fall asleep.
 	c.net.Advance(pick(c, 0, 2*time.Second))
 	c.trace(nil, "checking that connected majorities commit")
+
 	bound := c.livenessBound()
 	proposals := map[*group][]*request{}
 	for _, g := range c.groups {
@@ -39,6 +42,7 @@ func (c *cluster) checkMajoritiesCommit() {
 			}
 		}
 	}
+
 	c.await(checkLive, bound, func(g *group) string {
 		if len(proposals[g]) == 0 || slices.ContainsFunc(proposals[g], (*request).done) || !c.hasConnectedMajority(g) {
 			return ""
@@ -61,31 +65,45 @@ func (q *request) done() bool { return q.index != 0 }
 // directions, and form a majority in every configuration from the oldest that one of them uses to
 // the latest.
 func (c *cluster) hasConnectedMajority(g *group) bool {
-sets:
-	for set := 2; set < 2<<len(c.hosts); set += 2 { // bit i stands for host i
-		oldest := g.conf().index
-		for id, r := range g.replicas {
-			if set>>id&1 == 0 {
-				continue
-			}
-			if r == nil || !r.host.responsive() || r.applied == 0 {
-				continue sets
-			}
-			for other, cuts := range c.cuts[id] {
-				if set>>other&1 != 0 && cuts > 0 {
-					continue sets
-				}
-			}
-			oldest = min(oldest, r.state.confIndex)
+	// Bit i of a set stands for host i, and there is no host 0.
+	for set := 2; set < 2<<len(c.hosts); set += 2 {
+		if c.isConnectedMajority(g, set) {
+			return true
 		}
-		for _, conf := range g.confs {
-			if conf.index >= oldest && !(isMajority(set, conf.Voters) && isMajority(set, conf.VotersOutgoing)) {
-				continue sets
-			}
-		}
-		return true
 	}
 	return false
+}
+
+// isConnectedMajority reports whether a set of hosts meets the conditions of hasConnectedMajority.
+func (c *cluster) isConnectedMajority(g *group, set int) bool {
+	oldest := g.conf().index
+	for id, r := range g.replicas {
+		if set>>id&1 == 0 {
+			continue
+		}
+
+		if !r.running() || r.applied == 0 {
+			return false
+		}
+		for other, cuts := range c.cuts[id] {
+			if set>>other&1 != 0 && cuts > 0 {
+				return false
+			}
+		}
+		oldest = min(oldest, r.state.confIndex)
+	}
+
+	for _, conf := range g.confs {
+		if conf.index >= oldest && !isQuorum(set, conf.ConfState) {
+			return false
+		}
+	}
+	return true
+}
+
+// isQuorum reports whether a set of hosts is a majority of conf, in both halves if conf is joint.
+func isQuorum(set int, conf *raftpb.ConfState) bool {
+	return isMajority(set, conf.Voters) && isMajority(set, conf.VotersOutgoing)
 }
 
 // isMajority reports whether a set of hosts includes a majority of the voters, if there are any.
@@ -111,8 +129,11 @@ func (c *cluster) checkRecovery() {
 	for _, g := range c.groups {
 		members := g.members()
 		// The read comes first, because a proposal would repair a stale commit index.
-		requests[g] = []*request{c.read(pick(c, members...), livenessBound), c.propose(pick(c, members...), livenessBound)}
+		read := c.read(pick(c, members...), livenessBound)
+		proposal := c.propose(pick(c, members...), livenessBound)
+		requests[g] = []*request{read, proposal}
 	}
+
 	c.await(checkLive, livenessBound, func(g *group) string {
 		for _, q := range requests[g] {
 			if !q.done() {
@@ -146,6 +167,7 @@ func (g *group) lag() string {
 	case len(g.members()) < len(g.conf().Voters)+len(g.conf().Learners):
 		return "a learner's host has not been told of the group"
 	}
+
 	for _, r := range g.members() {
 		if r.lead != uint64(leader.host.id) || r.term != leader.term {
 			return fmt.Sprintf("host %v does not follow the leader, host %v", r.host.id, leader.host.id)

@@ -22,9 +22,12 @@ func (c *cluster) checkLogMatching(r *replica, stored []*raftpb.Entry) {
 	for _, e := range stored {
 		previous, err := r.Term(e.GetIndex() - 1)
 		r.must(err)
-		at, record := position{e.GetIndex(), e.GetTerm()}, logRecord{digest(e), previous}
+
+		at := position{index: e.GetIndex(), term: e.GetTerm()}
+		record := logRecord{digest: digest(e), previousTerm: previous}
 		if other, ok := r.g.entries[at]; ok && other != record {
-			c.fail(checkLog, r.g, "the log of host %v differs from another log up to index %d of term %d", r.host.id, at.index, at.term)
+			c.fail(checkLog, r.g, "the log of host %v differs from another log up to index %d of term %d",
+				r.host.id, at.index, at.term)
 		}
 		r.g.entries[at] = record
 	}

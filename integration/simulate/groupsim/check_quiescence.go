@@ -18,13 +18,15 @@ const (
 // batch to store or a group to tick, and each sends only its heartbeats.
 func (c *cluster) checkQuiescence() {
 	maxFrames := (len(c.hosts) - 1) * int(quietWindow/heartbeat+1)
-	for deadline := c.net.Now() + livenessBound; ; {
+	deadline := c.net.Now() + livenessBound
+	for {
 		// A replica that cannot learn of its removal looks for a leader until it is deleted.
 		for _, g := range c.groups {
 			if r := g.removedReplica(); r != nil && !r.removed {
 				c.deleteRemovedReplica(g)
 			}
 		}
+
 		c.activity = 0
 		for _, h := range c.hosts {
 			h.frames = 0
@@ -33,22 +35,27 @@ func (c *cluster) checkQuiescence() {
 			c.read(c.anyReplica(c.groups[0]), requestTimeout)
 		}
 		c.net.Advance(quietWindow)
-		late, quiet := c.net.Now() >= deadline, c.activity == 0
+
+		late := c.net.Now() >= deadline
+		quiet := c.activity == 0
 		for _, h := range c.hosts {
 			for _, g := range c.groups {
 				awake := h.core.Awake(g.id)
 				if awake && late {
-					c.fail(checkQuiet, g, "host %v is awake after %v without requests%s", h.id, livenessBound, g.describe())
+					c.fail(checkQuiet, g, "host %v is awake after %v without requests%s",
+						h.id, livenessBound, g.describe())
 				}
 				quiet = quiet && !awake
 			}
 			quiet = quiet && h.frames <= maxFrames
 		}
+
 		if quiet {
 			return
 		}
 		if late {
-			c.fail(checkQuiet, nil, "after %v without requests, hosts still store batches or send more than heartbeats", livenessBound)
+			c.fail(checkQuiet, nil, "after %v without requests, hosts still store batches or send more than heartbeats",
+				livenessBound)
 		}
 	}
 }
@@ -97,7 +104,7 @@ func (c *cluster) isStranded(g *group) bool {
 			}
 		}
 
-		if isMajority(reached, r.conf.Voters) && isMajority(reached, r.conf.VotersOutgoing) {
+		if isQuorum(reached, r.conf) {
 			return false
 		}
 	}

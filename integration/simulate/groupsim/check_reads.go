@@ -11,8 +11,10 @@ func (c *cluster) checkRead(r *replica, q *request, index uint64) {
 	case q.index != 0:
 		c.fail(checkReads, r.g, "host %v got a second answer to read %x", r.host.id, q.number)
 	case index < q.floor:
-		c.fail(checkReads, r.g, "read %x at host %v has index %d, but index %d was applied before it began", q.number, r.host.id, index, q.floor)
+		c.fail(checkReads, r.g, "read %x at host %v has index %d, but index %d was applied before it began",
+			q.number, r.host.id, index, q.floor)
 	}
+
 	q.index = index
 	c.count("reads answered")
 }

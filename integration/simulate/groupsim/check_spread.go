@@ -17,14 +17,17 @@ func (c *cluster) checkEvenSpread(failed *host, orphans []*group) {
 		for _, g := range orphans {
 			if r := g.replicas[h.id]; r != nil && h != failed {
 				p := 1 / float64(g.size-1)
-				mean, variance = mean+p, variance+p*(1-p)
+				mean += p
+				variance += p * (1 - p)
 				if r.leads {
 					won++
 				}
 			}
 		}
+
 		if won > mean+maxDeviations*math.Sqrt(variance) {
-			c.fail(checkSpread, nil, "host %v took over %.0f of %d groups, and its fair share is %.1f", h.id, won, len(orphans), mean)
+			c.fail(checkSpread, nil, "host %v took over %.0f of %d groups, and its fair share is %.1f",
+				h.id, won, len(orphans), mean)
 		}
 	}
 }

@@ -17,9 +17,13 @@ func (c *cluster) checkStateMachine(r *replica, term uint64) {
 		if c.cfg.bug != splitBrain { // That bug is meant for checkElectionSafety.
 			c.checkDurability(g, r.applied, term)
 		}
-		g.committed = append(g.committed, commit{term, r.state, r.term})
+		g.committed = append(g.committed, commit{term: term, state: r.state, by: r.term})
 	}
-	if r.applied > g.commitIndex() || g.committed[r.applied].term != term || g.committed[r.applied].state != r.state {
-		c.fail(checkState, g, "host %v has a different state at index %d than the first replica that applied it", r.host.id, r.applied)
+
+	known := r.applied <= g.commitIndex()
+	agrees := known && g.committed[r.applied].term == term && g.committed[r.applied].state == r.state
+	if !agrees {
+		c.fail(checkState, g, "host %v has a different state at index %d than the first replica that applied it",
+			r.host.id, r.applied)
 	}
 }

@@ -26,10 +26,12 @@ func (c *cluster) request(data []byte) *request { return c.requests[binary.BigEn
 func (c *cluster) submit(r *replica, kind string, call func(q *request, data []byte) error) *request {
 	q := &request{number: uint64(len(c.requests)), at: r}
 	c.requests = append(c.requests, q)
+
 	r.host.after(0, func() {
 		if r.g.replicas[r.host.id] != r {
-			return // the replica was deleted in the meantime
+			return // The replica was deleted in the meantime.
 		}
+
 		q.floor = r.g.commitIndex()
 		q.err = call(q, binary.BigEndian.AppendUint64(nil, q.number))
 		if c.detailed(r.g) {
@@ -83,10 +85,12 @@ func (c *cluster) scheduleClients(d time.Duration) {
 		length := pick(c, 5*time.Millisecond, 100*time.Millisecond, time.Second)
 		begin := c.between(0, d-length)
 		targets := c.rng.Perm(numGroups)[:pick(c, 1, 4, 20)]
+
 		for range perBurst {
 			g := c.groups[pick(c, targets...)]
 			c.net.After(begin+c.between(0, length), func() {
-				switch r, p := c.anyReplica(g), c.rng.Float64(); {
+				r := c.anyReplica(g)
+				switch p := c.rng.Float64(); {
 				case p < 0.65:
 					c.propose(r, requestTimeout)
 				case p < 0.95:

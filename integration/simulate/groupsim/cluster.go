@@ -90,8 +90,9 @@ func (g *group) leader() *replica {
 	var leader *replica
 	var term uint64
 	for _, r := range g.replicas {
-		if r != nil && r.leads && r.host.responsive() && r.term > term {
-			leader, term = r, r.term
+		if r.running() && r.leads && r.term > term {
+			leader = r
+			term = r.term
 		}
 	}
 	return leader
@@ -104,18 +105,26 @@ func Run(cfg Config) (report *Report) {
 		report = c.report
 		report.Simulated = c.net.Now()
 		c.hash(c.net.Hash())
+
+		// A checker ends the run by panicking with its Failure.
 		switch p := recover().(type) {
 		case nil:
 		case *Failure:
 			report.Failure = p
 		default:
-			report.Failure = &Failure{Check: checkCore, At: c.net.Now(), Message: fmt.Sprintf("panic: %v\n%s", p, debug.Stack())}
+			report.Failure = &Failure{
+				Check:   checkCore,
+				At:      c.net.Now(),
+				Message: fmt.Sprintf("panic: %v\n%s", p, debug.Stack()),
+			}
 		}
 	}()
+
 	for _, h := range c.hosts {
 		h.start()
 	}
 	c.checkRecovery()
+
 	switch {
 	case cfg.failedNominees > 0:
 		c.checkFailedNominees()
@@ -128,6 +137,7 @@ func Run(cfg Config) (report *Report) {
 	if cfg.faults != nil && len(cfg.faults) == 0 {
 		return c.report
 	}
+
 	for range episodes {
 		c.injectFaults()
 		c.checkMajoritiesCommit()
@@ -150,21 +160,32 @@ func newCluster(cfg Config) *cluster {
 	c.openSnapshot = pick(c, maxOpenSnapshot, maxTurnDelay)
 	c.savedSnapshots = c.chance(0.5)
 	c.balance = c.chance(0.3) && cfg.failedNominees == 0
+
 	net, err := sim.New(sim.Config{
-		Seed: cfg.Seed, Faults: c.link, TicketTimeout: ticketTimeout, Wire: c.chance(0.25),
-		MaxFrame: maxFrame, QueueBytes: 2 * maxFrame,
+		Seed:          cfg.Seed,
+		Faults:        c.link,
+		TicketTimeout: ticketTimeout,
+		Wire:          c.chance(0.25),
+		MaxFrame:      maxFrame,
+		QueueBytes:    2 * maxFrame,
 	})
 	if err != nil {
-		panic(err) // the configuration above is valid for every seed
+		panic(err) // The configuration above is valid for every seed.
 	}
 	c.net = net
 
-	hosts, sizes := numHosts, []int{1, 3, 3, 3, 3, 5, 5}
+	hosts := numHosts
+	sizes := []int{1, 3, 3, 3, 3, 5, 5}
 	if cfg.failedNominees > 0 {
-		hosts, sizes = maxHosts, []int{maxHosts}
+		hosts = maxHosts
+		sizes = []int{maxHosts}
 	}
 	for id := range fabric.MemberID(hosts) {
-		c.hosts = append(c.hosts, &host{c: c, id: id + 1, syncTime: c.between(200*time.Microsecond, 2*time.Millisecond)})
+		c.hosts = append(c.hosts, &host{
+			c:        c,
+			id:       id + 1,
+			syncTime: c.between(200*time.Microsecond, 2*time.Millisecond),
+		})
 	}
 	for id := range multiraft.ID(numGroups) {
 		c.groups = append(c.groups, c.newGroup(id+1, pick(c, sizes...)))
@@ -178,10 +199,16 @@ func (c *cluster) newGroup(id multiraft.ID, size int) *group {
 	for _, i := range c.rng.Perm(len(c.hosts))[:size] {
 		conf.Voters = append(conf.Voters, uint64(c.hosts[i].id))
 	}
+
 	g := &group{
-		id: id, size: size, committed: []commit{{}, {term: 1, state: state{confIndex: 1}}}, confs: []configuration{{1, conf}},
-		leaders: map[uint64]fabric.MemberID{}, entries: map[position]logRecord{},
+		id:        id,
+		size:      size,
+		committed: []commit{{}, {term: 1, state: state{confIndex: 1}}},
+		confs:     []configuration{{index: 1, ConfState: conf}},
+		leaders:   map[uint64]fabric.MemberID{},
+		entries:   map[position]logRecord{},
 	}
+
 	for _, id := range conf.Voters {
 		r := newReplica(c.host(id), g, &raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(1))})
 		snap := newSnapshot(1, 1, conf, g.committed[1].state)
@@ -209,7 +236,7 @@ func (c *cluster) await(check string, limit time.Duration, problem func(*group) 
 			c.fail(check, g, "after %v, %s%s", limit, what, g.describe())
 		default:
 			c.net.Advance(pollInterval)
-			i = 0
+			i = 0 // All groups must be free of problems at the same time.
 		}
 	}
 }
@@ -222,10 +249,13 @@ func (g *group) describe() string {
 		if r == nil {
 			continue
 		}
+
 		fmt.Fprintf(&b, "\n    host %v: last index %d, %v", r.host.id, r.lastIndex(), r.conf)
 		if r.host.core != nil {
-			status, _ := r.host.core.Status(g.id) // the zero value is good enough for a description
-			fmt.Fprintf(&b, ", %v in term %d, vote %x, leader %x, commit %d %v", status.RaftState, status.GetTerm(), status.GetVote(), status.Lead, status.GetCommit(), progress(&status))
+			status, _ := r.host.core.Status(g.id) // The zero value is good enough for a description.
+			fmt.Fprintf(&b, ", %v in term %d, vote %x, leader %x, commit %d %v",
+				status.RaftState, status.GetTerm(), status.GetVote(), status.Lead,
+				status.GetCommit(), progress(&status))
 			fmt.Fprintf(&b, ", responsive %v, awake %v", r.host.responsive(), r.host.core.Awake(g.id))
 		}
 	}
@@ -244,16 +274,19 @@ func progress(status *raft.Status) (s []string) {
 func (c *cluster) fail(check string, g *group, format string, args ...any) {
 	f := &Failure{Check: check, At: c.net.Now(), Message: fmt.Sprintf(format, args...)}
 	if g != nil {
-		f.Group, f.Message = g.id, fmt.Sprintf("group %d: %s", g.id, f.Message)
+		f.Group = g.id
+		f.Message = fmt.Sprintf("group %d: %s", g.id, f.Message)
 	}
 	panic(f)
 }
 
 // trace adds a line to the timeline. The group may be nil.
 func (c *cluster) trace(g *group, format string, args ...any) {
-	if c.cfg.Trace == nil || g != nil && c.cfg.TraceGroup != 0 && c.cfg.TraceGroup != g.id {
+	otherGroup := g != nil && c.cfg.TraceGroup != 0 && c.cfg.TraceGroup != g.id
+	if c.cfg.Trace == nil || otherGroup {
 		return
 	}
+
 	if g != nil {
 		format = fmt.Sprintf("group %d: %s", g.id, format)
 	}

@@ -27,59 +27,64 @@ type faultKind struct {
 }
 
 var faultKinds = []faultKind{
-	{"kill", true, func(_ *cluster, a, _ *host) func() { return a.kill(false) }},
-	{"exit", true, func(_ *cluster, a, _ *host) func() { return a.kill(true) }},
-	{"crashes during writes", false, func(_ *cluster, a, _ *host) func() { return increment(&a.writeCrashes) }},
-	{"power loss", false, func(c *cluster, _, _ *host) func() {
+	{name: "kill", canLast: true, inject: func(_ *cluster, a, _ *host) func() { return a.kill(false) }},
+	{name: "exit", canLast: true, inject: func(_ *cluster, a, _ *host) func() { return a.kill(true) }},
+	{name: "crashes during writes", inject: func(_ *cluster, a, _ *host) func() { return increment(&a.writeCrashes) }},
+	{name: "power loss", inject: func(c *cluster, _, _ *host) func() {
 		return c.each(func(h *host) func() { return h.kill(false) })
 	}},
-	{"false exit", false, func(_ *cluster, a, b *host) func() {
+	{name: "false exit", inject: func(_ *cluster, a, b *host) func() {
 		a.after(0, func() { a.core.PeerExited(a.now(), b.id) })
 		return func() {}
 	}},
-	{"pause", true, func(_ *cluster, a, _ *host) func() { return a.pause() }},
-	{"stall", false, func(c *cluster, a, _ *host) func() {
+	{name: "pause", canLast: true, inject: func(_ *cluster, a, _ *host) func() { return a.pause() }},
+	{name: "stall", inject: func(c *cluster, a, _ *host) func() {
 		c.net.Stall(a.id)
 		return func() { c.net.Unstall(a.id) }
 	}},
-	{"slow disk", false, func(_ *cluster, a, _ *host) func() { return increment(&a.slowDisks) }},
-	{"overloaded disk", true, func(_ *cluster, a, _ *host) func() { return increment(&a.overloadedDisks) }},
-	{"overloaded disks everywhere", true, func(c *cluster, _, _ *host) func() {
+	{name: "slow disk", inject: func(_ *cluster, a, _ *host) func() { return increment(&a.slowDisks) }},
+	{
+		name:    "overloaded disk",
+		canLast: true,
+		inject:  func(_ *cluster, a, _ *host) func() { return increment(&a.overloadedDisks) },
+	},
+	{name: "overloaded disks everywhere", canLast: true, inject: func(c *cluster, _, _ *host) func() {
 		return c.each(func(h *host) func() { return increment(&h.overloadedDisks) })
 	}},
-	{"stalled disk", false, func(_ *cluster, a, _ *host) func() { return increment(&a.stalledDisks) }},
-	{"frame loss", false, func(_ *cluster, a, _ *host) func() { return increment(&a.frameLosses) }},
-	{"frame loss everywhere", false, func(c *cluster, _, _ *host) func() {
+	{name: "stalled disk", inject: func(_ *cluster, a, _ *host) func() { return increment(&a.stalledDisks) }},
+	{name: "frame loss", inject: func(_ *cluster, a, _ *host) func() { return increment(&a.frameLosses) }},
+	{name: "frame loss everywhere", inject: func(c *cluster, _, _ *host) func() {
 		return c.each(func(h *host) func() { return increment(&h.frameLosses) })
 	}},
-	{"one-way cut", true, func(c *cluster, a, b *host) func() {
+	{name: "one-way cut", canLast: true, inject: func(c *cluster, a, b *host) func() {
 		return c.cut(func(from, to *host) bool { return from == a && to == b })
 	}},
-	{"two-way cut", true, func(c *cluster, a, b *host) func() {
-		return c.cut(func(from, to *host) bool { return from == a && to == b || from == b && to == a })
+	{name: "two-way cut", canLast: true, inject: func(c *cluster, a, b *host) func() {
+		return c.cut(func(from, to *host) bool { return (from == a && to == b) || (from == b && to == a) })
 	}},
-	{"deaf host", true, func(c *cluster, a, _ *host) func() {
+	{name: "deaf host", canLast: true, inject: func(c *cluster, a, _ *host) func() {
 		return c.cut(func(_, to *host) bool { return to == a })
 	}},
-	{"mute host", true, func(c *cluster, a, _ *host) func() {
+	{name: "mute host", canLast: true, inject: func(c *cluster, a, _ *host) func() {
 		return c.cut(func(from, _ *host) bool { return from == a })
 	}},
-	{"partition", true, func(c *cluster, a, b *host) func() {
+	{name: "partition", canLast: true, inject: func(c *cluster, a, b *host) func() {
 		return c.cut(func(from, to *host) bool { return (from == a || from == b) != (to == a || to == b) })
 	}},
-	{"hub", true, func(c *cluster, a, _ *host) func() {
+	{name: "hub", canLast: true, inject: func(c *cluster, a, _ *host) func() {
 		return c.cut(func(from, to *host) bool { return from != a && to != a })
 	}},
-	{"random cuts", true, func(c *cluster, _, _ *host) func() {
+	{name: "random cuts", canLast: true, inject: func(c *cluster, _, _ *host) func() {
 		return c.cut(func(_, _ *host) bool { return c.chance(0.2) })
 	}},
-	{"packet loss", false, degrade(func(c *cluster, f *sim.Faults) { f.Loss = 0.05 + c.rng.Float64()/2 })},
-	{"duplication", false, degrade(func(_ *cluster, f *sim.Faults) { f.Duplicate = 0.3 })},
-	{"corruption", false, degrade(func(_ *cluster, f *sim.Faults) { f.Corrupt = 0.2 })},
-	{"reordering", false, degrade(func(c *cluster, f *sim.Faults) {
-		f.Reorder, f.ReorderBy = 0.3, c.between(time.Millisecond, 200*time.Millisecond)
+	{name: "packet loss", inject: degrade(func(c *cluster, f *sim.Faults) { f.Loss = 0.05 + c.rng.Float64()/2 })},
+	{name: "duplication", inject: degrade(func(_ *cluster, f *sim.Faults) { f.Duplicate = 0.3 })},
+	{name: "corruption", inject: degrade(func(_ *cluster, f *sim.Faults) { f.Corrupt = 0.2 })},
+	{name: "reordering", inject: degrade(func(c *cluster, f *sim.Faults) {
+		f.Reorder = 0.3
+		f.ReorderBy = c.between(time.Millisecond, 200*time.Millisecond)
 	})},
-	{"delay", false, degrade(func(c *cluster, f *sim.Faults) {
+	{name: "delay", inject: degrade(func(c *cluster, f *sim.Faults) {
 		f.Delay = c.between(5*time.Millisecond, 300*time.Millisecond)
 		f.Jitter = f.Delay / 4
 	})},
@@ -93,11 +98,18 @@ func (c *cluster) injectFaults() {
 	if c.cfg.faults != nil {
 		kinds = c.cfg.faults
 	}
+
 	for range 3 + c.rng.IntN(10) {
-		kind, order := pick(c, kinds...), c.rng.Perm(numHosts)
-		a, b := c.hosts[order[0]], c.hosts[order[1]]
+		kind := pick(c, kinds...)
+		order := c.rng.Perm(numHosts)
+		a := c.hosts[order[0]]
+		b := c.hosts[order[1]]
 		length := c.between(0, pick(c, 20*time.Millisecond, 500*time.Millisecond, 4*time.Second))
-		f := &fault{name: fmt.Sprintf("%s (hosts %v, %v)", kind.name, a.id, b.id), lasting: kind.canLast && c.chance(0.35)}
+		f := &fault{
+			name:    fmt.Sprintf("%s (hosts %v, %v)", kind.name, a.id, b.id),
+			lasting: kind.canLast && c.chance(0.35),
+		}
+
 		c.net.After(c.between(0, episodeLength), func() {
 			c.trace(nil, "fault: %s", f.name)
 			c.count("fault: " + kind.name)
@@ -108,9 +120,11 @@ func (c *cluster) injectFaults() {
 			}
 		})
 	}
+
 	c.scheduleClients(episodeLength)
 	c.scheduleMoves(episodeLength)
 	c.net.Advance(episodeLength)
+
 	c.endFaults(func(f *fault) bool { return !f.lasting })
 	c.net.Advance(maxRestartDelay)
 }
@@ -127,13 +141,18 @@ func (c *cluster) endFaults(selected func(*fault) bool) {
 	})
 }
 
+// kill crashes the host. Faults may overlap, so it restarts only when the last of them is undone.
 func (h *host) kill(noticed bool) (undo func()) {
-	if h.kills++; h.kills == 1 {
+	h.kills++
+	if h.kills == 1 {
 		h.crash(noticed)
 	}
+
 	return func() {
-		if h.kills--; h.kills == 0 {
+		h.kills--
+		if h.kills == 0 {
 			h.start()
+
 			// A replica that has lost its commit index must not answer reads from it.
 			for _, g := range h.c.groups {
 				if r := g.replicas[h.id]; r != nil && h.c.chance(0.2) {
@@ -147,8 +166,10 @@ func (h *host) kill(noticed bool) (undo func()) {
 func (h *host) pause() (undo func()) {
 	h.pauses++
 	h.c.net.Pause(h.id)
+
 	return func() {
-		if h.pauses--; h.pauses == 0 {
+		h.pauses--
+		if h.pauses == 0 {
 			h.c.net.Resume(h.id)
 		}
 	}
@@ -161,6 +182,7 @@ func (c *cluster) cut(selected func(from, to *host) bool) (undo func()) {
 			if from == to || !selected(from, to) {
 				return func() {}
 			}
+
 			c.net.Cut(from.id, to.id)
 			c.cuts[from.id][to.id]++
 			return func() {
@@ -182,6 +204,7 @@ func degrade(change func(*cluster, *sim.Faults)) func(c *cluster, a, b *host) fu
 				}
 			}
 		}
+
 		f := c.link
 		change(c, &f)
 		set(f)
@@ -195,6 +218,7 @@ func (c *cluster) each(inject func(*host) func()) (undo func()) {
 	for _, h := range c.hosts {
 		undos = append(undos, inject(h))
 	}
+
 	return func() {
 		for _, undo := range undos {
 			undo()

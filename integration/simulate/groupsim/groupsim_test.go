@@ -23,11 +23,12 @@ func TestInvariantsHoldUnderAllFaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := []string{
-		"proposals committed", "reads answered", "snapshots installed", "replicas moved", "replicas returned", "frames dropped",
-		"crashes during a write", "commit indexes lost", "majorities checked under lasting faults", "failover elections of 1 rounds",
-		"removals reported", "snapshots requested", "replicas created on a message", "groups checked without a majority",
-		"balance checks",
+		"proposals committed", "reads answered", "snapshots installed", "replicas moved", "replicas returned",
+		"frames dropped", "crashes during a write", "commit indexes lost", "majorities checked under lasting faults",
+		"failover elections of 1 rounds", "removals reported", "snapshots requested", "replicas created on a message",
+		"groups checked without a majority", "balance checks",
 	}
 	for _, kind := range faultKinds {
 		want = append(want, "fault: "+kind.name)
@@ -59,7 +60,8 @@ func TestElectionTakesAtMostThreeRoundsWhenTwoNomineesFail(t *testing.T) {
 
 func TestHashDependsOnlyOnSeed(t *testing.T) {
 	var timeline strings.Builder
-	plain, traced := Run(Config{Seed: 1}), Run(Config{Seed: 1, Trace: &timeline, TraceGroup: 1})
+	plain := Run(Config{Seed: 1})
+	traced := Run(Config{Seed: 1, Trace: &timeline, TraceGroup: 1})
 	if plain.Hash != traced.Hash {
 		t.Errorf("two runs of one seed have the hashes %x and %x", plain.Hash, traced.Hash)
 	}

@@ -76,6 +76,7 @@ func (h *host) start() {
 	c := h.c
 	h.incarnation++
 	h.process = process{epoch: c.net.Now() - c.between(0, time.Hour), timerDue: never}
+
 	var err error
 	h.port, err = c.net.Join(h.id, h)
 	h.must(err)
@@ -88,6 +89,7 @@ func (h *host) start() {
 		BalanceLeaders:      c.balance,
 	}, h.now())
 	h.must(err)
+
 	for _, peer := range c.hosts {
 		if peer != h {
 			h.core.AddPeer(h.now(), peer.id)
@@ -98,6 +100,7 @@ func (h *host) start() {
 			r.open()
 		}
 	}
+
 	h.wake()
 	if h.pauses > 0 {
 		c.net.Pause(h.id)
@@ -114,12 +117,14 @@ func (h *host) crash(noticed bool) {
 			h.replica(rd.Group).store(&rd.Ready)
 		}
 	}
+
 	loseCommit := c.chance(0.5)
 	for _, g := range c.groups {
 		if r := g.replicas[h.id]; r != nil {
 			r.crash(loseCommit)
 		}
 	}
+
 	c.net.Kill(h.id)
 	h.process = process{}
 	for _, peer := range c.hosts {
@@ -156,6 +161,7 @@ func (h *host) turn() {
 	if h.c.net.Events() > maxEvents {
 		h.c.fail(checkCore, nil, "the run has had more than %d events: hosts exchange messages without end", maxEvents)
 	}
+
 	if batch := h.core.Ready(h.now()); batch != nil {
 		h.beginBatch(batch)
 	}
@@ -165,6 +171,7 @@ func (h *host) turn() {
 	for _, t := range h.core.Snapshots() {
 		h.after(h.c.between(0, h.c.openSnapshot), func() { h.sendSnapshot(t) })
 	}
+
 	if due := h.core.Deadline(); due < h.timerDue {
 		h.timerDue = due
 		h.port.After(max(0, due-h.now()), func() {
@@ -207,9 +214,11 @@ func (h *host) beginBatch(batch []multiraft.Ready) {
 	if h.batch != nil {
 		c.fail(checkCore, nil, "host %v got a batch before it had advanced the previous one", h.id)
 	}
+
 	c.activity++
 	batch = h.takeUnknownGroups(batch)
 	h.batch = batch
+
 	var d time.Duration
 	for i := range batch {
 		h.must(batch[i].Err)
@@ -222,6 +231,7 @@ func (h *host) beginBatch(batch []multiraft.Ready) {
 			d = c.between(h.syncTime/2, h.syncTime*3/2)
 		}
 	}
+
 	if h.slowDisks > 0 {
 		d *= 100
 	}
@@ -229,10 +239,15 @@ func (h *host) beginBatch(batch []multiraft.Ready) {
 		d = c.between(maxOverloadedBatch/2, maxOverloadedBatch)
 	}
 	h.after(d, h.endBatch)
-	if incarnation := h.incarnation; d > 0 && h.writeCrashes > 0 && c.chance(0.3) {
+
+	crashes := d > 0 && h.writeCrashes > 0 && c.chance(0.3)
+	if crashes {
+		incarnation := h.incarnation
 		c.net.After(c.between(0, d), func() {
 			if h.incarnation == incarnation && h.writeCrashes > 0 {
-				c.net.After(c.between(0, maxRestartDelay), h.kill(c.chance(0.5)))
+				downtime := c.between(0, maxRestartDelay)
+				restart := h.kill(c.chance(0.5))
+				c.net.After(downtime, restart)
 			}
 		})
 	}
@@ -244,9 +259,11 @@ func (h *host) endBatch() {
 		h.after(pollInterval, h.endBatch)
 		return
 	}
+
 	stored := make([]*replica, len(h.batch))
 	for i := range h.batch {
-		r, rd := h.replica(h.batch[i].Group), &h.batch[i].Ready
+		r := h.replica(h.batch[i].Group)
+		rd := &h.batch[i].Ready
 		r.store(rd)
 		r.apply(rd)
 		if h.batch[i].SnapshotNeeded {
@@ -254,6 +271,7 @@ func (h *host) endBatch() {
 		}
 		stored[i] = r
 	}
+
 	h.batch = nil
 	h.core.Advance(h.now())
 	for _, r := range stored {
@@ -263,12 +281,16 @@ func (h *host) endBatch() {
 
 // send passes a frame to the port, unless a fault loses the whole frame.
 func (h *host) send(o fabric.Outgoing) {
-	c, to, ticket := h.c, o.To[0], o.Ticket
+	c := h.c
+	to := o.To[0]
+	ticket := o.Ticket
+
 	c.hash(uint64(crc32.ChecksumIEEE(o.Body)))
 	h.frames++
 	if ticket != 0 {
 		c.activity++
 	}
+
 	if h.frameLosses > 0 && c.chance(0.3) {
 		c.count("frames dropped")
 		h.after(c.between(0, ticketTimeout/4), func() { h.settle(to, ticket, false) })
@@ -277,6 +299,7 @@ func (h *host) send(o fabric.Outgoing) {
 		}
 		o.Ticket = 0 // The frame arrives although it is reported as lost.
 	}
+
 	err := h.port.Send([]fabric.Outgoing{o})
 	if errors.Is(err, fabric.ErrTooLarge) || errors.Is(err, fabric.ErrBadFrame) {
 		h.must(err)
@@ -305,6 +328,7 @@ func (h *host) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 			h.must(h.core.Receive(h.now(), from, f.Body))
 			continue
 		}
+
 		m := &raftpb.Message{}
 		h.must(proto.Unmarshal(f.Body, m))
 		if err := h.core.ReceiveSnapshot(h.now(), from, multiraft.ID(f.Stream), m); err != nil {

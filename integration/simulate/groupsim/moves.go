@@ -30,6 +30,7 @@ type move struct {
 // is not finished by then continues in the next episode.
 func (c *cluster) scheduleMoves(d time.Duration) {
 	end := c.net.Now() + d
+
 	// The same few groups move repeatedly, so that replicas return to hosts that they have left.
 	for _, g := range c.groups[:numGroups/5] {
 		var step func()
@@ -37,6 +38,7 @@ func (c *cluster) scheduleMoves(d time.Duration) {
 			if c.net.Now() >= end {
 				return
 			}
+
 			if g.move == nil && c.chance(0.05) {
 				c.beginMove(g)
 			}
@@ -50,23 +52,34 @@ func (c *cluster) scheduleMoves(d time.Duration) {
 }
 
 func (c *cluster) beginMove(g *group) {
-	m := &move{from: c.anyReplica(g).host, joint: c.chance(0.3), hasty: c.chance(0.5)}
-	m.lazy = c.chance(0.3)
-	m.patient = c.chance(0.5)
-	for m.to = m.from; g.size < numHosts && g.replicas[m.to.id] != nil; {
+	m := &move{
+		from:    c.anyReplica(g).host,
+		joint:   c.chance(0.3),
+		hasty:   c.chance(0.5),
+		lazy:    c.chance(0.3),
+		patient: c.chance(0.5),
+	}
+
+	m.to = m.from
+	for g.size < numHosts && g.replicas[m.to.id] != nil {
 		m.to = pick(c, c.hosts...)
 	}
+
 	g.move = m
 	c.trace(g, "moving from host %v to host %v", m.from.id, m.to.id)
 }
 
 // advanceMove takes the next step of a move, according to the latest committed configuration.
 func (c *cluster) advanceMove(g *group, m *move) {
-	conf, from, to := g.conf(), uint64(m.from.id), uint64(m.to.id)
+	conf := g.conf()
+	from := uint64(m.from.id)
+	to := uint64(m.to.id)
 	change := func(kind raftpb.ConfChangeType, id uint64) *raftpb.ConfChangeSingle {
 		return &raftpb.ConfChangeSingle{Type: &kind, NodeId: &id}
 	}
-	switch promoted := m.created && slices.Contains(conf.Voters, to); {
+
+	promoted := m.created && slices.Contains(conf.Voters, to)
+	switch {
 	case len(conf.VotersOutgoing) > 0:
 		// Raft leaves the joint configuration by itself.
 	case !m.deleted && (from == to || promoted):
@@ -105,6 +118,7 @@ func (g *group) canLoseRemovedVoter() bool {
 	if g.size > 1 {
 		return true
 	}
+
 	r := g.replicas[g.conf().Voters[0]]
 	r.syncedCommit = r.hard.GetCommit() // The program syncs the commit index before it answers.
 	return r.syncedCommit >= g.conf().index
@@ -116,6 +130,7 @@ func (c *cluster) createReplica(g *group, h *host) {
 	if hard != nil {
 		c.count("replicas returned")
 	}
+
 	g.replicas[h.id] = newReplica(h, g, hard)
 	g.replicas[h.id].open()
 	h.wake()
@@ -147,15 +162,20 @@ func (c *cluster) deleteRemovedReplica(g *group) {
 	if g.move == nil || g.move.deleted {
 		return
 	}
+
 	h := g.move.from
-	if slices.Contains(slices.Concat(g.conf().Voters, g.conf().VotersOutgoing), uint64(h.id)) || !h.responsive() || h.batch != nil || !g.canLoseRemovedVoter() {
+	isVoter := slices.Contains(slices.Concat(g.conf().Voters, g.conf().VotersOutgoing), uint64(h.id))
+	idle := h.responsive() && h.batch == nil
+	if isVoter || !idle || !g.canLoseRemovedVoter() {
 		return
 	}
+
 	r := g.replicas[h.id]
 	g.move.deleted = true
 	c.trace(g, "host %v deletes its replica", h.id)
 	r.must(h.core.RemoveGroup(h.now(), g.id))
-	g.replicas[h.id], g.tombstones[h.id] = nil, &raftpb.HardState{Term: r.hard.Term, Vote: r.hard.Vote}
+	g.replicas[h.id] = nil
+	g.tombstones[h.id] = &raftpb.HardState{Term: r.hard.Term, Vote: r.hard.Vote}
 	h.wake()
 }
 
@@ -163,11 +183,16 @@ func (c *cluster) deleteRemovedReplica(g *group) {
 // configuration, because a move repeats its proposals.
 func (c *cluster) proposeConfChange(g *group, changes ...*raftpb.ConfChangeSingle) {
 	r := c.anyReplica(g)
-	data, err := proto.Marshal(&raftpb.ConfChangeV2{Changes: changes, Context: binary.BigEndian.AppendUint64(nil, g.conf().index)})
+	data, err := proto.Marshal(&raftpb.ConfChangeV2{
+		Changes: changes,
+		Context: binary.BigEndian.AppendUint64(nil, g.conf().index),
+	})
 	r.must(err)
+
 	c.submit(r, "configuration change", func(*request, []byte) error {
 		h := r.host
-		return h.core.Propose(h.now(), g.id, &raftpb.Entry{Type: raftpb.EntryConfChangeV2.Enum(), Data: data}, h.now()+requestTimeout)
+		entry := &raftpb.Entry{Type: raftpb.EntryConfChangeV2.Enum(), Data: data}
+		return h.core.Propose(h.now(), g.id, entry, h.now()+requestTimeout)
 	})
 }
 
@@ -178,11 +203,13 @@ func (r *replica) applyConfChange(e *raftpb.Entry) {
 	if !cc.LeaveJoint() && binary.BigEndian.Uint64(cc.Context) != r.state.confIndex {
 		return
 	}
+
 	conf, err := r.host.core.ApplyConfChange(r.host.now(), r.g.id, cc)
 	r.must(err)
-	r.conf, r.state.confIndex = conf, e.GetIndex()
+	r.conf = conf
+	r.state.confIndex = e.GetIndex()
 	if e.GetIndex() > r.g.conf().index {
-		r.g.confs = append(r.g.confs, configuration{e.GetIndex(), conf})
+		r.g.confs = append(r.g.confs, configuration{index: e.GetIndex(), ConfState: conf})
 		r.host.c.trace(r.g, "configuration at index %d: %v", e.GetIndex(), conf)
 	}
 }

@@ -254,7 +254,9 @@ var plantedBugs = []plantedBug{
 
 // only returns the named kinds of faults.
 func only(names ...string) []faultKind {
-	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool { return !slices.Contains(names, k.name) })
+	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool {
+		return !slices.Contains(names, k.name)
+	})
 }
 
 // The search for the bugs is a long test. This test notices at once when the core has changed so

@@ -43,8 +43,12 @@ type state struct {
 }
 
 func newSnapshot(index, term uint64, conf *raftpb.ConfState, s state) *raftpb.Snapshot {
-	data := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, s.digest), s.confIndex)
-	return &raftpb.Snapshot{Data: data, Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: proto.CloneOf(conf)}}
+	data := binary.LittleEndian.AppendUint64(nil, s.digest)
+	data = binary.LittleEndian.AppendUint64(data, s.confIndex)
+	return &raftpb.Snapshot{
+		Data:     data,
+		Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: proto.CloneOf(conf)},
+	}
 }
 
 func newReplica(h *host, g *group, hard *raftpb.HardState) *replica {
@@ -58,7 +62,7 @@ func (r *replica) must(err error) {
 }
 
 func (r *replica) lastIndex() uint64 {
-	last, _ := r.LastIndex() // MemoryStorage returns no error
+	last, _ := r.LastIndex() // MemoryStorage returns no error.
 	return last
 }
 
@@ -71,8 +75,9 @@ func (r *replica) Snapshot() (*raftpb.Snapshot, error) {
 
 	term, err := r.Term(r.applied)
 	if err != nil {
-		return nil, raft.ErrSnapshotTemporarilyUnavailable // a newer snapshot is stored but not yet applied
+		return nil, raft.ErrSnapshotTemporarilyUnavailable // A newer snapshot is stored but not yet applied.
 	}
+
 	s := r.state
 	if r.host.c.cfg.bug == alterSnapshot {
 		s.digest++
@@ -82,31 +87,42 @@ func (r *replica) Snapshot() (*raftpb.Snapshot, error) {
 
 // open recovers the replica from its disk and adds it to the core.
 func (r *replica) open() {
-	h, c := r.host, r.host.c
+	h := r.host
+	c := r.host.c
 	snap, err := r.MemoryStorage.Snapshot()
 	r.must(err)
 	r.restore(snap)
 	r.term = r.hard.GetTerm()
 	r.must(r.SetHardState(r.hard))
+
 	r.must(h.core.AddGroup(h.now(), r.g.id, raft.Config{
-		ID: uint64(h.id), ElectionTick: 10, HeartbeatTick: 1, Storage: r, Applied: r.applied, Logger: logger{r},
-		MaxSizePerMsg: c.maxMessage, MaxInflightMsgs: c.inflight,
+		ID:              uint64(h.id),
+		ElectionTick:    10,
+		HeartbeatTick:   1,
+		Storage:         r,
+		Applied:         r.applied,
+		Logger:          logger{r: r},
+		MaxSizePerMsg:   c.maxMessage,
+		MaxInflightMsgs: c.inflight,
 	}))
 }
 
 // crash discards what is not on disk.
 func (r *replica) crash(loseCommit bool) {
 	c := r.host.c
-	r.leads, r.lead = false, raft.None
+	r.leads = false
+	r.lead = raft.None
 	r.removed = false
+
 	if loseCommit && r.syncedCommit < r.hard.GetCommit() {
 		c.count("commit indexes lost")
 		r.hard = &raftpb.HardState{Term: r.hard.Term, Vote: r.hard.Vote, Commit: new(r.syncedCommit)}
 	}
 	r.syncedCommit = r.hard.GetCommit()
+
 	if c.cfg.bug == forgetEntries {
 		if last, err := r.Entries(r.syncedCommit, r.syncedCommit+1, math.MaxUint64); err == nil {
-			r.must(r.Append(last)) // truncates the log
+			r.must(r.Append(last)) // Appending an earlier entry truncates the log.
 		}
 	}
 }
@@ -115,8 +131,10 @@ func (r *replica) crash(loseCommit bool) {
 func (r *replica) observe(rd *raft.Ready) {
 	c := r.host.c
 	if c.detailed(r.g) {
-		c.trace(r.g, "host %v: %s", r.host.id, raft.DescribeReady(*rd, func(b []byte) string { return fmt.Sprintf("%x", b[:min(8, len(b))]) }))
+		requestNumber := func(data []byte) string { return fmt.Sprintf("%x", data[:min(8, len(data))]) }
+		c.trace(r.g, "host %v: %s", r.host.id, raft.DescribeReady(*rd, requestNumber))
 	}
+
 	if !raft.IsEmptyHardState(rd.HardState) {
 		if rd.GetTerm() > r.term && rd.GetVote() == uint64(r.host.id) {
 			r.g.campaigns++
@@ -124,8 +142,10 @@ func (r *replica) observe(rd *raft.Ready) {
 		}
 		r.term = rd.GetTerm()
 	}
+
 	if rd.SoftState != nil {
-		r.lead, r.leads = rd.Lead, rd.RaftState == raft.StateLeader
+		r.lead = rd.Lead
+		r.leads = rd.RaftState == raft.StateLeader
 	}
 	if r.leads {
 		c.checkElectionSafety(r)
@@ -138,18 +158,21 @@ func (r *replica) store(rd *raft.Ready) {
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		r.must(r.ApplySnapshot(rd.Snapshot))
 	}
+
 	entries := rd.Entries
 	if c.cfg.bug == alterEntry && r.host.id == 1 && len(entries) == 1 {
 		entries = []*raftpb.Entry{{Index: entries[0].Index, Term: entries[0].Term}}
 	}
 	r.must(r.Append(entries))
 	c.checkLogMatching(r, entries)
+
 	if !raft.IsEmptyHardState(rd.HardState) {
 		r.hard = rd.HardState
 	}
 	if rd.MustSync || !raft.IsEmptySnap(rd.Snapshot) {
 		r.syncedCommit = r.hard.GetCommit()
 	}
+
 	if r.leads {
 		c.checkLeaderCompleteness(r)
 	}
@@ -157,10 +180,16 @@ func (r *replica) store(rd *raft.Ready) {
 
 // restore replaces the state machine with a snapshot that is on disk.
 func (r *replica) restore(snap *raftpb.Snapshot) {
-	r.applied, r.conf, r.state = snap.GetMetadata().GetIndex(), snap.GetMetadata().GetConfState(), state{}
+	r.applied = snap.GetMetadata().GetIndex()
+	r.conf = snap.GetMetadata().GetConfState()
+	r.state = state{}
 	r.snapshotIndex = r.applied
+
 	if r.applied > 0 {
-		r.state = state{binary.LittleEndian.Uint64(snap.Data), binary.LittleEndian.Uint64(snap.Data[8:])}
+		r.state = state{
+			digest:    binary.LittleEndian.Uint64(snap.Data),
+			confIndex: binary.LittleEndian.Uint64(snap.Data[8:]),
+		}
 		r.host.c.checkStateMachine(r, snap.GetMetadata().GetTerm())
 	}
 }
@@ -172,6 +201,7 @@ func (r *replica) apply(rd *raft.Ready) {
 		c.count("snapshots installed")
 		r.restore(rd.Snapshot)
 	}
+
 	for _, e := range rd.CommittedEntries {
 		if e.GetIndex() != r.applied+1 {
 			c.fail(checkState, r.g, "host %v applies index %d after index %d", r.host.id, e.GetIndex(), r.applied)
@@ -181,10 +211,13 @@ func (r *replica) apply(rd *raft.Ready) {
 		} else if len(e.Data) > 0 {
 			c.checkOnce(r, c.request(e.Data), e.GetIndex())
 		}
-		r.applied, r.state.digest = e.GetIndex(), mix(r.state.digest, digest(e))
+
+		r.applied = e.GetIndex()
+		r.state.digest = mix(r.state.digest, digest(e))
 		c.hash(r.state.digest)
 		c.checkStateMachine(r, e.GetTerm())
 	}
+
 	for _, s := range rd.ReadStates {
 		c.checkRead(r, c.request(s.RequestCtx), s.Index)
 	}
@@ -210,5 +243,6 @@ func (r *replica) takeRequestedSnapshot() {
 func (r *replica) saveSnapshot() {
 	_, err := r.CreateSnapshot(r.applied, r.conf, newSnapshot(0, 0, nil, r.state).Data)
 	r.must(err)
-	r.snapshotIndex, r.syncedCommit = r.applied, r.hard.GetCommit()
+	r.snapshotIndex = r.applied
+	r.syncedCommit = r.hard.GetCommit()
 }

@@ -105,16 +105,23 @@ func RunMany(ctx context.Context, cfg Config, n, workers int, done func(*Report)
 	)
 	for range workers {
 		wg.Go(func() {
-			for i := next.Add(1) - 1; i < int64(n) && ctx.Err() == nil; i = next.Add(1) - 1 {
+			for ctx.Err() == nil {
+				i := next.Add(1) - 1
+				if i >= int64(n) {
+					return
+				}
+
 				one := cfg
 				one.Seed += uint64(i)
 				r := Run(one)
+
 				mu.Lock()
 				done(r)
 				mu.Unlock()
 			}
 		})
 	}
+
 	wg.Wait()
 	return ctx.Err()
 }
