@@ -7,7 +7,7 @@ func TestRepeatedCutsOfTheLeadersUplinkKeepFailoverFast(t *testing.T) {
 	for cut := range 3 {
 		leader := w.leader()
 		for _, n := range w.nodes {
-			w.severed[[2]uint64{leader.id, n.id}] = true
+			w.severed[link{from: leader.id, to: n.id}] = true
 		}
 
 		follower := w.nodes[int(leader.id)%len(w.nodes)]
@@ -21,7 +21,7 @@ func TestRepeatedCutsOfTheLeadersUplinkKeepFailoverFast(t *testing.T) {
 		// The peers' links time out for lack of acknowledgements, less than a second before the cut ends.
 		w.run(w.now+550*ms, nil)
 		for _, n := range w.nodes {
-			w.severed[[2]uint64{n.id, leader.id}] = true
+			w.severed[link{from: n.id, to: leader.id}] = true
 		}
 		w.run(w.now+800*ms, nil)
 

@@ -59,7 +59,7 @@ func (k *disruptiveMember) play(t *testing.T, seed uint64) (writes, of, leaders 
 	}
 	if k.behind { // Cut the attacker off so that it misses some entries.
 		for _, n := range w.nodes {
-			w.cut[[2]uint64{n.id, bad.id}] = true
+			w.cut[link{from: n.id, to: bad.id}] = true
 		}
 	}
 	write()
@@ -194,7 +194,7 @@ func TestPartitionedMemberWithHigherTermRejoins(t *testing.T) {
 		w.run(300*time.Millisecond, nil)
 		away := w.nodes[4]
 		for _, n := range w.nodes[:4] {
-			w.cut[[2]uint64{n.id, away.id}], w.cut[[2]uint64{away.id, n.id}] = true, true
+			w.cut[link{from: n.id, to: away.id}], w.cut[link{from: away.id, to: n.id}] = true, true
 		}
 		w.run(w.now+10*time.Second, nil)
 		if ahead := away.rn.BasicStatus().GetTerm(); ahead < w.nodes[0].rn.BasicStatus().GetTerm()+3 {

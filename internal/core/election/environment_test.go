@@ -106,7 +106,7 @@ func TestLeaderIsElectedDespiteOneWayLinkFailures(t *testing.T) {
 					for _, a := range w.nodes {
 						for _, b := range w.nodes {
 							if a != b && w.rng.IntN(5) == 0 {
-								w.severed[[2]uint64{a.id, b.id}] = true
+								w.severed[link{from: a.id, to: b.id}] = true
 								cuts++
 							}
 						}

@@ -61,7 +61,7 @@ func TestShorterElectionTimeoutBreaksTiesButExcludesNoMember(t *testing.T) {
 			for seed := range uint64(10) {
 				w, leader := rankedWorld(seed, tc.distance, Health{})
 				w.node(3).arb.SetHealth(tc.nearHealth)
-				w.cut[[2]uint64{leader.id, 3}] = tc.nearLags
+				w.cut[link{from: leader.id, to: 3}] = tc.nearLags
 				w.load(leader, false)
 				w.run(w.now+400*ms, nil)
 

@@ -34,7 +34,12 @@ type key struct {
 	slot int32
 }
 
-func (k *key) before(o *key) bool { return k.at < o.at || k.at == o.at && k.seq < o.seq }
+func (k *key) before(o *key) bool {
+	if k.at != o.at {
+		return k.at < o.at
+	}
+	return k.seq < o.seq
+}
 
 // due reports whether an event is scheduled at or before the given time.
 func (q *queue) due(until time.Duration) bool { return len(q.heap) > 0 && q.heap[0].at <= until }
@@ -42,13 +47,16 @@ func (q *queue) due(until time.Duration) bool { return len(q.heap) > 0 && q.heap
 func (q *queue) push(at time.Duration, h simEvent) {
 	slot := int32(len(q.slots))
 	if n := len(q.free); n > 0 {
-		slot, q.free = q.free[n-1], q.free[:n-1]
+		slot = q.free[n-1]
+		q.free = q.free[:n-1]
 		q.slots[slot] = h
 	} else {
 		q.slots = append(q.slots, h)
 	}
+
+	// Add the key as a leaf, and sift it up.
 	q.seq++
-	k := key{at, q.seq, slot}
+	k := key{at: at, seq: q.seq, slot: slot}
 	i := len(q.heap)
 	q.heap = append(q.heap, k)
 	for i > 0 {
@@ -63,7 +71,10 @@ func (q *queue) push(at time.Duration, h simEvent) {
 }
 
 func (q *queue) pop() (time.Duration, simEvent) {
-	top, n := q.heap[0], len(q.heap)-1
+	top := q.heap[0]
+	n := len(q.heap) - 1
+
+	// Replace the root with the last key, and sift that down.
 	k := q.heap[n]
 	q.heap = q.heap[:n]
 	for i := 0; n > 0; {
@@ -78,6 +89,7 @@ func (q *queue) pop() (time.Duration, simEvent) {
 		q.heap[i] = q.heap[down]
 		i = down
 	}
+
 	h := q.slots[top.slot]
 	q.slots[top.slot] = simEvent{}
 	q.free = append(q.free, top.slot)

@@ -1,6 +1,7 @@
 package election
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	mathrand "math/rand/v2"
@@ -21,7 +22,7 @@ var (
 // nominees fail as planned, and the run ends when a new leader has been elected.
 type electionRun struct {
 	setup          setup
-	unequal        bool
+	unequal        bool // the followers' logs differ
 	silent         bool // the leader crashes without the transport reporting it
 	slow           bool // the failure detector is as slow as raft's own timers
 	plan           []crash
@@ -56,67 +57,105 @@ const (
 	maxAttempts = 10
 )
 
+// run simulates the election. The error lists the invariants that were violated.
 func (k *electionRun) run() (r result, err error) {
+	// Raft panics when it notices that its state is inconsistent.
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("%w: panic: %v", errE2, p)
 		}
 	}()
-	k.setup.cfg.SuspectAfter, k.setup.cfg.MaxSuspectAfter = 120*time.Millisecond, time.Second
-	k.setup.cfg.Beat = 15 * time.Millisecond
-	if k.slow {
-		k.setup.cfg.SuspectAfter, k.setup.cfg.MaxSuspectAfter, k.setup.cfg.Beat = 1100*time.Millisecond, 2*time.Second, 50*time.Millisecond
-		k.setup.cfg.StallAfter = 5 * time.Second
+
+	w := k.newWorld()
+	leader := k.electFirstLeader(w)
+	term := leader.rn.BasicStatus().GetTerm()
+	k.crashLeader(w, leader)
+
+	start := w.now
+	replaced := w.run(w.now+endless, func() bool {
+		n := w.leader()
+		return n != nil && n.rn.BasicStatus().GetTerm() > term
+	})
+	if !replaced && len(w.errs) == 0 {
+		w.fail("%w: no new leader was elected", errLive)
 	}
+	r = result{took: w.now - start, phases: w.phases, seen: w.seen}
+
+	// A campaign that is still held back may yet become a round.
+	if k.setup.mode == On {
+		w.run(w.now+tailTime, nil)
+	}
+	r.rounds = len(w.rounds)
+	r.failed = w.crashed
+	r.change = w.changed
+	r.quickRestarts = w.quickRestarts
+
+	if k.setup.mode == On && !k.skipBoundCheck {
+		w.checkE1()
+	}
+	return r, w.err()
+}
+
+func (k *electionRun) newWorld() *world {
+	cfg := &k.setup.cfg
+	cfg.SuspectAfter = 120 * time.Millisecond
+	cfg.MaxSuspectAfter = time.Second
+	cfg.Beat = 15 * time.Millisecond
+	if k.slow {
+		cfg.SuspectAfter = 1100 * time.Millisecond
+		cfg.MaxSuspectAfter = 2 * time.Second
+		cfg.Beat = 50 * time.Millisecond
+		cfg.StallAfter = 5 * time.Second
+	}
+
 	w := newWorld(k.setup)
+	w.script = k.script
+	w.check = k.check
+	w.restartDelay = cmp.Or(k.restartDelay, 30*time.Millisecond)
 	if k.skewed {
 		for _, n := range w.nodes {
 			n.rate = w.between(80, 120)
 		}
 	}
-	w.script, w.check = k.script, k.check
-	if w.restartDelay = k.restartDelay; w.restartDelay == 0 {
-		w.restartDelay = 30 * time.Millisecond
-	}
-	early := time.Duration(0)
+	return w
+}
+
+// electFirstLeader elects a random voter, and lets it replicate some entries.
+func (k *electionRun) electFirstLeader(w *world) *node {
+	var early time.Duration
 	if k.setup.slowdown > 1 && !k.setup.sudden {
 		early = 2 * time.Second // Give the leader time to measure the slow network.
 	}
-	l := w.nodes[w.rng.IntN(k.setup.voters)]
-	w.at(time.Millisecond, func() { must(l.rn.Campaign()); w.pump(l) })
-	w.at(early+w.between(warmUp/2, warmUp), func() { w.load(l, k.unequal) })
+
+	leader := w.nodes[w.rng.IntN(k.setup.voters)]
+	w.at(time.Millisecond, func() {
+		must(leader.rn.Campaign())
+		w.pump(leader)
+	})
+	w.at(early+w.between(warmUp/2, warmUp), func() { w.load(leader, k.unequal) })
 	w.run(early+warmUp*2+k.calm, nil)
-	if w.leader() != l && len(w.errs) == 0 {
+
+	if w.leader() != leader && len(w.errs) == 0 {
 		w.fail("%w: the initial leader was not elected", errLive)
 	}
-	term := l.rn.BasicStatus().GetTerm()
-	killAt := w.now + w.between(0, raftTick)
+	return leader
+}
+
+// crashLeader runs w for one tick, during which the leader crashes and the planned faults begin.
+func (k *electionRun) crashLeader(w *world, leader *node) {
+	at := w.now + w.between(0, raftTick)
 	if k.before != nil {
-		k.before(w, l, killAt)
+		k.before(w, leader, at)
 	}
-	w.at(killAt, func() {
-		w.crash(l, k.silent || k.slow)
-		w.counting, w.plan, w.quickRestarts = true, k.plan, k.quickRestarts
+	w.at(at, func() {
+		w.crash(leader, k.silent || k.slow)
+		w.counting = true
+		w.plan = k.plan
+		w.quickRestarts = k.quickRestarts
 	})
+
 	w.run(w.now+raftTick, nil)
 	clear(w.cut)
-	start := w.now
-	if !w.run(w.now+endless, func() bool { n := w.leader(); return n != nil && n.rn.BasicStatus().GetTerm() > term }) && len(w.errs) == 0 {
-		w.fail("%w: no new leader was elected", errLive)
-	}
-	r = result{took: w.now - start, phases: w.phases, seen: w.seen}
-	if k.setup.mode == On {
-		w.run(w.now+tailTime, nil)
-	}
-	r.rounds, r.failed, r.change, r.quickRestarts = len(w.rounds), w.crashed, w.changed, w.quickRestarts
-	if k.setup.mode == On && !k.skipBoundCheck && r.rounds > 1+r.failed {
-		w.fail("%w: %d rounds with %d failed nominees: %v", errE1, r.rounds, r.failed, w.rounds)
-	}
-	// A liar can split the endorsements until raft's timers fire. That costs attempts, but no rounds.
-	if k.setup.mode == On && !k.skipBoundCheck && k.setup.liar == 0 && w.attempts > maxAttempts {
-		w.fail("%w: attempt %d", errAttempts, w.attempts)
-	}
-	return r, w.err()
 }
 
 // load proposes 20 entries at the leader. If unequal is set, it cuts the followers off at random
@@ -128,12 +167,13 @@ func (w *world) load(l *node, unequal bool) {
 			w.pump(l)
 		})
 	}
+
 	if !unequal {
 		return
 	}
 	for _, n := range w.nodes {
 		if n != l {
-			w.after(w.between(0, 20*time.Millisecond), l, func() { w.cut[[2]uint64{l.id, n.id}] = true })
+			w.after(w.between(0, 20*time.Millisecond), l, func() { w.cut[link{from: l.id, to: n.id}] = true })
 		}
 	}
 }
@@ -142,8 +182,22 @@ func (w *world) load(l *node, unequal bool) {
 func scenario(seed uint64, voters int, mode Mode) electionRun {
 	rng := mathrand.New(mathrand.NewPCG(seed, 3))
 	bit := func() bool { return rng.IntN(2) == 0 }
-	k := electionRun{setup: setup{seed: seed, voters: voters, mode: mode, preVote: true, checkQuorum: true, lossy: bit(), synchronizedTicks: bit()},
-		unequal: bit(), silent: bit(), slow: rng.IntN(12) == 0}
+
+	k := electionRun{
+		setup: setup{
+			seed:              seed,
+			voters:            voters,
+			mode:              mode,
+			preVote:           true,
+			checkQuorum:       true,
+			lossy:             bit(),
+			synchronizedTicks: bit(),
+		},
+		unequal: bit(),
+		silent:  bit(),
+		slow:    rng.IntN(12) == 0,
+	}
+
 	for range rng.IntN(3) {
 		k.plan = append(k.plan, crash{at: phase(rng.IntN(int(phases))), silent: bit()})
 	}
@@ -160,10 +214,15 @@ func batchScenario(seed uint64, voters int, mode Mode) electionRun {
 	if seed%4 != 0 {
 		return k
 	}
+
 	rng := mathrand.New(mathrand.NewPCG(seed, 5))
 	k.plan = nil
 	for range 2 {
-		k.plan = append(k.plan, crash{at: phase(rng.IntN(int(phases))), silent: rng.IntN(2) == 0, hang: rng.IntN(2) == 0})
+		k.plan = append(k.plan, crash{
+			at:     phase(rng.IntN(int(phases))),
+			silent: rng.IntN(2) == 0,
+			hang:   rng.IntN(2) == 0,
+		})
 	}
 	k.restartDelay = []time.Duration{10, 20, 30, 60, 120, 250}[rng.IntN(6)] * time.Millisecond
 	return k
@@ -185,11 +244,13 @@ func rounds(t *testing.T, voters, trials int) {
 		k := batchScenario(*firstSeed+i, voters, On)
 		r, err := k.run()
 		if err != nil {
-			t.Fatalf("go test ./internal/core/election -run 'TestElectionTakesAtMostOneRoundPlusOnePerFailedCandidate/n=%d' -trials 1 -seed %d: %+v: %v", voters, *firstSeed+i, k, err)
+			t.Fatalf("go test ./internal/core/election -run '%s/n=%d' -trials 1 -seed %d: %+v: %v",
+				"TestElectionTakesAtMostOneRoundPlusOnePerFailedCandidate", voters, *firstSeed+i, k, err)
 		}
 		dv.add(r)
 	}
 	took := time.Since(start)
+
 	for i := range uint64(min(trials, max(200, trials/10))) {
 		k := batchScenario(*firstSeed+i, voters, Off)
 		k.plan = nil
@@ -199,6 +260,7 @@ func rounds(t *testing.T, voters, trials int) {
 		}
 		stock.add(r)
 	}
+
 	t.Logf("arbiter: %v, %v each", &dv, took/time.Duration(trials))
 	t.Logf("stock, no nominee crashes: %v", &stock)
 }
@@ -233,6 +295,7 @@ func (y *tally) merge(o *tally) {
 	for p, n := range o.Phases {
 		y.Phases[p] += n
 	}
+
 	if y.Seen == nil {
 		y.Seen = map[EventKind]int{}
 	}
@@ -243,11 +306,13 @@ func (y *tally) merge(o *tally) {
 
 func (y *tally) String() string {
 	var s strings.Builder
-	s.WriteString(fmt.Sprintf("%d elections, mean %v", y.Elections, (y.Took / time.Duration(max(1, y.Elections))).Round(time.Millisecond)))
+	mean := y.Took / time.Duration(max(1, y.Elections))
+	fmt.Fprintf(&s, "%d elections, mean %v", y.Elections, mean.Round(time.Millisecond))
+
 	for failed, by := range y.Rounds {
 		for n, count := range by {
 			if count > 0 {
-				s.WriteString(fmt.Sprintf("; %d failed, %d rounds: %d", failed, n, count))
+				fmt.Fprintf(&s, "; %d failed, %d rounds: %d", failed, n, count)
 			}
 		}
 	}

@@ -118,7 +118,7 @@ func (tr *transcript) act(t *testing.T, d *datadriven.TestData) {
 		d.ScanArgs(t, "count", &count)
 		w.plan = slices.Repeat([]crash{{at: atAllVotes}}, count)
 	case "drop":
-		w.cut[[2]uint64{member("from").id, member("to").id}] = true
+		w.cut[link{from: member("from").id, to: member("to").id}] = true
 	case "report-down":
 		n := member("id")
 		n.arb.Down(w.clock(n), fabric.MemberID(member("peer").id))
@@ -150,7 +150,8 @@ func (tr *transcript) status() string {
 
 		s := n.rn.BasicStatus()
 		role := strings.ToLower(strings.TrimPrefix(s.RaftState.String(), "State"))
-		text := fmt.Sprintf("%s in term %d, last index %d, committed %d", role, s.GetTerm(), n.last().index, s.GetCommit())
+		text := fmt.Sprintf("%s in term %d, last index %d, committed %d",
+			role, s.GetTerm(), n.last().index, s.GetCommit())
 		log.add(0, n, text)
 	}
 
@@ -246,7 +247,8 @@ func (l *eventLog) output(now time.Duration, n *node, out *Output) {
 		}
 	}
 	if m := out.Inject; m != nil {
-		l.add(now, n, fmt.Sprintf("hands raft %v (n%d to n%d, term %d)", m.GetType(), m.GetFrom(), m.GetTo(), m.GetTerm()))
+		text := fmt.Sprintf("hands raft %v (n%d to n%d, term %d)", m.GetType(), m.GetFrom(), m.GetTo(), m.GetTerm())
+		l.add(now, n, text)
 	}
 }
 

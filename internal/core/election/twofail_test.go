@@ -12,8 +12,22 @@ func twoFail(seed uint64) electionRun {
 	rng := mathrand.New(mathrand.NewPCG(seed, 77))
 	bit := func() bool { return rng.IntN(2) == 0 }
 	n := []int{4, 5, 6, 7, 8, 9, 9}[rng.IntN(7)]
-	k := electionRun{setup: setup{seed: seed, voters: n, mode: On, preVote: true, checkQuorum: true, lossy: bit(), synchronizedTicks: bit()},
-		unequal: bit(), silent: bit(), slow: rng.IntN(16) == 0}
+
+	k := electionRun{
+		setup: setup{
+			seed:              seed,
+			voters:            n,
+			mode:              On,
+			preVote:           true,
+			checkQuorum:       true,
+			lossy:             bit(),
+			synchronizedTicks: bit(),
+		},
+		unequal: bit(),
+		silent:  bit(),
+		slow:    rng.IntN(16) == 0,
+	}
+
 	for range 2 {
 		k.plan = append(k.plan, crash{at: phase(rng.IntN(int(phases))), silent: bit(), hang: bit()})
 	}
@@ -28,7 +42,8 @@ func TestElectionRoundsStayBoundedWhenTwoCandidatesFail(t *testing.T) {
 		k := twoFail(*firstSeed + i)
 		r, err := k.run()
 		if err != nil {
-			t.Errorf("go test ./internal/core/election -run TestElectionRoundsStayBoundedWhenTwoCandidatesFail -trials 1 -seed %d: n = %d: %v", *firstSeed+i, k.setup.voters, err)
+			t.Errorf("go test ./internal/core/election -run %s -trials 1 -seed %d: n = %d: %v",
+				t.Name(), *firstSeed+i, k.setup.voters, err)
 		}
 		all.add(r)
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	mathrand "math/rand/v2"
 	"slices"
-
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -28,10 +27,10 @@ type world struct {
 	now     time.Duration
 	events  queue
 	nodes   []*node
-	cut     map[[2]uint64]bool // directed links that drop raft messages
-	severed map[[2]uint64]bool // directed links that drop both raft messages and rows
+	cut     map[link]bool // directed links that drop raft messages
+	severed map[link]bool // directed links that drop both raft messages and rows
 
-	counting        bool
+	counting        bool // the election under test has begun
 	rounds          map[claim]bool
 	leaders         map[uint64]uint64 // leader ID by term
 	committed       []string          // term and data of each committed entry, by index
@@ -55,6 +54,9 @@ type world struct {
 	phases        map[phase]int
 	targets       []fabric.MemberID // nominees that have crashed
 }
+
+// A link is one direction of the connection between two members.
+type link struct{ from, to uint64 }
 
 type endorsementKey struct {
 	member  uint64
@@ -109,56 +111,29 @@ const (
 	raftElect  = 10
 )
 
+// A node is one member of a world: a raft node, its disk and its arbiter.
 type node struct {
-	id           uint64
-	rate         time.Duration // clock rate in percent of real time
-	up, reviving bool
-	pausedUntil  time.Duration // the node processes no events until then
-	incarnation  uint64
-	rn           *raft.RawNode
-	storage      *raft.MemoryStorage
-	arb          *Arbiter
-	busy         bool
-	leads        bool
-	refuses      bool // raft ignores the order to campaign
-	applied      uint64
-	version      uint64
-	wake         time.Duration
-	since        map[*raftpb.Message]holdRecord // messages that the arbiter holds
-	arrivals     map[uint64]time.Duration       // arrival time of the latest message to each member
+	id          uint64
+	rate        time.Duration // clock rate in percent of real time
+	up          bool
+	reviving    bool          // a restart is scheduled
+	pausedUntil time.Duration // the node processes no events until then
+	incarnation uint64
+	rn          *raft.RawNode
+	storage     *raft.MemoryStorage
+	arb         *Arbiter
+	busy        bool // a Ready waits for the disk
+	leads       bool
+	refuses     bool // raft ignores the order to campaign
+	applied     uint64
+	version     uint64                         // of the latest row
+	wake        time.Duration                  // when Advance is called next
+	since       map[*raftpb.Message]holdRecord // messages that the arbiter holds
+	arrivals    map[uint64]time.Duration       // arrival time of the latest message to each member
 }
 
 // holdRecord stores when a message was held and for how long it may be held.
 type holdRecord struct{ at, limit time.Duration }
-
-// phase is a point in an election at which the nominee can fail.
-type phase int
-
-const (
-	atFence       phase = iota // the election has started, but the future candidate has no endorsement yet
-	atEndorsed                 // the nominee has endorsed itself
-	atNominated                // the nominee has seen that a majority endorses it
-	atInjected                 // raft campaigns, but nothing is persisted
-	atPersisted                // the vote is persisted, but nothing is sent
-	atSomeVotes                // some vote requests are sent
-	atAllVotes                 // all vote requests are sent
-	atFirstGrant               // one vote has arrived
-	atElected                  // the nominee leads, but no other member knows
-	atSomeAppends              // some of the first appends are sent
-	phases
-)
-
-var phaseNames = [...]string{"fence", "endorsed", "nominated", "injected", "persisted", "some votes", "all votes", "first grant", "elected", "some appends"}
-
-func (p phase) String() string { return phaseNames[p] }
-
-// crash is a planned failure of a nominee. If silent is set, the transport does not report it to
-// the peers. If hang is set, the candidate only stalls and later resumes.
-type crash struct {
-	at           phase
-	silent, hang bool
-	quickRestart bool // the failed candidate restarts immediately
-}
 
 // raftRandom replaces crypto/rand's reader to make raft's election timeouts reproducible.
 type raftRandom struct{ *mathrand.PCG }
@@ -171,9 +146,8 @@ func (r raftRandom) Read(b []byte) (int, error) {
 }
 
 func newWorld(s setup) *world {
-	rand.Reader = raftRandom{mathrand.NewPCG(s.seed, 1)}
-	w := &world{setup: s, rng: mathrand.New(mathrand.NewPCG(s.seed, 2)), cut: map[[2]uint64]bool{}, severed: map[[2]uint64]bool{},
-		rounds: map[claim]bool{}, leaders: map[uint64]uint64{}, endorsements: map[endorsementKey]endorsementRecord{}, seen: map[EventKind]int{}, phases: map[phase]int{}}
+	rand.Reader = raftRandom{PCG: mathrand.NewPCG(s.seed, 1)}
+
 	conf := s.conf
 	if conf == nil {
 		conf = &raftpb.ConfState{}
@@ -181,6 +155,22 @@ func newWorld(s setup) *world {
 			conf.Voters = append(conf.Voters, uint64(i+1))
 		}
 	}
+
+	w := &world{
+		setup:           s,
+		rng:             mathrand.New(mathrand.NewPCG(s.seed, 2)),
+		conf:            conf,
+		cut:             map[link]bool{},
+		severed:         map[link]bool{},
+		rounds:          map[claim]bool{},
+		leaders:         map[uint64]uint64{},
+		committed:       []string{"", "1:"}, // Every log begins with a snapshot at index 1.
+		committedInTerm: []uint64{0, 1},
+		endorsements:    map[endorsementKey]endorsementRecord{},
+		seen:            map[EventKind]int{},
+		phases:          map[phase]int{},
+	}
+
 	ids := slices.Concat(conf.Voters, conf.VotersOutgoing, conf.Learners)
 	slices.Sort(ids)
 	for _, id := range slices.Compact(ids) {
@@ -188,7 +178,7 @@ func newWorld(s setup) *world {
 		n.format(conf)
 		w.nodes = append(w.nodes, n)
 	}
-	w.conf, w.committed, w.committedInTerm = conf, []string{"", "1:"}, []uint64{0, 1}
+
 	for _, n := range w.nodes {
 		w.start(n)
 	}
@@ -197,8 +187,11 @@ func newWorld(s setup) *world {
 
 // format gives a node fresh storage with the initial configuration.
 func (n *node) format(conf *raftpb.ConfState) {
-	n.storage, n.applied = raft.NewMemoryStorage(), 1
-	must(n.storage.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: conf}}))
+	n.storage = raft.NewMemoryStorage()
+	n.applied = 1
+
+	metadata := &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: conf}
+	must(n.storage.ApplySnapshot(&raftpb.Snapshot{Metadata: metadata}))
 	must(n.storage.SetHardState(&raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(1))}))
 }
 
@@ -258,6 +251,7 @@ func (w *world) run(until time.Duration, done func() bool) bool {
 			return true
 		}
 	}
+
 	if done == nil {
 		w.now = until
 	}
@@ -280,6 +274,7 @@ func (w *world) delay() time.Duration {
 		}
 		return (minDelay + maxDelay) / 2
 	}
+
 	d := w.between(minDelay, maxDelay)
 	if w.setup.lossy {
 		for range maxResends {
@@ -313,55 +308,93 @@ func (w *world) stretched(d time.Duration) time.Duration {
 	return d
 }
 
+// start begins a new incarnation of n from what its disk holds.
 func (w *world) start(n *node) {
-	var err error
-	n.up, n.busy, n.leads, n.wake, n.since = true, false, false, 0, map[*raftpb.Message]holdRecord{}
+	n.up = true
+	n.busy = false
+	n.leads = false
+	n.wake = 0
+	n.since = map[*raftpb.Message]holdRecord{}
 	n.incarnation++
 	n.version = 0
 	if w.setup.loseDisk && n.incarnation > 1 {
 		n.format(w.conf)
 	}
-	n.rn, err = raft.NewRawNode(&raft.Config{ID: n.id, ElectionTick: raftElect, HeartbeatTick: 1, Storage: n.storage, Applied: n.applied,
-		MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 512, CheckQuorum: w.setup.checkQuorum, PreVote: w.setup.preVote, Logger: quietLogger{}})
-	must(err)
-	phase := w.between(0, raftTick)
-	if w.setup.synchronizedTicks {
-		phase = raftTick/2 + w.between(0, time.Millisecond)
-	}
-	w.after(phase, n, func() { w.tick(n) })
+
+	w.startRaft(n)
 	if w.setup.mode == Off {
 		return
 	}
+
+	w.startArbiter(n)
+	w.connect(n)
+	w.act(n)
+}
+
+func (w *world) startRaft(n *node) {
+	rn, err := raft.NewRawNode(&raft.Config{
+		ID:              n.id,
+		ElectionTick:    raftElect,
+		HeartbeatTick:   1,
+		Storage:         n.storage,
+		Applied:         n.applied,
+		MaxSizePerMsg:   1 << 20,
+		MaxInflightMsgs: 512,
+		CheckQuorum:     w.setup.checkQuorum,
+		PreVote:         w.setup.preVote,
+		Logger:          quietLogger{},
+	})
+	must(err)
+	n.rn = rn
+
+	firstTick := w.between(0, raftTick)
+	if w.setup.synchronizedTicks {
+		firstTick = raftTick/2 + w.between(0, time.Millisecond)
+	}
+	w.after(firstTick, n, func() { w.tick(n) })
+}
+
+func (w *world) startArbiter(n *node) {
 	cfg := w.setup.cfg
-	cfg.Self, cfg.PreVote, cfg.CheckQuorum = fabric.MemberID(n.id), w.setup.preVote, w.setup.checkQuorum
+	cfg.Self = fabric.MemberID(n.id)
+	cfg.PreVote = w.setup.preVote
+	cfg.CheckQuorum = w.setup.checkQuorum
 	if w.setup.timeout != nil {
 		cfg.ElectionTimeout = w.setup.timeout(n.id)
 	}
-	n.arb, err = New(cfg, w.clock(n))
+
+	arb, err := New(cfg, w.clock(n))
 	must(err)
-	n.arb.SetMode(w.clock(n), w.setup.mode)
-	must(n.arb.SetMembers(w.clock(n), w.members(n)))
+	arb.SetMode(w.clock(n), w.setup.mode)
+	must(arb.SetMembers(w.clock(n), w.members(n)))
+	n.arb = arb
+
 	if !w.setup.unknownPositions {
 		hs, _, err := n.storage.InitialState()
 		must(err)
-		last, err := n.storage.LastIndex()
-		must(err)
-		term, err := n.storage.Term(last)
-		must(err)
-		n.arb.Position(w.clock(n), hs.GetTerm(), term, last)
+		last := n.last()
+		arb.Position(w.clock(n), hs.GetTerm(), last.term, last.index)
 	}
+}
+
+// connect reports n and its running peers to each other as up, after a network delay.
+func (w *world) connect(n *node) {
 	for _, p := range w.nodes {
-		if p != n && p.up && p.arb != nil {
-			w.after(w.delay(), p, func() { p.arb.Up(w.clock(p), fabric.MemberID(n.id)); w.act(p) })
-			w.after(w.delay(), n, func() {
-				if p.up {
-					n.arb.Up(w.clock(n), fabric.MemberID(p.id))
-					w.act(n)
-				}
-			})
+		if p == n || !p.up || p.arb == nil {
+			continue
 		}
+
+		w.after(w.delay(), p, func() {
+			p.arb.Up(w.clock(p), fabric.MemberID(n.id))
+			w.act(p)
+		})
+		w.after(w.delay(), n, func() {
+			if p.up {
+				n.arb.Up(w.clock(n), fabric.MemberID(p.id))
+				w.act(n)
+			}
+		})
 	}
-	w.act(n)
 }
 
 // clock returns the node's local time. The method when is its inverse.
@@ -369,109 +402,28 @@ func (w *world) clock(n *node) time.Duration { return w.now * n.rate / 100 }
 
 func (w *world) when(n *node, t time.Duration) time.Duration { return (t*100 + n.rate - 1) / n.rate }
 
-func (w *world) members(n *node) (m Members) {
+// members returns the configuration that n has applied.
+func (w *world) members(n *node) Members {
 	_, conf, err := n.storage.InitialState()
 	must(err)
-	for _, l := range []struct {
-		to  *[]fabric.MemberID
-		ids []uint64
-	}{{&m.Voters, conf.Voters}, {&m.Outgoing, conf.VotersOutgoing}, {&m.Learners, conf.Learners}} {
-		for _, id := range l.ids {
-			*l.to = append(*l.to, fabric.MemberID(id))
+
+	convert := func(ids []uint64) (members []fabric.MemberID) {
+		for _, id := range ids {
+			members = append(members, fabric.MemberID(id))
 		}
+		return members
 	}
-	return m
+	return Members{
+		Voters:   convert(conf.Voters),
+		Outgoing: convert(conf.VotersOutgoing),
+		Learners: convert(conf.Learners),
+	}
 }
 
 func (w *world) tick(n *node) {
 	n.rn.Tick()
 	w.pump(n)
 	w.after(raftTick*100/n.rate, n, func() { w.tick(n) })
-}
-
-// crash stops a node, which loses its unsynced state. Unless silent is set, its peers are notified
-// that it is down.
-func (w *world) crash(n *node, silent bool) {
-	w.log.add(w.now, n, "crashes")
-	n.up = false
-	n.incarnation++
-	if silent {
-		return
-	}
-	for _, p := range w.nodes {
-		if p != n && p.up && p.arb != nil {
-			w.after(w.delayBetween(n, p), p, func() {
-				if !n.up {
-					p.arb.Down(w.clock(p), fabric.MemberID(n.id))
-					w.act(p)
-				}
-			})
-		}
-	}
-}
-
-// crashAsPlanned makes a nominee fail if the plan calls for that in the given phase. It reports
-// whether the node has crashed.
-func (w *world) crashAsPlanned(n *node, at phase) bool {
-	if len(w.plan) == 0 || w.plan[0].at != at || !n.up || !w.counting {
-		return false
-	}
-	c := w.plan[0]
-	w.plan = w.plan[1:]
-	w.crashed++
-	w.phases[at]++
-	w.targets = append(w.targets, fabric.MemberID(n.id))
-	if c.hang {
-		// Shorter stalls count as ordinary delays, which AttemptTimeout covers.
-		least := w.between(minHang, w.restartDelay)
-		n.pausedUntil = max(n.pausedUntil, w.now+w.between(least, []time.Duration{2, 20}[w.rng.IntN(2)]*w.restartDelay))
-		return false
-	}
-	if c.quickRestart {
-		w.restartAtOnce(n)
-		return true
-	}
-	w.crash(n, c.silent)
-	if w.upVoters() <= w.voterCount()/2 && w.reviving() < 1+w.voterCount()/2-w.upVoters() {
-		w.restartOneMember()
-	}
-	return true
-}
-
-func (w *world) voterCount() int { return len(w.members(w.nodes[0]).Voters) }
-
-func (w *world) reviving() (n int) {
-	for _, x := range w.nodes {
-		if x.reviving {
-			n++
-		}
-	}
-	return n
-}
-
-func (w *world) upVoters() (n int) {
-	for _, x := range w.nodes {
-		if x.up {
-			n++
-		}
-	}
-	return n
-}
-
-// restartOneMember schedules the restart of a crashed member, so that a majority will be alive.
-func (w *world) restartOneMember() {
-	var dead []*node
-	for _, n := range w.nodes {
-		if !n.up && !n.reviving {
-			dead = append(dead, n)
-		}
-	}
-	n := dead[w.rng.IntN(len(dead))]
-	n.reviving = true
-	w.at(w.now+w.between(w.restartDelay, 10*w.restartDelay), func() {
-		n.reviving = false
-		w.start(n)
-	})
 }
 
 // pump processes raft's Ready in the same order as etcd, in which a leader sends before it writes.
@@ -486,6 +438,7 @@ func (w *world) pump(n *node) {
 				return
 			}
 		}
+
 		msgs := outgoing(rd.Messages)
 		leads := n.leads
 		if leads {
@@ -494,6 +447,7 @@ func (w *world) pump(n *node) {
 		if !n.up {
 			return
 		}
+
 		finish := func() {
 			if !raft.IsEmptyHardState(rd.HardState) {
 				must(n.storage.SetHardState(rd.HardState))
@@ -502,6 +456,7 @@ func (w *world) pump(n *node) {
 			if slices.ContainsFunc(msgs, isVote) && w.crashAsPlanned(n, atPersisted) {
 				return
 			}
+
 			for _, e := range rd.CommittedEntries {
 				w.commit(n, e)
 			}
@@ -513,6 +468,7 @@ func (w *world) pump(n *node) {
 				n.busy = false
 			}
 		}
+
 		if !rd.MustSync {
 			finish()
 			continue
@@ -536,11 +492,12 @@ func isVote(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgVote }
 
 // outgoing filters the messages of a Ready as etcd does, keeping only the last MsgAppResp.
 func outgoing(msgs []*raftpb.Message) (out []*raftpb.Message) {
+	isAppResp := func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgAppResp }
 	for i, m := range msgs {
-		if m.GetType() == raftpb.MsgAppResp && slices.ContainsFunc(msgs[i+1:], func(o *raftpb.Message) bool { return o.GetType() == raftpb.MsgAppResp }) {
-			continue
+		superseded := isAppResp(m) && slices.ContainsFunc(msgs[i+1:], isAppResp)
+		if !superseded {
+			out = append(out, m)
 		}
-		out = append(out, m)
 	}
 	return out
 }
@@ -551,19 +508,21 @@ func (w *world) send(n *node, msgs []*raftpb.Message) {
 	if len(msgs) == 0 {
 		return
 	}
-	partial := -1
-	for i, m := range msgs {
-		if m.GetType() == raftpb.MsgVote && w.planned(atSomeVotes) || n.leads && m.GetType() == raftpb.MsgApp && w.counting && w.planned(atSomeAppends) {
-			partial = i
+
+	interrupted := slices.ContainsFunc(msgs, func(m *raftpb.Message) bool {
+		if isVote(m) {
+			return w.planned(atSomeVotes)
 		}
-	}
-	if partial >= 0 {
+		return n.leads && m.GetType() == raftpb.MsgApp && w.planned(atSomeAppends)
+	})
+	if interrupted {
 		w.rng.Shuffle(len(msgs), func(i, j int) { msgs[i], msgs[j] = msgs[j], msgs[i] })
 		k := w.rng.IntN(len(msgs) + 1)
 		for _, m := range msgs[:k] {
 			w.route(n, m)
 		}
 		msgs = msgs[k:]
+
 		at := atSomeVotes
 		if n.leads {
 			at = atSomeAppends
@@ -572,6 +531,7 @@ func (w *world) send(n *node, msgs []*raftpb.Message) {
 			return
 		}
 	}
+
 	if n.arb != nil {
 		n.arb.Sent(w.clock(n), msgs)
 	}
@@ -586,37 +546,44 @@ func (w *world) send(n *node, msgs []*raftpb.Message) {
 	}
 }
 
-func (w *world) planned(at phase) bool { return w.counting && len(w.plan) > 0 && w.plan[0].at == at }
-
+// route puts a message on the network, unless its link or its receiver is down.
 func (w *world) route(n *node, m *raftpb.Message) {
 	w.log.sent(w.now, n, m)
 
 	to := w.node(m.GetTo())
-	if to == nil || !to.up || w.cut[[2]uint64{n.id, to.id}] || w.severed[[2]uint64{n.id, to.id}] {
+	if to == nil || !to.up {
+		return
+	}
+	if w.cut[link{from: n.id, to: to.id}] || w.severed[link{from: n.id, to: to.id}] {
 		return
 	}
 	if *verbose && w.counting && isCampaign(m) {
 		fmt.Printf("%v %d: > %v\n", w.now, n.id, raft.DescribeMessage(m, nil))
 	}
-	at := max(max(w.now, n.pausedUntil)+w.delayBetween(n, to), n.arrivals[to.id]+1)
+
+	// A message does not overtake an earlier one.
+	departure := max(w.now, n.pausedUntil)
+	at := max(departure+w.delayBetween(n, to), n.arrivals[to.id]+1)
 	n.arrivals[to.id] = at
 	w.events.push(at, simEvent{n: to, incarnation: to.incarnation, m: m})
 }
 
+// deliver passes a message that has arrived through n's arbiter to raft.
 func (w *world) deliver(n *node, m *raftpb.Message) {
 	if n.arb != nil {
-		switch v := n.arb.Receive(w.clock(n), m); {
-		case v == Hold:
-			n.since[m] = holdRecord{w.now, n.arb.cfg.Hold}
+		switch n.arb.Receive(w.clock(n), m) {
+		case Hold:
+			n.since[m] = holdRecord{at: w.now, limit: n.arb.cfg.Hold}
 			w.act(n)
 			if !w.setup.neverHold {
 				return
 			}
-		case v == Discard:
+		case Discard:
 			w.act(n)
 			return
 		}
 	}
+
 	w.step(n, m)
 	if n.up && n.arb != nil {
 		w.act(n)
@@ -630,8 +597,9 @@ func (w *world) step(n *node, m *raftpb.Message) {
 		fmt.Printf("%v %d: < %v\n", w.now, n.id, raft.DescribeMessage(m, nil))
 	}
 	if w.counting && m.GetType() == raftpb.MsgVote {
-		w.rounds[claim{m.GetTerm(), fabric.MemberID(m.GetFrom()), claimCampaign}] = true
+		w.rounds[claim{term: m.GetTerm(), member: fabric.MemberID(m.GetFrom()), kind: claimCampaign}] = true
 	}
+
 	_ = n.rn.Step(m) // Errors such as dropped proposals are expected.
 	if m.GetType() == raftpb.MsgVoteResp && !m.GetReject() {
 		w.crashAsPlanned(n, atFirstGrant)
@@ -649,6 +617,7 @@ func (w *world) act(n *node) {
 	if w.check != nil {
 		w.check(w, n)
 	}
+
 	out := n.arb.Take()
 	w.log.output(w.now, n, &out)
 	for _, e := range out.Events {
@@ -660,6 +629,7 @@ func (w *world) act(n *node) {
 			w.checkE4(n, e)
 		}
 	}
+
 	for _, h := range n.arb.filter.held {
 		w.checkE3(n, h.m)
 	}
@@ -668,6 +638,7 @@ func (w *world) act(n *node) {
 		delete(n.since, m)
 		w.step(n, m)
 	}
+
 	if out.Publish {
 		w.publish(n)
 	}
@@ -676,6 +647,7 @@ func (w *world) act(n *node) {
 			return
 		}
 	}
+
 	for _, m := range out.Rejections {
 		_ = n.rn.Step(m)
 	}
@@ -685,6 +657,7 @@ func (w *world) act(n *node) {
 			return
 		}
 	}
+
 	if at := w.when(n, n.arb.Deadline()); n.wake <= w.now || at < n.wake {
 		n.wake = at
 		w.events.push(max(w.now, at), simEvent{n: n, incarnation: n.incarnation})
@@ -692,76 +665,26 @@ func (w *world) act(n *node) {
 	w.pump(n)
 }
 
-func (w *world) injectFaultAt(n *node, e Event) bool {
-	switch {
-	case e.Kind == EventEndorsed && w.quickRestarts > 0 && w.counting:
-		w.quickRestarts--
-		w.restartAtOnce(n)
-		return true
-	case e.Kind == EventStarted:
-		return n.id == w.best() && w.crashAsPlanned(n, atFence)
-	case e.Kind == EventEndorsed && e.Member == fabric.MemberID(n.id):
-		return w.crashAsPlanned(n, atEndorsed)
-	case e.Kind == EventNominated:
-		return w.crashAsPlanned(n, atNominated)
-	}
-	return false
-}
-
-// restartAtOnce crashes a node and restarts it within 5ms.
-func (w *world) restartAtOnce(n *node) {
-	w.crash(n, w.rng.IntN(2) == 0)
-	w.at(w.now+w.between(minDelay, 5*time.Millisecond), func() { w.start(n) })
-}
-
-// best returns the member that will be chosen as the first nominee: the one with the longest log,
-// and among those the shortest election timeout and then the lowest ID.
-func (w *world) best() uint64 {
-	var best *node
-	for _, n := range w.nodes {
-		switch {
-		case !n.up:
-		case best == nil || best.last().less(n.last()):
-			best = n
-		case n.last() == best.last() && n.arb.cfg.ElectionTimeout < best.arb.cfg.ElectionTimeout:
-			best = n
-		}
-	}
-	return best.id
-}
-
 func (n *node) last() entry {
 	i, err := n.storage.LastIndex()
 	must(err)
 	t, err := n.storage.Term(i)
 	must(err)
-	return entry{t, i}
+	return entry{term: t, index: i}
 }
 
-// checkE4 fails the run if a member endorses a nominee twice in one election attempt, even across a
-// restart. An attempt number may be reused only after startTimeouts times AttemptTimeout.
-func (w *world) checkE4(n *node, e Event) {
-	key := endorsementKey{n.id, e.Term, e.Attempt}
-	if was, ok := w.endorsements[key]; ok && w.now < was.at+startTimeouts*n.arb.cfg.AttemptTimeout*100/n.rate {
-		w.fail("%w: member %d endorsed %v and %v in attempt %d of term %d, %v apart", errE4, n.id, was.nominee, e.Member, e.Attempt, e.Term, w.now-was.at)
-	}
-	w.endorsements[key] = endorsementRecord{e.Member, w.now}
-	w.attempts = max(w.attempts, e.Attempt)
-}
-
-// checkE3 fails the run if m has been held for too long.
-func (w *world) checkE3(n *node, m *raftpb.Message) {
-	c := n.since[m]
-	if kept := (w.now - max(c.at, n.pausedUntil)) * n.rate / 100; kept > c.limit || c.limit > n.arb.base.MaxHold {
-		w.fail("%w: member %d held %v for %v", errE3, n.id, m.GetType(), kept)
-	}
-}
-
+// publish sends n's row to its peers.
 func (w *world) publish(n *node) {
 	n.version++
-	row := &fabric.Row{Owner: fabric.MemberID(n.id), Incarnation: n.incarnation, Version: n.version, Sections: n.arb.AppendSection(nil)}
+	row := &fabric.Row{
+		Owner:       fabric.MemberID(n.id),
+		Incarnation: n.incarnation,
+		Version:     n.version,
+		Sections:    n.arb.AppendSection(nil),
+	}
+
 	for _, p := range w.nodes {
-		if p == n || !p.up || w.severed[[2]uint64{n.id, p.id}] {
+		if p == n || !p.up || w.severed[link{from: n.id, to: p.id}] {
 			continue
 		}
 		if n.id == w.setup.liar {
@@ -779,53 +702,12 @@ func (w *world) takeRow(n *node, row *fabric.Row) {
 	w.act(n)
 }
 
-// elected checks that the new leader is the only one in its term and has every committed entry. It
-// reports whether the leader then crashed as planned.
-func (w *world) elected(n *node) (struck bool) {
-	st := n.rn.BasicStatus()
-	if other, ok := w.leaders[st.GetTerm()]; ok && other != n.id {
-		w.fail("%w: members %d and %d both lead term %d", errE2, other, n.id, st.GetTerm())
-	}
-	w.leaders[st.GetTerm()] = n.id
-	last := n.last().index
-	for i := 2; i < len(w.committed); i++ {
-		if w.committedInTerm[i] >= st.GetTerm() {
-			continue // A stalled member that wins an older term may lack later entries.
-		}
-		if uint64(i) > last {
-			w.fail("%w: the log of leader %d of term %d ends at %d, but index %d is committed", errE2, n.id, st.GetTerm(), last, len(w.committed)-1)
-			break
-		}
-		es, err := n.storage.Entries(uint64(i), uint64(i+1), 1<<20)
-		if err != nil || len(es) != 1 || text(es[0]) != w.committed[i] {
-			w.fail("%w: leader %d of term %d lacks %q, which was committed at index %d", errE2, n.id, st.GetTerm(), w.committed[i], i)
-		}
-	}
-	return w.crashAsPlanned(n, atElected)
-}
-
-func text(e *raftpb.Entry) string { return fmt.Sprintf("%d:%s", e.GetTerm(), e.GetData()) }
-
-func (w *world) commit(n *node, e *raftpb.Entry) {
-	i := int(e.GetIndex())
-	n.applied = e.GetIndex()
-	switch {
-	case i < len(w.committed) && w.committed[i] != text(e):
-		w.fail("%w: member %d committed %q at index %d, but others committed %q", errE2, n.id, text(e), i, w.committed[i])
-	case i == len(w.committed):
-		w.committed = append(w.committed, text(e))
-		w.committedInTerm = append(w.committedInTerm, w.highest())
-	case i > len(w.committed):
-		w.fail("%w: member %d committed index %d before index %d", errE2, n.id, i, len(w.committed))
-	}
-	w.reconfigure(n, e)
-}
-
 // reconfigure applies a configuration change at one node.
 func (w *world) reconfigure(n *node, e *raftpb.Entry) {
 	if e.GetType() != raftpb.EntryConfChangeV2 {
 		return
 	}
+
 	cc := &raftpb.ConfChangeV2{}
 	must(proto.Unmarshal(e.GetData(), cc))
 	_, err := n.storage.CreateSnapshot(e.GetIndex(), n.rn.ApplyConfChange(cc), nil)
@@ -836,16 +718,6 @@ func (w *world) reconfigure(n *node, e *raftpb.Entry) {
 	}
 }
 
-// These errors identify the invariant that a run has violated.
-var (
-	errE1       = errors.New("too many election rounds (E1)")
-	errE2       = errors.New("raft safety violation (E2)")
-	errE3       = errors.New("message withheld from raft for too long (E3)")
-	errE4       = errors.New("two candidates endorsed in one election attempt (E4)")
-	errLive     = errors.New("liveness violation")
-	errAttempts = errors.New("election needed too many attempts")
-)
-
 // leader returns the leader of the highest term if it has committed an entry in that term, and nil
 // otherwise.
 func (w *world) leader() *node {
@@ -854,7 +726,9 @@ func (w *world) leader() *node {
 			continue
 		}
 		st := n.rn.BasicStatus()
-		if term, err := n.storage.Term(st.GetCommit()); err == nil && term == st.GetTerm() && w.leaders[term] == n.id && w.highest() == term {
+		term, err := n.storage.Term(st.GetCommit())
+		hasCommitted := err == nil && term == st.GetTerm()
+		if hasCommitted && w.leaders[term] == n.id && w.highest() == term {
 			return n
 		}
 	}

@@ -39,14 +39,17 @@ func explore(w *world, most int) (explored, []string, error) {
 		path *path
 		deep int
 	}
-	e, all := explored{}, actions(len(w.nodes), w.turns)
+	e := explored{}
+	all := actions(len(w.nodes), w.turns)
 	seen := map[key]bool{w.key(): true}
-	stack := []point{{w, nil, 0}}
+	stack := []point{{w: w}}
+
 	// Shuffle the actions, because the search would otherwise always follow the last one first.
 	r := rand.New(rand.NewPCG(4, 1))
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
+
 		e.states++
 		e.deepest = max(e.deepest, p.deep)
 		for _, v := range p.w.check.views {
@@ -55,6 +58,7 @@ func explore(w *world, most int) (explored, []string, error) {
 		if e.states == most {
 			return e, nil, nil
 		}
+
 		for _, k := range r.Perm(len(all)) {
 			a := all[k]
 			if !a.can(p.w) {
@@ -64,19 +68,21 @@ func explore(w *world, most int) (explored, []string, error) {
 			if !a.do(next) {
 				continue
 			}
+
 			e.actions++
 			if next.err != nil {
-				return e, (&path{p.path, a.name}).list(), next.err
+				return e, (&path{before: p.path, name: a.name}).list(), next.err
 			}
 			if k := next.key(); !seen[k] {
 				seen[k] = true
-				stack = append(stack, point{next, &path{p.path, a.name}, p.deep + 1})
+				stack = append(stack, point{w: next, path: &path{before: p.path, name: a.name}, deep: p.deep + 1})
 			}
 		}
 	}
 	return e, nil, nil
 }
 
+// A path is the sequence of actions that led to a state, linked from the last to the first.
 type path struct {
 	before *path
 	name   string
@@ -99,10 +105,16 @@ type action struct {
 }
 
 func actions(n int, turns bool) (all []action) {
-	add := func(name string, can, do func(*world) bool) { all = append(all, action{name, can, do}) }
+	add := func(name string, can, do func(*world) bool) {
+		all = append(all, action{name: name, can: can, do: do})
+	}
 	id := func(i int) string { return string(rune('A' + i)) }
+
 	for i := range n {
-		add("saved "+id(i), func(w *world) bool { return w.nodes[i].pending != nil }, func(w *world) bool { return w.saved(i) })
+		add("saved "+id(i),
+			func(w *world) bool { return w.nodes[i].pending != nil },
+			func(w *world) bool { return w.saved(i) })
+
 		maySend := func(w *world) bool {
 			c := w.nodes[i].core
 			return w.budget.frames > 0 && c.rank >= 0 && !c.wedged
@@ -111,6 +123,7 @@ func actions(n int, turns bool) (all []action) {
 		if turns {
 			add("send later "+id(i), maySend, func(w *world) bool { return w.sendLater(i, 1) })
 		}
+
 		for out := range set(1 << n) {
 			if out.has(i) {
 				continue
@@ -122,19 +135,27 @@ func actions(n int, turns bool) (all []action) {
 					name.WriteString(id(k))
 				}
 			}
-			add(name.String(), func(w *world) bool { return w.budget.ballots > 0 }, func(w *world) bool { return w.propose(i, out) })
+			add(name.String(),
+				func(w *world) bool { return w.budget.ballots > 0 },
+				func(w *world) bool { return w.propose(i, out) })
 		}
+
 		crashes := func(w *world) bool { return w.budget.crashes > 0 }
 		add("crash "+id(i), crashes, func(w *world) bool { return w.crash(i, false) })
 		add("crash and lose traffic "+id(i), crashes, func(w *world) bool { return w.crash(i, true) })
+
 		for j := range n {
 			if i == j {
 				continue
 			}
-			add("row "+id(i)+id(j), func(w *world) bool { return w.nodes[i].row != w.seen[w.pair(i, j)] },
+			add("row "+id(i)+id(j),
+				func(w *world) bool { return w.nodes[i].row != w.seen[w.pair(i, j)] },
 				func(w *world) bool { return w.showRow(i, j) })
-			add("frame "+id(i)+id(j), func(w *world) bool { return len(w.frames[w.pair(i, j)]) > 0 }, func(w *world) bool { return w.arrive(i, j) })
-			add("view "+id(i)+id(j), func(w *world) bool { return w.nodes[i].core.viewID.Replaces(w.nodes[j].core.viewID) },
+			add("frame "+id(i)+id(j),
+				func(w *world) bool { return len(w.frames[w.pair(i, j)]) > 0 },
+				func(w *world) bool { return w.arrive(i, j) })
+			add("view "+id(i)+id(j),
+				func(w *world) bool { return w.nodes[i].core.viewID.Replaces(w.nodes[j].core.viewID) },
 				func(w *world) bool { return w.learn(i, j) })
 			add("forward "+id(i)+id(j), func(w *world) bool {
 				l, ok := w.lacks(i, j)
@@ -150,7 +171,10 @@ func actions(n int, turns bool) (all []action) {
 func (w *world) clone() *world {
 	v := *w
 	v.shared = true
-	v.nodes, v.rows, v.seen, v.frames = slices.Clone(w.nodes), slices.Clone(w.rows), slices.Clone(w.seen), slices.Clone(w.frames)
+	v.nodes = slices.Clone(w.nodes)
+	v.rows = slices.Clone(w.rows)
+	v.seen = slices.Clone(w.seen)
+	v.frames = slices.Clone(w.frames)
 	return &v
 }
 
@@ -159,14 +183,19 @@ func (c *Core) clone() *Core {
 	d.peers = make([]*peer, len(c.peers))
 	for i, p := range c.peers {
 		q := *p
-		q.row, q.spare = p.row.clone(), nil
+		q.row = p.row.clone()
+		q.spare = nil
 		d.peers[i] = &q
 	}
-	d.streams, d.memberPeers = slices.Clone(c.streams), make([]*peer, len(c.memberPeers))
+
+	d.streams = slices.Clone(c.streams)
+	d.memberPeers = make([]*peer, len(c.memberPeers))
 	for i, l := range c.view.Members {
 		d.memberPeers[i] = d.peer(l.Member)
 	}
-	d.lastTaken, d.scratch = *c.lastTaken.clone(), section{}
+
+	d.lastTaken = *c.lastTaken.clone()
+	d.scratch = section{}
 	return &d
 }
 
@@ -175,7 +204,9 @@ func (s *section) clone() *section {
 		return nil
 	}
 	t := *s
-	t.received, t.cut, t.raw = slices.Clone(s.received), slices.Clone(s.cut), slices.Clone(s.raw)
+	t.received = slices.Clone(s.received)
+	t.cut = slices.Clone(s.cut)
+	t.raw = slices.Clone(s.raw)
 	t.value = slices.Clone(s.value)
 	return &t
 }
@@ -193,6 +224,7 @@ func (w *world) key() (k key) {
 			e.frames(w.frames[w.pair(i, j)])
 		}
 	}
+
 	// Sum the hashes of the checker's history, so that its order does not affect the key.
 	var sum uint64
 	for _, v := range w.check.views {
@@ -217,19 +249,25 @@ func (w *world) key() (k key) {
 		one.frames(n.delivered)
 		sum += one.sum()
 	}
+
 	for _, f := range w.check.floors {
 		e.num(f.view.Origin, f.view.Number)
 		e.stamp(f.passed)
 	}
 	e.num(sum)
+
 	h := sha256.Sum256(e.b)
 	copy(k[:], h[:])
 	return k
 }
 
+// enc encodes state for hashing.
 type enc struct{ b []byte }
 
-func (e *enc) sum() uint64 { h := sha256.Sum256(e.b); return binary.LittleEndian.Uint64(h[:]) }
+func (e *enc) sum() uint64 {
+	h := sha256.Sum256(e.b)
+	return binary.LittleEndian.Uint64(h[:])
+}
 
 func (e *enc) num(vs ...uint64) {
 	for _, v := range vs {
@@ -262,7 +300,9 @@ func (e *enc) votes(v *votes) {
 		e.b = append(e.b, 0xff)
 		return
 	}
-	e.num(v.view.Hash, uint64(v.promised.round), uint64(v.promised.owner), uint64(v.accepted.round), uint64(v.accepted.owner))
+	e.num(v.view.Hash)
+	e.num(uint64(v.promised.round), uint64(v.promised.owner))
+	e.num(uint64(v.accepted.round), uint64(v.accepted.owner))
 	if v.value != nil {
 		e.b = appendView(e.b, v.value)
 	}
@@ -271,7 +311,8 @@ func (e *enc) votes(v *votes) {
 func (n *node) hash() (k key) {
 	var e enc
 	c := n.core
-	e.num(c.self.Incarnation, uint64(c.self.Generation), c.viewID.Hash, c.sent, uint64(c.excluded), uint64(c.everExcluded), c.nextConfig.Epoch)
+	e.num(c.self.Incarnation, uint64(c.self.Generation), c.viewID.Hash, c.sent)
+	e.num(uint64(c.excluded), uint64(c.everExcluded), c.nextConfig.Epoch)
 	e.flag(c.votesLost, c.wedged, c.unsaved, c.leading, c.cut != nil)
 	e.stamp(c.clock)
 	e.stamp(c.promise)
@@ -281,6 +322,7 @@ func (n *node) hash() (k key) {
 		e.stamp(l.lastTimestamp)
 		e.stamp(l.barrier)
 	}
+
 	e.num(c.cut...)
 	e.votes(&c.votes)
 	e.votes(&c.savedVotes)
@@ -292,6 +334,7 @@ func (n *node) hash() (k key) {
 		e.votes(&s.votes)
 		e.num(uint64(s.reservedUntil), uint64(s.since))
 	}
+
 	e.num(uint64(n.time), uint64(c.now), uint64(c.reservedUntil), uint64(c.priorReservation), uint64(c.farAhead))
 	for _, p := range c.peers {
 		e.num(p.instance.Incarnation, uint64(p.instance.Generation))
@@ -299,12 +342,14 @@ func (n *node) hash() (k key) {
 			e.b = p.row.append(e.b)
 		}
 	}
+
 	e.num(uint64(len(n.disk)), uint64(len(n.pending)))
 	e.b = append(append(e.b, n.disk...), n.pending...)
 	for _, ls := range [...][]testFrame{n.held, n.parked, n.delivered, n.kept} {
 		e.frames(ls)
 	}
 	e.stamp(n.since)
+
 	h := sha256.Sum256(e.b)
 	copy(k[:], h[:])
 	return k

@@ -26,11 +26,14 @@ func (w *world) walk(r *rand.Rand, seed uint64) {
 func (w *world) walkUniform(r *rand.Rand, steps int) {
 	n := len(w.nodes)
 	rare := 100 + r.IntN(1000*n)
+
 	for s := 0; s < steps && w.err == nil; s++ {
-		i, j := r.IntN(n), r.IntN(n)
+		i := r.IntN(n)
+		j := r.IntN(n)
 		if r.IntN(rare) < 10 {
 			w.disturb(r, i)
 		}
+
 		switch x := r.IntN(100); {
 		case x < 25:
 			w.publish(i, j)
@@ -60,34 +63,47 @@ func (w *world) walkUniform(r *rand.Rand, steps int) {
 func (w *world) walkWeighted(r *rand.Rand, steps int) {
 	n := len(w.nodes)
 	kinds := []func(i, j int) bool{
-		w.publish, w.read,
-		func(i, j int) bool { return w.showRow(i, j) },
-		w.arrive, w.forward, w.learn,
+		w.publish,
+		w.read,
+		w.showRow,
+		w.arrive,
+		w.forward,
+		w.learn,
 		func(i, _ int) bool { return w.saved(i) },
 		func(i, _ int) bool { return w.send(i) },
 		func(i, _ int) bool { return w.apply(i) },
 		func(i, _ int) bool { return w.pause(r, i) },
 	}
+
 	weights := []int{8, 8, 8, 8, 4, 1, 8, 2, 1, 1}
 	sum := 0
 	for k := range weights {
 		weights[k] <<= r.IntN(4)
 		sum += weights[k]
 	}
-	rare, slow := 8<<r.IntN(5), make([]bool, n*n)
+
+	rare := 8 << r.IntN(5)
+	slow := make([]bool, n*n)
 	for k := range slow {
 		slow[k] = r.IntN(4) == 0
 	}
+
 	for s := 0; s < steps && w.err == nil; s++ {
 		if r.IntN(rare) == 0 {
 			w.disturb(r, r.IntN(n))
 		}
-		x, k := r.IntN(sum), 0
+
+		x := r.IntN(sum)
+		k := 0
 		for ; x >= weights[k]; k++ {
 			x -= weights[k]
 		}
-		for at, left := r.IntN(n*n), n*n; left > 0; left-- {
-			if at = (at + 1) % (n * n); slow[at] && r.IntN(16) > 0 {
+
+		// Try the links in turn until the action is possible on one.
+		at := r.IntN(n * n)
+		for range n * n {
+			at = (at + 1) % (n * n)
+			if slow[at] && r.IntN(16) > 0 {
 				continue
 			}
 			if kinds[k](at/n, at%n) {
@@ -124,7 +140,9 @@ func (w *world) disturb(r *rand.Rand, i int) {
 	case x < 4:
 		w.proposeIfWanted(i)
 	case x < 8:
-		w.propose(i, set(r.Uint64()&r.Uint64())&(1<<len(w.nodes)-1)&^(1<<i))
+		// Each other member is excluded with a probability of 1/4.
+		others := set(1<<len(w.nodes)-1) &^ (1 << i)
+		w.propose(i, set(r.Uint64()&r.Uint64())&others)
 	default:
 		w.crash(i, r.IntN(2) == 0)
 	}
@@ -133,13 +151,24 @@ func (w *world) disturb(r *rand.Rand, i int) {
 // settle delivers all traffic and lets members propose in turn until the group is stable. It
 // reports a violation if view changes do not stop (invariant V2).
 func (w *world) settle() {
-	w.budget.ballots, w.budget.frames, w.budget.crashes = 1000, 0, 0
-	for turn := range 20 * len(w.nodes) {
-		for k := 0; k < 200 && w.err == nil && w.stepAll(); k++ {
+	const (
+		maxTurnsPerMember = 20
+		maxStepsPerTurn   = 200
+	)
+	w.budget.ballots = 1000
+	w.budget.frames = 0
+	w.budget.crashes = 0
+
+	for turn := range maxTurnsPerMember * len(w.nodes) {
+		for range maxStepsPerTurn {
+			if w.err != nil || !w.stepAll() {
+				break
+			}
 		}
 		if w.settled() || w.err != nil {
 			return
 		}
+
 		if who := turn % len(w.nodes); !w.gone.has(who) {
 			w.proposeIfWanted(who)
 		}
@@ -148,24 +177,24 @@ func (w *world) settle() {
 }
 
 // stepAll performs each possible action once, and reports whether any had an effect.
-func (w *world) stepAll() (any bool) {
+func (w *world) stepAll() (moved bool) {
 	for i := range w.nodes {
 		if w.gone.has(i) {
 			continue
 		}
-		any = w.saved(i) || w.apply(i) || w.suspectGone(i) || any
+		moved = w.saved(i) || w.apply(i) || w.suspectGone(i) || moved
 		for j := range w.nodes {
 			if w.gone.has(j) {
 				continue
 			}
-			any = w.publish(i, j) || any
-			any = w.read(i, j) || any
-			any = w.arrive(i, j) || any
-			any = w.learn(i, j) || any
-			any = w.forward(i, j) || any
+			moved = w.publish(i, j) || moved
+			moved = w.read(i, j) || moved
+			moved = w.arrive(i, j) || moved
+			moved = w.learn(i, j) || moved
+			moved = w.forward(i, j) || moved
 		}
 	}
-	return any
+	return moved
 }
 
 // settled reports whether all voters are members of the same view and have delivered the same
@@ -187,18 +216,30 @@ func (w *world) settled() bool {
 		if first == nil {
 			first = n
 		}
-		if c.rank < 0 || c.viewID != first.core.viewID || len(c.view.Members) != len(cfg.ids())-len(cfg.Learners) || !sameConfig(&c.view.Config, &cfg) || c.wedged ||
-			slices.ContainsFunc(n.parked, func(l testFrame) bool { return !w.gone.has(int(l.from.Member) - 1) }) || len(n.held) > 0 || !slices.Equal(n.delivered, first.delivered) {
+
+		inSameView := c.rank >= 0 && c.viewID == first.core.viewID && !c.wedged
+		hasAllVoters := len(c.view.Members) == len(cfg.ids())-len(cfg.Learners)
+		if !inSameView || !hasAllVoters || !sameConfig(&c.view.Config, &cfg) {
+			return false
+		}
+
+		fromRunningMember := func(f testFrame) bool { return !w.gone.has(int(f.from.Member) - 1) }
+		hasUndelivered := len(n.held) > 0 || slices.ContainsFunc(n.parked, fromRunningMember)
+		if hasUndelivered || !slices.Equal(n.delivered, first.delivered) {
 			return false
 		}
 	}
 	return true
 }
 
+// describe returns the state of each member, for failure messages.
 func (w *world) describe() (s []string) {
 	for _, n := range w.nodes {
 		c := n.core
-		s = append(s, fmt.Sprintf("%v in view %v with rank %d, wedged %v, promised %v, accepted %v, excluded %b, %d parked, %d held, %d delivered", c.self, c.viewID, c.rank, c.wedged, c.votes.promised, c.votes.accepted, c.excluded, len(n.parked), len(n.held), len(n.delivered)))
+		view := fmt.Sprintf("%v in view %v with rank %d, wedged %v", c.self, c.viewID, c.rank, c.wedged)
+		votes := fmt.Sprintf("promised %v, accepted %v, excluded %b", c.votes.promised, c.votes.accepted, c.excluded)
+		frames := fmt.Sprintf("%d parked, %d held, %d delivered", len(n.parked), len(n.held), len(n.delivered))
+		s = append(s, view+", "+votes+", "+frames)
 	}
 	return s
 }
@@ -219,15 +260,19 @@ func TestRandomSchedulesWithTurnsKeepInvariants(t *testing.T) {
 // runRandomSchedules checks the given number of schedules for each group size.
 func runRandomSchedules(t *testing.T, schedules int, turns bool) {
 	for _, n := range []int{3, 4, 5, 7} {
-		views, all, frames := uint64(0), 0, 0
+		views := uint64(0)
+		all := 0
+		frames := 0
 		for seed := *firstWorld; seed < *firstWorld+uint64(schedules); seed++ {
 			r := rand.New(rand.NewPCG(seed, uint64(n)))
 			w := newSettledWorld(n, budget{frames: 30, ballots: 12, crashes: 4, configs: r.IntN(5)}, turns)
+
 			w.walk(r, seed)
 			w.settle()
 			if w.err != nil {
 				t.Fatalf("seed %d, %d members: %v", seed, n, w.err)
 			}
+
 			all += len(w.check.views)
 			for _, v := range w.check.views {
 				views = max(views, v.Number)

@@ -2,24 +2,11 @@ package barrier
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/sectionid"
-)
-
-// The invariant violations that the checker reports.
-var (
-	errV1 = errors.New("V1: two different membership views have the same number")
-	errV2 = errors.New("V2: view changes did not stop")
-	errO1 = errors.New("O1: two surviving members delivered different frames in a view")
-	errO2 = errors.New("O2: a frame was delivered twice or was never sent")
-	errO3 = errors.New("O3: a safe frame is missing at a member of the view")
-	errO4 = errors.New("O4: a frame delivered by its sender was not delivered by the surviving majority")
-	errB1 = errors.New("B1: the barrier decreased")
-	errB2 = errors.New("B2: a frame was delivered with a timestamp up to which the order was already final")
 )
 
 // testFrame is a totally ordered frame without a payload.
@@ -30,12 +17,12 @@ type testFrame struct {
 	stamp fabric.Timestamp
 }
 
-// less reports whether l is delivered before o within a view.
-func (l testFrame) less(o testFrame) bool {
-	if l.stamp != o.stamp {
-		return l.stamp.Before(o.stamp)
+// less reports whether f is delivered before o within a view.
+func (f testFrame) less(o testFrame) bool {
+	if f.stamp != o.stamp {
+		return f.stamp.Before(o.stamp)
 	}
-	return l.from.Member < o.from.Member
+	return f.from.Member < o.from.Member
 }
 
 // wireRow is an encoded row that is in flight on a simulated link.
@@ -90,64 +77,11 @@ type world struct {
 
 type budget struct{ frames, ballots, crashes, configs int }
 
-// checker records the global history against which invariants are checked. Its slices are copied on
-// write, because cloned worlds share them.
-type checker struct {
-	views []ViewID // views installed by any member
-	ends  []viewEnd
-	sent  []testFrame
-	taken []holding
-	own   []testFrame // frames delivered by their own sender
-	// floors has the starting timestamp of every installed view, oldest first.
-	floors []viewFloor
-}
-
-// viewFloor holds a view's starting timestamp, and the highest timestamp up to which any member has
-// delivered in the view.
-type viewFloor struct {
-	view          ViewID
-	floor, passed fabric.Timestamp
-}
-
-// viewEnd records the frames that the surviving members delivered in a completed view.
-type viewEnd struct {
-	view, next ViewID
-	delivered  []testFrame
-	majority   bool // whether a majority of the voters survived
-}
-
-// holding records which frames a member has accepted. Bit i of the field has represents
-// checker.sent[i].
-type holding struct {
-	instance Instance
-	has      uint64
-}
-
 // without returns a copy of s without its k-th element.
 func without[T any](s []T, k int) []T { return slices.Concat(s[:k], s[k+1:]) }
 
+// grow appends v to a copy of s, which other worlds may share.
 func grow[T any](s []T, v T) []T { return append(slices.Clip(s), v) }
-
-func (c *checker) holds(l Instance, i int) bool {
-	for _, h := range c.taken {
-		if h.instance == l {
-			return h.has>>i&1 != 0
-		}
-	}
-	return false
-}
-
-func (c *checker) take(l Instance, what testFrame) {
-	bit := uint64(1) << slices.Index(c.sent, what)
-	for k, h := range c.taken {
-		if h.instance == l {
-			c.taken = slices.Clone(c.taken)
-			c.taken[k].has |= bit
-			return
-		}
-	}
-	c.taken = grow(c.taken, holding{l, bit})
-}
 
 func newWorld(n int, b budget) *world {
 	w := &world{budget: b}
@@ -171,15 +105,20 @@ func (w *world) startAll(n int) {
 		c.Voters = append(c.Voters, fabric.MemberID(i+1))
 	}
 	w.configs = []Config{c}
-	w.rows, w.seen, w.frames = make([]*wireRow, n*n), make([]string, n*n), make([][]testFrame, n*n)
+
+	w.rows = make([]*wireRow, n*n)
+	w.seen = make([]string, n*n)
+	w.frames = make([][]testFrame, n*n)
 	for i := range n {
 		w.nodes = append(w.nodes, &node{})
 		w.start(i)
 	}
 }
 
+// pair returns the index of a directed link.
 func (w *world) pair(from, to int) int { return from*len(w.nodes) + to }
 
+// start begins a new incarnation of member i from what its disk holds.
 func (w *world) start(i int) {
 	w.incarnations++
 	n := w.nodes[i] // The old node may be shared with another world, so it is not modified.
@@ -191,6 +130,7 @@ func (w *world) start(i int) {
 		NewMember:      n.disk == nil && (w.losesDisks || w.incarnations <= uint64(len(w.nodes))),
 		Turns:          w.turns,
 	}
+
 	core, err := New(settings, n.disk)
 	if err != nil {
 		panic(err)
@@ -206,22 +146,30 @@ func (w *world) drive(i int) {
 	if w.tamper != nil {
 		w.tamper(w, n)
 	}
-	w.log.votes(n)
-	o := n.core.Take()
-	if o.Save != nil {
-		n.pending = o.Save
-	}
-	for _, in := range o.Installed {
-		w.installed(n, in)
-	}
+	w.takeOutput(n)
 	w.offer(n)
-	w.log.votes(n)
+
 	if w.tamper != nil {
 		w.tamper(w, n)
 	}
 	w.deliver(n, n.core.Barrier())
 	w.checkSafe(n)
-	n.row, n.key = string(n.core.AppendSection(nil)), key{}
+
+	n.row = string(n.core.AppendSection(nil))
+	n.key = key{}
+}
+
+// takeOutput starts the disk write and installs the views that n's Core asks for.
+func (w *world) takeOutput(n *node) {
+	w.log.votes(n)
+
+	out := n.core.Take()
+	if out.Save != nil {
+		n.pending = out.Save
+	}
+	for _, in := range out.Installed {
+		w.installed(n, in)
+	}
 }
 
 // mutable returns node i, copying it first if it is shared with another world.
@@ -234,111 +182,83 @@ func (w *world) mutable(i int) *node {
 	return w.nodes[i]
 }
 
-func (w *world) fail(kind error, format string, args ...any) {
-	if w.err == nil {
-		w.err = fmt.Errorf("%w: %s", kind, fmt.Sprintf(format, args...))
-	}
-}
-
+// installed ends n's view and begins the next.
 func (w *world) installed(n *node, in Installed) {
 	id := in.View.ID()
-	if k := slices.IndexFunc(w.check.views, func(v ViewID) bool { return v.Origin == id.Origin && v.Number == id.Number }); k < 0 {
-		w.check.views = grow(w.check.views, id)
-	} else if was := w.check.views[k]; was != id {
-		w.fail(errV1, "%v and %v", was, id)
-	}
+	w.checkUnique(id)
 	if in.Stayed {
-		n.held = slices.Clone(n.held)
-		slices.SortFunc(n.held, func(a, b testFrame) int {
-			if a.less(b) {
-				return -1
-			}
-			return 1
-		})
-		for _, l := range n.held {
-			if k, _ := n.view.rankOf(l.from.Member); w.deliversBeyondCut || l.seq <= in.View.Cuts[k] {
-				w.recordDelivery(n, l)
-			}
-		}
-		previous := ViewID{id.Origin, id.Number - 1, in.View.PreviousHash}
-		k := slices.IndexFunc(w.check.ends, func(e viewEnd) bool { return e.view == previous && e.next == id })
-		if k < 0 {
-			w.check.ends = grow(w.check.ends, viewEnd{previous, id, n.delivered, n.view.Config.Majority(func(m fabric.MemberID) bool {
-				k, ok := in.View.rankOf(m)
-				return ok && in.View.Since[k] < id.Number
-			})})
-			w.checkOwn()
-		} else if was := w.check.ends[k].delivered; !slices.Equal(was, n.delivered) {
-			w.fail(errO1, "in %v: %v\nand %v", previous, was, n.delivered)
-		}
+		w.deliverCut(n, in.View)
+		w.checkViewEnd(n, in.View)
 	}
+
 	if in.Member && in.View.Floor.Before(n.since) {
 		w.fail(errB1, "%v: floor %v of %v is below %v", n.core.Self(), in.View.Floor, id, n.since)
 	}
 	w.checkFloors(id, in.View.Floor, in.View.Floor)
-	n.since, n.view = maxTimestamp(n.since, in.View.Floor), in.View
-	n.held, n.delivered, n.kept = nil, nil, nil
+
+	n.since = maxTimestamp(n.since, in.View.Floor)
+	n.view = in.View
+	n.held = nil
+	n.delivered = nil
+	n.kept = nil
 	w.log.installed(n, in)
 }
 
-// checkFloors checks that barriers never decrease across views and members (invariant B1). No
-// member's barrier may exceed the starting timestamp (floor) of a later view in the same sequence.
-// floor is ignored if the view is already recorded.
-func (w *world) checkFloors(id ViewID, floor, barrier fabric.Timestamp) {
-	k := slices.IndexFunc(w.check.floors, func(f viewFloor) bool { return !id.Replaces(f.view) })
-	if k < 0 {
-		k = len(w.check.floors)
-	}
-	if k == len(w.check.floors) || w.check.floors[k].view != id {
-		w.check.floors = slices.Concat(w.check.floors[:k], []viewFloor{{id, floor, barrier}}, w.check.floors[k:])
-	} else if w.check.floors[k].passed.Before(barrier) {
-		w.check.floors = slices.Clone(w.check.floors)
-		w.check.floors[k].passed = barrier
-	}
-	for i, f := range w.check.floors {
-		for _, next := range w.check.floors[i+1:] {
-			if next.view.Origin == f.view.Origin && next.floor.Before(f.passed) {
-				w.fail(errB1, "view %v has floor %v, but in view %v a member passed barrier %v", next.view, next.floor, f.view, f.passed)
-			}
+// deliverCut delivers the remaining frames of n's view, up to the cut that the next view names.
+func (w *world) deliverCut(n *node, next *View) {
+	n.held = slices.Clone(n.held)
+	slices.SortFunc(n.held, func(a, b testFrame) int {
+		if a.less(b) {
+			return -1
+		}
+		return 1
+	})
+
+	for _, f := range n.held {
+		rank, _ := n.view.rankOf(f.from.Member)
+		if w.deliversBeyondCut || f.seq <= next.Cuts[rank] {
+			w.recordDelivery(n, f)
 		}
 	}
 }
 
 // offer passes the frames that the node's Core could not admit earlier to the Core again.
 func (w *world) offer(n *node) {
-	for again := true; again; {
-		again = false
-		for k, l := range n.parked {
-			v, err := n.core.Frame(l.from, l.view, l.seq, l.stamp)
-			if err != nil {
-				w.fail(errB2, "%v: %v", n.core.Self(), err)
-			}
-			if v == Parked {
-				continue
-			}
-			n.parked = without(n.parked, k)
-			if again = true; v == Admitted {
-				w.take(n, l)
-			}
-			break
-		}
+	// Each frame may be the one for which another has waited.
+	for w.unparkOne(n) {
 	}
-	if o := n.core.Take(); o.Save != nil || len(o.Installed) > 0 {
-		if o.Save != nil {
-			n.pending = o.Save
-		}
-		for _, in := range o.Installed {
-			w.installed(n, in)
-		}
-	}
+	w.takeOutput(n)
 }
 
-func (w *world) take(n *node, l testFrame) {
-	n.held, n.kept = grow(n.held, l), grow(n.kept, l)
-	w.check.take(n.core.Self(), l)
-	w.log.taken(n, l)
+// unparkOne removes the first parked frame that n's Core admits or drops, and reports whether there was one.
+func (w *world) unparkOne(n *node) bool {
+	for k, f := range n.parked {
+		verdict, err := n.core.Frame(f.from, f.view, f.seq, f.stamp)
+		if err != nil {
+			w.fail(errB2, "%v: %v", n.core.Self(), err)
+		}
+		if verdict == Parked {
+			continue
+		}
+
+		n.parked = without(n.parked, k)
+		if verdict == Admitted {
+			w.take(n, f)
+		}
+		return true
+	}
+	return false
 }
 
+// take stores a frame that n has sent or admitted.
+func (w *world) take(n *node, f testFrame) {
+	n.held = grow(n.held, f)
+	n.kept = grow(n.kept, f)
+	w.check.take(n.core.Self(), f)
+	w.log.taken(n, f)
+}
+
+// deliver delivers n's frames up to a barrier, in timestamp order.
 func (w *world) deliver(n *node, upTo fabric.Timestamp) {
 	if upTo.Before(n.since) {
 		w.fail(errB1, "%v: from %v to %v", n.core.Self(), n.since, upTo)
@@ -347,91 +267,60 @@ func (w *world) deliver(n *node, upTo fabric.Timestamp) {
 	if v, member := n.core.View(); member {
 		w.checkFloors(n.core.ViewID(), v.Floor, upTo)
 	}
+
 	for {
 		best := -1
-		for k, l := range n.held {
-			if !upTo.Before(l.stamp) && (best < 0 || l.less(n.held[best])) {
+		for k, f := range n.held {
+			if !upTo.Before(f.stamp) && (best < 0 || f.less(n.held[best])) {
 				best = k
 			}
 		}
 		if best < 0 {
 			return
 		}
-		l := n.held[best]
-		own := l.from == n.core.Self()
-		if own && !n.core.AtMajority(l.seq) {
+
+		f := n.held[best]
+		own := f.from == n.core.Self()
+		if own && !n.core.AtMajority(f.seq) {
 			return
 		}
+
 		n.held = without(n.held, best)
-		if w.recordDelivery(n, l); own {
-			w.check.own = grow(w.check.own, l)
+		w.recordDelivery(n, f)
+		if own {
+			w.check.own = grow(w.check.own, f)
 			w.checkOwn()
-		}
-	}
-}
-
-// checkOwn checks that a frame that its own sender delivered was also delivered by the members that
-// continued into the next view, if they are a majority (invariant O4).
-func (w *world) checkOwn() {
-	for _, e := range w.check.ends {
-		for _, l := range w.check.own {
-			if e.majority && l.view == e.view && !slices.Contains(e.delivered, l) {
-				w.fail(errO4, "frame %v, next view %v", l, e.next)
-			}
-		}
-	}
-}
-
-func (w *world) recordDelivery(n *node, l testFrame) {
-	if !slices.Contains(w.check.sent, l) || slices.Contains(n.delivered, l) {
-		w.fail(errO2, "%v: %v", n.core.Self(), l)
-	}
-	if len(n.delivered) > 0 && l.less(n.delivered[len(n.delivered)-1]) {
-		w.fail(errB2, "%v: %v after %v", n.core.Self(), l, n.delivered[len(n.delivered)-1])
-	}
-	n.delivered = grow(n.delivered, l)
-	w.log.delivered(n, l)
-}
-
-func (w *world) checkSafe(n *node) {
-	v, member := n.core.View()
-	if !member {
-		return
-	}
-	safe, id := n.core.Safe(), v.ID()
-	for k, l := range w.check.sent {
-		if l.view != id || safe.Before(l.stamp) {
-			continue
-		}
-		for _, m := range v.Members {
-			if !w.check.holds(m, k) {
-				w.fail(errO3, "%v: frame %v is at or before the safe barrier %v, but is missing at %v", n.core.Self(), l, safe, m)
-			}
 		}
 	}
 }
 
 // The following methods are the world's actions. Each reports whether it was possible.
 
+// publish puts a member's row on a link if it has changed, in place of any row in flight.
 func (w *world) publish(from, to int) bool {
 	s := w.nodes[from].row
 	inc := w.nodes[from].core.Self().Incarnation
 	if from == to || w.seen[w.pair(from, to)] == s {
 		return false
 	}
+
 	w.seen[w.pair(from, to)] = s
-	w.rows[w.pair(from, to)] = &wireRow{inc, []byte(s)}
+	w.rows[w.pair(from, to)] = &wireRow{incarnation: inc, section: []byte(s)}
 	return true
 }
 
+// read delivers the row that is in flight on a link.
 func (w *world) read(from, to int) bool {
 	r := w.rows[w.pair(from, to)]
 	if r == nil {
 		return false
 	}
 	w.rows[w.pair(from, to)] = nil
+
 	s, _ := fabric.FindSection(r.section, sectionid.Barrier)
-	if err := w.mutable(to).core.Row(fabric.MemberID(from+1), r.incarnation, &s); err != nil && !errors.Is(err, ErrUnknownMember) && w.tamper == nil {
+	err := w.mutable(to).core.Row(fabric.MemberID(from+1), r.incarnation, &s)
+	mayBeRejected := errors.Is(err, ErrUnknownMember) || w.tamper != nil
+	if err != nil && !mayBeRejected {
 		panic(err)
 	}
 	w.drive(to)
@@ -443,26 +332,31 @@ func (w *world) showRow(from, to int) bool {
 	return w.publish(from, to) && w.read(from, to)
 }
 
+// send makes member i send a frame to all others.
 func (w *world) send(i int) bool {
 	if w.budget.frames == 0 {
 		return false
 	}
+
 	n := w.mutable(i)
 	if w.beforeSend != nil {
 		w.beforeSend(n.core)
 	}
+
 	v, _ := n.core.View()
 	seq, s, err := n.core.AssignTimestamp(n.time)
 	if err != nil {
 		return false
 	}
+
 	w.budget.frames--
-	l := testFrame{n.core.Self(), v.ID(), seq, s}
-	w.check.sent = grow(w.check.sent, l)
-	w.take(n, l)
+	f := testFrame{from: n.core.Self(), view: v.ID(), seq: seq, stamp: s}
+	w.check.sent = grow(w.check.sent, f)
+	w.take(n, f)
+
 	for to := range w.nodes {
 		if to != i {
-			w.frames[w.pair(i, to)] = grow(w.frames[w.pair(i, to)], l)
+			w.frames[w.pair(i, to)] = grow(w.frames[w.pair(i, to)], f)
 		}
 	}
 	w.drive(i)
@@ -488,12 +382,14 @@ func (w *world) promise(i int, d, ahead time.Duration) bool {
 	return true
 }
 
+// arrive delivers the oldest frame that is in flight on a link.
 func (w *world) arrive(from, to int) bool {
 	q := w.frames[w.pair(from, to)]
 	if len(q) == 0 {
 		return false
 	}
 	w.frames[w.pair(from, to)] = q[1:]
+
 	n := w.mutable(to)
 	n.parked = grow(n.parked, q[0])
 	w.drive(to)
@@ -502,50 +398,60 @@ func (w *world) arrive(from, to int) bool {
 
 // forward copies one missing frame from the member from to the member to.
 func (w *world) forward(from, to int) bool {
-	l, ok := w.lacks(from, to)
+	f, ok := w.lacks(from, to)
 	if !ok {
 		return false
 	}
+
 	b := w.mutable(to)
-	b.parked = grow(b.parked, l)
+	b.parked = grow(b.parked, f)
 	w.drive(to)
 	return true
 }
 
 // lacks returns a frame that the member from has and the member to could admit next.
-func (w *world) lacks(from, to int) (l testFrame, ok bool) {
-	a, b := w.nodes[from], w.nodes[to]
+func (w *world) lacks(from, to int) (f testFrame, ok bool) {
+	a := w.nodes[from]
+	b := w.nodes[to]
 	if from == to || a.core.viewID != b.core.viewID || b.core.rank < 0 {
-		return l, false
+		return f, false
 	}
-	for _, l := range a.kept {
-		forwarded := l.from != a.core.self
-		if forwarded && !b.core.AcceptsForwarded(l.from.Member) {
+
+	for _, f := range a.kept {
+		forwarded := f.from != a.core.self
+		if forwarded && !b.core.AcceptsForwarded(f.from.Member) {
 			continue
 		}
-		k, _ := b.core.view.rankOf(l.from.Member)
-		if !slices.Contains(b.parked, l) && l.seq == b.core.streams[k].received+1 && b.core.mayAdmit(k, l.seq) {
-			return l, true
+
+		k, _ := b.core.view.rankOf(f.from.Member)
+		isNext := f.seq == b.core.streams[k].received+1
+		if isNext && !slices.Contains(b.parked, f) && b.core.mayAdmit(k, f.seq) {
+			return f, true
 		}
 	}
-	return l, false
+	return f, false
 }
 
+// saved completes member i's disk write.
 func (w *world) saved(i int) bool {
 	if w.nodes[i].pending == nil {
 		return false
 	}
+
 	n := w.mutable(i)
-	n.disk, n.pending = n.pending, nil
+	n.disk = n.pending
+	n.pending = nil
 	n.core.Saved()
 	w.drive(i)
 	return true
 }
 
+// propose makes member i start a ballot that excludes the members in out, regardless of suspicions.
 func (w *world) propose(i int, out set) bool {
 	if w.budget.ballots == 0 || !w.mutable(i).core.propose(out) {
 		return false
 	}
+
 	w.budget.ballots--
 	w.drive(i)
 	return true
@@ -556,16 +462,19 @@ func (w *world) proposeIfWanted(i int) bool {
 	if w.budget.ballots == 0 || !w.mutable(i).core.Propose() {
 		return false
 	}
+
 	w.budget.ballots--
 	w.drive(i)
 	return true
 }
 
+// learn offers the view of the member from to the member to, if it is newer.
 func (w *world) learn(from, to int) bool {
 	v, _ := w.nodes[from].core.View()
 	if !w.nodes[from].core.viewID.Replaces(w.nodes[to].core.viewID) {
 		return false
 	}
+
 	if err := w.mutable(to).core.Learn(v); err != nil {
 		w.fail(errV1, "%v", err)
 	}
@@ -579,6 +488,7 @@ func (w *world) configure(kind int, id fabric.MemberID) bool {
 	if w.budget.configs == 0 {
 		return false
 	}
+
 	c := w.configs[len(w.configs)-1]
 	next := Config{Epoch: c.Epoch + 1, Voters: slices.Clone(c.Voters)}
 	switch k := slices.Index(c.Voters, id); {
@@ -593,20 +503,24 @@ func (w *world) configure(kind int, id fabric.MemberID) bool {
 	case k < 0:
 		next.Voters = append(next.Voters, id)
 	}
+
 	w.budget.configs--
 	w.configs = grow(w.configs, next.sorted())
 	return true
 }
 
+// apply makes member i apply the next configuration.
 func (w *world) apply(i int) bool {
 	if w.nodes[i].applied == len(w.configs)-1 {
 		return false
 	}
+
 	n := w.mutable(i)
 	n.applied++
 	if err := n.core.SetConfig(w.configs[n.applied]); err != nil {
 		panic(err)
 	}
+
 	// Resend every member's state, as heartbeats would, because updates from unknown members were
 	// dropped.
 	for j := range w.nodes {
@@ -632,6 +546,7 @@ func (w *world) expel(i int, id fabric.MemberID) {
 // protocol. It ends all other suspicions and expulsions.
 func (w *world) suspectGone(i int) bool {
 	var ids []fabric.MemberID
+
 	for j := range w.nodes {
 		if w.gone.has(j) {
 			ids = append(ids, fabric.MemberID(j+1))
@@ -642,6 +557,7 @@ func (w *world) suspectGone(i int) bool {
 			ids = append(ids, id)
 		}
 	}
+
 	if c := w.nodes[i].core; slices.Equal(c.suspects, ids) && len(c.expelled) == 0 {
 		return false
 	}
@@ -657,14 +573,18 @@ func (w *world) crash(i int, lose bool) bool {
 		return false
 	}
 	w.budget.crashes--
+
 	for j := range w.nodes {
-		w.rows[w.pair(j, i)], w.seen[w.pair(j, i)] = nil, ""
+		w.rows[w.pair(j, i)] = nil
+		w.seen[w.pair(j, i)] = ""
 		w.frames[w.pair(j, i)] = nil
 		w.seen[w.pair(i, j)] = ""
 		if lose {
-			w.frames[w.pair(i, j)], w.rows[w.pair(i, j)] = nil, nil
+			w.frames[w.pair(i, j)] = nil
+			w.rows[w.pair(i, j)] = nil
 		}
 	}
+
 	if w.losesDisks {
 		w.mutable(i).disk = nil
 	}
