@@ -68,7 +68,7 @@ etcdctl: ## Build bin/etcdctl, etcd's command-line client
 etcdutl: ## Build bin/etcdutl, etcd's tool for data directories
 	go build -C integration -o $(OUT)/$@ go.etcd.io/etcd/$@/v3
 
-demo: build stock ## Compare a leader failover with stock etcd (DEMO=--help for options)
+demo: build stock ## Show a failover and the three promises (DEMO=--help for options)
 	$(BUILD_LAB)
 	$(BIN)/raftdv-lab demo $(DEMO)
 

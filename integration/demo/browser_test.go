@@ -6,6 +6,7 @@ import (
 	"context"
 	"io"
 	"regexp"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -21,8 +22,7 @@ func (l lines) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// This test acts as a user who opens the dashboard, watches the failover, and presses Enter to
-// repeat it.
+// This test acts as a user who opens the dashboard, and presses Enter twice to watch failovers.
 func TestBrowserShowsDemoFailover(t *testing.T) {
 	p := browser.Start(t)
 	keys, keyboard := io.Pipe()
@@ -49,16 +49,16 @@ func TestBrowserShowsDemoFailover(t *testing.T) {
 		t.Fatalf("the demo printed nothing that matches %s", pattern)
 		return ""
 	}
-	p.Navigate(read(`open (http\S+) to see`))
+	p.Navigate(read(`dashboard is at (http\S+)`))
 	see := func() {
-		dead, next := read(`kill -9 of the leader (\w+)`), read(`after the kill; (\w+) leads`)
+		io.WriteString(keyboard, "\n")
+		next, dead, _ := strings.Cut(read(`(\w+ replaced \w+)`), " replaced ")
 		p.Wait(`document.querySelector(".node.down .name").textContent == "` + dead + `" && document.querySelector("h1").textContent == "` + next + ` is the leader"`)
 		p.Wait(`document.querySelector(".election").textContent.startsWith("` + dead + ` → ` + next + `")`)
 		p.Wait(`document.querySelector(".pill.good")`)
 	}
 	see()
-	read(`(stays up)`)
-	io.WriteString(keyboard, "\n")
+	read(`(none lost)`)
 	see()
 	p.CheckLayout("demo")
 }

@@ -5,18 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"sync"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
-	"github.com/raftdv/dv/internal/ops/dashboard"
-	"github.com/raftdv/dv/raftdv/status"
 )
 
 const (
-	defaultLoad = 3 * time.Second
+	defaultLoad = 2 * time.Second
 	// minMembers is the smallest cluster that survives the loss of a member.
 	minMembers    = 3
 	verifyTimeout = time.Minute
@@ -25,36 +22,30 @@ const (
 
 // Config configures Run. Binary is required.
 type Config struct {
-	// Binary is the path of the etcd-dv or etcd binary.
+	// Binary is the path of etcd-dv.
 	Binary string
 	// Members is the size of the cluster. Default 3.
 	Members int
 	// TLS makes peers and clients use mutual TLS.
 	TLS bool
-	// Load is how long to write before and after the loss of the leader.
-	// Default 3s.
+	// Load is how long to write to each new cluster. Default 2s.
 	Load time.Duration
 	// Deadline is the request timeout of the clients that send one request at a time while the
 	// leader is killed. Default 10s.
 	Deadline time.Duration
-	// Args are additional arguments for every member.
+	// Args are additional arguments for the members of etcd-dv whose leader is killed.
 	Args []string
-	// Ordered runs the members with totally ordered message delivery, and checks that all of them
-	// delivered the same sequence.
-	Ordered bool
 	// Stock is the optional path of a stock etcd binary, whose failover is measured for comparison.
 	Stock string
 	// Lab, Tool and Etcdctl are the command names to use in printed instructions. The defaults are
 	// raftdv-lab, raftdv and etcdctl.
 	Lab, Tool, Etcdctl string
-	// Stay keeps the cluster running after the writes have been verified, until the context is
-	// done.
+	// Stay keeps that cluster running at the end, with a dashboard, until the context is done.
 	Stay bool
 	// Listen is host:port of the dashboard. Default: a free port on loopback.
 	Listen string
-	// Keys is the keyboard input of an interactive user, or nil if there is none. If it is set, the
-	// demo waits for the user to open the dashboard, and with Stay it kills the leader again for
-	// each line of input.
+	// Keys is the keyboard input of an interactive user, or nil if there is none. With Stay, the
+	// demo kills the leader again for each line of input.
 	Keys io.Reader
 }
 
@@ -101,172 +92,82 @@ func (c Config) Validate() error {
 
 // A run holds the state of one demo.
 type run struct {
-	cfg     Config
-	out     *printer
-	cluster *cluster.Cluster
-	acked   *ledger.Ledger
-	page    *dashboard.Dashboard
-	pulse   sync.WaitGroup
-	enter   chan struct{} // nil without Config.Keys
-
-	recovery recovery
-	election *status.LastElection // as reported by the new leader; nil if it reports none
-	stock    *recovery            // recovery of stock etcd; nil if it was not measured
-	rate     float64              // acknowledged puts per second before the failover
-	damage   string               // the outcome of flipping a bit; empty if none was flipped
-	routes   []string             // see noteRoutes
+	cfg Config
+	out io.Writer
+	dv  *system // the cluster that Config.Stay keeps
 }
 
-// Run runs the demo and prints its progress to w. It returns nil if every acknowledged write was
-// read back from every member.
+// Run runs the demo and prints its progress to w. It returns nil if every check has passed.
 func Run(ctx context.Context, cfg Config, w io.Writer) error {
 	cfg = cfg.withDefaults()
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	r := &run{cfg: cfg, out: newPrinter(w), acked: ledger.New(load.Prefix)}
-	defer r.close()
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
+	r := &run{cfg: cfg, out: w}
 
-	err := each(ctx, r.start, r.show, r.write, r.compareOrder, r.waitForViewer, r.killLeader, r.linger,
-		r.restart, r.check, r.compareOrder, r.compare, r.noteRoutes, r.flipBit)
+	r.say("Failover: kill -9 of the leader (%d real members on this machine)", cfg.Members)
+	dv, err := r.start(ctx, cfg.Binary, cfg.Args...)
 	if err != nil {
 		return err
 	}
-	r.summary()
-	if cfg.Stay {
-		r.stay(ctx)
-	}
-	return nil
-}
+	defer dv.Close()
+	r.dv = dv
 
-// each runs the steps in order and stops at the first error.
-func each(ctx context.Context, steps ...func(context.Context) error) error {
-	for _, step := range steps {
-		if err := step(ctx); err != nil {
+	scenes := []func(context.Context) error{r.showFailover, r.showStock, r.showOrder, r.showElections, r.showAttack}
+	for _, show := range scenes {
+		if err := show(ctx); err != nil {
 			return err
 		}
 	}
+
+	r.heading("All checks passed.")
+	if cfg.Stay {
+		return r.stay(ctx)
+	}
+	r.say("To keep the cluster running and watch it on a dashboard: %s demo --stay", cfg.Lab)
 	return nil
 }
 
-func (r *run) close() {
-	r.pulse.Wait()
-	if r.page != nil {
-		r.page.Close()
-	}
-	if r.cluster != nil {
-		r.out.step("stopping all members and removing %s", r.cluster.Dir())
-		r.cluster.Close()
-	}
+func (r *run) say(format string, args ...any)     { fmt.Fprintf(r.out, format+"\n", args...) }
+func (r *run) heading(format string, args ...any) { r.say("\n"+format, args...) }
+func (r *run) detail(format string, args ...any)  { r.say("   "+format, args...) }
+
+// A system is a running cluster and the record of its acknowledged writes.
+type system struct {
+	*cluster.Cluster
+	acked *ledger.Ledger
 }
 
-func (r *run) start(ctx context.Context) (err error) {
-	r.out.step("starting %d members of %s on loopback", r.cfg.Members, r.cfg.Binary)
-	args := r.cfg.Args
-	if r.cfg.Ordered {
-		args = append([]string{"--dv-delivery=ordered"}, args...)
-	}
-	r.cluster, err = cluster.New(ctx, cluster.Config{
-		Binary: r.cfg.Binary, Size: r.cfg.Members, TLS: r.cfg.TLS, Args: args,
-	})
+// start starts a cluster and writes to it for Config.Load. The caller must close it.
+func (r *run) start(ctx context.Context, binary string, args ...string) (*system, error) {
+	c, err := cluster.New(ctx, cluster.Config{Binary: binary, Size: r.cfg.Members, TLS: r.cfg.TLS, Args: args})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	for _, m := range r.cluster.Members() {
-		r.out.detail("%s: pid %d, clients %s, peers %s", m.Name, m.Pid(), m.ClientURL, m.PeerURL)
+
+	s := &system{Cluster: c, acked: ledger.New(load.Prefix)}
+	if err := writeFor(ctx, c, s.acked, r.cfg.Load); err != nil {
+		c.Close()
+		return nil, err
 	}
-	return nil
+	return s, nil
 }
 
-func (r *run) write(ctx context.Context) error {
-	r.out.step("writing for %v from %d writers", r.cfg.Load, writers)
-	if err := writeFor(ctx, r.cluster, r.acked, r.cfg.Load); err != nil {
-		return err
-	}
-	r.rate = float64(r.acked.Writes()) / r.cfg.Load.Seconds()
-	r.out.detail("%d puts acknowledged (%.0f/s)", r.acked.Writes(), r.rate)
-	return r.verifyAt(ctx, r.cluster.Members()...)
-}
-
-// verifyAt reads all acknowledged writes back through each of the members.
-func (r *run) verifyAt(ctx context.Context, members ...*cluster.Member) error {
+// verify reads all acknowledged writes back through each member.
+func (s *system) verify(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	for _, m := range members {
+
+	for _, m := range s.Members() {
 		cli, err := m.Client()
 		if err != nil {
 			return err
 		}
-		err = r.acked.Verify(ctx, cli)
+		err = s.acked.Verify(ctx, cli)
 		cli.Close()
 		if err != nil {
 			return fmt.Errorf("read back the acknowledged writes from %s: %w", m.Name, err)
 		}
 	}
-	r.out.detail("all %d acknowledged puts read back through %d members", r.acked.Writes(), len(members))
 	return nil
-}
-
-func (r *run) killLeader(ctx context.Context) (err error) {
-	r.recovery, err = measureFailover(ctx, r.cluster, r.acked, r.cfg.Deadline, func(m *cluster.Member) {
-		r.out.step("kill -9 of the leader %s (pid %d)", m.Name, m.Pid())
-	})
-	if err != nil {
-		return err
-	}
-	next, err := r.cluster.Leader(ctx)
-	if err != nil {
-		return err
-	}
-	r.out.detail("first put acknowledged %v after the kill; %s leads", r.recovery.firstWrite.Round(time.Millisecond), next.Name)
-	r.out.detail("sequential clients of the other members: %v", r.recovery.requests)
-	if r.election = lastElection(ctx, next); r.election != nil {
-		r.out.detail("the election: %s", describe(r.election))
-	}
-	return nil
-}
-
-// compare repeats the failover on a cluster of stock etcd.
-func (r *run) compare(ctx context.Context) error {
-	if r.cfg.Stock == "" {
-		r.out.step("no stock etcd to compare with (make stock builds one)")
-		return nil
-	}
-	r.out.step("repeating with stock etcd: %d members of %s", r.cfg.Members, r.cfg.Stock)
-	c, err := cluster.New(ctx, cluster.Config{Binary: r.cfg.Stock, Size: r.cfg.Members, TLS: r.cfg.TLS})
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	if err := writeFor(ctx, c, ledger.New(load.Prefix), r.cfg.Load); err != nil {
-		return err
-	}
-	stock, err := measureFailover(ctx, c, ledger.New(load.Prefix), r.cfg.Deadline, func(m *cluster.Member) {
-		r.out.detail("kill -9 of the leader %s (pid %d)", m.Name, m.Pid())
-	})
-	if err != nil {
-		return err
-	}
-	r.stock = &stock
-	r.out.detail("first put acknowledged %v after the kill of %s", stock.firstWrite.Round(time.Millisecond), stock.killed.Name)
-	r.out.detail("sequential clients of the other members: %v", stock.requests)
-	return nil
-}
-
-func (r *run) restart(ctx context.Context) error {
-	killed := r.recovery.killed
-	r.out.step("starting %s again, under load", killed.Name)
-	before := r.acked.Writes()
-	if err := writeDuring(ctx, r.cluster, r.acked, killed.Restart); err != nil {
-		return err
-	}
-	r.out.detail("%s is back (pid %d); %d puts acknowledged meanwhile", killed.Name, killed.Pid(), r.acked.Writes()-before)
-	return nil
-}
-
-func (r *run) check(ctx context.Context) error {
-	r.out.step("checking that no acknowledged put is lost")
-	return r.verifyAt(ctx, r.cluster.Members()...)
 }

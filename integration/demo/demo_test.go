@@ -5,8 +5,6 @@ package demo
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -37,57 +35,49 @@ func stock(t *testing.T) string {
 	return bin
 }
 
-func TestRunPrintsEachStep(t *testing.T) {
-	variants := map[string]struct {
-		cfg    Config
-		routes []string
-	}{
-		"plaintext": {Config{Stock: stock(t)}, []string{"repeating with stock etcd", "times as long", "DAMAGED: member", "m1 was named after", "election            1 round", "m1 -> m2: udp", "m2 -> m3: udp", "m3 -> m1: udp"}},
-		"tls":       {Config{TLS: true}, []string{"m1 -> m2: udp", "m2 -> m3: udp", "m3 -> m1: udp"}},
-		"ordered":   {Config{Ordered: true}, []string{"all 3 members delivered the same messages in the same order"}},
-		"stream":    {Config{Args: []string{"--dv-fabrics=stream"}}, []string{"m1 -> m2: stream", "m3 -> m1: stream"}},
-		"off":       {Config{Args: []string{"--dv-mode=off"}}, []string{"m1 -> all peers: stock rafthttp", "m3 -> all peers: stock rafthttp"}},
-	}
+func TestRunShowsEachPromiseAndStaysUntilCanceled(t *testing.T) {
+	for _, tls := range sweep.Size([]bool{false}, []bool{false, true}) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
 
-	for _, name := range sweep.Size([]string{"plaintext", "ordered"}, slices.Sorted(maps.Keys(variants))) {
-		tc := variants[name]
-		t.Run(name, func(t *testing.T) {
-			var out strings.Builder
-			cfg := tc.cfg
-			cfg.Binary, cfg.Load, cfg.Deadline = etcdDV(t), time.Second, 2*time.Second
-			if err := Run(t.Context(), cfg, &out); err != nil {
-				t.Fatalf("%v\n%s", err, out.String())
-			}
-			for _, want := range append([]string{
-				"starting 3 members", "watch it at http://127.0.0.1:", "puts acknowledged", "kill -9 of the leader",
-				"first put acknowledged", "requests failed, the slowest took", "  sequential clients  ", "is back", "none lost", "stopping all members",
-			}, tc.routes...) {
-				if !strings.Contains(out.String(), want) {
-					t.Errorf("output does not contain %q:\n%s", want, out.String())
-				}
-			}
-		})
-	}
-}
+		out := &watcher{on: "stays up until", do: cancel}
+		err := Run(ctx, Config{
+			Binary:   etcdDV(t),
+			Stock:    stock(t),
+			TLS:      tls,
+			Load:     time.Second,
+			Deadline: 2 * time.Second,
+			Stay:     true,
+			Etcdctl:  "/nowhere/etcdctl",
+		}, out)
+		if err != nil || ctx.Err() == nil {
+			t.Fatalf("Run() = %v with context error %v, want nil after cancellation\n%s", err, ctx.Err(), out)
+		}
 
-func TestDemoThatKeepsClusterRunningReturnsWhenCanceled(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	out := &watcher{on: "stays up until", do: cancel}
-	err := Run(ctx, Config{Binary: etcdDV(t), Load: time.Second, Stay: true, Etcdctl: "/nowhere/etcdctl"}, out)
-	if err != nil || ctx.Err() == nil {
-		t.Errorf("Run() = %v with context error %v, want nil after cancellation\n%s", err, ctx.Err(), out.String())
-	}
-	for _, want := range []string{"export ETCDCTL_ENDPOINTS=http://127.0.0.1:", "etcdctl put greeting hello", "make etcdctl", "raftdv status\n", "kill -9 "} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("output does not contain %q:\n%s", want, out.String())
+		for _, want := range []string{
+			"etcd-dv     next write after",
+			"stock etcd  next write after",
+			"requests failed, the slowest took",
+			"none lost",
+			"The order is the same at every member",
+			"a new leader in round 3",
+			"2 of 2 honest members hold evidence",
+			"signed two",
+			"export ETCDCTL_ENDPOINTS=http",
+			"make etcdctl",
+			"raftdv status\n",
+			"The dashboard is at http://127.0.0.1:",
+		} {
+			if !strings.Contains(out.String(), want) {
+				t.Errorf("output does not contain %q:\n%s", want, out)
+			}
 		}
 	}
 }
 
 // An interrupted run has not verified the writes, so it must not report success.
 func TestInterruptedRunFails(t *testing.T) {
-	for _, at := range []string{"starting 3 members", "writing for", "kill -9 of the leader", "again, under load"} {
+	for _, at := range []string{"Failover", "next write after", "Byzantine"} {
 		t.Run(at, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()

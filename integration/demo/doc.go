@@ -1,6 +1,6 @@
-// Package demo demonstrates a leader failover on a real cluster. It writes under load, kills and
-// restarts the leader, and verifies that no acknowledged write was lost.
+// Package demo compares a leader failover of etcd-dv with one of stock etcd, and then shows ordered delivery,
+// elections in at most three rounds, and the exposure of a Byzantine member.
 //
-// [Run] prints each step and returns an error if a write is missing. It always removes its
+// [Run] prints what it observes, and returns an error if a promise is broken. It always removes its
 // processes and files before it returns.
 package demo

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -19,6 +20,52 @@ const (
 	// afterRecovery is how long the sequential clients keep running after that write.
 	afterRecovery = 100 * time.Millisecond
 )
+
+// showFailover kills the leader of etcd-dv.
+func (r *run) showFailover(ctx context.Context) error {
+	name := strings.Join(append([]string{"etcd-dv"}, r.cfg.Args...), " ")
+	return r.failOver(ctx, name, r.dv, 0)
+}
+
+// showStock repeats the failover on a cluster of stock etcd.
+func (r *run) showStock(ctx context.Context) error {
+	if r.cfg.Stock == "" {
+		r.detail("There is no stock etcd to compare with (make stock builds one).")
+		return nil
+	}
+
+	stock, err := r.start(ctx, r.cfg.Stock)
+	if err != nil {
+		return err
+	}
+	defer stock.Close()
+	return r.failOver(ctx, "stock etcd", stock, 0)
+}
+
+// failOver kills the leader of s, restarts it under load after the pause, and checks that no write is lost.
+func (r *run) failOver(ctx context.Context, name string, s *system, pause time.Duration) error {
+	result, err := measureFailover(ctx, s.Cluster, s.acked, r.cfg.Deadline)
+	if err != nil {
+		return err
+	}
+	next, err := s.Leader(ctx)
+	if err != nil {
+		return err
+	}
+	r.detail("%-11s next write after %d ms (%s replaced %s)",
+		name, result.firstWrite.Milliseconds(), next.Name, result.killed.Name)
+	r.detail("%-11s %v", "", result.requests)
+
+	load.Sleep(ctx, pause)
+	if err := writeDuring(ctx, s.Cluster, s.acked, result.killed.Restart); err != nil {
+		return err
+	}
+	if err := s.verify(ctx); err != nil {
+		return err
+	}
+	r.detail("%-11s %d acknowledged writes, none lost", "", s.acked.Writes())
+	return nil
+}
 
 // writeDuring lets the writers write to the cluster while f runs.
 func writeDuring(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, f func(context.Context) error) error {
@@ -50,10 +97,10 @@ type recovery struct {
 	requests load.Requests
 }
 
-// measureFailover kills the cluster's leader and measures the recovery. It calls announce just before
-// the kill. The deadline applies to the requests of the sequential clients.
+// measureFailover kills the cluster's leader and measures the recovery.
+// The deadline applies to the requests of the sequential clients.
 func measureFailover(
-	ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, deadline time.Duration, announce func(*cluster.Member),
+	ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, deadline time.Duration,
 ) (recovery, error) {
 	leader, err := c.Leader(ctx)
 	if err != nil {
@@ -78,7 +125,6 @@ func measureFailover(
 	}
 	sequential := load.StartSequential(ctx, survivors, deadline, l)
 
-	announce(leader)
 	first := load.NewFirstWrite(time.Now(), st.RaftTerm)
 	leader.Kill()
 

@@ -28,7 +28,7 @@ func TestKillLeaderFailsWithoutQuorum(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
-	r, err := measureFailover(ctx, c, ledger.New(load.Prefix), load.DefaultDeadline, func(*cluster.Member) {})
+	r, err := measureFailover(ctx, c, ledger.New(load.Prefix), load.DefaultDeadline)
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("measureFailover() = %v, %v, want a deadline error", r.firstWrite, err)
 	}

@@ -6,53 +6,90 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
-// orderPollInterval is how often the demo asks the members for the hash of the messages that they
-// have delivered.
+// orderPollInterval is how often the demo asks the members for their state.
 const orderPollInterval = 10 * time.Millisecond
 
 var errDigestMismatch = errors.New("members delivered different messages, or in a different order")
 
-// compareOrder checks that all members have delivered the same messages in the same order, by
-// comparing their hashes of the delivered sequence. The members deliver at slightly different times,
-// so it polls them until all have delivered equally many frames.
-func (r *run) compareOrder(ctx context.Context) error {
-	if !r.cfg.Ordered {
-		return nil
+// showOrder writes to a cluster with ordered delivery. It checks that every frame is accounted for, and that
+// all members have delivered the same messages in the same order.
+func (r *run) showOrder(ctx context.Context) error {
+	const flag = "--dv-delivery=ordered"
+	r.heading("1. Acknowledged, ordered, barrier-synchronized delivery (%d real members, %s)", r.cfg.Members, flag)
+	s, err := r.start(ctx, r.cfg.Binary, flag)
+	if err != nil {
+		return err
 	}
-	r.out.step("comparing the members' digests of the global order")
+	defer s.Close()
+
+	d, err := awaitDelivery(ctx, s)
+	if err != nil {
+		return err
+	}
+
+	r.detail("%d frames sent: %d acknowledged, %d reported lost", d.sent, d.acknowledged, d.lost)
+	for i, m := range s.Members() {
+		o := d.orders[i]
+		r.detail("%s delivered %d frames behind the barrier, digest %.16s", m.Name, o.DeliveredInView, o.Digest)
+	}
+	r.detail("The order is the same at every member; %d messages bypassed it or were exempt.", d.unordered)
+	return s.verify(ctx)
+}
+
+// A delivery sums up what the members report about their traffic.
+type delivery struct {
+	sent, acknowledged, lost uint64 // frames
+	unordered                uint64 // see status.Order.NotSent
+	orders                   []status.Order
+}
+
+func (d *delivery) add(m *status.Member) {
+	d.orders = append(d.orders, *m.Order)
+	for _, n := range m.Order.NotSent {
+		d.unordered += n
+	}
+
+	for _, peer := range m.Peers {
+		for _, link := range peer.Links {
+			for _, lane := range link.Lanes {
+				d.sent += lane.Sent
+				d.acknowledged += lane.Delivered
+				d.lost += lane.Lost
+			}
+		}
+	}
+}
+
+// awaitDelivery polls the members until no frame is in flight and all have delivered equally many.
+func awaitDelivery(ctx context.Context, s *system) (*delivery, error) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	members := r.cluster.Members()
-	for tick := time.Tick(orderPollInterval); ; {
-		var orders []status.Order
-		for _, m := range members {
+
+	for {
+		var d delivery
+		for _, m := range s.Members() {
 			states, err := m.States(ctx)
 			if err != nil {
-				return fmt.Errorf("read the hash of the messages that %s has delivered: %w", m.Name, err)
+				return nil, fmt.Errorf("wait until all frames are acknowledged and delivered: %s: %w", m.Name, err)
 			}
 			if len(states) == 0 || states[0].Order == nil {
-				return fmt.Errorf("%s reports no message delivery order, because it does not run etcd-dv's transport", m.Name)
+				return nil, fmt.Errorf("%s reports no order, because it does not run etcd-dv's transport", m.Name)
 			}
-			orders = append(orders, *states[0].Order)
+			d.add(&states[0])
 		}
-		if same, err := sameOrder(orders); same || err != nil {
-			for i, o := range orders {
-				r.out.detail("%s: view %d, %d frames, digest %.16s",
-					members[i].Name, o.View, o.DeliveredInView, o.Digest)
-			}
-			if same {
-				r.out.detail("all %d members delivered the same messages in the same order", len(members))
-			}
-			return err
+
+		same, err := sameOrder(d.orders)
+		if err != nil {
+			return nil, err
 		}
-		select {
-		case <-tick:
-		case <-ctx.Done():
-			return fmt.Errorf("wait until all members have delivered the same number of messages: %w", ctx.Err())
+		if same && d.sent == d.acknowledged+d.lost {
+			return &d, nil
 		}
+		load.Sleep(ctx, orderPollInterval)
 	}
 }
 
@@ -62,7 +99,8 @@ func (r *run) compareOrder(ctx context.Context) error {
 func sameOrder(orders []status.Order) (bool, error) {
 	first := orders[0]
 	for _, o := range orders {
-		if !o.Member || o.DeliveredInView == 0 || o.Origin != first.Origin || o.View != first.View || o.DeliveredInView != first.DeliveredInView {
+		sameView := o.Member && o.Origin == first.Origin && o.View == first.View
+		if !sameView || o.DeliveredInView == 0 || o.DeliveredInView != first.DeliveredInView {
 			return false, nil
 		}
 	}

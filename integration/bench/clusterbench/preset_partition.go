@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/measure"
 	"github.com/raftdv/dv/integration/rig/nemesis"
 )
@@ -27,16 +26,11 @@ type PartitionConfig struct {
 	Duration time.Duration
 	// Trials is the number of times that each scenario is run on each system.
 	Trials int
-	// Systems lists the systems to measure. It must include DV.
-	Systems []string
-	// During, if not nil, is called halfway through each partition with the name and the members of
-	// the system.
-	During func(ctx context.Context, system string, members []*cluster.Member)
 }
 
 // DefaultPartition returns the default configuration of RunPartitions.
 func DefaultPartition() PartitionConfig {
-	return PartitionConfig{Duration: 10 * time.Second, Trials: 3, Systems: bothSystems}
+	return PartitionConfig{Duration: 10 * time.Second, Trials: 3}
 }
 
 // Validate reports all errors in the configuration.
@@ -74,7 +68,6 @@ func RunPartitions(ctx context.Context, cfg PartitionConfig, report func(measure
 	for _, sc := range scenarios {
 		b.plans = append(b.plans, plan{
 			cluster: clusterSpec{members: sc.Members, needs: nemesis.Links},
-			systems: cfg.Systems,
 			rounds:  cfg.Trials,
 			cases: []benchCase{{
 				name: sc.Name,
@@ -105,7 +98,7 @@ func (c PartitionConfig) measure(ctx context.Context, s *system, sc PartitionSce
 	o, err := faultRun{
 		load:     s.writers(len(members), partitionTimeout, members...),
 		warmUp:   warmUp,
-		disturb:  func(ctx context.Context, o *outage) error { return c.partition(ctx, o, sc) },
+		disturb:  func(ctx context.Context, o *outage) error { return o.inject(ctx, sc.fault.Inject) },
 		duration: c.Duration,
 		acked: func(client int, elapsed time.Duration) {
 			ofCluster.note(elapsed)
@@ -129,25 +122,6 @@ func (c PartitionConfig) measure(ctx context.Context, s *system, sc PartitionSce
 		n["reach_percent"] += a.percent() / float64(len(members))
 	}
 	return n, nil
-}
-
-// partition cuts the links of a scenario, and calls c.During.
-func (c PartitionConfig) partition(ctx context.Context, o *outage, sc PartitionScenario) error {
-	if err := o.inject(ctx, sc.fault.Inject); err != nil {
-		return err
-	}
-	if c.During == nil {
-		return nil
-	}
-
-	// The callback must not prolong the partition.
-	ctx, cancel := context.WithDeadline(ctx, o.begin.Add(c.Duration))
-	defer cancel()
-	o.sleepUntil(ctx, c.Duration/2)
-	if ctx.Err() == nil {
-		c.During(ctx, o.system.name, o.system.cluster.Members())
-	}
-	return nil
 }
 
 // availability records the time slots in which a write was acknowledged.

@@ -35,7 +35,8 @@ func runDemo(t *testing.T, seen func(cmd *exec.Cmd, line string), args ...string
 		paths = append(paths, path)
 	}
 	tmp := t.TempDir()
-	cmd := exec.CommandContext(t.Context(), paths[0], append([]string{"demo", "--load=1s", "--deadline=2s"}, args...)...)
+	cmd := exec.CommandContext(t.Context(), paths[0], append([]string{"demo", "--load=1s", "--stock="}, args...)...)
+	cmd.Dir = tmp
 	cmd.Env = append(os.Environ(), "TMPDIR="+tmp)
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -60,12 +61,27 @@ func runDemo(t *testing.T, seen func(cmd *exec.Cmd, line string), args ...string
 	if left, _ := filepath.Glob(filepath.Join(tmp, "*")); left != nil {
 		t.Errorf("the demo left files behind: %v", left)
 	}
-	for _, m := range regexp.MustCompile(`pid (\d+)`).FindAllStringSubmatch(all.String(), -1) {
-		if exe, err := os.Readlink("/proc/" + m[1] + "/exe"); err == nil && exe == paths[1] {
-			t.Errorf("member %s is still running", m[1])
-		}
+	if left := membersIn(t, tmp); left != nil {
+		t.Errorf("members are still running: %q", left)
 	}
 	return all.String(), cmd.ProcessState.ExitCode()
+}
+
+// membersIn returns the command lines of the processes that have their files in dir.
+func membersIn(t *testing.T, dir string) (commands []string) {
+	t.Helper()
+	files, err := filepath.Glob("/proc/[0-9]*/cmdline")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, file := range files {
+		command, _ := os.ReadFile(file) // The process may have exited.
+		if strings.Contains(string(command), dir) && strings.Contains(string(command), "--data-dir") {
+			commands = append(commands, strings.ReplaceAll(string(command), "\x00", " "))
+		}
+	}
+	return commands
 }
 
 func TestDemoExitsWithoutTerminal(t *testing.T) {
@@ -77,19 +93,21 @@ func TestDemoExitsWithoutTerminal(t *testing.T) {
 
 // This is the negative control: the test deletes an acknowledged key, and the demo must notice.
 func TestDemoFailsWhenAWriteIsLost(t *testing.T) {
-	clients := regexp.MustCompile(`clients (http://\S+),`)
-	var endpoints []string
+	clientURL := regexp.MustCompile(`--advertise-client-urls[= ](\S+)`)
 	out, code := runDemo(t, func(demo *exec.Cmd, line string) {
-		if m := clients.FindStringSubmatch(line); m != nil {
-			endpoints = append(endpoints, m[1])
+		if !strings.Contains(line, "next write after") {
+			return
 		}
-		if strings.Contains(line, "read back through 3 members") {
-			// Pause the demo, which would otherwise kill the leader or exit before the key is
-			// deleted.
-			demo.Process.Signal(syscall.SIGSTOP)
-			deleteOne(t, endpoints)
-			demo.Process.Signal(syscall.SIGCONT)
+
+		// Pause the demo, which reads the keys back as soon as it has restarted the old leader.
+		demo.Process.Signal(syscall.SIGSTOP)
+		defer demo.Process.Signal(syscall.SIGCONT)
+
+		var endpoints []string
+		for _, command := range membersIn(t, demo.Dir) {
+			endpoints = append(endpoints, clientURL.FindStringSubmatch(command)[1])
 		}
+		deleteOne(t, endpoints)
 	})
 	if code != 1 || !strings.Contains(out, "acknowledged writes were lost: 1 of ") {
 		t.Errorf("exit code %d, want 1 and a report of the lost write:\n%s", code, out)
@@ -120,7 +138,7 @@ func TestDemoCleansUpOnSignals(t *testing.T) {
 	for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
 		t.Run(sig.String(), func(t *testing.T) {
 			out, code := runDemo(t, func(cmd *exec.Cmd, line string) {
-				if strings.Contains(line, "writing for") {
+				if strings.Contains(line, "next write after") {
 					cmd.Process.Signal(sig)
 				}
 			})

@@ -44,8 +44,6 @@ var sizes = []size{
 	{of: "make install", add: "DESTDIR=$other"},
 	{of: "make uninstall", add: "DESTDIR=$other"},
 	{of: "make clean", add: "-C $other -f $root/Makefile"},
-	{of: "make demo DEMO=--sidecar"},
-	{of: "make demo DEMO=--links", add: "DEMO+=--load=2s", root: true},
 	{of: "make demo", add: "DEMO+=--load=1s DEMO+=--deadline=2s"},
 	{of: "make check", by: "make check"},
 	{of: "make test", by: "make test"},

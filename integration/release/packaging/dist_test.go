@@ -217,7 +217,7 @@ func (r release) testDemo(t *testing.T) {
 	if err := demo.Wait(); err != nil {
 		t.Fatalf("demo: %v:\n%s", err, &out)
 	}
-	wantOutput(t, out.String(), "none lost", "repeating with stock etcd", "./etcdctl put", "./raftdv status")
+	wantOutput(t, out.String(), "All checks passed", "stock etcd  next write", "./etcdctl put", "./raftdv status")
 }
 
 func (r release) testScenarios(t *testing.T) {

@@ -23,6 +23,8 @@ type Outcome struct {
 	// other verdicts that name only honest members.
 	Framed int             `json:"framed,omitempty"`
 	Blamed []audit.Verdict `json:"blamed,omitempty"`
+	// Evidence belongs to the latest finding that has exposed the Byzantine member.
+	Evidence *audit.Evidence `json:"-"`
 }
 
 // Add records the finding of an honest member in an attack by attacker.
@@ -34,6 +36,9 @@ func (o *Outcome) Add(f *audit.Finding, attacker fabric.MemberID, at time.Durati
 	switch {
 	case f.Member == attacker, f.Member == Stranger, slices.Contains(f.Involved, attacker):
 		o.Found[f.Verdict] = append(o.Found[f.Verdict], at)
+		if f.Verdict == audit.Exposed {
+			o.Evidence = f.Evidence
+		}
 	case f.Verdict == audit.Exposed, f.Verdict == audit.ExposedCertificate:
 		o.Framed++
 	case f.Verdict == audit.Unelected, f.Verdict == audit.TwoLeaders, f.Verdict == audit.Fork:
