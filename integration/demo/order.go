@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/load"
@@ -36,21 +38,26 @@ func (r *run) showOrder(ctx context.Context) error {
 		o := d.orders[i]
 		r.detail("%s delivered %d frames behind the barrier, digest %.16s", m.Name, o.DeliveredInView, o.Digest)
 	}
-	r.detail("The order is the same at every member; %d messages bypassed it or were exempt.", d.unordered)
+	r.detail("The order is the same at every member.")
+	for _, reason := range slices.Sorted(maps.Keys(d.unordered)) {
+		if n := d.unordered[reason]; n > 0 {
+			r.detail("%d messages were sent outside it, as the members report (reason: %s).", n, reason)
+		}
+	}
 	return s.verify(ctx)
 }
 
 // A delivery sums up what the members report about their traffic.
 type delivery struct {
-	sent, acknowledged, lost uint64 // frames
-	unordered                uint64 // see status.Order.NotSent
+	sent, acknowledged, lost uint64            // frames
+	unordered                map[string]uint64 // see status.Order.NotSent
 	orders                   []status.Order
 }
 
 func (d *delivery) add(m *status.Member) {
 	d.orders = append(d.orders, *m.Order)
-	for _, n := range m.Order.NotSent {
-		d.unordered += n
+	for reason, n := range m.Order.NotSent {
+		d.unordered[reason] += n
 	}
 
 	for _, peer := range m.Peers {
@@ -70,7 +77,7 @@ func awaitDelivery(ctx context.Context, s *system) (*delivery, error) {
 	defer cancel()
 
 	for {
-		var d delivery
+		d := delivery{unordered: map[string]uint64{}}
 		for _, m := range s.Members() {
 			states, err := m.States(ctx)
 			if err != nil {
