@@ -12,6 +12,7 @@ BIN     := bin
 VARIANT :=
 PKG     :=
 RUN     :=
+COMMIT  :=
 
 OUT = $(abspath $(BIN))
 
@@ -25,7 +26,7 @@ LINT      := go tool -modfile=$(CURDIR)/internal/dev/tools/lint/go.mod golangci-
 LINT_PATH := go tool -n -modfile=$(CURDIR)/internal/dev/tools/lint/go.mod golangci-lint
 LICENSES  := go tool -modfile=$(CURDIR)/internal/dev/tools/licenses/go.mod go-licenses
 
-.PHONY: help build lab stock etcdctl etcdutl demo clean
+.PHONY: help build lab stock etcdctl etcdutl demo measure clean
 .PHONY: test test-e2e check test-long test-rdma test-kubernetes test-deploy package-test etcd-suites-smoke robustness
 .PHONY: install uninstall notices dist dist-images
 
@@ -71,6 +72,9 @@ etcdutl: ## Build bin/etcdutl, etcd's tool for data directories
 demo: build stock ## Show a failover and the three promises (DEMO=--help for options)
 	$(BUILD_LAB)
 	$(BIN)/raftdv-lab demo $(DEMO)
+
+measure: ## Rewrite the published tables and plots; needs root and 25 idle minutes
+	go run -C integration ./release/measure -commit=$(COMMIT)
 
 clean: ## Remove bin and .build
 	rm -rf bin .build

@@ -172,7 +172,7 @@ func (v *verdict) checkCost() {
 
 	for _, row := range CostRows() {
 		if row.Name == v.Name {
-			v.checkCostRatio(row.metric, row.limit)
+			v.checkCostRatio(row.Metric, row.Limit)
 		}
 	}
 	v.checkCostRatio(costMemory, maxCostMemory)

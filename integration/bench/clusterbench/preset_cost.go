@@ -37,12 +37,12 @@ type CostRow struct {
 	// Name selects the row in CostConfig.Rows, and What describes it.
 	Name string
 	What string
+	// Limit bounds the ratio of Metric to that of stock etcd.
+	Metric string
+	Limit  float64
 
 	group costGroup
 	load  costLoad
-	// limit bounds the ratio of metric to that of stock etcd.
-	metric string
-	limit  float64
 }
 
 func (r CostRow) String() string { return r.Name }
@@ -53,46 +53,46 @@ func CostRows() []CostRow {
 	return []CostRow{
 		{
 			Name: "idle", What: "no requests",
-			group: smallValues, metric: costIdleCPU, limit: 1.1,
+			group: smallValues, Metric: costIdleCPU, Limit: 1.1,
 		},
 		{
 			Name: "puts-light", What: "200 puts of 256 bytes per second",
-			group: smallValues, metric: costCPU, limit: 1.1,
+			group: smallValues, Metric: costCPU, Limit: 1.1,
 			load: costLoad{requests: lightRate, rate: lightRate, clients: 64, valueSize: putBytes},
 		},
 		{
 			Name: "watches", What: "puts-light, with 30 watchers of all keys",
-			group: smallValues, metric: costCPU, limit: 1.1,
+			group: smallValues, Metric: costCPU, Limit: 1.1,
 			load: costLoad{requests: lightRate, rate: lightRate, clients: 64, valueSize: putBytes, watchers: 30},
 		},
 		{
 			Name: "reads-light", What: "200 linearizable reads per second",
-			group: smallValues, metric: costCPU, limit: 1.1,
+			group: smallValues, Metric: costCPU, Limit: 1.1,
 			load: costLoad{requests: lightRate, rate: lightRate, clients: 64, reads: true},
 		},
 		{
 			Name: "reads", What: "64 clients read linearizably",
-			group: smallValues, metric: costCPU, limit: 1.1,
+			group: smallValues, Metric: costCPU, Limit: 1.1,
 			load: costLoad{requests: 4000, clients: 64, reads: true},
 		},
 		{
 			Name: "puts", What: "64 clients put 256 bytes",
-			group: smallValues, metric: opsPerSecond, limit: 0.95,
+			group: smallValues, Metric: opsPerSecond, Limit: 0.95,
 			load: puts,
 		},
 		{
 			Name: "puts-split", What: "the same, with --listen-client-http-urls on both systems",
-			group: splitPorts, metric: opsPerSecond, limit: 0.95,
+			group: splitPorts, Metric: opsPerSecond, Limit: 0.95,
 			load: puts,
 		},
 		{
 			Name: "puts-100k", What: "16 clients put 100 KiB",
-			group: largeValues, metric: opsPerSecond, limit: 0.8,
+			group: largeValues, Metric: opsPerSecond, Limit: 0.8,
 			load: costLoad{requests: 300, clients: 16, valueSize: 100 << 10},
 		},
 		{
 			Name: "puts-1m", What: "16 clients put 1 MiB",
-			group: largeValues, metric: opsPerSecond, limit: 0.75,
+			group: largeValues, Metric: opsPerSecond, Limit: 0.75,
 			load: costLoad{requests: 40, clients: 16, valueSize: 1 << 20},
 		},
 	}
@@ -187,7 +187,7 @@ func costCluster() clusterSpec {
 
 // measure records every turn of both clusters.
 func (c CostConfig) measure(ctx context.Context, r round, row CostRow) error {
-	if row.metric == costIdleCPU {
+	if row.Metric == costIdleCPU {
 		return measureIdle(ctx, r, c.Turns)
 	}
 

@@ -47,7 +47,7 @@ func TestCostMeasuresEveryRow(t *testing.T) {
 
 	for i, row := range CostRows() {
 		r := got[i]
-		measured := r.Ratio[row.metric].Median > 0 && r.Ratio[costMemory].Median > 0
+		measured := r.Ratio[row.Metric].Median > 0 && r.Ratio[costMemory].Median > 0
 		if r.Name != row.Name || !measured || r.Fabrics == rafthttp {
 			t.Errorf("unexpected result of %v: %+v", row, r)
 		}

@@ -1,0 +1,161 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+const testCommit = "0123abcd"
+
+func read(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func write(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte(text), 0o755); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// enterTree changes to a directory with stale pages and the results in testdata, whose paths it returns by step.
+func enterTree(t *testing.T) map[string]string {
+	root := t.TempDir()
+	saved := map[string]string{}
+	for _, s := range steps {
+		path := s.path(filepath.Join(root, resultsDir, testCommit))
+		saved[s.name] = path + ".json"
+		write(t, path+".json", read(t, "testdata/"+s.name+".json"))
+		write(t, path+".svg", "plot of "+s.name)
+	}
+
+	t.Chdir(root)
+	write(t, failoverPlot, "stale")
+	for path, blocks := range pages {
+		var page strings.Builder
+		for _, name := range blocks {
+			page.WriteString(markerPrefix + name + " -->\nstale\n" + endMarker + "\n")
+		}
+		write(t, path, "Before.\n"+page.String()+"After.\n")
+	}
+	return saved
+}
+
+func TestPublishRewritesBlocksAndPlots(t *testing.T) {
+	want := read(t, "testdata/pages.golden")
+	enterTree(t)
+
+	// The second call must change nothing.
+	for range 2 {
+		if err := publish(testCommit); err != nil {
+			t.Fatal(err)
+		}
+		if got := read(t, "README.md") + read(t, "docs/operators/performance.md"); got != want {
+			t.Errorf("the pages differ from testdata/pages.golden:\n%s", got)
+		}
+	}
+
+	for _, want := range []string{`width="440.0"`, ">1,670 ms<", `width="39.6"`, ">150 ms<"} {
+		if got := read(t, failoverPlot); !strings.Contains(got, want) {
+			t.Errorf("%s lacks %s:\n%s", failoverPlot, want, got)
+		}
+	}
+	if got := read(t, roundsPlot); got != "plot of loss" {
+		t.Errorf("%s = %q, want the plot of the step loss", roundsPlot, got)
+	}
+}
+
+func TestIncompleteResultsAreNotPublished(t *testing.T) {
+	for name, tt := range map[string]struct{ step, old, new string }{
+		"skipped":     {step: "udp", old: `"bench"`, new: `"skipped"`},
+		"no row":      {step: "cost", old: "puts-1m", new: "other"},
+		"no metric":   {step: "quiet-tuned", old: "changes", new: "other"},
+		"no ratio":    {step: "pipeline", old: "ops_per_s", new: "other"},
+		"no election": {step: "loss", old: "rounds", new: "other"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := enterTree(t)[tt.step]
+			write(t, path, strings.ReplaceAll(read(t, path), tt.old, tt.new))
+
+			if err := publish(testCommit); err == nil {
+				t.Error("publish succeeded")
+			}
+			if !strings.Contains(read(t, "README.md"), "stale") {
+				t.Error("README.md was rewritten")
+			}
+		})
+	}
+}
+
+func TestBrokenMarkersAreRejected(t *testing.T) {
+	const a = markerPrefix + "a -->"
+	const b = markerPrefix + "b -->"
+	for _, page := range []string{b + endMarker, a, a + b + endMarker, a + endMarker + a + endMarker} {
+		if _, err := replaceBlock(page, "a", ""); err == nil {
+			t.Errorf("replaceBlock accepted %q", page)
+		}
+	}
+}
+
+func TestOnlyStepsWithoutResultsAreRepeated(t *testing.T) {
+	path := enterTree(t)["udp"]
+	os.Remove(path)
+	write(t, lab, "#!/bin/sh\necho $2 >>calls; cat output\n")
+
+	write(t, "output", `{"skipped": "needs root"}`)
+	if err := runSteps(t.Context(), filepath.Dir(path)); err == nil {
+		t.Error("a skipped step succeeded")
+	}
+
+	write(t, "output", `{"pairs": 1}`)
+	for range 2 {
+		if err := runSteps(t.Context(), filepath.Dir(path)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := read(t, "calls"); got != "links\nlinks\n" {
+		t.Errorf("ran the benchmarks %q, want links twice", got)
+	}
+}
+
+func TestResultsBelongToTheLastCommitOfCode(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
+	commit := func(file string) string {
+		write(t, file, "text")
+		const script = "git init && git add . && git -c user.name=test -c user.email=test@example.com commit -m test"
+		if out, err := exec.Command("sh", "-c", script).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+
+		measured, err := measuredCommit(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return measured
+	}
+
+	first := commit("a.go")
+	if got := commit("docs/page.md"); got != first {
+		t.Errorf("a page changed the commit from %s to %s", first, got)
+	}
+	if commit("b.go") == first {
+		t.Error("new code did not change the commit")
+	}
+
+	write(t, "a.go", "changed")
+	if _, err := measuredCommit(t.Context()); err == nil {
+		t.Error("uncommitted code was accepted")
+	}
+}

@@ -1,0 +1,132 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/raftdv/dv/integration/bench/clusterbench"
+	"github.com/raftdv/dv/integration/rig/measure"
+)
+
+// results gives the templates access to the saved results of a commit.
+type results struct{ Commit string }
+
+// read returns the named step's file with the given extension.
+func (r results) read(name, extension string) ([]byte, error) {
+	for _, s := range steps {
+		if s.name == name {
+			return os.ReadFile(s.path(filepath.Join(resultsDir, r.Commit)) + extension)
+		}
+	}
+	return nil, fmt.Errorf("there is no step %q", name)
+}
+
+// A comparison is a line of a benchmark's output.
+type comparison struct{ measure.Result }
+
+// parseComparisons fails unless there are comparisons, and all of them were measured.
+func parseComparisons(out []byte) (all []comparison, err error) {
+	for line := range bytes.Lines(out) {
+		var c comparison
+		if err := json.Unmarshal(line, &c); err != nil {
+			return nil, err
+		}
+		if c.Skipped != "" || c.Pairs == 0 {
+			return nil, fmt.Errorf("%s was not measured: %s", c.Name, c.Skipped)
+		}
+		all = append(all, c)
+	}
+
+	if len(all) == 0 {
+		return nil, errors.New("the benchmark has printed no result")
+	}
+	return all, nil
+}
+
+// All returns the comparisons of a step.
+func (r results) All(step string) ([]comparison, error) {
+	out, err := r.read(step, ".json")
+	if err != nil {
+		return nil, err
+	}
+	return parseComparisons(out)
+}
+
+// Find returns the comparison of a step whose comma-separated name has the given part.
+func (r results) Find(step, part string) (comparison, error) {
+	all, err := r.All(step)
+	if err != nil {
+		return comparison{}, err
+	}
+
+	for _, c := range all {
+		if slices.Contains(strings.Split(c.Name, ", "), part) {
+			return c, nil
+		}
+	}
+	return comparison{}, fmt.Errorf("the step %s has no result for %q", step, part)
+}
+
+// Interval formats the ratio of a metric.
+func (c comparison) Interval(metric string) (string, error) {
+	ratio, ok := c.Ratio[metric]
+	if !ok {
+		return "", fmt.Errorf("%s has no ratio of %s", c.Name, metric)
+	}
+	return fmt.Sprintf("%.2f (%.2f–%.2f)", ratio.Median, ratio.Lo, ratio.Hi), nil
+}
+
+// Missed reports whether the benchmark would have failed with --assert.
+func (c comparison) Missed() bool { return clusterbench.Check(c.Result) != nil }
+
+// elections summarizes simulated trials.
+type elections struct{ Trials, Rounds, Failed float64 }
+
+// Elections summarizes the trials of etcd-dv in which a dimension of the step's scenario has the given value.
+func (r results) Elections(step, dimension, value string) (e elections, err error) {
+	out, err := r.read(step, ".json")
+	if err != nil {
+		return e, err
+	}
+
+	var report struct {
+		Cells []struct {
+			Values  map[string]string
+			Metrics map[string]struct{ Trials, Mean, Max float64 }
+		}
+	}
+	if err := json.Unmarshal(out, &report); err != nil {
+		return e, err
+	}
+
+	for _, cell := range report.Cells {
+		if cell.Values["transport"] != "dv" || cell.Values[dimension] != value {
+			continue
+		}
+		failed := cell.Metrics["failed"]
+		e.Trials += failed.Trials
+		e.Failed += failed.Mean * failed.Trials
+		e.Rounds = max(e.Rounds, cell.Metrics["rounds"].Max)
+	}
+
+	if e.Rounds == 0 {
+		return e, fmt.Errorf("the step %s has no election with %s=%s", step, dimension, value)
+	}
+	return e, nil
+}
+
+// whole rounds a number that is not negative, and separates its thousands.
+func whole(x float64) string {
+	text := strconv.FormatFloat(x, 'f', 0, 64)
+	for i := len(text) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}

@@ -1,0 +1,160 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"log"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+const (
+	lab         = "bin/raftdv-lab"
+	tunedTimers = "--heartbeat-interval=10 --election-timeout=100"
+	// againstItself makes etcd-dv the baseline, so that a single flag is the only difference.
+	againstItself  = " --peer-tls --stock=bin/etcd-dv"
+	distantMembers = "bench latency --members=3 --rtt=50ms --pairs=2 --duration=400ms" + againstItself
+)
+
+// A step is one run of raftdv-lab.
+type step struct {
+	name string
+	args string
+	// baseline holds the flags of the members with which a benchmark compares etcd-dv.
+	baseline string
+}
+
+// steps must take at most 25 minutes on two cores. Steps that share a table are adjacent, because the speed of a
+// machine drifts. The benchmark cost always uses TLS.
+var steps = []step{
+	{name: "failover", args: "bench failover --peer-tls --members=3 --trials=5 --fault=cut,kill,stop"},
+	{
+		name:     "failover-tuned",
+		args:     "bench failover --peer-tls --members=3 --trials=5 --fault=kill,stop",
+		baseline: tunedTimers,
+	},
+	{name: "cost", args: "bench cost"},
+	{name: "cost-tuned", args: "bench cost --rows=idle,puts-100k --pairs=1 --turns=5", baseline: tunedTimers},
+	{name: "quiet-tuned", args: "bench quiet --peer-tls --throttle=20 --duration=30s", baseline: tunedTimers},
+	{
+		name: "partitions",
+		args: "bench partition --peer-tls --trials=1 --scenario=leader-follower,quorum-loss,constrained",
+	},
+	{
+		name:     "udp",
+		args:     "bench links --links=loss-10 --pairs=3 --duration=10s" + againstItself,
+		baseline: "--dv-fabrics=stream",
+	},
+	{name: "quorum-reads", args: distantMembers, baseline: "--dv-disable=quorum-reads"},
+	{name: "early-commit", args: distantMembers + " --dv-flags=--dv-early-commit=on"},
+	{name: "pipeline", args: "bench disk --modes=pipeline --load=clients-32 --turns=6 --duration=1s" + againstItself},
+	{
+		name: "ordered",
+		args: "bench delivery --peer-tls --members=3 --network=close --pairs=3 --trials=3 --duration=500ms",
+	},
+	{name: "nominees", args: "storm docs/examples/three-rounds.yaml --seeds=4 --where=transport=dv"},
+	{name: "loss", args: "storm docs/examples/lossy-links.yaml --seeds=10"},
+}
+
+func (s step) simulated() bool { return strings.HasPrefix(s.args, "storm ") }
+
+// path returns the name of the step's files in dir, without an extension. It depends on the step's arguments.
+func (s step) path(dir string) string {
+	return filepath.Join(dir, fmt.Sprintf("%s-%08x", s.name, crc32.ChecksumIEEE([]byte(s.args+s.baseline))))
+}
+
+// runSteps runs the steps that have no result in dir. A step that fails does not stop the others.
+func runSteps(ctx context.Context, dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+
+	var errs []error
+	for i, s := range steps {
+		path := s.path(dir)
+		if _, err := os.Stat(path + ".json"); err == nil {
+			continue
+		}
+
+		log.Printf("step %d of %d: %s", i+1, len(steps), s.name)
+		err := s.run(ctx, path)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err != nil {
+			log.Printf("%s failed", s.name)
+			errs = append(errs, fmt.Errorf("%s: %w: see %s.log", s.name, err, path))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// run runs the step, and saves its result only if that is complete.
+func (s step) run(ctx context.Context, path string) error {
+	progress, err := os.Create(path + ".log")
+	if err != nil {
+		return err
+	}
+	defer progress.Close()
+
+	var result []byte
+	if s.simulated() {
+		result, err = s.simulate(ctx, path, progress)
+	} else {
+		result, err = s.benchmark(ctx, progress)
+	}
+	if err != nil {
+		return err
+	}
+
+	if err := os.WriteFile(path+".tmp", result, 0o644); err != nil {
+		return err
+	}
+	return os.Rename(path+".tmp", path+".json")
+}
+
+func (s step) benchmark(ctx context.Context, progress io.Writer) ([]byte, error) {
+	args := append(strings.Fields(s.args), "--json")
+	if s.baseline != "" {
+		args = append(args, "--stock-flags="+s.baseline)
+	}
+
+	cmd := command(ctx, lab, args...)
+	cmd.Stderr = progress
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, err
+	}
+
+	_, err = parseComparisons(out)
+	return out, err
+}
+
+// simulate runs a scenario in the directory path.
+func (s step) simulate(ctx context.Context, path string, progress io.Writer) ([]byte, error) {
+	// A violated expectation is a result like any other.
+	const exitViolated = 1
+
+	cmd := command(ctx, lab, append(strings.Fields(s.args), "--dir="+path)...)
+	cmd.Stdout = progress
+	cmd.Stderr = progress
+	err := cmd.Run()
+	if cmd.ProcessState.ExitCode() == exitViolated {
+		log.Printf("%s has violated an expectation: see %s.log", s.name, path)
+	} else if err != nil {
+		return nil, err
+	}
+
+	if s.name == plottedStep {
+		plot := command(ctx, lab, "storm", "plot", path, "--metric=rounds.max", "--out="+path+".svg")
+		plot.Stderr = progress
+		if err := plot.Run(); err != nil {
+			return nil, err
+		}
+	}
+	return os.ReadFile(filepath.Join(path, "results.json"))
+}
