@@ -50,6 +50,7 @@ func TestBrowserShowsDemoFailover(t *testing.T) {
 		return ""
 	}
 	p.Navigate(read(`dashboard is at (http\S+)`))
+	p.Wait(`document.querySelector(".pill.good")`)
 	see := func() {
 		io.WriteString(keyboard, "\n")
 		next, dead, _ := strings.Cut(read(`(\w+ replaced \w+)`), " replaced ")

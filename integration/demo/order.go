@@ -41,10 +41,18 @@ func (r *run) showOrder(ctx context.Context) error {
 	r.detail("The order is the same at every member.")
 	for _, reason := range slices.Sorted(maps.Keys(d.unordered)) {
 		if n := d.unordered[reason]; n > 0 {
-			r.detail("%d messages were sent outside it, as the members report (reason: %s).", n, reason)
+			r.detail("%d messages were sent outside it %s.", n, explain(reason))
 		}
 	}
 	return s.verify(ctx)
+}
+
+// explain describes a key of status.Order.NotSent.
+func explain(reason string) string {
+	if reason == "no-view" {
+		return "while the members were forming a view"
+	}
+	return "for the reason " + reason
 }
 
 // A delivery sums up what the members report about their traffic.
@@ -95,6 +103,13 @@ func awaitDelivery(ctx context.Context, s *system) (*delivery, error) {
 		}
 		if same && d.sent == d.acknowledged+d.lost {
 			return &d, nil
+		}
+
+		// On a busy machine, the current view can be younger than the last write.
+		if d.orders[0].DeliveredInView == 0 {
+			if err := writeFor(ctx, s.Cluster, s.acked, orderPollInterval); err != nil {
+				return nil, err
+			}
 		}
 		load.Sleep(ctx, orderPollInterval)
 	}
