@@ -7,7 +7,6 @@ import (
 	"io"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -27,18 +26,23 @@ func TestBrowserShowsDemoFailover(t *testing.T) {
 	p := browser.Start(t)
 	keys, keyboard := io.Pipe()
 	defer keyboard.Close()
-	const maxLines = 1000
-	out, cfg := make(lines, maxLines), Config{Binary: etcdDV(t), Load: time.Second, Stay: true, TLS: true, Keys: keys}
+
+	// The demo waits until its output is read, so a member stays down until even a slow browser shows that.
+	out := make(lines)
+	cfg := Config{Binary: etcdDV(t), Load: time.Second, Stay: true, TLS: true, Keys: keys}
 	ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
-	var demo sync.WaitGroup
-	defer demo.Wait()
-	defer stop()
-	demo.Go(func() {
+	defer func() {
+		stop()
+		for range out {
+		}
+	}()
+	go func() {
 		defer close(out)
 		if err := Run(ctx, cfg, out); err != nil {
 			t.Error(err)
 		}
-	})
+	}()
+
 	read := func(pattern string) string {
 		for line := range out {
 			t.Output().Write([]byte(line))
@@ -54,12 +58,13 @@ func TestBrowserShowsDemoFailover(t *testing.T) {
 	see := func() {
 		io.WriteString(keyboard, "\n")
 		next, dead, _ := strings.Cut(read(`(\w+ replaced \w+)`), " replaced ")
-		p.Wait(`document.querySelector(".node.down .name").textContent == "` + dead + `" && document.querySelector("h1").textContent == "` + next + ` is the leader"`)
+		p.Wait(`document.querySelector(".node.down .name").textContent == "` + dead + `"`)
+		p.Wait(`document.querySelector("h1").textContent == "` + next + ` is the leader"`)
 		p.Wait(`document.querySelector(".election").textContent.startsWith("` + dead + ` → ` + next + `")`)
+		read(`(none lost)`)
 		p.Wait(`document.querySelector(".pill.good")`)
 	}
 	see()
-	read(`(none lost)`)
 	see()
 	p.CheckLayout("demo")
 }

@@ -45,6 +45,8 @@ var sizes = []size{
 	{of: "make uninstall", add: "DESTDIR=$other"},
 	{of: "make clean", add: "-C $other -f $root/Makefile"},
 	{of: "make demo", add: "DEMO+=--load=1s DEMO+=--deadline=2s"},
+	// A real run would rewrite the pages, so this one asks for results that do not exist.
+	{of: "make measure", add: "COMMIT=none", exit: 2},
 	{of: "make check", by: "make check"},
 	{of: "make test", by: "make test"},
 	{of: "make test-e2e", by: "make test-e2e"},
