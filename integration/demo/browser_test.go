@@ -59,9 +59,9 @@ func TestBrowserShowsDemoFailover(t *testing.T) {
 		io.WriteString(keyboard, "\n")
 		next, dead, _ := strings.Cut(read(`(\w+ replaced \w+)`), " replaced ")
 		p.Wait(`document.querySelector(".node.down .name").textContent == "` + dead + `"`)
-		p.Wait(`document.querySelector("h1").textContent == "` + next + ` is the leader"`)
 		p.Wait(`document.querySelector(".election").textContent.startsWith("` + dead + ` → ` + next + `")`)
 		read(`(none lost)`)
+		p.Wait(`document.querySelector("h1").textContent == "` + next + ` is the leader"`)
 		p.Wait(`document.querySelector(".pill.good")`)
 	}
 	see()
