@@ -365,7 +365,9 @@ const (
 func startBusyGroup(t *testing.T, stallAfter time.Duration) (gs []*Group, until func(func(context.Context))) {
 	p := newTestGroups(t, inMemory, 3)
 	p.tune = func(c *Config) {
-		c.MaxEvents, c.Window, c.StallAfter = smallMaxEvents, smallWindow, stallAfter
+		c.MaxEvents = smallMaxEvents
+		c.Window = smallWindow
+		c.StallAfter = stallAfter
 	}
 	gs = p.openAll()
 	for _, g := range gs {

@@ -25,7 +25,8 @@ import (
 
 // patient keeps a busy machine from causing view changes.
 func patient(c *Config) {
-	c.SuspectAfter, c.StallAfter = 5*time.Second, 10*time.Second
+	c.SuspectAfter = 5 * time.Second
+	c.StallAfter = 10 * time.Second
 }
 
 func openPatient(t *testing.T, fabricName string, n int) []*Group {
@@ -47,7 +48,8 @@ func randomBytes(n int) []byte {
 // nextEvent returns the next event that is not a view change.
 func nextEvent(t *testing.T, g *Group) Event {
 	t.Helper()
-	for ctx := deadlineContext(t); ; {
+	ctx := deadlineContext(t)
+	for {
 		e, err := g.Receive(ctx)
 		if err != nil {
 			t.Fatalf("member %v: %v; state %+v", g.ID(), err, g.State())
@@ -101,11 +103,12 @@ func testGroupDeliversLargeMessages(t *testing.T, fabricName string) {
 func stallDisk(t *testing.T, g *Group) (resume func()) {
 	done := make(chan struct{})
 	g.loop.do(func(endpoint.Instant) error {
-		g.spool.hashes["stall"] = stallingHash{sha256.New(), done}
+		g.spool.hashes["stall"] = stallingHash{Hash: sha256.New(), until: done}
 		os.WriteFile(g.spool.path("stall"), nil, 0o600)
 		g.spool.submit([]*diskOp{{kind: diskAppend, name: "stall", last: true}, {kind: diskRemove, name: "stall"}})
 		return nil
 	})
+
 	resume = sync.OnceFunc(func() { close(done) })
 	t.Cleanup(resume)
 	return resume
@@ -268,12 +271,14 @@ func openJournal(p *testGroups, id fabric.MemberID, restoring func() error) *jou
 					return err
 				}
 			}
+
 			j.mu.Lock()
 			defer j.mu.Unlock()
 			j.data, err = io.ReadAll(r)
 			return err
 		}
 	}
+
 	j.Group = p.open(id)
 	go func() {
 		for {
@@ -286,6 +291,7 @@ func openJournal(p *testGroups, id fabric.MemberID, restoring func() error) *jou
 				e.Body, _ = io.ReadAll(e.Large)
 				e.Large.Close()
 			}
+
 			j.mu.Lock()
 			j.data = append(j.data, e.Body...)
 			j.mu.Unlock()
@@ -307,6 +313,7 @@ func (j *journal) write(t *testing.T, data []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for part := range slices.Chunk(data[len(data)/2:], 10_000) {
 		poll.Until(t, "a message is sent", func() bool {
 			ticket, err = j.TrySend(fabric.ClassSafe, part)

@@ -108,7 +108,7 @@ func (c *serviceChecker) fail(kind error, h *host, format string, args ...any) {
 }
 
 func (c *serviceChecker) addKey(k Key) *simKey {
-	c.keys[k.Name] = &simKey{k, map[fabric.MemberID]uint64{}, map[fabric.MemberID]bool{}}
+	c.keys[k.Name] = &simKey{Key: k, sent: map[fabric.MemberID]uint64{}, sealed: map[fabric.MemberID]bool{}}
 	return c.keys[k.Name]
 }
 
@@ -117,11 +117,13 @@ func (c *serviceChecker) checkOutput(h *host, out *serviceOutput) {
 	if (h.failure != nil && !isRemoved) || len(out.Faults) > 0 {
 		c.fail(errStopped, h, "failure %v, faults %v", h.failure, out.Faults)
 	}
+
 	for _, r := range out.results {
 		c.committed[h.sending[r.id]] = r.err == nil
 		c.counts["failed large sends"] += int(bit(r.err != nil))
 		delete(h.sending, r.id)
 	}
+
 	for _, ack := range out.acknowledged {
 		from := barrier.Instance{Member: h.id, Incarnation: h.port.Incarnation(), Generation: ack.frame.generation}
 		c.lastAcknowledged = messageID{from: from, seq: ack.frame.seq}
@@ -137,7 +139,8 @@ func (c *serviceChecker) checkOutput(h *host, out *serviceOutput) {
 			c.lastRecovery = max(c.lastRecovery, e.View.View.Number)
 		}
 		if e.Class >= fabric.ClassAgreed && !h.app.passed.Before(e.Timestamp) {
-			c.fail(errB2, h, "a message at %v follows the report that all up to %v were queued", e.Timestamp, h.app.passed)
+			c.fail(errB2, h, "a message at %v follows the report that all up to %v were queued",
+				e.Timestamp, h.app.passed)
 		}
 		if gap, missed := e.gapUpTo(); missed && !gap.IsZero() {
 			h.app.passed = fabric.Timestamp{}
@@ -146,6 +149,7 @@ func (c *serviceChecker) checkOutput(h *host, out *serviceOutput) {
 	if p := h.passed(); h.app.passed.Before(p) {
 		h.app.passed = p
 	}
+
 	for _, t := range h.uploader.uploads {
 		if t.flow != nil && t.flow.buffered > (maxFlowWindow+2*readBlocks)*h.cfg.blockSize {
 			c.fail(errO5, h, "a flow holds %d bytes", t.flow.buffered)
@@ -170,7 +174,8 @@ func (c *serviceChecker) checkSynced(h *host) {
 func (c *serviceChecker) checkEvent(h *host, e *event) {
 	c.checkIndex(h, e)
 
-	switch a := &h.app; {
+	a := &h.app
+	switch {
 	case e.Key != nil:
 		c.checkKeyed(h, e)
 	case e.View != nil:
@@ -179,10 +184,12 @@ func (c *serviceChecker) checkEvent(h *host, e *event) {
 		sum := sha256.Sum256(e.Body)
 		if e.Large != nil {
 			c.counts["large messages"]++
-			if sum = sha256.Sum256(h.takeFile(e.Large.file)); !c.committed[sum] {
+			sum = sha256.Sum256(h.takeFile(e.Large.file))
+			if !c.committed[sum] {
 				c.fail(errG2, h, "message %d of %v", e.Seq, e.From)
 			}
 		}
+
 		message := appendUints(appendInstance(sum[:], e.From), e.Seq, uint64(e.Class), uint64(e.Timestamp.Time))
 		c.advance(h, message, messageID{from: e.From, seq: e.Seq})
 		a.inView = sha256.Sum256(append(message, a.inView[:]...))
@@ -233,7 +240,8 @@ func (c *serviceChecker) checkView(h *host, e *event) {
 		return
 	}
 
-	a, id := &h.app, e.View.View.ID()
+	a := &h.app
+	id := e.View.View.ID()
 	compare := func(kind error, known map[barrier.ViewID]digest, d digest) {
 		if other, ok := known[id]; ok && other != d {
 			c.fail(kind, h, "at the beginning of view %v", id)
@@ -243,7 +251,8 @@ func (c *serviceChecker) checkView(h *host, e *event) {
 	if (c.stateful || e.View.Stayed) && a.whole {
 		compare(errO1, c.histories, a.inView)
 	}
-	a.inView, a.whole = digest{}, true
+	a.inView = digest{}
+	a.whole = true
 
 	if c.stateful {
 		compare(errG1, c.states, a.state)
@@ -309,12 +318,15 @@ func (c *serviceChecker) checkKeyed(h *host, e *event) {
 	if h.app.keys == nil {
 		h.app.keys = map[string]*consumedKey{}
 	}
-	k, got := c.keys[e.Key.Name], h.app.keys[e.Key.Name]
+	k := c.keys[e.Key.Name]
+	got := h.app.keys[e.Key.Name]
 	if got == nil {
 		got = &consumedKey{received: map[fabric.MemberID]uint64{}}
 		h.app.keys[e.Key.Name] = got
 	}
-	switch d := newDecoder(e.Body); {
+
+	d := newDecoder(e.Body)
+	switch {
 	case got.end != nil:
 		c.fail(errG4, h, "an event follows the end of %v", k.Key)
 	case e.Sealed != nil:
@@ -322,8 +334,10 @@ func (c *serviceChecker) checkKeyed(h *host, e *event) {
 		c.counts["keys"]++
 		c.counts["keys with missing producers"] += int(bit(len(e.Sealed.Missing) > 0))
 		for _, p := range k.Producers {
-			if !slices.Contains(e.Sealed.Missing, p) && (!k.sealed[p] || got.received[p] != k.sent[p]) {
-				c.fail(errG4, h, "%v ended with %d of %d messages of producer %v, sealed: %v", k.Key, got.received[p], k.sent[p], p, k.sealed[p])
+			complete := k.sealed[p] && got.received[p] == k.sent[p]
+			if !complete && !slices.Contains(e.Sealed.Missing, p) {
+				c.fail(errG4, h, "%v ended with %d of %d messages of producer %v, sealed: %v",
+					k.Key, got.received[p], k.sent[p], p, k.sealed[p])
 			}
 		}
 	case d.Uvarint() != got.received[e.From.Member] || !k.consumedBy(h.id):
@@ -340,7 +354,8 @@ func (k *simKey) consumedBy(id fabric.MemberID) bool {
 // checkEnd checks a group that has settled, and whose producers have sealed all their keys.
 func (c *serviceChecker) checkEnd(hosts []*host) {
 	for _, h := range hosts {
-		switch first := &hosts[0].app; {
+		first := &hosts[0].app
+		switch {
 		case h.app.whole && first.whole && h.app.inView != first.inView:
 			c.fail(errO1, h, "in the last view")
 		case c.stateful && h.app.state != first.state:
@@ -356,15 +371,19 @@ func (c *serviceChecker) checkEnd(hosts []*host) {
 		case c.stateful:
 			c.checkLosses(h)
 		}
+
 		for _, name := range slices.Sorted(maps.Keys(c.keys)) {
-			k, got := c.keys[name], h.app.keys[name]
+			k := c.keys[name]
+			got := h.app.keys[name]
 			stayed := func(id fabric.MemberID) bool { return h.presentSince(id, k.View) }
+			mustEnd := stayed(h.id) && k.consumedBy(h.id) && slices.ContainsFunc(k.Producers, stayed)
 			switch {
-			case !stayed(h.id) || !k.consumedBy(h.id) || !slices.ContainsFunc(k.Producers, stayed):
+			case !mustEnd:
 			case got == nil || got.end == nil:
 				c.fail(errStuck, h, "%v did not end", k.Key)
 			case slices.ContainsFunc(got.end.Missing, stayed):
-				c.fail(errG4, h, "producers %v of %v are reported missing, but not all of them have left", got.end.Missing, k.Key)
+				c.fail(errG4, h, "producers %v of %v are reported missing, but not all of them have left",
+					got.end.Missing, k.Key)
 			}
 		}
 	}

@@ -37,18 +37,24 @@ func runServiceFaults(t testing.TB, seed uint64, mode mode, plant func(*serviceS
 	r := rand.New(rand.NewPCG(seed, 0))
 	cfg := ordertest.Storm(seed, r)
 	faster := time.Duration(4 << r.IntN(3)) // Frequent restarts make transfers overlap.
-	cfg.Faults.KillEvery, cfg.Faults.KillFor = cfg.Faults.KillEvery/faster, cfg.Faults.KillFor/faster
-	cfg.Faults.PauseFor, cfg.Faults.StallFor = cfg.Faults.PauseFor/4, cfg.Faults.StallFor/4
+	cfg.Faults.KillEvery /= faster
+	cfg.Faults.KillFor /= faster
+	cfg.Faults.PauseFor /= 4
+	cfg.Faults.StallFor /= 4
+
 	w := newServiceSim(t, 2+r.IntN(6), cfg, mode)
 	w.cfg.maxHistory = 4 * entryOverhead << r.IntN(8)
-	w.faultRate, w.stateSize = 0.15, r.IntN(12<<10)
+	w.faultRate = 0.15
+	w.stateSize = r.IntN(12 << 10)
 	if plant != nil {
 		plant(w)
 	}
+
 	w.start(w.voters()...)
 	var keys []*simKey
 	isComplete := func() bool { return w.operator.grow(w.voters()...) }
 	w.until(4*time.Second, isComplete)
+
 	for end := w.net.Now() + 4*time.Second; w.net.Now() < end && w.err == nil; {
 		w.net.Advance(w.delay(3 * time.Millisecond))
 		if id := fabric.MemberID(1 + r.IntN(len(w.hosts))); r.IntN(300) == 0 {
@@ -66,6 +72,7 @@ func runServiceFaults(t testing.TB, seed uint64, mode mode, plant func(*serviceS
 			}
 		}
 	}
+
 	w.faultRate = 0
 	w.start(w.net.Heal()...)
 	w.net.Advance(time.Millisecond) // Paused members take their remaining steps.
@@ -105,6 +112,7 @@ func (h *host) randomStep(keys []*simKey) []*simKey {
 		w.rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 		return ids[:least+w.rand.IntN(len(ids))]
 	}
+
 	switch p := w.rand.IntN(1000); {
 	case p < 3:
 		h.stuck = true
@@ -116,7 +124,12 @@ func (h *host) randomStep(keys []*simKey) []*simKey {
 	case p < 20 && len(h.sending) == 0:
 		h.sendRandom(w.rand.IntN(128 << w.rand.IntN(8)))
 	case p < 50 && h.view != nil:
-		return append(keys, w.addKey(Key{Name: w.unique(), View: h.view.Number, Producers: someVoters(1), Consumers: someVoters(0)}))
+		return append(keys, w.addKey(Key{
+			Name:      w.unique(),
+			View:      h.view.Number,
+			Producers: someVoters(1),
+			Consumers: someVoters(0),
+		}))
 	case p < 70:
 		h.sendQuery()
 	case p < 600 && len(keys) > 0:
@@ -137,13 +150,15 @@ func (w *serviceSim) finish() {
 			}
 		}
 	}
+
 	since := w.net.Now()
-	if w.until(limit, func() bool {
+	staysSettled := func() bool {
 		if !w.settled() {
 			since = w.net.Now()
 		}
 		return w.net.Now()-since > 200*time.Millisecond
-	}) {
+	}
+	if w.until(limit, staysSettled) {
 		w.checkEnd(w.running())
 		return
 	}
@@ -154,7 +169,8 @@ func (w *serviceSim) failStuck() {
 	dump := fmt.Appendf(nil, "the latest view is %+v", w.operator.latest)
 	for _, h := range w.running() {
 		dump = fmt.Appendf(dump, "\n%v in %v: %+v, %d uploads, %d downloads, %d events, backlog %d, suspects %v",
-			h.self, h.endpoint.Barrier().ViewID(), *h.roster, len(h.uploader.uploads), len(h.downloader.downloads), len(h.queue), h.backlog.bytes, h.endpoint.Suspects())
+			h.self, h.endpoint.Barrier().ViewID(), *h.roster,
+			len(h.uploader.uploads), len(h.downloader.downloads), len(h.queue), h.backlog.bytes, h.endpoint.Suspects())
 		dump = fmt.Appendf(dump, "\n\t%+v, change %+v", h.membership.own.standing, h.changer.current)
 	}
 	w.fail(errStuck, w.running()[0], "%s", dump)

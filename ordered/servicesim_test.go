@@ -89,6 +89,7 @@ func newServiceSim(t testing.TB, n int, cfg sim.Config, mode mode) *serviceSim {
 		stateSize: 10 << 10,
 		maxEvents: 16,
 	}
+
 	for range n {
 		w.disks = append(w.disks, newSimDisk())
 	}
@@ -101,7 +102,8 @@ func newServiceSim(t testing.TB, n int, cfg sim.Config, mode mode) *serviceSim {
 		return h
 	}
 	var err error
-	if w.net, err = sim.New(cfg); err != nil {
+	w.net, err = sim.New(cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
 	return w
@@ -152,10 +154,12 @@ func (w *serviceSim) running() []*host {
 
 // until advances time until f returns true, for no longer than limit, and reports whether it did.
 func (w *serviceSim) until(limit time.Duration, f func() bool) bool {
-	for end := w.net.Now() + limit; w.net.Now() < end && w.err == nil; w.net.Advance(time.Millisecond) {
+	end := w.net.Now() + limit
+	for w.net.Now() < end && w.err == nil {
 		if f() {
 			return true
 		}
+		w.net.Advance(time.Millisecond)
 	}
 	return false
 }
@@ -163,15 +167,33 @@ func (w *serviceSim) until(limit time.Duration, f func() bool) bool {
 // settled reports whether the running processes form a view and have no work left.
 func (w *serviceSim) settled() bool {
 	all := w.running()
-	return !slices.ContainsFunc(all, func(h *host) bool {
+	for _, h := range all {
 		b := h.endpoint.Barrier()
-		return h.roster.checkCurrent() != nil || b.ViewID() != all[0].endpoint.Barrier().ViewID() || len(h.view.Members) != len(all) || b.Wedged() ||
-			len(h.queue)+len(h.uploader.uploads)+len(h.downloader.downloads) > 0 || h.busy || h.backlog.active() || h.isLogging() || len(h.queries.open) > 0 ||
-			h.endpoint.HasUnstable() ||
-			slices.ContainsFunc(h.channels.all, func(c *channel) bool { return c.out.buffered > 0 })
-	})
+		sameView := h.roster.checkCurrent() == nil && b.ViewID() == all[0].endpoint.Barrier().ViewID()
+		inFullView := sameView && len(h.view.Members) == len(all)
+		if !inFullView || b.Wedged() || h.hasWorkLeft() {
+			return false
+		}
+	}
+	return true
 }
 
+// hasWorkLeft reports whether the process has events, transfers, writes or messages in progress.
+func (h *host) hasWorkLeft() bool {
+	switch {
+	case len(h.queue) > 0, h.busy:
+		return true
+	case len(h.uploader.uploads) > 0, len(h.downloader.downloads) > 0:
+		return true
+	case h.backlog.active(), h.isLogging():
+		return true
+	case len(h.queries.open) > 0, h.endpoint.HasUnstable():
+		return true
+	}
+	return slices.ContainsFunc(h.channels.all, func(c *channel) bool { return c.out.buffered > 0 })
+}
+
+// delay returns an exponentially distributed duration.
 func (w *serviceSim) delay(mean time.Duration) time.Duration {
 	return time.Duration(w.rand.ExpFloat64() * float64(mean))
 }
@@ -181,11 +203,13 @@ func (w *serviceSim) unique() string {
 	return fmt.Sprint("#", w.names)
 }
 
+// attach starts the service from the member's disk, unless it is already running.
 func (h *host) attach() {
 	w := h.sim
 	if h.port != nil {
 		return
 	}
+
 	h.port = w.net.Port(h.id)
 	h.disk = w.disks[h.id-1]
 	stored := h.reboot()
@@ -215,8 +239,10 @@ func (h *host) later(d time.Duration, f func()) {
 	})
 }
 
+// act checks and performs the service's output, and sets a timer for its next deadline.
 func (h *host) act() {
-	w, now := h.sim, h.instant()
+	w := h.sim
+	now := h.instant()
 	if w.before != nil {
 		w.before(h)
 	}
@@ -225,9 +251,12 @@ func (h *host) act() {
 	if w.after != nil {
 		w.after(h, &out)
 	}
+
 	w.checkOutput(h, &out)
 	w.operator.observe(h)
-	h.results, h.warnings = append(h.results, out.results...), append(h.warnings, out.warnings...)
+	h.results = append(h.results, out.results...)
+	h.warnings = append(h.warnings, out.warnings...)
+
 	if save := out.Save; save != nil {
 		h.later(time.Millisecond, func() {
 			h.disk.votes = save
@@ -247,6 +276,7 @@ func (h *host) act() {
 	for _, a := range out.archives {
 		h.writeArchive(a, nil, nil)
 	}
+
 	h.acknowledged += len(out.acknowledged)
 	for _, e := range out.ready {
 		h.queue = append(h.queue, e)
@@ -254,8 +284,10 @@ func (h *host) act() {
 	}
 	h.setQueue(now, h.status)
 	h.receive()
+
 	h.driver.Transmit(now, &out.Actions)
 	h.driver.SendPackets(out.packets)
+
 	if at := h.deadline(); at < h.timer {
 		h.timer = at
 		h.port.After(max(at-now.Mono, time.Microsecond), func() {
@@ -321,11 +353,15 @@ func (h *host) receive() {
 	if h.busy || h.stuck || len(h.queue) == 0 {
 		return
 	}
-	e, mean := h.queue[0], h.perEvent
+
+	e := h.queue[0]
+	mean := h.perEvent
 	if e.callback != nil {
 		mean = 50 * time.Millisecond
 	}
-	h.busy, h.status.inCallback = true, e.callback != nil
+
+	h.busy = true
+	h.status.inCallback = e.callback != nil
 	h.later(h.sim.delay(mean), func() {
 		switch {
 		case e.query != nil:
@@ -335,7 +371,9 @@ func (h *host) receive() {
 		default:
 			h.sim.checkEvent(h, &e)
 		}
-		h.queue, h.busy, h.status.inCallback = h.queue[1:], false, false
+		h.queue = h.queue[1:]
+		h.busy = false
+		h.status.inCallback = false
 		h.status.add(&e, -1)
 	})
 }
@@ -404,9 +442,11 @@ func (h *host) sendSmall() error {
 // sendRandom starts a large message with the given number of random bytes and a unique suffix.
 func (h *host) sendRandom(size int) (id uint64) {
 	defer h.act()
-	name, data := h.sim.unique(), make([]byte, size)
+	name := h.sim.unique()
+	data := make([]byte, size)
 	rand.NewChaCha8(sha256.Sum256([]byte(name))).Read(data)
 	file := h.create(append(data, name...))
+
 	id, err := h.sendLarge(h.instant(), fabric.ClassAgreed, file)
 	if err == nil {
 		h.sending[id] = file.digest
@@ -423,6 +463,7 @@ func (h *host) produceNext(k *simKey, seal bool) error {
 	if !seal {
 		body = append(appendUints(nil, k.sent[h.id]), make([]byte, h.sim.rand.IntN(200))...)
 	}
+
 	err := h.produce(h.instant(), &k.Key, body, seal)
 	if err == nil {
 		k.sent[h.id] += bit(!seal)

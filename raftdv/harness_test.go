@@ -46,8 +46,14 @@ func wantError(t *testing.T, err error, text string) {
 
 func raftConfig(id uint64, s raft.Storage) *raft.Config {
 	return &raft.Config{
-		ID: id, ElectionTick: 10, HeartbeatTick: 1, Storage: s, MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 256,
-		PreVote: true, Logger: &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
+		ID:              id,
+		ElectionTick:    10,
+		HeartbeatTick:   1,
+		Storage:         s,
+		MaxSizePerMsg:   1 << 20,
+		MaxInflightMsgs: 256,
+		PreVote:         true,
+		Logger:          &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
 	}
 }
 
@@ -113,6 +119,7 @@ func (c *testCluster) launch(n uint64) {
 		c.newMember(id)
 		peers = append(peers, raft.Peer{ID: id})
 	}
+
 	for _, m := range c.members {
 		m.peers = c.urls()
 		c.run(m, func(rc *raft.Config, cfg Config) (*Node, error) { return StartNode(rc, peers, cfg) })
@@ -124,10 +131,12 @@ func (c *testCluster) start(n uint64) {
 	t := c.t
 	c.launch(n)
 	c.waitConnected()
+
 	first := c.members[1]
 	poll.Until(t, "member 1 has applied the initial configuration", func() bool { return first.Status().Applied >= n })
 	must(t, first.Campaign(t.Context()))
 	c.write(1, "first")
+
 	poll.Until(t, "member 1 leads", func() bool {
 		lead := first.Status().Lead
 		first.TransferLeadership(t.Context(), lead, 1)
@@ -139,10 +148,18 @@ func (c *testCluster) start(n uint64) {
 func (c *testCluster) newMember(id uint64) *testMember {
 	l, err := c.listen("127.0.0.1:0")
 	must(c.t, err)
-	m := &testMember{id: id, url: "http://" + l.Addr().String(), dir: c.t.TempDir(), listener: l, storage: raft.NewMemoryStorage()}
+	m := &testMember{
+		id:       id,
+		url:      "http://" + l.Addr().String(),
+		dir:      c.t.TempDir(),
+		listener: l,
+		storage:  raft.NewMemoryStorage(),
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.members[id], c.ids[l.Addr().String()] = m, id
+	c.members[id] = m
+	c.ids[l.Addr().String()] = id
 	return m
 }
 
@@ -171,11 +188,14 @@ func (c *testCluster) config(m *testMember) Config {
 	return cfg
 }
 
+// run restores m from its snapshot, creates its node with start, and handles the node's Readys.
 func (c *testCluster) run(m *testMember, start func(*raft.Config, Config) (*Node, error)) {
 	c.t.Helper()
 	snapshot, err := m.storage.Snapshot()
 	must(c.t, err)
-	m.values, m.applied, m.readIndexes = nil, 0, map[string]uint64{}
+	m.values = nil
+	m.applied = 0
+	m.readIndexes = map[string]uint64{}
 	m.apply(raft.Ready{Snapshot: snapshot})
 
 	rc := raftConfig(m.id, m.storage)
@@ -193,7 +213,10 @@ func (c *testCluster) run(m *testMember, start func(*raft.Config, Config) (*Node
 			m.apply(rd)
 		}
 	})
-	c.t.Cleanup(func() { c.hold(nil); m.stop() })
+	c.t.Cleanup(func() {
+		c.hold(nil)
+		m.stop()
+	})
 }
 
 func (m *testMember) loop(t *testing.T, syncTime time.Duration, toApply chan<- raft.Ready) {
@@ -207,6 +230,7 @@ func (m *testMember) loop(t *testing.T, syncTime time.Duration, toApply chan<- r
 			if m.files != nil && !raft.IsEmptySnap(rd.Snapshot) {
 				rd.Snapshot = &raftpb.Snapshot{Metadata: rd.Snapshot.Metadata, Data: m.files.Take(rd.Snapshot.Data)}
 			}
+
 			save(m.storage, rd)
 			if rd.MustSync {
 				time.Sleep(syncTime)
@@ -233,13 +257,17 @@ func save(s *raft.MemoryStorage, rd raft.Ready) {
 func (m *testMember) apply(rd raft.Ready) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if s := rd.Snapshot; !raft.IsEmptySnap(s) {
 		_ = json.Unmarshal(s.GetData(), &m.values)
-		m.applied, m.conf = s.GetMetadata().GetIndex(), s.GetMetadata().GetConfState()
+		m.applied = s.GetMetadata().GetIndex()
+		m.conf = s.GetMetadata().GetConfState()
 		m.snapshots++
 	}
+
 	for _, e := range rd.CommittedEntries {
-		switch m.applied = e.GetIndex(); {
+		m.applied = e.GetIndex()
+		switch {
 		case e.GetType() == raftpb.EntryConfChange:
 			cc := new(raftpb.ConfChange)
 			_ = proto.Unmarshal(e.GetData(), cc)
@@ -252,6 +280,7 @@ func (m *testMember) apply(rd raft.Ready) {
 			m.values = append(m.values, string(e.GetData()))
 		}
 	}
+
 	for _, s := range rd.ReadStates {
 		m.readIndexes[string(s.RequestCtx)] = s.Index
 	}
@@ -302,7 +331,8 @@ func (m *testMember) compact(t *testing.T) {
 }
 
 func (c *testCluster) running() []*testMember {
-	return slices.DeleteFunc(slices.Collect(maps.Values(c.members)), func(m *testMember) bool { return m.Node == nil || m.Err() != nil })
+	stopped := func(m *testMember) bool { return m.Node == nil || m.Err() != nil }
+	return slices.DeleteFunc(slices.Collect(maps.Values(c.members)), stopped)
 }
 
 // write proposes value once, and waits until the proposer has applied it.
@@ -327,7 +357,8 @@ func (c *testCluster) waitConnected() {
 	c.t.Helper()
 	for _, m := range c.running() {
 		poll.Until(c.t, "the members are connected", func() bool {
-			return len(slices.DeleteFunc(m.State().Peers, func(p status.Peer) bool { return !p.Direct })) >= len(c.running())-1
+			direct := slices.DeleteFunc(m.State().Peers, func(p status.Peer) bool { return !p.Direct })
+			return len(direct) >= len(c.running())-1
 		})
 	}
 }
@@ -339,6 +370,7 @@ func (c *testCluster) add(id uint64) *testMember {
 	m.peers = map[fabric.MemberID]string{1: c.members[1].url, fabric.MemberID(id): m.url}
 	cc := &raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: &id, Context: []byte(m.url)}
 	must(c.t, c.members[1].ProposeConfChange(c.t.Context(), cc))
+
 	c.run(m, RestartNode)
 	poll.Until(c.t, "the new member is a voter", func() bool {
 		_, ok := m.Status().Config.Voters.IDs()[id]
@@ -366,12 +398,14 @@ func (c *testCluster) dialer(self uint64) func(context.Context, string) (net.Con
 		if err != nil {
 			return nil, err
 		}
+
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return &heldConn{Conn: conn, c: c, self: self, peer: c.ids[addr]}, nil
 	}
 }
 
+// A heldConn is a dialed connection whose traffic testCluster.hold can delay in either direction.
 type heldConn struct {
 	net.Conn
 	c          *testCluster
@@ -437,6 +471,7 @@ func (h *heldConn) flush() {
 func (h *heldConn) Read(b []byte) (int, error) {
 	n, err := h.Conn.Read(b)
 	h.wait(h.peer, h.self)
+
 	h.c.mu.Lock()
 	defer h.c.mu.Unlock()
 	if h.closed {

@@ -46,6 +46,7 @@ type refPort struct {
 	stats   map[fabric.MemberID]*fabric.LinkStats
 }
 
+// outLink is the sending side of the link to one peer.
 type outLink struct {
 	lanes [fabric.Lanes]struct {
 		link  uint64
@@ -58,6 +59,7 @@ type outLink struct {
 	withheld bool   // set by WithholdRow
 }
 
+// refFrame is a frame that has been accepted for sending and is not yet resolved.
 type refFrame struct {
 	f      fabric.Frame
 	ticket uint64
@@ -66,6 +68,7 @@ type refFrame struct {
 	moved  bool // copied to the receiver but not yet acked
 }
 
+// inbox holds what has arrived from one peer and awaits the handler.
 type inbox struct {
 	links []fabric.LinkState
 	rows  []fabric.Row // holds at most one row, unless a bug is planted
@@ -77,6 +80,7 @@ type inbox struct {
 	last fabric.Row
 }
 
+// is reports whether the named bug is planted.
 func (n *refNet) is(bug string) bool { return n.bug == bug }
 
 // everyNth reports whether the named bug is planted and strikes now, which it does once in the
@@ -90,23 +94,37 @@ func (n *refNet) everyNth(bug string, every int) bool {
 }
 
 func newRefNet(bug string, ids []fabric.MemberID, opt Options) *refNet {
-	return &refNet{bug: bug, opt: opt, ids: ids, end: make(chan struct{}), ports: make(map[fabric.MemberID]*refPort), cuts: make(map[[2]fabric.MemberID]bool)}
+	return &refNet{
+		bug:   bug,
+		opt:   opt,
+		ids:   ids,
+		end:   make(chan struct{}),
+		ports: make(map[fabric.MemberID]*refPort),
+		cuts:  make(map[[2]fabric.MemberID]bool),
+	}
 }
 
 // refFactory returns a factory for reference ports with the named bug, or with none if bug is
 // empty.
 func refFactory(bug string) Factory {
 	return Factory{
-		Name: "reference", Slack: 400 * time.Millisecond, Timeout: time.Second, Synctest: true,
-		New: func(tb testing.TB, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options) *Cluster {
+		Name:     "reference",
+		Slack:    400 * time.Millisecond,
+		Timeout:  time.Second,
+		Synctest: true,
+		New: func(
+			tb testing.TB, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options,
+		) *Cluster {
 			if bug != "" { // speed up the detection of bugs that show as timeouts
 				opt.TicketTimeout = min(opt.TicketTimeout, 1500*time.Millisecond)
 			}
+
 			n := newRefNet(bug, ids, opt)
 			tb.Cleanup(func() { close(n.end) })
 			for _, id := range ids {
 				n.start(id, 1, handlers[id])
 			}
+
 			return &Cluster{
 				Port:    func(id fabric.MemberID) fabric.Port { return n.port(id) },
 				Kill:    func(id fabric.MemberID) { n.port(id).kill() },
@@ -133,6 +151,7 @@ func (n *refNet) cut(from, to fabric.MemberID, on bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cuts[[2]fabric.MemberID{from, to}] = on
+
 	if p := n.ports[to]; p != nil && !on && n.is("unacked frames are delivered again") {
 		for l := range p.out[from].lanes {
 			for _, f := range p.out[from].lanes[l].queue {
@@ -146,6 +165,7 @@ func (n *refNet) cut(from, to fabric.MemberID, on bool) {
 		}
 		p.loseAll(to, fabric.ErrLinkDown)
 	}
+
 	for _, p := range n.ports {
 		p.pump()
 	}
@@ -153,10 +173,18 @@ func (n *refNet) cut(from, to fabric.MemberID, on bool) {
 
 func (n *refNet) start(id fabric.MemberID, inc uint64, h fabric.Handler) {
 	p := &refPort{
-		n: n, id: id, inc: inc, h: h, up: make(map[fabric.MemberID]uint64), out: make(map[fabric.MemberID]*outLink),
-		in: make(map[fabric.MemberID]*inbox), wake: sync.NewCond(&n.mu), stop: make(chan struct{}),
+		n:     n,
+		id:    id,
+		inc:   inc,
+		h:     h,
+		up:    make(map[fabric.MemberID]uint64),
+		out:   make(map[fabric.MemberID]*outLink),
+		in:    make(map[fabric.MemberID]*inbox),
+		wake:  sync.NewCond(&n.mu),
+		stop:  make(chan struct{}),
 		stats: make(map[fabric.MemberID]*fabric.LinkStats),
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.ports[id] = p
@@ -175,6 +203,7 @@ func (n *refNet) start(id fabric.MemberID, inc uint64, h fabric.Handler) {
 			q.linkUp(p)
 		}
 	}
+
 	p.wg.Go(p.resolver)
 	p.wg.Go(p.timer)
 }
@@ -194,14 +223,17 @@ func (p *refPort) renew(peer fabric.MemberID) {
 	var links []fabric.LinkState
 	var last fabric.Row
 	if old := p.in[peer]; old != nil {
-		links, last = old.links, old.last
+		links = old.links
+		last = old.last
 		if p.n.is("frames of an earlier incarnation arrive") {
 			p.in[peer].links = append(links, fabric.LinkState{Up: true})
 			p.out[peer] = &outLink{}
 			return
 		}
 	}
-	p.out[peer], p.in[peer] = &outLink{}, &inbox{links: links, last: last}
+
+	p.out[peer] = &outLink{}
+	p.in[peer] = &inbox{links: links, last: last}
 	for l := range fabric.Lanes {
 		p.in[peer].lanes[l].next = 1
 	}
@@ -216,23 +248,30 @@ func (p *refPort) linkUp(q *refPort) {
 			p.out[q.id] = keep
 			for l := range keep.lanes {
 				for i, f := range keep.lanes[l].queue {
-					f.moved, f.f.Link = false, uint64(i)+1
+					f.moved = false
+					f.f.Link = uint64(i) + 1
 				}
 				keep.lanes[l].link = uint64(len(keep.lanes[l].queue))
 			}
 		}
 	}
+
 	p.up[q.id] = q.inc
-	p.stats[q.id].Up, p.stats[q.id].Incarnation = true, q.inc
+	p.stats[q.id].Up = true
+	p.stats[q.id].Incarnation = q.inc
 	p.in[q.id].links = append(p.in[q.id].links, fabric.LinkState{Up: true, Incarnation: q.inc})
 	p.wake.Broadcast()
 	p.pump()
 }
 
 func (p *refPort) linkDown(peer fabric.MemberID, why error) {
-	if p.n.is("a peer crash is not reported") || p.n.is("the queue for a dead peer is unbounded") || p.n.is("frames to a dead peer are acked") {
+	ignored := p.n.is("a peer crash is not reported") ||
+		p.n.is("the queue for a dead peer is unbounded") ||
+		p.n.is("frames to a dead peer are acked")
+	if ignored {
 		return
 	}
+
 	delete(p.up, peer)
 	p.stats[peer].Up = false
 	if p.n.is("a link is down without a reason") {
@@ -262,6 +301,7 @@ func (p *refPort) settle(peer fabric.MemberID, lane fabric.Lane, f *refFrame, er
 	if !p.n.is("credit leaks") {
 		q.bytes -= f.weight
 	}
+
 	s := &p.stats[peer].Lane[lane]
 	s.Queued--
 	if err == nil {
@@ -269,9 +309,12 @@ func (p *refPort) settle(peer fabric.MemberID, lane fabric.Lane, f *refFrame, er
 	} else {
 		s.Lost++
 	}
-	if p.n.everyNth("a ticket is forgotten", 50) || (f.ticket == 0 && err == nil && !p.n.is("acks of ticket 0 are reported")) {
+
+	silentAck := f.ticket == 0 && err == nil && !p.n.is("acks of ticket 0 are reported")
+	if p.n.everyNth("a ticket is forgotten", 50) || silentAck {
 		return
 	}
+
 	r := fabric.Resolution{To: peer, Ticket: f.ticket, Lane: lane, Err: err}
 	if p.n.is("a resolution names the wrong lane") {
 		r.Lane = fabric.LaneControl
@@ -282,6 +325,7 @@ func (p *refPort) settle(peer fabric.MemberID, lane fabric.Lane, f *refFrame, er
 	if err != nil && p.n.is("a loss is reported as an ack") {
 		r.Err = nil
 	}
+
 	p.settled = append(p.settled, r)
 	if p.n.everyNth("a ticket resolves twice", 50) {
 		p.settled = append(p.settled, r)
@@ -291,7 +335,8 @@ func (p *refPort) settle(peer fabric.MemberID, lane fabric.Lane, f *refFrame, er
 
 func (p *refPort) Capabilities() fabric.Capabilities {
 	c := fabric.Capabilities{
-		Name: "reference", MaxFrame: p.n.opt.MaxFrame,
+		Name:          "reference",
+		MaxFrame:      p.n.opt.MaxFrame,
 		TicketTimeout: p.n.opt.TicketTimeout,
 	}
 	if p.n.is("capabilities change") {
@@ -340,19 +385,23 @@ func (p *refPort) Send(batch []fabric.Outgoing) error {
 	caps := p.Capabilities()
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()
+
 	se := &fabric.SendError{}
 	for i := range batch {
 		o := &batch[i]
 		if err := fabric.CheckOutgoing(o, &caps); err != nil && !p.n.is("size limits are not checked") {
 			if p.n.is("the wrong frame of a batch is refused") {
-				i, o = 0, &batch[0]
+				i = 0
+				o = &batch[0]
 			}
 			se.Refused = append(se.Refused, fabric.Refusal{Index: i, Ticket: o.Ticket, Err: err})
 			continue
 		}
 		p.sendOne(i, o, se)
 	}
-	if p.n.is("Send succeeds after Close") && p.closed || len(se.Refused) == 0 {
+
+	hideRefusals := p.n.is("Send succeeds after Close") && p.closed
+	if hideRefusals || len(se.Refused) == 0 {
 		return nil
 	}
 	if p.n.is("Send returns an untyped error") {
@@ -361,6 +410,7 @@ func (p *refPort) Send(batch []fabric.Outgoing) error {
 	return se
 }
 
+// sendOne queues o for each of its destinations, and adds any refusals to se.
 func (p *refPort) sendOne(index int, o *fabric.Outgoing, se *fabric.SendError) {
 	bad := false
 	for i, to := range o.To {
@@ -371,6 +421,7 @@ func (p *refPort) sendOne(index int, o *fabric.Outgoing, se *fabric.SendError) {
 		if p.n.is("all destinations get the first one's prefix") && o.Prefix != nil {
 			prefix = o.Prefix[0]
 		}
+
 		err := p.admit(to, o, len(prefix)+len(o.Body))
 		if bad && p.n.is("one destination without credit blocks the others") {
 			err = fabric.ErrNoCredit
@@ -390,6 +441,7 @@ func (p *refPort) sendOne(index int, o *fabric.Outgoing, se *fabric.SendError) {
 	p.pump()
 }
 
+// weigh returns the credit that a frame of the given size uses.
 func (p *refPort) weigh(bytes int) int {
 	if p.n.is("empty frames use no credit") {
 		return bytes
@@ -397,6 +449,7 @@ func (p *refPort) weigh(bytes int) int {
 	return bytes + 32
 }
 
+// admit returns the reason for refusing a frame, or nil if the frame may be queued.
 func (p *refPort) admit(to fabric.MemberID, o *fabric.Outgoing, size int) error {
 	out := p.out[to]
 	switch {
@@ -408,9 +461,12 @@ func (p *refPort) admit(to fabric.MemberID, o *fabric.Outgoing, size int) error 
 		return fabric.ErrUnknownPeer
 	case p.up[to] == 0:
 		return fabric.ErrLinkDown
-	case p.n.is("an unbounded queue") || p.n.is("the queue for a dead peer is unbounded") && p.n.ports[to].stopped():
+	case p.n.is("an unbounded queue"):
+		return nil
+	case p.n.is("the queue for a dead peer is unbounded") && p.n.ports[to].stopped():
 		return nil
 	}
+
 	lane := o.Lane
 	if p.n.is("lanes share their credit") {
 		lane = 0
@@ -434,13 +490,25 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, prefix []byte)
 		time.Sleep(time.Microsecond)
 		p.n.mu.Lock()
 	}
-	f := fabric.Frame{Header: fabric.Header{Kind: o.Kind, Class: o.Class, Lane: lane, Link: link, Stream: o.Stream, Timestamp: o.Timestamp}}
+
+	f := fabric.Frame{
+		Header: fabric.Header{
+			Kind:      o.Kind,
+			Class:     o.Class,
+			Lane:      lane,
+			Link:      link,
+			Stream:    o.Stream,
+			Timestamp: o.Timestamp,
+		},
+	}
 	if f.Kind == 0 {
 		f.Kind = fabric.KindData
 	}
-	f.Body, f.Prefix = o.Body, prefix
+	f.Body = o.Body
+	f.Prefix = prefix
 	if !p.n.is("Send retains the caller's buffer") {
-		f.Body, f.Prefix = bytes.Clone(o.Body), bytes.Clone(prefix)
+		f.Body = bytes.Clone(o.Body)
+		f.Prefix = bytes.Clone(prefix)
 	}
 	if p.n.is("large frames are truncated") && len(f.Body) > 60_000 {
 		f.Body = f.Body[:60_000]
@@ -451,6 +519,7 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, prefix []byte)
 	if p.n.is("link sequences start at 0") {
 		f.Link--
 	}
+
 	r := &refFrame{f: f, ticket: o.Ticket, weight: p.weigh(len(f.Body) + len(f.Prefix)), at: time.Now().UnixNano()}
 	q.queue = append(q.queue, r)
 	acct := q
@@ -458,13 +527,17 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, prefix []byte)
 		acct = &p.out[to].lanes[0]
 	}
 	acct.bytes += r.weight
+
 	s := p.stats[to]
 	s.Lane[lane].Sent++
 	s.Lane[lane].Queued++
 	s.BytesSent += uint64(r.weight)
-	if p.n.is("frames are acked before they are sent") || p.n.is("frames to a dead peer are acked") && p.n.ports[to].stopped() {
+
+	ackForDeadPeer := p.n.is("frames to a dead peer are acked") && p.n.ports[to].stopped()
+	if p.n.is("frames are acked before they are sent") || ackForDeadPeer {
 		p.settle(to, lane, r, nil)
-		r.ticket, r.weight = 0, 0
+		r.ticket = 0
+		r.weight = 0
 		s.Lane[lane].Queued++
 	}
 }
@@ -476,9 +549,12 @@ func (p *refPort) pump() {
 	}
 	for _, to := range p.n.ids {
 		q := p.n.ports[to]
-		if to == p.id || q == nil || q.stopped() || p.up[to] != q.inc || q.up[p.id] != p.inc {
+		livePeer := to != p.id && q != nil && !q.stopped()
+		linked := livePeer && p.up[to] == q.inc && q.up[p.id] == p.inc
+		if !linked {
 			continue
 		}
+
 		if !p.n.cuts[[2]fabric.MemberID{p.id, to}] {
 			for l := range p.out[to].lanes {
 				p.move(q, fabric.Lane(l))
@@ -491,6 +567,7 @@ func (p *refPort) pump() {
 	}
 }
 
+// move copies the new frames of a lane to q's inbox, as long as they fit.
 func (p *refPort) move(q *refPort, lane fabric.Lane) {
 	in := &q.in[p.id].lanes[lane]
 	for _, f := range p.out[q.id].lanes[lane].queue {
@@ -500,10 +577,13 @@ func (p *refPort) move(q *refPort, lane fabric.Lane) {
 		if in.bytes+f.weight > p.n.opt.QueueBytes && !p.n.is("an unbounded queue") {
 			return
 		}
+
 		f.moved = true
-		if p.n.everyNth("acked and dropped", 40) || p.n.is("a slow receiver's frames are dropped") && len(in.queue) > 8 {
+		overflows := p.n.is("a slow receiver's frames are dropped") && len(in.queue) > 8
+		if p.n.everyNth("acked and dropped", 40) || overflows {
 			continue
 		}
+
 		in.queue = append(in.queue, f.f)
 		in.bytes += f.weight
 		if p.n.everyNth("a frame arrives twice", 40) {
@@ -522,6 +602,7 @@ func (p *refPort) ack(to fabric.MemberID) {
 		if len(q.queue) == 0 || !q.queue[0].moved {
 			continue
 		}
+
 		q.moved = time.Now().UnixNano()
 		q.queue = slices.DeleteFunc(q.queue, func(f *refFrame) bool {
 			if f.moved && f.weight > 0 {
@@ -534,9 +615,11 @@ func (p *refPort) ack(to fabric.MemberID) {
 
 func (p *refPort) moveRow(q *refPort) {
 	o := p.out[q.id]
-	if !p.rowSet || o.withheld || o.rowAcked == p.row.Version || time.Now().Before(o.rowDue) {
+	unsent := p.rowSet && o.rowAcked != p.row.Version
+	if !unsent || o.withheld || time.Now().Before(o.rowDue) {
 		return
 	}
+
 	in := q.in[p.id]
 	if !p.n.is("every version of a row is queued") {
 		in.rows = in.rows[:0]
@@ -558,6 +641,7 @@ func (p *refPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	case p.rowSet && row.Version <= p.row.Version && !p.n.is("stale rows are accepted"):
 		return fabric.ErrStaleRow
 	}
+
 	if p.n.is("concurrent Publish calls race") {
 		p.n.mu.Unlock()
 		time.Sleep(time.Millisecond / time.Duration(row.Version)) // Later versions overtake earlier ones.
@@ -566,7 +650,9 @@ func (p *refPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	if !p.n.is("Publish retains the caller's buffer") {
 		row.Sections = bytes.Clone(row.Sections)
 	}
-	p.row, p.rowSet = row, true
+
+	p.row = row
+	p.rowSet = true
 	for _, to := range p.n.ids {
 		o := p.out[to]
 		if o == nil {
@@ -590,9 +676,13 @@ func (p *refPort) WithholdRow(id fabric.MemberID, on bool) {
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()
 	o := p.out[id]
-	if on && p.n.is("rows are not withheld") || !on && p.n.is("withheld rows are never resumed") {
+	if on && p.n.is("rows are not withheld") {
 		return
 	}
+	if !on && p.n.is("withheld rows are never resumed") {
+		return
+	}
+
 	o.withheld = on
 	if !on {
 		o.rowDue = time.Time{}
@@ -631,6 +721,7 @@ func (p *refPort) expire(now time.Time) {
 			if p.n.is("frames expire despite lane progress") {
 				q.moved = 0
 			}
+
 			before := fabric.ExpiryCutoff(now.UnixNano(), q.moved, p.n.opt.TicketTimeout)
 			lost := 0
 			q.queue = slices.DeleteFunc(q.queue, func(f *refFrame) bool {
@@ -659,6 +750,7 @@ func (p *refPort) resolver() {
 		if p.killed || len(p.settled) == 0 {
 			return
 		}
+
 		settled := p.settled
 		p.settled = nil
 		p.n.mu.Unlock()
@@ -679,7 +771,9 @@ func (p *refPort) leave(why error) {
 	close(p.stop)
 	p.wake.Broadcast()
 	for _, id := range p.n.ids {
-		if q := p.n.ports[id]; q != nil && q != p && !q.stopped() && q.up[p.id] == p.inc {
+		q := p.n.ports[id]
+		livePeer := q != nil && q != p && !q.stopped()
+		if livePeer && q.up[p.id] == p.inc {
 			q.linkDown(p.id, why)
 		}
 	}
@@ -692,6 +786,7 @@ func (p *refPort) Close() error {
 		p.n.mu.Unlock()
 		return errors.New("already closed")
 	}
+
 	if !again {
 		if !p.n.is("Close does not resolve") {
 			for peer := range p.out {
@@ -706,6 +801,7 @@ func (p *refPort) Close() error {
 		p.leave(errors.New("closed by the peer"))
 	}
 	p.n.mu.Unlock()
+
 	if !p.n.is("delivers after Close") && !p.n.is("Close does not wait") && !p.n.is("Close leaks a goroutine") {
 		p.wg.Wait()
 	}

@@ -91,19 +91,29 @@ type node struct {
 	wg          sync.WaitGroup
 }
 
-func newWorld(tb testing.TB, n network, cfg Config, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler) *world {
+// newWorld starts the given members, and waits until all are connected.
+func newWorld(
+	tb testing.TB, n network, cfg Config, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler,
+) *world {
 	tb.Helper()
 	// Use a short directory name, because the length of Unix socket paths is limited.
 	dir, err := os.MkdirTemp("", "dv")
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	w := &world{
-		tb: tb, net: n, cfg: cfg, ids: ids, dir: dir,
-		members: map[fabric.MemberID]*node{}, starts: map[fabric.MemberID]uint64{},
+		tb:      tb,
+		net:     n,
+		cfg:     cfg,
+		ids:     ids,
+		dir:     dir,
+		members: map[fabric.MemberID]*node{},
+		starts:  map[fabric.MemberID]uint64{},
 	}
 	w.relays = fabrictest.NewProxies(func(id fabric.MemberID) net.Addr { return w.node(id).listener.Addr() })
 	w.relays.Dial = func(_, address string) (net.Conn, error) { return w.dial(context.Background(), address) }
+
 	for _, id := range ids {
 		w.listen(id)
 	}
@@ -161,9 +171,11 @@ func (w *world) listen(id fabric.MemberID) {
 	w.starts[id]++
 	n := &node{w: w, id: id, incarnation: w.starts[id]}
 	n.listener = w.listenOn(id.String() + "-" + fabric.MemberID(n.incarnation).String())
+
 	w.mu.Lock()
 	w.members[id] = n
 	w.mu.Unlock()
+
 	if !w.net.relayed || n.incarnation > 1 {
 		return
 	}
@@ -177,11 +189,14 @@ func (w *world) listen(id fabric.MemberID) {
 func (w *world) start(id fabric.MemberID, h fabric.Handler) {
 	n := w.node(id)
 	cfg := w.cfg
-	cfg.Self, cfg.Incarnation = id, n.incarnation
+	cfg.Self = id
+	cfg.Incarnation = n.incarnation
 	var err error
-	if n.port, err = New(cfg, h); err != nil {
+	n.port, err = New(cfg, h)
+	if err != nil {
 		w.tb.Fatal(err)
 	}
+
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.wg.Go(n.accept)
 	for _, peer := range w.ids {
@@ -236,6 +251,7 @@ func readHello(c net.Conn) (id fabric.MemberID, incarnation uint64, err error) {
 	return fabric.MemberID(binary.LittleEndian.Uint64(b[:])), binary.LittleEndian.Uint64(b[8:]), err
 }
 
+// serve answers a peer's handshake, and attaches conn for sending.
 func (n *node) serve(conn net.Conn) error {
 	conn.SetDeadline(time.Now().Add(n.port.cfg.IdleTimeout))
 	peer, incarnation, err := readHello(conn)
@@ -245,6 +261,7 @@ func (n *node) serve(conn net.Conn) error {
 	if _, err := conn.Write(n.hello()); err != nil {
 		return err
 	}
+
 	conn.SetDeadline(time.Time{})
 	_, err = n.port.AttachSend(peer, n.w.net.session(incarnation, conn), conn, nil)
 	return err
@@ -267,6 +284,8 @@ func (n *node) dialLoop(peer fabric.MemberID) {
 	}
 }
 
+// dial connects to peer, and attaches the connection for receiving. The returned channel is closed
+// when the connection ends.
 func (n *node) dial(peer fabric.MemberID) (<-chan struct{}, error) {
 	c, err := n.w.dial(n.ctx, n.w.address(n.id, peer))
 	if err != nil {
@@ -274,16 +293,19 @@ func (n *node) dial(peer fabric.MemberID) (<-chan struct{}, error) {
 	}
 	stop := context.AfterFunc(n.ctx, func() { c.Close() })
 	defer stop()
+
 	conn := n.w.net.client(c)
 	conn.SetDeadline(time.Now().Add(n.port.cfg.IdleTimeout))
 	if _, err := conn.Write(n.hello()); err != nil {
 		conn.Close()
 		return nil, err
 	}
+
 	id, incarnation, err := readHello(conn)
 	if err == nil && id != peer {
 		err = errors.New("unexpected member at this address")
 	}
+
 	var done <-chan struct{}
 	if err == nil {
 		conn.SetDeadline(time.Time{})

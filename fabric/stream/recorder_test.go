@@ -38,12 +38,15 @@ func (r *recorder) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	r.mu.Lock()
 	r.entered++
 	for _, f := range frames {
-		f.Body, f.Prefix = bytes.Clone(f.Body), bytes.Clone(f.Prefix)
+		f.Body = bytes.Clone(f.Body)
+		f.Prefix = bytes.Clone(f.Prefix)
 		r.frames = append(r.frames, f)
 		r.events = append(r.events, event{lane: f.Lane, first: f.Link})
 	}
-	gate, deliver := r.gate, r.deliver
+	gate := r.gate
+	deliver := r.deliver
 	r.mu.Unlock()
+
 	if deliver != nil {
 		deliver(from, frames)
 	}
@@ -55,7 +58,7 @@ func (r *recorder) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 func (r *recorder) Gap(_ fabric.MemberID, g fabric.Gap) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.events = append(r.events, event{g.Lane, g.First, g.Count})
+	r.events = append(r.events, event{lane: g.Lane, first: g.First, gap: g.Count})
 }
 
 func (r *recorder) Row(_ fabric.MemberID, row fabric.Row) {
@@ -70,6 +73,7 @@ func (r *recorder) Resolve(settled []fabric.Resolution) {
 	r.resolutions = append(r.resolutions, settled...)
 	resolved := r.resolved
 	r.mu.Unlock()
+
 	if resolved != nil {
 		resolved(settled)
 	}
@@ -120,7 +124,14 @@ type recorded struct {
 func (r *recorder) snapshot() recorded {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return recorded{slices.Clone(r.frames), slices.Clone(r.events), slices.Clone(r.rows), slices.Clone(r.resolutions), slices.Clone(r.links), slices.Clone(r.ended)}
+	return recorded{
+		frames:      slices.Clone(r.frames),
+		events:      slices.Clone(r.events),
+		rows:        slices.Clone(r.rows),
+		resolutions: slices.Clone(r.resolutions),
+		links:       slices.Clone(r.links),
+		ended:       slices.Clone(r.ended),
+	}
 }
 
 func (s recorded) lost() int { return (&recorder{resolutions: s.resolutions}).lost() }
@@ -143,12 +154,14 @@ const (
 // newTestPort returns a port for member self, with remote as its peer.
 func newTestPort(tb testing.TB, cfg Config, r *recorder) *Port {
 	tb.Helper()
-	cfg.Self, cfg.Incarnation = self, 1
+	cfg.Self = self
+	cfg.Incarnation = 1
 	cfg.Detached = r.detached
 	p, err := New(cfg, r)
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	tb.Cleanup(func() { p.Close() })
 	p.AddPeer(remote)
 	return p
@@ -186,7 +199,9 @@ func connect(tb testing.TB, from, to *Port) (done <-chan struct{}) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	if _, err := to.AttachReceive(from.cfg.Self, Session{PeerIncarnation: from.cfg.Incarnation, Checksum: true}, far, nil); err != nil {
+
+	session := Session{PeerIncarnation: from.cfg.Incarnation, Checksum: true}
+	if _, err := to.AttachReceive(from.cfg.Self, session, far, nil); err != nil {
 		tb.Fatal(err)
 	}
 	return done
@@ -235,13 +250,15 @@ func (w *wire) read() (f fabric.Frame, err error) {
 	for {
 		rest, err := fabric.ParseFrame(w.buf, fragmentLen, &f)
 		if err == nil {
-			f.Body, f.Prefix = bytes.Clone(f.Body), bytes.Clone(f.Prefix)
+			f.Body = bytes.Clone(f.Body)
+			f.Prefix = bytes.Clone(f.Prefix)
 			w.buf = append(w.buf[:0], rest...)
 			return f, nil
 		}
 		if !errors.Is(err, fabric.ErrShort) {
 			return f, err
 		}
+
 		b := make([]byte, 64<<10)
 		n, err := w.c.Read(b)
 		if err != nil {

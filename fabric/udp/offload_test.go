@@ -49,8 +49,13 @@ type spySocket struct {
 	spy *spy
 }
 
-func (c spySocket) newSender() sender     { return spySender{c.socket.newSender(), c.spy} }
-func (c spySocket) newReceiver() receiver { return spyReceiver{c.socket.newReceiver(), c.spy} }
+func (c spySocket) newSender() sender {
+	return spySender{sender: c.socket.newSender(), spy: c.spy}
+}
+
+func (c spySocket) newReceiver() receiver {
+	return spyReceiver{receiver: c.socket.newReceiver(), spy: c.spy}
+}
 
 type spySender struct {
 	sender
@@ -62,12 +67,14 @@ func (s spySender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int, e
 		sent := 0
 		for sent < len(b) {
 			n, err := s.sender.send(b[sent:min(len(b), sent+seg)], seg, to, wait)
-			if sent += n; err != nil {
+			sent += n
+			if err != nil {
 				return sent, err
 			}
 		}
 		return sent, nil
 	}
+
 	if seg < len(b) {
 		s.spy.segmented.Add(1)
 	}
@@ -96,10 +103,18 @@ func offloadFactory(w setup, s *spy, wrap func(fabric.Handler) fabric.Handler) f
 	return fabrictest.Factory{
 		Name:           w.String(),
 		TolerateStalls: true,
-		New: func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *fabrictest.Cluster {
+		New: func(
+			tb testing.TB,
+			members []fabric.MemberID,
+			handlers map[fabric.MemberID]fabric.Handler,
+			opt fabrictest.Options,
+		) *fabrictest.Cluster {
 			c := &testCluster{
-				tb: tb, members: members, ports: make(map[fabric.MemberID]*Port),
-				inc: make(map[fabric.MemberID]uint64), addr: make(map[fabric.MemberID]netip.AddrPort),
+				tb:      tb,
+				members: members,
+				ports:   make(map[fabric.MemberID]*Port),
+				inc:     make(map[fabric.MemberID]uint64),
+				addr:    make(map[fabric.MemberID]netip.AddrPort),
 			}
 			for i, id := range members {
 				h := handlers[id]
@@ -107,16 +122,22 @@ func offloadFactory(w setup, s *spy, wrap func(fabric.Handler) fabric.Handler) f
 					h = wrap(h)
 				}
 				cfg := suiteConfig(variant{host: w.host, offload: w.offload[i%len(w.offload)]}, opt)
-				cfg.Self, cfg.maxDatagram = id, w.maxDatagram
+				cfg.Self = id
+				cfg.maxDatagram = w.maxDatagram
 				if w.spin {
 					cfg.Spin = 50_000
 				}
+
 				c.inc[id] = 1
 				c.ports[id] = mustSpiedPort(tb, cfg, h, s)
 				c.addr[id] = c.ports[id].LocalAddr()
 			}
+
 			c.connectAll()
-			return &fabrictest.Cluster{Port: func(id fabric.MemberID) fabric.Port { return c.ports[id] }, Close: c.close}
+			return &fabrictest.Cluster{
+				Port:  func(id fabric.MemberID) fabric.Port { return c.ports[id] },
+				Close: c.close,
+			}
 		},
 	}
 }
@@ -131,7 +152,7 @@ func mustSpiedPort(tb testing.TB, cfg Config, h fabric.Handler, s *spy) *Port {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return newPort(&cfg, h, spySocket{c, s})
+	return newPort(&cfg, h, spySocket{socket: c, spy: s})
 }
 
 var (
@@ -146,7 +167,8 @@ func (w setup) require(t *testing.T) {
 		requireIPv6(t)
 	}
 	if w.offload != noOffload && !hasOffload() {
-		testenv.SkipOrFail(t, "no UDP_SEGMENT: the port is not compared with and without offloads", testenv.Kernel(4, 18))
+		testenv.SkipOrFail(t, "no UDP_SEGMENT: the port is not compared with and without offloads",
+			testenv.Kernel(4, 18))
 	}
 }
 
@@ -175,15 +197,19 @@ func checkDelivery(t *testing.T, setups []setup) {
 // checkOffload verifies that offloads were used exactly when the setup enables them.
 func checkOffload(t *testing.T, w setup, s *spy) {
 	if w.offload == noOffload && (s.segmented.Load() > 0 || s.coalesced.Load() > 0) {
-		t.Errorf("offloads disabled: %d segmented sends and %d coalesced receives, want none", s.segmented.Load(), s.coalesced.Load())
+		t.Errorf("offloads disabled: %d segmented sends and %d coalesced receives, want none",
+			s.segmented.Load(), s.coalesced.Load())
 	}
 	if w.single && s.segmented.Load() > 0 {
 		t.Errorf("single-datagram mode: %d segmented sends, want none", s.segmented.Load())
 	}
+
 	// Expect offloads only with small datagrams, because datagrams of 64 KiB are too large to be
 	// coalesced.
-	if small := w.maxDatagram > 0; w.offload != noOffload && small && !w.single && (s.segmented.Load() == 0 || s.coalesced.Load() == 0) {
-		t.Errorf("offloads enabled: %d segmented sends and %d coalesced receives, want some of each", s.segmented.Load(), s.coalesced.Load())
+	wantOffload := w.offload != noOffload && w.maxDatagram > 0 && !w.single
+	if wantOffload && (s.segmented.Load() == 0 || s.coalesced.Load() == 0) {
+		t.Errorf("offloads enabled: %d segmented sends and %d coalesced receives, want some of each",
+			s.segmented.Load(), s.coalesced.Load())
 	}
 }
 

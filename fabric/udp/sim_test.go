@@ -16,10 +16,10 @@ import (
 // simFaults describes the faults of a simulated path.
 type simFaults struct {
 	delay, jitter time.Duration // Jitter also reorders datagrams.
-	loss          float64
-	double        float64
-	alter         float64
-	mtu           int // larger datagrams are dropped; 0 means unlimited
+	loss          float64       // probability that a datagram is dropped
+	double        float64       // probability that it is duplicated
+	alter         float64       // probability that one of its bits is flipped
+	mtu           int           // larger datagrams are dropped; 0 means unlimited
 	// rate is the bottleneck's speed in bytes per second, or 0 for no bottleneck. queue is its
 	// buffer size in bytes.
 	rate  float64
@@ -37,7 +37,10 @@ type simHeap []simEvent
 
 func (h simHeap) Len() int { return len(h) }
 func (h simHeap) Less(i, j int) bool {
-	return h[i].at < h[j].at || h[i].at == h[j].at && h[i].seq < h[j].seq
+	if h[i].at != h[j].at {
+		return h[i].at < h[j].at
+	}
+	return h[i].seq < h[j].seq
 }
 func (h simHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 func (h *simHeap) Push(x any)   { *h = append(*h, x.(simEvent)) }
@@ -63,9 +66,10 @@ func newSim(seed uint64, fail func(string, ...any)) *sim {
 	return &sim{rng: rand.New(rand.NewPCG(seed, 0x51)), fail: fail}
 }
 
+// at schedules do for time t, or for now if t has passed.
 func (s *sim) at(t int64, do func()) {
 	s.seq++
-	heap.Push(&s.events, simEvent{max(t, s.now), s.seq, do})
+	heap.Push(&s.events, simEvent{at: max(t, s.now), seq: s.seq, do: do})
 }
 
 func (s *sim) after(d time.Duration, do func()) { s.at(s.now+int64(d), do) }
@@ -83,12 +87,13 @@ func (s *sim) run(until int64) {
 
 // note mixes an event into the trace hash, using FNV-1a on 64-bit words.
 func (s *sim) note(who string, values ...uint64) {
-	h := (s.trace ^ uint64(s.now)) * 1099511628211
+	const prime = 1099511628211
+	h := (s.trace ^ uint64(s.now)) * prime
 	for i := range len(who) {
-		h = (h ^ uint64(who[i])) * 1099511628211
+		h = (h ^ uint64(who[i])) * prime
 	}
 	for _, v := range values {
-		h = (h ^ v) * 1099511628211
+		h = (h ^ v) * prime
 	}
 	s.trace = h
 }
@@ -107,16 +112,20 @@ type simPath struct {
 	drops  int
 }
 
+// send transmits a copy of b, subject to the path's faults.
 func (p *simPath) send(b []byte) {
 	s := p.s
-	if p.dead || p.f.mtu > 0 && len(b) > p.f.mtu || s.rng.Float64() < p.f.loss {
+	tooLarge := p.f.mtu > 0 && len(b) > p.f.mtu
+	if p.dead || tooLarge || s.rng.Float64() < p.f.loss {
 		p.drops++
 		return
 	}
+
 	b = bytes.Clone(b)
 	if s.rng.Float64() < p.f.alter {
 		b[s.rng.IntN(len(b))] ^= 1 << s.rng.IntN(8)
 	}
+
 	n := 1
 	if s.rng.Float64() < p.f.double {
 		n = 2
@@ -128,10 +137,12 @@ func (p *simPath) send(b []byte) {
 
 // transmit schedules arrive for the time when b reaches the other end.
 func (p *simPath) transmit(b []byte, arrive func()) {
-	s, q := p.s, p
+	s := p.s
+	q := p
 	if p.shared != nil {
 		q = p.shared
 	}
+
 	at := s.now
 	if q.f.rate > 0 {
 		if q.queued+len(b) > q.f.queue {
@@ -143,10 +154,12 @@ func (p *simPath) transmit(b []byte, arrive func()) {
 		at = q.busy
 		s.at(at, func() { q.queued -= len(b) })
 	}
+
 	at += int64(p.f.delay)
 	if p.f.jitter > 0 {
 		at += s.rng.Int64N(int64(p.f.jitter))
 	}
+
 	p.bytes += int64(len(b))
 	s.at(at, func() {
 		if !p.dead {
@@ -214,11 +227,19 @@ func newSimNode(s *sim, name string, cfg linkConfig) *simNode {
 	if err != nil {
 		panic(err)
 	}
-	n := &simNode{s: s, name: name, l: l, tickets: make(map[uint64]*sentRecord), frames: make([]fabric.Frame, deliverBatch)}
+
+	n := &simNode{
+		s:       s,
+		name:    name,
+		l:       l,
+		tickets: make(map[uint64]*sentRecord),
+		frames:  make([]fabric.Frame, deliverBatch),
+	}
 	n.buf.buf = make([]byte, maxBatch)
 	for i := range n.next {
 		n.next[i] = firstLinkSeq
 	}
+
 	s.at(s.now, n.step)
 	return n
 }
@@ -233,20 +254,37 @@ func simPair(s *sim, f simFaults, edit func(*linkConfig)) (a, b *simNode) {
 			}
 			return x
 		}
+
 		c := linkConfig{
-			peer: peer, incarnation: 1, windows: [fabric.Lanes]int{64 << 10, 256 << 10, 128 << 10}, maxFrame: 40 << 10,
-			queueFrames: 2000, ticketTimeout: int64(2 * time.Second), idleTimeout: int64(2 * time.Second),
-			keepAlive: int64(500 * time.Millisecond), rowInterval: int64(10 * time.Millisecond), rekeyAfter: 500,
-			maxDatagram: 65507, burst: 1 << 20, sendIndex: uint64(send), recvIndex: uint64(recv), sendKey: key(send, uint64(send)), recvKey: key(recv, uint64(recv)),
+			peer:          peer,
+			incarnation:   1,
+			windows:       [fabric.Lanes]int{64 << 10, 256 << 10, 128 << 10},
+			maxFrame:      40 << 10,
+			queueFrames:   2000,
+			ticketTimeout: int64(2 * time.Second),
+			idleTimeout:   int64(2 * time.Second),
+			keepAlive:     int64(500 * time.Millisecond),
+			rowInterval:   int64(10 * time.Millisecond),
+			rekeyAfter:    500,
+			maxDatagram:   65507,
+			burst:         1 << 20,
+			sendIndex:     uint64(send),
+			recvIndex:     uint64(recv),
+			sendKey:       key(send, uint64(send)),
+			recvKey:       key(recv, uint64(recv)),
 		}
 		if edit != nil {
 			edit(&c)
 		}
 		return c
 	}
-	a, b = newSimNode(s, "a", cfg(2, 1, 2)), newSimNode(s, "b", cfg(1, 2, 1))
-	a.peer, b.peer = b, a
-	a.out, b.out = &simPath{s: s, f: f, to: b.input}, &simPath{s: s, f: f, to: a.input}
+
+	a = newSimNode(s, "a", cfg(2, 1, 2))
+	b = newSimNode(s, "b", cfg(1, 2, 1))
+	a.peer = b
+	b.peer = a
+	a.out = &simPath{s: s, f: f, to: b.input}
+	b.out = &simPath{s: s, f: f, to: a.input}
 	return a, b
 }
 
@@ -257,6 +295,7 @@ func (n *simNode) inputFrom(from netip.AddrPort, b []byte) {
 	if n.crashed {
 		return
 	}
+
 	var h header
 	if v := parseHeader(b, &h); v != accepted || h.index != n.l.cfg.recvIndex {
 		return
@@ -265,14 +304,17 @@ func (n *simNode) inputFrom(from netip.AddrPort, b []byte) {
 	if key == nil || !n.l.rcvd.isNew(h.number) {
 		return
 	}
+
 	var nonce aead.Nonce
 	payload, ok := key.decrypt(b, h.number, &nonce)
 	if !ok {
 		return
 	}
+
 	v := n.l.receiveFrom(n.s.now, from, &inboundPacket{h: h, b: b, key: key, payload: payload}, !n.busy, &n.ev)
 	n.s.note(n.name, 1, h.number, uint64(v))
-	if v != accepted && (v != gateClosed || n.l.phase != phaseGated) {
+	gated := v == gateClosed && n.l.phase == phaseGated
+	if v != accepted && !gated {
 		n.s.fail("%s: datagram %d of an honest peer was rejected: %v", n.name, h.number, v)
 	}
 	n.step()
@@ -285,14 +327,17 @@ func (n *simNode) step() {
 		n.l.tick(n.s.now, &n.ev)
 		n.collectStateChange()
 	}
+
 	n.processResolutions()
 	for !n.busy && len(n.ev.list) > 0 {
 		n.runHandler()
 		n.processResolutions()
 	}
+
 	for {
 		if n.noCongestionControl {
-			n.l.cc.window, n.l.cc.budgetAt = 1<<22, 0
+			n.l.cc.window = 1 << 22
+			n.l.cc.budgetAt = 0
 		}
 		n.buf.fill(n.l, n.s.now, true)
 		if n.buf.count == 0 {
@@ -308,14 +353,19 @@ func (n *simNode) step() {
 			}
 		}
 	}
+
 	n.check()
 	n.timer++
 	mine := n.timer
 	d := n.l.deadline()
 	if d <= n.s.now {
 		l := n.l
-		n.s.fail("%s: busy loop: after processing at %d, the next deadline is %d: phase %d, ack %d (%d), window %d, row %v %d held %v, pace %d, recovery %d, heard %d, elicit %d, waiting %d, mtu %+v, probe %d",
-			n.name, n.s.now, d, l.phase, l.rcvd.ackAt, l.rcvd.pending, l.credit.dueAt, l.rowPending(), l.row.dueAt, l.blocked, l.paceAt, l.recoveryDeadline(), l.idleSince, l.lastElicitingAt, l.unackedSince, l.mtu, l.probe.dueAt)
+		n.s.fail("%s: busy loop: after processing at %d, the next deadline is %d: "+
+			"phase %d, ack %d (%d), window %d, row %v %d held %v, "+
+			"pace %d, recovery %d, heard %d, elicit %d, waiting %d, mtu %+v, probe %d",
+			n.name, n.s.now, d,
+			l.phase, l.rcvd.ackAt, l.rcvd.pending, l.credit.dueAt, l.rowPending(), l.row.dueAt, l.blocked,
+			l.paceAt, l.recoveryDeadline(), l.idleSince, l.lastElicitingAt, l.unackedSince, l.mtu, l.probe.dueAt)
 		return
 	}
 	if d != farFuture {
@@ -342,6 +392,7 @@ func (n *simNode) collectStateChange() {
 	}
 }
 
+// resolve records the outcomes of tickets, and checks that each is reported once and in time.
 func (n *simNode) resolve() {
 	for _, r := range n.ev.resolved {
 		rec := n.tickets[r.Ticket]
@@ -349,14 +400,18 @@ func (n *simNode) resolve() {
 			n.s.fail("F2: %s: ticket %d was resolved (%v) although it is not pending", n.name, r.Ticket, r.Err)
 			continue
 		}
-		rec.state, rec.doneAt = "acked", n.s.now
+
+		rec.state = "acked"
+		rec.doneAt = n.s.now
 		if r.Err != nil {
 			rec.state = "lost"
 			if !errors.Is(r.Err, fabric.ErrLost) {
 				n.s.fail("F2: %s: loss without ErrLost: %v", n.name, r.Err)
 			}
 		}
-		if took := n.s.now - rec.at; took > fabric.MaxTimeoutFactor*n.l.cfg.ticketTimeout+int64(time.Millisecond) {
+
+		limit := fabric.MaxTimeoutFactor*n.l.cfg.ticketTimeout + int64(time.Millisecond)
+		if took := n.s.now - rec.at; took > limit {
 			n.s.fail("F2: %s: ticket resolved after %v", n.name, time.Duration(took))
 		}
 	}
@@ -371,6 +426,7 @@ func (n *simNode) runHandler() {
 	for i := range n.held {
 		n.checkEvent(&n.held[i])
 	}
+
 	n.busy = true
 	done := func() {
 		for i := range n.held { // Delivered bytes must not change until the handler returns (invariant D2).
@@ -383,6 +439,7 @@ func (n *simNode) runHandler() {
 		n.l.release(n.s.now)
 		n.l.collect(n.s.now, &n.ev)
 	}
+
 	if n.slowIn > 0 && n.s.rng.IntN(n.slowIn) == 0 {
 		n.s.after(time.Duration(n.s.rng.Int64N(int64(n.slow))), func() {
 			done()
@@ -415,7 +472,9 @@ func (n *simNode) checkEvent(e *event) {
 		if err != nil || r.Version <= n.rowSeen {
 			n.s.fail("P5: %s: row %d after %d: %v", n.name, r.Version, n.rowSeen, err)
 		}
-		if n.rowSeen = r.Version; r.Version < 1<<32 && len(r.Sections) > 0 && !bytes.Equal(r.Sections, simRow(r.Version)) {
+		n.rowSeen = r.Version
+		fromSimRow := r.Version < 1<<32 && len(r.Sections) > 0
+		if fromSimRow && !bytes.Equal(r.Sections, simRow(r.Version)) {
 			n.s.fail("P5: %s: row %d differs from the published row", n.name, r.Version)
 		}
 	case eventLink:
@@ -425,9 +484,11 @@ func (n *simNode) checkEvent(e *event) {
 		n.up = e.state.Up
 		n.links = append(n.links, e.state)
 	}
+
 	n.s.note(n.name, 3, uint64(e.kind), uint64(e.lane), e.link, uint64(e.count), e.gap.First, e.gap.Count)
 }
 
+// record returns the peer's record of a frame. It fails the run and returns nil if there is none.
 func (n *simNode) record(lane fabric.Lane, link uint64) *sentRecord {
 	recs := n.peer.sent[lane]
 	if link < firstLinkSeq || link-firstLinkSeq >= uint64(len(recs)) {
@@ -437,16 +498,19 @@ func (n *simNode) record(lane fabric.Lane, link uint64) *sentRecord {
 	return recs[link-firstLinkSeq]
 }
 
+// delivered checks that f is the next frame of its lane, and is what the peer sent.
 func (n *simNode) delivered(f *fabric.Frame) {
 	if f.Link != n.next[f.Lane] {
 		n.s.fail("F1: %s: got frame %d of the %v lane, want %d", n.name, f.Link, f.Lane, n.next[f.Lane])
 	}
 	n.next[f.Lane] = f.Link + 1
+
 	rec := n.record(f.Lane, f.Link)
 	if rec == nil {
 		return
 	}
-	body, prefix := simBytes(rec.seed, rec.size), simBytes(rec.seed+1, rec.prefix)
+	body := simBytes(rec.seed, rec.size)
+	prefix := simBytes(rec.seed+1, rec.prefix)
 	if !bytes.Equal(f.Body, body) || !bytes.Equal(f.Prefix, prefix) || f.Stream != rec.seed {
 		n.s.fail("F1: %s: frame %d of the %v lane is not what was sent", n.name, f.Link, f.Lane)
 	}
@@ -454,10 +518,12 @@ func (n *simNode) delivered(f *fabric.Frame) {
 	n.got += int64(len(f.Body))
 }
 
+// gap checks that g starts at the next frame of its lane, and covers only frames reported as lost.
 func (n *simNode) gap(g fabric.Gap) {
 	if g.First != n.next[g.Lane] || g.Count == 0 {
 		n.s.fail("F1: %s: got gap %+v, want it to start at %d", n.name, g, n.next[g.Lane])
 	}
+
 	for i := range g.Count {
 		rec := n.record(g.Lane, g.First+i)
 		if rec == nil {
@@ -465,7 +531,8 @@ func (n *simNode) gap(g fabric.Gap) {
 		}
 		rec.gap = true
 		if rec.state != "lost" {
-			n.s.fail("F1, F2: %s: frame %d of the %v lane was reported in a gap, but its ticket is %q", n.name, g.First+i, g.Lane, rec.state)
+			n.s.fail("F1, F2: %s: frame %d of the %v lane was reported in a gap, but its ticket is %q",
+				n.name, g.First+i, g.Lane, rec.state)
 		}
 	}
 	n.next[g.Lane] = g.First + g.Count
@@ -490,12 +557,14 @@ func (n *simNode) send(lane fabric.Lane, size, prefix int) bool {
 	ticket := uint64(len(n.tickets)) + 1
 	h := fabric.Header{Kind: fabric.KindData, Lane: lane, Stream: rec.seed}
 	err := n.l.accept(n.s.now, &h, simBytes(rec.seed+1, prefix), simBytes(rec.seed, size), ticket)
-	if n.s.note(n.name, 4, uint64(lane), uint64(size), h.Link); err != nil {
+	n.s.note(n.name, 4, uint64(lane), uint64(size), h.Link)
+	if err != nil {
 		if !errors.Is(err, fabric.ErrNoCredit) && !errors.Is(err, fabric.ErrLinkDown) {
 			n.s.fail("F3: %s: frame rejected with %v, want ErrNoCredit or ErrLinkDown", n.name, err)
 		}
 		return false
 	}
+
 	rec.link = h.Link
 	n.sent[lane] = append(n.sent[lane], rec)
 	n.tickets[ticket] = rec
@@ -530,21 +599,25 @@ func (n *simNode) check() {
 
 // check verifies the invariants documented on the link's types.
 func (l *link) check() error {
-	flying, bytes := 0, uint64(0)
+	flying := 0
+	bytes := uint64(0)
 	for i := range l.sent.ring.Len() {
 		if p := l.sent.ring.At(i); p.inFlight {
 			flying++
 			bytes += uint64(p.size)
 		}
 	}
+
 	switch {
 	case flying != l.sent.inFlight || bytes != l.cc.inFlight:
-		return fmt.Errorf("%d packets and %d bytes are in flight, but the counters show %d and %d", flying, bytes, l.sent.inFlight, l.cc.inFlight)
+		return fmt.Errorf("%d packets and %d bytes are in flight, but the counters show %d and %d",
+			flying, bytes, l.sent.inFlight, l.cc.inFlight)
 	case l.sent.ring.Len() > 2*maxOutstanding:
 		return fmt.Errorf("%d sent packets are tracked, want at most 2*maxOutstanding", l.sent.ring.Len())
 	case l.cc.window < minDatagram || l.window() < minDatagram:
 		return fmt.Errorf("congestion window is %d, want at least minDatagram", l.cc.window)
 	}
+
 	for i := range l.out {
 		if err := errors.Join(l.out[i].check(), l.in[i].check()); err != nil {
 			return fmt.Errorf("%v lane: %w", fabric.Lane(i), err)
@@ -555,7 +628,9 @@ func (l *link) check() error {
 
 func (s spans) check(lo, hi uint64) error {
 	for i, e := range s {
-		if e.lo >= e.hi || e.lo < lo || e.hi > hi || i > 0 && s[i-1].hi >= e.lo {
+		outside := e.lo < lo || e.hi > hi
+		outOfOrder := i > 0 && s[i-1].hi >= e.lo
+		if e.lo >= e.hi || outside || outOfOrder {
 			return fmt.Errorf("span %d of %v is empty, out of order or outside %d..%d", i, s, lo, hi)
 		}
 	}
@@ -563,14 +638,22 @@ func (s spans) check(lo, hi uint64) error {
 }
 
 func (l *sendLane) check() error {
+	ordered := l.base <= l.next && l.next <= l.end
+	bounded := l.end-l.base <= l.bound && l.frames.Len() <= l.maxFrames
 	switch {
-	case l.base > l.next || l.next > l.end || l.end-l.base > l.bound || l.frames.Len() > l.maxFrames:
-		return fmt.Errorf("inconsistent send lane: base %d, next %d, end %d, bound %d, %d frames", l.base, l.next, l.end, l.bound, l.frames.Len())
+	case !ordered || !bounded:
+		return fmt.Errorf("inconsistent send lane: base %d, next %d, end %d, bound %d, %d frames",
+			l.base, l.next, l.end, l.bound, l.frames.Len())
 	case uint64(len(l.ring)) > 2*max(l.bound, minRing):
 		return fmt.Errorf("send ring of %d bytes is too large for a bound of %d", len(l.ring), l.bound)
-	case l.frames.Len() > 0 && (l.skipAcked && l.frames.Front().end <= l.base || l.frames.At(l.frames.Len()-1).end != l.end):
-		return fmt.Errorf("frames do not match base %d and end %d", l.base, l.end)
+	case l.frames.Len() > 0:
+		firstIsStale := l.skipAcked && l.frames.Front().end <= l.base
+		last := l.frames.At(l.frames.Len() - 1)
+		if firstIsStale || last.end != l.end {
+			return fmt.Errorf("frames do not match base %d and end %d", l.base, l.end)
+		}
 	}
+
 	for _, a := range l.acked {
 		if a.lo <= l.base {
 			return fmt.Errorf("acked ranges %v are inconsistent with base %d", l.acked, l.base)
@@ -585,9 +668,11 @@ func (l *sendLane) check() error {
 }
 
 func (l *recvLane) check() error {
+	ordered := l.done <= l.taken && l.taken <= l.contig && l.contig <= l.limit
 	switch {
-	case l.done > l.taken || l.taken > l.contig || l.contig > l.limit || l.limit > l.done+l.window:
-		return fmt.Errorf("inconsistent receive lane: done %d, taken %d, contig %d, limit %d, window %d", l.done, l.taken, l.contig, l.limit, l.window)
+	case !ordered || l.limit > l.done+l.window:
+		return fmt.Errorf("inconsistent receive lane: done %d, taken %d, contig %d, limit %d, window %d",
+			l.done, l.taken, l.contig, l.limit, l.window)
 	case uint64(cap(l.buf)) > 2*max(l.window, minRing):
 		return fmt.Errorf("buffer of %d bytes is too large for a window of %d", cap(l.buf), l.window)
 	case len(l.holes) > maxHoles+maxRangesPerPacket || l.skips.Len() > maxSkips+maxRangesPerPacket:

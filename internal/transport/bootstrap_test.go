@@ -27,33 +27,51 @@ import (
 
 // dialRaw opens a control stream to n without a transport, claiming to be member from. It calls
 // change to let the test modify the hello message, and returns the response and the connection.
-func dialRaw(t *testing.T, n *node, from types.ID, header http.Header, change func(hello map[string]any)) (*http.Response, net.Conn) {
+func dialRaw(
+	t *testing.T, n *node, from types.ID, header http.Header, change func(hello map[string]any),
+) (*http.Response, net.Conn) {
 	t.Helper()
 	priv, err := ecdh.P256().GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h := map[string]any{
-		"cluster": testCluster, "from": from, "to": n.id, "incarnation": 1, "instance": make([]byte, 16),
-		"wire_min": peernet.WireMin, "wire_max": peernet.WireMax, "features": allFeatures, "key": priv.PublicKey().Bytes(),
+		"cluster":     testCluster,
+		"from":        from,
+		"to":          n.id,
+		"incarnation": 1,
+		"instance":    make([]byte, 16),
+		"wire_min":    peernet.WireMin,
+		"wire_max":    peernet.WireMax,
+		"features":    allFeatures,
+		"key":         priv.PublicKey().Bytes(),
 	}
 	change(h)
 	text, err := json.Marshal(h)
 	if err != nil {
 		t.Fatal(err)
 	}
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.url+peernet.Path, strings.NewReader("raftdv\n"))
+
+	body := strings.NewReader("raftdv\n")
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.url+peernet.Path, body)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for k, v := range map[string]string{
-		"Connection": "Upgrade", "Upgrade": "raftdv", "X-Server-From": from.String(), "X-Server-Version": version.Version,
-		"X-Min-Cluster-Version": version.MinClusterVersion, "X-Etcd-Cluster-ID": types.ID(testCluster).String(), "X-Raft-To": n.id.String(),
-		"X-Dv-Hello": base64.StdEncoding.EncodeToString(text),
+		"Connection":            "Upgrade",
+		"Upgrade":               "raftdv",
+		"X-Server-From":         from.String(),
+		"X-Server-Version":      version.Version,
+		"X-Min-Cluster-Version": version.MinClusterVersion,
+		"X-Etcd-Cluster-ID":     types.ID(testCluster).String(),
+		"X-Raft-To":             n.id.String(),
+		"X-Dv-Hello":            base64.StdEncoding.EncodeToString(text),
 	} {
 		req.Header.Set(k, v)
 	}
 	maps.Copy(req.Header, header)
+
 	conn, err := dial(t.Context(), n.listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -62,6 +80,7 @@ func dialRaw(t *testing.T, n *node, from types.ID, header http.Header, change fu
 	if err := req.Write(conn); err != nil {
 		t.Fatal(err)
 	}
+
 	conn.SetReadDeadline(time.Now().Add(poll.Timeout))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), req)
 	if err != nil {

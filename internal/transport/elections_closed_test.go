@@ -66,11 +66,13 @@ func cutStreams(t *testing.T, n *node, dialers ...*node) {
 // anotherStream reports whether the control stream that the second node dialed to n has been lost
 // and re-established. It considers only events whose number is greater than since.
 func anotherStream(n, by *node, since uint64) bool {
-	lost, again := false, false
+	var lost, again bool
 	events, _, _ := n.dv.EventsAfter(since)
 	for _, v := range events {
-		if v.Member == n.member() && v.Peer == by.member() && v.Link != nil && v.Link.Fabric == mesh.FabricStream {
-			lost, again = lost || !v.Link.Up, lost && v.Link.Up
+		ofStream := v.Link != nil && v.Link.Fabric == mesh.FabricStream
+		if ofStream && v.Member == n.member() && v.Peer == by.member() {
+			again = lost && v.Link.Up
+			lost = lost || !v.Link.Up
 		}
 	}
 	return again && by.dv.peer(n.id).links.Dialed()
@@ -85,6 +87,7 @@ func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []str
 			r.end()
 		}
 	}()
+
 	leader := leaderOf(t, rafts)
 	waitArbitrated(t, rafts)
 	rest := others(rafts, leader)
@@ -92,6 +95,7 @@ func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []str
 	for _, r := range rest {
 		awaitStream(t, leader.node, r.node)
 	}
+
 	before := markEvents(rafts)
 	cutStreams(t, leader.node, rest[0].node, rest[1].node)
 	for _, r := range rest {
@@ -101,14 +105,20 @@ func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []str
 		})
 	}
 	waitArbitrated(t, rafts)
+
 	events := before.since()
 	for _, v := range events {
-		if v.Election != nil && (v.Election.Kind == election.EventSuspected.String() || v.Election.Kind == election.EventRound.String()) {
+		if v.Election == nil {
+			continue
+		}
+		switch v.Election.Kind {
+		case election.EventSuspected.String(), election.EventRound.String():
 			wrong = append(wrong, fmt.Sprintf("member %s: %s", v.Member, &v))
 		}
 	}
 	if now := leaderOf(t, rafts); now != leader || now.status().GetTerm() != term {
-		wrong = append(wrong, fmt.Sprintf("%s leads term %d, want %s in term %d", now.id, now.status().GetTerm(), leader.id, term))
+		wrong = append(wrong, fmt.Sprintf("%s leads term %d, want %s in term %d",
+			now.id, now.status().GetTerm(), leader.id, term))
 	}
 	return wrong
 }
@@ -209,11 +219,13 @@ func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 // which member 2 also runs as the real node n. It first clears the state that n has broadcast,
 // which would otherwise override the simulated state.
 func leadAs(t *testing.T, d *driver, n *node) {
-	second, third := newSimulatedPeer(t, 2), newSimulatedPeer(t, 3)
+	second := newSimulatedPeer(t, 2)
+	third := newSimulatedPeer(t, 3)
 	second.Sent(1, []*raftpb.Message{beatMsg(2, 1, 5)})
 	second.Advance(2 * time.Second)
 	third.Receive(2*time.Second, beatMsg(2, 3, 5))
 	d.receive(beatMsg(2, 1, 5))
+
 	var err error
 	d.input(func(e *engine.Engine, now endpoint.Instant) {
 		e.Restarted(now, 2, n.dv.incarnation)

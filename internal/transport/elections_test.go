@@ -69,11 +69,22 @@ func startRaftsWith(t *testing.T, n int, mode ElectionMode, tweak func(int, *nod
 		peers = append(peers, raft.Peer{ID: uint64(i + 1)})
 		voters = append(voters, fabric.MemberID(i+1))
 	}
+
 	for i := range n {
-		r := &raftNode{reached: wait.NewTimeList(), storage: raft.NewMemoryStorage(), done: make(chan struct{}), members: Members{Voters: voters, Epoch: 1}}
+		r := &raftNode{
+			reached: wait.NewTimeList(),
+			storage: raft.NewMemoryStorage(),
+			done:    make(chan struct{}),
+			members: Members{Voters: voters, Epoch: 1},
+		}
 		o := nodeOptions{config: Config{
-			Network:   mesh.Config{RetryInterval: 50 * time.Millisecond},
-			Elections: mode, Members: r.membership, ElectionTimeout: testTick * testElection, PreVote: true, CheckQuorum: true, ViewFile: filepath.Join(t.TempDir(), "view"),
+			Network:         mesh.Config{RetryInterval: 50 * time.Millisecond},
+			Elections:       mode,
+			Members:         r.membership,
+			ElectionTimeout: testTick * testElection,
+			PreVote:         true,
+			CheckQuorum:     true,
+			ViewFile:        filepath.Join(t.TempDir(), "view"),
 		}}
 		if tweak != nil {
 			tweak(i, &o)
@@ -81,21 +92,31 @@ func startRaftsWith(t *testing.T, n int, mode ElectionMode, tweak func(int, *nod
 		for _, s := range stock {
 			o.stock = o.stock || s == i+1
 		}
+
 		r.node = newNode(t, types.ID(i+1), o)
 		r.raft = raft.StartNode(&raft.Config{
-			ID: uint64(i + 1), ElectionTick: testElection, HeartbeatTick: testHeartbeat, Storage: r.storage, MaxSizePerMsg: 1 << 20,
-			MaxInflightMsgs: 256, PreVote: true, CheckQuorum: true, Logger: &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
+			ID:              uint64(i + 1),
+			ElectionTick:    testElection,
+			HeartbeatTick:   testHeartbeat,
+			Storage:         r.storage,
+			MaxSizePerMsg:   1 << 20,
+			MaxInflightMsgs: 256,
+			PreVote:         true,
+			CheckQuorum:     true,
+			Logger:          &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
 		}, peers)
 		r.node.raft.process = func(ctx context.Context, m *raftpb.Message) error { return r.raft.Step(ctx, m) }
 		r.node.start(t, o)
 		rafts = append(rafts, r)
 	}
+
 	for _, r := range rafts {
 		for _, o := range rafts {
 			if o != r {
 				r.tr.AddPeer(o.id, []string{o.url})
 			}
 		}
+
 		ctx, cancel := context.WithCancel(context.Background())
 		r.end = sync.OnceFunc(func() {
 			cancel()
@@ -122,6 +143,7 @@ func (r *raftNode) run(ctx context.Context) {
 	defer close(r.done)
 	tick := time.NewTicker(testTick)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-tick.C:
@@ -137,6 +159,7 @@ func (r *raftNode) run(ctx context.Context) {
 			r.storage.Append(rd.Entries)
 			r.handleReadStates(&rd)
 			r.tr.Send(rd.Messages)
+
 			for _, e := range rd.CommittedEntries {
 				if e.GetType() == raftpb.EntryConfChange {
 					var cc raftpb.ConfChange
@@ -147,6 +170,7 @@ func (r *raftNode) run(ctx context.Context) {
 				}
 				r.applied.Store(e.GetIndex())
 			}
+
 			r.reached.Trigger(r.applied.Load())
 			r.raft.Advance()
 		case <-ctx.Done():
@@ -168,6 +192,7 @@ func leaderOf(t *testing.T, alive []*raftNode) *raftNode {
 				leader = r
 			}
 		}
+
 		for _, r := range alive {
 			if leader == nil || r.status().Lead != uint64(leader.id) {
 				return false
@@ -185,15 +210,18 @@ func waitArbitrated(t *testing.T, alive []*raftNode) {
 		if r.dv == nil {
 			continue
 		}
+
 		var s status.Member
 		t.Cleanup(func() {
 			if t.Failed() {
 				t.Logf("member %s: %+v, peers %+v", r.id, s.Elections, s.Peers)
 			}
 		})
+
 		poll.Until(t, fmt.Sprintf("member %s can endorse a nominee and suspects no peer", r.id), func() bool {
 			s = r.dv.State()
-			ok := s.Elections.Mode == "on" && (s.Elections.AbstainReason == "" || s.Elections.AbstainReason == "leads") && s.Elections.HasLeader
+			mayEndorse := s.Elections.AbstainReason == "" || s.Elections.AbstainReason == "leads"
+			ok := s.Elections.Mode == "on" && mayEndorse && s.Elections.HasLeader
 			for _, p := range s.Peers {
 				ok = ok && !p.Suspected && p.ElectionMode == "on"
 			}
@@ -241,12 +269,14 @@ func crashLeader(t *testing.T, n int, mode ElectionMode) (wrong []string) {
 			wrong = append(wrong, fmt.Sprintf(format, args...))
 		}
 	}
+
 	rafts := startRafts(t, n, mode)
 	defer func() {
 		for _, r := range rafts {
 			r.end()
 		}
 	}()
+
 	old := leaderOf(t, rafts)
 	if mode == ElectionsOn {
 		waitArbitrated(t, rafts)
@@ -266,12 +296,17 @@ func crashLeader(t *testing.T, n int, mode ElectionMode) (wrong []string) {
 	leader := leaderOf(t, others(rafts, old))
 	got := leader.status().GetTerm()
 	expect(got == term+1, "term = %d after term %d, want a single round", got, term)
+
 	last := leader.dv.State().Elections.Last
-	expect(last != nil && last.Rounds == 1 && last.Nominee == leader.member() && last.Previous == old.member() && last.Reason == "closed", "unexpected last election: %+v", last)
+	oneRound := last != nil && last.Rounds == 1
+	replacedOld := oneRound && last.Nominee == leader.member() && last.Previous == old.member()
+	expect(replacedOld && last.Reason == "closed", "unexpected last election: %+v", last)
+
 	told := eventKinds(before)
 	for _, want := range []string{"suspected", "started", "endorsed", "nominated", "elected"} {
 		expect(told[want], "event %q is missing from %v", want, told)
 	}
+
 	nominations := countOf(t, leader, "events_total", "nominated") - earlierNominations[leader]
 	rounds := countOf(t, leader, "rounds", "") - earlierRounds[leader]
 	expect(nominations == 1, "%v nominations of the leader are counted", nominations)
@@ -321,6 +356,7 @@ func countOf(t *testing.T, r *raftNode, name, event string) (sum float64) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range families {
 		if f.GetName() != "raftdv_election_"+name {
 			continue
@@ -348,7 +384,9 @@ func electionEvents(t *testing.T, won, old *raftNode, since eventMarks) (suspici
 		if missed > 0 {
 			t.Fatalf("%d events are missing", missed)
 		}
-		suspicion, nomination = status.ElectionEvent{}, status.ElectionEvent{}
+
+		suspicion = status.ElectionEvent{}
+		nomination = status.ElectionEvent{}
 		for _, e := range events {
 			if e.Member != won.member() || e.Election == nil {
 				continue

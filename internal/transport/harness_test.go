@@ -49,7 +49,11 @@ type recorder struct {
 }
 
 func newRecorder() *recorder {
-	r := &recorder{unreachable: map[uint64]int{}, snapshots: map[uint64][]raft.SnapshotStatus{}, removed: map[uint64]bool{}}
+	r := &recorder{
+		unreachable: map[uint64]int{},
+		snapshots:   map[uint64][]raft.SnapshotStatus{},
+		removed:     map[uint64]bool{},
+	}
 	r.changed.L = &r.mu
 	return r
 }
@@ -58,6 +62,7 @@ func (r *recorder) Process(ctx context.Context, m *raftpb.Message) error {
 	r.mu.Lock()
 	process := r.process
 	r.mu.Unlock()
+
 	if process != nil {
 		if err := process(ctx, m); err != nil {
 			return err
@@ -72,7 +77,9 @@ func (r *recorder) IsIDRemoved(id uint64) bool {
 	defer r.mu.Unlock()
 	return r.removed[id]
 }
+
 func (r *recorder) ReportUnreachable(id uint64) { r.update(func() { r.unreachable[id]++ }) }
+
 func (r *recorder) ReportSnapshot(id uint64, s raft.SnapshotStatus) {
 	r.update(func() { r.snapshots[id] = append(r.snapshots[id], s) })
 }
@@ -97,6 +104,7 @@ func (r *recorder) wait(t testing.TB, what string, ok func() bool) {
 	expired := false
 	timer := time.AfterFunc(poll.Timeout, func() { r.update(func() { expired = true }) })
 	defer timer.Stop()
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for !ok() {
@@ -107,6 +115,7 @@ func (r *recorder) wait(t testing.TB, what string, ok func() bool) {
 	}
 }
 
+// has reports whether a recorded message matches. The caller must hold r.mu.
 func (r *recorder) has(match func(*raftpb.Message) bool) bool {
 	return slices.ContainsFunc(r.got, match)
 }
@@ -158,8 +167,10 @@ func (n *node) listen(t testing.TB, addr string, o nodeOptions) {
 		scheme = "https"
 	}
 	if o.unix != "" {
-		scheme, addr = "unix", o.unix
+		scheme = "unix"
+		addr = o.unix
 	}
+
 	l := listenLikeEtcd(t, scheme, addr, o.tls)
 	n.conns = &connTracker{Listener: l}
 	n.listener = n.conns
@@ -178,13 +189,23 @@ func (n *node) start(t testing.TB, o nodeOptions) {
 	if o.logged != nil {
 		n.logger = n.logger.WithOptions(zap.Hooks(o.logged))
 	}
+
 	urls := types.MustNewURLs([]string{n.url})
 	name := n.id.String()
 	snapshotter := snap.New(n.logger, n.snapDir)
 	stock := &rafthttp.Transport{
-		Logger: n.logger, ID: n.id, URLs: urls, ClusterID: testCluster, Raft: n.raft, Snapshotter: snapshotter, TLSInfo: o.tls,
-		ServerStats: stats.NewServerStats(name, name), LeaderStats: stats.NewLeaderStats(n.logger, name), ErrorC: n.errorC,
+		Logger:      n.logger,
+		ID:          n.id,
+		URLs:        urls,
+		ClusterID:   testCluster,
+		Raft:        n.raft,
+		Snapshotter: snapshotter,
+		TLSInfo:     o.tls,
+		ServerStats: stats.NewServerStats(name, name),
+		LeaderStats: stats.NewLeaderStats(n.logger, name),
+		ErrorC:      n.errorC,
 	}
+
 	n.tr = stock
 	if !o.stock {
 		config := withTestDefaults(o.config)
@@ -223,13 +244,7 @@ func (n *node) stop() {
 func startNodes(t testing.TB, options ...nodeOptions) []*node {
 	t.Helper()
 	nodes := startUnconnected(t, options...)
-	for _, n := range nodes {
-		for _, peer := range nodes {
-			if peer != n {
-				n.tr.AddPeer(peer.id, []string{peer.url})
-			}
-		}
-	}
+	introduce(nodes)
 	return nodes
 }
 
@@ -267,20 +282,38 @@ func onRoute(t testing.TB, path string, nodes ...*node) {
 	}
 }
 
+// appendMsg returns a MsgApp of term 5 with one entry at the given index.
 func appendMsg(from, to types.ID, index uint64, data string) *raftpb.Message {
 	return &raftpb.Message{
-		Type: raftpb.MsgApp.Enum(), From: new(uint64(from)), To: new(uint64(to)), Term: new(uint64(5)),
-		Index: new(index - 1), LogTerm: new(uint64(5)), Commit: new(index - 1),
+		Type:    raftpb.MsgApp.Enum(),
+		From:    new(uint64(from)),
+		To:      new(uint64(to)),
+		Term:    new(uint64(5)),
+		Index:   new(index - 1),
+		LogTerm: new(uint64(5)),
+		Commit:  new(index - 1),
 		Entries: []*raftpb.Entry{{Index: new(index), Term: new(uint64(5)), Data: []byte(data)}},
 	}
 }
 
 func beatMsg(from, to types.ID, term uint64) *raftpb.Message {
-	return &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(from)), To: new(uint64(to)), Term: new(term), Commit: new(uint64(1))}
+	return &raftpb.Message{
+		Type:   raftpb.MsgHeartbeat.Enum(),
+		From:   new(uint64(from)),
+		To:     new(uint64(to)),
+		Term:   new(term),
+		Commit: new(uint64(1)),
+	}
 }
 
 func acceptMsg(from, to, term, index uint64) *raftpb.Message {
-	return &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(from), To: new(to), Term: new(term), Index: new(index)}
+	return &raftpb.Message{
+		Type:  raftpb.MsgAppResp.Enum(),
+		From:  new(from),
+		To:    new(to),
+		Term:  new(term),
+		Index: new(index),
+	}
 }
 
 // connTracker is a listener that records accepted connections so that a test can close them.
@@ -318,6 +351,7 @@ func (l *connTracker) pause() (resume func()) {
 	return func() { close(resumed) }
 }
 
+// cut closes all connections that have been accepted so far.
 func (l *connTracker) cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -357,6 +391,7 @@ func scrape(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var text strings.Builder
 	for _, f := range families {
 		if _, err := expfmt.MetricFamilyToText(&text, f); err != nil {
@@ -387,7 +422,8 @@ func (t *Transport) control(id types.ID) *controlHandler { return t.newControlHa
 
 // decoderFor returns a function that processes a frame as if the given peer had sent it.
 func (t *Transport) decoderFor(id types.ID) func(*fabric.Frame) (*raftpb.Message, error) {
-	r, p := t.newReceiver(t.ports.stream()).(*receiver), t.peer(id)
+	r := t.newReceiver(t.ports.stream()).(*receiver)
+	p := t.peer(id)
 	return func(f *fabric.Frame) (*raftpb.Message, error) { return r.decode(p, new(wire.Decoder), f) }
 }
 

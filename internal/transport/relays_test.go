@@ -50,6 +50,7 @@ func linkProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxie
 	for i := range n {
 		voters = append(voters, fabric.MemberID(i+1))
 	}
+
 	options := make([]nodeOptions, n)
 	for i := range options {
 		options[i].config = Config{
@@ -61,10 +62,12 @@ func linkProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxie
 		}
 		w.nodes = append(w.nodes, newNode(t, types.ID(i+1), options[i]))
 	}
+
 	for i, n := range w.nodes {
 		n.start(t, options[i])
 		t.Cleanup(n.stop)
 	}
+
 	for _, from := range w.nodes {
 		for _, to := range w.nodes {
 			if from == to {
@@ -86,7 +89,8 @@ func (w *proxiedCluster) onRoute(t *testing.T, a, b *node, route string) {
 	poll.Until(t, fmt.Sprintf("member %s reaches %s over %s", a.id, b.id, route), func() bool {
 		for _, p := range a.dv.State().Peers {
 			if p.Member == b.member() {
-				return p.Route == route && p.Direct == (route != mesh.FabricRelay) && (route == mesh.FabricRelay || p.Authenticated)
+				relayed := route == mesh.FabricRelay
+				return p.Route == route && p.Direct == !relayed && (relayed || p.Authenticated)
 			}
 		}
 		return false
@@ -99,18 +103,21 @@ func (w *proxiedCluster) explain(t *testing.T) {
 		return
 	}
 	w.explained = true
+
 	for _, n := range w.nodes {
 		s := n.dv.State()
 		t.Logf("member %s: %+v", n.id, s.Order)
 		for _, p := range s.Peers {
-			t.Logf("member %s: peer %s over %s, direct %v, relay %s, candidates %v, %s", n.id, p.Member, p.Route, p.Direct, p.Relay, n.dv.driver.reach(n.dv.peer(types.ID(p.Member))).Relays, p.RelayError)
+			candidates := n.dv.driver.reach(n.dv.peer(types.ID(p.Member))).Relays
+			t.Logf("member %s: peer %s over %s, direct %v, relay %s, candidates %v, %s",
+				n.id, p.Member, p.Route, p.Direct, p.Relay, candidates, p.RelayError)
 		}
 	}
 }
 
 // cut cuts or restores the direct link between two members.
 func (w *proxiedCluster) cut(a, b *node, cut bool) {
-	for _, d := range [][2]fabric.MemberID{{fabric.MemberID(a.id), fabric.MemberID(b.id)}, {fabric.MemberID(b.id), fabric.MemberID(a.id)}} {
+	for _, d := range [][2]fabric.MemberID{{a.member(), b.member()}, {b.member(), a.member()}} {
 		if cut {
 			w.links.Cut(d[0], d[1])
 		} else {
@@ -130,9 +137,12 @@ func reaches(t *testing.T, a, b *node) {
 		m := appendMsg(a.id, b.id, index, "x")
 		m.Term = new(termLedBy(a.id, 0))
 		a.tr.Send([]*raftpb.Message{m})
+
 		b.raft.mu.Lock()
 		defer b.raft.mu.Unlock()
-		return b.raft.has(func(m *raftpb.Message) bool { return m.GetFrom() == uint64(a.id) && m.GetIndex() == index-1 })
+		return b.raft.has(func(m *raftpb.Message) bool {
+			return m.GetFrom() == uint64(a.id) && m.GetIndex() == index-1
+		})
 	})
 }
 

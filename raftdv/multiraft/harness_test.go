@@ -94,8 +94,12 @@ func newClusterOn(t *testing.T, n uint64, listen listenFunc, configure func(*Con
 		must(t, err)
 		peers[fabric.MemberID(id)] = "http://" + l.Addr().String()
 		members[id] = &member{
-			t:        t,
-			cfg:      Config{ID: fabric.MemberID(id), Dir: t.TempDir(), Network: mesh.Config{Peers: peers, Listener: l}},
+			t: t,
+			cfg: Config{
+				ID:      fabric.MemberID(id),
+				Dir:     t.TempDir(),
+				Network: mesh.Config{Peers: peers, Listener: l},
+			},
 			listen:   listen,
 			disk:     make(chan struct{}, 1),
 			replicas: map[GroupID]*replica{},
@@ -133,7 +137,10 @@ func (m *member) start() {
 
 	h, err := Start(m.cfg)
 	must(m.t, err)
-	m.Host, m.done, m.cfg.Network.Listener = h, make(chan struct{}), nil
+	m.Host = h
+	m.done = make(chan struct{})
+	m.cfg.Network.Listener = nil
+
 	for id, r := range m.replicas {
 		must(m.t, h.AddGroup(id, &raft.Config{Storage: r.log, Applied: r.applied, Logger: quiet}))
 	}
@@ -154,10 +161,13 @@ func (m *member) add(id GroupID, voters ...uint64) {
 func (m *member) addWith(id GroupID, storage func(*replica) raft.Storage, voters ...uint64) {
 	r := &replica{log: raft.NewMemoryStorage()}
 	if len(voters) > 0 {
-		r.conf, r.applied = &raftpb.ConfState{Voters: voters}, 1
-		must(m.t, r.log.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: r.conf}}))
+		r.conf = &raftpb.ConfState{Voters: voters}
+		r.applied = 1
+		metadata := &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: r.conf}
+		must(m.t, r.log.ApplySnapshot(&raftpb.Snapshot{Metadata: metadata}))
 		must(m.t, r.log.SetHardState(&raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(1))}))
 	}
+
 	s := storage(r)
 	m.mu.Lock()
 	m.replicas[id] = r
@@ -203,25 +213,31 @@ func (m *member) serve() {
 	}
 }
 
+// handle saves and applies rd. The caller must hold m.mu.
 func (m *member) handle(r *replica, rd Ready) (err error) {
 	r.err = rd.Err
 	r.removed = r.removed || rd.Removed
 	if rd.SoftState != nil {
 		r.soft = *rd.SoftState
 	}
+
 	if s := rd.Snapshot; !raft.IsEmptySnap(s) {
 		if r.files != nil {
 			s = &raftpb.Snapshot{Metadata: s.Metadata, Data: r.files.Take(s.Data)}
 		}
 		err = r.log.ApplySnapshot(s)
-		r.applied, r.conf, r.values = s.Metadata.GetIndex(), s.Metadata.ConfState, strings.Fields(string(s.Data))
+		r.applied = s.Metadata.GetIndex()
+		r.conf = s.Metadata.ConfState
+		r.values = strings.Fields(string(s.Data))
 	}
 	if !raft.IsEmptyHardState(rd.HardState) {
 		err = errors.Join(err, r.log.SetHardState(rd.HardState))
 	}
-	if err = errors.Join(err, r.log.Append(rd.Entries)); err != nil {
+	err = errors.Join(err, r.log.Append(rd.Entries))
+	if err != nil {
 		return err
 	}
+
 	r.reads = append(r.reads, rd.ReadStates...)
 	for _, e := range rd.CommittedEntries {
 		r.applied = e.GetIndex()
@@ -229,12 +245,14 @@ func (m *member) handle(r *replica, rd Ready) (err error) {
 			r.values = append(r.values, strings.Fields(string(e.Data))...)
 			continue
 		}
+
 		// A new replica needs a snapshot that includes it.
 		cc := new(raftpb.ConfChange)
 		if err := proto.Unmarshal(e.Data, cc); err != nil {
 			return err
 		}
-		if r.conf, err = m.ApplyConfChange(rd.Group, cc); err != nil {
+		r.conf, err = m.ApplyConfChange(rd.Group, cc)
+		if err != nil {
 			return err
 		}
 		if _, err := r.log.CreateSnapshot(r.applied, r.conf, []byte(strings.Join(r.values, " "))); err != nil {

@@ -97,20 +97,25 @@ func prepare(cfg Config) (_ *Cluster, err error) {
 			c.Close()
 		}
 	}()
+
 	if c.dir == "" {
-		if c.dir, err = os.MkdirTemp("", "raftdv-cluster-"); err != nil {
+		c.dir, err = os.MkdirTemp("", "raftdv-cluster-")
+		if err != nil {
 			return nil, err
 		}
 		c.ownDir = true
 	}
+
 	if cfg.TLS || cfg.PeerTLS {
-		if c.peerTLS, err = makeTLS(filepath.Join(c.dir, "tls")); err != nil {
+		c.peerTLS, err = makeTLS(filepath.Join(c.dir, "tls"))
+		if err != nil {
 			return nil, err
 		}
 	}
 	if cfg.TLS {
 		c.tls = c.peerTLS
 	}
+
 	for range cfg.Size {
 		if _, err := c.addMember("new"); err != nil {
 			return nil, err
@@ -122,6 +127,7 @@ func prepare(cfg Config) (_ *Cluster, err error) {
 func (c *Cluster) addMember(state string) (*Member, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	name := fmt.Sprintf("m%d", c.created+1)
 	dir := filepath.Join(c.dir, name)
 	var place Placement
@@ -151,6 +157,7 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 	if place.Socket != "" {
 		urls[0] = "unix://" + place.Socket
 	}
+
 	certs := c.peerTLS
 	if certs != nil && place.Host != "" {
 		var err error
@@ -158,11 +165,19 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 			return nil, fmt.Errorf("issue certificate for %s: %w", name, err)
 		}
 	}
+
 	c.created++
 	m := &Member{
-		Name: name, Dir: dir,
-		ClientURL: urls[0], PeerURL: urls[1], httpURL: urls[2],
-		cluster: c, place: place, tls: certs, binary: cmp.Or(place.Binary, c.cfg.Binary), state: state,
+		Name:      name,
+		Dir:       dir,
+		ClientURL: urls[0],
+		PeerURL:   urls[1],
+		httpURL:   urls[2],
+		cluster:   c,
+		place:     place,
+		tls:       certs,
+		binary:    cmp.Or(place.Binary, c.cfg.Binary),
+		state:     state,
 	}
 	c.members = append(c.members, m)
 	return m, nil
@@ -196,14 +211,15 @@ func (c *Cluster) register(ctx context.Context, add addMethod) (*Member, error) 
 	if err != nil {
 		return nil, err
 	}
-	err = c.reconfigure(ctx, c.without(m), func(ctx context.Context, cli *clientv3.Client, now []*etcdserverpb.Member) error {
+
+	change := func(ctx context.Context, cli *clientv3.Client, now []*etcdserverpb.Member) error {
 		if slices.ContainsFunc(now, m.is) {
 			return nil
 		}
 		_, err := add(cli, ctx, []string{m.PeerURL})
 		return err
-	})
-	if err != nil {
+	}
+	if err := c.reconfigure(ctx, c.without(m), change); err != nil {
 		c.forget(m)
 		return nil, fmt.Errorf("add member %s to the cluster: %w", m.Name, err)
 	}
@@ -223,18 +239,20 @@ func (c *Cluster) Leave(ctx context.Context, m *Member) error {
 	if !slices.Contains(c.Members(), m) {
 		return fmt.Errorf("remove %s: not a member of the cluster", m.Name)
 	}
-	// Use the other members, because the removed one may exit before it responds.
-	err := c.reconfigure(ctx, c.without(m), func(ctx context.Context, cli *clientv3.Client, now []*etcdserverpb.Member) error {
+
+	change := func(ctx context.Context, cli *clientv3.Client, now []*etcdserverpb.Member) error {
 		i := slices.IndexFunc(now, m.is)
 		if i < 0 {
 			return nil
 		}
 		_, err := cli.MemberRemove(ctx, now[i].ID)
 		return err
-	})
-	if err != nil {
+	}
+	// Use the other members, because the removed one may exit before it responds.
+	if err := c.reconfigure(ctx, c.without(m), change); err != nil {
 		return fmt.Errorf("remove member %s from the cluster: %w", m.Name, err)
 	}
+
 	m.KillSidecar()
 	m.Stop()
 	c.forget(m)
@@ -249,12 +267,17 @@ func (m *Member) is(listed *etcdserverpb.Member) bool {
 // Retries are needed because etcd rejects changes until its members have been connected for a few
 // seconds. An attempt that timed out may still have taken effect, so change receives the current
 // member list.
-func (c *Cluster) reconfigure(ctx context.Context, through []*Member, change func(context.Context, *clientv3.Client, []*etcdserverpb.Member) error) error {
+func (c *Cluster) reconfigure(
+	ctx context.Context,
+	through []*Member,
+	change func(context.Context, *clientv3.Client, []*etcdserverpb.Member) error,
+) error {
 	cli, err := c.Client(through...)
 	if err != nil {
 		return err
 	}
 	defer cli.Close()
+
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.StartTimeout)
 	defer cancel()
 	t := time.NewTicker(probeEvery)
@@ -265,9 +288,11 @@ func (c *Cluster) reconfigure(ctx context.Context, through []*Member, change fun
 		if err == nil {
 			err = change(try, cli, list.Members)
 		}
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return nil
 		}
+
 		select {
 		case <-ctx.Done():
 			return err
@@ -386,11 +411,14 @@ func (c *Cluster) client(urls []string) (*clientv3.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.mu.Lock()
 	token := c.authToken
 	c.mu.Unlock()
+
 	again := backoff.DefaultConfig
-	again.BaseDelay, again.MaxDelay = redialFirst, redialMax
+	again.BaseDelay = redialFirst
+	again.MaxDelay = redialMax
 	options := []grpc.DialOption{
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: again, MinConnectTimeout: dialTimeout}),
 	}
@@ -436,6 +464,7 @@ func (c *Cluster) MoveLeader(ctx context.Context, m *Member) error {
 	if err != nil {
 		return err
 	}
+
 	cli, err := leader.Client()
 	if err != nil {
 		return err
@@ -455,10 +484,15 @@ func leads(ctx context.Context, m *Member) bool {
 // Close kills all members and removes the files that the cluster created. It is idempotent.
 func (c *Cluster) Close() {
 	c.close.Do(func() {
-		_ = c.each(func(m *Member) error { m.KillSidecar(); m.Kill(); return nil })
+		_ = c.each(func(m *Member) error {
+			m.KillSidecar()
+			m.Kill()
+			return nil
+		})
 		for _, p := range c.ports {
 			releasePort(p)
 		}
+
 		if c.ownDir {
 			os.RemoveAll(c.dir)
 			return

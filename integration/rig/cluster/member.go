@@ -94,16 +94,20 @@ func (m *Member) Start() error {
 	if err := os.MkdirAll(m.Dir, 0o755); err != nil {
 		return err
 	}
+
 	command := slices.Concat(m.place.Command, []string{m.binary}, m.args())
 	p, err := StartProcess(command[0], command[1:], environ(m.cluster.cfg.Env), m.LogPath(), m.place.Prepare)
 	if err != nil {
 		return fmt.Errorf("member %s: %w", m.Name, err)
 	}
-	if m.proc = p; m.sidecar != nil || m.cluster.cfg.Sidecar == nil {
+	m.proc = p
+	if m.sidecar != nil || m.cluster.cfg.Sidecar == nil {
 		return nil
 	}
+
 	command = slices.Concat(m.place.Command, m.cluster.cfg.Sidecar, []string{"--"}, m.args())
-	if m.sidecar, err = StartProcess(command[0], command[1:], environ(nil), m.SidecarLogPath(), nil); err != nil {
+	m.sidecar, err = StartProcess(command[0], command[1:], environ(nil), m.SidecarLogPath(), nil)
+	if err != nil {
 		return fmt.Errorf("sidecar of %s: %w", m.Name, err)
 	}
 	return nil

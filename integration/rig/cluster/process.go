@@ -26,10 +26,14 @@ func StartProcess(path string, args, env []string, logPath string, prepare func(
 	if err != nil {
 		return nil, err
 	}
+
 	cmd := exec.Command(path, args...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = env, log, log
+	cmd.Env = env
+	cmd.Stdout = log
+	cmd.Stderr = log
 	// A separate process group shields the members from Ctrl-C in the terminal.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
+
 	p := &Process{cmd: cmd, done: make(chan struct{})}
 	started := make(chan error)
 	goLocked(func() {
@@ -49,6 +53,7 @@ func StartProcess(path string, args, env []string, logPath string, prepare func(
 			close(p.done)
 		}
 	})
+
 	if err := <-started; err != nil {
 		return nil, fmt.Errorf("start %s: %w", path, err)
 	}

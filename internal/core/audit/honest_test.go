@@ -60,8 +60,10 @@ func (w *world) start(i int) {
 
 func (w *world) byzantineID() fabric.MemberID { return fabric.MemberID(len(w.nodes) + 1) }
 
+// inject queues m for node i, as a direct message from the Byzantine member.
 func (w *world) inject(i int, m Message) {
-	w.nodes[i].in.Packets = append(w.nodes[i].in.Packets, Packet{w.byzantineID(), true, m.Bytes()})
+	in := &w.nodes[i].in
+	in.Packets = append(in.Packets, Packet{Peer: w.byzantineID(), Direct: true, Body: m.Bytes()})
 }
 
 func (w *world) advance(d time.Duration) {
@@ -73,9 +75,19 @@ func (w *world) advance(d time.Duration) {
 	}
 }
 
+// step runs n's auditor on its queued input, and queues the resulting packets for their receivers.
 func (w *world) step(n *node) {
 	in := n.in
-	n.in, in.Now, in.Peers = Input{}, w.now, []Peer{{ID: w.byzantineID(), Incarnation: 1, Signs: true, Reachable: w.byzantineReachable, LastReceived: w.now, Summary: w.byzantineSummary}}
+	n.in = Input{}
+	in.Now = w.now
+	in.Peers = []Peer{{
+		ID:           w.byzantineID(),
+		Incarnation:  1,
+		Signs:        true,
+		Reachable:    w.byzantineReachable,
+		LastReceived: w.now,
+		Summary:      w.byzantineSummary,
+	}}
 	for _, o := range w.nodes {
 		if p := o.peer; o != n {
 			if !w.lost(p.ID, n.peer.ID) {
@@ -84,6 +96,7 @@ func (w *world) step(n *node) {
 			in.Peers = append(in.Peers, p)
 		}
 	}
+
 	in.Commit = n.commit
 	out := n.Step(&in)
 	n.out = out
@@ -91,11 +104,13 @@ func (w *world) step(n *node) {
 		n.saved = out.SaveKeys
 	}
 
-	n.peer.Summary, w.findings = out.Summary, append(w.findings, out.Findings...)
+	n.peer.Summary = out.Summary
+	w.findings = append(w.findings, out.Findings...)
 	for _, p := range out.Packets {
-		if w.sent = append(w.sent, p.Body); p.Peer != w.byzantineID() && !w.lost(n.peer.ID, p.Peer) {
+		w.sent = append(w.sent, p.Body)
+		if p.Peer != w.byzantineID() && !w.lost(n.peer.ID, p.Peer) {
 			to := &w.nodes[p.Peer-1].in
-			to.Packets = append(to.Packets, Packet{n.peer.ID, true, p.Body})
+			to.Packets = append(to.Packets, Packet{Peer: n.peer.ID, Direct: true, Body: p.Body})
 		}
 	}
 }
@@ -164,24 +179,31 @@ func pick[T any](rng *rand.Rand, from []T) T { return from[rng.IntN(len(from))] 
 func (f *framer) frame() {
 	for _, b := range f.w.sent {
 		m := must(ParseMessage(b))
-		if f.statements = append(f.statements, m.Statements...); m.Key != nil {
+		f.statements = append(f.statements, m.Statements...)
+		if m.Key != nil {
 			f.keys = append(f.keys, m.Key)
 		}
 	}
-	if f.w.sent = nil; len(f.keys) == 0 || len(f.statements) == 0 {
+	f.w.sent = nil
+	if len(f.keys) == 0 || len(f.statements) == 0 {
 		return
 	}
+
 	key := pick(f.rng, f.keys)
-	e, forger := &Evidence{Key: key, A: pick(f.rng, f.statements), B: pick(f.rng, f.statements)}, signerOf(key.Member, 999, nil)
+	e := &Evidence{Key: key, A: pick(f.rng, f.statements), B: pick(f.rng, f.statements)}
+	forger := signerOf(key.Member, 999, nil)
 	switch f.rng.IntN(4) {
 	case 0:
 		e = twoVotes(forger)
 	case 1:
-		e = twoVotes(&Signer{key, forger.private})
+		e = twoVotes(&Signer{Key: key, private: forger.private})
 	}
-	p := Packet{f.w.byzantineID(), true, (&Message{Key: e.Key, Statements: []*Statement{e.A, e.B}, Evidence: e}).Bytes()}
+
+	m := Message{Key: e.Key, Statements: []*Statement{e.A, e.B}, Evidence: e}
+	p := Packet{Peer: f.w.byzantineID(), Direct: true, Body: m.Bytes()}
 	if f.rng.IntN(2) == 0 {
-		p.Peer, p.Direct = key.Member, false
+		p.Peer = key.Member
+		p.Direct = false
 	}
 	to := &pick(f.rng, f.w.nodes).in
 	to.Packets = append(to.Packets, p)

@@ -23,7 +23,7 @@ type earlyCluster struct {
 	voters []fabric.MemberID
 	nodes  map[uint64]*earlyNode
 	wire   []*raftpb.Message
-	// modifies the published early commit section, if not nil
+	// alterSection, if not nil, modifies each published early commit section.
 	alterSection func(n *earlyNode, s *wire.EarlyCommitSection)
 	applied      map[uint64]string // first entry that any member applied at each index
 	divergence   string            // describes a conflicting applied entry, if there was one
@@ -64,12 +64,14 @@ func (c *earlyCluster) start(id uint64, empty bool) *earlyNode {
 		for _, v := range c.voters {
 			conf.Voters = append(conf.Voters, uint64(v))
 		}
-		if err := disk.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: conf}}); err != nil {
+		metadata := &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: conf}
+		if err := disk.ApplySnapshot(&raftpb.Snapshot{Metadata: metadata}); err != nil {
 			c.t.Fatal(err)
 		}
 		if err := disk.SetHardState(&raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(1))}); err != nil {
 			c.t.Fatal(err)
 		}
+
 		life := uint64(0)
 		if n != nil {
 			life = n.incarnation
@@ -77,22 +79,44 @@ func (c *earlyCluster) start(id uint64, empty bool) *earlyNode {
 		n = &earlyNode{id: id, disk: disk, applied: 1, incarnation: life}
 		c.nodes[id] = n
 	}
-	rn, err := raft.NewRawNode(&raft.Config{ID: id, ElectionTick: 10, HeartbeatTick: 1, Storage: n.disk, Applied: n.applied, MaxInflightMsgs: 100,
-		MaxCommittedSizePerReady: math.MaxUint64, Logger: &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)}})
+
+	rn, err := raft.NewRawNode(&raft.Config{
+		ID:                       id,
+		ElectionTick:             10,
+		HeartbeatTick:            1,
+		Storage:                  n.disk,
+		Applied:                  n.applied,
+		MaxInflightMsgs:          100,
+		MaxCommittedSizePerReady: math.MaxUint64,
+		Logger:                   &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
+	})
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	n.incarnation++
-	n.rn, n.down, n.leads = rn, false, false
+	n.rn = rn
+	n.down = false
+	n.leads = false
 	n.testEngine = newTestEngine(c.t, fabric.MemberID(id), func(cfg *Config) {
-		cfg.Incarnation, cfg.RaftTimeout, cfg.QuorumReads, cfg.EarlyCommit = n.incarnation, 1000*ms, true, true
+		cfg.Incarnation = n.incarnation
+		cfg.RaftTimeout = 1000 * ms
+		cfg.QuorumReads = true
+		cfg.EarlyCommit = true
 	})
 	for _, o := range c.voters {
 		if uint64(o) != id {
 			n.meet(o)
-			n.Handshake(n.now(), o, 1, Features{Rows: true, Elections: true, Proposals: true, QuorumReads: true, EarlyCommit: true})
+			n.Handshake(n.now(), o, 1, Features{
+				Rows:        true,
+				Elections:   true,
+				Proposals:   true,
+				QuorumReads: true,
+				EarlyCommit: true,
+			})
 		}
 	}
+
 	// The configuration never changes in these tests.
 	n.Configured(n.now(), election.Members{Voters: c.voters, Applied: 1000})
 	n.positions.markWaiting()
@@ -121,6 +145,7 @@ func (c *earlyCluster) work(n *earlyNode) {
 		if rd.SoftState != nil {
 			n.leads = rd.RaftState == raft.StateLeader
 		}
+
 		if rd.HardState != nil && !raft.IsEmptyHardState(rd.HardState) {
 			if err := n.disk.SetHardState(rd.HardState); err != nil {
 				c.t.Fatal(err)
@@ -130,14 +155,18 @@ func (c *earlyCluster) work(n *earlyNode) {
 			c.t.Fatal(err)
 		}
 		n.Stored(n.now(), rd.Snapshot, rd.Entries)
+
 		for _, e := range rd.CommittedEntries {
 			is := fmt.Sprintf("%d/%s", e.GetTerm(), e.GetData())
 			if was, ok := c.applied[e.GetIndex()]; ok && was != is {
-				c.divergence = fmt.Sprintf("member %d applied %s at index %d, where another member applied %s", n.id, is, e.GetIndex(), was)
+				c.divergence = fmt.Sprintf("member %d applied %s at index %d, where another member applied %s",
+					n.id, is, e.GetIndex(), was)
 			}
-			c.applied[e.GetIndex()], n.applied = is, e.GetIndex()
+			c.applied[e.GetIndex()] = is
+			n.applied = e.GetIndex()
 		}
 		n.states = append(n.states, rd.ReadStates...)
+
 		for _, f := range n.Send(n.now(), rd.Messages, nil) {
 			if f.By != ByRow {
 				c.wire = append(c.wire, f.M)
@@ -155,6 +184,7 @@ func (c *earlyCluster) run(pass func(m *raftpb.Message) bool) {
 		for _, id := range c.voters {
 			c.work(c.nodes[uint64(id)])
 		}
+
 		moved := c.rows()
 		now := c.wire
 		c.wire = nil
@@ -167,6 +197,7 @@ func (c *earlyCluster) run(pass func(m *raftpb.Message) bool) {
 				c.work(to) // Process the message now, so that the filter function pass sees the current log.
 			}
 		}
+
 		if !moved && len(c.wire) == 0 {
 			return
 		}
@@ -181,6 +212,7 @@ func (c *earlyCluster) rows() (moved bool) {
 		if from.down {
 			continue
 		}
+
 		rows, _ := from.published()
 		for i := range rows {
 			c.alter(from, &rows[i])
@@ -189,6 +221,7 @@ func (c *earlyCluster) rows() (moved bool) {
 				if to == from || to.down || to.dropsRows {
 					continue
 				}
+
 				moved = true
 				msgs, err := to.Row(to.now(), &rows[i], udp, nil)
 				if err != nil {
@@ -245,7 +278,8 @@ func (c *earlyCluster) put(n *earlyNode, data string) {
 }
 
 func (c *earlyCluster) crash(id uint64) {
-	c.nodes[id].down, c.wire = true, nil
+	c.nodes[id].down = true
+	c.wire = nil
 }
 
 // cut removes the entries at and above index from m. It always returns true.
@@ -344,13 +378,16 @@ func TestEntryOfEarlierTermIsNotCommittedEarly(t *testing.T) {
 // index, while the leader l does not yet consider it committed.
 func ahead(t *testing.T) (c *earlyCluster, l, f *earlyNode, index uint64) {
 	c = newEarlyCluster(t, 3)
-	l, f = c.lead(1, all), c.nodes[2]
+	l = c.lead(1, all)
+	f = c.nodes[2]
 	c.run(all)
+
 	l.dropsRows = true
 	c.put(f, "w")
 	c.run(all)
 	if l.applied >= f.applied || len(f.earlyCommits) == 0 || l.Reads.Floor() < f.applied {
-		t.Fatalf("setup failed: leader has applied %d with floor %d, follower has applied %d with early commits %v", l.applied, l.Reads.Floor(), f.applied, f.earlyCommits)
+		t.Fatalf("setup failed: leader has applied %d with floor %d, follower has applied %d with early commits %v",
+			l.applied, l.Reads.Floor(), f.applied, f.earlyCommits)
 	}
 	return c, l, f, f.applied
 }
@@ -577,7 +614,8 @@ func (p *testEngine) early() (s wire.EarlyCommitSection) {
 
 func inTerm6(kind raftpb.MessageType, commit uint64) *raftpb.Message {
 	m := message(kind, 1, 2, 10)
-	m.Term, m.Commit = new(uint64(6)), &commit
+	m.Term = new(uint64(6))
+	m.Commit = &commit
 	return m
 }
 

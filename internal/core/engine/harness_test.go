@@ -35,21 +35,34 @@ type testEngine struct {
 func newTestEngine(t testing.TB, self fabric.MemberID, change func(*Config), peers ...fabric.MemberID) *testEngine {
 	t.Helper()
 	cfg := Config{
-		Self: self, Incarnation: 1, Rafthttp: true,
-		Ports: []reach.Fabric{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, MaxFrame: 32 << 20}, {Relay: true, MaxFrame: 32 << 20}},
+		Self:        self,
+		Incarnation: 1,
+		Rafthttp:    true,
+		Ports: []reach.Fabric{
+			udp:    {Datagrams: true, MaxFrame: 4 << 20},
+			stream: {Stream: true, MaxFrame: 32 << 20},
+			relay:  {Relay: true, MaxFrame: 32 << 20},
+		},
 		Order: endpoint.Config{
-			Settings: endpoint.Settings{Settings: barrier.Settings{Self: self, Incarnation: 1, ExternalConfig: true, NewMember: true}},
-			Detector: barrier.DetectorConfig{SuspectAfter: reach.SuspectAfter}, Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms,
+			Settings: endpoint.Settings{
+				Settings: barrier.Settings{Self: self, Incarnation: 1, ExternalConfig: true, NewMember: true},
+			},
+			Detector:      barrier.DetectorConfig{SuspectAfter: reach.SuspectAfter},
+			Heartbeat:     10 * ms,
+			IdleHeartbeat: 200 * ms,
 		},
 	}
 	if change != nil {
 		change(&cfg)
 	}
+
 	p := &testEngine{t: t, at: ms}
 	var err error
-	if p.Engine, err = New(cfg, p.now()); err != nil {
+	p.Engine, err = New(cfg, p.now())
+	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, id := range peers {
 		p.meet(id)
 	}
@@ -71,15 +84,19 @@ func (p *testEngine) now() endpoint.Instant {
 
 // pass advances the clock by d and calls Advance at every deadline.
 func (p *testEngine) pass(d time.Duration) {
-	for end := p.at + d; ; {
-		if due := max(p.Deadline(), p.at); due > end {
+	end := p.at + d
+	for {
+		due := max(p.Deadline(), p.at)
+		if due > end {
 			p.at = end
 			return
-		} else if p.at = due; due == end {
-			p.Advance(p.now())
+		}
+
+		p.at = due
+		p.Advance(p.now())
+		if due == end {
 			return
 		}
-		p.Advance(p.now())
 	}
 }
 
@@ -95,16 +112,19 @@ func (p *testEngine) send(m *raftpb.Message) *Frame {
 
 // published returns all pending rows and their destinations by port.
 func (p *testEngine) published() (rows []fabric.Row, to map[int][]fabric.MemberID) {
-	if to = map[int][]fabric.MemberID{}; p.Outbox.HasBroadcast() {
+	to = map[int][]fabric.MemberID{}
+	if p.Outbox.HasBroadcast() {
 		p.Observe(p.now(), nil)
 	}
+
 	for {
 		row, port, ids, ok := p.NextRow(p.now())
 		if !ok {
 			return rows, to
 		}
 		row.Sections = append([]byte(nil), row.Sections...)
-		rows, to[port] = append(rows, row), append(to[port], ids...)
+		rows = append(rows, row)
+		to[port] = append(to[port], ids...)
 	}
 }
 
@@ -127,6 +147,7 @@ func (p *testEngine) beginViews(voters ...fabric.MemberID) {
 	cfg := barrier.Config{Epoch: 1, Voters: voters}
 	s := p.cfg.Order.Settings.Settings
 	s.Config = cfg
+
 	saved, err := barrier.InitialState(s)
 	if err == nil {
 		err = p.BeginViews(p.now(), cfg, saved)
@@ -141,6 +162,7 @@ func arbitrated(c *Config) {
 	c.Elections = &election.Config{Self: c.Self, SuspectAfter: reach.SuspectAfter, PreVote: true, CheckQuorum: true}
 }
 
+// elect turns on arbitrated elections among the given voters.
 func (p *testEngine) elect(voters ...fabric.MemberID) {
 	p.t.Helper()
 	if err := p.SetMembers(p.now(), election.Members{Voters: voters}); err != nil {
@@ -149,12 +171,19 @@ func (p *testEngine) elect(voters ...fabric.MemberID) {
 	p.SetMode(p.now(), election.On)
 }
 
+// message returns a raft message of term 5.
 func message(kind raftpb.MessageType, from, to, index uint64) *raftpb.Message {
 	return &raftpb.Message{Type: kind.Enum(), From: new(from), To: new(to), Term: new(uint64(5)), Index: new(index)}
 }
 
+// proposal12 returns a proposal that member 1 forwards to member 2.
 func proposal12(data string) *raftpb.Message {
-	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Entries: []*raftpb.Entry{{Data: []byte(data)}}}
+	return &raftpb.Message{
+		Type:    raftpb.MsgProp.Enum(),
+		From:    new(uint64(1)),
+		To:      new(uint64(2)),
+		Entries: []*raftpb.Entry{{Data: []byte(data)}},
+	}
 }
 
 func TestEveryOutputFieldMakesIdleFalse(t *testing.T) {

@@ -36,10 +36,12 @@ type waiting struct {
 func (l *slowLink) send(m *raftpb.Message) {
 	f := &Frame{M: m}
 	if l.testEngine != nil {
-		if f = l.testEngine.send(m); f == nil {
+		f = l.testEngine.send(m)
+		if f == nil {
 			return
 		}
 	}
+
 	size := wire.EntriesSize(f.M) + 60
 	if l.queued+size > l.most {
 		l.refusals++
@@ -50,7 +52,10 @@ func (l *slowLink) send(m *raftpb.Message) {
 		}
 		return
 	}
-	l.queue, l.queued, l.sent = append(l.queue, waiting{f.M, f.Ticket, size}), l.queued+size, l.sent+size
+
+	l.queue = append(l.queue, waiting{m: f.M, ticket: f.Ticket, left: size})
+	l.queued += size
+	l.sent += size
 }
 
 // pass advances the link by one millisecond and returns the messages that arrived.
@@ -59,12 +64,16 @@ func (l *slowLink) pass() (arrived []*raftpb.Message) {
 		l.testEngine.pass(ms)
 		l.lost = l.lost || len(l.Take().Unreachable) > 0
 	}
+
 	for b := l.rate; b > 0 && len(l.queue) > 0; {
 		w := &l.queue[0]
 		n := min(b, w.left)
-		b, w.left, l.queued = b-n, w.left-n, l.queued-n
+		b -= n
+		w.left -= n
+		l.queued -= n
 		if w.left == 0 {
-			if arrived = append(arrived, w.m); w.ticket != 0 {
+			arrived = append(arrived, w.m)
+			if w.ticket != 0 {
 				l.Settled(l.now(), 3, w.ticket, false)
 			}
 			l.queue = l.queue[1:]
@@ -86,17 +95,28 @@ func newSlowGroup(t *testing.T, link *slowLink, entries, size int, options ...fu
 	g := &slowGroup{t: t, link: link, back: make([][]*raftpb.Message, 10)}
 	for i := range g.logs {
 		s := raft.NewMemoryStorage()
-		start := &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}}
+		start := &raftpb.SnapshotMetadata{
+			Index:     new(uint64(1)),
+			Term:      new(uint64(1)),
+			ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}},
+		}
 		if err := s.ApplySnapshot(&raftpb.Snapshot{Metadata: start}); err != nil {
 			t.Fatal(err)
 		}
 		_ = s.SetHardState(&raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(1))})
 		g.logs[i] = s
 	}
+
 	node := func(id uint64, s *raft.MemoryStorage) *raft.RawNode {
 		c := &raft.Config{
-			ID: id, ElectionTick: 1 << 20, HeartbeatTick: 1, Storage: s, MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 512, Applied: 1,
-			Logger: &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
+			ID:              id,
+			ElectionTick:    1 << 20,
+			HeartbeatTick:   1,
+			Storage:         s,
+			MaxSizePerMsg:   1 << 20,
+			MaxInflightMsgs: 512,
+			Applied:         1,
+			Logger:          &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
 		}
 		for _, option := range options {
 			option(c)
@@ -107,10 +127,17 @@ func newSlowGroup(t *testing.T, link *slowLink, entries, size int, options ...fu
 		}
 		return n
 	}
-	g.leader, g.third = node(1, g.logs[0]), node(3, g.logs[1])
+
+	g.leader = node(1, g.logs[0])
+	g.third = node(3, g.logs[1])
 	_ = g.leader.Campaign()
 	g.lead(false)
-	_ = g.leader.Step(&raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(2))})
+	_ = g.leader.Step(&raftpb.Message{
+		Type: raftpb.MsgVoteResp.Enum(),
+		From: new(uint64(2)),
+		To:   new(uint64(1)),
+		Term: new(uint64(2)),
+	})
 	for range entries {
 		_ = g.leader.Propose(make([]byte, size))
 		g.lead(false)
@@ -127,9 +154,21 @@ func (g *slowGroup) lead(there bool) {
 		for _, m := range rd.Messages {
 			switch {
 			case m.GetTo() == 2 && m.GetType() == raftpb.MsgApp:
-				g.answer(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: m.To, To: m.From, Term: m.Term, Index: new(m.GetIndex() + uint64(len(m.Entries)))})
+				g.answer(&raftpb.Message{
+					Type:  raftpb.MsgAppResp.Enum(),
+					From:  m.To,
+					To:    m.From,
+					Term:  m.Term,
+					Index: new(m.GetIndex() + uint64(len(m.Entries))),
+				})
 			case m.GetTo() == 2 && m.GetType() == raftpb.MsgHeartbeat:
-				g.answer(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: m.To, To: m.From, Term: m.Term, Context: m.Context})
+				g.answer(&raftpb.Message{
+					Type:    raftpb.MsgHeartbeatResp.Enum(),
+					From:    m.To,
+					To:      m.From,
+					Term:    m.Term,
+					Context: m.Context,
+				})
 			case m.GetTo() == 3 && there && m.GetType() == raftpb.MsgApp:
 				g.link.send(m)
 			case m.GetTo() == 3 && there: // Messages other than appends bypass the slow queue.
@@ -158,6 +197,7 @@ func (g *slowGroup) millisecond() {
 		}
 		g.third.Advance(rd)
 	}
+
 	now := g.back[0]
 	g.back = append(g.back[1:], nil)
 	for _, m := range now {
@@ -180,6 +220,7 @@ func (g *slowGroup) catchUp(reads, limit int) int {
 		if reads > 0 && now%(1000/reads) == 0 {
 			g.leader.ReadIndex([]byte{byte(now), byte(now >> 8), byte(now >> 16), 1})
 		}
+
 		g.lead(true)
 		g.millisecond()
 		mine, _ := g.logs[0].LastIndex()
@@ -265,8 +306,17 @@ func TestLimitInflightKeepsLowerLimitsAndRoomForOneMessage(t *testing.T) {
 	}
 }
 
+// appendOf returns a MsgApp from member 1 to member 2 with the entries (from, to].
 func appendOf(term, from, to uint64) *raftpb.Message {
-	m := &raftpb.Message{Type: raftpb.MsgApp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(term), Index: new(from), LogTerm: new(term), Commit: new(uint64(1))}
+	m := &raftpb.Message{
+		Type:    raftpb.MsgApp.Enum(),
+		From:    new(uint64(1)),
+		To:      new(uint64(2)),
+		Term:    new(term),
+		Index:   new(from),
+		LogTerm: new(term),
+		Commit:  new(uint64(1)),
+	}
 	for i := from + 1; i <= to; i++ {
 		m.Entries = append(m.Entries, &raftpb.Entry{Index: new(i), Term: new(term)})
 	}

@@ -43,6 +43,7 @@ func newDetectingEngine(t *testing.T, start wire.LogPosition) *testEngine {
 		c.RaftTimeout = electionTimeout
 	})
 	p.Position(start.Term, start.LastTerm, start.LastIndex)
+
 	for _, id := range []fabric.MemberID{1, 2} {
 		p.meet(id)
 		p.Handshake(p.now(), id, 1, Features{Rows: true, Elections: true, Rollback: true})
@@ -57,7 +58,8 @@ func newDetectingEngine(t *testing.T, start wire.LogPosition) *testEngine {
 func (p *testEngine) receiveRollbackRow(id fabric.MemberID, version uint64, s wire.RollbackSection) {
 	p.t.Helper()
 	sections := s.AppendSection(wire.NewRowWriter(id).AppendSection(nil), fabric.MaxRowSections, 0)
-	if _, err := p.Row(p.now(), &fabric.Row{Owner: id, Incarnation: 1, Version: version, Sections: sections}, udp, nil); err != nil {
+	row := &fabric.Row{Owner: id, Incarnation: 1, Version: version, Sections: sections}
+	if _, err := p.Row(p.now(), row, udp, nil); err != nil {
 		p.t.Fatal(err)
 	}
 }
@@ -68,7 +70,10 @@ func (p *testEngine) receiveAnswer(id fabric.MemberID, own, past wire.LogPositio
 	p.t.Helper()
 	r := peerHistory{past: past}
 	r.checkStart(p.Rollback.startPosition, own.Term)
-	p.receiveRollbackRow(id, 1, wire.RollbackSection{Position: own, Answers: []wire.RollbackAnswer{{Member: 3, Incarnation: 1, Previous: past, FenceTerm: r.fenceTerm}}})
+	p.receiveRollbackRow(id, 1, wire.RollbackSection{
+		Position: own,
+		Answers:  []wire.RollbackAnswer{{Member: 3, Incarnation: 1, Previous: past, FenceTerm: r.fenceTerm}},
+	})
 }
 
 func newMessage(kind raftpb.MessageType, from, to, term uint64, change func(m *raftpb.Message)) *raftpb.Message {
@@ -84,7 +89,10 @@ func accept(to, term, index uint64) *raftpb.Message {
 }
 
 func vote(from, term, logTerm, index uint64) *raftpb.Message {
-	return newMessage(raftpb.MsgVote, from, 3, term, func(m *raftpb.Message) { m.LogTerm, m.Index = &logTerm, &index })
+	return newMessage(raftpb.MsgVote, from, 3, term, func(m *raftpb.Message) {
+		m.LogTerm = &logTerm
+		m.Index = &index
+	})
 }
 
 // delivers passes m to the engine and reports whether it may be passed on to raft.

@@ -29,6 +29,7 @@ type cluster struct {
 	drop func(from fabric.MemberID, f Frame) bool
 }
 
+// A host is a core with the storage and the state machines of its replicas.
 type host struct {
 	*Core
 	stores  map[ID]*raft.MemoryStorage
@@ -49,7 +50,11 @@ func newStore() *raft.MemoryStorage { return storeAt(1, 1, 2, 3) }
 func storeAt(index uint64, voters ...uint64) *raft.MemoryStorage {
 	s := raft.NewMemoryStorage()
 	one := uint64(1)
-	_ = s.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &one, ConfState: &raftpb.ConfState{Voters: voters}}})
+	_ = s.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{
+		Index:     &index,
+		Term:      &one,
+		ConfState: &raftpb.ConfState{Voters: voters},
+	}})
 	_ = s.SetHardState(&raftpb.HardState{Term: &one, Commit: &index})
 	return s
 }
@@ -69,6 +74,7 @@ func newCluster(t testing.TB, groups int) *cluster {
 			c.add(id, g, newStore())
 		}
 	}
+
 	c.run(time.Second)
 	return c
 }
@@ -85,6 +91,7 @@ func (c *cluster) must(err error) {
 	}
 }
 
+// run advances the clock by d in steps of 5 ms. At each step the hosts work until all are idle.
 func (c *cluster) run(d time.Duration) {
 	for end := c.now + d; ; c.now += 5 * time.Millisecond {
 		for busy := true; busy; {
@@ -99,6 +106,8 @@ func (c *cluster) run(d time.Duration) {
 	}
 }
 
+// turn lets a host handle its timers, a batch and its outgoing frames. It reports whether the host
+// finished a batch or sent a frame.
 func (c *cluster) turn(id fabric.MemberID) (busy bool) {
 	h := c.hosts[id]
 	if h.down {
@@ -107,16 +116,19 @@ func (c *cluster) turn(id fabric.MemberID) (busy bool) {
 	if h.Deadline() <= c.now {
 		h.Tick(c.now)
 	}
+
 	batch := h.Ready(c.now)
 	for _, rd := range batch {
 		if rd.Err != nil {
 			h.errs = append(h.errs, rd.Err)
 		}
 		h.removed = h.removed || rd.Removed
+
 		c.must(h.stores[rd.Group].Append(rd.Entries))
 		if !raft.IsEmptyHardState(rd.HardState) {
 			c.must(h.stores[rd.Group].SetHardState(rd.HardState))
 		}
+
 		for _, e := range rd.CommittedEntries {
 			if e.GetType() == raftpb.EntryConfChange {
 				cc := &raftpb.ConfChange{}
@@ -131,15 +143,18 @@ func (c *cluster) turn(id fabric.MemberID) (busy bool) {
 			h.reads = append(h.reads, string(s.RequestCtx))
 		}
 	}
+
 	if batch != nil {
 		h.batchEnd = c.now + h.batchTime
 	}
-	if busy = len(h.batch) > 0 && c.now >= h.batchEnd; busy {
+	busy = len(h.batch) > 0 && c.now >= h.batchEnd
+	if busy {
 		h.Advance(c.now)
 	}
+
 	frames := h.Frames(c.now)
 	for _, f := range frames {
-		lost := c.hosts[f.To].down || c.drop != nil && c.drop(id, f)
+		lost := c.hosts[f.To].down || (c.drop != nil && c.drop(id, f))
 		if !lost {
 			c.must(c.hosts[f.To].Receive(c.now, id, f.Body))
 		}

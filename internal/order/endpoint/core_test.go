@@ -34,9 +34,9 @@ var worlds = flag.Int("worlds", 40, "number of seeds per group size in TestRando
 type node struct {
 	core    *core
 	disk    []byte
-	pending []byte
-	log     []Event // events since the view in which the current instance joined
-	inView  []Event
+	pending []byte           // the state that is being written to disk
+	log     []Event          // events since the view in which the current instance joined
+	inView  []Event          // messages delivered in the current view
 	bodies  map[string]bool  // the bodies of inView
 	view    *barrier.View    // the view in which inView was delivered
 	passed  fabric.Timestamp // highest value that deliveredUpTo has returned
@@ -49,17 +49,18 @@ type world struct {
 	links        [][]Send // indexed by from*n + to
 	rows         []string // last row read over each link, indexed like links
 	incarnations uint64
-	sent         map[string]barrier.Instance // sender of each message body
-	ends         map[[2]barrier.ViewID][]string
-	own          map[barrier.ViewID][]string // messages that their own senders have delivered
-	kept         map[barrier.ViewID][]string // messages delivered in each view that a majority of its voters survived
-	has          map[barrier.Instance]map[string]bool
-	tamper       func(*node, *coreOutput)
+	sent         map[string]barrier.Instance          // sender of each message body
+	ends         map[[2]barrier.ViewID][]string       // messages delivered in a view, by that view and its successor
+	own          map[barrier.ViewID][]string          // messages that their own senders have delivered
+	kept         map[barrier.ViewID][]string          // messages of each view that a majority of its voters survived
+	has          map[barrier.Instance]map[string]bool // messages that each instance has received
+	tamper       func(*node, *coreOutput)             // if not nil, plants a bug in a core's output
 	window       int
 	err          error
 	unchecked    bool // disables the checkers, so that bodies are not retained
 }
 
+// fail records a violation, unless one is already recorded.
 func (w *world) fail(kind error, format string, args ...any) {
 	if w.err == nil {
 		w.err = fmt.Errorf("%w: %s", kind, fmt.Sprintf(format, args...))
@@ -76,22 +77,39 @@ func newWorld(n int) *world {
 
 // newWorldOf returns a world in which no member has started yet.
 func newWorldOf(n int) *world {
-	w := &world{window: window, links: make([][]Send, n*n), rows: make([]string, n*n), sent: map[string]barrier.Instance{},
-		own: map[barrier.ViewID][]string{}, kept: map[barrier.ViewID][]string{},
-		ends: map[[2]barrier.ViewID][]string{}, has: map[barrier.Instance]map[string]bool{}}
+	w := &world{
+		window: window,
+		links:  make([][]Send, n*n),
+		rows:   make([]string, n*n),
+		sent:   map[string]barrier.Instance{},
+		own:    map[barrier.ViewID][]string{},
+		kept:   map[barrier.ViewID][]string{},
+		ends:   map[[2]barrier.ViewID][]string{},
+		has:    map[barrier.Instance]map[string]bool{},
+	}
 	for range n {
 		w.nodes = append(w.nodes, &node{})
 	}
 	return w
 }
 
+// start starts a new incarnation of node i from its disk. fresh marks it as a new member.
 func (w *world) start(i int, fresh bool) {
 	w.incarnations++
 	cfg := barrier.Config{Epoch: 1}
 	for k := range w.nodes {
 		cfg.Voters = append(cfg.Voters, fabric.MemberID(k+1))
 	}
-	s := Settings{Settings: barrier.Settings{Self: fabric.MemberID(i + 1), Incarnation: w.incarnations, Config: cfg, NewMember: fresh}, Window: window}
+	s := Settings{
+		Settings: barrier.Settings{
+			Self:        fabric.MemberID(i + 1),
+			Incarnation: w.incarnations,
+			Config:      cfg,
+			NewMember:   fresh,
+		},
+		Window: window,
+	}
+
 	c, err := newCore(s, w.nodes[i].disk)
 	if err != nil {
 		panic(err)
@@ -100,29 +118,37 @@ func (w *world) start(i int, fresh bool) {
 	w.act(i)
 }
 
+// name returns the body of the message with the given sender and number.
 func name(l barrier.Instance, number uint64) string { return fmt.Sprintf("%v:%d", l, number) }
 
+// act takes the output of node i, checks its events, and queues its disk write and its frames.
 func (w *world) act(i int) {
 	n := w.nodes[i]
 	o := n.core.take()
 	if w.tamper != nil {
 		w.tamper(n, &o)
 	}
+
 	if o.Save != nil {
 		n.pending = o.Save
 	}
 	for _, f := range o.Faults {
 		w.fail(errB2, "%v: %v", f.Member, f.Err)
 	}
+
+	isView := func(e Event) bool { return e.View != nil }
 	for k, e := range o.Events {
 		w.event(n, e)
-		if e.Class == fabric.ClassSafe && !e.Safe && !slices.ContainsFunc(o.Events[k:], func(e Event) bool { return e.View != nil }) {
+		early := e.Class == fabric.ClassSafe && !e.Safe
+		if early && !slices.ContainsFunc(o.Events[k:], isView) {
 			w.fail(errO3, "%q was delivered at %v before it was safe", e.Body, n.core.barrier.Self())
 		}
 	}
+
 	for _, s := range o.Sends {
 		for _, to := range s.To {
-			w.links[i*len(w.nodes)+int(to-1)] = append(w.links[i*len(w.nodes)+int(to-1)], s)
+			link := i*len(w.nodes) + int(to-1)
+			w.links[link] = append(w.links[link], s)
 		}
 	}
 	w.watch(n)
@@ -134,12 +160,14 @@ func (w *world) watch(n *node) {
 	if w.unchecked {
 		return
 	}
+
 	if passed := n.core.deliveredUpTo(); n.passed.Before(passed) {
 		n.passed = passed
 	}
 	if k := n.core.rank; k >= 0 && len(n.core.streams[k].messages) > w.window {
 		w.fail(errO5, "%v retains %d frames", n.core.barrier.Self(), len(n.core.streams[k].messages))
 	}
+
 	for k := range n.core.streams {
 		for _, l := range slices.Backward(n.core.streams[k].messages) {
 			if w.has[n.core.barrier.Self()][string(l.body)] { // all earlier frames are already recorded too
@@ -150,6 +178,7 @@ func (w *world) watch(n *node) {
 	}
 }
 
+// mark records that l has received a message.
 func (w *world) mark(l barrier.Instance, body string) {
 	if w.has[l] == nil {
 		w.has[l] = map[string]bool{}
@@ -157,41 +186,54 @@ func (w *world) mark(l barrier.Instance, body string) {
 	w.has[l][body] = true
 }
 
+// event records a view or message that n has delivered, and checks the invariants of delivery.
 func (w *world) event(n *node, e Event) {
 	if w.unchecked {
 		n.log = append(n.log, Event{View: e.View})
 		return
 	}
+
 	n.log = append(n.log, e)
 	if e.View != nil {
 		if e.View.Stayed {
-			former := barrier.ViewID{Origin: e.View.View.Origin, Number: e.View.View.Number - 1, Hash: e.View.View.PreviousHash}
-			w.end([2]barrier.ViewID{former, e.View.View.ID()}, n)
+			former := barrier.ViewID{
+				Origin: e.View.View.Origin,
+				Number: e.View.View.Number - 1,
+				Hash:   e.View.View.PreviousHash,
+			}
+			change := [2]barrier.ViewID{former, e.View.View.ID()}
+			w.end(change, n)
 			if majorityStays(n.view, e.View.View) && w.kept[former] == nil {
-				w.kept[former] = append([]string{}, w.ends[[2]barrier.ViewID{former, e.View.View.ID()}]...)
+				w.kept[former] = append([]string{}, w.ends[change]...)
 				w.checkOwn(former, w.own[former]...)
 			}
 		} else {
 			n.log = []Event{e}
 		}
+
 		n.inView = nil
 		n.bodies = map[string]bool{}
 		n.view = e.View.View
 		return
 	}
+
 	body := string(e.Body)
 	if w.sent[body] != e.From || n.bodies[body] {
 		w.fail(errO2, "message %q from %v at %v", body, e.From, n.core.barrier.Self())
 	}
+
 	if !n.passed.Before(e.Timestamp) {
-		w.fail(errB2, "%q has timestamp %v, but %v had reported delivery up to %v", body, e.Timestamp, n.core.barrier.Self(), n.passed)
+		w.fail(errB2, "%q has timestamp %v, but %v had reported delivery up to %v",
+			body, e.Timestamp, n.core.barrier.Self(), n.passed)
 	}
 	if k := len(n.inView); k > 0 {
-		a, b := message{timestamp: n.inView[k-1].Timestamp, from: n.inView[k-1].From}, message{timestamp: e.Timestamp, from: e.From}
+		a := message{timestamp: n.inView[k-1].Timestamp, from: n.inView[k-1].From}
+		b := message{timestamp: e.Timestamp, from: e.From}
 		if !less(&a, &b) {
 			w.fail(errB2, "%q was delivered after %q at %v", body, n.inView[k-1].Body, n.core.barrier.Self())
 		}
 	}
+
 	for _, m := range n.view.Members { // look up the instance in the view, because it may have ended by now
 		if m.Member == n.core.barrier.Self().Member {
 			w.mark(m, body)
@@ -204,6 +246,7 @@ func (w *world) event(n *node, e Event) {
 			}
 		}
 	}
+
 	if e.From.Member == n.core.barrier.Self().Member {
 		id := n.view.ID()
 		w.own[id] = append(w.own[id], body)
@@ -234,11 +277,14 @@ func (w *world) checkOwn(id barrier.ViewID, bodies ...string) {
 	}
 }
 
+// end checks that n delivered the same messages in the view key[0] as the other members that continued
+// into key[1] (invariant O1).
 func (w *world) end(key [2]barrier.ViewID, n *node) {
 	var told []string
 	for _, e := range n.inView {
 		told = append(told, string(e.Body))
 	}
+
 	if was, ok := w.ends[key]; ok && !slices.Equal(was, told) {
 		w.fail(errO1, "in %v: %q\nand %q", key[0], was, told)
 	}
@@ -258,11 +304,13 @@ func (w *world) send(i int, class fabric.Class, number uint64) error {
 	return err
 }
 
+// pass delivers or loses the oldest frame on a link.
 func (w *world) pass(from, to int, lose bool) bool {
 	q := &w.links[from*len(w.nodes)+to]
 	if len(*q) == 0 {
 		return false
 	}
+
 	s := (*q)[0]
 	*q = slices.Delete(*q, 0, 1)
 	if lose {
@@ -270,7 +318,11 @@ func (w *world) pass(from, to int, lose bool) bool {
 		w.act(from)
 		return true
 	}
-	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasTimestamp}, Body: s.Body}
+
+	f := fabric.Frame{
+		Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasTimestamp},
+		Body:   s.Body,
+	}
 	if err := w.nodes[to].core.frame(fabric.MemberID(from+1), &f); err != nil {
 		panic(err)
 	}
@@ -278,14 +330,17 @@ func (w *world) pass(from, to int, lose bool) bool {
 	return true
 }
 
+// row delivers a node's row to another node, if the row has changed.
 func (w *world) row(from, to int) bool {
-	a, b := w.nodes[from].core.barrier, w.nodes[to].core
+	a := w.nodes[from].core.barrier
+	b := w.nodes[to].core
 	raw := string(a.AppendSection(nil))
-	if seen := &w.rows[from*len(w.nodes)+to]; from == to || *seen == raw {
+	seen := &w.rows[from*len(w.nodes)+to]
+	if from == to || *seen == raw {
 		return false
-	} else {
-		*seen = raw
 	}
+	*seen = raw
+
 	s, _ := fabric.FindSection([]byte(raw), sectionid.Barrier)
 	if err := b.row(a.Self().Member, a.Self().Incarnation, &s); err != nil {
 		panic(err)
@@ -294,22 +349,26 @@ func (w *world) row(from, to int) bool {
 	return true
 }
 
+// saved completes the pending disk write of node i.
 func (w *world) saved(i int) bool {
 	n := w.nodes[i]
 	if n.pending == nil {
 		return false
 	}
-	n.disk, n.pending = n.pending, nil
+	n.disk = n.pending
+	n.pending = nil
 	n.core.saved()
 	w.act(i)
 	return true
 }
 
+// learn passes a node's view to another node, if it replaces that node's view.
 func (w *world) learn(from, to int) bool {
 	v, _ := w.nodes[from].core.barrier.View()
 	if !v.ID().Replaces(w.nodes[to].core.barrier.ViewID()) {
 		return false
 	}
+
 	if err := w.nodes[to].core.learn(v); err != nil {
 		w.fail(errO1, "%v", err)
 	}
@@ -317,14 +376,17 @@ func (w *world) learn(from, to int) bool {
 	return true
 }
 
+// crash restarts node i, which loses its pending disk write and the frames on their way to it.
 func (w *world) crash(i int) {
 	for j := range w.nodes {
 		w.links[j*len(w.nodes)+i] = nil
-		w.rows[i*len(w.nodes)+j], w.rows[j*len(w.nodes)+i] = "", ""
+		w.rows[i*len(w.nodes)+j] = ""
+		w.rows[j*len(w.nodes)+i] = ""
 	}
 	w.start(i, false)
 }
 
+// stepAll completes each pending disk write, and takes at most one step on each link.
 func (w *world) stepAll() (any bool) {
 	for i := range w.nodes {
 		any = w.saved(i) || any
@@ -338,27 +400,38 @@ func (w *world) stepAll() (any bool) {
 // settle delivers all traffic and proposes views until all members belong to the same view.
 func (w *world) settle() {
 	for turn := range 30 * len(w.nodes) {
-		for k := 0; k < 500 && w.err == nil && w.stepAll(); k++ {
+		for range 500 {
+			if w.err != nil || !w.stepAll() {
+				break
+			}
 		}
+
 		same := true
 		for _, n := range w.nodes {
-			same = same && !n.core.barrier.Wedged() && n.core.rank >= 0 && len(n.core.view.Members) == len(w.nodes) && n.core.viewID == w.nodes[0].core.viewID
+			active := !n.core.barrier.Wedged() && n.core.rank >= 0
+			inFullView := active && len(n.core.view.Members) == len(w.nodes)
+			same = same && inFullView && n.core.viewID == w.nodes[0].core.viewID
 		}
 		if same || w.err != nil {
 			return
 		}
+
 		w.nodes[turn%len(w.nodes)].core.propose()
 		w.act(turn % len(w.nodes))
 	}
 	w.fail(errLoss, "views did not converge")
 }
 
+// walk takes random steps, and returns the number of messages that were refused with ErrBusy.
 func (w *world) walk(r *rand.Rand, steps int) (refused int) {
 	n := len(w.nodes)
-	loss, rare := r.IntN(30), 20+r.IntN(400)
+	loss := r.IntN(30)       // percentage of frames
+	rare := 20 + r.IntN(400) // mean number of steps between disruptions
 	number := uint64(0)
+
 	for s := 0; s < steps && w.err == nil; s++ {
-		i, j := r.IntN(n), r.IntN(n)
+		i := r.IntN(n)
+		j := r.IntN(n)
 		if r.IntN(rare) == 0 {
 			switch x := r.IntN(8); {
 			case x == 0:
@@ -372,6 +445,7 @@ func (w *world) walk(r *rand.Rand, steps int) (refused int) {
 			}
 			w.act(i)
 		}
+
 		switch x := r.IntN(100); {
 		case x < 40:
 			w.row(i, j)
@@ -398,10 +472,12 @@ func (w *world) checkDelivery(t *testing.T) {
 		n.core.setSuspects(nil)
 	}
 	w.settle()
+
 	marks := make([]int, len(w.nodes))
 	for i, n := range w.nodes {
 		marks[i] = len(n.inView)
 	}
+
 	for k := range uint64(3 * window) {
 		for i := range w.nodes {
 			class := fabric.ClassAgreed + fabric.Class(k%2)
@@ -418,6 +494,7 @@ func (w *world) checkDelivery(t *testing.T) {
 		}
 	}
 	w.settle()
+
 	var all []string
 	for i, n := range w.nodes {
 		var told []string
@@ -428,9 +505,11 @@ func (w *world) checkDelivery(t *testing.T) {
 			all = told
 		}
 		if len(told) != 3*window*len(w.nodes) || !slices.Equal(told, all) {
-			w.fail(errLoss, "%v delivered %d of %d frames: %q\nmember 1 delivered %q", n.core.barrier.Self(), len(told), 3*window*len(w.nodes), told, all)
+			w.fail(errLoss, "%v delivered %d of %d frames: %q\nmember 1 delivered %q",
+				n.core.barrier.Self(), len(told), 3*window*len(w.nodes), told, all)
 		}
 	}
+
 	if w.err != nil {
 		t.Fatal(w.err)
 	}

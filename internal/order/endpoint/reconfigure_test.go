@@ -14,7 +14,8 @@ import (
 	"github.com/raftdv/dv/internal/order/ordertest"
 )
 
-var changings = flag.Int("changings", 1, "number of seeds per group size in TestViewsConvergeAfterRandomReconfigurations")
+var changings = flag.Int("changings", 1,
+	"number of seeds per group size in TestViewsConvergeAfterRandomReconfigurations")
 
 // reconfiguringCluster is a cluster whose configuration is decided externally. Two members are
 // connected only if each appears in the latest configuration that the other has applied.
@@ -30,27 +31,42 @@ type reconfiguringCluster struct {
 	abandoned int // number of times that a member abandoned its view
 }
 
+// ids returns all members that c names.
 func ids(c *barrier.Config) []fabric.MemberID {
 	return slices.Concat(c.Voters, c.Outgoing, c.Learners)
 }
 
 func newReconfiguringCluster(t testing.TB, n int, seed uint64, follow bool) *reconfiguringCluster {
 	r := rand.New(rand.NewPCG(seed, uint64(n)))
-	cfg, first := ordertest.Storm(seed, r), 1+r.IntN(n)
+	cfg := ordertest.Storm(seed, r)
+	first := 1 + r.IntN(n)
 	if f := &cfg.Faults; r.IntN(3) == 0 {
-		f.KillEvery, f.PauseEvery, f.StallEvery, f.CutEvery = 0, 0, 0, 0
+		f.KillEvery = 0
+		f.PauseEvery = 0
+		f.StallEvery = 0
+		f.CutEvery = 0
 	}
+
 	ecfg := Config{Settings: Settings{Window: 16}}
 	ecfg.Settings.ExternalConfig = follow
-	c := &reconfiguringCluster{cluster: newClusterOf(t, n, cfg, ecfg), r: r, applied: slices.Repeat([]int{-1}, n), first: make([]int, n), barriers: map[*member]fabric.Timestamp{}, cuts: map[[2]int]bool{}}
+	c := &reconfiguringCluster{
+		cluster:  newClusterOf(t, n, cfg, ecfg),
+		r:        r,
+		applied:  slices.Repeat([]int{-1}, n),
+		first:    make([]int, n),
+		barriers: map[*member]fabric.Timestamp{},
+		cuts:     map[[2]int]bool{},
+	}
+
 	c.config = func(id fabric.MemberID) barrier.Config {
 		i := id - 1
-		// after a restart, the member replays the changes since its snapshot
+		// After a restart, the member replays the changes since its snapshot.
 		if back := c.applied[i] - c.first[i]; back > 0 && c.r.IntN(3) == 0 {
 			c.applied[i] -= c.r.IntN(back + 1)
 		}
 		return c.configs[c.applied[i]]
 	}
+
 	c.tamperActions = func(m *member, a *Actions) {
 		for i := range a.Sends {
 			if a.Sends[i].Body[0] == flagView {
@@ -68,6 +84,7 @@ func newReconfiguringCluster(t testing.TB, n int, seed uint64, follow bool) *rec
 			c.abandoned++
 		}
 	}
+
 	c.configs = []barrier.Config{{Epoch: 1}}
 	for i := range first {
 		c.configs[0].Voters = append(c.configs[0].Voters, fabric.MemberID(i+1))
@@ -90,7 +107,9 @@ func (c *reconfiguringCluster) connect() {
 			if i == j || c.applied[i] < 0 || c.applied[j] < 0 {
 				continue
 			}
-			pair, cut := [2]int{i, j}, !knows(i, j) || !knows(j, i)
+
+			pair := [2]int{i, j}
+			cut := !knows(i, j) || !knows(j, i)
 			if cut && !c.cuts[pair] {
 				c.net.Cut(fabric.MemberID(i+1), fabric.MemberID(j+1))
 			} else if !cut && c.cuts[pair] {
@@ -107,9 +126,15 @@ func (c *reconfiguringCluster) apply(i int) {
 	if c.applied[i] < 0 || c.applied[i] == len(c.configs)-1 {
 		return
 	}
-	if cfg := c.configs[c.applied[i]+1]; !slices.Contains(ids(&cfg), fabric.MemberID(i+1)) && !slices.Contains(ids(&c.configs[len(c.configs)-1]), fabric.MemberID(i+1)) && c.r.IntN(2) == 0 {
+
+	id := fabric.MemberID(i + 1)
+	next := &c.configs[c.applied[i]+1]
+	last := &c.configs[len(c.configs)-1]
+	removed := !slices.Contains(ids(next), id) && !slices.Contains(ids(last), id)
+	if removed && c.r.IntN(2) == 0 {
 		return
 	}
+
 	c.applied[i]++
 	if m := c.members[i]; m.driver != nil && c.net.Port(m.id) == m.port {
 		if err := m.driver.endpoint.SetConfig(m.now(), c.configs[c.applied[i]]); err != nil {
@@ -132,10 +157,16 @@ func (c *reconfiguringCluster) change() {
 	if 2*n <= len(last.Voters) {
 		return
 	}
-	next := barrier.Config{Epoch: last.Epoch + 1, Voters: slices.Clone(last.Voters), Learners: slices.Clone(last.Learners)}
+
+	next := barrier.Config{
+		Epoch:    last.Epoch + 1,
+		Voters:   slices.Clone(last.Voters),
+		Learners: slices.Clone(last.Learners),
+	}
 	id := fabric.MemberID(1 + c.r.IntN(len(c.members)))
-	in := func(l []fabric.MemberID) int { return slices.Index(l, id) }
-	switch k, l := in(next.Voters), in(next.Learners); {
+	k := slices.Index(next.Voters, id)
+	l := slices.Index(next.Learners, id)
+	switch {
 	case last.Outgoing != nil: // leave the joint configuration
 	case k >= 0 && len(next.Voters) == 1:
 		return
@@ -152,9 +183,11 @@ func (c *reconfiguringCluster) change() {
 	default:
 		next.Voters = append(next.Voters, id)
 	}
+
 	c.configs = append(c.configs, next)
 	if i := int(id - 1); slices.Contains(ids(&next), id) && c.applied[i] < 0 {
-		c.applied[i], c.first[i] = len(c.configs)-1, len(c.configs)-1
+		c.applied[i] = len(c.configs) - 1
+		c.first[i] = len(c.configs) - 1
 		c.join(i)
 		c.connect()
 	}
@@ -166,13 +199,21 @@ func (c *reconfiguringCluster) converged() bool {
 	want := c.members[last.Voters[0]-1].core
 	for _, id := range ids(&last) {
 		m := c.members[id-1]
-		if m.driver == nil || m.core.barrier.Wedged() || m.core.viewID != want.viewID || len(m.core.view.Members) != len(last.Voters) || (m.core.rank >= 0) != slices.Contains(last.Voters, id) {
+		if m.driver == nil || m.core.barrier.Wedged() {
+			return false
+		}
+
+		knowsView := m.core.viewID == want.viewID && len(m.core.view.Members) == len(last.Voters)
+		inView := m.core.rank >= 0
+		if !knowsView || inView != slices.Contains(last.Voters, id) {
 			return false
 		}
 	}
 	return want.viewID.Number > 0
 }
 
+// run sends messages and changes the configuration at random for the given length of time. It then
+// repairs all faults, and lets the remaining members apply a final configuration that is not joint.
 func (c *reconfiguringCluster) run(length time.Duration) {
 	number := uint64(0)
 	pace := 1 + c.r.IntN(1000)
@@ -190,6 +231,7 @@ func (c *reconfiguringCluster) run(length time.Duration) {
 			_ = m.send(fabric.ClassAgreed+fabric.Class(c.r.IntN(2)), number)
 		}
 	}
+
 	for _, id := range c.net.Heal() {
 		m := c.newProcess(int(id - 1))
 		p, err := c.net.Join(id, m)
@@ -200,9 +242,14 @@ func (c *reconfiguringCluster) run(length time.Duration) {
 	}
 	clear(c.cuts)
 	c.connect()
+
 	last := &c.configs[len(c.configs)-1]
 	for last.Outgoing != nil {
-		c.configs = append(c.configs, barrier.Config{Epoch: last.Epoch + 1, Voters: last.Voters, Learners: last.Learners})
+		c.configs = append(c.configs, barrier.Config{
+			Epoch:    last.Epoch + 1,
+			Voters:   last.Voters,
+			Learners: last.Learners,
+		})
 		last = &c.configs[len(c.configs)-1]
 	}
 	for _, id := range ids(last) {
@@ -212,23 +259,30 @@ func (c *reconfiguringCluster) run(length time.Duration) {
 	}
 }
 
+// checkConvergence checks that the members settle on one view, and then stop sending views.
 func (c *reconfiguringCluster) checkConvergence() {
 	var since time.Duration
 	var id barrier.ViewID
 	last := c.configs[len(c.configs)-1]
 	first := c.members[last.Voters[0]-1]
-	if !c.until(20*time.Second, func() bool {
+
+	settled := func() bool {
 		if now := first.core.viewID; !c.converged() || now != id {
-			since, id = c.net.Now(), now
+			since = c.net.Now()
+			id = now
 		}
 		return c.net.Now()-since > settleTime
-	}) {
+	}
+	if !c.until(20*time.Second, settled) {
 		c.fail(errV2, "views did not converge in configuration %+v; applied %v: %s", last, c.applied, c.state())
 		return
 	}
+
 	was := c.viewsSent
-	if c.net.Advance(time.Second); c.viewsSent != was {
-		c.fail(errV2, "%d views were sent after convergence in configuration %+v; applied %v: %s", c.viewsSent-was, last, c.applied, c.state())
+	c.net.Advance(time.Second)
+	if c.viewsSent != was {
+		c.fail(errV2, "%d views were sent after convergence in configuration %+v; applied %v: %s",
+			c.viewsSent-was, last, c.applied, c.state())
 	}
 }
 
@@ -236,7 +290,9 @@ func (c *reconfiguringCluster) state() (s string) {
 	for i, m := range c.members {
 		if c.applied[i] >= 0 && m.driver != nil {
 			e := m.driver.endpoint
-			s += fmt.Sprintf("\n%v: %v, member %v, wedged %v, config %+v, suspects %v, peers %v, proposer %+v", m.core.barrier.Self(), m.core.viewID, m.core.rank >= 0, m.core.barrier.Wedged(), m.core.barrier.Config(), e.suspects, m.core.barrier.Peers(), e.proposer)
+			s += fmt.Sprintf("\n%v: %v, member %v, wedged %v, config %+v, suspects %v, peers %v, proposer %+v",
+				m.core.barrier.Self(), m.core.viewID, m.core.rank >= 0, m.core.barrier.Wedged(),
+				m.core.barrier.Config(), e.suspects, m.core.barrier.Peers(), e.proposer)
 		}
 	}
 	return s

@@ -46,14 +46,14 @@ type member struct {
 	id      fabric.MemberID
 	port    *sim.Port
 	driver  *Driver
-	armed   time.Duration
-	wiped   bool // the member lost its disk
-	writing bool
-	queue   [][]byte
-	acting  bool
+	armed   time.Duration // the deadline of the newest timer
+	wiped   bool          // the member lost its disk
+	writing bool          // queue[0] is being written
+	queue   [][]byte      // states to be written to disk
+	acting  bool          // act is running
 }
 
-func (m *member) now() Instant { return Instant{m.c.net.Now(), m.port.Now()} }
+func (m *member) now() Instant { return Instant{Mono: m.c.net.Now(), Clock: m.port.Now()} }
 
 func newCluster(t testing.TB, n int, cfg sim.Config, ecfg Config) *cluster {
 	c := newClusterOf(t, n, cfg, ecfg)
@@ -73,11 +73,14 @@ func newClusterOf(t testing.TB, n int, cfg sim.Config, ecfg Config) *cluster {
 		c.net.After(0, func() { m.ready() })
 		return m
 	}
+
 	var err error
-	if c.net, err = sim.New(cfg); err != nil {
+	c.net, err = sim.New(cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
 	c.net.LogSeed(t)
+
 	for i := range n {
 		c.members = append(c.members, &member{c: c, id: fabric.MemberID(i + 1)})
 	}
@@ -101,15 +104,21 @@ func (c *cluster) newProcess(i int) *member {
 	if was.node != nil {
 		disk = was.disk
 	}
-	if m.wiped = was.wiped && disk == nil; c.wipe != nil && c.wipe(m.id) {
-		disk, m.wiped = nil, true
+
+	m.wiped = was.wiped && disk == nil
+	if c.wipe != nil && c.wipe(m.id) {
+		disk = nil
+		m.wiped = true
 		c.counts.lost++
 	}
+
 	m.node = &node{disk: disk}
-	c.members[i], c.nodes[i] = m, m.node
+	c.members[i] = m
+	c.nodes[i] = m.node
 	return m
 }
 
+// attach starts the member's endpoint on p, from the state on its disk.
 func (m *member) attach(p *sim.Port) {
 	m.port = p
 	cfg := m.c.cfg
@@ -127,6 +136,7 @@ func (m *member) attach(p *sim.Port) {
 	if m.c.config != nil {
 		cfg.Settings.Config = m.c.config(m.id)
 	}
+
 	e, err := New(cfg, m.disk, m.now())
 	if err != nil {
 		panic(err)
@@ -143,12 +153,14 @@ func (m *member) ready() {
 	}
 }
 
+// act checks and performs the endpoint's actions, and sets a timer for its next deadline.
 func (m *member) act() {
 	if m.acting {
 		return
 	}
 	m.acting = true
 	defer func() { m.acting = false }()
+
 	now := m.now()
 	a := m.driver.endpoint.Take(now)
 	if a.Save != nil {
@@ -158,6 +170,7 @@ func (m *member) act() {
 	for _, f := range a.Faults {
 		m.c.recordRejection(fmt.Errorf("%v: %w", f.Member, f.Err))
 	}
+
 	if m.c.tamperActions != nil {
 		m.c.tamperActions(m, &a)
 	}
@@ -173,6 +186,7 @@ func (m *member) act() {
 		}
 	}
 	m.c.watch(m.node)
+
 	m.driver.Transmit(now, &a)
 	at := m.driver.endpoint.Deadline()
 	m.armed = at
@@ -200,9 +214,12 @@ func (m *member) write() {
 	if m.writing || len(m.queue) == 0 {
 		return
 	}
+
 	m.writing = true
 	m.port.After(time.Millisecond, func() {
-		m.disk, m.queue, m.writing = m.queue[0], m.queue[1:], false
+		m.disk = m.queue[0]
+		m.queue = m.queue[1:]
+		m.writing = false
 		m.driver.endpoint.Saved(m.now())
 		m.act()
 		m.write()
@@ -262,7 +279,9 @@ func (m *member) send(class fabric.Class, number uint64) error {
 // allInView reports whether all members belong to the same view.
 func (c *cluster) allInView() bool {
 	for _, m := range c.members {
-		if m.driver == nil || m.core.barrier.Wedged() || m.core.rank < 0 || len(m.core.view.Members) != len(c.members) || m.core.viewID != c.members[0].core.viewID {
+		active := m.driver != nil && !m.core.barrier.Wedged() && m.core.rank >= 0
+		inFullView := active && len(m.core.view.Members) == len(c.members)
+		if !inFullView || m.core.viewID != c.members[0].core.viewID {
 			return false
 		}
 	}
@@ -272,10 +291,12 @@ func (c *cluster) allInView() bool {
 // until advances time until f returns true, for no longer than most. It reports whether f returned
 // true.
 func (c *cluster) until(most time.Duration, f func() bool) bool {
-	for end := c.net.Now() + most; c.net.Now() < end && c.err == nil; c.net.Advance(time.Millisecond) {
+	end := c.net.Now() + most
+	for c.net.Now() < end && c.err == nil {
 		if f() {
 			return true
 		}
+		c.net.Advance(time.Millisecond)
 	}
 	return f()
 }
@@ -300,6 +321,7 @@ func TestFirstViewContainsAllMembers(t *testing.T) {
 func (c *cluster) storm(r *rand.Rand, length time.Duration) {
 	number := uint64(0)
 	c.epoch = 1
+
 	// senders is sometimes reduced to one member, so that the idle members promise in advance not
 	// to send.
 	senders := r.Perm(len(c.members))
@@ -309,19 +331,23 @@ func (c *cluster) storm(r *rand.Rand, length time.Duration) {
 	if n := len(c.members); n > 2 { // a group of two needs the votes of both members
 		c.wipe = func(id fabric.MemberID) bool { return int(id) == n && r.IntN(3) == 0 }
 	}
+
 	for end := c.net.Now() + length; c.net.Now() < end && c.err == nil; {
 		if n := len(c.members); r.IntN(2000) == 0 && n > 3 {
 			c.configure(r.Perm(n)[:n-r.IntN(2)])
 		}
+
 		// Make a clock drift and jump, by less or more than the period for which idle members
 		// promise not to send.
 		if r.IntN(500) == 0 {
 			by := time.Duration((r.Float64() - 0.5) * float64(100*time.Millisecond<<r.IntN(6)))
 			c.net.SetClock(fabric.MemberID(1+r.IntN(len(c.members))), startTime+by, (r.Float64()-0.5)/100)
 		}
+
 		if r.IntN(500) == 0 {
 			senders = r.Perm(len(c.members))[:1+r.IntN(2)*r.IntN(len(c.members))]
 		}
+
 		c.net.Advance(time.Duration(r.ExpFloat64() * float64(2*time.Millisecond)))
 		if m := c.members[senders[r.IntN(len(senders))]]; m.driver != nil {
 			number++
@@ -352,6 +378,7 @@ func (c *cluster) configure(who []int) {
 	for _, i := range who {
 		cfg.Voters = append(cfg.Voters, fabric.MemberID(i+1))
 	}
+
 	for _, m := range c.members {
 		if m.driver != nil && c.net.Port(m.id) == m.port {
 			if err := m.driver.endpoint.SetConfig(m.now(), cfg); err != nil {
@@ -365,10 +392,12 @@ func (c *cluster) configure(who []int) {
 // checkRecovery checks that all members converge on one view in time, and then deliver each other's
 // messages in the same order.
 func (c *cluster) checkRecovery(most time.Duration) {
-	since, id := c.net.Now(), barrier.ViewID{}
+	since := c.net.Now()
+	id := barrier.ViewID{}
 	settled := func() bool {
 		if now := c.members[0].core.viewID; !c.allInView() || now != id {
-			since, id = c.net.Now(), now
+			since = c.net.Now()
+			id = now
 		}
 		return c.net.Now()-since > settleTime
 	}
@@ -376,24 +405,28 @@ func (c *cluster) checkRecovery(most time.Duration) {
 		c.fail(errV2, "no stable view within %v: %s", most, c.dump())
 		return
 	}
+
 	marks := make([]int, len(c.members))
 	for i, m := range c.members {
 		marks[i] = len(m.inView)
 	}
+
 	const each = 5
 	c.recoveries++
 	for k := range uint64(each) {
 		for _, m := range c.members {
 			var err error
-			if !c.until(time.Second, func() bool {
+			admitted := c.until(time.Second, func() bool {
 				err = m.send(fabric.ClassAgreed+fabric.Class(k%2), c.recoveries<<40+k)
 				return !errors.Is(err, ErrBusy)
-			}) || err != nil {
+			})
+			if !admitted || err != nil {
 				c.fail(errV2, "%v cannot send: %v", m.core.barrier.Self(), err)
 				return
 			}
 		}
 	}
+
 	all := func() bool {
 		for i, m := range c.members {
 			if len(m.inView) < marks[i]+each*len(c.members) {
@@ -407,11 +440,14 @@ func (c *cluster) checkRecovery(most time.Duration) {
 	}
 }
 
+// dump describes the state of each member, for a failure message.
 func (c *cluster) dump() string {
 	var b strings.Builder
 	for _, m := range c.members {
 		e := m.driver.endpoint
-		fmt.Fprintf(&b, "\n%v: %v, member %v, wedged %v, suspects %v, proposer %+v, %d delivered in this view", m.core.barrier.Self(), m.core.viewID, m.core.rank >= 0, m.core.barrier.Wedged(), e.suspects, e.proposer, len(m.inView))
+		fmt.Fprintf(&b, "\n%v: %v, member %v, wedged %v, suspects %v, proposer %+v, %d delivered in this view",
+			m.core.barrier.Self(), m.core.viewID, m.core.rank >= 0, m.core.barrier.Wedged(),
+			e.suspects, e.proposer, len(m.inView))
 	}
 	return b.String()
 }

@@ -116,9 +116,14 @@ func (k *testHandler) with(f func()) {
 func (k *testHandler) Handshake(p Process) { k.with(func() { k.met = append(k.met, p) }) }
 func (k *testHandler) Connected(bool)      {}
 func (k *testHandler) Responded()          {}
+
 func (k *testHandler) Failed(err error, noProcess bool) {
-	k.with(func() { k.failed, k.noProcess = append(k.failed, err), noProcess })
+	k.with(func() {
+		k.failed = append(k.failed, err)
+		k.noProcess = noProcess
+	})
 }
+
 func (k *testHandler) Died() { k.with(func() { k.died++ }) }
 
 func (k *testHandler) Link() (l Link) {
@@ -128,7 +133,11 @@ func (k *testHandler) Link() (l Link) {
 
 func (k *testHandler) Relays() (direct bool, relays []fabric.MemberID) {
 	var asked func()
-	k.with(func() { direct, relays, asked = k.direct, k.relays, k.asked })
+	k.with(func() {
+		direct = k.direct
+		relays = k.relays
+		asked = k.asked
+	})
 	if asked != nil {
 		asked()
 	}
@@ -167,19 +176,22 @@ func newMember(t *testing.T, id fabric.MemberID, o options) *member {
 	if o.logger == nil {
 		o.logger = testlog.Slog(t, slog.LevelWarn).With("member", id)
 	}
+
 	l := listen(t, scheme, o.addr, o.tls)
 	m := &member{id: id, url: scheme + "://" + l.Addr().String()}
+	detached := func(peer fabric.MemberID, d stream.Direction, why error) {
+		if p := m.peer(peer); p != nil && d == stream.Receiving {
+			p.Ended(why)
+		}
+	}
 	port := func() *stream.Port {
-		p, err := stream.New(stream.Config{Self: id, Incarnation: 10 + uint64(id), Detached: func(peer fabric.MemberID, d stream.Direction, why error) {
-			if p := m.peer(peer); p != nil && d == stream.Receiving {
-				p.Ended(why)
-			}
-		}}, frames{})
+		p, err := stream.New(stream.Config{Self: id, Incarnation: 10 + uint64(id), Detached: detached}, frames{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return p
 	}
+
 	cfg := Config{
 		ID:          id,
 		Cluster:     testCluster,
@@ -282,14 +294,20 @@ func startMembers(t *testing.T, options ...options) (members []*member) {
 	for i, o := range options {
 		members = append(members, newMember(t, fabric.MemberID(i+1), o))
 	}
+
 	for _, m := range members {
 		for _, other := range members {
 			if m != other {
 				_, k := m.add(other.id, other.url)
-				k.with(func() { k.direct, k.link.Direct, k.link.For = true, true, time.Hour })
+				k.with(func() {
+					k.direct = true
+					k.link.Direct = true
+					k.link.For = time.Hour
+				})
 			}
 		}
 	}
+
 	for _, m := range members {
 		for _, other := range members {
 			if m != other {

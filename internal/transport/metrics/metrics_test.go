@@ -49,9 +49,10 @@ func descsOf(c prometheus.Collector) []string {
 
 func (n *etcdNetwork) collectors() []prometheus.Collector {
 	return []prometheus.Collector{
-		n.activePeers, n.disconnectedPeers, n.sentBytes, n.receivedBytes, n.sentFailures, n.recvFailures, n.snapshotSend,
-		n.snapshotSendInflights, n.snapshotSendFails, n.snapshotSendSeconds, n.snapshotRecv, n.snapshotRecvInflights,
-		n.snapshotRecvFails, n.snapshotRecvSeconds, n.rtt,
+		n.activePeers, n.disconnectedPeers, n.sentBytes, n.receivedBytes, n.sentFailures, n.recvFailures,
+		n.snapshotSend, n.snapshotSendInflights, n.snapshotSendFails, n.snapshotSendSeconds,
+		n.snapshotRecv, n.snapshotRecvInflights, n.snapshotRecvFails, n.snapshotRecvSeconds,
+		n.rtt,
 	}
 }
 
@@ -117,7 +118,11 @@ func TestEtcdNetworkMetricsMatchThoseOfRafthttp(t *testing.T) {
 }
 
 func touch(p *etcdPeer) {
-	for _, c := range []prometheus.Counter{p.sentBytes, p.receivedBytes, p.sentFailures, p.recvFailures, p.snapshotSend, p.snapshotSendFails, p.snapshotRecv, p.snapshotRecvFails, p.disconnected} {
+	counters := []prometheus.Counter{
+		p.sentBytes, p.receivedBytes, p.sentFailures, p.recvFailures,
+		p.snapshotSend, p.snapshotSendFails, p.snapshotRecv, p.snapshotRecvFails, p.disconnected,
+	}
+	for _, c := range counters {
 		c.Inc()
 	}
 	for _, g := range []prometheus.Gauge{p.snapshotSendInflights, p.snapshotRecvInflights, p.active} {
@@ -184,11 +189,32 @@ func (f *fakeLinks) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 }
 
 func exampleLinks() *fakeLinks {
-	lane := fabric.LaneStats{Sent: 10, Delivered: 9, Acked: 8, Lost: 1, NoCredit: 2, Queued: 3, QueuedBytes: 768, CreditBytes: 4096, RTT: 20 * time.Microsecond, Gaps: 4}
+	lane := fabric.LaneStats{
+		Sent:        10,
+		Delivered:   9,
+		Acked:       8,
+		Lost:        1,
+		NoCredit:    2,
+		Queued:      3,
+		QueuedBytes: 768,
+		CreditBytes: 4096,
+		RTT:         20 * time.Microsecond,
+		Gaps:        4,
+	}
 	return &fakeLinks{stats: []fabric.LinkStats{
 		{
-			Peer: 2, Up: true, RTT: 15 * time.Microsecond, BytesSent: 1000, BytesReceived: 2000, DatagramsSent: 100, DatagramsReceived: 200,
-			Retransmissions: 5, Refused: 6, RowsSent: 70, RowsReceived: 80, Lane: [fabric.Lanes]fabric.LaneStats{lane, lane, {}},
+			Peer:              2,
+			Up:                true,
+			RTT:               15 * time.Microsecond,
+			BytesSent:         1000,
+			BytesReceived:     2000,
+			DatagramsSent:     100,
+			DatagramsReceived: 200,
+			Retransmissions:   5,
+			Refused:           6,
+			RowsSent:          70,
+			RowsReceived:      80,
+			Lane:              [fabric.Lanes]fabric.LaneStats{lane, lane, {}},
 		},
 		{Peer: 77, Up: true}, // statistics of a peer that has been removed
 	}}
@@ -197,7 +223,12 @@ func exampleLinks() *fakeLinks {
 func openExample(t *testing.T, reg prometheus.Registerer, local fabric.MemberID) (*Transport, *Peer) {
 	t.Helper()
 	links := exampleLinks()
-	m, err := New(Config{Registry: reg, Local: local, Fabrics: []string{"shm", "udp", "stream"}, Links: func(visit func(string, fabric.StatsReporter)) { visit("udp", links) }})
+	m, err := New(Config{
+		Registry: reg,
+		Local:    local,
+		Fabrics:  []string{"shm", "udp", "stream"},
+		Links:    func(visit func(string, fabric.StatsReporter)) { visit("udp", links) },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -216,11 +247,13 @@ func exercise(m *Transport, p *Peer) {
 	p.Received(-1, FormFrame)
 	p.SentBytes(300)
 	p.ReceivedBytes(200)
+
 	p.Dropped(fabric.LaneAppend, fabric.Lost(fabric.ErrTimeout))
 	p.Dropped(fabric.LaneControl, fabric.ErrNoCredit)
 	p.SendFailed()
 	p.Refused(wire.RefusedSender)
 	p.Gap(fabric.Gap{Lane: fabric.LaneAppend, First: 3, Count: 2})
+
 	p.ProposalResent()
 	p.RequestSent(true)
 	p.RequestSent(true)
@@ -228,6 +261,7 @@ func exercise(m *Transport, p *Peer) {
 	p.Route("udp")
 	p.Fallback(FallbackTimeout)
 	p.Active(true)
+
 	done := p.SnapshotSending()
 	p.SnapshotSent(1<<20, time.Second)
 	done()
@@ -243,6 +277,7 @@ func scrape(t *testing.T, g prometheus.Gatherer) string {
 	t.Helper()
 	srv := httptest.NewServer(promhttp.HandlerFor(g, promhttp.HandlerOpts{}))
 	defer srv.Close()
+
 	resp, err := http.Get(srv.URL)
 	if err != nil {
 		t.Fatal(err)
