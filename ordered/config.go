@@ -56,6 +56,7 @@ type Config struct {
 	Restore func(io.Reader) error
 	// Durable makes the group survive the restart of all its members. It requires Snapshot and Restore,
 	// must be the same on all members, and cannot be changed for an existing Dir.
+	// Durable groups are experimental.
 	//
 	// Each member writes the ordered messages and views to a log in Dir. They are delivered, and their
 	// tickets complete, only when all members of the view have synced them. Only a member that is still
@@ -104,7 +105,7 @@ type Config struct {
 	StallAfter time.Duration
 	// DisableLookahead makes every message wait for a response from this member. By default, a member
 	// that is not sending promises so in advance, which saves the others half a round trip. Members may
-	// differ in this setting. See docs/research/time-triggered.md.
+	// differ in this setting. See docs/operators/time-triggered.md.
 	DisableLookahead bool
 
 	// Window limits the number of the member's messages that are not yet known to have reached all

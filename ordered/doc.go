@@ -17,6 +17,8 @@
 //     [Key].
 //   - FIFO and unordered messages to individual members. See [Group.SendTo].
 //
+// Durable groups, keys and seals are experimental.
+//
 // # Replicating a state
 //
 // Each member opens the group with its own ID and directory, and with two functions that save and
@@ -72,7 +74,7 @@
 // # Further reading
 //
 // See docs/library/ordered.md for a guide, docs/examples/table for a complete application,
-// docs/decisions/0005-groups.md for the design, and docs/research/time-triggered.md for lookahead,
+// docs/decisions/0005-groups.md for the design, and docs/operators/time-triggered.md for lookahead,
 // which reduces latency to half a round trip.
 //
 // # Forwarded frames are not authenticated

@@ -15,6 +15,7 @@ const maxKeyName = 1024
 // A Key identifies a set of messages, such as one batch or one time window, whose consumers need to
 // know when they have all of it. Producers add messages with Group.Produce and finish with
 // Group.Seal. See Alvaro, Conway, Hellerstein and Maier, "Blazes", ICDE 2014.
+// Keys and seals are experimental.
 //
 // All producers must use equal values in all fields, apart from the order of the lists. Keys that
 // differ in any field are unrelated, and each of them waits for the seals of all its producers.

@@ -73,7 +73,7 @@ type Config struct {
 	// be an absolute path on a local file system, and all these members must use the same directory
 	// and run as the same user. It is created with mode 0700.
 	ShmDir string
-	// RDMA selects and configures the device of the verbs fabric.
+	// RDMA selects and configures the device of the verbs fabric, which is experimental.
 	RDMA verbs.Device
 	// ListenUDP is the host:port that the udp fabric binds. The default is the listener's address.
 	// If the member's URL has another port than the listener, peers connect through a proxy that may
@@ -86,7 +86,7 @@ type Config struct {
 	// connections, by which a queueing discipline such as taprio can schedule them. Snapshots and other
 	// frames in the bulk lane then use [FabricBulk], if the peer has a priority too and needs no relay.
 	// Priorities need Linux, and those from 7 to 15 need CAP_NET_ADMIN. The default of 0 marks nothing.
-	// See docs/operators/time-triggered.md.
+	// Time-triggered networks are experimental; see docs/operators/time-triggered.md.
 	Priority int
 	// Spin is how long the receivers of udp, shm and verbs busy-poll before they block. A negative
 	// value disables polling. By default udp does not poll, and shm polls for 20µs where that helps.

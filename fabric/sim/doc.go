@@ -5,6 +5,8 @@
 // [Network.Step], [Network.Run] and [Network.Advance] process events and call the handlers. Unlike
 // other implementations of [fabric.Port], a Network and its ports are not safe for concurrent use.
 // Call them only from the goroutine that drives the network, which includes handlers and timers.
+// The simulator therefore cannot run an ordered.Group, a raftdv.Node or a multiraft.Host, which
+// have their own goroutines and use the real clock.
 //
 // # The model
 //

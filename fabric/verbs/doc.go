@@ -2,6 +2,8 @@
 // encrypted frames directly into ring buffers in the receiver's memory. The package requires cgo
 // and the build tag verbs. Without them, [New] returns [ErrUnsupported].
 //
+// The package is experimental, and has run only on emulated devices.
+//
 // Each member calls New, exchanges its [Port.Address] and a key with each peer out of band, and
 // then calls Connect with a [Session].
 //

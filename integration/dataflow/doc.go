@@ -1,4 +1,4 @@
-// Package dataflow finds the coordination that a distributed dataflow needs.
+// Package dataflow finds the coordination that a distributed dataflow needs. It is experimental.
 //
 // [Parse] reads a description of components and the streams between them. [Analyze] derives what
 // can differ between runs or replicas if messages arrive in any order, and recommends seals or

@@ -81,7 +81,7 @@ type Settings struct {
 	// empty, shared memory is not used.
 	ShmDir string
 	// RDMA configures the device of the verbs fabric. The default is the device with the address of
-	// the peer URL.
+	// the peer URL. The verbs fabric is experimental.
 	RDMA verbs.Device
 	// ListenUDP is the host:port that the udp fabric binds. The default is the address of the first
 	// peer listener.
@@ -90,7 +90,7 @@ type Settings struct {
 	// The default is the bound address.
 	AdvertiseUDP string
 	// Priority is the socket priority (SO_PRIORITY) of the traffic to peers, except for snapshots. Zero
-	// leaves it unset.
+	// leaves it unset. It is meant for time-triggered networks, which are experimental.
 	Priority int
 	// Elections selects whether a majority agrees on one candidate before raft campaigns. The
 	// default is ElectionsOn.
@@ -102,14 +102,14 @@ type Settings struct {
 	// transfers in one global order. The default is "direct".
 	Delivery string
 	// EarlyCommit lets a follower commit entries that a majority has stored without waiting for the
-	// leader's announcement. The default is off.
+	// leader's announcement. It is experimental, and off by default.
 	EarlyCommit Switch
 	// Pipeline lets raft continue while the WAL syncs, and the apply loop during the periodic database
-	// commit. The default is off.
+	// commit. It is experimental, and off by default.
 	Pipeline Switch
 	// RevisionIndex makes the member keep an index from time to revision. The default is off.
 	RevisionIndex Switch
-	// Drain makes an impaired member send clientv3 to another member. The default is off.
+	// Drain makes an impaired member send clientv3 to another member. It is experimental, and off by default.
 	Drain Switch
 	// Audit makes members compare their logs, sign their votes and entries, and report equivocation. It
 	// may also be AuditStrict. The default is on.
@@ -199,6 +199,7 @@ func (s Settings) Validate() error {
 
 // AuditStrict is the value of Settings.Audit with which a member also accepts only entries that their
 // leader has signed. Every voter then needs etcd-dv, the audit and a peer certificate of its own.
+// The strict audit is experimental.
 const AuditStrict Switch = "strict"
 
 func (s Settings) validSuspectAfter() error {

@@ -1,5 +1,5 @@
 // Package multiraft runs many raft groups on each of a few hosts, over one set of connections. It
-// supports go.etcd.io/raft/v3 version 3.7 only.
+// supports go.etcd.io/raft/v3 version 3.7 only. The package is experimental.
 //
 // A [Host] runs one replica of each group that the program adds to it. Each group may be on any
 // subset of the hosts. The host's ID is the raft ID of all its replicas. The host delivers the

@@ -41,7 +41,7 @@ type Config struct {
 	// DisableLookahead makes every message wait for a response from this member. By default, a
 	// member that is not sending promises in advance that it will use no timestamp within the next
 	// three IdleHeartbeats, so that others can deliver without waiting for it. The setting may
-	// differ between members. See docs/research/time-triggered.md.
+	// differ between members. See docs/operators/time-triggered.md.
 	DisableLookahead bool
 	// MaxClockSkew is how far a received timestamp may be ahead of the local clock. Later
 	// timestamps are rejected, unless most other voters are that far ahead too, so that one faulty
