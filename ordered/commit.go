@@ -21,7 +21,7 @@ import (
 // members, so the order of the reports does not matter, and they are sent directly, as packets. Ordering them
 // would make every member publish its row once for each report.
 //
-// See docs/decisions/0030-history-and-durable-groups.md for why a committed entry is never lost.
+// See docs/design/order.md#durable-groups for why a committed entry is never lost.
 
 // commits is the part of a service that decides which entries are committed. It describes the current
 // view, except where noted.

@@ -74,7 +74,7 @@
 // # Further reading
 //
 // See docs/library/ordered.md for a guide, docs/examples/table for a complete application,
-// docs/decisions/0005-groups.md for the design, and docs/operators/time-triggered.md for lookahead,
+// docs/design/order.md for the design, and docs/operators/time-triggered.md for lookahead,
 // which reduces latency to half a round trip.
 //
 // # Forwarded frames are not authenticated

@@ -10,8 +10,7 @@ import (
 )
 
 // A service adds large messages, state transfer, durability, seals and queries to an Endpoint. Like the
-// endpoint, it is a deterministic state machine without I/O. See the decisions 0020 and 0030 in
-// docs/decisions.
+// endpoint, it is a deterministic state machine without I/O. See docs/design/order.md#group-services.
 //
 // An ordered event passes through these stages, of which a group without state transfer needs only the
 // first and the last:

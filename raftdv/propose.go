@@ -129,7 +129,7 @@ func (n *Node) retryDeadline(ctx context.Context) time.Time {
 var proposalSeed = maphash.MakeSeed()
 
 // proposalID identifies a proposal by a hash of its data. Equal IDs can hide the loss of a proposal
-// but cannot cause a retry (see docs/decisions/0015-proposal-retry.md), and IDs never leave the
+// but cannot cause a retry (see docs/design/requests.md#retries), and IDs never leave the
 // process. Entries without data have no ID, because raft appends such entries itself.
 func proposalID(e *raftpb.Entry) uint64 {
 	if len(e.GetData()) == 0 {

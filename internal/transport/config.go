@@ -104,7 +104,7 @@ type Config struct {
 	ProposalID func(*raftpb.Entry) uint64
 	// OrderProposals keeps the order of each member's proposals while the leader stays, so that a proposal may
 	// wait for the retry of another. All members must agree on it, and none may use rafthttp. See
-	// docs/decisions/0015-proposal-retry.md.
+	// docs/design/requests.md#retries.
 	OrderProposals bool
 
 	// LogPosition returns this member's current term and the term and index of the last entry on

@@ -29,7 +29,7 @@ type confirmer struct {
 // If it returns nil, there was a moment during the call at which no fenced entry of a later term
 // was committed (see Fence) and no later leader was confirmed. As long as calls are less than ten
 // seconds apart and a majority is reachable, it returns without a round trip. That guarantee
-// depends on the rates of the members' clocks; docs/decisions/0014-leases.md states the
+// depends on the rates of the members' clocks; docs/design/requests.md#leases states the
 // assumptions.
 //
 // If fresh is true, the call takes one round trip and proves, without any assumption about clocks,

@@ -29,7 +29,7 @@ const (
 	DeliveryDirect Delivery = iota
 	// DeliveryOrdered delivers appends, vote requests and leadership transfers to all members of a view
 	// in one global order. It takes effect when all voters have it enabled. status.Order.NotSent counts
-	// the messages that travel outside the order. See docs/decisions/0025-order-by-turns.md.
+	// the messages that travel outside the order. See docs/design/order.md#turns.
 	DeliveryOrdered
 )
 

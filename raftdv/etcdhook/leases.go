@@ -15,7 +15,7 @@ import (
 )
 
 // WrapLessor returns the lessor that s must use in place of etcd's own. See
-// docs/decisions/0014-leases.md.
+// docs/design/requests.md#leases.
 func (m *Member) WrapLessor(lessor lease.Lessor, s Server) lease.Lessor {
 	return m.lessor.Wrap(lessor, s)
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // A Pipeline writes a server's WAL in the background, while its raft loop continues. See
-// docs/decisions/0017-write-pipeline.md. A Pipeline is safe for concurrent use.
+// docs/design/etcd-patch.md#the-write-pipeline. A Pipeline is safe for concurrent use.
 type Pipeline struct {
 	node            *raftnode.Node
 	electionTimeout time.Duration

@@ -9,7 +9,7 @@ import (
 // This file keeps leadership away from a member that cannot apply entries, for example because it
 // defragments its database. Such a member replicates and votes as usual. As the leader, it could do
 // nothing that depends on its state machine: etcd would renew no lease. See "Members that cannot
-// apply" in docs/decisions/0003-elections.md.
+// apply" in docs/design/elections.md.
 
 // A new leader that cannot apply transfers leadership between Config.StallAfter / handOverShare and
 // Config.StallAfter × handOverTimeouts after its election.

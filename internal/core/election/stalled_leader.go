@@ -8,7 +8,7 @@ import (
 // This file decides when a live leader is worth replacing. An election needs a disk write at the
 // candidate and at each voter, so it cannot help while their disks are stalled too. An operator may
 // also have configured a longer timeout for the leader than the failure detector's. See "Elections
-// that cannot help" in docs/decisions/0003-elections.md.
+// that cannot help" in docs/design/elections.md.
 
 // A diskProbe finds out whether this member's own disk works, by asking the caller for test writes.
 type diskProbe struct {

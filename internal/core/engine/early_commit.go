@@ -16,7 +16,7 @@ import (
 // therefore remembers the highest index that it has allowed followers to commit early, called the
 // floor, and delays linearizable responses until the floor is committed.
 //
-// See docs/decisions/0009-early-commit.md for the rules and their rationale.
+// See docs/design/requests.md for the rules and their rationale.
 type earlyCommit struct {
 	*env
 	log *positions

@@ -21,7 +21,7 @@ import (
 // leader and writes no fenced entry of a later term. Fenced entries are those that the application
 // passes to Engine.Fence, such as lease revocations. So while a leader is confirmed, no fenced entry
 // of a later term is committed and no later leader is confirmed (invariant L1). See
-// docs/decisions/0014-leases.md for the argument.
+// docs/design/requests.md#leases for the argument.
 type Confirmer struct {
 	*env
 

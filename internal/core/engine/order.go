@@ -16,7 +16,7 @@ import (
 
 // Order is the state of ordered delivery, which begins with Engine.BeginViews. Between the members of
 // a view, every append, vote request and leadership transfer is then delivered to all of them in one
-// order. See docs/decisions/0025-order-by-turns.md.
+// order. See docs/design/order.md#turns.
 //
 // This file runs the endpoint. order_send.go decides which messages wait for the order and which
 // bypass it, and order_deliver.go records what was delivered.

@@ -15,7 +15,7 @@ import (
 )
 
 // Retries determines when a proposal is certainly lost, so that its proposer can retry it. See
-// docs/decisions/0015-proposal-retry.md for the safety argument.
+// docs/design/requests.md#retries for the safety argument.
 //
 // Each try is called an attempt. An attempt is sent as a MsgProp whose Term is the only term in
 // which it may be appended, and whose Index is its serial number at the proposer. Raft itself sets
@@ -316,7 +316,7 @@ func (r *Retries) updateLeader(rd *raft.Ready) {
 }
 
 // findDropped finds the attempts that this leader has passed to raft but that raft did not append,
-// and notifies their proposers (rule P2 in docs/decisions/0015-proposal-retry.md).
+// and notifies their proposers (rule P2 in docs/design/requests.md#retries).
 func (r *Retries) findDropped(appended []*raftpb.Entry) {
 	// Once this member is no longer the leader, an entry that is missing from its log proves nothing.
 	// Raft may have appended it, sent it to a follower, and truncated it for a new leader, all between
@@ -474,6 +474,6 @@ func (r *Retries) isLost(a attempt) bool {
 	// A change of leader is not enough: the leader of term 6 may have inherited an attempt of term 5,
 	// and would commit both it and the retry (invariant X1). But terms never decrease along the log. Once
 	// an entry of term 6 is committed, this member has seen every entry of term 5 that ever will be
-	// (rule P1 in docs/decisions/0015-proposal-retry.md).
+	// (rule P1 in docs/design/requests.md#retries).
 	return a.term < r.committedTerm
 }

@@ -1,5 +1,5 @@
 // Package health decides what is wrong with a member that is impaired but alive, and whether leadership
-// and clients should leave it. See docs/decisions/0029-member-health.md.
+// and clients should leave it. See docs/design/elections.md#member-health.
 //
 // A [Monitor] is a pure state machine. It turns measurements into symptoms by fixed thresholds, and
 // exchanges them with its peers in a section of the row. A symptom impairs the member only if a majority

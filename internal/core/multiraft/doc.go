@@ -39,7 +39,7 @@
 // A proposal is bound to the leader's term and numbered, so that it can be sent again without being
 // appended twice (request.go). It is sent again only if the leader reports that it lacks it
 // (receipt.go). It is proposed in a new term only when an entry of a later term has been committed
-// without it. See docs/decisions/0015-proposal-retry.md.
+// without it. See docs/design/requests.md#retries.
 //
 // # Snapshots
 //

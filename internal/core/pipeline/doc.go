@@ -9,7 +9,7 @@
 //
 // A Core is a deterministic state machine without goroutines, clocks or I/O. etcd-dv drives it from
 // package internal/etcd/raftnode, and the simulator drives the same code. See
-// docs/decisions/0017-write-pipeline.md for the design.
+// docs/design/etcd-patch.md#the-write-pipeline for the design.
 //
 // # Invariants
 //

@@ -11,7 +11,7 @@ import (
 
 // A Confirmation is a leader's request to have its leadership confirmed, or a voter's assurance in
 // response to such a request. An assurance repeats the request, possibly with a shorter duration. The
-// protocol is described in docs/decisions/0014-leases.md.
+// protocol is described in docs/design/requests.md#leases.
 //
 // Version 1 of the row section sectionid.Confirmation has this layout:
 //

@@ -9,7 +9,7 @@ import (
 )
 
 // EarlyCommitSection is the row section that lets followers detect commits early and serve quorum
-// reads (see docs/decisions/0009-early-commit.md). A member publishes it while any member has
+// reads (see docs/design/requests.md). A member publishes it while any member has
 // waiting clients.
 //
 // Version 1 of sectionid.EarlyCommit has this layout:

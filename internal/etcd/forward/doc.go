@@ -1,3 +1,3 @@
 // Package forward makes the HTTP requests that an etcd server forwards to its leader follow a
-// change of leader. See docs/decisions/0013-peer-requests.md.
+// change of leader. See docs/design/network.md#peer-requests.
 package forward

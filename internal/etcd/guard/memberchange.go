@@ -48,7 +48,7 @@ type Applier interface {
 // entries to its apply loop, which may be stalled for seconds, for example by a defragmentation. A
 // majority of the old voters then need not intersect one of the newest voters, and the log can fork.
 // Node enforces both rules against what the server has really applied. See
-// docs/decisions/0022-member-changes.md.
+// docs/design/requests.md#member-changes.
 type Node struct {
 	raft.Node
 

@@ -1,4 +1,4 @@
 // Package health acts on the health of an etcd member. It measures the server for the transport,
 // which judges it, and then moves leadership and clients away from a member that is impaired. See
-// docs/decisions/0029-member-health.md.
+// docs/design/elections.md#member-health.
 package health

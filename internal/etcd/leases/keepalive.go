@@ -25,7 +25,7 @@ type Renewer interface {
 // etcd's loop receives a request, renews the lease and sends the response, one request at a time.
 // Whatever a renewal waits for is thus multiplied by the number of leases. A KeepAliveStream reads
 // ahead of that loop and renews all requests that have arrived together. The loop then finds their
-// results ready. See docs/decisions/0023-renewal-batches.md.
+// results ready. See docs/design/requests.md#renewal-batches.
 //
 // For each request, one goroutine must call Recv, Revision and LeaseRenew, in that order.
 type KeepAliveStream struct {

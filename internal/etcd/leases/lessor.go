@@ -71,7 +71,7 @@ type Transport interface {
 // about leases. A response could be stale for two reasons:
 //
 //   - The leader may have been deposed without knowing it. Lessor therefore first has a majority
-//     confirm the leadership (invariant L1, docs/decisions/0014-leases.md).
+//     confirm the leadership (invariant L1, docs/design/requests.md#leases).
 //   - A client may know of an entry that the leader has not applied, because a follower committed
 //     it without waiting for the leader, or a new leader committed it. Lessor therefore waits for
 //     the entries that could change the response (invariant C4).

@@ -6,5 +6,5 @@
 // index is a list of such facts, so losing any of them makes an answer less precise but not wrong.
 //
 // [Record] maintains a member's index, and [Snapshot.Lookup] searches a copy of it. Only the
-// recorder uses goroutines, clocks and I/O. See docs/decisions/0021-revision-index.md.
+// recorder uses goroutines, clocks and I/O. See docs/design/etcd-patch.md#the-revision-index.
 package revindex

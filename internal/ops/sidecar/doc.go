@@ -2,7 +2,7 @@
 // monitors it, and exchanges reports with the other sidecars. When a majority agrees that the
 // leader has failed, the sidecar of the member with the highest commit index sends a campaign
 // request (raft's MsgTimeoutNow) to that member, which starts an election immediately. See
-// docs/operators/sidecar.md for usage and docs/decisions/0012-sidecar.md for the rationale.
+// docs/operators/sidecar.md for usage and docs/design/elections.md#the-sidecar for the rationale.
 //
 // The decision logic in failover.go is a state machine around an [election.Arbiter], without
 // goroutines, clocks or I/O. [Run] feeds it with the state of the member's process (process.go),

@@ -75,5 +75,5 @@
 //   - V1: At most one view is decided for each origin and number of a ViewID.
 //   - V2: If a majority of the voters is connected, view changes eventually stop.
 //
-// See docs/decisions/0004-views.md for the proof and the rejected alternatives.
+// See docs/design/order.md#views for the proof and the rejected alternatives.
 package barrier

@@ -12,7 +12,7 @@ import (
 // (invariant B1). A member therefore never promises or assigns a timestamp beyond its reservation,
 // which is a time on the fabric's clock that it has written to stable storage. The reservation is
 // renewed long before it runs out. If the disk is too slow for that, promises and new frames wait.
-// See docs/decisions/0004-views.md for the proof.
+// See docs/design/order.md#views for the proof.
 
 // ReservationLength is how far ahead of the clock a member reserves timestamps on stable storage.
 // Disk stalls of up to half this time have no effect. When all members restart, timestamps may jump

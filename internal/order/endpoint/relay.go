@@ -13,7 +13,7 @@ import (
 // forwarded by the core instead.
 //
 // Ports authenticate only the last hop, so a forwarded row is only as trustworthy as its forwarder.
-// See docs/decisions/0005-groups.md.
+// See docs/design/order.md.
 type rowForward struct {
 	origin fabric.MemberID
 	to     fabric.MemberID

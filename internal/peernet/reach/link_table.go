@@ -38,7 +38,7 @@ const (
 // linkTable records which members have direct links to each other. Each member publishes the peers
 // that it hears without a relay. Members do not need to agree on the table or to persist it,
 // because a wrong entry costs at most a relay connection that fails or is not needed.
-// See docs/decisions/0006-order-and-relays.md.
+// See docs/design/network.md#relays.
 type linkTable struct {
 	cfg      Config
 	detector *suspect.Detector[fabric.MemberID]

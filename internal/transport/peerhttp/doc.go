@@ -1,5 +1,5 @@
 // Package peerhttp carries HTTP requests between two members as frames, on the same route as Raft
-// messages. See docs/decisions/0013-peer-requests.md for the rationale.
+// messages. See docs/design/network.md#peer-requests for the rationale.
 //
 // # Protocol
 //

@@ -19,7 +19,7 @@ type DVOptions struct {
 }
 
 // A dvBackend wraps etcd's backend and decides when it commits. The design and its invariants, K1
-// to K7, are in docs/decisions/0018-background-commit.md.
+// to K7, are in docs/design/etcd-patch.md#database-commits.
 type dvBackend struct {
 	*backend
 	tx *dvBatchTx
