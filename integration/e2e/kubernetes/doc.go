@@ -6,7 +6,7 @@
 // involved: the image that a manifest names only selects the etcd binary.
 //
 // The tests that start a control plane have the build tag long, and
-// "make test-kubernetes" runs them. They check the figures in
+// "make test-kubernetes" runs them. They check the claims of
 // docs/operators/kubernetes.md, and package deploy follows its instructions. This
 // package's own code evaluates and prints what the clients of the API servers saw.
 package kubernetes

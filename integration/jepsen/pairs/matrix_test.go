@@ -89,13 +89,13 @@ func TestResumeReusesOnlyRunsOfTheSameBinariesAndFlags(t *testing.T) {
 func TestDocsStateTheCellsTheMarginsAndTheException(t *testing.T) {
 	var described []string
 	for _, name := range slices.Concat(Conditions(), Events()) {
-		described = append(described, "| `"+name+"` |")
+		described = append(described, "- `"+name+"`:")
 	}
 	for _, m := range measures {
 		described = append(described, m.margin())
 	}
 
-	pages := map[string][]string{"research/jepsen.md": described, "operators/features.md": {heldChange}}
+	pages := map[string][]string{"research/jepsen.md": described, "limits.md": {heldChange}}
 	for page, wants := range pages {
 		text, err := os.ReadFile(filepath.Join("../../../docs", page))
 		if err != nil {
