@@ -13,8 +13,8 @@ import (
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
-// reproduction matches the last two columns of the table of bugs: a test and a part of its failure.
-var reproduction = regexp.MustCompile("(?m)\\| `(Test\\w+)` \\| `([^`]+)` \\|$")
+// reproduction matches the last line of an item in the lists of bugs: a test and a part of its failure.
+var reproduction = regexp.MustCompile("(?m)`(Test\\w+)`: `([^`]+)`$")
 
 // A failure of this test can be good news: etcd may have fixed a bug, and a hook may be obsolete.
 func TestStockEtcdHasTheDocumentedBugs(t *testing.T) {

@@ -17,7 +17,7 @@ var rules = []rule{
 	{"TopLevel", TopLevel}, {"Sizes", Sizes}, {"Layers", Layers}, {"PackageDocs", PackageDocs},
 	{"Formatted", Formatted}, {"Clocks", Clocks}, {"Skips", Skips},
 	{"Installable", Installable}, {"PublicAPI", PublicAPI}, {"Paths", Paths},
-	{"EtcdServer", EtcdServer}, {"InvariantNames", InvariantNames},
+	{"EtcdServer", EtcdServer}, {"InvariantNames", InvariantNames}, {"Prose", Prose},
 }
 
 func TestRepositoryPassesAllConventionChecks(t *testing.T) {
@@ -137,6 +137,7 @@ func TestEachConventionCheckDetectsItsViolation(t *testing.T) {
 		"direct skip":                 {Skips, "raftdv/y_test.go", "package raftdv\n\nfunc TestX(t *testing.T) { t.Skip(\"no time\") }\n", "raftdv/y_test.go: line 3 skips a test directly"},
 		"direct skip in a subtest":    {Skips, "raftdv/y_test.go", "package raftdv\n\nfunc TestX(t *testing.T) {\n\tt.Run(\"x\", func(t *testing.T) { t.SkipNow() })\n}\n", "line 4 skips"},
 		"mesh imports etcd's client":  {Layers, "fabric/mesh/x.go", "package mesh\n\nimport _ \"go.etcd.io/etcd/client/pkg/v3/types\"\n", "must not depend on etcd"},
+		"long line":                   {Prose, "docs/x.md", strings.Repeat("word ", 25), "line 1 is too long"},
 		"no such file":                {Paths, "docs/x.md", "See `raftdv/gone.go`.\n", "raftdv/gone.go does not exist"},
 	} {
 		t.Run(name, func(t *testing.T) {

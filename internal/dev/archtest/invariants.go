@@ -11,7 +11,7 @@ const invariantsPage = "docs/contributing/invariants.md"
 
 var (
 	// letterRow matches the letters of a subject and the places that may state its invariants.
-	letterRow = regexp.MustCompile(`(?m)^\| ([A-Z](?:, [A-Z])*) \|[^|]*\|(.*)\|$`)
+	letterRow = regexp.MustCompile(`(?m)^- ([A-Z](?:, [A-Z])*): (.*)$`)
 	// statedInvariant matches a name that begins a list item in a comment, a table row, or a
 	// paragraph or list item in bold.
 	statedInvariant = regexp.MustCompile(`(?m)^(?:\s*//\s+- |\| |(?:- )?\*\*)([A-Z]\d+)(?:[:.]| \|)`)

@@ -5,11 +5,11 @@ import (
 	"testing"
 )
 
-const goodInvariants = "| F, P | Ports | `fabric`, `raftdv` |\n\n| F1 | Frames arrive in order. |\n"
+const goodInvariants = "- F, P: `fabric`, `raftdv`\n\n| F1 | Frames arrive in order. |\n"
 
 func TestReusedInvariantNameIsDetected(t *testing.T) {
 	for name, tc := range map[string]struct{ file, text, want string }{
-		"letter with two subjects": {invariantsPage, goodInvariants + "| P | Proposals | |\n", "the letter P twice"},
+		"letter with two subjects": {invariantsPage, goodInvariants + "- P: `ordered`\n", "the letter P twice"},
 		"letter without a subject": {invariantsPage, goodInvariants + "| Z1 | Other. |\n", "Z1 is not assigned"},
 		"listed twice":             {invariantsPage, goodInvariants + "| F1 | Other. |\n", "F1 is already stated"},
 		"stated by two packages":   {"raftdv/doc.go", "//   - F1. Other.\n", "already stated in fabric/doc.go"},
