@@ -14,7 +14,7 @@
 // A database is called suspect if it was restored from a backup or has diverged at an earlier start,
 // and has not been verified since. [Decide] holds the rules by which a starting member is verified.
 //
-// The package has no goroutines, clocks or I/O. docs/decisions/0028-data-check.md explains the design.
+// The package has no goroutines, clocks or I/O. docs/design/integrity.md explains the design.
 //
 // # Invariants
 //

@@ -2,7 +2,7 @@ package datacheck
 
 import "github.com/raftdv/dv/fabric"
 
-// This file holds the rules for a member that starts. docs/decisions/0010-disk-rollback.md gives the
+// This file holds the rules for a member that starts. docs/design/integrity.md gives the
 // reason for each.
 
 // A Start describes a member that has replayed its log, and whose database is not verified yet.

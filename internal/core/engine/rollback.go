@@ -22,7 +22,7 @@ import (
 // panic, which stops the member.
 //
 // This file holds the query. rollback_messages.go follows raft's messages, and rollback_peers.go
-// answers the peers. See docs/decisions/0010-disk-rollback.md for the rules and their rationale.
+// answers the peers. See docs/design/integrity.md for the rules and their rationale.
 type Rollback struct {
 	*env
 	enabled bool // beginQuery has started the detection

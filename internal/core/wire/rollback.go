@@ -10,7 +10,7 @@ import (
 
 // RollbackSection is the row section with which members detect that a disk was rolled back, for
 // example by restoring a backup. It holds the member's own log position and what the member
-// remembers about earlier incarnations of its peers. See docs/decisions/0010-disk-rollback.md.
+// remembers about earlier incarnations of its peers. See docs/design/integrity.md.
 //
 // Version 1 of sectionid.Rollback has this layout. A LogPosition is encoded as its three fields
 // in order.

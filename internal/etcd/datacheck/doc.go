@@ -9,5 +9,5 @@
 //     restored or rolled back, and a majority of the voters agrees on other data.
 //   - hashkv.go compares a starting member with peers that publish no digests, such as stock etcd.
 //
-// docs/decisions/0028-data-check.md and docs/decisions/0010-disk-rollback.md give the reasons.
+// docs/design/integrity.md gives the reasons.
 package datacheck
