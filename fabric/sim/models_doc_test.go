@@ -5,7 +5,6 @@ import (
 	"os"
 	"reflect"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -13,6 +12,12 @@ import (
 )
 
 const modelsDoc = "../../docs/research/link-models.md"
+
+// A model's section has items like "- Stated [3]: MinPacket 84 B, HeaderBytes 66 B (66 B to 86 B)".
+var (
+	itemPattern  = regexp.MustCompile(`(?m)^- (.*): (.*)$`)
+	basisPattern = regexp.MustCompile(`^(?:Assumed|(?:Measured|Stated|Inferred) \[(\d+)\])$`)
+)
 
 // The documentation must match each model, and give a source and a plausible range for each value.
 func TestDocumentationMatchesModels(t *testing.T) {
@@ -27,16 +32,16 @@ func TestDocumentationMatchesModels(t *testing.T) {
 	}
 	// Check that compareModel can fail, by introducing one mismatch at a time.
 	for what, change := range map[string]func(page string, m *Model) string{
-		"Delay is":               func(page string, m *Model) string { m.Faults.Delay += 1000; return page },
-		"MinPacket is":           func(page string, m *Model) string { m.Medium.MinPacket = 64; return page },
-		"the overview":           func(page string, m *Model) string { m.Medium.SendCost++; return page },
-		"Corrupt has no":         func(page string, m *Model) string { m.Faults.Corrupt = 0.1; return page },
-		"has no section for":     func(page string, m *Model) string { m.Name = "token-ring"; return page },
-		"outside its documented": func(page string, _ *Model) string { return strings.ReplaceAll(page, "1472 B to", "1500 B to") },
-		"invalid or unexplained basis": func(page string, _ *Model) string {
-			return strings.ReplaceAll(page, "see SendCost; includes at least 5 µs for the wake-up", "")
+		"Delay is":           func(page string, m *Model) string { m.Faults.Delay += 1000; return page },
+		"MinPacket is":       func(page string, m *Model) string { m.Medium.MinPacket = 64; return page },
+		"the overview":       func(page string, m *Model) string { m.Medium.SendCost++; return page },
+		"Corrupt has no":     func(page string, m *Model) string { m.Faults.Corrupt = 0.1; return page },
+		"has no section for": func(page string, m *Model) string { m.Name = "token-ring"; return page },
+		"outside its documented": func(page string, _ *Model) string {
+			return strings.ReplaceAll(page, "1472 B to", "1500 B to")
 		},
-		"is not listed": func(page string, _ *Model) string { return strings.ReplaceAll(page, "\n1. ", "\n") },
+		"invalid basis": func(page string, _ *Model) string { return strings.ReplaceAll(page, "Stated [3]", "Stated") },
+		"is not listed": func(page string, _ *Model) string { return strings.ReplaceAll(page, "\n3. ", "\n") },
 	} {
 		m := Models()[1]
 		page := change(string(b), &m)
@@ -59,22 +64,32 @@ func compareModel(page string, m *Model) (faults []string) {
 	}
 	section, _, _ = strings.Cut(section, "\n## ")
 	fields := modelFields(m)
-	rows := regexp.MustCompile(`(?m)^\| (\w+) \| (.*) \| (.*) \| (\w+) \| (\d+) \| (.*) \|$`).FindAllStringSubmatch(section, -1)
-	for _, r := range rows {
-		name, text, span, basis, source, note := r[1], r[2], r[3], r[4], r[5], r[6]
-		if value, ok := fields[name]; !ok || shown(name, value) != text {
-			fault("%s is %s in the documentation, but %v in the code", name, text, value)
-		} else if low, high, isRange := strings.Cut(span, " to "); isRange {
-			if got := amount(text); got < amount(low) || got > amount(high) {
-				fault("%s is outside its documented range of %s", name, span)
+
+	unwrapped := strings.ReplaceAll(section, "\n  ", " ")
+	for _, item := range itemPattern.FindAllStringSubmatch(unwrapped, -1) {
+		basis := basisPattern.FindStringSubmatch(item[1])
+		if basis == nil {
+			fault("invalid basis %q: want Assumed, or else Measured, Stated or Inferred with a source", item[1])
+		} else if source := basis[1]; source != "" && !strings.Contains(page, "\n"+source+". ") {
+			fault("source %s is not listed", source)
+		}
+
+		for parameter := range strings.SplitSeq(item[2], ", ") {
+			name, rest, _ := strings.Cut(parameter, " ")
+			text, span, _ := strings.Cut(strings.TrimSuffix(rest, ")"), " (")
+			if value, ok := fields[name]; !ok || shown(name, value) != text {
+				fault("%s is %s in the documentation, but %v in the code", name, text, value)
+			} else if low, high, isRange := strings.Cut(span, " to "); isRange {
+				if got := amount(text); got < amount(low) || got > amount(high) {
+					fault("%s is outside its documented range of %s", name, span)
+				}
 			}
+			delete(fields, name)
 		}
-		if !slices.Contains([]string{"measured", "stated", "inferred", "assumed"}, basis) || note == "" && (basis == "inferred" || basis == "assumed") {
-			fault("%s has the invalid or unexplained basis %q: want measured or stated, or else inferred or assumed with a note", name, basis)
-		}
-		if !strings.Contains(section, "\n"+source+". ") {
-			fault("%s cites source %s, which is not listed", name, source)
-		}
+	}
+
+	// The overview has these fields.
+	for _, name := range []string{"Multicast", "InOrder", "Lossless", "Unsynchronised"} {
 		delete(fields, name)
 	}
 	for name, v := range fields {

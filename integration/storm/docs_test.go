@@ -15,68 +15,93 @@ import (
 
 const docFile = "../../docs/research/scenarios.md"
 
-var yesOrNo = map[bool]string{true: "yes", false: "no"}
+// pageWidth is the column at which the page is wrapped.
+const pageWidth = 120
 
-// tables returns the generated tables of docs/research/scenarios.md.
-func tables() map[string]string {
-	var dims, transports, faults, shipped, keys, measured strings.Builder
-	fmt.Fprint(&dims, "| dimension | values | default | description |\n| --- | --- | --- | --- |\n")
-	for i := range dimensions {
-		d := &dimensions[i]
-		values := strings.TrimSuffix(strings.TrimPrefix(d.allowed(), "any of "), ", like 150ms")
-		if d.name == "transport" || d.name == "fault" {
-			values = "see below"
+// wrap breaks text into lines of at most pageWidth bytes, and indents all but the first.
+func wrap(text string) string {
+	var done strings.Builder
+	words := strings.Fields(text)
+	line := words[0]
+	for _, word := range words[1:] {
+		if len(line)+1+len(word) > pageWidth {
+			done.WriteString(line + "\n")
+			line = "  " + word
+		} else {
+			line += " " + word
 		}
-		fmt.Fprintf(&dims, "| `%s` | %s | %s | %s |\n", d.name, values, d.defaultValue, d.about)
 	}
-	fmt.Fprint(&transports, "| transport | description |\n| --- | --- |\n")
-	for _, t := range Transports() {
-		fmt.Fprintf(&transports, "| `%s` | %s |\n", t.Name, t.About)
-	}
-	fmt.Fprint(&faults, "| fault | effect | `storm` | `storm --real` |\n| --- | --- | --- | --- |\n")
-	for _, f := range timeline.Faults() {
-		simulated := yesOrNo[slices.Contains(simulate.LabFaults(), f)]
-		real := yesOrNo[slices.Contains(clusterbench.TrialFaults(), f)]
-		fmt.Fprintf(&faults, "| `%s` | %s | %s | %s |\n", f, f.About(), simulated, real)
-	}
-	fmt.Fprint(&shipped, "| preset | description |\n| --- | --- |\n")
-	for _, name := range presetNames() {
-		fmt.Fprintf(&shipped, "| `%s` | %s |\n", name, text(presets()[name], "claim"))
-	}
-	fmt.Fprint(&keys, "| key | meaning |\n| --- | --- |\n")
-	for _, key := range stepKeys {
-		fmt.Fprintf(&keys, "| `%s` | %s |\n", key.name, key.about)
-	}
-	fmt.Fprint(&measured, "| metric | unit | description | real |\n| --- | --- | --- | --- |\n")
-	for _, m := range metrics {
-		fmt.Fprintf(&measured, "| `%s` | %s | %s | %s |\n", m.name, m.unit, m.about, yesOrNo[!m.simulatedOnly])
-	}
-	return map[string]string{
-		"dimensions": dims.String(),
-		"transports": transports.String(),
-		"faults":     faults.String(),
-		"presets":    shipped.String(),
-		"keys":       keys.String(),
-		"metrics":    measured.String(),
-	}
+	return done.String() + line + "\n"
 }
 
-// The tables in the documentation must match the code.
-func TestDocsTablesMatchCode(t *testing.T) {
+// listItem formats one entry of a list. The note may be empty.
+func listItem(name, note, about string) string {
+	if note != "" {
+		note = " (" + note + ")"
+	}
+	return wrap(fmt.Sprintf("- `%s`%s: %s", name, note, about))
+}
+
+// faultNote says where a fault is available, unless both kinds of trial have it.
+func faultNote(f timeline.Fault) string {
+	inSimulator := slices.Contains(simulate.LabFaults(), f)
+	onProcesses := slices.Contains(clusterbench.TrialFaults(), f)
+	switch {
+	case inSimulator && onProcesses:
+		return ""
+	case inSimulator:
+		return "simulated only"
+	case onProcesses:
+		return "real only"
+	}
+	return "`jepsen` only"
+}
+
+// lists returns the generated lists of docs/research/scenarios.md.
+func lists() map[string]string {
+	all := map[string]string{}
+	for i := range dimensions {
+		d := &dimensions[i]
+		all["dimensions"] += listItem(d.name, d.defaultValue, d.about)
+	}
+	for _, t := range Transports() {
+		all["transports"] += listItem(t.Name, "", t.About)
+	}
+	for _, f := range timeline.Faults() {
+		all["faults"] += listItem(string(f), faultNote(f), f.About())
+	}
+	for _, name := range presetNames() {
+		all["presets"] += listItem(name, "", text(presets()[name], "claim"))
+	}
+	for _, key := range stepKeys {
+		all["keys"] += listItem(key.name, "", key.about)
+	}
+
+	for _, m := range metrics {
+		note := m.unit
+		if m.simulatedOnly {
+			note += ", simulated only"
+		}
+		all["metrics"] += listItem(m.name, note, m.about)
+	}
+	return all
+}
+
+func TestDocsListsMatchCode(t *testing.T) {
 	b, err := os.ReadFile(docFile)
 	if err != nil {
 		t.Fatal(err)
 	}
 	text := string(b)
-	for name, want := range tables() {
+	for name, want := range lists() {
 		begin, end := "<!-- "+name+" -->\n", "<!-- end of "+name+" -->"
 		head, rest, ok1 := strings.Cut(text, begin)
 		got, tail, ok2 := strings.Cut(rest, end)
 		if !ok1 || !ok2 {
-			t.Fatalf("%s has no table of %s", docFile, name)
+			t.Fatalf("%s has no list of %s", docFile, name)
 		}
 		if got != want && !golden.Updating() {
-			t.Errorf("%s: the table of %s is out of date: run go test -C integration ./storm -run TestDocs -update", docFile, name)
+			t.Errorf("%s: the list of %s is out of date: run go test -C integration ./storm -run TestDocs -update", docFile, name)
 		}
 		text = head + begin + want + end + tail
 	}

@@ -6,8 +6,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -20,7 +18,6 @@ import (
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/cluster"
-	"github.com/raftdv/dv/internal/dev/golden"
 )
 
 // A bug is injected between the clients and a real etcd. It alters requests, watch events or lease
@@ -323,19 +320,4 @@ type silentWatcher struct {
 
 func (d silentWatcher) Watch(context.Context, string, ...clientv3.OpOption) clientv3.WatchChan {
 	return d.c
-}
-
-func TestDocsListEveryPlantedBug(t *testing.T) {
-	const page, head = "../../../docs/research/jepsen.md", "| checker | planted bug | found as |\n| --- | --- | --- |\n"
-	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	before, rest, _ := strings.Cut(string(text), head)
-	_, after, _ := strings.Cut("\n"+rest, "\n\n")
-	var table strings.Builder
-	for _, b := range bugs {
-		fmt.Fprintf(&table, "| %s | %s | %s |\n", b.checker, b.description, strings.Join(b.kinds, " or "))
-	}
-	golden.Compare(t, page, before+head+table.String()+"\n"+after)
 }

@@ -19,7 +19,7 @@ const root = "../../.."
 var pages = []string{
 	"docs/tutorials/experiment.md", "docs/research/scenarios.md",
 	"docs/research/simulator.md", "docs/research/storm.md", "docs/library/multiraft.md", "docs/library/ordered.md", "README.md", "CONTRIBUTING.md", "docs/operators/install.md", "docs/operators/operations.md", "docs/operators/disks.md", "docs/operators/performance.md",
-	"docs/operators/audit.md", "docs/operators/revisions.md", "docs/research/jepsen.md", "docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/operators/rdma.md", "docs/operators/time-triggered.md", "docs/research/elections.md", "docs/research/coordination.md", "docs/contributing/invariants.md", "docs/operators/status.md", "docs/dashboards/README.md", "docs/operators/runbook.md",
+	"docs/operators/audit.md", "docs/operators/revisions.md", "docs/research/jepsen.md", "docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/operators/rdma.md", "docs/operators/time-triggered.md", "docs/research/elections.md", "docs/research/coordination.md", "docs/contributing/invariants.md", "docs/limits.md", "docs/dashboards/README.md", "docs/operators/runbook.md",
 	"docs/tutorials/partitions.md", "docs/operators/dashboard.md", "docs/operators/data-check.md",
 	"docs/contributing/etcd-bugs.md", "docs/research/link-models.md",
 }

@@ -70,8 +70,6 @@ var sizes = []size{
 	{of: "go run ./internal/etcd/patch"},
 	{of: "go run -C integration ./grafana", add: "--out=$other/dashboards"},
 	{of: "go test -race", by: "make test"},
-	{of: "go test ./internal/order/endpoint -run TestDeliveryTakesOneNetworkDelayIfIdleMembersPromiseNotToSend", by: "make test"},
-	{of: "go test ./internal/order/endpoint -run TestPromiseNotToSendShortensPauseWhenIdleMemberFails", by: "make test"},
 	{of: "go test ./ordered -run ExampleGroup_Query", by: "make test"},
 	{of: "go test ./fabric/sim -run TestGuide", by: "make test"},
 	{of: "go test ./fabric/sim -run TestDocumentationMatchesModels", by: "make test"},
