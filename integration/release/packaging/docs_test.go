@@ -89,7 +89,7 @@ func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 		"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/operators/flags.md",
 		"docs/operators/features.md", "docs/operators/install.md", "docs/operators/operations.md",
 		"docs/operators/disks.md", "docs/operators/rdma.md", "docs/contributing/architecture.md",
-		"docs/operators/status.md", "docs/operators/performance.md", "docs/research/simulator.md",
+		"docs/limits.md", "docs/operators/performance.md", "docs/research/simulator.md",
 		"docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/research/jepsen.md",
 		"docs/dashboards/README.md", "docs/operators/runbook.md", "docs/README.md", "docs/tutorials/swap.md",
 		"docs/tutorials/watch.md",
