@@ -52,7 +52,6 @@ var sizes = []size{
 	{of: "make test-e2e", by: "make test-e2e"},
 	{of: "make test-long PKG=./internal/order/barrier", by: "make test-long PKG=./internal/order/barrier"},
 	{of: "make test-long PKG=./ordered", by: "make test-long PKG=./ordered"},
-	{of: "make test-long PKG=./internal/order/endpoint", by: "make test-long PKG=./internal/order/endpoint"},
 	{of: "make test-long PKG=./internal/core/election", by: "make test-long PKG=./internal/core/election"},
 	{of: "make test-long PKG=./integration/simulate", by: "make test-long PKG=./integration/simulate"},
 	{of: "make test-long PKG=./integration/e2e/powerloss", by: "make test-long"},
@@ -73,9 +72,6 @@ var sizes = []size{
 	{of: "go test ./ordered -run ExampleGroup_Query", by: "make test"},
 	{of: "go test ./fabric/sim -run TestGuide", by: "make test"},
 	{of: "go test ./fabric/sim -run TestDocumentationMatchesModels", by: "make test"},
-	{of: "go test -kills", add: "-kills=10"},
-	{of: "go test -bench Growth", add: "-bench=Growth/ethernet/3$ -o=$other/"},
-	{of: "go test -bench", add: "-benchtime=1x -count=1 -o=$other/ -outputdir=$other"},
 
 	{of: "raftdv doctor --require=verbs", add: "--require=stream"},
 	{of: "raftdv doctor --disk=.", add: "--disk=$other"},
@@ -160,7 +156,6 @@ var sizes = []size{
 	{of: "raftdv-lab bench quiet", add: "--duration=2s", root: true},
 	{of: "raftdv-lab bench attack", add: "--duration=2s --trials=1"},
 	{of: "raftdv-lab bench failover --svg=plots", add: "--members=3 --trials=1 --deadline=2s", root: true}, // with all faults
-	{of: "raftdv-lab bench failover", add: "--members=3 --trials=1 --deadline=2s --fault?=kill", root: true},
 	{of: "raftdv-lab bench partition", add: "--scenario?=followers --trials=1 --duration=2s", root: true},
 	{of: "raftdv-lab bench links", add: "--links=rate-10 --pairs=1 --duration=5s --assert=false --results=", root: true},
 	{of: "raftdv-lab bench join", add: "--trials=1 --size=4 --writers=1"},
