@@ -38,7 +38,7 @@ var steps = []step{
 		baseline: tunedTimers,
 	},
 	{name: "cost", args: "bench cost"},
-	{name: "cost-tuned", args: "bench cost --rows=idle,puts-100k --pairs=1 --turns=5", baseline: tunedTimers},
+	{name: "cost-tuned", args: "bench cost --rows=idle,puts-100k --pairs=2 --turns=3", baseline: tunedTimers},
 	{name: "quiet-tuned", args: "bench quiet --peer-tls --throttle=20 --duration=30s", baseline: tunedTimers},
 	{
 		name: "partitions",
