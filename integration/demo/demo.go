@@ -97,16 +97,26 @@ type run struct {
 	dv  *system // the cluster that Config.Stay keeps
 }
 
-// Run runs the demo and prints its progress to w. It returns nil if every check has passed.
+// Run runs the demo and prints its progress to w. It returns nil if every check has passed. If ctx is canceled
+// before that, it returns the cause.
 func Run(ctx context.Context, cfg Config, w io.Writer) error {
 	cfg = cfg.withDefaults()
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	r := &run{cfg: cfg, out: w}
 
-	r.say("Failover: kill -9 of the leader (%d real members on this machine)", cfg.Members)
-	dv, err := r.start(ctx, cfg.Binary, cfg.Args...)
+	r := &run{cfg: cfg, out: w}
+	err := r.showAll(ctx)
+	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
+		// The error of a member that was starting quotes its log, which would fill the screen after Ctrl-C.
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+func (r *run) showAll(ctx context.Context) error {
+	r.say("Failover: kill -9 of the leader (%d real members on this machine)", r.cfg.Members)
+	dv, err := r.start(ctx, r.cfg.Binary, r.cfg.Args...)
 	if err != nil {
 		return err
 	}
@@ -121,10 +131,10 @@ func Run(ctx context.Context, cfg Config, w io.Writer) error {
 	}
 
 	r.heading("All checks passed.")
-	if cfg.Stay {
+	if r.cfg.Stay {
 		return r.stay(ctx)
 	}
-	r.say("To keep the cluster running and watch it on a dashboard: %s demo --stay", cfg.Lab)
+	r.say("To keep the cluster running and watch it on a dashboard: %s demo --stay", r.cfg.Lab)
 	return nil
 }
 

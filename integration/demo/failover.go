@@ -125,10 +125,11 @@ func measureFailover(
 	}
 	sequential := load.StartSequential(ctx, survivors, deadline, l)
 
+	// The probes start first, because the cluster may recover before Kill returns.
 	first := load.NewFirstWrite(time.Now(), st.RaftTerm)
+	probes := load.StartProbes(ctx, survivors, load.ProbeTimeout, l, first)
 	leader.Kill()
 
-	probes := load.StartProbes(ctx, survivors, load.ProbeTimeout, l, first)
 	first.Await(ctx, maxRecovery)
 	probes.Finish()
 	load.Sleep(ctx, afterRecovery)

@@ -71,9 +71,13 @@ func (r *run) stay(ctx context.Context) error {
 		if err == nil {
 			err = r.failOver(ctx, "etcd-dv", r.dv, scenePause)
 		}
-		if err != nil && ctx.Err() == nil {
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err != nil {
 			r.detail("The failover failed: %v", err)
 		}
+		r.printKillCommands()
 	}
 }
 
@@ -117,8 +121,15 @@ func (r *run) printCommands() {
 		r.detail("make etcdctl")
 	}
 	r.detail("%s put greeting hello", r.cfg.Etcdctl)
+	r.printKillCommands()
+}
+
+// printKillCommands prints a command for each running member. A restart makes the earlier ones stale.
+func (r *run) printKillCommands() {
 	for _, m := range r.dv.Members() {
-		r.detail("kill -9 %d    # %s, log: %s", m.Pid(), m.Name, m.LogPath())
+		if pid := m.Pid(); pid != 0 {
+			r.detail("kill -9 %d    # %s, log: %s", pid, m.Name, m.LogPath())
+		}
 	}
 }
 

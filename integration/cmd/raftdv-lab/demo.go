@@ -23,7 +23,8 @@ reads back every acknowledged write. It then shows and checks three promises:
   3. A simulated leader that sends two logs is exposed, with signed evidence.
 
 The demo takes less than a minute and needs no root. If a check fails, the exit code is 1.
-All processes and files are removed on exit.
+The members keep their data in $TMPDIR, so a slow disk there delays the failover. All
+processes and files are removed on exit, but SIGKILL or a second Ctrl-C leaves the files.
 
 In a terminal, the first cluster then stays up with a dashboard until Ctrl-C, and Enter
 kills its leader again. While the dashboard is open, the demo writes the key "pulse" 20
