@@ -19,6 +19,8 @@ const (
 	maxRecovery = time.Minute
 	// afterRecovery is how long the sequential clients keep running after that write.
 	afterRecovery = 100 * time.Millisecond
+	// patientTimeout bounds the writes that notice the recovery if the disk is too slow for any probe to succeed.
+	patientTimeout = time.Second
 )
 
 // showFailover kills the leader of etcd-dv.
@@ -128,10 +130,12 @@ func measureFailover(
 	// The probes start first, because the cluster may recover before Kill returns.
 	first := load.NewFirstWrite(time.Now(), st.RaftTerm)
 	probes := load.StartProbes(ctx, survivors, load.ProbeTimeout, l, first)
+	patient := load.Writers(len(survivors), survivors, patientTimeout, l).Start(ctx, first.Observe)
 	leader.Kill()
 
 	first.Await(ctx, maxRecovery)
 	probes.Finish()
+	patient.Finish()
 	load.Sleep(ctx, afterRecovery)
 
 	took, ok := first.Took()
