@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // hangLogs withholds the writes to the logs of some members until the returned function is called.
@@ -249,7 +250,7 @@ func messageCost(t *testing.T, n int, mode mode) (rows, frames int) {
 }
 
 func TestDurabilityCostsOneReportForEachPairOfMembers(t *testing.T) {
-	for _, n := range []int{3, 5, 8, 16} {
+	for _, n := range sweep.Size([]int{3, 5, 8}, []int{3, 5, 8, 16}) {
 		volatileRows, volatileFrames := messageCost(t, n, modeVolatile)
 		rows, frames := messageCost(t, n, modeDurable)
 		t.Logf("%d members: volatile %d rows and %d frames, durable %d and %d",

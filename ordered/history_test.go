@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/dev/sweep"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
@@ -51,15 +52,15 @@ func (s scenario) isolate(some, others []fabric.MemberID) {
 	}
 }
 
-// Two members pause for 0.3 s each, and then the third crashes. Sending their state of 64 MiB would take
-// more than 5 s, so the group survives only if they catch up without it.
+// Two members pause for 0.3 s each, and then the third crashes. Sending their state of at least 16 MiB would take
+// more than 1 s, so the group survives only if they catch up without it.
 func TestTwoPausesAndACrashDoNotStopTheGroup(t *testing.T) {
 	run := func(t *testing.T, mode mode, maxHistory int64) (s scenario, continued bool) {
 		network := sim.Config{Seed: 1, Medium: sim.Medium{Name: "100 Mbit/s", Rate: 100e6 / 8}}
 		w := newServiceSim(t, 3, network, mode)
 		w.endpoint = endpoint.Config{}
 		w.maxEvents = defaultMaxEvents
-		w.stateSize = 64 << 20
+		w.stateSize = sweep.Size(16<<20, 64<<20)
 		w.cfg.blockSize = maxBlock
 		w.cfg.segmentBytes = segmentBytes
 		w.cfg.maxHistory = maxHistory

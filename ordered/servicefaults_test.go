@@ -12,15 +12,16 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/sweep"
 	"github.com/raftdv/dv/internal/order/ordertest"
 )
 
 // effectiveSeeds is a number of seeds that exercises every service and every kind of fault.
-const effectiveSeeds = 20
+const effectiveSeeds = 8
 
 var stormSeed = flag.Uint64("storm", 1, "first seed of the randomized tests")
 
-var serviceSeeds = flag.Uint64("seeds", effectiveSeeds,
+var serviceSeeds = flag.Uint64("seeds", sweep.Size[uint64](effectiveSeeds, 20),
 	"number of seeds in the tests of services and of durable groups under random faults")
 
 // volatileMode returns one of the modes without a log.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 const (
@@ -236,7 +237,8 @@ func TestGuideTableFollowsFromItsFormula(t *testing.T) {
 }
 
 func TestGuideBoundsOnDeliveryTimeHoldAndAreTight(t *testing.T) {
-	for _, c := range readGuideCases(t) {
+	cases := readGuideCases(t)
+	for _, c := range sweep.Size(cases[:len(cases)-1], cases) { // The last case has the most frames.
 		t.Run(c.name, func(t *testing.T) {
 			longest := c.longestDelivery(t)
 			t.Logf("the longest delivery took %v, and the bound is %v", longest, c.bound)

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // Each scenario in testdata/effects states what a fault or a dimension must do in the simulator.
@@ -24,6 +26,7 @@ func TestFaultsAndDimensionsHaveTheirEffects(t *testing.T) {
 			}
 
 			s := mustParse(t, string(text))
+			s.Seeds = sweep.Size(1, s.Seeds)
 			sum := summarize(t, s, t.TempDir(), Selection{}, s.Simulate)
 			if !sum.Holds() || !sum.Sound() {
 				t.Fail()

@@ -5,12 +5,14 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
-// defaultSeeds is enough for every kind of fault and event to occur.
-const defaultSeeds = 20
+// effectiveSeeds is enough for every kind of fault and event to occur.
+const effectiveSeeds = 6
 
-var testSeeds = flag.Int("seeds", defaultSeeds, "number of seeds to run")
+var testSeeds = flag.Int("seeds", sweep.Size(effectiveSeeds, 20), "number of seeds to run")
 
 func TestInvariantsHoldUnderAllFaults(t *testing.T) {
 	counts := Counts{}
@@ -34,7 +36,7 @@ func TestInvariantsHoldUnderAllFaults(t *testing.T) {
 		want = append(want, "fault: "+kind.name)
 	}
 	for _, event := range want {
-		if counts[event] == 0 && *testSeeds >= defaultSeeds {
+		if counts[event] == 0 && *testSeeds >= effectiveSeeds {
 			t.Errorf("the runs had no %q", event)
 		}
 	}

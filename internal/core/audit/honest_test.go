@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
-var worlds = flag.Uint64("worlds", 60, "number of random scenarios in TestHonestMemberIsNeverProvenFaulty")
+var worlds = flag.Uint64("worlds", sweep.Size[uint64](20, 60),
+	"number of random scenarios in TestHonestMemberIsNeverProvenFaulty")
 
 // A world simulates the auditors of members 1 to n. The test injects messages as the Byzantine
 // member n+1.

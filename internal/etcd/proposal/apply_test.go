@@ -26,9 +26,11 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
-var histories = flag.Int("histories", 30, "the number of random histories that are applied to etcd's stores")
+var histories = flag.Int("histories", sweep.Size(6, 30), "number of random histories to apply to etcd's stores")
 
 // A store is etcd's own applier on a new database, which holds the key "k".
 type store struct {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 const (
@@ -197,7 +198,7 @@ func (x *mix) changeVoters(*member) {
 // This test is like TestRandomFaultsKeepInvariants and uses the same flags, but drops acknowledged
 // frames, fills event queues and makes clocks jump.
 func TestDropsFullQueuesAndClockJumpsKeepInvariants(t *testing.T) {
-	for _, n := range []int{2, 3, 4, 5, 7} {
+	for _, n := range sweep.Size([]int{2, 3, 4, 5}, []int{2, 3, 4, 5, 7}) {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			var sum struct{ views, delivered, lost, configs, dropped, ahead int }
 			for seed := *stormSeed; seed < *stormSeed+uint64(*storms); seed++ {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/sweep"
 	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/ordertest"
 )
@@ -302,7 +303,7 @@ func (c *reconfiguringCluster) state() (s string) {
 // disconnected. The remaining members must converge on one view and then stop sending views.
 func TestViewsConvergeAfterRandomReconfigurations(t *testing.T) {
 	left, configs := 0, 0
-	for _, n := range []int{3, 5, 7} {
+	for _, n := range sweep.Size([]int{3, 5}, []int{3, 5, 7}) {
 		for seed := *stormSeed; seed < *stormSeed+uint64(*changings); seed++ {
 			c := newReconfiguringCluster(t, n, seed, true)
 			c.run(10 * time.Second)
