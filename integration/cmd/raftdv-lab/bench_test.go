@@ -232,7 +232,7 @@ func TestBenchJSONFieldsAreDocumented(t *testing.T) {
 	if faults := undocumentedFields(string(text)); faults != nil {
 		t.Errorf("docs/operators/performance.md does not document %v", faults)
 	}
-	less := strings.NewReplacer("`fabrics` |", "`paths` |", "`deaf_polls`", "`polls`").Replace(string(text))
+	less := strings.NewReplacer("`fabrics`", "`paths`", "`deaf_polls`", "`polls`").Replace(string(text))
 	if got := undocumentedFields(less); !slices.Equal(got, []string{"fabrics", "deaf_polls"}) {
 		t.Errorf("after removing two fields from the page, undocumentedFields() = %v, want those two", got)
 	}
