@@ -213,7 +213,7 @@ func (n *node) start(t testing.TB, o nodeOptions) {
 		config.lookup = o.lookup
 		config.skipWarmUp = true
 		n.tr, n.dv = WithRafthttp(stock, config)
-		if memory != nil {
+		if memory != nil && config.Network.Dial == nil {
 			n.dv.Config.Network.Dial = memory.Dial
 		}
 	}
