@@ -257,7 +257,7 @@ func (n *node) receive(from fabric.MemberID, m *raftpb.Message, h wire.ProposalH
 	case h.Returned:
 		n.eng.Returned(n.instant(), from, m, h.Until)
 	case h.Number != 0 && !n.features.Proposals.IsNew(from, &h):
-		// The proposal is a duplicate.
+		// The proposal is a duplicate, or from or for an unknown instance.
 	case engine.IsAttempt(m):
 		n.offerAttempt(from, m)
 	default:

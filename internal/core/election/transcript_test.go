@@ -21,7 +21,8 @@ import (
 //	run for=D                Let the time D pass.
 //	status                   Show the state of each member's raft, and count the rounds.
 //	propose id=N             Propose an entry.
-//	crash id=N [silent]      Stop a member. Unless it is silent, its peers see its connections close.
+//	crash id=N               Stop a member. Its peers see its connections close.
+//	crash-silently id=N      Stop a member, but leave its connections open.
 //	crash-nominees count=N   Make the next N nominees crash when they have sent their vote requests.
 //	drop from=N to=M         Lose all further raft messages in one direction.
 //	report-down id=N peer=M  Tell the arbiter of N that M has exited.
@@ -51,6 +52,10 @@ type transcript struct {
 
 // execute runs one command and returns its output.
 func (tr *transcript) execute(t *testing.T, d *datadriven.TestData) string {
+	if tr.w == nil && d.Cmd != "start" {
+		d.Fatalf(t, "the first command must be start")
+	}
+
 	var output string
 	switch d.Cmd {
 	case "start":
@@ -95,6 +100,9 @@ func (tr *transcript) act(t *testing.T, d *datadriven.TestData) {
 		if n == nil {
 			d.Fatalf(t, "there is no member %d", id)
 		}
+		if key == "id" && !n.up {
+			d.Fatalf(t, "member %d has crashed, and cannot act", id)
+		}
 		return n
 	}
 
@@ -103,8 +111,8 @@ func (tr *transcript) act(t *testing.T, d *datadriven.TestData) {
 		var arg string
 		d.ScanArgs(t, "for", &arg)
 		length, err := time.ParseDuration(arg)
-		if err != nil {
-			d.Fatalf(t, "%v", err)
+		if err != nil || length <= 0 {
+			d.Fatalf(t, "%q is not a positive duration", arg)
 		}
 		w.run(w.now+length, nil)
 	case "propose":
@@ -112,7 +120,9 @@ func (tr *transcript) act(t *testing.T, d *datadriven.TestData) {
 		must(n.rn.Propose([]byte("x")))
 		w.pump(n)
 	case "crash":
-		w.crash(member("id"), d.HasArg("silent"))
+		w.crash(member("id"), false)
+	case "crash-silently":
+		w.crash(member("id"), true)
 	case "crash-nominees":
 		var count int
 		d.ScanArgs(t, "count", &count)

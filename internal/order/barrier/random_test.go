@@ -148,13 +148,15 @@ func (w *world) disturb(r *rand.Rand, i int) {
 	}
 }
 
+// A group that is not stable within these bounds violates invariant V2.
+const (
+	maxTurnsPerMember = 20
+	maxStepsPerTurn   = 200
+)
+
 // settle delivers all traffic and lets members propose in turn until the group is stable. It
 // reports a violation if view changes do not stop (invariant V2).
 func (w *world) settle() {
-	const (
-		maxTurnsPerMember = 20
-		maxStepsPerTurn   = 200
-	)
 	w.budget.ballots = 1000
 	w.budget.frames = 0
 	w.budget.crashes = 0
@@ -190,7 +192,7 @@ func (w *world) stepAll() (moved bool) {
 			moved = w.publish(i, j) || moved
 			moved = w.read(i, j) || moved
 			moved = w.arrive(i, j) || moved
-			moved = w.learn(i, j) || moved
+			moved = w.adoptView(i, j) || moved
 			moved = w.forward(i, j) || moved
 		}
 	}

@@ -145,8 +145,47 @@ type transcript struct {
 	w *world
 }
 
+// commandKeys lists the arguments of each command that have a value.
+var commandKeys = map[string][]string{
+	"start":   {"members"},
+	"arrive":  {"to"},
+	"forward": {"to"},
+	"row":     {"to", "writes"},
+	"view":    {"to"},
+	"suspect": {"whom"},
+	"ballot":  {"without"},
+}
+
+// checkCommand rejects a mistyped command, which could otherwise pass without any effect.
+func (tr *transcript) checkCommand(t *testing.T, d *datadriven.TestData) {
+	if tr.w == nil && d.Cmd != "start" {
+		d.Fatalf(t, "the first command must be start")
+	}
+
+	keys := commandKeys[d.Cmd]
+	for _, arg := range d.CmdArgs {
+		if len(arg.Vals) > 0 && !slices.Contains(keys, arg.Key) {
+			d.Fatalf(t, "the command %q has no argument %q", d.Cmd, arg.Key)
+		}
+	}
+	if slices.Contains(keys, "to") && len(tr.members(t, d, "to")) == 0 {
+		d.Fatalf(t, "the command %q names no receiver", d.Cmd)
+	}
+}
+
+// subjects returns the indexes of the members that carry out a command.
+func (tr *transcript) subjects(t *testing.T, d *datadriven.TestData) []int {
+	subjects := tr.members(t, d, "")
+	if len(subjects) == 0 {
+		d.Fatalf(t, "the command %q names no member", d.Cmd)
+	}
+	return subjects
+}
+
 // execute runs one command and returns its output.
 func (tr *transcript) execute(t *testing.T, d *datadriven.TestData) string {
+	tr.checkCommand(t, d)
+
 	switch d.Cmd {
 	case "start":
 		var count int
@@ -161,13 +200,9 @@ func (tr *transcript) execute(t *testing.T, d *datadriven.TestData) string {
 		tr.w.log.take()
 		return tr.status()
 	case "exchange":
-		tr.w.connect(tr.members(t, d, "")...)
+		tr.w.connect(tr.subjects(t, d)...)
 	default:
-		subjects := tr.members(t, d, "")
-		if len(subjects) == 0 {
-			d.Fatalf(t, "the command %q names no member", d.Cmd)
-		}
-		for _, i := range subjects {
+		for _, i := range tr.subjects(t, d) {
 			tr.act(t, d, i)
 		}
 	}

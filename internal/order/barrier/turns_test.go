@@ -42,22 +42,22 @@ func (w *world) sendAt(t *testing.T, i int, now time.Duration) fabric.Timestamp 
 // connect completes the writes of the given members and delivers all traffic among them, until none is
 // left. Unlike settle, it proposes nothing and ends no suspicion.
 func (w *world) connect(members ...int) {
-	for busy := true; busy; {
-		busy = false
+	for range maxStepsPerTurn {
+		busy := false
 		for _, i := range members {
 			busy = w.saved(i) || busy
 			for _, j := range members {
 				busy = w.arrive(i, j) || busy
 				busy = w.publish(i, j) || busy
 				busy = w.read(i, j) || busy
-
-				// A member refuses a view that too few others report, however often it is offered.
-				before := w.nodes[j].core.viewID
-				w.learn(i, j)
-				busy = w.nodes[j].core.viewID != before || busy
+				busy = w.adoptView(i, j) || busy
 			}
 		}
+		if !busy {
+			return
+		}
 	}
+	w.fail(errV2, "the traffic does not end: %v", w.describe())
 }
 
 // connectAll calls connect for all members.

@@ -482,6 +482,14 @@ func (w *world) learn(from, to int) bool {
 	return true
 }
 
+// adoptView is like learn, but reports whether the receiver has adopted the view. A member refuses a view
+// that too few others report, however often it is offered.
+func (w *world) adoptView(from, to int) bool {
+	before := w.nodes[to].core.viewID
+	w.learn(from, to)
+	return w.nodes[to].core.viewID != before
+}
+
 // configure appends a configuration that adds or removes the voter id. Depending on kind, a removed
 // voter becomes a learner or leaves through a joint configuration.
 func (w *world) configure(kind int, id fabric.MemberID) bool {

@@ -656,8 +656,8 @@ func (w *world) saveAndPublish(from int, to ...int) {
 }
 
 // A member accepts frames for a view-change ballot that is later superseded, and the decided view
-// leaves them out. Those frames must not be delivered. olderValue in package barrier lists the
-// steps of the schedule.
+// leaves them out. Those frames must not be delivered. The steps of the schedule are in
+// ../barrier/testdata/competing_ballots.txt.
 func TestFramesLeftOutByViewChangeAreNotDelivered(t *testing.T) {
 	const a, b, c = 0, 1, 2
 	w := newWorld(3)
