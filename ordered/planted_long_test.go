@@ -206,7 +206,7 @@ var plantedMembershipBugs = []struct {
 	want   error
 	before func(*host)
 }{
-	{name: "a removal returns before the remaining voters have saved it", want: errStuck, before: func(h *host) {
+	{name: "a change returns before the new voters have saved it", want: errUnsaved, before: func(h *host) {
 		h.membership.settledEpoch = h.endpoint.View().Config.Epoch
 	}},
 	{name: "a change trusts an outdated view", want: errG9, before: func(h *host) {

@@ -12,7 +12,10 @@ import (
 // simGroupID is the ID of a simulated group.
 const simGroupID = 1000
 
-var errG9 = errors.New("G9: the voters are not what their changes have reported")
+var (
+	errG9      = errors.New("G9: the voters are not what their changes have reported")
+	errUnsaved = errors.New("a change succeeded before a majority of the new voters had saved it")
+)
 
 // An operator founds a simulated group and changes its voters, with the inputs behind Found, AddVoter and
 // RemoveVoter. It checks the outcomes.
@@ -23,6 +26,8 @@ type operator struct {
 	latest *barrier.View
 	// proposed holds, for each member, the latest epoch in which its addition or removal was proposed.
 	proposed map[fabric.MemberID]uint64
+	// saved holds, for each member, the latest epoch that it has ever saved.
+	saved map[fabric.MemberID]uint64
 	// recycles makes the operator restart removed members, and destroy their disks as early as it may.
 	recycles bool
 }
@@ -47,6 +52,7 @@ func (o *operator) found(id fabric.MemberID, group uint64) {
 
 	o.views = map[uint64]*barrier.View{}
 	o.proposed = map[fabric.MemberID]uint64{}
+	o.saved = map[fabric.MemberID]uint64{}
 	o.latest = &barrier.View{Origin: group, Config: barrier.Config{Epoch: group, Voters: []fabric.MemberID{id}}}
 }
 
@@ -105,6 +111,9 @@ func (o *operator) observe(h *host) {
 		h.observed = v
 		o.recordView(h, v)
 	}
+	if h.endpoint.View().Origin == o.latest.Origin {
+		o.saved[h.id] = max(o.saved[h.id], h.endpoint.Barrier().SavedEpoch())
+	}
 	if c := h.pending; c != nil && c.attempt.proposed {
 		o.proposed[c.member] = max(o.proposed[c.member], c.epoch)
 	}
@@ -138,6 +147,8 @@ func (o *operator) checkOutcome(h *host, c *changeCall) {
 		w.counts["conflicting changes"]++
 	case !o.hasHeld(c):
 		w.fail(errG9, h, "the change of member %v has succeeded, but no view since its start shows it", c.member)
+	case !o.isSaved(h.endpoint.View().Config.Epoch):
+		w.fail(errUnsaved, h, "the change of member %v has succeeded with the saved epochs %v", c.member, o.saved)
 	case c.add:
 		w.counts["additions"]++
 	default:
@@ -152,6 +163,18 @@ func (o *operator) checkOutcome(h *host, c *changeCall) {
 func (o *operator) hasHeld(c *changeCall) bool {
 	for number := c.since; number <= o.latest.Number; number++ {
 		if v := o.views[number]; v != nil && c.holdsIn(&v.Config) {
+			return true
+		}
+	}
+	return false
+}
+
+// isSaved reports whether the configuration of an epoch, or a later one, has been saved by most of its voters.
+// Until then, a crash can make them depend on the disk of a removed member.
+func (o *operator) isSaved(epoch uint64) bool {
+	for _, v := range o.views {
+		hasSaved := func(id fabric.MemberID) bool { return o.saved[id] >= v.Config.Epoch }
+		if v.Config.Epoch >= epoch && v.Config.Majority(hasSaved) {
 			return true
 		}
 	}
