@@ -135,7 +135,7 @@ func TestLargeMessageTakesLittleLongerForManyReceivers(t *testing.T) {
 
 // A real link queues heartbeats behind the blocks in flight.
 func TestFlowKeepsQueueShortOnSlowLinks(t *testing.T) {
-	for _, rate := range []int{5e6 / 8, 20e6 / 8, 100e6 / 8} {
+	for _, rate := range sweep.Size([]int{5e6 / 8, 20e6 / 8}, []int{5e6 / 8, 20e6 / 8, 100e6 / 8}) {
 		w := newServiceSim(t, 8, sim.Config{Seed: 1, Medium: sim.Medium{Name: "slow", Rate: rate}}, modeStateless)
 		w.cfg.blockSize = maxBlock
 		s, most := startScenario(t, w), 0

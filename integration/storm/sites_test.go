@@ -6,6 +6,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // The three seconds before the crash are no part of the election, and the slower writes after it are no outage.
@@ -17,7 +19,7 @@ func TestLossOfASiteIsMeasuredFromTheCrash(t *testing.T) {
 	s := mustParse(t, string(example))
 
 	where := map[string]string{"transport": "dv", "far": "42ms", "event": "crash"}
-	selection := Selection{Where: where}
+	selection := Selection{Where: where, Seeds: sweep.Size(3, s.Seeds)}
 	sum := summarize(t, s, t.TempDir(), selection, s.Simulate)
 	cell := s.SelectedCells(selection)[0]
 
