@@ -31,6 +31,9 @@ const (
 
 	// burstValueBytes is the size of each of the concurrent puts of a burst.
 	burstValueBytes = 1 << 20
+	// longRequestTimeout raises etcd's request timeout, which is 5 s plus two election timeouts, to 25 s. A
+	// put then fails because it was lost, and not because the machine is slow.
+	longRequestTimeout = "--election-timeout=10000"
 )
 
 // A catchUp describes what a client of the leader saw while a follower caught up.
@@ -117,36 +120,38 @@ func measureCatchUp(t *testing.T, cfg cluster.Config) catchUp {
 }
 
 // A burst is many times larger than the queue to a peer. This test needs an idle machine.
-func TestBurstOfLargePutsFailsNoMoreOftenThanWithStockEtcd(t *testing.T) {
+func TestBurstOfLargePutsIsNeitherLostNorStalled(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		size   int
 		member int
 		puts   int
 		flags  []string
+		ratio  float64 // how many times as long as with stock etcd the burst may take
 	}{
-		{name: "leader", size: 3, member: 0, puts: 120},
-		{name: "follower", size: 3, member: 1, puts: 120},
+		{name: "leader", size: 3, member: 0, puts: 120, ratio: 2},
+		{name: "follower", size: 3, member: 1, puts: 120, ratio: 2},
 		// Ordered delivery sends each follower's part of a burst to all members, which takes longer.
-		{name: "ordered", size: 5, member: 0, puts: 50, flags: []string{"--dv-delivery=ordered"}},
+		{name: "ordered", size: 5, member: 0, puts: 50, ratio: 4, flags: []string{"--dv-delivery=ordered"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			cfg := cluster.Config{Binary: build(t, cluster.Etcd), Size: c.size}
-			stock := failedPutsOfBurst(t, cfg, c.member, c.puts)
+			cfg := cluster.Config{Binary: build(t, cluster.Etcd), Size: c.size, Args: []string{longRequestTimeout}}
+			stock := timeBurst(t, cfg, c.member, c.puts)
 
 			cfg.Binary = build(t, cluster.EtcdDV)
-			cfg.Args = c.flags
-			dv := failedPutsOfBurst(t, cfg, c.member, c.puts)
+			cfg.Args = append(cfg.Args, c.flags...)
+			dv := timeBurst(t, cfg, c.member, c.puts)
 
-			if dv > stock {
-				t.Errorf("%d puts failed, against %d with stock etcd", dv, stock)
+			if dv.Seconds() > c.ratio*stock.Seconds() {
+				t.Errorf("the burst took %v, want at most %v times stock etcd's %v", dv, c.ratio, stock)
 			}
 		})
 	}
 }
 
-// failedPutsOfBurst starts a cluster that its first member leads, and sends a burst through the given member.
-func failedPutsOfBurst(t *testing.T, cfg cluster.Config, member, count int) int64 {
+// timeBurst starts a cluster that its first member leads, sends a burst through the given member, and returns
+// its duration. Every put must succeed.
+func timeBurst(t *testing.T, cfg cluster.Config, member, count int) time.Duration {
 	c, err := cluster.New(t.Context(), cfg)
 	must(t, err)
 	defer c.Close()
@@ -173,8 +178,12 @@ func failedPutsOfBurst(t *testing.T, cfg cluster.Config, member, count int) int6
 		})
 	}
 	puts.Wait()
+	took := time.Since(started)
 
 	server := filepath.Base(cfg.Binary)
-	t.Logf("%s: %d of %d puts failed, and all took %v", server, failed.Load(), count, time.Since(started))
-	return failed.Load()
+	t.Logf("%s: %d puts took %v", server, count, took)
+	if n := failed.Load(); n > 0 {
+		t.Errorf("%s: %d puts failed", server, n)
+	}
+	return took
 }
