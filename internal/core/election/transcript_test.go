@@ -55,6 +55,11 @@ func (tr *transcript) execute(t *testing.T, d *datadriven.TestData) string {
 	if tr.w == nil && d.Cmd != "start" {
 		d.Fatalf(t, "the first command must be start")
 	}
+	for _, arg := range d.CmdArgs {
+		if len(arg.Vals) == 0 {
+			d.Fatalf(t, "the argument %q has no value", arg.Key)
+		}
+	}
 
 	var output string
 	switch d.Cmd {
