@@ -121,7 +121,7 @@ func measureCatchUp(t *testing.T, cfg cluster.Config) catchUp {
 }
 
 // A burst is many times larger than the queue to a peer. This test needs an idle machine.
-func TestBurstOfLargePutsIsNeitherLostNorStalled(t *testing.T) {
+func TestBurstOfLargePutsFailsNoMoreOftenThanWithStockEtcd(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		size   int
@@ -137,12 +137,15 @@ func TestBurstOfLargePutsIsNeitherLostNorStalled(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cfg := cluster.Config{Binary: build(t, cluster.Etcd), Size: c.size}
-			stock := timeBurst(t, cfg, c.member, c.puts)
+			stock, stockTimeouts := timeBurst(t, cfg, c.member, c.puts)
 
 			cfg.Binary = build(t, cluster.EtcdDV)
 			cfg.Args = c.flags
-			dv := timeBurst(t, cfg, c.member, c.puts)
+			dv, timeouts := timeBurst(t, cfg, c.member, c.puts)
 
+			if timeouts > stockTimeouts {
+				t.Errorf("%d puts timed out, against %d with stock etcd", timeouts, stockTimeouts)
+			}
 			if dv.Seconds() > c.ratio*stock.Seconds() {
 				t.Errorf("the burst took %v, want at most %v times stock etcd's %v", dv, c.ratio, stock)
 			}
@@ -151,9 +154,9 @@ func TestBurstOfLargePutsIsNeitherLostNorStalled(t *testing.T) {
 }
 
 // timeBurst starts a cluster that its first member leads, sends a burst through the given member, and returns
-// the time until that member has applied every put. On a slow machine, some puts exceed etcd's request timeout,
-// but they must still take effect.
-func timeBurst(t *testing.T, cfg cluster.Config, member, count int) time.Duration {
+// the time until that member has applied every put, and the number of puts that timed out. Those must still take
+// effect.
+func timeBurst(t *testing.T, cfg cluster.Config, member, count int) (time.Duration, int64) {
 	c, err := cluster.New(t.Context(), cfg)
 	must(t, err)
 	defer c.Close()
@@ -192,5 +195,5 @@ func timeBurst(t *testing.T, cfg cluster.Config, member, count int) time.Duratio
 
 	server := filepath.Base(cfg.Binary)
 	t.Logf("%s: %d puts took %v, and %d of them timed out", server, count, took, late.Load())
-	return took
+	return took, late.Load()
 }
