@@ -17,7 +17,7 @@ func TestOrderCheckerCatchesBuildThatDeliversInAnotherOrder(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
 
-	const deliver = "o.log.Deliver(o.now, event, &o.scattering)"
+	const deliver = "o.log.Deliver(o.now, event, content, &o.scattering)"
 	const swap = `if all := o.scattering.Messages; len(all) > 1 && from != o.cfg.Self {
 		all[0], all[len(all)-1] = all[len(all)-1], all[0]
 	}
@@ -28,8 +28,8 @@ func TestOrderCheckerCatchesBuildThatDeliversInAnotherOrder(t *testing.T) {
 		plant.Edit{File: "../../internal/core/engine/order_deliver.go", Old: deliver, New: swap + deliver},
 		plant.Edit{
 			File: "../../internal/core/orderlog/log.go",
-			Old:  "l.extend(e.Body,",
-			New:  "l.extend(e.Body, uint64(now),",
+			Old:  "l.extend(content[:],",
+			New:  "l.extend(content[:], uint64(now),",
 		},
 	)
 	path, err := cluster.Build(t.Context(), faulty)

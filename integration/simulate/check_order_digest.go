@@ -21,8 +21,8 @@ type digestChain struct {
 	digest orderlog.Digest
 }
 
-// extend adds the fields and then the body to the chain.
-func (d *digestChain) extend(body []byte, fields ...uint64) {
+// extend adds the fields and then the content to the chain.
+func (d *digestChain) extend(content []byte, fields ...uint64) {
 	head := d.digest[:]
 	for _, v := range fields {
 		head = binary.LittleEndian.AppendUint64(head, v)
@@ -30,7 +30,7 @@ func (d *digestChain) extend(body []byte, fields ...uint64) {
 
 	h := sha256.New()
 	h.Write(head)
-	h.Write(body)
+	h.Write(content)
 	d.digest = orderlog.Digest(h.Sum(nil))
 }
 
@@ -38,7 +38,8 @@ func (d *digestChain) extend(body []byte, fields ...uint64) {
 func (d *digestChain) add(e *endpoint.Event) {
 	if e.View == nil {
 		d.frames++
-		d.extend(e.Body, uint64(e.From.Member), e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical))
+		content := sha256.Sum256(append([]byte{0}, e.Body...))
+		d.extend(content[:], uint64(e.From.Member), e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical))
 		return
 	}
 

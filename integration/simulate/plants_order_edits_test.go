@@ -37,7 +37,7 @@ var orderEdits = []orderEdit{
 		check: checkO7,
 		edit: source.Edit{
 			File: "../../internal/core/orderlog/log.go",
-			Old:  "l.hash.Write(body)",
+			Old:  "l.scratch = append(l.scratch, content...)",
 			New:  "",
 		},
 	},

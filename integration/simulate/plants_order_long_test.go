@@ -38,3 +38,16 @@ func searchForEdit(t *testing.T) {
 		t.Logf("%s: %v", editCaught, r.Failures)
 	}
 }
+
+func TestBurstThatPassesThroughOrderRepeatedlyIsCaught(t *testing.T) {
+	skipSmall := source.Edit{
+		File: "../../internal/core/engine/order_share.go",
+		Old:  "inBurst := m.GetCommit() < s.lastLarge",
+		New:  "inBurst := isLarge(m)",
+	}
+
+	out := source.GoTest(t, []source.Edit{skipSmall}, "-tags=e2e", "-run=^TestBurstPassesThroughOrderOnce$")
+	if !strings.Contains(out, "the order has carried") {
+		t.Errorf("the test did not catch the planted bug:\n%s", out)
+	}
+}

@@ -3,7 +3,9 @@
 package simulate
 
 import (
+	"fmt"
 	"testing"
+	"time"
 
 	"github.com/raftdv/dv/internal/core/election"
 )
@@ -28,6 +30,33 @@ func TestPreviouslyFailingSeedsPassWithOrderedDelivery(t *testing.T) {
 			cfg.Failovers = 2
 			cfg.Relays = true
 			cfg.Ordered = true
+			if r := run(t, cfg); r.Failed() {
+				t.Errorf("checks failed: %v", r.Failures)
+			}
+		})
+	}
+}
+
+func TestOrderedBurstsSurviveFaults(t *testing.T) {
+	for seed := range *orderSeeds {
+		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
+			cfg := Config{
+				Seed:     seed,
+				Members:  []int{3, 5}[seed%2],
+				Duration: 30 * time.Second,
+				Pipeline: seed%5 == 1,
+				Options: Options{
+					Elections:   election.On,
+					Ordered:     true,
+					Relays:      true,
+					Audit:       true,
+					Strict:      seed%3 == 2,
+					EarlyCommit: true,
+				},
+			}
+			cfg.hooks.size = burstEntryBytes
+			cfg.hooks.raft = narrowWindow
+
 			if r := run(t, cfg); r.Failed() {
 				t.Errorf("checks failed: %v", r.Failures)
 			}

@@ -132,8 +132,8 @@ func TestBurstOfLargePutsFailsNoMoreOftenThanWithStockEtcd(t *testing.T) {
 	}{
 		{name: "leader", size: 3, member: 0, puts: 120, ratio: 2},
 		{name: "follower", size: 3, member: 1, puts: 120, ratio: 2},
-		// Ordered delivery sends each follower's part of a burst to all members, which is four times the data.
-		{name: "ordered", size: 5, member: 0, puts: 50, ratio: 4 * 2, flags: []string{"--dv-delivery=ordered"}},
+		// With ordered delivery, each member hashes the frames as well as the entries.
+		{name: "ordered", size: 5, member: 0, puts: 50, ratio: 4, flags: []string{"--dv-delivery=ordered"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cfg := cluster.Config{Binary: build(t, cluster.Etcd), Size: c.size}

@@ -228,7 +228,7 @@ func (a *Auditor) handleFact(f *Fact) {
 		if d.frames.term != f.Term {
 			d.frames = series{term: f.Term}
 		}
-		d.frames.add(f.Number, contentHash(f.Type, f.Data), d.activeTime)
+		d.frames.add(f.Number, f.FrameHash, d.activeTime)
 	default:
 		d.expect(a.now, c)
 	}

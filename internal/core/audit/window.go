@@ -33,6 +33,9 @@ func contentHash(typ uint8, data []byte) (sum Hash) {
 	return sum
 }
 
+// HashFrame returns the hash that stands for the body of an ordered frame, in claims and in digests of the order.
+func HashFrame(body []byte) Hash { return contentHash(0, body) }
+
 // An entryID identifies the entry at a known index.
 type entryID struct {
 	Term    uint64

@@ -260,12 +260,12 @@ func (a *Audit) electionEvents(events []election.Event) {
 	}
 }
 
-func (a *Audit) orderedFrame(from fabric.MemberID, generation, seq uint64, body []byte) {
-	a.note(audit.Fact{Kind: audit.Frames, Member: from, Term: generation, Number: seq, Data: body})
+func (a *Audit) sentFrame(generation, seq uint64, body []byte) {
+	a.note(audit.Fact{Kind: audit.Frames, Member: a.cfg.Self, Term: generation, Number: seq, Data: body})
 }
 
-// delivered records the ordered frames of peers.
-func (a *Audit) delivered(events []endpoint.Event) {
+// delivered records the ordered frames of peers. hashes is parallel to events.
+func (a *Audit) delivered(events []endpoint.Event, hashes []audit.Hash) {
 	for i := range events {
 		// A frame that a third member has forwarded proves nothing about its sender.
 		event := &events[i]
@@ -274,7 +274,14 @@ func (a *Audit) delivered(events []endpoint.Event) {
 		}
 
 		if p := a.peers.get(event.From.Member); p != nil && event.From.Incarnation == p.incarnation {
-			a.orderedFrame(p.id, uint64(event.From.Generation), event.Seq, event.Body)
+			a.note(audit.Fact{
+				Kind:      audit.Frames,
+				Member:    p.id,
+				Term:      uint64(event.From.Generation),
+				Number:    event.Seq,
+				Data:      event.Body,
+				FrameHash: hashes[i],
+			})
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestBacklogOfSlowAuditorIsBounded(t *testing.T) {
 	entry, packet := []*raftpb.Entry{{Data: make([]byte, 1<<20)}}, make([]byte, audit.MaxMessage)
 	for range 1000 {
 		p.Stored(p.now(), nil, entry)
-		p.Audit.orderedFrame(1, 1, 1, entry[0].Data)
+		p.Audit.sentFrame(1, 1, entry[0].Data)
 		p.Audit.Frame(p.now(), 1, packet, true)
 	}
 	p.Audit.Frame(p.now(), 2, packet, true)

@@ -216,9 +216,9 @@ func (e *Engine) takeOrder() {
 		more = out.more
 
 		for _, f := range out.sent {
-			e.Audit.orderedFrame(e.cfg.Self, uint64(f.generation), f.seq, f.body)
+			e.Audit.sentFrame(uint64(f.generation), f.seq, f.body)
 		}
-		e.Audit.delivered(out.events)
+		e.Audit.delivered(out.events, out.hashes)
 
 		for _, id := range out.missed {
 			if p := e.peers.get(id); p != nil {

@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/core/wire"
@@ -29,6 +30,7 @@ type Order struct {
 	flights    map[uint64]*flight // by ticket
 	lastTicket uint64
 
+	sharer appendSharer
 	orderSender
 	orderReceiver
 }
@@ -55,6 +57,7 @@ func newOrder(env *env) *Order {
 func (o *Order) removePeer(id fabric.MemberID) {
 	o.linked.remove(id)
 	o.lastLarge.remove(id)
+	o.sharer.byPeer.remove(id)
 	o.compared.remove(id)
 }
 
@@ -167,6 +170,7 @@ type orderOutput struct {
 	// sent lists this member's new frames, and events the deliveries and views.
 	sent   []sentFrame
 	events []endpoint.Event
+	hashes []audit.Hash // of the bodies of events, or zero for a view
 	// direct lists messages that had been waiting for the order, and must now be sent without it.
 	direct []*raftpb.Message
 	// missed lists the peers that may have missed ordered messages of this member.
@@ -177,7 +181,7 @@ type orderOutput struct {
 // take sends what may be sent, and moves the endpoint's pending output to the engine's output and
 // outbox. The result is valid until the next call.
 func (o *Order) take() *orderOutput {
-	o.result = orderOutput{}
+	o.result = orderOutput{hashes: o.result.hashes[:0]}
 
 	// The arbiter reports no event when a suspicion ends, and none at all while elections are off.
 	o.updateLeader()
@@ -204,13 +208,15 @@ func (o *Order) take() *orderOutput {
 	o.scheduleRows(&out)
 
 	for i := range out.Events {
+		var content audit.Hash
 		if installed := out.Events[i].View; installed != nil {
 			o.log.Install(o.now, installed)
 			o.viewChanged(installed)
 			o.result.more = true // Messages may have been waiting for this view.
 		} else {
-			o.deliver(&out.Events[i])
+			content = o.deliver(&out.Events[i])
 		}
+		o.result.hashes = append(o.result.hashes, content)
 	}
 	o.confirm()
 	return &o.result

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/order/barrier"
@@ -58,15 +59,17 @@ func (o *Order) Trace(after uint64, limit int) (entries []orderlog.Entry, last u
 	return o.log.Read(after, limit), o.log.LastEntry()
 }
 
-// deliver records a frame, and passes on its messages for this member.
-func (o *Order) deliver(event *endpoint.Event) {
+// deliver records a frame, and passes on its messages for this member. It returns the hash of the body.
+func (o *Order) deliver(event *endpoint.Event) (content audit.Hash) {
 	// Every member records a malformed frame in the same way. A forwarded one proves nothing about its
 	// sender.
 	from := event.From.Member
 	if err := o.scattering.Parse(from, event.Body); err != nil && !event.Relayed {
 		o.out.Faults = append(o.out.Faults, endpoint.Fault{Member: from, Err: err})
 	}
-	o.log.Deliver(o.now, event, &o.scattering)
+
+	content = audit.HashFrame(event.Body)
+	o.log.Deliver(o.now, event, content, &o.scattering)
 
 	for _, m := range o.scattering.Messages {
 		switch {
@@ -80,6 +83,7 @@ func (o *Order) deliver(event *endpoint.Event) {
 		}
 	}
 	clear(o.scattering.Messages) // They would keep the frame alive.
+	return content
 }
 
 // confirm tells the log what all members have received.

@@ -149,7 +149,7 @@ func (o *Order) takes(p *peer, m *raftpb.Message) bool {
 
 func (o *Order) reasonNotToHold(p *peer, m *raftpb.Message) BypassReason {
 	size, _ := wire.MaxSize(m)
-	committed := m.GetIndex()+uint64(len(m.Entries)) <= m.GetCommit()
+	committed := endOf(m) <= m.GetCommit()
 
 	switch {
 	case o.mixed:

@@ -3,7 +3,6 @@ package orderlog
 import (
 	"crypto/sha256"
 	"encoding/binary"
-	"hash"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -24,7 +23,6 @@ type Log struct {
 	view   barrier.ViewID
 	member bool
 
-	hash      hash.Hash
 	scratch   []byte
 	digest    Digest      // of all frames that were delivered in view
 	frames    ring[frame] // numbered within view
@@ -44,7 +42,6 @@ type frame struct {
 // New returns an empty Log.
 func New() *Log {
 	return &Log{
-		hash:   sha256.New(),
 		frames: ring[frame]{limit: maxFrames},
 		trace:  newTrace(),
 	}
@@ -76,25 +73,23 @@ func (l *Log) Install(now time.Duration, in *barrier.Installed) {
 	l.trace.install(now, in.View)
 }
 
-// Deliver records a frame of the current view. s is its decoded body, which is empty if the body is
-// malformed.
-func (l *Log) Deliver(now time.Duration, e *endpoint.Event, s *wire.Scattering) {
-	l.extend(e.Body, uint64(e.From.Member), e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical))
+// Deliver records a frame of the current view. content is the hash of its body. s is the decoded body, which
+// is empty if the body is malformed.
+func (l *Log) Deliver(now time.Duration, e *endpoint.Event, content [sha256.Size]byte, s *wire.Scattering) {
+	l.extend(content[:], uint64(e.From.Member), e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical))
 	l.trace.deliver(now, e, s)
 	l.frames.add(frame{timestamp: e.Timestamp, digest: shorten(l.digest), traced: l.trace.recent.last})
 }
 
-// extend adds the fields and then the body to the chain.
-func (l *Log) extend(body []byte, fields ...uint64) {
+// extend adds the fields and then the content to the chain.
+func (l *Log) extend(content []byte, fields ...uint64) {
 	l.scratch = append(l.scratch[:0], l.digest[:]...)
 	for _, v := range fields {
 		l.scratch = binary.LittleEndian.AppendUint64(l.scratch, v)
 	}
 
-	l.hash.Reset()
-	l.hash.Write(l.scratch)
-	l.hash.Write(body)
-	l.hash.Sum(l.digest[:0])
+	l.scratch = append(l.scratch, content...)
+	l.digest = sha256.Sum256(l.scratch)
 }
 
 // Confirm records that all members of view have received the frames up to safe. It does nothing for

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
@@ -57,8 +58,12 @@ func (m *member) nextFrame(body string) *endpoint.Event {
 // deliver delivers one frame without messages for each body.
 func (m *member) deliver(bodies ...string) {
 	for _, body := range bodies {
-		m.Deliver(m.now, m.nextFrame(body), &wire.Scattering{})
+		m.deliverFrame(m.nextFrame(body))
 	}
+}
+
+func (m *member) deliverFrame(e *endpoint.Event) {
+	m.Deliver(m.now, e, audit.HashFrame(e.Body), &wire.Scattering{})
 }
 
 // confirm reports that all members have the first n frames of the view.
@@ -79,7 +84,11 @@ func TestDigestIsSHA256ChainOverViewAndFrames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		want = sha256.Sum256(append(b, body...))
+		if body != "" {
+			content := sha256.Sum256([]byte("\x00" + body))
+			b = append(b, content[:]...)
+		}
+		want = sha256.Sum256(b)
 	}
 	link("", 1, 1, viewNumbered(1).ID().Hash)
 	link("first", 1, 1, 1, 0)
@@ -93,7 +102,7 @@ func TestDigestIsSHA256ChainOverViewAndFrames(t *testing.T) {
 		Timestamp: fabric.Timestamp{Time: 9, Logical: 10},
 		Body:      []byte("second"),
 	}
-	m.Deliver(0, second, &wire.Scattering{})
+	m.deliverFrame(second)
 
 	if frames, got := m.Delivered(); frames != 2 || got != want {
 		t.Errorf("Delivered() = %d, %x, want 2, %x", frames, got, want)
@@ -106,7 +115,7 @@ func TestDigestCoversExactlyWhatAllMembersDeliver(t *testing.T) {
 		m := newMember()
 		e := m.nextFrame("body")
 		change(m, e)
-		m.Deliver(m.now, e, &wire.Scattering{})
+		m.deliverFrame(e)
 		m.deliver("a later frame")
 		return m.digest()
 	}

@@ -17,7 +17,7 @@ func (m *member) send(types ...raftpb.MessageType) {
 	for _, typ := range types {
 		s.Messages = append(s.Messages, wire.OrderedMessage{Header: wire.MessageHeader{Type: typ}})
 	}
-	m.Deliver(m.now, m.nextFrame(""), &s)
+	m.Deliver(m.now, m.nextFrame(""), Digest{}, &s)
 }
 
 // sendAppends delivers one frame with n appends.
@@ -97,7 +97,8 @@ func TestEntriesDescribeBypassAndMessagesOfFrame(t *testing.T) {
 	frame := m.nextFrame("")
 	frame.Relayed = true
 	header := wire.MessageHeader{Type: raftpb.MsgApp, From: 1, To: 2, Term: 3, Index: 4, Commit: 5}
-	m.Deliver(77, frame, &wire.Scattering{Bypassed: 9, Messages: []wire.OrderedMessage{{Header: header, Entries: 6}}})
+	messages := []wire.OrderedMessage{{Header: header, Entries: 6}}
+	m.Deliver(77, frame, Digest{}, &wire.Scattering{Bypassed: 9, Messages: messages})
 	m.confirmAll()
 
 	want := []Entry{
