@@ -42,7 +42,7 @@ func searchForEdit(t *testing.T) {
 func TestBurstThatPassesThroughOrderRepeatedlyIsCaught(t *testing.T) {
 	skipSmall := source.Edit{
 		File: "../../internal/core/engine/order_share.go",
-		Old:  "inBurst := m.GetCommit() < s.lastLarge",
+		Old:  "inBurst := m.GetCommit() < s.burstEnd",
 		New:  "inBurst := isLarge(m)",
 	}
 

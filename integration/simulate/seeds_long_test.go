@@ -44,13 +44,13 @@ func TestOrderedBurstsSurviveFaults(t *testing.T) {
 				Seed:     seed,
 				Members:  []int{3, 5}[seed%2],
 				Duration: 30 * time.Second,
-				Pipeline: seed%5 == 1,
+				Pipeline: seed%5 == 2,
 				Options: Options{
 					Elections:   election.On,
 					Ordered:     true,
 					Relays:      true,
 					Audit:       true,
-					Strict:      seed%3 == 2,
+					Strict:      seed%3 == 1,
 					EarlyCommit: true,
 				},
 			}

@@ -279,7 +279,6 @@ func (a *Audit) delivered(events []endpoint.Event, hashes []audit.Hash) {
 				Member:    p.id,
 				Term:      uint64(event.From.Generation),
 				Number:    event.Seq,
-				Data:      event.Body,
 				FrameHash: hashes[i],
 			})
 		}

@@ -12,8 +12,8 @@ import (
 )
 
 // maxAheadBytes bounds the entries that a follower is sent before raft has released them for it. Like raft's
-// own limit, it can be exceeded by one append. The sum of both can overflow a fabric's queue, whose refused
-// frames are retransmitted.
+// own limit, it can be exceeded by one append. Together, the two limits allow more than a fabric's queue holds,
+// so some frames may be refused and retransmitted.
 const maxAheadBytes = maxInflightBytes
 
 // An appendSharer keeps large entries from passing through the order once for each follower.
@@ -23,12 +23,14 @@ const maxAheadBytes = maxInflightBytes
 // frame. The sharer therefore addresses the first append to all followers that need its entries next, and
 // removes those entries from raft's later appends.
 //
-// This is safe because an append describes only the leader's log and commit index, whoever receives it. To raft,
-// the loss of a copy looks like the loss of the append that it has replaced.
+// This is safe because an append describes only the leader's log and commit index, whoever receives it, and
+// because raft accepts an ack beyond the entries that it has sent. To raft, the loss of a copy looks like the loss
+// of the append that it has replaced. While raft probes a follower, it ignores the rejection of a trimmed append.
+// It repeats the append after the next heartbeat, and a repetition is not trimmed.
 type appendSharer struct {
-	byPeer    perPeer[sharedProgress]
-	lastLarge uint64            // the highest index that a large append has carried
-	out       []*raftpb.Message // reused
+	byPeer   perPeer[sharedProgress]
+	burstEnd uint64            // the highest index that a large append has carried
+	out      []*raftpb.Message // reused
 }
 
 // sharedProgress describes the appends that one follower has been sent in a term.
@@ -69,9 +71,9 @@ func (s *appendSharer) share(o *Order, msgs []*raftpb.Message) []*raftpb.Message
 
 		// Small appends between large ones are copied too, because copies cannot continue after a gap.
 		if isLarge(m) {
-			s.lastLarge = max(s.lastLarge, endOf(m))
+			s.burstEnd = max(s.burstEnd, endOf(m))
 		}
-		inBurst := m.GetCommit() < s.lastLarge
+		inBurst := m.GetCommit() < s.burstEnd
 		if inBurst && canShareFrame(o, p, rest) {
 			s.addCopies(o, rest)
 		}

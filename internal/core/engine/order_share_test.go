@@ -6,6 +6,9 @@ import (
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/raftdv/dv/internal/core/audit"
 )
 
 // A sharedAppend describes an append of large entries from member 1.
@@ -131,6 +134,35 @@ func TestCopiesStopWhileFollowerMakesNoProgress(t *testing.T) {
 
 		if got := shareAppend(order, sharedAppend{to: 2, begin: limit, end: limit + 1}); len(got) != want {
 			t.Errorf("with progress = %v, the leader sends %q, want %d appends", hasProgressed, got, want)
+		}
+	}
+}
+
+func TestTrimmedAppendContinuesFromTermOfLastCopiedEntry(t *testing.T) {
+	// The entries 10, 11 and 12 have the terms 3, 4 and 5.
+	whole := sharedAppend{to: 3, begin: 10, end: 12, commit: 9}.message()
+	whole.LogTerm = new(uint64(3))
+	whole.Entries[0].Term = new(uint64(4))
+
+	var progress sharedProgress
+	progress.trim(withEntries(whole, whole.Index, whole.LogTerm, nil))
+	progress.copy(withEntries(whole, whole.Index, whole.LogTerm, whole.Entries[:1]), 3)
+
+	want := sharedAppend{to: 3, begin: 11, end: 12, commit: 9}.message()
+	want.LogTerm = new(uint64(4))
+	if got := progress.trim(whole); !proto.Equal(got, want) {
+		t.Errorf("the append follows entry %d of term %d and commits %d, want 11, 4 and 9",
+			got.GetIndex(), got.GetLogTerm(), got.GetCommit())
+	}
+}
+
+func TestAppendThatIsSplitForSigningIsNotCopied(t *testing.T) {
+	for entries, want := range map[uint64]int{audit.MaxSigned: 2, audit.MaxSigned + 1: 1} {
+		order := newSharingLeader(t)
+		order.peers.get(2).features.Strict = true
+
+		if got := shareAppend(order, sharedAppend{to: 2, begin: 10, end: 10 + entries}); len(got) != want {
+			t.Errorf("for %d entries, the leader sends %q, want %d appends", entries, got, want)
 		}
 	}
 }
