@@ -166,7 +166,7 @@ var faults = map[string]struct {
 		faulty.Name = "etcd-dv-wrong-digest"
 		faulty.Overlay = plant.Overlay(t, plant.Edit{
 			File: "../../internal/core/orderlog/log.go",
-			Old:  "l.hash.Write(body)",
+			Old:  "l.scratch = append(l.scratch, content...)",
 			New:  "",
 		})
 		binary := must(cluster.Build(t.Context(), faulty))(t)

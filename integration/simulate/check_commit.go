@@ -15,6 +15,9 @@ type commitCheck struct {
 	entries []committedEntry // starting at firstIndex+1
 	in      []uint64         // term in which each entry was first committed
 	states  []uint64         // state machine digest after each entry; zero if unknown
+
+	// deciders holds, for each entry, the configuration of the member that first regarded it as committed.
+	deciders []*raftpb.ConfState
 }
 
 type committedEntry struct {
@@ -27,6 +30,14 @@ type promotion struct {
 }
 
 func (k *commitCheck) last() uint64 { return firstIndex + uint64(len(k.entries)) }
+
+// decided records raft's commit index at n. A change of the voters takes effect when it is applied, so a leader
+// may commit later entries with the old voters, although it then applies them under the new ones.
+func (k *commitCheck) decided(n *node, commit uint64) {
+	for firstIndex+uint64(len(k.deciders)) < commit {
+		k.deciders = append(k.deciders, n.conf)
+	}
+}
 
 func (k *commitCheck) committed(n *node, entries []*raftpb.Entry) {
 	for _, e := range entries {
@@ -51,7 +62,10 @@ func (k *commitCheck) committed(n *node, entries []*raftpb.Entry) {
 
 // durable checks that a majority has e on disk, in both halves of a joint configuration.
 func (k *commitCheck) durable(n *node, e *raftpb.Entry) {
-	for _, voters := range [][]uint64{n.conf.GetVoters(), n.conf.GetVotersOutgoing()} {
+	k.decided(n, e.GetIndex())
+	conf := k.deciders[e.GetIndex()-firstIndex-1]
+
+	for _, voters := range [][]uint64{conf.GetVoters(), conf.GetVotersOutgoing()} {
 		holders := 0
 		for _, id := range voters {
 			if n.c.member(fabric.MemberID(id)).holds(e.GetIndex(), e.GetTerm()) {

@@ -358,6 +358,16 @@ func TestRaftChecksReportViolations(t *testing.T) {
 			},
 		},
 		{
+			name: "on a majority only of later voters",
+			want: checkDurable + ": 1 commits index 2 of term 1, which 1 of 3",
+			breach: func(c *cluster, a, _ *node) {
+				a.m.disk.settle(&write{entries: entries(1, 2, 2)})
+				c.checks.commits.decided(a, 2)
+				a.conf = &raftpb.ConfState{Voters: []uint64{1}}
+				c.checks.commits.committed(a, entries(1, 2, 2))
+			},
+		},
+		{
 			name: "on no disk",
 			want: checkDurable + ": 1 commits index 2 of term 1, which 0 of 3 voters have on disk",
 			breach: func(c *cluster, a, _ *node) {
