@@ -32,7 +32,8 @@ type promotion struct {
 func (k *commitCheck) last() uint64 { return firstIndex + uint64(len(k.entries)) }
 
 // decided records raft's commit index at n. A change of the voters takes effect when it is applied, so a leader
-// may commit later entries with the old voters, although it then applies them under the new ones.
+// may commit later entries with the old voters, although it then applies them under the new ones. Invariant C2
+// keeps a follower from committing early with outdated voters.
 func (k *commitCheck) decided(n *node, commit uint64) {
 	for firstIndex+uint64(len(k.deciders)) < commit {
 		k.deciders = append(k.deciders, n.conf)
