@@ -29,8 +29,8 @@
 // # Packages
 //
 // The machine is built from Debian 12 packages, which are downloaded from apt's configured mirrors
-// without root. They are unpacked into the repository's build directory, take 200 MB, and are never
-// installed. If they cannot be downloaded, Run returns guard.ErrUnavailable.
+// without root. They are unpacked into ~/.cache/raftdv (see [os.UserCacheDir]), take 200 MB, and are
+// never installed. If they cannot be downloaded, Run returns guard.ErrUnavailable.
 //
 // A binary that calls [Run] also serves as the guest's init process, so it must call [Guest] before
 // anything else.

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,29 +27,32 @@ type machine struct{ dir string }
 
 func (m machine) path(name string) string { return filepath.Join(m.dir, name) }
 
-// open returns the machine in the repository's build directory, and builds it if necessary.
+// open returns the machine in the user's cache directory, and builds it if necessary. Checkouts that need
+// the same packages and modules share one machine, and concurrent processes wait for its build.
 func open(ctx context.Context) (machine, error) {
-	root, err := toolchain.RepositoryRoot(ctx)
+	cache, err := os.UserCacheDir()
 	if err != nil {
-		return machine{}, err
+		return machine{}, fmt.Errorf("find a directory for the virtual machine: %w", err)
 	}
-	m := machine{filepath.Join(root, ".build", "vm", "machine")}
+	recipe := fmt.Sprintln(packages, modules)
+	name := fmt.Sprintf("vm-%08x", crc32.ChecksumIEEE([]byte(recipe)))
+	m := machine{dir: filepath.Join(cache, "raftdv", name)}
 	if err := os.MkdirAll(m.dir, 0o755); err != nil {
 		return machine{}, err
 	}
+
 	unlock, err := toolchain.Lock(m.dir + ".lock")
 	if err != nil {
 		return machine{}, err
 	}
 	defer unlock()
-	// The file "recipe" records which packages and modules the virtual machine was built from. It
-	// is written last, so an interrupted or outdated build is redone.
-	recipe := fmt.Sprintln(packages, modules)
+
+	// The file "recipe" is written last, so an interrupted build is redone.
 	if made, _ := os.ReadFile(m.path("recipe")); string(made) == recipe {
 		return m, nil
 	}
 	if err := m.build(ctx); err != nil {
-		return machine{}, fmt.Errorf("build virtual machine: %w", err)
+		return machine{}, errors.Join(fmt.Errorf("build virtual machine: %w", err), os.RemoveAll(m.dir))
 	}
 	return m, os.WriteFile(m.path("recipe"), []byte(recipe), 0o644)
 }
