@@ -5,11 +5,11 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // maxAddresses bounds an addressBook. It leaves space for as many failed additions as there can be voters.
-const maxAddresses = 2 * barrier.MaxMembers
+const maxAddresses = 2 * viewchange.MaxMembers
 
 // An address is the URL at which a member was added to the group.
 type address struct {
@@ -28,9 +28,9 @@ func (a address) replaces(o address) bool {
 
 // isPending reports whether a successor of cfg may still add the member. That can happen even after the call
 // of AddVoter has ended.
-func (a address) isPending(cfg *barrier.Config) bool { return a.epoch > cfg.Epoch }
+func (a address) isPending(cfg *viewchange.Config) bool { return a.epoch > cfg.Epoch }
 
-func (a address) isNeeded(cfg *barrier.Config) bool {
+func (a address) isNeeded(cfg *viewchange.Config) bool {
 	return a.isPending(cfg) || slices.Contains(cfg.Voters, a.member)
 }
 
@@ -48,7 +48,7 @@ func (b addressBook) lookup(id fabric.MemberID) address {
 }
 
 // add records an address unless it is known, outdated or unneeded under cfg, and reports whether it did.
-func (b *addressBook) add(a address, cfg *barrier.Config) bool {
+func (b *addressBook) add(a address, cfg *viewchange.Config) bool {
 	if a.url == "" || !a.isNeeded(cfg) || !a.replaces(b.lookup(a.member)) {
 		return false
 	}
@@ -62,7 +62,7 @@ func (b *addressBook) add(a address, cfg *barrier.Config) bool {
 }
 
 // prune drops the addresses that are unneeded under cfg.
-func (b *addressBook) prune(cfg *barrier.Config) {
+func (b *addressBook) prune(cfg *viewchange.Config) {
 	*b = slices.DeleteFunc(*b, func(a address) bool { return !a.isNeeded(cfg) })
 }
 

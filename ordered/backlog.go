@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 const (
@@ -176,10 +176,10 @@ func (b *backlog) write(e *backlogEntry) {
 }
 
 // hold adds a mark, and withholds all following events until resume or discardHeld is called.
-func (b *backlog) hold(at position, v *barrier.View) {
+func (b *backlog) hold(at position, v *viewchange.View) {
 	b.push(&b.held, &backlogEntry{
 		mark:  at,
-		event: &event{View: &barrier.Installed{View: v, Member: true}, Notice: true},
+		event: &event{View: &viewchange.Installed{View: v, Member: true}, Notice: true},
 		size:  b.cfg.segmentBytes,
 	})
 }

@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // A beacon tells a peer how its sender stands in its group. Unlike a row, it also passes between processes that
@@ -21,7 +21,7 @@ type beacon struct {
 // A standing is the part of a beacon whose changes are sent at once.
 type standing struct {
 	// view is the latest known view. Its origin is the ID of the group, or zero if the sender has none yet.
-	view *barrier.View
+	view *viewchange.View
 	// savedEpoch is the epoch in which the sender could vote after a crash. settledEpoch is the latest one that
 	// a majority of its voters is known to have saved, so that they no longer need the earlier voters.
 	savedEpoch   uint64
@@ -43,7 +43,7 @@ type process struct {
 func appendBeacon(dst []byte, b *beacon) []byte {
 	dst = append(dst, endpoint.FlagBeacon)
 	dst = appendUints(dst, b.incarnation, b.serial, uint64(b.mode))
-	dst = appendBytes(dst, barrier.AppendView(nil, b.view))
+	dst = appendBytes(dst, viewchange.AppendView(nil, b.view))
 	dst = appendUints(dst, b.savedEpoch, b.settledEpoch)
 	dst = appendUints(dst, bit(b.isWorking), bit(b.hasState), bit(b.isIntact))
 	dst = appendUints(dst, uint64(b.invited.member), b.invited.incarnation)
@@ -54,7 +54,7 @@ func appendBeacon(dst []byte, b *beacon) []byte {
 func parseBeacon(body []byte) (*beacon, error) {
 	d := newDecoder(body[1:])
 	b := &beacon{incarnation: d.Uvarint(), serial: d.Uvarint(), mode: mode(d.length(int(modeDurable)))}
-	view, err := barrier.ParseView(d.bytes())
+	view, err := viewchange.ParseView(d.bytes())
 	b.standing = standing{
 		view:         view,
 		savedEpoch:   d.Uvarint(),

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // newcomerStalls is how long AddVoter waits for a silent newcomer, in units of StallAfter.
@@ -30,24 +30,24 @@ type change struct {
 
 // A changeAttempt is the progress of a change in one view and with one process of the newcomer.
 type changeAttempt struct {
-	view      *barrier.View
+	view      *viewchange.View
 	newcomer  process
 	seq       uint64 // of the kindConfirm, or zero until it has been sent
 	confirmed bool
 	proposed  bool
 }
 
-func (c *change) holdsIn(cfg *barrier.Config) bool {
+func (c *change) holdsIn(cfg *viewchange.Config) bool {
 	return slices.Contains(cfg.Voters, c.member) == c.add
 }
 
 // applyTo returns the configuration that results from the change.
-func (c *change) applyTo(cfg *barrier.Config) *barrier.Config {
+func (c *change) applyTo(cfg *viewchange.Config) *viewchange.Config {
 	voters := slices.DeleteFunc(slices.Clone(cfg.Voters), func(id fabric.MemberID) bool { return id == c.member })
 	if c.add {
 		voters = append(voters, c.member)
 	}
-	return &barrier.Config{Epoch: cfg.Epoch + 1, Voters: voters}
+	return &viewchange.Config{Epoch: cfg.Epoch + 1, Voters: voters}
 }
 
 // A change waits for these reasons.
@@ -151,7 +151,7 @@ func (c *changer) advance(ch *change) error {
 }
 
 // findNewcomer returns the process that the change adds to cfg, if there is one.
-func (c *changer) findNewcomer(ch *change, cfg *barrier.Config) (process, error) {
+func (c *changer) findNewcomer(ch *change, cfg *viewchange.Config) (process, error) {
 	if ch.add && c.membership.isStranger(ch.member) {
 		return process{}, refused("member %v belongs to another group, and either group may be the one with your "+
 			"data; find out which, stop all members of the other, and only then empty their directories", ch.member)
@@ -223,12 +223,12 @@ func (c *changer) applyConfirm(e *event) {
 }
 
 // propose takes the steps 2 and 3.
-func (c *changer) propose(ch *change, next *barrier.Config) error {
+func (c *changer) propose(ch *change, next *viewchange.Config) error {
 	newcomer := ch.attempt.newcomer
 	isRunning := func(id fabric.MemberID) bool { return c.rank(id) >= 0 || id == newcomer.member }
 	switch {
-	case len(next.Voters) == 0 || len(next.Voters) > barrier.MaxMembers:
-		return refused("a group has 1 to %d voters", barrier.MaxMembers)
+	case len(next.Voters) == 0 || len(next.Voters) > viewchange.MaxMembers:
+		return refused("a group has 1 to %d voters", viewchange.MaxMembers)
 	case !next.Majority(isRunning):
 		return refused("the voters %v would have no majority, because %v are not running; start or remove those first",
 			next.Voters, slices.DeleteFunc(slices.Clone(next.Voters), isRunning))
@@ -254,7 +254,7 @@ func (c *changer) propose(ch *change, next *barrier.Config) error {
 }
 
 // invite lets the newcomer enroll, and spreads its address.
-func (c *changer) invite(ch *change, next *barrier.Config) {
+func (c *changer) invite(ch *change, next *viewchange.Config) {
 	m := c.membership
 	if m.invited == ch.attempt.newcomer {
 		return

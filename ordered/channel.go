@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // Keyed messages and seals travel in one flow from each producer to each consumer, so a seal
@@ -33,7 +33,7 @@ const (
 
 // A channel is the pair of keyed flows between the local instance and a peer.
 type channel struct {
-	peer   barrier.Instance
+	peer   viewchange.Instance
 	out    *flowSender
 	in     flowReceiver
 	unread []byte // data from in that has not been processed
@@ -59,7 +59,7 @@ type channels struct {
 	all []*channel
 }
 
-func (cs *channels) find(peer barrier.Instance) *channel {
+func (cs *channels) find(peer viewchange.Instance) *channel {
 	for _, c := range cs.all {
 		if c.peer == peer {
 			return c
@@ -72,14 +72,14 @@ func (cs *channels) find(peer barrier.Instance) *channel {
 func (cs *channels) open() {
 	for _, m := range cs.view.Members {
 		if cs.find(m) == nil {
-			out := newFlowSender(flowID{view: cs.view.Number}, cs.cfg.blockSize, []barrier.Instance{m}, maxFlowWindow)
+			out := newFlowSender(flowID{view: cs.view.Number}, cs.cfg.blockSize, []viewchange.Instance{m}, maxFlowWindow)
 			cs.all = append(cs.all, &channel{peer: m, out: out})
 		}
 	}
 }
 
 // retain removes and returns the channels to instances that are not among members.
-func (cs *channels) retain(members []barrier.Instance) (closed []*channel) {
+func (cs *channels) retain(members []viewchange.Instance) (closed []*channel) {
 	cs.all = slices.DeleteFunc(cs.all, func(c *channel) bool {
 		if slices.Contains(members, c.peer) {
 			return false

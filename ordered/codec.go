@@ -7,7 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/decode"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // Packets, control messages, keyed records, the backlog and the log share one encoding.
@@ -28,7 +28,7 @@ func appendBytes[T string | []byte](dst []byte, b T) []byte {
 // maxInstanceSize is the maximum number of bytes that appendInstance appends.
 const maxInstanceSize = 2*binary.MaxVarintLen64 + binary.MaxVarintLen32
 
-func appendInstance(dst []byte, m barrier.Instance) []byte {
+func appendInstance(dst []byte, m viewchange.Instance) []byte {
 	return appendUints(dst, uint64(m.Member), m.Incarnation, uint64(m.Generation))
 }
 
@@ -70,7 +70,7 @@ const (
 func appendEvent(dst []byte, e *event) []byte {
 	if e.View != nil {
 		dst = appendUints(dst, eventView)
-		return appendBytes(dst, barrier.AppendView(nil, e.View.View))
+		return appendBytes(dst, viewchange.AppendView(nil, e.View.View))
 	}
 
 	if e.Large != nil {
@@ -107,8 +107,8 @@ func (d *decoder) bytes() []byte { return d.Bytes(d.Uvarint()) }
 
 func (d *decoder) member() fabric.MemberID { return fabric.MemberID(d.Uvarint()) }
 
-func (d *decoder) instance() barrier.Instance {
-	return barrier.Instance{Member: d.member(), Incarnation: d.Uvarint(), Generation: uint32(d.Uvarint())}
+func (d *decoder) instance() viewchange.Instance {
+	return viewchange.Instance{Member: d.member(), Incarnation: d.Uvarint(), Generation: uint32(d.Uvarint())}
 }
 
 func (d *decoder) position() position {
@@ -116,7 +116,7 @@ func (d *decoder) position() position {
 }
 
 func (d *decoder) members() (ids []fabric.MemberID) {
-	for range d.length(barrier.MaxMembers) {
+	for range d.length(viewchange.MaxMembers) {
 		ids = append(ids, d.member())
 	}
 	return ids
@@ -143,12 +143,12 @@ func (d *decoder) file() spoolFile {
 func (d *decoder) event() (e event) {
 	switch d.length(eventView) {
 	case eventView:
-		v, err := barrier.ParseView(d.bytes())
+		v, err := viewchange.ParseView(d.bytes())
 		if err != nil {
 			d.Fail()
 			return event{}
 		}
-		return event{View: &barrier.Installed{View: v}}
+		return event{View: &viewchange.Installed{View: v}}
 	case eventLarge:
 		e.Large = &Large{file: d.file()}
 	default:

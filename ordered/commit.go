@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // In a durable group, each member sends a report whenever it has synced more entries. A report names
@@ -41,7 +41,7 @@ type commits struct {
 	// upTo is the last committed position that the local instance has seen, in any view.
 	upTo position
 	// config is the latest configuration under which this process has seen a commit.
-	config barrier.Config
+	config viewchange.Config
 
 	// own lists the local instance's messages that have a position and are not committed. pending and
 	// pendingBytes also count those that have no position yet.
@@ -108,7 +108,7 @@ func (c *commits) isSyncing(id fabric.MemberID) bool { return !c.reports[id].isZ
 
 // allSyncing reports whether all members of the view have reported a position. This then holds until the view ends.
 func (c *commits) allSyncing() bool {
-	return !slices.ContainsFunc(c.view.Members, func(m barrier.Instance) bool { return !c.isSyncing(m.Member) })
+	return !slices.ContainsFunc(c.view.Members, func(m viewchange.Instance) bool { return !c.isSyncing(m.Member) })
 }
 
 // syncedBy returns the latest position that a member has reported in either way.
@@ -150,8 +150,8 @@ func (c *commits) sendReport() {
 }
 
 // sendDirect sends the local member's latest report in a packet of the given kind.
-func (c *commits) sendDirect(kind int, to barrier.Instance) {
-	p := packet{to: to.Member, kind: kind, sender: c.self, receivers: []barrier.Instance{to}, synced: c.sent}
+func (c *commits) sendDirect(kind int, to viewchange.Instance) {
+	p := packet{to: to.Member, kind: kind, sender: c.self, receivers: []viewchange.Instance{to}, synced: c.sent}
 	c.router.route(&p)
 }
 

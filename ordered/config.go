@@ -12,8 +12,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // Config configures one member of a group. Zero values select the defaults.
@@ -221,7 +221,7 @@ func (c *Config) mode() mode {
 func (c *Config) endpointConfig(incarnation uint64) endpoint.Config {
 	e := endpoint.Config{
 		Settings:         endpoint.Settings{Window: c.Window, WindowBytes: c.WindowBytes},
-		Detector:         barrier.DetectorConfig{SuspectAfter: c.SuspectAfter},
+		Detector:         viewchange.DetectorConfig{SuspectAfter: c.SuspectAfter},
 		Heartbeat:        c.Heartbeat,
 		StallAfter:       c.StallAfter,
 		DisableLookahead: c.DisableLookahead,

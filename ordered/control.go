@@ -4,12 +4,12 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // MaxMembers is the maximum number of voters in a group, which is 32.
-const MaxMembers = barrier.MaxMembers
+const MaxMembers = viewchange.MaxMembers
 
 // MaxMessage is the maximum size in bytes of a message for Send and Produce. Larger frames would
 // delay the order for so long that live members are suspected. SendLarge has no limit.
@@ -115,7 +115,7 @@ func parseControl(body []byte) (*control, error) {
 		announcement: announcement{base: d.version(), last: d.position(), intact: d.bool()},
 		recovery:     d.Uvarint(),
 	}
-	for range d.length(barrier.MaxMembers) {
+	for range d.length(viewchange.MaxMembers) {
 		c.joiners = append(c.joiners, joiner{member: d.member(), donor: d.member(), at: d.position()})
 	}
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // departure is the part of a service that implements Group.Leave.
@@ -34,7 +34,7 @@ type departure struct {
 }
 
 type leaver struct {
-	instance barrier.Instance
+	instance viewchange.Instance
 	isJoiner bool // A joiner leaves without looking for a successor.
 }
 
@@ -98,11 +98,11 @@ func (d *departure) handOver() bool {
 // before it.
 func (d *departure) hasSuccessor() bool {
 	leavers := d.leavers
-	indexOf := func(m barrier.Instance) int {
+	indexOf := func(m viewchange.Instance) int {
 		return slices.IndexFunc(leavers, func(l leaver) bool { return l.instance == m })
 	}
 
-	return slices.ContainsFunc(d.view.Members, func(m barrier.Instance) bool {
+	return slices.ContainsFunc(d.view.Members, func(m viewchange.Instance) bool {
 		i := indexOf(m)
 		mayHaveLeft := i >= 0 && (i <= indexOf(d.self) || leavers[i].isJoiner)
 		return !mayHaveLeft && !isJoiner(d.roster.joiners, m.Member)

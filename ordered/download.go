@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 const (
@@ -15,12 +15,12 @@ const (
 	writeBlocks = 16
 	// maxDownloads bounds the concurrent transfers to a member. Each peer sends one large message at
 	// a time, and may start the next before the previous one is delivered.
-	maxDownloads = 4 * barrier.MaxMembers
+	maxDownloads = 4 * viewchange.MaxMembers
 )
 
 // A download is a receiver's side of a transfer.
 type download struct {
-	from barrier.Instance
+	from viewchange.Instance
 	id   uint64
 	view uint64 // number of the view in which the file was offered
 	file spoolFile
@@ -57,7 +57,7 @@ type downloader struct {
 	downloadedAt time.Duration // when the latest part of an archive, or its offer, arrived
 }
 
-func (d *downloader) find(from barrier.Instance, id uint64) *download {
+func (d *downloader) find(from viewchange.Instance, id uint64) *download {
 	for _, t := range d.downloads {
 		if t.from == from && t.id == id {
 			return t
@@ -109,7 +109,7 @@ func (d *downloader) end(t *download) spoolFile {
 }
 
 // retain ends the downloads whose sender is not among members.
-func (d *downloader) retain(members []barrier.Instance) {
+func (d *downloader) retain(members []viewchange.Instance) {
 	for _, t := range slices.Clone(d.downloads) {
 		if !slices.Contains(members, t.from) {
 			d.files.release(d.end(t).name)

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 const (
@@ -329,7 +329,7 @@ func (l *durableLog) next() event {
 	if e.View != nil {
 		// The member may have been excluded since the view was installed.
 		v := e.View.View
-		e.View = &barrier.Installed{View: v, Member: l.member, Stayed: l.member && v.Number > 1}
+		e.View = &viewchange.Installed{View: v, Member: l.member, Stayed: l.member && v.Number > 1}
 	} else {
 		l.passed = endpoint.TimestampBefore(e.Timestamp) // The next message may have the same timestamp.
 	}

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 var (
@@ -14,7 +14,7 @@ var (
 	ErrBusy = endpoint.ErrBusy
 	// ErrNotReady is returned if the member cannot send because it is in no view, the view is changing,
 	// its disk is stalled, or it is waiting for the group's state. See Group.WaitReady.
-	ErrNotReady = barrier.ErrNotReady
+	ErrNotReady = viewchange.ErrNotReady
 	// ErrClass is returned if the method does not support the requested delivery class.
 	ErrClass = endpoint.ErrClass
 	// ErrSettings is wrapped by all configuration errors.

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // A Kind says what an Event reports, and so which of its fields are set. An application can ignore the
@@ -119,7 +119,7 @@ type Event struct {
 // A MessageID identifies an ordered message, also across restarts of its sender. IDs can be compared
 // with == and used as map keys. The zero value identifies no message.
 type MessageID struct {
-	from barrier.Instance
+	from viewchange.Instance
 	seq  uint64
 }
 
@@ -140,7 +140,7 @@ type View struct {
 }
 
 // newView returns the application's copy of v.
-func newView(v *barrier.View) View {
+func newView(v *viewchange.View) View {
 	view := View{Number: v.Number, Since: slices.Clone(v.Since), Voters: slices.Clone(v.Config.Voters)}
 	for _, m := range v.Members {
 		view.Members = append(view.Members, m.Member)
@@ -153,7 +153,7 @@ func newView(v *barrier.View) View {
 type event struct {
 	Index uint64
 
-	From      barrier.Instance
+	From      viewchange.Instance
 	Class     fabric.Class
 	Seq       uint64
 	Timestamp fabric.Timestamp
@@ -166,7 +166,7 @@ type event struct {
 	Key    *Key
 	Sealed *keyEnd
 
-	View      *barrier.Installed
+	View      *viewchange.Installed
 	Notice    bool // see KindNotice
 	Recovered bool
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // A flow is a reliable byte stream from one instance to one or more others, outside the total
@@ -61,7 +61,7 @@ func (id flowID) isKeyed() bool { return id.transfer == 0 }
 type flowSender struct {
 	id        flowID
 	maxSize   int // upper limit of blockSize
-	receivers []barrier.Instance
+	receivers []viewchange.Instance
 	acks      []flowAck // the latest acknowledgement of each receiver
 
 	unsent   []byte      // data that has not been divided into blocks yet
@@ -100,7 +100,7 @@ type flowAck struct {
 }
 
 // newFlowSender returns a sender that may transmit credit blocks before the first acknowledgement.
-func newFlowSender(id flowID, maxSize int, receivers []barrier.Instance, credit uint64) *flowSender {
+func newFlowSender(id flowID, maxSize int, receivers []viewchange.Instance, credit uint64) *flowSender {
 	f := &flowSender{
 		id:        id,
 		maxSize:   maxSize,
@@ -139,7 +139,7 @@ func (f *flowSender) slowest() flowAck {
 }
 
 // ack processes an acknowledgement, and reports whether all receivers now have more blocks.
-func (f *flowSender) ack(now time.Duration, from barrier.Instance, a flowAck) bool {
+func (f *flowSender) ack(now time.Duration, from viewchange.Instance, a flowAck) bool {
 	i := slices.Index(f.receivers, from)
 	if i < 0 {
 		return false
@@ -215,7 +215,7 @@ func (f *flowSender) endRound(now time.Duration) {
 
 // retain removes the receivers that are not among members. The blocks in flight are then sent
 // again, because a removed receiver may not have forwarded them.
-func (f *flowSender) retain(now time.Duration, members []barrier.Instance) {
+func (f *flowSender) retain(now time.Duration, members []viewchange.Instance) {
 	for i, r := range slices.Backward(f.receivers) {
 		if !slices.Contains(members, r) {
 			f.receivers = slices.Delete(f.receivers, i, i+1)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/logstore"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // These are samples of format 1. Never change them or testdata/format1.zip, because users have such directories.
@@ -37,7 +37,7 @@ func unhex(t *testing.T, text string) []byte {
 
 // format1Log returns the meaning of the samples. Neighboring fields differ, so that an exchange is noticed.
 func format1Log() storedLog {
-	sender := barrier.Instance{Member: 2, Incarnation: 300, Generation: 4}
+	sender := viewchange.Instance{Member: 2, Incarnation: 300, Generation: 4}
 	message := event{
 		From:      sender,
 		Class:     fabric.ClassSafe,
@@ -55,12 +55,12 @@ func format1Log() storedLog {
 		Large:     &Large{file: spoolFile{name: "large", offset: 24, size: 25, digest: sha256.Sum256([]byte("a"))}},
 		Relayed:   true,
 	}
-	view := &barrier.View{
+	view := &viewchange.View{
 		Origin:       500,
 		Number:       7,
 		PreviousHash: 600,
-		Config:       barrier.Config{Epoch: 502, Voters: []fabric.MemberID{1, 2, 3}},
-		Members:      []barrier.Instance{sender, {Member: 3, Incarnation: 301, Generation: 1}},
+		Config:       viewchange.Config{Epoch: 502, Voters: []fabric.MemberID{1, 2, 3}},
+		Members:      []viewchange.Instance{sender, {Member: 3, Incarnation: 301, Generation: 1}},
 		Since:        []uint64{5, 7},
 		Cuts:         []uint64{26, 22},
 		Floor:        fabric.Timestamp{Time: 4000, Logical: 27},
@@ -81,7 +81,7 @@ func format1Log() storedLog {
 			last:      position{view: 7},
 		},
 		lineage: lineage{{number: 6, hash: 600, after: position{view: 5, index: 32}}},
-		entries: []event{message, large, {View: &barrier.Installed{View: view}}},
+		entries: []event{message, large, {View: &viewchange.Installed{View: view}}},
 	}
 }
 
@@ -117,7 +117,7 @@ func TestVotesOfFormat1StayReadable(t *testing.T) {
 	state, addresses, err := parseVotes(unhex(t, format1Votes))
 	mustSucceed(t, err)
 
-	// Package barrier has a sample of the state.
+	// Package viewchange has a sample of the state.
 	want := addressBook{{member: 2, url: "http://b:1", epoch: 501, attempt: 3}}
 	if string(state) != "state" || !reflect.DeepEqual(addresses, want) {
 		t.Errorf("parseVotes() = %q, %+v, want \"state\", %+v", state, addresses, want)

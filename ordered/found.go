@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // maxGroupID bounds the ID of a group, which is part of every frame.
@@ -96,6 +96,6 @@ func founding(founder fabric.MemberID, group uint64, log *storedLog) (write *log
 	write.header.intact = true
 	write.header.committed = last.at
 
-	state := barrier.FoundingState(founder, group, last.at.view, last.timestamp)
+	state := viewchange.FoundingState(founder, group, last.at.view, last.timestamp)
 	return write, encodeVotes(state, nil)
 }

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // A Group is the local member of a set of processes that deliver the same messages in the same
@@ -58,7 +58,7 @@ type Group struct {
 
 	stateMu sync.Mutex
 	state   State // without its View
-	view    barrier.View
+	view    viewchange.View
 }
 
 func (g *Group) now() endpoint.Instant {

@@ -23,7 +23,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/memnet"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // inMemory names a mesh over in-memory connections, which must be used in a synctest bubble.
@@ -98,7 +98,7 @@ func attachMesh(id fabric.MemberID, cfg mesh.Config) func(fabric.Handler, uint64
 // features than membership begin with the same events at all members.
 func establish(tb testing.TB, cfg Config, voters []fabric.MemberID) {
 	tb.Helper()
-	state, err := barrier.InitialState(barrier.Settings{Config: barrier.Config{Epoch: simGroupID, Voters: voters}})
+	state, err := viewchange.InitialState(viewchange.Settings{Config: viewchange.Config{Epoch: simGroupID, Voters: voters}})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -220,7 +220,7 @@ func testGroupDeliversInSameOrderEverywhere(t *testing.T, fabricName string) {
 				var err error
 				poll.Within(poll.Timeout, func() bool {
 					ticket, err = g.TrySend(fabric.ClassAgreed+fabric.Class(k%2), fmt.Append(nil, k))
-					return !errors.Is(err, ErrBusy) && !errors.Is(err, barrier.ErrWedged)
+					return !errors.Is(err, ErrBusy) && !errors.Is(err, viewchange.ErrWedged)
 				})
 				if err != nil {
 					t.Errorf("%v: %v", g.ID(), err)
@@ -572,7 +572,7 @@ func TestGroupCloseDoesNotDeadlockWithDeliver(t *testing.T) {
 
 // Exclusions counts only views that the member had belonged to and then left.
 func TestGroupStateCountsHowOftenMemberWasExcluded(t *testing.T) {
-	out, joins, stays := event{View: &barrier.Installed{}}, event{View: &barrier.Installed{Member: true}}, event{View: &barrier.Installed{Member: true, Stayed: true}}
+	out, joins, stays := event{View: &viewchange.Installed{}}, event{View: &viewchange.Installed{Member: true}}, event{View: &viewchange.Installed{Member: true, Stayed: true}}
 	var s State
 	for i, c := range []struct {
 		events []event
@@ -614,7 +614,7 @@ func TestGroupReportsInvalidConfigAndState(t *testing.T) {
 		}
 		p := newTestGroups(t, inMemory, 1)
 		cfg.Attach = attachMesh(1, p.meshConfig(1))
-		if _, err := Open(cfg); !errors.Is(err, barrier.ErrState) {
+		if _, err := Open(cfg); !errors.Is(err, viewchange.ErrState) {
 			t.Errorf("Open() with a corrupt state file = %v, want ErrState", err)
 		}
 	})

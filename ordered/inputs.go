@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // This file shows how each input passes through the parts of a service. It begins with the application's
@@ -47,7 +47,7 @@ func (s *service) sendBody(class fabric.Class, kind byte, body []byte) (seq uint
 		return 0, err
 	}
 	if s.view != s.endpoint.View() {
-		return 0, barrier.ErrWedged // The service has not processed the latest view yet.
+		return 0, viewchange.ErrWedged // The service has not processed the latest view yet.
 	}
 
 	s.sendControls() // An application that keeps the window full must not starve them.
@@ -311,11 +311,11 @@ func (s *service) deliver(e *event) {
 }
 
 // install processes a view change.
-func (s *service) install(in *barrier.Installed) {
+func (s *service) install(in *viewchange.Installed) {
 	previous := s.view
 
 	// End the flows while s.view and s.self still describe the view in which they ran.
-	var stayed []barrier.Instance // members with which flows continue
+	var stayed []viewchange.Instance // members with which flows continue
 	if in.Stayed {
 		stayed = in.View.Members
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // maxKeyName is the maximum length of Key.Name in bytes.
@@ -62,9 +62,9 @@ func (k *Key) validate() error {
 
 	for _, ids := range [...][]fabric.MemberID{k.Producers, k.Consumers} {
 		for i, id := range ids {
-			if id == 0 || i >= barrier.MaxMembers || slices.Contains(ids[:i], id) {
+			if id == 0 || i >= viewchange.MaxMembers || slices.Contains(ids[:i], id) {
 				return fmt.Errorf("%w: members %v: want at most %d distinct, nonzero IDs",
-					ErrKey, ids, barrier.MaxMembers)
+					ErrKey, ids, viewchange.MaxMembers)
 			}
 		}
 	}

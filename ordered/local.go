@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // serviceConfig configures a service. All fields but url are required.
@@ -33,8 +33,8 @@ type local struct {
 
 	// view is the last view that the service has processed, and self is the local instance in it.
 	// Both are zero while the local member is in no view.
-	view *barrier.View
-	self barrier.Instance
+	view *viewchange.View
+	self viewchange.Instance
 	last version // of the latest entry that the endpoint has delivered
 }
 
@@ -45,9 +45,9 @@ func newLocal(cfg serviceConfig, e *endpoint.Endpoint) *local {
 }
 
 // setView records a view change.
-func (l *local) setView(in *barrier.Installed) {
+func (l *local) setView(in *viewchange.Installed) {
 	l.view = nil
-	l.self = barrier.Instance{}
+	l.self = viewchange.Instance{}
 	if in.Member {
 		l.view = in.View
 		l.self = in.View.Members[l.rank(l.endpoint.Config().Self)]
@@ -56,7 +56,7 @@ func (l *local) setView(in *barrier.Installed) {
 
 // rank returns the index of a member in the view, or -1.
 func (l *local) rank(id fabric.MemberID) int {
-	return slices.IndexFunc(l.view.Members, func(m barrier.Instance) bool { return m.Member == id })
+	return slices.IndexFunc(l.view.Members, func(m viewchange.Instance) bool { return m.Member == id })
 }
 
 // presentSince reports whether one instance of a member has belonged to all views from the one with
@@ -66,7 +66,7 @@ func (l *local) presentSince(id fabric.MemberID, view uint64) bool {
 	return i >= 0 && l.view.Since[i] <= view
 }
 
-func memberIDs(instances []barrier.Instance) (ids []fabric.MemberID) {
+func memberIDs(instances []viewchange.Instance) (ids []fabric.MemberID) {
 	for _, m := range instances {
 		ids = append(ids, m.Member)
 	}

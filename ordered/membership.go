@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // These times are in units of StallAfter.
@@ -41,7 +41,7 @@ type membership struct {
 
 type heardBeacon struct {
 	*beacon
-	viewID barrier.ViewID
+	viewID viewchange.ViewID
 	at     time.Duration
 }
 
@@ -62,9 +62,11 @@ func (m *membership) id() fabric.MemberID { return m.endpoint.Config().Self }
 func (m *membership) stalls(n time.Duration) time.Duration { return n * m.endpoint.Config().StallAfter }
 
 // latest returns the latest known view, to which the local member need not belong.
-func (m *membership) latest() *barrier.View { return m.endpoint.View() }
+func (m *membership) latest() *viewchange.View { return m.endpoint.View() }
 
-func (m *membership) isVoterIn(v *barrier.View) bool { return slices.Contains(v.Config.Voters, m.id()) }
+func (m *membership) isVoterIn(v *viewchange.View) bool {
+	return slices.Contains(v.Config.Voters, m.id())
+}
 
 // beaconOf returns the valid beacon of a member, which may be the local one, or nil.
 func (m *membership) beaconOf(id fabric.MemberID) *beacon {
@@ -127,7 +129,7 @@ func (m *membership) receive(from fabric.MemberID, b *beacon) {
 
 // mustTrust reports whether the local member should take a view from a beacon, because it may never receive the
 // rows that would confirm it.
-func (m *membership) mustTrust(v *barrier.View) bool {
+func (m *membership) mustTrust(v *viewchange.View) bool {
 	known, isMember := m.endpoint.Barrier().View()
 	switch {
 	case known.Origin == 0:

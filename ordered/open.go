@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/durable"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // Open starts a member and returns without waiting for a view, which forms once a majority of the voters is
@@ -125,7 +125,7 @@ func (g *Group) start(incarnation uint64, contents *dirContents) (err error) {
 		timeout:      g.cfg.TransferTimeout,
 	}
 	g.service, err = startService(cfg, g.cfg.endpointConfig(incarnation), contents, g.now())
-	if errors.Is(err, barrier.ErrState) {
+	if errors.Is(err, viewchange.ErrState) {
 		return damaged(g.dir.file(viewFile), err)
 	}
 	if err != nil {

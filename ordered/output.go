@@ -2,8 +2,8 @@ package ordered
 
 import (
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // serviceOutput lists the work that the caller must perform. It is valid until the next take.
@@ -55,7 +55,7 @@ type acknowledgement struct {
 // A largeResult is the outcome of sendLarge. If err is nil, from and seq identify the commit.
 type largeResult struct {
 	id   uint64
-	from barrier.Instance
+	from viewchange.Instance
 	seq  uint64
 	err  error
 }

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // Kinds of packets.
@@ -24,10 +24,10 @@ type packet struct {
 	to     fabric.MemberID // final destination
 	relays int             // number of relays that the packet has passed
 	kind   int
-	sender barrier.Instance // sender of the flow or the report
+	sender viewchange.Instance // sender of the flow or the report
 	flow   flowID
 	// receivers lists all receivers of a block or a report, or only the receiver that sends an acknowledgement.
-	receivers []barrier.Instance
+	receivers []viewchange.Instance
 	block     uint64
 	ack       flowAck
 	synced    position // of a report
@@ -35,7 +35,7 @@ type packet struct {
 }
 
 // maxPacketHeader is the maximum size of a packet without its data.
-const maxPacketHeader = 4 + 8*binary.MaxVarintLen64 + (1+barrier.MaxMembers)*maxInstanceSize
+const maxPacketHeader = 4 + 8*binary.MaxVarintLen64 + (1+viewchange.MaxMembers)*maxInstanceSize
 
 func appendPacket(dst []byte, p *packet) []byte {
 	dst = append(dst, endpoint.FlagPacket)
@@ -57,7 +57,7 @@ func parsePacket(body []byte) (packet, error) {
 	d := newDecoder(body[1:])
 	p := packet{
 		to:     d.member(),
-		relays: d.length(barrier.MaxMembers),
+		relays: d.length(viewchange.MaxMembers),
 		kind:   d.length(packetKinds - 1),
 		flow:   flowID{transfer: d.Uvarint(), view: d.Uvarint()},
 		block:  d.Uvarint(),
@@ -65,7 +65,7 @@ func parsePacket(body []byte) (packet, error) {
 		synced: d.position(),
 		sender: d.instance(),
 	}
-	p.receivers = make([]barrier.Instance, d.length(barrier.MaxMembers))
+	p.receivers = make([]viewchange.Instance, d.length(viewchange.MaxMembers))
 	for i := range p.receivers {
 		p.receivers[i] = d.instance()
 	}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // maxSealedKeys is the number of its own latest seals that a producer remembers.
@@ -49,7 +49,7 @@ func (p *producer) produce(k *Key, body []byte, seal bool) error {
 	}
 
 	// Check all consumers before writing to any, so that a retry cannot duplicate the record.
-	consumers := make([]*channel, 0, barrier.MaxMembers)
+	consumers := make([]*channel, 0, viewchange.MaxMembers)
 	for _, c := range p.channels.all {
 		listed := len(k.Consumers) == 0 || slices.Contains(k.Consumers, c.peer.Member)
 		if !listed || !p.presentSince(c.peer.Member, k.View) {
@@ -97,7 +97,7 @@ func (p *producer) rememberSeal(id string) {
 }
 
 // retain abandons the unsealed keys unless the local instance is among members. The channels must still be open.
-func (p *producer) retain(members []barrier.Instance) {
+func (p *producer) retain(members []viewchange.Instance) {
 	if slices.Contains(members, p.self) {
 		return
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // maxQueries bounds the queries of one member that are waiting for replies.
@@ -30,7 +30,7 @@ type openQuery struct {
 	seq       uint64
 	askedAt   time.Duration
 	delivered bool
-	waiting   []barrier.Instance // members whose reply has not arrived
+	waiting   []viewchange.Instance // members whose reply has not arrived
 	done      func(*openQuery)
 
 	replies Replies
@@ -84,7 +84,7 @@ func (qs *queries) apply(e *event, body []byte) {
 
 	if q := qs.find(e.Seq); q != nil && e.From == qs.self {
 		q.delivered = true
-		q.waiting = slices.DeleteFunc(q.waiting, func(m barrier.Instance) bool {
+		q.waiting = slices.DeleteFunc(q.waiting, func(m viewchange.Instance) bool {
 			return isJoiner(qs.roster.joiners, m.Member)
 		})
 	}
@@ -107,14 +107,14 @@ func (qs *queries) reply(e *event, body []byte, failure string) {
 }
 
 // applyReply processes the rest of a record of the kind recordReply.
-func (qs *queries) applyReply(from barrier.Instance, d *decoder) {
+func (qs *queries) applyReply(from viewchange.Instance, d *decoder) {
 	q := qs.find(d.Uvarint())
 	failure := d.bytes()
 	if q == nil || !slices.Contains(q.waiting, from) {
 		return // The query was put to an earlier instance of the member.
 	}
 
-	q.waiting = slices.DeleteFunc(q.waiting, func(m barrier.Instance) bool { return m == from })
+	q.waiting = slices.DeleteFunc(q.waiting, func(m viewchange.Instance) bool { return m == from })
 	if len(failure) > 0 {
 		q.err = fmt.Errorf("%w: member %v: %s", ErrAnswer, from.Member, failure)
 		return
@@ -123,14 +123,14 @@ func (qs *queries) applyReply(from barrier.Instance, d *decoder) {
 }
 
 // retain stops waiting for instances that are not among members.
-func (qs *queries) retain(members []barrier.Instance) {
+func (qs *queries) retain(members []viewchange.Instance) {
 	for _, q := range qs.open {
 		if !slices.Contains(members, qs.self) {
 			q.err = errAskerExcluded
 			q.delivered = true
 		}
 
-		var waiting []barrier.Instance
+		var waiting []viewchange.Instance
 		for _, m := range q.waiting {
 			if slices.Contains(members, m) {
 				waiting = append(waiting, m)

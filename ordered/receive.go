@@ -8,8 +8,8 @@ import (
 	"io"
 	"time"
 
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 const (
@@ -17,7 +17,7 @@ const (
 	// checks whether the archive is still needed.
 	progressReports = 100
 	// maxArchiveWriters bounds the goroutines that write archives, including those that hang.
-	maxArchiveWriters = barrier.MaxMembers
+	maxArchiveWriters = viewchange.MaxMembers
 )
 
 var errConcurrentReceive = errors.New("ordered: concurrent calls of Receive; " +

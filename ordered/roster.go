@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // A member of a view is either current or a joiner. A current member has everything that its
@@ -30,13 +30,13 @@ type roster struct {
 
 // errJoining is the reason why a joiner cannot send. If all members of a view were joiners, their
 // messages would be acknowledged without becoming part of any state.
-var errJoining = fmt.Errorf("%w: the member is waiting for the group's state", barrier.ErrNotMember)
+var errJoining = fmt.Errorf("%w: the member is waiting for the group's state", viewchange.ErrNotMember)
 
 // checkCurrent returns an error unless the local instance belongs to the view and has the state.
 func (r *roster) checkCurrent() error {
 	switch {
 	case r.view == nil || r.self != r.endpoint.Barrier().Self():
-		return barrier.ErrNotMember
+		return viewchange.ErrNotMember
 	case r.joining:
 		return errJoining
 	}

@@ -2,7 +2,7 @@ package ordered
 
 import (
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // A router sends packets.
@@ -33,7 +33,7 @@ func (r *router) relay(p *packet) {
 	// Routes can contain loops while the members' rows differ. No valid route has as many relays
 	// as there are peers.
 	p.relays++
-	if p.relays < min(r.endpoint.NumPeers(), barrier.MaxMembers) {
+	if p.relays < min(r.endpoint.NumPeers(), viewchange.MaxMembers) {
 		r.route(p)
 	}
 }
@@ -53,7 +53,7 @@ func (r *router) forward(p packet, node int) {
 }
 
 // sendAck acknowledges the blocks of a flow, if that is due.
-func (r *router) sendAck(sender barrier.Instance, flow flowID, in *flowReceiver) {
+func (r *router) sendAck(sender viewchange.Instance, flow flowID, in *flowReceiver) {
 	ack, due := in.takeAck()
 	if !due {
 		return
@@ -64,7 +64,7 @@ func (r *router) sendAck(sender barrier.Instance, flow flowID, in *flowReceiver)
 		kind:      packetAck,
 		sender:    sender,
 		flow:      flow,
-		receivers: []barrier.Instance{r.self},
+		receivers: []viewchange.Instance{r.self},
 		ack:       ack,
 	})
 }

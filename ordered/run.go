@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // maxTakes bounds the rounds of output for one batch. A member that replays many entries must keep
@@ -78,7 +78,7 @@ func (g *Group) frame(now endpoint.Instant, in *input) {
 	}
 
 	g.endpoint.Heard(now, in.from)
-	g.events.add([]event{{From: barrier.Instance{Member: in.from}, Class: f.Class, Seq: f.Stream, Body: f.Body}})
+	g.events.add([]event{{From: viewchange.Instance{Member: in.from}, Class: f.Class, Seq: f.Stream, Body: f.Body}})
 }
 
 // act performs the work that the service has requested.

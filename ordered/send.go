@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // overhead is the maximum size of the header that the group adds to a message.
@@ -62,7 +62,7 @@ func (g *Group) checkSize(body []byte) error {
 }
 
 // track associates a ticket with the ordered message that the local member has just sent.
-func (g *Group) track(t *Ticket, from barrier.Instance, seq uint64) {
+func (g *Group) track(t *Ticket, from viewchange.Instance, seq uint64) {
 	t.id = MessageID{from: from, seq: seq}
 	g.tickets[ownFrame{generation: from.Generation, seq: seq}] = t
 }

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // A service adds large messages, state transfer, durability, seals and queries to an Endpoint. Like the
@@ -62,7 +62,7 @@ type service struct {
 }
 
 // startService returns the service and the endpoint of a process that has just started. The error wraps
-// barrier.ErrState if the votes are damaged or do not belong to the log.
+// viewchange.ErrState if the votes are damaged or do not belong to the log.
 func startService(cfg serviceConfig, ec endpoint.Config, dir *dirContents, now endpoint.Instant) (*service, error) {
 	state, addresses, err := parseVotes(dir.votes)
 	if err != nil {
@@ -71,7 +71,7 @@ func startService(cfg serviceConfig, ec endpoint.Config, dir *dirContents, now e
 
 	// Without saved votes, the member waits in this configuration for a view, and does not vote.
 	group := dir.log.header.group
-	ec.Config = barrier.Config{Epoch: group, Voters: []fabric.MemberID{ec.Self}}
+	ec.Config = viewchange.Config{Epoch: group, Voters: []fabric.MemberID{ec.Self}}
 	e, err := endpoint.New(ec, state, now)
 	if err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func startService(cfg serviceConfig, ec endpoint.Config, dir *dirContents, now e
 
 	if group != 0 && group != e.View().Origin {
 		return nil, fmt.Errorf("%w: the votes belong to the group %x, but the log to %x (if Recover was interrupted, "+
-			"repeat it instead of what follows)", barrier.ErrState, e.View().Origin, group)
+			"repeat it instead of what follows)", viewchange.ErrState, e.View().Origin, group)
 	}
 	return newService(cfg, e, &dir.log, addresses), nil
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/dev/sweep"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // A scenario is a simulation without random faults.
@@ -99,7 +99,7 @@ func (h *host) warned(text string) func() bool {
 }
 
 func TestPipelineReachesEveryNodeOnceAndSendsOneCopyPerLink(t *testing.T) {
-	for n := 2; n <= 1+barrier.MaxMembers; n++ {
+	for n := 2; n <= 1+viewchange.MaxMembers; n++ {
 		d, sent := dimensions(n), make([]int, n)
 		for block := range uint64(d) {
 			reached := []int{0}
@@ -272,7 +272,7 @@ func TestStateSurvivesRestartOfMajority(t *testing.T) {
 	s.net.Pause(3)
 	s.restart(1, 2)
 	s.wait("the others wait for the survivor", s.host(1).warned("start the voters [3]"))
-	if err := s.host(1).sendSmall(); !errors.Is(err, barrier.ErrNotMember) {
+	if err := s.host(1).sendSmall(); !errors.Is(err, viewchange.ErrNotMember) {
 		t.Errorf("a send without the state returned %v, want ErrNotMember", err)
 	}
 	s.host(3).snapshotErr = errors.New("broken")
@@ -494,7 +494,7 @@ func TestChannelIgnoresBlocksOfAnEarlierView(t *testing.T) {
 	s.restart(3)
 	s.wait("the member is back", s.settled)
 	h, from := s.host(3), s.host(1).self
-	h.packet(h.instant(), 2, appendPacket(nil, &packet{to: 3, sender: from, flow: flowID{view: 1}, receivers: []barrier.Instance{h.self}, data: []byte("old")}))
+	h.packet(h.instant(), 2, appendPacket(nil, &packet{to: 3, sender: from, flow: flowID{view: 1}, receivers: []viewchange.Instance{h.self}, data: []byte("old")}))
 	if h.channels.find(from).in.received != 0 {
 		t.Error("the block was accepted")
 	}
@@ -521,10 +521,10 @@ func TestOpenKeysAreBoundedAndResumeWhenProducersCatchUp(t *testing.T) {
 
 // Whatever a peer sends as a packet, a keyed record or a control message, no member panics.
 func FuzzServiceInput(f *testing.F) {
-	one := barrier.Instance{Member: 1, Incarnation: 1, Generation: 1}
-	f.Add(appendPacket(nil, &packet{to: 1, kind: packetAck, sender: one, flow: flowID{view: 2}, receivers: []barrier.Instance{one}, ack: flowAck{1 << 63, 1}})[1:])
+	one := viewchange.Instance{Member: 1, Incarnation: 1, Generation: 1}
+	f.Add(appendPacket(nil, &packet{to: 1, kind: packetAck, sender: one, flow: flowID{view: 2}, receivers: []viewchange.Instance{one}, ack: flowAck{1 << 63, 1}})[1:])
 	f.Add(appendBytes([]byte{7, 0, 0, 0, 1}, appendKey(nil, &Key{View: 3, Producers: []fabric.MemberID{2}})))
-	poll := packet{to: 1, kind: packetPoll, sender: one, receivers: []barrier.Instance{one}, synced: position{view: 4}}
+	poll := packet{to: 1, kind: packetPoll, sender: one, receivers: []viewchange.Instance{one}, synced: position{view: 4}}
 	f.Add(appendPacket(nil, &poll)[1:])
 	for kind := range byte(kinds) {
 		f.Add(appendControl(nil, &control{kind: kind, id: 1, sender: 1, receivers: []fabric.MemberID{1, 3}, at: position{view: 4}, joiners: []joiner{{member: 9, donor: 2}}}))

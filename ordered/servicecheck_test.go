@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // Violations of the invariants in the package documentation, and of liveness.
@@ -56,9 +56,9 @@ type simKey struct {
 type serviceChecker struct {
 	stateful  bool
 	durable   bool
-	states    map[barrier.ViewID]digest // state at the beginning of each view
-	histories map[barrier.ViewID]digest // messages of the view that precedes each view
-	committed map[digest]bool           // large messages whose send succeeded
+	states    map[viewchange.ViewID]digest // state at the beginning of each view
+	histories map[viewchange.ViewID]digest // messages of the view that precedes each view
+	committed map[digest]bool              // large messages whose send succeeded
 	keys      map[string]*simKey
 	counts    map[string]int
 	err       error
@@ -75,7 +75,7 @@ type serviceChecker struct {
 }
 
 type messageID struct {
-	from barrier.Instance
+	from viewchange.Instance
 	seq  uint64
 }
 
@@ -90,8 +90,8 @@ func newServiceChecker(mode mode) *serviceChecker {
 	return &serviceChecker{
 		stateful:     mode != modeStateless,
 		durable:      mode == modeDurable,
-		states:       map[barrier.ViewID]digest{},
-		histories:    map[barrier.ViewID]digest{},
+		states:       map[viewchange.ViewID]digest{},
+		histories:    map[viewchange.ViewID]digest{},
 		committed:    map[digest]bool{},
 		keys:         map[string]*simKey{},
 		counts:       map[string]int{},
@@ -125,7 +125,7 @@ func (c *serviceChecker) checkOutput(h *host, out *serviceOutput) {
 	}
 
 	for _, ack := range out.acknowledged {
-		from := barrier.Instance{Member: h.id, Incarnation: h.port.Incarnation(), Generation: ack.frame.generation}
+		from := viewchange.Instance{Member: h.id, Incarnation: h.port.Incarnation(), Generation: ack.frame.generation}
 		c.lastAcknowledged = messageID{from: from, seq: ack.frame.seq}
 		c.acknowledged[c.lastAcknowledged] = h.ackView
 	}
@@ -242,7 +242,7 @@ func (c *serviceChecker) checkView(h *host, e *event) {
 
 	a := &h.app
 	id := e.View.View.ID()
-	compare := func(kind error, known map[barrier.ViewID]digest, d digest) {
+	compare := func(kind error, known map[viewchange.ViewID]digest, d digest) {
 		if other, ok := known[id]; ok && other != d {
 			c.fail(kind, h, "at the beginning of view %v", id)
 		}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // simGroupID is the ID of a simulated group.
@@ -22,8 +22,8 @@ var (
 type operator struct {
 	sim *serviceSim
 
-	views  map[uint64]*barrier.View // the decided views, by number
-	latest *barrier.View
+	views  map[uint64]*viewchange.View // the decided views, by number
+	latest *viewchange.View
 	// proposed holds, for each member, the latest epoch in which its addition or removal was proposed.
 	proposed map[fabric.MemberID]uint64
 	// saved holds, for each member, the latest epoch that it has ever saved.
@@ -50,10 +50,10 @@ func (o *operator) found(id fabric.MemberID, group uint64) {
 	disk.apply(new(memberDir).encodeWrite(write))
 	disk.votes = votes
 
-	o.views = map[uint64]*barrier.View{}
+	o.views = map[uint64]*viewchange.View{}
 	o.proposed = map[fabric.MemberID]uint64{}
 	o.saved = map[fabric.MemberID]uint64{}
-	o.latest = &barrier.View{Origin: group, Config: barrier.Config{Epoch: group, Voters: []fabric.MemberID{id}}}
+	o.latest = &viewchange.View{Origin: group, Config: viewchange.Config{Epoch: group, Voters: []fabric.MemberID{id}}}
 }
 
 func (o *operator) isVoter(id fabric.MemberID) bool {
@@ -128,7 +128,7 @@ func (o *operator) observe(h *host) {
 	}
 }
 
-func (o *operator) recordView(h *host, v *barrier.View) {
+func (o *operator) recordView(h *host, v *viewchange.View) {
 	if known := o.views[v.Number]; known != nil && known.ID() != v.ID() {
 		o.sim.fail(errG9, h, "the views %v and %v have both been decided", known.ID(), v.ID())
 	}

@@ -14,8 +14,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // A serviceSim runs services and their applications on a simulated fabric and simulated disks.
@@ -49,7 +49,7 @@ type host struct {
 	timer  time.Duration
 
 	pending  *changeCall
-	observed *barrier.View // the latest view that the operator has checked
+	observed *viewchange.View // the latest view that the operator has checked
 
 	disk     *simDisk
 	files    map[string][]byte // those of disk

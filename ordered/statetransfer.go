@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // stateTransfer is the part of a service that decides who sends the state to whom.
@@ -31,7 +31,7 @@ type stateTransfer struct {
 
 // install processes a view change. previous is the view to which the local member belonged
 // until now, or nil.
-func (s *stateTransfer) install(in *barrier.Installed, previous *barrier.View) {
+func (s *stateTransfer) install(in *viewchange.Installed, previous *viewchange.View) {
 	isLateJoin := in.Member && !in.Stayed && in.View.Number > 1
 	if !in.Stayed {
 		s.leaveHistory(in, previous != nil && !s.roster.joining)
@@ -64,14 +64,14 @@ func (s *stateTransfer) install(in *barrier.Installed, previous *barrier.View) {
 }
 
 // continueInto processes the view e at a member that was current in the previous one and has stayed.
-func (s *stateTransfer) continueInto(e *event, previous *barrier.View) {
+func (s *stateTransfer) continueInto(e *event, previous *viewchange.View) {
 	if s.replica.log == nil && majorityHasLeft(previous, s.view) {
 		e.Recovered = true
 		s.roster.recovery = s.view.Number
 		s.warn("a majority of the voters has left before view %d, so acknowledged messages may be lost", s.view.Number)
 	}
 
-	hasLeft := func(m barrier.Instance) bool { return !slices.Contains(s.view.Members, m) }
+	hasLeft := func(m viewchange.Instance) bool { return !slices.Contains(s.view.Members, m) }
 	if slices.ContainsFunc(previous.Members, hasLeft) {
 		s.retention.memberLeft()
 	}
@@ -82,9 +82,9 @@ func (s *stateTransfer) continueInto(e *event, previous *barrier.View) {
 
 // majorityHasLeft reports whether the instances that belong to old but not to next form a majority of
 // the voters. They may then have acknowledged a message that no other member has (invariant O4).
-func majorityHasLeft(old, next *barrier.View) bool {
+func majorityHasLeft(old, next *viewchange.View) bool {
 	return old.Config.Majority(func(id fabric.MemberID) bool {
-		return slices.ContainsFunc(old.Members, func(m barrier.Instance) bool {
+		return slices.ContainsFunc(old.Members, func(m viewchange.Instance) bool {
 			return m.Member == id && !slices.Contains(next.Members, m)
 		})
 	})
@@ -92,7 +92,7 @@ func majorityHasLeft(old, next *barrier.View) bool {
 
 // leaveHistory processes a view into which the local instance does not continue from the previous one,
 // so that it may have missed entries.
-func (s *stateTransfer) leaveHistory(in *barrier.Installed, wasCurrent bool) {
+func (s *stateTransfer) leaveHistory(in *viewchange.Installed, wasCurrent bool) {
 	if s.cfg.mode == modeStateless {
 		return
 	}
@@ -116,7 +116,7 @@ func (s *stateTransfer) leaveHistory(in *barrier.Installed, wasCurrent bool) {
 
 	// The application must learn now that its state is stale, not only after the transfer.
 	if wasCurrent || !in.Member {
-		add(&event{View: &barrier.Installed{View: in.View}, Notice: true})
+		add(&event{View: &viewchange.Installed{View: in.View}, Notice: true})
 	}
 }
 
@@ -311,7 +311,7 @@ func (s *stateTransfer) recoverState() {
 	if s.replica.log != nil {
 		s.replica.log.matched = s.replica.history.last().version
 	}
-	view := &backlogEntry{event: &event{View: &barrier.Installed{View: s.view}}, size: s.cfg.segmentBytes}
+	view := &backlogEntry{event: &event{View: &viewchange.Installed{View: s.view}}, size: s.cfg.segmentBytes}
 	s.becomeCurrent([]*backlogEntry{view})
 
 	for _, m := range s.view.Members {

@@ -3,8 +3,8 @@ package ordered
 import (
 	"fmt"
 
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // transfers ends a transfer on whichever side the local member is. A transfer copies a file, which is a large
@@ -24,7 +24,7 @@ type transfers struct {
 
 // end forgets the local side of a transfer, and returns its file, which the caller then
 // owns. The file is zero if the local member has no complete copy.
-func (ts *transfers) end(from barrier.Instance, id uint64) spoolFile {
+func (ts *transfers) end(from viewchange.Instance, id uint64) spoolFile {
 	if t := ts.uploader.find(id); t != nil && from == ts.self {
 		return ts.uploader.end(t)
 	}
@@ -35,7 +35,7 @@ func (ts *transfers) end(from barrier.Instance, id uint64) spoolFile {
 }
 
 // discard ends a transfer and removes its file.
-func (ts *transfers) discard(from barrier.Instance, id uint64) {
+func (ts *transfers) discard(from viewchange.Instance, id uint64) {
 	file := ts.end(from, id)
 	ts.files.release(file.name)
 }

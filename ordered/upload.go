@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 const (
@@ -28,9 +28,9 @@ type upload struct {
 	joiners   []fabric.MemberID // its receivers
 	indexSize int64
 
-	stored  []barrier.Instance // members that have the file
-	flow    *flowSender        // nil between offers
-	offset  int64              // bytes of the file that have been written to flow
+	stored  []viewchange.Instance // members that have the file
+	flow    *flowSender           // nil between offers
+	offset  int64                 // bytes of the file that have been written to flow
 	reading bool
 
 	progressAt time.Duration
@@ -77,7 +77,7 @@ func (u *uploader) find(id uint64) *upload {
 func (u *uploader) add(t *upload) uint64 {
 	u.lastID++
 	t.id = u.lastID
-	t.stored = []barrier.Instance{u.self}
+	t.stored = []viewchange.Instance{u.self}
 	t.progressAt = u.now.Mono
 	u.uploads = append(u.uploads, t)
 	return t.id
@@ -108,10 +108,10 @@ func (u *uploader) abort(id uint64, err error) {
 }
 
 // retain stops sending to receivers that are not among members. It ends all uploads if the local instance is not.
-func (u *uploader) retain(members []barrier.Instance) {
+func (u *uploader) retain(members []viewchange.Instance) {
 	for _, t := range slices.Clone(u.uploads) {
 		if !slices.Contains(members, u.self) {
-			err := fmt.Errorf("%w: the sender was excluded before all members had the message", barrier.ErrNotMember)
+			err := fmt.Errorf("%w: the sender was excluded before all members had the message", viewchange.ErrNotMember)
 			u.abort(t.id, err)
 			u.files.release(u.end(t).name)
 		} else if t.flow != nil {
@@ -135,8 +135,8 @@ func (u *uploader) awaits(t *upload) func(joiner) bool {
 }
 
 // lacking returns the members of the view that need the file of an upload and do not have it.
-func (u *uploader) lacking(t *upload) []barrier.Instance {
-	return slices.DeleteFunc(slices.Clone(u.view.Members), func(m barrier.Instance) bool {
+func (u *uploader) lacking(t *upload) []viewchange.Instance {
+	return slices.DeleteFunc(slices.Clone(u.view.Members), func(m viewchange.Instance) bool {
 		if slices.Contains(t.stored, m) {
 			return true
 		}
@@ -148,11 +148,11 @@ func (u *uploader) lacking(t *upload) []barrier.Instance {
 }
 
 // laggards returns the receivers that a stalled upload is waiting for.
-func (u *uploader) laggards(t *upload) []barrier.Instance {
+func (u *uploader) laggards(t *upload) []viewchange.Instance {
 	least := t.flow.slowest()
 	outOfCredit := t.flow.base >= least.limit
 
-	return slices.DeleteFunc(u.lacking(t), func(m barrier.Instance) bool {
+	return slices.DeleteFunc(u.lacking(t), func(m viewchange.Instance) bool {
 		i := slices.Index(t.flow.receivers, m)
 		if i < 0 {
 			return true // The member joined after the offer.
@@ -193,7 +193,7 @@ func (u *uploader) advance(t *upload) {
 }
 
 // sendOffer tries to order an offer, and starts the flow if it succeeds.
-func (u *uploader) sendOffer(t *upload, receivers []barrier.Instance) {
+func (u *uploader) sendOffer(t *upload, receivers []viewchange.Instance) {
 	sent := u.order(control{
 		kind:      kindOffer,
 		id:        t.id,
@@ -315,7 +315,7 @@ func (u *uploader) receiveAck(p *packet) {
 	}
 }
 
-func (u *uploader) applyReceipt(from barrier.Instance, c *control) {
+func (u *uploader) applyReceipt(from viewchange.Instance, c *control) {
 	// Every member delivers the receipt, and the IDs of different senders overlap.
 	if c.sender != u.self.Member {
 		return

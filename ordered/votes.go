@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // encodeVotes returns the contents of the file of votes. The addresses are stored with the endpoint's state, so
@@ -16,7 +16,7 @@ func encodeVotes(state []byte, addresses addressBook) []byte {
 	return binary.LittleEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
 }
 
-// parseVotes reverses encodeVotes. A missing file is nil. The error wraps barrier.ErrState.
+// parseVotes reverses encodeVotes. A missing file is nil. The error wraps viewchange.ErrState.
 func parseVotes(b []byte) (state []byte, addresses addressBook, err error) {
 	if b == nil {
 		return nil, nil, nil
@@ -24,14 +24,14 @@ func parseVotes(b []byte) (state []byte, addresses addressBook, err error) {
 
 	end := len(b) - crc32.Size
 	if end < 0 || binary.LittleEndian.Uint32(b[end:]) != crc32.ChecksumIEEE(b[:end]) {
-		return nil, nil, fmt.Errorf("%w: the checksum does not match", barrier.ErrState)
+		return nil, nil, fmt.Errorf("%w: the checksum does not match", viewchange.ErrState)
 	}
 
 	d := newDecoder(b[:end])
 	state = d.bytes()
 	addresses = d.addresses()
 	if d.Failed() {
-		return nil, nil, barrier.ErrState
+		return nil, nil, viewchange.ErrState
 	}
 	return state, addresses, nil
 }

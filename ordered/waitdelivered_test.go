@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // WaitDelivered waits until the barrier has passed the timestamp and Receive has returned the
@@ -17,7 +17,7 @@ func TestWaitDeliveredWaitsForBarrierAndReceive(t *testing.T) {
 	q.init(10)
 	at := func(time int64) fabric.Timestamp { return fabric.Timestamp{Time: time} }
 	join := func(floor int64) event {
-		return event{View: &barrier.Installed{Member: true, View: &barrier.View{Floor: at(floor)}}}
+		return event{View: &viewchange.Installed{Member: true, View: &viewchange.View{Floor: at(floor)}}}
 	}
 	waits := errors.New("waits")
 	want := func(when string, time int64, want error) {

@@ -36,7 +36,7 @@ jobs:
           - name: property tests with random seeds
             run: RAPID_SEED=0 make test
           - name: view exploration
-            run: make test-long PKG=./internal/order/barrier TESTFLAGS='-deep -states=1500000 -worlds=2000'
+            run: make test-long PKG=./internal/order/viewchange TESTFLAGS='-deep -states=1500000 -worlds=2000'
           - name: ordered delivery
             run: make test-long PKG=./internal/order/endpoint RUN=MoreSeeds TESTFLAGS=-storms=180
           - name: ordered groups

@@ -10,8 +10,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/orderlog"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // Names of the checks for views and ordered delivery.
@@ -34,8 +34,8 @@ const (
 type orderCheck struct {
 	c       *cluster
 	frames  map[agreedKey]agreedRecord
-	views   map[viewNumber]barrier.ViewID
-	between map[[2]barrier.ViewID]betweenRecord
+	views   map[viewNumber]viewchange.ViewID
+	between map[[2]viewchange.ViewID]betweenRecord
 	// taken holds the number of frames that each incarnation has received from each member in a
 	// view.
 	taken map[incarnationView][]uint64
@@ -69,8 +69,8 @@ func (v viewNumber) compare(o viewNumber) int {
 }
 
 type agreedKey struct {
-	life barrier.Instance
-	view barrier.ViewID
+	life viewchange.Instance
+	view viewchange.ViewID
 	seq  uint64
 }
 
@@ -81,8 +81,8 @@ type agreedRecord struct {
 }
 
 type incarnationView struct {
-	life barrier.Instance
-	view barrier.ViewID
+	life viewchange.Instance
+	view viewchange.ViewID
 }
 
 // A betweenRecord summarizes the frames delivered between two views, at the first member that made
@@ -95,8 +95,8 @@ type betweenRecord struct {
 
 // An orderRecord holds the deliveries and views that the checker has observed in one process.
 type orderRecord struct {
-	view      barrier.ViewID
-	members   []barrier.Instance
+	view      viewchange.ViewID
+	members   []viewchange.Instance
 	digest    uint64
 	count     int
 	last      fabric.Timestamp
@@ -111,8 +111,8 @@ func (k *orderCheck) init(c *cluster) {
 	*k = orderCheck{
 		c:       c,
 		frames:  map[agreedKey]agreedRecord{},
-		views:   map[viewNumber]barrier.ViewID{},
-		between: map[[2]barrier.ViewID]betweenRecord{},
+		views:   map[viewNumber]viewchange.ViewID{},
+		between: map[[2]viewchange.ViewID]betweenRecord{},
 		taken:   map[incarnationView][]uint64{},
 		trace:   map[tracePosition]orderlog.Entry{},
 		reached: map[memberInView]fabric.Timestamp{},
@@ -132,8 +132,8 @@ func (k *orderCheck) sent(n *node, s *endpoint.Send) {
 	rest := s.Body[1+i+j:]
 	generation, size := binary.Uvarint(rest[16:])
 	key := agreedKey{
-		life: barrier.Instance{Member: n.m.id, Incarnation: le.Uint64(rest[8:]), Generation: uint32(generation)},
-		view: barrier.ViewID{Origin: origin, Number: number, Hash: le.Uint64(rest)},
+		life: viewchange.Instance{Member: n.m.id, Incarnation: le.Uint64(rest[8:]), Generation: uint32(generation)},
+		view: viewchange.ViewID{Origin: origin, Number: number, Hash: le.Uint64(rest)},
 		seq:  s.Stream,
 	}
 
@@ -201,7 +201,7 @@ func (k *orderCheck) acted(n *node) {
 // passes checks that the timestamp up to which frames may be delivered never decreases from one
 // membership view to the next, across all members and restarts (invariant B1). A view must not
 // start below a timestamp that any member reached in an earlier view.
-func (k *orderCheck) passes(life barrier.Instance, v *barrier.View, now fabric.Timestamp) {
+func (k *orderCheck) passes(life viewchange.Instance, v *viewchange.View, now fabric.Timestamp) {
 	number := viewNumber{origin: v.Origin, number: v.Number}
 	at, known := slices.BinarySearchFunc(k.floors, number, func(f viewFloor, v viewNumber) int { return f.compare(v) })
 	if known && !k.floors[at].passed.Before(now) {
@@ -315,7 +315,7 @@ func (k *orderCheck) safe(n *node, e *endpoint.Event) {
 
 // installed checks that members agree on each view (invariant V1), and that those who move between the
 // same two views have delivered the same frames (O1).
-func (k *orderCheck) installed(n *node, in *barrier.Installed) {
+func (k *orderCheck) installed(n *node, in *viewchange.Installed) {
 	id := in.View.ID()
 	k.c.report.Views++
 	k.c.trace("%s installs view %d with %v", n.m.id, id.Number, in.View.Members)
@@ -328,7 +328,7 @@ func (k *orderCheck) installed(n *node, in *barrier.Installed) {
 
 	r := &n.seen
 	if in.Stayed {
-		key := [2]barrier.ViewID{r.view, id}
+		key := [2]viewchange.ViewID{r.view, id}
 		b, known := k.between[key]
 		if !known {
 			k.between[key] = betweenRecord{by: n.m.id, digest: r.digest, count: r.count}

@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // This file checks that an append, vote request or leadership transfer for a member of the sender's
@@ -22,7 +22,7 @@ const catchUpBytes = 32 << 10
 
 // A bypassRecord holds what the checker knows about one process.
 type bypassRecord struct {
-	view      *barrier.View // nil unless the member belongs to it
+	view      *viewchange.View // nil unless the member belongs to it
 	inEpisode bool
 
 	// direct holds the messages that were sent outside the order since the last output. That output may
@@ -112,8 +112,8 @@ func (n *node) excuseAddressees() {
 }
 
 // rankIn returns the index of a member in v, or -1.
-func rankIn(v *barrier.View, id fabric.MemberID) int {
-	return slices.IndexFunc(v.Members, func(i barrier.Instance) bool { return i.Member == id })
+func rankIn(v *viewchange.View, id fabric.MemberID) int {
+	return slices.IndexFunc(v.Members, func(i viewchange.Instance) bool { return i.Member == id })
 }
 
 // checkEpisodesEnded checks that no voter still bypasses the order at the end of a run, because an

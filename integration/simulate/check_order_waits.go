@@ -8,8 +8,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // This file checks that no message waits more than maxWait for a view, the window or a turn (invariant
@@ -31,8 +31,8 @@ const maxWait = 300 * time.Millisecond
 // A waitRecord holds the waiting messages of one process.
 type waitRecord struct {
 	messages []waitingMessage
-	stale    []messageKey   // the messages whose wait the last change of term has ended
-	view     barrier.ViewID // the last one that the process has reported
+	stale    []messageKey      // the messages whose wait the last change of term has ended
+	view     viewchange.ViewID // the last one that the process has reported
 
 	// These fields describe the last ordered frame of the process.
 	turn     turn
@@ -41,7 +41,7 @@ type waitRecord struct {
 
 // A turn is identified by the timestamp of its first frame.
 type turn struct {
-	view  barrier.ViewID
+	view  viewchange.ViewID
 	first fabric.Timestamp
 }
 
@@ -51,11 +51,11 @@ type waitingMessage struct {
 	turn  turn // zero until the message is in a frame
 	// formerView is the view of its previous turn. The first frames of a view are recorded before the
 	// view itself, and may hold an equal message that was sent later.
-	formerView barrier.ViewID
+	formerView viewchange.ViewID
 }
 
 // wasSentIn reports whether the message, or an equal one, was in a frame of the view.
-func (w *waitingMessage) wasSentIn(view barrier.ViewID) bool {
+func (w *waitingMessage) wasSentIn(view viewchange.ViewID) bool {
 	return w.turn.view == view || w.formerView == view
 }
 
@@ -86,7 +86,7 @@ func keyOfOrdered(m *wire.OrderedMessage) messageKey {
 // A memberInView identifies a member's barrier in one view.
 type memberInView struct {
 	member fabric.MemberID
-	view   barrier.ViewID
+	view   viewchange.ViewID
 }
 
 func (r *waitRecord) begin(m *raftpb.Message, now time.Duration) {
@@ -124,7 +124,7 @@ func (n *node) sentByRaft(msgs []*raftpb.Message) {
 }
 
 // sentInOrder records the first transmission of an ordered frame.
-func (n *node) sentInOrder(view barrier.ViewID, s fabric.Timestamp, body []byte) {
+func (n *node) sentInOrder(view viewchange.ViewID, s fabric.Timestamp, body []byte) {
 	r := &n.waits
 	next := fabric.Timestamp{Time: r.lastSent.Time, Logical: r.lastSent.Logical + 1}
 	if view != r.turn.view || s != next {
@@ -176,7 +176,7 @@ func (n *node) checkWaits(events []endpoint.Event) {
 }
 
 // bothStay reports whether the member that installs a view and the member id were in the previous one.
-func bothStay(in *barrier.Installed, id fabric.MemberID) bool {
+func bothStay(in *viewchange.Installed, id fabric.MemberID) bool {
 	rank := rankIn(in.View, id)
 	return in.Stayed && rank >= 0 && in.View.Since[rank] < in.View.Number
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
@@ -29,7 +29,7 @@ type memberEngine interface {
 	Arbiter() *election.Arbiter
 	Audited(endpoint.Instant, *audit.Output)
 	BeginRead(endpoint.Instant, bool) engine.Read
-	BeginViews(endpoint.Instant, barrier.Config, []byte) error
+	BeginViews(endpoint.Instant, viewchange.Config, []byte) error
 	Configured(endpoint.Instant, election.Members)
 	Confirm(endpoint.Instant, time.Duration, bool) engine.ConfirmResult
 	Deadline() time.Duration
@@ -59,7 +59,7 @@ type memberEngine interface {
 	SendAgreed(endpoint.Instant, fabric.Class, []byte) error
 	SetMembers(endpoint.Instant, election.Members) error
 	SetMode(endpoint.Instant, election.Mode)
-	SetVoters(endpoint.Instant, barrier.Config, bool) error
+	SetVoters(endpoint.Instant, viewchange.Config, bool) error
 	Settled(endpoint.Instant, fabric.MemberID, uint64, bool) bool
 	Stored(endpoint.Instant, *raftpb.Snapshot, []*raftpb.Entry)
 	Synced(endpoint.Instant, *raftpb.Snapshot, []*raftpb.Entry)
@@ -234,7 +234,7 @@ func (n *node) reconfigured() {
 
 // configureViews passes conf to the group membership protocol, which it starts if necessary.
 func (n *node) configureViews(conf *raftpb.ConfState) {
-	cfg := barrier.Config{
+	cfg := viewchange.Config{
 		Epoch:    1 + n.state.confs,
 		Voters:   memberIDs(conf.GetVoters()),
 		Outgoing: memberIDs(conf.GetVotersOutgoing()),
@@ -246,7 +246,7 @@ func (n *node) configureViews(conf *raftpb.ConfState) {
 	}
 
 	if n.m.disk.votes == nil {
-		b, err := barrier.InitialState(barrier.Settings{
+		b, err := viewchange.InitialState(viewchange.Settings{
 			Self:           n.m.id,
 			Incarnation:    n.inc,
 			Config:         cfg,

@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 const (
@@ -131,7 +131,7 @@ func RunLab(cfg Config, lab Lab) (*LabResult, error) {
 	if cfg.Members > election.MaxMembers || lab.Election < engine.MinElectionTimeout {
 		cfg.Elections = election.Off
 	}
-	if cfg.Members > barrier.MaxMembers {
+	if cfg.Members > viewchange.MaxMembers {
 		cfg.Relays = false
 		cfg.Ordered = false
 	}

@@ -18,7 +18,7 @@ var orderEdits = []orderEdit{
 		name:  "a receiver promises a turn away but may still send in it",
 		check: checkOrder, // The other members refuse a frame that breaks a promise.
 		edit: source.Edit{
-			File: "../../internal/order/barrier/barrier.go",
+			File: "../../internal/order/viewchange/barrier.go",
 			Old:  "s = endOfTurn(s)",
 			New:  "c.promise = maxTimestamp(c.promise, endOfTurn(s))",
 		},

@@ -15,8 +15,8 @@ import (
 
 	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // This file contains the transport's disk I/O. The table lists every file that a member writes
@@ -83,7 +83,7 @@ func (sf *stateFiles) run() {
 
 // readViewState returns the contents of Config.ViewFile. If the file does not exist and the cluster
 // has more than one member, it creates the file with the state of a new member.
-func (sf *stateFiles) readViewState(cfg barrier.Config) ([]byte, error) {
+func (sf *stateFiles) readViewState(cfg viewchange.Config) ([]byte, error) {
 	file := sf.cfg.ViewFile
 	if cfg.Epoch == 0 {
 		return nil, errNoEpoch
@@ -102,7 +102,7 @@ func (sf *stateFiles) readViewState(cfg barrier.Config) ([]byte, error) {
 		return nil, errAlone
 	}
 
-	saved, err = barrier.InitialState(barrier.Settings{
+	saved, err = viewchange.InitialState(viewchange.Settings{
 		Self:           sf.self(),
 		Incarnation:    sf.incarnation,
 		Config:         cfg,

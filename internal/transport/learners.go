@@ -20,7 +20,7 @@ import (
 //     for the leader's commit index (internal/core/engine).
 //   - Leader confirmation: the leader asks only voters (internal/core/engine).
 //   - Ordered delivery: a learner belongs to no membership view until it is promoted (package
-//     barrier), so its messages bypass the order.
+//     viewchange), so its messages bypass the order.
 
 // unsupportedVoter returns why some voter cannot take part in arbitrated elections, or "" if all
 // can. A voter cannot if it runs unmodified rafthttp, runs a version without this feature, or is

@@ -14,8 +14,8 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -70,7 +70,7 @@ func (od *orderer) configure(m *election.Members) {
 	}
 
 	stock := od.directVoter(slices.Concat(m.Voters, m.Outgoing))
-	cfg := barrier.Config{Epoch: m.Epoch, Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners}
+	cfg := viewchange.Config{Epoch: m.Epoch, Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners}
 	began := false
 	od.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		od.stock = stock
@@ -83,7 +83,7 @@ func (od *orderer) configure(m *election.Members) {
 }
 
 // beginViews starts the group membership protocol, or records why that is not possible yet.
-func (od *orderer) beginViews(cfg barrier.Config) {
+func (od *orderer) beginViews(cfg viewchange.Config) {
 	saved, err := od.files.readViewState(cfg) // This may wait for the disk, so driver.mu is not held.
 
 	changed := false
@@ -139,7 +139,7 @@ func (od *orderer) handle(e *endpoint.Event) {
 	od.notifier.post(func(at time.Time) { od.reportView(at, view) })
 }
 
-func (od *orderer) reportView(at time.Time, installed *barrier.Installed) {
+func (od *orderer) reportView(at time.Time, installed *viewchange.Installed) {
 	v := installed.View
 	od.lg.Info("view changed", od.idField(), slog.Uint64("origin", v.Origin), slog.Uint64("number", v.Number),
 		slog.Any("members", idNames(memberIDs(v.Members))),
@@ -164,7 +164,7 @@ func (od *orderer) reportView(at time.Time, installed *barrier.Installed) {
 }
 
 // outsideOf returns the voters that v does not contain. It returns nil for the view 0, which has no members.
-func outsideOf(v *barrier.View) (ids []fabric.MemberID) {
+func outsideOf(v *viewchange.View) (ids []fabric.MemberID) {
 	members := memberIDs(v.Members)
 	for _, id := range slices.Concat(v.Config.Voters, v.Config.Outgoing) {
 		if v.Number > 0 && !slices.Contains(members, id) && !slices.Contains(ids, id) {
@@ -298,7 +298,7 @@ func idNames(ids []fabric.MemberID) (names []string) {
 }
 
 // memberIDs returns the member ID of each instance.
-func memberIDs(instances []barrier.Instance) (ids []fabric.MemberID) {
+func memberIDs(instances []viewchange.Instance) (ids []fabric.MemberID) {
 	for _, instance := range instances {
 		ids = append(ids, instance.Member)
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -54,7 +54,7 @@ func forgeNext(t *testing.T, sender, leader, to *raftNode, msgs ...*raftpb.Messa
 }
 
 // orderedHeader returns the header that endpoint/wire.go describes.
-func orderedHeader(view barrier.ViewID, origin barrier.Instance, forwarded bool) []byte {
+func orderedHeader(view viewchange.ViewID, origin viewchange.Instance, forwarded bool) []byte {
 	le := binary.LittleEndian
 	b := []byte{0}
 	b = binary.AppendUvarint(b, view.Origin)

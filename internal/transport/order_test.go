@@ -14,8 +14,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -115,7 +115,7 @@ func TestStateExplainsWhyNoMembershipViewCanForm(t *testing.T) {
 		want   string
 	}{
 		"no epoch":          {Config{Members: epoch(0), Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "a")}, "must set Members.Epoch"},
-		"damaged":           {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: damaged}, barrier.ErrState.Error()},
+		"damaged":           {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: damaged}, viewchange.ErrState.Error()},
 		"unreadable":        {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: unreadable}, "make the file readable"},
 		"missing directory": {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "none", "view")}, "persist initial view state"},
 	} {
@@ -201,18 +201,18 @@ func TestFirstMembershipViewFormsWhenSecondMemberIsAdded(t *testing.T) {
 func TestGroupExclusionIsCountedOnlyIfMemberBelongedToPreviousView(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		views []barrier.Installed
+		views []viewchange.Installed
 		want  uint64
 	}{
-		{"learner", make([]barrier.Installed, 3), 0},
-		{"joins late", []barrier.Installed{{}, {Member: true}, {Member: true, Stayed: true}}, 0},
-		{"excluded", []barrier.Installed{{Member: true}, {}, {}, {Member: true}}, 1},
-		{"excluded and informed only on rejoining", []barrier.Installed{{Member: true}, {Member: true}}, 1},
-		{"excluded twice", []barrier.Installed{{Member: true}, {}, {Member: true}, {}}, 2},
+		{"learner", make([]viewchange.Installed, 3), 0},
+		{"joins late", []viewchange.Installed{{}, {Member: true}, {Member: true, Stayed: true}}, 0},
+		{"excluded", []viewchange.Installed{{Member: true}, {}, {}, {Member: true}}, 1},
+		{"excluded and informed only on rejoining", []viewchange.Installed{{Member: true}, {Member: true}}, 1},
+		{"excluded twice", []viewchange.Installed{{Member: true}, {}, {Member: true}, {}}, 2},
 	} {
 		od := &orderer{notifier: &notifier{wake: newSignal()}}
 		for i := range c.views {
-			c.views[i].View = &barrier.View{Number: uint64(i + 1)}
+			c.views[i].View = &viewchange.View{Number: uint64(i + 1)}
 			od.handle(&endpoint.Event{View: &c.views[i]})
 		}
 		if left := od.record.left; left != c.want {

@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -150,7 +150,7 @@ func TestSurvivorsTraceSameElection(t *testing.T) {
 
 // View numbers and positions are used again when views restart.
 func TestTraceEntryNamesOriginOfItsView(t *testing.T) {
-	view := &barrier.View{Origin: 7, Number: 1}
+	view := &viewchange.View{Origin: 7, Number: 1}
 	e := traceEntry(time.Now(), &orderlog.Entry{Kind: orderlog.Message, View: view, Position: 2})
 	if e.Origin != 7 || e.View != 1 || e.Position != 2 {
 		t.Errorf("got %+v, want position 2 of view 1 with the origin 7", e)

@@ -50,7 +50,7 @@ var sizes = []size{
 	{of: "make check", by: "make check"},
 	{of: "make test", by: "make test"},
 	{of: "make test-e2e", by: "make test-e2e"},
-	{of: "make test-long PKG=./internal/order/barrier", by: "make test-long PKG=./internal/order/barrier"},
+	{of: "make test-long PKG=./internal/order/viewchange", by: "make test-long PKG=./internal/order/viewchange"},
 	{of: "make test-long PKG=./ordered", by: "make test-long PKG=./ordered"},
 	{of: "make test-long PKG=./internal/core/election", by: "make test-long PKG=./internal/core/election"},
 	{of: "make test-long PKG=./integration/simulate", by: "make test-long PKG=./integration/simulate"},

@@ -7,7 +7,7 @@ const (
 	Raft = 1
 	// Election holds the state of a raft member's arbiter.
 	Election = 3
-	// Barrier holds a member's view and promise. Package barrier uses both for totally
+	// Barrier holds a member's view and promise. Package viewchange uses both for totally
 	// ordered delivery.
 	Barrier = 2
 	// EarlyCommit holds the position of a raft member's durable log, from which followers

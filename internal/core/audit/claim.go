@@ -21,7 +21,7 @@ const (
 	// hash chain over its entries has the value Before ahead of that range and Digest after it.
 	Log
 	// Frames is like Log, but covers the frames that the signer sent by totally ordered broadcast.
-	// Term identifies the run of the ordering protocol (barrier.Instance) instead of a raft term.
+	// Term identifies the run of the ordering protocol (viewchange.Instance) instead of a raft term.
 	Frames
 	// Leads occurs only in a Fact, and records that a member acts as the leader of a term.
 	Leads

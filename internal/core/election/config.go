@@ -226,7 +226,7 @@ type Members struct {
 	Learners []fabric.MemberID
 	// Epoch increases with every configuration change and is equal at all members for the same
 	// configuration. The index of the entry that made the change is a suitable value. Zero means
-	// unknown. Elections do not use it, but the group membership protocol of package barrier does.
+	// unknown. Elections do not use it, but the group membership protocol of package viewchange does.
 	Epoch uint64
 	// Stock reports that some voter does not take part in this protocol, for example because it
 	// runs unmodified etcd. Such a voter neither helps to choose a candidate nor holds back

@@ -9,8 +9,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
@@ -45,9 +45,9 @@ func newTestEngine(t testing.TB, self fabric.MemberID, change func(*Config), pee
 		},
 		Order: endpoint.Config{
 			Settings: endpoint.Settings{
-				Settings: barrier.Settings{Self: self, Incarnation: 1, ExternalConfig: true, NewMember: true},
+				Settings: viewchange.Settings{Self: self, Incarnation: 1, ExternalConfig: true, NewMember: true},
 			},
-			Detector:      barrier.DetectorConfig{SuspectAfter: reach.SuspectAfter},
+			Detector:      viewchange.DetectorConfig{SuspectAfter: reach.SuspectAfter},
 			Heartbeat:     10 * ms,
 			IdleHeartbeat: 200 * ms,
 		},
@@ -144,11 +144,11 @@ func (p *testEngine) resent() (frames []Frame) {
 // beginViews makes the member take part in views with the given voters.
 func (p *testEngine) beginViews(voters ...fabric.MemberID) {
 	p.t.Helper()
-	cfg := barrier.Config{Epoch: 1, Voters: voters}
+	cfg := viewchange.Config{Epoch: 1, Voters: voters}
 	s := p.cfg.Order.Settings.Settings
 	s.Config = cfg
 
-	saved, err := barrier.InitialState(s)
+	saved, err := viewchange.InitialState(s)
 	if err == nil {
 		err = p.BeginViews(p.now(), cfg, saved)
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
@@ -90,7 +90,7 @@ func (o Options) Config(p Process) Config {
 		DataCheck:         o.DataCheck,
 		Ordered:           o.Ordered,
 	}
-	cfg.Order.Settings.Settings = barrier.Settings{
+	cfg.Order.Settings.Settings = viewchange.Settings{
 		Self:           p.Self,
 		Incarnation:    p.Incarnation,
 		ExternalConfig: true, // Raft decides who the members are.

@@ -10,8 +10,8 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
@@ -37,7 +37,7 @@ type Order struct {
 
 // views holds the arguments of BeginViews.
 type views struct {
-	cfg   barrier.Config
+	cfg   viewchange.Config
 	saved []byte
 }
 
@@ -61,7 +61,7 @@ func (o *Order) removePeer(id fabric.MemberID) {
 	o.compared.remove(id)
 }
 
-func (o *Order) prepare(cfg barrier.Config, saved []byte) {
+func (o *Order) prepare(cfg viewchange.Config, saved []byte) {
 	o.prepared = &views{cfg: cfg, saved: saved}
 }
 
@@ -156,7 +156,7 @@ func (o *Order) gone(id fabric.MemberID) {
 	}
 }
 
-func (o *Order) setVoters(cfg barrier.Config, mixed bool) (changed bool, err error) {
+func (o *Order) setVoters(cfg viewchange.Config, mixed bool) (changed bool, err error) {
 	changed = mixed != o.mixed
 	o.mixed = mixed
 	if o.endpoint == nil || cfg.Epoch == 0 || cfg.Epoch == o.endpoint.Barrier().Config().Epoch {

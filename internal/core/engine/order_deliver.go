@@ -5,8 +5,8 @@ import (
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // orderReceiver is the part of Order that concerns delivered frames.
@@ -21,7 +21,7 @@ type orderReceiver struct {
 
 // comparedDigests is the result of comparing digests with one peer in one view.
 type comparedDigests struct {
-	view     barrier.ViewID
+	view     viewchange.ViewID
 	frames   uint64
 	reported bool // a mismatch has been reported
 }

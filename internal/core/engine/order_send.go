@@ -11,8 +11,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // This file decides what becomes of raft's messages of the ordered kinds. Each is either exempt from
@@ -83,7 +83,7 @@ type orderSender struct {
 	windowFull  bool   // the endpoint has refused the last frame for lack of room
 	term        uint64 // the highest that raft has shown in a message
 
-	view      *barrier.View    // the current view, or nil if this member is not in it
+	view      *viewchange.View // the current view, or nil if this member is not in it
 	turn      fabric.Timestamp // of the frame that opened this member's last turn in view, or zero
 	lastLarge perPeer[uint64]  // the last frame in view with a large append for the peer, or 0
 
@@ -178,8 +178,8 @@ func (o *Order) mayBeInView(p *peer) bool {
 }
 
 // rankIn returns the index of a member in v, or -1.
-func rankIn(v *barrier.View, id fabric.MemberID) int {
-	return slices.IndexFunc(v.Members, func(i barrier.Instance) bool { return i.Member == id })
+func rankIn(v *viewchange.View, id fabric.MemberID) int {
+	return slices.IndexFunc(v.Members, func(i viewchange.Instance) bool { return i.Member == id })
 }
 
 // obstacle returns why a message would not be delivered in order without delay, or "" if it would.
@@ -450,7 +450,7 @@ func (o *Order) sendFrame(class fabric.Class, body []byte) (seq uint64, err erro
 }
 
 // viewChanged settles the messages that were sent or held in the view that has ended.
-func (o *Order) viewChanged(in *barrier.Installed) {
+func (o *Order) viewChanged(in *viewchange.Installed) {
 	stayed := func(id fabric.MemberID) bool {
 		rank := rankIn(in.View, id)
 		return in.Stayed && rank >= 0 && in.View.Since[rank] < in.View.Number

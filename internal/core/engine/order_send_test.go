@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
@@ -274,7 +274,7 @@ func TestHeldMessagesAreSentAtOnceWhenVoterLacksOrderedDelivery(t *testing.T) {
 	p.diskHangs = true
 	p.sender.send(appendOf(5, 10, 11))
 
-	if err := p.sender.SetVoters(p.sender.now(), barrier.Config{}, true); err != nil {
+	if err := p.sender.SetVoters(p.sender.now(), viewchange.Config{}, true); err != nil {
 		t.Fatal(err)
 	}
 	p.run(ms)

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/internal/peernet/reach"
 )
 
@@ -44,7 +44,7 @@ func (t Timers) apply(cfg *Config) {
 	cfg.WarmUp = warmUp
 	cfg.RaftTimeout = t.ElectionTimeout
 
-	cfg.Order.Detector = barrier.DetectorConfig{SuspectAfter: reach.SuspectAfter}
+	cfg.Order.Detector = viewchange.DetectorConfig{SuspectAfter: reach.SuspectAfter}
 	cfg.Order.Heartbeat = busyBeat
 	cfg.Order.IdleHeartbeat = OrderIdleBeat
 	cfg.Order.IdleAfter = reach.WarmUpIdleAfter

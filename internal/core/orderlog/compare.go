@@ -25,7 +25,7 @@ func shorten(d Digest) shortDigest { return shortDigest(d[:]) }
 
 // A checkpoint is a confirmed position with its digest.
 type checkpoint struct {
-	view   uint64 // barrier.ViewID.Hash, which covers the view's origin and number
+	view   uint64 // viewchange.ViewID.Hash, which covers the view's origin and number
 	frames uint64
 	digest shortDigest
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // maxFrames is the number of frames whose digests are kept. A peer's position can be compared only
@@ -20,7 +20,7 @@ type Digest [sha256.Size]byte
 
 // A Log holds the digests and the trace of one process. It is not safe for concurrent use.
 type Log struct {
-	view   barrier.ViewID
+	view   viewchange.ViewID
 	member bool
 
 	scratch   []byte
@@ -48,7 +48,7 @@ func New() *Log {
 }
 
 // Install ends the current view and begins the next. now is the member's monotonic time.
-func (l *Log) Install(now time.Duration, in *barrier.Installed) {
+func (l *Log) Install(now time.Duration, in *viewchange.Installed) {
 	l.previous = checkpoint{}
 	switch {
 	case in.Stayed:
@@ -94,7 +94,7 @@ func (l *Log) extend(content []byte, fields ...uint64) {
 
 // Confirm records that all members of view have received the frames up to safe. It does nothing for
 // another view than the current one.
-func (l *Log) Confirm(view barrier.ViewID, safe fabric.Timestamp) {
+func (l *Log) Confirm(view viewchange.ViewID, safe fabric.Timestamp) {
 	if view != l.view {
 		return
 	}

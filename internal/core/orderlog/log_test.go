@@ -9,13 +9,13 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // viewNumbered returns a view that differs from all others with another number.
-func viewNumbered(number uint64) *barrier.View {
-	return &barrier.View{Origin: 1, Number: number, Config: barrier.Config{Epoch: 1, Voters: []fabric.MemberID{1, 2}}}
+func viewNumbered(number uint64) *viewchange.View {
+	return &viewchange.View{Origin: 1, Number: number, Config: viewchange.Config{Epoch: 1, Voters: []fabric.MemberID{1, 2}}}
 }
 
 // A member feeds a Log as the engine would. The n-th frame of each view has the sequence number n and
@@ -33,22 +33,22 @@ func newMember() *member {
 }
 
 func (m *member) join(view uint64) {
-	m.Install(m.now, &barrier.Installed{View: viewNumbered(view), Member: true})
+	m.Install(m.now, &viewchange.Installed{View: viewNumbered(view), Member: true})
 }
 
 func (m *member) stay(view uint64) {
-	m.Install(m.now, &barrier.Installed{View: viewNumbered(view), Member: true, Stayed: true})
+	m.Install(m.now, &viewchange.Installed{View: viewNumbered(view), Member: true, Stayed: true})
 }
 
 func (m *member) leave(view uint64) {
-	m.Install(m.now, &barrier.Installed{View: viewNumbered(view)})
+	m.Install(m.now, &viewchange.Installed{View: viewNumbered(view)})
 }
 
 // nextFrame returns the next frame of the view, which member 1 has sent.
 func (m *member) nextFrame(body string) *endpoint.Event {
 	delivered, _ := m.Delivered()
 	return &endpoint.Event{
-		From:      barrier.Instance{Member: 1},
+		From:      viewchange.Instance{Member: 1},
 		Seq:       delivered + 1,
 		Timestamp: fabric.Timestamp{Time: int64(delivered + 1)},
 		Body:      []byte(body),
@@ -97,7 +97,7 @@ func TestDigestIsSHA256ChainOverViewAndFrames(t *testing.T) {
 	m := newMember()
 	m.deliver("first")
 	second := &endpoint.Event{
-		From:      barrier.Instance{Member: 7},
+		From:      viewchange.Instance{Member: 7},
 		Seq:       8,
 		Timestamp: fabric.Timestamp{Time: 9, Logical: 10},
 		Body:      []byte("second"),

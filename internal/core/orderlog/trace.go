@@ -7,8 +7,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 const (
@@ -51,7 +51,7 @@ type Entry struct {
 	Withheld bool
 
 	// View must not be modified. It is nil for Missed.
-	View     *barrier.View
+	View     *viewchange.View
 	Position uint64
 
 	From fabric.MemberID
@@ -67,7 +67,7 @@ type Entry struct {
 
 // A trace holds the entries of a Log.
 type trace struct {
-	view     *barrier.View
+	view     *viewchange.View
 	position uint64
 
 	recent    ring[Entry] // by Entry.Number
@@ -97,7 +97,7 @@ func (t *trace) addPositioned(e Entry) {
 	t.add(e)
 }
 
-func (t *trace) install(now time.Duration, v *barrier.View) {
+func (t *trace) install(now time.Duration, v *viewchange.View) {
 	t.view = v
 	t.position = 0
 

@@ -111,7 +111,7 @@ func TestEachConventionCheckDetectsItsViolation(t *testing.T) {
 		"large":                       {Sizes, "docs/large", strings.Repeat("x", maxFile+1), "docs/large: 1048577 bytes"},
 		"upwards":                     {Layers, "fabric/up.go", "package fabric\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n", "fabric is a lower layer than raftdv"},
 		"upward import in a test":     {Layers, "fabric/up_test.go", "package fabric\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n", "fabric is a lower layer than raftdv"},
-		"barrier imports ordered":     {Layers, "internal/order/barrier/up.go", "package barrier\n\nimport _ \"github.com/raftdv/dv/ordered\"\n", "order is a lower layer than ordered"},
+		"viewchange imports ordered":  {Layers, "internal/order/viewchange/up.go", "package viewchange\n\nimport _ \"github.com/raftdv/dv/ordered\"\n", "order is a lower layer than ordered"},
 		"raftdv imports cmd":          {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/cmd/etcd-dv\"\n", "raftdv is a lower layer than cmd"},
 		"raftdv imports integration":  {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "must not depend on the integration module"},
 		"test imports integration":    {Layers, "cmd/etcd-dv/x_test.go", "package main\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "must not depend on the integration module"},
@@ -122,7 +122,7 @@ func TestEachConventionCheckDetectsItsViolation(t *testing.T) {
 		"multiraft imports compat":    {EtcdServer, "raftdv/multiraft/x.go", "package multiraft\n\nimport _ \"github.com/raftdv/dv/internal/etcd/compat\"\n", "raftdv/multiraft: depends on etcd's server through internal/etcd/compat/doc.go"},
 		"helper imports fabric":       {Layers, "internal/base/x/up.go", "package x\n\nimport _ \"github.com/raftdv/dv/fabric\"\n", "helpers is a lower layer than fabric"},
 		"fabric imports raft":         {Layers, "fabric/udp/raft.go", "package udp\n\nimport _ \"go.etcd.io/raft/v3/raftpb\"\n", "must not depend on raft"},
-		"barrier imports etcd":        {Layers, "internal/order/barrier/etcd.go", "package barrier\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n", "must not depend on raft"},
+		"viewchange imports etcd":     {Layers, "internal/order/viewchange/etcd.go", "package viewchange\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n", "must not depend on raft"},
 		"test imports zaptest":        {Layers, "fabric/x_test.go", "package fabric\n\nimport _ \"go.uber.org/zap/zaptest\"\n", "use internal/dev/testlog"},
 		"no doc.go":                   {PackageDocs, "fabric/udp/udp.go", "// Package udp has a comment.\npackage udp\n", "fabric/udp: has no doc.go"},
 		"no comment":                  {PackageDocs, "fabric/udp/doc.go", "package udp\n", `fabric/udp/doc.go: the package comment does not start with ["Package udp "]`},
@@ -157,7 +157,7 @@ func TestEachConventionCheckDetectsItsViolation(t *testing.T) {
 func TestLayersSeparateDirectoriesOfOneTree(t *testing.T) {
 	for _, tc := range []struct{ file, imported, want string }{
 		{file: "fabric/udp/x.go", imported: "fabric/mesh", want: "fabric is a lower layer than mesh"},
-		{file: "internal/order/barrier/x.go", imported: "fabric/mesh", want: "without the mesh"},
+		{file: "internal/order/viewchange/x.go", imported: "fabric/mesh", want: "without the mesh"},
 		{file: "internal/core/engine/x.go", imported: "ordered", want: "needs only internal/order/endpoint"},
 		{file: "raftdv/status/x.go", imported: "raftdv", want: "transport is a lower layer than raftdv"},
 		{file: "raftdv/x.go", imported: "internal/etcd/compat", want: "raftdv is a lower layer than etcd"},

@@ -17,7 +17,7 @@ import (
 //
 // The local clock may itself be the wrong one. The group's logical time can also be ahead of all
 // clocks, if the clocks were once wrong and have since been corrected. A member that was running
-// then has that time on its disk (barrier.Core.PriorReservation). Other members adopt the time that
+// then has that time on its disk (viewchange.Core.PriorReservation). Other members adopt the time that
 // most voters have reached.
 
 // clock converts Instant.Mono to the fabric's time.

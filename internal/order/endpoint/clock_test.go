@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/base/sectionid"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // All clocks were ahead and have been corrected, as in TestClusterRecoversAfterAllClocksAreSetBack.
@@ -36,7 +36,7 @@ func TestNewMemberJoinsAfterClocksWereSetBack(t *testing.T) {
 // A member with a correct clock joins a group whose clocks are all ahead, and stays in the view.
 func TestNewMemberJoinsGroupWhoseClocksAreAhead(t *testing.T) {
 	medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
-	c := newCluster(t, 3, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, Config{MaxClockSkew: 2 * barrier.ReservationLength})
+	c := newCluster(t, 3, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, Config{MaxClockSkew: 2 * viewchange.ReservationLength})
 	c.pass(time.Second)
 	c.restart(2*time.Hour, 1, 2)
 	c.wipe = func(id fabric.MemberID) bool { return id == 3 }
@@ -109,7 +109,7 @@ func TestReceivedViewWithFarFutureTimestampIsRejected(t *testing.T) {
 		v.Number, v.PreviousHash, v.Cuts = v.Number+1, m.core.viewID.Hash, make([]uint64, len(v.Members))
 		v.Floor = fabric.Timestamp{Time: now.Clock.Nanos + int64(far)}
 		f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasTimestamp, Timestamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(stamped)}},
-			Body: barrier.AppendView([]byte{flagView}, &v)}
+			Body: viewchange.AppendView([]byte{flagView}, &v)}
 		if err := m.driver.endpoint.Frame(now, 3, &f, true); !errors.Is(err, ErrClockSkew) && !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: Frame() = %v, want ErrClockSkew or ErrMalformed", name, err)
 		}
@@ -128,7 +128,7 @@ type floorRaisingPort struct {
 }
 
 func (r floorRaisingPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
-	// offsets and flags of the state that package barrier encodes
+	// offsets and flags of the state that package viewchange encodes
 	const fixed, flags, flagCut, flagValue = 128, 20, 4, 8
 	s, _ := fabric.FindSection(row.Sections, sectionid.Barrier)
 	s.Value = append([]byte{}, s.Value...)

@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
-// Settings configures the ordering protocol. The embedded barrier.Settings have no defaults. In the
+// Settings configures the ordering protocol. The embedded viewchange.Settings have no defaults. In the
 // other fields, zero selects the default.
 type Settings struct {
-	barrier.Settings
+	viewchange.Settings
 	// Window limits the number of the local member's frames that are in flight, meaning sent but
 	// not known to have reached all members. The default is 1024 and the maximum is MaxWindow.
 	// WindowBytes limits the total size of their bodies, although a single larger frame is allowed.
@@ -41,7 +41,7 @@ func (s Settings) withDefaults() Settings {
 	return s
 }
 
-// validate checks the window sizes. Package barrier validates the other settings.
+// validate checks the window sizes. Package viewchange validates the other settings.
 func (s Settings) validate() error {
 	framesValid := 1 <= s.Window && s.Window <= MaxWindow
 	bytesValid := 1 <= s.WindowBytes && s.WindowBytes <= MaxWindowBytes
@@ -52,8 +52,8 @@ func (s Settings) validate() error {
 	return nil
 }
 
-// Errors returned by Send and by validation. Send can also fail with barrier.ErrNotMember or
-// barrier.ErrWedged, in which case the caller should retry after the next view is installed.
+// Errors returned by Send and by validation. Send can also fail with viewchange.ErrNotMember or
+// viewchange.ErrWedged, in which case the caller should retry after the next view is installed.
 var (
 	// ErrBusy is returned if too many frames are in flight or waiting to be received. Retry
 	// after frames have been delivered.
@@ -70,7 +70,7 @@ var ErrQueueFull = fmt.Errorf("%w: the event queue is full because the applicati
 
 // coreOutput lists the actions that the caller must perform, in the order of the fields.
 type coreOutput struct {
-	// Save and Publish have the same meaning as in barrier.Output.
+	// Save and Publish have the same meaning as in viewchange.Output.
 	Save []byte
 	// Events lists delivered messages and installed views, in order.
 	Events  []Event
@@ -92,7 +92,7 @@ type Fault struct {
 // An Event is a view change if View is not nil, and otherwise a delivered message.
 type Event struct {
 	// From, Class, Seq and Timestamp describe a message. Seq is what Endpoint.Send returned to the sender.
-	From      barrier.Instance
+	From      viewchange.Instance
 	Class     fabric.Class
 	Seq       uint64
 	Timestamp fabric.Timestamp
@@ -108,7 +108,7 @@ type Event struct {
 	WaitedFor fabric.MemberID
 
 	// View is the installed view. The local instance may have missed messages unless View.Stayed is true.
-	View *barrier.Installed
+	View *viewchange.Installed
 }
 
 // A Send is a frame to be transmitted to the listed members. The caller must not modify its slices.
@@ -123,7 +123,7 @@ type Send struct {
 // core is the ordering state machine of one member. It has no timers and is not safe for concurrent
 // use.
 type core struct {
-	barrier  *barrier.Core
+	barrier  *viewchange.Core
 	settings Settings
 	output   coreOutput
 
@@ -137,8 +137,8 @@ type core struct {
 	unreported    unreported
 
 	// The remaining fields describe the current view, and install replaces them.
-	view         *barrier.View
-	viewID       barrier.ViewID
+	view         *viewchange.View
+	viewID       viewchange.ViewID
 	rank         int               // index of the local instance in view.Members, or -1 if it is not a member
 	otherMembers []fabric.MemberID // empty unless the local instance belongs to the view
 	streams      []stream          // indexed by rank
@@ -177,14 +177,14 @@ func (s *stream) isFull(frames, bytes int, body []byte) bool {
 	return s.bytes > 0 && s.bytes+len(body) > bytes
 }
 
-// newCore returns the core for a newly started process. See barrier.New for the meaning of saved.
+// newCore returns the core for a newly started process. See viewchange.New for the meaning of saved.
 func newCore(s Settings, saved []byte) (*core, error) {
 	s = s.withDefaults()
 	if err := s.validate(); err != nil {
 		return nil, err
 	}
 
-	b, err := barrier.New(s.Settings, saved)
+	b, err := viewchange.New(s.Settings, saved)
 	if err != nil {
 		return nil, err
 	}
@@ -292,13 +292,13 @@ func (c *core) emitBody(to []fabric.MemberID, m *message, body []byte) {
 	})
 }
 
-// sendView sends the current view to a member that has an older one. See barrier.Core.Behind.
+// sendView sends the current view to a member that has an older one. See viewchange.Core.Behind.
 func (c *core) sendView(to fabric.MemberID) {
 	c.output.Sends = append(c.output.Sends, Send{
 		To:        []fabric.MemberID{to},
 		Class:     fabric.ClassAgreed,
 		Timestamp: c.view.Floor, // subjects the floor to the receiver's check for clock skew
-		Body:      barrier.AppendView([]byte{flagView}, c.view),
+		Body:      viewchange.AppendView([]byte{flagView}, c.view),
 	})
 }
 
@@ -360,7 +360,7 @@ func (c *core) setFull(full bool) {
 	}
 }
 
-// row processes a peer's row. See barrier.Core.Row.
+// row processes a peer's row. See viewchange.Core.Row.
 func (c *core) row(from fabric.MemberID, incarnation uint64, raw *fabric.Section) error {
 	err := c.barrier.Row(from, incarnation, raw)
 	c.advance()
@@ -368,7 +368,7 @@ func (c *core) row(from fabric.MemberID, incarnation uint64, raw *fabric.Section
 }
 
 // learn processes a view that a peer reports as decided.
-func (c *core) learn(v *barrier.View) error {
+func (c *core) learn(v *viewchange.View) error {
 	if c.barrier.IsForeign(v.ID()) {
 		return nil
 	}
@@ -385,7 +385,7 @@ func (c *core) saved() {
 }
 
 // setConfig records the configuration that the local member has applied.
-func (c *core) setConfig(cfg barrier.Config) error {
+func (c *core) setConfig(cfg viewchange.Config) error {
 	err := c.barrier.SetConfig(cfg)
 	c.advance()
 	return err
@@ -412,7 +412,7 @@ func (c *core) propose() bool {
 }
 
 // promise guarantees that future local frames will have timestamps later than now plus ahead. See
-// barrier.Core.Promise.
+// viewchange.Core.Promise.
 func (c *core) promise(now int64, ahead time.Duration) {
 	c.barrier.Promise(now, ahead)
 	c.advance()
@@ -491,7 +491,7 @@ func (c *core) supplies(to fabric.MemberID, origin int) bool {
 	if c.settings.Turns {
 		return false
 	}
-	return slices.Contains(c.barrier.Forwards(), barrier.Forward{Origin: c.view.Members[origin].Member, To: to})
+	return slices.Contains(c.barrier.Forwards(), viewchange.Forward{Origin: c.view.Members[origin].Member, To: to})
 }
 
 // repair retransmits the frames that the given member lacks and that the local member is
@@ -534,6 +534,6 @@ func (c *core) repairVia(via, to fabric.MemberID) {
 // memberRank returns the rank of a member, and whether both that member and the local instance
 // belong to the view.
 func (c *core) memberRank(id fabric.MemberID) (int, bool) {
-	i := slices.IndexFunc(c.view.Members, func(m barrier.Instance) bool { return m.Member == id })
+	i := slices.IndexFunc(c.view.Members, func(m viewchange.Instance) bool { return m.Member == id })
 	return i, i >= 0 && c.rank >= 0
 }

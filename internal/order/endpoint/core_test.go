@@ -12,7 +12,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/sectionid"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // Invariant violations that the checkers report.
@@ -38,7 +38,7 @@ type node struct {
 	log     []Event          // events since the view in which the current instance joined
 	inView  []Event          // messages delivered in the current view
 	bodies  map[string]bool  // the bodies of inView
-	view    *barrier.View    // the view in which inView was delivered
+	view    *viewchange.View // the view in which inView was delivered
 	passed  fabric.Timestamp // highest value that deliveredUpTo has returned
 }
 
@@ -49,12 +49,12 @@ type world struct {
 	links        [][]Send // indexed by from*n + to
 	rows         []string // last row read over each link, indexed like links
 	incarnations uint64
-	sent         map[string]barrier.Instance          // sender of each message body
-	ends         map[[2]barrier.ViewID][]string       // messages delivered in a view, by that view and its successor
-	own          map[barrier.ViewID][]string          // messages that their own senders have delivered
-	kept         map[barrier.ViewID][]string          // messages of each view that a majority of its voters survived
-	has          map[barrier.Instance]map[string]bool // messages that each instance has received
-	tamper       func(*node, *coreOutput)             // if not nil, plants a bug in a core's output
+	sent         map[string]viewchange.Instance          // sender of each message body
+	ends         map[[2]viewchange.ViewID][]string       // messages delivered in a view, by that view and its successor
+	own          map[viewchange.ViewID][]string          // messages that their own senders have delivered
+	kept         map[viewchange.ViewID][]string          // messages of each view that a majority of its voters survived
+	has          map[viewchange.Instance]map[string]bool // messages that each instance has received
+	tamper       func(*node, *coreOutput)                // if not nil, plants a bug in a core's output
 	window       int
 	err          error
 	unchecked    bool // disables the checkers, so that bodies are not retained
@@ -81,11 +81,11 @@ func newWorldOf(n int) *world {
 		window: window,
 		links:  make([][]Send, n*n),
 		rows:   make([]string, n*n),
-		sent:   map[string]barrier.Instance{},
-		own:    map[barrier.ViewID][]string{},
-		kept:   map[barrier.ViewID][]string{},
-		ends:   map[[2]barrier.ViewID][]string{},
-		has:    map[barrier.Instance]map[string]bool{},
+		sent:   map[string]viewchange.Instance{},
+		own:    map[viewchange.ViewID][]string{},
+		kept:   map[viewchange.ViewID][]string{},
+		ends:   map[[2]viewchange.ViewID][]string{},
+		has:    map[viewchange.Instance]map[string]bool{},
 	}
 	for range n {
 		w.nodes = append(w.nodes, &node{})
@@ -96,12 +96,12 @@ func newWorldOf(n int) *world {
 // start starts a new incarnation of node i from its disk. fresh marks it as a new member.
 func (w *world) start(i int, fresh bool) {
 	w.incarnations++
-	cfg := barrier.Config{Epoch: 1}
+	cfg := viewchange.Config{Epoch: 1}
 	for k := range w.nodes {
 		cfg.Voters = append(cfg.Voters, fabric.MemberID(k+1))
 	}
 	s := Settings{
-		Settings: barrier.Settings{
+		Settings: viewchange.Settings{
 			Self:        fabric.MemberID(i + 1),
 			Incarnation: w.incarnations,
 			Config:      cfg,
@@ -119,7 +119,7 @@ func (w *world) start(i int, fresh bool) {
 }
 
 // name returns the body of the message with the given sender and number.
-func name(l barrier.Instance, number uint64) string { return fmt.Sprintf("%v:%d", l, number) }
+func name(l viewchange.Instance, number uint64) string { return fmt.Sprintf("%v:%d", l, number) }
 
 // act takes the output of node i, checks its events, and queues its disk write and its frames.
 func (w *world) act(i int) {
@@ -179,7 +179,7 @@ func (w *world) watch(n *node) {
 }
 
 // mark records that l has received a message.
-func (w *world) mark(l barrier.Instance, body string) {
+func (w *world) mark(l viewchange.Instance, body string) {
 	if w.has[l] == nil {
 		w.has[l] = map[string]bool{}
 	}
@@ -196,12 +196,12 @@ func (w *world) event(n *node, e Event) {
 	n.log = append(n.log, e)
 	if e.View != nil {
 		if e.View.Stayed {
-			former := barrier.ViewID{
+			former := viewchange.ViewID{
 				Origin: e.View.View.Origin,
 				Number: e.View.View.Number - 1,
 				Hash:   e.View.View.PreviousHash,
 			}
-			change := [2]barrier.ViewID{former, e.View.View.ID()}
+			change := [2]viewchange.ViewID{former, e.View.View.ID()}
 			w.end(change, n)
 			if majorityStays(n.view, e.View.View) && w.kept[former] == nil {
 				w.kept[former] = append([]string{}, w.ends[change]...)
@@ -257,7 +257,7 @@ func (w *world) event(n *node, e Event) {
 }
 
 // majorityStays reports whether a majority of v's voters also belong to the next view.
-func majorityStays(v, next *barrier.View) bool {
+func majorityStays(v, next *viewchange.View) bool {
 	stay := 0
 	for _, m := range v.Members {
 		if slices.Contains(next.Members, m) {
@@ -269,7 +269,7 @@ func majorityStays(v, next *barrier.View) bool {
 
 // checkOwn checks that messages that their own senders delivered in the given view were also
 // delivered by the majority that continued into the next view (invariant O4).
-func (w *world) checkOwn(id barrier.ViewID, bodies ...string) {
+func (w *world) checkOwn(id viewchange.ViewID, bodies ...string) {
 	for _, body := range bodies {
 		if kept := w.kept[id]; kept != nil && !slices.Contains(kept, body) {
 			w.fail(errO4, "%q in %v", body, id)
@@ -279,7 +279,7 @@ func (w *world) checkOwn(id barrier.ViewID, bodies ...string) {
 
 // end checks that n delivered the same messages in the view key[0] as the other members that continued
 // into key[1] (invariant O1).
-func (w *world) end(key [2]barrier.ViewID, n *node) {
+func (w *world) end(key [2]viewchange.ViewID, n *node) {
 	var told []string
 	for _, e := range n.inView {
 		told = append(told, string(e.Body))
@@ -592,7 +592,7 @@ func TestCheckersDetectPlantedBugs(t *testing.T) {
 
 func TestSendReturnsDocumentedErrors(t *testing.T) {
 	w := newWorld(3)
-	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, barrier.ErrNotMember) {
+	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, viewchange.ErrNotMember) {
 		t.Errorf("send() before the first view = %v, want ErrNotMember", err)
 	}
 	w.settle()
@@ -630,10 +630,10 @@ func TestSendReturnsDocumentedErrors(t *testing.T) {
 		t.Fatal("propose() did not start a ballot")
 	}
 	w.nodes[0].core.settings.WindowBytes = 1 << 20
-	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, barrier.ErrWedged) {
+	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, viewchange.ErrWedged) {
 		t.Errorf("send() during a view change = %v, want ErrWedged", err)
 	}
-	for _, s := range []Settings{{}, {Settings: barrier.Settings{Self: 1}}} {
+	for _, s := range []Settings{{}, {Settings: viewchange.Settings{Self: 1}}} {
 		if _, err := newCore(s, nil); err == nil {
 			t.Errorf("newCore(%+v) succeeded, want an error", s)
 		}
@@ -657,7 +657,7 @@ func (w *world) saveAndPublish(from int, to ...int) {
 
 // A member accepts frames for a view-change ballot that is later superseded, and the decided view
 // leaves them out. Those frames must not be delivered. The steps of the schedule are in
-// ../barrier/testdata/competing_ballots.txt.
+// ../viewchange/testdata/competing_ballots.txt.
 func TestFramesLeftOutByViewChangeAreNotDelivered(t *testing.T) {
 	const a, b, c = 0, 1, 2
 	w := newWorld(3)
@@ -766,7 +766,7 @@ func TestProtocolViolationInQueuedFrameIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.setSuspects(nil)
-	if o := c.take(); len(o.Faults) != 1 || o.Faults[0].Member != 2 || !errors.Is(o.Faults[0].Err, barrier.ErrTimestamp) || len(c.reorder) != 0 {
+	if o := c.take(); len(o.Faults) != 1 || o.Faults[0].Member != 2 || !errors.Is(o.Faults[0].Err, viewchange.ErrTimestamp) || len(c.reorder) != 0 {
 		t.Errorf("faults = %v with %d reorder queues, want ErrTimestamp from member 2 and no queues", o.Faults, len(c.reorder))
 	}
 }
@@ -845,18 +845,18 @@ func TestForgedSendersCannotExhaustReorderBuffers(t *testing.T) {
 	w.settle()
 	c := w.nodes[0].core
 	c.setFull(true) // no frames are admitted
-	next := barrier.ViewID{Origin: c.viewID.Origin, Number: c.viewID.Number + 1, Hash: 1}
+	next := viewchange.ViewID{Origin: c.viewID.Origin, Number: c.viewID.Number + 1, Hash: 1}
 	for k := range uint64(2 * maxQueues) {
-		for _, v := range []barrier.ViewID{c.viewID, next, {Number: next.Number + 1 + k}, {Number: math.MaxUint64}} {
-			l := message{from: barrier.Instance{Member: fabric.MemberID(4 + k), Incarnation: 1, Generation: 1}, view: v, seq: 1, class: fabric.ClassAgreed}
+		for _, v := range []viewchange.ViewID{c.viewID, next, {Number: next.Number + 1 + k}, {Number: math.MaxUint64}} {
+			l := message{from: viewchange.Instance{Member: fabric.MemberID(4 + k), Incarnation: 1, Generation: 1}, view: v, seq: 1, class: fabric.ClassAgreed}
 			if err := c.buffer(3, l); err != nil || len(c.reorder) > 0 {
 				t.Fatalf("forged frame of %v in %v: %d queues, error %v; want it to be ignored", l.from, v, len(c.reorder), err)
 			}
 		}
 	}
 	for k := range uint64(2 * maxQueues) {
-		l := message{from: barrier.Instance{Member: 3, Incarnation: 1 + k, Generation: 1}, view: next, seq: 1, class: fabric.ClassAgreed}
-		if err := c.buffer(3, l); (err == nil) != (k == 0) || err != nil && !errors.Is(err, barrier.ErrView) || len(c.reorder) != 1 {
+		l := message{from: viewchange.Instance{Member: 3, Incarnation: 1 + k, Generation: 1}, view: next, seq: 1, class: fabric.ClassAgreed}
+		if err := c.buffer(3, l); (err == nil) != (k == 0) || err != nil && !errors.Is(err, viewchange.ErrView) || len(c.reorder) != 1 {
 			t.Fatalf("incarnation %d of one member: %d queues, error %v; want 1 queue", k+1, len(c.reorder), err)
 		}
 	}
@@ -875,7 +875,7 @@ func TestRestartedMemberBuffersFramesOfNextView(t *testing.T) {
 	w.settle()
 	w.crash(1)
 	c := w.nodes[1].core
-	l := message{from: w.nodes[0].core.barrier.Self(), view: barrier.ViewID{Origin: c.barrier.ViewID().Origin, Number: c.barrier.ViewID().Number + 1}, seq: 1, class: fabric.ClassAgreed}
+	l := message{from: w.nodes[0].core.barrier.Self(), view: viewchange.ViewID{Origin: c.barrier.ViewID().Origin, Number: c.barrier.ViewID().Number + 1}, seq: 1, class: fabric.ClassAgreed}
 	if err := c.buffer(1, l); err != nil || len(c.reorder) != 1 {
 		t.Errorf("%d queues, error %v; want 1 queue and no error", len(c.reorder), err)
 	}
@@ -884,7 +884,7 @@ func TestRestartedMemberBuffersFramesOfNextView(t *testing.T) {
 // Encoded messages decode to the original, and truncated or mislabeled frames are rejected.
 func TestMessageEncodingRoundTrips(t *testing.T) {
 	for _, from := range []fabric.MemberID{7, 8} { // sent directly by 7, and forwarded by 7 for 8
-		l := message{barrier.Instance{Member: from, Incarnation: 9, Generation: 300}, barrier.ViewID{Origin: 300, Number: 500, Hash: 6}, 4, fabric.Timestamp{Time: 3, Logical: 1}, fabric.ClassSafe, []byte("body"), from == 8, 0}
+		l := message{viewchange.Instance{Member: from, Incarnation: 9, Generation: 300}, viewchange.ViewID{Origin: 300, Number: 500, Hash: 6}, 4, fabric.Timestamp{Time: 3, Logical: 1}, fabric.ClassSafe, []byte("body"), from == 8, 0}
 		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.timestamp, Has: fabric.HasTimestamp}, Body: appendMessage(nil, &l, 7)}
 		got, err := parseMessage(7, &f)
 		if err != nil || string(got.body) != "body" || got.from != l.from || got.view != l.view || got.seq != l.seq || got.timestamp != l.timestamp || got.class != l.class || got.relayed != l.relayed {
@@ -915,7 +915,7 @@ func TestMessageEncodingRoundTrips(t *testing.T) {
 }
 
 func FuzzWire(f *testing.F) {
-	l := message{from: barrier.Instance{Member: 7, Incarnation: 9, Generation: 300}, body: []byte("body")}
+	l := message{from: viewchange.Instance{Member: 7, Incarnation: 9, Generation: 300}, body: []byte("body")}
 	f.Add(appendMessage(nil, &l, 7))
 	f.Add(appendMessage(nil, &l, 8))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -5,10 +5,10 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
-// advance makes all progress that the last input enabled. It collects the output of barrier.Core,
+// advance makes all progress that the last input enabled. It collects the output of viewchange.Core,
 // installs views, retries the frames that could not be admitted earlier, delivers messages, and
 // sends frames that other members lack.
 func (c *core) advance() {
@@ -156,7 +156,7 @@ func (c *core) deliverNext(s *stream, safe bool) {
 
 // install ends the current view and starts the next. A member that continues into the new view
 // first delivers all remaining frames of the old one.
-func (c *core) install(in *barrier.Installed) {
+func (c *core) install(in *viewchange.Installed) {
 	if in.Stayed {
 		// The cut takes the place of the barrier: all members that stay have these frames (invariant
 		// O1). None is reported as safe, because an excluded member may lack it.
@@ -194,7 +194,7 @@ func (c *core) install(in *barrier.Installed) {
 	}
 }
 
-func (c *core) rankOf(m barrier.Instance) (int, bool) {
+func (c *core) rankOf(m viewchange.Instance) (int, bool) {
 	i := slices.Index(c.view.Members, m)
 	return i, i >= 0
 }
@@ -223,7 +223,7 @@ func (c *core) dropStable() {
 }
 
 // sendRepairs sends the frames that the local member must supply to other members. See
-// barrier.Core.Repairs.
+// viewchange.Core.Repairs.
 func (c *core) sendRepairs() {
 	for _, r := range c.barrier.Repairs() {
 		// A repair is listed until the destination's row acknowledges it, and this runs after every

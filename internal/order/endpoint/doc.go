@@ -1,5 +1,5 @@
 // Package endpoint is the protocol that delivers frames to all members of a view in the same order. It
-// builds on package barrier, which decides the membership and how far the order is final, and which
+// builds on package viewchange, which decides the membership and how far the order is final, and which
 // defines the terms row, view, promise and cut.
 //
 // An [Endpoint] is a deterministic state machine without I/O. The engine runs one for raft's ordered
@@ -8,7 +8,7 @@
 //
 // # Invariants
 //
-//   - O1 to O4 and B2 are described in package barrier.
+//   - O1 to O4 and B2 are described in package viewchange.
 //   - O5: Memory is bounded. Send fails while Settings.Window frames or Settings.WindowBytes bytes
 //     are not yet known to have reached all members. A member of a group of n therefore holds up to
 //     n windows, and up to n more for the next view. A faulty member can force each of these to

@@ -8,7 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/sectionid"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // An Instant is the time of an input on two clocks. Mono is the member's monotonic clock and is
@@ -39,7 +39,7 @@ const never = time.Duration(math.MaxInt64)
 type Endpoint struct {
 	cfg      Config
 	core     *core
-	detector *barrier.Detector
+	detector *viewchange.Detector
 	proposer proposer
 	pace     pace
 	probe    probe
@@ -69,7 +69,7 @@ type Endpoint struct {
 	expelled        []fabric.MemberID
 	hears           []fabric.MemberID
 	detectorChanges uint64        // value of detector.Changes when they were computed
-	revision        uint64        // value of barrier.Core.Revision when they were computed
+	revision        uint64        // value of viewchange.Core.Revision when they were computed
 	suspectsDueAt   time.Duration // latest time at which they must be recomputed
 
 	faults []Fault // violations for the next Take
@@ -106,7 +106,7 @@ type Actions struct {
 	Faults []Fault
 }
 
-// New returns the endpoint for a newly started process. See barrier.New for the meaning of
+// New returns the endpoint for a newly started process. See viewchange.New for the meaning of
 // saved.
 func New(cfg Config, saved []byte, now Instant) (*Endpoint, error) {
 	if err := cfg.Validate(); err != nil {
@@ -119,7 +119,7 @@ func New(cfg Config, saved []byte, now Instant) (*Endpoint, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, err := barrier.NewDetector(cfg.Detector, cfg.Self, c.barrier.Config(), now.Mono)
+	d, err := viewchange.NewDetector(cfg.Detector, cfg.Self, c.barrier.Config(), now.Mono)
 	if err != nil {
 		return nil, err
 	}
@@ -148,7 +148,7 @@ func New(cfg Config, saved []byte, now Instant) (*Endpoint, error) {
 
 // Barrier returns the underlying barrier state machine. The caller may query it, but all inputs must
 // go through the Endpoint.
-func (e *Endpoint) Barrier() *barrier.Core { return e.core.barrier }
+func (e *Endpoint) Barrier() *viewchange.Core { return e.core.barrier }
 
 // updatePeers synchronizes the peers and the failure detector with the barrier's peer list.
 func (e *Endpoint) updatePeers() {
@@ -189,7 +189,7 @@ func (e *Endpoint) setNow(now Instant) {
 
 // Send sends a copy of body as an agreed or safe frame to all members of the view, including the
 // local one, and returns the frame's sequence number. It fails with ErrClass, ErrBusy,
-// barrier.ErrNotMember or barrier.ErrWedged.
+// viewchange.ErrNotMember or viewchange.ErrWedged.
 func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint64, err error) {
 	if e.core.full {
 		return 0, ErrQueueFull
@@ -308,14 +308,14 @@ func (e *Endpoint) isForeign(row *fabric.Row) bool {
 		return false
 	}
 
-	view, known := barrier.SectionView(&raw)
+	view, known := viewchange.SectionView(&raw)
 	return known && e.core.barrier.IsForeign(view)
 }
 
 // applySection passes the section of a peer's newest row to the core, unless its timestamps are too
 // far ahead.
 func (e *Endpoint) applySection(p *peer, row *fabric.Row, raw *fabric.Section) error {
-	latest, err := barrier.LatestTimestamp(raw)
+	latest, err := viewchange.LatestTimestamp(raw)
 	if err != nil {
 		return err
 	}
@@ -434,8 +434,8 @@ func (e *Endpoint) Saved(now Instant) {
 }
 
 // SetConfig records the configuration that the local member has applied. See
-// barrier.Core.SetConfig.
-func (e *Endpoint) SetConfig(now Instant, cfg barrier.Config) error {
+// viewchange.Core.SetConfig.
+func (e *Endpoint) SetConfig(now Instant, cfg viewchange.Config) error {
 	e.setNow(now)
 	return e.core.setConfig(cfg)
 }
@@ -582,7 +582,7 @@ func (e *Endpoint) updateSuspects() {
 }
 
 // isIsolated reports whether the local member has lost contact with a majority. See
-// barrier.Detector.Suspects.
+// viewchange.Detector.Suspects.
 func (e *Endpoint) isIsolated(suspects []fabric.MemberID) bool {
 	return slices.Contains(suspects, e.cfg.Self)
 }
@@ -621,7 +621,7 @@ func (e *Endpoint) resend() {
 // send at once.
 func (e *Endpoint) sendViews() {
 	v, member := e.core.barrier.View()
-	rank := slices.IndexFunc(v.Members, func(m barrier.Instance) bool { return m.Member == e.cfg.Self })
+	rank := slices.IndexFunc(v.Members, func(m viewchange.Instance) bool { return m.Member == e.cfg.Self })
 	if !member || rank < 0 {
 		rank = len(v.Members) // Non-members go last.
 	}

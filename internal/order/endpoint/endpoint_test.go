@@ -9,7 +9,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // settled returns a cluster that has installed its first view.
@@ -96,7 +96,7 @@ func TestNewVoterWaitsWithoutSpinning(t *testing.T) {
 		return c.net.Events() - was
 	}
 	usual := events()
-	if err := early.driver.endpoint.SetConfig(early.now(), barrier.Config{Epoch: c.epoch + 1, Voters: []fabric.MemberID{1, 2, 3, 4}}); err != nil {
+	if err := early.driver.endpoint.SetConfig(early.now(), viewchange.Config{Epoch: c.epoch + 1, Voters: []fabric.MemberID{1, 2, 3, 4}}); err != nil {
 		t.Fatal(err)
 	}
 	early.act()
@@ -152,7 +152,7 @@ func TestInputFromNonMembersIsIgnored(t *testing.T) {
 	}
 	e.Link(now, 9, true)
 	e.Lost(now, 9, Send{})
-	if err := e.SetConfig(now, barrier.Config{}); !errors.Is(err, barrier.ErrConfig) {
+	if err := e.SetConfig(now, viewchange.Config{}); !errors.Is(err, viewchange.ErrConfig) {
 		t.Error(err)
 	}
 	if a := e.Take(now); len(a.Faults) > 0 || len(a.Sends) > 0 {
@@ -168,7 +168,7 @@ func TestFormerMembersAreForgotten(t *testing.T) {
 	for k := range uint64(100) {
 		id, now := fabric.MemberID(10+k), m.now()
 		now.Mono += time.Duration(k) * time.Second
-		if err := e.SetConfig(now, barrier.Config{Epoch: 2 + k, Voters: []fabric.MemberID{1, 2, 3, id}}); err != nil {
+		if err := e.SetConfig(now, viewchange.Config{Epoch: 2 + k, Voters: []fabric.MemberID{1, 2, 3, id}}); err != nil {
 			t.Fatal(err)
 		}
 		e.Link(now, id, true)
@@ -180,7 +180,7 @@ func TestFormerMembersAreForgotten(t *testing.T) {
 		m.driver.forwardRow(id, &row, true)
 		e.Link(now, id, false)
 		e.Relay(now, id, false)
-		behind, err := barrier.New(barrier.Settings{Self: 1000 + id, Incarnation: 1, Config: barrier.Config{Epoch: 1, Voters: []fabric.MemberID{1}}}, nil)
+		behind, err := viewchange.New(viewchange.Settings{Self: 1000 + id, Incarnation: 1, Config: viewchange.Config{Epoch: 1, Voters: []fabric.MemberID{1}}}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -230,7 +230,7 @@ func TestRemovedMembersAreSentTheView(t *testing.T) {
 	c := settled(t, 5, Config{})
 	c.cutAllBut([][2]int{{1, 2}, {2, 3}, {3, 1}})
 	for _, m := range c.members[:3] {
-		if err := m.driver.endpoint.SetConfig(m.now(), barrier.Config{Epoch: 2, Voters: []fabric.MemberID{1, 2, 3}}); err != nil {
+		if err := m.driver.endpoint.SetConfig(m.now(), viewchange.Config{Epoch: 2, Voters: []fabric.MemberID{1, 2, 3}}); err != nil {
 			t.Fatal(err)
 		}
 		m.act()
@@ -260,7 +260,7 @@ func TestRemovedVoterRemainsPeerUntilViewChanges(t *testing.T) {
 	m := c.members[0]
 	e := m.driver.endpoint
 	c.epoch = 1
-	if err := e.SetConfig(m.now(), barrier.Config{Epoch: 2, Voters: []fabric.MemberID{1, 2, 3}}); err != nil {
+	if err := e.SetConfig(m.now(), viewchange.Config{Epoch: 2, Voters: []fabric.MemberID{1, 2, 3}}); err != nil {
 		t.Fatal(err)
 	}
 	version := e.peer(4).version
@@ -304,7 +304,7 @@ func TestLastMemberFormsNewViewAfterMajorityIsRemoved(t *testing.T) {
 		for id := range fabric.MemberID(2) {
 			c.net.Pause(2 + id)
 		}
-		if err := m.driver.endpoint.SetConfig(m.now(), barrier.Config{Epoch: 2, Voters: []fabric.MemberID{1}}); err != nil {
+		if err := m.driver.endpoint.SetConfig(m.now(), viewchange.Config{Epoch: 2, Voters: []fabric.MemberID{1}}); err != nil {
 			t.Fatal(err)
 		}
 		m.act()

@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
-// With barrier.Settings.Turns, the sender expels a member that falls behind. Nobody else can judge
+// With viewchange.Settings.Turns, the sender expels a member that falls behind. Nobody else can judge
 // that, because the others exchange rows only at the idle heartbeat. A member is measured against the
 // majority, so a group that is slow as a whole expels nobody.
 
@@ -25,7 +25,7 @@ const maxPatienceDoublings = 1
 // A probe is one frame of the local member that is followed until all members can deliver it. The
 // latest frame then takes its place. The zero value means none.
 type probe struct {
-	view      barrier.ViewID
+	view      viewchange.ViewID
 	seq       uint64
 	timestamp fabric.Timestamp
 	opensTurn bool
@@ -221,5 +221,5 @@ func (e *Endpoint) addStalled(suspects []fabric.MemberID) (all, expelled []fabri
 }
 
 // Stalled reports whether a frame of the local member has failed to reach a majority for half of
-// StallAfter, as of the last Take. It is always false without barrier.Settings.Turns.
+// StallAfter, as of the last Take. It is always false without viewchange.Settings.Turns.
 func (e *Endpoint) Stalled() bool { return e.probe.stalled }

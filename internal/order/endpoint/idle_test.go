@@ -7,7 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/sectionid"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // With turns, a member republishes an identical row while only its clock advances, and receivers that
@@ -75,7 +75,7 @@ func TestIdleMemberIsNotMistakenForStalledDisk(t *testing.T) {
 		e.Heard(now, 3)
 		e.Published(now)
 	}
-	if err := e.SetConfig(now, barrier.Config{Epoch: 2, Voters: []fabric.MemberID{1, 2, 3}, Learners: []fabric.MemberID{4}}); err != nil {
+	if err := e.SetConfig(now, viewchange.Config{Epoch: 2, Voters: []fabric.MemberID{1, 2, 3}, Learners: []fabric.MemberID{4}}); err != nil {
 		t.Fatal(err)
 	}
 	saves := false

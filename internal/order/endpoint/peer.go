@@ -6,7 +6,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/sectionid"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // peer holds the endpoint's state for another member, apart from the state in the core and the
@@ -34,7 +34,7 @@ func (e *Endpoint) notifyNonMember(row *fabric.Row) {
 	if !ok {
 		return
 	}
-	view, known := barrier.SectionView(&raw)
+	view, known := viewchange.SectionView(&raw)
 	if !known || !e.core.viewID.Replaces(view) {
 		return
 	}

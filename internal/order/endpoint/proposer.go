@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // proposer decides when the local member proposes a new view. Voters take turns in ID order,
@@ -14,12 +14,12 @@ import (
 // eventually (invariant V2).
 type proposer struct {
 	wanted      bool              // a view change is needed
-	view        barrier.ViewID    // the view to be replaced
+	view        viewchange.ViewID // the view to be replaced
 	excluded    []fabric.MemberID // members to exclude from the next view
 	wantedSince time.Duration     // when the change first became necessary
 
-	revision   uint64        // barrier.Core.Revision at the last check
-	progress   uint64        // barrier.Core.Progress at the last check
+	revision   uint64        // viewchange.Core.Revision at the last check
+	progress   uint64        // viewchange.Core.Progress at the last check
 	progressAt time.Duration // when a ballot last made progress
 
 	attempts int           // ballots started locally in this view, capped at maxBackoff

@@ -11,8 +11,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/dev/sweep"
-	"github.com/raftdv/dv/internal/order/barrier"
 	"github.com/raftdv/dv/internal/order/ordertest"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 var changings = flag.Int("changings", 1,
@@ -23,7 +23,7 @@ var changings = flag.Int("changings", 1,
 type reconfiguringCluster struct {
 	*cluster
 	r         *rand.Rand
-	configs   []barrier.Config
+	configs   []viewchange.Config
 	applied   []int // index into configs for each member, or -1 if the member never started
 	first     []int // index of the configuration with which each member started
 	viewsSent int   // number of frames that carried a view
@@ -33,7 +33,7 @@ type reconfiguringCluster struct {
 }
 
 // ids returns all members that c names.
-func ids(c *barrier.Config) []fabric.MemberID {
+func ids(c *viewchange.Config) []fabric.MemberID {
 	return slices.Concat(c.Voters, c.Outgoing, c.Learners)
 }
 
@@ -59,7 +59,7 @@ func newReconfiguringCluster(t testing.TB, n int, seed uint64, follow bool) *rec
 		cuts:     map[[2]int]bool{},
 	}
 
-	c.config = func(id fabric.MemberID) barrier.Config {
+	c.config = func(id fabric.MemberID) viewchange.Config {
 		i := id - 1
 		// After a restart, the member replays the changes since its snapshot.
 		if back := c.applied[i] - c.first[i]; back > 0 && c.r.IntN(3) == 0 {
@@ -86,7 +86,7 @@ func newReconfiguringCluster(t testing.TB, n int, seed uint64, follow bool) *rec
 		}
 	}
 
-	c.configs = []barrier.Config{{Epoch: 1}}
+	c.configs = []viewchange.Config{{Epoch: 1}}
 	for i := range first {
 		c.configs[0].Voters = append(c.configs[0].Voters, fabric.MemberID(i+1))
 	}
@@ -159,7 +159,7 @@ func (c *reconfiguringCluster) change() {
 		return
 	}
 
-	next := barrier.Config{
+	next := viewchange.Config{
 		Epoch:    last.Epoch + 1,
 		Voters:   slices.Clone(last.Voters),
 		Learners: slices.Clone(last.Learners),
@@ -246,7 +246,7 @@ func (c *reconfiguringCluster) run(length time.Duration) {
 
 	last := &c.configs[len(c.configs)-1]
 	for last.Outgoing != nil {
-		c.configs = append(c.configs, barrier.Config{
+		c.configs = append(c.configs, viewchange.Config{
 			Epoch:    last.Epoch + 1,
 			Voters:   last.Voters,
 			Learners: last.Learners,
@@ -263,7 +263,7 @@ func (c *reconfiguringCluster) run(length time.Duration) {
 // checkConvergence checks that the members settle on one view, and then stop sending views.
 func (c *reconfiguringCluster) checkConvergence() {
 	var since time.Duration
-	var id barrier.ViewID
+	var id viewchange.ViewID
 	last := c.configs[len(c.configs)-1]
 	first := c.members[last.Voters[0]-1]
 

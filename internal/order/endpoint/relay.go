@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // A rowForward forwards the row of one member to another member that has no direct link to it. Only
@@ -23,7 +23,7 @@ type rowForward struct {
 }
 
 // forwardRow forwards a member's new row along the forwarding tree. If all is true, the row is also
-// flooded to every reachable peer except the one it came from. See barrier.Core.PartlyCut.
+// flooded to every reachable peer except the one it came from. See viewchange.Core.PartlyCut.
 func (s *Driver) forwardRow(from fabric.MemberID, row *fabric.Row, all bool) {
 	forwards := s.endpoint.core.barrier.Forwards()
 	for _, p := range s.endpoint.peers {
@@ -31,7 +31,7 @@ func (s *Driver) forwardRow(from fabric.MemberID, row *fabric.Row, all bool) {
 			continue
 		}
 		flooded := all && s.endpoint.up[p.id]
-		if !flooded && !slices.Contains(forwards, barrier.Forward{Origin: row.Owner, To: p.id}) {
+		if !flooded && !slices.Contains(forwards, viewchange.Forward{Origin: row.Owner, To: p.id}) {
 			continue
 		}
 

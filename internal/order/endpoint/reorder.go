@@ -6,14 +6,14 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // A reorderQueue holds, in sequence order, the frames of one sender in one view that arrived too
 // early to be accepted, for example before a missing frame or before the view itself.
 type reorderQueue struct {
-	from     barrier.Instance
-	view     barrier.ViewID
+	from     viewchange.Instance
+	view     viewchange.ViewID
 	messages []message
 	bytes    int
 }
@@ -49,12 +49,12 @@ func (q *reorderQueue) remove(n int) { q.messages = slices.Delete(q.messages, 0,
 
 // maxQueues bounds the number of queues of frames that cannot be accepted yet. Each member needs
 // one for the current view, and each peer needs one for the next view.
-const maxQueues = 4 * barrier.MaxMembers
+const maxQueues = 4 * viewchange.MaxMembers
 
 // expects reports whether frames of the given sender and view can still be admitted, which is true
 // only for the current view and the next. A member that misses a view must rejoin as a new
 // instance, so it never needs frames of later views.
-func (c *core) expects(from barrier.Instance, view barrier.ViewID) bool {
+func (c *core) expects(from viewchange.Instance, view viewchange.ViewID) bool {
 	if view != c.viewID {
 		return view.Follows(c.viewID)
 	}
@@ -62,7 +62,7 @@ func (c *core) expects(from barrier.Instance, view barrier.ViewID) bool {
 	return member && c.rank >= 0
 }
 
-// buffer queues a frame from a peer until barrier.Core admits or drops it. It enforces two limits
+// buffer queues a frame from a peer until viewchange.Core admits or drops it. It enforces two limits
 // that an honest sender never exceeds: at most a maximum window of frames per view, and frames of
 // only one incarnation in the next view.
 func (c *core) buffer(via fabric.MemberID, m message) error {
@@ -92,7 +92,7 @@ func (c *core) buffer(via fabric.MemberID, m message) error {
 }
 
 // queueFor returns the reorder queue of a sender in a view, and creates it if necessary.
-func (c *core) queueFor(from barrier.Instance, view barrier.ViewID) (*reorderQueue, error) {
+func (c *core) queueFor(from viewchange.Instance, view viewchange.ViewID) (*reorderQueue, error) {
 	// The next view and its instances are not known yet. Match by member, so that a peer cannot
 	// obtain more queues by inventing them.
 	isCurrent := view == c.viewID
@@ -113,12 +113,13 @@ func (c *core) queueFor(from barrier.Instance, view barrier.ViewID) (*reorderQue
 	q := &c.reorder[i]
 	if q.from != from || q.view != view {
 		return nil, fmt.Errorf("%w: received a frame from %v for view %v, "+
-			"which conflicts with the buffered frames from %v for view %v", barrier.ErrView, from, view, q.from, q.view)
+			"which conflicts with the buffered frames from %v for view %v",
+			viewchange.ErrView, from, view, q.from, q.view)
 	}
 	return q, nil
 }
 
-// offer passes the queued frames of each sender to barrier.Core in sequence order. It reports
+// offer passes the queued frames of each sender to viewchange.Core in sequence order. It reports
 // whether any frame was admitted or dropped.
 func (c *core) offer() (progressed bool) {
 	// A view change completes only when the remaining members have the same frames, so it overrides
@@ -162,19 +163,19 @@ func (c *core) offerQueue(q *reorderQueue, n int) int {
 		if err != nil && !m.relayed { // the origin of a forwarded frame can be forged
 			c.output.Faults = append(c.output.Faults, Fault{Member: m.from.Member, Err: err})
 		}
-		if verdict == barrier.Parked {
+		if verdict == viewchange.Parked {
 			return i
 		}
 
 		q.bytes -= len(m.body)
-		if verdict == barrier.Admitted {
+		if verdict == viewchange.Admitted {
 			c.admit(m)
 		}
 	}
 	return n
 }
 
-// admit adds a frame that barrier.Core has admitted to its sender's stream.
+// admit adds a frame that viewchange.Core has admitted to its sender's stream.
 func (c *core) admit(m *message) {
 	rank, _ := c.memberRank(m.from.Member)
 	m.waitsFor = c.barrier.SlowestMember(m.timestamp)

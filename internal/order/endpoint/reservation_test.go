@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// Members reserve ranges of timestamps on disk before using them (see package barrier). These tests
+// Members reserve ranges of timestamps on disk before using them (see package viewchange). These tests
 // check that this neither stalls a group nor keeps a member out of it for long.
 
 // lan returns a cluster of three members with unsynchronized clocks that has installed its first

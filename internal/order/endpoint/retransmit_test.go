@@ -7,7 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // waiting returns the number of frames queued for retransmission on all members.
@@ -236,7 +236,7 @@ func foundAt(t *testing.T, now Instant) *Endpoint {
 		cfg.Self = id
 		cfg.Incarnation = 1
 		cfg.NewMember = true
-		cfg.Config = barrier.Config{Epoch: 1, Voters: voters}
+		cfg.Config = viewchange.Config{Epoch: 1, Voters: voters}
 
 		e, err := New(cfg, nil, now)
 		if err != nil {

@@ -6,15 +6,15 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // Config configures an Endpoint. Zero values select the defaults, except in the embedded
-// barrier.Settings.
+// viewchange.Settings.
 type Config struct {
 	Settings
 	// Detector configures the failure detector.
-	Detector barrier.DetectorConfig
+	Detector viewchange.DetectorConfig
 	// Heartbeat is the maximum interval between publications of the member's row while the group is
 	// active. Each row shows that the member is alive and carries its promise. The default is 10ms,
 	// and the maximum is a third of Detector.SuspectAfter.
@@ -46,7 +46,7 @@ type Config struct {
 	// MaxClockSkew is how far a received timestamp may be ahead of the local clock. Later
 	// timestamps are rejected, unless most other voters are that far ahead too, so that one faulty
 	// clock cannot advance all logical clocks. The default is 1h. The minimum is 2 ×
-	// barrier.ReservationLength, which covers lookahead and the jump after all members restart.
+	// viewchange.ReservationLength, which covers lookahead and the jump after all members restart.
 	MaxClockSkew time.Duration
 }
 
@@ -105,7 +105,7 @@ func (c Config) Validate() error {
 	if c.IdleHeartbeat < c.Heartbeat {
 		errs.add("IdleHeartbeat %v is less than Heartbeat %v", c.IdleHeartbeat, c.Heartbeat)
 	}
-	if least := 2 * barrier.ReservationLength; c.MaxClockSkew < least {
+	if least := 2 * viewchange.ReservationLength; c.MaxClockSkew < least {
 		errs.add("MaxClockSkew %v is less than %v: "+
 			"the timestamps of restarted members would be rejected as too far ahead", c.MaxClockSkew, least)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // settleTime is how long all members must stay in the same view for the view to count as stable.
@@ -36,7 +36,7 @@ type cluster struct {
 	ignoreLosses  bool // do not report lost frames to the endpoint
 	drop          func(from, to fabric.MemberID, f *fabric.Frame) bool
 	onEvent       func(*member, Event)
-	config        func(fabric.MemberID) barrier.Config // if nil, all members are voters
+	config        func(fabric.MemberID) viewchange.Config // if nil, all members are voters
 }
 
 // member is one simulated process and its disk, which survives restarts.
@@ -122,11 +122,11 @@ func (c *cluster) newProcess(i int) *member {
 func (m *member) attach(p *sim.Port) {
 	m.port = p
 	cfg := m.c.cfg
-	cfg.Settings.Settings = barrier.Settings{
+	cfg.Settings.Settings = viewchange.Settings{
 		Self:           m.id,
 		Incarnation:    p.Incarnation(),
 		NewMember:      m.disk == nil && !m.wiped,
-		Config:         barrier.Config{Epoch: 1},
+		Config:         viewchange.Config{Epoch: 1},
 		ExternalConfig: cfg.ExternalConfig,
 		Turns:          cfg.Turns,
 	}
@@ -374,7 +374,7 @@ func (c *cluster) clear(r *rand.Rand) {
 func (c *cluster) configure(who []int) {
 	c.epoch++
 	c.counts.configs++
-	cfg := barrier.Config{Epoch: c.epoch}
+	cfg := viewchange.Config{Epoch: c.epoch}
 	for _, i := range who {
 		cfg.Voters = append(cfg.Voters, fabric.MemberID(i+1))
 	}
@@ -393,7 +393,7 @@ func (c *cluster) configure(who []int) {
 // messages in the same order.
 func (c *cluster) checkRecovery(most time.Duration) {
 	since := c.net.Now()
-	id := barrier.ViewID{}
+	id := viewchange.ViewID{}
 	settled := func() bool {
 		if now := c.members[0].core.viewID; !c.allInView() || now != id {
 			since = c.net.Now()

@@ -4,13 +4,13 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // stallState tracks whether a responsive peer is making progress. A peer that blocks the other
 // members or violates the protocol is suspected temporarily.
 type stallState struct {
-	progress   uint64        // barrier.Core.PeerProgress at the last check
+	progress   uint64        // viewchange.Core.PeerProgress at the last check
 	progressAt time.Duration // last time at which the peer made progress or was not blocking anyone
 
 	suspectedUntil time.Duration
@@ -18,7 +18,7 @@ type stallState struct {
 	suspicions     int           // number of recent suspicions, each of which doubles the duration of the next
 	suspicionAt    time.Duration // when suspicions was last changed
 
-	view barrier.ViewID
+	view viewchange.ViewID
 	lags []lag // indexed by the sender's rank in view
 
 	missing      uint64        // number of frames that the peer must still receive before the view change can complete

@@ -89,7 +89,7 @@ func TestBusyMemberIsNotSuspected(t *testing.T) {
 type underreportingPort struct{ fabric.Port }
 
 func (d underreportingPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
-	const fixed = 128 // size of the fixed part of the state that package barrier encodes
+	const fixed = 128 // size of the fixed part of the state that package viewchange encodes
 	s, _ := fabric.FindSection(row.Sections, sectionid.Barrier)
 	v, rest := append([]byte{}, s.Value[:fixed]...), s.Value[fixed:]
 	count, n := binary.Uvarint(rest)

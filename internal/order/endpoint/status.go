@@ -4,11 +4,11 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // AppendSection appends this package's section of the local row to dst. See
-// barrier.Core.AppendSection.
+// viewchange.Core.AppendSection.
 func (e *Endpoint) AppendSection(dst []byte) []byte { return e.core.barrier.AppendSection(dst) }
 
 // Idle reports whether the last input changed nothing, so that the call to Take can be deferred
@@ -31,7 +31,7 @@ func (e *Endpoint) Config() *Config { return &e.cfg }
 func (e *Endpoint) Now() Instant { return e.now }
 
 // View returns the latest installed view, whose event Take may not have returned yet.
-func (e *Endpoint) View() *barrier.View { return e.core.view }
+func (e *Endpoint) View() *viewchange.View { return e.core.view }
 
 // Full returns the value that was last passed to SetFull.
 func (e *Endpoint) Full() bool { return e.core.full }

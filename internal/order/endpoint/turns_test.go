@@ -7,7 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 func withTurns(cfg Config) Config {
@@ -262,7 +262,7 @@ func TestReservationIsRenewedWhileRowIsPublishedForOtherReasons(t *testing.T) {
 	c := idleWithTurns(t, 3, Config{})
 	c.members[0].openTurn(t)
 
-	for end := c.net.Now() + 3*barrier.ReservationLength; c.net.Now() < end; {
+	for end := c.net.Now() + 3*viewchange.ReservationLength; c.net.Now() < end; {
 		c.net.Advance(50 * time.Millisecond)
 		for _, m := range c.members {
 			m.driver.publish(&Actions{Publish: true})

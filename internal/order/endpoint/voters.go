@@ -5,12 +5,12 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // This file serves groups that decide their own voters.
 
-// ProposeVoters asks for a view with other voters. See barrier.Core.ProposeVoters.
+// ProposeVoters asks for a view with other voters. See viewchange.Core.ProposeVoters.
 func (e *Endpoint) ProposeVoters(now Instant, voters []fabric.MemberID) {
 	e.setNow(now)
 	e.core.barrier.ProposeVoters(voters)
@@ -18,14 +18,14 @@ func (e *Endpoint) ProposeVoters(now Instant, voters []fabric.MemberID) {
 	e.deadline = now.Mono // The next Take schedules the ballot.
 }
 
-// Trust enters a decided view. See barrier.Core.Trust.
-func (e *Endpoint) Trust(now Instant, v *barrier.View) {
+// Trust enters a decided view. See viewchange.Core.Trust.
+func (e *Endpoint) Trust(now Instant, v *viewchange.View) {
 	e.setNow(now)
 	e.core.barrier.Trust(v)
 	e.core.advance()
 }
 
-// Enroll lets a newcomer vote. See barrier.Core.Enroll.
+// Enroll lets a newcomer vote. See viewchange.Core.Enroll.
 func (e *Endpoint) Enroll(now Instant) {
 	e.setNow(now)
 	e.core.barrier.Enroll()

@@ -8,7 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/decode"
-	"github.com/raftdv/dv/internal/order/barrier"
+	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
 // The body of an agreed or safe frame begins with the following header. Sizes are in bytes,
@@ -20,7 +20,7 @@ import (
 //
 // Other values of the first byte identify control frames:
 //
-//	2: a view follows, encoded by package barrier
+//	2: a view follows, encoded by package viewchange
 //	4: another member's row follows, encoded by package fabric
 //	8: a forwarding request; the destination's ID (8) and the body of a forwarded frame follow
 //	16: a packet of a flow follows; only an ordered.Group sends these
@@ -49,8 +49,8 @@ var ErrMalformed = errors.New("ordered: malformed frame")
 
 // A message is a decoded totally ordered frame (class agreed or safe).
 type message struct {
-	from      barrier.Instance
-	view      barrier.ViewID
+	from      viewchange.Instance
+	view      viewchange.ViewID
 	seq       uint64
 	timestamp fabric.Timestamp
 	class     fabric.Class
@@ -86,12 +86,12 @@ func appendMessage(dst []byte, m *message, self fabric.MemberID) []byte {
 }
 
 // parseView decodes the view in f. It returns nil if f is another kind of frame.
-func parseView(from fabric.MemberID, f *fabric.Frame) (*barrier.View, error) {
+func parseView(from fabric.MemberID, f *fabric.Frame) (*viewchange.View, error) {
 	if f.Class != fabric.ClassAgreed || len(f.Body) == 0 || f.Body[0] != flagView {
 		return nil, nil
 	}
 
-	v, err := barrier.ParseView(f.Body[1:])
+	v, err := viewchange.ParseView(f.Body[1:])
 	if err != nil {
 		return nil, fmt.Errorf("%w: cannot decode the membership view sent by member %v: %w", ErrMalformed, from, err)
 	}
