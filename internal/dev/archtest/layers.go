@@ -22,7 +22,8 @@ var layers = []layer{
 	{name: "helpers", dirs: []string{"internal/base", "internal/dev", "internal/etcd/patch"}},
 	{name: "fabric", dirs: []string{"fabric"}, testsUpTo: "mesh"},
 	{name: "mesh", dirs: []string{"fabric/mesh", "internal/peernet"}},
-	{name: "order", dirs: []string{"internal/order"}},
+	{name: "order", dirs: []string{"barrier/frontier", "internal/order"}},
+	{name: "barrier", dirs: []string{"barrier"}},
 	{name: "ordered", dirs: []string{"ordered"}},
 	{name: "core", dirs: []string{"internal/core"}},
 	{name: "transport", dirs: []string{"internal/transport", "raftdv/status"}, testsUpTo: "etcd"},
@@ -115,6 +116,8 @@ func badImport(file, imported string) string {
 		return layer + " is a lower layer than " + target
 	case layer == "order" && target == "mesh" && !test:
 		return "the ordering protocol must work on any port, without the mesh"
+	case target == "barrier" && layer != target && rank(layer) < rank("integration"):
+		return "ordered delivery needs only barrier/frontier, without the mesh"
 	case target == "ordered" && layer != target && rank(layer) < rank("integration"):
 		return "raft needs only internal/order/endpoint, without the sockets and files of a group"
 	}

@@ -82,17 +82,17 @@ func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp)
 		return Dropped, nil // duplicate
 	case seq != sender.received+1 || !c.mayAdmit(i, seq):
 		return Parked, nil
-	case !sender.barrier.Before(s) || !sender.lastTimestamp.Before(s):
+	case !c.marks[i].Before(s) || !sender.lastTimestamp.Before(s):
 		// Later frames may have been delivered already, so this one has no place (invariant B2).
 		return Dropped, fmt.Errorf("%w: frame %d of %v has timestamp %v, but must be later than %v",
-			ErrTimestamp, seq, from, s, maxTimestamp(sender.barrier, sender.lastTimestamp))
+			ErrTimestamp, seq, from, s, maxTimestamp(c.marks[i], sender.lastTimestamp))
 	}
 
 	// A sender's timestamps increase, so each frame is also a promise.
 	sender.received = seq
 	sender.lastTimestamp = s
 	if !c.isFrozen(i) {
-		sender.barrier = s
+		c.marks.Raise(i, s)
 	}
 
 	// No member can deliver the frame until this member's promise has reached it.
@@ -106,7 +106,7 @@ func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp)
 }
 
 // isFrozen reports whether a ballot that this member has promised excludes the member with rank i.
-// The barrier for that member then stops advancing. Frames admitted from it afterwards may turn out
+// The mark of that member then stops advancing. Frames admitted from it afterwards may turn out
 // not to belong to this view, so they are not delivered until the next view is decided.
 func (c *Core) isFrozen(i int) bool {
 	// The first test saves the search outside of view changes.
@@ -136,7 +136,7 @@ func (c *Core) raisePromise() {
 	}
 
 	c.promise = maxTimestamp(c.promise, p)
-	c.streams[c.rank].barrier = c.promise
+	c.marks.Raise(c.rank, c.promise)
 }
 
 // maxLookahead limits how far a promise may be ahead of the clock. A reservation that is renewed on
@@ -184,15 +184,16 @@ func (c *Core) SentLast() bool {
 
 // SlowestMember returns the member that holds back delivery of timestamp s the most, because its
 // promise is the lowest. It returns zero if every member's promise is at least s.
-func (c *Core) SlowestMember(s fabric.Timestamp) (id fabric.MemberID) {
-	lowest := s
-	for i := range c.streams {
-		if b := c.streams[i].barrier; b.Before(lowest) {
-			id = c.view.Members[i].Member
-			lowest = b
-		}
+func (c *Core) SlowestMember(s fabric.Timestamp) fabric.MemberID {
+	if len(c.marks) == 0 {
+		return 0
 	}
-	return id
+
+	rank, lowest := c.marks.Lowest()
+	if !lowest.Before(s) {
+		return 0
+	}
+	return c.view.Members[rank].Member
 }
 
 // AtMajority reports whether a majority of the voters has admitted this member's frame seq. If a
@@ -278,26 +279,21 @@ func (c *Core) Stable(i int) uint64 {
 	return n
 }
 
-// raiseBarrier recomputes the barrier, which is the minimum of the barriers for each member.
+// raiseBarrier recomputes the barrier, which is the lowest of the members' marks.
 func (c *Core) raiseBarrier() {
 	if c.rank < 0 || len(c.streams) == 0 {
 		return
 	}
 
-	least := fabric.Timestamp{Time: math.MaxInt64}
-	for i := range c.view.Members {
-		m := &c.streams[i]
-
+	for i := range c.streams {
 		// A row can overtake frames. Its promise covers only the frames after r.sent, so it counts
 		// once all earlier ones have been admitted (invariant B2).
-		if r := c.memberRow(i); r != nil && !c.isFrozen(i) && m.received >= r.sent {
-			m.barrier = maxTimestamp(m.barrier, r.promise)
-		}
-		if m.barrier.Before(least) {
-			least = m.barrier
+		if r := c.memberRow(i); r != nil && !c.isFrozen(i) && c.streams[i].received >= r.sent {
+			c.marks.Raise(i, r.promise)
 		}
 	}
 
+	_, least := c.marks.Lowest()
 	c.barrier = maxTimestamp(c.barrier, least)
 }
 

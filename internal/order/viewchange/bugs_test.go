@@ -89,8 +89,7 @@ var plantedBugs = []plantedBug{
 	}},
 	{name: "treats silence as a promise", want: errB2, members: 3, plant: func(_ *world, n *node) {
 		for i := range n.core.streams {
-			s := &n.core.streams[i]
-			s.barrier = maxTimestamp(s.barrier, fabric.Timestamp{Time: n.time})
+			n.core.marks.Raise(i, fabric.Timestamp{Time: n.time})
 		}
 	}},
 	{name: "delivers its own frames before a majority has them", want: errO4, members: 3, crashes: 2, plant: func(_ *world, n *node) {
@@ -173,7 +172,7 @@ var turnBugs = []struct {
 		plant: func(_ *world, n *node) {
 			for i := range n.core.streams {
 				if s := &n.core.streams[i]; i != n.core.rank && s.received > 0 {
-					s.barrier = maxTimestamp(s.barrier, endOfTurn(s.lastTimestamp))
+					n.core.marks.Raise(i, endOfTurn(s.lastTimestamp))
 				}
 			}
 		},
@@ -210,7 +209,7 @@ func assumeGranted(c *Core, sender int) {
 	end := endOfTurn(c.streams[sender].lastTimestamp)
 	for i := range c.streams {
 		if i != sender && i != c.rank {
-			c.streams[i].barrier = maxTimestamp(c.streams[i].barrier, end)
+			c.marks.Raise(i, end)
 		}
 	}
 	c.raiseBarrier()

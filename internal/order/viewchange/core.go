@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/raftdv/dv/barrier/frontier"
 	"github.com/raftdv/dv/fabric"
 )
 
@@ -100,7 +101,8 @@ type Core struct {
 	promise     fabric.Timestamp
 	wedged      bool
 	streams     []stream
-	memberPeers []*peer // nil at this member's own rank
+	marks       frontier.Frontier // all of a member's frames up to its mark have been admitted
+	memberPeers []*peer           // nil at this member's own rank
 	barrier     fabric.Timestamp
 
 	// State of the reservation, in nanoseconds on the fabric's clock. See reservation.go.
@@ -143,7 +145,6 @@ type Core struct {
 type stream struct {
 	received      uint64           // number of consecutive frames admitted
 	lastTimestamp fabric.Timestamp // timestamp of the last admitted frame
-	barrier       fabric.Timestamp // all of the member's frames up to this timestamp have been admitted
 }
 
 // votes is the state of a Paxos acceptor that is voting on the successor of view.
@@ -368,8 +369,9 @@ func (c *Core) resetStreams(previous *View, stays bool) {
 	}
 
 	c.streams = make([]stream, len(v.Members))
+	c.marks = slices.Repeat(frontier.Frontier{v.Floor}, len(v.Members))
 	for i, m := range v.Members {
-		c.streams[i] = stream{lastTimestamp: v.Floor, barrier: v.Floor}
+		c.streams[i] = stream{lastTimestamp: v.Floor}
 		if previous != nil && previous.contains(m) {
 			// Sequence numbers belong to the instance, so they continue from the cut.
 			k, _ := previous.rankOf(m.Member)

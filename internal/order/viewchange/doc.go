@@ -21,6 +21,7 @@
 //     may be ahead of the member's clock.
 //   - The barrier is the minimum of the members' promises, where a promise counts only once all
 //     frames sent before it have arrived. Frames at or before the barrier can be delivered.
+//     Package [github.com/raftdv/dv/barrier/frontier] computes it.
 //   - A turn is a block of timestamps that the other members have promised not to use. See
 //     Settings.Turns.
 //   - The cut is the number of frames of each member that belong to a view that is ending.

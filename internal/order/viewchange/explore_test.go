@@ -189,6 +189,7 @@ func (c *Core) clone() *Core {
 	}
 
 	d.streams = slices.Clone(c.streams)
+	d.marks = slices.Clone(c.marks)
 	d.memberPeers = make([]*peer, len(c.memberPeers))
 	for i, l := range c.view.Members {
 		d.memberPeers[i] = d.peer(l.Member)
@@ -317,10 +318,10 @@ func (n *node) hash() (k key) {
 	e.stamp(c.clock)
 	e.stamp(c.promise)
 	e.stamp(c.barrier)
-	for _, l := range c.streams {
+	for i, l := range c.streams {
 		e.num(l.received)
 		e.stamp(l.lastTimestamp)
-		e.stamp(l.barrier)
+		e.stamp(c.marks[i])
 	}
 
 	e.num(c.cut...)

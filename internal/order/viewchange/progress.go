@@ -174,7 +174,7 @@ func (c *Core) blocksOrder(id fabric.MemberID, r *section) bool {
 		}
 
 		// The sender's last frame needs the member's promise to be delivered,
-		if c.streams[i].barrier.Before(sender.lastTimestamp) {
+		if c.marks[i].Before(sender.lastTimestamp) {
 			return true
 		}
 		// and its acknowledgement to become stable. The row of a new instance has no counts.

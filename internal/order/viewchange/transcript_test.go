@@ -73,7 +73,7 @@ var transcriptBugs = []struct {
 		plant: func(_ *world, n *node) {
 			for i := range n.core.streams {
 				s := &n.core.streams[i]
-				s.barrier = maxTimestamp(s.barrier, s.lastTimestamp)
+				n.core.marks.Raise(i, s.lastTimestamp)
 			}
 			n.core.raiseBarrier()
 		},
