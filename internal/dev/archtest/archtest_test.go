@@ -1,6 +1,7 @@
 package archtest
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -45,6 +46,8 @@ func TestRepositoryPassesAllConventionChecks(t *testing.T) {
 func validFiles() map[string]string {
 	files := map[string]string{
 		"fabric/doc.go":               "// Package fabric carries bytes.\npackage fabric\n",
+		"barrier/doc.go":              "// Package barrier waits.\npackage barrier\n",
+		"ordered/doc.go":              "// Package ordered orders.\npackage ordered\n",
 		"fabric/testdata/x.go":        "package    broken",
 		"raftdv/doc.go":               "// Package raftdv carries messages.\npackage raftdv\n\nimport (\n\t_ \"go.etcd.io/raft/v3\"\n\n\t_ \"github.com/raftdv/dv/fabric\"\n)\n",
 		"raftdv/etcdhook/doc.go":      "// Package plug is called by etcd.\npackage plug\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n",
@@ -61,7 +64,7 @@ func validFiles() map[string]string {
 		".build/server/x.go":          "package    broken",
 	}
 	for name, must := range top {
-		if _, dir := map[string]bool{"raftdv": true, "fabric": true, "cmd": true, "integration": true, "docs": true, "internal": true}[name]; must && !dir {
+		if _, dir := map[string]bool{"raftdv": true, "ordered": true, "barrier": true, "fabric": true, "cmd": true, "integration": true, "docs": true, "internal": true}[name]; must && !dir {
 			files[name] = "x\n"
 		}
 	}
@@ -159,6 +162,8 @@ func TestLayersSeparateDirectoriesOfOneTree(t *testing.T) {
 		{file: "fabric/udp/x.go", imported: "fabric/mesh", want: "fabric is a lower layer than mesh"},
 		{file: "internal/order/viewchange/x.go", imported: "fabric/mesh", want: "without the mesh"},
 		{file: "internal/core/engine/x.go", imported: "ordered", want: "needs only internal/order/endpoint"},
+		{file: "internal/order/viewchange/x.go", imported: "barrier", want: "order is a lower layer than barrier"},
+		{file: "internal/core/engine/x.go", imported: "barrier", want: "needs only barrier/frontier"},
 		{file: "raftdv/status/x.go", imported: "raftdv", want: "transport is a lower layer than raftdv"},
 		{file: "raftdv/x.go", imported: "internal/etcd/compat", want: "raftdv is a lower layer than etcd"},
 		{file: "internal/new/x.go", imported: "fabric", want: "belongs to no layer"},
@@ -186,6 +191,23 @@ func TestTopLevelReportsMissingEntries(t *testing.T) {
 		}
 		if err != nil || !slices.Equal(faults, want) {
 			t.Errorf("without %s: %q, %v", name, faults, err)
+		}
+	}
+}
+
+// This list is separate from the table that TopLevel reads, so that an entry cannot be dropped or made
+// optional there.
+func TestTopLevelRequiresTheTenEntriesOfTheLayout(t *testing.T) {
+	layout := []string{
+		"go.mod", "raftdv", "ordered", "barrier", "fabric", "cmd", "integration", "docs", "Dockerfile", "Makefile",
+	}
+	for _, name := range layout {
+		files := validFiles()
+		maps.DeleteFunc(files, func(file, _ string) bool { return within(file, name) })
+
+		faults, err := TopLevel(load(t, files))
+		if want := []string{name + ": is missing"}; err != nil || !slices.Equal(faults, want) {
+			t.Errorf("without %s: got %q and the error %v, want %q", name, faults, err, want)
 		}
 	}
 }

@@ -13,7 +13,7 @@ const maxFile = 1 << 20
 // top lists the entries that are allowed at the top level. Those marked true are required.
 var top = map[string]bool{
 	"go.mod": true, "go.sum": true,
-	"raftdv": true, "ordered": false, "fabric": true,
+	"raftdv": true, "ordered": true, "barrier": true, "fabric": true,
 	"cmd": true, "integration": true, "docs": true, "internal": true,
 	"Dockerfile": true, "Makefile": true,
 	"README.md": true, "LICENSE": true, "CHANGELOG.md": true, "CONTRIBUTING.md": true, "SECURITY.md": true,
