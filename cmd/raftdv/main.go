@@ -22,6 +22,7 @@ func newRootCmd() *cobra.Command {
 		newRevisionCmd(),
 		newSidecarCmd(),
 		newDoctorCmd(doctor.Run),
+		newScheduleCmd(),
 	)
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return adminclient.ApplyEnvironment(cmd.Flags()) }
 	return root

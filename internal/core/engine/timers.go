@@ -15,8 +15,8 @@ const (
 	// starts can finish before raft's own timer fires.
 	MinElectionTimeout = 2 * (reach.SuspectAfter + HoldLimit)
 
-	// busyBeat is the heartbeat interval of link tracking and ordered delivery while they are busy.
-	busyBeat = 10 * time.Millisecond
+	// BusyBeat is the heartbeat interval of link tracking and ordered delivery while they are busy.
+	BusyBeat = 10 * time.Millisecond
 	// OrderIdleBeat is the heartbeat interval of link tracking and ordered delivery in an idle
 	// cluster. It is longer than idleBeat, so that the election heartbeats come first and make
 	// these unnecessary.
@@ -45,14 +45,14 @@ func (t Timers) apply(cfg *Config) {
 	cfg.RaftTimeout = t.ElectionTimeout
 
 	cfg.Order.Detector = viewchange.DetectorConfig{SuspectAfter: reach.SuspectAfter}
-	cfg.Order.Heartbeat = busyBeat
+	cfg.Order.Heartbeat = BusyBeat
 	cfg.Order.IdleHeartbeat = OrderIdleBeat
 	cfg.Order.IdleAfter = reach.WarmUpIdleAfter
 	cfg.Order.StallAfter = t.ElectionTimeout
 
 	if cfg.Links != nil {
 		cfg.Links.SuspectAfter = reach.SuspectAfter
-		cfg.Links.Heartbeat = busyBeat
+		cfg.Links.Heartbeat = BusyBeat
 		cfg.Links.IdleHeartbeat = OrderIdleBeat
 	}
 	if cfg.Elections != nil {

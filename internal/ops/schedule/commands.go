@@ -1,0 +1,91 @@
+package schedule
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+)
+
+// priorities is the number of socket priorities in the map of a taprio queueing discipline.
+const priorities = 16
+
+// These are taprio's gate masks. Traffic class 0 is other traffic, and class 1 is raft's.
+const (
+	gatesClosed = 0b00
+	gateOther   = 0b01
+	gateRaft    = 0b10
+)
+
+// VLANDevice returns the name of the device that VLANCommand creates. It does not contain the name of
+// the parent device, because the result could exceed Linux's limit of 15 characters.
+func (s Schedule) VLANDevice() string { return fmt.Sprint("vlan", s.VLAN) }
+
+// VLANCommand returns the shell command that creates a member's VLAN device, which copies the socket
+// priority of raft's traffic into the tag.
+func (s Schedule) VLANCommand() string {
+	return fmt.Sprintf("ip link add link %s name %s up type vlan id %d egress-qos-map %d:%[4]d",
+		s.Device, s.VLANDevice(), s.VLAN, s.Priority)
+}
+
+// GateCommand returns the shell command that installs the schedule on a member. Members are indexed
+// from 0. The command spans several lines.
+func (s Schedule) GateCommand(member int) string {
+	classes := slices.Repeat([]string{"0"}, priorities)
+	classes[s.Priority] = "1"
+	lines := []string{
+		fmt.Sprintf("tc qdisc replace dev %s root handle 100: taprio num_tc 2 queues 1@0 1@1", s.Device),
+		fmt.Sprintf("map %s base-time 0 clockid CLOCK_TAI", strings.Join(classes, " ")),
+	}
+
+	var elapsed time.Duration
+	holdUntil := func(gates int, end time.Duration) {
+		lines = append(lines, fmt.Sprintf("sched-entry S %02x %d", gates, (end-elapsed).Nanoseconds()))
+		elapsed = end
+	}
+	holdUntil(gatesClosed, s.WindowStart(member))
+	holdUntil(gateRaft, s.WindowStart(member)+s.Window())
+	holdUntil(gatesClosed, s.OtherStart())
+	holdUntil(gateOther, s.OtherStart()+s.Other)
+	holdUntil(gatesClosed, s.Cycle)
+
+	return strings.Join(lines, " \\\n    ")
+}
+
+// Summary returns several lines that describe the schedule and its bounds.
+func (s Schedule) Summary() string {
+	var b strings.Builder
+	line := func(label, format string, args ...any) {
+		fmt.Fprintf(&b, "%-21s%s\n", label+":", fmt.Sprintf(format, args...))
+	}
+
+	line("Cycle", "%v, with %d slots of %v and %v for other traffic (%d%% of the link)",
+		s.Cycle, s.Members, s.Slot, s.Other, 100*s.Other/s.Cycle)
+	line("Capacity", "%v for each member's raft traffic, to all peers together", s.Capacity())
+	line("Worst-case delivery", "%v for one full frame, and %v for one to each peer",
+		s.Delivery(1), s.Delivery(s.Members-1))
+	line("Largest value", "%d KiB, which reaches all followers within %v",
+		s.LargestValue()/valueUnit, MaxBacklog.Round(time.Millisecond))
+	line("Switch", "open only the gate of VLAN %d, PCP %d for the first %v of each cycle",
+		s.VLAN, s.Priority, roundUp(s.OtherStart()+s.Transit()))
+	return b.String()
+}
+
+// Write prints the summary, followed by the commands for each member.
+func (s Schedule) Write(w io.Writer) error {
+	var b strings.Builder
+	b.WriteString(s.Summary())
+	for i := range s.Members {
+		fmt.Fprintf(&b, "\n# On member %d, as root:\n%s\n%s\n", i+1, s.VLANCommand(), s.GateCommand(i))
+	}
+
+	fmt.Fprintf(&b, `
+Give each peer URL's address to %s, and start etcd-dv with --dv-priority=%d.
+Repeat the tc command whenever the link comes up. Check each member with raftdv doctor.
+The bounds hold only if the card enforces the gates: replace "clockid CLOCK_TAI" by "flags 2".
+`, s.VLANDevice(), s.Priority)
+
+	_, err := io.WriteString(w, b.String())
+	return err
+}
