@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/scheduled"
 )
 
 const (
@@ -32,7 +35,9 @@ type frame struct {
 	sourcePort uint16
 }
 
-func (f frame) isFlood() bool { return f.protocol == unix.IPPROTO_UDP && f.sourcePort == floodPort }
+func (f frame) isFlood() bool {
+	return f.protocol == unix.IPPROTO_UDP && f.sourcePort == scheduled.FloodPort
+}
 
 func (f frame) isUnmarkedTCP() bool { return f.protocol == unix.IPPROTO_TCP && f.pcp == 0 }
 
@@ -40,12 +45,16 @@ func (f frame) isUnmarkedTCP() bool { return f.protocol == unix.IPPROTO_TCP && f
 type capture [members]int
 
 // startCapture starts a capture. The caller must call stop.
-func startCapture(t *testing.T) (c capture) {
+func startCapture(t *testing.T, n *scheduled.Network) (c capture) {
 	t.Helper()
 	for i := range c {
-		device, err := net.InterfaceByName(switchPort(i))
+		device, err := netns.Inside(n.SwitchPath(), func() (*net.Interface, error) {
+			return net.InterfaceByName(scheduled.Port(i))
+		})
 		check(t, err)
-		fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+		fd, err := netns.Inside(n.SwitchPath(), func() (int, error) {
+			return unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+		})
 		check(t, err)
 
 		check(t, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, captureBuffer))

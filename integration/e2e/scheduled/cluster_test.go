@@ -24,6 +24,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/scheduled"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv"
 )
@@ -44,9 +46,9 @@ var everyMember = []int{0, 1, 2}
 // A cluster is a raft cluster with ordered delivery and default timeouts, which has a member on
 // each host. Members are indexed from 0.
 type cluster struct {
-	t        *testing.T
-	priority int
-	members  [members]*member
+	t       *testing.T
+	network *scheduled.Network
+	members [members]*member
 	// writes is the number of the latest write.
 	writes uint64
 }
@@ -67,8 +69,8 @@ type member struct {
 }
 
 // startCluster starts a cluster that runs until the end of the test, and waits until it has settled.
-func startCluster(t *testing.T, priority int) *cluster {
-	c := &cluster{t: t, priority: priority}
+func startCluster(t *testing.T, n *scheduled.Network) *cluster {
+	c := &cluster{t: t, network: n}
 	var peers []raft.Peer
 	for i := range members {
 		peers = append(peers, raft.Peer{ID: uint64(i + 1)})
@@ -82,7 +84,9 @@ func startCluster(t *testing.T, priority int) *cluster {
 		}
 		c.members[i] = m
 
-		node, err := raftdv.StartNode(c.raftConfig(i), peers, c.nodeConfig(i))
+		node, err := netns.Inside(n.Path(i), func() (*raftdv.Node, error) {
+			return raftdv.StartNode(c.raftConfig(i), peers, c.nodeConfig(i))
+		})
 		check(t, err)
 		m.start(t, node)
 		t.Cleanup(m.stop)
@@ -109,13 +113,11 @@ func (c *cluster) raftConfig(i int) *raft.Config {
 func (c *cluster) nodeConfig(i int) raftdv.Config {
 	urls := map[fabric.MemberID]string{}
 	for j := range members {
-		urls[fabric.MemberID(j+1)] = fmt.Sprintf("http://%s:%d", address(j), peerPort)
+		urls[fabric.MemberID(j+1)] = fmt.Sprintf("http://%s:%d", scheduled.Address(j), peerPort)
 	}
 
-	// A connection crosses the emulated network only if it is bound to its host's address.
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(address(i))}}
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
-		return dialer.DialContext(ctx, "tcp", addr)
+		return c.network.Dial(ctx, i, addr)
 	}
 
 	return raftdv.Config{
@@ -126,7 +128,7 @@ func (c *cluster) nodeConfig(i int) raftdv.Config {
 			Peers:     urls,
 			Dial:      dial,
 			Fabrics:   []string{mesh.FabricUDP, mesh.FabricStream},
-			Priority:  c.priority,
+			Priority:  c.network.Schedule.Priority,
 		},
 	}
 }

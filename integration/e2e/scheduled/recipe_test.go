@@ -3,32 +3,17 @@
 package scheduled
 
 import (
-	"context"
-	"errors"
-	"os"
-	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/integration/rig/guard"
-	"github.com/raftdv/dv/integration/rig/vm"
-	"github.com/raftdv/dv/internal/dev/testenv"
+	"github.com/raftdv/dv/integration/rig/scheduled"
 )
 
 const (
-	guide = "../../../docs/operators/time-triggered.md"
-
-	// guestEnv is set inside the virtual machine. guestLimit bounds the machine's lifetime.
-	guestEnv   = "RAFTDV_SCHEDULED_GUEST"
-	guestLimit = 20 * time.Minute
-
 	// startupTime is the period after their start in which members are slow to suspect a leader.
 	startupTime = 3 * time.Second
-	// fillTime is how long the flood has to fill the queues before the links count as saturated.
-	fillTime = 500 * time.Millisecond
 	// measureTime is the duration of each measurement.
 	measureTime = 3 * time.Second
 
@@ -59,28 +44,21 @@ const (
 // control streams send only about a hundred frames.
 var minInWindow = map[string]float64{datagrams: 0.99, streams: 0.95, other: 0.99}
 
-// With the guide's recipe, an ordered cluster must keep its leader, its view and its latency while
-// other traffic saturates all links. The negative control has the same links, priority and traffic,
-// but no schedule.
+// The recipe consists of the commands of raftdv schedule. With it, an ordered cluster must keep its
+// leader, its view and its latency while other traffic saturates all links. The negative control has the
+// same links, priority and traffic, but no schedule.
 func TestRecipeProtectsOrderedClusterFromSaturatingTraffic(t *testing.T) {
-	if os.Getenv(guestEnv) == "" {
+	if !inGuest() {
 		runInGuest(t)
 		return
 	}
 
-	r := readRecipe(t, filepath.Base(guide))
-	runOnHosts(t, r.script)
-	runOnHosts(t, scheduledCardScript)
-	runOnHosts(t, r.script) // This restarts the schedule; see scheduledCardScript.
-	runOnHosts(t, addressScript)
-	runOnHosts(t, switchScript)
-	schedules := readSchedules(t)
-
 	t.Run("recipe", func(t *testing.T) {
-		e := runExperiment(t, r.priority)
+		n := newNetwork(t, members, scheduled.Gates)
+		e := runExperiment(t, n)
 
-		for i, s := range schedules {
-			checkSaturated(t, i, e.load[i], s.other.share())
+		for i, load := range e.load {
+			checkSaturated(t, i, load, otherWindow(n).share())
 		}
 		if e.after != e.before {
 			t.Errorf("the members' state changed from %+v to %+v", e.before, e.after)
@@ -93,7 +71,7 @@ func TestRecipeProtectsOrderedClusterFromSaturatingTraffic(t *testing.T) {
 		}
 		checkLatencyKept(t, e.saturated, e.idle, 50, 99)
 
-		for kind, share := range sharesInWindow(t, e.frames, schedules, r.priority) {
+		for kind, share := range sharesInWindow(t, n, e.frames) {
 			if want := minInWindow[kind]; share < want {
 				t.Errorf("%s: a fraction of %.4f left in its window, want at least %v", kind, share, want)
 			}
@@ -101,12 +79,12 @@ func TestRecipeProtectsOrderedClusterFromSaturatingTraffic(t *testing.T) {
 	})
 
 	t.Run("snapshot", func(t *testing.T) {
-		checkSnapshot(t, r.priority, schedules)
+		checkSnapshot(t, newNetwork(t, members, scheduled.Gates))
 	})
 
 	t.Run("no schedule", func(t *testing.T) {
-		runOnHosts(t, unscheduledCardScript)
-		e := runExperiment(t, r.priority)
+		n := newNetwork(t, members, scheduled.FIFO)
+		e := runExperiment(t, n)
 
 		for i, load := range e.load {
 			checkSaturated(t, i, load, 1)
@@ -115,40 +93,12 @@ func TestRecipeProtectsOrderedClusterFromSaturatingTraffic(t *testing.T) {
 			t.Errorf("the median write latency is %v with saturated links, want at least %v", got, limit)
 		}
 
-		for kind, share := range sharesInWindow(t, e.frames, schedules, r.priority) {
+		for kind, share := range sharesInWindow(t, n, e.frames) {
 			if share > maxInWindowByChance {
 				t.Errorf("%s: a fraction of %.4f left in its window, want at most %v", kind, share, maxInWindowByChance)
 			}
 		}
 	})
-}
-
-// runInGuest reruns the test in a virtual machine whose clock does not depend on the host's load.
-func runInGuest(t *testing.T) {
-	self, err := os.Executable()
-	check(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), guestLimit)
-	defer cancel()
-
-	var output strings.Builder
-	status, err := vm.Run(ctx, vm.Config{
-		Program: self,
-		Args:    []string{"-test.v", "-test.run=^" + t.Name() + "$"},
-		Env:     []string{guestEnv + "=1"},
-		Files:   []string{guide},
-		Hosts:   members,
-		Counted: true,
-		Stdout:  &output,
-		Stderr:  t.Output(),
-	})
-	if errors.Is(err, guard.ErrUnavailable) {
-		testenv.SkipOrFail(t, err.Error(), testenv.Debian()...)
-	}
-
-	t.Log("in the virtual machine:\n" + output.String())
-	if err != nil || status != 0 {
-		t.Fatalf("exit status %d: %v", status, err)
-	}
 }
 
 // An experiment holds the results of writing to one cluster, first on idle links and then on
@@ -164,27 +114,27 @@ type experiment struct {
 	unsettled error
 
 	// The remaining fields describe the time in which the links were saturated.
-	load    [members]float64 // the traffic to each host, as a fraction of lineRate
+	load    [members]float64 // the traffic to each host, as a fraction of the line rate
 	frames  [members][]frame // the traffic from each host
 	ordered uint64           // the frames that the first member delivered in order
 }
 
-func runExperiment(t *testing.T, priority int) *experiment {
+func runExperiment(t *testing.T, n *scheduled.Network) *experiment {
 	e := new(experiment)
-	c := startCluster(t, priority)
+	c := startCluster(t, n)
 	c.writeFor(startupTime, everyMember...)
 
 	e.before = c.standings()
 	e.idle = c.writeFor(measureTime, everyMember...)
 	t.Logf("idle links: %v", e.idle)
 
-	f := startFlood(t)
-	c.writeFor(fillTime, everyMember...)
+	f := startFlood(t, n)
+	c.writeFor(scheduled.FillTime, everyMember...)
 
-	capture := startCapture(t)
-	f.underruns.Store(0)
+	capture := startCapture(t, n)
+	underruns := f.Underruns()
 	delivered := c.members[0].node.State().Order.Delivered
-	bits := bitsToHosts(t)
+	bits := bitsToMembers(t, n)
 	idle := idleTime(t)
 	begin := time.Now()
 
@@ -192,12 +142,12 @@ func runExperiment(t *testing.T, priority int) *experiment {
 
 	elapsed := time.Since(begin).Seconds()
 	cpu := 1 - (idleTime(t)-idle).Seconds()/elapsed
-	capacity := lineRate * elapsed
-	for i, total := range bitsToHosts(t) {
+	capacity := float64(scheduled.Rate) * elapsed
+	for i, total := range bitsToMembers(t, n) {
 		e.load[i] = float64(total-bits[i]) / capacity
 	}
-	if n := f.underruns.Load(); n > 0 {
-		t.Errorf("the links were not saturated: the flood found a host's queue empty %d times", n)
+	if empty := f.Underruns() - underruns; empty > 0 {
+		t.Errorf("the links were not saturated: the flood found a host's queue empty %d times", empty)
 	}
 
 	e.ordered = c.members[0].node.State().Order.Delivered - delivered
@@ -234,19 +184,19 @@ func checkLatencyKept(t *testing.T, got, idle latencies, percentiles ...int) {
 
 // sharesInWindow returns, for each kind of traffic, the fraction of its frames that left in the
 // sender's window for that kind with the right priority in their VLAN tag.
-func sharesInWindow(t *testing.T, frames [members][]frame, schedules [members]schedule, priority int) map[string]float64 {
+func sharesInWindow(t *testing.T, n *scheduled.Network, frames [members][]frame) map[string]float64 {
 	t.Helper()
 	total := map[string]int{}
 	inside := map[string]int{}
-	for i, s := range schedules {
+	for i := range members {
 		for _, f := range frames[i] {
 			kind := datagrams
-			ok := f.pcp == priority && s.raft.contains(f.at)
+			ok := f.pcp == n.Schedule.Priority && raftWindow(n, i).contains(f.at)
 			switch {
 			case f.isFlood(), f.isUnmarkedTCP():
 				// The unmarked TCP connections are those for snapshots.
 				kind = other
-				ok = f.pcp == 0 && s.other.contains(f.at)
+				ok = f.pcp == 0 && otherWindow(n).contains(f.at)
 			case f.protocol == unix.IPPROTO_TCP:
 				kind = streams
 			}

@@ -9,6 +9,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/integration/rig/netns"
+	"github.com/raftdv/dv/integration/rig/scheduled"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -26,8 +28,8 @@ const (
 
 // checkSnapshot restarts a follower that needs a snapshot. The snapshot must travel unmarked in the
 // window for other traffic, and must not delay the writes at the leader.
-func checkSnapshot(t *testing.T, priority int, schedules [members]schedule) {
-	c := startCluster(t, priority)
+func checkSnapshot(t *testing.T, n *scheduled.Network) {
+	c := startCluster(t, n)
 	before := c.standings()[0]
 	leader := int(before.leader) - 1
 	follower := (leader + 1) % members
@@ -40,8 +42,10 @@ func checkSnapshot(t *testing.T, priority int, schedules [members]schedule) {
 	idle := c.writeFor(downTime, leader)
 	c.members[leader].compact(t)
 
-	capture := startCapture(t)
-	node, err := raftdv.RestartNode(c.raftConfig(follower), c.nodeConfig(follower))
+	capture := startCapture(t, n)
+	node, err := netns.Inside(n.Path(follower), func() (*raftdv.Node, error) {
+		return raftdv.RestartNode(c.raftConfig(follower), c.nodeConfig(follower))
+	})
 	check(t, err)
 	m.start(t, node)
 
@@ -71,7 +75,7 @@ func checkSnapshot(t *testing.T, priority int, schedules [members]schedule) {
 		switch {
 		case f.pcp != 0:
 			marked += f.size
-		case f.isUnmarkedTCP() && schedules[leader].other.contains(f.at):
+		case f.isUnmarkedTCP() && otherWindow(n).contains(f.at):
 			unmarked += f.size
 		}
 	}
