@@ -2,7 +2,6 @@ package ordered
 
 import (
 	"cmp"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +13,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
+	"github.com/raftdv/dv/internal/peernet"
 )
 
 // Config configures one member of a group. Zero values select the defaults.
@@ -180,17 +180,7 @@ func (c *Config) checkNetwork() error {
 	if c.Network.Peers[c.ID] == "" {
 		errs = append(errs, fmt.Errorf("Peers has no URL for this member (ID %d): add one", c.ID))
 	}
-
-	if t := c.Network.TLS; t != nil && c.Network.Verify == nil {
-		if t.ClientAuth != tls.RequireAndVerifyClientCert {
-			errs = append(errs, errors.New("anyone could receive the group's messages: "+
-				"set TLS.ClientAuth to RequireAndVerifyClientCert"))
-		}
-		if t.InsecureSkipVerify || t.ServerName != "" {
-			errs = append(errs, errors.New("with TLS.InsecureSkipVerify or TLS.ServerName, "+
-				"any certificate holder could impersonate any member: set Verify"))
-		}
-	}
+	errs = append(errs, peernet.Config(c.Network).CheckMutualTLS())
 
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("%w: Network: %w", ErrSettings, err)

@@ -102,6 +102,24 @@ func (c Config) Validate() error {
 	return errors.Join(c.checkPeers(), c.checkFabrics(), c.checkShm(), c.checkTimeouts())
 }
 
+// CheckMutualTLS returns an error if c uses TLS, but does not authenticate both ends of a connection.
+func (c Config) CheckMutualTLS() error {
+	if c.TLS == nil || c.Verify != nil {
+		return nil
+	}
+
+	var errs []error
+	if c.TLS.ClientAuth != tls.RequireAndVerifyClientCert {
+		errs = append(errs, errors.New("anyone could receive the group's messages: "+
+			"set TLS.ClientAuth to RequireAndVerifyClientCert"))
+	}
+	if c.TLS.InsecureSkipVerify || c.TLS.ServerName != "" {
+		errs = append(errs, errors.New("with TLS.InsecureSkipVerify or TLS.ServerName, "+
+			"any certificate holder could impersonate any member: set Verify"))
+	}
+	return errors.Join(errs...)
+}
+
 func (c *Config) checkPeers() error {
 	var errs []error
 	if c.Verify != nil && (c.TLS == nil || c.TLS.ClientAuth == tls.NoClientCert) {

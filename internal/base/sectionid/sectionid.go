@@ -33,4 +33,6 @@ const (
 	// Confirmation holds a leader's request to confirm its leadership, or a voter's
 	// response.
 	Confirmation = 16
+	// Phase holds the latest arrival of a party of package barrier.
+	Phase = 17
 )

@@ -1,0 +1,106 @@
+package barrier
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/peernet"
+)
+
+// MaxParties is the largest number of parties. Each takes 8 bytes in the row of every other.
+const MaxParties = 64
+
+// Config configures one party. Most programs set ID and Network.Peers, and nothing else.
+type Config struct {
+	// ID identifies the local party. It is required.
+	ID fabric.MemberID
+	// Network connects the parties over udp, TCP, shared memory or RDMA. Its Peers are the parties, including
+	// this one, and must have the same IDs everywhere. If TLS is set, it must authenticate both ends.
+	// Every party sends each arrival to every other, so the traffic grows with the square of their number.
+	Network mesh.Config
+
+	// Attach, if not nil, opens another port to use instead of Network, such as one of package
+	// fabric/sim. The port must pass its input to h, and the barrier closes it. incarnation is the
+	// current time in nanoseconds, for ports that need a number that increases with each start.
+	Attach func(h fabric.Handler, incarnation uint64) (fabric.Port, error)
+	// Parties lists all parties in any order, including this one. It is required with Attach, and must
+	// be empty without it.
+	Parties []fabric.MemberID
+}
+
+// Validate returns an error that lists every invalid setting. It does not access the network.
+func (c Config) Validate() error {
+	var errs []error
+	if c.ID == 0 {
+		errs = append(errs, errors.New("ID must be set to the local party's ID"))
+	}
+	if n := len(c.parties()); n > MaxParties {
+		errs = append(errs, fmt.Errorf("there are %d parties: use at most %d", n, MaxParties))
+	}
+	if c.Attach == nil {
+		errs = append(errs, c.checkNetwork()...)
+	} else {
+		errs = append(errs, c.checkAttach()...)
+	}
+
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("barrier: invalid settings: %w", err)
+	}
+	return nil
+}
+
+func (c *Config) checkNetwork() (errs []error) {
+	if len(c.Parties) > 0 {
+		errs = append(errs, errors.New("Parties is only for Attach: list the parties in Network.Peers"))
+	}
+	if _, listed := c.Network.Peers[c.ID]; !listed {
+		errs = append(errs, fmt.Errorf("Network.Peers has no URL for this party (ID %d): add one", c.ID))
+	}
+
+	err := errors.Join(c.Network.Validate(), peernet.Config(c.Network).CheckMutualTLS())
+	if err != nil {
+		errs = append(errs, fmt.Errorf("Network: %w", err))
+	}
+	return errs
+}
+
+func (c *Config) checkAttach() (errs []error) {
+	if len(c.Network.Peers) > 0 || c.Network.Listener != nil {
+		errs = append(errs, errors.New("Attach replaces Network: set only one of them"))
+	}
+	if !slices.Contains(c.Parties, c.ID) {
+		errs = append(errs, fmt.Errorf("Parties does not list this party (ID %d): add it", c.ID))
+	}
+	if slices.Contains(c.Parties, 0) {
+		errs = append(errs, errors.New("Parties contains the ID 0, which is reserved: use IDs from 1"))
+	}
+	if distinct := slices.Compact(c.parties()); len(distinct) < len(c.Parties) {
+		errs = append(errs, errors.New("Parties lists an ID twice: list each party once"))
+	}
+	return errs
+}
+
+// parties returns a new slice with the IDs of all parties, in ascending order.
+func (c *Config) parties() []fabric.MemberID {
+	if c.Attach != nil {
+		return slices.Sorted(slices.Values(c.Parties))
+	}
+	return slices.Sorted(maps.Keys(c.Network.Peers))
+}
+
+// protocol is the name under which barriers run on the mesh.
+const protocol = "barrier"
+
+// openPort opens the port on which the barrier runs.
+func (c *Config) openPort(h fabric.Handler, incarnation uint64) (fabric.Port, error) {
+	if c.Attach != nil {
+		return c.Attach(h, incarnation)
+	}
+
+	self := mesh.Identity{ID: c.ID, Incarnation: incarnation, Protocol: protocol}
+	return mesh.Open(self, c.Network, h)
+}
