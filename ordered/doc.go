@@ -71,6 +71,18 @@
 //
 // If a majority is lost for good, [Recover] continues from one member's directory.
 //
+// # Barriers
+//
+// The example named Barrier passes phases in the order, so everything sent before a barrier is
+// delivered before it, and members may leave and return. Package [github.com/raftdv/dv/barrier] only
+// makes a fixed set of processes wait for each other, and needs no disk.
+//
+// # The order of raft's messages
+//
+// The same protocol can give all voters of a raft group its appends and vote requests in one global
+// order. Start etcd-dv with --dv-delivery=ordered, or set OrderedDelivery in the Config of a
+// [github.com/raftdv/dv/raftdv.Node]. Neither needs a Group. See docs/design/order.md for the guarantees.
+//
 // # Further reading
 //
 // See docs/library/ordered.md for a guide, docs/examples/table for a complete application,
