@@ -48,6 +48,7 @@ printed otherwise. See docs/operators/performance.md for the method and its limi
 		newBenchJoinCmd(),
 		newBenchGroupsCmd(),
 		newBenchOrderedCmd(),
+		newBenchBarrierCmd(),
 	)
 	return cmd
 }
@@ -69,7 +70,8 @@ func benchCommand(cmd *cobra.Command, progress *func(string, ...any), run measur
 }
 
 // processBench adds the common flags and the run function to a benchmark that starts copies of this
-// binary. Such a copy is started with the command line that run receives, and calls serve.
+// binary. Such a copy is started with the command line that run receives, and calls serve. A
+// benchmark without goals passes nil for them.
 func processBench(
 	cmd *cobra.Command, goals func(measure.Result) error, serve func(io.Reader, io.Writer) error,
 	run func(command []string, report func(measure.Result)) error,
@@ -77,7 +79,9 @@ func processBench(
 	o := benchOutput{goals: goals}
 	o.flags(cmd)
 	f := cmd.Flags()
-	f.BoolVar(&o.check, "assert", false, "fail if a goal is missed")
+	if goals != nil {
+		f.BoolVar(&o.check, "assert", false, "fail if a goal is missed")
+	}
 	asHost := f.Bool("as-host", false, "run as one of the benchmark's host processes")
 	f.Lookup("as-host").Hidden = true
 
@@ -145,7 +149,10 @@ func findBinaries(ctx context.Context, p *clusterbench.Programs) (err error) {
 			return err
 		}
 	}
+	return findStock(ctx, p)
+}
 
+func findStock(ctx context.Context, p *clusterbench.Programs) (err error) {
 	if p.Stock != "" {
 		return nil
 	}
