@@ -24,6 +24,19 @@ import (
 // patience is the virtual time after which a call is taken to wait forever.
 const patience = 10 * time.Second
 
+// These errors are the verdicts of the checkers.
+var (
+	errEarly = errors.New("a phase passed early")
+	errStuck = errors.New("the parties did not finish")
+)
+
+// expired returns a context that is done.
+func expired() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}
+
 // A cluster runs parties on the mesh, in virtual time.
 type cluster struct {
 	t       *testing.T

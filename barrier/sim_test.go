@@ -1,3 +1,5 @@
+//go:build !race
+
 package barrier_test
 
 import (
@@ -20,11 +22,6 @@ const (
 	simStep = time.Millisecond
 	// simLimit is the virtual time in which all parties must finish. The faults never stop.
 	simLimit = 2 * time.Minute
-)
-
-var (
-	errEarly = errors.New("a phase passed early")
-	errStuck = errors.New("the parties did not finish")
 )
 
 // A simParty is one party of a simulation, across its restarts.
@@ -176,14 +173,8 @@ func (s *simulation) checkPassed(p *simParty, phase int64) error {
 	return nil
 }
 
-// expired returns a context that is done.
-func expired() context.Context {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	return ctx
-}
-
-func TestSimulatedPartiesNeverPassEarlyAndAllFinish(t *testing.T) {
+// The simulation has one goroutine, and the race detector would slow it tenfold.
+func TestWithoutRaceDetectorSimulatedPartiesNeverPassEarlyAndAllFinish(t *testing.T) {
 	restarts := 0
 	for seed := range uint64(simSeeds) {
 		s := newSimulation(t, seed)
@@ -230,7 +221,7 @@ func (h *ignoresRestarted) Row(from fabric.MemberID, row fabric.Row) {
 	}
 }
 
-func TestSimulationCatchesPlantedBugs(t *testing.T) {
+func TestWithoutRaceDetectorSimulationCatchesPlantedBugs(t *testing.T) {
 	for _, bug := range []struct {
 		name  string
 		plant func(fabric.Handler) fabric.Handler
