@@ -22,7 +22,7 @@ const guestTimeout = 30 * time.Second
 // guest's job and never returns. Otherwise it returns immediately. A binary that calls Run must
 // call Guest before anything else.
 func Guest() {
-	if os.Getpid() != 1 || os.Args[0] != "/init" {
+	if os.Getpid() != 1 || os.Args[0] != Self {
 		return
 	}
 	if err := runGuestJob(); err != nil {

@@ -58,8 +58,10 @@ func open(ctx context.Context) (machine, error) {
 }
 
 func (m machine) build(ctx context.Context) error {
-	if runtime.GOARCH != "amd64" {
-		return fmt.Errorf("%w: the virtual machine needs an x86-64 host, not %s", guard.ErrUnavailable, runtime.GOARCH)
+	// Other systems lack this file, and checkHost reports that.
+	version, _ := os.ReadFile("/etc/debian_version")
+	if err := checkHost(runtime.GOARCH, string(version)); err != nil {
+		return err
 	}
 	if err := errors.Join(os.RemoveAll(m.dir), os.MkdirAll(m.path("apt"), 0o755)); err != nil {
 		return err
@@ -67,7 +69,8 @@ func (m machine) build(ctx context.Context) error {
 	if err := m.download(ctx); ctx.Err() != nil {
 		return context.Cause(ctx)
 	} else if err != nil {
-		return fmt.Errorf("download Debian packages: %w: %w", guard.ErrUnavailable, err)
+		return fmt.Errorf("download Debian packages: %w: %w\ncheck the network and the mirrors in /etc/apt",
+			guard.ErrUnavailable, err)
 	}
 	debs, err := filepath.Glob(m.path("apt/archives/*.deb"))
 	if err != nil {
@@ -86,6 +89,21 @@ func (m machine) build(ctx context.Context) error {
 		if err := os.RemoveAll(m.path(name)); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// checkHost returns an error unless the machine can be built on a host with the given GOARCH and contents
+// of /etc/debian_version. The packages of other releases have another layout.
+func checkHost(arch, debianVersion string) error {
+	if arch != "amd64" {
+		return fmt.Errorf("%w: the virtual machine needs an x86-64 host, not %s", guard.ErrUnavailable, arch)
+	}
+	if !strings.HasPrefix(debianVersion, "12.") {
+		return fmt.Errorf("%w: this host does not run Debian 12, whose packages the virtual machine consists of: "+
+			"install Docker or Podman, and repeat the command in a container:\n"+
+			`docker run --rm -it -v "$PWD":/src -w /src -e GOFLAGS=-buildvcs=false golang:1.26-bookworm`,
+			guard.ErrUnavailable)
 	}
 	return nil
 }

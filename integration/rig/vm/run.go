@@ -24,9 +24,12 @@ const (
 	maxHosts = 99
 )
 
+// Self is the value of Config.Program that runs the calling binary, which the guest already contains.
+const Self = "/init"
+
 // Config describes the program to run and the virtual machine to run it in.
 type Config struct {
-	// Program is a local file if its name contains a slash, and otherwise a command in the guest.
+	// Program is Self, a local file if its name contains a slash, or else a command in the guest.
 	Program string
 	Args    []string
 	// Env holds additional environment variables in the form NAME=value.
@@ -80,6 +83,14 @@ func (c *Config) complete() error {
 	return errors.Join(errs...)
 }
 
+// programName returns the name by which the user knows the program.
+func (c *Config) programName() string {
+	if c.Program == Self {
+		return filepath.Base(os.Args[0])
+	}
+	return c.Program
+}
+
 // A job describes the program that the virtual machine's init process must run.
 type job struct {
 	Args  []string
@@ -130,7 +141,7 @@ func Run(ctx context.Context, c Config) (status int, err error) {
 		err = errors.New(r.Error)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("run %s in a virtual machine: %w", c.Program, err)
+		return 0, fmt.Errorf("run %s in a virtual machine: %w", c.programName(), err)
 	}
 	if c.Out != "" {
 		_, err = output(exec.Command("tar", "--extract", "--one-top-level="+c.Out, "--file", filepath.Join(dir, "out")))
@@ -152,7 +163,7 @@ func (m machine) writeImage(name string, c Config) error {
 	to := newImage(f)
 	j := job{Args: append([]string{c.Program}, c.Args...), Env: c.Env, Hosts: c.Hosts, Out: c.Out != ""}
 	errs := []error{m.addFiles(to), to.copy("init", self), m.addLibraries(to, self)}
-	if strings.Contains(c.Program, "/") {
+	if c.Program != Self && strings.Contains(c.Program, "/") {
 		j.Args[0] = "./" + filepath.Base(c.Program)
 		errs = append(errs, m.addLibraries(to, c.Program))
 		c.Files = append([]string{c.Program}, c.Files...)
@@ -188,7 +199,8 @@ func (m machine) boot(ctx context.Context, dir string, c Config) error {
 	// until QEMU has exited.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	// In its own process group, QEMU does not get the terminal's Ctrl-C, which would look like a crash.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	return cmd.Run()
 }
 
