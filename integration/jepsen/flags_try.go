@@ -9,7 +9,8 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 )
 
-// Try starts a single member with the flags, and returns the server's complaint if it does not come up.
+// Try starts a single member with the flags, and returns the server's complaint if it does not come up,
+// or cannot open a fabric that the flags choose.
 // A list of valid flags would not do, because the binary can be of any version, and etcd checks some
 // values only while it starts.
 func (f Flags) Try(ctx context.Context, binary string) error {
@@ -21,8 +22,8 @@ func (f Flags) Try(ctx context.Context, binary string) error {
 	if err != nil {
 		return f.startError(binary, complaint(err.Error()))
 	}
-	c.Close()
-	return nil
+	defer c.Close()
+	return c.CheckChosenFabrics(ctx)
 }
 
 // startError adds a remedy to the reason why a server does not start with the flags.

@@ -96,6 +96,9 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 	if l.cluster, err = cluster.New(ctx, cfg); err != nil {
 		return err
 	}
+	if err := l.cluster.AwaitChosenFabric(ctx); err != nil {
+		return err
+	}
 	if l.cluster.SetArgs(args); l.test.Availability {
 		if err := l.enableAuth(ctx); err != nil {
 			return err

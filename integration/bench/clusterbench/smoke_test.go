@@ -58,6 +58,19 @@ func result[C any](t *testing.T, p Programs, run func(context.Context, C, func(m
 	return got[0]
 }
 
+func TestBenchmarkRefusesClusterThatLacksTheChosenFabric(t *testing.T) {
+	p := programs(t)
+	p.DVArgs = []string{"--dv-fabrics=verbs,udp"}
+
+	s, err := openSystem(t.Context(), DV, p, clusterSpec{members: 1})
+	if err == nil {
+		defer s.close()
+	}
+	if !errors.Is(err, cluster.ErrFabricUnused) {
+		t.Errorf("openSystem() = %v, want ErrFabricUnused", err)
+	}
+}
+
 func itoa(n int) string { return strconv.Itoa(n) }
 
 func programs(t *testing.T) Programs {

@@ -151,6 +151,15 @@ func (s *system) start(ctx context.Context, p Programs) (err error) {
 
 // prepare brings a new cluster into the state in which it is measured.
 func (s *system) prepare(ctx context.Context) error {
+	// An impaired network may make the members avoid the fabric that the flags prefer.
+	check := s.cluster.AwaitChosenFabric
+	if s.spec.impairment != nil {
+		check = s.cluster.CheckChosenFabrics
+	}
+	if err := check(ctx); err != nil {
+		return fmt.Errorf("start the %s cluster: %w", s.name, err)
+	}
+
 	fabrics := s.awaitFabrics(ctx)
 	if !s.spec.routesChange {
 		s.fabrics = fabrics

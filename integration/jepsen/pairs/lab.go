@@ -76,6 +76,9 @@ func (l *lab) open(ctx context.Context, spec *runSpec, tmp string) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := l.scene.Cluster.AwaitChosenFabric(ctx); err != nil {
+		return err
+	}
 
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
