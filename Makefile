@@ -13,6 +13,11 @@ VARIANT :=
 PKG     :=
 RUN     :=
 COMMIT  :=
+FABRIC  :=
+
+ifneq ($(filter-out rdma time-triggered,$(FABRIC))$(word 2,$(FABRIC)),)
+$(error unknown FABRIC "$(FABRIC)": use rdma or time-triggered, or omit it to run the demo on loopback)
+endif
 
 OUT = $(abspath $(BIN))
 
@@ -26,7 +31,7 @@ LINT      := go tool -modfile=$(CURDIR)/internal/dev/tools/lint/go.mod golangci-
 LINT_PATH := go tool -n -modfile=$(CURDIR)/internal/dev/tools/lint/go.mod golangci-lint
 LICENSES  := go tool -modfile=$(CURDIR)/internal/dev/tools/licenses/go.mod go-licenses
 
-.PHONY: help build lab stock etcdctl etcdutl demo measure clean
+.PHONY: help build lab stock etcdctl etcdutl demo demo-machine measure clean
 .PHONY: test test-e2e check test-long test-rdma test-kubernetes test-deploy package-test etcd-suites-smoke robustness
 .PHONY: install uninstall notices dist dist-images
 
@@ -38,6 +43,7 @@ help: ## Print this list
 # Without libibverbs-dev, the RDMA test runner provides the headers from Debian's packages.
 VERBS_CFLAGS = $(if $(wildcard /usr/include/infiniband/verbs.h),,$$(go run -C integration ./rig/vm/run -cflags))
 VERBS_ENV    = CGO_ENABLED=1 CGO_CFLAGS="$(VERBS_CFLAGS)"
+BUILD_VERBS  = $(VERBS_ENV) go build $(MODFILE) -tags verbs -o $(BIN)/etcd-dv-verbs ./cmd/etcd-dv
 
 build: ## Build bin/etcd-dv and bin/raftdv (VARIANT=verbs adds RDMA support)
 	@echo "The first build compiles etcd, which takes up to 5 minutes on 2 cores."
@@ -45,7 +51,7 @@ build: ## Build bin/etcd-dv and bin/raftdv (VARIANT=verbs adds RDMA support)
 	go build $(MODFILE) -o $(BIN)/ ./cmd/etcd-dv
 	go build -o $(BIN)/ ./cmd/raftdv
 ifeq ($(VARIANT),verbs)
-	$(VERBS_ENV) go build $(MODFILE) -tags verbs -o $(BIN)/etcd-dv-verbs ./cmd/etcd-dv
+	$(BUILD_VERBS)
 else ifdef VARIANT
 	$(error unknown VARIANT "$(VARIANT)": the only variant is verbs)
 endif
@@ -69,9 +75,23 @@ etcdctl: ## Build bin/etcdctl, etcd's command-line client
 etcdutl: ## Build bin/etcdutl, etcd's tool for data directories
 	go build -C integration -o $(OUT)/$@ go.etcd.io/etcd/$@/v3
 
-demo: build stock ## Show a failover and the three promises (DEMO=--help for options)
+DEMO_NEEDS = $(if $(FABRIC),demo-machine build,build stock)
+
+demo: $(DEMO_NEEDS) ## Show a failover and the three promises (FABRIC=rdma or time-triggered; DEMO=--help)
+ifeq ($(FABRIC),rdma)
+	$(BUILD_VERBS)
+endif
 	$(BUILD_LAB)
-	$(BIN)/raftdv-lab demo $(DEMO)
+	$(BIN)/raftdv-lab demo $(if $(FABRIC),--fabric=$(FABRIC) )$(DEMO)
+
+# This target reports what the host lacks before etcd is compiled.
+demo-machine:
+ifeq ($(FABRIC),rdma)
+	@echo '#include <errno.h>' | $$(go env CC) -E - >/dev/null 2>&1 || \
+		{ echo "RDMA support needs a C compiler: run apt-get install gcc libc6-dev" >&2; exit 1; }
+endif
+	@echo "The first run downloads a virtual machine, which needs 1 GB of free space but no root."
+	@go run -C integration ./rig/vm/run -cflags >/dev/null
 
 measure: ## Rewrite the published tables and plots; needs root and 25 idle minutes
 	go run -C integration ./release/measure -commit=$(COMMIT)

@@ -5,6 +5,7 @@ package demo
 import (
 	"context"
 	"errors"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -13,9 +14,13 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/internal/dev/sweep"
+	"github.com/raftdv/dv/internal/ops/adminclient"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	Guest()
+	goleak.VerifyTestMain(m)
+}
 
 func etcdDV(t *testing.T) string {
 	t.Helper()
@@ -40,7 +45,13 @@ func TestRunShowsEachPromiseAndStaysUntilCanceled(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 
-		out := &watcher{on: "stays up until", do: cancel}
+		out := &watcher{on: "stays up until"}
+		out.do = func() {
+			defer cancel()
+			if !tls {
+				checkClusterIsOrdered(t, out.String())
+			}
+		}
 		err := Run(ctx, Config{
 			Binary:   etcdDV(t),
 			Stock:    stock(t),
@@ -72,6 +83,38 @@ func TestRunShowsEachPromiseAndStaysUntilCanceled(t *testing.T) {
 				t.Errorf("output does not contain %q:\n%s", want, out)
 			}
 		}
+	}
+}
+
+// checkClusterIsOrdered asks the first endpoint that the demo has printed for its mode of delivery.
+func checkClusterIsOrdered(t *testing.T, output string) {
+	t.Helper()
+	endpoint := regexp.MustCompile(`ETCDCTL_ENDPOINTS=([^,]+)`).FindStringSubmatch(output)[1]
+	client, err := adminclient.New(adminclient.Config{Endpoints: []string{endpoint}, Timeout: time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+
+	states, err := client.DebugStatus(t.Context(), endpoint)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := states[0].Order.Delivery; got != "ordered" {
+		t.Errorf("the cluster that stays has the delivery %q, want ordered", got)
+	}
+}
+
+// The members fall back to UDP and work, but that is not what the user has asked to see.
+func TestRunFailsIfBinaryLacksTheChosenFabric(t *testing.T) {
+	var out strings.Builder
+	err := Run(t.Context(), Config{Binary: etcdDV(t), Args: []string{"--dv-fabrics=verbs,udp,stream"}}, &out)
+
+	if !errors.Is(err, cluster.ErrFabricUnused) {
+		t.Errorf("Run() = %v, want ErrFabricUnused", err)
+	}
+	if text := out.String(); strings.Contains(text, "verbs") || strings.Contains(text, "passed") {
+		t.Errorf("the output claims a result:\n%s", text)
 	}
 }
 

@@ -25,8 +25,15 @@ const (
 
 // showFailover kills the leader of etcd-dv.
 func (r *run) showFailover(ctx context.Context) error {
+	r.say("Failover: kill -9 of the leader (%d real members on this machine)", r.cfg.Members)
+	dv, err := r.start(ctx, cluster.Config{Binary: r.cfg.Binary, Args: r.cfg.Args})
+	if err != nil {
+		return err
+	}
+	defer dv.Close()
+
 	name := strings.Join(append([]string{"etcd-dv"}, r.cfg.Args...), " ")
-	return r.failOver(ctx, name, r.dv, 0)
+	return r.failOver(ctx, name, dv, 0)
 }
 
 // showStock repeats the failover on a cluster of stock etcd.
@@ -36,7 +43,7 @@ func (r *run) showStock(ctx context.Context) error {
 		return nil
 	}
 
-	stock, err := r.start(ctx, r.cfg.Stock)
+	stock, err := r.start(ctx, cluster.Config{Binary: r.cfg.Stock})
 	if err != nil {
 		return err
 	}
@@ -66,7 +73,7 @@ func (r *run) failOver(ctx context.Context, name string, s *system, pause time.D
 		return err
 	}
 	r.detail("%-11s %d acknowledged writes, none lost", "", s.acked.Writes())
-	return nil
+	return s.AwaitChosenFabric(ctx)
 }
 
 // writeDuring lets the writers write to the cluster while f runs.

@@ -30,8 +30,8 @@ const (
 
 // stay serves a dashboard and kills the leader again whenever the user presses Enter, until ctx is done.
 func (r *run) stay(ctx context.Context) error {
-	flags := r.dv.Flags()
-	cfg := adminclient.Config{Endpoints: r.dv.Endpoints()}
+	flags := r.ordered.Flags()
+	cfg := adminclient.Config{Endpoints: r.ordered.Endpoints()}
 	cfg.TLS.TrustedCAFile = flags["cacert"]
 	cfg.TLS.CertFile = flags["cert"]
 	cfg.TLS.KeyFile = flags["key"]
@@ -41,7 +41,7 @@ func (r *run) stay(ctx context.Context) error {
 	}
 	defer page.Close()
 
-	cli, err := r.dv.Client()
+	cli, err := r.ordered.Client()
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (r *run) stay(ctx context.Context) error {
 
 		err := r.restartKilled(ctx)
 		if err == nil {
-			err = r.failOver(ctx, "etcd-dv", r.dv, scenePause)
+			err = r.failOver(ctx, "etcd-dv", r.ordered, scenePause)
 		}
 		if ctx.Err() != nil {
 			return nil
@@ -111,7 +111,7 @@ func readLines(keys io.Reader) <-chan struct{} {
 // printCommands prints commands that the user can try while the cluster is running.
 func (r *run) printCommands() {
 	r.heading("Commands to try")
-	flags := r.dv.Flags()
+	flags := r.ordered.Flags()
 	for _, name := range slices.Sorted(maps.Keys(flags)) {
 		r.detail("export ETCDCTL_%s=%s", strings.ToUpper(name), flags[name])
 	}
@@ -126,7 +126,7 @@ func (r *run) printCommands() {
 
 // printKillCommands prints a command for each running member. A restart makes the earlier ones stale.
 func (r *run) printKillCommands() {
-	for _, m := range r.dv.Members() {
+	for _, m := range r.ordered.Members() {
 		if pid := m.Pid(); pid != 0 {
 			r.detail("kill -9 %d    # %s, log: %s", pid, m.Name, m.LogPath())
 		}
@@ -135,7 +135,7 @@ func (r *run) printKillCommands() {
 
 // restartKilled restarts any members that the user killed manually.
 func (r *run) restartKilled(ctx context.Context) (err error) {
-	for _, m := range r.dv.Members() {
+	for _, m := range r.ordered.Members() {
 		if m.Pid() == 0 {
 			err = errors.Join(err, m.Start())
 			r.detail("starting %s again (pid %d)", m.Name, m.Pid())
@@ -143,7 +143,7 @@ func (r *run) restartKilled(ctx context.Context) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	for _, m := range r.dv.Members() {
+	for _, m := range r.ordered.Members() {
 		err = errors.Join(err, m.WaitReady(ctx))
 	}
 	return err

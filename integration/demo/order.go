@@ -8,26 +8,46 @@ import (
 	"slices"
 	"time"
 
+	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
-// orderPollInterval is how often the demo asks the members for their state.
-const orderPollInterval = 10 * time.Millisecond
+const (
+	// The demo asks the members for their state at intervals that grow from orderPollInterval to
+	// maxOrderPollInterval.
+	orderPollInterval    = 10 * time.Millisecond
+	maxOrderPollInterval = 500 * time.Millisecond
+
+	orderedFlag = "--dv-delivery=ordered"
+)
 
 var errDigestMismatch = errors.New("members delivered different messages, or in a different order")
 
-// showOrder writes to a cluster with ordered delivery. It checks that every frame is accounted for, and that
-// all members have delivered the same messages in the same order.
-func (r *run) showOrder(ctx context.Context) error {
-	const flag = "--dv-delivery=ordered"
-	r.heading("1. Acknowledged, ordered, barrier-synchronized delivery (%d real members, %s)", r.cfg.Members, flag)
-	s, err := r.start(ctx, r.cfg.Binary, flag)
+// showOrder starts the cluster with ordered delivery, writes to it, and checks the order.
+func (r *run) showOrder(ctx context.Context) (err error) {
+	r.heading("1. Acknowledged, ordered, barrier-synchronized delivery (%d real members, %s)",
+		r.cfg.Members, orderedFlag)
+	args := slices.Concat(r.cfg.Args, []string{orderedFlag})
+	r.ordered, err = r.start(ctx, cluster.Config{Binary: r.cfg.Binary, Args: args})
 	if err != nil {
 		return err
 	}
-	defer s.Close()
 
+	if len(r.cfg.Args) > 0 {
+		if _, err := r.showRoutes(ctx, r.ordered); err != nil {
+			return err
+		}
+	}
+	if err := r.showDigests(ctx, r.ordered); err != nil {
+		return err
+	}
+	return r.ordered.verify(ctx)
+}
+
+// showDigests checks that every frame is accounted for, and that all members have delivered the same
+// messages in the same order. No member may have restarted, because that resets its counters.
+func (r *run) showDigests(ctx context.Context, s *system) error {
 	d, err := awaitDelivery(ctx, s)
 	if err != nil {
 		return err
@@ -44,7 +64,7 @@ func (r *run) showOrder(ctx context.Context) error {
 			r.detail("%d messages were sent outside it %s.", n, explain(reason))
 		}
 	}
-	return s.verify(ctx)
+	return nil
 }
 
 // explain describes a key of status.Order.NotSent.
@@ -79,22 +99,26 @@ func (d *delivery) add(m *status.Member) {
 	}
 }
 
+// String describes the counters that must agree.
+func (d *delivery) String() string {
+	text := fmt.Sprintf("of %d frames, %d are acknowledged and %d lost", d.sent, d.acknowledged, d.lost)
+	for _, o := range d.orders {
+		text += fmt.Sprintf("; a member has delivered %d in view %d of %v", o.DeliveredInView, o.View, o.Members)
+	}
+	return text
+}
+
 // awaitDelivery polls the members until no frame is in flight and all have delivered equally many.
 func awaitDelivery(ctx context.Context, s *system) (*delivery, error) {
-	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
-	defer cancel()
-
-	for {
-		d := delivery{unordered: map[string]uint64{}}
-		for _, m := range s.Members() {
-			states, err := m.States(ctx)
-			if err != nil {
-				return nil, fmt.Errorf("wait until all frames are acknowledged and delivered: %s: %w", m.Name, err)
-			}
-			if len(states) == 0 || states[0].Order == nil {
-				return nil, fmt.Errorf("%s reports no order, because it does not run etcd-dv's transport", m.Name)
-			}
-			d.add(&states[0])
+	deadline := time.Now().Add(verifyTimeout)
+	for pause := orderPollInterval; ; pause = min(2*pause, maxOrderPollInterval) {
+		states, err := s.states(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("wait until all frames are acknowledged and delivered: %w", err)
+		}
+		d := &delivery{unordered: map[string]uint64{}}
+		for i := range states {
+			d.add(&states[i])
 		}
 
 		same, err := sameOrder(d.orders)
@@ -102,7 +126,10 @@ func awaitDelivery(ctx context.Context, s *system) (*delivery, error) {
 			return nil, err
 		}
 		if same && d.sent == d.acknowledged+d.lost {
-			return &d, nil
+			return d, nil
+		}
+		if time.Now().After(deadline) {
+			return nil, fmt.Errorf("not all frames were acknowledged and delivered within %v: %v", verifyTimeout, d)
 		}
 
 		// On a busy machine, the current view can be younger than the last write.
@@ -111,7 +138,7 @@ func awaitDelivery(ctx context.Context, s *system) (*delivery, error) {
 				return nil, err
 			}
 		}
-		load.Sleep(ctx, orderPollInterval)
+		load.Sleep(ctx, pause)
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -26,9 +27,16 @@ The demo takes less than a minute and needs no root. If a check fails, the exit 
 The members keep their data in $TMPDIR, so a slow disk there delays the failover. All
 processes and files are removed on exit, but SIGKILL or a second Ctrl-C leaves the files.
 
-In a terminal, the first cluster then stays up with a dashboard until Ctrl-C, and Enter
+In a terminal, the ordered cluster then stays up with a dashboard until Ctrl-C, and Enter
 kills its leader again. While the dashboard is open, the demo writes the key "pulse" 20
-times per second.`
+times per second.
+
+With --fabric, the demo instead runs ordered etcd-dv in a virtual machine, on emulated RDMA
+cards or behind an emulated time-triggered network. It shows the routes in use, the common
+order and a failover, and takes a few minutes. The first run downloads the machine to
+~/.cache/raftdv, which needs Debian 12 on x86-64, but no root.
+
+The demo fails if the members do not use the fabric that --fabric or --arg asks for.`
 
 func newDemoCmd() *cobra.Command {
 	var cfg demo.Config
@@ -38,12 +46,19 @@ func newDemoCmd() *cobra.Command {
 		Long:  demoHelp,
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := cfg.Validate(); err != nil {
+				return err
+			}
 			if cfg.Binary == "" {
 				var err error
-				if cfg.Binary, err = siblingBinary("etcd-dv"); err != nil {
+				if cfg.Binary, err = demoBinary(cfg.Fabric); err != nil {
 					return err
 				}
 			}
+			if cfg.Fabric != "" {
+				return demo.Run(cmd.Context(), cfg, cmd.OutOrStdout())
+			}
+
 			if !cmd.Flags().Changed("stock") {
 				cfg.Stock, _ = siblingBinary("etcd")
 			}
@@ -65,18 +80,32 @@ func newDemoCmd() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&cfg.Binary, "binary", "", "path of etcd-dv (default: next to this binary)")
+	f.StringVar(&cfg.Fabric, "fabric", "", "show an emulated fabric in a virtual machine: rdma or time-triggered")
+	f.StringVar(&cfg.Binary, "binary", "", "path of etcd-dv, or of etcd-dv-verbs for rdma (default: next to this binary)")
 	f.DurationVar(&cfg.Deadline, "deadline", load.DefaultDeadline,
 		"request deadline of the sequential clients that run while the leader is killed")
 	f.StringVar(&cfg.Stock, "stock", "",
 		"path of stock etcd to compare with, or empty to skip it (default: next to this binary, if present)")
 	f.IntVar(&cfg.Members, "members", 3, "number of real members")
 	f.BoolVar(&cfg.TLS, "tls", false, "use mutual TLS for peers and clients")
-	f.DurationVar(&cfg.Load, "load", 0, "how long to write to each new cluster (default 2s)")
-	f.StringArrayVar(&cfg.Args, "arg", nil, "additional argument for the members of the first cluster; may be repeated")
+	f.DurationVar(&cfg.Load, "load", 0, "how long to write to each new cluster (default 2s, or 200ms with --fabric)")
+	f.StringArrayVar(&cfg.Args, "arg", nil, "additional argument for the members of etcd-dv; may be repeated")
 	f.StringVar(&cfg.Listen, "listen", "", "host:port of the dashboard (default: a free port on 127.0.0.1)")
 	f.BoolVar(&cfg.Stay, "stay", false, "keep the cluster running until Ctrl-C (default: only in a terminal)")
 	return cmd
+}
+
+// demoBinary returns the path of the server that supports the fabric.
+func demoBinary(fabric string) (string, error) {
+	if fabric != demo.RDMA {
+		return siblingBinary("etcd-dv")
+	}
+
+	path, err := siblingBinary("etcd-dv-verbs")
+	if errors.Is(err, os.ErrNotExist) {
+		return "", errors.New("etcd-dv-verbs is not next to this binary: run make demo FABRIC=rdma, or pass --binary")
+	}
+	return path, err
 }
 
 // siblingBinary returns the path of the named binary in the directory that contains the running

@@ -3,10 +3,14 @@ package main
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/raftdv/dv/integration/demo"
 	"github.com/raftdv/dv/internal/ops/cli"
 )
 
-func main() { cli.Main(newRootCmd()) }
+func main() {
+	demo.Guest()
+	cli.Main(newRootCmd())
+}
 
 func newRootCmd() *cobra.Command {
 	return cli.NewRoot("raftdv-lab", "Demonstrate, benchmark, simulate and fault-test etcd-dv",

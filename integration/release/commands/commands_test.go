@@ -23,6 +23,8 @@ import (
 const (
 	// commandTimeout bounds the run time of one command.
 	commandTimeout = 5 * time.Minute
+	// emulatedTimeout replaces it for a command that may first have to build the virtual machine.
+	emulatedTimeout = 20 * time.Minute
 	// cleanupTimeout is the time that a command gets to clean up after it has timed out.
 	cleanupTimeout = 30 * time.Second
 )
@@ -96,7 +98,11 @@ func (r *runner) run(c command, s *size) error {
 	for i := range c {
 		c[i] = os.Expand(c[i], func(name string) string { return r.values[name] })
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+	timeout := commandTimeout
+	if s.emulated {
+		timeout = emulatedTimeout
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, filepath.Join(r.dir, "bin", c[0]), c[1:]...)
 	cmd.Dir = r.dir
@@ -164,6 +170,9 @@ func TestDocumentedCommandsSucceed(t *testing.T) {
 					if s := sizeOf(c); s != nil && s.root {
 						testenv.Require(t, testenv.Bridges()...)
 					}
+					if s := sizeOf(c); s != nil && s.emulated {
+						testenv.Require(t, testenv.Debian()...)
+					}
 					if err := r.check(c); err != nil {
 						t.Error(err)
 					}
@@ -178,6 +187,7 @@ func TestUnknownAndFailingCommandsAreDetected(t *testing.T) {
 	for line, want := range map[string]string{
 		"raftdv-lab bench rafft":                "no test runs raftdv-lab bench rafft: add an entry to sizes_test.go",
 		"make stork":                            "no test runs make stork",
+		"make demo FABRIC=token-ring":           `unknown FABRIC "token-ring": use rdma or time-triggered`,
 		"raftdv-lab bench raft --pears=2":       "unknown flag: --pears",
 		"raftdv-lab storm nobody.yaml --schema": "exit status 1",
 		"make install BIN=$other":               "exit status 2",

@@ -10,7 +10,7 @@ import (
 // A size describes how to run a command with the smallest possible workload.
 type size struct {
 	// of holds the words that a documented command must contain, in this order, to match this table
-	// entry. The first matching entry is used.
+	// entry. A word that ends with = matches any value. The first matching entry is used.
 	of string
 	// add holds extra arguments. name=value overrides the command's own value, name?=value supplies
 	// a default, and name+=value appends to a make variable. $root, $work, $other and the
@@ -22,6 +22,8 @@ type size struct {
 	exit int
 	// root marks a command that needs root.
 	root bool
+	// emulated marks a command that downloads and runs the virtual machine.
+	emulated bool
 	// inRepository marks a command that builds programs, and thus cannot run in a temporary directory.
 	inRepository bool
 	// by names a command in .ci/run or a GitHub workflow that already exercises the documented
@@ -44,6 +46,7 @@ var sizes = []size{
 	{of: "make install", add: "DESTDIR=$other"},
 	{of: "make uninstall", add: "DESTDIR=$other"},
 	{of: "make clean", add: "-C $other -f $root/Makefile"},
+	{of: "make demo FABRIC=", emulated: true},
 	{of: "make demo", add: "DEMO+=--load=1s DEMO+=--deadline=2s"},
 	// A real run would rewrite the pages, so this one asks for results that do not exist.
 	{of: "make measure", add: "COMMIT=none", exit: 2},
@@ -76,7 +79,8 @@ var sizes = []size{
 	{of: "raftdv doctor --require=verbs", add: "--require=stream"},
 	{of: "raftdv doctor --disk=.", add: "--disk=$other"},
 	{of: "raftdv doctor"},
-	{of: "raftdv-lab demo --binary=/usr/local/bin/etcd-dv-verbs", add: "--binary=bin/etcd-dv-verbs --load=1s --stock=", until: "stays up until"}, // works without libibverbs too
+	// This command needs an RDMA card, so the test checks that it fails with a binary that has no RDMA.
+	{of: "raftdv-lab demo --binary=/usr/local/bin/etcd-dv-verbs", add: "--binary=bin/etcd-dv --stock=", exit: 1},
 	{of: "raftdv-lab demo --stay", add: "--load=1s --stock=", until: "stays up until"},
 	{of: "raftdv status --watch", add: clientFlags, until: "voters working"},
 	{of: "raftdv status --ok-to-stop=etcd2", add: clientFlags + " --ok-to-stop=m1"},
@@ -181,11 +185,28 @@ func (c command) contains(want []string) bool {
 	}
 	rest := want[2:]
 	for _, w := range c[2:] {
-		if len(rest) > 0 && w == rest[0] {
+		if len(rest) > 0 && matches(w, rest[0]) {
 			rest = rest[1:]
 		}
 	}
 	return len(rest) == 0
+}
+
+// matches reports whether a word of a command matches a word of size.of.
+func matches(word, want string) bool {
+	if strings.HasSuffix(want, "=") {
+		return strings.HasPrefix(word, want)
+	}
+	return word == want
+}
+
+func TestDemosOfBothFabricsRunAsDocumented(t *testing.T) {
+	for _, line := range []string{"make demo FABRIC=rdma", "make demo FABRIC=time-triggered"} {
+		s := sizeOf(parse(line))
+		if s == nil || !s.emulated || s.by != "" || s.add != "" {
+			t.Errorf("%s has the entry %+v, want one that runs it unchanged in the virtual machine", line, s)
+		}
+	}
 }
 
 var added = regexp.MustCompile(`^([^=?+]+)([?+]?)=`)
