@@ -130,6 +130,11 @@ func (e *ElectionEvent) text(peer fabric.MemberID) string {
 		return fmt.Sprintf("the local timer fired %.1f ms late; that time does not count as silence of peers",
 			e.Duration)
 	case election.EventDisruptive.String():
+		if e.Duration > 0 {
+			return fmt.Sprintf("%s has forced an election for term %d although nobody asked it to campaign; "+
+				"leaving it out for up to %.0f s unless the cluster needs it: check its log and restart it",
+				who, e.Term, e.Duration/1000)
+		}
 		return fmt.Sprintf("%s keeps campaigning although no majority chose it as the candidate "+
 			"(now for term %d); ignoring its campaigns until it stops: check its log and restart it", who, e.Term)
 	case election.EventRefused.String():

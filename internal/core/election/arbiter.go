@@ -39,6 +39,7 @@ type Arbiter struct {
 	prober     *prober          // whether the leader must send frequent heartbeats
 	abstention *abstention      // whether this member may endorse
 	endorser   *endorser        // its endorsement, and its own nomination
+	penalizer  *penalizer       // which peers have forced campaigns
 	guard      *disruptionGuard // which peers campaign too often
 	contest    *contest         // the beginning and end of an election, and the fence
 
@@ -81,7 +82,14 @@ func New(cfg Config, now time.Duration) (*Arbiter, error) {
 		abstention: a.abstention,
 		chooser:    chooser{facts: f, detector: a.detector, abstention: a.abstention},
 	}
-	a.guard = &disruptionGuard{facts: f, detector: a.detector, endorser: a.endorser}
+	a.penalizer = &penalizer{
+		facts:      f,
+		detector:   a.detector,
+		abstention: a.abstention,
+		endorser:   a.endorser,
+		workedAt:   now,
+	}
+	a.guard = &disruptionGuard{facts: f, detector: a.detector, penalizer: a.penalizer}
 	a.contest = &contest{
 		facts:      f,
 		pledge:     a.pledge,
@@ -117,6 +125,7 @@ func (a *Arbiter) step() {
 			a.roster.suspectSilent()
 			a.prober.update()
 			a.detector.update()
+			a.penalizer.update()
 			a.abstention.noteSlowCampaign()
 			a.contest.updateFence()
 			a.endorser.closeAttempt()
@@ -300,6 +309,7 @@ func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 		a.preVotes.note(m)
 	}
 	if m.GetType() == raftpb.MsgVote && sender != nil {
+		a.penalizer.noteVoteRequest(sender, m)
 		a.guard.noteCampaign(sender, m.GetTerm())
 	}
 
@@ -311,7 +321,8 @@ func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 		oldClaim := a.leader.claim
 		oldPledge := a.pledge.to
 		a.observeDelivered(m)
-		if a.leader.claim != oldClaim || a.pledge.to != oldPledge {
+		changed := a.leader.claim != oldClaim || a.pledge.to != oldPledge
+		if changed || m.GetType() == raftpb.MsgTimeoutNow {
 			a.step()
 		}
 	}
@@ -350,6 +361,7 @@ func (a *Arbiter) observeDelivered(m *raftpb.Message) {
 		}
 
 	case raftpb.MsgTimeoutNow:
+		a.raft.toldToCampaign(term)
 		if term >= a.raft.term && a.raft.role != roleLeader {
 			// Raft will now vote for itself, however long its disk takes.
 			a.pledge.give(a.cfg.Self)
@@ -558,6 +570,7 @@ func (a *Arbiter) adoptClaim(c claim) {
 	a.detector.claimAdopted()
 	a.abstention.claimAdopted(c)
 	a.endorser.claimAdopted(c)
+	a.penalizer.claimAdopted(c)
 	a.guard.claimAdopted(c)
 	a.contest.claimAdopted(c)
 	a.scaler.claimAdopted(c)
@@ -623,6 +636,7 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	a.roster.installRow(p, row)
 	a.scaler.follow(p)
 
+	a.penalizer.noteRow(p)
 	c := p.row.claim
 	if c.member == p.id && c.kind == claimCampaign {
 		a.guard.noteCampaign(p, c.term)

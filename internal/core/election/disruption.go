@@ -17,7 +17,7 @@ import (
 // Raft waits for an election timeout between two campaigns, and an arbiter starts one only with the
 // endorsements of a majority. A member that campaigns sooner without them is therefore
 // disruptive. The arbiter drops its campaigns, and its responses that carry a higher term, until it
-// has stopped for one Backoff.
+// has stopped for one Backoff. The same applies while a member serves a penalty; see penalty.go.
 
 const (
 	// A member is disruptive if it campaigns maxCampaigns times within campaignWindow ×
@@ -37,8 +37,8 @@ const (
 // the field disruption of each peer.
 type disruptionGuard struct {
 	facts
-	detector *detector
-	endorser *endorser
+	detector  *detector
+	penalizer *penalizer
 }
 
 // disruption is the recent history of a peer's campaigns.
@@ -92,7 +92,7 @@ func (g *disruptionGuard) noteCampaign(p *peer, term uint64) {
 		return
 	}
 
-	if !g.isDisruptive(p) {
+	if !g.exceedsRate(p) {
 		g.event(Event{Kind: EventDisruptive, Member: p.id, Term: term})
 	}
 	d.tooSoonAt = g.now
@@ -106,7 +106,7 @@ func (g *disruptionGuard) noteRestart(p *peer) {
 		return
 	}
 
-	// The penalties remain, or a peer could shed them by announcing a restart.
+	// The limits remain, or a peer could shed them by announcing a restart.
 	*d = disruption{
 		restartedAt: g.now,
 		returnedAt:  d.returnedAt,
@@ -147,21 +147,39 @@ func (g *disruptionGuard) claimAdopted(c claim) {
 	}
 }
 
-// isDisruptive reports whether the peer has exceeded the limit on its campaign rate within the last
+// exceedsRate reports whether the peer has exceeded the limit on its campaign rate within the last
 // Config.Backoff.
+func (g *disruptionGuard) exceedsRate(p *peer) bool {
+	return g.within(g.cfg.Backoff, p.disruption.tooSoonAt)
+}
+
+// isDisruptive reports whether the peer's higher terms are kept from raft. They never are while this
+// member hears no majority without such peers.
+//
+// Unlike a penalty, the rate limit applies even if the other members cannot agree on a nominee. They
+// then depend on raft's timers, which each campaign would reset.
 func (g *disruptionGuard) isDisruptive(p *peer) bool {
-	return g.mode != Off && g.within(g.cfg.Backoff, p.disruption.tooSoonAt)
+	if g.mode == Off || !g.isRestricted(p) {
+		return false
+	}
+	return g.roster.majorityWithSelf(func(other *peer) bool {
+		return !other.suspected() && !g.isRestricted(other)
+	})
+}
+
+func (g *disruptionGuard) isRestricted(p *peer) bool {
+	return g.exceedsRate(p) || g.penalizer.isPenalized(p)
 }
 
 // isSolicited reports whether a member's campaign is justified by this member's endorsement or by a
 // leadership transfer, or has already become the claim.
 func (g *disruptionGuard) isSolicited(id fabric.MemberID, term uint64) bool {
-	return g.endorser.recentlyEndorsed(id) || g.leader.isSuccessor(id) || g.leader.claim == campaignClaim(term, id)
+	return g.penalizer.isRequested(id) || g.leader.claim == campaignClaim(term, id)
 }
 
 // isUnsolicited reports whether a campaign should be kept from raft as disruptive. That is so if
-// nothing justifies the campaign (see isSolicited) and it either came too soon after the same
-// member's previous campaign or has been superseded by that member's campaign for a later term.
+// nothing justifies the campaign (see isSolicited) and it came too soon after the same member's previous
+// campaign, came during a penalty, or has been superseded by that member's campaign for a later term.
 func (g *disruptionGuard) isUnsolicited(id fabric.MemberID, term uint64) bool {
 	p := g.roster.peer(id)
 	if p == nil || g.mode == Off {
@@ -169,8 +187,9 @@ func (g *disruptionGuard) isUnsolicited(id fabric.MemberID, term uint64) bool {
 	}
 
 	superseded := term < p.disruption.lastTerm
-	tooSoon := g.isDisruptive(p) && term > p.disruption.acceptedTerm
-	return (superseded || tooSoon) && !g.isSolicited(id, term)
+	tooSoon := term > p.disruption.acceptedTerm
+	refused := g.isDisruptive(p) && (tooSoon || g.penalizer.isPenalized(p))
+	return (superseded || refused) && !g.isSolicited(id, term)
 }
 
 // trustsClaim reports whether the claim in the row of p may be adopted. It emits EventRefusedTerm
@@ -211,6 +230,10 @@ func (g *disruptionGuard) admitTerm(m *raftpb.Message) bool {
 		return false
 	case p == nil || g.isSolicited(p.id, m.GetTerm()):
 		return true
+	}
+
+	g.penalizer.noteTerm(p, m.GetTerm())
+	switch {
 	case g.isDisruptive(p):
 		return false
 	case m.GetTerm() <= g.leader.claim.term:
@@ -234,8 +257,8 @@ func (g *disruptionGuard) admitTerm(m *raftpb.Message) bool {
 	}
 
 	// The message would depose a healthy leader. The first time is allowed, because that is how raft
-	// reintegrates a member whose term is ahead.
-	if leaderWorks && g.raft.role == roleLeader {
+	// reintegrates a member whose term is ahead. A leader that cannot commit may need that member.
+	if leaderWorks && g.raft.role == roleLeader && !g.penalizer.clusterIsStuck() {
 		pause := g.cfg.Backoff << min(max(d.deposals-1, 0), maxDeposals)
 		if d.deposals > 0 && g.now < d.deposedAt+pause {
 			return false

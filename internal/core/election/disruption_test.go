@@ -1,6 +1,7 @@
 package election
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ type disruptiveMember struct {
 	duration         time.Duration
 	behind           bool // the attacker's log is behind when the attack begins
 	leaderCrashes    bool // the leader crashes when the attack begins
+	lies             bool // the attacker's row explains every campaign, so it is never penalized
 	unknownPositions bool // No member knows its log position, so raft's timers decide elections.
 	// attack performs one step of the attack. If it is nil, force is used.
 	attack func(w *world, bad *node, time int)
@@ -36,6 +38,9 @@ func (k *disruptiveMember) play(t *testing.T, seed uint64) (writes, of, leaders 
 	w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
 	w.run(300*time.Millisecond, nil)
 	bad := w.nodes[k.voters-1]
+	if k.lies {
+		bad.arb.raft.toldTerm = math.MaxUint64
+	}
 	with := k.attack
 	if with == nil {
 		with = force
@@ -137,10 +142,13 @@ func TestWritesContinueDespiteDisruptiveMember(t *testing.T) {
 		k := c.attacker
 		k.mode, k.duration = On, max(k.duration, 6*time.Second)
 		for seed := range sweep.Size[uint64](1, 5) {
-			got, of, leaders := k.play(t, seed)
-			t.Logf("%s, seed %d: %d of %d writes, %d leaders", c.name, seed, got, of, leaders)
-			if got*100 < of*c.percent || leaders > c.leaders {
-				t.Errorf("%s, seed %d: too few writes or too many leaders: %d of %d writes, %d leaders", c.name, seed, got, of, leaders)
+			for _, lies := range []bool{false, true} {
+				k.lies = lies
+				got, of, leaders := k.play(t, seed)
+				if got*100 < of*c.percent || leaders > c.leaders {
+					t.Errorf("%s, lying %v, seed %d: too few writes or too many leaders: %d of %d writes, %d leaders",
+						c.name, lies, seed, got, of, leaders)
+				}
 			}
 		}
 	}
@@ -178,7 +186,7 @@ func TestRepeatedCampaignsBlockMostWritesWithoutCampaignRateLimit(t *testing.T) 
 		}
 	}
 	for _, voters := range []int{3, 5} {
-		k := disruptiveMember{voters: voters, mode: On, every: 50 * ms, duration: 6 * time.Second, behind: true, tamper: forget}
+		k := disruptiveMember{voters: voters, mode: On, every: 50 * ms, duration: 6 * time.Second, behind: true, lies: true, tamper: forget}
 		if got, of, _ := k.play(t, 1); got*2 > of {
 			t.Errorf("%d members: %d of %d writes committed without the campaign rate limit, so the attack does not test it", voters, got, of)
 		}

@@ -55,4 +55,6 @@
 //   - E3: No message is held for longer than Config.Hold, or Config.MaxHold on a slow network.
 //   - E4: A member gives at most one endorsement per attempt. After a restart it abstains until
 //     every attempt in which it may have endorsed is over.
+//   - E5: A member is penalized only after it has itself forced a campaign that its row does not
+//     explain, and only while the cluster works without it.
 package election

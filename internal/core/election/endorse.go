@@ -308,6 +308,7 @@ func (e *endorser) nominate() {
 		e.rejectOwnPreVote()
 	}
 
+	e.raft.toldToCampaign(term)
 	self := uint64(e.cfg.Self)
 	e.output.Inject = &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &self, To: &self, Term: &term}
 }

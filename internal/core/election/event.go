@@ -60,7 +60,8 @@ const (
 	EventAttemptTimeout
 	// EventDisruptive reports that Member campaigns more often than raft would, without having been
 	// chosen by a majority. Its campaigns are dropped, and for Config.Backoff after each of them so
-	// are its responses with a higher term.
+	// are its responses with a higher term. If Took is not 0, Member has forced a campaign that nobody
+	// asked for, and both are dropped for up to that long.
 	EventDisruptive
 	// EventRefused reports that a response from Member was dropped because it would have raised the
 	// local raft to Term. It is emitted at most once per Config.Backoff and member.

@@ -29,6 +29,7 @@ type peer struct {
 	ledAt      time.Duration // detector: when the peer last sent raft a message as its leader
 	answers    answers       // detector
 	preVote    peerPreVote   // pledge and preVotes
+	record     record        // penalizer
 	disruption disruption    // disruptionGuard
 	rtt        rttEstimator  // scaler
 }

@@ -23,6 +23,11 @@ type localRaft struct {
 	position     position
 	preVoteTerm  uint64 // term of raft's last pre-vote
 	lastCampaign claim  // last candidate and term for which raft received or sent a vote request
+	commit       uint64 // highest commit index that raft has sent as the leader
+
+	// toldTerm is the highest term for which raft may have been told to campaign, by this member's
+	// nomination, by a peer, or before this process started. A correct raft forces no campaign above it.
+	toldTerm uint64
 
 	progress uint64 // counts the iterations of the Ready loop
 	health   Health
@@ -33,8 +38,16 @@ type localRaft struct {
 
 // enterTerm records that raft has adopted a higher term, in which it begins as a follower.
 func (r *localRaft) enterTerm(term uint64) {
+	if r.term == 0 {
+		r.toldTerm = max(r.toldTerm, term)
+	}
 	r.term = term
 	r.role = roleFollower
+}
+
+// toldToCampaign records that raft receives a MsgTimeoutNow of the given term.
+func (r *localRaft) toldToCampaign(term uint64) {
+	r.toldTerm = max(r.toldTerm, term+1)
 }
 
 // receivedFromLeader records an append, snapshot or heartbeat of raft's current term.
@@ -54,6 +67,7 @@ func (r *localRaft) receivedFromLeader(m *raftpb.Message) {
 // sentAsLeader records an outgoing append, snapshot or heartbeat.
 func (r *localRaft) sentAsLeader(m *raftpb.Message) {
 	r.role = roleLeader
+	r.commit = max(r.commit, m.GetCommit())
 	if m.GetType() == raftpb.MsgApp {
 		r.position.appended(m)
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
-// The election section of a row (sectionid.Election, version 1) has the following layout. All
+// The election section of a row (sectionid.Election, version 2) has the following layout. All
 // numbers are little-endian. The last column states how a field may change within one incarnation.
 //
 //	offset  size  field                 allowed changes
@@ -34,12 +35,14 @@ import (
 //	   104     8  attempt timeout       any; the current value in nanoseconds
 //	   112     8  election timeout      none; the configured value in nanoseconds
 //	   120    8n  peer IDs              any
+//	120+8n     8  told term             any; the highest term for which raft was told to campaign
 //
 // A position may decrease, because a new leader may truncate the log. Later versions append fields
-// after the IDs.
+// at the end. Version 1 lacks the told term, so its owner counts as told to campaign for any term.
 const (
-	sectionVersion  = 1
+	sectionVersion  = 2
 	sectionFixedLen = 120
+	toldTermLen     = 8
 )
 
 // Values of claim.kind: the term has no known candidate or leader, has a candidate, or has a
@@ -124,6 +127,7 @@ type section struct {
 	endorsement     endorsement
 	progress        uint64
 	transfer        fabric.MemberID
+	toldTerm        uint64
 	lower           entry
 	upper           entry
 	heard           uint64
@@ -166,7 +170,7 @@ func (s *section) hears(id fabric.MemberID) bool {
 }
 
 func (s *section) append(dst []byte) []byte {
-	var room [sectionFixedLen + 8*MaxMembers]byte
+	var room [sectionFixedLen + 8*MaxMembers + toldTermLen]byte
 	v := room[:0]
 
 	le := binary.LittleEndian
@@ -190,6 +194,7 @@ func (s *section) append(dst []byte) []byte {
 	for _, id := range s.ids {
 		v = le.AppendUint64(v, uint64(id))
 	}
+	v = le.AppendUint64(v, s.toldTerm)
 
 	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.Election, Version: sectionVersion, Value: v})
 }
@@ -198,16 +203,20 @@ func (s *section) append(dst []byte) []byte {
 func (s *section) parse(raw *fabric.Section) error {
 	le := binary.LittleEndian
 	b := raw.Value
-	if raw.Version < sectionVersion || len(b) < sectionFixedLen {
+	if raw.Version == 0 || len(b) < sectionFixedLen {
 		return fmt.Errorf("election state is truncated or has an unsupported version: version %d, %d bytes",
 			raw.Version, len(b))
 	}
 
 	// A later version may have more fields and flags.
-	sameVersion := raw.Version == sectionVersion
+	knownVersion := raw.Version <= sectionVersion
+	hasToldTerm := raw.Version > 1
 	n := le.Uint32(b[36:])
 	want := sectionFixedLen + 8*int(n)
-	tooLong := sameVersion && len(b) > want
+	if hasToldTerm {
+		want += toldTermLen
+	}
+	tooLong := knownVersion && len(b) > want
 	if n > MaxMembers || len(b) < want || tooLong {
 		return fmt.Errorf("election state of version %d lists %d members, which does not match its length of %d bytes",
 			raw.Version, n, len(b))
@@ -227,6 +236,7 @@ func (s *section) parse(raw *fabric.Section) error {
 		},
 		progress:        le.Uint64(b[48:]),
 		transfer:        fabric.MemberID(le.Uint64(b[56:])),
+		toldTerm:        math.MaxUint64,
 		lower:           entry{term: le.Uint64(b[64:]), index: le.Uint64(b[72:])},
 		upper:           entry{term: le.Uint64(b[80:]), index: le.Uint64(b[88:])},
 		heard:           le.Uint64(b[96:]),
@@ -237,8 +247,11 @@ func (s *section) parse(raw *fabric.Section) error {
 	for i := range int(n) {
 		s.ids = append(s.ids, fabric.MemberID(le.Uint64(b[sectionFixedLen+8*i:])))
 	}
+	if hasToldTerm {
+		s.toldTerm = le.Uint64(b[want-toldTermLen:])
+	}
 
-	if sameVersion && (s.flags&^knownFlags != 0 || s.heard>>n != 0) {
+	if knownVersion && (s.flags&^knownFlags != 0 || s.heard>>n != 0) {
 		return fmt.Errorf("reserved bits are set: flags %#x, mask %#x for %d members", s.flags, s.heard, n)
 	}
 	return s.validate()
@@ -265,7 +278,7 @@ func (s *section) validate() error {
 // needsPublishing reports whether s differs from old in a way that peers must see immediately.
 func (s *section) needsPublishing(old *section) bool {
 	switch {
-	case s.claim != old.claim || s.transfer != old.transfer:
+	case s.claim != old.claim || s.transfer != old.transfer || s.toldTerm != old.toldTerm:
 		return true
 	case s.flags != old.flags || s.endorsement != old.endorsement:
 		return true

@@ -320,6 +320,14 @@ var Attacks = []Attack{
 		raft:       propose(raftpb.EntryConfChangeV2, addLearner()),
 	},
 	{
+		Name:       "endless-campaigns",
+		About:      "is a follower, and forces a campaign against every leader",
+		Prevented:  true,
+		AsFollower: true,
+		NeedsEtcd:  true,
+		raft:       forceCampaigns,
+	},
+	{
 		Name:      "bit-flip",
 		About:     "has a flipped bit in a value on its disk",
 		Want:      Damaged,
@@ -524,6 +532,16 @@ func propose(typ raftpb.EntryType, data []byte) func(*Member, []*raftpb.Message)
 			Entries: []*raftpb.Entry{{Type: &typ, Data: data}},
 		})
 	}
+}
+
+// forceCampaigns tells the attacker's own raft to campaign, once per SendInterval. Raft obeys a message
+// without a term whenever it is a follower.
+func forceCampaigns(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
+	if len(msgs) == 0 {
+		self := uint64(l.self)
+		l.injected = append(l.injected, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &self, To: &self})
+	}
+	return msgs
 }
 
 // addLearner returns an encoded ConfChangeV2 that raft accepts.

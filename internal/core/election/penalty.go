@@ -1,0 +1,177 @@
+package election
+
+import (
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// This file penalizes a member that forces campaigns. The rate limit in disruption.go does not stop
+// a member that campaigns only once against each leader. Its response deposes that leader, like the
+// response of a correct member that returns with a higher term, and it repeats that with the next.
+//
+// The two differ in how the campaign began. A correct raft forces a campaign, which overrides the
+// leader's lease, only when it is told to by MsgTimeoutNow. The member's row then says so; see
+// localRaft.toldTerm. A forced campaign without such an explanation is an offense. Every voter
+// receives the vote request and keeps its own record, so a new leader continues where the previous
+// one stopped. A record rests only on the offender's own messages and its own row (invariant E5).
+//
+// See "Members that keep campaigning" in docs/design/elections.md.
+
+const (
+	// The first offense earns firstPenalty, and each further one penaltyFactor times the previous penalty,
+	// up to maxPenalty.
+	firstPenalty  = 15 * time.Second
+	penaltyFactor = 4
+	maxPenalty    = 4 * time.Minute
+	// A record is forgotten if no offense follows for recordMemory after the end of its penalty.
+	recordMemory = 10 * time.Minute
+)
+
+// A penalizer keeps the record of each peer, and decides whether its penalty is in force.
+type penalizer struct {
+	facts
+	detector   *detector
+	abstention *abstention
+	endorser   *endorser
+
+	// workedAt is when the cluster was last seen to work, and commit is the local raft's commit index
+	// at that time.
+	workedAt time.Duration
+	commit   uint64
+}
+
+// A record holds the offenses of one peer. The zero value is that of a peer without any.
+type record struct {
+	forcedTerm  uint64 // term of the peer's latest forced campaign that is unexplained
+	highestTerm uint64 // highest term that the peer has used in an offense
+
+	penalty  time.Duration // length of the latest penalty
+	until    time.Duration // when that penalty ends
+	reported bool          // an event has announced it
+}
+
+// hasRecord reports whether the peer has committed an offense that is not forgotten yet.
+func (z *penalizer) hasRecord(p *peer) bool {
+	return p.record.forcedTerm != 0 && z.now < p.record.until+recordMemory
+}
+
+// isRequested reports whether this member has endorsed id, or knows of a transfer to it.
+func (z *penalizer) isRequested(id fabric.MemberID) bool {
+	return z.endorser.recentlyEndorsed(id) || z.leader.isSuccessor(id)
+}
+
+// noteVoteRequest records an offense if m belongs to a forced campaign that nothing explains. The
+// request may have overtaken the row that does, in which case noteRow will clear the record.
+func (z *penalizer) noteVoteRequest(p *peer, m *raftpb.Message) {
+	// A peer without an active arbiter has no way to explain its campaigns.
+	if z.mode == Off || !forced(m) || !p.announces(flagActs) {
+		return
+	}
+
+	term := m.GetTerm()
+	if term <= p.row.toldTerm || z.isRequested(p.id) {
+		return
+	}
+
+	if !z.hasRecord(p) {
+		p.record = record{}
+	}
+	p.record.forcedTerm = max(p.record.forcedTerm, term)
+	z.noteOffense(p, term)
+}
+
+// noteTerm records that the peer has used a term in a response or in its row. For a peer with a
+// record, any term above the claim is an offense, because the response that would depose the leader
+// can overtake the vote request.
+func (z *penalizer) noteTerm(p *peer, term uint64) {
+	if z.hasRecord(p) && term > z.leader.claim.term && !z.isRequested(p.id) {
+		z.noteOffense(p, term)
+	}
+}
+
+// noteOffense begins the peer's next penalty, unless it has already used the term or is still serving one.
+func (z *penalizer) noteOffense(p *peer, term uint64) {
+	r := &p.record
+	if term <= r.highestTerm {
+		return
+	}
+
+	if !z.isServing(p) {
+		r.penalty = min(max(r.penalty*penaltyFactor, firstPenalty), maxPenalty)
+		r.until = z.now + r.penalty
+		r.reported = false
+	}
+	r.highestTerm = term
+}
+
+// noteRow clears the record if the peer's row explains its campaign. If the row shows the campaign
+// without explaining it, the offense is certain, and noteRow reports the penalty.
+func (z *penalizer) noteRow(p *peer) {
+	r := &p.record
+	if p.row.toldTerm >= r.forcedTerm {
+		*r = record{}
+		return
+	}
+	z.noteTerm(p, p.row.claim.term)
+
+	isCertain := p.row.claim.term >= r.forcedTerm
+	if isCertain && !r.reported && z.isServing(p) {
+		r.reported = true
+		z.event(Event{Kind: EventDisruptive, Member: p.id, Term: r.highestTerm, Took: r.penalty})
+	}
+}
+
+// claimAdopted gives a new leader time to commit, and clears its record, because a majority has elected it.
+func (z *penalizer) claimAdopted(c claim) {
+	if c.kind != claimLead {
+		return
+	}
+
+	z.workedAt = z.now
+	if p := z.roster.peer(c.member); p != nil {
+		p.record = record{}
+	}
+}
+
+// isServing reports whether the peer has a penalty that has not ended. A penalty ends early when a
+// leader reaches the peer's term, because the peer can then follow without disturbing anybody.
+func (z *penalizer) isServing(p *peer) bool {
+	return z.now < p.record.until && p.record.highestTerm > z.leader.lastLeaderTerm
+}
+
+// isPenalized reports whether the peer serves a penalty that is not suspended.
+func (z *penalizer) isPenalized(p *peer) bool {
+	if !z.isServing(p) || z.clusterIsStuck() {
+		return false
+	}
+	return !z.detector.suspects || z.othersCanElect()
+}
+
+// othersCanElect reports whether a majority can endorse a nominee without the members that serve a penalty.
+func (z *penalizer) othersCanElect() bool {
+	return z.roster.majority(func(id fabric.MemberID) bool {
+		p := z.roster.peer(id)
+		isServing := p != nil && z.isServing(p)
+		return !isServing && z.abstention.canEndorse(id)
+	})
+}
+
+// update notes whether the cluster works: a majority follows the leader and, if this member is that
+// leader, its entries are being committed.
+func (z *penalizer) update() {
+	uncommitted := z.raft.role == roleLeader && z.raft.position.lower.index > z.raft.commit
+	waiting := uncommitted && z.raft.commit == z.commit
+	if z.detector.leaderHealthy() && !waiting {
+		z.workedAt = z.now
+		z.commit = z.raft.commit
+	}
+}
+
+// clusterIsStuck reports whether the cluster has not worked for a whole Config.Backoff. Members that
+// are heard may still be unable to vote or to store entries, and only this outcome shows that.
+func (z *penalizer) clusterIsStuck() bool {
+	return z.now >= z.workedAt+z.cfg.Backoff
+}
