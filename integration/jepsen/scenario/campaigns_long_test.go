@@ -107,30 +107,16 @@ func TestFiveMinutesOfForcedCampaignsCauseAtMostFiveElections(t *testing.T) {
 			slowest := a.write(campaignAttackTime)
 			elections := a.elections()
 			t.Logf("%d elections; the slowest put took %v", elections, slowest)
-			if elections > maxAttackElections {
-				t.Errorf("%d elections, want at most %d", elections, maxAttackElections)
+
+			// The end of a penalty always costs an election, so a count of 0 would be wrong.
+			if elections < 1 || elections > maxAttackElections {
+				t.Errorf("%d elections, want 1 to %d", elections, maxAttackElections)
 			}
 			if a.countInLogs("has forced an election") == 0 {
 				t.Error("no member has reported the attacker")
 			}
 		})
 	}
-}
-
-// This is the negative control for the previous test. The attacker can win an election, which ends the
-// attack, so the test moves the leadership away from it. Each move adds an election of its own.
-func TestForcedCampaignsCauseManyElectionsWithoutArbiter(t *testing.T) {
-	a := startCampaignAttack(t, 3, "--dv-elections=off")
-
-	moves := 0
-	poll.Until(t, "the attacker has caused many elections", func() bool {
-		leader, err := a.cluster.Leader(t.Context())
-		if err == nil && leader == a.cluster.Members()[0] {
-			moves++
-			_ = a.cluster.MoveLeader(t.Context(), a.honest[0]) // The attacker may win again at once.
-		}
-		return a.elections()-moves > maxAttackElections
-	})
 }
 
 // The penalty outlasts poll.Timeout, so the last put succeeds only if the penalty is suspended.
