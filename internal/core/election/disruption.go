@@ -153,22 +153,12 @@ func (g *disruptionGuard) exceedsRate(p *peer) bool {
 	return g.within(g.cfg.Backoff, p.disruption.tooSoonAt)
 }
 
-// isDisruptive reports whether the peer's higher terms are kept from raft. They never are while this
-// member hears no majority without such peers.
+// isDisruptive reports whether the peer's higher terms are kept from raft.
 //
-// Unlike a penalty, the rate limit applies even if the other members cannot agree on a nominee. They
-// then depend on raft's timers, which each campaign would reset.
+// Unlike a penalty, the rate limit applies even if the cluster needs the peer. Each of its campaigns
+// would reset raft's timers, so that no leader could be elected at all.
 func (g *disruptionGuard) isDisruptive(p *peer) bool {
-	if g.mode == Off || !g.isRestricted(p) {
-		return false
-	}
-	return g.roster.majorityWithSelf(func(other *peer) bool {
-		return !other.suspected() && !g.isRestricted(other)
-	})
-}
-
-func (g *disruptionGuard) isRestricted(p *peer) bool {
-	return g.exceedsRate(p) || g.penalizer.isPenalized(p)
+	return g.mode != Off && (g.exceedsRate(p) || g.penalizer.isPenalized(p))
 }
 
 // isSolicited reports whether a member's campaign is justified by this member's endorsement or by a
@@ -230,10 +220,6 @@ func (g *disruptionGuard) admitTerm(m *raftpb.Message) bool {
 		return false
 	case p == nil || g.isSolicited(p.id, m.GetTerm()):
 		return true
-	}
-
-	g.penalizer.noteTerm(p, m.GetTerm())
-	switch {
 	case g.isDisruptive(p):
 		return false
 	case m.GetTerm() <= g.leader.claim.term:
@@ -257,8 +243,8 @@ func (g *disruptionGuard) admitTerm(m *raftpb.Message) bool {
 	}
 
 	// The message would depose a healthy leader. The first time is allowed, because that is how raft
-	// reintegrates a member whose term is ahead. A leader that cannot commit may need that member.
-	if leaderWorks && g.raft.role == roleLeader && !g.penalizer.clusterIsStuck() {
+	// reintegrates a member whose term is ahead.
+	if leaderWorks && g.raft.role == roleLeader {
 		pause := g.cfg.Backoff << min(max(d.deposals-1, 0), maxDeposals)
 		if d.deposals > 0 && g.now < d.deposedAt+pause {
 			return false

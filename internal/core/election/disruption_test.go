@@ -233,6 +233,7 @@ func TestCampaignsArrivingTogetherAfterOutageAreNotRateLimited(t *testing.T) {
 		}
 		s := b.arbiters[2].publisher.last
 		s.claim = claim{9, 3, claimCampaign}
+		s.toldTerm = 10 // The campaigns earn no penalty.
 		if err := a.Row(b.now, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1 << 40, Sections: s.append(nil)}); err != nil {
 			t.Fatal(err)
 		}

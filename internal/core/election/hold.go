@@ -63,7 +63,7 @@ func (f *filter) admit(m *raftpb.Message) (v Verdict, until time.Duration) {
 	}
 
 	f.noteGrant(m)
-	if f.isOldGrant(m) || f.isOldVote(m) || f.isTransferWithoutTerm(m) {
+	if f.isOldGrant(m) || f.isOldVote(m) {
 		f.report(EventDiscarded, m, "")
 		return Discard, 0
 	}
@@ -278,12 +278,6 @@ func (f *filter) isOldGrant(m *raftpb.Message) bool {
 // isOldVote reports whether m requests a vote for a term below raft's. Raft would ignore it.
 func (f *filter) isOldVote(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgVote && m.GetTerm() < f.raft.term && f.mode == On
-}
-
-// isTransferWithoutTerm reports whether m is a MsgTimeoutNow of term 0, which no raft sends. Raft would obey
-// it in any term, so this member's row could not say for which term it was told to campaign.
-func (f *filter) isTransferWithoutTerm(m *raftpb.Message) bool {
-	return m.GetType() == raftpb.MsgTimeoutNow && m.GetTerm() == 0 && f.mode == On
 }
 
 // isOldTransfer reports whether a MsgTimeoutNow that was held during an election is obsolete. It

@@ -66,8 +66,13 @@ func (z *penalizer) isRequested(id fabric.MemberID) bool {
 // noteVoteRequest records an offense if m belongs to a forced campaign that nothing explains. The
 // request may have overtaken the row that does, in which case noteRow will clear the record.
 func (z *penalizer) noteVoteRequest(p *peer, m *raftpb.Message) {
+	// Without pre-vote, a member that is left out keeps raising its term with a stale log, and would
+	// hinder the election in which it is needed.
+	if z.mode == Off || !z.cfg.PreVote {
+		return
+	}
 	// A peer without an active arbiter has no way to explain its campaigns.
-	if z.mode == Off || !forced(m) || !p.announces(flagActs) {
+	if !forced(m) || !p.announces(flagActs) {
 		return
 	}
 
@@ -81,15 +86,6 @@ func (z *penalizer) noteVoteRequest(p *peer, m *raftpb.Message) {
 	}
 	p.record.forcedTerm = max(p.record.forcedTerm, term)
 	z.noteOffense(p, term)
-}
-
-// noteTerm records that the peer has used a term in a response or in its row. For a peer with a
-// record, any term above the claim is an offense, because the response that would depose the leader
-// can overtake the vote request.
-func (z *penalizer) noteTerm(p *peer, term uint64) {
-	if z.hasRecord(p) && term > z.leader.claim.term && !z.isRequested(p.id) {
-		z.noteOffense(p, term)
-	}
 }
 
 // noteOffense begins the peer's next penalty, unless it has already used the term or is still serving one.
@@ -115,9 +111,16 @@ func (z *penalizer) noteRow(p *peer) {
 		*r = record{}
 		return
 	}
-	z.noteTerm(p, p.row.claim.term)
 
-	isCertain := p.row.claim.term >= r.forcedTerm
+	// The vote request may come too late, after the response that deposes the leader, above all with
+	// ordered delivery. The row comes first, so it suffices against a peer that has a record.
+	c := p.row.claim
+	campaigns := c == campaignClaim(c.term, p.id)
+	if campaigns && z.hasRecord(p) && !z.isRequested(p.id) {
+		z.noteOffense(p, c.term)
+	}
+
+	isCertain := c.term >= r.forcedTerm
 	if isCertain && !r.reported && z.isServing(p) {
 		r.reported = true
 		z.event(Event{Kind: EventDisruptive, Member: p.id, Term: r.highestTerm, Took: r.penalty})
@@ -142,20 +145,24 @@ func (z *penalizer) isServing(p *peer) bool {
 	return z.now < p.record.until && p.record.highestTerm > z.leader.lastLeaderTerm
 }
 
-// isPenalized reports whether the peer serves a penalty that is not suspended.
+// isPenalized reports whether the peer serves a penalty that is not suspended. All penalties are suspended
+// while the cluster needs a member that serves one.
 func (z *penalizer) isPenalized(p *peer) bool {
 	if !z.isServing(p) || z.clusterIsStuck() {
 		return false
 	}
-	return !z.detector.suspects || z.othersCanElect()
+	if z.detector.suspects {
+		return z.majorityOfOthers(z.abstention.canEndorse)
+	}
+	return z.majorityOfOthers(z.roster.hears)
 }
 
-// othersCanElect reports whether a majority can endorse a nominee without the members that serve a penalty.
-func (z *penalizer) othersCanElect() bool {
+// majorityOfOthers reports whether f holds for a majority without the members that serve a penalty.
+func (z *penalizer) majorityOfOthers(f func(fabric.MemberID) bool) bool {
 	return z.roster.majority(func(id fabric.MemberID) bool {
 		p := z.roster.peer(id)
 		isServing := p != nil && z.isServing(p)
-		return !isServing && z.abstention.canEndorse(id)
+		return !isServing && f(id)
 	})
 }
 

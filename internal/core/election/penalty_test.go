@@ -154,7 +154,6 @@ func TestFiveMinutesOfForcedCampaignsCauseAtMostFiveElections(t *testing.T) {
 		{setup: setup{voters: 3, preVote: true}, interval: attackEvery},
 		{setup: setup{voters: 3, preVote: true, slowdown: 10}, interval: attackEvery},
 		{setup: setup{voters: 3, preVote: true}, interval: 7 * time.Second},
-		{setup: setup{voters: 3}, interval: attackEvery},
 		{setup: setup{voters: 5, preVote: true, lossy: true}, interval: attackEvery},
 	} {
 		for seed := range sweep.Size[uint64](1, 20) {
@@ -319,8 +318,13 @@ func TestPenaltyIsSuspendedWhenLeaderCannotCommit(t *testing.T) {
 }
 
 // rejoinTimes isolates a follower without pre-vote several times, and returns how long it takes to rejoin.
+// The arbiters assume pre-vote, or they would penalize nobody anyway.
 func rejoinTimes(t *testing.T, s setup) (times []time.Duration) {
 	c := newBusyCluster(t, s)
+	for _, n := range c.nodes {
+		n.arb.cfg.PreVote = true
+		n.arb.base.PreVote = true
+	}
 	away := c.nodes[len(c.nodes)-1]
 
 	for range 5 {
@@ -385,9 +389,6 @@ func TestNobodyCanEarnPenaltyForAnotherMember(t *testing.T) {
 	for name, attempt := range map[string]framing{
 		"a secret transfer":             tellToCampaign,
 		"a transfer by a forged leader": poseAsLeaderAndTell,
-		"a transfer without a term": func(attacker, victim, _ uint64) []*raftpb.Message {
-			return tellToCampaign(attacker, victim, 0)
-		},
 		"a higher term for the victim": func(attacker, victim, term uint64) []*raftpb.Message {
 			return poseAsLeaderAndTell(attacker, victim, term)[:1]
 		},
@@ -430,6 +431,104 @@ func TestVoteRequestThatOvertakesItsExplanationLeavesNoRecord(t *testing.T) {
 	}
 	if b.has(1, EventDisruptive) {
 		t.Error("the candidate was reported as disruptive")
+	}
+}
+
+// The offender's row announces its second campaign. Its response comes next, and its vote request last.
+func TestResponseThatOvertakesVoteRequestOfOffenderIsRefused(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	leader := b.arbiters[0]
+	leader.Receive(b.now, forcedVote(3, 1, 6))
+	b.lead(1, 7)
+	b.advance(100 * ms)
+
+	b.arbiters[2].Sent(b.now, []*raftpb.Message{forcedVote(3, 1, 8)})
+	b.exchange()
+	if got := leader.Receive(b.now, msg(raftpb.MsgAppResp, 3, 1, 8)); got != Discard {
+		t.Errorf("the verdict is %v, want Discard", got)
+	}
+}
+
+func TestForcedCampaignEarnsNoRecordIfItMayBeCorrect(t *testing.T) {
+	for name, arrange := range map[string]func(b *testCluster){
+		"the leader has announced the transfer": func(b *testCluster) {
+			b.arbiters[0].Sent(b.now, []*raftpb.Message{msg(raftpb.MsgTimeoutNow, 1, 3, 5)})
+		},
+		"the candidate's arbiter is off": func(b *testCluster) {
+			b.arbiters[2].SetMode(b.now, Off)
+		},
+		"the cluster has no pre-vote": func(b *testCluster) {
+			b.arbiters[1].cfg.PreVote = false
+		},
+	} {
+		b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+		arrange(b)
+		b.exchange()
+
+		observer := b.arbiters[1]
+		observer.Receive(b.now, forcedVote(3, 2, 6))
+		if observer.penalizer.hasRecord(observer.roster.peer(3)) {
+			t.Errorf("%s: the candidate has a record", name)
+		}
+	}
+}
+
+func TestPenaltyEndsWhenLeaderReachesOffendersTermAndRecordWhenOffenderIsElected(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	observer := b.arbiters[1]
+	offender := observer.roster.peer(3)
+	observer.Receive(b.now, forcedVote(3, 2, 6))
+
+	b.lead(1, 6)
+	if observer.penalizer.isServing(offender) {
+		t.Error("the penalty continues although the offender can follow the leader")
+	}
+	if !observer.penalizer.hasRecord(offender) {
+		t.Error("the new leader has cleared the record")
+	}
+
+	b.lead(3, 7)
+	if observer.penalizer.hasRecord(offender) {
+		t.Error("the record remains although the offender leads")
+	}
+}
+
+func TestTermsOfOtherMembersDoNotCountAgainstFormerOffender(t *testing.T) {
+	c := newBusyCluster(t, setup{voters: 5, preVote: true})
+	offender := c.penalizeLast()
+	c.wait(firstPenalty + time.Second)
+	reports := c.seen[EventDisruptive]
+
+	for range 10 {
+		leader := c.leader()
+		leader.rn.TransferLeader(leader.id%4 + 1)
+		c.pump(leader)
+		c.wait(1200 * ms)
+	}
+
+	forger := c.node(c.leader().id%4 + 1)
+	c.route(forger, msg(raftpb.MsgHeartbeat, forger.id, offender.id, c.highest()+1))
+	c.wait(time.Second)
+	if got := c.seen[EventDisruptive] - reports; got != 0 {
+		t.Errorf("the former offender was reported %d more times, want 0", got)
+	}
+}
+
+// The penalty is suspended here, so only the rate limit keeps the campaigns from resetting raft's timers forever.
+func TestClusterCommitsAlthoughItNeedsMemberThatKeepsCampaigning(t *testing.T) {
+	commits := 0
+	for seed := range uint64(5) {
+		c := newBusyCluster(t, setup{seed: seed, voters: 4, preVote: true})
+		c.crash(c.nodes[2], false)
+		before := len(c.committed)
+
+		c.repeat(300*ms, func() { c.forceCampaign(c.nodes[1]) })
+		c.wait(30 * time.Second)
+		commits += len(c.committed) - before
+	}
+
+	if commits == 0 {
+		t.Error("nothing was committed")
 	}
 }
 

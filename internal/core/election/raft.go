@@ -45,7 +45,8 @@ func (r *localRaft) enterTerm(term uint64) {
 	r.role = roleFollower
 }
 
-// toldToCampaign records that raft receives a MsgTimeoutNow of the given term.
+// toldToCampaign records that raft receives a MsgTimeoutNow of the given term. The transport
+// refuses one without a term, which raft would obey in any term.
 func (r *localRaft) toldToCampaign(term uint64) {
 	r.toldTerm = max(r.toldTerm, term+1)
 }

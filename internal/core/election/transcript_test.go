@@ -285,6 +285,10 @@ func describeEvent(e Event) string {
 		return fmt.Sprintf("holds back the campaign of n%d (%s)", e.Member, e.Reason)
 	case EventDiscarded:
 		return fmt.Sprintf("discards the campaign of n%d", e.Member)
+	case EventRefused:
+		return fmt.Sprintf("drops a response of n%d with term %d", e.Member, e.Term)
+	case EventDisruptive:
+		return fmt.Sprintf("penalizes n%d for %v", e.Member, e.Took)
 	case EventAbstained:
 		return fmt.Sprintf("abstains (%s)", e.Reason)
 	}
