@@ -3,6 +3,8 @@ package simulate
 import (
 	"math/rand/v2"
 	"time"
+
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // clients generates puts and gets on registers. Each client has one call in flight, and sends it to
@@ -34,6 +36,8 @@ type call struct {
 	minIndex   uint64 // for a get, the highest index of a previously acknowledged put
 	isReadBack bool   // the call reads back a put of the same client, which does not wait for the result
 	isProbe    bool   // the call measures an outage; see labLoad
+
+	measured *timeline.Write // nil unless the latency of the call is measured
 }
 
 const (

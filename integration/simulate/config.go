@@ -78,6 +78,7 @@ type Config struct {
 	Trace func(at time.Duration, what string)
 
 	lab    *Lab
+	log    *labLog
 	attack *attackRun
 	hooks  hooks
 }

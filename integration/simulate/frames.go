@@ -261,6 +261,7 @@ func (n *node) receive(from fabric.MemberID, m *raftpb.Message, h wire.ProposalH
 	case engine.IsAttempt(m):
 		n.offerAttempt(from, m)
 	default:
+		n.c.trial.received(m, false)
 		n.offer(from, m)
 	}
 }
@@ -275,6 +276,7 @@ func (n *node) deliverOrdered(a *wire.OrderedMessage) {
 	}
 
 	n.c.report.OrderedMessages++
+	n.c.trial.received(m, true)
 	n.sim.After(0, func() {
 		n.offer(fabric.MemberID(m.GetFrom()), m)
 		n.settle()

@@ -60,6 +60,9 @@ type Lab struct {
 	// Rate is the number of writes per second, and Size the size of each write in bytes.
 	Rate int
 	Size int
+
+	// KeepLog fills LabResult.Log. It does not change the trial.
+	KeepLog bool
 }
 
 // A LabResult holds the measurements of one RunLab call, counted from the start of the timeline.
@@ -76,6 +79,13 @@ type LabResult struct {
 	// next leader. It is -1 if there was none.
 	TimeToLeader time.Duration
 
+	// Latencies describes the writes of the workload.
+	Latencies timeline.Latencies
+	// Orderable counts the appends, vote requests and leadership transfers that the members have received.
+	// Ordered counts those that ordered delivery has carried.
+	Orderable int
+	Ordered   int
+
 	Outages  timeline.Outages
 	Acked    int    // writes of the workload
 	Probes   int    // acknowledged writes that measured outages
@@ -88,6 +98,8 @@ type LabResult struct {
 	HasLeader bool
 	Failures  []Failure
 	Hash      uint64
+	// Log holds the events of the warm-up and the timeline, if Lab.KeepLog or Config.Trace is set.
+	Log []LabEvent
 }
 
 // Validate returns an error that lists all invalid fields of l.
@@ -136,6 +148,10 @@ func RunLab(cfg Config, lab Lab) (*LabResult, error) {
 		cfg.Ordered = false
 	}
 
+	if lab.KeepLog || cfg.Trace != nil {
+		cfg.log = &labLog{}
+	}
+
 	timeouts := &zerosFirst{over: !cfg.alignsTimers(), then: stream(cfg.Seed, streamRaft)}
 	defer seedEntropy(rand.New(timeouts))()
 	c, err := newCluster(cfg)
@@ -151,6 +167,7 @@ func RunLab(cfg Config, lab Lab) (*LabResult, error) {
 
 	c.finish()
 	t.result.Hash = c.report.Hash
+	t.result.Log = cfg.log.since(t.start)
 	t.result.Failures = c.report.Failures
 	return &t.result, nil
 }
@@ -238,6 +255,7 @@ func (t *labTrial) run() {
 	r := &t.result
 	t.elections.close(false)
 	r.Outages = t.load.meter.Outages(t.now())
+	r.Latencies = t.load.latency.Latencies(t.now())
 	r.Terms = max(t.highestTerm(), term) - term
 	r.Messages = c.report.Messages - messages
 	r.Bytes = t.bytesSent() - bytes

@@ -69,6 +69,18 @@ func (t *labTrial) stepped(request *raftpb.Message) {
 	}
 }
 
+// received records that a message has arrived, through ordered delivery or directly. t may be nil.
+func (t *labTrial) received(m *raftpb.Message, ordered bool) {
+	if t == nil || !t.started() || !isOrderedKind(m) {
+		return
+	}
+
+	t.result.Orderable++
+	if ordered {
+		t.result.Ordered++
+	}
+}
+
 // elected records that n became the leader.
 func (t *labTrial) elected(n *node) {
 	if !t.started() || n.term <= t.elections.term {

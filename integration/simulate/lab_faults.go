@@ -91,6 +91,9 @@ func (f *labFaults) advance() {
 	}
 
 	for _, action := range f.player.Advance(f.t.now(), leader) {
+		f.t.c.cfg.log.add(f.t.c, LabEvent{Fault: &action})
+		f.t.load.latency.Observe(action)
+
 		if action.End {
 			f.end(action.Injection)
 		} else {
@@ -106,7 +109,6 @@ func (f *labFaults) advance() {
 }
 
 func (f *labFaults) begin(in *timeline.Injection) {
-	f.t.c.trace("%v begins", in)
 	f.first = min(f.first, f.t.now())
 
 	inject := memberFaultOf(in.Fault)
@@ -118,7 +120,6 @@ func (f *labFaults) begin(in *timeline.Injection) {
 }
 
 func (f *labFaults) end(in *timeline.Injection) {
-	f.t.c.trace("%v ends", in)
 	for _, end := range f.ends[in] {
 		end()
 	}

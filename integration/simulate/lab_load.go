@@ -12,14 +12,16 @@ type labLoad struct {
 	t *labTrial
 
 	// These fields are nil until the timeline starts.
-	meter *timeline.OutageMeter
-	alarm *labAlarm
+	meter   *timeline.OutageMeter
+	alarm   *labAlarm
+	latency *timeline.LatencyMeter
 }
 
-// measure starts to measure outages.
+// measure starts to measure outages and latencies.
 func (l *labLoad) measure(leader *member) {
 	l.meter = timeline.NewOutageMeter(l.roundTrip(leader, nil), leader.node.term)
 	l.alarm = l.t.newAlarm(l.probe)
+	l.latency = timeline.NewLatencyMeter(l.t.c.cfg.Members)
 }
 
 // roundTrip returns the time in which the leader hears from a majority under the active injections.
@@ -65,21 +67,28 @@ func (l *labLoad) write(m *member, isProbe bool) {
 		l.meter.Began(l.t.now())
 		l.alarm.set(l.meter.Deadline())
 	}
+
+	var measured *timeline.Write
+	if l.latency != nil && !isProbe {
+		measured = l.latency.Began(l.t.now(), m.rank)
+	}
 	if m.dead {
+		measured.Failed()
 		return
 	}
 
 	clients := l.t.c.clients
 	number := uint64(len(clients.calls) + 1)
 	put := &call{
-		cs:      clients,
-		number:  number,
-		key:     uint8(number % keys),
-		put:     true,
-		begun:   clients.tick(),
-		at:      l.t.c.net.Now(),
-		by:      m,
-		isProbe: isProbe,
+		cs:       clients,
+		number:   number,
+		key:      uint8(number % keys),
+		put:      true,
+		begun:    clients.tick(),
+		at:       l.t.c.net.Now(),
+		by:       m,
+		isProbe:  isProbe,
+		measured: measured,
 	}
 	clients.calls = append(clients.calls, put)
 
@@ -97,6 +106,7 @@ func (l *labLoad) propose(n *node, put *call) {
 	if !n.propose(put, cmd.encode(l.t.Size)) {
 		put.over = true
 		put.rejected = true
+		put.measured.Failed()
 	}
 }
 
@@ -113,6 +123,7 @@ func (l *labLoad) answered(put *call) {
 		t.result.Acked++
 	}
 
+	put.measured.Acked(t.now())
 	l.meter.Acked(t.now(), put.at-t.start, put.by.node.term)
 	if leader := t.c.leader(); leader != nil && t.c.hasSites() {
 		l.meter.Adapt(l.roundTrip(leader, t.faults.player.Active()))

@@ -21,6 +21,8 @@ const (
 // A Figure describes a plot of a run. Every swept dimension is either By, Over, fixed by Where, or has a
 // panel for each of its values, so that each point stands for one cell and side.
 type Figure struct {
+	// Title replaces the name of the scenario, unless it is empty.
+	Title string
 	// Metrics lists what is plotted, as METRIC.STATISTIC. A metric alone stands for its median.
 	Metrics []string
 	// By is the dimension whose values are the series. The default is the transport if that is swept.
@@ -161,7 +163,7 @@ func appendNew[T comparable](all []T, x T) []T {
 
 // title names the scenario and the selected values.
 func (d *drawing) title() string {
-	words := []string{d.sum.Spec.Name}
+	words := []string{cmp.Or(d.Title, d.sum.Spec.Name)}
 	for _, name := range slices.Sorted(maps.Keys(d.Where)) {
 		words = append(words, name+"="+d.Where[name])
 	}

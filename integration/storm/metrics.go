@@ -46,6 +46,14 @@ var metrics = []metric{
 	},
 	{name: "split_votes", unit: "rounds", about: "rounds that did not produce a leader", simulatedOnly: true},
 	{name: "ops", unit: "1/s", about: "acknowledged writes of the workload per second"},
+	{name: "latency", unit: "ms", about: "median latency of the workload's writes"},
+	{name: "tail_latency", unit: "ms", about: "99th percentile of that latency"},
+	{
+		name:          "ordered",
+		unit:          "%",
+		about:         "share of appends, vote requests and transfers that arrived by ordered delivery",
+		simulatedOnly: true,
+	},
 	{
 		name:          "messages_per_op",
 		unit:          "messages",

@@ -128,6 +128,8 @@ func (s *Spec) realResult(trial uint64, r *clusterbench.TrialResult) Result {
 		"elections":      float64(r.Elections),
 		"terms":          float64(r.Terms),
 		"ops":            float64(r.Acked) / s.Duration.Seconds(),
+		"latency":        optionalMillis(r.Latencies.Median),
+		"tail_latency":   optionalMillis(r.Latencies.P99),
 		"missed":         float64(r.Missed),
 	})
 }

@@ -22,6 +22,9 @@ const (
 // ReportFile is the name of the HTML report in a run's directory.
 const ReportFile = "report.html"
 
+// TrialFile is the name of the report's picture of one trial for each transport.
+const TrialFile = "trial.svg"
+
 // OutageMetrics are the statistics in the first plot of a report.
 var OutageMetrics = []string{"unavailable.p50", "downtime.p50", "elections.mean"}
 
@@ -32,6 +35,7 @@ var plots = []struct {
 }{
 	{file: "outages.svg", metrics: OutageMetrics},
 	{file: "elections.svg", metrics: []string{"time_to_leader.p50", "terms.p99", "rounds.max"}},
+	{file: "writes.svg", metrics: []string{"latency.p50", "tail_latency.p50", "ops.p50"}},
 }
 
 //go:embed report.html
@@ -40,7 +44,8 @@ var pageSource string
 var page = template.Must(template.New("report").Parse(pageSource))
 
 // Report writes results.json, the plots, report.html and the replay commands to the run's directory.
-// tool is the binary name used in the replay commands.
+// tool is the binary name used in the replay commands. To draw a trial for each transport, Report simulates
+// those trials again.
 func (sum *Summary) Report(dir, tool string) error {
 	meta, err := ReadMeta(dir)
 	if err != nil {
@@ -56,6 +61,13 @@ func (sum *Summary) Report(dir, tool string) error {
 	}
 
 	var figures []template.HTML
+	if svg, err := sum.drawExample(); errors.Is(err, errNoExample) {
+		figures = append(figures, template.HTML("("+template.HTMLEscapeString(err.Error())+")"))
+	} else {
+		write(TrialFile, svg, err)
+		figures = append(figures, template.HTML(svg)) // drawExample has escaped all text.
+	}
+
 	for _, p := range plots {
 		svg, err := sum.Draw(Figure{Metrics: p.metrics})
 		if !errors.Is(err, ErrNothingToDraw) {

@@ -82,7 +82,7 @@ expect:
 		}
 		return b
 	}
-	for _, name := range []string{"outages.svg", "elections.svg"} {
+	for _, name := range []string{"outages.svg", "elections.svg", "writes.svg"} {
 		b := read(name)
 		wellFormed(t, name, b)
 		for _, want := range []string{"stock", "dv", "prefers-color-scheme:dark"} {

@@ -1,6 +1,9 @@
 package storm
 
-import "encoding/json"
+import (
+	"encoding/json"
+	"strings"
+)
 
 // SchemaFile is the path of the published schema, relative to the repository root.
 const SchemaFile = "docs/examples/storm.schema.json"
@@ -93,7 +96,8 @@ func schema() object {
 			"items":    object{"type": "string"},
 			"description": "Conditions on the results of each cell, which determine the exit status: " +
 				"METRIC.STATISTIC <= VALUE, optionally followed by " +
-				"\"* baseline\" and \"where DIMENSION = VALUE and ...\".",
+				"\"* baseline\" and \"where DIMENSION = VALUE and ...\". " +
+				"The metrics are " + strings.Join(Metrics(), ", ") + ".",
 		},
 	}
 	return object{

@@ -13,6 +13,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/timeline"
 )
 
 // maxPrintedRows bounds the table that Summary.Write prints. The report has all rows.
@@ -145,11 +146,17 @@ func (sum *Summary) measured() iter.Seq2[int, Side] {
 }
 
 // tableColumns lists the statistics of the table that follow the median of the metric unavailable.
-var tableColumns = []string{"unavailable.p99", "downtime.p50", "elections.mean", "terms.p99", "rounds.max", "ops.p50"}
+var tableColumns = []string{
+	"unavailable.p99", "downtime.p50", "elections.mean", "terms.p99", "rounds.max", "ops.p50",
+	"latency.p50", "tail_latency.p50",
+}
 
 // table returns a header, followed by a row for each cell and side.
 func (sum *Summary) table() [][]string {
 	columns := tableColumns
+	if slices.Contains(sum.Spec.values("delivery", nil), "ordered") {
+		columns = slices.Concat(columns, []string{"ordered.min"})
+	}
 	if slices.ContainsFunc(sum.Sides, func(t Totals) bool { return t.Missed > 0 }) {
 		columns = slices.Concat(columns, []string{"missed.sum"})
 	}
@@ -195,7 +202,8 @@ func formatMedian(values measure.Values) string {
 }
 
 // tableNote explains the table.
-const tableNote = "Times are in ms. The median in each row has its confidence interval in parentheses.\n" +
+var tableNote = "Times are in ms. The median in each row has its confidence interval in parentheses.\n" +
+	fmt.Sprintf("A write that fails counts as a latency of at least %d ms.\n", timeline.FailedLatency.Milliseconds()) +
 	measure.IntervalNote
 
 // Write prints the totals, the table of cells and the verdicts.

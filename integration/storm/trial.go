@@ -112,11 +112,16 @@ func (s *Spec) result(trial uint64, r *simulate.LabResult) Result {
 		"campaigns":      float64(r.Campaigns),
 		"split_votes":    float64(r.SplitVotes),
 		"ops":            float64(r.Acked) / s.Duration.Seconds(),
+		"latency":        optionalMillis(r.Latencies.Median),
+		"tail_latency":   optionalMillis(r.Latencies.P99),
 		"missed":         float64(r.Missed),
 	}
 	if writes := float64(r.Acked + r.Probes); writes > 0 {
 		values["messages_per_op"] = float64(r.Messages) / writes
 		values["bytes_per_op"] = float64(r.Bytes) / writes
+	}
+	if r.Orderable > 0 {
+		values["ordered"] = 100 * float64(r.Ordered) / float64(r.Orderable)
 	}
 
 	failure := ""

@@ -69,6 +69,8 @@ type TrialResult struct {
 	// member reports the next leader. It is -1 if none does.
 	TimeToLeader time.Duration
 	Outages      timeline.Outages
+	// Latencies describes the writes without the probes.
+	Latencies timeline.Latencies
 	// Acked is the number of acknowledged writes, without probes.
 	Acked uint64
 	// Missed is the number of injections that had no victim.

@@ -44,6 +44,8 @@ type trialLoad struct {
 	firstFault time.Duration // timeline.Never until there is one
 	acked      uint64
 	outages    timeline.Outages
+	latency    *timeline.LatencyMeter // valid while meter is set
+	latencies  timeline.Latencies
 }
 
 // newTrialLoad returns a load for a cluster, given a function that writes through each member.
@@ -88,10 +90,12 @@ func (l *trialLoad) write(ctx context.Context, member int) {
 	defer l.mu.Unlock()
 
 	now := time.Now()
+	var measured *timeline.Write
 	if l.meter != nil {
 		l.meter.Began(now.Sub(l.start))
+		measured = l.latency.Began(now.Sub(l.start), member)
 	}
-	l.send(ctx, &l.writers[member], now)
+	l.send(ctx, &l.writers[member], now, measured)
 }
 
 // probe writes through every member if the meter asks for it. It returns the time until the next deadline.
@@ -105,15 +109,16 @@ func (l *trialLoad) probe(ctx context.Context) time.Duration {
 	now := time.Now()
 	if l.meter.Probe(now.Sub(l.start)) {
 		for member := range l.probers {
-			l.send(ctx, &l.probers[member], now)
+			l.send(ctx, &l.probers[member], now, nil)
 		}
 	}
 	return l.meter.Deadline() - now.Sub(l.start)
 }
 
-// send starts a write. l.mu must be held.
-func (l *trialLoad) send(ctx context.Context, c *trialClient, began time.Time) {
+// send starts a write, and reports its result to measured, which may be nil. l.mu must be held.
+func (l *trialLoad) send(ctx context.Context, c *trialClient, began time.Time, measured *timeline.Write) {
 	if c.inFlight == maxTrialWrites {
+		measured.Failed()
 		return
 	}
 	c.inFlight++
@@ -125,9 +130,11 @@ func (l *trialLoad) send(ctx context.Context, c *trialClient, began time.Time) {
 		defer l.mu.Unlock()
 		c.inFlight--
 		if r.Err != nil || l.meter == nil {
+			measured.Failed()
 			return
 		}
 
+		measured.Acked(r.Done.Sub(l.start))
 		if !c.isProbe && !began.Before(l.start) {
 			l.acked++
 		}
@@ -163,21 +170,25 @@ func (l *trialLoad) observe(e nemesis.Event) {
 	case e.Stage == nemesis.Started:
 		l.start = time.Now()
 		l.meter = timeline.NewOutageMeter(l.cfg.RTT, e.Term)
+		l.latency = timeline.NewLatencyMeter(l.cfg.Members)
 		l.leader = e.Leader
 		l.adaptMeter()
 	case l.meter == nil:
 	case e.Stage == nemesis.Beginning:
 		l.firstFault = min(l.firstFault, e.At)
+		l.latency.Observe(timeline.Action{Injection: e.Injection})
 	case e.Stage == nemesis.Applied:
 		l.active = append(l.active, e.Injection)
 		l.meter.Disturbed(time.Since(l.start))
 		l.reschedule()
 	case e.Stage == nemesis.Ended:
 		l.active = slices.DeleteFunc(l.active, func(in *timeline.Injection) bool { return in == e.Injection })
+		l.latency.Observe(timeline.Action{Injection: e.Injection, End: true})
 		l.meter.Disturbed(time.Since(l.start))
 		l.reschedule()
 	case e.Stage == nemesis.Finished:
 		l.outages = l.meter.Outages(time.Since(l.start))
+		l.latencies = l.latency.Latencies(time.Since(l.start))
 		l.meter = nil
 	}
 }
@@ -192,6 +203,7 @@ func (l *trialLoad) result(o nemesis.Outcome) TrialResult {
 		Terms:        o.Terms,
 		TimeToLeader: timeToLeader(l.firstFault, o.Elections),
 		Outages:      l.outages,
+		Latencies:    l.latencies,
 		Acked:        l.acked,
 		Missed:       o.Missed,
 		Led:          o.Led,

@@ -2,6 +2,7 @@ package clusterbench
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -81,6 +82,36 @@ func TestTrialMeasuresOutageHoweverManyWritesHang(t *testing.T) {
 			got := l.result(nemesis.Outcome{}).Outages.Total
 			if got < tc.outage || got > tc.outage+tc.outage/10 {
 				t.Errorf("%d writes per second: measured an outage of %v, want %v", tc.rate, got, tc.outage)
+			}
+		})
+	}
+}
+
+func TestTrialCountsFailedWritesUnlessTheirMemberIsStopped(t *testing.T) {
+	const took = 10 * time.Millisecond
+
+	for fault, want := range map[timeline.Fault]timeline.Latencies{
+		timeline.Kill:  {Median: took, P99: took},
+		timeline.Pause: {Median: took, P99: timeline.FailedLatency},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			refuse := func(context.Context) (uint64, error) { return 0, errors.New("refused") }
+			serve := func(context.Context) (uint64, error) {
+				time.Sleep(took)
+				return 1, nil
+			}
+			injection := &timeline.Injection{Step: timeline.Step{Fault: fault}, Members: []int{0}}
+
+			l := newTrialLoad(TrialConfig{Members: 3, Rate: 200}, []load.Op{refuse, serve, serve})
+			l.observe(nemesis.Event{Stage: nemesis.Started, Term: 1})
+			l.observe(nemesis.Event{Stage: nemesis.Beginning, Injection: injection})
+			stop := inBackground(t.Context(), l.run)
+			time.Sleep(time.Second)
+			l.observe(nemesis.Event{Stage: nemesis.Finished})
+			stop()
+
+			if got := l.result(nemesis.Outcome{}).Latencies; got != want {
+				t.Errorf("%s: measured the latencies %+v, want %+v", fault, got, want)
 			}
 		})
 	}

@@ -51,7 +51,7 @@ func newStormReplayCmd() *cobra.Command {
 			return s.Replay(cmd.OutOrStdout(), args[0], trial, trace)
 		},
 	}
-	cmd.Flags().BoolVar(&trace, "trace", false, "first print the faults, election events and leader changes")
+	cmd.Flags().BoolVar(&trace, "trace", false, "first print the faults, election events, roles and votes")
 	return cmd
 }
 
@@ -177,6 +177,7 @@ than those of the report.`,
 	fl.BoolVar(&f.Distribution, "distribution", false, "plot the distribution of one metric for each series")
 	fl.StringVar(&where, "where", "", whereUsage)
 	fl.BoolVar(&f.Logarithmic, "log", false, "use a logarithmic axis for each metric that is never 0")
+	fl.StringVar(&f.Title, "title", "", "title of the plot (default: the name of the scenario)")
 	fl.StringVar(&out, "out", "", "output file (default: standard output)")
 	return cmd
 }

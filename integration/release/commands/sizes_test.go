@@ -132,6 +132,8 @@ var sizes = []size{
 	{of: "raftdv-lab storm --real", add: "--seeds=1", root: true},
 	{of: "raftdv-lab storm docs/examples/lossy-links.yaml", add: "--where=loss=0 --seeds=1"},
 	{of: "raftdv-lab storm docs/examples/failover.yaml", add: "--seeds=1"},
+	{of: "raftdv-lab storm docs/examples/election-storm.yaml", add: "--seeds=1"},
+	{of: "raftdv-lab storm docs/examples/fabrics.yaml", add: "--seeds=1 --where=members=3"},
 	{of: "raftdv-lab storm docs/examples/crashing-leader.yaml", add: "--seeds=1"},
 	{of: "raftdv-lab storm docs/examples/pausing-leader.yaml", add: "--seeds=1"},
 	{of: "raftdv-lab storm docs/examples/three-rounds.yaml", add: "--seeds=1"},

@@ -4,8 +4,8 @@
 // A [Timeline] is a list of steps. Each [Step] names a [Fault], a [Target] and the times at which the
 // fault begins and ends. A [Player] turns the steps into actions on particular members and links.
 // Package simulate performs these actions in the simulator, and package nemesis on real processes.
-// An [OutageMeter] measures how long the cluster accepts no writes. A [Topology] places the members in
-// sites, whose [Distances] are no faults.
+// An [OutageMeter] measures how long the cluster accepts no writes, and a [LatencyMeter] how long writes
+// take. A [Topology] places the members in sites, whose [Distances] are no faults.
 //
 // Members are numbered from 0, and times count from the start of the timeline. Package storm reads
 // timelines from scenario files, which docs/research/scenarios.md describes.

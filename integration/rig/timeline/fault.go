@@ -99,6 +99,9 @@ func (f Fault) About() string { return f.definition().about }
 // OnNetwork reports whether the fault acts only on links, so that [Player.Link] describes its effect.
 func (f Fault) OnNetwork() bool { return f.resource() == network }
 
+// Stops reports whether the fault ends its victims' processes, which restart when it ends.
+func (f Fault) Stops() bool { return f == Kill || f == Crash || f == Terminate }
+
 // Excludes reports whether two faults act on the same part of a member, which has only one of them at a time.
 func (f Fault) Excludes(other Fault) bool { return !f.OnNetwork() && f.resource() == other.resource() }
 

@@ -7,3 +7,5 @@ seeds: {count: 3}
 expect:
   - time_to_leader.p50 < 170ms where delivery = direct
   - time_to_leader.p50 > 170ms where delivery = ordered
+  - ordered.max = 0 where delivery = direct
+  - ordered.min > 90 where delivery = ordered
