@@ -94,7 +94,7 @@ endif
 	@go run -C integration ./rig/vm/run -cflags >/dev/null
 
 measure: ## Rewrite the published tables and plots; needs root and 25 idle minutes
-	go run -C integration ./release/measure -commit=$(COMMIT)
+	go run -C integration ./release/measure -commit=$(COMMIT) -only=$(ONLY)
 
 clean: ## Remove bin and .build
 	rm -rf bin .build

@@ -7,4 +7,6 @@
 // Results and logs are kept in .build/measure/COMMIT, where COMMIT is the last one that has changed more than pages,
 // images, tests and this program. A step that has a result there is not repeated, unless its arguments have changed.
 // "make measure COMMIT=..." measures nothing, and publishes the results of an earlier commit again.
+//
+// "make measure ONLY=simulated" renews only the simulated results. It needs neither root nor an idle machine.
 package main

@@ -30,37 +30,51 @@ var measuredFiles = []string{"--", ".", ":!*.md", ":!*_test.go", ":!docs/images"
 func main() {
 	root := flag.String("root", "..", "root of the repository")
 	commit := flag.String("commit", "", "measure nothing, and publish the results in this subdirectory of "+resultsDir)
+	only := flag.String("only", "", `"simulated" leaves the results of real processes as they are`)
 	flag.Parse()
 	log.SetFlags(log.Ltime)
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	if err := run(ctx, *root, *commit); err != nil {
+	if err := run(ctx, *root, *commit, *only); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, root, commit string) error {
+func run(ctx context.Context, root, commit, only string) error {
+	selected, ok := scopes[only]
+	if !ok {
+		return fmt.Errorf("cannot measure only %q: use simulated, or omit it", only)
+	}
+
 	if err := os.Chdir(root); err != nil {
 		return err
 	}
 	if commit != "" {
-		return publish(commit)
+		return selected.publish(commit)
 	}
 
 	commit, err := measuredCommit(ctx)
-	if err := errors.Join(err, checkMarkers(), checkMachine()); err != nil {
+	if err := errors.Join(err, selected.checkMarkers()); err != nil {
 		return err
 	}
 
-	log.Printf("building commit %s", commit)
-	if out, err := command(ctx, "make", "lab", "BIN=bin").CombinedOutput(); err != nil {
-		return fmt.Errorf("make lab: %w\n%s", err, out)
+	build := []string{"go", "build", "-C", "integration", "-o", "../" + lab, "./cmd/raftdv-lab"}
+	if !selected.simulatedOnly {
+		if err := checkMachine(); err != nil {
+			return err
+		}
+		build = []string{"make", "lab", "BIN=bin"}
 	}
-	if err := runSteps(ctx, filepath.Join(resultsDir, commit)); err != nil {
+
+	log.Printf("building commit %s", commit)
+	if out, err := command(ctx, build[0], build[1:]...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", strings.Join(build, " "), err, out)
+	}
+	if err := selected.runSteps(ctx, filepath.Join(resultsDir, commit)); err != nil {
 		return fmt.Errorf("%w\nnothing was published: run the same command to resume", err)
 	}
-	return publish(commit)
+	return selected.publish(commit)
 }
 
 // measuredCommit returns the last commit that has changed measuredFiles. It fails if they have changed since.

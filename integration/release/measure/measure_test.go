@@ -42,7 +42,7 @@ func enterTree(t *testing.T) map[string]string {
 
 	t.Chdir(root)
 	write(t, failoverPlot, "stale")
-	for path, blocks := range pages {
+	for path, blocks := range everything.pages {
 		var page strings.Builder
 		for _, name := range blocks {
 			page.WriteString(markerPrefix + name + " -->\nstale\n" + endMarker + "\n")
@@ -58,7 +58,7 @@ func TestPublishRewritesBlocksAndPlots(t *testing.T) {
 
 	// The second call must change nothing.
 	for range 2 {
-		if err := publish(testCommit); err != nil {
+		if err := everything.publish(testCommit); err != nil {
 			t.Fatal(err)
 		}
 		if got := read(t, "README.md") + read(t, "docs/operators/performance.md"); got != want {
@@ -71,8 +71,27 @@ func TestPublishRewritesBlocksAndPlots(t *testing.T) {
 			t.Errorf("%s lacks %s:\n%s", failoverPlot, want, got)
 		}
 	}
-	if got := read(t, roundsPlot); got != "plot of loss" {
-		t.Errorf("%s = %q, want the plot of the step loss", roundsPlot, got)
+	for path, want := range map[string]string{roundsPlot: "plot of storm", lossPlot: "plot of loss"} {
+		if got := read(t, path); got != want {
+			t.Errorf("%s = %q, want %q", path, got, want)
+		}
+	}
+}
+
+func TestSimulationsArePublishedWithoutTheBenchmarks(t *testing.T) {
+	path := enterTree(t)["failover"]
+	os.Remove(path)
+
+	if err := simulations.runSteps(t.Context(), filepath.Dir(path)); err != nil {
+		t.Fatal(err)
+	}
+	if err := simulations.publish(testCommit); err != nil {
+		t.Fatal(err)
+	}
+
+	want := len(everything.pages[performancePage]) - len(simulations.pages[performancePage])
+	if got := strings.Count(read(t, performancePage), "stale"); got != want {
+		t.Errorf("%d blocks were left as they were, want %d", got, want)
 	}
 }
 
@@ -89,7 +108,7 @@ func TestIncompleteResultsAreNotPublished(t *testing.T) {
 			path := enterTree(t)[tt.step]
 			write(t, path, strings.ReplaceAll(read(t, path), tt.old, tt.new))
 
-			if err := publish(testCommit); err == nil {
+			if err := everything.publish(testCommit); err == nil {
 				t.Error("publish succeeded")
 			}
 			if !strings.Contains(read(t, "README.md"), "stale") {
@@ -115,13 +134,13 @@ func TestOnlyStepsWithoutResultsAreRepeated(t *testing.T) {
 	write(t, lab, "#!/bin/sh\necho $2 >>calls; cat output\n")
 
 	write(t, "output", `{"skipped": "needs root"}`)
-	if err := runSteps(t.Context(), filepath.Dir(path)); err == nil {
+	if err := everything.runSteps(t.Context(), filepath.Dir(path)); err == nil {
 		t.Error("a skipped step succeeded")
 	}
 
 	write(t, "output", `{"pairs": 1}`)
 	for range 2 {
-		if err := runSteps(t.Context(), filepath.Dir(path)); err != nil {
+		if err := everything.runSteps(t.Context(), filepath.Dir(path)); err != nil {
 			t.Fatal(err)
 		}
 	}

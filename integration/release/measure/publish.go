@@ -17,21 +17,34 @@ const (
 	markerPrefix = "<!-- measure:"
 	endMarker    = "<!-- /measure -->"
 
+	performancePage = "docs/operators/performance.md"
+
 	failoverPlot = "docs/images/failover.svg"
 	roundsPlot   = "docs/images/rounds.svg"
-	// plottedStep is the step that draws roundsPlot.
-	plottedStep = "loss"
+	lossPlot     = "docs/images/rounds-under-loss.svg"
 	// longestBar is the width in pixels of the longest bar of failoverPlot.
 	longestBar = 440
 )
 
-// pages lists the blocks of each page. A block is named after its template.
-var pages = map[string][]string{
-	"README.md": {"summary"},
-	"docs/operators/performance.md": {
-		"machine", "failover", "tuned", "cost", "partitions", "features", "ordered", "rounds",
-	},
+// A scope is the part of the results that one run measures and publishes.
+type scope struct {
+	simulatedOnly bool
+	// pages lists the blocks of each page. A block is named after its template.
+	pages map[string][]string
 }
+
+var (
+	everything = scope{pages: map[string][]string{
+		"README.md": {"summary"},
+		performancePage: {
+			"machine", "failover", "tuned", "cost", "partitions", "features", "ordered", "rounds", "loss",
+		},
+	}}
+	simulations = scope{simulatedOnly: true, pages: map[string][]string{performancePage: {"rounds", "loss"}}}
+
+	// scopes is keyed by the value of the flag -only.
+	scopes = map[string]scope{"": everything, "simulated": simulations}
+)
 
 //go:embed *.tmpl
 var templateFiles embed.FS
@@ -65,16 +78,24 @@ func (r results) render(name string) (string, error) {
 }
 
 // publish rewrites the pages and plots. It writes nothing unless it can render all of them.
-func publish(commit string) error {
+func (sc scope) publish(commit string) error {
 	r := results{Commit: commit}
-	files, pagesErr := fillPages(r.render)
-	failover, failoverErr := r.render("failover.svg.tmpl")
-	rounds, roundsErr := r.read(plottedStep, ".svg")
-	if err := errors.Join(pagesErr, failoverErr, roundsErr); err != nil {
+	files, pagesErr := sc.fillPages(r.render)
+	rounds, roundsErr := r.read("storm", ".svg")
+	loss, lossErr := r.read("loss", ".svg")
+	if err := errors.Join(pagesErr, roundsErr, lossErr); err != nil {
 		return err
 	}
-	files[failoverPlot] = failover
 	files[roundsPlot] = string(rounds)
+	files[lossPlot] = string(loss)
+
+	if !sc.simulatedOnly {
+		failover, err := r.render("failover.svg.tmpl")
+		if err != nil {
+			return err
+		}
+		files[failoverPlot] = failover
+	}
 
 	for path, text := range files {
 		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
@@ -86,15 +107,15 @@ func publish(commit string) error {
 }
 
 // checkMarkers fails unless each block has its place.
-func checkMarkers() error {
-	_, err := fillPages(func(string) (string, error) { return "", nil })
+func (sc scope) checkMarkers() error {
+	_, err := sc.fillPages(func(string) (string, error) { return "", nil })
 	return err
 }
 
 // fillPages returns the text of each page with new blocks.
-func fillPages(render func(block string) (string, error)) (map[string]string, error) {
+func (sc scope) fillPages(render func(block string) (string, error)) (map[string]string, error) {
 	files := map[string]string{}
-	for path, blocks := range pages {
+	for path, blocks := range sc.pages {
 		page, err := os.ReadFile(path)
 		if err != nil {
 			return nil, err

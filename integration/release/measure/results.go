@@ -109,25 +109,44 @@ func (r results) RelativeCost(row, metric string) (relativeCost, error) {
 // elections summarizes simulated trials.
 type elections struct{ Trials, Rounds, Failed float64 }
 
-// Elections summarizes the trials of etcd-dv in which a dimension of the step's scenario has the given value.
-func (r results) Elections(step, dimension, value string) (e elections, err error) {
+// A stormCell is a cell in the results of a scenario.
+type stormCell struct {
+	Values  map[string]string
+	Metrics map[string]struct{ Trials, Mean, Max float64 }
+}
+
+func (r results) cells(step string) ([]stormCell, error) {
 	out, err := r.read(step, ".json")
+	if err != nil {
+		return nil, err
+	}
+
+	var report struct{ Cells []stormCell }
+	err = json.Unmarshal(out, &report)
+	return report.Cells, err
+}
+
+// Values returns all values of a dimension in the step's scenario. A table that has each of them omits no
+// point of the step's plot.
+func (r results) Values(step, dimension string) (values []string, err error) {
+	cells, err := r.cells(step)
+	for _, cell := range cells {
+		if v := cell.Values[dimension]; !slices.Contains(values, v) {
+			values = append(values, v)
+		}
+	}
+	return values, err
+}
+
+// Elections summarizes the trials of a transport in which a dimension of the step's scenario has the given value.
+func (r results) Elections(step, transport, dimension, value string) (e elections, err error) {
+	cells, err := r.cells(step)
 	if err != nil {
 		return e, err
 	}
 
-	var report struct {
-		Cells []struct {
-			Values  map[string]string
-			Metrics map[string]struct{ Trials, Mean, Max float64 }
-		}
-	}
-	if err := json.Unmarshal(out, &report); err != nil {
-		return e, err
-	}
-
-	for _, cell := range report.Cells {
-		if cell.Values["transport"] != "dv" || cell.Values[dimension] != value {
+	for _, cell := range cells {
+		if cell.Values["transport"] != transport || cell.Values[dimension] != value {
 			continue
 		}
 		failed := cell.Metrics["failed"]
@@ -137,7 +156,7 @@ func (r results) Elections(step, dimension, value string) (e elections, err erro
 	}
 
 	if e.Rounds == 0 {
-		return e, fmt.Errorf("the step %s has no election with %s=%s", step, dimension, value)
+		return e, fmt.Errorf("the step %s has no election of %s with %s=%s", step, transport, dimension, value)
 	}
 	return e, nil
 }

@@ -26,6 +26,9 @@ type step struct {
 	args string
 	// baseline holds the flags of the members with which a benchmark compares etcd-dv.
 	baseline string
+	// plot holds the flags with which a scenario's results are plotted. Without them, the step's picture is
+	// the trial that its report draws.
+	plot []string
 }
 
 // steps must take at most 25 minutes on two cores. Steps that share a table are adjacent, because the speed of a
@@ -56,8 +59,13 @@ var steps = []step{
 		name: "ordered",
 		args: "bench delivery --peer-tls --members=3 --network=close --pairs=3 --trials=3 --duration=500ms",
 	},
+	{name: "storm", args: "storm docs/examples/election-storm.yaml"},
 	{name: "nominees", args: "storm docs/examples/three-rounds.yaml --seeds=4 --where=transport=dv"},
-	{name: "loss", args: "storm docs/examples/lossy-links.yaml --seeds=10"},
+	{
+		name: "loss",
+		args: "storm docs/examples/lossy-links.yaml --seeds=10",
+		plot: []string{"--metric=rounds.max", "--title=Heavy packet loss is outside the bound of three rounds"},
+	},
 }
 
 func (s step) simulated() bool { return strings.HasPrefix(s.args, "storm ") }
@@ -68,13 +76,17 @@ func (s step) path(dir string) string {
 }
 
 // runSteps runs the steps that have no result in dir. A step that fails does not stop the others.
-func runSteps(ctx context.Context, dir string) error {
+func (sc scope) runSteps(ctx context.Context, dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
 
 	var errs []error
 	for i, s := range steps {
+		if sc.simulatedOnly && !s.simulated() {
+			continue
+		}
+
 		path := s.path(dir)
 		if _, err := os.Stat(path + ".json"); err == nil {
 			continue
@@ -149,12 +161,19 @@ func (s step) simulate(ctx context.Context, path string, progress io.Writer) ([]
 		return nil, err
 	}
 
-	if s.name == plottedStep {
-		plot := command(ctx, lab, "storm", "plot", path, "--metric=rounds.max", "--out="+path+".svg")
-		plot.Stderr = progress
-		if err := plot.Run(); err != nil {
-			return nil, err
-		}
+	if err := s.draw(ctx, path, progress); err != nil {
+		return nil, err
 	}
 	return os.ReadFile(filepath.Join(path, "results.json"))
+}
+
+// draw saves the picture of the run in the directory path.
+func (s step) draw(ctx context.Context, path string, progress io.Writer) error {
+	if s.plot == nil {
+		return os.Rename(filepath.Join(path, "trial.svg"), path+".svg")
+	}
+
+	plot := command(ctx, lab, append([]string{"storm", "plot", path, "--out=" + path + ".svg"}, s.plot...)...)
+	plot.Stderr = progress
+	return plot.Run()
 }
