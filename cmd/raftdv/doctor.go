@@ -5,18 +5,21 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/internal/ops/doctor"
+	"github.com/raftdv/dv/internal/ops/schedule"
 )
 
 // newDoctorCmd returns the doctor command, which prints the report that diagnose returns.
-func newDoctorCmd(diagnose func(context.Context) doctor.Report) *cobra.Command {
+func newDoctorCmd(diagnose func(context.Context, doctor.Options) doctor.Report) *cobra.Command {
 	var asJSON bool
 	var required []string
 	var disk string
+	var opts doctor.Options
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check which fabrics this machine supports, or measure a disk",
@@ -24,6 +27,11 @@ func newDoctorCmd(diagnose func(context.Context) doctor.Report) *cobra.Command {
 buffers, locked memory and a free CPU core. Each probe reports yes, no or unknown, and
 the last two come with a suggested fix. Doctor also checks whether eBPF is available
 for detecting disk stalls; that probe reports no when run without privileges.
+
+If a network device has a schedule, or --require lists time-triggered, doctor also checks
+the gates, the mapping of --priority to a queue and to the VLAN tag, and the clock. It
+needs tc and ip for that. It cannot see the switch, the other members' slots, or the
+size of the clock's error.
 
 Doctor changes nothing, needs no privileges and uses only the loopback interface. It
 exits with code 1 if a fabric listed in --require is unavailable or could not be checked.
@@ -42,11 +50,17 @@ is running on the same disk.`,
 				return printReport(cmd.OutOrStdout(), &r, asJSON)
 			}
 
-			r := diagnose(cmd.Context())
+			if opts.Priority < 1 {
+				return fmt.Errorf("--priority: invalid value %d: use that of --dv-priority, which a schedule needs",
+					opts.Priority)
+			}
+			opts.RequireSchedule = slices.Contains(required, doctor.TimeTriggered)
+
+			r := diagnose(cmd.Context(), opts)
 			failing, unknown := r.Failing(required)
 			if len(unknown) > 0 {
-				return fmt.Errorf("--require: unknown fabric %s: valid fabrics are %s",
-					strings.Join(unknown, ", "), strings.Join(doctor.Fabrics(), ", "))
+				return fmt.Errorf("--require: unknown fabric %s: valid fabrics are %s and %s",
+					strings.Join(unknown, ", "), strings.Join(doctor.Fabrics(), ", "), doctor.TimeTriggered)
 			}
 
 			// The report comes first, because the error refers to it.
@@ -66,6 +80,8 @@ is running on the same disk.`,
 		"exit with code 1 if any of these fabrics is unavailable")
 	cmd.Flags().StringVar(&disk, "disk", "",
 		"measure the latency of syncs in this `directory` instead of checking the fabrics")
+	cmd.Flags().IntVar(&opts.Priority, "priority", schedule.DefaultPriority,
+		"value of --dv-priority on a time-triggered network")
 	cmd.MarkFlagsMutuallyExclusive("disk", "require")
 	return cmd
 }

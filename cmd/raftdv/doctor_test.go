@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/internal/ops/doctor"
 )
 
-func runDoctor(examine func(context.Context) doctor.Report, args ...string) (string, error) {
+func runDoctor(examine func(context.Context, doctor.Options) doctor.Report, args ...string) (string, error) {
 	cmd := newDoctorCmd(examine)
 	var out strings.Builder
 	cmd.SetOut(&out)
@@ -33,7 +33,7 @@ func TestDoctorPrintsTextAndJSON(t *testing.T) {
 }
 
 func TestDoctorFailsIfRequiredFabricIsUnavailable(t *testing.T) {
-	broken := func(context.Context) doctor.Report {
+	broken := func(context.Context, doctor.Options) doctor.Report {
 		return doctor.Report{Verdicts: []doctor.Verdict{{Fabric: "stream", State: doctor.Works}, {Fabric: "shm", State: doctor.Fails}}}
 	}
 	text, err := runDoctor(broken, "--require=stream,shm")
@@ -42,6 +42,24 @@ func TestDoctorFailsIfRequiredFabricIsUnavailable(t *testing.T) {
 	}
 	if _, err := runDoctor(doctor.Run, "--require=carrier-pigeon"); err == nil || !strings.Contains(err.Error(), "carrier-pigeon") || !strings.Contains(err.Error(), "udp") {
 		t.Errorf("error = %v, want it to name the unknown fabric and the valid ones", err)
+	}
+}
+
+func TestDoctorPassesPriorityAndRequiredScheduleToTheProbes(t *testing.T) {
+	var got doctor.Options
+	record := func(_ context.Context, opts doctor.Options) doctor.Report {
+		got = opts
+		return doctor.Report{Verdicts: []doctor.Verdict{{Fabric: doctor.TimeTriggered, State: doctor.Works}}}
+	}
+	if _, err := runDoctor(record, "--require=time-triggered", "--priority=5"); err != nil {
+		t.Fatal(err)
+	}
+	if want := (doctor.Options{Priority: 5, RequireSchedule: true}); got != want {
+		t.Errorf("the probes got the options %+v, want %+v", got, want)
+	}
+
+	if _, err := runDoctor(record, "--priority=0"); err == nil || !strings.Contains(err.Error(), "--priority") {
+		t.Errorf("with priority 0, got the error %v, want one that names the flag", err)
 	}
 }
 

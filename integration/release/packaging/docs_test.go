@@ -146,7 +146,7 @@ func TestDocumentedDoctorOutputIsCurrent(t *testing.T) {
 		t.Fatal(err)
 	}
 	page = append(page, more...)
-	r := doctor.Run(t.Context())
+	r := doctor.Run(t.Context(), doctor.Options{})
 	for _, v := range r.Verdicts {
 		if !regexp.MustCompile(`(?m)^ *` + v.Fabric + ` `).Match(page) {
 			t.Errorf("the sample output of raftdv doctor in the documentation lacks the transport %s: paste the current output", v.Fabric)

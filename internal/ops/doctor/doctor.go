@@ -75,8 +75,25 @@ type fabric struct {
 // probeTimeout bounds the duration of one probe.
 const probeTimeout = time.Second
 
-// Run runs all probes on this machine.
-func Run(ctx context.Context) Report { return runProbes(ctx, thisMachine(), probes, fabrics) }
+// Options configures the probes of a time-triggered network. The zero value selects the defaults.
+type Options struct {
+	// Priority is the socket priority of raft's traffic. The default is schedule.DefaultPriority.
+	Priority int
+	// RequireSchedule makes the report include TimeTriggered even if no device has a schedule.
+	RequireSchedule bool
+}
+
+// Run runs the probes on this machine. Those of a time-triggered network run only if a device has a
+// schedule, or opts requires one.
+func Run(ctx context.Context, opts Options) Report {
+	m := thisMachine()
+	r := runProbes(ctx, m, probes, fabrics)
+
+	scheduled := m.checkSchedule(ctx, opts)
+	r.Verdicts = append(r.Verdicts, scheduled.Verdicts...)
+	r.Findings = append(r.Findings, scheduled.Findings...)
+	return r
+}
 
 func runProbes(ctx context.Context, m *machine, probes []probe, fabrics []fabric) Report {
 	r := Report{Kernel: m.kernel()}
@@ -186,7 +203,7 @@ func (r *Report) Failing(names []string) (failing, unknown []string) {
 	return failing, unknown
 }
 
-// Fabrics returns the names of the fabrics that Run checks.
+// Fabrics returns the names of the fabrics that Run always checks.
 func Fabrics() []string {
 	var names []string
 	for _, f := range fabrics {

@@ -18,6 +18,12 @@ const (
 	rdmaGID        = "rdma-gid"
 	lockedMem      = "locked-memory"
 	diskStallProbe = "disk-stall" // needed only to detect a stalled disk, not by any fabric
+
+	scheduleProbe = "schedule"
+	priorityClass = "priority-class"
+	gateWindow    = "gates"
+	vlanPriority  = "vlan-priority"
+	taiClock      = "tai-clock"
 )
 
 // fabrics lists the required and recommended probes of each fabric.
@@ -43,12 +49,25 @@ var fabrics = []fabric{
 	},
 }
 
+// TimeTriggered is the name under which a report lists a time-triggered network among the fabrics.
+const TimeTriggered = "time-triggered"
+
+var timeTriggered = fabric{
+	name:     TimeTriggered,
+	required: []string{scheduleProbe, priorityClass, gateWindow, vlanPriority, taiClock},
+}
+
 // prerequisites maps a probe to another probe that must pass first.
 var prerequisites = map[string]string{
 	rdmaAccess: rdmaDevice,
 	rdmaPort:   rdmaDevice,
 	rdmaGID:    rdmaDevice,
 	lockedMem:  rdmaDevice,
+
+	priorityClass: scheduleProbe,
+	gateWindow:    priorityClass,
+	vlanPriority:  scheduleProbe,
+	taiClock:      scheduleProbe,
 }
 
 // socketBufferSize is the size in bytes of the send and receive buffers that the udp fabric

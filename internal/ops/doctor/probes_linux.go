@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"context"
 	"crypto/aes"
 	"crypto/cipher"
 	"errors"
@@ -36,6 +37,10 @@ type machine struct {
 	load     func() (float64, error)
 	syncs    func() error // checks that fsync calls can be traced
 	gcm      func() (refused, err error)
+
+	// command runs ip or tc and returns its output.
+	command func(ctx context.Context, name string, args ...string) ([]byte, error)
+	clock   func() (unix.Timex, error)
 }
 
 func thisMachine() *machine {
@@ -52,6 +57,8 @@ func thisMachine() *machine {
 		load:     loadAverage,
 		syncs:    fsync.Probe,
 		gcm:      tryGCM,
+		command:  runIproute,
+		clock:    readClock,
 		exchange: func(network string) error { return exchange(network, probeTimeout/2) },
 	}
 }

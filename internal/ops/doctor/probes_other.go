@@ -2,7 +2,10 @@
 
 package doctor
 
-import "runtime"
+import (
+	"context"
+	"runtime"
+)
 
 // machine is empty because the probes are implemented only for Linux.
 type machine struct{}
@@ -10,5 +13,7 @@ type machine struct{}
 func thisMachine() *machine { return &machine{} }
 
 func (*machine) kernel() string { return runtime.GOOS }
+
+func (*machine) checkSchedule(context.Context, Options) Report { return Report{} }
 
 var probes []probe
