@@ -34,7 +34,6 @@ func runInGuest(t *testing.T, files ...string) {
 	ctx, cancel := context.WithTimeout(t.Context(), guestLimit)
 	defer cancel()
 
-	// Indenting the guest's output keeps go test from taking it for the results of its own tests.
 	status, err := vm.Run(ctx, vm.Config{
 		Program: self,
 		Args:    []string{"-test.v", "-test.run=^" + strings.ReplaceAll(t.Name(), "/", "$/^") + "$"},
