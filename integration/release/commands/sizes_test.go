@@ -73,12 +73,13 @@ var sizes = []size{
 	{of: "go run -C integration ./grafana", add: "--out=$other/dashboards"},
 	{of: "go test -race", by: "make test"},
 	{of: "go test ./ordered -run ExampleGroup_Query", by: "make test"},
-	{of: "go test ./internal/ops/schedule", by: "make test"},
 	{of: "go test ./fabric/sim -run TestDocumentationMatchesModels", by: "make test"},
 
 	{of: "raftdv doctor --require=verbs", add: "--require=stream"},
 	{of: "raftdv doctor --disk=.", add: "--disk=$other"},
+	{of: "raftdv doctor --require=time-triggered", exit: 1}, // this machine has no schedule
 	{of: "raftdv doctor"},
+	{of: "raftdv schedule", add: "--members?=3 --rate?=1Gbit --clock-error?=5us"},
 	// This command needs an RDMA card, so the test checks that it fails with a binary that has no RDMA.
 	{of: "raftdv-lab demo --binary=/usr/local/bin/etcd-dv-verbs", add: "--binary=bin/etcd-dv --stock=", exit: 1},
 	{of: "raftdv-lab demo --stay", add: "--load=1s --stock=", until: "stays up until"},

@@ -82,9 +82,10 @@ func (s Schedule) Write(w io.Writer) error {
 
 	fmt.Fprintf(&b, `
 Give each peer URL's address to %s, and start etcd-dv with --dv-priority=%d.
+To reject puts that do not fit, add --max-request-bytes=%d.
 Repeat the tc command whenever the link comes up. Check each member with raftdv doctor.
 The bounds hold only if the card enforces the gates: replace "clockid CLOCK_TAI" by "flags 2".
-`, s.VLANDevice(), s.Priority)
+`, s.VLANDevice(), s.Priority, s.LargestValue())
 
 	_, err := io.WriteString(w, b.String())
 	return err
