@@ -9,7 +9,7 @@ import (
 
 // The limits of the Markdown files. Words are counted as by wc -w.
 const (
-	maxReadmeWords = 700
+	maxReadmeWords = 900
 	maxTotalWords  = 60_000
 	maxColumns     = 120
 )

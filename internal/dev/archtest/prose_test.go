@@ -11,9 +11,9 @@ func TestOneWordTooManyIsDetected(t *testing.T) {
 		readme, other int
 		want          string
 	}{
-		{readme: 700, other: 59_300},
-		{readme: 701, want: "README.md: has 701 words: shorten it to 700"},
-		{readme: 700, other: 59_301, want: "*.md: the pages have 60001 words: shorten them to 60000"},
+		{readme: 900, other: 59_100},
+		{readme: 901, want: "README.md: has 901 words: shorten it to 900"},
+		{readme: 900, other: 59_101, want: "*.md: the pages have 60001 words: shorten them to 60000"},
 	} {
 		faults, err := Prose(load(t, map[string]string{
 			"README.md":      strings.Repeat("word\n", tc.readme),
