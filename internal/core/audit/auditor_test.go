@@ -143,6 +143,31 @@ func TestByzantineLeaderIsSuspectedDespiteBogusSignedStatements(t *testing.T) {
 	}
 }
 
+// A member whose term is ahead ignores the leader's appends, and may do so for minutes during a penalty.
+func TestSignedEntriesThatNeverArriveAreReportedOnlyByMemberInThatTerm(t *testing.T) {
+	const leaderTerm = 3
+	leader := signerOf(3, 1, nil)
+	signed := leader.Sign(1, Claim{Kind: Log, Term: leaderTerm, First: 1, Last: 5})
+
+	for raftTerm, want := range map[uint64]int{leaderTerm: 1, leaderTerm + 1: 0} {
+		w := newWorld(2)
+		w.byzantineReachable = true
+		w.advance(2 * signingTimeout)
+		w.byzantineSummary = (&summary{heads: []head{{key: short(leader.Key.id)}}}).bytes()
+
+		n := w.nodes[0]
+		n.in.Term = raftTerm
+		n.in.Facts = []Fact{{Kind: Leads, Member: 3, Term: leaderTerm}}
+		n.store(3, logOf(leaderTerm, 1, "a", "b"))
+		w.inject(0, Message{Key: leader.Key, Statements: []*Statement{signed}})
+		w.advance(rangeTimeout + signingTimeout)
+
+		if got := w.count(Mismatch); got != want {
+			t.Errorf("a member in term %d has %d findings of a mismatch, want %d", raftTerm, got, want)
+		}
+	}
+}
+
 func FuzzAuditor(f *testing.F) {
 	e := twoVotes(signerOf(2, 9, nil))
 	f.Add((&Message{Key: e.Key, Statements: []*Statement{e.A, e.B}, Evidence: e, Request: []uint64{short(e.Key.id)}}).Bytes(), (&summary{heads: []head{{1, 2, 3}}, exposed: []fabric.MemberID{2}}).bytes())

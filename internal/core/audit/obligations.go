@@ -438,8 +438,10 @@ func (a *Auditor) checkRange(p *member, b *keyLog, kind Kind, s *series) uint64 
 		}
 
 		// Report missing entries only for the current term, because those of an earlier term may
-		// legitimately never arrive.
-		if kind == Log && s.term == a.term && !s.ended {
+		// legitimately never arrive. A term is over for this member once its raft has left it, even if no
+		// later leader is known.
+		isCurrent := s.term == a.term && s.term >= a.raftTerm
+		if kind == Log && isCurrent && !s.ended {
 			a.suspect(p, Mismatch, "signed %s, but sent only %d of them", next.subject(), n)
 		}
 		return n

@@ -384,6 +384,7 @@ func (a *Audit) advance() {
 
 	in := a.batch
 	in.Now = a.now
+	in.Term = a.term
 	in.Peers = make([]audit.Peer, len(a.peers.all))
 	for i, p := range a.peers.all {
 		s := a.byPeer.of(p.id)
