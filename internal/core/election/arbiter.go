@@ -645,6 +645,10 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 		a.leader.expectSuccessor(p.row.transfer)
 	}
 	if c.above(a.leader.claim) && a.guard.trustsClaim(p) {
+		// A peer may falsely name this member as a candidate, and this member's row will repeat that.
+		if c.member == a.cfg.Self {
+			a.raft.explain(c.term)
+		}
 		a.adoptClaim(c)
 	}
 }

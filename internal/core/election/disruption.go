@@ -192,10 +192,10 @@ func (g *disruptionGuard) trustsClaim(p *peer) bool {
 	case g.raft.term == 0:
 		// Without its own raft's term, this member cannot tell whether the claim is plausible.
 		return false
-	case c.kind == claimCampaign && c.member == p.id && g.isUnsolicited(p.id, c.term):
-		return false
 	case g.raft.isTooFar(c.term):
 		g.event(Event{Kind: EventRefusedTerm, Member: p.id, Term: c.term})
+		return false
+	case c.kind == claimCampaign && c.member == p.id && g.isUnsolicited(p.id, c.term):
 		return false
 	}
 

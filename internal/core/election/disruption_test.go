@@ -39,7 +39,7 @@ func (k *disruptiveMember) play(t *testing.T, seed uint64) (writes, of, leaders 
 	w.run(300*time.Millisecond, nil)
 	bad := w.nodes[k.voters-1]
 	if k.lies {
-		bad.arb.raft.toldTerm = math.MaxUint64
+		bad.arb.raft.explainedTerm = math.MaxUint64
 	}
 	with := k.attack
 	if with == nil {
@@ -233,7 +233,7 @@ func TestCampaignsArrivingTogetherAfterOutageAreNotRateLimited(t *testing.T) {
 		}
 		s := b.arbiters[2].publisher.last
 		s.claim = claim{9, 3, claimCampaign}
-		s.toldTerm = 10 // The campaigns earn no penalty.
+		s.explainedTerm = 10 // The campaigns earn no penalty.
 		if err := a.Row(b.now, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1 << 40, Sections: s.append(nil)}); err != nil {
 			t.Fatal(err)
 		}

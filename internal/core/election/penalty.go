@@ -13,10 +13,10 @@ import (
 // response of a correct member that returns with a higher term, and it repeats that with the next.
 //
 // The two differ in how the campaign began. A correct raft forces a campaign, which overrides the
-// leader's lease, only when it is told to by MsgTimeoutNow. The member's row then says so; see
-// localRaft.toldTerm. A forced campaign without such an explanation is an offense. Every voter
-// receives the vote request and keeps its own record, so a new leader continues where the previous
-// one stopped. A record rests only on the offender's own messages and its own row (invariant E5).
+// leader's lease, only when it is told to by MsgTimeoutNow. Each row says up to which term its owner's
+// campaigns have such a reason; see localRaft.explainedTerm. A campaign above that term is an offense.
+// Every voter sees it and keeps its own record, so a new leader continues where the previous one
+// stopped. A record rests only on the offender's own messages and its own row (invariant E5).
 //
 // See "Members that keep campaigning" in docs/design/elections.md.
 
@@ -45,9 +45,7 @@ type penalizer struct {
 
 // A record holds the offenses of one peer. The zero value is that of a peer without any.
 type record struct {
-	forcedTerm  uint64 // term of the peer's latest forced campaign that is unexplained
-	highestTerm uint64 // highest term that the peer has used in an offense
-
+	term     uint64        // term of the peer's latest unexplained campaign
 	penalty  time.Duration // length of the latest penalty
 	until    time.Duration // when that penalty ends
 	reported bool          // an event has announced it
@@ -55,7 +53,7 @@ type record struct {
 
 // hasRecord reports whether the peer has committed an offense that is not forgotten yet.
 func (z *penalizer) hasRecord(p *peer) bool {
-	return p.record.forcedTerm != 0 && z.now < p.record.until+recordMemory
+	return p.record.term != 0 && z.now < p.record.until+recordMemory
 }
 
 // isRequested reports whether this member has endorsed id, or knows of a transfer to it.
@@ -63,68 +61,60 @@ func (z *penalizer) isRequested(id fabric.MemberID) bool {
 	return z.endorser.recentlyEndorsed(id) || z.leader.isSuccessor(id)
 }
 
-// noteVoteRequest records an offense if m belongs to a forced campaign that nothing explains. The
-// request may have overtaken the row that does, in which case noteRow will clear the record.
+// noteVoteRequest judges a forced campaign. The request may have overtaken the row that explains it,
+// in which case noteRow will clear the record.
 func (z *penalizer) noteVoteRequest(p *peer, m *raftpb.Message) {
+	if forced(m) {
+		z.judge(p, m.GetTerm())
+	}
+}
+
+// noteRow clears the record if the peer's row explains its campaign, and judges a campaign that the row
+// announces. The vote request may come too late for that, after the response that deposes the leader,
+// above all with ordered delivery.
+func (z *penalizer) noteRow(p *peer) {
+	r := &p.record
+	if p.row.explainedTerm >= r.term {
+		*r = record{}
+	}
+
+	c := p.row.claim
+	if c == campaignClaim(c.term, p.id) {
+		z.judge(p, c.term)
+	}
+
+	// The offense is certain only once a row that is newer than the campaign has failed to explain it.
+	if c.term >= r.term && !r.reported && z.isServing(p) {
+		r.reported = true
+		z.event(Event{Kind: EventDisruptive, Member: p.id, Term: r.term, Took: r.penalty})
+	}
+}
+
+// judge records an offense if the peer's campaign for the given term is new, and nothing explains it.
+// The offense begins the next penalty, unless the peer is still serving one.
+func (z *penalizer) judge(p *peer, term uint64) {
 	// Without pre-vote, a member that is left out keeps raising its term with a stale log, and would
 	// hinder the election in which it is needed.
 	if z.mode == Off || !z.cfg.PreVote {
 		return
 	}
-	// A peer without an active arbiter has no way to explain its campaigns.
-	if !forced(m) || !p.announces(flagActs) {
-		return
-	}
 
-	term := m.GetTerm()
-	if term <= p.row.toldTerm || z.isRequested(p.id) {
+	// A peer without an active arbiter has no way to explain its campaigns.
+	r := &p.record
+	isExplained := term <= p.row.explainedTerm || z.isRequested(p.id) || !p.announces(flagActs)
+	if isExplained || term <= r.term {
 		return
 	}
 
 	if !z.hasRecord(p) {
-		p.record = record{}
+		*r = record{}
 	}
-	p.record.forcedTerm = max(p.record.forcedTerm, term)
-	z.noteOffense(p, term)
-}
-
-// noteOffense begins the peer's next penalty, unless it has already used the term or is still serving one.
-func (z *penalizer) noteOffense(p *peer, term uint64) {
-	r := &p.record
-	if term <= r.highestTerm {
-		return
-	}
-
 	if !z.isServing(p) {
 		r.penalty = min(max(r.penalty*penaltyFactor, firstPenalty), maxPenalty)
 		r.until = z.now + r.penalty
 		r.reported = false
 	}
-	r.highestTerm = term
-}
-
-// noteRow clears the record if the peer's row explains its campaign. If the row shows the campaign
-// without explaining it, the offense is certain, and noteRow reports the penalty.
-func (z *penalizer) noteRow(p *peer) {
-	r := &p.record
-	if p.row.toldTerm >= r.forcedTerm {
-		*r = record{}
-		return
-	}
-
-	// The vote request may come too late, after the response that deposes the leader, above all with
-	// ordered delivery. The row comes first, so it suffices against a peer that has a record.
-	c := p.row.claim
-	campaigns := c == campaignClaim(c.term, p.id)
-	if campaigns && z.hasRecord(p) && !z.isRequested(p.id) {
-		z.noteOffense(p, c.term)
-	}
-
-	isCertain := c.term >= r.forcedTerm
-	if isCertain && !r.reported && z.isServing(p) {
-		r.reported = true
-		z.event(Event{Kind: EventDisruptive, Member: p.id, Term: r.highestTerm, Took: r.penalty})
-	}
+	r.term = term
 }
 
 // claimAdopted gives a new leader time to commit, and clears its record, because a majority has elected it.
@@ -142,7 +132,7 @@ func (z *penalizer) claimAdopted(c claim) {
 // isServing reports whether the peer has a penalty that has not ended. A penalty ends early when a
 // leader reaches the peer's term, because the peer can then follow without disturbing anybody.
 func (z *penalizer) isServing(p *peer) bool {
-	return z.now < p.record.until && p.record.highestTerm > z.leader.lastLeaderTerm
+	return z.now < p.record.until && p.record.term > z.leader.lastLeaderTerm
 }
 
 // isPenalized reports whether the peer serves a penalty that is not suspended. All penalties are suspended

@@ -408,9 +408,27 @@ func TestNobodyCanEarnPenaltyForAnotherMember(t *testing.T) {
 
 // This is the negative control for the previous test.
 func TestMemberIsFramedIfItsRowExplainsNothing(t *testing.T) {
-	s := setup{voters: 5, preVote: true, tamper: func(a *Arbiter) { a.raft.toldTerm = 0 }}
+	s := setup{voters: 5, preVote: true, tamper: func(a *Arbiter) { a.raft.explainedTerm = 0 }}
 	if !isFramed(t, s, 0, tellToCampaign) {
 		t.Error("the victim has no record")
+	}
+}
+
+func TestRowThatFalselyNamesCandidateEarnsItNoPenalty(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	victim := b.arbiters[2]
+	observer := b.arbiters[1]
+
+	lie := b.arbiters[0].publisher.last
+	lie.claim = campaignClaim(6, 3)
+	must(victim.Row(b.now, &fabric.Row{Owner: 1, Incarnation: 1, Version: 1 << 40, Sections: lie.append(nil)}))
+	b.exchange()
+
+	if got := observer.roster.peer(3).row.claim; got != lie.claim {
+		t.Fatalf("the victim's row has the claim %v, want %v", got, lie.claim)
+	}
+	if observer.penalizer.hasRecord(observer.roster.peer(3)) {
+		t.Error("the victim has a record")
 	}
 }
 
@@ -434,17 +452,14 @@ func TestVoteRequestThatOvertakesItsExplanationLeavesNoRecord(t *testing.T) {
 	}
 }
 
-// The offender's row announces its second campaign. Its response comes next, and its vote request last.
+// The offender's row announces its campaign. Its response comes next, and its vote request last.
 func TestResponseThatOvertakesVoteRequestOfOffenderIsRefused(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	leader := b.arbiters[0]
-	leader.Receive(b.now, forcedVote(3, 1, 6))
-	b.lead(1, 7)
-	b.advance(100 * ms)
 
-	b.arbiters[2].Sent(b.now, []*raftpb.Message{forcedVote(3, 1, 8)})
+	b.arbiters[2].Sent(b.now, []*raftpb.Message{forcedVote(3, 1, 6)})
 	b.exchange()
-	if got := leader.Receive(b.now, msg(raftpb.MsgAppResp, 3, 1, 8)); got != Discard {
+	if got := leader.Receive(b.now, msg(raftpb.MsgAppResp, 3, 1, 6)); got != Discard {
 		t.Errorf("the verdict is %v, want Discard", got)
 	}
 }
@@ -533,17 +548,17 @@ func TestClusterCommitsAlthoughItNeedsMemberThatKeepsCampaigning(t *testing.T) {
 }
 
 // A member whose row has version 1 cannot explain its campaigns.
-func TestRowWithoutToldTermExplainsEveryCampaign(t *testing.T) {
-	written := section{claim: leaderClaim(5, 1), toldTerm: 5, ids: []fabric.MemberID{1, 2}}
+func TestRowWithoutExplainedTermExplainsEveryCampaign(t *testing.T) {
+	written := section{claim: leaderClaim(5, 1), explainedTerm: 5, ids: []fabric.MemberID{1, 2}}
 	raw, _ := fabric.FindSection(written.append(nil), sectionid.Election)
 	raw.Version = 1
-	raw.Value = raw.Value[:len(raw.Value)-toldTermLen]
+	raw.Value = raw.Value[:len(raw.Value)-explainedTermLen]
 
 	var got section
 	if err := got.parse(&raw); err != nil {
 		t.Fatal(err)
 	}
-	if got.toldTerm != math.MaxUint64 {
-		t.Errorf("the told term is %d, want the highest possible", got.toldTerm)
+	if got.explainedTerm != math.MaxUint64 {
+		t.Errorf("the explained term is %d, want the highest possible", got.explainedTerm)
 	}
 }

@@ -25,9 +25,10 @@ type localRaft struct {
 	lastCampaign claim  // last candidate and term for which raft received or sent a vote request
 	commit       uint64 // highest commit index that raft has sent as the leader
 
-	// toldTerm is the highest term for which raft may have been told to campaign, by this member's
-	// nomination, by a peer, or before this process started. A correct raft forces no campaign above it.
-	toldTerm uint64
+	// explainedTerm is the highest term for which this member may have campaigned with good reason: raft's
+	// timer has fired, this member was nominated or told by a peer, or the campaign preceded this process.
+	// A correct member never campaigns for a higher term, and its row never says that it does.
+	explainedTerm uint64
 
 	progress uint64 // counts the iterations of the Ready loop
 	health   Health
@@ -39,7 +40,7 @@ type localRaft struct {
 // enterTerm records that raft has adopted a higher term, in which it begins as a follower.
 func (r *localRaft) enterTerm(term uint64) {
 	if r.term == 0 {
-		r.toldTerm = max(r.toldTerm, term)
+		r.explain(term)
 	}
 	r.term = term
 	r.role = roleFollower
@@ -48,7 +49,11 @@ func (r *localRaft) enterTerm(term uint64) {
 // toldToCampaign records that raft receives a MsgTimeoutNow of the given term. The transport
 // refuses one without a term, which raft would obey in any term.
 func (r *localRaft) toldToCampaign(term uint64) {
-	r.toldTerm = max(r.toldTerm, term+1)
+	r.explain(term + 1)
+}
+
+func (r *localRaft) explain(term uint64) {
+	r.explainedTerm = max(r.explainedTerm, term)
 }
 
 // receivedFromLeader records an append, snapshot or heartbeat of raft's current term.
@@ -79,6 +84,9 @@ func (r *localRaft) campaigned(m *raftpb.Message) {
 	r.role = roleCampaigner
 	if m.GetType() == raftpb.MsgPreVote {
 		r.preVoteTerm = m.GetTerm()
+	}
+	if m.GetType() == raftpb.MsgVote && !forced(m) {
+		r.explain(m.GetTerm())
 	}
 	r.position.campaigned(m)
 }

@@ -35,14 +35,14 @@ import (
 //	   104     8  attempt timeout       any; the current value in nanoseconds
 //	   112     8  election timeout      none; the configured value in nanoseconds
 //	   120    8n  peer IDs              any
-//	120+8n     8  told term             any; the highest term for which raft was told to campaign
+//	120+8n     8  explained term        any; see localRaft.explainedTerm
 //
 // A position may decrease, because a new leader may truncate the log. Later versions append fields
-// at the end. Version 1 lacks the told term, so its owner counts as told to campaign for any term.
+// at the end. Version 1 lacks the explained term, so all campaigns of its owner count as explained.
 const (
-	sectionVersion  = 2
-	sectionFixedLen = 120
-	toldTermLen     = 8
+	sectionVersion   = 2
+	sectionFixedLen  = 120
+	explainedTermLen = 8
 )
 
 // Values of claim.kind: the term has no known candidate or leader, has a candidate, or has a
@@ -127,7 +127,7 @@ type section struct {
 	endorsement     endorsement
 	progress        uint64
 	transfer        fabric.MemberID
-	toldTerm        uint64
+	explainedTerm   uint64
 	lower           entry
 	upper           entry
 	heard           uint64
@@ -170,7 +170,7 @@ func (s *section) hears(id fabric.MemberID) bool {
 }
 
 func (s *section) append(dst []byte) []byte {
-	var room [sectionFixedLen + 8*MaxMembers + toldTermLen]byte
+	var room [sectionFixedLen + 8*MaxMembers + explainedTermLen]byte
 	v := room[:0]
 
 	le := binary.LittleEndian
@@ -194,7 +194,7 @@ func (s *section) append(dst []byte) []byte {
 	for _, id := range s.ids {
 		v = le.AppendUint64(v, uint64(id))
 	}
-	v = le.AppendUint64(v, s.toldTerm)
+	v = le.AppendUint64(v, s.explainedTerm)
 
 	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.Election, Version: sectionVersion, Value: v})
 }
@@ -210,11 +210,11 @@ func (s *section) parse(raw *fabric.Section) error {
 
 	// A later version may have more fields and flags.
 	knownVersion := raw.Version <= sectionVersion
-	hasToldTerm := raw.Version > 1
+	hasExplainedTerm := raw.Version > 1
 	n := le.Uint32(b[36:])
 	want := sectionFixedLen + 8*int(n)
-	if hasToldTerm {
-		want += toldTermLen
+	if hasExplainedTerm {
+		want += explainedTermLen
 	}
 	tooLong := knownVersion && len(b) > want
 	if n > MaxMembers || len(b) < want || tooLong {
@@ -236,7 +236,7 @@ func (s *section) parse(raw *fabric.Section) error {
 		},
 		progress:        le.Uint64(b[48:]),
 		transfer:        fabric.MemberID(le.Uint64(b[56:])),
-		toldTerm:        math.MaxUint64,
+		explainedTerm:   math.MaxUint64,
 		lower:           entry{term: le.Uint64(b[64:]), index: le.Uint64(b[72:])},
 		upper:           entry{term: le.Uint64(b[80:]), index: le.Uint64(b[88:])},
 		heard:           le.Uint64(b[96:]),
@@ -247,8 +247,8 @@ func (s *section) parse(raw *fabric.Section) error {
 	for i := range int(n) {
 		s.ids = append(s.ids, fabric.MemberID(le.Uint64(b[sectionFixedLen+8*i:])))
 	}
-	if hasToldTerm {
-		s.toldTerm = le.Uint64(b[want-toldTermLen:])
+	if hasExplainedTerm {
+		s.explainedTerm = le.Uint64(b[want-explainedTermLen:])
 	}
 
 	if knownVersion && (s.flags&^knownFlags != 0 || s.heard>>n != 0) {
@@ -278,7 +278,7 @@ func (s *section) validate() error {
 // needsPublishing reports whether s differs from old in a way that peers must see immediately.
 func (s *section) needsPublishing(old *section) bool {
 	switch {
-	case s.claim != old.claim || s.transfer != old.transfer || s.toldTerm != old.toldTerm:
+	case s.claim != old.claim || s.transfer != old.transfer || s.explainedTerm != old.explainedTerm:
 		return true
 	case s.flags != old.flags || s.endorsement != old.endorsement:
 		return true

@@ -134,7 +134,7 @@ func (a *Arbiter) section() section {
 		endorsement:     a.endorser.last,
 		progress:        a.raft.progress,
 		transfer:        a.leader.transfer,
-		toldTerm:        a.raft.toldTerm,
+		explainedTerm:   a.raft.explainedTerm,
 		lower:           a.raft.position.lower,
 		upper:           a.raft.position.highest(),
 		attemptTimeout:  a.cfg.AttemptTimeout,
