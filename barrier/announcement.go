@@ -18,8 +18,10 @@ const (
 	stageOpen stage = iota
 	// stageClosing means that the party has called Close, and needs no further arrivals.
 	stageClosing
-	// stageClosed means that the party has heard all parties call Close.
+	// stageClosed means that the party has heard all parties call Close, and accepts no new process.
 	stageClosed
+	// stageDone means that the party has heard all parties reach stageClosed, and needs no further rows.
+	stageDone
 )
 
 // A nonce is a random number, other than 0, that identifies one process of a party.
@@ -93,7 +95,7 @@ func parseAnnouncement(sections []byte) (announcement, error) {
 		a.audience[i] = nonce(le.Uint64(value[fixedLen+i*nonceLen:]))
 	}
 
-	if a.sender == 0 || a.phase < 0 || a.stage > stageClosed {
+	if a.sender == 0 || a.phase < 0 || a.stage > stageDone {
 		return announcement{}, fmt.Errorf("sent a malformed announcement (nonce %d, phase %d, stage %d)",
 			a.sender, a.phase, a.stage)
 	}

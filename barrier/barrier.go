@@ -14,9 +14,14 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 )
 
-// maxLinger limits how long Close waits for the last row of a party that has called Close too. Nobody
-// can acknowledge the last row of an exchange, so it may never come.
-const maxLinger = 2 * time.Second
+const (
+	// maxConfirm limits how long Close waits for the parties to reach stageClosed once all have called
+	// it. A party that fails at that point cannot return to the run, so waiting for a restart is useless.
+	maxConfirm = 5 * time.Second
+	// maxLinger limits how long Close waits for the parties to reach stageDone. Nobody can acknowledge
+	// the last row of an exchange, so it may never come.
+	maxLinger = 2 * time.Second
+)
 
 // noPhase stands for the waits of Close where a phase is expected.
 const noPhase = 0
@@ -95,6 +100,9 @@ func (b *Barrier) Passed() int64 {
 // If ctx is done first, Wait returns a [*WaitError] that names the missing parties. The arrival
 // remains in force, and Wait can be called again. If Close is called first, Wait returns ErrClosed.
 //
+// If another party has called Close without arriving at the phase, Wait returns at once with a
+// WaitError that wraps [ErrAbandoned]. It does so until a new process of that party has been heard.
+//
 // With a context that is done already, Wait does not block. Only then can it be used on a port of
 // package fabric/sim, whose time does not advance during a call.
 func (b *Barrier) Wait(ctx context.Context, phase int64) error {
@@ -107,9 +115,14 @@ func (b *Barrier) Wait(ctx context.Context, phase int64) error {
 // Close waits until all parties have called Close, like MPI_Finalize, and then closes the port. A
 // process must call it before it exits, or the others may never hear its last arrival.
 //
-// If ctx is done first, Close closes the port anyway, and returns a [*WaitError] that names the
-// missing parties. Pass a context that is done already to close at once. Give ctx a deadline if a party
-// may have failed, or may be cut off at the last moment. Later calls return ErrClosed.
+// A nil result means that every party has confirmed the end of the run, so that none of these processes
+// can count for the next run on the same addresses. If ctx is done first, or if a party has not
+// confirmed 5 seconds after all have called Close, Close closes the port anyway, and returns a
+// [*WaitError] that names the missing parties. The phases that have passed remain valid, but the next
+// run must wait until all processes of this one have ended, or use another Network.ClusterID.
+//
+// Pass a context that is done already to close at once. Give ctx a deadline if a party may have failed,
+// or may be cut off at the last moment. Later calls return ErrClosed.
 func (b *Barrier) Close(ctx context.Context) error {
 	err := b.announce(func(t *table) { t.enter(stageClosing) })
 	if errors.Is(err, ErrClosed) {
@@ -123,19 +136,28 @@ func (b *Barrier) Close(ctx context.Context) error {
 
 // finish takes a party that has announced stageClosing through the remaining steps. See table.
 func (b *Barrier) finish(ctx context.Context) error {
-	if err := b.await(ctx, noPhase, b.table.isOpen); err != nil {
+	if err := b.await(ctx, noPhase, b.table.isBefore(stageClosing)); err != nil {
 		return err
 	}
 
-	b.update(func(t *table) { t.enter(stageClosed) })
+	if err := b.step(ctx, stageClosed, maxConfirm, b.table.isBefore(stageClosed)); err != nil {
+		return err
+	}
+
+	_ = b.step(ctx, stageDone, maxLinger, b.table.isListening) // The run has ended in any case.
+	return nil
+}
+
+// step announces a stage, and then waits for a limited time until no party meets the condition.
+func (b *Barrier) step(ctx context.Context, s stage, limit time.Duration, awaited condition) error {
+	b.update(func(t *table) { t.enter(s) })
 	if err := b.publish(); err != nil {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, maxLinger)
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	_ = b.await(ctx, noPhase, b.table.isClosing) // Every party has finished its phases in any case.
-	return nil
+	return b.await(ctx, noPhase, awaited)
 }
 
 // announce applies a change of the local party to the table and publishes it, unless Close has been
@@ -190,12 +212,13 @@ func (b *Barrier) publish() error {
 	return nil
 }
 
-// await blocks until no party meets the condition. Close ends the wait for a phase.
+// await blocks until no party meets the condition. Any party's Close can end the wait for a phase.
 func (b *Barrier) await(ctx context.Context, phase int64, awaited condition) error {
 	for {
 		b.mu.Lock()
 		missing := b.table.missing(awaited)
 		closing := b.table.stage() != stageOpen
+		abandoned := b.table.isAbandoned(phase)
 		if b.changed == nil {
 			b.changed = make(chan struct{})
 		}
@@ -207,6 +230,8 @@ func (b *Barrier) await(ctx context.Context, phase int64, awaited condition) err
 			return nil
 		case closing && phase != noPhase:
 			return ErrClosed
+		case abandoned:
+			return &WaitError{Phase: phase, Missing: missing, Err: ErrAbandoned, details: b.describe(missing)}
 		case ctx.Err() != nil:
 			return &WaitError{Phase: phase, Missing: missing, Err: ctx.Err(), details: b.describe(missing)}
 		}

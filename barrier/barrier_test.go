@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -278,6 +279,73 @@ func TestOthersWaitForAFailedPartyUntilItRestarts(t *testing.T) {
 
 		c.pass(2, first, c.open(2))
 	})
+}
+
+func TestWaitFailsAtOnceIfAPartyClosesBeforeThePhase(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, c *cluster) {
+		first := c.open(1)
+		second := c.open(2)
+		third := c.open(3)
+		c.pass(1, first, second, third)
+
+		began := time.Now()
+		closing := []<-chan error{c.startClose(third)}
+		for _, b := range []*barrier.Barrier{first, second} {
+			err := b.Wait(c.ctx(), 2)
+			if !errors.Is(err, barrier.ErrAbandoned) || !strings.Contains(err.Error(), "3 called Close at phase 1") {
+				t.Fatalf("Wait returned %v, want ErrAbandoned because of party 3", err)
+			}
+			closing = append(closing, c.startClose(b))
+		}
+
+		c.succeed(closing...)
+		if took := time.Since(began); took >= time.Second {
+			t.Errorf("failing took %v of virtual time, want no timeout to expire", took)
+		}
+	})
+}
+
+// deafHandler drops all rows once deaf is set, like a process that is paused.
+type deafHandler struct {
+	fabric.Handler
+	deaf atomic.Bool
+}
+
+func (h *deafHandler) Row(from fabric.MemberID, row fabric.Row) {
+	if !h.deaf.Load() {
+		h.Handler.Row(from, row)
+	}
+}
+
+// A party that is paused in Close would take the next run for a restart, and let its phases pass early.
+func TestCloseFailsIfAPartyIsSilentAfterCallingClose(t *testing.T) {
+	for _, linkDown := range []bool{false, true} {
+		inCluster(t, 2, func(t *testing.T, c *cluster) {
+			var port fabric.Port
+			var handler deafHandler
+			network := c.config(2).Network
+			attach := func(h fabric.Handler, incarnation uint64) (_ fabric.Port, err error) {
+				handler.Handler = h
+				port, err = mesh.Open(mesh.Identity{ID: 2, Incarnation: incarnation}, network, &handler)
+				return port, err
+			}
+			second := c.openWith(barrier.Config{ID: 2, Parties: []fabric.MemberID{1, 2}, Attach: attach})
+			first := c.open(1)
+			c.pass(5, first, second)
+
+			handler.deaf.Store(true)
+			closing := c.startClose(second)
+			time.Sleep(time.Second)
+			if linkDown {
+				port.Close()
+			}
+
+			err := first.Close(t.Context())
+			wantMissing(t, err, "2 called Close at phase 5", 2)
+			wantMissing(t, err, "stop their processes", 2)
+			<-closing
+		})
+	}
 }
 
 // lingeringPort keeps its party on the network after Close, like a process that is slow to exit.

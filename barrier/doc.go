@@ -2,8 +2,9 @@
 // MPI_Barrier. It needs no leader and no disk, and runs over any fabric: UDP, TCP, shared memory,
 // RDMA or the simulator.
 //
-// Each process opens the barrier with its own ID and the URLs of all parties. They may start in any
-// order.
+// Each process opens the barrier with its own ID and the URLs of all parties. The URLs begin with
+// http:// because the parties meet over HTTP there, even if their data then travels over UDP. The
+// processes may start in any order.
 //
 //	peers := map[fabric.MemberID]string{
 //		1: "http://10.0.0.1:7001",
@@ -14,14 +15,12 @@
 //	if err != nil {
 //		return err
 //	}
-//	defer b.Close(ctx) // The others may still need this party's last arrival.
 //
-//	for phase := int64(1); phase <= 10; phase++ {
+//	for phase := int64(1); phase <= 10 && err == nil; phase++ {
 //		work(phase)
-//		if err := b.Wait(ctx, phase); err != nil {
-//			return err // If ctx is done, the error names the missing parties.
-//		}
+//		err = b.Wait(ctx, phase) // An error names the missing parties.
 //	}
+//	return errors.Join(err, b.Close(ctx)) // The others may still need this party's last arrival.
 //
 // The other imports are [github.com/raftdv/dv/fabric] and [github.com/raftdv/dv/fabric/mesh].
 //
@@ -40,11 +39,19 @@
 //     can repeat its phases, without waiting for those that the others have reached, or it can
 //     continue at a phase that it has saved itself.
 //   - [Barrier.Close] waits for all parties to call it, so a party can restart even in the last
-//     phase. Once it has called Close itself, the others may be gone when it returns.
-//   - A party may start the next run of the program on the same address as soon as Close returns.
-//     The parties of the earlier run then no longer count for it. That does not hold if a process
-//     was killed or cut off, or if Close failed, because a new run then looks like a restart. In
-//     that case, stop all processes first, or give each run its own Network.ClusterID.
+//     phase.
+//   - A party that calls Close gives up the remaining phases, and the others' waits for them fail with
+//     [ErrAbandoned]. A process that is going to restart should therefore exit without calling Close.
+//
+// # Repeated runs
+//
+// A party may start the next run of the program on the same address as soon as its Close has returned
+// nil. No process of the earlier run then counts for it. A process that starts after all parties have
+// called Close belongs to the next run, so do not restart one that was killed in Close.
+//
+// If Close has failed or was not called, a new run looks like a restart to the processes that remain,
+// and their arrivals would let its phases pass early. Stop all of them first. Runs with different values
+// of Network.ClusterID never count for each other, however they end.
 //
 // # Trust
 //

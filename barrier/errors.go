@@ -11,28 +11,33 @@ import (
 // ErrClosed is returned by the methods of a Barrier once Close has been called.
 var ErrClosed = errors.New("barrier: closed")
 
-// A WaitError reports that the context of Wait or Close was done before all parties had arrived. Its
-// text also says what is known about each missing party, such as its phase or why it is unreachable.
+// ErrAbandoned is wrapped by the error of Wait if another party has called Close without arriving at
+// the phase. The caller should call Close too, for which that party is waiting.
+var ErrAbandoned = errors.New("a party has called Close and will not arrive")
+
+// A WaitError reports that Wait or Close has stopped waiting for some parties. Its text also says what
+// is known about each of them, such as its phase or why it is unreachable.
 type WaitError struct {
 	// Phase is the phase that has not passed, or 0 if the error comes from Close.
 	Phase int64
-	// Missing lists the parties whose arrival this party has not heard, in ascending order.
+	// Missing lists the parties that this party was still waiting for, in ascending order.
 	Missing []fabric.MemberID
-	// Err is the context's error.
+	// Err is the context's error, ErrAbandoned, or context.DeadlineExceeded if Close's own limit expired.
 	Err error
 
 	details []string // one for each missing party
 }
 
 func (e *WaitError) Error() string {
-	goal := fmt.Sprintf("arrive at phase %d", e.Phase)
+	details := strings.Join(e.details, "; ")
 	if e.Phase == noPhase {
-		goal = "call Close"
+		return fmt.Sprintf("barrier: waiting for parties %v to call Close and confirm the end of the run: %v (%s); "+
+			"before the next run, stop their processes or choose another Network.ClusterID", e.Missing, e.Err, details)
 	}
 
-	return fmt.Sprintf("barrier: waiting for parties %v to %s: %v (%s)",
-		e.Missing, goal, e.Err, strings.Join(e.details, "; "))
+	return fmt.Sprintf("barrier: waiting for parties %v to arrive at phase %d: %v (%s)",
+		e.Missing, e.Phase, e.Err, details)
 }
 
-// Unwrap returns the context's error.
+// Unwrap returns Err.
 func (e *WaitError) Unwrap() error { return e.Err }

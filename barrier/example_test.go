@@ -2,6 +2,7 @@ package barrier_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"time"
@@ -19,12 +20,12 @@ func runPhases(ctx context.Context, id fabric.MemberID, peers map[fabric.MemberI
 	if err != nil {
 		return err
 	}
-	defer b.Close(ctx)
+
 	for phase := int64(1); phase <= 10 && err == nil; phase++ {
 		work(phase)
 		err = b.Wait(ctx, phase) // A timeout names the missing parties.
 	}
-	return err
+	return errors.Join(err, b.Close(ctx))
 }
 
 // This example is the first of three processes. The others differ only in their ID.

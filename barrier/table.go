@@ -15,10 +15,14 @@ import (
 // The port retransmits each party's latest row until the others have it, also to a restarted process.
 // A row counts only for the processes that its sender has heard, which it lists as its audience.
 //
-// Closing takes two steps. A party first announces stageClosing. When it has heard that from all
-// parties, nobody needs its arrivals any longer. It then announces stageClosed, stops changing its
-// audience, and exits when the others have done the same. No row of this run therefore counts for the
-// next run on the same address, not even an old row that a fabric has kept.
+// Closing takes three steps. A party takes the next one when it has heard all parties take the last.
+//
+//  1. In stageClosing, it still accepts new processes, because a peer may restart in the last phase.
+//  2. In stageClosed, it stops changing its audience. Once all parties have done so, no row of this run
+//     can count for the next run on the same addresses, not even an old row that a fabric has kept.
+//     Silence is no substitute, because a paused process would take the next run for a restart.
+//  3. In stageDone, its Close has succeeded. It stays only until the others have heard its second step.
+//     A party's last row is often lost when it exits, so no result depends on this step.
 type table struct {
 	self        int               // the local party's rank
 	ids         []fabric.MemberID // in ascending order; a party's index is its rank
@@ -94,7 +98,7 @@ func (t *table) receive(from fabric.MemberID, sections []byte) (changed bool) {
 		return false
 	}
 
-	changed = a.sender != t.audience[rank] && t.stage() != stageClosed
+	changed = a.sender != t.audience[rank] && t.stage() < stageClosed
 	if changed {
 		t.audience[rank] = a.sender
 	}
@@ -143,14 +147,27 @@ func (t *table) isBehind(phase int64) condition {
 	return func(rank int) bool { return t.arrivals[rank].Time < phase }
 }
 
-// isOpen is the condition that a party has not called Close.
-func (t *table) isOpen(rank int) bool { return t.parties[rank].stage == stageOpen }
+// isBefore returns the condition that a party has not reached a stage.
+func (t *table) isBefore(s stage) condition {
+	return func(rank int) bool { return t.parties[rank].stage < s }
+}
 
-// isClosing is the condition that a party may not have heard yet that all parties have called Close. A
-// party's last row is often lost when it exits, so a link that has gone down takes its place.
-func (t *table) isClosing(rank int) bool {
+// isListening is the condition that a party may still need the local party's row to reach stageDone. A
+// party whose link has gone down has probably exited.
+func (t *table) isListening(rank int) bool {
 	p := &t.parties[rank]
-	return p.stage == stageClosing && !p.unreachable
+	return p.stage == stageClosed && !p.unreachable
+}
+
+// isAbandoned reports whether a party has called Close without arriving at a phase. The result is
+// false again once a new process of that party has been heard.
+func (t *table) isAbandoned(phase int64) bool {
+	for rank, p := range t.parties {
+		if p.stage != stageOpen && t.arrivals[rank].Time < phase {
+			return true
+		}
+	}
+	return false
 }
 
 // missing returns the parties that meet a condition, in ascending order.
@@ -174,6 +191,10 @@ func (t *table) describe(id fabric.MemberID) string {
 		return p.refused.Error()
 	case t.audience[rank] == 0:
 		return "has not been heard"
+	case p.stage != stageOpen && p.unreachable:
+		return fmt.Sprintf("called Close at phase %d and is unreachable", phase)
+	case p.stage != stageOpen:
+		return fmt.Sprintf("called Close at phase %d", phase)
 	case p.unreachable:
 		return fmt.Sprintf("was at phase %d and is unreachable", phase)
 	}

@@ -54,7 +54,7 @@ func TestRestartReopensAPartyThatWasClosing(t *testing.T) {
 
 	tell(newTable(2, 22, pair), first)
 
-	if got := first.missing(first.isOpen); !slices.Contains(got, 2) {
+	if got := first.missing(first.isBefore(stageClosing)); !slices.Contains(got, 2) {
 		t.Errorf("the open parties are %v, want them to include 2", got)
 	}
 }
@@ -63,7 +63,7 @@ func TestRestartReopensAPartyThatWasClosing(t *testing.T) {
 func TestNoRowOfAClosedRunCountsForTheNext(t *testing.T) {
 	first, second := pairAt(4)
 	rows := [][]byte{second.row()}
-	for _, s := range []stage{stageClosing, stageClosed} {
+	for _, s := range []stage{stageClosing, stageClosed, stageDone} {
 		first.enter(s)
 		second.enter(s)
 		exchange(first, second)
@@ -77,23 +77,44 @@ func TestNoRowOfAClosedRunCountsForTheNext(t *testing.T) {
 
 	for i, row := range rows {
 		next.receive(2, row)
-		if next.passed() != 0 || !next.isOpen(1) {
+		if next.passed() != 0 || next.parties[1].stage != stageOpen {
 			t.Errorf("after row %d: passed phase %d, and the peer is %+v", i, next.passed(), next.parties[1])
 		}
 	}
 }
 
-func TestClosedPartyWaitsOnlyForAReachablePartyThatIsClosing(t *testing.T) {
+func TestOnlyTheCurrentProcessOfAPartyAbandonsAPhase(t *testing.T) {
 	first, second := pairAt(4)
-	first.enter(stageClosed)
 	second.enter(stageClosing)
 	tell(second, first)
-	if got := first.missing(first.isClosing); !slices.Equal(got, []fabric.MemberID{2}) {
+	if first.isAbandoned(4) || !first.isAbandoned(5) {
+		t.Errorf("phases 4 and 5 are abandoned: %t and %t, want only 5", first.isAbandoned(4), first.isAbandoned(5))
+	}
+
+	next := newTable(1, 12, pair)
+	next.arrive(5)
+	tell(second, next)
+	if next.isAbandoned(5) {
+		t.Error("a row for an earlier process has abandoned phase 5")
+	}
+
+	tell(newTable(2, 22, pair), first)
+	if first.isAbandoned(5) {
+		t.Error("phase 5 is still abandoned after the party has restarted")
+	}
+}
+
+func TestDonePartyWaitsOnlyForAReachablePartyThatIsNotDone(t *testing.T) {
+	first, second := pairAt(4)
+	first.enter(stageDone)
+	second.enter(stageClosed)
+	tell(second, first)
+	if got := first.missing(first.isListening); !slices.Equal(got, []fabric.MemberID{2}) {
 		t.Errorf("waiting for %v, want [2]", got)
 	}
 
 	first.link(2, false)
-	if got := first.missing(first.isClosing); got != nil {
+	if got := first.missing(first.isListening); got != nil {
 		t.Errorf("waiting for %v after the link has gone down, want nobody", got)
 	}
 }
@@ -139,7 +160,7 @@ func TestBadRowsDoNotCountAndAreExplained(t *testing.T) {
 		{name: "later version", row: section(2, fixedLen), want: "unsupported"},
 		{name: "no nonce", row: edited(func(a *announcement) { a.sender = 0 }), want: "malformed"},
 		{name: "negative phase", row: edited(func(a *announcement) { a.phase = -1 }), want: "malformed"},
-		{name: "unknown stage", row: edited(func(a *announcement) { a.stage = 3 }), want: "malformed"},
+		{name: "unknown stage", row: edited(func(a *announcement) { a.stage = stageDone + 1 }), want: "malformed"},
 		{name: "other parties", row: edited(func(a *announcement) { a.fingerprint++ }), want: "other parties"},
 		{name: "no audience", row: edited(func(a *announcement) { a.audience = nil }), want: "other parties"},
 		{name: "other process", row: edited(func(a *announcement) { a.audience[0]++ }), want: "has not heard"},
