@@ -3,6 +3,7 @@ package ordered_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -17,10 +18,12 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// A step is a party's message: a result of its work, or its arrival at a phase.
+// A step is a party's message: the result of its work in a phase, or its arrival at that phase. A party
+// that restarts or was excluded may repeat a step, even after the phase has passed.
 type step struct {
+	Phase   int
 	Result  int
-	Arrival int
+	Arrival bool
 }
 
 // A tally is the replicated state of the barrier. It depends only on the ordered messages and views,
@@ -28,9 +31,9 @@ type step struct {
 type tally struct {
 	Members []fabric.MemberID       // of the latest view
 	Arrived map[fabric.MemberID]int // the latest arrival of each party
-	Pending []int                   // the results since the last barrier
+	Pending map[fabric.MemberID]int // each party's result for the next phase
 	Passed  int
-	Results []int // the results that were delivered before that barrier
+	Results map[fabric.MemberID]int // the results for the phase that has passed
 }
 
 // apply processes an event, and passes the next phase if all members of the view have arrived at it.
@@ -43,10 +46,15 @@ func (t *tally) apply(e ordered.Event) error {
 		if err := json.Unmarshal(e.Body, &s); err != nil {
 			return err
 		}
-		if s.Arrival == 0 {
-			t.Pending = append(t.Pending, s.Result)
+		if s.Phase <= t.Passed {
+			return nil
 		}
-		t.Arrived[e.From] = max(t.Arrived[e.From], s.Arrival)
+
+		if s.Arrival {
+			t.Arrived[e.From] = s.Phase
+		} else {
+			t.Pending[e.From] = s.Result
+		}
 	default:
 		return nil
 	}
@@ -58,7 +66,7 @@ func (t *tally) apply(e ordered.Event) error {
 	}
 	t.Passed++
 	t.Results = t.Pending
-	t.Pending = nil
+	t.Pending = map[fabric.MemberID]int{}
 	return nil
 }
 
@@ -74,7 +82,10 @@ type party struct {
 
 // openParty starts a party. One that joins or returns obtains the tally from the others.
 func openParty(ctx context.Context, cfg ordered.Config) *party {
-	p := &party{tally: tally{Arrived: map[fabric.MemberID]int{}}, changed: make(chan struct{})}
+	p := &party{
+		tally:   tally{Arrived: map[fabric.MemberID]int{}, Pending: map[fabric.MemberID]int{}},
+		changed: make(chan struct{}),
+	}
 	cfg.Snapshot = p.snapshot
 	cfg.Restore = p.restore
 
@@ -145,17 +156,25 @@ func (p *party) await(ctx context.Context, met func(tally) bool) tally {
 	}
 }
 
-// send returns once the step has its position in the order.
+// send returns once the step has its position in the order. If the party is excluded meanwhile, send
+// waits until it has returned and sends the step again.
 func (p *party) send(ctx context.Context, s step) {
 	body, err := json.Marshal(s)
 	exitOn(err)
 
-	ticket, err := p.group.Send(ctx, fabric.ClassAgreed, body)
-	exitOn(err)
-	exitOn(ticket.Wait(ctx))
+	for {
+		ticket, err := p.group.Send(ctx, fabric.ClassAgreed, body)
+		exitOn(err)
+
+		err = ticket.Wait(ctx)
+		if !errors.Is(err, ordered.ErrUncertain) {
+			exitOn(err)
+			return
+		}
+	}
 }
 
-// runPhase lets each party send its ID as a result and arrive at the next phase. It prints what each
+// runPhase lets each party send a result and arrive at the next phase. It prints what each
 // has received when that phase passes.
 func runPhase(ctx context.Context, parties ...*party) {
 	var phase int
@@ -164,8 +183,8 @@ func runPhase(ctx context.Context, parties ...*party) {
 		current := p.await(ctx, func(t tally) bool { return len(t.Members) >= len(parties) })
 		phase = current.Passed + 1
 
-		p.send(ctx, step{Result: int(p.group.ID())})
-		p.send(ctx, step{Arrival: phase})
+		p.send(ctx, step{Phase: phase, Result: 10*phase + int(p.group.ID())})
+		p.send(ctx, step{Phase: phase, Arrival: true})
 	}
 
 	for _, p := range parties {
@@ -230,12 +249,12 @@ func Example_barrier() {
 	runPhase(ctx, first, second, third)
 
 	// Output:
-	// party 1 passed phase 1 with the results [1 2 3]
-	// party 2 passed phase 1 with the results [1 2 3]
-	// party 3 passed phase 1 with the results [1 2 3]
-	// party 1 passed phase 2 with the results [1 2]
-	// party 2 passed phase 2 with the results [1 2]
-	// party 1 passed phase 3 with the results [1 2 3]
-	// party 2 passed phase 3 with the results [1 2 3]
-	// party 3 passed phase 3 with the results [1 2 3]
+	// party 1 passed phase 1 with the results map[1:11 2:12 3:13]
+	// party 2 passed phase 1 with the results map[1:11 2:12 3:13]
+	// party 3 passed phase 1 with the results map[1:11 2:12 3:13]
+	// party 1 passed phase 2 with the results map[1:21 2:22]
+	// party 2 passed phase 2 with the results map[1:21 2:22]
+	// party 1 passed phase 3 with the results map[1:31 2:32 3:33]
+	// party 2 passed phase 3 with the results map[1:31 2:32 3:33]
+	// party 3 passed phase 3 with the results map[1:31 2:32 3:33]
 }
