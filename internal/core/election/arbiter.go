@@ -623,6 +623,7 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	// These steps need the previous row.
 	restarted := row.Incarnation != p.incarnation
 	if restarted {
+		a.penalizer.peerRestarted(p)
 		a.guard.noteRestart(p)
 		a.abstention.peerRestarted()
 		a.endorser.peerRestarted(p)

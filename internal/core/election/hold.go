@@ -77,8 +77,8 @@ func (f *filter) admit(m *raftpb.Message) (v Verdict, until time.Duration) {
 
 // hold withholds a message from raft, if the mode and the limits allow that.
 func (f *filter) hold(m *raftpb.Message, reason holdReason) (v Verdict, until time.Duration) {
-	// Of a member's vote requests, and of its pre-votes, hold only the one with the highest term.
-	// Older ones are obsolete, and a peer could send any number of them.
+	// Of a member's vote requests, pre-votes and orders to campaign, hold only the one of each type with
+	// the highest term. Older ones are obsolete, and a peer could send any number of them.
 	if i := f.indexOfRequest(m); i >= 0 {
 		if f.held[i].m.GetTerm() > m.GetTerm() {
 			return Discard, 0
@@ -97,6 +97,11 @@ func (f *filter) hold(m *raftpb.Message, reason holdReason) (v Verdict, until ti
 
 	size := messageSize(m)
 	if len(f.held) == f.cfg.MaxHeld || f.heldBytes+size > f.cfg.MaxHeldBytes {
+		// Otherwise a peer could fill the buffer to get a campaign past the filter.
+		if f.isStale(m, reason) {
+			f.report(EventDiscarded, m, "")
+			return Discard, 0
+		}
 		f.report(EventOverflow, m, "")
 		return Pass, 0
 	}
@@ -111,12 +116,15 @@ func (f *filter) hold(m *raftpb.Message, reason holdReason) (v Verdict, until ti
 	return Hold, until
 }
 
-// indexOfRequest returns the index of a held vote request or pre-vote with the type and sender of m,
-// or -1.
+// indexOfRequest returns the index of a held vote request, pre-vote or MsgTimeoutNow with the type and
+// sender of m, or -1.
 func (f *filter) indexOfRequest(m *raftpb.Message) int {
-	if m.GetType() != raftpb.MsgVote && m.GetType() != raftpb.MsgPreVote {
+	switch m.GetType() {
+	case raftpb.MsgVote, raftpb.MsgPreVote, raftpb.MsgTimeoutNow:
+	default:
 		return -1
 	}
+
 	return slices.IndexFunc(f.held, func(h heldMessage) bool {
 		return h.m.GetType() == m.GetType() && h.m.GetFrom() == m.GetFrom()
 	})

@@ -117,6 +117,11 @@ func (z *penalizer) judge(p *peer, term uint64) {
 	r.term = term
 }
 
+// peerRestarted clears the record of a peer, whose operator may have repaired it.
+func (z *penalizer) peerRestarted(p *peer) {
+	p.record = record{}
+}
+
 // claimAdopted gives a new leader time to commit, and clears its record, because a majority has elected it.
 func (z *penalizer) claimAdopted(c claim) {
 	if c.kind != claimLead {

@@ -464,6 +464,30 @@ func TestResponseThatOvertakesVoteRequestOfOffenderIsRefused(t *testing.T) {
 	}
 }
 
+func TestFullBufferLetsNoForcedCampaignPass(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[1]
+	for sender := range uint64(a.cfg.MaxHeld) {
+		a.Receive(b.now, msg(raftpb.MsgTimeoutNow, 100+sender, 2, 5))
+	}
+
+	if got := a.Receive(b.now, forcedVote(3, 2, 6)); got != Discard {
+		t.Errorf("the verdict is %v, want Discard", got)
+	}
+}
+
+func TestRestartClearsRecordEvenIfOffenderHasLostItsTerm(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[1]
+	a.Receive(b.now, forcedVote(3, 2, 6))
+
+	empty := section{flags: flagActs}
+	must(a.Row(b.now, &fabric.Row{Owner: 3, Incarnation: 2, Version: 1, Sections: empty.append(nil)}))
+	if a.penalizer.hasRecord(a.roster.peer(3)) {
+		t.Error("the record has survived the restart")
+	}
+}
+
 func TestForcedCampaignEarnsNoRecordIfItMayBeCorrect(t *testing.T) {
 	for name, arrange := range map[string]func(b *testCluster){
 		"the leader has announced the transfer": func(b *testCluster) {
