@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
@@ -101,11 +102,12 @@ func (d *delivery) add(m *status.Member) {
 
 // String describes the counters that must agree.
 func (d *delivery) String() string {
-	text := fmt.Sprintf("of %d frames, %d are acknowledged and %d lost", d.sent, d.acknowledged, d.lost)
+	var b strings.Builder
+	fmt.Fprintf(&b, "of %d frames, %d are acknowledged and %d lost", d.sent, d.acknowledged, d.lost)
 	for _, o := range d.orders {
-		text += fmt.Sprintf("; a member has delivered %d in view %d of %v", o.DeliveredInView, o.View, o.Members)
+		fmt.Fprintf(&b, "; a member has delivered %d in view %d of %v", o.DeliveredInView, o.View, o.Members)
 	}
-	return text
+	return b.String()
 }
 
 // awaitDelivery polls the members until no frame is in flight and all have delivered equally many.
