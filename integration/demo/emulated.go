@@ -27,7 +27,7 @@ const (
 	defaultEmulatedLoad = 200 * time.Millisecond
 	// emulationTimeout bounds the whole run of the virtual machine, on the host's clock.
 	emulationTimeout = 20 * time.Minute
-	// maxEmulatedMembers is as many members as the guest's single CPU runs within their timeouts.
+	// maxEmulatedMembers is the number of members that saturates the guest's single CPU.
 	maxEmulatedMembers = 5
 
 	// The guest's memory, in megabytes, also holds the binaries and the members' data.

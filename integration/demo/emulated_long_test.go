@@ -24,7 +24,7 @@ func TestEmulatedDemoFailsIfItsFabricIsNotUsed(t *testing.T) {
 		want   string
 	}{
 		{name: "binary without RDMA", fabric: RDMA, want: "cannot open verbs"},
-		{name: "other route", fabric: RDMA, args: []string{"--dv-fabrics=stream"}, want: "over stream instead of verbs"},
+		{name: "other route", fabric: TimeTriggered, args: []string{"--dv-fabrics=stream"}, want: "instead of udp"},
 		{name: "no priority", fabric: TimeTriggered, args: []string{"--dv-priority=0"}, want: "passed in its slot"},
 	}
 	for _, tt := range tests {
