@@ -196,6 +196,12 @@ func (r *run) showEmulated(ctx context.Context) error {
 	if err := r.showTrace(ctx, s); err != nil {
 		return err
 	}
+
+	states, err := s.states(ctx)
+	if err != nil {
+		return err
+	}
+	r.showUnordered(sumDelivery(states))
 	return s.verify(ctx)
 }
 

@@ -54,18 +54,23 @@ func (r *run) showDigests(ctx context.Context, s *system) error {
 		return err
 	}
 
-	r.detail("%d frames sent: %d acknowledged, %d reported lost", d.sent, d.acknowledged, d.lost)
+	r.detail("%d frames sent: %d acknowledged, %d reported lost", d.sent, d.acknowledged(), d.lost)
 	for i, m := range s.Members() {
 		o := d.orders[i]
 		r.detail("%s delivered %d frames behind the barrier, digest %.16s", m.Name, o.DeliveredInView, o.Digest)
 	}
-	r.detail("The order is the same at every member.")
+	r.detail("The order is the same at every member. A frame can carry several of raft's messages.")
+	r.showUnordered(d)
+	return nil
+}
+
+// showUnordered says how many messages the running processes have sent outside the order, and why.
+func (r *run) showUnordered(d *delivery) {
 	for _, reason := range slices.Sorted(maps.Keys(d.unordered)) {
 		if n := d.unordered[reason]; n > 0 {
-			r.detail("%d messages were sent outside it %s.", n, explain(reason))
+			r.detail("So far, %d messages were sent outside the order %s.", n, explain(reason))
 		}
 	}
-	return nil
 }
 
 // explain describes a key of status.Order.NotSent.
@@ -78,10 +83,29 @@ func explain(reason string) string {
 
 // A delivery sums up what the members report about their traffic.
 type delivery struct {
-	sent, acknowledged, lost uint64            // frames
-	unordered                map[string]uint64 // see status.Order.NotSent
-	orders                   []status.Order
+	// The senders count the frames that they have sent, lost, or are still waiting to have acknowledged.
+	sent    uint64
+	lost    uint64
+	waiting uint64
+	// The receivers count the frames that have arrived.
+	received uint64
+
+	unordered map[string]uint64 // see status.Order.NotSent
+	orders    []status.Order
 }
+
+func sumDelivery(states []status.Member) *delivery {
+	d := &delivery{unordered: map[string]uint64{}}
+	for i := range states {
+		d.add(&states[i])
+	}
+	return d
+}
+
+func (d *delivery) acknowledged() uint64 { return d.sent - d.lost - d.waiting }
+
+// isSettled reports whether every frame is acknowledged or lost, and the acknowledged ones have arrived.
+func (d *delivery) isSettled() bool { return d.waiting == 0 && d.received == d.acknowledged() }
 
 func (d *delivery) add(m *status.Member) {
 	d.orders = append(d.orders, *m.Order)
@@ -93,7 +117,8 @@ func (d *delivery) add(m *status.Member) {
 		for _, link := range peer.Links {
 			for _, lane := range link.Lanes {
 				d.sent += lane.Sent
-				d.acknowledged += lane.Delivered
+				d.waiting += uint64(lane.Queued)
+				d.received += lane.Delivered
 				d.lost += lane.Lost
 			}
 		}
@@ -103,7 +128,8 @@ func (d *delivery) add(m *status.Member) {
 // String describes the counters that must agree.
 func (d *delivery) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "of %d frames, %d are acknowledged and %d lost", d.sent, d.acknowledged, d.lost)
+	fmt.Fprintf(&b, "of %d frames, %d have arrived, %d are acknowledged and %d lost",
+		d.sent, d.received, d.acknowledged(), d.lost)
 	for _, o := range d.orders {
 		fmt.Fprintf(&b, "; a member has delivered %d in view %d of %v", o.DeliveredInView, o.View, o.Members)
 	}
@@ -118,16 +144,13 @@ func awaitDelivery(ctx context.Context, s *system) (*delivery, error) {
 		if err != nil {
 			return nil, fmt.Errorf("wait until all frames are acknowledged and delivered: %w", err)
 		}
-		d := &delivery{unordered: map[string]uint64{}}
-		for i := range states {
-			d.add(&states[i])
-		}
+		d := sumDelivery(states)
 
 		same, err := sameOrder(d.orders)
 		if err != nil {
 			return nil, err
 		}
-		if same && d.sent == d.acknowledged+d.lost {
+		if same && d.isSettled() {
 			return d, nil
 		}
 		if time.Now().After(deadline) {

@@ -29,3 +29,19 @@ func TestDifferentDeliveryOrderHashesAreDetected(t *testing.T) {
 		}
 	}
 }
+
+func TestDeliveryIsSettledOnlyIfEveryFrameIsAcknowledgedOrLost(t *testing.T) {
+	for name, tt := range map[string]struct {
+		counters delivery
+		want     bool
+	}{
+		"all acknowledged":              {counters: delivery{sent: 5, received: 5}, want: true},
+		"one lost":                      {counters: delivery{sent: 5, lost: 1, received: 4}, want: true},
+		"received but not acknowledged": {counters: delivery{sent: 5, waiting: 1, received: 5}},
+		"acknowledged but not received": {counters: delivery{sent: 5, received: 4}},
+	} {
+		if got := tt.counters.isSettled(); got != tt.want {
+			t.Errorf("%s: isSettled() = %v, want %v", name, got, tt.want)
+		}
+	}
+}

@@ -71,6 +71,9 @@ func (g gatedLinks) observe(ctx context.Context, r *run, write func() ([]traffic
 			return fmt.Errorf("%w: %s has sent %d bytes, but only %d passed in its slot of the schedule",
 				cluster.ErrFabricUnused, m.member, m.bytes, inSlot)
 		}
+		if other < inSlot {
+			return fmt.Errorf("the link of %s was not flooded: only %d bytes of other traffic passed", m.member, other)
+		}
 	}
 	return nil
 }

@@ -11,6 +11,9 @@ import (
 // priorities is the number of socket priorities in the map of a taprio queueing discipline.
 const priorities = 16
 
+// etcdMaxRequestBytes is the default of etcd's --max-request-bytes, which the output never advises to raise.
+const etcdMaxRequestBytes = 1536 << 10
+
 // These are taprio's gate masks. Traffic class 0 is other traffic, and class 1 is raft's.
 const (
 	gatesClosed = 0b00
@@ -80,12 +83,15 @@ func (s Schedule) Write(w io.Writer) error {
 		fmt.Fprintf(&b, "\n# On member %d, as root:\n%s\n%s\n", i+1, s.VLANCommand(), s.GateCommand(i))
 	}
 
-	fmt.Fprintf(&b, `
-Give each peer URL's address to %s, and start etcd-dv with --dv-priority=%d.
-To reject puts that do not fit, add --max-request-bytes=%d.
-Repeat the tc command whenever the link comes up. Check each member with raftdv doctor.
+	fmt.Fprintf(&b, "\nGive each peer URL's address to %s, and start etcd-dv with --dv-priority=%d.\n",
+		s.VLANDevice(), s.Priority)
+	if s.LargestValue() < etcdMaxRequestBytes {
+		fmt.Fprintf(&b, "To reject puts that do not fit, add --max-request-bytes=%d.\n", s.LargestValue())
+	}
+	fmt.Fprintf(&b, `Repeat the tc command whenever the link comes up.
+Check each member with raftdv doctor --require=time-triggered --priority=%d.
 The bounds hold only if the card enforces the gates: replace "clockid CLOCK_TAI" by "flags 2".
-`, s.VLANDevice(), s.Priority, s.LargestValue())
+`, s.Priority)
 
 	_, err := io.WriteString(w, b.String())
 	return err

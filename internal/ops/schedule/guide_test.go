@@ -33,6 +33,17 @@ func TestGuideShowsWhatTheCommandPrints(t *testing.T) {
 	checkGuideContains(t, "```text\n"+beginning+"```\n")
 }
 
+func TestOutputNeverAdvisesRaisingRequestLimit(t *testing.T) {
+	var output strings.Builder
+	if err := mustNew(t, 3, 10*Gbit).Write(&output); err != nil {
+		t.Fatal(err)
+	}
+
+	if strings.Contains(output.String(), "--max-request-bytes") {
+		t.Errorf("the output advises a limit although etcd's default fits:\n%s", &output)
+	}
+}
+
 func TestGuideTableShowsTheComputedBounds(t *testing.T) {
 	table := "| --- |\n"
 	for _, rate := range []Rate{100 * Mbit, Gbit} {
