@@ -75,8 +75,11 @@ func (r *run) showUnordered(d *delivery) {
 
 // explain describes a key of status.Order.NotSent.
 func explain(reason string) string {
-	if reason == "no-view" {
+	switch reason {
+	case "no-view":
 		return "while the members were forming a view"
+	case "addressee":
+		return "to a member that was not in the view"
 	}
 	return "for the reason " + reason
 }
@@ -105,7 +108,8 @@ func sumDelivery(states []status.Member) *delivery {
 func (d *delivery) acknowledged() uint64 { return d.sent - d.lost - d.waiting }
 
 // isSettled reports whether every frame is acknowledged or lost, and the acknowledged ones have arrived.
-func (d *delivery) isSettled() bool { return d.waiting == 0 && d.received == d.acknowledged() }
+// A frame that was reported as lost may have arrived too.
+func (d *delivery) isSettled() bool { return d.waiting == 0 && d.received >= d.acknowledged() }
 
 func (d *delivery) add(m *status.Member) {
 	d.orders = append(d.orders, *m.Order)
