@@ -179,12 +179,25 @@ func TestSharedClusterKeepsItsDataAndMayBeCompacted(t *testing.T) {
 
 	wantText(t, o.jepsen(255, "", nil), "other keys (5)", "--shared")
 
+	// Compactions follow each other faster than etcd lets a watch catch up, so they cancel nearly all
+	// watches. They end early in the run, or no watch might deliver an event.
+	const compactedRevisions = 100
+	first, err := o.client.Get(t.Context(), "any")
+	o.must(err)
+	lastCompacted := first.Header.Revision + compactedRevisions
+
 	ctx, stop := context.WithCancel(t.Context())
 	var compactor sync.WaitGroup
 	compactor.Go(func() {
 		for sleep(ctx.Done(), retryInterval) {
-			if resp, err := o.client.Get(ctx, "any"); err == nil {
-				o.client.Compact(ctx, resp.Header.Revision)
+			resp, err := o.client.Get(ctx, "any")
+			if err != nil {
+				continue
+			}
+
+			o.client.Compact(ctx, resp.Header.Revision)
+			if resp.Header.Revision >= lastCompacted {
+				return
 			}
 		}
 	})
