@@ -41,7 +41,9 @@ func (st *stepper) queueChange(from *peer, m *raftpb.Message) {
 	select {
 	case st.changes <- queuedChange{from: from, message: m, deadline: time.Now().Add(maxChangeWait)}:
 	default:
-		st.stepped(m)
+		if engine.IsAttempt(m) {
+			st.discardAttempt(m)
+		}
 		st.lg.Warn("dropped a forwarded configuration change, because too many others are waiting", st.idField())
 	}
 }
@@ -59,11 +61,6 @@ func (st *stepper) runChanges() {
 }
 
 func (st *stepper) stepChange(change queuedChange) {
-	// The engine may report the change as dropped only when raft can no longer append it.
-	if engine.IsAttempt(change.message) {
-		defer st.stepped(change.message)
-	}
-
 	ctx, cancel := context.WithDeadline(st.ctx, change.deadline)
 	defer cancel()
 	if change.from != nil {
@@ -71,7 +68,7 @@ func (st *stepper) stepChange(change queuedChange) {
 		defer context.AfterFunc(change.from.ctx, cancel)()
 	}
 
-	err := st.stepAdmitted(ctx, change.from, []*raftpb.Message{change.message})
+	err := st.stepMessage(ctx, change.from, change.message)
 	if err != nil && st.ctx.Err() == nil {
 		st.lg.Warn("dropped a forwarded configuration change", st.idField(), slog.Any("error", err))
 	}

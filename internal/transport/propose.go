@@ -2,7 +2,6 @@ package transport
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -98,10 +97,6 @@ type proposer struct {
 	lost   []engine.LostAttempt // waiting to be retried
 	queue  proposalQueue
 	counts metrics.Retries
-
-	// passed holds the arguments of stepped until the next attempt or Ready, so at most one for each caller.
-	passedMu sync.Mutex
-	passed   []*raftpb.Message
 }
 
 // attempt submits the proposal once. ctx must be p.ctx or a result of p.retryContext.
@@ -124,7 +119,6 @@ func (pr *proposer) submitAndUnlock(ctx context.Context, p *proposeCall, window 
 	var own *raftpb.Message
 	var bound bool
 	s := scratches.Get().(*scratch)
-	pr.reportPassed()
 	pr.driver.inputLocked(func(e *engine.Engine, now endpoint.Instant) {
 		pr.driver.checkStall(now) // Otherwise new writes would queue behind all attempts just to ask.
 		own, s.frames, bound = e.Propose(now, p.Entry, now.Mono+window, p, s.frames)
@@ -137,39 +131,18 @@ func (pr *proposer) submitAndUnlock(ctx context.Context, p *proposeCall, window 
 		return p.Unbound(ctx)
 	case own != nil:
 		// This member leads, so the attempt goes to its own raft.
-		defer pr.stepped(own)
-		return pr.raft.Process(ctx, own)
+		return pr.stepper.stepAttempts(ctx, nil, own)
 	}
 	return nil
 }
 
-// stepped records that this leader's own proposal m has been passed to raft. The engine needs to know only
-// at the next Ready, so the caller does not queue for the driver's lock a second time.
-func (pr *proposer) stepped(m *raftpb.Message) {
-	pr.passedMu.Lock()
-	defer pr.passedMu.Unlock()
-	pr.passed = append(pr.passed, m)
-}
-
 // ready passes a Ready to the engine's retries. The caller must hold driver.mu.
 func (pr *proposer) ready(now endpoint.Instant, rd *raft.Ready) {
-	pr.reportPassed()
+	pr.stepper.finished.report(pr.driver.engine)
 	pr.driver.engine.Retries.Ready(now, rd)
 	if len(pr.queue.waiting) > 0 {
 		signal(pr.queue.wake)
 	}
-}
-
-// reportPassed tells the engine about the calls of stepped. The caller must hold driver.mu.
-func (pr *proposer) reportPassed() {
-	pr.passedMu.Lock()
-	defer pr.passedMu.Unlock()
-
-	for _, m := range pr.passed {
-		pr.driver.engine.Retries.Stepped(m)
-	}
-	clear(pr.passed)
-	pr.passed = pr.passed[:0]
 }
 
 // addLost schedules retries. The caller must hold driver.mu.

@@ -29,6 +29,7 @@ type stepper struct {
 	driver   *driver
 	released releaseQueue
 	changes  chan queuedChange
+	finished finishedAttempts
 }
 
 // step passes a message to raft, unless the engine withholds or drops it.
@@ -65,10 +66,13 @@ func (st *stepper) stepVia(ctx context.Context, from fabric.MemberID, m *raftpb.
 		st.queueChange(p, m)
 		return nil
 	}
+	return st.stepMessage(ctx, p, m)
+}
 
-	// The engine may report an attempt as dropped only after raft has seen it.
+// stepMessage passes a single message to raft after the engine has let it through.
+func (st *stepper) stepMessage(ctx context.Context, p *peer, m *raftpb.Message) error {
 	if engine.IsAttempt(m) {
-		defer st.stepped(m)
+		return st.stepAttempts(ctx, p, m)
 	}
 	return st.stepAdmitted(ctx, p, []*raftpb.Message{m})
 }
@@ -163,16 +167,6 @@ func (st *stepper) isNewProposal(from fabric.MemberID, h *wire.ProposalHeader) b
 	st.driver.mu.Lock()
 	defer st.driver.mu.Unlock()
 	return st.driver.engine.Proposals.IsNew(from, h)
-}
-
-// stepped notifies the engine that attempts have been passed to raft.
-func (st *stepper) stepped(attempts ...*raftpb.Message) {
-	st.driver.mu.Lock()
-	defer st.driver.mu.Unlock()
-
-	for _, m := range attempts {
-		st.driver.engine.Retries.Stepped(m)
-	}
 }
 
 // run passes the messages in the releaseQueue to raft. It has its own goroutine because raft may

@@ -78,17 +78,7 @@ func (st *stepper) stepJoined(p *peer, batch []*raftpb.Message) {
 	st.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		batch = slices.DeleteFunc(batch, func(m *raftpb.Message) bool { return !e.Receive(now, p.member, m) })
 	})
-	if len(batch) == 0 {
-		return
+	if len(batch) > 0 {
+		st.logError(p, st.stepAttempts(p.ctx, p, batch...))
 	}
-
-	first := batch[0]
-	joined := &raftpb.Message{Type: first.Type, From: first.From, To: first.To, Term: first.Term}
-	for _, m := range batch {
-		joined.Entries = append(joined.Entries, m.Entries[0])
-	}
-	st.stepBatch(p, []*raftpb.Message{joined})
-
-	// The engine may report an attempt as dropped only after raft has seen it.
-	st.stepped(batch...)
 }

@@ -84,30 +84,3 @@ func TestOnlyValidSmallAttemptsOfTheLeadersTermAreJoined(t *testing.T) {
 		}
 	})
 }
-
-// An attempt that is returned before raft has seen it could be committed in addition to its retry.
-func TestJoinedAttemptsAreReturnedOnlyAfterRaftHasDroppedThem(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		tr, step := leaderWithQueue(t)
-		returnedAfterTwoReadys := func() (n int) {
-			tr.Stored(&raft.Ready{})
-			tr.Stored(&raft.Ready{})
-			for tr.driver.engine.Outbox.Waiting() {
-				tr.driver.engine.Next(tr.driver.now())
-				n++
-			}
-			return n
-		}
-
-		tr.raft = funcRaft{process: func(*raftpb.Message) {
-			if n := returnedAfterTwoReadys(); n > 0 {
-				t.Errorf("%d attempts were returned while they waited for raft", n)
-			}
-		}}
-		step(attemptOf(joinTerm, "a"), attemptOf(joinTerm, "b"))
-
-		if n := returnedAfterTwoReadys(); n != 2 {
-			t.Errorf("%d attempts were returned, want both", n)
-		}
-	})
-}

@@ -141,7 +141,7 @@ func TestOnlyAnAttemptItselfQueuesBehindOtherWrites(t *testing.T) {
 		d.waitAfterStall(t.Context(), func() { t.Fatal("each write asks the engine about stalls") })
 
 		// These calls would block if they joined the queue.
-		tr.proposer.stepped(new(raftpb.Message))
+		tr.stepper.discardAttempt(new(raftpb.Message))
 		tr.CanConfirmLeader()
 	})
 }
