@@ -159,6 +159,20 @@ func (a *Authority) Revoke(tb testing.TB, revoked ...transport.TLSInfo) string {
 	return path
 }
 
+// Expire replaces the certificate file of a configuration that [Authority.WriteFiles] has returned. The new
+// certificate has the same key and subject, but its validity has ended a day after it began.
+func (a *Authority) Expire(info transport.TLSInfo) error {
+	pair, err := tls.LoadX509KeyPair(info.CertFile, info.KeyFile)
+	if err != nil {
+		return err
+	}
+
+	leaf := pair.Leaf
+	leaf.NotAfter = leaf.NotBefore.AddDate(0, 0, 1)
+	pair.Certificate[0] = must(x509.CreateCertificate(rand.Reader, leaf, a.Certificate, leaf.PublicKey, a.key))
+	return writePEM(info.CertFile, "CERTIFICATE", pair.Certificate...)
+}
+
 // sign sets the template's validity period, and returns it as a certificate for the subject's key.
 func (a *Authority) sign(template *x509.Certificate, subject crypto.Signer) *x509.Certificate {
 	template.NotBefore = time.Date(1999, time.January, 1, 0, 0, 0, 0, time.UTC)
