@@ -150,6 +150,9 @@ func (p *Peer) Dialed() bool { return p.control.Dialed() }
 // Relayed reports whether the peer's keep-alives are arriving through a relay.
 func (p *Peer) Relayed() bool { return p.control.Relayed() }
 
+// RelayedSince returns when the relayed control stream was opened, or the zero time if Relayed is false.
+func (p *Peer) RelayedSince() time.Time { return p.control.RelayedSince() }
+
 // ClockLead returns a lower bound on how far this member's wall clock is ahead of the peer's, or 0 if
 // there is no direct control stream.
 func (p *Peer) ClockLead() time.Duration { return p.links.stream.stream.ClockLead(p.id) }

@@ -53,13 +53,9 @@ func (mo *monitor) checkPeer(p *peer) {
 	})
 }
 
-// checkActivity marks the peer active while its keep-alives arrive, and inactive after a long silence.
+// checkActivity marks the peer active while its keep-alives arrive over the direct link, and inactive after
+// a long silence.
 func (p *peer) checkActivity() {
-	if p.links.Relayed() {
-		p.activate()
-		return
-	}
-
 	heard, timeout := p.links.KeepAlive()
 	p.deactivateIfSilent(heard)
 	if !heard.IsZero() && time.Since(heard) < timeout && p.links.Dialed() {
@@ -76,6 +72,14 @@ func (p *peer) activeSince() time.Time {
 		return since
 	}
 	return p.rafthttpActiveSince()
+}
+
+// respondingSince is like activeSince, but also counts a connection through a relay.
+func (p *peer) respondingSince() time.Time {
+	if since := p.activeSince(); !since.IsZero() {
+		return since
+	}
+	return p.links.RelayedSince()
 }
 
 // countActivity updates etcd's metrics of active and disconnected peers.
@@ -172,9 +176,12 @@ func (s *peerSet) contacts() (all []reach.Activity) {
 	return all
 }
 
-// ActiveSince returns the time since which the peer's transport has been responding without
-// interruption, or the zero time if it is not responding. Delivery acks do not count, because the
+// ActiveSince returns the time since which the peer's transport has been responding over the direct
+// link without interruption, or the zero time if it is not. Delivery acks do not count, because the
 // fabric sends them even if the transport is stuck.
+//
+// A relay does not count either. etcd permits a member change if enough peers are active, and the
+// relay may be the very member that is to be removed.
 func (t *Transport) ActiveSince(id types.ID) time.Time {
 	p := t.peers.get(id)
 	if p == nil {
@@ -183,7 +190,16 @@ func (t *Transport) ActiveSince(id types.ID) time.Time {
 	return p.activeSince()
 }
 
-// ActivePeers returns the number of peers that are currently responding.
+// RespondingSince is like ActiveSince, but also counts a peer that responds through a relay.
+func (t *Transport) RespondingSince(id types.ID) time.Time {
+	p := t.peers.get(id)
+	if p == nil {
+		return time.Time{}
+	}
+	return p.respondingSince()
+}
+
+// ActivePeers returns the number of peers that are currently responding over their direct links.
 func (t *Transport) ActivePeers() int {
 	n := 0
 	for _, p := range t.peers.all() {

@@ -110,9 +110,7 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 		h.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Absent(now, p.member) })
 	}
 
-	if !p.links.Relayed() {
-		p.deactivate(err)
-	}
+	p.deactivate(err)
 	if errors.Is(err, peernet.ErrNoMesh) {
 		h.setProcess(peernet.Process{}) // The peer runs stock etcd now.
 	}

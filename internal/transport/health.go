@@ -136,7 +136,7 @@ func (d *driver) updateHealth(now endpoint.Instant) {
 // judged by their rows, because a connection outlives a pause or a partition by several seconds.
 func (p *peer) isConnectedWithoutRows() bool {
 	if p.isStock() || p.lacks(featureElections) {
-		return !p.activeSince().IsZero()
+		return !p.respondingSince().IsZero()
 	}
 	return p.isRafthttpOnly()
 }

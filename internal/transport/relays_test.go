@@ -189,6 +189,41 @@ func testRelayBypassesCut(t *testing.T, secure bool) {
 	})
 }
 
+// etcd permits a member change if enough peers have been active for five seconds. A relayed peer must not
+// count, as with rafthttp, or the removal of its relay would cost the quorum.
+func TestRelayedPeerRespondsButIsNotActive(t *testing.T) {
+	runVirtual(t, "cut", func(t *testing.T) {
+		w := startProxied(t, 3, nil)
+		a, b := w.nodes[0], w.nodes[1]
+		isActive := func() bool { return !a.dv.ActiveSince(b.id).IsZero() }
+		poll.Until(t, "b is active", isActive)
+
+		w.cut(a, b, true)
+		w.onRoute(t, a, b, mesh.FabricRelay)
+		poll.Until(t, "b is inactive", func() bool { return !isActive() })
+
+		for range 20 {
+			time.Sleep(time.Second)
+			if isActive() {
+				t.Fatal("b became active through the relay")
+			}
+		}
+		if got := a.dv.ActivePeers(); got != 1 {
+			t.Errorf("ActivePeers = %d, want 1", got)
+		}
+		if a.dv.RespondingSince(b.id).IsZero() {
+			t.Error("RespondingSince is zero, although the relay works")
+		}
+
+		restored := time.Now()
+		w.cut(a, b, false)
+		poll.Until(t, "b is active again", isActive)
+		if since := a.dv.ActiveSince(b.id); since.Before(restored) {
+			t.Errorf("ActiveSince = %v, which is before the link was restored at %v", since, restored)
+		}
+	})
+}
+
 // A relay is re-established after a member removes all peers and adds them again.
 func TestRelayResumesAfterPeersAreReadded(t *testing.T) {
 	virtual(t, func(t *testing.T) {

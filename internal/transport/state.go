@@ -63,7 +63,7 @@ func (p *peer) state(route reach.Status) status.Peer {
 	s.Incarnation = p.incarnation() // It returns to 0 if the peer is replaced by stock etcd.
 	s.Features = describeFeatures(p.process().Features)
 
-	if since := p.activeSince(); !since.IsZero() {
+	if since := p.respondingSince(); !since.IsZero() {
 		s.ActiveSince = &since
 	}
 	return s

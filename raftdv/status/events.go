@@ -87,7 +87,8 @@ type LinkEvent struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// An ActivityEvent reports that the peer has started or stopped responding on its control stream.
+// An ActivityEvent reports that the peer has started or stopped responding on its direct control
+// stream. It may still be reachable through a relay.
 type ActivityEvent struct {
 	Active bool   `json:"active"`
 	Reason string `json:"reason,omitempty"`

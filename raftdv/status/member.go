@@ -56,7 +56,7 @@ type Peer struct {
 	URLs   []string        `json:"urls"`
 	// Route is the fabric that messages to the peer use, or "rafthttp" or "none".
 	Route string `json:"route"`
-	// ActiveSince is nil if the peer is not responding.
+	// ActiveSince is nil if the peer responds neither directly nor through a relay.
 	ActiveSince *time.Time `json:"active_since,omitempty"`
 	Paused      bool       `json:"paused,omitempty"`
 	Incarnation uint64     `json:"incarnation,omitempty"`

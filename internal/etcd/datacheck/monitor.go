@@ -59,7 +59,7 @@ type Store interface {
 type Transport interface {
 	DataCheckState() datacheck.State
 	DataCheckCompared(fabric.MemberID, datacheck.Relation)
-	ActiveSince(types.ID) time.Time
+	RespondingSince(types.ID) time.Time
 	RolledBack() bool
 }
 

@@ -220,7 +220,7 @@ func (v *verifier) describe(state datacheck.State) datacheck.Start {
 		}
 
 		w := datacheck.Witness{Peer: p}
-		if since := v.cfg.Transport.ActiveSince(types.ID(p.ID)); !since.IsZero() {
+		if since := v.cfg.Transport.RespondingSince(types.ID(p.ID)); !since.IsZero() {
 			v.seenAt[p.ID] = time.Now()
 			w.Silent = min(time.Since(since), time.Since(v.replayedAt)) >= replyTime
 			w.Awaited = !v.readyFor(witnessTime)

@@ -35,12 +35,12 @@ type startingMember struct {
 	exited bool
 }
 
-func (s *startingMember) Leader() types.ID                { return 1 }
-func (s *startingMember) ActiveSince(types.ID) time.Time  { return time.Now() }
-func (s *startingMember) AppliedIndex() uint64            { return s.applied }
-func (s *startingMember) DVRevision() int64               { return 1 }
-func (s *startingMember) RolledBack() bool                { return s.rolledBack }
-func (s *startingMember) StoppingNotify() <-chan struct{} { return nil }
+func (s *startingMember) Leader() types.ID                   { return 1 }
+func (s *startingMember) RespondingSince(types.ID) time.Time { return time.Now() }
+func (s *startingMember) AppliedIndex() uint64               { return s.applied }
+func (s *startingMember) DVRevision() int64                  { return 1 }
+func (s *startingMember) RolledBack() bool                   { return s.rolledBack }
+func (s *startingMember) StoppingNotify() <-chan struct{}    { return nil }
 
 func (s *startingMember) DataCheckState() datacheck.State {
 	state := datacheck.State{Voter: true, Diverged: s.diverged}
@@ -148,9 +148,9 @@ type memberWithStalledPeer struct {
 	requests atomic.Int32
 }
 
-func (s *memberWithStalledPeer) ActiveSince(types.ID) time.Time { return time.Unix(1, 0) }
-func (s *memberWithStalledPeer) DVPeerClient() *http.Client     { return new(http.Client) }
-func (s *memberWithStalledPeer) Cluster() api.Cluster           { return anyCluster{} }
+func (s *memberWithStalledPeer) RespondingSince(types.ID) time.Time { return time.Unix(1, 0) }
+func (s *memberWithStalledPeer) DVPeerClient() *http.Client         { return new(http.Client) }
+func (s *memberWithStalledPeer) Cluster() api.Cluster               { return anyCluster{} }
 
 func (s *memberWithStalledPeer) DataCheckCompared(fabric.MemberID, datacheck.Relation) {}
 

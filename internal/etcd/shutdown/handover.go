@@ -17,7 +17,7 @@ const handOverPoll = 20 * time.Millisecond
 
 // A PeerMonitor is the part of the transport that knows which peers could lead.
 type PeerMonitor interface {
-	ActiveSince(types.ID) time.Time
+	RespondingSince(types.ID) time.Time
 	PeerHealth(types.ID) (suspected, applyStalled bool)
 	PeerElectionTimeout(types.ID) time.Duration
 }
@@ -92,7 +92,7 @@ func (h HandOver) successors() []types.ID {
 	since := make(map[types.ID]time.Time)
 	timeout := make(map[types.ID]time.Duration)
 	for _, id := range h.Voters {
-		since[id] = h.Transport.ActiveSince(id)
+		since[id] = h.Transport.RespondingSince(id)
 		timeout[id] = h.Transport.PeerElectionTimeout(id)
 	}
 	voters := slices.Clone(h.Voters)
@@ -130,7 +130,7 @@ func (h HandOver) canWin(successor types.ID) bool {
 }
 
 func (h HandOver) isConnected(id types.ID) bool {
-	return id == h.Self || !h.Transport.ActiveSince(id).IsZero()
+	return id == h.Self || !h.Transport.RespondingSince(id).IsZero()
 }
 
 func (h HandOver) replaced() bool {

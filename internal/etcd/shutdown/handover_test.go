@@ -36,7 +36,7 @@ func (c *stoppingCluster) PeerElectionTimeout(id types.ID) time.Duration {
 	return time.Second
 }
 
-func (c *stoppingCluster) ActiveSince(id types.ID) time.Time {
+func (c *stoppingCluster) RespondingSince(id types.ID) time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.tried) > 0 && slices.Contains(c.exiting, id) {

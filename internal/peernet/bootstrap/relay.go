@@ -293,13 +293,21 @@ func (p *Peer) attachRelayedOutbound(s *controlStream, buffered []byte) error {
 }
 
 // Relayed reports whether the peer's keep-alives are arriving through a relay.
-func (p *Peer) Relayed() bool {
+func (p *Peer) Relayed() bool { return !p.RelayedSince().IsZero() }
+
+// RelayedSince returns when the relayed control stream was opened, or the zero time if no keep-alives
+// are arriving on one.
+func (p *Peer) RelayedSince() time.Time {
 	if p.l.cfg.Relay == nil {
-		return false
+		return time.Time{}
 	}
 
 	heard := p.l.cfg.Relay.LastKeepAlive(p.id)
 	p.relay.mu.Lock()
 	defer p.relay.mu.Unlock()
-	return p.relay.stream.isOpen() && time.Since(heard) < p.l.cfg.ControlTimeout
+
+	if !p.relay.stream.isOpen() || time.Since(heard) >= p.l.cfg.ControlTimeout {
+		return time.Time{}
+	}
+	return p.relay.stream.opened
 }
