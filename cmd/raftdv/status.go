@@ -59,6 +59,8 @@ unavailable, and 1 if status could not find out or was used incorrectly.
 With --ok-to-stop, the exit status is 0 if the other voters include a majority that works
 and is directly connected, and otherwise 1. What status cannot establish counts as no.
 The answer holds for one member at a time, and may miss a fault of the last ten seconds.
+It is also no for a connected member that may not return, because new connections fail.
+Members notice that within 40 seconds.
 
 With --details, status also prints the transport state of the member at each endpoint:
 its fabrics and its election state and, for each peer, the route, how long the peer has

@@ -328,6 +328,9 @@ func peerNotes(s *status.Member, p *status.Peer) (notes []string) {
 	if p.DialError != "" {
 		notes = append(notes, "no control stream to "+strings.Join(p.URLs, ", ")+": "+p.DialError)
 	}
+	if p.NewConnectionError != "" {
+		notes = append(notes, "the check of new connections fails: "+p.NewConnectionError)
+	}
 
 	// A route that is no fabric, such as rafthttp, carries no frames.
 	if best >= 0 && !p.Authenticated {

@@ -177,6 +177,15 @@ groups:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) reaches member {{ $labels.peer }} only through a relay.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvlinkcut
           summary: Two members can communicate only through a relay.
+      - alert: raftdvNewConnectionsFail
+        expr: raftdv_new_connections_failing == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) cannot open new connections to member {{ $labels.peer }}, or could not after a restart.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvnewconnectionsfail
+          summary: A member that restarts may not return.
       - alert: raftdvMemberDisruptive
         expr: sum without (instance, pod, local, event, reason) (increase(raftdv_election_events_total{event="disruptive"}[1h])) > 0
         for: 1m

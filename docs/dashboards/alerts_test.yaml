@@ -107,6 +107,16 @@ tests:
       - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvLinkCut", job="etcd", local="a", peer="b"}'}]}
       - {eval_time: 16m, expr: *firing}
 
+  - name: new connections that keep failing fire the alert, and a brief failure does not
+    interval: 15s
+    input_series:
+      - {series: 'raftdv_new_connections_failing{job="etcd", local="a", peer="b"}', values: 0x3 1x8 0x8}
+      - {series: 'raftdv_new_connections_failing{job="healthy", local="a", peer="b"}', values: 0x5 1x2 0x12}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - {eval_time: 2m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvNewConnectionsFail", job="etcd", local="a", peer="b"}'}]}
+      - {eval_time: 4m, expr: *firing}
+
   - name: a disruptive member fires the alert, and ordinary elections do not
     interval: 1m
     input_series:

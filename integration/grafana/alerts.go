@@ -62,6 +62,11 @@ var otherAlerts = []alert{{
 	summary:     "Two members can communicate only through a relay.",
 	description: "member {{ $labels.local }} ({{ $labels.instance }}) reaches member {{ $labels.peer }} only through a relay.",
 }, {
+	name: "raftdvNewConnectionsFail", severity: "warning", lasts: "1m",
+	expr:        `raftdv_new_connections_failing == 1`,
+	summary:     "A member that restarts may not return.",
+	description: "member {{ $labels.local }} ({{ $labels.instance }}) cannot open new connections to member {{ $labels.peer }}, or could not after a restart.",
+}, {
 	name: "raftdvMemberDisruptive", severity: "warning", lasts: "1m",
 	expr:        `sum without (instance, pod, local, event, reason) (increase(raftdv_election_events_total{event="disruptive"}[1h])) > 0`,
 	summary:     "A member repeatedly starts elections.",

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"sync"
@@ -178,6 +180,11 @@ var faults = map[string]struct {
 	}},
 	"a link is cut": {want: []string{"raftdvLinkCut"}, do: func(t *testing.T) *watched {
 		return onLink(t, netns.Shape{Loss: 100})
+	}},
+	"a peer certificate is lost": {want: []string{"raftdvNewConnectionsFail"}, do: func(t *testing.T) *watched {
+		w := watch(t, cluster.Config{PeerTLS: true})
+		w.must(os.Remove(filepath.Join(w.Dir(), "tls", w.Members()[0].Name, "cert.pem")))
+		return w
 	}},
 	"a link loses packets": {want: []string{"raftdvMemberLossyLink"}, do: func(t *testing.T) *watched {
 		return onLink(t, netns.Shape{Loss: 15})

@@ -147,6 +147,14 @@ func (p *Peer) ConnectivityChanged() { p.control.LinkChanged() }
 // Dialed reports whether the direct control stream on which the peer's frames arrive is open.
 func (p *Peer) Dialed() bool { return p.control.Dialed() }
 
+// ErrTLSFiles is wrapped by an error of [Peer.TryDial] if the connection has succeeded, but would not after a
+// restart of this member.
+var ErrTLSFiles = bootstrap.ErrTLSFiles
+
+// TryDial sends one request to the peer on a new connection, and returns an error if that fails at all of the
+// peer's URLs. It does not affect the links.
+func (p *Peer) TryDial(ctx context.Context) error { return p.control.TryDial(ctx) }
+
 // Relayed reports whether the peer's keep-alives are arriving through a relay.
 func (p *Peer) Relayed() bool { return p.control.Relayed() }
 

@@ -45,6 +45,7 @@ type peer struct {
 	proven   atomic.Pointer[peernet.Process]
 	newest   atomic.Uint64 // see incarnation
 	rafthttp rafthttpPeer
+	dials    dialCheck
 	// awaitsURLs is set from RemoveAllPeers until AddPeer. peerSet.mu guards it.
 	awaitsURLs bool
 

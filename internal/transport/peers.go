@@ -155,6 +155,7 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 func (t *Transport) startPeer(p *peer) {
 	p.metrics.Route(p.routeName())
 	p.links.Start()
+	t.wg.Go(p.checkDials)
 
 	// This goroutine calls raft, which may wait for a lock that the caller of RemovePeer holds.
 	// Therefore only Stop waits for it, and RemovePeer does not.

@@ -62,6 +62,7 @@ func (p *peer) state(route reach.Status) status.Peer {
 	s.Paused = p.links.Paused()
 	s.Incarnation = p.incarnation() // It returns to 0 if the peer is replaced by stock etcd.
 	s.Features = describeFeatures(p.process().Features)
+	p.dials.describe(&s)
 
 	if since := p.respondingSince(); !since.IsZero() {
 		s.ActiveSince = &since

@@ -69,6 +69,12 @@ type Peer struct {
 	TLS bool `json:"tls"`
 	// DialError explains why there is no control stream to the peer's URL.
 	DialError string `json:"dial_error,omitempty"`
+	// NewConnectionError explains why new connections to the peer keep failing although the open ones
+	// work, so that a member that restarts may not return. It appears within about 40 seconds of a fault.
+	NewConnectionError string `json:"new_connection_error,omitempty"`
+	// OnlyAfterRestart qualifies NewConnectionError. The connections still succeed, but would fail once
+	// this member has restarted and loaded its present TLS files.
+	OnlyAfterRestart bool `json:"only_after_restart,omitempty"`
 	// SessionError explains why udp, shm or verbs has no session with the peer.
 	SessionError string `json:"session_error,omitempty"`
 	// Suspected reports whether the peer has been silent for SuspectAfter or has closed its

@@ -9,6 +9,8 @@
 // A member that has no leader because its link with the leader is cut counts as impaired, as it does for
 // "etcdctl endpoint health". No entry reaches it, so it looks the same whether or not it could store one.
 //
+// Further tests break only new connections, and check the answer for a member that could not return.
+//
 // The test knows the faults that it has injected and uses etcd's own API, so it shares no code with the command.
 // It needs root and nftables:
 //

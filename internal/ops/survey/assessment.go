@@ -166,8 +166,9 @@ func (a *Assessment) Tolerance() string {
 // ErrFinal is wrapped by the errors of CheckStop that waiting does not cure.
 var ErrFinal = errors.New("waiting does not help")
 
-// CheckStop returns nil if the cluster keeps committing without the member that has the given name or ID.
-// Otherwise the error says why that is not established. The assessment must come from Inspect.
+// CheckStop returns nil if the cluster keeps committing without the member that has the given name or ID, and
+// nothing is known to prevent its return. Otherwise the error says why that is not established. The assessment
+// must come from Inspect.
 func (a *Assessment) CheckStop(name string) error {
 	if a.Verdict == Unknown && a.isRefused() {
 		return fmt.Errorf("%s, so %w", a.Problems[0].Title, ErrFinal)
@@ -198,7 +199,7 @@ func (a *Assessment) CheckStop(name string) error {
 
 	rest := a.topology(stopped)
 	if _, ok := rest.Tolerates(); ok {
-		return nil
+		return a.checkReturn(stopped)
 	}
 	return fmt.Errorf("a quorum needs %d working voters with direct links, but %s",
 		a.quorum(), strings.Join(a.obstacles(stopped), "; "))

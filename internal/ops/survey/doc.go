@@ -2,7 +2,7 @@
 // and the dashboard only present its results. The members may run etcd-dv, stock etcd, or a mixture.
 //
 // A [Collector] asks all members at their client URLs. [Assess], which does no I/O, turns their answers
-// into an [Assessment]: the members (members.go), the links between them (links.go), the verdict
+// into an [Assessment]: the members (members.go), the links between them (links.go, dials.go), the verdict
 // (assessment.go), the problems (problems.go, findings.go) and the features in effect (features.go).
 //
 // A member or a link counts toward a quorum only if there is evidence that it works. See

@@ -59,6 +59,7 @@ type Problem struct {
 	Past bool      `json:"past,omitempty"`
 
 	unconfirmed bool // evidence is lacking, and there may be no fault
+	latent      bool // the fault does no harm until a member restarts
 }
 
 // Text returns the title and the detail.
@@ -100,6 +101,7 @@ func (a *Assessment) findProblems() {
 		}
 	}
 
+	a.reportDials()
 	a.reportFindings(shared != nil)
 	a.reportOrder()
 
@@ -114,6 +116,8 @@ func (a *Assessment) findProblems() {
 // urgency orders problems of equal severity. A cut link comes before the members that it may explain.
 func (a *Assessment) urgency(p *Problem) int {
 	switch {
+	case p.latent:
+		return -1
 	case p.Kind == KindMember && !a.Member(p.Member).KeepsUp():
 		return 2
 	case p.Kind == KindLink:

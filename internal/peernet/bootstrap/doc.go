@@ -27,7 +27,7 @@
 // lists the member's protocol, wire versions, features and fabrics.
 //
 // A member also keeps one idle connection to each peer's URL, and upgrades that first when a control
-// stream ends; see standby.go.
+// stream ends; see standby.go. [Peer.TryDial] tells whether a new connection would still succeed.
 //
 // # Authentication
 //

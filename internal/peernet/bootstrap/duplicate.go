@@ -1,12 +1,16 @@
 package bootstrap
 
 import (
+	"context"
 	"encoding/hex"
 	"net/http"
+	"net/url"
+
+	"github.com/raftdv/dv/fabric"
 )
 
 // instanceHeader carries the random per-process IDs of the client and the server in a request made
-// by FindDuplicate.
+// by askInstance.
 const instanceHeader = "X-Dv-Instance"
 
 // FindDuplicate probes the given URLs of this member, and returns the first one at which another
@@ -15,20 +19,10 @@ const instanceHeader = "X-Dv-Instance"
 func (l *Local) FindDuplicate(urls URLs) string {
 	own := hex.EncodeToString(l.instance)
 	for _, u := range urls {
-		u.Path = Path
-		req, err := http.NewRequestWithContext(l.ctx, http.MethodGet, u.String(), nil)
-		if err != nil {
-			continue // Skip a malformed URL, because peers cannot use it either.
-		}
-		req.Header.Set(clusterHeader, formatID(l.cfg.Cluster))
-		req.Header.Set(toHeader, l.cfg.ID.String())
-		req.Header.Set(instanceHeader, own)
-
-		resp, err := l.dialer.RoundTrip(req)
+		resp, err := l.askInstance(l.ctx, l.cfg.ID, u)
 		if err != nil {
 			continue
 		}
-		resp.Body.Close()
 
 		if other := resp.Header.Get(instanceHeader); other != "" && other != own {
 			u.Path = ""
@@ -38,7 +32,28 @@ func (l *Local) FindDuplicate(urls URLs) string {
 	return ""
 }
 
-// serveDuplicateProbe responds to a request made by FindDuplicate, and reports whether r was such a
+// askInstance asks the server at u which process of the given member it is. The request has a connection to
+// itself, and causes no log message at any server. The body of the response is already closed.
+func (l *Local) askInstance(ctx context.Context, member fabric.MemberID, u url.URL) (*http.Response, error) {
+	u.Path = Path
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return nil, err
+	}
+	req.Close = true
+	req.Header.Set(clusterHeader, formatID(l.cfg.Cluster))
+	req.Header.Set(toHeader, member.String())
+	req.Header.Set(instanceHeader, hex.EncodeToString(l.instance))
+
+	resp, err := l.dialer.RoundTrip(req)
+	if err != nil {
+		return nil, err
+	}
+	resp.Body.Close()
+	return resp, nil
+}
+
+// serveDuplicateProbe responds to a request made by askInstance, and reports whether r was such a
 // request.
 func (l *Local) serveDuplicateProbe(w http.ResponseWriter, r *http.Request) bool {
 	if r.Header.Get(instanceHeader) == "" {

@@ -28,6 +28,10 @@ func requestOf(ctx context.Context) context.Context {
 	return ctx
 }
 
+// unhedgedKey is the key of a context value that restricts a dial to one attempt. etcd's TLS listener logs a
+// warning for each surplus connection that is closed unused.
+type unhedgedKey struct{}
+
 type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 
 // hedgedDial wraps dial so that a new attempt starts every hedgeInterval. The result is the first
@@ -62,6 +66,9 @@ func hedgedDial(dial dialFunc) dialFunc {
 
 		again := time.NewTicker(hedgeInterval)
 		defer again.Stop()
+		if ctx.Value(unhedgedKey{}) != nil {
+			again.Stop()
+		}
 
 		// The first attempt has no timeout of its own, so that a very slow link still connects.
 		go attempt(ctx)

@@ -43,6 +43,13 @@ func (u *urlPicker) pick() url.URL {
 	return u.urls[u.picked]
 }
 
+// fromPicked returns all URLs, beginning with the one that pick returns.
+func (u *urlPicker) fromPicked() URLs {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return slices.Concat(u.urls[u.picked:], u.urls[:u.picked])
+}
+
 func (u *urlPicker) unreachable(bad url.URL) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

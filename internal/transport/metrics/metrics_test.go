@@ -259,6 +259,7 @@ func exercise(m *Transport, p *Peer) {
 	p.RequestSent(true)
 	p.RequestSent(false)
 	p.Route("udp")
+	p.NewConnectionsFailing(true)
 	p.Fallback(FallbackTimeout)
 	p.Active(true)
 

@@ -21,6 +21,9 @@ var (
 	descWire = peerFamilies.gauge("peer_wire_version",
 		"Wire version negotiated with the peer, or 0 if there is none yet.",
 		"peer")
+	descDialsFailing = peerFamilies.gauge("new_connections_failing",
+		"1 while new connections to the peer keep failing, or would after a restart, although the open ones work.",
+		"peer")
 	descFallbacks = peerFamilies.counter("fallbacks_total",
 		"Number of route changes to a less preferred fabric, and of single messages that had to use such a "+
 			"fabric.",
@@ -66,6 +69,7 @@ type Peer struct {
 	resent         atomic.Uint64
 	framedRequests atomic.Uint64
 	directRequests atomic.Uint64
+	dialsFailing   atomic.Bool
 	routeInUse     atomic.Pointer[string]
 	fallbacks      [fallbackReasons]atomic.Uint64
 }
@@ -152,6 +156,9 @@ func (p *Peer) ProposalResent() { p.resent.Add(1) }
 // Route records the fabric that currently carries messages to the peer.
 func (p *Peer) Route(name string) { p.routeInUse.Store(&name) }
 
+// NewConnectionsFailing records whether new connections to the peer keep failing.
+func (p *Peer) NewConnectionsFailing(failing bool) { p.dialsFailing.Store(failing) }
+
 // Fallback counts a change to a less preferred fabric.
 func (p *Peer) Fallback(r FallbackReason) { p.fallbacks[r].Add(1) }
 
@@ -198,6 +205,7 @@ func (p *Peer) collect(e emitter) {
 	p.collectMessages(e)
 
 	e.value(descWire, float64(p.wire()))
+	e.flag(descDialsFailing, p.dialsFailing.Load())
 	e.count(descGapEvents, p.gaps.Load())
 	e.count(descProposals, p.resent.Load())
 	e.count(descRequests, p.framedRequests.Load(), "frame")
