@@ -199,6 +199,12 @@ func (t *Transport) RespondingSince(id types.ID) time.Time {
 	return p.respondingSince()
 }
 
+// DependsOnRelay reports whether the peer responds through a relay while it is not active.
+func (t *Transport) DependsOnRelay(id types.ID) bool {
+	p := t.peers.get(id)
+	return p != nil && p.links.Relayed() && p.activeSince().IsZero()
+}
+
 // ActivePeers returns the number of peers that are currently responding over their direct links.
 func (t *Transport) ActivePeers() int {
 	n := 0

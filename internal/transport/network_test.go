@@ -87,14 +87,26 @@ func dial(ctx context.Context, addr string) (net.Conn, error) {
 // dialHTTP is like dial, but has the signature of http.Transport.DialContext.
 func dialHTTP(ctx context.Context, _, addr string) (net.Conn, error) { return dial(ctx, addr) }
 
+// dialStream is like dialHTTP, but limits every read and write, as rafthttp does for its streams.
+func dialStream(ctx context.Context, _, addr string) (net.Conn, error) {
+	c, err := dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return timeoutConn{Conn: c}, nil
+}
+
 // redirectRafthttp makes a started rafthttp transport without peers dial on the test's network.
 // Package rafthttp has no setting for that, so the function modifies its unexported HTTP clients.
 func redirectRafthttp(tr *rafthttp.Transport) {
-	for _, name := range []string{"streamRt", "pipelineRt"} {
+	client := func(name string) *http.Transport {
 		field := reflect.ValueOf(tr).Elem().FieldByName(name)
 		exported := reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem()
-		exported.Interface().(*http.Transport).DialContext = dialHTTP
+		return exported.Interface().(*http.Transport)
 	}
+
+	client("streamRt").DialContext = dialStream
+	client("pipelineRt").DialContext = dialHTTP
 }
 
 // listen returns a listener on the test's network, which is closed when the test ends.

@@ -214,10 +214,16 @@ func TestRelayedPeerRespondsButIsNotActive(t *testing.T) {
 		if a.dv.RespondingSince(b.id).IsZero() {
 			t.Error("RespondingSince is zero, although the relay works")
 		}
+		if !a.dv.DependsOnRelay(b.id) {
+			t.Error("DependsOnRelay = false while the link is cut")
+		}
 
 		restored := time.Now()
 		w.cut(a, b, false)
 		poll.Until(t, "b is active again", isActive)
+		if a.dv.DependsOnRelay(b.id) {
+			t.Error("DependsOnRelay = true after the link has recovered")
+		}
 		if since := a.dv.ActiveSince(b.id); since.Before(restored) {
 			t.Errorf("ActiveSince = %v, which is before the link was restored at %v", since, restored)
 		}

@@ -49,7 +49,7 @@ func (n *Node) Raft() raft.Node { return &n.guarded }
 // off. A server with a pipeline must no longer call save itself.
 func (m *Member) Connect(n *Node, save func(*raftpb.HardState, []*raftpb.Entry) error) *Pipeline {
 	m.node = &n.guarded
-	m.node.Connect(m.cfg, m.server)
+	m.node.Connect(m.cfg, m.server, m.transport)
 
 	if n.pipelined != nil {
 		m.pipeline = m.startPipeline(n.pipelined, save)

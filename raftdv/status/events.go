@@ -44,9 +44,9 @@ func (e *Event) String() string {
 	case e.Link != nil:
 		return fmt.Sprintf("%s link to %s is down%s", e.Link.Fabric, e.Peer, reasonSuffix(e.Link.Reason))
 	case e.Activity != nil && e.Activity.Active:
-		return fmt.Sprintf("%s is active", e.Peer)
+		return fmt.Sprintf("direct connection to %s is active", e.Peer)
 	case e.Activity != nil:
-		return fmt.Sprintf("%s is inactive%s", e.Peer, reasonSuffix(e.Activity.Reason))
+		return fmt.Sprintf("direct connection to %s is inactive%s", e.Peer, reasonSuffix(e.Activity.Reason))
 	case e.Election != nil:
 		return e.Election.text(e.Peer)
 	case e.Rollback != nil:

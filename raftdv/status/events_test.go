@@ -11,8 +11,8 @@ func TestEventStringDescribesEachKind(t *testing.T) {
 		"route to 2 is now udp, was rafthttp":        {Peer: 2, Route: &RouteEvent{From: "rafthttp", To: "udp"}},
 		"udp link to 2 is up":                        {Peer: 2, Link: &LinkEvent{Fabric: "udp", Up: true, Reason: "x"}},
 		"udp link to 2 is down: x":                   {Peer: 2, Link: &LinkEvent{Fabric: "udp", Reason: "x"}},
-		"2 is active":                                {Peer: 2, Activity: &ActivityEvent{Active: true}},
-		"2 is inactive: x":                           {Peer: 2, Activity: &ActivityEvent{Reason: "x"}},
+		"direct connection to 2 is active":           {Peer: 2, Activity: &ActivityEvent{Active: true}},
+		"direct connection to 2 is inactive: x":      {Peer: 2, Activity: &ActivityEvent{Reason: "x"}},
 		"event 7 about 2":                            {Number: 7, Peer: 2},
 		"event 8":                                    {Number: 8},
 	} {

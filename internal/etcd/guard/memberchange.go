@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/config"
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3"
@@ -41,6 +42,12 @@ type Applier interface {
 	ApplyWait(index uint64) <-chan struct{}
 }
 
+// Links is the part of the transport that knows how peers are reached.
+type Links interface {
+	// DependsOnRelay reports whether a peer responds through a relay, but not directly.
+	DependsOnRelay(types.ID) bool
+}
+
 // A Node is a raft.Node that never acts on a configuration that is two changes old.
 //
 // Raft accepts a member change, and campaigns, only if all committed changes have been applied. It
@@ -54,6 +61,7 @@ type Node struct {
 
 	// These fields are set by Connect, before the node receives its first message.
 	server        Applier
+	links         Links
 	protectQuorum bool
 	// voterTimeout is how long a member change waits for enough voters to respond. It covers the
 	// interval at which raft forgets which of them have responded, which is the election timeout.
@@ -74,8 +82,9 @@ type Node struct {
 }
 
 // Connect connects n to its server. It must be called before peers are added to the transport.
-func (n *Node) Connect(cfg config.ServerConfig, server Applier) {
+func (n *Node) Connect(cfg config.ServerConfig, server Applier, links Links) {
 	n.server = server
+	n.links = links
 	n.protectQuorum = cfg.StrictReconfigCheck
 	n.voterTimeout = max(cfg.ElectionTimeout(), minVoterTimeout)
 }
@@ -185,8 +194,9 @@ func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) err
 }
 
 // Step implements raft.Node. It holds a member change until all committed ones have been applied, or
-// until ctx is done. It returns etcd's ErrUnhealthy if the change would cost the quorum. After an
-// error, raft has not seen the change.
+// until ctx is done. It returns etcd's ErrUnhealthy if the change would cost the quorum, and
+// ErrLearnerNotReady for the promotion of a learner that only a relay reaches. After an error, raft has
+// not seen the change.
 func (n *Node) Step(ctx context.Context, m *raftpb.Message) error {
 	switch {
 	case transport.IsConfChange(m):
@@ -244,6 +254,8 @@ func (n *Node) tryChange(ctx context.Context, m *raftpb.Message) error {
 		return servererrors.ErrNotEnoughStartedMembers
 	case n.protectQuorum && status.RaftState == raft.StateLeader && !keepsQuorum(&status, m):
 		return servererrors.ErrUnhealthy
+	case n.protectQuorum && status.RaftState == raft.StateLeader && n.promotesRelayedLearner(&status, m):
+		return servererrors.ErrLearnerNotReady
 	}
 
 	// Raft blocks if it has lost its leader since the check, and the raft loop may need the lock.
@@ -266,13 +278,33 @@ func removesLastVoter(status *raft.Status, m *raftpb.Message) bool {
 	}
 
 	return slices.ContainsFunc(m.GetEntries(), func(e *raftpb.Entry) bool {
-		var cc raftpb.ConfChange
-		if e.GetType() != raftpb.EntryConfChange || proto.Unmarshal(e.GetData(), &cc) != nil {
+		cc, ok := decodeChange(e)
+		if !ok {
 			return false
 		}
 		_, isVoter := voters[cc.GetNodeId()]
 		return isVoter && cc.GetType() == raftpb.ConfChangeRemoveNode
 	})
+}
+
+// promotesRelayedLearner reports whether m promotes a learner that the leader with the given status
+// reaches only through a relay. Without the relay, that learner would fall behind, and etcd's refusal to
+// promote it would tell the operator of the broken link before any voter is removed.
+func (n *Node) promotesRelayedLearner(status *raft.Status, m *raftpb.Message) bool {
+	cc, ok := decodeChange(m.GetEntries()[0])
+	if !ok || cc.GetType() != raftpb.ConfChangeAddNode {
+		return false
+	}
+
+	_, isLearner := status.Config.Learners[cc.GetNodeId()]
+	return isLearner && n.links.DependsOnRelay(types.ID(cc.GetNodeId()))
+}
+
+// decodeChange returns the member change in e, if it is of the kind that etcd proposes.
+func decodeChange(e *raftpb.Entry) (cc *raftpb.ConfChange, ok bool) {
+	cc = new(raftpb.ConfChange)
+	ok = e.GetType() == raftpb.EntryConfChange && proto.Unmarshal(e.GetData(), cc) == nil
+	return cc, ok
 }
 
 // keepsQuorum reports whether a majority of the voters would respond to the leader with the given
@@ -281,9 +313,8 @@ func removesLastVoter(status *raft.Status, m *raftpb.Message) bool {
 // etcd makes a similar check at the member that receives the request. That member may not know of
 // the previous change, and it counts a leader that hangs as active for seconds after its replacement.
 func keepsQuorum(status *raft.Status, m *raftpb.Message) bool {
-	var cc raftpb.ConfChange
-	entry := m.GetEntries()[0]
-	if entry.GetType() != raftpb.EntryConfChange || proto.Unmarshal(entry.GetData(), &cc) != nil {
+	cc, ok := decodeChange(m.GetEntries()[0])
+	if !ok {
 		return true // etcd proposes no such change.
 	}
 

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/pkg/v3/wait"
 	"go.etcd.io/etcd/server/v3/config"
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
@@ -38,12 +39,15 @@ type testLeader struct {
 	applied wait.WaitTime
 
 	down      []uint64
+	relayed   []types.ID
 	stalled   bool            // the apply loop makes no progress
 	unapplied []*raftpb.Entry // committed entries that wait for the apply loop
 	sent      []*raftpb.Message
 }
 
 func (l *testLeader) ApplyWait(index uint64) <-chan struct{} { return l.applied.Wait(index) }
+
+func (l *testLeader) DependsOnRelay(id types.ID) bool { return slices.Contains(l.relayed, id) }
 
 // newTestLeader returns the leader of the voters 1 to size. Unless guarded is set, it uses the plain
 // node of raft, as stock etcd does.
@@ -69,7 +73,7 @@ func newTestLeader(t *testing.T, size uint64, guarded bool, down ...uint64) *tes
 	if guarded {
 		l.guard = &Node{Node: l.node}
 		l.node = l.guard
-		l.guard.Connect(config.ServerConfig{StrictReconfigCheck: true}, l)
+		l.guard.Connect(config.ServerConfig{StrictReconfigCheck: true}, l, l)
 	}
 
 	l.run(3 * time.Second)
@@ -373,6 +377,30 @@ func TestVoterThatHasNotStartedDoesNotCountTowardsTheQuorum(t *testing.T) {
 		if err := <-second; !errors.Is(err, servererrors.ErrUnhealthy) {
 			t.Errorf("the second addition returned %v, want ErrUnhealthy", err)
 		}
+	})
+}
+
+func TestLearnerIsPromotedOnlyOverDirectLink(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		l := newTestLeader(t, 3, true)
+		change := func(typ raftpb.ConfChangeType) error {
+			result := l.propose(typ, 4)
+			l.run(2 * time.Second)
+			return <-result
+		}
+		l.check(change(raftpb.ConfChangeAddLearnerNode))
+
+		l.relayed = []types.ID{4}
+		if err := change(raftpb.ConfChangeAddNode); !errors.Is(err, servererrors.ErrLearnerNotReady) {
+			t.Errorf("the promotion of a relayed learner returned %v, want ErrLearnerNotReady", err)
+		}
+
+		l.relayed = nil
+		l.check(change(raftpb.ConfChangeAddNode))
+
+		// A member that depends on a relay can still be removed.
+		l.relayed = []types.ID{4}
+		l.check(change(raftpb.ConfChangeRemoveNode))
 	})
 }
 
