@@ -18,6 +18,16 @@ func TestMain(m *testing.M) {
 	clitest.Main(m, main)
 }
 
+func TestTextFromMembersIsEscaped(t *testing.T) {
+	state := healthy()
+	state.Fabrics[0].Name = "\x1b[2J"
+
+	got := clitest.RunMain(t, t.TempDir(), "status", "--details", "--endpoints", serveStates(t, state).URL)
+	if strings.Contains(got.Stdout+got.Stderr, "\x1b") || !strings.Contains(got.Stdout, `fabric \u001b[2J`) {
+		t.Errorf("got %#v, want the fabric's name with an escaped control character", got)
+	}
+}
+
 func TestHelpExamplesAreValidCommands(t *testing.T) {
 	if n := clitest.CheckExamples(t, newRootCmd); n < 5 {
 		t.Errorf("found %d examples, want at least 5", n)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/raftdv/dv/internal/base/printable"
 	"github.com/raftdv/dv/internal/base/version"
 )
 
@@ -65,19 +66,22 @@ func Main(root *cobra.Command) {
 	interrupted := ctx.Err() != nil // before stop, which also cancels ctx
 	stop()
 
+	// An error can quote what a server has sent.
+	stderr := printable.Writer{To: os.Stderr}
+
 	var exit ExitError
 	switch {
 	case brokenPipe.Load():
 		os.Exit(exitBrokenPipe)
 	case err == nil:
 	case errors.As(err, &exit):
-		fmt.Fprintf(os.Stderr, "%s: %v\n", root.Name(), err)
+		fmt.Fprintf(stderr, "%s: %v\n", root.Name(), err)
 		os.Exit(exit.Code)
 	case interrupted:
-		fmt.Fprintf(os.Stderr, "%s: interrupted: %v\n", root.Name(), err)
+		fmt.Fprintf(stderr, "%s: interrupted: %v\n", root.Name(), err)
 		os.Exit(ExitInterrupted)
 	default:
-		fmt.Fprintf(os.Stderr, "%s: %v\n", root.Name(), err)
+		fmt.Fprintf(stderr, "%s: %v\n", root.Name(), err)
 		os.Exit(1)
 	}
 }

@@ -27,6 +27,7 @@ func TestMain(m *testing.M) {
 		Main(NewRoot("tool", "",
 			command("ok", func(*cobra.Command) error { return Exit(7, nil) }),
 			command("fail", func(*cobra.Command) error { return errors.New("failed") }),
+			command("quote", func(*cobra.Command) error { return errors.New("\x1b[2J") }),
 			command("exit", func(*cobra.Command) error { return fmt.Errorf("wrapped: %w", Exit(7, errors.New("failed"))) }),
 			command("interrupt", func(cmd *cobra.Command) error {
 				unix.Kill(os.Getpid(), unix.SIGTERM)
@@ -62,6 +63,7 @@ func TestMainReportsErrorsWithExitCodes(t *testing.T) {
 	for command, want := range map[string]clitest.Result{
 		"ok":        {},
 		"fail":      {Code: 1, Stderr: "tool: failed\n"},
+		"quote":     {Code: 1, Stderr: `tool: \u001b[2J` + "\n"},
 		"exit":      {Code: 7, Stderr: "tool: wrapped: failed\n"},
 		"interrupt": {Code: ExitInterrupted, Stderr: "tool: interrupted: context canceled\n"},
 	} {
