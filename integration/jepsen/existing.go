@@ -31,7 +31,7 @@ type Existing struct {
 	// Prefix is the prefix of all keys that the test has written.
 	Prefix string `json:"prefix"`
 	// Shared means that the cluster may have other users. Its members are then not compared, because that
-	// makes each read its whole database.
+	// makes each read its whole database, and the nemeses spare a majority.
 	Shared bool `json:"shared,omitempty"`
 	// Faults is the path of the file of fault commands, or empty if the test injects no faults.
 	Faults string `json:"faults,omitempty"`
@@ -230,7 +230,11 @@ func (r *Results) checkExisting(t *Test, ops []*history.Op) []workload.Result {
 	}
 	if t.Existing.Faults != "" {
 		withoutFinish := history.Filter(ops, func(op *history.Op) bool { return !isFinish(op) })
-		results = append(results, r.checkFaults(t, withoutFinish))
+		faults := r.checkFaults(t, withoutFinish)
+		if n := countUnchecked(r.Faults); n > 0 {
+			faults.Note += fmt.Sprintf("; the effect of %d was not checked", n)
+		}
+		results = append(results, faults)
 	}
 	return append(results, duration)
 }

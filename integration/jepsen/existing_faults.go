@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/raftdv/dv/integration/jepsen/history"
 	"github.com/raftdv/dv/integration/rig/existing"
@@ -31,6 +32,7 @@ func (t *Test) FaultPlan(commands *existing.Commands) (plan existing.FaultPlan, 
 	if t.Scenario != nil {
 		for _, step := range t.Scenario.Timeline {
 			plan.Longest = max(plan.Longest, cmp.Or(step.For, t.TimeLimit-step.At))
+			plan.Targets = append(plan.Targets, step.Name())
 		}
 		plan.Faults, err = nemesis.CommandsFor(t.Scenario.Timeline, commands)
 		return plan, err
@@ -38,12 +40,26 @@ func (t *Test) FaultPlan(commands *existing.Commands) (plan existing.FaultPlan, 
 
 	for _, f := range t.Schedule {
 		plan.Longest = max(plan.Longest, f.For)
+		plan.Targets = append(plan.Targets, f.Name())
 	}
 	for _, name := range t.Nemeses {
 		plan.Faults = append(plan.Faults, commandOf(name))
 		err = errors.Join(err, commands.Require("the nemesis "+name, commandOf(name)))
 	}
 	return plan, err
+}
+
+// countUnchecked returns the number of faults whose effect was not checked.
+func countUnchecked(faults []Outcome) int {
+	isUnchecked := func(observed string) bool { return strings.HasSuffix(observed, nemesis.Unchecked) }
+
+	count := 0
+	for _, f := range faults {
+		if slices.ContainsFunc(f.Observed, isUnchecked) {
+			count++
+		}
+	}
+	return count
 }
 
 // disturb injects the test's faults, and returns when the time limit is over. It stops at the first fault that

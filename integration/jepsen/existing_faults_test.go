@@ -15,6 +15,7 @@ import (
 const signalCommands = `
 shell: sh
 prelude: %q
+pid: echo $PID
 faults:
   pause: {inject: kill -STOP $PID, repair: kill -CONT $PID}
   cut: {inject: "true", repair: "true"}
@@ -45,7 +46,7 @@ func TestCommandsInjectFaultsIntoExistingCluster(t *testing.T) {
 	args := "--workload register" + o.faultsFlag()
 
 	out := o.jepsen(0, args+" --nemesis pause --time-limit 2", nil)
-	wantText(t, out, "kill -STOP $PID", "served no read", "1 faults")
+	wantText(t, out, "kill -STOP $PID", "targets are: pause ", "m3 is process ", "served no read", "1 faults")
 
 	// The keys can be removed only if the member has been resumed.
 	interrupt := func(p *os.Process) {
@@ -65,8 +66,31 @@ func TestCommandsInjectFaultsIntoExistingCluster(t *testing.T) {
 
 func TestFaultWithoutEffectMakesVerdictUnknown(t *testing.T) {
 	o := newOperator(t, cluster.Etcd, cluster.Config{})
-	args := "--workload register" + o.faultsFlag() + o.scenarioFlag("3s", "fault: partition, target: leader")
-	wantText(t, o.jepsen(2, args, nil), "had no effect", "served a read during cut")
+	args := "--workload register" + o.faultsFlag()
+
+	out := o.jepsen(2, args+o.scenarioFlag("3s", "fault: partition, target: leader"), nil)
+	wantText(t, out, "had no effect", "served a read during cut")
+
+	// Nothing shows whether a single link is cut, and the results must say so.
+	out = o.jepsen(0, args+o.scenarioFlag("1s", "fault: cut, target: m1->m2"), nil)
+	wantText(t, out, "targets are: cut m1->m2.", "m1→m2, but its effect was not checked", "effect of 1 was not checked")
+}
+
+func TestCommandsThatActOnAnotherMemberAreRefused(t *testing.T) {
+	o := newOperator(t, cluster.Etcd, cluster.Config{})
+	prelude := fmt.Sprintf("PID=%d", o.cluster.Members()[0].Pid())
+
+	out := o.jepsen(255, "--nemesis pause --faults "+o.writeFile(fmt.Sprintf(signalCommands, prelude)), nil)
+	wantText(t, out, "m1 is process ", "cannot prove that the faults act on m2", "No fault was injected")
+}
+
+func TestNameOfMemberIsEscaped(t *testing.T) {
+	const name, peerURL = "\x1b[2J\n", "http://127.0.0.1:1"
+	args := []string{"--name", name, "--initial-cluster", name + "=" + peerURL, "--initial-advertise-peer-urls", peerURL}
+	o := newOperator(t, cluster.Etcd, cluster.Config{Size: 1, Args: args})
+
+	out := o.jepsen(0, "--workload register --time-limit 1", nil)
+	wantText(t, out, `\u001b[2J\u000a: stock`)
 }
 
 func TestFaultWithoutCommandIsRefusedByName(t *testing.T) {

@@ -31,6 +31,9 @@ const (
 	// runsFirst marks a fault that is injected once and before all others, because it needs the
 	// initial members and their complete raft log.
 	runsFirst
+	// hitsMajority marks a fault that leaves no majority of running members with intact links among
+	// them. Only the faults that an existing cluster allows are marked.
+	hitsMajority
 )
 
 // faultKinds selects the faults that a test can inject. They are explained in
@@ -38,15 +41,15 @@ const (
 var faultKinds = []faultKind{
 	kindOf("kill leader", hitsLeader),
 	kindOf("kill follower", 0),
-	kindOf("kill majority", hitsLeader),
-	kindOf("kill all", 0),
+	kindOf("kill majority", hitsLeader|hitsMajority),
+	kindOf("kill all", hitsMajority),
 	kindOf("pause leader", hitsLeader),
 	kindOf("pause follower", 0),
-	kindOf("pause majority", hitsLeader),
+	kindOf("pause majority", hitsLeader|hitsMajority),
 	kindOf("partition leader", hitsLeader),
 	kindOf("partition followers", 0),
 	kindOf("partition leader-minority", hitsLeader),
-	kindOf("partition ring", hitsLeader),
+	kindOf("partition ring", hitsLeader|hitsMajority),
 	kindOf("one-way to-leader", hitsLeader),
 	kindOf("one-way from-leader", hitsLeader),
 	kindOf("one-way to-follower", 0),

@@ -87,8 +87,13 @@ func (d *deck) deal(rng *rand.Rand) (card string) {
 }
 
 // kinds returns the faults that the test's nemeses can inject into a cluster of the test's size.
+// In a cluster that may have other users, they spare a majority.
 func (t *Test) kinds() []faultKind {
+	isShared := t.Existing != nil && t.Existing.Shared
 	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool {
+		if isShared && k.traits&hitsMajority != 0 {
+			return true
+		}
 		return !slices.Contains(t.Nemeses, k.nemesis) || t.Members < k.MinMembers
 	})
 }

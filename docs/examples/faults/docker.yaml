@@ -23,6 +23,8 @@ check: |
     fail "$CONTAINER would be deleted when it stops: start it without --rm"
   firewall list tables >/dev/null || fail "nft does not work: install nftables, and run as root"
 
+pid: state Pid
+
 faults:
   kill:
     inject: docker kill "$CONTAINER" >/dev/null
@@ -41,6 +43,9 @@ faults:
   cut:
     inject: |
       [ "$(state Running)" != false ] || exit 0
+      case $(docker inspect --format '{{.HostConfig.NetworkMode}}' "$CONTAINER") in
+        host | container:*) fail "$CONTAINER shares its network, so a cut could hit others: use kill or pause" ;;
+      esac
       format='{{if .State.Running}}{{range .NetworkSettings.Networks}}{{.IPAddress}} {{end}}{{end}}'
       elements=
       for source in $SOURCE_NAMES; do

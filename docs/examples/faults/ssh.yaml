@@ -26,7 +26,27 @@ prelude: |
     systemctl stop raftdv-lab.timer 2>/dev/null || true
   }
   addresses() { getent ahosts "$1" | cut -d ' ' -f 1 | sort -u | grep .; }
-  fail() { echo "$1"; exit 1; }
+  fail() { echo "$1" >&2; exit 1; }
+
+  # A host may resolve its own name to a loopback address. Its peers then see the source address of its routes to them.
+  peer_addresses() {
+    addresses "$1" >/dev/null || fail "$1 has no address: check the host's resolver"
+    addresses "$1" | grep -v -e '^127\.' -e '^::1$' ||
+      for other in $PEERS; do addresses "${other%:*}"; done | xargs -n 1 ip route get | sed -n 's/.* src \([^ ]*\).*/\1/p'
+  }
+
+  # The rules match both address and port, because another cluster on these hosts may use one of the two.
+  # If --dv-listen-udp selects other ports, add them to PEERS here. RDMA bypasses the rules.
+  peer_rules() {
+    for peer in $PEERS; do
+      found=$(peer_addresses "${peer%:*}") || exit 1
+      for address in $found; do
+        case $address in *:*) ip=ip6 ;; *) ip=ip ;; esac
+        echo "$ip saddr $address meta l4proto { tcp, udp } th sport ${peer##*:} counter drop"
+        echo "$ip daddr $address meta l4proto { tcp, udp } th dport ${peer##*:} counter drop"
+      done
+    done
+  }
 
 check: |
   systemctl is-active --quiet $UNIT || fail "$UNIT is not active: set UNIT to the member's unit"
@@ -35,6 +55,8 @@ check: |
   nft list tables >/dev/null || fail "nft does not work: install nftables"
   addresses "$PEER_HOST" | xargs -n 1 ip route get | grep -q ^local ||
     fail "this host lacks the peer address $PEER_HOST: make the shell command reach the member's own host"
+
+pid: systemctl show --value -p MainPID $UNIT
 
 faults:
   kill:
@@ -59,12 +81,12 @@ faults:
   # The peers hear nothing, as if the host had lost power.
   crash:
     inject: |
+      rules=$(peer_rules)
       expire_with "$REBOOT"
       nft -f - <<END
       table inet raftdv_lab_crash {
         chain peer_ports {
-          meta l4proto { tcp, udp } th sport { $PEER_PORTS } drop
-          meta l4proto { tcp, udp } th dport { $PEER_PORTS } drop
+          $rules
         }
         chain input { type filter hook input priority raw; jump peer_ports; }
         chain output { type filter hook output priority raw; jump peer_ports; }
@@ -74,9 +96,9 @@ faults:
       systemctl stop $UNIT
     repair: repair_with "$REBOOT"
 
-  # If --dv-listen-udp selects another port, add it to PEER_PORTS in the prelude. RDMA bypasses these rules.
   cut:
     inject: |
+      rules=$(peer_rules)
       elements=
       for source in $SOURCE_HOSTS; do
         found=$(addresses "$source") || fail "$source has no address: check the host's resolver"
@@ -92,8 +114,7 @@ faults:
         set sources4 { type ipv4_addr; timeout ${EXPIRY}s; }
         set sources6 { type ipv6_addr; timeout ${EXPIRY}s; }
         chain peer_ports {
-          meta l4proto { tcp, udp } th sport { $PEER_PORTS } counter drop
-          meta l4proto { tcp, udp } th dport { $PEER_PORTS } counter drop
+          $rules
         }
         chain prerouting {
           type filter hook prerouting priority raw

@@ -39,12 +39,13 @@ var existingFailoverMetrics = []measure.Metric{
 }
 
 // ExistingFailover returns the benchmark of [RunFailover] for an existing cluster. It uses only the fields
-// Faults, Trials, Bound and Deadline of cfg, and fills in plan.Faults and plan.Longest.
+// Faults, Trials, Bound and Deadline of cfg, and fills in plan.Faults, plan.Targets and plan.Longest.
 func ExistingFailover(cfg FailoverConfig, plan existing.FaultPlan) (ExistingBenchmark, error) {
 	errs := cfg.validateTrials()
 	for _, name := range cfg.Faults {
 		if fault, known := leaderFaults[name]; known {
 			plan.Faults = append(plan.Faults, fault.Command)
+			plan.Targets = append(plan.Targets, fault.Name)
 			errs = append(errs, plan.Commands.Require("--fault="+name, fault.Command))
 		}
 	}

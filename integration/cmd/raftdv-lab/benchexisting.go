@@ -50,6 +50,7 @@ func withEndpoints(
 			return runLocal(cmd, args)
 		}
 
+		escapeOutput(cmd)
 		if err := adminclient.ApplyEnvironment(cmd.Flags()); err != nil {
 			return err
 		}

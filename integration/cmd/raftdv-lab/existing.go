@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/raftdv/dv/integration/rig/existing"
+	"github.com/raftdv/dv/internal/base/printable"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 )
 
@@ -48,8 +49,17 @@ func checkExistingFlags(cmd *cobra.Command, conflicts []conflict) error {
 	return errors.Join(errs...)
 }
 
+// escapeOutput keeps a terminal from obeying what an existing cluster has sent, such as the text of an error.
+func escapeOutput(cmd *cobra.Command) {
+	cmd.SetOut(printable.Writer{To: cmd.OutOrStdout()})
+	cmd.SetErr(printable.Writer{To: cmd.ErrOrStderr()})
+}
+
 // graceAt returns terminalGrace if out is a terminal, and otherwise 0.
 func graceAt(out io.Writer) time.Duration {
+	if escaped, isEscaped := out.(printable.Writer); isEscaped {
+		out = escaped.To
+	}
 	file, isFile := out.(*os.File)
 	if !isFile {
 		return 0

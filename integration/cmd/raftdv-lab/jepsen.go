@@ -76,7 +76,8 @@ docs/research/jepsen.md for the workloads, faults and verdicts.
 With --endpoints, it tests a cluster that is already running. You inject the faults yourself,
 or pass commands for them with --faults. It writes only below a new prefix in raftdv-lab/ and
 stops at half of the quota. It repairs its faults and removes its keys and leases, also after
-Ctrl-C. The flags for TLS and users are those of etcdctl.
+Ctrl-C. With --shared, nemeses spare a majority. The flags for TLS and users are those of
+etcdctl.
 
 These flags have the same meaning as in Jepsen and its etcd test: --workload, --nemesis,
 --time-limit, --rate, --concurrency, --ops-per-key, --nemesis-interval, --test-count and
@@ -182,6 +183,9 @@ func jepsenRun(run func(*cobra.Command, []string) error) func(*cobra.Command, []
 				err = cli.Exit(exitCrashed, err)
 			}
 		}()
+
+		// A stored history can come from an existing cluster too.
+		escapeOutput(cmd)
 		return run(cmd, args)
 	}
 }

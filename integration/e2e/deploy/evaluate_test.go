@@ -5,6 +5,7 @@ package deploy
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -168,6 +169,70 @@ func TestClusterRecoversWhenLaboratoryIsInterruptedOrKilled(t *testing.T) {
 
 	w.run(t, -1, script, duringFaults(os.Kill))
 	put(t, members, "after")
+}
+
+// startSecondCluster runs another cluster as test.service on the hosts of startStockEtcd, and returns its
+// endpoints. It has the same names and ports, at the addresses 10.0.0.21 and above.
+func startSecondCluster(t *testing.T, n *hosts.Network) string {
+	t.Helper()
+	second := strings.NewReplacer("10.0.0.1", "10.0.0.2", "/etcd/data", "/etcd/test", "127.0.0.1", "127.0.0.2")
+
+	var endpoints []string
+	for _, h := range n.Hosts {
+		unit := fmt.Sprintf(stockUnit, h.Name, h.Addr, initialCluster(n, "http"))
+		h.WriteFile(t, "/etc/systemd/system/test.service", second.Replace(unit))
+		h.Run(t, "ip address add "+second.Replace(h.Addr)+"/24 dev eth0 && systemctl start --no-block test")
+		endpoints = append(endpoints, second.Replace(h.Addr)+":2379")
+	}
+
+	awaitHealthy(t, hostMembers(n, "ETCDCTL_ENDPOINTS=127.0.0.2:2379"))
+	return strings.Join(endpoints, ",")
+}
+
+func TestFaultsOverSSHSpareAnotherClusterOnTheSameHosts(t *testing.T) {
+	t.Parallel()
+	n, bystanders := startStockEtcd(t)
+	w := newWorkstation(t, n)
+	args := " --endpoints=" + startSecondCluster(t, n) + " --faults=faults/ssh.yaml"
+
+	const mainPID = "systemctl show --value -p MainPID etcd"
+	for _, m := range bystanders {
+		m.run(t, mainPID+" >/root/pid")
+	}
+
+	const refusal = "they would hit process"
+	wantText(t, w.run(t, 255, "./raftdv-lab jepsen --nemesis=kill"+args, nil), refusal)
+	wantText(t, w.run(t, 1, "./raftdv-lab bench failover"+args, nil), refusal)
+
+	// The faults last until the interrupt, so the writes cannot succeed by waiting for their end.
+	w.run(t, 0, "sed -i s/=etcd.service/=test.service/ faults/ssh.yaml && sed -i s/10s/10m/ long-faults.yaml", nil)
+	out := w.run(t, 130, "exec ./raftdv-lab jepsen --rate=10 --scenario=long-faults.yaml"+args, func(lab *os.Process) {
+		n.Hosts[0].Await(t, "nft list table inet raftdv_lab")
+		n.Hosts[2].Await(t, "nft list table inet raftdv_lab_crash")
+		for _, m := range bystanders {
+			m.await(t, "etcdctl put during faults")
+		}
+		must(t, lab.Signal(os.Interrupt))
+	})
+	wantText(t, out, "whose log is in /var/lib/etcd/test/member/wal")
+
+	wantNoFaults(t, n)
+	for _, m := range bystanders {
+		m.run(t, mainPID+" | cmp /root/pid -")
+	}
+}
+
+// Two projects of one compose file have the same names, peer URLs and IDs.
+func TestFaultsOfDockerAreRefusedForCopyOfCluster(t *testing.T) {
+	t.Parallel()
+	h, _ := startCompose(t)
+	h.Copy(t, build(t, cluster.Lab), "/usr/bin/raftdv-lab")
+	h.Run(t, "sed s/127.0.0.1:/127.0.0.2:/ /src/docs/examples/compose/compose.yaml | "+
+		"docker compose --project-name=copy -f - up --detach --wait")
+
+	const command = "cd /root && ! raftdv-lab jepsen --endpoints=127.0.0.2:2379,127.0.0.2:22379,127.0.0.2:32379 " +
+		"--faults=/src/docs/examples/faults/docker.yaml --nemesis=kill 2>&1"
+	wantText(t, h.Run(t, command), "belongs to another cluster")
 }
 
 func TestFaultsOfDockerTakeEffect(t *testing.T) {

@@ -115,6 +115,20 @@ func TestInsufficientHistoryGivesUnknownVerdict(t *testing.T) {
 	}
 }
 
+func TestDrawingEscapesNameOfMember(t *testing.T) {
+	write := at(0, ok, "write", value{Value: 1})
+	write.Member = "<img src onerror=alert(1)>"
+	l := linearizabilityChecker{Result: new(Result)}
+	l.check(t.Context(), of(write), registerModel)
+	l.draw()
+
+	// The page decodes this JSON, and inserts the result as HTML.
+	const want = `"Metadata":"\u0026lt;img src onerror=alert(1)\u0026gt;"`
+	if !strings.Contains(string(l.Visualization), want) {
+		t.Errorf("the page lacks %s", want)
+	}
+}
+
 func TestCheckedKeyIsDrawnAfterTheTimeLimit(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	l := linearizabilityChecker{Result: new(Result)}

@@ -3,6 +3,7 @@ package workload
 import (
 	"bytes"
 	"context"
+	"html"
 	"slices"
 	"time"
 
@@ -27,7 +28,8 @@ type linearizabilityChecker struct {
 // *history.Op as its input.
 func (l *linearizabilityChecker) check(ctx context.Context, ops []*history.Op, model porcupine.Model) {
 	model.DescribeOperation = func(in, _ any) string { return in.(*history.Op).String() }
-	model.DescribeOperationMetadata = func(member any) string { return member.(string) }
+	// Porcupine inserts the metadata into its page as HTML, and the operation as text.
+	model.DescribeOperationMetadata = func(member any) string { return html.EscapeString(member.(string)) }
 	calls, rows, score := make([]porcupine.Operation, len(ops)), []time.Duration{}, 1
 	for i, op := range ops {
 		row := slices.IndexFunc(rows, func(free time.Duration) bool { return free < op.Begin })

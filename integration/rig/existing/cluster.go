@@ -20,6 +20,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/namespace"
 
+	"github.com/raftdv/dv/internal/base/printable"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 )
 
@@ -64,7 +65,7 @@ func (c Config) Validate() error {
 	return err
 }
 
-// A Server describes the member at an endpoint.
+// A Server describes the member at an endpoint. Its name and version are escaped for terminals.
 type Server struct {
 	Name     string `json:"name"`
 	Endpoint string `json:"endpoint"`
@@ -161,7 +162,7 @@ func (c *Cluster) connect(ctx context.Context, endpoint string) error {
 	}
 
 	m.id = st.Header.MemberId
-	m.Version = st.Version
+	m.Version = printable.Line(st.Version)
 	return checkRoom(st, 0)
 }
 
@@ -248,7 +249,7 @@ func (c *Cluster) nameMembers(ctx context.Context) error {
 		m.peerURLs = listed.PeerURLs
 
 		// etcd does not require names to differ, but histories do.
-		name := listed.Name
+		name := printable.Line(listed.Name)
 		isTaken := slices.ContainsFunc(earlier, func(o *Member) bool { return o.Name == name })
 		if isTaken {
 			name = ""

@@ -36,7 +36,9 @@ type Commands struct {
 	// Prelude precedes every script.
 	Prelude string `yaml:"prelude"`
 	// Check runs for every member before the first fault.
-	Check  string                     `yaml:"check"`
+	Check string `yaml:"check"`
+	// PID prints the ID of the process on which the faults act, such as the main process of a unit.
+	PID    string                     `yaml:"pid"`
 	Faults map[timeline.Fault]Scripts `yaml:"faults"`
 
 	path string
@@ -59,7 +61,7 @@ func ReadCommands(path string) (*Commands, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
 	if err := decoder.Decode(c); err != nil && !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("%s: %w\nUse the keys shell, prelude, check and faults, as in ssh.yaml", path, err)
+		return nil, fmt.Errorf("%s: %w\nUse the keys shell, prelude, check, pid and faults, as in ssh.yaml", path, err)
 	}
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
@@ -73,6 +75,10 @@ func (c *Commands) validate() error {
 	var errs []error
 	if isBlank(c.Shell) {
 		errs = append(errs, errors.New(`the key shell is missing: use sh, or a command like ssh "$HOST" sh`))
+	}
+	if isBlank(c.PID) {
+		errs = append(errs, errors.New("the key pid is missing, so the faults could hit another etcd: "+
+			"give it a script that prints the process ID of the unit or container, as in ssh.yaml"))
 	}
 	if len(c.Faults) == 0 {
 		errs = append(errs, fmt.Errorf("the key faults is missing: give it any of %v", allowedFaults))
@@ -117,6 +123,7 @@ func (c *Commands) show(w io.Writer, faults []timeline.Fault) {
 	section("shell", c.Shell)
 	section("prelude", c.Prelude)
 	section("check", c.Check)
+	section("pid, after which that process's write-ahead log is read", c.PID)
 	for _, fault := range allowedFaults {
 		if slices.Contains(faults, fault) {
 			section("inject "+string(fault), c.Faults[fault].Inject)

@@ -41,6 +41,8 @@ type FaultPlan struct {
 	Commands *Commands
 	// Faults lists the faults that may be injected. Each must have passed Commands.Require.
 	Faults []timeline.Fault
+	// Targets names the faults together with their targets, such as "kill leader". It may contain duplicates.
+	Targets []string
 	// Longest is the duration of the longest fault.
 	Longest time.Duration
 
@@ -82,7 +84,8 @@ type host struct {
 	witness *witness
 }
 
-// Control shows the plan's commands, and runs their check for every member. It may be called once.
+// Control shows the plan's commands, runs their check for every member, and proves that they act on that member.
+// It may be called once.
 func (c *Cluster) Control(ctx context.Context, plan FaultPlan) (*Control, error) {
 	if len(c.Members) < c.Voters {
 		return nil, fmt.Errorf("the endpoints cover %d of %d voters, but faults need all: add the others to --endpoints",
@@ -111,9 +114,10 @@ func (c *Cluster) Control(ctx context.Context, plan FaultPlan) (*Control, error)
 		return nil, err
 	}
 
-	err = control.eachHost(func(i int) error { return control.run(i, "check", plan.Commands.Check, hosts[i].vars) })
+	err = control.checkHosts(ctx, c.Prefix)
 	if err != nil {
-		return nil, fmt.Errorf("%w\nNo fault was injected. Correct the hosts or %s", err, plan.Commands.path)
+		return nil, fmt.Errorf("%w\nNo fault was injected. Correct the hosts, or the units or containers in %s",
+			err, plan.Commands.path)
 	}
 
 	signal.Notify(control.signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
@@ -123,7 +127,7 @@ func (c *Cluster) Control(ctx context.Context, plan FaultPlan) (*Control, error)
 
 func newHosts(members []*Member, expiry time.Duration) ([]*host, error) {
 	var hosts []*host
-	var ports []string
+	var ports, peers []string
 	for _, m := range members {
 		if len(m.peerURLs) != 1 {
 			return nil, fmt.Errorf("%s has %d peer URLs, but fault commands support one", m.Name, len(m.peerURLs))
@@ -142,19 +146,21 @@ func newHosts(members []*Member, expiry time.Duration) ([]*host, error) {
 			}
 		}
 		hosts = append(hosts, &host{member: m, vars: vars})
+		peers = append(peers, peer.Hostname()+":"+peer.Port())
 		if !slices.Contains(ports, peer.Port()) {
 			ports = append(ports, peer.Port())
 		}
 	}
 
 	for _, h := range hosts {
+		h.vars["PEERS"] = strings.Join(peers, " ")
 		h.vars["PEER_PORTS"] = strings.Join(ports, ",")
 		h.vars["EXPIRY"] = strconv.Itoa(int(expiry.Seconds()))
 	}
 	return hosts, nil
 }
 
-// announce shows the commands, and waits for the grace period.
+// announce shows the commands and their targets, and waits for the grace period.
 func (c *Control) announce(ctx context.Context) error {
 	log := c.plan.Log
 	c.plan.Commands.show(log, c.plan.Faults)
@@ -163,12 +169,36 @@ func (c *Control) announce(ctx context.Context) error {
 		fmt.Fprintf(log, "    %v\n", h.vars)
 	}
 
+	fmt.Fprintln(log, "The faults will hit these members:")
+	for _, h := range c.hosts {
+		fmt.Fprintf(log, "  %s (%x) on the host %s\n", h.member.Name, h.member.id, h.vars["HOST"])
+	}
+	targets := slices.Compact(slices.Sorted(slices.Values(c.plan.Targets)))
+	fmt.Fprintf(log, "The faults and their targets are: %s.\n", strings.Join(targets, ", "))
+
 	fmt.Fprintln(log, "The faults affect all users of the cluster, whose requests can fail and whose leases can expire.")
 	if c.plan.Grace > 0 {
 		fmt.Fprintf(log, "Press Ctrl-C within %v to run none of these commands.\n", c.plan.Grace)
 		load.Sleep(ctx, c.plan.Grace)
 	}
 	return context.Cause(ctx)
+}
+
+// checkHosts runs the check for every host, and identifies its member. The argument prefix is Cluster.Prefix.
+func (c *Control) checkHosts(ctx context.Context, prefix string) error {
+	return c.eachHost(func(host int) error {
+		h := c.hosts[host]
+		if err := c.run(host, "check", c.plan.Commands.Check, h.vars); err != nil {
+			return err
+		}
+
+		process, err := c.identify(ctx, h, prefix)
+		if err != nil {
+			return fmt.Errorf("cannot prove that the faults act on %s: %w", h.member.Name, err)
+		}
+		fmt.Fprintf(c.plan.Log, "  %s is %s\n", h.member.Name, process)
+		return nil
+	})
 }
 
 // run runs a script for a host, and logs its output.

@@ -25,6 +25,7 @@ shell: sh
 prelude: |
   call() { echo "$NAME $*" >>calls; [ ! -e "$1" ]; }
 check: test ! -e unfit
+pid: cat $NAME.pid
 faults:
   kill: {inject: call kill $EXPIRY, repair: call start}
   cut: {inject: call drop $SOURCE_HOSTS $PEER_PORTS, repair: call accept}
@@ -40,13 +41,19 @@ func (kv fixedKV) Get(context.Context, string, ...clientv3.OpOption) (*clientv3.
 	return nil, kv.err
 }
 
-// unreachableCluster returns three members that serve no reads.
-func unreachableCluster() *Cluster {
+// unreachableCluster returns three members that serve no reads. It writes the IDs of their processes to files in
+// the current directory.
+func unreachableCluster(t *testing.T) *Cluster {
 	c := &Cluster{Voters: 3}
 	for i := 1; i <= c.Voters; i++ {
+		segment := newSegment(t, uint64(i))
+		must(t, os.WriteFile(fmt.Sprintf("m%d.pid", i), []byte(startShell(t, holdItself, segment)), 0o644))
+
 		c.Members = append(c.Members, &Member{
 			Server:   Server{Name: fmt.Sprintf("m%d", i), Endpoint: fmt.Sprintf("http://host%d:2379", i), Kind: Stock},
 			Client:   &clientv3.Client{KV: fixedKV{err: io.EOF}},
+			id:       uint64(i),
+			allKeys:  &loggingKV{segment: segment},
 			peerURLs: []string{fmt.Sprintf("http://peer%d:2380", i)},
 		})
 	}
@@ -82,7 +89,8 @@ func recordingPlan(t *testing.T) FaultPlan {
 }
 
 func recordingControl(t *testing.T) *Control {
-	c, err := unreachableCluster().Control(t.Context(), recordingPlan(t))
+	plan := recordingPlan(t)
+	c, err := unreachableCluster(t).Control(t.Context(), plan)
 	must(t, err)
 	t.Cleanup(func() { must(t, c.close()) })
 	return c
@@ -159,10 +167,11 @@ func TestUnsuitableClusterGetsNoFaults(t *testing.T) {
 		"cover 3 of 5 voters": func(c *Cluster) { c.Voters = 5 },
 		`NAME "';reboot;'"`:   func(c *Cluster) { c.Members[1].Name = "';reboot;'" },
 		`PEER_HOST "-oProxy"`: func(c *Cluster) { c.Members[1].peerURLs[0] = "http://-oProxy:2380" },
+		"faults act on m2":    func(c *Cluster) { c.Members[1].id = 7 },
 		"check on m3":         func(*Cluster) { must(t, os.WriteFile("unfit", nil, 0o644)) },
 	} {
 		plan := recordingPlan(t)
-		c := unreachableCluster()
+		c := unreachableCluster(t)
 		spoil(c)
 
 		_, err := c.Control(t.Context(), plan)
@@ -174,6 +183,7 @@ func TestInvalidCommandsAreRefused(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                            "shell is missing",
 		"shell: sh":                   "faults is missing",
+		"check: true":                 "pid is missing",
 		"shel: sh":                    "field shel not found",
 		"faults: {kill: {inject: a}}": "kill lacks a script",
 		"faults: {full-disk: {inject: a, repair: b}}": "full-disk cannot have commands",
@@ -189,6 +199,27 @@ func TestWitnessReportsOnlyMemberThatServes(t *testing.T) {
 			w := newWitness(&Member{Client: &clientv3.Client{KV: fixedKV{err: answer}}}, timeline.Kill)
 			if got := w.finish(); !errors.Is(got, want) {
 				t.Errorf("reads return %v: got %v, want %v", answer, got, want)
+			}
+		}
+	})
+}
+
+// A leaderlessKV serves only serializable reads.
+type leaderlessKV struct{ clientv3.KV }
+
+func (leaderlessKV) Get(_ context.Context, key string, options ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	if clientv3.OpGet(key, options...).IsSerializable() {
+		return nil, nil
+	}
+	return nil, io.EOF
+}
+
+func TestWitnessReportsSurvivorWithoutQuorum(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for fault, want := range map[timeline.Fault]error{timeline.Kill: ErrNoEffect, timeline.Cut: nil} {
+			w := newWitness(&Member{Client: &clientv3.Client{KV: leaderlessKV{}}}, fault)
+			if got := w.finish(); !errors.Is(got, want) {
+				t.Errorf("%s: got %v, want %v", fault, got, want)
 			}
 		}
 	})

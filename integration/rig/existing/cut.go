@@ -52,6 +52,16 @@ func (c *Control) Cut(ctx context.Context, links []netns.Link) error {
 	return effect
 }
 
+// ChecksCut reports whether Cut checks the effect of cutting the given links. That needs a member that they isolate.
+func (c *Control) ChecksCut(links []netns.Link) bool {
+	for host := range c.hosts {
+		if isIsolated(host, len(c.hosts), links) {
+			return true
+		}
+	}
+	return false
+}
+
 func (c *Control) finishCutWitnesses() error {
 	var errs []error
 	for _, w := range c.witnesses {

@@ -7,5 +7,6 @@
 //  2. stops writing when [Cluster.AwaitFull] returns, and
 //  3. calls [Cluster.Close], which removes the clients' keys and leases, even if it was interrupted.
 //
-// Faults need [Commands], which the user writes. A [Control] runs them, and Close repairs what is left.
+// Faults need [Commands], which the user writes. A [Control] proves that they act on the members, and
+// runs them. Close repairs what is left.
 package existing

@@ -3,6 +3,7 @@ package existing
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,7 +13,10 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/internal/base/printable"
 )
 
 const (
@@ -83,12 +87,13 @@ func (c *Cluster) leadership(ctx context.Context) (Leadership, error) {
 	return agreed, nil
 }
 
-// read performs a linearizable read.
-func (m *Member) read(ctx context.Context) error {
+// read performs a read, which is linearizable by default.
+func (m *Member) read(ctx context.Context, options ...clientv3.OpOption) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	_, err := m.Client.Get(ctx, "absent")
+	// With a new key each time, no proxy can answer from its cache.
+	_, err := m.Client.Get(ctx, "absent/"+rand.Text(), options...)
 	return err
 }
 
@@ -115,7 +120,7 @@ func (c *Cluster) Routes(ctx context.Context) ([]string, error) {
 			return nil, fmt.Errorf("get the routes of %s: %w", m.Name, err)
 		}
 		for _, peer := range states[0].Peers {
-			routes[peer.Route] = true
+			routes[printable.Line(peer.Route)] = true
 		}
 	}
 	return slices.Sorted(maps.Keys(routes)), nil

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/timeline"
 )
@@ -17,10 +19,10 @@ const (
 	minWitnessTime = 400 * time.Millisecond
 )
 
-// ErrNoEffect is returned if a member has served a linearizable read that a fault should have prevented.
+// ErrNoEffect is returned if a member has served a read that a fault should have prevented.
 var ErrNoEffect = errors.New("the fault had no effect, or ended early")
 
-// A witness checks that a member serves no linearizable read during a fault. A script can succeed without
+// A witness checks that a member serves no read during a fault. A script can succeed without
 // having an effect, and a test would then pass without having tested anything.
 type witness struct {
 	began  time.Time
@@ -32,11 +34,17 @@ func newWitness(m *Member, fault timeline.Fault) *witness {
 	ctx, stop := context.WithCancel(context.Background())
 	w := &witness{began: time.Now(), stop: stop, result: make(chan error, 1)}
 
+	// A member that has survived a kill serves no linearizable read either, if other faults have taken the quorum.
+	var options []clientv3.OpOption
+	if fault != timeline.Cut {
+		options = append(options, clientv3.WithSerializable())
+	}
+
 	go func() {
 		defer close(w.result)
 		for ctx.Err() == nil {
 			load.Sleep(ctx, witnessInterval)
-			if m.read(ctx) == nil {
+			if m.read(ctx, options...) == nil {
 				w.result <- fmt.Errorf("%w: %s served a read during %s: check that the command reaches that member, "+
 					"and that nothing restarts it or bypasses the firewall", ErrNoEffect, m.Name, fault)
 				return

@@ -48,7 +48,7 @@ func cut(name string, steps schedule) Fault {
 func (steps schedule) inject(ctx context.Context, s *Scene, in *Injection) error {
 	next, release := iter.Pull(steps(s))
 	step, _ := next()
-	in.Observed = "packets are lost on " + describe(s.Hosts, step.Cut)
+	in.Observed = s.describeCut(step.Cut)
 	firstErr := s.Links.Cut(ctx, step.Cut)
 
 	// Healing ends the pauses, but does not interrupt a step that is being taken.
@@ -81,6 +81,14 @@ func (steps schedule) inject(ctx context.Context, s *Scene, in *Injection) error
 		return observed, errors.Join(err, s.Links.Cut(ctx, nil))
 	}
 	return firstErr
+}
+
+// describeCut returns what is known about links that have been cut.
+func (s *Scene) describeCut(links []netns.Link) string {
+	if s.control != nil && !s.control.ChecksCut(links) {
+		return "the command for cut succeeded on " + describe(s.Hosts, links) + ", but " + Unchecked
+	}
+	return "packets are lost on " + describe(s.Hosts, links)
 }
 
 // describe lists links by the names of their members. A link that is cut in both directions is listed once.

@@ -14,6 +14,9 @@ import (
 // maxCommandLag bounds how long a change of the links may wait for the commands of earlier ones.
 const maxCommandLag = 10 * time.Second
 
+// Unchecked ends the description of a fault of an existing cluster whose effect cannot be observed.
+const Unchecked = "its effect was not checked, because it isolates no member"
+
 // ExistingScene describes a cluster that the laboratory did not start. Its hosts are the members with the given
 // indexes, in that order. Only the faults that control has planned may be injected into it.
 func ExistingScene(c *existing.Cluster, control *existing.Control, order []int) *Scene {

@@ -157,5 +157,5 @@ func (d *driver) describeLinks(in *timeline.Injection) string {
 	if in.Fault == timeline.Delay {
 		return "packets are delayed on " + describe(d.hosts, links)
 	}
-	return "packets are lost on " + describe(d.hosts, links)
+	return d.Scene.describeCut(links)
 }
