@@ -276,7 +276,8 @@ type LinkStats struct {
 	Retransmissions uint64
 	// PacketsResolved counts the packets sent that are known to have arrived or to be lost, and
 	// PacketsLost counts the lost ones among them. Unlike Retransmissions, they leave out what is sent
-	// again only because the peer is slow. Both stay zero if the fabric cannot tell.
+	// again only because the peer is slow. A fabric may count only a sample, so use their ratio. Both stay
+	// zero if the fabric cannot tell.
 	PacketsResolved uint64
 	PacketsLost     uint64
 	// Refused counts received transmission units that were dropped because they failed

@@ -20,11 +20,12 @@ const (
 // It reads the gaps in the peer's acks and does not use loss recovery, which tracks only ack-eliciting
 // packets. On an idle link that is one packet in rowAckEvery, too few to measure a rate in seconds.
 //
-// A run of consecutive lost packets counts as one packet, so that an outage or a pause of the peer does
-// not look like a lossy link afterwards. A random loss of 15% therefore reads as 13%.
+// It counts only the packets whose predecessor has arrived. An outage or a pause of the peer is thus one
+// lost packet, and does not look like a lossy link afterwards. If packets are lost independently of each
+// other, the counted ones are a fair sample, and show the true rate. Loss in bursts reads lower.
 type lossMeter struct {
 	next  uint64 // first packet that has not been counted; never decreases
-	inRun bool   // the last packet that was counted was lost
+	inRun bool   // the packet before next was lost
 
 	// The packets below mark had been acknowledged or overtaken at markedAt.
 	mark     uint64
@@ -89,6 +90,9 @@ func (m *lossMeter) onAck(now int64, a ackReader, threshold uint64, stats *fabri
 			m.inRun = true
 		}
 		if arrived := m.advance(r.hi + 1); arrived > 0 {
+			if m.inRun {
+				arrived-- // The first of them follows a lost packet.
+			}
 			stats.PacketsResolved += arrived
 			m.inRun = false
 		}

@@ -1,6 +1,7 @@
 package udp
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -29,22 +30,29 @@ func TestRandomLossIsMeasured(t *testing.T) {
 		name     string
 		send     func(*sim, *simNode, time.Duration)
 		duration time.Duration
+		loss     float64
 	}{
-		{"rows", sendRows, time.Minute},
-		{"frames", sendSmallFrames, 15 * time.Second},
+		{"rows", sendRows, time.Minute, 0.15},
+		{"frames", sendSmallFrames, 15 * time.Second, 0.15},
+		{"rows with heavy loss", sendRows, 3 * time.Minute, 0.6},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s, a, b := upPair(t, simFaults{delay: time.Millisecond, mtu: 1472}, nil)
-			a.out.f.loss = 0.15
-			b.out.f.loss = 0.15
+			a.out.f.loss = tt.loss
+			b.out.f.loss = tt.loss
 			tt.send(s, a, tt.duration)
 
 			got := a.l.stats
 			sent := got.DatagramsSent - uint64(a.l.lossRate.probed)
 			rate := float64(got.PacketsLost) / float64(got.PacketsResolved)
 			t.Logf("%d of %d lost (%.3f), %d sent", got.PacketsLost, got.PacketsResolved, rate, sent)
-			if rate < 0.10 || rate > 0.15 || got.PacketsResolved < sent*9/10 {
-				t.Error("want nearly all packets resolved, and 10% to 15% of them lost")
+			if math.Abs(rate-tt.loss) > 0.025 {
+				t.Errorf("the rate of loss is %.3f, want %v", rate, tt.loss)
+			}
+
+			// The sample consists of the packets whose predecessor has arrived.
+			if sample := float64(sent) * (1 - tt.loss); float64(got.PacketsResolved) < 0.9*sample {
+				t.Errorf("%d packets are resolved, want nearly %.0f", got.PacketsResolved, sample)
 			}
 		})
 	}
@@ -116,7 +124,7 @@ func TestLossMeterSkipsWhatAFullAckOmits(t *testing.T) {
 		stats = fabric.LinkStats{}
 		m.onAck(0, a, 1, &stats)
 	})
-	if stats.PacketsLost != maxAckRanges-1 || stats.PacketsResolved != 2*maxAckRanges-1 {
+	if stats.PacketsLost != maxAckRanges-1 || stats.PacketsResolved != maxAckRanges {
 		t.Errorf("%d of %d packets lost, want only those within the ack", stats.PacketsLost, stats.PacketsResolved)
 	}
 	if allocs != 0 {
