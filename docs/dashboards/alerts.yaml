@@ -82,9 +82,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): lossy link. Check the member''s network interface and switch port for errors and drops.'
+          description: 'etcd cluster "{{ $labels.job }}": the link between member {{ $labels.name }} ({{ $labels.member }}) and {{ with printf "topk(1, raftdv_health_loss_ratio{member=%q, peer_name=~%q})" $labels.member ".+" | query }}{{ . | first | label "peer_name" }}{{ else }}a peer{{ end }} loses packets. Check the network interfaces and switch ports at both ends of the link for errors and drops.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#lossy-link
-          summary: 'A member is not healthy: lossy link.'
+          summary: A link between two members loses packets.
       - alert: raftdvMemberExposed
         expr: max without (instance, pod, local) (raftdv_audit_exposed) == 1
         for: 1m

@@ -306,3 +306,19 @@ tests:
           - {value: 1, labels: '{alertname="raftdvMemberApplyStalled", job="etcd", member="d", name="m-d"}'}
           - {value: 1, labels: '{alertname="raftdvMemberLossyLink", job="etcd", member="e", name="m-e"}'}
       - {eval_time: 13m, expr: *firing}
+
+  - name: a lossy link is named by both ends, even if the worst link changes
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_health_cause{job="etcd", instance="a", local="a", member="a", name="m-a", cause="lossy link"}', values: 1x12}
+      - {series: 'raftdv_health_loss_ratio{job="etcd", instance="a", local="a", member="a", name="m-a", peer_name="m-b"}', values: 0.3x5 stale}
+      - {series: 'raftdv_health_loss_ratio{job="etcd", instance="a", local="a", member="a", name="m-a", peer_name="m-c"}', values: _x6 0.2x6}
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: raftdvMemberLossyLink
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, member: a, name: m-a}
+            exp_annotations:
+              summary: A link between two members loses packets.
+              description: 'etcd cluster "etcd": the link between member m-a (a) and m-c loses packets. Check the network interfaces and switch ports at both ends of the link for errors and drops.'
+              runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#lossy-link

@@ -19,7 +19,20 @@ var healthAlerts = []alert{
 	causeAlert("raftdvMemberStarvedOfCPU", status.StarvedOfCPU, "warning", "5m"),
 	causeAlert("raftdvMemberDiskSlow", status.DiskSlow, "warning", "5m"),
 	causeAlert("raftdvMemberApplyStalled", status.ApplyStalled, "warning", "5m"),
-	causeAlert("raftdvMemberLossyLink", status.LossyLink, "warning", "10m"),
+	lossyLinkAlert(),
+}
+
+// lossyLinkAlert names the other end of the link in its description. As a label, that name would restart the
+// alert's delay whenever another link of the member becomes the worst.
+func lossyLinkAlert() alert {
+	const otherEnd = `{{ with printf "topk(1, raftdv_health_loss_ratio{member=%q, peer_name=~%q})" $labels.member ".+"` +
+		` | query }}{{ . | first | label "peer_name" }}{{ else }}a peer{{ end }}`
+
+	a := causeAlert("raftdvMemberLossyLink", status.LossyLink, "warning", "10m")
+	a.summary = "A link between two members loses packets."
+	a.description = "the link between member {{ $labels.name }} ({{ $labels.member }}) and " + otherEnd +
+		" loses packets. " + status.LossyLink.Advice()
+	return a
 }
 
 func causeAlert(name string, cause status.Cause, severity, lasts string) alert {
@@ -141,6 +154,7 @@ var health = row{"Health", []panel{{
 	queries:     []query{{ofEachMember("raftdv_health_cpu_wait_ratio"), memberName}},
 }, {
 	title: "Packet loss", width: 12, unit: units.PercentUnit,
-	description: "Share of packets that each member's worst link loses. It is zero unless a link is lossy.",
-	queries:     []query{{ofEachMember("raftdv_health_loss_ratio"), memberName}},
+	description: "Share of packets that each member's worst link loses, with both ends of that link. " +
+		"It is zero unless a link is lossy.",
+	queries: []query{{`max by (member, name, peer_name) (raftdv_health_loss_ratio{CLUSTER})`, "{{name}} {{peer_name}}"}},
 }}}

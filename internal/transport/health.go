@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/peernet"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -93,10 +95,16 @@ func (d *driver) measureNetwork() (local health.Local) {
 		}
 	}
 
-	var links []health.Link
-	for _, f := range d.ports.list {
+	local.Links = countPackets(d.ports.list)
+	return local
+}
+
+// countPackets adds up, for each peer, the packets of the fabrics that lead directly to it.
+func countPackets(fabrics []*peernet.Fabric) (links []health.Link) {
+	for _, f := range fabrics {
+		// The relay's packets take another path, and would hide the loss for which the relay is used.
 		reporter, ok := f.Port.(fabric.StatsReporter)
-		if !ok {
+		if !ok || f.Name == mesh.FabricRelay {
 			continue
 		}
 
@@ -110,8 +118,7 @@ func (d *driver) measureNetwork() (local health.Local) {
 			links[i].Lost += stats.PacketsLost
 		}
 	}
-	local.Links = links
-	return local
+	return links
 }
 
 // updateHealth passes new measurements to the engine, and the result to the program. The caller must
@@ -232,6 +239,7 @@ func (r *healthReporter) describeMember(member *health.Member) status.MemberHeal
 		m.CPUWait = member.CPUWait
 		m.Loss = member.Loss
 		m.LossyPeer = member.LossyPeer
+		m.LossyPeerName = r.labels[member.LossyPeer].Name
 	}
 
 	switch last := r.last[m.Member]; m.Cause {
@@ -261,6 +269,10 @@ func (r *healthReporter) describe() *status.Health {
 	}
 	for _, member := range r.driver.engine.Health.Monitor().Members() {
 		h.Members = append(h.Members, r.describeMember(&member))
+		if member.ID != r.self() {
+			link := status.LinkHealth{Peer: member.ID, Loss: member.LinkLoss, Silences: member.Silences}
+			h.OwnLinks = append(h.OwnLinks, link)
+		}
 	}
 
 	// A single voter leads without sending any message from which the arbiter could tell.

@@ -20,10 +20,22 @@ type Health struct {
 	// Links lists the pairs of members that hear each other without a relay, according to their last
 	// reports. It is nil if relays are disabled, and it lacks stock members.
 	Links [][2]fabric.MemberID `json:"links,omitzero"`
+	// OwnLinks describes the link between the reporting member and each of its peers.
+	OwnLinks []LinkHealth `json:"own_links,omitempty"`
 	// Alarms lists the kinds of etcd's alarms that are active, such as "NOSPACE".
 	Alarms []string `json:"alarms,omitempty"`
 	// Transfers counts the transfers of leadership that the reporting member has begun, by cause.
 	Transfers map[Cause]uint64 `json:"transfers,omitempty"`
+}
+
+// LinkHealth describes the link between the reporting member and a peer.
+type LinkHealth struct {
+	Peer fabric.MemberID `json:"peer"`
+	// Loss is the share of packets, from 0 to 1, that the direct link loses. It is zero unless the link is
+	// lossy. Loss over rafthttp is not measured.
+	Loss float64 `json:"loss,omitempty"`
+	// Silences counts how often the peer has been heard again after it had the cause [Unreachable].
+	Silences uint64 `json:"silences,omitempty"`
 }
 
 // Linked reports whether Links includes a pair, in either order.
@@ -69,9 +81,11 @@ type MemberHealth struct {
 	// CPUWait is the share of the last second, from 0 to 1, by which the member's timers were late.
 	CPUWait float64 `json:"cpu_wait"`
 	// Loss is the share of packets, from 0 to 1, that the member's worst link loses. LossyPeer is the
-	// other end of that link. Both are zero unless a link is lossy.
-	Loss      float64         `json:"loss,omitempty"`
-	LossyPeer fabric.MemberID `json:"lossy_peer,omitempty"`
+	// other end of that link, and LossyPeerName is its name. All are zero unless a link is lossy. The fault
+	// may be at either end, or between them.
+	Loss          float64         `json:"loss,omitempty"`
+	LossyPeer     fabric.MemberID `json:"lossy_peer,omitempty"`
+	LossyPeerName string          `json:"lossy_peer_name,omitempty"`
 }
 
 // Label returns the member's name, or its ID if it has none.
@@ -80,6 +94,14 @@ func (m *MemberHealth) Label() string {
 		return m.Member.String()
 	}
 	return m.Name
+}
+
+// LossyPeerLabel returns the name of LossyPeer, or its ID if it has none. It is empty if no link is lossy.
+func (m *MemberHealth) LossyPeerLabel() string {
+	if m.LossyPeerName == "" && m.LossyPeer != 0 {
+		return m.LossyPeer.String()
+	}
+	return m.LossyPeerName
 }
 
 // Replicates reports whether the member can store entries, and so counts toward a quorum if it votes.
@@ -115,8 +137,13 @@ func (m *MemberHealth) Detail() string {
 			return fmt.Sprintf("it is %d entries behind", m.Lag)
 		}
 	case LossyLink:
+		link := fmt.Sprintf("the link between %s and %s", m.Label(), m.LossyPeerLabel())
 		if m.Loss > 0 {
-			return fmt.Sprintf("%.0f %% of its packets are lost", 100*m.Loss)
+			return fmt.Sprintf("%s loses %.0f %% of its packets", link, 100*m.Loss)
+		}
+		// The cause outlasts the loss by a moment.
+		if m.LossyPeer != 0 {
+			return link + " has lost packets"
 		}
 	}
 	return ""
@@ -144,7 +171,7 @@ const (
 	DiskSlow Cause = "disk slow"
 	// ApplyStalled means that the member applies no entries, or is far behind.
 	ApplyStalled Cause = "apply stalled"
-	// LossyLink means that packets to or from the member are lost.
+	// LossyLink means that packets between the member and a peer are lost.
 	LossyLink Cause = "lossy link"
 )
 
@@ -184,7 +211,7 @@ func (c Cause) Advice() string {
 	case ApplyStalled:
 		return "Look for expensive requests in the member's log, and check the disk of its database."
 	case LossyLink:
-		return "Check the member's network interface and switch port for errors and drops."
+		return "Check the network interfaces and switch ports at both ends of the link for errors and drops."
 	}
 	return ""
 }

@@ -17,7 +17,11 @@ func TestHealthEventText(t *testing.T) {
 		": starved of CPU: it waits for a CPU 80 % of the time": {Cause: StarvedOfCPU, CPUWait: 0.8},
 		": disk slow: syncs take 300 ms":                        {Cause: DiskSlow, Sync: 300.2},
 		": apply stalled: it is 17 entries behind":              {Cause: ApplyStalled, Lag: 17},
-		": lossy link: 15 % of its packets are lost":            {Cause: LossyLink, Loss: 0.15},
+
+		": lossy link: the link between etcd1 and etcd2 loses 15 % of its packets": {
+			Cause: LossyLink, Loss: 0.15, LossyPeer: 2, LossyPeerName: "etcd2",
+		},
+		": lossy link: the link between etcd1 and 2b has lost packets": {Cause: LossyLink, LossyPeer: 0x2b},
 		": lossy link": {Cause: LossyLink},
 	} {
 		m.Name = "etcd1"

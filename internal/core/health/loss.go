@@ -6,9 +6,17 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
+// HeavyLoss is the share of lost packets from which a quorum cannot rely on a link. Over such a link,
+// writes and elections take seconds, and at twice that share they time out.
+const HeavyLoss = 0.2
+
 const (
 	// lossWindow is the time constant with which a link forgets its packets.
 	lossWindow = 2 * time.Second
+	// Heavy loss stalls a link, and then few packets are resolved. A lossy link therefore forgets its last
+	// minSample packets only with the time constant stalledWindow, unless newer ones replace them.
+	minSample     = 50
+	stalledWindow = 20 * time.Second
 	// A link is lossy if it has lost at least minLosses of its recent packets, and lossyShare of them.
 	// From half that share on, the members publish their rows often, so that idle links are measured too.
 	minLosses  = 3
@@ -33,6 +41,25 @@ type lossWatch struct {
 	// resolved and lost are sums that decay.
 	resolved float64
 	lost     float64
+	// proven is set if the link was lossy when the peer was last heard, which was at heardAt. An outage
+	// cannot explain that loss.
+	proven  bool
+	heardAt time.Duration
+}
+
+// observePeer takes the time at which the peer was last heard, and whether it has been silent for too long.
+// The packets that are lost around a silence are put down to an outage, unless the link was lossy before.
+func (w *lossWatch) observePeer(now, heardAt time.Duration, isHeard bool) {
+	if heardAt != w.heardAt {
+		w.heardAt = heardAt
+		w.proven = w.lossy()
+	}
+
+	if !isHeard && !w.proven {
+		w.resolved = 0
+		w.lost = 0
+		w.trustedAt = now + settleAfter
+	}
 }
 
 // count adds the packets since the previous call. trusted is false if they say nothing about loss.
@@ -46,7 +73,12 @@ func (w *lossWatch) count(l Link, trusted bool) {
 }
 
 func (w *lossWatch) decay(step time.Duration) {
-	kept := 1 - step.Seconds()/lossWindow.Seconds()
+	window := lossWindow
+	if w.proven && w.resolved < minSample {
+		window = stalledWindow
+	}
+
+	kept := 1 - step.Seconds()/window.Seconds()
 	w.resolved *= kept
 	w.lost *= kept
 }
@@ -59,17 +91,22 @@ func (w *lossWatch) doubtful() bool { return w.share() >= lossyShare/2 }
 
 // loss returns the share of packets that the link between this member and p loses, or 0 if the link is
 // not lossy. Only the sender notices a loss, so the peer's account covers the other direction.
+//
+// This member's own measurement takes precedence. If each end reported the higher of the two figures, they
+// would repeat each other's for as long as the link is lossy.
 func (m *Monitor) loss(p *peer) (share float64) {
-	if !m.hears(p) {
+	switch {
+	case !m.hears(p):
 		return 0
+	case p.loss.lossy():
+		return p.loss.share()
+	case !m.isMeasured(p) || p.report.sendsLossily != m.cfg.Self:
+		return 0
+	case p.report.LossyPeer != m.cfg.Self:
+		// The peer's figure is that of another link.
+		return lossyShare
 	}
-	if p.loss.lossy() {
-		share = p.loss.share()
-	}
-	if m.isMeasured(p) && p.report.sendsLossily == m.cfg.Self {
-		share = max(share, p.report.Loss)
-	}
-	return share
+	return p.report.Loss
 }
 
 // observeLoss updates the links and their part of the report r. It returns true if this member is the
@@ -83,11 +120,9 @@ func (m *Monitor) observeLoss(links []Link, r *report) (isSource bool) {
 
 	var worstSent float64
 	for _, p := range m.peers {
-		if !m.hears(p) {
-			p.loss = lossWatch{last: p.loss.last, trustedAt: m.clock.now + settleAfter}
-		}
+		p.loss.observePeer(m.clock.now, p.heardAt, m.hears(p))
 		p.loss.decay(m.clock.step)
-		r.doubtsLinks = r.doubtsLinks || p.loss.doubtful()
+		r.doubtsLinks = r.doubtsLinks || (m.hears(p) && p.loss.doubtful())
 
 		share := m.loss(p)
 		if share == 0 {

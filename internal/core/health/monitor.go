@@ -147,6 +147,10 @@ func (m *Monitor) examine(local *Local) report {
 
 	r.Symptoms = m.symptoms(isLossSource)
 	r.Symptoms.addIf(DamagedData, local.Damaged)
+	if r.Symptoms.Has(LossyLink) && r.LossyPeer == 0 {
+		// The symptom outlasts the loss, and must name its link until it ends.
+		r.LossyPeer = m.own.LossyPeer
+	}
 	r.doubtsDisk = !m.defrag.active && (m.disk.overdue() || m.slow.rising())
 
 	r.Impaired = m.impairing(r.Symptoms)

@@ -15,6 +15,8 @@ type peer struct {
 
 	heard   bool
 	heardAt time.Duration
+	// silences counts how often the peer has been heard again after it was unreachable.
+	silences uint64
 	// report is valid if reported is set.
 	reported   bool
 	reportedAt time.Duration
@@ -58,14 +60,17 @@ func (m *Monitor) SetMembers(voters, learners []fabric.MemberID) {
 func (m *Monitor) Heard(now time.Duration, id fabric.MemberID, leads bool) {
 	at := m.clock.read(now)
 	if p := m.peer(id); p != nil {
-		p.hear(at)
+		m.hear(p, at)
 	}
 	if leads {
 		m.leaderHeardAt = at
 	}
 }
 
-func (p *peer) hear(at time.Duration) {
+func (m *Monitor) hear(p *peer, at time.Duration) {
+	if p.heard && at-p.heardAt >= m.scaled(silentAfter) {
+		p.silences++
+	}
 	p.heard = true
 	p.heardAt = at
 }
@@ -76,7 +81,7 @@ func (m *Monitor) Row(now time.Duration, row *fabric.Row) error {
 	if p == nil {
 		return nil
 	}
-	p.hear(m.clock.read(now))
+	m.hear(p, m.clock.read(now))
 
 	section, ok := fabric.FindSection(row.Sections, sectionid.Health)
 	if !ok {

@@ -17,6 +17,11 @@ type Member struct {
 	// Measured is set if Account is valid. That of an unreachable member is its last one.
 	Measured bool
 	Account
+	// LinkLoss is the share of packets that the link between the monitor's own member and this one loses,
+	// or 0 if that link is not lossy.
+	LinkLoss float64
+	// Silences counts how often the member has been heard again after it was unreachable.
+	Silences uint64
 }
 
 // Members returns this member and then its peers. It returns nil until the voters are known.
@@ -34,6 +39,8 @@ func (m *Monitor) Members() []Member {
 			Unreachable: !m.hears(p),
 			Awaited:     !p.heard && !m.isSilent(p),
 			Measured:    m.isMeasured(p),
+			LinkLoss:    m.loss(p),
+			Silences:    p.silences,
 		}
 		if member.Measured {
 			member.Account = p.report.Account

@@ -1,8 +1,10 @@
 package metrics
 
 import (
+	"slices"
 	"strings"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -34,8 +36,8 @@ var (
 		"Share of the last second by which the member's timers were late.",
 		"member", "name")
 	descLoss = healthFamilies.gauge("health_loss_ratio",
-		"Share of packets that the member's worst link loses. 0 unless a link is lossy.",
-		"member", "name")
+		"Share of packets that the member's worst link loses, with the link's other end. 0 unless a link is lossy.",
+		"member", "name", "peer_name")
 	descTolerated = healthFamilies.gauge("health_tolerated_failures",
 		"Number of further voters that may fail, whichever they are. Absent with stock voters or without relays.")
 	descTransfers = healthFamilies.counter("health_leader_transfers_total",
@@ -71,7 +73,10 @@ func (m *Transport) collectHealth(e emitter) {
 
 // toleratedFailures returns false if this member cannot know whether some voter or link works.
 func toleratedFailures(h *status.Health) (n int, known bool) {
-	t := health.Topology{Leader: h.Leader, Linked: h.Linked}
+	t := health.Topology{
+		Leader: h.Leader,
+		Linked: func(a, b fabric.MemberID) bool { return h.Linked(a, b) && !losesHeavily(h, a, b) },
+	}
 	for _, m := range h.Members {
 		if m.Learner {
 			continue
@@ -91,6 +96,14 @@ func toleratedFailures(h *status.Health) (n int, known bool) {
 	return n, h.Links != nil
 }
 
+// losesHeavily reports whether the link between a and b is the worst of either, and loses too much to count.
+func losesHeavily(h *status.Health, a, b fabric.MemberID) bool {
+	return slices.ContainsFunc(h.Members, func(m status.MemberHealth) bool {
+		isLink := (m.Member == a && m.LossyPeer == b) || (m.Member == b && m.LossyPeer == a)
+		return isLink && m.Loss >= health.HeavyLoss
+	})
+}
+
 func collectMemberHealth(e emitter, m *status.MemberHealth) {
 	for _, cause := range status.Causes() {
 		e.flag(descCause, cause == m.Cause, string(cause))
@@ -107,5 +120,5 @@ func collectMemberHealth(e emitter, m *status.MemberHealth) {
 	e.value(descDiskWait, m.DiskWait/millisPerSecond)
 	e.count(descLag, m.Lag)
 	e.value(descCPUWait, m.CPUWait)
-	e.value(descLoss, m.Loss)
+	e.value(descLoss, m.Loss, strings.ToValidUTF8(m.LossyPeerLabel(), "?"))
 }

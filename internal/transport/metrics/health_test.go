@@ -33,7 +33,7 @@ func TestHealthOfAllMembersIsExported(t *testing.T) {
 		Leader:    1,
 		Transfers: map[status.Cause]uint64{status.DiskSlow: 2},
 		Members: []status.MemberHealth{
-			{Member: 1, Name: "a", Sync: 2, CPUWait: 0.25, Loss: 0.125},
+			{Member: 1, Name: "a", Sync: 2, CPUWait: 0.25, Loss: 0.125, LossyPeer: 2, LossyPeerName: "b"},
 			{Member: 2, Name: "b", Cause: status.DiskHung, Impaired: true, Draining: true, DiskWait: 1500, Lag: 7},
 			{Member: 3, Name: "c\xff"},
 			{Member: 4, Name: "stock", Unmeasured: true},
@@ -55,7 +55,7 @@ func TestHealthOfAllMembersIsExported(t *testing.T) {
 		`disk_wait_seconds{local="1",member="2",name="b"} 1.5`,
 		`lag_entries{local="1",member="2",name="b"} 7`,
 		`cpu_wait_ratio{local="1",member="1",name="a"} 0.25`,
-		`loss_ratio{local="1",member="1",name="a"} 0.125`,
+		`loss_ratio{local="1",member="1",name="a",peer_name="b"} 0.125`,
 		`leader_transfers_total{cause="disk slow",local="1"} 2`,
 		`leader_transfers_total{cause="defragmenting",local="1"} 0`,
 	} {
@@ -77,6 +77,13 @@ func TestHealthOfAllMembersIsExported(t *testing.T) {
 }
 
 func TestToleratedFailuresCountOnlyWhatIsKnownToWork(t *testing.T) {
+	lose := func(share float64) func(*status.Health) {
+		return func(h *status.Health) {
+			h.Members[2].Loss = share
+			h.Members[2].LossyPeer = 2
+		}
+	}
+
 	for name, tc := range map[string]struct {
 		change func(*status.Health)
 		want   string
@@ -86,6 +93,8 @@ func TestToleratedFailuresCountOnlyWhatIsKnownToWork(t *testing.T) {
 		"stalled apply": {change: func(h *status.Health) { h.Members[2].Cause = status.ApplyStalled }, want: "0"},
 		"stock voter":   {change: func(h *status.Health) { h.Members[2].Unmeasured = true }},
 		"no link table": {change: func(h *status.Health) { h.Links = nil }},
+		"mild loss":     {change: lose(0.05), want: "1"},
+		"heavy loss":    {change: lose(0.6), want: "0"},
 	} {
 		h := &status.Health{
 			Leader:  1,

@@ -1,0 +1,37 @@
+package transport
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/peernet"
+)
+
+// A packetCountingPort has only the statistics of one link.
+type packetCountingPort struct {
+	fabric.Port
+	stats fabric.LinkStats
+}
+
+func (p packetCountingPort) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
+	return append(dst, p.stats)
+}
+
+func TestPacketsThroughARelayDoNotHideLoss(t *testing.T) {
+	counted := func(name string, resolved, lost uint64) *peernet.Fabric {
+		stats := fabric.LinkStats{Peer: 2, PacketsResolved: resolved, PacketsLost: lost}
+		return &peernet.Fabric{Name: name, Port: packetCountingPort{stats: stats}}
+	}
+
+	got := countPackets([]*peernet.Fabric{
+		counted(mesh.FabricUDP, 100, 60),
+		counted(mesh.FabricStream, 10, 6),
+		counted(mesh.FabricRelay, 1000, 0),
+	})
+	if want := []health.Link{{Peer: 2, Resolved: 110, Lost: 66}}; !slices.Equal(got, want) {
+		t.Errorf("the links are %+v, want %+v", got, want)
+	}
+}
