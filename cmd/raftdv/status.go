@@ -32,9 +32,11 @@ type statusConfig struct {
 	details bool
 	json    bool
 	watch   bool
-	// stop is the member that --ok-to-stop names, and wait is how long to wait for a yes.
+	// stop is the member that --ok-to-stop names.
 	stop string
-	wait time.Duration
+	// waits is set if --wait was given. wait is its value, which may be zero.
+	waits bool
+	wait  time.Duration
 }
 
 func newStatusCmd() *cobra.Command {
@@ -61,6 +63,13 @@ and is directly connected, and otherwise 1. What status cannot establish counts 
 The answer holds for one member at a time, and may miss a fault of the last ten seconds.
 It is also no for a connected member that may not return, because new connections fail.
 Members notice that within 40 seconds.
+A link does not count if it loses 20 % of its packets at random. A stock member measures
+no loss, and its links as a follower with other followers are only known to carry small
+packets.
+
+With --wait, the same majority must work for ten seconds, without a restart or a failed
+link. Stock members notice only cuts of five seconds. The ten seconds may begin at any time
+within --wait, so the command takes at least that long for a yes, and may outlast --wait.
 
 With --details, status also prints the transport state of the member at each endpoint:
 its fabrics and its election state and, for each peer, the route, how long the peer has
@@ -83,8 +92,10 @@ and digest mismatches. It reconnects to members that become unreachable.`,
 		Example: "  raftdv status --ok-to-stop=etcd2 --wait=2m",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg.waits = cmd.Flags().Changed("wait")
+
 			// An unset variable in a script must not turn the question into another one.
-			asksToStop := cmd.Flags().Changed("ok-to-stop") || cmd.Flags().Changed("wait")
+			asksToStop := cmd.Flags().Changed("ok-to-stop") || cfg.waits
 			if asksToStop && cfg.stop == "" {
 				return errors.New("no member to ask about: pass its name or ID to --ok-to-stop")
 			}
@@ -98,7 +109,7 @@ and digest mismatches. It reconnects to members that become unreachable.`,
 	f.BoolVar(&cfg.json, "json", false, "print the endpoints, their states and the assessment as JSON")
 	f.BoolVar(&cfg.watch, "watch", false, "keep running and print events; with --json, print one object per line")
 	f.StringVar(&cfg.stop, "ok-to-stop", "", "succeed only if writes would continue without this `member` (name or ID)")
-	f.DurationVar(&cfg.wait, "wait", 0, "with --ok-to-stop, keep asking for this long until the answer is yes")
+	f.DurationVar(&cfg.wait, "wait", 0, "with --ok-to-stop, wait this long for ten unbroken seconds of yes to begin")
 	cmd.MarkFlagsMutuallyExclusive("watch", "ok-to-stop")
 	return cmd
 }
@@ -153,16 +164,17 @@ func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
 	defer client.Close()
 	collector := survey.NewCollector(client)
 	defer collector.Close()
+	inspect := newInspector(collector)
 
 	switch {
 	case cfg.watch:
 		watch := &watcher{Client: client, details: cfg.details, json: cfg.json, w: w}
 		return watch.run(ctx, collector)
 	case cfg.stop != "":
-		return runOKToStop(ctx, cfg, collector, w)
+		return runOKToStop(ctx, cfg, inspect, w)
 	}
 
-	a, err := inspect(ctx, collector)
+	a, err := inspect(ctx)
 	if err != nil {
 		return err
 	}
@@ -172,34 +184,43 @@ func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
 	return verdictError(a)
 }
 
-func inspect(ctx context.Context, collector *survey.Collector) (*survey.Assessment, error) {
-	a := collector.Inspect(ctx)
-	if err := endpointErrors(a); errors.Is(err, survey.ErrOtherCluster) {
-		return nil, err
+// An inspector inspects a cluster once.
+type inspector func(context.Context) (*survey.Assessment, error)
+
+func newInspector(collector *survey.Collector) inspector {
+	return func(ctx context.Context) (*survey.Assessment, error) {
+		a := collector.Inspect(ctx)
+		if err := endpointErrors(a); errors.Is(err, survey.ErrOtherCluster) {
+			return nil, err
+		}
+		return a, ctx.Err()
 	}
-	return a, ctx.Err()
 }
 
-// runOKToStop prints one line for a yes. For a no, it prints the whole report, which has the advice.
-func runOKToStop(ctx context.Context, cfg statusConfig, collector *survey.Collector, w io.Writer) error {
+// runOKToStop prints the answer for a yes. For a no, it prints the whole report, which has the advice.
+func runOKToStop(ctx context.Context, cfg statusConfig, inspect inspector, w io.Writer) error {
+	// The deadline applies only to refusals, so a streak that has begun in time may finish after it.
 	deadline := time.Now().Add(cfg.wait)
+	var streak survey.Streak
 	for {
-		a, err := inspect(ctx, collector)
+		a, err := inspect(ctx)
 		if err != nil {
 			return err
 		}
 
-		refusal := a.CheckStop(cfg.stop)
+		complete := true
+		var refusal error
+		if cfg.waits {
+			complete, refusal = streak.Add(a, cfg.stop)
+		} else {
+			refusal = a.CheckStop(cfg.stop)
+		}
+
+		givesUp := errors.Is(refusal, survey.ErrFinal) || !time.Now().Before(deadline)
 		switch {
-		case refusal == nil && cfg.json:
-			return writeAll(w, cfg, a)
-		case refusal == nil:
-			_, err := fmt.Fprintf(w, "ok to stop %s: the other voters include a connected, working majority\n", cfg.stop)
-			for _, alarm := range a.Alarms {
-				fmt.Fprintf(w, "Writes fail either way, because of the alarm %s.\n", alarm)
-			}
-			return err
-		case errors.Is(refusal, survey.ErrFinal) || time.Now().After(deadline):
+		case refusal == nil && complete:
+			return writeYes(w, cfg, a)
+		case refusal != nil && givesUp:
 			return errors.Join(writeAll(w, cfg, a), fmt.Errorf("not ok to stop %s: %w", cfg.stop, refusal))
 		}
 
@@ -209,6 +230,21 @@ func runOKToStop(ctx context.Context, cfg statusConfig, collector *survey.Collec
 			return ctx.Err()
 		}
 	}
+}
+
+func writeYes(w io.Writer, cfg statusConfig, a *survey.Assessment) error {
+	if cfg.json {
+		return writeAll(w, cfg, a)
+	}
+
+	_, err := fmt.Fprintf(w, "ok to stop %s: the other voters include a connected, working majority\n", cfg.stop)
+	if caveat := a.StopCaveat(cfg.stop); caveat != "" {
+		fmt.Fprintln(w, caveat)
+	}
+	for _, alarm := range a.Alarms {
+		fmt.Fprintf(w, "Writes fail either way, because of the alarm %s.\n", alarm)
+	}
+	return err
 }
 
 // verdictError returns the error that makes the process exit with the verdict's code.

@@ -112,7 +112,7 @@ func syncText(m *survey.Member) string {
 func healthText(a *survey.Assessment, m *survey.Member) string {
 	var parts []string
 	if m.Cause != "" {
-		parts = append(parts, string(m.Cause))
+		parts = append(parts, a.CauseText(m))
 	}
 
 	switch {
@@ -122,7 +122,7 @@ func healthText(a *survey.Assessment, m *survey.Member) string {
 		parts = append(parts, "running, and waiting for a leader")
 	case m.Draining:
 		parts = append(parts, "clients should use another member")
-	case m.Cause != "" && m.Cause != status.CutOff && !m.Impaired:
+	case m.Cause != "" && m.Cause != status.CutOff && m.Cause != status.LossyLink && !m.Impaired:
 		parts = append(parts, "no majority is healthier, so nothing is moved")
 	}
 

@@ -177,7 +177,7 @@ func (a *Assessment) CheckStop(name string) error {
 		return errors.New(a.Problems[0].Title)
 	}
 
-	matches := a.membersWhere(func(m *Member) bool { return m.Label() == name || m.Member.String() == name })
+	matches := a.named(name)
 	if len(matches) == 0 && a.Members[0].Name == "" {
 		return fmt.Errorf("no member is called %q yet; %s has not started", name, a.Members[0].Label())
 	}
@@ -203,6 +203,28 @@ func (a *Assessment) CheckStop(name string) error {
 	}
 	return fmt.Errorf("a quorum needs %d working voters with direct links, but %s",
 		a.quorum(), strings.Join(a.obstacles(stopped), "; "))
+}
+
+// named returns the members that have the given name or ID.
+func (a *Assessment) named(name string) []*Member {
+	return a.membersWhere(func(m *Member) bool { return m.Label() == name || m.Member.String() == name })
+}
+
+// StopCaveat returns a sentence on what a yes of CheckStop leaves open, or "". Between followers, rafthttp
+// carries only link heartbeats and measures no loss, so such a link may fail once it has to carry entries.
+func (a *Assessment) StopCaveat(name string) string {
+	rest := a.topology(a.named(name)[0])
+	isLinked := rest.Linked
+	rest.Linked = func(x, y fabric.MemberID) bool {
+		carriesEntries := x == a.Leader || y == a.Leader
+		return isLinked(x, y) && (carriesEntries || !usesRafthttp(a.Member(x), a.Member(y)))
+	}
+
+	if _, ok := rest.Tolerates(); ok {
+		return ""
+	}
+	return "That majority needs a link between followers that uses rafthttp, as stock etcd does. " +
+		"Such a link is only known to carry small packets, and its loss is not measured."
 }
 
 // obstacles describes the voters other than stopped that do not work, and the links that the rest lacks.

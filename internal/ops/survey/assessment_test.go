@@ -27,8 +27,9 @@ type scene struct {
 	stuck      []int // accept no entries, and do not know it
 	leaderless []int
 	causes     map[int]status.Cause
-	deaf       []pair // the first member does not hear the second
-	relayed    []pair // through m3
+	deaf       []pair           // the first member does not hear the second
+	relayed    []pair           // through m3
+	losses     map[pair]float64 // according to the first member
 
 	edit func(member int, a *Answer)
 }
@@ -143,6 +144,8 @@ func (s *scene) state(i int) status.Member {
 			}
 		}
 	}
+
+	s.addLosses(i, h)
 	return state
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/coreos/go-semver/semver"
 
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -100,7 +101,7 @@ func (a *Assessment) Link(x, y *Member) Link {
 	back := y.hears(x)
 
 	// A stock member has no relays, and its TCP streams stop unless both directions work.
-	usesRafthttp := x.Unmeasured || y.Unmeasured
+	hasStockEnd := x.Unmeasured || y.Unmeasured
 	carriesEntries := x.Works && y.Works && (x.Member == a.Leader || y.Member == a.Leader)
 	carriesData := there == heard || back == heard || carriesEntries
 
@@ -109,10 +110,16 @@ func (a *Assessment) Link(x, y *Member) Link {
 		return Cut
 	case x.relayTo(y) != nil || y.relayTo(x) != nil:
 		return Relayed
-	case there == heard && back == heard, usesRafthttp && carriesData, a.inLinkTable(x, y):
+	case there == heard && back == heard, hasStockEnd && carriesData, a.inLinkTable(x, y):
 		return Direct
 	}
 	return Untested
+}
+
+// usesRafthttp reports whether messages between two members take etcd's own transport in some direction.
+func usesRafthttp(x, y *Member) bool {
+	isRafthttp := func(p *status.Peer) bool { return p != nil && p.Route == Rafthttp }
+	return x.Unmeasured || y.Unmeasured || isRafthttp(x.Peer(y)) || isRafthttp(y.Peer(x))
 }
 
 // inLinkTable reports whether some member that hears both x and y knows that they are linked.
@@ -150,9 +157,18 @@ func (m *Member) isStrict() bool {
 	return m.State != nil && m.State.Audit != nil && m.State.Audit.Strict
 }
 
-// linkProblem describes what is wrong with the link between two members, or returns nil.
+func linkName(x, y *Member) string {
+	return fmt.Sprintf("the link between %s and %s", x.Label(), y.Label())
+}
+
+// linkProblem says why the link between two members does not count, or returns nil.
 func (a *Assessment) linkProblem(x, y *Member) *Problem {
-	link := fmt.Sprintf("the link between %s and %s", x.Label(), y.Label())
+	// Heavy loss makes the route alternate between the link and a relay, which should not change the problem.
+	if loss(x, y) >= health.HeavyLoss {
+		return lossProblem(x, y)
+	}
+
+	link := linkName(x, y)
 	p := &Problem{
 		Kind:     KindLink,
 		Severity: Warning,

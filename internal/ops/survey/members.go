@@ -162,6 +162,7 @@ func (a *Assessment) judgeMembers() {
 
 	for _, m := range a.Members {
 		a.judgeProgress(m)
+		a.judgeLoss(m)
 	}
 	a.Working = len(a.voters(func(m *Member) bool { return m.Works }))
 }
@@ -233,6 +234,10 @@ func (a *Assessment) takeAccount(m *Member) {
 		best.ClientURLs = m.ClientURLs
 		best.Learner = m.Learner
 		best.Cause = status.Cause(Clip(string(best.Cause), MaxName))
+		best.LossyPeerName = ""
+		if peer := a.Member(best.LossyPeer); peer != nil {
+			best.LossyPeerName = peer.Name
+		}
 		m.MemberHealth = best
 		m.Reason = Clip(best.Detail(), MaxText)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -85,19 +86,29 @@ func (a *Assessment) findProblems() {
 		a.report(a.alarmProblem(kind))
 	}
 
+	// A member that is out of contact has one problem, not one for each of its links.
+	inContact := a.membersWhere(func(m *Member) bool { return !m.OutOfContact() })
+
 	shared := a.sharedDamage()
 	a.report(shared)
 	for _, m := range a.Members {
-		if shared == nil || m.Cause != status.DamagedData {
+		sharesDamage := shared != nil && m.Cause == status.DamagedData
+		blamesLink := slices.ContainsFunc(inContact, func(p *Member) bool { return a.blamesLink(m, p) })
+		if !sharesDamage && !blamesLink {
 			a.report(memberProblem(m))
 		}
 	}
 
-	// A member that is out of contact has one problem, not one for each of its links.
-	for x, y := range pairs(a.membersWhere(func(m *Member) bool { return !m.OutOfContact() })) {
+	for x, y := range pairs(inContact) {
 		matters := x.Works && y.Works && !x.Learner && !y.Learner
-		if matters || a.Link(x, y) != Untested {
+		if matters || a.Link(x, y) != Untested || loss(x, y) >= health.HeavyLoss {
 			a.report(a.pairProblem(x, y))
+		}
+
+		// Heavy loss has been reported above.
+		isBlamed := a.blamesLink(x, y) || a.blamesLink(y, x)
+		if isBlamed && loss(x, y) < health.HeavyLoss {
+			a.report(lossProblem(x, y))
 		}
 	}
 
@@ -113,12 +124,15 @@ func (a *Assessment) findProblems() {
 	a.Problems = a.Problems[:min(len(a.Problems), maxProblems)]
 }
 
-// urgency orders problems of equal severity. A cut link comes before the members that it may explain.
+// urgency orders problems of equal severity. A cut link comes before the members that it may explain, and
+// a member with several lossy links comes before those links.
 func (a *Assessment) urgency(p *Problem) int {
 	switch {
 	case p.latent:
 		return -1
 	case p.Kind == KindMember && !a.Member(p.Member).KeepsUp():
+		return 2
+	case p.Kind == KindMember && a.Member(p.Member).Cause == status.LossyLink:
 		return 2
 	case p.Kind == KindLink:
 		return 1

@@ -1,0 +1,68 @@
+package main
+
+import (
+	"context"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/dev/bubble"
+	"github.com/raftdv/dv/internal/ops/survey"
+	"github.com/raftdv/dv/raftdv/status"
+)
+
+// scriptedInspector returns an inspector of a cluster in which the disk of etcd3 hangs at certain times.
+func scriptedInspector(hangs func(elapsed time.Duration) bool) inspector {
+	began := time.Now()
+	return func(context.Context) (*survey.Assessment, error) {
+		state := reportOf(0, "", "", "")
+		if hangs(time.Since(began)) {
+			state = reportOf(0, "", "", status.DiskHung)
+		}
+
+		return survey.Assess(survey.Evidence{
+			Time:    time.Now(),
+			Answers: []survey.Answer{{States: []status.Member{state}}},
+			Probes:  map[fabric.MemberID]error{memberIDs[0]: nil},
+		}), nil
+	}
+}
+
+func TestWaitRequiresTenUnbrokenSecondsOfYes(t *testing.T) {
+	const s = time.Second
+	never := func(time.Duration) bool { return false }
+	during := func(from, to time.Duration) func(time.Duration) bool {
+		return func(at time.Duration) bool { return from <= at && at < to }
+	}
+	waitFor := func(d time.Duration) statusConfig { return statusConfig{waits: true, wait: d} }
+
+	for name, tc := range map[string]struct {
+		cfg       statusConfig
+		hangs     func(time.Duration) bool
+		wantYes   bool
+		wantAfter time.Duration
+	}{
+		"a yes without --wait":       {hangs: never, wantYes: true},
+		"a no without --wait":        {hangs: during(0, s)},
+		"a healthy cluster":          {cfg: waitFor(60 * s), hangs: never, wantYes: true, wantAfter: 10 * s},
+		"a wait of zero":             {cfg: waitFor(0), hangs: never, wantYes: true, wantAfter: 10 * s},
+		"a no starts the count anew": {cfg: waitFor(60 * s), hangs: during(9*s, 10*s), wantYes: true, wantAfter: 20 * s},
+		"a yes begins just in time":  {cfg: waitFor(5 * s), hangs: during(0, 5*s), wantYes: true, wantAfter: 15 * s},
+		"a no after the deadline":    {cfg: waitFor(5 * s), hangs: during(7*s, 8*s), wantAfter: 7 * s},
+		"a fault that recurs": {
+			cfg:       waitFor(60 * s),
+			hangs:     func(at time.Duration) bool { return at%(8*s) == 7*s },
+			wantAfter: 63 * s,
+		},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			tc.cfg.stop = "etcd1"
+			began := time.Now()
+			err := runOKToStop(t.Context(), tc.cfg, scriptedInspector(tc.hangs), io.Discard)
+			if took := time.Since(began); (err == nil) != tc.wantYes || took != tc.wantAfter {
+				t.Errorf("%s: got %v after %v, want yes=%t after %v", name, err, took, tc.wantYes, tc.wantAfter)
+			}
+		})
+	}
+}

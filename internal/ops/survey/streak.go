@@ -1,0 +1,161 @@
+package survey
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+const (
+	// StreakLength is how long the answer must have been yes before a Streak is complete.
+	StreakLength = 10 * time.Second
+	// minStreakInspections is the least number of inspections in a complete Streak, however slow they are.
+	minStreakInspections = 4
+)
+
+// A Streak follows the answers of CheckStop over successive inspections, because a single inspection may
+// fall into a good moment of a link that flaps or a member that keeps crashing.
+//
+// One and the same quorum must last throughout. Its members must not restart and its links must not
+// fail, not even between two inspections. Other members, including the one to be stopped, may do both.
+//
+// The zero value is an empty streak. A Streak is not safe for concurrent use.
+type Streak struct {
+	inspections []*Assessment // the oldest first
+}
+
+// Add takes the next inspection, and the name or ID of the member to be stopped. It reports whether the
+// streak is complete, after which Add must not be called again. An error says why the streak has been
+// broken. The streak then begins anew.
+func (s *Streak) Add(a *Assessment, name string) (complete bool, err error) {
+	if err := a.CheckStop(name); err != nil {
+		s.inspections = nil
+		return false, err
+	}
+
+	s.inspections = append(s.inspections, a)
+	if err := s.checkQuorum(a, a.named(name)[0]); err != nil {
+		s.inspections = []*Assessment{a}
+		return false, err
+	}
+
+	length := a.evidence.Time.Sub(s.inspections[0].evidence.Time)
+	return length >= StreakLength && len(s.inspections) >= minStreakInspections, nil
+}
+
+// checkQuorum returns an error unless some quorum of the newest inspection has lasted since the oldest.
+func (s *Streak) checkQuorum(newest *Assessment, stopped *Member) error {
+	rest := newest.topology(stopped)
+	var interruptions []string
+
+	var lasting []*Member
+	for _, id := range rest.Working {
+		if s.hasWorked(id) {
+			lasting = append(lasting, newest.Member(id))
+		} else {
+			interruptions = append(interruptions, newest.Name(id)+" has restarted or failed")
+		}
+	}
+
+	isLinked := rest.Linked
+	for x, y := range pairs(lasting) {
+		if isLinked(x.Member, y.Member) && !s.hasBeenLinked(x.Member, y.Member) {
+			interruptions = append(interruptions, linkName(x, y)+" has been down or lossy")
+		}
+	}
+
+	rest.Working = slices.DeleteFunc(rest.Working, func(id fabric.MemberID) bool { return !s.hasWorked(id) })
+	rest.Linked = s.hasBeenLinked
+	if _, ok := rest.Tolerates(); ok {
+		return nil
+	}
+	return fmt.Errorf("no quorum of the other voters has lasted for %v: %s", StreakLength,
+		strings.Join(interruptions, "; "))
+}
+
+// hasWorked reports whether one process of a member has worked in all inspections.
+func (s *Streak) hasWorked(id fabric.MemberID) bool {
+	var incarnation, startTime constant
+	for _, a := range s.inspections {
+		m := a.Member(id)
+		if m == nil || !m.Works {
+			return false
+		}
+
+		if m.State != nil {
+			incarnation.observe(strconv.FormatUint(m.State.Incarnation, 10))
+		}
+		if match := startTimeSeries.FindSubmatch(m.Metrics); match != nil {
+			startTime.observe(string(match[1]))
+		}
+	}
+	return !incarnation.changed && !startTime.changed
+}
+
+// hasBeenLinked reports whether the link between two members has counted in all inspections, and has not
+// been down between them. Both members must be listed in all inspections.
+func (s *Streak) hasBeenLinked(x, y fabric.MemberID) bool {
+	for _, a := range s.inspections {
+		if a.pairProblem(a.Member(x), a.Member(y)) != nil {
+			return false
+		}
+	}
+	return !s.hasLostContact(x, y) && !s.hasLostContact(y, x)
+}
+
+// hasLostContact reports whether a member has counted an interruption of its link with a peer. Stock etcd
+// notices only those that close its connections, which a silence does after five seconds.
+func (s *Streak) hasLostContact(member, peer fabric.MemberID) bool {
+	var disconnections, silences constant
+	for _, a := range s.inspections {
+		m := a.Member(member)
+		disconnections.observe(m.disconnections(peer))
+		if link, ok := m.ownLink(a.Member(peer)); ok {
+			silences.observe(strconv.FormatUint(link.Silences, 10))
+		}
+	}
+	return disconnections.changed || silences.changed
+}
+
+var (
+	startTimeSeries = regexp.MustCompile(`\nprocess_start_time_seconds (\S+)\n`)
+	// etcd creates this series at the first disconnection.
+	disconnectionSeries = regexp.MustCompile(
+		`etcd_network_disconnected_peers_total\{Local="[0-9a-f]+",Remote="([0-9a-f]+)"\} (\S+)\n`)
+)
+
+// disconnections returns how often m has lost its link with a peer, or "" if m has not said.
+func (m *Member) disconnections(peer fabric.MemberID) string {
+	if m.Metrics == nil {
+		return ""
+	}
+
+	for _, match := range disconnectionSeries.FindAllSubmatch(m.Metrics, -1) {
+		if string(match[1]) == peer.String() {
+			return string(match[2])
+		}
+	}
+	return "0"
+}
+
+// A constant notices whether a value changes. It ignores empty values, which stand for missing answers.
+type constant struct {
+	value   string
+	changed bool
+}
+
+func (c *constant) observe(value string) {
+	if value == "" {
+		return
+	}
+
+	if c.value != "" && c.value != value {
+		c.changed = true
+	}
+	c.value = value
+}
