@@ -11,6 +11,9 @@
 //
 // Further tests break only new connections, and check the answer for a member that could not return.
 //
+// If links flap or members keep crashing, the question has --wait, and the faults stay in their bad phase for
+// the writes. A link that flaps or loses most packets counts as cut.
+//
 // The test knows the faults that it has injected and uses etcd's own API, so it shares no code with the command.
 // It needs root and nftables:
 //

@@ -22,6 +22,7 @@ type outcome struct {
 	// leaderless lists the members that had no leader because of a cut link with the leader.
 	leaderless []int
 	yes        bool // the answer
+	luckyYes   bool // whether any of many answers without --wait was yes; only with recurring faults
 	wrote      bool // whether the cluster accepted writes after the target had stopped
 }
 

@@ -5,6 +5,8 @@ package oktostop
 import (
 	"flag"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -38,6 +40,27 @@ var (
 )
 
 func TestAnswersAreRightInRandomStates(t *testing.T) {
+	drawn := make(map[string]state)
+	for i := range *states {
+		seed := *firstSeed + i
+		drawn[fmt.Sprintf("seed=%d", seed)] = draw(seed)
+	}
+
+	outcomes := playAll(t, drawn)
+	if t.Failed() {
+		t.Log("To replay the state of seed N and keep the members' logs:\n" +
+			"make test-long PKG=./integration/e2e/oktostop RUN=RandomStates TESTFLAGS='-seed=N -states=1 -artifacts'")
+	}
+
+	checkConstantAnswerFails(t, outcomes, true)
+	checkConstantAnswerFails(t, outcomes, false)
+	if len(outcomes) >= defaultStates {
+		checkLuckyAnswerFails(t, outcomes)
+	}
+}
+
+// playAll plays each state in a subtest of the given name.
+func playAll(t *testing.T, named map[string]state) (outcomes []outcome) {
 	testenv.Require(t, testenv.Bridges()...)
 	testenv.Require(t, testenv.Programs("nft")...)
 	testenv.Require(t, testenv.Kernel(5, 8))
@@ -49,37 +72,28 @@ func TestAnswersAreRightInRandomStates(t *testing.T) {
 
 	// The clusters mostly wait, so more of them run at once than t.Parallel would allow.
 	slots := make(chan struct{}, max(*clusters, 1))
-	results := make(chan outcome, *states)
+	results := make(chan outcome, len(named))
 	var running sync.WaitGroup
-	for i := range *states {
-		seed := *firstSeed + i
+	for _, name := range slices.Sorted(maps.Keys(named)) {
 		slots <- struct{}{}
 		running.Go(func() {
 			defer func() { <-slots }()
-			t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) { results <- play(t, seed) })
+			t.Run(name, func(t *testing.T) { results <- play(t, named[name]) })
 		})
 	}
 	running.Wait()
 	close(results)
 
-	var outcomes []outcome
 	for o := range results {
 		outcomes = append(outcomes, o)
 	}
-	checkConstantAnswerFails(t, outcomes, true)
-	checkConstantAnswerFails(t, outcomes, false)
+	return outcomes
 }
 
-// play builds the state of a seed, asks, stops the target, writes, and judges the answer.
-func play(t *testing.T, seed uint64) outcome {
-	o := outcome{state: draw(seed)}
+// play builds a state, asks, stops the target, writes, and judges the answer.
+func play(t *testing.T, st state) outcome {
+	o := outcome{state: st}
 	t.Log(o.state)
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("To replay this state and keep the members' logs:\n"+
-				"make test-long PKG=./integration/e2e/oktostop TESTFLAGS='-seed=%d -states=1 -artifacts'", seed)
-		}
-	})
 
 	s := newSite(t, o.state)
 	s.settle(warmUp)
@@ -95,10 +109,18 @@ func play(t *testing.T, seed uint64) outcome {
 	}
 	leaders := s.settle(settleTime)
 	s.checkFaults()
-	o.leaderless = s.leaderless()
 
 	var output string
-	o.yes, output = s.ask()
+	if o.state.hasRecurringFaults() {
+		freeze := s.startRecurringFaults()
+		o.luckyYes = s.findsLuckyYes()
+		o.yes, output = s.ask(waitFlag)
+		o.leaderless = s.leaderless()
+		freeze()
+	} else {
+		o.leaderless = s.leaderless()
+		o.yes, output = s.ask()
+	}
 	stopWriters()
 	s.stopTarget()
 

@@ -36,6 +36,8 @@ const (
 	largeKey  = "large"
 
 	requestTimeout = 3 * time.Second
+	// askLimit bounds a run of the command, which may have to wait.
+	askLimit = 3 * time.Minute
 	// settleLimit bounds the wait for a cluster whose elections never end.
 	settleLimit = time.Minute
 	// A member accepts writes once it has acknowledged writesInARow of them, with pauses of writeInterval.
@@ -177,7 +179,7 @@ func (s *site) injectFaults() {
 
 	for i, m := range s.cluster.Members() {
 		switch s.state.members[i].condition {
-		case dead:
+		case dead, crashLoop:
 			m.Kill()
 		case paused:
 			check(s.t, m.Pause())
@@ -189,7 +191,12 @@ func (s *site) injectFaults() {
 			s.disks[i].StallDatabase()
 		}
 	}
-	check(s.t, s.network.Only(s.state.cuts))
+
+	if s.state.linkFault == lossy {
+		s.injectLoss()
+	} else {
+		check(s.t, s.network.Only(s.state.cuts))
+	}
 }
 
 // injectLag makes the lagging members drop large packets, as a path with a wrong MTU does, and then
@@ -221,7 +228,7 @@ func (s *site) injectLag() {
 func (s *site) checkFaults() {
 	for i, m := range s.cluster.Members() {
 		condition := s.state.members[i].condition
-		if condition != dead && m.Pid() == 0 {
+		if condition != dead && condition != crashLoop && m.Pid() == 0 {
 			s.t.Fatalf("%s has exited:\n%s", m.Name, m.LogTail())
 		}
 		if condition != lagging {
@@ -283,7 +290,8 @@ func (s *site) status(member int) (*etcdserverpb.StatusResponse, error) {
 	return maintenance.Status(ctx, &etcdserverpb.StatusRequest{})
 }
 
-// leaderless returns the members that report no leader, and whose link with the others' leader is cut.
+// leaderless returns the members that report no leader, and whose link with the others' leader is cut. If that
+// link flaps or is lossy, the member is returned whatever it reports at this moment.
 func (s *site) leaderless() (members []int) {
 	var leaderName string
 	for i, m := range s.state.members {
@@ -292,12 +300,13 @@ func (s *site) leaderless() (members []int) {
 		}
 
 		resp, err := s.status(i)
-		switch {
-		case err != nil:
-			// Silence excuses nothing.
-		case resp.Leader == 0:
+		if err != nil {
+			continue // Silence excuses nothing.
+		}
+		if resp.Leader == 0 || s.state.linkFault != cut {
 			members = append(members, i)
-		default:
+		}
+		if resp.Leader != 0 {
 			leaderName = s.names[resp.Leader]
 		}
 	}
@@ -306,19 +315,20 @@ func (s *site) leaderless() (members []int) {
 	return slices.DeleteFunc(members, func(i int) bool { return !s.state.isCut(i, leader) && !s.state.isCut(leader, i) })
 }
 
-// ask runs the command once, without letting it wait for a yes.
-func (s *site) ask() (yes bool, output string) {
+// ask runs the command once, with the given further flags.
+func (s *site) ask(flags ...string) (yes bool, output string) {
 	var endpoints []string
 	for i := range s.state.members {
 		endpoints = append(endpoints, clientURL(i))
 	}
 
-	ctx, cancel := context.WithTimeout(s.t.Context(), poll.Timeout)
+	ctx, cancel := context.WithTimeout(s.t.Context(), askLimit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nsenter", "--net="+s.network.Path(len(s.state.members)), "--",
 		build(s.t, cluster.Tool), "status",
 		"--endpoints="+strings.Join(endpoints, ","),
 		"--ok-to-stop", name(s.state.target))
+	cmd.Args = append(cmd.Args, flags...)
 	out, err := cmd.CombinedOutput()
 	output = strings.TrimSpace(string(out))
 

@@ -3,6 +3,7 @@
 package oktostop
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -24,9 +25,20 @@ const (
 	hungDatabase condition = "hung database"
 	// A lagging member receives heartbeats, but its log ends before an entry that cannot reach it.
 	lagging condition = "lagging"
+	// A member in a crash loop works for a few seconds at a time.
+	crashLoop condition = "crash loop"
 )
 
 var impairments = []condition{dead, paused, hungDisk, slowDisk, hungDatabase, lagging}
+
+// A linkFault says what is wrong with the faulty links of a state.
+type linkFault string
+
+const (
+	cut      linkFault = ""
+	flapping linkFault = "flapping"
+	lossy    linkFault = "lossy"
+)
 
 // A workload says what the clients do between the faults and the answer.
 type workload string
@@ -49,12 +61,13 @@ type member struct {
 
 // A state describes a cluster with its faults, and the member that is to be stopped.
 type state struct {
-	voters   int
-	members  []member // the voters, followed by at most one learner
-	cuts     []netns.Link
-	workload workload
-	target   int
-	graceful bool // whether the target gets SIGTERM instead of SIGKILL
+	voters    int
+	members   []member // the voters, followed by at most one learner
+	cuts      []netns.Link
+	linkFault linkFault // of all cuts
+	workload  workload
+	target    int
+	graceful  bool // whether the target gets SIGTERM instead of SIGKILL
 }
 
 func pick[T any](rng *rand.Rand, choices ...T) T {
@@ -87,7 +100,32 @@ func draw(seed uint64) state {
 	if s.members[s.target].condition == healthy {
 		s.graceful = pick(rng, false, true)
 	}
+
+	s.makeUnsteady(rng)
 	return s
+}
+
+// makeUnsteady replaces some of the permanent faults with ones that a single look can miss.
+func (s *state) makeUnsteady(rng *rand.Rand) {
+	for i, m := range s.members {
+		if m.condition == dead || m.condition == paused {
+			s.members[i].condition = pick(rng, m.condition, m.condition, crashLoop)
+		}
+	}
+
+	// Only etcd-dv measures loss.
+	switch {
+	case len(s.cuts) == 0:
+	case slices.ContainsFunc(s.members, func(m member) bool { return m.stock }):
+		s.linkFault = pick(rng, cut, cut, flapping)
+	default:
+		s.linkFault = pick(rng, cut, flapping, lossy)
+	}
+}
+
+func (s state) hasRecurringFaults() bool {
+	crashes := slices.ContainsFunc(s.members, func(m member) bool { return m.condition == crashLoop })
+	return crashes || s.linkFault == flapping
 }
 
 func (s *state) impairMember(rng *rand.Rand) {
@@ -146,11 +184,12 @@ func (s state) String() string {
 		parts = append(parts, fmt.Sprintf("%s (%s)", name(i), strings.Join(s.traits(i), ", ")))
 	}
 
+	fault := cmp.Or(s.linkFault, "cut")
 	for _, link := range s.cuts {
 		if !s.isCut(link.To, link.From) {
-			parts = append(parts, fmt.Sprintf("cut %s->%s", name(link.From), name(link.To)))
+			parts = append(parts, fmt.Sprintf("%s %s->%s", fault, name(link.From), name(link.To)))
 		} else if link.From < link.To {
-			parts = append(parts, fmt.Sprintf("cut %s<->%s", name(link.From), name(link.To)))
+			parts = append(parts, fmt.Sprintf("%s %s<->%s", fault, name(link.From), name(link.To)))
 		}
 	}
 
@@ -184,13 +223,15 @@ func TestDefaultStatesIncludeEveryKind(t *testing.T) {
 		"a one-way link": func(s state) bool {
 			return slices.ContainsFunc(s.cuts, func(l netns.Link) bool { return !s.isCut(l.To, l.From) })
 		},
+		"a flapping link":     func(s state) bool { return s.linkFault == flapping },
+		"a lossy link":        func(s state) bool { return s.linkFault == lossy },
 		"a healthy majority":  state.restIsHealthy,
 		"no healthy majority": func(s state) bool { return !s.restIsHealthy() },
 	}
 	for _, w := range workloads {
 		kinds[string(w)] = func(s state) bool { return s.workload == w }
 	}
-	for _, c := range impairments {
+	for _, c := range append([]condition{crashLoop}, impairments...) {
 		kinds[string(c)] = func(s state) bool {
 			return slices.ContainsFunc(s.members, func(m member) bool { return m.condition == c })
 		}
