@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/internal/etcd/guard"
 	"github.com/raftdv/dv/internal/etcd/leases"
+	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/etcd/retry"
 )
 
@@ -80,8 +81,16 @@ type KeepAliveStream interface {
 }
 
 // BatchRenewals begins to read the requests of stream. The reading ends with the stream.
+//
+// A leader that no majority confirms fails a renewal of clientv3 after an election timeout, because clientv3
+// would otherwise not move to another member. The renewals of other clients wait as long as in stock etcd.
 func (m *Member) BatchRenewals(stream pb.Lease_LeaseKeepAliveServer) KeepAliveStream {
-	return leases.NewKeepAliveStream(stream, renewer{Server: m.server, member: m})
+	var r leases.Renewer = renewer{Server: m.server, member: m}
+	if !redirect.IsClientv3(stream.Context()) {
+		cfg := m.server.Config()
+		r = leases.PatientRenewer{Renewer: r, Timeout: cfg.ReqTimeout()}
+	}
+	return leases.NewKeepAliveStream(stream, r)
 }
 
 // A renewer implements leases.Renewer.

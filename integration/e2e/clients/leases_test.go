@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +14,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
@@ -104,12 +107,7 @@ func TestDeposedLeaderGivesNoWrongAnswersAboutLeases(t *testing.T) {
 			}
 		}
 	}
-	renew := func(id clientv3.LeaseID) error {
-		return answer(func() error {
-			_, err := old.KeepAliveOnce(c.ctx, id)
-			return err
-		})
-	}
+	renew := func(id clientv3.LeaseID) error { return errorOf(old.KeepAliveOnce(c.ctx, id)) }
 
 	results := make(chan error)
 	go func() { results <- renew(granted.ID) }()
@@ -146,8 +144,10 @@ func TestIsolatedLeaderEndsKeepAliveStreams(t *testing.T) {
 	c.awaitSuccessor(followers[0], lease.MemberId)
 	c.check(stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(lease.ID)}))
 	// If raft has already made the leader step down, etcd itself reports that there is no leader.
-	if _, err := stream.Recv(); !errors.Is(err, rpctypes.ErrGRPCLeaderChanged) && !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
-		t.Errorf("got %v, want %v", err, rpctypes.ErrGRPCLeaderChanged)
+	_, err = stream.Recv()
+	sentAway := status.Code(err) == codes.Unavailable && strings.Contains(err.Error(), unconfirmedMessage)
+	if !sentAway && !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+		t.Errorf("got %v, want the code Unavailable and %q", err, unconfirmedMessage)
 	}
 }
 
@@ -161,11 +161,11 @@ func TestLeaderResumedAfterPauseRevokesNoLiveLease(t *testing.T) {
 	c.check(err)
 	abandoned, err := other.Grant(c.ctx, ttl)
 	c.check(err)
-	status, err := leader.Status(c.ctx)
+	before, err := leader.Status(c.ctx)
 	c.check(err)
 
 	c.check(leader.Pause())
-	c.awaitSuccessor(followers[0], status.Leader)
+	c.awaitSuccessor(followers[0], before.Leader)
 	renewals, err := other.KeepAlive(c.ctx, live.ID)
 	c.check(err)
 	c.awaitExpiry(other, abandoned.ID) // By now the old leader's copies of both leases have expired.

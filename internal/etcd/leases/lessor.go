@@ -147,7 +147,8 @@ func (l *Lessor) Confirms() bool {
 // It returns
 //
 //   - lease.ErrNotPrimary if this member is not the leader, so that etcd forwards the request;
-//   - ErrLeaderChanged after the timeout, so that the client tries another member.
+//   - ErrLeaderChanged after the timeout, so that the client tries another member or a [PatientRenewer]
+//     tries again.
 func (l *Lessor) confirm(ctx context.Context, timeout time.Duration, fresh bool) error {
 	// The channel is taken before the check, so that no change of leader falls between them.
 	changed := l.server.LeaderChangedNotify()

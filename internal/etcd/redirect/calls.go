@@ -21,8 +21,9 @@ import (
 // returned only for a request that has had no effect.
 var errTryElsewhere = status.Error(codes.Unavailable, "there is no connection available")
 
-// isClientv3 reports whether a call comes from etcd's Go client. Others would not repeat it.
-func isClientv3(ctx context.Context) bool {
+// IsClientv3 reports whether a call comes from etcd's Go client, which repeats a refused call at another
+// member. Other clients cannot be expected to.
+func IsClientv3(ctx context.Context) bool {
 	return metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey) != nil
 }
 

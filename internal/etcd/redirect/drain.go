@@ -81,7 +81,7 @@ func (d *Drain) admit(ctx context.Context, isStream bool) *phase {
 
 // serveUnary serves or refuses a request.
 func (d *Drain) serveUnary(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
-	if !isClientv3(ctx) {
+	if !IsClientv3(ctx) {
 		return handler(ctx, req)
 	}
 	kind := kindOf(req)
@@ -132,7 +132,7 @@ func serveRead(ctx context.Context, p *phase, req any, handler grpc.UnaryHandler
 
 // serveStream serves a resumable stream until the member drains. A nil Drain never ends it.
 func (d *Drain) serveStream(srv any, ss grpc.ServerStream, handler grpc.StreamHandler) error {
-	if d == nil || !isClientv3(ss.Context()) {
+	if d == nil || !IsClientv3(ss.Context()) {
 		return handler(srv, ss)
 	}
 

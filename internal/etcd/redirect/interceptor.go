@@ -9,12 +9,18 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
 // ErrDamagedRecord is the result of a read-only request that has touched a damaged record.
 var ErrDamagedRecord = errors.New(
 	"raftdv: a record that this request reads is damaged at this member: use another member")
+
+// errUnconfirmed ends a stream of clientv3's renewals at a leader that reaches no majority. Its message must
+// not be one of etcd's, because KeepAliveOnce returns those to its caller instead of trying another member.
+var errUnconfirmed = status.Error(codes.Unavailable,
+	"raftdv: no majority confirms that this member leads, so it cannot renew leases: use another member")
 
 // An Interceptor intercepts the calls of a member's clients. It must precede etcd's own interceptors,
 // whose contexts carry errors that a derived context would lose.
@@ -55,11 +61,19 @@ func (i Interceptor) Stream(
 	switch streamKinds[info.FullMethod] {
 	case resumable:
 		serve := func(srv any, ss grpc.ServerStream) error { return i.Drain.serveStream(srv, ss, handler) }
-		return i.Shutdown.serveStream(srv, ss, info, serve)
+		return redirectIfUnconfirmed(info.FullMethod, i.Shutdown.serveStream(srv, ss, info, serve))
 	case finite:
 		return redirectIfDamaged(info.FullMethod, handler(srv, ss))
 	}
 	return i.Shutdown.serveStream(srv, ss, info, handler)
+}
+
+// redirectIfUnconfirmed replaces the error with which an unconfirmed leader fails a renewal.
+func redirectIfUnconfirmed(method string, err error) error {
+	if method == pb.Lease_LeaseKeepAlive_FullMethodName && errors.Is(err, rpctypes.ErrGRPCLeaderChanged) {
+		return errUnconfirmed
+	}
+	return err
 }
 
 // redirectIfDamaged replaces ErrDamagedRecord, of which etcd keeps only the message.
