@@ -156,6 +156,14 @@ func (p *peer) deactivate(why error) {
 
 	p.countActivity()
 	p.publish(status.Event{Activity: &status.ActivityEvent{Reason: errorText(why)}})
+
+	// Operators search for rafthttp's warning. While rafthttp still reaches the peer, it is left to give it.
+	removed := p.ctx.Err() != nil
+	if p.env.hasFallback && !removed && p.rafthttpActiveSince().IsZero() {
+		p.env.lg.Warn("peer became inactive (message send to peer failed)",
+			slog.String("peer-id", p.id.String()), slog.Any("error", why))
+		return
+	}
 	p.env.lg.Info("peer became inactive", slog.String("remote-peer-id", p.id.String()),
 		slog.Duration("was-heard-for", time.Since(was)), slog.Any("error", why))
 }

@@ -135,6 +135,22 @@ func TestRoundTripsOfAFabricFeedEtcdsHistogram(t *testing.T) {
 	})
 }
 
+const inactiveWarning = "peer became inactive (message send to peer failed)"
+
+func TestMemberThatRemovesAPeerOrStopsDoesNotWarnOfInactivity(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		core, warnings := observer.New(zap.WarnLevel)
+		nodes := startNodes(t, nodeOptions{core: core}, nodeOptions{}, nodeOptions{})
+		time.Sleep(2 * settleTime)
+
+		nodes[0].tr.RemovePeer(2)
+		nodes[0].stop()
+		if n := warnings.FilterMessage(inactiveWarning).Len(); n != 0 {
+			t.Errorf("%q was logged %d times, want never", inactiveWarning, n)
+		}
+	})
+}
+
 func TestLossOfAPeerIsCountedOnce(t *testing.T) {
 	for name, stock := range map[string]bool{"etcd-dv": false, "stock etcd": true} {
 		runVirtual(t, name, func(t *testing.T) {
@@ -153,6 +169,9 @@ func TestLossOfAPeerIsCountedOnce(t *testing.T) {
 				t.Errorf("%d disconnections were counted, want 1", n)
 			}
 
+			if n := warnings.FilterMessage(inactiveWarning).FilterField(zap.String("peer-id", "2")).Len(); n != 1 {
+				t.Errorf("%q was logged %d times, want once", inactiveWarning, n)
+			}
 			if warnings.FilterMessage("prober detected unhealthy status").Len() == 0 {
 				t.Error("the prober has not warned")
 			}
