@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -62,6 +63,7 @@ type Node struct {
 	// These fields are set by Connect, before the node receives its first message.
 	server        Applier
 	links         Links
+	lg            *zap.Logger
 	protectQuorum bool
 	// voterTimeout is how long a member change waits for enough voters to respond. It covers the
 	// interval at which raft forgets which of them have responded, which is the election timeout.
@@ -85,6 +87,7 @@ type Node struct {
 func (n *Node) Connect(cfg config.ServerConfig, server Applier, links Links) {
 	n.server = server
 	n.links = links
+	n.lg = cfg.Logger
 	n.protectQuorum = cfg.StrictReconfigCheck
 	n.voterTimeout = max(cfg.ElectionTimeout(), minVoterTimeout)
 }
@@ -255,6 +258,9 @@ func (n *Node) tryChange(ctx context.Context, m *raftpb.Message) error {
 	case n.protectQuorum && status.RaftState == raft.StateLeader && !keepsQuorum(&status, m):
 		return servererrors.ErrUnhealthy
 	case n.protectQuorum && status.RaftState == raft.StateLeader && n.promotesRelayedLearner(&status, m):
+		// The message is that of etcd's own refusal.
+		n.lg.Error("rejecting promote learner: learner is not ready",
+			zap.String("reason", "the leader reaches the learner only through a relay; repair their link"))
 		return servererrors.ErrLearnerNotReady
 	}
 

@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -37,6 +39,7 @@ type testLeader struct {
 	guard   *Node // nil with the plain node of raft
 	storage *raft.MemoryStorage
 	applied wait.WaitTime
+	log     *observer.ObservedLogs // of the guard
 
 	down      []uint64
 	relayed   []types.ID
@@ -73,7 +76,10 @@ func newTestLeader(t *testing.T, size uint64, guarded bool, down ...uint64) *tes
 	if guarded {
 		l.guard = &Node{Node: l.node}
 		l.node = l.guard
-		l.guard.Connect(config.ServerConfig{StrictReconfigCheck: true}, l, l)
+
+		core, logged := observer.New(zap.WarnLevel)
+		l.log = logged
+		l.guard.Connect(config.ServerConfig{StrictReconfigCheck: true, Logger: zap.New(core)}, l, l)
 	}
 
 	l.run(3 * time.Second)
@@ -393,6 +399,9 @@ func TestLearnerIsPromotedOnlyOverDirectLink(t *testing.T) {
 		l.relayed = []types.ID{4}
 		if err := change(raftpb.ConfChangeAddNode); !errors.Is(err, servererrors.ErrLearnerNotReady) {
 			t.Errorf("the promotion of a relayed learner returned %v, want ErrLearnerNotReady", err)
+		}
+		if n := l.log.FilterMessageSnippet("rejecting promote learner").Len(); n != 1 {
+			t.Errorf("the refusal was logged %d times, want once", n)
 		}
 
 		l.relayed = nil
