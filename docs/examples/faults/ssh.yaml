@@ -29,10 +29,12 @@ prelude: |
   fail() { echo "$1" >&2; exit 1; }
 
   # A host may resolve its own name to a loopback address. Its peers then see the source address of its routes to them.
+  except_loopback() { grep -v -e '^127\.' -e '^::1$'; }
   peer_addresses() {
     addresses "$1" >/dev/null || fail "$1 has no address: check the host's resolver"
-    addresses "$1" | grep -v -e '^127\.' -e '^::1$' ||
-      for other in $PEERS; do addresses "${other%:*}"; done | xargs -n 1 ip route get | sed -n 's/.* src \([^ ]*\).*/\1/p'
+    addresses "$1" | except_loopback ||
+      for other in $PEERS; do addresses "${other%:*}"; done | except_loopback |
+      xargs -n 1 ip route get | sed -n 's/.* src \([^ ]*\).*/\1/p' | sort -u
   }
 
   # The rules match both address and port, because another cluster on these hosts may use one of the two.
