@@ -52,7 +52,7 @@ func (m *Member) Connect(n *Node, save func(*raftpb.HardState, []*raftpb.Entry) 
 	m.node.Connect(m.cfg, m.server, m.transport)
 
 	if n.pipelined != nil {
-		m.pipeline = m.startPipeline(n.pipelined, save)
+		m.pipeline = m.startPipeline(n.pipelined, save, m.transport)
 	}
 	return m.pipeline
 }
@@ -77,9 +77,8 @@ func (m *Member) Stored(rd *raft.Ready) {
 		return
 	}
 
-	if m.pipeline != nil && m.pipeline.node.Pipelined() {
-		// The pipeline tells the transport when the entries have been synced.
-		m.transport.Queued(rd)
+	if m.pipeline != nil {
+		m.pipeline.saved(rd)
 	} else {
 		m.transport.Stored(rd)
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/etcd/raftnode"
@@ -17,11 +18,21 @@ import (
 // docs/design/etcd-patch.md#the-write-pipeline. A Pipeline is safe for concurrent use.
 type Pipeline struct {
 	node            *raftnode.Node
+	observer        logObserver
 	electionTimeout time.Duration
 	unregister      func()
 }
 
-func (m *Member) startPipeline(n *raftnode.Node, save func(*raftpb.HardState, []*raftpb.Entry) error) *Pipeline {
+// A logObserver is the part of the transport that tracks which entries are on disk.
+type logObserver interface {
+	Stored(*raft.Ready)
+	Queued(*raft.Ready)
+	Synced([]*raftpb.Entry)
+}
+
+func (m *Member) startPipeline(
+	n *raftnode.Node, save func(*raftpb.HardState, []*raftpb.Entry) error, observer logObserver,
+) *Pipeline {
 	id := m.server.MemberID()
 
 	n.Start(raftnode.Log{
@@ -31,7 +42,7 @@ func (m *Member) startPipeline(n *raftnode.Node, save func(*raftpb.HardState, []
 				m.cfg.Logger.Fatal("failed to save Raft hard state and entries", zap.Error(err))
 			}
 		},
-		Synced: m.transport.Synced,
+		Synced: observer.Synced,
 	})
 
 	unregister, err := metrics.RegisterPipeline(prometheus.DefaultRegisterer, id.String(), n.Stats)
@@ -41,12 +52,21 @@ func (m *Member) startPipeline(n *raftnode.Node, save func(*raftpb.HardState, []
 
 	m.cfg.Logger.Info("the write pipeline is enabled: raft continues while the WAL syncs",
 		zap.Stringer("local-member-id", id))
-	return &Pipeline{node: n, electionTimeout: m.cfg.ElectionTimeout(), unregister: unregister}
+	return &Pipeline{node: n, observer: observer, electionTimeout: m.cfg.ElectionTimeout(), unregister: unregister}
 }
 
 // Save is called by the raft loop with the hard state and entries of each Ready. It may return
 // before they are on disk; their acknowledgments are then withheld until they are.
 func (p *Pipeline) Save(hard *raftpb.HardState, entries []*raftpb.Entry) { p.node.Save(hard, entries) }
+
+// saved tells the observer about a Ready that was passed to Save.
+func (p *Pipeline) saved(rd *raft.Ready) {
+	if p.node.Pipelined() {
+		p.observer.Queued(rd) // The node calls Synced after the write.
+	} else {
+		p.observer.Stored(rd)
+	}
+}
 
 // Flush returns when everything that was passed to Save is in the WAL. The server calls it before
 // any other access to the WAL.
