@@ -448,3 +448,71 @@ func TestOpenExplainsInvalidSettings(t *testing.T) {
 		}
 	}
 }
+
+// The others would otherwise pass a phase whose work the closing party believes it has not announced.
+func TestArrivalThatCloseRefusesDoesNotCount(t *testing.T) {
+	inCluster(t, 2, func(t *testing.T, c *cluster) {
+		leaving := c.open(1)
+		other := c.open(2)
+		c.pass(1, leaving, other)
+		closing := c.startClose(leaving)
+		synctest.Wait()
+
+		if err := leaving.Arrive(2); !errors.Is(err, barrier.ErrClosed) {
+			t.Errorf("Arrive during Close returned %v, want ErrClosed", err)
+		}
+		if err := other.Arrive(2); err != nil {
+			t.Fatal(err)
+		}
+		c.succeed(closing, c.startClose(other))
+
+		if phase := max(leaving.Passed(), other.Passed()); phase != 1 {
+			t.Errorf("phase %d has passed, want 1", phase)
+		}
+	})
+}
+
+// A failingPort refuses to publish while failing is set.
+type failingPort struct {
+	fabric.Port
+	failing atomic.Bool
+}
+
+func (p *failingPort) Publish(row fabric.Row, to []fabric.MemberID) error {
+	if p.failing.Load() {
+		return errors.New("refused by the test")
+	}
+	return p.Port.Publish(row, to)
+}
+
+func TestArrivalThatThePortRefusedCanBeRepeated(t *testing.T) {
+	inCluster(t, 2, func(t *testing.T, c *cluster) {
+		var port failingPort
+		network := c.config(1).Network
+		attach := func(h fabric.Handler, incarnation uint64) (_ fabric.Port, err error) {
+			port.Port, err = mesh.Open(mesh.Identity{ID: 1, Incarnation: incarnation}, network, h)
+			return &port, err
+		}
+		b := c.openWith(barrier.Config{ID: 1, Parties: []fabric.MemberID{1, 2}, Attach: attach})
+		other, _ := c.openCrashable(2, 1)
+		c.pass(1, b, other)
+		synctest.Wait()
+
+		port.failing.Store(true)
+		if err := b.Arrive(2); err == nil {
+			t.Error("Arrive returned nil although the port refused the row")
+		}
+		port.failing.Store(false)
+		if err := b.Arrive(2); err != nil {
+			t.Fatal(err)
+		}
+
+		if err := other.Arrive(2); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(patience)
+		if phase := other.Passed(); phase != 2 {
+			t.Errorf("the other party has passed phase %d after the repeated arrival, want 2", phase)
+		}
+	})
+}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -88,6 +89,7 @@ type testMember struct {
 	files    *teststream.Files // the received snapshots, if they are streamed
 	wg       sync.WaitGroup
 	onStop   func() // if not nil, called after the node has stopped
+	stall    atomic.Pointer[stall]
 
 	mu          sync.Mutex // guards the fields below
 	values      []string
@@ -231,6 +233,9 @@ func (m *testMember) loop(t *testing.T, syncTime time.Duration, toApply chan<- r
 				rd.Snapshot = &raftpb.Snapshot{Metadata: rd.Snapshot.Metadata, Data: m.files.Take(rd.Snapshot.Data)}
 			}
 
+			if s := m.stall.Load(); s != nil {
+				s.wait(rd, m.Done())
+			}
 			save(m.storage, rd)
 			if rd.MustSync {
 				time.Sleep(syncTime)

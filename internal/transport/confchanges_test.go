@@ -55,3 +55,28 @@ func TestHeldConfChangeDoesNotDelayOtherProposals(t *testing.T) {
 		})
 	}
 }
+
+func TestHeldConfChangeIsAbandonedWhenItsSenderIsRemoved(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, nodeOptions{config: Config{HoldsConfChanges: true}}, nodeOptions{})
+		leader, follower := nodes[0], nodes[1]
+		time.Sleep(time.Second) // The members connect.
+
+		held := make(chan context.Context, 1)
+		leader.raft.update(func() {
+			leader.raft.process = func(ctx context.Context, _ *raftpb.Message) error {
+				held <- ctx
+				<-ctx.Done()
+				return ctx.Err()
+			}
+		})
+		follower.tr.Send([]*raftpb.Message{confChangeProposal(t)})
+		change := <-held
+
+		leader.tr.RemovePeer(follower.id)
+		time.Sleep(time.Millisecond)
+		if change.Err() == nil {
+			t.Error("the change may still reach raft after its sender was removed")
+		}
+	})
+}

@@ -307,3 +307,31 @@ func TestOrderedDeliveryRequiresMembersAndViewFile(t *testing.T) {
 		}
 	}
 }
+
+// A member that forgot its vote in a restart could vote for another view with the same number.
+func TestViewChangeWaitsUntilAMajorityHasSavedItsVotes(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		rafts := startOrdered(t, 3, nil)
+		leader := leaderOf(t, rafts)
+		before := inOneView(t, rafts)
+		followers := others(rafts, leader)
+		survivors := others(rafts, followers[1])
+
+		dir := filepath.Dir(followers[0].dv.cfg.ViewFile)
+		if err := os.RemoveAll(dir); err != nil {
+			t.Fatal(err)
+		}
+		followers[1].end()
+		time.Sleep(3 * viewRetry)
+		for _, r := range survivors {
+			if view := r.dv.State().Order.View; view != before {
+				t.Errorf("member %s installed view %d with a vote that was not saved", r.id, view)
+			}
+		}
+
+		if err := os.Mkdir(dir, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		inOneView(t, survivors)
+	})
+}

@@ -55,7 +55,9 @@ func TestHostFailsUnlessAdvanceFollowsReceivedBatch(t *testing.T) {
 				must(t, h.Err())
 
 				h.Advance()
-				<-h.Done()
+				if h.Err() == nil {
+					t.Error("the host has accepted the call of Advance")
+				}
 				h.Stop()
 				_, open := <-h.Ready()
 				if err := h.Propose(t.Context(), 0, nil); open || err != errNoBatch || h.Err() != errNoBatch {

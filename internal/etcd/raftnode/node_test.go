@@ -7,6 +7,7 @@ import (
 	"log"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,7 +26,10 @@ const (
 // A server runs a Ready loop like etcd's, with a disk whose syncs take a given time.
 type server struct {
 	*Node
+	t    *testing.T
 	done chan struct{}
+
+	saving atomic.Bool // a call of write is in progress
 
 	mu                      sync.Mutex // guards the fields below
 	syncTime                time.Duration
@@ -45,10 +49,10 @@ func startCluster(t *testing.T) []*server {
 		if err != nil {
 			t.Fatal(err)
 		}
-		servers[i] = &server{Node: n, done: make(chan struct{}), syncTime: syncTime}
+		servers[i] = &server{Node: n, t: t, done: make(chan struct{}), syncTime: syncTime}
 	}
 	for i, s := range servers {
-		s.Start(Log{Save: s.write, Synced: func([]*raftpb.Entry) {}})
+		s.Start(Log{Save: s.write, Synced: s.checkSynced})
 		go s.run(t, logs[i], servers)
 		t.Cleanup(func() { <-s.done })
 	}
@@ -84,6 +88,11 @@ func (s *server) state() (synced, commit, applied uint64) {
 }
 
 func (s *server) write(hard *raftpb.HardState, entries []*raftpb.Entry) {
+	if s.saving.Swap(true) {
+		s.t.Errorf("member %d began a write during another one", s.id)
+	}
+	defer s.saving.Store(false)
+
 	if len(entries) > 0 {
 		var d time.Duration
 		s.locked(func() { d = s.syncTime })
@@ -91,6 +100,14 @@ func (s *server) write(hard *raftpb.HardState, entries []*raftpb.Entry) {
 		s.locked(func() { s.synced = entries[len(entries)-1].GetIndex() })
 	}
 	s.locked(func() { s.commit = max(s.commit, hard.GetCommit()) })
+}
+
+// checkSynced fails the test unless the entries are on disk.
+func (s *server) checkSynced(entries []*raftpb.Entry) {
+	synced, _, _ := s.state()
+	if last := entries[len(entries)-1].GetIndex(); last > synced {
+		s.t.Errorf("member %d reported index %d as synced, but has synced only %d", s.id, last, synced)
+	}
 }
 
 func (s *server) run(t *testing.T, log *raft.MemoryStorage, servers []*server) {
@@ -217,6 +234,63 @@ func TestFollowerHasNoLeaderReadIndex(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		if index := startCluster(t)[0].LeaderReadIndex(t.Context()); index != 0 {
 			t.Errorf("read index = %d, want 0", index)
+		}
+	})
+}
+
+// proposeTwoWrites leaves one write of a leader in progress and another queued behind it. It returns the index of
+// the last entry.
+func (s *server) proposeTwoWrites(t *testing.T) uint64 {
+	t.Helper()
+	index := s.commitWithSlowDisk(t)
+	if err := s.Propose(t.Context(), []byte("y")); err != nil {
+		t.Fatal(err)
+	}
+	elapse(2*delay + syncTime)
+	return index + 1
+}
+
+func TestFlushAndAwaitAppliedWaitForTheQueuedWriteToo(t *testing.T) {
+	for name, wait := range map[string]func(*Node){"Flush": (*Node).Flush, "AwaitApplied": (*Node).AwaitApplied} {
+		bubble.Test(t, func(t *testing.T) {
+			leader := startLeader(t)
+			index := leader.proposeTwoWrites(t)
+
+			wait(leader.Node)
+			if synced, _, _ := leader.state(); synced != index {
+				t.Errorf("after %s, the disk has index %d, want %d", name, synced, index)
+			}
+		})
+	}
+}
+
+// The Ready loop writes a configuration change itself. The server's disk reports writes that overlap.
+func TestSynchronousWriteFollowsAllQueuedWrites(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		leader := startLeader(t)
+		index := leader.proposeTwoWrites(t)
+		if err := leader.ProposeConfChange(t.Context(), new(raftpb.ConfChange)); err != nil {
+			t.Fatal(err)
+		}
+
+		elapse(5 * time.Second)
+		if synced, _, _ := leader.state(); synced != index+1 {
+			t.Errorf("the disk has index %d, want %d", synced, index+1)
+		}
+	})
+}
+
+// Raft itself accepts a local message if it names one of the storage threads as its sender.
+func TestStepIgnoresLocalMessages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startCluster(t)[0]
+		forged := &raftpb.Message{Type: raftpb.MsgHup.Enum(), From: new(raft.LocalAppendThread)}
+		if err := s.Step(t.Context(), forged); err != nil {
+			t.Fatal(err)
+		}
+
+		if role := s.Status().RaftState; role != raft.StateFollower {
+			t.Errorf("role = %v after a local message from the network, want StateFollower", role)
 		}
 	})
 }
