@@ -69,7 +69,7 @@ packets.
 
 With --wait, the same majority must work for ten seconds, without a restart or a failed
 link. Stock members notice only cuts of five seconds. The ten seconds may begin at any time
-within --wait, so the command takes at least that long for a yes, and may outlast --wait.
+within --wait, so a yes takes at least ten seconds, and the command may outlast --wait.
 
 With --details, status also prints the transport state of the member at each endpoint:
 its fabrics and its election state and, for each peer, the route, how long the peer has

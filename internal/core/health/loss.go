@@ -7,7 +7,7 @@ import (
 )
 
 // HeavyLoss is the share of lost packets from which a quorum cannot rely on a link. Over such a link,
-// writes and elections take seconds, and at twice that share they time out.
+// writes and elections take seconds, and from about 30% on they time out.
 const HeavyLoss = 0.2
 
 const (
