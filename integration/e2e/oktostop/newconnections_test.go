@@ -195,22 +195,25 @@ func (s *tlsSite) log(m *cluster.Member) string {
 func TestMemberThatCouldNotReturnIsNotOKToStop(t *testing.T) {
 	for name, tc := range map[string]struct {
 		inject, repair func(*tlsSite)
-		cause          string // a regular expression
+		cause, advice  string // regular expressions
 	}{
 		"certificates": {
 			inject: (*tlsSite).expireCertificates,
 			repair: (*tlsSite).renewCertificates,
 			cause:  "certificate has expired",
+			advice: "First give it a valid one",
 		},
 		"DNS": {
 			inject: (*tlsSite).withdrawNames,
 			repair: (*tlsSite).publishNames,
 			cause:  `lookup m\d\.test`,
+			advice: "If the restart is the repair",
 		},
 		"firewall": {
 			inject: (*tlsSite).closeFirewalls,
 			repair: (*tlsSite).openFirewalls,
 			cause:  "i/o timeout",
+			advice: "If the restart is the repair",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -221,7 +224,7 @@ func TestMemberThatCouldNotReturnIsNotOKToStop(t *testing.T) {
 			tc.inject(s)
 			for _, m := range s.cluster.Members() {
 				s.awaitOutput(exitDegraded, m.Name+" cannot open new connections to .*"+tc.cause)
-				refusal := "not ok to stop " + m.Name + ": it may not return.*" + tc.cause + ".*If the restart is the repair"
+				refusal := "not ok to stop " + m.Name + ": it may not return.*" + tc.cause + ".*" + tc.advice
 				s.awaitOutput(exitRefused, refusal, "--ok-to-stop="+m.Name)
 
 				if !regexp.MustCompile(dialWarning + ".*" + tc.cause).MatchString(s.log(m)) {

@@ -4,9 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/raftdv/dv/raftdv/status"
 )
+
+// rejectedCertificate is how crypto/tls begins the error of a client that does not accept the server's certificate.
+const rejectedCertificate = "tls: failed to verify certificate"
 
 // A dialFault says that one member cannot open new connections to another, although their link works.
 type dialFault struct {
@@ -73,20 +77,43 @@ func (a *Assessment) checkReturn(m *Member) error {
 	if f == nil {
 		return nil
 	}
+	return fmt.Errorf("it may not return after a restart: %s (%s). %s", f.title(f.to), f.cause, a.adviceOnReturn(m))
+}
 
-	advice := "Repair the fault first. If the restart is the repair, as when it loads a corrected CA file or a " +
-		"new peer URL, stop the member without this check, since the other voters keep their quorum, and await " +
-		"its return before you stop another"
+// adviceOnReturn says how to proceed with a member that may not return. It suggests no restart that is known
+// to fail.
+func (a *Assessment) adviceOnReturn(m *Member) string {
 	hasWrongFiles := slices.ContainsFunc(a.Members, func(to *Member) bool {
 		own := a.dialFault(m, to)
 		return own != nil && own.afterRestart
 	})
 	if hasWrongFiles {
-		advice = "Repair its TLS files first"
-	} else if m.Member == a.Leader && len(a.connectable(m)) > 0 {
+		return "Repair its TLS files first"
+	}
+
+	if a.isCertificateRejected(m) {
+		return "Its peers reject its certificate, and a restart does not change that. First give it a valid one " +
+			"from a CA that they trusted when they started"
+	}
+
+	advice := "Repair the fault first. If the restart is the repair, as when it loads a corrected CA file or a " +
+		"new peer URL, stop the member without this check, since the other voters keep their quorum, and await " +
+		"its return before you stop another"
+	if m.Member == a.Leader && len(a.connectable(m)) > 0 {
 		advice += ". It may also suffice to move leadership to a third member"
 	}
-	return fmt.Errorf("it may not return after a restart: %s (%s). %s", f.title(f.to), f.cause, advice)
+	return advice
+}
+
+// isCertificateRejected reports whether too few working voters accept the certificate of m to form a majority
+// with it. etcd reads its certificate for each connection, so m would present the same one after a restart.
+func (a *Assessment) isCertificateRejected(m *Member) bool {
+	accepting := a.voters(func(v *Member) bool {
+		f := a.presentFault(v, m)
+		rejects := f != nil && strings.Contains(f.cause, rejectedCertificate)
+		return v != m && v.Works && !rejects
+	})
+	return len(accepting)+1 < a.quorum()
 }
 
 // obstacleToReturn returns a fault that would keep m from the leader or from a majority, or nil. Other faults do

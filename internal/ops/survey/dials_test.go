@@ -1,6 +1,8 @@
 package survey
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"slices"
 	"strings"
@@ -12,12 +14,15 @@ import (
 const expired = "x509: certificate has expired"
 
 // failDials returns an edit by which the first member of each pair cannot open new connections to the second.
-func failDials(failing ...pair) func(int, *Answer) {
+func failDials(failing ...pair) func(int, *Answer) { return failDialsWith(expired, failing...) }
+
+// failDialsWith is like failDials, but with the given cause.
+func failDialsWith(cause string, failing ...pair) func(int, *Answer) {
 	return func(member int, a *Answer) {
 		for _, state := range a.States {
 			for i, p := range state.Peers {
 				if slices.ContainsFunc(failing, func(f pair) bool { return f[0] == member && idOf(f[1]) == p.Member }) {
-					state.Peers[i].NewConnectionError = expired
+					state.Peers[i].NewConnectionError = cause
 				}
 			}
 		}
@@ -125,5 +130,38 @@ func TestRestartIsNeverSuggestedWhileTLSFilesAreWrong(t *testing.T) {
 	err := s.assess().CheckStop("m1")
 	if err == nil || !strings.Contains(err.Error(), "Repair its TLS files") {
 		t.Errorf("CheckStop returned %v, want the advice to repair the files", err)
+	}
+}
+
+func TestRestartIsNotSuggestedIfPeersRejectTheCertificate(t *testing.T) {
+	rejection := &tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}}
+
+	for name, tc := range map[string]struct {
+		size      int
+		rejecting []pair
+		want      string // in the refusal to stop m3
+	}{
+		"all certificates are from a CA that no member has loaded": {
+			rejecting: []pair{{1, 2}, {1, 3}, {2, 1}, {2, 3}, {3, 1}, {3, 2}},
+			want:      "a restart does not change that",
+		},
+		"only the member itself has not loaded the CA": {
+			rejecting: []pair{{3, 1}, {3, 2}},
+			want:      "If the restart is the repair",
+		},
+		"a majority has loaded the CA": {
+			size:      5,
+			rejecting: []pair{{3, 1}, {3, 2}, {3, 4}, {3, 5}, {4, 1}, {4, 2}, {4, 3}, {4, 5}},
+			want:      "If the restart is the repair",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := scene{size: tc.size, edit: failDialsWith(rejection.Error(), tc.rejecting...)}
+
+			err := s.assess().CheckStop("m3")
+			if err == nil || !strings.Contains(err.Error(), tc.want) {
+				t.Errorf("CheckStop returned %v, want a refusal with %q", err, tc.want)
+			}
+		})
 	}
 }
