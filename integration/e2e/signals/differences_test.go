@@ -48,6 +48,7 @@ var incidental = append([]pattern{
 
 	slowRoundTrips,
 	unhealthyPeers,
+	"warning prober found high clock drift", // The prober mistakes a late response for drift.
 	"warning failed to get version",
 	"warning failed to reach the peer URL",
 
