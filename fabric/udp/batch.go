@@ -67,7 +67,7 @@ func (t *batch) build(l *link, now int64, gso bool) {
 		// shorter than the first, and the next datagram may need minDatagram bytes for its control
 		// chunks.
 		short := pk.size < max(t.seg, minDatagram)
-		full := t.count == maxSegments || t.n+t.seg > maxBatch
+		full := t.count >= l.cc.batchLimit() || t.n+t.seg > maxBatch
 		if !gso || short || full {
 			return
 		}

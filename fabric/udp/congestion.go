@@ -42,6 +42,10 @@ const (
 	// minDatagramsPerWindow is the number of datagrams that should fit in the window, so that
 	// acknowledgements keep arriving even if one datagram is dropped.
 	minDatagramsPerWindow = 4
+	// batchesPerWindow is the number of batches into which a link divides its window once it has seen
+	// congestion. minBatchLimit is the number of datagrams that a batch may always hold.
+	batchesPerWindow = 8
+	minBatchLimit    = 2
 	// blackHolePTOs is the number of consecutive probe timeouts after which the link suspects that
 	// the path drops large datagrams.
 	blackHolePTOs = 2
@@ -98,6 +102,17 @@ func (c *newReno) onRTTSample(rtt *rttEstimate) {
 
 func (c *newReno) minWindow() uint64 {
 	return 2 * c.maxDatagramSize
+}
+
+// batchLimit returns the number of datagrams that one batch may hold. It is maxSegments until the
+// first loss.
+//
+// A queueing discipline treats a batch as one packet, and drops all of it if it does not fit. With a
+// small window, each overflow would then cost a third of the window instead of a datagram or two, and a
+// path that is merely saturated would look lossy. Linux also shrinks the batches of slow TCP connections.
+func (c *newReno) batchLimit() int {
+	datagrams := max(c.window, c.ssthresh) / c.maxDatagramSize
+	return int(min(max(datagrams/batchesPerWindow, minBatchLimit), maxSegments))
 }
 
 func (c *newReno) onSent(size uint64) {
