@@ -312,16 +312,17 @@ func TestOrderedDeliveryRequiresMembersAndViewFile(t *testing.T) {
 func TestViewChangeWaitsUntilAMajorityHasSavedItsVotes(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		rafts := startOrdered(t, 3, nil)
-		leader := leaderOf(t, rafts)
+		leaderOf(t, rafts)
 		before := inOneView(t, rafts)
-		followers := others(rafts, leader)
-		survivors := others(rafts, followers[1])
+		survivors := rafts[:2]
 
-		dir := filepath.Dir(followers[0].dv.cfg.ViewFile)
+		// The failing member must not have the lowest ID. That member would be held up by a second write
+		// even if the first one wrongly counted as saved.
+		dir := filepath.Dir(rafts[1].dv.cfg.ViewFile)
 		if err := os.RemoveAll(dir); err != nil {
 			t.Fatal(err)
 		}
-		followers[1].end()
+		rafts[2].end()
 		time.Sleep(3 * viewRetry)
 		for _, r := range survivors {
 			if view := r.dv.State().Order.View; view != before {
