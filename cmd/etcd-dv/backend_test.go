@@ -21,14 +21,14 @@ import (
 
 // openBackend opens a backend as the server does with the settings s. It holds a lease with ID 1,
 // which was committed at consistent index 1.
-func openBackend(t *testing.T, s etcdhook.Settings, interval time.Duration) (backend.Backend, *storage.BackendHooks, cindex.ConsistentIndexer, string) {
+func openBackend(t *testing.T, s etcdhook.Settings) (backend.Backend, cindex.ConsistentIndexer, string) {
 	t.Helper()
 	before := etcdhook.Current()
 	if err := etcdhook.Configure(s); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = etcdhook.Configure(before) })
-	cfg := config.ServerConfig{DataDir: t.TempDir(), Logger: zap.NewNop(), BackendBatchInterval: interval, UnsafeNoFsync: true}
+	cfg := config.ServerConfig{DataDir: t.TempDir(), Logger: zap.NewNop(), BackendBatchInterval: time.Hour, UnsafeNoFsync: true}
 	if err := os.MkdirAll(cfg.SnapDir(), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func openBackend(t *testing.T, s etcdhook.Settings, interval time.Duration) (bac
 		schema.MustUnsafePutLease(tx, &leasepb.Lease{ID: 1})
 	})
 	b.ForceCommit()
-	return b, hooks, index, cfg.BackendPath()
+	return b, index, cfg.BackendPath()
 }
 
 func applyAt(b backend.Backend, index cindex.ConsistentIndexer, at uint64, change func(backend.BatchTx)) {
@@ -76,7 +76,7 @@ func expectFile(t *testing.T, path string, index uint64, leases int) {
 
 func TestRevocationIsCommittedWithItsConsistentIndex(t *testing.T) {
 	for _, disabled := range [][]etcdhook.Feature{nil, {etcdhook.BatchRevocations}} {
-		b, _, index, path := openBackend(t, etcdhook.Settings{Disable: disabled}, time.Hour)
+		b, index, path := openBackend(t, etcdhook.Settings{Disable: disabled})
 		applyAt(b, index, 2, revoke)
 		if disabled == nil {
 			expectFile(t, path, 1, 1)
@@ -84,31 +84,4 @@ func TestRevocationIsCommittedWithItsConsistentIndex(t *testing.T) {
 		}
 		expectFile(t, path, 2, 0)
 	}
-}
-
-func TestPipelineAppliesEntriesWhileTheCommitWaitsForTheLog(t *testing.T) {
-	b, hooks, index, path := openBackend(t, etcdhook.Settings{Pipeline: etcdhook.SwitchOn}, time.Millisecond)
-	waiting, synced, applied := make(chan struct{}), make(chan struct{}), make(chan struct{})
-	hooks.DVSetAwaitLog(func() {
-		select {
-		case waiting <- struct{}{}:
-			<-synced
-		case <-synced:
-		}
-	})
-	go func() {
-		applyAt(b, index, 2, revoke)
-		<-waiting
-		applyAt(b, index, 3, func(tx backend.BatchTx) { schema.MustUnsafePutLease(tx, &leasepb.Lease{ID: 2}) })
-		close(applied)
-	}()
-	select {
-	case <-applied:
-	case <-time.After(time.Minute):
-		t.Error("no entry was applied while a commit waited for the log")
-	}
-	expectFile(t, path, 1, 1)
-	close(synced)
-	b.ForceCommit()
-	expectFile(t, path, 3, 1)
 }

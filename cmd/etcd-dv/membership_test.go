@@ -5,7 +5,6 @@ package main
 import (
 	"reflect"
 	"testing"
-	"time"
 
 	"github.com/coreos/go-semver/semver"
 	"go.uber.org/zap"
@@ -19,7 +18,7 @@ import (
 
 // The epoch depends on this count, so it must be the same after a restart.
 func TestMembershipCountsRemovedMembers(t *testing.T) {
-	b, _, _, _ := openBackend(t, etcdhook.Settings{}, time.Hour)
+	b, _, _ := openBackend(t, etcdhook.Settings{})
 	open := func() *membership.RaftCluster {
 		c := membership.NewCluster(zap.NewNop())
 		c.SetBackend(schema.NewMembershipBackend(zap.NewNop(), b))

@@ -84,7 +84,7 @@ func (n *node) attack(msgs []*raftpb.Message) []*raftpb.Message {
 	send, inject := n.attacker.Send(msgs)
 	for _, m := range inject {
 		n.sim.After(auditTime, func() {
-			_ = n.stepRaft(m)
+			_ = n.rn.Step(m)
 			n.settle()
 		})
 	}
@@ -206,7 +206,7 @@ func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byza
 
 // transferTo asks the leader to make m its successor.
 func (c *cluster) transferTo(m *member) {
-	m.node.rawNode().TransferLeader(uint64(m.id))
+	m.node.rn.TransferLeader(uint64(m.id))
 	m.node.settle()
 }
 

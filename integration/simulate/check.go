@@ -119,7 +119,6 @@ func (k *checks) stepped(n *node, m *raftpb.Message) {
 // emitted records that raft produced a message.
 func (k *checks) emitted(n *node, m *raftpb.Message) {
 	k.rows.emitted(m)
-	n.checkAcknowledgment(m)
 	k.elections.emitted(n, m)
 	if t := k.c.trial; t != nil {
 		t.emitted(n, m)

@@ -36,7 +36,6 @@ type cluster struct {
 	// faultsPausedUntil suppresses new faults so that a restarted member can query its peers.
 	faultsPausedUntil time.Duration
 	kernelRNG         *rand.Rand
-	pipelineRNG       *rand.Rand
 	clients           *clients
 	report            Report
 	lostAt            time.Duration // when the leader crashed or was paused; -1 if it was not
@@ -84,15 +83,14 @@ func newCluster(cfg Config) (*cluster, error) {
 	}
 
 	c := &cluster{
-		cfg:         cfg.withDefaults(),
-		lostAt:      -1,
-		relayed:     1 << 63,
-		cut:         map[[2]*member]int{},
-		ongoing:     map[string]int{},
-		kernelRNG:   stream(cfg.Seed, streamKernels),
-		rng:         stream(cfg.Seed, streamCluster),
-		diskRNG:     stream(cfg.Seed, streamDisk),
-		pipelineRNG: stream(cfg.Seed, streamPipeline),
+		cfg:       cfg.withDefaults(),
+		lostAt:    -1,
+		relayed:   1 << 63,
+		cut:       map[[2]*member]int{},
+		ongoing:   map[string]int{},
+		kernelRNG: stream(cfg.Seed, streamKernels),
+		rng:       stream(cfg.Seed, streamCluster),
+		diskRNG:   stream(cfg.Seed, streamDisk),
 	}
 	c.report = newReport(&c.cfg)
 
@@ -245,9 +243,6 @@ func (m *member) stop(kernelSurvives bool) {
 	if kernelSurvives {
 		m.notifyClosed()
 	}
-	if p := m.node.pipe; p != nil {
-		m.c.report.UnsyncedAtCrash += p.core.Stats().Unsynced
-	}
 	m.crash()
 }
 
@@ -339,9 +334,6 @@ func (c *cluster) exercised() {
 	}
 	if c.cfg.Audit && c.cfg.Members > 1 && r.AuditPackets == 0 {
 		c.fail("exercised", "auditing is enabled, but no member sent a signed audit statement")
-	}
-	if c.cfg.Pipeline && !c.cfg.mixesPipeline() && r.Pipelined == 0 {
-		c.fail("exercised", "the write pipeline is enabled, but no entry was written in the background")
 	}
 	if r.Elections == 0 {
 		c.fail("exercised", "no leader was elected")

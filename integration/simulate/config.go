@@ -64,10 +64,6 @@ type Config struct {
 	Options
 	// Mixed makes the first member run without retries, quorum reads and early commit.
 	Mixed bool
-	// Pipeline makes members write their logs in the background, with the code of --dv-pipeline,
-	// and adds faults that slow down all disks. In a third of the seeds, a member decides at each
-	// start whether it uses the pipeline. The default is false.
-	Pipeline bool
 	// Failovers is the number of additional faults that crash the leader and then candidates in the
 	// following election. Half of them occur before any other fault. The default is 0.
 	Failovers int
@@ -90,7 +86,6 @@ type hooks struct {
 	raft           func(*raft.Config)
 	member         func(*engine.Config)
 	engine         func(n *node, e memberEngine) memberEngine // wraps the engine of each node
-	core           func(n *node, c pipelineCore) pipelineCore // wraps the write pipeline of each node
 	auditor        func(n *node, cfg *audit.Config)
 	health         func(*health.Local) // alters the measurements of each node
 	persist        func(m *member, w *write)

@@ -22,7 +22,6 @@ func TestSameSeedProducesSameRunHash(t *testing.T) {
 				Proposals: 100,
 				MinFaults: -1,
 				Options:   Options{EarlyCommit: seed%2 == 0, QuorumReads: seed%2 == 0},
-				Pipeline:  seed > 2 && members == 3,
 			}
 			if seed == 1 {
 				cfg.Options = engine.Defaults()

@@ -46,7 +46,6 @@ type memberEngine interface {
 	NextRow(endpoint.Instant) (fabric.Row, int, []fabric.MemberID, bool)
 	Position(term, lastTerm, lastIndex uint64)
 	Propose(endpoint.Instant, *raftpb.Entry, time.Duration, any, []engine.Frame) (*raftpb.Message, []engine.Frame, bool)
-	Queued(endpoint.Instant, []*raftpb.Entry)
 	Router() *reach.Router
 	ReadStep(endpoint.Instant, *engine.Read, uint64) engine.ReadStep
 	Ready(endpoint.Instant, *raft.Ready)
@@ -62,7 +61,6 @@ type memberEngine interface {
 	SetVoters(endpoint.Instant, viewchange.Config, bool) error
 	Settled(endpoint.Instant, fabric.MemberID, uint64, bool) bool
 	Stored(endpoint.Instant, *raftpb.Snapshot, []*raftpb.Entry)
-	Synced(endpoint.Instant, *raftpb.Snapshot, []*raftpb.Entry)
 	Take() engine.Output
 }
 
@@ -179,7 +177,7 @@ func (n *node) newEngine() error {
 	n.must(err)
 	term, err := n.log.Term(index)
 	n.must(err)
-	n.eng.Position(n.rawNode().BasicStatus().GetTerm(), term, index)
+	n.eng.Position(n.rn.BasicStatus().GetTerm(), term, index)
 	return nil
 }
 
@@ -384,7 +382,7 @@ func (n *node) take() {
 	}
 	for _, id := range out.Unreachable {
 		n.c.report.Unreachable++
-		n.rawNode().ReportUnreachable(uint64(id))
+		n.rn.ReportUnreachable(uint64(id))
 	}
 
 	n.takeOrder(&out)

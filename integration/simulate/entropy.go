@@ -49,8 +49,6 @@ const (
 	streamKernels   = 1<<32 + 1
 	streamReadBacks = 1<<32 + 2
 	streamRollbacks = 1<<32 + 3
-	streamPipeline  = 1<<32 + 4
-	streamSlowDisks = 1<<32 + 5
 	streamPairs     = 1 << 33 // plus lowerID<<16 + higherID
 	streamKeys      = 1 << 41 // plus memberID<<20 + incarnation
 	streamSynthetic = 1 << 40 // plus memberID<<20 + incarnation

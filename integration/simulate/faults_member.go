@@ -137,7 +137,7 @@ func transfer(s *injection) func() {
 	}
 
 	s.c.trace("%s is asked to transfer leadership to %s", l.id, to.id)
-	l.node.rawNode().TransferLeader(uint64(to.id))
+	l.node.rn.TransferLeader(uint64(to.id))
 	l.node.settle()
 	return func() {}
 }

@@ -101,7 +101,7 @@ func (r *replacement) next() {
 		}
 
 		if len(r.steps) > 0 {
-			_ = l.node.rawNode().ProposeConfChange(r.steps[0]) // A rejected proposal is retried.
+			_ = l.node.rn.ProposeConfChange(r.steps[0]) // A rejected proposal is retried.
 			l.node.settle()
 		}
 	}

@@ -150,7 +150,7 @@ func (n *node) snapshotEnds(to fabric.MemberID, arrived bool) {
 	}
 
 	n.sim.After(0, func() {
-		n.rawNode().ReportSnapshot(uint64(to), status)
+		n.rn.ReportSnapshot(uint64(to), status)
 		n.settle()
 	})
 }

@@ -68,7 +68,7 @@ func (n *node) updateHealth() {
 }
 
 func (n *node) transferLeadership() {
-	status := n.rawNode().Status()
+	status := n.rn.Status()
 	if status.LeadTransferee != 0 {
 		return
 	}
@@ -82,7 +82,7 @@ func (n *node) transferLeadership() {
 
 	n.c.trace("%s is impaired, and transfers leadership to %s", n.m.id, transfer.To)
 	n.c.report.HealthTransfers++
-	n.rawNode().TransferLeader(uint64(transfer.To))
+	n.rn.TransferLeader(uint64(transfer.To))
 }
 
 // checkHealthy checks that no running voter has a symptom at the end of the run.

@@ -31,18 +31,14 @@ func invariantRuns() (runs []Config) {
 		ordered.EarlyCommit = !odd
 		ordered.Strict = !odd
 
-		// These seeds begin one later, so that two of them include one in which only some members pipeline.
-		pipelined := defaults
-		pipelined.Seed++
-		pipelined.Pipeline = true
-		pipelined.EarlyCommit = true
-		pipelined.Mixed = odd
+		early := defaults
+		early.EarlyCommit = true
+		early.Mixed = odd
 
 		rolledBack := defaults
 		rolledBack.Rollbacks = 2
-		rolledBack.Pipeline = odd
 
-		runs = append(runs, ordered, pipelined, rolledBack)
+		runs = append(runs, ordered, early, rolledBack)
 	}
 	return runs
 }
@@ -77,7 +73,7 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 	caught := map[string]int{}
 	planted := map[string]int{}
 	allPlants := slices.Concat(plants, orderPlants, earlyPlants, confirmPlants, retryPlants,
-		pipelinePlants, diskPlants, auditPlants, healthPlants)
+		diskPlants, auditPlants, healthPlants)
 	for _, p := range allPlants {
 		t.Run("planted/"+p.check+"/"+p.name, func(t *testing.T) {
 			id, _, _ := strings.Cut(p.check, ":")

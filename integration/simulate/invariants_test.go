@@ -34,7 +34,6 @@ var invariants = []string{
 	"E1", "E2", "E3", "E4",
 	"B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2",
 	"C1", "C2", "C3", "C4", "Q1", "L1", "X1",
-	"W1", "W2", "W3", "W4",
 	"H1", "H4", "I1", "A2", "health", "raft", "linearizable",
 }
 
@@ -52,10 +51,6 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		all.QuorumReads += z.QuorumReads
 		all.Confirmations += z.Confirmations
 		all.Retries += z.Retries + z.DropRetries
-		all.Pipelined += z.Pipelined
-		all.Flushes += z.Flushes
-		all.Stalls += z.Stalls
-		all.StateWaits += z.StateWaits
 		all.Rollbacks += z.Rollbacks - z.UnsafeRollbacks // Those end a run before its final checks.
 		all.Elections += z.Elections
 		all.Held += z.Held
@@ -87,14 +82,6 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		return fmt.Sprintf("%d confirmations", all.Confirmations), true
 	case "X1":
 		return fmt.Sprintf("%d retries", all.Retries), true
-	case "W1":
-		return fmt.Sprintf("%d writes in the background", all.Pipelined), true
-	case "W2":
-		return fmt.Sprintf("%d flushes", all.Flushes), true
-	case "W3":
-		return fmt.Sprintf("%d waits of the state machine", all.StateWaits), true
-	case "W4":
-		return fmt.Sprintf("%d stalls", all.Stalls), true
 	case "Q1":
 		return fmt.Sprintf("%d quorum reads", all.QuorumReads), true
 	case "B2", "O1", "O2", "O3", "O6", "O7":

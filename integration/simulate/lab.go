@@ -274,7 +274,7 @@ func (t *labTrial) warmUp() *member {
 	random := c.members[t.rng.IntN(len(c.members))]
 	n := cmp.Or(t.firstLeader(), random).node
 	c.net.After(firstCampaign+max(2*c.base.Delay, t.Distances.Longest()), func() {
-		_ = n.rawNode().Campaign()
+		_ = n.rn.Campaign()
 		n.settle()
 	})
 
@@ -308,7 +308,7 @@ func (t *labTrial) awaitLeader() *member {
 		switch m := t.c.leader(); {
 		case m == nil:
 		case wanted != nil && m != wanted:
-			m.node.rawNode().TransferLeader(uint64(wanted.id))
+			m.node.rn.TransferLeader(uint64(wanted.id))
 			m.node.settle()
 		default:
 			term, _ := m.node.log.Term(m.node.applied)

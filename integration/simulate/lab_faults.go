@@ -191,7 +191,7 @@ func stallDisk(t *labTrial, m *member, s timeline.Step) (end func()) {
 
 // forceCampaign uses MsgTimeoutNow, which bypasses PreVote and CheckQuorum. A leader ignores it.
 func forceCampaign(_ *labTrial, m *member, _ timeline.Step) (end func()) {
-	node := m.node.rawNode()
+	node := m.node.rn
 	_ = node.Step(&raftpb.Message{
 		Type: raftpb.MsgTimeoutNow.Enum(),
 		From: new(uint64(m.id)),

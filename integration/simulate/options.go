@@ -66,7 +66,6 @@ func (c *Config) flags() string {
 	addIf(c.Ordered, "--ordered")
 	addIf(c.EarlyCommit, "--early-commit")
 	addIf(c.Strict, "--strict")
-	addIf(c.Pipeline, "--pipeline")
 	addIf(c.Mixed, "--mixed")
 	return strings.Join(flags, " ")
 }

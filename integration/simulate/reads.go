@@ -16,9 +16,6 @@ type read struct {
 	call    *call
 	tries   uint64        // number of distinct ReadIndex requests
 	againAt time.Duration // when to repeat the ReadIndex request; zero for never
-	// round is the write pipeline's read index round that the read waits for, or zero. The round's
-	// index must be at least committed.
-	round, committed uint64
 }
 
 // readAgain is the interval at which etcd repeats an unanswered ReadIndex request.
@@ -95,12 +92,8 @@ func (n *node) stepReads() {
 			r.tries++
 		}
 		retryDue := r.againAt != 0 && now.Mono >= r.againAt
-		switch {
-		case s.AskRaft && n.pipe != nil && n.leads:
-			n.joinRound(r)
-		case s.AskRaft || retryDue:
-			n.rawNode().ReadIndex(r.context())
-			r.round = 0
+		if s.AskRaft || retryDue {
+			n.rn.ReadIndex(r.context())
 			r.againAt = 0
 			if n.c.cfg.hasFastFollowers() {
 				r.againAt = now.Mono + readAgain

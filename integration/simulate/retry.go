@@ -31,7 +31,7 @@ type proposal struct {
 func (n *node) attempt(p *proposal) bool {
 	own, frames, bound := n.eng.Propose(n.instant(), p.entry, n.m.clock()+callTimeout, p, nil)
 	if !bound {
-		err := n.stepRaft(&raftpb.Message{
+		err := n.rn.Step(&raftpb.Message{
 			Type:    raftpb.MsgProp.Enum(),
 			From:    new(uint64(n.m.id)),
 			Entries: []*raftpb.Entry{{Data: p.entry.Data}},

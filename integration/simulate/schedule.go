@@ -101,7 +101,6 @@ func (c *cluster) schedule(end time.Duration) []Fault {
 
 	faults = append(faults, c.failovers(end)...)
 	faults = append(faults, c.rollbacks(end)...)
-	faults = append(faults, c.slowDisks(end)...)
 
 	if h := c.cfg.hooks.schedule; h != nil {
 		faults = h(faults)
@@ -178,7 +177,7 @@ func kindOf(name string) *kind {
 		return &failovers
 	}
 
-	for _, of := range [][]kind{kinds, rollbackKinds, pipelineKinds} {
+	for _, of := range [][]kind{kinds, rollbackKinds} {
 		for i := range of {
 			if of[i].name == name {
 				return &of[i]

@@ -63,8 +63,6 @@ func TestPreviouslyFailingSeedsPass(t *testing.T) {
 func TestAuditSuspectsNobodyInPreviouslyFailingSeeds(t *testing.T) {
 	for name, cfg := range map[string]Config{
 		"two silences added up to the signing timeout": {Seed: 48, Options: Options{Ordered: true, Strict: true}},
-		"an earlier process cast the deciding vote":    {Seed: 172, Pipeline: true},
-		"an endorsement preceded entries of its term":  {Seed: 179, Pipeline: true},
 	} {
 		cfg.Elections = election.On
 		cfg.Failovers = 2

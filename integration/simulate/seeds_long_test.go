@@ -46,7 +46,6 @@ func TestOrderedBurstsSurviveFaults(t *testing.T) {
 				Seed:     seed,
 				Members:  []int{3, 5}[seed%2],
 				Duration: 30 * time.Second,
-				Pipeline: seed%5 == 2,
 				Options: Options{
 					Elections:   election.On,
 					Ordered:     true,

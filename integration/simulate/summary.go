@@ -88,13 +88,6 @@ func (s *Summary) add(r *Report) {
 	z.Retries += r.Retries
 	z.DropRetries += r.DropRetries
 
-	z.Pipelined += r.Pipelined
-	z.Flushes += r.Flushes
-	z.Stalls += r.Stalls
-	z.StateWaits += r.StateWaits
-	z.RoundReads += r.RoundReads
-	z.UnsyncedAtCrash += r.UnsyncedAtCrash
-
 	z.Views += r.Views
 	z.SyntheticFrames += r.SyntheticFrames
 	z.OrderedMessages += r.OrderedMessages
@@ -154,7 +147,6 @@ func (s *Summary) Write(w io.Writer) {
 		fmt.Fprintf(w, "\n  work        %d puts, %d gets, %d raft messages, %d reconstructed from rows; "+
 			"%d restarts, %d snapshots, %d configurations\n",
 			z.Acked, z.Reads, z.Messages, z.FromRows, z.Restarts, z.Snapshots, z.Reconfigs)
-		z.writePipeline(w)
 		z.writeHealth(w)
 		if s := z.Wall.Seconds(); s > 0 {
 			fmt.Fprintf(w, "  speed       %.2f M fabric events/s, %.0f k raft messages/s\n",

@@ -93,18 +93,17 @@ func TestReadIgnoresTheAnswerToAnEarlierQuestion(t *testing.T) {
 }
 
 // Peers commit early on the strength of the published position.
-func TestQueuedEntryIsPublishedOnlyOnceItIsSynced(t *testing.T) {
+func TestEntryIsPublishedOnlyOnceItIsStored(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		tr, port := bareFollower(t)
 		entries := appendMsg(2, 1, 8, "y").Entries
 
-		tr.Queued(&raft.Ready{Entries: entries})
 		startRead(t, tr)
 		if got := port.last.Disk.Index; got != 7 {
 			t.Errorf("published index %d before the sync, want 7", got)
 		}
 
-		tr.Synced(entries)
+		tr.Stored(&raft.Ready{Entries: entries})
 		startRead(t, tr)
 		if got := port.last.Disk.Index; got != 8 {
 			t.Errorf("published index %d after the sync, want 8", got)

@@ -71,9 +71,9 @@ func TestMemberWithoutFlagsRunsTheDefaultsOfTheSimulator(t *testing.T) {
 		t.Errorf("etcd-dv runs with\n%+v, but the simulator with\n%+v", got, want)
 	}
 
-	// The simulator has these settings outside of its options.
-	if s := (Settings{}).withDefaults(); s.Pipeline != SwitchOff || s.SuspectAfter != 0 {
-		t.Errorf("the defaults are %+v, but the simulator has no pipeline and no SuspectAfter by default", s)
+	// The simulator has this setting outside of its options.
+	if s := (Settings{}).withDefaults(); s.SuspectAfter != 0 {
+		t.Errorf("the defaults are %+v, but the simulator has no SuspectAfter by default", s)
 	}
 }
 

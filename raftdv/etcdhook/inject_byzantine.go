@@ -14,6 +14,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
@@ -93,7 +94,7 @@ func (l *byzantineTransport) Send(msgs []*raftpb.Message) {
 
 	dv, isDV := l.Transport.(*compat.Transport)
 	if end := l.liar.FalseEnd(); isDV && end != nil {
-		dv.Synced([]*raftpb.Entry{end})
+		dv.Stored(&raft.Ready{Entries: []*raftpb.Entry{end}})
 	}
 
 	send, inject := l.liar.Send(msgs)

@@ -92,9 +92,8 @@ type Member struct {
 	store     Store
 	dataCheck *datacheck.Monitor
 
-	node     *guard.Node
-	pipeline *Pipeline         // nil unless the pipeline is on
-	peers    http.RoundTripper // carries HTTP requests to other members
+	node  *guard.Node
+	peers http.RoundTripper // carries HTTP requests to other members
 
 	lessor         leases.Lessor
 	proposed       proposal.Ledger

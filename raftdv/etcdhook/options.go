@@ -153,14 +153,6 @@ var options = []option{
 		set: func(s *Settings, v string) error { return setString(&s.EarlyCommit, v) },
 	},
 	{
-		name: "pipeline",
-		arg:  "on|off",
-		def:  string(defaults.Pipeline),
-		help: "on: raft sends messages and applies committed entries while the WAL syncs, and each " +
-			"acknowledgment still waits for its sync; off: raft waits for every sync, as in etcd.",
-		set: func(s *Settings, v string) error { return setString(&s.Pipeline, v) },
-	},
-	{
 		name: "revision-index",
 		arg:  "on|off",
 		def:  string(defaults.RevisionIndex),

@@ -29,7 +29,6 @@ var allSettings = Settings{
 	Audit:          SwitchOn,
 	Priority:       3,
 	SuspectAfter:   200 * time.Millisecond,
-	Pipeline:       SwitchOn,
 	RevisionIndex:  SwitchOn,
 }
 
@@ -49,7 +48,6 @@ var allSettingsByName = map[string]string{
 	"audit":           "on",
 	"priority":        "3",
 	"suspect-after":   "200ms",
-	"pipeline":        "on",
 	"revision-index":  "on",
 }
 
@@ -135,7 +133,6 @@ func TestFromConfigFileReadsDVSection(t *testing.T) {
 		"all": {`
 name: m1
 dv:
-  pipeline: on
   revision-index: on
   mode: require
   disable: [relays, retry, quorum-reads, leader-transfer, rollback-detection]

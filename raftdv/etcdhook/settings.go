@@ -104,9 +104,6 @@ type Settings struct {
 	// EarlyCommit lets a follower commit entries that a majority has stored without waiting for the
 	// leader's announcement. It is experimental, and off by default.
 	EarlyCommit Switch
-	// Pipeline lets raft continue while the WAL syncs, and the apply loop during the periodic database
-	// commit. It is experimental, and off by default.
-	Pipeline Switch
 	// RevisionIndex makes the member keep an index from time to revision. The default is off.
 	RevisionIndex Switch
 	// Drain makes an impaired member send clientv3 to another member. It is experimental, and off by default.
@@ -166,7 +163,6 @@ func (s Settings) withDefaults() Settings {
 	s.Audit = cmp.Or(s.Audit, switchOf(protocol.Audit))
 
 	// The changes to etcd's server.
-	s.Pipeline = cmp.Or(s.Pipeline, SwitchOff)
 	s.RevisionIndex = cmp.Or(s.RevisionIndex, SwitchOff)
 
 	return s
@@ -188,7 +184,6 @@ func (s Settings) Validate() error {
 		oneOf("dv-elections", s.Elections, ElectionsOff, ElectionsObserve, ElectionsOn),
 		oneOf("dv-delivery", s.Delivery, transport.DeliveryDirect.String(), transport.DeliveryOrdered.String()),
 		oneOf("dv-early-commit", s.EarlyCommit, SwitchOn, SwitchOff),
-		oneOf("dv-pipeline", s.Pipeline, SwitchOn, SwitchOff),
 		oneOf("dv-revision-index", s.RevisionIndex, SwitchOn, SwitchOff),
 		oneOf("dv-drain", s.Drain, SwitchOn, SwitchOff),
 		oneOf("dv-audit", s.Audit, SwitchOn, AuditStrict, SwitchOff),

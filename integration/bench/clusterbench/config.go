@@ -17,8 +17,6 @@ import (
 const (
 	Stock = "stock"
 	DV    = "dv"
-	// withPipeline is etcd-dv with --dv-pipeline=on.
-	withPipeline = "pipeline"
 	// withDirect and withOrder are etcd-dv with these values of --dv-delivery.
 	withDirect = "direct"
 	withOrder  = "ordered"
@@ -102,10 +100,7 @@ func (p *Programs) command(system string, args []string) cluster.Config {
 	}
 
 	cfg := cluster.Config{Binary: p.DV, Args: slices.Concat(args, p.DVArgs), TLS: p.TLS}
-	switch system {
-	case withPipeline:
-		cfg.Args = append(cfg.Args, "--dv-pipeline=on")
-	case withDirect, withOrder:
+	if system == withDirect || system == withOrder {
 		cfg.Args = append(cfg.Args, "--dv-delivery="+system)
 	}
 	if p.Sidecar != "" {

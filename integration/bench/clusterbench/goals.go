@@ -77,13 +77,10 @@ type diskGoal struct {
 	bound  float64
 }
 
-// diskGoals holds the goals for the disk and the round-trip time of DefaultDisk, by load and mode.
-var diskGoals = map[[2]any]diskGoal{
-	{loadClients32, ModeDefault}:   {metric: opsPerSecond, bound: 1.3},
-	{loadClients32, ModePipeline}:  {metric: opsPerSecond, bound: 1.5},
-	{loadKubernetes, ModeDefault}:  {metric: "p50_ms", bound: 0.6},
-	{loadKubernetes, ModePipeline}: {metric: "p50_ms", bound: 0.45},
-	{loadSlowLeader, ModePipeline}: {metric: opsPerSecond, bound: 2},
+// diskGoals holds the goals for the disk and the round-trip time of DefaultDisk, by load.
+var diskGoals = map[any]diskGoal{
+	loadClients32:  {metric: opsPerSecond, bound: 1.3},
+	loadKubernetes: {metric: "p50_ms", bound: 0.6},
 }
 
 // ErrMissed is returned when a goal is missed.
@@ -156,8 +153,7 @@ func (v *verdict) missValue(metric, want string, bound float64) {
 }
 
 func (v *verdict) missRatio(metric, want string, bound float64) {
-	v.missf("in the %v mode, %s is %v times that of the baseline, want %s %v",
-		v.Setting["mode"], metric, v.Ratio[metric], want, bound)
+	v.missf("%s is %v times that of the baseline, want %s %v", metric, v.Ratio[metric], want, bound)
 }
 
 func (v *verdict) hasSidecars() bool {
@@ -239,7 +235,7 @@ func (v *verdict) checkDelivery() {
 func (v *verdict) checkDisk() {
 	defaults := DefaultDisk()
 	onDefaultDisk := v.Setting["disk"] == defaults.Disk && v.Setting["rtt_ms"] == measure.Millis(defaults.RTT)
-	goal, hasGoal := diskGoals[[2]any{v.Setting["load"], v.Setting["mode"]}]
+	goal, hasGoal := diskGoals[v.Setting["load"]]
 	if hasGoal && onDefaultDisk {
 		ratio, measured := v.Ratio[goal.metric]
 		switch {
@@ -255,9 +251,9 @@ func (v *verdict) checkDisk() {
 		return
 	}
 
-	// On any disk, the default mode fails if the whole confidence interval shows it to be slower.
+	// On any disk, etcd-dv fails if the whole confidence interval shows it to be slower.
 	plainPuts := slices.Contains([]any{loadClients1, loadClients32, loadClients256}, v.Setting["load"])
-	if plainPuts && v.Setting["mode"] == ModeDefault && v.Ratio[opsPerSecond].Hi < 1 {
+	if plainPuts && v.Ratio[opsPerSecond].Hi < 1 {
 		v.missRatio(opsPerSecond, "at least", 1)
 	}
 }

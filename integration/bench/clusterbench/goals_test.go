@@ -31,9 +31,9 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 	latency := func(members int, rtt time.Duration, put, get float64) measure.Result {
 		return measure.Result{Bench: "latency", Setting: map[string]any{"members": members, "clients": 1, "rtt_ms": measure.Millis(rtt)}, Ours: n{"put_slowdown": put, "get_slowdown": get}}
 	}
-	disk := func(disk, load, mode, metric string, median float64) measure.Result {
+	disk := func(disk, load, metric string, median float64) measure.Result {
 		return measure.Result{
-			Bench: "disk", Setting: map[string]any{"disk": disk, "rtt_ms": 1.0, "load": load, "mode": mode},
+			Bench: "disk", Setting: map[string]any{"disk": disk, "rtt_ms": 1.0, "load": load},
 			Ratio: map[string]measure.Interval{metric: {Median: median, Lo: median - 0.1, Hi: median + 0.1}},
 		}
 	}
@@ -79,17 +79,14 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 		"slow gets":                  {latency(3, near, 1.35, 1.4), "get_slowdown is 1.4, want at most 1.35"},
 		"five members":               {latency(5, far, 1.6, 1.7), "get_slowdown is 1.7, want at most 1.6"},
 		"no such goal":               {latency(5, near, 2, 2), ""},
-		"disk":                       {disk(block, loadClients32, ModeDefault, opsPerSecond, 1.3), ""},
-		"disk, too slow":             {disk(block, loadClients32, ModeDefault, opsPerSecond, 1.29), "want at least 1.3"},
-		"pipeline, too slow":         {disk(block, loadClients32, ModePipeline, opsPerSecond, 1.49), "want at least 1.5"},
-		"transactions":               {disk(block, loadKubernetes, ModePipeline, "p50_ms", 0.45), ""},
-		"slow transactions":          {disk(block, loadKubernetes, ModeDefault, "p50_ms", 0.61), "want at most 0.6"},
-		"slow pipeline":              {disk(block, loadKubernetes, ModePipeline, "p50_ms", 0.46), "want at most 0.45"},
-		"no latency":                 {disk(block, loadKubernetes, ModeDefault, opsPerSecond, 1), "p50_ms was not measured"},
-		"slow leader":                {disk(block, loadSlowLeader, ModeDefault, opsPerSecond, 1), ""},
-		"slow leader, pipeline":      {disk(block, loadSlowLeader, ModePipeline, opsPerSecond, 1.9), "want at least 2"},
-		"tmpfs":                      {disk(DiskTmpfs, loadClients32, ModeDefault, opsPerSecond, 0.95), ""},
-		"tmpfs, slower":              {disk(DiskTmpfs, loadClients1, ModeDefault, opsPerSecond, 0.85), "want at least 1"},
+		"disk":                       {disk(block, loadClients32, opsPerSecond, 1.3), ""},
+		"disk, too slow":             {disk(block, loadClients32, opsPerSecond, 1.29), "want at least 1.3"},
+		"transactions":               {disk(block, loadKubernetes, "p50_ms", 0.6), ""},
+		"slow transactions":          {disk(block, loadKubernetes, "p50_ms", 0.61), "want at most 0.6"},
+		"no latency":                 {disk(block, loadKubernetes, opsPerSecond, 1), "p50_ms was not measured"},
+		"slow leader":                {disk(block, loadSlowLeader, opsPerSecond, 1), ""},
+		"tmpfs":                      {disk(DiskTmpfs, loadClients32, opsPerSecond, 0.95), ""},
+		"tmpfs, slower":              {disk(DiskTmpfs, loadClients1, opsPerSecond, 0.85), "want at least 1"},
 		"join":                       {join(0.9, 1.2), ""},
 		"slower join":                {join(1.1, 1.2), "snapshot_p50_ms is 1 (1.1–1.2) times that of stock etcd"},
 	} {

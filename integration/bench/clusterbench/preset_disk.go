@@ -21,15 +21,6 @@ const (
 	DiskReal  = "real" // the file system of Programs.Dir
 )
 
-// Values of DiskConfig.Modes.
-const (
-	ModeDefault  = "default"
-	ModePipeline = "pipeline" // --dv-pipeline=on
-)
-
-// systemOfMode maps each mode to the system that runs etcd-dv in it.
-var systemOfMode = map[string]string{ModeDefault: DV, ModePipeline: withPipeline}
-
 const (
 	opsPerSecond = "ops_per_s"
 	// maxTurnRepeats is how often a turn is repeated because the leader changed.
@@ -45,8 +36,6 @@ type DiskConfig struct {
 	RTT time.Duration
 	// Loads names elements of DiskLoads. The default depends on whether the disk is emulated.
 	Loads []string
-	// Modes lists the modes of etcd-dv to compare with stock etcd.
-	Modes []string
 	// Conns is the number of connections that the clients of a closed loop share. If it is 0, each
 	// client has its own.
 	Conns int
@@ -61,7 +50,6 @@ func DefaultDisk() DiskConfig {
 	return DiskConfig{
 		Disk:     "block:1ms",
 		RTT:      time.Millisecond,
-		Modes:    []string{ModeDefault, ModePipeline},
 		Turns:    5,
 		Duration: 2 * time.Second,
 	}
@@ -98,11 +86,6 @@ func (c DiskConfig) Validate() error {
 	errs.add(!c.emulated() && slices.Contains(c.Loads, loadSlowLeader),
 		"the load %s cannot slow down the disk %q: use an emulated disk", loadSlowLeader, c.Disk)
 
-	errs.add(len(c.Modes) == 0, "no mode is selected: use %s, %s or both", ModeDefault, ModePipeline)
-	for _, m := range c.Modes {
-		errs.add(systemOfMode[m] == "", "mode %q is unknown: use %s or %s", m, ModeDefault, ModePipeline)
-	}
-
 	errs.add(c.Conns < 0, "cannot use %d connections: use 1 or more, or 0 for one per client", c.Conns)
 	errs.turns(c.Turns)
 	errs.positive("duration", c.Duration)
@@ -138,22 +121,14 @@ var DiskMetrics = []measure.Metric{
 	{Name: "repeats", Stat: "sum"},
 }
 
-// RunDisk starts a cluster of stock etcd and one for each mode of etcd-dv, and measures them in
-// alternating turns. It calls report for each combination of load and mode.
+// RunDisk starts a cluster of stock etcd and one of etcd-dv, and measures them in alternating turns. It
+// calls report for each load.
 func RunDisk(ctx context.Context, cfg DiskConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
 
 	p := plan{name: cfg.String(), cluster: cfg.cluster()}
-	modeOf := map[string]string{}
-	for _, mode := range cfg.Modes {
-		p.systems = append(p.systems, systemOfMode[mode])
-		modeOf[systemOfMode[mode]] = mode
-	}
-	// Stock etcd is second, so that its turn is next to that of each mode.
-	p.systems = slices.Insert(p.systems, 1, Stock)
-
 	loads, _ := cfg.loads()
 	for _, l := range loads {
 		p.cases = append(p.cases, benchCase{
@@ -171,12 +146,7 @@ func RunDisk(ctx context.Context, cfg DiskConfig, report func(measure.Result)) e
 	}
 
 	b := benchmark{Programs: cfg.Programs, name: "disk", metrics: DiskMetrics}
-	return b.runCases(ctx, p, func(r measure.Result) {
-		if r.Skipped == "" {
-			r.Setting["mode"] = modeOf[r.Systems[0]]
-		}
-		report(r)
-	})
+	return b.runCases(ctx, p, report)
 }
 
 func (c DiskConfig) cluster() clusterSpec {

@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
-func TestDiskBenchmarkMeasuresEachLoadInBothModes(t *testing.T) {
+func TestDiskBenchmarkMeasuresEachLoad(t *testing.T) {
 	testenv.Require(t, append(testenv.SlowDisks(), testenv.TUN()...)...)
 	cfg := DefaultDisk()
 	cfg.Programs, cfg.Turns, cfg.Duration = programs(t), 1, time.Second
@@ -22,11 +22,11 @@ func TestDiskBenchmarkMeasuresEachLoadInBothModes(t *testing.T) {
 	}
 	got := results(t, RunDisk, cfg)
 	checkCleanedUp(t, cfg.Dir)
-	if len(got) != len(cfg.Loads)*len(cfg.Modes) {
+	if len(got) != len(cfg.Loads) {
 		t.Fatalf("%+v", got)
 	}
 	for _, r := range got {
-		if len(r.Ratio) != 4 || !strings.Contains(r.Name, "emulated block:1ms") || (r.Systems[0] == ModePipeline) != (r.Setting["mode"] == ModePipeline) {
+		if len(r.Ratio) != 4 || !strings.Contains(r.Name, "emulated block:1ms") {
 			t.Errorf("%+v", r)
 		}
 		if r.Setting["load"] == loadNewSegment && (r.Ours["segments"] < 1 || r.Base["segments"] < 1) {

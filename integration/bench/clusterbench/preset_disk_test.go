@@ -14,8 +14,6 @@ func TestDiskConfigReportsAllErrors(t *testing.T) {
 		"not be on a tmpfs":      {Disk: DiskTmpfs, Programs: Programs{Dir: "/proc"}},
 		"use an emulated disk":   {Disk: DiskTmpfs, Loads: []string{loadSlowLeader}},
 		`"clients-2" is unknown`: {Loads: []string{"clients-2"}},
-		`mode "fast" is unknown`: {Modes: []string{"fast"}},
-		"no mode is selected":    {},
 		"-1 connections":         {Conns: -1},
 		"0 turns":                {},
 		"must not be negative":   {Duration: 1, RTT: -1},

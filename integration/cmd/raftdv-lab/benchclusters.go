@@ -70,10 +70,10 @@ func newBenchDiskCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "disk",
 		Short: "Compare throughput and latency with stock etcd on emulated and real disks",
-		Long: `Disk starts three clusters of three members: stock etcd, etcd-dv with its defaults, and
-etcd-dv with --dv-pipeline=on. The clusters keep running and take turns under each load. A
-turn begins when no member writes to its disk any more. At the end, every acknowledged
-write is read back from all members; if one is lost, the exit code is 1.
+		Long: `Disk starts a cluster of stock etcd and one of etcd-dv, with three members each. The
+clusters keep running and take turns under each load. A turn begins when no member writes
+to its disk any more. At the end, every acknowledged write is read back from all members;
+if one is lost, the exit code is 1.
 
 Disks:
   block:DELAY  ext4 on an emulated block device on which each write takes DELAY
@@ -88,18 +88,17 @@ clients-1, clients-32 and clients-256 on the others.
 
 The emulated block device and the emulated network need root. Without root, the benchmark
 is reported as skipped.`,
-		Example: `  raftdv-lab bench disk --assert                        # about three minutes
+		Example: `  raftdv-lab bench disk --assert                        # about two minutes
   raftdv-lab bench disk --disk=sync:3ms --load=clients-1,clients-256,leases
   raftdv-lab bench disk --disk=real --dir=/var/tmp --rtt=0
   raftdv-lab bench disk --disk=tmpfs --rtt=50ms --load=reads
-  raftdv-lab bench disk --disk=tmpfs --rtt=0 --modes=default --stock=old/etcd-dv`,
+  raftdv-lab bench disk --disk=tmpfs --rtt=0 --stock=old/etcd-dv`,
 	}
 
 	f := cmd.Flags()
 	f.StringVar(&cfg.Disk, "disk", cfg.Disk, "disk of each member: block:DELAY, sync:DELAY, tmpfs or real")
 	f.DurationVar(&cfg.RTT, "rtt", cfg.RTT, "emulated round-trip time between members; 0 selects loopback")
 	f.StringSliceVar(&cfg.Loads, "load", nil, "comma-separated loads to run (default: depends on --disk)")
-	f.StringSliceVar(&cfg.Modes, "modes", cfg.Modes, "modes of etcd-dv to compare with stock etcd")
 	f.IntVar(&cfg.Conns, "conns", cfg.Conns,
 		"number of connections that the clients share (default: one for each client)")
 	f.IntVar(&cfg.Turns, "turns", cfg.Turns, "number of measurements of each cluster under each load")

@@ -81,8 +81,6 @@ fault schedule that still fails. See docs/research/simulator.md for what is simu
 	f.BoolVar(&o.config.EarlyCommit, "early-commit", o.config.EarlyCommit,
 		"let followers commit entries, like --dv-early-commit=on")
 	f.BoolVar(&o.config.Strict, "strict", o.config.Strict, "accept only signed entries, like --dv-audit=strict")
-	f.BoolVar(&o.config.Pipeline, "pipeline", false,
-		"write the log in the background, like --dv-pipeline=on, and add faults that slow down all disks")
 	f.BoolVar(&o.config.Mixed, "mixed", false, "run the first member without retries, quorum reads and early commit")
 	f.StringVar(&o.results, "results", "", "file that records the result of each seed, so that an interrupted run can be resumed")
 	f.BoolVar(&o.hash, "hash", false, "print the hash of the run as the last line")

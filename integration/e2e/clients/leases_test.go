@@ -34,7 +34,6 @@ func TestRenewedLeasesDoNotExpireWhenDiskIsSlow(t *testing.T) {
 		"three members": {},
 		"one member":    {Size: 1},
 		"mode off":      {Size: 1, Args: []string{"--dv-mode=off"}},
-		"pipeline":      {Args: []string{"--dv-pipeline=on"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

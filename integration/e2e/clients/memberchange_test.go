@@ -27,14 +27,14 @@ func (c *testCluster) idOf(m *cluster.Member) uint64 {
 
 // startFiveForShrinking starts five members that can be removed at once. It returns the leader's disk
 // and the followers.
-func startFiveForShrinking(t *testing.T, pipeline string) (*testCluster, *fault.SyncGate, []*cluster.Member) {
+func startFiveForShrinking(t *testing.T) (*testCluster, *fault.SyncGate, []*cluster.Member) {
 	testenv.Require(t, testenv.Kernel(5, 8))
 	disks := make([]fault.SyncGate, 5)
 	c := start(t, cluster.Config{
 		Size: len(disks),
 		Args: []string{"--strict-reconfig-check=false"},
-		// Stock etcd ignores these variables, whereas it would reject the flags.
-		Env: map[string]string{"ETCD_DV_ELECTIONS": "off", "ETCD_DV_PIPELINE": pipeline},
+		// Stock etcd ignores this variable, whereas it would reject the flag.
+		Env: map[string]string{"ETCD_DV_ELECTIONS": "off"},
 		Placement: func(i int, dir string) (cluster.Placement, error) {
 			return placeBehind(&disks[i])(i, dir)
 		},
@@ -49,7 +49,7 @@ func startFiveForShrinking(t *testing.T, pipeline string) (*testCluster, *fault.
 // A leader that accepted the second removal would count five voters while its followers count three.
 func TestLeaderThatCannotApplyHoldsSecondMemberChange(t *testing.T) {
 	t.Parallel()
-	c, disk, followers := startFiveForShrinking(t, "off")
+	c, disk, followers := startFiveForShrinking(t)
 	cli := c.connected(followers[0])
 	first, second := c.idOf(followers[2]), c.idOf(followers[3])
 
@@ -75,30 +75,26 @@ func TestLeaderThatCannotApplyHoldsSecondMemberChange(t *testing.T) {
 
 // The follower applies the first removal and forwards the second while the leader waits for its disk.
 func TestConsecutiveMemberChangesSucceedThroughFollower(t *testing.T) {
-	for _, pipeline := range []string{"off", "on"} {
-		t.Run("pipeline="+pipeline, func(t *testing.T) {
-			t.Parallel()
-			c, disk, followers := startFiveForShrinking(t, pipeline)
-			cli := c.connected(followers[0])
-			ids := []uint64{c.idOf(followers[2]), c.idOf(followers[3])}
+	t.Parallel()
+	c, disk, followers := startFiveForShrinking(t)
+	cli := c.connected(followers[0])
+	ids := []uint64{c.idOf(followers[2]), c.idOf(followers[3])}
 
-			disk.SlowDown(100 * time.Millisecond)
-			busy, stop := context.WithCancel(c.ctx)
-			var writers sync.WaitGroup
-			defer writers.Wait()
-			defer stop()
-			for range 4 {
-				writers.Go(func() {
-					for busy.Err() == nil {
-						_, _ = cli.Put(busy, "busy", "")
-					}
-				})
-			}
-
-			for _, id := range ids {
-				c.check(errorOf(cli.MemberRemove(c.ctx, id)))
+	disk.SlowDown(100 * time.Millisecond)
+	busy, stop := context.WithCancel(c.ctx)
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	defer stop()
+	for range 4 {
+		writers.Go(func() {
+			for busy.Err() == nil {
+				_, _ = cli.Put(busy, "busy", "")
 			}
 		})
+	}
+
+	for _, id := range ids {
+		c.check(errorOf(cli.MemberRemove(c.ctx, id)))
 	}
 }
 

@@ -43,7 +43,6 @@ const (
 func TestHooksHaveNoDataRace(t *testing.T) {
 	for name, cfg := range map[string]cluster.Config{
 		"default":       {TLS: true},
-		"pipeline":      {Args: []string{"--dv-pipeline=on"}},
 		"other options": {Args: []string{"--dv-early-commit=on"}},
 	} {
 		t.Run(name, func(t *testing.T) {

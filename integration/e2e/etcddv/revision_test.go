@@ -189,7 +189,7 @@ func TestRecipeRestoresDeletedPrefixAfterLeaderChangeAndRestart(t *testing.T) {
 }
 
 func TestIndexMakesNoQuorumReads(t *testing.T) {
-	c := startIndexed(t, cluster.Config{Args: []string{"--dv-early-commit=on", "--dv-pipeline=on"}})
+	c := startIndexed(t, cluster.Config{Args: []string{"--dv-early-commit=on"}})
 	count := func() (reads uint64) {
 		for _, m := range c.Members() {
 			states, err := m.States(t.Context())

@@ -22,7 +22,6 @@ import (
 var writeRate = flag.Float64("write-rate", 100, "creates and updates per second at all API servers together, in the latency test")
 
 const (
-	pipeline = "etcd-dv --dv-pipeline=on"
 	// Each system has latencyTurns turns of latencyTurn, each after a warm-up of latencyWarmUp.
 	latencyTurns  = 2
 	latencyTurn   = 10 * time.Second
@@ -32,7 +31,7 @@ const (
 )
 
 // TestAPILatencyOnEmulatedDisk reports the latency of creates and updates at a fixed rate. The same
-// API servers use stock etcd and both modes of etcd-dv in turn. The test fails if a request fails.
+// API servers use stock etcd and etcd-dv in turn. The test fails if a request fails.
 func TestAPILatencyOnEmulatedDisk(t *testing.T) {
 	requirePrograms(t)
 	testenv.Require(t, testenv.SlowDisks()...)
@@ -48,11 +47,11 @@ func TestAPILatencyOnEmulatedDisk(t *testing.T) {
 	}
 	running := stock
 	creates, updates := map[string]measure.Values{}, map[string]measure.Values{}
-	all := []string{stock, dv, pipeline}
+	all := []string{stock, dv}
+	binaries := map[string]string{stock: stockBinary, dv: s.binaries[s.dvImage]}
 	must(t, measure.InTurn(latencyTurns, all, func(_ int, system string) error {
 		if system != running {
-			command := map[string][]string{stock: {stockBinary}, dv: {s.binaries[s.dvImage]}, pipeline: {s.binaries[s.dvImage], "--dv-pipeline=on"}}[system]
-			s.replaceMembers(command[0], command[1:]...)
+			s.replaceMembers(binaries[system])
 			running = system
 		}
 		s.awaitIdle(w.servers)

@@ -18,32 +18,24 @@ import (
 )
 
 var (
-	cuts        = flag.Int("cuts", 5, "number of power cuts in each mode")
-	serverFlags = flag.String("flags", "", "flags of etcd-dv, separated by spaces (default: one run without flags and one with --dv-pipeline=on)")
+	cuts        = flag.Int("cuts", 5, "number of power cuts")
+	serverFlags = flag.String("flags", "", "flags of etcd-dv, separated by spaces")
 	dvBinary    = flag.String("etcd-dv", "", "the etcd-dv to test (default: built from this repository)")
 	stockBinary = flag.String("stock", "", "the stock etcd that must start on the data (default: built from this repository)")
 )
 
 func TestPowerCutsLoseNothingThatWasAcknowledged(t *testing.T) {
-	modes := map[string]string{"default": "", "pipeline": "--dv-pipeline=on"}
-	if *serverFlags != "" {
-		modes = map[string]string{"flags": *serverFlags}
+	s := newSite(t, strings.Fields(*serverFlags)...)
+	for i := 1; i <= *cuts; i++ {
+		// The periods have no common factor, so that all combinations occur.
+		r := round{slow: i % 3, segment: i%5 == 4, stock: i%7 == 2 || i == *cuts}
+		begin := time.Now()
+		if err := s.run(t.Context(), r); err != nil {
+			t.Fatalf("cut %d %+v: %v\nThe flag -artifacts keeps the members' logs.", i, r, err)
+		}
+		t.Logf("cut %d %+v took %.1f s", i, r, time.Since(begin).Seconds())
 	}
-	for name, flags := range modes {
-		t.Run(name, func(t *testing.T) {
-			s := newSite(t, strings.Fields(flags)...)
-			for i := 1; i <= *cuts; i++ {
-				// The periods have no common factor, so that all combinations occur.
-				r := round{slow: i % 3, segment: i%5 == 4, stock: i%7 == 2 || i == *cuts}
-				begin := time.Now()
-				if err := s.run(t.Context(), r); err != nil {
-					t.Fatalf("cut %d %+v: %v\nThe flag -artifacts keeps the members' logs.", i, r, err)
-				}
-				t.Logf("cut %d %+v took %.1f s", i, r, time.Since(begin).Seconds())
-			}
-			t.Logf("%d power cuts lost none of %d acknowledged requests: %v", *cuts, s.model.acknowledged(), s.model.counts)
-		})
-	}
+	t.Logf("%d power cuts lost none of %d acknowledged requests: %v", *cuts, s.model.acknowledged(), s.model.counts)
 }
 
 func TestPowerCutLosesWritesWithoutFsync(t *testing.T) {

@@ -116,7 +116,7 @@ func TestProgramEmbedsEtcdAsDocumented(t *testing.T) {
 		if err := errors.Join(cmd.Process.Signal(syscall.SIGTERM), cmd.Wait()); err != nil || !served {
 			t.Fatalf("served /debug/dv: %v, exit: %v\n%s", served, err, &log)
 		}
-		if !strings.Contains(log.String(), "the write pipeline is enabled") {
+		if !strings.Contains(log.String(), "raftdv: features are disabled") {
 			t.Errorf("the program's settings had no effect:\n%s", &log)
 		}
 	})

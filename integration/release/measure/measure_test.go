@@ -100,7 +100,7 @@ func TestIncompleteResultsAreNotPublished(t *testing.T) {
 		"skipped":     {step: "udp", old: `"bench"`, new: `"skipped"`},
 		"no row":      {step: "cost", old: "puts-1m", new: "other"},
 		"no metric":   {step: "quiet-tuned", old: "changes", new: "other"},
-		"no ratio":    {step: "pipeline", old: "ops_per_s", new: "other"},
+		"no ratio":    {step: "quorum-reads", old: "get_followers_ms", new: "other"},
 		"no divisor":  {step: "cost-tuned", old: `"ratio"`, new: `"other"`},
 		"no election": {step: "loss", old: "rounds", new: "other"},
 	} {

@@ -54,7 +54,6 @@ var steps = []step{
 	},
 	{name: "quorum-reads", args: distantMembers, baseline: "--dv-disable=quorum-reads"},
 	{name: "early-commit", args: distantMembers + " --dv-flags=--dv-early-commit=on"},
-	{name: "pipeline", args: "bench disk --modes=pipeline --load=clients-32 --turns=6 --duration=1s" + againstItself},
 	{
 		name: "ordered",
 		args: "bench delivery --peer-tls --members=3 --network=close --pairs=3 --trials=3 --duration=500ms",

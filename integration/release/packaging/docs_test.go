@@ -17,7 +17,7 @@ const runbook = root + "/docs/operators/runbook.md"
 
 var messageDirs = []string{
 	"raftdv", "fabric", "cmd", "internal/peernet", "internal/transport", "internal/base/durable",
-	"internal/etcd/compat", "internal/etcd/datacheck", "internal/etcd/raftnode",
+	"internal/etcd/compat", "internal/etcd/datacheck",
 	"internal/ops/adminclient", "internal/ops/doctor",
 }
 

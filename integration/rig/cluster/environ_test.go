@@ -6,12 +6,12 @@ import (
 )
 
 func TestWarningNamesVariablesThatMembersDoNotInherit(t *testing.T) {
-	t.Setenv("ETCD_DV_PIPELINE", "on")
+	t.Setenv("ETCD_DV_EARLY_COMMIT", "on")
 	t.Setenv("ETCD_NAME", "")
 
 	var out strings.Builder
 	warnOfVariables(&out)
-	if got := out.String(); !strings.Contains(got, "ETCD_DV_PIPELINE") || strings.Contains(got, "ETCD_NAME") {
-		t.Errorf("the warning is %q, want one about ETCD_DV_PIPELINE only", got)
+	if got := out.String(); !strings.Contains(got, "ETCD_DV_EARLY_COMMIT") || strings.Contains(got, "ETCD_NAME") {
+		t.Errorf("the warning is %q, want one about ETCD_DV_EARLY_COMMIT only", got)
 	}
 }

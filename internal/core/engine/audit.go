@@ -215,7 +215,7 @@ func (a *Audit) Load(entries []*raftpb.Entry, commit uint64) {
 	a.Committed(commit)
 }
 
-// Committed records the commit index of a Ready, after its entries were passed to Stored or Queued. It
+// Committed records the commit index of a Ready, after its entries were passed to Stored. It
 // ignores the index 0, which a Ready has if its hard state is unchanged.
 func (a *Audit) Committed(index uint64) {
 	a.batch.Commit = max(a.batch.Commit, index)

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -95,6 +96,23 @@ func TestMemberJudgesAnElectionOnlyOnceItHasCaughtUp(t *testing.T) {
 
 		if got := a.lagsElectionOf(a.byPeer.of(2)); got != tc.lags {
 			t.Errorf("%s: the member lags: %v, want %v", name, got, tc.lags)
+		}
+	}
+}
+
+// An earlier process may have cast the deciding vote in any term before the one in which raft restarts.
+// The auditor knows nothing of that vote, so it would suspect the leader of such a term.
+func TestLeaderOfATermBeforeTheRestartIsNotAudited(t *testing.T) {
+	const startTerm = 7
+
+	for term, want := range map[uint64]bool{startTerm - 1: false, startTerm: true} {
+		e := newTestEngine(t, 1, func(c *Config) { c.Audit = true }, 2, 3)
+		e.Position(startTerm, 1, 1)
+		e.Audit.received(e.Audit.peers.get(2), newMessage(raftpb.MsgHeartbeat, 2, 1, term, nil))
+
+		got := slices.ContainsFunc(e.Audit.batch.Facts, func(f audit.Fact) bool { return f.Kind == audit.Leads })
+		if got != want {
+			t.Errorf("the leader of term %d is audited: %v, want %v", term, got, want)
 		}
 	}
 }

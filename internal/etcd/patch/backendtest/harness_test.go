@@ -79,96 +79,50 @@ func createBuckets(b backend.Backend) {
 	b.ForceCommit()
 }
 
-// An image is the database file as a crash would leave it.
-type image struct {
-	file   []byte
-	logged int64 // the last entry for which AwaitLog had been called
-}
-
-// A subject is a backend under test. If it is pipelined, its periodic commit can be held in AwaitLog.
+// A subject is a backend under test.
 type subject struct {
 	backend.Backend
-	t     *testing.T
-	path  string
-	index atomic.Int64 // the consistent index
-	// batchingOnly selects DVNewBatching instead of DVNewPipelined.
-	batchingOnly bool
-
-	armed         atomic.Bool
-	held, proceed chan struct{}
-	holding       bool
+	t       *testing.T
+	path    string
+	index   atomic.Int64 // the consistent index
+	batched bucket       // the bucket in which a delete forces no commit
 
 	mu     sync.Mutex
-	logged int64
-	images []image
+	images [][]byte // the database file after each commit, as a crash would leave it
 }
 
-// newSubject returns a subject that commits every millisecond. The function adjust may change its
-// configuration.
-func newSubject(t *testing.T, adjust func(*subject, *backend.BackendConfig, *backend.DVOptions)) *subject {
-	s := &subject{t: t, path: filepath.Join(t.TempDir(), "db"), held: make(chan struct{}), proceed: make(chan struct{})}
+// newSubject returns a subject that commits every millisecond. The function adjust may change it and its
+// configuration before the backend is opened.
+func newSubject(t *testing.T, adjust func(*subject, *backend.BackendConfig)) *subject {
+	s := &subject{t: t, path: filepath.Join(t.TempDir(), "db"), batched: leases}
 	cfg := config(s.path)
 	cfg.BatchInterval = time.Millisecond
-	cfg.Hooks = backend.NewHooks(func(tx backend.UnsafeReadWriter) { tx.UnsafePut(meta, []byte("index"), number(s.index.Load())) })
-	o := backend.DVOptions{AwaitLog: s.awaitLog, BatchDeletes: leases}
-	if adjust != nil {
-		adjust(s, &cfg, &o)
-	}
+	cfg.Hooks = backend.NewHooks(func(tx backend.UnsafeReadWriter) {
+		tx.UnsafePut(meta, []byte("index"), number(s.index.Load()))
+	})
+	adjust(s, &cfg)
 
-	if s.batchingOnly {
-		// This backend does not wait for the log, so the hook has to record the images.
-		hooks := cfg.Hooks
-		cfg.Hooks = backend.NewHooks(func(tx backend.UnsafeReadWriter) {
-			hooks.OnPreCommitUnsafe(tx)
-			s.awaitLog()
-		})
-		s.Backend = backend.DVNewBatching(cfg, o.BatchDeletes)
-	} else {
-		s.Backend = backend.DVNewPipelined(cfg, o)
-	}
+	hooks := cfg.Hooks
+	cfg.Hooks = backend.NewHooks(func(tx backend.UnsafeReadWriter) {
+		hooks.OnPreCommitUnsafe(tx)
+		s.recordImage()
+	})
+
+	s.Backend = backend.DVNewBatching(cfg, s.batched)
 	createBuckets(s)
 	return s
 }
 
-// awaitLog records the file, which holds the result of the previous commit.
-func (s *subject) awaitLog() {
-	armed := s.armed.Swap(false)
+// recordImage records the file, which holds the result of the previous commit.
+func (s *subject) recordImage() {
 	file, err := os.ReadFile(s.path)
 	if err != nil {
 		s.t.Error(err)
 	}
+
 	s.mu.Lock()
-	s.images, s.logged = append(s.images, image{file, s.logged}), s.index.Load()
-	s.mu.Unlock()
-	if armed {
-		s.held <- struct{}{}
-		<-s.proceed
-	}
-}
-
-// hold makes the given change and returns when the periodic commit that contains it is waiting in
-// AwaitLog. The change must not force a commit.
-func (s *subject) hold(change func(backend.BatchTx)) {
-	s.ForceCommit()
-	tx := s.BatchTx()
-	tx.Lock()
-	change(tx)
-	s.armed.Store(true)
-	tx.Unlock()
-	select {
-	case <-s.held:
-		s.holding = true
-	case <-time.After(deadline):
-		s.t.Fatal("no periodic commit began")
-	}
-}
-
-// release lets a held commit continue.
-func (s *subject) release() {
-	if s.holding {
-		s.holding = false
-		s.proceed <- struct{}{}
-	}
+	defer s.mu.Unlock()
+	s.images = append(s.images, file)
 }
 
 // await fails the test unless f returns before the deadline.

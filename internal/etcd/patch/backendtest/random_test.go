@@ -16,7 +16,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"go.etcd.io/etcd/server/v3/storage/backend"
 )
@@ -32,11 +31,8 @@ const (
 // A comparison applies one random sequence of operations to a subject and to etcd's own backend.
 type comparison struct {
 	*subject
-	stock      backend.Backend
-	rand       *rand.Rand
-	batchLimit int
-	holds      bool // whether periodic commits are held
-	queued     int  // an upper bound on the changes since the last hold
+	stock backend.Backend
+	rand  *rand.Rand
 	// states lists, for each consistent index, the contents that the database had at that index.
 	states map[int64][]map[string]string
 
@@ -58,25 +54,20 @@ func (c *comparison) equal(what string, got, want any) {
 
 // compare runs the sequence for seed and returns the differences. The function plant, if not nil,
 // introduces a bug.
-func compare(t *testing.T, seed uint64, plant func(*subject, *backend.BackendConfig, *backend.DVOptions)) []string {
-	batchingOnly := seed%8 == 4 || seed%8 == 7
+func compare(t *testing.T, seed uint64, plant func(*subject, *backend.BackendConfig)) []string {
 	c := &comparison{
-		rand:       rand.New(rand.NewPCG(seed, 0)),
-		batchLimit: 10000,
-		holds:      !batchingOnly && plant == nil, // A planted bug could turn a held commit into a deadlock.
-		states:     map[int64][]map[string]string{},
+		rand:   rand.New(rand.NewPCG(seed, 0)),
+		states: map[int64][]map[string]string{},
 	}
-	if seed%4 >= 2 {
-		c.batchLimit = 25
-	}
-	c.subject = newSubject(t, func(s *subject, cfg *backend.BackendConfig, o *backend.DVOptions) {
-		s.batchingOnly = batchingOnly
-		cfg.BatchLimit = c.batchLimit
+	c.subject = newSubject(t, func(s *subject, cfg *backend.BackendConfig) {
+		if seed%4 >= 2 {
+			cfg.BatchLimit = 25
+		}
 		if seed%2 == 1 {
-			cfg.MmapSize, o.MaxOverlap = 0, 2*time.Millisecond
+			cfg.MmapSize = 0
 		}
 		if plant != nil {
-			plant(s, cfg, o)
+			plant(s, cfg)
 		}
 	})
 	c.stock = backend.New(config(filepath.Join(t.TempDir(), "db")))
@@ -99,14 +90,13 @@ func compare(t *testing.T, seed uint64, plant func(*subject, *backend.BackendCon
 			c.step()
 			c.checkReaders("a reader")
 		}
-		c.release()
 	})
 	stop.Store(true)
 	readers.Wait()
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
 	}
-	c.awaitLog() // records the final file
+	c.recordImage()
 	var last int64
 	for _, im := range c.images {
 		last = c.checkImage(im)
@@ -116,14 +106,9 @@ func compare(t *testing.T, seed uint64, plant func(*subject, *backend.BackendCon
 }
 
 func (c *comparison) step() {
-	switch n := c.rand.IntN(40); {
-	case n < 12 && !c.holding && c.holds:
-		c.hold(func(tx backend.BatchTx) { c.both(tx, c.beginEntry()) })
-		c.queued = 0
-	case n < 33:
+	if n := c.rand.IntN(40); n < 33 {
 		c.entry()
-	default:
-		c.release()
+	} else {
 		c.maintain(n - 33)
 	}
 }
@@ -166,22 +151,16 @@ func (c *comparison) entry() {
 	// Each key is written at most once, because etcd's buffers support no more.
 	for _, key := range c.rand.Perm(6)[:1+c.rand.IntN(5)] {
 		got, want = append(got, op(tx)), append(want, op(stock))
-		c.queued += 2
 		op = c.randomOperation(number(int64(key)))
 	}
 	got, want = append(got, op(tx)), append(want, op(stock))
 	c.equal("the write transaction", got, want) // earlier results must still be valid
 	c.checkReaders("a reader during an entry")
-	if c.queued++; c.queued >= c.batchLimit {
-		c.release()
-	}
 	c.record(stock)
 	stock.Unlock()
 	tx.Unlock()
 }
 
-// randomOperation releases a held commit if the operation has to wait for it. All others must
-// finish while the commit is held.
 func (c *comparison) randomOperation(key []byte) operation {
 	i := c.index.Load()
 	b := state + bucket(c.rand.IntN(3))
@@ -200,7 +179,6 @@ func (c *comparison) randomOperation(key []byte) operation {
 	case n < 45:
 		return get(revisions, number(i+1-c.rand.Int64N(10)), nil)
 	}
-	c.release()
 	return []operation{
 		get(b, key, nil),
 		get(revisions, number(0), number(i+1)),
@@ -225,7 +203,7 @@ func (c *comparison) maintain(n int) {
 		s := c.Snapshot()
 		_, err := s.WriteTo(&file)
 		c.equal("errors of a snapshot", []error{err, s.Close()}, []error{nil, nil})
-		c.equal("the index of a snapshot", c.checkImage(image{file.Bytes(), c.index.Load()}), c.index.Load())
+		c.equal("the index of a snapshot", c.checkImage(file.Bytes()), c.index.Load())
 	case 2:
 		c.equal("the error of Defrag", c.Defrag(), nil)
 	case 3:
@@ -280,9 +258,9 @@ func (c *comparison) checkSnapshotIsolation(begin func() backend.ReadTx) {
 }
 
 // checkImage opens a file with etcd's own backend and returns its consistent index.
-func (c *comparison) checkImage(im image) int64 {
+func (c *comparison) checkImage(file []byte) int64 {
 	path := c.path + ".image"
-	if err := os.WriteFile(path, im.file, 0o600); err != nil {
+	if err := os.WriteFile(path, file, 0o600); err != nil {
 		c.t.Error(err)
 	}
 	b := backend.New(config(path))
@@ -291,9 +269,6 @@ func (c *comparison) checkImage(im image) int64 {
 	tx.RLock()
 	defer tx.RUnlock()
 	index, content := readNumber(tx, meta, "index"), dump(tx, revisions, state, users, leases)
-	if index > im.logged {
-		c.fault("the file is ahead of the log: it has index %d, and the log %d", index, im.logged)
-	}
 	for _, want := range c.states[index] {
 		if maps.Equal(content, want) {
 			return index
@@ -316,16 +291,15 @@ func TestRandomOperationsGiveTheResultsOfEtcdsBackend(t *testing.T) {
 
 func TestComparisonDetectsPlantedBugs(t *testing.T) {
 	t.Setenv("ETCD_VERIFY", "")
-	for want, plant := range map[string]func(*subject, *backend.BackendConfig, *backend.DVOptions){
-		"a reader at index": func(_ *subject, _ *backend.BackendConfig, o *backend.DVOptions) {
-			o.BatchDeletes = users // a bucket that readers use
+	for want, plant := range map[string]func(*subject, *backend.BackendConfig){
+		"a reader at index": func(s *subject, _ *backend.BackendConfig) {
+			s.batched = users // a bucket that readers use
 		},
-		"does not match its consistent index": func(s *subject, cfg *backend.BackendConfig, _ *backend.DVOptions) {
+		"does not match its consistent index": func(s *subject, cfg *backend.BackendConfig) {
 			cfg.Hooks = backend.NewHooks(func(tx backend.UnsafeReadWriter) {
 				tx.UnsafePut(meta, []byte("index"), number(max(s.index.Load()-1, 0)))
 			})
 		},
-		"ahead of the log": func(_ *subject, _ *backend.BackendConfig, o *backend.DVOptions) { o.AwaitLog = nil },
 	} {
 		t.Run(want, func(t *testing.T) {
 			for seed := range uint64(10) {

@@ -27,7 +27,7 @@ func (s *EtcdServer) DVLogPosition() (term, lastTerm, lastIndex uint64) {
 
 // dvReadNotify returns when a linearizable read may be served.
 func (s *EtcdServer) dvReadNotify(ctx context.Context) error {
-	return s.r.dv.Read(ctx, s.dvReadIndex)
+	return s.r.dv.Read(ctx, s.read.LinearizableReadNotify)
 }
 
 // DVDatabaseLocked reports whether the database is being defragmented or replaced by a snapshot.

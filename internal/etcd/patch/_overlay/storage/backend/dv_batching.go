@@ -1,7 +1,7 @@
 package backend
 
 // DVNewBatching is like New, but a delete in the given bucket forces no commit. Read transactions see
-// a deleted key until the next commit, so the bucket must be read only through BatchTx (K7).
+// a deleted key until the next commit, so the bucket must be read only through BatchTx (K1).
 func DVNewBatching(cfg BackendConfig, bucket Bucket) Backend {
 	b := newBackend(cfg)
 	return &dvBatchingBackend{
