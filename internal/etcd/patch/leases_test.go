@@ -102,7 +102,6 @@ func TestLeaseBucketIsReadOnlyThroughTheWriteTransaction(t *testing.T) {
 	}
 	for dir, want := range map[string][]string{
 		filepath.Join(root(t), "internal/etcd"): {
-			"patch/_overlay/storage dvNewBackend: Lease",
 			"patch/_overlay/storage dvNewBackend: Lease in backend.DVNewBatching",
 		},
 		filepath.Join(root(t), "raftdv"): nil,
