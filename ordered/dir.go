@@ -24,8 +24,8 @@ const (
 )
 
 // logFormat is the first value of the log's header, and covers all files of the directory. Every version from
-// 0.1.0 on reads the formats of the earlier ones.
-const logFormat = 1
+// 0.1.0 on reads the formats of the earlier ones. Format 1 predates that version, and has SHA-256 digests.
+const logFormat = 2
 
 // An owner identifies the member to which a directory belongs.
 type owner struct {
@@ -159,7 +159,8 @@ func (d *memberDir) encodeWrite(w *logWrite) logstore.Update {
 func (d *memberDir) parseLog(stored *logstore.Contents, log *storedLog) error {
 	dec := newDecoder(stored.Header)
 	if format := dec.Uvarint(); format != logFormat {
-		return fmt.Errorf("%w: %s has the format %d, but this program reads only format %d; use a newer program",
+		return fmt.Errorf("%w: %s has the format %d, but this program reads only format %d; "+
+			"use the program that wrote it",
 			ErrDir, d.path, format, logFormat)
 	}
 

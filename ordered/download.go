@@ -150,7 +150,7 @@ func (d *downloader) run() {
 	}
 }
 
-var errDigest = errors.New("the received data does not match its SHA-256 digest")
+var errDigest = errors.New("the received data does not match its digest")
 
 // store writes the blocks that have arrived to the file of a download.
 func (d *downloader) store(t *download) {

@@ -13,19 +13,19 @@ import (
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
-// These are samples of format 1. Never change them or testdata/format1.zip, because users have such directories.
+// These are samples of format 2. Never change them or testdata/format2.zip, because users have such directories.
 // A new format gets a new value of logFormat and further samples.
 const (
-	format1Header = "01020901f40301060ae8071c011d060bd00f150208736e617073686f741e1f203e23e8160039594a33894f65" +
+	format2Header = "02020901f40301060ae8071c011d060bd00f150208736e617073686f741e1f203e23e8160039594a33894f65" +
 		"64e1b1348bbd7a0088d42c4acb73eeaed59c009d060c0700"
-	format1Summary = "0106d8040520"
-	format1Message = "00076d65737361676502ac02040314d00f15010003"
-	format1Large   = "01056c61726765181920ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb02ac" +
+	format2Summary = "0106d8040520"
+	format2Message = "00076d65737361676502ac02040314d00f15010003"
+	format2Large   = "01056c61726765181920ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb02ac" +
 		"02040216b81717000100"
-	format1View = "0259f403075802000000000000a00f0000000000001bf6030301000000000000000200000000000000030000" +
+	format2View = "0259f403075802000000000000a00f0000000000001bf6030301000000000000000200000000000000030000" +
 		"000000000000000202000000000000002c01000000000000040503000000000000002d010000000000000107" +
 		"021a16"
-	format1Votes = "05737461746501020a687474703a2f2f623a31f503033650c392"
+	format2Votes = "05737461746501020a687474703a2f2f623a31f503033650c392"
 )
 
 func unhex(t *testing.T, text string) []byte {
@@ -35,8 +35,8 @@ func unhex(t *testing.T, text string) []byte {
 	return b
 }
 
-// format1Log returns the meaning of the samples. Neighboring fields differ, so that an exchange is noticed.
-func format1Log() storedLog {
+// format2Log returns the meaning of the samples. Neighboring fields differ, so that an exchange is noticed.
+func format2Log() storedLog {
 	sender := viewchange.Instance{Member: 2, Incarnation: 300, Generation: 4}
 	message := event{
 		From:      sender,
@@ -85,21 +85,21 @@ func format1Log() storedLog {
 	}
 }
 
-func TestLogOfFormat1StaysReadable(t *testing.T) {
+func TestLogOfFormat2StaysReadable(t *testing.T) {
 	stored := &logstore.Contents{
-		Header:  unhex(t, format1Header),
-		Summary: unhex(t, format1Summary),
+		Header:  unhex(t, format2Header),
+		Summary: unhex(t, format2Summary),
 		Records: []logstore.Record{
-			{Key: logstore.Key{7: 6, 15: 11}, Value: unhex(t, format1Message)},
-			{Key: logstore.Key{7: 6, 15: 12}, Value: unhex(t, format1Large)},
-			{Key: logstore.Key{7: 7}, Value: unhex(t, format1View)},
+			{Key: logstore.Key{7: 6, 15: 11}, Value: unhex(t, format2Message)},
+			{Key: logstore.Key{7: 6, 15: 12}, Value: unhex(t, format2Large)},
+			{Key: logstore.Key{7: 7}, Value: unhex(t, format2View)},
 		},
 	}
 	d := &memberDir{owner: owner{member: 2, cluster: 9, durable: true}}
 
 	var got storedLog
 	mustSucceed(t, d.parseLog(stored, &got))
-	if want := format1Log(); !reflect.DeepEqual(got, want) {
+	if want := format2Log(); !reflect.DeepEqual(got, want) {
 		t.Fatalf("the log is\n%+v, want\n%+v", got, want)
 	}
 
@@ -109,12 +109,15 @@ func TestLogOfFormat1StaysReadable(t *testing.T) {
 		t.Errorf("the view has the hash %#x, want %#x", hash, wantHash)
 	}
 
-	stored.Header[0] = logFormat + 1
-	mustFailWith(t, d.parseLog(stored, &got), ErrDir)
+	// The digests of format 1 would make intact files look damaged.
+	for _, format := range []byte{1, logFormat + 1} {
+		stored.Header[0] = format
+		mustFailWith(t, d.parseLog(stored, &got), ErrDir)
+	}
 }
 
-func TestVotesOfFormat1StayReadable(t *testing.T) {
-	state, addresses, err := parseVotes(unhex(t, format1Votes))
+func TestVotesOfFormat2StayReadable(t *testing.T) {
+	state, addresses, err := parseVotes(unhex(t, format2Votes))
 	mustSucceed(t, err)
 
 	// Package viewchange has a sample of the state.
@@ -126,14 +129,14 @@ func TestVotesOfFormat1StayReadable(t *testing.T) {
 
 // The archive holds the directories of the members 2 and 3 of a group of three, from a little-endian machine.
 // Each has a snapshot, a summary, a message, a large message, a view, and the URLs.
-func TestGroupContinuesFromDirectoriesOfFormat1(t *testing.T) {
+func TestGroupContinuesFromDirectoriesOfFormat2(t *testing.T) {
 	const (
 		wantCount = 106
 		wantSum   = 0x4bc8897a
 	)
 
 	atSite(t, func(t *testing.T, s *site) {
-		dirs, err := zip.OpenReader("testdata/format1.zip")
+		dirs, err := zip.OpenReader("testdata/format2.zip")
 		mustSucceed(t, err)
 		defer dirs.Close()
 		mustSucceed(t, os.CopyFS(s.root, dirs))

@@ -3,7 +3,6 @@ package ordered
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"hash"
 	"io"
@@ -18,6 +17,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/bulkhash"
 	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/order/endpoint"
@@ -89,7 +89,7 @@ func testGroupDeliversLargeMessages(t *testing.T, fabricName string) {
 			for _, g := range gs {
 				e := nextEvent(t, g)
 				got, err := io.ReadAll(e.Large)
-				if id := ticket.ID(); err != nil || !bytes.Equal(got, want) || e.Large.Size() != int64(size) || e.Large.Digest() != sha256.Sum256(want) || e.ID != id {
+				if id := ticket.ID(); err != nil || !bytes.Equal(got, want) || e.Large.Size() != int64(size) || e.Large.Digest() != bulkhash.Sum(want) || e.ID != id {
 					t.Errorf("member %v read %d bytes of %+v with error %v, want message %v with %d bytes", g.ID(), len(got), e, err, id, size)
 				}
 				e.Large.Close()
@@ -103,7 +103,7 @@ func testGroupDeliversLargeMessages(t *testing.T, fabricName string) {
 func stallDisk(t *testing.T, g *Group) (resume func()) {
 	done := make(chan struct{})
 	g.loop.do(func(endpoint.Instant) error {
-		g.spool.hashes["stall"] = stallingHash{Hash: sha256.New(), until: done}
+		g.spool.hashes["stall"] = stallingHash{Hash: bulkhash.New(), until: done}
 		os.WriteFile(g.spool.path("stall"), nil, 0o600)
 		g.spool.submit([]*diskOp{{kind: diskAppend, name: "stall", last: true}, {kind: diskRemove, name: "stall"}})
 		return nil

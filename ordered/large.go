@@ -1,7 +1,5 @@
 package ordered
 
-import "crypto/sha256"
-
 // Large is the content of a message that was sent with SendLarge. It is kept in a file until the
 // application calls Close, and remains readable after the group is closed. Only ReadAt, Size and
 // Digest are safe for concurrent use.
@@ -13,8 +11,8 @@ type Large struct {
 // Size returns the length of the message in bytes.
 func (l *Large) Size() int64 { return l.file.size }
 
-// Digest returns the SHA-256 digest of the message, which the member verified on arrival.
-func (l *Large) Digest() [sha256.Size]byte { return l.file.digest }
+// Digest returns the BLAKE3 digest of the message, which the member verified on arrival.
+func (l *Large) Digest() [32]byte { return l.file.digest }
 
 // Read implements io.Reader.
 func (l *Large) Read(p []byte) (int, error) { return l.r.Read(p) }

@@ -94,8 +94,9 @@ func (g *Group) open(contents *dirContents) (err error) {
 	return nil
 }
 
-// protocol is the name under which groups run on the mesh.
-const protocol = "ordered"
+// protocol is the name under which groups run on the mesh. Its number changes with the hash of files,
+// because every transfer between members with different hashes would fail.
+const protocol = "ordered-2"
 
 // openPort opens the port on which the group runs.
 func (g *Group) openPort(incarnation uint64) (fabric.Port, error) {

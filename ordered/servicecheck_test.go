@@ -2,13 +2,13 @@ package ordered
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/bulkhash"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
@@ -181,10 +181,10 @@ func (c *serviceChecker) checkEvent(h *host, e *event) {
 	case e.View != nil:
 		c.checkView(h, e)
 	default:
-		sum := sha256.Sum256(e.Body)
+		sum := bulkhash.Sum(e.Body)
 		if e.Large != nil {
 			c.counts["large messages"]++
-			sum = sha256.Sum256(h.takeFile(e.Large.file))
+			sum = bulkhash.Sum(h.takeFile(e.Large.file))
 			if !c.committed[sum] {
 				c.fail(errG2, h, "message %d of %v", e.Seq, e.From)
 			}
@@ -192,7 +192,7 @@ func (c *serviceChecker) checkEvent(h *host, e *event) {
 
 		message := appendUints(appendInstance(sum[:], e.From), e.Seq, uint64(e.Class), uint64(e.Timestamp.Time))
 		c.advance(h, message, messageID{from: e.From, seq: e.Seq})
-		a.inView = sha256.Sum256(append(message, a.inView[:]...))
+		a.inView = bulkhash.Sum(append(message, a.inView[:]...))
 		a.count++
 	}
 }
@@ -212,7 +212,7 @@ func (c *serviceChecker) checkIndex(h *host, e *event) {
 // advance applies an entry to the state of the application of h.
 func (c *serviceChecker) advance(h *host, entry []byte, message messageID) {
 	parent := h.app.state
-	state := sha256.Sum256(slices.Concat(entry, parent[:]))
+	state := bulkhash.Sum(slices.Concat(entry, parent[:]))
 	h.app.state = state
 	c.parents[state] = transition{parent: parent, message: message, index: c.parents[parent].index + 1}
 

@@ -2,7 +2,6 @@ package ordered
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/base/bulkhash"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
@@ -311,7 +311,7 @@ func (h *host) perform(op *diskOp) error {
 			if len(file) > 0 && h.sim.rand.Float64() < h.sim.faultRate {
 				file[0]++
 			}
-			op.digest = sha256.Sum256(file)
+			op.digest = bulkhash.Sum(file)
 		}
 		h.files[op.name] = file
 		h.disk.synced[op.name] = op.sync
@@ -331,7 +331,7 @@ func (h *host) create(data []byte) spoolFile {
 	name := h.sim.unique()
 	h.files[name] = data
 	h.disk.synced[name] = true
-	return spoolFile{name: name, size: int64(len(data)), digest: sha256.Sum256(data)}
+	return spoolFile{name: name, size: int64(len(data)), digest: bulkhash.Sum(data)}
 }
 
 // readFile returns the contents of a file, or nil if it is missing.
@@ -444,7 +444,7 @@ func (h *host) sendRandom(size int) (id uint64) {
 	defer h.act()
 	name := h.sim.unique()
 	data := make([]byte, size)
-	rand.NewChaCha8(sha256.Sum256([]byte(name))).Read(data)
+	rand.NewChaCha8(bulkhash.Sum([]byte(name))).Read(data)
 	file := h.create(append(data, name...))
 
 	id, err := h.sendLarge(h.instant(), fabric.ClassAgreed, file)

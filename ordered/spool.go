@@ -3,7 +3,6 @@ package ordered
 import (
 	"bufio"
 	"crypto/rand"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"hash"
@@ -14,13 +13,14 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/raftdv/dv/internal/base/bulkhash"
 	"github.com/raftdv/dv/internal/base/durable"
 )
 
 // spoolBuffer is the size of the buffers through which files of the spool are read and written.
 const spoolBuffer = 64 << 10
 
-type digest = [sha256.Size]byte
+type digest = [bulkhash.Size]byte
 
 // A spoolFile describes a large message, a snapshot or an archive in the spool. The first two may be
 // sections of an archive's file.
@@ -184,7 +184,7 @@ func (s *spool) append(op *diskOp) error {
 		// Only the first write creates the file. Otherwise a file that was deleted midway would be
 		// incomplete and still match its digest.
 		flags |= os.O_CREATE | os.O_EXCL
-		h = sha256.New()
+		h = bulkhash.New()
 		s.hashes[op.name] = h
 	}
 
@@ -229,7 +229,7 @@ func (s *spool) create(sync bool, check func() error, write func(io.Writer) erro
 		return spoolFile{}, err
 	}
 
-	h := sha256.New()
+	h := bulkhash.New()
 	w := &spoolWriter{buf: bufio.NewWriterSize(io.MultiWriter(f, h), spoolBuffer), check: check, stop: s.stop}
 	err = write(w)
 	if err == nil {
@@ -307,12 +307,12 @@ func (s *spool) copy(w io.Writer, file spoolFile) error {
 	}
 	defer r.Close()
 
-	h := sha256.New()
+	h := bulkhash.New()
 	if _, err := io.Copy(io.MultiWriter(w, h), r); err != nil {
 		return err
 	}
 	if digest(h.Sum(nil)) != file.digest {
-		return damaged(s.path(file.name), errors.New("the file does not match its SHA-256 digest"))
+		return damaged(s.path(file.name), errors.New("the file does not match its digest"))
 	}
 	return nil
 }

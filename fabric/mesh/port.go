@@ -20,7 +20,7 @@ type Identity struct {
 	// of a process that repeats its predecessor's number. The default is the current time in
 	// nanoseconds, which suits a member whose clock is not set back.
 	Incarnation uint64
-	// Protocol names what the members send over the mesh, such as "ordered". Members with different
+	// Protocol names what the members send over the mesh, such as "raft". Members with different
 	// names refuse each other. The empty name matches every other.
 	Protocol string
 }

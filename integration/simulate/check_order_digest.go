@@ -1,9 +1,9 @@
 package simulate
 
 import (
-	"crypto/sha256"
 	"encoding/binary"
 
+	"github.com/raftdv/dv/internal/base/bulkhash"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/core/wire"
@@ -28,17 +28,15 @@ func (d *digestChain) extend(content []byte, fields ...uint64) {
 		head = binary.LittleEndian.AppendUint64(head, v)
 	}
 
-	h := sha256.New()
-	h.Write(head)
-	h.Write(content)
-	d.digest = orderlog.Digest(h.Sum(nil))
+	d.digest = bulkhash.Sum(append(head, content...))
 }
 
 // add follows a delivery or a view.
 func (d *digestChain) add(e *endpoint.Event) {
 	if e.View == nil {
 		d.frames++
-		content := sha256.Sum256(append([]byte{0}, e.Body...))
+		sum := bulkhash.Sum(e.Body)
+		content := bulkhash.Sum(append([]byte{0}, sum[:]...))
 		d.extend(content[:], uint64(e.From.Member), e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical))
 		return
 	}

@@ -234,7 +234,7 @@ type Identity struct {
 	// of a process that repeats its predecessor's number. For Open, the default is the current time in
 	// nanoseconds, which suits a member whose clock is not set back. NewLinks requires it.
 	Incarnation uint64
-	// Protocol names what the members send over the mesh, such as "ordered". Members with different
+	// Protocol names what the members send over the mesh, such as "raft". Members with different
 	// names refuse each other. The empty name matches every other.
 	Protocol string
 	// Features is a set of bits that the protocol defines. Peers see it in Process.Features.

@@ -32,9 +32,9 @@ const (
 	// featureRollback means that the member broadcasts its own log position and the positions that
 	// its peers had before they restarted, so that a rolled-back disk can be detected.
 	featureRollback
-	// featureAudit means that the member has the audit enabled, so it signs its own statements and
-	// checks those of its peers.
-	featureAudit
+	// formerAudit is the retired bit of an earlier featureAudit, which hashed entries with SHA-256. Its digests
+	// cannot be compared, so such a member is treated like one that has the audit disabled.
+	formerAudit
 	// featureEarlyCommit means that the member has early commit enabled.
 	featureEarlyCommit
 	// featureConfirmations means that the member responds to a leader's requests to confirm its
@@ -49,20 +49,26 @@ const (
 	formerOrdered
 	// featureOrdered means that the member has ordered delivery enabled.
 	featureOrdered
-	// featureSignsEntries means that the member has a certified key, and signs its entries for the peers
-	// that announce featureStrict. Such a peer accepts no others.
-	featureSignsEntries
+	// formerSignsEntries is the retired bit of an earlier featureSignsEntries, which went with formerAudit.
+	formerSignsEntries
+	// featureStrict means that the member accepts only entries that their leader has signed.
 	featureStrict
+	// featureAudit means that the member has the audit enabled, so it signs its own statements and
+	// checks those of its peers.
+	featureAudit
+	// featureSignsEntries means that the member has a certified key, and signs its entries for the peers
+	// that announce featureStrict.
+	featureSignsEntries
 
 	// allFeatures is the set of features that this version supports.
-	allFeatures uint64 = (1<<iota - 1) &^ (formerProposals | formerOrdered)
+	allFeatures uint64 = (1<<iota - 1) &^ (formerProposals | formerAudit | formerOrdered | formerSignsEntries)
 )
 
 // featureNames holds the name of each bit, from the lowest.
 var featureNames = []string{
 	"row-acks", "snapshots", "elections", "relays", "former-proposals", "authenticated-posts", "proposals",
-	"quorum-reads", "rollback", "audit", "early-commit", "confirmations", "requests", "attempts",
-	"former-ordered", "ordered", "signs-entries", "strict-audit",
+	"quorum-reads", "rollback", "former-audit", "early-commit", "confirmations", "requests", "attempts",
+	"former-ordered", "ordered", "former-signs-entries", "strict-audit", "audit", "signs-entries",
 }
 
 // describeFeatures returns the names of the features in f. Unknown bits are appended as one hexadecimal

@@ -25,7 +25,8 @@ type Audit struct {
 // Unaudited describes what a member's audit cannot vouch for about one peer. It accuses nobody.
 type Unaudited struct {
 	Member fabric.MemberID `json:"member"`
-	// Disabled is true if the peer runs stock etcd, has the audit disabled or has never connected.
+	// Disabled is true if the peer runs stock etcd or another version of the audit, has the audit disabled or has
+	// never connected.
 	Disabled bool `json:"disabled,omitempty"`
 	// Behind is true if the peer has not compared recent entries within two seconds, because it does not
 	// answer or lacks them.
@@ -42,7 +43,7 @@ type Unaudited struct {
 func (u *Unaudited) String() string {
 	var reasons []string
 	if u.Disabled {
-		reasons = append(reasons, "runs stock etcd, has the audit off or has not connected")
+		reasons = append(reasons, "runs stock etcd or another version, has the audit off or has not connected")
 	}
 	if u.Behind {
 		reasons = append(reasons, "has not compared recent entries")

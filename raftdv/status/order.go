@@ -49,7 +49,7 @@ type Order struct {
 	LongestHold float64 `json:"longest_hold_ms"`
 
 	// Delivered counts the ordered frames that this member has delivered, and DeliveredInView those in
-	// the current view. Digest is a SHA-256 chain over the latter. It is equal at all members that stay
+	// the current view. Digest is a BLAKE3 chain over the latter. It is equal at all members that stay
 	// in the view and have the same DeliveredInView.
 	Delivered       uint64 `json:"delivered"`
 	DeliveredInView uint64 `json:"delivered_in_view"`

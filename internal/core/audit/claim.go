@@ -2,10 +2,10 @@ package audit
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/bulkhash"
 )
 
 // Kind is the type of a Claim or Fact.
@@ -32,8 +32,8 @@ func (k Kind) isRange() bool {
 	return k == Log || k == Frames
 }
 
-// A Hash is a SHA-256 sum.
-type Hash = [sha256.Size]byte
+// A Hash is a SHA-256 sum if it identifies a key or a statement. Entries and frames are hashed by package bulkhash.
+type Hash = [bulkhash.Size]byte
 
 // A Claim is one assertion that a member makes about itself in a Statement. Fields that its kind
 // does not use are zero, except that Last then equals First. The fields are encoded in this order,
@@ -106,10 +106,10 @@ func (c *Claim) precedes(o *Claim) bool {
 // extend returns the next value of a hash chain whose current value is digest, after the hash item
 // is appended.
 func extend(digest, item Hash) Hash {
-	var both [2 * sha256.Size]byte
-	copy(both[:sha256.Size], digest[:])
-	copy(both[sha256.Size:], item[:])
-	return sha256.Sum256(both[:])
+	var both [2 * bulkhash.Size]byte
+	copy(both[:bulkhash.Size], digest[:])
+	copy(both[bulkhash.Size:], item[:])
+	return bulkhash.Sum(both[:])
 }
 
 // subject describes the claim in words for log messages, without its digests.

@@ -131,9 +131,12 @@ func (e *Evidence) isSigned() bool {
 
 const (
 	// An evidence file begins with evidenceMagic if it holds statements, and otherwise with receiptsMagic.
+	// Statements need no version for the hash of entries, because both are signed by one process.
 	evidenceMagic = "raftdv evidence 1\n"
-	receiptsMagic = "raftdv evidence 1, signed entries\n"
-	// certificateMark precedes either of them if Evidence.NamesCertificate is set.
+	receiptsMagic = "raftdv evidence 2, signed entries\n"
+	// formerReceiptsMagic introduces receipts of version 1. They remain evidence, so that an upgrade clears nobody.
+	formerReceiptsMagic = "raftdv evidence 1, signed entries\n"
+	// certificateMark precedes any of them if Evidence.NamesCertificate is set.
 	certificateMark = "against a certificate: "
 	// Extension is the file name extension of evidence files.
 	Extension = ".evidence"
@@ -150,7 +153,11 @@ func (e *Evidence) Bytes() []byte {
 	}
 
 	if e.Receipts != nil {
-		b = e.Receipts[0].appendWithKey(append(b, receiptsMagic...))
+		magic := receiptsMagic
+		if e.Receipts[0].former {
+			magic = formerReceiptsMagic
+		}
+		b = e.Receipts[0].appendWithKey(append(b, magic...))
 		return e.Receipts[1].appendWithKey(b)
 	}
 
@@ -178,7 +185,10 @@ func ParseEvidence(b []byte) (*Evidence, error) {
 // decodeEvidence decodes evidence without checking it.
 func decodeEvidence(b []byte) (e *Evidence, err error) {
 	if rest, ok := bytes.CutPrefix(b, []byte(receiptsMagic)); ok {
-		return decodeReceipts(rest)
+		return decodeReceipts(rest, false)
+	}
+	if rest, ok := bytes.CutPrefix(b, []byte(formerReceiptsMagic)); ok {
+		return decodeReceipts(rest, true)
 	}
 
 	b, ok := bytes.CutPrefix(b, []byte(evidenceMagic))
@@ -187,7 +197,7 @@ func decodeEvidence(b []byte) (e *Evidence, err error) {
 	first := readBytes(&r)
 	second := readBytes(&r)
 	if !ok || !r.Done() {
-		return nil, fmt.Errorf("%w: not an evidence file of version 1", errMalformed)
+		return nil, fmt.Errorf("%w: not an evidence file of version 1 or 2", errMalformed)
 	}
 
 	e = new(Evidence)
@@ -203,7 +213,7 @@ func decodeEvidence(b []byte) (e *Evidence, err error) {
 	return e, err
 }
 
-func decodeReceipts(b []byte) (*Evidence, error) {
+func decodeReceipts(b []byte, former bool) (*Evidence, error) {
 	r := decode.NewReader(b)
 	first, err := readReceipt(&r)
 	if err != nil {
@@ -217,5 +227,8 @@ func decodeReceipts(b []byte) (*Evidence, error) {
 	if !r.Done() {
 		return nil, fmt.Errorf("%w: the evidence is followed by other data", errMalformed)
 	}
+
+	first.former = former
+	second.former = former
 	return &Evidence{Key: first.Key, Receipts: []*Receipt{first, second}}, nil
 }

@@ -1,12 +1,12 @@
 package audit
 
 import (
-	"crypto/sha256"
 	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/bulkhash"
 )
 
 // MaxWindow bounds the stored entries that a member can compare with its peers. etcd keeps about a
@@ -25,12 +25,12 @@ type Entry struct {
 }
 
 // contentHash returns the hash of the type and data of a log entry or a frame.
-func contentHash(typ uint8, data []byte) (sum Hash) {
-	h := sha256.New()
-	h.Write([]byte{typ})
-	h.Write(data)
-	h.Sum(sum[:0])
-	return sum
+func contentHash(typ uint8, data []byte) Hash {
+	// For a small entry, two calls of Sum cost less than the state of an incremental hash.
+	sum := bulkhash.Sum(data)
+	typed := [1 + bulkhash.Size]byte{typ}
+	copy(typed[1:], sum[:])
+	return bulkhash.Sum(typed[:])
 }
 
 // HashFrame returns the hash that stands for the body of an ordered frame, in claims and in digests of the order.
@@ -123,7 +123,7 @@ func (w *window) attach(r *Receipt) {
 
 // digest returns a hash of the entries from first to last, which must be inside the window.
 func (w *window) digest(first, last uint64) (sum Hash) {
-	h := sha256.New()
+	h := bulkhash.New()
 	var b []byte
 	for _, e := range w.between(first, last) {
 		b = e.append(b[:0])

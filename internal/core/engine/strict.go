@@ -300,7 +300,8 @@ func (v *entryVerifier) allows(from fabric.MemberID, m *raftpb.Message) bool {
 func (v *entryVerifier) reasonForBar(p *peer) string {
 	switch {
 	case cannotSign(p):
-		return "it cannot sign: run it as etcd-dv with the audit and a peer certificate, or move the leadership"
+		return "it cannot sign: run it as etcd-dv with the audit and a peer certificate, or move the leadership; " +
+			"if it runs another version, restart this member with --dv-audit=on until all are upgraded"
 	case !p.hasRoute():
 		return "no fabric reaches it, and rafthttp does not carry signatures: move the leadership"
 	case v.keyOf(p.id) == nil:

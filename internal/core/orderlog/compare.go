@@ -12,7 +12,7 @@ import (
 // member's view, and the end of the previous view if the member stayed. Each has the view's hash (8
 // bytes), the number of frames (8) and the first 16 bytes of the digest, or is all zero.
 const (
-	sectionVersion = 2
+	sectionVersion = 3
 	checkpointLen  = 8 + 8 + len(shortDigest{})
 
 	// SectionLen is the number of bytes that AppendSection appends.

@@ -145,16 +145,16 @@ func TestCompareAcceptsLaterFormatsAndRefusesShortSection(t *testing.T) {
 		want    Comparison
 		fails   bool
 	}{
-		{name: "another section", section: fabric.Section{ID: sectionid.Program, Version: 2, Value: value}},
-		{name: "another version", section: fabric.Section{ID: sectionid.Digest, Version: 1, Value: value}},
+		{name: "another section", section: fabric.Section{ID: sectionid.Program, Version: 3, Value: value}},
+		{name: "SHA-256 digests", section: fabric.Section{ID: sectionid.Digest, Version: 2, Value: value}},
 		{
 			name:    "a longer value",
-			section: fabric.Section{ID: sectionid.Digest, Version: 2, Value: append(value, 7)},
+			section: fabric.Section{ID: sectionid.Digest, Version: 3, Value: append(value, 7)},
 			want:    Comparison{Frames: 1},
 		},
 		{
 			name:    "a shorter value",
-			section: fabric.Section{ID: sectionid.Digest, Version: 2, Value: value[:len(value)-1]},
+			section: fabric.Section{ID: sectionid.Digest, Version: 3, Value: value[:len(value)-1]},
 			fails:   true,
 		},
 	} {

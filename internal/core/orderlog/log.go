@@ -1,11 +1,11 @@
 package orderlog
 
 import (
-	"crypto/sha256"
 	"encoding/binary"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/bulkhash"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
@@ -15,8 +15,8 @@ import (
 // while it is among them. It exceeds the largest window, which bounds how far a member can be ahead.
 const maxFrames = 2 * endpoint.MaxWindow
 
-// A Digest is the SHA-256 chain over the frames of a view up to some position.
-type Digest [sha256.Size]byte
+// A Digest is the hash chain over the frames of a view up to some position.
+type Digest [bulkhash.Size]byte
 
 // A Log holds the digests and the trace of one process. It is not safe for concurrent use.
 type Log struct {
@@ -75,7 +75,7 @@ func (l *Log) Install(now time.Duration, in *viewchange.Installed) {
 
 // Deliver records a frame of the current view. content is the hash of its body. s is the decoded body, which
 // is empty if the body is malformed.
-func (l *Log) Deliver(now time.Duration, e *endpoint.Event, content [sha256.Size]byte, s *wire.Scattering) {
+func (l *Log) Deliver(now time.Duration, e *endpoint.Event, content [bulkhash.Size]byte, s *wire.Scattering) {
 	l.extend(content[:], uint64(e.From.Member), e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical))
 	l.trace.deliver(now, e, s)
 	l.frames.add(frame{timestamp: e.Timestamp, digest: shorten(l.digest), traced: l.trace.recent.last})
@@ -89,7 +89,7 @@ func (l *Log) extend(content []byte, fields ...uint64) {
 	}
 
 	l.scratch = append(l.scratch, content...)
-	l.digest = sha256.Sum256(l.scratch)
+	l.digest = bulkhash.Sum(l.scratch)
 }
 
 // Confirm records that all members of view have received the frames up to safe. It does nothing for

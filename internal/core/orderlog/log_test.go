@@ -1,12 +1,12 @@
 package orderlog
 
 import (
-	"crypto/sha256"
 	"encoding/binary"
 	"testing"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/bulkhash"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/order/endpoint"
@@ -77,7 +77,7 @@ func (m *member) digest() Digest {
 }
 
 // Members of different releases compare their digests, so the definition must not change unnoticed.
-func TestDigestIsSHA256ChainOverViewAndFrames(t *testing.T) {
+func TestDigestIsBLAKE3ChainOverViewAndFrames(t *testing.T) {
 	var want Digest
 	link := func(body string, fields ...uint64) {
 		b, err := binary.Append(want[:], binary.LittleEndian, fields)
@@ -85,10 +85,11 @@ func TestDigestIsSHA256ChainOverViewAndFrames(t *testing.T) {
 			t.Fatal(err)
 		}
 		if body != "" {
-			content := sha256.Sum256([]byte("\x00" + body))
+			sum := bulkhash.Sum([]byte(body))
+			content := bulkhash.Sum(append([]byte{0}, sum[:]...))
 			b = append(b, content[:]...)
 		}
-		want = sha256.Sum256(b)
+		want = bulkhash.Sum(b)
 	}
 	link("", 1, 1, viewNumbered(1).ID().Hash)
 	link("first", 1, 1, 1, 0)

@@ -140,7 +140,7 @@ func (a *Assessment) pairProblem(x, y *Member) *Problem {
 	if y.isStrict() {
 		x, y = y, x
 	}
-	unsigned := y.IsStock() || (y.State != nil && y.State.Audit == nil)
+	unsigned := y.IsStock() || (y.State != nil && y.State.Audit == nil) || x.getsNoSignatures(y)
 	areFollowers := x.Member != a.Leader && !x.Learner && !y.Learner
 	if !x.isStrict() || !unsigned || !areFollowers {
 		return nil
@@ -149,12 +149,19 @@ func (a *Assessment) pairProblem(x, y *Member) *Problem {
 		Kind:     KindLink,
 		Severity: Warning,
 		Title:    fmt.Sprintf("%s is in strict mode, and would not elect %s", x.Label(), y.Label()),
-		Advice:   fmt.Sprintf("Run etcd-dv with the audit on %s, or leave strict mode.", y.Label()),
+		Advice:   fmt.Sprintf("Run the same version of etcd-dv with the audit on %s, or leave strict mode.", y.Label()),
 	}
 }
 
 func (m *Member) isStrict() bool {
 	return m.State != nil && m.State.Audit != nil && m.State.Audit.Strict
+}
+
+// getsNoSignatures reports whether the handshake of peer has shown m that it does not sign its entries in a
+// version that m can verify.
+func (m *Member) getsNoSignatures(peer *Member) bool {
+	p := m.Peer(peer)
+	return p != nil && len(p.Features) > 0 && !slices.Contains(p.Features, "signs-entries")
 }
 
 func linkName(x, y *Member) string {
