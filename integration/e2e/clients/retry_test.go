@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/netns"
 )
 
 // requestDeadline is below etcd's request timeout of 7 s, after which a lost request fails.
@@ -128,8 +129,8 @@ func TestRequestsInFlightSucceedWhenLeaderHangs(t *testing.T) {
 	}
 }
 
-// The test transfers leadership to a paused member. Raft drops all proposals until it aborts the
-// transfer, and the term does not change.
+// The test transfers leadership to a paused member. Proposals wait until raft aborts the transfer, and the
+// term does not change.
 func TestWritesSucceedDespiteAbortedLeadershipTransfer(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{Args: []string{"--dv-elections=off"}})
@@ -144,31 +145,60 @@ func TestWritesSucceedDespiteAbortedLeadershipTransfer(t *testing.T) {
 	defer move.Wait()
 	defer cancel()
 
-	// The duration of a write does not show whether raft dropped it, so the test asks the members. A
-	// write misses the transfer only if this process stalls for an election timeout.
-	const maxTransfers = 5
-	written := 0
-	for !c.retried(leader, "dropped") || !c.retried(followers[0], "dropped") {
-		if written == 2*maxTransfers {
-			t.Fatalf("not both members report a retry with the reason dropped after %d transfers", maxTransfers)
-		}
-
-		const started = "transfer leadership to"
-		before := c.countInLog(leader, started)
-		// MoveLeader blocks until it is canceled, because the transfer cannot complete.
-		move.Go(func() { _, _ = atLeader.MoveLeader(moving, hung.Header.MemberId) })
-		c.await("the transfer", func(context.Context) bool { return c.countInLog(leader, started) > before })
-
-		r := &requests{c: c}
-		r.put(atLeader, fmt.Sprint("k/", written))
-		r.put(atFollower, fmt.Sprint("k/", written+1))
-		r.wg.Wait()
-		if t.Failed() {
-			return
-		}
-		written += 2
+	// MoveLeader blocks until it is canceled, because the transfer cannot complete.
+	move.Go(func() { _, _ = atLeader.MoveLeader(moving, hung.Header.MemberId) })
+	c.writeDuringTransfer(leader, atLeader, atFollower)
+	if c.retried(leader, "dropped") || c.retried(followers[0], "dropped") {
+		t.Error("a proposal was dropped instead of being held")
 	}
-	c.expectWrittenOnce(atLeader, "k/", written)
+}
+
+// writeDuringTransfer waits until the leader has begun a transfer, and expects a put of each client to be
+// applied once.
+func (c *testCluster) writeDuringTransfer(leader *cluster.Member, clients ...*clientv3.Client) {
+	c.t.Helper()
+	c.await("the transfer", func(context.Context) bool { return c.countInLog(leader, "transfer leadership to") > 0 })
+
+	r := &requests{c: c}
+	for i, cli := range clients {
+		r.put(cli, fmt.Sprint("k/", i))
+	}
+	r.wg.Wait()
+	c.expectWrittenOnce(clients[0], "k/", len(clients))
+}
+
+// The links need more than two election timeouts for the burst. Raft alone gives up after one.
+func TestLeadershipTransferSucceedsDuringBurst(t *testing.T) {
+	t.Parallel()
+	const (
+		puts      = 40
+		valueSize = 256 << 10
+		linkRate  = 32e6
+	)
+	c := startEmulated(t, 0, "--dv-elections=off")
+	leader, followers := c.roles()
+	atLeader := c.connected(leader)
+	atFollower := c.connected(followers[0])
+	successor, err := followers[1].Status(c.ctx)
+	c.check(err)
+	c.net.Set(netns.Shape{Rate: linkRate})
+
+	r := &requests{c: c}
+	defer r.wg.Wait()
+	value := strings.Repeat("v", valueSize)
+	returned := make(chan struct{}, puts)
+	for i := range puts {
+		r.expect("large put", nil, func(ctx context.Context) error {
+			defer func() { returned <- struct{}{} }()
+			return errorOf(atLeader.Put(ctx, fmt.Sprint("large/", i), value))
+		})
+	}
+	<-returned
+
+	r.expect("transfer", nil, func(ctx context.Context) error {
+		return errorOf(atLeader.MoveLeader(ctx, successor.Header.MemberId))
+	})
+	c.writeDuringTransfer(leader, atLeader, atFollower)
 }
 
 // TestWritesSucceedWhileLeaderIsRemoved shrinks a cluster to one member by removing the leader.

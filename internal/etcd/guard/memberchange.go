@@ -68,6 +68,15 @@ type Node struct {
 	// voterTimeout is how long a member change waits for enough voters to respond. It covers the
 	// interval at which raft forgets which of them have responded, which is the election timeout.
 	voterTimeout time.Duration
+	// repeatTransferFor limits the time in which a transfer is repeated. It is half of etcd's request
+	// timeout, because the writes that were held may need as long again to be committed.
+	repeatTransferFor time.Duration
+	electionTicks     int64
+
+	// ticks counts the calls of Tick.
+	ticks atomic.Int64
+	// transfer is the latest request to transfer leadership, or nil if that has ended.
+	transfer atomic.Pointer[transfer]
 
 	// last and previous are the indexes of the last two member changes that the raft loop has seen, or
 	// 0. The raft loop owns them.
@@ -90,6 +99,8 @@ func (n *Node) Connect(cfg config.ServerConfig, server Applier, links Links) {
 	n.lg = cfg.Logger
 	n.protectQuorum = cfg.StrictReconfigCheck
 	n.voterTimeout = max(cfg.ElectionTimeout(), minVoterTimeout)
+	n.repeatTransferFor = cfg.ReqTimeout() / 2
+	n.electionTicks = int64(cfg.ElectionTicks)
 }
 
 // BeginReady is called by the raft loop before it applies the entries of rd or sends its messages. It
@@ -170,6 +181,8 @@ func (n *Node) isApplied(index uint64) bool {
 // configuration makes it the only voter. Such a campaign sends no messages that BeginReady could
 // remove.
 func (n *Node) Tick() {
+	n.ticks.Add(1)
+
 	if n.isOutdated() {
 		status := n.Status()
 		advancedEarly := status.Applied >= n.superseded.Load()
@@ -199,8 +212,14 @@ func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) err
 // Step implements raft.Node. It holds a member change until all committed ones have been applied, or
 // until ctx is done. It returns etcd's ErrUnhealthy if the change would cost the quorum, and
 // ErrLearnerNotReady for the promotion of a learner that only a relay reaches. After an error, raft has
-// not seen the change.
+// not seen the change. Any proposal is also held during a transfer of leadership.
 func (n *Node) Step(ctx context.Context, m *raftpb.Message) error {
+	if m.GetType() == raftpb.MsgProp {
+		if err := n.awaitTransfer(ctx); err != nil {
+			return err
+		}
+	}
+
 	switch {
 	case transport.IsConfChange(m):
 		return n.stepChange(ctx, m)

@@ -42,6 +42,7 @@ type testLeader struct {
 	log     *observer.ObservedLogs // of the guard
 
 	down      []uint64
+	fetched   map[uint64]uint64 // the highest index that a member acknowledges, if it has a limit
 	relayed   []types.ID
 	stalled   bool            // the apply loop makes no progress
 	unapplied []*raftpb.Entry // committed entries that wait for the apply loop
@@ -72,14 +73,22 @@ func newTestLeader(t *testing.T, size uint64, guarded bool, down ...uint64) *tes
 		PreVote:         true,
 		Logger:          &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
 	}, peers)
-	t.Cleanup(l.node.Stop)
+	t.Cleanup(func() {
+		l.node.Stop()
+		time.Sleep(transferPollInterval) // A transfer ends at its next check.
+	})
 	if guarded {
 		l.guard = &Node{Node: l.node}
 		l.node = l.guard
 
 		core, logged := observer.New(zap.WarnLevel)
 		l.log = logged
-		l.guard.Connect(config.ServerConfig{StrictReconfigCheck: true, Logger: zap.New(core)}, l, l)
+		l.guard.Connect(config.ServerConfig{
+			TickMs:              uint(testTick.Milliseconds()),
+			ElectionTicks:       testElectionTicks,
+			StrictReconfigCheck: true,
+			Logger:              zap.New(core),
+		}, l, l)
 	}
 
 	l.run(3 * time.Second)
@@ -153,6 +162,9 @@ func (l *testLeader) respond(m *raftpb.Message) {
 		return
 	}
 	index := m.GetIndex() + uint64(len(m.Entries))
+	if limit, ok := l.fetched[m.GetTo()]; ok {
+		index = min(index, limit)
+	}
 	l.check(l.node.Step(l.t.Context(), &raftpb.Message{Type: &typ, From: m.To, To: m.From, Term: m.Term, Index: &index}))
 }
 
