@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/base/bulkhash"
 	"github.com/raftdv/dv/internal/base/decode"
 )
 
@@ -29,7 +30,7 @@ const (
 	formerReceiptDomain = "raftdv entries, version 1: the leader's log holds these entries\x00"
 
 	// maxReceipt bounds the encoded size of a receipt without its key, in bytes.
-	maxReceipt = 128 + MaxSigned*(8+len(Hash{}))
+	maxReceipt = 128 + MaxSigned*(8+bulkhash.Size)
 )
 
 // A Receipt is the signature of a leader over consecutive entries of its log. It is immutable.
