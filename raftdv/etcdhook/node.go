@@ -11,12 +11,12 @@ import (
 // it starts its raft node.
 func LimitInflight(cfg *raft.Config) { engine.LimitInflight(cfg) }
 
-// Connect returns the node that the server must use instead of n, and that guards member changes. The
-// server calls it before it starts the transport.
+// Connect returns the node that the server must use instead of n. It guards member changes and paces large
+// proposals. The server calls Connect before it starts the transport.
 func (m *Member) Connect(n raft.Node) raft.Node {
 	m.node = &guard.Node{Node: n}
 	m.node.Connect(m.cfg, m.server, m.transport)
-	return m.node
+	return guard.Pace(m.node)
 }
 
 // NoteLeader is called by the raft loop before it publishes a change of leader. Both from and to may

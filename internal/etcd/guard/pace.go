@@ -1,0 +1,121 @@
+package guard
+
+import (
+	"context"
+	"sync/atomic"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+const (
+	// maxReadyBytes is the size of the large proposals that a leader accepts in one iteration of its raft
+	// loop. A slow disk writes that well within an election timeout, and a follower is sent less.
+	maxReadyBytes = 16 << 20
+	// maxSmallEntry is the size up to which an entry is neither counted nor delayed.
+	maxSmallEntry = 16 << 10
+)
+
+// Pace returns a node that spreads a burst of large proposals over several Readys.
+//
+// Raft would put the whole burst into one Ready, and the leader sends no heartbeat until it has written
+// that. Stock etcd's followers receive the burst meanwhile. Ours are sent only its first megabytes (see
+// engine.LimitInflight), so their election timers would fire.
+func Pace(n raft.Node) raft.Node {
+	return &pacedNode{
+		Node:    n,
+		ownTurn: make(turn, 1),
+		turn:    make(turn, 1),
+		renewed: make(chan struct{}, 1),
+	}
+}
+
+type pacedNode struct {
+	raft.Node
+
+	// Each peer's proposals come one at a time. So do this member's own, by ownTurn, or they would crowd
+	// out the peers' in the queue for turn.
+	ownTurn turn
+	turn    turn
+
+	used    atomic.Int64  // the part of maxReadyBytes that this iteration has used
+	renewed chan struct{} // signaled when used is reset
+}
+
+// A turn runs functions one at a time, in the order of their arrival.
+type turn chan struct{}
+
+// run returns the result of f, or nil if ctx is done before f is called.
+func (t turn) run(ctx context.Context, f func() error) error {
+	select {
+	case t <- struct{}{}:
+		defer func() { <-t }()
+		return f()
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// Propose implements raft.Node.
+func (n *pacedNode) Propose(ctx context.Context, data []byte) error {
+	return n.pace(ctx, len(data), true, func() error { return n.Node.Propose(ctx, data) })
+}
+
+// Step implements raft.Node.
+func (n *pacedNode) Step(ctx context.Context, m *raftpb.Message) error {
+	if m.GetType() != raftpb.MsgProp || len(m.Entries) == 0 {
+		return n.Node.Step(ctx, m)
+	}
+
+	// Only small entries share a proposal.
+	size := len(m.Entries[0].GetData())
+	own := m.GetFrom() == m.GetTo()
+	return n.pace(ctx, size, own, func() error { return n.Node.Step(ctx, m) })
+}
+
+// pace calls propose when there is room for an entry of the given size. If ctx is done first, the proposal
+// is lost without an error. etcd then reports its usual timeout, as for a proposal that waits for the disk.
+func (n *pacedNode) pace(ctx context.Context, size int, own bool, propose func() error) error {
+	if size <= maxSmallEntry {
+		return propose()
+	}
+	if own {
+		return n.ownTurn.run(ctx, func() error { return n.pace(ctx, size, false, propose) })
+	}
+
+	// The turn includes the call of propose. Otherwise a burst would gather there while raft has no leader.
+	return n.turn.run(ctx, func() error {
+		for n.used.Load() >= maxReadyBytes && n.hasFollowers() {
+			select {
+			case <-n.renewed:
+			case <-ctx.Done():
+				return nil
+			}
+		}
+		n.used.Add(int64(size))
+		return propose()
+	})
+}
+
+// hasFollowers reports whether this member leads others. Only a leader's status has their progress.
+func (n *pacedNode) hasFollowers() bool { return len(n.Status().Progress) > 1 }
+
+// Advance implements raft.Node. Even if raft drops every proposal, the heartbeats keep causing Readys.
+func (n *pacedNode) Advance() {
+	n.Node.Advance()
+	n.renew()
+}
+
+// Stop implements raft.Node. The proposals that are waiting then fail with raft.ErrStopped.
+func (n *pacedNode) Stop() {
+	n.Node.Stop()
+	n.renew()
+}
+
+func (n *pacedNode) renew() {
+	n.used.Store(0)
+	select {
+	case n.renewed <- struct{}{}:
+	default:
+	}
+}
