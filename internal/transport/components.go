@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -58,6 +59,8 @@ type components struct {
 	reads      quorumReads       // read.go: linearizable reads that ask a majority instead of the leader
 	confirmer  confirmer         // confirm.go: leader confirmation
 	monitor    monitor           // activity.go: does the periodic work
+
+	clientBytes atomic.Int64 // client_load.go: received from clients, and not yet reported to the engine
 }
 
 // assemble connects the components to each other. It performs no I/O and starts no goroutines.

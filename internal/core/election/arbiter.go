@@ -301,6 +301,8 @@ func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 		a.detector.noteRaftTimeout()
 	case raftpb.MsgTimeoutNow:
 		a.handOver.noteTransfer(m)
+	case raftpb.MsgProp:
+		a.detector.intake.add(a.now, entryBytes(m))
 	}
 
 	// Run the expired timers, so that the verdict rests on the current state of the election.

@@ -12,7 +12,8 @@ import (
 type detector struct {
 	facts
 	disk    *diskProbe
-	backlog backlog
+	backlog backlog // the entries that this member has sent or received
+	intake  backlog // the requests that it has received, complete or not
 
 	suspects  bool          // this member suspects the claimant
 	lastHeard time.Duration // when the claimant last worked before it was suspected

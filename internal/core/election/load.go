@@ -11,7 +11,7 @@ const (
 	ordinaryRate = 8 << 20
 	// maxBacklog bounds how long a burst of entries is remembered.
 	maxBacklog = 2 * time.Second
-	// maxLoadDelay bounds the silence that load can excuse, as does half of Config.StallAfter.
+	// maxLoadDelay bounds the silence that a backlog can excuse, as does half of Config.StallAfter.
 	maxLoadDelay = 500 * time.Millisecond
 )
 
@@ -29,13 +29,17 @@ func (b *backlog) add(at time.Duration, bytes int) {
 	b.endsAt = min(max(b.endsAt, at)+work, at+maxBacklog)
 }
 
-// noteLoad records the entries of an append or a proposal that raft has sent, or of an append that it has
-// received.
-func (d *detector) noteLoad(m *raftpb.Message) {
-	bytes := 0
+func entryBytes(m *raftpb.Message) (bytes int) {
 	for _, e := range m.GetEntries() {
 		bytes += len(e.GetData())
 	}
+	return bytes
+}
+
+// noteLoad records the entries of an append or a proposal that raft has sent, or of an append that it has
+// received.
+func (d *detector) noteLoad(m *raftpb.Message) {
+	bytes := entryBytes(m)
 	if bytes == 0 {
 		return
 	}
@@ -56,10 +60,35 @@ func (d *detector) loadClock() time.Duration {
 	return d.now
 }
 
+// loaded reports whether this member sets flagLoaded.
+//
+// The requests of a burst arrive interleaved, and so are complete at the same moment. They then all compete
+// with the heartbeats, before any follower has seen an entry. The flag announces them while they arrive.
+func (d *detector) loaded() bool {
+	return d.intake.endsAt >= d.now+maxLoadDelay
+}
+
+// leaderLoaded reports whether the claimant is a peer that has set flagLoaded.
+func (d *detector) leaderLoaded() bool {
+	p := d.leader.claimant()
+	return p != nil && p.announces(flagLoaded)
+}
+
 func (d *detector) loadDelay() time.Duration {
 	remaining := max(d.backlog.endsAt-d.loadClock(), 0)
+	if d.loaded() || d.leaderLoaded() {
+		remaining = maxLoadDelay
+	}
 	return min(remaining, maxLoadDelay, d.cfg.StallAfter/2)
 }
 
-// LoadDelay returns for how long the size of the recent entries may keep a healthy member from responding.
+// ClientLoad records that the given number of bytes have arrived from clients, whether or not they complete a
+// request.
+func (a *Arbiter) ClientLoad(now time.Duration, bytes int) {
+	a.setNow(now)
+	a.detector.intake.add(a.now, bytes)
+	a.step()
+}
+
+// LoadDelay returns for how long the size of the recent writes may keep a healthy member from responding.
 func (a *Arbiter) LoadDelay() time.Duration { return a.detector.loadDelay() }

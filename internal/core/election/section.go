@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
-// The election section of a row (sectionid.Election, version 2) has the following layout. All
+// The election section of a row (sectionid.Election, version 3) has the following layout. All
 // numbers are little-endian. The last column states how a field may change within one incarnation.
 //
 //	offset  size  field                 allowed changes
@@ -22,7 +22,7 @@ import (
 //	    20     4  flags                 any: 1 suspects the claim, 2 fenced, 4 can endorse,
 //	                                    8 mode Observe, 16 mode On, 32 pledged, 64 idle leader,
 //	                                    128 leader without responses from a majority, 256 cannot apply,
-//	                                    512 wants frequent heartbeats from the leader
+//	                                    512 wants frequent heartbeats from the leader, 1024 receives a burst
 //	    24     8  endorsement term      increases
 //	    32     4  endorsement attempt   increases within a term
 //	    36     4  number of peer IDs    any
@@ -39,8 +39,9 @@ import (
 //
 // A position may decrease, because a new leader may truncate the log. Later versions append fields
 // at the end. Version 1 lacks the explained term, so all campaigns of its owner count as explained.
+// Version 2 lacks flagLoaded.
 const (
-	sectionVersion   = 2
+	sectionVersion   = 3
 	sectionFixedLen  = 120
 	explainedTermLen = 8
 )
@@ -64,6 +65,7 @@ const (
 	flagUnanswered
 	flagApplyStalled
 	flagWantsBeats
+	flagLoaded
 	knownFlags = 1<<iota - 1
 )
 

@@ -152,5 +152,10 @@ func (d *detector) patience() time.Duration {
 	if warmingUp && !slices.ContainsFunc(d.roster.voterIDs, d.sharesSuspicion) {
 		return d.cfg.StallAfter
 	}
+
+	// Raft would wait at least as long, so a leader that lies about its load gains nothing over stock etcd.
+	if d.leaderLoaded() {
+		return d.cfg.StallAfter
+	}
 	return max(d.cfg.LeaderTimeout, d.loadDelay())
 }

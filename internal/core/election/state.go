@@ -150,6 +150,7 @@ func (a *Arbiter) section() section {
 	s.setIf(flagActs, a.mode == On)
 	s.setIf(flagIdle, a.prober.idle)
 	s.setIf(flagWantsBeats, a.prober.wantsBeats())
+	s.setIf(flagLoaded, a.detector.loaded())
 	s.setIf(flagUnanswered, a.detector.unanswered())
 	s.setIf(flagApplyStalled, a.raft.isLastResort())
 
