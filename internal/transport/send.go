@@ -90,20 +90,20 @@ func (sn *sender) transmit(s *scratch) {
 			p.metrics.SendFailed()
 			sn.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Lost(now, f) })
 		default: // f.By is the index of a port.
-			size := s.batches[f.By].Add(f.To, f.M, &f.Label, i)
+			b := &s.batches[f.By]
+			if b.ShouldSendBefore(f.To, f.M, &f.Label) {
+				sn.flush(s, int(f.By))
+			}
+
+			size := b.Add(f.To, f.M, &f.Label, i)
 			p.metrics.Sent(f.M.GetType(), metrics.FormFrame)
 			p.metrics.SentBytes(size)
 			numbered = numbered || f.Proposal.Number != 0
 		}
 	}
 
-	for i, port := range sn.ports.list {
-		if b := &s.batches[i]; len(b.Out) > 0 {
-			if err := port.Port.Send(b.Out); err != nil {
-				sn.refused(s.frames, b, err)
-			}
-			b.Reset()
-		}
+	for port := range sn.ports.list {
+		sn.flush(s, port)
 	}
 
 	for i := range s.ordered {
@@ -122,6 +122,19 @@ func (sn *sender) transmit(s *scratch) {
 	clear(s.ordered)
 	s.ordered = s.ordered[:0]
 	scratches.Put(s)
+}
+
+// flush sends and resets the batch for the port with the given index, unless it is empty.
+func (sn *sender) flush(s *scratch, port int) {
+	b := &s.batches[port]
+	if len(b.Out) == 0 {
+		return
+	}
+
+	if err := sn.ports.list[port].Port.Send(b.Out); err != nil {
+		sn.refused(s.frames, b, err)
+	}
+	b.Reset()
 }
 
 // markSent records that the forwarded proposals in frames were passed to a port.

@@ -66,6 +66,41 @@ func TestBatchReusesItsBufferForEtcdsLargestRequest(t *testing.T) {
 	}
 }
 
+func TestBurstOfLargeAppendsNeedsNoFurtherBufferAndSharesItsFrames(t *testing.T) {
+	const appends = 8
+	var burst []*raftpb.Message
+	for i := range uint64(appends) {
+		entries := []*raftpb.Entry{{Term: new(uint64(1)), Index: new(i + 1), Data: make([]byte, 1<<20)}}
+		for _, to := range []uint64{2, 3} {
+			m := &raftpb.Message{Type: raftpb.MsgApp.Enum(), To: &to, Index: &i, Entries: entries}
+			burst = append(burst, m)
+		}
+	}
+
+	var b Batch
+	var frames int
+	flush := func() {
+		frames += len(b.Out)
+		b.Reset()
+	}
+	allocations := testing.AllocsPerRun(2, func() {
+		frames = 0
+		label := Label{Shareable: true}
+		for _, m := range burst {
+			to := fabric.MemberID(m.GetTo())
+			if b.ShouldSendBefore(to, m, &label) {
+				flush()
+			}
+			b.Add(to, m, &label, 0)
+		}
+		flush()
+	})
+
+	if allocations != 0 || frames != appends {
+		t.Errorf("the burst takes %v allocations and %d frames, want none and %d", allocations, frames, appends)
+	}
+}
+
 func TestResetFreesBufferThatIsTooLargeToRetain(t *testing.T) {
 	var b Batch
 	b.Add(2, proposalOfSize(maxRetainedBytes), &Label{}, 0)

@@ -323,6 +323,8 @@ const (
 	maxRetainedBytes = 2 << 20
 	// maxDoubledBytes limits the size to which the buffer grows ahead of need.
 	maxDoubledBytes = 1 << 20
+	// minEarlyBytes is the size from which a batch is worth a call of Port.Send that saves an allocation.
+	minEarlyBytes = 64 << 10
 	// spareBytes is the room that reserve leaves for prefixes. If they need more, the buffer is copied.
 	spareBytes = 1 << 10
 )
@@ -374,6 +376,19 @@ func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (s
 	f.Prefix = append(f.Prefix, prefix)
 	b.refs[i] = append(b.refs[i], ref)
 	return len(prefix) + len(f.Body)
+}
+
+// ShouldSendBefore reports whether the caller should send and reset the batch before it adds m for the member to.
+// That is the case if the batch is large and Add would allocate another buffer, as it would for most of
+// the appends in a burst of large entries.
+func (b *Batch) ShouldSendBefore(to fabric.MemberID, m *raftpb.Message, l *Label) bool {
+	if len(b.bytes) < minEarlyBytes {
+		return false
+	}
+
+	// Both the prefix and reserve take spare bytes.
+	fits := EntriesSize(m)+2*spareBytes <= cap(b.bytes)-len(b.bytes)
+	return !fits && len(m.Entries) > 0 && b.findBody(to, m, l.Ticket) < 0
 }
 
 // reserve makes room for a body whose entries take size bytes, and for the prefixes that follow it.
