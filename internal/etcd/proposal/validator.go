@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/etcd/peek"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -37,7 +38,8 @@ type Validator struct {
 func (v Validator) Check(e *raftpb.Entry) error {
 	switch e.GetType() {
 	case raftpb.EntryNormal:
-		return v.checkRequest(e.GetData())
+		// No check depends on the value of a put, which decoding would copy.
+		return v.checkRequest(peek.WithoutLargeValues(e.GetData()))
 	case raftpb.EntryConfChange:
 		return checkMemberChange(e.GetData())
 	}
