@@ -98,6 +98,7 @@ type Member struct {
 	lessor         leases.Lessor
 	proposed       proposal.Ledger
 	vacancy        retry.Vacancy
+	backlog        retry.Backlog
 	revisionReader revstore.Reader
 	shutdown       redirect.Shutdown
 	handOverFailed atomic.Bool
@@ -110,6 +111,7 @@ func (m *Member) init(server Server, s Settings, stock *rafthttp.Transport) {
 	m.settings = s
 	m.transport = newTransport(s, server, stock)
 	m.admin = admin.NewServer(adminMember{Transport: m.transport})
+	m.backlog = retry.Backlog{Server: server, Timeout: m.cfg.ReqTimeout()}
 	m.configureProposals()
 	m.configureRollback()
 	m.configureDataCheck()
