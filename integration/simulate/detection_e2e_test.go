@@ -169,6 +169,23 @@ func TestSuccessorOfIsolatedLeaderIsReplacedQuickly(t *testing.T) {
 	}
 }
 
+// Whether raft's quorum check has deposed the leader depends on the length of the cut.
+func TestClusterHasLeaderSoonAfterAllLinksWereCut(t *testing.T) {
+	for length := time.Second; length <= 2*time.Second; length += 250 * time.Millisecond {
+		t.Run(length.String(), func(t *testing.T) {
+			r := newDetectionRun(t, 0, 3)
+			a, b, c := r.ordered[0], r.ordered[1], r.ordered[2]
+			all := [][2]*member{{a, b}, {b, a}, {a, c}, {c, a}, {b, c}, {c, b}}
+			r.during(length, r.faults().cut(all))
+
+			r.net.Advance(fastFailover)
+			if r.leader() == nil {
+				t.Errorf("nobody leads %v after a cut of %v", fastFailover, length)
+			}
+		})
+	}
+}
+
 // A leader that receives no responses for a while has not necessarily lost its incoming links.
 func TestLeaderIsKeptWhenFollowersRespondSlowly(t *testing.T) {
 	for name, fault := range map[string]func(*stallRun){

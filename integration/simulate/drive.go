@@ -79,7 +79,10 @@ func (e soundEngine) Confirm(now endpoint.Instant, since time.Duration, fresh bo
 	return e.Confirmer.Confirm(now, since, fresh)
 }
 
-func (e soundEngine) Ready(now endpoint.Instant, rd *raft.Ready) { e.Retries.Ready(now, rd) }
+func (e soundEngine) Ready(now endpoint.Instant, rd *raft.Ready) {
+	e.SoftState(now, rd.SoftState)
+	e.Retries.Ready(now, rd)
+}
 
 // Indexes of a node's ports in the engine.
 const (

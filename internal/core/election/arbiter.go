@@ -518,6 +518,19 @@ func (a *Arbiter) Appending(now time.Duration, term uint64) {
 	a.step()
 }
 
+// NotLeading records that a Ready shows raft in a role other than the leader's. A leader that has lost its
+// quorum steps down without sending a message, and its followers would wait for it for another StallAfter.
+func (a *Arbiter) NotLeading(now time.Duration) {
+	a.setNow(now)
+	if a.raft.role != roleLeader || a.leader.claim != leaderClaim(a.raft.term, a.cfg.Self) {
+		return
+	}
+
+	a.raft.role = roleFollower
+	a.raft.resignedTerm = a.raft.term
+	a.step()
+}
+
 // Position tells the arbiter what raft's storage contains: the current term (0 if unknown) and the
 // term and index of the last entry. Call it at startup if possible. The log may be longer while
 // raft leads or has unanswered appends.

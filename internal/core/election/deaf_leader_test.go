@@ -32,3 +32,18 @@ func TestOldLeadersAppendsStayHeldUntilElectionEnds(t *testing.T) {
 		t.Errorf("%d appends are held after the election, want none", held)
 	}
 }
+
+// Raft's quorum check makes a leader step down without a message. Its rows continue, so its followers have
+// no other reason to suspect it.
+func TestLeaderThatStepsDownIsReplacedAtOnce(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+
+	// The same Ready may hold messages from before it stepped down.
+	b.arbiters[0].NotLeading(b.now)
+	b.arbiters[0].Sent(b.now, []*raftpb.Message{msg(raftpb.MsgHeartbeat, 1, 2, 5)})
+	b.advance(10 * ms)
+
+	if !b.has(1, EventStarted) || !b.has(2, EventStarted) {
+		t.Error("the followers have started no election")
+	}
+}

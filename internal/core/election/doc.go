@@ -44,6 +44,7 @@
 //  7. Call AppendSection when encoding the row. Row versions must increase in the order of these
 //     calls.
 //  8. If Config.ProbesDisk is set, answer each Output.ProbeDisk with DiskProbed.
+//  9. Call NotLeading for every Ready whose SoftState is not that of a leader.
 //
 // # Invariants
 //

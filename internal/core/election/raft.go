@@ -24,6 +24,7 @@ type localRaft struct {
 	preVoteTerm  uint64 // term of raft's last pre-vote
 	lastCampaign claim  // last candidate and term for which raft received or sent a vote request
 	commit       uint64 // highest commit index that raft has sent as the leader
+	resignedTerm uint64 // last term in which raft stopped leading although it knew no higher term
 
 	// explainedTerm is the highest term for which this member may have campaigned with good reason: raft's
 	// timer has fired, this member was nominated or told by a peer, or the campaign preceded this process.
@@ -72,7 +73,10 @@ func (r *localRaft) receivedFromLeader(m *raftpb.Message) {
 
 // sentAsLeader records an outgoing append, snapshot or heartbeat.
 func (r *localRaft) sentAsLeader(m *raftpb.Message) {
-	r.role = roleLeader
+	// The Ready in which raft steps down may also hold its last messages as the leader.
+	if m.GetTerm() != r.resignedTerm {
+		r.role = roleLeader
+	}
 	r.commit = max(r.commit, m.GetCommit())
 	if m.GetType() == raftpb.MsgApp {
 		r.position.appended(m)

@@ -46,4 +46,5 @@
 //     Pass the messages in Output.Ordered to Receive and to raft, one at a time and in order.
 //  12. With Config.DataCheck, also call Configured. Call DataCheck.Update at the start, and before Advance
 //     whenever DataCheck.Due is true.
+//  13. With Config.Elections, call SoftState for every Ready.
 package engine
