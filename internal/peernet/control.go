@@ -117,11 +117,13 @@ func (h controlHandler) Failed(err error, notRunning bool) { h.peer.handler.Fail
 // Link is called only if relays are enabled.
 func (h controlHandler) Link() bootstrap.Link {
 	s, now := h.peer.timedStatus()
+	udp := h.peer.links.udp
 	return bootstrap.Link{
-		NeedsRelay: s.NeedsRelay,
-		Direct:     s.Direct,
-		For:        now - s.Since,
-		Relayed:    s.Up[h.peer.links.relay.Index],
+		NeedsRelay:  s.NeedsRelay,
+		Direct:      s.Direct,
+		For:         now - s.Since,
+		Relayed:     s.Up[h.peer.links.relay.Index],
+		DatagramsUp: udp != nil && s.Up[udp.Index],
 	}
 }
 

@@ -209,6 +209,9 @@ func (l *Links) openSession(f *Fabric, h fabric.Handler) error {
 	f.session = port
 	f.Port = port
 	f.Address = port.Address()
+	if f.Name == FabricUDP {
+		l.udp = f
+	}
 	return nil
 }
 

@@ -71,6 +71,7 @@ type Links struct {
 
 	fabrics []*Fabric // in order of preference
 	stream  *Fabric
+	udp     *Fabric // nil unless it is open
 	relay   *Fabric // nil if relays are disabled
 	bulk    *Fabric // nil without Config.Priority; otherwise the last of fabrics
 

@@ -144,6 +144,7 @@ func (p *Peer) sample(now linkSample) {
 		RTT:           now.RTT,
 		Sent:          now.DatagramsSent - last.DatagramsSent,
 		Retransmitted: now.Retransmissions - last.Retransmissions,
+		Outage:        p.outage.lastedUntil(last.at),
 	}
 	for i := range now.Lane {
 		s.Frames += now.Lane[i].Acked - last.Lane[i].Acked
@@ -154,13 +155,6 @@ func (p *Peer) sample(now linkSample) {
 // Activity returns the argument for reach.Router.Observe. route is the peer's current route, and
 // origin is the zero of the router's clock. Activity takes the locks of the ports.
 func (p *Peer) Activity(route int, origin time.Time) reach.Activity {
-	since := func(at time.Time) time.Duration {
-		if at.IsZero() {
-			return 0
-		}
-		return max(at.Sub(origin), 1) // The router takes 0 for never.
-	}
-
 	a := reach.Activity{Peer: p.id, Route: route}
 	for i, f := range p.links.routable() {
 		reporter, ok := f.Port.(fabric.ContactReporter)
@@ -168,19 +162,27 @@ func (p *Peer) Activity(route int, origin time.Time) reach.Activity {
 			continue
 		}
 
-		a.Heard = max(a.Heard, since(reporter.LastHeard(p.id)))
+		a.Heard = max(a.Heard, routerTime(origin, reporter.LastHeard(p.id)))
 		if i == route {
-			a.UnackedSince = since(reporter.AckPendingSince(p.id))
+			a.UnackedSince = routerTime(origin, reporter.AckPendingSince(p.id))
 		}
 		if f == p.links.relay {
 			continue // Its acks say nothing about the direct link.
 		}
 
-		acked := since(reporter.LastAck(p.id))
+		acked := routerTime(origin, reporter.LastAck(p.id))
 		a.Acked = max(a.Acked, acked)
 		if i != route {
 			a.AckedElsewhere = max(a.AckedElsewhere, acked)
 		}
 	}
 	return a
+}
+
+// routerTime converts a time to a clock that starts at origin, and on which 0 means never.
+func routerTime(origin, at time.Time) time.Duration {
+	if at.IsZero() {
+		return 0
+	}
+	return max(at.Sub(origin), 1)
 }

@@ -24,6 +24,7 @@ type Peer struct {
 	lg       *slog.Logger
 	control  *bootstrap.Peer
 	sessions sessions
+	outage   outage
 	restored bool
 	paused   atomic.Bool
 	bulkUp   atomic.Bool // the state of the link on the bulk fabric, which the router does not know
@@ -42,6 +43,7 @@ func (l *Links) NewPeer(id fabric.MemberID, urls []url.URL, h PeerHandler) *Peer
 		id:          id,
 		handler:     h,
 		lg:          l.lg.With(slog.String("remote-peer-id", id.String())),
+		outage:      outage{origin: time.Now()},
 		downReasons: make([]error, len(l.fabrics)),
 	}
 	p.control = l.local.NewPeer(id, urls, controlHandler{peer: p})

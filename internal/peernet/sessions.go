@@ -107,14 +107,19 @@ func (p *Peer) reportNoSession(f *Fabric, why error) {
 	log("fabric cannot be used with this peer", slog.String("fabric", f.Name), slog.Any("error", why))
 }
 
-// updateGates enables udp, shm and verbs for the peer only while both control streams work.
+// updateGates enables udp, shm and verbs for the peer only while both control streams work. udp also
+// stays enabled while they are silent because of an outage that it has shared.
 func (p *Peer) updateGates() {
 	l := p.links
-	responds := p.status().Up[l.stream.Index] && p.Connected()
+	status := p.status()
+	excused := p.checkOutage(status)
+	open := status.Up[l.stream.Index] && p.Dialed()
+	heard := p.Connected()
 
 	for _, f := range l.fabrics {
 		if f.session != nil {
-			f.session.SetGate(p.id, responds)
+			responds := heard || (f == l.udp && excused)
+			f.session.SetGate(p.id, open && responds)
 		}
 	}
 }

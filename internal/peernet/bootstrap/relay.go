@@ -35,6 +35,8 @@ type Link struct {
 	For    time.Duration
 	// Relayed is true if both members use a relayed connection.
 	Relayed bool
+	// DatagramsUp is true while the udp session with the peer is up.
+	DatagramsUp bool
 }
 
 // relay is the state of the relayed control stream from one peer.
@@ -71,7 +73,10 @@ func (p *Peer) relayLoop() {
 // after wait, or as soon as done is closed.
 func (p *Peer) relayStep(limit *rate.Limiter) (wait time.Duration, done <-chan struct{}) {
 	link := p.h.Link()
-	if link.NeedsRelay {
+
+	// Datagrams that need a relay too share the stream's outage. They notice a recovery by themselves, and
+	// a new stream would replace their session just then.
+	if link.NeedsRelay && !link.DatagramsUp {
 		p.replaceIfSilent()
 	}
 

@@ -89,6 +89,23 @@ func TestControlStreamIsSilentOnlyIfKeepAlivesStop(t *testing.T) {
 	})
 }
 
+// A new stream would replace a session that may outlast the outage.
+func TestSilentStreamIsNotRedialedWhileDatagramsAreUp(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		m := newMember(t, 1, options{})
+		for _, up := range []bool{false, true} {
+			h := &testHandler{link: Link{NeedsRelay: true, DatagramsUp: up}}
+			p := m.NewPeer(2, m.cfg.URLs, h)
+			p.in = &controlStream{opened: time.Now().Add(-redialAfter), done: make(chan struct{})}
+
+			p.relayStep(nil)
+			if redials := len(p.redial) > 0; redials == up {
+				t.Errorf("with DatagramsUp = %v, the stream is redialed = %v", up, redials)
+			}
+		}
+	})
+}
+
 func TestLongControlTimeoutDoesNotDelayRedial(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		m := newMember(t, 1, options{})

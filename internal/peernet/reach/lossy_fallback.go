@@ -41,6 +41,8 @@ type Sample struct {
 	Retransmitted uint64 // how many of them were retransmissions
 	// RTT is the round-trip time of the link, or zero if unknown.
 	RTT time.Duration
+	// Outage is true if the interval overlaps an [Outage]. Its retransmissions then start no trial.
+	Outage bool
 }
 
 // trial moves a peer's traffic from a lossy preferred fabric to the next fabric for a while, and
@@ -112,7 +114,7 @@ func (p *Peer) sample(now time.Duration, fabric int, s Sample) {
 		t.sampleHealthy(now, &s)
 	default:
 		t.sampleLossy(now, &s)
-		if t.isDue(now) && p.nextDirect(fabric) != None {
+		if t.isDue(now) && !s.Outage && p.nextDirect(fabric) != None {
 			t.begin(now)
 		}
 	}
