@@ -155,7 +155,11 @@ func (p *Peer) sample(now linkSample) {
 // Activity returns the argument for reach.Router.Observe. route is the peer's current route, and
 // origin is the zero of the router's clock. Activity takes the locks of the ports.
 func (p *Peer) Activity(route int, origin time.Time) reach.Activity {
-	a := reach.Activity{Peer: p.id, Route: route}
+	a := reach.Activity{
+		Peer:           p.id,
+		Route:          route,
+		StreamBacksOff: p.outage.streamBacksOff(p.links.stream.stream.LastAck(p.id)),
+	}
 	for i, f := range p.links.routable() {
 		reporter, ok := f.Port.(fabric.ContactReporter)
 		if !ok {

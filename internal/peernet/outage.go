@@ -23,6 +23,14 @@ func (o *outage) lastedUntil(at time.Time) bool {
 	return o.state.LastedUntil(routerTime(o.origin, at))
 }
 
+// streamBacksOff reports whether the stream, whose last ack arrived at the given time, has yet to recover
+// from an outage.
+func (o *outage) streamBacksOff(acked time.Time) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.state.StreamBacksOff(routerTime(o.origin, acked))
+}
+
 // checkOutage looks for an outage that udp shares with the control stream, and reports whether one explains
 // the silence of that stream. s is the router's view of the peer.
 func (p *Peer) checkOutage(s reach.Status) (excused bool) {

@@ -39,6 +39,6 @@
 //     more frames. If a fabric stops acknowledging while the next one answers three rows in
 //     succession, the route switches. The preferred fabric is retried with exponential backoff. Being
 //     slow, busy or idle is not a reason to replace a fabric.
-//  5. If messages use datagrams, snapshots use the stream fabric whenever it is up.
+//  5. If messages use datagrams, snapshots use the stream fabric whenever it works.
 //  6. A silence that all fabrics share is no evidence against one of them. See [Outage].
 package reach

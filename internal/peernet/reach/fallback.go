@@ -70,6 +70,7 @@ type Peer struct {
 	queueDelay       time.Duration // latest round-trip time minus minRTT
 	loadDelay        time.Duration // the latest Activity.LoadDelay
 	bulkBackoffUntil time.Duration // until then, snapshots use the same fabric as other messages
+	streamBacksOff   bool          // they do so as well while this is set; see Activity
 }
 
 // newPeer returns a Peer whose fabrics are all down. fabrics is in order of preference.
@@ -300,7 +301,8 @@ func (p *Peer) firstThatFits(from, size int) int {
 // Datagrams stop after one socket buffer until the peer's process runs and acknowledges them.
 func (p *Peer) bulkRoute(now time.Duration, size int) int {
 	i := p.RouteFor(size)
-	if i == None || !p.fabrics[i].Datagrams || now < p.bulkBackoffUntil {
+	avoidStream := p.streamBacksOff || now < p.bulkBackoffUntil
+	if i == None || !p.fabrics[i].Datagrams || avoidStream {
 		return i
 	}
 

@@ -58,3 +58,7 @@ func (o *Outage) Observe(now time.Duration, c Contact) (excused bool) {
 
 // LastedUntil reports whether the outage may have lasted until the given time.
 func (o *Outage) LastedUntil(at time.Duration) bool { return o.ended >= at }
+
+// StreamBacksOff reports whether the stream, whose last ack arrived at the given time, has yet to recover
+// from the outage.
+func (o *Outage) StreamBacksOff(acked time.Duration) bool { return acked < o.seen }

@@ -152,3 +152,33 @@ func TestOutageStartsNoTrialAndPostponesNoneAfterIt(t *testing.T) {
 		t.Error("losses that continue after an outage have started no trial")
 	}
 }
+
+func TestSnapshotsUseDatagramsUntilTheStreamHasRecoveredFromAnOutage(t *testing.T) {
+	const peer = 2
+	r := newTestRouter(1)
+	r.AddPeer(0, peer, false)
+	p := r.peer(peer)
+	p.setLink(0, stream, true)
+	p.setLink(0, udp, true)
+	p.SetConnectivity(0, true, false)
+
+	var o Outage
+	expect := func(now, streamAcked time.Duration, want int) {
+		t.Helper()
+		r.Observe(now, Activity{Peer: peer, Route: udp, StreamBacksOff: o.StreamBacksOff(streamAcked)})
+		if got := r.BulkPort(now, peer, 1); got != want {
+			t.Errorf("at %v, snapshots use port %d, want %d", now, got, want)
+		}
+	}
+	expect(faultAt, faultAt, stream)
+
+	o.Observe(faultAt+checkInterval, Contact{
+		DatagramsUp:   true,
+		UnackedSince:  faultAt,
+		StreamAcked:   faultAt,
+		StreamHeard:   faultAt,
+		StreamTimeout: controlTimeout,
+	})
+	expect(faultAt+second, faultAt, udp)
+	expect(faultAt+2*second, faultAt+2*second, stream)
+}

@@ -350,6 +350,8 @@ type Activity struct {
 	// LoadDelay is how long the caller's load may keep either member from responding, or 0 if unknown.
 	// A shorter silence changes no route.
 	LoadDelay time.Duration
+	// StreamBacksOff is true if the stream has not recovered from an [Outage]. BulkPort then does not prefer it.
+	StreamBacksOff bool
 }
 
 // Receiving reports whether data has arrived so recently that the peer must not be suspected.
@@ -373,6 +375,7 @@ func (r *Router) Observe(now time.Duration, a Activity) {
 	}
 	p.acked(a.Acked)
 	p.loadDelay = a.LoadDelay
+	p.streamBacksOff = a.StreamBacksOff
 	r.observeSilence(p, &a)
 }
 
