@@ -212,10 +212,10 @@ func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) err
 // Step implements raft.Node. It holds a member change until all committed ones have been applied, or
 // until ctx is done. It returns etcd's ErrUnhealthy if the change would cost the quorum, and
 // ErrLearnerNotReady for the promotion of a learner that only a relay reaches. After an error, raft has
-// not seen the change. Any proposal is also held during a transfer of leadership.
+// not seen the change. Proposals are also held during a transfer of leadership.
 func (n *Node) Step(ctx context.Context, m *raftpb.Message) error {
 	if m.GetType() == raftpb.MsgProp {
-		if err := n.awaitTransfer(ctx); err != nil {
+		if err := n.awaitTransfer(ctx, m.Entries...); err != nil {
 			return err
 		}
 	}

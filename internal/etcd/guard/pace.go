@@ -12,7 +12,8 @@ const (
 	// maxReadyBytes is the size of the large proposals that a leader accepts in one iteration of its raft
 	// loop. A slow disk writes that well within an election timeout, and a follower is sent less.
 	maxReadyBytes = 16 << 20
-	// maxSmallEntry is the size up to which an entry is neither counted nor delayed.
+	// maxSmallEntry is the size up to which an entry is not paced. If it was forwarded, it still waits
+	// behind the large entries of the same peer.
 	maxSmallEntry = 16 << 10
 )
 

@@ -3,10 +3,14 @@ package guard
 import (
 	"cmp"
 	"context"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/etcd/peek"
 )
 
 // transferPollInterval is how often a transfer is checked. Raft reports neither its end nor the
@@ -18,6 +22,7 @@ type transfer struct {
 	successor uint64
 	replaced  chan struct{} // closed by the next request
 	done      chan struct{} // closed when the transfer has ended
+	lastRound atomic.Bool   // set when a proposal cannot wait for a repetition
 }
 
 // TransferLeadership implements raft.Node. Raft abandons a transfer after an election timeout, which is
@@ -77,7 +82,8 @@ func (n *Node) superviseTransfer(ctx context.Context, t *transfer) {
 		// A write that is appended while the successor campaigns makes it lose, and leaves no leader. The
 		// end of the request therefore aborts nothing, and a campaign may outlast lastRepeat.
 		campaigns := status.Progress[t.successor].Match >= status.GetCommit() && !hasUncommitted(&status)
-		requested := ctx.Err() == nil && (campaigns || time.Now().Before(lastRepeat))
+		inTime := campaigns || time.Now().Before(lastRepeat)
+		requested := ctx.Err() == nil && inTime && !t.lastRound.Load()
 		worthWaiting := progress.observe(&status, n.ticks.Load())
 		switch {
 		case abandoned && requested && worthWaiting:
@@ -104,8 +110,16 @@ func (n *Node) Status() raft.Status {
 // awaitTransfer blocks a proposal until no requested transfer is in progress, as raft does while it has no
 // leader. Raft would drop the proposal, or append it between two repetitions, so that the successor would
 // have more to fetch.
-func (n *Node) awaitTransfer(ctx context.Context) error {
+//
+// The release of a lock is not held, and ends the repetitions. The server releases the lock of a canceled
+// call by itself, which must neither be lost nor happen after the client has taken the lock again.
+func (n *Node) awaitTransfer(ctx context.Context, entries ...*raftpb.Entry) error {
 	for t := n.transfer.Load(); t != nil; t = n.transfer.Load() {
+		if slices.ContainsFunc(entries, mayReleaseLock) {
+			t.lastRound.Store(true)
+			return nil
+		}
+
 		select {
 		case <-t.done:
 		case <-ctx.Done():
@@ -115,9 +129,11 @@ func (n *Node) awaitTransfer(ctx context.Context) error {
 	return nil
 }
 
+func mayReleaseLock(e *raftpb.Entry) bool { return peek.MayReleaseLock(e.GetData()) }
+
 // Propose implements raft.Node. It blocks during a transfer of leadership.
 func (n *Node) Propose(ctx context.Context, data []byte) error {
-	if err := n.awaitTransfer(ctx); err != nil {
+	if err := n.awaitTransfer(ctx, &raftpb.Entry{Data: data}); err != nil {
 		return err
 	}
 	return n.Node.Propose(ctx, data)

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -147,6 +150,17 @@ func TestRepeatedTransferEndsEarly(t *testing.T) {
 			event:    func(_ *testLeader, cancel func()) { cancel() },
 			fetching: []uint64{successor, bystander},
 			want:     testElectionTimeout / 2, // The present repetition runs out.
+		},
+		"when a lock is released": {
+			event: func(l *testLeader, _ func()) {
+				unlock, err := proto.Marshal(&pb.InternalRaftRequest{DeleteRange: &pb.DeleteRangeRequest{Key: []byte("k")}})
+				l.check(err)
+				if err := l.node.Propose(l.t.Context(), unlock); !errors.Is(err, raft.ErrProposalDropped) {
+					l.t.Errorf("the release returned %v, want %v at once", err, raft.ErrProposalDropped)
+				}
+			},
+			fetching: []uint64{successor, bystander},
+			want:     testElectionTimeout / 2,
 		},
 		"after a transfer to the leader itself": {
 			event:    func(l *testLeader, _ func()) { l.node.TransferLeadership(l.t.Context(), 1, 1) },
