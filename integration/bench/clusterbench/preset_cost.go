@@ -87,12 +87,12 @@ func CostRows() []CostRow {
 		},
 		{
 			Name: "puts-100k", What: "16 clients put 100 KiB",
-			group: largeValues, Metric: opsPerSecond, Limit: 0.8,
+			group: largeValues, Metric: opsPerSecond, Limit: 0.9,
 			load: costLoad{requests: 300, clients: 16, valueSize: 100 << 10},
 		},
 		{
 			Name: "puts-1m", What: "16 clients put 1 MiB",
-			group: largeValues, Metric: opsPerSecond, Limit: 0.75,
+			group: largeValues, Metric: opsPerSecond, Limit: 0.9,
 			load: costLoad{requests: 40, clients: 16, valueSize: 1 << 20},
 		},
 	}

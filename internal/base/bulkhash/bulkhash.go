@@ -4,7 +4,11 @@ import (
 	"hash"
 
 	"github.com/zeebo/blake3"
+
+	"github.com/raftdv/dv/internal/base/bulkhash/noavx512"
 )
+
+func init() { noavx512.RestoreEnvironment() }
 
 // Size is the length of a hash in bytes.
 const Size = 32
