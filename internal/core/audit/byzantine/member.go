@@ -160,8 +160,15 @@ func (l *Member) FalseEnd() *raftpb.Entry {
 	if !l.begun || l.attack.Step != ReadWhileBehind {
 		return nil
 	}
-	return &raftpb.Entry{Term: new(l.term), Index: new(l.index)}
+	return &raftpb.Entry{Term: new(l.term), Index: new(l.index), Data: []byte(falseEndData)}
 }
+
+// falseEndData marks the entries that FalseEnd returns.
+const falseEndData = "false end of the log"
+
+// isFalseEnd reports whether e came from FalseEnd. The attacker keeps such entries from its auditors, whose
+// digests would reveal a fork.
+func isFalseEnd(e audit.Entry) bool { return string(e.GetData()) == falseEndData }
 
 // Receive may modify a message that is about to be passed to the member's raft.
 func (l *Member) Receive(m *raftpb.Message) {
@@ -225,6 +232,7 @@ func (l *Member) Step(in *audit.Input) (out audit.Output) {
 	}
 	requests := l.requests(in.Packets)
 	facts := l.trueFacts(in.Facts)
+	entries := slices.DeleteFunc(slices.Clone(in.Entries), isFalseEnd)
 
 	// The victim's auditor runs first, so that the other one's summary ends up in the row.
 	for i, a := range slices.Backward(l.auditors[:]) {
@@ -232,11 +240,12 @@ func (l *Member) Step(in *audit.Input) (out audit.Output) {
 		own := *in
 		own.Packets = requests
 		own.Facts = facts
+		own.Entries = entries
 		if l.begun && l.attack.facts != nil {
 			own.Facts = l.attack.facts(l, slices.Clone(facts), victim)
 		}
 		if victim {
-			own.Entries = l.victimsLog(in.Entries)
+			own.Entries = l.victimsLog(entries)
 		}
 
 		said := a.Step(&own)
