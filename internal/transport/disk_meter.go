@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -16,6 +17,9 @@ const (
 	diskWriters // the number of writers
 )
 
+// recentSyncs is the number of syncs that SyncTime considers. A busy CPU delays single ones.
+const recentSyncs = 3
+
 // A diskMeter times the writes to the disk of raft's log. It is safe for concurrent use, and its lock is
 // never held during a write.
 type diskMeter struct {
@@ -23,7 +27,8 @@ type diskMeter struct {
 	pending  [diskWriters]time.Time // when each writer began its write, or zero
 	syncs    uint64
 	syncTime time.Duration
-	lastSync time.Time // when the latest sync that has returned began
+	lastSync time.Time                  // when the latest sync that has returned began
+	recent   [recentSyncs]time.Duration // the durations of the latest syncs, or zeros
 }
 
 func (m *diskMeter) begin(w diskWriter) {
@@ -40,10 +45,18 @@ func (m *diskMeter) end(w diskWriter, synced bool) {
 	began := m.pending[w]
 	m.pending[w] = time.Time{}
 	if synced {
+		took := time.Since(began)
+		m.recent[m.syncs%recentSyncs] = took
 		m.syncs++
-		m.syncTime += time.Since(began)
+		m.syncTime += took
 		m.lastSync = began
 	}
+}
+
+func (m *diskMeter) shortestRecent() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Min(m.recent[:])
 }
 
 func (m *diskMeter) read() health.Disk {
@@ -65,3 +78,7 @@ func (t *Transport) BeginWrite() { t.disk.begin(logWriter) }
 
 // EndWrite ends what BeginWrite began. synced is false if the write did not wait for the disk.
 func (t *Transport) EndWrite(synced bool) { t.disk.end(logWriter, synced) }
+
+// SyncTime returns the duration of the shortest of the latest three syncs of the disk that holds raft's log,
+// or 0 if there have been fewer.
+func (t *Transport) SyncTime() time.Duration { return t.disk.shortestRecent() }

@@ -16,7 +16,7 @@ func LimitInflight(cfg *raft.Config) { engine.LimitInflight(cfg) }
 func (m *Member) Connect(n raft.Node) raft.Node {
 	m.node = &guard.Node{Node: n}
 	m.node.Connect(m.cfg, m.server, m.transport)
-	return guard.Pace(m.node)
+	return guard.Pace(m.node, m.transport.SyncTime)
 }
 
 // NoteLeader is called by the raft loop before it publishes a change of leader. Both from and to may

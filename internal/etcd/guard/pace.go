@@ -3,6 +3,7 @@ package guard
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -15,6 +16,9 @@ const (
 	// maxSmallEntry is the size up to which an entry is not paced. If it was forwarded, it still waits
 	// behind the large entries of the same peer.
 	maxSmallEntry = 16 << 10
+	// maxSyncTime is the duration of a sync up to which a burst is paced. Each Ready costs a sync, so on a
+	// slower disk pacing would make writes time out that stock etcd completes.
+	maxSyncTime = 400 * time.Millisecond
 )
 
 // Pace returns a node that spreads a burst of large proposals over several Readys.
@@ -22,17 +26,21 @@ const (
 // Raft would put the whole burst into one Ready, and the leader sends no heartbeat until it has written
 // that. Stock etcd's followers receive the burst meanwhile. Ours are sent only its first megabytes (see
 // engine.LimitInflight), so their election timers would fire.
-func Pace(n raft.Node) raft.Node {
+//
+// syncTime returns how long the recent writes to the WAL have taken.
+func Pace(n raft.Node, syncTime func() time.Duration) raft.Node {
 	return &pacedNode{
-		Node:    n,
-		ownTurn: make(turn, 1),
-		turn:    make(turn, 1),
-		renewed: make(chan struct{}, 1),
+		Node:     n,
+		syncTime: syncTime,
+		ownTurn:  make(turn, 1),
+		turn:     make(turn, 1),
+		renewed:  make(chan struct{}, 1),
 	}
 }
 
 type pacedNode struct {
 	raft.Node
+	syncTime func() time.Duration
 
 	// Each peer's proposals come one at a time. So do this member's own, by ownTurn, or they would crowd
 	// out the peers' in the queue for turn.
@@ -86,7 +94,7 @@ func (n *pacedNode) pace(ctx context.Context, size int, own bool, propose func()
 
 	// The turn includes the call of propose. Otherwise a burst would gather there while raft has no leader.
 	return n.turn.run(ctx, func() error {
-		for n.used.Load() >= maxReadyBytes && n.hasFollowers() {
+		for n.used.Load() >= maxReadyBytes && n.syncTime() <= maxSyncTime && n.hasFollowers() {
 			select {
 			case <-n.renewed:
 			case <-ctx.Done():

@@ -24,13 +24,14 @@ const (
 type recordingNode struct {
 	raft.Node
 	members  int
+	latency  time.Duration // of its disk
 	stopped  bool
 	accepted chan uint64 // the sender of each proposal, or 0 for Propose
 }
 
 func newPacedNode(members int) (raft.Node, *recordingNode) {
 	inner := &recordingNode{members: members, accepted: make(chan uint64, 10*entriesPerReady)}
-	return Pace(inner), inner
+	return Pace(inner, func() time.Duration { return inner.latency }), inner
 }
 
 func (n *recordingNode) Propose(ctx context.Context, _ []byte) error {
@@ -97,6 +98,18 @@ func TestBurstIsSpreadOverReadys(t *testing.T) {
 func TestBurstIsNotPacedWithoutFollowers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n, inner := newPacedNode(1)
+		stepLarge(t, n, 1, 2*entriesPerReady)
+
+		if got := len(inner.take()); got != 2*entriesPerReady {
+			t.Errorf("raft has %d entries, want all %d", got, 2*entriesPerReady)
+		}
+	})
+}
+
+func TestBurstIsNotPacedOnASlowDisk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n, inner := newPacedNode(3)
+		inner.latency = 2 * maxSyncTime
 		stepLarge(t, n, 1, 2*entriesPerReady)
 
 		if got := len(inner.take()); got != 2*entriesPerReady {
