@@ -155,6 +155,9 @@ func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
 		return nil
 	}
 
+	if st.cfg.ProposalQueued != nil {
+		st.cfg.ProposalQueued(m.Entries)
+	}
 	select {
 	case p.proposals <- m:
 		return nil

@@ -109,14 +109,10 @@ func (n *Node) Status() raft.Status {
 
 // awaitTransfer blocks a proposal until no requested transfer is in progress, as raft does while it has no
 // leader. Raft would drop the proposal, or append it between two repetitions, so that the successor would
-// have more to fetch.
-//
-// The release of a lock is not held, and ends the repetitions. The server releases the lock of a canceled
-// call by itself, which must neither be lost nor happen after the client has taken the lock again.
+// have more to fetch. The release of a lock is held only together with other entries.
 func (n *Node) awaitTransfer(ctx context.Context, entries ...*raftpb.Entry) error {
 	for t := n.transfer.Load(); t != nil; t = n.transfer.Load() {
-		if slices.ContainsFunc(entries, mayReleaseLock) {
-			t.lastRound.Store(true)
+		if t.endForRelease(entries) && len(entries) == 1 {
 			return nil
 		}
 
@@ -129,7 +125,22 @@ func (n *Node) awaitTransfer(ctx context.Context, entries ...*raftpb.Entry) erro
 	return nil
 }
 
-func mayReleaseLock(e *raftpb.Entry) bool { return peek.MayReleaseLock(e.GetData()) }
+// ExpectProposal announces a forwarded proposal, which may be queued behind one that is held.
+func (n *Node) ExpectProposal(entries []*raftpb.Entry) {
+	if t := n.transfer.Load(); t != nil {
+		t.endForRelease(entries)
+	}
+}
+
+// endForRelease ends the repetitions if one of the entries may release a lock, and reports whether that is so.
+// The server releases the lock of a canceled call by itself, and retries that for only two seconds.
+func (t *transfer) endForRelease(entries []*raftpb.Entry) bool {
+	releases := slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return peek.MayReleaseLock(e.GetData()) })
+	if releases {
+		t.lastRound.Store(true)
+	}
+	return releases
+}
 
 // Propose implements raft.Node. It blocks during a transfer of leadership.
 func (n *Node) Propose(ctx context.Context, data []byte) error {

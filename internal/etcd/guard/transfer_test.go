@@ -76,6 +76,13 @@ func (l *testLeader) pause(members ...uint64) time.Duration {
 	return time.Since(began)
 }
 
+// unlock returns the request with which a Mutex releases its lock.
+func (l *testLeader) unlock() []byte {
+	data, err := proto.Marshal(&pb.InternalRaftRequest{DeleteRange: &pb.DeleteRangeRequest{Key: []byte("k")}})
+	l.check(err)
+	return data
+}
+
 func (l *testLeader) toldToCampaign(id uint64) bool {
 	return slices.ContainsFunc(l.sent, func(m *raftpb.Message) bool {
 		return m.GetType() == raftpb.MsgTimeoutNow && m.GetTo() == id
@@ -153,12 +160,15 @@ func TestRepeatedTransferEndsEarly(t *testing.T) {
 		},
 		"when a lock is released": {
 			event: func(l *testLeader, _ func()) {
-				unlock, err := proto.Marshal(&pb.InternalRaftRequest{DeleteRange: &pb.DeleteRangeRequest{Key: []byte("k")}})
-				l.check(err)
-				if err := l.node.Propose(l.t.Context(), unlock); !errors.Is(err, raft.ErrProposalDropped) {
+				if err := l.node.Propose(l.t.Context(), l.unlock()); !errors.Is(err, raft.ErrProposalDropped) {
 					l.t.Errorf("the release returned %v, want %v at once", err, raft.ErrProposalDropped)
 				}
 			},
+			fetching: []uint64{successor, bystander},
+			want:     testElectionTimeout / 2,
+		},
+		"when the release of a lock is queued": {
+			event:    func(l *testLeader, _ func()) { l.guard.ExpectProposal([]*raftpb.Entry{{Data: l.unlock()}}) },
 			fetching: []uint64{successor, bystander},
 			want:     testElectionTimeout / 2,
 		},
