@@ -37,7 +37,6 @@ func TestPreviouslyFailingSeedsPassWithOrderedDelivery(t *testing.T) {
 	}
 }
 
-// In seed 2, the old voters commit an entry that follows a change of the voters, which commitCheck must accept.
 // In seed 4, which does not run by default, the window is too narrow for a distant follower to serve reads in time.
 func TestOrderedBurstsSurviveFaults(t *testing.T) {
 	for seed := range *orderSeeds {
