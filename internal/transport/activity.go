@@ -62,7 +62,7 @@ func (mo *monitor) checkPeer(p *peer) {
 func (p *peer) checkActivity() {
 	heard, timeout := p.links.KeepAlive()
 	p.deactivateIfSilent(heard)
-	if !heard.IsZero() && time.Since(heard) < timeout && p.links.Dialed() {
+	if !heard.IsZero() && time.Since(heard) < timeout {
 		p.activate()
 	}
 }
@@ -146,17 +146,17 @@ func (p *peer) checkClock(lead time.Duration) {
 	}
 }
 
-// activate marks the peer active. If it was already active over rafthttp, the earlier time is kept,
-// because a change of fabric is not an interruption.
+// activate marks the peer active if its control stream is open. If the peer was already active over rafthttp,
+// the earlier time is kept, because a change of fabric is not an interruption.
 func (p *peer) activate() {
 	since := time.Now()
 	if over := p.rafthttpActiveSince(); !over.IsZero() && over.Before(since) {
 		since = over
 	}
 
-	// A late call must not revive a removed peer.
+	// A late call must not revive a removed or lost peer, so check both with the lock held.
 	p.mu.Lock()
-	changed := p.activeFrom.IsZero() && p.ctx.Err() == nil
+	changed := p.activeFrom.IsZero() && p.ctx.Err() == nil && p.links.Dialed()
 	if changed {
 		p.activeFrom = since
 	}

@@ -186,6 +186,34 @@ func TestLossOfAPeerIsCountedOnce(t *testing.T) {
 	}
 }
 
+func TestCheckThatOverlapsTheLossOfAPeerDoesNotReviveIt(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		core, warnings := observer.New(zap.WarnLevel)
+		nodes := startNodes(t, nodeOptions{core: core}, nodeOptions{})
+		time.Sleep(2 * settleTime)
+		warnings.TakeAll()
+		before := valueOf(t, disconnectedSeries)
+
+		nodes[1].srv.Close()
+		nodes[1].stop()
+		time.Sleep(time.Second)
+
+		// This is the last step of a periodic check that began while the peer was running.
+		nodes[0].dv.peer(2).activate()
+		if n := nodes[0].tr.ActivePeers(); n != 0 {
+			t.Errorf("ActivePeers() = %d, want 0", n)
+		}
+
+		time.Sleep(time.Second)
+		if n := valueOf(t, disconnectedSeries) - before; n != 1 {
+			t.Errorf("%d disconnections were counted, want 1", n)
+		}
+		if n := warnings.FilterMessage(inactiveWarning).Len(); n != 1 {
+			t.Errorf("%q was logged %d times, want once", inactiveWarning, n)
+		}
+	})
+}
+
 func TestPeerThatRestartsAsStockIsServedAtOnce(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		var requests rafthttpRequests
