@@ -11,8 +11,9 @@ import (
 func (g *Group) AddPeer(id fabric.MemberID, url string) error { return g.peers.add(id, url, true) }
 
 // RemovePeer disconnects from a member. A removed voter stays connected until then, or until this member restarts,
-// so that it can learn of its removal, and can use SendTo meanwhile. RemovePeer
-// fails only if the group does not run on a mesh.
+// so that it can learn of its removal, and can use SendTo meanwhile. A member that is still a voter is connected
+// again whenever this member learns its URL, which also happens shortly after Open. RemovePeer fails only if the
+// group does not run on a mesh.
 func (g *Group) RemovePeer(id fabric.MemberID) error { return g.peers.remove(id) }
 
 // Peers returns the route and the state of the links to each peer, or nil if the group does not run

@@ -4,10 +4,13 @@ import (
 	"crypto/tls"
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/bubble"
+	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
 func TestGroupRefusesTLSThatDoesNotIdentifyMembers(t *testing.T) {
@@ -31,11 +34,30 @@ func TestGroupRefusesTLSThatDoesNotIdentifyMembers(t *testing.T) {
 	}
 }
 
+// waitForAddress waits until g has learned the URL of a voter and has passed it to the mesh. It must be called in
+// a synctest bubble.
+func waitForAddress(t *testing.T, g *Group, id fabric.MemberID) {
+	t.Helper()
+	poll.Until(t, "the member has learned the voter's URL", func() bool {
+		var learned address
+		mustSucceed(t, g.loop.do(func(endpoint.Instant) error {
+			learned = g.service.membership.own.addresses.lookup(id)
+			return nil
+		}))
+		return learned.url != ""
+	})
+	synctest.Wait()
+}
+
 func TestGroupFollowsAddedAndRemovedPeers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := newTestGroups(t, inMemory, 3)
 		gs := p.openAll()
 		waitForView(t, gs[0], 3)
+
+		// A member connects to a voter when it learns the voter's URL, which would undo RemovePeer.
+		waitForAddress(t, gs[0], 3)
+		waitForAddress(t, gs[1], 3)
 
 		if err := errors.Join(gs[0].RemovePeer(3), gs[1].RemovePeer(3)); err != nil {
 			t.Fatal(err)
