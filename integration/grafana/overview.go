@@ -232,7 +232,7 @@ func atFault() string {
 
 	return firstOf(
 		named(blamed, "member"),
-		labeled(valueIf(healthy, `raftdv_health_impaired{CLUSTER} unless on () `+noLeader), "all members"),
+		labeled(valueIf(healthy, `raftdv_health_impaired{CLUSTER} unless on () `+noLeader), "nobody; all members are"),
 	)
 }
 

@@ -51,7 +51,7 @@ var situations = map[string]struct {
 			"Writes":             "succeed (green)",
 			"Leader":             "M1 (green)",
 			"Failures tolerated": "1 (green)",
-			"At fault":           "all members: healthy (green)",
+			"At fault":           "nobody; all members are: healthy (green)",
 			"Members":            "etcd-dv: 3 (blue)",
 		},
 	},
@@ -61,7 +61,7 @@ var situations = map[string]struct {
 			"Writes":             "succeed (green)",
 			"Leader":             "M1 (green)",
 			"Failures tolerated": "1 (green)",
-			"At fault":           "all members: healthy (green)",
+			"At fault":           "nobody; all members are: healthy (green)",
 			"Members":            "etcd-dv: 1 (blue); stock etcd: 2 (blue)",
 		},
 		planted: map[string]string{"Failures tolerated": `min(raftdv_health_tolerated_failures)`},
@@ -148,7 +148,7 @@ func TestOverviewTellsSituationsApart(t *testing.T) {
 				}
 			}
 
-			isWell := strings.HasPrefix(situation.want["At fault"], "all members")
+			isWell := strings.HasPrefix(situation.want["At fault"], "nobody")
 			if all := fmt.Sprint(got); isWell && (strings.Contains(all, "(red)") || strings.Contains(all, "(orange)")) {
 				t.Errorf("a cluster without a fault shows a warning color: %s", all)
 			}

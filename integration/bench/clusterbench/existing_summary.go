@@ -18,8 +18,9 @@ import (
 const summaryColumns = 100
 
 // notCovered says what no comparison shows.
-const notCovered = "Not covered: memory (etcd-dv needs more), changes on the hosts between the runs, and elections " +
-	"too rare for so short a run. Watch the raft term of a test cluster for a day before you switch in production."
+const notCovered = "Not covered: memory, leases and, by default, large values, where etcd-dv can be worse " +
+	"(see docs/limits.md); changes on the hosts between the runs; and elections too rare for so short a run. " +
+	"Watch the raft term of a test cluster for a day before you switch in production."
 
 // notMeasured takes the place of a change if one of the files lacks the figure.
 const notMeasured measure.Change = "not measured"
@@ -90,13 +91,23 @@ func Summarize(c *measure.Comparison) *Summary {
 		f := &figures[i]
 		hasRow := slices.ContainsFunc(s.rows(), func(r summaryRow) bool { return r.figure == f })
 		if f.Change() == measure.Worse && !hasRow {
-			s.otherLosses = append(s.otherLosses, figureRow(f.Metric.Title+" in "+f.Row, f))
+			s.otherLosses = append(s.otherLosses, figureRow(describeFigure(f), f))
 		}
 	}
 	return s
 }
 
 func (s *Summary) rows() []summaryRow { return append([]summaryRow{s.outage, s.elections}, s.costs...) }
+
+// describeFigure names a figure for a reader who does not know the rows of the benchmarks.
+func describeFigure(f *measure.Figure) string {
+	for _, row := range CostRows() {
+		if f.Row == "cost "+row.Name {
+			return fmt.Sprintf("%s (%s)", f.Metric.Title, row.What)
+		}
+	}
+	return fmt.Sprintf("%s (%s)", f.Metric.Title, f.Row)
+}
 
 func systemName(f measure.SampleFile) string {
 	switch f.Samples[0].System {
@@ -207,7 +218,7 @@ func (s *Summary) conclusion() (answer, reasons string) {
 		return "Cannot tell yet.", "Save the results of bench cost, with the row puts-light, in both files."
 	case hasTooFew:
 		return "Cannot tell yet.", "A figure needs at least four measurements of each system. " +
-			"Measure both again, into the same files, without --turns and --trials."
+			"Measure both again, into the same files, to add more."
 	case !hasGains && hasLosses:
 		return "Do not switch.", s.after + " is worse in some figures, and better in none of the five."
 	case !hasGains:

@@ -125,7 +125,7 @@ func TestConclusionFollowsTheLeastFavorableFigure(t *testing.T) {
 		},
 		"a loss that has no row": {
 			edits: []edit{fasterFailover, scaled("cost puts", "p99_ms", 30)},
-			want:  []string{"Also worse: 99th percentile of the latency in cost puts", "Switch, if you can afford"},
+			want:  []string{"Also worse: 99th percentile of the latency (64 clients put", "Switch, if you can afford"},
 		},
 		"one fault takes longer": {
 			edits: []edit{fasterFailover, scaled("failover cut", "gap_ms", 200)},
