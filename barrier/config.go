@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/base/faults"
 	"github.com/raftdv/dv/internal/meshimpl"
 )
 
@@ -34,13 +35,11 @@ type Config struct {
 
 // Validate returns an error that lists every invalid setting. It does not access the network.
 func (c Config) Validate() error {
-	var errs []error
-	if c.ID == 0 {
-		errs = append(errs, errors.New("ID must be set to the local party's ID"))
-	}
-	if n := len(c.parties()); n > MaxParties {
-		errs = append(errs, fmt.Errorf("there are %d parties: use at most %d", n, MaxParties))
-	}
+	var errs faults.List
+	errs.AddIf(c.ID == 0, "ID must be set to the local party's ID")
+	n := len(c.parties())
+	errs.AddIf(n > MaxParties, "there are %d parties: use at most %d", n, MaxParties)
+
 	if c.Attach == nil {
 		errs = append(errs, c.checkNetwork()...)
 	} else {
@@ -53,34 +52,24 @@ func (c Config) Validate() error {
 	return nil
 }
 
-func (c *Config) checkNetwork() (errs []error) {
-	if len(c.Parties) > 0 {
-		errs = append(errs, errors.New("Parties is only for Attach: list the parties in Network.Peers"))
-	}
-	if _, listed := c.Network.Peers[c.ID]; !listed {
-		errs = append(errs, fmt.Errorf("Network.Peers has no URL for this party (ID %d): add one", c.ID))
-	}
+func (c *Config) checkNetwork() (errs faults.List) {
+	errs.AddIf(len(c.Parties) > 0, "Parties is only for Attach: list the parties in Network.Peers")
+	_, listed := c.Network.Peers[c.ID]
+	errs.Require(listed, "Network.Peers has no URL for this party (ID %d): add one", c.ID)
 
 	err := errors.Join(c.Network.Validate(), meshimpl.CheckMutualTLS(c.Network))
-	if err != nil {
-		errs = append(errs, fmt.Errorf("Network: %w", err))
-	}
+	errs.AddIf(err != nil, "Network: %w", err)
 	return errs
 }
 
-func (c *Config) checkAttach() (errs []error) {
-	if len(c.Network.Peers) > 0 || c.Network.Listener != nil {
-		errs = append(errs, errors.New("Attach replaces Network: set only one of them"))
-	}
-	if !slices.Contains(c.Parties, c.ID) {
-		errs = append(errs, fmt.Errorf("Parties does not list this party (ID %d): add it", c.ID))
-	}
-	if slices.Contains(c.Parties, 0) {
-		errs = append(errs, errors.New("Parties contains the ID 0, which is reserved: use IDs from 1"))
-	}
-	if distinct := slices.Compact(c.parties()); len(distinct) < len(c.Parties) {
-		errs = append(errs, errors.New("Parties lists an ID twice: list each party once"))
-	}
+func (c *Config) checkAttach() (errs faults.List) {
+	hasNetwork := len(c.Network.Peers) > 0 || c.Network.Listener != nil
+	errs.AddIf(hasNetwork, "Attach replaces Network: set only one of them")
+
+	errs.Require(slices.Contains(c.Parties, c.ID), "Parties does not list this party (ID %d): add it", c.ID)
+	errs.AddIf(slices.Contains(c.Parties, 0), "Parties contains the ID 0, which is reserved: use IDs from 1")
+	distinct := slices.Compact(c.parties())
+	errs.AddIf(len(distinct) < len(c.Parties), "Parties lists an ID twice: list each party once")
 	return errs
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/internal/onesided"
+	"github.com/raftdv/dv/internal/base/faults"
 )
 
 // maxPath is the maximum length of a Unix socket path, in bytes.
@@ -22,15 +23,11 @@ type Config struct {
 
 // Validate returns an error that lists every invalid field, or nil.
 func (c *Config) Validate() error {
-	errs := []error{onesided.Config{Options: c.Options}.Validate()}
-	if c.Dir == "" {
-		errs = append(errs,
-			errors.New("Dir is empty: set it to the socket directory that the members on this host share"))
-	}
-	if path := socketPath(c.Dir, c.Self); len(path) > maxPath {
-		errs = append(errs, fmt.Errorf("Dir is too long: socket path %q has %d bytes, but the limit is %d",
-			path, len(path), maxPath))
-	}
+	errs := faults.List{onesided.Config{Options: c.Options}.Validate()}
+	errs.AddIf(c.Dir == "", "Dir is empty: set it to the socket directory that the members on this host share")
+	path := socketPath(c.Dir, c.Self)
+	errs.AddIf(len(path) > maxPath, "Dir is too long: socket path %q has %d bytes, but the limit is %d",
+		path, len(path), maxPath)
 
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("shm: invalid configuration: %w", err)

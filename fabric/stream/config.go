@@ -3,11 +3,11 @@ package stream
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"net"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/faults"
 )
 
 // Queue holds the send limits of one lane for one peer.
@@ -138,11 +138,9 @@ func (c Config) withDefaults() Config {
 // Validate returns an error that lists every invalid field of c, or nil if c is valid.
 func (c Config) Validate() error {
 	c = c.withDefaults()
-	var errs []error
+	var errs faults.List
 	fault := func(bad bool, format string, args ...any) {
-		if bad {
-			errs = append(errs, fmt.Errorf("stream: "+format, args...))
-		}
+		errs.AddIf(bad, "stream: "+format, args...)
 	}
 
 	fault(c.Self == 0, "Self must not be 0")

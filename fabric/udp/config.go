@@ -194,17 +194,12 @@ type Session struct {
 
 // Validate returns an error that lists every invalid field of s, or nil if s is valid.
 func (s *Session) Validate() error {
-	var errs []error
-	if !s.Addr.IsValid() || s.Addr.Port() == 0 || s.Addr.Addr().IsUnspecified() {
-		errs = append(errs, fmt.Errorf("invalid peer address %v: must have a specific host and a port", s.Addr))
-	}
+	var errs faults.List
+	isSpecific := s.Addr.IsValid() && s.Addr.Port() != 0 && !s.Addr.Addr().IsUnspecified()
+	errs.Require(isSpecific, "invalid peer address %v: must have a specific host and a port", s.Addr)
 	for name, k := range map[string][]byte{"SendKey": s.SendKey, "RecvKey": s.RecvKey} {
-		if len(k) < minKeyLen {
-			errs = append(errs, fmt.Errorf("%s has %d bytes: must have at least %d", name, len(k), minKeyLen))
-		}
+		errs.AddIf(len(k) < minKeyLen, "%s has %d bytes: must have at least %d", name, len(k), minKeyLen)
 	}
-	if s.SendIndex == 0 || s.RecvIndex == 0 {
-		errs = append(errs, errors.New("SendIndex and RecvIndex must be nonzero random numbers"))
-	}
+	errs.AddIf(s.SendIndex == 0 || s.RecvIndex == 0, "SendIndex and RecvIndex must be nonzero random numbers")
 	return errors.Join(errs...)
 }

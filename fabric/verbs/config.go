@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/internal/onesided"
+	"github.com/raftdv/dv/internal/base/faults"
 )
 
 // Default values of the Device fields.
@@ -117,24 +118,18 @@ func (d Device) withDefaults() Device {
 
 // Validate returns an error that lists every invalid field, or nil.
 func (d Device) Validate() error {
-	var errs []error
+	var errs faults.List
 	d = d.withDefaults()
 
 	validRetries := d.Retries >= 0 && d.Retries <= maxRetries
 	validTimeout := d.Timeout >= 0 && d.Timeout*time.Duration(1+d.Retries) <= maxRetryTime
-	if !validRetries || !validTimeout {
-		errs = append(errs, fmt.Errorf(
-			"invalid timeout %v or retries %d: use at most %d retries, and at most %v for all attempts",
-			d.Timeout, d.Retries, maxRetries, maxRetryTime))
-	}
-	if d.Peers < 0 {
-		errs = append(errs, fmt.Errorf("invalid setting peers=%d: must be at least 1", d.Peers))
-	}
+	errs.Require(validRetries && validTimeout,
+		"invalid timeout %v or retries %d: use at most %d retries, and at most %v for all attempts",
+		d.Timeout, d.Retries, maxRetries, maxRetryTime)
+	errs.AddIf(d.Peers < 0, "invalid setting peers=%d: must be at least 1", d.Peers)
 
 	validMTU := d.MTU >= 256 && d.MTU <= 4096 && d.MTU&(d.MTU-1) == 0
-	if d.MTU != 0 && !validMTU {
-		errs = append(errs, fmt.Errorf("invalid MTU of %d: use 256, 512, 1024, 2048 or 4096", d.MTU))
-	}
+	errs.AddIf(d.MTU != 0 && !validMTU, "invalid MTU of %d: use 256, 512, 1024, 2048 or 4096", d.MTU)
 	return errors.Join(errs...)
 }
 

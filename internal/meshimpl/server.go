@@ -17,6 +17,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh/meshconfig"
+	"github.com/raftdv/dv/internal/base/faults"
 	"github.com/raftdv/dv/internal/base/limit"
 	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/meshimpl/bootstrap"
@@ -182,14 +183,10 @@ func CheckMutualTLS(c meshconfig.Config) error {
 		return nil
 	}
 
-	var errs []error
-	if c.TLS.ClientAuth != tls.RequireAndVerifyClientCert {
-		errs = append(errs, errors.New("anyone could receive the group's messages: "+
-			"set TLS.ClientAuth to RequireAndVerifyClientCert"))
-	}
-	if c.TLS.InsecureSkipVerify || c.TLS.ServerName != "" {
-		errs = append(errs, errors.New("with TLS.InsecureSkipVerify or TLS.ServerName, "+
-			"any certificate holder could impersonate any member: set Verify"))
-	}
+	var errs faults.List
+	errs.Require(c.TLS.ClientAuth == tls.RequireAndVerifyClientCert,
+		"anyone could receive the group's messages: set TLS.ClientAuth to RequireAndVerifyClientCert")
+	errs.AddIf(c.TLS.InsecureSkipVerify || c.TLS.ServerName != "",
+		"with TLS.InsecureSkipVerify or TLS.ServerName, any certificate holder could impersonate any member: set Verify")
 	return errors.Join(errs...)
 }

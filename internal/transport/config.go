@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/netip"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/base/faults"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/meshimpl/reach"
 	"github.com/raftdv/dv/internal/transport/snapshot"
@@ -246,63 +246,42 @@ func (c Config) Validate() error {
 
 // checkLimits checks the durations and sizes.
 func (c *Config) checkLimits() error {
-	var errs []error
+	var errs faults.List
 	checkTimeout := func(name string, d time.Duration) {
-		if d < 0 {
-			errs = append(errs, fmt.Errorf("%s is %v: use a positive duration, or 0 for the default", name, d))
-		}
+		errs.AddIf(d < 0, "%s is %v: use a positive duration, or 0 for the default", name, d)
 	}
 	checkTimeout("SnapshotStallTimeout", c.SnapshotStallTimeout)
 	checkTimeout("ElectionTimeout", c.ElectionTimeout)
 
-	if c.SuspectAfter != 0 && c.SuspectAfter < MinSuspectAfter {
-		errs = append(errs, fmt.Errorf("SuspectAfter is %v: use at least %v, or 0 for the default",
-			c.SuspectAfter, MinSuspectAfter))
-	}
+	errs.AddIf(c.SuspectAfter != 0 && c.SuspectAfter < MinSuspectAfter,
+		"SuspectAfter is %v: use at least %v, or 0 for the default", c.SuspectAfter, MinSuspectAfter)
 
-	if c.SnapshotWindow < minSnapshotWindow {
-		errs = append(errs, fmt.Errorf("SnapshotWindow is %d: use at least %d bytes",
-			c.SnapshotWindow, minSnapshotWindow))
-	}
-	if c.ProposalQueue < 1 {
-		errs = append(errs, fmt.Errorf("ProposalQueue is %d: use at least 1", c.ProposalQueue))
-	}
+	errs.AddIf(c.SnapshotWindow < minSnapshotWindow,
+		"SnapshotWindow is %d: use at least %d bytes", c.SnapshotWindow, minSnapshotWindow)
+	errs.AddIf(c.ProposalQueue < 1, "ProposalQueue is %d: use at least 1", c.ProposalQueue)
 	return errors.Join(errs...)
 }
 
 // checkFeatures checks the modes, and that each enabled feature has what it requires.
 func (c *Config) checkFeatures() error {
-	var errs []error
-	if c.Delivery > DeliveryOrdered {
-		errs = append(errs, fmt.Errorf("Delivery is %v: use direct or ordered", c.Delivery))
-	}
-	if c.Delivery == DeliveryOrdered && (c.Members == nil || c.ViewFile == "") {
-		errs = append(errs, errors.New(
-			"DeliveryOrdered requires the group membership protocol: set Members and ViewFile"))
-	}
+	var errs faults.List
+	errs.AddIf(c.Delivery > DeliveryOrdered, "Delivery is %v: use direct or ordered", c.Delivery)
+	errs.AddIf(c.Delivery == DeliveryOrdered && (c.Members == nil || c.ViewFile == ""),
+		"DeliveryOrdered requires the group membership protocol: set Members and ViewFile")
 
-	if c.Elections > ElectionsOn {
-		errs = append(errs, fmt.Errorf("Elections is %v: use off, observe or on", c.Elections))
-	}
+	errs.AddIf(c.Elections > ElectionsOn, "Elections is %v: use off, observe or on", c.Elections)
 	if c.Elections != ElectionsOff && c.Members == nil {
 		errs = append(errs, errNoMembers)
 	}
 
 	countsVoters := c.QuorumReads || c.EarlyCommit || c.ConfirmLeader
-	if countsVoters && c.Members == nil {
-		errs = append(errs, errors.New(
-			"the options QuorumReads, EarlyCommit and ConfirmLeader require Config.Members to be set"))
-	}
+	errs.AddIf(countsVoters && c.Members == nil,
+		"the options QuorumReads, EarlyCommit and ConfirmLeader require Config.Members to be set")
 
-	if c.Health != nil && (c.Members == nil || c.LogDir == "") {
-		errs = append(errs, errors.New("the option Health requires Config.Members and Config.LogDir to be set"))
-	}
+	errs.AddIf(c.Health != nil && (c.Members == nil || c.LogDir == ""),
+		"the option Health requires Config.Members and Config.LogDir to be set")
 
-	if c.Audit && c.Members == nil {
-		errs = append(errs, errors.New("the option Audit requires Config.Members"))
-	}
-	if c.StrictAudit && !c.Audit {
-		errs = append(errs, errors.New("the option StrictAudit requires Config.Audit"))
-	}
+	errs.AddIf(c.Audit && c.Members == nil, "the option Audit requires Config.Members")
+	errs.AddIf(c.StrictAudit && !c.Audit, "the option StrictAudit requires Config.Audit")
 	return errors.Join(errs...)
 }

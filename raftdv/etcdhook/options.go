@@ -15,6 +15,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/verbs"
+	"github.com/raftdv/dv/internal/base/faults"
 	"github.com/raftdv/dv/internal/etcd/environ"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -310,7 +311,7 @@ func FromConfigFile(text []byte) (Settings, error) {
 		return s, fmt.Errorf("parse: %w", err)
 	}
 
-	var errs []error
+	var errs faults.List
 	seen := map[string]bool{}
 	for _, top := range file {
 		if urls, ok := top.Value.(string); ok && top.Key == listenKey && urls != "" {
@@ -328,9 +329,7 @@ func FromConfigFile(text []byte) (Settings, error) {
 		}
 
 		settings, ok := top.Value.(yaml.MapSlice)
-		if !ok {
-			errs = append(errs, fmt.Errorf("%s: is %T: write a map of settings", fileKey, top.Value))
-		}
+		errs.Require(ok, "%s: is %T: write a map of settings", fileKey, top.Value)
 		for _, item := range settings {
 			errs = append(errs, s.setFromFile(item, seen))
 		}

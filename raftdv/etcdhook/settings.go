@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh/meshconfig"
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/fabric/verbs"
+	"github.com/raftdv/dv/internal/base/faults"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -221,26 +222,20 @@ func oneOf[T ~string](name string, got T, valid ...T) error {
 }
 
 func validFeatures(features []Feature) error {
-	var errs []error
+	var errs faults.List
 	for _, f := range features {
-		if !slices.Contains(knownFeatures, f) {
-			errs = append(errs, fmt.Errorf("dv-disable: %q is unknown: list any of %s; "+
-				"other features have flags of their own, such as dv-audit=off", f, joinList(knownFeatures)))
-		}
+		errs.Require(slices.Contains(knownFeatures, f), "dv-disable: %q is unknown: list any of %s; "+
+			"other features have flags of their own, such as dv-audit=off", f, joinList(knownFeatures))
 	}
 	return errors.Join(errs...)
 }
 
 func validFabrics(names []string) error {
-	var errs []error
+	var errs faults.List
 	for i, n := range names {
-		if !slices.Contains(knownFabrics, n) {
-			errs = append(errs, fmt.Errorf("dv-fabrics: %q is unknown: list any of %s",
-				n, strings.Join(knownFabrics, ", ")))
-		}
-		if slices.Contains(names[:i], n) {
-			errs = append(errs, fmt.Errorf("dv-fabrics: %q is listed twice: name it once", n))
-		}
+		errs.Require(slices.Contains(knownFabrics, n), "dv-fabrics: %q is unknown: list any of %s",
+			n, strings.Join(knownFabrics, ", "))
+		errs.AddIf(slices.Contains(names[:i], n), "dv-fabrics: %q is listed twice: name it once", n)
 	}
 	return errors.Join(errs...)
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/base/faults"
 	core "github.com/raftdv/dv/internal/core/multiraft"
 	"github.com/raftdv/dv/internal/transport/datadir"
 	"github.com/raftdv/dv/internal/transport/raftlog"
@@ -236,17 +237,11 @@ func (c *Config) core(incarnation uint64) core.Config {
 // validate returns an error that lists every problem of c.
 func (c *Config) validate() error {
 	coreConfig := c.core(1) // The incarnation is not known until the directory is locked.
-	errs := []error{coreConfig.Validate(), c.Network.Validate()}
-	if c.Dir == "" {
-		errs = append(errs, errors.New("Config.Dir is empty: set a directory that is kept across restarts"))
-	}
-	if c.RetryTimeout < 0 {
-		errs = append(errs, errors.New("RetryTimeout is negative: use a positive duration, or 0 for the default"))
-	}
-	if c.SnapshotRate < minSnapshotRate {
-		errs = append(errs, fmt.Errorf("SnapshotRate is %d: use at least %d bytes per second",
-			c.SnapshotRate, minSnapshotRate))
-	}
+	errs := faults.List{coreConfig.Validate(), c.Network.Validate()}
+	errs.AddIf(c.Dir == "", "Config.Dir is empty: set a directory that is kept across restarts")
+	errs.AddIf(c.RetryTimeout < 0, "RetryTimeout is negative: use a positive duration, or 0 for the default")
+	errs.AddIf(c.SnapshotRate < minSnapshotRate, "SnapshotRate is %d: use at least %d bytes per second",
+		c.SnapshotRate, minSnapshotRate)
 	return errors.Join(errs...)
 }
 

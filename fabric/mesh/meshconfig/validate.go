@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/fabric/verbs"
+	"github.com/raftdv/dv/internal/base/faults"
 )
 
 // Validate returns an error that lists every problem of c and how to fix it. It accesses neither
@@ -27,18 +28,14 @@ func (c Config) Validate() error {
 }
 
 func (c *Config) checkPeers() error {
-	var errs []error
-	if c.Verify != nil && (c.TLS == nil || c.TLS.ClientAuth == tls.NoClientCert) {
-		errs = append(errs, errors.New("Verify needs the certificates of both ends: set TLS and TLS.ClientAuth"))
-	}
+	var errs faults.List
+	isMutual := c.TLS != nil && c.TLS.ClientAuth != tls.NoClientCert
+	errs.AddIf(c.Verify != nil && !isMutual, "Verify needs the certificates of both ends: set TLS and TLS.ClientAuth")
 
 	for _, id := range slices.Sorted(maps.Keys(c.Peers)) {
-		if id == 0 {
-			errs = append(errs, errors.New("Peers contains the ID 0, which is reserved: use IDs from 1"))
-		}
-		if _, err := c.ParseURL(c.Peers[id]); err != nil {
-			errs = append(errs, fmt.Errorf("Peers[%d]: %w", id, err))
-		}
+		errs.AddIf(id == 0, "Peers contains the ID 0, which is reserved: use IDs from 1")
+		_, err := c.ParseURL(c.Peers[id])
+		errs.AddIf(err != nil, "Peers[%d]: %w", id, err)
 	}
 	return errors.Join(errs...)
 }
@@ -73,22 +70,16 @@ func isHostPort(address string) bool {
 }
 
 func (c *Config) checkFabrics() error {
-	var errs []error
+	var errs faults.List
+	known := KnownFabrics()
 	for i, name := range c.Fabrics {
-		if !slices.Contains(KnownFabrics(), name) {
-			errs = append(errs, fmt.Errorf("Fabrics: unknown fabric %q: use any of %v", name, KnownFabrics()))
-		}
-		if slices.Contains(c.Fabrics[:i], name) {
-			errs = append(errs, fmt.Errorf("Fabrics: %q is listed twice", name))
-		}
+		errs.Require(slices.Contains(known, name), "Fabrics: unknown fabric %q: use any of %v", name, known)
+		errs.AddIf(slices.Contains(c.Fabrics[:i], name), "Fabrics: %q is listed twice", name)
 	}
 
-	if c.AdvertiseUDP != "" && !isHostPort(c.AdvertiseUDP) {
-		errs = append(errs, fmt.Errorf("AdvertiseUDP is %q: use host:port", c.AdvertiseUDP))
-	}
-	if c.Priority < 0 || c.Priority > udp.MaxPriority {
-		errs = append(errs, fmt.Errorf("Priority is %d: use 0 to %d", c.Priority, udp.MaxPriority))
-	}
+	errs.AddIf(c.AdvertiseUDP != "" && !isHostPort(c.AdvertiseUDP), "AdvertiseUDP is %q: use host:port", c.AdvertiseUDP)
+	errs.AddIf(c.Priority < 0 || c.Priority > udp.MaxPriority, "Priority is %d: use 0 to %d",
+		c.Priority, udp.MaxPriority)
 
 	if err := c.RDMA.Validate(); err != nil {
 		errs = append(errs, fmt.Errorf("RDMA: %w", err))
@@ -118,16 +109,13 @@ func (c *Config) checkShm() error {
 }
 
 func (c *Config) checkTimeouts() error {
-	check := func(name string, d time.Duration) error {
-		if d < 0 {
-			return fmt.Errorf("%s is %v: use a positive duration, or 0 for the default", name, d)
-		}
-		return nil
+	var errs faults.List
+	check := func(name string, d time.Duration) {
+		errs.AddIf(d < 0, "%s is %v: use a positive duration, or 0 for the default", name, d)
 	}
 
-	return errors.Join(
-		check("ControlTimeout", c.ControlTimeout),
-		check("AckTimeout", c.AckTimeout),
-		check("RetryInterval", c.RetryInterval),
-	)
+	check("ControlTimeout", c.ControlTimeout)
+	check("AckTimeout", c.AckTimeout)
+	check("RetryInterval", c.RetryInterval)
+	return errors.Join(errs...)
 }
