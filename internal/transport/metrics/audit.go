@@ -23,10 +23,6 @@ var (
 )
 
 func (m *Transport) collectAudit(e emitter) {
-	if m.cfg.Audit == nil {
-		return
-	}
-
 	state, members := m.cfg.Audit()
 	if state == nil {
 		return // The audit is disabled.

@@ -23,9 +23,6 @@ var (
 )
 
 func (m *Transport) collectDataCheck(e emitter) {
-	if m.cfg.DataCheck == nil {
-		return
-	}
 	d, members := m.cfg.DataCheck()
 	if d == nil {
 		return

@@ -16,7 +16,7 @@ func TestDataFindingsAreExported(t *testing.T) {
 		return &status.DataCheck{ComparedIndex: 7, ScrubPasses: 3, Findings: findings}, []fabric.MemberID{1, 2}
 	}
 	reg := prometheus.NewRegistry()
-	m, err := New(Config{Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, DataCheck: data})
+	m, err := newWithSources(Config{Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, DataCheck: data})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,10 +25,6 @@ type Disk struct {
 }
 
 func (m *Transport) collectDisks(e emitter) {
-	if m.cfg.Disks == nil {
-		return
-	}
-
 	for _, d := range m.cfg.Disks() {
 		label := d.Member.String()
 		e.count(descDiskRollbacks, d.Rollbacks, label)

@@ -102,9 +102,6 @@ type EventCount struct {
 }
 
 func (m *Transport) collectElections(e emitter) {
-	if m.cfg.Elections == nil {
-		return
-	}
 	for _, h := range m.elections.all() {
 		h.Collect(e.ch)
 	}

@@ -48,10 +48,6 @@ var (
 const millisPerSecond = 1000
 
 func (m *Transport) collectHealth(e emitter) {
-	if m.cfg.Health == nil {
-		return
-	}
-
 	h := m.cfg.Health()
 	if h == nil || len(h.Members) == 0 {
 		return

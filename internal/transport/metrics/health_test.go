@@ -15,7 +15,7 @@ import (
 func exportHealth(t *testing.T, h *status.Health) *prometheus.Registry {
 	t.Helper()
 	reg := prometheus.NewPedanticRegistry()
-	m, err := New(Config{
+	m, err := newWithSources(Config{
 		Registry: reg,
 		Local:    1,
 		Links:    func(func(string, fabric.StatsReporter)) {},

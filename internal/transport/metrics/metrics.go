@@ -26,8 +26,7 @@ type Config struct {
 	// Links is called only while there are peers.
 	Links LinkSource
 
-	// The remaining sources are optional. The corresponding metrics are omitted if a function is nil, or
-	// if it returns nil or false.
+	// The remaining sources must not be nil. The metrics of a source are omitted if it returns nil or false.
 	Health    func() *status.Health
 	Elections func() (Elections, bool)
 	Order     func() Order

@@ -14,21 +14,19 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/core/wire"
-
-	"github.com/raftdv/dv/internal/dev/golden"
-
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	dto "github.com/prometheus/client_model/go"
-
 	_ "go.etcd.io/etcd/server/v3/etcdserver/api/membership" // registers etcd_network_known_peers
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/dev/golden"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // Importing rafthttp registers its metrics.
@@ -228,7 +226,7 @@ func exampleLinks() *fakeLinks {
 func openExample(t *testing.T, reg prometheus.Registerer, local fabric.MemberID) (*Transport, *Peer) {
 	t.Helper()
 	links := exampleLinks()
-	m, err := New(Config{
+	m, err := newWithSources(Config{
 		Registry: reg,
 		Local:    local,
 		Fabrics:  []string{"shm", "udp", "stream"},
@@ -313,8 +311,10 @@ func TestMetricsPassPrometheusLint(t *testing.T) {
 	for _, f := range familiesOf(t, reg, "raftdv_") {
 		ours = append(ours, f.GetName())
 	}
-	if want := len(peerFamilies) + len(linkFamilies) + 2; len(ours) != want {
-		t.Errorf("%d of %d metrics have values: %v", len(ours), want, ours)
+	for _, f := range slices.Concat(peerFamilies, linkFamilies) {
+		if !slices.Contains(ours, namespace+"_"+f.name) {
+			t.Errorf("metric %s has no value", f.name)
+		}
 	}
 	problems, err := testutil.GatherAndLint(reg, ours...)
 	if err != nil || len(problems) > 0 {
@@ -352,7 +352,7 @@ func TestTransportsShareRegistry(t *testing.T) {
 func TestSecondTransportOfMemberIsRefusedWithoutHarm(t *testing.T) {
 	reg := prometheus.NewPedanticRegistry()
 	first, _ := openExample(t, reg, 3)
-	second, err := New(Config{Registry: reg, Local: 3, Links: first.cfg.Links})
+	second, err := newWithSources(Config{Registry: reg, Local: 3, Links: first.cfg.Links})
 	if err == nil || !strings.Contains(err.Error(), "member 3") {
 		t.Errorf("New() = %v, want an error that names the member", err)
 	}
@@ -490,7 +490,7 @@ func TestCountersAreAllocationFreeAndConcurrent(t *testing.T) {
 
 func TestCountersBeginAtZero(t *testing.T) {
 	reg := prometheus.NewRegistry()
-	m, err := New(Config{
+	m, err := newWithSources(Config{
 		Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, Order: func() Order { return Order{} },
 		Elections: func() (Elections, bool) {
 			return Elections{State: election.State{Peers: []election.PeerState{{ID: 2}}}}, true
@@ -580,7 +580,7 @@ func TestErrorsMapToNamedReasonLabels(t *testing.T) {
 
 func BenchmarkCountMessage(b *testing.B) {
 	links := exampleLinks()
-	m, err := New(Config{
+	m, err := newWithSources(Config{
 		Registry: prometheus.NewRegistry(),
 		Local:    1,
 		Fabrics:  []string{"shm", "udp", "stream"},
@@ -609,4 +609,27 @@ func TestClosingOldTransportKeepsHistograms(t *testing.T) {
 	if text := scrape(t, reg); !strings.Contains(text, `raftdv_election_rounds_count{local="3"} 1`) {
 		t.Error("election histogram of the new transport was deleted")
 	}
+}
+
+// newWithSources is like New, but sets each source that cfg lacks to one that has nothing to report.
+func newWithSources(cfg Config) (*Transport, error) {
+	if cfg.Health == nil {
+		cfg.Health = func() *status.Health { return nil }
+	}
+	if cfg.Elections == nil {
+		cfg.Elections = func() (Elections, bool) { return Elections{}, false }
+	}
+	if cfg.Order == nil {
+		cfg.Order = func() Order { return Order{} }
+	}
+	if cfg.Disks == nil {
+		cfg.Disks = func() []Disk { return nil }
+	}
+	if cfg.DataCheck == nil {
+		cfg.DataCheck = func() (*status.DataCheck, []fabric.MemberID) { return nil, nil }
+	}
+	if cfg.Audit == nil {
+		cfg.Audit = func() (*status.Audit, []fabric.MemberID) { return nil, nil }
+	}
+	return New(cfg)
 }

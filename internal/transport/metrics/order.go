@@ -110,9 +110,6 @@ type OrderPeer struct {
 }
 
 func (m *Transport) collectOrder(e emitter) {
-	if m.cfg.Order == nil {
-		return
-	}
 	f := m.cfg.Order()
 	collectDelivery(e, &f.Delivery)
 

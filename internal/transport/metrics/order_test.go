@@ -26,7 +26,7 @@ func TestOrderedDeliveryMetricsAreExported(t *testing.T) {
 			Peers: []OrderPeer{{"2", true, false}, {"3", false, true}},
 		}
 	}
-	m, err := New(Config{Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, Order: order})
+	m, err := newWithSources(Config{Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, Order: order})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestDiskRollbackMetricsAreExported(t *testing.T) {
 	disks := func() []Disk {
 		return []Disk{{Member: 1}, {Member: 2, Rollbacks: 3, Lost: 101, Unrecovered: true}}
 	}
-	m, err := New(Config{Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, Disks: disks})
+	m, err := newWithSources(Config{Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, Disks: disks})
 	if err != nil {
 		t.Fatal(err)
 	}
