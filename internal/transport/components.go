@@ -74,7 +74,6 @@ func (t *Transport) assemble() {
 	e.cfg.Network.ClusterID = uint64(t.ClusterID)
 	e.lg = e.cfg.Network.Logger
 	e.localID = t.ID
-	e.clusterID = t.ClusterID
 	e.raft = t.Raft
 	e.started = time.Now()
 	e.ctx, e.cancel = context.WithCancel(context.Background())
@@ -112,7 +111,7 @@ func (t *Transport) assemble() {
 	t.sender = sender{env: e, inner: t.inner, ports: ports, peers: peers, driver: driver, snapshots: &t.snapshots}
 	t.fallback = fallback{env: e, inner: t.inner, peers: peers, stepper: &t.stepper, urls: t.URLs}
 	t.requests.init(e, peers, driver)
-	t.router = router{env: e, ports: ports, peers: peers, driver: driver, notifier: &t.notifier, requests: &t.requests}
+	t.router = router{env: e, ports: ports, driver: driver, notifier: &t.notifier, requests: &t.requests}
 
 	t.elections = electionTracker{env: e, notifier: &t.notifier}
 	t.elections.record.init()

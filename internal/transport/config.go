@@ -137,8 +137,8 @@ type Config struct {
 	DataCheck DataCheckSource
 	// OnDuplicate, if not nil, is called when an older process with this member's ID responds at
 	// one of the member's peer URLs, which means that the data directory was copied. KnownURLs
-	// returns the URLs to check, that is, those by which the other members know this member. The
-	// default is Transport.URLs.
+	// returns the URLs to check, that is, those by which the other members know this member. It
+	// must be set if OnDuplicate is.
 	OnDuplicate func(url string)
 	KnownURLs   func() types.URLs
 

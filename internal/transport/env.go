@@ -18,7 +18,6 @@ type env struct {
 	cfg         Config // with defaults applied
 	lg          *slog.Logger
 	localID     types.ID
-	clusterID   types.ID
 	incarnation uint64
 	started     time.Time
 	raft        Raft

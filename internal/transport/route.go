@@ -21,7 +21,6 @@ import (
 type router struct {
 	*env
 	ports    *portSet
-	peers    *peerSet
 	driver   *driver
 	notifier *notifier
 	requests *requestRouter

@@ -147,13 +147,8 @@ func (st *stepper) enqueueOrDrop(f engine.ForwardedProposal) {
 	}
 }
 
-// enqueue queues a proposal for runProposals, and passes any other message to raft at once.
+// enqueue queues a proposal for runProposals.
 func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
-	if m.GetType() != raftpb.MsgProp {
-		st.stepOne(p, m)
-		return nil
-	}
-
 	if st.cfg.ProposalQueued != nil {
 		st.cfg.ProposalQueued(m.Entries)
 	}

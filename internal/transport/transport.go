@@ -111,12 +111,7 @@ func (t *Transport) open() error {
 // findDuplicate calls Config.OnDuplicate if another process with this member's ID responds at one
 // of its URLs.
 func (t *Transport) findDuplicate() {
-	urls := t.URLs
-	if t.cfg.KnownURLs != nil {
-		urls = t.cfg.KnownURLs()
-	}
-
-	if url := t.links.FindDuplicate(urls); url != "" {
+	if url := t.links.FindDuplicate(t.cfg.KnownURLs()); url != "" {
 		t.cfg.OnDuplicate(url)
 	}
 }

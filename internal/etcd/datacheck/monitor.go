@@ -31,7 +31,6 @@ const requestLookback = 32
 
 // Server is the patched etcd server.
 type Server interface {
-	MemberID() types.ID
 	Leader() types.ID
 	Cluster() api.Cluster
 	AppliedIndex() uint64

@@ -181,7 +181,9 @@ func TestEvidenceAgainstCertificateExposesNoMemberAfterRestart(t *testing.T) {
 		Packets: []audit.Packet{{Peer: 3, Body: accusation.Bytes()}},
 	}
 	for _, f := range s.step(in).Findings {
-		s.save(f.Evidence)
+		if f.Evidence != nil {
+			s.save(f.Evidence)
+		}
 	}
 	if got := len(s.files()); got != maxFiles+1 {
 		t.Fatalf("%d evidence files, want one in addition to the %d against members", got, maxFiles)

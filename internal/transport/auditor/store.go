@@ -80,7 +80,7 @@ func (s *Service) makeRoom(e *audit.Evidence) error {
 
 // save writes e to disk and returns the path of the file, or "" if nothing was written.
 func (s *Service) save(e *audit.Evidence) string {
-	if e == nil || s.cfg.Dir == "" {
+	if s.cfg.Dir == "" {
 		return ""
 	}
 
