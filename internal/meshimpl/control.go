@@ -38,23 +38,7 @@ type PeerHandler interface {
 }
 
 // A Process describes one incarnation of a peer, as it announced itself in a handshake.
-type Process struct {
-	Incarnation uint64
-	// Features is zero unless Proven is true.
-	Features uint64
-	// Proven is true if the process has answered, or has proved in its dial that it owns the peer's URL.
-	// Otherwise Incarnation only tells who claims to receive this member's frames.
-	Proven bool
-	// Answered is true if the process responded at the peer's URL, directly or through a relay.
-	// Otherwise it dialed this member, which any client can do in the peer's name.
-	Answered bool
-	// Newest is the peer's newest incarnation. It equals Incarnation unless a newer process is
-	// connected or has dialed this member.
-	Newest uint64
-	// Disowned is true if an earlier dialer with a higher incarnation turned out to be an impostor
-	// or to have exited. The handler must discard any state from that dialer.
-	Disowned bool
-}
+type Process = bootstrap.Process
 
 // PeerHandler.Failed may report errors that wrap these.
 var (
@@ -75,7 +59,7 @@ func Incompatible(err error) bool { return bootstrap.Incompatible(err) }
 type controlHandler struct{ peer *Peer }
 
 func (h controlHandler) Handshake(process bootstrap.Process) {
-	h.peer.handler.Handshake(Process(process))
+	h.peer.handler.Handshake(process)
 	if process.Disowned {
 		h.peer.resetPorts()
 	}

@@ -40,26 +40,13 @@ type LinksConfig struct {
 	// ListenerFailed is called if that default server can accept no more connections.
 	ListenerFailed func(error)
 	// Membership decides about members that are not peers. By default they are refused.
-	Membership Membership
+	Membership bootstrap.Membership
 	// HasFallback means that the program has another way to reach its peers, so that NewLinks
 	// succeeds even if none of Config.Fabrics can be opened. Control and bulk streams then wait for acks
 	// for at least Server.ReadTimeout, so that the fallback needs no standing connections.
 	HasFallback bool
 	// Checked is called after each periodic check of the peers, at least four times a second.
 	Checked func()
-}
-
-// Membership lets a program whose members change take part in handshakes. Its methods are called
-// concurrently, and may block briefly.
-type Membership interface {
-	// IsRemoved reports whether a member has been removed for good. Its dials are refused with that
-	// reason.
-	IsRemoved(id fabric.MemberID) bool
-	// DialedByUnknown reports a refused dial by a member that is not a peer. The arguments are
-	// unverified claims. The member will dial again.
-	DialedByUnknown(id fabric.MemberID, urls []string)
-	// ReportedRemoved is called when a peer responds that this member has been removed.
-	ReportedRemoved()
 }
 
 // Links opens a member's fabrics, and keeps an authenticated link to each peer on each of them. It
@@ -254,11 +241,7 @@ func (l *Links) allPeers() []*Peer {
 func (l *Links) FindDuplicate(urls []url.URL) string { return l.local.FindDuplicate(urls) }
 
 // RelayStats counts the connections that a member relays for other members.
-type RelayStats struct {
-	Open  int
-	Made  uint64 // connections opened since the start
-	Bytes uint64 // bytes forwarded by connections that have closed
-}
+type RelayStats = bootstrap.RelayStats
 
 // RelayStats returns the statistics of the connections that this member relays.
-func (l *Links) RelayStats() RelayStats { return RelayStats(l.local.RelayStats()) }
+func (l *Links) RelayStats() RelayStats { return l.local.RelayStats() }

@@ -58,7 +58,7 @@ func (t *Transport) fail(err error) {
 	chans.Offer(t.ErrorC, err) // If the channel is full, an error has already been reported.
 }
 
-// admission implements meshimpl.Membership with raft's configuration.
+// admission implements bootstrap.Membership with raft's configuration.
 type admission struct{ t *Transport }
 
 func (a admission) IsRemoved(id fabric.MemberID) bool { return a.t.raft.IsIDRemoved(uint64(id)) }

@@ -69,10 +69,16 @@ type Config struct {
 	Membership Membership
 }
 
-// Membership is described in package meshimpl.
+// Membership lets a program whose members change take part in handshakes. Its methods are called
+// concurrently, and may block briefly.
 type Membership interface {
+	// IsRemoved reports whether a member has been removed for good. Its dials are refused with that
+	// reason.
 	IsRemoved(id fabric.MemberID) bool
+	// DialedByUnknown reports a refused dial by a member that is not a peer. The arguments are
+	// unverified claims. The member will dial again.
 	DialedByUnknown(id fabric.MemberID, urls []string)
+	// ReportedRemoved is called when a peer responds that this member has been removed.
 	ReportedRemoved()
 }
 

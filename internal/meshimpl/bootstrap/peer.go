@@ -41,14 +41,23 @@ type Handler interface {
 	Relays() (direct bool, relays []fabric.MemberID)
 }
 
-// Process is described in package meshimpl.
+// A Process describes one incarnation of a peer, as it announced itself in a handshake.
 type Process struct {
 	Incarnation uint64
-	Features    uint64
-	Proven      bool
-	Answered    bool
-	Newest      uint64
-	Disowned    bool
+	// Features is zero unless Proven is true.
+	Features uint64
+	// Proven is true if the process has answered, or has proved in its dial that it owns the peer's URL.
+	// Otherwise Incarnation only tells who claims to receive this member's frames.
+	Proven bool
+	// Answered is true if the process responded at the peer's URL, directly or through a relay.
+	// Otherwise it dialed this member, which any client can do in the peer's name.
+	Answered bool
+	// Newest is the peer's newest incarnation. It equals Incarnation unless a newer process is
+	// connected or has dialed this member.
+	Newest uint64
+	// Disowned is true if an earlier dialer with a higher incarnation turned out to be an impostor
+	// or to have exited. The handler must discard any state from that dialer.
+	Disowned bool
 }
 
 // A Peer manages the control streams between this member and one other member. It is safe for
