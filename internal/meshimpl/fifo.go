@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/meshimpl/reach"
 )
 
 // This file keeps the frames of fabric.ClassFIFO in order when a route changes. Each fabric keeps
@@ -212,34 +211,6 @@ type fifoReceiver struct {
 	incarnation uint64
 	delivered   [fabric.Lanes]uint64 // number of the last frame
 	progress    chan struct{}        // closed at the next delivery; nil if nobody waits
-}
-
-// formerReceivers holds the fifoReceivers of the last reach.MaxFormer removed peers, oldest first. A
-// peer does not know that it was removed and added again, and may name a frame from before.
-type formerReceivers []formerReceiver
-
-type formerReceiver struct {
-	id       fabric.MemberID
-	receiver *fifoReceiver
-}
-
-func (f *formerReceivers) put(id fabric.MemberID, r *fifoReceiver) {
-	if len(*f) == reach.MaxFormer {
-		*f = slices.Delete(*f, 0, 1)
-	}
-	*f = append(*f, formerReceiver{id: id, receiver: r})
-}
-
-// take returns and forgets the receiver of a removed peer. For any other peer it returns a new one.
-func (f *formerReceivers) take(id fabric.MemberID) *fifoReceiver {
-	i := slices.IndexFunc(*f, func(r formerReceiver) bool { return r.id == id })
-	if i < 0 {
-		return new(fifoReceiver)
-	}
-
-	r := (*f)[i].receiver
-	*f = slices.Delete(*f, i, i+1)
-	return r
 }
 
 // deliverFIFO passes a FIFO frame to the handler when its turn has come.

@@ -76,9 +76,11 @@ type Links struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu      sync.Mutex // guards the fields below
-	peers   map[fabric.MemberID]*Peer
-	removed removedPeers
+	mu    sync.Mutex // guards the fields below
+	peers map[fabric.MemberID]*Peer
+	// A program may remove all peers and add them again, for example after a snapshot. With new tokens, the
+	// member would reject each peer until both sides had redialed, and could not use relays in the meantime.
+	removed removedPeers[bootstrap.Tokens]
 }
 
 // NewLinks opens the listener and the fabrics. It adds no peers. A fabric that cannot be opened is

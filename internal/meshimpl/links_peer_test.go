@@ -143,7 +143,7 @@ func TestReaddedPeerKeepsItsTokens(t *testing.T) {
 }
 
 func TestTokensOfRemovedPeersAreBounded(t *testing.T) {
-	var r removedPeers
+	var r removedPeers[bootstrap.Tokens]
 	for id := range fabric.MemberID(3 * reach.MaxFormer) {
 		r.put(id, bootstrap.Tokens{})
 		r.put(id, bootstrap.Tokens{})

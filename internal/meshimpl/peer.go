@@ -322,32 +322,30 @@ func (p *Peer) linkStats(f *Fabric, up bool) fabric.LinkStats {
 // Wire returns PeerState.Wire without calling the handler.
 func (p *Peer) Wire() int { return p.control.State().Wire }
 
-// removedPeers remembers the tokens of the last reach.MaxFormer removed peers, oldest first. A program
-// may remove all peers and add them again, for example after a snapshot. With new tokens, the member
-// would reject each peer until both sides had redialed, and could not use relays in the meantime.
-type removedPeers []removedPeer
+// removedPeers remembers a value for each of the last reach.MaxFormer removed peers, oldest first.
+type removedPeers[T any] []removedPeer[T]
 
-type removedPeer struct {
-	id     fabric.MemberID
-	tokens bootstrap.Tokens
+type removedPeer[T any] struct {
+	id    fabric.MemberID
+	value T
 }
 
-func (r *removedPeers) put(id fabric.MemberID, tokens bootstrap.Tokens) {
+func (r *removedPeers[T]) put(id fabric.MemberID, value T) {
 	r.take(id)
 	if len(*r) == reach.MaxFormer {
 		*r = slices.Delete(*r, 0, 1)
 	}
-	*r = append(*r, removedPeer{id: id, tokens: tokens})
+	*r = append(*r, removedPeer[T]{id: id, value: value})
 }
 
-// take returns and forgets the tokens of a peer.
-func (r *removedPeers) take(id fabric.MemberID) (tokens bootstrap.Tokens, ok bool) {
-	i := slices.IndexFunc(*r, func(p removedPeer) bool { return p.id == id })
+// take returns and forgets the value of a peer.
+func (r *removedPeers[T]) take(id fabric.MemberID) (value T, ok bool) {
+	i := slices.IndexFunc(*r, func(p removedPeer[T]) bool { return p.id == id })
 	if i < 0 {
-		return bootstrap.Tokens{}, false
+		return value, false
 	}
 
-	tokens = (*r)[i].tokens
+	value = (*r)[i].value
 	*r = slices.Delete(*r, i, i+1)
-	return tokens, true
+	return value, true
 }

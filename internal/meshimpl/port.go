@@ -33,10 +33,11 @@ type Port struct {
 	// Locks are acquired in this order: peersMu, rows.mu or fifo.mu, and last mu. Only peersMu is ever
 	// held while the handler runs.
 	peersMu sync.Mutex // serializes AddPeer, RemovePeer and Close, and guards former
-	former  formerReceivers
-	peers   atomic.Pointer[map[fabric.MemberID]*portPeer]
-	rows    rowPublisher
-	fifo    fifoSender
+	// A peer does not know that it was removed and added again, and may name a frame from before.
+	former removedPeers[*fifoReceiver]
+	peers  atomic.Pointer[map[fabric.MemberID]*portPeer]
+	rows   rowPublisher
+	fifo   fifoSender
 
 	broadcast chan struct{} // asks run to send the row to all peers; capacity 1
 
@@ -152,7 +153,11 @@ func (p *Port) AddPeer(id fabric.MemberID, peerURL string, alternatives ...strin
 		return nil
 	}
 
-	peer := &portPeer{port: p, id: id, received: p.former.take(id)}
+	received, ok := p.former.take(id)
+	if !ok {
+		received = new(fifoReceiver)
+	}
+	peer := &portPeer{port: p, id: id, received: received}
 	peer.route.Store(reach.None)
 	peer.links = p.links.NewPeer(id, urls, peer)
 
