@@ -40,7 +40,7 @@ type Barrier struct {
 
 	mu      sync.Mutex // guards the fields below
 	table   *table
-	changed chan struct{} // closed when the table changes; nil if nobody waits
+	changed chans.Broadcast // woken when the table changes
 }
 
 // Open starts a party at phase 0, and connects it to the others in the background. It fails if cfg is
@@ -184,10 +184,7 @@ func (b *Barrier) update(change func(*table)) {
 	defer b.mu.Unlock()
 
 	change(b.table)
-	if b.changed != nil {
-		close(b.changed)
-		b.changed = nil
-	}
+	b.changed.Wake()
 }
 
 // publish sends the local party's row to the others, unless the port has it already. It does nothing
@@ -220,10 +217,7 @@ func (b *Barrier) await(ctx context.Context, phase int64, awaited condition) err
 		missing := b.table.missing(awaited)
 		closing := b.table.stage() != stageOpen
 		abandoned := b.table.isAbandoned(phase)
-		if b.changed == nil {
-			b.changed = make(chan struct{})
-		}
-		changed := b.changed
+		changed := b.changed.Next()
 		b.mu.Unlock()
 
 		switch {

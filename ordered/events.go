@@ -98,7 +98,7 @@ type eventQueue struct {
 	// All messages with a timestamp after joined and up to passed have been added to the queue.
 	joined  fabric.Timestamp
 	passed  fabric.Timestamp
-	changed chan struct{} // closed when passed or the list changes; nil if there are no waiters
+	changed chans.Broadcast // woken when passed or the list changes
 }
 
 func (q *eventQueue) init(most int) {
@@ -198,7 +198,7 @@ func (q *eventQueue) noteCallback() {
 		next = &q.list[0]
 	}
 	if q.restoring {
-		q.notifyChanged()
+		q.changed.Wake()
 	}
 
 	q.counts.inCallback = next.callback != nil
@@ -216,7 +216,7 @@ func (q *eventQueue) pop() (e event, drained bool) {
 	}
 	drained = q.counts.add(&e, -1)
 
-	q.notifyChanged()
+	q.changed.Wake()
 	if len(q.list) < q.limit {
 		chans.Signal(q.notFull)
 	}
@@ -232,15 +232,7 @@ func (q *eventQueue) pass(upTo fabric.Timestamp) {
 	defer q.mu.Unlock()
 	if q.passed.Before(upTo) {
 		q.passed = upTo
-		q.notifyChanged()
-	}
-}
-
-// notifyChanged wakes the callers of waitPassed. The caller must hold mu.
-func (q *eventQueue) notifyChanged() {
-	if q.changed != nil {
-		close(q.changed)
-		q.changed = nil
+		q.changed.Wake()
 	}
 }
 
@@ -271,10 +263,8 @@ func (q *eventQueue) hasPassed(t fabric.Timestamp) (again <-chan struct{}, err e
 		return nil, nil
 	case q.closed != nil:
 		return nil, q.closed
-	case q.changed == nil:
-		q.changed = make(chan struct{})
 	}
-	return q.changed, nil
+	return q.changed.Next(), nil
 }
 
 // hasEventUpTo reports whether the list contains a message at or before t, a view that begins before
@@ -323,7 +313,7 @@ func (q *eventQueue) close(err error) bool {
 	}
 
 	q.closed = err
-	q.notifyChanged()
+	q.changed.Wake()
 	chans.Signal(q.arrived)
 	chans.Signal(q.notFull)
 	return true

@@ -60,7 +60,7 @@ type loop struct {
 	running      bool // a goroutine is processing the queue
 	stopped      bool
 	progress     *sync.Cond              // broadcast when running is cleared or the queue shrinks
-	stateChanged chan struct{}           // closed and replaced whenever the group's state changes
+	stateChanged chans.Broadcast         // woken whenever the group's state changes
 	blocked      map[fabric.MemberID]int // peers whose Deliver call is blocked on a full event queue
 	unordered    int                     // number of FIFO and unordered frames that are queued or being processed
 	handover     chan struct{}           // passes the work to the background goroutine; capacity 1
@@ -74,7 +74,6 @@ func (l *loop) init(process func([]input, []fabric.MemberID) int, closing <-chan
 	l.closing = closing
 	l.running = true // block processing until begin is called
 	l.progress = sync.NewCond(&l.mu)
-	l.stateChanged = make(chan struct{})
 	l.handover = make(chan struct{}, 1)
 	l.blocked = map[fabric.MemberID]int{}
 
@@ -204,14 +203,13 @@ func (l *loop) do(call func(endpoint.Instant) error) error {
 func (l *loop) changed() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.stateChanged
+	return l.stateChanged.Next()
 }
 
 func (l *loop) notifyChanged() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	close(l.stateChanged)
-	l.stateChanged = make(chan struct{})
+	l.stateChanged.Wake()
 }
 
 // stop ends all processing. It reports whether this is the first call.

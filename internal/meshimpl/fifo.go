@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 // This file keeps the frames of fabric.ClassFIFO in order when a route changes. Each fabric keeps
@@ -210,7 +211,7 @@ type fifoReceiver struct {
 	mu          sync.Mutex // guards the fields below, and is held while a FIFO frame is delivered
 	incarnation uint64
 	delivered   [fabric.Lanes]uint64 // number of the last frame
-	progress    chan struct{}        // closed at the next delivery; nil if nobody waits
+	progress    chans.Broadcast      // woken at each delivery
 }
 
 // deliverFIFO passes a FIFO frame to the handler when its turn has come.
@@ -244,10 +245,7 @@ func (p *portPeer) deliverFIFO(frame fabric.Frame) {
 	}
 
 	p.deliver([]fabric.Frame{frame})
-	if r.progress != nil {
-		close(r.progress)
-		r.progress = nil
-	}
+	r.progress.Wake()
 }
 
 // maxIdleChecks bounds the wait for a frame of the former fabric. That frame never comes if this
@@ -267,10 +265,7 @@ func (p *portPeer) awaitFIFO(isAhead func() bool) {
 	defer checks.Stop()
 
 	for idleChecks := 0; isAhead() && idleChecks < maxIdleChecks && ctx.Err() == nil; {
-		if r.progress == nil {
-			r.progress = make(chan struct{})
-		}
-		progress := r.progress
+		progress := r.progress.Next()
 
 		r.mu.Unlock()
 		select {

@@ -20,7 +20,7 @@ var ErrCannotConfirm = errors.New(
 type confirmer struct {
 	*env
 	driver  *driver
-	changed chan struct{} // closed when a confirmation may have arrived; nil if no caller is waiting
+	changed chans.Broadcast // woken when a confirmation may have arrived
 	counts  metrics.Confirmations
 }
 
@@ -57,10 +57,7 @@ func (c *confirmer) confirm(ctx context.Context, fresh bool) error {
 			switch {
 			case result == engine.ConfirmPending:
 				// The channel is taken under the same lock as the result, so no change is missed.
-				if c.changed == nil {
-					c.changed = make(chan struct{})
-				}
-				changed = c.changed
+				changed = c.changed.Next()
 			case result == engine.Confirmed && first:
 				c.counts.Immediate++
 			case result == engine.Confirmed:
@@ -85,14 +82,6 @@ func (c *confirmer) confirm(ctx context.Context, fresh bool) error {
 		case <-c.ctx.Done():
 			return c.ctx.Err()
 		}
-	}
-}
-
-// wakeWaiters makes the waiting callers check again. The caller must hold driver.mu.
-func (c *confirmer) wakeWaiters() {
-	if c.changed != nil {
-		close(c.changed)
-		c.changed = nil
 	}
 }
 

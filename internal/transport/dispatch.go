@@ -20,7 +20,7 @@ func (t *Transport) dispatch(out engine.Output) {
 	}
 
 	if out.Confirm {
-		t.confirmer.wakeWaiters()
+		t.confirmer.changed.Wake()
 	}
 	if len(out.Lost) > 0 {
 		t.proposer.addLost(out.Lost)

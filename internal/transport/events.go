@@ -3,6 +3,7 @@ package transport
 import (
 	"sync"
 
+	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -14,7 +15,7 @@ type eventLog struct {
 	mu      sync.Mutex // guards the fields below
 	last    uint64
 	ring    []status.Event // event n is at index (n-1) % maxEvents
-	changed chan struct{}
+	changed chans.Broadcast
 }
 
 func (l *eventLog) add(e status.Event) {
@@ -29,10 +30,7 @@ func (l *eventLog) add(e status.Event) {
 		l.ring[(e.Number-1)%maxEvents] = e
 	}
 
-	if l.changed != nil {
-		close(l.changed)
-		l.changed = nil
-	}
+	l.changed.Wake()
 }
 
 // after implements EventsAfter.
@@ -48,10 +46,7 @@ func (l *eventLog) after(number uint64) (events []status.Event, missed uint64, c
 		events = append(events, l.ring[(n-1)%maxEvents])
 	}
 
-	if l.changed == nil {
-		l.changed = make(chan struct{})
-	}
-	return events, missed, l.changed
+	return events, missed, l.changed.Next()
 }
 
 // LastEvent returns the number of the most recent event, or 0 if there has been none.

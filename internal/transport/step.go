@@ -228,9 +228,9 @@ type releaseQueue struct {
 	busy    atomic.Bool
 	mu      sync.Mutex // guards the fields below
 	items   []releasedMessage
-	lost    int           // messages dropped since the last call of next
-	drained chan struct{} // closed when busy is cleared; nil if no goroutine is waiting
-	queued  chan struct{} // signaled when items is not empty
+	lost    int             // messages dropped since the last call of next
+	drained chans.Broadcast // woken when busy is cleared
+	queued  chan struct{}   // signaled when items is not empty
 }
 
 type releasedMessage struct {
@@ -269,10 +269,7 @@ func (q *releaseQueue) next() (items []releasedMessage, lost int) {
 
 	if len(items) == 0 {
 		q.busy.Store(false)
-		if q.drained != nil {
-			close(q.drained)
-			q.drained = nil
-		}
+		q.drained.Wake()
 	}
 	return items, lost
 }
@@ -287,8 +284,8 @@ func (q *releaseQueue) whenDrained() <-chan struct{} {
 	// Check again under the lock. If the queue has drained meanwhile, nobody would close the channel.
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.busy.Load() && q.drained == nil {
-		q.drained = make(chan struct{})
+	if !q.busy.Load() {
+		return nil
 	}
-	return q.drained
+	return q.drained.Next()
 }

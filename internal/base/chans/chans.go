@@ -43,3 +43,25 @@ func Await[T any](ctx context.Context, c <-chan T) bool {
 		return false
 	}
 }
+
+// A Broadcast wakes all goroutines that wait for a change. Unlike a sync.Cond, it can be used in a select
+// statement. The zero value is ready for use. The caller must guard it with the lock of the state that changes.
+type Broadcast struct {
+	c chan struct{} // nil if nobody waits
+}
+
+// Next returns a channel that the next call of Wake closes.
+func (b *Broadcast) Next() <-chan struct{} {
+	if b.c == nil {
+		b.c = make(chan struct{})
+	}
+	return b.c
+}
+
+// Wake closes the channels that Next has returned.
+func (b *Broadcast) Wake() {
+	if b.c != nil {
+		close(b.c)
+		b.c = nil
+	}
+}

@@ -55,3 +55,22 @@ func TestOfferSucceedsOnlyWhileChannelHasRoom(t *testing.T) {
 		t.Error("Offer returned false although the channel was drained")
 	}
 }
+
+func TestBroadcastWakesOnlyEarlierWaiters(t *testing.T) {
+	var b Broadcast
+	b.Wake() // Nobody waits, so this call has no effect.
+
+	first := b.Next()
+	second := b.Next()
+	if IsClosed(first) {
+		t.Error("a waiter was woken before Wake")
+	}
+
+	b.Wake()
+	if !IsClosed(first) || !IsClosed(second) {
+		t.Error("Wake has missed a waiter")
+	}
+	if IsClosed(b.Next()) {
+		t.Error("a waiter was woken by an earlier Wake")
+	}
+}

@@ -1,2 +1,3 @@
-// Package chans provides the common forms of a select statement as functions.
+// Package chans provides the common forms of a select statement as functions, and a channel that wakes
+// all its waiters.
 package chans
