@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
@@ -190,12 +191,10 @@ func (l *loop) do(call func(endpoint.Instant) error) error {
 		return r.err
 	case <-l.closing:
 		l.waitIdle() // the request may be in progress
-		select {
-		case <-r.done:
+		if chans.IsClosed(r.done) {
 			return r.err
-		default:
-			return ErrClosed
 		}
+		return ErrClosed
 	}
 }
 

@@ -70,13 +70,8 @@ func (s *orderedStepper) receive(p *peer, frames []fabric.Frame) {
 }
 
 func (s *orderedStepper) run() {
-	for {
-		select {
-		case <-s.queued:
-			s.drain()
-		case <-s.ctx.Done():
-			return
-		}
+	for chans.Await(s.ctx, s.queued) {
+		s.drain()
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
@@ -85,13 +86,8 @@ func (rr *requestRouter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // run updates the routes whenever they may have changed, until the transport stops.
 func (rr *requestRouter) run() {
-	for {
-		select {
-		case <-rr.rerouted:
-			rr.updateRoutes()
-		case <-rr.ctx.Done():
-			return
-		}
+	for chans.Await(rr.ctx, rr.rerouted) {
+		rr.updateRoutes()
 	}
 }
 

@@ -152,12 +152,10 @@ func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
 	if st.cfg.ProposalQueued != nil {
 		st.cfg.ProposalQueued(m.Entries)
 	}
-	select {
-	case p.proposals <- m:
-		return nil
-	default:
+	if !chans.Offer(p.proposals, m) {
 		return &wire.RefusedError{From: p.member, Reason: wire.RefusedBusy, Err: errProposalsFull}
 	}
+	return nil
 }
 
 func (st *stepper) isNewProposal(from fabric.MemberID, h *wire.ProposalHeader) bool {

@@ -143,9 +143,7 @@ func reopen(ctx context.Context, attempts *rate.Limiter, open openFunc) *call {
 
 // release waits for the status of a dialed call that has been replaced, which frees its resources.
 func (s *call) release(ctx context.Context) {
-	select {
-	case <-s.read:
+	if chans.Await(ctx, s.read) {
 		_ = s.RecvMsg(new(wrapperspb.BytesValue))
-	case <-ctx.Done():
 	}
 }
