@@ -45,13 +45,16 @@ func Unwrap(c net.Conn) (net.Conn, bool) {
 	return inner, ok && inner != nil
 }
 
-// Socket returns the socket under c, and reports whether it is accessible. Any type that embeds a
-// socket will do. The connections of etcd's listener are of such a type.
-func Socket(c net.Conn) (syscall.Conn, bool) {
-	hasSocket := func(c net.Conn) bool {
-		_, ok := c.(syscall.Conn)
+// As unwraps c until it finds a connection of type T, and reports whether there is one.
+func As[T any](c net.Conn) (T, bool) {
+	isT := func(c net.Conn) bool {
+		_, ok := c.(T)
 		return ok
 	}
-	socket, ok := Find(c, hasSocket).(syscall.Conn)
-	return socket, ok
+	found, ok := Find(c, isT).(T)
+	return found, ok
 }
+
+// Socket returns the socket under c, and reports whether it is accessible. Any type that embeds a
+// socket will do. The connections of etcd's listener are of such a type.
+func Socket(c net.Conn) (syscall.Conn, bool) { return As[syscall.Conn](c) }

@@ -82,11 +82,6 @@ func (c *standbyConn) Read(b []byte) (int, error) {
 	}
 }
 
-func isStandbyConn(c net.Conn) bool {
-	_, ok := c.(*standbyConn)
-	return ok
-}
-
 // standbyLoop opens a standby connection and keeps it alive, while this member has a control stream to the peer.
 func (p *Peer) standbyLoop() {
 	defer p.standby.client.CloseIdleConnections()
@@ -150,7 +145,7 @@ func (p *Peer) openStandby(ctx context.Context, closed func()) (*controlStream, 
 		return nil, err
 	}
 
-	if c, ok := wrapped.Find(s.conn, isStandbyConn).(*standbyConn); ok {
+	if c, ok := wrapped.As[*standbyConn](s.conn); ok {
 		c.upgraded.Store(true)
 	}
 	return s, nil

@@ -20,11 +20,7 @@ var errNoExporter = errors.New("cannot access the connection's TLS session to ex
 // inaccessible. net/http does not report the session if the program serves peers through a
 // connection multiplexer.
 func tlsState(c net.Conn) *tls.ConnectionState {
-	isTLS := func(c net.Conn) bool {
-		_, ok := c.(*tls.Conn)
-		return ok
-	}
-	t, ok := wrapped.Find(c, isTLS).(*tls.Conn)
+	t, ok := wrapped.As[*tls.Conn](c)
 	if !ok {
 		return nil
 	}
