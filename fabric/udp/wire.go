@@ -135,20 +135,6 @@ const (
 	numVerdicts
 )
 
-var verdictNames = [numVerdicts]string{
-	"accepted",
-	"unsupported version",
-	"malformed",
-	"unknown session",
-	"authentication failed",
-	"replayed",
-	"gate closed",
-	"protocol violation",
-	"buffer full",
-}
-
-func (v verdict) String() string { return verdictNames[v] }
-
 // parseHeader decodes the header of the datagram b into h.
 func parseHeader(b []byte, h *header) verdict {
 	if len(b) < overhead || b[0] != wireMagic {

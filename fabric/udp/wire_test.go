@@ -9,6 +9,20 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
+var verdictNames = [numVerdicts]string{
+	"accepted",
+	"unsupported version",
+	"malformed",
+	"unknown session",
+	"authentication failed",
+	"replayed",
+	"gate closed",
+	"protocol violation",
+	"buffer full",
+}
+
+func (v verdict) String() string { return verdictNames[v] }
+
 // This test fixes the datagram format. Any change to the expected bytes requires a new WireVersion.
 func TestDatagramEncodingMatchesExpectedBytes(t *testing.T) {
 	b := make([]byte, headerLen)
