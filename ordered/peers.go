@@ -100,13 +100,7 @@ func (t *peerTable) submit(p peerURL) {
 
 // run connects to the queued peers until stop is closed.
 func (t *peerTable) run(stop <-chan struct{}) {
-	for {
-		select {
-		case <-t.wake:
-		case <-stop:
-			return
-		}
-
+	for chans.AwaitUnless(stop, t.wake) {
 		t.queueMu.Lock()
 		queued := maps.Clone(t.queue)
 		clear(t.queue)

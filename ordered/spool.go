@@ -132,13 +132,7 @@ func (s *spool) submit(ops []*diskOp) {
 
 // run performs the submitted operations in order, and passes each to done.
 func (s *spool) run(done func(*diskOp)) {
-	for {
-		select {
-		case <-s.wake:
-		case <-s.stop:
-			return
-		}
-
+	for chans.AwaitUnless(s.stop, s.wake) {
 		s.mu.Lock()
 		ops := s.queue
 		s.queue = nil

@@ -3,6 +3,7 @@ package ordered
 import (
 	"time"
 
+	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
@@ -26,9 +27,7 @@ func (g *Group) writeVotes() {
 				break
 			}
 
-			select {
-			case <-time.After(saveRetry):
-			case <-g.stop:
+			if !chans.AwaitUnless(g.stop, time.After(saveRetry)) {
 				return
 			}
 		}

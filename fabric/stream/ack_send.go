@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 // An acker writes the acks and keep-alive echoes of one receiving connection.
@@ -141,12 +142,7 @@ func (a *acker) encode() {
 func (c *recvConn) ackLoop() {
 	defer close(c.ackDone)
 	defer c.acks.timer.Stop()
-	for {
-		select {
-		case <-c.acks.timer.C:
-		case <-c.stop:
-			return
-		}
+	for chans.AwaitUnless(c.stop, c.acks.timer.C) {
 		c.acks.onTimer()
 	}
 }

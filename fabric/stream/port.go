@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/internal/port"
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 // fabricName is the name that Capabilities reports.
@@ -314,13 +315,8 @@ func (p *Port) watch() {
 	}
 
 	var since int64 // when the process last resumed after a stall
-	for last := p.now(); ; {
-		select {
-		case <-ticks:
-		case <-p.stop:
-			return
-		}
-
+	last := p.now()
+	for chans.AwaitUnless(p.stop, ticks) {
 		now := p.now()
 		if now-last > int64(every+min(p.cfg.IdleTimeout, p.cfg.TicketTimeout)/2) {
 			since = now
@@ -338,9 +334,7 @@ func (p *Port) watch() {
 		}
 
 		// Without connections there are no timeouts, so sleep until a connection is attached.
-		select {
-		case <-p.attached:
-		case <-p.stop:
+		if !chans.AwaitUnless(p.stop, p.attached) {
 			return
 		}
 		last = p.now() // The sleep was not a stall.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/internal/aead"
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 // readErrorPause is the pause after a read error. It prevents a busy loop on a broken socket.
@@ -54,9 +55,7 @@ func (r *reader) run() {
 		case r.port.isClosed():
 			return
 		case err != nil:
-			select {
-			case <-time.After(readErrorPause):
-			case <-r.port.done:
+			if !chans.AwaitUnless(r.port.done, time.After(readErrorPause)) {
 				return
 			}
 		}

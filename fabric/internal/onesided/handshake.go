@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 // The member with the lower ID dials, and the other accepts. Each allocates the segment that the
@@ -63,12 +65,7 @@ func (p *Port) acceptLoop() {
 	}
 }
 
-func (p *Port) wait(d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-p.done:
-	}
-}
+func (p *Port) wait(d time.Duration) { chans.AwaitUnless(p.done, time.After(d)) }
 
 // accept runs the handshake on an incoming connection. If the handshake fails, accept sends the
 // reason to the dialer and returns nil.

@@ -4,6 +4,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/raftdv/dv/internal/base/chans"
 )
 
 // timerGranularity is the minimum time between two runs of the timers.
@@ -55,12 +57,7 @@ func (p *timerLoop) watch(d *deliverer) {
 
 func (p *timerLoop) run() {
 	defer p.timer.Stop()
-	for {
-		select {
-		case <-p.timer.C:
-		case <-p.port.done:
-			return
-		}
+	for chans.AwaitUnless(p.port.done, p.timer.C) {
 		if int64(p.port.now()) >= p.at.Load() {
 			p.tick()
 		}

@@ -44,6 +44,16 @@ func Await[T any](ctx context.Context, c <-chan T) bool {
 	}
 }
 
+// AwaitUnless is like Await, but gives up when stop is closed.
+func AwaitUnless[T any](stop <-chan struct{}, c <-chan T) bool {
+	select {
+	case <-c:
+		return true
+	case <-stop:
+		return false
+	}
+}
+
 // A Broadcast wakes all goroutines that wait for a change. Unlike a sync.Cond, it can be used in a select
 // statement. The zero value is ready for use. The caller must guard it with the lock of the state that changes.
 type Broadcast struct {

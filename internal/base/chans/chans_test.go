@@ -40,6 +40,20 @@ func TestAwaitReportsWhetherItHasReceived(t *testing.T) {
 	}
 }
 
+func TestAwaitUnlessGivesUpOnlyOnceStopped(t *testing.T) {
+	stop := make(chan struct{})
+	c := make(chan int, 1)
+	c <- 1
+	if !AwaitUnless(stop, c) {
+		t.Error("AwaitUnless returned false although a value was waiting")
+	}
+
+	close(stop)
+	if AwaitUnless(stop, c) {
+		t.Error("AwaitUnless returned true although the channel was empty")
+	}
+}
+
 func TestOfferSucceedsOnlyWhileChannelHasRoom(t *testing.T) {
 	c := make(chan int, 1)
 	if !Offer(c, 1) {

@@ -66,9 +66,7 @@ func (n *Node) superviseTransfer(ctx context.Context, t *transfer) {
 		match:         status.Progress[t.successor].Match,
 	}
 	for repeated := false; ; {
-		select {
-		case <-time.After(transferPollInterval):
-		case <-t.replaced:
+		if !chans.AwaitUnless(t.replaced, time.After(transferPollInterval)) {
 			return
 		}
 

@@ -6,12 +6,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
+	"google.golang.org/grpc"
+
 	"go.etcd.io/raft/v3"
 
+	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/etcd/peek"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -109,10 +110,7 @@ func (v *Vacancy) Leader(s Server, tr Transport) types.ID {
 	changed := s.LeaderChanged()
 	since := v.since.Load()
 	if s.Leader() == types.ID(raft.None) && since != nil && tr.RetriesEnabled() {
-		select {
-		case <-changed:
-		case <-time.After(maxVacancy - time.Since(*since)):
-		}
+		chans.AwaitUnless(changed, time.After(maxVacancy-time.Since(*since)))
 	}
 	return s.Leader()
 }

@@ -108,10 +108,7 @@ func (r *recorder) run(ctx context.Context) {
 	}
 
 	// The index is not worth delaying a shutdown for a disk that hangs.
-	select {
-	case <-saved:
-	case <-time.After(stopTimeout):
-	}
+	chans.AwaitUnless(saved, time.After(stopTimeout))
 }
 
 // now reads the clocks and adjusts the index if they have stepped. The caller must hold r.mu.
