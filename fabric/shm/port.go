@@ -1,6 +1,7 @@
 package shm
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"os"
@@ -43,9 +44,7 @@ func (p *Port) Socket() string { return p.endpoint.path }
 // reported as lost. Connect returns [ErrStaleSession] if s refers to an older incarnation of the
 // peer than an earlier call did.
 func (p *Port) Connect(id fabric.MemberID, s Session) error {
-	if s.Address == "" {
-		s.Address = socketPath(p.dir, id)
-	}
+	s.Address = cmp.Or(s.Address, socketPath(p.dir, id))
 	if len(s.Address) > maxPath {
 		return fmt.Errorf("shm: connect to %s: socket path %q has %d bytes, but the limit is %d",
 			id, s.Address, len(s.Address), maxPath)

@@ -1,6 +1,7 @@
 package verbs
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -40,9 +41,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	}
 	dev.Close() // the first session reopens the device
 
-	if cfg.Listen == "" {
-		cfg.Listen = net.JoinHostPort(address, "0")
-	}
+	cfg.Listen = cmp.Or(cfg.Listen, net.JoinHostPort(address, "0"))
 	l, err := net.Listen("tcp", cfg.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("verbs: member %s: %w", cfg.Self, err)

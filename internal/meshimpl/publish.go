@@ -3,6 +3,7 @@ package meshimpl
 import (
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -71,10 +72,7 @@ func (p *Port) republish() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.everyone = r.everyone[:0]
-	for id := range p.allPeers() {
-		r.everyone = append(r.everyone, id)
-	}
+	r.everyone = slices.AppendSeq(r.everyone[:0], maps.Keys(p.allPeers()))
 	_ = p.publishLocked(r.everyone) // It fails only if the port is closed.
 }
 

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -89,12 +90,7 @@ type MemberHealth struct {
 }
 
 // Label returns the member's name, or its ID if it has none.
-func (m *MemberHealth) Label() string {
-	if m.Name == "" {
-		return m.Member.String()
-	}
-	return m.Name
-}
+func (m *MemberHealth) Label() string { return cmp.Or(m.Name, m.Member.String()) }
 
 // LossyPeerLabel returns the name of LossyPeer, or its ID if it has none. It is empty if no link is lossy.
 func (m *MemberHealth) LossyPeerLabel() string {

@@ -124,9 +124,7 @@ func (c Config) WithDefaults() Config {
 	if len(c.Fabrics) == 0 {
 		c.Fabrics = c.defaultFabrics()
 	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 
 	c.ControlTimeout = cmp.Or(c.ControlTimeout, defaultControlTimeout)
 	c.AckTimeout = cmp.Or(c.AckTimeout, defaultAckTimeout)

@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
@@ -154,12 +155,8 @@ func (v *verifier) peerHash(ctx context.Context, peer fabric.MemberID, revision 
 
 // catchUp makes a peer perform a linearizable read, and reports whether it did.
 func (v *verifier) catchUp(ctx context.Context, peer fabric.MemberID) bool {
-	for _, url := range v.urls(peer) {
-		if v.get(ctx, url+downgradePath) {
-			return true
-		}
-	}
-	return false
+	reads := func(url string) bool { return v.get(ctx, url+downgradePath) }
+	return slices.ContainsFunc(v.urls(peer), reads)
 }
 
 func (v *verifier) get(ctx context.Context, url string) (ok bool) {

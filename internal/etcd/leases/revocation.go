@@ -65,12 +65,8 @@ func (l *Lessor) willSucceed(revocation leaseChange) bool {
 	if found == nil || l.mayAttachKey(applied, revocation) {
 		return false
 	}
-	for _, key := range found.Keys() {
-		if users.IsPutPermitted(revocation.revoker, []byte(key)) != nil {
-			return false
-		}
-	}
-	return true
+	isForbidden := func(key string) bool { return users.IsPutPermitted(revocation.revoker, []byte(key)) != nil }
+	return !slices.ContainsFunc(found.Keys(), isForbidden)
 }
 
 // mayAttachKey reports whether an entry between applied and the revocation may attach a key to its

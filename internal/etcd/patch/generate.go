@@ -2,6 +2,7 @@ package patch
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"embed"
@@ -37,12 +38,8 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.Dir == "" {
-		o.Dir = filepath.Join(o.Root, ".build")
-	}
-	if o.ModFile == "" {
-		o.ModFile = filepath.Join(o.Dir, "go.mod")
-	}
+	o.Dir = cmp.Or(o.Dir, filepath.Join(o.Root, ".build"))
+	o.ModFile = cmp.Or(o.ModFile, filepath.Join(o.Dir, "go.mod"))
 	return o
 }
 

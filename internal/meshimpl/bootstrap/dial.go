@@ -113,11 +113,8 @@ func (p *Peer) pauseBetweenProbes() {
 // waitForUpgrade pauses before redialing an incompatible peer. The pause ends early if
 // the peer dials this member.
 func (p *Peer) waitForUpgrade() {
-	timer := time.NewTimer(p.l.cfg.RetryInterval)
-	defer timer.Stop()
-
 	select {
-	case <-timer.C:
+	case <-time.After(p.l.cfg.RetryInterval):
 	case <-p.redial:
 	case <-p.ctx.Done():
 	}

@@ -83,12 +83,8 @@ func parseWrites(page []byte) *writes {
 }
 
 func isWanted(line []byte) bool {
-	for _, name := range []string{requestMetric, failedMetric, handledMetric} {
-		if bytes.HasPrefix(line, []byte(name)) {
-			return true
-		}
-	}
-	return false
+	isAbout := func(name string) bool { return bytes.HasPrefix(line, []byte(name)) }
+	return slices.ContainsFunc([]string{requestMetric, failedMetric, handledMetric}, isAbout)
 }
 
 // countsWrites reports whether a series of requestMetric counts successful proposals.

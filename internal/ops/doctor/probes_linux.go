@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -184,10 +185,8 @@ var refusals = []error{
 // classify converts the result of an operation to a probe result. Refusals count as No, and other
 // errors as Unknown.
 func classify(err error) (bool, string, error) {
-	for _, no := range refusals {
-		if errors.Is(err, no) {
-			return false, err.Error(), nil
-		}
+	if slices.ContainsFunc(refusals, func(no error) bool { return errors.Is(err, no) }) {
+		return false, err.Error(), nil
 	}
 	return err == nil, "", err
 }

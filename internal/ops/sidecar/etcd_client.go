@@ -114,9 +114,7 @@ func newMember(s Settings, a Access, pid func() int) (*member, error) {
 func memberTLS(s Settings, a Access, pid func() int) (*tls.Config, error) {
 	load := func() (*tls.Config, error) {
 		info := a.TLS
-		if info.TrustedCAFile == "" {
-			info.TrustedCAFile = inProcess(pid(), s["trusted-ca-file"])
-		}
+		info.TrustedCAFile = cmp.Or(info.TrustedCAFile, inProcess(pid(), s["trusted-ca-file"]))
 		if info.CertFile == "" {
 			info.CertFile = inProcess(pid(), s["cert-file"])
 			info.KeyFile = inProcess(pid(), s["key-file"])

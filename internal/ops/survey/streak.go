@@ -100,12 +100,8 @@ func (s *Streak) hasWorked(id fabric.MemberID) bool {
 // hasBeenLinked reports whether the link between two members has counted in all inspections, and has not
 // been down between them. Both members must be listed in all inspections.
 func (s *Streak) hasBeenLinked(x, y fabric.MemberID) bool {
-	for _, a := range s.inspections {
-		if a.pairProblem(a.Member(x), a.Member(y)) != nil {
-			return false
-		}
-	}
-	return !s.hasLostContact(x, y) && !s.hasLostContact(y, x)
+	hasProblem := func(a *Assessment) bool { return a.pairProblem(a.Member(x), a.Member(y)) != nil }
+	return !slices.ContainsFunc(s.inspections, hasProblem) && !s.hasLostContact(x, y) && !s.hasLostContact(y, x)
 }
 
 // hasLostContact reports whether a member has counted an interruption of its link with a peer. Stock etcd

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -322,9 +323,7 @@ func (s *Service) Status() (state *status.Audit, members []fabric.MemberID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	for id := range s.members {
-		members = append(members, id)
-	}
+	members = slices.Collect(maps.Keys(s.members))
 
 	// Reports about removed members are hidden but kept, because etcd removes and re-adds moved peers
 	// when it applies a snapshot. A conflict stays, because the remaining members may bear its effects.
