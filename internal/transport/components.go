@@ -121,8 +121,8 @@ func (t *Transport) assemble() {
 		driver:   driver,
 		notifier: &t.notifier,
 		files:    &t.files,
+		noViews:  "the members are not known yet",
 	}
-	t.orderer.init()
 	t.inOrder = orderedStepper{env: e, peers: peers, driver: driver, stepper: &t.stepper, queued: newSignal()}
 	t.rollbacks = rollbackTracker{
 		env:      e,

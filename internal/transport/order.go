@@ -59,10 +59,6 @@ type orderer struct {
 	noViews string // why this member does not run the group membership protocol
 }
 
-func (od *orderer) init() {
-	od.noViews = "the members are not known yet"
-}
-
 // configure passes raft's applied configuration to the engine, and starts the group membership
 // protocol if it can. Calls must not overlap.
 func (od *orderer) configure(m *election.Members) {

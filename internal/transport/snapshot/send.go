@@ -281,7 +281,7 @@ func (s *sender) readChunk() error {
 		// The next open frame tells the receiver the size.
 		s.size = s.read + uint64(n)
 		s.resync.Store(true)
-		s.wakeUp()
+		chans.Signal(s.wake)
 	case err == io.EOF && n > 0:
 		return io.ErrUnexpectedEOF
 	case err != nil:
@@ -386,9 +386,5 @@ func (s *sender) answer(h header, text string) {
 	s.answers = append(s.answers, answer{header: h, text: text})
 	s.mu.Unlock()
 
-	s.wakeUp()
-}
-
-func (s *sender) wakeUp() {
 	chans.Signal(s.wake)
 }

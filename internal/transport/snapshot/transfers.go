@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/core/wire"
 )
 
@@ -165,7 +166,7 @@ func (ts *Transfers) Settled(ticket uint64, lost bool) {
 		if lost {
 			s.resync.Store(true)
 		}
-		s.wakeUp()
+		chans.Signal(s.wake)
 	}
 }
 
