@@ -1,9 +1,6 @@
 package raftdv
 
-import (
-	"github.com/raftdv/dv/internal/transport"
-	"github.com/raftdv/dv/raftdv/status"
-)
+import "github.com/raftdv/dv/raftdv/status"
 
 // State returns the current state of the node's transport. [status.DebugHandler] serves it over HTTP.
 func (n *Node) State() status.Member { return n.transport.State() }
@@ -19,10 +16,4 @@ func (n *Node) EventsAfter(number uint64) (events []status.Event, missed uint64,
 
 // SetElections switches fast elections "on" or "off" until the node stops. With "observe", the node
 // reports whom it would nominate, but leaves elections to raft's timers.
-func (n *Node) SetElections(mode string) error {
-	m, err := transport.ParseElectionMode(mode)
-	if err != nil {
-		return err
-	}
-	return n.transport.SetElections(m)
-}
+func (n *Node) SetElections(mode string) error { return n.transport.SetElections(mode) }

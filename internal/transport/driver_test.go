@@ -143,7 +143,7 @@ func TestTimerLoopWakesForEarlierDeadline(t *testing.T) {
 		lead(t, g)
 		waitIdle(t, g)
 		before := n.dv.LastEvent()
-		if err := n.dv.SetElections(ElectionsOn); err != nil {
+		if err := n.dv.SetElections("on"); err != nil {
 			t.Fatal(err)
 		}
 		next, _ := g.deadline()
@@ -188,7 +188,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 	}
 	before := markEvents(rafts)
 	for _, r := range rafts {
-		if err := r.dv.SetElections(ElectionsOn); err != nil {
+		if err := r.dv.SetElections("on"); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -208,7 +208,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 		wrong = append(wrong, fmt.Sprintf("the timer loops were late %d times", late))
 	}
 	for _, r := range rafts {
-		if err := r.dv.SetElections(ElectionsOff); err != nil {
+		if err := r.dv.SetElections("off"); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -228,7 +228,7 @@ func TestWithheldMessageReachesRaftWithinTimeLimit(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := n.dv.SetElections(ElectionsOn); err != nil {
+		if err := n.dv.SetElections("on"); err != nil {
 			t.Fatal(err)
 		}
 		began := time.Now()
@@ -355,7 +355,7 @@ func TestWithheldMessagesReachRaftBeforeLaterOnes(t *testing.T) {
 			return nil
 		}
 		n.raft.mu.Unlock()
-		if err := n.dv.SetElections(ElectionsOff); err != nil {
+		if err := n.dv.SetElections("off"); err != nil {
 			t.Fatal(err)
 		}
 		<-entered
@@ -397,7 +397,7 @@ func TestQueuedCampaignIsDroppedWhenElectionStateMachineIsDisabled(t *testing.T)
 		<-entered
 		campaign := &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(1)), To: new(uint64(1)), Term: new(uint64(5))}
 		n.dv.stepper.released.add([]engine.ToRaft{{Message: campaign, Campaign: true}}, now)
-		if err := n.dv.SetElections(ElectionsOff); err != nil {
+		if err := n.dv.SetElections("off"); err != nil {
 			t.Fatal(err)
 		}
 		close(unblock)
@@ -555,7 +555,7 @@ func TestElectionModeChangeResetsRoundCount(t *testing.T) {
 		// Switch elections off and on again, so that this member misses the end of the election that
 		// member 3 wins.
 		for _, m := range []ElectionMode{ElectionsOff, ElectionsOn} {
-			if err := n.dv.SetElections(m); err != nil {
+			if err := n.dv.SetElections(m.String()); err != nil {
 				t.Fatal(err)
 			}
 		}

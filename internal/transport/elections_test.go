@@ -520,20 +520,20 @@ func TestSetElectionsSwitchesMode(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		rafts := startRafts(t, 3, ElectionsObserve)
 		old := leaderOf(t, rafts)
-		if err := old.dv.SetElections(ElectionMode(9)); err == nil {
-			t.Error("SetElections(9) = nil, want an error")
+		if err := old.dv.SetElections("sometimes"); err == nil {
+			t.Error("SetElections(sometimes) = nil, want an error")
 		}
 		for _, r := range rafts {
 			if got := r.dv.State().Elections; got.Mode != "observe" || got.ConfiguredMode != "observe" {
 				t.Errorf("initial state = %+v, want mode observe", got)
 			}
-			if err := r.dv.SetElections(ElectionsOn); err != nil {
+			if err := r.dv.SetElections("on"); err != nil {
 				t.Error(err)
 			}
 		}
 		waitArbitrated(t, rafts)
 		for _, r := range rafts {
-			if err := r.dv.SetElections(ElectionsOff); err != nil {
+			if err := r.dv.SetElections("off"); err != nil {
 				t.Error(err)
 			}
 			if got := r.dv.State().Elections; got.Mode != "off" || got.ModeReason != "" {
@@ -596,10 +596,10 @@ func TestElectionStateMachineRequiresMembershipCallback(t *testing.T) {
 		if nodes[0].dv.State().Elections != nil {
 			t.Error("State().Elections is set without Config.Members")
 		}
-		if err := nodes[0].dv.SetElections(ElectionsOn); err == nil {
+		if err := nodes[0].dv.SetElections("on"); err == nil {
 			t.Error("SetElections(on) = nil without Config.Members, want an error")
 		}
-		if err := nodes[0].dv.SetElections(ElectionsOff); err != nil {
+		if err := nodes[0].dv.SetElections("off"); err != nil {
 			t.Error(err)
 		}
 	})

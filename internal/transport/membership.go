@@ -210,16 +210,19 @@ func sameMembers(a, b *election.Members) bool {
 		slices.Equal(a.Learners, b.Learners)
 }
 
-// SetElections changes this member's election mode until the next start. It returns an error if the
-// mode is unknown, or if the mode is not ElectionsOff and Config.Members is nil.
-func (t *Transport) SetElections(m ElectionMode) error { return t.membership.setMode(m) }
+// SetElections changes this member's election mode to "off", "observe" or "on" until the next start. It
+// returns an error if the mode is unknown, or if it is not "off" and Config.Members is nil.
+func (t *Transport) SetElections(mode string) error { return t.membership.setMode(mode) }
 
 // setMode implements Transport.SetElections.
-func (s *membership) setMode(m ElectionMode) error {
-	if err := s.checkMode(m); err != nil {
+func (s *membership) setMode(mode string) error {
+	m, err := election.ParseMode(mode)
+	switch {
+	case err != nil:
 		return err
-	}
-	if s.cfg.Members == nil {
+	case s.cfg.Members == nil && m != election.Off:
+		return errNoMembers
+	case s.cfg.Members == nil:
 		return nil // There is no arbiter to turn off.
 	}
 
@@ -233,16 +236,6 @@ func (s *membership) setMode(m ElectionMode) error {
 			slog.String("from", was.String()), slog.String("to", m.String()))
 	}
 	s.refresh()
-	return nil
-}
-
-func (s *membership) checkMode(m election.Mode) error {
-	switch {
-	case m > election.On:
-		return fmt.Errorf("unknown election %v: use off, observe or on", m)
-	case m != election.Off && s.cfg.Members == nil:
-		return errNoMembers
-	}
 	return nil
 }
 

@@ -63,18 +63,10 @@ func startMember(t *testing.T, id types.ID) (*transport.Transport, string) {
 	return tr, s.URL
 }
 
-// transportMember makes a transport a Member.
-type transportMember struct{ *transport.Transport }
-
-func (m transportMember) SetElections(mode string) error {
-	parsed, _ := transport.ParseElectionMode(mode)
-	return m.Transport.SetElections(parsed)
-}
-
 func startServer(t *testing.T, id types.ID) *Server {
 	t.Helper()
 	tr, _ := startMember(t, id)
-	return NewServer(transportMember{tr})
+	return NewServer(tr)
 }
 
 func TestEachServerReportsItsOwnMember(t *testing.T) {
@@ -94,7 +86,7 @@ func TestWatchStreamsEventsInOrder(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
 	a, urlOfA := startMember(t, 0xa)
-	client := adminpb.NewAdminClient(serve(t, NewServer(transportMember{a}), Authorizer{}))
+	client := adminpb.NewAdminClient(serve(t, NewServer(a), Authorizer{}))
 	b, urlOfB := startMember(t, 0xb)
 	before, err := client.State(ctx, &adminpb.StateRequest{})
 	if err != nil {
@@ -240,7 +232,7 @@ func TestSetElectionsChangesNothingOnError(t *testing.T) {
 	}
 	t.Cleanup(tr.Stop)
 	served := func(auth func(context.Context) error) adminpb.AdminClient {
-		return adminpb.NewAdminClient(serve(t, NewServer(transportMember{tr}), Authorizer{Write: auth}))
+		return adminpb.NewAdminClient(serve(t, NewServer(tr), Authorizer{Write: auth}))
 	}
 	set := func(c adminpb.AdminClient, mode string) (*adminpb.SetElectionsResponse, error) {
 		return c.SetElections(t.Context(), &adminpb.SetElectionsRequest{Mode: mode})

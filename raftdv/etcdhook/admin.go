@@ -9,8 +9,6 @@ import (
 
 	"go.etcd.io/etcd/server/v3/auth"
 
-	"github.com/raftdv/dv/internal/etcd/compat"
-	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/raftdv/admin"
 )
 
@@ -62,17 +60,4 @@ func permitRoot(a authServer) func(context.Context) error {
 		}
 		return nil
 	}
-}
-
-// adminMember implements admin.Member.
-type adminMember struct {
-	*compat.Transport
-}
-
-func (m adminMember) SetElections(mode string) error {
-	parsed, err := transport.ParseElectionMode(mode)
-	if err != nil {
-		return err
-	}
-	return m.Transport.SetElections(parsed)
 }

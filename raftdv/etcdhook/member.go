@@ -110,7 +110,7 @@ func (m *Member) init(server Server, s Settings, stock *rafthttp.Transport) {
 	m.cfg = server.Config()
 	m.settings = s
 	m.transport = newTransport(s, server, stock)
-	m.admin = admin.NewServer(adminMember{Transport: m.transport})
+	m.admin = admin.NewServer(m.transport)
 	m.backlog = retry.Backlog{Server: server, Timeout: m.cfg.ReqTimeout()}
 	m.configureProposals()
 	m.configureRollback()
