@@ -144,9 +144,7 @@ type View struct {
 // newView returns the application's copy of v.
 func newView(v *viewchange.View) View {
 	view := View{Number: v.Number, Since: slices.Clone(v.Since), Voters: slices.Clone(v.Config.Voters)}
-	for _, m := range v.Members {
-		view.Members = append(view.Members, m.Member)
-	}
+	view.Members = viewchange.MemberIDs(v.Members)
 	return view
 }
 

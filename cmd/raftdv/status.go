@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/internal/ops/cli"
 	"github.com/raftdv/dv/internal/ops/sidecar"
 	"github.com/raftdv/dv/internal/ops/survey"
+	"github.com/raftdv/dv/internal/transport/netstatus"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -149,11 +150,9 @@ func givenEndpoints(a *survey.Assessment) (all []endpointStatus) {
 		// The JSON has an empty list for an endpoint without members, not null.
 		e := endpointStatus{
 			Endpoint: answer.Endpoint,
+			Error:    netstatus.ErrorText(answer.Err),
 			Members:  append([]status.Member{}, answer.States...),
 			Sidecar:  answer.Sidecar,
-		}
-		if answer.Err != nil {
-			e.Error = answer.Err.Error()
 		}
 		all = append(all, e)
 	}
@@ -302,8 +301,6 @@ func writeAll(w io.Writer, cfg statusConfig, a *survey.Assessment, refusal error
 	if cfg.stop != "" {
 		out.OKToStop = new(refusal == nil)
 	}
-	if refusal != nil {
-		out.Refusal = refusal.Error()
-	}
+	out.Refusal = netstatus.ErrorText(refusal)
 	return writeJSON(w, out)
 }

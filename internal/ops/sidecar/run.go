@@ -23,6 +23,7 @@ import (
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/ops/cli"
 	"github.com/raftdv/dv/internal/ops/fsync"
+	"github.com/raftdv/dv/internal/transport/netstatus"
 )
 
 const (
@@ -324,10 +325,7 @@ func (r *runner) watch(ctx context.Context) error {
 		r.warn("disk monitoring is unavailable", err)
 		r.updateState(func(s *State) {
 			s.DiskMonitoring = err == nil
-			s.DiskMonitoringError = ""
-			if err != nil {
-				s.DiskMonitoringError = err.Error()
-			}
+			s.DiskMonitoringError = netstatus.ErrorText(err)
 		})
 
 		p.watch(ctx, r.core.election/2, r.leads.Load, func(h health) {
