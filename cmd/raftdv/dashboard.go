@@ -27,7 +27,7 @@ that the --cert or --user credentials give access to. Keys and values are never 
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			d, err := dashboard.Start(cfg)
 			if err != nil {
-				return cli.Usage(err)
+				return cli.UsageUnlessBindFailed(err)
 			}
 			defer d.Close()
 

@@ -67,6 +67,24 @@ func TestWrongCommandLineExitsWithUsageCode(t *testing.T) {
 	})
 }
 
+func TestStateOfTheHostIsNoUsageError(t *testing.T) {
+	busy := serveStates(t).Listener.Addr().String()
+
+	for line, want := range map[string]string{
+		"dashboard --listen=" + busy:                         "--listen",
+		"sidecar --listen-metrics=" + busy + " -- --name=m1": "--listen-metrics",
+		"sidecar --etcd-uid=1234567":                         "no etcd process",
+	} {
+		got := clitest.RunMain(t, t.TempDir(), strings.Fields(line)...)
+		if got.Code != 1 {
+			t.Errorf("%s: exit code %d, want 1: %s", line, got.Code, got.Stderr)
+		}
+		if !strings.Contains(got.Stderr, want) {
+			t.Errorf("%s: the error %q does not contain %q", line, got.Stderr, want)
+		}
+	}
+}
+
 func TestCompletionOffersValues(t *testing.T) {
 	clitest.CheckCompletions(t, newRootCmd, map[string]string{
 		"elections ":             "observe",

@@ -107,22 +107,25 @@ func (o *sidecarOptions) defaultOwners() []int {
 	return slices.Compact(owners)
 }
 
-func (o *sidecarOptions) settings(flags []string) (sidecar.Settings, error) {
+func (o *sidecarOptions) settings(flags []string) (s sidecar.Settings, err error) {
 	manifest := o.manifest != ""
 	pid := o.pid != 0
 	flagged := len(flags) > 0
 
 	switch {
 	case manifest && pid, flagged && (manifest || pid):
-		return nil, errors.New("use only one of --from-manifest, --from-pid, and etcd flags after --")
+		err = errors.New("use only one of --from-manifest, --from-pid, and etcd flags after --")
 	case manifest:
-		return sidecar.FromManifest(o.manifest)
+		s, err = sidecar.FromManifest(o.manifest)
 	case pid:
-		return sidecar.FromPid(o.pid)
+		s, err = sidecar.FromPid(o.pid)
 	case flagged:
-		return sidecar.FromFlags(flags, nil, nil)
+		s, err = sidecar.FromFlags(flags, nil, nil)
+	default:
+		// A failed search is no usage error. At boot, the member may not have started yet.
+		return sidecar.Find(o.Owners)
 	}
-	return sidecar.Find(o.Owners)
+	return s, cli.Usage(err)
 }
 
 func (o *sidecarOptions) run(cmd *cobra.Command, flags []string) (err error) {
@@ -131,7 +134,7 @@ func (o *sidecarOptions) run(cmd *cobra.Command, flags []string) (err error) {
 	}
 	o.Settings, err = o.settings(flags)
 	if err != nil {
-		return cli.Usage(err)
+		return err
 	}
 
 	o.Access.User = cmp.Or(o.Access.User, os.Getenv(userEnv))
@@ -150,7 +153,7 @@ func (o *sidecarOptions) run(cmd *cobra.Command, flags []string) (err error) {
 	if o.metrics != "" {
 		l, err := net.Listen("tcp", o.metrics)
 		if err != nil {
-			return cli.Usage(fmt.Errorf("--listen-metrics: %w", err))
+			return cli.UsageUnlessBindFailed(fmt.Errorf("--listen-metrics: %w", err))
 		}
 
 		registry := prometheus.NewRegistry()

@@ -46,6 +46,15 @@ func Exit(code int, err error) error {
 // Usage marks err as a mistake in the command line, or in an input that it names. It returns nil if err is nil.
 func Usage(err error) error { return Exit(ExitUsage, err) }
 
+// UsageUnlessBindFailed is like Usage for an error that can come from [net.Listen]. It does not mark the failure of
+// a system call, as for a port that is in use, because the same command line may work later.
+func UsageUnlessBindFailed(err error) error {
+	if _, failed := errors.AsType[*os.SyscallError](err); failed {
+		return err
+	}
+	return Usage(err)
+}
+
 // RequireFiles is a PreRunE function for a command whose arguments must be existing files or directories.
 func RequireFiles(_ *cobra.Command, paths []string) error {
 	for _, path := range paths {
