@@ -127,7 +127,7 @@ type statusJSON struct {
 	// OKToStop is nil without --ok-to-stop. Refusal says why it is false.
 	OKToStop *bool  `json:"ok_to_stop,omitempty"`
 	Refusal  string `json:"refusal,omitempty"`
-	// Assessment is nil if the endpoints are not those of etcd members.
+	// Assessment is nil if the endpoints are not those of one etcd cluster.
 	*survey.Assessment
 	Endpoints []endpointStatus `json:"endpoints"`
 }
@@ -190,7 +190,7 @@ func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
 
 	a, err := inspect(ctx)
 	if err != nil {
-		return err
+		return writeUnknown(w, cfg, a, err)
 	}
 	if err := writeAll(w, cfg, a, nil); err != nil {
 		return err
@@ -198,14 +198,14 @@ func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
 	return verdictError(a)
 }
 
-// An inspector inspects a cluster once.
+// An inspector inspects a cluster once. After an error, only the answers in the assessment are valid.
 type inspector func(context.Context) (*survey.Assessment, error)
 
 func newInspector(collector *survey.Collector) inspector {
 	return func(ctx context.Context) (*survey.Assessment, error) {
 		a := collector.Inspect(ctx)
 		if err := endpointErrors(a); errors.Is(err, survey.ErrOtherCluster) {
-			return nil, err
+			return a, err
 		}
 		return a, ctx.Err()
 	}
@@ -219,7 +219,7 @@ func runOKToStop(ctx context.Context, cfg statusConfig, inspect inspector, w io.
 	for {
 		a, err := inspect(ctx)
 		if err != nil {
-			return err
+			return writeUnknown(w, cfg, a, err)
 		}
 
 		complete := true
@@ -257,6 +257,21 @@ func writeYes(w io.Writer, cfg statusConfig, a *survey.Assessment) error {
 		fmt.Fprintf(w, "Writes fail either way, because of the alarm %s.\n", alarm)
 	}
 	return err
+}
+
+// writeUnknown returns the error of a failed inspection. With --json, it first prints an object, because a script
+// can mistake empty output for a yes.
+func writeUnknown(w io.Writer, cfg statusConfig, a *survey.Assessment, failure error) error {
+	if !cfg.json {
+		return failure
+	}
+
+	out := statusJSON{Verdict: survey.Unknown, Endpoints: givenEndpoints(a)}
+	if cfg.stop != "" {
+		out.OKToStop = new(false)
+		out.Refusal = failure.Error()
+	}
+	return errors.Join(failure, writeJSON(w, out))
 }
 
 // verdictError returns the error that makes the process exit with the verdict's code.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/dev/bubble"
+	"github.com/raftdv/dv/internal/ops/cli/clitest"
 	"github.com/raftdv/dv/internal/ops/survey"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -83,6 +84,28 @@ func TestJSONBeginsWithVerdictAndAnswer(t *testing.T) {
 		}
 		if n := strings.Count(got, `"verdict"`); n != 1 {
 			t.Errorf("%s: the output has %d verdicts, want 1:\n%s", member, n, got)
+		}
+	}
+}
+
+func TestJSONHasUnknownVerdictForEndpointsOfTwoClusters(t *testing.T) {
+	stranger := reportOf(1, "", "", "")
+	stranger.Cluster = "1"
+	endpoints := serveStates(t, reportOf(0, "", "", "")).URL + "," + serveStates(t, stranger).URL
+
+	for flag, want := range map[string]string{
+		"--details":          `{ "verdict": "unknown", "endpoints": [`,
+		"--ok-to-stop=etcd1": `{ "verdict": "unknown", "ok_to_stop": false, "refusal": "`,
+	} {
+		got := clitest.RunMain(t, t.TempDir(), "status", "--json", "--endpoints="+endpoints, flag)
+		if words := strings.Join(strings.Fields(got.Stdout), " "); !strings.HasPrefix(words, want) {
+			t.Errorf("%s: the output does not begin with %s:\n%s", flag, want, got.Stdout)
+		}
+		if !strings.Contains(got.Stderr, survey.ErrOtherCluster.Error()) {
+			t.Errorf("%s: the error %q does not mention the other cluster", flag, got.Stderr)
+		}
+		if got.Code != 1 {
+			t.Errorf("%s: exit code %d, want 1", flag, got.Code)
 		}
 	}
 }
