@@ -22,8 +22,8 @@ const notCovered = "Not covered: memory, leases and, by default, large values, w
 	"(see docs/limits.md); changes on the hosts between the runs; and elections too rare for so short a run. " +
 	"Watch the raft term of a test cluster for a day before you switch in production."
 
-// notMeasured takes the place of a change if one of the files lacks the figure.
-const notMeasured measure.Change = "not measured"
+// reversedNote precedes the conclusion if the first file is that of etcd-dv, and the second that of stock etcd.
+const reversedNote = "This judges a switch back to stock etcd. To judge a switch to etcd-dv, pass its file second."
 
 // outageNames describes the rows of [ExistingFailover].
 var outageNames = map[string]string{
@@ -145,7 +145,7 @@ func worstOutage(figures []measure.Figure) summaryRow {
 // figureRow accepts nil for a figure that was not measured.
 func figureRow(name string, f *measure.Figure) summaryRow {
 	if f == nil {
-		return summaryRow{name: name, before: "–", after: "–", change: notMeasured}
+		return summaryRow{name: name, before: "–", after: "–", change: measure.NotMeasured}
 	}
 
 	row := summaryRow{
@@ -212,10 +212,12 @@ func (s *Summary) conclusion() (answer, reasons string) {
 	case hasMoreElections:
 		return "Do not switch yet.", s.after + " had more elections without a fault, but too few to exclude chance." +
 			harm + " Measure both systems again, into the same files." + remedy
-	case s.outage.change == notMeasured || s.elections.change == notMeasured:
+	case s.outage.change == measure.NotMeasured || s.elections.change == measure.NotMeasured:
 		return "Cannot tell yet.", "Save the results of bench failover in both files."
-	case s.costs[0].change == notMeasured:
+	case s.costs[0].change == measure.NotMeasured:
 		return "Cannot tell yet.", "Save the results of bench cost, with the row puts-light, in both files."
+	case len(s.comparison.Unmatched()) > 0:
+		return "Cannot tell yet.", "One file lacks rows, as after an interrupted run. Measure them too, into that file."
 	case hasTooFew:
 		return "Cannot tell yet.", "A figure needs at least four measurements of each system. " +
 			"Measure both again, into the same files, to add more."
@@ -252,13 +254,16 @@ func (s *Summary) Write(w io.Writer) error {
 		fmt.Fprintf(t, "  %s\t%s instead of %s\n", row.name, row.after, row.before)
 	}
 
+	before, after := s.comparison.Files()
+	if before.Samples[0].System == existing.DV && after.Samples[0].System == existing.Stock {
+		fmt.Fprintf(t, "\n%s\n", reversedNote)
+	}
+
 	answer, reasons := s.conclusion()
 	fmt.Fprintf(t, "\n%s\n\n", wrapWords(answer+" "+reasons))
 
 	notes := append([]string{notCovered}, s.comparison.Unmatched()...)
 	fmt.Fprintln(t, wrapWords(strings.Join(notes, " ")))
-
-	before, after := s.comparison.Files()
 	fmt.Fprintf(t, "Compared: %v and %v.\n", before, after)
 	return t.Flush()
 }

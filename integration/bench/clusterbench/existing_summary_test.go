@@ -147,6 +147,10 @@ func TestConclusionFollowsTheLeastFavorableFigure(t *testing.T) {
 			edits: []edit{shortened("failover", 0)},
 			want:  []string{"– – not measured", "Cannot tell yet.", "has failover kill."},
 		},
+		"one fault is missing": {
+			edits: []edit{fasterFailover, shortened("failover cut", 0)},
+			want:  []string{"Cannot tell yet. One file lacks rows", "has failover cut."},
+		},
 		"no cost": {
 			edits: []edit{fasterFailover, shortened("cost", 0)},
 			want:  []string{"Cannot tell yet. Save the results of bench cost"},
@@ -161,6 +165,35 @@ func TestConclusionFollowsTheLeastFavorableFigure(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestSummarySaysIfItJudgesASwitchBack(t *testing.T) {
+	_, screen := summarizeFiles(t, "testdata/dv.json", "testdata/stock.json")
+	if want := reversedNote + "\n\nDo not switch."; !strings.Contains(screen, want) {
+		t.Errorf("the summary lacks %q:\n%s", want, screen)
+	}
+}
+
+func TestMissingFigureHasTheColorOfAnUnresolvedOne(t *testing.T) {
+	s, _ := summarizeEdits(t, shortened("failover", 0))
+
+	var plot struct {
+		Labels []struct {
+			Class string `xml:"class,attr"`
+			Text  string `xml:",chardata"`
+		} `xml:"text"`
+	}
+	if err := xml.Unmarshal(s.Plot(), &plot); err != nil {
+		t.Fatal(err)
+	}
+
+	classes := make(map[measure.Change]string)
+	for _, label := range plot.Labels {
+		classes[measure.Change(label.Text)] = label.Class
+	}
+	if got, want := classes[measure.NotMeasured], classes[measure.Unresolved]; got != want {
+		t.Errorf("the label of the missing figure has the class %q, want %q", got, want)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"reflect"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -26,13 +27,23 @@ type SampleFile struct {
 // A comparedRow is a row that both files have.
 type comparedRow struct{ before, after *Sample }
 
-// CompareFiles reads two files of samples. It fails if they have no row in common, or if a row was measured
-// with different settings.
+// CompareFiles reads two files of samples. It fails if one is empty, if they are equal or have no row in common, or if
+// a row was measured with different settings.
 func CompareFiles(beforePath, afterPath string) (*Comparison, error) {
 	before, beforeErr := ReadSamples(beforePath)
 	after, afterErr := ReadSamples(afterPath)
 	if err := errors.Join(beforeErr, afterErr); err != nil {
 		return nil, err
+	}
+
+	const empty = "%s holds no results: run the benchmarks to their end with --save"
+	switch {
+	case len(before) == 0:
+		return nil, fmt.Errorf(empty, beforePath)
+	case len(after) == 0:
+		return nil, fmt.Errorf(empty, afterPath)
+	case reflect.DeepEqual(before, after):
+		return nil, fmt.Errorf("%s and %s hold the same measurements: pass one file of each system", beforePath, afterPath)
 	}
 
 	c := &Comparison{
@@ -170,6 +181,9 @@ const (
 	Worse      Change = "worse"
 	Unresolved Change = "not resolved"
 )
+
+// NotMeasured takes the place of a change if one of the files lacks the figure.
+const NotMeasured Change = "not measured"
 
 // HasTooFew reports whether the measurements are too few to resolve any change, however large.
 func (f Figure) HasTooFew() bool { return f.Ratio.Confidence < wantedConfidence }

@@ -50,7 +50,14 @@ func TestIncomparableFilesAreRefused(t *testing.T) {
 	otherSetting := gapSample("dv", 1)
 	otherSetting.Setting = "--deadline=1s"
 
+	empty := saved(t)
+	if err := AppendSamples(empty); err != nil {
+		t.Fatal(err)
+	}
+
 	for want, after := range map[string]string{
+		"holds no results":      empty,
+		"the same measurements": saved(t, gapSample("stock", 1)),
 		"with the same flags":   saved(t, otherSetting),
 		"have no row in common": saved(t, Sample{Name: "cost puts", Measurements: []Numbers{{}}}),
 		"is not a result":       "comparison_test.go",

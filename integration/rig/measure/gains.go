@@ -15,7 +15,7 @@ const (
 )
 
 // changeColours holds indexes into the palette of plotStyle.
-var changeColours = map[Change]int{Better: 0, Worse: 1, Unresolved: 6}
+var changeColours = map[Change]int{Better: 0, Worse: 1, Unresolved: 6, NotMeasured: 6}
 
 // triangleTips holds the horizontal extent of the triangle that takes the place of a bar.
 var triangleTips = map[Change]int{Better: 2 * barHeight, Worse: -2 * barHeight}
