@@ -172,21 +172,16 @@ func TestExistingClusterIsCheckedThroughAnElection(t *testing.T) {
 	}
 }
 
-func TestSharedClusterKeepsItsDataAndMayBeCompacted(t *testing.T) {
-	o := newOperator(t, cluster.Etcd, cluster.Config{})
-	o.addOwnData()
-	before := o.contents()
-
-	wantText(t, o.jepsen(255, "", nil), "other keys (5)", "--shared")
-
+// jepsenWithCompactions runs the watch workload on the shared cluster while another client compacts it.
+func (o *operator) jepsenWithCompactions() string {
 	// Compactions follow each other faster than etcd lets a watch catch up, so they cancel nearly all
 	// watches. They end early in the run, or no watch might deliver an event.
 	const compactedRevisions = 100
-	first, err := o.client.Get(t.Context(), "any")
+	first, err := o.client.Get(o.Context(), "any")
 	o.must(err)
 	lastCompacted := first.Header.Revision + compactedRevisions
 
-	ctx, stop := context.WithCancel(t.Context())
+	ctx, stop := context.WithCancel(o.Context())
 	var compactor sync.WaitGroup
 	compactor.Go(func() {
 		for sleep(ctx.Done(), retryInterval) {
@@ -204,10 +199,27 @@ func TestSharedClusterKeepsItsDataAndMayBeCompacted(t *testing.T) {
 	defer compactor.Wait()
 	defer stop()
 
-	out := o.jepsen(0, "--shared --time-limit 3 --workload register,watch", nil)
-	wantText(t, out, "m1: stock 3.7")
-	if strings.Contains(out, ", 0 of which were canceled") {
-		t.Errorf("no watch has met a compaction:\n%s", out)
+	return o.jepsen(0, "--shared --time-limit 3 --workload register,watch", nil)
+}
+
+func TestSharedClusterKeepsItsDataAndMayBeCompacted(t *testing.T) {
+	o := newOperator(t, cluster.Etcd, cluster.Config{})
+	o.addOwnData()
+	before := o.contents()
+
+	wantText(t, o.jepsen(255, "", nil), "other keys (5)", "--shared")
+
+	// No watch is canceled if all of them happen to start before the first compaction.
+	const maxRuns = 5
+	for run := 1; ; run++ {
+		out := o.jepsenWithCompactions()
+		wantText(t, out, "m1: stock 3.7")
+		if !strings.Contains(out, ", 0 of which were canceled") {
+			break
+		}
+		if run == maxRuns {
+			t.Fatalf("no watch has met a compaction in %d runs:\n%s", run, out)
+		}
 	}
 	o.awaitContents(before)
 
