@@ -8,22 +8,24 @@ import (
 
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 // The test measures the latency of puts and gets at followers in round trips, with and without
 // early commit.
 func TestEarlyCommitSavesRoundTrips(t *testing.T) {
 	const roundTrip = 50 * time.Millisecond
-	for _, want := range []struct {
+	all := []struct {
 		members   int
 		on        bool
 		puts, get float64
 	}{
 		{members: 3, on: false, puts: 2, get: 2},
-		{members: 5, on: false, puts: 2, get: 2},
 		{members: 3, on: true, puts: 1, get: 1},
+		{members: 5, on: false, puts: 2, get: 2},
 		{members: 5, on: true, puts: 1.5, get: 1},
-	} {
+	}
+	for _, want := range sweep.Size(all[:2], all) {
 		t.Run(fmt.Sprintf("%d members, %v", want.members, want.on), func(t *testing.T) {
 			cfg := Config{
 				Seed:    1,

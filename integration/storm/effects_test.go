@@ -39,13 +39,13 @@ func TestFaultsAndDimensionsHaveTheirEffects(t *testing.T) {
 func TestEveryPresetStrikesSafelyAndDeterministically(t *testing.T) {
 	s := mustParse(t, fmt.Sprintf(`
 name: presets
-matrix: {transport: [stock, dv], members: 5, fault: [%s]}
+matrix: {transport: [%s], members: 5, fault: [%s]}
 warm_up: 500ms
 duration: 4100ms
 workload: {rate: 20}
 seeds: {count: 1}
 expect: [missed.max = 0]
-`, strings.Join(presetNames(), ", ")))
+`, sweep.Size("dv", "stock, dv"), strings.Join(presetNames(), ", ")))
 
 	dirs := []string{t.TempDir(), t.TempDir()}
 	for _, dir := range dirs {

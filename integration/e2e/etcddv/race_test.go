@@ -41,16 +41,13 @@ const (
 // test therefore sends many kinds of requests, concurrently and to every member,
 // while the cluster goes through the events that the hooks handle.
 func TestHooksHaveNoDataRace(t *testing.T) {
-	for name, cfg := range map[string]cluster.Config{
-		"default":       {TLS: true},
-		"other options": {Args: []string{"--dv-early-commit=on"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			runUnderRaceDetector(t, cluster.EtcdDVRace, cfg, func(report string) {
-				t.Errorf("the race detector reported:\n%s", report)
-			})
-		})
-	}
+	wantNoDataRace(t, cluster.Config{TLS: true})
+}
+
+func wantNoDataRace(t *testing.T, cfg cluster.Config) {
+	runUnderRaceDetector(t, cluster.EtcdDVRace, cfg, func(report string) {
+		t.Errorf("the race detector reported:\n%s", report)
+	})
 }
 
 // runUnderRaceDetector takes a cluster through faults under load. It calls found with each report

@@ -141,8 +141,9 @@ func (e *experiment) deliver(t *testing.T, port *sim.Port, batch []fabric.Outgoi
 func TestBoundsOnDeliveryTimeHoldAndAreTight(t *testing.T) {
 	all := []experiment{
 		newExperiment(t, 3, 100*Mbit, 1),
-		newExperiment(t, 3, 100*Mbit, 10),
 		newExperiment(t, 3, Gbit, 1),
+		newExperiment(t, 3, 100*Mbit, 2),
+		newExperiment(t, 3, 100*Mbit, 10),
 		newExperiment(t, 3, Gbit, 40),
 		newExperiment(t, 5, 100*Mbit, 1),
 		newExperiment(t, 5, 100*Mbit, 4),

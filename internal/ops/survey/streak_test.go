@@ -156,9 +156,13 @@ func drawHistory(seed uint64) *history {
 	return h
 }
 
-// wrongAnswers returns the seeds of the random histories in which a decider is wrong.
-func wrongAnswers(newDecider func() decider, limit int) (seeds []uint64) {
-	for seed := range uint64(sweep.Size(200, 2000)) {
+// allHistories is the number of random histories in the full sweep.
+const allHistories = 2000
+
+// wrongAnswers tries a decider on a number of random histories. It returns the seeds of up to limit histories in which
+// the decider is wrong.
+func wrongAnswers(newDecider func() decider, histories uint64, limit int) (seeds []uint64) {
+	for seed := range histories {
 		h := drawHistory(seed)
 		if _, yes := h.firstYes(newDecider()); yes != h.hasLastingQuorum() {
 			seeds = append(seeds, seed)
@@ -171,7 +175,7 @@ func wrongAnswers(newDecider func() decider, limit int) (seeds []uint64) {
 }
 
 func TestStreakIsRightWithFlappingLinksAndCrashLoops(t *testing.T) {
-	for _, seed := range wrongAnswers(byStreak, 3) {
+	for _, seed := range wrongAnswers(byStreak, sweep.Size[uint64](50, allHistories), 3) {
 		h := drawHistory(seed)
 		t.Errorf("seed %d: the answer is not yes=%t for %+v", seed, h.hasLastingQuorum(), h)
 	}
@@ -218,7 +222,7 @@ func TestRandomHistoriesCatchWeakerRules(t *testing.T) {
 			}
 		}),
 	} {
-		if len(wrongAnswers(newDecider, 1)) == 0 {
+		if len(wrongAnswers(newDecider, allHistories, 1)) == 0 {
 			t.Errorf("no history shows a wrong answer if %s", name)
 		}
 	}
