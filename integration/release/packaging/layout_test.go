@@ -35,8 +35,8 @@ func TestImageChecksRejectBadBinaries(t *testing.T) {
 	if want := []string{"drwxr-xr-x /bin", "Lrwxrwxrwx /bin/test -> " + self}; err != nil || !slices.Equal(lines, want) {
 		t.Errorf("Layout() = %q, %v, want %q", lines, err, want)
 	}
-	if err := checkProgram(self); err == nil {
-		t.Error("checkProgram accepted a test binary built without -trimpath")
+	if err := checkProgram(self); err == nil && !isBuiltLikeRelease() {
+		t.Error("checkProgram accepted a test binary built with cgo or without -trimpath")
 	}
 	if err := os.WriteFile(filepath.Join(dir, "bin", "text"), bytes.Repeat([]byte("x"), 64), 0o755); err != nil {
 		t.Fatal(err)
@@ -44,6 +44,15 @@ func TestImageChecksRejectBadBinaries(t *testing.T) {
 	if err := checkProgram(filepath.Join(dir, "bin", "text")); err == nil {
 		t.Error("checkProgram accepted a text file")
 	}
+}
+
+// isBuiltLikeRelease reports whether the running test was built without cgo and with -trimpath, as .ci/run does on a
+// machine without a C compiler.
+func isBuiltLikeRelease() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok &&
+		slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "0"}) &&
+		slices.Contains(info.Settings, debug.BuildSetting{Key: "-trimpath", Value: "true"})
 }
 
 // Layout returns one line for each entry below dir, with its permissions, its name and the target

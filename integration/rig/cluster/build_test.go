@@ -3,6 +3,8 @@
 package cluster
 
 import (
+	"fmt"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -56,7 +58,10 @@ func TestProgramIsBuiltOncePerRun(t *testing.T) {
 }
 
 func TestGoCommandDoesNotCacheTestThatCallsBuild(t *testing.T) {
-	t.Setenv("GOFLAGS", "-buildvcs=false") // The user's flags could switch the cache off.
+	// The user's flags could switch the cache off. Only -trimpath is kept, which decides what is already compiled.
+	trimsPaths := strings.Contains(os.Getenv("GOFLAGS"), "-trimpath")
+	t.Setenv("GOFLAGS", fmt.Sprintf("-buildvcs=false -trimpath=%t", trimsPaths))
+
 	for name, wantCached := range map[string]bool{"TestWithBuild": false, "TestWithoutBuild": true} {
 		var out []byte
 		for range 2 {
