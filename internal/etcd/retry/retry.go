@@ -12,7 +12,6 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/etcd/peek"
 	"github.com/raftdv/dv/internal/transport"
 )
@@ -110,7 +109,10 @@ func (v *Vacancy) Leader(s Server, tr Transport) types.ID {
 	changed := s.LeaderChanged()
 	since := v.since.Load()
 	if s.Leader() == types.ID(raft.None) && since != nil && tr.RetriesEnabled() {
-		chans.AwaitUnless(changed, time.After(maxVacancy-time.Since(*since)))
+		select {
+		case <-changed:
+		case <-time.After(maxVacancy - time.Since(*since)):
+		}
 	}
 	return s.Leader()
 }

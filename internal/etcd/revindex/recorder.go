@@ -108,7 +108,10 @@ func (r *recorder) run(ctx context.Context) {
 	}
 
 	// The index is not worth delaying a shutdown for a disk that hangs.
-	chans.AwaitUnless(saved, time.After(stopTimeout))
+	select {
+	case <-saved:
+	case <-time.After(stopTimeout):
+	}
 }
 
 // now reads the clocks and adjusts the index if they have stepped. The caller must hold r.mu.

@@ -18,7 +18,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/chans"
 )
 
 // dialLoop keeps a control stream to the peer's URL open. This member receives the peer's frames on
@@ -106,7 +105,10 @@ func (p *Peer) pauseBetweenProbes() {
 	case p.Relayed():
 		time.Sleep(probePause)
 	case out.isOpen():
-		chans.AwaitUnless(out.done, time.After(probePause))
+		select {
+		case <-out.done:
+		case <-time.After(probePause):
+		}
 	}
 }
 
