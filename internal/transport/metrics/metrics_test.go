@@ -311,11 +311,17 @@ func TestMetricsPassPrometheusLint(t *testing.T) {
 	for _, f := range familiesOf(t, reg, "raftdv_") {
 		ours = append(ours, f.GetName())
 	}
+
+	want := []string{"build_info", "rtt_seconds"}
 	for _, f := range slices.Concat(peerFamilies, linkFamilies) {
-		if !slices.Contains(ours, namespace+"_"+f.name) {
-			t.Errorf("metric %s has no value", f.name)
+		want = append(want, f.name)
+	}
+	for _, name := range want {
+		if !slices.Contains(ours, namespace+"_"+name) {
+			t.Errorf("metric %s has no value", name)
 		}
 	}
+
 	problems, err := testutil.GatherAndLint(reg, ours...)
 	if err != nil || len(problems) > 0 {
 		t.Errorf("%v, %v", problems, err)
