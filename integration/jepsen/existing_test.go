@@ -209,19 +209,14 @@ func TestSharedClusterKeepsItsDataAndMayBeCompacted(t *testing.T) {
 
 	wantText(t, o.jepsen(255, "", nil), "other keys (5)", "--shared")
 
-	// No watch is canceled if all of them happen to start before the first compaction.
-	const maxRuns = 5
-	for run := 1; ; run++ {
-		out := o.jepsenWithCompactions()
-		wantText(t, out, "m1: stock 3.7")
-		if !strings.Contains(out, ", 0 of which were canceled") {
-			break
-		}
-		if run == maxRuns {
-			t.Fatalf("no watch has met a compaction in %d runs:\n%s", run, out)
-		}
-	}
+	wantText(t, o.jepsenWithCompactions(), "m1: stock 3.7")
 	o.awaitContents(before)
+
+	// The order of the watches and the compactions is left to chance here. The tests of package workload
+	// control it, and show what this setting does.
+	if !o.store.Entries()[0].Test.OthersCompact {
+		t.Error("the checker of watches was not told that other clients may compact")
+	}
 
 	interrupt := func(p *os.Process) { o.must(p.Signal(os.Interrupt)) }
 	o.jepsen(130, "--shared --time-limit 600", interrupt)

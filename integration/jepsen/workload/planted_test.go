@@ -32,6 +32,7 @@ type bug struct {
 	events        func([]*clientv3.Event, *clientv3.WatchResponse) // receives the last two events of a response
 	watchOffset   int64                                            // number of revisions by which a watch starts late
 	dropsRenewals bool                                             // acknowledge renewals without sending them
+	othersCompact bool                                             // another client compacts before the first watch
 }
 
 // bugEvery makes an injected bug alter one request in this many.
@@ -275,6 +276,10 @@ func runUntil(t *testing.T, b bug, workloads []string, enough func([]*history.Op
 		t.Fatal(err)
 	}
 	defer cli.Close()
+	if b.othersCompact {
+		compactFirstRevision(t, cli)
+	}
+
 	p := &planted{KV: cli.KV, Watcher: cli.Watcher, Lease: cli.Lease, bug: b}
 	cli.KV, cli.Watcher, cli.Lease = p, p, p
 	defer func() { cli.Watcher, cli.Lease = p.Watcher, p.Lease }()
@@ -282,6 +287,7 @@ func runUntil(t *testing.T, b bug, workloads []string, enough func([]*history.Op
 	var f file
 	var wg sync.WaitGroup
 	cfg, stop := Config{Workloads: workloads, Rate: 2000, Concurrency: 6, Members: 1, OpsPerKey: 50}, make(chan struct{})
+	cfg.OthersCompact = b.othersCompact
 	if b.dropsRenewals {
 		cfg.Rate = 100
 	}
@@ -297,6 +303,17 @@ func runUntil(t *testing.T, b bug, workloads []string, enough func([]*history.Op
 	close(stop)
 	wg.Wait()
 	return Check(t.Context(), cfg, f.ops(t))
+}
+
+// compactFirstRevision discards the revision at which the watchers start.
+func compactFirstRevision(t *testing.T, cli *clientv3.Client) {
+	resp, err := cli.Put(t.Context(), "elsewhere", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := cli.Compact(t.Context(), resp.Header.Revision); err != nil {
+		t.Fatal(err)
+	}
 }
 
 func (b *bug) found(results []Result) bool {
@@ -338,6 +355,26 @@ func TestCorrectServerPassesCheckersDespiteLostResponses(t *testing.T) {
 		if t.Log(r.Checker, r.Note); r.Verdict != Valid {
 			t.Errorf("checker %s: verdict %v, want valid: %s %+v", r.Checker, r.Verdict, r.UnknownReason, r.Anomalies)
 		}
+	}
+}
+
+func TestForeignCompactionIsValidOnlyIfOthersMayCompact(t *testing.T) {
+	t.Parallel()
+	var recorded []*history.Op
+	results := runUntil(t, bug{othersCompact: true}, []string{watchName}, func(ops []*history.Op, _ []Result) bool {
+		recorded = ops
+		return slices.ContainsFunc(ops, func(op *history.Op) bool { return op.Value.Compacted != 0 })
+	})
+	for _, r := range results {
+		if r.Verdict != Valid {
+			t.Errorf("checker %s: verdict %v, want valid: %s %+v", r.Checker, r.Verdict, r.UnknownReason, r.Anomalies)
+		}
+	}
+
+	unexpected := bug{checker: watchName, kinds: []string{"false-compaction"}}
+	results = Check(t.Context(), Config{Workloads: []string{watchName}}, recorded)
+	if !unexpected.found(results) {
+		t.Error("without OthersCompact, the checker accepted a compaction that no client had requested")
 	}
 }
 
