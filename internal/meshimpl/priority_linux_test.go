@@ -120,18 +120,34 @@ func newMeteredCluster(t *testing.T, cut bool, priorities ...int) *meteredCluste
 }
 
 // probe sends a large frame from member 1 to member 2, and returns how many times its size was written
-// with and without the priority.
+// with and without the priority. On a busy machine a connection can time out, and the port then reports
+// the frame as lost. Like any user of a fabric, probe sends it again.
 func (c *meteredCluster) probe(t *testing.T, lane fabric.Lane) (marked, unmarked int64) {
 	t.Helper()
-	c.marked.Store(0)
-	c.unmarked.Store(0)
-	delivered := len(c.members[2].seen().frames)
-
-	frame := fabric.Outgoing{To: to(2), Lane: lane, Class: fabric.ClassFIFO, Body: make([]byte, probeBytes)}
-	poll.Until(t, "the frame is accepted", func() bool { return c.members[1].Send([]fabric.Outgoing{frame}) == nil })
-	poll.Until(t, "the frame is delivered", func() bool { return len(c.members[2].seen().frames) > delivered })
-
+	poll.Until(t, "a frame is acknowledged", func() bool {
+		c.marked.Store(0)
+		c.unmarked.Store(0)
+		return c.send(t, lane).Acked()
+	})
 	return c.marked.Load() / probeBytes, c.unmarked.Load() / probeBytes
+}
+
+// send sends one frame of probeBytes from member 1 to member 2, and waits for its resolution.
+func (c *meteredCluster) send(t *testing.T, lane fabric.Lane) fabric.Resolution {
+	t.Helper()
+	sender := c.members[1]
+	earlier := len(sender.seen().resolved)
+
+	frame := fabric.Outgoing{
+		To:     to(2),
+		Lane:   lane,
+		Class:  fabric.ClassFIFO,
+		Body:   make([]byte, probeBytes),
+		Ticket: uint64(earlier + 1),
+	}
+	poll.Until(t, "the frame is accepted", func() bool { return sender.Send([]fabric.Outgoing{frame}) == nil })
+	poll.Until(t, "the frame is resolved", func() bool { return len(sender.seen().resolved) > earlier })
+	return sender.seen().resolved[earlier]
 }
 
 func TestOnlyBulkLaneLacksPriority(t *testing.T) {
