@@ -20,7 +20,7 @@ var orderEdits = []orderEdit{
 		edit: source.Edit{
 			File: "../../internal/order/viewchange/barrier.go",
 			Old:  "s = endOfTurn(s)",
-			New:  "c.promise = maxTimestamp(c.promise, endOfTurn(s))",
+			New:  "c.promise = MaxTimestamp(c.promise, endOfTurn(s))",
 		},
 	},
 	{
