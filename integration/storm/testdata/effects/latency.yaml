@@ -1,7 +1,8 @@
 name: latency
 claim: The latency follows the round trips. Writes that are never acknowledged raise it, unless their member is stopped.
 matrix: {rtt: 20ms, victim: [follower, all], kind: [none, crash, pause]}
-timeline: [{at: 200ms, fault: $kind, target: $victim}]
+# The fault comes first, because a write that is in flight through a member when it crashes does count.
+timeline: [{at: 0s, fault: $kind, target: $victim}]
 exclude: [{kind: none, victim: all}]
 warm_up: 500ms
 duration: 1s
