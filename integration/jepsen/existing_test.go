@@ -5,6 +5,7 @@ package jepsen
 import (
 	"bufio"
 	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"sync"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
@@ -211,6 +213,9 @@ func TestSharedClusterKeepsItsDataAndMayBeCompacted(t *testing.T) {
 
 	wantText(t, o.jepsenWithCompactions(), "m1: stock 3.7")
 	o.awaitContents(before)
+	if _, err := o.client.Get(t.Context(), "any", clientv3.WithRev(1)); !errors.Is(err, rpctypes.ErrCompacted) {
+		t.Errorf("reading the first revision returned %v, want %v", err, rpctypes.ErrCompacted)
+	}
 
 	// The order of the watches and the compactions is left to chance here. The tests of package workload
 	// control it, and show what this setting does.

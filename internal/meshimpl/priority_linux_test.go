@@ -161,12 +161,11 @@ func TestOnlyBulkLaneLacksPriority(t *testing.T) {
 		t.Errorf("an append was written %d times with the priority and %d times without, want 1 and 0", marked, unmarked)
 	}
 
-	state := c.members[1].Peers()[2]
-	last := len(state.Fabrics) - 1
-	if state.Fabrics[last] != meshconfig.FabricBulk || !state.Links[last].Up {
-		t.Errorf("the last link is %s with Up = %v, want a working link on %s",
-			state.Fabrics[last], state.Links[last].Up, meshconfig.FabricBulk)
-	}
+	poll.Until(t, "the last link is a working one on the bulk fabric", func() bool {
+		state := c.members[1].Peers()[2]
+		last := len(state.Fabrics) - 1
+		return state.Fabrics[last] == meshconfig.FabricBulk && state.Links[last].Up
+	})
 }
 
 func TestBulkLaneUsesControlStreamIfPeerHasNoPriority(t *testing.T) {

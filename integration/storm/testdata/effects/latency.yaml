@@ -12,4 +12,5 @@ expect:
   - tail_latency.max < 50ms where kind = none
   - tail_latency.max < 50ms where kind = crash and victim = follower
   - tail_latency.min = 7s where kind = pause
-  - latency.min = 7s where victim = all
+  - latency.min = 7s where kind = crash and victim = all
+  - latency.min = 7s where kind = pause and victim = all
