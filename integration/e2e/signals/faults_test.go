@@ -114,6 +114,10 @@ var scenarios = []scenario{
 	{
 		name: lostQuorum,
 		inject: func(s *site) {
+			// Whether m3 reports the death of m2 just before its own would otherwise be left to chance.
+			check(s.t, s.members[m3].Pause())
+			check(s.t, s.members[m3].WaitPaused(s.t.Context()))
+
 			s.members[m2].Kill()
 			s.members[m3].Kill()
 		},

@@ -120,7 +120,8 @@ func newSite(t *testing.T, binary string, setup setup) *site {
 	})
 	check(t, err)
 	t.Cleanup(s.cluster.Close)
-	t.Cleanup(s.saveLogs)
+	artifacts := t.ArtifactDir() // If a cleanup created it, it would be gone before the next site's cleanup.
+	t.Cleanup(func() { s.saveLogs(artifacts) })
 
 	if setup.learner {
 		_, err := s.cluster.AddLearner(t.Context())
@@ -248,8 +249,8 @@ func (s *site) retry(what string, request func(context.Context) error) {
 	})
 }
 
-// saveLogs copies the members' logs to the artifacts of a failed test.
-func (s *site) saveLogs() {
+// saveLogs copies the members' logs to dir if the test has failed.
+func (s *site) saveLogs(dir string) {
 	if !s.t.Failed() {
 		return
 	}
@@ -258,6 +259,6 @@ func (s *site) saveLogs() {
 		log, err := os.ReadFile(m.LogPath())
 		check(s.t, err)
 		file := filepath.Base(s.binary) + "-" + m.Name + ".log"
-		check(s.t, os.WriteFile(filepath.Join(s.t.ArtifactDir(), file), log, 0o644))
+		check(s.t, os.WriteFile(filepath.Join(dir, file), log, 0o644))
 	}
 }
