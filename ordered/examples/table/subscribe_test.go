@@ -30,6 +30,7 @@ func newService(t *testing.T) *service {
 	s.durable = true
 	dial := func(ctx context.Context, _, address string) (net.Conn, error) { return s.network.Dial(ctx, address) }
 	s.client = &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+	s.client.Timeout = waitTimeout // A stream that never ends would otherwise let virtual time run forever.
 	t.Cleanup(func() {
 		for id := range s.members {
 			s.stop(id)
@@ -41,6 +42,13 @@ func newService(t *testing.T) *service {
 	}
 	for id := 1; id <= 3; id++ {
 		s.put(id, "ready", "")
+
+		// A member can write before it has received the table, which its subscribers need.
+		for start := time.Now(); !s.members[id].isComplete(); time.Sleep(time.Millisecond) {
+			if time.Since(start) > waitTimeout {
+				t.Fatalf("member %d has not received the table within %v", id, waitTimeout)
+			}
+		}
 	}
 	return s
 }
