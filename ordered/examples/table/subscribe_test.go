@@ -44,11 +44,7 @@ func newService(t *testing.T) *service {
 		s.put(id, "ready", "")
 
 		// A member can write before it has received the table, which its subscribers need.
-		for start := time.Now(); !s.members[id].isComplete(); time.Sleep(time.Millisecond) {
-			if time.Since(start) > waitTimeout {
-				t.Fatalf("member %d has not received the table within %v", id, waitTimeout)
-			}
-		}
+		waitUntil(t, "the member has the table", s.members[id].isComplete)
 	}
 	return s
 }
