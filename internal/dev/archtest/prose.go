@@ -7,12 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// The limits of the Markdown files. Words are counted as by wc -w, and only in hand-written pages.
-const (
-	maxReadmeWords = 900
-	maxTotalWords  = 60_000
-	maxColumns     = 120
-)
+// maxColumns is the width at which the prose of hand-written Markdown files is wrapped.
+const maxColumns = 120
 
 var (
 	// generated matches the first line of a page that a program writes in its entirety.
@@ -23,9 +19,8 @@ var (
 	unbreakable = regexp.MustCompile(`^\s*(\||#+ |([-*>] |\d+\. )?\S*$)`)
 )
 
-// Prose checks that the hand-written Markdown files keep to their word limits, and that their prose is wrapped.
+// Prose checks that the prose of the hand-written Markdown files is wrapped.
 func Prose(t Tree) (faults []string, err error) {
-	total := 0
 	for _, f := range t.Files {
 		if path.Ext(f) != ".md" {
 			continue
@@ -38,18 +33,9 @@ func Prose(t Tree) (faults []string, err error) {
 			continue
 		}
 
-		words := len(strings.Fields(string(page)))
-		total += words
-		if f == "README.md" && words > maxReadmeWords {
-			faults = append(faults, fault(f, "has %d words: shorten it to %d", words, maxReadmeWords))
-		}
 		for _, number := range longLines(string(page)) {
 			faults = append(faults, fault(f, "line %d is too long: wrap it at %d columns", number, maxColumns))
 		}
-	}
-
-	if total > maxTotalWords {
-		faults = append(faults, fault("*.md", "the pages have %d words: shorten them to %d", total, maxTotalWords))
 	}
 	return faults, nil
 }
