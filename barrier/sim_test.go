@@ -174,7 +174,7 @@ func (s *simulation) checkPassed(p *simParty, phase int64) error {
 }
 
 // The simulation has one goroutine, and the race detector would slow it tenfold.
-func TestWithoutRaceDetectorSimulatedPartiesNeverPassEarlyAndAllFinish(t *testing.T) {
+func TestSimulatedPartiesNeverPassEarlyAndAllFinish(t *testing.T) {
 	restarts := 0
 	for seed := range uint64(simSeeds) {
 		s := newSimulation(t, seed)
@@ -221,7 +221,7 @@ func (h *ignoresRestarted) Row(from fabric.MemberID, row fabric.Row) {
 	}
 }
 
-func TestWithoutRaceDetectorSimulationCatchesPlantedBugs(t *testing.T) {
+func TestSimulationCatchesPlantedBugs(t *testing.T) {
 	for _, bug := range []struct {
 		name  string
 		plant func(fabric.Handler) fabric.Handler

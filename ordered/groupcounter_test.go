@@ -140,3 +140,12 @@ func waitForCount(t *testing.T, n int, all ...*counter) {
 		}
 	}
 }
+
+// inBothModes runs test for a volatile and for a durable group.
+func inBothModes(t *testing.T, test func(*testing.T, mode)) {
+	t.Run("volatile", func(t *testing.T) { test(t, modeVolatile) })
+	t.Run("durable", func(t *testing.T) { test(t, modeDurable) })
+}
+
+// simGroupID is the ID of a simulated group.
+const simGroupID = 1000

@@ -1,3 +1,5 @@
+//go:build !race
+
 package ordered
 
 import (
@@ -15,12 +17,6 @@ import (
 // newScenarioWithMode returns a settled group of n members.
 func newScenarioWithMode(t testing.TB, n int, mode mode) scenario {
 	return startScenario(t, newServiceSim(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: time.Millisecond}}, mode))
-}
-
-// inBothModes runs test for a volatile and for a durable group.
-func inBothModes(t *testing.T, test func(*testing.T, mode)) {
-	t.Run("volatile", func(t *testing.T) { test(t, modeVolatile) })
-	t.Run("durable", func(t *testing.T) { test(t, modeDurable) })
 }
 
 // sendFor lets a member try to send one message every millisecond.

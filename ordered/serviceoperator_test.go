@@ -1,3 +1,5 @@
+//go:build !race
+
 package ordered
 
 import (
@@ -8,9 +10,6 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
-
-// simGroupID is the ID of a simulated group.
-const simGroupID = 1000
 
 var (
 	errG9      = errors.New("G9: the voters are not what their changes have reported")

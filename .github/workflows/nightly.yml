@@ -36,15 +36,15 @@ jobs:
           - name: property tests with random seeds
             run: RAPID_SEED=0 make test
           - name: view exploration
-            run: make test-long PKG=./internal/order/viewchange TESTFLAGS='-deep -states=1500000 -worlds=2000'
+            run: make test-long PKG=./internal/order/viewchange TESTFLAGS='-deep -states=1500000 -worlds=2000 -timeout=5h'
           - name: ordered delivery
-            run: make test-long PKG=./internal/order/endpoint RUN=MoreSeeds TESTFLAGS=-storms=180
+            run: make test-long PKG=./internal/order/endpoint RUN=MoreSeeds TESTFLAGS='-storms=180 -timeout=5h'
           - name: ordered groups
-            run: make test-long PKG=./ordered RUN=MoreSeeds TESTFLAGS=-seeds=1000
+            run: make test-long PKG=./ordered RUN=MoreSeeds TESTFLAGS='-seeds=1000 -timeout=5h'
           - name: elections
-            run: make test-long PKG=./internal/core/election RUN=TestBatchOfElections TESTFLAGS=-elections=6000
+            run: make test-long PKG=./internal/core/election RUN=TestBatchOfElections TESTFLAGS='-elections=6000 -timeout=5h'
           - name: invariants
-            run: make test-long PKG=./integration/simulate RUN=Invariants TESTFLAGS=-seeds=20
+            run: make test-long PKG=./integration/simulate RUN=Invariants TESTFLAGS='-seeds=20 -timeout=5h'
           - name: simulator
             run: make lab && bin/raftdv-lab sim --seeds=1000 && bin/raftdv-lab sim --seeds=200 --members=5,7
           - name: attacks

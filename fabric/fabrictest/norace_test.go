@@ -7,7 +7,7 @@ import "testing"
 const raceEnabled = false
 
 // Without the race detector, the suite must detect the planted data races by their effects.
-func TestWithoutRaceDetectorSuiteFindsRacyPlantedBugs(t *testing.T) {
+func TestSuiteFindsRacyPlantedBugs(t *testing.T) {
 	found := map[string]bool{}
 	for i := range planted {
 		if p := &planted[i]; races[p.bug] {

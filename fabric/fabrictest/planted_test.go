@@ -110,7 +110,7 @@ func TestSuiteFindsPlantedBugs(t *testing.T) {
 			continue
 		}
 		if raceEnabled && races[p.bug] {
-			continue // covered by TestWithoutRaceDetectorSuiteFindsRacyPlantedBugs
+			continue // covered by TestSuiteFindsRacyPlantedBugs
 		}
 		t.Run(p.bug+" - "+p.name, p.find)
 	}

@@ -6,7 +6,7 @@ import "testing"
 
 // Sending, delivering and acking a frame must not allocate on either side, apart from buffers that
 // grow once.
-func TestWithoutRaceDetectorFrameDeliveryRarelyAllocates(t *testing.T) {
+func TestFrameDeliveryRarelyAllocates(t *testing.T) {
 	for name, size := range map[string]int{"one slot": 256, "fragmented": 20000} {
 		t.Run(name, func(t *testing.T) {
 			h := newBenchHandler(false)

@@ -11,7 +11,7 @@ import (
 
 // This test does not run under the race detector, which makes sync.Pool drop items and so causes
 // allocations.
-func TestWithoutRaceDetectorSendDoesNotAllocate(t *testing.T) {
+func TestSendDoesNotAllocate(t *testing.T) {
 	p := newTestPort(t, Config{TicketTimeout: time.Hour, IdleTimeout: time.Hour}, &recorder{})
 	if _, err := p.AttachSend(remote, Session{PeerIncarnation: 1}, &sink{closed: make(chan struct{})}, nil); err != nil {
 		t.Fatal(err)

@@ -75,7 +75,7 @@ func (l *slowLink) run(t *testing.T) {
 
 // On an overloaded link, the connection must stay open, use the available bandwidth, and deliver
 // control frames promptly.
-func TestWithoutRaceDetectorControlLatencyIsBoundedOnSlowLink(t *testing.T) {
+func TestControlLatencyIsBoundedOnSlowLink(t *testing.T) {
 	for name, l := range map[string]*slowLink{
 		"10 Mbit/s, 5 ms":    {rate: 10e6 / 8, delay: 5 * time.Millisecond, duration: 5 * time.Second},
 		"100 Mbit/s, 40 ms":  {rate: 100e6 / 8, delay: 40 * time.Millisecond, duration: 4 * time.Second},
@@ -97,7 +97,7 @@ func TestWithoutRaceDetectorControlLatencyIsBoundedOnSlowLink(t *testing.T) {
 
 // On a very slow link, data that was already written may take longer than TicketTimeout to arrive.
 // The frames queued behind it must not time out while any lane makes progress.
-func TestWithoutRaceDetectorVerySlowLinkDoesNotTimeOut(t *testing.T) {
+func TestVerySlowLinkDoesNotTimeOut(t *testing.T) {
 	for mbit, control := range map[float64]time.Duration{0.5: 4 * time.Second, 1: 2 * time.Second} {
 		l := slowLink{rate: int(mbit * 1e6 / 8), delay: 5 * time.Millisecond, duration: 40 * time.Second}
 		bubble.Test(t, l.run)
@@ -108,9 +108,9 @@ func TestWithoutRaceDetectorVerySlowLinkDoesNotTimeOut(t *testing.T) {
 	}
 }
 
-// This is the negative control of TestWithoutRaceDetectorControlLatencyIsBoundedOnSlowLink. With
+// This is the negative control of TestControlLatencyIsBoundedOnSlowLink. With
 // the windows fixed at their maximum, control frames must be late or the connection must close.
-func TestWithoutRaceDetectorNonAdaptiveSendWindowsDelayControlFrames(t *testing.T) {
+func TestNonAdaptiveSendWindowsDelayControlFrames(t *testing.T) {
 	l := slowLink{rate: 10e6 / 8, delay: 5 * time.Millisecond, duration: 20 * time.Second}
 	l.hook = func(p *Port) {
 		if p.peer(remote).send.Load() != nil {
@@ -124,7 +124,7 @@ func TestWithoutRaceDetectorNonAdaptiveSendWindowsDelayControlFrames(t *testing.
 }
 
 // The windows must grow to saturate a fast link within a few round trips.
-func TestWithoutRaceDetectorSendWindowsGrowOnFastLink(t *testing.T) {
+func TestSendWindowsGrowOnFastLink(t *testing.T) {
 	const size, rate, delay = 16 << 20, 10e9 / 8, time.Millisecond
 	bound := 4*startShift*delay + 2*size*time.Second/rate
 	run := func(meant func(*Port)) time.Duration {

@@ -122,7 +122,7 @@ func fair(ours, tcp, lost float64) error {
 }
 
 // Neither the link nor a competing TCP flow may starve, and together they must use the bottleneck.
-func TestWithoutRaceDetectorLinkSharesBottleneckFairlyWithTCP(t *testing.T) {
+func TestLinkSharesBottleneckFairlyWithTCP(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		queue int
@@ -149,7 +149,7 @@ func TestWithoutRaceDetectorLinkSharesBottleneckFairlyWithTCP(t *testing.T) {
 
 // This negative control verifies that the fairness check fails for a sender whose congestion
 // control is disabled.
-func TestWithoutRaceDetectorFairnessCheckDetectsSenderWithoutCongestionControl(t *testing.T) {
+func TestFairnessCheckDetectsSenderWithoutCongestionControl(t *testing.T) {
 	if err := fair(share(t, 1, 50_000, 10*time.Millisecond, func(n *simNode) { n.noCongestionControl = true })); err == nil {
 		t.Error("the fairness check accepted a sender without congestion control")
 	}

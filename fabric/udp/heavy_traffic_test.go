@@ -14,7 +14,7 @@ import (
 // These single-threaded simulations send so many datagrams that the race detector would make them
 // too slow.
 
-func TestWithoutRaceDetectorOneWayTrafficNeedsFewAcks(t *testing.T) {
+func TestOneWayTrafficNeedsFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond, rate: 100e6, queue: 1 << 20}, func(c *linkConfig) { c.maxDatagram = 1472 })
 	flood(a, 1<<60)
 	s.run(1000 * ms)
@@ -27,7 +27,7 @@ func TestWithoutRaceDetectorOneWayTrafficNeedsFewAcks(t *testing.T) {
 }
 
 // The link must recover when the path silently starts to drop large datagrams (RFC 8899 §4.3).
-func TestWithoutRaceDetectorMTUBlackHoleIsDetected(t *testing.T) {
+func TestMTUBlackHoleIsDetected(t *testing.T) {
 	s := newSim(3, t.Errorf)
 	a, b := simPair(s, simFaults{delay: time.Millisecond, mtu: 8952}, func(c *linkConfig) { c.maxDatagram = 8952 })
 	s.run(300e6)
@@ -58,7 +58,7 @@ func TestWithoutRaceDetectorMTUBlackHoleIsDetected(t *testing.T) {
 	}
 }
 
-func TestWithoutRaceDetectorFramesResumeSoonAfterMTUShrinks(t *testing.T) {
+func TestFramesResumeSoonAfterMTUShrinks(t *testing.T) {
 	for _, delay := range []time.Duration{100 * time.Microsecond, 5 * time.Millisecond, 25 * time.Millisecond} {
 		for _, size := range []int{600, 4000, 30_000} {
 			s := newSim(1, t.Errorf)
@@ -76,7 +76,7 @@ func TestWithoutRaceDetectorFramesResumeSoonAfterMTUShrinks(t *testing.T) {
 	}
 }
 
-func TestWithoutRaceDetectorReorderingCausesFewRetransmissions(t *testing.T) {
+func TestReorderingCausesFewRetransmissions(t *testing.T) {
 	s := newSim(5, t.Errorf)
 	a, b := simPair(s, simFaults{delay: 10 * time.Millisecond, jitter: time.Millisecond}, func(c *linkConfig) { c.maxDatagram = 1472 })
 	s.run(200 * ms)
@@ -93,7 +93,7 @@ func TestWithoutRaceDetectorReorderingCausesFewRetransmissions(t *testing.T) {
 	}
 }
 
-func TestWithoutRaceDetectorDeltaEncodedStateUpdatesRoundTrip(t *testing.T) {
+func TestDeltaEncodedStateUpdatesRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	var rows receivedRows
 	var packet uint64
@@ -129,7 +129,7 @@ func TestWithoutRaceDetectorDeltaEncodedStateUpdatesRoundTrip(t *testing.T) {
 
 // Despite loss and reordering, the sender must encode a row as a delta only against an earlier
 // update that the peer still has.
-func TestWithoutRaceDetectorDeltaEncodingUsesOnlyBaseVersionsThatPeerHas(t *testing.T) {
+func TestDeltaEncodingUsesOnlyBaseVersionsThatPeerHas(t *testing.T) {
 	for name, c := range map[string]struct {
 		base func(*sentRows) *keptRow
 		bug  bool
@@ -155,7 +155,7 @@ func TestWithoutRaceDetectorDeltaEncodingUsesOnlyBaseVersionsThatPeerHas(t *test
 }
 
 // The receiver must grant credit often enough for frames that fill the whole window.
-func TestWithoutRaceDetectorFlowControlAllowsFramesAsLargeAsWindow(t *testing.T) {
+func TestFlowControlAllowsFramesAsLargeAsWindow(t *testing.T) {
 	const frame = 40 << 10
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, func(c *linkConfig) {
 		c.windows = [fabric.Lanes]int{minFlowWindow(frame), minFlowWindow(frame), minFlowWindow(frame)}

@@ -194,11 +194,11 @@ func runWorld(seed uint64, plant ...func(*simNode)) *simWorld {
 	return w
 }
 
-// TestWithoutRaceDetectorSimulation runs the two ends of a link over a faulty simulated network. It
+// TestSimulation runs the two ends of a link over a faulty simulated network. It
 // checks that frames are delivered in order or reported as gaps (invariant F1), that each frame is
 // reported exactly once as acknowledged or lost (F2), that memory stays bounded (F3), and that the
 // sender's newest row arrives.
-func TestWithoutRaceDetectorSimulation(t *testing.T) {
+func TestSimulation(t *testing.T) {
 	simulate(t, *simSeeds)
 }
 
@@ -216,7 +216,7 @@ func simulate(t *testing.T, seeds int) {
 			t.Errorf("seed %d: %s", seed, f)
 		}
 		if len(w.failures) > 0 {
-			t.Fatalf("replay: go test ./fabric/udp -run 'TestWithoutRaceDetectorSimulation$' -sim.seed=%d", seed)
+			t.Fatalf("replay: go test ./fabric/udp -run 'TestSimulation$' -sim.seed=%d", seed)
 		}
 		if *simSeed != 0 {
 			break
@@ -225,9 +225,9 @@ func simulate(t *testing.T, seeds int) {
 	t.Logf("%d steps", steps)
 }
 
-// TestWithoutRaceDetectorSimulationIsDeterministic checks that two runs with the same seed produce the same
+// TestSimulationIsDeterministic checks that two runs with the same seed produce the same
 // events.
-func TestWithoutRaceDetectorSimulationIsDeterministic(t *testing.T) {
+func TestSimulationIsDeterministic(t *testing.T) {
 	seed := cmp.Or(*simSeed, 1)
 	if a, b := runWorld(seed).trace, runWorld(seed).trace; a != b {
 		t.Fatalf("seed %d: two runs produced different traces %x and %x", seed, a, b)
@@ -235,7 +235,7 @@ func TestWithoutRaceDetectorSimulationIsDeterministic(t *testing.T) {
 }
 
 // Each checker of the simulation must detect an injected violation of its invariant.
-func TestWithoutRaceDetectorSimulationDetectsInjectedBugs(t *testing.T) {
+func TestSimulationDetectsInjectedBugs(t *testing.T) {
 	every := func(n *simNode) bool { n.planted++; return n.planted%50 == 0 }
 	firstFrames := func(n *simNode) int {
 		return slices.IndexFunc(n.ev.list, func(e event) bool { return e.kind == eventFrames })

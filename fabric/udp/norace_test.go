@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-func TestWithoutRaceDetectorSendDoesNotAllocatePerFrame(t *testing.T) {
+func TestSendDoesNotAllocatePerFrame(t *testing.T) {
 	h, receivers, ids := benchStar(t, 2, tolerateStalls)
 	frames := make([]fabric.Outgoing, 16)
 	prefixes := [][]byte{make([]byte, 72), make([]byte, 72)}

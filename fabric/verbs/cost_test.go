@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric/shm"
 )
 
-func TestWithoutRaceDetectorFrameDeliveryRarelyAllocates(t *testing.T) {
+func TestFrameDeliveryRarelyAllocates(t *testing.T) {
 	h, batch := newAckWaiter(t, openMember, readerAddress), frames(8)
 	if n := testing.AllocsPerRun(300, func() { h.send(t, batch) }); n > 1 {
 		t.Errorf("got %v allocations for %d frames, want at most 1", n, len(batch))

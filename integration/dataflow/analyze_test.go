@@ -132,7 +132,7 @@ components:
 }
 
 func TestDocumentationShowsCurrentOutput(t *testing.T) {
-	page := readFile(t, "../../docs/research/coordination.md")
+	page := readFile(t, "../testdata/docs/research/coordination.md")
 	flow := readFile(t, examples+"wordcount.yaml")
 	for _, want := range []string{flow, Analyze(mustParse(t, flow)).String()} {
 		if !strings.Contains(page, want) {

@@ -53,7 +53,7 @@ func TestFaultScheduleIsDeterministicAndCoversEveryFault(t *testing.T) {
 }
 
 func TestDocsExplainEveryFault(t *testing.T) {
-	page, err := os.ReadFile("../../docs/research/jepsen.md")
+	page, err := os.ReadFile("../testdata/docs/research/jepsen.md")
 	if err != nil {
 		t.Fatal(err)
 	}

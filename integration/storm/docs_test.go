@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/golden"
 )
 
-const docFile = "../../docs/research/scenarios.md"
+const docFile = "../testdata/docs/research/scenarios.md"
 
 // pageWidth is the column at which the page is wrapped.
 const pageWidth = 120

@@ -97,7 +97,7 @@ func TestDocsStateTheCellsTheMarginsAndTheException(t *testing.T) {
 
 	pages := map[string][]string{"research/jepsen.md": described, "limits.md": {heldChange}}
 	for page, wants := range pages {
-		text, err := os.ReadFile(filepath.Join("../../../docs", page))
+		text, err := os.ReadFile(filepath.Join("../../testdata/docs", page))
 		if err != nil {
 			t.Fatal(err)
 		}

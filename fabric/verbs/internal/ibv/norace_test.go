@@ -5,7 +5,7 @@ package ibv
 import "testing"
 
 // Arm, Post, Wait and Poll must not allocate.
-func TestWithoutRaceDetectorDataPathDoesNotAllocate(t *testing.T) {
+func TestDataPathDoesNotAllocate(t *testing.T) {
 	a, b := openPorts(t)
 	x, y := newPair(t, a, b)
 	var chain [4]Write
