@@ -112,7 +112,7 @@ test-e2e: ## Run the tests with real processes, some of which need root
 	@$(GOTESTSUM) --jsonfile .build/test-e2e.json --raw-command -- .ci/test e2e '$(PKG)' $(TEST_ARGS)
 
 # Packages that must also compile on the systems in CROSS, for example CROSS='darwin windows'.
-PORTABLE := ./barrier/... ./fabric/... ./internal/order/... ./ordered/... ./internal/meshimpl/... ./internal/transport/... ./raftdv/... ./cmd/raftdv
+PORTABLE := ./barrier/... ./fabric/... ./internal/order/... ./ordered/... ./internal/network/... ./internal/transport/... ./raftdv/... ./cmd/raftdv
 # Packages with files that have the build tag patched.
 PATCHED  := ./cmd/etcd-dv ./internal/etcd/patch/...
 

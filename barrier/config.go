@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/faults"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // MaxParties is the largest number of parties. Each takes 8 bytes in the row of every other.
@@ -57,7 +57,7 @@ func (c *Config) checkNetwork() (errs faults.List) {
 	_, listed := c.Network.Peers[c.ID]
 	errs.Require(listed, "Network.Peers has no URL for this party (ID %d): add one", c.ID)
 
-	err := errors.Join(c.Network.Validate(), meshimpl.CheckMutualTLS(c.Network))
+	err := errors.Join(c.Network.Validate(), network.CheckMutualTLS(network.Config(c.Network)))
 	errs.AddIf(err != nil, "Network: %w", err)
 	return errs
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
@@ -182,7 +182,7 @@ func (c *Config) checkNetwork() error {
 	if c.Network.Peers[c.ID] == "" {
 		errs = append(errs, fmt.Errorf("Peers has no URL for this member (ID %d): add one", c.ID))
 	}
-	errs = append(errs, meshimpl.CheckMutualTLS(c.Network))
+	errs = append(errs, network.CheckMutualTLS(network.Config(c.Network)))
 
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("%w: Network: %w", ErrSettings, err)

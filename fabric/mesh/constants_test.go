@@ -3,16 +3,26 @@ package mesh
 import (
 	"testing"
 
-	"github.com/raftdv/dv/internal/meshimpl"
-	"github.com/raftdv/dv/internal/meshimpl/bootstrap"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // The public constants are spelled out, so that the documentation shows their values.
 func TestConstantsMatchImplementation(t *testing.T) {
-	if FabricBulk != bootstrap.BulkOffer {
-		t.Errorf("FabricBulk = %q, want %q", FabricBulk, bootstrap.BulkOffer)
+	names := map[string]string{
+		FabricShm:    network.FabricShm,
+		FabricVerbs:  network.FabricVerbs,
+		FabricUDP:    network.FabricUDP,
+		FabricStream: network.FabricStream,
+		FabricRelay:  network.FabricRelay,
+		FabricBulk:   network.FabricBulk,
 	}
-	if MaxTicket != meshimpl.MaxTicket {
-		t.Errorf("MaxTicket = %d, want %d", uint64(MaxTicket), uint64(meshimpl.MaxTicket))
+	for public, internal := range names {
+		if public != internal {
+			t.Errorf("the fabric %q is called %q in package network", public, internal)
+		}
+	}
+
+	if MaxTicket != network.MaxTicket {
+		t.Errorf("MaxTicket = %d, want %d", uint64(MaxTicket), uint64(network.MaxTicket))
 	}
 }

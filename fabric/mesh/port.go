@@ -2,21 +2,21 @@ package mesh
 
 import (
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 const (
 	// MaxTicket is the largest ticket that [Port.Send] accepts. The port uses the others itself.
 	MaxTicket = 1<<63 - 1
 	// MaxRowSections is the largest size in bytes of the sections of a row that [Port.Publish] accepts.
-	MaxRowSections = meshimpl.MaxRowSections
+	MaxRowSections = network.MaxRowSections
 )
 
 // A Port is a [fabric.Port] that reaches each peer over the best fabric that works, or through
 // relays. It is safe for concurrent use. The package documentation says how its guarantees differ
 // from those of a single fabric.
 type Port struct {
-	port *meshimpl.Port
+	port *network.Port
 }
 
 var _ fabric.Port = (*Port)(nil)
@@ -27,7 +27,7 @@ var _ fabric.Port = (*Port)(nil)
 // A fabric that cannot be opened is skipped, with a warning in the log. Open fails if cfg is invalid,
 // if the member cannot listen, or if none of the fabrics can be opened.
 func Open(self Identity, cfg Config, h fabric.Handler) (*Port, error) {
-	port, err := meshimpl.Open(self, cfg, h)
+	port, err := network.Open(network.Identity(self), network.Config(cfg), h)
 	if err != nil {
 		return nil, err
 	}
@@ -66,4 +66,10 @@ func (p *Port) AddPeer(id fabric.MemberID, url string, alternatives ...string) e
 func (p *Port) RemovePeer(id fabric.MemberID) { p.port.RemovePeer(id) }
 
 // Peers returns the route and the state of the links to each peer.
-func (p *Port) Peers() map[fabric.MemberID]PeerState { return p.port.Peers() }
+func (p *Port) Peers() map[fabric.MemberID]PeerState {
+	states := map[fabric.MemberID]PeerState{}
+	for id, state := range p.port.Peers() {
+		states[id] = PeerState(state)
+	}
+	return states
+}

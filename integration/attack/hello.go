@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // dialAsVictim sends the witness a handshake in the victim's name, and records whether it is believed. The
@@ -51,8 +51,8 @@ func (t *trial) sendFalseHello(ctx context.Context) error {
 		"to":          t.ids[t.witness],
 		"incarnation": 1,
 		"instance":    make([]byte, 16),
-		"wire_min":    meshimpl.WireMin,
-		"wire_max":    meshimpl.WireMax,
+		"wire_min":    network.WireMin,
+		"wire_max":    network.WireMax,
 		"key":         make([]byte, 65),
 	})
 	if err != nil {
@@ -60,7 +60,7 @@ func (t *trial) sendFalseHello(ctx context.Context) error {
 	}
 
 	witness := t.cluster.Members()[t.witness]
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, witness.PeerURL+meshimpl.Path, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, witness.PeerURL+network.Path, nil)
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/meshimpl/reach"
+	"github.com/raftdv/dv/internal/network/reach"
 )
 
 // lanDelay is the one-way delay between members that are near each other.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/internal/meshimpl/reach"
+	"github.com/raftdv/dv/internal/network/reach"
 )
 
 // A dimension is a parameter that an experiment can vary, such as the cluster size. Each value has

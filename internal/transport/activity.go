@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/internal/base/chans"
-	"github.com/raftdv/dv/internal/meshimpl/reach"
+	"github.com/raftdv/dv/internal/network/reach"
 	"github.com/raftdv/dv/internal/transport/netstatus"
 	"github.com/raftdv/dv/raftdv/status"
 )

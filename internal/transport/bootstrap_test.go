@@ -22,7 +22,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // dialRaw opens a control stream to n without a transport, claiming to be member from. It calls
@@ -42,8 +42,8 @@ func dialRaw(
 		"to":          n.id,
 		"incarnation": 1,
 		"instance":    make([]byte, 16),
-		"wire_min":    meshimpl.WireMin,
-		"wire_max":    meshimpl.WireMax,
+		"wire_min":    network.WireMin,
+		"wire_max":    network.WireMax,
 		"features":    allFeatures,
 		"key":         priv.PublicKey().Bytes(),
 	}
@@ -54,7 +54,7 @@ func dialRaw(
 	}
 
 	body := strings.NewReader("raftdv\n")
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.url+meshimpl.Path, body)
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.url+network.Path, body)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/auditor"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -28,11 +28,11 @@ import (
 type components struct {
 	env // env.go
 
-	inner Fallback        // fallback.go: carries the messages to peers that no fabric reaches
-	links *meshimpl.Links // links.go: the network layer
-	ports portSet         // ports.go: the open fabrics
-	disk  diskMeter       // disk_meter.go: times the writes to the disk of raft's log
-	peers peerSet         // peers.go: the other members
+	inner Fallback       // fallback.go: carries the messages to peers that no fabric reaches
+	links *network.Links // links.go: the network layer
+	ports portSet        // ports.go: the open fabrics
+	disk  diskMeter      // disk_meter.go: times the writes to the disk of raft's log
+	peers peerSet        // peers.go: the other members
 
 	driver   driver           // driver.go: runs the protocol engine with a lock and a clock
 	notifier notifier         // notify.go: logs and publishes events outside the driver's lock
@@ -187,7 +187,7 @@ func (t *Transport) startWorkers() {
 
 // newReceiver returns the handler that processes the frames, acks and link changes that arrive on
 // the given port.
-func (t *Transport) newReceiver(port *meshimpl.Fabric) fabric.Handler {
+func (t *Transport) newReceiver(port *network.Fabric) fabric.Handler {
 	return &receiver{
 		env:       &t.env,
 		port:      port,

@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/faults"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/meshimpl/reach"
+	"github.com/raftdv/dv/internal/network/reach"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
@@ -36,7 +36,7 @@ type Config struct {
 	// PeerListeners holds each host:port on which Transport.Handler is served. If it is nil, the hosts
 	// and ports of Transport.URLs are assumed. An empty slice means that there is no TCP listener.
 	PeerListeners []string
-	// SettingNames is meshimpl.Server.SettingNames.
+	// SettingNames is network.Server.SettingNames.
 	SettingNames map[string]string
 
 	// IncarnationFile is the file that stores the incarnation. Without a file, the incarnation is

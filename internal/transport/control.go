@@ -7,14 +7,14 @@ import (
 
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/meshimpl"
-	"github.com/raftdv/dv/internal/meshimpl/reach"
+	"github.com/raftdv/dv/internal/network"
+	"github.com/raftdv/dv/internal/network/reach"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
 )
 
 // A controlHandler applies the events on one peer's control streams: handshakes, failed dials and
-// queries of the router. It implements meshimpl.PeerHandler, runs on the mesh's goroutines, and has no
+// queries of the router. It implements network.PeerHandler, runs on the mesh's goroutines, and has no
 // state of its own.
 type controlHandler struct {
 	*env
@@ -29,7 +29,7 @@ type controlHandler struct {
 
 // Handshake records the incarnation and features that a peer announced in a handshake. It is called
 // before the first frame from that incarnation arrives.
-func (h *controlHandler) Handshake(m meshimpl.Process) {
+func (h *controlHandler) Handshake(m network.Process) {
 	p := h.peer
 	if !m.Proven {
 		// Frames must be addressed to the process that receives them. It can be honest and never obtain a
@@ -55,7 +55,7 @@ func (h *controlHandler) Handshake(m meshimpl.Process) {
 }
 
 // setProcess stores a proven handshake and passes its features to the engine.
-func (h *controlHandler) setProcess(m meshimpl.Process) {
+func (h *controlHandler) setProcess(m network.Process) {
 	p := h.peer
 	wasStock := p.isStock()
 	p.newest.Store(m.Newest)
@@ -93,7 +93,7 @@ func (h *controlHandler) Connected(dialed bool) {
 // process is running at the peer's URL.
 func (h *controlHandler) Failed(err error, notRunning bool) {
 	p := h.peer
-	stranger := errors.Is(err, meshimpl.ErrUnknownMember)
+	stranger := errors.Is(err, network.ErrUnknownMember)
 	if p.reportedRemoval.Within(removalMemory) {
 		h.fail(ErrRemoved)
 	}
@@ -105,7 +105,7 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 	p.checkRafthttp()
 
 	// Raft sends the peer nothing else until it learns that its snapshot has failed.
-	if meshimpl.Incompatible(err) || stranger || notRunning {
+	if network.Incompatible(err) || stranger || notRunning {
 		h.snapshots.transfers.CancelSends(p.member, 0, fmt.Errorf("member %s exited or was restarted: %w", p.id, err))
 	}
 	if notRunning {
@@ -113,8 +113,8 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 	}
 
 	p.deactivate(err)
-	if errors.Is(err, meshimpl.ErrNoMesh) {
-		h.setProcess(meshimpl.Process{}) // The peer runs stock etcd now.
+	if errors.Is(err, network.ErrNoMesh) {
+		h.setProcess(network.Process{}) // The peer runs stock etcd now.
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/base/chans"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -38,7 +38,7 @@ type dialCheck struct {
 func (c *dialCheck) describe(s *status.Peer) {
 	if fault := c.fault.Load(); fault != nil {
 		s.NewConnectionError = (*fault).Error()
-		s.OnlyAfterRestart = errors.Is(*fault, meshimpl.ErrTLSFiles)
+		s.OnlyAfterRestart = errors.Is(*fault, network.ErrTLSFiles)
 	}
 }
 

@@ -24,7 +24,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -637,7 +637,7 @@ func bareTransport(t *testing.T, cfg Config, port fabric.Port, peers ...types.ID
 		t.Fatal(err)
 	}
 	t.Cleanup(tr.links.Close)
-	tr.ports.list = []*meshimpl.Fabric{{Name: mesh.FabricStream, Port: port, MaxFrame: 1 << 20}}
+	tr.ports.list = []*network.Fabric{{Name: mesh.FabricStream, Port: port, MaxFrame: 1 << 20}}
 	if err := tr.initEngine(); err != nil {
 		t.Fatal(err)
 	}
@@ -663,7 +663,7 @@ func (t *Transport) reach(id types.ID) {
 	p := t.newPeer(id, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
 	t.driver.input(func(m *engine.Engine, now endpoint.Instant) { m.AddPeer(now, p.member, true) })
 	t.peers.add(p)
-	t.newControlHandler(p).setProcess(meshimpl.Process{Incarnation: 1, Newest: 1, Features: allFeatures})
+	t.newControlHandler(p).setProcess(network.Process{Incarnation: 1, Newest: 1, Features: allFeatures})
 	t.driver.input(func(m *engine.Engine, now endpoint.Instant) { m.Link(now, p.member, 0, true) })
 }
 

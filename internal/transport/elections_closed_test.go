@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -145,7 +145,7 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 			var resets, done atomic.Int64
 			nodes := startNodes(t, nodeOptions{config: streams}, nodeOptions{config: streams, wrap: func(h http.Handler) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-					if r.URL.Path == meshimpl.Path && r.Header.Get("X-Dv-Prove") == "" && resets.Add(-1) >= 0 {
+					if r.URL.Path == network.Path && r.Header.Get("X-Dv-Prove") == "" && resets.Add(-1) >= 0 {
 						done.Add(1)
 						panic(http.ErrAbortHandler) // closes the connection
 					}

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // Fallback is a second transport for the peers that no fabric reaches. Package compat implements
@@ -62,7 +62,7 @@ func (e RefusedError) Unwrap() error { return e.error }
 // noFallback is the Fallback of a transport that has none. It reaches no peer.
 type noFallback struct{}
 
-func (noFallback) ReadTimeout() time.Duration     { return meshimpl.DefaultReadTimeout }
+func (noFallback) ReadTimeout() time.Duration     { return network.DefaultReadTimeout }
 func (noFallback) Start(FallbackHost) error       { return nil }
 func (noFallback) Stop()                          {}
 func (noFallback) Handler() http.Handler          { return http.NotFoundHandler() }

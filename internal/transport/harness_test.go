@@ -32,7 +32,7 @@ import (
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testlog"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 const testCluster = 0xc1
@@ -433,6 +433,6 @@ func (t *Transport) decoderFor(id types.ID) func(*fabric.Frame) (*raftpb.Message
 var hostFabrics = []string{mesh.FabricShm, mesh.FabricUDP, mesh.FabricStream}
 
 // stream returns the stream fabric.
-func (ps *portSet) stream() *meshimpl.Fabric {
-	return ps.list[slices.IndexFunc(ps.list, func(f *meshimpl.Fabric) bool { return f.Name == mesh.FabricStream })]
+func (ps *portSet) stream() *network.Fabric {
+	return ps.list[slices.IndexFunc(ps.list, func(f *network.Fabric) bool { return f.Name == mesh.FabricStream })]
 }

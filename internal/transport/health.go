@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/health"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -100,7 +100,7 @@ func (d *driver) measureNetwork() (local health.Local) {
 }
 
 // countPackets adds up, for each peer, the packets of the fabrics that lead directly to it.
-func countPackets(fabrics []*meshimpl.Fabric) (links []health.Link) {
+func countPackets(fabrics []*network.Fabric) (links []health.Link) {
 	for _, f := range fabrics {
 		// The relay's packets take another path, and would hide the loss for which the relay is used.
 		reporter, ok := f.Port.(fabric.StatsReporter)

@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/health"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // A packetCountingPort has only the statistics of one link.
@@ -21,12 +21,12 @@ func (p packetCountingPort) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 }
 
 func TestPacketsThroughARelayDoNotHideLoss(t *testing.T) {
-	counted := func(name string, resolved, lost uint64) *meshimpl.Fabric {
+	counted := func(name string, resolved, lost uint64) *network.Fabric {
 		stats := fabric.LinkStats{Peer: 2, PacketsResolved: resolved, PacketsLost: lost}
-		return &meshimpl.Fabric{Name: name, Port: packetCountingPort{stats: stats}}
+		return &network.Fabric{Name: name, Port: packetCountingPort{stats: stats}}
 	}
 
-	got := countPackets([]*meshimpl.Fabric{
+	got := countPackets([]*network.Fabric{
 		counted(mesh.FabricUDP, 100, 60),
 		counted(mesh.FabricStream, 10, 6),
 		counted(mesh.FabricRelay, 1000, 0),

@@ -12,19 +12,18 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/base/chans"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // protocol is the name under which the transport runs on the mesh.
 const protocol = "raft"
 
-// openLinks opens the network layer. The transport uses meshimpl.Links and not a meshimpl.Port, because its
+// openLinks opens the network layer. The transport uses network.Links and not a network.Port, because its
 // router is a part of the engine.
 func (t *Transport) openLinks() error {
-	program := meshimpl.LinksConfig{
-		Identity: mesh.Identity{
+	program := network.LinksConfig{
+		Identity: network.Identity{
 			ID:          t.self(),
 			Incarnation: t.incarnation,
 			Protocol:    protocol,
@@ -45,7 +44,7 @@ func (t *Transport) openLinks() error {
 		}
 	}
 
-	t.links, err = meshimpl.NewLinks(t.cfg.Network, program)
+	t.links, err = network.NewLinks(network.Config(t.cfg.Network), program)
 	if err != nil {
 		return err
 	}
@@ -71,14 +70,14 @@ func (a admission) ReportedRemoved() { a.t.fail(ErrRemoved) }
 
 // peerServer describes the server on which the program serves Handler. Peers are dialed and checked
 // exactly as rafthttp does it, so that the same certificates, proxies and versions work.
-func (t *Transport) peerServer() (*meshimpl.Server, error) {
+func (t *Transport) peerServer() (*network.Server, error) {
 	timeout := t.inner.ReadTimeout()
 	client, err := transport.NewTimeoutTransport(t.TLSInfo, t.DialTimeout, timeout, timeout)
 	if err != nil {
 		return nil, fmt.Errorf("peer TLS: %w", err)
 	}
 
-	s := &meshimpl.Server{
+	s := &network.Server{
 		URLs:      t.URLs,
 		Addresses: t.cfg.PeerListeners,
 		Client:    client,

@@ -5,8 +5,8 @@ import (
 	"maps"
 
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/fabric/mesh/meshconfig"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/netstatus"
 	"github.com/raftdv/dv/raftdv/status"
@@ -18,7 +18,7 @@ func (t *Transport) startMetrics() error {
 		Registry:    t.cfg.Registerer,
 		WithoutEtcd: !t.hasFallback,
 		Local:       t.self(),
-		Fabrics:     meshconfig.KnownFabrics(),
+		Fabrics:     network.KnownFabrics(),
 		Links:       netstatus.LinkSource(t.ports.list),
 		Health:      t.healthMetrics,
 		Elections:   t.electionMetrics,

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // A notice is an empty request, which is sent once and accepted only over a fabric.
@@ -15,10 +15,10 @@ const (
 	// removedNotice tells a member of its removal. It can miss that commit, because its peers then close their
 	// links, and normally learns of it from the response to its next dial. If no new connection is possible,
 	// it would keep running without the notice, and its clients would lose their leases.
-	removedNotice = meshimpl.Path + "/removed"
+	removedNotice = network.Path + "/removed"
 	// stoppedNotice tells a member that the sender has stopped rafthttp for it. The member's rafthttp would
 	// otherwise keep writing messages to the closed streams for seconds.
-	stoppedNotice = meshimpl.Path + "/stopped"
+	stoppedNotice = network.Path + "/stopped"
 )
 
 const (

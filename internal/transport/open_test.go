@@ -24,16 +24,16 @@ import (
 	"github.com/raftdv/dv/internal/dev/testlog"
 )
 
-// A network holds the arguments of Open that differ between members.
-type network struct {
+// A memberNetwork holds the arguments of Open that differ between members.
+type memberNetwork struct {
 	mesh.Config
 	dir string
 }
 
 // listenAll returns the networks of members 1 to n, which listen on loopback.
-func listenAll(t *testing.T, scheme string, n int) []network {
+func listenAll(t *testing.T, scheme string, n int) []memberNetwork {
 	t.Helper()
-	networks, peers := make([]network, n), map[fabric.MemberID]string{}
+	networks, peers := make([]memberNetwork, n), map[fabric.MemberID]string{}
 	for i := range networks {
 		l := listen(t, "127.0.0.1:0")
 		peers[fabric.MemberID(i+1)] = scheme + "://" + l.Addr().String()
@@ -47,7 +47,7 @@ func listenAll(t *testing.T, scheme string, n int) []network {
 }
 
 // openAll opens members 1 to len(networks).
-func openAll(t *testing.T, cfg Config, networks []network) (nodes []*node) {
+func openAll(t *testing.T, cfg Config, networks []memberNetwork) (nodes []*node) {
 	t.Helper()
 	cfg.skipWarmUp = true
 	for i, network := range networks {
@@ -134,7 +134,7 @@ func TestOpenRejectsPeerWithUnknownCertificate(t *testing.T) {
 
 func TestOpenKeepsStateInDirAndStopClosesListener(t *testing.T) {
 	n := listenAll(t, "http", 1)[0]
-	first := openAll(t, Config{}, []network{n})[0]
+	first := openAll(t, Config{}, []memberNetwork{n})[0]
 	first.dv.Stop()
 	if _, err := n.Listener.Accept(); !errors.Is(err, net.ErrClosed) || len(first.errorC) > 0 {
 		t.Errorf("after Stop, Accept() = %v and %d errors were reported, want net.ErrClosed and none", err, len(first.errorC))
@@ -143,7 +143,7 @@ func TestOpenKeepsStateInDirAndStopClosesListener(t *testing.T) {
 		t.Error(err)
 	}
 	n.Listener = nil
-	if second := openAll(t, Config{}, []network{n})[0]; second.dv.incarnation <= first.dv.incarnation {
+	if second := openAll(t, Config{}, []memberNetwork{n})[0]; second.dv.incarnation <= first.dv.incarnation {
 		t.Errorf("the incarnation went from %d to %d, want an increase", first.dv.incarnation, second.dv.incarnation)
 	}
 }

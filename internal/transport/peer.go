@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
 	"github.com/raftdv/dv/raftdv/status"
@@ -31,7 +31,7 @@ type peer struct {
 
 	id       types.ID
 	member   fabric.MemberID
-	links    *meshimpl.Peer
+	links    *network.Peer
 	requests *peerhttp.Link
 	metrics  *metrics.Peer
 
@@ -42,7 +42,7 @@ type peer struct {
 	route              atomic.Int32 // an index into ports.list, or the result of ports.lastResort
 	// proven is the peer's last proven handshake, or nil before the first one. Its Incarnation is
 	// zero if the peer runs unmodified etcd.
-	proven   atomic.Pointer[meshimpl.Process]
+	proven   atomic.Pointer[network.Process]
 	plain    atomic.Bool   // the peer counts as plain raft, whatever proven says; see program.go
 	newest   atomic.Uint64 // see incarnation
 	rafthttp rafthttpPeer
@@ -77,7 +77,7 @@ func (p *peer) stop() {
 }
 
 // process returns the peer's last proven handshake, or the zero value if there has been none or the peer is plain.
-func (p *peer) process() (m meshimpl.Process) {
+func (p *peer) process() (m network.Process) {
 	if known := p.proven.Load(); known != nil && !p.plain.Load() {
 		m = *known
 	}

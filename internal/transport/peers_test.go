@@ -14,7 +14,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // A program built on raft.RawNode may guard raft, its configuration and the transport's peers with
@@ -177,7 +177,7 @@ func TestRequireFabricStopsRafthttpToIncompatiblePeer(t *testing.T) {
 			var foreign atomic.Bool
 			o := nodeOptions{config: Config{RequireFabric: true}, wrap: func(h http.Handler) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-					if foreign.Load() && r.URL.Path == meshimpl.Path {
+					if foreign.Load() && r.URL.Path == network.Path {
 						answer(w, r)
 						return
 					}

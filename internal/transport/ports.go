@@ -1,7 +1,7 @@
 package transport
 
 import (
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/netstatus"
 )
@@ -9,7 +9,7 @@ import (
 // A portSet holds this member's fabrics, and names the routes. It does not change after Start.
 type portSet struct {
 	*env
-	list []*meshimpl.Fabric // in order of preference
+	list []*network.Fabric // in order of preference
 }
 
 // These are the special values of peer.route, which is otherwise an index into portSet.list.

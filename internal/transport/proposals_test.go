@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
@@ -80,7 +80,7 @@ func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 			send := func(d time.Duration) {
 				for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 					if !known {
-						a.dv.control(b.id).setProcess(meshimpl.Process{
+						a.dv.control(b.id).setProcess(network.Process{
 							Incarnation: b.dv.incarnation,
 							Newest:      b.dv.incarnation,
 							Features:    allFeatures &^ featureProposals,
@@ -233,7 +233,7 @@ func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
 		}
 		give(b.dv.incarnation, 1000, m)
 		// Simulate an incoming dial that claims a higher incarnation.
-		b.dv.control(a.id).Handshake(meshimpl.Process{Newest: a.dv.incarnation + 5, Features: allFeatures})
+		b.dv.control(a.id).Handshake(network.Process{Newest: a.dv.incarnation + 5, Features: allFeatures})
 		give(0, 1000, m)
 		give(0, 1001, proposalMsg(a, b, "last"))
 		poll.Until(t, "the last proposal has arrived", func() bool { return b.proposed()["last"] == 1 })
@@ -326,7 +326,7 @@ func TestDuplicateProposalIsDroppedAcrossFabrics(t *testing.T) {
 	poll.Within(observeTime, arrived)
 
 	// Simulate an incoming dial that claims a higher incarnation.
-	b.dv.control(a.id).Handshake(meshimpl.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: allFeatures})
+	b.dv.control(a.id).Handshake(network.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: allFeatures})
 	close(free)
 
 	poll.Until(t, "the proposal has arrived", arrived)

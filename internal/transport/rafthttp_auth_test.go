@@ -23,7 +23,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/metrics"
 )
 
@@ -166,7 +166,7 @@ func proposalOf(typ raftpb.EntryType, data []byte) *raftpb.Message {
 func withoutHandshakes(blocked *atomic.Bool) func(http.Handler) http.Handler {
 	return func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == meshimpl.Path && blocked.Load() {
+			if r.URL.Path == network.Path && blocked.Load() {
 				http.Error(w, "handshakes are disabled", http.StatusServiceUnavailable)
 				return
 			}

@@ -18,7 +18,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 const (
@@ -45,7 +45,7 @@ type rafthttpRequests struct {
 
 func (c *rafthttpRequests) wrap(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != meshimpl.Path {
+		if r.URL.Path != network.Path {
 			c.total.Add(1)
 			c.open.Add(1)
 			defer c.open.Add(-1)

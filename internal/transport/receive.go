@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/peerhttp"
@@ -21,7 +21,7 @@ import (
 // the port's inbox in each peer.
 type receiver struct {
 	*env
-	port      *meshimpl.Fabric
+	port      *network.Fabric
 	peers     *peerSet
 	driver    *driver
 	stepper   *stepper

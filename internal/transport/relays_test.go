@@ -15,8 +15,8 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/meshimpl"
-	"github.com/raftdv/dv/internal/meshimpl/reach"
+	"github.com/raftdv/dv/internal/network"
+	"github.com/raftdv/dv/internal/network/reach"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
@@ -431,7 +431,7 @@ func TestRelayStaysOpenWhilePeerNeedsIt(t *testing.T) {
 		a, b := w.nodes[0], w.nodes[1]
 		const relayKept = 2 * time.Second // measured from the relay request
 		incarnation := b.dv.incarnation + 1
-		a.dv.control(b.id).setProcess(meshimpl.Process{Incarnation: incarnation, Newest: incarnation, Features: allFeatures})
+		a.dv.control(b.id).setProcess(network.Process{Incarnation: incarnation, Newest: incarnation, Features: allFeatures})
 		w.cut(a, b, true)
 		w.onRoute(t, b, a, mesh.FabricRelay)
 		for asked := time.Now(); ; time.Sleep(10 * time.Millisecond) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/meshimpl/reach"
+	"github.com/raftdv/dv/internal/network/reach"
 )
 
 // onOwnHosts gives each member its own IP address, so that a test can isolate it.

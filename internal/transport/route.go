@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/meshimpl"
-	"github.com/raftdv/dv/internal/meshimpl/reach"
+	"github.com/raftdv/dv/internal/network"
+	"github.com/raftdv/dv/internal/network/reach"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/netstatus"
@@ -27,7 +27,7 @@ type router struct {
 }
 
 // linkChanged passes a port's new link state to the engine, and reports the change.
-func (rt *router) linkChanged(p *peer, r *meshimpl.Fabric, s fabric.LinkState) {
+func (rt *router) linkChanged(p *peer, r *network.Fabric, s fabric.LinkState) {
 	was := false
 	rt.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		if reached, ok := e.Router().Status(p.member); ok {

@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/snapshot"
@@ -133,7 +133,7 @@ func (ss *snapshotter) failed(p *peer, m *snapshot.Message, closed func(error), 
 }
 
 // settled handles the ack or loss of a snapshot frame.
-func (ss *snapshotter) settled(port *meshimpl.Fabric, s *fabric.Resolution) {
+func (ss *snapshotter) settled(port *network.Fabric, s *fabric.Resolution) {
 	// Snapshots prefer the stream fabric. After a loss there, the router tries another one.
 	if p := ss.peers.get(types.ID(s.To)); p != nil && !s.Acked() && port.Name == mesh.FabricStream {
 		ss.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Router().BulkLost(now.Mono, p.member) })
@@ -171,7 +171,7 @@ func (p snapshotPeer) Send(f fabric.Outgoing) error {
 	return port.Port.Send([]fabric.Outgoing{f})
 }
 
-func (p snapshotPeer) port(lane fabric.Lane, size int) *meshimpl.Fabric {
+func (p snapshotPeer) port(lane fabric.Lane, size int) *network.Fabric {
 	if lane != fabric.LaneBulk {
 		return p.driver.port(p.peer, func(e *engine.Engine, id fabric.MemberID) int {
 			return e.Router().AnswerPort(id, size)

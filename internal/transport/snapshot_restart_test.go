@@ -23,7 +23,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
@@ -152,8 +152,8 @@ func TestSnapshotFailsWhenReceiverIsGone(t *testing.T) {
 	}{
 		"process exited":                        {refused, true, true},
 		"dial refused but process may be alive": {refused, false, false},
-		"receiver does not know the sender":     {meshimpl.ErrUnknownMember, false, true},
-		"receiver uses another transport":       {meshimpl.ErrNoMesh, false, true},
+		"receiver does not know the sender":     {network.ErrUnknownMember, false, true},
+		"receiver uses another transport":       {network.ErrNoMesh, false, true},
 	} {
 		runVirtual(t, name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: time.Hour}})[0]

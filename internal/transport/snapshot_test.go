@@ -22,7 +22,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/internal/transport/snapshot"
@@ -170,12 +170,12 @@ type failingReader struct{}
 func (failingReader) Read([]byte) (int, error) { return 0, errors.New("injected read error") }
 
 // loseSnapshot simulates the loss of a snapshot frame to member 2 on the given fabric.
-func loseSnapshot(n *node, by *meshimpl.Fabric) {
+func loseSnapshot(n *node, by *network.Fabric) {
 	n.dv.snapshots.settled(by, &fabric.Resolution{To: 2, Ticket: 1, Err: fabric.ErrLost})
 }
 
 // bulkFrames returns the number of frames that a fabric has sent in the bulk lane.
-func bulkFrames(r *meshimpl.Fabric) (frames uint64) {
+func bulkFrames(r *network.Fabric) (frames uint64) {
 	for _, l := range r.Port.(fabric.StatsReporter).Stats(nil) {
 		frames += l.Lane[fabric.LaneBulk].Sent
 	}
@@ -185,7 +185,7 @@ func bulkFrames(r *meshimpl.Fabric) (frames uint64) {
 // rejectControlStreams rejects incoming control streams, so that the member cannot send frames to its peers.
 func rejectControlStreams(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == meshimpl.Path {
+		if r.URL.Path == network.Path {
 			http.Error(w, "not now", http.StatusServiceUnavailable)
 			return
 		}

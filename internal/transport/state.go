@@ -4,7 +4,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/meshimpl/reach"
+	"github.com/raftdv/dv/internal/network/reach"
 	"github.com/raftdv/dv/internal/transport/netstatus"
 	"github.com/raftdv/dv/raftdv/status"
 )

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/datadir"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
@@ -54,7 +54,7 @@ type Transport struct {
 
 // ErrRemoved is sent to ErrorC when a peer reports that this member has been removed from the
 // cluster.
-var ErrRemoved = meshimpl.ErrRemoved
+var ErrRemoved = network.ErrRemoved
 
 // Start opens the fabrics and starts the transport's goroutines. A fabric that cannot be opened is
 // skipped, and the reason appears in the log and in State. Start fails if the configuration is
@@ -121,7 +121,7 @@ func (t *Transport) findDuplicate() {
 func (t *Transport) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", t.inner.Handler())
-	mux.Handle(meshimpl.Path, t.links)
+	mux.Handle(network.Path, t.links)
 	return mux
 }
 

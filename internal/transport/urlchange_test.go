@@ -12,7 +12,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // When a peer's URL changes to https, the old connection stays in use until the peer responds at
@@ -55,7 +55,7 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 			return
 		case strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix):
 			streams.Add(1)
-		case r.URL.Path == meshimpl.Path:
+		case r.URL.Path == network.Path:
 			controls.Add(1)
 		}
 		handler.ServeHTTP(w, r)

@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/fabric/mesh/meshconfig"
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/fabric/verbs"
 	"github.com/raftdv/dv/internal/base/faults"
 	"github.com/raftdv/dv/internal/core/engine"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -67,7 +67,7 @@ const (
 )
 
 // knownFabrics lists the valid names of fabrics, fastest first.
-var knownFabrics = meshconfig.KnownFabrics()
+var knownFabrics = network.KnownFabrics()
 
 // Settings are the process-wide settings of the transport. A zero field selects its default.
 type Settings struct {

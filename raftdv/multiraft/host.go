@@ -129,7 +129,7 @@ type Host struct {
 	lg        *slog.Logger
 	started   time.Time
 	lock      io.Closer // on Config.Dir
-	network   network
+	network   hostNetwork
 	collector *collector // nil unless it is registered
 	inbox     inbox
 	readyC    chan []Ready
@@ -265,7 +265,7 @@ func (h *Host) open() error {
 	}
 
 	// What arrives from now on waits in the inbox until the loop starts.
-	h.network = network{lg: h.lg, inbox: &h.inbox, transfers: h.newTransfers(), fail: h.fail}
+	h.network = hostNetwork{lg: h.lg, inbox: &h.inbox, transfers: h.newTransfers(), fail: h.fail}
 	if err := h.network.open(h.self, h.cfg.Network); err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ func TestReadIndexDoesNotKeepTheCallersBuffer(t *testing.T) {
 func TestLoopLearnsWhetherAFrameWasAcknowledgedOrLost(t *testing.T) {
 	var in inbox
 	in.init()
-	n := network{inbox: &in}
+	n := hostNetwork{inbox: &in}
 	n.Resolve([]fabric.Resolution{
 		{To: 2, Ticket: wire.MultiraftTickets.Ticket(1)},
 		{To: 2, Ticket: wire.MultiraftTickets.Ticket(2), Err: fabric.ErrLinkDown},

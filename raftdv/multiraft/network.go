@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/base/timing"
 	core "github.com/raftdv/dv/internal/core/multiraft"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
@@ -25,17 +25,17 @@ const logInterval = time.Second
 
 var groupsPrefix = [][]byte{{wire.MarkerMultiraft}}
 
-// A network connects a host to the mesh. It passes the frames of the groups to the inbox, and those of
+// A hostNetwork connects a host to the mesh. It passes the frames of the groups to the inbox, and those of
 // snapshots to their transfers. It is safe for concurrent use.
 //
 // All frames are of fabric.ClassUnordered. Raft and the transfers tolerate the reordering at a change
 // of route, and must not wait for a failed route to drain.
-type network struct {
+type hostNetwork struct {
 	lg         *slog.Logger
 	inbox      *inbox
 	transfers  *snapshot.Transfers
 	fail       func(error) // stops the host
-	port       *meshimpl.Port
+	port       *network.Port
 	rejectedAt timing.Instant
 
 	mu    sync.Mutex // guards peers
@@ -43,17 +43,17 @@ type network struct {
 }
 
 var (
-	_ meshimpl.ProcessWatcher  = (*network)(nil)
-	_ meshimpl.ListenerWatcher = (*network)(nil)
+	_ network.ProcessWatcher  = (*hostNetwork)(nil)
+	_ network.ListenerWatcher = (*hostNetwork)(nil)
 )
 
 // open starts the mesh. The fields up to fail must be set.
-func (n *network) open(self mesh.Identity, cfg mesh.Config) error {
+func (n *hostNetwork) open(self mesh.Identity, cfg mesh.Config) error {
 	// A callback that arrives before Open has returned waits in n.peer until the port is known.
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	port, err := meshimpl.Open(self, cfg, n)
+	port, err := network.Open(network.Identity(self), network.Config(cfg), n)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (n *network) open(self mesh.Identity, cfg mesh.Config) error {
 }
 
 // close closes the mesh and ends all transfers. The inbox must be closed, so that no delivery blocks.
-func (n *network) close() {
+func (n *hostNetwork) close() {
 	n.port.Close()
 
 	n.mu.Lock()
@@ -79,7 +79,7 @@ func (n *network) close() {
 	n.transfers.Stop()
 }
 
-func (n *network) addPeer(id fabric.MemberID, url string) error {
+func (n *hostNetwork) addPeer(id fabric.MemberID, url string) error {
 	n.mu.Lock()
 	if n.peers[id] == nil {
 		n.peers[id] = newSnapshotPeer(n.port, id)
@@ -89,7 +89,7 @@ func (n *network) addPeer(id fabric.MemberID, url string) error {
 	return n.port.AddPeer(id, url)
 }
 
-func (n *network) removePeer(id fabric.MemberID) {
+func (n *hostNetwork) removePeer(id fabric.MemberID) {
 	n.port.RemovePeer(id)
 
 	n.mu.Lock()
@@ -101,14 +101,14 @@ func (n *network) removePeer(id fabric.MemberID) {
 }
 
 // peer returns the peer with the given ID, or nil.
-func (n *network) peer(id fabric.MemberID) *snapshotPeer {
+func (n *hostNetwork) peer(id fabric.MemberID) *snapshotPeer {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.peers[id]
 }
 
 // send sends a frame of the core. It reports a refusal like a loss.
-func (n *network) send(f core.Frame) {
+func (n *hostNetwork) send(f core.Frame) {
 	out := fabric.Outgoing{To: []fabric.MemberID{f.To}, Prefix: groupsPrefix, Body: f.Body, Lane: f.Lane}
 
 	// A ticket of 0 asks for no outcome, so it must stay 0.
@@ -123,7 +123,7 @@ func (n *network) send(f core.Frame) {
 }
 
 // Deliver implements fabric.Handler.
-func (n *network) Deliver(from fabric.MemberID, frames []fabric.Frame) {
+func (n *hostNetwork) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	for i := range frames {
 		if err := n.receive(from, &frames[i]); err != nil {
 			n.reject(from, err)
@@ -131,7 +131,7 @@ func (n *network) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	}
 }
 
-func (n *network) receive(from fabric.MemberID, f *fabric.Frame) error {
+func (n *hostNetwork) receive(from fabric.MemberID, f *fabric.Frame) error {
 	if bytes.Equal(f.Prefix, groupsPrefix[0]) {
 		n.inbox.addFrame(from, f.Body)
 		return nil
@@ -147,14 +147,14 @@ func (n *network) receive(from fabric.MemberID, f *fabric.Frame) error {
 }
 
 // reject logs a malformed frame.
-func (n *network) reject(from fabric.MemberID, err error) {
+func (n *hostNetwork) reject(from fabric.MemberID, err error) {
 	if n.rejectedAt.Every(time.Now(), logInterval) {
 		n.lg.Warn("rejected a frame from peer", slog.String("remote-peer-id", from.String()), slog.Any("error", err))
 	}
 }
 
 // Resolve implements fabric.Handler.
-func (n *network) Resolve(settled []fabric.Resolution) {
+func (n *hostNetwork) Resolve(settled []fabric.Resolution) {
 	for _, s := range settled {
 		owner, number := wire.SplitTicket(s.Ticket)
 		switch owner {
@@ -167,7 +167,7 @@ func (n *network) Resolve(settled []fabric.Resolution) {
 }
 
 // Link implements fabric.Handler.
-func (n *network) Link(id fabric.MemberID, state fabric.LinkState) {
+func (n *hostNetwork) Link(id fabric.MemberID, state fabric.LinkState) {
 	p := n.peer(id)
 	if p == nil {
 		return
@@ -182,24 +182,24 @@ func (n *network) Link(id fabric.MemberID, state fabric.LinkState) {
 }
 
 // Gap implements fabric.Handler. The sender learns of the loss too, and handles it.
-func (n *network) Gap(fabric.MemberID, fabric.Gap) {}
+func (n *hostNetwork) Gap(fabric.MemberID, fabric.Gap) {}
 
 // Row implements fabric.Handler. Hosts publish no rows.
-func (n *network) Row(fabric.MemberID, fabric.Row) {}
+func (n *hostNetwork) Row(fabric.MemberID, fabric.Row) {}
 
-// Exited implements meshimpl.ProcessWatcher.
-func (n *network) Exited(id fabric.MemberID) {
+// Exited implements network.ProcessWatcher.
+func (n *hostNetwork) Exited(id fabric.MemberID) {
 	// The peer's snapshots must make room for those of the leaders that replace it.
 	n.transfers.CancelReceives(id, fmt.Errorf("host %s exited", id))
 	n.inbox.add(event{kind: eventExited, peer: id})
 }
 
-// Unavailable implements meshimpl.ProcessWatcher.
-func (n *network) Unavailable(id fabric.MemberID, why error) {
+// Unavailable implements network.ProcessWatcher.
+func (n *hostNetwork) Unavailable(id fabric.MemberID, why error) {
 	n.transfers.CancelSends(id, 0, fmt.Errorf("host %s exited or was restarted: %w", id, why))
 }
 
-// ListenerFailed implements meshimpl.ListenerWatcher.
-func (n *network) ListenerFailed(err error) {
+// ListenerFailed implements network.ListenerWatcher.
+func (n *hostNetwork) ListenerFailed(err error) {
 	n.fail(fmt.Errorf("multiraft: accept connections from other hosts: %w", err))
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/wire"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/netstatus"
 	"github.com/raftdv/dv/raftdv/multiraft"
 	"github.com/raftdv/dv/raftdv/status"
@@ -35,7 +35,7 @@ const (
 // goroutine run owns all fields except the channels.
 type tickedHost struct {
 	id     uint64
-	port   *meshimpl.Port
+	port   *network.Port
 	inputs chan func()
 	readyC chan []multiraft.Ready
 
@@ -48,11 +48,11 @@ type tickedHost struct {
 	frames [hosts + 1][]byte
 }
 
-func startTicked(id fabric.MemberID, network mesh.Config) (*tickedHost, error) {
+func startTicked(id fabric.MemberID, cfg mesh.Config) (*tickedHost, error) {
 	h := &tickedHost{id: uint64(id), inputs: make(chan func(), maxInputs), readyC: make(chan []multiraft.Ready, 1)}
 
 	// A host of the benchmark never restarts, so one incarnation is enough.
-	port, err := meshimpl.Open(mesh.Identity{ID: id, Incarnation: 1, Protocol: "ticked"}, network, h)
+	port, err := network.Open(network.Identity{ID: id, Incarnation: 1, Protocol: "ticked"}, network.Config(cfg), h)
 	if err != nil {
 		return nil, err
 	}

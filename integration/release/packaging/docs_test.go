@@ -16,7 +16,7 @@ import (
 const runbook = root + "/docs/operators/runbook.md"
 
 var messageDirs = []string{
-	"raftdv", "fabric", "cmd", "internal/meshimpl", "internal/transport", "internal/base/durable",
+	"raftdv", "fabric", "cmd", "internal/network", "internal/transport", "internal/base/durable",
 	"internal/etcd/compat", "internal/etcd/datacheck",
 	"internal/ops/adminclient", "internal/ops/doctor",
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/meshimpl/reach"
+	"github.com/raftdv/dv/internal/network/reach"
 )
 
 // newFullEngine returns the engine of one of voters, with all features other than ordered delivery,

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/internal/meshimpl/reach"
+	"github.com/raftdv/dv/internal/network/reach"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
 

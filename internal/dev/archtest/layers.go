@@ -21,7 +21,7 @@ type layer struct {
 var layers = []layer{
 	{name: "helpers", dirs: []string{"internal/base", "internal/dev", "internal/etcd/patch"}},
 	{name: "fabric", dirs: []string{"fabric"}, testsUpTo: "mesh"},
-	{name: "mesh", dirs: []string{"fabric/mesh", "internal/meshimpl"}},
+	{name: "mesh", dirs: []string{"fabric/mesh", "internal/network"}},
 	{name: "order", dirs: []string{"barrier/frontier", "internal/order"}},
 	{name: "barrier", dirs: []string{"barrier"}},
 	{name: "ordered", dirs: []string{"ordered"}},

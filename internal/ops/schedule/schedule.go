@@ -8,7 +8,7 @@ import (
 
 	"github.com/raftdv/dv/internal/base/suspect"
 	"github.com/raftdv/dv/internal/core/engine"
-	"github.com/raftdv/dv/internal/meshimpl/reach"
+	"github.com/raftdv/dv/internal/network/reach"
 )
 
 // These constants describe the network.

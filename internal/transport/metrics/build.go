@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // modulePath identifies this module in a binary's build information.
@@ -32,7 +32,7 @@ type buildInfo struct {
 func acquireBuildInfo(r prometheus.Registerer) (*buildInfo, error) {
 	version, revision := buildVersion()
 	metric := prometheus.MustNewConstMetric(descBuild, prometheus.GaugeValue, 1,
-		version, revision, strconv.Itoa(meshimpl.WireMin), strconv.Itoa(meshimpl.WireMax))
+		version, revision, strconv.Itoa(network.WireMin), strconv.Itoa(network.WireMax))
 	own := &buildInfo{registry: r, metric: metric, users: 1}
 
 	for {

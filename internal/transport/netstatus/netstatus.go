@@ -7,7 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/internal/meshimpl"
+	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/metrics"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -17,14 +17,14 @@ const NoRoute = "none"
 
 // Member returns the parts of a member's status that concern the network, without its peers.
 func Member(
-	self mesh.Identity, cfg *mesh.Config, fabrics []*meshimpl.Fabric, relays meshimpl.RelayStats,
+	self mesh.Identity, cfg *mesh.Config, fabrics []*network.Fabric, relays network.RelayStats,
 ) status.Member {
 	s := status.Member{
 		Member:          self.ID,
 		Cluster:         strconv.FormatUint(cfg.ClusterID, 16),
 		Incarnation:     self.Incarnation,
-		WireMin:         meshimpl.WireMin,
-		WireMax:         meshimpl.WireMax,
+		WireMin:         network.WireMin,
+		WireMax:         network.WireMax,
 		ClusterFeatures: []string{},
 		Peers:           []status.Peer{},
 	}
@@ -44,7 +44,7 @@ func Member(
 }
 
 // Peer returns the parts of a peer's status that concern the network.
-func Peer(id fabric.MemberID, state mesh.PeerState, fabrics []*meshimpl.Fabric) status.Peer {
+func Peer(id fabric.MemberID, state network.PeerState, fabrics []*network.Fabric) status.Peer {
 	s := status.Peer{
 		Member:        id,
 		URLs:          state.URLs,
@@ -96,7 +96,7 @@ func link(name string, l *fabric.LinkStats) status.Link {
 }
 
 // LinkSource returns the source of the metrics of the links on fabrics.
-func LinkSource(fabrics []*meshimpl.Fabric) metrics.LinkSource {
+func LinkSource(fabrics []*network.Fabric) metrics.LinkSource {
 	return func(visit func(name string, stats fabric.StatsReporter)) {
 		for _, f := range fabrics {
 			if stats, ok := f.Port.(fabric.StatsReporter); ok {
