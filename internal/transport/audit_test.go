@@ -11,23 +11,9 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
-	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/raftdv/status"
 )
-
-// Members that hash entries with SHA-256 use these bits. If either side took the other's for its own, it would
-// report equal logs as a fork. In strict mode, a member that claims them cannot sign, and so cannot lead.
-func TestFormerVersionOfAuditCountsAsDisabled(t *testing.T) {
-	const formerBits = 1<<9 | 1<<16
-
-	if f := engineFeatures(formerBits); f != (engine.Features{}) {
-		t.Errorf("the former bits stand for %+v, want no features", f)
-	}
-	if announced := allFeatures & formerBits; announced != 0 {
-		t.Errorf("this version announces the former bits %#x", announced)
-	}
-}
 
 // When a follower's log differs from the entries that the leader has signed, the follower reports
 // the mismatch in its State, events and metrics.

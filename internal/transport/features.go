@@ -6,8 +6,8 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 )
 
-// These are the features of the protocol, which members exchange in the handshake. Bits are never
-// reused.
+// These are the features of the protocol, which members exchange in the handshake. A bit that a release
+// has used keeps its meaning.
 const (
 	// featureRowAcks means that the member accepts raft's acknowledgments in a peer's row instead of as
 	// messages.
@@ -18,9 +18,6 @@ const (
 	featureElections
 	// Every member announces the bit "relays". The mesh negotiates relays itself, so nothing tests it.
 	_
-	// formerProposals is the retired bit of an earlier featureProposals, which had a shorter
-	// header.
-	formerProposals
 	// featureAuthenticatedPosts means that the member attaches a proof of origin to the messages
 	// that it posts over rafthttp.
 	featureAuthenticatedPosts
@@ -32,9 +29,6 @@ const (
 	// featureRollback means that the member broadcasts its own log position and the positions that
 	// its peers had before they restarted, so that a rolled-back disk can be detected.
 	featureRollback
-	// formerAudit is the retired bit of an earlier featureAudit, which hashed entries with SHA-256. Its digests
-	// cannot be compared, so such a member is treated like one that has the audit disabled.
-	formerAudit
 	// featureEarlyCommit means that the member has early commit enabled.
 	featureEarlyCommit
 	// featureConfirmations means that the member responds to a leader's requests to confirm its
@@ -45,12 +39,8 @@ const (
 	// featureAttempts means that the member accepts proposals that are valid in only one term, and
 	// sends back those that raft drops, so that their proposer can retry safely.
 	featureAttempts
-	// formerOrdered is the retired bit of an earlier featureOrdered, which had no turns.
-	formerOrdered
 	// featureOrdered means that the member has ordered delivery enabled.
 	featureOrdered
-	// formerSignsEntries is the retired bit of an earlier featureSignsEntries, which went with formerAudit.
-	formerSignsEntries
 	// featureStrict means that the member accepts only entries that their leader has signed.
 	featureStrict
 	// featureAudit means that the member has the audit enabled, so it signs its own statements and
@@ -61,14 +51,13 @@ const (
 	featureSignsEntries
 
 	// allFeatures is the set of features that this version supports.
-	allFeatures uint64 = (1<<iota - 1) &^ (formerProposals | formerAudit | formerOrdered | formerSignsEntries)
+	allFeatures uint64 = 1<<iota - 1
 )
 
 // featureNames holds the name of each bit, from the lowest.
 var featureNames = []string{
-	"row-acks", "snapshots", "elections", "relays", "former-proposals", "authenticated-posts", "proposals",
-	"quorum-reads", "rollback", "former-audit", "early-commit", "confirmations", "requests", "attempts",
-	"former-ordered", "ordered", "former-signs-entries", "strict-audit", "audit", "signs-entries",
+	"row-acks", "snapshots", "elections", "relays", "authenticated-posts", "proposals", "quorum-reads", "rollback",
+	"early-commit", "confirmations", "requests", "attempts", "ordered", "strict-audit", "audit", "signs-entries",
 }
 
 // describeFeatures returns the names of the features in f. Unknown bits are appended as one hexadecimal

@@ -25,8 +25,7 @@ type Audit struct {
 // Unaudited describes what a member's audit cannot vouch for about one peer. It accuses nobody.
 type Unaudited struct {
 	Member fabric.MemberID `json:"member"`
-	// Disabled is true if the peer runs stock etcd or another version of the audit, has the audit disabled or has
-	// never connected.
+	// Disabled is true if the peer runs stock etcd, has the audit disabled or has never connected.
 	Disabled bool `json:"disabled,omitempty"`
 	// Behind is true if the peer has not compared recent entries within two seconds, because it does not
 	// answer or lacks them.

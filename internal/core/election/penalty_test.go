@@ -2,7 +2,6 @@ package election
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"testing"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
@@ -568,21 +566,5 @@ func TestClusterCommitsAlthoughItNeedsMemberThatKeepsCampaigning(t *testing.T) {
 
 	if commits == 0 {
 		t.Error("nothing was committed")
-	}
-}
-
-// A member whose row has version 1 cannot explain its campaigns.
-func TestRowWithoutExplainedTermExplainsEveryCampaign(t *testing.T) {
-	written := section{claim: leaderClaim(5, 1), explainedTerm: 5, ids: []fabric.MemberID{1, 2}}
-	raw, _ := fabric.FindSection(written.append(nil), sectionid.Election)
-	raw.Version = 1
-	raw.Value = raw.Value[:len(raw.Value)-explainedTermLen]
-
-	var got section
-	if err := got.parse(&raw); err != nil {
-		t.Fatal(err)
-	}
-	if got.explainedTerm != math.MaxUint64 {
-		t.Errorf("the explained term is %d, want the highest possible", got.explainedTerm)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -38,8 +37,7 @@ import (
 //	120+8n     8  explained term        any; see localRaft.explainedTerm
 //
 // A position may decrease, because a new leader may truncate the log. Later versions append fields
-// at the end. Version 1 lacks the explained term, so all campaigns of its owner count as explained.
-// Version 2 lacks flagLoaded.
+// at the end.
 const (
 	sectionVersion   = 3
 	sectionFixedLen  = 120
@@ -205,19 +203,15 @@ func (s *section) append(dst []byte) []byte {
 func (s *section) parse(raw *fabric.Section) error {
 	le := binary.LittleEndian
 	b := raw.Value
-	if raw.Version == 0 || len(b) < sectionFixedLen {
+	if raw.Version < sectionVersion || len(b) < sectionFixedLen {
 		return fmt.Errorf("election state is truncated or has an unsupported version: version %d, %d bytes",
 			raw.Version, len(b))
 	}
 
 	// A later version may have more fields and flags.
-	knownVersion := raw.Version <= sectionVersion
-	hasExplainedTerm := raw.Version > 1
+	knownVersion := raw.Version == sectionVersion
 	n := le.Uint32(b[36:])
-	want := sectionFixedLen + 8*int(n)
-	if hasExplainedTerm {
-		want += explainedTermLen
-	}
+	want := sectionFixedLen + 8*int(n) + explainedTermLen
 	tooLong := knownVersion && len(b) > want
 	if n > MaxMembers || len(b) < want || tooLong {
 		return fmt.Errorf("election state of version %d lists %d members, which does not match its length of %d bytes",
@@ -238,7 +232,7 @@ func (s *section) parse(raw *fabric.Section) error {
 		},
 		progress:        le.Uint64(b[48:]),
 		transfer:        fabric.MemberID(le.Uint64(b[56:])),
-		explainedTerm:   math.MaxUint64,
+		explainedTerm:   le.Uint64(b[want-explainedTermLen:]),
 		lower:           entry{term: le.Uint64(b[64:]), index: le.Uint64(b[72:])},
 		upper:           entry{term: le.Uint64(b[80:]), index: le.Uint64(b[88:])},
 		heard:           le.Uint64(b[96:]),
@@ -248,9 +242,6 @@ func (s *section) parse(raw *fabric.Section) error {
 	}
 	for i := range int(n) {
 		s.ids = append(s.ids, fabric.MemberID(le.Uint64(b[sectionFixedLen+8*i:])))
-	}
-	if hasExplainedTerm {
-		s.explainedTerm = le.Uint64(b[want-explainedTermLen:])
 	}
 
 	if knownVersion && (s.flags&^knownFlags != 0 || s.heard>>n != 0) {

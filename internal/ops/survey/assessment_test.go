@@ -286,12 +286,12 @@ func TestVerdictToleranceAndProblemsFollowFromAnswers(t *testing.T) {
 			scene: scene{stock: []int{3}, edit: editStates(func(s *status.Member) { s.Audit.Strict = true })},
 			want:  "degraded, tolerates 0, may stop [m2 and m3] | m2 is in strict mode, and would not elect m3",
 		},
-		"a strict member and a member with another version of the audit may elect nobody": {
+		"a strict member and a member that cannot sign may elect nobody": {
 			scene: scene{edit: editStates(func(s *status.Member) {
 				if s.Member == idOf(2) {
 					s.Audit.Strict = true
 					third := slices.IndexFunc(s.Peers, func(p status.Peer) bool { return p.Member == idOf(3) })
-					s.Peers[third].Features = []string{"former-audit", "former-signs-entries"}
+					s.Peers[third].Features = []string{"audit"}
 				}
 			})},
 			want: "degraded, tolerates 0, may stop [m2 and m3] | m2 is in strict mode, and would not elect m3",
