@@ -54,7 +54,7 @@ func healthy() status.Member {
 				Leader:   0x91bc3c398fb3c146,
 				Nominee:  0x91bc3c398fb3c146,
 				Previous: 0xfd422379fda50e48,
-				Reason:   "closed", Rounds: 1, Detection: 4.25, Duration: 2.81,
+				Reason:   "closed", Rounds: 1, TermRise: 2, Detection: 4.25, Duration: 2.81,
 			},
 		},
 		Fabrics: []status.Fabric{

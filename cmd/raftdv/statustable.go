@@ -190,8 +190,13 @@ func lastElectionText(e *status.Elections, now time.Time) string {
 		}
 	}
 
+	rounds := countOf(uint64(l.Rounds), "round")
+	if l.TermRise > 0 {
+		rounds += fmt.Sprintf(" (term +%d)", l.TermRise)
+	}
+
 	return fmt.Sprintf("last election: %v ago, took %s in %s; %s, %s to elect %s in term %d; %s in total, %s",
-		since(now, l.Ended), ms(l.Detection+l.Duration), rounds(l.Rounds), cause, ms(l.Duration), l.Leader, l.Term,
+		since(now, l.Ended), ms(l.Detection+l.Duration), rounds, cause, ms(l.Duration), l.Leader, l.Term,
 		countOf(e.Elections, "election"), countOf(e.FalseSuspicions, "false suspicion"))
 }
 
@@ -249,8 +254,6 @@ func rollbackText(s *status.Member, now time.Time) (lines []string) {
 	}
 	return lines
 }
-
-func rounds(n int) string { return countOf(uint64(n), "round") }
 
 // countOf returns n followed by the noun, in the plural unless n is 1.
 func countOf(n uint64, noun string) string {

@@ -71,7 +71,7 @@ func TestRunShowsEachPromiseAndStaysUntilCanceled(t *testing.T) {
 			"requests failed, the slowest took",
 			"none lost",
 			"The order is the same at every member",
-			"a new leader in round 3",
+			"a new leader in round 3 (term +",
 			"2 of 2 honest members hold evidence",
 			"signed two",
 			"export ETCDCTL_ENDPOINTS=http",

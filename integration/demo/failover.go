@@ -48,7 +48,13 @@ func (r *run) showStock(ctx context.Context) error {
 		return err
 	}
 	defer stock.Close()
-	return r.failOver(ctx, "stock etcd", stock, 0)
+	if err := r.failOver(ctx, "stock etcd", stock, 0); err != nil {
+		return err
+	}
+
+	r.detail("Stock etcd has its default timers here. Shorter ones make its failover about ten times as fast.")
+	r.detail("A kill is the best case for etcd-dv, which takes longer to notice a leader that hangs.")
+	return nil
 }
 
 // failOver kills the leader of s, restarts it under load after the pause, and checks that no write is lost.

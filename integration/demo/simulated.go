@@ -31,6 +31,7 @@ func (r *run) showElections(ctx context.Context) error {
 	stories := []string{"The leader crashes:", "So does the first nominee:", "So does the second:"}
 	for nominees, story := range stories {
 		var rounds int
+		var termRise uint64
 		var slowest time.Duration
 		for seed := range uint64(electionTrials) {
 			result, err := simulateElection(engine.Defaults(), nominees, seed)
@@ -38,15 +39,20 @@ func (r *run) showElections(ctx context.Context) error {
 				return err
 			}
 			rounds = max(rounds, result.Rounds)
+			termRise = max(termRise, result.Terms)
 			slowest = max(slowest, result.TimeToLeader)
 		}
-		r.detail("%-26s a new leader in round %d, after %d ms", story, rounds, slowest.Milliseconds())
+		r.detail("%-26s a new leader in round %d (term +%d), after %d ms",
+			story, rounds, termRise, slowest.Milliseconds())
 	}
+
+	r.detail("A round is a term in which vote requests were delivered. Stock raft usually needs one too,")
+	r.detail("but first waits for its timeout. The bound does not hold under heavy packet loss.")
 	return nil
 }
 
 // simulateElection crashes the leader, and then the given number of nominees when they ask for votes. It
-// fails unless a leader is elected within maxRounds.
+// fails unless a leader is elected within maxRounds delivered campaigns, which is stricter than as many rounds.
 func simulateElection(options engine.Options, nominees int, seed uint64) (*simulate.LabResult, error) {
 	link, err := sim.ModelByName("ethernet")
 	if err != nil {
@@ -81,8 +87,9 @@ func simulateElection(options engine.Options, nominees int, seed uint64) (*simul
 		return nil, fmt.Errorf("the simulated election found no leader within %v", cfg.Duration)
 	case result.Missed > 0:
 		return nil, fmt.Errorf("%d crashes of the simulated election did not happen", result.Missed)
-	case result.Rounds > maxRounds:
-		return nil, fmt.Errorf("the simulated election took %d rounds, want at most %d", result.Rounds, maxRounds)
+	case result.DeliveredCampaigns > maxRounds:
+		return nil, fmt.Errorf("the simulated election took %d campaigns, want at most %d",
+			result.DeliveredCampaigns, maxRounds)
 	}
 	return result, nil
 }
@@ -100,6 +107,7 @@ func (r *run) showAttack(ctx context.Context) error {
 	r.detail("After %d ms, %d of %d honest members hold evidence, and none of them is accused:",
 		slices.Max(exposed).Milliseconds(), len(exposed), outcome.Honest)
 	r.detail("%q (%d bytes, signatures verified)", outcome.Evidence, len(outcome.Evidence.Bytes()))
+	r.detail("Strict audit is not the default, and some other attacks are missed.")
 	return context.Cause(ctx)
 }
 

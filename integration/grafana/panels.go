@@ -77,12 +77,17 @@ var elections = row{title: "Elections", collapsed: true, panels: []panel{
 		},
 	},
 	{
-		title:       "Rounds per election",
-		kind:        points,
-		width:       12,
-		unit:        units.Short,
-		description: "Number of campaigns until a leader was elected. One is normal, and each additional round means that a nominee failed. Empty if there was no election.",
-		queries:     []query{{mean("raftdv_election_rounds"), "rounds"}},
+		title: "Rounds per election",
+		kind:  points,
+		width: 12,
+		unit:  units.Short,
+		description: "A round is a term in which votes were requested. One is normal, and more mean that a " +
+			"candidate failed or that votes were late or split. The term rises further if nominees skip terms, " +
+			"as they do on slow networks. Empty if there was no election.",
+		queries: []query{
+			{mean("raftdv_election_rounds"), "rounds"},
+			{mean("raftdv_election_term_rise"), "rise of the term"},
+		},
 	},
 	{
 		title:       "Suspicions",

@@ -76,8 +76,8 @@ func benchmarkElection(b *testing.B, members int) {
 		b.StartTimer()
 	}
 
-	if r := c.report; r.Failed() || r.Rounds != r.Elections {
-		b.Errorf("%d rounds for %d elections, %v", r.Rounds, r.Elections, r.Failures)
+	if r := c.report; r.Failed() || r.DeliveredCampaigns != r.Elections {
+		b.Errorf("%d campaigns for %d elections, %v", r.DeliveredCampaigns, r.Elections, r.Failures)
 	}
 	b.ReportMetric(virtual.Seconds()*1e3/float64(b.N), "virtual-ms/op")
 	b.ReportMetric(used.Seconds()*1e3/float64(b.N), "cpu-ms/op")

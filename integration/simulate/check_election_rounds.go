@@ -12,7 +12,10 @@ import (
 )
 
 // This file checks that an election takes at most one round, plus one for each candidate that
-// crashed (invariant E1). The bound applies only under the timing assumption of
+// crashed (invariant E1). It counts delivered campaigns, which is stricter, because a round can have
+// several.
+//
+// The bound applies only under the timing assumption of
 // docs/research/elections.md. Whether that assumption held is derived from the injected faults and
 // from the latency of frames and syncs.
 
@@ -41,14 +44,14 @@ type electionRecord struct {
 	begun      time.Duration // -1 if not yet begun
 	seen       time.Duration // time of the last event
 	ended      time.Duration
-	rounds     int
+	campaigns  int
 	nominees   []*member // members that were supported as the candidate, or campaigned
 	failed     int
 	outside    string // why the timing assumption did not hold; empty if it held
 	reported   bool
 }
 
-// electionCheck checks that an election takes at most one round, plus one for each candidate that
+// electionCheck checks that an election takes at most one campaign, plus one for each candidate that
 // crashed (invariant E1).
 type electionCheck struct {
 	c             *cluster
@@ -106,7 +109,7 @@ func (k *electionCheck) touch() *electionRecord {
 	p := k.now
 	now := k.c.net.Now()
 
-	isAbandoned := p.rounds == 0 && now > p.seen+abandoned
+	isAbandoned := p.campaigns == 0 && now > p.seen+abandoned
 	if p.begun < 0 || isAbandoned {
 		p.begun = now
 		p.nominees = nil
@@ -136,7 +139,7 @@ func isVote(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgPreVote
 }
 
-// stepped records that a message is passed to raft. A round is attributed to the election of its
+// stepped records that a message is passed to raft. A campaign is attributed to the election of its
 // term, even if it arrives after that election ended.
 func (k *electionCheck) stepped(m *raftpb.Message) {
 	at := ballot{voter: m.GetFrom(), term: m.GetTerm()}
@@ -144,13 +147,14 @@ func (k *electionCheck) stepped(m *raftpb.Message) {
 		return
 	}
 	k.asked[at] = true
+	k.c.report.DeliveredCampaigns++
 
 	switch {
 	case at.term > k.now.after:
 		p := k.touch()
-		p.rounds++
+		p.campaigns++
 	case k.last != nil && at.term > k.last.after:
-		k.last.rounds++
+		k.last.campaigns++
 		k.judge(k.last)
 	}
 }
@@ -172,7 +176,7 @@ func (k *electionCheck) event(e *election.Event) {
 }
 
 // elected completes the record of the current election, which n has won, and checks its number of
-// rounds.
+// campaigns.
 func (k *electionCheck) elected(n *node) {
 	if n.term <= k.now.after {
 		return
@@ -219,16 +223,16 @@ func (k *electionCheck) violation(begun time.Duration) string {
 	return ""
 }
 
-// judge reports an election that took too many rounds, at most once.
+// judge reports an election that took too many campaigns, at most once.
 func (k *electionCheck) judge(p *electionRecord) {
 	boundApplies := k.c.cfg.Elections == election.On && p.outside == ""
-	if !boundApplies || p.rounds <= 1+p.failed || p.reported {
+	if !boundApplies || p.campaigns <= 1+p.failed || p.reported {
 		return
 	}
 
 	p.reported = true
-	k.c.fail("E1", "the election of term %d, begun at %v, took %d rounds although only %d candidates crashed",
-		p.led, p.begun, p.rounds, p.failed)
+	k.c.fail("E1", "the election of term %d, begun at %v, took %d campaigns although only %d candidates crashed",
+		p.led, p.begun, p.campaigns, p.failed)
 }
 
 // settled adds an election to the report once no more of its messages can arrive.
@@ -239,17 +243,17 @@ func (k *electionCheck) settled(p *electionRecord) {
 
 	r := &k.c.report
 	if p.outside == "" {
-		r.Inside[fmt.Sprintf("%d failed, %d rounds", p.failed, p.rounds)]++
+		r.Inside[fmt.Sprintf("%d failed, %d campaigns", p.failed, p.campaigns)]++
 		r.InsideTime += p.ended - p.begun
 		return
 	}
 
-	r.Outside[fmt.Sprintf("%d rounds", p.rounds)]++
+	r.Outside[fmt.Sprintf("%d campaigns", p.campaigns)]++
 	r.OutsideWhy[p.outside]++
 }
 
 // checkMajority records whether a majority of the voters is alive, which the bound on election
-// rounds assumes. It must be called whenever that may have changed.
+// campaigns assumes. It must be called whenever that may have changed.
 func (k *electionCheck) checkMajority() {
 	const why = "no majority alive"
 	dead := !k.c.majorityAlive()

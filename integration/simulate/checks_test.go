@@ -523,7 +523,7 @@ func TestRaftChecksAcceptValidBehavior(t *testing.T) {
 	}
 }
 
-// A round is a distinct (term, candidate) whose vote request was delivered. An election is counted
+// A round is a term in which vote requests were delivered. An election is counted
 // once per term with a leader.
 func TestRoundsAndElectionsAreCounted(t *testing.T) {
 	c, a, b := idleCluster(t)
@@ -541,12 +541,15 @@ func TestRoundsAndElectionsAreCounted(t *testing.T) {
 	c.checks.role(b)
 	c.checks.role(b)
 
-	ask(b, 3, 4)
-	c.members[2].node.term = 4
+	ask(b, 3, 6)
+	c.members[2].node.term = 6
 	c.members[2].node.leads = true
 	c.checks.role(c.members[2].node)
 
-	if r := c.report; r.Rounds != 4 || r.Elections != 2 || r.MaxRounds != 3 {
-		t.Errorf("%d rounds, %d elections, at most %d rounds each, want 4, 2 and 3", r.Rounds, r.Elections, r.MaxRounds)
+	if r := c.report; r.Rounds != 3 || r.Elections != 2 || r.MaxRounds != 2 {
+		t.Errorf("%d rounds, %d elections, at most %d rounds each, want 3, 2 and 2", r.Rounds, r.Elections, r.MaxRounds)
+	}
+	if r := c.report; r.DeliveredCampaigns != 4 || r.TermRise != 5 {
+		t.Errorf("%d delivered campaigns, term +%d, want 4 and +5", r.DeliveredCampaigns, r.TermRise)
 	}
 }

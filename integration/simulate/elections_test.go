@@ -43,7 +43,7 @@ func (c *cluster) mustLead(t *testing.T) *member {
 	return l
 }
 
-// A new cluster must elect a leader in one round, before raft's own election timeout.
+// A new cluster must elect a leader in one campaign, before raft's own election timeout.
 func TestFirstElectionTakesOneRound(t *testing.T) {
 	for _, members := range []int{3, 4, 5, 7} {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
@@ -59,8 +59,8 @@ func TestFirstElectionTakesOneRound(t *testing.T) {
 			if p.outside != "" {
 				t.Errorf("the timing assumption did not hold: %s", p.outside)
 			}
-			if p.rounds != 1 || p.failed != 0 {
-				t.Errorf("got %d rounds, of which %d failed, want 1 and 0", p.rounds, p.failed)
+			if p.campaigns != 1 || p.failed != 0 {
+				t.Errorf("got %d campaigns, of which %d failed, want 1 and 0", p.campaigns, p.failed)
 			}
 			if c.report.Failed() {
 				t.Errorf("the run failed: %v", c.report.Failures)
@@ -211,24 +211,24 @@ func TestMajorityAliveHandlesJointConfiguration(t *testing.T) {
 	}
 }
 
-// The bound on election rounds applies only while a timing assumption holds. The test covers which
+// The bound on election campaigns applies only while a timing assumption holds. The test covers which
 // elections the checker holds to the bound and which it exempts.
 func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 	vote := func(from, term uint64) *raftpb.Message {
 		return &raftpb.Message{Type: raftpb.MsgVote.Enum(), From: &from, Term: &term}
 	}
 	for _, tc := range []struct {
-		name    string
-		do      func(c *cluster, k *electionCheck)
-		rounds  int
-		failed  int
-		outside string
-		breaks  bool
+		name      string
+		do        func(c *cluster, k *electionCheck)
+		campaigns int
+		failed    int
+		outside   string
+		breaks    bool
 	}{
 		{
-			name:   "one round",
-			do:     func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)) },
-			rounds: 1,
+			name:      "one campaign",
+			do:        func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)) },
+			campaigns: 1,
 		},
 		{
 			name: "duplicate vote request",
@@ -236,16 +236,16 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 				k.stepped(vote(1, 2))
 				k.stepped(vote(1, 2))
 			},
-			rounds: 1,
+			campaigns: 1,
 		},
 		{
-			name: "two rounds",
+			name: "two campaigns",
 			do: func(_ *cluster, k *electionCheck) {
 				k.stepped(vote(1, 2))
 				k.stepped(vote(2, 2))
 			},
-			rounds: 2,
-			breaks: true,
+			campaigns: 2,
+			breaks:    true,
 		},
 		{
 			name: "vote request for an old term",
@@ -253,7 +253,7 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 				k.stepped(vote(1, 2))
 				k.stepped(vote(2, 1))
 			},
-			rounds: 1,
+			campaigns: 1,
 		},
 		{
 			name: "a nominee crashed",
@@ -263,8 +263,8 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 				c.members[2].dead = true
 				k.stepped(vote(1, 3))
 			},
-			rounds: 2,
-			failed: 1,
+			campaigns: 2,
+			failed:    1,
 		},
 		{
 			name: "a candidate restarted",
@@ -274,8 +274,8 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 				k.stepped(vote(2, 2))
 				k.stepped(vote(1, 3))
 			},
-			rounds: 2,
-			failed: 1,
+			campaigns: 2,
+			failed:    1,
 		},
 		{
 			name: "active fault",
@@ -284,8 +284,8 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 				k.stepped(vote(1, 2))
 				k.stepped(vote(2, 2))
 			},
-			rounds:  2,
-			outside: "split",
+			campaigns: 2,
+			outside:   "split",
 		},
 		{
 			name: "two active faults",
@@ -294,8 +294,8 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 				k.faultBegins("loss")
 				k.stepped(vote(1, 2))
 			},
-			rounds:  1,
-			outside: "several faults",
+			campaigns: 1,
+			outside:   "several faults",
 		},
 		{
 			name: "recent fault",
@@ -304,8 +304,8 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 				k.faultEnds("split")
 				k.stepped(vote(1, 2))
 			},
-			rounds:  1,
-			outside: "split",
+			campaigns: 1,
+			outside:   "split",
 		},
 		{
 			name: "a crash is allowed",
@@ -313,7 +313,7 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 				k.faultBegins("crash")
 				k.stepped(vote(1, 2))
 			},
-			rounds: 1,
+			campaigns: 1,
 		},
 		{
 			name: "no majority",
@@ -323,8 +323,8 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 				k.checkMajority()
 				k.stepped(vote(1, 2))
 			},
-			rounds:  1,
-			outside: "no majority alive",
+			campaigns: 1,
+			outside:   "no majority alive",
 		},
 		{
 			name: "a slow frame",
@@ -332,8 +332,8 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 				k.stepped(vote(1, 2))
 				k.violateUntil("slow frame", c.net.Now())
 			},
-			rounds:  1,
-			outside: "slow frame",
+			campaigns: 1,
+			outside:   "slow frame",
 		},
 		{
 			name: "positions unknown",
@@ -342,8 +342,8 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 				k.event(&election.Event{Kind: election.EventAbstained, Reason: "majority unknown"})
 				k.stepped(vote(1, 2))
 			},
-			rounds:  1,
-			outside: "positions unknown",
+			campaigns: 1,
+			outside:   "positions unknown",
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -357,21 +357,21 @@ func TestElectionRoundLimitIsCheckedOnlyWhenNetworkIsTimely(t *testing.T) {
 			k.elected(a)
 
 			p := k.last
-			recorded := p.rounds == tc.rounds && p.failed == tc.failed && p.outside == tc.outside
+			recorded := p.campaigns == tc.campaigns && p.failed == tc.failed && p.outside == tc.outside
 			if !recorded || c.report.Failed() != tc.breaks {
 				t.Errorf("%+v, %v", p, c.report.Failures)
 			}
 
 			k.settled(k.last)
 			if in := total(c.report.Inside); in != 1-total(c.report.Outside) || (in == 1) != (tc.outside == "") {
-				t.Errorf("the report misclassifies the election: round bound applied to %v, did not apply to %v",
+				t.Errorf("the report misclassifies the election: campaign bound applied to %v, did not apply to %v",
 					c.report.Inside, c.report.Outside)
 			}
 		})
 	}
 }
 
-// A vote request that arrives after its election has ended still counts as a round of that
+// A vote request that arrives after its election has ended still counts as a campaign of that
 // election.
 func TestLateVoteRequestCountsAsRound(t *testing.T) {
 	c, a, _ := idleCluster(t)
@@ -385,7 +385,7 @@ func TestLateVoteRequestCountsAsRound(t *testing.T) {
 			k.elected(a)
 		}
 	}
-	if k.last.rounds != 2 || !c.report.Failed() || c.report.Failures[0].Check != "E1" {
+	if k.last.campaigns != 2 || !c.report.Failed() || c.report.Failures[0].Check != "E1" {
 		t.Errorf("%+v, %v", k.last, c.report.Failures)
 	}
 }

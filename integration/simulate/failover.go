@@ -49,7 +49,7 @@ type failover struct {
 var phases = []election.EventKind{
 	election.EventEndorsed,
 	election.EventNominated,
-	election.EventRound,
+	election.EventCampaign,
 	election.EventElected,
 }
 

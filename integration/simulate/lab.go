@@ -68,13 +68,15 @@ type Lab struct {
 // A LabResult holds the measurements of one RunLab call, counted from the start of the timeline.
 type LabResult struct {
 	Elections int // elections that produced a leader
-	// Rounds is the highest number of campaigns in one election whose vote requests were delivered.
-	// Campaigns also counts campaigns whose requests were not delivered. Both include an election
-	// that is unfinished at the end of the simulation.
-	Rounds     int
-	Campaigns  int
-	SplitVotes int // rounds that did not produce a leader
-	Terms      uint64
+	// Rounds is the highest number of terms in one election in which vote requests were delivered.
+	// DeliveredCampaigns counts each candidate whose requests were delivered in those terms, and Campaigns
+	// also those whose requests were not. All include an election that is unfinished at the end of the
+	// simulation.
+	Rounds             int
+	DeliveredCampaigns int
+	Campaigns          int
+	SplitVotes         int // rounds that did not produce a leader
+	Terms              uint64
 	// TimeToLeader is the time from the first fault, or from the start if the timeline is empty, to the
 	// next leader. It is -1 if there was none.
 	TimeToLeader time.Duration

@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 )
 
-// labElections counts the campaigns of a trial's elections.
+// labElections counts the rounds and campaigns of a trial's elections.
 type labElections struct {
 	result *LabResult
 	term   uint64 // of the latest leader
@@ -30,9 +30,15 @@ func (e *labElections) note(set map[ballot]bool, request *raftpb.Message) {
 
 // close adds the current election to the result.
 func (e *labElections) close(won bool) {
+	terms := map[uint64]bool{}
+	for campaign := range e.delivered {
+		terms[campaign.term] = true
+	}
+	rounds := len(terms)
+
 	r := e.result
-	rounds := len(e.delivered)
 	r.Rounds = max(r.Rounds, rounds)
+	r.DeliveredCampaigns = max(r.DeliveredCampaigns, len(e.delivered))
 	r.Campaigns = max(r.Campaigns, len(e.begun))
 
 	if won {

@@ -2,23 +2,22 @@ package simulate
 
 import "go.etcd.io/raft/v3/raftpb"
 
-// rounds counts elections. A round is a distinct (term, candidate) whose MsgVote
-// was delivered; an election ends with a leader of a new term.
+// rounds counts elections. A round is a term in which vote requests were delivered.
+// An election ends with a leader of a new term.
 type rounds struct {
-	asked map[ballot]bool
-	term  uint64 // highest term that had a leader
-	since int    // rounds since that term's election
+	asked map[uint64]bool // by term
+	term  uint64          // highest term that had a leader
+	since int             // rounds since that term's election
 }
 
-func (r *rounds) init() { r.asked = map[ballot]bool{} }
+func (r *rounds) init() { r.asked = map[uint64]bool{} }
 
 func (r *rounds) stepped(n *node, m *raftpb.Message) {
-	at := ballot{voter: m.GetFrom(), term: m.GetTerm()}
-	if m.GetType() != raftpb.MsgVote || r.asked[at] {
+	if m.GetType() != raftpb.MsgVote || r.asked[m.GetTerm()] {
 		return
 	}
 
-	r.asked[at] = true
+	r.asked[m.GetTerm()] = true
 	r.since++
 	n.c.report.Rounds++
 }
@@ -27,10 +26,12 @@ func (r *rounds) elected(n *node) {
 	if n.term <= r.term {
 		return
 	}
+	rise := n.term - max(r.term, firstTerm)
 	r.term = n.term
 
 	rep := &n.c.report
 	rep.Elections++
+	rep.TermRise += rise
 	rep.MaxRounds = max(rep.MaxRounds, r.since)
 	r.since = 0
 

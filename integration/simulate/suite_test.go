@@ -173,7 +173,7 @@ func TestSummaryOfResultsFileMatchesOriginalRuns(t *testing.T) {
 	for _, line := range []string{
 		"| members | 1 | 3 |\n| --- | --- | --- |\n| seeds | 3 | 3 |\n| failed | 0 | 0 |",
 		"| fault: failover | 0 | 3 |",
-		"0 failed, 1 rounds × ",
+		"0 failed, 1 campaigns × ",
 	} {
 		if !strings.Contains(got.String(), line) {
 			t.Errorf("table does not contain %q:\n%s", line, got.String())

@@ -116,7 +116,8 @@ func (sum *Summary) drawExample() ([]byte, error) {
 	lanes := measure.Lanes{
 		Title: strings.Join(title, ", "),
 		Note: "Time runs downward, and is not to scale. The words are those of raft's log, without pre-votes. " +
-			"A round is a candidate whose vote requests arrive, and a candidate also votes for itself. " + exampleRule,
+			"A round is a term in which vote requests were delivered. A candidate also votes for itself. " +
+			exampleRule,
 		States: laneStates,
 		Names:  memberNames(c.int("members")),
 	}
@@ -145,8 +146,10 @@ func (sum *Summary) caption(r *Result) string {
 	if least := all.Stat("min"); least < all.Stat("max") {
 		spread = fmt.Sprintf("%g to %s", least, spread)
 	}
-	return fmt.Sprintf("%s: %s, longest outage %s (trial %d; over %s: %s)",
-		c.Value("transport"), count(int(r.Values[metricIndex("rounds")]), "round"), outage,
+
+	rounds := count(int(r.Values[metricIndex("rounds")]), "round")
+	return fmt.Sprintf("%s: %s, term +%.0f, longest outage %s (trial %d; over %s: %s)",
+		c.Value("transport"), rounds, r.Values[metricIndex("terms")], outage,
 		r.Trial, count(len(all), "seed"), spread)
 }
 

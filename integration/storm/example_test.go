@@ -49,12 +49,12 @@ func TestReportDrawsTheStormInTheWordsOfTheLog(t *testing.T) {
 	}
 	wellFormed(t, TrialFile, svg)
 
-	stock, dv, _ := strings.Cut(string(svg), "dv: 1 round,")
+	stock, dv, _ := strings.Cut(string(svg), "dv: 1 round, term +1,")
 	for _, tt := range []struct {
 		name, chart, text string
 		want              int
 	}{
-		{name: "stock", chart: stock, text: "stock: 7 rounds,", want: 1},
+		{name: "stock", chart: stock, text: "stock: 2 rounds, term +2,", want: 1},
 		{name: "stock", chart: stock, text: ">became candidate", want: 7},
 		{name: "stock", chart: stock, text: ">rejected MsgVote", want: 6},
 		{name: "stock", chart: stock, text: ">became leader", want: 1},

@@ -31,10 +31,16 @@ var metrics = []metric{
 		about: "time from the first fault to the next leader; absent if there was none",
 	},
 	{name: "elections", unit: "elections", about: "elections that produced a leader"},
-	{name: "terms", unit: "terms", about: "increase of the term"},
+	{name: "terms", unit: "terms", about: "rise of the term during the trial"},
 	{
 		name:          "rounds",
 		unit:          "rounds",
+		about:         "most terms in one election in which vote requests were delivered",
+		simulatedOnly: true,
+	},
+	{
+		name:          "delivered_campaigns",
+		unit:          "campaigns",
 		about:         "most campaigns in one election whose vote requests were delivered",
 		simulatedOnly: true,
 	},

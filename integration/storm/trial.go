@@ -102,19 +102,20 @@ func (s *Spec) result(trial uint64, r *simulate.LabResult) Result {
 	}
 
 	values := map[string]float64{
-		"unavailable":    measure.Millis(r.Outages.Longest),
-		"downtime":       measure.Millis(r.Outages.Total),
-		"unrecovered":    indicator(r.Outages.Ongoing),
-		"time_to_leader": optionalMillis(r.TimeToLeader),
-		"elections":      float64(r.Elections),
-		"terms":          float64(r.Terms),
-		"rounds":         float64(r.Rounds),
-		"campaigns":      float64(r.Campaigns),
-		"split_votes":    float64(r.SplitVotes),
-		"ops":            float64(r.Acked) / s.Duration.Seconds(),
-		"latency":        optionalMillis(r.Latencies.Median),
-		"tail_latency":   optionalMillis(r.Latencies.P99),
-		"missed":         float64(r.Missed),
+		"unavailable":         measure.Millis(r.Outages.Longest),
+		"downtime":            measure.Millis(r.Outages.Total),
+		"unrecovered":         indicator(r.Outages.Ongoing),
+		"time_to_leader":      optionalMillis(r.TimeToLeader),
+		"elections":           float64(r.Elections),
+		"terms":               float64(r.Terms),
+		"rounds":              float64(r.Rounds),
+		"delivered_campaigns": float64(r.DeliveredCampaigns),
+		"campaigns":           float64(r.Campaigns),
+		"split_votes":         float64(r.SplitVotes),
+		"ops":                 float64(r.Acked) / s.Duration.Seconds(),
+		"latency":             optionalMillis(r.Latencies.Median),
+		"tail_latency":        optionalMillis(r.Latencies.P99),
+		"missed":              float64(r.Missed),
 	}
 	if writes := float64(r.Acked + r.Probes); writes > 0 {
 		values["messages_per_op"] = float64(r.Messages) / writes

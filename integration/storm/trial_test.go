@@ -42,7 +42,7 @@ warm_up: 300ms
 duration: 2s
 baseline: stock
 expect:
-  - rounds.max <= 3 where transport = dv
+  - delivered_campaigns.max <= 3 where transport = dv
   - time_to_leader.p50 < 0.2 * baseline where transport = dv
 `, sweep.Size(1, 2))
 

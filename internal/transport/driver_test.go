@@ -538,6 +538,26 @@ func TestRemovedMemberCannotRaiseElectionStateMachineTerm(t *testing.T) {
 	})
 }
 
+func TestCampaignsForOneTermAreOneRound(t *testing.T) {
+	var r electionRecord
+	r.init()
+
+	for _, v := range []election.Event{
+		{Kind: election.EventElected, Member: 1, Term: 5},
+		{Kind: election.EventCampaign, Member: 2, Term: 6},
+		{Kind: election.EventCampaign, Member: 3, Term: 6},
+		{Kind: election.EventStarted, Member: 3, Term: 6},
+		{Kind: election.EventCampaign, Member: 2, Term: 9},
+		{Kind: election.EventElected, Member: 2, Term: 9, Took: time.Millisecond},
+	} {
+		r.add(&v, time.Time{})
+	}
+
+	if got := r.last; got.Rounds != 2 || got.Campaigns != 3 || got.TermRise != 4 {
+		t.Errorf("last election = %+v, want 2 rounds, 3 campaigns and a term rise of 4", got)
+	}
+}
+
 // Rounds of an election that was interrupted by a mode change must not be counted toward the next
 // election.
 func TestElectionModeChangeResetsRoundCount(t *testing.T) {
@@ -551,7 +571,7 @@ func TestElectionModeChangeResetsRoundCount(t *testing.T) {
 			n.dv.elections.handle(&v)
 		}
 		note(election.Event{Kind: election.EventStarted, Member: 2, Term: 5})
-		note(election.Event{Kind: election.EventRound, Member: 3, Term: 6})
+		note(election.Event{Kind: election.EventCampaign, Member: 3, Term: 6})
 		// Switch elections off and on again, so that this member misses the end of the election that
 		// member 3 wins.
 		for _, m := range []ElectionMode{ElectionsOff, ElectionsOn} {
@@ -560,10 +580,10 @@ func TestElectionModeChangeResetsRoundCount(t *testing.T) {
 			}
 		}
 		note(election.Event{Kind: election.EventStarted, Member: 3, Term: 6})
-		note(election.Event{Kind: election.EventRound, Member: 2, Term: 7})
+		note(election.Event{Kind: election.EventCampaign, Member: 2, Term: 7})
 		note(election.Event{Kind: election.EventElected, Member: 2, Term: 7, Took: time.Millisecond})
-		if last := n.dv.State().Elections.Last; last == nil || last.Rounds != 1 {
-			t.Errorf("last election = %+v, want one round", last)
+		if last := n.dv.State().Elections.Last; last == nil || last.Rounds != 1 || last.TermRise != 1 {
+			t.Errorf("last election = %+v, want one round that raises the term by 1", last)
 		}
 	})
 }

@@ -40,13 +40,15 @@ type electionTracker struct {
 
 // handle counts an event and schedules its report. The caller must hold driver.mu.
 func (et *electionTracker) handle(v *election.Event) {
+	var termRise uint64
 	if last := et.record.add(v, time.Now()); last != nil {
-		et.metrics.Election(last.Rounds, v.Took, v.Detection)
+		termRise = last.TermRise
+		et.metrics.Election(last.Rounds, termRise, v.Took, v.Detection)
 	}
-	et.notifier.post(func(at time.Time) { et.report(at, v) })
+	et.notifier.post(func(at time.Time) { et.report(at, v, termRise) })
 }
 
-func (et *electionTracker) report(at time.Time, v *election.Event) {
+func (et *electionTracker) report(at time.Time, v *election.Event, termRise uint64) {
 	what := &status.ElectionEvent{
 		Kind:      v.Kind.String(),
 		Term:      v.Term,
@@ -54,6 +56,7 @@ func (et *electionTracker) report(at time.Time, v *election.Event) {
 		Reason:    v.Reason,
 		Duration:  milliseconds(v.Took),
 		Detection: milliseconds(v.Detection),
+		TermRise:  termRise,
 	}
 	event := status.Event{Time: at, Member: et.self(), Peer: v.Member, Election: what}
 
@@ -68,7 +71,7 @@ func (et *electionTracker) report(at time.Time, v *election.Event) {
 	case election.EventRefusedTerm, election.EventOverflow, election.EventGaveUp, election.EventDisruptive:
 		level = slog.LevelWarn
 	case election.EventHeldBack, election.EventDiscarded, election.EventLate,
-		election.EventRound, election.EventRefused, election.EventAttemptTimeout:
+		election.EventCampaign, election.EventRefused, election.EventAttemptTimeout:
 		level = slog.LevelDebug // These events can be very frequent.
 	}
 	if et.lg.Enabled(et.ctx, level) {
@@ -76,14 +79,14 @@ func (et *electionTracker) report(at time.Time, v *election.Event) {
 	}
 }
 
-// A campaign identifies one round of an election by its term and candidate.
+// A campaign is one candidate's request for votes in one term.
 type campaign struct {
 	term   uint64
 	member fabric.MemberID
 }
 
-// maxRoundsCounted limits the number of rounds that are counted for one election.
-const maxRoundsCounted = 64
+// maxCampaignsCounted limits the number of campaigns that are counted for one election.
+const maxCampaignsCounted = 64
 
 // eventCount is the key under which election events are counted.
 type eventCount struct {
@@ -100,16 +103,17 @@ type electionRecord struct {
 	last     *status.LastElection
 
 	// These fields describe the current election.
-	rounds   map[campaign]struct{}
-	previous fabric.MemberID // the leader that is being replaced
-	reason   string          // why it was suspected
-	nominee  fabric.MemberID
+	campaigns map[campaign]struct{}
+	fromTerm  uint64          // the term before the election, or 0 if it is unknown
+	previous  fabric.MemberID // the leader that is being replaced
+	reason    string          // why it was suspected
+	nominee   fabric.MemberID
 }
 
 func (r *electionRecord) init() {
 	r.counts = map[eventCount]uint64{}
 	r.nominees = map[fabric.MemberID]uint64{}
-	r.rounds = map[campaign]struct{}{}
+	r.campaigns = map[campaign]struct{}{}
 }
 
 // forget drops the statistics of members that are no longer voters.
@@ -127,16 +131,17 @@ func (r *electionRecord) add(v *election.Event, now time.Time) (ended *status.La
 	case election.EventSuspected:
 		r.reason = v.Reason
 	case election.EventStarted:
+		r.fromTerm = cmp.Or(r.fromTerm, v.Term)
 		r.previous = v.Member
 		r.nominee = 0
 	case election.EventEndorsed:
 		r.nominee = v.Member
 		r.nominees[v.Member]++
-	case election.EventRound:
+	case election.EventCampaign:
 		// Ignore campaigns for terms that already have a leader. A peer's row can announce the new
 		// leader before the vote requests of that campaign arrive.
-		if v.Term > r.led && len(r.rounds) < maxRoundsCounted {
-			r.rounds[campaign{term: v.Term, member: v.Member}] = struct{}{}
+		if v.Term > r.led && len(r.campaigns) < maxCampaignsCounted {
+			r.campaigns[campaign{term: v.Term, member: v.Member}] = struct{}{}
 		}
 	case election.EventElected:
 		if v.Took > 0 || v.Detection > 0 {
@@ -147,7 +152,9 @@ func (r *electionRecord) add(v *election.Event, now time.Time) (ended *status.La
 				Nominee:   r.nominee,
 				Previous:  r.previous,
 				Reason:    r.reason,
-				Rounds:    len(r.rounds),
+				Rounds:    r.rounds(),
+				Campaigns: len(r.campaigns),
+				TermRise:  r.termRise(v.Term),
 				Detection: milliseconds(v.Detection),
 				Duration:  milliseconds(v.Took),
 			}
@@ -157,13 +164,32 @@ func (r *electionRecord) add(v *election.Event, now time.Time) (ended *status.La
 
 		r.led = max(r.led, v.Term)
 		r.reset()
+		r.fromTerm = v.Term
 	}
 	return ended
 }
 
+// rounds returns the number of terms in which the current election has had a campaign.
+func (r *electionRecord) rounds() int {
+	terms := map[uint64]bool{}
+	for c := range r.campaigns {
+		terms[c.term] = true
+	}
+	return len(terms)
+}
+
+// termRise returns how far the current election has raised the term, or 0 if that is unknown.
+func (r *electionRecord) termRise(term uint64) uint64 {
+	if r.fromTerm == 0 || term < r.fromTerm {
+		return 0
+	}
+	return term - r.fromTerm
+}
+
 // reset discards the details of an election that has finished or whose end will not be observed.
 func (r *electionRecord) reset() {
-	clear(r.rounds)
+	clear(r.campaigns)
+	r.fromTerm = 0
 	r.previous = 0
 	r.reason = ""
 	r.nominee = 0

@@ -112,7 +112,7 @@ func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []str
 			continue
 		}
 		switch v.Election.Kind {
-		case election.EventSuspected.String(), election.EventRound.String():
+		case election.EventSuspected.String(), election.EventCampaign.String():
 			wrong = append(wrong, fmt.Sprintf("member %s: %s", v.Member, &v))
 		}
 	}

@@ -298,7 +298,7 @@ func crashLeader(t *testing.T, n int, mode ElectionMode) (wrong []string) {
 	expect(got == term+1, "term = %d after term %d, want a single round", got, term)
 
 	last := leader.dv.State().Elections.Last
-	oneRound := last != nil && last.Rounds == 1
+	oneRound := last != nil && last.Rounds == 1 && last.Campaigns == 1 && last.TermRise == 1
 	replacedOld := oneRound && last.Nominee == leader.member() && last.Previous == old.member()
 	expect(replacedOld && last.Reason == "closed", "unexpected last election: %+v", last)
 
@@ -429,8 +429,8 @@ func TestSilentLeaderIsReplaced(t *testing.T) {
 		if suspicion.Reason != "silence" {
 			t.Errorf("the reason for the suspicion is %q, want silence", suspicion.Reason)
 		}
-		if last == nil || last.Rounds > nomination.Attempt {
-			t.Errorf("the last election is %+v, want one of at most %d rounds", last, nomination.Attempt)
+		if last == nil || last.Campaigns > nomination.Attempt {
+			t.Errorf("the last election is %+v, want one of at most %d campaigns", last, nomination.Attempt)
 		}
 		if now != nomination.Term+1 {
 			t.Errorf("term = %d after a nomination in term %d, want the next term", now, nomination.Term)

@@ -51,8 +51,13 @@ type LastElection struct {
 	// or empty if it did not.
 	Previous fabric.MemberID `json:"previous,omitempty"`
 	Reason   string          `json:"reason,omitempty"`
-	// Rounds is the number of campaigns that this member ran or was asked to vote in.
-	Rounds int `json:"rounds"`
+	// Rounds is the number of terms in which this member asked for votes or was asked for its vote.
+	// Campaigns counts each candidate that it saw in those terms, and so is at least Rounds.
+	Rounds    int `json:"rounds"`
+	Campaigns int `json:"campaigns"`
+	// TermRise is Term minus the term before the election, or 0 if this member did not know that term.
+	// It can exceed Rounds, because a nominee skips the terms of attempts that have failed.
+	TermRise uint64 `json:"term_rise,omitempty"`
 	// Detection is the time from the last contact with the old leader to the start of the election.
 	// Duration is the time from then until a new leader was known. Both are in milliseconds.
 	Detection float64 `json:"detection_ms"`
@@ -63,7 +68,7 @@ type LastElection struct {
 // is the member concerned, if any.
 type ElectionEvent struct {
 	// Kind names the step, such as "suspected", "false-suspicion", "started", "endorsed",
-	// "nominated", "failed", "round", "elected", "abstained" or "gave-up".
+	// "nominated", "failed", "campaign", "elected", "abstained" or "gave-up".
 	Kind    string `json:"kind"`
 	Term    uint64 `json:"term,omitempty"`
 	Attempt int    `json:"attempt,omitempty"`
@@ -71,6 +76,8 @@ type ElectionEvent struct {
 	// Duration and Detection are in milliseconds.
 	Duration  float64 `json:"duration_ms,omitempty"`
 	Detection float64 `json:"detection_ms,omitempty"`
+	// TermRise is that of the [LastElection] that this event completes, if any.
+	TermRise uint64 `json:"term_rise,omitempty"`
 }
 
 // text describes the event. peer is the member concerned, or zero.
@@ -106,7 +113,7 @@ func (e *ElectionEvent) text(peer fabric.MemberID) string {
 			election.Explain(election.EventNominated, e.Reason), e.Term)
 	case election.EventFailed.String():
 		return fmt.Sprintf("the chosen candidate %s failed%s", who, why(election.EventFailed))
-	case election.EventRound.String():
+	case election.EventCampaign.String():
 		return fmt.Sprintf("%s campaigns for term %d", who, e.Term)
 	case election.EventElected.String():
 		if e.Duration == 0 && e.Detection == 0 {

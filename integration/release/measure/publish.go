@@ -37,10 +37,10 @@ var (
 	everything = scope{pages: map[string][]string{
 		"README.md": {"summary"},
 		performancePage: {
-			"machine", "failover", "tuned", "cost", "partitions", "features", "ordered", "rounds", "loss",
+			"machine", "failover", "tuned", "cost", "partitions", "features", "ordered", "storm", "rounds", "loss",
 		},
 	}}
-	simulations = scope{simulatedOnly: true, pages: map[string][]string{performancePage: {"rounds", "loss"}}}
+	simulations = scope{simulatedOnly: true, pages: map[string][]string{performancePage: {"storm", "rounds", "loss"}}}
 
 	// scopes is keyed by the value of the flag -only.
 	scopes = map[string]scope{"": everything, "simulated": simulations}

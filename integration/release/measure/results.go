@@ -107,7 +107,11 @@ func (r results) RelativeCost(row, metric string) (relativeCost, error) {
 }
 
 // elections summarizes simulated trials.
-type elections struct{ Trials, Rounds, Failed float64 }
+type elections struct {
+	Trials, Failed float64
+	// These are the highest values of any trial.
+	Rounds, DeliveredCampaigns, TermRise float64
+}
 
 // A stormCell is a cell in the results of a scenario.
 type stormCell struct {
@@ -153,9 +157,11 @@ func (r results) Elections(step, transport, dimension, value string) (e election
 		e.Trials += failed.Trials
 		e.Failed += failed.Mean * failed.Trials
 		e.Rounds = max(e.Rounds, cell.Metrics["rounds"].Max)
+		e.DeliveredCampaigns = max(e.DeliveredCampaigns, cell.Metrics["delivered_campaigns"].Max)
+		e.TermRise = max(e.TermRise, cell.Metrics["terms"].Max)
 	}
 
-	if e.Rounds == 0 {
+	if e.Rounds == 0 || e.DeliveredCampaigns == 0 || e.TermRise == 0 {
 		return e, fmt.Errorf("the step %s has no election of %s with %s=%s", step, transport, dimension, value)
 	}
 	return e, nil

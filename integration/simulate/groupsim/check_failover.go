@@ -18,7 +18,7 @@ const (
 // checkFailover makes one host the leader of all its groups, lets them fall asleep, and kills or
 // pauses the host while no other fault is active. In some seeds, a second host exits during the
 // elections. Without any request, each group that still has a majority must elect a leader in one
-// round plus one per failed nominee, and the survivors must get similar shares of the groups.
+// campaign plus one per failed nominee, and the survivors must get similar shares of the groups.
 func (c *cluster) checkFailover() {
 	order := c.rng.Perm(numHosts)
 	victim := c.hosts[order[0]]
@@ -84,7 +84,7 @@ func (c *cluster) concentrateLeaders(h *host) {
 }
 
 // checkElectionRounds checks that each group with a majority has a leader after bound, and has needed one
-// round plus one per failed nominee.
+// campaign plus one per failed nominee.
 func (c *cluster) checkElectionRounds(failed int, bound time.Duration) {
 	c.net.Advance(bound)
 	late := slices.IndexFunc(c.groups, func(g *group) bool { return g.leader() == nil && c.hasConnectedMajority(g) })
@@ -95,10 +95,10 @@ func (c *cluster) checkElectionRounds(failed int, bound time.Duration) {
 			continue
 		}
 		if g.campaigns > 1+failed {
-			c.fail(checkRounds, g, "the election took %d rounds, and at most %d nominees failed", g.campaigns, failed)
+			c.fail(checkRounds, g, "the election took %d campaigns, and at most %d nominees failed", g.campaigns, failed)
 		}
 		if g.campaigns > 0 {
-			c.count(fmt.Sprintf("failover elections of %d rounds", g.campaigns))
+			c.count(fmt.Sprintf("failover elections of %d campaigns", g.campaigns))
 		}
 	}
 

@@ -29,7 +29,7 @@ func TestInvariantsHoldUnderAllFaults(t *testing.T) {
 	want := []string{
 		"proposals committed", "reads answered", "snapshots installed", "replicas moved", "replicas returned",
 		"frames dropped", "crashes during a write", "commit indexes lost", "majorities checked under lasting faults",
-		"failover elections of 1 rounds", "removals reported", "snapshots requested", "replicas created on a message",
+		"failover elections of 1 campaigns", "removals reported", "snapshots requested", "replicas created on a message",
 		"groups checked without a majority", "balance checks",
 	}
 	for _, kind := range faultKinds {
@@ -55,8 +55,8 @@ func TestElectionTakesAtMostThreeRoundsWhenTwoNomineesFail(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if counts["failover elections of 3 rounds"] == 0 {
-		t.Error("no election needed three rounds, so the nominees did not fail in time")
+	if counts["failover elections of 3 campaigns"] == 0 {
+		t.Error("no election needed three campaigns, so the nominees did not fail in time")
 	}
 }
 

@@ -16,7 +16,7 @@ duration: 4s
 seeds: {count: 6}
 expect:
   - ordered.min >= 99 where transport = dv
-  - rounds.max <= 3 where transport = dv
+  - delivered_campaigns.max <= 3 where transport = dv
   - latency.p50 <= 1.25 * baseline where kind = none
   - tail_latency.p50 <= 100ms where transport = dv
   - failed.sum = 0

@@ -13,6 +13,6 @@ workload: {rate: 20}
 baseline: stock
 expect:
   - failed.sum = 0
-  - rounds.max <= 3 where transport = dv-no-relays and members = 17
-  - rounds.max <= 3 where transport = dv-no-relays and members = 31
+  - delivered_campaigns.max <= 3 where transport = dv-no-relays and members = 17
+  - delivered_campaigns.max <= 3 where transport = dv-no-relays and members = 31
   - unavailable.p50 <= 0.5 * baseline where transport = dv-no-relays and members = 31

@@ -1,6 +1,6 @@
 name: three-rounds-ablated
 claim: >
-  Without the election arbiter, elections take more than three rounds and last longer. The
+  Without the election arbiter, elections can take more than three rounds, and last longer. The
   same transport under the same faults violates the expectations of three-rounds.yaml, so
   this experiment exits with status 1.
 matrix:
@@ -21,5 +21,6 @@ duration: 8s
 workload: {rate: 20}
 expect:
   - rounds.max <= 3
+  - delivered_campaigns.max <= 3  # stricter, because a round can have several candidates
   - failed.sum = 0
   - time_to_leader.p99 <= 400ms

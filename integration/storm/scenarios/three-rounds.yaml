@@ -26,5 +26,6 @@ duration: 500ms
 workload: {rate: 20}
 expect:
   - rounds.max <= 3
+  - delivered_campaigns.max <= 3  # stricter, because a round can have several candidates
   - failed.sum = 0
   - time_to_leader.p99 <= 400ms

@@ -350,7 +350,7 @@ func (a *Arbiter) observeDelivered(m *raftpb.Message) {
 		if term <= a.raft.term {
 			return
 		}
-		a.noteRound(campaignClaim(term, from))
+		a.noteCampaign(campaignClaim(term, from))
 		a.pledge.give(from)
 		// Raft may ignore any other campaign, so only its response will show the term.
 		if forced(m) {
@@ -458,7 +458,7 @@ func (a *Arbiter) observeSent(m *raftpb.Message) {
 		a.raiseTerm(term)
 		a.raft.campaigned(m)
 		own := campaignClaim(term, a.cfg.Self)
-		a.noteRound(own)
+		a.noteCampaign(own)
 		a.adoptClaim(own)
 		a.pledge.give(a.cfg.Self)
 
@@ -557,9 +557,8 @@ func (a *Arbiter) raiseTerm(term uint64) {
 	a.adoptClaim(claim{term: term})
 }
 
-// noteRound records that raft has received or started a campaign, which counts as one round of the
-// election.
-func (a *Arbiter) noteRound(c claim) {
+// noteCampaign records that raft has received or started a campaign.
+func (a *Arbiter) noteCampaign(c claim) {
 	if c == a.raft.lastCampaign {
 		return
 	}
@@ -569,7 +568,7 @@ func (a *Arbiter) noteRound(c claim) {
 		p.preVote.ledToCampaign()
 	}
 	if a.mode != Off {
-		a.event(Event{Kind: EventRound, Member: c.member, Term: c.term})
+		a.event(Event{Kind: EventCampaign, Member: c.member, Term: c.term})
 	}
 }
 

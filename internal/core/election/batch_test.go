@@ -250,10 +250,10 @@ func summarize(all []chunk) *summary {
 	return s
 }
 
-// above returns the number of elections that took more than 1 + f rounds with f failed candidates,
-// and the highest number of rounds.
+// above returns the number of elections that took more than 1 + f campaigns with f failed candidates,
+// and the highest number of campaigns.
 func (y *tally) above() (above, worst int) {
-	for failed, by := range y.Rounds {
+	for failed, by := range y.Campaigns {
 		for n, count := range by {
 			if count > 0 {
 				worst = max(worst, n)
@@ -266,12 +266,12 @@ func (y *tally) above() (above, worst int) {
 	return above, worst
 }
 
-// beyond returns the percentage of elections that took more than n rounds.
+// beyond returns the percentage of elections that took more than n campaigns.
 func (y *tally) beyond(n int) float64 {
 	count := 0
-	for _, by := range y.Rounds {
-		for rounds, c := range by {
-			if rounds > n {
+	for _, by := range y.Campaigns {
+		for campaigns, c := range by {
+			if campaigns > n {
 				count += c
 			}
 		}
@@ -280,6 +280,7 @@ func (y *tally) beyond(n int) float64 {
 }
 
 func (s *summary) write(w io.Writer) {
+	fmt.Fprintln(w, "Elections by their delivered campaigns. Several campaigns for one term are a single round.")
 	tab := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tab,
 		"n\telections\tnone fails: 1\tone: 1 / 2\ttwo: 1 / 2 / 3\tabove\tmost\tmean\treal time each\tstock: >1 / >2 / >3 (most) of")
@@ -292,7 +293,7 @@ func (s *summary) write(w io.Writer) {
 		_, stockWorst := k.above()
 		each := func(d time.Duration) time.Duration { return d / time.Duration(max(1, a.Elections)) }
 		fmt.Fprintf(tab, "%s\t%d\t%d\t%d / %d\t%d / %d / %d\t%d\t%d\t%v\t%v\t%.1f / %.1f / %.1f %% (%d) of %d\n", name, a.Elections,
-			a.Rounds[0][1], a.Rounds[1][1], a.Rounds[1][2], a.Rounds[2][1], a.Rounds[2][2], a.Rounds[2][3], above, worst,
+			a.Campaigns[0][1], a.Campaigns[1][1], a.Campaigns[1][2], a.Campaigns[2][1], a.Campaigns[2][2], a.Campaigns[2][3], above, worst,
 			each(a.Took).Round(time.Millisecond), each(s.real[n]).Round(10*time.Microsecond),
 			k.beyond(1), k.beyond(2), k.beyond(3), stockWorst, k.Elections)
 	}
@@ -318,7 +319,7 @@ func TestBatchOfElectionsKeepsInvariants(t *testing.T) {
 	} else {
 		c.done = func(k *chunk, all int) {
 			above, worst := k.Arbiter.above()
-			fmt.Printf("%d of %d: n=%d from seed %d, %d elections, %d above the bound, at most %d rounds, %v each\n", all, c.total,
+			fmt.Printf("%d of %d: n=%d from seed %d, %d elections, %d above the bound, at most %d campaigns, %v each\n", all, c.total,
 				k.Members, k.First, k.Arbiter.Elections, above, worst,
 				(k.Real / time.Duration(k.Arbiter.Elections)).Round(10*time.Microsecond))
 		}
@@ -383,7 +384,7 @@ func TestInvariantViolationStopsSimulationBatchAndIsReportedOnResume(t *testing.
 		t.Errorf("%q does not contain %q", s.broken[0], want)
 	}
 	if above, worst := s.arbiter[0].above(); above == 0 || worst < 2 {
-		t.Errorf("%d elections above the bound and at most %d rounds, want the violation to be counted", above, worst)
+		t.Errorf("%d elections above the bound and at most %d campaigns, want the violation to be counted", above, worst)
 	}
 	more, err := bad.run()
 	must(err)
@@ -394,17 +395,17 @@ func TestInvariantViolationStopsSimulationBatchAndIsReportedOnResume(t *testing.
 
 func TestSimulationSummaryAddsUpPartialResults(t *testing.T) {
 	one := chunk{Members: 3, Arbiter: tally{Elections: 3, Took: 3 * time.Second}}
-	one.Arbiter.Rounds[0][1], one.Arbiter.Rounds[1][2], one.Arbiter.Rounds[2][3] = 1, 1, 1
+	one.Arbiter.Campaigns[0][1], one.Arbiter.Campaigns[1][2], one.Arbiter.Campaigns[2][3] = 1, 1, 1
 	one.Arbiter.Phases[atElected] = 3
 	two := chunk{Members: 5, Arbiter: tally{Elections: 2}, Stock: tally{Elections: 4}, Violation: []violation{{9, "E1"}}}
-	two.Arbiter.Rounds[0][1], two.Arbiter.Rounds[1][4] = 1, 1
-	two.Stock.Rounds[0][1], two.Stock.Rounds[0][2], two.Stock.Rounds[0][5] = 2, 1, 1
+	two.Arbiter.Campaigns[0][1], two.Arbiter.Campaigns[1][4] = 1, 1
+	two.Stock.Campaigns[0][1], two.Stock.Campaigns[0][2], two.Stock.Campaigns[0][5] = 2, 1, 1
 	s := summarize([]chunk{one, two, one})
 	if a, w := s.arbiter[3].above(); a != 0 || w != 3 || s.arbiter[3].Elections != 6 || s.arbiter[3].Phases[atElected] != 6 {
-		t.Errorf("n=3: %d above the bound and at most %d rounds, want 0 and 3: %v", a, w, s.arbiter[3])
+		t.Errorf("n=3: %d above the bound and at most %d campaigns, want 0 and 3: %v", a, w, s.arbiter[3])
 	}
 	if a, w := s.arbiter[0].above(); a != 1 || w != 4 || s.arbiter[0].Elections != 8 {
-		t.Errorf("total: %d above the bound and at most %d rounds, want 1 and 4: %v", a, w, s.arbiter[0])
+		t.Errorf("total: %d above the bound and at most %d campaigns, want 1 and 4: %v", a, w, s.arbiter[0])
 	}
 	if b := s.stock[0]; b.beyond(1) != 50 || b.beyond(2) != 25 || b.beyond(5) != 0 {
 		t.Errorf("percentages for stock raft = %v, %v, %v, want 50, 25, 0", b.beyond(1), b.beyond(2), b.beyond(5))

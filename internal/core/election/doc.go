@@ -49,7 +49,8 @@
 // # Invariants
 //
 //   - E1: An election takes at most 1 + f rounds if f nominees fail, under the assumptions in
-//     docs/research/elections.md. A round is one campaign.
+//     docs/research/elections.md. A round is a term in which vote requests were delivered. The
+//     tests check the stricter bound of 1 + f delivered campaigns.
 //   - E2: Raft's safety is unaffected. The arbiter only delays or drops messages and injects
 //     MsgTimeoutNow, MsgTransferLeader and pre-vote rejections, all of which raft tolerates.
 //     Lease-based reads are unsafe with forced campaigns, so raft must use ReadOnlySafe.

@@ -44,12 +44,12 @@ func TestElectionRoundsStayBoundedWhenLeaderCrashesDuringTransfer(t *testing.T) 
 		r, err := k.run()
 		if err != nil {
 			if bad++; bad < 4 {
-				t.Errorf("seed %d: %d rounds: %v", seed, r.rounds, err)
+				t.Errorf("seed %d: %d campaigns: %v", seed, r.campaigns, err)
 			}
 		}
 	}
 	if bad > 0 {
-		t.Errorf("%d of 300 elections exceeded the bound on rounds", bad)
+		t.Errorf("%d of 300 elections exceeded the bound on campaigns", bad)
 	}
 }
 

@@ -193,7 +193,7 @@ func TestElectionRoundsStayBoundedOnSlowNetworks(t *testing.T) {
 			}
 			y.add(r)
 		}
-		if y.Rounds[0][1] == y.Elections {
+		if y.Campaigns[0][1] == y.Elections {
 			t.Error("no election had a failing nominee")
 		}
 		t.Logf("%d times as slow: %v", slow, &y)

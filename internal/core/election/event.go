@@ -32,8 +32,8 @@ const (
 	// EventFailed reports that the nominee Member did not campaign or did not win.
 	// Reason is "closed", "timeout", "restarted" or "campaign".
 	EventFailed
-	// EventRound reports that the local raft has received or started Member's campaign for Term.
-	EventRound
+	// EventCampaign reports that the local raft has received or started Member's campaign for Term.
+	EventCampaign
 	// EventElected reports that Member leads Term. Took is the time since the election started at
 	// this member, and Detection is the time from the former leader's last heartbeat to that start.
 	// Both are 0 if this member saw no election.
@@ -75,7 +75,7 @@ var eventNames = [...]string{
 	EventEndorsed:       "endorsed",
 	EventNominated:      "nominated",
 	EventFailed:         "failed",
-	EventRound:          "round",
+	EventCampaign:       "campaign",
 	EventElected:        "elected",
 	EventHeldBack:       "held-back",
 	EventDiscarded:      "discarded",

@@ -39,7 +39,7 @@ type electionRun struct {
 
 // result is the outcome of an election.
 type result struct {
-	rounds        int
+	campaigns     int
 	failed        int
 	took          time.Duration
 	phases        map[phase]int
@@ -81,11 +81,11 @@ func (k *electionRun) run() (r result, err error) {
 	}
 	r = result{took: w.now - start, phases: w.phases, seen: w.seen}
 
-	// A campaign that is still held back may yet become a round.
+	// A campaign that is still held back may yet be delivered.
 	if k.setup.mode == On {
 		w.run(w.now+tailTime, nil)
 	}
-	r.rounds = len(w.rounds)
+	r.campaigns = len(w.campaigns)
 	r.failed = w.crashed
 	r.change = w.changed
 	r.quickRestarts = w.quickRestarts
@@ -269,15 +269,15 @@ func rounds(t *testing.T, voters, trials int) {
 type tally struct {
 	Elections int `json:"elections"`
 	// indexed by the number of failed candidates, then by the number of campaigns
-	Rounds [3][16]int        `json:"rounds"`
-	Took   time.Duration     `json:"took"`
-	Phases [phases]int       `json:"phases"`
-	Seen   map[EventKind]int `json:"seen"`
+	Campaigns [3][16]int        `json:"campaigns"`
+	Took      time.Duration     `json:"took"`
+	Phases    [phases]int       `json:"phases"`
+	Seen      map[EventKind]int `json:"seen"`
 }
 
 func (y *tally) add(r result) {
 	one := tally{Elections: 1, Took: r.took, Seen: r.seen}
-	one.Rounds[r.failed][min(r.rounds, 15)] = 1
+	one.Campaigns[r.failed][min(r.campaigns, 15)] = 1
 	for p, n := range r.phases {
 		one.Phases[p] = n
 	}
@@ -287,9 +287,9 @@ func (y *tally) add(r result) {
 func (y *tally) merge(o *tally) {
 	y.Elections += o.Elections
 	y.Took += o.Took
-	for failed, by := range o.Rounds {
+	for failed, by := range o.Campaigns {
 		for n, count := range by {
-			y.Rounds[failed][n] += count
+			y.Campaigns[failed][n] += count
 		}
 	}
 	for p, n := range o.Phases {
@@ -309,10 +309,10 @@ func (y *tally) String() string {
 	mean := y.Took / time.Duration(max(1, y.Elections))
 	fmt.Fprintf(&s, "%d elections, mean %v", y.Elections, mean.Round(time.Millisecond))
 
-	for failed, by := range y.Rounds {
+	for failed, by := range y.Campaigns {
 		for n, count := range by {
 			if count > 0 {
-				fmt.Fprintf(&s, "; %d failed, %d rounds: %d", failed, n, count)
+				fmt.Fprintf(&s, "; %d failed, %d campaigns: %d", failed, n, count)
 			}
 		}
 	}

@@ -74,7 +74,7 @@ func TestExhaustiveDelaySearchCatchesBugThatIgnoresLogPositions(t *testing.T) {
 			return
 		}
 	}
-	t.Error("the bound on election rounds (invariant E1) held for every combination of delays although members do not compare logs")
+	t.Error("the bound on election campaigns (invariant E1) held for every combination of delays although members do not compare logs")
 }
 
 // Elections must be safe and live with PreVote and CheckQuorum on or off. The bound on the number
@@ -132,7 +132,7 @@ func TestElectionsAreNoWorseThanPlainRaftUnderAdverseConditions(t *testing.T) {
 			_, worst := on.above()
 			_, stockWorst := off.above()
 			if worst > stockWorst || on.Took > off.Took || !strings.HasPrefix(o.name, "suddenly") && on.beyond(1) > off.beyond(1) {
-				t.Errorf("the arbiter needs more rounds or more time than stock raft")
+				t.Errorf("the arbiter needs more campaigns or more time than stock raft")
 			}
 		})
 	}
@@ -152,8 +152,8 @@ func TestJointAndLearnerConfigurationsElectInOneRound(t *testing.T) {
 				if err != nil {
 					t.Fatalf("seed %d: %v", seed, err)
 				}
-				if r.rounds != 1 {
-					t.Fatalf("seed %d: %d rounds, want 1", seed, r.rounds)
+				if r.campaigns != 1 {
+					t.Fatalf("seed %d: %d campaigns, want 1", seed, r.campaigns)
 				}
 			}
 		})
@@ -221,8 +221,8 @@ func TestLeadershipTransferTakesOneRound(t *testing.T) {
 		if !w.run(w.now+time.Second, func() bool { n := w.leader(); return n != nil && n.id == 4 }) || w.err() != nil {
 			t.Fatalf("seed %d: member 4 did not become leader: %v", seed, w.err())
 		}
-		if took := w.now - 300*time.Millisecond; len(w.rounds) != 1 || took > 50*time.Millisecond {
-			t.Errorf("seed %d: the transfer took rounds %v and %v, want one round within 50ms", seed, w.rounds, took)
+		if took := w.now - 300*time.Millisecond; len(w.campaigns) != 1 || took > 50*time.Millisecond {
+			t.Errorf("seed %d: the transfer took campaigns %v and %v, want one campaign within 50ms", seed, w.campaigns, took)
 		}
 	}
 }

@@ -64,7 +64,7 @@ func TestStalledMemberWithLongestLogHandsOverAfterItsElection(t *testing.T) {
 			run := scenario(seed, voters, On)
 			run.plan = nil
 			run.unequal = true
-			run.skipBoundCheck = true // The transfer is a second round.
+			run.skipBoundCheck = true // The transfer is a second campaign.
 
 			var w *world
 			run.before = func(started *world, leader *node, _ time.Duration) {

@@ -19,7 +19,7 @@ import (
 //
 //	start voters=N           Start N members with the default Config, and elect n1.
 //	run for=D                Let the time D pass.
-//	status                   Show the state of each member's raft, and count the rounds.
+//	status                   Show the state of each member's raft, and count the campaigns.
 //	propose id=N             Propose an entry.
 //	crash id=N               Stop a member. Its peers see its connections close.
 //	crash-silently id=N      Stop a member, but leave its connections open.
@@ -69,7 +69,7 @@ func (tr *transcript) execute(t *testing.T, d *datadriven.TestData) string {
 		tr.start(count)
 		output = tr.status()
 	case "status":
-		output = tr.status() + fmt.Sprintf("rounds: %d\n", len(tr.w.rounds))
+		output = tr.status() + fmt.Sprintf("campaigns: %d\n", len(tr.w.campaigns))
 	default:
 		tr.act(t, d)
 		output = tr.w.log.take()
@@ -256,8 +256,8 @@ func (l *eventLog) output(now time.Duration, n *node, out *Output) {
 	}
 
 	for _, e := range out.Events {
-		// A round shows as raft's messages.
-		if e.Kind != EventRound {
+		// A campaign shows as raft's messages.
+		if e.Kind != EventCampaign {
 			l.add(now, n, describeEvent(e))
 		}
 	}

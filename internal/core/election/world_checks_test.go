@@ -9,7 +9,7 @@ import (
 
 // These errors identify the invariant that a run has violated.
 var (
-	errE1       = errors.New("too many election rounds (E1)")
+	errE1       = errors.New("too many election campaigns (E1)")
 	errE2       = errors.New("raft safety violation (E2)")
 	errE3       = errors.New("message withheld from raft for too long (E3)")
 	errE4       = errors.New("two candidates endorsed in one election attempt (E4)")
@@ -17,13 +17,13 @@ var (
 	errAttempts = errors.New("election needed too many attempts")
 )
 
-// checkE1 fails the run if its election took too many rounds or attempts.
+// checkE1 fails the run if its election took too many campaigns or attempts.
 func (w *world) checkE1() {
-	if len(w.rounds) > 1+w.crashed {
-		w.fail("%w: %d rounds with %d failed nominees: %v", errE1, len(w.rounds), w.crashed, w.rounds)
+	if len(w.campaigns) > 1+w.crashed {
+		w.fail("%w: %d campaigns with %d failed nominees: %v", errE1, len(w.campaigns), w.crashed, w.campaigns)
 	}
 
-	// A liar can split the endorsements until raft's timers fire. That costs attempts, but no rounds.
+	// A liar can split the endorsements until raft's timers fire. That costs attempts, but no campaigns.
 	if w.setup.liar == 0 && w.attempts > maxAttempts {
 		w.fail("%w: attempt %d", errAttempts, w.attempts)
 	}

@@ -31,7 +31,7 @@ type world struct {
 	severed map[link]bool // directed links that drop both raft messages and rows
 
 	counting        bool // the election under test has begun
-	rounds          map[claim]bool
+	campaigns       map[claim]bool
 	leaders         map[uint64]uint64 // leader ID by term
 	committed       []string          // term and data of each committed entry, by index
 	committedInTerm []uint64          // highest term with a leader when each entry was committed
@@ -162,7 +162,7 @@ func newWorld(s setup) *world {
 		conf:            conf,
 		cut:             map[link]bool{},
 		severed:         map[link]bool{},
-		rounds:          map[claim]bool{},
+		campaigns:       map[claim]bool{},
 		leaders:         map[uint64]uint64{},
 		committed:       []string{"", "1:"}, // Every log begins with a snapshot at index 1.
 		committedInTerm: []uint64{0, 1},
@@ -591,13 +591,13 @@ func (w *world) deliver(n *node, m *raftpb.Message) {
 	w.pump(n)
 }
 
-// step passes a message to raft and records each distinct campaign as a round of the election.
+// step passes a message to raft and records each distinct campaign.
 func (w *world) step(n *node, m *raftpb.Message) {
 	if *verbose && w.counting && isCampaign(m) {
 		fmt.Printf("%v %d: < %v\n", w.now, n.id, raft.DescribeMessage(m, nil))
 	}
 	if w.counting && m.GetType() == raftpb.MsgVote {
-		w.rounds[claim{term: m.GetTerm(), member: fabric.MemberID(m.GetFrom()), kind: claimCampaign}] = true
+		w.campaigns[claim{term: m.GetTerm(), member: fabric.MemberID(m.GetFrom()), kind: claimCampaign}] = true
 	}
 
 	_ = n.rn.Step(m) // Errors such as dropped proposals are expected.

@@ -28,6 +28,7 @@ type Election struct {
 	Detection float64        `json:"detection"`
 	Duration  float64        `json:"duration"`
 	Rounds    int            `json:"rounds"`
+	TermRise  uint64         `json:"rise"` // 0 if it is unknown
 	Reporter  string         `json:"reporter"`
 	Steps     []electionStep `json:"steps"`
 }
@@ -36,7 +37,7 @@ type Election struct {
 // message of the previous leader.
 type electionStep struct {
 	At    float64 `json:"at"`
-	Round bool    `json:"round"`
+	Round bool    `json:"round"` // whether this is the first campaign for its term
 	Text  string  `json:"text"`
 }
 
@@ -50,6 +51,7 @@ func summarizeElection(e *status.LastElection) *Election {
 		Detection: sanitize(e.Detection),
 		Duration:  sanitize(e.Duration),
 		Rounds:    e.Rounds,
+		TermRise:  e.TermRise,
 	}
 }
 
@@ -116,7 +118,7 @@ func (w *electionTracker) observe(e *status.Event) *Election {
 	switch e.Election.Kind {
 	case election.EventLate.String(), election.EventAttemptTimeout.String():
 		return nil
-	case election.EventRound.String():
+	case election.EventCampaign.String():
 		// Ignore events of an election that is already decided. They can arrive late, because a
 		// member may learn of the winner before the vote requests reach it.
 		if e.Election.Term <= w.leaderTerm {
@@ -139,6 +141,7 @@ func (w *electionTracker) observe(e *status.Event) *Election {
 		Leader:    e.Peer,
 		Detection: e.Election.Detection,
 		Duration:  e.Election.Duration,
+		TermRise:  e.Election.TermRise,
 	})
 	a.Reporter = optionalID(e.Member)
 
@@ -154,6 +157,7 @@ func (w *electionTracker) observe(e *status.Event) *Election {
 }
 
 func (a *Election) addSteps(events []status.Event, end time.Time) {
+	rounds := map[uint64]bool{} // by term
 	for _, e := range events {
 		at := a.Detection + a.Duration - float64(end.Sub(e.Time))/float64(time.Millisecond)
 		if at < 0 {
@@ -169,14 +173,15 @@ func (a *Election) addSteps(events []status.Event, end time.Time) {
 			a.Previous = optionalID(e.Peer)
 		case election.EventElected.String():
 			s.Text = a.Leader + " becomes leader"
-		case election.EventRound.String():
-			// The text names the candidate and the term, so an equal text is the same round.
+		case election.EventCampaign.String():
+			// The text names the candidate and the term, so an equal text is the same campaign.
 			if slices.ContainsFunc(a.Steps, func(o electionStep) bool { return o.Text == s.Text }) {
 				continue
 			}
-			s.Round = true
-			a.Rounds++
+			s.Round = !rounds[e.Election.Term]
+			rounds[e.Election.Term] = true
 		}
 		a.Steps = append(a.Steps, s)
 	}
+	a.Rounds = len(rounds)
 }

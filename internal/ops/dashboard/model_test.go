@@ -191,12 +191,13 @@ func TestElectionReportedBySeveralMembersIsListedOnceWithMostDetail(t *testing.T
 		// Simulate a member that starts and learns of the current leader.
 		emit(-900, 0, status.ElectionEvent{Kind: "elected", Term: 2})
 		emit(-500, 0, status.ElectionEvent{Kind: "suspected", Term: 2, Reason: "silence"})
-		emit(4, 0, status.ElectionEvent{Kind: "round", Term: 2})
+		emit(4, 0, status.ElectionEvent{Kind: "campaign", Term: 2})
 		emit(5, 0, status.ElectionEvent{Kind: "started", Term: 2})
 		for _, r := range rounds {
-			emit(6+r, r, status.ElectionEvent{Kind: "round", Term: uint64(2 + r)})
+			emit(6+r, r, status.ElectionEvent{Kind: "campaign", Term: uint64(2 + r)})
 		}
-		emit(20, 2, status.ElectionEvent{Kind: "elected", Term: 4, Detection: 5, Duration: took})
+		emit(9, 0, status.ElectionEvent{Kind: "campaign", Term: 4})
+		emit(20, 2, status.ElectionEvent{Kind: "elected", Term: 4, Detection: 5, Duration: took, TermRise: 2})
 	}
 	for _, r := range s.answers {
 		r.Status.Leader, r.Status.RaftTerm = firstID+2, 4
@@ -212,6 +213,7 @@ func TestElectionReportedBySeveralMembersIsListedOnceWithMostDetail(t *testing.T
 		{5, false, "election started: a majority suspects m0 in term 2"},
 		{7, true, "m1 campaigns for term 3"},
 		{8, true, "m2 campaigns for term 4"},
+		{9, false, "m0 campaigns for term 4"},
 		{20, false, "m2 becomes leader"},
 	}
 	if len(all) != 1 {
@@ -219,6 +221,9 @@ func TestElectionReportedBySeveralMembersIsListedOnceWithMostDetail(t *testing.T
 	}
 	if e := all[0]; e.Reporter != "m1" || e.Rounds != 2 || e.Duration != 15 {
 		t.Errorf("%s reports %d rounds in %v ms, want m1 with 2 rounds in 15 ms", e.Reporter, e.Rounds, e.Duration)
+	}
+	if got := all[0].TermRise; got != 2 {
+		t.Errorf("TermRise = %d, want 2", got)
 	}
 	if diff := cmp.Diff(want, all[0].Steps); diff != "" {
 		t.Errorf("the steps differ (-want +got):\n%s", diff)

@@ -46,6 +46,7 @@ var (
 // electionHistograms records the elections that a member observed from start to finish.
 type electionHistograms struct {
 	rounds    prometheus.Histogram
+	termRise  prometheus.Histogram
 	took      prometheus.Histogram
 	detection prometheus.Histogram
 }
@@ -62,10 +63,13 @@ func newElectionHistograms(local string) electionHistograms {
 		})
 	}
 
+	counts := []float64{1, 2, 3, 4, 5, 8, 16}
 	times := prometheus.ExponentialBuckets(1e-3, 2, 14) // up to 8.2 s
 	return electionHistograms{
-		rounds: histogram("rounds", []float64{1, 2, 3, 4, 5, 8, 16},
-			"Number of campaigns per election."),
+		rounds: histogram("rounds", counts,
+			"Number of terms per election in which this member sent or received vote requests."),
+		termRise: histogram("term_rise", counts,
+			"Rise of the term per election, including terms that were skipped."),
 		took: histogram("duration_seconds", times,
 			"Time from a majority suspecting the leader to the election of a successor."),
 		detection: histogram("detection_seconds", times,
@@ -74,12 +78,15 @@ func newElectionHistograms(local string) electionHistograms {
 }
 
 func (h electionHistograms) all() []prometheus.Histogram {
-	return []prometheus.Histogram{h.rounds, h.took, h.detection}
+	return []prometheus.Histogram{h.rounds, h.termRise, h.took, h.detection}
 }
 
-// Election records a completed election.
-func (m *Transport) Election(rounds int, took, detection time.Duration) {
+// Election records a completed election. termRise is 0 if it is unknown.
+func (m *Transport) Election(rounds int, termRise uint64, took, detection time.Duration) {
 	m.elections.rounds.Observe(float64(rounds))
+	if termRise > 0 {
+		m.elections.termRise.Observe(float64(termRise))
+	}
 	m.elections.took.Observe(took.Seconds())
 	m.elections.detection.Observe(detection.Seconds())
 }

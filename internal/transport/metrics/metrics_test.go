@@ -610,8 +610,11 @@ func TestClosingOldTransportKeepsHistograms(t *testing.T) {
 	old.Close()
 	again, _ := openExample(t, reg, 3)
 	again.cfg.Elections = func() (Elections, bool) { return Elections{}, false }
-	again.Election(1, 10*time.Millisecond, 0)
+	again.Election(1, 4, 10*time.Millisecond, 0)
 	old.Close()
+	if text := scrape(t, reg); !strings.Contains(text, `raftdv_election_term_rise_sum{local="3"} 4`) {
+		t.Errorf("the rise of the term is not exported:\n%s", text)
+	}
 	if text := scrape(t, reg); !strings.Contains(text, `raftdv_election_rounds_count{local="3"} 1`) {
 		t.Error("election histogram of the new transport was deleted")
 	}

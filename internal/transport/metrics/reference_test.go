@@ -16,9 +16,11 @@ func TestMetricsReferenceIsUpToDate(t *testing.T) {
 	defer m.Close()
 
 	metricdoc.Compare(t, "../../../docs/operators/metrics.md", metricdoc.Section{
-		Title:      "etcd-dv and raftdv.Node",
-		Collector:  withBuildInfo{m},
-		Histograms: []prometheus.Collector{m.rtt, m.elections.rounds, m.elections.took, m.elections.detection},
+		Title:     "etcd-dv and raftdv.Node",
+		Collector: withBuildInfo{m},
+		Histograms: []prometheus.Collector{
+			m.rtt, m.elections.rounds, m.elections.termRise, m.elections.took, m.elections.detection,
+		},
 	})
 }
 

@@ -149,7 +149,7 @@ function election(view, e, open, longest) {
   return html("li", null,
     html("button.row.election", {type: "button", "data-election": e.term, "aria-expanded": open},
       html("b", null, e.previous && e.previous != e.leader ? `${e.previous} → ${e.leader}` : e.leader),
-      html("span.quiet", null, `term ${e.term}, ${moment(e.at, view.now)}`),
+      html("span.quiet", null, `term ${e.term}${e.rise ? ` (+${e.rise})` : ""}, ${moment(e.at, view.now)}`),
       took(e) ? html("span.last", null, html("b", null, latency(took(e))), `, ${count(e.rounds, "round")}`) : html("span.quiet.last", null, "not timed"),
       took(e) > 0 && svg("svg", {height: 12, "aria-hidden": true},
         svg("rect.detection", {y: 3, height: 6, width: share(e.detection)}), svg("rect.voting", {y: 1, height: 10, x: share(e.detection), width: share(e.duration)}),

@@ -59,7 +59,8 @@ function lane({view, x, width}, m, y, height) {
 function elections({view, x, width}, begin, bottom) {
   let free = width + 8
   return view.elections.filter(e => e.at > begin).reverse().map((e, i, all) => {
-    const labels = took(e) ? [`${latency(took(e))}, ${count(e.rounds, "round")}`, latency(took(e))] : [`term ${e.term}`]
+    const rise = e.rise > e.rounds ? `, term +${e.rise}` : ""
+    const labels = took(e) ? [`${latency(took(e))}, ${count(e.rounds, "round")}${rise}`, latency(took(e))] : [`term ${e.term}`]
     const at = x(e.at), extent = text => 6.8 * text.length + 10
     const after = labels.find(l => at + extent(l) < free - 8), label = after ?? labels.find(l => at - extent(l) > (all[i + 1] ? x(all[i + 1].at) + 8 : 0))
     free = label && !after ? at - extent(label) : at
