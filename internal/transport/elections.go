@@ -34,8 +34,9 @@ func ParseElectionMode(s string) (ElectionMode, error) { return election.ParseMo
 // An electionTracker counts, logs and publishes the arbiter's events.
 type electionTracker struct {
 	*env
-	notifier *notifier
-	record   electionRecord // guarded by driver.mu
+	notifier     *notifier
+	record       electionRecord // guarded by driver.mu
+	interruption interruption   // guarded by driver.mu
 }
 
 // handle counts an event and schedules its report. The caller must hold driver.mu.
@@ -45,6 +46,7 @@ func (et *electionTracker) handle(v *election.Event) {
 		termRise = last.TermRise
 		et.metrics.Election(last.Rounds, termRise, v.Took, v.Detection)
 	}
+	et.interruption.add(v, time.Now())
 	et.notifier.post(func(at time.Time) { et.report(at, v, termRise) })
 }
 

@@ -27,7 +27,8 @@ func (t *Transport) RoundTripper(direct http.RoundTripper) http.RoundTripper {
 }
 
 // HandleRequests sets the handler for requests that peers send with [Transport.RoundTripper].
-// It is normally the handler of the peer listener. Until it is set, requests fail with status 503.
+// It is normally the handler of the peer listener. Until it is set, requests fail with status 503. The
+// RemoteAddr of a request is the authenticated ID of its sender.
 func (t *Transport) HandleRequests(h http.Handler) { t.requests.handler.Store(&h) }
 
 type roundTripper struct {

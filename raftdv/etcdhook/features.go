@@ -21,6 +21,9 @@ const (
 	WALZeroFill Feature = "wal-zero-fill"
 	// BatchRevocations keeps the revocation of a lease from forcing a database commit.
 	BatchRevocations Feature = "batch-revocations"
+	// LeaseInheritance makes leases keep their remaining time through the changes of leader that stock etcd
+	// would not have had.
+	LeaseInheritance Feature = "lease-inheritance"
 	// GRPCTuning gives client calls larger initial stacks and fixed flow-control windows.
 	GRPCTuning Feature = "grpc-tuning"
 	// DataCheck makes the member check its records and compare its keys with its peers'.
@@ -35,7 +38,7 @@ const (
 
 var knownFeatures = []Feature{
 	Relays, Retry, QuorumReads, WALZeroFill, BatchRevocations, GRPCTuning, DataCheck,
-	LeaderTransfer, RollbackDetection,
+	LeaderTransfer, LeaseInheritance, RollbackDetection,
 }
 
 // Uses reports whether f is on. It does not consider the mode.

@@ -2,14 +2,19 @@ package etcdhook
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
+	"go.uber.org/zap"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/etcd/guard"
+	"github.com/raftdv/dv/internal/etcd/inherit"
 	"github.com/raftdv/dv/internal/etcd/leases"
 	"github.com/raftdv/dv/internal/etcd/redirect"
 	"github.com/raftdv/dv/internal/etcd/retry"
@@ -19,6 +24,38 @@ import (
 // docs/design/requests.md#leases.
 func (m *Member) WrapLessor(lessor lease.Lessor, s Server) lease.Lessor {
 	return m.lessor.Wrap(lessor, s)
+}
+
+// configureInheritance lets the lessor pass the remaining times of leases from one leader to the next.
+func (m *Member) configureInheritance() {
+	if !m.settings.Uses(LeaseInheritance) {
+		return
+	}
+
+	m.inheritance = m.lessor.Inherit(inherit.Config{
+		ElectionTimeout: m.cfg.ElectionTimeout(),
+		RequestTimeout:  m.cfg.ReqTimeout(),
+		Peers:           m.transport.RoundTripper(noFallback{}),
+		PeerURLs:        m.peerURLs,
+		Interruption:    m.transport.Interruption,
+		Logger:          m.cfg.Logger.With(zap.Stringer("local-member-id", m.server.MemberID())),
+	})
+}
+
+// peerURLs returns the peer URLs of a member, or nil if the cluster has no such member.
+func (m *Member) peerURLs(id types.ID) []string {
+	if member := m.server.Cluster().Member(id); member != nil {
+		return member.PeerURLs
+	}
+	return nil
+}
+
+// noFallback fails the requests that the transport cannot carry. A peer's listener does not serve the expiries of
+// leases, because it does not know which member is asking.
+type noFallback struct{}
+
+func (noFallback) RoundTrip(*http.Request) (*http.Response, error) {
+	return nil, errors.New("no fabric reaches the member")
 }
 
 // Appending is called by the raft loop before it writes or sends entries. If they change leases or
@@ -100,9 +137,11 @@ type renewer struct {
 }
 
 func (r renewer) RenewBatch(ctx context.Context, ids []lease.LeaseID) ([]int64, error) {
-	batch := leases.Batch{IDs: ids, Permit: r.DVPermitRenewal, Peers: r.member.peers}
-	if leader := r.Cluster().Member(r.Leader()); leader != nil {
-		batch.LeaderURLs = leader.PeerURLs
+	batch := leases.Batch{
+		IDs:        ids,
+		Permit:     r.DVPermitRenewal,
+		LeaderURLs: r.member.peerURLs(r.Leader()),
+		Peers:      r.member.peers,
 	}
 	return r.member.lessor.RenewBatch(ctx, batch)
 }

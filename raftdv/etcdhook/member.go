@@ -22,6 +22,7 @@ import (
 	"github.com/raftdv/dv/internal/etcd/datacheck"
 	"github.com/raftdv/dv/internal/etcd/guard"
 	"github.com/raftdv/dv/internal/etcd/health"
+	"github.com/raftdv/dv/internal/etcd/inherit"
 	"github.com/raftdv/dv/internal/etcd/leases"
 	"github.com/raftdv/dv/internal/etcd/proposal"
 	"github.com/raftdv/dv/internal/etcd/redirect"
@@ -96,6 +97,7 @@ type Member struct {
 	peers http.RoundTripper // carries HTTP requests to other members
 
 	lessor         leases.Lessor
+	inheritance    *inherit.Lessor // nil if lease inheritance is off
 	proposed       proposal.Ledger
 	vacancy        retry.Vacancy
 	backlog        retry.Backlog
@@ -119,6 +121,7 @@ func (m *Member) init(server Server, s Settings, stock *rafthttp.Transport) {
 
 	// The lessor was wrapped earlier, because etcd's store needs it before there is a transport.
 	m.lessor.Connect(m.transport)
+	m.configureInheritance()
 }
 
 // isZero reports whether m belongs to a server that was assembled without [New].

@@ -17,7 +17,12 @@ func (m *Member) Connect(n raft.Node) raft.Node {
 	m.node = &guard.Node{Node: n}
 	m.node.Connect(m.cfg, m.server, m.transport)
 	m.transport.Config.ProposalQueued = m.node.ExpectProposal
-	return guard.Pace(m.node, m.transport.SyncTime)
+
+	paced := guard.Pace(m.node, m.transport.SyncTime)
+	if m.inheritance == nil {
+		return paced
+	}
+	return m.inheritance.WatchTransfers(paced)
 }
 
 // NoteLeader is called by the raft loop before it publishes a change of leader. Both from and to may
@@ -30,6 +35,9 @@ func (m *Member) BeginReady(rd *raft.Ready) {
 	if !m.isZero() {
 		m.node.BeginReady(rd)
 		m.failAltered(rd.CommittedEntries)
+	}
+	if m.inheritance != nil {
+		m.inheritance.Sending(rd.Messages)
 	}
 }
 

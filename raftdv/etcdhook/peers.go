@@ -19,7 +19,12 @@ func (m *Member) PeerRoundTripper(direct http.RoundTripper) http.RoundTripper {
 
 // HandlePeerRequests makes h, the handler of the peer listeners, also serve the HTTP requests that
 // arrive over the transport.
-func (m *Member) HandlePeerRequests(h http.Handler) { m.transport.HandleRequests(h) }
+func (m *Member) HandlePeerRequests(h http.Handler) {
+	if m.inheritance != nil {
+		h = m.inheritance.Handler(h)
+	}
+	m.transport.HandleRequests(h)
+}
 
 // WaitLeader returns the leader of s as soon as one is elected. wait is etcd's own implementation,
 // which polls only once per election timeout.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/etcd/inherit"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -66,7 +67,7 @@ func (s *Supervisor) moveLeader(ctx context.Context, successor, term uint64, pat
 	attempt, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 
-	err := s.cfg.Server.MoveLeader(attempt, self, successor)
+	err := s.cfg.Server.MoveLeader(inherit.OwnTransfer(attempt), self, successor)
 	if err == nil {
 		return nil
 	}

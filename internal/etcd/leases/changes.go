@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/etcd/inherit"
 	"github.com/raftdv/dv/internal/etcd/peek"
 )
 
@@ -21,9 +22,10 @@ type leaseChanges struct {
 	log    []leaseChange                 // in log order; applied changes are dropped at the next append
 	latest map[lease.LeaseID]leaseChange // each lease's last change in log
 
-	// term is the term of the last entry. termStart is the index of the last empty entry with which a
+	// term and index identify the last entry. termStart is the index of the last empty entry with which a
 	// leader began its term.
 	term      uint64
+	index     uint64
 	termStart uint64
 
 	// rulesIndex is at least the index of the last entry that may change permissions or alarms.
@@ -54,6 +56,7 @@ func (c *leaseChanges) record(entries []*raftpb.Entry, applied uint64) (fenced u
 			c.termStart = e.GetIndex()
 		}
 		c.term = e.GetTerm()
+		c.index = e.GetIndex()
 
 		if e.GetType() != raftpb.EntryNormal {
 			fenced = e.GetTerm()
@@ -129,6 +132,19 @@ func (c *leaseChanges) lastOfAny() uint64 {
 		return 0
 	}
 	return c.log[len(c.log)-1].index
+}
+
+// grantsAfter returns the last entry of the log, and the leases that entries after index grant.
+func (c *leaseChanges) grantsAfter(index uint64) (last inherit.Position, granted []lease.LeaseID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for _, change := range c.log {
+		if change.index > index && change.revoker == nil {
+			granted = append(granted, change.id)
+		}
+	}
+	return inherit.Position{Term: c.term, Index: c.index}, granted
 }
 
 // firstOfTerm returns, at a leader, the index of the first entry of its term. Earlier changes may be

@@ -26,6 +26,7 @@ import (
 
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/core/health"
+	"github.com/raftdv/dv/internal/etcd/inherit"
 	"github.com/raftdv/dv/internal/transport"
 )
 
@@ -38,6 +39,9 @@ const (
 	// slowConfirmation is how long a request waits for a leadership confirmation before it also
 	// tries a linearizable read.
 	slowConfirmation = 50 * time.Millisecond
+	// maxReportAttempts bounds how often a time to live is read because this member was promoted or demoted
+	// meanwhile.
+	maxReportAttempts = 3
 )
 
 // Server is the part of the patched server that Lessor uses.
@@ -82,7 +86,8 @@ type Transport interface {
 type Lessor struct {
 	lease.Lessor
 	server          Server
-	transport       Transport // nil until Connect
+	transport       Transport       // nil until Connect
+	inheritance     *inherit.Lessor // nil without Inherit
 	electionTimeout time.Duration
 	requestTimeout  time.Duration
 	changes         leaseChanges
@@ -329,23 +334,30 @@ func (l *Lessor) awaitTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveReque
 func (l *Lessor) TimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest,
 	answer func(context.Context, *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error),
 ) (*pb.LeaseTimeToLiveResponse, error) {
-	if err := l.awaitTimeToLive(ctx, r); err != nil {
-		forwards := errors.Is(err, lease.ErrNotPrimary) && !l.leads()
-		if !forwards {
-			// Clients retry ErrLeaderChanged, but not lease.ErrNotPrimary.
-			return nil, etcderrors.ErrLeaderChanged
+	for range maxReportAttempts {
+		if err := l.awaitTimeToLive(ctx, r); err != nil {
+			forwards := errors.Is(err, lease.ErrNotPrimary) && !l.leads()
+			if !forwards {
+				break
+			}
+		}
+
+		valid := l.beginReport(ctx, r.GetID())
+		resp, err := answer(ctx, r)
+		if err == nil {
+			err = l.mayRead(ctx, resp.GetKeys())
+		}
+
+		if err != nil {
+			return nil, err
+		}
+		if valid() {
+			return resp, nil
 		}
 	}
 
-	resp, err := answer(ctx, r)
-	if err == nil {
-		err = l.mayRead(ctx, resp.GetKeys())
-	}
-
-	if err != nil {
-		return nil, err
-	}
-	return resp, nil
+	// Clients retry ErrLeaderChanged, but not lease.ErrNotPrimary.
+	return nil, etcderrors.ErrLeaderChanged
 }
 
 // mayRead checks that the user may read the keys in a response. etcd checked only the keys that
@@ -407,6 +419,8 @@ func (l *Lessor) Handler(lessor lease.Lessor, applied func() <-chan struct{}) ht
 					http.Error(w, err.Error(), http.StatusServiceUnavailable)
 					return
 				}
+				valid := l.beginReport(r.Context(), req.LeaseTimeToLiveRequest.GetID())
+				w = reportWriter{ResponseWriter: w, valid: valid}
 			}
 		}
 

@@ -13,8 +13,8 @@ import (
 //
 // The kinds are chosen so that a hook cannot change the server's behavior with --dv-mode=off.
 // Inserted statements are guarded by etcdhook.Enabled, redirected calls go through etcdhook.Hook,
-// and etcdhook.New returns the literal that it wraps. Package mvcc cannot import etcdhook, so its
-// statements are guarded by storeGuard.
+// and etcdhook.New returns the literal that it wraps. Packages mvcc and lease cannot import etcdhook, so
+// their statements are guarded by localGuard.
 type edit interface {
 	// String describes the kind of source code that the edit looks for.
 	fmt.Stringer
@@ -53,10 +53,18 @@ func statementOf(stack []ast.Node) ast.Stmt {
 	return nil
 }
 
-// storeGuard is a condition in package mvcc that is false until a hook has called mvcc.DVNew.
-const storeGuard = "dvEnabled.Load()"
+// localGuard is a condition in packages mvcc and lease that is false until a hook has enabled that package.
+const localGuard = "dvEnabled.Load()"
 
 func guarded(stmt string) string { return "if etcdhook.Enabled() {\n" + stmt + "\n}" }
+
+// insertGuarded inserts stmt at pos, under localGuard if local is set.
+func insertGuarded(pos token.Pos, stmt string, local bool) []splice {
+	if local {
+		return []splice{insertAt(pos, "if "+localGuard+" {\n"+stmt+"\n}\n")}
+	}
+	return []splice{insertAt(pos, guarded(stmt)+"\n")}
+}
 
 // A redirect is an edit that replaces the callee in a function call with another function of the
 // same signature.
@@ -80,6 +88,8 @@ func (e redirect) match(n ast.Node, _ []ast.Node) []splice {
 type insertBefore struct {
 	call string
 	stmt string
+	// local selects localGuard.
+	local bool
 }
 
 func (e insertBefore) String() string { return "calls of " + e.call }
@@ -88,7 +98,7 @@ func (e insertBefore) match(n ast.Node, stack []ast.Node) []splice {
 	if callOf(n, e.call) == nil || statementOf(stack) == nil {
 		return nil
 	}
-	return []splice{insertAt(statementOf(stack).Pos(), guarded(e.stmt)+"\n")}
+	return insertGuarded(statementOf(stack).Pos(), e.stmt, e.local)
 }
 
 // An insertBeforeIf is an edit that finds an if statement with a given condition and inserts a new
@@ -96,8 +106,8 @@ func (e insertBefore) match(n ast.Node, stack []ast.Node) []splice {
 type insertBeforeIf struct {
 	cond string
 	stmt string
-	// inStore selects storeGuard.
-	inStore bool
+	// local selects localGuard.
+	local bool
 }
 
 func (e insertBeforeIf) String() string { return "tests of " + e.cond }
@@ -106,10 +116,7 @@ func (e insertBeforeIf) match(n ast.Node, _ []ast.Node) []splice {
 	if s, ok := n.(*ast.IfStmt); !ok || types.ExprString(s.Cond) != e.cond {
 		return nil
 	}
-	if e.inStore {
-		return []splice{insertAt(n.Pos(), "if "+storeGuard+" {\n"+e.stmt+"\n}\n")}
-	}
-	return []splice{insertAt(n.Pos(), guarded(e.stmt)+"\n")}
+	return insertGuarded(n.Pos(), e.stmt, e.local)
 }
 
 // An insertAfter is an edit that finds a given function call and inserts a new statement after it.

@@ -191,7 +191,7 @@ func flattenOff(root ast.Node) (nodes []string) {
 				return false
 			}
 		case *ast.IfStmt:
-			isGuard := callOf(n.Cond, "etcdhook.Enabled") != nil || types.ExprString(n.Cond) == storeGuard
+			isGuard := callOf(n.Cond, "etcdhook.Enabled") != nil || types.ExprString(n.Cond) == localGuard
 			if n.Init == nil && n.Else == nil && isGuard {
 				return false
 			}

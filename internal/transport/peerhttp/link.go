@@ -62,7 +62,7 @@ func (r Route) server() (incarnation uint64, ok bool) {
 type Config struct {
 	Peer   fabric.MemberID
 	Logger *slog.Logger
-	// Handler serves the peer's requests. Its responses are buffered.
+	// Handler serves the peer's requests, whose RemoteAddr is the peer's ID. Its responses are buffered.
 	Handler http.Handler
 	// Sent is called once for each attempt at a request. framed reports whether the request is sent
 	// as frames.

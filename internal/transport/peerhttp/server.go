@@ -93,6 +93,7 @@ func (l *Link) handle(ctx context.Context, encoded []byte) (w *responseBuffer, e
 	if err != nil {
 		return nil, fmt.Errorf("decode request: %w", err)
 	}
+	req.RemoteAddr = l.cfg.Peer.String()
 
 	defer func() {
 		if r := recover(); r != nil {
