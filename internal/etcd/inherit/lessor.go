@@ -163,6 +163,11 @@ func (l *Lessor) BeginReport(ctx context.Context, id lease.LeaseID) (valid func(
 		wait, cancel := context.WithDeadline(ctx, pending.began.Add(l.cfg.ElectionTimeout))
 		defer cancel()
 		chans.Await(wait, pending.done)
+
+		// A client that has given up is told nothing, so its lease need not keep the restarted TTL.
+		if ctx.Err() != nil {
+			return func() bool { return false }
+		}
 	}
 
 	epoch := l.promise(id, remainingTime)

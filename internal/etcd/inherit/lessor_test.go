@@ -1,6 +1,7 @@
 package inherit
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"net/http"
@@ -165,6 +166,22 @@ func TestReportedTimeIsNotShortenedByALateAnswer(t *testing.T) {
 		reported := c.m2.etcd.expiresAt()
 		c.m1.stepDown()
 		c.expectExpiry(c.m2, reported)
+	})
+}
+
+func TestAbandonedReportDoesNotProlongTheLease(t *testing.T) {
+	inCluster(t, func(c *testCluster) {
+		c.m1.pause(shortPause, c.m2)
+		c.m2.lead(c.m1.last)
+
+		ctx, cancel := context.WithTimeout(c.Context(), shortPause/2)
+		defer cancel()
+		if valid := c.m2.BeginReport(ctx, leaseID); valid() {
+			c.Error("the report is valid, although the lease is about to be shortened")
+		}
+
+		c.m1.stepDown()
+		c.expectExpiry(c.m2, c.original.Add(shortPause+margin))
 	})
 }
 
