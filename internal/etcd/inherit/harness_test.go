@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -89,6 +90,7 @@ type testMember struct {
 	etcd    oneLease
 
 	leads         bool
+	leaderless    atomic.Bool // it has stepped down, and knows no leader
 	last          Position
 	previous      Position // the result of BeginsTerm, or zero
 	pendingGrants []lease.LeaseID
@@ -98,6 +100,7 @@ type testMember struct {
 }
 
 func (m *testMember) Leads() bool    { return m.leads }
+func (m *testMember) Follows() bool  { return !m.leaderless.Load() }
 func (m *testMember) Confirms() bool { return !m.cluster.mixed }
 
 func (m *testMember) BeginsTerm() (Position, bool) { return m.previous, m.previous != Position{} }

@@ -31,6 +31,8 @@ type Position struct {
 type Member interface {
 	// Leads reports whether the raft loop has published this member as the leader.
 	Leads() bool
+	// Follows reports whether the raft loop has published another member as the leader.
+	Follows() bool
 	// Confirms reports whether all voters take part in confirming leaders (invariant L1).
 	Confirms() bool
 	// BeginsTerm reports whether the entry that is being applied is the first of the log's last term, and
@@ -71,7 +73,7 @@ type Lessor struct {
 	mu       sync.Mutex
 	promoted bool
 	epoch    uint64          // counts the promotions and demotions
-	demoted  chans.Broadcast // wakes the requests that wait for saved
+	demoted  chans.Broadcast // wakes the successor's request at each call of Demote
 	saved    *savedExpiries  // the result of the last demotion, or nil
 	pending  *inheritance    // the inheritance that this leader waits for, or nil
 }
@@ -106,6 +108,7 @@ func (l *Lessor) Promote(extend time.Duration) {
 func (l *Lessor) Demote() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	defer l.demoted.Wake()
 
 	// etcd's Demote visits every lease even at a follower, which would delay its vote or its campaign.
 	if !l.promoted {
@@ -115,7 +118,6 @@ func (l *Lessor) Demote() {
 	l.beginEpoch(false)
 	l.save()
 	l.Patched.Demote()
-	l.demoted.Wake()
 }
 
 // beginEpoch abandons all that belongs to the previous promotion or demotion. The caller must hold l.mu.

@@ -39,6 +39,22 @@ func TestOwnTransferKeepsTheRemainingTime(t *testing.T) {
 	})
 }
 
+// The renewals that reach the previous leader wait for as long as it knows no leader.
+func TestLeaseGainsTheTimeUntilThePreviousLeaderFollows(t *testing.T) {
+	inCluster(t, func(c *testCluster) {
+		const slowSync = 800 * time.Millisecond
+		c.m1.transfer(OwnTransfer(c.Context()), c.m2)
+		c.m2.lead(c.m1.last)
+		c.m1.leaderless.Store(true)
+		c.m1.stepDown()
+
+		time.Sleep(slowSync)
+		c.m1.leaderless.Store(false)
+		c.m1.stepDown()
+		c.expectExpiry(c.m2, c.original.Add(slowSync+margin))
+	})
+}
+
 func TestSlowElectionAmongDistantMembersKeepsTheRemainingTime(t *testing.T) {
 	inCluster(t, func(c *testCluster) {
 		const election = 1500 * time.Millisecond

@@ -22,6 +22,7 @@ const keepTimeouts = 2 + answerTimeouts
 // These are the reasons for which a former leader does not pass on its expiries.
 var (
 	errNotSaved  = errors.New("it has no expiries for that term")
+	errNoLeader  = errors.New("it has not learned of the new leader")
 	errRequested = errors.New("an operator or a shutdown requested the transfer")
 	errOrdinary  = errors.New("stock etcd would have changed its leader too")
 )
@@ -158,31 +159,42 @@ func (l *Lessor) serveExpiries(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	saved := l.awaitDemotion(r.Context())
-	if err := saved.check(q); err != nil {
+	saved, err := l.awaitSuccessor(r.Context(), q)
+	if err != nil {
 		http.Error(w, err.Error(), http.StatusGone)
 		return
 	}
 	_, _ = w.Write(encodeExpiries(saved.expiries, time.Now())) // The transport buffers the response.
 }
 
-// awaitDemotion returns the saved expiries, or nil. The request for them can arrive before this member has
-// learned that it was replaced.
-func (l *Lessor) awaitDemotion(ctx context.Context) *savedExpiries {
-	l.mu.Lock()
-	promoted := l.promoted
-	demoted := l.demoted.Next()
-	l.mu.Unlock()
+// awaitSuccessor returns the saved expiries once this member follows another leader. A refusal of q waits only
+// for the demotion.
+//
+// A member with a slow disk can step down long before it learns who leads, and the renewals of its clients wait
+// until then. The successor credits that time to the leases only if the response waits too.
+func (l *Lessor) awaitSuccessor(ctx context.Context, q query) (*savedExpiries, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeouts*l.cfg.ElectionTimeout)
+	defer cancel()
 
-	if promoted {
-		wait, cancel := context.WithTimeout(ctx, answerTimeouts*l.cfg.ElectionTimeout)
-		defer cancel()
-		chans.Await(wait, demoted)
+	for {
+		l.mu.Lock()
+		promoted := l.promoted
+		saved := l.saved
+		changed := l.demoted.Next()
+		l.mu.Unlock()
+
+		if !promoted {
+			if err := saved.check(q); err != nil {
+				return nil, err
+			}
+			if l.member.Follows() {
+				return saved, nil
+			}
+		}
+		if !chans.Await(ctx, changed) {
+			return nil, errNoLeader
+		}
 	}
-
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.saved
 }
 
 // check returns nil if the sender of q may inherit the expiries. s may be nil.

@@ -23,7 +23,8 @@ func (l *Lessor) Inherit(cfg inherit.Config) *inherit.Lessor {
 // member implements inherit.Member.
 type member struct{ *Lessor }
 
-func (m member) Leads() bool { return m.leads() }
+func (m member) Leads() bool   { return m.leads() }
+func (m member) Follows() bool { return m.follows() }
 
 func (m member) BeginsTerm() (previous inherit.Position, ok bool) {
 	// etcd raises the applied index only after it has promoted the lessor.
