@@ -55,6 +55,16 @@ func TestLeaseGainsTheTimeUntilThePreviousLeaderFollows(t *testing.T) {
 	})
 }
 
+func TestInheritedLeaseLastsUntilSlowFollowersKnowTheLeader(t *testing.T) {
+	inCluster(t, func(c *testCluster) {
+		c.m1.etcd.expireIn(time.Millisecond)
+		c.m1.pause(shortPause, c.m2)
+		c.m2.lead(c.m1.last)
+		c.m1.stepDown()
+		c.expectExpiry(c.m2, time.Now().Add(electionTimeout))
+	})
+}
+
 func TestSlowElectionAmongDistantMembersKeepsTheRemainingTime(t *testing.T) {
 	inCluster(t, func(c *testCluster) {
 		const election = 1500 * time.Millisecond

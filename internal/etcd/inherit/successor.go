@@ -122,6 +122,11 @@ func (l *Lessor) adopt(in *inheritance, expiries map[lease.LeaseID]time.Time, in
 		now := time.Now()
 		credited := inherited.Add(now.Sub(interrupted) + margin)
 
+		// A follower with a slow disk forwards no renewals until it has learned of this leader.
+		if earliest := now.Add(l.cfg.ElectionTimeout); credited.Before(earliest) {
+			credited = earliest
+		}
+
 		switch {
 		case !known || promised == fullTTL || !current.After(now):
 			return current
