@@ -61,8 +61,14 @@ func start(t *testing.T, cfg cluster.Config) *testCluster {
 // every member without delay, even if it is cut off from the others.
 func startEmulated(t *testing.T, roundTrip time.Duration, args ...string) *testCluster {
 	t.Helper()
+	return startEmulatedWith(t, roundTrip, cluster.Config{Size: size, Args: args})
+}
+
+// startEmulatedWith is like startEmulated, and takes a configuration whose Size is set.
+func startEmulatedWith(t *testing.T, roundTrip time.Duration, cfg cluster.Config) *testCluster {
+	t.Helper()
 	testenv.Require(t, testenv.TUN()...)
-	n, err := netns.NewEmulated(t.Context(), size)
+	n, err := netns.NewEmulated(t.Context(), cfg.Size)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +78,8 @@ func startEmulated(t *testing.T, roundTrip time.Duration, args ...string) *testC
 		}
 	})
 	n.Set(netns.Shape{Delay: roundTrip / 2})
-	c := start(t, cluster.Config{Placement: n.Placement, Args: args})
+	cfg.Placement = n.Placement
+	c := start(t, cfg)
 	c.net = n
 	return c
 }

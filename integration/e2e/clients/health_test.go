@@ -298,7 +298,7 @@ func TestDrainingLeaderTransfersLeadershipBeforeItDefragments(t *testing.T) {
 	c.expectWrittenOnce(c.client(leader), "k/", written)
 }
 
-// A transfer restarts the TTL of all leases, so a periodic defragmentation would keep abandoned ones alive.
+// With a transfer, a periodic defragmentation would raise etcd's alert on changes of leader.
 func TestDefragmentingLeaderStaysByDefault(t *testing.T) {
 	t.Parallel()
 	c, disks := startWithDisks(t)

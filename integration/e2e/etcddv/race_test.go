@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -41,13 +42,68 @@ const (
 // test therefore sends many kinds of requests, concurrently and to every member,
 // while the cluster goes through the events that the hooks handle.
 func TestHooksHaveNoDataRace(t *testing.T) {
-	wantNoDataRace(t, cluster.Config{TLS: true})
+	t.Run("faults", func(t *testing.T) { wantNoDataRace(t, cluster.Config{TLS: true}) })
+	t.Run("lease inheritance", wantNoDataRaceInInheritance)
 }
 
 func wantNoDataRace(t *testing.T, cfg cluster.Config) {
-	runUnderRaceDetector(t, cluster.EtcdDVRace, cfg, func(report string) {
-		t.Errorf("the race detector reported:\n%s", report)
+	runUnderRaceDetector(t, cluster.EtcdDVRace, cfg, failOnRace(t))
+}
+
+func failOnRace(t *testing.T) func(report string) {
+	return func(report string) { t.Errorf("the race detector reported:\n%s", report) }
+}
+
+// raceEnv returns the environment in which the race detector writes its reports to dir.
+func raceEnv(dir string) map[string]string {
+	return map[string]string{"GORACE": "atexit_sleep_ms=0 log_path=" + filepath.Join(dir, "race")}
+}
+
+// wantNoDataRaceInInheritance needs a cluster of its own. Under the race detector, only a long election timeout
+// makes a pause count as short.
+func wantNoDataRaceInInheritance(t *testing.T) {
+	testenv.Require(t, testenv.RaceDetector())
+	reports := t.TempDir()
+	defer readReports(t, reports, failOnRace(t))
+
+	c := startCluster(t, cluster.Config{
+		Binary:      binary(t, cluster.EtcdDVRace),
+		Env:         raceEnv(reports),
+		Args:        []string{"--election-timeout=20000", "--dv-suspect-after=1s"},
+		StopTimeout: poll.Timeout,
 	})
+	defer c.Close()
+	defer c.requireNoCrash()
+	c.awaitUDP()
+
+	c.grantLeasesToSort()
+	stopLoad := c.startLoad(c.grant(longTTL))
+	defer stopLoad()
+
+	c.pauseLeader()
+	poll.Until(t, "a leader has inherited the leases", func() bool {
+		return slices.ContainsFunc(c.Members(), func(m *cluster.Member) bool {
+			return strings.Contains(c.log(m), "leases keep the time")
+		})
+	})
+}
+
+// grantLeasesToSort grants the 1,000 leases from which on etcd sorts them at a promotion.
+func (c *testCluster) grantLeasesToSort() {
+	const leases, burstSize = 1000, 100
+	cli := c.client()
+
+	for range leases / burstSize {
+		c.repeat("a burst of leases is granted", func(ctx context.Context) error {
+			errs := make([]error, burstSize)
+			var burst sync.WaitGroup
+			for i := range errs {
+				burst.Go(func() { errs[i] = errorOf(cli.Grant(ctx, longTTL)) })
+			}
+			burst.Wait()
+			return errors.Join(errs...)
+		})
+	}
 }
 
 // runUnderRaceDetector takes a cluster through faults under load. It calls found with each report
@@ -59,7 +115,7 @@ func runUnderRaceDetector(t *testing.T, p cluster.Program, cfg cluster.Config, f
 
 	binary(t, cluster.Tool) // The build would otherwise compete with the members for the CPUs.
 	cfg.Binary = binary(t, p)
-	cfg.Env = map[string]string{"GORACE": "atexit_sleep_ms=0 log_path=" + filepath.Join(reports, "race")}
+	cfg.Env = raceEnv(reports)
 	cfg.Args = append(cfg.Args, fmt.Sprint("--snapshot-count=", snapshotCount), "--snapshot-catchup-entries=5")
 	cfg.Args = append(cfg.Args, "--listen-metrics-urls=http://127.0.0.1:0", "--dv-revision-index=on")
 	cfg.StopTimeout = poll.Timeout

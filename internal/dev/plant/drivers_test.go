@@ -106,6 +106,20 @@ var driverBugs = []driverBug{
 		test: "TestLeaseGainsOnlyTheLengthOfEachShortPause",
 	},
 	{
+		name: "the previous leader answers before it knows its successor",
+		file: "internal/etcd/inherit/predecessor.go",
+		old:  "l.member.Follows()",
+		new:  "true",
+		test: "TestLeaseGainsTheTimeUntilThePreviousLeaderFollows",
+	},
+	{
+		name: "a time to live that was read during a promotion is reported",
+		file: "internal/etcd/leases/inheritance.go",
+		old:  "l.inheritance == nil",
+		new:  "true",
+		test: "TestTimeToLiveIsReadAgainAfterAPromotion",
+	},
+	{
 		name: "ConfirmLeader ignores fresh",
 		file: "internal/transport/confirm.go",
 		old:  "Confirm(now, since, fresh)",
