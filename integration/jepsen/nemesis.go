@@ -34,6 +34,8 @@ const (
 	// hitsMajority marks a fault that leaves no majority of running members with intact links among
 	// them. Only the faults that an existing cluster allows are marked.
 	hitsMajority
+	// brief marks a fault that lasts for at most briefDuration.
+	brief
 )
 
 // faultKinds selects the faults that a test can inject. They are explained in
@@ -46,6 +48,7 @@ var faultKinds = []faultKind{
 	kindOf("pause leader", hitsLeader),
 	kindOf("pause follower", 0),
 	kindOf("pause majority", hitsLeader|hitsMajority),
+	kindOf("short-pause leader", hitsLeader|brief),
 	kindOf("partition leader", hitsLeader),
 	kindOf("partition followers", 0),
 	kindOf("partition leader-minority", hitsLeader),

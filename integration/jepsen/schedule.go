@@ -13,6 +13,10 @@ import (
 // longIntervals is the extra duration of a long-lasting fault, in multiples of Test.Interval.
 const longIntervals = 3
 
+// briefDuration is half of etcd's default election timeout. Only etcd-dv replaces a leader that pauses for so
+// short a time, and the successor inherits the leases.
+const briefDuration = 500 * time.Millisecond
+
 // A Fault is an entry of a schedule. The nemesis injects the fault and later heals it.
 type Fault struct {
 	Nemesis string `json:"nemesis"`
@@ -181,6 +185,9 @@ func (t *Test) Plan() error {
 			return nil
 		}
 		f.For = (f.For + reserved - 3*t.Interval/2).Round(time.Millisecond)
+		if f.kind().traits&brief != 0 {
+			f.For = min(f.For, briefDuration)
+		}
 		t.Schedule = append(t.Schedule, f)
 	}
 }

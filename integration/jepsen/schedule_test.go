@@ -42,6 +42,14 @@ func sparesMajority(f nemesis.Fault, members int) bool {
 	return false
 }
 
+func TestAllNemesesIncludeAPauseThatStockEtcdTolerates(t *testing.T) {
+	isShortPause := func(f Fault) bool { return f.Name() == "short-pause leader" && f.For < time.Second }
+	firstRound := planned(t, 3, 1, Nemeses()...).Schedule[:len(Nemeses())]
+	if !slices.ContainsFunc(firstRound, isShortPause) {
+		t.Errorf("no pause is shorter than the default election timeout: %+v", firstRound)
+	}
+}
+
 func TestNemesesSpareMajorityOfSharedCluster(t *testing.T) {
 	var allowed []string
 	for _, name := range Nemeses() {

@@ -95,7 +95,7 @@ func (u user) entries() []Entry { return Store(filepath.Join(u.dir, "store")).En
 func TestEveryFaultCategoryTakesEffectWithoutRoot(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
-	const args = "--nemesis all --nemesis-interval 0.5 --time-limit 17 --rate 100 --seed 3"
+	const args = "--nemesis all --nemesis-interval 0.5 --time-limit 18 --rate 100 --seed 3"
 	out := u.jepsen(0, args)
 	e := u.entries()[0]
 	for _, name := range Nemeses() {

@@ -81,8 +81,8 @@ etcdctl.
 These flags have the same meaning as in Jepsen and its etcd test: --workload, --nemesis,
 --time-limit, --rate, --concurrency, --ops-per-key, --nemesis-interval, --test-count and
 --serializable. The other flags are specific to this tool, as are the workloads lease and
-txn and the nemeses one-way, bridge, flap, disk, swap, slow-disk, freeze, defragment,
-restore and restart.
+txn and the nemeses short-pause, one-way, bridge, flap, disk, swap, slow-disk, freeze,
+defragment, restore and restart.
 
 Flags after -- and ETCD_* variables go to the members, but --dv-* flags only to etcd-dv. They
 override the tool's own, and the report lists them. Addresses and directories cannot be set.

@@ -96,7 +96,7 @@ type Value struct {
 	// Compacted is the compaction revision that canceled a watch, or zero.
 	Compacted int64 `json:"compacted,omitempty"`
 
-	// Lease is the ID of an etcd lease, and TTL is its granted time to live in seconds.
+	// Lease is the ID of an etcd lease, and TTL is its granted or reported time to live in seconds.
 	Lease int64 `json:"lease,omitempty"`
 	TTL   int64 `json:"ttl,omitempty"`
 

@@ -115,6 +115,38 @@ func TestCheckersClassifyHandWrittenHistoriesCorrectly(t *testing.T) {
 			of(grant, at(1, info, "renew", value{}), at(2, ok, "read", value{})),
 			"",
 		},
+		{
+			"a key expires before its granted TTL",
+			checkLeases,
+			of(grant, at(1.85, ok, "read", value{})),
+			"early",
+		},
+		{
+			"a key lasts for its time to live",
+			checkLeases,
+			of(grant, at(3, ok, "time-to-live", value{TTL: 1}), at(3.95, ok, "read", value{})),
+			"",
+		},
+		{
+			"a key expires before its time to live",
+			checkLeases,
+			of(grant, at(3, ok, "time-to-live", value{TTL: 1}), at(3.85, ok, "read", value{})),
+			"early",
+		},
+		{
+			"a renewal removes the excess of a time to live",
+			checkLeases,
+			of(grant, at(1, ok, "time-to-live", value{TTL: 6}), at(2, ok, "renew", value{TTL: 2}),
+				at(4, ok, "read", value{})),
+			"",
+		},
+		{
+			"the time to live of an expired lease promises nothing",
+			checkLeases,
+			of(grant, at(2, ok, "read", value{}), at(3, ok, "time-to-live", value{TTL: 0}),
+				at(5, ok, "time-to-live", value{TTL: -1})),
+			"",
+		},
 		{"a key expires late", checkLeases, of(grant, at(9, ok, "read", value{Value: 1}), at(10, ok, "read", value{})), ""},
 		{"a key reappears", checkLeases, of(grant, at(3, ok, "read", value{}), at(4, ok, "read", value{Value: 1})), "revived"},
 	} {

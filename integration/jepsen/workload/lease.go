@@ -28,6 +28,8 @@ const (
 	leasesPerMember = 4
 	// renewOneIn is the average number of client operations per renewal.
 	renewOneIn = 50
+	// timeToLiveOneIn is the average number of client operations per request for a time to live.
+	timeToLiveOneIn = 4
 	// lateThreshold is how long a key may outlive its lease before the expiry counts as late. etcd
 	// checks for expired leases twice per second.
 	lateThreshold = time.Second
@@ -37,7 +39,7 @@ const (
 // each member. A holder grants a lease, attaches a key, and renews the lease through its member
 // until a renewal fails or a random hold time has elapsed. It then starts over with a new lease. A
 // partitioned leader therefore receives renewals for as long as it answers them. The regular
-// clients read the keys to observe when they expire.
+// clients read the keys to observe when they expire, and ask for the times to live.
 type leases struct {
 	mu   sync.Mutex
 	live []*lease
@@ -90,8 +92,11 @@ func (w *leases) next(l *Load) history.Op {
 		return read(0)
 	}
 	op := history.Op{F: "read", Value: among[l.rng.IntN(len(among))].Value}
-	if l.rng.IntN(renewOneIn) == 0 {
+	switch {
+	case l.rng.IntN(renewOneIn) == 0:
 		op.F = "renew"
+	case l.rng.IntN(timeToLiveOneIn) == 0:
+		op.F = "time-to-live"
 	}
 	return op
 }
@@ -127,6 +132,13 @@ func (w *leases) do(ctx context.Context, c *Client, op *history.Op) error {
 			v.TTL = renewed.TTL
 		}
 		return err
+	case "time-to-live":
+		reported, err := c.TimeToLive(ctx, clientv3.LeaseID(v.Lease))
+		if err != nil {
+			return definiteError{err} // The request changes nothing.
+		}
+		v.TTL = reported.TTL
+		return nil
 	}
 	resp, err := c.request(ctx, op, c.get(key))
 	if err != nil {
@@ -142,9 +154,9 @@ func (w *leases) do(ctx context.Context, c *Client, op *history.Op) error {
 	return nil
 }
 
-// checkLeases verifies that a key never expires early and never reappears. The TTL is counted from
-// the time at which the last acknowledged renewal was sent. A late expiry is reported but is not an
-// anomaly, because every leader change renews all leases.
+// checkLeases verifies that a key never reappears, and never expires earlier than a grant, a renewal or
+// a time to live has promised (invariant L2). Each promise counts from when its request was sent. A late
+// expiry is reported but is not an anomaly, because a leader change can renew all leases.
 func checkLeases(_ context.Context, ops []*history.Op, r *Result) {
 	expired, late, latest := 0, 0, time.Duration(0)
 	for _, ops := range byKey(ops) {
@@ -171,16 +183,31 @@ func checkLeases(_ context.Context, ops []*history.Op, r *Result) {
 // checkLease checks the operations on one lease. It returns whether the key was observed to expire,
 // and for how long the key outlived its TTL.
 func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, overdue time.Duration) {
-	promised := func(op *history.Op) time.Duration { return op.Begin + time.Duration(op.Value.TTL)*time.Second }
+	promised := func(op *history.Op) time.Duration {
+		ttl := op.Value.TTL
+		if op.F == "time-to-live" {
+			// A new leader can report more than the granted TTL, but the next renewal removes the excess.
+			ttl = min(ttl, grant.Value.TTL)
+		}
+		return op.Begin + time.Duration(ttl)*time.Second
+	}
+
 	// Of the reads that did not find the key, gone is the one that completed first. Of the reads
 	// that found it, "there" is the one that started last.
 	var gone, there *history.Op
-	renewed, tried := grant, grant.End
+	longest := grant // the operation whose promise ends last
+	tried := grant.End
 	for _, op := range ops {
 		switch ok := op.Type == history.OK; {
 		case op.F == "renew" && op.Type != history.Fail:
-			if tried = max(tried, op.End); ok && promised(op) > promised(renewed) {
-				renewed = op
+			tried = max(tried, op.End)
+			if ok && promised(op) > promised(longest) {
+				longest = op
+			}
+		case op.F == "time-to-live":
+			// etcd also reports 0 or less for a lease that has expired, which promises nothing.
+			if ok && op.Value.TTL > 0 && promised(op) > promised(longest) {
+				longest = op
 			}
 		case !ok || op.Begin <= grant.End:
 		case op.Value.Value != 0:
@@ -189,9 +216,9 @@ func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, 
 			gone = op
 		}
 	}
-	if gone != nil && gone.End < promised(renewed) {
-		r.AddAnomaly("early", of(renewed, gone), "the key of lease #%d expired %v early", grant.Value.Key,
-			(promised(renewed) - gone.End).Round(time.Millisecond))
+	if gone != nil && gone.End < promised(longest) {
+		r.AddAnomaly("early", of(longest, gone), "the key of lease #%d expired %v early (invariant L2)",
+			grant.Value.Key, (promised(longest) - gone.End).Round(time.Millisecond))
 	}
 	if gone != nil && there != nil && there.Begin > gone.End {
 		r.AddAnomaly("revived", of(gone, there), "the key of lease #%d reappeared after it had expired", grant.Value.Key)

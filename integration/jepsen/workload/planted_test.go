@@ -20,8 +20,8 @@ import (
 	"github.com/raftdv/dv/integration/rig/cluster"
 )
 
-// A bug is injected between the clients and a real etcd. It alters requests, watch events or lease
-// renewals.
+// A bug is injected between the clients and a real etcd. It alters requests, watch events or the
+// responses about leases.
 type bug struct {
 	description string
 	// checker must report an anomaly whose kind starts with one of kinds.
@@ -32,6 +32,7 @@ type bug struct {
 	events        func([]*clientv3.Event, *clientv3.WatchResponse) // receives the last two events of a response
 	watchOffset   int64                                            // number of revisions by which a watch starts late
 	dropsRenewals bool                                             // acknowledge renewals without sending them
+	overstatesTTL bool                                             // report the granted TTL as the time to live
 	othersCompact bool                                             // another client compacts before the first watch
 }
 
@@ -179,6 +180,12 @@ var bugs = []bug{
 		events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.CompactRevision = e[1].Kv.ModRevision + 1 }},
 	{description: "a watch starts after the requested revision", checker: "watch", kinds: []string{"missed"}, watchOffset: 20},
 	{description: "a renewal is acknowledged but not applied", checker: "lease", kinds: []string{"early"}, dropsRenewals: true},
+	{
+		description:   "a restarted TTL is reported, but the lease keeps its expiry",
+		checker:       "lease",
+		kinds:         []string{"early"},
+		overstatesTTL: true,
+	},
 }
 
 // planted wraps an etcd client and injects a bug.
@@ -205,6 +212,16 @@ func (p *planted) KeepAliveOnce(ctx context.Context, id clientv3.LeaseID) (*clie
 		return &clientv3.LeaseKeepAliveResponse{TTL: int64(leaseTTL.Seconds())}, nil
 	}
 	return p.Lease.KeepAliveOnce(ctx, id)
+}
+
+func (p *planted) TimeToLive(
+	ctx context.Context, id clientv3.LeaseID, opts ...clientv3.LeaseOption,
+) (*clientv3.LeaseTimeToLiveResponse, error) {
+	resp, err := p.Lease.TimeToLive(ctx, id, opts...)
+	if err == nil && p.overstatesTTL {
+		resp.TTL = resp.GrantedTTL
+	}
+	return resp, err
 }
 
 func (p *planted) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
@@ -288,7 +305,7 @@ func runUntil(t *testing.T, b bug, workloads []string, enough func([]*history.Op
 	var wg sync.WaitGroup
 	cfg, stop := Config{Workloads: workloads, Rate: 2000, Concurrency: 6, Members: 1, OpsPerKey: 50}, make(chan struct{})
 	cfg.OthersCompact = b.othersCompact
-	if b.dropsRenewals {
+	if b.checker == leaseName {
 		cfg.Rate = 100
 	}
 	wg.Go(func() {

@@ -33,6 +33,7 @@ var catalog = []Fault{
 	onMembers("pause leader", pause, leader).orCommand(timeline.Pause),
 	onMembers("pause follower", pause, follower).orCommand(timeline.Pause),
 	onMembers("pause majority", pause, majority).orCommand(timeline.Pause),
+	onMembers("short-pause leader", pause, leader), // An operator's commands could not keep it short.
 	onMembers("terminate leader", terminate, leader).orCommand(timeline.Terminate),
 	onMembers("restart peer-down", restartWithPeerDown, follower).needing(Links),
 	onMembers("swap leader", swap, leader),
