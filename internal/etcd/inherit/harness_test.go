@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.uber.org/zap/zaptest"
+	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/lease"
@@ -20,6 +20,7 @@ import (
 
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/dev/bubble"
+	"github.com/raftdv/dv/internal/dev/testlog"
 )
 
 const (
@@ -220,7 +221,7 @@ func (c *testCluster) add(id types.ID) *testMember {
 		Peers:           m,
 		PeerURLs:        c.peerURLs,
 		Interruption:    m.interruption,
-		Logger:          zaptest.NewLogger(c.T),
+		Logger:          testlog.New(c.T, zap.InfoLevel),
 	})
 	c.members[id.String()] = m
 	return m
