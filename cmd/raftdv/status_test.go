@@ -47,7 +47,8 @@ func healthy() status.Member {
 			HasLeader:          true,
 			Elections:          2,
 			FalseSuspicions:    1,
-			LeaderSuspectAfter: 60,
+			LeaderSuspectAfter: 400,
+			Caution:            &status.Caution{Tolerance: 400, Member: 0xfd422379fda50e48, Pause: 180, Remaining: 725300},
 			Last: &status.LastElection{
 				Ended:    *at(65 * time.Second),
 				Term:     7,

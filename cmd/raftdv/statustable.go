@@ -169,6 +169,12 @@ func electionText(s *status.Member, now time.Time) (lines []string) {
 		lines = append(lines, fmt.Sprintf(
 			"failover: this member suspects a leader with pending work after %.0fms of silence", e.LeaderSuspectAfter))
 	}
+	if c := e.Caution; c != nil {
+		remaining := time.Duration(c.Remaining) * time.Millisecond
+		lines = append(lines, fmt.Sprintf(
+			"failover: the threshold is raised to %.0fms for another %v, because leader %s was unresponsive for %.0fms",
+			c.Tolerance, remaining.Round(time.Second), c.Member, c.Pause))
+	}
 	if e.Last != nil {
 		lines = append(lines, lastElectionText(e, now))
 	}

@@ -103,9 +103,13 @@ var otherAlerts = []alert{
 		severity: "warning",
 		lasts:    "5m",
 		// Network jitter alone raises the failure detector's timeout to at most 150 ms. A high timeout
-		// that the operator configured does not trigger the alert.
+		// that the operator configured does not trigger the alert. One pause raises the timeout for 15
+		// minutes, so that cause must last for an hour, including the alert's own five minutes.
 		expr: `max by (IDENTITY) (
-  raftdv_election_leader_suspect_after_seconds > 0.25 > raftdv_election_leader_suspect_after_min_seconds
+  raftdv_election_leader_suspect_after_seconds > 0 and (
+    raftdv_election_leader_suspect_after_base_seconds > 0.25 > raftdv_election_leader_suspect_after_min_seconds
+    or raftdv_election_cautious_seconds >= 55 * 60
+  )
 )`,
 		summary:     "Failover would be slow if the leader hung.",
 		description: "the leader keeps pausing or handles large writes, so members wait up to {{ $value | humanizeDuration }} before they suspect it.",

@@ -264,6 +264,14 @@ func (s *membership) describeElections() (*status.Elections, election.State) {
 		FalseSuspicions:    r.counts[eventCount{kind: election.EventFalseSuspicion}],
 		Last:               r.last,
 	}
+	if c := a.Caution; c.Tolerance > 0 {
+		elections.Caution = &status.Caution{
+			Tolerance: milliseconds(c.Tolerance),
+			Member:    c.Member,
+			Pause:     milliseconds(c.Pause),
+			Remaining: milliseconds(c.Remaining),
+		}
+	}
 	return elections, a
 }
 

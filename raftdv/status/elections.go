@@ -30,6 +30,8 @@ type Elections struct {
 	// LeaderSuspectAfter is how long, in milliseconds, a leader that is replicating entries may be
 	// silent before this member suspects it. It is 0 unless another member is the leader.
 	LeaderSuspectAfter float64 `json:"leader_suspect_after_ms,omitempty"`
+	// Caution is set while the pause of a leader keeps this member's threshold raised.
+	Caution *Caution `json:"caution,omitempty"`
 	// HeldMessages is the number of received messages that the arbiter withholds from raft.
 	HeldMessages int `json:"held_messages"`
 	// Elections counts the elections that this member observed from start to finish.
@@ -37,6 +39,18 @@ type Elections struct {
 	Elections       uint64        `json:"elections"`
 	FalseSuspicions uint64        `json:"false_suspicions"`
 	Last            *LastElection `json:"last,omitempty"`
+}
+
+// Caution describes how the pause of a leader has raised a member's suspicion threshold. All durations
+// are in milliseconds.
+type Caution struct {
+	// Tolerance is the shortest silence after which the member suspects a leader.
+	Tolerance float64 `json:"tolerance_ms"`
+	// Member is the leader that has paused, and Pause is how long it was silent or unable to receive.
+	Member fabric.MemberID `json:"member"`
+	Pause  float64         `json:"pause_ms"`
+	// Remaining is the time for which this pause still counts.
+	Remaining float64 `json:"remaining_ms"`
 }
 
 // LastElection describes the most recent election that a member observed from start to finish.
@@ -103,6 +117,9 @@ func (e *ElectionEvent) text(peer fabric.MemberID) string {
 			who, e.Term, why(election.EventSuspected), e.Duration)
 	case election.EventFalseSuspicion.String():
 		return fmt.Sprintf("false suspicion: %s responded after %.1f ms", who, e.Duration)
+	case election.EventCautious.String():
+		return fmt.Sprintf("%s was unresponsive for only %.0f ms as the leader; "+
+			"raising the suspicion threshold for %.0f minutes", who, e.Duration, election.CautionPeriod.Minutes())
 	case election.EventStarted.String():
 		return fmt.Sprintf("election started: a majority suspects %s in term %d", who, e.Term)
 	case election.EventEndorsed.String():

@@ -48,8 +48,8 @@ const (
 	// afterwards is how long the writers keep running after the first acknowledged write.
 	afterwards = 100 * time.Millisecond
 	// minFaultDuration is the minimum length of a fault. If the leader returned sooner, etcd-dv's
-	// failure detector would conclude that it had raised a false alarm, and would use a longer
-	// timeout in the next measurement.
+	// failure detector would conclude that it had only paused, and would use a longer timeout in
+	// the following measurements. It must exceed 1.5 election timeouts.
 	minFaultDuration = 2 * time.Second
 	// trialsPerCluster is the number of failovers after which a cluster is replaced.
 	trialsPerCluster = 5

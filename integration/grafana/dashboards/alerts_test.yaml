@@ -158,15 +158,45 @@ tests:
     interval: 1m
     input_series:
       - {series: 'raftdv_election_leader_suspect_after_seconds{job="etcd", instance="a", local="a"}', values: 0.9x7 0.05}
+      - {series: 'raftdv_election_leader_suspect_after_base_seconds{job="etcd", instance="a", local="a"}', values: 0.9x7 0.05}
       - {series: 'raftdv_election_leader_suspect_after_min_seconds{job="etcd", instance="a", local="a"}', values: 0.05x8}
       - {series: 'raftdv_election_leader_suspect_after_seconds{job="healthy", instance="a", local="a"}', values: 1x2 0.15x5}
+      - {series: 'raftdv_election_leader_suspect_after_base_seconds{job="healthy", instance="a", local="a"}', values: 1x2 0.15x5}
       - {series: 'raftdv_election_leader_suspect_after_min_seconds{job="healthy", instance="a", local="a"}', values: 0.05x8}
       - {series: 'raftdv_election_leader_suspect_after_seconds{job="healthy", instance="b", local="b"}', values: 5x8}
+      - {series: 'raftdv_election_leader_suspect_after_base_seconds{job="healthy", instance="b", local="b"}', values: 5x8}
       - {series: 'raftdv_election_leader_suspect_after_min_seconds{job="healthy", instance="b", local="b"}', values: 5x8}
     promql_expr_test:
       - {eval_time: 4m, expr: *firing}
       - {eval_time: 5m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvFailoverSlow", job="etcd"}'}]}
       - {eval_time: 8m, expr: *firing}
+
+  - name: pauses fire the alert only if they keep the threshold raised for an hour
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_election_leader_suspect_after_seconds{job="etcd", instance="a", local="a"}', values: 0.4x60}
+      - {series: 'raftdv_election_leader_suspect_after_base_seconds{job="etcd", instance="a", local="a"}', values: 0.05x60}
+      - {series: 'raftdv_election_leader_suspect_after_min_seconds{job="etcd", instance="a", local="a"}', values: 0.05x60}
+      - {series: 'raftdv_election_cautious_seconds{job="etcd", instance="a", local="a"}', values: 0+60x60}
+      - {series: 'raftdv_election_leader_suspect_after_seconds{job="healthy", instance="a", local="a"}', values: 1x15 0.05x44}
+      - {series: 'raftdv_election_leader_suspect_after_base_seconds{job="healthy", instance="a", local="a"}', values: 0.9 0.05x59}
+      - {series: 'raftdv_election_leader_suspect_after_min_seconds{job="healthy", instance="a", local="a"}', values: 0.05x60}
+      - {series: 'raftdv_election_cautious_seconds{job="healthy", instance="a", local="a"}', values: 0+60x15 0x44}
+    promql_expr_test:
+      - {eval_time: 14m, expr: *firing}
+      - {eval_time: 59m, expr: *firing}
+      - {eval_time: 60m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvFailoverSlow", job="etcd"}'}]}
+
+  - name: a pause does not hide the other causes of a high threshold
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_election_leader_suspect_after_seconds{job="etcd", instance="a", local="a"}', values: 1x15}
+      - {series: 'raftdv_election_leader_suspect_after_base_seconds{job="etcd", instance="a", local="a"}', values: 0.5x15}
+      - {series: 'raftdv_election_leader_suspect_after_min_seconds{job="etcd", instance="a", local="a"}', values: 0.05x60}
+      - {series: 'raftdv_election_cautious_seconds{job="etcd", instance="a", local="a"}', values: 0+60x15}
+    promql_expr_test:
+      - {eval_time: 4m, expr: *firing}
+      - {eval_time: 5m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvFailoverSlow", job="etcd"}'}]}
 
   - name: inactive fast elections fire the alert, unless they are disabled or a rollout takes half an hour
     interval: 1m

@@ -649,6 +649,7 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	}
 
 	a.roster.installRow(p, row)
+	a.detector.noteReturn(p)
 	a.scaler.follow(p)
 
 	a.penalizer.noteRow(p)
@@ -687,7 +688,6 @@ func (a *Arbiter) noteAlive(p *peer) {
 		p.Last = a.now
 	}
 
-	a.prober.noteSilence(p, a.now-p.Last)
 	falselySuspected := a.roster.heardFrom(p)
 	if falselySuspected && a.mode != Off && silence >= a.detector.patience() {
 		a.event(Event{Kind: EventFalseSuspicion, Member: p.id, Took: silence})

@@ -23,6 +23,11 @@ type detector struct {
 	unansweredAt time.Duration
 	// answeredAt is when it last had them. Only events depend on it.
 	answeredAt time.Duration
+
+	// These fields belong to caution.go.
+	misses      bool          // the leader is silent or deaf beyond the usual threshold
+	missedSince time.Duration // when it last worked before that
+	pauses      recentPauses
 }
 
 // update decides whether this member suspects the claimant.
@@ -34,38 +39,43 @@ func (d *detector) update() {
 	}
 
 	reason := d.suspicionReason()
+	d.updateAbsence(reason)
+
 	wasSuspected := d.suspects
-	d.suspects = reason != ""
+	d.suspects = reason != "" && !d.tolerates()
 	if !d.suspects || wasSuspected {
 		return
 	}
 
-	switch p := d.leader.claimant(); {
-	case !d.leader.elected():
-		d.lastHeard = d.leader.since
-	case reason == "removed":
-		d.lastHeard = d.now
-	case p == nil:
-		// This member was the leader. The time in which it worked is no part of the outage.
-		d.lastHeard = max(d.leader.since, d.answeredAt)
-	case reason == "deaf":
-		// A deaf leader is still heard, so report when it stopped hearing.
-		d.lastHeard = d.deafSince(p)
-	case reason == "stalled":
-		// So is a stalled leader. Report when it last made progress.
-		d.lastHeard = d.activeAt(p)
-	case p.probed:
-		d.lastHeard = p.heardBeforeProbe
-	default:
-		d.lastHeard = p.Last
-	}
-
+	d.lastHeard = d.lastWorked(reason)
 	c := d.leader.claim
 	d.event(Event{Kind: EventSuspected, Member: c.member, Term: c.term, Reason: reason, Took: d.now - d.lastHeard})
 }
 
-// suspicionReason returns why this member considers the claimant to have failed, or "" if it does
-// not.
+// lastWorked returns when the claimant last worked, given the reason to suspect it.
+func (d *detector) lastWorked(reason string) time.Duration {
+	switch p := d.leader.claimant(); {
+	case !d.leader.elected():
+		return d.leader.since
+	case reason == "removed":
+		return d.now
+	case p == nil:
+		// This member was the leader. The time in which it worked is no part of the outage.
+		return max(d.leader.since, d.answeredAt)
+	case reason == "deaf":
+		// A deaf leader is still heard, so report when it stopped hearing.
+		return d.deafSince(p)
+	case reason == "stalled":
+		// So is a stalled leader. Report when it last made progress.
+		return d.activeAt(p)
+	case p.probed:
+		return p.heardBeforeProbe
+	default:
+		return p.Last
+	}
+}
+
+// suspicionReason returns why the claimant appears to have failed, or "" if it does not.
 func (d *detector) suspicionReason() string {
 	c := d.leader.claim
 	switch {
@@ -182,6 +192,7 @@ func (d *detector) noteRaftTimeout() {
 
 func (d *detector) reset() {
 	d.suspects = false
+	d.misses = false
 }
 
 func (d *detector) addTimers(next *earliest) {
@@ -195,6 +206,9 @@ func (d *detector) addTimers(next *earliest) {
 		next.add(d.startedAt + d.cfg.WarmUp)
 		next.add(d.stallDue(p) + 1)
 		next.add(d.disk.graceUntil)
+		if d.misses {
+			next.add(d.toleratedUntil())
+		}
 		if !d.leader.elected() {
 			next.add(d.candidateOverdueAt(p))
 		}

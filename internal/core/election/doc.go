@@ -23,6 +23,8 @@
 //     no other member until that campaign is over.
 //   - A leader is idle while no peer needs frequent heartbeats from it. A follower probes an idle
 //     leader, by asking for them, when a request is overdue.
+//   - A member misses a leader that is silent or deaf beyond the usual threshold. It then suspects
+//     the leader, unless a recent pause has made it cautious, in which case it waits longer.
 //
 // # The caller's duties
 //

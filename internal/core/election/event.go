@@ -18,6 +18,9 @@ const (
 	// EventFalseSuspicion reports that Member, which was suspected for its silence, is alive. Took
 	// is the length of the silence.
 	EventFalseSuspicion
+	// EventCautious reports that this member has raised its suspicion threshold for CautionPeriod,
+	// because Member, as the leader, has paused for Took.
+	EventCautious
 	// EventStarted reports that an election has started, because a majority suspects the leader or
 	// candidate of Term. Member is that leader or candidate, or 0 if there is none. Took is the
 	// time since Member was last heard.
@@ -71,6 +74,7 @@ const (
 var eventNames = [...]string{
 	EventSuspected:      "suspected",
 	EventFalseSuspicion: "false-suspicion",
+	EventCautious:       "cautious",
 	EventStarted:        "started",
 	EventEndorsed:       "endorsed",
 	EventNominated:      "nominated",

@@ -13,7 +13,7 @@ type peer struct {
 	id               fabric.MemberID
 	lastMessageAt    time.Duration // when the peer's last row or raft message arrived
 	probed           bool          // this member has probed the peer since then
-	heardBeforeProbe time.Duration // Last before that probe moved it; only events depend on it
+	heardBeforeProbe time.Duration // Last before that probe moved it
 
 	incarnation uint64
 	version     uint64
@@ -28,6 +28,7 @@ type peer struct {
 	progressAt time.Duration // detector: when the peer's progress counter last increased
 	ledAt      time.Duration // detector: when the peer last sent raft a message as its leader
 	answers    answers       // detector
+	absence    absence       // detector
 	preVote    peerPreVote   // pledge and preVotes
 	record     record        // penalizer
 	disruption disruption    // disruptionGuard

@@ -121,7 +121,8 @@ func TestStateReportsLeaderAndSuspicion(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	s := b.arbiters[1].State()
 	want := State{Mode: On, Term: 5, Claimant: 1, Leads: true}
-	ignored := cmpopts.IgnoreFields(State{}, "LeaderSuspectAfter", "MinLeaderSuspectAfter", "Peers")
+	ignored := cmpopts.IgnoreFields(State{},
+		"LeaderSuspectAfter", "BaseLeaderSuspectAfter", "MinLeaderSuspectAfter", "Peers")
 	if diff := cmp.Diff(want, s, ignored); diff != "" {
 		t.Errorf("State() differs (-want +got):\n%s", diff)
 	}

@@ -20,9 +20,8 @@ import (
 // as silence, and all that a faulty peer can obtain is frequent heartbeats.
 
 const (
-	// pauseMemory is how long a member wants frequent heartbeats after a leader has paused. Periodic
-	// pauses are recognized by their equal lengths, and a probe sees only the end of a pause. It exceeds
-	// the longest period that package suspect recognizes.
+	// pauseMemory is how long a leader sends frequent heartbeats after it has paused. Only these let its
+	// followers measure its jitter, because a probe sees at most the end of a pause.
 	pauseMemory = 15 * time.Second
 
 	// A leader is heavily loaded if it sends each peer heavyLoad bytes within Config.IdleAfter, where each
@@ -42,7 +41,7 @@ type prober struct {
 	detector *detector
 
 	asked    bool          // a live peer wants frequent heartbeats, or suspects the claimant
-	pausedAt time.Duration // when a leader last resumed after a pause, or 0
+	pausedAt time.Duration // when this member, as the leader, last resumed after a pause, or 0
 	// expectedAt is when this member began to wait for any sign of the leader. That wait is over if
 	// the leader has been heard since.
 	expectedAt time.Duration
@@ -156,18 +155,7 @@ func (pr *prober) expect(since time.Duration) {
 	}
 }
 
-// noteSilence records that p is heard again after the given silence.
-func (pr *prober) noteSilence(p *peer, silence time.Duration) {
-	if silence <= pr.cfg.SuspectAfter || silence > pr.cfg.MaxSuspectAfter {
-		return
-	}
-
-	if p.row.claim.isLeader(p.id) && p.beat(&pr.cfg) == pr.cfg.Beat {
-		pr.notePause()
-	}
-}
-
-// notePause records that a leader, which may be this member, has resumed after a pause.
+// notePause records that this member, which leads, has resumed after a pause.
 func (pr *prober) notePause() {
 	// Members that start together delay each other, which says nothing about the future.
 	if pr.now >= pr.startedAt+pr.cfg.WarmUp {

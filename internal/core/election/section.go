@@ -21,7 +21,8 @@ import (
 //	    20     4  flags                 any: 1 suspects the claim, 2 fenced, 4 can endorse,
 //	                                    8 mode Observe, 16 mode On, 32 pledged, 64 idle leader,
 //	                                    128 leader without responses from a majority, 256 cannot apply,
-//	                                    512 wants frequent heartbeats from the leader, 1024 receives a burst
+//	                                    512 wants frequent heartbeats from the leader, 1024 receives a burst,
+//	                                    2048 misses the leader
 //	    24     8  endorsement term      increases
 //	    32     4  endorsement attempt   increases within a term
 //	    36     4  number of peer IDs    any
@@ -64,6 +65,7 @@ const (
 	flagApplyStalled
 	flagWantsBeats
 	flagLoaded
+	flagMisses
 	knownFlags = 1<<iota - 1
 )
 

@@ -70,8 +70,9 @@ func (d *detector) noteLeading(p *peer, term uint64) {
 	}
 }
 
-// claimAdopted restarts the stall timer of the new claimant.
+// claimAdopted restarts the timers for the new claimant.
 func (d *detector) claimAdopted() {
+	d.misses = false
 	if p := d.leader.claimant(); p != nil {
 		p.progressAt = d.now
 		p.ledAt = d.now

@@ -32,7 +32,11 @@ type State struct {
 	// to which it returns when no delays are observed. Both are StallAfter unless the mode is On.
 	LeaderSuspectAfter    time.Duration
 	MinLeaderSuspectAfter time.Duration
-	Peers                 []PeerState
+	// BaseLeaderSuspectAfter is what LeaderSuspectAfter would be without Caution.
+	BaseLeaderSuspectAfter time.Duration
+	// Caution is zero unless the mode is On and a leader's pause has raised the threshold.
+	Caution Caution
+	Peers   []PeerState
 }
 
 // PeerState is an arbiter's view of another member.
@@ -61,15 +65,18 @@ func (a *Arbiter) State() State {
 	}
 
 	s.MinLeaderSuspectAfter = max(a.cfg.SuspectAfter, a.cfg.LeaderTimeout)
-	if s.Mode != On {
+	if s.Mode == On {
+		s.Caution = a.detector.caution()
+	} else {
 		// Only raft's election timer replaces a leader.
 		s.MinLeaderSuspectAfter = a.cfg.StallAfter
 	}
 	if p := a.leader.claimant(); p != nil && s.Leads {
-		s.LeaderSuspectAfter = s.MinLeaderSuspectAfter
+		s.BaseLeaderSuspectAfter = s.MinLeaderSuspectAfter
 		if s.Mode == On {
-			s.LeaderSuspectAfter = max(p.Threshold(a.cfg.Beat, a.cfg.limits()), a.detector.patience())
+			s.BaseLeaderSuspectAfter = max(p.Threshold(a.cfg.Beat, a.cfg.limits()), a.detector.patience())
 		}
+		s.LeaderSuspectAfter = max(s.BaseLeaderSuspectAfter, s.Caution.Tolerance)
 	}
 
 	for _, p := range a.roster.peers {
@@ -133,6 +140,7 @@ func (a *Arbiter) section() section {
 	}
 
 	s.setIf(flagSuspects, a.detector.suspects)
+	s.setIf(flagMisses, a.detector.misses)
 	s.setIf(flagFenced, a.contest.fenced)
 	s.setIf(flagCanEndorse, a.abstention.reason() == "")
 	s.setIf(flagPledged, a.pledge.binds())

@@ -41,6 +41,10 @@ var (
 			"leader.")
 	descMinLeaderSuspectAfter = electionFamilies.gauge("election_leader_suspect_after_min_seconds",
 		"Value to which leader_suspect_after_seconds returns when no delays are observed.")
+	descBaseLeaderSuspectAfter = electionFamilies.gauge("election_leader_suspect_after_base_seconds",
+		"Value that leader_suspect_after_seconds would have if a leader's pause did not raise it for 15 minutes.")
+	descCautious = electionFamilies.gauge("election_cautious_seconds",
+		"How long pauses of leaders have kept this member's suspicion threshold raised. 0 after 15 calm minutes.")
 )
 
 // electionHistograms records the elections that a member observed from start to finish.
@@ -127,6 +131,8 @@ func (m *Transport) collectElections(e emitter) {
 	e.value(descElectionHeld, float64(f.State.Held))
 	e.value(descLeaderSuspectAfter, f.State.LeaderSuspectAfter.Seconds())
 	e.value(descMinLeaderSuspectAfter, f.State.MinLeaderSuspectAfter.Seconds())
+	e.value(descBaseLeaderSuspectAfter, f.State.BaseLeaderSuspectAfter.Seconds())
+	e.value(descCautious, f.State.Caution.Age.Seconds())
 	for _, c := range f.Events {
 		e.count(descElectionEvents, c.Count, c.Kind.String(), c.Reason)
 	}

@@ -1,0 +1,164 @@
+package election
+
+import (
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// This file limits needless elections, which replace a leader that has only paused.
+//
+// A member misses its leader while the leader is silent or deaf beyond the usual threshold. If a majority
+// misses the leader and it soon returns, it has paused. The members of that majority are then cautious
+// for CautionPeriod: they tolerate a longer absence of any leader before they suspect it. A pause that they
+// tolerate counts too, or steady pauses would cause an election in every period.
+//
+// There are two tolerances. A pause that outlasts the lower one leads to the higher one, which is raft's
+// election timeout, so a period has at most two needless elections. The members need not agree on the
+// tolerance, because every majority that could start an election includes a cautious member.
+
+// CautionPeriod is how long a leader's pause raises the suspicion threshold. It is the period over which
+// etcd's alert etcdHighNumberOfLeaderChanges counts.
+const CautionPeriod = 15 * time.Minute
+
+// These durations are percentages of Config.StallAfter.
+const (
+	// A pause of up to maxShortPause leads to lowTolerance, and a longer one to all of StallAfter.
+	maxShortPause = 25
+	lowTolerance  = 40
+	// An absence of more than maxPause is a failure. The limit allows for the time between the leader's last
+	// heartbeat and its pause, and for the recovery of its links.
+	maxPause = 150
+)
+
+// Caution describes how the pause of a leader has raised a member's suspicion threshold.
+type Caution struct {
+	// Tolerance is the shortest absence after which the member suspects a leader.
+	Tolerance time.Duration
+	// Member is the leader that has paused, and Pause is how long it was silent or unable to receive.
+	Member fabric.MemberID
+	Pause  time.Duration
+	// Remaining is the time for which this pause still counts.
+	Remaining time.Duration
+	// Age is how long the member has been cautious without interruption.
+	Age time.Duration
+}
+
+// An absence records that a majority has missed a peer as its leader, and that the peer has not returned.
+type absence struct {
+	open        bool
+	since       time.Duration
+	incarnation uint64
+}
+
+// A pause is an absence from which the leader has returned in time.
+type pause struct {
+	member  fabric.MemberID
+	length  time.Duration
+	endedAt time.Duration
+}
+
+// recentPauses holds the latest pause for each tolerance, so that short pauses do not prolong the higher one.
+type recentPauses struct {
+	short         pause
+	long          pause
+	cautiousSince time.Duration
+}
+
+func (d *detector) percentOfTimeout(percent time.Duration) time.Duration {
+	return d.cfg.StallAfter * percent / 100
+}
+
+// caution returns the effect of the recent pauses. It is zero unless they raise the configured threshold.
+func (d *detector) caution() Caution {
+	cause := d.pauses.long
+	tolerance := d.cfg.StallAfter
+	if !d.within(CautionPeriod, cause.endedAt) {
+		cause = d.pauses.short
+		tolerance = d.percentOfTimeout(lowTolerance)
+	}
+
+	configured := max(d.cfg.SuspectAfter, d.cfg.LeaderTimeout)
+	if !d.within(CautionPeriod, cause.endedAt) || tolerance <= configured {
+		return Caution{}
+	}
+	return Caution{
+		Tolerance: tolerance,
+		Member:    cause.member,
+		Pause:     cause.length,
+		Remaining: cause.endedAt + CautionPeriod - d.now,
+		Age:       d.now - d.pauses.cautiousSince,
+	}
+}
+
+// updateAbsence decides from the result of suspicionReason whether this member misses its leader, and
+// records the absence if a majority does.
+func (d *detector) updateAbsence(reason string) {
+	missed := d.misses
+	d.misses = d.leader.elected() && (reason == "silence" || reason == "deaf")
+	if !d.misses {
+		return
+	}
+	if !missed {
+		d.missedSince = d.lastWorked(reason)
+	}
+
+	// A minority could cause no election, and the fault may be in its own links.
+	majorityMisses := d.roster.majorityWithSelf(func(p *peer) bool {
+		return p.hasLiveRow() && p.holds(d.leader.claim) && p.row.is(flagMisses|flagSuspects)
+	})
+	if majorityMisses {
+		p := d.leader.claimant()
+		p.absence = absence{open: true, since: d.missedSince, incarnation: p.incarnation}
+	}
+}
+
+// noteReturn ends the absence of p if its new row shows that it both sends and receives.
+func (d *detector) noteReturn(p *peer) {
+	if !p.absence.open || p.row.is(flagUnanswered) || !p.row.hears(d.cfg.Self) {
+		return
+	}
+	p.absence.open = false
+
+	length := d.now - p.absence.since
+	restarted := p.incarnation != p.absence.incarnation
+	if restarted || length > d.percentOfTimeout(maxPause) {
+		return
+	}
+
+	before := d.caution().Tolerance
+	if before == 0 {
+		d.pauses.cautiousSince = d.now
+	}
+
+	latest := pause{member: p.id, length: length, endedAt: d.now}
+	if length <= d.percentOfTimeout(maxShortPause) {
+		d.pauses.short = latest
+	} else {
+		d.pauses.long = latest
+	}
+
+	if d.caution().Tolerance > before {
+		d.event(Event{Kind: EventCautious, Member: p.id, Took: length})
+	}
+}
+
+// toleratedUntil returns when this member stops waiting for the leader that it misses. A leader that had
+// stalled before gains no time, because raft's election timers are running already.
+func (d *detector) toleratedUntil() time.Duration {
+	return min(d.missedSince+d.caution().Tolerance, d.stallDue(d.leader.claimant()))
+}
+
+// tolerates reports whether this member misses its leader, but is too cautious to suspect it yet.
+func (d *detector) tolerates() bool {
+	if !d.misses || d.now >= d.toleratedUntil() || d.hasResigned(d.leader.claimant()) {
+		return false
+	}
+
+	// A voter that suspects the leader without missing it has better evidence, such as a closed connection
+	// that this member has not seen. If that voter lies, it only restores the usual threshold.
+	return !slices.ContainsFunc(d.roster.peers, func(p *peer) bool {
+		return d.roster.isVoter(p.id) && d.sharesSuspicion(p.id) && !p.row.is(flagMisses)
+	})
+}

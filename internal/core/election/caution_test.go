@@ -1,0 +1,266 @@
+package election
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+const (
+	// quickFailover covers the usual threshold, the first answer to a probe, and an election.
+	quickFailover = 120 * ms
+	// alertWindow is the period in which etcd's alert counts changes of leader.
+	alertWindow = 15 * time.Minute
+)
+
+// A pausingWorld is a world whose leaders are interrupted.
+type pausingWorld struct {
+	*world
+	t *testing.T
+}
+
+func newPausingWorld(t *testing.T, s setup) pausingWorld {
+	s.mode = On
+	s.preVote = true
+	s.checkQuorum = true
+
+	w := pausingWorld{world: newWorld(s), t: t}
+	w.wait(5 * time.Second)
+	return w
+}
+
+func (w pausingWorld) wait(d time.Duration) {
+	w.t.Helper()
+	w.run(w.now+d, nil)
+	if err := w.err(); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w pausingWorld) followers() (followers []*node) {
+	for _, n := range w.nodes {
+		if n != w.leader() {
+			followers = append(followers, n)
+		}
+	}
+	return followers
+}
+
+// write makes a request wait for the leader, so that an idle leader is probed.
+func (w pausingWorld) write(follower *node) {
+	_ = follower.rn.Propose([]byte("write"))
+	w.pump(follower)
+}
+
+// An interruption makes the leader unavailable, and returns when it has ended after d.
+type interruption func(w pausingWorld, d time.Duration)
+
+func (w pausingWorld) pause(d time.Duration) {
+	w.leader().pausedUntil = w.now + d
+	w.write(w.followers()[0])
+	w.wait(d)
+}
+
+func (w pausingWorld) deafen(d time.Duration) {
+	for _, n := range w.followers() {
+		w.severed[link{from: n.id, to: w.leader().id}] = true
+	}
+	w.write(w.followers()[0])
+	w.wait(d)
+	clear(w.severed)
+}
+
+func (w pausingWorld) isolate(d time.Duration) {
+	for _, n := range w.followers() {
+		w.severed[link{from: w.leader().id, to: n.id}] = true
+	}
+	w.deafen(d)
+}
+
+// failover stops the leader, tells the given followers that it has exited, and returns the time until it has a
+// successor.
+func (w pausingWorld) failover(told ...*node) time.Duration {
+	leader := w.leader()
+	follower := w.followers()[0]
+	began := w.now
+
+	w.crash(leader, true)
+	for _, n := range told {
+		n.arb.Down(w.clock(n), fabric.MemberID(leader.id))
+		w.act(n)
+	}
+	w.write(follower)
+	w.run(began+5*time.Second, func() bool { return w.leader() != nil })
+	return w.now - began
+}
+
+// caution returns that of the most cautious member.
+func (w pausingWorld) caution() (most Caution) {
+	for _, n := range w.nodes {
+		if c := n.arb.State().Caution; c.Tolerance > most.Tolerance {
+			most = c
+		}
+	}
+	return most
+}
+
+// risingInterruptions interrupts each leader for longer than the last one, and returns the number of elections.
+// The interruptions are too far apart for the usual threshold to adapt.
+func (w pausingWorld) risingInterruptions(interrupt interruption) (elections int) {
+	before := len(w.leaders)
+	for length := 55 * ms; length < 800*ms; length += w.between(ms, length/2) {
+		interrupt(w, length)
+		w.wait(w.between(15*time.Second, 20*time.Second))
+	}
+	return len(w.leaders) - before
+}
+
+func TestInterruptionsCauseAtMostTwoElections(t *testing.T) {
+	for name, interrupt := range map[string]interruption{
+		"pause":     pausingWorld.pause,
+		"deafness":  pausingWorld.deafen,
+		"isolation": pausingWorld.isolate,
+	} {
+		for seed := range uint64(4) {
+			t.Run(fmt.Sprintf("%s/seed=%d", name, seed), func(t *testing.T) {
+				w := newPausingWorld(t, setup{seed: seed, voters: 3 + 2*int(seed%2), lossy: seed >= 2})
+				if n := w.risingInterruptions(interrupt); n < 1 || n > 2 {
+					t.Errorf("there were %d elections, want one or two", n)
+				}
+			})
+		}
+	}
+}
+
+func TestRisingInterruptionsCatchPlantedBugs(t *testing.T) {
+	for name, bug := range map[string]func(*Arbiter){
+		"forgets short pauses": func(a *Arbiter) { a.detector.pauses.short = pause{} },
+		"forgets long pauses":  func(a *Arbiter) { a.detector.pauses.long = pause{} },
+		"forgets the absence of a replaced leader": func(a *Arbiter) {
+			for _, p := range a.roster.peers {
+				if p != a.leader.claimant() {
+					p.absence = absence{}
+				}
+			}
+		},
+	} {
+		w := newPausingWorld(t, setup{voters: 3, tamper: bug})
+		if n := w.risingInterruptions(pausingWorld.pause); n <= 2 {
+			t.Errorf("a member that %s caused only %d elections", name, n)
+		}
+	}
+}
+
+// A leader that returns while the votes are being written is replaced all the same.
+func TestPauseThatEndsDuringTheElectionCounts(t *testing.T) {
+	replaced := 0
+	for length := 50 * ms; length < 90*ms; length += ms {
+		w := newPausingWorld(t, setup{voters: 3, fixedDelay: 3 * ms})
+		leader := w.leader()
+		w.pause(length)
+		w.wait(time.Second)
+		if w.leader() == leader {
+			continue
+		}
+
+		replaced++
+		if w.caution().Tolerance == 0 {
+			t.Errorf("nobody is cautious after the election that a pause of %v caused", length)
+		}
+	}
+	if replaced == 0 || replaced == 40 {
+		t.Errorf("%d of 40 pauses caused an election, want lengths on both sides of the threshold", replaced)
+	}
+}
+
+func TestToleratedPausesRenewOnlyTheToleranceThatTheyNeed(t *testing.T) {
+	w := newPausingWorld(t, setup{voters: 3})
+	w.pause(600 * ms)
+	w.wait(time.Second)
+	leader := w.leader()
+	term := w.highest()
+
+	for range 2 {
+		w.wait(10 * time.Minute)
+		w.pause(120 * ms)
+	}
+	w.wait(time.Second)
+
+	if w.highest() != term {
+		t.Error("a later pause caused an election")
+	}
+	follower := w.followers()[0].arb.State()
+	c := follower.Caution
+	if c.Tolerance != 400*ms || c.Member != fabric.MemberID(leader.id) || c.Pause < 120*ms || c.Age < 10*time.Minute {
+		t.Errorf("the caution is %+v, want 400ms since an earlier pause, renewed by member %d", c, leader.id)
+	}
+}
+
+func TestFailoverAfterPause(t *testing.T) {
+	for _, tc := range []struct {
+		name        string
+		pause, calm time.Duration
+		told        int // the number of followers that see the leader exit
+		least, most time.Duration
+	}{
+		{name: "exit", pause: 600 * ms, calm: time.Minute, told: 4, most: 30 * ms},
+		{name: "exit that one follower sees", pause: 600 * ms, calm: time.Minute, told: 1, most: quickFailover},
+		{name: "hang after a short pause", pause: 120 * ms, calm: time.Minute, least: 300 * ms, most: 430 * ms},
+		{name: "hang after a long pause", pause: 600 * ms, calm: alertWindow - 2*time.Second, least: 800 * ms, most: 1030 * ms},
+		{name: "hang after a calm period", pause: 600 * ms, calm: alertWindow + time.Second, most: quickFailover},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			w := newPausingWorld(t, setup{voters: 5})
+			w.pause(tc.pause)
+			w.wait(tc.calm)
+
+			if took := w.failover(w.followers()[:tc.told]...); took < tc.least || took > tc.most {
+				t.Errorf("the failover took %v, want %v to %v", took, tc.least, tc.most)
+			}
+		})
+	}
+}
+
+func TestCautionGivesStalledLeaderNoMoreTime(t *testing.T) {
+	w := newPausingWorld(t, setup{voters: 3})
+	w.pause(600 * ms)
+	w.wait(time.Minute)
+
+	w.leader().busy = true
+	w.wait(700 * ms)
+	if took := w.failover(); took > 330*ms {
+		t.Errorf("the failover took %v, want the rest of an election timeout", took)
+	}
+}
+
+func TestOtherFaultsCauseNoCaution(t *testing.T) {
+	for name, fault := range map[string]func(pausingWorld){
+		"long pause":     func(w pausingWorld) { w.pause(2 * time.Second) },
+		"long deafness":  func(w pausingWorld) { w.deafen(2 * time.Second) },
+		"long isolation": func(w pausingWorld) { w.isolate(2 * time.Second) },
+		"quick restart": func(w pausingWorld) {
+			leader := w.leader()
+			w.failover()
+			w.start(leader)
+		},
+		"bad link of one follower": func(w pausingWorld) {
+			w.severed[link{from: w.leader().id, to: w.followers()[0].id}] = true
+			w.wait(600 * ms)
+			clear(w.severed)
+		},
+	} {
+		// The phase decides when raft's quorum check deposes the leader.
+		for phase := time.Duration(0); phase < time.Second; phase += 250 * ms {
+			w := newPausingWorld(t, setup{voters: 3})
+			w.wait(phase)
+			fault(w)
+			w.wait(time.Second)
+
+			if c := w.caution(); c.Tolerance != 0 {
+				t.Errorf("%s at phase %v: the caution is %+v, want none", name, phase, c)
+			}
+		}
+	}
+}
