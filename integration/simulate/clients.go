@@ -74,6 +74,7 @@ func newClients(c *cluster) *clients {
 }
 
 func (cs *clients) start() {
+	cs.stopped = false
 	for i := range clientCount {
 		cs.later(i)
 	}

@@ -173,6 +173,33 @@ func TestLeaderIsReplacedInOneRoundWithoutBypassingOrder(t *testing.T) {
 	}
 }
 
+func TestCautiousMembersDoNotBypassOrder(t *testing.T) {
+	for _, fault := range leaderFaults {
+		t.Run(fault.name, func(t *testing.T) {
+			forOrderRuns(t, true, func(t *testing.T, r orderRun) {
+				r.pauseLeader(600 * time.Millisecond)
+				r.net.Advance(5 * time.Second)
+				r.findLeader()
+
+				r.during(600*time.Millisecond, fault.start(r.stallRun))
+				if n := r.newTerms(5 * time.Second); n != 0 {
+					t.Errorf("a short fault raised the term by %d", n)
+				}
+				r.wantView(len(r.members))
+				r.wantNoEpisode()
+
+				fault.start(r.stallRun)
+				if took, limit := r.timeToReplace(), time.Second+fastFailover; took > limit {
+					t.Errorf("the leader was replaced after %v, want at most %v", took, limit)
+				}
+				r.net.Advance(2 * time.Second)
+				r.wantOrderedWrites()
+				r.wantNoEpisode()
+			})
+		})
+	}
+}
+
 // The leader is paused while it holds an append for the next view. When it resumes, its timer fires
 // before it has learned of its successor.
 func TestDeposedLeaderDiscardsHeldAppendsAfterPause(t *testing.T) {

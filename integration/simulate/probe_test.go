@@ -43,7 +43,7 @@ func (r *stallRun) leaderIsIdle() bool {
 	s := r.ordered[1].node.eng.Arbiter().State()
 	for _, p := range s.Peers {
 		if p.ID == s.Claimant {
-			return p.SuspectAfter > s.LeaderSuspectAfter
+			return p.SuspectAfter > s.BaseLeaderSuspectAfter
 		}
 	}
 	return false
@@ -168,18 +168,30 @@ func TestJitterOfLeaderIsLearnedWithoutRequests(t *testing.T) {
 	}
 }
 
-// Each pause meets its first request at another point, so probes alone would measure unequal lengths.
-func TestPeriodicPausesAreToleratedWithFewRequests(t *testing.T) {
-	r := newIdleRun(t, engine.Defaults(), lanDelay)
-	learning := 2*len(r.members) + 1
+// etcd's alert on changes of leader fires at the fourth in 15 minutes.
+func TestPausesCauseAtMostTwoElections(t *testing.T) {
+	for name, lengths := range map[string][]time.Duration{
+		"periodic":  {300, 300, 300, 300, 300, 300},
+		"irregular": {150, 400, 200, 600, 300, 150, 500, 250, 400},
+	} {
+		for _, ordered := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/ordered=%v", name, ordered), func(t *testing.T) {
+				options := engine.Defaults()
+				options.Ordered = ordered
+				r := newIdleRun(t, options, lanDelay)
 
-	for i := range learning + 4 {
-		r.findLeader()
-		r.pauseLeader(300 * time.Millisecond)
-		r.net.After(time.Duration(i%3)*100*time.Millisecond, func() { r.request(true) })
-
-		if n := r.newTerms(5 * time.Second); n != 0 && i >= learning {
-			t.Errorf("pause %d still raised the term by %d", i, n)
+				var terms uint64
+				for i, length := range lengths {
+					r.findLeader()
+					r.pauseLeader(length * time.Millisecond)
+					// Each pause meets its first request at another point.
+					r.net.After(time.Duration(i%3)*100*time.Millisecond, func() { r.request(true) })
+					terms += r.newTerms(5 * time.Second)
+				}
+				if terms < 1 || terms > 2 {
+					t.Errorf("the term rose by %d, want one or two elections", terms)
+				}
+			})
 		}
 	}
 }
