@@ -106,7 +106,7 @@ var otherAlerts = []alert{
 		// that the operator configured does not trigger the alert. One pause raises the timeout for 15
 		// minutes, so that cause must last for an hour, including the alert's own five minutes.
 		expr: `max by (IDENTITY) (
-  raftdv_election_leader_suspect_after_seconds > 0 and (
+  raftdv_election_leader_suspect_after_seconds and (
     raftdv_election_leader_suspect_after_base_seconds > 0.25 > raftdv_election_leader_suspect_after_min_seconds
     or raftdv_election_cautious_seconds >= 55 * 60
   )

@@ -367,7 +367,7 @@ func countOf(t *testing.T, r *raftNode, name, event string) (sum float64) {
 				labels[l.GetName()] = l.GetValue()
 			}
 			if labels["local"] == r.id.String() && labels["event"] == event {
-				sum += m.GetCounter().GetValue() + float64(m.GetHistogram().GetSampleCount())
+				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue() + float64(m.GetHistogram().GetSampleCount())
 			}
 		}
 	}
@@ -487,6 +487,37 @@ func TestPausedLeaderIsReplaced(t *testing.T) {
 	leaderOf(t, others(rafts, old))
 	old.dv.Resume()
 	leaderOf(t, rafts)
+}
+
+func TestStatusAndMetricsShowCaution(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		rafts := startRafts(t, 3, ElectionsOn)
+		old := leaderOf(t, rafts)
+		waitArbitrated(t, rafts)
+		time.Sleep(5 * time.Second) // The members warm up.
+
+		old.dv.Pause()
+		rest := others(rafts, old)
+		follower := others(rest, leaderOf(t, rest))[0]
+		old.dv.Resume()
+		poll.Until(t, "the follower is cautious", func() bool { return follower.dv.State().Elections.Caution != nil })
+		time.Sleep(10 * time.Second)
+
+		e := follower.dv.State().Elections
+		c := e.Caution
+		if c.Member != fabric.MemberID(old.id) || c.Pause == 0 || c.Remaining == 0 || c.Tolerance != e.LeaderSuspectAfter {
+			t.Errorf("the caution is %+v, want a pause of %s that explains %v ms", c, old.id, e.LeaderSuspectAfter)
+		}
+		if got := countOf(t, follower, "events_total", "cautious"); got != 1 {
+			t.Errorf("%v events were counted, want 1", got)
+		}
+		if got := countOf(t, follower, "cautious_seconds", ""); got < 10 || got > 11 {
+			t.Errorf("the member has been cautious for %v s, want 10", got)
+		}
+		if got := countOf(t, follower, "leader_suspect_after_base_seconds", ""); got != 0.05 {
+			t.Errorf("the threshold without caution is %v s, want 0.05", got)
+		}
+	})
 }
 
 // Arbitrated elections are off while a voter runs unmodified rafthttp, and turn on once that member

@@ -213,7 +213,7 @@ groups:
       - alert: raftdvFailoverSlow
         expr: |-
           max by (job) (
-            raftdv_election_leader_suspect_after_seconds > 0 and (
+            raftdv_election_leader_suspect_after_seconds and (
               raftdv_election_leader_suspect_after_base_seconds > 0.25 > raftdv_election_leader_suspect_after_min_seconds
               or raftdv_election_cautious_seconds >= 55 * 60
             )

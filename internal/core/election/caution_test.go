@@ -191,8 +191,7 @@ func TestToleratedPausesRenewOnlyTheToleranceThatTheyNeed(t *testing.T) {
 	if w.highest() != term {
 		t.Error("a later pause caused an election")
 	}
-	follower := w.followers()[0].arb.State()
-	c := follower.Caution
+	c := w.caution()
 	if c.Tolerance != 400*ms || c.Member != fabric.MemberID(leader.id) || c.Pause < 120*ms || c.Age < 10*time.Minute {
 		t.Errorf("the caution is %+v, want 400ms since an earlier pause, renewed by member %d", c, leader.id)
 	}
@@ -208,7 +207,13 @@ func TestFailoverAfterPause(t *testing.T) {
 		{name: "exit", pause: 600 * ms, calm: time.Minute, told: 4, most: 30 * ms},
 		{name: "exit that one follower sees", pause: 600 * ms, calm: time.Minute, told: 1, most: quickFailover},
 		{name: "hang after a short pause", pause: 120 * ms, calm: time.Minute, least: 300 * ms, most: 430 * ms},
-		{name: "hang after a long pause", pause: 600 * ms, calm: alertWindow - 2*time.Second, least: 800 * ms, most: 1030 * ms},
+		{
+			name:  "hang after a long pause",
+			pause: 600 * ms,
+			calm:  alertWindow - 2*time.Second,
+			least: 800 * ms,
+			most:  1030 * ms,
+		},
 		{name: "hang after a calm period", pause: 600 * ms, calm: alertWindow + time.Second, most: quickFailover},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
