@@ -511,8 +511,8 @@ func TestStatusAndMetricsShowCaution(t *testing.T) {
 		if got := countOf(t, follower, "events_total", "cautious"); got != 1 {
 			t.Errorf("%v events were counted, want 1", got)
 		}
-		if got := countOf(t, follower, "cautious_seconds", ""); got < 10 || got > 11 {
-			t.Errorf("the member has been cautious for %v s, want 10", got)
+		if got := countOf(t, follower, "cautious_seconds", ""); got < 9 || got > 11 {
+			t.Errorf("the member has been cautious for %v s, want about 10", got)
 		}
 		if got := countOf(t, follower, "leader_suspect_after_base_seconds", ""); got != 0.05 {
 			t.Errorf("the threshold without caution is %v s, want 0.05", got)

@@ -27,6 +27,13 @@ func newPausingWorld(t *testing.T, s setup) pausingWorld {
 	s.checkQuorum = true
 
 	w := pausingWorld{world: newWorld(s), t: t}
+	w.check = func(w *world, n *node) {
+		// A deaf leader that steps down stops reporting missing responses, although it has not recovered.
+		if !n.leads {
+			n.arb.NotLeading(w.clock(n))
+		}
+	}
+
 	w.wait(5 * time.Second)
 	return w
 }
