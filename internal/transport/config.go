@@ -89,10 +89,14 @@ type Config struct {
 	// called concurrently, for the entries of every proposal that arrives from the network. Such a
 	// proposal never reaches raft, and its sender is reported unless the error is a BlamelessError.
 	CheckProposal func(*raftpb.Entry) error
-	// ProposalQueued, if not nil, is shown the unchecked entries of a forwarded proposal before they wait
-	// behind that peer's earlier ones. It is called concurrently and must not block. It is not called for
-	// proposals that are kept in order.
-	ProposalQueued func([]*raftpb.Entry)
+	// DropsProposals, if not nil, reports whether Raft.Process drops proposals for now, as during a transfer of
+	// leadership. The reports of drops wait meanwhile, so that proposers do not send their entries again and
+	// again. It is called with a lock held, and must not block.
+	DropsProposals func() bool
+	// Abandoned, if not nil, reports whether the request for an entry that this member has forwarded has ended.
+	// The entry is then not sent again. It is called with a lock held, and must not block. It must be nil with
+	// OrderProposals.
+	Abandoned func(*raftpb.Entry) bool
 	// Health, if not nil, makes the members exchange their health. Fast elections then avoid a member that
 	// is impaired. It requires Members and LogDir, and the program must call Transport.BeginWrite and
 	// Transport.EndWrite.

@@ -61,6 +61,7 @@ func (t *Transport) engineConfig() engine.Config {
 
 	cfg := t.cfg.EngineOptions().Config(process)
 	cfg.OrderProposals = t.cfg.OrderProposals
+	cfg.Abandoned = t.cfg.Abandoned
 	cfg.Fallback = t.cfg.SendByProgram != nil
 	if t.cfg.skipWarmUp {
 		cfg.WarmUp = 0

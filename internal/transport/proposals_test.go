@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -356,6 +357,46 @@ func TestRelayedCopyOfProposalIsDropped(t *testing.T) {
 		}
 		if n := b.proposed()["once"]; n != 1 {
 			t.Errorf("raft received the proposal %d times, want 1", n)
+		}
+	})
+}
+
+// The originals are delayed on a cut link, and arrive when it has healed.
+func TestAbandonedProposalArrivesNeitherThroughRelayNorAfterCut(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 3, func(_ int, o *nodeOptions) {
+			o.config.Abandoned = func(e *raftpb.Entry) bool { return string(e.Data) == "abandoned" }
+		})
+		a := w.nodes[0]
+		b := w.nodes[1]
+
+		w.cut(a, b, true)
+		a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "abandoned"), proposalMsg(a, b, "awaited")})
+		poll.Until(t, "the awaited proposal has arrived", func() bool { return b.proposed()["awaited"] > 0 })
+
+		w.cut(a, b, false)
+		w.onRoute(t, a, b, mesh.FabricStream)
+		time.Sleep(engine.ResendFor)
+		if got := b.proposed(); len(got) != 1 {
+			t.Errorf("raft received %v, want only the awaited proposal", got)
+		}
+	})
+}
+
+func TestReportOfDropIsAcceptedWithoutValidEntry(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		w := startProxied(t, 2, func(_ int, o *nodeOptions) {
+			o.config.CheckProposal = func(*raftpb.Entry) error { return errors.New("the entry is empty") }
+		})
+		a := w.nodes[0]
+		b := w.nodes[1]
+
+		report := proposalMsg(a, b, "")
+		report.Term = new(uint64(5))
+		header := wire.ProposalHeader{Sender: a.dv.incarnation, Returned: true}
+		frame := fabric.Frame{Prefix: wire.AppendPrefix(header.Append(nil), report), Body: wire.AppendBody(nil, report)}
+		if _, err := a.dv.decoderFor(b.id)(&frame); err != nil {
+			t.Errorf("the report was refused: %v", err)
 		}
 	})
 }

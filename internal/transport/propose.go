@@ -153,7 +153,12 @@ func (pr *proposer) stepOwn(ctx context.Context, m *raftpb.Message) error {
 
 // ready passes a Ready to the engine's retries. The caller must hold driver.mu.
 func (pr *proposer) ready(now endpoint.Instant, rd *raft.Ready) {
-	pr.stepper.finished.report(pr.driver.engine)
+	// The engine reports a drop only after it has learned that the attempt is finished.
+	wouldDropRetry := pr.cfg.DropsProposals != nil && pr.cfg.DropsProposals()
+	if !wouldDropRetry {
+		pr.stepper.finished.report(pr.driver.engine)
+	}
+
 	pr.driver.engine.Retries.Ready(now, rd)
 	if len(pr.queue.waiting) > 0 {
 		chans.Signal(pr.queue.wake)

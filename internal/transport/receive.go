@@ -118,7 +118,8 @@ func (r *receiver) decode(p *peer, d *wire.Decoder, f *fabric.Frame) (*raftpb.Me
 
 		// This member will send the proposal again in its own name, and the peer may have changed it. That
 		// is not certain, because the peer returns a proposal unchecked, so the peer is not reported.
-		if err := r.stepper.checkEntries(m); err != nil {
+		// An attempt is retried with the original entry instead.
+		if err := r.stepper.checkEntries(m); err != nil && !engine.IsAttempt(m) {
 			return nil, wire.Refused(p.member, wire.RefusedUnsafe,
 				"the peer sent back a forwarded proposal that cannot be applied: %w", err)
 		}
@@ -130,6 +131,10 @@ func (r *receiver) decode(p *peer, d *wire.Decoder, f *fabric.Frame) (*raftpb.Me
 	if h.Number != 0 && !r.stepper.isNewProposal(p.member, &h) {
 		return nil, nil
 	}
+	if engine.IsCancellation(m) {
+		return nil, nil
+	}
+
 	p.metrics.Received(m.GetType(), metrics.FormFrame)
 	if m.GetType() != raftpb.MsgProp {
 		return m, nil

@@ -149,9 +149,6 @@ func (st *stepper) enqueueOrDrop(f engine.ForwardedProposal) {
 
 // enqueue queues a proposal for runProposals.
 func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
-	if st.cfg.ProposalQueued != nil {
-		st.cfg.ProposalQueued(m.Entries)
-	}
 	if !chans.Offer(p.proposals, m) {
 		return &wire.RefusedError{From: p.member, Reason: wire.RefusedBusy, Err: errProposalsFull}
 	}

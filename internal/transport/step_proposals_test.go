@@ -84,21 +84,3 @@ func TestOnlyValidSmallAttemptsOfTheLeadersTermAreJoined(t *testing.T) {
 		}
 	})
 }
-
-func TestProgramSeesForwardedProposalBeforeItWaitsInTheQueue(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		tr, _ := leaderWithQueue(t)
-		var seen string
-		tr.cfg.ProposalQueued = func(entries []*raftpb.Entry) { seen += string(entries[0].Data) }
-
-		p := tr.peers.get(2)
-		for _, data := range []string{"a", "b"} {
-			if err := tr.stepper.enqueue(p, attemptOf(joinTerm, data)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if seen != "ab" || len(p.proposals) != 2 {
-			t.Errorf("the program has seen %q, and %d proposals are queued, want both", seen, len(p.proposals))
-		}
-	})
-}

@@ -154,6 +154,7 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 	}
 	got.Health = nil
 	got.CheckProposal = nil
+	got.Abandoned = nil
 	got.Log = nil
 	got.LogPosition = nil
 	got.Network.Logger = nil

@@ -16,7 +16,7 @@ func LimitInflight(cfg *raft.Config) { engine.LimitInflight(cfg) }
 func (m *Member) Connect(n raft.Node) raft.Node {
 	m.node = &guard.Node{Node: n}
 	m.node.Connect(m.cfg, m.server, m.transport)
-	m.transport.Config.ProposalQueued = m.node.ExpectProposal
+	m.transport.Config.DropsProposals = m.node.Transferring
 
 	paced := guard.Pace(m.node, m.transport.SyncTime)
 	if m.inheritance == nil {

@@ -16,6 +16,7 @@ import (
 // configureProposals prepares the checks of forwarded proposals and of this member's own.
 func (m *Member) configureProposals() {
 	m.transport.Config.CheckProposal = proposal.Validator{IsKnown: m.isOrWasMember}.Check
+	m.transport.Config.Abandoned = func(e *raftpb.Entry) bool { return m.proposed.Abandoned(m.server.MemberID(), e) }
 
 	_, lastTerm, lastIndex := m.server.DVLogPosition()
 	m.proposed.SetStart(lastTerm, lastIndex)

@@ -130,11 +130,11 @@ func TestRequestsInFlightSucceedWhenLeaderHangs(t *testing.T) {
 	}
 }
 
-// The test transfers leadership to a paused member. Proposals wait until raft aborts the transfer, and the
-// term does not change.
+// The test transfers leadership to a paused member. Writes wait until raft aborts the transfer, and the
+// term does not change. A write whose client has given up by then must not be applied.
 func TestWritesSucceedDespiteAbortedLeadershipTransfer(t *testing.T) {
 	t.Parallel()
-	c := start(t, cluster.Config{Args: []string{"--dv-elections=off"}})
+	c := start(t, cluster.Config{Args: []string{"--dv-elections=off", "--election-timeout=3000"}})
 	leader, followers := c.roles()
 	atLeader, atFollower := c.connected(leader), c.connected(followers[0])
 	hung, err := followers[1].Status(c.ctx)
@@ -148,9 +148,18 @@ func TestWritesSucceedDespiteAbortedLeadershipTransfer(t *testing.T) {
 
 	// MoveLeader blocks until it is canceled, because the transfer cannot complete.
 	move.Go(func() { _, _ = atLeader.MoveLeader(moving, hung.Header.MemberId) })
+	c.await("the transfer", func(context.Context) bool { return c.countInLog(leader, "transfer leadership to") > 0 })
+
+	impatient, giveUp := context.WithTimeout(c.ctx, 200*time.Millisecond)
+	defer giveUp()
+	if _, err := atFollower.Put(impatient, "abandoned", "v"); err == nil {
+		t.Fatal("a write succeeded during the transfer")
+	}
+
 	c.writeDuringTransfer(leader, atLeader, atFollower)
-	if c.retried(leader, "dropped") || c.retried(followers[0], "dropped") {
-		t.Error("a proposal was dropped instead of being held")
+	c.expectWrittenOnce(atFollower, "abandoned", 0)
+	if c.retried(leader, "dropped") {
+		t.Error("the leader's own proposal was dropped instead of being held")
 	}
 }
 

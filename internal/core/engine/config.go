@@ -57,6 +57,9 @@ type Config struct {
 	// restricted to one term and retried when it is lost (write_retry.go), and the caller must call
 	// Retries.Ready and Retries.Stepped.
 	ProposalID func(*raftpb.Entry) uint64
+	// Abandoned, if not nil, reports whether the request for a forwarded entry has ended, so that the entry must
+	// not be resent (proposal_resend.go). It must be nil with OrderProposals.
+	Abandoned func(*raftpb.Entry) bool
 	// OrderProposals keeps the order of each member's proposals (proposal_order.go). All members must agree
 	// on it, and none may use Rafthttp. The caller must call Proposals.Sequence, and may call Propose only
 	// while Retries.CanKeepOrder is true.

@@ -22,6 +22,10 @@ import (
 // proposal number, and the receiver passes each number to raft only once. Later copies also carry
 // the receiver's incarnation, because only the process that may have received the first copy can
 // detect the duplicate.
+//
+// A proposal whose client has given up is not resent, because it could replace what the client has
+// written since. So could an earlier copy that is delayed on a broken route. If one may exist, a
+// cancellation is sent with the proposal's number, which makes that copy a duplicate.
 type Proposals struct {
 	*env
 
@@ -346,6 +350,8 @@ func (q *Proposals) advance() {
 			// The peer has restarted and could not recognize a duplicate.
 		case q.now < prop.after:
 			q.queue(prop, prop.after)
+		case !prop.taken && q.isAbandoned(prop):
+			// No copy has left this member, so there is nothing to cancel.
 		case resent[prop.to] == proposalsAtOnce:
 			q.queue(prop, q.now+resendEvery)
 		default:
@@ -376,7 +382,12 @@ func (q *Proposals) resend(prop *proposal) bool {
 		return false
 	}
 
-	f := q.newFrame(p, q.message(prop))
+	m := q.message(prop)
+	if q.isAbandoned(prop) {
+		m = cancellationOf(m)
+	}
+
+	f := q.newFrame(p, m)
 	if f.By == NoCarrier {
 		return false
 	}
@@ -384,6 +395,28 @@ func (q *Proposals) resend(prop *proposal) bool {
 	f.Proposal = q.header(prop)
 	q.outbox.queue(Action{Frame: f})
 	return true
+}
+
+func (q *Proposals) isAbandoned(prop *proposal) bool {
+	entries := prop.m.Entries
+	return q.cfg.Abandoned != nil && len(entries) == 1 && q.cfg.Abandoned(entries[0])
+}
+
+// cancellationOf returns the message that is sent in place of the abandoned proposal m.
+func cancellationOf(m *raftpb.Message) *raftpb.Message {
+	return &raftpb.Message{
+		Type:    m.Type,
+		From:    m.From,
+		To:      m.To,
+		Reject:  new(true),
+		Entries: []*raftpb.Entry{{}}, // A MsgProp without entries is refused.
+	}
+}
+
+// IsCancellation reports whether m stands for an abandoned proposal. The receiver must pass its header to
+// Proposals.IsNew, and then discard it.
+func IsCancellation(m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgProp && m.GetReject()
 }
 
 // Authenticated records that an incarnation of a peer has answered at the peer's URL, directly or

@@ -390,3 +390,22 @@ func TestPeerCannotMakeMemberKeepUnboundedReturnedProposals(t *testing.T) {
 		t.Errorf("keptProposals() = %d after all were acknowledged, want 0", kept)
 	}
 }
+
+func TestAbandonedProposalIsCanceledOnlyIfACopyMayArrive(t *testing.T) {
+	e := newTestEngine(t, 1, func(c *Config) { c.Abandoned = func(*raftpb.Entry) bool { return true } }, 2)
+
+	first := e.propose("lost")
+	e.Settled(e.now(), 2, first.Ticket, true)
+	e.pass(0)
+	second := e.again()
+	if !IsCancellation(second.M) || second.Proposal.Number != first.Proposal.Number {
+		t.Errorf("resent %+v, want a cancellation of number %d", second, first.Proposal.Number)
+	}
+	e.Settled(e.now(), 2, second.Ticket, false)
+
+	e.Returned(e.now(), 2, proposal12("returned"), never)
+	e.pass(resendEvery)
+	if frames := e.resent(); len(frames) > 0 || e.keptProposals() != 0 {
+		t.Errorf("a returned proposal was kept, or resent in %+v", frames)
+	}
+}

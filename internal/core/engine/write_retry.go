@@ -114,8 +114,8 @@ func (a attempt) wasSent() bool { return a.term != 0 }
 type watchedAttempt struct {
 	from   fabric.MemberID
 	serial uint64
-	entry  *raftpb.Entry // kept separately because raft may replace the entries of the message
-	due    uint64        // number of the Ready by which the entry must appear, or 0 until raft has taken it
+	typ    raftpb.EntryType // kept separately because raft may replace the entries of the message
+	due    uint64           // number of the Ready by which the entry must appear, or 0 until raft has taken it
 }
 
 func newRetries(env *env) *Retries {
@@ -297,7 +297,7 @@ func (r *Retries) watchID(id uint64, from fabric.MemberID, m *raftpb.Message) {
 		return
 	}
 
-	w := &watchedAttempt{from: from, serial: m.GetIndex(), entry: m.Entries[0]}
+	w := &watchedAttempt{from: from, serial: m.GetIndex(), typ: m.Entries[0].GetType()}
 	r.watched[id] = w
 	r.stepping[m] = w
 }
@@ -389,7 +389,10 @@ func (r *Retries) findDropped(appended []*raftpb.Entry) {
 		w := r.watched[id]
 		delete(r.watched, id)
 
-		m := attemptMessage(w.from, r.cfg.Self, r.leads, w.serial, w.entry)
+		// The report has the entry's ID in place of its data. A port would refuse most reports of a burst of
+		// large entries, and they are sent only once.
+		m := attemptMessage(w.from, r.cfg.Self, r.leads, w.serial, &raftpb.Entry{Type: w.typ.Enum()})
+		m.LogTerm = &id
 		if w.from == r.cfg.Self {
 			r.dropped(m)
 		} else if p := r.peers.get(w.from); p != nil {
@@ -404,9 +407,13 @@ func (r *Retries) dropped(m *raftpb.Message) {
 		return
 	}
 
+	id := m.GetLogTerm()
+	if id == 0 {
+		id = r.cfg.ProposalID(m.Entries[0]) // The leader's queue was full, and the attempt is unchanged.
+	}
+
 	// A late report may concern an earlier attempt for the same entry. If it closed the present attempt,
 	// which raft may have appended, the proposer would make a third, and both could be committed.
-	id := r.cfg.ProposalID(m.Entries[0])
 	a, ok := r.open[id]
 	if !ok || a.term != m.GetTerm() || a.serial != m.GetIndex() {
 		return

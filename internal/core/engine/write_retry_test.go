@@ -214,6 +214,9 @@ func TestLeaderReportsDroppedProposalOnlyWhenCertain(t *testing.T) {
 			leader.Receive(leader.now(), 2, m)
 			c.then(leader, m)
 			for _, f := range leader.resent() {
+				if len(f.M.Entries[0].Data) > 0 {
+					t.Error("the report carries the entry's data")
+				}
 				follower.Returned(follower.now(), 1, f.M, 0)
 			}
 			follower.expectLost("at the follower", want...)

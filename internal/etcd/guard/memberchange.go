@@ -204,9 +204,16 @@ func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) err
 // Step implements raft.Node. It holds a member change until all committed ones have been applied, or
 // until ctx is done. It returns etcd's ErrUnhealthy if the change would cost the quorum, and
 // ErrLearnerNotReady for the promotion of a learner that only a relay reaches. After an error, raft has
-// not seen the change. Proposals are also held during a transfer of leadership.
+// not seen the change. During a transfer of leadership, Step holds this member's own proposals, and drops
+// forwarded ones.
 func (n *Node) Step(ctx context.Context, m *raftpb.Message) error {
-	if m.GetType() == raftpb.MsgProp {
+	switch {
+	case m.GetType() != raftpb.MsgProp:
+	case isForwarded(m):
+		if !n.admitForwarded(m) {
+			return nil
+		}
+	default:
 		if err := n.awaitTransfer(ctx, m.Entries...); err != nil {
 			return err
 		}

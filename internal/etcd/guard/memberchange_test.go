@@ -442,3 +442,22 @@ func TestLeaderRefusesToRemoveLastVoter(t *testing.T) {
 		}
 	})
 }
+
+func TestChangesAreTrackedInEveryPartOfReady(t *testing.T) {
+	changes := []*raftpb.Entry{
+		{Type: raftpb.EntryConfChange.Enum(), Index: new(uint64(10))},
+		{Type: raftpb.EntryConfChange.Enum(), Index: new(uint64(11))},
+	}
+	readys := map[string]*raft.Ready{
+		"committed, but not delivered yet": {Entries: changes, HardState: &raftpb.HardState{Commit: new(uint64(11))}},
+		"appended before a restart":        {CommittedEntries: changes},
+	}
+	for name, rd := range readys {
+		n := &Node{server: &testLeader{applied: wait.NewTimeList()}}
+		rd.Messages = []*raftpb.Message{{Type: raftpb.MsgVote.Enum()}}
+		n.BeginReady(rd)
+		if len(rd.Messages) > 0 {
+			t.Errorf("the member campaigns with two unapplied changes that were %s", name)
+		}
+	}
+}

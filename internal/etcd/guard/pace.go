@@ -53,19 +53,20 @@ type pacedNode struct {
 	renewed chan struct{} // signaled when used is reset
 }
 
-// A turn runs functions one at a time, in the order of their arrival.
+// A turn is held by one goroutine at a time, in the order of their arrival.
 type turn chan struct{}
 
-// run returns the result of f, or nil if ctx is done before f is called.
-func (t turn) run(ctx context.Context, f func() error) error {
+// take waits for the turn, and returns false if ctx is done first.
+func (t turn) take(ctx context.Context) bool {
 	select {
 	case t <- struct{}{}:
-		defer func() { <-t }()
-		return f()
+		return true
 	case <-ctx.Done():
-		return nil
+		return false
 	}
 }
+
+func (t turn) release() { <-t }
 
 // Propose implements raft.Node.
 func (n *pacedNode) Propose(ctx context.Context, data []byte) error {
@@ -80,7 +81,7 @@ func (n *pacedNode) Step(ctx context.Context, m *raftpb.Message) error {
 
 	// Only small entries share a proposal.
 	size := len(m.Entries[0].GetData())
-	own := m.GetFrom() == m.GetTo()
+	own := !isForwarded(m)
 	return n.pace(ctx, size, own, func() error { return n.Node.Step(ctx, m) })
 }
 
@@ -90,24 +91,44 @@ func (n *pacedNode) pace(ctx context.Context, size int, own bool, propose func()
 	if size <= maxSmallEntry {
 		return propose()
 	}
+
+	// ownTurn includes the call of propose, or a burst would gather there while raft has no leader. The shared
+	// turn does not, or the peers' proposals would wait for as long as a transfer holds one of this member's.
 	if own {
-		return n.ownTurn.run(ctx, func() error { return n.pace(ctx, size, false, propose) })
+		if !n.ownTurn.take(ctx) {
+			return nil
+		}
+		defer n.ownTurn.release()
 	}
 
-	// The turn includes the call of propose. Otherwise a burst would gather there while raft has no leader.
-	return n.turn.run(ctx, func() error {
-		for n.used.Load() >= maxReadyBytes && n.syncTime() <= maxSyncTime && n.hasFollowers() {
-			if !chans.Await(ctx, n.renewed) {
-				return nil
-			}
-		}
-		n.used.Add(int64(size))
-		return propose()
-	})
+	if !n.reserve(ctx, size) {
+		return nil
+	}
+	return propose()
 }
 
-// hasFollowers reports whether this member leads others. Only a leader's status has their progress.
-func (n *pacedNode) hasFollowers() bool { return len(n.Status().Progress) > 1 }
+// reserve waits for room for an entry of the given size, and returns false if ctx is done first.
+func (n *pacedNode) reserve(ctx context.Context, size int) bool {
+	if !n.turn.take(ctx) {
+		return false
+	}
+	defer n.turn.release()
+
+	for n.used.Load() >= maxReadyBytes && n.syncTime() <= maxSyncTime && n.replicates() {
+		if !chans.Await(ctx, n.renewed) {
+			return false
+		}
+	}
+	n.used.Add(int64(size))
+	return true
+}
+
+// replicates reports whether this member would append a proposal and send it to followers. Only a leader's
+// status has their progress.
+func (n *pacedNode) replicates() bool {
+	status := n.Status()
+	return len(status.Progress) > 1 && status.LeadTransferee == raft.None
+}
 
 // Advance implements raft.Node. Even if raft drops every proposal, the heartbeats keep causing Readys.
 func (n *pacedNode) Advance() {

@@ -138,9 +138,12 @@ func TestForwardedProposalDoesNotWaitForWholeBurstAtLeader(t *testing.T) {
 		stepLarge(t, n, 2, 1)
 		inner.take()
 
-		n.Advance()
-		if got := inner.take(); slices.Index(got, 2) != 1 {
-			t.Errorf("raft has received proposals from %v, want that of member 2 to be the second", got)
+		// The next Ready has room for only two entries.
+		paced := n.(*pacedNode)
+		paced.used.Store(maxReadyBytes - 2*largeEntry)
+		paced.renewed <- struct{}{}
+		if got := inner.take(); len(got) != 2 || !slices.Contains(got, 2) {
+			t.Errorf("raft has received proposals from %v, want one of each member", got)
 		}
 	})
 }

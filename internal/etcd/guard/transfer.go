@@ -11,16 +11,23 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/base/chans"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/etcd/peek"
 )
 
-// transferPollInterval is how often a transfer is checked. Raft reports neither its end nor the
-// successor's progress.
-const transferPollInterval = 10 * time.Millisecond
+const (
+	// transferPollInterval is how often a transfer is checked. Raft reports neither its end nor the
+	// successor's progress.
+	transferPollInterval = 10 * time.Millisecond
+	// maxForwardedHold is the time from the start of a transfer in which forwarded proposals are held. It
+	// covers an ordinary transfer, which then loses no write of a follower that does not retry.
+	maxForwardedHold = 100 * time.Millisecond
+)
 
-// A transfer is a request to transfer leadership, during which proposals are held.
+// A transfer is a request to transfer leadership, during which no proposal is appended.
 type transfer struct {
 	successor uint64
+	began     time.Time
 	replaced  chan struct{} // closed by the next request
 	done      chan struct{} // closed when the transfer has ended
 	lastRound atomic.Bool   // set when a proposal cannot wait for a repetition
@@ -31,7 +38,12 @@ type transfer struct {
 // therefore repeated if that costs writes little time. As in raft, it replaces an earlier transfer. See
 // docs/design/requests.md#transfers.
 func (n *Node) TransferLeadership(ctx context.Context, lead, successor uint64) {
-	t := &transfer{successor: successor, replaced: make(chan struct{}), done: make(chan struct{})}
+	t := &transfer{
+		successor: successor,
+		began:     time.Now(),
+		replaced:  make(chan struct{}),
+		done:      make(chan struct{}),
+	}
 	if previous := n.transfer.Swap(t); previous != nil {
 		close(previous.replaced)
 		<-previous.done
@@ -106,12 +118,15 @@ func (n *Node) Status() raft.Status {
 	return status
 }
 
-// awaitTransfer blocks a proposal until no requested transfer is in progress, as raft does while it has no
-// leader. Raft would drop the proposal, or append it between two repetitions, so that the successor would
-// have more to fetch. The release of a lock is held only together with other entries.
+// Transferring reports whether a requested transfer of leadership is in progress. It does not block.
+func (n *Node) Transferring() bool { return n.transfer.Load() != nil }
+
+// awaitTransfer blocks one of this member's own proposals until no requested transfer is in progress, as raft
+// does while it has no leader. Raft would drop the proposal, or append it between two repetitions, so that the
+// successor would have more to fetch. The release of a lock is not held.
 func (n *Node) awaitTransfer(ctx context.Context, entries ...*raftpb.Entry) error {
 	for t := n.transfer.Load(); t != nil; t = n.transfer.Load() {
-		if t.endForRelease(entries) && len(entries) == 1 {
+		if t.endForRelease(entries) {
 			return nil
 		}
 
@@ -122,11 +137,30 @@ func (n *Node) awaitTransfer(ctx context.Context, entries ...*raftpb.Entry) erro
 	return nil
 }
 
-// ExpectProposal announces a forwarded proposal, which may be queued behind one that is held.
-func (n *Node) ExpectProposal(entries []*raftpb.Entry) {
+// isForwarded reports whether the proposal m comes from another member.
+func isForwarded(m *raftpb.Message) bool { return m.GetFrom() != m.GetTo() }
+
+// admitForwarded reports whether the forwarded proposal m may be passed to raft. If not, the caller drops it, as
+// raft does during a transfer.
+//
+// Only the proposer knows whether the client still waits. If m were held until a slow transfer ends, it and the
+// proposals that are queued behind it could replace values that their clients have written since.
+func (n *Node) admitForwarded(m *raftpb.Message) bool {
 	if t := n.transfer.Load(); t != nil {
-		t.endForRelease(entries)
+		chans.AwaitUnless(t.done, time.After(maxForwardedHold-time.Since(t.began)))
 	}
+
+	t := n.transfer.Load()
+	if t == nil {
+		return true
+	}
+
+	// Only attempts are retried. Other writes must not be lost for longer than in one transfer of raft's.
+	if !engine.IsAttempt(m) {
+		t.lastRound.Store(true)
+	}
+	t.endForRelease(m.Entries)
+	return false
 }
 
 // endForRelease ends the repetitions if one of the entries may release a lock, and reports whether that is so.

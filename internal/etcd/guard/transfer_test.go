@@ -60,6 +60,22 @@ func (l *testLeader) write(ctx context.Context) <-chan error {
 	return result
 }
 
+// forward passes proposals of the bystander to the leader in the background, one at a time as a transport does.
+// They are attempts unless term is 0.
+func (l *testLeader) forward(term uint64, proposals ...[]byte) {
+	go func() {
+		for _, data := range proposals {
+			_ = l.node.Step(l.t.Context(), &raftpb.Message{
+				Type:    raftpb.MsgProp.Enum(),
+				From:    new(uint64(bystander)),
+				To:      new(uint64(1)),
+				Term:    &term,
+				Entries: []*raftpb.Entry{{Data: data}},
+			})
+		}
+	}()
+}
+
 // pause returns how long a write waits while the members fetch entries. The write must then be appended.
 func (l *testLeader) pause(members ...uint64) time.Duration {
 	l.t.Helper()
@@ -95,6 +111,7 @@ func TestTransferOutlastsBurstThatTakesSeveralElectionTimeouts(t *testing.T) {
 		l.fetch(2*testTick, bystander)
 
 		l.node.TransferLeadership(t.Context(), 1, successor)
+		l.forward(l.node.Status().GetTerm(), []byte("attempt"))
 		l.fetch(4*testElectionTimeout, successor, bystander)
 		if told := l.toldToCampaign(successor); told != guarded {
 			t.Errorf("the successor was told to campaign: %v, want %v", told, guarded)
@@ -167,8 +184,13 @@ func TestRepeatedTransferEndsEarly(t *testing.T) {
 			fetching: []uint64{successor, bystander},
 			want:     testElectionTimeout / 2,
 		},
-		"when the release of a lock is queued": {
-			event:    func(l *testLeader, _ func()) { l.guard.ExpectProposal([]*raftpb.Entry{{Data: l.unlock()}}) },
+		"when the release of a lock is forwarded": {
+			event:    func(l *testLeader, _ func()) { l.forward(l.node.Status().GetTerm(), l.unlock()) },
+			fetching: []uint64{successor, bystander},
+			want:     testElectionTimeout / 2,
+		},
+		"when a write is dropped that is not retried": {
+			event:    func(l *testLeader, _ func()) { l.forward(0, []byte("write")) },
 			fetching: []uint64{successor, bystander},
 			want:     testElectionTimeout / 2,
 		},
@@ -258,20 +280,15 @@ func TestLeaderMakesNoDecisionsBetweenRepetitionsOfTransfer(t *testing.T) {
 
 // A proposal without a term, which a stock follower sends, must reach the successor. An attempt must not,
 // because its proposer retries it.
-func TestProposalsHeldDuringTransferAreForwardedUnlessBoundToTerm(t *testing.T) {
+func TestProposalsHeldDuringBriefTransferAreForwardedUnlessBoundToTerm(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l := newTestLeader(t, 3, true)
 		terms := map[string]uint64{"ordinary": 0, "attempt": l.node.Status().GetTerm()}
 		l.node.TransferLeadership(t.Context(), 1, successor)
 		for data, term := range terms {
-			m := &raftpb.Message{
-				Type:    raftpb.MsgProp.Enum(),
-				Term:    &term,
-				Entries: []*raftpb.Entry{{Data: []byte(data)}},
-			}
-			go func() { _ = l.node.Step(t.Context(), m) }()
+			l.forward(term, []byte(data))
 		}
-		l.run(testTick)
+		time.Sleep(transferPollInterval * 3 / 2) // No check of the transfer coincides with its end.
 
 		l.depose(raftpb.EntryNormal)
 		l.run(testTick)
@@ -296,12 +313,76 @@ func TestHeldProposalThatIsCanceledNeverReachesRaft(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), testTick)
 		defer cancel()
 		result := l.write(ctx)
+		l.run(2 * testTick)
+		if len(result) == 0 {
+			t.Error("the proposal is still held after its deadline")
+		}
+
 		l.run(2 * testElectionTimeout)
 		if err := <-result; !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Propose returned %v, want %v", err, context.DeadlineExceeded)
 		}
 		if l.node.Status().LeadTransferee != raft.None || l.lastIndex() != last {
 			t.Error("the transfer has not ended, or the proposal was appended")
+		}
+	})
+}
+
+// The clients of these writes may have given up, and have written later values through another member.
+func TestWritesForwardedDuringFailedTransferAreNeverAppended(t *testing.T) {
+	tests := map[string]struct {
+		size     int
+		attempts bool
+	}{
+		"small attempts":           {size: 1, attempts: true},
+		"large attempts":           {size: largeEntry, attempts: true},
+		"small ordinary proposals": {size: 1},
+		"large ordinary proposals": {size: largeEntry},
+	}
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				l := newTestLeader(t, 3, true, successor)
+				l.node = Pace(l.node, func() time.Duration { return 0 })
+				last := l.lastIndex()
+				data := make([]byte, test.size)
+				var term uint64
+				if test.attempts {
+					term = l.node.Status().GetTerm()
+				}
+
+				// The leader's own write is held, which must not keep the others waiting.
+				l.node.TransferLeadership(t.Context(), 1, successor)
+				go func() { _ = l.node.Propose(t.Context(), data) }()
+				l.run(0)
+				l.forward(term, slices.Repeat([][]byte{data}, 2*testElectionTicks*entriesPerReady)...)
+
+				l.run(2 * testElectionTimeout)
+				if got := l.lastIndex() - last; got != 1 {
+					t.Errorf("%d writes were appended, want only the leader's own", got)
+				}
+			})
+		})
+	}
+}
+
+func TestOwnAttemptIsAppendedAfterFailedTransfer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		l := newTestLeader(t, 3, true, successor)
+		last := l.lastIndex()
+		attempt := &raftpb.Message{
+			Type:    raftpb.MsgProp.Enum(),
+			From:    new(uint64(1)),
+			To:      new(uint64(1)),
+			Term:    l.node.Status().Term,
+			Entries: []*raftpb.Entry{{Data: []byte("write")}},
+		}
+
+		l.node.TransferLeadership(t.Context(), 1, successor)
+		go func() { _ = l.node.Step(t.Context(), attempt) }()
+		l.run(2 * testElectionTimeout)
+		if l.lastIndex() != last+1 {
+			t.Error("the attempt was not appended")
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"sync"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/etcd/peek"
@@ -88,6 +89,21 @@ func (l *Ledger) Add(ctx context.Context, e *raftpb.Entry, leader uint64) {
 		l.sweepAt = max(minSweep, 2*len(l.records))
 	}
 	l.records[id] = r
+}
+
+// Abandoned reports whether e belongs to a request of the member self, which owns l, that no longer waits for it.
+// Another member's entry, which a former leader passes on, is never abandoned.
+func (l *Ledger) Abandoned(self types.ID, e *raftpb.Entry) bool {
+	// The ID of a request begins with the last 16 bits of its member's ID.
+	id := peek.ProposalID(e)
+	if id == 0 || uint16(id>>48) != uint16(self) {
+		return false
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r, ok := l.records[id]
+	return !ok || r.request.Err() != nil
 }
 
 // Compare returns the committed entries that differ from the proposal with the same ID. Only the first

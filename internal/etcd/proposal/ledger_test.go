@@ -4,8 +4,10 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/pkg/v3/idutil"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
@@ -102,5 +104,34 @@ func BenchmarkLedger(b *testing.B) {
 	for b.Loop() {
 		l.Add(b.Context(), committed[0], 1)
 		l.Compare(committed)
+	}
+}
+
+func TestOnlyOwnRequestsThatHaveEndedAreAbandoned(t *testing.T) {
+	const self = 0xabcd1234
+	own := idutil.NewGenerator(0x1234, time.Now())
+	foreign := idutil.NewGenerator(0x1235, time.Now())
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	tests := map[string]struct {
+		id      uint64
+		request context.Context // nil if the ledger has no record
+		want    bool
+	}{
+		"waiting":           {id: own.Next(), request: t.Context()},
+		"canceled":          {id: own.Next(), request: ended, want: true},
+		"swept":             {id: own.Next(), want: true},
+		"of another member": {id: foreign.Next()},
+	}
+	for name, test := range tests {
+		var l Ledger
+		entry := putEntry(test.id, "v")
+		if test.request != nil {
+			l.Add(test.request, entry, 2)
+		}
+		if got := l.Abandoned(self, entry); got != test.want {
+			t.Errorf("%s: Abandoned = %t, want %t", name, got, test.want)
+		}
 	}
 }

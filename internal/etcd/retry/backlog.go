@@ -69,9 +69,22 @@ type target struct {
 	repeated uint64 // the number of its writes that were repeated; guarded by Backlog.mu
 }
 
-// IsRefusedWrite reports whether err is etcd's refusal of req because of its backlog, and req is a write
+// Intercept returns an interceptor that serves each call through inner. If etcd refuses a write because of its
+// backlog, and retries are enabled on tr, the write may be served a second time. After any other error the write
+// may have been proposed, and a repetition could apply it twice.
+func (b *Backlog) Intercept(tr Transport, inner grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
+	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+		resp, err := inner(ctx, req, info, handler)
+		if !isRefusedWrite(req, err) || !tr.RetriesEnabled() {
+			return resp, err
+		}
+		return inner(ctx, req, info, b.repeat(handler))
+	}
+}
+
+// isRefusedWrite reports whether err is etcd's refusal of req because of its backlog, and req is a write
 // with a single proposal.
-func IsRefusedWrite(req any, err error) bool {
+func isRefusedWrite(req any, err error) bool {
 	// etcd returns the client's form of this error, unlike that of all others.
 	if !errors.Is(err, rpctypes.ErrTooManyRequests) {
 		return false
@@ -84,9 +97,9 @@ func IsRefusedWrite(req any, err error) bool {
 	return false
 }
 
-// Repeat returns a handler for a write for which IsRefusedWrite is true. The handler waits for the backlog
+// repeat returns a handler for a write for which isRefusedWrite is true. The handler waits for the backlog
 // and calls next, or returns etcd's refusal.
-func (b *Backlog) Repeat(next grpc.UnaryHandler) grpc.UnaryHandler {
+func (b *Backlog) repeat(next grpc.UnaryHandler) grpc.UnaryHandler {
 	return func(ctx context.Context, req any) (any, error) {
 		ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 		defer cancel()

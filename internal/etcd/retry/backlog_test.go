@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/pkg/v3/wait"
@@ -59,7 +61,7 @@ type outcome struct {
 func (s *busyServer) repeat(ctx context.Context, t *testing.T, size int) outcome {
 	began := time.Now()
 	repeated := false
-	handler := s.backlog.Repeat(func(ctx context.Context, _ any) (any, error) {
+	handler := s.backlog.repeat(func(ctx context.Context, _ any) (any, error) {
 		repeated = true
 		if deadline, ok := ctx.Deadline(); !ok || deadline.Sub(began) > requestTimeout {
 			t.Errorf("the repetition may last until %v, which is beyond the request timeout", deadline)
@@ -195,22 +197,43 @@ func TestRepeatedWritesAreBounded(t *testing.T) {
 	}
 }
 
-func TestOnlyWritesThatWereNeverProposedCountAsRefused(t *testing.T) {
+func TestOnlyWritesThatWereNeverProposedAreRepeated(t *testing.T) {
 	tests := []struct {
-		name string
-		req  any
-		err  error
-		want bool
+		name     string
+		req      any
+		err      error
+		disabled bool
+		want     bool
 	}{
 		{name: "refused put", req: &pb.PutRequest{}, err: rpctypes.ErrTooManyRequests, want: true},
 		{name: "refused revocation", req: &pb.LeaseRevokeRequest{}, err: rpctypes.ErrTooManyRequests, want: true},
+		{name: "refused put without retries", req: &pb.PutRequest{}, err: rpctypes.ErrTooManyRequests, disabled: true},
 		{name: "successful put", req: &pb.PutRequest{}},
 		{name: "put that timed out", req: &pb.PutRequest{}, err: rpctypes.ErrGRPCTimeout},
 		{name: "login, which may propose twice", req: &pb.AuthenticateRequest{}, err: rpctypes.ErrTooManyRequests},
 	}
 	for _, test := range tests {
-		if got := IsRefusedWrite(test.req, test.err); got != test.want {
-			t.Errorf("%s: IsRefusedWrite = %t, want %t", test.name, got, test.want)
-		}
+		bubble.Test(t, func(t *testing.T) {
+			s := newBusyServer()
+			s.apply(s.CommittedIndex())
+			inner := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+				return next(ctx, req)
+			}
+			serve := s.backlog.Intercept(&fakeRetrier{on: !test.disabled}, inner)
+
+			calls := 0
+			_, err := serve(t.Context(), test.req, nil, func(context.Context, any) (any, error) {
+				calls++
+				return nil, test.err
+			})
+
+			wantCalls := 1
+			if test.want {
+				wantCalls = 2
+			}
+			if calls != wantCalls || !errors.Is(err, test.err) {
+				t.Errorf("%s: %d calls returned %v, want %d and %v", test.name, calls, err, wantCalls, test.err)
+			}
+		})
 	}
 }
