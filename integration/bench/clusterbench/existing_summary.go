@@ -200,7 +200,7 @@ func (s *Summary) conclusion() (answer, reasons string) {
 	after := s.electionsAfter
 	hasHigherRate := float64(after.Events)*before.Seconds > float64(before.Events)*after.Seconds
 	hasMoreElections := hasHigherRate && after.Events > before.Events
-	const harm = " Each one delays requests and restarts the TTLs of all leases."
+	const harm = " Each one delays requests and can slow down failover for 15 minutes."
 	const remedy = " If short pauses of the hosts cause them, give all members of etcd-dv --dv-suspect-after=1s, " +
 		"which also makes some outages longer, and measure into a new file."
 

@@ -47,8 +47,8 @@ func (m *Monitor) TransferCause() Symptoms {
 	case !m.allRetry():
 		return 0
 	case m.defragRuns && m.cfg.Refuses:
-		// A transfer restarts the TTL of all leases, so a periodic defragmentation can keep abandoned ones
-		// alive forever. The operator accepts that cost by enabling draining.
+		// A periodic defragmentation would keep changing the leader. The operator accepts that cost by
+		// enabling draining.
 		return Defragmenting
 	case m.tooSlowToLead.on:
 		return DiskSlow

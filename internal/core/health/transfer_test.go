@@ -9,7 +9,7 @@ import (
 
 func refuseClients(cfg *Config) { cfg.Refuses = true }
 
-// Each transfer would restart the TTL of all leases. The defragmentation also stops the apply loop and
+// A routine job must not change the leader. The defragmentation also stops the apply loop and
 // saturates the disk, which must not cause a transfer either.
 func TestRollingDefragmentationCausesNoTransferWithoutDraining(t *testing.T) {
 	for _, syncTime := range []time.Duration{2 * ms, 300 * ms, 900 * ms} {
