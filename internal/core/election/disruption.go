@@ -202,7 +202,8 @@ func (g *disruptionGuard) trustsClaim(p *peer) bool {
 	// While the leader is healthy, a claim must come from the leader or name the target of its
 	// transfer. Any other campaign must first reach a raft node, whose member then reports the new
 	// term.
-	return p.id == g.leader.claim.member || c.member == g.leader.transferee() || !g.detector.leaderHealthy()
+	namesTransferee := c.member != 0 && c.member == g.leader.transferee()
+	return p.id == g.leader.claim.member || namesTransferee || !g.detector.leaderHealthy()
 }
 
 // admitTerm reports whether the term of m may reach raft. If it may, and if it is higher than any

@@ -294,3 +294,15 @@ func TestBurstOfDiscardedResponsesIsReportedOnce(t *testing.T) {
 		t.Errorf("100 discarded responses caused %d events, want 1", told)
 	}
 }
+
+func TestRowWithHigherTermAndNoClaimantLeavesHealthyLeaderInPlace(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	b.arbiters[2].Sent(b.now, []*raftpb.Message{msg(raftpb.MsgAppResp, 3, 1, 6)})
+	b.advance(10 * ms)
+
+	for _, a := range b.arbiters[:2] {
+		if got, want := a.leader.claim, leaderClaim(5, 1); got != want {
+			t.Errorf("member %s has the claim %v, want %v", a.cfg.Self, got, want)
+		}
+	}
+}
