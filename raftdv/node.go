@@ -347,7 +347,8 @@ func (n *Node) Tick() {}
 func (n *Node) Campaign(ctx context.Context) error { return n.raft.Campaign(ctx) }
 
 // TransferLeadership asks the leader lead to hand over to transferee, as
-// raft.Node.TransferLeadership does.
+// raft.Node.TransferLeadership does. Any member may ask, and nothing limits how often, so a faulty
+// member can cause any number of elections this way.
 func (n *Node) TransferLeadership(ctx context.Context, lead, transferee uint64) {
 	n.raft.TransferLeadership(ctx, lead, transferee)
 }

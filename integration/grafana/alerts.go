@@ -83,10 +83,10 @@ var otherAlerts = []alert{
 		description: "member {{ $labels.local }} ({{ $labels.instance }}) cannot open new connections to member {{ $labels.peer }}, or could not after a restart.",
 	},
 	{
-		name: "raftdvMemberDisruptive", severity: "warning", lasts: "1m",
-		expr:        `sum by (IDENTITY) (increase(raftdv_election_events_total{event="disruptive"}[1h])) > 0`,
-		summary:     "A member repeatedly starts elections.",
-		description: "a member repeatedly starts elections, and the other members ignore its campaigns.",
+		name: "raftdvMemberDisruptive", severity: "warning", lasts: "15s",
+		expr:        `max by (IDENTITY, peer) (raftdv_election_disruptive) == 1`,
+		summary:     "A member is suspected of causing elections.",
+		description: "member {{ $labels.peer }} is suspected of causing elections, and may be left out for minutes at a time.",
 	},
 	{
 		name:     "raftdvMessagesRefused",

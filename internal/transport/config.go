@@ -148,6 +148,9 @@ type Config struct {
 	ElectionTimeout time.Duration
 	PreVote         bool
 	CheckQuorum     bool
+	// DropTransferRequests drops the peers' requests for a leadership transfer, each of which would end the
+	// leader's term. Set it if the program asks for transfers only at the leader.
+	DropTransferRequests bool
 	// SuspectAfter is the minimum silence after which this member suspects the leader. It must be
 	// at least MinSuspectAfter. With a value of ElectionTimeout or more, a silent or stalled leader
 	// is detected only by raft's own timers. A leader whose process has exited is always replaced

@@ -223,9 +223,10 @@ var knownReasons = map[election.EventKind][]string{
 	election.EventSuspected: {
 		"silence", "closed", "deaf", "stalled", "nobody", "campaign", "lost", "removed", "denied",
 	},
-	election.EventNominated: {"own term", "raised term"},
-	election.EventFailed:    {"closed", "timeout", "restarted", "campaign"},
-	election.EventHeldBack:  {"election", "leader", "disruptive"},
+	election.EventNominated:  {"own term", "raised term"},
+	election.EventFailed:     {"closed", "timeout", "restarted", "campaign"},
+	election.EventHeldBack:   {"election", "leader", "disruptive"},
+	election.EventDisruptive: {"campaigns", "terms", "transfers"},
 	election.EventAbstained: {
 		"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted",
 		"backing off", "slow campaign", "slow disk", "term too far", "rolled back", "rollback check",

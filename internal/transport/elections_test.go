@@ -489,6 +489,20 @@ func TestPausedLeaderIsReplaced(t *testing.T) {
 	leaderOf(t, rafts)
 }
 
+func TestStockVoterLeavesElectionsOnIfFabricIsRequired(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		require := func(_ int, o *nodeOptions) { o.config.RequireFabric = true }
+		rafts := startRaftsWith(t, 3, ElectionsOn, require, 3)
+		leader := leaderOf(t, rafts[:2])
+		poll.Until(t, "the leader knows that member 3 is stock", leader.dv.peer(3).isStock)
+
+		leader.dv.membership.refresh()
+		if e := leader.dv.State().Elections; e.Mode != "on" || e.ModeReason != "" {
+			t.Errorf("the mode is %q for the reason %q, want on", e.Mode, e.ModeReason)
+		}
+	})
+}
+
 // Arbitrated elections are off while a voter runs unmodified rafthttp, and turn on once that member
 // is no longer a voter.
 func TestUnmodifiedEtcdVoterDisablesElectionStateMachine(t *testing.T) {

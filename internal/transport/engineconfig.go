@@ -62,6 +62,10 @@ func (t *Transport) engineConfig() engine.Config {
 	cfg := t.cfg.EngineOptions().Config(process)
 	cfg.OrderProposals = t.cfg.OrderProposals
 	cfg.Fallback = t.cfg.SendByProgram != nil
+	cfg.DropTransferRequests = t.cfg.DropTransferRequests
+	if cfg.Elections != nil {
+		cfg.Elections.Uniform = t.excludesStock()
+	}
 	if t.cfg.skipWarmUp {
 		cfg.WarmUp = 0
 	}

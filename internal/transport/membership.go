@@ -133,21 +133,41 @@ func (s *membership) refresh() {
 	s.orderer.configure(&m)
 	network := s.driver.measureNetwork()
 
+	// A faulty voter could otherwise turn the arbiter off by claiming to be stock. Leader confirmation must
+	// still allow for that claim being true.
+	if s.excludesStock() && s.knowsVoters(&m) {
+		stock = ""
+	}
+	arbitrated := m
+	arbitrated.Stock = stock != ""
+
 	var log func()
 	s.driver.input(func(e *engine.Engine, now endpoint.Instant) {
 		s.driver.network = network
 		s.health.labels = members.Labels
-		s.applyMembers(e, now, m)
+		e.Configured(now, m) // The applied index advances even while the members stay the same.
+		s.applyMembers(e, now, arbitrated)
 		tooFast := s.applyMode(e, now)
 		log = s.explain(cmp.Or(tooFast, netstatus.ErrorText(s.refused), stock))
 	})
 	log()
 }
 
-// applyMembers passes a configuration to the engine. The caller must hold driver.mu.
+// excludesStock reports whether the operator has declared that no member runs stock etcd.
+func (e *env) excludesStock() bool {
+	return e.hasFallback && e.cfg.RequireFabric
+}
+
+// knowsVoters reports whether there are voters, and all of them but this member are peers.
+func (s *membership) knowsVoters(m *election.Members) bool {
+	isUnknown := func(id fabric.MemberID) bool {
+		return id != s.self() && s.peers.get(types.ID(id)) == nil
+	}
+	return len(m.Voters) > 0 && !slices.ContainsFunc(slices.Concat(m.Voters, m.Outgoing), isUnknown)
+}
+
+// applyMembers passes a changed configuration to the arbiter. The caller must hold driver.mu.
 func (s *membership) applyMembers(e *engine.Engine, now endpoint.Instant, m election.Members) {
-	// The applied index advances even while the members stay the same.
-	e.Configured(now, m)
 	if sameMembers(&m, &s.members) {
 		return
 	}
@@ -281,6 +301,7 @@ func describeSuspicions(peers []status.Peer, a *election.State) {
 				peers[i].Suspected = p.Suspected
 				peers[i].SuspectAfter = milliseconds(p.SuspectAfter)
 			}
+			peers[i].Disruptive = p.Disruptive
 			peers[i].ElectionMode = p.Mode.String()
 		}
 	}

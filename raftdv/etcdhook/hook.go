@@ -107,6 +107,8 @@ func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.
 		CheckQuorum:     true, // etcd always enables it.
 		Members:         membersOf(server),
 
+		DropTransferRequests: true, // Only the leader serves MoveLeader.
+
 		Audit:            o.Audit,
 		StrictAudit:      o.Strict,
 		Log:              server.DVLog(),

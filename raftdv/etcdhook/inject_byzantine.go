@@ -53,6 +53,7 @@ func injectFaults(t Transport, self types.ID) Transport {
 		return bytes.ReplaceAll(b, []byte(byzantine.Original), []byte(byzantine.Forged))
 	}
 	l := &byzantineTransport{Transport: t, liar: byzantine.New(attack, fabric.MemberID(self), forge)}
+	l.liar.Interval, _ = time.ParseDuration(os.Getenv(byzantine.IntervalEnv)) // The variable is optional.
 	switch t := t.(type) {
 	case *compat.Transport:
 		l.raft = t.Raft

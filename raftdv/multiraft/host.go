@@ -517,7 +517,8 @@ func (h *Host) ApplyConfChange(id GroupID, cc raftpb.ConfChangeI) (cs *raftpb.Co
 
 // TransferLeadership asks a group's leader to hand over to the voter on the host to. It does not wait
 // for the result, and the request is not retried. Config.BalanceLeaders leaves the new leader in place
-// until the next election, unless its disk is slow.
+// until the next election, unless its disk is slow. Any host may ask, and nothing limits how often, so a
+// faulty host can cause any number of elections this way.
 func (h *Host) TransferLeadership(id GroupID, to fabric.MemberID) error {
 	return h.do(func(c *core.Core, now time.Duration) error {
 		return c.TransferLeadership(now, core.ID(id), to)

@@ -131,19 +131,17 @@ func (e *ElectionEvent) text(peer fabric.MemberID) string {
 		return fmt.Sprintf("no candidate campaigned after %s was suspected of having failed; "+
 			"leaving the election to raft's timers for a while", who)
 	case election.EventRefusedTerm.String():
-		return fmt.Sprintf("ignoring the election state that %s broadcast, "+
+		return fmt.Sprintf("ignoring a message or the election state from %s, "+
 			"because its term %d is implausibly high", who, e.Term)
 	case election.EventLate.String():
 		return fmt.Sprintf("the local timer fired %.1f ms late; that time does not count as silence of peers",
 			e.Duration)
 	case election.EventDisruptive.String():
-		if e.Duration > 0 {
-			return fmt.Sprintf("%s has forced an election for term %d although nobody asked it to campaign; "+
-				"leaving it out for up to %.0f s unless the cluster needs it: check its log and restart it",
-				who, e.Term, e.Duration/1000)
-		}
-		return fmt.Sprintf("%s keeps campaigning although no majority chose it as the candidate "+
-			"(now for term %d); ignoring its campaigns until it stops: check its log and restart it", who, e.Term)
+		return fmt.Sprintf("%s is suspected of causing elections%s; check its log, and remove it if that continues",
+			who, why(election.EventDisruptive))
+	case election.EventCharged.String():
+		return fmt.Sprintf("the higher term of %s has deposed the healthy leader of term %d; "+
+			"that may happen again in %.0f s at the earliest", who, e.Term, e.Duration/1000)
 	case election.EventRefused.String():
 		return fmt.Sprintf("dropped a response from %s with term %d, "+
 			"because it would depose a healthy leader or its sender is disruptive", who, e.Term)

@@ -89,6 +89,10 @@ type Peer struct {
 	Relay fabric.MemberID `json:"relay,omitempty"`
 	// RelayError explains why the last attempt to use a relay failed.
 	RelayError string `json:"relay_error,omitempty"`
+	// Disruptive says why this member has suspected the peer of causing elections in the last ten minutes:
+	// "campaigns" if it campaigns too often, "terms" if it keeps deposing healthy leaders, or "transfers" if
+	// it keeps asking for leadership transfers.
+	Disruptive string `json:"disruptive,omitempty"`
 	// ElectionMode is the election mode that the peer announces.
 	ElectionMode string `json:"election_mode,omitempty"`
 	Links        []Link `json:"links"`

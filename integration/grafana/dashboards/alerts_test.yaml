@@ -120,13 +120,14 @@ tests:
   - name: a disruptive member fires the alert, and ordinary elections do not
     interval: 1m
     input_series:
-      - {series: 'raftdv_election_events_total{job="etcd", instance="a", local="a", event="disruptive"}', values: 0x4 1x70}
-      - {series: 'raftdv_election_events_total{job="etcd", instance="b", local="b", event="disruptive"}', values: 0x4 1x70}
+      - {series: 'raftdv_election_disruptive{job="etcd", instance="a", local="a", peer="b"}', values: 0x20}
+      - {series: 'raftdv_election_disruptive{job="etcd", instance="a", local="a", peer="c"}', values: 0x4 1x9 0x5}
+      - {series: 'raftdv_election_disruptive{job="etcd", instance="b", local="b", peer="c"}', values: 0x4 1x9 0x5}
       - {series: 'raftdv_election_events_total{job="healthy", instance="a", local="a", event="elected"}', values: 0+1x75}
     promql_expr_test:
       - {eval_time: 5m, expr: *firing}
-      - {eval_time: 6m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberDisruptive", job="etcd"}'}]}
-      - {eval_time: 66m, expr: *firing}
+      - {eval_time: 6m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvMemberDisruptive", job="etcd", peer="c"}'}]}
+      - {eval_time: 16m, expr: *firing}
 
   - name: continuous rejections fire the alert, and overload and restarts do not
     interval: 1m

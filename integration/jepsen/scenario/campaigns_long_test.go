@@ -5,6 +5,7 @@ package scenario
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"os"
 	"syscall"
 	"testing"
@@ -24,7 +25,7 @@ const (
 	attackPutInterval = 50 * time.Millisecond
 )
 
-// A campaignAttack is a cluster whose first member forces a campaign whenever it is a follower.
+// A campaignAttack is a cluster whose first member keeps trying to cause elections.
 type campaignAttack struct {
 	t       *testing.T
 	cluster *cluster.Cluster
@@ -32,14 +33,14 @@ type campaignAttack struct {
 	before  int // elections before the attack
 }
 
-func startCampaignAttack(t *testing.T, size int, args ...string) *campaignAttack {
+func startCampaignAttack(t *testing.T, attack string, interval time.Duration, size int, args ...string) *campaignAttack {
 	attacker := build(t, cluster.Byzantine)
 	c, err := cluster.New(t.Context(), cluster.Config{
 		Binary:  build(t, cluster.EtcdDV),
 		Size:    size,
 		PeerTLS: true,
 		Args:    args,
-		Env:     map[string]string{byzantine.Env: "endless-campaigns"},
+		Env:     map[string]string{byzantine.Env: attack, byzantine.IntervalEnv: interval.String()},
 		Placement: func(i int, _ string) (p cluster.Placement, _ error) {
 			if i == 0 {
 				p.Binary = attacker
@@ -91,6 +92,57 @@ func (a *campaignAttack) elections() int {
 	return a.countInLogs("became leader at term") - a.before
 }
 
+func (a *campaignAttack) attacker() *cluster.Member { return a.cluster.Members()[0] }
+
+// attackerLeads reports whether the attacker has been elected, after which it cannot force campaigns.
+func (a *campaignAttack) attackerLeads() bool {
+	leader, err := a.cluster.Leader(a.t.Context())
+	must(a.t, err)
+	return leader == a.attacker()
+}
+
+func (a *campaignAttack) isReported(m *cluster.Member) bool {
+	return a.countInLogs(fmt.Sprintf("%x is suspected of causing elections", m.ID())) > 0
+}
+
+// The clusters are almost idle, so the flag -parallel may well exceed the number of CPUs.
+func TestFiveMinutesOfDisruptionCauseFewElections(t *testing.T) {
+	for size, limit := range map[int]int{3: 10, 5: 20} {
+		for _, way := range []string{"campaigns", "returns", "claims", "transfers", "mix"} {
+			for _, interval := range []time.Duration{200 * time.Millisecond, 2500 * time.Millisecond} {
+				t.Run(fmt.Sprintf("%d/%s/%v", size, way, interval), func(t *testing.T) {
+					t.Parallel()
+
+					// The threshold keeps the other clusters' load from causing elections.
+					a := startCampaignAttack(t, "endless-"+way, interval, size, "--dv-suspect-after=500ms")
+					a.checkDisruption(limit)
+				})
+			}
+		}
+	}
+}
+
+// checkDisruption checks that only the attacker is reported, and that it causes at most limit elections.
+func (a *campaignAttack) checkDisruption(limit int) {
+	a.write(time.Minute)
+	if !a.isReported(a.attacker()) && !a.attackerLeads() {
+		a.t.Error("no member has reported the attacker within a minute")
+	}
+
+	a.write(campaignAttackTime - time.Minute)
+	elections := a.elections()
+	a.t.Logf("%d elections", elections)
+	if elections > limit {
+		a.t.Errorf("%d elections, want at most %d", elections, limit)
+	}
+
+	for _, m := range a.honest {
+		if a.isReported(m) {
+			a.t.Errorf("the honest member %x was reported", m.ID())
+		}
+	}
+}
+
 // This test needs an idle machine, on which no leader is replaced for other reasons.
 func TestFiveMinutesOfForcedCampaignsCauseAtMostFiveElections(t *testing.T) {
 	for name, tt := range map[string]struct {
@@ -102,30 +154,30 @@ func TestFiveMinutesOfForcedCampaignsCauseAtMostFiveElections(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			a := startCampaignAttack(t, tt.size, tt.args...)
+			a := startCampaignAttack(t, "endless-campaigns", byzantine.SendInterval, tt.size, tt.args...)
 
 			slowest := a.write(campaignAttackTime)
 			elections := a.elections()
 			t.Logf("%d elections; the slowest put took %v", elections, slowest)
 
-			// The end of a penalty always costs an election, so a count of 0 would be wrong.
+			// The first campaign always costs an election, so a count of 0 would be wrong.
 			if elections < 1 || elections > maxAttackElections {
 				t.Errorf("%d elections, want 1 to %d", elections, maxAttackElections)
 			}
-			if a.countInLogs("has forced an election") == 0 {
+			if !a.isReported(a.attacker()) && !a.attackerLeads() {
 				t.Error("no member has reported the attacker")
 			}
 		})
 	}
 }
 
-// The penalty outlasts poll.Timeout, so the last put succeeds only if the penalty is suspended.
-func TestClusterReplacesCrashedLeaderWithPenalizedMembersVote(t *testing.T) {
-	a := startCampaignAttack(t, 3)
-	poll.Until(t, "the attacker is penalized", func() bool {
-		a.write(attackPutInterval)
-		return a.countInLogs("leaving it out for up to 240 s") > 0
-	})
+// The wait outlasts poll.Timeout, so the last put succeeds only if the budget is suspended.
+func TestClusterReplacesCrashedLeaderWithVoteOfMemberThatIsLeftOut(t *testing.T) {
+	a := startCampaignAttack(t, "endless-campaigns", byzantine.SendInterval, 3)
+	a.write(90 * time.Second)
+	if a.countInLogs("again in 240 s") == 0 {
+		t.Fatal("the attacker has not reached the longest wait")
+	}
 
 	leader, err := a.cluster.Leader(t.Context())
 	must(t, err)

@@ -38,8 +38,8 @@ type Arbiter struct {
 	detector   *detector        // whether the claimant has failed
 	prober     *prober          // whether the leader must send frequent heartbeats
 	abstention *abstention      // whether this member may endorse
+	budget     *budget          // which peers have ended the terms of healthy leaders
 	endorser   *endorser        // its endorsement, and its own nomination
-	penalizer  *penalizer       // which peers have forced campaigns
 	guard      *disruptionGuard // which peers campaign too often
 	contest    *contest         // the beginning and end of an election, and the fence
 
@@ -74,22 +74,16 @@ func New(cfg Config, now time.Duration) (*Arbiter, error) {
 	a.detector = &detector{facts: f, disk: a.disk}
 	a.prober = &prober{facts: f, requests: a.requests, detector: a.detector}
 	a.abstention = &abstention{facts: f, detector: a.detector}
+	a.budget = &budget{facts: f, detector: a.detector, workedAt: now}
 	a.endorser = &endorser{
 		facts:      f,
 		disk:       a.disk,
 		pledge:     a.pledge,
 		preVotes:   a.preVotes,
 		abstention: a.abstention,
-		chooser:    chooser{facts: f, detector: a.detector, abstention: a.abstention},
+		chooser:    chooser{facts: f, detector: a.detector, abstention: a.abstention, budget: a.budget},
 	}
-	a.penalizer = &penalizer{
-		facts:      f,
-		detector:   a.detector,
-		abstention: a.abstention,
-		endorser:   a.endorser,
-		workedAt:   now,
-	}
-	a.guard = &disruptionGuard{facts: f, detector: a.detector, penalizer: a.penalizer}
+	a.guard = &disruptionGuard{facts: f, detector: a.detector, endorser: a.endorser, budget: a.budget}
 	a.contest = &contest{
 		facts:      f,
 		pledge:     a.pledge,
@@ -106,6 +100,7 @@ func New(cfg Config, now time.Duration) (*Arbiter, error) {
 		detector:   a.detector,
 		abstention: a.abstention,
 		endorser:   a.endorser,
+		budget:     a.budget,
 		guard:      a.guard,
 		contest:    a.contest,
 	}
@@ -125,11 +120,14 @@ func (a *Arbiter) step() {
 			a.roster.suspectSilent()
 			a.prober.update()
 			a.detector.update()
-			a.penalizer.update()
+			a.budget.update()
 			a.abstention.noteSlowCampaign()
 			a.contest.updateFence()
 			a.endorser.closeAttempt()
 			a.contest.endorse()
+			if a.endorser.binding {
+				a.leader.invite(a.endorser.last.term + 1)
+			}
 			a.endorser.nominate()
 			a.handOver.update()
 		}
@@ -311,7 +309,6 @@ func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 		a.preVotes.note(m)
 	}
 	if m.GetType() == raftpb.MsgVote && sender != nil {
-		a.penalizer.noteVoteRequest(sender, m)
 		a.guard.noteCampaign(sender, m.GetTerm())
 	}
 
@@ -329,6 +326,21 @@ func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 		}
 	}
 	return verdict
+}
+
+// DroppedTransferRequest records that the caller has dropped a MsgTransferLeader from a peer. The caller
+// must know that peer from its link, because the message's field From names the successor.
+func (a *Arbiter) DroppedTransferRequest(now time.Duration, from fabric.MemberID) {
+	a.setNow(now)
+	if p := a.roster.peer(from); p != nil {
+		a.guard.noteTransferRequest(p)
+	}
+}
+
+// DroppedTerm records that the caller has dropped a message with a term that no cluster can have reached.
+func (a *Arbiter) DroppedTerm(now time.Duration, from fabric.MemberID, term uint64) {
+	a.setNow(now)
+	a.guard.reportImplausible(from, term)
 }
 
 // observeDelivered updates the arbiter's model of raft from a message that is being passed to raft.
@@ -363,7 +375,6 @@ func (a *Arbiter) observeDelivered(m *raftpb.Message) {
 		}
 
 	case raftpb.MsgTimeoutNow:
-		a.raft.toldToCampaign(term)
 		if term >= a.raft.term && a.raft.role != roleLeader {
 			// Raft will now vote for itself, however long its disk takes.
 			a.pledge.give(a.cfg.Self)
@@ -483,6 +494,8 @@ func (a *Arbiter) observeSent(m *raftpb.Message) {
 		// A grant carries the candidate's next term, and does not reveal raft's own.
 		if m.GetReject() {
 			a.raiseTerm(term)
+		} else {
+			a.leader.invite(term)
 		}
 		a.pledge.responseSent(m)
 
@@ -497,6 +510,7 @@ func (a *Arbiter) observeSent(m *raftpb.Message) {
 	case raftpb.MsgTimeoutNow:
 		a.raiseTerm(term)
 		a.leader.beginTransfer(to)
+		a.leader.invite(term + 1)
 
 	case raftpb.MsgProp, raftpb.MsgReadIndex:
 		a.requests.sent(m)
@@ -584,7 +598,7 @@ func (a *Arbiter) adoptClaim(c claim) {
 	a.detector.claimAdopted()
 	a.abstention.claimAdopted(c)
 	a.endorser.claimAdopted(c)
-	a.penalizer.claimAdopted(c)
+	a.budget.claimAdopted(c)
 	a.guard.claimAdopted(c)
 	a.contest.claimAdopted(c)
 	a.scaler.claimAdopted(c)
@@ -637,7 +651,6 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	// These steps need the previous row.
 	restarted := row.Incarnation != p.incarnation
 	if restarted {
-		a.penalizer.peerRestarted(p)
 		a.guard.noteRestart(p)
 		a.abstention.peerRestarted()
 		a.endorser.peerRestarted(p)
@@ -651,7 +664,7 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	a.roster.installRow(p, row)
 	a.scaler.follow(p)
 
-	a.penalizer.noteRow(p)
+	a.budget.noteRow(p)
 	c := p.row.claim
 	if c.member == p.id && c.kind == claimCampaign {
 		a.guard.noteCampaign(p, c.term)
@@ -660,10 +673,6 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 		a.leader.expectSuccessor(p.row.transfer)
 	}
 	if c.above(a.leader.claim) && a.guard.trustsClaim(p) {
-		// A peer may falsely name this member as a candidate, and this member's row will repeat that.
-		if c.member == a.cfg.Self {
-			a.raft.explain(c.term)
-		}
 		a.adoptClaim(c)
 	}
 }

@@ -132,6 +132,9 @@ type Config struct {
 	// neither, such campaigns are only delayed.
 	PreVote     bool
 	CheckQuorum bool
+	// Uniform declares that all members have this member's setting of PreVote. A peer then cannot exempt
+	// itself from the limit on ending terms by announcing that it has no pre-vote.
+	Uniform bool
 }
 
 func (c Config) withDefaults() Config {

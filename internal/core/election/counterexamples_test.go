@@ -216,6 +216,7 @@ func TestCandidateSupportsNoOtherMemberWhileItCampaigns(t *testing.T) {
 func TestOldLeaderMessageIsHeldWhileAppendIsPending(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[2]
+	a.Sent(b.now, []*raftpb.Message{msg(raftpb.MsgVoteResp, 3, 2, 6)})
 	if v := a.Receive(b.now, appendMsg(2, 3, 6, 5, 20, 6)); v != Pass {
 		t.Fatal(v)
 	}
@@ -236,6 +237,7 @@ func TestOldLeaderMessageIsHeldWhileAppendIsPending(t *testing.T) {
 func TestVoteRequestForOldTermIsDiscarded(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[2]
+	a.Sent(b.now, []*raftpb.Message{msg(raftpb.MsgVoteResp, 3, 2, 8)})
 	a.Receive(b.now, msg(raftpb.MsgHeartbeat, 2, 3, 8))
 	if v := a.Receive(b.now, msg(raftpb.MsgVote, 1, 3, 7)); v != Discard {
 		t.Errorf("verdict for a vote request of an old term = %v, want Discard", v)

@@ -17,7 +17,7 @@ import (
 // Raft waits for an election timeout between two campaigns, and an arbiter starts one only with the
 // endorsements of a majority. A member that campaigns sooner without them is therefore
 // disruptive. The arbiter drops its campaigns, and its responses that carry a higher term, until it
-// has stopped for one Backoff. The same applies while a member serves a penalty; see penalty.go.
+// has stopped for one Backoff. Slower disruptions are limited in budget.go.
 
 const (
 	// A member is disruptive if it campaigns maxCampaigns times within campaignWindow ×
@@ -26,7 +26,7 @@ const (
 	maxCampaigns   = 5
 	campaignWindow = 3.9
 	// After a member's higher term has deposed a healthy leader, it may not do so again for a pause
-	// that doubles each time. maxDeposals bounds the number of doublings.
+	// that doubles each time, even if it is not charged. maxDeposals bounds the number of doublings.
 	maxDeposals = 4
 	// maxRaises bounds how often per Config.Backoff a peer's responses may raise the local raft's
 	// term above the highest term that any member has announced.
@@ -37,8 +37,11 @@ const (
 // the field disruption of each peer.
 type disruptionGuard struct {
 	facts
-	detector  *detector
-	penalizer *penalizer
+	detector *detector
+	endorser *endorser
+	budget   *budget
+
+	implausibleAt time.Duration // when EventRefusedTerm was last emitted, or 0
 }
 
 // disruption is the recent history of a peer's campaigns.
@@ -92,9 +95,7 @@ func (g *disruptionGuard) noteCampaign(p *peer, term uint64) {
 		return
 	}
 
-	if !g.exceedsRate(p) {
-		g.event(Event{Kind: EventDisruptive, Member: p.id, Term: term})
-	}
+	g.reportDisruptive(p, "campaigns")
 	d.tooSoonAt = g.now
 }
 
@@ -147,29 +148,25 @@ func (g *disruptionGuard) claimAdopted(c claim) {
 	}
 }
 
-// exceedsRate reports whether the peer has exceeded the limit on its campaign rate within the last
-// Config.Backoff.
-func (g *disruptionGuard) exceedsRate(p *peer) bool {
-	return g.within(g.cfg.Backoff, p.disruption.tooSoonAt)
-}
-
-// isDisruptive reports whether the peer's higher terms are kept from raft.
+// isDisruptive reports whether the peer has exceeded the limit on its campaign rate within the last
+// Config.Backoff, so that its higher terms are kept from raft.
 //
-// Unlike a penalty, the rate limit applies even if the cluster needs the peer. Each of its campaigns
+// Unlike the budget, the rate limit applies even if the cluster needs the peer. Each of its campaigns
 // would reset raft's timers, so that no leader could be elected at all.
 func (g *disruptionGuard) isDisruptive(p *peer) bool {
-	return g.mode != Off && (g.exceedsRate(p) || g.penalizer.isPenalized(p))
+	return g.mode != Off && g.within(g.cfg.Backoff, p.disruption.tooSoonAt)
 }
 
 // isSolicited reports whether a member's campaign is justified by this member's endorsement or by a
 // leadership transfer, or has already become the claim.
 func (g *disruptionGuard) isSolicited(id fabric.MemberID, term uint64) bool {
-	return g.penalizer.isRequested(id) || g.leader.claim == campaignClaim(term, id)
+	return g.endorser.recentlyEndorsed(id) || g.leader.isSuccessor(id) || g.leader.claim == campaignClaim(term, id)
 }
 
 // isUnsolicited reports whether a campaign should be kept from raft as disruptive. That is so if
 // nothing justifies the campaign (see isSolicited) and it came too soon after the same member's previous
-// campaign, came during a penalty, or has been superseded by that member's campaign for a later term.
+// campaign, has been superseded by that member's campaign for a later term, or is an uninvited one by a
+// leader that should give way.
 func (g *disruptionGuard) isUnsolicited(id fabric.MemberID, term uint64) bool {
 	p := g.roster.peer(id)
 	if p == nil || g.mode == Off {
@@ -178,8 +175,9 @@ func (g *disruptionGuard) isUnsolicited(id fabric.MemberID, term uint64) bool {
 
 	superseded := term < p.disruption.lastTerm
 	tooSoon := term > p.disruption.acceptedTerm
-	refused := g.isDisruptive(p) && (tooSoon || g.penalizer.isPenalized(p))
-	return (superseded || refused) && !g.isSolicited(id, term)
+	refused := g.isDisruptive(p) && tooSoon
+	succeedsItself := g.budget.shouldGiveWay(p) && !g.leader.invited
+	return (superseded || refused || succeedsItself) && !g.isSolicited(id, term)
 }
 
 // trustsClaim reports whether the claim in the row of p may be adopted. It emits EventRefusedTerm
@@ -193,9 +191,11 @@ func (g *disruptionGuard) trustsClaim(p *peer) bool {
 		// Without its own raft's term, this member cannot tell whether the claim is plausible.
 		return false
 	case g.raft.isTooFar(c.term):
-		g.event(Event{Kind: EventRefusedTerm, Member: p.id, Term: c.term})
+		g.reportImplausible(p.id, c.term)
 		return false
 	case c.kind == claimCampaign && c.member == p.id && g.isUnsolicited(p.id, c.term):
+		return false
+	case c.isLeader(p.id) && g.budget.doubtsVictory(p.id, c.term):
 		return false
 	}
 
@@ -203,7 +203,13 @@ func (g *disruptionGuard) trustsClaim(p *peer) bool {
 	// transfer. Any other campaign must first reach a raft node, whose member then reports the new
 	// term.
 	namesTransferee := c.member != 0 && c.member == g.leader.transferee()
-	return p.id == g.leader.claim.member || namesTransferee || !g.detector.leaderHealthy()
+	if p.id == g.leader.claim.member || namesTransferee {
+		return true
+	}
+
+	// A member that has ended one term must not end the next while that is still being won.
+	interrupts := c.term > g.leader.claim.term && !g.detector.suspects && g.budget.distrusts(p)
+	return !interrupts && !g.detector.leaderHealthy()
 }
 
 // admitTerm reports whether the term of m may reach raft. If it may, and if it is higher than any
@@ -229,9 +235,18 @@ func (g *disruptionGuard) admitTerm(m *raftpb.Message) bool {
 	}
 
 	// The follower of a healthy leader learns of relevant terms from that leader.
-	leaderWorks := g.detector.trustsLeader() && g.detector.leaderHealthy()
+	protected := g.budget.protectsLeaderFrom(p)
+	leaderWorks := protected || (g.detector.trustsLeader() && g.detector.leaderHealthy())
 	if leaderWorks && g.raft.role == roleFollower {
 		return false
+	}
+
+	if protected && g.budget.mustWait(p) {
+		g.reportIfExhausted(p)
+		return false
+	}
+	if g.budget.isChargeable(m) {
+		return true // The filter holds the message, and charges its sender.
 	}
 
 	d := &p.disruption
@@ -260,6 +275,14 @@ func (g *disruptionGuard) admitTerm(m *raftpb.Message) bool {
 
 	d.termRaises++
 	return true
+}
+
+// reportImplausible emits EventRefusedTerm, at most once per Config.Backoff.
+func (g *disruptionGuard) reportImplausible(from fabric.MemberID, term uint64) {
+	if !g.within(g.cfg.Backoff, g.implausibleAt) {
+		g.implausibleAt = g.now
+		g.event(Event{Kind: EventRefusedTerm, Member: from, Term: term})
+	}
 }
 
 // reportRefused emits EventRefused for a dropped response, at most once per Config.Backoff for each

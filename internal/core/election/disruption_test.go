@@ -1,7 +1,6 @@
 package election
 
 import (
-	"math"
 	"testing"
 	"time"
 
@@ -19,7 +18,7 @@ type disruptiveMember struct {
 	duration         time.Duration
 	behind           bool // the attacker's log is behind when the attack begins
 	leaderCrashes    bool // the leader crashes when the attack begins
-	lies             bool // the attacker's row explains every campaign, so it is never penalized
+	lies             bool // the attacker's row denies having pre-vote, so it is never charged
 	unknownPositions bool // No member knows its log position, so raft's timers decide elections.
 	// attack performs one step of the attack. If it is nil, force is used.
 	attack func(w *world, bad *node, time int)
@@ -39,7 +38,8 @@ func (k *disruptiveMember) play(t *testing.T, seed uint64) (writes, of, leaders 
 	w.run(300*time.Millisecond, nil)
 	bad := w.nodes[k.voters-1]
 	if k.lies {
-		bad.arb.raft.explainedTerm = math.MaxUint64
+		bad.arb.cfg.PreVote = false
+		bad.arb.base.PreVote = false
 	}
 	with := k.attack
 	if with == nil {
@@ -248,7 +248,6 @@ func TestCampaignsArrivingTogetherAfterOutageAreNotRateLimited(t *testing.T) {
 		}
 		s := b.arbiters[2].publisher.last
 		s.claim = claim{9, 3, claimCampaign}
-		s.explainedTerm = 10 // The campaigns earn no penalty.
 		if err := a.Row(b.now, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1 << 40, Sections: s.append(nil)}); err != nil {
 			t.Fatal(err)
 		}

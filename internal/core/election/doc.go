@@ -21,6 +21,8 @@
 //     per attempt. When a majority endorses a member, that member's raft is told to campaign.
 //   - A member is pledged when its raft has voted, or may have voted, for a candidate. It endorses
 //     no other member until that campaign is over.
+//   - A member is charged when its higher term deposes a healthy leader. Its budget limits how often
+//     that can happen.
 //   - A leader is idle while no peer needs frequent heartbeats from it. A follower probes an idle
 //     leader, by asking for them, when a request is overdue.
 //
@@ -57,6 +59,6 @@
 //   - E3: No message is held for longer than Config.Hold, or Config.MaxHold on a slow network.
 //   - E4: A member gives at most one endorsement per attempt. After a restart it abstains until
 //     every attempt in which it may have endorsed is over.
-//   - E5: A member is penalized only after it has itself forced a campaign that its row does not
-//     explain, and only while the cluster works without it.
+//   - E5: The budget leaves a member out only while its term is ahead of the leader's, and only while
+//     the cluster works without it. A campaign that the leader has ordered is never charged.
 package election

@@ -308,7 +308,6 @@ func (e *endorser) nominate() {
 		e.rejectOwnPreVote()
 	}
 
-	e.raft.toldToCampaign(term)
 	self := uint64(e.cfg.Self)
 	e.output.Inject = &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &self, To: &self, Term: &term}
 }

@@ -58,10 +58,13 @@ const (
 	// EventAttemptTimeout reports that the timeout of an election attempt has changed to Took to
 	// match the network.
 	EventAttemptTimeout
-	// EventDisruptive reports that Member campaigns more often than raft would, without having been
-	// chosen by a majority. Its campaigns are dropped, and for Config.Backoff after each of them so
-	// are its responses with a higher term. If Took is not 0, Member has forced a campaign that nobody
-	// asked for, and both are dropped for up to that long.
+	// EventCharged reports that Member has ended Term, whose leader was healthy, and that it may not end
+	// another for Took.
+	EventCharged
+	// EventDisruptive reports that Member is suspected of causing elections. Reason is "campaigns" if it
+	// campaigns more often than raft would, "terms" if it has exhausted its allowance for ending the terms
+	// of healthy leaders, and "transfers" if it keeps asking for those. The event is emitted at most once
+	// per minute and member.
 	EventDisruptive
 	// EventRefused reports that a response from Member was dropped because it would have raised the
 	// local raft to Term. It is emitted at most once per Config.Backoff and member.
@@ -85,6 +88,7 @@ var eventNames = [...]string{
 	EventLate:           "late",
 	EventOverflow:       "overflow",
 	EventAttemptTimeout: "attempt-timeout",
+	EventCharged:        "charged",
 	EventDisruptive:     "disruptive",
 	EventRefused:        "refused",
 }

@@ -17,6 +17,7 @@ type filter struct {
 	detector   *detector
 	abstention *abstention
 	endorser   *endorser
+	budget     *budget
 	guard      *disruptionGuard
 	contest    *contest
 
@@ -44,6 +45,8 @@ const (
 	holdLeader                // campaign against a healthy leader
 	holdTerm                  // pre-vote grant for a term that other members have already reached
 	holdDisruptive            // campaign too soon after the same member's previous one
+	holdUnelected             // message from a leader whose election is in doubt
+	holdChargeable            // response whose term would depose this member although it is a healthy leader
 )
 
 // campaignHoldReasons maps the reasons for holding a campaign to their names in events.
@@ -77,6 +80,11 @@ func (f *filter) admit(m *raftpb.Message) (v Verdict, until time.Duration) {
 
 // hold withholds a message from raft, if the mode and the limits allow that.
 func (f *filter) hold(m *raftpb.Message, reason holdReason) (v Verdict, until time.Duration) {
+	// A member that is ahead answers every append, and one response is enough to let it rejoin.
+	if reason == holdChargeable && f.holdsResponseOf(m.GetFrom()) {
+		return Discard, 0
+	}
+
 	// Of a member's vote requests, pre-votes and orders to campaign, hold only the one of each type with
 	// the highest term. Older ones are obsolete, and a peer could send any number of them.
 	if i := f.indexOfRequest(m); i >= 0 {
@@ -116,6 +124,12 @@ func (f *filter) hold(m *raftpb.Message, reason holdReason) (v Verdict, until ti
 	return Hold, until
 }
 
+func (f *filter) holdsResponseOf(sender uint64) bool {
+	return slices.ContainsFunc(f.held, func(h heldMessage) bool {
+		return h.reason == holdChargeable && h.m.GetFrom() == sender
+	})
+}
+
 // indexOfRequest returns the index of a held vote request, pre-vote or MsgTimeoutNow with the type and
 // sender of m, or -1.
 func (f *filter) indexOfRequest(m *raftpb.Message) int {
@@ -140,9 +154,16 @@ func (f *filter) reasonToHold(m *raftpb.Message) holdReason {
 	if f.mode == Off {
 		return holdNone
 	}
+	if f.budget.isChargeable(m) {
+		return holdChargeable
+	}
 
+	from := fabric.MemberID(m.GetFrom())
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgSnap, raftpb.MsgHeartbeat:
+		if f.budget.doubtsVictory(from, m.GetTerm()) {
+			return holdUnelected
+		}
 		if f.isFenced(m.GetTerm()) {
 			return holdFenced
 		}
@@ -161,8 +182,7 @@ func (f *filter) reasonToHold(m *raftpb.Message) holdReason {
 
 	case raftpb.MsgTimeoutNow:
 		// Raft obeys this message whoever sends it, but only the leader may transfer leadership.
-		fromClaimant := fabric.MemberID(m.GetFrom()) == f.leader.claim.member
-		if !fromClaimant && (f.detector.leaderHealthy() || f.contest.inElection()) {
+		if from != f.leader.claim.member && (f.defendsLeaderFrom(from) || f.contest.inElection()) {
 			return holdLeader
 		}
 		if f.contest.fenced {
@@ -170,6 +190,11 @@ func (f *filter) reasonToHold(m *raftpb.Message) holdReason {
 		}
 	}
 	return holdNone
+}
+
+// defendsLeaderFrom reports whether member id must be kept from starting an election.
+func (f *filter) defendsLeaderFrom(id fabric.MemberID) bool {
+	return f.detector.leaderHealthy() || f.budget.protectsLeaderFrom(f.roster.peer(id))
 }
 
 // isFenced reports whether messages from the leader of the given term must be withheld.
@@ -226,7 +251,7 @@ func (f *filter) reasonToHoldCampaign(m *raftpb.Message) holdReason {
 	}
 
 	// Only the transferee may campaign against a healthy leader.
-	if from != f.leader.transferee() && f.detector.leaderHealthy() {
+	if from != f.leader.transferee() && f.defendsLeaderFrom(from) {
 		return holdLeader
 	}
 	return holdNone
@@ -327,6 +352,10 @@ func (f *filter) releaseAll() (released []*raftpb.Message) {
 
 // review returns the new verdict for a held message.
 func (f *filter) review(h *heldMessage) Verdict {
+	if h.reason == holdChargeable {
+		return f.reviewResponse(h)
+	}
+
 	reason := f.reasonToHold(h.m)
 	if reason == holdNone && f.staysHeldBack(h) {
 		reason = holdLeader
@@ -350,6 +379,25 @@ func (f *filter) review(h *heldMessage) Verdict {
 	if f.isOldVote(h.m) || f.isOldGrant(h.m) || f.isOldTransfer(h) {
 		return Discard
 	}
+	return Pass
+}
+
+// reviewResponse is review for a response with a higher term. The sender is charged if this member has
+// remained a healthy leader for as long as the response can be held.
+func (f *filter) reviewResponse(h *heldMessage) Verdict {
+	if !f.budget.isChargeable(h.m) {
+		if admitted := f.guard.admitTerm(h.m); !admitted {
+			return Discard
+		}
+		return Pass
+	}
+	if f.now < h.until {
+		return Hold
+	}
+
+	sender := f.roster.peer(fabric.MemberID(h.m.GetFrom()))
+	f.guard.reportIfExhausted(sender)
+	f.budget.charge(sender)
 	return Pass
 }
 
@@ -385,13 +433,13 @@ func (f *filter) staysHeldBack(h *heldMessage) bool {
 	return isPreVote && f.abstention.majorityCanEndorse()
 }
 
-// isStale reports whether a campaign that has been held for the maximum time should be dropped and
+// isStale reports whether a message that has been held for the maximum time should be dropped and
 // not released.
 func (f *filter) isStale(m *raftpb.Message, reason holdReason) bool {
 	switch {
 	case reason == holdFenced || reason == holdTerm:
 		return false
-	case reason == holdDisruptive:
+	case reason == holdDisruptive || reason == holdUnelected || reason == holdChargeable:
 		return true
 	case m.GetType() == raftpb.MsgPreVote:
 		// Some members would grant it together with later ones, which creates a second candidate.

@@ -18,8 +18,12 @@ type leadership struct {
 	roster *roster
 
 	claim          claim
-	since          time.Duration // when the claim was adopted
-	lastLeaderTerm uint64        // highest term with a known leader
+	since          time.Duration   // when the claim was adopted
+	lastLeaderTerm uint64          // highest term with a known leader
+	lastLeader     fabric.MemberID // the leader of that term
+	// invited is set if this member has ordered or endorsed a campaign against that leader, or has granted
+	// a pre-vote for one.
+	invited bool
 
 	transfer   fabric.MemberID // the member to which the local raft is transferring leadership, or 0
 	transferAt time.Duration
@@ -37,10 +41,19 @@ func (l *leadership) adopt(c claim) {
 	}
 	if c.kind == claimLead {
 		l.lastLeaderTerm = c.term
+		l.lastLeader = c.member
+		l.invited = false
 	}
 
 	l.claim = c
 	l.since = l.now
+}
+
+// invite records that this member has given some member a reason to campaign for the given term.
+func (l *leadership) invite(term uint64) {
+	if term > l.lastLeaderTerm {
+		l.invited = true
+	}
 }
 
 // elected reports whether the term of the claim has a leader.

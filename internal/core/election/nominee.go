@@ -12,16 +12,17 @@ type chooser struct {
 	facts
 	detector   *detector
 	abstention *abstention
+	budget     *budget
 }
 
 // candidate is a member that could be the nominee.
 type candidate struct {
-	id           fabric.MemberID
-	lower        entry
-	upper        entry
-	applyStalled bool
-	endorsed     int           // number of peers that endorse it in this attempt
-	timeout      time.Duration // its Config.ElectionTimeout
+	id         fabric.MemberID
+	lower      entry
+	upper      entry
+	lastResort bool
+	endorsed   int           // number of peers that endorse it in this attempt
+	timeout    time.Duration // its Config.ElectionTimeout
 }
 
 // choose returns the member to endorse, or 0 if there is none. It prefers the most up-to-date log,
@@ -30,11 +31,11 @@ type candidate struct {
 func (ch *chooser) choose(attempt uint32, settled bool, excluded []fabric.MemberID) fabric.MemberID {
 	// A member that cannot apply entries is the last resort. It is not chosen while another member can
 	// win, even one that has failed in this election, nor while the old leader may return.
-	applies := func(c candidate) bool { return !c.applyStalled }
+	applies := func(c candidate) bool { return !c.lastResort }
 	mustApply := ch.detector.leaderMayReturn() || ch.best(attempt, settled, applies) != 0
 
 	return ch.best(attempt, settled, func(c candidate) bool {
-		if mustApply && c.applyStalled {
+		if mustApply && c.lastResort {
 			return false
 		}
 		return !slices.Contains(excluded, c.id)
@@ -84,7 +85,7 @@ func (ch *chooser) best(attempt uint32, settled bool, eligible func(candidate) b
 func (ch *chooser) candidate(id fabric.MemberID) (candidate, bool) {
 	if id == ch.cfg.Self {
 		position := &ch.raft.position
-		self := candidate{id: id, lower: position.lower, upper: position.highest(), applyStalled: ch.raft.isLastResort()}
+		self := candidate{id: id, lower: position.lower, upper: position.highest(), lastResort: ch.raft.isLastResort()}
 		return self, ch.raft.role != roleLeader
 	}
 
@@ -100,7 +101,8 @@ func (ch *chooser) candidate(id fabric.MemberID) (candidate, bool) {
 	// A leader that is alive but suspected by a majority is stuck, and must not be chosen again.
 	stuck := ch.leader.claim.isLeader(id) && !p.row.is(flagSuspects)
 
-	c := candidate{id: id, lower: p.row.lower, upper: p.row.upper, applyStalled: p.row.is(flagApplyStalled)}
+	lastResort := p.row.is(flagApplyStalled) || ch.budget.shouldGiveWay(p)
+	c := candidate{id: id, lower: p.row.lower, upper: p.row.upper, lastResort: lastResort}
 	return c, connected && !stuck
 }
 

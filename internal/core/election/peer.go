@@ -29,7 +29,8 @@ type peer struct {
 	ledAt      time.Duration // detector: when the peer last sent raft a message as its leader
 	answers    answers       // detector
 	preVote    peerPreVote   // pledge and preVotes
-	record     record        // penalizer
+	account    account       // budget
+	conduct    conduct       // disruptionGuard
 	disruption disruption    // disruptionGuard
 	rtt        rttEstimator  // scaler
 }

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
 )
 
 // Roles of the local raft node, as inferred from the messages it sends.
@@ -23,13 +25,9 @@ type localRaft struct {
 	position     position
 	preVoteTerm  uint64 // term of raft's last pre-vote
 	lastCampaign claim  // last candidate and term for which raft received or sent a vote request
+	vote         claim  // last campaign to which raft gave its vote
 	commit       uint64 // highest commit index that raft has sent as the leader
 	resignedTerm uint64 // last term in which raft stopped leading although it knew no higher term
-
-	// explainedTerm is the highest term for which this member may have campaigned with good reason: raft's
-	// timer has fired, this member was nominated or told by a peer, or the campaign preceded this process.
-	// A correct member never campaigns for a higher term, and its row never says that it does.
-	explainedTerm uint64
 
 	progress uint64 // counts the iterations of the Ready loop
 	health   Health
@@ -40,21 +38,8 @@ type localRaft struct {
 
 // enterTerm records that raft has adopted a higher term, in which it begins as a follower.
 func (r *localRaft) enterTerm(term uint64) {
-	if r.term == 0 {
-		r.explain(term)
-	}
 	r.term = term
 	r.role = roleFollower
-}
-
-// toldToCampaign records that raft receives a MsgTimeoutNow of the given term. The transport
-// refuses one without a term, which raft would obey in any term.
-func (r *localRaft) toldToCampaign(term uint64) {
-	r.explain(term + 1)
-}
-
-func (r *localRaft) explain(term uint64) {
-	r.explainedTerm = max(r.explainedTerm, term)
 }
 
 // receivedFromLeader records an append, snapshot or heartbeat of raft's current term.
@@ -89,15 +74,17 @@ func (r *localRaft) campaigned(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgPreVote {
 		r.preVoteTerm = m.GetTerm()
 	}
-	if m.GetType() == raftpb.MsgVote && !forced(m) {
-		r.explain(m.GetTerm())
-	}
 	r.position.campaigned(m)
 }
 
 // answeredVote records an outgoing MsgVoteResp.
 func (r *localRaft) answeredVote(m *raftpb.Message) {
-	if !m.GetReject() && r.role == roleCampaigner {
+	if m.GetReject() {
+		return
+	}
+
+	r.vote = campaignClaim(m.GetTerm(), fabric.MemberID(m.GetTo()))
+	if r.role == roleCampaigner {
 		r.role = roleFollower
 	}
 }

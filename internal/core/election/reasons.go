@@ -28,6 +28,11 @@ var explanations = map[EventKind]map[string]string{
 		"leader":     "the current leader is healthy",
 		"disruptive": "its previous campaign was too recent",
 	},
+	EventDisruptive: {
+		"campaigns": "it campaigns too often, so its campaigns are ignored until it pauses",
+		"terms":     "it has deposed healthy leaders too often, so it is left out for up to four minutes at a time",
+		"transfers": "it asks for leadership transfers too often, and its requests are dropped",
+	},
 	EventAbstained: {
 		"pledged":          "it may have voted for a candidate that can still win",
 		"late":             "it was paused or withdrew its support for a candidate a moment ago",

@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
-// The election section of a row (sectionid.Election, version 3) has the following layout. All
+// The election section of a row (sectionid.Election, version 4) has the following layout. All
 // numbers are little-endian. The last column states how a field may change within one incarnation.
 //
 //	offset  size  field                 allowed changes
@@ -21,7 +21,8 @@ import (
 //	    20     4  flags                 any: 1 suspects the claim, 2 fenced, 4 can endorse,
 //	                                    8 mode Observe, 16 mode On, 32 pledged, 64 idle leader,
 //	                                    128 leader without responses from a majority, 256 cannot apply,
-//	                                    512 wants frequent heartbeats from the leader, 1024 receives a burst
+//	                                    512 wants frequent heartbeats from the leader, 1024 receives a burst,
+//	                                    4096 has pre-vote, 8192 has invited a campaign
 //	    24     8  endorsement term      increases
 //	    32     4  endorsement attempt   increases within a term
 //	    36     4  number of peer IDs    any
@@ -34,14 +35,14 @@ import (
 //	   104     8  attempt timeout       any; the current value in nanoseconds
 //	   112     8  election timeout      none; the configured value in nanoseconds
 //	   120    8n  peer IDs              any
-//	120+8n     8  explained term        any; see localRaft.explainedTerm
+//	120+8n     8  charged member        any; see budget.endedBy
 //
 // A position may decrease, because a new leader may truncate the log. Later versions append fields
 // at the end.
 const (
-	sectionVersion   = 3
-	sectionFixedLen  = 120
-	explainedTermLen = 8
+	sectionVersion  = 4
+	sectionFixedLen = 120
+	endedByLen      = 8
 )
 
 // Values of claim.kind: the term has no known candidate or leader, has a candidate, or has a
@@ -64,6 +65,9 @@ const (
 	flagApplyStalled
 	flagWantsBeats
 	flagLoaded
+	_
+	flagPreVote
+	flagInvited
 	knownFlags = 1<<iota - 1
 )
 
@@ -127,7 +131,7 @@ type section struct {
 	endorsement     endorsement
 	progress        uint64
 	transfer        fabric.MemberID
-	explainedTerm   uint64
+	endedBy         fabric.MemberID
 	lower           entry
 	upper           entry
 	heard           uint64
@@ -170,7 +174,7 @@ func (s *section) hears(id fabric.MemberID) bool {
 }
 
 func (s *section) append(dst []byte) []byte {
-	var room [sectionFixedLen + 8*MaxMembers + explainedTermLen]byte
+	var room [sectionFixedLen + 8*MaxMembers + endedByLen]byte
 	v := room[:0]
 
 	le := binary.LittleEndian
@@ -194,7 +198,7 @@ func (s *section) append(dst []byte) []byte {
 	for _, id := range s.ids {
 		v = le.AppendUint64(v, uint64(id))
 	}
-	v = le.AppendUint64(v, s.explainedTerm)
+	v = le.AppendUint64(v, uint64(s.endedBy))
 
 	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.Election, Version: sectionVersion, Value: v})
 }
@@ -211,7 +215,7 @@ func (s *section) parse(raw *fabric.Section) error {
 	// A later version may have more fields and flags.
 	knownVersion := raw.Version == sectionVersion
 	n := le.Uint32(b[36:])
-	want := sectionFixedLen + 8*int(n) + explainedTermLen
+	want := sectionFixedLen + 8*int(n) + endedByLen
 	tooLong := knownVersion && len(b) > want
 	if n > MaxMembers || len(b) < want || tooLong {
 		return fmt.Errorf("election state of version %d lists %d members, which does not match its length of %d bytes",
@@ -232,7 +236,7 @@ func (s *section) parse(raw *fabric.Section) error {
 		},
 		progress:        le.Uint64(b[48:]),
 		transfer:        fabric.MemberID(le.Uint64(b[56:])),
-		explainedTerm:   le.Uint64(b[want-explainedTermLen:]),
+		endedBy:         fabric.MemberID(le.Uint64(b[want-endedByLen:])),
 		lower:           entry{term: le.Uint64(b[64:]), index: le.Uint64(b[72:])},
 		upper:           entry{term: le.Uint64(b[80:]), index: le.Uint64(b[88:])},
 		heard:           le.Uint64(b[96:]),
@@ -271,7 +275,7 @@ func (s *section) validate() error {
 // needsPublishing reports whether s differs from old in a way that peers must see immediately.
 func (s *section) needsPublishing(old *section) bool {
 	switch {
-	case s.claim != old.claim || s.transfer != old.transfer || s.explainedTerm != old.explainedTerm:
+	case s.claim != old.claim || s.transfer != old.transfer || s.endedBy != old.endedBy:
 		return true
 	case s.flags != old.flags || s.endorsement != old.endorsement:
 		return true

@@ -7,17 +7,17 @@ import (
 	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
-func TestSectionNeedsCurrentVersionAndExplainedTerm(t *testing.T) {
-	written := section{claim: leaderClaim(5, 1), explainedTerm: 5, ids: []fabric.MemberID{1, 2}}
+func TestSectionNeedsCurrentVersionAndChargedMember(t *testing.T) {
+	written := section{claim: leaderClaim(5, 1), endedBy: 5, ids: []fabric.MemberID{1, 2}}
 	raw, _ := fabric.FindSection(written.append(nil), sectionid.Election)
 	whole := raw.Value
-	truncated := whole[:len(whole)-explainedTermLen]
+	truncated := whole[:len(whole)-endedByLen]
 
 	for raw.Version = 0; raw.Version <= sectionVersion+1; raw.Version++ {
 		var got section
 		raw.Value = truncated
 		if err := got.parse(&raw); err == nil {
-			t.Errorf("version %d is accepted without the explained term", raw.Version)
+			t.Errorf("version %d is accepted without the charged member", raw.Version)
 		}
 
 		raw.Value = whole

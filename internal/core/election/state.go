@@ -45,6 +45,8 @@ type PeerState struct {
 	// delays and is at least Config.LeaderTimeout.
 	SuspectAfter time.Duration
 	Mode         Mode
+	// Disruptive is the Reason of the latest EventDisruptive about the peer, for ten minutes.
+	Disruptive string
 }
 
 // State returns a snapshot of the arbiter's state.
@@ -100,6 +102,9 @@ func (a *Arbiter) peerState(p *peer) PeerState {
 		ApplyStalled: p.announces(flagApplyStalled),
 		SuspectAfter: max(p.SuspectAfter, a.cfg.LeaderTimeout),
 	}
+	if a.within(reportMemory, p.conduct.reportedAt) {
+		s.Disruptive = p.conduct.reason
+	}
 	switch {
 	case p.announces(flagActs):
 		s.Mode = On
@@ -124,7 +129,7 @@ func (a *Arbiter) section() section {
 		endorsement:     a.endorser.last,
 		progress:        a.raft.progress,
 		transfer:        a.leader.transfer,
-		explainedTerm:   a.raft.explainedTerm,
+		endedBy:         a.budget.endedBy,
 		lower:           a.raft.position.lower,
 		upper:           a.raft.position.highest(),
 		attemptTimeout:  a.cfg.AttemptTimeout,
@@ -136,6 +141,8 @@ func (a *Arbiter) section() section {
 	s.setIf(flagFenced, a.contest.fenced)
 	s.setIf(flagCanEndorse, a.abstention.reason() == "")
 	s.setIf(flagPledged, a.pledge.binds())
+	s.setIf(flagPreVote, a.cfg.PreVote)
+	s.setIf(flagInvited, a.leader.invited)
 	s.setIf(flagObserves, a.mode == Observe)
 	s.setIf(flagActs, a.mode == On)
 	s.setIf(flagIdle, a.prober.idle)

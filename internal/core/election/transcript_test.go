@@ -287,8 +287,8 @@ func describeEvent(e Event) string {
 		return fmt.Sprintf("discards the campaign of n%d", e.Member)
 	case EventRefused:
 		return fmt.Sprintf("drops a response of n%d with term %d", e.Member, e.Term)
-	case EventDisruptive:
-		return fmt.Sprintf("penalizes n%d for %v", e.Member, e.Took)
+	case EventCharged:
+		return fmt.Sprintf("charges n%d, which must wait %v", e.Member, e.Took)
 	case EventAbstained:
 		return fmt.Sprintf("abstains (%s)", e.Reason)
 	}

@@ -34,8 +34,6 @@ type Audit struct {
 	leads uint64 // highest term in which this member was the leader
 	// applied is the index as of which batch.Voters is the configuration.
 	applied uint64
-	// startTerm is raft's term at the start. An earlier process may have voted in it.
-	startTerm uint64
 	// claimed is the last of its own entries that this member has given the auditor to sign.
 	claimed leaderIndex
 

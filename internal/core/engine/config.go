@@ -65,6 +65,8 @@ type Config struct {
 	// without a carrier, and passes what arrives that way to ReceiveFallback. Such a frame is never an
 	// attempt or a numbered proposal.
 	Fallback bool
+	// DropTransferRequests keeps the peers' requests for a leadership transfer from raft.
+	DropTransferRequests bool
 	// Audit makes members sign statements about their actions and check those of their peers
 	// (audit.go). The caller must call Stored, Configured, Audit.Frame and Audited.
 	Audit bool

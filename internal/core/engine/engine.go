@@ -167,13 +167,13 @@ func (e *Engine) distribute(out election.Output) {
 	e.Audit.electionEvents(out.Events)
 	e.out.discard(out.Discard...)
 
-	// The sender may have been barred, or a rollback detected, while a message was held.
+	// The sender may have been barred, a rollback detected or another leader followed while a message was held.
 	for _, m := range out.Release {
 		if e.peers.isBarred(sender(m)) {
 			e.out.discard(m)
 			continue
 		}
-		if admitted := e.admit(m); !admitted {
+		if admitted := e.admit(m) && e.leaders.admit(sender(m), m); !admitted {
 			e.out.discard(m)
 			continue
 		}

@@ -30,6 +30,8 @@ type env struct {
 	now     time.Duration    // instant.Mono
 	stall   stallRecovery
 
+	startTerm uint64 // raft's term when the process started, or 0 if it is unknown
+
 	peers peerSet
 
 	// Features may query these state machines. Only the engine, and Order in the case of the endpoint,

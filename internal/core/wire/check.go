@@ -70,7 +70,7 @@ func CheckHeader(h *MessageHeader, peer, self fabric.MemberID) error {
 		return Refused(peer, RefusedSender, "%v claims to be from a local storage thread", h.Type)
 	case h.To != self:
 		return Refused(peer, RefusedAddressee, "%v is addressed to member %s, but this is member %s", h.Type, h.To, self)
-	case h.Type < 0 || raft.IsLocalMsg(h.Type):
+	case h.Type < 0 || raft.IsLocalMsg(h.Type) || h.Type == raftpb.MsgForgetLeader:
 		return Refused(peer, RefusedUnsafe, "%v is a local message type and must not be sent by a peer", h.Type)
 	}
 

@@ -503,3 +503,18 @@ func TestNamesReplaceIDsExceptInCommandsAndFileNames(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestDisruptiveMemberIsNamedOnceAndMayStop(t *testing.T) {
+	s := scene{edit: func(_ int, a *Answer) {
+		for i, p := range a.States[0].Peers {
+			if p.Member == idOf(3) {
+				a.States[0].Peers[i].Disruptive = "transfers"
+			}
+		}
+	}}
+
+	want := "degraded, tolerates 1, may stop [m1, m2 and m3] | m3 is suspected of causing elections"
+	if got := summarize(s.assess()); got != want {
+		t.Errorf("the assessment is\n%s\nwant\n%s", got, want)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/health"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/raftdv/status"
@@ -88,6 +89,9 @@ func (a *Assessment) findProblems() {
 
 	// A member that is out of contact has one problem, not one for each of its links.
 	inContact := a.membersWhere(func(m *Member) bool { return !m.OutOfContact() })
+
+	// This comes first, because it explains why such a member has no leader.
+	a.reportDisruptive()
 
 	shared := a.sharedDamage()
 	a.report(shared)
@@ -252,6 +256,30 @@ func memberProblem(m *Member) *Problem {
 		return nil
 	}
 	return p
+}
+
+// reportDisruptive reports the members that others suspect of causing elections.
+func (a *Assessment) reportDisruptive() {
+	for _, m := range a.Members {
+		witnesses := a.membersWhere(func(witness *Member) bool {
+			p := witness.Peer(m)
+			return p != nil && p.Disruptive != ""
+		})
+		if len(witnesses) == 0 {
+			continue
+		}
+
+		reason := election.Explain(election.EventDisruptive, witnesses[0].Peer(m).Disruptive)
+		a.report(&Problem{
+			Kind:     KindMember,
+			Severity: Warning,
+			Member:   m.Member,
+			Title:    m.Label() + " is suspected of causing elections",
+			Detail:   fmt.Sprintf("%s (reported by %s in the last ten minutes)", reason, list(witnesses)),
+			Advice:   "Read its log, and compare its --election-timeout and --pre-vote. If it continues, remove it.",
+			Runbook:  status.RunbookURL + "#raftdvmemberdisruptive",
+		})
+	}
 }
 
 // reportOrder reports the current exceptions from ordered delivery.

@@ -33,6 +33,9 @@ var (
 	descElectionSuspected = electionFamilies.gauge("election_suspected",
 		"1 while this member suspects the peer.",
 		"peer")
+	descElectionDisruptive = electionFamilies.gauge("election_disruptive",
+		"1 for ten minutes after this member has suspected the peer of causing elections.",
+		"peer")
 	descSuspectAfter = electionFamilies.gauge("election_suspect_after_seconds",
 		"How long the peer may be silent before it is suspected. The threshold adapts to observed pauses.",
 		"peer")
@@ -137,6 +140,7 @@ func (m *Transport) collectElections(e emitter) {
 		peer := e.with(p.ID.String())
 		peer.count(descElectionNominees, f.Nominees[p.ID])
 		peer.flag(descElectionSuspected, p.Suspected && f.State.Mode != election.Off)
+		peer.flag(descElectionDisruptive, p.Disruptive != "")
 		peer.value(descSuspectAfter, p.SuspectAfter.Seconds())
 	}
 }

@@ -325,7 +325,39 @@ var Attacks = []Attack{
 		Prevented:  true,
 		AsFollower: true,
 		NeedsEtcd:  true,
-		raft:       forceCampaigns,
+		raft:       provoke(forceCampaign),
+	},
+	{
+		Name:       "endless-returns",
+		About:      "is a follower, and answers every leader from a higher term",
+		Prevented:  true,
+		AsFollower: true,
+		NeedsEtcd:  true,
+		raft:       provoke(skipTerm),
+	},
+	{
+		Name:       "endless-claims",
+		About:      "is a follower, and sends every leader a heartbeat of a higher term",
+		Prevented:  true,
+		AsFollower: true,
+		NeedsEtcd:  true,
+		raft:       provoke(pretendToLead),
+	},
+	{
+		Name:       "endless-transfers",
+		About:      "is a follower, and asks every leader to hand over",
+		Prevented:  true,
+		AsFollower: true,
+		NeedsEtcd:  true,
+		raft:       provoke(askForTransfer),
+	},
+	{
+		Name:       "endless-mix",
+		About:      "is a follower, and takes turns with these four ways to cause elections",
+		Prevented:  true,
+		AsFollower: true,
+		NeedsEtcd:  true,
+		raft:       provoke(skipTerm, askForTransfer, pretendToLead, forceCampaign),
 	},
 	{
 		Name:      "bit-flip",
@@ -532,16 +564,6 @@ func propose(typ raftpb.EntryType, data []byte) func(*Member, []*raftpb.Message)
 			Entries: []*raftpb.Entry{{Type: &typ, Data: data}},
 		})
 	}
-}
-
-// forceCampaigns tells the attacker's own raft to campaign, once per SendInterval. Raft obeys a message
-// without a term whenever it is a follower.
-func forceCampaigns(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
-	if len(msgs) == 0 {
-		self := uint64(l.self)
-		l.injected = append(l.injected, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &self, To: &self})
-	}
-	return msgs
 }
 
 // addLearner returns an encoded ConfChangeV2 that raft accepts.

@@ -25,23 +25,30 @@ const (
 	Env      = "RAFTDV_ATTACK"
 	Original = "what was written"
 	Forged   = "what a liar sent"
+
+	// IntervalEnv is the environment variable that sets Member.Interval for a real process.
+	IntervalEnv = "RAFTDV_ATTACK_INTERVAL"
 )
 
 // A Member is a Byzantine member. It behaves honestly until Begin is called.
 type Member struct {
+	// Interval is the time between two attempts to cause an election. It is at least SendInterval.
+	Interval time.Duration
+
 	attack *Attack
 	self   fabric.MemberID
 	change func([]byte) []byte
 
 	peers []fabric.MemberID // sorted by ID
 	// leader, term and index are the leader, its term and this member's last log index when the attack
-	// began.
+	// began. The attacks that cause elections keep leader and term up to date.
 	leader fabric.MemberID
 	term   uint64
 	index  uint64
 	begun  bool
 	forks  bool // the victim has been sent altered entries
 	sends  int  // calls of Send since the attack began
+	ticks  int  // those without messages, if the attack causes elections
 
 	// forVictim holds the entries that the last call of Send has returned for the victim. originals holds
 	// the true data of the entries that were altered and that the auditors have not seen yet.
