@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/internal/core/audit/byzantine"
 	"github.com/raftdv/dv/internal/dev/poll"
@@ -31,6 +32,8 @@ type campaignAttack struct {
 	cluster *cluster.Cluster
 	honest  []*cluster.Member
 	before  int // elections before the attack
+
+	attackerID fabric.MemberID
 }
 
 func startCampaignAttack(t *testing.T, attack string, interval time.Duration, size int, args ...string) *campaignAttack {
@@ -54,6 +57,13 @@ func startCampaignAttack(t *testing.T, attack string, interval time.Duration, si
 	a := &campaignAttack{t: t, cluster: c, honest: c.Members()[1:]}
 	must(t, c.MoveLeader(t.Context(), a.honest[0]))
 	a.write(5 * time.Second) // The attacker must get to know its peers.
+
+	client, err := c.Client(a.attacker())
+	must(t, err)
+	defer client.Close()
+	status, err := client.Status(t.Context(), a.attacker().ClientURL)
+	must(t, err)
+	a.attackerID = fabric.MemberID(status.Header.MemberId)
 
 	a.before = a.countInLogs("became leader at term")
 	must(t, c.Members()[0].Signal(syscall.SIGUSR1))
@@ -101,8 +111,11 @@ func (a *campaignAttack) attackerLeads() bool {
 	return leader == a.attacker()
 }
 
-func (a *campaignAttack) isReported(m *cluster.Member) bool {
-	return a.countInLogs(fmt.Sprintf("%x is suspected of causing elections", m.ID())) > 0
+// reports returns how often the members have named the attacker, and how often any other member.
+func (a *campaignAttack) reports() (attacker, others int) {
+	const text = " is suspected of causing elections"
+	attacker = a.countInLogs(a.attackerID.String() + text)
+	return attacker, a.countInLogs(text) - attacker
 }
 
 // The clusters are almost idle, so the flag -parallel may well exceed the number of CPUs.
@@ -125,7 +138,7 @@ func TestFiveMinutesOfDisruptionCauseFewElections(t *testing.T) {
 // checkDisruption checks that only the attacker is reported, and that it causes at most limit elections.
 func (a *campaignAttack) checkDisruption(limit int) {
 	a.write(time.Minute)
-	if !a.isReported(a.attacker()) && !a.attackerLeads() {
+	if named, _ := a.reports(); named == 0 && !a.attackerLeads() {
 		a.t.Error("no member has reported the attacker within a minute")
 	}
 
@@ -136,10 +149,8 @@ func (a *campaignAttack) checkDisruption(limit int) {
 		a.t.Errorf("%d elections, want at most %d", elections, limit)
 	}
 
-	for _, m := range a.honest {
-		if a.isReported(m) {
-			a.t.Errorf("the honest member %x was reported", m.ID())
-		}
+	if _, others := a.reports(); others > 0 {
+		a.t.Errorf("honest members were reported %d times", others)
 	}
 }
 
@@ -164,7 +175,7 @@ func TestFiveMinutesOfForcedCampaignsCauseAtMostFiveElections(t *testing.T) {
 			if elections < 1 || elections > maxAttackElections {
 				t.Errorf("%d elections, want 1 to %d", elections, maxAttackElections)
 			}
-			if !a.isReported(a.attacker()) && !a.attackerLeads() {
+			if named, _ := a.reports(); named == 0 && !a.attackerLeads() {
 				t.Error("no member has reported the attacker")
 			}
 		})

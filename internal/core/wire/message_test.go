@@ -585,7 +585,7 @@ func TestCheckHeaderRejectsSpoofedMisaddressedAndLocalMessages(t *testing.T) {
 		{"a forwarded proposal", h(raftpb.MsgProp, third, self, 0), ""},
 		{"a forwarded read", h(raftpb.MsgReadIndex, third, self, 0), ""},
 		{"own read forwarded back", h(raftpb.MsgReadIndex, self, self, 0), ""},
-		{"an order to forget the leader", h(raftpb.MsgForgetLeader, peer, self, 5), RefusedUnsafe},
+		{"an order to forget the leader", h(raftpb.MsgForgetLeader, peer, self, 5), "unsafe"},
 		{"a forwarded transfer", h(raftpb.MsgTransferLeader, third, self, 5), ""},
 		{"unknown future type", h(99, peer, self, 5), ""},
 		{"append from a third member", h(raftpb.MsgApp, third, self, 5), "sender"},
