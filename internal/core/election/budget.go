@@ -130,7 +130,7 @@ func (b *budget) protectsLeaderFrom(p *peer) bool {
 	}
 
 	// A member that is still ahead answers a new leader before the rows show that leader to be healthy.
-	isNew := b.now < b.leader.since+b.cfg.Hold
+	isNew := b.now < b.leader.adoptedAt+b.cfg.Hold
 	return b.detector.leaderHealthy() || (isNew && b.distrusts(p))
 }
 

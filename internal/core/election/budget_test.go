@@ -637,3 +637,25 @@ func TestClusterCommitsAlthoughItNeedsMemberThatKeepsCampaigning(t *testing.T) {
 		t.Error("nothing was committed")
 	}
 }
+
+// The offender's campaign is over before it becomes the claim, but the members are starved of CPU and never
+// run for long enough to see it time out.
+func TestStarvedMembersElectLeaderAfterDiscardedCampaign(t *testing.T) {
+	for seed := range uint64(5) {
+		c := newBusyCluster(t, setup{seed: seed, voters: 3, preVote: true})
+		c.idle = true
+		c.wait(time.Second)
+		c.forceCampaign(c.nodes[2])
+		c.timeUntil(time.Second, func() bool { return c.seen[EventCharged] == 2 })
+		c.wait(30 * ms)
+
+		c.repeat(130*ms, func() {
+			for _, n := range c.nodes {
+				n.pausedUntil = c.now + 70*ms
+			}
+		})
+		if got, limit := c.timeUntil(time.Minute, c.commitsAgain()), 6*time.Second; got > limit {
+			t.Errorf("seed %d: the election took %v, want at most %v", seed, got, limit)
+		}
+	}
+}

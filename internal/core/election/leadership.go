@@ -18,7 +18,8 @@ type leadership struct {
 	roster *roster
 
 	claim          claim
-	since          time.Duration   // when the claim was adopted
+	adoptedAt      time.Duration   // when the claim was adopted
+	since          time.Duration   // adoptedAt, or the end of a later local stall
 	lastLeaderTerm uint64          // highest term with a known leader
 	lastLeader     fabric.MemberID // the leader of that term
 	// invited is set if this member has ordered or endorsed a campaign against that leader, or has granted
@@ -46,6 +47,7 @@ func (l *leadership) adopt(c claim) {
 	}
 
 	l.claim = c
+	l.adoptedAt = l.now
 	l.since = l.now
 }
 
@@ -78,6 +80,11 @@ func (l *leadership) campaignDeadline() time.Duration {
 
 // discountStall counts the age of the claim from now, when a local stall has ended.
 func (l *leadership) discountStall(now time.Duration) {
+	// Pre-votes are held back until a campaign times out. A member that is starved of CPU stalls all the
+	// time, and would otherwise wait forever for a candidate that has long lost.
+	if l.claim.kind == claimCampaign && l.since >= l.adoptedAt+l.cfg.Backoff {
+		return
+	}
 	l.since = now
 }
 
