@@ -193,14 +193,14 @@ groups:
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvnewconnectionsfail
           summary: A member that restarts may not return.
       - alert: raftdvMemberDisruptive
-        expr: sum by (job) (increase(raftdv_election_events_total{event="disruptive"}[1h])) > 0
-        for: 1m
+        expr: max by (job, peer) (raftdv_election_disruptive) == 1
+        for: 15s
         labels:
           severity: warning
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": a member repeatedly starts elections, and the other members ignore its campaigns.'
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.peer }} is suspected of causing elections, and may be left out for minutes at a time.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmemberdisruptive
-          summary: A member repeatedly starts elections.
+          summary: A member is suspected of causing elections.
       - alert: raftdvMessagesRefused
         expr: rate(raftdv_refused_total{reason!="busy"}[5m]) > 0
         for: 15m

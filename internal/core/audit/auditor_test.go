@@ -143,7 +143,7 @@ func TestByzantineLeaderIsSuspectedDespiteBogusSignedStatements(t *testing.T) {
 	}
 }
 
-// A member whose term is ahead ignores the leader's appends, and may do so for minutes during a penalty.
+// A member whose term is ahead ignores the leader's appends, and may do so for minutes while it is left out.
 func TestSignedEntriesThatNeverArriveAreReportedOnlyByMemberInThatTerm(t *testing.T) {
 	const leaderTerm = 3
 	leader := signerOf(3, 1, nil)

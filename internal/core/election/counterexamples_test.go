@@ -216,7 +216,7 @@ func TestCandidateSupportsNoOtherMemberWhileItCampaigns(t *testing.T) {
 func TestOldLeaderMessageIsHeldWhileAppendIsPending(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[2]
-	a.Sent(b.now, []*raftpb.Message{msg(raftpb.MsgVoteResp, 3, 2, 6)})
+	a.leader.expectSuccessor(2)
 	if v := a.Receive(b.now, appendMsg(2, 3, 6, 5, 20, 6)); v != Pass {
 		t.Fatal(v)
 	}

@@ -118,7 +118,7 @@ func (a *Attack) Expectation(strict bool) (want audit.Verdict, prevented bool) {
 	return cmp.Or(a.WantStrict, a.Want), a.Prevented || a.PreventedStrict
 }
 
-// Attacks lists all attacks.
+// Attacks lists the attacks that have an expected verdict.
 var Attacks = []Attack{
 	{
 		Name:  "two-logs",
@@ -328,38 +328,6 @@ var Attacks = []Attack{
 		raft:       provoke(forceCampaign),
 	},
 	{
-		Name:       "endless-returns",
-		About:      "is a follower, and answers every leader from a higher term",
-		Prevented:  true,
-		AsFollower: true,
-		NeedsEtcd:  true,
-		raft:       provoke(skipTerm),
-	},
-	{
-		Name:       "endless-claims",
-		About:      "is a follower, and sends every leader a heartbeat of a higher term",
-		Prevented:  true,
-		AsFollower: true,
-		NeedsEtcd:  true,
-		raft:       provoke(pretendToLead),
-	},
-	{
-		Name:       "endless-transfers",
-		About:      "is a follower, and asks every leader to hand over",
-		Prevented:  true,
-		AsFollower: true,
-		NeedsEtcd:  true,
-		raft:       provoke(askForTransfer),
-	},
-	{
-		Name:       "endless-mix",
-		About:      "is a follower, and takes turns with these four ways to cause elections",
-		Prevented:  true,
-		AsFollower: true,
-		NeedsEtcd:  true,
-		raft:       provoke(skipTerm, askForTransfer, pretendToLead, forceCampaign),
-	},
-	{
 		Name:      "bit-flip",
 		About:     "has a flipped bit in a value on its disk",
 		Want:      Damaged,
@@ -439,11 +407,11 @@ var Attacks = []Attack{
 // Find returns the attack with the given name.
 func Find(name string) (*Attack, error) {
 	var names []string
-	for i := range Attacks {
-		if Attacks[i].Name == name {
-			return &Attacks[i], nil
+	for _, a := range slices.Concat(Attacks, disruptions) {
+		if a.Name == name {
+			return &a, nil
 		}
-		names = append(names, Attacks[i].Name)
+		names = append(names, a.Name)
 	}
 	return nil, fmt.Errorf("attack %q is unknown: use one of %s", name, strings.Join(names, ", "))
 }
