@@ -504,6 +504,20 @@ func TestReplacedLeaderReleasesHigherTermsWithoutCharge(t *testing.T) {
 	}
 }
 
+func TestDoubtedHeartbeatIsDiscardedOnceItsTermIsLost(t *testing.T) {
+	for _, wonTerm := range []uint64{6, 7} {
+		b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+		a := b.arbiters[1]
+		pretense := msg(raftpb.MsgHeartbeat, 3, 2, 6)
+		a.Receive(b.now, pretense)
+
+		a.Sent(b.now, []*raftpb.Message{msg(raftpb.MsgHeartbeat, 2, 1, wonTerm)})
+		if !slices.Contains(a.Take().Discard, pretense) {
+			t.Errorf("the heartbeat for term 6 was not discarded when this member won term %d", wonTerm)
+		}
+	}
+}
+
 // exhaustsAllowance reports whether a correct member exhausts its allowance during five minutes of flapping
 // links, pauses and transfers.
 func exhaustsAllowance(t *testing.T, s setup) bool {

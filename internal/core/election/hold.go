@@ -321,6 +321,17 @@ func (f *filter) isOldTransfer(h *heldMessage) bool {
 	return f.leader.claim != sender || f.detector.suspects
 }
 
+// isRefutedVictory reports whether the term in which a doubted member claimed to lead has gone to another
+// member, or is over. Raft may not know that yet, and would follow the sender.
+func (f *filter) isRefutedVictory(h *heldMessage) bool {
+	if h.reason != holdUnelected {
+		return false
+	}
+
+	sender := leaderClaim(h.m.GetTerm(), fabric.MemberID(h.m.GetFrom()))
+	return f.leader.claim != sender && !sender.above(f.leader.claim)
+}
+
 // releaseNext reviews the held messages in order until it has released one, which it returns. The
 // caller must record the effect of that message on raft, which matters for the later ones, and must
 // call releaseNext again until it returns nil.
@@ -376,7 +387,7 @@ func (f *filter) review(h *heldMessage) Verdict {
 
 	// The message may have become obsolete while it was held.
 	f.noteGrant(h.m)
-	if f.isOldVote(h.m) || f.isOldGrant(h.m) || f.isOldTransfer(h) {
+	if f.isOldVote(h.m) || f.isOldGrant(h.m) || f.isOldTransfer(h) || f.isRefutedVictory(h) {
 		return Discard
 	}
 	return Pass

@@ -504,14 +504,22 @@ func TestNamesReplaceIDsExceptInCommandsAndFileNames(t *testing.T) {
 	}
 }
 
-func TestDisruptiveMemberIsNamedOnceAndMayStop(t *testing.T) {
-	s := scene{edit: func(_ int, a *Answer) {
+func TestDisruptiveMemberIsNamedOnceAndIsNotTakenForLeader(t *testing.T) {
+	s := scene{edit: func(member int, a *Answer) {
+		if member == 3 {
+			a.States[0].Health.Term = 1000
+			a.States[0].Health.Leader = idOf(3)
+		}
 		for i, p := range a.States[0].Peers {
 			if p.Member == idOf(3) {
 				a.States[0].Peers[i].Disruptive = "transfers"
 			}
 		}
 	}}
+
+	if a := s.assess(); a.Leader != idOf(1) || a.Term == 1000 {
+		t.Errorf("the leader is %s in term %d, want m1 in its own term", a.Leader, a.Term)
+	}
 
 	want := "degraded, tolerates 1, may stop [m1, m2 and m3] | m3 is suspected of causing elections"
 	if got := summarize(s.assess()); got != want {

@@ -203,7 +203,9 @@ func (a *Assessment) findLeader() {
 	}
 	for _, m := range a.Members {
 		consider(m.Status.GetRaftTerm(), fabric.MemberID(m.Status.GetLeader()))
-		if m.State != nil {
+
+		// A disruptive member may pretend to lead a higher term.
+		if m.State != nil && len(a.witnessesOfDisruption(m)) == 0 {
 			consider(m.State.Health.Term, m.State.Health.Leader)
 		}
 	}

@@ -258,13 +258,18 @@ func memberProblem(m *Member) *Problem {
 	return p
 }
 
+// witnessesOfDisruption returns the members that suspect m of causing elections.
+func (a *Assessment) witnessesOfDisruption(m *Member) []*Member {
+	return a.membersWhere(func(witness *Member) bool {
+		p := witness.Peer(m)
+		return p != nil && p.Disruptive != ""
+	})
+}
+
 // reportDisruptive reports the members that others suspect of causing elections.
 func (a *Assessment) reportDisruptive() {
 	for _, m := range a.Members {
-		witnesses := a.membersWhere(func(witness *Member) bool {
-			p := witness.Peer(m)
-			return p != nil && p.Disruptive != ""
-		})
+		witnesses := a.witnessesOfDisruption(m)
 		if len(witnesses) == 0 {
 			continue
 		}
