@@ -63,6 +63,10 @@ func (t *Transport) engineConfig() engine.Config {
 	cfg.OrderProposals = t.cfg.OrderProposals
 	cfg.Abandoned = t.cfg.Abandoned
 	cfg.Fallback = t.cfg.SendByProgram != nil
+	cfg.DropTransferRequests = t.cfg.DropTransferRequests
+	if cfg.Elections != nil {
+		cfg.Elections.Uniform = t.excludesStock()
+	}
 	if t.cfg.skipWarmUp {
 		cfg.WarmUp = 0
 	}

@@ -18,8 +18,13 @@ type leadership struct {
 	roster *roster
 
 	claim          claim
-	since          time.Duration // when the claim was adopted
-	lastLeaderTerm uint64        // highest term with a known leader
+	adoptedAt      time.Duration   // when the claim was adopted
+	since          time.Duration   // adoptedAt, or the end of a later local stall
+	lastLeaderTerm uint64          // highest term with a known leader
+	lastLeader     fabric.MemberID // the leader of that term
+	// invited is set if this member has ordered or endorsed a campaign against that leader, or has granted
+	// a pre-vote for one.
+	invited bool
 
 	transfer   fabric.MemberID // the member to which the local raft is transferring leadership, or 0
 	transferAt time.Duration
@@ -37,10 +42,20 @@ func (l *leadership) adopt(c claim) {
 	}
 	if c.kind == claimLead {
 		l.lastLeaderTerm = c.term
+		l.lastLeader = c.member
+		l.invited = false
 	}
 
 	l.claim = c
+	l.adoptedAt = l.now
 	l.since = l.now
+}
+
+// invite records that this member has given some member a reason to campaign for the given term.
+func (l *leadership) invite(term uint64) {
+	if term > l.lastLeaderTerm {
+		l.invited = true
+	}
 }
 
 // elected reports whether the term of the claim has a leader.
@@ -65,6 +80,11 @@ func (l *leadership) campaignDeadline() time.Duration {
 
 // discountStall counts the age of the claim from now, when a local stall has ended.
 func (l *leadership) discountStall(now time.Duration) {
+	// Pre-votes are held back until a campaign times out. A member that is starved of CPU stalls all the
+	// time, and would otherwise wait forever for a candidate that has long lost.
+	if l.claim.kind == claimCampaign && l.since >= l.adoptedAt+l.cfg.Backoff {
+		return
+	}
 	l.since = now
 }
 

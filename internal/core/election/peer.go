@@ -30,7 +30,8 @@ type peer struct {
 	answers    answers       // detector
 	absence    absence       // detector
 	preVote    peerPreVote   // pledge and preVotes
-	record     record        // penalizer
+	account    account       // budget
+	conduct    conduct       // disruptionGuard
 	disruption disruption    // disruptionGuard
 	rtt        rttEstimator  // scaler
 }

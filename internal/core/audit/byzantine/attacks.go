@@ -118,7 +118,7 @@ func (a *Attack) Expectation(strict bool) (want audit.Verdict, prevented bool) {
 	return cmp.Or(a.WantStrict, a.Want), a.Prevented || a.PreventedStrict
 }
 
-// Attacks lists all attacks.
+// Attacks lists the attacks that have an expected verdict.
 var Attacks = []Attack{
 	{
 		Name:  "two-logs",
@@ -325,7 +325,7 @@ var Attacks = []Attack{
 		Prevented:  true,
 		AsFollower: true,
 		NeedsEtcd:  true,
-		raft:       forceCampaigns,
+		raft:       provoke(forceCampaign),
 	},
 	{
 		Name:      "bit-flip",
@@ -407,11 +407,11 @@ var Attacks = []Attack{
 // Find returns the attack with the given name.
 func Find(name string) (*Attack, error) {
 	var names []string
-	for i := range Attacks {
-		if Attacks[i].Name == name {
-			return &Attacks[i], nil
+	for _, a := range slices.Concat(Attacks, disruptions) {
+		if a.Name == name {
+			return &a, nil
 		}
-		names = append(names, Attacks[i].Name)
+		names = append(names, a.Name)
 	}
 	return nil, fmt.Errorf("attack %q is unknown: use one of %s", name, strings.Join(names, ", "))
 }
@@ -532,16 +532,6 @@ func propose(typ raftpb.EntryType, data []byte) func(*Member, []*raftpb.Message)
 			Entries: []*raftpb.Entry{{Type: &typ, Data: data}},
 		})
 	}
-}
-
-// forceCampaigns tells the attacker's own raft to campaign, once per SendInterval. Raft obeys a message
-// without a term whenever it is a follower.
-func forceCampaigns(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
-	if len(msgs) == 0 {
-		self := uint64(l.self)
-		l.injected = append(l.injected, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &self, To: &self})
-	}
-	return msgs
 }
 
 // addLearner returns an encoded ConfChangeV2 that raft accepts.
