@@ -673,3 +673,28 @@ func TestStarvedMembersElectLeaderAfterDiscardedCampaign(t *testing.T) {
 		}
 	}
 }
+
+// The target of a transfer is cut off just after the order to campaign, so it returns with a higher term.
+func TestOrderedCampaignDoesNotLeaveOutMemberThatIsWaiting(t *testing.T) {
+	c := newBusyCluster(t, setup{voters: 3, preVote: true})
+	leader := c.nodes[0]
+	target := c.nodes[2]
+	c.wait(proposeEvery / 2)
+	for range allowance {
+		leader.arb.budget.charge(leader.arb.roster.peer(fabric.MemberID(target.id)))
+	}
+
+	leader.rn.TransferLeader(target.id)
+	c.pump(leader)
+	c.isolate(target)
+	c.wait(1500 * ms)
+	if target.rn.BasicStatus().GetTerm() <= c.highest() {
+		t.Fatal("the target has not campaigned")
+	}
+
+	clear(c.severed)
+	got := c.timeUntil(firstWait, func() bool { return c.follows(target) })
+	if limit := 3 * time.Second; got > limit {
+		t.Errorf("the target rejoined after %v, want at most %v", got, limit)
+	}
+}

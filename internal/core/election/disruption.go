@@ -241,7 +241,7 @@ func (g *disruptionGuard) admitTerm(m *raftpb.Message) bool {
 		return false
 	}
 
-	if protected && g.budget.mustWait(p) {
+	if protected && g.budget.mustWait(p) && !g.budget.isExcused(p) {
 		g.reportIfExhausted(p)
 		return false
 	}
