@@ -161,7 +161,17 @@ func (b *budget) doubtsVictory(id fabric.MemberID, term uint64) bool {
 
 	p := b.roster.peer(id)
 	isExpected := id == b.leader.claim.member || b.leader.isSuccessor(id)
-	return b.distrusts(p) || (b.protectsLeaderFrom(p) && !isExpected)
+	needsWitness := b.distrusts(p) || (b.protectsLeaderFrom(p) && !isExpected)
+	return needsWitness && b.majorityIsUnawareOf(leaderClaim(term, id))
+}
+
+// majorityIsUnawareOf reports whether a majority, not counting the claimant, shows claims other than c. Every
+// majority includes a voter of a real winner, so that ends even if this member cannot adopt that voter's claim.
+func (b *budget) majorityIsUnawareOf(c claim) bool {
+	return b.roster.majorityWithSelf(func(p *peer) bool {
+		showsClaims := p.hasLiveRow() && p.row.is(flagActs|flagObserves)
+		return p.id != c.member && showsClaims && !p.holds(c)
+	})
 }
 
 // claimAdopted gives a new leader time to commit.

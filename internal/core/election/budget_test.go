@@ -698,3 +698,35 @@ func TestOrderedCampaignDoesNotLeaveOutMemberThatIsWaiting(t *testing.T) {
 		t.Errorf("the target rejoined after %v, want at most %v", got, limit)
 	}
 }
+
+func TestChargedWinnerIsFollowedAlthoughNoClaimOfItsVotersIsAdopted(t *testing.T) {
+	for name, arrange := range map[string]func(c *busyCluster, voter *node){
+		"the voters' arbiters are off": func(c *busyCluster, voter *node) {
+			voter.arb.SetMode(c.clock(voter), Off)
+			c.repeat(20*ms, func() { c.publish(voter) }) // Other features still publish rows.
+		},
+		"the term is far ahead": func(c *busyCluster, voter *node) {
+			_ = voter.rn.Step(msg(raftpb.MsgVoteResp, 3, voter.id, 2*MaxTermLift))
+			c.pump(voter)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			conf := &raftpb.ConfState{Voters: []uint64{1, 2, 3}, Learners: []uint64{4}}
+			c := newBusyCluster(t, setup{conf: conf, preVote: true})
+			winner := c.nodes[2]
+			learner := c.nodes[3]
+			learner.arb.budget.charge(learner.arb.roster.peer(fabric.MemberID(winner.id)))
+
+			for _, voter := range c.nodes[:2] {
+				c.cut[link{from: voter.id, to: learner.id}] = true
+				arrange(c, voter)
+			}
+			c.wait(5 * time.Second)
+			c.moveLeader(winner)
+
+			if c.leader() != winner || !c.follows(learner) {
+				t.Errorf("the learner does not follow member %d: the leaders by term are %v", winner.id, c.leaders)
+			}
+		})
+	}
+}
