@@ -328,6 +328,23 @@ func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 	return verdict
 }
 
+// RefusesUnknown reports whether the caller must drop m, whose sender is no known member, because it would end
+// a healthy leader's term. A follower that adopted its term would be charged in the sender's place. If the
+// sender is a new member that has really won, the rows of its voters end the refusal.
+func (a *Arbiter) RefusesUnknown(m *raftpb.Message) bool {
+	// Raft ignores an ordinary campaign while it has a leader, and a removed member learns of its removal
+	// when the application rejects one.
+	isCampaign := m.GetType() == raftpb.MsgPreVote || m.GetType() == raftpb.MsgVote
+	if isCampaign && !forced(m) {
+		return false
+	}
+
+	leaderWorks := a.mode == On && a.detector.trustsLeader() && a.detector.leaderHealthy()
+	from := fabric.MemberID(m.GetFrom())
+	isExpected := from != 0 && a.leader.isSuccessor(from)
+	return leaderWorks && !isExpected && m.GetTerm() > a.leader.claim.term
+}
+
 // DroppedTransferRequest records that the caller has dropped a MsgTransferLeader from a peer. The caller
 // must know that peer from its link, because the message's field From names the successor.
 func (a *Arbiter) DroppedTransferRequest(now time.Duration, from fabric.MemberID) {

@@ -82,19 +82,41 @@ func TestTransferRequestsAreDroppedAndCountAgainstTheirSender(t *testing.T) {
 	}
 }
 
-func TestHeldHeartbeatDoesNotReserveItsTerm(t *testing.T) {
-	const leader, pretender = 2, 3
+// newFollowerOfHealthyLeader returns the engine of member 1, which follows member 2 in the term before claimedTerm.
+func newFollowerOfHealthyLeader(t *testing.T) *testEngine {
+	const leader = 2
 	e := newArbitratedMember(t)
 	e.SetMode(e.now(), election.On)
 
 	// Both peers publish the same state as this member, so the leader is healthy.
 	e.Receive(e.now(), leader, newMessage(raftpb.MsgHeartbeat, leader, 1, claimedTerm-1, nil))
-	for _, id := range []fabric.MemberID{leader, pretender} {
+	for _, id := range []fabric.MemberID{leader, 3} {
 		row := fabric.Row{Owner: id, Incarnation: 1, Version: 1, Sections: e.Arbiter().AppendSection(nil)}
 		if _, err := e.Row(e.now(), &row, udp, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
+	return e
+}
+
+func TestUnknownSenderCannotRaiseTermWhileLeaderIsHealthy(t *testing.T) {
+	e := newFollowerOfHealthyLeader(t)
+	if e.claims(stranger, raftpb.MsgHeartbeat) {
+		t.Error("raft got the heartbeat while the leader was healthy")
+	}
+	if !e.claims(stranger, raftpb.MsgPreVote) {
+		t.Error("the pre-vote was dropped, so a removed member would not learn of its removal")
+	}
+
+	e.Gone(e.now(), 2)
+	if !e.claims(stranger, raftpb.MsgHeartbeat) {
+		t.Error("the heartbeat was dropped although the leader has exited")
+	}
+}
+
+func TestHeldHeartbeatDoesNotReserveItsTerm(t *testing.T) {
+	const leader, pretender = 2, 3
+	e := newFollowerOfHealthyLeader(t)
 
 	if e.claims(pretender, raftpb.MsgHeartbeat) {
 		t.Fatal("raft got the pretender's heartbeat")
