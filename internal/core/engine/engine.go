@@ -54,12 +54,13 @@ func New(cfg Config, now endpoint.Instant) (*Engine, error) {
 
 	positions := &positions{env: env, enabled: cfg.QuorumReads || cfg.EarlyCommit}
 	dataCheck := newDataCheck(env)
+	retries := newRetries(env)
 	return &Engine{
 		env:        env,
 		Outbox:     &env.outbox,
 		WriteDelay: newWriteDelay(env),
-		Proposals:  newProposals(env),
-		Retries:    newRetries(env),
+		Proposals:  newProposals(env, retries),
+		Retries:    retries,
 		Confirmer:  &Confirmer{env: env},
 		Reads:      &Reads{env: env, log: positions},
 		Rollback:   &Rollback{env: env},

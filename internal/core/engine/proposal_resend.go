@@ -28,6 +28,7 @@ import (
 // cancellation is sent with the proposal's number, which makes that copy a duplicate.
 type Proposals struct {
 	*env
+	retries *Retries
 
 	// The state of a sender.
 	last     uint64               // last assigned ticket or proposal number
@@ -86,8 +87,8 @@ type proposal struct {
 	released bool // the proposal no longer counts against the limits
 }
 
-func newProposals(env *env) *Proposals {
-	return &Proposals{env: env, inFlight: map[uint64]*proposal{}, nextAt: never, releaseAt: never}
+func newProposals(env *env, retries *Retries) *Proposals {
+	return &Proposals{env: env, retries: retries, inFlight: map[uint64]*proposal{}, nextAt: never, releaseAt: never}
 }
 
 // keep tracks m so that it is resent if lost, and returns the ticket and header of its first copy.
@@ -348,6 +349,8 @@ func (q *Proposals) advance() {
 		case prop.done || q.now >= prop.until:
 		case prop.to.incarnation != prop.incarnation:
 			// The peer has restarted and could not recognize a duplicate.
+		case q.isOutdated(prop):
+			// The rest of a burst would compete with its own retries for this member's link.
 		case q.now < prop.after:
 			q.queue(prop, prop.after)
 		case !prop.taken && q.isAbandoned(prop):
@@ -395,6 +398,12 @@ func (q *Proposals) resend(prop *proposal) bool {
 	f.Proposal = q.header(prop)
 	q.outbox.queue(Action{Frame: f})
 	return true
+}
+
+// isOutdated reports whether prop is an attempt of an earlier term, which raft would ignore. With
+// Config.OrderProposals it is still needed, because the receiver waits for the predecessor of each proposal.
+func (q *Proposals) isOutdated(prop *proposal) bool {
+	return IsAttempt(prop.m) && prop.m.GetTerm() < q.retries.term && !q.cfg.OrderProposals
 }
 
 func (q *Proposals) isAbandoned(prop *proposal) bool {

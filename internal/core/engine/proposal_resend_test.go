@@ -409,3 +409,21 @@ func TestAbandonedProposalIsCanceledOnlyIfACopyMayArrive(t *testing.T) {
 		t.Errorf("a returned proposal was kept, or resent in %+v", frames)
 	}
 }
+
+func TestAttemptIsResentOnlyDuringItsTerm(t *testing.T) {
+	e := newAttemptEngine(t, 2)
+	_, frames, _ := e.Propose(e.now(), entryWithID(1, 0), never, byte(1), nil)
+	e.Settled(e.now(), 1, frames[0].Ticket, true)
+	e.pass(0)
+	second := e.again()
+
+	e.follows(3, 6)
+	e.Settled(e.now(), 1, second.Ticket, true)
+	e.pass(resendEvery)
+	if frames := e.resent(); len(frames) > 0 || e.keptProposals() != 0 {
+		t.Errorf("an attempt of an earlier term was kept, or resent in %+v", frames)
+	}
+
+	e.commits(entryWithID(0, 6))
+	e.expectLost("after the new leader's first commit", LostAttempt{Tag: byte(1), Reason: RetryTermEnded})
+}

@@ -450,6 +450,13 @@ var driverBugs = []driverBug{
 		test: "TestOwnAttemptIsAppendedAfterFailedTransfer",
 	},
 	{
+		name: "a transfer is not postponed for a stock follower",
+		file: "internal/etcd/guard/postpone.go",
+		old:  "!engine.IsAttempt(m)",
+		new:  "(!engine.IsAttempt(m) && false)",
+		test: "TestWritesWithoutRetriesAreAppendedWhileSuccessorCatchesUp",
+	},
+	{
 		name: "a transfer is repeated while it loses writes",
 		file: "internal/etcd/guard/transfer.go",
 		old:  "!engine.IsAttempt(m)",

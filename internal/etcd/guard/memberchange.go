@@ -72,12 +72,17 @@ type Node struct {
 	// repeatTransferFor limits the time in which a transfer is repeated. It is half of etcd's request
 	// timeout, because the writes that were held may need as long again to be committed.
 	repeatTransferFor time.Duration
+	electionTimeout   time.Duration
 	electionTicks     int64
 
 	// ticks counts the calls of Tick.
 	ticks atomic.Int64
 	// transfer is the latest request to transfer leadership, or nil if that has ended.
 	transfer atomic.Pointer[transfer]
+	// transferRequests counts the calls of TransferLeadership.
+	transferRequests atomic.Uint64
+	// costlyAt is when another member last forwarded a proposal for which isCostlyToDrop is true, or nil.
+	costlyAt atomic.Pointer[time.Time]
 
 	// last and previous are the indexes of the last two member changes that the raft loop has seen, or
 	// 0. The raft loop owns them.
@@ -102,6 +107,7 @@ func (n *Node) Connect(cfg config.ServerConfig, server Applier, links Links) {
 	n.voterTimeout = max(cfg.ElectionTimeout(), minVoterTimeout)
 	n.repeatTransferFor = cfg.ReqTimeout() / 2
 	n.electionTicks = int64(cfg.ElectionTicks)
+	n.electionTimeout = cfg.ElectionTimeout()
 }
 
 // BeginReady is called by the raft loop before it applies the entries of rd or sends its messages. It

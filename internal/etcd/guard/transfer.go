@@ -35,9 +35,13 @@ type transfer struct {
 
 // TransferLeadership implements raft.Node. Raft abandons a transfer after an election timeout, which is
 // too short for a successor that must first fetch a burst of writes. Until ctx is done, the transfer is
-// therefore repeated if that costs writes little time. As in raft, it replaces an earlier transfer. See
-// docs/design/requests.md#transfers.
+// therefore repeated if that costs writes little time. As in raft, it replaces an earlier transfer. The call
+// blocks while the transfer is postponed. See docs/design/requests.md#transfers.
 func (n *Node) TransferLeadership(ctx context.Context, lead, successor uint64) {
+	if !n.postponeTransfer(ctx, successor) {
+		return
+	}
+
 	t := &transfer{
 		successor: successor,
 		began:     time.Now(),
@@ -146,6 +150,10 @@ func isForwarded(m *raftpb.Message) bool { return m.GetFrom() != m.GetTo() }
 // Only the proposer knows whether the client still waits. If m were held until a slow transfer ends, it and the
 // proposals that are queued behind it could replace values that their clients have written since.
 func (n *Node) admitForwarded(m *raftpb.Message) bool {
+	if isCostlyToDrop(m) {
+		n.costlyAt.Store(new(time.Now()))
+	}
+
 	if t := n.transfer.Load(); t != nil {
 		chans.AwaitUnless(t.done, time.After(maxForwardedHold-time.Since(t.began)))
 	}
@@ -213,11 +221,4 @@ func (c *catchUp) observe(status *raft.Status, now int64) bool {
 
 // hasUncommitted reports whether the leader with the given status has stored or sent an entry that is not
 // committed yet.
-func hasUncommitted(status *raft.Status) bool {
-	for _, progress := range status.Progress {
-		if progress.Next > status.GetCommit()+1 {
-			return true
-		}
-	}
-	return false
-}
+func hasUncommitted(status *raft.Status) bool { return lastIndex(status) > status.GetCommit() }
