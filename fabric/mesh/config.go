@@ -67,7 +67,7 @@ type Config struct {
 
 	// Fabrics lists the ways to carry frames, in order of preference. Each peer is reached over the
 	// first one that works. The default is shm if ShmDir is set, then udp unless Dial is set, and
-	// then stream.
+	// then stream. The names are [FabricShm], [FabricVerbs], [FabricUDP] and [FabricStream].
 	Fabrics []string
 	// ShmDir is the directory in which members on one host find each other to share memory. It must
 	// be an absolute path on a local file system, and all these members must use the same directory

@@ -180,6 +180,8 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 		HoldsConfChanges: true, IgnoreRollbacks: true, Registerer: prometheus.DefaultRegisterer,
 
 		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered,
+
+		DropTransferRequests: true,
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
