@@ -237,7 +237,7 @@ func TestBadArgumentsAreUsageErrors(t *testing.T) {
 		"--nemesis kil":                      "kill, pause",
 		"--workload bank":                    strings.Join(workload.Names(), ", "),
 		"--transport dv,dv":                  "once",
-		"--nemesis all --nemesis-interval 5": "--time-limit=170",
+		"--nemesis all --nemesis-interval 5": "--time-limit=180",
 		"--concurrency 2m":                   "--concurrency",
 		"--concurrency 0n":                   "0 clients",
 		"--rate NaN":                         "--rate",
