@@ -160,8 +160,29 @@ const withholdingTime = 8 * time.Second
 // runAttack implements Attack. If then is not nil, it is called after the observation period.
 func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byzantine.Outcome, error) {
 	defer seedEntropy(stream(cfg.Seed, streamRaft))()
-	a := &attackRun{attack: attack, outcome: byzantine.Outcome{Honest: cfg.Members - 1}}
-	cfg.attack = a
+	c, err := prepareAttack(attack, cfg)
+	if err != nil {
+		return nil, err
+	}
+
+	c.beginAttack()
+	c.guarded(func() {
+		c.takeStep(attack.Step)
+		c.net.Advance(attackTime)
+		if attack.Want == audit.Missing {
+			c.net.Advance(withholdingTime)
+		}
+	})
+
+	if then != nil {
+		then(c)
+	}
+	return &c.cfg.attack.outcome, nil
+}
+
+// prepareAttack returns a cluster whose clients are working, and which has the leader that the attack needs.
+func prepareAttack(attack *byzantine.Attack, cfg Config) (*cluster, error) {
+	cfg.attack = &attackRun{attack: attack, outcome: byzantine.Outcome{Honest: cfg.Members - 1}}
 
 	c, err := newCluster(cfg)
 	if err != nil {
@@ -185,29 +206,23 @@ func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byza
 			"simulate: seed %d: cluster is not ready for the attack (member %s leads: %v, failures: %v)",
 			cfg.Seed, leader.id, leader.node.leads, c.report.Failures)
 	}
+	return c, nil
+}
 
-	a.began = c.net.Now()
+// beginAttack ends the attacker's honest behavior.
+func (c *cluster) beginAttack() {
+	c.cfg.attack.began = c.net.Now()
 	n := c.member(attackerID).node
 	n.attacker.Begin()
 	n.runAttacker()
-	c.guarded(func() {
-		c.takeStep(attack.Step)
-		c.net.Advance(attackTime)
-		if attack.Want == audit.Missing {
-			c.net.Advance(withholdingTime)
-		}
-	})
-
-	if then != nil {
-		then(c)
-	}
-	return &a.outcome, nil
 }
 
 // transferTo asks the leader to make m its successor.
 func (c *cluster) transferTo(m *member) {
-	m.node.rn.TransferLeader(uint64(m.id))
-	m.node.settle()
+	if leader := c.leader(); leader != nil {
+		leader.node.rn.TransferLeader(uint64(m.id))
+		leader.node.settle()
+	}
 }
 
 // takeStep performs the part of an attack that follows the first write.

@@ -14,28 +14,24 @@ var disruptions = []Attack{
 		Name:       "endless-returns",
 		About:      "is a follower, and answers every leader from a higher term",
 		AsFollower: true,
-		NeedsEtcd:  true,
 		raft:       provoke(skipTerm),
 	},
 	{
 		Name:       "endless-claims",
 		About:      "is a follower, and sends every leader a heartbeat of a higher term",
 		AsFollower: true,
-		NeedsEtcd:  true,
 		raft:       provoke(pretendToLead),
 	},
 	{
 		Name:       "endless-transfers",
 		About:      "is a follower, and asks every leader to hand over",
 		AsFollower: true,
-		NeedsEtcd:  true,
 		raft:       provoke(askForTransfer),
 	},
 	{
 		Name:       "endless-mix",
 		About:      "is a follower, and takes turns with all ways to cause elections",
 		AsFollower: true,
-		NeedsEtcd:  true,
 		raft:       provoke(skipTerm, askForTransfer, pretendToLead, forceCampaign),
 	},
 }
