@@ -13,7 +13,7 @@ import (
 const (
 	// transferAfter is how long a slow disk must have impaired a leader before it transfers leadership.
 	transferAfter = 2 * time.Second
-	// A transfer pauses writes and restarts the leases. The pause between two attempts therefore doubles
+	// A transfer pauses writes and prolongs the leases. The pause between two attempts therefore doubles
 	// from minTransferPause to maxTransferPause. It starts again when calmAfter has passed since the end
 	// of a pause.
 	minTransferPause = time.Second
