@@ -31,14 +31,14 @@ func invariantRuns() (runs []Config) {
 		ordered.EarlyCommit = !odd
 		ordered.Strict = !odd
 
-		early := defaults
-		early.EarlyCommit = true
-		early.Mixed = odd
+		late := defaults
+		late.EarlyCommit = odd
+		late.Mixed = odd
 
 		rolledBack := defaults
 		rolledBack.Rollbacks = 2
 
-		runs = append(runs, ordered, early, rolledBack)
+		runs = append(runs, ordered, late, rolledBack)
 	}
 	return runs
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/network/reach"
@@ -22,6 +24,7 @@ func switches(o *Options) map[string]*bool {
 		"relays":             &o.Relays,
 		"retry":              &o.Retries,
 		"quorum-reads":       &o.QuorumReads,
+		"early-commit":       &o.EarlyCommit,
 		"rollback-detection": &o.RollbackDetection,
 		"data-check":         &o.DataCheck,
 		"leader-transfer":    &o.LeaderTransfer,
@@ -64,7 +67,6 @@ func (c *Config) flags() string {
 	addIf(c.Elections != engine.Defaults().Elections, "--elections="+c.Elections.String())
 	addIf(len(disabled) > 0, "--disable="+strings.Join(disabled, ","))
 	addIf(c.Ordered, "--ordered")
-	addIf(c.EarlyCommit, "--early-commit")
 	addIf(c.Strict, "--strict")
 	addIf(c.Mixed, "--mixed")
 	return strings.Join(flags, " ")
@@ -121,6 +123,9 @@ func (n *node) engineConfig() engine.Config {
 		process.Timers.SuspectAfter = c.lab.SuspectAfter
 	}
 	cfg := n.options.Config(process)
+	if c.usesLeases() {
+		cfg.MayCommitEarly = func(e *raftpb.Entry) bool { return !isFenced(e) }
+	}
 
 	// The first processes of an experiment stand for members that have been running for a long time.
 	if c.lab != nil && n.inc == 1 {

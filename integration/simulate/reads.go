@@ -29,7 +29,10 @@ func (r *read) context() []byte {
 // read starts a linearizable read. It returns false if there is no leader and no quorum read is
 // possible.
 func (n *node) read(call *call) bool {
-	r := &read{Read: n.eng.BeginRead(n.instant(), n.leads), call: call}
+	// Half of a leader's reads stand for those of etcd's server, and the others for those of its clients.
+	testsLeadership := n.leads && call.number%2 == 0
+
+	r := &read{Read: n.eng.BeginRead(n.instant(), testsLeadership), call: call}
 	if n.lead == raft.None && r.Question == 0 {
 		return false
 	}

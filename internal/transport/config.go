@@ -76,6 +76,9 @@ type Config struct {
 	//
 	// The default is false.
 	EarlyCommit bool
+	// MayCommitEarly, if not nil, restricts EarlyCommit to the entries for which it returns true. Followers learn
+	// from the leader that any other entry is committed. It is called with a lock held, so it must be fast.
+	MayCommitEarly func(*raftpb.Entry) bool
 	// ConfirmLeader makes Transport.ConfirmLeader available, once all voters have it enabled. It
 	// requires Members, with Applied. The program must call Transport.Stored, and must wait in
 	// Transport.Fence before it writes entries that would make an earlier leader's answers wrong.

@@ -61,6 +61,7 @@ func (t *Transport) engineConfig() engine.Config {
 
 	cfg := t.cfg.EngineOptions().Config(process)
 	cfg.OrderProposals = t.cfg.OrderProposals
+	cfg.MayCommitEarly = t.cfg.MayCommitEarly
 	cfg.Abandoned = t.cfg.Abandoned
 	cfg.Fallback = t.cfg.SendByProgram != nil
 	cfg.DropTransferRequests = t.cfg.DropTransferRequests

@@ -48,22 +48,41 @@ func (t *Transport) Floor() uint64 {
 	return t.driver.engine.Reads.Floor()
 }
 
-// Read returns nil once p has applied enough entries for a linearizable read.
+// AheadLimit returns the index up to which the program may apply committed entries before raft delivers
+// them, without leaving the other voters further behind. It returns 0 unless all voters use early commit.
+func (t *Transport) AheadLimit() uint64 {
+	t.driver.lockForRequest()
+	defer t.driver.mu.Unlock()
+	return t.driver.engine.Reads.AheadLimit()
+}
+
+// Read returns nil once p has applied enough entries for a linearizable read. At the leader, it always
+// asks raft, so that the program can use it to find out whether the member still leads.
 //
 // readIndex must perform raft's standard linearizable read: request a read index and wait until it
 // is applied. Read calls it if quorum reads are disabled or unavailable, or if a quorum does not
 // respond promptly, and returns its error. readIndex may be called more than once. If it is still
 // running when Read returns, its context is canceled.
 func (t *Transport) Read(ctx context.Context, p StateMachine, readIndex func(context.Context) error) error {
-	if !t.cfg.QuorumReads && !t.cfg.EarlyCommit {
-		return readIndex(ctx)
-	}
-	return t.reads.read(ctx, p, readIndex)
+	leads := p.Lead() == uint64(t.localID)
+	return t.reads.read(ctx, p, leads, readIndex)
 }
 
-// read implements Transport.Read.
-func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(context.Context) error) error {
-	r := q.begin(p.Lead() == uint64(q.localID))
+// ReadData is like Read, for a caller that needs only current data. The leader then uses quorum reads
+// too, which do not wait for its raft loop. They can succeed after it has been replaced.
+func (t *Transport) ReadData(ctx context.Context, p StateMachine, readIndex func(context.Context) error) error {
+	return t.reads.read(ctx, p, false, readIndex)
+}
+
+// read implements Transport.Read and Transport.ReadData.
+func (q *quorumReads) read(
+	ctx context.Context, p StateMachine, testsLeadership bool, readIndex func(context.Context) error,
+) error {
+	if !q.cfg.QuorumReads && !q.cfg.EarlyCommit {
+		return readIndex(ctx)
+	}
+
+	r := q.begin(testsLeadership)
 	defer q.end(r)
 
 	var applied uint64
@@ -121,10 +140,10 @@ func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(c
 	}
 }
 
-func (q *quorumReads) begin(leads bool) *reader {
+func (q *quorumReads) begin(testsLeadership bool) *reader {
 	r := new(reader)
 	q.driver.request(func(e *engine.Engine, now endpoint.Instant) {
-		r.Read = e.Reads.Begin(now, leads)
+		r.Read = e.Reads.Begin(now, testsLeadership)
 		if r.Question != 0 {
 			r.answer = make(chan uint64, 1)
 			q.waiting = append(q.waiting, r)

@@ -82,11 +82,11 @@ func (p *debugPage) callContext(r *http.Request) context.Context {
 	return ctx
 }
 
-// isFromFuture reports whether token is one of etcd's simple tokens, and names a log index that has
-// not been applied. etcd keeps a waiter for each such index even after the request has ended, so
-// made-up tokens would fill the member's memory.
+// isFromFuture reports whether token is one of etcd's simple tokens, and its login, which follows the
+// log index that it names, has not been applied. etcd keeps a waiter for each such index even after the
+// request has ended, so made-up tokens would fill the member's memory.
 func (p *debugPage) isFromFuture(token string) bool {
 	_, suffix, _ := strings.Cut(token, ".")
 	index, err := strconv.ParseUint(suffix, 10, 64)
-	return err == nil && index > p.server.AppliedIndex()
+	return err == nil && index >= p.server.AppliedIndex()
 }

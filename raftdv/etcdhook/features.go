@@ -15,8 +15,14 @@ const (
 	Relays Feature = "relays"
 	// Retry makes the server retry requests that are lost in a leader change.
 	Retry Feature = "retry"
-	// QuorumReads lets a follower serve linearizable reads by asking a majority instead of the leader.
+	// QuorumReads lets a member serve linearizable reads by asking a majority instead of the leader's raft.
 	QuorumReads Feature = "quorum-reads"
+	// EarlyCommit lets a follower commit writes of keys that a majority has stored, without waiting for the
+	// leader's announcement. It takes effect only while all voters use it.
+	EarlyCommit Feature = "early-commit"
+	// ApplyAhead lets a member apply committed writes of keys while it syncs later entries. It takes effect
+	// only together with EarlyCommit.
+	ApplyAhead Feature = "apply-ahead"
 	// WALZeroFill fills WAL segments with zeros before they are used.
 	WALZeroFill Feature = "wal-zero-fill"
 	// BatchRevocations keeps the revocation of a lease from forcing a database commit.
@@ -37,7 +43,7 @@ const (
 )
 
 var knownFeatures = []Feature{
-	Relays, Retry, QuorumReads, WALZeroFill, BatchRevocations, GRPCTuning, DataCheck,
+	Relays, Retry, QuorumReads, EarlyCommit, ApplyAhead, WALZeroFill, BatchRevocations, GRPCTuning, DataCheck,
 	LeaderTransfer, LeaseInheritance, RollbackDetection,
 }
 
@@ -51,13 +57,13 @@ func (s Settings) engineOptions() engine.Options {
 	o.Relays = o.Relays && s.Uses(Relays)
 	o.Retries = o.Retries && s.Uses(Retry)
 	o.QuorumReads = o.QuorumReads && s.Uses(QuorumReads)
+	o.EarlyCommit = o.EarlyCommit && s.Uses(EarlyCommit)
 	o.DataCheck = o.DataCheck && s.Uses(DataCheck)
 	o.LeaderTransfer = o.LeaderTransfer && s.Uses(LeaderTransfer)
 	o.RollbackDetection = o.RollbackDetection && s.Uses(RollbackDetection)
 
 	o.Elections, _ = transport.ParseElectionMode(string(s.Elections)) // Validate has checked the name.
 	o.Ordered = s.Delivery == transport.DeliveryOrdered.String()
-	o.EarlyCommit = s.EarlyCommit == SwitchOn
 	o.Drain = s.Drain == SwitchOn
 	o.Audit = s.Audit != SwitchOff
 	o.Strict = s.Audit == AuditStrict

@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/etcd/ahead"
 	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/etcd/datacheck"
 	"github.com/raftdv/dv/internal/etcd/guard"
@@ -94,6 +95,7 @@ type Member struct {
 	dataCheck *datacheck.Monitor
 
 	node  *guard.Node
+	ahead *ahead.Node       // nil if applying ahead is off
 	peers http.RoundTripper // carries HTTP requests to other members
 
 	lessor         leases.Lessor

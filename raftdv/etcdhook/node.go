@@ -18,11 +18,12 @@ func (m *Member) Connect(n raft.Node) raft.Node {
 	m.node.Connect(m.cfg, m.server, m.transport)
 	m.transport.Config.DropsProposals = m.node.Transferring
 
-	paced := guard.Pace(m.node, m.transport.SyncTime)
-	if m.inheritance == nil {
-		return paced
+	n = guard.Pace(m.node, m.transport.SyncTime)
+	n = m.connectAhead(n)
+	if m.inheritance != nil {
+		n = m.inheritance.WatchTransfers(n)
 	}
-	return m.inheritance.WatchTransfers(paced)
+	return n
 }
 
 // NoteLeader is called by the raft loop before it publishes a change of leader. Both from and to may
@@ -32,6 +33,10 @@ func (m *Member) NoteLeader(from, to uint64) { m.vacancy.Note(from, to) }
 // BeginReady is called by the raft loop before it applies the entries of rd or sends its messages. It
 // may remove messages from rd.
 func (m *Member) BeginReady(rd *raft.Ready) {
+	// This comes first, so that the apply loop is not in failAltered at the same time.
+	if m.ahead != nil {
+		m.ahead.BeginReady()
+	}
 	if !m.isZero() {
 		m.node.BeginReady(rd)
 		m.failAltered(rd.CommittedEntries)
@@ -48,6 +53,9 @@ func (m *Member) Stored(rd *raft.Ready) {
 	}
 
 	m.transport.Stored(rd)
+	if m.ahead != nil {
+		m.ahead.Stored(rd.HardState)
+	}
 	if m.dataCheck != nil {
 		m.dataCheck.Stored(rd.HardState.GetCommit())
 	}

@@ -146,14 +146,6 @@ var options = []option{
 		set: func(s *Settings, v string) error { return setString(&s.Delivery, v) },
 	},
 	{
-		name: "early-commit",
-		arg:  "on|off",
-		def:  string(defaults.EarlyCommit),
-		help: "on: a write through a follower takes one round trip instead of two, if all voters have this " +
-			"enabled. Recommended for distant members.",
-		set: func(s *Settings, v string) error { return setString(&s.EarlyCommit, v) },
-	},
-	{
 		name: "revision-index",
 		arg:  "on|off",
 		def:  string(defaults.RevisionIndex),

@@ -3,6 +3,7 @@ package etcdhook
 import (
 	"context"
 	"net/http"
+	"strings"
 
 	"google.golang.org/grpc"
 
@@ -98,6 +99,7 @@ func (m *Member) Read(ctx context.Context, askLeader func(context.Context) error
 // A reader is the part of the transport that serves linearizable reads.
 type reader interface {
 	Read(context.Context, transport.StateMachine, func(context.Context) error) error
+	ReadData(context.Context, transport.StateMachine, func(context.Context) error) error
 }
 
 func readOnce(ctx context.Context, r reader, s transport.StateMachine, askLeader func(context.Context) error) error {
@@ -107,7 +109,18 @@ func readOnce(ctx context.Context, r reader, s transport.StateMachine, askLeader
 	if isHealthCheck(ctx) {
 		return askLeader(ctx)
 	}
+
+	// The server's own reads, as for leases, may also test whether it still leads.
+	if isKVCall(ctx) {
+		return r.ReadData(ctx, s, askLeader)
+	}
 	return r.Read(ctx, s, askLeader)
+}
+
+// isKVCall reports whether ctx belongs to a client's call of the KV service.
+func isKVCall(ctx context.Context) bool {
+	method, _ := grpc.Method(ctx)
+	return strings.HasPrefix(method, "/etcdserverpb.KV/")
 }
 
 // isHealthCheck reports whether ctx belongs to an HTTP request that is not a gRPC call. Only

@@ -102,9 +102,6 @@ type Settings struct {
 	// Delivery is "direct" or "ordered", which delivers appends, vote requests and leadership
 	// transfers in one global order. The default is "direct".
 	Delivery string
-	// EarlyCommit lets a follower commit entries that a majority has stored without waiting for the
-	// leader's announcement. It is experimental, and off by default.
-	EarlyCommit Switch
 	// RevisionIndex makes the member keep an index from time to revision. The default is off.
 	RevisionIndex Switch
 	// Drain makes an impaired member send clientv3 to another member. It is experimental, and off by default.
@@ -159,7 +156,6 @@ func (s Settings) withDefaults() Settings {
 	// What the transport adds to raft.
 	protocol := engine.Defaults()
 	s.Elections = cmp.Or(s.Elections, Elections(protocol.Elections.String()))
-	s.EarlyCommit = cmp.Or(s.EarlyCommit, switchOf(protocol.EarlyCommit))
 	s.Drain = cmp.Or(s.Drain, switchOf(protocol.Drain))
 	s.Audit = cmp.Or(s.Audit, switchOf(protocol.Audit))
 
@@ -184,7 +180,6 @@ func (s Settings) Validate() error {
 		s.validRDMA(),
 		oneOf("dv-elections", s.Elections, ElectionsOff, ElectionsObserve, ElectionsOn),
 		oneOf("dv-delivery", s.Delivery, transport.DeliveryDirect.String(), transport.DeliveryOrdered.String()),
-		oneOf("dv-early-commit", s.EarlyCommit, SwitchOn, SwitchOff),
 		oneOf("dv-revision-index", s.RevisionIndex, SwitchOn, SwitchOff),
 		oneOf("dv-drain", s.Drain, SwitchOn, SwitchOff),
 		oneOf("dv-audit", s.Audit, SwitchOn, AuditStrict, SwitchOff),

@@ -135,8 +135,8 @@ type Relays struct {
 	Bytes uint64 `json:"bytes"`
 }
 
-// Follower counts how a member has learned of commits and served reads while it was a
-// follower.
+// Follower counts how a member has learned of commits while it was a follower, and how it has served
+// reads. Reads with which a leader tests its leadership are not counted.
 type Follower struct {
 	// EarlyCommits counts the commits that the member determined on its own, and LeaderCommits
 	// those that it learned from the leader first.

@@ -80,8 +80,6 @@ fault schedule that still fails. See docs/research/simulator.md for what is simu
 		"features to turn off: any of "+strings.Join(simulate.FeatureNames(), ", "))
 	f.BoolVar(&o.config.Ordered, "ordered", o.config.Ordered,
 		"run views and deliver raft messages in one global order, like --dv-delivery=ordered")
-	f.BoolVar(&o.config.EarlyCommit, "early-commit", o.config.EarlyCommit,
-		"let followers commit entries, like --dv-early-commit=on")
 	f.BoolVar(&o.config.Strict, "strict", o.config.Strict, "accept only signed entries, like --dv-audit=strict")
 	f.BoolVar(&o.config.Mixed, "mixed", false, "run the first member without retries, quorum reads and early commit")
 	f.StringVar(&o.results, "results", "", "file that records the result of each seed, so that an interrupted run can be resumed")

@@ -95,10 +95,9 @@ func TestSimRunsTheDefaultsUnlessAFlagDepartsFromThem(t *testing.T) {
 	if err == nil || strings.Contains(off, " endorsements") || !strings.Contains(off, "--failovers=0 --elections=off") {
 		t.Errorf("with --elections=off: error %v, unexpected output:\n%s", err, off)
 	}
-	early, err := runSim(t, "--seed", "5", "--duration", "11s", "--shrink=false", "--early-commit")
-	if err == nil || !strings.Contains(early, " commits known early") || !strings.Contains(early, " --early-commit") ||
-		strings.Contains(on, "--early-commit") {
-		t.Errorf("with --early-commit: error %v, unexpected output:\n%s", err, early)
+	late, err := runSim(t, "--seed", "5", "--duration", "11s", "--shrink=false", "--disable=early-commit")
+	if err == nil || !strings.Contains(late, " 0 commits known early") || !strings.Contains(late, " --disable=early-commit") {
+		t.Errorf("with --disable=early-commit: error %v, unexpected output:\n%s", err, late)
 	}
 	if _, err := runSim(t, "--disable=relay"); err == nil || !strings.Contains(err.Error(), "relays, retry") {
 		t.Errorf("error for --disable=relay = %v, want the list of features", err)

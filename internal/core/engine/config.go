@@ -50,6 +50,9 @@ type Config struct {
 	// (early_commit.go). The caller must call Stored and Configured, and must delay responses that
 	// have to be current until the index that Reads.Floor returns is applied.
 	EarlyCommit bool
+	// MayCommitEarly, if not nil, reports whether followers may commit an entry before the leader does. The
+	// leader offers neither an entry for which it is false, nor any later one, until it has committed that entry.
+	MayCommitEarly func(*raftpb.Entry) bool
 	// Confirm makes this member take part in confirmations of the leader (leader_confirmation.go). The caller
 	// must call Stored, Configured and Fence.
 	Confirm bool

@@ -27,6 +27,7 @@ type earlyCommit struct {
 	commit uint64
 
 	// The state of a leader.
+	followers   followers
 	inFlight    []inFlightEntry   // uncommitted entries, oldest first
 	remoteReads []remoteRead      // read index requests of peers that raft has not answered yet
 	answers     []*raftpb.Message // read index responses that wait for the floor to be committed
@@ -45,10 +46,12 @@ type remoteRead struct {
 	floor   floor // when the request arrived
 }
 
-// inFlightEntry is the index and size of an entry that may not be committed yet.
+// An inFlightEntry is an entry that may not be committed yet.
 type inFlightEntry struct {
 	index uint64
 	size  int
+	// leaderFirst means that the leader must be the first to commit the entry. See Config.MayCommitEarly.
+	leaderFirst bool
 }
 
 const (
@@ -77,10 +80,15 @@ func (y *earlyCommit) stored(entries []*raftpb.Entry, newTerm bool) {
 	}
 
 	for _, entry := range entries {
-		if entry.GetTerm() == y.log.leads {
-			size := entryOverhead + len(entry.GetData())
-			y.inFlight = append(y.inFlight, inFlightEntry{index: entry.GetIndex(), size: size})
+		if entry.GetTerm() != y.log.leads {
+			continue
 		}
+
+		y.inFlight = append(y.inFlight, inFlightEntry{
+			index:       entry.GetIndex(),
+			size:        entryOverhead + len(entry.GetData()),
+			leaderFirst: y.cfg.MayCommitEarly != nil && !y.cfg.MayCommitEarly(entry),
+		})
 	}
 }
 
@@ -92,9 +100,9 @@ func (y *earlyCommit) dropCommitted(index uint64) {
 }
 
 // committable returns the highest index that this member's followers may commit without waiting for
-// its announcement, or 0 if its last entry is another leader's.
+// its announcement. It returns 0 if its last entry is another leader's, or while a voter lags.
 func (y *earlyCommit) committable() uint64 {
-	if y.log.disk.Term != y.log.leads {
+	if y.log.disk.Term != y.log.leads || y.followers.anyLags(y.log.voters) {
 		return 0
 	}
 
@@ -102,7 +110,7 @@ func (y *earlyCommit) committable() uint64 {
 	size := 0
 	for _, entry := range y.inFlight {
 		size += entry.size
-		if size > maxEarlyBytes {
+		if size > maxEarlyBytes || entry.leaderFirst {
 			end = entry.index - 1
 			break
 		}
@@ -128,6 +136,7 @@ func (y *earlyCommit) sent(msgs []*raftpb.Message) {
 		}
 	}
 	y.dropCommitted(y.commit)
+	y.followers.committed(y.commit)
 	y.releaseAnswers()
 
 	// A follower's own ack may complete a majority.
@@ -233,6 +242,7 @@ func (y *earlyCommit) toRaft(m *raftpb.Message) {
 	if !y.log.enabled {
 		return
 	}
+	y.followers.toRaft(m)
 
 	switch {
 	case m.GetType() == raftpb.MsgReadIndex:
@@ -243,7 +253,7 @@ func (y *earlyCommit) toRaft(m *raftpb.Message) {
 		y.remoteReads = append(y.remoteReads, remoteRead{by: sender(m), context: readContext(m), floor: y.log.floor})
 
 	case isFromLeader(m) && m.GetTerm() >= y.log.source.term:
-		if m.GetCommit() > y.commit && y.log.ownClientWaiting() {
+		if m.GetCommit() > y.commit && y.log.anyClientWaiting() {
 			y.leaderCommits++
 		}
 		y.commit = max(y.commit, m.GetCommit())

@@ -47,6 +47,7 @@ func Defaults() Options {
 		Health:            true,
 		LeaderTransfer:    true,
 		QuorumReads:       true,
+		EarlyCommit:       true,
 		Confirm:           true,
 		Audit:             true,
 		DataCheck:         true,

@@ -32,6 +32,7 @@ type positions struct {
 	accepted leaderIndex // how far this member's log matches a leader's
 	disk     wire.DiskLog
 	source   source
+	ledAt    time.Duration // when raft last sent as the leader
 
 	// voters is the configuration as of the index applied. It is empty if this member is not a
 	// voter or the configuration is joint.
@@ -109,6 +110,16 @@ func (l *positions) hearsLeader() bool {
 	return l.source.term >= l.sentTerm && l.now-l.source.at <= l.cfg.RaftTimeout/4
 }
 
+// isLeader reports whether raft has sent as the leader of the current term.
+func (l *positions) isLeader() bool { return l.leads != 0 && l.leads == l.sentTerm }
+
+// actsAsLeader is the counterpart of hearsLeader at the leader itself. It reports whether raft has sent as
+// the leader of the current term within the last quarter of an election timeout, which it does not while
+// the raft loop is stuck.
+func (l *positions) actsAsLeader() bool {
+	return l.isLeader() && l.now-l.ledAt <= l.cfg.RaftTimeout/4
+}
+
 func (l *positions) configured(m *election.Members) {
 	l.applied = m.Applied
 	l.voters = l.voters[:0]
@@ -169,10 +180,14 @@ func (l *positions) sent(msgs []*raftpb.Message) {
 		l.sentTerm = max(l.sentTerm, m.GetTerm())
 
 		switch {
-		case m.GetType() == raftpb.MsgProp && l.cfg.EarlyCommit:
-			l.markWaiting()
 		case isFromLeader(m):
 			l.leads = max(l.leads, m.GetTerm())
+			l.ledAt = l.now
+
+			// Some client waits for every new entry, whichever member has proposed it.
+			if len(m.Entries) > 0 && l.allCommitEarly() {
+				l.markWaiting()
+			}
 		case isAck(m):
 			if acked := ackedIndex(m); acked.index != 0 && acked.after(l.accepted) {
 				l.accepted = acked
@@ -302,13 +317,7 @@ func (l *positions) row(p *peer, row *fabric.Row) (updated bool, err error) {
 	s.incarnation = row.Incarnation
 
 	if s.section.ClientWaiting {
-		wasWaiting := l.now < s.waitingUntil
 		s.waitingUntil = l.now + waitingPeriod
-
-		// The leader may have stored the client's entry before it learned that anyone is waiting.
-		if !wasWaiting && l.leads == l.sentTerm {
-			l.publishIfAwaited()
-		}
 	}
 	return true, nil
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -71,7 +72,8 @@ type Read struct {
 	// It is 0 if the read uses only raft.
 	Question uint64
 
-	leads    bool
+	testsLeadership bool // see Reads.Begin
+
 	majority uint64        // the majority's answer, or 0 if there is none yet
 	askAt    time.Duration // when to ask raft
 	asked    bool          // raft has been asked
@@ -116,11 +118,24 @@ type ReadStep struct {
 // there is no need to wait.
 func (q *Reads) Floor() uint64 { return q.log.currentFloor().index }
 
-// Begin begins a linearizable read. leads is true if raft considers this member the leader.
-func (q *Reads) Begin(now endpoint.Instant, leads bool) Read {
-	// A leader always asks raft, because that is how it finds out that it was replaced.
-	if !q.cfg.QuorumReads || leads {
-		return Read{leads: leads}
+// AheadLimit returns the index up to which this member may apply committed entries before raft delivers them.
+// The other voters can then commit those entries early, and so do not fall further behind than without it.
+func (q *Reads) AheadLimit() uint64 {
+	switch {
+	case len(q.log.voters) == 0 || !q.log.allCommitEarly():
+		return 0
+	case q.log.isLeader():
+		return q.Floor() // Followers learn of any other commit only after the leader's sync.
+	}
+	return math.MaxUint64
+}
+
+// Begin begins a linearizable read. testsLeadership is true if this member considers itself the leader, and
+// relies on the read to find out that it was replaced. Such a read asks only raft, because a majority also
+// answers a former leader.
+func (q *Reads) Begin(now endpoint.Instant, testsLeadership bool) Read {
+	if !q.cfg.QuorumReads || testsLeadership {
+		return Read{testsLeadership: testsLeadership}
 	}
 
 	// One voter that understates its log can make a quorum read stale, and leaves no evidence.
@@ -131,7 +146,8 @@ func (q *Reads) Begin(now endpoint.Instant, leads bool) Read {
 
 	// A majority could answer without a leader, but clients and health checks use reads to test
 	// whether the cluster works.
-	if !q.log.hearsLeader() || !q.majorityCanAnswer() {
+	leaderWorks := q.log.hearsLeader() || q.log.actsAsLeader()
+	if !leaderWorks || !q.majorityCanAnswer() {
 		return Read{}
 	}
 
@@ -179,9 +195,9 @@ func (q *Reads) Step(now endpoint.Instant, r *Read, applied uint64) ReadStep {
 	return step
 }
 
-// count counts a follower's finished read.
+// count counts a finished read, unless it has tested leadership.
 func (q *Reads) count(r *Read, byMajority bool) {
-	if !q.log.enabled || r.leads {
+	if !q.log.enabled || r.testsLeadership {
 		return
 	}
 
@@ -193,13 +209,18 @@ func (q *Reads) count(r *Read, byMajority bool) {
 }
 
 func (q *Reads) majorityCanAnswer() bool {
-	able := 1 // This member is a voter unless the list is empty.
+	// The list is empty unless this member is a voter. The only voter's raft answers at once.
+	if len(q.log.voters) <= 1 {
+		return false
+	}
+
+	able := 1
 	for _, id := range q.log.voters {
 		if p := q.peers.get(id); p != nil && p.features.QuorumReads && p.canSend() {
 			able++
 		}
 	}
-	return len(q.log.voters) > 0 && able > len(q.log.voters)/2
+	return able > len(q.log.voters)/2
 }
 
 // joinQuestion returns the question that a new read must wait for, and asks it if necessary.
@@ -284,7 +305,14 @@ func (q *Reads) maybeAnswer() {
 	// been acknowledged before the question, two of the answers would include it.
 	answers = slices.DeleteFunc(answers, func(a ReadIndex) bool { return a.Question < question })
 	slices.SortFunc(answers, func(a, b ReadIndex) int { return cmp.Compare(a.Index, b.Index) })
-	q.out.Read = ReadIndex{Question: question, Index: answers[majority-1].Index}
+	index := answers[majority-1].Index
+
+	// A leader has stored every write that was acknowledged in its term, so it need not trust a lower answer.
+	if q.log.isLeader() {
+		index = max(index, q.log.disk.Index)
+	}
+
+	q.out.Read = ReadIndex{Question: question, Index: index}
 	q.answered = question
 	q.measureRoundTrip()
 

@@ -296,14 +296,6 @@ func (l *Lessor) MayExpire(ctx context.Context, id lease.LeaseID) error {
 
 var errExtended = errors.New("the lease is no longer expired, because a leader change extended it")
 
-// Leases lists the leases. It first waits for the grants and revocations that a follower may have
-// committed before this leader did. If those are not applied within one second, Leases returns the
-// local state, as stock etcd always does.
-func (l *Lessor) Leases() []*lease.Lease {
-	l.await(context.Background(), min(l.floor(), l.changes.lastOfAny()))
-	return l.Lessor.Leases()
-}
-
 // awaitTimeToLive returns nil when this member may answer r as the leader. Any entry may attach a
 // key to a lease. A request for the keys therefore needs a leadership confirmation that starts
 // after the request, and waits until all entries that followers may have committed are applied.
@@ -430,7 +422,7 @@ func (l *Lessor) Handler(lessor lease.Lessor, applied func() <-chan struct{}) ht
 
 // AwaitFloor waits for at most one second until the server has applied every entry that followers
 // may have committed without waiting for the leader. The patched server calls it before it takes a
-// snapshot.
+// snapshot or a hash.
 func (l *Lessor) AwaitFloor(ctx context.Context) { l.await(ctx, l.floor()) }
 
 func (l *Lessor) floor() uint64 {

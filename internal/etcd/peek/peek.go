@@ -18,6 +18,7 @@ const (
 	Alarm       protowire.Number = 10
 	FirstAuth   protowire.Number = 1000 // The requests about users and roles begin here.
 
+	putField        protowire.Number = 4
 	deleteField     protowire.Number = 5
 	txnField        protowire.Number = 6
 	checkpointField protowire.Number = 11
@@ -100,6 +101,18 @@ func RequestField(data []byte) protowire.Number {
 		data = data[size:]
 	}
 	return 0
+}
+
+// WritesKeys reports whether e is a put, a deletion or a transaction. Only such entries are committed early or
+// applied ahead. Others change what members decide from their local state, such as permissions, tokens, leases
+// and alarms, so they take effect at each member in the same order and at the same time as in stock etcd.
+func WritesKeys(e *raftpb.Entry) bool {
+	if e.GetType() != raftpb.EntryNormal {
+		return false
+	}
+
+	field := RequestField(e.GetData())
+	return field == putField || field == deleteField || field == txnField
 }
 
 // ActsForClient reports whether data is a request that the server may make for a client outside its call,

@@ -61,12 +61,12 @@ var (
 		"1 while messages to the peer go through a relay.",
 		"peer")
 	descFollowerCommits = orderFamilies.counter("follower_commits_total",
-		"Number of commit index advances while clients of this member were waiting, by source: the "+
+		"Number of commit index advances while clients were waiting, by source: the "+
 			"acknowledgments of a majority (early commit) or the leader.",
 		"by")
 	descFollowerReads = orderFamilies.counter("follower_reads_total",
-		"Number of linearizable reads on this member as a follower, by source of the read index: a majority "+
-			"(quorum read) or the leader.",
+		"Number of linearizable reads on this member, by source of the read index: a majority (quorum read) or "+
+			"the leader. Reads with which a leader tests its leadership are not counted.",
 		"by")
 	descConfirmations = orderFamilies.counter("leader_confirmations_total",
 		"Number of lease operations that needed a confirmation of leadership, by result: immediate, waited "+

@@ -1,6 +1,8 @@
 package etcdserver
 
 import (
+	"errors"
+
 	serverstorage "go.etcd.io/etcd/server/v3/storage"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -10,15 +12,19 @@ import (
 // dvConnectNode wraps the raft node and its storage. Nothing uses either before the transport starts.
 func (s *EtcdServer) dvConnectNode() {
 	s.r.Node = s.r.dv.Connect(s.r.Node)
-	s.r.storage = dvTimedStorage{Storage: s.r.storage, member: &s.r.dv}
+	s.r.storage = dvStorage{Storage: s.r.storage, member: &s.r.dv}
 }
 
-// dvTimedStorage measures the disk by the writes to the WAL.
-type dvTimedStorage struct {
+// dvStorage lets the member observe the writes to the WAL, and complete them before it is closed.
+type dvStorage struct {
 	serverstorage.Storage
 	member *etcdhook.Member
 }
 
-func (d dvTimedStorage) Save(hard *raftpb.HardState, entries []*raftpb.Entry) error {
+func (d dvStorage) Save(hard *raftpb.HardState, entries []*raftpb.Entry) error {
 	return d.member.TimeSave(d.Storage.Save, hard, entries)
+}
+
+func (d dvStorage) Close() error {
+	return errors.Join(d.member.SaveCommitIndex(d.Storage.Save), d.Storage.Close())
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// A dvMaintenanceServer is etcd's maintenance service with backups that include early commits, and with
-// defragmentations that are announced first.
+// A dvMaintenanceServer is etcd's maintenance service with backups and hashes that include early commits,
+// and with defragmentations that are announced first.
 type dvMaintenanceServer struct {
 	pb.MaintenanceServer
 	member *etcdhook.Member
@@ -19,6 +19,16 @@ type dvMaintenanceServer struct {
 func (ms dvMaintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
 	ms.member.AwaitFloor(stream.Context())
 	return ms.MaintenanceServer.Snapshot(r, stream)
+}
+
+func (ms dvMaintenanceServer) Hash(ctx context.Context, r *pb.HashRequest) (*pb.HashResponse, error) {
+	ms.member.AwaitFloor(ctx)
+	return ms.MaintenanceServer.Hash(ctx, r)
+}
+
+func (ms dvMaintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {
+	ms.member.AwaitFloor(ctx)
+	return ms.MaintenanceServer.HashKV(ctx, r)
 }
 
 func (ms dvMaintenanceServer) Defragment(ctx context.Context, r *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
