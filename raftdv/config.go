@@ -80,7 +80,7 @@ type Config struct {
 	// EarlyCommit lets followers determine on their own which entries are committed, so that a
 	// write through a follower takes one round trip. It takes effect while all voters have it set.
 	// The leader may then learn of a commit after a follower's client does, so being the leader
-	// does not make a response current; only ReadIndex does. Early commit is experimental.
+	// does not make a response current; only ReadIndex does.
 	EarlyCommit bool
 
 	// DisableRollbackDetection turns off the detection of members that restart with less state than they

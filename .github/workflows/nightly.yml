@@ -65,8 +65,8 @@ jobs:
             run: make etcd-suites-smoke
           - name: etcd robustness
             run: make robustness
-          - name: etcd robustness with early commit
-            run: ETCD_DV_EARLY_COMMIT=on make robustness RUNS=100 SUITES=--pinned
+          - name: etcd robustness with pinned faults
+            run: make robustness RUNS=100 SUITES=--pinned
           - name: etcd test suites
             run: go run -C integration ./e2e/suites
           - name: RDMA

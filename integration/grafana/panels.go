@@ -116,14 +116,14 @@ var roundTrips = row{title: "Early commits and quorum reads", collapsed: true, p
 		title:       "Early commits",
 		width:       12,
 		unit:        units.PercentUnit,
-		description: "Fraction of commits that a follower with waiting clients learned from a majority before the leader announced them. It is zero without --dv-early-commit=on.",
+		description: "Fraction of commits that a follower learned from a majority before the leader announced them. It is zero while a voter lacks early commit or lags.",
 		queries:     []query{{named(early("raftdv_follower_commits_total"), "local"), localName}},
 	},
 	{
 		title:       "Quorum reads",
 		width:       12,
 		unit:        units.PercentUnit,
-		description: "Fraction of a follower's linearizable reads that a majority confirmed in one round trip. Empty if no client reads through a follower.",
+		description: "Fraction of a member's linearizable reads that a majority confirmed in one round trip. Empty if no client reads.",
 		queries:     []query{{named(early("raftdv_follower_reads_total"), "local"), localName}},
 	},
 }}

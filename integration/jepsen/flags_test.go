@@ -26,9 +26,9 @@ func wantError(t *testing.T, err error, wants ...string) {
 
 func TestArgumentsAndVariablesBecomeFlags(t *testing.T) {
 	args := strings.Fields("--pre-vote -max-wals 7 --cors=*")
-	flags, err := ParseFlags(args, []string{"ETCD_DV_EARLY_COMMIT=on", "ETCD_MAX_WALS=7"})
+	flags, err := ParseFlags(args, []string{"ETCD_DV_DRAIN=on", "ETCD_MAX_WALS=7"})
 
-	const want = "'--cors=*' --dv-early-commit=on --max-wals=7 --pre-vote=true"
+	const want = "'--cors=*' --dv-drain=on --max-wals=7 --pre-vote=true"
 	if err != nil || flags.String() != want {
 		t.Errorf("ParseFlags() = %v, %v; want %s", flags, err, want)
 	}

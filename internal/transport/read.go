@@ -65,23 +65,28 @@ func (t *Transport) AheadLimit() uint64 {
 // running when Read returns, its context is canceled.
 func (t *Transport) Read(ctx context.Context, p StateMachine, readIndex func(context.Context) error) error {
 	leads := p.Lead() == uint64(t.localID)
-	return t.reads.read(ctx, p, leads, readIndex)
+	return t.read(ctx, p, leads, readIndex)
 }
 
 // ReadData is like Read, for a caller that needs only current data. The leader then uses quorum reads
 // too, which do not wait for its raft loop. They can succeed after it has been replaced.
 func (t *Transport) ReadData(ctx context.Context, p StateMachine, readIndex func(context.Context) error) error {
-	return t.reads.read(ctx, p, false, readIndex)
+	return t.read(ctx, p, false, readIndex)
+}
+
+func (t *Transport) read(
+	ctx context.Context, p StateMachine, testsLeadership bool, readIndex func(context.Context) error,
+) error {
+	if !t.cfg.QuorumReads && !t.cfg.EarlyCommit {
+		return readIndex(ctx)
+	}
+	return t.reads.read(ctx, p, testsLeadership, readIndex)
 }
 
 // read implements Transport.Read and Transport.ReadData.
 func (q *quorumReads) read(
 	ctx context.Context, p StateMachine, testsLeadership bool, readIndex func(context.Context) error,
 ) error {
-	if !q.cfg.QuorumReads && !q.cfg.EarlyCommit {
-		return readIndex(ctx)
-	}
-
 	r := q.begin(testsLeadership)
 	defer q.end(r)
 

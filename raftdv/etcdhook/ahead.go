@@ -23,8 +23,14 @@ func (m *Member) connectAhead(n raft.Node) raft.Node {
 	return m.ahead
 }
 
-// An ApplyLoop is the server's apply loop. Its methods are documented in internal/etcd/ahead.
-type ApplyLoop = ahead.Loop
+// ApplyLoop lists what [ApplyAhead] needs of the server's apply loop. The methods are documented in
+// internal/etcd/ahead.
+type ApplyLoop interface {
+	Applied() uint64
+	SnapshotDue() bool
+	RaiseCommitted(index uint64)
+	Apply([]*raftpb.Entry)
+}
 
 // AwaitSaved is called by the apply loop after it has applied delivered, the committed entries of a Ready. It
 // returns when it has received from saved the raft loop's signal that the Ready is saved. With [ApplyAhead], it

@@ -72,9 +72,9 @@ func TestDebugPageRequiresTheCredentialsOfAClient(t *testing.T) {
 		"TLS":                   {clients: secure, listener: secure, want: 200},
 		"plain metrics port":    {clients: secure, listener: plain, want: 403},
 		"anonymous":             {clients: plain, listener: plain, auth: true, want: 401},
-		"wrong token":           {clients: plain, listener: plain, auth: true, token: "wrong.7", want: 401},
-		"token from the future": {clients: plain, listener: plain, auth: true, token: "valid.8", want: 401},
-		"simple token":          {clients: plain, listener: plain, auth: true, token: "valid.7", want: 200},
+		"wrong token":           {clients: plain, listener: plain, auth: true, token: "wrong.6", want: 401},
+		"token from the future": {clients: plain, listener: plain, auth: true, token: "valid.7", want: 401},
+		"simple token":          {clients: plain, listener: plain, auth: true, token: "valid.6", want: 200},
 		"JSON Web Token":        {clients: plain, listener: plain, auth: true, token: "valid.8.9", want: 200},
 		"certificate":           {clients: secure, listener: secure, auth: true, want: 200},
 	} {

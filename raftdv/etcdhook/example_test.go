@@ -10,8 +10,8 @@ import (
 // A program that embeds the patched etcd server calls Configure before embed.StartEtcd.
 func ExampleConfigure() {
 	err := etcdhook.Configure(etcdhook.Settings{
-		Fabrics:     []string{"stream"},
-		EarlyCommit: etcdhook.SwitchOn,
+		Fabrics: []string{"stream"},
+		Disable: []etcdhook.Feature{etcdhook.Relays},
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -82,6 +82,8 @@ func TestEachFlagChangesOnlyItsOwnOption(t *testing.T) {
 		"--dv-disable=relays":             func(o *engine.Options) { o.Relays = false },
 		"--dv-disable=retry":              func(o *engine.Options) { o.Retries = false },
 		"--dv-disable=quorum-reads":       func(o *engine.Options) { o.QuorumReads = false },
+		"--dv-disable=early-commit":       func(o *engine.Options) { o.EarlyCommit = false },
+		"--dv-disable=apply-ahead":        func(*engine.Options) {},
 		"--dv-disable=data-check":         func(o *engine.Options) { o.DataCheck = false },
 		"--dv-disable=leader-transfer":    func(o *engine.Options) { o.LeaderTransfer = false },
 		"--dv-disable=rollback-detection": func(o *engine.Options) { o.RollbackDetection = false },
@@ -89,7 +91,6 @@ func TestEachFlagChangesOnlyItsOwnOption(t *testing.T) {
 		"--dv-audit=off":                  func(o *engine.Options) { o.Audit = false },
 		"--dv-audit=strict":               func(o *engine.Options) { o.Strict = true },
 		"--dv-delivery=ordered":           func(o *engine.Options) { o.Ordered = true },
-		"--dv-early-commit=on":            func(o *engine.Options) { o.EarlyCommit = true },
 		"--dv-drain=on":                   func(o *engine.Options) { o.Drain = true },
 	}
 	for arg, depart := range departures {

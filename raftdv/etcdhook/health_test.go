@@ -7,36 +7,58 @@ import (
 
 	"google.golang.org/grpc"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/raftdv/dv/internal/transport"
 )
 
-// quorumReader is a transport that answers every read without the leader.
-type quorumReader struct{}
+// A readRecorder is a transport that answers every read at once, and records which method was called.
+type readRecorder struct{ called string }
 
-func (quorumReader) Read(context.Context, transport.StateMachine, func(context.Context) error) error {
+func (r *readRecorder) Read(context.Context, transport.StateMachine, func(context.Context) error) error {
+	r.called = "Read"
 	return nil
 }
 
-type rangeStream struct{ grpc.ServerTransportStream }
+func (r *readRecorder) ReadData(context.Context, transport.StateMachine, func(context.Context) error) error {
+	r.called = "ReadData"
+	return nil
+}
 
-func (rangeStream) Method() string { return "/etcdserverpb.KV/Range" }
+// A callStream belongs to a gRPC call of the given method.
+type callStream struct {
+	grpc.ServerTransportStream
+	method string
+}
 
-func TestOnlyHealthChecksBypassQuorumReads(t *testing.T) {
+func (s callStream) Method() string { return s.method }
+
+func TestHealthChecksAskRaftAndOnlyKVCallsSkipTheTestOfLeadership(t *testing.T) {
 	overHTTP := context.WithValue(t.Context(), http.ServerContextKey, new(http.Server))
-	for _, tc := range []struct {
+	call := func(ctx context.Context, method string) context.Context {
+		return grpc.NewContextWithServerTransportStream(ctx, callStream{method: method})
+	}
+
+	tests := []struct {
 		name string
 		ctx  context.Context
-		want bool
+		want string
 	}{
-		{"health check", overHTTP, true},
-		{"gRPC", grpc.NewContextWithServerTransportStream(t.Context(), rangeStream{}), false},
-		{"gRPC through net/http", grpc.NewContextWithServerTransportStream(overHTTP, rangeStream{}), false},
-		{"embedded client", t.Context(), false},
-	} {
-		asked := false
-		err := readOnce(tc.ctx, quorumReader{}, nil, func(context.Context) error { asked = true; return nil })
-		if err != nil || asked != tc.want {
-			t.Errorf("%s: asked the leader: %v, error %v; want %v", tc.name, asked, err, tc.want)
+		{name: "health check", ctx: overHTTP, want: "raft"},
+		{name: "range", ctx: call(t.Context(), pb.KV_Range_FullMethodName), want: "ReadData"},
+		{name: "range through net/http", ctx: call(overHTTP, pb.KV_Range_FullMethodName), want: "ReadData"},
+		{name: "renewal", ctx: call(t.Context(), pb.Lease_LeaseKeepAlive_FullMethodName), want: "Read"},
+		{name: "the server's own read", ctx: t.Context(), want: "Read"},
+	}
+	for _, test := range tests {
+		var r readRecorder
+		askRaft := func(context.Context) error {
+			r.called = "raft"
+			return nil
+		}
+
+		if err := readOnce(test.ctx, &r, nil, askRaft); err != nil || r.called != test.want {
+			t.Errorf("%s: the read used %s and returned %v, want %s and nil", test.name, r.called, err, test.want)
 		}
 	}
 }

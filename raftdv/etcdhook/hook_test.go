@@ -155,6 +155,7 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 	got.Health = nil
 	got.CheckProposal = nil
 	got.Abandoned = nil
+	got.MayCommitEarly = nil
 	got.Log = nil
 	got.LogPosition = nil
 	got.Network.Logger = nil
@@ -186,8 +187,8 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	if got := newMember(Settings{}, config.ServerConfig{DataDir: "d"}).transport.Config; !got.QuorumReads || got.EarlyCommit {
-		t.Error("by default, quorum reads must be on and early commit off")
+	if got := newMember(Settings{}, config.ServerConfig{DataDir: "d"}).transport.Config; !got.QuorumReads || !got.EarlyCommit {
+		t.Error("by default, quorum reads and early commit must be on")
 	} else if got.PeerPositionsFile != "d/member/dv-peers" || got.OnDuplicate == nil {
 		t.Error("disk rollbacks are not detected by default")
 	}

@@ -24,7 +24,6 @@ var allSettings = Settings{
 	Elections:      ElectionsObserve,
 	ControlTimeout: 2 * time.Second,
 	Delivery:       "ordered",
-	EarlyCommit:    SwitchOn,
 	Drain:          SwitchOn,
 	Audit:          SwitchOn,
 	Priority:       3,
@@ -43,7 +42,6 @@ var allSettingsByName = map[string]string{
 	"elections":       "observe",
 	"control-timeout": "2s",
 	"delivery":        "ordered",
-	"early-commit":    "on",
 	"drain":           "on",
 	"audit":           "on",
 	"priority":        "3",
@@ -145,7 +143,6 @@ dv:
   suspect-after: 200ms
   elections: observe
   delivery: ordered
-  early-commit: on
   drain: on
   audit: on
   control-timeout: 2s

@@ -38,7 +38,7 @@ Flags after -- and ETCD_* variables go to the members, but --dv-* flags only to 
 The exit code is 1 if a cell is worse, and otherwise 2 if a cell is unknown, for example
 because a fault had no effect.`,
 		Example: `  raftdv-lab jepsen pairs --resume
-  raftdv-lab jepsen pairs --quick -- --dv-early-commit=on
+  raftdv-lab jepsen pairs --quick -- --dv-delivery=ordered
   raftdv-lab jepsen pairs --conditions defrag --events pause,kill --members 3`,
 		Args: onlyMemberFlags,
 		RunE: jepsenRun(o.run),

@@ -12,10 +12,6 @@ import (
 	"github.com/raftdv/dv/internal/dev/plant"
 )
 
-func TestHooksHaveNoDataRaceWithEarlyCommit(t *testing.T) {
-	wantNoDataRace(t, cluster.Config{Args: []string{"--dv-early-commit=on"}})
-}
-
 // This test is the negative control of TestHooksHaveNoDataRace. Each hook gets a counter of its calls,
 // which no lock guards.
 func TestPlantedDataRacesInHooksAreReported(t *testing.T) {

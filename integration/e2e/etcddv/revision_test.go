@@ -190,7 +190,7 @@ func TestRecipeRestoresDeletedPrefixAfterLeaderChangeAndRestart(t *testing.T) {
 }
 
 func TestIndexMakesNoQuorumReads(t *testing.T) {
-	c := startIndexed(t, cluster.Config{Args: []string{"--dv-early-commit=on"}})
+	c := startIndexed(t, cluster.Config{})
 	count := func() (reads uint64) {
 		for _, m := range c.Members() {
 			states, err := m.States(t.Context())

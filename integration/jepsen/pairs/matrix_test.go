@@ -42,7 +42,7 @@ func TestSelectionReportsAllErrors(t *testing.T) {
 func TestResumeReusesOnlyRunsOfTheSameBinariesAndFlags(t *testing.T) {
 	m := &Matrix{
 		DV:       jepsen.Binary{SHA256: "a"},
-		Flags:    jepsen.Flags{"dv-early-commit": "on"},
+		Flags:    jepsen.Flags{"dv-drain": "on"},
 		Store:    t.TempDir(),
 		Resume:   true,
 		Parallel: 1,
@@ -63,7 +63,7 @@ func TestResumeReusesOnlyRunsOfTheSameBinariesAndFlags(t *testing.T) {
 	m.WriteReport(&report, outcomes)
 	for _, want := range []string{
 		"| WORSE 9:1 0:0 |", stored, "--conditions=defrag --events=pause --members=3",
-		" -- --dv-early-commit=on", "Flags of etcd-dv: --dv-early-commit=on", "Flags of stock etcd: none",
+		" -- --dv-drain=on", "Flags of etcd-dv: --dv-drain=on", "Flags of stock etcd: none",
 	} {
 		if !strings.Contains(report.String(), want) {
 			t.Errorf("the report lacks %q:\n%s", want, &report)
@@ -75,11 +75,11 @@ func TestResumeReusesOnlyRunsOfTheSameBinariesAndFlags(t *testing.T) {
 		t.Error("the runs of another binary were reused")
 	}
 	m.DV.SHA256 = "a"
-	m.Flags["dv-early-commit"] = "off"
+	m.Flags["dv-drain"] = "off"
 	if _, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
 		t.Error("runs with other flags were reused")
 	}
-	m.Flags["dv-early-commit"] = "on"
+	m.Flags["dv-drain"] = "on"
 	m.Resume = false
 	if _, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
 		t.Error("runs were reused without Resume")

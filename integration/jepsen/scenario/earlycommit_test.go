@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -46,12 +45,11 @@ func TestEarlyCommitSurvivesLeaderChanges(t *testing.T) {
 	s.finishEarlyCommit()
 }
 
-// startEarlyCommit starts a cluster with early commit, frequent corruption checks, and clients at two of its members.
+// startEarlyCommit starts a cluster with frequent corruption checks, and clients at two of its members. etcd's
+// check raises an alarm if a follower is ahead of the leader, so it must wait for early commits.
 func startEarlyCommit(t *testing.T, cfg cluster.Config, rest time.Duration) *loadedCluster {
 	t.Helper()
-	env := map[string]string{"ETCD_DV_EARLY_COMMIT": "on"} // A stock member would reject the flag.
-	maps.Copy(env, cfg.Env)
-	cfg.Env, cfg.Args = env, []string{"--corrupt-check-time=1s"}
+	cfg.Args = []string{"--corrupt-check-time=1s"}
 	return startLoaded(t, cfg, 2, rest)
 }
 

@@ -346,6 +346,7 @@ func TestEntryOfEarlierTermIsNotCommittedEarly(t *testing.T) {
 			c.crash(5)
 			c.start(1, false)
 			s1 = c.lead(1, func(m *raftpb.Message) bool { return isVote(m) && c.among(1, 3, 4)(m) })
+			s1.positions.publish()
 			index, err := s1.disk.LastIndex() // the first entry of the new term
 			if err != nil {
 				t.Fatal(err)

@@ -3,5 +3,6 @@
 // Each package that exports metrics has a test that owns one section of the page. To rewrite all sections, run
 //
 //	go test -p 1 -run TestMetricsReferenceIsUpToDate ./ordered ./raftdv/multiraft \
-//		./internal/transport/metrics ./internal/etcd/revindex ./internal/ops/sidecar -update
+//		./internal/transport/metrics ./internal/ops/sidecar \
+//		./internal/etcd/ahead ./internal/etcd/inherit ./internal/etcd/revindex -update
 package metricdoc
