@@ -86,6 +86,16 @@ type round struct {
 	record  func(*system, measure.Numbers)
 }
 
+// pids returns the process IDs of the members of all clusters.
+func (r round) pids() (pids []int) {
+	for _, s := range r.systems {
+		for _, m := range s.cluster.Members() {
+			pids = append(pids, m.Pid())
+		}
+	}
+	return pids
+}
+
 // inTurns returns a measurement that calls f for the clusters alternately, the given number of times
 // for each, and records every outcome.
 func inTurns(turns int, f func(context.Context, *system) (measure.Numbers, error)) measurement {

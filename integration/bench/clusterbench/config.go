@@ -64,7 +64,7 @@ type Programs struct {
 	// StockArgs and DVArgs are additional arguments for the members of each system.
 	StockArgs []string
 	DVArgs    []string
-	// TLS enables TLS for peers and clients. It works only on loopback.
+	// TLS enables TLS for peers and clients. It needs loopback, or clusterSpec.localClients.
 	TLS bool
 	// PeerTLS enables TLS for peers, with a certificate for each member as --dv-audit=strict requires.
 	PeerTLS bool

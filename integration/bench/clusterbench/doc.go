@@ -5,7 +5,7 @@
 //
 //   - [RunCost] compares CPU time, throughput and memory with a budget.
 //   - [RunDisk] measures throughput and latency on disks.
-//   - [RunLatency] compares request latency through followers and through the leader.
+//   - [RunLatency] measures the latency of writes, reads and watches in a cluster across zones.
 //
 // The fault runner (runner_fault.go) disturbs a cluster under load, and records what clients see:
 //

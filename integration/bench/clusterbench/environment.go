@@ -3,6 +3,7 @@ package clusterbench
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"path/filepath"
 
@@ -113,6 +114,11 @@ func (e *environment) openNetwork(ctx context.Context, spec clusterSpec) error {
 		}
 		nemesis.ShapeLinks(network, netns.Shape{Delay: spec.rtt / 2}, spec.distances)
 		e.emulated = network
+		if spec.mtu != 0 {
+			if err := network.SetMTU(ctx, spec.mtu); err != nil {
+				return err
+			}
+		}
 
 	case spec.needs.Has(nemesis.Links):
 		network, err := netns.New(ctx, spec.members)
@@ -160,6 +166,13 @@ func (e *environment) place(i int, dir string) (cluster.Placement, error) {
 	return p, err
 }
 
+// placeWithoutSocket is like place, but the member serves its clients over TCP.
+func (e *environment) placeWithoutSocket(i int, dir string) (cluster.Placement, error) {
+	p, err := e.place(i, dir)
+	p.Socket = ""
+	return p, err
+}
+
 func (e *environment) placeInNetwork(i int, dir string) (cluster.Placement, error) {
 	switch {
 	case e.loopback != nil:
@@ -175,7 +188,26 @@ func (e *environment) placeInNetwork(i int, dir string) (cluster.Placement, erro
 
 // dialLoopback connects to a TCP address in the namespace that the members share.
 func (e *environment) dialLoopback(ctx context.Context, address string) (net.Conn, error) {
-	return netns.Inside(e.loopback.Path(0), func() (net.Conn, error) {
+	return dialInside(ctx, e.loopback.Path(0), address)
+}
+
+// dialLocally connects to a member's TCP address from that member's own namespace.
+func (e *environment) dialLocally(ctx context.Context, address string) (net.Conn, error) {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, err
+	}
+
+	for i := range e.emulated.Size() {
+		if netns.Host(i) == host {
+			return dialInside(ctx, e.emulated.Path(i), address)
+		}
+	}
+	return nil, fmt.Errorf("dial %s: no member has this address", address)
+}
+
+func dialInside(ctx context.Context, namespace, address string) (net.Conn, error) {
+	return netns.Inside(namespace, func() (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", address)
 	})
 }

@@ -3,6 +3,7 @@ package clusterbench
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/raftdv/dv/integration/rig/measure"
@@ -65,23 +66,16 @@ var failoverGoals = map[any]measure.Numbers{
 // fraction of the time without them.
 var sidecarGoals = map[any]float64{Kill: 0.1, Stop: 0.1, Stall: 0.7}
 
-// latencyGoals holds the upper bounds on the latency of requests through a follower, as a multiple
-// of the latency through the leader. The key is the cluster size, the client count and the
-// round-trip time in milliseconds.
-var latencyGoals = map[[3]any]float64{{3, 1, 50.0}: 1.15, {3, 1, 2.0}: 1.35, {5, 1, 50.0}: 1.6}
-
-// A diskGoal bounds the median ratio of a metric to that of stock etcd. The bound is an upper one
-// for latency, and a lower one for throughput.
-type diskGoal struct {
-	metric string
-	bound  float64
+// latencyGoals holds the upper bounds on the median ratios to stock etcd, by the name of the comparison. Only
+// the default load has these names.
+var latencyGoals = map[string]measure.Numbers{
+	nearZones: {writeMedian: 0.75, eventMedian: 0.75, readMedian: 0.45, writeTail: 1, writeCPU: 1.1},
+	farZones:  {writeMedian: 0.70, eventMedian: 0.70, readMedian: 0.35, writeTail: 1, writeCPU: 1.1},
 }
 
-// diskGoals holds the goals for the disk and the round-trip time of DefaultDisk, by load.
-var diskGoals = map[any]diskGoal{
-	loadClients32:  {metric: opsPerSecond, bound: 1.3},
-	loadKubernetes: {metric: "p50_ms", bound: 0.6},
-}
+// minDiskRate bounds the median ratio of the puts per second of the load clients-32, with the disk and the
+// round-trip time of DefaultDisk.
+const minDiskRate = 1.3
 
 // ErrMissed is returned when a goal is missed.
 var ErrMissed = errors.New("performance goal missed")
@@ -158,9 +152,17 @@ func (v *verdict) hasSidecars() bool {
 	return slices.Contains(v.Systems[:], withSidecars)
 }
 
-func (v *verdict) checkCost() {
+// hasEnoughTurns reports whether the intervals can be judged. If not, it records that as a miss.
+func (v *verdict) hasEnoughTurns() bool {
 	if v.Pairs < minCostTurns {
 		v.missf("%d turns are too few to judge: use at least %d over all pairs", v.Pairs, minCostTurns)
+		return false
+	}
+	return true
+}
+
+func (v *verdict) checkCost() {
+	if !v.hasEnoughTurns() {
 		return
 	}
 
@@ -186,7 +188,7 @@ func (v *verdict) checkCostRatio(metric string, limit float64) {
 		isClose = ratio.Median >= limit*(1-maxCostDoubt)
 	}
 
-	const miss = "%s is %v times that of stock etcd, want %s %v"
+	const miss = "%s is %v times that of the baseline, want %s %v"
 	switch {
 	case !measured:
 		v.missf("%s was not measured", metric)
@@ -233,17 +235,8 @@ func (v *verdict) checkDelivery() {
 func (v *verdict) checkDisk() {
 	defaults := DefaultDisk()
 	onDefaultDisk := v.Setting["disk"] == defaults.Disk && v.Setting["rtt_ms"] == measure.Millis(defaults.RTT)
-	goal, hasGoal := diskGoals[v.Setting["load"]]
-	if hasGoal && onDefaultDisk {
-		ratio, measured := v.Ratio[goal.metric]
-		switch {
-		case !measured:
-			v.missf("%s was not measured", goal.metric)
-		case goal.metric == opsPerSecond && ratio.Median < goal.bound:
-			v.missRatio(goal.metric, "at least", goal.bound)
-		case goal.metric != opsPerSecond && ratio.Median > goal.bound:
-			v.missRatio(goal.metric, "at most", goal.bound)
-		}
+	if onDefaultDisk && v.Setting["load"] == loadClients32 && v.Ratio[opsPerSecond].Median < minDiskRate {
+		v.missRatio(opsPerSecond, "at least", minDiskRate)
 	}
 	if len(v.missed) > 0 {
 		return
@@ -293,10 +286,24 @@ func (v *verdict) checkRequestFailover(request string) {
 }
 
 func (v *verdict) checkLatency() {
-	key := [3]any{v.Setting["members"], v.Setting["clients"], v.Setting["rtt_ms"]}
-	if bound, ok := latencyGoals[key]; ok {
-		v.atMost("put_slowdown", bound)
-		v.atMost("get_slowdown", bound)
+	if !v.hasEnoughTurns() {
+		return
+	}
+
+	// With another load, setting or baseline, writes must merely be no slower.
+	goals, hasGoals := latencyGoals[v.Name]
+	if !hasGoals || v.Setting["baseline"] == DV {
+		v.checkCostRatio(writeMedian, 1)
+		return
+	}
+
+	for _, metric := range slices.Sorted(maps.Keys(goals)) {
+		ratio, measured := v.Ratio[metric]
+		if !measured {
+			v.missf("%s was not measured", metric)
+		} else if ratio.Median > goals[metric] {
+			v.missRatio(metric, "at most", goals[metric])
+		}
 	}
 }
 

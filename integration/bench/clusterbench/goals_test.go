@@ -6,7 +6,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/raftdv/dv/integration/rig/measure"
 )
@@ -34,12 +33,22 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 			Base:  n{"available_percent": 80, "reach_percent": 60},
 		}
 	}
-	latency := func(members int, rtt time.Duration, put, get float64) measure.Result {
-		return measure.Result{
+	// latency returns a result that is exactly at the goals of nearZones, except for one metric.
+	latency := func(name, baseline, metric string, median float64) measure.Result {
+		medians := n{writeMedian: 0.75, eventMedian: 0.75, readMedian: 0.45, writeTail: 1, writeCPU: 1.1}
+		medians[metric] = median
+
+		r := measure.Result{
 			Bench:   "latency",
-			Setting: map[string]any{"members": members, "clients": 1, "rtt_ms": measure.Millis(rtt)},
-			Ours:    n{"put_slowdown": put, "get_slowdown": get},
+			Name:    name,
+			Pairs:   minCostTurns,
+			Setting: map[string]any{"baseline": baseline},
+			Ratio:   map[string]measure.Interval{},
 		}
+		for metric, m := range medians {
+			r.Ratio[metric] = measure.Interval{Median: m, Lo: m - 0.03, Hi: m + 0.03}
+		}
+		return r
 	}
 	disk := func(disk, load, metric string, median float64) measure.Result {
 		return measure.Result{
@@ -56,7 +65,7 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 		}
 	}
 	const block = "block:1ms"
-	const far, near = 50 * time.Millisecond, 2 * time.Millisecond
+	const fiveMembers = nearZones + ", 5 members"
 	for name, tc := range map[string]struct {
 		result measure.Result
 		want   string
@@ -84,21 +93,25 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 		"attack, worse": {
 			measure.Result{Bench: "attack", Ours: n{"kept_percent": 49}}, "kept_percent is 49, want at least 50",
 		},
-		"partition":         {partition(57), ""},
-		"partition, worse":  {partition(50), "reach_percent is 50"},
-		"followers":         {latency(3, far, 1.15, 1), ""},
-		"slow puts":         {latency(3, far, 1.16, 1), "put_slowdown is 1.16, want at most 1.15"},
-		"slow gets":         {latency(3, near, 1.35, 1.4), "get_slowdown is 1.4, want at most 1.35"},
-		"five members":      {latency(5, far, 1.6, 1.7), "get_slowdown is 1.7, want at most 1.6"},
-		"no such goal":      {latency(5, near, 2, 2), ""},
-		"disk":              {disk(block, loadClients32, opsPerSecond, 1.3), ""},
-		"disk, too slow":    {disk(block, loadClients32, opsPerSecond, 1.29), "want at least 1.3"},
-		"transactions":      {disk(block, loadKubernetes, "p50_ms", 0.6), ""},
-		"slow transactions": {disk(block, loadKubernetes, "p50_ms", 0.61), "want at most 0.6"},
-		"no latency":        {disk(block, loadKubernetes, opsPerSecond, 1), "p50_ms was not measured"},
-		"slow leader":       {disk(block, loadSlowLeader, opsPerSecond, 1), ""},
-		"tmpfs":             {disk(DiskTmpfs, loadClients32, opsPerSecond, 0.95), ""},
-		"tmpfs, slower":     {disk(DiskTmpfs, loadClients1, opsPerSecond, 0.85), "want at least 1"},
+		"partition":        {partition(57), ""},
+		"partition, worse": {partition(50), "reach_percent is 50"},
+		"zones":            {latency(nearZones, Stock, writeMedian, 0.75), ""},
+		"slow writes":      {latency(nearZones, Stock, writeMedian, 0.76), "want at most 0.75"},
+		"slow events":      {latency(nearZones, Stock, eventMedian, 0.76), "event_p50_ms is 0.76"},
+		"slow reads":       {latency(nearZones, Stock, readMedian, 0.46), "want at most 0.45"},
+		"long tail":        {latency(nearZones, Stock, writeTail, 1.01), "write_p99_ms is 1.01"},
+		"costly writes":    {latency(nearZones, Stock, writeCPU, 1.11), "want at most 1.1"},
+		"far zones":        {latency(farZones, Stock, writeMedian, 0.7), "want at most 0.35"},
+		"five members":     {latency(fiveMembers, Stock, writeMedian, 1), ""},
+		"five, slower":     {latency(fiveMembers, Stock, writeMedian, 1.04), "want at most 1"},
+		"own baseline":     {latency(nearZones, DV, writeMedian, 1.02), ""},
+		"few turns":        {measure.Result{Bench: "latency", Name: nearZones, Pairs: 8}, "too few"},
+		"no latency":       {measure.Result{Bench: "latency", Name: nearZones, Pairs: 9}, "was not measured"},
+		"disk":             {disk(block, loadClients32, opsPerSecond, 1.3), ""},
+		"disk, too slow":   {disk(block, loadClients32, opsPerSecond, 1.29), "want at least 1.3"},
+		"slow leader":      {disk(block, loadSlowLeader, opsPerSecond, 1), ""},
+		"tmpfs":            {disk(DiskTmpfs, loadClients32, opsPerSecond, 0.95), ""},
+		"tmpfs, slower":    {disk(DiskTmpfs, loadClients1, opsPerSecond, 0.85), "want at least 1"},
 	} {
 		err := Check(tc.result)
 		if tc.want == "" && err != nil {

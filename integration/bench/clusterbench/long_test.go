@@ -144,35 +144,28 @@ func TestBadLinkBenchmarkThroughputIsLimitedByLinkDelay(t *testing.T) {
 	}
 }
 
-// On real clusters, every request takes at least one round trip, and at least two through a
-// follower of stock etcd.
-func TestRunLatencyReflectsRoundTripTime(t *testing.T) {
-	const rtt = 20 * time.Millisecond
-	p := programs(t)
-	r := result(t, p, RunLatency, LatencyConfig{
-		Programs: p,
-		Members:  []int{3},
-		Clients:  []int{2},
-		RTTs:     []time.Duration{rtt},
-		Pairs:    1,
-		Turns:    2,
-		Duration: 100 * time.Millisecond,
-	}, testenv.TUN()...)
-	trip := measure.Millis(rtt)
-	for _, kind := range []string{"put", "get"} {
-		for _, n := range []measure.Numbers{r.Ours, r.Base} {
-			if n[kind+"_leader_ms"] < trip || n[kind+"_followers_ms"] < trip || n[kind+"_slowdown"] <= 0 {
-				t.Errorf("%s: %+v", kind, n)
-			}
-			for _, name := range []string{kind + "_leader_per_s", kind + "_followers_per_s"} {
-				if most := 2 / rtt.Seconds(); n[name] < 1 || n[name] > most {
-					t.Errorf("%s is %v, want up to %v", name, n[name], most)
-				}
-			}
-		}
-		if r.Base[kind+"_followers_ms"] < 2*trip {
-			t.Errorf("%s through a stock follower took less than two round trips: %+v", kind, r.Base)
-		}
+// Every write needs a round trip and a sync. Through a follower of stock etcd, writes and reads need two round trips.
+func TestRunLatencyReflectsEmulatedDelays(t *testing.T) {
+	const syncMs, tripMs = 10, 20
+	cfg := DefaultLatency()
+	cfg.Programs = programs(t)
+	cfg.Settings = []string{"sync:10ms/20ms"}
+	cfg.Clients = ClientsFollowers
+	cfg.Writes = 50
+	cfg.Reads = 50
+	cfg.Pairs = 1
+	cfg.Turns = 2
+	cfg.Duration = 500 * time.Millisecond
+
+	r := result(t, cfg.Programs, RunLatency, cfg, append(testenv.SlowDisks(), testenv.TUN()...)...)
+	if r.Pairs != cfg.Turns || len(r.Ratio) != 5 || r.Setting["baseline"] != Stock {
+		t.Errorf("the result is incomplete: %+v", r)
+	}
+	if r.Ours[writeMedian] < tripMs+syncMs/2 || r.Ours[eventMedian] < tripMs || r.Ours[readMedian] < tripMs {
+		t.Errorf("etcd-dv was faster than its disks and links allow: %+v", r.Ours)
+	}
+	if r.Base[writeMedian] < 2*tripMs+syncMs/2 || r.Base[readMedian] < 2*tripMs {
+		t.Errorf("stock etcd was faster than its disks and links allow: %+v", r.Base)
 	}
 }
 

@@ -21,11 +21,7 @@ const (
 	DiskReal  = "real" // the file system of Programs.Dir
 )
 
-const (
-	opsPerSecond = "ops_per_s"
-	// maxTurnRepeats is how often a turn is repeated because the leader changed.
-	maxTurnRepeats = 2
-)
+const opsPerSecond = "ops_per_s"
 
 // DiskConfig configures RunDisk. Start from DefaultDisk.
 type DiskConfig struct {
@@ -64,7 +60,7 @@ func (c DiskConfig) loads() ([]DiskLoad, []error) {
 	if len(names) == 0 {
 		names = []string{loadClients1, loadClients32, loadClients256}
 		if c.emulated() {
-			names = []string{loadClients32, loadKubernetes, loadSlowLeader}
+			names = []string{loadClients32, loadSlowLeader}
 		}
 	}
 	return selectByName(DiskLoads(), names)
@@ -171,13 +167,7 @@ func writeExisting(ctx context.Context, s *system) error {
 
 // measure records every turn of every cluster under one load.
 func (c DiskConfig) measure(ctx context.Context, r round, l DiskLoad) error {
-	var pids []int
-	for _, s := range r.systems {
-		for _, m := range s.cluster.Members() {
-			pids = append(pids, m.Pid())
-		}
-	}
-
+	pids := r.pids()
 	turn := func(ctx context.Context, s *system) (measure.Numbers, error) { return c.turn(ctx, s, l, pids) }
 	return inTurns(c.Turns, turn)(ctx, r)
 }
@@ -187,26 +177,11 @@ func (c DiskConfig) measure(ctx context.Context, r round, l DiskLoad) error {
 func (c DiskConfig) turn(ctx context.Context, s *system, l DiskLoad, pids []int) (measure.Numbers, error) {
 	var w window
 	var firstSegment int
-	attempt := func() (err error) {
-		if err := measure.AwaitIdle(ctx, pids...); err != nil {
-			return err
-		}
+	repeats, err := s.inOneTerm(ctx, pids, func() (err error) {
 		firstSegment = s.segment()
 		w, err = c.runLoad(ctx, s, l)
-
-		// A leader change invalidates the measurement, and also explains an error of the load.
-		term, ok := maxTerm(s.statuses(ctx, s.cluster.Members()))
-		if ok && term != s.term {
-			return errLeaderChanged
-		}
 		return err
-	}
-	settle := func(error) error {
-		_, err := s.settle(ctx)
-		return err
-	}
-
-	repeats, err := retryUntilStable(maxTurnRepeats, attempt, settle)
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/rig/load"
-	"github.com/raftdv/dv/integration/rig/measure"
 )
 
 // Names of the loads that other code refers to.
@@ -20,7 +19,6 @@ const (
 	loadClients1   = "clients-1"
 	loadClients32  = "clients-32"
 	loadClients256 = "clients-256"
-	loadKubernetes = "kubernetes"
 	loadSlowLeader = "slow-leader"
 	loadNewSegment = "new-segment"
 )
@@ -28,8 +26,6 @@ const (
 const (
 	// existingKey is written when a cluster has started.
 	existingKey = load.Prefix + "existing-key"
-	// objectBytes is the size of the values of transactions.
-	objectBytes = 2000
 	// slowFactor is how many times slower the leader's disk is under the load slow-leader.
 	slowFactor = 10
 	// leaseSeconds is long enough that no lease expires during a run.
@@ -39,9 +35,6 @@ const (
 	paddingBytes = 256 << 10
 	maxPaddings  = 512
 )
-
-// transactions is the open loop of the load kubernetes. Each slot updates its own key.
-var transactions = load.FixedRate{Rate: 500, Slots: 256}
 
 // A DiskLoad is a load that RunDisk can measure.
 type DiskLoad struct {
@@ -70,10 +63,6 @@ func DiskLoads() []DiskLoad {
 		{
 			Name: loadClients256, clients: 256, run: diskTurn.puts,
 			What: "the same with 256 clients",
-		},
-		{
-			Name: loadKubernetes, clients: 0, run: diskTurn.updates,
-			What: "500 transactions per second of 2 kB through all members, in an open loop",
 		},
 		{
 			Name: loadSlowLeader, clients: 32, run: diskTurn.putsAtSlowLeader,
@@ -170,38 +159,6 @@ func (s *system) segment() (sequence int) {
 		_, _ = fmt.Sscanf(filepath.Base(slices.Max(names)), "%x-", &sequence)
 	}
 	return sequence
-}
-
-// updates measures transactions like those of Kubernetes, which has one client for each member.
-func (t diskTurn) updates(ctx context.Context) (window, error) {
-	t.ledger.ValueSize = objectBytes
-	defer func() { t.ledger.ValueSize = putBytes }()
-
-	type object struct {
-		key      string
-		number   uint64
-		revision int64
-	}
-	objects := make([]object, transactions.Slots)
-	for i := range objects {
-		objects[i].key = load.NewKey()
-	}
-
-	kvs := t.kvs(t.cluster.Members())
-	update := func(ctx context.Context, i, slot int) (err error) {
-		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-		defer cancel()
-
-		o := &objects[slot]
-		o.number++
-		o.revision, err = t.ledger.Update(ctx, kvs[i%len(kvs)], o.key, o.number, o.revision)
-		return err
-	}
-
-	if _, err := transactions.Run(ctx, warmUpFor(t.duration), update); err != nil {
-		return window{}, err
-	}
-	return t.meter(func() (measure.Values, error) { return transactions.Run(ctx, t.duration, update) })
 }
 
 // revocations measures pairs of a grant and a revocation, and then checks that no lease is left.

@@ -47,11 +47,11 @@ func TestDiskBenchmarkDetectsWrongState(t *testing.T) {
 	}
 	defer s.close()
 	cli, key := s.clients[s.leader], load.NewKey()
-	revision, err := s.ledger.Update(ctx, cli, key, 1, 0)
+	revision, err := s.ledger.Update(ctx, cli, ledger.Update{Key: key, Number: 1})
 	if err := errors.Join(err, s.verify(ctx), s.verifyNoLeases(ctx), readExisting(ctx, cli)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.ledger.Update(ctx, cli, key, 2, revision-1); err == nil {
+	if _, err := s.ledger.Update(ctx, cli, ledger.Update{Key: key, Number: 2, Revision: revision - 1}); err == nil {
 		t.Error("an update with a stale revision succeeded")
 	}
 	if _, err := cli.Delete(ctx, key); err != nil || !errors.Is(s.verify(ctx), ledger.ErrLost) {

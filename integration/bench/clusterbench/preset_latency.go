@@ -4,282 +4,303 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
+	"slices"
+	"strings"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"github.com/raftdv/dv/integration/rig/load"
+	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/slowdisk"
 )
 
-// maxRepeats bounds how often a measurement is repeated because the leader changed.
-const maxRepeats = 5
+// Values of LatencyConfig.Clients.
+const (
+	ClientsSpread    = "spread" // Each member has a client of its own.
+	ClientsLeader    = "leader"
+	ClientsFollowers = "followers"
+)
+
+// The default settings of RunLatency.
+const (
+	nearZones = "sync:2ms/1ms"
+	farZones  = "sync:3ms/2ms"
+)
+
+const (
+	writeMedian = "write_p50_ms"
+	eventMedian = "event_p50_ms"
+	readMedian  = "read_p50_ms"
+	writeTail   = "write_p99_ms"
+	writeCPU    = "write_cpu_us"
+)
+
+const (
+	// zoneMTU is the MTU between the zones of a cloud. It also spares this process, which forwards every
+	// packet, most of the work that an MTU of 1500 bytes would cause.
+	zoneMTU = 9000
+	// commitWait exceeds the interval at which etcd commits its database.
+	commitWait = 120 * time.Millisecond
+	// turnOverhead is the estimated time of a turn before and after its load.
+	turnOverhead = 500 * time.Millisecond
+)
 
 // LatencyConfig configures RunLatency. Start from DefaultLatency.
 type LatencyConfig struct {
+	// Programs.TLS and Programs.PeerTLS are implied.
 	Programs
-	// Members lists the cluster sizes to measure.
-	Members []int
-	// Clients lists the client counts to measure. All clients use the member that is being
-	// measured.
-	Clients []int
-	// RTTs lists the round-trip times between members, each at most 1s.
-	RTTs []time.Duration
-	// Pairs is the number of clusters of stock etcd, and of etcd-dv, that are started and measured.
+	// Settings lists the disks and networks to measure. A setting has the form DISK/RTT, where DISK has
+	// the syntax of slowdisk.ParseModel, and RTT is the round-trip time between members, at most 1s.
+	Settings []string
+	// Members is the cluster size, and also the number of clients.
+	Members int
+	// Clients says which members the clients use: ClientsSpread, ClientsLeader or ClientsFollowers.
+	Clients string
+	// Writes and Reads are the mean numbers of requests per second, over all clients.
+	Writes int
+	Reads  int
+	// Pairs is the number of clusters of each system for each setting.
 	Pairs int
-	// Duration is how long each request type is measured through each member.
-	Duration time.Duration
-	// Turns is the number of times that each cluster is measured. If it is 1, the stock etcd
-	// cluster and the etcd-dv cluster run one after the other. Otherwise both run concurrently and
-	// are measured alternately, and the samples of each cluster are pooled.
+	// Turns is the number of times that each of those clusters is measured.
 	Turns int
-	// Results optionally names a file to which each measurement is appended. Measurements that the
-	// file already contains are not repeated.
-	Results string
+	// Duration is the length of one measurement.
+	Duration time.Duration
 }
 
 // DefaultLatency returns the default configuration of RunLatency.
 func DefaultLatency() LatencyConfig {
 	return LatencyConfig{
-		Members:  []int{3, 5},
-		Clients:  []int{1},
-		RTTs:     []time.Duration{50 * time.Millisecond, 2 * time.Millisecond, 200 * time.Microsecond},
-		Pairs:    5,
-		Duration: time.Second,
-		Turns:    1,
+		Settings: []string{nearZones, farZones},
+		Members:  minMembers,
+		Clients:  ClientsSpread,
+		Writes:   300,
+		Reads:    150,
+		Pairs:    3,
+		Turns:    4,
+		Duration: 2 * time.Second,
 	}
 }
 
 // Validate reports all errors in the configuration.
 func (c LatencyConfig) Validate() error {
 	errs := c.Programs.validate()
-	for _, n := range c.Members {
-		errs.add(n < 2, "a cluster of %d members has no follower to measure: use 2 or more", n)
+	for _, text := range c.Settings {
+		_, err := parseZones(text)
+		errs = append(errs, err)
 	}
-	errs.clients(c.Clients)
-	for _, d := range c.RTTs {
-		errs.add(d <= 0 || d > maxRTT, "invalid round-trip time %v: must be positive and at most %v", d, maxRTT)
-	}
+	errs.add(c.Members < 2, "a cluster of %d members has no follower: use 2 or more", c.Members)
+
+	places := []string{ClientsSpread, ClientsLeader, ClientsFollowers}
+	errs.add(!slices.Contains(places, c.Clients),
+		"cannot place the clients at %q: use one of %s", c.Clients, strings.Join(places, ", "))
+	errs.add(c.Writes < 1 || c.Writes > maxRate, "cannot start %d writes per second: use 1 to %d", c.Writes, maxRate)
+	errs.add(c.Reads < 0 || c.Reads > maxRate, "cannot start %d reads per second: use 0 to %d", c.Reads, maxRate)
+
 	errs.pairs(c.Pairs)
 	errs.turns(c.Turns)
 	errs.positive("duration", c.Duration)
 	return errors.Join(errs...)
 }
 
-// LatencyMetrics lists the metrics of RunLatency for puts and linearizable gets: the median
-// latencies through the leader and through followers, their ratio, and the requests per second
-// through one member.
+// zones describes the disks of a cluster and the distance between its members.
+type zones struct {
+	disk slowdisk.Model
+	rtt  time.Duration
+}
+
+func (z zones) String() string { return fmt.Sprintf("%v/%v", z.disk, z.rtt) }
+
+// parseZones parses an element of LatencyConfig.Settings.
+func parseZones(text string) (zones, error) {
+	diskText, rttText, _ := strings.Cut(text, "/")
+	disk, err := slowdisk.ParseModel(diskText)
+	if err != nil {
+		return zones{}, err
+	}
+
+	rtt, err := time.ParseDuration(rttText)
+	if err != nil || rtt <= 0 || rtt > maxRTT {
+		return zones{}, fmt.Errorf("invalid setting %q: end it with a positive round-trip time of at most %v, as in %s",
+			text, maxRTT, nearZones)
+	}
+	return zones{disk: disk, rtt: rtt}, nil
+}
+
+// LatencyMetrics lists the metrics of RunLatency. The time of an event counts from the start of its write.
+// The CPU time is that of all members, and includes their work for the reads and the watchers.
 var LatencyMetrics = []measure.Metric{
-	{Name: "put_leader_ms", Title: "Median time of a put through the leader", Less: true},
-	{Name: "put_followers_ms", Title: "Median time of a put through followers", Less: true},
-	{Name: "put_slowdown"},
-	{Name: "put_leader_per_s", Title: "Puts per second through the leader"},
-	{Name: "put_followers_per_s", Title: "Puts per second through a follower"},
-	{Name: "get_leader_ms", Title: "Median time of a linearizable get through the leader", Less: true},
-	{Name: "get_followers_ms", Title: "Median time of a linearizable get through followers", Less: true},
-	{Name: "get_slowdown"},
-	{Name: "get_leader_per_s", Title: "Linearizable gets per second through the leader"},
-	{Name: "get_followers_per_s", Title: "Linearizable gets per second through a follower"},
+	{Name: writeMedian, Title: "Median time of a write", Less: true},
+	{Name: eventMedian, Title: "Median time from a write to its watch event", Less: true},
+	{Name: readMedian, Title: "Median time of a linearizable read", Less: true},
+	{Name: writeTail, Title: "99th percentile of a write", Less: true},
+	{Name: writeCPU, Title: "CPU time per write", Less: true},
 	{Name: "repeats", Stat: "sum"},
 }
 
-// RunLatency measures the latency of puts and gets through the leader and through followers, with
-// emulated delay between the members.
+// RunLatency measures clusters whose members are in different zones, under a load like that of Kubernetes'
+// API servers. It calls report for each setting. A stale read fails the run, as a lost write does.
 func RunLatency(ctx context.Context, cfg LatencyConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
 
-	b := benchmark{Programs: cfg.Programs, name: "latency", metrics: LatencyMetrics}
-	for _, members := range cfg.Members {
-		for _, rtt := range cfg.RTTs {
-			for _, clients := range cfg.Clients {
-				c := latencyCase{LatencyConfig: cfg, members: members, clients: clients, rtt: rtt}
-				b.plans = append(b.plans, c.plan())
-				b.estimate += c.estimate()
-			}
-		}
+	gcPercent := debug.SetGCPercent(clientGCPercent)
+	defer debug.SetGCPercent(gcPercent)
+
+	b := benchmark{Programs: cfg.withMutualTLS(), name: "latency", metrics: LatencyMetrics}
+	for _, text := range cfg.Settings {
+		z, _ := parseZones(text) // Validate has checked it.
+		b.plans = append(b.plans, cfg.plan(z))
+
+		turns := time.Duration(cfg.Turns) * (cfg.Duration + turnOverhead)
+		b.estimate += time.Duration(len(bothSystems)*cfg.Pairs) * (clusterTime + turns)
 	}
-	return b.resume(ctx, cfg.Results, cfg.Duration, report)
+	return b.run(ctx, report)
 }
 
-// A latencyCase is one combination of cluster size, client count and round-trip time.
-type latencyCase struct {
-	LatencyConfig
-	members int
-	clients int
-	rtt     time.Duration
-}
-
-func (c latencyCase) String() string {
-	s := fmt.Sprintf("%d members, %v apart", c.members, c.rtt)
-	if c.clients > 1 {
-		s += fmt.Sprintf(", %d clients", c.clients)
+// caseName returns the setting, followed by everything in which the load differs from the default.
+func (c LatencyConfig) caseName(z zones) string {
+	defaults := DefaultLatency()
+	name := z.String()
+	if c.Members != defaults.Members {
+		name += fmt.Sprintf(", %d members", c.Members)
 	}
-	if c.Turns > 1 {
-		s += fmt.Sprintf(", %d turns", c.Turns)
+	if c.Clients != defaults.Clients {
+		name += ", clients at the " + c.Clients
 	}
-	return s
+	if c.Writes != defaults.Writes || c.Reads != defaults.Reads {
+		name += fmt.Sprintf(", %d writes and %d reads per second", c.Writes, c.Reads)
+	}
+	return name
 }
 
-func (c latencyCase) estimate() time.Duration {
-	turn := tripsOfPut*c.rtt + c.Duration
-	requests := time.Duration(2*c.members) * (warmUp + time.Duration(c.Turns)*turn)
-	return time.Duration(2*c.Pairs) * (clusterTime + requests)
-}
+func (c LatencyConfig) plan(z zones) plan {
+	setting := map[string]any{
+		"disk":        z.disk.String(),
+		"rtt_ms":      measure.Millis(z.rtt),
+		"members":     c.Members,
+		"clients":     c.Clients,
+		"writes":      c.Writes,
+		"reads":       c.Reads,
+		"pairs":       c.Pairs,
+		"turns":       c.Turns,
+		"duration_ms": measure.Millis(c.Duration),
+	}
+	measureRound := func(ctx context.Context, r round) error {
+		// The goals depend on what the baseline is, and only a running cluster tells.
+		setting["baseline"] = r.baselineKind()
+		return c.measure(ctx, r)
+	}
 
-func (c latencyCase) plan() plan {
 	return plan{
-		cluster:  clusterSpec{members: c.members, rtt: c.rtt, valueSize: putBytes},
+		cluster: clusterSpec{
+			members:      c.Members,
+			args:         etcdArgs,
+			disk:         &z.disk,
+			rtt:          z.rtt,
+			mtu:          zoneMTU,
+			localClients: true,
+			settleFor:    500 * time.Millisecond,
+		},
 		rounds:   c.Pairs,
-		schedule: sideBySideIf(c.Turns > 1),
-		cases: []benchCase{{
-			name: c.String(),
-			setting: map[string]any{
-				"members": c.members,
-				"clients": c.clients,
-				"turns":   c.Turns,
-				"rtt_ms":  measure.Millis(c.rtt),
-				"seconds": c.Duration.Seconds(),
-				"storage": c.storage(),
-			},
-			measure: c.measure,
-		}},
+		schedule: sideBySide,
+		cases:    []benchCase{{name: c.caseName(z), setting: setting, measure: measureRound}},
 	}
 }
 
-// measure measures all clusters, and starts over if the leader of any of them changes.
-func (c latencyCase) measure(ctx context.Context, r round) error {
-	var callers []*caller
-	attempt := func() error {
-		// Every attempt has new keys, because a failed put of the last may still be applied.
-		callers = nil
-		for _, s := range r.systems {
-			callers = append(callers, newCaller(s, c.clients))
+// baselineKind returns DV if the cluster that is named Stock runs etcd-dv too, and Stock otherwise.
+func (r round) baselineKind() string {
+	for _, s := range r.systems {
+		if s.name == Stock && len(s.fabrics) > 0 {
+			return DV
 		}
+	}
+	return Stock
+}
 
-		if err := c.measureKind(ctx, callers, "put"); err != nil {
+// measure records every turn of both clusters.
+func (c LatencyConfig) measure(ctx context.Context, r round) error {
+	stores := map[*system]*objectStore{}
+	for _, s := range r.systems {
+		stores[s] = newObjectStore(s.ledger, storedObjects)
+		if err := stores[s].fill(ctx, s.clients[s.leader]); err != nil {
+			return fmt.Errorf("create the objects in the %s cluster: %w", s.name, err)
+		}
+	}
+
+	pids := r.pids()
+	return measure.InTurn(c.Turns, r.systems, func(turn int, s *system) error {
+		// Both clusters get the same requests at the same times.
+		requests := c.schedule(uint64(r.number*c.Turns + turn))
+
+		var n measure.Numbers
+		repeats, err := s.inOneTerm(ctx, pids, func() (err error) {
+			n, err = c.turn(ctx, s, stores[s], requests)
 			return err
-		}
-		return c.measureKind(ctx, callers, "get")
-	}
-	settle := func(why error) (err error) {
-		c.logf("%v: discarding the measurement: %v", c, why)
-		for _, s := range r.systems {
-			_, settleErr := s.settle(ctx)
-			err = errors.Join(err, settleErr)
-		}
-		return err
-	}
-
-	repeats, err := retryUntilStable(maxRepeats, attempt, settle)
-	if err != nil {
-		return err
-	}
-	for _, one := range callers {
-		one.numbers["repeats"] = float64(repeats)
-		r.record(one.system, one.numbers)
-	}
-	return nil
-}
-
-// measureKind measures puts or gets through each member of each cluster.
-func (c latencyCase) measureKind(ctx context.Context, callers []*caller, kind string) error {
-	for _, one := range callers {
-		one.took = make([]measure.Values, c.members)
-	}
-
-	for member := range c.members {
-		err := measure.InTurn(c.Turns, callers, func(_ int, one *caller) error {
-			return c.turn(ctx, one, kind, member)
 		})
 		if err != nil {
 			return err
 		}
-	}
 
-	for _, one := range callers {
-		one.summarize(kind)
-	}
-	return nil
+		n["repeats"] = float64(repeats)
+		r.record(s, n)
+		return nil
+	})
 }
 
-// turn adds samples of one kind of request through one member. Member 0 is the leader.
-func (c latencyCase) turn(ctx context.Context, one *caller, kind string, member int) error {
-	m := one.leader
-	if member > 0 {
-		m = one.followers()[member-1]
+// servingMember returns the member that client i uses.
+func (c LatencyConfig) servingMember(s *system, i int) *cluster.Member {
+	switch c.Clients {
+	case ClientsLeader:
+		return s.leader
+	case ClientsFollowers:
+		followers := s.followers()
+		return followers[i%len(followers)]
+	default:
+		return s.cluster.Members()[i]
 	}
-
-	// The first turn has a full warm-up. Later ones wait only until all clients are busy.
-	warm := warmUp
-	if earlier := one.took[member]; len(earlier) > 0 {
-		warm = time.Duration(2 * earlier.Stat("p50") * float64(time.Millisecond))
-	}
-
-	took, err := steadyRun{
-		load:     one.requests(kind, one.clients[m]),
-		warmUp:   warm + tripsOfPut*c.rtt,
-		duration: c.Duration,
-	}.sample(ctx, one.term)
-	if err != nil {
-		return fmt.Errorf("measure %s latency through member %s: %w", kind, m.Name, err)
-	}
-	one.took[member] = append(one.took[member], took...)
-	return nil
 }
 
-// A caller represents the clients of one cluster.
-type caller struct {
-	*system
-	keys    []string // of each client
-	written []uint64 // the last number that each client has written
-
-	// took holds the latencies of the current kind of request per member, starting with the leader.
-	took    []measure.Values
-	numbers measure.Numbers
-}
-
-func newCaller(s *system, clients int) *caller {
-	c := &caller{system: s, written: make([]uint64, clients), numbers: measure.Numbers{}}
-	for range clients {
-		c.keys = append(c.keys, load.NewKey())
-	}
-	return c
-}
-
-// requests returns a load in which each client puts or gets its key.
-func (c *caller) requests(kind string, kv clientv3.KV) load.Closed {
-	loop := load.Closed{Timeout: requestTimeout}
-	for i, key := range c.keys {
-		op := load.Get(kv, key)
-		if kind == "put" {
-			op = func(ctx context.Context) (uint64, error) {
-				c.written[i]++
-				return load.Put(kv, c.ledger, key, c.written[i])(ctx)
-			}
+// turn connects the clients, and measures the requests once.
+func (c LatencyConfig) turn(
+	ctx context.Context, s *system, store *objectStore, requests []apiRequest,
+) (measure.Numbers, error) {
+	var conns connections
+	defer func() { conns.close() }()
+	for i := range c.Members {
+		cli, err := c.servingMember(s, i).Client()
+		if err != nil {
+			return nil, err
 		}
-		loop.Clients = append(loop.Clients, op)
-	}
-	return loop
-}
-
-// summarize computes the metrics of one kind of request.
-func (c *caller) summarize(kind string) {
-	var medians, rates measure.Values
-	for _, took := range c.took {
-		medians = append(medians, took.Stat("p50"))
-		// By Little's law, throughput is the number of clients divided by the mean latency, because
-		// each client always has one request in flight.
-		rates = append(rates, float64(len(c.keys))*measure.Millis(time.Second)/took.Stat("mean"))
+		conns = append(conns, cli)
 	}
 
-	// Every follower has equal weight, regardless of how many requests it served.
-	leader := medians[0]
-	followers := medians[1:].Stat("p50")
-	c.numbers[kind+"_leader_ms"] = leader
-	c.numbers[kind+"_followers_ms"] = followers
-	c.numbers[kind+"_slowdown"] = followers / leader
-	c.numbers[kind+"_leader_per_s"] = rates[0]
-	c.numbers[kind+"_followers_per_s"] = rates[1:].Stat("p50")
+	servers, err := startAPIServers(ctx, store, conns)
+	if err != nil {
+		return nil, err
+	}
+	defer servers.stop()
+
+	w, err := s.meter(func() (measure.Values, error) {
+		err := servers.send(requests)
+		time.Sleep(commitWait)
+		return servers.writes.take(), err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if len(w.latencies) == 0 {
+		return nil, fmt.Errorf("no write was due within %v: use a longer duration or more writes", c.Duration)
+	}
+
+	n := measure.Numbers{
+		writeMedian: w.latencies.Stat("p50"),
+		writeTail:   w.latencies.Stat("p99"),
+		writeCPU:    w.cpuSeconds * 1e6 / float64(len(w.latencies)),
+		eventMedian: servers.events.take().Stat("p50"),
+	}
+	if reads := servers.reads.take(); len(reads) > 0 {
+		n[readMedian] = reads.Stat("p50")
+	}
+	return n, nil
 }

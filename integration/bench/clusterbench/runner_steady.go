@@ -5,22 +5,26 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/ledger"
 	"github.com/raftdv/dv/integration/rig/load"
 	"github.com/raftdv/dv/integration/rig/measure"
 )
 
-// warmShare is the length of a steady load's warm-up as a fraction of the measurement.
-const warmShare = 0.2
+const (
+	// warmShare is the length of a steady load's warm-up as a fraction of the measurement.
+	warmShare = 0.2
+	// maxTurnRepeats is how often a turn is repeated because the leader changed.
+	maxTurnRepeats = 2
+)
 
-// errLeaderChanged is returned when a request fails or its response has an unexpected term.
-var errLeaderChanged = errors.New("a request failed or the leader changed during the measurement")
+// errLeaderChanged is returned when a measurement ends in a later term than it began.
+var errLeaderChanged = errors.New("the leader changed during the measurement")
 
 // warmUpFor returns the length of the warm-up for a measurement of length d.
 func warmUpFor(d time.Duration) time.Duration {
@@ -74,38 +78,35 @@ func (s *system) measurePuts(ctx context.Context, clients int, serving []*cluste
 	return run.run(ctx, s)
 }
 
-// sample is like run for operations that may take longer than the duration. It returns the latencies
-// of those that begin after the warm-up, at least one for each client. It fails with errLeaderChanged
-// unless all operations succeed in the given term.
-func (r steadyRun) sample(ctx context.Context, term uint64) (measure.Values, error) {
-	begin := time.Now().Add(r.warmUp)
-	end := begin.Add(r.duration)
-
-	var samples latencies
-	var disturbed atomic.Bool
-	r.load.Until = func(last load.Result) bool {
-		if last.Err != nil || last.Term != term {
-			disturbed.Store(true)
-			return true
+// inOneTerm calls turn after the processes in pids have finished their background writes. It repeats the call
+// if the leader has changed, and returns the number of repetitions.
+func (s *system) inOneTerm(ctx context.Context, pids []int, turn func() error) (repeats int, err error) {
+	attempt := func() error {
+		if err := measure.AwaitIdle(ctx, pids...); err != nil {
+			return err
 		}
-		if last.Begun.Before(begin) {
-			return false
+		err := turn()
+		if isWrongAnswer(err) {
+			return err
 		}
-		samples.observe(last)
-		return !last.Done.Before(end)
-	}
 
-	running := r.load.Start(ctx, nil)
-	defer running.Stop()
-	running.Wait()
+		// A leader change invalidates the measurement, and also explains a request that has failed.
+		term, ok := maxTerm(s.statuses(ctx, s.cluster.Members()))
+		if ok && term != s.term {
+			return errLeaderChanged
+		}
+		return err
+	}
+	settle := func(error) error {
+		_, err := s.settle(ctx)
+		return err
+	}
+	return retryUntilStable(maxTurnRepeats, attempt, settle)
+}
 
-	if err := context.Cause(ctx); err != nil {
-		return nil, err
-	}
-	if disturbed.Load() {
-		return nil, errLeaderChanged
-	}
-	return samples.take(), nil
+// isWrongAnswer reports whether err shows a violation of consistency, which no election can excuse.
+func isWrongAnswer(err error) bool {
+	return errors.Is(err, errStaleRead) || errors.Is(err, ledger.ErrLost)
 }
 
 // retryUntilStable runs a measurement, and repeats it up to limit times if it fails with
@@ -134,13 +135,21 @@ type latencies struct {
 }
 
 func (l *latencies) observe(r load.Result) {
-	if r.Err != nil {
-		return
+	if r.Err == nil {
+		l.add(r.Latency())
 	}
+}
 
+func (l *latencies) add(d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.values = append(l.values, measure.Millis(r.Latency()))
+	l.values = append(l.values, measure.Millis(d))
+}
+
+func (l *latencies) count() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.values)
 }
 
 // take removes and returns the latencies collected so far.

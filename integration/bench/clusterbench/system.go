@@ -34,6 +34,11 @@ type clusterSpec struct {
 	rtt time.Duration
 	// distances replaces rtt between sites. It needs emulated links.
 	distances timeline.Distances
+	// mtu, if not 0, is the MTU of the emulated links.
+	mtu int
+	// localClients makes clients connect over TCP from their member's namespace, instead of over a Unix
+	// socket, so that they can use TLS. It needs emulated links.
+	localClients bool
 	// ethernetMTU runs all members in one namespace, whose loopback device has an MTU of 1500 bytes. The
 	// usual 64 KiB would spare UDP most of its cost. It excludes rtt and links in needs.
 	ethernetMTU bool
@@ -125,11 +130,15 @@ func (s *system) start(ctx context.Context, p Programs) (err error) {
 	cfg.Dir = s.dir
 	cfg.PeerTLS = p.PeerTLS
 	cfg.SplitHTTP = s.spec.splitHTTP
-	if !p.TLS || s.spec.ethernetMTU { // TLS is supported only on loopback.
+	switch {
+	case s.spec.ethernetMTU:
 		cfg.Placement = s.env.place
-	}
-	if s.spec.ethernetMTU {
 		cfg.Dial = s.env.dialLoopback
+	case s.spec.localClients:
+		cfg.Placement = s.env.placeWithoutSocket
+		cfg.Dial = s.env.dialLocally
+	case !p.TLS: // The other placements give clients a Unix socket, which has no TLS.
+		cfg.Placement = s.env.place
 	}
 	s.hasSidecars = cfg.Sidecar != nil
 

@@ -12,9 +12,6 @@ import (
 	"github.com/raftdv/dv/internal/ops/cli"
 )
 
-const turnsUsage = "keep both clusters of a pair running and alternate between them this many times, " +
-	"which narrows the intervals"
-
 // preset binds a benchmark to its configuration, which is read after the flags are parsed.
 func preset[C validator](run func(context.Context, C, func(measure.Result)) error, cfg *C) measurement {
 	return func(ctx context.Context, report func(measure.Result)) error {
@@ -93,8 +90,8 @@ Disks:
 
 Loads:
 ` + list.String() + `
-The default loads are clients-32, kubernetes and slow-leader on an emulated disk, and
-clients-1, clients-32 and clients-256 on the others.
+The default loads are clients-32 and slow-leader on an emulated disk, and clients-1,
+clients-32 and clients-256 on the others.
 
 The emulated block device and the emulated network need root. Without root, the benchmark
 is reported as skipped.`,
@@ -123,33 +120,43 @@ func newBenchLatencyCmd() *cobra.Command {
 	cfg := clusterbench.DefaultLatency()
 	cmd := &cobra.Command{
 		Use:   "latency",
-		Short: "Measure put and get latency through the leader and followers of distant members",
-		Long: `Latency alternates between clusters of stock etcd and etcd-dv with default timeouts. Each
-member runs in its own network namespace, and this process delays the packets between
-them. Clients send sequential puts and then linearizable gets through each member.
+		Short: "Compare the latency of writes, reads and watches in a cluster across zones",
+		Long: `Latency runs a cluster of stock etcd and one of etcd-dv, with mutual TLS on both ports, and
+with emulated disks and delays between the members. The clusters take turns to serve the same
+requests. A setting names a disk and a round-trip time; "bench disk --help" explains the disks.
 
-The results are the latencies through the leader and through followers, as medians over
-the pairs of clusters. A measurement during which the leader changes is repeated. At the
-end, every acknowledged write is read back from all members; if one is lost, the exit
-code is 1.
+The load is like that of Kubernetes' API servers, of which there is one for each member. They
+update objects of 2 to 10 KiB in guarded transactions and read them linearizably, at random
+times and without waiting for earlier requests. Each also has 40 watchers. The time of an
+event counts from the start of its write. The CPU time is that of all members, divided by the
+number of writes. A turn during which the leader changes is repeated.
 
-This benchmark needs root. Without root, it is reported as skipped.`,
-		Example: `  raftdv-lab bench latency --dv-flags=--dv-early-commit=on --assert # 20 minutes
-  raftdv-lab bench latency --members=3 --rtt=50ms --pairs=1 --csv=latency.csv
-  raftdv-lab bench latency --stock=bin/etcd-dv --stock-flags=--dv-fabrics=stream  # compare two etcd-dv setups`,
+If a read is stale, an event is missing or an acknowledged write is lost, the exit code is 1.
+With the default load and settings, --assert checks the gains over stock etcd. With any other,
+or if --stock names an etcd-dv, it checks that the median write is no slower.
+
+This benchmark needs root and an idle machine. Without root, it is reported as skipped.`,
+		Example: `  raftdv-lab bench latency --assert                     # about three minutes
+  raftdv-lab bench latency --setting=block:1ms/1ms      # with a file system's journal
+  raftdv-lab bench latency --members=5 --stock=old/etcd-dv
+  raftdv-lab bench latency --clients=leader --stock=bin/etcd-dv --stock-flags=--dv-disable=early-commit`,
 	}
 
 	f := cmd.Flags()
-	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "cluster sizes")
-	f.IntSliceVar(&cfg.Clients, "clients", cfg.Clients, "numbers of clients")
-	f.DurationSliceVar(&cfg.RTTs, "rtt", cfg.RTTs, "round-trip times between members")
-	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "number of clusters of each system")
-	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of the puts, and of the gets, through each member")
-	f.IntVar(&cfg.Turns, "turns", cfg.Turns, turnsUsage)
-	f.StringVar(&cfg.Results, "results", "",
-		"file that records each measurement, so that an interrupted run can be resumed")
+	f.StringSliceVar(&cfg.Settings, "setting", cfg.Settings, "disks and round-trip times to measure, as DISK/RTT")
+	f.IntVar(&cfg.Members, "members", cfg.Members, "cluster size")
+	f.StringVar(&cfg.Clients, "clients", cfg.Clients, "members that the clients use: spread, leader or followers")
+	f.IntVar(&cfg.Writes, "writes", cfg.Writes, "writes per second")
+	f.IntVar(&cfg.Reads, "reads", cfg.Reads, "linearizable reads per second")
+	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "number of clusters of each system in each setting")
+	f.IntVar(&cfg.Turns, "turns", cfg.Turns, "number of measurements of each cluster")
+	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
+	cli.Complete(cmd, "setting", cfg.Settings...)
+	cli.Complete(cmd, "clients", clusterbench.ClientsSpread, clusterbench.ClientsLeader, clusterbench.ClientsFollowers)
 
-	return clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunLatency, &cfg))
+	cmd = clusterBench(cmd, &cfg.Programs, preset(clusterbench.RunLatency, &cfg))
+	f.Lookup("peer-tls").Hidden = true
+	return cmd
 }
 
 func newBenchDeliveryCmd() *cobra.Command {

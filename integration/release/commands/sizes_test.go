@@ -159,7 +159,11 @@ var sizes = []size{
 	{of: "raftdv-lab bench --help"},
 	{of: "raftdv-lab bench cost", add: "--rows=puts --pairs=1 --turns=1 --assert=false", root: true},
 	{of: "raftdv-lab bench disk", add: "--load=clients-1 --turns=1 --duration=500ms --assert=false", root: true},
-	{of: "raftdv-lab bench latency", add: "--members=3 --rtt=2ms --pairs=1 --assert=false --results=", root: true},
+	{
+		of:   "raftdv-lab bench latency",
+		add:  "--setting=sync:2ms/1ms --pairs=1 --turns=1 --duration=500ms --assert=false",
+		root: true,
+	},
 	{
 		of:   "raftdv-lab bench delivery",
 		add:  "--members=3 --network=close --part=load --pairs=1 --turns=1 --duration=300ms --assert=false",

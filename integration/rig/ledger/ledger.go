@@ -53,7 +53,7 @@ func (l *Ledger) Prefix() string { return l.prefix }
 // Put writes number to key, and records the write if it is acknowledged. On an error, the response
 // is nil and nothing is recorded.
 func (l *Ledger) Put(ctx context.Context, kv clientv3.KV, key string, number uint64) (*clientv3.PutResponse, error) {
-	resp, err := kv.Put(ctx, key, l.pad(value(key, number)))
+	resp, err := kv.Put(ctx, key, pad(value(key, number), l.ValueSize))
 	if err != nil {
 		return nil, err
 	}
@@ -61,19 +61,31 @@ func (l *Ledger) Put(ctx context.Context, kv clientv3.KV, key string, number uin
 	return resp, nil
 }
 
+// An Update is a write that depends on the previous write of its key.
+type Update struct {
+	Key    string
+	Number uint64
+	// Size replaces Ledger.ValueSize.
+	Size int
+	// Revision is the revision of the key's last acknowledged write, or 0 for a new key.
+	Revision int64
+}
+
 // Update is like Put, but uses the transaction with which Kubernetes updates an object: it writes
-// only if the key was last modified at the given revision, which is 0 for a new key. It returns the
-// revision of the write, or an error if the comparison fails.
-func (l *Ledger) Update(ctx context.Context, kv clientv3.KV, key string, number uint64, revision int64) (int64, error) {
-	resp, err := kv.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", revision)).
-		Then(clientv3.OpPut(key, l.pad(value(key, number)))).Else(clientv3.OpGet(key)).Commit()
+// only if the key was last modified at u.Revision. It returns the revision of the write, or an error
+// that wraps ErrLost if the comparison fails.
+func (l *Ledger) Update(ctx context.Context, kv clientv3.KV, u Update) (int64, error) {
+	unchanged := clientv3.Compare(clientv3.ModRevision(u.Key), "=", u.Revision)
+	put := clientv3.OpPut(u.Key, pad(value(u.Key, u.Number), u.Size))
+	resp, err := kv.Txn(ctx).If(unchanged).Then(put).Else(clientv3.OpGet(u.Key)).Commit()
 	if err != nil {
 		return 0, err
 	}
 	if !resp.Succeeded {
-		return 0, fmt.Errorf("update %s: the key was not last modified at revision %d", key, revision)
+		return 0, fmt.Errorf("%w or repeated: %s was not last modified at revision %d", ErrLost, u.Key, u.Revision)
 	}
-	l.record(key, number)
+
+	l.record(u.Key, u.Number)
 	return resp.Header.Revision, nil
 }
 
@@ -88,8 +100,15 @@ func (l *Ledger) record(key string, number uint64) {
 // the wrong key is detected.
 func value(key string, number uint64) string { return strconv.FormatUint(number, 10) + " " + key }
 
-func (l *Ledger) pad(v string) string {
-	return v + strings.Repeat(padding, max(0, l.ValueSize-len(v)))
+// Number returns the number in a value that a Ledger has written. It returns false if there is none.
+func Number(value []byte) (uint64, bool) {
+	text, _, _ := bytes.Cut(value, []byte(" "))
+	number, err := strconv.ParseUint(string(text), 10, 64)
+	return number, err == nil
+}
+
+func pad(v string, size int) string {
+	return v + strings.Repeat(padding, max(0, size-len(v)))
 }
 
 // Writes returns the number of acknowledged writes.
