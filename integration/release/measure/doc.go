@@ -8,5 +8,6 @@
 // images, tests and this program. A step that has a result there is not repeated, unless its arguments have changed.
 // "make measure COMMIT=..." measures nothing, and publishes the results of an earlier commit again.
 //
-// "make measure ONLY=simulated" renews only the simulated results. It needs neither root nor an idle machine.
+// "make measure ONLY=features,library" renews only those groups of tables, which groups.go lists. The group
+// simulated needs neither root nor an idle machine.
 package main

@@ -30,7 +30,7 @@ var measuredFiles = []string{"--", ".", ":!*.md", ":!*_test.go", ":!docs/images"
 func main() {
 	root := flag.String("root", "..", "root of the repository")
 	commit := flag.String("commit", "", "measure nothing, and publish the results in this subdirectory of "+resultsDir)
-	only := flag.String("only", "", `"simulated" leaves the results of real processes as they are`)
+	only := flag.String("only", "", "comma-separated groups of tables to renew (default all)")
 	flag.Parse()
 	log.SetFlags(log.Ltime)
 
@@ -42,9 +42,9 @@ func main() {
 }
 
 func run(ctx context.Context, root, commit, only string) error {
-	selected, ok := scopes[only]
-	if !ok {
-		return fmt.Errorf("cannot measure only %q: use simulated, or omit it", only)
+	selected, err := parseScope(only)
+	if err != nil {
+		return err
 	}
 
 	if err := os.Chdir(root); err != nil {
@@ -54,13 +54,13 @@ func run(ctx context.Context, root, commit, only string) error {
 		return selected.publish(commit)
 	}
 
-	commit, err := measuredCommit(ctx)
+	commit, err = measuredCommit(ctx)
 	if err := errors.Join(err, selected.checkMarkers()); err != nil {
 		return err
 	}
 
 	build := []string{"go", "build", "-C", "integration", "-o", "../" + lab, "./cmd/raftdv-lab"}
-	if !selected.simulatedOnly {
+	if selected.startsClusters() {
 		if err := checkMachine(); err != nil {
 			return err
 		}

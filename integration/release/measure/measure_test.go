@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -42,7 +43,7 @@ func enterTree(t *testing.T) map[string]string {
 
 	t.Chdir(root)
 	write(t, failoverPlot, "stale")
-	for path, blocks := range everything.pages {
+	for path, blocks := range everything.pages() {
 		var page strings.Builder
 		for _, name := range blocks {
 			page.WriteString(markerPrefix + name + " -->\nstale\n" + endMarker + "\n")
@@ -61,7 +62,7 @@ func TestPublishRewritesBlocksAndPlots(t *testing.T) {
 		if err := everything.publish(testCommit); err != nil {
 			t.Fatal(err)
 		}
-		if got := read(t, "README.md") + read(t, "docs/operators/performance.md"); got != want {
+		if got := read(t, "README.md") + read(t, performancePage) + read(t, libraryPage); got != want {
 			t.Errorf("the pages differ from testdata/pages.golden:\n%s", got)
 		}
 	}
@@ -78,20 +79,53 @@ func TestPublishRewritesBlocksAndPlots(t *testing.T) {
 	}
 }
 
-func TestSimulationsArePublishedWithoutTheBenchmarks(t *testing.T) {
-	path := enterTree(t)["failover"]
-	os.Remove(path)
+func TestEachGroupIsPublishedFromItsOwnStepsAlone(t *testing.T) {
+	for _, g := range everything {
+		t.Run(g.name, func(t *testing.T) {
+			for name, path := range enterTree(t) {
+				if !slices.Contains(g.steps, name) {
+					os.Remove(path)
+				}
+			}
 
-	if err := simulations.runSteps(t.Context(), filepath.Dir(path)); err != nil {
-		t.Fatal(err)
-	}
-	if err := simulations.publish(testCommit); err != nil {
-		t.Fatal(err)
-	}
+			sc, err := parseScope(g.name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			// There is no raftdv-lab, so any step that ran would fail.
+			if err := sc.runSteps(t.Context(), filepath.Join(resultsDir, testCommit)); err != nil {
+				t.Fatal(err)
+			}
+			if err := sc.publish(testCommit); err != nil {
+				t.Fatal(err)
+			}
 
-	want := len(everything.pages[performancePage]) - len(simulations.pages[performancePage])
-	if got := strings.Count(read(t, performancePage), "stale"); got != want {
-		t.Errorf("%d blocks were left as they were, want %d", got, want)
+			for path, blocks := range everything.pages() {
+				want := len(blocks) - len(g.pages[path])
+				if got := strings.Count(read(t, path), "stale"); got != want {
+					t.Errorf("%d blocks of %s were left as they were, want %d", got, path, want)
+				}
+			}
+		})
+	}
+}
+
+func TestEveryStepBelongsToAGroup(t *testing.T) {
+	if got := len(everything.steps()); got != len(steps) {
+		t.Errorf("the groups have %d steps, want %d", got, len(steps))
+	}
+}
+
+func TestUnknownGroupIsRejected(t *testing.T) {
+	if _, err := parseScope("library,other"); err == nil {
+		t.Error("parseScope succeeded")
+	}
+}
+
+func TestPagesHaveAPlaceForEachBlock(t *testing.T) {
+	t.Chdir("../../..")
+	if err := everything.checkMarkers(); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -100,7 +134,7 @@ func TestIncompleteResultsAreNotPublished(t *testing.T) {
 		"skipped":     {step: "udp", old: `"bench"`, new: `"skipped"`},
 		"no row":      {step: "cost", old: "puts-1m", new: "other"},
 		"no metric":   {step: "quiet-tuned", old: "changes", new: "other"},
-		"no ratio":    {step: "quorum-reads", old: "get_followers_ms", new: "other"},
+		"no ratio":    {step: "quorum-reads", old: "read_p50_ms", new: "other"},
 		"no divisor":  {step: "cost-tuned", old: `"ratio"`, new: `"other"`},
 		"no election": {step: "loss", old: "rounds", new: "other"},
 	} {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"embed"
-	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -18,32 +17,13 @@ const (
 	endMarker    = "<!-- /measure -->"
 
 	performancePage = "docs/operators/performance.md"
+	libraryPage     = "docs/library/README.md"
 
 	failoverPlot = "docs/images/failover.svg"
 	roundsPlot   = "docs/images/rounds.svg"
 	lossPlot     = "docs/images/rounds-under-loss.svg"
 	// longestBar is the width in pixels of the longest bar of failoverPlot.
 	longestBar = 440
-)
-
-// A scope is the part of the results that one run measures and publishes.
-type scope struct {
-	simulatedOnly bool
-	// pages lists the blocks of each page. A block is named after its template.
-	pages map[string][]string
-}
-
-var (
-	everything = scope{pages: map[string][]string{
-		"README.md": {"summary"},
-		performancePage: {
-			"machine", "failover", "tuned", "cost", "partitions", "features", "ordered", "storm", "rounds", "loss",
-		},
-	}}
-	simulations = scope{simulatedOnly: true, pages: map[string][]string{performancePage: {"storm", "rounds", "loss"}}}
-
-	// scopes is keyed by the value of the flag -only.
-	scopes = map[string]scope{"": everything, "simulated": simulations}
 )
 
 //go:embed *.tmpl
@@ -77,24 +57,29 @@ func (r results) render(name string) (string, error) {
 	return strings.TrimSpace(b.String()) + "\n", err
 }
 
+// plot returns the image that a template or a step draws.
+func (r results) plot(source string) (string, error) {
+	if strings.HasSuffix(source, ".tmpl") {
+		return r.render(source)
+	}
+	svg, err := r.read(source, ".svg")
+	return string(svg), err
+}
+
 // publish rewrites the pages and plots. It writes nothing unless it can render all of them.
 func (sc scope) publish(commit string) error {
 	r := results{Commit: commit}
-	files, pagesErr := sc.fillPages(r.render)
-	rounds, roundsErr := r.read("storm", ".svg")
-	loss, lossErr := r.read("loss", ".svg")
-	if err := errors.Join(pagesErr, roundsErr, lossErr); err != nil {
+	files, err := sc.fillPages(r.render)
+	if err != nil {
 		return err
 	}
-	files[roundsPlot] = string(rounds)
-	files[lossPlot] = string(loss)
-
-	if !sc.simulatedOnly {
-		failover, err := r.render("failover.svg.tmpl")
-		if err != nil {
-			return err
+	for _, g := range sc {
+		for path, source := range g.plots {
+			files[path], err = r.plot(source)
+			if err != nil {
+				return err
+			}
 		}
-		files[failoverPlot] = failover
 	}
 
 	for path, text := range files {
@@ -115,7 +100,7 @@ func (sc scope) checkMarkers() error {
 // fillPages returns the text of each page with new blocks.
 func (sc scope) fillPages(render func(block string) (string, error)) (map[string]string, error) {
 	files := map[string]string{}
-	for path, blocks := range sc.pages {
+	for path, blocks := range sc.pages() {
 		page, err := os.ReadFile(path)
 		if err != nil {
 			return nil, err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/raftdv/dv/integration/bench/clusterbench"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/integration/rig/slowdisk"
 )
 
 // results gives the templates access to the saved results of a commit.
@@ -81,6 +82,21 @@ func (c comparison) Interval(metric string) (string, error) {
 		return "", fmt.Errorf("%s has no ratio of %s", c.Name, metric)
 	}
 	return fmt.Sprintf("%.2f (%.2f–%.2f)", ratio.Median, ratio.Lo, ratio.Hi), nil
+}
+
+// Median returns the median ratio of a metric.
+func (c comparison) Median(metric string) (float64, error) {
+	ratio, ok := c.Ratio[metric]
+	if !ok {
+		return 0, fmt.Errorf("%s has no ratio of %s", c.Name, metric)
+	}
+	return ratio.Median, nil
+}
+
+// Sync formats the delay of the emulated disk.
+func (c comparison) Sync() (string, error) {
+	disk, err := slowdisk.ParseModel(fmt.Sprint(c.Setting["disk"]))
+	return fmt.Sprintf("%v ms", measure.Millis(disk.Delay)), err
 }
 
 // Missed reports whether the benchmark would have failed with --assert.

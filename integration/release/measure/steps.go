@@ -17,7 +17,8 @@ const (
 	tunedTimers = "--heartbeat-interval=10 --election-timeout=100"
 	// againstItself makes etcd-dv the baseline, so that a single flag is the only difference.
 	againstItself  = " --peer-tls --stock=bin/etcd-dv"
-	distantMembers = "bench latency --members=3 --rtt=50ms --pairs=2 --duration=400ms" + againstItself
+	distantMembers = "bench latency --setting=sync:0s/50ms --clients=followers --pairs=2 --turns=3 --duration=1s" +
+		againstItself
 )
 
 // A step is one run of raftdv-lab.
@@ -31,9 +32,10 @@ type step struct {
 	plot []string
 }
 
-// steps must take at most 25 minutes on two cores. Steps that share a table are adjacent, because the speed of a
-// machine drifts. The benchmark cost always uses TLS.
+// steps must take at most 30 minutes on two cores. Steps that share a table are adjacent, because the speed of a
+// machine drifts. The benchmarks cost and latency always use TLS.
 var steps = []step{
+	{name: "latency", args: "bench latency"},
 	{name: "failover", args: "bench failover --peer-tls --members=3 --trials=5 --fault=cut,kill,stop"},
 	{
 		name:     "failover-tuned",
@@ -53,11 +55,12 @@ var steps = []step{
 		baseline: "--dv-fabrics=stream",
 	},
 	{name: "quorum-reads", args: distantMembers, baseline: "--dv-disable=quorum-reads"},
-	{name: "early-commit", args: distantMembers + " --dv-flags=--dv-early-commit=on"},
+	{name: "early-commit", args: distantMembers, baseline: "--dv-disable=early-commit"},
 	{
 		name: "ordered",
 		args: "bench delivery --peer-tls --members=3 --network=close --pairs=3 --trials=3 --duration=500ms",
 	},
+	{name: "raft", args: "bench raft --members=3 --ports=udp,stream --in-flight=1,64,512"},
 	{name: "storm", args: "storm integration/storm/scenarios/election-storm.yaml"},
 	{name: "nominees", args: "storm integration/storm/scenarios/three-rounds.yaml --seeds=4 --where=transport=dv"},
 	{
@@ -68,6 +71,10 @@ var steps = []step{
 }
 
 func (s step) simulated() bool { return strings.HasPrefix(s.args, "storm ") }
+
+func (s step) startsClusters() bool {
+	return !s.simulated() && !strings.HasPrefix(s.args, "bench raft ")
+}
 
 // path returns the name of the step's files in dir, without an extension. It depends on the step's arguments.
 func (s step) path(dir string) string {
@@ -81,17 +88,14 @@ func (sc scope) runSteps(ctx context.Context, dir string) error {
 	}
 
 	var errs []error
-	for i, s := range steps {
-		if sc.simulatedOnly && !s.simulated() {
-			continue
-		}
-
+	selected := sc.steps()
+	for i, s := range selected {
 		path := s.path(dir)
 		if _, err := os.Stat(path + ".json"); err == nil {
 			continue
 		}
 
-		log.Printf("step %d of %d: %s", i+1, len(steps), s.name)
+		log.Printf("step %d of %d: %s", i+1, len(selected), s.name)
 		err := s.run(ctx, path)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
