@@ -138,7 +138,7 @@ or if --stock names an etcd-dv, it checks that the median write is no slower.
 This benchmark needs root and an idle machine. Without root, it is reported as skipped.`,
 		Example: `  raftdv-lab bench latency --assert                     # about three minutes
   raftdv-lab bench latency --setting=block:1ms/1ms      # with a file system's journal
-  raftdv-lab bench latency --members=5 --stock=old/etcd-dv
+  raftdv-lab bench latency --members=5 --writes=150 --reads=75 --stock=old/etcd-dv
   raftdv-lab bench latency --clients=leader --stock=bin/etcd-dv --stock-flags=--dv-disable=early-commit`,
 	}
 

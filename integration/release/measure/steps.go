@@ -16,9 +16,10 @@ const (
 	lab         = "bin/raftdv-lab"
 	tunedTimers = "--heartbeat-interval=10 --election-timeout=100"
 	// againstItself makes etcd-dv the baseline, so that a single flag is the only difference.
-	againstItself  = " --peer-tls --stock=bin/etcd-dv"
-	distantMembers = "bench latency --setting=sync:0s/50ms --clients=followers --pairs=2 --turns=3 --duration=1s" +
-		againstItself
+	againstItself = " --peer-tls --stock=bin/etcd-dv"
+	// distantMembers has a light load, so that the round trips dominate.
+	distantMembers = "bench latency --setting=sync:0s/50ms --clients=followers --writes=30 --reads=15 " +
+		"--pairs=2 --turns=3" + againstItself
 )
 
 // A step is one run of raftdv-lab.
