@@ -62,8 +62,8 @@ type Config struct {
 	// QuorumReads lets a follower serve a linearizable read after one round trip to a majority,
 	// wherever the leader is. It takes effect once the member, which must be a voter, has stored an
 	// entry since its start. It requires Members, with Applied, and the program must call
-	// Transport.Stored for every Ready and Transport.Read before every linearizable read.
-	// The default is false.
+	// Transport.Stored for every Ready and Transport.Read before every linearizable read. With
+	// Transport.ReadData, the leader uses quorum reads too. The default is false.
 	QuorumReads bool
 	// EarlyCommit lets followers determine on their own which entries are committed, so that a
 	// write through a follower takes one round trip. It takes effect only while all voters have it

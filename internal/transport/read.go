@@ -49,7 +49,7 @@ func (t *Transport) Floor() uint64 {
 }
 
 // AheadLimit returns the index up to which the program may apply committed entries before raft delivers
-// them, without leaving the other voters further behind. It returns 0 unless all voters use early commit.
+// them, without leaving the other voters further behind. It returns 0 if a voter is known to lack early commit.
 func (t *Transport) AheadLimit() uint64 {
 	t.driver.lockForRequest()
 	defer t.driver.mu.Unlock()

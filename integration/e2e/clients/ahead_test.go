@@ -5,12 +5,16 @@ package clients
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/verify"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
@@ -24,8 +28,8 @@ const (
 	aheadWriters  = 6
 )
 
-// startWithSlowDisks starts a cluster that takes frequent snapshots, and checks its data directories whenever a
-// member starts or stops.
+// startWithSlowDisks starts a cluster that takes snapshots and commits its databases frequently. Its members
+// check their data directories when they stop.
 func startWithSlowDisks(t *testing.T) *testCluster {
 	t.Helper()
 	testenv.Require(t, testenv.Kernel(5, 8))
@@ -35,7 +39,7 @@ func startWithSlowDisks(t *testing.T) *testCluster {
 	return start(t, cluster.Config{
 		Placement: placeBehind(&disks),
 		Env:       map[string]string{"ETCD_VERIFY": "all"},
-		Args:      []string{"--snapshot-count=50", "--snapshot-catchup-entries=1"},
+		Args:      []string{"--snapshot-count=50", "--snapshot-catchup-entries=1", "--backend-batch-interval=10ms"},
 	})
 }
 
@@ -133,20 +137,41 @@ func TestStockEtcdStartsAfterCrashOfMembersThatAppliedAhead(t *testing.T) {
 
 	writes := ledger.New("ledger/")
 	stop := c.startWriters(writes, c.Members()...)
+	for !c.crashAhead() {
+		c.startAll()
+	}
+	stop()
+
+	for _, m := range c.Members() {
+		m.SetBinary(stock)
+	}
+	c.startAll()
+	c.wantSameData(writes)
+}
+
+// crashAhead kills all members while they apply ahead. It reports whether that has left a database ahead of the
+// commit index in its WAL.
+func (c *testCluster) crashAhead() bool {
+	c.t.Helper()
 	for _, m := range c.Members() {
 		c.awaitApplyingAhead(m)
 	}
 	for _, m := range c.Members() {
 		m.Kill()
 	}
-	stop()
 
+	return slices.ContainsFunc(c.Members(), func(m *cluster.Member) bool {
+		err := verify.Verify(verify.Config{DataDir: m.DataDir(), Logger: zap.NewNop()})
+		return err != nil && strings.Contains(err.Error(), "must be <= WAL.HardState.commit")
+	})
+}
+
+func (c *testCluster) startAll() {
+	c.t.Helper()
 	for _, m := range c.Members() {
-		m.SetBinary(stock)
 		c.check(m.Start())
 	}
 	for _, m := range c.Members() {
 		c.check(m.WaitReady(c.ctx))
 	}
-	c.wantSameData(writes)
 }

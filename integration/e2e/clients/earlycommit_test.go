@@ -4,8 +4,9 @@ package clients
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"strconv"
+	"math"
 	"strings"
 	"testing"
 	"time"
@@ -86,18 +87,17 @@ func TestFollowerAcceptsTokenThatLeaderHasJustIssued(t *testing.T) {
 	leader, followers := c.roles()
 	c.enableAuth(c.client(leader))
 
-	// The raw client does not log in again if its token is refused.
-	atFollower := pb.NewKVClient(c.client(followers[0]).ActiveConnection())
+	atFollower := c.client(followers[0])
 	for range trials {
 		_, asRoot := c.login(leader, "root")
-		if _, err := atFollower.Range(asRoot, &pb.RangeRequest{Key: []byte("key"), Serializable: true}); err != nil {
-			t.Errorf("the follower refused the token: %v", err)
+		if !c.mayWatch(asRoot, atFollower, "key") {
+			t.Error("the follower refused the token")
 		}
 	}
 }
 
 // If etcd ever makes a token name its login, the hook "token" must go. Each request with the newest token would
-// otherwise wait for an election timeout in a cluster without writes.
+// otherwise wait for the next write.
 func TestTokenNamesTheEntryBeforeItsLogin(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Config{Size: 1, Args: []string{"--bcrypt-cost=4"}})
@@ -117,19 +117,40 @@ func TestTokenNamesTheEntryBeforeItsLogin(t *testing.T) {
 	}
 }
 
-func TestLeaderHashesWriteThatFollowerHasAcknowledged(t *testing.T) {
+func TestLeaderKnowsRevisionThatFollowerHasAcknowledged(t *testing.T) {
 	t.Parallel()
 	c := startDistant(t)
 	leader, followers := c.roles()
-	atLeader := pb.NewMaintenanceClient(c.client(leader).ActiveConnection())
+	atLeader := c.client(leader)
 	atFollower := c.client(followers[0])
 
-	for trial := range trials {
-		put, err := atFollower.Put(c.ctx, "key", strconv.Itoa(trial))
-		c.check(err)
+	get := func(revision int64) clientv3.Op {
+		return clientv3.OpGet("key", clientv3.WithRev(revision), clientv3.WithSerializable())
+	}
+	requests := map[string]func(revision int64) error{
+		"a hash": func(revision int64) error {
+			request := &pb.HashKVRequest{Revision: revision}
+			return errorOf(pb.NewMaintenanceClient(atLeader.ActiveConnection()).HashKV(c.ctx, request))
+		},
+		"a serializable range": func(revision int64) error {
+			return errorOf(atLeader.Do(c.ctx, get(revision)))
+		},
+		"a serializable transaction": func(revision int64) error {
+			return errorOf(atLeader.Txn(c.ctx).Then(get(revision)).Commit())
+		},
+	}
 
-		if _, err := atLeader.HashKV(c.ctx, &pb.HashKVRequest{Revision: put.Header.Revision}); err != nil {
-			t.Errorf("the leader cannot hash revision %d: %v", put.Header.Revision, err)
+	for name, request := range requests {
+		for range trials {
+			put, err := atFollower.Put(c.ctx, "key", "")
+			c.check(err)
+			if err := request(put.Header.Revision); err != nil {
+				t.Errorf("%s of revision %d failed at the leader: %v", name, put.Header.Revision, err)
+			}
+		}
+
+		if err := request(math.MaxInt64); !errors.Is(rpctypes.Error(err), rpctypes.ErrFutureRev) {
+			t.Errorf("%s of a future revision returned %v, want %v", name, err, rpctypes.ErrFutureRev)
 		}
 	}
 }

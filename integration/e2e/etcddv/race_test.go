@@ -129,6 +129,7 @@ func runUnderRaceDetector(t *testing.T, p cluster.Program, cfg cluster.Config, f
 	stopLoad := c.startLoad(lease)
 	defer stopLoad()
 
+	c.applyAhead()
 	c.expireLeases()
 	c.addAndRemoveLearner()
 	if cfg.TLS {
@@ -307,6 +308,32 @@ func (c *testCluster) leaseExists(cli *clientv3.Client, lease clientv3.LeaseID) 
 	return response.GrantedTTL != 0
 }
 
+// applyAhead writes concurrently until every member has applied an entry while it was syncing another.
+func (c *testCluster) applyAhead() {
+	const writers = 8
+	const series = "\nraftdv_entries_applied_ahead_total "
+	cli := c.client()
+
+	for _, m := range c.Members() {
+		c.repeat(m.Name+" has applied ahead", func(ctx context.Context) error {
+			var burst sync.WaitGroup
+			for range writers {
+				burst.Go(func() { _ = errors.Join(c.putNewKey(ctx, cli), c.putNewKey(ctx, cli)) })
+			}
+			burst.Wait()
+
+			metrics, err := fetch(ctx, m, "/metrics")
+			if err != nil {
+				return err
+			}
+			if !strings.Contains(metrics, series) || strings.Contains(metrics, series+"0\n") {
+				return errors.New("its counter is zero")
+			}
+			return nil
+		})
+	}
+}
+
 // expireLeases waits for several leases to expire, which the leader revokes concurrently.
 func (c *testCluster) expireLeases() {
 	cli := c.client()
@@ -370,7 +397,7 @@ func (c *testCluster) maintain() {
 			return errorOf(io.Copy(io.Discard, backup.Snapshot))
 		})
 		for _, path := range []string{"/metrics", "/readyz", status.DebugPath} {
-			c.repeat(m.Name+" serves "+path, func(ctx context.Context) error { return fetch(ctx, m, path) })
+			c.repeat(m.Name+" serves "+path, func(ctx context.Context) error { return errorOf(fetch(ctx, m, path)) })
 		}
 	}
 
@@ -404,27 +431,28 @@ func (c *testCluster) runTool(ctx context.Context, args ...string) error {
 	return nil
 }
 
-func fetch(ctx context.Context, m *cluster.Member, path string) error {
+func fetch(ctx context.Context, m *cluster.Member, path string) (body string, err error) {
 	client, err := m.HTTPClient()
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer client.CloseIdleConnections()
 
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, m.WebURL()+path, nil)
 	if err != nil {
-		return err
+		return "", err
 	}
 	response, err := client.Do(request)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer response.Body.Close()
 
 	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("the status is %s", response.Status)
+		return "", fmt.Errorf("the status is %s", response.Status)
 	}
-	return errorOf(io.Copy(io.Discard, response.Body))
+	text, err := io.ReadAll(response.Body)
+	return string(text), err
 }
 
 // addAndRemoveLearner changes the membership through a follower. The learner never starts.

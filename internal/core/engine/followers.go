@@ -57,8 +57,8 @@ func (f *followers) toRaft(m *raftpb.Message) {
 	}
 }
 
-// anyLags reports whether one of the voters responds, but lacks an entry that was committed over an election
-// timeout ago. A voter that responds although no fabric reaches it also lags, because it receives no offers.
+// anyLags reports whether one of the voters responds, but lacks an entry that was committed one to two election
+// timeouts ago. A voter that responds although no fabric reaches it also lags, because it receives no offers.
 func (f *followers) anyLags(voters []fabric.MemberID) bool {
 	for _, id := range voters {
 		p := f.peers.get(id)

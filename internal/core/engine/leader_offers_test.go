@@ -136,6 +136,21 @@ func TestLeaderUsesQuorumReadsOnlyWhileItsRaftSends(t *testing.T) {
 	}
 }
 
+func TestReadAlsoAsksRaftAtOnceIfVoterCannotAnswer(t *testing.T) {
+	for role, p := range map[string]*testEngine{"leader": newLeader(t), "follower": newFollower(t)} {
+		r := p.Reads.Begin(p.now(), false)
+		if step := p.Reads.Step(p.now(), &r, 10); step.AskRaft {
+			t.Errorf("the %s asks raft at once although all voters can answer", role)
+		}
+
+		p.Handshake(p.now(), 3, 1, Features{})
+		r = p.Reads.Begin(p.now(), false)
+		if step := p.Reads.Step(p.now(), &r, 10); r.Question == 0 || !step.AskRaft {
+			t.Errorf("with a stock voter, the %s has question %d and step %+v, want a question and AskRaft", role, r.Question, step)
+		}
+	}
+}
+
 // The answer would otherwise wait for a row from the learner.
 func TestOnlyVoterAsksRaft(t *testing.T) {
 	p := newLeader(t)
@@ -146,23 +161,31 @@ func TestOnlyVoterAsksRaft(t *testing.T) {
 	}
 }
 
-func TestUnderstatedAnswersDoNotLowerTheLeadersRead(t *testing.T) {
-	p := newLeader(t)
-	p.appendEntry(entryOf6(12, 100), 11)
-	first := p.Reads.Begin(p.now(), false)
-	p.published()
-
-	// The leader's own answer does not count while it has a member change to apply, so the followers decide.
-	change := entryOf6(13, 0)
-	change.Type = raftpb.EntryConfChange.Enum()
-	p.appendEntry(change, 11)
-
-	answer := wire.EarlyCommitSection{
-		Disk:      wire.DiskLog{Term: 6, First: 11, Index: 11},
-		PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: first.Question}},
+func TestLeadersReadCoversItsOffersAndLaterTerms(t *testing.T) {
+	tests := []struct {
+		name   string
+		answer wire.DiskLog
+		want   uint64
+	}{
+		{name: "a follower has the whole log", answer: wire.DiskLog{Term: 6, First: 11, Index: 13}, want: 12},
+		{name: "a follower understates its log", answer: wire.DiskLog{Term: 5, First: 1, Index: 1}, want: 12},
+		{name: "a follower knows a later leader", answer: wire.DiskLog{Term: 7, First: 14, Index: 15}, want: 15},
 	}
-	p.receiveEarlyRow(2, 1, answer)
-	if got := p.receiveEarlyRow(3, 1, answer); got.Index != 13 {
-		t.Errorf("the read waits for index %d, want the leader's own last index, 13", got.Index)
+
+	for _, test := range tests {
+		// The leader has committed entry 11 and offers entry 12, but not the large entry 13.
+		p := newLeader(t)
+		p.appendEntry(entryOf6(12, 100), 11)
+		p.appendEntry(entryOf6(13, 2*maxEarlyBytes), 11)
+		r := p.Reads.Begin(p.now(), false)
+		p.published()
+
+		got := p.receiveEarlyRow(2, 1, wire.EarlyCommitSection{
+			Disk:      test.answer,
+			PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: r.Question}},
+		})
+		if got.Index != test.want {
+			t.Errorf("%s: the read waits for index %d, want %d", test.name, got.Index, test.want)
+		}
 	}
 }

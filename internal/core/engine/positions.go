@@ -209,7 +209,8 @@ func (l *positions) toRaft(m *raftpb.Message) {
 	}
 }
 
-// markWaiting records that a client of this member is waiting, and announces that to the peers.
+// markWaiting records that a client waits for this member's read or for its entry as the leader,
+// and announces that to the peers.
 func (l *positions) markWaiting() {
 	if len(l.voters) == 0 {
 		return

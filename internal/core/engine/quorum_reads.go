@@ -16,6 +16,9 @@ import (
 // highest answer of any majority covers it. A read that waits until that index is applied does not
 // need the leader.
 //
+// The leader needs less from the answers. It knows which writes may have been acknowledged in its own term,
+// so a majority need only show that it has stored no entry of a later one.
+//
 // A question is a sequence number in this member's row. Peers answer by publishing the same number,
 // next to their last index.
 type Reads struct {
@@ -32,6 +35,10 @@ type Reads struct {
 	nextAt   time.Duration // when the next question is due, or 0 if no read waits for it
 	answered uint64        // the newest question that a majority has answered; never decreases
 
+	// asLeader covers the writes that this member, as the leader, had committed or offered for early commit when a
+	// row first carried the question last. It is zero if the member did not lead then.
+	asLeader leaderIndex
+
 	roundTrip time.Duration // smoothed time until an answer, at most maxQuorumWait
 	timed     uint64        // the question whose round trip is being measured, or 0
 	timedAt   time.Duration
@@ -40,7 +47,14 @@ type Reads struct {
 	quorumReads uint64
 	leaderReads uint64
 
-	answers []ReadIndex // buffer for collectAnswers
+	answers []voterAnswer // buffer for collectAnswers
+}
+
+// A voterAnswer is the end of a voter's log at some time after it has seen a question.
+type voterAnswer struct {
+	question uint64
+	term     uint64
+	index    uint64
 }
 
 const (
@@ -57,8 +71,8 @@ const (
 	floorPollInterval = 10 * time.Millisecond
 )
 
-// ReadIndex is an answer to a question. If it is a majority's, the reads that wait for that question
-// or an earlier one can be served once Index is applied.
+// ReadIndex is a majority's answer to a question. The reads that wait for that question or an
+// earlier one can be served once Index is applied.
 type ReadIndex struct {
 	Question uint64
 	Index    uint64
@@ -147,12 +161,25 @@ func (q *Reads) Begin(now endpoint.Instant, testsLeadership bool) Read {
 	// A majority could answer without a leader, but clients and health checks use reads to test
 	// whether the cluster works.
 	leaderWorks := q.log.hearsLeader() || q.log.actsAsLeader()
-	if !leaderWorks || !q.majorityCanAnswer() {
+	if !leaderWorks {
 		return Read{}
 	}
 
+	// The list of voters is empty at a learner. The only voter's raft answers at once.
+	voters := len(q.log.voters)
+	able := q.votersThatCanAnswer()
+	if voters <= 1 || able <= voters/2 {
+		return Read{}
+	}
+
+	// A voter that cannot answer questions, such as a stock member, may be nearer than those that can. Raft is
+	// then asked at the same time.
+	var wait time.Duration
+	if able == voters {
+		wait = min(max(2*q.roundTrip, minQuorumWait), maxQuorumWait)
+	}
+
 	q.log.markWaiting()
-	wait := min(max(2*q.roundTrip, minQuorumWait), maxQuorumWait)
 	return Read{Question: q.joinQuestion(), askAt: q.now + wait}
 }
 
@@ -208,19 +235,15 @@ func (q *Reads) count(r *Read, byMajority bool) {
 	}
 }
 
-func (q *Reads) majorityCanAnswer() bool {
-	// The list is empty unless this member is a voter. The only voter's raft answers at once.
-	if len(q.log.voters) <= 1 {
-		return false
-	}
-
+// votersThatCanAnswer returns the number of voters that can answer a question, including this member.
+func (q *Reads) votersThatCanAnswer() int {
 	able := 1
 	for _, id := range q.log.voters {
 		if p := q.peers.get(id); p != nil && p.features.QuorumReads && p.canSend() {
 			able++
 		}
 	}
-	return able > len(q.log.voters)/2
+	return able
 }
 
 // joinQuestion returns the question that a new read must wait for, and asks it if necessary.
@@ -268,9 +291,20 @@ func (q *Reads) ask() {
 // question returns the question for the next row.
 func (q *Reads) question() uint64 { return q.last }
 
-// questionSent records that a row carries the result of question.
-func (q *Reads) questionSent() {
+// questionSent records that a row carries the result of question. commit is the highest commit index that this
+// member has announced or received.
+func (q *Reads) questionSent(commit uint64) {
+	if q.lastSent {
+		return
+	}
 	q.lastSent = true
+
+	// The first entry of the term follows everything that earlier leaders have committed.
+	q.asLeader = leaderIndex{}
+	if q.log.isLeader() && q.log.isCurrent() {
+		index := max(q.log.disk.First, commit, q.Floor())
+		q.asLeader = leaderIndex{leader: q.cfg.Self, term: q.log.leads, index: index}
+	}
 }
 
 func (q *Reads) deadline() time.Duration { return cmp.Or(q.nextAt, never) }
@@ -294,25 +328,14 @@ func (q *Reads) maybeAnswer() {
 	}
 
 	// An answer also holds for all earlier questions. Find the newest one that has a majority.
-	slices.SortFunc(answers, func(a, b ReadIndex) int { return cmp.Compare(b.Question, a.Question) })
-	question := answers[majority-1].Question
+	slices.SortFunc(answers, func(a, b voterAnswer) int { return cmp.Compare(b.question, a.question) })
+	question := answers[majority-1].question
 	if question <= q.answered {
 		return
 	}
 
-	// Any majority includes a member that has stored each acknowledged write, so take the one whose
-	// highest index is lowest. If three voters answer 7, 8 and 9, the read waits for 8. If entry 9 had
-	// been acknowledged before the question, two of the answers would include it.
-	answers = slices.DeleteFunc(answers, func(a ReadIndex) bool { return a.Question < question })
-	slices.SortFunc(answers, func(a, b ReadIndex) int { return cmp.Compare(a.Index, b.Index) })
-	index := answers[majority-1].Index
-
-	// A leader has stored every write that was acknowledged in its term, so it need not trust a lower answer.
-	if q.log.isLeader() {
-		index = max(index, q.log.disk.Index)
-	}
-
-	q.out.Read = ReadIndex{Question: question, Index: index}
+	answers = slices.DeleteFunc(answers, func(a voterAnswer) bool { return a.question < question })
+	q.out.Read = ReadIndex{Question: question, Index: q.readIndex(answers, majority)}
 	q.answered = question
 	q.measureRoundTrip()
 
@@ -322,11 +345,28 @@ func (q *Reads) maybeAnswer() {
 	}
 }
 
+// readIndex returns an index that covers every write that was acknowledged before a question, given the answers
+// of at least a majority.
+func (q *Reads) readIndex(answers []voterAnswer, majority int) uint64 {
+	// The leader does not wait for the rest of its log. Its reads would end at the very moment of a commit, and a
+	// client that went on to a follower would more often find that revision missing than in stock etcd.
+	inLaterTerm := func(a voterAnswer) bool { return a.term > q.asLeader.term }
+	if !slices.ContainsFunc(answers, inLaterTerm) {
+		return q.asLeader.index
+	}
+
+	// Any majority includes a member that has stored each acknowledged write, so take the one whose
+	// highest index is lowest. If three voters answer 7, 8 and 9, the read waits for 8. If entry 9 had
+	// been acknowledged before the question, two of the answers would include it.
+	slices.SortFunc(answers, func(a, b voterAnswer) int { return cmp.Compare(a.index, b.index) })
+	return answers[majority-1].index
+}
+
 // collectAnswers returns the newest valid answer of each voter, including this member.
-func (q *Reads) collectAnswers() []ReadIndex {
+func (q *Reads) collectAnswers() []voterAnswer {
 	q.answers = q.answers[:0]
 	if q.log.isCurrent() && q.log.knowsVotersOf(&q.log.disk) {
-		q.answers = append(q.answers, ReadIndex{Question: q.last, Index: q.log.disk.Index})
+		q.answers = append(q.answers, voterAnswer{question: q.last, term: q.log.disk.Term, index: q.log.disk.Index})
 	}
 
 	for _, id := range q.log.voters {
@@ -346,7 +386,7 @@ func (q *Reads) collectAnswers() []ReadIndex {
 		// right number although it predates the read.
 		for _, read := range s.PeerReads {
 			if read.Member == q.cfg.Self && read.Incarnation == q.cfg.Incarnation {
-				q.answers = append(q.answers, ReadIndex{Question: read.Seq, Index: s.Disk.Index})
+				q.answers = append(q.answers, voterAnswer{question: read.Seq, term: s.Disk.Term, index: s.Disk.Index})
 			}
 		}
 	}

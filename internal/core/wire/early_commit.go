@@ -28,7 +28,8 @@ import (
 // A zero Disk means that the member reports nothing about its log. Later versions may append fields
 // after PeerReads.
 type EarlyCommitSection struct {
-	// ClientWaiting is true if a client of this member is waiting for raft, or was a moment ago.
+	// ClientWaiting is true if a client waits for a read at this member, or for an entry that this member has
+	// sent as the leader, or did so a moment ago.
 	ClientWaiting bool
 	Disk          DiskLog
 	// Committable is the highest index that a follower may commit on its own, without waiting for

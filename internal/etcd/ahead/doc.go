@@ -11,8 +11,8 @@
 //  2. Only puts, deletions and transactions are applied ahead.
 //  3. No snapshot is taken or sent, and the log is not compacted, until raft has delivered every applied entry
 //     and the raft loop has saved that Ready.
-//  4. After a shutdown, the commit index in the WAL covers every applied entry. After a crash it need not,
-//     which is also true of stock etcd.
+//  4. After a shutdown, the commit index in the WAL covers every entry that the process has applied ahead.
+//     After a crash it need not, which is also true of stock etcd.
 //
 // See docs/design/requests.md#applying-ahead.
 package ahead

@@ -421,8 +421,7 @@ func (l *Lessor) Handler(lessor lease.Lessor, applied func() <-chan struct{}) ht
 }
 
 // AwaitFloor waits for at most one second until the server has applied every entry that followers
-// may have committed without waiting for the leader. The patched server calls it before it takes a
-// snapshot or a hash.
+// may have committed without waiting for the leader.
 func (l *Lessor) AwaitFloor(ctx context.Context) { l.await(ctx, l.floor()) }
 
 func (l *Lessor) floor() uint64 {

@@ -105,7 +105,7 @@ func RequestField(data []byte) protowire.Number {
 
 // WritesKeys reports whether e is a put, a deletion or a transaction. Only such entries are committed early or
 // applied ahead. Others change what members decide from their local state, such as permissions, tokens, leases
-// and alarms, so they take effect at each member in the same order and at the same time as in stock etcd.
+// and alarms, so the leader commits them first, as in stock etcd.
 func WritesKeys(e *raftpb.Entry) bool {
 	if e.GetType() != raftpb.EntryNormal {
 		return false
