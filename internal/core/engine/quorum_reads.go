@@ -36,7 +36,7 @@ type Reads struct {
 	answered uint64        // the newest question that a majority has answered; never decreases
 
 	// asLeader covers the writes that this member, as the leader, had committed or offered for early commit when a
-	// row first carried the question last. It is zero if the member did not lead then.
+	// row first carried the question last. It is zero until then, and if the member did not lead then.
 	asLeader leaderIndex
 
 	roundTrip time.Duration // smoothed time until an answer, at most maxQuorumWait
@@ -273,6 +273,7 @@ func (q *Reads) joinQuestion() uint64 {
 func (q *Reads) ask() {
 	q.last++
 	q.lastSent = false
+	q.asLeader = leaderIndex{}
 	q.lastAt = q.now
 	q.nextAt = 0
 
@@ -300,7 +301,6 @@ func (q *Reads) questionSent(commit uint64) {
 	q.lastSent = true
 
 	// The first entry of the term follows everything that earlier leaders have committed.
-	q.asLeader = leaderIndex{}
 	if q.log.isLeader() && q.log.isCurrent() {
 		index := max(q.log.disk.First, commit, q.Floor())
 		q.asLeader = leaderIndex{leader: q.cfg.Self, term: q.log.leads, index: index}
