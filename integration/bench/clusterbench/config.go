@@ -164,12 +164,6 @@ func (f *configErrors) binary(what, path string) {
 	f.add(err != nil, "%s: %w: build the binary or specify its path", what, err)
 }
 
-func (f *configErrors) clients(counts []int) {
-	for _, n := range counts {
-		f.add(n < 1, "cannot run %d clients: use 1 or more", n)
-	}
-}
-
 func (f *configErrors) pairs(n int) {
 	f.add(n < 1, "invalid number of measurement pairs (%d pairs): use 1 or more", n)
 }
