@@ -64,23 +64,21 @@ func (t *Transport) AheadLimit() uint64 {
 // respond promptly, and returns its error. readIndex may be called more than once. If it is still
 // running when Read returns, its context is canceled.
 func (t *Transport) Read(ctx context.Context, p StateMachine, readIndex func(context.Context) error) error {
+	if !t.cfg.QuorumReads && !t.cfg.EarlyCommit {
+		return readIndex(ctx)
+	}
+
 	leads := p.Lead() == uint64(t.localID)
-	return t.read(ctx, p, leads, readIndex)
+	return t.reads.read(ctx, p, leads, readIndex)
 }
 
 // ReadData is like Read, for a caller that needs only current data. The leader then uses quorum reads
 // too, which do not wait for its raft loop. They can succeed after it has been replaced.
 func (t *Transport) ReadData(ctx context.Context, p StateMachine, readIndex func(context.Context) error) error {
-	return t.read(ctx, p, false, readIndex)
-}
-
-func (t *Transport) read(
-	ctx context.Context, p StateMachine, testsLeadership bool, readIndex func(context.Context) error,
-) error {
-	if !t.cfg.QuorumReads && !t.cfg.EarlyCommit {
-		return readIndex(ctx)
+	if !t.cfg.QuorumReads {
+		return t.Read(ctx, p, readIndex)
 	}
-	return t.reads.read(ctx, p, testsLeadership, readIndex)
+	return t.reads.read(ctx, p, false, readIndex)
 }
 
 // read implements Transport.Read and Transport.ReadData.
