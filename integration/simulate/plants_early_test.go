@@ -68,6 +68,9 @@ var earlyPlants = []plant{
 	},
 	{check: checkC4, name: "ReadIndex responses ignore early commits", members: 3, put: onEarly(func(cfg *Config) {
 		cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return prematureReadIndex{memberEngine: e} }
+
+		// A read must overtake the ack of the follower that has committed early.
+		cfg.hooks.network = func(c *sim.Config) { c.Faults.Jitter = 5 * time.Millisecond }
 	})},
 	{
 		check:   checkQ1,

@@ -326,7 +326,9 @@ func (s *site) checkNoRollback() error {
 			return err
 		}
 		for line := range bytes.Lines(text) {
-			if bytes.Contains(line, []byte("was rolled back")) {
+			// A member that starts slowly says that it is still checking, which reports nothing.
+			stillChecking := bytes.Contains(line, []byte("still checking whether its disk was rolled back"))
+			if bytes.Contains(line, []byte("was rolled back")) && !stillChecking {
 				return fmt.Errorf("%w by %s: %s", errRollback, m.Name, line)
 			}
 		}

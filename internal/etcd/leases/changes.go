@@ -124,6 +124,16 @@ func (c *leaseChanges) last(id lease.LeaseID) leaseChange {
 	return c.latest[id]
 }
 
+// lastOfAny returns the index of the last change of any lease, or 0 if none is tracked.
+func (c *leaseChanges) lastOfAny() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.log) == 0 {
+		return 0
+	}
+	return c.log[len(c.log)-1].index
+}
+
 // grantsAfter returns the last entry of the log, and the leases that entries after index grant.
 func (c *leaseChanges) grantsAfter(index uint64) (last inherit.Position, granted []lease.LeaseID) {
 	c.mu.Lock()

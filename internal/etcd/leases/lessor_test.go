@@ -199,20 +199,21 @@ func timeToLive(t *testing.T, l *Lessor, keys ...[]byte) error {
 // C4), but not for other entries.
 func TestLeaseRequestWaitsOnlyForEntriesThatAffectIt(t *testing.T) {
 	for name, tc := range map[string]struct {
-		log, overwrites requests // log starts at index 1, overwrites at index 2
-		applied, floor  uint64
-		renewal, ttl    uint64 // index that each request must wait for; the renewal is of lease 1
+		log, overwrites    requests // log starts at index 1, overwrites at index 2
+		applied, floor     uint64
+		renewal, list, ttl uint64 // index that each request must wait for; the renewal is of lease 1
 	}{
 		"puts":                                {log: requests{put, put}, floor: 2, ttl: 2},
-		"grant of the lease":                  {log: requests{put, grant(1), put}, floor: 3, renewal: 2, ttl: 3},
-		"revocation of the lease":             {log: requests{grant(1), revoke(1), grant(2)}, floor: 3, renewal: 2, ttl: 3},
-		"other leases":                        {log: requests{grant(1), grant(2), revoke(3)}, applied: 1, floor: 3, ttl: 3},
-		"change beyond the floor":             {log: requests{revoke(1), put, grant(1)}, floor: 2, renewal: 3, ttl: 3},
+		"grant of the lease":                  {log: requests{put, grant(1), put}, floor: 3, renewal: 2, list: 2, ttl: 3},
+		"revocation of the lease":             {log: requests{grant(1), revoke(1), grant(2)}, floor: 3, renewal: 2, list: 3, ttl: 3},
+		"other leases":                        {log: requests{grant(1), grant(2), revoke(3)}, applied: 1, floor: 3, list: 3, ttl: 3},
+		"change beyond the floor":             {log: requests{revoke(1), put, grant(1)}, floor: 2, renewal: 3, list: 2, ttl: 3},
 		"change that a new leader may commit": {log: requests{revoke(1)}, renewal: 1, ttl: 1},
 		"overwritten": {
 			log:        requests{grant(2), revoke(1)},
 			overwrites: requests{put, put},
 			floor:      3,
+			list:       1,
 			ttl:        3,
 		},
 	} {
@@ -229,6 +230,13 @@ func TestLeaseRequestWaitsOnlyForEntriesThatAffectIt(t *testing.T) {
 		}
 		_, err := l.Renew(1)
 		waits("a renewal", tc.renewal, err == nil)
+
+		// The other requests treat a committed revocation specially, which is tested elsewhere.
+		s.committed = tc.floor
+		l.Leases()
+		waits("a list", tc.list, true)
+		s.committed = 0
+
 		waits("a time to live", tc.ttl, timeToLive(t, l) == nil)
 		waits("a forwarded time to live", tc.ttl, forward(l) == http.StatusNotFound)
 	}
@@ -238,7 +246,8 @@ func TestLeaseRequestWaitsOnlyForEntriesThatAffectIt(t *testing.T) {
 // renews other leases.
 func TestLessorTimesOutOnUnappliedRevocation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := (&fakeLeader{floor: 1, stuck: true}).lessor()
+		s := &fakeLeader{floor: 1, stuck: true}
+		l := s.lessor()
 		store(t, l, 1, requests{revoke(1)})
 		begin := time.Now()
 		if _, err := l.Renew(1); !errors.Is(err, lease.ErrNotPrimary) {
@@ -250,7 +259,8 @@ func TestLessorTimesOutOnUnappliedRevocation(t *testing.T) {
 		if code := forward(l); code != http.StatusServiceUnavailable {
 			t.Errorf("forwarded TimeToLive: status %d, want 503", code)
 		}
-		l.AwaitFloor(t.Context())
+		s.committed = 1
+		l.Leases()
 		if took := time.Since(begin); took != 3*maxFloorWait {
 			t.Errorf("three waits took %v, want 3*maxFloorWait", took)
 		}
@@ -279,11 +289,9 @@ func TestNewLeaderAnswersLeaseRequestsOnlyAfterCatchingUp(t *testing.T) {
 		const catchUp = maxFloorWait / 2
 		begin := time.Now()
 		time.AfterFunc(catchUp, func() { l.Promote(time.Second); l.Promote(time.Second) })
-		if err := timeToLive(t, l); err != nil {
-			t.Errorf("TimeToLive() during the promotion = %v, want nil", err)
-		}
+		l.Leases()
 		if took := time.Since(begin); took != catchUp {
-			t.Errorf("TimeToLive() returned after %v, want it to return at the promotion after %v", took, catchUp)
+			t.Errorf("Leases() returned after %v, want it to return at the promotion after %v", took, catchUp)
 		}
 	})
 }
