@@ -296,9 +296,9 @@ func (l *Lessor) MayExpire(ctx context.Context, id lease.LeaseID) error {
 
 var errExtended = errors.New("the lease is no longer expired, because a leader change extended it")
 
-// Leases lists the leases. It first waits for the committed grants and revocations, which a follower may have
-// applied before this leader. If those are not applied within one second, Leases returns the local state, as
-// stock etcd always does.
+// Leases lists the leases. It first waits for the grants and revocations that raft has delivered as committed,
+// which a follower may have applied before this leader. If those are not applied within one second, Leases returns
+// the local state, as stock etcd always does.
 func (l *Lessor) Leases() []*lease.Lease {
 	l.await(context.Background(), min(l.server.CommittedIndex(), l.changes.lastOfAny()))
 	return l.Lessor.Leases()

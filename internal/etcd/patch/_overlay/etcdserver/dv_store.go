@@ -65,11 +65,18 @@ func (s *EtcdServer) dvServeRead(ctx context.Context, kv mvcc.KV, read func(mvcc
 	var err error
 	attempt := func(kv mvcc.KV) { err = read(kv) }
 
+	authWasEnabled := s.authStore.IsAuthEnabled()
 	damage = s.r.dv.ServeRead(kv, attempt)
 	if !errors.Is(err, mvcc.ErrFutureRev) {
 		return damage
 	}
 
 	s.r.dv.AwaitFloor(ctx)
+
+	// After a read, etcd checks that a user's permissions are unchanged, but not that anonymous reads are still
+	// allowed.
+	if s.authStore.IsAuthEnabled() != authWasEnabled {
+		return damage
+	}
 	return s.r.dv.ServeRead(kv, attempt)
 }
