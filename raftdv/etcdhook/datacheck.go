@@ -73,9 +73,9 @@ func (m *Member) Restored(b backend.Backend) {
 	}
 }
 
-// ServeRead calls read with the view of the server's store kv for one read-only request of a client. It
+// readChecked calls read with the view of the server's store kv for one read-only request of a client. It
 // returns an error if the request has touched a damaged record.
-func (m *Member) ServeRead(kv mvcc.KV, read func(mvcc.KV)) error {
+func (m *Member) readChecked(kv mvcc.KV, read func(mvcc.KV)) error {
 	if m.store == nil {
 		read(kv)
 		return nil

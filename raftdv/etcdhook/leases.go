@@ -104,8 +104,7 @@ func (m *Member) LeaseHandler(lessor lease.Lessor, applied func() <-chan struct{
 }
 
 // AwaitFloor waits for at most one second until the server has applied every entry that followers
-// may have committed early. The server calls it before it takes a snapshot or a hash for a client, and
-// before it tells a client that a revision lies in the future.
+// may have committed early. The server calls it before it takes a snapshot or a hash for a client.
 func (m *Member) AwaitFloor(ctx context.Context) { m.lessor.AwaitFloor(ctx) }
 
 // A KeepAliveStream is a client's stream whose renewals are served in batches. For each request, one

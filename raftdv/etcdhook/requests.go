@@ -2,6 +2,7 @@ package etcdhook
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 
@@ -9,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -94,6 +96,29 @@ func (m *Member) Read(ctx context.Context, askLeader func(context.Context) error
 		return err
 	}
 	return passwords.AfterRead(ctx)
+}
+
+// ServeRead calls read with the view of the server's store kv for one read-only request of a client. It returns an
+// error only if the request has touched a damaged record. If read returns [mvcc.ErrFutureRev], it is called again
+// once the entries that followers may have committed early are applied.
+func (m *Member) ServeRead(ctx context.Context, kv mvcc.KV, authEnabled func() bool, read func(mvcc.KV) error) error {
+	var err error
+	attempt := func(kv mvcc.KV) { err = read(kv) }
+
+	authWasEnabled := authEnabled()
+	damage := m.readChecked(kv, attempt)
+	if damage != nil || !errors.Is(err, mvcc.ErrFutureRev) {
+		return damage
+	}
+
+	m.AwaitFloor(ctx)
+
+	// After a read, etcd checks that a user's permissions are unchanged, but not that anonymous reads are still
+	// allowed.
+	if authEnabled() != authWasEnabled {
+		return nil
+	}
+	return m.readChecked(kv, attempt)
 }
 
 // A reader is the part of the transport that serves linearizable reads.

@@ -276,7 +276,42 @@ func (damagedStore) Serve(func(mvcc.KV)) (intact bool) { return false }
 func TestReadOfDamagedRecordFails(t *testing.T) {
 	var m Member
 	m.SetStore(damagedStore{})
-	if err := m.ServeRead(nil, func(mvcc.KV) {}); !errors.Is(err, redirect.ErrDamagedRecord) {
+	authEnabled := func() bool { return false }
+	read := func(mvcc.KV) error { return nil }
+
+	if err := m.ServeRead(t.Context(), nil, authEnabled, read); !errors.Is(err, redirect.ErrDamagedRecord) {
 		t.Errorf("ServeRead returned %v, want %v", err, redirect.ErrDamagedRecord)
+	}
+}
+
+func TestReadIsRepeatedOnlyForFutureRevisionAndUnderSameAuthentication(t *testing.T) {
+	tests := []struct {
+		name        string
+		err         error
+		enablesAuth bool // authentication is enabled just after the first attempt
+		attempts    int
+	}{
+		{name: "success", attempts: 1},
+		{name: "compacted revision", err: mvcc.ErrCompacted, attempts: 1},
+		{name: "future revision", err: mvcc.ErrFutureRev, attempts: 2},
+		{name: "future revision that is no longer public", err: mvcc.ErrFutureRev, enablesAuth: true, attempts: 1},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			attempts := 0
+			authEnabled := func() bool { return test.enablesAuth && attempts > 0 }
+			read := func(mvcc.KV) error {
+				attempts++
+				return test.err
+			}
+
+			var m Member
+			if err := m.ServeRead(t.Context(), nil, authEnabled, read); err != nil {
+				t.Fatal(err)
+			}
+			if attempts != test.attempts {
+				t.Errorf("the store was read %d times, want %d", attempts, test.attempts)
+			}
+		})
 	}
 }

@@ -178,8 +178,9 @@ func (c *testCluster) writeDuringTransfer(leader *cluster.Member, clients ...*cl
 }
 
 // The links need more than two election timeouts for the burst. Raft alone gives up after one.
+//
+// The test does not run in parallel with others, because the burst leaves little of etcd's request timeout.
 func TestLeadershipTransferSucceedsDuringBurst(t *testing.T) {
-	t.Parallel()
 	const (
 		puts      = 40
 		valueSize = 256 << 10

@@ -2,7 +2,6 @@ package etcdserver
 
 import (
 	"context"
-	"errors"
 
 	"go.uber.org/zap"
 
@@ -33,7 +32,7 @@ func (s *EtcdServer) dvNewStore(
 func (s *EtcdServer) dvRange(
 	ctx context.Context, lg *zap.Logger, kv mvcc.KV, r *pb.RangeRequest, withTotalCount bool,
 ) (resp *pb.RangeResponse, trace *traceutil.Trace, err error) {
-	damage := s.dvServeRead(ctx, kv, func(kv mvcc.KV) error {
+	damage := s.r.dv.ServeRead(ctx, kv, s.authStore.IsAuthEnabled, func(kv mvcc.KV) error {
 		resp, trace, err = txn.Range(ctx, lg, kv, r, withTotalCount)
 		return err
 	})
@@ -48,7 +47,7 @@ func (s *EtcdServer) dvReadOnlyTxn(
 	ctx context.Context, lg *zap.Logger, r *pb.TxnRequest, sharedBuffer bool, kv mvcc.KV, le lease.Lessor,
 	skipRanges bool,
 ) (resp *pb.TxnResponse, trace *traceutil.Trace, err error) {
-	damage := s.dvServeRead(ctx, kv, func(kv mvcc.KV) error {
+	damage := s.r.dv.ServeRead(ctx, kv, s.authStore.IsAuthEnabled, func(kv mvcc.KV) error {
 		resp, trace, err = txn.Txn(ctx, lg, r, sharedBuffer, kv, le, skipRanges)
 		return err
 	})
@@ -56,27 +55,4 @@ func (s *EtcdServer) dvReadOnlyTxn(
 		return nil, trace, damage
 	}
 	return resp, trace, err
-}
-
-// dvServeRead calls read for a client's request, and returns an error if that has touched a damaged record. If the
-// request names a revision that this member lacks, read is called again once the entries that followers may have
-// committed early are applied.
-func (s *EtcdServer) dvServeRead(ctx context.Context, kv mvcc.KV, read func(mvcc.KV) error) (damage error) {
-	var err error
-	attempt := func(kv mvcc.KV) { err = read(kv) }
-
-	authWasEnabled := s.authStore.IsAuthEnabled()
-	damage = s.r.dv.ServeRead(kv, attempt)
-	if !errors.Is(err, mvcc.ErrFutureRev) {
-		return damage
-	}
-
-	s.r.dv.AwaitFloor(ctx)
-
-	// After a read, etcd checks that a user's permissions are unchanged, but not that anonymous reads are still
-	// allowed.
-	if s.authStore.IsAuthEnabled() != authWasEnabled {
-		return damage
-	}
-	return s.r.dv.ServeRead(kv, attempt)
 }
