@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -14,6 +15,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/etcd/guard"
 	"github.com/raftdv/dv/internal/etcd/passwords"
 	"github.com/raftdv/dv/internal/etcd/proposal"
@@ -100,7 +102,7 @@ func (m *Member) Read(ctx context.Context, askLeader func(context.Context) error
 
 // ServeRead calls read with the view of the server's store kv for one read-only request of a client. It returns an
 // error only if the request has touched a damaged record. If read returns [mvcc.ErrFutureRev], it is called again
-// once the entries that followers may have committed early are applied.
+// once the entries in this member's log are applied.
 func (m *Member) ServeRead(ctx context.Context, kv mvcc.KV, authEnabled func() bool, read func(mvcc.KV) error) error {
 	var err error
 	attempt := func(kv mvcc.KV) { err = read(kv) }
@@ -111,7 +113,7 @@ func (m *Member) ServeRead(ctx context.Context, kv mvcc.KV, authEnabled func() b
 		return damage
 	}
 
-	m.AwaitFloor(ctx)
+	m.awaitLog(ctx)
 
 	// After a read, etcd checks that a user's permissions are unchanged, but not that anonymous reads are still
 	// allowed.
@@ -119,6 +121,27 @@ func (m *Member) ServeRead(ctx context.Context, kv mvcc.KV, authEnabled func() b
 		return nil
 	}
 	return m.readChecked(kv, attempt)
+}
+
+// maxLogWait bounds awaitLog, because the last entries of a log may never be committed.
+const maxLogWait = time.Second
+
+// awaitLog waits until the server has applied the entries that are in its log now. Another member may have
+// applied them already, and have told a client of their revisions. With early commit, that member can be a
+// follower while this one is the leader.
+func (m *Member) awaitLog(ctx context.Context) {
+	if m.isZero() || !m.transport.Config.EarlyCommit {
+		return
+	}
+
+	last, err := m.server.DVLog().LastIndex()
+	if err != nil {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, maxLogWait)
+	defer cancel()
+	chans.Await(ctx, m.server.ApplyWait(last))
 }
 
 // A reader is the part of the transport that serves linearizable reads.

@@ -154,3 +154,29 @@ func TestLeaderKnowsRevisionThatFollowerHasAcknowledged(t *testing.T) {
 		}
 	}
 }
+
+// A revocation is never committed early, so the follower learns of its commit after the leader's client.
+func TestFollowerKnowsRevisionThatLeaderHasAcknowledged(t *testing.T) {
+	t.Parallel()
+	c := startDistant(t)
+	leader, followers := c.roles()
+	atLeader := c.client(leader)
+
+	// The follower that remains must store every entry before it is committed.
+	followers[1].Stop()
+	atFollower := c.client(followers[0])
+
+	for range trials {
+		lease, err := atLeader.Grant(c.ctx, 60)
+		c.check(err)
+		c.check(errorOf(atLeader.Put(c.ctx, "key", "", clientv3.WithLease(lease.ID))))
+		revoked, err := atLeader.Revoke(c.ctx, lease.ID)
+		c.check(err)
+
+		revision := revoked.Header.Revision
+		_, err = atFollower.Get(c.ctx, "key", clientv3.WithRev(revision), clientv3.WithSerializable())
+		if err != nil {
+			t.Errorf("a serializable range of revision %d failed at the follower: %v", revision, err)
+		}
+	}
+}
