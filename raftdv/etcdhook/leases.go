@@ -105,7 +105,12 @@ func (m *Member) LeaseHandler(lessor lease.Lessor, applied func() <-chan struct{
 
 // AwaitFloor waits for at most one second until the server has applied every entry that followers
 // may have committed early. The server calls it before it takes a snapshot or a hash for a client.
-func (m *Member) AwaitFloor(ctx context.Context) { m.lessor.AwaitFloor(ctx) }
+func (m *Member) AwaitFloor(ctx context.Context) {
+	if !m.lessor.AwaitFloor(ctx) && ctx.Err() == nil {
+		m.cfg.Logger.Warn("a snapshot or hash may lack writes that a follower has acknowledged, because this member " +
+			"could not commit and apply them in time; if another member answers, ask that one")
+	}
+}
 
 // A KeepAliveStream is a client's stream whose renewals are served in batches. For each request, one
 // goroutine must call Recv, Revision and LeaseRenew, in that order.

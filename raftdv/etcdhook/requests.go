@@ -101,47 +101,61 @@ func (m *Member) Read(ctx context.Context, askLeader func(context.Context) error
 }
 
 // ServeRead calls read with the view of the server's store kv for one read-only request of a client. It returns an
-// error only if the request has touched a damaged record. If read returns [mvcc.ErrFutureRev], it is called again
-// once the entries in this member's log are applied.
-func (m *Member) ServeRead(ctx context.Context, kv mvcc.KV, authEnabled func() bool, read func(mvcc.KV) error) error {
-	var err error
-	attempt := func(kv mvcc.KV) { err = read(kv) }
-
-	authWasEnabled := authEnabled()
-	damage := m.readChecked(kv, attempt)
-	if damage != nil || !errors.Is(err, mvcc.ErrFutureRev) {
-		return damage
+// error only if the request has touched a damaged record. If read returns [mvcc.ErrFutureRev] for a serializable
+// request, it may be called again once the server has applied more entries.
+func (m *Member) ServeRead(ctx context.Context, kv mvcc.KV, serializable bool, read func(mvcc.KV) error) error {
+	var damage error
+	attempt := func() (isFinal bool) {
+		var err error
+		damage = m.readChecked(kv, func(kv mvcc.KV) { err = read(kv) })
+		return damage != nil || !errors.Is(err, mvcc.ErrFutureRev)
 	}
 
-	m.awaitLog(ctx)
-
-	// After a read, etcd checks that a user's permissions are unchanged, but not that anonymous reads are still
-	// allowed.
-	if authEnabled() != authWasEnabled {
-		return nil
+	if serializable && m.servesEarly() {
+		repeatRead(ctx, m.server, attempt)
+	} else {
+		attempt()
 	}
-	return m.readChecked(kv, attempt)
+	return damage
 }
 
-// maxLogWait bounds awaitLog, because the last entries of a log may never be committed.
+// servesEarly reports whether a feature is on with which a client can learn of a revision from one member sooner
+// than in stock etcd, and thus before another member has applied it.
+func (m *Member) servesEarly() bool {
+	return !m.isZero() && (m.transport.Config.EarlyCommit || m.transport.Config.QuorumReads)
+}
+
+// maxLogWait bounds repeatRead, because the last entries of a log may never be committed.
 const maxLogWait = time.Second
 
-// awaitLog waits until the server has applied the entries that are in its log now. Another member may have
-// applied them already, and have told a client of their revisions. With early commit, that member can be a
-// follower while this one is the leader.
-func (m *Member) awaitLog(ctx context.Context) {
-	if m.isZero() || !m.transport.Config.EarlyCommit {
+// repeatRead calls attempt, and calls it again whenever s has applied more of the entries that were in its log
+// then. It stops when attempt reports a final result.
+func repeatRead(ctx context.Context, s Server, attempt func() (isFinal bool)) {
+	authWasEnabled := s.AuthStore().IsAuthEnabled()
+	applied := s.AppliedIndex()
+	if attempt() {
 		return
 	}
 
-	last, err := m.server.DVLog().LastIndex()
+	last, err := s.DVLog().LastIndex()
 	if err != nil {
 		return
 	}
-
 	ctx, cancel := context.WithTimeout(ctx, maxLogWait)
 	defer cancel()
-	chans.Await(ctx, m.server.ApplyWait(last))
+
+	for applied < last && chans.Await(ctx, s.ApplyWait(applied+1)) {
+		// After a read, etcd checks that a user's permissions are unchanged, but not that anonymous reads are
+		// still allowed.
+		if s.AuthStore().IsAuthEnabled() != authWasEnabled {
+			return
+		}
+
+		applied = s.AppliedIndex()
+		if attempt() {
+			return
+		}
+	}
 }
 
 // A reader is the part of the transport that serves linearizable reads.

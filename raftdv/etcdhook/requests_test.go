@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/auth"
 	"go.etcd.io/etcd/server/v3/config"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
@@ -276,42 +277,90 @@ func (damagedStore) Serve(func(mvcc.KV)) (intact bool) { return false }
 func TestReadOfDamagedRecordFails(t *testing.T) {
 	var m Member
 	m.SetStore(damagedStore{})
-	authEnabled := func() bool { return false }
 	read := func(mvcc.KV) error { return nil }
 
-	if err := m.ServeRead(t.Context(), nil, authEnabled, read); !errors.Is(err, redirect.ErrDamagedRecord) {
+	if err := m.ServeRead(t.Context(), nil, true, read); !errors.Is(err, redirect.ErrDamagedRecord) {
 		t.Errorf("ServeRead returned %v, want %v", err, redirect.ErrDamagedRecord)
 	}
 }
 
-func TestReadIsRepeatedOnlyForFutureRevisionAndUnderSameAuthentication(t *testing.T) {
+// A laggingServer applies one more entry of its log in each applyInterval, up to its commit index.
+type laggingServer struct {
+	Server
+	started   time.Time
+	last      uint64
+	committed uint64
+	authFrom  uint64 // the entry that enables authentication, or 0
+}
+
+const applyInterval = 10 * time.Millisecond
+
+func (s *laggingServer) AppliedIndex() uint64 {
+	return min(uint64(time.Since(s.started)/applyInterval), s.committed)
+}
+
+func (s *laggingServer) ApplyWait(index uint64) <-chan struct{} {
+	applied := make(chan struct{})
+	if index <= s.committed {
+		due := s.started.Add(time.Duration(index) * applyInterval)
+		time.AfterFunc(time.Until(due), func() { close(applied) })
+	}
+	return applied
+}
+
+func (s *laggingServer) DVLog() raft.Storage { return logEnd{last: s.last} }
+
+func (s *laggingServer) AuthStore() auth.AuthStore {
+	return authState{enabled: s.authFrom != 0 && s.AppliedIndex() >= s.authFrom}
+}
+
+type logEnd struct {
+	raft.Storage
+	last uint64
+}
+
+func (l logEnd) LastIndex() (uint64, error) { return l.last, nil }
+
+type authState struct {
+	auth.AuthStore
+	enabled bool
+}
+
+func (a authState) IsAuthEnabled() bool { return a.enabled }
+
+func TestReadOfFutureRevisionWaitsOnlyWhileTheLogCanSupplyIt(t *testing.T) {
+	const needed = 3 // the entry that creates the revision
 	tests := []struct {
-		name        string
-		err         error
-		enablesAuth bool // authentication is enabled just after the first attempt
-		attempts    int
+		name      string
+		server    laggingServer
+		wantFound bool
+		wantWait  time.Duration
 	}{
-		{name: "success", attempts: 1},
-		{name: "compacted revision", err: mvcc.ErrCompacted, attempts: 1},
-		{name: "future revision", err: mvcc.ErrFutureRev, attempts: 2},
-		{name: "future revision that is no longer public", err: mvcc.ErrFutureRev, enablesAuth: true, attempts: 1},
+		{name: "empty log"},
+		{name: "entry in a long log", server: laggingServer{last: 50, committed: 50}, wantFound: true, wantWait: 3 * applyInterval},
+		{name: "entry beyond the log", server: laggingServer{last: 2, committed: 50}, wantWait: 2 * applyInterval},
+		{name: "entry that is never committed", server: laggingServer{last: 3, committed: 2}, wantWait: maxLogWait},
+		{name: "entry after AuthEnable", server: laggingServer{last: 3, committed: 3, authFrom: 2}, wantWait: 2 * applyInterval},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			attempts := 0
-			authEnabled := func() bool { return test.enablesAuth && attempts > 0 }
-			read := func(mvcc.KV) error {
-				attempts++
-				return test.err
-			}
+			bubble.Test(t, func(t *testing.T) {
+				s := &test.server
+				s.started = time.Now()
 
-			var m Member
-			if err := m.ServeRead(t.Context(), nil, authEnabled, read); err != nil {
-				t.Fatal(err)
-			}
-			if attempts != test.attempts {
-				t.Errorf("the store was read %d times, want %d", attempts, test.attempts)
-			}
+				found := false
+				repeatRead(t.Context(), s, func() bool {
+					found = s.AppliedIndex() >= needed
+					return found
+				})
+
+				if found != test.wantFound {
+					t.Errorf("the revision was found: %t, want %t", found, test.wantFound)
+				}
+				if wait := time.Since(s.started); wait != test.wantWait {
+					t.Errorf("the read waited for %v, want %v", wait, test.wantWait)
+				}
+			})
 		})
 	}
 }

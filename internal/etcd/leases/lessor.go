@@ -429,8 +429,11 @@ func (l *Lessor) Handler(lessor lease.Lessor, applied func() <-chan struct{}) ht
 }
 
 // AwaitFloor waits for at most one second until the server has applied every entry that followers
-// may have committed without waiting for the leader.
-func (l *Lessor) AwaitFloor(ctx context.Context) { l.await(ctx, l.floor()) }
+// may have committed without waiting for the leader. It reports whether the server has done so.
+func (l *Lessor) AwaitFloor(ctx context.Context) (applied bool) {
+	floor := l.floor()
+	return l.await(ctx, floor) || floor <= l.server.AppliedIndex()
+}
 
 func (l *Lessor) floor() uint64 {
 	if l.transport != nil {

@@ -32,7 +32,7 @@ func (s *EtcdServer) dvNewStore(
 func (s *EtcdServer) dvRange(
 	ctx context.Context, lg *zap.Logger, kv mvcc.KV, r *pb.RangeRequest, withTotalCount bool,
 ) (resp *pb.RangeResponse, trace *traceutil.Trace, err error) {
-	damage := s.r.dv.ServeRead(ctx, kv, s.authStore.IsAuthEnabled, func(kv mvcc.KV) error {
+	damage := s.r.dv.ServeRead(ctx, kv, r.Serializable, func(kv mvcc.KV) error {
 		resp, trace, err = txn.Range(ctx, lg, kv, r, withTotalCount)
 		return err
 	})
@@ -47,7 +47,7 @@ func (s *EtcdServer) dvReadOnlyTxn(
 	ctx context.Context, lg *zap.Logger, r *pb.TxnRequest, sharedBuffer bool, kv mvcc.KV, le lease.Lessor,
 	skipRanges bool,
 ) (resp *pb.TxnResponse, trace *traceutil.Trace, err error) {
-	damage := s.r.dv.ServeRead(ctx, kv, s.authStore.IsAuthEnabled, func(kv mvcc.KV) error {
+	damage := s.r.dv.ServeRead(ctx, kv, txn.IsTxnSerializable(r), func(kv mvcc.KV) error {
 		resp, trace, err = txn.Txn(ctx, lg, r, sharedBuffer, kv, le, skipRanges)
 		return err
 	})
