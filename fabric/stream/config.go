@@ -51,6 +51,11 @@ type Config struct {
 	// RowInterval is how long a row may be delayed for peers that are not listed in the prompt
 	// argument of Publish. The default is 10ms.
 	RowInterval time.Duration
+	// ShortQueue keeps only a few milliseconds of data in the kernel, so that rows and the control
+	// lane overtake the other lanes on a slow link. It suits connections whose socket priority
+	// reserves a share of the network, and works only on Linux. Without such a share, other traffic
+	// would take the room that the port leaves.
+	ShortQueue bool
 	// Ticks, if not nil, replaces the port's timer for keep-alives and timeouts, so that a program needs
 	// only one. It must deliver at least one tick per KeepAlive, and four per timeout.
 	Ticks <-chan time.Time
@@ -88,6 +93,8 @@ const (
 	// chunkLen is the size of the buffers in which frames are queued and written. It exceeds the
 	// largest fragment.
 	chunkLen = 72 << 10
+	// shortChunkLen replaces chunkLen with Config.ShortQueue. It holds one fragment.
+	shortChunkLen = 16 << 10
 	// mergeLen is the largest write that is assembled by copying several chunks.
 	mergeLen = 64 << 10
 	// readLen is the size of the read buffer, which holds any valid wire frame.

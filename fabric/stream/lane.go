@@ -10,7 +10,7 @@ import (
 
 // A chunk is a buffer of complete wire frames that are written together.
 type chunk struct {
-	b           []byte // has capacity chunkLen
+	b           []byte // has a capacity of at least chunkLen or shortChunkLen
 	off         int    // bytes at the start of b that were written or expired
 	next        *chunk
 	begun       uint64 // 1 + sequence number of the last frame that starts in this chunk, or 0
@@ -20,13 +20,24 @@ type chunk struct {
 
 func (k *chunk) len() int { return len(k.b) - k.off }
 
-var chunkPool = sync.Pool{New: func() any { return &chunk{b: make([]byte, 0, chunkLen)} }}
+var (
+	chunkPool      = sync.Pool{New: func() any { return &chunk{b: make([]byte, 0, chunkLen)} }}
+	shortChunkPool = sync.Pool{New: func() any { return &chunk{b: make([]byte, 0, shortChunkLen)} }}
+)
 
-func newChunk() *chunk { return chunkPool.Get().(*chunk) }
+// poolFor returns the pool of the chunks with the given capacity.
+func poolFor(size int) *sync.Pool {
+	if size < chunkLen {
+		return &shortChunkPool
+	}
+	return &chunkPool
+}
+
+func newChunk(size int) *chunk { return poolFor(size).Get().(*chunk) }
 
 func (k *chunk) free() {
 	*k = chunk{b: k.b[:0]}
-	chunkPool.Put(k)
+	poolFor(cap(k.b)).Put(k)
 }
 
 // An entry describes a frame that was accepted but not yet acknowledged.
@@ -43,12 +54,13 @@ type entry struct {
 // acked to next-1. The chunks hold the frames from begun onwards, preceded by any unwritten
 // fragments of the previous frame.
 type sendLane struct {
-	bound   Queue
-	window  int // current limit on unacknowledged bytes, at most bound.Window
-	head    *chunk
-	tail    *chunk
-	entries port.Queue[entry]
-	weight  int // total size of the entries, counted against Queue.Bytes
+	bound    Queue
+	chunkLen int // the most that one write takes from the lane
+	window   int // current limit on unacknowledged bytes, at most bound.Window
+	head     *chunk
+	tail     *chunk
+	entries  port.Queue[entry]
+	weight   int // total size of the entries, counted against Queue.Bytes
 
 	first uint64 // first sequence number on this connection
 	next  uint64 // sequence number for the next accepted frame
@@ -67,6 +79,7 @@ type sendLane struct {
 
 func (l *sendLane) start(next uint64, bound Queue) {
 	l.bound = bound
+	l.chunkLen = chunkLen
 	l.window = bound.Window
 
 	l.first = next
@@ -86,8 +99,8 @@ func (l *sendLane) hasCredit(weight int) bool {
 // chunkFor returns the last chunk, after adding a new chunk if n more bytes would not fit.
 func (l *sendLane) chunkFor(n int) *chunk {
 	k := l.tail
-	if k == nil || len(k.b)+n > chunkLen {
-		k = newChunk()
+	if k == nil || len(k.b)+n > l.chunkLen {
+		k = newChunk(l.chunkLen)
 		if l.tail == nil {
 			l.head = k
 		} else {

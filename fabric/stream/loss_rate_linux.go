@@ -2,6 +2,7 @@ package stream
 
 import (
 	"net"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 
@@ -11,15 +12,8 @@ import (
 // newLossMeter returns a meter for conn, which counts nothing unless conn leads to a TCP socket. socket
 // is Session.Socket, and may be nil.
 func newLossMeter(conn, socket net.Conn) lossMeter {
-	if socket != nil {
-		conn = socket
-	}
-	s, ok := wrapped.Socket(conn)
+	raw, ok := rawSocket(conn, socket)
 	if !ok {
-		return lossMeter{}
-	}
-	raw, err := s.SyscallConn()
-	if err != nil {
 		return lossMeter{}
 	}
 
@@ -37,4 +31,18 @@ func newLossMeter(conn, socket net.Conn) lossMeter {
 		return c, ok
 	}
 	return lossMeter{read: read}
+}
+
+// rawSocket returns the socket under a connection, if it has one. socket is Session.Socket, and may be nil.
+func rawSocket(conn, socket net.Conn) (raw syscall.RawConn, ok bool) {
+	if socket != nil {
+		conn = socket
+	}
+	s, ok := wrapped.Socket(conn)
+	if !ok {
+		return nil, false
+	}
+
+	raw, err := s.SyscallConn()
+	return raw, err == nil
 }

@@ -236,9 +236,24 @@ func (p *Port) LastAck(id fabric.MemberID) time.Time {
 	return time.Time{}
 }
 
-// AckPendingSince implements [fabric.ContactReporter]. It always returns the zero time, because
-// only the kernel knows whether a transport-level acknowledgement is outstanding.
-func (p *Port) AckPendingSince(fabric.MemberID) time.Time { return time.Time{} }
+// AckPendingSince implements [fabric.ContactReporter]. The peer sends no acks while its handler blocks.
+func (p *Port) AckPendingSince(id fabric.MemberID) time.Time {
+	q := p.peer(id)
+	if q == nil {
+		return time.Time{}
+	}
+	c := q.send.Load()
+	if c == nil {
+		return time.Time{}
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.awaitsAck() {
+		return time.Time{}
+	}
+	return p.start.Add(time.Duration(max(c.askedAt, c.lastRead.Load()) - 1))
+}
 
 var _ fabric.ContactReporter = (*Port)(nil)
 

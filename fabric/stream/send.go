@@ -2,6 +2,7 @@ package stream
 
 import (
 	"encoding/binary"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -32,14 +33,16 @@ const (
 
 // A sendConn is a connection that carries frames to a peer.
 type sendConn struct {
-	p       *Port
-	q       *peer
-	conn    net.Conn
-	session Session
-	raw     *rawWriter    // for non-blocking writes by callers of Send; nil if unsupported
-	wake    chan struct{} // wakes the writer goroutine and gives it the right to write
-	done    chan struct{}
-	ackDone chan struct{}
+	p         *Port
+	q         *peer
+	conn      net.Conn
+	session   Session
+	out       io.Writer     // conn, or a backlogWriter for it
+	inlineMax int           // the largest write by a caller of Send
+	raw       *rawWriter    // for non-blocking writes by callers of Send; nil if unsupported
+	wake      chan struct{} // wakes the writer goroutine and gives it the right to write
+	done      chan struct{}
+	ackDone   chan struct{}
 
 	lossRate lossMeter // guarded by q.mu
 
@@ -57,6 +60,7 @@ type sendConn struct {
 	rest      *chunk        // remainder of a partial inline write
 	bulkFirst bool          // the bulk lane precedes the append lane in this write
 	lastWrite int64
+	askedAt   int64 // when a write last began while no ack was outstanding
 	// progressAt is when the peer last acknowledged bytes in any lane. The lanes share this time
 	// because a frame waits behind all earlier data on the connection.
 	progressAt int64
@@ -73,15 +77,17 @@ type sendConn struct {
 
 func newSendConn(q *peer, s Session, conn net.Conn, next [fabric.Lanes]uint64) *sendConn {
 	c := &sendConn{
-		p:       q.p,
-		q:       q,
-		conn:    conn,
-		session: s.withSocket(conn),
-		wake:    make(chan struct{}, 1),
-		done:    make(chan struct{}),
-		ackDone: make(chan struct{}),
-		writing: true,
-		probe:   true,
+		p:         q.p,
+		q:         q,
+		conn:      conn,
+		out:       conn,
+		inlineMax: inlineMax,
+		session:   s.withSocket(conn),
+		wake:      make(chan struct{}, 1),
+		done:      make(chan struct{}),
+		ackDone:   make(chan struct{}),
+		writing:   true,
+		probe:     true,
 	}
 	c.header.Has = s.requiredSections()
 	for l := range c.lanes {
@@ -94,6 +100,9 @@ func newSendConn(q *peer, s Session, conn net.Conn, next [fabric.Lanes]uint64) *
 	}
 	if c.session.Socket != nil {
 		limitSendQueue(c.session.Socket)
+	}
+	if c.p.cfg.ShortQueue {
+		c.keepQueueShort()
 	}
 
 	// The last row may have been lost with an earlier connection.
@@ -154,7 +163,7 @@ func (c *sendConn) busy(now int64) bool {
 func (c *sendConn) writeInline(k *chunk) {
 	var n int
 	var err error
-	if k.len() <= inlineMax {
+	if k.len() <= c.inlineMax {
 		n, err = c.raw.write(c.withChecksums(k))
 		c.q.stats.BytesSent.Add(uint64(n))
 	}
@@ -208,7 +217,7 @@ func (c *sendConn) writeLoop() {
 }
 
 func (c *sendConn) write(k *chunk) error {
-	n, err := c.conn.Write(c.withChecksums(k))
+	n, err := c.out.Write(c.withChecksums(k))
 	c.writeStart.Store(0)
 	c.q.stats.BytesSent.Add(uint64(n))
 	k.free()
@@ -261,6 +270,16 @@ func (c *sendConn) pending() bool {
 	return false
 }
 
+// awaitsAck reports whether the peer has yet to acknowledge something that was written. c.mu must be held.
+func (c *sendConn) awaitsAck() bool {
+	for i := range c.lanes {
+		if l := &c.lanes[i]; l.wire > l.wireAcked {
+			return true
+		}
+	}
+	return c.rowsSent > c.rowsAcked || c.lastProbe > c.lastEcho
+}
+
 // rowFits reports whether another row may be sent before earlier rows are acknowledged.
 func (c *sendConn) rowFits() bool {
 	return c.rowsSent-c.rowsAcked < rowWindow
@@ -271,6 +290,9 @@ func (c *sendConn) rowFits() bool {
 // larger than one chunk, which bounds how long a control frame waits.
 func (c *sendConn) takeLocked(now int64) *chunk {
 	c.lastWrite = now
+	if !c.awaitsAck() {
+		c.askedAt = now
+	}
 
 	// A partial write may have ended inside a frame, so nothing can overtake its remainder.
 	if k := c.rest; k != nil {
@@ -320,7 +342,7 @@ func (c *sendConn) order() [fabric.Lanes]fabric.Lane {
 func (c *sendConn) takeProtocolFrames() (out *chunk) {
 	need := func() *chunk {
 		if out == nil {
-			out = newChunk()
+			out = newChunk(chunkLen)
 		}
 		return out
 	}

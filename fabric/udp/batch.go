@@ -43,9 +43,14 @@ func (t *batch) fill(l *link, now int64, gso bool) {
 
 	// If the link has corked itself, it waits for the acknowledgement of this batch.
 	if t.count > 0 && l.endBatch(now) {
-		last := &t.packets[t.count-1]
-		setAckNow(t.buf[t.n-last.size:])
+		t.requestAck()
 	}
+}
+
+// requestAck makes the last datagram ask for an immediate acknowledgement. The batch must not be empty.
+func (t *batch) requestAck() {
+	last := &t.packets[t.count-1]
+	setAckNow(t.buf[t.n-last.size:])
 }
 
 // build appends datagrams to the batch. The size of the first one limits all that follow.

@@ -78,7 +78,9 @@ type Config struct {
 
 	// Priority is the SO_PRIORITY of all datagrams, from 0 to [MaxPriority], for use by the host's
 	// queueing discipline. It is supported only on Linux, where values above 6 require
-	// CAP_NET_ADMIN. The default is 0, which leaves the priority unset.
+	// CAP_NET_ADMIN. With a priority, the port also keeps its queue in the kernel short, so that
+	// rows and the control lane overtake the other lanes on a slow link. The default is 0, which
+	// leaves the priority unset.
 	Priority int
 
 	// The remaining fields keep their defaults, except in tests.

@@ -30,6 +30,7 @@
 //     advertises the largest burst that its socket buffer can hold, which is the only bottleneck on
 //     loopback or within a rack.
 //   - Flow control (flow_control.go) limits the undelivered bytes of each lane.
+//   - With a priority, large frames wait in their lanes instead of the kernel's queue (backlog.go).
 //   - Path MTU discovery (path_mtu.go) follows RFC 8899. It searches from 1,200 bytes up to the MTU
 //     of the interface and detects black holes.
 //   - Path validation (path_validation.go) migrates a link to a peer's new address only if the peer

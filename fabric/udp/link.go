@@ -144,8 +144,10 @@ type link struct {
 	// What the next packet carries, and when it may be sent.
 	paceAt           int64 // when the pacer allows the next packet, or 0
 	blocked          bool  // congestion control or pacing prevents sending data
-	sendPing         bool  // the next packet must carry a ping chunk
-	sendClose        bool  // the next packet must carry a close chunk
+	room             int   // bytes of the append and bulk lanes that the batch may still take; see backlog.go
+	roomCheckedAt    int64
+	sendPing         bool // the next packet must carry a ping chunk
+	sendClose        bool // the next packet must carry a close chunk
 	credit           creditState
 	bytesSinceAckNow uint64 // ack-eliciting bytes sent since an ack was last requested or made progress
 	laneTurn         int    // counts packets for bulkFirstEvery
@@ -219,6 +221,7 @@ func newLink(cfg *linkConfig, now int64) (*link, error) {
 		row:       localRow{dueAt: farFuture},
 		probe:     probeState{dueAt: now, interval: int64(minProbeInterval)},
 		credit:    creditState{dueAt: now},
+		room:      unlimitedRoom,
 		idleSince: now,
 		started:   now,
 	}

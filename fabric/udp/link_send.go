@@ -91,7 +91,7 @@ func (l *link) shouldSend(now int64, canSendData bool) bool {
 	}
 	for i := range l.out {
 		o := &l.out[i]
-		if canSendData && !l.batchCorked && o.pending() {
+		if canSendData && !l.batchCorked && l.maySend(o) {
 			return true
 		}
 		if o.skipPending() {
@@ -182,12 +182,14 @@ func (l *link) appendContent(now int64, w []byte, size, streamSize int, rec *sen
 	}
 	for i := range fabric.Lane(fabric.Lanes) {
 		o := &l.out[(first+i)%fabric.Lanes]
-		for o.pending() && rec.count < maxRangesPerPacket {
+		for l.maySend(o) && rec.count < maxRangesPerPacket {
 			n := streamSize - len(w) - streamHeaderLen
 			if n < minStreamChunk {
 				return w
 			}
+			before := len(w)
 			w, rec.ranges[rec.count] = o.take(w, n)
+			l.room -= len(w) - before
 			rec.count++
 			rec.inFlight = true
 		}

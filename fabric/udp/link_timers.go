@@ -33,7 +33,7 @@ func (l *link) deadline() int64 {
 	if l.rowPending() && !l.blocked {
 		d = min(d, l.row.dueAt)
 	}
-	d = min(d, l.rowAcks.deadline)
+	d = min(d, l.rowAcks.deadline, l.roomDeadline())
 	if l.paceAt != 0 {
 		d = min(d, l.paceAt)
 	}

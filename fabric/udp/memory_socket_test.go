@@ -72,6 +72,7 @@ func (s *memorySocket) newSender() sender                  { return s }
 func (s *memorySocket) newReceiver() receiver              { return s }
 func (s *memorySocket) features() socketInfo               { return s.info }
 func (s *memorySocket) maxDatagramSize(netip.AddrPort) int { return maxDatagram }
+func (s *memorySocket) queuedBytes() int                   { return 0 }
 func (s *memorySocket) localAddr() netip.AddrPort          { return s.addr }
 
 func (s *memorySocket) close() error {

@@ -23,7 +23,7 @@ const (
 )
 
 // A peer connects the link for one remote member to the socket and the handler. mu guards its
-// mutable fields, and is never held during a socket operation or a handler call.
+// mutable fields, and is never held during a transmission or a handler call.
 type peer struct {
 	port *Port
 	id   fabric.MemberID
@@ -152,7 +152,7 @@ func (pe *peer) sendBatch(wait bool) (done bool) {
 	b := pe.batch
 	isNew := !pe.batchBlocked
 	if isNew {
-		b.fill(l, pe.port.now(), pe.port.info.gso)
+		pe.fillBatch()
 		if b.count == 0 {
 			return true
 		}

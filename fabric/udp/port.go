@@ -38,6 +38,7 @@ type Port struct {
 	start   time.Time
 	clock   *fabric.LocalClock
 	spin    int64
+	backlog *backlog // nil without Config.Priority
 
 	// peers is copy-on-write. Writers must hold mu.
 	peers     atomic.Pointer[peerSet]
@@ -111,6 +112,9 @@ func newPort(cfg *Config, h fabric.Handler, c socket) *Port {
 	}
 	if cfg.Spin > 0 && runtime.GOMAXPROCS(0) > 1 {
 		p.spin = int64(cfg.Spin)
+	}
+	if cfg.Priority != 0 {
+		p.backlog = &backlog{askedAt: make(map[fabric.MemberID]time.Duration)}
 	}
 
 	p.peers.Store(&peerSet{})

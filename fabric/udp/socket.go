@@ -17,6 +17,9 @@ type socket interface {
 	features() socketInfo
 	// maxDatagramSize returns the largest UDP payload that fits the MTU of the route to an address.
 	maxDatagramSize(to netip.AddrPort) int
+	// queuedBytes returns the memory that the socket's datagrams take in the kernel until they have left the
+	// host. It never blocks, and returns 0 if the system does not tell.
+	queuedBytes() int
 	localAddr() netip.AddrPort
 	close() error
 }

@@ -183,6 +183,11 @@ func (s *linuxSocket) features() socketInfo { return s.info }
 
 func (s *linuxSocket) localAddr() netip.AddrPort { return s.local }
 
+func (s *linuxSocket) queuedBytes() (n int) {
+	_ = s.raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) })
+	return n
+}
+
 func (s *linuxSocket) close() error {
 	if s.poller == nil {
 		return s.file.Close()

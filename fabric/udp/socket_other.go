@@ -32,6 +32,7 @@ func openSocket(cfg *Config) (socket, error) {
 func (s *plainSocket) features() socketInfo  { return s.info }
 func (s *plainSocket) newSender() sender     { return s }
 func (s *plainSocket) newReceiver() receiver { return s }
+func (s *plainSocket) queuedBytes() int      { return 0 }
 func (s *plainSocket) close() error          { return s.conn.Close() }
 
 func (s *plainSocket) localAddr() netip.AddrPort {

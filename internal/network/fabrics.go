@@ -63,7 +63,7 @@ func (l *Links) RouterPorts() []reach.Fabric {
 	var ports []reach.Fabric
 	for _, f := range l.routable() {
 		ports = append(ports, reach.Fabric{
-			Unlisted:  f != l.relay && !slices.Contains(l.cfg.Fabrics, f.Name),
+			Unlisted:  l.isUnlisted(f),
 			Relay:     f == l.relay,
 			Stream:    f == l.stream,
 			Datagrams: f.Name == FabricUDP,
@@ -71,6 +71,11 @@ func (l *Links) RouterPorts() []reach.Fabric {
 		})
 	}
 	return ports
+}
+
+// isUnlisted reports whether a fabric is open only because the others depend on it.
+func (l *Links) isUnlisted(f *Fabric) bool {
+	return f != l.relay && !slices.Contains(l.cfg.Fabrics, f.Name)
 }
 
 // routable returns the fabrics that can be a route.
@@ -142,6 +147,7 @@ func (l *Links) openStream(f *Fabric, h *linkHandler) error {
 		RowInterval:   rowInterval,
 		TicketTimeout: l.cfg.AckTimeout,
 		KeepAlive:     bootstrap.KeepAlive(l.cfg.ControlTimeout),
+		ShortQueue:    l.cfg.Priority != 0 && f.Name != FabricBulk,
 		Ticks:         l.Ticks(),
 		Detached:      h.detached,
 	}

@@ -165,11 +165,15 @@ func (p *Peer) Activity(route int, origin time.Time) reach.Activity {
 		if i == route {
 			a.UnackedSince = routerTime(origin, reporter.AckPendingSince(p.id))
 		}
+
+		acked := routerTime(origin, reporter.LastAck(p.id))
+		if !p.links.isUnlisted(f) {
+			a.AckedUsable = max(a.AckedUsable, acked)
+		}
 		if f == p.links.relay {
 			continue // Its acks say nothing about the direct link.
 		}
 
-		acked := routerTime(origin, reporter.LastAck(p.id))
 		a.Acked = max(a.Acked, acked)
 		if i != route {
 			a.AckedElsewhere = max(a.AckedElsewhere, acked)

@@ -237,6 +237,7 @@ var (
 	errNoDirectLink = errors.New("no direct link between this member and the peer")
 	errLosses       = errors.New("high datagram loss; trying another fabric for comparison")
 	errNoAcks       = errors.New("frames are no longer acknowledged, but the next fabric works")
+	errSilent       = errors.New("the peer acknowledges nothing on any fabric")
 )
 
 // Explain returns the reason for a change of the peer's route that the router has just reported. It
@@ -249,6 +250,10 @@ func (p *Peer) Explain(c reach.RouteChange) error {
 		return errLosses
 	case reach.CauseSilence:
 		return errNoAcks
+	case reach.CauseFallback:
+		if c.To == reach.None {
+			return errSilent
+		}
 	}
 	if c.From == reach.None {
 		return nil

@@ -82,7 +82,7 @@ func (rt *router) report(p *peer, event *status.RouteEvent, why error) {
 
 func fallbackReason(cause reach.Cause, why error) metrics.FallbackReason {
 	switch {
-	case errors.Is(why, fabric.ErrTimeout):
+	case errors.Is(why, fabric.ErrTimeout), cause == reach.CauseFallback:
 		return metrics.FallbackTimeout
 	case errors.Is(why, fabric.ErrClosed):
 		return metrics.FallbackClosed

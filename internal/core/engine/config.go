@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -118,4 +119,15 @@ type Features struct {
 	SignsEntries bool
 	// Ordered means that the peer has ordered delivery enabled (order.go).
 	Ordered bool
+}
+
+// fallbackAfter returns the value for reach.Config.FallbackAfter. Both the leader and its follower must have left a
+// silent route within one election timeout.
+func (c *Config) fallbackAfter() time.Duration {
+	// rafthttp connects to the same URL as the stream, so it cannot replace a stream that has fallen silent.
+	usesStream := slices.ContainsFunc(c.Ports, func(f reach.Fabric) bool { return f.Stream && !f.Unlisted })
+	if c.Fallback || (c.Rafthttp && !usesStream) {
+		return c.RaftTimeout / 4
+	}
+	return 0
 }

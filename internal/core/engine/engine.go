@@ -134,6 +134,9 @@ func (e *Engine) takeRouter() {
 		p := e.peers.get(change.Peer)
 		e.flow.forget(p)
 		e.rows.repeatAck(p)
+		if change.Cause == reach.CauseFallback {
+			e.Order.updateLink(p)
+		}
 		if change.To != reach.None {
 			e.Rollback.routeChanged(p)
 			e.Proposals.routeChanged(p)

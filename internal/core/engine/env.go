@@ -55,12 +55,13 @@ func newEnv(cfg Config, now endpoint.Instant) (*env, error) {
 		now:     now.Mono,
 		outbox:  Outbox{rows: newRowSchedule(len(cfg.Ports))},
 		router: reach.NewRouter(reach.Config{
-			Self:        cfg.Self,
-			Ports:       cfg.Ports,
-			Links:       cfg.Links,
-			URLFallback: cfg.Rafthttp,
-			IdleAfter:   cfg.IdleAfter,
-			WarmUp:      cfg.WarmUp,
+			Self:          cfg.Self,
+			Ports:         cfg.Ports,
+			Links:         cfg.Links,
+			URLFallback:   cfg.Rafthttp,
+			FallbackAfter: cfg.fallbackAfter(),
+			IdleAfter:     cfg.IdleAfter,
+			WarmUp:        cfg.WarmUp,
 		}, now.Mono),
 	}
 	for i, port := range cfg.Ports {

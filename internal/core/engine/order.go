@@ -113,7 +113,8 @@ func (o *Order) includes(p *peer) bool {
 
 // updateLink tells the endpoint if p has become reachable or unreachable.
 func (o *Order) updateLink(p *peer) (changed bool) {
-	up := p.features.Ordered && (p.reach.Reachable(false) || p.reach.Reachable(true))
+	hasLink := p.reach.Reachable(false) || p.reach.Reachable(true)
+	up := p.features.Ordered && hasLink && !p.reach.IsSilent()
 	linked := o.linked.of(p.id)
 	if o.endpoint == nil || up == *linked {
 		return false
@@ -293,6 +294,8 @@ func (o *Order) settled(to fabric.MemberID, ticket uint64, lost bool) (known boo
 	}
 	if lost {
 		o.endpoint.Lost(o.instant, to, f.send)
+	} else {
+		o.endpoint.Acked(to, &f.send)
 	}
 	return true
 }

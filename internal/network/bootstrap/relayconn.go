@@ -225,20 +225,13 @@ func (p *Peer) reach(ctx context.Context, from *Peer, hops int) (net.Conn, error
 		return p.connect(ctx)
 	}
 
-	var relays []*Peer
+	// Only the requester tries alternatives. If every relay did, the attempts would multiply with each hop.
 	for _, id := range members {
 		if via := p.l.peer(id); via != nil && via != from && hops > 0 {
-			relays = append(relays, via)
+			return via.openRelayConn(ctx, p.id, hops-1)
 		}
 	}
-	if len(relays) == 0 {
-		return nil, errors.New(
-			"this member has no direct link to the destination and cannot forward through another relay")
-	}
-
-	return firstRelay(ctx, &p.l.relayConns.wg, relays, func(ctx context.Context, via *Peer) (net.Conn, error) {
-		return via.openRelayConn(ctx, p.id, hops-1)
-	})
+	return nil, errors.New("this member has no direct link to the destination and cannot forward through another relay")
 }
 
 // connect opens a plain connection to the peer's URL. TLS, if any, runs end to end inside it.

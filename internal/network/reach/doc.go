@@ -41,4 +41,6 @@
 //     slow, busy or idle is not a reason to replace a fabric.
 //  5. If messages use datagrams, snapshots use the stream fabric whenever it works.
 //  6. A silence that all fabrics share is no evidence against one of them. See [Outage].
+//  7. If the caller has a transport of its own, a peer that acknowledges nothing loses its route
+//     before the ports report their links as down (silent_peer.go).
 package reach

@@ -50,6 +50,7 @@ type Peer struct {
 	up           []bool // indexed like fabrics
 	routePlusOne int    // current route plus 1, so that the zero value means None; a route is up and not Unlisted
 	useRelay     bool   // a relay is wanted; the route follows only once a relay fabric is up
+	silent       bool   // no fabric may be the route; see silent_peer.go
 	trial        trial
 
 	// Connectivity as last reported to SetConnectivity, and the history of the link. direct and
@@ -237,7 +238,7 @@ func (p *Peer) choose(now time.Duration) {
 
 	route := None
 	for i, f := range p.fabrics {
-		if !p.up[i] || f.Unlisted {
+		if !p.up[i] || f.Unlisted || p.silent {
 			continue
 		}
 

@@ -116,6 +116,8 @@ func (r *Router) RowPorts(now time.Duration, id fabric.MemberID) (route, extra i
 
 	extra = None
 	switch {
+	case p.silent:
+		extra = r.stream // It may work although it is unlisted.
 	case route == None || r.cfg.Ports[route].Relay || p.needsRelay():
 		// Probe the direct link, so that both members notice when it works.
 		extra = r.directPort(p)

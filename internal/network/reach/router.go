@@ -40,6 +40,9 @@ type Config struct {
 	// URLFallback is true if the caller has a way of its own to send to a peer's URL when there is no
 	// route. The stream port then stands for the direct link even if it is unlisted.
 	URLFallback bool
+	// FallbackAfter is how long a peer may leave all usable fabrics unacknowledged before it loses its route,
+	// so that the caller uses a transport of its own. If it is 0, the route lasts until its link is down.
+	FallbackAfter time.Duration
 	// IdleAfter is how long the short heartbeat interval is kept after the last sign of a failure.
 	// The default is 1s.
 	IdleAfter time.Duration
@@ -74,6 +77,10 @@ type routedPeer struct {
 	proven   bool          // a row of the peer has arrived over the current route
 	silence  silence
 	lateAck  lateAck
+
+	// These fields belong to silent_peer.go.
+	unackedSince time.Duration // since when no usable fabric has been acknowledged
+	fallbackAt   time.Duration // when the peer loses its route for that reason, or 0
 
 	links peerLinks
 }
@@ -119,6 +126,9 @@ const (
 	// CauseSilence means that the peer stopped acknowledging on the route while another port still
 	// works.
 	CauseSilence
+	// CauseFallback means that the peer has stopped acknowledging on all usable fabrics, or has resumed.
+	// See Config.FallbackAfter.
+	CauseFallback
 )
 
 // NewRouter returns a router without peers that starts at time now.
@@ -343,6 +353,8 @@ type Activity struct {
 	Heard time.Duration
 	// Acked is when the peer last acknowledged data on any port other than a relay.
 	Acked time.Duration
+	// AckedUsable is like Acked, for the ports that can be the route: it includes relays, and no unlisted port.
+	AckedUsable time.Duration
 	// AckedElsewhere is like Acked, but also excludes Route.
 	AckedElsewhere time.Duration
 	// UnackedSince is the time since which an ack has been outstanding on Route, or 0 if none is.
@@ -377,6 +389,7 @@ func (r *Router) Observe(now time.Duration, a Activity) {
 	p.loadDelay = a.LoadDelay
 	p.streamBacksOff = a.StreamBacksOff
 	r.observeSilence(p, &a)
+	r.observeFallback(p, &a)
 }
 
 // BulkLost records that the stream port has lost a frame of a bulk transfer. For a minute,
@@ -413,7 +426,7 @@ func (r *Router) Published(now time.Duration) {
 func (r *Router) Deadline() time.Duration {
 	due := r.tableDeadline()
 	for _, p := range r.peers {
-		due = min(due, p.switchAt, cmp.Or(p.silence.checkAt, never))
+		due = min(due, p.switchAt, cmp.Or(p.silence.checkAt, never), cmp.Or(p.fallbackAt, never))
 	}
 	return due
 }
@@ -435,6 +448,9 @@ func (r *Router) Advance(now time.Duration) {
 		r.advancePeer(p)
 		if r.now >= p.silence.checkAt {
 			p.silence.checkAt = 0
+		}
+		if r.now >= p.fallbackAt {
+			p.fallbackAt = 0
 		}
 	}
 }

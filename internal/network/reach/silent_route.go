@@ -55,6 +55,11 @@ func (r *Router) observeSilence(p *routedPeer, a *Activity) {
 		return
 	}
 
+	// A stream is also silent while the peer's handler is busy, which is no fault of the route.
+	if a.Route != None && (r.cfg.Ports[a.Route].Stream || r.cfg.Ports[a.Route].Relay) {
+		return
+	}
+
 	s := &p.silence
 	if s.since != a.UnackedSince {
 		p.lateAck.update(r.now, s.length-AckOverdueAfter-p.minRTT)

@@ -405,17 +405,11 @@ func (c *core) promise(now int64, ahead time.Duration) {
 
 // needs reports whether a member still needs a frame that failed to reach it.
 func (c *core) needs(to fabric.MemberID, s *Send) bool {
-	if len(s.Body) > 0 && s.Body[0] == flagView {
-		return false // the view is retransmitted anyway while the member reports an older one
-	}
-
-	f := fabric.Frame{
-		Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasTimestamp},
-		Body:   s.Body,
-	}
-	m, err := parseMessage(c.barrier.Self().Member, &f)
-	if err != nil {
-		return false // a forwarding request, which checkStalls repeats if necessary
+	// A view is retransmitted anyway while the member reports an older one, and checkStalls repeats a
+	// forwarding request if necessary.
+	m, ok := c.parseSend(s)
+	if !ok {
+		return false
 	}
 	if m.view != c.viewID {
 		return false // Every member that stayed has all frames of the earlier view's cut.
@@ -427,6 +421,16 @@ func (c *core) needs(to fabric.MemberID, s *Send) bool {
 	}
 	origin, known := c.memberRank(m.from.Member)
 	return known && c.barrier.Lacks(toRank, origin, m.seq)
+}
+
+// parseSend returns the message in an outgoing frame. ok is false for a view or a forwarding request.
+func (c *core) parseSend(s *Send) (m message, ok bool) {
+	f := fabric.Frame{
+		Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasTimestamp},
+		Body:   s.Body,
+	}
+	m, err := parseMessage(c.barrier.Self().Member, &f)
+	return m, err == nil
 }
 
 // lost records that a frame did not reach a member, and retransmits the frame if the member still

@@ -34,7 +34,8 @@ type probe struct {
 	sentAt     time.Duration
 	latestAt   time.Duration // when the local member's latest frame was sent
 	majorityAt time.Duration // when a majority was found to have the frame, or 0
-	stalled    bool          // no majority has received the frame within half of StallAfter
+	movedAt    time.Duration // when a majority was last found to be receiving frames, or 0; see transfer.go
+	stalled    bool          // it has not reached a majority, nor moved toward one, for half of StallAfter
 }
 
 // follow considers the local member's latest frame as the next probe.
@@ -85,6 +86,9 @@ func (e *Endpoint) checkProbe() {
 
 	if p.majorityAt == 0 {
 		if !b.AtMajority(p.seq) {
+			if now >= e.probeDueAt() {
+				p.movedAt = e.majorityMovedAt(p.seq)
+			}
 			p.stalled = p.stalled || now >= e.probeDueAt()
 			return
 		}
@@ -141,7 +145,7 @@ func (e *Endpoint) moveProbe(seq uint64) {
 func (e *Endpoint) probeDueAt() time.Duration {
 	p := &e.probe
 	if p.majorityAt == 0 {
-		return p.sentAt + e.cfg.StallAfter/2
+		return max(p.sentAt, p.movedAt) + e.cfg.StallAfter/2
 	}
 
 	patience := e.cfg.StallAfter
@@ -220,6 +224,6 @@ func (e *Endpoint) addStalled(suspects []fabric.MemberID) (all, expelled []fabri
 	return suspects, expelled
 }
 
-// Stalled reports whether a frame of the local member has failed to reach a majority for half of
-// StallAfter, as of the last Take. It is always false without viewchange.Settings.Turns.
+// Stalled reports whether a frame of the local member has made no progress toward a majority for half
+// of StallAfter, as of the last Take. It is always false without viewchange.Settings.Turns.
 func (e *Endpoint) Stalled() bool { return e.probe.stalled }

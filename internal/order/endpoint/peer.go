@@ -22,6 +22,9 @@ type peer struct {
 	isBehind    bool          // whether the peer's row shows an older view
 	behindSince time.Duration // when that began, or when the peer was last sent the view
 
+	transfer     transfer          // use Endpoint.transferTo
+	transferView viewchange.ViewID // the view to which transfer belongs
+
 	stall  stallState
 	unsent []Send // frames waiting for retransmission to the peer
 }

@@ -31,6 +31,19 @@ func (s *stallState) suspected(now time.Duration) bool {
 	return s.suspectedUntil > now
 }
 
+// excuse restarts the peer's timers at the given time, until which it was receiving a frame from the sender with
+// the rank origin. See transfer.go.
+func (s *stallState) excuse(origin int, until time.Duration) {
+	s.progressAt = max(s.progressAt, until)
+	s.missingSince = max(s.missingSince, until)
+
+	if origin < len(s.lags) {
+		l := &s.lags[origin]
+		l.since = max(l.since, until)
+		l.resentAt = max(l.resentAt, until)
+	}
+}
+
 // A lag records how long a peer has been missing the next frame of one sender.
 type lag struct {
 	received uint64

@@ -250,6 +250,15 @@ func (c *Core) Safe() fabric.Timestamp {
 // Received returns the number of totally ordered frames accepted from the i-th member of the view.
 func (c *Core) Received(i int) uint64 { return c.streams[i].received }
 
+// ReceivedBy returns the number of frames from origin that member has acknowledged. Both are indexes
+// into View.Members.
+func (c *Core) ReceivedBy(member, origin int) uint64 {
+	if r := c.memberRow(member); r != nil {
+		return r.received[origin]
+	}
+	return 0
+}
+
 // Lacks reports whether member has not yet acknowledged frame seq from origin. Both member and
 // origin are indexes into View.Members.
 func (c *Core) Lacks(member, origin int, seq uint64) bool {
