@@ -14,9 +14,10 @@ import (
 )
 
 // runPhases is the work of one process. peers maps the ID of each party to a URL such as
-// "http://10.0.0.1:7001".
-func runPhases(ctx context.Context, id fabric.MemberID, peers map[fabric.MemberID]string, work func(int64)) error {
-	b, err := barrier.Open(barrier.Config{ID: id, Network: mesh.Config{Peers: peers}})
+// "http://10.0.0.1:7001". All parties get the same run, such as the scheduler's number for the job.
+func runPhases(ctx context.Context, run uint64, id fabric.MemberID, peers map[fabric.MemberID]string, work func(int64)) error {
+	network := mesh.Config{Peers: peers, ClusterID: run} // Each run of the job has its own number.
+	b, err := barrier.Open(barrier.Config{ID: id, Network: network})
 	if err != nil {
 		return err
 	}
@@ -38,7 +39,8 @@ func Example() {
 		2: "http://127.0.0.1:7002",
 		3: "http://127.0.0.1:7003",
 	}
-	err := runPhases(ctx, 1, peers, func(phase int64) { fmt.Println("working on phase", phase) })
+	const run = 2041
+	err := runPhases(ctx, run, 1, peers, func(phase int64) { fmt.Println("working on phase", phase) })
 	if err != nil {
 		log.Print(err)
 	}

@@ -51,7 +51,8 @@ func TestPartyProcess(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
-	err = runPhases(ctx, fabric.MemberID(id), peers, func(phase int64) {
+	// The same number for all runs is the harder case, in which only Close separates them.
+	err = runPhases(ctx, 1, fabric.MemberID(id), peers, func(phase int64) {
 		if os.Getenv(envCrash) == fmt.Sprint(phase) {
 			os.Exit(crashStatus)
 		}

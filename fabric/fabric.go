@@ -9,17 +9,24 @@ import (
 // MemberID identifies a member of the cluster across restarts. Zero is not a valid ID.
 type MemberID uint64
 
-// String returns the ID in hexadecimal, as etcd formats member IDs.
-func (id MemberID) String() string { return fmt.Sprintf("%x", uint64(id)) }
+// String returns the ID as people know it. An ID of up to eight decimal digits was chosen by a programmer, and
+// is returned in decimal. Any other is returned in hexadecimal with at least nine digits, which is how etcd
+// prints the hashes that it uses as IDs. No two IDs have the same text.
+func (id MemberID) String() string {
+	const firstHexadecimal = 100_000_000
+	if id < firstHexadecimal {
+		return strconv.FormatUint(uint64(id), 10)
+	}
+	return fmt.Sprintf("%09x", uint64(id))
+}
 
-// MarshalText implements [encoding.TextMarshaler]. The encoding is the same as that of
-// [MemberID.String], except that zero, which stands for no member, is encoded as empty text.
-// The error is always nil.
+// MarshalText implements [encoding.TextMarshaler]. The encoding is hexadecimal for every ID, except that
+// zero, which stands for no member, is encoded as empty text. The error is always nil.
 func (id MemberID) MarshalText() ([]byte, error) {
 	if id == 0 {
 		return []byte{}, nil
 	}
-	return []byte(id.String()), nil
+	return strconv.AppendUint(nil, uint64(id), 16), nil
 }
 
 // UnmarshalText implements [encoding.TextUnmarshaler]. It accepts a 64-bit hexadecimal number

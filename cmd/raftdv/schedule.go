@@ -18,9 +18,10 @@ func newScheduleCmd() *cobra.Command {
 		Short: "Compute the schedule of a time-triggered network (experimental)",
 		Long: `Schedule computes an IEEE 802.1Qbv schedule that gives each member of a cluster on one
 switch a slot for its raft traffic. It prints each member's ip and tc commands, the
-capacity, the worst-case delivery time, and the largest value that fits. A larger put,
-or concurrent puts that are larger together, can delay heartbeats until the leader is
-suspected, and can make messages bypass the order.
+capacity, the worst-case delivery time of a vote without and with load, and whether an
+election then stays within three rounds. It also prints the largest value that reaches
+all members within a third of etcd's request timeout. A larger put, or concurrent puts
+that are larger together, can make requests time out and messages bypass the order.
 
 Schedule changes nothing and uses no network. It exits with code 1 if no schedule is fast
 enough for the default timers of etcd-dv. See docs/operators/time-triggered.md for what

@@ -68,7 +68,7 @@ With --ok-to-stop, the exit status is 0 if the other voters include a majority t
 and is directly connected, and otherwise 1. What status cannot establish counts as no.
 The answer holds for one member at a time, and may miss a fault of the last ten seconds.
 It is also no for a connected member that may not return, because new connections fail.
-Members notice that within 40 seconds.
+Members notice that within 40 seconds. With --wait, they check it after the question.
 A link does not count if it loses 20 % of its packets at random. A stock member measures
 no loss, and its links as a follower with other followers are only known to carry small
 packets.
@@ -177,6 +177,7 @@ func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
 	}
 	defer client.Close()
 	collector := survey.NewCollector(client)
+	collector.CheckConnections = cfg.waits
 	defer collector.Close()
 	inspect := newInspector(collector)
 
@@ -215,7 +216,7 @@ func newInspector(collector *survey.Collector) inspector {
 func runOKToStop(ctx context.Context, cfg statusConfig, inspect inspector, w io.Writer) error {
 	// The deadline applies only to refusals, so a streak that has begun in time may finish after it.
 	deadline := time.Now().Add(cfg.wait)
-	var streak survey.Streak
+	streak := survey.Streak{Asked: time.Now()}
 	for {
 		a, err := inspect(ctx)
 		if err != nil {

@@ -135,7 +135,7 @@ func (w *watcher) watch(ctx context.Context, endpoint string, lastError *string)
 // explainUnavailable finds out why a call failed with codes.Unavailable. An HTTP request yields a more
 // specific error than gRPC does.
 func (w *watcher) explainUnavailable(ctx context.Context, endpoint string, callErr error) error {
-	_, err := w.DebugStatus(ctx, endpoint)
+	_, err := w.DebugStatus(ctx, endpoint, false)
 	if err == nil {
 		return fmt.Errorf("%w; %s", callErr, hintClientURL)
 	}

@@ -85,6 +85,7 @@ type Config struct {
 	// Priority is the socket priority (SO_PRIORITY) of the udp fabric, the control streams and the relay
 	// connections, by which a queueing discipline such as taprio can schedule them. Snapshots and other
 	// frames in the bulk lane then use [FabricBulk], if the peer has a priority too and needs no relay.
+	// Large frames wait in the process, so that urgent ones find only a short queue in the kernel.
 	// Priorities need Linux, and those from 7 to 15 need CAP_NET_ADMIN. The default of 0 marks nothing.
 	// Time-triggered networks are experimental; see docs/operators/time-triggered.md.
 	Priority int

@@ -39,7 +39,8 @@ type PeerState struct {
 	// Relay is the member that relays between the two, or 0.
 	Relay fabric.MemberID
 
-	// DialError explains why there is no control stream to the peer's URL.
+	// DialError explains why there is no control stream to the peer's URL. While there is no route, it also
+	// says if this member's own name has made it listen on a loopback address.
 	DialError string
 	// SessionError explains why udp, shm or verbs has no session with the peer.
 	SessionError string

@@ -96,7 +96,7 @@ func checkClusterIsOrdered(t *testing.T, output string) {
 	}
 	defer client.Close()
 
-	states, err := client.DebugStatus(t.Context(), endpoint)
+	states, err := client.DebugStatus(t.Context(), endpoint, false)
 	if err != nil {
 		t.Fatal(err)
 	}

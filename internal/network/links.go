@@ -125,6 +125,10 @@ func (l *Links) open() error {
 	if err != nil {
 		return err
 	}
+	if own.loopback != "" {
+		l.lg.Warn(own.loopback)
+	}
+
 	l.own = own
 	l.server = own.describe(&l.cfg)
 	return l.openFabrics()

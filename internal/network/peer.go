@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -288,6 +289,11 @@ func (p *Peer) StateWith(status reach.Status) PeerState {
 	s.Direct = status.Direct
 	if status.Route != reach.None {
 		s.Route = p.links.fabrics[status.Route].Name
+	}
+
+	// The peer's own dials may fail for a reason that only this member can see.
+	if own := p.links.own; own != nil && own.loopback != "" && s.Route == "" {
+		s.DialError = strings.TrimPrefix(s.DialError+"; "+own.loopback, "; ")
 	}
 
 	for i, f := range p.links.fabrics {

@@ -99,6 +99,8 @@ type ownServer struct {
 	url      url.URL
 	tls      *tls.Config // nil without TLS
 	listener net.Listener
+	// loopback is a warning that the listener is probably not where the user expects it, or "".
+	loopback string
 	http     *http.Server
 }
 
@@ -119,6 +121,7 @@ func listen(self fabric.MemberID, cfg *Config, h http.Handler) (*ownServer, erro
 		if err != nil {
 			return nil, fmt.Errorf("%w: give member %d a free address of this host, or set Listener", err, self)
 		}
+		s.loopback = describeLoopback(u.Hostname(), s.listener.Addr())
 	}
 	if cfg.TLS != nil {
 		s.tls = cfg.TLS.Clone()
@@ -131,6 +134,20 @@ func listen(self fabric.MemberID, cfg *Config, h http.Handler) (*ownServer, erro
 	s.http = limit.Server(mux)
 	s.http.ErrorLog = log.New(&serverLog{lg: cfg.Logger}, "", 0)
 	return s, nil
+}
+
+// describeLoopback returns a warning if a host's name has led its listener to a loopback address, and otherwise "".
+// Debian and Ubuntu map a host's own name to 127.0.1.1 in /etc/hosts, so its peers see only refused connections.
+func describeLoopback(host string, listener net.Addr) string {
+	addr, isTCP := listener.(*net.TCPAddr)
+	_, err := netip.ParseAddr(host)
+	isName := err != nil && host != "localhost"
+	if !isTCP || !isName || !addr.IP.IsLoopback() {
+		return ""
+	}
+
+	return fmt.Sprintf("this member listens on %s, where other hosts cannot connect, because its own name %s "+
+		"resolves to that address here: correct /etc/hosts, use IP addresses in Peers, or set Listener", addr.IP, host)
 }
 
 // serverLogInterval is the minimum time between two log messages about connections that the HTTP

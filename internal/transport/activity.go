@@ -121,7 +121,7 @@ func (p *peer) checkOneWay() {
 	if p.oneWayAt.Every(time.Now(), oneWayInterval) {
 		s := p.links.State()
 		p.env.lg.Warn("cannot dial a peer that has dialed this member, so none of its messages arrive on a fabric; "+
-			"check its URL, DNS and firewalls", p.env.idField(), slog.String("remote-peer-id", p.id.String()),
+			"check its URL, DNS and firewalls", p.env.idField(), slog.String("remote-peer-id", p.member.String()),
 			slog.Any("remote-peer-urls", s.URLs), slog.String("error", s.DialError))
 	}
 }
@@ -142,7 +142,7 @@ func (p *peer) checkClock(lead time.Duration) {
 
 	if p.driftAt.Every(time.Now(), clockDriftInterval) {
 		p.env.lg.Warn("prober found high clock drift", p.env.idField(),
-			slog.String("remote-peer-id", p.id.String()), slog.Duration("clock-drift", lead))
+			slog.String("remote-peer-id", p.member.String()), slog.Duration("clock-drift", lead))
 	}
 }
 
@@ -184,10 +184,10 @@ func (p *peer) deactivate(why error) {
 	removed := p.ctx.Err() != nil
 	if p.env.hasFallback && !removed && p.rafthttpActiveSince().IsZero() {
 		p.env.lg.Warn("peer became inactive (message send to peer failed)",
-			slog.String("peer-id", p.id.String()), slog.Any("error", why))
+			slog.String("peer-id", p.member.String()), slog.Any("error", why))
 		return
 	}
-	p.env.lg.Info("peer became inactive", slog.String("remote-peer-id", p.id.String()),
+	p.env.lg.Info("peer became inactive", slog.String("remote-peer-id", p.member.String()),
 		slog.Duration("was-heard-for", time.Since(was)), slog.Any("error", why))
 }
 

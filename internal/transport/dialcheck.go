@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/base/chans"
+	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -17,7 +18,8 @@ import (
 const (
 	// dialCheckInterval is the time from a successful check to the next, and between repetitions of the warning.
 	dialCheckInterval = 30 * time.Second
-	// dialRecheckInterval applies otherwise, so that a fault is confirmed and its repair is noticed quickly.
+	// dialRecheckInterval applies otherwise, so that a fault is confirmed and its repair is noticed quickly. It
+	// is also the least time between two checks, however often they are requested.
 	dialRecheckInterval = 3 * time.Second
 	// dialFailuresToReport is the number of checks in a row that must fail. A peer that is shutting down or a
 	// certificate that is being replaced can fail fewer.
@@ -28,29 +30,54 @@ const (
 type dialCheck struct {
 	// fault is the cause that is being reported, or nil.
 	fault atomic.Pointer[error]
+	// concludedAt is when the latest check began that has succeeded or has reported a fault. Before the first
+	// one, it is when the peer was added, which is no later than the dial of any open connection.
+	concludedAt timing.Instant
+	// requested is signaled by Transport.CheckConnections. Its capacity is 1.
+	requested chan struct{}
 
 	// The remaining fields are owned by checkDials.
 	failures int       // since the last success
 	warnedAt time.Time // zero if there has been no warning since the last success
 }
 
-// describe adds the fault, if there is one, to the peer's status.
+// describe adds the result of the checks to the peer's status.
 func (c *dialCheck) describe(s *status.Peer) {
+	// checkDial sets the time after the fault, so the age never makes an old result look new.
+	concludedAt, _ := c.concludedAt.Get()
+	s.NewConnectionAge = new(float64(time.Since(concludedAt)) / float64(time.Millisecond))
+
 	if fault := c.fault.Load(); fault != nil {
 		s.NewConnectionError = (*fault).Error()
 		s.OnlyAfterRestart = errors.Is(*fault, network.ErrTLSFiles)
 	}
 }
 
-// checkDials tries a new connection to the peer periodically, until the peer is removed.
-func (p *peer) checkDials() {
-	timer := time.NewTimer(dialCheckInterval)
-	defer timer.Stop()
+// CheckConnections makes the member try a new connection to each peer, at once or as soon as
+// dialRecheckInterval has passed. It does not wait for the results, which State shows.
+func (t *Transport) CheckConnections() {
+	for _, p := range t.peers.all() {
+		chans.Signal(p.dials.requested)
+	}
+}
 
-	for chans.Await(p.ctx, timer.C) {
-		timer.Reset(dialRecheckInterval)
+// checkDials tries a new connection to the peer periodically and on request, until the peer is removed.
+func (p *peer) checkDials() {
+	wait := dialCheckInterval
+	for {
+		select {
+		case <-time.After(wait):
+		case <-p.dials.requested:
+		case <-p.ctx.Done():
+			return
+		}
+
+		wait = 0
 		if p.checkDial() {
-			timer.Reset(dialCheckInterval)
+			wait = dialCheckInterval - dialRecheckInterval
+		}
+		if !chans.Await(p.ctx, time.After(dialRecheckInterval)) {
+			return
 		}
 	}
 }
@@ -64,11 +91,16 @@ func (p *peer) checkDial() bool {
 		return false
 	}
 
+	began := time.Now()
 	err := p.links.TryDial(p.ctx)
 	if err == nil {
 		p.dialSucceeded()
 	} else if p.ctx.Err() == nil && p.hasOpenConnection() {
 		p.dialFailed(err)
+	}
+
+	if err == nil || p.dials.fault.Load() != nil {
+		p.dials.concludedAt.Set(began)
 	}
 	return err == nil
 }
@@ -87,7 +119,7 @@ func (p *peer) dialSucceeded() {
 	c := &p.dials
 	if !c.warnedAt.IsZero() {
 		p.env.lg.Info("new connections to peer succeed again", p.env.idField(),
-			slog.String("remote-peer-id", p.id.String()))
+			slog.String("remote-peer-id", p.member.String()))
 	}
 
 	p.reportDialFault(nil)
@@ -110,7 +142,7 @@ func (p *peer) dialFailed(err error) {
 	// The message is that of rafthttp's prober, because operators search for it.
 	c.warnedAt = time.Now()
 	p.env.lg.Warn("prober detected unhealthy status", p.env.idField(),
-		slog.String("remote-peer-id", p.id.String()),
+		slog.String("remote-peer-id", p.member.String()),
 		slog.String("impact", "a member that restarts may not return"),
 		slog.Any("error", err))
 }

@@ -34,7 +34,9 @@ type env struct {
 func (e *env) self() fabric.MemberID { return fabric.MemberID(e.localID) }
 
 // idField returns the log field that identifies this member.
-func (e *env) idField() slog.Attr { return slog.String("local-member-id", e.localID.String()) }
+func (e *env) idField() slog.Attr {
+	return slog.String("local-member-id", fabric.MemberID(e.localID).String())
+}
 
 // newSignal returns a channel for use with signal.
 func newSignal() chan struct{} { return make(chan struct{}, 1) }

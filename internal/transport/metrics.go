@@ -63,7 +63,7 @@ func (t *Transport) orderMetrics() metrics.Order {
 	f := metrics.Order{Relays: status.Relays(t.links.RelayStats())}
 	peers := t.peers.all()
 	for _, p := range peers {
-		f.Peers = append(f.Peers, metrics.OrderPeer{Peer: p.id.String(), Relayed: p.routeName() == mesh.FabricRelay})
+		f.Peers = append(f.Peers, metrics.OrderPeer{Peer: p.member.String(), Relayed: p.routeName() == mesh.FabricRelay})
 	}
 
 	t.driver.inspect(func(e *engine.Engine) {

@@ -61,7 +61,7 @@ func (p *peer) acceptNotices(next http.Handler) http.Handler {
 			// The member stops only when a dial fails, so that it has as much time to answer its clients as usual.
 			if p.reportedRemoval.Every(time.Now(), logInterval) {
 				p.env.lg.Warn("peer reports that this member has been removed", p.env.idField(),
-					slog.String("remote-peer-id", p.id.String()))
+					slog.String("remote-peer-id", p.member.String()))
 			}
 		case stoppedNotice:
 			p.discardRafthttpStreams()

@@ -136,7 +136,7 @@ func (p *peer) refuse(err error) {
 	}
 
 	p.env.lg.Warn("rejected a message from peer", p.env.idField(),
-		slog.String("remote-peer-id", p.id.String()), slog.Any("error", err))
+		slog.String("remote-peer-id", p.member.String()), slog.Any("error", err))
 }
 
 // publish adds an event about the peer to the member's event log.

@@ -149,6 +149,8 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 	p.route.Store(t.ports.lastResort())
 	p.rafthttp.noFabricSince.Set(time.Now())
 	p.oneWayAt.Set(time.Now())
+	p.dials.concludedAt.Set(time.Now())
+	p.dials.requested = make(chan struct{}, 1)
 	p.rafthttp.run.started = make(chan struct{})
 	return p
 }

@@ -2,6 +2,9 @@ package transport
 
 import (
 	"context"
+	"log/slog"
+	"sync"
+	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
@@ -9,6 +12,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/network"
 )
 
 // With Config.SendByProgram, the fallback is the program's own transport. It has no connections to manage and
@@ -55,7 +59,57 @@ func (t *Transport) Step(ctx context.Context, m *raftpb.Message) error {
 		t.driver.passFeatures(p)
 		t.membership.refresh()
 	}
+
+	if !forwarded && (p == nil || p.plain.Load()) && t.plainTraffic.note(time.Now()) {
+		t.warnOfPlainMember(from, p)
+	}
 	return t.stepper.stepVia(ctx, from, m, (*engine.Engine).ReceiveFallback)
+}
+
+const (
+	// plainWarningAfter is how long plain members must have been sending before the first warning. A shorter time
+	// is normal while a member starts.
+	plainWarningAfter = 10 * time.Second
+	// plainWarningInterval is the time between two warnings.
+	plainWarningInterval = time.Minute
+)
+
+// plainTraffic tracks the messages from members that no fabric reaches. It is safe for concurrent use.
+type plainTraffic struct {
+	mu     sync.Mutex // guards the fields below
+	last   time.Time  // when the latest message arrived
+	warnAt time.Time
+}
+
+// note records a message, and reports whether a warning is due.
+func (t *plainTraffic) note(now time.Time) (warn bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if now.Sub(t.last) >= plainWarningAfter {
+		t.warnAt = now.Add(plainWarningAfter)
+	}
+	t.last = now
+
+	if now.Before(t.warnAt) {
+		return false
+	}
+	t.warnAt = now.Add(plainWarningInterval)
+	return true
+}
+
+// warnOfPlainMember logs that a member is taken for a plain one. Nothing else would show that it lacks only the
+// right URL, because the cluster keeps working. p is nil if the member has no URL.
+func (t *Transport) warnOfPlainMember(id fabric.MemberID, p *peer) {
+	var state network.PeerState
+	if p != nil {
+		state = p.links.State()
+	}
+
+	t.lg.Warn("a member is reached only over the fallback, so failover is as slow as with plain raft; "+
+		"if it runs a Node, pass that Node's URL to AddPeer, and check the firewall", t.idField(),
+		slog.String("remote-peer-id", id.String()), slog.Any("remote-peer-urls", state.URLs),
+		slog.String("error", state.DialError))
 }
 
 // checkPlain restores the features of a plain peer that responds. A handshake does so at once, but Step may

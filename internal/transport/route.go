@@ -76,7 +76,7 @@ func (rt *router) follow(p *peer, c reach.RouteChange) {
 // report logs and publishes a route change.
 func (rt *router) report(p *peer, event *status.RouteEvent, why error) {
 	p.publish(status.Event{Route: event})
-	rt.lg.Info("peer route changed", rt.idField(), slog.String("remote-peer-id", p.id.String()),
+	rt.lg.Info("peer route changed", rt.idField(), slog.String("remote-peer-id", p.member.String()),
 		slog.String("from", event.From), slog.String("to", event.To), errorField("reason", why))
 }
 

@@ -50,6 +50,8 @@ type Transport struct {
 
 	// The remaining fields are the transport's components; see components.go.
 	components
+
+	plainTraffic plainTraffic // see program.go
 }
 
 // ErrRemoved is sent to ErrorC when a peer reports that this member has been removed from the

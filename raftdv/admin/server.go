@@ -27,6 +27,11 @@ type Member interface {
 	Trace(ctx context.Context, opts status.TraceOptions) iter.Seq2[status.TraceEntry, error]
 }
 
+// A connectionChecker is a Member that tries new connections to its peers on request, as etcd-dv does.
+type connectionChecker interface {
+	CheckConnections()
+}
+
 // An Authorizer decides which callers may use the API. An error from one of its functions is
 // returned to the caller unchanged, so it should be a gRPC status error.
 type Authorizer struct {
@@ -92,12 +97,16 @@ type service struct {
 	auth Authorizer
 }
 
-func (s *service) State(ctx context.Context, _ *adminpb.StateRequest) (*adminpb.StateResponse, error) {
+func (s *service) State(ctx context.Context, r *adminpb.StateRequest) (*adminpb.StateResponse, error) {
 	_, release, err := s.admit(ctx, &s.queries)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
+
+	if checker, ok := s.member.(connectionChecker); ok && r.GetCheckConnections() {
+		checker.CheckConnections()
+	}
 
 	// Read the event number before the state, so that a watch from this number may repeat a change
 	// but cannot miss one.

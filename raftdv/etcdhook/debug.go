@@ -34,9 +34,10 @@ var (
 // request without limit if it arrives through an HTTP handler.
 func (m *Member) HandleDebug(mux *http.ServeMux) {
 	page := &debugPage{
-		server:   m.server,
-		state:    status.DebugHandler(m.transport.State),
-		needsTLS: slices.ContainsFunc(m.server.Config().ClientURLs, usesTLS),
+		server:           m.server,
+		state:            status.DebugHandler(m.transport.State),
+		checkConnections: m.transport.CheckConnections,
+		needsTLS:         slices.ContainsFunc(m.server.Config().ClientURLs, usesTLS),
 	}
 	mux.Handle(status.DebugPath, limit.Handler(page, limit.RequestTimeout))
 	mux.Handle(health.ServingPath, limit.Handler(m.supervisor, limit.RequestTimeout))
@@ -46,8 +47,9 @@ func usesTLS(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs"
 
 // A debugPage serves the state of the member to the callers that may read it.
 type debugPage struct {
-	server Server
-	state  http.Handler
+	server           Server
+	state            http.Handler
+	checkConnections func()
 	// needsTLS keeps a plain metrics listener from bypassing the check of client certificates. A
 	// metrics listener with TLS makes the same check as the client listeners.
 	needsTLS bool
@@ -65,6 +67,9 @@ func (p *debugPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	if r.URL.Query().Has(status.CheckConnectionsQuery) {
+		p.checkConnections()
+	}
 	p.state.ServeHTTP(w, r)
 }
 

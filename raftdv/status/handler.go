@@ -8,6 +8,10 @@ import (
 // DebugPath is the conventional URL path for [DebugHandler].
 const DebugPath = "/debug/dv"
 
+// CheckConnectionsQuery is a query parameter for DebugPath. It makes etcd-dv try a new connection to each peer,
+// at most every three seconds. Later requests show the results in [Peer].
+const CheckConnectionsQuery = "check-connections"
+
 // DebugHandler returns a handler that serves the result of state as a JSON array of one [Member]. It
 // performs no access control, so serve it only to callers that may know the members' addresses.
 func DebugHandler(state func() Member) http.Handler {

@@ -76,6 +76,9 @@ type Peer struct {
 	// OnlyAfterRestart qualifies NewConnectionError. The connections still succeed, but would fail once
 	// this member has restarted and loaded its present TLS files.
 	OnlyAfterRestart bool `json:"only_after_restart,omitempty"`
+	// NewConnectionAge is the time in milliseconds for which a new fault may be missing from
+	// NewConnectionError. It is nil if the member does not report that.
+	NewConnectionAge *float64 `json:"new_connection_age_ms,omitempty"`
 	// SessionError explains why udp, shm or verbs has no session with the peer.
 	SessionError string `json:"session_error,omitempty"`
 	// Suspected reports whether the peer has been silent for SuspectAfter or has closed its

@@ -83,6 +83,11 @@ func (e *etcd) leader() *rig.Member {
 	return leader
 }
 
+func (e *etcd) followers() []*rig.Member {
+	leader := e.leader()
+	return slices.DeleteFunc(e.running(), func(m *rig.Member) bool { return m == leader })
+}
+
 func (e *etcd) state(m *rig.Member) status.Member {
 	states, err := m.States(e.t.Context())
 	check(e.t, err)
@@ -208,8 +213,7 @@ func (e *etcd) putUntil(client *clientv3.Client, done func() bool) (all latencie
 // killLeader kills the leader, and returns the time until a put succeeds on a follower's host.
 func (e *etcd) killLeader() time.Duration {
 	leader := e.leader()
-	followers := slices.DeleteFunc(e.running(), func(m *rig.Member) bool { return m == leader })
-	client := e.connect(followers[0], e.network.DialLocal)
+	client := e.connect(e.followers()[0], e.network.DialLocal)
 
 	begin := time.Now()
 	leader.Kill()

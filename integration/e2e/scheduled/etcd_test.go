@@ -3,9 +3,9 @@
 package scheduled
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"testing"
@@ -22,7 +22,7 @@ const (
 	idlePutTime  = 500 * time.Millisecond
 	floodPutTime = 1500 * time.Millisecond
 
-	// oversizedValue is the size in bytes of a value that exceeds the slots by far.
+	// oversizedValue is the size in bytes of a value that exceeds the largest one of the schedule.
 	oversizedValue = 1 << 20
 	// maxFailover bounds the pause in writes after the leader is killed. Raft alone needs twice as long.
 	maxFailover = engine.DefaultElectionTimeout / 2
@@ -32,7 +32,7 @@ const (
 
 // Behind the schedule, ordered etcd-dv must keep its latency, its leader and its order through a flood
 // and through puts of the largest value that raftdv schedule prints. It must also replace its leader
-// during the flood. The log has the figures that the guide publishes.
+// during the flood, and during such a put. The log has the figures that the guide publishes.
 func TestOrderedEtcdBehindScheduleSurvivesFloodAndFailover(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		t.Run(fmt.Sprint(size, "_members"), func(t *testing.T) {
@@ -53,40 +53,69 @@ func checkScheduledEtcd(t *testing.T, e *etcd) {
 	e.duringFlood(func() {
 		saturated := e.measurePuts("saturated links", floodPutTime)
 		checkLatencyKept(t, saturated.local, idle.local, 50)
-		check(t, e.putLarge(largest))
+		check(t, e.putLarge(e.leader(), largest))
 		e.checkUndisturbed("the flood and the largest value", before)
 
-		if gap := e.killLeader(); gap > maxFailover {
-			t.Errorf("writes resumed after %v, want at most %v", gap, maxFailover)
-		}
-		e.waitSettled()
-		for name, after := range e.standings() {
-			if rounds := after.term - before[name].term; rounds < 1 || rounds > maxElectionRounds {
-				t.Errorf("%s has advanced by %d terms, want 1 to %d", name, rounds, maxElectionRounds)
-			}
-			if after.bypassEpisodes != before[name].bypassEpisodes {
-				t.Errorf("%s has bypassed the order during the failover", name)
-			}
-		}
+		// The congestion windows have grown now, so they no longer keep the queue short.
+		check(t, e.putLarge(e.followers()[0], largest))
+		e.checkUndisturbed("the largest value at a follower", before)
+
+		e.checkFailover(before)
 	})
 	e.restartKilled()
 
-	// This is the negative control for the largest value.
-	before = e.standings()
+	e.duringFlood(func() {
+		before := e.standings()
+		wait := e.beginLargePut(largest)
+		defer wait()
+		e.checkFailover(before)
+	})
+	e.restartKilled()
+
 	e.putOversized()
-	after := e.standings()
-	t.Logf("before it: %+v", before)
-	t.Logf("after it:  %+v", after)
-	if maps.Equal(after, before) {
-		t.Errorf("a put of %d bytes has changed neither the leader nor the order", oversizedValue)
-	}
-
-	// The congestion windows have grown now, so they no longer keep the queue short.
-	check(t, e.putLarge(largest))
-	e.checkUndisturbed("the largest value", after)
-
 	poll.NoError(t, "all members have delivered the same frames", e.checkSameOrder)
 	e.checkNoPutLost()
+}
+
+// checkFailover kills the leader, and checks that it is replaced quickly and without bypassing the order.
+func (e *etcd) checkFailover(before map[string]standing) {
+	if gap := e.killLeader(); gap > maxFailover {
+		e.t.Errorf("writes resumed after %v, want at most %v", gap, maxFailover)
+	}
+	e.waitSettled()
+
+	for name, after := range e.standings() {
+		if rounds := after.term - before[name].term; rounds < 1 || rounds > maxElectionRounds {
+			e.t.Errorf("%s has advanced by %d terms, want 1 to %d", name, rounds, maxElectionRounds)
+		}
+		if after.bypassEpisodes != before[name].bypassEpisodes {
+			e.t.Errorf("%s has bypassed the order during the failover", name)
+		}
+	}
+}
+
+// beginLargePut begins a put at the leader, and returns while its value is on the way to the followers. The
+// result ends the put, which may fail.
+func (e *etcd) beginLargePut(size int) (end func()) {
+	client := e.connect(e.leader(), e.network.DialLocal)
+	ctx, cancel := context.WithCancel(e.t.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		_, _ = client.Put(ctx, largeKey, string(make([]byte, size)))
+	}()
+
+	sleep(e.t, e.network.Schedule.ValueTime(size)/8)
+	select {
+	case <-done:
+		e.t.Error("the large put has ended too soon for a failure during it")
+	default:
+	}
+
+	return func() {
+		cancel()
+		<-done
+	}
 }
 
 // These runs are the alternatives in the guide's comparison. The first is also the negative control,
@@ -151,9 +180,9 @@ func (e *etcd) measurePuts(label string, d time.Duration) (l putLatencies) {
 	return l
 }
 
-// putLarge puts one value of the given size at the leader, while another client sends small puts.
-func (e *etcd) putLarge(size int) error {
-	client := e.connect(e.leader(), e.network.DialLocal)
+// putLarge puts one value of the given size at a member, while another client sends small puts.
+func (e *etcd) putLarge(m *rig.Member, size int) error {
+	client := e.connect(m, e.network.DialLocal)
 	result := make(chan error, 1)
 	var took time.Duration
 	go func() {
@@ -172,7 +201,7 @@ func (e *etcd) putLarge(size int) error {
 // fail meanwhile, but the cluster must recover.
 func (e *etcd) putOversized() {
 	begin := time.Now()
-	if err := e.putLarge(oversizedValue); err != nil {
+	if err := e.putLarge(e.leader(), oversizedValue); err != nil {
 		e.t.Logf("not all of those puts succeeded: %v", err)
 	}
 

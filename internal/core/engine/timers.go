@@ -27,6 +27,10 @@ const (
 	idleBeat = 10 * reach.SuspectAfter / 3
 	// HoldLimit is the longest time for which the arbiter withholds a received message from raft.
 	HoldLimit = 100 * time.Millisecond
+	// ScheduledAttemptTimeout is the arbiter's AttemptTimeout with Timers.Scheduled. A vote may then wait for
+	// several cycles behind its sender's entries. scheduledHold is the hold limit that goes with it.
+	ScheduledAttemptTimeout = 80 * time.Millisecond
+	scheduledHold           = 4 * HoldLimit
 	// warmUp is the period after startup during which a member is slower to suspect its leader.
 	warmUp = 3 * time.Second
 )
@@ -37,6 +41,8 @@ type Timers struct {
 	ElectionTimeout time.Duration
 	// SuspectAfter is the minimum silence after which the leader is suspected, or 0 for the default.
 	SuspectAfter time.Duration
+	// Scheduled is true if the member's traffic has a priority, and may thus have only a slot of a schedule.
+	Scheduled bool
 }
 
 // apply sets the timers of cfg, including those of cfg.Links and cfg.Elections unless these are nil.
@@ -68,6 +74,13 @@ func (t Timers) applyToElections(cfg *election.Config) {
 	cfg.StallAfter = t.ElectionTimeout
 	cfg.ElectionTimeout = t.ElectionTimeout
 	cfg.Backoff = t.ElectionTimeout
+
+	// See MinElectionTimeout. Slow round trips can still raise the timeouts as far as on any other network.
+	if t.Scheduled && t.ElectionTimeout >= 2*(reach.SuspectAfter+scheduledHold) {
+		cfg.AttemptTimeout = ScheduledAttemptTimeout
+		cfg.Hold = scheduledHold
+		cfg.MaxHold = 2 * scheduledHold
+	}
 }
 
 // LeaderTimeout returns the arbiter's LeaderTimeout. Unless SuspectAfter is set, an election timeout

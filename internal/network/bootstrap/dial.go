@@ -171,7 +171,7 @@ func (p *Peer) open(
 	var more http.Header
 	if via != 0 {
 		ours.Token = nil // without TLS, the relay could read the token
-		more = http.Header{relayedHeader: {via.String()}}
+		more = http.Header{relayedHeader: {formatID(uint64(via))}}
 	}
 	resp, nc, err := p.roundTrip(ctx, by, u, ours, more)
 	if err != nil {

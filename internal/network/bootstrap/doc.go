@@ -81,5 +81,6 @@
 //	unanswered dial               5 s; 0.5 to 8 s once the peer has dialed this member
 //	authentication request        5 s
 //	relay connections for others  64 in total, 8 per member, 8 hops, 1 s to connect
-//	relays tried per attempt      4, 50 ms apart
+//	relays tried per attempt      4 at a time, 50 ms apart; a relay itself tries only one next hop
+//	relayed dials of a member     32 per second, and 10 attempts per second for one peer
 package bootstrap

@@ -42,7 +42,7 @@ func (l *Local) askInstance(ctx context.Context, member fabric.MemberID, u url.U
 	}
 	req.Close = true
 	req.Header.Set(clusterHeader, formatID(l.cfg.Cluster))
-	req.Header.Set(toHeader, member.String())
+	req.Header.Set(toHeader, formatID(uint64(member)))
 	req.Header.Set(instanceHeader, hex.EncodeToString(l.instance))
 
 	resp, err := l.dialer.RoundTrip(req)
@@ -61,7 +61,8 @@ func (l *Local) serveDuplicateProbe(w http.ResponseWriter, r *http.Request) bool
 	}
 
 	// Another member may have taken over the URL, and is no duplicate.
-	if r.Header.Get(clusterHeader) == formatID(l.cfg.Cluster) && r.Header.Get(toHeader) == l.cfg.ID.String() {
+	sameCluster := r.Header.Get(clusterHeader) == formatID(l.cfg.Cluster)
+	if sameCluster && r.Header.Get(toHeader) == formatID(uint64(l.cfg.ID)) {
 		w.Header().Set(instanceHeader, hex.EncodeToString(l.instance))
 	}
 	w.WriteHeader(http.StatusNoContent)

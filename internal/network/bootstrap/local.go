@@ -99,6 +99,7 @@ type Local struct {
 	refused    refusalLog // for dials from unknown members
 	unmarked   sync.Once  // limits log messages about connections without the priority
 	relayConns relayConns
+	relayDials *rate.Limiter // shared by all peers; see memberRelayDials
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -118,6 +119,7 @@ func (l *Local) Start(cfg Config) {
 	l.dialer = cfg.newDialer()
 	l.dialer.DialContext = l.marking(l.dialer.DialContext)
 	l.instance = randomBytes(instanceLen)
+	l.relayDials = rate.NewLimiter(memberRelayDials, memberRelayDials)
 	l.peers = map[fabric.MemberID]*Peer{}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 }

@@ -22,6 +22,9 @@ const (
 	// relayEvery and relayBurst limit the rate of relayed dials to one peer.
 	relayEvery = 100 * time.Millisecond
 	relayBurst = 4
+	// memberRelayDials limits the relayed dials to all peers together, per second and in a burst. A member that
+	// is cut off from all peers but one can reconnect in one burst.
+	memberRelayDials = 32
 	// relayCheckEvery is the interval for checking that a relay is still needed and usable.
 	relayCheckEvery = 50 * time.Millisecond
 )
@@ -88,6 +91,7 @@ func (p *Peer) relayStep(limit *rate.Limiter) (wait time.Duration, done <-chan s
 	need := r.needed(link, isOpen)
 	if !need {
 		r.stream = nil
+		r.err = nil
 	}
 	r.mu.Unlock()
 
@@ -115,10 +119,25 @@ func (p *Peer) relayStep(limit *rate.Limiter) (wait time.Duration, done <-chan s
 		return relayCheckEvery, done
 	}
 
-	if !limit.Allow() {
+	if !p.mayDialRelayed() || !limit.Allow() {
 		return relayEvery, nil
 	}
 	return p.dialRelayed(relays), nil
+}
+
+// mayDialRelayed reports whether the member's budget allows another round of relayed dials to the peer. A round
+// that has begun may overdraw the budget, because it must leave out no relay.
+func (p *Peer) mayDialRelayed() bool {
+	p.relay.mu.Lock()
+	hasFailed := p.relay.err != nil
+	p.relay.mu.Unlock()
+
+	// A peer whose dials keep failing must leave some of the budget for a new cut.
+	needed := 1.0
+	if hasFailed {
+		needed = memberRelayDials / 2
+	}
+	return p.l.relayDials.Tokens() >= needed
 }
 
 // needed reports whether a relayed stream should be open. r.mu must be held.
@@ -224,6 +243,7 @@ func (p *Peer) dialVia(ctx context.Context, via *Peer) (s *controlStream, err er
 	if err != nil {
 		return nil, err
 	}
+	p.l.relayDials.Reserve()
 
 	// The stream outlives ctx, so ctx is tied to it only for the duration of the dial.
 	own, cancel := context.WithCancel(p.ctx)

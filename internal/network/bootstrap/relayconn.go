@@ -357,7 +357,7 @@ func (p *Peer) openRelayConn(ctx context.Context, to fabric.MemberID, hops int) 
 	}
 	ours.Token = nil // Only the dial of a direct control stream delivers the token.
 
-	via := http.Header{viaHeader: {fmt.Sprintf("%s %d", to, hops)}}
+	via := http.Header{viaHeader: {fmt.Sprintf("%s %d", formatID(uint64(to)), hops)}}
 	return p.requestUpgrade(ctx, p.urls.pick(), ours, via)
 }
 

@@ -182,7 +182,7 @@ func (l *Local) admit(r *http.Request) (*Peer, *hello, *refusal) {
 			"sender not found: this member has not applied the sender's membership change yet; the sender will retry")
 	}
 
-	if r.Header.Get(toHeader) != l.cfg.ID.String() {
+	if r.Header.Get(toHeader) != formatID(uint64(l.cfg.ID)) {
 		return nil, nil, refuse(http.StatusPreconditionFailed,
 			"to field mismatch: this URL belongs to member %s: correct the URLs of the peers", l.cfg.ID)
 	}

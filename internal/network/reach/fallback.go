@@ -67,6 +67,8 @@ type Peer struct {
 	latenessAt   time.Duration // when lateness was last set or halved
 
 	ackedAt          time.Duration // when the link last worked in both directions
+	heardAt          time.Duration // when a row last arrived without a relay
+	ownDelay         time.Duration // how late this member's own heartbeats have recently been
 	minRTT           time.Duration // shortest round-trip time observed
 	queueDelay       time.Duration // latest round-trip time minus minRTT
 	loadDelay        time.Duration // the latest Activity.LoadDelay
@@ -112,6 +114,7 @@ func (p *Peer) setLink(now time.Duration, fabric int, up bool) {
 // yet.
 func (p *Peer) restarted() {
 	p.everLinked = false
+	p.heardAt = 0
 }
 
 // EverLinked reports whether the peer's current incarnation has ever been linked with this member.
@@ -142,7 +145,19 @@ func (p *Peer) SetConnectivity(now time.Duration, direct, relayable bool) {
 	p.known = true
 	p.direct = direct
 	p.relayable = relayable
-	if direct {
+	p.updateLinked()
+}
+
+// heard records that a row of the peer has arrived without a relay.
+func (p *Peer) heard(now time.Duration) {
+	p.heardAt = now
+	p.updateLinked()
+}
+
+// updateLinked records that the link has worked in both directions. It seems direct as soon as the peer has
+// dialed, but carries the peer's rows only after this member's own dial.
+func (p *Peer) updateLinked() {
+	if p.direct && p.heardAt != 0 {
 		p.everLinked = true
 	}
 }
@@ -186,11 +201,24 @@ func (p *Peer) decayLateness(now time.Duration) {
 // relayDelay returns how long the direct link must be silent, while a third member could relay,
 // before the route switches to relays.
 func (p *Peer) relayDelay() time.Duration {
-	if !p.everLinked {
-		return StartupRelayDelay
-	}
 	delay := minRelayDelay + latenessFactor*p.lateness + queueFactor*p.queueDelay
+	if !p.everLinked {
+		delay = StartupRelayDelay
+	}
+
+	// A member that is short of CPU reads its peers' rows late, and peers on the same host send them late.
+	delay += queueFactor * p.ownDelay
 	return min(max(delay, p.loadDelay), maxRelayDelay)
+}
+
+// workedAt returns when the direct link last gave this member a reason to do without a relay.
+func (p *Peer) workedAt() time.Duration {
+	// While the peer's rows arrive, however late, only the other direction can be cut. The peer is the better
+	// judge of that, and opens a relay connection if it needs one.
+	if peerAsked := p.Reachable(true); peerAsked {
+		return p.ackedAt
+	}
+	return max(p.ackedAt, p.heardAt)
 }
 
 // latenessFactor is the multiple of Peer.lateness that is added to minRelayDelay.
@@ -214,7 +242,7 @@ func (p *Peer) advance(now time.Duration) (next time.Duration) {
 		next = p.directAt + settleTime
 	case p.relayable && !p.useRelay:
 		// Each ack restarts the wait, but only for so long. See acked.
-		silentSince := min(max(p.relayableAt, p.ackedAt), p.relayableAt+maxRelayDelay)
+		silentSince := min(max(p.relayableAt, p.workedAt()), p.relayableAt+maxRelayDelay)
 		next = silentSince + p.relayDelay()
 	default:
 		// Either the choice suits the connectivity, or there is no path to the peer at all. In that

@@ -53,6 +53,34 @@ type linkTable struct {
 	activeAt    time.Duration // time of the last sign of a failure
 	publishedAt time.Duration // when the row last went to all peers
 	checkAt     time.Duration // when own.hears is next recomputed
+
+	ownDelay heartbeatDelay
+}
+
+const (
+	// delayMemory is how long a late heartbeat counts as a sign that this member is short of CPU.
+	delayMemory = time.Second
+	// maxOwnDelay bounds the effect of one long pause.
+	maxOwnDelay = 250 * time.Millisecond
+)
+
+// A heartbeatDelay is the longest recent delay of this member's heartbeats.
+type heartbeatDelay struct {
+	longest time.Duration
+	until   time.Duration
+}
+
+func (d *heartbeatDelay) record(now, delay time.Duration) {
+	if delay = min(delay, maxOwnDelay); delay >= d.at(now) {
+		*d = heartbeatDelay{longest: delay, until: now + delayMemory}
+	}
+}
+
+func (d *heartbeatDelay) at(now time.Duration) time.Duration {
+	if now >= d.until {
+		return 0
+	}
+	return d.longest
 }
 
 // peerLinks is a peer's entry in the link table.
@@ -113,6 +141,7 @@ func (t *linkTable) deadline(now time.Duration) time.Duration {
 // advance updates this member's entry. It reports whether the row must go to all peers, because the
 // entry has changed or a heartbeat is due.
 func (t *linkTable) advance(now time.Duration) (publish bool) {
+	t.ownDelay.record(now, now-t.publishedAt-t.own.heartbeat)
 	if now >= t.detector.Deadline() {
 		t.detector.Advance(now)
 	}

@@ -288,6 +288,9 @@ func (r *Router) Link(now time.Duration, id fabric.MemberID, port int, up bool) 
 		}
 		r.advanceTable()
 	}
+	if changed && r.cfg.Ports[port].Relay {
+		r.advancePeer(p)
+	}
 	return changed
 }
 
@@ -302,9 +305,15 @@ func (r *Router) Row(now time.Duration, row *fabric.Row, port int) error {
 		return nil
 	}
 
-	fresh, err := r.table.row(r.now, &p.links, row, !r.cfg.Ports[port].Relay)
-	if fresh {
-		r.advanceTable()
+	direct := !r.cfg.Ports[port].Relay
+	fresh, err := r.table.row(r.now, &p.links, row, direct)
+	if !fresh {
+		return err
+	}
+
+	r.advanceTable()
+	if direct {
+		p.heard(peerTime(r.now))
 	}
 	return err
 }
@@ -488,6 +497,10 @@ func (r *Router) setConnectivity(p *routedPeer, direct, relayable bool) {
 
 // advancePeer switches p to or from relays if the time has come.
 func (r *Router) advancePeer(p *routedPeer) {
+	if r.table != nil {
+		p.ownDelay = r.table.ownDelay.at(r.now)
+	}
+
 	neededRelay := p.needsRelay()
 	next := p.advance(peerTime(r.now))
 

@@ -198,7 +198,7 @@ func (c *Client) States(ctx context.Context, endpoint string) ([]status.Member, 
 		// The fallback would time out as well.
 		return nil, WithHint(context.DeadlineExceeded)
 	}
-	return c.DebugStatus(ctx, endpoint)
+	return c.DebugStatus(ctx, endpoint, false)
 }
 
 // Dial returns an unauthenticated gRPC connection to an endpoint. The caller must close it.
@@ -270,21 +270,28 @@ func (c *Client) AdminStatus(ctx context.Context, endpoint string) (members []st
 }
 
 // DebugStatus returns the states that the endpoint serves at status.DebugPath, with their times in UTC.
-func (c *Client) DebugStatus(ctx context.Context, endpoint string) ([]status.Member, error) {
-	page, err := c.Get(ctx, endpoint, status.DebugPath)
+// checkConnections has the same meaning as in adminpb.StateRequest.
+func (c *Client) DebugStatus(ctx context.Context, endpoint string, checkConnections bool) ([]status.Member, error) {
+	path := status.DebugPath
+	if checkConnections {
+		path += "?" + status.CheckConnectionsQuery
+	}
+
+	page, err := c.Get(ctx, endpoint, path)
 	if err != nil {
 		return nil, err
 	}
 	return decode[[]status.Member]("transport state", string(page))
 }
 
-// Get sends an HTTP GET request for path and returns the response body. It returns ErrNotFound for
-// status 404. The request carries the token that WithToken has attached to ctx.
+// Get sends an HTTP GET request for path, which may have a query, and returns the response body. It returns
+// ErrNotFound for status 404. The request carries the token that WithToken has attached to ctx.
 func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error) {
 	u, err := parse(endpoint)
 	if err != nil {
 		return nil, err
 	}
+	path, u.RawQuery, _ = strings.Cut(path, "?")
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.JoinPath(path).String(), nil)
 	if err != nil {
 		return nil, fmt.Errorf("%w: use a URL such as %s", err, DefaultEndpoint)

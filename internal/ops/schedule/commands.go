@@ -11,9 +11,6 @@ import (
 // priorities is the number of socket priorities in the map of a taprio queueing discipline.
 const priorities = 16
 
-// etcdMaxRequestBytes is the default of etcd's --max-request-bytes, which the output never advises to raise.
-const etcdMaxRequestBytes = 1536 << 10
-
 // These are taprio's gate masks. Traffic class 0 is other traffic, and class 1 is raft's.
 const (
 	gatesClosed = 0b00
@@ -68,11 +65,22 @@ func (s Schedule) Summary() string {
 	line("Capacity", "%v for each member's raft traffic, to all peers together", s.Capacity())
 	line("Worst-case delivery", "%v for one full frame, and %v for one to each peer",
 		s.Delivery(1), s.Delivery(s.Members-1))
-	line("Largest value", "%d KiB, which reaches all followers within %v",
-		s.LargestValue()/valueUnit, MaxBacklog.Round(time.Millisecond))
+	line("Vote under load", "%v, behind as many entries as the sender queues", s.LoadedDelivery())
+	line("Three rounds", "%s", s.describeBound())
+	line("Largest value", "%d KiB, which reaches all members within %v",
+		s.LargestValue()/valueUnit, s.ValueTime(s.LargestValue()).Round(time.Millisecond))
 	line("Switch", "open only the gate of VLAN %d, PCP %d for the first %v of each cycle",
 		s.VLAN, s.Priority, roundUp(s.OtherStart()+s.Transit()))
 	return b.String()
+}
+
+// describeBound says whether the bound on the rounds of an election holds.
+func (s Schedule) describeBound() string {
+	longest := s.LongestSync().Truncate(100 * time.Microsecond)
+	if longest <= 0 {
+		return "the bound on elections does not hold under load; use a faster link or fewer members"
+	}
+	return fmt.Sprintf("the bound on elections holds under load if disks sync within %v", longest)
 }
 
 // Write prints the summary, followed by the commands for each member.

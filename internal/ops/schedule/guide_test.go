@@ -49,8 +49,9 @@ func TestGuideTableShowsTheComputedBounds(t *testing.T) {
 	for _, rate := range []Rate{100 * Mbit, Gbit} {
 		for _, members := range []int{3, 5} {
 			s := mustNew(t, members, rate)
-			table += fmt.Sprintf("| %v | %d | %s µs | %v | %d KiB |\n",
-				rate, members, humanize.Comma(s.Delivery(1).Microseconds()), s.Capacity(), s.LargestValue()/valueUnit)
+			table += fmt.Sprintf("| %v | %d | %s µs | %s µs | %v | %d KiB |\n", rate, members,
+				humanize.Comma(s.Delivery(1).Microseconds()), humanize.Comma(s.LoadedDelivery().Microseconds()),
+				s.Capacity(), s.LargestValue()/valueUnit)
 		}
 	}
 	checkGuideContains(t, table+"\n")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/raftdv/dv/internal/base/priority"
 	"github.com/raftdv/dv/internal/base/suspect"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/network/reach"
@@ -33,10 +34,13 @@ const (
 	// failed once a heartbeat is half an interval late.
 	MaxCycle = engine.BusyBeat / 2
 
-	// MaxBacklog is the longest time that a member's queue may take to drain. Heartbeats wait in the same
-	// queue as entries, so a longer one could make the followers suspect their leader. Ordered messages
-	// must also arrive before their sender gives up and bypasses the order.
-	MaxBacklog = min(reach.SuspectAfter-leaderBeat, engine.MaxHold)
+	// MaxLoadedDelivery is the longest time that a heartbeat may take behind its sender's entries. After
+	// a longer one, the followers could suspect their leader.
+	MaxLoadedDelivery = reach.SuspectAfter - leaderBeat
+
+	// MaxValueTime is the time within which the largest value reaches all members. It is a third of etcd's
+	// request timeout, which is five seconds plus two election timeouts.
+	MaxValueTime = (5*time.Second + 2*engine.DefaultElectionTimeout) / 3
 
 	// leaderBeat is the longest interval between the heartbeats of a busy leader.
 	leaderBeat = reach.SuspectAfter / suspect.MissedBeats
@@ -46,13 +50,17 @@ const (
 const (
 	// payloadBytes is the part of a full frame that is left after the headers of IPv6, UDP and the fabric.
 	payloadBytes = 1400
-	// heartbeatBytes is what a heartbeat and an acknowledgment for one peer take on the wire.
-	heartbeatBytes = 300
 	// entryOverhead is what an append contains apart from the key and the value of its put.
 	entryOverhead = 512
 	// valueUnit is the unit to which the largest value is rounded down.
 	valueUnit = 1 << 10
+	// etcdMaxRequestBytes is the default of etcd's --max-request-bytes, which the largest value never exceeds.
+	etcdMaxRequestBytes = 1536 << 10
 )
+
+// valueShare is the part of a member's capacity that a large value gets. The rest is left for heartbeats,
+// acknowledgments, other writes, and windows that the sender fails to fill.
+const valueShare = 0.75
 
 // A slot lasts for preferredSlot, or for preferredFrames if those take longer, unless the cycle would
 // then exceed MaxCycle. Shorter slots lower the latency, but lose more of the link to guard bands and
@@ -131,10 +139,10 @@ func (s Schedule) checkTimers() error {
 		return fmt.Errorf("heartbeats every %v allow a cycle of %v, which leaves no room for a frame of other "+
 			"traffic: use a faster link", engine.BusyBeat, MaxCycle)
 	}
-	if s.LargestValue() == 0 {
-		return fmt.Errorf("a leader's capacity of %v cannot carry heartbeats and a value of %d bytes to %d "+
-			"followers within %v, after which they may suspect it: %s",
-			s.Capacity(), valueUnit, s.Members-1, MaxBacklog.Truncate(time.Millisecond), remedy)
+	if s.LoadedDelivery() > MaxLoadedDelivery {
+		return fmt.Errorf("under load, a leader's capacity of %v cannot carry heartbeats to %d followers "+
+			"within %v, after which they may suspect it: %s",
+			s.Capacity(), s.Members-1, MaxLoadedDelivery.Truncate(time.Millisecond), remedy)
 	}
 	return nil
 }
@@ -177,20 +185,40 @@ func (s Schedule) Delivery(frames int) time.Duration {
 	return roundUp(wait + time.Duration(inLastWindow)*s.Rate.FrameTime() + s.Transit())
 }
 
-// LargestValue returns the largest size in bytes, of key and value together, that a leader delivers to
-// all followers within MaxBacklog. Concurrent puts share that size. The result is a multiple of 1 KiB.
+// LoadedDelivery returns the longest time that a vote or a heartbeat takes to the last of the peers, while its sender
+// has more entries to send than its slot can carry. The sender then limits its queue; see priority.Backlog.
+func (s Schedule) LoadedDelivery() time.Duration {
+	peers := s.Members - 1
+
+	// The queue holds what has left it within BacklogTime, which may have included one more window than usual.
+	measured := ceilDiv(int(priority.BacklogTime+s.Cycle)*s.FramesPerWindow(), int(s.Cycle))
+
+	// Each link may exceed its share of that by a frame, and has a minimum share.
+	entries := max(measured+peers, peers*ceilDiv(priority.MinBacklog, payloadBytes))
+	return s.Delivery(entries + peers)
+}
+
+// LongestSync returns how long a disk sync may take if an election under full load is to stay within three rounds.
+// An attempt must have time for three deliveries and two syncs. The result is negative if no disk is fast enough.
+func (s Schedule) LongestSync() time.Duration {
+	return (engine.ScheduledAttemptTimeout - 3*s.LoadedDelivery()) / 2
+}
+
+// LargestValue returns the largest size in bytes, of key and value together, that reaches all members within
+// MaxValueTime. Concurrent puts share that size. The result is a multiple of 1 KiB, and at most etcd's own limit.
 func (s Schedule) LargestValue() int {
-	frames := 0
-	for s.Delivery(frames+1) <= MaxBacklog {
-		frames++
-	}
+	frames := valueShare * float64(MaxValueTime/s.Cycle) * float64(s.FramesPerWindow())
 
-	followers := s.Members - 1
-	heartbeats := followers * int(ceilDiv(MaxBacklog, engine.BusyBeat))
-	frames -= ceilDiv(heartbeats*heartbeatBytes, FrameBytes)
+	// A follower forwards the value to the leader, which then sends it to every follower.
+	bytes := int(frames)/s.Members*payloadBytes - entryOverhead
+	return min(bytes/valueUnit*valueUnit, etcdMaxRequestBytes)
+}
 
-	bytes := frames/followers*payloadBytes - entryOverhead
-	return max(bytes, 0) / valueUnit * valueUnit
+// ValueTime returns the time in which a value of the given size reaches all members, if it is put at a follower.
+func (s Schedule) ValueTime(size int) time.Duration {
+	frames := s.Members * ceilDiv(size+entryOverhead, payloadBytes)
+	cycles := float64(frames) / valueShare / float64(s.FramesPerWindow())
+	return time.Duration(cycles * float64(s.Cycle))
 }
 
 // roundUp rounds d up to a whole number of microseconds.

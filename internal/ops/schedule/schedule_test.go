@@ -104,10 +104,28 @@ func checkCommands(t *testing.T, s Schedule) {
 func checkLargestValue(t *testing.T, s Schedule) {
 	t.Helper()
 	value := s.LargestValue()
-	frames := (s.Members - 1) * ceilDiv(value, payloadBytes)
-	if value < valueUnit || s.Delivery(frames) > MaxBacklog {
-		t.Fatalf("%+v: the largest value has %d bytes, want at least %d that reach all followers within %v",
-			s, value, valueUnit, MaxBacklog)
+	if value < valueUnit || value > etcdMaxRequestBytes {
+		t.Fatalf("%+v: the largest value has %d bytes, want %d to %d", s, value, valueUnit, etcdMaxRequestBytes)
+	}
+
+	frames := s.Members * ceilDiv(value, payloadBytes)
+	if took := max(s.Delivery(frames), s.ValueTime(value)); took > MaxValueTime {
+		t.Fatalf("%+v: the largest value takes %v, want at most %v", s, took, MaxValueTime)
+	}
+}
+
+func TestSummarySaysWhetherTheBoundOnElectionsHolds(t *testing.T) {
+	for _, c := range []struct {
+		members int
+		rate    Rate
+		want    string
+	}{
+		{members: 5, rate: Gbit, want: "holds under load if disks sync within"},
+		{members: 7, rate: 150 * Mbit, want: "does not hold"},
+	} {
+		if got := mustNew(t, c.members, c.rate).Summary(); !strings.Contains(got, c.want) {
+			t.Errorf("the summary for %d members at %v lacks %q:\n%s", c.members, c.rate, c.want, got)
+		}
 	}
 }
 

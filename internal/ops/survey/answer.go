@@ -192,12 +192,13 @@ func (c *Collector) ask(ctx context.Context, endpoint string, found func([]statu
 
 // askState falls back to HTTP, which learners and metrics URLs serve, and whose errors say more.
 func (c *Collector) askState(ctx context.Context, conn *grpc.ClientConn, endpoint string) ([]status.Member, error) {
-	response, err := adminpb.NewAdminClient(conn).State(ctx, &adminpb.StateRequest{})
+	request := &adminpb.StateRequest{CheckConnections: c.CheckConnections}
+	response, err := adminpb.NewAdminClient(conn).State(ctx, request)
 	if needsLogin(err) {
 		return nil, adminclient.ErrUnauthorized
 	}
 	if err != nil {
-		return c.client.DebugStatus(ctx, endpoint)
+		return c.client.DebugStatus(ctx, endpoint, c.CheckConnections)
 	}
 
 	state, err := adminclient.DecodeState(response)

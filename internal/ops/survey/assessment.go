@@ -61,6 +61,8 @@ type Assessment struct {
 
 	evidence  Evidence
 	committed uint64 // the leader's commit index, as far as it is known
+	// maxCheckAge, unless it is 0, is the age above which a check of new connections counts as failed.
+	maxCheckAge time.Duration
 }
 
 // Assess judges a cluster.

@@ -34,6 +34,9 @@ const (
 // A Collector asks the members of one cluster. It remembers them, so it goes on when the given endpoints
 // fail. Only Watch may be called concurrently with other methods.
 type Collector struct {
+	// CheckConnections makes the members try new connections to their peers, which a Streak requires.
+	CheckConnections bool
+
 	client *adminclient.Client
 	// grace is how long a round waits for further answers after the first that lists the members.
 	grace time.Duration

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -32,7 +33,7 @@ func (f *dialFault) title(to ...*Member) string {
 // older versions of etcd-dv report none.
 func (a *Assessment) dialFault(from, to *Member) *dialFault {
 	p := from.Peer(to)
-	if p == nil || p.NewConnectionError == "" {
+	if p == nil || (p.NewConnectionError == "" && !a.isOutdated(p)) {
 		return nil
 	}
 
@@ -41,6 +42,14 @@ func (a *Assessment) dialFault(from, to *Member) *dialFault {
 		return nil
 	}
 	return &dialFault{from: from, to: to, cause: Clip(p.NewConnectionError, MaxText), afterRestart: p.OnlyAfterRestart}
+}
+
+// isOutdated reports whether a member's check of new connections to a peer is older than a.maxCheckAge.
+func (a *Assessment) isOutdated(p *status.Peer) bool {
+	if a.maxCheckAge == 0 || p.NewConnectionAge == nil {
+		return false
+	}
+	return time.Duration(*p.NewConnectionAge*float64(time.Millisecond)) > a.maxCheckAge
 }
 
 // reportDials reports the faults of new connections, merging those of one member that are of the same kind.

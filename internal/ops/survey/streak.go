@@ -25,26 +25,55 @@ const (
 //
 // The zero value is an empty streak. A Streak is not safe for concurrent use.
 type Streak struct {
+	// Asked is when the question was asked. The checks of new connections that decide whether the member can
+	// return must be newer, because a playbook may have changed its files just before.
+	Asked time.Time
+
 	inspections []*Assessment // the oldest first
 }
 
 // Add takes the next inspection, and the name or ID of the member to be stopped. It reports whether the
 // streak is complete, after which Add must not be called again. An error says why the streak has been
-// broken. The streak then begins anew.
+// broken, and begins anew, or why it is not complete although it has lasted long enough.
 func (s *Streak) Add(a *Assessment, name string) (complete bool, err error) {
 	if err := a.CheckStop(name); err != nil {
 		s.inspections = nil
 		return false, err
 	}
 
+	stopped := a.named(name)[0]
 	s.inspections = append(s.inspections, a)
-	if err := s.checkQuorum(a, a.named(name)[0]); err != nil {
+	if err := s.checkQuorum(a, stopped); err != nil {
 		s.inspections = []*Assessment{a}
 		return false, err
 	}
 
 	length := a.evidence.Time.Sub(s.inspections[0].evidence.Time)
-	return length >= StreakLength && len(s.inspections) >= minStreakInspections, nil
+	if length < StreakLength || len(s.inspections) < minStreakInspections {
+		return false, nil
+	}
+
+	if err := s.checkConnections(a, stopped); err != nil {
+		s.inspections = s.inspections[1:] // The streak does not grow while it waits.
+		return false, err
+	}
+	return true, nil
+}
+
+// checkConnections returns an error if the member's return depends on a check of new connections that is older
+// than the question.
+func (s *Streak) checkConnections(newest *Assessment, stopped *Member) error {
+	// The members reported the ages after the previous inspection, so this limit errs on the safe side.
+	previous := s.inspections[len(s.inspections)-2]
+	strict := *newest
+	strict.maxCheckAge = previous.evidence.Time.Sub(s.Asked)
+
+	f := strict.obstacleToReturn(stopped)
+	if f == nil {
+		return nil
+	}
+	return fmt.Errorf("it may not return after a restart: %s has not completed a new connection to %s since the "+
+		"question was asked. Ask again with a longer --wait to see the cause", f.from.Label(), f.to.Label())
 }
 
 // checkQuorum returns an error unless some quorum of the newest inspection has lasted since the oldest.

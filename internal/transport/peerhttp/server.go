@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"strconv"
 	"time"
 )
 
@@ -93,7 +94,7 @@ func (l *Link) handle(ctx context.Context, encoded []byte) (w *responseBuffer, e
 	if err != nil {
 		return nil, fmt.Errorf("decode request: %w", err)
 	}
-	req.RemoteAddr = l.cfg.Peer.String()
+	req.RemoteAddr = strconv.FormatUint(uint64(l.cfg.Peer), 16)
 
 	defer func() {
 		if r := recover(); r != nil {

@@ -30,9 +30,11 @@ const (
 )
 
 type StateRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Makes etcd-dv try a new connection to each peer, at most every three seconds. Later calls show the results.
+	CheckConnections bool `protobuf:"varint,1,opt,name=check_connections,json=checkConnections,proto3" json:"check_connections,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *StateRequest) Reset() {
@@ -63,6 +65,13 @@ func (x *StateRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use StateRequest.ProtoReflect.Descriptor instead.
 func (*StateRequest) Descriptor() ([]byte, []int) {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *StateRequest) GetCheckConnections() bool {
+	if x != nil {
+		return x.CheckConnections
+	}
+	return false
 }
 
 type StateResponse struct {
@@ -758,8 +767,9 @@ var File_raftdv_admin_adminpb_admin_proto protoreflect.FileDescriptor
 
 const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\n" +
-	" raftdv/admin/adminpb/admin.proto\x12\traftdv.v1\"\x0e\n" +
-	"\fStateRequest\"O\n" +
+	" raftdv/admin/adminpb/admin.proto\x12\traftdv.v1\";\n" +
+	"\fStateRequest\x12+\n" +
+	"\x11check_connections\x18\x01 \x01(\bR\x10checkConnections\"O\n" +
 	"\rStateResponse\x12\x1f\n" +
 	"\vmember_json\x18\x01 \x01(\tR\n" +
 	"memberJson\x12\x1d\n" +
