@@ -131,7 +131,7 @@ func TestSendErrorWrapsAndListsReasons(t *testing.T) {
 			t.Errorf("errors.Is(err, %v) = true, want false", other)
 		}
 	}
-	want := "frames refused (3): to a: no flow-control credit for the destination: 3 frames queued; to b: unknown peer"
+	want := "frames refused (3): to 10: no flow-control credit for the destination: 3 frames queued; to 11: unknown peer"
 	if err.Error() != want {
 		t.Errorf("Error() = %q, want %q", err, want)
 	}

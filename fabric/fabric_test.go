@@ -42,3 +42,17 @@ func TestMemberIDRejectsMalformedText(t *testing.T) {
 		}
 	}
 }
+
+func TestMemberIDPrintsAsChosenOrAsInEtcd(t *testing.T) {
+	for id, want := range map[fabric.MemberID]string{
+		16:                 "16",
+		99_999_999:         "99999999",
+		0x99999999:         "099999999",
+		0x8e9e05c52164694d: "8e9e05c52164694d",
+		0x0e9e05c52164694d: "e9e05c52164694d",
+	} {
+		if got := id.String(); got != want {
+			t.Errorf("the ID %#x prints as %q, want %q", uint64(id), got, want)
+		}
+	}
+}

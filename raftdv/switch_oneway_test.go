@@ -41,17 +41,30 @@ func (c *switchCluster) failDials(fails func(from, to string) bool) {
 	}
 }
 
-func TestNodeThatWasAddedWithWrongURLLosesNoWrites(t *testing.T) {
+func TestNodeThatWasAddedWithWrongURLLosesNoWritesAndIsReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := newSwitchCluster(t, switchSetups["default"])
+		warnings := warningCounter{text: "reached only over the fallback"}
+		setup := switchSetups["default"]
+		setup.log = &warnings
+		c := newSwitchCluster(t, setup)
 		defer c.close()
 		c.found(withNode)
+
+		time.Sleep(15 * time.Second)
+		if n := warnings.Load(); n != 0 {
+			t.Errorf("got %d warnings in a healthy cluster, want none", n)
+		}
 
 		c.guest = 4
 		c.commitChange(raftpb.ConfChangeAddNode, []byte("http://"+c.addrOf(99)))
 		guest := c.start(c.newMachine(c.guest), withNode)
 		c.leader()
 		c.checkLosesNoCall(guest)
+
+		time.Sleep(15 * time.Second)
+		if warnings.Load() == 0 {
+			t.Error("no member has warned of the wrong URL")
+		}
 	})
 }
 
@@ -84,11 +97,14 @@ func TestNodeLosesNoWritesIfDialsFailInOneDirection(t *testing.T) {
 	}
 }
 
-// A warningCounter counts the log records that report a peer that cannot be dialed.
-type warningCounter struct{ atomic.Int64 }
+// A warningCounter counts the log records that contain a text.
+type warningCounter struct {
+	atomic.Int64
+	text string
+}
 
 func (w *warningCounter) Write(record []byte) (int, error) {
-	if strings.Contains(string(record), "cannot dial a peer") {
+	if strings.Contains(string(record), w.text) {
 		w.Add(1)
 	}
 	return len(record), nil
@@ -96,7 +112,7 @@ func (w *warningCounter) Write(record []byte) (int, error) {
 
 func TestNodeWarnsOfRunningPeerThatItCannotDial(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var warnings warningCounter
+		warnings := warningCounter{text: "cannot dial a peer"}
 		c := newSwitchCluster(t, switchSetup{log: &warnings})
 		defer c.close()
 

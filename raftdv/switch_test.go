@@ -513,6 +513,25 @@ func TestNodesUseFallbackWhileTheirNetworkIsCut(t *testing.T) {
 	})
 }
 
+func TestBlockedPortOfAllNodesCausesNoElection(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := newSwitchCluster(t, switchSetups["default"])
+		defer c.close()
+		c.found(withNode)
+		c.makeLeader(c.member(1))
+		c.awaitRoutes([]string{"stream", "stream"}, "on")
+
+		c.keepsLeader(func() {
+			c.network.Isolate(c.urlOf(2))
+			c.network.Isolate(c.urlOf(3))
+			if !c.call(c.member(1), true, 10*programTick) {
+				t.Error("a write has not been committed within an election timeout")
+			}
+			c.checkLosesNoCall(c.member(2))
+		})
+	})
+}
+
 func TestProposalsUseFallbackAsSoonAsLeaderDoes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := newSwitchCluster(t, switchSetups["default"])

@@ -367,7 +367,7 @@ func TestStatusDescribesFirstElection(t *testing.T) {
 	s := healthy()
 	s.Elections = &status.Elections{Mode: "on", ConfiguredMode: "on", Elections: 1,
 		Last: &status.LastElection{Ended: now, Term: 2, Leader: 0xa, Reason: "nobody", Rounds: 1, Detection: 152.2, Duration: 2.5}}
-	want := "took 154.7ms in 1 round; 152.2ms without a known leader, 2.5ms to elect a in term 2; 1 election in total, 0 false suspicions"
+	want := "took 154.7ms in 1 round; 152.2ms without a known leader, 2.5ms to elect 10 in term 2; 1 election in total, 0 false suspicions"
 	if got := strings.Join(electionText(&s, now), "\n"); !strings.HasSuffix(got, want) {
 		t.Errorf("got %q, want it to end with %q", got, want)
 	}
@@ -375,10 +375,10 @@ func TestStatusDescribesFirstElection(t *testing.T) {
 
 func TestStatusExplainsOrderedDelivery(t *testing.T) {
 	for want, o := range map[string]status.Order{
-		"ordered delivery is inactive: voter b is direct":           {SuspendedReason: "voter b is direct"},
-		"waiting for the first view":                                {},
-		"not a member of view 3 (b): waiting to join the next view": {View: 3, Members: []fabric.MemberID{0xb}},
-		"view 3 with members a, b, 7 frames delivered in order": {
+		"ordered delivery is inactive: voter b is direct":            {SuspendedReason: "voter b is direct"},
+		"waiting for the first view":                                 {},
+		"not a member of view 3 (11): waiting to join the next view": {View: 3, Members: []fabric.MemberID{0xb}},
+		"view 3 with members 10, 11, 7 frames delivered in order": {
 			View:            3,
 			Members:         []fabric.MemberID{0xa, 0xb},
 			Member:          true,

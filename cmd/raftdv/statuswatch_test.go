@@ -190,7 +190,7 @@ func TestStatusWatchPrintsEventsAndReconnects(t *testing.T) {
 	out, end := startWatch(t, "--endpoints", f.serve(t, nil)+","+other.serve(t, nil))
 	out.wait(t, "member 8e9e05c52164694d of cluster", 2)
 	f.events <- event(42, "timeout")
-	out.wait(t, "member a: route to b is now stream, was udp: timeout\n", 1)
+	out.wait(t, "member 10: route to 11 is now stream, was udp: timeout\n", 1)
 	f.events <- &adminpb.WatchResponse{What: &adminpb.WatchResponse_Missed{Missed: 17}}
 	out.wait(t, ": 17 events were missed\n", 1)
 	other.events <- event(43, "cut")

@@ -146,7 +146,7 @@ func TestTraceWarnsIfLatestMessagesAreMissing(t *testing.T) {
 		{order: status.Order{Member: true, SuspendedReason: "voter 3 speaks rafthttp only"}, want: "voter 3"},
 		{order: status.Order{Member: true, Bypassing: "stalled"}, want: status.ExplainBypass("stalled")},
 		{order: status.Order{}, want: "not in the view"},
-		{order: status.Order{Member: true, Outside: []fabric.MemberID{0xabc}}, want: "from and to abc"},
+		{order: status.Order{Member: true, Outside: []fabric.MemberID{16}}, want: "from and to 16"},
 	} {
 		f := newFakeAdmin()
 		f.trace = sendSampleTrace

@@ -37,5 +37,5 @@ func (c *Config) Validate() error {
 
 // socketPath returns the path of a member's socket in dir.
 func socketPath(dir string, id fabric.MemberID) string {
-	return filepath.Join(dir, id.String()+".sock")
+	return filepath.Join(dir, fmt.Sprintf("%x.sock", uint64(id)))
 }

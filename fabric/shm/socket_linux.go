@@ -23,7 +23,7 @@ func openEndpoint(cfg *Config) (*endpoint, error) {
 		return nil, err
 	}
 
-	lockPath := filepath.Join(cfg.Dir, cfg.Self.String()+".lock")
+	lockPath := filepath.Join(cfg.Dir, fmt.Sprintf("%x.lock", uint64(cfg.Self)))
 	lock, err := os.OpenFile(lockPath, os.O_CREATE|os.O_RDWR|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDirectory, err)

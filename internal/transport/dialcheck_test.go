@@ -175,3 +175,41 @@ func TestLostCAFileIsReportedAsAFaultOfTheNextProcess(t *testing.T) {
 		}
 	})
 }
+
+func TestRequestedChecksAreFreshAndBounded(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		s := newDialScene(t, false)
+		age := func() time.Duration {
+			return time.Duration(*s.member.dv.State().Peers[0].NewConnectionAge * float64(time.Millisecond))
+		}
+		requestFor := func(d time.Duration) {
+			const interval = 10 * time.Millisecond
+			for range d / interval {
+				s.member.dv.CheckConnections()
+				time.Sleep(interval)
+			}
+		}
+
+		s.dials.Store(0)
+		requestFor(3 * dialRecheckInterval)
+		if n := s.dials.Load(); n > 4 {
+			t.Errorf("the member dialed %d times in three intervals, want at most 4", n)
+		}
+		if got := age(); got > dialRecheckInterval {
+			t.Errorf("the result is %v old, want at most %v", got, dialRecheckInterval)
+		}
+
+		// A failure that is not reported yet must not count as a result.
+		time.Sleep(2 * dialRecheckInterval)
+		s.breakDials()
+		requestFor(dialRecheckInterval)
+		if got := age(); got < dialRecheckInterval {
+			t.Errorf("the result is only %v old, although every later check has failed", got)
+		}
+
+		requestFor(dialFailuresToReport * dialRecheckInterval)
+		if s.cause() == "" {
+			t.Error("the fault is not reported")
+		}
+	})
+}

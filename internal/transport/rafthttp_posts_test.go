@@ -40,7 +40,7 @@ func TestRafthttpStreamCarriesNoMessageInAnotherMembersName(t *testing.T) {
 }
 
 func TestFindingTellsWhereUnprovenPostCameFrom(t *testing.T) {
-	const unknown = 0xabc
+	const unknown = 0xabcdef012
 	hosts := map[string]string{
 		"127.0.0.1": "127.0.0.1",
 		"two":       "127.0.0.2",
@@ -67,9 +67,9 @@ func TestFindingTellsWhereUnprovenPostCameFrom(t *testing.T) {
 			as         types.ID
 			addr, want string
 		}{
-			{unknown, "127.0.0.2:7", "member abc came from 127.0.0.2:7, the host of member 2"},
-			{unknown, "127.0.0.3:7", "member abc came from 127.0.0.3:7"},
-			{unknown, "127.0.0.9:7", "member abc came from 127.0.0.9:7"},
+			{unknown, "127.0.0.2:7", "member abcdef012 came from 127.0.0.2:7, the host of member 2"},
+			{unknown, "127.0.0.3:7", "member abcdef012 came from 127.0.0.3:7"},
+			{unknown, "127.0.0.9:7", "member abcdef012 came from 127.0.0.9:7"},
 			{3, "127.0.0.2:7", "member 3 came from 127.0.0.2:7, the host of member 2"},
 			{2, "127.0.0.2:7", ""},
 		} {

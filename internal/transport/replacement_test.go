@@ -28,7 +28,7 @@ func liveHeap() int64 {
 func TestTwentyReplacementsLeaveNoSeriesOrBuffers(t *testing.T) {
 	const (
 		replacements = 20
-		firstID      = types.ID(0xabcdef00)
+		firstID      = types.ID(0xabcdef0000)
 		// maxKept allows for a member's tokens, counters and events, and for what the test itself keeps.
 		// The send buffer of a udp session alone has 64 KiB.
 		maxKept = 32 << 10

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -79,7 +80,8 @@ func (rr *requestRouter) init(e *env, peers *peerSet, driver *driver) {
 func (rr *requestRouter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := rr.handler.Load()
 	if h == nil {
-		http.Error(w, "member "+rr.localID.String()+" does not serve requests yet", http.StatusServiceUnavailable)
+		text := fmt.Sprintf("member %v does not serve requests yet", fabric.MemberID(rr.localID))
+		http.Error(w, text, http.StatusServiceUnavailable)
 		return
 	}
 	(*h).ServeHTTP(w, r)

@@ -258,7 +258,7 @@ func TestSetElectionsChangesNothingOnError(t *testing.T) {
 	}
 	other := serve(t, startServer(t, 0xa), Authorizer{Write: func(context.Context) error { return nil }})
 	if _, err := set(adminpb.NewAdminClient(other), "observe"); grpcstatus.Code(err) != codes.FailedPrecondition ||
-		!strings.Contains(err.Error(), "member a") {
+		!strings.Contains(err.Error(), "member 10") {
 		t.Errorf("SetElections with a transport without Config.Members = %v, want FailedPrecondition", err)
 	}
 	if got := tr.State().Elections.ConfiguredMode; got != "on" {

@@ -68,5 +68,5 @@ func ExampleServer() {
 		log.Fatal(err)
 	}
 	fmt.Printf("member %s of cluster %s has %d peers\n", state.Member, state.Cluster, len(state.Peers))
-	// Output: member a of cluster 1000 has 0 peers
+	// Output: member 10 of cluster 1000 has 0 peers
 }

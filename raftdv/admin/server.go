@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"iter"
+	"strconv"
 	"sync"
 
 	"google.golang.org/grpc"
@@ -194,7 +195,7 @@ func (s *service) SetElections(
 	if err := s.member.SetElections(r.GetMode()); err != nil {
 		return nil, grpcstatus.Errorf(codes.FailedPrecondition, "member %s: %v", id, err)
 	}
-	return &adminpb.SetElectionsResponse{Member: id.String()}, nil
+	return &adminpb.SetElectionsResponse{Member: strconv.FormatUint(uint64(id), 16)}, nil
 }
 
 func (s *service) Revisions(ctx context.Context, _ *adminpb.RevisionsRequest) (*adminpb.RevisionsResponse, error) {

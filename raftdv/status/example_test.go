@@ -17,5 +17,5 @@ func ExampleEvent() {
 		log.Fatal(err)
 	}
 	fmt.Println(&e)
-	// Output: route to b is now stream, was udp
+	// Output: route to 11 is now stream, was udp
 }

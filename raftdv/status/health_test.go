@@ -21,7 +21,7 @@ func TestHealthEventText(t *testing.T) {
 		": lossy link: the link between etcd1 and etcd2 loses 15 % of its packets": {
 			Cause: LossyLink, Loss: 0.15, LossyPeer: 2, LossyPeerName: "etcd2",
 		},
-		": lossy link: the link between etcd1 and 2b has lost packets": {Cause: LossyLink, LossyPeer: 0x2b},
+		": lossy link: the link between etcd1 and 27 has lost packets": {Cause: LossyLink, LossyPeer: 27},
 		": lossy link": {Cause: LossyLink},
 	} {
 		m.Name = "etcd1"
@@ -33,9 +33,9 @@ func TestHealthEventText(t *testing.T) {
 }
 
 func TestMemberWithoutNameIsLabeledWithItsID(t *testing.T) {
-	m := MemberHealth{Member: 0x1a}
-	if got := m.Label(); got != "1a" {
-		t.Errorf("Label() = %q, want 1a", got)
+	m := MemberHealth{Member: 26}
+	if got := m.Label(); got != "26" {
+		t.Errorf("Label() = %q, want 26", got)
 	}
 }
 

@@ -96,7 +96,7 @@ func TestPeerIsReachableWhileAnyPortIsUp(t *testing.T) {
 func TestLinkStateIsReportedAgainAfterPeerIsRemovedAndAdded(t *testing.T) {
 	for _, same := range []bool{true, false} {
 		e := newTestEngine(t, 1, withLinks, 2)
-		e.peers.get(2).reach.SetConnectivity(e.at, true, false)
+		e.linkBothWays(2)
 		e.RemovePeer(e.now(), 2)
 		e.Take()
 		e.AddPeer(e.now(), 2, same)

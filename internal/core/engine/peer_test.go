@@ -4,13 +4,15 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/raftdv/dv/fabric"
 )
 
 // A peer that is removed and added again without restarting must still count as known. If its link
 // then fails, a relay is used at once and not after the longer delay for first contact.
 func TestPastConnectionToRemovedPeerIsRememberedUntilPeerRestarts(t *testing.T) {
-	e := newTestEngine(t, 1, nil, 2)
-	e.peers.get(2).reach.SetConnectivity(e.at, true, false) // The direct link has worked before.
+	e := newTestEngine(t, 1, withLinks, 2)
+	e.linkBothWays(2)
 	for _, met := range []bool{false, true} {
 		e.RemovePeer(e.now(), 2)
 		e.AddPeer(e.now(), 2, true)
@@ -57,4 +59,12 @@ func TestNoFeatureKeepsStateOfForgottenPeer(t *testing.T) {
 	e.RemovePeer(e.now(), 2)
 	e.ForgetPeer(2)
 	expectStates(0)
+}
+
+// linkBothWays shows the router that the direct link to a peer works in both directions.
+func (p *testEngine) linkBothWays(id fabric.MemberID) {
+	p.t.Helper()
+	if err := p.router.Row(p.at, &fabric.Row{Owner: id, Incarnation: 1, Version: 1}, udp); err != nil {
+		p.t.Fatal(err)
+	}
 }

@@ -285,3 +285,26 @@ func TestPauseAbortsPendingRelayConnection(t *testing.T) {
 		})
 	}
 }
+
+func TestPeerWhoseRelayedDialsFailLeavesBudgetForOthers(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		m := newMember(t, 1, options{})
+		failing := m.NewPeer(2, m.cfg.URLs, new(testHandler))
+		fresh := m.NewPeer(3, m.cfg.URLs, new(testHandler))
+		m.add(4, "http://"+silence(t).Addr().String()) // It has completed no handshake, and so cannot relay.
+
+		dialWhileAllowed := func(p *Peer) (rounds int) {
+			for ; p.mayDialRelayed() && rounds <= memberRelayDials; rounds++ {
+				p.dialRelayed([]fabric.MemberID{4})
+			}
+			return rounds
+		}
+
+		if rounds := dialWhileAllowed(failing); rounds > memberRelayDials/2+1 {
+			t.Errorf("the member dialed %d times at once, want about half of %d", rounds, memberRelayDials)
+		}
+		if !fresh.mayDialRelayed() {
+			t.Error("a peer whose link has just been cut may not be dialed")
+		}
+	})
+}

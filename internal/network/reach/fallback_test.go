@@ -18,6 +18,7 @@ func newTestPeer() *Peer {
 	p.setLink(0, stream, true)
 	p.setLink(0, udp, true)
 	p.SetConnectivity(0, true, false)
+	p.heard(1)
 	return &p
 }
 

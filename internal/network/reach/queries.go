@@ -116,8 +116,8 @@ func (r *Router) RowPorts(now time.Duration, id fabric.MemberID) (route, extra i
 
 	extra = None
 	switch {
-	case p.silent:
-		extra = r.stream // It may work although it is unlisted.
+	case p.silent && p.directRoute() != None:
+		extra = r.stream // The stream may work although it is unlisted, as for an overdue route.
 	case route == None || r.cfg.Ports[route].Relay || p.needsRelay():
 		// Probe the direct link, so that both members notice when it works.
 		extra = r.directPort(p)

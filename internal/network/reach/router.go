@@ -81,6 +81,7 @@ type routedPeer struct {
 	// These fields belong to silent_peer.go.
 	unackedSince time.Duration // since when no usable fabric has been acknowledged
 	fallbackAt   time.Duration // when the peer loses its route for that reason, or 0
+	wasOverdue   bool          // that time has been reached once, and was postponed
 
 	links peerLinks
 }
@@ -277,6 +278,9 @@ func (r *Router) Link(now time.Duration, id fabric.MemberID, port int, up bool) 
 
 	changed = p.isUp(port) != up
 	p.setLink(peerTime(r.now), port, up)
+	if isUsable := up && !r.cfg.Ports[port].Unlisted; changed && isUsable && p.silent {
+		r.setSilent(p, false) // Some ports report no acks.
+	}
 	r.reportRoute(p, CauseLink)
 
 	// The link table describes only direct links, of which any one is enough.

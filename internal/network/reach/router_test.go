@@ -124,3 +124,60 @@ func TestRouterGivesUpLinkTableBeyondMaxLinkPeers(t *testing.T) {
 		t.Errorf("with too many peers, Direct = %v and Section() = %x, want true and nil", s.Direct, r.Section())
 	}
 }
+
+// timeUntilRelay lets member 3 report that it hears 1 and 2, and returns when member 1 wants a relay to member 2. It
+// calls each at every millisecond, and gives up after a second.
+func timeUntilRelay(t *testing.T, n *triangle, each func(r *Router, now time.Duration)) time.Duration {
+	t.Helper()
+	n.cut = true
+	r := n.routers[1]
+
+	began := n.now
+	for !r.Peer(2).needsRelay() && n.now-began < second {
+		each(r, n.now)
+		n.run(ms)
+	}
+	return n.now - began
+}
+
+func TestPeerWhoseRowsArriveLateIsNotRelayedUntilItAsks(t *testing.T) {
+	n := newTriangle(t)
+	n.run(3 * second)
+
+	// The rows of member 2 arrive, but say that it does not hear member 1.
+	late := func(r *Router, now time.Duration) {
+		if now%(30*ms) != 0 {
+			return
+		}
+		row := &fabric.Row{Owner: 2, Incarnation: 1, Version: uint64(now) + 1, Sections: n.routers[2].Section()}
+		if err := r.Row(now, row, udp); err != nil {
+			t.Fatal(err)
+		}
+	}
+	n.routers[2].Link(n.now, 1, relay, false)
+	if took := timeUntilRelay(t, n, late); took < second {
+		t.Errorf("a relay was wanted after %v, although rows arrive", took)
+	}
+
+	r := n.routers[1]
+	r.Link(n.now, 2, relay, true)
+	if route := r.Peer(2).Route(); route != relay {
+		t.Errorf("the route is %d after the peer has opened a relay connection, want the relay", route)
+	}
+}
+
+func TestMemberWhoseHeartbeatsAreLateWaitsLongerForRelay(t *testing.T) {
+	prompt := newTriangle(t)
+	prompt.run(3 * second)
+	usual := timeUntilRelay(t, prompt, func(*Router, time.Duration) {})
+
+	const delay = 100 * ms
+	busy := newTriangle(t)
+	busy.run(3 * second)
+	busy.routers[1].table.ownDelay.record(busy.now, delay)
+	took := timeUntilRelay(t, busy, func(*Router, time.Duration) {})
+
+	if want := usual + queueFactor*delay; took != want {
+		t.Errorf("the busy member wanted a relay after %v, want %v", took, want)
+	}
+}

@@ -25,15 +25,21 @@ func (r *Router) observeFallback(p *routedPeer, a *Activity) {
 	patience := min(max(r.cfg.FallbackAfter, p.loadDelay), 2*r.cfg.FallbackAfter)
 	patience += queueFactor * (p.minRTT + p.queueDelay)
 
-	// If this member has just resumed after a pause, the acks may be waiting in its sockets. So a silence must be
-	// seen twice.
 	since := max(a.UnackedSince, a.AckedUsable)
 	if since != p.unackedSince || p.fallbackAt == 0 {
 		p.unackedSince = since
-		p.fallbackAt = max(since+patience, r.now+roundLength)
+		p.fallbackAt = since + patience
+		p.wasOverdue = false
 	}
-	if r.now >= p.fallbackAt {
+
+	switch {
+	case r.now < p.fallbackAt:
+	case p.wasOverdue:
 		r.setSilent(p, true)
+	default:
+		// If this member has just resumed after a pause, the acks may be waiting in its sockets.
+		p.wasOverdue = true
+		p.fallbackAt = r.now + roundLength
 	}
 }
 

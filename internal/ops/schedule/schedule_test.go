@@ -121,7 +121,7 @@ func TestSummarySaysWhetherTheBoundOnElectionsHolds(t *testing.T) {
 		want    string
 	}{
 		{members: 5, rate: Gbit, want: "holds under load if disks sync within"},
-		{members: 7, rate: 150 * Mbit, want: "does not hold"},
+		{members: 6, rate: 110 * Mbit, want: "does not hold"},
 	} {
 		if got := mustNew(t, c.members, c.rate).Summary(); !strings.Contains(got, c.want) {
 			t.Errorf("the summary for %d members at %v lacks %q:\n%s", c.members, c.rate, c.want, got)

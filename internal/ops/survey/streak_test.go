@@ -255,3 +255,51 @@ func TestBrokenStreakSaysWhatHappenedBetweenInspections(t *testing.T) {
 		}
 	}
 }
+
+func TestStreakRequiresChecksOfNewConnectionsAfterTheQuestion(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		stale   pair // the first member's last check of the second precedes the question
+		wantYes bool
+	}{
+		{name: "all are new", wantYes: true},
+		{name: "from the member to the leader", stale: pair{3, 1}},
+		{name: "from the leader to the member", stale: pair{1, 3}},
+		{name: "between the others", stale: pair{2, 1}, wantYes: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			streak := Streak{Asked: assessedAt}
+			var yes bool
+			var refusal error
+
+			for at := time.Duration(0); at <= StreakLength; at += time.Second {
+				s := scene{edit: checkedAt(at, c.stale)}
+				a := s.assess()
+				a.evidence.Time = assessedAt.Add(at)
+
+				yes, refusal = streak.Add(a, "m3")
+				if at < StreakLength && refusal != nil {
+					t.Fatalf("the streak was broken after %v: %v", at, refusal)
+				}
+			}
+
+			if yes != c.wantYes || (refusal == nil) != c.wantYes {
+				t.Errorf("after %v the answer is %t with the refusal %v, want %t", StreakLength, yes, refusal, c.wantYes)
+			}
+		})
+	}
+}
+
+// checkedAt returns an edit for an inspection at the given time after the question. All members have checked their
+// connections a second earlier, except for one pair, whose check precedes the question.
+func checkedAt(at time.Duration, stale pair) func(int, *Answer) {
+	return func(member int, a *Answer) {
+		for i, p := range a.States[0].Peers {
+			age := time.Second
+			if member == stale[0] && p.Member == idOf(stale[1]) {
+				age += at
+			}
+			a.States[0].Peers[i].NewConnectionAge = new(float64(age.Milliseconds()))
+		}
+	}
+}

@@ -3,11 +3,14 @@ package metrics
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"sync"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+
+	"github.com/raftdv/dv/fabric"
 )
 
 // etcdNetwork holds rafthttp's 15 metrics, which etcd's dashboards and alerts use for peer traffic.
@@ -237,3 +240,6 @@ func (p *etcdPeer) setActive(active bool) {
 	p.active.Dec()
 	p.disconnected.Inc()
 }
+
+// etcdLabel formats an ID as rafthttp does, which shares these series.
+func etcdLabel(id fabric.MemberID) string { return strconv.FormatUint(uint64(id), 16) }

@@ -217,7 +217,7 @@ func (m *Transport) sweep(now time.Time) {
 			continue
 		}
 
-		m.etcd.forget(m.local, id.String())
+		m.etcd.forget(etcdLabel(m.cfg.Local), etcdLabel(id))
 		if age >= sweepUntil || len(m.removed) > maxSwept {
 			delete(m.removed, id)
 		}

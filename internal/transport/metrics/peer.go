@@ -82,7 +82,7 @@ func (m *Transport) AddPeer(id fabric.MemberID, wire func() int) *Peer {
 	delete(m.removed, id)
 
 	p := &Peer{t: m, id: id, peer: id.String(), wire: wire}
-	p.etcd = m.etcd.peer(m.local, p.peer)
+	p.etcd = m.etcd.peer(etcdLabel(m.cfg.Local), etcdLabel(id))
 	m.peers[id] = p
 	return p
 }
