@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/scheduled"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/ops/schedule"
 )
 
 const (
@@ -105,7 +106,7 @@ func (e *etcd) beginLargePut(size int) (end func()) {
 		_, _ = client.Put(ctx, largeKey, string(make([]byte, size)))
 	}()
 
-	sleep(e.t, e.network.Schedule.ValueTime(size)/8)
+	sleep(e.t, schedule.MaxValueTime/8)
 	select {
 	case <-done:
 		e.t.Error("the large put has ended too soon for a failure during it")

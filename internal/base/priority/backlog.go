@@ -13,6 +13,12 @@ const (
 	RecheckAfter = time.Millisecond
 	// MeasureFor is the length of one measurement of the rate. It spans several cycles of a schedule.
 	MeasureFor = 4 * BacklogTime
+
+	// A limit that no measurement has confirmed for trustFor falls to at most restartLimit. The link may have got
+	// a schedule meanwhile, and a whole value would enter the queue before the first measurement showed that. On
+	// a fast link, the limit doubles again with each round trip.
+	trustFor     = time.Second
+	restartLimit = 32 << 10
 )
 
 // A Backlog limits the bytes that a socket keeps in the kernel's queue, where no urgent message can overtake them.
@@ -20,7 +26,8 @@ const (
 //
 // The zero value has measured nothing, and has the limit 0. A Backlog is not safe for concurrent use.
 type Backlog struct {
-	limit int
+	limit       int
+	confirmedAt time.Duration // when a measurement last reached half of the limit
 
 	// These fields describe the current measurement.
 	began       time.Duration
@@ -52,8 +59,14 @@ func (b *Backlog) Limit(now time.Duration, queued int) int {
 		b.limit = max(b.limit, measured)
 	}
 
+	if measured >= b.limit/2 {
+		b.confirmedAt = now
+	} else if now-b.confirmedAt >= trustFor {
+		b.limit = min(b.limit, restartLimit)
+	}
+
 	if isOver {
-		*b = Backlog{limit: b.limit, began: now, firstQueued: queued, ranEmpty: isEmpty}
+		*b = Backlog{limit: b.limit, confirmedAt: b.confirmedAt, began: now, firstQueued: queued, ranEmpty: isEmpty}
 	}
 	return b.limit
 }

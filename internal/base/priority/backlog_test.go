@@ -78,19 +78,29 @@ func TestQueueStaysShortAndLinkStaysBusy(t *testing.T) {
 	}
 }
 
-func TestLimitSurvivesIdleTimeAndFollowsSlowerLink(t *testing.T) {
+func TestLimitSurvivesShortIdleTime(t *testing.T) {
 	var l link
 	l.run(time.Second, steady(3000))
 	learned := l.backlog.limit
 
 	// Packets for a dead peer stay in the queue while they wait for ARP.
-	l.now += time.Minute
+	l.now += trustFor / 2
 	if got := l.backlog.Limit(l.now, 2*MinBacklog); got != learned {
-		t.Errorf("after an idle minute the limit is %d, want %d", got, learned)
+		t.Errorf("after an idle time the limit is %d, want %d", got, learned)
 	}
+}
 
-	l.run(time.Second, steady(300))
-	if longest, _ := l.run(time.Second, steady(300)); longest > learned/5 {
-		t.Errorf("on a link with a tenth of the rate, the queue reached %d bytes, want at most %d", longest, learned/5)
+func TestQueueStaysShortIfLinkHasBecomeSlowWhileIdle(t *testing.T) {
+	var l link
+	l.run(time.Second, steady(125_000))
+	l.now += trustFor
+	l.queued = 0
+
+	if longest, _ := l.run(time.Second, steady(150)); longest > restartLimit {
+		t.Errorf("at first the queue reached %d bytes, want at most %d", longest, restartLimit)
+	}
+	want := 150 * int(BacklogTime/step)
+	if longest, _ := l.run(time.Second, steady(150)); longest > want {
+		t.Errorf("later the queue reached %d bytes, want at most %d", longest, want)
 	}
 }

@@ -68,7 +68,7 @@ func (s Schedule) Summary() string {
 	line("Vote under load", "%v, behind as many entries as the sender queues", s.LoadedDelivery())
 	line("Three rounds", "%s", s.describeBound())
 	line("Largest value", "%d KiB, which reaches all members within %v",
-		s.LargestValue()/valueUnit, s.ValueTime(s.LargestValue()).Round(time.Millisecond))
+		s.LargestValue()/valueUnit, MaxValueTime.Round(time.Millisecond))
 	line("Switch", "open only the gate of VLAN %d, PCP %d for the first %v of each cycle",
 		s.VLAN, s.Priority, roundUp(s.OtherStart()+s.Transit()))
 	return b.String()

@@ -214,12 +214,5 @@ func (s Schedule) LargestValue() int {
 	return min(bytes/valueUnit*valueUnit, etcdMaxRequestBytes)
 }
 
-// ValueTime returns the time in which a value of the given size reaches all members, if it is put at a follower.
-func (s Schedule) ValueTime(size int) time.Duration {
-	frames := s.Members * ceilDiv(size+entryOverhead, payloadBytes)
-	cycles := float64(frames) / valueShare / float64(s.FramesPerWindow())
-	return time.Duration(cycles * float64(s.Cycle))
-}
-
 // roundUp rounds d up to a whole number of microseconds.
 func roundUp(d time.Duration) time.Duration { return ceilDiv(d, time.Microsecond) * time.Microsecond }

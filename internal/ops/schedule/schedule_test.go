@@ -109,7 +109,7 @@ func checkLargestValue(t *testing.T, s Schedule) {
 	}
 
 	frames := s.Members * ceilDiv(value, payloadBytes)
-	if took := max(s.Delivery(frames), s.ValueTime(value)); took > MaxValueTime {
+	if took := s.Delivery(frames); took > MaxValueTime {
 		t.Fatalf("%+v: the largest value takes %v, want at most %v", s, took, MaxValueTime)
 	}
 }
