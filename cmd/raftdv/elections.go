@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/ops/adminclient"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
@@ -66,7 +67,12 @@ func setElections(ctx context.Context, a *adminclient.Client, endpoint, mode str
 	if err != nil {
 		return explainAdminError(err)
 	}
-	fmt.Fprintf(w, "%s: set election mode %s on member %s\n", endpoint, mode, r.GetMember())
+
+	var member fabric.MemberID
+	if err := member.UnmarshalText([]byte(r.GetMember())); err != nil {
+		return fmt.Errorf("the mode was set, but the response is malformed: %w", err)
+	}
+	fmt.Fprintf(w, "%s: set election mode %s on member %s\n", endpoint, mode, member)
 	return nil
 }
 

@@ -94,7 +94,7 @@ func TestElectionsCommandContinuesAfterFailedEndpoint(t *testing.T) {
 			t.Errorf("error does not contain %q: %v", want, err)
 		}
 	}
-	if a.mode != "observe" || b.mode != "" || !strings.Contains(out, "set election mode observe on member a") {
+	if a.mode != "observe" || b.mode != "" || !strings.Contains(out, "set election mode observe on member 10") {
 		t.Errorf("modes = %q and %q, want observe and unchanged; output:\n%s", a.mode, b.mode, out)
 	}
 	if out, err := runElectionsCmd(t, "on", "--user", "root:a:b", "--endpoints", b.serve(t)); err != nil || b.mode != "on" {

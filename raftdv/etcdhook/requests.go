@@ -151,7 +151,13 @@ func repeatRead(ctx context.Context, s Server, attempt func() (isFinal bool)) {
 			return
 		}
 
-		applied = s.AppliedIndex()
+		// After a restart, AppliedIndex is 0 until an entry has been applied. Only the end of the log is known then.
+		if next := s.AppliedIndex(); next > applied {
+			applied = next
+		} else {
+			applied = max(applied+1, last-1)
+		}
+
 		if attempt() {
 			return
 		}

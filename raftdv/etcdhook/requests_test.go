@@ -364,3 +364,27 @@ func TestReadOfFutureRevisionWaitsOnlyWhileTheLogCanSupplyIt(t *testing.T) {
 		})
 	}
 }
+
+// A restartedServer has loaded a snapshot that covers its whole log, and has applied no entry since.
+type restartedServer struct{ laggingServer }
+
+func (*restartedServer) AppliedIndex() uint64 { return 0 }
+
+func (*restartedServer) ApplyWait(uint64) <-chan struct{} {
+	applied := make(chan struct{})
+	close(applied)
+	return applied
+}
+
+func TestReadOfFutureRevisionDoesNotSpinAfterRestart(t *testing.T) {
+	s := &restartedServer{laggingServer: laggingServer{last: 100_000}}
+
+	attempts := 0
+	repeatRead(t.Context(), s, func() bool {
+		attempts++
+		return false
+	})
+	if attempts > 3 {
+		t.Errorf("the store was read %d times, want at most 3", attempts)
+	}
+}

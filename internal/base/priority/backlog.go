@@ -16,7 +16,7 @@ const (
 
 	// A limit that no measurement has confirmed for trustFor falls to at most restartLimit. The link may have got
 	// a schedule meanwhile, and a whole value would enter the queue before the first measurement showed that. On
-	// a fast link, the limit doubles again with each round trip.
+	// a fast link, the limit grows again as soon as the queue runs empty.
 	trustFor     = time.Second
 	restartLimit = 32 << 10
 )

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -160,7 +161,7 @@ var (
 // disconnections returns how often m has lost its link with a peer, according to m.Metrics.
 func (m *Member) disconnections(peer fabric.MemberID) string {
 	for _, match := range disconnectionSeries.FindAllSubmatch(m.Metrics, -1) {
-		if string(match[1]) == peer.String() {
+		if string(match[1]) == strconv.FormatUint(uint64(peer), 16) {
 			return string(match[2])
 		}
 	}
