@@ -2,6 +2,7 @@ package engine
 
 import (
 	"math"
+	"slices"
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -9,6 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/network/reach"
 )
 
 // newLeader returns member 1 of three, which leads term 6 and has stored its first entry, at index 11.
@@ -45,6 +47,18 @@ func (p *testEngine) wantOffer(when string, want uint64) {
 
 func TestLeaderOffersTheWritesOfItsOwnClients(t *testing.T) {
 	newLeader(t).wantOffer("although no follower has a client", 11)
+}
+
+func TestLeaderSendsNoExtraRowOverSaturatedLink(t *testing.T) {
+	p := newLeader(t)
+	p.router.Sample(p.at, 3, udp, reach.Sample{RTT: ms})
+	p.router.Sample(p.at, 3, udp, reach.Sample{RTT: ms + saturatedDelay})
+	p.published()
+
+	p.appendEntry(entryOf6(12, 100), 11)
+	if _, to := p.published(); !slices.Equal(to[udp], []fabric.MemberID{2}) {
+		t.Errorf("the offer was sent to the members %v, want only 2", to[udp])
+	}
 }
 
 func TestLeaderCommitsRestrictedEntryBeforeItOffersIt(t *testing.T) {

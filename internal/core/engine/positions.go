@@ -15,6 +15,9 @@ import (
 // During that time its peers send it their log positions without delay.
 const waitingPeriod = time.Second
 
+// saturatedDelay is the queueing delay from which a link counts as saturated.
+const saturatedDelay = 20 * time.Millisecond
+
 // positions tracks how far the logs of this member and its peers reach, and exchanges that in the
 // section wire.EarlyCommitSection of their rows while any of them has a waiting client. Early commit
 // and quorum reads draw their conclusions from it.
@@ -238,16 +241,27 @@ func (l *positions) anyClientWaiting() bool {
 // publish sends the row to the peers that read the section.
 func (l *positions) publish() {
 	for _, p := range l.peers.all {
-		if (p.features.QuorumReads || p.features.EarlyCommit) && !p.paused {
+		if readsPositions(p) {
 			l.outbox.sendRow(p)
 		}
 	}
 }
 
+func readsPositions(p *peer) bool {
+	return (p.features.QuorumReads || p.features.EarlyCommit) && !p.paused
+}
+
 // publishIfAwaited sends the row if a client may be waiting for an early commit.
 func (l *positions) publishIfAwaited() {
-	if l.anyClientWaiting() && l.allCommitEarly() {
-		l.publish()
+	if !l.anyClientWaiting() || !l.allCommitEarly() {
+		return
+	}
+
+	// On a saturated link, the row would wait behind the entries, and take the place of later ones.
+	for _, p := range l.peers.all {
+		if readsPositions(p) && p.reach.QueueDelay() < saturatedDelay {
+			l.outbox.sendRow(p)
+		}
 	}
 }
 

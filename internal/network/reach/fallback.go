@@ -84,6 +84,9 @@ func newPeer(fabrics []Fabric) Peer {
 // Route returns the fabric for ordinary messages, or None.
 func (p *Peer) Route() int { return p.routePlusOne - 1 }
 
+// QueueDelay returns by how much the route's latest round-trip time exceeds the shortest one.
+func (p *Peer) QueueDelay() time.Duration { return p.queueDelay }
+
 // needsRelay reports whether the peer should be reached through relays.
 func (p *Peer) needsRelay() bool { return p.useRelay }
 
