@@ -307,6 +307,12 @@ func TestFreePortReturnsUnusedPorts(t *testing.T) {
 			t.Errorf("FreePort() returned %d twice", p)
 		}
 		seen[p] = true
+
+		// Another process would make the same attempt.
+		if other, err := reservePort(p); err == nil {
+			other.Close()
+			t.Errorf("port %d could be reserved a second time", p)
+		}
 	}
 	for _, network := range []string{"tcp", "udp"} {
 		var port int
