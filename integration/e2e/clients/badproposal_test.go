@@ -24,7 +24,7 @@ import (
 // propose posts a proposal to the peer URL of m under an ID that is no member's, and returns the status.
 func (c *testCluster) propose(m *cluster.Member, entry *raftpb.Entry) int {
 	c.t.Helper()
-	const stranger = 0xabc
+	const stranger = 0xabcdef012
 
 	status, err := m.Status(c.ctx)
 	c.check(err)
@@ -90,7 +90,7 @@ func TestClusterSurvivesProposalsThatCannotBeApplied(t *testing.T) {
 			}
 		}
 		c.await(m.Name+" to report the sender", func(context.Context) bool {
-			return c.countInLog(m, "in the name of member abc came from") > 0
+			return c.countInLog(m, "in the name of member abcdef012 came from") > 0
 		})
 	}
 
