@@ -524,9 +524,14 @@ func TestBlockedPortOfAllNodesCausesNoElection(t *testing.T) {
 		c.keepsLeader(func() {
 			c.network.Isolate(c.urlOf(2))
 			c.network.Isolate(c.urlOf(3))
+			allSwitched := time.After(4 * programTick)
 			if !c.call(c.member(1), true, 10*programTick) {
 				t.Error("a write has not been committed within an election timeout")
 			}
+
+			// Each link falls back on its own, soon after a quarter of the election timeout. The write may
+			// have been committed with member 3 while member 2 was still sending to the blocked port.
+			<-allSwitched
 			c.checkLosesNoCall(c.member(2))
 		})
 	})
