@@ -55,7 +55,7 @@ func (c Config) Validate() error {
 func (c *Config) checkNetwork() (errs faults.List) {
 	errs.AddIf(len(c.Parties) > 0, "Parties is only for Attach: list the parties in Network.Peers")
 	_, listed := c.Network.Peers[c.ID]
-	errs.Require(listed, "Network.Peers has no URL for this party (ID %d): add one", c.ID)
+	errs.Require(listed, "Network.Peers has no URL for this party (ID %v): add one", c.ID)
 
 	err := errors.Join(c.Network.Validate(), network.CheckMutualTLS(network.Config(c.Network)))
 	errs.AddIf(err != nil, "Network: %w", err)
@@ -66,7 +66,7 @@ func (c *Config) checkAttach() (errs faults.List) {
 	hasNetwork := len(c.Network.Peers) > 0 || c.Network.Listener != nil
 	errs.AddIf(hasNetwork, "Attach replaces Network: set only one of them")
 
-	errs.Require(slices.Contains(c.Parties, c.ID), "Parties does not list this party (ID %d): add it", c.ID)
+	errs.Require(slices.Contains(c.Parties, c.ID), "Parties does not list this party (ID %v): add it", c.ID)
 	errs.AddIf(slices.Contains(c.Parties, 0), "Parties contains the ID 0, which is reserved: use IDs from 1")
 	distinct := slices.Compact(c.parties())
 	errs.AddIf(len(distinct) < len(c.Parties), "Parties lists an ID twice: list each party once")

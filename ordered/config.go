@@ -180,7 +180,7 @@ func (c *Config) checkNetwork() error {
 
 	errs := []error{c.Network.Validate()}
 	if c.Network.Peers[c.ID] == "" {
-		errs = append(errs, fmt.Errorf("Peers has no URL for this member (ID %d): add one", c.ID))
+		errs = append(errs, fmt.Errorf("Peers has no URL for this member (ID %v): add one", c.ID))
 	}
 	errs = append(errs, network.CheckMutualTLS(network.Config(c.Network)))
 

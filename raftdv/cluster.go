@@ -109,7 +109,7 @@ func (c *cluster) checkStart(pos position) error {
 
 	for _, id := range slices.Concat(c.conf.GetVoters(), c.conf.GetVotersOutgoing()) {
 		if id != c.self && c.connected[id] == "" && !c.dir.wasRemoved(id) && !c.fallback {
-			return fmt.Errorf("voter %d has no URL: add it to Network.Peers", id)
+			return fmt.Errorf("voter %v has no URL: add it to Network.Peers", fabric.MemberID(id))
 		}
 	}
 	return nil
@@ -179,14 +179,14 @@ func (c *cluster) connect(t *transport.Transport) {
 // setURL implements Node.AddPeer.
 func (c *cluster) setURL(id uint64, url string) error {
 	if err := c.checkURL(url); err != nil {
-		return fmt.Errorf("raftdv: member %d: %w", id, err)
+		return fmt.Errorf("raftdv: member %v: %w", fabric.MemberID(id), err)
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if id == raft.None || id == c.self || c.isRemoved(id) {
-		return fmt.Errorf("raftdv: cannot set the URL of member %d: "+
-			"use the ID of another member that has not been removed", id)
+		return fmt.Errorf("raftdv: cannot set the URL of member %v: "+
+			"use the ID of another member that has not been removed", fabric.MemberID(id))
 	}
 
 	c.given[id] = url
@@ -256,14 +256,14 @@ func (c *cluster) check(cc *raftpb.ConfChangeV2) error {
 	withURL, _ := c.urlIn(cc)
 	for _, id := range addedBy(cc) {
 		if c.isRemoved(id) {
-			return fmt.Errorf("raftdv: cannot add member %d, because a member with that ID was removed: "+
-				"use a new ID", id)
+			return fmt.Errorf("raftdv: cannot add member %v, because a member with that ID was removed: "+
+				"use a new ID", fabric.MemberID(id))
 		}
 
 		hasURL := id == withURL || c.given[id] != "" || c.dir.URLs[id] != ""
 		if !hasURL && !c.fallback {
-			return fmt.Errorf("raftdv: cannot add member %d, because it has no valid URL: "+
-				"put one into the change's Context, or call AddPeer", id)
+			return fmt.Errorf("raftdv: cannot add member %v, because it has no valid URL: "+
+				"put one into the change's Context, or call AddPeer", fabric.MemberID(id))
 		}
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/durable"
 	"github.com/raftdv/dv/internal/transport/datadir"
 )
@@ -83,8 +84,9 @@ func openStateDir(dir string, clusterID, member uint64) (*stateDir, error) {
 		return nil, fmt.Errorf("read %s: %w", d.file, err)
 	case d.ClusterID != clusterID || d.Member != member:
 		d.close()
-		return nil, fmt.Errorf("Config.Dir %s belongs to member %d of cluster %d, not to member %d of cluster %d: "+
-			"give each member its own directory", dir, d.Member, d.ClusterID, member, clusterID)
+		return nil, fmt.Errorf("Config.Dir %s belongs to member %v of cluster %d, not to member %v of cluster %d: "+
+			"give each member its own directory",
+			dir, fabric.MemberID(d.Member), d.ClusterID, fabric.MemberID(member), clusterID)
 	}
 
 	if d.URLs == nil {

@@ -108,7 +108,7 @@ type ownServer struct {
 func listen(self fabric.MemberID, cfg *Config, h http.Handler) (*ownServer, error) {
 	text, ok := cfg.Peers[self]
 	if !ok {
-		return nil, fmt.Errorf("Peers has no URL for this member (ID %d): add one", self)
+		return nil, fmt.Errorf("Peers has no URL for this member (ID %v): add one", self)
 	}
 	u, err := cfg.ParseURL(text)
 	if err != nil {
@@ -119,7 +119,7 @@ func listen(self fabric.MemberID, cfg *Config, h http.Handler) (*ownServer, erro
 	if s.listener == nil {
 		s.listener, err = net.Listen("tcp", u.Host)
 		if err != nil {
-			return nil, fmt.Errorf("%w: give member %d a free address of this host, or set Listener", err, self)
+			return nil, fmt.Errorf("%w: give member %v a free address of this host, or set Listener", err, self)
 		}
 		s.loopback = describeLoopback(u.Hostname(), s.listener.Addr())
 	}

@@ -61,7 +61,7 @@ func Open(id fabric.MemberID, dir string, cfg Config, r Raft, errorC chan error)
 	if listed {
 		err = t.Start()
 	} else {
-		missing := fmt.Errorf("raftdv: Peers has no URL for this member (ID %d): add one", id)
+		missing := fmt.Errorf("raftdv: Peers has no URL for this member (ID %v): add one", id)
 		err = errors.Join(missing, cfg.Validate())
 	}
 	if err != nil {

@@ -142,7 +142,8 @@ func (c *Config) raftConfig(rc raft.Config) (raft.Config, error) {
 	rc.StepDownOnRemoval = true
 
 	var f faults.List
-	f.Require(rc.ID == uint64(c.Self), "raft.Config.ID is %x: use the host's ID, %v", rc.ID, c.Self)
+	f.Require(rc.ID == uint64(c.Self), "raft.Config.ID is %v: use the host's ID, %v",
+		fabric.MemberID(rc.ID), c.Self)
 	f.Require(rc.Storage != nil, "raft.Config.Storage is nil: set it")
 	f.Require(!rc.CheckQuorum, "CheckQuorum depends on ticks, which a sleeping group does not get: disable it")
 	f.Require(rc.ReadOnlyOption == raft.ReadOnlySafe,

@@ -23,8 +23,8 @@ func (g *group) checkHeartbeat(m *raftpb.Message) error {
 		return nil
 	}
 	if !g.abstains() {
-		return fmt.Errorf("the log ends at index %d, but host %x has an acknowledgement of index %d: %w",
-			g.lastIndex, m.GetFrom(), m.GetCommit(), ErrLostEntries)
+		return fmt.Errorf("the log ends at index %d, but host %v has an acknowledgement of index %d: %w",
+			g.lastIndex, fabric.MemberID(m.GetFrom()), m.GetCommit(), ErrLostEntries)
 	}
 
 	g.forgottenIndex = max(g.forgottenIndex, m.GetCommit())

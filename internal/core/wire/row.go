@@ -116,7 +116,8 @@ func (c *rowCell) checkSuccessorOf(old *rowCell) error {
 		// The addressee and the value start afresh in a new term.
 		return nil
 	case old.seq != 0 && c.to != old.to:
-		return fmt.Errorf("changed the acknowledged leader within term %d from %x to %x", c.term, old.to, c.to)
+		return fmt.Errorf("changed the acknowledged leader within term %d from %v to %v",
+			c.term, fabric.MemberID(old.to), fabric.MemberID(c.to))
 	case c.value < old.value, old.has && !c.has:
 		return fmt.Errorf("regressed from %v to %v within a term", *old, *c)
 	}

@@ -171,8 +171,8 @@ func (cfg *Config) parseHello(text string, peer fabric.MemberID) (*hello, error)
 // checkHello returns an error unless h is a complete hello from peer, with whom this member can talk.
 func (cfg *Config) checkHello(h *hello, peer fabric.MemberID) error {
 	if h.Cluster != cfg.Cluster || h.From != uint64(peer) || h.To != uint64(cfg.ID) {
-		return fmt.Errorf("%w: the handshake message is from %x to %x in cluster %x, want from %s to %s in cluster %x",
-			ErrIdentity, h.From, h.To, h.Cluster, peer, cfg.ID, cfg.Cluster)
+		return fmt.Errorf("%w: the handshake message is from %s to %s in cluster %x, want from %s to %s in cluster %x",
+			ErrIdentity, fabric.MemberID(h.From), fabric.MemberID(h.To), h.Cluster, peer, cfg.ID, cfg.Cluster)
 	}
 
 	bothNamed := h.Protocol != "" && cfg.Protocol != ""
