@@ -26,35 +26,18 @@ func (mo *monitor) check() {
 	mo.driver.advance() // This postpones the engine's periodic deadlines beyond the next check.
 
 	for _, p := range mo.peers.all() {
-		mo.checkPeer(p)
+		p.fallback.Check(p.updateActivity)
 		mo.checkPlain(p)
 		p.checkOneWay()
-		p.checkClock(p.links.ClockLead())
 	}
 
 	chans.Signal(mo.requests.rerouted)
 	mo.metrics.Sample(time.Now())
 }
 
-// checkPeer updates the peer's activity and its demand for rafthttp.
-func (mo *monitor) checkPeer(p *peer) {
-	usesRafthttp := p.rafthttp.run.running.Load() || p.needsRafthttp()
-	if !usesRafthttp {
-		p.checkActivity()
-		p.countActivity()
-		return
-	}
-
-	// Every call to rafthttp can block for seconds, while it removes a peer whose stream is stalled.
-	if !p.checking.CompareAndSwap(false, true) {
-		return
-	}
-	mo.wg.Go(func() {
-		defer p.checking.Store(false)
-		p.checkActivity()
-		p.countActivity()
-		p.checkRafthttp()
-	})
+func (p *peer) updateActivity() {
+	p.checkActivity()
+	p.countActivity()
 }
 
 // checkActivity marks the peer active while its keep-alives arrive over the direct link, and inactive after
@@ -75,7 +58,7 @@ func (p *peer) activeSince() time.Time {
 	if !since.IsZero() || p.env.cfg.RequireFabric {
 		return since
 	}
-	return p.rafthttpActiveSince()
+	return p.fallback.ActiveSince()
 }
 
 // respondingSince is like activeSince, but also counts a connection through a relay.
@@ -88,7 +71,7 @@ func (p *peer) respondingSince() time.Time {
 
 // countActivity updates etcd's metrics of active and disconnected peers.
 func (p *peer) countActivity() {
-	overRafthttp := p.rafthttpActiveSince()
+	overFallback := p.fallback.ActiveSince()
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -98,7 +81,7 @@ func (p *peer) countActivity() {
 
 	since := p.activeFrom
 	if since.IsZero() && !p.env.cfg.RequireFabric {
-		since = overRafthttp
+		since = overFallback
 	}
 	if since.After(p.countedFrom) {
 		p.metrics.Active(false) // The peer has been inactive since the last call.
@@ -111,9 +94,9 @@ func (p *peer) countActivity() {
 // both streams to a dead peer end.
 const oneWayInterval = 10 * time.Second
 
-// checkOneWay warns if the peer has dialed this member, but cannot be dialed. Rafthttp has its own warnings.
+// checkOneWay warns if the peer has dialed this member, but cannot be dialed. etcd has its own warnings.
 func (p *peer) checkOneWay() {
-	if p.env.hasFallback || !p.onFabric() || p.responds() {
+	if p.env.inEtcd() || !p.onFabric() || p.responds() {
 		p.oneWayAt.Set(time.Now())
 		return
 	}
@@ -126,31 +109,11 @@ func (p *peer) checkOneWay() {
 	}
 }
 
-// These are the limit and the interval of rafthttp's warning about clock drift.
-const (
-	maxClockDrift      = time.Second
-	clockDriftInterval = 30 * time.Second
-)
-
-// checkClock warns if lead, by which this member's clock is ahead of the peer's, is too large. It stands in
-// for rafthttp's prober, and uses the same words because operators search for them.
-func (p *peer) checkClock(lead time.Duration) {
-	replacesProber := p.env.hasFallback && !p.rafthttp.run.running.Load()
-	if !replacesProber || lead <= maxClockDrift {
-		return
-	}
-
-	if p.driftAt.Every(time.Now(), clockDriftInterval) {
-		p.env.lg.Warn("prober found high clock drift", p.env.idField(),
-			slog.String("remote-peer-id", p.member.String()), slog.Duration("clock-drift", lead))
-	}
-}
-
-// activate marks the peer active if its control stream is open. If the peer was already active over rafthttp,
+// activate marks the peer active if its control stream is open. If the peer was already active over the fallback,
 // the earlier time is kept, because a change of fabric is not an interruption.
 func (p *peer) activate() {
 	since := time.Now()
-	if over := p.rafthttpActiveSince(); !over.IsZero() && over.Before(since) {
+	if over := p.fallback.ActiveSince(); !over.IsZero() && over.Before(since) {
 		since = over
 	}
 
@@ -180,11 +143,8 @@ func (p *peer) deactivate(why error) {
 	p.countActivity()
 	p.publish(status.Event{Activity: &status.ActivityEvent{Reason: netstatus.ErrorText(why)}})
 
-	// Operators search for rafthttp's warning. While rafthttp still reaches the peer, it is left to give it.
 	removed := p.ctx.Err() != nil
-	if p.env.hasFallback && !removed && p.rafthttpActiveSince().IsZero() {
-		p.env.lg.Warn("peer became inactive (message send to peer failed)",
-			slog.String("peer-id", p.member.String()), slog.Any("error", why))
+	if !removed && p.fallback.WarnInactive(why) {
 		return
 	}
 	p.env.lg.Info("peer became inactive", slog.String("remote-peer-id", p.member.String()),
@@ -194,7 +154,7 @@ func (p *peer) deactivate(why error) {
 // deactivateIfSilent marks the peer inactive if its control stream has been silent for longer than
 // the read timeout.
 func (p *peer) deactivateIfSilent(heard time.Time) {
-	if limit := p.inner.ReadTimeout(); !heard.IsZero() && time.Since(heard) > limit {
+	if limit := p.env.readTimeout(); !heard.IsZero() && time.Since(heard) > limit {
 		p.deactivate(errors.New("no data for " + limit.String()))
 	}
 }

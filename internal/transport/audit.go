@@ -109,7 +109,7 @@ func (d *driver) report(f audit.Finding) {
 
 // reportFinding reports misbehavior that the engine has noticed. Without an audit, it is only logged.
 func (t *Transport) reportFinding(at time.Time, f audit.Finding) {
-	f.Text += t.fallback.describePosts(&f)
+	f.Text += t.fallback.Explain(&f)
 
 	r := auditor.NewReport(at, &f)
 	if t.audit == nil {

@@ -12,12 +12,13 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
 // When a follower's log differs from the entries that the leader has signed, the follower reports
 // the mismatch in its State, events and metrics.
-func TestAuditReportsLogMismatch(t *testing.T) { virtual(t, testAuditReportsLogMismatch) }
+func TestAuditReportsLogMismatch(t *testing.T) { peertest.Virtual(t, testAuditReportsLogMismatch) }
 
 func testAuditReportsLogMismatch(t *testing.T) {
 	o := nodeOptions{config: Config{Audit: true, Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2}} }}}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network"
 )
 
@@ -72,7 +73,7 @@ func dialRaw(
 	}
 	maps.Copy(req.Header, header)
 
-	conn, err := dial(t.Context(), n.listener.Addr().String())
+	conn, err := peertest.Dial(t.Context(), n.listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +102,7 @@ func authenticated(a, b *node) bool { return a.dv.peer(b.id).links.State().Authe
 // A dialer that uses a member's ID but does not own its peer URL must not replace that member's
 // control stream.
 func TestImpostorCannotReplaceControlStream(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
@@ -176,7 +177,7 @@ func TestDialerWithIncompatibleEtcdOrAnotherProtocolIsRefused(t *testing.T) {
 		"same protocol":    {protocol: "raft"},
 		"no protocol":      {},
 	} {
-		runVirtual(t, name, func(t *testing.T) {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
 			n := startUnconnected(t, nodeOptions{})[0]
 			n.tr.AddPeer(2, nowhere)
 
@@ -194,11 +195,4 @@ func TestDialerWithIncompatibleEtcdOrAnotherProtocolIsRefused(t *testing.T) {
 			}
 		})
 	}
-}
-
-func FuzzVersionHeaders(f *testing.F) {
-	f.Add("3.7.0", "3.0.0")
-	f.Fuzz(func(_ *testing.T, server, cluster string) {
-		_ = checkVersions(http.Header{serverVersionHeader: {server}, clusterVersionHeader: {cluster}})
-	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // The tests in this file send many megabytes, which takes seconds under the race detector.
@@ -107,7 +108,7 @@ func (s *slowReader) Read(b []byte) (int, error) {
 
 func TestPeerHTTPRequestsUseRelayOnlyWhileLinkIsCut(t *testing.T) {
 	for name, tc := range map[string]struct{ tls, oneWay bool }{"plaintext": {}, "tls": {tls: true}, "one-way cut": {oneWay: true}} {
-		runVirtual(t, name, func(t *testing.T) {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
 			w := startProxied(t, 3, func(_ int, o *nodeOptions) {
 				if tc.tls {
 					o.tls = testTLS(t)

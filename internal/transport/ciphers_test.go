@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
-
 	"github.com/raftdv/dv/fabric/mesh"
 )
 
@@ -29,21 +27,4 @@ func TestStreamIsUsedIfCipherSuitesExcludeTheCipherOfUDP(t *testing.T) {
 	}
 	onRoute(t, mesh.FabricStream, nodes...)
 	deliverOnce(t, nodes[0], nodes[1])
-}
-
-// Without peer TLS, etcd's cipher suites apply only to clients.
-func TestCipherSuitesRestrictFabricsOnlyWithPeerTLS(t *testing.T) {
-	for _, info := range []transport.TLSInfo{{}, testTLS(t)} {
-		info.CipherSuites = []uint16{tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384}
-		tr := &Transport{TLSInfo: info}
-		tr.assemble()
-
-		server, err := tr.peerServer()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if unrestricted := len(server.CipherSuites) == 0; unrestricted != info.Empty() {
-			t.Errorf("with the certificate %q, the mesh gets the suites %v", info.CertFile, server.CipherSuites)
-		}
-	}
 }

@@ -1,11 +1,15 @@
 package transport
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/raftdv/dv/internal/etcd/peertest"
+)
 
 func TestBytesFromClientsReachArbiterWithoutWaitingForDriver(t *testing.T) {
 	const burstBytes = 64 << 20
 
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		members := func() Members { return Members{} }
 		tr := startNodes(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: members}})[0].dv
 

@@ -17,18 +17,18 @@ import (
 // in its comment. A part may call only the parts that are declared above it, and assemble gives it
 // pointers to exactly those that it needs. No part refers to the Transport.
 //
-// Three kinds of callback lead back up, and each has a single entry point:
+// Four kinds of callback lead back up, and each has a single entry point:
 //
 //   - Ports call a receiver (receive.go).
 //   - The mesh calls a controlHandler (control.go).
+//   - The fallback calls a FallbackHost and its FallbackPeers (fallback.go).
 //   - The driver passes the engine's output to dispatch (dispatch.go).
 //
 // Locks are acquired in this order: peerSet.mu, membership.refreshMu or orderedStepper.draining,
-// rafthttpRun.mu, driver.mu, and last the locks of single peers and queues.
+// the locks of the fallback, driver.mu, and last the locks of single peers and queues.
 type components struct {
 	env // env.go
 
-	inner Fallback       // fallback.go: carries the messages to peers that no fabric reaches
 	links *network.Links // links.go: the network layer
 	ports portSet        // ports.go: the open fabrics
 	disk  diskMeter      // disk_meter.go: times the writes to the disk of raft's log
@@ -44,7 +44,6 @@ type components struct {
 	unreachable unreachableReporter // backpressure.go: reports losses to raft
 	snapshots   snapshotter         // snapshot.go
 	sender      sender              // send.go: passes outgoing messages to ports
-	fallback    fallback            // rafthttp.go: decides when etcd's transport is used, and validates its input
 	requests    requestRouter       // requests.go: HTTP requests between members
 	router      router              // route.go: follows the route to each peer
 
@@ -78,14 +77,10 @@ func (t *Transport) assemble() {
 	e.started = time.Now()
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 
-	t.inner = t.Fallback
-	e.hasFallback = t.Fallback != nil
-	if !e.hasFallback {
-		t.inner = noFallback{}
+	e.fallback = t.Fallback
+	if t.Fallback == nil {
+		e.fallback = programFallback{send: e.cfg.SendByProgram}
 		e.cfg.RequireFabric = true
-	}
-	if e.cfg.SendByProgram != nil {
-		t.inner = programFallback{send: e.cfg.SendByProgram}
 	}
 	t.ports = portSet{env: e}
 
@@ -107,9 +102,8 @@ func (t *Transport) assemble() {
 	t.stepper = stepper{env: e, peers: peers, driver: driver, changes: make(chan queuedChange, maxQueuedChanges)}
 	t.stepper.released.init()
 	t.unreachable = unreachableReporter{env: e, peers: peers, wake: newSignal()}
-	t.snapshots = snapshotter{env: e, inner: t.inner, peers: peers, driver: driver, stepper: &t.stepper}
-	t.sender = sender{env: e, inner: t.inner, ports: ports, peers: peers, driver: driver, snapshots: &t.snapshots}
-	t.fallback = fallback{env: e, inner: t.inner, peers: peers, stepper: &t.stepper, urls: t.URLs}
+	t.snapshots = snapshotter{env: e, peers: peers, driver: driver, stepper: &t.stepper}
+	t.sender = sender{env: e, ports: ports, peers: peers, driver: driver, snapshots: &t.snapshots}
 	t.requests.init(e, peers, driver)
 	t.router = router{env: e, ports: ports, driver: driver, notifier: &t.notifier, requests: &t.requests}
 
@@ -207,9 +201,7 @@ func (t *Transport) newControlHandler(p *peer) *controlHandler {
 		peer:       p,
 		driver:     &t.driver,
 		snapshots:  &t.snapshots,
-		fallback:   &t.fallback,
 		requests:   &t.requests,
 		membership: &t.membership,
-		fail:       t.fail,
 	}
 }

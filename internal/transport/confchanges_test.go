@@ -8,6 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // confChangeProposal returns a proposal of member 2 for member 1 that removes member 9.
@@ -22,7 +24,7 @@ func confChangeProposal(t *testing.T) *raftpb.Message {
 func TestHeldConfChangeDoesNotDelayOtherProposals(t *testing.T) {
 	for name, sender := range map[string]nodeOptions{"from raftdv": {}, "from stock etcd": {stock: true}} {
 		t.Run(name, func(t *testing.T) {
-			virtual(t, func(t *testing.T) {
+			peertest.Virtual(t, func(t *testing.T) {
 				nodes := startNodes(t, nodeOptions{config: Config{HoldsConfChanges: true}}, sender)
 				leader, follower := nodes[0], nodes[1]
 				time.Sleep(time.Second) // The members connect.
@@ -57,7 +59,7 @@ func TestHeldConfChangeDoesNotDelayOtherProposals(t *testing.T) {
 }
 
 func TestHeldConfChangeIsAbandonedWhenItsSenderIsRemoved(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{config: Config{HoldsConfChanges: true}}, nodeOptions{})
 		leader, follower := nodes[0], nodes[1]
 		time.Sleep(time.Second) // The members connect.

@@ -19,13 +19,13 @@ import (
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
 
-// Config holds the settings of a Transport that rafthttp does not have. The zero value of each
-// field selects its default.
+// Config holds the settings of a Transport. The zero value of each field selects
+// its default.
 type Config struct {
 	// Network holds the settings of the network layer, and the logger. Its ClusterID, Peers, Listener
 	// and TLS apply only to Open. Otherwise the fields of Transport take their place.
 	Network mesh.Config
-	// RequireFabric disables the fallback to etcd's own transport, rafthttp, except toward a peer
+	// RequireFabric disables Transport.Fallback, except toward a peer
 	// that does not know this member yet. Messages to a peer that no fabric reaches are
 	// dropped, and the peer is reported unreachable. The default is false.
 	RequireFabric bool
@@ -33,11 +33,11 @@ type Config struct {
 	// Transport.Fallback. It takes the messages for members that no fabric reaches, and must not block. The
 	// program passes what it receives to Transport.Step. It requires Members.
 	SendByProgram func([]*raftpb.Message)
-	// PeerListeners holds each host:port on which Transport.Handler is served. If it is nil, the hosts
-	// and ports of Transport.URLs are assumed. An empty slice means that there is no TCP listener.
+	// PeerListeners, SettingNames and Lookup are for a Fallback that describes a network.Server, in
+	// which they become Addresses, SettingNames and Lookup.
 	PeerListeners []string
-	// SettingNames is network.Server.SettingNames.
-	SettingNames map[string]string
+	SettingNames  map[string]string
+	Lookup        func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
 	// IncarnationFile is the file that stores the incarnation. Without a file, the incarnation is
 	// derived from the wall clock.
@@ -118,7 +118,7 @@ type Config struct {
 	//     always so if raft.Config.AsyncStorageWrites is off.
 	ProposalID func(*raftpb.Entry) uint64
 	// OrderProposals keeps the order of each member's proposals while the leader stays, so that a proposal may
-	// wait for the retry of another. All members must agree on it, and none may use rafthttp. See
+	// wait for the retry of another. All members must agree on it, and none may use Transport.Fallback. See
 	// docs/design/requests.md#retries.
 	OrderProposals bool
 	// MaxRetryBytes, if not zero, limits the data of the proposals in flight, and that of the proposals that wait
@@ -199,9 +199,7 @@ type Config struct {
 	// default is 4096, as in rafthttp.
 	ProposalQueue int
 
-	// Tests set these fields. lookup replaces the DNS resolver, and skipWarmUp disables the warm-up
-	// period.
-	lookup     func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	// Tests set skipWarmUp to disable the warm-up period.
 	skipWarmUp bool
 }
 

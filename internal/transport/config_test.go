@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 func TestLinkTimeoutsGrowWithTheSilenceThatIsAllowedToTheLeader(t *testing.T) {
@@ -39,7 +40,7 @@ func TestRaisedElectionTimeoutKeepsLinksThroughALongerSilence(t *testing.T) {
 
 	// The shorter timeout is the negative control.
 	for _, timeout := range []time.Duration{time.Second, 5 * time.Second} {
-		runVirtual(t, timeout.String(), func(t *testing.T) {
+		peertest.RunVirtual(t, timeout.String(), func(t *testing.T) {
 			w := startProxied(t, 2, func(_ int, o *nodeOptions) {
 				o.config.ElectionTimeout = timeout
 				o.config.RequireFabric = true // With a fallback, every control stream survives this silence.
@@ -67,7 +68,7 @@ func TestRaisedElectionTimeoutKeepsLinksThroughALongerSilence(t *testing.T) {
 }
 
 func TestMemberWithLongTimeoutsSendsKeepAlivesThatSuitADefaultPeer(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		// Without Config.Members, the members publish no rows, which would count as keep-alives.
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{config: Config{ElectionTimeout: time.Minute}})
 		peer := nodes[0].dv.peer(nodes[1].id)

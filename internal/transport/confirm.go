@@ -12,7 +12,7 @@ import (
 )
 
 // ErrCannotConfirm is returned by Transport.ConfirmLeader if some voter does not have
-// Config.ConfirmLeader enabled, or if a majority is reached only through rafthttp.
+// Config.ConfirmLeader enabled, or if a majority is reached only through the fallback.
 var ErrCannotConfirm = errors.New(
 	"raftdv: ConfirmLeader is unavailable because it is not enabled on every voter: use a read index instead")
 

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // startConfirmed starts three members, and returns them when a majority has just confirmed the leader.
@@ -28,7 +30,7 @@ func confirmWithin(timeout time.Duration, r *raftNode, fresh bool) error {
 }
 
 func TestFreshConfirmationIgnoresEarlierAssurances(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		leader, _ := startConfirmed(t)
 		leader.dv.Pause()
 
@@ -43,7 +45,7 @@ func TestFreshConfirmationIgnoresEarlierAssurances(t *testing.T) {
 
 // A later leader's revocation of a lease must not be stored while the old leader can still renew that lease.
 func TestFenceReturnsOnlyWhenTheOldLeaderIsNoLongerConfirmed(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		leader, followers := startConfirmed(t)
 		nextTerm := leader.status().GetTerm() + 1
 		leader.dv.Pause()

@@ -21,10 +21,8 @@ type controlHandler struct {
 	peer       *peer
 	driver     *driver
 	snapshots  *snapshotter
-	fallback   *fallback
 	requests   *requestRouter
 	membership *membership
-	fail       func(error) // tells the program that this member must stop
 }
 
 // Handshake records the incarnation and features that a peer announced in a handshake. It is called
@@ -46,7 +44,7 @@ func (h *controlHandler) Handshake(m network.Process) {
 
 	// Only a response from the peer's URL settles which of its processes is the current one.
 	if m.Answered {
-		p.rafthttp.lastHandshake.Set(time.Now())
+		p.fallback.Dialed(DialAnswered, nil)
 		h.driver.input(func(e *engine.Engine, _ endpoint.Instant) {
 			e.Proposals.Authenticated(p.member, m.Incarnation)
 		})
@@ -83,7 +81,7 @@ func (d *driver) passFeatures(p *peer) {
 // Connected is called when a control stream has been established or authenticated.
 func (h *controlHandler) Connected(dialed bool) {
 	if dialed {
-		h.peer.reportedRemoval.Clear()
+		h.peer.fallback.Dialed(DialConnected, nil)
 		h.peer.activate()
 	}
 	chans.Signal(h.requests.rerouted)
@@ -93,18 +91,10 @@ func (h *controlHandler) Connected(dialed bool) {
 // process is running at the peer's URL.
 func (h *controlHandler) Failed(err error, notRunning bool) {
 	p := h.peer
-	stranger := errors.Is(err, network.ErrUnknownMember)
-	if p.reportedRemoval.Within(removalMemory) {
-		h.fail(ErrRemoved)
-	}
-
-	// A peer that does not know this member can learn of it only over rafthttp.
-	if h.hasFallback && h.cfg.RequireFabric && stranger {
-		p.rafthttp.unknownToPeer.Store(true)
-	}
-	p.checkRafthttp()
+	p.fallback.Dialed(DialFailed, err)
 
 	// Raft sends the peer nothing else until it learns that its snapshot has failed.
+	stranger := errors.Is(err, network.ErrUnknownMember)
 	if network.Incompatible(err) || stranger || notRunning {
 		h.snapshots.transfers.CancelSends(p.member, 0, fmt.Errorf("member %s exited or was restarted: %w", p.id, err))
 	}
@@ -130,16 +120,8 @@ func (h *controlHandler) Died() {
 	})
 }
 
-// Responded is called when a server responds at one of the peer's current URLs. If rafthttp was in
-// use only because the peer did not know this member, that use ends. If rafthttp is still connected
-// to a former URL of the peer, it reconnects.
-func (h *controlHandler) Responded() {
-	p := h.peer
-
-	// The peer now knows this member, or has restarted with another transport.
-	p.rafthttp.unknownToPeer.Store(false)
-	h.fallback.reconnect(p)
-}
+// Responded is called when a server responds at one of the peer's current URLs.
+func (h *controlHandler) Responded() { h.peer.fallback.Dialed(DialResponded, nil) }
 
 // SessionFailed counts a fabric that cannot be used with the peer.
 func (h *controlHandler) SessionFailed() { h.peer.metrics.Fallback(metrics.FallbackNoSession) }

@@ -34,7 +34,7 @@ import (
 //	(package etcdhook) dv-revisions      package revindex     after the revision changes, and at shutdown
 //	LogDir             wal/dv-probe.tmp  runProbes            by each disk probe; removed at a stop
 //
-// Received snapshots are saved through Transport.Snapshotter, as with rafthttp.
+// Received snapshots are saved through Transport.Snapshotter.
 
 // viewRetry is the delay before a failed write of Config.ViewFile is retried.
 const viewRetry = time.Second

@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 const (
@@ -60,7 +61,7 @@ func (s *dialScene) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if s.failNext.Add(-1) >= 0 {
 		return nil, errNoSuchHost
 	}
-	return memory.Dial(ctx, addr)
+	return peertest.Memory().Dial(ctx, addr)
 }
 
 func (s *dialScene) breakDials()  { s.failNext.Store(1 << 30) }
@@ -76,7 +77,7 @@ func (s *dialScene) gauge(t *testing.T) int {
 
 func TestFailingNewConnectionsAreReportedUntilRepaired(t *testing.T) {
 	for _, peerIsStock := range []bool{false, true} {
-		runVirtual(t, fmt.Sprint("stock=", peerIsStock), func(t *testing.T) {
+		peertest.RunVirtual(t, fmt.Sprint("stock=", peerIsStock), func(t *testing.T) {
 			s := newDialScene(t, peerIsStock)
 			time.Sleep(dialCheckInterval - 2*settleTime + time.Second) // A check has just succeeded.
 			activeSince := s.member.dv.ActiveSince(s.peer.id)
@@ -118,7 +119,7 @@ func TestFailingNewConnectionsAreReportedUntilRepaired(t *testing.T) {
 }
 
 func TestBriefFailuresOfNewConnectionsAreNotReported(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		s := newDialScene(t, false)
 
 		for range 2 {
@@ -132,7 +133,7 @@ func TestBriefFailuresOfNewConnectionsAreNotReported(t *testing.T) {
 }
 
 func TestHealthyPeerIsDialedOncePerInterval(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		s := newDialScene(t, false)
 
 		s.dials.Store(0)
@@ -144,7 +145,7 @@ func TestHealthyPeerIsDialedOncePerInterval(t *testing.T) {
 }
 
 func TestPeerThatIsDownHasNoReportOfNewConnections(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		s := newDialScene(t, false)
 		s.breakDials()
 		poll.Until(t, "the fault is reported", func() bool { return s.cause() != "" })
@@ -158,7 +159,7 @@ func TestPeerThatIsDownHasNoReportOfNewConnections(t *testing.T) {
 }
 
 func TestLostCAFileIsReportedAsAFaultOfTheNextProcess(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		authority := testcert.NewAuthority("peers")
 		own := authority.Files(t, "127.0.0.1")
 		nodes := startNodes(t, nodeOptions{tls: own}, nodeOptions{tls: authority.Files(t, "127.0.0.1")})
@@ -177,7 +178,7 @@ func TestLostCAFileIsReportedAsAFaultOfTheNextProcess(t *testing.T) {
 }
 
 func TestRequestedChecksAreFreshAndBounded(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		s := newDialScene(t, false)
 		age := func() time.Duration {
 			return time.Duration(*s.member.dv.State().Peers[0].NewConnectionAge * float64(time.Millisecond))

@@ -1,7 +1,7 @@
 // Package transport is a peer transport for one group of go.etcd.io/raft. The public package raftdv
 // starts it with [Open]. etcd-dv starts it through package compat, which adds etcd's own transport,
 // rafthttp, as a [Fallback] for peers that run unmodified etcd ("stock" peers). This package does not
-// depend on etcd's server.
+// depend on etcd's server or API.
 //
 // Messages travel over the links of package mesh: UDP, TCP streams, shared memory or RDMA. For each
 // peer, the transport uses the best fabric that works, and relays through other members if none does.

@@ -12,18 +12,18 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap/exp/zapslog"
 	"go.uber.org/zap/zapcore"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
-
-	"go.uber.org/zap/exp/zapslog"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
@@ -137,7 +137,7 @@ func waitIdle(t *testing.T, g *driver) {
 
 // The timer loop must wake up for a deadline that an input has moved to an earlier time.
 func TestTimerLoopWakesForEarlierDeadline(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		n := startAlone(t, ElectionsOff)
 		g := &n.dv.driver
 		lead(t, g)
@@ -166,7 +166,7 @@ func TestTimerLoopWakesForEarlierDeadline(t *testing.T) {
 
 // Enabling arbitrated elections in an idle cluster must not make any member suspect the leader.
 func TestEnablingElectionStateMachineDoesNotSuspectHealthyLeader(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startRafts(t, 3, ElectionsOff)
 		leaderOf(t, rafts)
 		for range 3 {
@@ -218,7 +218,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 // The arbiter must not withhold a message from raft for longer than engine.HoldLimit, even
 // if the timer loop was waiting for a later deadline (invariant E3).
 func TestWithheldMessageReachesRaftWithinTimeLimit(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		n := startAlone(t, ElectionsOff)
 		g := &n.dv.driver
 		second, third := lead(t, g)
@@ -253,7 +253,7 @@ func TestWithheldMessageReachesRaftWithinTimeLimit(t *testing.T) {
 // The transport must keep sending its heartbeats while Config.Members blocks. No peer sends
 // anything in this test, so only the timer can trigger them.
 func TestHeartbeatsContinueWhileMembershipCallbackBlocks(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		var blocked atomic.Bool
 		tr := startAloneWith(t, ElectionsOn, func() Members {
 			if blocked.Load() {
@@ -278,7 +278,7 @@ func TestHeartbeatsContinueWhileMembershipCallbackBlocks(t *testing.T) {
 
 // A peer must not be suspected while its messages are waiting for a blocked local raft.
 func TestPeerIsNotSuspectedWhileLocalRaftIsBlocked(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startRafts(t, 3, ElectionsOn)
 		leader := leaderOf(t, rafts)
 		waitArbitrated(t, rafts)
@@ -325,7 +325,7 @@ func TestMetricsCanBeGatheredDuringStart(t *testing.T) {
 // A message that the arbiter has withheld must reach raft before later messages from
 // the same peer.
 func TestWithheldMessagesReachRaftBeforeLaterOnes(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		n := startAlone(t, ElectionsOn)
 		g := &n.dv.driver
 		_, third := lead(t, g)
@@ -379,7 +379,7 @@ func TestWithheldMessagesReachRaftBeforeLaterOnes(t *testing.T) {
 
 // A queued MsgTimeoutNow must be discarded if elections are switched off before raft receives it.
 func TestQueuedCampaignIsDroppedWhenElectionStateMachineIsDisabled(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		n := startAlone(t, ElectionsOn)
 		entered, unblock := make(chan struct{}), make(chan struct{})
 		n.raft.mu.Lock()
@@ -506,7 +506,7 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 // A message that raft rejects must not affect the transport's arbiter. Otherwise a
 // removed member could raise that state machine's term and make it suspect a healthy leader.
 func TestRemovedMemberCannotRaiseElectionStateMachineTerm(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		n := startAlone(t, ElectionsOn)
 		lead(t, &n.dv.driver)
 		n.raft.mu.Lock()
@@ -529,8 +529,8 @@ func TestRemovedMemberCannotRaiseElectionStateMachineTerm(t *testing.T) {
 		poll.Until(t, "one election timeout has passed since the start", func() bool {
 			return time.Since(n.dv.started) > engine.DefaultElectionTimeout
 		})
-		if err := n.dv.fallback.Process(t.Context(), vote); err == nil {
-			t.Fatal("Process() = nil, want the vote request to reach raft and be rejected")
+		if err := n.dv.stepper.step(t.Context(), vote); err == nil {
+			t.Fatal("step() = nil, want the vote request to reach raft and be rejected")
 		}
 		if after := n.dv.State().Elections; after.Term != before.Term {
 			t.Errorf("the arbiter moved to term %d (candidate %s) from term %d", after.Term, after.LeaderOrCandidate, before.Term)
@@ -561,7 +561,7 @@ func TestCampaignsForOneTermAreOneRound(t *testing.T) {
 // Rounds of an election that was interrupted by a mode change must not be counted toward the next
 // election.
 func TestElectionModeChangeResetsRoundCount(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		n := startAlone(t, ElectionsOn)
 		g := &n.dv.driver
 		lead(t, g)
@@ -591,7 +591,7 @@ func TestElectionModeChangeResetsRoundCount(t *testing.T) {
 // Config.Members must be polled while arbitrated elections are off, because they can only be turned
 // on once the membership is known.
 func TestMembershipIsPolledWhileElectionStateMachineIsOff(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		var asked atomic.Int32
 		nodes := startNodes(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: func() (m Members) {
 			asked.Add(1)
@@ -653,6 +653,9 @@ func bareTransport(t *testing.T, cfg Config, port fabric.Port, peers ...types.ID
 	tr.cfg.skipWarmUp = true
 	tr.cfg.Network.Fabrics = []string{mesh.FabricStream}
 	tr.cfg.Network.DisableRelays = true
+	if err := tr.startFallback(); err != nil {
+		t.Fatal(err)
+	}
 	if err := tr.openLinks(); err != nil {
 		t.Fatal(err)
 	}
@@ -702,7 +705,7 @@ func mustReturn(t *testing.T, what string, f func()) {
 // Send must not block while a port is blocked in Publish. Raft acks that are sent in the meantime
 // are included in the next row that Publish broadcasts.
 func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		port := newStuckPort()
 		tr := bareTransport(t, Config{}, port, 2)
 		release := sync.OnceFunc(func() { close(port.free) })
@@ -731,7 +734,7 @@ func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 // Publishing the member's state to its peers for ordered delivery may block on a port, so Send must
 // not do it on raft's goroutine.
 func TestSendLeavesOrderedDeliveryBroadcastsToAnotherGoroutine(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		port := newStuckPort()
 		tr := bareTransport(t, Config{
 			Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"),
@@ -796,8 +799,8 @@ func TestConcurrentLinkChangesLeaveCorrectRoute(t *testing.T) {
 			wg.Go(func() { n.dv.router.linkChanged(p, r, fabric.LinkState{Up: (i+k)%2 == 0}) })
 		}
 		wg.Wait()
-		if _, off := p.rafthttp.noFabricSince.Get(); off || p.route.Load() != int32(i%2) {
-			t.Fatalf("round %d: route = %s, marked as rafthttp-only = %v", i, p.routeName(), off)
+		if _, off := p.noFabricSince.Get(); off || p.route.Load() != int32(i%2) {
+			t.Fatalf("round %d: route = %s, marked as without a fabric = %v", i, p.routeName(), off)
 		}
 	}
 }
@@ -805,7 +808,7 @@ func TestConcurrentLinkChangesLeaveCorrectRoute(t *testing.T) {
 // The engine's Advance method must be called on time, even if an input moves the deadline earlier
 // while the timer loop is waiting.
 func TestEngineTimerFiresOnTimeAfterDeadlineMovesEarlier(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		members := Members{Voters: []fabric.MemberID{1, 2, 3}}
 		tr := bareTransport(t, Config{ElectionTimeout: time.Second, Elections: ElectionsOn,
 			Members: func() Members { return members }, PreVote: true, CheckQuorum: true,

@@ -16,6 +16,7 @@ import (
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/raftdv/status"
@@ -23,7 +24,7 @@ import (
 
 // Closing the connections to a live leader must not cause an election.
 func TestClosedConnectionsDoNotDeposeLeader(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		for _, problem := range closeConnections(t, func(*raftNode, *raftNode) {}) {
 			t.Error(problem)
 		}
@@ -33,7 +34,7 @@ func TestClosedConnectionsDoNotDeposeLeader(t *testing.T) {
 // Negative control: if every closed connection were treated as a crash, the leader would be
 // deposed.
 func TestLeaderDeclaredDeadIsDeposed(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		if deposed := closeConnections(t, func(r, leader *raftNode) { r.dv.control(leader.id).Died() }); len(deposed) == 0 {
 			t.Error("the leader was not deposed although all followers considered it dead")
 		}
@@ -134,7 +135,7 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 		{"both connections and redial reset", true, false},
 		{"listener closed", false, true},
 	} {
-		runVirtual(t, c.name, func(t *testing.T) {
+		peertest.RunVirtual(t, c.name, func(t *testing.T) {
 			streams := Config{
 				Network:     mesh.Config{Fabrics: []string{mesh.FabricStream}},
 				Elections:   ElectionsOn,
@@ -193,7 +194,7 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 // a new incarnation starts immediately.
 func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 	for _, again := range []bool{false, true} {
-		runVirtual(t, fmt.Sprintf("again=%v", again), func(t *testing.T) {
+		peertest.RunVirtual(t, fmt.Sprintf("again=%v", again), func(t *testing.T) {
 			first := startAlone(t, ElectionsOn)
 			start := func() *node {
 				n := newNode(t, 2, nodeOptions{})

@@ -25,6 +25,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/election"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -243,7 +244,7 @@ func others(rafts []*raftNode, not *raftNode) (rest []*raftNode) {
 // before raft's own timers fire.
 func TestCrashedLeaderIsReplacedInOneRound(t *testing.T) {
 	for _, n := range []int{3, 5} {
-		runVirtual(t, fmt.Sprintf("n=%d", n), func(t *testing.T) {
+		peertest.RunVirtual(t, fmt.Sprintf("n=%d", n), func(t *testing.T) {
 			for _, problem := range crashLeader(t, n, ElectionsOn) {
 				t.Error(problem)
 			}
@@ -253,7 +254,7 @@ func TestCrashedLeaderIsReplacedInOneRound(t *testing.T) {
 
 // Negative control: with arbitrated elections off, the transport chooses no candidate.
 func TestNoCandidateIsChosenWhenElectionStateMachineIsOff(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		wrong := crashLeader(t, 3, ElectionsOff)
 		if !slices.ContainsFunc(wrong, func(w string) bool { return strings.Contains(w, "0 nominations of the leader") }) {
 			t.Errorf("problems without an arbiter = %q, want a missing nomination", wrong)
@@ -412,7 +413,7 @@ func electionEvents(t *testing.T, won, old *raftNode, since eventMarks) (suspici
 // A silent leader is suspected and replaced in the next term. If the first attempt to elect a
 // successor times out, each later attempt uses a higher term than all earlier ones.
 func TestSilentLeaderIsReplaced(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startRafts(t, 3, ElectionsOn)
 		old := leaderOf(t, rafts)
 		waitArbitrated(t, rafts)
@@ -462,7 +463,7 @@ func TestLongerElectionTimeoutSlowsLeaderFailureDetection(t *testing.T) {
 		{5000 * ms, 2000 * ms, 2000 * ms, 2000 * ms},
 		{5000 * ms, time.Hour, 5000 * ms, 5000 * ms},
 	} {
-		runVirtual(t, fmt.Sprint(tc.election, ",", tc.suspectAfter), func(t *testing.T) {
+		peertest.RunVirtual(t, fmt.Sprint(tc.election, ",", tc.suspectAfter), func(t *testing.T) {
 			rafts := startRaftsWith(t, 3, ElectionsOn, func(_ int, o *nodeOptions) {
 				o.config.ElectionTimeout = tc.election
 				o.config.SuspectAfter = tc.suspectAfter
@@ -490,7 +491,7 @@ func TestPausedLeaderIsReplaced(t *testing.T) {
 }
 
 func TestStatusAndMetricsShowCaution(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startRafts(t, 3, ElectionsOn)
 		old := leaderOf(t, rafts)
 		waitArbitrated(t, rafts)
@@ -505,8 +506,17 @@ func TestStatusAndMetricsShowCaution(t *testing.T) {
 
 		e := follower.dv.State().Elections
 		c := e.Caution
-		if c.Member != fabric.MemberID(old.id) || c.Pause == 0 || c.Remaining == 0 || c.Tolerance != e.LeaderSuspectAfter {
-			t.Errorf("the caution is %+v, want a pause of %s that explains %v ms", c, old.id, e.LeaderSuspectAfter)
+		if want := fabric.MemberID(old.id); c.Member != want {
+			t.Errorf("the caution names member %s, want the paused member %s", c.Member, want)
+		}
+		if c.Pause == 0 {
+			t.Error("the caution has Pause = 0, want the length of the pause")
+		}
+		if c.Remaining == 0 {
+			t.Error("the caution has Remaining = 0, want the time until it ends")
+		}
+		if c.Tolerance != e.LeaderSuspectAfter {
+			t.Errorf("the caution has Tolerance = %v ms, want LeaderSuspectAfter, which is %v ms", c.Tolerance, e.LeaderSuspectAfter)
 		}
 		if got := countOf(t, follower, "events_total", "cautious"); got != 1 {
 			t.Errorf("%v events were counted, want 1", got)
@@ -521,7 +531,7 @@ func TestStatusAndMetricsShowCaution(t *testing.T) {
 }
 
 func TestStockVoterLeavesElectionsOnIfFabricIsRequired(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		require := func(_ int, o *nodeOptions) { o.config.RequireFabric = true }
 		rafts := startRaftsWith(t, 3, ElectionsOn, require, 3)
 		leader := leaderOf(t, rafts[:2])
@@ -537,7 +547,7 @@ func TestStockVoterLeavesElectionsOnIfFabricIsRequired(t *testing.T) {
 // Arbitrated elections are off while a voter runs unmodified rafthttp, and turn on once that member
 // is no longer a voter.
 func TestUnmodifiedEtcdVoterDisablesElectionStateMachine(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startRafts(t, 3, ElectionsOn, 3)
 		leaderOf(t, rafts)
 		for _, r := range rafts[:2] {
@@ -562,7 +572,7 @@ func TestUnmodifiedEtcdVoterDisablesElectionStateMachine(t *testing.T) {
 
 // SetElections switches the mode of a running member.
 func TestSetElectionsSwitchesMode(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startRafts(t, 3, ElectionsObserve)
 		old := leaderOf(t, rafts)
 		if err := old.dv.SetElections("sometimes"); err == nil {
@@ -598,7 +608,7 @@ func TestSetElectionsSwitchesMode(t *testing.T) {
 // In observe mode the transport reports which candidate it would choose, but never starts a
 // campaign.
 func TestObserveOnlyElectionModeStartsNoCampaign(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startRafts(t, 3, ElectionsObserve)
 		old := leaderOf(t, rafts)
 		poll.Until(t, "all members can endorse a nominee", func() bool {
@@ -629,7 +639,7 @@ func TestObserveOnlyElectionModeStartsNoCampaign(t *testing.T) {
 }
 
 func TestElectionStateMachineRequiresMembershipCallback(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		if err := (Config{Elections: ElectionsOn}).Validate(); err == nil || !strings.Contains(err.Error(), "Config.Members") {
 			t.Errorf("Validate() = %v, want an error about Config.Members", err)
 		}
@@ -653,7 +663,7 @@ func TestElectionStateMachineRequiresMembershipCallback(t *testing.T) {
 // Arbitration stays off if raft's election timeout is too short for an arbitrated election to
 // finish first.
 func TestShortElectionTimeoutDisablesElectionStateMachine(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{config: Config{
 			Elections: ElectionsOn, ElectionTimeout: 100 * time.Millisecond,
 			Members: func() Members { return Members{Voters: []fabric.MemberID{1}} },
@@ -669,20 +679,20 @@ func TestShortElectionTimeoutDisablesElectionStateMachine(t *testing.T) {
 // unmodified etcd does. A voter whose other links have only just failed does not, because it may
 // have crashed.
 func TestVoterReachableOnlyOverRafthttpDisablesElectionStateMachine(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{config: Config{Network: mesh.Config{RetryInterval: time.Hour}}}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		p := nodes[0].dv.peer(2)
 		poll.Until(t, "keep-alives arrive", p.links.Connected)
-		if p.isRafthttpOnly() {
+		if p.isFallbackOnly() {
 			t.Error("a peer on a fabric counts as rafthttp-only")
 		}
-		p.rafthttp.noFabricSince.Set(time.Now())
-		if p.isRafthttpOnly() {
+		p.noFabricSince.Set(time.Now())
+		if p.isFallbackOnly() {
 			t.Error("a peer that has just lost its fabrics counts as rafthttp-only")
 		}
-		p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
-		if !p.isRafthttpOnly() {
+		p.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
+		if !p.isFallbackOnly() {
 			t.Error("a peer that only rafthttp has reached for two hours does not count as rafthttp-only")
 		}
 		m := election.Members{Voters: []fabric.MemberID{1, 2}}
@@ -696,35 +706,6 @@ func TestVoterReachableOnlyOverRafthttpDisablesElectionStateMachine(t *testing.T
 	})
 }
 
-// A partitioned voter must not be mistaken for unmodified etcd, even though rafthttp still
-// considers it active. Otherwise the remaining members would disable arbitrated elections.
-func TestPartitionedVoterIsNotMistakenForUnmodifiedEtcd(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		o := nodeOptions{config: Config{Network: mesh.Config{RetryInterval: time.Hour, ControlTimeout: 500 * time.Millisecond}}}
-		nodes := startUnconnected(t, o, o)
-		hole := newProxy(t, nodes[1])
-		nodes[0].tr.AddPeer(2, []string{"http://" + hole.addr})
-		nodes[1].tr.AddPeer(1, []string{nodes[0].url})
-		onRoute(t, mesh.FabricStream, nodes...)
-		tr, p := nodes[0].dv, nodes[0].dv.peer(2)
-		p.demandRafthttp(0)
-		nodes[1].dv.peer(1).demandRafthttp(0)
-		poll.Until(t, "rafthttp is connected too", func() bool { return !tr.inner.ActiveSince(2).IsZero() })
-		hole.cut()
-		poll.Until(t, "the peer is silent and does not count as rafthttp-only", func() bool {
-			p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
-			return !p.links.Connected() && !tr.inner.ActiveSince(2).IsZero() && !p.isRafthttpOnly()
-		})
-		if err := tr.fallback.Process(t.Context(), beatMsg(2, 1, 1)); err != nil {
-			t.Fatal(err)
-		}
-		poll.Until(t, "the peer counts as rafthttp-only after a message over rafthttp", func() bool {
-			p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
-			return p.isRafthttpOnly()
-		})
-	})
-}
-
 // State must keep reporting why arbitrated elections are off across repeated membership polls, for
 // as long as the cause remains.
 func TestReasonForDisabledElectionStateMachineSurvivesMembershipRefresh(t *testing.T) {
@@ -733,7 +714,7 @@ func TestReasonForDisabledElectionStateMachineSurvivesMembershipRefresh(t *testi
 		many = append(many, fabric.MemberID(i+1))
 	}
 	for want, voters := range map[string][]fabric.MemberID{"too many members": many, "voters are not known": nil} {
-		runVirtual(t, want, func(t *testing.T) {
+		peertest.RunVirtual(t, want, func(t *testing.T) {
 			var now atomic.Pointer[Members]
 			now.Store(&Members{Voters: []fabric.MemberID{1}})
 			nodes := startNodes(t, nodeOptions{config: Config{

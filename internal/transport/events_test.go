@@ -6,6 +6,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -52,7 +53,7 @@ func TestEventLogKeepsNewestEvents(t *testing.T) {
 
 // A transport publishes route, link and activity events with consecutive numbers.
 func TestTransportPublishesPeerEvents(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]

@@ -18,9 +18,9 @@ const (
 	featureElections
 	// Every member announces the bit "relays". The mesh negotiates relays itself, so nothing tests it.
 	_
-	// featureAuthenticatedPosts means that the member attaches a proof of origin to the messages
-	// that it posts over rafthttp.
-	featureAuthenticatedPosts
+	// FeatureAuthenticatedPosts means that the member attaches a proof of origin to the messages
+	// that it posts; see package compat.
+	FeatureAuthenticatedPosts
 	// featureProposals means that the member handles forwarded proposals that are resent under
 	// their original number, or returned to their sender.
 	featureProposals

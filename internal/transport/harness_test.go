@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/common/expfmt"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
@@ -32,10 +31,14 @@ import (
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testlog"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network"
 )
 
 const testCluster = 0xc1
+
+// settleTime is how long package compat keeps rafthttp running after it was last needed.
+const settleTime = 7 * time.Second
 
 // recorder is a rafthttp.Raft that records all messages and reports.
 type recorder struct {
@@ -173,7 +176,7 @@ func (n *node) listen(t testing.TB, addr string, o nodeOptions) {
 		addr = o.unix
 	}
 
-	l := listenLikeEtcd(t, scheme, addr, o.tls)
+	l := peertest.ListenLikeEtcd(t, scheme, addr, o.tls)
 	n.conns = &connTracker{Listener: l}
 	n.listener = n.conns
 	n.url = scheme + "://" + l.Addr().String()
@@ -212,22 +215,15 @@ func (n *node) start(t testing.TB, o nodeOptions) {
 	if !o.stock {
 		config := withTestDefaults(o.config)
 		config.Registerer = prometheus.DefaultRegisterer
-		config.lookup = o.lookup
+		config.Lookup = o.lookup
 		config.skipWarmUp = true
 		n.tr, n.dv = WithRafthttp(stock, config)
-		if memory != nil && config.Network.Dial == nil {
-			n.dv.Config.Network.Dial = memory.Dial
+		if peertest.Memory() != nil && config.Network.Dial == nil {
+			n.dv.Config.Network.Dial = peertest.Memory().Dial
 		}
 	}
 
-	// The incarnation comes from the clock, which in virtual time does not advance during a restart.
-	time.Sleep(time.Millisecond)
-	if err := n.tr.Start(); err != nil {
-		t.Fatal(err)
-	}
-	if memory != nil {
-		redirectRafthttp(stock)
-	}
+	peertest.Start(t, n.tr, stock)
 
 	handler := n.tr.Handler()
 	if o.wrap != nil {
@@ -235,6 +231,15 @@ func (n *node) start(t testing.TB, o nodeOptions) {
 	}
 	n.srv = &http.Server{Handler: handler, ReadTimeout: 5 * time.Minute}
 	go n.srv.Serve(n.listener)
+}
+
+// withTestDefaults fills in the settings that depend on whether the test runs in virtual time.
+func withTestDefaults(c Config) Config {
+	c.Network = peertest.WithDefaults(c.Network)
+	if peertest.Memory() == nil {
+		c.SnapshotStallTimeout = cmp.Or(c.SnapshotStallTimeout, poll.Timeout/4) // A lost response costs an eighth of this.
+	}
+	return c
 }
 
 func (n *node) stop() {
@@ -386,29 +391,12 @@ func open(done <-chan struct{}) bool {
 	}
 }
 
-// scrape returns the process's metrics in the Prometheus text format.
-func scrape(t *testing.T) string {
-	t.Helper()
-	families, err := prometheus.DefaultGatherer.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	var text strings.Builder
-	for _, f := range families {
-		if _, err := expfmt.MetricFamilyToText(&text, f); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return text.String()
-}
-
 // counted returns the value of one of p's counters, or 0 if the series does not exist. labels holds
 // the labels that follow local and peer.
 func (p *peer) counted(t *testing.T, name, labels string) (n int) {
 	t.Helper()
 	series := fmt.Sprintf(`%s{local="%s",peer="%s"%s} `, name, p.env.localID, p.id, labels)
-	if _, rest, ok := strings.Cut(scrape(t), series); ok {
+	if _, rest, ok := strings.Cut(peertest.Scrape(t), series); ok {
 		if _, err := fmt.Sscan(rest, &n); err != nil {
 			t.Fatal(err)
 		}
@@ -435,4 +423,13 @@ var hostFabrics = []string{mesh.FabricShm, mesh.FabricUDP, mesh.FabricStream}
 // stream returns the stream fabric.
 func (ps *portSet) stream() *network.Fabric {
 	return ps.list[slices.IndexFunc(ps.list, func(f *network.Fabric) bool { return f.Name == mesh.FabricStream })]
+}
+
+func proposalOf(typ raftpb.EntryType, data []byte) *raftpb.Message {
+	return &raftpb.Message{
+		Type:    raftpb.MsgProp.Enum(),
+		From:    new(uint64(2)),
+		To:      new(uint64(1)),
+		Entries: []*raftpb.Entry{{Type: typ.Enum(), Data: data}},
+	}
 }

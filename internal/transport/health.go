@@ -83,7 +83,7 @@ func (t *Transport) BeginTransfer(
 }
 
 // measureNetwork returns the fields of health.Local that describe the peers. The caller must not hold mu,
-// because the ports and rafthttp have locks of their own.
+// because the ports and the fallback have locks of their own.
 func (d *driver) measureNetwork() (local health.Local) {
 	if d.cfg.Health == nil {
 		return local
@@ -145,7 +145,7 @@ func (p *peer) isConnectedWithoutRows() bool {
 	if p.isStock() || p.lacks(featureElections) {
 		return !p.respondingSince().IsZero()
 	}
-	return p.isRafthttpOnly()
+	return p.isFallbackOnly()
 }
 
 var causeNames = map[health.Symptoms]status.Cause{

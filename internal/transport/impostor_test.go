@@ -14,6 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // An unauthenticated dialer that uses the ID of a stopped member must not lock that member out when
@@ -115,7 +116,7 @@ func TestImpostorDoesNotLockOutReaddedPeer(t *testing.T) {
 // An impostor that dials through a relay must not keep the real member from being reached through
 // relays.
 func TestImpostorDoesNotBlockRelays(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 		dialDuringOutage(t, a, b, http.Header{"X-Dv-Relayed": {c.id.String()}})
@@ -130,7 +131,7 @@ func TestImpostorDoesNotBlockRelays(t *testing.T) {
 // CutPeer must stay in effect when the transport discards the state that an impostor left for that
 // peer.
 func TestCutPeerStaysInEffectAfterImpostorIsDiscarded(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		a.dv.CutPeer(b.id)

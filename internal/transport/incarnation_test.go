@@ -15,12 +15,13 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // A peer that is added again
 // with the same URLs keeps its authentication tokens, and a peer with different URLs does not.
 func TestReaddedPeerKeepsAuthTokensOnlyForSameURLs(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 		a, b := nodes[0], nodes[1]
 		onRoute(t, mesh.FabricStream, nodes...)
@@ -107,7 +108,7 @@ func TestMaximumIncarnationNumberDoesNotLockOutRestartedMember(t *testing.T) {
 // Proposals with invented sender incarnations are ignored, and must not block those of the sender's
 // real incarnation.
 func TestForgedIncarnationNumbersDoNotBlockRealProposals(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		a, b := pairOn(t, mesh.FabricStream)
 		receive := b.dv.decoderFor(a.id)
 		for i := range uint64(8) {

@@ -11,12 +11,13 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // delayProxy returns the address of a proxy to target that adds rtt/2 of latency in each direction,
 // and one rtt for the TCP handshake.
 func delayProxy(t *testing.T, target string, rtt time.Duration, dials *atomic.Int64) string {
-	l := listen(t, "127.0.0.1:0")
+	l := peertest.Listen(t, "127.0.0.1:0")
 	type piece struct {
 		at time.Time
 		b  []byte // nil at the end of the stream
@@ -56,7 +57,7 @@ func delayProxy(t *testing.T, target string, rtt time.Duration, dials *atomic.In
 				return
 			}
 			dials.Add(1)
-			if far, err := dial(t.Context(), target); err != nil {
+			if far, err := peertest.Dial(t.Context(), target); err != nil {
 				near.Close()
 			} else {
 				go carry(far, near, rtt)
@@ -70,7 +71,7 @@ func delayProxy(t *testing.T, target string, rtt time.Duration, dials *atomic.In
 // Two members with a 300 ms round trip that start simultaneously must connect without repeatedly
 // canceling each other's dials.
 func TestDistantMembersConnectWithFewDials(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		o := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}}, RequireFabric: true}, tls: testTLS(t)}
 		a, b := newNode(t, 1, o), newNode(t, 2, o)
 		for _, n := range []*node{a, b} {

@@ -14,7 +14,7 @@ import (
 // follows:
 //
 //   - Elections: a learner endorses no nominee and counts toward no majority
-//     (internal/core/election). A learner that runs stock rafthttp does not disable the arbiter,
+//     (internal/core/election). A learner that runs stock etcd does not disable the arbiter,
 //     whereas such a voter does (unsupportedVoter below).
 //   - Quorum reads and early commit: a learner takes no part. It reads through the leader and waits
 //     for the leader's commit index (internal/core/engine).
@@ -23,8 +23,8 @@ import (
 //     viewchange), so its messages bypass the order.
 
 // unsupportedVoter returns why some voter cannot take part in arbitrated elections, or "" if all
-// can. A voter cannot if it runs unmodified rafthttp, runs a version without this feature, or is
-// reachable only over rafthttp. A voter that has never connected is assumed to take part.
+// can. A voter cannot if it runs stock etcd, runs a version without this feature, or is
+// reachable only over the fallback. A voter that has never connected is assumed to take part.
 func (s *membership) unsupportedVoter(m *election.Members) string {
 	if len(m.Voters) == 0 {
 		return "the voters are not known yet"
@@ -43,7 +43,7 @@ func (s *membership) unsupportedVoter(m *election.Members) string {
 			return p.describeStockVoter()
 		case p.lacks(featureElections):
 			return fmt.Sprintf("voter %s runs a version without fast elections", id)
-		case p.isRafthttpOnly():
+		case p.isFallbackOnly():
 			return fmt.Sprintf("voter %s is reached over rafthttp only", id)
 		}
 	}

@@ -10,11 +10,12 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // The transport logs with slog into etcd's zap logger. Unlike zap.Error, slog.Any keeps a nil error.
 func TestLogHasNoDuplicateOrNullFields(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		core, log := observer.New(zap.DebugLevel)
 		w := startProxied(t, 3, func(_ int, o *nodeOptions) { o.core = core })
 		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]

@@ -155,7 +155,7 @@ func (s *membership) refresh() {
 
 // excludesStock reports whether the operator has declared that no member runs stock etcd.
 func (e *env) excludesStock() bool {
-	return e.hasFallback && e.cfg.RequireFabric
+	return e.inEtcd() && e.cfg.RequireFabric
 }
 
 // knowsVoters reports whether there are voters, and all of them but this member are peers.

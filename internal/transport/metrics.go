@@ -16,7 +16,7 @@ import (
 func (t *Transport) startMetrics() error {
 	m, err := metrics.New(metrics.Config{
 		Registry:    t.cfg.Registerer,
-		WithoutEtcd: !t.hasFallback,
+		WithoutEtcd: !t.inEtcd(),
 		Local:       t.self(),
 		Fabrics:     network.KnownFabrics(),
 		Links:       netstatus.LinkSource(t.ports.list),
@@ -31,7 +31,7 @@ func (t *Transport) startMetrics() error {
 
 	// All etcd servers of a process must use the default registry, even those of different clusters
 	// that have the same member ID. That must not keep one from starting.
-	if err != nil && t.hasFallback {
+	if err != nil && t.inEtcd() {
 		t.lg.Warn("failed to register some metrics", slog.Any("error", err))
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // Running transports export their series in the default registry, and stopped transports leave none
@@ -38,16 +39,16 @@ func TestMetricsAreExportedUntilStop(t *testing.T) {
 			`raftdv_link_up{fabric="stream",local="1",peer="2"} 1`,
 			`raftdv_tickets_total{fabric="stream",lane="append",local="1",outcome="acked",peer="2"} 1`,
 		} {
-			poll.Until(t, want, func() bool { return strings.Contains(scrape(t), want) })
+			poll.Until(t, want, func() bool { return strings.Contains(peertest.Scrape(t), want) })
 		}
 		a.dv.metrics.Sample(time.Now().Add(time.Hour))
 		if want := fmt.Sprintf(`raftdv_rtt_seconds_count{fabric="stream",lane="append",local="%s",peer="%s"}`,
-			a.id, b.id); !strings.Contains(scrape(t), want) {
+			a.id, b.id); !strings.Contains(peertest.Scrape(t), want) {
 			t.Errorf("no round-trip time was sampled: %s", want)
 		}
 		a.tr.RemovePeer(b.id)
 		peers := map[string]bool{} // whether each member has per-peer series
-		for line := range strings.Lines(scrape(t)) {
+		for line := range strings.Lines(peertest.Scrape(t)) {
 			for _, local := range []string{`local="1"`, `local="2"`} {
 				peers[local] = peers[local] || strings.Contains(line, local) && strings.Contains(line, `peer="`)
 			}
@@ -56,7 +57,7 @@ func TestMetricsAreExportedUntilStop(t *testing.T) {
 			t.Errorf("members with per-peer series after RemovePeer = %v, want only member 2", peers)
 		}
 	})
-	if text := scrape(t); strings.Contains(text, "raftdv_route{") {
+	if text := peertest.Scrape(t); strings.Contains(text, "raftdv_route{") {
 		t.Error("series of stopped transports are still exported")
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
 	"github.com/raftdv/dv/internal/dev/testlog"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // A memberNetwork holds the arguments of Open that differ between members.
@@ -35,12 +36,12 @@ func listenAll(t *testing.T, scheme string, n int) []memberNetwork {
 	t.Helper()
 	networks, peers := make([]memberNetwork, n), map[fabric.MemberID]string{}
 	for i := range networks {
-		l := listen(t, "127.0.0.1:0")
+		l := peertest.Listen(t, "127.0.0.1:0")
 		peers[fabric.MemberID(i+1)] = scheme + "://" + l.Addr().String()
 		networks[i].dir = t.TempDir()
 		networks[i].Config = mesh.Config{ClusterID: testCluster, Peers: peers, Listener: l, Logger: testlog.Slog(t, slog.LevelWarn)}
-		if memory != nil {
-			networks[i].Dial = memory.Dial
+		if peertest.Memory() != nil {
+			networks[i].Dial = peertest.Memory().Dial
 		}
 	}
 	return networks
@@ -52,7 +53,7 @@ func openAll(t *testing.T, cfg Config, networks []memberNetwork) (nodes []*node)
 	cfg.skipWarmUp = true
 	for i, network := range networks {
 		cfg.Network = network.Config
-		if memory == nil {
+		if peertest.Memory() == nil {
 			cfg = withTestDefaults(cfg)
 		}
 		n := &node{id: types.ID(i + 1), raft: newRecorder(), errorC: make(chan error, 1)}
@@ -94,7 +95,7 @@ func mutualTLS() *tls.Config {
 // The URLs name hosts that only Dial knows, and members 1 and 2 cannot dial each other.
 func TestOpenUsesDialAndTLSForDirectAndRelayedConnections(t *testing.T) {
 	for scheme, config := range map[string]*tls.Config{"http": nil, "https": mutualTLS()} {
-		runVirtual(t, scheme, func(t *testing.T) {
+		peertest.RunVirtual(t, scheme, func(t *testing.T) {
 			networks, addrs := listenAll(t, scheme, 3), map[string]string{}
 			for i := range networks {
 				n, name := &networks[i], fmt.Sprintf("m%d.invalid:1", i+1)
@@ -103,7 +104,7 @@ func TestOpenUsesDialAndTLSForDirectAndRelayedConnections(t *testing.T) {
 					if i != 2 && addr != "m3.invalid:1" {
 						return nil, errRefusedByTest
 					}
-					return dial(ctx, addrs[addr])
+					return peertest.Dial(ctx, addrs[addr])
 				}
 			}
 			nodes := openAll(t, Config{Members: votersOf(1, 2, 3), Audit: true}, networks)
@@ -119,7 +120,7 @@ func TestOpenUsesDialAndTLSForDirectAndRelayedConnections(t *testing.T) {
 }
 
 func TestOpenRejectsPeerWithUnknownCertificate(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		networks := listenAll(t, "https", 2)
 		networks[0].TLS, networks[1].TLS = mutualTLS(), mutualTLS()
 		networks[1].TLS.InsecureSkipVerify = true // Member 1's listener must reject it.
@@ -149,7 +150,7 @@ func TestOpenKeepsStateInDirAndStopClosesListener(t *testing.T) {
 }
 
 func TestOpenListsEveryProblemAndClosesListener(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		n := listenAll(t, "http", 1)[0]
 		n.Peers = map[fabric.MemberID]string{0: "http://a:1", 2: "https://a:2", 3: "a:3"}
 		_, err := Open(1, n.dir, Config{Network: n.Config}, newRecorder(), nil)
@@ -165,11 +166,11 @@ func TestOpenListsEveryProblemAndClosesListener(t *testing.T) {
 }
 
 func TestOnlyTransportWithFallbackExportsEtcdMetrics(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		const urls = "http://127.0.0.1:1"
 		openAll(t, Config{}, listenAll(t, "http", 1))[0].dv.AddPeer(0xe7c1, []string{urls})
 		startUnconnected(t, nodeOptions{})[0].dv.AddPeer(0xe7c2, []string{urls})
-		text := scrape(t)
+		text := peertest.Scrape(t)
 		for peer, want := range map[string]bool{"e7c1": false, "e7c2": true} {
 			if got := strings.Contains(text, `etcd_network_peer_sent_bytes_total{To="`+peer+`"}`); got != want {
 				t.Errorf("peer %s has an etcd_network series: %v, want %v", peer, got, want)
@@ -179,12 +180,12 @@ func TestOnlyTransportWithFallbackExportsEtcdMetrics(t *testing.T) {
 }
 
 func TestOpenClosesConnectionsThatAreIdleOrWithholdTheirBody(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		networks := listenAll(t, "http", 1)
 		openAll(t, Config{}, networks)
 
 		for _, length := range []int{0, 1} {
-			conn, err := dial(t.Context(), networks[0].Listener.Addr().String())
+			conn, err := peertest.Dial(t.Context(), networks[0].Listener.Addr().String())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -13,20 +13,21 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
 // wantMetric checks the value of a member's metric that has no further labels.
 func wantMetric(t *testing.T, r *raftNode, name string, value uint64) {
 	t.Helper()
-	if line := fmt.Sprintf(`%s{local="%s"} %d`, name, r.id, value); !strings.Contains(scrape(t), line+"\n") {
+	if line := fmt.Sprintf(`%s{local="%s"} %d`, name, r.id, value); !strings.Contains(peertest.Scrape(t), line+"\n") {
 		t.Errorf("the metrics lack %s", line)
 	}
 }
 
 // A follower crashes while no member can write its view state, so that the view change cannot end.
 func TestEpisodeOfBypassingIsReported(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		dir := t.TempDir()
 		core, log := observer.New(zap.InfoLevel)
 		rafts := startOrdered(t, 3, func(i int, o *nodeOptions) {

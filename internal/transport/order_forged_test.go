@@ -7,14 +7,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
+
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/raftdv/status"
@@ -70,7 +72,7 @@ func orderedHeader(view viewchange.ViewID, origin viewchange.Instance, forwarded
 }
 
 func TestForgedForwardedFrameIsIgnoredOutsideViewChange(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startOrdered(t, 3, nil)
 		leader := idleLeader(t, rafts)
 		victim := others(rafts, leader)[0]
@@ -100,7 +102,7 @@ func TestForgedForwardedFrameIsIgnoredOutsideViewChange(t *testing.T) {
 }
 
 func TestDigestMismatchIsReported(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		core, log := observer.New(zap.ErrorLevel)
 		rafts := startOrdered(t, 3, func(_ int, o *nodeOptions) { o.core = core })
 		leader := idleLeader(t, rafts)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/raftdv/status"
@@ -62,7 +63,7 @@ func inOneView(t *testing.T, rafts []*raftNode) (number uint64) {
 
 // No message is ordered while a voter runs stock rafthttp.
 func TestUnmodifiedEtcdVoterSuspendsOrderedDelivery(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startOrdered(t, 3, nil, 2)
 		leaderOf(t, rafts)
 		for _, r := range rafts {
@@ -81,12 +82,12 @@ func TestUnmodifiedEtcdVoterSuspendsOrderedDelivery(t *testing.T) {
 
 // A voter that has just restarted can be in this state too, until its handshake is complete.
 func TestVoterReachableOnlyOverRafthttpDoesNotSuspendOrderedDelivery(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startOrdered(t, 3, func(_ int, o *nodeOptions) { o.config.Network.RetryInterval = time.Hour })
 		inOneView(t, rafts)
 
 		dv := rafts[0].dv
-		dv.peer(2).rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
+		dv.peer(2).noFabricSince.Set(time.Now().Add(-2 * time.Hour))
 		poll.Until(t, "fast elections are off", func() bool {
 			return strings.Contains(dv.State().Elections.ModeReason, "reached over rafthttp only")
 		})
@@ -100,7 +101,7 @@ func TestVoterReachableOnlyOverRafthttpDoesNotSuspendOrderedDelivery(t *testing.
 // If a member cannot start the group membership protocol, its State explains why.
 func TestStateExplainsWhyNoMembershipViewCanForm(t *testing.T) {
 	dir := t.TempDir()
-	damaged, unreadable := filepath.Join(dir, "damaged"), filepath.Join(dir, "folder")
+	damaged, unreadable := filepath.Join(dir, "damaged"), filepath.Join(dir, "directory")
 	if err := os.WriteFile(damaged, []byte("no votes"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +126,7 @@ func TestStateExplainsWhyNoMembershipViewCanForm(t *testing.T) {
 			"persist initial view state",
 		},
 	} {
-		runVirtual(t, name, func(t *testing.T) {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: c.config})[0]
 			if got := n.dv.State().Order.NoViewReason; !strings.Contains(got, c.want) {
 				t.Errorf("reason = %q, want it to contain %q", got, c.want)
@@ -137,7 +138,7 @@ func TestStateExplainsWhyNoMembershipViewCanForm(t *testing.T) {
 
 // A restarted member continues from the membership view that is stored in Config.ViewFile.
 func TestMembershipViewSurvivesRestart(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "view")
 		start := func() *node {
 			n := newNode(t, 1, nodeOptions{})
@@ -162,7 +163,7 @@ func TestMembershipViewSurvivesRestart(t *testing.T) {
 // A single-member cluster must create no files after startup. Scripts and tests often signal such
 // an etcd and remove its directory immediately, which fails if a new file appears in it.
 func TestSingleMemberClusterCreatesNoFilesAfterStartup(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		dir := t.TempDir()
 		n := startNodes(t, nodeOptions{config: Config{
 			Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "view"), PeerPositionsFile: filepath.Join(dir, "peers"),
@@ -182,7 +183,7 @@ func TestSingleMemberClusterCreatesNoFilesAfterStartup(t *testing.T) {
 // A cluster that started with one member forms its first membership view when a second member is
 // added.
 func TestFirstMembershipViewFormsWhenSecondMemberIsAdded(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		var members atomic.Pointer[Members]
 		members.Store(&Members{Voters: []fabric.MemberID{1}, Epoch: 1})
 		both := Members{Voters: []fabric.MemberID{1, 2}, Epoch: 2}
@@ -242,7 +243,7 @@ func TestGroupExclusionIsCountedOnlyIfMemberBelongedToPreviousView(t *testing.T)
 // Members that replaced other members one at a time start from different configurations, but must
 // still reach a common view.
 func TestReplacementMembersAgreeOnGroupMembership(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		now := Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 15}
 		first := [][]fabric.MemberID{{1, 12, 13}, {1, 2, 13}, {1, 2, 3}}
 		w := startProxied(t, 3, func(i int, o *nodeOptions) {
@@ -267,7 +268,7 @@ func TestReplacementMembersAgreeOnGroupMembership(t *testing.T) {
 // The last remaining member forms a membership group (a view) on its own after all others have been
 // stopped and removed.
 func TestLastRemainingMemberFormsMembershipViewAlone(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		var alone atomic.Bool
 		w := startProxied(t, 3, func(_ int, o *nodeOptions) {
 			o.config.Delivery, o.config.ViewFile = DeliveryOrdered, filepath.Join(t.TempDir(), "view")
@@ -297,7 +298,7 @@ func TestLastRemainingMemberFormsMembershipViewAlone(t *testing.T) {
 }
 
 func TestVoterWithoutOrderedDeliverySuspendsItForTheCluster(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "view")
 		rafts := startOrdered(t, 3, func(i int, o *nodeOptions) {
 			if i == 2 {
@@ -328,7 +329,7 @@ func TestOrderedDeliveryRequiresMembersAndViewFile(t *testing.T) {
 
 // A member that forgot its vote in a restart could vote for another view with the same number.
 func TestViewChangeWaitsUntilAMajorityHasSavedItsVotes(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startOrdered(t, 3, nil)
 		leaderOf(t, rafts)
 		before := inOneView(t, rafts)

@@ -40,10 +40,10 @@ func (t *Transport) MendPeer(id types.ID) {
 // pause starts or stops dropping the traffic of one peer. Rows are dropped too, because they would
 // show that the member is alive.
 func (t *Transport) pause(p *peer, on bool) {
-	p.rafthttp.run.mu.Lock()
+	t.peers.mu.Lock()
+	p.fallback.Pause(on)
 	p.links.Pause(on)
-	t.inner.PausePeer(p.id, on)
-	p.rafthttp.run.mu.Unlock()
+	t.peers.mu.Unlock()
 
 	t.driver.input(func(e *engine.Engine, _ endpoint.Instant) { e.Pause(p.member, on) })
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,36 +21,34 @@ import (
 )
 
 // A peer holds this member's state for one other member. Its methods use only the ports and the
-// inner transport, and never call the engine. Each field is immutable, is atomic, or names its
+// fallback, and never call the engine. Each field is immutable, is atomic, or names its
 // owner.
 type peer struct {
 	env   *env
 	ports *portSet
-	inner Fallback
 
 	id       types.ID
 	member   fabric.MemberID
 	links    *network.Peer
 	requests *peerhttp.Link
 	metrics  *metrics.Peer
+	fallback FallbackLink
 
-	snapshotUnanswered atomic.Bool    // the peer did not respond to the last snapshot
-	reportedRemoval    timing.Instant // when the peer sent removedNotice
-	checking           atomic.Bool    // the monitor is checking the peer in the background
+	snapshotUnanswered atomic.Bool // the peer did not respond to the last snapshot
 	proposals          chan *raftpb.Message
-	route              atomic.Int32 // an index into ports.list, or the result of ports.lastResort
+	route              atomic.Int32 // an index into ports.list, or noPort
+	// noFabricSince is when the last fabric stopped reaching the peer. It is unset while a fabric reaches it.
+	noFabricSince timing.Instant
 	// proven is the peer's last proven handshake, or nil before the first one. Its Incarnation is
 	// zero if the peer runs unmodified etcd.
-	proven   atomic.Pointer[network.Process]
-	plain    atomic.Bool   // the peer counts as plain raft, whatever proven says; see program.go
-	newest   atomic.Uint64 // see incarnation
-	rafthttp rafthttpPeer
-	dials    dialCheck
+	proven atomic.Pointer[network.Process]
+	plain  atomic.Bool   // the peer counts as plain raft, whatever proven says; see program.go
+	newest atomic.Uint64 // see incarnation
+	dials  dialCheck
 	// awaitsURLs is set from RemoveAllPeers until AddPeer. peerSet.mu guards it.
 	awaitsURLs bool
 
 	refusedAt timing.Instant // when a rejected message was last logged
-	driftAt   timing.Instant // when clock drift was last logged
 	oneWayAt  timing.Instant // when checkOneWay last warned or found no fault
 	inboxes   []inbox        // receive buffers, one for each port; only that port's receiver uses its entry
 	// inRaft counts the peer's messages that are waiting for raft to accept them.
@@ -66,12 +63,10 @@ type peer struct {
 	countedFrom time.Time  // the result of activeSince that the metrics reflect
 }
 
-// stop stops rafthttp for the peer, marks it inactive and removes its metrics. Its links must have been closed.
+// stop closes the peer's fallback link, marks the peer inactive and removes its metrics. Its other links must have
+// been closed.
 func (p *peer) stop() {
-	p.rafthttp.run.mu.Lock()
-	p.stopRafthttpLocked()
-	p.rafthttp.run.mu.Unlock()
-
+	p.fallback.Close()
 	p.deactivate(errors.New("peer removed"))
 	p.metrics.Close()
 }
@@ -110,20 +105,6 @@ func (p *peer) isStock() bool {
 func (p *peer) incarnation() uint64 { return p.newest.Load() }
 
 func (p *peer) routeName() string { return p.ports.routeName(p.route.Load()) }
-
-// updateURLs changes the peer's URLs, and notes whether rafthttp may still be using a removed one.
-func (p *peer) updateURLs(urls types.URLs) {
-	p.rafthttp.run.mu.Lock()
-	defer p.rafthttp.run.mu.Unlock()
-
-	p.inner.UpdatePeer(p.id, urls.StringSlice())
-	for _, former := range p.links.URLs() {
-		if !slices.Contains(urls.StringSlice(), former) {
-			p.rafthttp.urlChanged.Set(time.Now())
-		}
-	}
-	p.links.SetURLs(urls)
-}
 
 // logInterval is the minimum time between repetitions of a rate-limited log message.
 const logInterval = time.Second

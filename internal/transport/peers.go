@@ -69,7 +69,7 @@ func (s *peerSet) unlistRemote(p *peer) {
 	s.remotes = slices.DeleteFunc(s.remotes, func(o *peer) bool { return o == p })
 }
 
-// AddPeer adds a peer with the given URLs, unless it already exists. Like rafthttp, it panics if a
+// AddPeer adds a peer with the given URLs, unless it already exists. It panics if a
 // URL is invalid or the transport has been stopped.
 func (t *Transport) AddPeer(id types.ID, us []string) {
 	t.peers.mu.Lock()
@@ -128,7 +128,6 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 	p := &peer{
 		env:       &t.env,
 		ports:     &t.ports,
-		inner:     t.inner,
 		id:        id,
 		member:    fabric.MemberID(id),
 		proposals: make(chan *raftpb.Message, t.cfg.ProposalQueue),
@@ -144,14 +143,20 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 		Handler: p.acceptNotices(&t.requests),
 		Sent:    p.metrics.RequestSent,
 	})
+	p.fallback = t.fallback.NewLink(FallbackPeer{
+		ID:      id,
+		Context: p.ctx,
+		Links:   p.links,
+		Metrics: p.metrics,
+		peer:    p,
+	})
 
 	// No fabric reaches the peer until its handshake is complete.
-	p.route.Store(t.ports.lastResort())
-	p.rafthttp.noFabricSince.Set(time.Now())
+	p.route.Store(noPort)
+	p.noFabricSince.Set(time.Now())
 	p.oneWayAt.Set(time.Now())
 	p.dials.concludedAt.Set(time.Now())
 	p.dials.requested = make(chan struct{}, 1)
-	p.rafthttp.run.started = make(chan struct{})
 	return p
 }
 
@@ -165,23 +170,16 @@ func (t *Transport) startPeer(p *peer) {
 	t.wg.Go(func() { t.stepper.runProposals(p) })
 }
 
-// AddRemote adds a member that is not a peer yet but can help this member to catch up. It is
-// reached over the fallback only. Without a fallback, it becomes a peer with the restrictions that
-// remotes.go describes.
+// AddRemote adds a member that is not a peer yet but can help this member to catch up. Unless the
+// fallback takes that member, it becomes a peer with the restrictions that remotes.go describes.
 func (t *Transport) AddRemote(id types.ID, us []string) {
-	if t.hasFallback {
-		t.inner.AddRemote(id, us)
-	} else {
+	if !t.fallback.AddRemote(id, us) {
 		t.addRemote(id, us)
 	}
 }
 
 // RemovePeer removes a peer and drops the messages in flight to it.
 func (t *Transport) RemovePeer(id types.ID) {
-	if p := t.peers.get(id); p != nil && t.hasFallback && t.raft.IsIDRemoved(uint64(id)) {
-		p.notify(removedNotice, removalTimeout)
-	}
-
 	t.peers.mu.Lock()
 	defer t.peers.mu.Unlock()
 	t.removePeer(id)
@@ -217,7 +215,7 @@ func (t *Transport) disconnect(p *peer) {
 }
 
 // RemoveAllPeers prepares for the members of a snapshot, each of which the caller must then pass to
-// AddPeer. Unlike rafthttp, it removes only the peers for which Raft.IsIDRemoved is true. The others keep
+// AddPeer. It removes only the peers for which Raft.IsIDRemoved is true. The others keep
 // their connections unless their URLs have changed, because no new connection may be possible.
 func (t *Transport) RemoveAllPeers() {
 	t.peers.mu.Lock()
@@ -247,7 +245,8 @@ func (t *Transport) UpdatePeer(id types.ID, us []string) {
 	}
 
 	t.audit.SetPeer(p.member, us)
-	p.updateURLs(urls)
+	p.fallback.SetURLs(urls.StringSlice())
+	p.links.SetURLs(urls)
 }
 
 // maxRemovedPeers limits how many removed peers are remembered.

@@ -1,10 +1,6 @@
 package transport
 
-import (
-	"github.com/raftdv/dv/internal/network"
-	"github.com/raftdv/dv/internal/transport/metrics"
-	"github.com/raftdv/dv/internal/transport/netstatus"
-)
+import "github.com/raftdv/dv/internal/network"
 
 // A portSet holds this member's fabrics, and names the routes. It does not change after Start.
 type portSet struct {
@@ -12,32 +8,12 @@ type portSet struct {
 	list []*network.Fabric // in order of preference
 }
 
-// These are the special values of peer.route, which is otherwise an index into portSet.list.
-const (
-	routeRafthttp = -1
-	routeNone     = -2
-	routeProgram  = -3
-)
-
-// lastResort returns the route to a peer that no fabric reaches.
-func (ps *portSet) lastResort() int32 {
-	switch {
-	case ps.cfg.SendByProgram != nil:
-		return routeProgram
-	case ps.cfg.RequireFabric:
-		return routeNone
-	}
-	return routeRafthttp
-}
+// noPort is the route to a peer that no fabric reaches. Any other route is an index into portSet.list.
+const noPort = -1
 
 func (ps *portSet) routeName(route int32) string {
-	switch route {
-	case routeRafthttp:
-		return metrics.Rafthttp
-	case routeNone:
-		return netstatus.NoRoute
-	case routeProgram:
-		return "fallback"
+	if route == noPort {
+		return ps.fallbackInfo.Route
 	}
 	return ps.list[route].Name
 }

@@ -14,12 +14,13 @@ import (
 
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // A blocked system call would stop the virtual clock. This test therefore freezes a disk by making
 // one probe fail, and blocking the goroutine that runs the probes while it logs the failure.
 func TestStalledLeaderIsReplacedOnlyAfterFollowersCheckTheirOwnDisks(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		frozen, thaw := context.WithCancel(t.Context())
 		defer thaw()
 
@@ -72,7 +73,7 @@ func stallLeader(t *testing.T, rafts []*raftNode, old *raftNode, thaw func()) {
 }
 
 func TestStoppedMemberLeavesNoProbeFile(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := startRaftsWith(t, 1, ElectionsOn, func(_ int, o *nodeOptions) { o.config.LogDir = dir })[0]
 		exists := func() bool {

@@ -10,26 +10,63 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/network"
+	"github.com/raftdv/dv/internal/transport/netstatus"
 )
 
 // With Config.SendByProgram, the fallback is the program's own transport. It has no connections to manage and
-// carries no proofs, so everything that concerns rafthttp stays off, as in a transport without a fallback.
+// carries no proofs, so the transport behaves as it does without a fallback, except for sending.
 //
 // A dial shows that a peer is stock etcd, but a program with plain raft does not answer dials at all, and so
 // looks like a member that is down. A peer therefore counts as plain, and so as stock, from the time at which
 // one of its messages arrives through the program while it does not respond, until it responds. A peer that
 // is wrongly taken for plain only lacks its features for that time.
 
-// programFallback is the Fallback of a transport with Config.SendByProgram.
+// programFallback is the Fallback of a transport that has no other. If send is nil, it reaches no peer. It keeps
+// no state for a peer, so it serves as its own FallbackLink.
 type programFallback struct {
-	noFallback
 	send func([]*raftpb.Message)
 }
 
-func (f programFallback) Send(msgs []*raftpb.Message) { f.send(msgs) }
+func (f programFallback) Start(*FallbackHost) (FallbackInfo, error) {
+	if f.send == nil {
+		return FallbackInfo{Route: netstatus.NoRoute}, nil
+	}
+	return FallbackInfo{Route: "fallback"}, nil
+}
+
+// Prepare refuses snapshots. If TakesSnapshots is false for a member, the caller sends them to it without the
+// transport.
+func (f programFallback) Prepare(m *raftpb.Message) *raftpb.Message {
+	if f.send == nil || m.GetType() == raftpb.MsgSnap {
+		return nil
+	}
+	return m
+}
+
+func (f programFallback) Send(msgs []*raftpb.Message) {
+	if f.send != nil {
+		f.send(msgs)
+	}
+}
+
+func (f programFallback) NewLink(FallbackPeer) FallbackLink { return f }
+
+func (programFallback) Stop()                             {}
+func (programFallback) AddRemote(types.ID, []string) bool { return false }
+func (programFallback) Explain(*audit.Finding) string     { return "" }
+func (programFallback) ActiveSince() time.Time            { return time.Time{} }
+func (programFallback) Responds() bool                    { return false }
+func (programFallback) Check(update func())               { update() }
+func (programFallback) WarnInactive(error) bool           { return false }
+func (programFallback) Dialed(DialEvent, error)           {}
+func (programFallback) Notified(string) bool              { return false }
+func (programFallback) SetURLs([]string)                  {}
+func (programFallback) Pause(bool)                        {}
+func (programFallback) Close()                            {}
 
 // Step takes a message that the program's own transport has received, and trusts its From field. It returns
 // the error of Raft.Process, or an error for a message that no correct member sends.
@@ -40,7 +77,7 @@ func (t *Transport) Step(ctx context.Context, m *raftpb.Message) error {
 		from = 0 // A request of this member has come back, from a sender that is unknown.
 	}
 
-	if err := t.fallback.checkHeader(m, from); err != nil {
+	if err := wire.CheckAddress(m, from, t.self()); err != nil {
 		return err
 	}
 	if err := wire.CheckMessage(m, from); err != nil {

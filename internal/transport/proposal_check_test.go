@@ -2,11 +2,9 @@ package transport
 
 import (
 	"errors"
-	"net/http"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -14,6 +12,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -59,73 +58,33 @@ func hasData(data string) func(*raftpb.Message) bool {
 	}
 }
 
-// awaitRafthttpStream returns when the stock member from writes to its rafthttp stream to the member to. Until
-// then, it posts its messages.
-func awaitRafthttpStream(t *testing.T, from, to *node) {
-	t.Helper()
-	poll.Until(t, "the stream is open", func() bool {
-		to.raft.update(func() { to.raft.got = nil })
-		from.tr.Send([]*raftpb.Message{acceptMsg(uint64(from.id), uint64(to.id), 5, 1)})
-		time.Sleep(postMemory)
-
-		_, posted := to.dv.fallback.posts.recent(from.member())
-		return !posted && to.raft.received(func(*raftpb.Message) bool { return true })
-	})
-}
-
 func TestBadProposalIsRefusedAndBlamedOnItsAuthenticatedSender(t *testing.T) {
-	for name, sender := range map[string]nodeOptions{"fabric": audited(), "rafthttp stream": {stock: true}} {
-		t.Run(name, func(t *testing.T) {
-			virtual(t, func(t *testing.T) {
-				nodes := startNodes(t, audited(), sender, audited())
-				receiver, forwarder, innocent := nodes[0], nodes[1], nodes[2]
-				if sender.stock {
-					awaitRafthttpStream(t, forwarder, receiver)
-				} else {
-					onRoute(t, mesh.FabricStream, receiver, forwarder)
-				}
+	peertest.Virtual(t, func(t *testing.T) {
+		nodes := startNodes(t, audited(), audited(), audited())
+		receiver, forwarder, innocent := nodes[0], nodes[1], nodes[2]
+		onRoute(t, mesh.FabricStream, receiver, forwarder)
 
-				// Proposals arrive in order, so the valid one shows that the other has been handled.
-				forward := func(refused string) {
-					t.Helper()
-					for _, data := range []string{refused, "after " + refused} {
-						m := proposalOf(raftpb.EntryNormal, []byte(data))
-						m.From = new(uint64(innocent.id))
-						forwarder.tr.Send([]*raftpb.Message{m})
-					}
-					poll.Until(t, "the valid proposal arrives", func() bool {
-						return receiver.raft.received(hasData("after " + refused))
-					})
-					if receiver.raft.received(hasData(refused)) {
-						t.Errorf("the proposal %q reached raft", refused)
-					}
-				}
-
-				forward("early")
-				forward("junk")
-				r := receiver.awaitFinding(t, audit.BadProposal)
-				if r.Member != forwarder.member() || !strings.Contains(r.Text, "no request") {
-					t.Errorf("got %+v, want a finding against member 2 for the junk", r)
-				}
+		// Proposals arrive in order, so the valid one shows that the other has been handled.
+		forward := func(refused string) {
+			t.Helper()
+			for _, data := range []string{refused, "after " + refused} {
+				m := proposalOf(raftpb.EntryNormal, []byte(data))
+				m.From = new(uint64(innocent.id))
+				forwarder.tr.Send([]*raftpb.Message{m})
+			}
+			poll.Until(t, "the valid proposal arrives", func() bool {
+				return receiver.raft.received(hasData("after " + refused))
 			})
-		})
-	}
-}
-
-func TestBadProposalPostedWithoutProofBlamesNoMember(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		nodes := startNodes(t, audited(), nodeOptions{stock: true})
-		receiver, stock := nodes[0], nodes[1]
-
-		junk := proposalOf(raftpb.EntryNormal, []byte("junk"))
-		if got := post(t, receiver, stock.id, junk, ""); got != http.StatusConflict {
-			t.Errorf("status = %d, want 409", got)
+			if receiver.raft.received(hasData(refused)) {
+				t.Errorf("the proposal %q reached raft", refused)
+			}
 		}
-		if r := receiver.awaitFinding(t, audit.BadProposal); r.Member != 0 {
-			t.Errorf("got %+v, want a finding that accuses no member", r)
-		}
-		if receiver.raft.received(hasData("junk")) {
-			t.Error("the proposal reached raft")
+
+		forward("early")
+		forward("junk")
+		r := receiver.awaitFinding(t, audit.BadProposal)
+		if r.Member != forwarder.member() || !strings.Contains(r.Text, "no request") {
+			t.Errorf("got %+v, want a finding against member 2 for the junk", r)
 		}
 	})
 }

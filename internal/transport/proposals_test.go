@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
@@ -74,7 +75,7 @@ func (n *node) stickAtAppend() (blocked, free chan struct{}) {
 // control is a peer that does not support retransmitted proposals.
 func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 	for _, known := range []bool{false, true} {
-		runVirtual(t, fmt.Sprintf("known=%v", known), func(t *testing.T) {
+		peertest.RunVirtual(t, fmt.Sprintf("known=%v", known), func(t *testing.T) {
 			w := startProxied(t, 3, nil)
 			a, b := w.nodes[0], w.nodes[1]
 			sent := 0
@@ -133,11 +134,11 @@ func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 // With RequireFabric, a proposal forwarded while no fabric reaches the peer is sent once a route
 // exists.
 func TestForwardedProposalsWaitUntilPeerIsReachable(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 2, func(_ int, o *nodeOptions) { o.config.RequireFabric = true })
 		a, b := w.nodes[0], w.nodes[1]
 		w.cut(a, b, true)
-		poll.Until(t, "the peer has no route", func() bool { return a.dv.peer(b.id).route.Load() == routeNone })
+		poll.Until(t, "the peer has no route", func() bool { return a.dv.peer(b.id).route.Load() == noPort })
 		a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "early")})
 		time.Sleep(100 * time.Millisecond)
 		w.cut(a, b, false)
@@ -153,7 +154,7 @@ func TestForwardedProposalsWaitUntilPeerIsReachable(t *testing.T) {
 // A port rejects a proposal because its link is down and the route has not changed yet. No copy is
 // in flight, so the proposal can safely be sent over rafthttp.
 func TestRejectedProposalFallsBackToRafthttp(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		options := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true}}}
 		nodes := startNodes(t, options, options)
 		onRoute(t, mesh.FabricStream, nodes...)
@@ -168,7 +169,7 @@ func TestRejectedProposalFallsBackToRafthttp(t *testing.T) {
 		a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "refused")})
 		time.Sleep(50 * time.Millisecond)
 		close(free)
-		poll.Until(t, "the route is rafthttp", func() bool { return a.dv.peer(b.id).route.Load() == routeRafthttp })
+		poll.Until(t, "the route is rafthttp", func() bool { return a.dv.peer(b.id).route.Load() == noPort })
 		poll.Until(t, "the proposal has arrived", func() bool { return b.proposed()["refused"] > 0 })
 		time.Sleep(100 * time.Millisecond)
 		if n := b.proposed()["refused"]; n != 1 {
@@ -180,7 +181,7 @@ func TestRejectedProposalFallsBackToRafthttp(t *testing.T) {
 // A retransmitted proposal addressed to another incarnation of this member is ignored. A message
 // other than MsgProp that carries a proposal header is rejected.
 func TestRetransmissionToOldIncarnationIsIgnored(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		a, b := pairOn(t, mesh.FabricStream)
 		receive := b.dv.decoderFor(a.id)
 		for i, c := range []struct {
@@ -219,7 +220,7 @@ func TestRetransmissionToOldIncarnationIsIgnored(t *testing.T) {
 // The original of a proposal arrives after its retransmission, and after a dial with a different
 // incarnation. It must still be recognized as a duplicate.
 func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		a, b := pairOn(t, mesh.FabricStream)
 		receive := b.dv.decoderFor(a.id)
 		m := proposalMsg(a, b, "once")
@@ -247,7 +248,7 @@ func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
 // A member has acknowledged more proposals than its queue can hold. All of them must reach raft
 // once it accepts proposals again, and other messages must not wait behind them.
 func TestFullProposalQueueLosesNothing(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		o := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}}, ProposalQueue: 1}}
 		nodes := startNodes(t, o, o)
 		onRoute(t, mesh.FabricStream, nodes...)
@@ -287,7 +288,7 @@ func TestFullProposalQueueLosesNothing(t *testing.T) {
 // A peer sends a forwarded proposal back when it cannot queue it. Such a proposal is accepted only
 // if this process sent it, and only from the peer that it was sent to.
 func TestProposalBouncedByPeerIsAcceptedOnlyIfItWasForwardedToThatPeer(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		a, b := pairOn(t, mesh.FabricStream)
 		receive := a.dv.decoderFor(b.id)
 		for name, c := range map[string]struct {
@@ -340,7 +341,7 @@ func TestDuplicateProposalIsDroppedAcrossFabrics(t *testing.T) {
 // The original of a proposal arrives over the stream, but its ack is lost, so a copy follows through
 // a relay.
 func TestRelayedCopyOfProposalIsDropped(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		w.links.Cut(fabric.MemberID(b.id), fabric.MemberID(a.id))
@@ -363,7 +364,7 @@ func TestRelayedCopyOfProposalIsDropped(t *testing.T) {
 
 // The originals are delayed on a cut link, and arrive when it has healed.
 func TestAbandonedProposalArrivesNeitherThroughRelayNorAfterCut(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, func(_ int, o *nodeOptions) {
 			o.config.Abandoned = func(e *raftpb.Entry) bool { return string(e.Data) == "abandoned" }
 		})
@@ -384,7 +385,7 @@ func TestAbandonedProposalArrivesNeitherThroughRelayNorAfterCut(t *testing.T) {
 }
 
 func TestReportOfDropIsAcceptedWithoutValidEntry(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 2, func(_ int, o *nodeOptions) {
 			o.config.CheckProposal = func(*raftpb.Entry) error { return errors.New("the entry is empty") }
 		})

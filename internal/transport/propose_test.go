@@ -7,6 +7,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 func TestDroppedProposalIsRetriedOnlyIfItsCallerAllowsIt(t *testing.T) {
@@ -23,7 +25,7 @@ func TestDroppedProposalIsRetriedOnlyIfItsCallerAllowsIt(t *testing.T) {
 		"MayRetry refuses": {proposal: Proposal{MayRetry: mayRetry(false)}, attempts: 1},
 		"Lost is set":      {proposal: Proposal{Lost: func() {}}, attempts: 1},
 	} {
-		runVirtual(t, name, func(t *testing.T) {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
 			tr, _ := leaderWithQueue(t)
 			raftGot := newRecorder()
 			tr.raft = raftGot

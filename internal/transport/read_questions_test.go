@@ -12,6 +12,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // sectionPort keeps the last log position and question that a member has published. Its peers never answer.
@@ -72,7 +73,7 @@ func startRead(t *testing.T, tr *Transport) (served <-chan struct{}) {
 
 // A write may have been acknowledged between the two questions, and the answer to the first would miss it.
 func TestReadIgnoresTheAnswerToAnEarlierQuestion(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr, port := bareFollower(t)
 		first := startRead(t, tr)
 		question := port.last.ReadSeq
@@ -94,7 +95,7 @@ func TestReadIgnoresTheAnswerToAnEarlierQuestion(t *testing.T) {
 
 // Peers commit early on the strength of the published position.
 func TestEntryIsPublishedOnlyOnceItIsStored(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr, port := bareFollower(t)
 		entries := appendMsg(2, 1, 8, "y").Entries
 

@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // handleReadStates performs the part of Ready handling that quorum reads and early commit require.
@@ -65,7 +66,7 @@ func enableFastPaths(_ int, o *nodeOptions) {
 // Followers commit early and serve quorum reads. A read at the leader must include a write that a
 // follower has committed early, even though the leader does not know yet that it is committed.
 func TestEarlyCommitAndQuorumReadsAreLinearizable(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startRaftsWith(t, 3, ElectionsOn, enableFastPaths)
 		leader := leaderOf(t, rafts)
 		ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
@@ -135,7 +136,7 @@ func (idle) ApplyWait(uint64) <-chan struct{} { return nil }
 
 // If no quorum responds, Read returns the result of raft's ReadIndex.
 func TestReadFallsBackToReadIndex(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr := startWithoutEntries(t)
 		for _, want := range []error{nil, errRefusedByTest} {
 			asked := 0
@@ -153,7 +154,7 @@ func TestReadFallsBackToReadIndex(t *testing.T) {
 // Read returns when its context is done, and leaves no state behind. When the transport stops, Read
 // returns the error from readIndex.
 func TestReadReturnsOnCancelAndStop(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr := startWithoutEntries(t)
 		hang := func(ctx context.Context) error {
 			select {
@@ -183,7 +184,7 @@ func TestReadReturnsOnCancelAndStop(t *testing.T) {
 // With both features disabled, Read uses only ReadIndex, and the member does not advertise quorum
 // reads.
 func TestReadUsesReadIndexWhenQuorumReadsAreOff(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		members := func() Members { return Members{Voters: []fabric.MemberID{1, 2}, Epoch: 1} }
 		on := nodeOptions{
 			config: Config{

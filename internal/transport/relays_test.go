@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/network/reach"
 	"github.com/raftdv/dv/internal/order/endpoint"
@@ -73,7 +74,7 @@ func linkProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxie
 			if from == to {
 				continue
 			}
-			l := listen(t, "127.0.0.1:0")
+			l := peertest.Listen(t, "127.0.0.1:0")
 			w.links.Add(fabric.MemberID(from.id), fabric.MemberID(to.id), l)
 			scheme, _, _ := strings.Cut(to.url, ":")
 			from.tr.AddPeer(to.id, []string{scheme + "://" + l.Addr().String()})
@@ -160,7 +161,7 @@ func relayOf(a, b *node) fabric.MemberID {
 // restored.
 func TestCutLinkIsBypassedByRelay(t *testing.T) {
 	for _, secure := range []bool{false, true} {
-		runVirtual(t, fmt.Sprintf("tls=%v", secure), func(t *testing.T) { testRelayBypassesCut(t, secure) })
+		peertest.RunVirtual(t, fmt.Sprintf("tls=%v", secure), func(t *testing.T) { testRelayBypassesCut(t, secure) })
 	}
 }
 
@@ -192,7 +193,7 @@ func testRelayBypassesCut(t *testing.T, secure bool) {
 // etcd permits a member change if enough peers have been active for five seconds. A relayed peer must not
 // count, as with rafthttp, or the removal of its relay would cost the quorum.
 func TestRelayedPeerRespondsButIsNotActive(t *testing.T) {
-	runVirtual(t, "cut", func(t *testing.T) {
+	peertest.RunVirtual(t, "cut", func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		isActive := func() bool { return !a.dv.ActiveSince(b.id).IsZero() }
@@ -232,7 +233,7 @@ func TestRelayedPeerRespondsButIsNotActive(t *testing.T) {
 
 // A relay is re-established after a member removes all peers and adds them again.
 func TestRelayResumesAfterPeersAreReadded(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		w.cut(a, b, true)
@@ -260,7 +261,7 @@ func TestRelayResumesAfterPeersAreReadded(t *testing.T) {
 
 // TCP backs off on a broken link, so a new connection notices a recovery sooner than the old one.
 func TestSilentControlStreamIsReplacedBeforeItTimesOut(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		w.cut(a, b, true)
@@ -271,7 +272,7 @@ func TestSilentControlStreamIsReplacedBeforeItTimesOut(t *testing.T) {
 		w.cut(a, b, false)
 		began := time.Now()
 		w.onRoute(t, a, b, mesh.FabricStream)
-		if took, limit := time.Since(began), a.dv.inner.ReadTimeout()/2; took > limit {
+		if took, limit := time.Since(began), a.dv.readTimeout()/2; took > limit {
 			t.Errorf("the direct route returned after %v, want at most %v", took, limit)
 		}
 	})
@@ -279,7 +280,7 @@ func TestSilentControlStreamIsReplacedBeforeItTimesOut(t *testing.T) {
 
 // No connection can be established while DNS is down, or after the certificates have expired.
 func TestConnectionsSurviveShortCutIfNoNewOnesArePossible(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		for _, n := range w.nodes {
@@ -299,7 +300,7 @@ func TestConnectionsSurviveShortCutIfNoNewOnesArePossible(t *testing.T) {
 
 // A link that works in only one direction is treated as down.
 func TestOneWayLinkUsesRelay(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		w.links.Cut(fabric.MemberID(a.id), fabric.MemberID(b.id))
@@ -312,7 +313,7 @@ func TestOneWayLinkUsesRelay(t *testing.T) {
 
 // The ends of a chain of four members reach each other through the two in the middle.
 func TestRelayCrossesSeveralHops(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 4, nil)
 		for _, cut := range [][2]int{{0, 2}, {0, 3}, {1, 3}} {
 			w.cut(w.nodes[cut[0]], w.nodes[cut[1]], true)
@@ -335,7 +336,7 @@ func TestRelayCrossesSeveralHops(t *testing.T) {
 
 // When the relaying member becomes unreachable, another member takes over.
 func TestAnotherMemberTakesOverRelay(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 4, nil)
 		a, b, c, d := w.nodes[0], w.nodes[1], w.nodes[2], w.nodes[3]
 		w.cut(a, b, true)
@@ -365,7 +366,7 @@ func TestAnotherMemberTakesOverRelay(t *testing.T) {
 // A member with relays disabled does not relay. This is also the negative control for the other
 // relay tests, because it shows that their links are really cut.
 func TestMemberWithRelaysDisabledDoesNotRelay(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, func(i int, o *nodeOptions) { o.config.Network.DisableRelays = i == 2 })
 		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 		w.cut(a, b, true)
@@ -389,7 +390,7 @@ func TestMemberWithRelaysDisabledDoesNotRelay(t *testing.T) {
 
 // A member does not relay for a peer that it has cut off with CutPeer.
 func TestCutPeerClosesRelayedConnections(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 		w.cut(a, b, true)
@@ -406,7 +407,7 @@ func TestCutPeerClosesRelayedConnections(t *testing.T) {
 // between distant hosts. The control case has no delay.
 func TestDirectLinkIsPreferredToFasterRelay(t *testing.T) {
 	for _, delay := range []time.Duration{0, 4 * time.Millisecond} {
-		runVirtual(t, fmt.Sprint(delay), func(t *testing.T) {
+		peertest.RunVirtual(t, fmt.Sprint(delay), func(t *testing.T) {
 			w := startProxied(t, 3, nil)
 			a, b := w.nodes[0], w.nodes[1]
 			w.links.Delay(fabric.MemberID(a.id), fabric.MemberID(b.id), delay)
@@ -426,7 +427,7 @@ func TestDirectLinkIsPreferredToFasterRelay(t *testing.T) {
 // incarnation is new to it and acks still arrive. Member a must keep the relay open, because b will
 // not request it again.
 func TestRelayStaysOpenWhilePeerNeedsIt(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		const relayKept = 2 * time.Second // measured from the relay request
@@ -493,7 +494,7 @@ func TestPeersWithoutCommonFabricPreferRafthttpToRelay(t *testing.T) {
 	}
 
 	// Only virtual time can show that the members stay off the relay, because a stall looks like a cut.
-	runVirtual(t, "no relay is chosen later", func(t *testing.T) {
+	peertest.RunVirtual(t, "no relay is chosen later", func(t *testing.T) {
 		w := linkProxied(t, 3, func(i int, o *nodeOptions) {
 			if i == 1 {
 				o.config.Network.Fabrics = []string{mesh.FabricUDP}

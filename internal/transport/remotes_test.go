@@ -15,6 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network/reach"
 )
 
@@ -35,7 +36,7 @@ func openWithRemote(t *testing.T, cfg Config) []*node {
 
 // A member that missed the addition of the leader must still hear from it.
 func TestOpenedMemberAcceptsUnknownMember(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := openWithRemote(t, Config{})
 		deliverOnce(t, nodes[1], nodes[0])
 		deliverOnce(t, nodes[0], nodes[1])
@@ -43,7 +44,7 @@ func TestOpenedMemberAcceptsUnknownMember(t *testing.T) {
 }
 
 func TestRemotesAreBoundedAndSilentOnesAreDroppedFirst(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr := openWithRemote(t, Config{})[0].dv
 		responding := tr.peer(2)
 		for id := range types.ID(2 * maxRemotes) {
@@ -62,7 +63,7 @@ func TestRemotesAreBoundedAndSilentOnesAreDroppedFirst(t *testing.T) {
 }
 
 func TestOnlySilentRemoteExpires(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr := openWithRemote(t, Config{Network: mesh.Config{ControlTimeout: 300 * time.Millisecond}})[0].dv
 		responding := tr.peer(2)
 		tr.AddRemote(3, nowhere)
@@ -81,7 +82,7 @@ func TestOnlySilentRemoteExpires(t *testing.T) {
 func TestLongElectionTimeoutDoesNotKeepSilentRemoteLonger(t *testing.T) {
 	const documented = 5 * time.Second // See SECURITY.md.
 
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr := openWithRemote(t, Config{ElectionTimeout: time.Minute})[0].dv
 		responding := tr.peer(2)
 		tr.AddRemote(3, nowhere)
@@ -104,7 +105,7 @@ func TestLongElectionTimeoutDoesNotKeepSilentRemoteLonger(t *testing.T) {
 }
 
 func TestUnacceptableMembersDoNotBecomeRemotes(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr := openAll(t, Config{}, listenAll(t, "http", 1))[0].dv
 		tr.AddPeer(2, nowhere)
 		tr.RemovePeer(2)
@@ -120,7 +121,7 @@ func TestUnacceptableMembersDoNotBecomeRemotes(t *testing.T) {
 
 // Whoever claimed the ID first must not receive the log of the member that is added later.
 func TestAddedMemberKeepsConnectionsOfRemoteOnlyAtSameURL(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		for _, same := range []bool{true, false} {
 			nodes := openWithRemote(t, Config{Audit: true, Members: votersOf(1)})
 			tr, urls := nodes[0].dv, nowhere
@@ -141,9 +142,9 @@ func TestAddedMemberKeepsConnectionsOfRemoteOnlyAtSameURL(t *testing.T) {
 }
 
 func TestRemoteCannotReportRemoval(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		var dials atomic.Int32
-		l := listen(t, "127.0.0.1:0")
+		l := peertest.Listen(t, "127.0.0.1:0")
 		urls := []string{"http://" + l.Addr().String()}
 		gone := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			dials.Add(1)
@@ -165,7 +166,7 @@ func TestRemoteCannotReportRemoval(t *testing.T) {
 
 // Members 1 and 2 cannot dial each other, so they need member 3 as a relay.
 func TestRemoteTakesNoPartInRelays(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		networks := listenAll(t, "http", 3)
 		urls := networks[0].Peers
 		networks[1].Peers = map[fabric.MemberID]string{1: urls[1], 2: urls[2]} // Member 3 is a remote of member 2.
@@ -175,7 +176,7 @@ func TestRemoteTakesNoPartInRelays(t *testing.T) {
 				if "http://"+addr != urls[3] {
 					return nil, errRefusedByTest
 				}
-				return dial(ctx, addr)
+				return peertest.Dial(ctx, addr)
 			}
 		}
 		nodes := openAll(t, Config{Members: votersOf(1, 2, 3)}, networks)

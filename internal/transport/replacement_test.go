@@ -13,6 +13,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // liveHeap returns the size of the reachable objects.
@@ -53,7 +54,7 @@ func TestTwentyReplacementsLeaveNoSeriesOrBuffers(t *testing.T) {
 		arrival := appendMsg(survivor.id, id, 7, "x")
 		survivor.tr.Send([]*raftpb.Message{arrival})
 		arrives(t, survivor, n, arrival)
-		if id == firstID && !ofRemoved.MatchString(scrape(t)) {
+		if id == firstID && !ofRemoved.MatchString(peertest.Scrape(t)) {
 			t.Fatal("the pattern matches no series of a present member")
 		}
 
@@ -72,7 +73,7 @@ func TestTwentyReplacementsLeaveNoSeriesOrBuffers(t *testing.T) {
 	poll.Until(t, "the series of the removed members are gone", func() bool {
 		later = later.Add(time.Second)
 		survivor.dv.metrics.Sample(later)
-		return !ofRemoved.MatchString(scrape(t))
+		return !ofRemoved.MatchString(peertest.Scrape(t))
 	})
 	poll.Until(t, "the buffers of the removed members are freed", func() bool {
 		return liveHeap()-before < replacements*maxKept

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network/reach"
 )
 
@@ -14,7 +15,7 @@ import (
 func onOwnHosts(t *testing.T) func(int, *nodeOptions) {
 	return func(i int, o *nodeOptions) {
 		o.host = fmt.Sprint("127.0.0.", i+1)
-		unused, dial, err := memory.Attach("http://" + o.host + ":0")
+		unused, dial, err := peertest.Memory().Attach("http://" + o.host + ":0")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -26,7 +27,7 @@ func onOwnHosts(t *testing.T) func(int, *nodeOptions) {
 // The request stands for a lease renewal that follows an idle minute.
 func TestOpenHTTPRequestRevealsHungLeader(t *testing.T) {
 	for name, servedFor := range map[string]time.Duration{"at once": 0, "after a slow start": 3 * time.Second} {
-		runVirtual(t, name, func(t *testing.T) {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
 			rafts := startRaftsWith(t, 3, ElectionsOn, onOwnHosts(t))
 			leader := leaderOf(t, rafts)
 			follower := others(rafts, leader)[0]
@@ -49,8 +50,8 @@ func TestOpenHTTPRequestRevealsHungLeader(t *testing.T) {
 
 			// Pause alone does not imitate a hung process, because the fabrics still send acknowledgements,
 			// which postpone a suspicion.
-			memory.Isolate(leader.url)
-			defer memory.Heal()
+			peertest.Memory().Isolate(leader.url)
+			defer peertest.Memory().Heal()
 			leader.dv.Pause()
 			time.Sleep(2 * reach.SuspectAfter)
 			if follower.status().GetTerm() == term {

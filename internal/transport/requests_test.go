@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // directMarker is a fake round tripper for direct connections to a peer URL. It responds with
@@ -80,8 +81,8 @@ func TestPeerHTTPRequestsArriveOverEveryFabric(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config})
 			onRoute(t, name, nodes...)
 			requestArrives(t, nodes[0], nodes[1])
-			if series := `raftdv_http_requests_total{form="frame",local="1",peer="2"} `; !strings.Contains(scrape(t), series) ||
-				strings.Contains(scrape(t), series+"0\n") {
+			if series := `raftdv_http_requests_total{form="frame",local="1",peer="2"} `; !strings.Contains(peertest.Scrape(t), series) ||
+				strings.Contains(peertest.Scrape(t), series+"0\n") {
 				t.Errorf("%s has not counted the requests", series)
 			}
 		})
@@ -89,7 +90,7 @@ func TestPeerHTTPRequestsArriveOverEveryFabric(t *testing.T) {
 }
 
 func TestRequestsToUnmodifiedEtcdAndOtherURLsUsePlainHTTP(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{stock: true}, nodeOptions{})
 		a := nodes[0]
 		poll.Until(t, "the peer is known to be stock", a.dv.peer(2).isStock)
@@ -105,7 +106,7 @@ func TestRequestsToUnmodifiedEtcdAndOtherURLsUsePlainHTTP(t *testing.T) {
 }
 
 func TestPeerHTTPRequestsCrossSeveralRelays(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 5, nil)
 		for i, a := range w.nodes {
 			for _, b := range w.nodes[min(i+2, len(w.nodes)):] { // only neighbors stay linked

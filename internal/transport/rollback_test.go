@@ -21,13 +21,14 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
 // Both members restart, and the second one has lost log entries. Only the first member's
 // PeerPositionsFile records how long that log was.
 func TestDiskRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		dir := t.TempDir()
 		live := func(index uint64, logged func(zapcore.Entry) error) []*node {
 			var options []nodeOptions
@@ -100,7 +101,7 @@ func TestDiskRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 }
 
 func TestLogRollbackIsReportedOnErrorChannel(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		position := func() (term, lastTerm, lastIndex uint64) { return 2, 2, 38 }
 		ofLeader := func() (term, lastTerm, lastIndex uint64) { return 2, 2, 139 }
 		nodes := startNodes(t,
@@ -120,7 +121,7 @@ func TestLogRollbackIsReportedOnErrorChannel(t *testing.T) {
 
 // An incarnation derived from a file that cannot be updated would be reused by the next process.
 func TestIncarnationsDifferWhenTheFileCannotBeWritten(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "incarnation")
 		if err := os.MkdirAll(filepath.Join(file+".tmp", "x"), 0o700); err != nil {
 			t.Fatal(err)

@@ -42,11 +42,11 @@ func (rt *router) linkChanged(p *peer, r *network.Fabric, s fabric.LinkState) {
 }
 
 // follow switches the peer's messages to the port that the engine has chosen. If none reaches the
-// peer, messages use rafthttp. The caller must hold driver.mu, so changes are applied in order.
+// peer, messages use the fallback. The caller must hold driver.mu, so changes are applied in order.
 func (rt *router) follow(p *peer, c reach.RouteChange) {
 	name := func(port int) string {
 		if port == reach.None {
-			return rt.ports.routeName(rt.ports.lastResort())
+			return rt.ports.routeName(noPort)
 		}
 		return rt.ports.list[port].Name
 	}
@@ -55,11 +55,11 @@ func (rt *router) follow(p *peer, c reach.RouteChange) {
 	event := &status.RouteEvent{From: name(c.From), To: name(c.To), Reason: netstatus.ErrorText(why)}
 
 	if c.To == reach.None {
-		p.route.Store(rt.ports.lastResort())
-		p.rafthttp.noFabricSince.Set(time.Now())
+		p.route.Store(noPort)
+		p.noFabricSince.Set(time.Now())
 	} else {
 		p.route.Store(int32(c.To))
-		p.rafthttp.noFabricSince.Clear()
+		p.noFabricSince.Clear()
 	}
 	chans.Signal(rt.requests.rerouted)
 	p.metrics.Route(event.To)

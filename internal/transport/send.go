@@ -18,7 +18,7 @@ import (
 	"github.com/raftdv/dv/internal/transport/metrics"
 )
 
-// Send sends each message to the peer in its To field. It never blocks. As in rafthttp, messages to
+// Send sends each message to the peer in its To field. It never blocks. Messages to
 // member 0 and to unknown members are dropped. If a message cannot be sent, its peer is reported to
 // raft as unreachable.
 func (t *Transport) Send(msgs []*raftpb.Message) {
@@ -41,11 +41,10 @@ func (t *Transport) Send(msgs []*raftpb.Message) {
 	}
 }
 
-// A sender passes outgoing messages to ports, to the snapshotter or to rafthttp, as the engine
+// A sender passes outgoing messages to ports, to the snapshotter or to the fallback, as the engine
 // directs. It has no state of its own. Its transmit method runs on the goroutine that called Send.
 type sender struct {
 	*env
-	inner     Fallback
 	ports     *portSet
 	peers     *peerSet
 	driver    *driver
@@ -66,13 +65,13 @@ var scratches = sync.Pool{New: func() any { return new(scratch) }}
 // pool.
 func (sn *sender) transmit(s *scratch) {
 	numbered := false
-	var inner []*raftpb.Message
+	var diverted []*raftpb.Message
 	for i := range s.frames {
 		f := &s.frames[i]
 		p := sn.peers.get(types.ID(f.To))
 		switch {
 		case f.By == engine.UnknownPeer:
-			inner = append(inner, f.M) // The target is not a peer, but rafthttp may know it from AddRemote.
+			diverted = append(diverted, f.M) // The target is not a peer, but may be a remote.
 		case p == nil: // The peer was removed after the engine's decision.
 		case f.By == engine.ByTransfer:
 			sn.snapshots.sendEmbedded(p, f.M)
@@ -81,15 +80,11 @@ func (sn *sender) transmit(s *scratch) {
 			p.metrics.Sent(f.M.GetType(), metrics.FormRow)
 		case f.By == engine.ByOrder:
 			p.metrics.Sent(f.M.GetType(), metrics.FormOrdered)
-		case f.By == engine.NoCarrier && p.mayUseRafthttp():
-			inner = append(inner, p.viaRafthttp(f.M))
-			p.metrics.Sent(f.M.GetType(), metrics.FormRafthttp)
-			if p.onFabric() {
-				p.metrics.Fallback(metrics.FallbackTooLarge)
-			}
-		case f.By == engine.NoCarrier && sn.cfg.SendByProgram != nil:
-			inner = append(inner, f.M)
 		case f.By == engine.NoCarrier:
+			if m := p.fallback.Prepare(f.M); m != nil {
+				diverted = append(diverted, m)
+				continue
+			}
 			p.metrics.SendFailed()
 			sn.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Lost(now, f) })
 		default: // f.By is the index of a port.
@@ -116,8 +111,8 @@ func (sn *sender) transmit(s *scratch) {
 	if numbered {
 		sn.markSent(s.frames)
 	}
-	if len(inner) > 0 {
-		sn.inner.Send(inner)
+	if len(diverted) > 0 {
+		sn.fallback.Send(diverted)
 	}
 
 	clear(s.frames)

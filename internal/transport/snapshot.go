@@ -24,11 +24,10 @@ import (
 var errMemberNotFound = errors.New("member not found")
 
 // A snapshotter decides whether each snapshot is sent in chunks over a fabric or in one request
-// over rafthttp, and reports the result to raft. The transfers run on goroutines of package
+// over the fallback, and reports the result to raft. The transfers run on goroutines of package
 // snapshot.
 type snapshotter struct {
 	*env
-	inner     Fallback
 	peers     *peerSet
 	driver    *driver
 	stepper   *stepper
@@ -59,22 +58,25 @@ func (ss *snapshotter) start(store snapshot.Store) {
 // only fallback instead, with the message to send in place of m.Message.
 func (t *Transport) SendDatabase(m *snapshot.Message, closed func(error), fallback func(*raftpb.Message)) {
 	p := t.peers.get(types.ID(m.GetTo()))
-	switch {
-	case p == nil:
+	if p == nil {
 		closed(errMemberNotFound)
-	case !p.links.Paused() && p.canSendSnapshotFrames():
-		t.snapshots.sendFrames(p, m, closed)
-	case p.mayUseRafthttp():
-		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
-		fallback(p.viaRafthttp(m.Message))
-	default:
-		t.snapshots.failed(p, m, closed, fmt.Errorf("no fabric reaches member %s", p.id))
+		return
 	}
+	if !p.links.Paused() && p.canSendSnapshotFrames() {
+		t.snapshots.sendFrames(p, m, closed)
+		return
+	}
+
+	if prepared := p.fallback.Prepare(m.Message); prepared != nil {
+		fallback(prepared)
+		return
+	}
+	t.snapshots.failed(p, m, closed, fmt.Errorf("no fabric reaches member %s", p.id))
 }
 
 // canSendSnapshotFrames reports whether a snapshot can be sent as frames, which requires a route in
 // both directions. Unless RequireFabric is set, it returns false once after the peer has failed to
-// respond to a snapshot, so that the next one uses rafthttp.
+// respond to a snapshot, so that the next one uses the fallback.
 func (p *peer) canSendSnapshotFrames() bool {
 	switch {
 	case !p.onFabric() || !p.supports(featureSnapshots):
@@ -92,19 +94,19 @@ func (p *peer) canSendSnapshotFrames() bool {
 // sendEmbedded sends a snapshot whose data is contained in the message, as is usual for programs
 // with a small state.
 func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
-	// Without rafthttp, the transfer waits for a fabric and reports a failure if none appears.
-	if !p.canSendSnapshotFrames() && p.mayUseRafthttp() {
-		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
-		ss.inner.Send([]*raftpb.Message{p.viaRafthttp(m)})
-		return
+	if !p.canSendSnapshotFrames() {
+		if prepared := p.fallback.Prepare(m); prepared != nil {
+			ss.fallback.Send([]*raftpb.Message{prepared})
+			return
+		}
 	}
 
+	// If no fabric reaches the peer, the transfer waits for one and reports a failure if none appears.
 	whole := &snapshot.Message{Message: m, TotalSize: int64(proto.Size(m))}
 	ss.sendFrames(p, whole, func(error) {})
 }
 
-// sendFrames sends a snapshot in chunks over a fabric, and reports the result to raft as rafthttp
-// does.
+// sendFrames sends a snapshot in chunks over a fabric, and reports the result to raft.
 func (ss *snapshotter) sendFrames(p *peer, m *snapshot.Message, closed func(error)) {
 	start := time.Now()
 	p.metrics.Sent(raftpb.MsgSnap, metrics.FormFrame)

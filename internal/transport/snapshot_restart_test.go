@@ -13,16 +13,17 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap/zapcore"
+
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"go.uber.org/zap/zapcore"
-
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/transport/snapshot"
 )
@@ -45,7 +46,7 @@ func restart(t *testing.T, n *node, o nodeOptions, peers ...*node) *node {
 // The receiver's response to a snapshot from the sender's previous incarnation must not complete a
 // snapshot from the current incarnation.
 func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		o := nodeOptions{
 			config: Config{
 				Network:        mesh.Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true},
@@ -115,7 +116,7 @@ func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 // The sender is killed during a transfer. Its next incarnation must be able to send a snapshot
 // while the receiver is still waiting for the rest of the old one.
 func TestSnapshotSucceedsAfterSenderIsKilled(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		o := nodeOptions{config: Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true}}}
 		o.config.SnapshotWindow = minSnapshotWindow
 		nodes := startNodes(t, o, o)
@@ -155,7 +156,7 @@ func TestSnapshotFailsWhenReceiverIsGone(t *testing.T) {
 		"receiver does not know the sender":     {network.ErrUnknownMember, false, true},
 		"receiver uses another transport":       {network.ErrNoMesh, false, true},
 	} {
-		runVirtual(t, name, func(t *testing.T) {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: time.Hour}})[0]
 			// The peer is not started, so it does not dial.
 			p := n.dv.newPeer(2, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
@@ -199,7 +200,7 @@ func abortTransfer(n *node, end <-chan error) bool {
 // When a new incarnation responds to a dial, transfers to earlier incarnations fail even if the
 // receiver never rejects them.
 func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		o := nodeOptions{
 			config: Config{
 				Network:              mesh.Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true},
@@ -238,7 +239,7 @@ func TestSnapshotUsesRafthttpWhenRestartedReceiverDoesNotKnowSender(t *testing.T
 		},
 	}
 	for name, as := range map[string]nodeOptions{"stranger": o, "stock": {stock: true}} {
-		runVirtual(t, name, func(t *testing.T) {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
 			nodes := startNodes(t, o, o)
 			onRoute(t, mesh.FabricStream, nodes...)
 			a, b := nodes[0], nodes[1]
@@ -272,7 +273,7 @@ func (r *pacedReader) Read(b []byte) (int, error) {
 // If no fabric can carry a snapshot that is embedded in its message, the failure must be reported.
 // Otherwise raft would send nothing more to that follower.
 func TestUnsendableSnapshotIsReportedAsFailed(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		n := newNode(t, 1, nodeOptions{})
 		n.start(t, nodeOptions{config: Config{RequireFabric: true, SnapshotStallTimeout: 300 * time.Millisecond}})
 		t.Cleanup(n.stop)
@@ -288,7 +289,7 @@ func TestUnsendableSnapshotIsReportedAsFailed(t *testing.T) {
 
 // Without the abort frame, the receiver would keep the transfer open until it stalls.
 func TestStopAbortsSnapshotsBeforeItClosesTheLinks(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		var aborted atomic.Bool
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{logged: func(e zapcore.Entry) error {
 			if e.Message == "failed to receive database snapshot" {

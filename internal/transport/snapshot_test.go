@@ -22,6 +22,7 @@ import (
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network"
 	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/transport/metrics"
@@ -118,7 +119,7 @@ func TestSnapshotArrivesOverEveryFabric(t *testing.T) {
 
 // A program with a small state can embed the whole snapshot in the message.
 func TestEmbeddedSnapshotArrives(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		nodes[0].tr.Send([]*raftpb.Message{snapMsg(1, 2, 9)})
@@ -133,7 +134,7 @@ func TestEmbeddedSnapshotArrives(t *testing.T) {
 
 // A failure at either end of a transfer is reported to the sender.
 func TestSnapshotFailuresReachSender(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
@@ -195,7 +196,7 @@ func rejectControlStreams(h http.Handler) http.Handler {
 
 // A member that can receive frames but cannot send them gets its snapshot over rafthttp.
 func TestSnapshotUsesRafthttpOnOneWayLink(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		config := Config{Network: mesh.Config{Fabrics: []string{mesh.FabricStream}, DisableRelays: true}, SnapshotStallTimeout: time.Hour}
 		nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config, wrap: rejectControlStreams})
 		a, b := nodes[0], nodes[1]
@@ -216,7 +217,7 @@ func TestSnapshotUsesRafthttpOnOneWayLink(t *testing.T) {
 // After a receiver fails to respond to a snapshot, the next snapshot uses rafthttp, and later ones
 // use frames again.
 func TestUnansweredSnapshotMakesOnlyTheNextOneUseRafthttp(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: 6 * time.Second}}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
@@ -250,7 +251,7 @@ func (s *stuckSource) Close() error { s.once.Do(func() { close(s.closed) }); ret
 // A transfer whose source blocks must end after SnapshotStallTimeout, or when the peer is removed.
 func TestSnapshotWithBlockedSourceFails(t *testing.T) {
 	for name, stall := range map[string]time.Duration{"stall": 300 * time.Millisecond, "stop": time.Hour} {
-		runVirtual(t, name, func(t *testing.T) {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: stall}}, nodeOptions{})
 			onRoute(t, mesh.FabricStream, nodes...)
 			a := nodes[0]

@@ -5,6 +5,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 // droppedAfterReadys passes Readys without entries to a leader from leaderWithQueue, and returns how many
@@ -71,7 +73,7 @@ func TestAttemptIsReportedAsDroppedOnlyAfterRaftHasSeenIt(t *testing.T) {
 	}
 
 	for name, path := range paths {
-		runVirtual(t, name, func(t *testing.T) {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
 			tr, forward := leaderWithQueue(t)
 			tr.raft = funcRaft{process: func(*raftpb.Message) {
 				if n := droppedAfterReadys(tr); n > 0 {
@@ -88,7 +90,7 @@ func TestAttemptIsReportedAsDroppedOnlyAfterRaftHasSeenIt(t *testing.T) {
 }
 
 func TestConfChangeBeyondTheQueueIsReportedAsDropped(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr, forward := leaderWithQueue(t)
 		tr.cfg.HoldsConfChanges = true
 		for i := range maxQueuedChanges + 1 {
@@ -103,7 +105,7 @@ func TestConfChangeBeyondTheQueueIsReportedAsDropped(t *testing.T) {
 
 // Raft has no Ready while the disk is stuck, but may go on dropping proposals.
 func TestFinishedAttemptsAreBoundedWithoutReady(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr, forward := leaderWithQueue(t)
 		tr.raft = funcRaft{process: func(*raftpb.Message) {}}
 		for range 2*maxFinishedAttempts + 1 {
@@ -117,7 +119,7 @@ func TestFinishedAttemptsAreBoundedWithoutReady(t *testing.T) {
 }
 
 func TestDropIsNotReportedWhileItsRetryWouldBeDroppedToo(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr, forward := leaderWithQueue(t)
 		tr.raft = funcRaft{process: func(*raftpb.Message) {}}
 		transferring := true

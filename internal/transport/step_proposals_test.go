@@ -10,6 +10,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/internal/etcd/peertest"
 )
 
 const joinTerm = 5
@@ -55,7 +57,7 @@ func leaderWithQueue(t *testing.T) (*Transport, func(...*raftpb.Message)) {
 }
 
 func TestOnlyValidSmallAttemptsOfTheLeadersTermAreJoined(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr, step := leaderWithQueue(t)
 		var got []string
 		tr.raft = funcRaft{process: func(m *raftpb.Message) {

@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network/reach"
 )
 
@@ -52,8 +53,15 @@ func TestQueueOfDelayedRaftMessagesSignalsWhenDrained(t *testing.T) {
 			return false
 		}
 	}
-	if items, _ := q.next(); len(items) != 2 || items[0].Campaign || !items[1].Campaign || done() {
-		t.Fatalf("unexpected queue state: items = %+v, drained = %v", items, done())
+	first, _ := q.next()
+	if len(first) != 2 {
+		t.Fatalf("next() returned %d messages, want 2", len(first))
+	}
+	if first[0].Campaign || !first[1].Campaign {
+		t.Fatalf("the messages have Campaign = %v and %v, want false and true", first[0].Campaign, first[1].Campaign)
+	}
+	if done() {
+		t.Fatal("the queue signaled that it was drained while its messages were still being processed")
 	}
 	q.add([]engine.ToRaft{{}}, 0)
 	if items, _ := q.next(); len(items) != 1 || done() {
@@ -76,7 +84,7 @@ func TestCatchUpDoesNotWaitAtSoleVoter(t *testing.T) {
 		"no Members function": {nil, true}, "sole voter": {voters(1), true},
 		"one of two voters": {voters(1, 2), false}, "learner": {voters(2), false}, "membership unknown": {voters(), false},
 	} {
-		runVirtual(t, name, func(t *testing.T) {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: Config{Members: c.members}})[0]
 			wait := poll.Timeout
 			if !c.passes {
@@ -89,7 +97,7 @@ func TestCatchUpDoesNotWaitAtSoleVoter(t *testing.T) {
 			}
 		})
 	}
-	runVirtual(t, "stopped", func(t *testing.T) {
+	peertest.RunVirtual(t, "stopped", func(t *testing.T) {
 		n := startNodes(t, nodeOptions{config: Config{Members: voters(1, 2)}})[0]
 		done := make(chan struct{})
 		go func() { defer close(done); n.dv.CatchUp(context.Background()) }()
@@ -104,7 +112,7 @@ func TestCatchUpDoesNotWaitAtSoleVoter(t *testing.T) {
 
 // After the process has stalled, proposals wait briefly, but no longer than their context allows.
 func TestCatchUpWaitsAfterProcessStall(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr := bareTransport(t, Config{Members: votersOf(1, 2)}, newIdlePort(), 2)
 		g := &tr.driver
 		wait := func(ctx context.Context) (lives bool, took time.Duration) {
@@ -131,7 +139,7 @@ func TestCatchUpWaitsAfterProcessStall(t *testing.T) {
 
 // An overloaded member has thousands of writes in the queue for the driver's lock.
 func TestOnlyAnAttemptItselfQueuesBehindOtherWrites(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr := bareTransport(t, Config{Members: votersOf(1, 2)}, newIdlePort(), 2)
 		d := &tr.driver
 		d.waitAfterStall(t.Context(), d.lockForWrite)
@@ -163,7 +171,7 @@ func (r *starvedRaft) Process(context.Context, *raftpb.Message) error {
 
 func TestQueuedProposalsShareOneWaitAfterProcessStall(t *testing.T) {
 	const proposals = 20
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		tr := bareTransport(t, Config{Members: votersOf(1, 2)}, newIdlePort(), 2)
 		var raft starvedRaft
 		tr.raft = &raft

@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/core/orderlog"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/order/viewchange"
 	"github.com/raftdv/dv/raftdv/status"
 )
@@ -80,7 +81,7 @@ func replicate(t *testing.T, leader *raftNode, rafts []*raftNode) (index uint64)
 }
 
 func TestEveryAppendIsInEveryTrace(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		rafts := startOrdered(t, 3, nil)
 		leader := leaderOf(t, rafts)
 		view := inOneView(t, rafts)
@@ -112,7 +113,7 @@ func TestEveryAppendIsInEveryTrace(t *testing.T) {
 
 func TestSurvivorsTraceSameElection(t *testing.T) {
 	for _, n := range []int{3, 5} {
-		runVirtual(t, fmt.Sprintf("n=%d", n), func(t *testing.T) {
+		peertest.RunVirtual(t, fmt.Sprintf("n=%d", n), func(t *testing.T) {
 			rafts := startOrdered(t, n, nil)
 			old := leaderOf(t, rafts)
 			waitArbitrated(t, rafts)
@@ -158,7 +159,7 @@ func TestTraceEntryNamesOriginOfItsView(t *testing.T) {
 }
 
 func TestMemberWithDirectDeliveryHasNoTrace(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		n := startNodes(t, nodeOptions{})[0]
 		if _, _, err := n.dv.TraceAfter(0); !errors.Is(err, ErrNotOrdered) {
 			t.Errorf("TraceAfter returned %v, want ErrNotOrdered", err)

@@ -3,9 +3,6 @@ package transport
 import (
 	"fmt"
 	"net/http"
-	"time"
-
-	"golang.org/x/time/rate"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -17,16 +14,11 @@ import (
 
 // Transport carries raft messages between members over fabrics, and over its Fallback, if it has one,
 // to peers that no fabric reaches. Open returns a running Transport. Alternatively, set the fields
-// and call Start, and do not modify them afterwards. The fields up to ErrorC have the same meaning as
-// in etcd's rafthttp.Transport.
+// and call Start, and do not modify them afterwards.
 //
 // After Start, all methods are safe for concurrent use.
 type Transport struct {
-	// DialTimeout limits the time to dial a peer. The default is no limit.
-	DialTimeout time.Duration
-	// DialRetryFrequency limits how often each peer is dialed. The default is 10 times per second.
-	DialRetryFrequency rate.Limit
-
+	// TLSInfo holds the certificate and the CAs for the audit.
 	TLSInfo transport.TLSInfo
 
 	ID        types.ID
@@ -42,7 +34,7 @@ type Transport struct {
 
 	// Fallback may be nil, which implies Config.RequireFabric.
 	Fallback Fallback
-	// Config holds the settings that rafthttp does not have.
+	// Config holds the remaining settings.
 	Config Config
 
 	// standalone is set by Open. The mesh then runs the server.
@@ -68,14 +60,15 @@ func (t *Transport) Start() error {
 
 	t.assemble()
 	t.incarnation = datadir.NextIncarnation(t.cfg.IncarnationFile, t.started, t.lg.With(t.idField()))
-	if err := t.inner.Start(&t.fallback); err != nil {
+	if err := t.startFallback(); err != nil {
+		t.cancel()
 		return err
 	}
 	t.snapshots.start(t.Snapshotter)
 
 	if err := t.open(); err != nil {
 		t.cancel()
-		t.inner.Stop()
+		t.fallback.Stop()
 		return fmt.Errorf("raftdv: %w", err)
 	}
 
@@ -92,6 +85,17 @@ func (t *Transport) Start() error {
 		t.wg.Go(t.findDuplicate)
 	}
 	return nil
+}
+
+// startFallback starts the fallback, and records its description.
+func (t *Transport) startFallback() (err error) {
+	t.fallbackInfo, err = t.fallback.Start(&FallbackHost{
+		Config:  &t.cfg,
+		Raft:    t.raft,
+		peers:   &t.peers,
+		stepper: &t.stepper,
+	})
+	return err
 }
 
 // open creates the links, the engine and the metrics.
@@ -118,11 +122,10 @@ func (t *Transport) findDuplicate() {
 	}
 }
 
-// Handler returns the handler to serve at the member's peer URLs. It serves the fallback's
-// endpoints and the endpoint for control streams.
+// Handler returns the handler to serve at the member's peer URLs. It serves the endpoint for control streams.
+// etcd serves the handler of package compat instead, which includes this one.
 func (t *Transport) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("/", t.inner.Handler())
 	mux.Handle(network.Path, t.links)
 	return mux
 }
@@ -152,7 +155,7 @@ func (t *Transport) Stop() {
 		p.stop()
 	}
 
-	t.inner.Stop()
+	t.fallback.Stop()
 
 	// The peers' positions are final only after the last goroutine has exited.
 	t.wg.Wait()

@@ -3,23 +3,20 @@ package transport
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"go.uber.org/zap/zapcore"
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testcert"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/transport/metrics"
 )
 
@@ -115,7 +112,7 @@ func arrives(t *testing.T, from, to *node, want *raftpb.Message) {
 // A follower's append responses are sent as part of its row, and must reach
 // the leader's raft as ordinary messages.
 func TestAcksSentAsStateUpdatesReachLeaderAsRaftMessages(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		leader, follower := nodes[0], nodes[1]
@@ -142,7 +139,7 @@ func TestAcksSentAsStateUpdatesReachLeaderAsRaftMessages(t *testing.T) {
 
 // A message whose From field names another member is rejected, unless it is a forwarded message.
 func TestForgedSenderIsRejected(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		forged := beatMsg(77, 2, 4)
@@ -163,7 +160,7 @@ func TestForgedSenderIsRejected(t *testing.T) {
 // A peer that runs unmodified etcd is reached over rafthttp in both directions. Once it restarts
 // with this transport, it is reached over a fabric.
 func TestPeerLeavesRafthttpAfterUpgradeFromUnmodifiedEtcd(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{stock: true})
 		a, b := nodes[0], nodes[1]
 		poll.Until(t, "both members are active", func() bool {
@@ -181,7 +178,7 @@ func TestPeerLeavesRafthttpAfterUpgradeFromUnmodifiedEtcd(t *testing.T) {
 }
 
 func TestPauseAndCutPeerDropMessages(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		a, b, c := nodes[0], nodes[1], nodes[2]
@@ -214,7 +211,7 @@ func TestPauseAndCutPeerDropMessages(t *testing.T) {
 
 // A proposal that blocks in raft must not delay other messages.
 func TestBlockedProposalDoesNotDelayHeartbeats(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		nodes[1].raft.update(func() {
@@ -241,7 +238,7 @@ func TestBlockedProposalDoesNotDelayHeartbeats(t *testing.T) {
 
 // A stopped peer becomes inactive, and messages to it are reported as unreachable.
 func TestStoppedPeerIsReportedUnreachable(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		a, b := nodes[0], nodes[1]
@@ -261,7 +258,7 @@ func TestStoppedPeerIsReportedUnreachable(t *testing.T) {
 }
 
 func TestRemovedMemberReceivesError(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 		onRoute(t, mesh.FabricStream, nodes...)
 		nodes[0].raft.update(func() { nodes[0].raft.removed[2] = true })
@@ -278,7 +275,7 @@ func TestRemovedMemberReceivesError(t *testing.T) {
 }
 
 func TestRequireFabricNeverFallsBackToRafthttp(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{config: Config{RequireFabric: true}}, nodeOptions{stock: true})
 		a, b := nodes[0], nodes[1]
 		poll.Until(t, "a message to a stock peer is reported unreachable", func() bool {
@@ -295,45 +292,8 @@ func TestRequireFabricNeverFallsBackToRafthttp(t *testing.T) {
 	})
 }
 
-// A peer that also uses rafthttp dials its streams ten times per second. A member with
-// RequireFabric must reject them without logging a warning each time.
-func TestRequireFabricRejectsRafthttpStreamsWithoutLoggingWarnings(t *testing.T) {
-	for name, peer := range map[string]nodeOptions{"auto": {}, "stock": {stock: true}} {
-		runVirtual(t, name, func(t *testing.T) {
-			var dials, warnings atomic.Int64
-			nodes := startNodes(t, nodeOptions{
-				config: Config{RequireFabric: true},
-				wrap: func(h http.Handler) http.Handler {
-					return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-						h.ServeHTTP(w, r)
-						if strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix) {
-							dials.Add(1)
-						}
-					})
-				},
-				logged: func(e zapcore.Entry) error {
-					if e.Message == "failed to find remote peer in cluster" {
-						warnings.Add(1)
-					}
-					return nil
-				},
-			}, peer)
-			if name == "auto" {
-				nodes[1].dv.peer(1).demandRafthttp(maxSettleTime)
-			}
-			poll.Until(t, "the peer has dialed rafthttp streams several times", func() bool { return dials.Load() > 4 })
-			if n := warnings.Load(); n > 0 {
-				t.Errorf("%d warnings were logged for %d dials, want none", n, dials.Load())
-			}
-			if name == "auto" {
-				exchange(t, nodes)
-			}
-		})
-	}
-}
-
 func TestMessagesToUnknownOrZeroMemberIDAreDropped(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 		nodes[0].tr.Send([]*raftpb.Message{beatMsg(1, 0, 1), beatMsg(1, 99, 1)})
 		nodes[0].tr.RemovePeer(98)
@@ -366,7 +326,7 @@ func TestUnreachableFabricIsSkipped(t *testing.T) {
 
 // A burst of losses results in few ReportUnreachable calls, but in at least one.
 func TestLossesAreReportedOncePerBurst(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		n := newNode(t, 1, nodeOptions{})
 		n.start(t, nodeOptions{config: Config{RequireFabric: true}})
 		t.Cleanup(n.stop)

@@ -2,16 +2,15 @@ package transport
 
 import (
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network"
 )
 
@@ -38,23 +37,17 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 	}
 	onRoute(t, mesh.FabricUDP, both...)
 
-	a.dv.peer(b.id).demandRafthttp(maxSettleTime)
-	b.dv.peer(a.id).demandRafthttp(maxSettleTime)
-	poll.Until(t, "rafthttp is connected too", func() bool { return !a.dv.inner.ActiveSince(b.id).IsZero() })
-
 	// b's TLS listener accepts connections but does not serve yet.
 	secure := newNode(t, member, o)
 	var serves atomic.Bool
-	var refused, streams, controls atomic.Int64
-	handler := b.dv.Handler()
+	var refused, controls atomic.Int64
+	handler := b.tr.Handler()
 	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case !serves.Load():
 			refused.Add(1)
 			http.Error(w, "not yet", http.StatusServiceUnavailable)
 			return
-		case strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix):
-			streams.Add(1)
 		case r.URL.Path == network.Path:
 			controls.Add(1)
 		}
@@ -71,16 +64,14 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 	exchange(t, both)
 
 	serves.Store(true)
-	poll.Until(t, "the control stream and rafthttp use the new URL", func() bool {
-		return controls.Load() > 0 && streams.Load() >= 2
-	})
+	poll.Until(t, "the control stream uses the new URL", func() bool { return controls.Load() > 0 })
 	onRoute(t, mesh.FabricUDP, both...)
 	exchange(t, both)
 }
 
 // When a relayed peer's URL changes, the relay connection is re-established to the new URL.
 func TestRelayReconnectsAfterURLChange(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 		w.cut(a, b, true)
@@ -91,7 +82,7 @@ func TestRelayReconnectsAfterURLChange(t *testing.T) {
 			if r.Header.Get("X-Dv-Relayed") == c.id.String() && r.Header.Get("X-Server-From") == a.id.String() {
 				relayed.Add(1)
 			}
-			b.dv.Handler().ServeHTTP(w, r)
+			b.tr.Handler().ServeHTTP(w, r)
 		})}
 		t.Cleanup(func() { srv.Close() })
 		go srv.Serve(other.listener)

@@ -49,6 +49,17 @@ func (d *Decoder) Receive(f *fabric.Frame, peer, self fabric.MemberID) (*raftpb.
 	return m, h, CheckMessage(m, peer)
 }
 
+// CheckAddress is like CheckHeader, for a message that another transport has decoded.
+func CheckAddress(m *raftpb.Message, peer, self fabric.MemberID) error {
+	h := MessageHeader{
+		Type: m.GetType(),
+		From: fabric.MemberID(m.GetFrom()),
+		To:   fabric.MemberID(m.GetTo()),
+		Term: m.GetTerm(),
+	}
+	return CheckHeader(&h, peer, self)
+}
+
 // CheckHeader reports whether a message that arrived on the link from peer may be passed to the
 // raft node of self. It returns nil or a *RefusedError, and does not allocate for valid messages.
 // The check is needed because raft trusts the From field of every message, and treats a message

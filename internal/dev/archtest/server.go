@@ -8,7 +8,10 @@ import (
 	"strings"
 )
 
-const etcdServer = "go.etcd.io/etcd/server"
+const (
+	etcdServer = "go.etcd.io/etcd/server"
+	etcdAPI    = "go.etcd.io/etcd/api"
+)
 
 // isLibrary reports whether the package in dir is meant for programs other than etcd.
 func isLibrary(dir string) bool {
@@ -19,14 +22,15 @@ func isLibrary(dir string) bool {
 }
 
 // EtcdServer checks that the packages for programs other than etcd, such as raftdv and
-// raftdv/multiraft, do not depend on etcd's server, directly or through this repository's packages.
+// raftdv/multiraft, depend neither on etcd's server nor on its API, directly or through this repository's
+// packages.
 func EtcdServer(t Tree) (faults []string, err error) {
 	imports, err := t.imports()
 	if err != nil {
 		return nil, err
 	}
 
-	direct := map[string]string{} // by package, a file that imports the server
+	direct := map[string]string{} // by package, a file that imports the server or the API
 	for _, f := range t.GoFiles() {
 		if strings.HasSuffix(f, "_test.go") {
 			continue
@@ -36,7 +40,8 @@ func EtcdServer(t Tree) (faults []string, err error) {
 			return nil, err
 		}
 		for _, spec := range file.Imports {
-			if within(strings.Trim(spec.Path.Value, "\"`"), etcdServer) {
+			imported := strings.Trim(spec.Path.Value, "\"`")
+			if within(imported, etcdServer) || within(imported, etcdAPI) {
 				direct[path.Dir(f)] = f
 			}
 		}
@@ -51,7 +56,7 @@ func EtcdServer(t Tree) (faults []string, err error) {
 		deps := []string{dir}
 		for i := 0; i < len(deps); i++ {
 			if f, ok := direct[deps[i]]; ok {
-				faults = append(faults, fault(dir, "depends on etcd's server through %s: "+
+				faults = append(faults, fault(dir, "depends on etcd's server or API through %s: "+
 					"move that code to internal/etcd/compat or raftdv/etcdhook", f))
 				break
 			}

@@ -3,9 +3,17 @@
 //
 // A [Transport] implements rafthttp.Transporter. It runs etcd's own transport, rafthttp, as the
 // fallback for peers that no fabric reaches, such as those that run unmodified etcd. Members can
-// therefore be switched one at a time, in either direction. Package transport decides when the
-// fallback is used and whether a message is authentic. This package speaks rafthttp's HTTP protocol,
-// and converts etcd's snapshot and statistics types.
+// therefore be switched one at a time, in either direction.
+//
+// The code that depends on rafthttp's behavior is in this package, so review it when etcd is updated:
+//
+//   - fallback.go starts rafthttp, and adds and pauses its peers.
+//   - server.go dials and checks peers as rafthttp does.
+//   - demand.go decides when rafthttp runs for a peer, and link.go follows that peer's state.
+//   - handler.go serves rafthttp's endpoints, auth.go authenticates what arrives, and receive.go passes it on.
+//   - posts.go remembers where unauthenticated messages came from, and notices.go tells a peer what it would
+//     otherwise learn from rafthttp's connections.
+//   - log.go and link.go keep rafthttp's log messages truthful.
 //
 // A Transport differs from rafthttp in these ways:
 //

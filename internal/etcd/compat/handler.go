@@ -27,16 +27,16 @@ const (
 	minEntrySize = 6
 )
 
-// Handler returns the handler of rafthttp's endpoints.
-func (f *fallback) Handler() http.Handler {
-	f.raftMu.Lock()
-	stock := f.Transport.Handler()
-	f.raftMu.Unlock()
+// handler returns the handler of rafthttp's endpoints.
+func (fb *fallback) handler() http.Handler {
+	fb.raftMu.Lock()
+	stock := fb.stock.Handler()
+	fb.raftMu.Unlock()
 
-	inner := f.authenticatePosts(f.addSender(stock))
+	inner := fb.authenticatePosts(fb.addSender(stock))
 	mux := http.NewServeMux()
 	mux.Handle("/", inner)
-	mux.Handle(rafthttp.RaftStreamPrefix+"/", f.rejectStreams(inner))
+	mux.Handle(rafthttp.RaftStreamPrefix+"/", fb.rejectStreams(inner))
 	return mux
 }
 
@@ -46,7 +46,7 @@ const peerURLsHeader = "X-PeerURLs"
 // addSender adds the sender of a request as a remote, so that raft can answer a member that it does not
 // know yet. rafthttp's handlers would do the same, but without holding raftMu. They therefore get the
 // request without the sender's URLs.
-func (f *fallback) addSender(inner http.Handler) http.Handler {
+func (fb *fallback) addSender(inner http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		announced := r.Header.Get(peerURLsHeader)
 		if announced == "" {
@@ -57,10 +57,10 @@ func (f *fallback) addSender(inner http.Handler) http.Handler {
 		from, idErr := types.IDFromString(r.Header.Get("X-Server-From"))
 		urls := strings.Split(announced, ",")
 		_, urlErr := types.NewURLs(urls) // AddRemote panics on an invalid URL.
-		sameCluster := r.Header.Get("X-Etcd-Cluster-ID") == f.ClusterID.String()
-		isUnknown := idErr == nil && from != f.ID && !f.host.IsPeer(from)
-		if isUnknown && urlErr == nil && sameCluster && !f.host.IsIDRemoved(uint64(from)) {
-			f.AddRemote(from, urls)
+		sameCluster := r.Header.Get("X-Etcd-Cluster-ID") == fb.stock.ClusterID.String()
+		isUnknown := idErr == nil && from != fb.stock.ID && fb.link(from) == nil
+		if isUnknown && urlErr == nil && sameCluster && !fb.host.Raft.IsIDRemoved(uint64(from)) {
+			fb.AddRemote(from, urls)
 		}
 
 		r = r.Clone(r.Context())
@@ -71,9 +71,9 @@ func (f *fallback) addSender(inner http.Handler) http.Handler {
 
 // authenticatePosts checks each posted message before rafthttp processes it or writes its snapshot
 // to disk.
-func (f *fallback) authenticatePosts(inner http.Handler) http.Handler {
+func (fb *fallback) authenticatePosts(inner http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodPost || r.Header.Get("X-Etcd-Cluster-ID") != f.ClusterID.String() {
+		if r.Method != http.MethodPost || r.Header.Get("X-Etcd-Cluster-ID") != fb.stock.ClusterID.String() {
 			inner.ServeHTTP(w, r) // rafthttp rejects a post from another cluster itself.
 			return
 		}
@@ -89,20 +89,20 @@ func (f *fallback) authenticatePosts(inner http.Handler) http.Handler {
 		if id, err := types.IDFromString(r.Header.Get("X-Server-From")); err == nil {
 			from = id
 		}
-		if err := f.host.CheckPost(m, from, r.RemoteAddr); err != nil {
-			postError{error: err}.WriteTo(w)
+		if err := fb.admitPost(m, from, r.RemoteAddr); err != nil {
+			refusal{error: err}.WriteTo(w)
 			return
 		}
 
 		// This status stops a removed member that cannot open a new connection to learn of its removal.
 		// etcd's server means to send it too, but rafthttp turns the server's error into status 500.
-		if f.host.IsIDRemoved(uint64(from)) {
+		if fb.host.Raft.IsIDRemoved(uint64(from)) {
 			http.Error(w, "the sender has been removed from the cluster", http.StatusForbidden)
 			return
 		}
 
 		if r.URL.Path == rafthttp.RaftPrefix && from != types.ID(m.GetFrom()) {
-			f.serveForwarded(w, r, from, m)
+			fb.serveForwarded(w, r, from, m)
 			return
 		}
 		inner.ServeHTTP(w, r)
@@ -110,12 +110,12 @@ func (f *fallback) authenticatePosts(inner http.Handler) http.Handler {
 }
 
 // serveForwarded processes a post in which the member from forwards another member's message. rafthttp's
-// handler would not tell the host who has posted it.
-func (f *fallback) serveForwarded(w http.ResponseWriter, r *http.Request, from types.ID, m *raftpb.Message) {
-	w.Header().Set("X-Etcd-Cluster-ID", f.ClusterID.String())
+// handler would not tell who has posted it.
+func (fb *fallback) serveForwarded(w http.ResponseWriter, r *http.Request, from types.ID, m *raftpb.Message) {
+	w.Header().Set("X-Etcd-Cluster-ID", fb.stock.ClusterID.String())
 
 	// As in rafthttp, a proposal keeps waiting for a leader after the post has timed out.
-	if err := f.host.ProcessFrom(context.WithoutCancel(r.Context()), from, m); err != nil {
+	if err := fb.processFrom(context.WithoutCancel(r.Context()), from, m); err != nil {
 		http.Error(w, "process forwarded raft message: "+err.Error(), http.StatusInternalServerError)
 		return
 	}
@@ -124,17 +124,17 @@ func (f *fallback) serveForwarded(w http.ResponseWriter, r *http.Request, from t
 
 // rejectStreams rejects rafthttp streams from peers with which rafthttp is not in use. Those peers
 // keep dialing, and rafthttp would log a warning about an unknown peer each time.
-func (f *fallback) rejectStreams(inner http.Handler) http.Handler {
+func (fb *fallback) rejectStreams(inner http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from, err := types.IDFromString(path.Base(r.URL.Path))
-		sameCluster := r.Header.Get("X-Etcd-Cluster-ID") == f.ClusterID.String()
-		if err != nil || !sameCluster || f.host.AdmitStream(r.Context(), from) {
+		sameCluster := r.Header.Get("X-Etcd-Cluster-ID") == fb.stock.ClusterID.String()
+		if err != nil || !sameCluster || fb.admitStream(r.Context(), from) {
 			inner.ServeHTTP(w, r)
 			return
 		}
 
 		// The dialer checks the version before it looks at the status.
-		w.Header().Set("X-Etcd-Cluster-ID", f.ClusterID.String())
+		w.Header().Set("X-Etcd-Cluster-ID", fb.stock.ClusterID.String())
 		w.Header().Set("X-Server-Version", version.Version)
 		http.Error(w, "this member does not use rafthttp with the sender", http.StatusNotFound)
 	})
@@ -177,12 +177,12 @@ func readPost(r *http.Request) (*raftpb.Message, error) {
 	return m, nil
 }
 
-// A postError is a rejection that rafthttp can write as an HTTP response. It uses status 409,
+// A refusal is a rejection that rafthttp can write as an HTTP response. It uses status 409,
 // because 403 would tell the sender that it has been removed from the cluster.
-type postError struct{ error }
+type refusal struct{ error }
 
 // WriteTo writes the error as the response.
-func (e postError) WriteTo(w http.ResponseWriter) { http.Error(w, e.Error(), http.StatusConflict) }
+func (e refusal) WriteTo(w http.ResponseWriter) { http.Error(w, e.Error(), http.StatusConflict) }
 
 // Unwrap returns the reason for the rejection.
-func (e postError) Unwrap() error { return e.error }
+func (e refusal) Unwrap() error { return e.error }

@@ -1,14 +1,27 @@
 package compat
 
 import (
+	"log/slog"
 	"slices"
+	"time"
 
 	"go.uber.org/zap/zapcore"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/raftdv/dv/internal/transport"
+	"github.com/raftdv/dv/fabric"
 )
+
+// logInterval is the minimum time between repetitions of a rate-limited log message.
+const logInterval = time.Second
+
+// inactiveWarning is what rafthttp logs when it loses a peer.
+const inactiveWarning = "peer became inactive (message send to peer failed)"
+
+// memberField returns a log field with the ID of a member.
+func memberField(key string, id types.ID) slog.Attr {
+	return slog.String(key, fabric.MemberID(id).String())
+}
 
 // stopMessages lists what rafthttp logs when either of two members stops it for the other.
 var stopMessages = []string{
@@ -17,7 +30,7 @@ var stopMessages = []string{
 	"stopped TCP streaming connection with remote peer",
 	"stopped HTTP pipelining with remote peer",
 	"lost TCP streaming connection with remote peer",
-	"peer became inactive (message send to peer failed)",
+	inactiveWarning,
 	"stopped stream reader with remote peer",
 	"stopped remote peer",
 	"removed remote peer",
@@ -30,7 +43,7 @@ var peerKeys = []string{"remote-peer-id", "removed-remote-peer-id", "peer-id"}
 // healthy member has failed or has been removed.
 type stopFilter struct {
 	zapcore.Core
-	host transport.FallbackHost
+	fb *fallback
 }
 
 func (f stopFilter) Check(e zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
@@ -45,7 +58,7 @@ func (f stopFilter) Write(e zapcore.Entry, fields []zapcore.Field) error {
 		if !slices.Contains(peerKeys, field.Key) {
 			continue
 		}
-		if id, err := types.IDFromString(field.String); err == nil && !f.host.Needs(id) {
+		if id, err := types.IDFromString(field.String); err == nil && !f.fb.needs(id) {
 			return nil
 		}
 	}

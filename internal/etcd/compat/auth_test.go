@@ -1,8 +1,9 @@
-package transport
+package compat
 
 import (
 	"bytes"
 	"encoding/binary"
+	"io"
 	"net/http"
 	"os"
 	"slices"
@@ -18,12 +19,14 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/core/wire"
 	"github.com/raftdv/dv/internal/dev/poll"
-	"github.com/raftdv/dv/internal/network"
+	"github.com/raftdv/dv/internal/etcd/peertest"
+	"github.com/raftdv/dv/internal/transport"
 	"github.com/raftdv/dv/internal/transport/metrics"
 )
 
@@ -47,7 +50,7 @@ func post(t *testing.T, n *node, from types.ID, m *raftpb.Message, database stri
 	req.Header.Set("X-Server-From", from.String())
 	req.Header.Set("X-Server-Version", version.Version)
 	req.Header.Set("X-Min-Cluster-Version", version.MinClusterVersion)
-	client := &http.Transport{DialContext: dialHTTP}
+	client := &http.Transport{DialContext: peertest.DialHTTP}
 	defer client.CloseIdleConnections()
 	resp, err := client.RoundTrip(req)
 	if err != nil {
@@ -60,10 +63,10 @@ func post(t *testing.T, n *node, from types.ID, m *raftpb.Message, database stri
 // An unauthenticated POST must not be accepted on behalf of a connected member. Posts from stock
 // members and from members that are not known yet must still be accepted.
 func TestForgedRafthttpPostsAreRejected(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{stock: true})
 		a, b := nodes[0], nodes[1]
-		poll.Until(t, "a is connected to b", func() bool { return a.dv.peer(b.id).links.Connected() })
+		poll.Until(t, "a is connected to b", func() bool { return a.link(b.id).peer.Links.Connected() })
 		const stock, unknown = 3, 9
 		crowd := func(entries []*raftpb.Entry) *raftpb.Message {
 			m := appendMsg(stock, a.id, 8, "")
@@ -83,10 +86,10 @@ func TestForgedRafthttpPostsAreRejected(t *testing.T) {
 			"an append": {b.id, appendMsg(b.id, a.id, 7, "x"), "", http.StatusConflict},
 			"an append with a different sender header": {unknown, appendMsg(b.id, a.id, 7, "x"), "", http.StatusConflict},
 			"a proposal":                        {b.id, proposalOf(raftpb.EntryNormal, []byte("x")), "", http.StatusConflict},
-			"a snapshot":                        {b.id, snapMsg(uint64(b.id), uint64(a.id), 7), "database", http.StatusConflict},
+			"a snapshot":                        {b.id, snapMsg(b.id, a.id, 7), "database", http.StatusConflict},
 			"an append from a stock member":     {stock, appendMsg(stock, a.id, 7, "x"), "", http.StatusNoContent},
 			"an append from an unknown member":  {unknown, appendMsg(unknown, a.id, 7, "x"), "", http.StatusNoContent},
-			"a snapshot from an unknown member": {unknown, snapMsg(unknown, uint64(a.id), 8), "database", http.StatusNoContent},
+			"a snapshot from an unknown member": {unknown, snapMsg(unknown, a.id, 8), "database", http.StatusNoContent},
 			"a forwarded proposal":              {stock, proposalOf(raftpb.EntryNormal, []byte("x")), "", http.StatusNoContent},
 			"a malformed configuration change":  {stock, proposalOf(raftpb.EntryConfChange, []byte{0xff}), "", http.StatusConflict},
 			"too many empty entries": {
@@ -96,17 +99,14 @@ func TestForgedRafthttpPostsAreRejected(t *testing.T) {
 			"a message for another member": {unknown, appendMsg(unknown, 77, 7, "x"), "", http.StatusConflict},
 		} {
 			if c.m.Term != nil {
-				c.m.Term = new(termLedBy(types.ID(c.m.GetFrom()), 0))
+				c.m.Term = new(testTerm + c.m.GetFrom()) // Only one member may lead a term.
 			}
-			a.raft.update(func() { a.raft.got = nil })
 			if got := post(t, a, c.as, c.m, c.database); got != c.want {
 				t.Errorf("%s: status = %d, want %d", name, got, c.want)
 			}
-			a.raft.mu.Lock()
-			if taken := len(a.raft.got) > 0; taken != (c.want == http.StatusNoContent) {
+			if taken := len(a.raft.take()) > 0; taken != (c.want == http.StatusNoContent) {
 				t.Errorf("%s: reached raft = %v, want the opposite", name, taken)
 			}
-			a.raft.mu.Unlock()
 		}
 		files, err := os.ReadDir(a.snapDir)
 		if err != nil || len(files) != 1 {
@@ -122,7 +122,7 @@ func TestForgedRafthttpPostsAreRejected(t *testing.T) {
 // Two members that share no fabric must be able to post messages to each other while their control
 // streams are connected.
 func TestConnectedPeersCanPostMessagesOverRafthttp(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		o := nodeOptions{wrap: func(h http.Handler) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix) {
@@ -138,49 +138,29 @@ func TestConnectedPeersCanPostMessagesOverRafthttp(t *testing.T) {
 		nodes := startNodes(t, o, other)
 		a, b := nodes[0], nodes[1]
 		poll.Until(t, "the members are connected and a has b's token", func() bool {
-			return a.dv.peer(b.id).links.Proof("") != nil && b.dv.peer(a.id).links.Connected()
+			return a.link(b.id).peer.Links.Proof("") != nil && b.link(a.id).peer.Links.Connected()
 		})
-		if route := a.dv.peer(b.id).routeName(); route != metrics.Rafthttp {
+		if route := a.dv.State().Peers[0].Route; route != metrics.Rafthttp {
 			t.Fatalf("route from a to b = %s, want rafthttp", route)
 		}
 		a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, 7, "x")})
-		b.raft.wait(t, "b's raft has the message", func() bool { return len(b.raft.got) == 1 })
-		if unknown := b.raft.got[0].ProtoReflect().GetUnknown(); len(unknown) > 0 {
+		poll.Until(t, "b's raft has the message", func() bool { return b.raft.count("x") == 1 })
+		if unknown := b.raft.take()[0].ProtoReflect().GetUnknown(); len(unknown) > 0 {
 			t.Errorf("the authentication field was passed on to raft: %x", unknown)
 		}
-		wantEnd(t, sendSnap(a, uint64(b.id), 9, strings.NewReader("database"), 8), true)
+
+		m := snap.NewMessage(snapMsg(a.id, b.id, 9), io.NopCloser(strings.NewReader("database")), 8)
+		a.tr.SendSnapshot(m)
+		expectSuccess(t, m)
 	})
-}
-
-func proposalOf(typ raftpb.EntryType, data []byte) *raftpb.Message {
-	return &raftpb.Message{
-		Type:    raftpb.MsgProp.Enum(),
-		From:    new(uint64(2)),
-		To:      new(uint64(1)),
-		Entries: []*raftpb.Entry{{Type: typ.Enum(), Data: data}},
-	}
-}
-
-// withoutHandshakes returns a wrapper for a member's handler that fails all handshakes while blocked
-// is set, so that only rafthttp reaches the member.
-func withoutHandshakes(blocked *atomic.Bool) func(http.Handler) http.Handler {
-	return func(h http.Handler) http.Handler {
-		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == network.Path && blocked.Load() {
-				http.Error(w, "handshakes are disabled", http.StatusServiceUnavailable)
-				return
-			}
-			h.ServeHTTP(w, r)
-		})
-	}
 }
 
 // Raft never repeats a proposal, so its client would wait for a timeout if it were rejected.
 func TestWritesThatWereQueuedBeforeHandshakeAreAccepted(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		var blocked atomic.Bool
 		blocked.Store(true)
-		o := nodeOptions{wrap: withoutHandshakes(&blocked)}
+		o := nodeOptions{wrap: peertest.WithoutHandshakes(&blocked)}
 		nodes := startNodes(t, o, o)
 		a, b := nodes[0], nodes[1]
 		expect := func(what string, m *raftpb.Message, want int) {
@@ -192,10 +172,15 @@ func TestWritesThatWereQueuedBeforeHandshakeAreAccepted(t *testing.T) {
 		expect("a write before the handshake", write, http.StatusNoContent)
 
 		blocked.Store(false)
-		poll.Until(t, "a is connected to b", a.dv.peer(b.id).links.Connected)
+		poll.Until(t, "a is connected to b", a.link(b.id).peer.Links.Connected)
 		expect("a write just after the handshake", write, http.StatusNoContent)
 		expect("an append", appendMsg(b.id, a.id, 7, "x"), http.StatusConflict)
-		expect("a configuration change", confChangeProposal(t), http.StatusConflict)
+
+		removal, err := proto.Marshal(&raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: new(uint64(9))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		expect("a configuration change", proposalOf(raftpb.EntryConfChange, removal), http.StatusConflict)
 
 		time.Sleep(postGrace)
 		expect("a later write", write, http.StatusConflict)
@@ -204,21 +189,21 @@ func TestWritesThatWereQueuedBeforeHandshakeAreAccepted(t *testing.T) {
 
 // After a restart, rafthttp still posts the messages that were queued before the handshake.
 func TestPostWithoutProofIsReportedUnlessThePeerHasJustConnected(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		core, warnings := observer.New(zap.WarnLevel)
 		nodes := startNodes(t, nodeOptions{core: core}, nodeOptions{})
 		receiver := nodes[0]
-		sender := receiver.dv.peer(nodes[1].id)
-		poll.Until(t, "the members are connected", sender.links.Connected)
+		sender := receiver.link(2).peer
+		poll.Until(t, "the members are connected", sender.Links.Connected)
 
 		postAndExpectReports := func(want int) {
 			t.Helper()
-			if got := post(t, receiver, sender.id, beatMsg(sender.id, receiver.id, 5), ""); got != http.StatusConflict {
+			if got := post(t, receiver, sender.ID, message(raftpb.MsgHeartbeat, 2, 1), ""); got != http.StatusConflict {
 				t.Errorf("status = %d, want 409", got)
 			}
 
 			logged := warnings.FilterMessage("rejected a message from peer").Len()
-			counted := sender.counted(t, "raftdv_refused_total", `,reason="sender"`)
+			counted := peertest.Metric(t, `raftdv_refused_total{local="1",peer="2",reason="sender"}`)
 			if logged != want || counted != want {
 				t.Errorf("%d rejections were logged and %d counted, want %d", logged, counted, want)
 			}
@@ -235,31 +220,26 @@ func TestPostWithoutProofIsReportedUnlessThePeerHasJustConnected(t *testing.T) {
 func TestMessageOverRafthttpFromRestartedPeerIsNotMistakenForDiskRollback(t *testing.T) {
 	for name, wasStock := range map[string]bool{"after a restart": false, "after the switch from stock etcd": true} {
 		t.Run(name, func(t *testing.T) {
-			virtual(t, func(t *testing.T) {
-				cfg := Config{LogPosition: func() (term, lastTerm, lastIndex uint64) { return 2, 2, 38 }}
+			peertest.Virtual(t, func(t *testing.T) {
+				cfg := transport.Config{LogPosition: func() (term, lastTerm, lastIndex uint64) { return 2, 2, 38 }}
 				var blocked atomic.Bool
-				o := nodeOptions{config: cfg, wrap: withoutHandshakes(&blocked)}
+				o := nodeOptions{config: cfg, wrap: peertest.WithoutHandshakes(&blocked)}
 				nodes := startNodes(t, o, nodeOptions{config: cfg, stock: wasStock})
 				a, b := nodes[0], nodes[1]
 				time.Sleep(3 * time.Second) // The members connect.
 
 				blocked.Store(true)
-				b.stop()
-				restarted := &node{id: b.id, raft: newRecorder(), errorC: make(chan error, 4), snapDir: t.TempDir()}
-				restarted.listen(t, b.listener.Addr().String(), o)
-				restarted.start(t, o)
-				t.Cleanup(restarted.stop)
-				restarted.tr.AddPeer(a.id, []string{a.url})
+				restarted := restart(t, b, o, a)
 
-				response := beatMsg(b.id, a.id, 3)
-				response.Type = raftpb.MsgHeartbeatResp.Enum()
+				response := message(raftpb.MsgHeartbeatResp, b.id, a.id)
+				response.Term = new(uint64(3))
 				poll.Until(t, "the response arrives over rafthttp", func() bool {
 					restarted.tr.Send([]*raftpb.Message{response})
-					return a.raft.received(func(m *raftpb.Message) bool { return m.GetTerm() == 3 })
+					return len(a.raft.take()) > 0
 				})
 
 				blocked.Store(false)
-				poll.Until(t, "a is connected to the new process", a.dv.peer(b.id).links.Connected)
+				poll.Until(t, "a is connected to the new process", a.link(b.id).peer.Links.Connected)
 				time.Sleep(3 * time.Second)
 				if reports := a.dv.State().Rollbacks; len(reports) > 0 {
 					t.Errorf("a healthy member is reported as rolled back: %+v", reports)
@@ -271,9 +251,9 @@ func TestMessageOverRafthttpFromRestartedPeerIsNotMistakenForDiskRollback(t *tes
 
 func TestPostTellsOnlyItsSenderOfARemoval(t *testing.T) {
 	const removed, forwarder = 8, 9
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		n := startNodes(t, nodeOptions{})[0]
-		n.raft.update(func() { n.raft.removed[removed] = true })
+		n.raft.remove(removed)
 		proposal := proposalOf(raftpb.EntryNormal, []byte("x"))
 		proposal.From = new(uint64(removed))
 
@@ -282,6 +262,61 @@ func TestPostTellsOnlyItsSenderOfARemoval(t *testing.T) {
 		}
 		if got := post(t, n, forwarder, proposal, ""); got == http.StatusForbidden {
 			t.Error("a member that forwarded its proposal got status 403, which would stop it")
+		}
+	})
+}
+
+// proposalOf returns a proposal of member 2 for member 1.
+func proposalOf(typ raftpb.EntryType, data []byte) *raftpb.Message {
+	m := proposalMsg(2, 1, string(data))
+	m.Entries[0].Type = typ.Enum()
+	return m
+}
+
+func TestPostUnderTheReceiversIDIsRefused(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
+		a := startNodes(t, nodeOptions{}, nodeOptions{})[0]
+		for _, c := range []struct {
+			m        *raftpb.Message
+			database string
+		}{
+			{m: appendMsg(a.id, a.id, 7, "x")},
+			{m: proposalOf(raftpb.EntryNormal, []byte("x"))},
+			{m: snapMsg(a.id, a.id, 7), database: "database"},
+		} {
+			if got := post(t, a, a.id, c.m, c.database); got != http.StatusConflict {
+				t.Errorf("%v: status = %d, want 409", c.m.GetType(), got)
+			}
+		}
+
+		if files, err := os.ReadDir(a.snapDir); err != nil || len(files) > 0 {
+			t.Errorf("the snapshot directory holds %v (error %v), want nothing", files, err)
+		}
+	})
+}
+
+func TestForwardedPostIsNotAttributedToTheMemberThatItNames(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
+		const stranger = 9
+		core, warnings := observer.New(zap.WarnLevel)
+		a := startNodes(t, nodeOptions{core: core}, nodeOptions{})[0]
+
+		empty := proposalOf(raftpb.EntryNormal, nil)
+		empty.Entries = nil
+		if got := post(t, a, stranger, empty, ""); got != http.StatusConflict {
+			t.Errorf("empty proposal: status = %d, want 409", got)
+		}
+		if warnings.FilterMessage("rejected a message from peer").Len() > 0 {
+			t.Error("the empty proposal was logged against the member that it names")
+		}
+
+		read := proposalOf(raftpb.EntryNormal, []byte("context"))
+		read.Type = raftpb.MsgReadIndex.Enum()
+		if got := post(t, a, stranger, read, ""); got != http.StatusNoContent {
+			t.Errorf("read: status = %d, want 204", got)
+		}
+		if _, heard := a.link(2).lastMessage.Get(); heard {
+			t.Error("the read counts as a sign of life of the member that it names")
 		}
 	})
 }

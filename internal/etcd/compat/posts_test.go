@@ -1,4 +1,4 @@
-package transport
+package compat
 
 import (
 	"context"
@@ -14,30 +14,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
+	"github.com/raftdv/dv/internal/transport"
 )
-
-func TestRafthttpStreamCarriesNoMessageInAnotherMembersName(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		nodes := startNodes(t, audited(), nodeOptions{stock: true}, nodeOptions{stock: true})
-		victim, forger, leader := nodes[0], nodes[1], nodes[2]
-		awaitRafthttpStream(t, forger, victim)
-
-		forger.tr.Send([]*raftpb.Message{
-			appendMsg(leader.id, victim.id, 7, "forged"),
-			appendMsg(forger.id, victim.id, 9, "own"),
-		})
-		poll.Until(t, "the append in the sender's own name arrives", func() bool {
-			return victim.raft.received(hasData("own"))
-		})
-
-		if victim.raft.received(hasData("forged")) {
-			t.Error("the append in the leader's name reached raft")
-		}
-		if r := victim.awaitFinding(t, audit.Impostor); r.Member != forger.member() {
-			t.Errorf("got %+v, want a finding against the owner of the stream", r)
-		}
-	})
-}
 
 func TestFindingTellsWhereUnprovenPostCameFrom(t *testing.T) {
 	const unknown = 0xabcdef012
@@ -54,14 +33,14 @@ func TestFindingTellsWhereUnprovenPostCameFrom(t *testing.T) {
 		return []netip.Addr{netip.MustParseAddr(hosts[host])}, nil
 	}
 
-	virtual(t, func(t *testing.T) {
-		n := startNodes(t, nodeOptions{lookup: lookup})[0]
+	peertest.Virtual(t, func(t *testing.T) {
+		n := startNodes(t, nodeOptions{config: transport.Config{Lookup: lookup}})[0]
 		n.tr.AddPeer(2, []string{"http://two:1"})
 		n.tr.AddPeer(3, []string{"http://three:1"})
 		n.tr.AddPeer(4, []string{"http://four:1"})
 
 		describe := func(id fabric.MemberID) string {
-			return n.dv.fallback.describePosts(&audit.Finding{Member: id, Verdict: audit.Impostor})
+			return n.dv.fb.Explain(&audit.Finding{Member: id, Verdict: audit.Impostor})
 		}
 		for _, c := range []struct {
 			as         types.ID
@@ -74,7 +53,7 @@ func TestFindingTellsWhereUnprovenPostCameFrom(t *testing.T) {
 			{2, "127.0.0.2:7", ""},
 		} {
 			// No address is a reason to refuse a post.
-			if err := n.dv.fallback.CheckPost(beatMsg(c.as, n.id, 5), c.as, c.addr); err != nil {
+			if err := n.dv.fb.admitPost(message(raftpb.MsgHeartbeat, c.as, n.id), c.as, c.addr); err != nil {
 				t.Fatal(err)
 			}
 
@@ -103,14 +82,14 @@ func TestPostLogIsBounded(t *testing.T) {
 
 // A member that has missed the addition of its leader learns the leader's URL from its requests.
 func TestUnknownSenderOfRafthttpRequestCanBeAnswered(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		nodes := startUnconnected(t, nodeOptions{}, nodeOptions{stock: true})
 		lagging, leader := nodes[0], nodes[1]
 		leader.tr.AddPeer(lagging.id, []string{lagging.url})
 
 		poll.Until(t, "the answer reaches the unknown leader", func() bool {
-			lagging.tr.Send([]*raftpb.Message{acceptMsg(uint64(lagging.id), uint64(leader.id), 5, 1)})
-			return leader.raft.received(func(*raftpb.Message) bool { return true })
+			lagging.tr.Send([]*raftpb.Message{message(raftpb.MsgAppResp, lagging.id, leader.id)})
+			return len(leader.raft.take()) > 0
 		})
 	})
 }

@@ -1,4 +1,4 @@
-package transport
+package compat
 
 import (
 	"context"
@@ -65,10 +65,10 @@ func (l *postLog) recent(from fabric.MemberID) (addr string, ok bool) {
 	return "", false
 }
 
-// describePosts returns sentences to append to the text of f. They tell where recent posts in the name
+// Explain returns sentences to append to the text of f. They tell where recent posts in the name
 // of the members in f came from, because those members may not have sent what they are blamed for. It
 // may block for hostLookupTimeout.
-func (fb *fallback) describePosts(f *audit.Finding) string {
+func (fb *fallback) Explain(f *audit.Finding) string {
 	ctx, cancel := context.WithTimeout(fb.ctx, hostLookupTimeout)
 	defer cancel()
 
@@ -101,9 +101,10 @@ func (fb *fallback) memberAt(ctx context.Context, addr string) fabric.MemberID {
 		return 0
 	}
 
-	urls := map[types.ID][]string{fb.localID: fb.urls.StringSlice()}
-	for _, p := range fb.peers.all() {
-		urls[p.id] = p.links.URLs()
+	urls := map[types.ID][]string{fb.stock.ID: fb.stock.URLs.StringSlice()}
+	for l := range fb.host.Links() {
+		peer := l.(*link).peer
+		urls[peer.ID] = peer.Links.URLs()
 	}
 
 	var owner fabric.MemberID
@@ -121,7 +122,7 @@ func (fb *fallback) memberAt(ctx context.Context, addr string) fabric.MemberID {
 
 // hasHost reports whether one of the URLs has a host with the address ip.
 func (fb *fallback) hasHost(ctx context.Context, urls []string, ip netip.Addr) (bool, error) {
-	lookup := fb.cfg.lookup
+	lookup := fb.cfg.Lookup
 	if lookup == nil {
 		lookup = net.DefaultResolver.LookupNetIP // It needs no query for a numeric address.
 	}

@@ -1,4 +1,4 @@
-package transport
+package compat
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric/mesh"
@@ -17,7 +18,7 @@ import (
 // For each of its peers, rafthttp keeps four streams, two probers and megabytes of buffers. A peer is
 // therefore added to it only on demand:
 //
-//  1. rafthttp runs while needsRafthttp is true or while it carries messages, and for settleTime longer.
+//  1. rafthttp runs while link.needed is true or while it carries messages, and for settleTime longer.
 //  2. The two members need not agree. rafthttp posts its messages while it has no stream, and the first
 //     post starts rafthttp at the receiver.
 //  3. A request for a stream is no demand, or the two members would keep restarting each other's rafthttp.
@@ -32,8 +33,8 @@ const (
 	maxSettleTime = 5 * time.Minute
 )
 
-// rafthttpRun records whether rafthttp runs for a peer, and until when.
-type rafthttpRun struct {
+// A runState records whether rafthttp runs for a peer, and until when.
+type runState struct {
 	// snapshots counts the snapshots whose result rafthttp has yet to report, which may take any time.
 	snapshots atomic.Int32
 
@@ -42,17 +43,21 @@ type rafthttpRun struct {
 	mu      sync.Mutex
 	running atomic.Bool
 	until   timing.Instant
-	started chan struct{} // closed while rafthttp runs; reading the field requires mu too
+
+	// Reading these fields requires mu too.
+	started chan struct{} // closed while rafthttp runs
+	urls    []string
+	paused  bool
 }
 
 // expired reports whether rafthttp runs although there is no more demand.
-func (r *rafthttpRun) expired() bool {
+func (r *runState) expired() bool {
 	until, _ := r.until.Get()
 	return r.running.Load() && r.snapshots.Load() == 0 && time.Now().After(until)
 }
 
 // snapshotEnded counts the result of a snapshot. That can arrive after a stop has reset the count.
-func (r *rafthttpRun) snapshotEnded() {
+func (r *runState) snapshotEnded() {
 	for {
 		n := r.snapshots.Load()
 		if n == 0 || r.snapshots.CompareAndSwap(n, n-1) {
@@ -61,22 +66,23 @@ func (r *rafthttpRun) snapshotEnded() {
 	}
 }
 
-// needsRafthttp reports whether rafthttp must be ready to carry messages to or from the peer.
-func (p *peer) needsRafthttp() bool {
-	if p.env.cfg.RequireFabric {
-		return p.rafthttp.unknownToPeer.Load()
+// needed reports whether rafthttp must be ready to carry messages to or from the peer.
+func (l *link) needed() bool {
+	if l.fb.cfg.RequireFabric {
+		return l.unknownToPeer.Load()
 	}
 
 	// Without the stream fabric, no other open connection could take over from a fabric that fails.
-	hasStandby := slices.Contains(p.env.cfg.Network.Fabrics, mesh.FabricStream)
-	sendsDirectly := p.onFabric() && p.routeName() != mesh.FabricRelay
-	return !hasStandby || !sendsDirectly || !p.links.Connected()
+	hasStandby := slices.Contains(l.fb.cfg.Network.Fabrics, mesh.FabricStream)
+	state := l.peer.State()
+	sendsDirectly := state.OnFabric && !state.OnRelay
+	return !hasStandby || !sendsDirectly || !l.peer.Links.Connected()
 }
 
-// demandRafthttp makes rafthttp run for the peer, unless that has been removed. transfer is the time that
+// demand makes rafthttp run for the peer, unless that has been removed. transfer is the time that
 // the caller's message may need, behind the earlier ones.
-func (p *peer) demandRafthttp(transfer time.Duration) {
-	r := &p.rafthttp.run
+func (l *link) demand(transfer time.Duration) {
+	r := &l.run
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -87,138 +93,119 @@ func (p *peer) demandRafthttp(transfer time.Duration) {
 	}
 	r.until.Set(now.Add(min(left+transfer, maxSettleTime)))
 
-	p.startRafthttpLocked()
+	l.startLocked()
 }
 
-// demandRafthttpFor makes rafthttp run for long enough to carry m.
-func (p *peer) demandRafthttpFor(m *raftpb.Message) {
+// demandFor makes rafthttp run for long enough to carry m.
+func (l *link) demandFor(m *raftpb.Message) {
 	size := 0
 	for _, e := range m.GetEntries() {
 		size += len(e.GetData())
 	}
-	p.demandRafthttp(time.Duration(size) * timePerByte)
+	l.demand(time.Duration(size) * timePerByte)
 }
 
-// viaRafthttp prepares rafthttp for sending m to the peer, and returns the message to pass to it.
-func (p *peer) viaRafthttp(m *raftpb.Message) *raftpb.Message {
-	p.demandRafthttpFor(m)
-	if m.GetType() == raftpb.MsgSnap {
-		p.rafthttp.run.snapshots.Add(1)
-	}
-	return p.withProof(m)
-}
-
-// checkRafthttp starts or stops rafthttp for the peer, as the state of its links requires.
-func (p *peer) checkRafthttp() {
-	if p.needsRafthttp() {
-		p.demandRafthttp(0)
+// checkDemand starts or stops rafthttp for the peer, as the state of its links requires.
+func (l *link) checkDemand() {
+	if l.needed() {
+		l.demand(0)
 		return
 	}
 
-	r := &p.rafthttp.run
+	r := &l.run
 	if !r.expired() {
 		return
 	}
 
 	// Stopping waits for rafthttp's goroutines, which must not delay the caller.
-	p.env.wg.Go(func() {
+	l.fb.wg.Go(func() {
 		r.mu.Lock()
 		expired := r.expired()
 		if expired {
-			p.stopRafthttpLocked()
+			l.stopLocked()
 		}
 		r.mu.Unlock()
 
 		if expired {
-			p.notify(stoppedNotice, p.inner.ReadTimeout())
+			l.peer.Notify(stoppedNotice, rafthttp.ConnReadTimeout)
 		}
 	})
 }
 
-// discardRafthttpStreams makes rafthttp post its next messages. That takes a restart, which is omitted if it
+// discardStreams makes rafthttp post its next messages. That takes a restart, which is omitted if it
 // would abort a snapshot.
-func (p *peer) discardRafthttpStreams() {
-	r := &p.rafthttp.run
+func (l *link) discardStreams() {
+	r := &l.run
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	if r.running.Load() && r.snapshots.Load() == 0 {
-		p.stopRafthttpLocked()
-		p.startRafthttpLocked()
+		l.stopLocked()
+		l.startLocked()
 	}
 }
 
-func (p *peer) startRafthttpLocked() {
-	r := &p.rafthttp.run
-	if r.running.Load() || p.ctx.Err() != nil {
+func (l *link) startLocked() {
+	r := &l.run
+	if r.running.Load() || l.peer.Context.Err() != nil {
 		return
 	}
 
-	p.inner.AddPeer(p.id, p.links.URLs())
-	p.inner.PausePeer(p.id, p.links.Paused())
+	l.fb.addPeer(l.peer.ID, r.urls)
+	l.fb.pausePeer(l.peer.ID, r.paused)
 	r.running.Store(true)
 	close(r.started)
 }
 
-func (p *peer) stopRafthttpLocked() {
-	r := &p.rafthttp.run
+func (l *link) stopLocked() {
+	r := &l.run
 	if !r.running.Load() {
 		return
 	}
 
 	r.running.Store(false)
 	r.started = make(chan struct{})
-	p.inner.RemovePeer(p.id)
+	l.fb.stock.RemovePeer(l.peer.ID)
 	r.snapshots.Store(0)
 }
 
-// rafthttpActiveSince returns the time since which rafthttp has reached the peer, or the zero time.
-func (p *peer) rafthttpActiveSince() time.Time {
-	if !p.rafthttp.run.running.Load() {
-		return time.Time{}
-	}
-	return p.inner.ActiveSince(p.id)
-}
-
-// AdmitStream implements FallbackHost.
-func (fb *fallback) AdmitStream(ctx context.Context, id types.ID) bool {
-	p := fb.peers.get(id)
-	if p == nil {
+// admitStream reports whether rafthttp should handle a member's request for a stream. It may wait for half of
+// the read timeout, in case rafthttp is started for that member.
+func (fb *fallback) admitStream(ctx context.Context, id types.ID) bool {
+	l := fb.link(id)
+	if l == nil {
 		return true // rafthttp tells the member that it is unknown or has been removed.
 	}
-	if !p.mayUseRafthttp() {
+	if !l.allowed() {
 		return false
 	}
 
 	// For a new peer, the first dial is about to show whether rafthttp is needed.
-	if p.proven.Load() != nil && p.needsRafthttp() {
-		p.demandRafthttp(0)
+	if l.peer.State().Known && l.needed() {
+		l.demand(0)
 	}
 
-	r := &p.rafthttp.run
+	r := &l.run
 	r.mu.Lock()
 	started := r.started
 	r.mu.Unlock()
 
 	// After a refusal the peer dials again, with a new TLS handshake, up to ten times a second.
-	ctx, cancel := context.WithTimeout(ctx, fb.inner.ReadTimeout()/2)
+	ctx, cancel := context.WithTimeout(ctx, rafthttp.ConnReadTimeout/2)
 	defer cancel()
 
 	select {
 	case <-started:
 		return true
-	case <-p.ctx.Done():
+	case <-l.peer.Context.Done():
 		return false
 	case <-ctx.Done():
 		return false
 	}
 }
 
-// IsPeer implements FallbackHost.
-func (fb *fallback) IsPeer(id types.ID) bool { return fb.peers.get(id) != nil }
-
-// Needs implements FallbackHost.
-func (fb *fallback) Needs(id types.ID) bool {
-	p := fb.peers.get(id)
-	return p == nil || p.needsRafthttp()
+// needs reports whether this member depends on rafthttp to reach another. It takes no lock.
+func (fb *fallback) needs(id types.ID) bool {
+	l := fb.link(id)
+	return l == nil || l.needed()
 }

@@ -1,4 +1,4 @@
-package transport
+package compat
 
 import (
 	"crypto/hmac"
@@ -16,9 +16,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/audit"
 	"github.com/raftdv/dv/internal/core/wire"
+	"github.com/raftdv/dv/internal/transport"
 )
 
-// rafthttp trusts the From field of every message. The transport restricts that as follows:
+// rafthttp trusts the From field of every message. This package restricts that as follows:
 //
 //   - A message on a rafthttp stream comes from the peer to whose URL this member opened the stream.
 //     It is rejected if it names another sender, unless it is of a type that raft forwards.
@@ -27,7 +28,7 @@ import (
 //     message when no fabric can carry it.
 //   - Posts from stock members, disconnected peers and members that are not known yet are trusted,
 //     because posting may be their only way to reach this member. Their source address proves
-//     nothing, because NAT and proxies change it. It is recorded for the findings (rafthttp_posts.go).
+//     nothing, because NAT and proxies change it. It is recorded for the findings (posts.go).
 //   - A peer that has just become connected may still post what it queued before it had the token.
 //     Raft repeats all of those messages except proposals, which are therefore trusted for postGrace.
 //     The others are dropped, but for postGrace after a handshake they do not count as forgeries.
@@ -49,9 +50,9 @@ var errEarlyPost = errors.New("the message has no proof from the handshake that 
 // withProof returns a copy of m with a proof that this member is its sender. The proof is empty if the
 // peer has not issued a token yet. withProof returns m itself for a stock peer. It does not modify m,
 // which belongs to raft.
-func (p *peer) withProof(m *raftpb.Message) *raftpb.Message {
-	shown := p.links.Proof(proofPurpose)
-	if shown == nil && p.isStock() {
+func (l *link) withProof(m *raftpb.Message) *raftpb.Message {
+	shown := l.peer.Links.Proof(proofPurpose)
+	if shown == nil && l.peer.State().Stock {
 		return m
 	}
 
@@ -88,28 +89,23 @@ func splitProof(m *raftpb.Message) (proof, rest []byte) {
 	return proof, rest
 }
 
-// checkHeader returns an error if the header of m is not one that the member from may send.
-func (fb *fallback) checkHeader(m *raftpb.Message, from fabric.MemberID) error {
-	h := wire.MessageHeader{
-		Type: m.GetType(),
-		From: fabric.MemberID(m.GetFrom()),
-		To:   fabric.MemberID(m.GetTo()),
-		Term: m.GetTerm(),
-	}
-	return wire.CheckHeader(&h, from, fb.self())
+// checkAddress returns an error if the header of m is not one that the member from may send.
+func (fb *fallback) checkAddress(m *raftpb.Message, from types.ID) error {
+	return wire.CheckAddress(m, fabric.MemberID(from), fabric.MemberID(fb.stock.ID))
 }
 
-// refuseOnStream counts and logs a message on the stream from a peer that checkHeader has rejected.
+// refuseOnStream counts and logs a message on the stream from a peer that checkAddress has rejected.
 // It also reports the peer if it has posed as a leader under another ID.
-func (fb *fallback) refuseOnStream(from fabric.MemberID, m *raftpb.Message, err error) {
-	if p := fb.peers.get(types.ID(from)); p != nil {
-		p.refuse(fmt.Errorf("raft message on a rafthttp stream: %w", err))
+func (fb *fallback) refuseOnStream(peer types.ID, m *raftpb.Message, err error) {
+	if l := fb.link(peer); l != nil {
+		l.peer.Refuse(fmt.Errorf("raft message on a rafthttp stream: %w", err))
 	}
 
+	from := fabric.MemberID(peer)
 	typ := m.GetType()
 	asLeader := typ == raftpb.MsgApp || typ == raftpb.MsgHeartbeat || typ == raftpb.MsgSnap
 	if claimed := fabric.MemberID(m.GetFrom()); asLeader && claimed != from {
-		fb.stepper.driver.report(audit.Finding{
+		fb.host.Report(audit.Finding{
 			Member:  from,
 			Verdict: audit.Impostor,
 			Text: fmt.Sprintf("member %s sent a %v for term %d in the name of member %s on its own rafthttp stream, "+
@@ -118,9 +114,9 @@ func (fb *fallback) refuseOnStream(from fabric.MemberID, m *raftpb.Message, err 
 	}
 }
 
-// CheckPost returns an error if m, posted by a client at addr that claims to be member from, must not
-// reach raft. It counts and logs the rejection.
-func (fb *fallback) CheckPost(m *raftpb.Message, from types.ID, addr string) error {
+// admitPost returns an error if m, posted by a client at addr that claims to be member from, must not
+// reach raft. It counts and logs the rejection. It must be called before anything is written to disk.
+func (fb *fallback) admitPost(m *raftpb.Message, from types.ID, addr string) error {
 	err := fb.checkPost(m, fabric.MemberID(from), addr)
 	if err == nil {
 		return nil
@@ -134,8 +130,8 @@ func (fb *fallback) CheckPost(m *raftpb.Message, from types.ID, addr string) err
 		return err
 	}
 
-	if p := fb.peers.get(from); p != nil {
-		p.refuse(fmt.Errorf("raft message in an HTTP POST from %s: %w", addr, err))
+	if l := fb.link(from); l != nil {
+		l.peer.Refuse(fmt.Errorf("raft message in an HTTP POST from %s: %w", addr, err))
 	} else if fb.refusedAt.Every(time.Now(), logInterval) {
 		fb.lg.Warn("rejected a raft message that arrived by HTTP POST", fb.idField(),
 			slog.String("remote-addr", addr), slog.Any("error", err))
@@ -144,7 +140,7 @@ func (fb *fallback) CheckPost(m *raftpb.Message, from types.ID, addr string) err
 }
 
 func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID, addr string) error {
-	if err := fb.checkHeader(m, from); err != nil {
+	if err := fb.checkAddress(m, types.ID(from)); err != nil {
 		return err
 	}
 	proven, err := fb.authenticatePost(m, from)
@@ -155,28 +151,28 @@ func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID, addr stri
 		return err
 	}
 
-	// A proposal is checked here, because Process does not learn whether its sender is proven.
+	// A proposal is checked here, because process does not learn whether its sender is proven.
 	if proven {
-		return fb.stepper.checkProposal(from, "", m)
+		return fb.host.CheckProposal(from, "", m)
 	}
 	fb.posts.add(unprovenPost{from: from, addr: addr, at: time.Now()})
-	return fb.stepper.checkProposal(from, addr, m)
+	return fb.host.CheckProposal(from, addr, m)
 }
 
 // authenticatePost returns an error if m needs a proof of its sender and has none. proven is false if m
 // is accepted without a proof.
 func (fb *fallback) authenticatePost(m *raftpb.Message, from fabric.MemberID) (proven bool, err error) {
 	// The comment on proofField explains these exceptions.
-	p := fb.peers.get(types.ID(from))
-	if p == nil {
+	l := fb.link(types.ID(from))
+	if l == nil {
 		return false, nil
 	}
-	if !p.links.Connected() {
-		p.rafthttp.lastTrustedPost.Set(time.Now())
+	if !l.peer.Links.Connected() {
+		l.lastTrustedPost.Set(time.Now())
 		return false, nil
 	}
 
-	want := p.links.ExpectedProof(proofPurpose, featureAuthenticatedPosts)
+	want := l.peer.Links.ExpectedProof(proofPurpose, transport.FeatureAuthenticatedPosts)
 	if want == nil {
 		return false, nil
 	}
@@ -184,11 +180,11 @@ func (fb *fallback) authenticatePost(m *raftpb.Message, from fabric.MemberID) (p
 		return true, nil
 	}
 
-	isWrite := m.GetType() == raftpb.MsgProp && !IsConfChange(m)
-	if isWrite && p.rafthttp.lastTrustedPost.Within(postGrace) {
+	isWrite := m.GetType() == raftpb.MsgProp && !transport.IsConfChange(m)
+	if isWrite && l.lastTrustedPost.Within(postGrace) {
 		return false, nil
 	}
-	if p.rafthttp.lastHandshake.Within(postGrace) {
+	if l.lastHandshake.Within(postGrace) {
 		return false, errEarlyPost
 	}
 	return false, wire.Refused(from, wire.RefusedSender,

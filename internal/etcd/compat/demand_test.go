@@ -1,10 +1,9 @@
-package transport
+package compat
 
 import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -13,29 +12,21 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric/mesh"
 	"github.com/raftdv/dv/internal/dev/poll"
+	"github.com/raftdv/dv/internal/etcd/peertest"
 	"github.com/raftdv/dv/internal/network"
+	"github.com/raftdv/dv/internal/transport"
 )
 
 const (
 	activeSeries       = `etcd_network_active_peers{Local="1",Remote="2"}`
 	disconnectedSeries = `etcd_network_disconnected_peers_total{Local="1",Remote="2"}`
-	roundTripSeries    = `etcd_network_peer_round_trip_time_seconds_count{To="2"}`
 )
-
-// valueOf returns the value of a series in the process's metrics.
-func valueOf(t *testing.T, series string) (n int) {
-	t.Helper()
-	_, rest, _ := strings.Cut(scrape(t), series)
-	if _, err := fmt.Sscan(rest, &n); err != nil {
-		t.Fatalf("read %s: %v", series, err)
-	}
-	return n
-}
 
 // rafthttpRequests counts the requests to rafthttp's endpoints.
 type rafthttpRequests struct {
@@ -66,53 +57,43 @@ func (c *rafthttpRequests) expectEnd(t *testing.T) {
 	}
 }
 
-// expectPromptDelivery checks that a single message arrives without waiting for any timer.
-func expectPromptDelivery(t *testing.T, from, to *node) {
-	t.Helper()
-	from.tr.Send([]*raftpb.Message{proposalMsg(from, to, "prompt")})
-	time.Sleep(10 * time.Millisecond)
-	if n := to.proposed()["prompt"]; n != 1 {
-		t.Errorf("member %s has received the proposal %d times, want once", to.id, n)
-	}
-}
-
 func TestRafthttpStopsUnnoticedOnceAFabricWorks(t *testing.T) {
 	for _, lag := range []time.Duration{0, 4 * time.Second} {
-		runVirtual(t, fmt.Sprintf("one member stops %v later", lag), func(t *testing.T) {
+		peertest.RunVirtual(t, fmt.Sprintf("one member stops %v later", lag), func(t *testing.T) {
 			var requests rafthttpRequests
 			var blocked atomic.Bool
 			blocked.Store(true)
 			core, warnings := observer.New(zap.WarnLevel)
 			o := nodeOptions{
 				core: core,
-				wrap: func(h http.Handler) http.Handler { return requests.wrap(withoutHandshakes(&blocked)(h)) },
+				wrap: func(h http.Handler) http.Handler { return requests.wrap(peertest.WithoutHandshakes(&blocked)(h)) },
 			}
 			nodes := startNodes(t, o, o)
 			a := nodes[0]
 			poll.Until(t, "rafthttp has its four streams", func() bool {
-				return requests.open.Load() == 4 && valueOf(t, activeSeries) == 1
+				return requests.open.Load() == 4 && peertest.Metric(t, activeSeries) == 1
 			})
 			since := a.tr.ActiveSince(2)
-			disconnections := valueOf(t, disconnectedSeries)
+			disconnections := peertest.Metric(t, disconnectedSeries)
 			warnings.TakeAll()
 
 			blocked.Store(false)
-			onRoute(t, mesh.FabricStream, nodes...)
-			if n := valueOf(t, activeSeries); n != 1 {
+			awaitFabric(t, nodes[0], nodes[1])
+			if n := peertest.Metric(t, activeSeries); n != 1 {
 				t.Errorf("%s = %d with both transports, want 1", activeSeries, n)
 			}
 
 			time.Sleep(lag)
-			a.dv.peer(2).demandRafthttp(0)
+			a.link(2).demand(0)
 			requests.expectEnd(t)
 
 			if got := a.tr.ActiveSince(2); !got.Equal(since) {
 				t.Errorf("ActiveSince = %v, want %v", got, since)
 			}
-			if n := valueOf(t, activeSeries); n != 1 {
+			if n := peertest.Metric(t, activeSeries); n != 1 {
 				t.Errorf("%s = %d, want 1", activeSeries, n)
 			}
-			if n := valueOf(t, disconnectedSeries) - disconnections; n != 0 {
+			if n := peertest.Metric(t, disconnectedSeries) - disconnections; n != 0 {
 				t.Errorf("%d disconnections were counted, want none", n)
 			}
 			for _, w := range warnings.All() {
@@ -122,23 +103,8 @@ func TestRafthttpStopsUnnoticedOnceAFabricWorks(t *testing.T) {
 	}
 }
 
-// This test runs in real time, because a round trip takes no virtual time.
-func TestRoundTripsOfAFabricFeedEtcdsHistogram(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-
-	now := time.Now()
-	poll.Until(t, "a sample adds to the histogram", func() bool {
-		before := valueOf(t, roundTripSeries)
-		now = now.Add(time.Hour)
-		nodes[0].dv.metrics.Sample(now)
-		return valueOf(t, roundTripSeries) > before
-	})
-}
-
-const inactiveWarning = "peer became inactive (message send to peer failed)"
-
 func TestMemberThatRemovesAPeerOrStopsDoesNotWarnOfInactivity(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		core, warnings := observer.New(zap.WarnLevel)
 		nodes := startNodes(t, nodeOptions{core: core}, nodeOptions{}, nodeOptions{})
 		time.Sleep(2 * settleTime)
@@ -153,7 +119,7 @@ func TestMemberThatRemovesAPeerOrStopsDoesNotWarnOfInactivity(t *testing.T) {
 
 func TestLossOfAPeerIsCountedOnce(t *testing.T) {
 	for name, stock := range map[string]bool{"etcd-dv": false, "stock etcd": true} {
-		runVirtual(t, name, func(t *testing.T) {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
 			core, warnings := observer.New(zap.WarnLevel)
 			nodes := startNodes(t, nodeOptions{core: core}, nodeOptions{stock: stock})
 			time.Sleep(2 * settleTime)
@@ -161,15 +127,15 @@ func TestLossOfAPeerIsCountedOnce(t *testing.T) {
 			// The members' periodic checks are due at this instant too, and the start may have caused warnings.
 			synctest.Wait()
 			warnings.TakeAll()
-			before := valueOf(t, disconnectedSeries)
+			before := peertest.Metric(t, disconnectedSeries)
 
 			nodes[1].srv.Close()
 			nodes[1].stop()
 			time.Sleep(40 * time.Second) // A prober that has been healthy reports every 30 s.
-			if n := valueOf(t, activeSeries); n != 0 {
+			if n := peertest.Metric(t, activeSeries); n != 0 {
 				t.Errorf("%s = %d, want 0", activeSeries, n)
 			}
-			if n := valueOf(t, disconnectedSeries) - before; n != 1 {
+			if n := peertest.Metric(t, disconnectedSeries) - before; n != 1 {
 				t.Errorf("%d disconnections were counted, want 1", n)
 			}
 
@@ -186,36 +152,8 @@ func TestLossOfAPeerIsCountedOnce(t *testing.T) {
 	}
 }
 
-func TestCheckThatOverlapsTheLossOfAPeerDoesNotReviveIt(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		core, warnings := observer.New(zap.WarnLevel)
-		nodes := startNodes(t, nodeOptions{core: core}, nodeOptions{})
-		time.Sleep(2 * settleTime)
-		warnings.TakeAll()
-		before := valueOf(t, disconnectedSeries)
-
-		nodes[1].srv.Close()
-		nodes[1].stop()
-		time.Sleep(time.Second)
-
-		// This is the last step of a periodic check that began while the peer was running.
-		nodes[0].dv.peer(2).activate()
-		if n := nodes[0].tr.ActivePeers(); n != 0 {
-			t.Errorf("ActivePeers() = %d, want 0", n)
-		}
-
-		time.Sleep(time.Second)
-		if n := valueOf(t, disconnectedSeries) - before; n != 1 {
-			t.Errorf("%d disconnections were counted, want 1", n)
-		}
-		if n := warnings.FilterMessage(inactiveWarning).Len(); n != 1 {
-			t.Errorf("%q was logged %d times, want once", inactiveWarning, n)
-		}
-	})
-}
-
 func TestPeerThatRestartsAsStockIsServedAtOnce(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		var requests rafthttpRequests
 		nodes := startNodes(t, nodeOptions{wrap: requests.wrap}, nodeOptions{})
 		a := nodes[0]
@@ -235,7 +173,7 @@ func TestPeerThatRestartsAsStockIsServedAtOnce(t *testing.T) {
 }
 
 func TestFirstPostGetsStreamsFromAMemberThatHasAFabric(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		var withoutFabric nodeOptions
 		withoutFabric.config.Network.Fabrics = []string{mesh.FabricUDP}
 		nodes := startNodes(t, nodeOptions{}, withoutFabric)
@@ -243,7 +181,7 @@ func TestFirstPostGetsStreamsFromAMemberThatHasAFabric(t *testing.T) {
 		b := nodes[1]
 
 		time.Sleep(2 * settleTime)
-		if a.dv.peer(b.id).rafthttp.run.running.Load() {
+		if a.link(b.id).run.running.Load() {
 			t.Error("the peer's requests for streams keep rafthttp running")
 		}
 		if len(b.errorC) > 0 {
@@ -251,14 +189,14 @@ func TestFirstPostGetsStreamsFromAMemberThatHasAFabric(t *testing.T) {
 		}
 
 		expectPromptDelivery(t, b, a)
-		if a.dv.inner.ActiveSince(b.id).IsZero() {
+		if a.link(b.id).ActiveSince().IsZero() {
 			t.Error("the receiver of the post has no stream")
 		}
 	})
 }
 
 func TestRafthttpRunsUntilItsSnapshotHasArrived(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		var requests rafthttpRequests
 		nodes := startNodes(t, nodeOptions{}, nodeOptions{wrap: requests.wrap})
 		requests.expectEnd(t)
@@ -275,51 +213,19 @@ func TestRafthttpRunsUntilItsSnapshotHasArrived(t *testing.T) {
 			}
 		}()
 
-		nodes[0].dv.peer(2).snapshotUnanswered.Store(true)
-		wantEnd(t, sendSnap(nodes[0], 2, 9, database, chunks*len(chunk)), true)
-		requests.expectEnd(t)
-	})
-}
+		// The transport leaves a snapshot to rafthttp while the peer's other links are paused.
+		links := nodes[0].link(2).peer.Links
+		m := snap.NewMessage(snapMsg(1, 2, 9), database, int64(chunks*len(chunk)))
+		links.Pause(true)
+		nodes[0].tr.SendSnapshot(m)
+		links.Pause(false)
 
-// rafthttp's streams survive such a cut, and could not be opened afterwards.
-func TestControlStreamsOutlastTheAckTimeoutIfNoNewOnesArePossible(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		w := startProxied(t, 2, nil)
-		a := w.nodes[0]
-		b := w.nodes[1]
-		time.Sleep(2 * settleTime)
-		a.listener.Close()
-		b.listener.Close()
-
-		w.cut(a, b, true)
-		a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, 7, "unacknowledged")})
-		time.Sleep(4 * time.Second)
-		w.cut(a, b, false)
-
-		reaches(t, a, b)
-		reaches(t, b, a)
-	})
-}
-
-func TestClockDriftIsLoggedWithoutRafthttp(t *testing.T) {
-	virtual(t, func(t *testing.T) {
-		core, warnings := observer.New(zap.WarnLevel)
-		nodes := startNodes(t, nodeOptions{core: core}, nodeOptions{})
-		time.Sleep(2 * settleTime)
-
-		expectWarnings := func(lead time.Duration, want int) {
-			t.Helper()
-			nodes[0].dv.peer(2).checkClock(lead)
-			if got := warnings.FilterMessage("prober found high clock drift").Len(); got != want {
-				t.Errorf("%d warnings after a lead of %v, want %d", got, lead, want)
-			}
+		time.Sleep(settleTime + 2*time.Second)
+		if requests.open.Load() == 0 {
+			t.Error("rafthttp is not carrying the snapshot")
 		}
-
-		expectWarnings(time.Second, 0)
-		expectWarnings(2*time.Second, 1)
-		expectWarnings(3*time.Second, 1)
-		time.Sleep(clockDriftInterval)
-		expectWarnings(4*time.Second, 2)
+		expectSuccess(t, m)
+		requests.expectEnd(t)
 	})
 }
 
@@ -328,23 +234,23 @@ func TestMessageArrivesAfterOnlyItsReceiverHasStoppedRafthttp(t *testing.T) {
 	withoutFabric.config.Network.Fabrics = []string{mesh.FabricUDP}
 
 	for name, sender := range map[string]nodeOptions{"with a fabric": {}, "without a fabric": withoutFabric} {
-		runVirtual(t, name, func(t *testing.T) {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{}, sender)
 			a := nodes[0]
 			b := nodes[1]
 			time.Sleep(2 * settleTime)
 
-			toA := b.dv.peer(a.id)
-			toB := a.dv.peer(b.id)
-			toA.demandRafthttp(time.Minute)
-			toB.demandRafthttp(0)
+			toA := b.link(a.id)
+			toB := a.link(b.id)
+			toA.demand(time.Minute)
+			toB.demand(0)
 			time.Sleep(settleTime)
-			poll.Until(t, "the receiver has stopped rafthttp", func() bool { return !toB.rafthttp.run.running.Load() })
+			poll.Until(t, "the receiver has stopped rafthttp", func() bool { return !toB.run.running.Load() })
 			time.Sleep(10 * time.Millisecond)
 
-			b.dv.inner.Send([]*raftpb.Message{toA.viaRafthttp(proposalMsg(b, a, "first"))})
+			b.dv.fb.Send([]*raftpb.Message{toA.Prepare(proposalMsg(b.id, a.id, "first"))})
 			time.Sleep(time.Second)
-			if n := a.proposed()["first"]; n != 1 {
+			if n := a.raft.count("first"); n != 1 {
 				t.Errorf("the proposal has arrived %d times, want once", n)
 			}
 		})
@@ -352,35 +258,44 @@ func TestMessageArrivesAfterOnlyItsReceiverHasStoppedRafthttp(t *testing.T) {
 }
 
 func TestRafthttpRunsUntilOverlappingSnapshotsHaveEnded(t *testing.T) {
-	virtual(t, func(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
 		a := startNodes(t, nodeOptions{}, nodeOptions{})[0]
-		p := a.dv.peer(2)
+		p := a.link(2)
 		for range 2 {
-			p.viaRafthttp(&raftpb.Message{Type: raftpb.MsgSnap.Enum()})
+			p.Prepare(&raftpb.Message{Type: raftpb.MsgSnap.Enum()})
 		}
 
 		for i, want := range []bool{true, false} {
-			a.dv.fallback.ReportSnapshot(2, raft.SnapshotFinish)
+			a.dv.fb.reporter().ReportSnapshot(2, raft.SnapshotFinish)
 			time.Sleep(2 * settleTime)
-			if got := p.rafthttp.run.running.Load(); got != want {
+			if got := p.run.running.Load(); got != want {
 				t.Errorf("rafthttp runs after %d reports: %v, want %v", i+1, got, want)
 			}
 		}
 	})
 }
 
-// This test runs in real time, because virtual time stands still while a goroutine waits for a mutex.
-func TestMonitorDoesNotWaitForRafthttp(t *testing.T) {
-	a := startNodes(t, nodeOptions{}, nodeOptions{stock: true})[0]
-	p := a.dv.peer(2)
-	p.rafthttp.run.mu.Lock()
-	defer p.rafthttp.run.mu.Unlock()
+// A peer that also uses rafthttp dials its streams ten times per second. A member with
+// RequireFabric must reject them without logging a warning each time.
+func TestRequireFabricRejectsRafthttpStreamsWithoutLoggingWarnings(t *testing.T) {
+	for name, peer := range map[string]nodeOptions{"auto": {}, "stock": {stock: true}} {
+		peertest.RunVirtual(t, name, func(t *testing.T) {
+			var dials streamRequests
+			core, warnings := observer.New(zap.WarnLevel)
+			nodes := startNodes(t, nodeOptions{config: transport.Config{RequireFabric: true}, wrap: dials.wrap, core: core}, peer)
+			if !peer.stock {
+				nodes[1].link(1).demand(maxSettleTime)
+			}
 
-	var returned atomic.Bool
-	go func() {
-		mo := monitor{env: p.env}
-		mo.checkPeer(p)
-		returned.Store(true)
-	}()
-	poll.Until(t, "the check has returned", returned.Load)
+			poll.Until(t, "the peer has dialed rafthttp streams several times", func() bool { return dials.Load() > 6 })
+			if n := warnings.FilterMessage("failed to find remote peer in cluster").Len(); n > 0 {
+				t.Errorf("%d warnings were logged for %d dials, want none", n, dials.Load())
+			}
+
+			if !peer.stock {
+				expectPromptDelivery(t, nodes[0], nodes[1])
+				expectPromptDelivery(t, nodes[1], nodes[0])
+			}
+		})
+	}
 }
