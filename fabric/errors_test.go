@@ -102,8 +102,18 @@ func TestFrameAcceptedByCheckOutgoingCanBeEncoded(t *testing.T) {
 	}
 	for _, p := range o.Prefix {
 		f := fabric.Frame{Header: fabric.Header{Kind: o.Kind, Class: o.Class, Lane: o.Lane}, Prefix: p}
-		if got := mustParse(t, encode(&f)); got.Kind != o.Kind || got.Class != o.Class || got.Lane != o.Lane || len(got.Prefix) != len(p) {
-			t.Errorf("decoded frame differs from the original: %+v", got)
+		got := mustParse(t, encode(&f))
+		if got.Kind != o.Kind {
+			t.Errorf("decoded Kind = %v, want %v", got.Kind, o.Kind)
+		}
+		if got.Class != o.Class {
+			t.Errorf("decoded Class = %v, want %v", got.Class, o.Class)
+		}
+		if got.Lane != o.Lane {
+			t.Errorf("decoded Lane = %v, want %v", got.Lane, o.Lane)
+		}
+		if len(got.Prefix) != len(p) {
+			t.Errorf("the decoded prefix has %d bytes, want %d", len(got.Prefix), len(p))
 		}
 	}
 }

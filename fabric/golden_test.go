@@ -10,6 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+
 	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/dev/golden"
 
@@ -71,9 +74,11 @@ func rowCapture(r fabric.Row) capture {
 	return capture{"row", "a row: a known section, an unknown one, an empty one", fabric.AppendRow(nil, &r), rowLayout,
 		func(b []byte) error {
 			got, err := fabric.ParseRow(b)
-			if err != nil || got.Owner != r.Owner || got.Incarnation != r.Incarnation || got.Version != r.Version ||
-				!bytes.Equal(got.Sections, r.Sections) {
-				return fmt.Errorf("error %w, got %+v", err, got)
+			if err != nil {
+				return err
+			}
+			if diff := cmp.Diff(r, got, cmpopts.EquateEmpty()); diff != "" {
+				return fmt.Errorf("decoded row differs (-want +got):\n%s", diff)
 			}
 			return nil
 		}}

@@ -56,8 +56,17 @@ func wantRefused(t *testing.T, err error, want []Refusal) {
 	}
 	for i, w := range want {
 		g := refused.Refused[i]
-		if g.Index != w.Index || g.To != w.To || g.Ticket != w.Ticket || !errors.Is(g.Err, w.Err) {
-			t.Errorf("refusal %d is %+v, want %+v", i, g, w)
+		if g.Index != w.Index {
+			t.Errorf("refusal %d: Index = %v, want %v", i, g.Index, w.Index)
+		}
+		if g.To != w.To {
+			t.Errorf("refusal %d: To = %v, want %v", i, g.To, w.To)
+		}
+		if g.Ticket != w.Ticket {
+			t.Errorf("refusal %d: Ticket = %v, want %v", i, g.Ticket, w.Ticket)
+		}
+		if !errors.Is(g.Err, w.Err) {
+			t.Errorf("refusal %d: Err = %v, want %v", i, g.Err, w.Err)
 		}
 	}
 }

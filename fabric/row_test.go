@@ -34,8 +34,17 @@ func TestMemberStateRowSurvivesEncodingAndDecoding(t *testing.T) {
 		var again []byte
 		if err := fabric.RangeSections(got.Sections, func(s fabric.Section) bool {
 			found, ok := fabric.FindSection(got.Sections, s.ID)
-			if !ok || found.Version != s.Version || !bytes.Equal(found.Value, s.Value) || !within(s.Value, b) {
-				t.Fatalf("FindSection() = %+v, want %+v", found, s)
+			if !ok {
+				t.Fatalf("FindSection() did not find section %d", s.ID)
+			}
+			if found.Version != s.Version {
+				t.Fatalf("section %d: FindSection() returned version %d, want %d", s.ID, found.Version, s.Version)
+			}
+			if !bytes.Equal(found.Value, s.Value) {
+				t.Fatalf("section %d: FindSection() returned the value %x, want %x", s.ID, found.Value, s.Value)
+			}
+			if !within(s.Value, b) {
+				t.Fatalf("section %d: Value does not alias the input, or has spare capacity", s.ID)
 			}
 			again = fabric.AppendSection(again, s)
 			return true

@@ -245,8 +245,16 @@ func testGroupEndsKeyAfterAllItsMessages(t *testing.T, fabricName string) {
 		for ; e.Kind != KindSealed && bytes.HasPrefix(data, e.Body); e = nextEvent(t, g) {
 			got[e.From] = append(got[e.From], len(e.Body))
 		}
-		if !slices.Equal(got[1], sizes) || !slices.Equal(got[2], sizes) || len(e.Missing) > 0 || g.State().SealedKeys != 1 {
-			t.Errorf("member %v received the sizes %v and then %+v, want %v from both producers", g.ID(), got, e.Missing, sizes)
+		for _, from := range []fabric.MemberID{1, 2} {
+			if !slices.Equal(got[from], sizes) {
+				t.Errorf("member %v received the sizes %v from member %v, want %v", g.ID(), got[from], from, sizes)
+			}
+		}
+		if len(e.Missing) > 0 {
+			t.Errorf("member %v misses the producers %v, want none", g.ID(), e.Missing)
+		}
+		if n := g.State().SealedKeys; n != 1 {
+			t.Errorf("member %v has %d sealed keys, want 1", g.ID(), n)
 		}
 	}
 }

@@ -65,8 +65,17 @@ func TestParseRecordsRelevantEtcdFlags(t *testing.T) {
 		"--dv-mode=off --version=1": {version: true},
 	} {
 		got := parse(append([]string{"etcd-dv"}, strings.Fields(args)...))
-		if got.version != want.version || got.help != want.help || got.configFile != want.configFile || got.subcommand != want.subcommand {
-			t.Errorf("%q: %+v, want %+v", args, got, want)
+		if got.version != want.version {
+			t.Errorf("%q: version = %v, want %v", args, got.version, want.version)
+		}
+		if got.help != want.help {
+			t.Errorf("%q: help = %v, want %v", args, got.help, want.help)
+		}
+		if got.configFile != want.configFile {
+			t.Errorf("%q: configFile = %q, want %q", args, got.configFile, want.configFile)
+		}
+		if got.subcommand != want.subcommand {
+			t.Errorf("%q: subcommand = %v, want %v", args, got.subcommand, want.subcommand)
 		}
 	}
 }

@@ -53,8 +53,17 @@ func TestSettingsFromFile(t *testing.T) {
 			}
 			t.Setenv("ETCD_DV_DRAIN", "on") // ignored when a file is used, like etcd's own variables
 			s, err := settings(parse(append(args, "--dv-fabrics=stream")))
-			if err != nil || s.Mode != etcdhook.ModeOff || s.Drain != "" || s.Fabrics != nil {
-				t.Errorf("got %+v, %v", s, err)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if s.Mode != etcdhook.ModeOff {
+				t.Errorf("Mode = %v, want %v from the file", s.Mode, etcdhook.ModeOff)
+			}
+			if s.Drain != "" {
+				t.Errorf("Drain = %q, want the environment variable to be ignored", s.Drain)
+			}
+			if s.Fabrics != nil {
+				t.Errorf("Fabrics = %q, want the flag to be ignored", s.Fabrics)
 			}
 		})
 	}

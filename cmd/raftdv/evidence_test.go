@@ -14,7 +14,7 @@ import (
 func TestEvidenceAgainstCertificateNamesNoMemberWhateverTheMemberList(t *testing.T) {
 	const victim fabric.MemberID = 0xfeedface
 	ca := testcert.NewAuthority("peers")
-	signer, err := audit.NewSigner(audit.Owner{Cluster: 7, Member: victim}, [32]byte{}, new(ca.Issue("liar.example")))
+	signer, err := audit.NewSigner(audit.Owner{Cluster: 7, Member: victim}, [32]byte{}, new(ca.Issue("byzantine.example")))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func TestEvidenceAgainstCertificateNamesNoMemberWhateverTheMemberList(t *testing
 	}
 
 	for name, urls := range map[string][]string{
-		"hijacked": {"https://liar.example:2380"},
+		"hijacked": {"https://byzantine.example:2380"},
 		"restored": {"https://victim.example:2380"},
 		"removed":  nil,
 	} {
@@ -45,7 +45,7 @@ func TestEvidenceAgainstCertificateNamesNoMemberWhateverTheMemberList(t *testing
 		}
 
 		text := out.String()
-		if strings.Count(text, `hosts ["liar.example"]`) != 2 || strings.Contains(text, victim.String()) {
+		if strings.Count(text, `hosts ["byzantine.example"]`) != 2 || strings.Contains(text, victim.String()) {
 			t.Errorf("%s: want both commands to name the certificate and no member:\n%s", name, text)
 		}
 	}

@@ -254,8 +254,17 @@ func TestStatusJSONIncludesFailedEndpoints(t *testing.T) {
 		t.Fatalf("decode output: %v\n%s", err, out)
 	}
 	got := report.Endpoints
-	if len(got) != 2 || len(got[0].Members) != 1 || got[0].Members[0].Peers[1].Links[0].RTT != 41.7 || got[0].Error != "" {
-		t.Errorf("statuses = %+v, want two, of which the first has the healthy state", got)
+	if len(got) != 2 {
+		t.Fatalf("got %d endpoints, want 2", len(got))
+	}
+	if got[0].Error != "" {
+		t.Errorf("the first endpoint has the error %q, want none", got[0].Error)
+	}
+	if len(got[0].Members) != 1 {
+		t.Fatalf("the first endpoint has %d members, want 1", len(got[0].Members))
+	}
+	if rtt := got[0].Members[0].Peers[1].Links[0].RTT; rtt != 41.7 {
+		t.Errorf("the link to the second peer has the RTT %v, want 41.7", rtt)
 	}
 	if got[1].Endpoint != bad.URL || got[1].Members == nil || !strings.Contains(got[1].Error, "--listen-client-urls") {
 		t.Errorf("second status = %+v, want no members and an error about the URL", got[1])

@@ -95,7 +95,7 @@ func (e *env) slowHandler(id fabric.MemberID, d time.Duration) {
 	defer e.mu.Unlock()
 	m.delay = func() {
 		if e.f.Synctest {
-			time.Sleep(d) // The clock of a bubble stands still while a goroutine spins.
+			time.Sleep(d) // The clock of a bubble does not advance while a goroutine spins.
 			return
 		}
 		for until := time.Now().Add(d); time.Now().Before(until); {

@@ -33,6 +33,24 @@ type sending struct {
 	arrived  bool
 }
 
+// checkArrival returns an error unless the frame may now arrive at the member to, from the member from,
+// in the given lane. A nil s stands for a frame that was never sent.
+func (s *sending) checkArrival(from, to fabric.MemberID, lane fabric.Lane) error {
+	switch {
+	case s == nil:
+		return errors.New("no such frame was sent")
+	case s.from.id != from:
+		return fmt.Errorf("the frame was sent by %s", s.from.id)
+	case s.to.id != to:
+		return fmt.Errorf("the frame was sent to %s", s.to.id)
+	case s.arrived:
+		return errors.New("the frame has arrived before")
+	case s.lane != lane:
+		return fmt.Errorf("the frame arrived in the %v lane, want the %v lane", lane, s.lane)
+	}
+	return nil
+}
+
 // actor is the handler of one member incarnation. It sends random traffic and checks what it
 // receives.
 type actor struct {
@@ -144,9 +162,8 @@ func (a *actor) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	for i := range frames {
 		f := &frames[i]
 		s := w.sent[f.Stream]
-		if s == nil || s.from.id != from || s.to.id != a.id || s.arrived || s.lane != f.Lane {
-			w.fail("F1: member %s received frame %d from %s, but the frame is unknown, duplicated or misrouted: %+v",
-				a.id, f.Stream, from, s)
+		if err := s.checkArrival(from, a.id, f.Lane); err != nil {
+			w.fail("F1: member %s received frame %d from %s, but %v", a.id, f.Stream, from, err)
 			return
 		}
 		s.arrived = true

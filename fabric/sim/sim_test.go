@@ -387,8 +387,17 @@ func TestSetLinkOverridesFaults(t *testing.T) {
 func TestClocksApplyOffsetAndDrift(t *testing.T) {
 	n, _ := pair(t, Config{Seed: 9, Faults: Faults{ClockError: time.Millisecond}})
 	a, b := n.Port(1).Now(), n.Port(2).Now()
-	if a == b || a.Error != time.Millisecond || a.Logical || time.Duration(max(a.Nanos-b.Nanos, b.Nanos-a.Nanos)) > 2*time.Millisecond {
-		t.Errorf("unexpected clock readings %+v and %+v", a, b)
+	if a == b {
+		t.Errorf("both clocks read %d ns, want different offsets", a.Nanos)
+	}
+	if a.Error != time.Millisecond {
+		t.Errorf("Error = %v, want 1ms", a.Error)
+	}
+	if a.Logical {
+		t.Error("the clock is logical, want a physical one")
+	}
+	if apart := time.Duration(a.Nanos - b.Nanos).Abs(); apart > 2*time.Millisecond {
+		t.Errorf("the clocks are %v apart, want at most 2ms", apart)
 	}
 	n.SetClock(1, time.Hour, 0.5)
 	n.Advance(2 * time.Second)

@@ -64,8 +64,18 @@ func TestReplacingConnectionReportsUnackedFramesAsLostAtBothEnds(t *testing.T) {
 			t.Errorf("receiver events = %+v, want %+v", got, want)
 		}
 		ra.until(t, "links are up", func() bool { return len(ra.links) >= 1 && ra.links[len(ra.links)-1].Up })
-		if s := a.Stats(nil)[0].Lane[fabric.LaneAppend]; s.Sent != 6 || s.Lost != 5 || s.Acked != 1 || s.Queued != 0 {
-			t.Errorf("append lane %+v, want 6 sent, 5 lost, 1 acked", s)
+		s := a.Stats(nil)[0].Lane[fabric.LaneAppend]
+		if s.Sent != 6 {
+			t.Errorf("append lane: Sent = %d, want 6", s.Sent)
+		}
+		if s.Lost != 5 {
+			t.Errorf("append lane: Lost = %d, want 5", s.Lost)
+		}
+		if s.Acked != 1 {
+			t.Errorf("append lane: Acked = %d, want 1", s.Acked)
+		}
+		if s.Queued != 0 {
+			t.Errorf("append lane: Queued = %d, want 0", s.Queued)
 		}
 		if s := b.Stats(nil)[0].Lane[fabric.LaneAppend]; s.Gaps != 5 || s.Delivered != 1 {
 			t.Errorf("receiver's append lane %+v, want 5 missing, 1 delivered", s)
@@ -245,8 +255,17 @@ func TestHandlerCallsStaySerializedWhenPeerIsRemovedAndAddedAgain(t *testing.T) 
 			if r.entered != 2 {
 				t.Errorf("got %d Deliver calls, want 2", r.entered)
 			}
-			if len(r.links) != 3 || !r.links[0].Up || !errors.Is(r.links[1].Err, ErrRemoved) || !r.links[2].Up {
-				t.Errorf("link events = %+v, want up, removed, up", r.links)
+			if len(r.links) != 3 {
+				t.Fatalf("got %d link events, want 3: %+v", len(r.links), r.links)
+			}
+			if !r.links[0].Up {
+				t.Errorf("the first link event is down (%v), want up", r.links[0].Err)
+			}
+			if !errors.Is(r.links[1].Err, ErrRemoved) {
+				t.Errorf("the second link event has the error %v, want ErrRemoved", r.links[1].Err)
+			}
+			if !r.links[2].Up {
+				t.Errorf("the third link event is down (%v), want up", r.links[2].Err)
 			}
 		})
 		p.RemovePeer(remote)
@@ -475,8 +494,17 @@ func testWindow(t *testing.T) {
 	}
 	r.until(t, "all are acked", func() bool { return len(r.resolutions) == 40 })
 	s := p.Stats(nil)[0].Lane[fabric.LaneBulk]
-	if s.Queued != 0 || s.QueuedBytes != 0 || s.CreditBytes != 1<<20 || s.NoCredit != 1 {
-		t.Errorf("bulk lane %+v, want it empty with full credit and one refusal", s)
+	if s.Queued != 0 {
+		t.Errorf("bulk lane: Queued = %d, want 0", s.Queued)
+	}
+	if s.QueuedBytes != 0 {
+		t.Errorf("bulk lane: QueuedBytes = %d, want 0", s.QueuedBytes)
+	}
+	if s.CreditBytes != 1<<20 {
+		t.Errorf("bulk lane: CreditBytes = %d, want 1 MiB", s.CreditBytes)
+	}
+	if s.NoCredit != 1 {
+		t.Errorf("bulk lane: NoCredit = %d, want 1", s.NoCredit)
 	}
 }
 

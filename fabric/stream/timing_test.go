@@ -376,8 +376,18 @@ func TestExpiredFramesAreReplacedByPlaceholder(t *testing.T) {
 		if len(got.resolutions) != 11 || len(got.ended) != 0 {
 			t.Errorf("%d tickets resolved, want 11; ended: %v", len(got.resolutions), got.ended)
 		}
-		if s := p.Stats(nil)[0].Lane[fabric.LaneAppend]; s.Queued != 0 || s.QueuedBytes != 0 || s.Lost != 6 || s.Acked != 5 {
-			t.Errorf("append lane = %+v, want it empty with 6 lost and 5 acked", s)
+		s := p.Stats(nil)[0].Lane[fabric.LaneAppend]
+		if s.Queued != 0 {
+			t.Errorf("append lane: Queued = %d, want 0", s.Queued)
+		}
+		if s.QueuedBytes != 0 {
+			t.Errorf("append lane: QueuedBytes = %d, want 0", s.QueuedBytes)
+		}
+		if s.Lost != 6 {
+			t.Errorf("append lane: Lost = %d, want 6", s.Lost)
+		}
+		if s.Acked != 5 {
+			t.Errorf("append lane: Acked = %d, want 5", s.Acked)
 		}
 		p.Close()
 	})
@@ -570,8 +580,17 @@ func TestLinkStateEventsAreMergedWhileHandlerIsBusy(t *testing.T) {
 		<-q.callLock
 		synctest.Wait()
 		links := r.snapshot().links
-		if n := len(links); n != 2 || links[0].Up || links[0].Err == nil || !links[1].Up {
-			t.Errorf("links %+v, want down with a reason, then up", links)
+		if len(links) != 2 {
+			t.Fatalf("got %d link events, want 2: %+v", len(links), links)
+		}
+		if links[0].Up {
+			t.Error("the first link event is up, want down")
+		}
+		if links[0].Err == nil {
+			t.Error("the first link event has no error, want the reason for going down")
+		}
+		if !links[1].Up {
+			t.Errorf("the second link event is down (%v), want up", links[1].Err)
 		}
 		p.Close()
 	})

@@ -110,8 +110,17 @@ func TestTruncatedChunksAreRejected(t *testing.T) {
 func TestParseHeaderAcceptsOnlyValidHeaders(t *testing.T) {
 	good := encryptedDatagram(testKey(t), 5, []byte("payload"))
 	var h header
-	if v := parseHeader(good, &h); v != accepted || h.number != 5 || h.index != 7 || h.flags != 0 {
-		t.Fatalf("parseHeader() = %v with header %+v, want accepted with number 5 and index 7", v, h)
+	if v := parseHeader(good, &h); v != accepted {
+		t.Fatalf("parseHeader() = %v, want accepted", v)
+	}
+	if h.number != 5 {
+		t.Fatalf("number = %d, want 5", h.number)
+	}
+	if h.index != 7 {
+		t.Fatalf("index = %d, want 7", h.index)
+	}
+	if h.flags != 0 {
+		t.Fatalf("flags = %#x, want none", h.flags)
 	}
 	for name, x := range map[string]struct {
 		edit func(b []byte) []byte

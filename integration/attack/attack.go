@@ -108,7 +108,8 @@ func (r *Result) Check() error {
 		fail("real processes", "it was not prevented: %s", r.DV.harm())
 	}
 
-	// Any two majorities of an even number of voters share two members, so one liar cannot hide a write.
+	// Any two majorities of an even number of voters share two members, so one Byzantine member cannot
+	// hide a write.
 	isOutvoted := r.Attack.Step == byzantine.ReadWhileBehind && r.Members%2 == 0
 	mustHarm := r.Attack.Harms && !prevented && !isOutvoted
 	if r.DV != nil && mustHarm && !r.DV.Changed && r.DV.Crash == "" {

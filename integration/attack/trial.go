@@ -374,22 +374,22 @@ func (t *trial) observationTime() time.Duration {
 // collect adds the findings of the honest member m to the outcome.
 func (t *trial) collect(ctx context.Context, m *cluster.Member) error {
 	states, err := m.States(ctx)
-	liar := fabric.MemberID(t.ids[attacker])
+	attackerID := fabric.MemberID(t.ids[attacker])
 
 	for _, s := range states {
 		for _, r := range s.Audit.Reports {
 			f := audit.Finding{Member: r.Member, Involved: r.Involved, Verdict: audit.Verdict(r.Verdict)}
 			if r.Verdict == status.VerdictExposedCertificate && t.namesAttackersCertificate(r.File) {
-				f.Member = liar
+				f.Member = attackerID
 			}
-			t.Add(&f, liar, r.Time.Sub(t.began))
+			t.Add(&f, attackerID, r.Time.Sub(t.began))
 			t.evidence = cmp.Or(r.File, t.evidence)
 		}
 
 		// Before a majority has compared its keys, a difference is only a dispute.
 		for _, d := range s.DataCheck.Findings {
 			if d.Fault != status.DataDisputed {
-				t.Add(&audit.Finding{Member: d.Member, Verdict: audit.Verdict(d.Fault)}, liar, d.Since.Sub(t.began))
+				t.Add(&audit.Finding{Member: d.Member, Verdict: audit.Verdict(d.Fault)}, attackerID, d.Since.Sub(t.began))
 			}
 		}
 	}
@@ -493,7 +493,7 @@ func (t *trial) keep(ctx context.Context, dir string) error {
 	evidence, errEvidence := os.ReadFile(t.evidence)
 	ca, errCA := os.ReadFile(t.cluster.Flags()["cacert"])
 	err = errors.Join(errList, errEvidence, errCA, os.MkdirAll(dir, 0o755))
-	for name, b := range map[string][]byte{"members.json": members, "liar" + audit.Extension: evidence, "ca.pem": ca} {
+	for name, b := range map[string][]byte{"members.json": members, "byzantine" + audit.Extension: evidence, "ca.pem": ca} {
 		if err == nil {
 			err = os.WriteFile(filepath.Join(dir, name), b, 0o644)
 		}

@@ -66,8 +66,11 @@ func TestTransportBenchmarkReportsEveryCombinationOfSettings(t *testing.T) {
 	err := RunTransport(t.Context(), cfg, func(r measure.Result) {
 		got = append(got, r.Name)
 		for _, m := range TransportMetrics {
-			if x, ok := r.Ours[m.Name]; !ok || x <= 0 || m.Title != "" && r.Ratio[m.Name].Lo <= 0 {
-				t.Errorf("%s: %+v", m.Name, r)
+			if x, ok := r.Ours[m.Name]; !ok || x <= 0 {
+				t.Errorf("%s: %s = %v (reported: %v), want a positive value", r.Name, m.Name, x, ok)
+			}
+			if lo := r.Ratio[m.Name].Lo; m.Title != "" && lo <= 0 {
+				t.Errorf("%s: the ratio of %s has the lower bound %v, want a positive one", r.Name, m.Name, lo)
 			}
 		}
 	})

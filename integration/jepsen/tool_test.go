@@ -134,10 +134,17 @@ func TestSerializableReadsAreReportedAsStale(t *testing.T) {
 		"--transport stock,dv --serializable --workload append,register --concurrency 10n --nemesis partition --nemesis-interval 1.5 --time-limit 3 --seed 1",
 	)
 	both := u.entries()
-	if len(both) != 2 || both[0].Time() != both[1].Time() ||
-		!reflect.DeepEqual(both[0].Test.Schedule, both[1].Test.Schedule) ||
-		!strings.Contains(out, "| stock, 3 members") {
-		t.Fatalf("%+v:\n%s", both, out)
+	if len(both) != 2 {
+		t.Fatalf("the store has %d entries, want 2:\n%s", len(both), out)
+	}
+	if both[0].Time() != both[1].Time() {
+		t.Fatalf("the entries have the times %s and %s, want the same:\n%s", both[0].Time(), both[1].Time(), out)
+	}
+	if !reflect.DeepEqual(both[0].Test.Schedule, both[1].Test.Schedule) {
+		t.Fatalf("the entries have the schedules %v and %v, want the same:\n%s", both[0].Test.Schedule, both[1].Test.Schedule, out)
+	}
+	if want := "| stock, 3 members"; !strings.Contains(out, want) {
+		t.Fatalf("the output does not contain %q:\n%s", want, out)
 	}
 	if u.jepsen(1, "replay store/latest"); len(u.entries()) != 3 || !u.entries()[0].Test.sameAs(both[0].Test) {
 		t.Errorf("replay did not add an identical test; the newest test is %+v", u.entries()[0].Test)

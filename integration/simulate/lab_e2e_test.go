@@ -117,8 +117,17 @@ func TestRunLabFallsBackToRaftElectionsInLargeClusters(t *testing.T) {
 		Duration: 3 * time.Second,
 		Options:  Options{Elections: election.On, Relays: true},
 	}, l)
-	if err != nil || len(r.Failures) > 0 || !r.HasLeader || r.Elections != 1 {
-		t.Errorf("%+v, %v", r, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(r.Failures) > 0 {
+		t.Errorf("Failures = %v, want none", r.Failures)
+	}
+	if !r.HasLeader {
+		t.Error("the cluster has no leader at the end")
+	}
+	if r.Elections != 1 {
+		t.Errorf("Elections = %d, want 1", r.Elections)
 	}
 
 	if _, err := RunLab(Config{Members: 102}, l); err == nil || !strings.Contains(err.Error(), "102") {

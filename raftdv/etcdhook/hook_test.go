@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -77,7 +78,7 @@ func TestModeOffDisablesEveryHook(t *testing.T) {
 }
 
 // Every field that the server sets on rafthttp.Transport must be copied to the field of the same
-// name. The statistics stay with rafthttp, which is the only one to use them.
+// name, unless it stays with rafthttp and package compat, which are the only ones to use it.
 func TestNewTransportCopiesEveryRafthttpField(t *testing.T) {
 	stock := &rafthttp.Transport{
 		Logger: zap.NewNop(), DialTimeout: time.Second, DialRetryFrequency: 3, TLSInfo: etcdtransport.TLSInfo{CertFile: "c"},
@@ -86,9 +87,10 @@ func TestNewTransportCopiesEveryRafthttpField(t *testing.T) {
 	}
 	got := reflect.ValueOf(newTransport(Settings{}.withDefaults(), &fakeServer{}, stock)).Elem()
 	from := reflect.ValueOf(stock).Elem()
+	staying := []string{"ServerStats", "LeaderStats", "DialTimeout", "DialRetryFrequency"}
 	for i := range from.NumField() {
 		f := from.Type().Field(i)
-		if !f.IsExported() || f.Name == "ServerStats" || f.Name == "LeaderStats" {
+		if !f.IsExported() || slices.Contains(staying, f.Name) {
 			continue
 		}
 		if from.Field(i).IsZero() {

@@ -28,9 +28,9 @@ import (
 // the command "raftdv-lab attack".
 type byzantineTransport struct {
 	Transport
-	raft rafthttp.Raft
-	mu   sync.Mutex // guards the field below
-	liar *byzantine.Member
+	raft   rafthttp.Raft
+	mu     sync.Mutex // guards the field below
+	member *byzantine.Member
 }
 
 // byzantineRaft shows the received messages to the attacker before raft gets them.
@@ -52,8 +52,8 @@ func injectFaults(t Transport, self types.ID) Transport {
 	forge := func(b []byte) []byte {
 		return bytes.ReplaceAll(b, []byte(byzantine.Original), []byte(byzantine.Forged))
 	}
-	l := &byzantineTransport{Transport: t, liar: byzantine.New(attack, fabric.MemberID(self), forge)}
-	l.liar.Interval, _ = time.ParseDuration(os.Getenv(byzantine.IntervalEnv)) // The variable is optional.
+	l := &byzantineTransport{Transport: t, member: byzantine.New(attack, fabric.MemberID(self), forge)}
+	l.member.Interval, _ = time.ParseDuration(os.Getenv(byzantine.IntervalEnv)) // The variable is optional.
 	switch t := t.(type) {
 	case *compat.Transport:
 		l.raft = t.Raft
@@ -66,10 +66,10 @@ func injectFaults(t Transport, self types.ID) Transport {
 	auditor.NewByzantine = func(
 		s *audit.Signer, other func(fabric.MemberID) *audit.Signer,
 	) func(*audit.Input) audit.Output {
-		l.liar.SetSigner(s, other)
+		l.member.SetSigner(s, other)
 		return l.step
 	}
-	auditor.SignByzantine = l.liar.SignEntries // It is called only within Send, which holds the lock.
+	auditor.SignByzantine = l.member.SignEntries // It is called only within Send, which holds the lock.
 
 	// The member is honest until it receives the signal.
 	begin := make(chan os.Signal, 1)
@@ -77,7 +77,7 @@ func injectFaults(t Transport, self types.ID) Transport {
 	go func() { // runs until the process exits
 		<-begin
 		l.mu.Lock()
-		l.liar.Begin()
+		l.member.Begin()
 		l.mu.Unlock()
 
 		beat := time.Tick(byzantine.SendInterval)
@@ -94,11 +94,11 @@ func (l *byzantineTransport) Send(msgs []*raftpb.Message) {
 	defer l.mu.Unlock()
 
 	dv, isDV := l.Transport.(*compat.Transport)
-	if end := l.liar.FalseEnd(); isDV && end != nil {
+	if end := l.member.FalseEnd(); isDV && end != nil {
 		dv.Stored(&raft.Ready{Entries: []*raftpb.Entry{end}})
 	}
 
-	send, inject := l.liar.Send(msgs)
+	send, inject := l.member.Send(msgs)
 	l.Transport.Send(send)
 	for _, m := range inject {
 		go l.raft.Process(context.Background(), m) // Raft may be waiting for this call to return.
@@ -108,7 +108,7 @@ func (l *byzantineTransport) Send(msgs []*raftpb.Message) {
 func (r byzantineRaft) Process(ctx context.Context, m *raftpb.Message) error {
 	if m.GetType() == raftpb.MsgProp {
 		r.l.mu.Lock()
-		r.l.liar.Receive(m)
+		r.l.member.Receive(m)
 		r.l.mu.Unlock()
 	}
 	return r.Raft.Process(ctx, m)
@@ -117,5 +117,5 @@ func (r byzantineRaft) Process(ctx context.Context, m *raftpb.Message) error {
 func (l *byzantineTransport) step(in *audit.Input) audit.Output {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.liar.Step(in)
+	return l.member.Step(in)
 }

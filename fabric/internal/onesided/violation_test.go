@@ -176,9 +176,13 @@ func TestProtocolViolationClosesLink(t *testing.T) {
 				r.mu.Lock()
 				defer r.mu.Unlock()
 				down := r.link()
-				if down.Up || !errors.Is(down.Err, tc.want) || !errors.Is(down.Err, ErrProtocol) ||
-					!errors.Is(down.Err, fabric.ErrLinkDown) {
-					t.Errorf("link state = %+v, want down with %v", down, tc.want)
+				if down.Up {
+					t.Error("the link is up, want it down")
+				}
+				for _, want := range []error{tc.want, ErrProtocol, fabric.ErrLinkDown} {
+					if !errors.Is(down.Err, want) {
+						t.Errorf("the link has the error %v, want one that wraps %q", down.Err, want)
+					}
 				}
 				if !strings.Contains(down.Err.Error(), dialer.String()) {
 					t.Errorf("the error does not name the peer: %v", down.Err)

@@ -74,8 +74,15 @@ func TestFaultFreeBenchmarkWritesWithAndWithoutCPULimit(t *testing.T) {
 	p.Logs = filepath.Join(t.TempDir(), "new", "logs")
 	for _, throttle := range []int{0, 50} {
 		got := results(t, RunQuiet, QuietConfig{Programs: p, Members: 3, Writers: 4, Duration: 2 * time.Second, Throttle: throttle})
-		if len(got) != 1 || got[0].Skipped == "" && (got[0].Base["writes"] == 0 || got[0].Ours["writes"] == 0) {
-			t.Errorf("%+v", got)
+		if len(got) != 1 {
+			t.Fatalf("throttle %d: got %d results, want 1", throttle, len(got))
+		}
+		ran := got[0].Skipped == ""
+		if ran && got[0].Base["writes"] == 0 {
+			t.Errorf("throttle %d: stock etcd completed no writes", throttle)
+		}
+		if ran && got[0].Ours["writes"] == 0 {
+			t.Errorf("throttle %d: etcd-dv completed no writes", throttle)
 		}
 		checkCleanedUp(t, p.Dir)
 	}

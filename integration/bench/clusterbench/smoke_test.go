@@ -116,9 +116,18 @@ func runFault(t *testing.T, p Programs, fault string, together bool) {
 	cfg.Deadline = shortDeadline
 	r := result(t, p, RunFailover, cfg, needsOf(fault)...)
 	for name, n := range map[string]measure.Numbers{Stock: r.Base, DV: r.Ours} {
-		if !(0 < n["min_ms"] && n["min_ms"] <= n["p50_ms"] && n["p50_ms"] <= n["max_ms"] && n["max_ms"] <= measure.Millis(cfg.Bound)) ||
-			n["writes"] == 0 {
-			t.Errorf("%s: %+v", name, n)
+		shortest, median, longest := n["min_ms"], n["p50_ms"], n["max_ms"]
+		if shortest <= 0 {
+			t.Errorf("%s: min_ms = %v, want more than 0", name, shortest)
+		}
+		if ascending := shortest <= median && median <= longest; !ascending {
+			t.Errorf("%s: min_ms = %v, p50_ms = %v and max_ms = %v, want them in ascending order", name, shortest, median, longest)
+		}
+		if bound := measure.Millis(cfg.Bound); longest > bound {
+			t.Errorf("%s: max_ms = %v, want at most %v", name, longest, bound)
+		}
+		if n["writes"] == 0 {
+			t.Errorf("%s completed no writes", name)
 		}
 		if n["not_within"] == 0 && (n["terms_mean"] < 1 || n["changes_mean"] < 1) {
 			t.Errorf("%s resumed writing without a leader change: %+v", name, n)

@@ -31,20 +31,24 @@ func TestReportedFailoverTimeIsCappedAtTimeLimit(t *testing.T) {
 		o := &outage{first: f, before: leadership{term: 3}, leaders: seen}
 		return failover{outage: o}.numbers(survivors, bound)
 	}
+	check := func(situation string, got, want measure.Numbers) {
+		t.Helper()
+		for name, value := range want {
+			if got[name] != value {
+				t.Errorf("%s: %s = %v, want %v", situation, name, got[name], value)
+			}
+		}
+	}
+
 	answers := []*clientv3.StatusResponse{nil, {RaftTerm: 5}}
-	if got := measured(answers, leaders{3: true, 5: true}, time.Second); got["not_within"] != 1 || got["ms"] != 1000 ||
-		got["terms"] != 2 || got["changes"] != 1 {
-		t.Errorf("no write: %+v", got)
-	}
+	check("no write", measured(answers, leaders{3: true, 5: true}, time.Second),
+		measure.Numbers{"not_within": 1, "ms": 1000, "terms": 2, "changes": 1})
 	f.Observe(load.Result{Begun: since, Done: since.Add(2 * time.Second), Term: 5})
-	if got := measured(nil, leaders{3: true}, time.Second); got["not_within"] != 1 || got["ms"] != 1000 || got["terms"] != 0 {
-		t.Errorf("a write after the bound: %+v", got)
-	}
+	check("a write after the bound", measured(nil, leaders{3: true}, time.Second),
+		measure.Numbers{"not_within": 1, "ms": 1000, "terms": 0})
 	f.Observe(load.Result{Begun: since, Done: since.Add(time.Millisecond), Term: 5})
-	if got := measured(answers, leaders{3: true, 4: true, 5: true}, time.Second); got["not_within"] != 0 ||
-		got["ms"] != 1 || got["changes"] != 2 {
-		t.Errorf("%+v", got)
-	}
+	check("a write within the bound", measured(answers, leaders{3: true, 4: true, 5: true}, time.Second),
+		measure.Numbers{"not_within": 0, "ms": 1, "changes": 2})
 }
 
 func status(id, leader, term, index, applied uint64) *clientv3.StatusResponse {
@@ -177,9 +181,17 @@ func TestConfigsReportAllErrors(t *testing.T) {
 func TestConfigListsParameterCombinationsAndEstimatesDuration(t *testing.T) {
 	c := FailoverConfig{Faults: []string{Kill, Cut}, Members: []int{3, 5}, Writers: []int{1, 16}, Trials: 2}
 	got := c.benchmark().plans
-	if len(got) != 8 || got[0].String() != "kill, 3 members, 1 writers" ||
-		got[1].String() != "kill, 3 members, 16 writers" || got[7].String() != "cut, 5 members, 16 writers" {
-		t.Errorf("%+v", got)
+	if len(got) != 8 {
+		t.Fatalf("got %d plans, want 8", len(got))
+	}
+	for i, want := range map[int]string{
+		0: "kill, 3 members, 1 writers",
+		1: "kill, 3 members, 16 writers",
+		7: "cut, 5 members, 16 writers",
+	} {
+		if name := got[i].String(); name != want {
+			t.Errorf("plan %d is %q, want %q", i, name, want)
+		}
 	}
 	if c.benchmark().estimate != 8*(startTime+2*trialTime) ||
 		(FailoverConfig{
@@ -196,8 +208,18 @@ func TestConfigListsParameterCombinationsAndEstimatesDuration(t *testing.T) {
 }
 
 func TestNoCPULimitNeedsNoCgroup(t *testing.T) {
-	if l, err := newLimits(0, 3); err != nil || l.apply(2, 1) != nil || l.close() != nil || len(l) != 0 {
-		t.Errorf("without a limit: %+v, %v", l, err)
+	l, err := newLimits(0, 3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := l.apply(2, 1); err != nil {
+		t.Errorf("apply() = %v, want nil", err)
+	}
+	if err := l.close(); err != nil {
+		t.Errorf("close() = %v, want nil", err)
+	}
+	if len(l) != 0 {
+		t.Errorf("got %d cgroups, want none", len(l))
 	}
 }
 

@@ -48,7 +48,7 @@ func TestByzantineAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 	}
 
 	dir := filepath.Join(kept, "two-logs")
-	changed, err := os.ReadFile(filepath.Join(dir, "liar.evidence"))
+	changed, err := os.ReadFile(filepath.Join(dir, "byzantine.evidence"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,12 +64,12 @@ func TestByzantineAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 		args, want string
 		code       int
 	}{
-		{".", "liar.evidence (unverified): cluster", 0},
-		{"verify liar.evidence" + trusted, "proven: member", 0},
+		{".", "byzantine.evidence (unverified): cluster", 0},
+		{"verify byzantine.evidence" + trusted, "proven: member", 0},
 		{"verify changed" + trusted, "not proven", exitNotProven},
-		{"verify liar.evidence", "cannot be decided", exitUndecided},
-		{"verify liar.evidence --at=2999-01-01T00:00:00Z" + trusted, "expired", exitUndecided},
-		{"verify liar.evidence --cacert=ca.pem --members=ca.pem", "etcdctl member list", cli.ExitUsage},
+		{"verify byzantine.evidence", "cannot be decided", exitUndecided},
+		{"verify byzantine.evidence --at=2999-01-01T00:00:00Z" + trusted, "expired", exitUndecided},
+		{"verify byzantine.evidence --cacert=ca.pem --members=ca.pem", "etcdctl member list", cli.ExitUsage},
 		{"verify missing" + trusted, "no such file", cli.ExitUsage},
 	} {
 		cmd := exec.CommandContext(t.Context(), "./raftdv", strings.Fields("evidence "+c.args)...)

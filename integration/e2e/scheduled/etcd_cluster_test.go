@@ -109,8 +109,15 @@ func (e *etcd) checkSettled() error {
 	for _, m := range running {
 		state := e.state(m)
 		order := state.Order
-		if len(order.Members) != len(running) || !order.Member || order.Changing || order.Bypassing != "" {
-			return fmt.Errorf("%s does not deliver in order: %+v", m.Name, order)
+		switch {
+		case len(order.Members) != len(running):
+			return fmt.Errorf("the view of %s has %d members, want %d", m.Name, len(order.Members), len(running))
+		case !order.Member:
+			return fmt.Errorf("%s is not a member of its view", m.Name)
+		case order.Changing:
+			return fmt.Errorf("the view of %s is changing", m.Name)
+		case order.Bypassing != "":
+			return fmt.Errorf("%s is bypassing the order: %s", m.Name, order.Bypassing)
 		}
 
 		for _, peer := range state.Peers {

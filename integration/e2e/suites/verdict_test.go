@@ -112,9 +112,17 @@ const output = `some log
 
 func TestReadOutputParsesResults(t *testing.T) {
 	got := readOutput([]byte(output), "TestA")
-	if got.top != failed || got.passes != 1 || !slices.Equal(got.skips, []string{"TestA/two"}) ||
-		!slices.Equal(got.fails, []string{"TestA/three"}) {
-		t.Errorf("unexpected tally: %+v", got)
+	if got.top != failed {
+		t.Errorf("top = %q, want %q", got.top, failed)
+	}
+	if got.passes != 1 {
+		t.Errorf("passes = %d, want 1", got.passes)
+	}
+	if want := []string{"TestA/two"}; !slices.Equal(got.skips, want) {
+		t.Errorf("skips = %q, want %q", got.skips, want)
+	}
+	if want := []string{"TestA/three"}; !slices.Equal(got.fails, want) {
+		t.Errorf("fails = %q, want %q", got.fails, want)
 	}
 	if got.problem != "a_test.go:12: it broke" {
 		t.Errorf("unexpected problem: %q", got.problem)

@@ -45,8 +45,19 @@ func TestReadReturnsWhatWasWritten(t *testing.T) {
 	if read.Begin, read.End = ops[0].Begin, ops[0].End; !reflect.DeepEqual(*ops[0], read) {
 		t.Errorf("Read() = %+v, want %+v", *ops[0], read)
 	}
-	if last := ops[2]; last.Type != Info || last.Index != 4 || last.Value.Value != 7 || last.Latest() <= last.End {
-		t.Errorf("operation without a completion = %+v, want an Info operation", last)
+
+	last := ops[2]
+	if last.Type != Info {
+		t.Errorf("the operation without a completion has the type %v, want %v", last.Type, Info)
+	}
+	if last.Index != 4 {
+		t.Errorf("the operation without a completion has the index %d, want 4", last.Index)
+	}
+	if last.Value.Value != 7 {
+		t.Errorf("the operation without a completion has the value %d, want 7", last.Value.Value)
+	}
+	if last.Latest() <= last.End {
+		t.Errorf("the operation without a completion has Latest() = %v, want a time after its end at %v", last.Latest(), last.End)
 	}
 }
 

@@ -53,8 +53,16 @@ func TestAvailabilityClientsReportOnlyRevokedSessionAsLost(t *testing.T) {
 		if op.F == OpSession {
 			sessions++
 		}
-		if (op.Type == history.OK) == (op.Value.Lease == int64(revoked)) || op.Value.Key != 7 || op.F == OpWrite && op.Member != "m1" {
-			t.Errorf("only lease %d was revoked, but the history contains the unexpected operation %+v", revoked, *op)
+		usesRevoked := op.Value.Lease == int64(revoked)
+		if succeeded := op.Type == history.OK; succeeded == usesRevoked {
+			t.Errorf("operation %d (%s) with lease %d has the type %v (error %q), want OK for all leases but the revoked %d",
+				op.Index, op.F, op.Value.Lease, op.Type, op.Error, revoked)
+		}
+		if op.Value.Key != 7 {
+			t.Errorf("operation %d (%s) has the key %d, want 7", op.Index, op.F, op.Value.Key)
+		}
+		if op.F == OpWrite && op.Member != "m1" {
+			t.Errorf("write %d went to the member %q, want m1", op.Index, op.Member)
 		}
 	}
 	if want := sharedSessions + ClientsPerMember - 1; sessions != want {

@@ -115,7 +115,7 @@ var sizes = []size{
 	},
 	{of: "raftdv-lab jepsen", add: "--workload=register --nemesis-interval=0.5 --time-limit=2", root: true},
 	// an earlier raftdv-lab attack command writes these files
-	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"},
+	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/byzantine.evidence"},
 	{of: "raftdv evidence", add: clientFlags},
 	{of: "raftdv revision", by: "make test-e2e"}, // integration/e2e/etcddv runs it on clusters that have a history
 	{of: "raftdv trace", by: "make test-e2e"},    // integration/e2e/etcddv runs it on a cluster with ordered delivery
@@ -215,8 +215,17 @@ func matches(word, want string) bool {
 func TestDemosOfBothFabricsRunAsDocumented(t *testing.T) {
 	for _, line := range []string{"make demo FABRIC=rdma", "make demo FABRIC=time-triggered"} {
 		s := sizeOf(parse(line))
-		if s == nil || !s.emulated || s.by != "" || s.add != "" {
-			t.Errorf("%s has the entry %+v, want one that runs it unchanged in the virtual machine", line, s)
+		if s == nil {
+			t.Fatalf("%s has no entry", line)
+		}
+		if !s.emulated {
+			t.Errorf("%s: emulated = false, want the command to run in the virtual machine", line)
+		}
+		if s.by != "" {
+			t.Errorf("%s: by = %q, want the command itself to run", line, s.by)
+		}
+		if s.add != "" {
+			t.Errorf("%s: add = %q, want the command to run unchanged", line, s.add)
 		}
 	}
 }

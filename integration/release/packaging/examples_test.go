@@ -82,8 +82,8 @@ func checkExample(t *testing.T, file string) error {
 
 func TestExampleConfigurationsAreValid(t *testing.T) {
 	seen := 0
-	for _, folder := range []string{"compose", "kubernetes", "storm", "systemd"} {
-		err := filepath.WalkDir(filepath.Join(root, "integration/deploy", folder), func(path string, d fs.DirEntry, err error) error {
+	for _, dir := range []string{"compose", "kubernetes", "storm", "systemd"} {
+		err := filepath.WalkDir(filepath.Join(root, "integration/deploy", dir), func(path string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
 				return err
 			}
@@ -119,7 +119,7 @@ func TestInvalidExamplesAreRejected(t *testing.T) {
 	for name, c := range map[string]struct{ file, old, new, want string }{
 		"renamed variable": {set, "ETCD_DV_MODE", "ETCD_DV_MOOD", "ETCD_DV_MOOD does not correspond to a flag"},
 		"renamed variable of etcd": {
-			set, "ETCD_DATA_DIR", "ETCD_DATA_FOLDER", "ETCD_DATA_FOLDER does not correspond to a flag",
+			set, "ETCD_DATA_DIR", "ETCD_DATA_PATH", "ETCD_DATA_PATH does not correspond to a flag",
 		},
 		"no such fabric": {set, "value: udp,stream", "value: udp,strean", `"strean" is unknown`},
 		"reference to undefined variable": {

@@ -85,9 +85,9 @@ var verb = regexp.MustCompile(`%[-+# 0]*[0-9]*(\.[0-9]+)?[a-zA-Z]`)
 // StringConstants returns the string literals in the non-test Go files below the given directories,
 // with fmt verbs replaced by placeholders. A concatenation counts as one string, with placeholders
 // for the operands that are not literals.
-func StringConstants(root string, folders ...string) (all []string, err error) {
-	for _, folder := range folders {
-		err := filepath.WalkDir(filepath.Join(root, folder), func(path string, d fs.DirEntry, err error) error {
+func StringConstants(root string, dirs ...string) (all []string, err error) {
+	for _, dir := range dirs {
+		err := filepath.WalkDir(filepath.Join(root, dir), func(path string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 				return err
 			}

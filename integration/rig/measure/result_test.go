@@ -229,7 +229,7 @@ func checkPlot(svg, table string, want int) error {
 // Each metric with ratios must have a plot that matches the table. As a negative control, checkPlot
 // must reject corrupted plots.
 func TestPlotsMatchTable(t *testing.T) {
-	results, dir := someResults(), filepath.Join(t.TempDir(), "new", "folder")
+	results, dir := someResults(), filepath.Join(t.TempDir(), "new", "directory")
 	names, err := SavePlots(dir, results)
 	if err != nil || !slices.Equal(names, []string{filepath.Join(dir, "etcd-puts_per_s.svg"), filepath.Join(dir, "etcd-p50_ms.svg")}) {
 		t.Fatal(names, err)

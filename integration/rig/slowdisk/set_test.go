@@ -152,8 +152,17 @@ func TestPlaceKeepsTheNetworkAndReplacesDisksWhenClusterStartsOver(t *testing.T)
 	for range 2 {
 		p, err := s.Place(n.Placement)(0, dir)
 		must(t, err)
-		if p.Host != netns.Host(0) || p.Prepare == nil || len(s.disks) != 1 || s.Disk(0).Dir() != filepath.Join(dir, "data") {
-			t.Fatalf("got %+v and %d disks", p, len(s.disks))
+		if want := netns.Host(0); p.Host != want {
+			t.Fatalf("Host = %q, want %q", p.Host, want)
+		}
+		if p.Prepare == nil {
+			t.Fatal("the placement has no Prepare function")
+		}
+		if len(s.disks) != 1 {
+			t.Fatalf("the set has %d disks, want 1", len(s.disks))
+		}
+		if got, want := s.Disk(0).Dir(), filepath.Join(dir, "data"); got != want {
+			t.Fatalf("the disk has the directory %q, want %q", got, want)
 		}
 	}
 }

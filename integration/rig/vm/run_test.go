@@ -17,8 +17,17 @@ func TestConfigReportsAllErrorsAndSetsDefaults(t *testing.T) {
 		}
 	}
 	c := Config{Program: "true", Counted: true}
-	if err := c.complete(); err != nil || c.Hosts != DefaultHosts || c.CPUs != 1 || c.Memory != DefaultMemory {
-		t.Errorf("%+v, %v", c, err)
+	if err := c.complete(); err != nil {
+		t.Fatal(err)
+	}
+	if c.Hosts != DefaultHosts {
+		t.Errorf("Hosts = %d, want %d", c.Hosts, DefaultHosts)
+	}
+	if c.CPUs != 1 {
+		t.Errorf("CPUs = %d, want 1", c.CPUs)
+	}
+	if c.Memory != DefaultMemory {
+		t.Errorf("Memory = %d, want %d", c.Memory, DefaultMemory)
 	}
 }
 

@@ -199,8 +199,17 @@ func TestToleratedPausesRenewOnlyTheToleranceThatTheyNeed(t *testing.T) {
 		t.Error("a later pause caused an election")
 	}
 	c := w.caution()
-	if c.Tolerance != 400*ms || c.Member != fabric.MemberID(leader.id) || c.Pause < 120*ms || c.Age < 10*time.Minute {
-		t.Errorf("the caution is %+v, want 400ms since an earlier pause, renewed by member %d", c, leader.id)
+	if c.Tolerance != 400*ms {
+		t.Errorf("Tolerance = %v, want 400ms", c.Tolerance)
+	}
+	if want := fabric.MemberID(leader.id); c.Member != want {
+		t.Errorf("Member = %s, want the leader %s, which renewed the caution", c.Member, want)
+	}
+	if c.Pause < 120*ms {
+		t.Errorf("Pause = %v, want at least 120ms", c.Pause)
+	}
+	if c.Age < 10*time.Minute {
+		t.Errorf("Age = %v, want at least 10m, because an earlier pause began the caution", c.Age)
 	}
 }
 

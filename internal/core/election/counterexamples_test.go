@@ -415,9 +415,19 @@ func TestNoCandidateIsSupportedIfMajorityNeedsUnresponsiveMember(t *testing.T) {
 	b.advance(5 * ms)
 	b.down[1] = true
 	b.advance(55 * ms)
-	if a := b.arbiters[2]; !a.roster.hears(2) || !a.contest.fenced || a.endorser.last.attempt > 1 || a.endorser.binding {
-		t.Errorf("hears(2) = %v; member 3 has fenced = %v, endorsement %+v, binding = %v; want no attempt after the first",
-			a.roster.hears(2), a.contest.fenced, a.endorser.last, a.endorser.binding)
+
+	a := b.arbiters[2]
+	if !a.roster.hears(2) {
+		t.Error("at member 3, hears(2) = false, want true")
+	}
+	if !a.contest.fenced {
+		t.Error("member 3 is not fenced")
+	}
+	if attempt := a.endorser.last.attempt; attempt > 1 {
+		t.Errorf("member 3 endorsed a nominee in attempt %d, want no attempt after the first", attempt)
+	}
+	if a.endorser.binding {
+		t.Error("member 3 has a binding endorsement, want none")
 	}
 }
 

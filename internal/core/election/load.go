@@ -51,8 +51,8 @@ func (d *detector) noteLoad(m *raftpb.Message) {
 	d.backlog.add(d.loadClock(), bytes)
 }
 
-// loadClock returns the time by which the backlog is measured. It stands still while a heartbeat of the
-// leader is awaited.
+// loadClock returns the time by which the backlog is measured. It does not advance while a heartbeat of
+// the leader is awaited.
 func (d *detector) loadClock() time.Duration {
 	if p := d.leader.claimant(); p != nil && (p.probed || !p.announces(flagIdle)) {
 		return p.lastMessageAt

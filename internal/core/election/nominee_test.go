@@ -128,11 +128,11 @@ func TestElectionRoundsStayBoundedWithUnequalElectionTimeouts(t *testing.T) {
 			run := batchScenario(seed, voters, On)
 			run.setup.timeout = func(uint64) time.Duration { return time.Second << rng.IntN(3) }
 			if rng.IntN(2) == 0 {
-				run.setup.liar = 1 + rng.Uint64N(uint64(voters))
+				run.setup.byzantine = 1 + rng.Uint64N(uint64(voters))
 			}
 
 			if _, err := run.run(); err != nil {
-				t.Errorf("%d voters, seed %d, liar %d: %v", voters, seed, run.setup.liar, err)
+				t.Errorf("%d voters, seed %d, Byzantine member %d: %v", voters, seed, run.setup.byzantine, err)
 			}
 		}
 	}

@@ -175,7 +175,7 @@ func TestSilenceBeforeProbeDoesNotCount(t *testing.T) {
 	}
 }
 
-// The liar hides its probes from the leader, so that the other voter must ask for itself.
+// The Byzantine member hides its probes from the leader, so that the other voter must ask for itself.
 func TestLyingPeerCannotMakeVoterSuspectLeader(t *testing.T) {
 	c := newIdleCluster(t)
 	began := c.now

@@ -23,8 +23,9 @@ func (w *world) checkE1() {
 		w.fail("%w: %d campaigns with %d failed nominees: %v", errE1, len(w.campaigns), w.crashed, w.campaigns)
 	}
 
-	// A liar can split the endorsements until raft's timers fire. That costs attempts, but no campaigns.
-	if w.setup.liar == 0 && w.attempts > maxAttempts {
+	// A Byzantine member can split the endorsements until raft's timers fire. That costs attempts, but
+	// no campaigns.
+	if w.setup.byzantine == 0 && w.attempts > maxAttempts {
 		w.fail("%w: attempt %d", errAttempts, w.attempts)
 	}
 }

@@ -93,8 +93,8 @@ type setup struct {
 	// timeout, if set, returns the Config.ElectionTimeout with which a member starts. Raft's own timers
 	// are equal regardless.
 	timeout func(id uint64) time.Duration
-	// liar, if set, is a member that tells its peers different election timeouts.
-	liar uint64
+	// byzantine, if set, is a member that tells its peers different election timeouts.
+	byzantine uint64
 	// distance, if set, holds for some members the extra delay of all their frames.
 	distance map[uint64]time.Duration
 }
@@ -687,7 +687,7 @@ func (w *world) publish(n *node) {
 		if p == n || !p.up || w.severed[link{from: n.id, to: p.id}] {
 			continue
 		}
-		if n.id == w.setup.liar {
+		if n.id == w.setup.byzantine {
 			row = falsifyTimeout(*row, n, p)
 		}
 		at := max(w.now, n.pausedUntil) + w.delayBetween(n, p)

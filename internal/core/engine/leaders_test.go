@@ -62,8 +62,19 @@ func (p *testEngine) seesFollow(follower, leader fabric.MemberID) {
 func (p *testEngine) expectFinding(verdict audit.Verdict, member fabric.MemberID, involved ...fabric.MemberID) {
 	p.t.Helper()
 	found := p.Take().Findings
-	if len(found) != 1 || found[0].Verdict != verdict || found[0].Member != member || !slices.Equal(found[0].Involved, involved) {
-		p.t.Errorf("findings = %+v, want %s about member %s, involving %v", found, verdict, member, involved)
+	if len(found) != 1 {
+		p.t.Fatalf("got %d findings, want 1: %+v", len(found), found)
+	}
+
+	f := found[0]
+	if f.Verdict != verdict {
+		p.t.Errorf("the finding has the verdict %s, want %s", f.Verdict, verdict)
+	}
+	if f.Member != member {
+		p.t.Errorf("the finding is about member %s, want %s", f.Member, member)
+	}
+	if !slices.Equal(f.Involved, involved) {
+		p.t.Errorf("the finding involves %v, want %v", f.Involved, involved)
 	}
 }
 

@@ -153,9 +153,17 @@ func TestLostProposalIsResent(t *testing.T) {
 		e.Settled(e.now(), 2, first.Ticket, true)
 		e.pass(0)
 		second := e.again()
-		if first.Proposal.Receiver != 0 || second.Proposal.Receiver != 1 || first.Proposal.Number == 0 ||
-			second.Proposal.Number != first.Proposal.Number {
-			t.Errorf("headers = %+v and %+v, want equal numbers and a receiver only in the second", first.Proposal, second.Proposal)
+		if got := first.Proposal.Receiver; got != 0 {
+			t.Errorf("the first copy has Receiver = %d, want 0", got)
+		}
+		if got := second.Proposal.Receiver; got != 1 {
+			t.Errorf("the second copy has Receiver = %d, want 1", got)
+		}
+		if first.Proposal.Number == 0 {
+			t.Error("the first copy has no number")
+		}
+		if got, want := second.Proposal.Number, first.Proposal.Number; got != want {
+			t.Errorf("the second copy has Number = %d, want %d like the first", got, want)
 		}
 		ends(e, second)
 		e.pass(100 * ms)
@@ -299,8 +307,18 @@ func TestOnlyUnsentProposalFallsBackToRafthttp(t *testing.T) {
 		if taken && len(got) > 0 {
 			t.Errorf("resent a copy with By = %d although the first may have arrived", got[0].By)
 		}
-		if !taken && (len(got) != 1 || got[0].By != NoCarrier || got[0].Proposal.Number != 0) {
-			t.Errorf("resent %+v, want one unnumbered frame for rafthttp", got)
+		if taken {
+			continue
+		}
+
+		if len(got) != 1 {
+			t.Fatalf("resent %d frames after a refusal, want 1", len(got))
+		}
+		if got[0].By != NoCarrier {
+			t.Errorf("the resent frame has By = %d, want NoCarrier, which selects rafthttp", got[0].By)
+		}
+		if number := got[0].Proposal.Number; number != 0 {
+			t.Errorf("the resent frame has the number %d, want none", number)
 		}
 	}
 }

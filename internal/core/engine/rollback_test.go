@@ -140,8 +140,14 @@ func TestStartingMemberAbstainsUntilAllPeersHaveAnswered(t *testing.T) {
 	p := newDetectingEngine(t, before)
 	rows, _ := p.published()
 	var s wire.RollbackSection
-	if ok, err := s.Parse(rows[0].Sections); !ok || err != nil || !s.Querying || s.Position != before {
-		t.Errorf("first row has section %+v (error %v), want a query with the start position", s, err)
+	if ok, err := s.Parse(rows[0].Sections); !ok || err != nil {
+		t.Fatalf("Parse() of the first row = %v, %v, want a rollback section", ok, err)
+	}
+	if !s.Querying {
+		t.Error("the first row contains no query")
+	}
+	if s.Position != before {
+		t.Errorf("the first row has Position = %+v, want the start position %+v", s.Position, before)
 	}
 	p.receiveAnswer(1, before, before)
 	if !p.abstains() {
@@ -181,9 +187,18 @@ func TestRolledBackMemberRecoversUnderNewLeader(t *testing.T) {
 	p.receiveAnswer(1, before, before)
 	p.receiveAnswer(2, before, wire.LogPosition{Term: 5, LastTerm: 5, LastIndex: 100})
 	out := p.Take()
-	if len(out.Rollbacks) != 1 || out.Rollbacks[0].Kind != RollbackDetected || out.Rollbacks[0].Previous != before ||
-		out.Rollbacks[0].Current != after {
-		t.Fatalf("got events %+v, want one RollbackDetected with both positions", out.Rollbacks)
+	if len(out.Rollbacks) != 1 {
+		t.Fatalf("got %d events, want 1: %+v", len(out.Rollbacks), out.Rollbacks)
+	}
+	event := out.Rollbacks[0]
+	if event.Kind != RollbackDetected {
+		t.Fatalf("Kind = %v, want RollbackDetected", event.Kind)
+	}
+	if event.Previous != before {
+		t.Fatalf("Previous = %+v, want %+v", event.Previous, before)
+	}
+	if event.Current != after {
+		t.Fatalf("Current = %+v, want %+v", event.Current, after)
 	}
 	if why := p.Arbiter().State().Abstains; why != "rolled back" {
 		t.Errorf("reason for abstaining = %q, want the disk rollback", why)
@@ -321,9 +336,17 @@ func TestSavedLogPositionsOfPeersSurviveRestart(t *testing.T) {
 	}
 	rows, _ := p.published()
 	var s wire.RollbackSection
-	if _, err := s.Parse(rows[len(rows)-1].Sections); err != nil || len(s.Answers) != 1 ||
-		s.Answers[0].Previous != before || s.Answers[0].Incarnation != 2 {
-		t.Errorf("answers = %+v (error %v), want the saved position of member 1", s.Answers, err)
+	if _, err := s.Parse(rows[len(rows)-1].Sections); err != nil {
+		t.Fatal(err)
+	}
+	if len(s.Answers) != 1 {
+		t.Fatalf("got %d answers, want 1: %+v", len(s.Answers), s.Answers)
+	}
+	if got := s.Answers[0].Previous; got != before {
+		t.Errorf("the answer has Previous = %+v, want the saved position %+v", got, before)
+	}
+	if got := s.Answers[0].Incarnation; got != 2 {
+		t.Errorf("the answer has Incarnation = %d, want 2", got)
 	}
 	for i := range saved {
 		if p.Rollback.RestorePeerPositions(append(append([]byte(nil), saved[:i]...), saved[i+1:]...)) == nil {
@@ -417,9 +440,19 @@ func TestDiskRollbackDetectionStopsMemberOnlyIfRaftWouldPanic(t *testing.T) {
 		t.Error("the member must withhold the heartbeat, and stop only when the leader has seen its position")
 	}
 	p.receiveAnswer(1, before, before)
-	if out := p.Take(); len(out.Rollbacks) != 1 || out.Rollbacks[0].Kind != RollbackFatal ||
-		out.Rollbacks[0].Other != 1 || out.Rollbacks[0].Previous.LastIndex != 139 {
-		t.Errorf("got %+v, want one RollbackFatal", out.Rollbacks)
+
+	events := p.Take().Rollbacks
+	if len(events) != 1 {
+		t.Fatalf("got %d events, want 1: %+v", len(events), events)
+	}
+	if got := events[0].Kind; got != RollbackFatal {
+		t.Errorf("Kind = %v, want RollbackFatal", got)
+	}
+	if got := events[0].Other; got != 1 {
+		t.Errorf("Other = %s, want member 1", got)
+	}
+	if got := events[0].Previous.LastIndex; got != 139 {
+		t.Errorf("Previous.LastIndex = %d, want 139", got)
 	}
 }
 

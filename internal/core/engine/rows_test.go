@@ -134,8 +134,18 @@ func TestLastAckIsResentOnceAfterRouteChange(t *testing.T) {
 		t.Errorf("resent %+v after the route to another peer changed", more)
 	}
 	e.Link(e.now(), 2, udp, false)
-	if f := e.resent(); len(f) != 1 || f[0].By != stream || f[0].M.GetType() != raftpb.MsgAppResp || f[0].M.GetIndex() != 10 {
-		t.Errorf("resent %+v, want the ack of index 10 over the stream", f)
+	frames := e.resent()
+	if len(frames) != 1 {
+		t.Fatalf("resent %d frames, want 1: %+v", len(frames), frames)
+	}
+	if got := frames[0].By; got != stream {
+		t.Errorf("the resent frame has By = %d, want the stream (%d)", got, stream)
+	}
+	if got := frames[0].M.GetType(); got != raftpb.MsgAppResp {
+		t.Errorf("resent a %v, want a MsgAppResp", got)
+	}
+	if got := frames[0].M.GetIndex(); got != 10 {
+		t.Errorf("the resent ack has the index %d, want 10", got)
 	}
 	e.Link(e.now(), 2, udp, true)
 	if more := e.resent(); len(more) > 0 {

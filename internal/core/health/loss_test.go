@@ -120,7 +120,7 @@ func TestSilencesAreCountedByThePeers(t *testing.T) {
 func TestLossThatIsNoLongerMeasuredIsForgotten(t *testing.T) {
 	c := newLossyCluster(t, 0.6)
 
-	// The counters stand still, as they do when the peer returns as stock etcd.
+	// The counters do not advance, as happens when the peer returns as stock etcd.
 	w := c.members[1].peer(1).loss
 	for range time.Minute / busyInterval {
 		w.decay(busyInterval)

@@ -270,9 +270,9 @@ func TestMemberThatReceivesNoEntriesIsBehindUnlessItsLinkExplainsThat(t *testing
 
 func TestOnePeerCannotMakeAMemberSeemBehind(t *testing.T) {
 	c := newCluster(t, 3)
-	liar := c.members[2]
-	liar.applyStopped = true
-	liar.applied = 1 << 60
+	byzantine := c.members[2]
+	byzantine.applyStopped = true
+	byzantine.applied = 1 << 60
 
 	c.run(5 * time.Second)
 	if had := c.members[0].everHad; had != 0 {

@@ -19,6 +19,7 @@ var rules = []rule{
 	{"Formatted", Formatted}, {"Clocks", Clocks}, {"Skips", Skips},
 	{"Installable", Installable}, {"PublicAPI", PublicAPI}, {"Paths", Paths},
 	{"EtcdServer", EtcdServer}, {"InvariantNames", InvariantNames}, {"Prose", Prose}, {"LineWidths", LineWidths},
+	{"Terms", Terms},
 }
 
 func TestRepositoryPassesAllConventionChecks(t *testing.T) {
@@ -173,11 +174,17 @@ func TestEachConventionCheckDetectsItsViolation(t *testing.T) {
 			"package transport\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n",
 			"internal/transport: depends on etcd's server",
 		},
+		"transport imports etcd's API": {
+			EtcdServer,
+			"internal/transport/x.go",
+			"package transport\n\nimport _ \"go.etcd.io/etcd/api/v3/version\"\n",
+			"internal/transport: depends on etcd's server or API",
+		},
 		"multiraft imports compat": {
 			EtcdServer,
 			"raftdv/multiraft/x.go",
 			"package multiraft\n\nimport _ \"github.com/raftdv/dv/internal/etcd/compat\"\n",
-			"raftdv/multiraft: depends on etcd's server through internal/etcd/compat/doc.go",
+			"raftdv/multiraft: depends on etcd's server or API through internal/etcd/compat/doc.go",
 		},
 		"helper imports fabric": {
 			Layers,

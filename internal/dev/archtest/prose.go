@@ -3,7 +3,9 @@ package archtest
 import (
 	"path"
 	"regexp"
+	"slices"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -57,4 +59,60 @@ func longLines(page string) (numbers []int) {
 		}
 	}
 	return numbers
+}
+
+// standardTerms maps each informal term that the project avoids to the term to use instead.
+var standardTerms = map[string]string{
+	"liar":           "Byzantine member",
+	"liars":          "Byzantine members",
+	"folder":         "directory",
+	"folders":        "directories",
+	"stand still":    "do not advance",
+	"stands still":   "does not advance",
+	"standing still": "not advancing",
+	"stood still":    "did not advance",
+}
+
+// Terms checks that Go, Markdown and text files use none of the informal terms in standardTerms. It
+// exempts this package, which must spell them, and the code for Grafana, which has folders of its own.
+func Terms(t Tree) (faults []string, err error) {
+	for _, f := range t.Files {
+		isText := slices.Contains([]string{".go", ".md", ".txt"}, path.Ext(f))
+		if !isText || within(f, "internal/dev/archtest") || within(f, "integration/grafana") {
+			continue
+		}
+		text, err := t.read(f)
+		if err != nil {
+			return nil, err
+		}
+
+		var previous string // A term of two words may span two lines.
+		for i, line := range strings.Split(string(text), "\n") {
+			for _, word := range lowerCaseWords(line) {
+				term := word
+				if word == "still" {
+					term = previous + " " + word
+				}
+				if standard, ok := standardTerms[term]; ok {
+					faults = append(faults, fault(f, "line %d says %q: write %q", i+1, term, standard))
+				}
+				previous = word
+			}
+		}
+	}
+	return faults, nil
+}
+
+// lowerCaseWords returns the words of a line in lower case. An identifier such as dataDir counts as two.
+func lowerCaseWords(line string) []string {
+	var spaced strings.Builder
+	var previous rune
+	for _, r := range line {
+		if unicode.IsLower(previous) && unicode.IsUpper(r) {
+			spaced.WriteByte(' ')
+		}
+		spaced.WriteRune(unicode.ToLower(r))
+		previous = r
+	}
+	return strings.FieldsFunc(spaced.String(), func(r rune) bool { return !unicode.IsLetter(r) })
 }

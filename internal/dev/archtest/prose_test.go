@@ -50,3 +50,36 @@ func TestOnlyBreakableProseMustBeWrapped(t *testing.T) {
 		}
 	}
 }
+
+func TestTermsReportsOnlyInformalTerms(t *testing.T) {
+	for name, tc := range map[string]struct {
+		file, text string
+		want       []string
+	}{
+		"page": {
+			file: "docs/x.md",
+			text: "Folders hold files.",
+			want: []string{`docs/x.md: line 1 says "folders": write "directories"`},
+		},
+		"identifier": {
+			file: "fabric/x.go",
+			text: "var isLiar bool",
+			want: []string{`fabric/x.go: line 1 says "liar": write "Byzantine member"`},
+		},
+		"wrapped comment": {
+			file: "fabric/x.go",
+			text: "// The clock stands\n// still.",
+			want: []string{`fabric/x.go: line 2 says "stands still": write "does not advance"`},
+		},
+		"parts of other words": {file: "docs/x.md", text: "The familiar cliArgs are outstanding still."},
+		"Grafana":              {file: "integration/grafana/x.go", text: "var folder string"},
+	} {
+		got, err := Terms(load(t, map[string]string{tc.file: tc.text}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !slices.Equal(got, tc.want) {
+			t.Errorf("%s: got the faults %q, want %q", name, got, tc.want)
+		}
+	}
+}

@@ -202,9 +202,15 @@ func TestElectionReportedBySeveralMembersIsListedOnceWithMostDetail(t *testing.T
 	for _, r := range s.answers {
 		r.Status.Leader, r.Status.RaftTerm = firstID+2, 4
 	}
-	if all := s.runFor(minPollInterval).currentView().Elections; len(all) != 1 || all[0].Previous != "m0" ||
-		all[0].Leader != "m2" || all[0].Duration != 0 {
-		t.Errorf("elections without events = %+v, want one unmeasured election from m0 to m2", all)
+	unmeasured := s.runFor(minPollInterval).currentView().Elections
+	if len(unmeasured) != 1 {
+		t.Fatalf("elections without events = %+v, want only one", unmeasured)
+	}
+	if e := unmeasured[0]; e.Previous != "m0" || e.Leader != "m2" {
+		t.Errorf("the election without events is from %q to %q, want from m0 to m2", e.Previous, e.Leader)
+	}
+	if got := unmeasured[0].Duration; got != 0 {
+		t.Errorf("the election without events has Duration = %v, want 0", got)
 	}
 	play(1, 15, 1, 2, 2)
 	play(2, 14, 2) // The winner's report lacks one of the election's rounds.
@@ -297,8 +303,18 @@ func TestWriteRateAndLatencyAreComputedFromHistograms(t *testing.T) {
 	for i := range time.Duration(90) {
 		samples = append(samples, sample{begin.Add(i * time.Second), begin.Add((i + 1) * time.Second), after.since(before)})
 	}
-	if got := sum(samples[:2]); got.Rate != 98 || got.Mean != 3 || got.P99 != 15.2 || got.Failed != 4 {
-		t.Errorf("sum() = %+v, want rate 98, mean 3, p99 15.2 and 4 failures", got)
+	total := sum(samples[:2])
+	if total.Rate != 98 {
+		t.Errorf("sum(): Rate = %v, want 98", total.Rate)
+	}
+	if total.Mean != 3 {
+		t.Errorf("sum(): Mean = %v, want 3", total.Mean)
+	}
+	if total.P99 != 15.2 {
+		t.Errorf("sum(): P99 = %v, want 15.2", total.P99)
+	}
+	if total.Failed != 4 {
+		t.Errorf("sum(): Failed = %v, want 4", total.Failed)
 	}
 	if got := before.since(after); got != before {
 		t.Errorf("since() after a restart = %+v, want the new counters unchanged", got)

@@ -263,8 +263,8 @@ func TestEveryProbeExistsAndIsUsed(t *testing.T) {
 // The other tests in this repository rely on the TCP (stream) and UDP transports.
 func TestStreamAndUDPWorkOnThisMachine(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		// The virtual clock stands still while a probe is in a system call, so no probe times out. The
-		// deadlines of sockets use the real clock.
+		// The virtual clock does not advance while a probe is in a system call, so no probe times out.
+		// The deadlines of sockets use the real clock.
 		m := thisMachine()
 		m.exchange = func(network string) error { return exchange(network, poll.Timeout) }
 

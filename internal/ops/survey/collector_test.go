@@ -55,8 +55,17 @@ func TestCollectorDoesNotWaitForHungMembers(t *testing.T) {
 	if ctx.Err() != nil {
 		t.Error("the collector has waited for a hung member")
 	}
-	if len(answers) != 3 || answers[0].Err == nil || answers[1].Err != nil || answers[2].Err == nil {
-		t.Errorf("the answers are %+v, want a state from only the second of three endpoints", answers)
+	if len(answers) != 3 {
+		t.Fatalf("got %d answers, want 3: %+v", len(answers), answers)
+	}
+	if answers[0].Err == nil {
+		t.Error("the hung endpoint has no error")
+	}
+	if err := answers[1].Err; err != nil {
+		t.Errorf("the responsive endpoint has the error %v, want none", err)
+	}
+	if answers[2].Err == nil {
+		t.Error("the hung endpoint that was discovered has no error")
 	}
 }
 

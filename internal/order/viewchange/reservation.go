@@ -102,7 +102,7 @@ func (c *Core) nextReservation() int64 {
 //
 // Timestamps can be far ahead of the local clock for two reasons. Another member's clock may be
 // ahead, in which case they keep advancing. Or the view may have started at the end of a restarted
-// member's reservation, in which case they stand still until real time catches up. The first time
+// member's reservation, in which case they stall until real time catches up. The first time
 // that such timestamps are seen in a view, only their current value is reserved and recorded in
 // farAhead. More is reserved only if they advance further. Otherwise every restart of the whole
 // group would push timestamps further ahead.

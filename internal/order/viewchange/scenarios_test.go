@@ -261,8 +261,19 @@ func TestMemberThatMissedFramesRejoinsAsNewInstance(t *testing.T) {
 			t.Fatal(err)
 		}
 		in := c.Take().Installed
-		if stays := what == "has all frames"; len(in) != 1 || in[0].Stayed != stays || in[0].Member != stays || (c.self == was) != stays {
-			t.Errorf("%s: unexpected result: installed %+v as instance %v", what, in, c.self)
+		if len(in) != 1 {
+			t.Fatalf("%s: installed %d views, want 1", what, len(in))
+		}
+
+		stays := what == "has all frames"
+		if in[0].Stayed != stays {
+			t.Errorf("%s: Stayed = %v, want %v", what, in[0].Stayed, stays)
+		}
+		if in[0].Member != stays {
+			t.Errorf("%s: Member = %v, want %v", what, in[0].Member, stays)
+		}
+		if same := c.self == was; same != stays {
+			t.Errorf("%s: instance %v became %v: unchanged = %v, want %v", what, was, c.self, same, stays)
 		}
 	}
 }

@@ -19,8 +19,8 @@ import (
 // sender may use any timestamp above its promise and within its reservation.
 
 // turnMask selects the position of a timestamp within its turn. A turn must not use up all of Logical.
-// After a restart of all members, Time stands still for up to ReservationLength, and every turn would
-// need a disk write.
+// After a restart of all members, Time does not advance for up to ReservationLength, and every turn
+// would need a disk write.
 const turnMask = 1<<20 - 1
 
 // endOfTurn returns the last timestamp of the turn that contains s.

@@ -202,7 +202,7 @@ func TestSenderOpensNewTurnWhenItsBlockIsUsedUp(t *testing.T) {
 		now  time.Duration
 		want fabric.Timestamp
 	}{
-		{name: "the clock stands still", now: time.Second, want: fabric.Timestamp{Time: 1e9, Logical: 1 << 20}},
+		{name: "the clock does not advance", now: time.Second, want: fabric.Timestamp{Time: 1e9, Logical: 1 << 20}},
 		{name: "the clock has advanced", now: 2 * time.Second, want: fabric.Timestamp{Time: 2e9}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -229,10 +229,10 @@ func TestSenderOpensNewTurnWhenItsBlockIsUsedUp(t *testing.T) {
 	}
 }
 
-// After all members have restarted, timestamps begin at the end of their reservations, and Time stands
-// still until the clocks get there. Logical has room for 4,096 turns. The next one moves Time beyond
-// what is reserved.
-func TestTurnsNeedFewDiskWritesWhileTimeStandsStill(t *testing.T) {
+// After all members have restarted, timestamps begin at the end of their reservations, and Time does
+// not advance until the clocks get there. Logical has room for 4,096 turns. The next one moves Time
+// beyond what is reserved.
+func TestTurnsNeedFewDiskWritesWhileTimeDoesNotAdvance(t *testing.T) {
 	w := turnWorld(t, 3)
 	for i := range w.nodes {
 		w.crash(i, true)

@@ -27,7 +27,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// beat is the interval between the writes of a client. Without one, the virtual clock would stand still.
+// beat is the interval between the writes of a client. Without one, the virtual clock would not advance.
 const beat = 20 * time.Millisecond
 
 // nextBeat fires at the next multiple of beat. Work takes no virtual time, so only actions that begin

@@ -21,10 +21,10 @@ const (
 
 	// Env is the environment variable that selects the attack of a real process. The attack begins
 	// on SIGUSR1. In the log entries sent to the deceived follower, the text Original is replaced
-	// with Forged.
+	// with Forged, which has the same length.
 	Env      = "RAFTDV_ATTACK"
 	Original = "what was written"
-	Forged   = "what a liar sent"
+	Forged   = "the forged value"
 
 	// IntervalEnv is the environment variable that sets Member.Interval for a real process.
 	IntervalEnv = "RAFTDV_ATTACK_INTERVAL"
