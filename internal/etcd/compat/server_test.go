@@ -67,7 +67,7 @@ func TestMeshObeysTheDialTimeoutOfRafthttp(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		conn, err := server.Client.Dial("tcp", address) //nolint:staticcheck // etcd sets this field.
+		conn, err := server.Client.DialContext(t.Context(), "tcp", address)
 		if err == nil {
 			conn.Close()
 		}
