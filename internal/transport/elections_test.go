@@ -706,6 +706,34 @@ func TestVoterReachableOnlyOverRafthttpDisablesElectionStateMachine(t *testing.T
 	})
 }
 
+// rafthttp considers a partitioned peer active for five seconds. That must not disable fast elections.
+func TestPartitionedVoterDoesNotCountAsReachedOverRafthttp(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
+		const retryInterval = time.Second
+		o := nodeOptions{config: Config{Network: mesh.Config{RetryInterval: retryInterval}}}
+		nodes := startUnconnected(t, o, nodeOptions{stock: true})
+		a, b := nodes[0], nodes[1]
+		hole := newProxy(t, b)
+		a.tr.AddPeer(b.id, []string{"http://" + hole.addr})
+		b.tr.AddPeer(a.id, []string{a.url})
+
+		p := a.dv.peer(b.id)
+		poll.Until(t, "the peer counts as rafthttp-only", func() bool {
+			b.tr.Send([]*raftpb.Message{beatMsg(b.id, a.id, 1)})
+			return p.isFallbackOnly()
+		})
+
+		hole.cut()
+		time.Sleep(2 * retryInterval)
+		if p.fallback.ActiveSince().IsZero() {
+			t.Fatal("rafthttp has already noticed the partition")
+		}
+		if p.isFallbackOnly() {
+			t.Error("a partitioned peer counts as rafthttp-only")
+		}
+	})
+}
+
 // State must keep reporting why arbitrated elections are off across repeated membership polls, for
 // as long as the cause remains.
 func TestReasonForDisabledElectionStateMachineSurvivesMembershipRefresh(t *testing.T) {
