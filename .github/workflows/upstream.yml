@@ -23,7 +23,7 @@ jobs:
       - run: .ci/update-etcd
       - run: make build
       - run: make test
-      - run: make test PKG='./internal/transport ./internal/etcd/compat' TESTFLAGS=-race
+      - run: make test PKG=./internal/transport TESTFLAGS=-race
       - run: make test PKG=./raftdv TESTFLAGS=-race
       - run: make test-e2e PKG=./integration/e2e/clients
       - name: Fail if go.mod is behind

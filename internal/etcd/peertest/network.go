@@ -197,12 +197,12 @@ func (l timeoutListener) Accept() (net.Conn, error) {
 type timeoutConn struct{ net.Conn }
 
 func (c timeoutConn) Read(b []byte) (int, error) {
-	c.SetReadDeadline(time.Now().Add(rafthttp.ConnReadTimeout))
+	_ = c.SetReadDeadline(time.Now().Add(rafthttp.ConnReadTimeout))
 	return c.Conn.Read(b)
 }
 
 func (c timeoutConn) Write(b []byte) (int, error) {
-	c.SetWriteDeadline(time.Now().Add(rafthttp.ConnWriteTimeout))
+	_ = c.SetWriteDeadline(time.Now().Add(rafthttp.ConnWriteTimeout))
 	return c.Conn.Write(b)
 }
 
