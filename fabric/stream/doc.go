@@ -14,7 +14,7 @@
 // # Wire format
 //
 // Both directions carry frames in the format of package fabric. The details are specified in
-// docs/protocol.md. The sender writes:
+// docs/protocol/fabrics.md. The sender writes:
 //
 //   - A preface (KindCredit) as the first frame. It holds the link's epoch and each lane's next
 //     sequence number and limits. The receiver reports any frames missing before that sequence

@@ -3,7 +3,7 @@
 // The protocol follows QUIC (RFC 9000, RFC 9002) but has no handshake. Packet numbers are never
 // reused, acknowledgements list ranges of packet numbers, and lost data is retransmitted in new
 // packets. The caller negotiates keys by other means and passes them to [Port.Connect] in a
-// [Session]. The wire format is specified in docs/protocol.md.
+// [Session]. The wire format is specified in docs/protocol/fabrics.md.
 //
 // The keys and indices of a session must be random and must never be reused, because reuse would
 // let an attacker replay packets. Connect rejects the keys of recent sessions. Packet numbers

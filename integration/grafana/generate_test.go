@@ -94,26 +94,56 @@ func TestCustomSettingsAreApplied(t *testing.T) {
 	}
 }
 
-// anchors returns the runbook anchors that the rules link to, and the anchors of the complete
-// runbook sections.
-func anchors(rules, book string) (linked, there []string) {
-	for _, m := range regexp.MustCompile(`runbook_url: \S+/docs/operators/runbook\.md#(\S+)`).FindAllStringSubmatch(rules, -1) {
+// entryParts holds the labels of the paragraphs that an alert's entry in the runbook must have, in their order.
+var entryParts = []string{"**What happened:**", "**Clients notice:**", "**Run:**", "**Do:**"}
+
+// checkRunbook returns an error unless the runbook's third-level sections are exactly the entries that the rules link
+// to, in the same order, and each has all of entryParts.
+func checkRunbook(rules, book string) error {
+	var linked []string
+	for _, m := range regexp.MustCompile(`runbook_url: \S+/runbook\.md#(\S+)`).FindAllStringSubmatch(rules, -1) {
 		linked = append(linked, m[1])
 	}
-	for _, m := range regexp.MustCompile(`(?m)^### ([\w ]+)\n\n(?:.+\n)+\n\*\*Do:\*\* `).FindAllStringSubmatch(book, -1) {
-		there = append(there, strings.ToLower(strings.ReplaceAll(m[1], " ", "-")))
+	if len(linked) != len(alerts) {
+		return fmt.Errorf("%d of %d alerts link to the runbook", len(linked), len(alerts))
 	}
-	return linked, there
+
+	var anchors []string
+	var errs []error
+	for _, section := range strings.Split(book, "\n### ")[1:] {
+		entry, _, _ := strings.Cut(section, "\n## ")
+		heading, _, _ := strings.Cut(entry, "\n")
+		anchors = append(anchors, strings.ToLower(strings.ReplaceAll(heading, " ", "-")))
+
+		for _, part := range entryParts {
+			_, rest, found := strings.Cut(entry, "\n\n"+part+" ")
+			if !found {
+				errs = append(errs, fmt.Errorf("the entry %q lacks the paragraph %s", heading, part))
+				continue
+			}
+			entry = rest
+		}
+	}
+	if !slices.Equal(linked, anchors) {
+		errs = append(errs, fmt.Errorf("the alerts link to %v, but the runbook has entries for %v", linked, anchors))
+	}
+	return errors.Join(errs...)
 }
 
 func TestRunbookCoversEveryAlert(t *testing.T) {
-	rules, book := string(must(shipped.rules(alerts))(t)), string(must(os.ReadFile("../../docs/operators/runbook.md"))(t))
-	if linked, there := anchors(rules, book); len(linked) != len(alerts) || !slices.Equal(linked, there) {
-		t.Errorf("%d alerts link to %v, but runbook.md has instructions for %v", len(alerts), linked, there)
+	rules := string(must(shipped.rules(alerts))(t))
+	book := string(must(os.ReadFile("../../docs/operators/runbook.md"))(t))
+	if err := checkRunbook(rules, book); err != nil {
+		t.Fatal(err)
 	}
-	for _, planted := range []string{"### Disk hung", "**Do:**"} {
-		if linked, there := anchors(rules, strings.Replace(book, planted, "", 1)); slices.Equal(linked, there) {
-			t.Errorf("the check wrongly accepted a runbook from which %q was removed", planted)
+
+	// The section after this entry has the same parts, which must not count for the entry.
+	const heading = "### Lossy link"
+	start := strings.Index(book, heading)
+	for _, removed := range append([]string{heading}, entryParts...) {
+		planted := book[:start] + strings.Replace(book[start:], removed, "", 1)
+		if checkRunbook(rules, planted) == nil {
+			t.Errorf("the check wrongly accepted an entry from which %q was removed", removed)
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 //
 // holds between writes. The last inequality keeps the writer from overwriting an unread slot. It also
 // means that the slot at tail holds either the expected generation or the one before, so 16 bits of
-// generation are enough however long the reader stalls. See "One-sided rings" in docs/protocol.md.
+// generation are enough however long the reader stalls. See "One-sided rings" in docs/protocol/fabrics.md.
 
 // refAt returns the slot index and generation of the nth write to a ring, counting from 0.
 func refAt(n uint64, slots int) slotRef {

@@ -14,9 +14,11 @@ import (
 const (
 	installPage    = "docs/operators/install.md"
 	kubernetesPage = "docs/operators/kubernetes.md"
-	operationsPage = "docs/operators/operations.md"
-	runbookPage    = "docs/operators/runbook.md"
+	messagesPage   = "docs/operators/messages.md"
+	networkPage    = "docs/operators/network.md"
+	restartsPage   = "docs/operators/restarts.md"
 	sidecarPage    = "docs/operators/sidecar.md"
+	switchingPage  = "docs/operators/switching.md"
 )
 
 // read returns the text of a file of the repository.
@@ -71,10 +73,10 @@ func wantText(t *testing.T, text, want string) {
 // messageHeading matches a heading that quotes a message. An ellipsis in it stands for any text.
 var messageHeading = regexp.MustCompile("(?m)^#+ `(.+)`$")
 
-// runbookExplains reports whether the runbook has a section on a message.
-func runbookExplains(t *testing.T, message string) bool {
+// isExplained reports whether the page of log messages has a section on a message.
+func isExplained(t *testing.T, message string) bool {
 	t.Helper()
-	for _, heading := range messageHeading.FindAllStringSubmatch(read(t, runbookPage), -1) {
+	for _, heading := range messageHeading.FindAllStringSubmatch(read(t, messagesPage), -1) {
 		pattern := strings.ReplaceAll(regexp.QuoteMeta(heading[1]), "…", ".*")
 		if regexp.MustCompile(pattern).MatchString(message) {
 			return true

@@ -49,7 +49,7 @@ func TestStatefulSetSwitchesToStockEtcdAndBack(t *testing.T) {
 	awaitRoute(t, members, "udp")
 	put(t, members, "before")
 
-	setImage := documented(t, operationsPage, "set image")
+	setImage := documented(t, switchingPage, "set image")
 	first.Run(t, replace(t, setImage, "IMAGE", stockImage))
 	awaitRollout(t, first, stockImage)
 	put(t, members, "between")

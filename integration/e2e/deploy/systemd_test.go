@@ -112,7 +112,7 @@ func TestUnitRunsClusterBehindFirewall(t *testing.T) {
 	n := boot(t, 3)
 	members := installUnit(t, n)
 	for _, h := range n.Hosts {
-		h.WriteFile(t, "/etc/nftables.conf", extract(t, operationsPage, "(?s)```nft\n(.*?)```"))
+		h.WriteFile(t, "/etc/nftables.conf", extract(t, networkPage, "(?s)```nft\n(.*?)```"))
 		h.Run(t, "nft -f /etc/nftables.conf")
 	}
 	enableUnit(t, n)
@@ -121,7 +121,7 @@ func TestUnitRunsClusterBehindFirewall(t *testing.T) {
 
 	// The unit's sandbox permits maintenance.
 	members[0].run(t, "etcdctl defrag")
-	members[0].run(t, documented(t, operationsPage, "etcdctl snapshot save"))
+	members[0].run(t, documented(t, switchingPage, "etcdctl snapshot save"))
 
 	// systemd restarts a member that has crashed.
 	leader, followers := roles(t, members)
@@ -135,9 +135,9 @@ func TestUnitRunsClusterBehindFirewall(t *testing.T) {
 	blocked[0].host.Run(t, "nft insert rule inet etcd input udp dport 2380 drop")
 	awaitRoute(t, blocked, "stream")
 	put(t, members, "without-udp")
-	awaitPeers(t, blocked, "gives a reason that the runbook explains", func(p status.Peer) bool {
+	awaitPeers(t, blocked, "gives a reason that the documentation explains", func(p status.Peer) bool {
 		return slices.ContainsFunc(p.Links, func(l status.Link) bool {
-			return l.Fabric == "udp" && runbookExplains(t, l.DownReason)
+			return l.Fabric == "udp" && isExplained(t, l.DownReason)
 		})
 	})
 	blocked[0].host.Run(t, "nft flush ruleset && nft -f /etc/nftables.conf")

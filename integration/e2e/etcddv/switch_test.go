@@ -35,7 +35,7 @@ func documentedCommand(t *testing.T, page, text string) string {
 // A member that has lost its flags starts a new, empty cluster, and that cluster is healthy.
 func TestDocumentedCheckAfterSwitchDetectsNewCluster(t *testing.T) {
 	t.Parallel()
-	const page = "docs/operators/operations.md"
+	const page = "docs/operators/switching.md"
 	record := documentedCommand(t, page, ">members.before")
 	compare := documentedCommand(t, page, "diff members.before")
 	path := filepath.Dir(binary(t, cluster.Etcdctl)) + ":" + os.Getenv("PATH")

@@ -95,7 +95,7 @@ func TestDocsStateTheCellsTheMarginsAndTheException(t *testing.T) {
 		described = append(described, m.margin())
 	}
 
-	pages := map[string][]string{"research/jepsen.md": described, "limits.md": {heldChange}}
+	pages := map[string][]string{"research/jepsen.md": described, "operators/member-changes.md": {heldChange}}
 	for page, wants := range pages {
 		text, err := os.ReadFile(filepath.Join("../../testdata/docs", page))
 		if err != nil {

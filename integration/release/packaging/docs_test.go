@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/ops/doctor"
 )
 
-const runbook = root + "/docs/operators/runbook.md"
+const messagesPage = root + "/docs/operators/messages.md"
 
 var messageDirs = []string{
 	"raftdv", "fabric", "cmd", "internal/network", "internal/transport", "internal/base/durable",
@@ -22,7 +22,7 @@ var messageDirs = []string{
 }
 
 func TestDocumentedMessagesExistInCode(t *testing.T) {
-	page, err := os.ReadFile(runbook)
+	page, err := os.ReadFile(messagesPage)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,11 +90,16 @@ func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 
 	pages := []string{
 		"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/operators/flags.md",
-		"docs/operators/features.md", "docs/operators/install.md", "docs/operators/operations.md",
+		"docs/operators/features.md", "docs/operators/install.md",
+		"docs/operators/switching.md", "docs/operators/restarts.md", "docs/operators/network.md",
+		"docs/operators/failover.md", "docs/operators/retries.md", "docs/operators/member-changes.md",
+		"docs/operators/latency.md", "docs/operators/leases.md", "docs/operators/ordered-delivery.md",
+		"docs/operators/rollback.md", "docs/operators/monitoring.md", "docs/operators/capacity.md",
 		"docs/operators/disks.md", "docs/operators/rdma.md", "docs/contributing/architecture.md",
 		"docs/limits.md", "docs/operators/performance.md", "docs/research/simulator.md",
 		"docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/research/jepsen.md",
 		"docs/operators/grafana.md", "docs/operators/runbook.md", "docs/README.md", "docs/tutorials/swap.md",
+		"docs/operators/messages.md", "docs/operators/recovery.md",
 		"docs/tutorials/watch.md",
 	}
 	for _, page := range pages {

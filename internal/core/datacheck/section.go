@@ -24,7 +24,7 @@ type Damage struct {
 	Revision int64
 }
 
-// A section is what a member publishes in its row. docs/protocol.md specifies the encoding.
+// A section is what a member publishes in its row. docs/protocol/rows.md specifies the encoding.
 type section struct {
 	history History
 	damage  Damage

@@ -44,7 +44,7 @@ type Account struct {
 // Cause returns the one symptom that is reported for the member, or 0.
 func (a Account) Cause() Symptoms { return a.Symptoms.first() }
 
-// A report is the content of a member's section. docs/protocol.md specifies the encoding.
+// A report is the content of a member's section. docs/protocol/rows.md specifies the encoding.
 type report struct {
 	Account
 

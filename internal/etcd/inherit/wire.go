@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/etcd/server/v3/lease"
 )
 
-// This file implements the requests of docs/protocol.md#lease-inheritance.
+// This file implements the requests of docs/protocol/raft.md#lease-inheritance.
 
 const (
 	expiriesPath = "/dv/lease-expiries"
