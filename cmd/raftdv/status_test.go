@@ -85,7 +85,7 @@ func degraded() status.Member {
 	s.Elections = &status.Elections{
 		Mode:              "off",
 		ConfiguredMode:    "on",
-		ModeReason:        "voter fd422379fda50e48 supports only rafthttp",
+		ModeReason:        "voter fd422379fda50e48 speaks rafthttp only",
 		Term:              7,
 		LeaderOrCandidate: 0x91bc3c398fb3c146,
 		Suspected:         true,

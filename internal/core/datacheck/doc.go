@@ -12,7 +12,7 @@
 //   - A peer is disputed if it differs from this member, and no majority agrees on either side.
 //
 // A database is called suspect if it was restored from a backup or has diverged at an earlier start,
-// and has not been verified since. [Decide] holds the rules by which a starting member is verified.
+// and has not been verified since. [Verified] and [Outvoted] hold the rules for a starting member.
 //
 // The package has no goroutines, clocks or I/O. docs/design/integrity.md explains the design.
 //

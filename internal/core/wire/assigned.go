@@ -1,7 +1,7 @@
 package wire
 
 // This file assigns the numbers by which the protocols that share a port tell their frames apart.
-// Package fabric assigns the sections of rows.
+// Package sectionid assigns the sections of rows.
 
 // A marker is the first byte of a frame's prefix. The prefix of an ordinary raft message begins with
 // its layout version instead, which is below 0x80. Markers are part of the wire format, and are never
