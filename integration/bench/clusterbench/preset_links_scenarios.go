@@ -116,6 +116,11 @@ func LinkScenarios() []LinkScenario {
 			fault: nemesis.Named("delay-50ms all"), from: atStart,
 		},
 		{
+			Name: "far-bulk", What: "200 ms one-way delay, 12 values of 1 MB at a time through the leader",
+			Clients: 12, Value: 1e6, Through: throughLeader,
+			fault: nemesis.Named("delay-200ms all"), from: atStart,
+		},
+		{
 			Name: "slow-return", What: "a follower that missed 10 MB catches up at 5 Mbit/s",
 			Clients: 1, Through: throughLeader, Missed: 10e6, Longer: 2,
 			fault: nemesis.Named("rate-5 all"),
