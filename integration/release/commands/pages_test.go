@@ -24,6 +24,7 @@ var pages = []string{
 	"docs/library/multiraft.md",
 	"docs/library/ordered.md",
 	"docs/library/ordered-state.md",
+	"docs/library/subgroups.md",
 	"README.md",
 	"CONTRIBUTING.md",
 	"docs/operators/install.md",

@@ -73,6 +73,7 @@ var sizes = []size{
 
 	{of: "go run -C integration ./e2e/suites", by: "go run -C integration ./e2e/suites"},
 	{of: "go run ./cmd/etcd-dv-patch"},
+	{of: "go run ./ordered/examples/subgroups demo"},
 	{of: "go run -C integration ./grafana", add: "--out=$other/dashboards"},
 	{of: "go test -race", by: "make test"},
 	{of: "go test ./ordered -run ExampleGroup_Query", by: "make test"},

@@ -1,0 +1,123 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/raftdv/dv/ordered"
+)
+
+// These numbers must not change during the life of a store.
+const (
+	numShards   = 4
+	numReplicas = 3
+)
+
+// A phase says whether a shard serves clients.
+type phase int
+
+const (
+	founding   phase = iota // The shard has never served, so it has no data to lose.
+	serving                 // The current generation has had all its replicas.
+	recovering              // The shard continues from one copy, and waits for its other replicas.
+)
+
+// An assignment is the plan for one shard. Its lists are never modified, so copies can share them.
+type assignment struct {
+	// Version counts the changes of the assignment.
+	Version uint64
+	Phase   phase
+	// Generation is the random name of the shard's group. It is empty until a member has founded one.
+	Generation string
+	// Want lists the members that the layout has chosen.
+	Want members
+	// Holders lists the members that must run a replica: those in Want, and those whose copy or vote the
+	// shard may still need.
+	Holders members
+}
+
+// movedTo returns the assignment with other wanted members. It releases no holder.
+func (a assignment) movedTo(want members) assignment {
+	a.Want = want
+	a.Holders = a.Holders.with(want...)
+	return a
+}
+
+// settled returns the assignment of a shard whose voters are the wanted members, and all have the state.
+func (a assignment) settled() assignment {
+	a.Phase = serving
+	a.Holders = a.Want
+	return a
+}
+
+func (a assignment) isSettled() bool {
+	return a.Phase == serving && slices.Equal(a.Holders, a.Want)
+}
+
+func (a assignment) String() string {
+	switch {
+	case a.Phase == founding:
+		return fmt.Sprintf("%v, being founded", a.Want)
+	case a.Phase == recovering:
+		return fmt.Sprintf("%v, being recovered", a.Want)
+	case !a.isSettled():
+		return fmt.Sprintf("%v, waiting to replace %v", a.Want, a.Holders.without(a.Want...))
+	}
+	return fmt.Sprint(a.Want)
+}
+
+// A plan is the replicated state of the top-level group.
+type plan struct {
+	View   ordered.View
+	Shards [numShards]assignment
+}
+
+// An update is a message of the top-level group. It maps shards to modified copies of their assignments.
+type update map[int]assignment
+
+// applyUpdate stores those assignments that were derived from the current ones. A member whose plan is out of
+// date therefore changes nothing.
+func (p *plan) applyUpdate(u update) {
+	for shard, next := range u {
+		if next.Version == p.Shards[shard].Version {
+			next.Version++
+			p.Shards[shard] = next
+		}
+	}
+}
+
+// applyView records a view, and abandons the shards that are being founded. Their groups may have only one or two
+// voters, and would wait forever for one that has failed or lost its disk.
+func (p *plan) applyView(view ordered.View) {
+	p.View = view
+	for shard, a := range p.Shards {
+		if a.Phase == founding {
+			p.Shards[shard] = assignment{Version: a.Version + 1}
+		}
+	}
+}
+
+// relayout returns the update that adapts the shards to the view. It is empty if no replica has to move.
+func (p plan) relayout() update {
+	var previous layout
+	for shard, a := range p.Shards {
+		previous[shard] = a.Want
+	}
+
+	u := update{}
+	for shard, want := range layOut(p.View.Members, previous) {
+		if !slices.Equal(want, previous[shard]) {
+			u[shard] = p.Shards[shard].movedTo(want)
+		}
+	}
+	return u
+}
+
+func (p plan) String() string {
+	lines := []string{fmt.Sprintf("  members: %v", p.View.Members)}
+	for shard, a := range p.Shards {
+		lines = append(lines, fmt.Sprintf("  shard %d: %v", shard, a))
+	}
+	return strings.Join(lines, "\n")
+}
