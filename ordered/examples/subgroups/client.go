@@ -89,6 +89,16 @@ func (c *client) recoverShard(ctx context.Context, shard int, survivor fabric.Me
 	return c.call(ctx, survivor, shardPath(shard, "recover"), nil, nil)
 }
 
+// appliedIndex asks one member how far its replica has got. That needs no majority of the shard.
+func (c *client) appliedIndex(ctx context.Context, shard int, a assignment, id fabric.MemberID) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+
+	var index uint64
+	err := c.call(ctx, id, shardPath(shard, "index"), a, &index)
+	return index, err
+}
+
 // callAny tries the members in turn, until one serves the request or ctx is done.
 func (c *client) callAny(ctx context.Context, path string, request, response any) error {
 	ids := membersOf(c.peers)

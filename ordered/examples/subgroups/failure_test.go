@@ -89,6 +89,37 @@ func TestShardIsNotFoundedAgainAfterLossOfDisks(t *testing.T) {
 	})
 }
 
+func TestRecoveryIsRefusedAtOutdatedReplica(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *testCluster) {
+		c.check()
+
+		// Member 4 does not start its replica, so the move ends after the removal of member 1.
+		newcomer := c.running[4].keepers[0]
+		c.must(newcomer.lock(c.ctx))
+		c.stop(1)
+		c.await("member 1 no longer votes in shard 0", func() bool { return !c.votersAt(3).has(1) })
+		c.must(c.load.awaitProgress(c.ctx))
+		c.stop(2)
+		newcomer.unlock()
+
+		c.start(1)
+		c.checkUnavailable()
+		checkError(t, c.client.recoverShard(c.ctx, 0, 1), "recover with --id=3")
+	})
+}
+
+func TestOldReplicasContinueIfSurvivorIsLostDuringRecovery(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *testCluster) {
+		c.check()
+		c.stop(1, 2)
+		c.must(c.client.recoverShard(c.ctx, 0, 3))
+
+		c.replaceDisks(3)
+		c.start(1, 2)
+		c.check()
+	})
+}
+
 // This is the negative control. It really loses writes, by recovering from a member that has missed them.
 func TestCheckerFindsWritesThatRecoveryHasLost(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *testCluster) {

@@ -51,6 +51,9 @@ func (k *keeper) recoverShard(ctx context.Context) error {
 	if err := k.checkRecovery(ctx, a); err != nil {
 		return err
 	}
+	if err := k.checkNewestCopy(ctx, a); err != nil {
+		return err
+	}
 
 	next := assignment{
 		Version:    a.Version,
@@ -58,6 +61,7 @@ func (k *keeper) recoverShard(ctx context.Context) error {
 		Generation: newGeneration(),
 		Want:       members{k.id},
 		Holders:    members{k.id},
+		Abandoned:  &a,
 	}
 	cfg := k.config(k.groupName(next), newStore(k.id))
 
@@ -72,15 +76,19 @@ func (k *keeper) recoverShard(ctx context.Context) error {
 	// The layout may have reacted to the failure meanwhile. Only another generation is a conflict.
 	if latest := k.top.localPlan().Shards[k.shard]; latest.Generation == a.Generation {
 		next.Version = latest.Version
+		next.Abandoned = &latest
 	}
 	return k.offer(ctx, next)
 }
 
 // checkRecovery returns an error unless the shard has a replica here that cannot get an answer from its group.
 func (k *keeper) checkRecovery(ctx context.Context, a assignment) error {
+	if a.Phase != serving {
+		return fmt.Errorf("shard %d is waiting for its replicas; check that %d members run", k.shard, numReplicas)
+	}
 	replica := k.replica.Load()
 	if replica == nil || replica.name != k.groupName(a) {
-		return fmt.Errorf("member %v runs no replica of shard %d; choose the survivor among %v", k.id, k.shard, a.Holders)
+		return fmt.Errorf("member %v runs no replica of shard %d; choose a running one of %v", k.id, k.shard, a.Holders)
 	}
 
 	probe, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -93,6 +101,37 @@ func (k *keeper) checkRecovery(ctx context.Context, a assignment) error {
 		return ctx.Err()
 	}
 	return err
+}
+
+// checkNewestCopy returns an error if the local replica is empty, or if a running holder has a newer one.
+func (k *keeper) checkNewestCopy(ctx context.Context, a assignment) error {
+	newest := k.id
+	highest := k.appliedIndex(a)
+	for _, id := range a.Holders.without(k.id) {
+		// An error is expected from the members that are lost.
+		index, err := k.client.appliedIndex(ctx, k.shard, a, id)
+		if err == nil && index > highest {
+			newest = id
+			highest = index
+		}
+	}
+
+	switch {
+	case highest == 0:
+		return fmt.Errorf("no running member has a copy of shard %d; restart one of %v", k.shard, a.Holders)
+	case newest != k.id:
+		return fmt.Errorf("member %v has a newer copy of shard %d; recover with --id=%v", newest, k.shard, newest)
+	}
+	return ctx.Err()
+}
+
+// appliedIndex returns how far the local replica of a's generation has got, or 0 if none is running.
+func (k *keeper) appliedIndex(a assignment) uint64 {
+	replica := k.replica.Load()
+	if replica == nil || replica.name != k.groupName(a) {
+		return 0
+	}
+	return replica.state.(*store).index.Load()
 }
 
 // offer proposes a generation whose directory is ready. The directory must stay even after an error, because the

@@ -63,9 +63,10 @@ func (h host) config(name string, state stateMachine) ordered.Config {
 // A group is an ordered.Group with a goroutine that applies its events.
 type group struct {
 	*ordered.Group
-	name string
-	done chan struct{} // closed when the group has stopped
-	err  error         // why it has stopped
+	name  string
+	state stateMachine
+	done  chan struct{} // closed when the group has stopped
+	err   error         // why it has stopped
 }
 
 // open starts the local member of a group, and connects it to the given peers.
@@ -82,21 +83,21 @@ func (h host) open(board *switchboard, name string, state stateMachine, peers me
 		return nil, err
 	}
 
-	g := &group{Group: opened, name: name, done: make(chan struct{})}
+	g := &group{Group: opened, name: name, state: state, done: make(chan struct{})}
 	go func() {
 		defer close(g.done)
-		g.err = g.receive(state)
+		g.err = g.receive()
 	}()
 	return g, nil
 }
 
-func (g *group) receive(state stateMachine) error {
+func (g *group) receive() error {
 	for {
 		e, err := g.Receive(context.Background())
 		if err != nil {
 			return err
 		}
-		if err := state.apply(e); err != nil {
+		if err := g.state.apply(e); err != nil {
 			return err
 		}
 	}

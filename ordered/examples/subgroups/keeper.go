@@ -15,9 +15,10 @@ import (
 // A keeper makes one process follow the plan for one shard.
 type keeper struct {
 	host
-	board *switchboard
-	top   *topLevel
-	shard int
+	board  *switchboard
+	top    *topLevel
+	client *client
+	shard  int
 
 	// turn is a lock with a timeout, which follow and recoverShard hold. It guards the shard's directories and
 	// all changes of replica.

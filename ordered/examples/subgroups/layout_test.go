@@ -66,16 +66,24 @@ func TestPlanAcceptsOnlyFirstOffer(t *testing.T) {
 	}
 }
 
-func TestViewAbandonsOnlyShardsThatNeverServed(t *testing.T) {
-	for phase, want := range map[phase]string{founding: "", serving: "old", recovering: "old"} {
+func TestViewWithdrawsOnlyGenerationsThatNeverServed(t *testing.T) {
+	old := assignment{Phase: serving, Generation: "old"}
+	for _, tt := range []struct {
+		before assignment
+		want   string
+	}{
+		{before: assignment{Phase: founding, Generation: "new"}, want: ""},
+		{before: assignment{Phase: recovering, Generation: "new", Abandoned: &old}, want: "old"},
+		{before: old, want: "old"},
+	} {
 		var p plan
-		p.Shards[0] = assignment{Phase: phase, Generation: "old"}
-		late := update{0: p.Shards[0].settled()}
-
+		p.Shards[0] = tt.before
 		p.applyView(ordered.View{})
-		p.applyUpdate(late)
-		if got := p.Shards[0].Generation; got != want {
-			t.Errorf("phase %d: generation = %q, want %q", phase, got, want)
+
+		// An update that was on its way must not bring the generation back.
+		p.applyUpdate(update{0: tt.before.settled()})
+		if got := p.Shards[0].Generation; got != tt.want {
+			t.Errorf("phase %d: generation = %q, want %q", tt.before.Phase, got, tt.want)
 		}
 	}
 }

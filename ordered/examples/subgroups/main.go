@@ -14,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 	"time"
+	"unicode/utf8"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/ordered"
@@ -38,11 +39,8 @@ func main() {
 	defer stop()
 
 	err := run(ctx, os.Args[1:], os.Stdout)
-	if err == nil {
+	if err == nil || errors.Is(err, flag.ErrHelp) {
 		return
-	}
-	if ctx.Err() != nil {
-		err = context.Cause(ctx)
 	}
 	fmt.Fprintln(os.Stderr, "subgroups:", err)
 	os.Exit(1)
@@ -67,6 +65,15 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	peers, err := parsePeers(*list)
 	if err != nil {
 		return err
+	}
+
+	if *id > uint64(len(peers)) {
+		return fmt.Errorf("--id is %d: want 1 to %d, a position in --peers", *id, len(peers))
+	}
+	for _, arg := range flags.Args() {
+		if !utf8.ValidString(arg) {
+			return fmt.Errorf("the argument %q is not UTF-8: encode binary data as text", arg)
+		}
 	}
 
 	h := host{id: fabric.MemberID(*id), dir: *dir, peers: peers, log: newLogger(slog.LevelWarn)}

@@ -43,8 +43,16 @@ func startMember(h host, l net.Listener, dial dialFunc) (*member, error) {
 
 	ctx, cancel := context.WithCancel(context.Background())
 	m := &member{host: h, top: top, cancel: cancel}
+	c := newClient(h.peers, dial)
 	for shard := range m.keepers {
-		m.keepers[shard] = &keeper{host: h, board: board, top: top, shard: shard, turn: make(chan struct{}, 1)}
+		m.keepers[shard] = &keeper{
+			host:   h,
+			board:  board,
+			top:    top,
+			client: c,
+			shard:  shard,
+			turn:   make(chan struct{}, 1),
+		}
 	}
 	m.server = &http.Server{Handler: m.routes(board), ReadHeaderTimeout: headerTimeout}
 

@@ -33,7 +33,7 @@ func TestOperatorRecoversShardFromSurvivor(t *testing.T) {
 
 		c.stop(1, 2)
 		c.checkUnavailable()
-		checkError(t, c.client.recoverShard(c.ctx, 0, 4), "holds no log")
+		checkError(t, c.client.recoverShard(c.ctx, 0, 4), "recover with --id=3")
 		c.recoverAll(before)
 		c.check()
 
@@ -47,6 +47,12 @@ func TestOperatorRecoversShardFromSurvivor(t *testing.T) {
 			t.Error("member 1 has deleted the old generation, which may have the only copy of a write")
 		}
 	})
+}
+
+func TestCommandsRejectBadArguments(t *testing.T) {
+	const peers = "--peers=127.0.0.1:1,127.0.0.1:2,127.0.0.1:3"
+	checkError(t, run(t.Context(), []string{"put", peers, "key", "\xff"}, t.Output()), "not UTF-8")
+	checkError(t, run(t.Context(), []string{"recover", peers, "--id=4", "0"}, t.Output()), "--id is 4")
 }
 
 func TestSharesOfReplicasAddUp(t *testing.T) {

@@ -35,6 +35,8 @@ type assignment struct {
 	// Holders lists the members that must run a replica: those in Want, and those whose copy or vote the
 	// shard may still need.
 	Holders members
+	// Abandoned is the assignment from before a recovery. It is nil unless the phase is recovering.
+	Abandoned *assignment
 }
 
 // movedTo returns the assignment with other wanted members. It releases no holder.
@@ -48,6 +50,7 @@ func (a assignment) movedTo(want members) assignment {
 func (a assignment) settled() assignment {
 	a.Phase = serving
 	a.Holders = a.Want
+	a.Abandoned = nil
 	return a
 }
 
@@ -87,14 +90,21 @@ func (p *plan) applyUpdate(u update) {
 	}
 }
 
-// applyView records a view, and abandons the shards that are being founded. Their groups may have only one or two
-// voters, and would wait forever for one that has failed or lost its disk.
+// applyView records a view, and withdraws the generations that have not served yet. Their groups may have only one
+// or two voters, and would wait forever for one that has failed or lost its disk.
 func (p *plan) applyView(view ordered.View) {
 	p.View = view
 	for shard, a := range p.Shards {
-		if a.Phase == founding {
-			p.Shards[shard] = assignment{Version: a.Version + 1}
+		if a.Phase == serving {
+			continue
 		}
+
+		var previous assignment
+		if a.Abandoned != nil {
+			previous = *a.Abandoned
+		}
+		previous.Version = a.Version + 1
+		p.Shards[shard] = previous
 	}
 }
 

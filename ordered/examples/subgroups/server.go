@@ -18,6 +18,7 @@ func (m *member) routes(board *switchboard) http.Handler {
 		mux.Handle("POST "+shardPath(shard, "write"), handler(k.serveWrite))
 		mux.Handle("POST "+shardPath(shard, "query"), handler(k.serveQuery))
 		mux.Handle("POST "+shardPath(shard, "recover"), handler(k.serveRecover))
+		mux.Handle("POST "+shardPath(shard, "index"), handler(k.serveIndex))
 	}
 	return mux
 }
@@ -71,4 +72,8 @@ func (k *keeper) serveQuery(ctx context.Context, q question) (any, error) {
 
 func (k *keeper) serveRecover(ctx context.Context, _ struct{}) (any, error) {
 	return nil, k.recoverShard(ctx)
+}
+
+func (k *keeper) serveIndex(_ context.Context, a assignment) (any, error) {
+	return k.appliedIndex(a), nil
 }

@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 	"io"
 	"maps"
+	"sync/atomic"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/ordered"
@@ -38,6 +39,13 @@ type reply struct {
 type store struct {
 	self   fabric.MemberID
 	values map[string]string
+	index  atomic.Uint64 // of the last event that was applied; recovery reads it on another goroutine
+}
+
+// A storeSnapshot is the state of a store, as it is saved and transferred.
+type storeSnapshot struct {
+	Index  uint64
+	Values map[string]string
 }
 
 func newStore(self fabric.MemberID) *store {
@@ -45,6 +53,9 @@ func newStore(self fabric.MemberID) *store {
 }
 
 func (s *store) apply(e ordered.Event) error {
+	if e.Index != 0 {
+		s.index.Store(e.Index)
+	}
 	if e.Kind != ordered.KindMessage {
 		return nil
 	}
@@ -58,13 +69,19 @@ func (s *store) apply(e ordered.Event) error {
 }
 
 func (s *store) snapshot() func(io.Writer) error {
-	values := maps.Clone(s.values)
-	return func(w io.Writer) error { return json.NewEncoder(w).Encode(values) }
+	saved := storeSnapshot{Index: s.index.Load(), Values: maps.Clone(s.values)}
+	return func(w io.Writer) error { return json.NewEncoder(w).Encode(saved) }
 }
 
 func (s *store) restore(r io.Reader) error {
-	clear(s.values)
-	return json.NewDecoder(r).Decode(&s.values)
+	var saved storeSnapshot
+	if err := json.NewDecoder(r).Decode(&saved); err != nil {
+		return err
+	}
+
+	s.values = saved.Values
+	s.index.Store(saved.Index)
+	return nil
 }
 
 func (s *store) answer(query ordered.Query) []byte {
