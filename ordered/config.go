@@ -49,7 +49,7 @@ type Config struct {
 	// Snapshot captures the state that results from the ordered messages and views that Receive has
 	// returned, and returns a function that writes it. That function is called once, on another
 	// goroutine, while the application applies further events. It should return when a write fails, and
-	// Close does not wait for it. If it fails, or if the member leaves, another member takes a new
+	// Close does not wait for it. If it fails, or if the member leaves, another member sends a
 	// snapshot.
 	Snapshot func() (write func(io.Writer) error)
 	// Restore replaces the whole state with a snapshot, which has been received completely and

@@ -3,9 +3,9 @@ package raftdv
 import (
 	"context"
 	"fmt"
-	"hash/maphash"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -146,14 +146,13 @@ func (n *Node) retryDeadline(ctx context.Context) time.Time {
 	return time.Now().Add(n.cfg.RetryTimeout)
 }
 
-var proposalSeed = maphash.MakeSeed()
-
 // proposalID identifies a proposal by a hash of its data. Equal IDs can hide the loss of a proposal
-// but cannot cause a retry (see docs/design/requests.md#retries), and IDs never leave the
-// process. Entries without data have no ID, because raft appends such entries itself.
+// but cannot cause a retry (see docs/design/requests.md#retries). All members must compute the same
+// ID, because a leader's report of a dropped proposal names it by that ID. Entries without data have no ID,
+// because raft appends such entries itself.
 func proposalID(e *raftpb.Entry) uint64 {
 	if len(e.GetData()) == 0 {
 		return 0
 	}
-	return maphash.Bytes(proposalSeed, e.GetData())
+	return xxhash.Sum64(e.GetData())
 }

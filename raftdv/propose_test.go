@@ -204,3 +204,12 @@ func TestConfChangesAndEmptyProposalsKeepTheirOrder(t *testing.T) {
 		wantValues(t, got, []string{"before", "", string(change), "after"})
 	})
 }
+
+// A follower retries a proposal that its leader has dropped only if both compute the same ID for it. The other tests
+// run all members in one process, and would not notice a hash with a random seed.
+func TestProposalIDIsTheSameInEveryProcess(t *testing.T) {
+	const want uint64 = 0x44bc2cf5ad770999 // XXH64 of "abc"
+	if got := proposalID(&raftpb.Entry{Data: []byte("abc")}); got != want {
+		t.Errorf("proposalID = %#x, want %#x", got, want)
+	}
+}

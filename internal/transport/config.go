@@ -106,6 +106,7 @@ type Config struct {
 	Health *HealthConfig
 	// ProposalID enables the retries of Transport.Propose. It returns a number that identifies the
 	// proposal in an entry among those of all members and all restarts, or 0 if the entry has none.
+	// All members must return the same number for an entry.
 	// It is called for most entries with a lock held, so it must be fast, and it must not panic on
 	// malformed data. The default is nil: nothing is retried.
 	//
