@@ -88,7 +88,7 @@ func (k *earlyCheck) read(n *node, r *read) {
 	}
 
 	check := checkC4
-	if r.tries == 0 {
+	if !r.byRaft {
 		check = checkQ1
 		n.c.report.QuorumReads++
 	}

@@ -16,6 +16,7 @@ type read struct {
 	call    *call
 	tries   uint64        // number of distinct ReadIndex requests
 	againAt time.Duration // when to repeat the ReadIndex request; zero for never
+	byRaft  bool          // raft has answered; otherwise only a quorum read can complete the get
 }
 
 // readAgain is the interval at which etcd repeats an unanswered ReadIndex request.
@@ -56,6 +57,7 @@ func (n *node) readStates(states []raft.ReadState) {
 		if i >= 0 {
 			r := n.reads[i]
 			r.Raft(rs.Index)
+			r.byRaft = true
 			r.againAt = 0
 			n.reads = append(slices.Delete(n.reads, i, i+1), r) // Reads complete in the order of the responses.
 		}
