@@ -46,7 +46,8 @@ var (
 //
 // A proposal can still be lost, so the program needs a timeout. In particular, it is not retried if
 // data is empty, if it may be contained in a snapshot that this member receives, or if another
-// proposal with the same data is in flight. Include a request ID in data to avoid the last case.
+// proposal with the same data or XXH64 hash is in flight at any member. Include a request ID in data
+// to avoid the last case.
 // A follower also drops proposals while 65,536 others, or 1 GiB, are on their way to the leader.
 //
 // A leader returns raft.ErrProposalDropped if data would exceed raft.Config.MaxUncommittedEntriesSize, or if

@@ -121,11 +121,20 @@ type watchedAttempt struct {
 func newRetries(env *env) *Retries {
 	return &Retries{
 		env:      env,
+		serial:   firstSerial(env.cfg.Incarnation),
 		open:     map[uint64]attempt{},
 		withheld: map[uint64]uint64{},
 		watched:  map[uint64]*watchedAttempt{},
 		stepping: map[*raftpb.Message]*watchedAttempt{},
 	}
+}
+
+// firstSerial returns the number from which a process counts its attempts. The leader's report of a drop can reach
+// the proposer's next incarnation, which may have proposed the same entry again, so the two must not use the same
+// numbers. Fibonacci hashing (Knuth, TAOCP 6.4) puts close incarnations far apart, and the shift prevents overflow.
+func firstSerial(incarnation uint64) uint64 {
+	const goldenRatio = 0x9e3779b97f4a7c15
+	return (incarnation * goldenRatio) >> 1
 }
 
 // IsAttempt reports whether m is an attempt, which may be appended only in the term that it carries.

@@ -240,3 +240,19 @@ func TestDuplicateDropReportDoesNotAffectRetriedProposal(t *testing.T) {
 		t.Error("a proposal that the leader sent back was resent in addition to its retry")
 	}
 }
+
+func TestDropReportForEarlierIncarnationCausesNoRetry(t *testing.T) {
+	p := newAttemptEngine(t, 2)
+	dropped := p.attempt(1)
+
+	// The member restarts, and proposes the same entry in the same term.
+	p.cfg.Incarnation++
+	p.Retries = newRetries(p.Retries.env)
+	p.follows(1, 5)
+	current := p.attempt(1)
+
+	p.Returned(p.now(), 1, dropped, time.Hour)
+	p.expectLost("after the report for the earlier incarnation")
+	p.Returned(p.now(), 1, current, time.Hour)
+	p.expectLost("after its own report", LostAttempt{Tag: byte(1), Reason: RetryDropped})
+}
