@@ -90,8 +90,14 @@ func (r orderRun) awaitView(size int, limit time.Duration) {
 // them limits how long messages wait.
 func (r orderRun) wantNoEpisode() {
 	r.t.Helper()
-	if n := r.report.BypassEpisodes; n > 0 {
-		r.t.Errorf("until %v there were %d episodes of bypassing, want none", r.net.Now(), n)
+	r.wantEpisodes(0)
+}
+
+// wantEpisodes is like wantNoEpisode, but expects the given number of episodes.
+func (r orderRun) wantEpisodes(want int) {
+	r.t.Helper()
+	if n := r.report.BypassEpisodes; n != want {
+		r.t.Errorf("until %v there were %d episodes of bypassing, want %d", r.net.Now(), n, want)
 	}
 	if r.report.Failed() {
 		r.t.Fatalf("checks failed: %v", r.report.Failures)
@@ -186,7 +192,15 @@ func TestCautiousMembersDoNotBypassOrder(t *testing.T) {
 					t.Errorf("a short fault raised the term by %d", n)
 				}
 				r.wantView(len(r.members))
-				r.wantNoEpisode()
+
+				// A leader bypasses the order if one of its frames is unacknowledged for half an election
+				// timeout. That does not depend on caution, and its followers must not do so.
+				episodes := 0
+				missesAcks := fault.name == "partitioned" || fault.name == "cannot receive"
+				if missesAcks && r.ordered[0].node.eng.Order.Counts().NotSent[engine.BypassStalled] > 0 {
+					episodes = 1
+				}
+				r.wantEpisodes(episodes)
 
 				fault.start(r.stallRun)
 				if took, limit := r.timeToReplace(), time.Second+fastFailover; took > limit {
@@ -194,7 +208,7 @@ func TestCautiousMembersDoNotBypassOrder(t *testing.T) {
 				}
 				r.net.Advance(2 * time.Second)
 				r.wantOrderedWrites()
-				r.wantNoEpisode()
+				r.wantEpisodes(episodes)
 			})
 		})
 	}
