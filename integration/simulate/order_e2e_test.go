@@ -197,7 +197,7 @@ func TestCautiousMembersDoNotBypassOrder(t *testing.T) {
 				// timeout. That does not depend on caution, and its followers must not do so.
 				episodes := 0
 				missesAcks := fault.name == "partitioned" || fault.name == "cannot receive"
-				if missesAcks && r.ordered[0].node.eng.Order.Counts().NotSent[engine.BypassStalled] > 0 {
+				if missesAcks && r.ordered[0].node.bypasses.observed > 0 {
 					episodes = 1
 				}
 				r.wantEpisodes(episodes)
