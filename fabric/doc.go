@@ -25,8 +25,8 @@
 //  3. Every ticket resolves exactly once, as acked or lost, within a bounded time (F2). An ack
 //     means that the frame is in the receiver's memory. It does not mean that the receiving process
 //     is alive or that the data is durable. A frame expires when its lane has made no progress for
-//     the ticket timeout, or after [MaxTimeoutFactor] timeouts in total. Progress on other lanes
-//     counts while the frame is queued behind them. See [ExpiryCutoff].
+//     the ticket timeout, or after [MaxTimeoutFactor] timeouts in total. The stream fabric carries
+//     all lanes on one connection, and counts progress on any of them. See [ExpiryCutoff].
 //  4. The port identifies the sender of a frame, and the incarnation that published a row, by the
 //     link that the data arrived on and never by its contents (P4).
 //  5. Publish replaces the caller's row. The latest version is retransmitted until it is acked, and

@@ -34,9 +34,9 @@ var ErrClosed = errors.New("ordered: the group is closed")
 
 var errLeaving = fmt.Errorf("%w: Leave has been called", ErrClosed)
 
-// ErrMissed is returned by WaitDelivered if the member joined or rejoined the group after the
+// ErrMissed is returned by WaitDelivered if the member joined or rejoined the group at or after the
 // requested timestamp. The application must obtain earlier messages from another member.
-var ErrMissed = errors.New("ordered: member joined after the requested timestamp and may have missed messages; " +
+var ErrMissed = errors.New("ordered: member joined at or after the requested timestamp and may have missed messages; " +
 	"use a later timestamp or another member")
 
 // ErrTooLarge is returned if a message exceeds MaxMessage or the port's maximum frame size.

@@ -37,7 +37,7 @@ func Transports() []Transport {
 		},
 		{
 			Name:       "dv",
-			About:      "acknowledged frames, acks in rows, retries of writes, the election arbiter and relays",
+			About:      "raftdv's transport, with retries of writes, the election arbiter and relays",
 			Arbiter:    true,
 			RowAcks:    true,
 			Retransmit: true,

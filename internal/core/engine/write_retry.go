@@ -370,7 +370,7 @@ func (r *Retries) updateLeader(rd *raft.Ready) {
 }
 
 // findDropped finds the attempts that this leader has passed to raft but that raft did not append,
-// and notifies their proposers (rule P2 in docs/design/requests.md#retries).
+// and notifies their proposers (the drop rule in docs/design/requests.md#retries).
 func (r *Retries) findDropped(appended []*raftpb.Entry) {
 	// Once this member is no longer the leader, an entry that is missing from its log proves nothing.
 	// Raft may have appended it, sent it to a follower, and truncated it for a new leader, all between
@@ -550,6 +550,6 @@ func (r *Retries) isLost(a attempt) bool {
 	// A change of leader is not enough: the leader of term 6 may have inherited an attempt of term 5,
 	// and would commit both it and the retry (invariant X1). But terms never decrease along the log. Once
 	// an entry of term 6 is committed, this member has seen every entry of term 5 that ever will be
-	// (rule P1 in docs/design/requests.md#retries).
+	// (the term rule in docs/design/requests.md#retries).
 	return a.term < r.committedTerm
 }

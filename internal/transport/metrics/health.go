@@ -18,7 +18,7 @@ var (
 		"1 for the cause that says what is wrong with the member, 0 for the others.",
 		"member", "name", "cause")
 	descImpaired = healthFamilies.gauge("health_impaired",
-		"1 while the member has a cause and a majority of the voters is healthier.",
+		"1 while the member is cut off from the majority, or has a symptom and a majority of the voters is healthier.",
 		"member", "name")
 	descDraining = healthFamilies.gauge("health_draining",
 		"1 while clients should use another member.",
