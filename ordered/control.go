@@ -78,7 +78,7 @@ type control struct {
 
 	announcement announcement // kindJoining
 	joiners      []joiner     // kindCommitState: the members that still need the state
-	recovery     uint64       // kindCommitState: see stateTransfer.recovery
+	recovery     uint64       // kindCommitState: see roster.recovery
 }
 
 func appendControl(dst []byte, c *control) []byte {
@@ -132,7 +132,7 @@ func parseControl(body []byte) (*control, error) {
 type joiner struct {
 	member fabric.MemberID
 	donor  fabric.MemberID // 0 until one is assigned
-	at     position        // value of stateTransfer.position when the donor was assigned
+	at     position        // value of roster.position when the donor was assigned
 }
 
 // An announcement tells the other members what a joiner still has.

@@ -32,8 +32,9 @@ immediately and lasts until the member restarts, when --dv-elections applies aga
   off      use raft's own elections
 
 Pass the client URLs of all members, because coordinated elections need a majority.
-If etcd authentication is enabled, --user must be root. "raftdv status --details"
-shows the effective mode and why it differs from the configured one, if it does.`,
+If etcd authentication is enabled, --user must have the role root.
+"raftdv status --details" shows the effective mode and why it differs from the configured
+one, if it does.`,
 		ValidArgs: []string{"off", "observe", "on"},
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {

@@ -26,7 +26,7 @@ func newScrubCmd() *cobra.Command {
 		Long: `Scrub makes the voter at each endpoint, one after another, reread and check the latest
 record of every key. A member reads up to 1,000 records or 4 MiB a second, and stops if
 the command is interrupted. --command-timeout limits the member's silence, not the whole
-pass. If etcd authentication is enabled, --user must be root.
+pass. If etcd authentication is enabled, --user must have the role root.
 
 Scrub finds damage that occurred since the member started or received a snapshot.
 Earlier damage appears only as a difference from its peers, which scrub reports too.

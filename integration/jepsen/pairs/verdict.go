@@ -62,7 +62,7 @@ func (m measure) margin() string {
 		text += fmt.Sprintf(", plus %d", m.fixed)
 	}
 	if m.percentOfTotal > 0 {
-		text += fmt.Sprintf(", plus %d %% of all that were sent to it", m.percentOfTotal)
+		text += fmt.Sprintf(", plus %d %% of all that were sent to stock etcd", m.percentOfTotal)
 	}
 	return text
 }

@@ -25,7 +25,8 @@ const (
 	// because every heartbeat wakes all peers. Such a member is suspected after three missed
 	// heartbeats.
 	idleBeat = 10 * reach.SuspectAfter / 3
-	// HoldLimit is the longest time for which the arbiter withholds a received message from raft.
+	// HoldLimit is the longest time for which the arbiter withholds a received message from raft on a
+	// fast network. Slow round trips and a schedule lengthen it.
 	HoldLimit = 100 * time.Millisecond
 	// ScheduledAttemptTimeout is the arbiter's AttemptTimeout with Timers.Scheduled. A vote may then wait for
 	// several cycles behind its sender's entries. scheduledHold is the hold limit that goes with it.
