@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"slices"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -84,6 +85,28 @@ func (e *Endpoint) checkStalls() {
 	for _, p := range e.peers {
 		e.checkStall(p, late)
 	}
+
+	// No view can exclude the suspects without a majority, and the fault is probably not theirs. If their
+	// suspicions kept doubling, they would last for up to 32 times StallAfter after the majority has returned.
+	if !e.trustsMajority() {
+		for _, p := range e.peers {
+			p.stall.suspicions = 0
+		}
+	}
+}
+
+// trustsMajority reports whether the local member is one of a majority of which it suspects nobody.
+func (e *Endpoint) trustsMajority() bool {
+	if e.isIsolated(e.suspects) {
+		return false
+	}
+
+	// With turns, e.suspects omits the stalled peers that a majority needs.
+	return e.core.barrier.IsMajority(func(id fabric.MemberID) bool {
+		p := e.peer(id)
+		stalled := p != nil && p.stall.suspected(e.now.Mono)
+		return !stalled && !slices.Contains(e.suspects, id)
+	})
 }
 
 // checkStall suspects a peer that has stalled, and retransmits to one that is about to. If late is
