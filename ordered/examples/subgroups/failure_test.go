@@ -108,6 +108,19 @@ func TestRecoveryIsRefusedAtOutdatedReplica(t *testing.T) {
 	})
 }
 
+// The other members relay the top-level group around the cut links. Shard 0 continues without member 1.
+func TestRecoveryIsRefusedAtReplicaThatIsCutOffFromWorkingMajority(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *testCluster) {
+		c.check()
+		c.network.Cut(c.peers[1], c.peers[2])
+		c.network.Cut(c.peers[1], c.peers[3])
+		checkError(t, c.client.recoverShard(c.ctx, 0, 1), "member 2 is running")
+
+		c.network.Heal()
+		c.check()
+	})
+}
+
 func TestOldReplicasContinueIfSurvivorIsLostDuringRecovery(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *testCluster) {
 		c.check()

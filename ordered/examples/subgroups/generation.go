@@ -103,13 +103,20 @@ func (k *keeper) checkRecovery(ctx context.Context, a assignment) error {
 	return err
 }
 
-// checkNewestCopy returns an error if the local replica is empty, or if a running holder has a newer one.
+// checkNewestCopy returns an error if the local replica is empty, or if a running holder has a newer one or cannot
+// be asked.
 func (k *keeper) checkNewestCopy(ctx context.Context, a assignment) error {
+	running := members(k.top.localPlan().View.Members)
 	newest := k.id
 	highest := k.appliedIndex(a)
 	for _, id := range a.Holders.without(k.id) {
-		// An error is expected from the members that are lost.
+		// An error is expected from the members that are lost. One that is still in the top-level view is
+		// only cut off from this member, and may belong to a majority that serves the shard.
 		index, err := k.client.appliedIndex(ctx, k.shard, a, id)
+		if err != nil && running.has(id) {
+			return fmt.Errorf("member %v is running, but member %v cannot reach it; repair that link: %w", id, k.id, err)
+		}
+
 		if err == nil && index > highest {
 			newest = id
 			highest = index
