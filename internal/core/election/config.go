@@ -90,7 +90,8 @@ type Config struct {
 	// assumed to be responsive unless raft fails to acknowledge entries.
 	ProbesDisk bool
 	// SettleTimeout bounds how long a member waits for all peers to publish the exact end of their
-	// logs before it chooses a nominee. The default is 15ms.
+	// logs before it chooses a nominee. It must cover two one-way network delays and two fsyncs. The
+	// default is 15ms.
 	SettleTimeout time.Duration
 	// AttemptTimeout bounds the time from an endorsement until its nominee campaigns. It must cover
 	// three one-way network delays and two fsyncs. The default is 20ms.

@@ -97,6 +97,8 @@ type setup struct {
 	byzantine uint64
 	// distance, if set, holds for some members the extra delay of all their frames.
 	distance map[uint64]time.Duration
+	// slowDisk, if set, holds for some members the extra time of all their disk writes.
+	slowDisk map[uint64]time.Duration
 }
 
 const (
@@ -473,7 +475,7 @@ func (w *world) pump(n *node) {
 			finish()
 			continue
 		}
-		w.after(w.syncDelay(), n, func() {
+		w.after(w.syncDelay()+w.setup.slowDisk[n.id], n, func() {
 			finish()
 			w.pump(n)
 		})

@@ -1,0 +1,64 @@
+package election
+
+import (
+	"testing"
+	"time"
+)
+
+// settleHop is the duration of frames and of fast disk writes in the test below.
+const settleHop = 50 * time.Microsecond
+
+// A member whose raft has yet to reject an append seems to have the longest log. The members must wait for the
+// rejection, which takes up to two disk writes. The bound on rounds assumes that SettleTimeout allows for that.
+func TestMemberWithGapInLogIsNotNominatedIfItsWritesFitIntoSettleTimeout(t *testing.T) {
+	tests := []struct {
+		name          string
+		write         time.Duration
+		wantCampaigns int
+	}{
+		{name: "two writes fit", write: 7 * ms, wantCampaigns: 1},
+		{name: "negative control: two writes do not fit", write: 8400 * time.Microsecond, wantCampaigns: 2},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			w := worldWithGapAtSlowFollower(tt.write)
+			w.crash(w.node(2), false)
+			w.counting = true
+
+			hasLeader := func() bool { return w.leader() != nil }
+			if !w.run(w.now+endless, hasLeader) {
+				t.Fatal("no leader was elected")
+			}
+			if err := w.err(); err != nil {
+				t.Error(err)
+			}
+			if got := len(w.campaigns); got != tt.wantCampaigns {
+				t.Errorf("the election took %d campaigns, want %d", got, tt.wantCampaigns)
+			}
+		})
+	}
+}
+
+// worldWithGapAtSlowFollower returns three voters, of which member 2 leads and has just sent four appends. Member 1
+// has missed the third, and takes the given time for each disk write.
+func worldWithGapAtSlowFollower(write time.Duration) *world {
+	run := electionRun{
+		setup: setup{seed: 1, voters: 3, mode: On, preVote: true, checkQuorum: true, fixedDelay: settleHop},
+	}
+	w := run.newWorld()
+	leader := w.node(2)
+	w.at(ms, func() {
+		must(leader.rn.Campaign())
+		w.pump(leader)
+	})
+	w.run(330*ms, nil)
+
+	w.setup.slowDisk = map[uint64]time.Duration{1: write - settleHop}
+	for i := range 4 {
+		w.cut[link{from: 2, to: 1}] = i == 2
+		must(leader.rn.Propose([]byte("x")))
+		w.pump(leader)
+		w.run(w.now+settleHop+1, nil)
+	}
+	return w
+}
