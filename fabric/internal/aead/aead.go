@@ -86,7 +86,7 @@ func newKey(generation uint64, label string, secret []byte) (*Key, error) {
 	return k, err
 }
 
-// nonce sets n to the IV XOR number, as in RFC 9001 §5.3.
+// nonce sets n to the IV XOR number, as in RFC 9001 §5.3, except that number is little-endian.
 func (k *Key) nonce(n *Nonce, number uint64) {
 	*n = k.iv
 	le := binary.LittleEndian
