@@ -106,3 +106,25 @@ func checkResumption(t *testing.T, c *cluster, o outage) {
 		t.Error(c.err)
 	}
 }
+
+func TestLongSuspicionEndsWhenMajorityNeedsTheMember(t *testing.T) {
+	c := settled(t, 3, Config{})
+	stall := &c.members[0].driver.endpoint.peer(3).stall
+
+	// Member 3 stalls whenever it joins, until it has earned a long suspicion.
+	var number uint64
+	c.drop = dropTo(3)
+	for stall.suspectedUntil < c.net.Now()+10*time.Second {
+		if c.net.Now() > 2*time.Minute {
+			t.Fatalf("the suspicions of member 3 do not grow:%s", c.dump())
+		}
+		c.exchange(time.Second, &number, 0)
+	}
+	c.drop = nil
+
+	c.net.Kill(2)
+	c.exchange(3*time.Second, &number, 0)
+	if delivered := c.exchange(time.Second, &number, 0); delivered[2] == 0 {
+		t.Errorf("member 3 delivers nothing 3 s after member 2 was killed:%s", c.dump())
+	}
+}

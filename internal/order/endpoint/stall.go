@@ -86,11 +86,12 @@ func (e *Endpoint) checkStalls() {
 		e.checkStall(p, late)
 	}
 
-	// No view can exclude the suspects without a majority, and the fault is probably not theirs. If their
-	// suspicions kept doubling, they would last for up to 32 times StallAfter after the majority has returned.
+	// Without a majority, no view can exclude the suspects, and the next one may need them. Long suspicions
+	// would keep the group down after the fault has ended.
 	if !e.trustsMajority() {
 		for _, p := range e.peers {
 			p.stall.suspicions = 0
+			p.stall.suspectedUntil = min(p.stall.suspectedUntil, now+e.cfg.StallAfter)
 		}
 	}
 }
