@@ -41,7 +41,7 @@ var verdicts = row{title: "Now", panels: []panel{{
 }, {
 	title: "Failures tolerated", kind: stat, width: 4,
 	first: -1, states: []state{{"quorum lost", "red"}, {"none", "orange"}},
-	description: "Further voters that may fail, whichever they are. With stock voters or without relays, this " +
+	description: "Further voters that may fail, whichever they are. With stock voters, this " +
 		"only counts the working voters and does not check their links. " +
 		"Ask raftdv status --ok-to-stop before you stop a member.",
 	queries: []query{{expr: firstOf(valueIf(-1, noLeader), reportedTolerance, countedTolerance())}},

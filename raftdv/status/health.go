@@ -19,7 +19,7 @@ type Health struct {
 	// Members is sorted by name. It is empty until the reporting member knows the membership.
 	Members []MemberHealth `json:"members"`
 	// Links lists the pairs of members that hear each other without a relay, according to their last
-	// reports. It is nil if relays are disabled, and it lacks stock members.
+	// reports. It lacks stock members, and is nil once the cluster has had more than 32 members.
 	Links [][2]fabric.MemberID `json:"links,omitzero"`
 	// OwnLinks describes the link between the reporting member and each of its peers.
 	OwnLinks []LinkHealth `json:"own_links,omitempty"`

@@ -47,7 +47,7 @@ func (r *Router) Status(id fabric.MemberID) (s Status, ok bool) {
 }
 
 // DirectLinks returns the pairs of members that hear each other, according to the link table. The entry of
-// a peer that is not heard may be stale. It returns nil only if relays are not used.
+// a peer that is not heard may be stale. It returns nil only if the router has no link table.
 func (r *Router) DirectLinks() [][2]fabric.MemberID {
 	if r.table == nil {
 		return nil

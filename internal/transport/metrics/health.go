@@ -39,7 +39,7 @@ var (
 		"Share of packets that the member's worst link loses, with the link's other end. 0 unless a link is lossy.",
 		"member", "name", "peer_name")
 	descTolerated = healthFamilies.gauge("health_tolerated_failures",
-		"Number of further voters that may fail, whichever they are. Absent with stock voters or without relays.")
+		"Number of further voters that may fail, whichever they are. Absent with stock voters.")
 	descTransfers = healthFamilies.counter("health_leader_transfers_total",
 		"Number of transfers of leadership that this member has begun because of its health, by cause.",
 		"cause")
