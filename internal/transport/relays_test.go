@@ -431,6 +431,10 @@ func TestRelayStaysOpenWhilePeerNeedsIt(t *testing.T) {
 		w := startProxied(t, 3, nil)
 		a, b := w.nodes[0], w.nodes[1]
 		const relayKept = 2 * time.Second // measured from the relay request
+
+		// Until b has heard a row of a, it would wait for reach.StartupRelayDelay before it asks for a relay.
+		time.Sleep(300 * time.Millisecond)
+
 		incarnation := b.dv.incarnation + 1
 		a.dv.control(b.id).setProcess(network.Process{Incarnation: incarnation, Newest: incarnation, Features: allFeatures})
 		w.cut(a, b, true)
