@@ -157,12 +157,19 @@ func TestRetriesCommitAsMuchAsPlainRaftAtTheLimit(t *testing.T) {
 			return n
 		}
 
-		// The order of events at one instant is random, and decides about a few of the large values.
-		const tolerance = 4
-		got := committed(Config{})
-		plain := committed(Config{DisableRetry: true})
+		// The order of events at one instant is random, and decides about a few of the large values. A single run
+		// can be off by more than the tolerance, so the test compares means.
+		const (
+			runs      = 4
+			tolerance = 4
+		)
+		var got, plain float64
+		for range runs {
+			got += float64(committed(Config{})) / runs
+			plain += float64(committed(Config{DisableRetry: true})) / runs
+		}
 		if got < plain-tolerance {
-			t.Errorf("member %d has committed %d values with retries, and %d without", id, got, plain)
+			t.Errorf("on average, member %d has committed %.1f values with retries, and %.1f without", id, got, plain)
 		}
 	}
 }
