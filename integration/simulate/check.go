@@ -79,8 +79,8 @@ func (k *checks) init(c *cluster) {
 	k.early.heard = map[*node]time.Duration{}
 
 	if c.cfg.Elections != election.Off {
-		k.holds.limit = electionHold
-		k.endorsements.window = electionWindow
+		k.holds.limit = c.cfg.electionTimeout()
+		k.endorsements.window = election.RestartPause
 	}
 }
 

@@ -19,12 +19,11 @@ import (
 // docs/research/elections.md. Whether that assumption held is derived from the injected faults and
 // from the latency of frames and syncs.
 
-// A frame or disk sync that takes longer than these limits violates the timing assumption. One
-// attempt to elect a leader times out after 20 ms by default, which allows for three such frames
-// and two such syncs.
+// A frame or disk sync that takes longer than these limits violates the timing assumption. Three such
+// frames and two such syncs fit into half of the default election timeout.
 const (
-	slowFrame = 2 * time.Millisecond
-	slowSync  = 7 * time.Millisecond
+	slowFrame = 100 * time.Millisecond
+	slowSync  = 100 * time.Millisecond
 	// aftermath is how long a fault is assumed to have effects after it ends, while links
 	// reconnect, packets are retransmitted and suspicions are cleared.
 	aftermath = 2 * time.Second

@@ -3,13 +3,9 @@ package simulate
 import "time"
 
 // This file checks that the arbiter delays an incoming raft message for no longer
-// than the limit that applied when the message arrived (invariant E3). By then the message must
+// than an election timeout (invariant E3). By then the message must
 // have been passed to raft or reported as discarded. Time is measured on the member's own clock,
 // and the member's timers do not fire while it is paused or down.
-
-// timeoutFactor returns the factor by which the arbiter currently scales two limits:
-// how long it tries to elect one candidate, and how long it withholds a message from raft.
-func (n *node) timeoutFactor() int64 { return max(1, int64(n.attemptTimeout/electionAttemptTimeout)) }
 
 // heldCheck checks that no raft message is held back for longer than limit (invariant E3). A zero
 // limit disables the check.
@@ -18,7 +14,7 @@ type heldCheck struct{ limit time.Duration }
 // overdue reports whether h has been held for too long. It allows a small margin because a timer
 // may fire a nanosecond late for each change of the clock rate.
 func (k *heldCheck) overdue(n *node, h *heldMessage) bool {
-	deadline := max(h.since, n.m.upClock) + time.Duration(h.timeoutFactor)*k.limit
+	deadline := max(h.since, n.m.upClock) + k.limit
 	return k.limit > 0 && n.m.clock() > deadline+time.Microsecond
 }
 

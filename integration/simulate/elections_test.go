@@ -14,6 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/sectionid"
 	"github.com/raftdv/dv/internal/core/election"
+	"github.com/raftdv/dv/internal/core/engine"
 	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
@@ -409,7 +410,7 @@ func TestCheckerReportsSupportForTwoCandidatesInOneElectionAttempt(t *testing.T)
 		{
 			name:    "at once after a restart",
 			again:   2,
-			after:   electionWindow - 1,
+			after:   election.RestartPause - 1,
 			nominee: 3,
 			term:    2,
 			attempt: 1,
@@ -419,7 +420,7 @@ func TestCheckerReportsSupportForTwoCandidatesInOneElectionAttempt(t *testing.T)
 		{
 			name:    "later after a restart",
 			again:   2,
-			after:   electionWindow,
+			after:   election.RestartPause,
 			nominee: 3,
 			term:    2,
 			attempt: 1,
@@ -430,7 +431,7 @@ func TestCheckerReportsSupportForTwoCandidatesInOneElectionAttempt(t *testing.T)
 		t.Run(tc.name, func(t *testing.T) {
 			c, a, _ := idleCluster(t)
 			k := &c.checks.endorsements
-			k.window = electionWindow
+			k.window = election.RestartPause
 			say := func(inc, nominee, term uint64, attempt uint32) {
 				v := make([]byte, endorsedNominee+8)
 				binary.LittleEndian.PutUint64(v[endorsedTerm:], term)
@@ -456,7 +457,7 @@ func TestCheckerReportsSupportForTwoCandidatesInOneElectionAttempt(t *testing.T)
 // until the message is released, and only while the member runs.
 func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 	c, a, _ := idleCluster(t)
-	c.checks.holds.limit = electionHold
+	c.checks.holds.limit = engine.DefaultElectionTimeout
 	a.eng = holdEverything{memberEngine: a.eng}
 	hold := func() *raftpb.Message {
 		m := message(raftpb.MsgHeartbeat, 2, 1, 1)
@@ -466,7 +467,7 @@ func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 
 	stepped := hold()
 	dropped := hold()
-	c.net.Advance(electionHold)
+	c.net.Advance(engine.DefaultElectionTimeout)
 	a.released(stepped)
 	a.released(dropped)
 	c.checks.look()
@@ -477,7 +478,7 @@ func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 
 	a.m.setSkew(0.25)
 	quick := hold()
-	c.net.Advance(electionHold)
+	c.net.Advance(engine.DefaultElectionTimeout)
 	a.released(quick)
 	if len(c.report.Failures) != 1 || c.report.Failures[0].Check != "E3" {
 		t.Errorf("with a fast clock: failures = %v, want one report of a message delayed too long (E3)",
@@ -496,39 +497,10 @@ func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 		t.Errorf("after a pause: failures = %v, want no new failure", c.report.Failures)
 	}
 
-	c.net.Advance(electionHold + time.Millisecond)
+	c.net.Advance(engine.DefaultElectionTimeout + time.Millisecond)
 	c.checks.holds.look(c)
 	if len(c.report.Failures) != 2 || !strings.Contains(c.report.Failures[1].Message, "so far") {
 		t.Errorf("message never released: failures = %v, want a second failure", c.report.Failures)
-	}
-}
-
-// A delayed message is checked against the time limit that applied when it arrived, even if the
-// limit changes later.
-func TestDelayedMessageIsCheckedAgainstTimeLimitAtItsArrival(t *testing.T) {
-	c, a, _ := idleCluster(t)
-	c.checks.holds.limit = electionHold
-	a.eng = holdEverything{memberEngine: a.eng}
-	hold := func() *raftpb.Message {
-		m := message(raftpb.MsgHeartbeat, 2, 1, 1)
-		a.offer(2, m)
-		return m
-	}
-
-	c.electionEvent(a, election.Event{Kind: election.EventAttemptTimeout, Took: 4 * electionAttemptTimeout})
-	slow := hold()
-	c.electionEvent(a, election.Event{Kind: election.EventAttemptTimeout, Took: electionAttemptTimeout})
-	c.net.Advance(2 * electionHold)
-	quick := hold()
-	c.net.Advance(2 * electionHold)
-
-	a.released(slow)
-	if c.report.Failed() {
-		t.Errorf("message released within its limit: failures = %v, want none", c.report.Failures)
-	}
-	a.released(quick)
-	if !c.report.Failed() {
-		t.Error("message held beyond its limit was not reported")
 	}
 }
 
@@ -641,7 +613,7 @@ func TestDiscardedVoteMessagesNoLongerCountAsWithheldFromRaft(t *testing.T) {
 
 	grant := message(raftpb.MsgPreVoteResp, 5, 4, n.term+1)
 	n.offer(5, grant)
-	c.net.Advance(electionHold + time.Millisecond)
+	c.net.Advance(engine.DefaultElectionTimeout + time.Millisecond)
 	c.checks.look()
 	if len(n.held) != 0 || c.report.Failed() {
 		t.Errorf("%d messages still held, failures = %v; want none", len(n.held), c.report.Failures)

@@ -118,9 +118,6 @@ func (c *cluster) electionEvent(n *node, e election.Event) {
 		c.trial.electionEvent(n, &e)
 	}
 
-	if e.Kind == election.EventAttemptTimeout {
-		n.attemptTimeout = e.Took
-	}
 	if c.failover != nil {
 		c.failover.maybeCrashNominee(n, &e)
 	}

@@ -287,7 +287,7 @@ func (n *node) deliverOrdered(a *wire.OrderedMessage) {
 func (n *node) offer(from fabric.MemberID, m *raftpb.Message) {
 	pass := n.eng.Receive(n.instant(), from, m)
 	if !pass {
-		n.held = append(n.held, heldMessage{m: m, since: n.m.clock(), timeoutFactor: n.timeoutFactor()})
+		n.held = append(n.held, heldMessage{m: m, since: n.m.clock()})
 		n.c.report.Held++
 	}
 

@@ -171,7 +171,7 @@ var plants = []plant{
 	},
 	{check: "E3", name: "the arbiter delays messages for too long", members: 3, put: func(cfg *Config) {
 		onElections(nil)(cfg)
-		cfg.hooks.member = func(c *engine.Config) { c.Elections.Hold *= 3 }
+		cfg.hooks.member = func(c *engine.Config) { c.Elections.ElectionTimeout *= 3 }
 	}},
 	{
 		check:   "E4",

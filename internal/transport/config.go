@@ -226,7 +226,6 @@ func (c Config) timers() engine.Timers {
 	return engine.Timers{
 		ElectionTimeout: c.ElectionTimeout,
 		SuspectAfter:    c.SuspectAfter,
-		Scheduled:       c.Network.Priority != 0,
 	}
 }
 

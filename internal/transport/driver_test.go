@@ -215,8 +215,8 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 	return wrong
 }
 
-// The arbiter must not withhold a message from raft for longer than engine.HoldLimit, even
-// if the timer loop was waiting for a later deadline (invariant E3).
+// The arbiter must not withhold a message from raft for longer than an election timeout, even if
+// the timer loop was waiting for a later deadline (invariant E3).
 func TestWithheldMessageReachesRaftWithinTimeLimit(t *testing.T) {
 	peertest.Virtual(t, func(t *testing.T) {
 		n := startAlone(t, ElectionsOff)
@@ -244,7 +244,7 @@ func TestWithheldMessageReachesRaftWithinTimeLimit(t *testing.T) {
 			t.Fatal("the pre-vote request was not held")
 		}
 		poll.Until(t, "the request is released", func() bool { return n.dv.State().Elections.HeldMessages == 0 })
-		if took := time.Since(began); took > 4*engine.HoldLimit {
+		if took := time.Since(began); took > engine.DefaultElectionTimeout*11/10 {
 			t.Errorf("the request was held for %v", took)
 		}
 	})

@@ -73,7 +73,7 @@ func (et *electionTracker) report(at time.Time, v *election.Event, termRise uint
 	case election.EventRefusedTerm, election.EventOverflow, election.EventGaveUp, election.EventDisruptive:
 		level = slog.LevelWarn
 	case election.EventHeldBack, election.EventDiscarded, election.EventLate,
-		election.EventCampaign, election.EventRefused, election.EventAttemptTimeout:
+		election.EventCampaign, election.EventRefused:
 		level = slog.LevelDebug // These events can be very frequent.
 	}
 	if et.lg.Enabled(et.ctx, level) {

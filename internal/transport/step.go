@@ -197,7 +197,8 @@ func (st *stepper) mayCampaign(since time.Duration) bool {
 	defer st.driver.mu.Unlock()
 
 	a := st.driver.engine.Arbiter()
-	return a.State().Mode == election.On && time.Since(st.started) <= since+a.AttemptTimeout()
+	state := a.State()
+	return state.Mode == election.On && state.Nominated && time.Since(st.started) <= since+a.AttemptTimeout()
 }
 
 func (st *stepper) stepReleased(m *raftpb.Message) {

@@ -162,8 +162,6 @@ func (e *ElectionEvent) text(peer fabric.MemberID) string {
 	case election.EventRefused.String():
 		return fmt.Sprintf("dropped a response from %s with term %d, "+
 			"because it would depose a healthy leader or its sender is disruptive", who, e.Term)
-	case election.EventAttemptTimeout.String():
-		return fmt.Sprintf("adjusted the election attempt timeout to %.0f ms to match round-trip times", e.Duration)
 	case election.EventOverflow.String():
 		return fmt.Sprintf("passed a message from %s to raft without delay, "+
 			"because the queue of delayed election messages is full", who)

@@ -17,20 +17,21 @@ import (
 // raft has not acknowledged yet.
 func TestMemberDoesNotSupportCandidateWhoseLogMayBeBehindItsOwn(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	// Member 3 receives an entry that its raft never acknowledges.
 	if v := b.arbiters[2].Receive(b.now, appendMsg(1, 3, 5, 5, 10, 5)); v != Pass {
 		t.Fatal("held")
 	}
+
+	// Member 3 may yet accept or reject the entry, so neither member is certain to win.
 	b.kill(0)
 	b.advance(60 * ms)
-	if e := b.event(2, EventEndorsed); e.Member != 3 {
-		t.Errorf("member 3 endorsed %+v, want itself", e)
+	if b.has(1, EventEndorsed) || b.has(2, EventEndorsed) {
+		t.Errorf("the members endorsed %+v and %+v, want nobody", b.event(1, EventEndorsed), b.event(2, EventEndorsed))
 	}
-	if e := b.event(1, EventEndorsed); e.Took < 14*ms {
-		t.Errorf("member 2 supported a candidate before the logs had stopped growing: %+v", e)
-	}
-	if b.out[1].Inject != nil {
-		t.Error("member 2 was nominated although its log may be behind")
+
+	b.arbiters[2].Sent(b.now, []*raftpb.Message{acceptMsg(3, 1, 5, 11)})
+	b.exchange()
+	if b.out[2].Inject == nil {
+		t.Error("member 3 was not nominated after its raft had accepted the entry")
 	}
 }
 
@@ -93,7 +94,7 @@ func TestLeaderThatSendsRaftNothingIsReplacedOnceRaftTimesOut(t *testing.T) {
 		b.arbiters[1].Receive(b.now, preVote)
 		b.advance(50 * ms)
 
-		if replaced := b.out[1].Inject != nil; replaced == sendsHeartbeats {
+		if replaced := b.has(1, EventStarted); replaced == sendsHeartbeats {
 			t.Errorf("a leader that sends heartbeats (%v) is replaced: %v", sendsHeartbeats, replaced)
 		}
 	}
@@ -193,37 +194,43 @@ func TestDisablingFastElectionsReleasesWithheldRaftMessages(t *testing.T) {
 	b.exchange()
 }
 
-// A message that is withheld from raft must be released within Config.Hold (invariant E3).
+// A message that is withheld from raft must be released within Config.ElectionTimeout (invariant E3).
 func TestWithheldRaftMessageIsReleasedWithinTimeLimit(t *testing.T) {
-	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	b := futileElections(t)
 	b.kill(0)
 	b.advance(ms)
 	start, m := b.now, msg(raftpb.MsgHeartbeat, 1, 3, 5)
 	if v := b.arbiters[2].Receive(b.now, m); v != Hold {
 		t.Fatal(v)
 	}
-	for len(b.out[2].Release) == 0 && b.now < start+time.Second {
+	for len(b.out[2].Release) == 0 && b.now < start+2*time.Second {
 		b.advance(ms)
 	}
-	if took := b.now - start; took > 100*ms || len(b.out[2].Release) != 1 {
-		t.Errorf("released %v after %v, want one message within 100ms", b.out[2].Release, took)
+	if took := b.now - start; took > time.Second || len(b.out[2].Release) != 1 {
+		t.Errorf("released %v after %v, want one message within a second", b.out[2].Release, took)
 	}
 }
 
+// A message for which there is no room goes to raft, unless it could invalidate an endorsement.
 func TestWithheldRaftMessagesAreBoundedInCountAndSize(t *testing.T) {
-	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbiters[2].cfg.MaxHeld, b.arbiters[2].cfg.MaxHeldBytes = 2, 1000
-	b.kill(0)
-	b.advance(ms)
-	big := appendMsg(1, 3, 5, 5, 10, 5)
-	big.Entries[0].Data = make([]byte, 1001)
-	beat := func() *raftpb.Message { return msg(raftpb.MsgHeartbeat, 1, 3, 5) }
-	for i, c := range []struct {
-		m    *raftpb.Message
-		want Verdict
-	}{{big, Pass}, {beat(), Hold}, {beat(), Hold}, {beat(), Pass}} {
-		if v := b.arbiters[2].Receive(b.now, c.m); v != c.want {
-			t.Errorf("message %d: verdict = %v, want %v", i, v, c.want)
+	for endorses, overflow := range map[bool]Verdict{false: Pass, true: Discard} {
+		b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+		a := b.arbiters[2]
+		a.cfg.MaxHeld = 2
+		a.cfg.MaxHeldBytes = 1000
+		a.Withhold(!endorses)
+		b.kill(0)
+		b.advance(ms)
+
+		big := appendMsg(1, 3, 5, 5, 10, 5)
+		big.Entries[0].Data = make([]byte, 1001)
+		if v := a.Receive(b.now, big); v != overflow {
+			t.Errorf("endorses %v: verdict for a large append = %v, want %v", endorses, v, overflow)
+		}
+		for i, want := range []Verdict{Hold, Hold, overflow} {
+			if v := a.Receive(b.now, msg(raftpb.MsgHeartbeat, 1, 3, 5)); v != want {
+				t.Errorf("endorses %v: verdict for heartbeat %d = %v, want %v", endorses, i, v, want)
+			}
 		}
 	}
 }
@@ -324,7 +331,7 @@ func TestLocalPreVoteDuringElectionCreatesNoSecondCandidate(t *testing.T) {
 	if v := b.arbiters[2].Receive(b.now, grant); v != Discard {
 		t.Errorf("verdict for a grant during the election = %v, want Discard", v)
 	}
-	b.advance(300 * ms)
+	b.advance(untilGivenUp)
 	if v := b.arbiters[2].Receive(b.now, grant); v != Discard {
 		t.Errorf("verdict for a late grant of the same pre-vote = %v, want Discard", v)
 	}
@@ -339,7 +346,7 @@ func TestLocalPreVoteDuringElectionCreatesNoSecondCandidate(t *testing.T) {
 func TestPreVoteGrantForEarlierTermIsDiscarded(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
-	b.advance(300 * ms)
+	b.advance(untilGivenUp)
 	for term, want := range map[uint64]Verdict{5: Discard, 6: Pass} {
 		pre := msg(raftpb.MsgPreVote, 3, 2, 6)
 		pre.LogTerm, pre.Index = new(uint64(5)), new(uint64(10))
@@ -397,7 +404,7 @@ func TestRestartedMemberWaitsBeforeSupportingCandidates(t *testing.T) {
 	if why := a.abstention.reason(); why != "restarted" {
 		t.Errorf("reason to abstain at startup = %q, want restarted", why)
 	}
-	a.now = 5 * a.cfg.AttemptTimeout
+	a.now = RestartPause
 	if why := a.abstention.reason(); why != "" {
 		t.Errorf("reason to abstain after five attempt timeouts = %q, want none", why)
 	}
@@ -445,7 +452,10 @@ func TestCampaignAgainstHealthyLeaderIsDroppedOnlyWithPreVoteOrCheckQuorum(t *te
 		if v := a.Receive(b.now, m); v != Hold {
 			t.Fatal(v)
 		}
-		b.advance(101 * ms)
+		for range 11 {
+			b.lead(1, 5)
+			b.advance(100 * ms)
+		}
 		if released := slices.Contains(b.out[1].Release, m); released == guarded ||
 			b.has(1, EventDiscarded) != guarded || len(a.filter.held) > 0 {
 			t.Errorf("with PreVote and CheckQuorum set to %v, released = %v", guarded, released)
@@ -506,8 +516,8 @@ func TestParseModeInvertsString(t *testing.T) {
 }
 
 func TestValidateReportsEveryInvalidField(t *testing.T) {
-	err := Config{AttemptTimeout: time.Second, Beat: time.Second, MaxHeld: -1}.Validate()
-	for _, want := range []string{"Self", "Hold", "Beat", "MaxHeld"} {
+	err := Config{ElectionTimeout: -time.Second, Beat: time.Second, MaxHeld: -1}.Validate()
+	for _, want := range []string{"Self", "ElectionTimeout", "Beat", "MaxHeld"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v does not mention %s", err, want)
 		}

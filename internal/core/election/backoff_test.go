@@ -41,13 +41,8 @@ func TestCandidateWhoseVotesAreLateIsLeftToRaft(t *testing.T) {
 
 func TestSlowCandidateIsReplacedOnceItCannotWin(t *testing.T) {
 	for name, fail := range map[string]func(*testCluster){
-		"it exits": func(b *testCluster) { b.kill(1) },
-		"it pauses while its threshold is raised": func(b *testCluster) {
-			b.down[1] = true
-			for _, a := range b.arbiters[2:] {
-				a.roster.peer(2).SuspectAfter = time.Second
-			}
-		},
+		"it exits":  func(b *testCluster) { b.kill(1) },
+		"it pauses": func(b *testCluster) { b.down[1] = true },
 		"its log is behind": func(b *testCluster) {
 			for _, a := range b.arbiters[2:] {
 				a.Position(b.now, 5, 5, 11)
@@ -99,7 +94,9 @@ func TestRepeatedAttemptWithSameNomineeSkipsNoTerm(t *testing.T) {
 	b.arbiters[1].Position(b.now, 5, 5, 11) // Only member 2 can win.
 	b.arbiters[2].Withhold(true)
 	b.kill(0)
-	b.advance(30 * ms)
+	b.advance(ms)
+	b.arbiters[1].endorser.withdraw()
+	b.advance(ms)
 
 	b.arbiters[2].Withhold(false)
 	b.advance(2 * ms)
@@ -120,7 +117,7 @@ func futileElections(t *testing.T) *testCluster {
 
 func TestBackoffDoublesWhileElectionsAreAbandoned(t *testing.T) {
 	b := futileElections(t)
-	b.advance(25 * time.Second)
+	b.advance(30 * time.Second)
 
 	var seconds []int
 	var last time.Duration
@@ -129,7 +126,8 @@ func TestBackoffDoublesWhileElectionsAreAbandoned(t *testing.T) {
 			continue
 		}
 		if last != 0 {
-			seconds = append(seconds, int((e.At-last)/time.Second))
+			backoff := e.At - last - b.arbiters[1].cfg.ElectionTimeout
+			seconds = append(seconds, int(backoff/time.Second))
 		}
 		last = e.At
 	}

@@ -370,7 +370,7 @@ func TestInvariantViolationStopsSimulationBatchAndIsReportedOnResume(t *testing.
 	bad := batch{file: filepath.Join(t.TempDir(), "results"), version: "1", first: 1, total: 360, chunk: 20}
 	bad.tamper = func(k *electionRun) {
 		k.plan = nil
-		k.setup.tamper = func(a *Arbiter) { a.cfg.AttemptTimeout = time.Millisecond }
+		k.setup.tamper = func(a *Arbiter) { a.cfg.ElectionTimeout = 2 * time.Millisecond }
 	}
 	all, err := bad.run()
 	must(err)

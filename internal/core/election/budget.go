@@ -13,9 +13,9 @@ import (
 //
 // The filter keeps other members' campaigns, orders and claims to lead from that leader and its followers.
 // One way has to stay open, because raft cannot lower its term: a member that is ahead rejoins by answering
-// the leader, which then steps down. The leader holds such a response for Config.Hold, to see whether it has
-// been replaced anyway. If not, it charges the sender, and names it in its row so that its successor knows
-// the charge too. After each charge, the member must wait longer for the next.
+// the leader, which then steps down. The leader holds such a response for an election timeout, to see whether
+// it has been replaced anyway. If not, it charges the sender, and names it in its row so that its successor
+// knows the charge too. After each charge, the member must wait longer for the next.
 //
 // With pre-vote, a correct member gets ahead only if others invite it to campaign, and that is not charged.
 //
@@ -130,7 +130,7 @@ func (b *budget) protectsLeaderFrom(p *peer) bool {
 	}
 
 	// A member that is still ahead answers a new leader before the rows show that leader to be healthy.
-	isNew := b.now < b.leader.adoptedAt+b.cfg.Hold
+	isNew := b.now < b.leader.adoptedAt+b.cfg.ElectionTimeout
 	return b.detector.leaderHealthy() || (isNew && b.distrusts(p))
 }
 

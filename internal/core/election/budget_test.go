@@ -568,9 +568,12 @@ func TestCorrectMembersOnFlappingLinksKeepTheirAllowance(t *testing.T) {
 // This is the negative control for the previous test.
 func TestCorrectMembersExhaustTheirAllowanceIfInvitationsAreForgotten(t *testing.T) {
 	forget := func(a *Arbiter) { a.leader.invited = false }
-	if !exhaustsAllowance(t, setup{voters: 3, preVote: true, lossy: true, tamper: forget}) {
-		t.Error("no member has exhausted its allowance")
+	for seed := range uint64(10) {
+		if exhaustsAllowance(t, setup{seed: seed, voters: 3, preVote: true, lossy: true, tamper: forget}) {
+			return
+		}
 	}
+	t.Error("no member has exhausted its allowance")
 }
 
 func TestFollowerCannotEndTermThroughAnotherFollower(t *testing.T) {

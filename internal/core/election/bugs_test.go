@@ -50,7 +50,7 @@ var plantedBugs = []struct {
 	}},
 	{"abandons its nominee immediately", errE1, 5, func(k *electionRun) {
 		k.plan = nil
-		k.setup.tamper = func(a *Arbiter) { a.cfg.AttemptTimeout = time.Millisecond }
+		k.setup.tamper = func(a *Arbiter) { a.cfg.ElectionTimeout = 2 * time.Millisecond }
 	}},
 	{"endorses again while its last endorsement is binding", errE1, 7, func(k *electionRun) {
 		k.plan, k.setup.lossy = nil, true
@@ -62,6 +62,7 @@ var plantedBugs = []struct {
 	{"holds messages forever", errE3, 3, func(k *electionRun) {
 		k.plan, k.slow, k.setup.synchronizedTicks = nil, true, true
 		k.setup.tamper = func(a *Arbiter) {
+			a.cfg.ElectionTimeout = 100 * time.Millisecond
 			for i := range a.filter.held {
 				a.filter.held[i].until = endless
 			}

@@ -9,14 +9,16 @@ import (
 
 // This file limits needless elections, which replace a leader that has only paused.
 //
-// A member misses its leader while the leader is silent or deaf beyond the usual threshold. If a majority
-// misses the leader and it soon returns, it has paused. The members of that majority are then cautious
-// for CautionPeriod: they tolerate a longer absence of any leader before they suspect it. A pause that they
-// tolerate counts too, or steady pauses would cause an election in every period.
+// A member misses its leader while the leader is silent, deaf or stalled beyond the usual threshold. If a
+// majority misses the leader and it soon returns, it has paused. The members of that majority are then
+// cautious for CautionPeriod: they tolerate a longer absence of any leader before they suspect it. A pause
+// that they tolerate counts too, or steady pauses would cause an election in every period.
 //
-// There are two tolerances. A pause that outlasts the lower one leads to the higher one, which is raft's
-// election timeout, so a period has at most two needless elections. The members need not agree on the
-// tolerance, because every majority that could start an election includes a cautious member.
+// There are two tolerances. A pause that outlasts the lower one leads to the higher one, at which a member
+// waits for raft's own timer. A period therefore has at most two elections that plain raft would avoid. Raft
+// draws each node's timeout anew only at an election, so repeated pauses stop causing elections once all
+// followers have drawn longer ones. The members need not agree on the tolerance, because every majority that
+// could start an election includes a cautious member.
 
 // CautionPeriod is how long a leader's pause raises the suspicion threshold. It is the period over which
 // etcd's alert etcdHighNumberOfLeaderChanges counts.
@@ -27,16 +29,15 @@ const (
 	// A pause of up to maxShortPause leads to lowTolerance, and a longer one to all of StallAfter.
 	maxShortPause = 25
 	lowTolerance  = 40
-	// An absence of more than maxPause is a failure. The limit allows for the time between the leader's last
-	// heartbeat and its pause, and for the recovery of its links.
-	maxPause = 150
+	// An absence of more than maxPause is a failure, because it outlasts every timeout that raft can draw.
+	maxPause = 200
 )
 
 // Caution describes how the pause of a leader has raised a member's suspicion threshold.
 type Caution struct {
 	// Tolerance is the shortest absence after which the member suspects a leader.
 	Tolerance time.Duration
-	// Member is the leader that has paused, and Pause is how long it was silent or unable to receive.
+	// Member is the leader that has paused, and Pause is how long it was silent, unable to receive or stalled.
 	Member fabric.MemberID
 	Pause  time.Duration
 	// Remaining is the time for which this pause still counts.
@@ -50,6 +51,9 @@ type absence struct {
 	open        bool
 	since       time.Duration
 	incarnation uint64
+	// If the peer has stalled, it returns only when its progress counter has moved on from progress.
+	stalled  bool
+	progress uint64
 }
 
 // A pause is an absence from which the leader has returned in time.
@@ -96,7 +100,7 @@ func (d *detector) caution() Caution {
 // records the absence if a majority does.
 func (d *detector) updateAbsence(reason string) {
 	missed := d.misses
-	d.misses = d.leader.elected() && (reason == "silence" || reason == "deaf")
+	d.misses = d.leader.elected() && (reason == "silence" || reason == "deaf" || reason == "stalled")
 	if !d.misses {
 		return
 	}
@@ -110,13 +114,21 @@ func (d *detector) updateAbsence(reason string) {
 	})
 	if majorityMisses {
 		p := d.leader.claimant()
-		p.absence = absence{open: true, since: d.missedSince, incarnation: p.incarnation}
+		p.absence = absence{
+			open:        true,
+			since:       d.missedSince,
+			incarnation: p.incarnation,
+			stalled:     reason == "stalled",
+			progress:    p.row.progress,
+		}
 	}
 }
 
-// noteReturn ends the absence of p if its new row shows that it both sends and receives.
+// noteReturn ends the absence of p if its new row shows that it sends, receives and makes progress.
 func (d *detector) noteReturn(p *peer) {
-	if !p.absence.open || p.row.is(flagUnanswered) || !p.row.hears(d.cfg.Self) {
+	stalled := p.absence.stalled && p.row.progress == p.absence.progress
+	deaf := p.row.is(flagUnanswered) || !p.row.hears(d.cfg.Self)
+	if !p.absence.open || stalled || deaf {
 		return
 	}
 	p.absence.open = false
@@ -147,7 +159,13 @@ func (d *detector) noteReturn(p *peer) {
 // toleratedUntil returns when this member stops waiting for the leader that it misses. A leader that had
 // stalled before gains no time, because raft's election timers are running already.
 func (d *detector) toleratedUntil() time.Duration {
-	return min(d.missedSince+d.caution().Tolerance, d.stallDue(d.leader.claimant()))
+	tolerance := d.caution().Tolerance
+	waitsForRaft := tolerance == d.cfg.StallAfter && d.raftTimedOutAt <= d.missedSince
+	if waitsForRaft {
+		// No timer fires while a deaf leader keeps sending heartbeats, so the wait needs a limit.
+		return d.missedSince + d.percentOfTimeout(maxPause)
+	}
+	return min(d.missedSince+tolerance, d.stallDue(d.leader.claimant()))
 }
 
 // tolerates reports whether this member misses its leader, but is too cautious to suspect it yet.

@@ -27,7 +27,7 @@ func TestOldLeadersAppendsStayHeldUntilElectionEnds(t *testing.T) {
 		t.Errorf("%d appends are held after the vote request, want 2", held)
 	}
 	b.lead(2, 6)
-	b.advance(2 * voter.cfg.AttemptTimeout)
+	b.advance(2 * voter.cfg.attemptTimeout())
 	if held := voter.State().Held; held != 0 {
 		t.Errorf("%d appends are held after the election, want none", held)
 	}

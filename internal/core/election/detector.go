@@ -25,7 +25,7 @@ type detector struct {
 	answeredAt time.Duration
 
 	// These fields belong to caution.go.
-	misses      bool          // the leader is silent or deaf beyond the usual threshold
+	misses      bool          // the leader is silent, deaf or stalled beyond the usual threshold
 	missedSince time.Duration // when it last worked before that
 	pauses      recentPauses
 }
@@ -87,8 +87,10 @@ func (d *detector) suspicionReason() string {
 		return ""
 	case c.kind == claimNone:
 		return reasonIf(d.now > d.leader.since+d.cfg.SuspectAfter, "nobody")
-	case c.kind == claimCampaign && d.now >= d.leader.campaignDeadline():
-		return reasonIf(!d.campaignIsSlow(), "campaign")
+	case d.campaignHasFailed():
+		return "campaign"
+	case d.campaignIsSlow():
+		return ""
 	case c.member == d.cfg.Self:
 		steppedDown := c.kind == claimLead && d.raft.role != roleLeader
 		return reasonIf(steppedDown || d.raft.role == roleFollower, "lost")
@@ -166,10 +168,10 @@ func (d *detector) leaderHealthy() bool {
 	return d.roster.majority(func(id fabric.MemberID) bool {
 		if id == d.cfg.Self {
 			// A member that hears no majority suspects nobody, which says nothing about the leader.
-			return !d.suspects && d.roster.hearsMajority()
+			return !d.suspects && !d.misses && d.roster.hearsMajority()
 		}
 		p := d.roster.peer(id)
-		return !p.suspected() && p.holds(d.leader.claim) && !p.row.is(flagSuspects)
+		return !p.suspected() && p.holds(d.leader.claim) && !p.row.is(flagSuspects|flagMisses)
 	})
 }
 
@@ -209,14 +211,11 @@ func (d *detector) addTimers(next *earliest) {
 		if d.misses {
 			next.add(d.toleratedUntil())
 		}
-		if !d.leader.elected() {
-			next.add(d.candidateOverdueAt(p))
-		}
 	}
 
 	for _, p := range d.roster.peers {
 		if p.owesAnswer() {
-			next.add(p.answers.askedAt + d.cfg.SuspectAfter)
+			next.add(d.answerDue(p))
 		}
 	}
 }

@@ -19,7 +19,7 @@ func TestRepeatedCutsOfTheLeadersUplinkKeepFailoverFast(t *testing.T) {
 		}
 
 		// The peers' links time out for lack of acknowledgements, less than a second before the cut ends.
-		w.run(w.now+550*ms, nil)
+		w.run(w.now+1150*ms, nil)
 		for _, n := range w.nodes {
 			w.severed[link{from: n.id, to: leader.id}] = true
 		}

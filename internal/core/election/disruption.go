@@ -55,6 +55,7 @@ type disruption struct {
 	tooSoonAt    time.Duration // when a campaign last exceeded the rate limit, or 0
 	restartedAt  time.Duration // when the peer last restarted
 	returnedAt   time.Duration // when the peer last resumed after a silence
+	endorsedAt   time.Duration // when another peer's row last endorsed it, or 0
 
 	// deposals counts how often the peer's term has deposed a healthy leader without a long pause
 	// in between, most recently at deposedAt.
@@ -77,15 +78,16 @@ func (g *disruptionGuard) noteCampaign(p *peer, term uint64) {
 	d.lastTerm = term
 
 	// A campaign is exempt from the rate limit if it is justified, or if its start time is unknown.
-	mayBeOld := g.within(g.cfg.AttemptTimeout, d.returnedAt)
-	if g.mode == Off || g.isSolicited(p.id, term) || mayBeOld {
+	endorsed := g.within(g.cfg.ElectionTimeout, d.endorsedAt)
+	mayBeOld := g.within(g.cfg.Beat, d.returnedAt)
+	if g.mode == Off || g.isSolicited(p.id, term) || endorsed || mayBeOld {
 		d.acceptedTerm = term
 		return
 	}
 
 	window := time.Duration(campaignWindow * float64(g.cfg.Backoff))
 	oldest := d.campaigns[len(d.campaigns)-1]
-	tooSoon := g.isTooSoon(d.campaigns[0]) || g.within(window, oldest)
+	tooSoon := g.within(g.cfg.Backoff/2, d.campaigns[0]) || g.within(window, oldest)
 
 	// A refused campaign counts too, so the peer stays disruptive until it pauses.
 	copy(d.campaigns[1:], d.campaigns[:])
@@ -95,8 +97,22 @@ func (g *disruptionGuard) noteCampaign(p *peer, term uint64) {
 		return
 	}
 
-	g.reportDisruptive(p, "campaigns")
+	// Otherwise the voters that this member does not hear may have endorsed the peer.
+	if g.budget.hearsMajorityWithout(p) {
+		g.reportDisruptive(p, "campaigns")
+	}
 	d.tooSoonAt = g.now
+}
+
+// noteEndorsement records a new endorsement by which the voter p asks another peer to campaign. It must be
+// called before p.next replaces p.row.
+func (g *disruptionGuard) noteEndorsement(p *peer) {
+	if p.next.endorsement == p.row.endorsement || !g.roster.isVoter(p.id) {
+		return
+	}
+	if nominee := g.roster.peer(p.next.endorsement.nominee); nominee != nil && nominee != p {
+		nominee.disruption.endorsedAt = g.now
+	}
 }
 
 // noteRestart records that a peer has restarted. The new incarnation has a new election timer, so

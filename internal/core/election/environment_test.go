@@ -74,14 +74,13 @@ func TestCheckerCatchesMemberSupportingTwoCandidatesAcrossRestart(t *testing.T) 
 }
 
 // Clocks run at 80 to 120 % of real time. The bound on the number of campaigns (invariant E1) must
-// still hold if AttemptTimeout is long enough on the fastest clock.
+// still hold.
 func TestElectionRoundsStayBoundedWithClockSkew(t *testing.T) {
 	for _, voters := range []int{3, 5, 7} {
 		var y tally
 		for seed := range uint64(max(sweep.Size(30, 150), *trials/4)) {
 			k := scenario(seed, voters, On)
 			k.skewed = true
-			k.setup.cfg = Config{AttemptTimeout: 25 * time.Millisecond, Hold: 120 * time.Millisecond}
 			r, err := k.run()
 			if err != nil {
 				t.Fatalf("n=%d, seed %d: %v", voters, seed, err)

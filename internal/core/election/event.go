@@ -48,7 +48,7 @@ const (
 	EventDiscarded
 	// EventAbstained reports that this member endorses nobody, for the given Reason.
 	EventAbstained
-	// EventGaveUp reports that an election was abandoned after Config.Hold without a campaign.
+	// EventGaveUp reports that an election was abandoned after Config.ElectionTimeout without a campaign.
 	EventGaveUp
 	// EventRefusedTerm reports that Member has announced a Term that is implausibly far ahead.
 	EventRefusedTerm
@@ -58,9 +58,6 @@ const (
 	// EventOverflow reports that a message that should have been withheld was passed to raft,
 	// because too many messages were withheld already.
 	EventOverflow
-	// EventAttemptTimeout reports that the timeout of an election attempt has changed to Took to
-	// match the network.
-	EventAttemptTimeout
 	// EventCharged reports that Member has ended Term, whose leader was healthy, and that it may not end
 	// another for Took.
 	EventCharged
@@ -91,7 +88,6 @@ var eventNames = [...]string{
 	EventRefusedTerm:    "refused-term",
 	EventLate:           "late",
 	EventOverflow:       "overflow",
-	EventAttemptTimeout: "attempt-timeout",
 	EventCharged:        "charged",
 	EventDisruptive:     "disruptive",
 	EventRefused:        "refused",
@@ -153,7 +149,7 @@ const (
 	// Pass means that the caller steps the message into raft.
 	Pass Verdict = iota
 	// Hold means that the arbiter keeps the message. An Output releases or discards it within
-	// Config.Hold.
+	// Config.ElectionTimeout.
 	Hold
 	// Discard means that the caller drops the message.
 	Discard

@@ -114,10 +114,10 @@ func (f *filter) hold(m *raftpb.Message, reason holdReason) (v Verdict, until ti
 		return Pass, 0
 	}
 
-	until = f.now + f.cfg.Hold
+	until = f.now + f.cfg.ElectionTimeout
 	if reason == holdTerm {
 		// The grant only waits for a rejection, which takes one round trip.
-		until = f.now + f.cfg.AttemptTimeout/2
+		until = f.now + f.cfg.attemptTimeout()/2
 	}
 	f.held = append(f.held, heldMessage{m: m, reason: reason, since: f.now, until: until, size: size})
 	f.heldBytes += size
@@ -202,8 +202,10 @@ func (f *filter) isFenced(term uint64) bool {
 	// A peer may announce a new term before raft learns of it. Suppose that this member has endorsed
 	// m2, with both logs ending at entry 7, and that m2's row announces its campaign. If the old leader's
 	// entry 8 were released now, raft would append it and refuse m2 its vote. That remains possible
-	// after the vote request has been passed to raft, since other messages can overtake it.
-	if term < f.leader.claim.term && f.contest.inElection() {
+	// after the vote request has been passed to raft, since other messages can overtake it. The candidate's
+	// own raft is in the new term already, and must answer the old leader if that is still healthy.
+	campaigns := f.leader.claim.member == f.cfg.Self
+	if term < f.leader.claim.term && !campaigns && f.contest.inElection() {
 		return true
 	}
 
@@ -247,6 +249,13 @@ func (f *filter) reasonToHoldCampaign(m *raftpb.Message) holdReason {
 
 	// Concurrent pre-votes could split them too.
 	if m.GetType() == raftpb.MsgPreVote && f.preVotes.isOutranked(m) {
+		return holdElection
+	}
+
+	// Raft's timer may fire first at a member that is the last resort. The arbiters would choose another.
+	sender := f.roster.peer(from)
+	isLastResort := sender != nil && sender.announces(flagApplyStalled)
+	if m.GetType() == raftpb.MsgPreVote && isLastResort && f.abstention.majorityCanEndorse() {
 		return holdElection
 	}
 
@@ -370,8 +379,8 @@ func (f *filter) review(h *heldMessage) Verdict {
 	reason := f.reasonToHold(h.m)
 	if reason == holdNone && f.staysHeldBack(h) {
 		reason = holdLeader
-		if h.reason == holdDisruptive {
-			reason = holdDisruptive
+		if h.reason == holdDisruptive || h.reason == holdUnelected {
+			reason = h.reason
 		}
 	}
 
@@ -412,12 +421,16 @@ func (f *filter) reviewResponse(h *heldMessage) Verdict {
 	return Pass
 }
 
-// staysHeldBack reports whether a held campaign must remain held although an identical new message
+// staysHeldBack reports whether a held message must remain held although an identical new message
 // would pass.
 func (f *filter) staysHeldBack(h *heldMessage) bool {
 	switch {
 	case h.reason == holdDisruptive:
 		return !f.guard.isSolicited(fabric.MemberID(h.m.GetFrom()), h.m.GetTerm())
+	case h.reason == holdUnelected:
+		// The end of the leader's term, which the sender may have caused, does not confirm its victory.
+		victory := leaderClaim(h.m.GetTerm(), fabric.MemberID(h.m.GetFrom()))
+		return victory.above(f.leader.claim) && f.budget.majorityIsUnawareOf(victory)
 	case h.reason == holdFenced || f.mode != On:
 		return false
 	case h.m.GetTerm() <= f.raft.term || f.isPreferred(h.m):
@@ -448,7 +461,10 @@ func (f *filter) staysHeldBack(h *heldMessage) bool {
 // not released.
 func (f *filter) isStale(m *raftpb.Message, reason holdReason) bool {
 	switch {
-	case reason == holdFenced || reason == holdTerm:
+	case reason == holdFenced:
+		// The endorsement rests on the end of this member's log.
+		return f.endorser.binding
+	case reason == holdTerm:
 		return false
 	case reason == holdDisruptive || reason == holdUnelected || reason == holdChargeable:
 		return true

@@ -22,7 +22,7 @@ type preVotes struct {
 }
 
 // note records a pre-vote that the local raft received or sent. The pre-candidate is
-// remembered for longer than any competing pre-vote can be held.
+// remembered for as long as it may take to campaign.
 func (v *preVotes) note(m *raftpb.Message) {
 	sender := preCandidateOf(m)
 	if v.now < v.until && !sender.outranks(v.best) {
@@ -30,14 +30,14 @@ func (v *preVotes) note(m *raftpb.Message) {
 	}
 
 	if p := v.roster.peer(sender.id); p != nil {
-		if v.isTooSoon(p.preVote.bestAt) {
+		if v.within(preVotePause*v.cfg.Backoff, p.preVote.bestAt) {
 			return
 		}
 		p.preVote.bestAt = v.now
 	}
 
 	v.best = sender
-	v.until = v.now + 2*v.cfg.Hold
+	v.until = v.now + v.cfg.attemptTimeout()
 }
 
 // beginOwn records a pre-vote of the local raft that may go ahead.
@@ -83,6 +83,10 @@ func (c preCandidate) outranks(o preCandidate) bool {
 	}
 	return c.id < o.id
 }
+
+// preVotePause is the time after a futile pre-vote during which the same peer's further ones hold back no
+// rival, in units of Config.Backoff. A member that floods pre-votes must leave raft's timers time to fire.
+const preVotePause = 4
 
 // peerPreVote limits how often the pre-votes of one peer take effect.
 type peerPreVote struct {

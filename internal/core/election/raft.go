@@ -122,7 +122,7 @@ func (r *localRaft) writing() bool {
 // writeOverdue reports whether raft has been waiting for its disk for longer than an election
 // attempt may take, so that it could neither campaign nor vote in time.
 func (r *localRaft) writeOverdue() bool {
-	return r.writing() && r.now > r.writeAt+r.cfg.AttemptTimeout
+	return r.writing() && r.now > r.writeAt+r.cfg.attemptTimeout()
 }
 
 // forced reports whether m is a campaign that overrides the leader's lease, so that raft always

@@ -8,7 +8,7 @@ var explanations = map[EventKind]map[string]string{
 		"deaf":     "it no longer receives this member's messages",
 		"stalled":  "it responds, but its raft makes no progress",
 		"nobody":   "no leader was known",
-		"campaign": "its campaign did not succeed in time",
+		"campaign": "its campaign cannot succeed",
 		"lost":     "it is this member, which no longer leads or campaigns",
 		"removed":  "it is not a member of the cluster",
 		"denied":   "it reported that it no longer leads or campaigns",

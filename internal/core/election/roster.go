@@ -101,12 +101,6 @@ func (r *roster) hearsMajority() bool {
 	return r.majority(r.hears)
 }
 
-// isPresent reports whether a peer's latest heartbeat arrived on time. A peer that missed it is
-// stalled, and will abstain for one AttemptTimeout after it resumes.
-func (r *roster) isPresent(p *peer) bool {
-	return r.now <= p.Last+p.beat(&r.cfg)+r.cfg.AttemptTimeout
-}
-
 // participates reports whether a peer takes part in elections. A member in mode On counts only
 // peers in mode On. A member in mode Observe also counts peers in mode Observe.
 func (r *roster) participates(p *peer) bool {
@@ -158,7 +152,6 @@ func (r *roster) installRow(p *peer, row *fabric.Row) {
 	if e := p.next.endorsement; e.attempt != 0 && e != p.endorsements[0] {
 		copy(p.endorsements[1:], p.endorsements[:])
 		p.endorsements[0] = e
-		p.endorsementAt = r.now
 	}
 
 	// The old row becomes the scratch space, so that decoding does not allocate.

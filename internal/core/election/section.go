@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/base/sectionid"
 )
 
-// The election section of a row (sectionid.Election, version 4) has the following layout. All
+// The election section of a row (sectionid.Election, version 5) has the following layout. All
 // numbers are little-endian. The last column states how a field may change within one incarnation.
 //
 //	offset  size  field                 allowed changes
@@ -23,7 +23,8 @@ import (
 //	                                    128 leader without responses from a majority, 256 cannot apply,
 //	                                    512 wants frequent heartbeats from the leader, 1024 receives a burst,
 //	                                    2048 misses the leader,
-//	                                    4096 has pre-vote, 8192 has invited a campaign
+//	                                    4096 has pre-vote, 8192 has invited a campaign,
+//	                                    16384 the endorsement is binding
 //	    24     8  endorsement term      increases
 //	    32     4  endorsement attempt   increases within a term
 //	    36     4  number of peer IDs    any
@@ -33,16 +34,15 @@ import (
 //	    64    16  log position, lower   any, but never above the upper bound: term, index
 //	    80    16  log position, upper   any
 //	    96     8  reachability mask     any; bit i is set if the i-th peer is heard directly
-//	   104     8  attempt timeout       any; the current value in nanoseconds
-//	   112     8  election timeout      none; the configured value in nanoseconds
-//	   120    8n  peer IDs              any
-//	120+8n     8  charged member        any; see budget.endedBy
+//	   104     8  election timeout      none; the configured value in nanoseconds
+//	   112    8n  peer IDs              any
+//	112+8n     8  charged member        any; see budget.endedBy
 //
 // A position may decrease, because a new leader may truncate the log. Later versions append fields
 // at the end.
 const (
-	sectionVersion  = 4
-	sectionFixedLen = 120
+	sectionVersion  = 5
+	sectionFixedLen = 112
 	endedByLen      = 8
 )
 
@@ -69,6 +69,7 @@ const (
 	flagMisses
 	flagPreVote
 	flagInvited
+	flagEndorsing
 	knownFlags = 1<<iota - 1
 )
 
@@ -136,7 +137,6 @@ type section struct {
 	lower           entry
 	upper           entry
 	heard           uint64
-	attemptTimeout  time.Duration
 	electionTimeout time.Duration
 	ids             []fabric.MemberID
 }
@@ -157,11 +157,16 @@ func (s *section) fences(term uint64) bool {
 	return s.claim.term == term && s.is(flagFenced)
 }
 
+// endorses reports whether e is the endorsement of the owner of s, and is still binding.
+func (s *section) endorses(e endorsement) bool {
+	return s.endorsement == e && s.is(flagEndorsing)
+}
+
 // isActive reports whether the owner of s sends heartbeats at the short interval Config.Beat. It
 // does while it campaigns, takes part in an election, or leads and is not idle.
 func (s *section) isActive(owner fabric.MemberID) bool {
 	busyClaimant := s.claim.member == owner && !s.is(flagIdle)
-	return busyClaimant || s.is(flagSuspects|flagFenced|flagPledged)
+	return busyClaimant || s.is(flagSuspects|flagFenced|flagEndorsing|flagPledged)
 }
 
 // hears reports whether the owner of s hears the voter id.
@@ -194,7 +199,6 @@ func (s *section) append(dst []byte) []byte {
 	v = le.AppendUint64(v, s.upper.term)
 	v = le.AppendUint64(v, s.upper.index)
 	v = le.AppendUint64(v, s.heard)
-	v = le.AppendUint64(v, uint64(s.attemptTimeout))
 	v = le.AppendUint64(v, uint64(s.electionTimeout))
 	for _, id := range s.ids {
 		v = le.AppendUint64(v, uint64(id))
@@ -241,8 +245,7 @@ func (s *section) parse(raw *fabric.Section) error {
 		lower:           entry{term: le.Uint64(b[64:]), index: le.Uint64(b[72:])},
 		upper:           entry{term: le.Uint64(b[80:]), index: le.Uint64(b[88:])},
 		heard:           le.Uint64(b[96:]),
-		attemptTimeout:  time.Duration(le.Uint64(b[104:])),
-		electionTimeout: time.Duration(le.Uint64(b[112:])),
+		electionTimeout: time.Duration(le.Uint64(b[104:])),
 		ids:             s.ids[:0],
 	}
 	for i := range int(n) {
@@ -265,8 +268,6 @@ func (s *section) validate() error {
 		return fmt.Errorf("election attempt number %d is too large", s.endorsement.attempt)
 	case s.is(flagCanEndorse) && s.upper.less(s.lower):
 		return fmt.Errorf("the lower bound %v of the peer's last log entry is above its upper bound %v", s.lower, s.upper)
-	case s.attemptTimeout < 0:
-		return fmt.Errorf("election attempt timeout %d is negative", s.attemptTimeout)
 	case s.is(flagObserves) && s.is(flagActs):
 		return errors.New("the flags for the mutually exclusive election modes observe and on are both set")
 	}

@@ -1,10 +1,6 @@
 package election
 
-import (
-	"time"
-
-	"github.com/raftdv/dv/fabric"
-)
+import "github.com/raftdv/dv/fabric"
 
 // This file tells a slow campaign from a failed one. On a lossy network, rows still arrive promptly,
 // because each replaces the one before, while raft's messages wait for retransmissions. The members
@@ -40,25 +36,38 @@ func (a *abstention) slowWinnerDidNotLast() bool {
 // still win. Such a candidate is not suspected. The arbiter no longer holds back its rivals either,
 // so raft's own timers decide when to try again.
 func (d *detector) campaignIsSlow() bool {
+	overdue := d.leader.claim.kind == claimCampaign && d.now >= d.leader.campaignDeadline()
+	return overdue && d.candidateCanWin()
+}
+
+// campaignHasFailed reports whether the claimant is a candidate that cannot win. The rows can show that before
+// its deadline, once they include the candidate's own announcement of the campaign.
+func (d *detector) campaignHasFailed() bool {
 	c := d.leader.claim
-	if c.kind != claimCampaign || d.now < d.leader.campaignDeadline() {
+	if c.kind != claimCampaign {
 		return false
 	}
+
+	p := d.leader.claimant()
+	announced := c.member == d.cfg.Self || (p != nil && p.hasLiveRow() && p.holds(c))
+	overdue := d.now >= d.leader.campaignDeadline()
+	return (announced || overdue) && !d.candidateCanWin()
+}
+
+// candidateCanWin reports whether the claimant is known to be campaigning, and may get a majority.
+func (d *detector) candidateCanWin() bool {
+	c := d.leader.claim
 	if c.member == d.cfg.Self {
-		return d.raft.role == roleCampaigner && d.canWin(d.raft.position.highest(), d.roster.hears)
+		// A candidate whose timer has fired again asks for pre-votes, and counts no more votes.
+		campaigns := d.raft.role == roleCampaigner && !d.raft.isPreCandidate()
+		return campaigns && d.canWin(d.raft.position.highest(), d.roster.hears)
 	}
 
 	p := d.leader.claimant()
 	if p == nil || p.suspected() || !p.holds(c) || d.hasResigned(p) {
 		return false
 	}
-	return d.now < d.candidateOverdueAt(p) && d.canWin(p.row.upper, p.row.hears)
-}
-
-// candidateOverdueAt returns when the candidate p will have been silent for as long as a campaign may
-// take. Its suspicion threshold can be much longer, if it has paused before.
-func (d *detector) candidateOverdueAt(p *peer) time.Duration {
-	return p.Last + campaignTimeouts*d.cfg.AttemptTimeout
+	return d.canWin(p.row.upper, p.row.hears)
 }
 
 // canWin reports whether a majority may vote for the claimant, given the last entry of its log and

@@ -575,7 +575,7 @@ func (w *world) deliver(n *node, m *raftpb.Message) {
 	if n.arb != nil {
 		switch n.arb.Receive(w.clock(n), m) {
 		case Hold:
-			n.since[m] = holdRecord{at: w.now, limit: n.arb.cfg.Hold}
+			n.since[m] = holdRecord{at: w.now, limit: n.arb.cfg.ElectionTimeout}
 			w.act(n)
 			if !w.setup.neverHold {
 				return

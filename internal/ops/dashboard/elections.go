@@ -116,7 +116,7 @@ type electionTracker struct {
 // observe processes an election event. It returns the election that the event completes, or nil.
 func (w *electionTracker) observe(e *status.Event) *Election {
 	switch e.Election.Kind {
-	case election.EventLate.String(), election.EventAttemptTimeout.String():
+	case election.EventLate.String():
 		return nil
 	case election.EventCampaign.String():
 		// Ignore events of an election that is already decided. They can arrive late, because a

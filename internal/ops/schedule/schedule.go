@@ -199,9 +199,10 @@ func (s Schedule) LoadedDelivery() time.Duration {
 }
 
 // LongestSync returns how long a disk sync may take if an election under full load is to stay within three rounds.
-// An attempt must have time for three deliveries and two syncs. The result is negative if no disk is fast enough.
+// Three deliveries and two syncs must fit into half of etcd's default election timeout. The result is negative if
+// no disk is fast enough.
 func (s Schedule) LongestSync() time.Duration {
-	return (engine.ScheduledAttemptTimeout - 3*s.LoadedDelivery()) / 2
+	return (engine.DefaultElectionTimeout/2 - 3*s.LoadedDelivery()) / 2
 }
 
 // LargestValue returns the largest size in bytes, of key and value together, that reaches all members within
