@@ -35,6 +35,16 @@ func (w *flow) removePeer(id fabric.MemberID) { w.byPeer.remove(id) }
 // forget records that whatever is in flight to p may be lost.
 func (w *flow) forget(p *peer) { w.byPeer.of(p.id).appends.lost() }
 
+// preview returns the part of m that frame would send, or nil if there is none. It records nothing.
+func (w *flow) preview(p *peer, m *raftpb.Message) *raftpb.Message {
+	if m.GetType() != raftpb.MsgApp || !p.hasRoute() {
+		return m
+	}
+
+	scratch := w.byPeer.of(p.id).appends
+	return scratch.next(m, false)
+}
+
 // trim returns what must be sent of a message that ordered delivery takes, or nil. See appends.next.
 func (w *flow) trim(p *peer, m *raftpb.Message, inOrder bool) *raftpb.Message {
 	return w.byPeer.of(p.id).appends.next(m, inOrder)

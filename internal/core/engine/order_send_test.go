@@ -185,6 +185,48 @@ func TestExemptMessagesAreCountedButBeginNoEpisode(t *testing.T) {
 	}
 }
 
+// This is invariant O8. The exemption of large appends applies to what is sent, which lacks the entries
+// that are in flight.
+func TestRestOfCatchUpAppendIsExemptOnlyIfLarge(t *testing.T) {
+	for _, tc := range []struct {
+		name    string
+		size    int // of the entry that is not in flight
+		by      int
+		catchUp uint64
+		ordered int
+	}{
+		{name: "small", size: 1, by: ByOrder, catchUp: 1, ordered: 1},
+		{name: "large", size: largeAppend, by: udp, catchUp: 2, ordered: 0},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			p := newPairInView(t)
+			p.sender.send(largeAppendOf(10, 12))
+
+			// Raft repeats entry 11, which is still in flight, and adds entry 12.
+			m := appendOf(5, 10, 12)
+			m.Entries[0].Data = make([]byte, largeAppend)
+			m.Entries[1].Data = make([]byte, tc.size)
+			m.Commit = new(uint64(12))
+
+			f := p.sender.send(m)
+			if f == nil || f.M.GetIndex() != 11 || len(f.M.Entries) != 1 {
+				t.Fatalf("the frame is %+v, want one with only entry 12", f)
+			}
+			if f.By != tc.by {
+				t.Errorf("the carrier is %d, want %d", f.By, tc.by)
+			}
+
+			p.run(time.Second)
+			if len(p.delivered) != tc.ordered {
+				t.Errorf("%d messages were delivered in order, want %d", len(p.delivered), tc.ordered)
+			}
+			if c := p.sender.Order.Counts(); c.NotSent[BypassCatchUp] != tc.catchUp || len(p.bypasses) > 0 {
+				t.Errorf("got %+v and the events %+v, want %d for catch-up and no episode", c, p.bypasses, tc.catchUp)
+			}
+		})
+	}
+}
+
 // A view can contain a member with which this one has never completed a handshake.
 func TestMemberOfViewIsNotExemptForLackOfHandshake(t *testing.T) {
 	p := newPairInView(t)
