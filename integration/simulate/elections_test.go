@@ -456,8 +456,9 @@ func TestCheckerReportsSupportForTwoCandidatesInOneElectionAttempt(t *testing.T)
 // The time for which a message is held back is measured on the member's own clock, from Receive
 // until the message is released, and only while the member runs.
 func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
+	const limit = 100 * time.Millisecond
 	c, a, _ := idleCluster(t)
-	c.checks.holds.limit = engine.DefaultElectionTimeout
+	c.checks.holds.limit = limit
 	a.eng = holdEverything{memberEngine: a.eng}
 	hold := func() *raftpb.Message {
 		m := message(raftpb.MsgHeartbeat, 2, 1, 1)
@@ -467,7 +468,7 @@ func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 
 	stepped := hold()
 	dropped := hold()
-	c.net.Advance(engine.DefaultElectionTimeout)
+	c.net.Advance(limit)
 	a.released(stepped)
 	a.released(dropped)
 	c.checks.look()
@@ -478,7 +479,7 @@ func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 
 	a.m.setSkew(0.25)
 	quick := hold()
-	c.net.Advance(engine.DefaultElectionTimeout)
+	c.net.Advance(limit)
 	a.released(quick)
 	if len(c.report.Failures) != 1 || c.report.Failures[0].Check != "E3" {
 		t.Errorf("with a fast clock: failures = %v, want one report of a message delayed too long (E3)",
@@ -497,7 +498,7 @@ func TestCheckerReportsMessagesHeldTooLong(t *testing.T) {
 		t.Errorf("after a pause: failures = %v, want no new failure", c.report.Failures)
 	}
 
-	c.net.Advance(engine.DefaultElectionTimeout + time.Millisecond)
+	c.net.Advance(limit + time.Millisecond)
 	c.checks.holds.look(c)
 	if len(c.report.Failures) != 2 || !strings.Contains(c.report.Failures[1].Message, "so far") {
 		t.Errorf("message never released: failures = %v, want a second failure", c.report.Failures)

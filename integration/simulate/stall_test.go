@@ -291,13 +291,16 @@ func TestLongLeaderTimeoutWaitsForRaftElectionTimer(t *testing.T) {
 		r := newStallRun(t, withElectionTimeout(cfg))
 		r.pauseLeader(time.Minute)
 		r.net.Advance(4 * time.Second)
-		for range 7000 {
+
+		// A pre-vote takes only one round trip.
+		const step = 20 * time.Microsecond
+		for range 7 * time.Second / step {
 			for _, m := range r.ordered[1:] {
 				if m.node.rn.BasicStatus().RaftState == raft.StatePreCandidate {
 					return
 				}
 			}
-			if r.newTerms(time.Millisecond) != 0 {
+			if r.newTerms(step) != 0 {
 				break
 			}
 		}

@@ -86,6 +86,15 @@ func (w pausingWorld) isolate(d time.Duration) {
 	w.deafen(d)
 }
 
+// stall makes the leader's next disk write take the time d.
+func (w pausingWorld) stall(d time.Duration) {
+	leader := w.leader()
+	w.setup.slowDisk = map[uint64]time.Duration{leader.id: d}
+	w.write(leader)
+	clear(w.setup.slowDisk)
+	w.wait(d)
+}
+
 // failover stops the leader, tells the given followers that it has exited, and returns the time until it has a
 // successor.
 func (w pausingWorld) failover(told ...*node) time.Duration {
@@ -156,6 +165,71 @@ func TestRisingInterruptionsCatchPlantedBugs(t *testing.T) {
 		w := newPausingWorld(t, setup{voters: 3, tamper: bug})
 		if n := w.risingInterruptions(pausingWorld.pause); n <= 2 {
 			t.Errorf("a member that %s caused only %d elections", name, n)
+		}
+	}
+}
+
+// lateElections interrupts the leader 30 times, and returns the number of elections during the last ten.
+func (w pausingWorld) lateElections(interrupt interruption, length time.Duration) int {
+	var before int
+	for i := range 30 {
+		if i == 20 {
+			before = len(w.leaders)
+		}
+		interrupt(w, length)
+		w.wait(4 * time.Second)
+	}
+	return len(w.leaders) - before
+}
+
+// Plain raft stops electing once all followers have drawn timeouts that outlast the interruptions.
+func TestInterruptionsThatRaftLearnsToTolerateStopCausingElections(t *testing.T) {
+	forget := func(a *Arbiter) { a.detector.pauses = recentPauses{} }
+	for name, tc := range map[string]struct {
+		interrupt interruption
+		most      int
+	}{
+		"pause": {interrupt: pausingWorld.pause},
+		// Raft's quorum check still deposes some stalled leaders.
+		"stall": {interrupt: pausingWorld.stall, most: 5},
+	} {
+		w := newPausingWorld(t, setup{voters: 3})
+		if n := w.lateElections(tc.interrupt, 1200*ms); n > tc.most {
+			t.Errorf("%s: %d of the last ten caused an election, want at most %d", name, n, tc.most)
+		}
+
+		w = newPausingWorld(t, setup{voters: 3, tamper: forget})
+		if n := w.lateElections(tc.interrupt, 1200*ms); n < 10 {
+			t.Errorf("%s: without caution, only %d of the last ten caused an election", name, n)
+		}
+	}
+}
+
+func TestStuckDiskIsDetectedPromptlyAfterCalmPeriod(t *testing.T) {
+	w := newPausingWorld(t, setup{voters: 3})
+	w.stall(1200 * ms)
+	w.wait(alertWindow + time.Second)
+
+	leader := w.leader()
+	w.stall(1050 * ms)
+	if w.leader() == leader {
+		t.Error("the leader was not replaced within an election timeout")
+	}
+}
+
+// Cautious members wait for raft's timer, which may fire first at the damaged member.
+func TestCautiousMembersDoNotElectDamagedMember(t *testing.T) {
+	for seed := range uint64(20) {
+		w := newPausingWorld(t, setup{seed: seed, voters: 3})
+		w.pause(600 * ms)
+		w.wait(5 * time.Second)
+
+		damaged := w.followers()[0]
+		damaged.arb.SetHealth(Health{ShouldNotLead: true})
+		w.wait(time.Second)
+		w.failover()
+		if leader := w.leader(); leader == nil || leader == damaged {
+			t.Errorf("seed %d: the damaged member leads, or none does", seed)
 		}
 	}
 }

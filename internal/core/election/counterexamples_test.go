@@ -395,7 +395,7 @@ func TestPreVoteGrantBelowHighestKnownTermIsDelayed(t *testing.T) {
 	b.out[1] = Output{}
 	b.advance(a.cfg.attemptTimeout()/2 - 2*ms)
 	if slices.Contains(b.out[1].Release, grant) {
-		t.Error("the grant was released before half an AttemptTimeout")
+		t.Error("the grant was released before half an attempt timeout")
 	}
 	b.advance(4 * ms)
 	if !slices.Contains(b.out[1].Release, grant) {
@@ -485,5 +485,41 @@ func TestOwnPreVoteShowsThatAppendFromOldTermWasNotAccepted(t *testing.T) {
 	a.Sent(b.now, []*raftpb.Message{preVote(2, 3, 7)})
 	if a.raft.position.highest() != (entry{5, 10}) {
 		t.Errorf("upper bound after a pre-vote from a later term = %+v, want {5 10}", a.raft.position.highest())
+	}
+}
+
+// A grant arrives after the pledge for the pre-vote has ended, and raft's vote requests wait for a slow disk.
+//
+//	2 > 3 MsgPreVote 6      3 has stalled
+//	3 > 2 MsgPreVoteResp 6  much later; 2's raft becomes a candidate
+//	2 and 3 endorse 3, and both campaign for term 6.
+func TestMemberWhosePreVoteHasSucceededIsPledged(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+	a := b.arbiters[1]
+	a.Sent(b.now, []*raftpb.Message{preVote(2, 3, 6), preVote(2, 4, 6)})
+	b.advance(a.cfg.attemptTimeout())
+
+	a.Receive(b.now, msg(raftpb.MsgPreVoteResp, 3, 2, 6))
+	if a.pledge.binds() {
+		t.Error("member 2 is pledged although its pre-vote has no majority")
+	}
+	a.Receive(b.now, msg(raftpb.MsgPreVoteResp, 4, 2, 6))
+	if !a.pledge.binds() {
+		t.Error("member 2 is not pledged although its raft is a candidate")
+	}
+}
+
+// One Ready holds a nominee's vote requests, and then its response to a message of an earlier term. If the
+// arbiter concluded that raft is a follower again, the members would replace a candidate that is winning.
+func TestResponseOfEarlierTermDoesNotEndCampaign(t *testing.T) {
+	for _, response := range []*raftpb.Message{msg(raftpb.MsgVoteResp, 2, 3, 6), acceptMsg(2, 1, 5, 10)} {
+		b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+		b.kill(0)
+		b.arbiters[1].Sent(b.now, []*raftpb.Message{forcedVote(2, 3, 7), response})
+		b.advance(10 * ms)
+
+		if b.arbiters[1].State().Suspects {
+			t.Errorf("after its %v, member 2 has given up its campaign", response.GetType())
+		}
 	}
 }

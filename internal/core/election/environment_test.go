@@ -178,8 +178,8 @@ func TestLeaderIsElectedDuringConfigurationChange(t *testing.T) {
 	}
 }
 
-// Once the leader has measured a slow network, an election must take at most one campaign plus one
-// per failed candidate (invariant E1), as on a fast network.
+// On a slow network too, an election must take at most one campaign plus one per failed candidate
+// (invariant E1).
 func TestElectionRoundsStayBoundedOnSlowNetworks(t *testing.T) {
 	for _, slow := range []int{4, 16} {
 		var y tally

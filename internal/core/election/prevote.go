@@ -44,6 +44,18 @@ func (v *preVotes) note(m *raftpb.Message) {
 func (v *preVotes) beginOwn(m *raftpb.Message) {
 	v.ignoreGrants = false
 	v.note(m)
+
+	for _, p := range v.roster.peers {
+		p.preVote.grantedOwn = false
+	}
+}
+
+// countGrant records that raft has received a grant for its own pre-vote, and reports whether it has a majority.
+func (v *preVotes) countGrant(from fabric.MemberID) bool {
+	if p := v.roster.peer(from); p != nil {
+		p.preVote.grantedOwn = true
+	}
+	return v.roster.majorityWithSelf(func(p *peer) bool { return p.preVote.grantedOwn })
 }
 
 // supersedeOwn records that an election has taken the place of the local raft's pre-vote.
@@ -93,6 +105,8 @@ type peerPreVote struct {
 	bestAt    time.Duration // when one last made the peer the best pre-candidate, or 0
 	pledgedAt time.Duration // when one last led to a pledge, or 0
 	grantOwed bool          // raft has received that one, but has not granted it yet
+
+	grantedOwn bool // the peer has granted the local raft's latest pre-vote
 }
 
 // ledToCampaign lifts the limit, because the peer's pre-vote has succeeded.

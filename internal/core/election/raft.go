@@ -85,6 +85,14 @@ func (r *localRaft) answeredVote(m *raftpb.Message) {
 
 	r.vote = campaignClaim(m.GetTerm(), fabric.MemberID(m.GetTo()))
 	if r.role == roleCampaigner {
+		r.respondedIn(m.GetTerm())
+	}
+}
+
+// respondedIn records that raft has responded as a follower of the given term. A Ready lists the responses that
+// wait for the disk last, so they can follow the vote requests of a later term.
+func (r *localRaft) respondedIn(term uint64) {
+	if term == r.term {
 		r.role = roleFollower
 	}
 }
@@ -98,7 +106,7 @@ func (r *localRaft) answeredAppend(m *raftpb.Message, leaderHas entry) {
 		return
 	}
 
-	r.role = roleFollower
+	r.respondedIn(m.GetTerm())
 	r.writeAt = r.now
 	r.position.answer(m, leaderHas)
 }

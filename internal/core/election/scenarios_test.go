@@ -96,8 +96,8 @@ func TestElectionSucceedsWithAnyPreVoteAndCheckQuorumSetting(t *testing.T) {
 	}
 }
 
-// This test uses networks and disks that are slower than AttemptTimeout allows, and members that do
-// not know their log positions, so the bound on the number of campaigns does not apply. Raft must
+// This test uses slow networks and disks, and members that do not know their log positions, to whose
+// elections the bound on the number of campaigns does not apply. Raft must
 // still be safe and elect a leader, no message may be held too long, no member may endorse two
 // nominees in one election attempt, and the results must be no worse than plain raft's.
 func TestElectionsAreNoWorseThanPlainRaftUnderAdverseConditions(t *testing.T) {

@@ -84,7 +84,7 @@ func (w *world) crashAsPlanned(n *node, at phase) bool {
 	w.targets = append(w.targets, fabric.MemberID(n.id))
 
 	if c.hang {
-		// Shorter stalls count as ordinary delays, which AttemptTimeout covers.
+		// Shorter stalls count as ordinary delays, which the attempt timeout covers.
 		least := w.between(minHang, w.restartDelay)
 		most := []time.Duration{2, 20}[w.rng.IntN(2)] * w.restartDelay
 		n.pausedUntil = max(n.pausedUntil, w.now+w.between(least, most))

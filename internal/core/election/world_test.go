@@ -69,8 +69,8 @@ type endorsementRecord struct {
 	at      time.Duration
 }
 
-// setup configures a simulation. For the bound on campaigns (invariant E1) to hold, the arbiters'
-// AttemptTimeout must cover three of the longest network delays and two of the slowest disk writes.
+// setup configures a simulation. For the bound on campaigns (invariant E1) to hold, half of the
+// election timeout must cover three of the longest network delays and two of the slowest disk writes.
 type setup struct {
 	seed              uint64
 	voters            int
@@ -132,6 +132,8 @@ type node struct {
 	wake        time.Duration                  // when Advance is called next
 	since       map[*raftpb.Message]holdRecord // messages that the arbiter holds
 	arrivals    map[uint64]time.Duration       // arrival time of the latest message to each member
+	// intercept, if set, sees each message that arrives, and reports whether it has consumed it.
+	intercept func(*raftpb.Message) bool
 }
 
 // holdRecord stores when a message was held and for how long it may be held.
@@ -572,6 +574,9 @@ func (w *world) route(n *node, m *raftpb.Message) {
 
 // deliver passes a message that has arrived through n's arbiter to raft.
 func (w *world) deliver(n *node, m *raftpb.Message) {
+	if n.intercept != nil && n.intercept(m) {
+		return
+	}
 	if n.arb != nil {
 		switch n.arb.Receive(w.clock(n), m) {
 		case Hold:
