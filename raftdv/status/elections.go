@@ -44,9 +44,11 @@ type Elections struct {
 // Caution describes how the pause of a leader has raised a member's suspicion threshold. All durations
 // are in milliseconds.
 type Caution struct {
-	// Tolerance is the shortest silence after which the member suspects a leader.
+	// Tolerance is the shortest silence after which the member suspects a leader. If it equals the election
+	// timeout, the member also waits for raft's election timer.
 	Tolerance float64 `json:"tolerance_ms"`
-	// Member is the leader that has paused, and Pause is how long it was silent or unable to receive.
+	// Member is the leader that has paused, and Pause is how long it was silent, unable to receive or
+	// stalled.
 	Member fabric.MemberID `json:"member"`
 	Pause  float64         `json:"pause_ms"`
 	// Remaining is the time for which this pause still counts.
@@ -154,7 +156,8 @@ func (e *ElectionEvent) text(peer fabric.MemberID) string {
 		return fmt.Sprintf("the local timer fired %.1f ms late; that time does not count as silence of peers",
 			e.Duration)
 	case election.EventDisruptive.String():
-		return fmt.Sprintf("%s is suspected of causing elections%s; check its log, and remove it if that continues",
+		return fmt.Sprintf("%s is suspected of causing elections%s; this is no proof, because a faulty member can "+
+			"raise a correct one's term: search its log for \"higher term\" before you remove any member",
 			who, why(election.EventDisruptive))
 	case election.EventCharged.String():
 		return fmt.Sprintf("the higher term of %s has deposed the healthy leader of term %d; "+

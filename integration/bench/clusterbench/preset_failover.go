@@ -49,8 +49,8 @@ const (
 	afterwards = 100 * time.Millisecond
 	// minFaultDuration is the minimum length of a fault. If the leader returned sooner, etcd-dv's
 	// failure detector would conclude that it had only paused, and would use a longer timeout in
-	// the following measurements. It must exceed 1.5 election timeouts.
-	minFaultDuration = 2 * time.Second
+	// the following measurements. It must exceed two election timeouts.
+	minFaultDuration = 2600 * time.Millisecond
 	// trialsPerCluster is the number of failovers after which a cluster is replaced.
 	trialsPerCluster = 5
 )

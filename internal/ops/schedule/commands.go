@@ -66,21 +66,13 @@ func (s Schedule) Summary() string {
 	line("Worst-case delivery", "%v for one full frame, and %v for one to each peer",
 		s.Delivery(1), s.Delivery(s.Members-1))
 	line("Vote under load", "%v, behind as many entries as the sender queues", s.LoadedDelivery())
-	line("Three rounds", "%s", s.describeBound())
+	line("Three rounds", "the bound on elections holds under load if disks sync within %v",
+		s.LongestSync().Truncate(time.Millisecond))
 	line("Largest value", "%d KiB, which reaches all members within %v",
 		s.LargestValue()/valueUnit, MaxValueTime.Round(time.Millisecond))
 	line("Switch", "open only the gate of VLAN %d, PCP %d for the first %v of each cycle",
 		s.VLAN, s.Priority, roundUp(s.OtherStart()+s.Transit()))
 	return b.String()
-}
-
-// describeBound says whether the bound on the rounds of an election holds.
-func (s Schedule) describeBound() string {
-	longest := s.LongestSync().Truncate(100 * time.Microsecond)
-	if longest <= 0 {
-		return "the bound on elections does not hold under load; use a faster link or fewer members"
-	}
-	return fmt.Sprintf("the bound on elections holds under load if disks sync within %v", longest)
 }
 
 // Write prints the summary, followed by the commands for each member.

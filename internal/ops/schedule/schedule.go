@@ -199,8 +199,7 @@ func (s Schedule) LoadedDelivery() time.Duration {
 }
 
 // LongestSync returns how long a disk sync may take if an election under full load is to stay within three rounds.
-// Three deliveries and two syncs must fit into half of etcd's default election timeout. The result is negative if
-// no disk is fast enough.
+// Three deliveries and two syncs must fit into half of etcd's default election timeout.
 func (s Schedule) LongestSync() time.Duration {
 	return (engine.DefaultElectionTimeout/2 - 3*s.LoadedDelivery()) / 2
 }

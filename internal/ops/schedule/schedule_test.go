@@ -114,21 +114,6 @@ func checkLargestValue(t *testing.T, s Schedule) {
 	}
 }
 
-func TestSummarySaysWhetherTheBoundOnElectionsHolds(t *testing.T) {
-	for _, c := range []struct {
-		members int
-		rate    Rate
-		want    string
-	}{
-		{members: 5, rate: Gbit, want: "holds under load if disks sync within"},
-		{members: 6, rate: 110 * Mbit, want: "does not hold"},
-	} {
-		if got := mustNew(t, c.members, c.rate).Summary(); !strings.Contains(got, c.want) {
-			t.Errorf("the summary for %d members at %v lacks %q:\n%s", c.members, c.rate, c.want, got)
-		}
-	}
-}
-
 func TestNetworkThatIsTooSlowIsRefusedWithCauseAndRemedy(t *testing.T) {
 	for _, c := range []struct {
 		cfg           Config

@@ -281,8 +281,9 @@ func (a *Assessment) reportDisruptive() {
 			Member:   m.Member,
 			Title:    m.Label() + " is suspected of causing elections",
 			Detail:   fmt.Sprintf("%s (reported by %s in the last ten minutes)", reason, list(witnesses)),
-			Advice:   "Read its log, and compare its --election-timeout and --pre-vote. If it continues, remove it.",
-			Runbook:  status.RunbookURL + "#raftdvmemberdisruptive",
+			Advice: "This is no proof, because a faulty member can raise a correct one's term. " +
+				"Search its log for \"higher term\", and compare its --election-timeout and --pre-vote.",
+			Runbook: status.RunbookURL + "#raftdvmemberdisruptive",
 		})
 	}
 }
