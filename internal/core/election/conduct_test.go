@@ -73,6 +73,23 @@ func TestNoHonestMemberIsNamedDuringAttack(t *testing.T) {
 	}
 }
 
+// This is the negative control for the previous test.
+func TestHonestMembersAreNamedIfEndorsementsAreForgotten(t *testing.T) {
+	forget := func(a *Arbiter) {
+		for _, p := range a.roster.peers {
+			p.disruption.endorsedAt = 0
+		}
+	}
+
+	for seed := range uint64(20) {
+		s := setup{seed: seed, voters: 5, lossy: true, tamper: forget}
+		if named := honestMembersNamed(t, s, 10*ms, (*busyCluster).spoil); len(named) > 0 {
+			return
+		}
+	}
+	t.Error("no honest member was named")
+}
+
 // Member 5 gave no endorsement, so only the rows of the others justify the campaigns.
 func TestCampaignsThatOtherVotersEndorsedAreNotReported(t *testing.T) {
 	for _, endorsed := range []bool{false, true} {
