@@ -41,7 +41,7 @@ func (d *detector) campaignIsSlow() bool {
 }
 
 // campaignHasFailed reports whether the claimant is a candidate that cannot win. The rows can show that before
-// its deadline, once they include the candidate's own announcement of the campaign.
+// its deadline, once the candidate's own row has announced the campaign or a later term.
 func (d *detector) campaignHasFailed() bool {
 	c := d.leader.claim
 	if c.kind != claimCampaign {
@@ -49,7 +49,10 @@ func (d *detector) campaignHasFailed() bool {
 	}
 
 	p := d.leader.claimant()
-	announced := c.member == d.cfg.Self || (p != nil && p.hasLiveRow() && p.holds(c))
+	announced := c.member == d.cfg.Self
+	if p != nil && p.hasLiveRow() {
+		announced = p.holds(c) || p.row.claim.term > c.term
+	}
 	overdue := d.now >= d.leader.campaignDeadline()
 	return (announced || overdue) && !d.candidateCanWin()
 }
