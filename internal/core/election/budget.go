@@ -193,6 +193,11 @@ func (b *budget) update() {
 	}
 }
 
+// clusterWorks reports whether the latest update has found the cluster working.
+func (b *budget) clusterWorks() bool {
+	return b.workedAt == b.now
+}
+
 // clusterIsStuck reports whether the cluster has not worked for a whole Config.Backoff. Members that
 // are heard may still be unable to vote or to store entries, and only this outcome shows that.
 func (b *budget) clusterIsStuck() bool {

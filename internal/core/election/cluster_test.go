@@ -12,7 +12,7 @@ import (
 const ms = time.Millisecond
 
 // untilGivenUp is a time after which three arbiters have abandoned an election, because no nominee campaigns.
-const untilGivenUp = 1600 * ms
+const untilGivenUp = 2100 * ms
 
 func msg(typ raftpb.MessageType, from, to, term uint64) *raftpb.Message {
 	return &raftpb.Message{Type: typ.Enum(), From: &from, To: &to, Term: &term}

@@ -523,3 +523,16 @@ func TestResponseOfEarlierTermDoesNotEndCampaign(t *testing.T) {
 		}
 	}
 }
+
+// A peer's pre-vote came to nothing because the leader returned. Its pre-vote in the next outage is no flood.
+func TestFutilePreVoteIsForgottenOnceLeaderWorks(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[1]
+	a.pledge.preVoteDelivered(3)
+	b.advance(a.cfg.attemptTimeout())
+
+	a.pledge.preVoteDelivered(3)
+	if !a.pledge.binds() {
+		t.Error("member 2 is not pledged to member 3, whose second pre-vote its raft has received")
+	}
+}

@@ -20,6 +20,7 @@ func (tr terrain) apply(run *electionRun) {
 	run.calm = 2 * tr.sync // The leader must have stored what it commits.
 
 	s := &run.setup
+	s.cfg.ProbesDisk = true
 	s.lossy = false
 	s.distance = map[uint64]time.Duration{}
 	s.slowDisk = map[uint64]time.Duration{}
@@ -59,7 +60,7 @@ func TestElectionRoundsStayBoundedAtAnyDistance(t *testing.T) {
 
 func TestNomineesWithStuckDisksCostHalfAnElectionTimeoutEach(t *testing.T) {
 	for stuck := 1; stuck <= 2; stuck++ {
-		w := newPausingWorld(t, setup{voters: 7})
+		w := newPausingWorld(t, setup{voters: 7, cfg: Config{ProbesDisk: true}})
 		w.setup.slowDisk = map[uint64]time.Duration{}
 		for _, n := range w.followers()[:stuck] {
 			w.setup.slowDisk[n.id] = time.Hour
@@ -69,6 +70,15 @@ func TestNomineesWithStuckDisksCostHalfAnElectionTimeoutEach(t *testing.T) {
 		if took := w.failover(w.followers()...); took < want || took > want+50*ms {
 			t.Errorf("with %d stuck disks, the failover took %v, want about %v", stuck, took, want)
 		}
+	}
+}
+
+func TestNomineeThatNeverEndorsesItselfCostsHalfAnElectionTimeout(t *testing.T) {
+	w := newPausingWorld(t, setup{voters: 5})
+	w.followers()[0].arb.Withhold(true)
+
+	if took := w.failover(w.followers()...); took < 500*ms || took > 550*ms {
+		t.Errorf("the failover took %v, want about 500ms", took)
 	}
 }
 

@@ -462,8 +462,8 @@ func (f *filter) staysHeldBack(h *heldMessage) bool {
 func (f *filter) isStale(m *raftpb.Message, reason holdReason) bool {
 	switch {
 	case reason == holdFenced:
-		// The endorsement rests on the end of this member's log.
-		return f.endorser.binding
+		// An endorsement, or the campaign that has followed it, rests on the end of this member's log.
+		return f.endorser.binding || m.GetTerm() < f.leader.claim.term
 	case reason == holdTerm:
 		return false
 	case reason == holdDisruptive || reason == holdUnelected || reason == holdChargeable:

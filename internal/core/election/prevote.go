@@ -63,6 +63,14 @@ func (v *preVotes) supersedeOwn() {
 	v.ignoreGrants = v.mode == On
 }
 
+// liftLimits forgets the peers' futile pre-votes. The caller has seen a working leader, so those belong to
+// an earlier outage.
+func (v *preVotes) liftLimits() {
+	for _, p := range v.roster.peers {
+		p.preVote.liftLimit()
+	}
+}
+
 // isOutranked reports whether a live member that outranks the sender of m also asks for pre-votes.
 func (v *preVotes) isOutranked(m *raftpb.Message) bool {
 	sender := preCandidateOf(m)
@@ -109,8 +117,8 @@ type peerPreVote struct {
 	grantedOwn bool // the peer has granted the local raft's latest pre-vote
 }
 
-// ledToCampaign lifts the limit, because the peer's pre-vote has succeeded.
-func (v *peerPreVote) ledToCampaign() {
+// liftLimit lets the peer's next pre-vote take effect.
+func (v *peerPreVote) liftLimit() {
 	v.bestAt = 0
 	v.pledgedAt = 0
 }

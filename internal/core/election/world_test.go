@@ -649,6 +649,12 @@ func (w *world) act(n *node) {
 	if out.Publish {
 		w.publish(n)
 	}
+	if out.ProbeDisk {
+		w.after(w.syncDelay()+w.setup.slowDisk[n.id], n, func() {
+			n.arb.DiskProbed(w.clock(n))
+			w.act(n)
+		})
+	}
 	for _, e := range out.Events {
 		if w.injectFaultAt(n, e) {
 			return
