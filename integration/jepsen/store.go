@@ -89,15 +89,14 @@ func (s Store) FindCompleted(t *Test) (Entry, bool) {
 
 func (t *Test) sameAs(o *Test) bool {
 	differs := func(transport string) bool {
-		// A test of stock etcd remains a valid baseline when etcd-dv is rebuilt, even if one of its
-		// faults temporarily restarts a member as etcd-dv.
-		return t.Binaries[transport].SHA256 != o.Binaries[transport].SHA256 && (transport == Stock || t.Transport == DV)
+		return t.Binaries[transport].SHA256 != o.Binaries[transport].SHA256
 	}
+	sameBinaries := t.Lab == o.Lab && !slices.ContainsFunc(t.Transports(), differs)
 
 	// The command of a scenario only names a file, which may have changed.
 	sameCluster := t.Transport == o.Transport && t.Members == o.Members && t.TimeLimit == o.TimeLimit
 	sameFaults := reflect.DeepEqual(t.Schedule, o.Schedule) && reflect.DeepEqual(t.Scenario, o.Scenario)
-	return t.Command() == o.Command() && sameCluster && sameFaults && !slices.ContainsFunc(t.Transports(), differs)
+	return t.Command() == o.Command() && sameCluster && sameFaults && sameBinaries
 }
 
 // ReadTest reads and validates the description of the test in dir.

@@ -2,17 +2,15 @@ package jepsen
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/nemesis"
+	"github.com/raftdv/dv/internal/dev/fingerprint"
 )
 
 // The values of Test.Transport.
@@ -57,6 +55,8 @@ type Test struct {
 	Existing *Existing `json:"existing,omitempty"`
 	// Binaries maps each transport that Transports returns to its server binary.
 	Binaries map[string]Binary `json:"binaries"`
+	// Lab is the fingerprint of the program that runs the clients, the faults and the checkers.
+	Lab string `json:"lab,omitempty"`
 }
 
 // A Binary identifies an etcd or etcd-dv executable.
@@ -67,14 +67,8 @@ type Binary struct {
 
 // NewBinary computes the checksum of the executable at an absolute path.
 func NewBinary(path string) (Binary, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return Binary{}, err
-	}
-	defer f.Close()
-	sum := sha256.New()
-	_, err = io.Copy(sum, f)
-	return Binary{path, fmt.Sprintf("%x", sum.Sum(nil))}, err
+	sum, err := fingerprint.Files(path)
+	return Binary{Path: path, SHA256: sum}, err
 }
 
 // Transports returns the transports whose binaries the test runs. The swap nemesis needs both,

@@ -142,6 +142,16 @@ func TestNamespaceErrorNamesTheRemedy(t *testing.T) {
 	}
 }
 
+func TestStockTestThatSwapsDependsOnBothServers(t *testing.T) {
+	before := Test{Transport: Stock, Nemeses: []string{"swap"}, Binaries: map[string]Binary{DV: {SHA256: "a"}}}
+	after := before
+	after.Binaries = map[string]Binary{DV: {SHA256: "b"}}
+
+	if before.sameAs(&after) {
+		t.Error("--resume would reuse a test that ran another etcd-dv")
+	}
+}
+
 func TestResultStoreReusesOnlyIdenticalTestsAndServesOnlyItsOwnFiles(t *testing.T) {
 	s, test := Store(t.TempDir()), planned(t, 3, 1, "kill")
 	test.Binaries = map[string]Binary{DV: {SHA256: "a"}}
@@ -159,7 +169,9 @@ func TestResultStoreReusesOnlyIdenticalTestsAndServesOnlyItsOwnFiles(t *testing.
 	}
 	rebuilt, other := *test, planned(t, 3, 2, "kill")
 	rebuilt.Binaries, other.Binaries = map[string]Binary{DV: {SHA256: "b"}}, test.Binaries
-	for _, test := range []*Test{&rebuilt, other} {
+	otherLab := *test
+	otherLab.Lab = "b"
+	for _, test := range []*Test{&rebuilt, &otherLab, other} {
 		if _, done := s.FindCompleted(test); done {
 			t.Errorf("FindCompleted() matched the different test %+v", test)
 		}

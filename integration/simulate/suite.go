@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"github.com/raftdv/dv/integration/rig/journal"
+	"github.com/raftdv/dv/internal/dev/fingerprint"
 )
 
 // Suite runs many seeds, each on clusters of several sizes.
@@ -20,7 +21,7 @@ type Suite struct {
 	// Results, if not empty, names a file to which each report is appended as one line of JSON.
 	// Runs that are already in the file are skipped.
 	Results string
-	// Version is recorded in Results. A file from a different version cannot be resumed.
+	// Version is recorded in Results. A file from a different version or binary cannot be resumed.
 	Version string
 	// Config is the template for each run. Its Seed and Members are overwritten.
 	Config Config
@@ -46,13 +47,12 @@ func (s *Suite) Validate() error {
 // header is the first line of a results file.
 type header struct {
 	Version string `json:"version"`
+	Binary  string `json:"binary"` // the fingerprint of the program
 	Flags   string `json:"flags"`
 }
 
 // String describes the settings of the runs.
 func (h header) String() string { return h.Flags }
-
-func (s *Suite) header() header { return header{Version: s.Version, Flags: s.Config.flags()} }
 
 type runKey struct {
 	members int
@@ -115,9 +115,15 @@ func (s *Suite) open() (*journal.Journal, map[runKey]*Report, error) {
 		return nil, nil, nil
 	}
 
+	binary, err := fingerprint.Self()
+	if err != nil {
+		return nil, nil, fmt.Errorf("simulate: %w", err)
+	}
+	h := header{Version: s.Version, Binary: binary, Flags: s.Config.flags()}
+
 	done := map[runKey]*Report{}
 	remember := func(r *Report) { done[runKey{members: r.Members, seed: r.Seed}] = r }
-	j, err := journal.Open(s.Results, s.header(), readHeader(s.checkHeader), readReport(remember))
+	j, err := journal.Open(s.Results, h, readHeader(h.check), readReport(remember))
 	if err != nil {
 		return nil, nil, fmt.Errorf("simulate: %w", err)
 	}
@@ -166,13 +172,17 @@ func Summarize(results string) (sum *Summary, about string, err error) {
 	return sum, about, nil
 }
 
-func (s *Suite) checkHeader(h header) error {
-	if h.Version != s.Version {
-		return fmt.Errorf("the results are from version %q, this is %q: use another file or delete it",
-			h.Version, s.Version)
-	}
-	if want := s.header(); h != want {
-		return fmt.Errorf("the results are from runs with %v, this run has %v: use another file or delete it", h, want)
+// check returns an error unless a run with the header h can resume a file with the recorded header.
+func (h header) check(recorded header) error {
+	const remedy = "use another file or delete it"
+
+	switch {
+	case recorded.Version != h.Version:
+		return fmt.Errorf("the results are from version %q, this is %q: %s", recorded.Version, h.Version, remedy)
+	case recorded.Binary != h.Binary:
+		return fmt.Errorf("the results are from another build of this program: %s", remedy)
+	case recorded != h:
+		return fmt.Errorf("the results are from runs with %v, this run has %v: %s", recorded, h, remedy)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/internal/dev/fingerprint"
 )
 
 // Metadata files in a run's directory.
@@ -28,21 +29,68 @@ type Meta struct {
 	Shard Shard `json:"shard"`
 	// CPU is the CPU model name. A merged run lists the models of all machines.
 	CPU string `json:"cpu,omitempty"`
+	// Lab is the fingerprint of the program that ran the trials. It is empty if the shards of a merged run
+	// differ in it. Servers is the fingerprint of the servers of the real trials, if there are any.
+	Lab     string `json:"lab,omitempty"`
+	Servers string `json:"servers,omitempty"`
 
 	measure.Origin
 }
 
-// Create creates the directory for a run. If the directory already holds a run, Create returns an
-// error unless that run has the same specification, shard and version.
-func (s *Spec) Create(dir string, h Shard) error {
+// Create creates the directory for a run. The paths of the servers must be given if the run is to have real
+// trials. If the directory already holds a run, Create returns an error unless that run has the same
+// specification, shard and binaries.
+func (s *Spec) Create(dir string, h Shard, servers ...string) error {
 	if h == (Shard{}) {
 		h = Shard{1, 1}
 	}
-	return s.create(dir, h, measure.Here(), cpuModel())
+	lab, err := fingerprint.Self()
+	if err != nil {
+		return err
+	}
+
+	meta := Meta{Shard: h, CPU: cpuModel(), Lab: lab, Origin: measure.Here()}
+	if err := s.create(dir, meta); err != nil {
+		return err
+	}
+
+	recorded, err := ReadMeta(dir)
+	if err != nil {
+		return err
+	}
+	if recorded.Lab != lab {
+		return fmt.Errorf("%s holds results of another build of raftdv-lab: %s", dir, startAfresh)
+	}
+	if len(servers) == 0 {
+		return nil
+	}
+	return recordServers(dir, recorded, servers)
 }
 
-func (s *Spec) create(dir string, h Shard, from measure.Origin, cpu string) error {
-	meta := Meta{Spec: filepath.Base(s.File), Trials: s.Trials(), Shard: h, CPU: cpu, Origin: from}
+// startAfresh is the remedy for a directory whose run cannot be resumed.
+const startAfresh = "remove it, or use a different directory with --dir"
+
+// recordServers adds the servers to the metadata of the run in dir. It fails if the run has used others.
+func recordServers(dir string, meta Meta, servers []string) error {
+	sum, err := fingerprint.Files(servers...)
+	if err != nil {
+		return err
+	}
+	if meta.Servers != "" && meta.Servers != sum {
+		return fmt.Errorf("%s holds results of another build of %s: %s",
+			dir, strings.Join(servers, " or "), startAfresh)
+	}
+
+	meta.Servers = sum
+	return writeMeta(dir, meta)
+}
+
+// create writes the specification and the metadata to dir, unless it has them. It fails if dir holds a run
+// of another specification, shard or version.
+func (s *Spec) create(dir string, meta Meta) error {
+	meta.Spec = filepath.Base(s.File)
+	meta.Trials = s.Trials()
+
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -53,12 +101,12 @@ func (s *Spec) create(dir string, h Shard, from measure.Origin, cpu string) erro
 		case err != nil:
 			return err
 		case string(text) != string(s.Text):
-			return fmt.Errorf("%s holds results of another specification: "+
-				"remove it, or use a different directory with --dir", dir)
-		case before.Shard != h:
+			return fmt.Errorf("%s holds results of another specification: %s", dir, startAfresh)
+		case before.Shard != meta.Shard:
 			return fmt.Errorf("%s already holds the results of shard %d/%d: use a different directory", dir, before.Shard.I, before.Shard.N)
 		case before.Version != meta.Version:
-			return fmt.Errorf("%s holds results of version %s, this is %s: use a different directory", dir, before.Version, meta.Version)
+			return fmt.Errorf("%s holds results of version %s, this is %s: %s",
+				dir, before.Version, meta.Version, startAfresh)
 		}
 		return nil
 	}
@@ -68,6 +116,10 @@ func (s *Spec) create(dir string, h Shard, from measure.Origin, cpu string) erro
 	if err := os.WriteFile(filepath.Join(dir, specFile), s.Text, 0o644); err != nil {
 		return err
 	}
+	return writeMeta(dir, meta)
+}
+
+func writeMeta(dir string, meta Meta) error {
 	b, err := json.MarshalIndent(meta, "", "  ")
 	if err != nil {
 		return err
@@ -130,6 +182,9 @@ func MergeAll(dir string, parts []string) (*Spec, error) {
 		if err != nil {
 			return nil, err
 		}
+		if n.Lab != m.Lab {
+			m.Lab = "" // The shards still merge, but no binary can add trials to them.
+		}
 		if !slices.Contains(machines, n.Machine) {
 			machines = append(machines, n.Machine)
 		}
@@ -138,7 +193,8 @@ func MergeAll(dir string, parts []string) (*Spec, error) {
 		}
 	}
 	m.Machine = strings.Join(machines, "; ")
-	if err := s.create(dir, Shard{1, 1}, m.Origin, strings.Join(cpus, "; ")); err != nil {
+	merged := Meta{Shard: Shard{1, 1}, CPU: strings.Join(cpus, "; "), Lab: m.Lab, Origin: m.Origin}
+	if err := s.create(dir, merged); err != nil {
 		return nil, err
 	}
 	return s, s.Merge(dir, parts)

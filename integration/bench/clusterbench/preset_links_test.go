@@ -124,6 +124,42 @@ func TestBadLinkBenchmarkReusesRecordedResults(t *testing.T) {
 	}
 }
 
+func TestResultsFileIsNotResumedWithOtherBinaries(t *testing.T) {
+	for _, changed := range []string{"stock", "dv", "lab"} {
+		t.Run(changed, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			write := func(name, text string) {
+				if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			write("stock", "old")
+			write("dv", "old")
+
+			p := &Programs{Stock: "stock", DV: "dv"}
+			file, err := openResultsFile("results", time.Second, p)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := file.close(); err != nil {
+				t.Fatal(err)
+			}
+
+			if changed == "lab" {
+				header, _ := os.ReadFile("results")
+				write("results", strings.Replace(string(header), `"lab":"`, `"lab":"0`, 1))
+			} else {
+				write(changed, "new")
+			}
+
+			_, err = openResultsFile("results", time.Second, p)
+			if err == nil || !strings.Contains(err.Error(), "other binaries") {
+				t.Errorf("openResultsFile() = %v, want a refusal", err)
+			}
+		})
+	}
+}
+
 func TestLinkConfigReportsAllErrors(t *testing.T) {
 	err := LinkConfig{Scenarios: []string{"rubber"}, Duration: time.Second, Pairs: -1}.Validate()
 	for _, want := range []string{"rubber", "invalid duration 1s", "-1 pairs", "stock etcd", "etcd-dv"} {

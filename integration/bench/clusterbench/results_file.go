@@ -2,11 +2,8 @@ package clusterbench
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/integration/rig/journal"
 	"github.com/raftdv/dv/integration/rig/measure"
+	"github.com/raftdv/dv/internal/dev/fingerprint"
 )
 
 // resume is like run, but appends each measurement to the file at path, and skips those that the
@@ -70,7 +68,9 @@ type resultsHeader struct {
 	Seconds   float64 `json:"seconds"`
 	DVArgs    string  `json:"dv_args"`
 	StockArgs string  `json:"stock_args"`
-	DV        string  `json:"dv"` // SHA-256 of the binary
+	// These are the fingerprints of the running program, and of both servers.
+	Lab     string `json:"lab"`
+	Servers string `json:"servers"`
 }
 
 // check returns an error unless line is the encoding of h.
@@ -80,7 +80,7 @@ func (h resultsHeader) check(line []byte) error {
 		return err
 	}
 	if recorded != h {
-		return errors.New("the results were recorded with another etcd-dv binary or other flags: " +
+		return errors.New("the results were recorded with other binaries or other flags: " +
 			"delete the file or choose another one")
 	}
 	return nil
@@ -113,7 +113,11 @@ func openResultsFile(path string, d time.Duration, p *Programs) (*resultsFile, e
 		return f, nil
 	}
 
-	program, err := os.ReadFile(p.DV)
+	lab, err := fingerprint.Self()
+	if err != nil {
+		return nil, err
+	}
+	servers, err := fingerprint.Files(p.Stock, p.DV)
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +125,8 @@ func openResultsFile(path string, d time.Duration, p *Programs) (*resultsFile, e
 		Seconds:   d.Seconds(),
 		DVArgs:    strings.Join(p.DVArgs, " "),
 		StockArgs: strings.Join(p.StockArgs, " "),
-		DV:        fmt.Sprintf("%x", sha256.Sum256(program)),
+		Lab:       lab,
+		Servers:   servers,
 	}
 
 	f.journal, err = journal.Open(path, header, header.check, func(text []byte) error {

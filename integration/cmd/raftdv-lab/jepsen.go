@@ -25,6 +25,7 @@ import (
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/rig/existing"
+	"github.com/raftdv/dv/internal/dev/fingerprint"
 	"github.com/raftdv/dv/internal/ops/cli"
 )
 
@@ -320,12 +321,18 @@ func (o *jepsenOptions) run(cmd *cobra.Command, args []string) error {
 	return o.runAll(cmd.Context(), cmd.OutOrStdout(), groups)
 }
 
-// findBinaries locates the server binaries and records them in each test.
-func (o *jepsenOptions) findBinaries(out io.Writer, tests []*jepsen.Test) (err error) {
+// findBinaries locates the server binaries, and records them and this program in each test.
+func (o *jepsenOptions) findBinaries(out io.Writer, tests []*jepsen.Test) error {
+	lab, err := fingerprint.Self()
+	if err != nil {
+		return err
+	}
+
 	binaries := map[string]jepsen.Binary{}
 	for _, t := range tests {
 		before := t.Binaries // set only if the test is being replayed
 		t.Binaries = binaries
+		t.Lab = lab
 		for _, transport := range t.Transports() {
 			path, name, target := o.dv, "etcd-dv", "build"
 			if transport == jepsen.Stock {

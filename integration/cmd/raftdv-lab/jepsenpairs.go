@@ -108,6 +108,7 @@ func (o *pairsOptions) run(cmd *cobra.Command, args []string) error {
 	matrix := &pairs.Matrix{
 		DV:       both[0].Binaries[jepsen.DV],
 		Stock:    both[1].Binaries[jepsen.Stock],
+		Lab:      both[0].Lab,
 		Flags:    flags,
 		Store:    o.common.store,
 		Resume:   o.common.resume,

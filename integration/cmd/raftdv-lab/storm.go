@@ -58,7 +58,8 @@ docs/tutorials/experiment.md; docs/research/scenarios.md describes the format.
 The argument is a file or, if there is none, the name of a shipped scenario.
 
 Results are written to --dir, by default runs/NAME. Trials that have a result there are not
-repeated, and the report shows the simulated and the real ones side by side.
+repeated, and the report shows the simulated and the real ones side by side. A run cannot be
+resumed after its binaries have changed.
 
 Exit codes:
   0   all expectations hold
@@ -132,16 +133,14 @@ func (o *stormOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	o.dir = cmp.Or(o.dir, filepath.Join("runs", s.Name))
-	if err := s.Create(o.dir, shard); err != nil {
+	workers, err := o.prepare(cmd, s, shard)
+	if err != nil {
 		return cli.Exit(exitIncomplete, err)
 	}
-	workers := stormWorkers(s, storm.SpecPath(o.dir))
 	if o.real {
 		o.jobs = 1 // Concurrent clusters would disturb each other's timing.
-		if workers, err = o.realWorkers(cmd, s); err != nil {
-			return cli.Exit(exitIncomplete, err)
-		}
 	}
+
 	p := newStormProgress(cmd.ErrOrStderr())
 	err = s.Run(cmd.Context(), storm.RunConfig{
 		Dir:       o.dir,
@@ -195,13 +194,21 @@ func sideOf(isReal bool) storm.Side {
 	return storm.Simulated
 }
 
-// realWorkers returns a constructor for workers that run the experiment on real etcd processes
-// instead of the simulator.
-func (o *stormOptions) realWorkers(cmd *cobra.Command, s *storm.Spec) (func() (storm.Runner, error), error) {
+// prepare creates the directory of the run, or checks that the run in it can be resumed. It returns a
+// constructor for workers, which use the simulator or real processes.
+func (o *stormOptions) prepare(cmd *cobra.Command, s *storm.Spec, h storm.Shard) (func() (storm.Runner, error), error) {
+	if !o.real {
+		return stormWorkers(s, storm.SpecPath(o.dir)), s.Create(o.dir, h)
+	}
+
 	p := clusterbench.Programs{Stock: o.stock, DV: o.dv, Progress: measure.Progress(cmd.ErrOrStderr())}
 	if err := findBinaries(cmd.Context(), &p); err != nil {
 		return nil, err
 	}
+	if err := s.Create(o.dir, h, p.Stock, p.DV); err != nil {
+		return nil, err
+	}
+
 	p.Progress = nil // the progress bar replaces these messages
 	return func() (storm.Runner, error) { return s.RealRunner(cmd.Context(), p), nil }, nil
 }

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/integration/release/packaging"
+	"github.com/raftdv/dv/integration/storm"
 	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/ops/cli"
 	"github.com/raftdv/dv/internal/ops/cli/clitest"
@@ -319,5 +320,84 @@ func TestStormSubcommandsInspectStoredExperimentResults(t *testing.T) {
 	}
 	if e := clitest.RunMain(t, dir, "storm", "replay", run, "7"); e.Code != 1 || !strings.Contains(e.Stderr, "stored result differs") {
 		t.Errorf("unexpected outcome of storm: %+v", e)
+	}
+}
+
+// rebuiltLab returns the path of a binary that has the version of this one, but other contents.
+func rebuiltLab(t *testing.T) string {
+	t.Helper()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	program, err := os.ReadFile(self)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	path := filepath.Join(t.TempDir(), "rebuilt")
+	if err := os.WriteFile(path, append(program, 0), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestAnotherBuildResumesNoRunButItsShardsMerge(t *testing.T) {
+	dir := t.TempDir()
+	spec := stormSpec(t, dir, 1, satisfiedExpectation)
+	rebuilt := rebuiltLab(t)
+	runRebuilt := func(args ...string) clitest.Result {
+		cmd := clitest.Command(t, dir, args...)
+		cmd.Path = rebuilt
+		return clitest.Run(t, cmd)
+	}
+
+	for _, args := range [][]string{
+		{"storm", spec, "--shard=1/2", "--dir=part1"},
+		{"sim", "--duration=14s", "--only=none", "--results=sim.jsonl"},
+	} {
+		if e := clitest.RunMain(t, dir, args...); e.Code != 0 {
+			t.Fatalf("%q = %+v", args, e)
+		}
+		if e := runRebuilt(args...); e.Code == 0 || !strings.Contains(e.Stderr, "another build") {
+			t.Errorf("%q with another build = %+v, want a refusal", args, e)
+		}
+	}
+
+	if e := runRebuilt("storm", spec, "--shard=2/2", "--dir=part2"); e.Code != 0 {
+		t.Fatalf("second shard = %+v", e)
+	}
+	if e := clitest.RunMain(t, dir, "storm", "merge", "--dir=whole", "part1", "part2"); e.Code != 0 {
+		t.Errorf("merge of the shards of two builds = %+v, want exit code 0", e)
+	}
+}
+
+func TestRealRunIsNotResumedWithOtherServers(t *testing.T) {
+	dir := t.TempDir()
+	spec := stormSpec(t, dir, 1, satisfiedExpectation)
+	s, err := readSpec(spec)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	t.Chdir(dir)
+	for _, name := range []string{"stock", "dv", "rebuilt"} {
+		if err := os.WriteFile(name, []byte(name), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	// The run begins in the simulator, and then gets its servers.
+	for _, servers := range [][]string{nil, {"stock", "dv"}, {"stock", "dv"}, nil} {
+		if err := s.Create("run", storm.Shard{}, servers...); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for _, flags := range [][2]string{{"--stock=rebuilt", "--dv=dv"}, {"--stock=stock", "--dv=rebuilt"}} {
+		e := clitest.RunMain(t, dir, "storm", spec, "--dir=run", "--real", flags[0], flags[1])
+		if e.Code != exitIncomplete || !strings.Contains(e.Stderr, "another build") {
+			t.Errorf("storm with %q = %+v, want a refusal", flags, e)
+		}
 	}
 }

@@ -8,13 +8,13 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"io"
 	"os"
 	"path"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"github.com/raftdv/dv/internal/dev/fingerprint"
 	"github.com/raftdv/dv/internal/dev/toolchain"
 )
 
@@ -233,11 +233,11 @@ func (b *builder) storeDir() string { return filepath.Join(b.dir, "store") }
 
 // keep copies a binary into a directory that is named after its hash.
 func (b *builder) keep(out string) (string, error) {
-	sum, err := fileHash(out)
+	sum, err := fingerprint.Files(out)
 	if err != nil {
 		return "", err
 	}
-	dir := filepath.Join(b.storeDir(), sum)
+	dir := filepath.Join(b.storeDir(), sum[:keyLength])
 	path := filepath.Join(dir, filepath.Base(out))
 	if touch(dir) == nil {
 		return path, nil
@@ -306,19 +306,6 @@ func (b *builder) removeOld() {
 func touch(dir string) error {
 	now := time.Now()
 	return os.Chtimes(dir, now, now)
-}
-
-func fileHash(path string) (string, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	h := sha256.New()
-	if _, err := io.Copy(h, f); err != nil {
-		return "", err
-	}
-	return hex.EncodeToString(h.Sum(nil))[:keyLength], nil
 }
 
 // keyLength is the number of hex digits in the hash that identifies a build.

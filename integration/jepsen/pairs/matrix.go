@@ -25,6 +25,8 @@ const (
 // A Matrix runs cells and stores their results.
 type Matrix struct {
 	DV, Stock jepsen.Binary
+	// Lab is the fingerprint of the program that Inside runs.
+	Lab string
 	// Flags holds the flags for the members. Only etcd-dv gets the --dv-* flags.
 	Flags jepsen.Flags
 	// Store is the directory below which the runs are kept.
@@ -72,7 +74,7 @@ func (m *Matrix) Run(ctx context.Context, cells []Cell) ([]Outcome, error) {
 
 // dir returns the directory for a cell's rounds. Repeating a cell never overwrites earlier evidence.
 func (m *Matrix) dir(c Cell) string {
-	binaries := fmt.Sprintf("%.12s-%.12s", m.DV.SHA256, m.Stock.SHA256)
+	binaries := fmt.Sprintf("%.12s-%.12s-%.12s", m.DV.SHA256, m.Stock.SHA256, m.Lab)
 	if len(m.Flags) > 0 {
 		binaries += fmt.Sprintf("-%.6x", sha256.Sum256([]byte(m.Flags.String())))
 	}

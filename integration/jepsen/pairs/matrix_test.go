@@ -75,6 +75,11 @@ func TestResumeReusesOnlyRunsOfTheSameBinariesAndFlags(t *testing.T) {
 		t.Error("the runs of another binary were reused")
 	}
 	m.DV.SHA256 = "a"
+	m.Lab = "b"
+	if _, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
+		t.Error("the runs of another raftdv-lab were reused")
+	}
+	m.Lab = ""
 	m.Flags["dv-drain"] = "off"
 	if _, err := m.Run(t.Context(), []Cell{someCell}); err == nil {
 		t.Error("runs with other flags were reused")

@@ -5,8 +5,8 @@
 // misses its goal is published like any other. Nothing is published if a measurement has failed or was skipped.
 //
 // Results and logs are kept in .build/measure/COMMIT, where COMMIT is the last one that has changed more than pages,
-// images, tests and this program. A step that has a result there is not repeated, unless its arguments have changed.
-// "make measure COMMIT=..." measures nothing, and publishes the results of an earlier commit again.
+// images, tests and this program. A step that has a result there is not repeated, unless its arguments or binaries have
+// changed. "make measure COMMIT=..." measures nothing, and publishes the results of an earlier commit again.
 //
 // "make measure ONLY=features,library" renews only those groups of tables, which groups.go lists. The group
 // simulated needs neither root nor an idle machine.

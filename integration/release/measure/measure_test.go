@@ -31,17 +31,30 @@ func write(t *testing.T, path, text string) {
 }
 
 // enterTree changes to a directory with stale pages and the results in testdata, whose paths it returns by step.
+// Its raftdv-lab appends the name of each benchmark to the file calls, and prints the file output.
 func enterTree(t *testing.T) map[string]string {
-	root := t.TempDir()
-	saved := map[string]string{}
-	for _, s := range steps {
-		path := s.path(filepath.Join(root, resultsDir, testCommit))
-		saved[s.name] = path + ".json"
-		write(t, path+".json", read(t, "testdata/"+s.name+".json"))
-		write(t, path+".svg", "plot of "+s.name)
+	testdata, err := filepath.Abs("testdata")
+	if err != nil {
+		t.Fatal(err)
 	}
 
-	t.Chdir(root)
+	t.Chdir(t.TempDir())
+	write(t, lab, "#!/bin/sh\necho $2 >>calls; cat output\n")
+	write(t, stockServer, "stock")
+	write(t, dvServer, "dv")
+
+	saved := map[string]string{}
+	for _, s := range steps {
+		path := s.path(filepath.Join(resultsDir, testCommit))
+		write(t, path+".svg", "plot of "+s.name)
+		if err := s.discardStale(path); err != nil {
+			t.Fatal(err)
+		}
+
+		saved[s.name] = path + ".json"
+		write(t, path+".json", read(t, filepath.Join(testdata, s.name+".json")))
+	}
+
 	write(t, failoverPlot, "stale")
 	for path, blocks := range everything.pages() {
 		var page strings.Builder
@@ -92,7 +105,7 @@ func TestEachGroupIsPublishedFromItsOwnStepsAlone(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// There is no raftdv-lab, so any step that ran would fail.
+			// The file output is missing, so any step that ran would fail.
 			if err := sc.runSteps(t.Context(), filepath.Join(resultsDir, testCommit)); err != nil {
 				t.Fatal(err)
 			}
@@ -165,7 +178,6 @@ func TestBrokenMarkersAreRejected(t *testing.T) {
 func TestOnlyStepsWithoutResultsAreRepeated(t *testing.T) {
 	path := enterTree(t)["udp"]
 	os.Remove(path)
-	write(t, lab, "#!/bin/sh\necho $2 >>calls; cat output\n")
 
 	write(t, "output", `{"skipped": "needs root"}`)
 	if err := everything.runSteps(t.Context(), filepath.Dir(path)); err == nil {
@@ -180,6 +192,26 @@ func TestOnlyStepsWithoutResultsAreRepeated(t *testing.T) {
 	}
 	if got := read(t, "calls"); got != "links\nlinks\n" {
 		t.Errorf("ran the benchmarks %q, want links twice", got)
+	}
+}
+
+func TestStepsAreRepeatedIfABinaryHasChanged(t *testing.T) {
+	for _, binary := range []string{lab, stockServer, dvServer} {
+		t.Run(binary, func(t *testing.T) {
+			dir := filepath.Dir(enterTree(t)["partitions"])
+			write(t, binary, read(t, binary)+"# rebuilt\n")
+			write(t, "output", `{"pairs": 1}`)
+
+			sc := scope{{steps: []string{"partitions"}}}
+			for range 2 {
+				if err := sc.runSteps(t.Context(), dir); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if got := read(t, "calls"); got != "partition\n" {
+				t.Errorf("ran the benchmarks %q, want partition once", got)
+			}
+		})
 	}
 }
 

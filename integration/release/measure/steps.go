@@ -10,10 +10,14 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/raftdv/dv/internal/dev/fingerprint"
 )
 
 const (
 	lab         = "bin/raftdv-lab"
+	stockServer = "bin/etcd"
+	dvServer    = "bin/etcd-dv"
 	tunedTimers = "--heartbeat-interval=10 --election-timeout=100"
 	// againstItself makes etcd-dv the baseline, so that a single flag is the only difference.
 	againstItself = " --peer-tls --stock=bin/etcd-dv"
@@ -82,7 +86,30 @@ func (s step) path(dir string) string {
 	return filepath.Join(dir, fmt.Sprintf("%s-%08x", s.name, crc32.ChecksumIEEE([]byte(s.args+s.baseline))))
 }
 
-// runSteps runs the steps that have no result in dir. A step that fails does not stop the others.
+// discardStale removes the step's complete or partial result, unless the present binaries have produced it.
+func (s step) discardStale(path string) error {
+	binaries := []string{lab}
+	if s.startsClusters() {
+		binaries = append(binaries, stockServer, dvServer)
+	}
+	sum, err := fingerprint.Files(binaries...)
+	if err != nil {
+		return err
+	}
+
+	recorded, _ := os.ReadFile(path + ".binaries") // The file is missing if the step has never run.
+	if string(recorded) == sum {
+		return nil
+	}
+
+	if err := errors.Join(os.RemoveAll(path), os.RemoveAll(path+".json")); err != nil {
+		return err
+	}
+	return os.WriteFile(path+".binaries", []byte(sum), 0o644)
+}
+
+// runSteps runs the steps that have no result of the present binaries in dir. A step that fails does not stop
+// the others.
 func (sc scope) runSteps(ctx context.Context, dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -92,6 +119,9 @@ func (sc scope) runSteps(ctx context.Context, dir string) error {
 	selected := sc.steps()
 	for i, s := range selected {
 		path := s.path(dir)
+		if err := s.discardStale(path); err != nil {
+			return err
+		}
 		if _, err := os.Stat(path + ".json"); err == nil {
 			continue
 		}
