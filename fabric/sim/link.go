@@ -42,10 +42,9 @@ type link struct {
 // rowSender tracks the sending of a member's row over one link. It identifies a version of the row
 // by the value of Port.published.
 type rowSender struct {
-	sent     uint64
-	acked    uint64
-	inFlight []uint64 // unacked versions, oldest first
-	queued   bool     // the row is queued in the sender's nic
+	sent   uint64
+	acked  uint64
+	queued bool // the row is queued in the sender's nic
 
 	timing  bool // an evRowTimer is scheduled for timerAt
 	timerAt int64

@@ -325,3 +325,26 @@ func TestLatencyDistributionMatchesModel(t *testing.T) {
 		}
 	}
 }
+
+func TestRowsDoNotWaitForAcksOnALongLink(t *testing.T) {
+	const (
+		delay    = 150 * time.Millisecond
+		versions = 1000
+	)
+	n, members := pair(t, Config{Medium: plain, Faults: Faults{Delay: delay}})
+	n.Advance(10 * delay)
+
+	// All versions are published before the first one arrives.
+	for version := range uint64(versions) {
+		row := fabric.Row{Owner: 1, Incarnation: 1, Version: version + 1}
+		if err := n.Port(1).Publish(row, []fabric.MemberID{2}); err != nil {
+			t.Fatal(err)
+		}
+		n.Advance(delay / versions)
+	}
+	n.Advance(delay)
+
+	if got := len(members[2].rows); got != versions {
+		t.Errorf("%d versions arrived within the link's delay, want %d", got, versions)
+	}
+}

@@ -72,11 +72,8 @@ func (n *Network) rowTimer(l *link) {
 		return
 	}
 
-	if l.row.sent == p.published {
-		l.row.inFlight = l.row.inFlight[:0] // assume that the rows in flight were lost
-		if l.row.backoff < maxBackoff {
-			l.row.backoff++
-		}
+	if l.row.sent == p.published && l.row.backoff < maxBackoff {
+		l.row.backoff++
 	}
 	n.sendRow(l)
 }
