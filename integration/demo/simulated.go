@@ -87,6 +87,8 @@ func simulateElection(options engine.Options, nominees int, seed uint64) (*simul
 		return nil, fmt.Errorf("the simulated election found no leader within %v", cfg.Duration)
 	case result.Missed > 0:
 		return nil, fmt.Errorf("%d crashes of the simulated election did not happen", result.Missed)
+	case result.GaveUp > 0:
+		return nil, errors.New("the arbiter gave up the simulated election")
 	case result.DeliveredCampaigns > maxRounds:
 		return nil, fmt.Errorf("the simulated election took %d campaigns, want at most %d",
 			result.DeliveredCampaigns, maxRounds)

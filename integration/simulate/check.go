@@ -44,6 +44,7 @@ type checks struct {
 	commits      commitCheck
 	votes        voteCheck
 	rounds       rounds
+	givenUp      givenUp
 	elections    electionCheck    // bound on the rounds of an election (E1)
 	holds        heldCheck        // bound on how long messages are held (E3)
 	endorsements endorsementCheck // each member supports one candidate per election attempt (E4)
@@ -71,6 +72,7 @@ func (k *checks) init(c *cluster) {
 	k.votes.cast = map[ballot]uint64{}
 	k.votes.spoken = map[*member]uint64{}
 	k.rounds.init()
+	k.givenUp.init()
 	k.elections.init(c)
 	k.endorsements.seen = map[attempt]endorsement{}
 	k.orders.init(c)

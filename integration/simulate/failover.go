@@ -114,6 +114,7 @@ func (c *cluster) electionEvent(n *node, e election.Event) {
 	}
 
 	c.checks.elections.event(&e)
+	c.checks.givenUp.event(n, &e)
 	if c.trial != nil {
 		c.trial.electionEvent(n, &e)
 	}

@@ -76,6 +76,7 @@ type LabResult struct {
 	DeliveredCampaigns int
 	Campaigns          int
 	SplitVotes         int // rounds that did not produce a leader
+	GaveUp             int // elections, finished or not, that an arbiter left to raft's timers
 	Terms              uint64
 	// TimeToLeader is the time from the first fault, or from the start if the timeline is empty, to the
 	// next leader. It is -1 if there was none.
@@ -246,6 +247,10 @@ func (t *labTrial) run() {
 	messages := c.report.Messages
 	bytes := t.bytesSent()
 
+	// A false alarm during the warm-up must not hide the election that replaces the same leader.
+	gaveUp := c.report.GaveUp
+	delete(c.checks.givenUp.counted, leader.node.term)
+
 	c.trace("the timeline starts")
 	t.start = c.net.Now()
 	t.elections = newLabElections(&t.result, leader.node.term)
@@ -259,6 +264,7 @@ func (t *labTrial) run() {
 	r.Outages = t.load.meter.Outages(t.now())
 	r.Latencies = t.load.latency.Latencies(t.now())
 	r.Terms = max(t.highestTerm(), term) - term
+	r.GaveUp = c.report.GaveUp - gaveUp
 	r.Messages = c.report.Messages - messages
 	r.Bytes = t.bytesSent() - bytes
 	r.Missed = t.faults.player.Missed()

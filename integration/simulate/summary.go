@@ -97,6 +97,7 @@ func (s *Summary) add(r *Report) {
 
 	z.Elections += r.Elections
 	z.Rounds += r.Rounds
+	z.GaveUp += r.GaveUp
 	z.TermRise += r.TermRise
 	z.Acked += r.Acked
 	z.Reads += r.Reads
@@ -132,8 +133,8 @@ func (s *Summary) Write(w io.Writer) {
 			fmt.Fprintf(w, " %s %d", kind, z.Faults[kind])
 		}
 
-		fmt.Fprintf(w, "\n  elections   %d in %d rounds, term +%d; seeds by their longest election:",
-			z.Elections, z.Rounds, z.TermRise)
+		fmt.Fprintf(w, "\n  elections   %d in %d rounds, %d given up, term +%d; seeds by their longest election:",
+			z.Elections, z.Rounds, z.GaveUp, z.TermRise)
 		for _, n := range slices.Sorted(maps.Keys(z.seedsByMaxRounds)) {
 			fmt.Fprintf(w, " %d×%d", z.seedsByMaxRounds[n], n)
 		}

@@ -40,6 +40,7 @@ func (s *Summary) Table(w io.Writer) {
 	row("puts, gets answered", func(z *sizeSummary) string { return fmt.Sprintf("%d, %d", z.Acked, z.Reads) })
 
 	row("elections, rounds", func(z *sizeSummary) string { return fmt.Sprintf("%d, %d", z.Elections, z.Rounds) })
+	row("elections given up", func(z *sizeSummary) string { return fmt.Sprint(z.GaveUp) })
 	row("rise of the term", func(z *sizeSummary) string { return fmt.Sprint(z.TermRise) })
 	row("inside E1's assumption", func(z *sizeSummary) string { return cell(z.Inside) })
 	row("outside", func(z *sizeSummary) string { return cell(z.Outside) })

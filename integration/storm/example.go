@@ -148,6 +148,9 @@ func (sum *Summary) caption(r *Result) string {
 	}
 
 	rounds := count(int(r.Values[metricIndex("rounds")]), "round")
+	if n := int(r.Values[metricIndex("gave_up")]); n > 0 {
+		rounds += ", " + count(n, "election") + " given up"
+	}
 	return fmt.Sprintf("%s: %s, term +%.0f, longest outage %s (trial %d; over %s: %s)",
 		c.Value("transport"), rounds, r.Values[metricIndex("terms")], outage,
 		r.Trial, count(len(all), "seed"), spread)

@@ -38,6 +38,7 @@ var metrics = []metric{
 		about:         "most terms in one election in which vote requests were delivered",
 		simulatedOnly: true,
 	},
+	{name: "gave_up", unit: "elections", about: "elections that the arbiter of some member left to raft's timers"},
 	{
 		name:          "delivered_campaigns",
 		unit:          "campaigns",

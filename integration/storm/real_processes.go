@@ -127,6 +127,7 @@ func (s *Spec) realResult(trial uint64, r *clusterbench.TrialResult) Result {
 		"time_to_leader": optionalMillis(r.TimeToLeader),
 		"elections":      float64(r.Elections),
 		"terms":          float64(r.Terms),
+		"gave_up":        float64(r.GaveUp),
 		"ops":            float64(r.Acked) / s.Duration.Seconds(),
 		"latency":        optionalMillis(r.Latencies.Median),
 		"tail_latency":   optionalMillis(r.Latencies.P99),

@@ -34,7 +34,7 @@ var plots = []struct {
 	metrics []string
 }{
 	{file: "outages.svg", metrics: OutageMetrics},
-	{file: "elections.svg", metrics: []string{"time_to_leader.p50", "terms.p99", "rounds.max"}},
+	{file: "elections.svg", metrics: []string{"time_to_leader.p50", "terms.p99", "rounds.max", "gave_up.sum"}},
 	{file: "writes.svg", metrics: []string{"latency.p50", "tail_latency.p50", "ops.p50"}},
 }
 

@@ -147,8 +147,8 @@ func (sum *Summary) measured() iter.Seq2[int, Side] {
 
 // tableColumns lists the statistics of the table that follow the median of the metric unavailable.
 var tableColumns = []string{
-	"unavailable.p99", "downtime.p50", "elections.mean", "terms.p99", "rounds.max", "ops.p50",
-	"latency.p50", "tail_latency.p50",
+	"unavailable.p99", "downtime.p50", "elections.mean", "terms.p99", "rounds.max", "gave_up.sum",
+	"ops.p50", "latency.p50", "tail_latency.p50",
 }
 
 // table returns a header, followed by a row for each cell and side.

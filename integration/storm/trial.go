@@ -109,6 +109,7 @@ func (s *Spec) result(trial uint64, r *simulate.LabResult) Result {
 		"elections":           float64(r.Elections),
 		"terms":               float64(r.Terms),
 		"rounds":              float64(r.Rounds),
+		"gave_up":             float64(r.GaveUp),
 		"delivered_campaigns": float64(r.DeliveredCampaigns),
 		"campaigns":           float64(r.Campaigns),
 		"split_votes":         float64(r.SplitVotes),

@@ -65,6 +65,8 @@ type TrialResult struct {
 	// term.
 	Elections int
 	Terms     uint64
+	// GaveUp is the number of elections, with or without a winner, that an arbiter left to raft's timers.
+	GaveUp int
 	// TimeToLeader is the time from the first injection, or from the start if there is none, until any
 	// member reports the next leader. It is -1 if none does.
 	TimeToLeader time.Duration
@@ -182,5 +184,11 @@ func (c TrialConfig) measure(ctx context.Context, s *system) (TrialResult, error
 		FirstLeader: c.FirstLeader,
 		Report:      clients.observe,
 	}.Run(ctx)
-	return clients.result(outcome), err
+	r := clients.result(outcome)
+	if err != nil {
+		return r, err
+	}
+
+	r.GaveUp, err = s.countGivenUp(clients.start, clients.start.Add(c.Duration))
+	return r, err
 }

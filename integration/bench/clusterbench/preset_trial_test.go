@@ -72,3 +72,27 @@ func TestTrialHasItsFirstLeaderAndItsDistances(t *testing.T) {
 		t.Errorf("RunTrial() = %+v, want an election that takes at least %v", r, distance)
 	}
 }
+
+func TestTrialCountsTheElectionThatArbitersGaveUp(t *testing.T) {
+	r, err := RunTrial(t.Context(), TrialConfig{
+		Programs: programs(t),
+		System:   DV,
+		Members:  3,
+		Timeline: timeline.Timeline{
+			{Fault: timeline.Crash, Target: timeline.Leader},
+			{Fault: timeline.SlowDisk, Target: "followers", Delay: 3 * time.Second},
+		},
+		Duration: 5 * time.Second,
+		Rate:     20,
+	})
+	if errors.Is(err, ErrUnavailable) {
+		testenv.SkipOrFail(t, err.Error(), testenv.TUN()...)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if r.GaveUp != 1 {
+		t.Errorf("RunTrial() = %+v, want one election that was given up", r)
+	}
+}

@@ -36,6 +36,10 @@ func tabulatedRounds(t *testing.T, page string) map[string]int {
 			continue
 		}
 
+		if strings.HasPrefix(cells[0], "given up") {
+			continue
+		}
+
 		for i := 1; i < len(cells); i++ {
 			var rounds int
 			if _, err := fmt.Sscan(cells[i], &rounds); err != nil {

@@ -125,6 +125,8 @@ func (r results) RelativeCost(row, metric string) (relativeCost, error) {
 // elections summarizes simulated trials.
 type elections struct {
 	Trials, Failed float64
+	// GaveUp is the number of elections that the arbiter left to raft.
+	GaveUp float64
 	// These are the highest values of any trial.
 	Rounds, DeliveredCampaigns, TermRise float64
 }
@@ -172,6 +174,13 @@ func (r results) Elections(step, transport, dimension, value string) (e election
 		failed := cell.Metrics["failed"]
 		e.Trials += failed.Trials
 		e.Failed += failed.Mean * failed.Trials
+
+		gaveUp, ok := cell.Metrics["gave_up"]
+		if !ok {
+			return e, fmt.Errorf("the step %s has not counted the elections that were given up", step)
+		}
+		e.GaveUp += gaveUp.Mean * gaveUp.Trials
+
 		e.Rounds = max(e.Rounds, cell.Metrics["rounds"].Max)
 		e.DeliveredCampaigns = max(e.DeliveredCampaigns, cell.Metrics["delivered_campaigns"].Max)
 		e.TermRise = max(e.TermRise, cell.Metrics["terms"].Max)

@@ -27,5 +27,6 @@ workload: {rate: 20}
 expect:
   - rounds.max <= 3
   - delivered_campaigns.max <= 3  # stricter, because a round can have several candidates
+  - gave_up.sum = 0
   - failed.sum = 0
   - time_to_leader.p99 <= 400ms
