@@ -136,6 +136,8 @@ var sizes = []size{
 	{of: "raftdv-lab storm failover --real", add: "--where=kind=kill,rtt=2ms --seeds=1", root: true},
 	{of: "raftdv-lab storm --real", add: "--seeds=1", root: true},
 	{of: "raftdv-lab storm lossy-links", add: "--where=loss=0 --seeds=1"},
+	{of: "raftdv-lab storm distance", add: "--where=rtt=10ms --seeds=1"},
+	{of: "raftdv-lab storm far-voter", add: "--where=far=10ms --seeds=1"},
 	{of: "raftdv-lab storm failover", add: "--seeds=1"},
 	{of: "raftdv-lab storm election-storm", add: "--seeds=1"},
 	{of: "raftdv-lab storm fabrics", add: "--seeds=1 --where=members=3"},

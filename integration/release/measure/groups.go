@@ -53,9 +53,14 @@ var everything = scope{
 	},
 	{
 		name:  "simulated",
-		steps: []string{"storm", "nominees", "loss"},
+		steps: []string{"storm", "nominees", "loss", "distance", "far-voter"},
 		pages: map[string][]string{performancePage: {"storm", "rounds", "loss"}},
-		plots: map[string]string{roundsPlot: "storm", lossPlot: "loss"},
+		plots: map[string]string{
+			roundsPlot:   "storm",
+			lossPlot:     "loss",
+			distancePlot: "distance",
+			farVoterPlot: "far-voter",
+		},
 	},
 }
 

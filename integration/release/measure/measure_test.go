@@ -85,7 +85,12 @@ func TestPublishRewritesBlocksAndPlots(t *testing.T) {
 			t.Errorf("%s lacks %s:\n%s", failoverPlot, want, got)
 		}
 	}
-	for path, want := range map[string]string{roundsPlot: "plot of storm", lossPlot: "plot of loss"} {
+	for path, want := range map[string]string{
+		roundsPlot:   "plot of storm",
+		lossPlot:     "plot of loss",
+		distancePlot: "plot of distance",
+		farVoterPlot: "plot of far-voter",
+	} {
 		if got := read(t, path); got != want {
 			t.Errorf("%s = %q, want %q", path, got, want)
 		}

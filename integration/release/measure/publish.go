@@ -22,6 +22,8 @@ const (
 	failoverPlot = "docs/images/failover.svg"
 	roundsPlot   = "docs/images/rounds.svg"
 	lossPlot     = "docs/images/rounds-under-loss.svg"
+	distancePlot = "docs/images/distance.svg"
+	farVoterPlot = "docs/images/far-voter.svg"
 	// longestBar is the width in pixels of the longest bar of failoverPlot.
 	longestBar = 440
 )

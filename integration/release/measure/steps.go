@@ -73,6 +73,21 @@ var steps = []step{
 		args: "storm integration/storm/scenarios/lossy-links.yaml --seeds=10",
 		plot: []string{"--metric=rounds.max", "--title=Heavy packet loss is outside the bound of three rounds"},
 	},
+	{
+		name: "distance",
+		args: "storm integration/storm/scenarios/distance.yaml --where=kind=crash,after=8s,sync=0s",
+		plot: []string{
+			"--metric=unavailable", "--over=rtt", "--where=kind=crash,after=8s,sync=0s",
+			"--title=Failover with all members apart",
+		},
+	},
+	{
+		name: "far-voter",
+		args: "storm integration/storm/scenarios/far-voter.yaml --where=kind=crash",
+		plot: []string{
+			"--metric=unavailable", "--over=far", "--where=kind=crash", "--title=Failover with a distant minority",
+		},
+	},
 }
 
 func (s step) simulated() bool { return strings.HasPrefix(s.args, "storm ") }
