@@ -2,8 +2,6 @@ package election
 
 import (
 	"bufio"
-	"crypto/sha256"
-	"embed"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -16,6 +14,8 @@ import (
 	"testing"
 	"text/tabwriter"
 	"time"
+
+	binaries "github.com/raftdv/dv/internal/dev/fingerprint"
 )
 
 // A batch is a long run of simulated elections in clusters of all sizes. It is divided into chunks
@@ -37,44 +37,6 @@ const (
 )
 
 var batchSizes = []int{3, 4, 5, 6, 7, 9}
-
-// sources holds the files that determine the course of an election: the package and its simulation.
-//
-//go:embed *.go
-var sources embed.FS
-
-func TestCodeVersionCoversElectionSources(t *testing.T) {
-	if _, err := sources.ReadFile("elect.go"); err != nil {
-		t.Errorf("stored results would survive a change of the election code: %v", err)
-	}
-}
-
-// coreVersion returns a hash of the simulated code. Results from a different version are not
-// resumed.
-func coreVersion() string {
-	h := sha256.New()
-	files, err := sources.ReadDir(".")
-	must(err)
-	for _, f := range files {
-		switch name := f.Name(); {
-		case strings.HasSuffix(name, "_test.go") && name != "world_test.go" && name != "queue_test.go" && name != "rounds_test.go":
-		default:
-			b, err := sources.ReadFile(name)
-			must(err)
-			h.Write(b)
-		}
-	}
-	shared, err := filepath.Glob("../../../internal/base/suspect/*.go") // The failure detector lives in its own package.
-	must(err)
-	for _, name := range shared {
-		if !strings.HasSuffix(name, "_test.go") {
-			b, err := os.ReadFile(name)
-			must(err)
-			h.Write(b)
-		}
-	}
-	return fmt.Sprintf("%x", h.Sum(nil)[:8])
-}
 
 // chunk holds the results of a series of elections with consecutive seeds. It is stored as one line
 // of a results file.
@@ -313,7 +275,12 @@ func (s *summary) write(w io.Writer) {
 // This test runs or resumes a long series of simulated elections, and fails if any of them violated
 // an invariant.
 func TestBatchOfElectionsKeepsInvariants(t *testing.T) {
-	c := batch{file: *results, version: coreVersion(), first: *firstSeed, total: *most, chunk: chunkSize}
+	version, err := binaries.Self()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	c := batch{file: *results, version: version, first: *firstSeed, total: *most, chunk: chunkSize}
 	if c.file == "" {
 		c.file, c.chunk = filepath.Join(t.TempDir(), "results"), 20
 	} else {
