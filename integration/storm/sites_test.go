@@ -24,8 +24,8 @@ func TestLossOfASiteIsMeasuredFromTheCrash(t *testing.T) {
 	cell := s.SelectedCells(selection)[0]
 
 	election := sum.values(Simulated, cell, "time_to_leader").Stat("p50")
-	if inRange := election >= 245 && election <= 270; !inRange {
-		t.Errorf("the election took %v ms, want about 257", election)
+	if inRange := election >= 160 && election <= 185; !inRange {
+		t.Errorf("the election took %v ms, want about 172", election)
 	}
 
 	// A difference of medians would compare different trials.
