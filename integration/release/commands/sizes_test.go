@@ -134,6 +134,7 @@ var sizes = []size{
 	{of: "raftdv-lab storm replay"},
 	{of: "raftdv-lab storm plot"},
 	{of: "raftdv-lab storm failover --real", add: "--where=kind=kill,rtt=2ms --seeds=1", root: true},
+	{of: "raftdv-lab storm lossy-links --real", add: "--where=loss=0,rtt=2ms,members=3 --seeds=1", root: true},
 	{of: "raftdv-lab storm --real", add: "--seeds=1", root: true},
 	{of: "raftdv-lab storm lossy-links", add: "--where=loss=0 --seeds=1"},
 	{of: "raftdv-lab storm distance", add: "--where=rtt=10ms --seeds=1"},
