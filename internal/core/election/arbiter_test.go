@@ -265,6 +265,9 @@ func TestElectionsBackOffAfterThreeFailedCampaigns(t *testing.T) {
 	if n := campaigns(time.Second); n != 0 {
 		t.Errorf("%d campaigns in the following second, want none", n)
 	}
+	if reason := b.event(1, EventAbstained).Reason; reason != "backing off" {
+		t.Errorf("member 2 reports the reason %q, want backing off", reason)
+	}
 	if n := campaigns(time.Second); n == 0 {
 		t.Error("the arbiter did not try again after the backoff")
 	}

@@ -39,15 +39,10 @@ func TestCandidateWhoseVotesAreLateIsLeftToRaft(t *testing.T) {
 	}
 }
 
-func TestSlowCandidateIsReplacedOnceItCannotWin(t *testing.T) {
+func TestSlowCandidateIsReplacedOnceItFails(t *testing.T) {
 	for name, fail := range map[string]func(*testCluster){
 		"it exits":  func(b *testCluster) { b.kill(1) },
 		"it pauses": func(b *testCluster) { b.down[1] = true },
-		"its log is behind": func(b *testCluster) {
-			for _, a := range b.arbiters[2:] {
-				a.Position(b.now, 5, 5, 11)
-			}
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := slowCampaign(t)
@@ -61,6 +56,34 @@ func TestSlowCandidateIsReplacedOnceItCannotWin(t *testing.T) {
 				t.Errorf("member 3 was not nominated in term 7: %+v", b.out[2].Events)
 			}
 		})
+	}
+}
+
+// Another forced campaign would void the votes in flight, and its own would be as late.
+func TestSlowCandidateWhoseRaftTimesOutIsLeftToRaft(t *testing.T) {
+	b := slowCampaign(t)
+	b.arbiters[1].Sent(b.now, []*raftpb.Message{preVote(2, 3, 7)})
+	b.advance(time.Second)
+
+	for i := range b.arbiters {
+		if b.has(i, EventEndorsed) {
+			t.Errorf("member %d endorsed another campaign", i+1)
+		}
+	}
+}
+
+func TestCandidateWhoseLogIsBehindIsReplacedBeforeItsDeadline(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+	b.kill(0)
+	b.arbiters[1].Sent(b.now, []*raftpb.Message{forcedVote(2, 3, 6)})
+	b.exchange()
+
+	for _, a := range b.arbiters[2:] {
+		a.Position(b.now, 5, 5, 11)
+	}
+	b.advance(130 * ms)
+	if !b.has(2, EventNominated) {
+		t.Errorf("member 3 was not nominated: %+v", b.out[2].Events)
 	}
 }
 

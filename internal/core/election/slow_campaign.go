@@ -18,12 +18,13 @@ func (a *abstention) noteSlowCampaign() {
 	}
 }
 
-// slowWinnerDidNotLast reports whether the leader has stalled or stepped down soon after a slow campaign,
-// although rows pass in both directions. The network is then the likely cause, and a fast election would
-// produce no better leader. A leader that has exited, or is silent or deaf, is replaced as usual.
-func (a *abstention) slowWinnerDidNotLast() bool {
+// networkIsSlow reports whether the claimant has failed soon after a slow campaign, although rows pass in both
+// directions. It is then a leader that has stalled or stepped down, or a candidate that has given up. The
+// network is the likely cause, and a fast election would do no better. A claimant that has exited, or is
+// silent or deaf, is replaced as usual.
+func (a *abstention) networkIsSlow() bool {
 	recent := a.within(slowCampaignMemory*a.cfg.Backoff, a.slowCampaignAt)
-	if !recent || !a.leader.elected() || !a.detector.suspects {
+	if !recent || !a.detector.suspects {
 		return false
 	}
 
