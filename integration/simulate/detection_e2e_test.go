@@ -197,8 +197,8 @@ func TestIsolatedLeaderKeepsLowThresholdForItsSuccessor(t *testing.T) {
 	}
 }
 
-// The failover benchmark repairs each fault after two seconds, and then injects the next one.
-func TestOutagesOfTwoSecondsKeepFailoverFast(t *testing.T) {
+// The failover benchmark repairs each fault after 2.6 s, and then injects the next one.
+func TestOutagesThatOutlastRaftsTimerKeepFailoverFast(t *testing.T) {
 	r := newDetectionRun(t, 0, 3)
 	for _, fault := range slices.Concat(leaderFaults, leaderFaults) {
 		r.findLeader()
@@ -208,7 +208,7 @@ func TestOutagesOfTwoSecondsKeepFailoverFast(t *testing.T) {
 			t.Fatalf("%s: the leader was replaced after %v, want at most %v", fault.name, took, deafFailover)
 		}
 
-		r.during(2*time.Second-took, end)
+		r.during(2600*time.Millisecond-took, end)
 		r.net.Advance(time.Second)
 	}
 }

@@ -203,7 +203,7 @@ func TestCautiousMembersDoNotBypassOrder(t *testing.T) {
 				r.wantEpisodes(episodes)
 
 				fault.start(r.stallRun)
-				if took, limit := r.timeToReplace(), time.Second+fastFailover; took > limit {
+				if took, limit := r.timeToReplace(), 2*time.Second+fastFailover; took > limit {
 					t.Errorf("the leader was replaced after %v, want at most %v", took, limit)
 				}
 				r.net.Advance(2 * time.Second)

@@ -155,8 +155,10 @@ var plants = []plant{
 		}),
 	},
 	{check: "E2", name: "rejected votes count as granted", members: 5, put: func(cfg *Config) {
-		onElections(func(_ *node, e memberEngine) memberEngine { return forgedVotes{memberEngine: e} })(cfg)
-		cfg.hooks.schedule = splits // Otherwise the arbiter leaves hardly any vote to reject.
+		// With a single campaign, there would be no vote to reject.
+		onElections(func(n *node, e memberEngine) memberEngine {
+			return forgedVotes{memberEngine: unendorsedCampaigns{memberEngine: e, n: n}}
+		})(cfg)
 	}},
 	{check: "E2", name: "lease-based reads are combined with forced campaigns", members: 3, put: func(cfg *Config) {
 		onElections(nil)(cfg)

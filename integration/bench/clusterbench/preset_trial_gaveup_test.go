@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/core/election"
-	"github.com/raftdv/dv/raftdv/status"
+	memberstatus "github.com/raftdv/dv/raftdv/status"
 )
 
 func TestEachElectionThatArbitersGaveUpCountsOnce(t *testing.T) {
@@ -15,7 +15,7 @@ func TestEachElectionThatArbitersGaveUpCountsOnce(t *testing.T) {
 	until := from.Add(10 * time.Second)
 
 	line := func(second int, kind election.EventKind, term uint64, reason string) string {
-		e := status.Event{Election: &status.ElectionEvent{Kind: kind.String(), Term: term, Reason: reason}}
+		e := memberstatus.Event{Election: &memberstatus.ElectionEvent{Kind: kind.String(), Term: term, Reason: reason}}
 		return fmt.Sprintf(`{"ts":"2026-05-01T12:00:%02d.000001Z","msg":"election: %v"}`+"\n", second, &e)
 	}
 	gaveUp := func(second int) string { return line(second, election.EventGaveUp, 2, "") }
