@@ -66,7 +66,9 @@ func TestSenderAdaptsToPathMTU(t *testing.T) {
 	if answered() {
 		t.Error("a datagram larger than UDPMax was delivered")
 	}
-	l.Set(Shape{MTU: 1200})
+
+	// Some kernels lower a path's MTU no further than 1280, whatever the ICMP error says.
+	l.Set(Shape{MTU: 1280})
 	if !poll.Within(poll.Timeout, answered) {
 		t.Error("the sender did not adapt to the smaller MTU")
 	}
