@@ -205,6 +205,25 @@ func TestInterruptionsThatRaftLearnsToTolerateStopCausingElections(t *testing.T)
 	}
 }
 
+// No follower's timer fires while a deaf leader sends heartbeats, but raft's quorum check deposes that leader.
+func TestCautiousMembersReplaceDeafLeaderWhenItStepsDown(t *testing.T) {
+	for seed := range uint64(10) {
+		w := newPausingWorld(t, setup{seed: seed, voters: 3})
+		w.pause(600 * ms)
+		w.wait(5*time.Second + w.between(0, time.Second))
+
+		leader := w.leader()
+		for _, n := range w.followers() {
+			w.severed[link{from: n.id, to: leader.id}] = true
+		}
+		w.run(w.now+3*time.Second, func() bool { return !leader.leads })
+		w.wait(150 * ms)
+		if w.leader() == nil {
+			t.Errorf("seed %d: the leader has stepped down, but has no successor 150ms later", seed)
+		}
+	}
+}
+
 func TestStuckDiskIsDetectedPromptlyAfterCalmPeriod(t *testing.T) {
 	w := newPausingWorld(t, setup{voters: 3})
 	w.stall(1200 * ms)

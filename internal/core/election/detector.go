@@ -82,6 +82,9 @@ func (d *detector) suspicionReason() string {
 	case len(d.roster.voterIDs) == 0:
 		// A single voter leads without sending any message from which the arbiter could tell.
 		return ""
+	case c.isLeader(d.cfg.Self) && d.raft.role == roleFollower:
+		// A deaf leader hears no majority when it steps down, but its followers must learn of that.
+		return "lost"
 	case !d.roster.hearsMajority():
 		// The fault may be this member's own.
 		return ""
