@@ -536,3 +536,12 @@ func TestFutilePreVoteIsForgottenOnceLeaderWorks(t *testing.T) {
 		t.Error("member 2 is not pledged to member 3, whose second pre-vote its raft has received")
 	}
 }
+
+// A candidate resumes after a long stall, and the rows that have queued up say that nobody hears it. If it gave
+// up, it would grant a waiting pre-vote, and that rival would depose it just after it has won.
+func TestCandidateThatResumesAfterStallKeepsCampaigning(t *testing.T) {
+	run := batchScenario(1500001176, 6, On)
+	if _, err := run.run(); err != nil {
+		t.Error(err)
+	}
+}

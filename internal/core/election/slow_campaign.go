@@ -78,6 +78,7 @@ func (d *detector) candidateCanWin() bool {
 // the voters that it hears. A vote needs a link that works in both directions.
 func (d *detector) canWin(last entry, hears func(fabric.MemberID) bool) bool {
 	c := d.leader.claim
+	overdue := d.now >= d.leader.campaignDeadline()
 
 	return d.roster.majority(func(id fabric.MemberID) bool {
 		switch {
@@ -91,6 +92,9 @@ func (d *detector) canWin(last entry, hears func(fabric.MemberID) bool) bool {
 
 		row := &d.roster.peer(id).row
 		followsRival := row.claim.ties(c) && row.claim != c
-		return row.hears(c.member) && !followsRival && !last.less(row.lower)
+
+		// After a stall of the candidate, the rows say that it is unheard until its own has arrived.
+		unheard := overdue && !row.hears(c.member)
+		return !unheard && !followsRival && !last.less(row.lower)
 	})
 }
