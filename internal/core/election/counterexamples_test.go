@@ -545,3 +545,12 @@ func TestCandidateThatResumesAfterStallKeepsCampaigning(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// Two members ask for pre-votes together, and their pledges to themselves end together. Only the better
+// pre-vote may reach raft then, or both would become candidates.
+func TestOnlyBetterOfTwoPreVotesPassesWhenPledgesEnd(t *testing.T) {
+	run := batchScenario(1500002096, 6, On)
+	if _, err := run.run(); err != nil {
+		t.Error(err)
+	}
+}

@@ -22,7 +22,7 @@ type preVotes struct {
 }
 
 // note records a pre-vote that the local raft received or sent. The pre-candidate is
-// remembered for as long as it may take to campaign.
+// remembered for two attempt timeouts, because its pre-vote may first wait for the pledges to its rivals.
 func (v *preVotes) note(m *raftpb.Message) {
 	sender := preCandidateOf(m)
 	if v.now < v.until && !sender.outranks(v.best) {
@@ -37,7 +37,7 @@ func (v *preVotes) note(m *raftpb.Message) {
 	}
 
 	v.best = sender
-	v.until = v.now + v.cfg.attemptTimeout()
+	v.until = v.now + 2*v.cfg.attemptTimeout()
 }
 
 // beginOwn records a pre-vote of the local raft that may go ahead.
