@@ -160,12 +160,15 @@ func (d *detector) noteReturn(p *peer) {
 // stalled before gains no time, because raft's election timers are running already.
 func (d *detector) toleratedUntil() time.Duration {
 	tolerance := d.caution().Tolerance
-	waitsForRaft := tolerance == d.cfg.StallAfter && d.raftTimedOutAt <= d.missedSince
+	due := min(d.missedSince+tolerance, d.stallDue(d.leader.claimant()))
+
+	// The shortest timers fire up to a tick early, and raft's voters mostly ignore those pre-votes.
+	waitsForRaft := tolerance == d.cfg.StallAfter && d.raftTimedOutAt < due
 	if waitsForRaft {
 		// No timer fires while a deaf leader keeps sending heartbeats, so the wait needs a limit.
 		return d.missedSince + d.percentOfTimeout(maxPause)
 	}
-	return min(d.missedSince+tolerance, d.stallDue(d.leader.claimant()))
+	return due
 }
 
 // tolerates reports whether this member misses its leader, but is too cautious to suspect it yet.

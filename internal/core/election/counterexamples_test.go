@@ -554,3 +554,52 @@ func TestOnlyBetterOfTwoPreVotesPassesWhenPledgesEnd(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A member that cannot receive asks for pre-votes in vain. It must not hold back a rival that can win.
+func TestPreCandidateThatHearsNoMajorityOutranksNobody(t *testing.T) {
+	for _, deaf := range []bool{false, true} {
+		b := newTestCluster(t, On, voters(1, 2, 3), 1, 3)
+		best := b.arbiters[0]
+		voter := b.arbiters[1]
+		if !deaf {
+			best.Up(b.now, 3)
+		}
+		b.publish(0)
+
+		voter.Receive(b.now, preVote(1, 3, 6))
+		voter.pledge.release()
+
+		passed := voter.Receive(b.now, preVote(2, 3, 6)) == Pass
+		if passed != deaf {
+			t.Errorf("member 1 is deaf: %v; its rival's pre-vote passed: %v", deaf, passed)
+		}
+	}
+}
+
+// Three of four survivors ask for pre-votes together, and none can get a majority.
+func TestTiedPreCandidatesDoNotWaitForEachOther(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+	for _, a := range b.arbiters[1:4] {
+		a.Sent(b.now, []*raftpb.Message{preVote(uint64(a.cfg.Self), 5, 6)})
+	}
+	b.kill(0)
+	b.advance(3 * settleTimeout)
+
+	nominated := slices.ContainsFunc(b.out, func(o Output) bool { return o.Inject != nil })
+	if !nominated {
+		t.Errorf("no member was nominated within %v", 3*settleTimeout)
+	}
+}
+
+// A stalled leader cannot answer the pre-vote that it has received, so its pledge outlasts the others'.
+func TestElectionDoesNotWaitForPledgeOfStalledLeader(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	leader := b.arbiters[0]
+	b.advance(leader.cfg.StallAfter - 200*ms)
+	leader.pledge.giveForPreVote(3)
+	b.advance(250 * ms)
+
+	if b.out[1].Inject == nil {
+		t.Error("member 2 was not nominated when the leader had stalled")
+	}
+}

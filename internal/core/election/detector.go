@@ -147,6 +147,11 @@ func (d *detector) hasResigned(p *peer) bool {
 	return p.holds(d.leader.claim) && p.row.is(flagSuspects)
 }
 
+// isStuck reports whether p still acts as the leader, which the caller knows that a majority suspects.
+func (d *detector) isStuck(p *peer) bool {
+	return d.leader.claim.isLeader(p.id) && !p.row.is(flagSuspects)
+}
+
 // sharesSuspicion reports whether member id suspects a claim of the current term and kind.
 func (d *detector) sharesSuspicion(id fabric.MemberID) bool {
 	if id == d.cfg.Self {
@@ -170,7 +175,7 @@ func (d *detector) leaderHealthy() bool {
 
 	return d.roster.majority(func(id fabric.MemberID) bool {
 		if id == d.cfg.Self {
-			// A member that hears no majority suspects nobody, which says nothing about the leader.
+			// A member that hears no majority suspects no peer, which says nothing about the leader.
 			return !d.suspects && !d.misses && d.roster.hearsMajority()
 		}
 		p := d.roster.peer(id)

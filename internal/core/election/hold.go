@@ -446,7 +446,7 @@ func (f *filter) staysHeldBack(h *heldMessage) bool {
 	}
 
 	// A campaign that competed with the winner may have a higher term than the new leader, which a
-	// majority does not follow yet. A member that hears no majority suspects nobody, so it may trust a
+	// majority does not follow yet. A member that hears no majority suspects no peer, so it may trust a
 	// leader that is long gone. It lets pre-votes pass, as it does when they arrive.
 	if h.reason == holdElection {
 		return f.detector.trustsLeader() && (!isPreVote || f.roster.hearsMajority())

@@ -71,19 +71,15 @@ func (v *preVotes) liftLimits() {
 	}
 }
 
-// isOutranked reports whether a live member that outranks the sender of m also asks for pre-votes.
+// isOutranked reports whether a connected member that outranks the sender of m also asks for pre-votes.
 func (v *preVotes) isOutranked(m *raftpb.Message) bool {
 	sender := preCandidateOf(m)
 	if v.best.id == sender.id || v.now >= v.until {
 		return false
 	}
 
-	// The pre-vote of a member that hears no majority is hopeless, and must not outrank that of a member
-	// with a newer configuration.
-	if v.best.id == v.cfg.Self && !v.roster.hearsMajority() {
-		return false
-	}
-	return v.roster.hears(v.best.id) && v.best.outranks(sender)
+	// A pre-candidate that cannot receive the grants of a majority must not hold back one that can.
+	return v.best.outranks(sender) && v.roster.isConnected(v.best.id)
 }
 
 // preCandidate is a member that asks for pre-votes.
@@ -114,7 +110,8 @@ type peerPreVote struct {
 	pledgedAt time.Duration // when one last led to a pledge, or 0
 	grantOwed bool          // raft has received that one, but has not granted it yet
 
-	grantedOwn bool // the peer has granted the local raft's latest pre-vote
+	grantedOwn      bool          // the peer has granted the local raft's latest pre-vote
+	rowPledgedSince time.Duration // when the peer's row last began to show a pledge
 }
 
 // liftLimit lets the peer's next pre-vote take effect.

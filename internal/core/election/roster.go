@@ -101,6 +101,21 @@ func (r *roster) hearsMajority() bool {
 	return r.majority(r.hears)
 }
 
+// isConnected reports whether member id is alive and hears a majority. A peer without a row is assumed to.
+func (r *roster) isConnected(id fabric.MemberID) bool {
+	if id == r.cfg.Self {
+		return r.hearsMajority()
+	}
+	if !r.hears(id) {
+		return false
+	}
+
+	p := r.peer(id)
+	return !p.seen || r.majority(func(voter fabric.MemberID) bool {
+		return voter == id || p.row.hears(voter)
+	})
+}
+
 // participates reports whether a peer takes part in elections. A member in mode On counts only
 // peers in mode On. A member in mode Observe also counts peers in mode Observe.
 func (r *roster) participates(p *peer) bool {
@@ -152,6 +167,10 @@ func (r *roster) installRow(p *peer, row *fabric.Row) {
 	if e := p.next.endorsement; e.attempt != 0 && e != p.endorsements[0] {
 		copy(p.endorsements[1:], p.endorsements[:])
 		p.endorsements[0] = e
+	}
+
+	if p.next.is(flagPledged) && !p.announces(flagPledged) {
+		p.preVote.rowPledgedSince = r.now
 	}
 
 	// The old row becomes the scratch space, so that decoding does not allocate.
