@@ -162,9 +162,10 @@ func (d *detector) toleratedUntil() time.Duration {
 	tolerance := d.caution().Tolerance
 	due := min(d.missedSince+tolerance, d.stallDue(d.leader.claimant()))
 
-	// The shortest timers fire up to a tick early, and raft's voters mostly ignore those pre-votes.
-	waitsForRaft := tolerance == d.cfg.StallAfter && d.raftTimedOutAt < due
-	if waitsForRaft {
+	// The shortest timers fire up to a tick early. A voter mostly ignores such a pre-vote, unless its own timer has
+	// fired too.
+	raftWouldElect := d.raftTimedOutAt >= due || d.otherTimedOutAt > d.missedSince
+	if tolerance == d.cfg.StallAfter && !raftWouldElect {
 		// No timer fires while a deaf leader keeps sending heartbeats, so the wait needs a limit.
 		return d.missedSince + d.percentOfTimeout(maxPause)
 	}

@@ -378,3 +378,26 @@ func TestOtherFaultsCauseNoCaution(t *testing.T) {
 		}
 	}
 }
+
+// Raft ignores the pre-vote of a timer that fires a little early, unless the voter's own timer has fired too.
+func TestCautiousMemberFollowsEarlyTimersOnlyIfThereAreTwo(t *testing.T) {
+	for early := 1; early <= 2; early++ {
+		b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+		for _, a := range b.arbiters {
+			a.detector.pauses.long = pause{member: 1, length: time.Second, endedAt: b.now}
+		}
+		b.lead(1, 5)
+		b.down[0] = true
+
+		voter := b.arbiters[4]
+		b.advance(850 * ms)
+		for id := range uint64(early) {
+			voter.Receive(b.now, preVote(2+id, 5, 6))
+		}
+		b.advance(200 * ms)
+
+		if want := early == 2; voter.detector.suspects != want {
+			t.Errorf("after %d early pre-votes, suspects = %v, want %v", early, voter.detector.suspects, want)
+		}
+	}
+}

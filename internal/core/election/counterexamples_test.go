@@ -555,7 +555,8 @@ func TestOnlyBetterOfTwoPreVotesPassesWhenPledgesEnd(t *testing.T) {
 	}
 }
 
-// A member that cannot receive asks for pre-votes in vain. It must not hold back a rival that can win.
+// A member that cannot receive asks for pre-votes in vain. Once the pledge to it has ended, its rank must not
+// hold back a rival that can win.
 func TestPreCandidateThatHearsNoMajorityOutranksNobody(t *testing.T) {
 	for _, deaf := range []bool{false, true} {
 		b := newTestCluster(t, On, voters(1, 2, 3), 1, 3)
@@ -572,6 +573,9 @@ func TestPreCandidateThatHearsNoMajorityOutranksNobody(t *testing.T) {
 		passed := voter.Receive(b.now, preVote(2, 3, 6)) == Pass
 		if passed != deaf {
 			t.Errorf("member 1 is deaf: %v; its rival's pre-vote passed: %v", deaf, passed)
+		}
+		if deaf && voter.preVotes.best.id != 2 {
+			t.Errorf("the best pre-candidate is member %v, want 2", voter.preVotes.best.id)
 		}
 	}
 }

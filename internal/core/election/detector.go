@@ -17,8 +17,11 @@ type detector struct {
 
 	suspects  bool          // this member suspects the claimant
 	lastHeard time.Duration // when the claimant last worked before it was suspected
-	// raftTimedOutAt is when this member last observed the election timer of any raft node firing.
-	raftTimedOutAt time.Duration
+	// raftTimedOutAt is when this member last observed the election timer of any raft node firing, and timedOut is
+	// that node. otherTimedOutAt is when it last observed the timer of another.
+	raftTimedOutAt  time.Duration
+	timedOut        fabric.MemberID
+	otherTimedOutAt time.Duration
 	// unansweredAt is when this member, as the leader, last lacked the responses of a majority.
 	unansweredAt time.Duration
 	// answeredAt is when it last had them. Only events depend on it.
@@ -195,8 +198,12 @@ func (d *detector) leaderMayReturn() bool {
 	return !d.hasResigned(p) && !raftTimedOut
 }
 
-// noteRaftTimeout records a sign that the election timer of some member's raft has fired.
-func (d *detector) noteRaftTimeout() {
+// noteRaftTimeout records a sign that the election timer of the raft node id has fired.
+func (d *detector) noteRaftTimeout(id fabric.MemberID) {
+	if id != d.timedOut {
+		d.timedOut = id
+		d.otherTimedOutAt = d.raftTimedOutAt
+	}
 	d.raftTimedOutAt = d.now
 }
 

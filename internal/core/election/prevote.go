@@ -25,7 +25,8 @@ type preVotes struct {
 // remembered for two attempt timeouts, because its pre-vote may first wait for the pledges to its rivals.
 func (v *preVotes) note(m *raftpb.Message) {
 	sender := preCandidateOf(m)
-	if v.now < v.until && !sender.outranks(v.best) {
+	isBetter := sender.outranks(v.best) && v.roster.isConnected(sender.id)
+	if v.hasBest() && !isBetter {
 		return
 	}
 
@@ -71,15 +72,15 @@ func (v *preVotes) liftLimits() {
 	}
 }
 
-// isOutranked reports whether a connected member that outranks the sender of m also asks for pre-votes.
+// isOutranked reports whether a member that outranks the sender of m also asks for pre-votes.
 func (v *preVotes) isOutranked(m *raftpb.Message) bool {
 	sender := preCandidateOf(m)
-	if v.best.id == sender.id || v.now >= v.until {
-		return false
-	}
+	return v.hasBest() && v.best.id != sender.id && v.best.outranks(sender)
+}
 
-	// A pre-candidate that cannot receive the grants of a majority must not hold back one that can.
-	return v.best.outranks(sender) && v.roster.isConnected(v.best.id)
+// hasBest reports whether best counts. A pre-candidate that cannot receive the grants of a majority outranks nobody.
+func (v *preVotes) hasBest() bool {
+	return v.now < v.until && v.roster.isConnected(v.best.id)
 }
 
 // preCandidate is a member that asks for pre-votes.
