@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/endpoint"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
@@ -19,7 +20,8 @@ import (
 //
 // Reports are ordered until every member of the view has reported a position. From then on a commit needs all
 // members, so the order of the reports does not matter, and they are sent directly, as packets. Ordering them
-// would make every member publish its row once for each report.
+// would make every member publish its row once for each report. But a member whose commit is overdue asks for
+// ordered reports. The endpoint then forwards them around a faulty link, or excludes a sender that reaches nobody.
 //
 // See docs/design/order.md#durable-groups for why a committed entry is never lost.
 
@@ -32,11 +34,16 @@ type commits struct {
 	backlog *backlog
 	log     *durableLog // nil unless the group is durable
 
+	installedAt time.Duration
+
 	reports  map[fabric.MemberID]position // the latest ordered report of each member
 	direct   map[fabric.MemberID]position // the latest direct one
 	reported bool                         // whether the local member has sent a report
 	sent     position                     // its latest report
 	sentAt   time.Duration                // when it has last sent a direct report to the members that it waits for
+	polled   bool                         // whether another member has asked for an ordered report
+	// waitingSince is when the local member began to wait for its next commit, or last ordered a poll.
+	waitingSince time.Duration
 
 	// upTo is the last committed position that the local instance has seen, in any view.
 	upTo position
@@ -68,10 +75,12 @@ func (c *commits) install(stayed bool) {
 		c.pending = 0
 		c.pendingBytes = 0
 	}
+	c.installedAt = c.now.Mono
 	c.reports = map[fabric.MemberID]position{}
 	c.direct = map[fabric.MemberID]position{}
 	c.reported = false
 	c.sent = position{}
+	c.polled = false
 }
 
 // countSent counts a message that the local member has sent. The body of a large message is nil.
@@ -123,14 +132,14 @@ func (c *commits) sendReport() {
 	var at position
 	if !c.backlog.active() {
 		at = c.log.stable()
-		if at.view != c.view.Number || at == c.sent {
+		if at.view != c.view.Number || (at == c.sent && !c.polled) {
 			return
 		}
 	} else if c.reported {
 		return
 	}
 
-	if c.allSyncing() {
+	if c.allSyncing() && !c.polled {
 		c.sent = at
 		c.sentAt = c.now.Mono
 		for _, m := range c.view.Members {
@@ -145,6 +154,7 @@ func (c *commits) sendReport() {
 	// could otherwise lack a committed entry if only such members stayed in the view.
 	if _, sent := c.orderAs(fabric.ClassSafe, control{kind: kindReport, at: at}); sent {
 		c.reported = true
+		c.polled = false
 		c.sent = at
 	}
 }
@@ -174,6 +184,7 @@ func (c *commits) receiveDirect(p *packet) {
 func (c *commits) run() {
 	upTo := c.log.stable()
 	if c.view == nil || !c.upTo.before(upTo) || !c.allSyncing() {
+		c.waitingSince = c.now.Mono
 		return
 	}
 
@@ -191,6 +202,40 @@ func (c *commits) run() {
 		}
 	}
 	c.commit(upTo)
+
+	isOverdue := c.now.Mono-c.waitingSince >= c.endpoint.Config().StallAfter/2
+	if isOverdue && c.order(control{kind: kindPoll, receivers: c.awaited()}) {
+		c.waitingSince = c.now.Mono
+	}
+}
+
+// protectView keeps unreliable members from ending a view before its first commit, which takes several round trips
+// to the slowest member. The limit ends the wait in a view that cannot commit without them.
+func (c *commits) protectView() {
+	limit := endpoint.MaxWaitStalls * c.endpoint.Config().StallAfter
+	awaitsCommit := c.view != nil && c.upTo.view != c.view.Number
+	c.endpoint.KeepSuspectsOut(awaitsCommit && c.now.Mono-c.installedAt < limit)
+}
+
+// awaited returns the other members whose reports the next commit lacks.
+func (c *commits) awaited() (ids []fabric.MemberID) {
+	if c.log == nil || c.view == nil || !c.upTo.before(c.log.stable()) {
+		return nil
+	}
+
+	for _, m := range c.view.Members {
+		_, reported := c.reports[m.Member]
+		lags := c.isSyncing(m.Member) && !c.upTo.before(c.syncedBy(m.Member))
+		if m != c.self && (!reported || lags) {
+			ids = append(ids, m.Member)
+		}
+	}
+	return ids
+}
+
+// applyPoll makes the local member order its next report, if the poll asks for it.
+func (c *commits) applyPoll(poll *control) {
+	c.polled = c.polled || slices.Contains(poll.receivers, c.self.Member)
 }
 
 // applyReport records a member's ordered report, and commits what it allows.
@@ -221,7 +266,10 @@ func (c *commits) applyReport(from fabric.MemberID, at position) {
 
 // commit records that the entries up to a position are committed, and acknowledges the local member's.
 func (c *commits) commit(upTo position) {
-	c.upTo = latest(c.upTo, upTo)
+	if c.upTo.before(upTo) {
+		c.upTo = upTo
+		c.waitingSince = c.now.Mono
+	}
 	c.config = c.view.Config
 
 	n := 0

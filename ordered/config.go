@@ -102,8 +102,8 @@ type Config struct {
 	// grows to at most a second when heartbeats are rare or late. The default is 60ms.
 	SuspectAfter time.Duration
 	// StallAfter is how long a responsive member may block the others before it is excluded. It stays
-	// out equally long, and twice as long if it stalls again soon. The default is 1s or SuspectAfter,
-	// whichever is longer, and the minimum is SuspectAfter.
+	// out equally long, and twice as long if it stalls again soon. A message of Send must arrive within four
+	// times StallAfter. The default is 1s or SuspectAfter, whichever is longer, and the minimum is SuspectAfter.
 	StallAfter time.Duration
 	// DisableLookahead makes every message wait for a response from this member. By default, a member
 	// that is not sending promises so in advance, which saves the others half a round trip. Members may

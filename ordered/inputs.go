@@ -220,6 +220,7 @@ func (s *service) finishRound() {
 	s.retention.trimHistory()
 	if s.cfg.mode == modeDurable {
 		s.commits.run()
+		s.commits.protectView()
 		s.replica.runLog(s.commits.upTo, s.throttle.queue.all)
 		s.commits.checkDisk()
 	}
@@ -230,6 +231,7 @@ func (s *service) finishRound() {
 	s.throttle.applyBackpressure()
 	s.departure.run()
 	s.watchdog.checkView()
+	s.watchdog.checkProgress(s.reached(), s.awaited)
 
 	// A member that is not current gets its notices from the state transfer.
 	s.watchdog.checkMajority()
@@ -301,6 +303,8 @@ func (s *service) apply(e *event) bool {
 		s.throttle.applyProbe(c)
 	case kindReport:
 		s.commits.applyReport(e.From.Member, c.at)
+	case kindPoll:
+		s.commits.applyPoll(c)
 	}
 	return false
 }

@@ -291,7 +291,10 @@ func (m *membership) hasOtherHistory(id fabric.MemberID) bool {
 		return false
 	}
 
-	own := m.endpoint.Barrier().ViewID()
-	isElsewhere := h.viewID != own && !h.viewID.Replaces(own)
-	return m.isForeign(h.beacon) || (h.isWorking && isElsewhere)
+	b := m.endpoint.Barrier()
+	isElsewhere := h.viewID != b.ViewID() && !h.viewID.Replaces(b.ViewID())
+
+	// Rows overtake the beacons that wait in a queue.
+	isOutdated := b.HasReached(id, h.incarnation)
+	return m.isForeign(h.beacon) || (h.isWorking && isElsewhere && !isOutdated)
 }

@@ -91,7 +91,7 @@ func newService(cfg serviceConfig, e *endpoint.Endpoint, stored *storedLog, addr
 	s := &service{local: l}
 	s.router = &router{local: l}
 	s.roster = &roster{local: l}
-	s.watchdog = &watchdog{local: l, readyAt: e.Now().Mono, contradictedSince: never}
+	s.watchdog = &watchdog{local: l, readyAt: e.Now().Mono, waitingSince: e.Now().Mono, contradictedSince: never}
 
 	s.replica = newReplica(l, stored)
 	s.retention = &retention{local: l, roster: s.roster, replica: s.replica, progress: map[fabric.MemberID]position{}}
@@ -161,6 +161,23 @@ func (s *service) checkSender() error {
 func (s *service) isJoining() bool {
 	awaitsCommit := s.view != nil && s.replica.log != nil && !s.replica.log.member
 	return s.roster.joining || awaitsCommit
+}
+
+// reached returns the position of the last entry that was delivered, or in a durable group committed.
+func (s *service) reached() position {
+	if s.cfg.mode == modeDurable {
+		return s.commits.upTo
+	}
+	return s.last.at
+}
+
+// awaited returns the members for which the next delivery or commit waits.
+func (s *service) awaited() []fabric.MemberID {
+	// Reports can be held up in the order, so its own wait is the better explanation.
+	if members := s.endpoint.Awaited(); len(members) > 0 {
+		return members
+	}
+	return s.commits.awaited()
 }
 
 // passed returns a timestamp up to which all messages have been queued for the application.

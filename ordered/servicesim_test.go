@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/base/bulkhash"
 	"github.com/raftdv/dv/internal/order/endpoint"
+	"github.com/raftdv/dv/internal/order/minority"
 	"github.com/raftdv/dv/internal/order/viewchange"
 )
 
@@ -35,6 +36,9 @@ type serviceSim struct {
 	maxEvents int     // see Config.MaxEvents
 	stateSize int     // minimum size of a snapshot
 	faultRate float64 // probability that a snapshot fails, or that a received file is damaged
+
+	injector  *minority.Injector // delays or drops frames, unless it is nil
+	delivered func(*host)        // if not nil, called when an application has received a message
 
 	// Hooks for planting bugs. They run before and after service.take.
 	before func(*host)
@@ -372,6 +376,9 @@ func (h *host) receive() {
 			h.call(e.callback)
 		default:
 			h.sim.checkEvent(h, &e)
+			if e.View == nil && h.sim.delivered != nil {
+				h.sim.delivered(h)
+			}
 		}
 		h.queue = h.queue[1:]
 		h.busy = false
@@ -477,6 +484,10 @@ func (h *host) produceNext(k *simKey, seal bool) error {
 // Deliver, Gap, Row, Resolve and Link implement fabric.Handler.
 func (h *host) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	h.attach()
+	h.sim.injector.Pass(from, h.port, frames, func(frames []fabric.Frame) { h.dispatch(from, frames) })
+}
+
+func (h *host) dispatch(from fabric.MemberID, frames []fabric.Frame) {
 	for _, f := range frames {
 		h.sim.counts["frames"]++
 		f.Body = bytes.Clone(f.Body)

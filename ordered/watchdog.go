@@ -6,10 +6,11 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/order/endpoint"
 )
 
-// A watchdog reports what keeps a member from working: members with different modes, and the lack of a view or
-// of a majority.
+// A watchdog reports what keeps a member from working: members with different modes, and the lack of a view, of a
+// majority or of deliveries.
 type watchdog struct {
 	*local
 
@@ -21,6 +22,11 @@ type watchdog struct {
 	isolated bool // see State.Isolated
 	// contradictedSince is when the member's situation ceased to agree with isolated, or never.
 	contradictedSince time.Duration
+
+	// These fields belong to checkProgress.
+	reached      position
+	waitingSince time.Duration
+	checkedAt    time.Duration
 }
 
 // install prepares for a new view.
@@ -121,4 +127,33 @@ func (w *watchdog) checkView() {
 		"of the voters %v with their directories; check that this member is still a voter, "+
 		"and that Network.Peers lists the present ones; if most directories are lost for good, see Recover",
 		waited.Round(time.Second), e.Hears(), b.Voters())
+}
+
+// checkProgress warns if the group has waited for longer than invariant V3 allows for one faulty member. reached is
+// the last entry that the application may receive, and awaited lists the members for which the next one waits.
+func (w *watchdog) checkProgress(reached position, awaited func() []fabric.MemberID) {
+	now := w.now.Mono
+	if reached != w.reached {
+		w.reached = reached
+		w.waitingSince = now
+		w.checkedAt = now
+	}
+
+	stallAfter := w.endpoint.Config().StallAfter
+	if now-w.checkedAt < stallAfter {
+		return
+	}
+	w.checkedAt = now
+
+	members := awaited()
+	if len(members) == 0 {
+		w.waitingSince = now
+		return
+	}
+
+	if waited := now - w.waitingSince; waited > endpoint.MaxWaitStalls*stallAfter {
+		w.waitingSince = now
+		w.warn("no message has been delivered for %v, because the group waits for the members %v; "+
+			"check their links and disks, and that their programs call Receive", waited.Round(time.Second), members)
+	}
 }

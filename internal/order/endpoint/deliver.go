@@ -33,7 +33,7 @@ func (c *core) advance() {
 
 	c.deliver()
 	c.dropStable()
-	c.sendRepairs()
+	c.sendRepairs(c.barrier.Repairs())
 }
 
 // less reports whether a is delivered before b within a view.
@@ -222,10 +222,9 @@ func (c *core) dropStable() {
 	}
 }
 
-// sendRepairs sends the frames that the local member must supply to other members. See
-// viewchange.Core.Repairs.
-func (c *core) sendRepairs() {
-	for _, r := range c.barrier.Repairs() {
+// sendRepairs sends frames that other members lack.
+func (c *core) sendRepairs(repairs []viewchange.Repair) {
+	for _, r := range repairs {
 		// A repair is listed until the destination's row acknowledges it, and this runs after every
 		// input, so remember what has been sent.
 		to, _ := c.memberRank(r.To)

@@ -13,4 +13,6 @@
 //     are not yet known to have reached all members. A member of a group of n therefore holds up to
 //     n windows, and up to n more for the next view. A faulty member can force each of these to
 //     MaxWindow frames and MaxWindowBytes bytes.
+//   - V3: A well-connected majority keeps delivering. docs/contributing/invariants.md states the conditions, and
+//     MaxWaitStalls and MaxViewsPerMinute are the bounds.
 package endpoint

@@ -46,12 +46,15 @@ type Endpoint struct {
 	leader   fabric.MemberID // see SetLeader
 	random   *rand.Rand
 
-	withdrawn bool // see SetWithdrawn
+	withdrawn        bool // see SetWithdrawn
+	keepsSuspectsOut bool // see KeepSuspectsOut
 
 	now             Instant
 	clock           clock
 	deadline        time.Duration
 	stallsCheckedAt time.Duration
+	staysCheckedIn  viewchange.ViewID
+	ownCutLag       cutLag
 	retryAt         time.Duration // time of the next retransmission, or never
 
 	peers         []*peer
@@ -233,6 +236,7 @@ func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, dir
 	err := e.checkSkew("a frame", f.Timestamp)
 	if err == nil {
 		err = e.core.frame(from, f)
+		e.noteForwarded(f)
 	}
 
 	if err != nil && !isForwarded(from, f) {
@@ -265,7 +269,9 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 		e.Restarted(p.id)
 	}
 	if row.Incarnation > p.incarnation {
-		p.directVersion = 0 // Each incarnation counts its own versions.
+		// Each incarnation counts its own versions.
+		p.directVersion = 0
+		p.earlierVersions = [2]uint64{}
 	}
 
 	newerDirect := direct && row.Version > p.directVersion
@@ -273,8 +279,9 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 		p.directVersion = row.Version
 	}
 	if row.Incarnation == p.incarnation && row.Version <= p.version {
-		if newerDirect {
-			// A relay was faster, but the row still shows that the direct link works.
+		// A relay was faster. The row still shows that the direct link works, unless it is so late that the group
+		// should keep using the relay.
+		if newerDirect && row.Version >= p.earlierVersions[0] {
 			e.detector.Heard(now.Mono, row.Owner, true)
 		}
 		return false, nil
@@ -467,6 +474,7 @@ func (e *Endpoint) Take(now Instant) Actions {
 	// In this order, a stall can lead to a suspicion and then to a ballot within one call.
 	e.checkProbe()
 	e.checkStalls()
+	e.checkStays()
 	e.updateSuspects()
 	e.propose()
 

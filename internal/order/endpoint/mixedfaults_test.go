@@ -246,9 +246,10 @@ func TestMixedFaultsDetectMissingRetransmission(t *testing.T) {
 		x := newMix(expectedFailure{t}, 2, seed)
 		x.tamperActions = func(m *member, _ *Actions) { // never retransmit an acknowledged frame
 			for _, p := range m.driver.endpoint.peers {
-				p.stall.repairedAt = x.net.Now() + time.Hour
+				p.stall.cutLag.repairedAt = x.net.Now() + time.Hour
 				for k := range p.stall.lags {
-					p.stall.lags[k].resentAt = x.net.Now()
+					p.stall.lags[k].resentAt = x.net.Now() + time.Hour
+					p.stall.lags[k].resent = 1
 				}
 			}
 		}

@@ -18,6 +18,8 @@ type peer struct {
 	version       uint64 // version of the newest row
 	directVersion uint64 // version of the newest row that arrived without a relay
 	latestTime    int64  // latest timestamp in the newest row, even if that row was rejected
+	// earlierVersions holds the values of version at the last two checks for stalls, the older one first.
+	earlierVersions [2]uint64
 
 	isBehind    bool          // whether the peer's row shows an older view
 	behindSince time.Duration // when that began, or when the peer was last sent the view
@@ -60,6 +62,7 @@ func (e *Endpoint) Restarted(id fabric.MemberID) {
 		p.incarnation = 0
 		p.version = 0
 		p.directVersion = 0
+		p.earlierVersions = [2]uint64{}
 	}
 	e.core.barrier.ForgetRow(id)
 }

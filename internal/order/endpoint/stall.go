@@ -19,12 +19,14 @@ type stallState struct {
 	suspicions     int           // number of recent suspicions, each of which doubles the duration of the next
 	suspicionAt    time.Duration // when suspicions was last changed
 
+	instance   viewchange.Instance // with which the peer belongs to the view, or zero
+	hasLeft    bool                // whether the peer has ever left a view
+	returnedAt time.Duration       // when it last joined a view
+
 	view viewchange.ViewID
 	lags []lag // indexed by the sender's rank in view
 
-	missing      uint64        // number of frames that the peer must still receive before the view change can complete
-	missingSince time.Duration // when missing last changed, regardless of new ballots
-	repairedAt   time.Duration // when those missing frames were last retransmitted
+	cutLag cutLag
 }
 
 // suspected reports whether the peer is suspected because of a stall or a violation.
@@ -32,11 +34,13 @@ func (s *stallState) suspected(now time.Duration) bool {
 	return s.suspectedUntil > now
 }
 
+func (s *stallState) inView() bool { return s.instance != viewchange.Instance{} }
+
 // excuse restarts the peer's timers at the given time, until which it was receiving a frame from the sender with
 // the rank origin. See transfer.go.
 func (s *stallState) excuse(origin int, until time.Duration) {
 	s.progressAt = max(s.progressAt, until)
-	s.missingSince = max(s.missingSince, until)
+	s.cutLag.since = max(s.cutLag.since, until)
 
 	if origin < len(s.lags) {
 		l := &s.lags[origin]
@@ -54,6 +58,14 @@ type lag struct {
 	upTo     uint64        // sequence number of the last retransmitted frame
 }
 
+// The bounds of invariant V3, for each faulty member.
+const (
+	// MaxWaitStalls is the longest wait for a delivery, in units of StallAfter.
+	MaxWaitStalls = 12
+	// MaxViewsPerMinute is the highest number of views within 60 times StallAfter.
+	MaxViewsPerMinute = 40
+)
+
 const (
 	// maxStallDoublings is the maximum number of times that the duration of a suspicion is doubled.
 	maxStallDoublings = 5
@@ -63,6 +75,9 @@ const (
 	// maxLagStalls is how long, in units of StallAfter, a member may lack one frame while it
 	// receives others. A port may need several retransmissions with backoff to deliver that frame.
 	maxLagStalls = 4
+	// briefStayStalls is the time, in units of StallAfter, for which a member that returns to the view must stay.
+	// Otherwise it is suspected like one that stalls.
+	briefStayStalls = 4
 	// stallChecks is the number of checks per StallAfter.
 	stallChecks = 8
 )
@@ -84,15 +99,77 @@ func (e *Endpoint) checkStalls() {
 
 	for _, p := range e.peers {
 		e.checkStall(p, late)
+		p.earlierVersions = [2]uint64{p.earlierVersions[1], p.version}
+	}
+	e.checkCut(late)
+
+	if e.trustsMajority() {
+		e.prolongSuspicions()
+		return
 	}
 
 	// Without a majority, no view can exclude the suspects, and the next one may need them. Long suspicions
 	// would keep the group down after the fault has ended.
-	if !e.trustsMajority() {
-		for _, p := range e.peers {
-			p.stall.suspicions = 0
-			p.stall.suspectedUntil = min(p.stall.suspectedUntil, now+e.cfg.StallAfter)
+	for _, p := range e.peers {
+		p.stall.suspicions = 0
+		p.stall.suspectedUntil = min(p.stall.suspectedUntil, now+e.cfg.StallAfter)
+	}
+}
+
+// prolongSuspicions lets the suspicions outlast a view change that is to exclude a stalled member. The next ballot
+// would otherwise wait for that member again. Earlier suspects stay out for as long, because two faulty members
+// could otherwise take turns at blocking the group.
+func (e *Endpoint) prolongSuspicions() {
+	now := e.now.Mono
+	_, running := e.core.barrier.Ballot()
+	isToLeave := func(p *peer) bool { return p.stall.inView() && p.stall.suspected(now) }
+	excludes := running && slices.ContainsFunc(e.peers, isToLeave)
+	if !excludes && !e.keepsSuspectsOut {
+		return
+	}
+
+	for _, p := range e.peers {
+		s := &p.stall
+		isEarlierSuspect := !s.inView() && s.suspicions > 0
+		if isEarlierSuspect || (excludes && s.suspected(now)) {
+			s.suspectedUntil = max(s.suspectedUntil, now+e.cfg.StallAfter/2)
 		}
+	}
+}
+
+// KeepSuspectsOut records whether the caller needs the present view to last. While it does, the members that were
+// recently suspected of stalling cannot join, unless a majority needs them.
+func (e *Endpoint) KeepSuspectsOut(on bool) { e.keepsSuspectsOut = on }
+
+// checkStays suspects the peers that have left the view soon after their return. A flapping link or a crash loop
+// would otherwise pause the group for two view changes in every cycle.
+func (e *Endpoint) checkStays() {
+	if e.staysCheckedIn == e.core.viewID {
+		return
+	}
+	e.staysCheckedIn = e.core.viewID
+	now := e.now.Mono
+
+	for _, p := range e.peers {
+		var instance viewchange.Instance
+		if rank, _ := e.core.memberRank(p.id); rank >= 0 {
+			instance = e.core.view.Members[rank]
+		}
+
+		s := &p.stall
+		if instance == s.instance {
+			continue
+		}
+
+		if s.inView() {
+			wasBrief := s.hasLeft && now-s.returnedAt < briefStayStalls*e.cfg.StallAfter
+			if wasBrief && !s.suspected(now) {
+				e.suspectForStall(p)
+			}
+			s.hasLeft = true
+		}
+		s.instance = instance
+		s.returnedAt = now
 	}
 }
 
@@ -131,61 +208,14 @@ func (e *Endpoint) checkStall(p *peer, late bool) {
 		s.suspicionAt = now
 	}
 
-	lacking := e.lacksCutFor(p, late)
-	if now-s.progressAt >= e.cfg.StallAfter {
-		e.suspectForStall(p)
-		return
-	}
-
 	// A peer can make progress in general and still never get the frame that matters.
-	stuckOnFrame := e.checkLags(p, late)
-	stuckOnCut := !s.suspected(now) && lacking >= maxLagStalls*e.cfg.StallAfter
-	if stuckOnFrame || stuckOnCut {
+	if now-s.progressAt >= e.cfg.StallAfter || e.checkLags(p, late) {
 		e.suspectForStall(p)
-		return
 	}
-
-	repairEvery := e.cfg.StallAfter / 2
-	if lacking >= repairEvery && now-s.repairedAt >= repairEvery && b.Wedged() {
-		e.repairCut(p)
-	}
-}
-
-// repairCut retransmits the frames that a peer needs before the view change can complete.
-func (e *Endpoint) repairCut(p *peer) {
-	relays := e.core.barrier.Relays(p.id)
-	switch {
-	case e.canResend(p):
-		p.stall.repairedAt = e.now.Mono
-		e.core.repair(p.id)
-	case !e.canReach(p.id) && len(relays) > 0 && !e.cfg.Turns:
-		p.stall.repairedAt = e.now.Mono
-		e.core.repairVia(relays[0], p.id)
-	}
-}
-
-// lacksCutFor returns how long a peer has lacked the same frames that it needs before the view
-// change can complete. Votes do not count as progress here. With a long StallAfter, new ballots
-// start before it elapses, and a stalled peer would vote in each of them.
-func (e *Endpoint) lacksCutFor(p *peer, late bool) time.Duration {
-	s := &p.stall
-	missing, known := e.core.barrier.MissingFromCut(p.id)
-	_, running := e.core.barrier.Ballot()
-
-	changed := known && missing != s.missing
-	if late || !running || changed {
-		s.missing = missing
-		s.missingSince = e.now.Mono
-	}
-
-	if s.missing == 0 {
-		return 0
-	}
-	return e.now.Mono - s.missingSince
 }
 
 // checkLags reports whether a peer has lacked the same frame for too long, regardless of what else
-// it receives. Without that frame the peer cannot deliver later frames of the same sender. Until
+// it receives, or whether one of its own frames has failed to arrive here for that long. Until
 // the limit is reached, checkLags retransmits the frame. The port will not do so, because the
 // frame was acknowledged before it was dropped.
 func (e *Endpoint) checkLags(p *peer, restart bool) (stuck bool) {
@@ -208,13 +238,14 @@ func (e *Endpoint) checkLags(p *peer, restart bool) (stuck bool) {
 
 		// Do not suspect the peer again while it is suspected, but keep retransmitting, because no
 		// view may be able to form without it.
-		if s.suspected(now) {
+		if s.suspected(now) || e.core.holdsBack() {
 			l.since = now
 		}
 
 		advanced := got != l.received
 		caughtUp := !lags || (advanced && got > l.upTo)
-		resendDue := now-l.resentAt >= e.cfg.StallAfter || (idle && l.resentAt <= s.progressAt)
+		resentSinceProgress := l.resent > 0 && l.resentAt > s.progressAt
+		resendDue := now-l.resentAt >= e.cfg.StallAfter || (idle && !resentSinceProgress)
 		switch {
 		case restart || caughtUp:
 			// Once the peer is beyond the retransmitted frames, the rest is arriving normally.
@@ -261,7 +292,6 @@ func (e *Endpoint) suspectForStall(p *peer) {
 
 	// The time of the suspicion does not count toward the next one.
 	s.progressAt = s.suspectedUntil
-	s.missingSince = s.suspectedUntil
 
 	e.suspectsDueAt = e.now.Mono
 }

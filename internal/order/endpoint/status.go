@@ -56,6 +56,27 @@ func (e *Endpoint) DeliveredUpTo() fabric.Timestamp { return e.core.deliveredUpT
 // Suspects returns the suspected members. The caller may keep the slice, but must not modify it.
 func (e *Endpoint) Suspects() []fabric.MemberID { return e.suspects }
 
+// Awaited returns the members for which a delivery or a view change is waiting. That is the local member if its
+// event queue is too full to admit the frames that have arrived.
+func (e *Endpoint) Awaited() (ids []fabric.MemberID) {
+	if e.core.holdsBack() {
+		return []fabric.MemberID{e.cfg.Self}
+	}
+
+	b := e.core.barrier
+	holders := b.CutHolders(e.cfg.Self)
+	for _, p := range e.peers {
+		framesAreMissing := false
+		if rank, inView := e.core.memberRank(p.id); inView {
+			_, framesAreMissing = b.Lags(p.id, rank)
+		}
+		if framesAreMissing || b.Blocks(p.id) || slices.Contains(holders, p.id) {
+			ids = append(ids, p.id)
+		}
+	}
+	return ids
+}
+
 // Hears returns the members that the local one hears. The caller must not modify the slice.
 func (e *Endpoint) Hears() []fabric.MemberID { return e.hears }
 

@@ -374,6 +374,24 @@ func (c *Core) cutRepairs() (repairs []Repair) {
 	return repairs
 }
 
+// CutRepairsFor returns all frames of the cut that this member could send to a member that lacks them, whether or
+// not it is responsible for that.
+func (c *Core) CutRepairsFor(to fabric.MemberID) (repairs []Repair) {
+	r := c.ballotRow(to)
+	if c.rank < 0 || r == nil {
+		return nil
+	}
+
+	for origin, upTo := range c.cut {
+		last := min(upTo, c.streams[origin].received)
+		isAccepted := origin == c.rank || c.AcceptsForwarded(c.view.Members[origin].Member)
+		if isAccepted && r.received[origin] < last {
+			repairs = append(repairs, Repair{To: to, Origin: origin, First: r.received[origin] + 1, Last: last})
+		}
+	}
+	return repairs
+}
+
 // isRepairer reports whether this member is responsible for sending origin's frames up to upTo to a
 // member whose direct neighbors are hears. The original sender is responsible if it can send them,
 // and otherwise the first member of the view that has them. Direct neighbors take precedence over
