@@ -16,8 +16,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// attemptTimeout is how long a client waits for one member before it tries the next.
-const attemptTimeout = 5 * time.Second
+const (
+	// attemptTimeout is how long a client waits for one member before it tries the next.
+	attemptTimeout = 5 * time.Second
+	// statusTimeout replaces it for the command layout, which must also be quick if shards have stopped.
+	statusTimeout = 2 * time.Second
+)
 
 // A client uses the store. It is safe for concurrent use.
 type client struct {
@@ -37,6 +41,43 @@ func (c *client) plan(ctx context.Context) (plan, error) {
 	var p plan
 	err := c.callAny(ctx, "/plan", nil, &p)
 	return p, err
+}
+
+// printLayout prints the members that have the plan, and the status of each shard.
+func (c *client) printLayout(ctx context.Context, out io.Writer) error {
+	p, err := c.plan(ctx)
+	if err != nil {
+		return err
+	}
+
+	fmt.Fprintf(out, "  members: %v\n", p.Answered)
+	for shard, a := range p.Shards {
+		fmt.Fprintf(out, "  shard %d: %s\n", shard, c.status(ctx, shard, a))
+	}
+	return nil
+}
+
+// status describes a shard. It asks the replicas, because the plan does not know whether they still have the state.
+func (c *client) status(ctx context.Context, shard int, a assignment) string {
+	if !a.isSettled() {
+		return a.String()
+	}
+
+	for _, id := range a.Want {
+		var replies map[fabric.MemberID]reply
+		attempt, cancel := context.WithTimeout(ctx, statusTimeout)
+		err := c.call(attempt, id, shardPath(shard, "query"), question{}, &replies)
+		cancel()
+		if err != nil {
+			continue
+		}
+
+		if missing := a.Want.without(membersOf(replies)...); len(missing) > 0 {
+			return fmt.Sprintf("%v, waiting for %v", a, missing)
+		}
+		return fmt.Sprintf("%v, complete", a)
+	}
+	return fmt.Sprintf("%v, waiting for an answer", a)
 }
 
 // put sets a key. If it has to retry, the write can take effect more than once.

@@ -58,7 +58,7 @@ func TestClientCommandsUseTheStore(t *testing.T) {
 		{line: "put color blue"},
 		{line: "get color", want: "blue\n"},
 		{line: "count", want: "total:   1\n"},
-		{line: "layout", want: "shard 0: [1 2 3]\n"},
+		{line: "layout", want: "shard 0: [1 2 3], complete\n"},
 	} {
 		var out strings.Builder
 		if err := run(t.Context(), args(c.line), &out); err != nil {

@@ -9,7 +9,8 @@
 // # Reading the code
 //
 // Begin with plan.go and layout.go, which decide without any I/O. Then top.go replicates the plan, keeper.go makes
-// a process follow it, and store.go is the application.
+// a process follow it, and store.go is the application. Both top.go and keeper.go use attendance.go to decide when a
+// member has failed.
 //
 // # Safety
 //

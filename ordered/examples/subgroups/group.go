@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -77,6 +79,9 @@ func (h host) open(board *switchboard, name string, state stateMachine, peers me
 	for _, id := range peers {
 		cfg.Network.Peers[id] = h.peers[id]
 	}
+	if name == topName {
+		cfg.MaxHistory = topHistory
+	}
 
 	opened, err := ordered.Open(cfg)
 	if err != nil {
@@ -113,11 +118,18 @@ func (g *group) commit(ctx context.Context, message any) error {
 }
 
 // coordinates reports whether the local member is the one that changes the group. This only avoids duplicate work;
-// it does no harm if two members believe so.
-func (g *group) coordinates() bool {
+// it does no harm if two members believe so. The task falls to the candidate that has been in the view the longest,
+// because one that keeps restarting would never finish it.
+func (g *group) coordinates(candidates members) bool {
 	state := g.State()
 	isWorking := state.Member && !state.Joining && !state.Changing && !state.Isolated
-	return isWorking && members(state.View.Members).isFirst(g.ID())
+
+	absent := candidates.without(state.View.Members...)
+	present := candidates.without(absent...)
+	slices.SortStableFunc(present, func(a, b fabric.MemberID) int {
+		return cmp.Compare(joinedIn(state.View, a), joinedIn(state.View, b))
+	})
+	return isWorking && present.isFirst(g.ID())
 }
 
 // reaches reports whether the local member is connected to another.

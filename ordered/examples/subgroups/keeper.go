@@ -8,9 +8,14 @@ import (
 	"os"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/raftdv/dv/ordered"
 )
+
+// replicaGracePeriod is how long a replica must be missing from its shard before it is replaced although its process
+// runs. It exceeds the time for which a group excludes a member that has stalled once.
+const replicaGracePeriod = 5 * time.Second
 
 // A keeper makes one process follow the plan for one shard.
 type keeper struct {
@@ -20,10 +25,11 @@ type keeper struct {
 	client *client
 	shard  int
 
-	// turn is a lock with a timeout, which follow and recoverShard hold. It guards the shard's directories and
-	// all changes of replica.
-	turn    chan struct{}
-	replica atomic.Pointer[group] // nil if this process runs none
+	// turn is a lock with a timeout, which follow and recoverShard hold. It guards the shard's directories,
+	// attendance, and all changes of replica.
+	turn       chan struct{}
+	attendance attendance
+	replica    atomic.Pointer[group] // nil if this process runs none
 }
 
 func (k *keeper) lock(ctx context.Context) error {
@@ -90,6 +96,7 @@ func (k *keeper) startReplica(a assignment) error {
 	if err != nil {
 		return err
 	}
+	k.attendance = nil
 	k.replica.Store(replica)
 	return nil
 }
@@ -121,8 +128,8 @@ func (k *keeper) isCurrent(ctx context.Context, a assignment) (bool, error) {
 	return p.Shards[k.shard].Version == a.Version, nil
 }
 
-// maintain connects the replica to the other holders. At the shard's coordinator, it also moves the voters one
-// step toward the plan.
+// maintain connects the replica to the other holders. At the shard's coordinator, it also replaces failed replicas
+// in the plan, or moves the voters one step toward it.
 func (k *keeper) maintain(ctx context.Context, replica *group, a assignment) error {
 	select {
 	case <-replica.done:
@@ -144,14 +151,38 @@ func (k *keeper) maintain(ctx context.Context, replica *group, a assignment) err
 		}
 	}
 
-	if !replica.coordinates() {
+	// A member outside the top-level view does not learn the plan, so it cannot coordinate.
+	if !replica.coordinates(k.top.localPlan().View.Members) {
 		return nil
 	}
-	next := nextStep(replica.State().View, a.Want)
+
+	view := replica.State().View
+	next := nextStep(view, a.Want)
+	if moved, ok := k.replaceFailed(view, next); ok {
+		return k.top.commit(ctx, update{k.shard: moved})
+	}
 	if next == (step{}) {
 		return k.settle(ctx, replica, a)
 	}
 	return k.changeVoters(ctx, replica, a, next)
+}
+
+// replaceFailed returns a new assignment if a wanted replica has failed and another member can take its place. The
+// top-level group cannot see such a failure if the process keeps running. A replica that is receiving the state
+// belongs to the view, so it may take any time.
+func (k *keeper) replaceFailed(view ordered.View, next step) (moved assignment, ok bool) {
+	expected := members(view.Voters)
+	if next.add != 0 {
+		expected = expected.with(next.add)
+	}
+	_, failed := k.attendance.observe(view, expected, replicaGracePeriod)
+
+	// Members remain holders until the move is complete, so each is tried only once.
+	p := k.top.localPlan()
+	a := p.Shards[k.shard]
+	untried := members(p.View.Members).without(a.Holders...)
+	moved, ok = p.relayout(untried, failed)[k.shard]
+	return moved, ok && a.Phase == serving
 }
 
 func (k *keeper) changeVoters(ctx context.Context, replica *group, a assignment, next step) error {

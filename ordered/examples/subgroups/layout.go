@@ -31,9 +31,9 @@ func (m members) without(ids ...fabric.MemberID) members {
 // A layout lists the members of each shard.
 type layout [numShards]members
 
-// layOut is the layout function. Running members keep their replicas, and each other replica goes to the running
-// member that has the fewest. An absent member keeps its place if no other can take it.
-func layOut(running members, previous layout) layout {
+// layOut is the layout function. Each replica that is new or belongs to a failed member goes to the available
+// member that has the fewest. A failed member keeps its place if no other can take it.
+func layOut(available, failed members, previous layout) layout {
 	load := map[fabric.MemberID]int{}
 	for _, ids := range previous {
 		for _, id := range ids {
@@ -44,10 +44,10 @@ func layOut(running members, previous layout) layout {
 
 	var next layout
 	for shard, ids := range previous {
-		absent := ids.without(running...)
-		chosen := ids.without(absent...)
+		chosen := ids.without(failed...)
+		absent := ids.without(chosen...)
 
-		spare := running.without(chosen...)
+		spare := available.without(ids...)
 		slices.SortStableFunc(spare, byLoad)
 		for _, id := range slices.Concat(spare, absent) {
 			if len(chosen) < numReplicas {

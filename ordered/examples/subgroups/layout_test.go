@@ -8,31 +8,35 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-func TestLayoutMovesOnlyReplicasOfAbsentMembers(t *testing.T) {
+func TestLayoutMovesOnlyReplicasOfFailedMembers(t *testing.T) {
 	spread := layout{{1, 2, 3}, {4, 5, 6}, {1, 2, 3}, {4, 5, 6}}
 	packed := layout{{1, 2, 3}, {1, 2, 3}, {1, 2, 3}, {1, 2, 3}}
 	for _, c := range []struct {
 		name           string
 		running        members
+		failed         members
 		previous, want layout
 	}{
 		{name: "first layout", running: members{1, 2, 3, 4, 5, 6}, want: spread},
 		{name: "new member", running: members{1, 2, 3, 4}, previous: packed, want: packed},
-		{name: "no spare member", running: members{1, 3}, previous: packed, want: packed},
+		{name: "restarting member", running: members{1, 3, 4}, previous: packed, want: packed},
+		{name: "no spare member", running: members{1, 3}, failed: members{2}, previous: packed, want: packed},
 		{
 			name:     "idle members take over",
 			running:  members{1, 3, 4, 5, 6, 7, 8},
+			failed:   members{2},
 			previous: spread,
 			want:     layout{{1, 3, 7}, {4, 5, 6}, {1, 3, 8}, {4, 5, 6}},
 		},
 		{
 			name:     "survivor stays",
 			running:  members{3, 4, 5, 6},
+			failed:   members{1, 2},
 			previous: spread,
 			want:     layout{{3, 4, 5}, {4, 5, 6}, {3, 4, 6}, {4, 5, 6}},
 		},
 	} {
-		if got := layOut(c.running, c.previous); !reflect.DeepEqual(got, c.want) {
+		if got := layOut(c.running, c.failed, c.previous); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: layout = %v, want %v", c.name, got, c.want)
 		}
 	}
@@ -77,7 +81,7 @@ func TestViewWithdrawsOnlyGenerationsThatNeverServed(t *testing.T) {
 		{before: old, want: "old"},
 	} {
 		var p plan
-		p.Shards[0] = tt.before
+		p.Shards[0] = tt.before.movedTo(members{1})
 		p.applyView(ordered.View{})
 
 		// An update that was on its way must not bring the generation back.
@@ -85,6 +89,21 @@ func TestViewWithdrawsOnlyGenerationsThatNeverServed(t *testing.T) {
 		if got := p.Shards[0].Generation; got != tt.want {
 			t.Errorf("phase %d: generation = %q, want %q", tt.before.Phase, got, tt.want)
 		}
+	}
+}
+
+func TestViewWithdrawsGenerationOnlyIfHolderHasRestarted(t *testing.T) {
+	p := plan{View: ordered.View{Number: 1, Members: members{1, 2}, Since: []uint64{1, 1}}}
+	p.Shards[0] = assignment{Phase: founding, Generation: "new", Holders: members{1}}
+
+	p.applyView(ordered.View{Number: 2, Members: members{1, 2}, Since: []uint64{1, 2}})
+	if p.Shards[0].Generation == "" {
+		t.Error("the restart of another member has withdrawn the generation")
+	}
+
+	p.applyView(ordered.View{Number: 3, Members: members{1, 2}, Since: []uint64{3, 2}})
+	if p.Shards[0].Generation != "" {
+		t.Error("the restart of its holder has not withdrawn the generation")
 	}
 }
 

@@ -24,7 +24,7 @@ var errUsage = errors.New(`use one of these commands:
   demo                                   start nine members, kill one, and check the data
   found   --peers=LIST --id=N --dir=DIR  create a store; run it once, for one member
   serve   --peers=LIST --id=N --dir=DIR  run a member
-  layout  --peers=LIST                   print the members of each shard
+  layout  --peers=LIST                   print the members of each shard, and whether it is complete
   put     --peers=LIST KEY VALUE         write a key
   get     --peers=LIST KEY               read a key
   count   --peers=LIST                   count the keys of all shards
@@ -99,20 +99,17 @@ func runClient(ctx context.Context, h host, command string, args []string, out i
 	defer cancel()
 
 	c := newClient(h.peers, dialTCP)
-	show := func(result any, err error) error {
-		if err == nil {
-			fmt.Fprintln(out, result)
-		}
-		return err
-	}
-
 	switch {
 	case command == "layout" && len(args) == 0:
-		return show(c.plan(ctx))
+		return c.printLayout(ctx, out)
 	case command == "put" && len(args) == 2:
 		return c.put(ctx, args[0], args[1])
 	case command == "get" && len(args) == 1:
-		return show(c.get(ctx, args[0]))
+		value, err := c.get(ctx, args[0])
+		if err == nil {
+			fmt.Fprintln(out, value)
+		}
+		return err
 	case command == "count" && len(args) == 0:
 		return c.printCount(ctx, out)
 	case command == "recover" && len(args) == 1 && h.peers[h.id] != "":

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -74,6 +75,12 @@ func (a assignment) String() string {
 type plan struct {
 	View   ordered.View
 	Shards [numShards]assignment
+	// Answered lists the members that have the plan. It is not replicated, and only currentPlan sets it.
+	Answered members
+}
+
+func (p plan) isSettled() bool {
+	return !slices.ContainsFunc(p.Shards[:], func(a assignment) bool { return !a.isSettled() })
 }
 
 // An update is a message of the top-level group. It maps shards to modified copies of their assignments.
@@ -90,12 +97,16 @@ func (p *plan) applyUpdate(u update) {
 	}
 }
 
-// applyView records a view, and withdraws the generations that have not served yet. Their groups may have only one
-// or two voters, and would wait forever for one that has failed or lost its disk.
+// applyView records a view, and withdraws the generations that lose a holder before they have served. Their groups
+// may have only one or two voters, and would wait forever for one that has failed or lost its disk.
 func (p *plan) applyView(view ordered.View) {
-	p.View = view
+	hasLeft := func(id fabric.MemberID) bool {
+		joined := joinedIn(view, id)
+		return joined == 0 || joined > p.View.Number
+	}
+
 	for shard, a := range p.Shards {
-		if a.Phase == serving {
+		if a.Phase == serving || !slices.ContainsFunc(a.Holders, hasLeft) {
 			continue
 		}
 
@@ -106,17 +117,18 @@ func (p *plan) applyView(view ordered.View) {
 		previous.Version = a.Version + 1
 		p.Shards[shard] = previous
 	}
+	p.View = view
 }
 
-// relayout returns the update that adapts the shards to the view. It is empty if no replica has to move.
-func (p plan) relayout() update {
+// relayout returns the update that applies the layout function. It is empty if no replica has to move.
+func (p plan) relayout(available, failed members) update {
 	var previous layout
 	for shard, a := range p.Shards {
 		previous[shard] = a.Want
 	}
 
 	u := update{}
-	for shard, want := range layOut(p.View.Members, previous) {
+	for shard, want := range layOut(available, failed, previous) {
 		if !slices.Equal(want, previous[shard]) {
 			u[shard] = p.Shards[shard].movedTo(want)
 		}
