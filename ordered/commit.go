@@ -20,8 +20,8 @@ import (
 //
 // Reports are ordered until every member of the view has reported a position. From then on a commit needs all
 // members, so the order of the reports does not matter, and they are sent directly, as packets. Ordering them
-// would make every member publish its row once for each report. But a member whose commit is overdue asks for
-// ordered reports. The endpoint then forwards them around a faulty link, or excludes a sender that reaches nobody.
+// would make every member publish its row once for each report. A member whose commit is overdue asks all others for
+// the reports that it lacks, and suspects a member whose reports reach nobody.
 //
 // See docs/design/order.md#durable-groups for why a committed entry is never lost.
 
@@ -41,9 +41,12 @@ type commits struct {
 	reported bool                         // whether the local member has sent a report
 	sent     position                     // its latest report
 	sentAt   time.Duration                // when it has last sent a direct report to the members that it waits for
-	polled   bool                         // whether another member has asked for an ordered report
-	// waitingSince is when the local member began to wait for its next commit, or last ordered a poll.
+
+	// waitingSince is when the local member began to wait for its next commit, and inquiredAt when it last asked for
+	// missing reports. heardAt is when each member's latest direct report arrived.
 	waitingSince time.Duration
+	inquiredAt   time.Duration
+	heardAt      map[fabric.MemberID]time.Duration
 
 	// upTo is the last committed position that the local instance has seen, in any view.
 	upTo position
@@ -80,7 +83,7 @@ func (c *commits) install(stayed bool) {
 	c.direct = map[fabric.MemberID]position{}
 	c.reported = false
 	c.sent = position{}
-	c.polled = false
+	c.heardAt = map[fabric.MemberID]time.Duration{}
 }
 
 // countSent counts a message that the local member has sent. The body of a large message is nil.
@@ -132,14 +135,14 @@ func (c *commits) sendReport() {
 	var at position
 	if !c.backlog.active() {
 		at = c.log.stable()
-		if at.view != c.view.Number || (at == c.sent && !c.polled) {
+		if at.view != c.view.Number || at == c.sent {
 			return
 		}
 	} else if c.reported {
 		return
 	}
 
-	if c.allSyncing() && !c.polled {
+	if c.allSyncing() {
 		c.sent = at
 		c.sentAt = c.now.Mono
 		for _, m := range c.view.Members {
@@ -154,7 +157,6 @@ func (c *commits) sendReport() {
 	// could otherwise lack a committed entry if only such members stayed in the view.
 	if _, sent := c.orderAs(fabric.ClassSafe, control{kind: kindReport, at: at}); sent {
 		c.reported = true
-		c.polled = false
 		c.sent = at
 	}
 }
@@ -174,6 +176,7 @@ func (c *commits) receiveDirect(p *packet) {
 
 	from := p.sender.Member
 	c.direct[from] = latest(c.direct[from], p.synced)
+	c.heardAt[from] = c.now.Mono
 	if p.kind == packetPoll {
 		c.sendDirect(packetReport, p.sender)
 	}
@@ -203,9 +206,42 @@ func (c *commits) run() {
 	}
 	c.commit(upTo)
 
-	isOverdue := c.now.Mono-c.waitingSince >= c.endpoint.Config().StallAfter/2
-	if isOverdue && c.order(control{kind: kindPoll, receivers: c.awaited()}) {
-		c.waitingSince = c.now.Mono
+	overdue := c.endpoint.Config().StallAfter / 2
+	if c.now.Mono-max(c.waitingSince, c.inquiredAt) >= overdue {
+		c.inquire()
+	}
+}
+
+// inquire asks all members for the reports that the next commit lacks. It suspects the members that have long
+// answered no poll, and of which no other member has a newer report. A member with a slow disk keeps answering.
+func (c *commits) inquire() {
+	c.inquiredAt = c.now.Mono
+
+	var missing []viewchange.Instance
+	for _, id := range c.awaited() {
+		missing = append(missing, c.view.Members[c.rank(id)])
+		c.endpoint.Unanswered(id, max(c.waitingSince, c.heardAt[id]))
+	}
+
+	for _, m := range c.view.Members {
+		if m != c.self && len(missing) > 0 {
+			c.router.route(&packet{to: m.Member, kind: packetInquiry, sender: c.self, receivers: missing, synced: c.upTo})
+		}
+	}
+}
+
+// answerInquiry passes on the reports that would let the sender of an inquiry commit more.
+func (c *commits) answerInquiry(p *packet) {
+	if c.view == nil {
+		return
+	}
+
+	for _, m := range p.receivers {
+		synced := c.direct[m.Member]
+		if slices.Contains(c.view.Members, m) && p.synced.before(synced) {
+			to := []viewchange.Instance{p.sender}
+			c.router.route(&packet{to: p.sender.Member, kind: packetReport, sender: m, receivers: to, synced: synced})
+		}
 	}
 }
 
@@ -231,11 +267,6 @@ func (c *commits) awaited() (ids []fabric.MemberID) {
 		}
 	}
 	return ids
-}
-
-// applyPoll makes the local member order its next report, if the poll asks for it.
-func (c *commits) applyPoll(poll *control) {
-	c.polled = c.polled || slices.Contains(poll.receivers, c.self.Member)
 }
 
 // applyReport records a member's ordered report, and commits what it allows.

@@ -32,7 +32,6 @@ const (
 	kindLeaving            // the sender is about to leave a volatile group
 	kindProgress           // the sender has delivered the entries up to a position; see retention.go
 	kindConfirm            // the sender is about to change the voters; see change.go
-	kindPoll               // the sender lacks the direct reports of the listed members; see commit.go
 	kinds
 )
 
@@ -68,7 +67,7 @@ type control struct {
 	size      int64             // kindOffer
 	indexSize int64             // kindOffer: the size of an archive's index
 	digest    digest            // kindOffer
-	receivers []fabric.MemberID // kindOffer, kindAbort, kindProbe, kindPoll
+	receivers []fabric.MemberID // kindOffer, kindAbort, kindProbe
 	sender    fabric.MemberID   // kindReceipt: the sender of the file
 	reason    string            // kindReceipt, kindAbort: what failed, if anything
 

@@ -109,6 +109,8 @@ func (s *service) packet(now endpoint.Instant, from fabric.MemberID, body []byte
 		s.receiveAck(&p)
 	case p.kind == packetBlock:
 		s.receiveBlock(&p)
+	case p.kind == packetInquiry:
+		s.commits.answerInquiry(&p)
 	default:
 		s.commits.receiveDirect(&p)
 	}
@@ -303,8 +305,6 @@ func (s *service) apply(e *event) bool {
 		s.throttle.applyProbe(c)
 	case kindReport:
 		s.commits.applyReport(e.From.Member, c.at)
-	case kindPoll:
-		s.commits.applyPoll(c)
 	}
 	return false
 }

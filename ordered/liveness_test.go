@@ -52,7 +52,8 @@ type minorityRun struct {
 	senders []fabric.MemberID // one must be healthy
 	faults  []minority.Fault
 	length  time.Duration
-	window  int // 0 selects the default
+	window  int         // 0 selects the default
+	plant   func(*host) // if not nil, plants a bug before each step of a member
 }
 
 func randomMinorityRun(kind groupKind, seed uint64) minorityRun {
@@ -90,6 +91,8 @@ func (r minorityRun) run(t testing.TB) (*minority.Progress, error) {
 	progress := minority.NewProgress(w.net.Now(), stallAfter, r.members-len(healthy))
 	w.delivered = func(h *host) { progress.Delivered(w.net.Now(), h.id) }
 	w.injectFaults(link, r.faults)
+	w.injector.Progress = progress
+	w.before = r.plant
 
 	for end := w.net.Now() + r.length; w.net.Now() < end && w.err == nil; {
 		r.sendAll(w)
@@ -190,6 +193,7 @@ func TestLastingFaultsCauseShortPausesAndFewViews(t *testing.T) {
 		{"tie of four", 4, ids{1, 2, 3, 4}, []minority.Fault{late(1, ids{2, 3}, 20*time.Second)}},
 		{"tie of four beside a dead member", 5, ids{1, 2, 3, 4}, []minority.Fault{dead, late(1, ids{2, 3}, 20*time.Second)}},
 		{"reports of a silent member are lost", 3, ids{3}, []minority.Fault{dropped(1, ids{2})}},
+		{"reports of a silent member reach nobody", 3, ids{3}, []minority.Fault{dropped(1, ids{2, 3})}},
 		{"flapping links", 3, ids{3}, []minority.Fault{flapping(minority.Cut, 1, ids{2, 3})}},
 		{"crash loop", 3, ids{3}, []minority.Fault{flapping(minority.Crash, 1, nil)}},
 		{"rows are forwarded by a faulty member", 5, ids{2, 3, 4}, []minority.Fault{
@@ -213,9 +217,11 @@ func TestLastingFaultsCauseShortPausesAndFewViews(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if progress.LongestWait > 5*time.Second || progress.MostViews > 20 {
-					t.Errorf("the longest wait was %v, with %d views; want at most 5s and 20 views",
-						progress.LongestWait, progress.MostViews)
+				if progress.LongestWait > 5*time.Second {
+					t.Errorf("the longest wait was %v, want at most 5s", progress.LongestWait)
+				}
+				if flaps := tc.faults[0].Off != 0; !flaps && progress.MostViews > 20 {
+					t.Errorf("a minute had %d views, want at most 20", progress.MostViews)
 				}
 			})
 		}
@@ -246,6 +252,75 @@ func TestMemberOutsideViewSuspectsTheFaultyOne(t *testing.T) {
 				t.Errorf("the next view has the members %v, want %v", got, others)
 			}
 		})
+	}
+}
+
+func TestProgressCheckerCatchesPlantedBugs(t *testing.T) {
+	others := []fabric.MemberID{2, 3}
+	for name, tc := range map[string]struct {
+		fault minority.Fault
+		plant func(*host)
+		want  error
+	}{
+		"nobody asks for missing reports": {
+			fault: minority.Fault{Kind: minority.DroppedFrames, Member: 1, To: others},
+			plant: func(h *host) { h.commits.inquiredAt = h.sim.net.Now() },
+			want:  minority.ErrWaited,
+		},
+		"a flapping member is always forgiven": {
+			fault: minority.Fault{Kind: minority.Cut, Member: 1, To: others, On: time.Second / 2, Off: time.Second / 4},
+			plant: func(h *host) {
+				h.endpoint.SetLeader(h.instant(), 1)
+				h.endpoint.SetLeader(h.instant(), 0)
+			},
+			want: minority.ErrViews,
+		},
+	} {
+		run := minorityRun{
+			kind:    durableGroup,
+			members: 3,
+			senders: others,
+			faults:  []minority.Fault{tc.fault},
+			length:  30 * time.Second,
+			plant:   tc.plant,
+		}
+		if _, err := run.run(t); !errors.Is(err, tc.want) {
+			t.Errorf("%s: got %v, want %v", name, err, tc.want)
+		}
+	}
+}
+
+// Member 1 keeps receiving or sending frames of its backlog, but the view change must not wait for all of them.
+func TestViewChangeDoesNotWaitForBacklogOfThinLink(t *testing.T) {
+	others := []fabric.MemberID{2, 3, 4, 5}
+	for name, thin := range map[string]minority.Fault{
+		"uplink":   {Kind: minority.ThinLink, Member: 1, To: others, Delay: 400 * time.Millisecond},
+		"downlink": {Kind: minority.ThinLink, Member: 1, From: others, Delay: 400 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run := minorityRun{
+				kind:    volatileGroup,
+				members: 5,
+				senders: []fabric.MemberID{1, 2},
+				faults:  []minority.Fault{thin, {Kind: minority.Crash, Member: 5, After: 15 * time.Second}},
+				length:  45 * time.Second,
+			}
+			if _, err := run.run(t); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+// A member that is needed for a majority may not run for long.
+func TestRestartedMemberSoonHelpsToExcludeDeadOne(t *testing.T) {
+	s := newScenario(t, 3)
+	s.kill(1, 3)
+	s.net.Advance(2 * time.Second)
+
+	s.start(3)
+	if !s.until(500*time.Millisecond, func() bool { return s.operator.latest.Number > s.first }) {
+		t.Errorf("no view has formed within 500ms: %v", s.err)
 	}
 }
 

@@ -13,8 +13,9 @@ import (
 const (
 	packetBlock = iota
 	packetAck
-	packetReport // a direct report; see commit.go
-	packetPoll   // a direct report that asks for the receiver's
+	packetReport  // a direct report; see commit.go
+	packetPoll    // a direct report that asks for the receiver's
+	packetInquiry // asks for the latest reports that the destination has from the listed receivers
 	packetKinds
 )
 

@@ -11,8 +11,10 @@ import (
 // The random simulations run with at least the numbers of seeds below. Their flags can ask for more.
 func TestSimulationsPassWithMoreSeeds(t *testing.T) {
 	ordertest.Raise(t, serviceSeeds, 100)
+	ordertest.Raise(t, minoritySeeds, 100)
 
 	t.Run("services", TestServicesKeepInvariantsUnderRandomFaults)
 	t.Run("durable groups", TestDurableGroupsKeepInvariantsUnderRandomFaults)
 	t.Run("changes of voters", TestChangesOfVotersKeepInvariantsUnderRandomFaults)
+	t.Run("faulty minorities", TestHealthyMajorityKeepsDelivering)
 }

@@ -5,6 +5,7 @@ package simulate
 import (
 	"flag"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -44,6 +45,15 @@ func newMinorityRun(seed uint64) (*minorityRun, error) {
 		faults: minority.RandomFaults(rng, cfg.Members),
 		length: []time.Duration{25, 25, 25, 70}[rng.IntN(4)] * time.Second,
 	}
+
+	// Raft keeps a leader whose heartbeats arrive, so a thin uplink would set the pace whatever the order does.
+	for i := range r.faults {
+		if f := &r.faults[i]; f.Kind == minority.ThinLink {
+			f.From = slices.Concat(f.From, f.To)
+			f.To = nil
+		}
+	}
+
 	cfg.hooks.noSynthetic = true
 	cfg.hooks.size = commandLen
 	cfg.hooks.orderEvent = r.observe
@@ -98,7 +108,7 @@ func (r *minorityRun) observe(n *node, e *endpoint.Event) bool {
 }
 
 func (r *minorityRun) injectFaults() {
-	r.injector = &minority.Injector{Net: r.net, Members: len(r.members), Link: r.base}
+	r.injector = &minority.Injector{Net: r.net, Members: len(r.members), Link: r.base, Progress: r.progress}
 	r.injector.SetCrashed = func(id fabric.MemberID, crashed bool) {
 		if crashed {
 			r.member(id).kill()

@@ -12,10 +12,15 @@ import (
 // links: if it sends the frames in vain, it suspects their receiver. If it has none to send, their holders have
 // failed to reach it too, and it suspects those. The members of a well-connected majority therefore agree.
 
-// A cutLag records how long a member has lacked the same frames of the cut.
+// maxCutStalls is how long, in units of StallAfter, a member may lack frames of the cut while some keep arriving.
+// The backlog of a slow link can take minutes, in which the group delivers nothing new.
+const maxCutStalls = 6
+
+// A cutLag records how long a member has lacked frames of the cut, regardless of new ballots.
 type cutLag struct {
 	missing     uint64
-	since       time.Duration // when missing last changed, regardless of new ballots
+	began       time.Duration // when the member began to lack frames
+	since       time.Duration // when missing last changed
 	repairedAt  time.Duration // when the local member last retransmitted those frames
 	forwardedAt time.Duration // when it last forwarded a frame to that member at another's request, or 0
 }
@@ -23,40 +28,49 @@ type cutLag struct {
 // checkCut retransmits the frames for which a view change waits, and suspects the members that hold it up. If late
 // is true, all measurements start again.
 func (e *Endpoint) checkCut(late bool) {
-	limit := maxLagStalls * e.cfg.StallAfter
-	if e.lacksCutFor(e.cfg.Self, &e.ownCutLag, late) >= limit {
+	if _, overdue := e.lacksCutFor(e.cfg.Self, &e.ownCutLag, late); overdue {
 		e.suspectAll(e.core.barrier.CutHolders(e.cfg.Self))
 	}
 
 	repairEvery := e.cfg.StallAfter / 2
 	for _, p := range e.peers {
 		l := &p.stall.cutLag
-		lacking := e.lacksCutFor(p.id, l, late)
-		if lacking >= limit {
+		stuckFor, overdue := e.lacksCutFor(p.id, l, late)
+		if overdue {
 			e.suspectAll(e.blameForCut(p))
 		}
-		if lacking >= repairEvery && e.now.Mono-l.repairedAt >= repairEvery {
+		if stuckFor >= repairEvery && e.now.Mono-l.repairedAt >= repairEvery {
 			e.repairCut(p)
 		}
 	}
 }
 
-// lacksCutFor returns how long a member has lacked the same frames of the cut. Votes do not count as progress
-// here, because a stalled member votes in each new ballot.
-func (e *Endpoint) lacksCutFor(id fabric.MemberID, l *cutLag, late bool) time.Duration {
+// lacksCutFor returns how long a member has lacked the same frames of the cut, and whether the view change should
+// stop waiting for them. Votes do not count as progress here, because a stalled member votes in each new ballot.
+func (e *Endpoint) lacksCutFor(id fabric.MemberID, l *cutLag, late bool) (stuckFor time.Duration, overdue bool) {
+	now := e.now.Mono
 	missing, known := e.core.barrier.MissingFromCut(id)
 	_, running := e.core.barrier.Ballot()
 
-	changed := known && missing != l.missing
-	if late || !running || changed {
+	restart := late || !running || l.missing == 0
+	if restart {
+		l.began = now
+	}
+	if restart || (known && missing != l.missing) {
 		l.missing = missing
-		l.since = e.now.Mono
+		l.since = now
+	}
+	if !known || missing == 0 {
+		return 0, false
 	}
 
-	if !known || missing == 0 {
-		return 0
+	stuckFor = now - l.since
+	overdue = stuckFor >= maxLagStalls*e.cfg.StallAfter || now-l.began >= maxCutStalls*e.cfg.StallAfter
+	if overdue {
+		// The ballot that excludes the suspects has another cut, which gets its own time.
+		l.began = now
 	}
-	return e.now.Mono - l.since
+	return stuckFor, overdue
 }
 
 // blameForCut returns the members whose fault it is that a peer lacks frames of the cut.

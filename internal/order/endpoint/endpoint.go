@@ -51,6 +51,7 @@ type Endpoint struct {
 
 	now             Instant
 	clock           clock
+	startedAt       time.Duration
 	deadline        time.Duration
 	stallsCheckedAt time.Duration
 	staysCheckedIn  viewchange.ViewID
@@ -135,6 +136,7 @@ func New(cfg Config, saved []byte, now Instant) (*Endpoint, error) {
 		// The seed differs between members, yet lets a simulation be replayed.
 		random:          rand.New(rand.NewPCG(uint64(cfg.Self), cfg.Incarnation)),
 		now:             now,
+		startedAt:       now.Mono,
 		stallsCheckedAt: now.Mono,
 		retryAt:         never,
 		up:              map[fabric.MemberID]bool{},
@@ -272,6 +274,7 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 		// Each incarnation counts its own versions.
 		p.directVersion = 0
 		p.earlierVersions = [2]uint64{}
+		e.noteRestart(p)
 	}
 
 	newerDirect := direct && row.Version > p.directVersion

@@ -154,7 +154,7 @@ func TestTimestampsDoNotDriftAheadAcrossViewChanges(t *testing.T) {
 	for range 10 {
 		c.sendFor(200*time.Millisecond, 20*time.Millisecond, 3)
 		c.restart(startTime, 3)
-		if !c.until(recoveryTime, c.allInView) {
+		if !c.until(2*time.Second, c.allInView) {
 			t.Fatalf("no view formed: %v", c.err)
 		}
 	}

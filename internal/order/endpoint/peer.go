@@ -28,6 +28,7 @@ type peer struct {
 	transferView viewchange.ViewID // the view to which transfer belongs
 
 	stall  stallState
+	stay   stay
 	unsent []Send // frames waiting for retransmission to the peer
 }
 

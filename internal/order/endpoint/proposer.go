@@ -17,6 +17,7 @@ type proposer struct {
 	view        viewchange.ViewID // the view to be replaced
 	excluded    []fabric.MemberID // members to exclude from the next view
 	wantedSince time.Duration     // when the change first became necessary
+	proposed    bool              // whether the local member has started a ballot for that change
 
 	revision   uint64        // viewchange.Core.Revision at the last check
 	progress   uint64        // viewchange.Core.Progress at the last check
@@ -63,6 +64,7 @@ func (e *Endpoint) propose() {
 		p.view = id
 		p.excluded = exclude
 		p.wantedSince = now
+		p.proposed = false
 		p.jitter = e.random.Float64()
 		e.pace.activeAt = now
 	}
@@ -90,6 +92,7 @@ func (e *Endpoint) startBallot(exclude []fabric.MemberID) {
 	}
 
 	p.proposals++
+	p.proposed = true
 	p.attempts = min(p.attempts+1, maxBackoff)
 	p.progress = e.core.barrier.Progress()
 	p.progressAt = e.now.Mono
@@ -112,9 +115,10 @@ func (e *Endpoint) proposeAt(exclude []fabric.MemberID) time.Duration {
 		return p.wantedSince + turn
 	}
 
-	outdated := p.wantedSince > p.progressAt
-	if outdated && (owner == e.cfg.Self || slices.Contains(exclude, owner)) {
-		// The ballot cannot finish, because it is waiting for a failed member or is led by one.
+	// The ballot cannot finish if it is led by a failed member or is waiting for one.
+	outdated := p.wantedSince > p.progressAt && (owner == e.cfg.Self || slices.Contains(exclude, owner))
+	waitsInVain := !p.proposed && !e.core.barrier.Excludes(exclude)
+	if outdated || waitsInVain {
 		return p.wantedSince + turn
 	}
 

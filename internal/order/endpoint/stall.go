@@ -16,12 +16,9 @@ type stallState struct {
 
 	suspectedUntil time.Duration
 	expelled       bool          // whether that suspicion is an expulsion; see expel.go
+	delayed        bool          // whether it only delays the peer's return to the view; see stay.go
 	suspicions     int           // number of recent suspicions, each of which doubles the duration of the next
 	suspicionAt    time.Duration // when suspicions was last changed
-
-	instance   viewchange.Instance // with which the peer belongs to the view, or zero
-	hasLeft    bool                // whether the peer has ever left a view
-	returnedAt time.Duration       // when it last joined a view
 
 	view viewchange.ViewID
 	lags []lag // indexed by the sender's rank in view
@@ -33,8 +30,6 @@ type stallState struct {
 func (s *stallState) suspected(now time.Duration) bool {
 	return s.suspectedUntil > now
 }
-
-func (s *stallState) inView() bool { return s.instance != viewchange.Instance{} }
 
 // excuse restarts the peer's timers at the given time, until which it was receiving a frame from the sender with
 // the rank origin. See transfer.go.
@@ -56,13 +51,14 @@ type lag struct {
 	resentAt time.Duration // time of the last retransmission
 	resent   int           // frame limit of the last retransmission
 	upTo     uint64        // sequence number of the last retransmitted frame
+	overdue  uint64        // how many frames the local member had when it last began to retransmit
 }
 
 // The bounds of invariant V3, for each faulty member.
 const (
 	// MaxWaitStalls is the longest wait for a delivery, in units of StallAfter.
 	MaxWaitStalls = 12
-	// MaxViewsPerMinute is the highest number of views within 60 times StallAfter.
+	// MaxViewsPerMinute is the highest number of views within 60 times StallAfter, apart from two for each restart.
 	MaxViewsPerMinute = 40
 )
 
@@ -75,9 +71,6 @@ const (
 	// maxLagStalls is how long, in units of StallAfter, a member may lack one frame while it
 	// receives others. A port may need several retransmissions with backoff to deliver that frame.
 	maxLagStalls = 4
-	// briefStayStalls is the time, in units of StallAfter, for which a member that returns to the view must stay.
-	// Otherwise it is suspected like one that stalls.
-	briefStayStalls = 4
 	// stallChecks is the number of checks per StallAfter.
 	stallChecks = 8
 )
@@ -102,6 +95,7 @@ func (e *Endpoint) checkStalls() {
 		p.earlierVersions = [2]uint64{p.earlierVersions[1], p.version}
 	}
 	e.checkCut(late)
+	e.joinEarlySuspicions()
 
 	if e.trustsMajority() {
 		e.prolongSuspicions()
@@ -116,65 +110,11 @@ func (e *Endpoint) checkStalls() {
 	}
 }
 
-// prolongSuspicions lets the suspicions outlast a view change that is to exclude a stalled member. The next ballot
-// would otherwise wait for that member again. Earlier suspects stay out for as long, because two faulty members
-// could otherwise take turns at blocking the group.
-func (e *Endpoint) prolongSuspicions() {
-	now := e.now.Mono
-	_, running := e.core.barrier.Ballot()
-	isToLeave := func(p *peer) bool { return p.stall.inView() && p.stall.suspected(now) }
-	excludes := running && slices.ContainsFunc(e.peers, isToLeave)
-	if !excludes && !e.keepsSuspectsOut {
-		return
-	}
-
-	for _, p := range e.peers {
-		s := &p.stall
-		isEarlierSuspect := !s.inView() && s.suspicions > 0
-		if isEarlierSuspect || (excludes && s.suspected(now)) {
-			s.suspectedUntil = max(s.suspectedUntil, now+e.cfg.StallAfter/2)
-		}
-	}
-}
-
-// KeepSuspectsOut records whether the caller needs the present view to last. While it does, the members that were
-// recently suspected of stalling cannot join, unless a majority needs them.
-func (e *Endpoint) KeepSuspectsOut(on bool) { e.keepsSuspectsOut = on }
-
-// checkStays suspects the peers that have left the view soon after their return. A flapping link or a crash loop
-// would otherwise pause the group for two view changes in every cycle.
-func (e *Endpoint) checkStays() {
-	if e.staysCheckedIn == e.core.viewID {
-		return
-	}
-	e.staysCheckedIn = e.core.viewID
-	now := e.now.Mono
-
-	for _, p := range e.peers {
-		var instance viewchange.Instance
-		if rank, _ := e.core.memberRank(p.id); rank >= 0 {
-			instance = e.core.view.Members[rank]
-		}
-
-		s := &p.stall
-		if instance == s.instance {
-			continue
-		}
-
-		if s.inView() {
-			wasBrief := s.hasLeft && now-s.returnedAt < briefStayStalls*e.cfg.StallAfter
-			if wasBrief && !s.suspected(now) {
-				e.suspectForStall(p)
-			}
-			s.hasLeft = true
-		}
-		s.instance = instance
-		s.returnedAt = now
-	}
-}
-
 // trustsMajority reports whether the local member is one of a majority of which it suspects nobody.
-func (e *Endpoint) trustsMajority() bool {
+func (e *Endpoint) trustsMajority() bool { return e.trustsMajorityWithout(0) }
+
+// trustsMajorityWithout is like trustsMajority, for a majority that does not include the given peer.
+func (e *Endpoint) trustsMajorityWithout(absent fabric.MemberID) bool {
 	if e.isIsolated(e.suspects) {
 		return false
 	}
@@ -183,8 +123,26 @@ func (e *Endpoint) trustsMajority() bool {
 	return e.core.barrier.IsMajority(func(id fabric.MemberID) bool {
 		p := e.peer(id)
 		stalled := p != nil && p.stall.suspected(e.now.Mono)
-		return !stalled && !slices.Contains(e.suspects, id)
+		return id != absent && !stalled && !slices.Contains(e.suspects, id)
 	})
+}
+
+// connectTime is how long a new process waits for its links before it believes that a peer has failed.
+const connectTime = 120 * time.Millisecond
+
+// joinEarlySuspicions suspects the members of the view that a newly started process has never heard, if another
+// member suspects them. The detector would wait for MaxSuspectAfter, although no view may be possible until then.
+func (e *Endpoint) joinEarlySuspicions() {
+	if e.now.Mono-e.startedAt < connectTime {
+		return
+	}
+
+	for _, p := range e.peers {
+		accuses := func(by *peer) bool { return e.core.barrier.SuspectsMember(by.id, p.id) }
+		if !e.detector.Monitor(p.id).Heard && slices.ContainsFunc(e.peers, accuses) {
+			e.detector.Suspect(e.now.Mono, p.id)
+		}
+	}
 }
 
 // checkStall suspects a peer that has stalled, and retransmits to one that is about to. If late is
@@ -243,25 +201,25 @@ func (e *Endpoint) checkLags(p *peer, restart bool) (stuck bool) {
 		}
 
 		advanced := got != l.received
-		caughtUp := !lags || (advanced && got > l.upTo)
+		caughtUp := !lags || (advanced && got > l.upTo && got >= l.overdue)
 		resentSinceProgress := l.resent > 0 && l.resentAt > s.progressAt
 		resendDue := now-l.resentAt >= e.cfg.StallAfter || (idle && !resentSinceProgress)
 		switch {
 		case restart || caughtUp:
-			// Once the peer is beyond the retransmitted frames, the rest is arriving normally.
+			// Once the peer is beyond the retransmitted and the overdue frames, the rest is arriving normally.
 			*l = lag{received: got, since: now, resentAt: now}
 		case advanced:
 			l.received = got
 			l.since = now
-			// If the peer has received the retransmitted frames and nothing after them, retransmit
-			// twice as many.
-			if got == l.upTo && e.canResend(p) {
+			// If the peer has received the retransmitted frames and still lags, retransmit twice as many.
+			if got >= l.upTo && e.canResend(p) {
 				e.resendLacked(p, k, 2*l.resent)
 			}
 		case now-l.since >= maxLagStalls*e.cfg.StallAfter:
 			stuck = true
 		case resendDue && e.canResend(p):
 			// Begin with one frame, because the others may be waiting in the peer's reorder queue.
+			l.overdue = e.core.barrier.Received(k)
 			e.resendLacked(p, k, 1)
 		}
 	}
@@ -287,13 +245,21 @@ func (e *Endpoint) suspectForStall(p *peer) {
 	s := &p.stall
 	s.suspectedUntil = e.now.Mono + e.cfg.StallAfter<<s.suspicions
 	s.expelled = false
+	s.delayed = false
 	s.suspicions = min(s.suspicions+1, maxStallDoublings)
 	s.suspicionAt = e.now.Mono
 
 	// The time of the suspicion does not count toward the next one.
 	s.progressAt = s.suspectedUntil
-
 	e.suspectsDueAt = e.now.Mono
+}
+
+// Unanswered records that a peer has left the caller's packets unanswered since the given time. It is suspected like
+// one whose frames do not arrive.
+func (e *Endpoint) Unanswered(id fabric.MemberID, since time.Duration) {
+	if e.now.Mono-since >= maxLagStalls*e.cfg.StallAfter {
+		e.suspectAll([]fabric.MemberID{id})
+	}
 }
 
 // maxFaults bounds the number of faults queued for Take.

@@ -65,9 +65,16 @@ func (e *Endpoint) Awaited() (ids []fabric.MemberID) {
 
 	b := e.core.barrier
 	holders := b.CutHolders(e.cfg.Self)
+	hasMajority := e.trustsMajority()
 	for _, p := range e.peers {
+		rank, inView := e.core.memberRank(p.id)
+		remains := inView && !b.Excludes([]fabric.MemberID{p.id})
+		if !remains && hasMajority {
+			continue
+		}
+
 		framesAreMissing := false
-		if rank, inView := e.core.memberRank(p.id); inView {
+		if inView {
 			_, framesAreMissing = b.Lags(p.id, rank)
 		}
 		if framesAreMissing || b.Blocks(p.id) || slices.Contains(holders, p.id) {

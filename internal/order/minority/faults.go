@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
@@ -14,7 +15,7 @@ import (
 // A FaultKind says what a Fault does to a member or to its links.
 type FaultKind string
 
-// The kinds of faults. The last two affect only frames, after the port has acknowledged them, while rows still
+// The kinds of faults. The last three affect only frames, after the port has acknowledged them, while rows still
 // arrive on time.
 const (
 	Crash         FaultKind = "crash"
@@ -22,10 +23,11 @@ const (
 	Loss          FaultKind = "loss"
 	SlowLink      FaultKind = "slow link"
 	LateFrames    FaultKind = "late frames"
+	ThinLink      FaultKind = "thin link" // passes one frame per Fault.Delay, apart from those of the control lane
 	DroppedFrames FaultKind = "dropped frames"
 )
 
-var faultKinds = []FaultKind{Crash, Cut, Cut, Loss, SlowLink, LateFrames, DroppedFrames, DroppedFrames}
+var faultKinds = []FaultKind{Crash, Cut, Cut, Loss, SlowLink, LateFrames, ThinLink, DroppedFrames, DroppedFrames}
 
 // A Fault affects one member, or some of its links, until the end of a run.
 type Fault struct {
@@ -35,7 +37,7 @@ type Fault struct {
 	To   []fabric.MemberID
 	From []fabric.MemberID
 
-	Delay time.Duration // of SlowLink and LateFrames
+	Delay time.Duration // of SlowLink, LateFrames and ThinLink
 	Loss  float64       // the probability of Loss
 
 	// After is the time until the fault begins. If Off is not zero, the fault then flaps: it is present for the
@@ -85,7 +87,7 @@ func randomFault(r *rand.Rand, id fabric.MemberID, n int) Fault {
 	switch f.Kind {
 	case Loss:
 		f.Loss = 0.1 + 0.8*r.Float64()
-	case SlowLink:
+	case SlowLink, ThinLink:
 		f.Delay = logUniform(r, 50*time.Millisecond, 6)
 	case LateFrames:
 		f.Delay = logUniform(r, 200*time.Millisecond, 7)
@@ -132,26 +134,41 @@ type Injector struct {
 	SetCrashed func(id fabric.MemberID, crashed bool)
 	SetCut     func(from, to fabric.MemberID, cut bool)
 
+	// Progress, if not nil, is told of restarts.
+	Progress *Progress
+
 	present []*Fault
+	late    []lateFrame
 	healed  bool
 	crashed map[fabric.MemberID]bool
 	cut     map[[2]fabric.MemberID]bool
+	freeAt  map[[2]fabric.MemberID]time.Duration // when a thin link has passed its backlog
+}
+
+type lateFrame struct {
+	to     *sim.Port
+	arrive func() // has an effect only once
 }
 
 // Inject schedules the faults.
 func (in *Injector) Inject(faults []Fault) {
 	in.crashed = map[fabric.MemberID]bool{}
 	in.cut = map[[2]fabric.MemberID]bool{}
+	in.freeAt = map[[2]fabric.MemberID]time.Duration{}
 	for _, f := range faults {
 		in.Net.After(f.After, func() { in.begin(&f) })
 	}
 }
 
-// Heal ends all faults. Frames that are late stay so.
+// Heal ends all faults, and lets the late frames arrive.
 func (in *Injector) Heal() {
 	in.healed = true
 	in.present = nil
 	in.apply()
+
+	for _, f := range in.late {
+		f.to.After(0, f.arrive)
+	}
 }
 
 func (in *Injector) begin(f *Fault) {
@@ -179,6 +196,9 @@ func (in *Injector) apply() {
 		if crashed != in.crashed[from] {
 			in.crashed[from] = crashed
 			in.SetCrashed(from, crashed)
+			if !crashed && in.Progress != nil {
+				in.Progress.Restarted(in.Net.Now())
+			}
 		}
 
 		for to := fabric.MemberID(1); int(to) <= in.Members; to++ {
@@ -222,7 +242,7 @@ func (in *Injector) Pass(from fabric.MemberID, to *sim.Port, frames []fabric.Fra
 		return
 	}
 
-	var delay time.Duration
+	var delay, perFrame time.Duration
 	for _, f := range in.present {
 		switch {
 		case !f.affects(from, to.ID()):
@@ -230,17 +250,27 @@ func (in *Injector) Pass(from fabric.MemberID, to *sim.Port, frames []fabric.Fra
 			return
 		case f.Kind == LateFrames:
 			delay += f.Delay
+		case f.Kind == ThinLink:
+			perFrame += f.Delay
 		}
 	}
-	if delay == 0 {
+	if delay == 0 && perFrame == 0 {
 		deliver(frames)
 		return
 	}
 
-	late := slices.Clone(frames)
-	for i := range late {
-		late[i].Prefix = bytes.Clone(late[i].Prefix)
-		late[i].Body = bytes.Clone(late[i].Body)
+	link := [2]fabric.MemberID{from, to.ID()}
+	for _, frame := range frames {
+		wait := delay
+		if frame.Lane != fabric.LaneControl && perFrame != 0 {
+			in.freeAt[link] = max(in.freeAt[link], in.Net.Now()) + perFrame
+			wait += in.freeAt[link] - in.Net.Now()
+		}
+
+		frame.Prefix = bytes.Clone(frame.Prefix)
+		frame.Body = bytes.Clone(frame.Body)
+		arrive := sync.OnceFunc(func() { deliver([]fabric.Frame{frame}) })
+		in.late = append(in.late, lateFrame{to: to, arrive: arrive})
+		to.After(wait, arrive)
 	}
-	to.After(delay, func() { deliver(late) })
 }

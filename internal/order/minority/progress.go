@@ -27,6 +27,7 @@ type Progress struct {
 	began       time.Duration
 	view        uint64          // the number of the latest view
 	installedAt []time.Duration // of the views within window
+	restartedAt []time.Duration // of the members within window
 
 	// LongestWait and MostViews are the highest values that Check has compared with the bounds.
 	LongestWait time.Duration
@@ -57,14 +58,21 @@ func (p *Progress) Installed(now time.Duration, view uint64) {
 	p.view = max(p.view, view)
 }
 
+// Restarted records that a member has restarted.
+func (p *Progress) Restarted(now time.Duration) {
+	p.restartedAt = append(p.restartedAt, now)
+}
+
 // Check returns an error if the views have changed too often, or if fewer than quorum of the given members
 // have delivered a message recently enough.
 func (p *Progress) Check(now time.Duration, members []fabric.MemberID, quorum int) error {
-	for len(p.installedAt) > 0 && p.installedAt[0] <= now-p.window {
-		p.installedAt = p.installedAt[1:]
-	}
-	p.MostViews = max(p.MostViews, len(p.installedAt))
-	if len(p.installedAt) > p.maxViews {
+	isOld := func(at time.Duration) bool { return at <= now-p.window }
+	p.installedAt = slices.DeleteFunc(p.installedAt, isOld)
+	p.restartedAt = slices.DeleteFunc(p.restartedAt, isOld)
+
+	views := len(p.installedAt) - 2*len(p.restartedAt)
+	p.MostViews = max(p.MostViews, views)
+	if views > p.maxViews {
 		return fmt.Errorf("%w: %d views within %v", ErrViews, len(p.installedAt), min(p.window, now-p.began))
 	}
 

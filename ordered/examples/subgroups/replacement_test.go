@@ -169,9 +169,9 @@ func TestReplicasMoveWhileMemberKeepsRestarting(t *testing.T) {
 		withCluster(t, func(t *testing.T, c *testCluster) {
 			c.check()
 
-			// The members 3 and 5 share no shard, so every shard keeps its majority.
-			c.stop(3)
-			c.keepRestarting(5, members{3, 5})
+			// The two shards that the members 1 and 5 share have a majority only while member 5 runs.
+			c.stop(1)
+			c.keepRestarting(5, members{1, 5})
 			c.check()
 		})
 	})
