@@ -241,7 +241,7 @@ func TestRepeatedExpulsionsLastLongerAndDoublePatienceOnce(t *testing.T) {
 			t.Errorf("member 3 joined after %v, want %v", took, absence)
 		}
 		absence *= 2
-		c.pass(viewChangeTime)
+		c.pass(returnStalls * m.driver.endpoint.cfg.StallAfter)
 
 		c.drop = dropTo(3)
 		m.mustSend(t)

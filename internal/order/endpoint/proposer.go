@@ -115,15 +115,19 @@ func (e *Endpoint) proposeAt(exclude []fabric.MemberID) time.Duration {
 		return p.wantedSince + turn
 	}
 
-	// The ballot cannot finish if it is led by a failed member or is waiting for one.
-	outdated := p.wantedSince > p.progressAt && (owner == e.cfg.Self || slices.Contains(exclude, owner))
-	waitsInVain := !p.proposed && !e.core.barrier.Excludes(exclude)
-	if outdated || waitsInVain {
+	outdated := p.wantedSince > p.progressAt
+	if outdated && (owner == e.cfg.Self || slices.Contains(exclude, owner)) {
+		// The ballot cannot finish, because it is waiting for a failed member or is led by one.
 		return p.wantedSince + turn
 	}
 
+	// No backoff applies to the first attempt at excluding a member for which the ballot waits.
+	patience := e.cfg.BallotTimeout
+	if p.proposed || e.core.barrier.Excludes(exclude) {
+		patience <<= p.attempts
+	}
+
 	// The jitter separates proposers that disagree about whose turn it is.
-	patience := e.cfg.BallotTimeout << p.attempts
 	return p.progressAt + patience + turn + time.Duration(p.jitter*float64(patience))
 }
 
