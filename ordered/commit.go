@@ -21,7 +21,7 @@ import (
 // Reports are ordered until every member of the view has reported a position. From then on a commit needs all
 // members, so the order of the reports does not matter, and they are sent directly, as packets. Ordering them
 // would make every member publish its row once for each report. A member whose commit is overdue asks all others for
-// the reports that it lacks, and suspects a member whose reports reach nobody.
+// the reports that it lacks, and suspects a silent member of which nobody has a newer report.
 //
 // See docs/design/order.md#durable-groups for why a committed entry is never lost.
 
@@ -219,7 +219,9 @@ func (c *commits) inquire() {
 
 	var missing []viewchange.Instance
 	for _, id := range c.awaited() {
-		missing = append(missing, c.view.Members[c.rank(id)])
+		m := c.view.Members[c.rank(id)]
+		missing = append(missing, m)
+		c.sendDirect(packetPoll, m)
 		c.endpoint.Unanswered(id, max(c.waitingSince, c.heardAt[id]))
 	}
 

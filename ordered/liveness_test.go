@@ -294,8 +294,9 @@ func TestProgressCheckerCatchesPlantedBugs(t *testing.T) {
 func TestViewChangeDoesNotWaitForBacklogOfThinLink(t *testing.T) {
 	others := []fabric.MemberID{2, 3, 4, 5}
 	for name, thin := range map[string]minority.Fault{
-		"uplink":   {Kind: minority.ThinLink, Member: 1, To: others, Delay: 400 * time.Millisecond},
-		"downlink": {Kind: minority.ThinLink, Member: 1, From: others, Delay: 400 * time.Millisecond},
+		"uplink":        {Kind: minority.ThinLink, Member: 1, To: others, Delay: 400 * time.Millisecond},
+		"uplink to two": {Kind: minority.ThinLink, Member: 1, To: others[:2], Delay: 400 * time.Millisecond},
+		"downlink":      {Kind: minority.ThinLink, Member: 1, From: others, Delay: 400 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run := minorityRun{

@@ -19,8 +19,8 @@ const (
 	packetKinds
 )
 
-// A packet is a block of a flow, an acknowledgement or a report. It travels in a frame of class agreed whose
-// first byte is endpoint.FlagPacket, and it is not ordered.
+// A packet is a block of a flow, an acknowledgement, a report or an inquiry. It travels in a frame of class agreed
+// whose first byte is endpoint.FlagPacket, and it is not ordered.
 type packet struct {
 	to     fabric.MemberID // final destination
 	relays int             // number of relays that the packet has passed
@@ -28,10 +28,11 @@ type packet struct {
 	sender viewchange.Instance // sender of the flow or the report
 	flow   flowID
 	// receivers lists all receivers of a block or a report, or only the receiver that sends an acknowledgement.
+	// In an inquiry, it lists the members whose reports are missing.
 	receivers []viewchange.Instance
 	block     uint64
 	ack       flowAck
-	synced    position // of a report
+	synced    position // of a report; in an inquiry, the sender's last committed position
 	data      []byte
 }
 

@@ -28,49 +28,61 @@ type cutLag struct {
 // checkCut retransmits the frames for which a view change waits, and suspects the members that hold it up. If late
 // is true, all measurements start again.
 func (e *Endpoint) checkCut(late bool) {
-	if _, overdue := e.lacksCutFor(e.cfg.Self, &e.ownCutLag, late); overdue {
-		e.suspectAll(e.core.barrier.CutHolders(e.cfg.Self))
+	now := e.now.Mono
+	var suspects []fabric.MemberID
+	if e.lacksCut(e.cfg.Self, &e.ownCutLag, late) && e.isOverdue(&e.ownCutLag) {
+		suspects = e.core.barrier.CutHolders(e.cfg.Self)
 	}
 
-	repairEvery := e.cfg.StallAfter / 2
 	for _, p := range e.peers {
 		l := &p.stall.cutLag
-		stuckFor, overdue := e.lacksCutFor(p.id, l, late)
-		if overdue {
-			e.suspectAll(e.blameForCut(p))
+		if !e.lacksCut(p.id, l, late) {
+			continue
 		}
-		if stuckFor >= repairEvery && e.now.Mono-l.repairedAt >= repairEvery {
+		if e.isOverdue(l) {
+			suspects = append(suspects, e.blameForCut(p)...)
+		}
+		if now-max(l.began, l.repairedAt) >= e.cfg.StallAfter/2 {
 			e.repairCut(p)
 		}
 	}
+
+	// The ballot that excludes new suspects has another cut, which gets its own time.
+	if e.suspectAll(suspects) {
+		e.restartCutWaits()
+	}
 }
 
-// lacksCutFor returns how long a member has lacked the same frames of the cut, and whether the view change should
-// stop waiting for them. Votes do not count as progress here, because a stalled member votes in each new ballot.
-func (e *Endpoint) lacksCutFor(id fabric.MemberID, l *cutLag, late bool) (stuckFor time.Duration, overdue bool) {
-	now := e.now.Mono
+// lacksCut updates the timers of a member, and reports whether it is known to lack frames of the cut. Votes do not
+// count as progress here, because a stalled member votes in each new ballot.
+func (e *Endpoint) lacksCut(id fabric.MemberID, l *cutLag, late bool) bool {
 	missing, known := e.core.barrier.MissingFromCut(id)
 	_, running := e.core.barrier.Ballot()
 
 	restart := late || !running || l.missing == 0
-	if restart {
-		l.began = now
-	}
 	if restart || (known && missing != l.missing) {
 		l.missing = missing
-		l.since = now
-	}
-	if !known || missing == 0 {
-		return 0, false
+		l.since = e.now.Mono
 	}
 
-	stuckFor = now - l.since
-	overdue = stuckFor >= maxLagStalls*e.cfg.StallAfter || now-l.began >= maxCutStalls*e.cfg.StallAfter
-	if overdue {
-		// The ballot that excludes the suspects has another cut, which gets its own time.
-		l.began = now
+	// With turns, the sender expels a member before it has a backlog, and large frames may take seconds each.
+	if restart || e.cfg.Turns {
+		l.began = l.since
 	}
-	return stuckFor, overdue
+	return known && missing > 0
+}
+
+// isOverdue reports whether the view change should stop waiting for the frames that a member lacks.
+func (e *Endpoint) isOverdue(l *cutLag) bool {
+	now := e.now.Mono
+	return now-l.since >= maxLagStalls*e.cfg.StallAfter || now-l.began >= maxCutStalls*e.cfg.StallAfter
+}
+
+func (e *Endpoint) restartCutWaits() {
+	e.ownCutLag.began = e.now.Mono
+	for _, p := range e.peers {
+		p.stall.cutLag.began = e.now.Mono
+	}
 }
 
 // blameForCut returns the members whose fault it is that a peer lacks frames of the cut.
@@ -87,12 +99,15 @@ func (e *Endpoint) blameForCut(p *peer) []fabric.MemberID {
 	return holders
 }
 
-func (e *Endpoint) suspectAll(ids []fabric.MemberID) {
+// suspectAll suspects those of the given members that are not suspected yet, and reports whether there were any.
+func (e *Endpoint) suspectAll(ids []fabric.MemberID) (isNew bool) {
 	for _, id := range ids {
 		if p := e.peer(id); p != nil && !p.stall.suspected(e.now.Mono) {
 			e.suspectForStall(p)
+			isNew = true
 		}
 	}
+	return isNew
 }
 
 // repairCut retransmits the frames of the cut that a peer lacks and the local member has.

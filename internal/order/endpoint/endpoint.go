@@ -53,6 +53,7 @@ type Endpoint struct {
 	clock           clock
 	startedAt       time.Duration
 	deadline        time.Duration
+	resumedAt       time.Duration // when the process was last found to have been paused
 	stallsCheckedAt time.Duration
 	staysCheckedIn  viewchange.ViewID
 	ownCutLag       cutLag

@@ -53,7 +53,7 @@ func (e *Endpoint) propose() {
 		return
 	}
 
-	// The turns start again whenever a different change is needed, but the backoff lasts until a view
+	// The turns start again whenever a different change is needed, but the attempts count until a view
 	// is decided.
 	id := b.ViewID()
 	if !p.wanted || p.view != id || !slices.Equal(p.excluded, exclude) {

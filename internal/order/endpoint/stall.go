@@ -89,6 +89,9 @@ func (e *Endpoint) checkStalls() {
 	// If this check is very late, the local process was paused, and the peers are not at fault.
 	late := now > e.stallsCheckedAt+e.cfg.StallAfter/2
 	e.stallsCheckedAt = now
+	if late {
+		e.resumedAt = now
+	}
 
 	for _, p := range e.peers {
 		e.checkStall(p, late)
@@ -257,8 +260,14 @@ func (e *Endpoint) suspectForStall(p *peer) {
 // Unanswered records that a peer has left the caller's packets unanswered since the given time. It is suspected like
 // one whose frames do not arrive.
 func (e *Endpoint) Unanswered(id fabric.MemberID, since time.Duration) {
+	p := e.peer(id)
+	if p == nil {
+		return
+	}
+
+	since = max(since, e.resumedAt, p.stall.suspectedUntil)
 	if e.now.Mono-since >= maxLagStalls*e.cfg.StallAfter {
-		e.suspectAll([]fabric.MemberID{id})
+		e.suspectForStall(p)
 	}
 }
 

@@ -9,7 +9,8 @@ import (
 
 // This file decides when an unreliable member may return to the view. Each return and each exclusion pauses the group.
 
-// returnStalls is the least time between two returns of a process to the view, in units of StallAfter.
+// returnStalls is how long after its last return a process that has left the view stays out, in units of StallAfter.
+// It does not apply to one that is suspected of stalling, whose absence doubles instead.
 const returnStalls = 4
 
 // A stay describes a peer's membership of the view.
@@ -57,6 +58,7 @@ func (e *Endpoint) checkStays() {
 		return
 	}
 	e.staysCheckedIn = e.core.viewID
+	e.restartCutWaits()
 	now := e.now.Mono
 
 	for _, p := range e.peers {
@@ -79,12 +81,13 @@ func (e *Endpoint) checkStays() {
 	}
 }
 
-// delayReturn suspects a peer that has just left the view until it may return, unless a majority needs it.
+// delayReturn suspects a peer that has just left the view until it may return, unless the group needs it.
 func (e *Endpoint) delayReturn(p *peer) {
 	s := &p.stall
 	now := e.now.Mono
 	earliest := p.stay.joinedAt + returnStalls*e.cfg.StallAfter
-	if !p.stay.hasLeft || now >= earliest || s.suspected(now) || !e.trustsMajorityWithout(p.id) {
+	isNeeded := p.id == e.leader || !e.trustsMajorityWithout(p.id)
+	if !p.stay.hasLeft || now >= earliest || s.suspected(now) || isNeeded {
 		return
 	}
 
