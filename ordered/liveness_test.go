@@ -196,6 +196,10 @@ func TestLastingFaultsCauseShortPausesAndFewViews(t *testing.T) {
 		{"reports of a silent member reach nobody", 3, ids{3}, []minority.Fault{dropped(1, ids{2, 3})}},
 		{"flapping links", 3, ids{3}, []minority.Fault{flapping(minority.Cut, 1, ids{2, 3})}},
 		{"crash loop", 3, ids{3}, []minority.Fault{flapping(minority.Crash, 1, nil)}},
+		{"crash loop beside a slow view change", 5, ids{3, 4, 5}, []minority.Fault{
+			flapping(minority.Crash, 3, nil),
+			{Kind: minority.DroppedFrames, Member: 5, To: ids{1, 2, 3}, From: ids{1, 2, 3}},
+		}},
 		{"rows are forwarded by a faulty member", 5, ids{2, 3, 4}, []minority.Fault{
 			dropped(1, ids{4}),
 			{Kind: minority.Cut, Member: 2, To: ids{4}},

@@ -103,7 +103,7 @@ func (e *Endpoint) delayReturn(p *peer) {
 
 // noteRestart lets the new process of a peer return at once. Whatever restarts it limits how often that happens.
 func (e *Endpoint) noteRestart(p *peer) {
-	if p.stall.delayed {
+	if p.stall.delayed && !e.keepsSuspectsOut {
 		e.forgive(p)
 	}
 }
