@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// hangSignal makes the disk of a child process hang. Virtual time cannot be used for that, because it stands
-	// still during a system call.
+	// hangSignal makes the disk of a child process hang. Virtual time cannot be used for that, because it does not
+	// advance during a system call.
 	hangSignal = unix.SIGUSR1
 	// hungDiskTimeout is far longer than a busy machine needs for the test.
 	hungDiskTimeout = time.Minute
