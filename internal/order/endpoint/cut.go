@@ -25,6 +25,11 @@ type cutLag struct {
 	forwardedAt time.Duration // when it last forwarded a frame to that member at another's request, or 0
 }
 
+func (l *cutLag) restart(now time.Duration) {
+	l.began = now
+	l.since = now
+}
+
 // checkCut retransmits the frames for which a view change waits, and suspects the members that hold it up. If late
 // is true, all measurements start again.
 func (e *Endpoint) checkCut(late bool) {
@@ -79,9 +84,9 @@ func (e *Endpoint) isOverdue(l *cutLag) bool {
 }
 
 func (e *Endpoint) restartCutWaits() {
-	e.ownCutLag.began = e.now.Mono
+	e.ownCutLag.restart(e.now.Mono)
 	for _, p := range e.peers {
-		p.stall.cutLag.began = e.now.Mono
+		p.stall.cutLag.restart(e.now.Mono)
 	}
 }
 

@@ -252,6 +252,25 @@ func TestFrameDroppedDuringViewChangeIsRetransmitted(t *testing.T) {
 	}
 }
 
+// The next ballot's cut can lack as many frames as the previous one, so the wait must restart explicitly.
+func TestNewSuspicionRestartsWaitForCut(t *testing.T) {
+	c := newCluster(t, 3, sim.Config{Seed: 1}, Config{})
+	c.pass(time.Minute)
+	e := c.members[0].driver.endpoint
+
+	for _, l := range []*cutLag{&e.ownCutLag, &e.peers[0].stall.cutLag} {
+		*l = cutLag{missing: 1}
+		if !e.isOverdue(l) {
+			t.Fatal("a wait of a minute is not overdue")
+		}
+
+		e.restartCutWaits()
+		if e.isOverdue(l) {
+			t.Error("the wait is still overdue after its restart")
+		}
+	}
+}
+
 // On high-latency links, a packet and its retransmission are occasionally both lost. Frames from
 // other senders keep arriving meanwhile, so no member may be considered stalled.
 func TestHighLatencyLossyLinksExcludeNobody(t *testing.T) {
