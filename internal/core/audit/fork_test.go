@@ -187,6 +187,54 @@ func TestEntriesThatLeaveWindowUncomparedAreCounted(t *testing.T) {
 	}
 }
 
+// forkUnderLoad makes two members store entries at the given rate per second, the second member with the given
+// lag. They differ in one entry, which comes after forkAt.
+func forkUnderLoad(rate int, lag, forkAt time.Duration) *world {
+	const length = 3 * time.Second
+	perStep := rate / int(time.Second/SignInterval)
+	batchAt := func(at time.Duration) []*raftpb.Entry {
+		first := 1 + int(at/SignInterval)*perStep
+		return logOf(2, uint64(first), make([]string, perStep)...)
+	}
+
+	w := newWorld(2)
+	for at := time.Duration(0); at < length; at += SignInterval {
+		w.nodes[0].store(0, batchAt(at))
+		if at >= lag {
+			entries := batchAt(at - lag)
+			if at-lag == forkAt {
+				entries[0].Data = []byte("forked")
+			}
+			w.nodes[1].store(0, entries)
+		}
+		w.advance(SignInterval)
+	}
+	return w
+}
+
+// The highest rate is that of etcd's own benchmarks on large machines.
+func TestForkIsFoundAtHighWriteRates(t *testing.T) {
+	for _, rate := range []int{1000, 15_000, 50_000} {
+		for _, lag := range []time.Duration{0, 2 * SignInterval} {
+			for _, forkAt := range []time.Duration{0, SignInterval, time.Second} {
+				w := forkUnderLoad(rate, lag, forkAt)
+				skipped := w.nodes[0].coverage(2).Skipped + w.nodes[1].coverage(1).Skipped
+				if w.count(Fork) != 2 || skipped > 0 {
+					t.Errorf("%d entries/s, lag %v, fork at %v: %d entries were skipped, and the findings are %v; want a fork at each member",
+						rate, lag, forkAt, skipped, w.findings)
+				}
+			}
+		}
+	}
+}
+
+func TestPeerThatLagsBeyondWindowIsReportedAsUncompared(t *testing.T) {
+	w := forkUnderLoad(MaxWindow, 3*time.Second/2, time.Second)
+	if skipped := w.nodes[0].coverage(2).Skipped; w.count(Fork) > 0 || skipped == 0 {
+		t.Errorf("%d entries were skipped, and the findings are %v; want skipped entries and no fork", skipped, w.findings)
+	}
+}
+
 func TestFirstConfigurationIsNotCountedAsUncompared(t *testing.T) {
 	w := newWorld(2)
 	for _, e := range logOf(1, 1, "a", "b", "c") {
