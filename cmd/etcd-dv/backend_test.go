@@ -23,11 +23,10 @@ import (
 // which was committed at consistent index 1.
 func openBackend(t *testing.T, s etcdhook.Settings) (backend.Backend, cindex.ConsistentIndexer, string) {
 	t.Helper()
-	before := etcdhook.Current()
+	restoreSettings(t)
 	if err := etcdhook.Configure(s); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = etcdhook.Configure(before) })
 	cfg := config.ServerConfig{DataDir: t.TempDir(), Logger: zap.NewNop(), BackendBatchInterval: time.Hour, UnsafeNoFsync: true}
 	if err := os.MkdirAll(cfg.SnapDir(), 0o700); err != nil {
 		t.Fatal(err)

@@ -17,6 +17,7 @@ import (
 // configure passes the settings to etcdhook. The error lists every problem.
 func configure(cl commandLine) error {
 	s, err := settings(cl)
+	s.DropTransferRequests()
 
 	// Configure is called even after an error, so that the operator sees all problems at once.
 	return errors.Join(err, etcdhook.Configure(s))

@@ -107,7 +107,7 @@ func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.
 		CheckQuorum:     true, // etcd always enables it.
 		Members:         membersOf(server),
 
-		DropTransferRequests: true, // Only the leader serves MoveLeader.
+		DropTransferRequests: s.dropTransferRequests,
 
 		Audit:            o.Audit,
 		StrictAudit:      o.Strict,

@@ -183,8 +183,6 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 		HoldsConfChanges: true, IgnoreRollbacks: true, Registerer: prometheus.DefaultRegisterer,
 
 		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered,
-
-		DropTransferRequests: true,
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -193,6 +191,18 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 		t.Error("by default, quorum reads and early commit must be on")
 	} else if got.PeerPositionsFile != "d/member/dv-peers" || got.OnDuplicate == nil {
 		t.Error("disk rollbacks are not detected by default")
+	}
+}
+
+func TestTransferRequestsAreDroppedOnlyOnRequest(t *testing.T) {
+	var s Settings
+	if newMember(s, config.ServerConfig{}).transport.Config.DropTransferRequests {
+		t.Error("the requests are dropped by default")
+	}
+
+	s.DropTransferRequests()
+	if !newMember(s, config.ServerConfig{}).transport.Config.DropTransferRequests {
+		t.Error("the requests are not dropped")
 	}
 }
 

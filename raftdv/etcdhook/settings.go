@@ -117,7 +117,15 @@ type Settings struct {
 	// peerListeners holds the host:port of each TCP listener for peers. If it is nil, the advertised
 	// peer URLs are used.
 	peerListeners []string
+	// dropTransferRequests is set by DropTransferRequests.
+	dropTransferRequests bool
 }
+
+// DropTransferRequests makes a leader ignore its peers' requests to transfer leadership, and count each against its
+// sender. A faulty peer could otherwise depose the leader with them. Call it only if no member calls
+// EtcdServer.MoveLeader while it is a follower. That holds for etcd's own commands, whose MoveLeader RPC is served
+// only by the leader.
+func (s *Settings) DropTransferRequests() { s.dropTransferRequests = true }
 
 // SetPeerListener records the value of etcd's --listen-peer-urls, which the server does not pass to
 // its transport. Invalid URLs are ignored, because etcd reports them. It has no effect if a value has

@@ -3,6 +3,7 @@ package retry
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -54,8 +55,7 @@ func Retryable(ctx context.Context) context.Context {
 // proposals in its role as leader, and a deposed leader must not, for example, revoke a lease that
 // its successor has renewed.
 func Propose(ctx context.Context, tr Transport, p transport.Proposal) error {
-	_, isRPC := grpc.Method(ctx)
-	retryable := isRPC || ctx.Value(retryableKey{}) != nil
+	retryable := isClientCall(ctx) || ctx.Value(retryableKey{}) != nil
 	if !retryable && peek.ActsForClient(p.Entry.GetData()) {
 		retryable = true
 		began := time.Now()
@@ -66,6 +66,14 @@ func Propose(ctx context.Context, tr Transport, p transport.Proposal) error {
 		return tr.Propose(ctx, p)
 	}
 	return p.Unbound(ctx)
+}
+
+// isClientCall reports whether ctx belongs to a call of one of etcd's own gRPC services. A program that embeds
+// etcd can also pass the context of a call of its own services.
+func isClientCall(ctx context.Context) bool {
+	method, _ := grpc.Method(ctx)
+	protoPackage, _, _ := strings.Cut(method, ".")
+	return protoPackage == "/etcdserverpb" || protoPackage == "/v3lockpb" || protoPackage == "/v3electionpb"
 }
 
 // Read calls read and, if retries are enabled on tr, repeats the call a bounded number of times

@@ -11,6 +11,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -33,18 +35,28 @@ func (f *fakeRetrier) Propose(_ context.Context, p transport.Proposal) error {
 	return nil
 }
 
-type fakeRPC struct{ grpc.ServerTransportStream }
+type fakeRPC struct {
+	grpc.ServerTransportStream
+	method string
+}
 
-func (fakeRPC) Method() string { return "/etcdserverpb.Lease/LeaseRevoke" }
+func (f fakeRPC) Method() string { return f.method }
 
 func TestServerInitiatedProposalsAreNotRetried(t *testing.T) {
-	rpc := grpc.NewContextWithServerTransportStream(t.Context(), fakeRPC{})
+	callOf := func(method string) context.Context {
+		return grpc.NewContextWithServerTransportStream(t.Context(), fakeRPC{method: method})
+	}
+	rpc := callOf(pb.Lease_LeaseRevoke_FullMethodName)
+
 	for _, c := range []struct {
 		name      string
 		ctx       context.Context
 		on, bound bool
 	}{
 		{"a client's request", rpc, true, true},
+		{"a client's lock", callOf(v3lockpb.Lock_Lock_FullMethodName), true, true},
+		{"a client's campaign", callOf(v3electionpb.Election_Campaign_FullMethodName), true, true},
+		{"a call of an embedding program's own service", callOf("/pdpb.PD/Bootstrap"), true, false},
 		{"a marked request", Retryable(t.Context()), true, true},
 		{"the server's own request", t.Context(), true, false},
 		{"a client's request with retries off", rpc, false, false},
