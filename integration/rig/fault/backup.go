@@ -49,13 +49,24 @@ func SaveSnapshot(ctx context.Context, c *cluster.Cluster, m *cluster.Member) (*
 	if err := errors.Join(err, file.Close()); err != nil {
 		return nil, fmt.Errorf("save a snapshot of %s: %w", m.Name, err)
 	}
-	return &Backup{Path: file.Name(), write: func(to *cluster.Member) error {
+	return OpenSnapshot(c, file.Name()), nil
+}
+
+// OpenSnapshot returns the backup in a file that "etcdctl snapshot save" has written. It is restored like the result
+// of SaveSnapshot.
+func OpenSnapshot(c *cluster.Cluster, path string) *Backup {
+	restore := func(to *cluster.Member) error {
 		members, token := c.Bootstrap()
 		return snapshot.NewV3(zap.NewNop()).Restore(snapshot.RestoreConfig{
-			SnapshotPath: file.Name(), Name: to.Name, OutputDataDir: to.DataDir(),
-			PeerURLs: []string{to.PeerURL}, InitialCluster: members, InitialClusterToken: token,
+			SnapshotPath:        path,
+			Name:                to.Name,
+			OutputDataDir:       to.DataDir(),
+			PeerURLs:            []string{to.PeerURL},
+			InitialCluster:      members,
+			InitialClusterToken: token,
 		})
-	}}, nil
+	}
+	return &Backup{Path: path, write: restore}
 }
 
 // CopyDataDir copies the data directory of m, like a snapshot of its volume. A running member is paused during the copy.

@@ -54,13 +54,22 @@ type inFlightEntry struct {
 	leaderFirst bool
 }
 
+func newInFlightEntry(entry *raftpb.Entry, mayCommitEarly func(*raftpb.Entry) bool) inFlightEntry {
+	return inFlightEntry{
+		index:       entry.GetIndex(),
+		size:        entryOverhead + len(entry.GetData()),
+		leaderFirst: mayCommitEarly != nil && !mayCommitEarly(entry),
+	}
+}
+
 const (
 	// maxHeldAnswers limits the number of delayed read index responses. A peer whose response is
 	// dropped repeats its request.
 	maxHeldAnswers = 1024
 	// maxEarlyBytes limits the size of the uncommitted entries that are offered for early commit.
 	// The leader's linearizable responses wait for these entries, so they must replicate quickly
-	// even on slow links.
+	// even on slow links. Recovery depends on this limit too (see MaxOffer), so it must not be lowered
+	// while logs exist that were written under a higher one.
 	maxEarlyBytes = 32 << 10
 	// entryOverhead is the number of bytes that an entry counts in addition to its data.
 	entryOverhead = 64
@@ -84,11 +93,7 @@ func (y *earlyCommit) stored(entries []*raftpb.Entry, newTerm bool) {
 			continue
 		}
 
-		y.inFlight = append(y.inFlight, inFlightEntry{
-			index:       entry.GetIndex(),
-			size:        entryOverhead + len(entry.GetData()),
-			leaderFirst: y.cfg.MayCommitEarly != nil && !y.cfg.MayCommitEarly(entry),
-		})
+		y.inFlight = append(y.inFlight, newInFlightEntry(entry, y.cfg.MayCommitEarly))
 	}
 }
 
@@ -107,13 +112,8 @@ func (y *earlyCommit) committable() uint64 {
 	}
 
 	end := y.log.disk.Index
-	size := 0
-	for _, entry := range y.inFlight {
-		size += entry.size
-		if size > maxEarlyBytes || entry.leaderFirst {
-			end = entry.index - 1
-			break
-		}
+	if n := countOffered(y.inFlight); n < len(y.inFlight) {
+		end = y.inFlight[n].index - 1
 	}
 
 	// What was offered once cannot be taken back. A follower may already have acted on the earlier row,
@@ -122,6 +122,29 @@ func (y *earlyCommit) committable() uint64 {
 		end = max(end, y.log.floor.index)
 	}
 	return end
+}
+
+// countOffered returns how many of a leader's uncommitted entries its followers may commit early.
+func countOffered(uncommitted []inFlightEntry) int {
+	size := 0
+	for i, entry := range uncommitted {
+		size += entry.size
+		if size > maxEarlyBytes || entry.leaderFirst {
+			return i
+		}
+	}
+	return len(uncommitted)
+}
+
+// MaxOffer returns the longest prefix of a log's uncommitted entries that a leader can have offered for early
+// commit. Followers may have acknowledged those entries to their clients, even if the leader has never learned that
+// they are committed. mayCommitEarly is as in Config.
+func MaxOffer(uncommitted []*raftpb.Entry, mayCommitEarly func(*raftpb.Entry) bool) []*raftpb.Entry {
+	entries := make([]inFlightEntry, len(uncommitted))
+	for i, entry := range uncommitted {
+		entries[i] = newInFlightEntry(entry, mayCommitEarly)
+	}
+	return uncommitted[:countOffered(entries)]
 }
 
 // sent records raft's outgoing messages before any of them is sent. y.log must have seen them.

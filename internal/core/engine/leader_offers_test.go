@@ -49,6 +49,25 @@ func TestLeaderOffersTheWritesOfItsOwnClients(t *testing.T) {
 	newLeader(t).wantOffer("although no follower has a client", 11)
 }
 
+// A forced new cluster would lose acknowledged writes if a leader offered more than MaxOffer.
+func TestMaxOfferEqualsWhatLeaderOffers(t *testing.T) {
+	for _, size := range []int{0, 100, maxEarlyBytes/4 - entryOverhead, maxEarlyBytes / 4, maxEarlyBytes} {
+		p := newLeader(t)
+		var uncommitted []*raftpb.Entry
+		for index := uint64(12); index < 600; index++ {
+			entry := entryOf6(index, size)
+			uncommitted = append(uncommitted, entry)
+			p.appendEntry(entry, 11)
+		}
+
+		offered := MaxOffer(uncommitted, nil)
+		if want := maxEarlyBytes / (size + entryOverhead); len(offered) != want {
+			t.Errorf("MaxOffer() has %d entries of %d bytes, want %d", len(offered), size, want)
+		}
+		p.wantOffer("with a long log", 11+uint64(len(offered)))
+	}
+}
+
 func TestLeaderSendsNoExtraRowOverSaturatedLink(t *testing.T) {
 	p := newLeader(t)
 	p.router.Sample(p.at, 3, udp, reach.Sample{RTT: ms})

@@ -1,0 +1,243 @@
+//go:build e2e
+
+package clients
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/integration/rig/cluster"
+	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/integration/rig/ledger"
+	"github.com/raftdv/dv/integration/rig/netns"
+)
+
+const (
+	forceFlag = "--force-new-cluster"
+	// abandonAfter is when the clients of these tests give up a write that can no longer be committed.
+	abandonAfter = 2 * time.Second
+)
+
+func (c *testCluster) build(p cluster.Program) string {
+	c.t.Helper()
+	path, err := cluster.Build(c.t.Context(), p)
+	c.check(err)
+	return path
+}
+
+// loseMajority starts a cluster, and cuts the links to its leader while a follower's client writes. The follower
+// acknowledges the last writes, and the leader never learns that they are committed. All members are then killed.
+func loseMajority(t *testing.T, voters int) (c *testCluster, leader *cluster.Member, acknowledged *ledger.Ledger) {
+	t.Helper()
+	const roundTrip = 200 * time.Millisecond
+
+	// The followers must not elect another leader, whose writes the old one could not have.
+	args := []string{"--dv-elections=off", "--election-timeout=5000"}
+	c = startEmulatedWith(t, roundTrip, cluster.Config{Size: voters, Args: args})
+	leader, followers := c.roles()
+	atFollower := c.client(followers[0])
+	acknowledged = ledger.New("ledger/")
+
+	var writes sync.WaitGroup
+	ticker := time.NewTicker(roundTrip / 10)
+	defer ticker.Stop()
+	for i := 0; acknowledged.Writes() < 50; i++ {
+		<-ticker.C
+		c.check(c.ctx.Err())
+		writes.Go(func() {
+			ctx, cancel := context.WithTimeout(c.ctx, abandonAfter)
+			defer cancel()
+			_, _ = acknowledged.Put(ctx, atFollower, fmt.Sprint(acknowledged.Prefix(), i), 1)
+		})
+	}
+
+	to := slices.Index(c.Members(), leader)
+	inbound := slices.DeleteFunc(netns.Around(to, voters), func(l netns.Link) bool { return l.To != to })
+	c.net.Set(netns.Shape{Loss: 100}, inbound...)
+	writes.Wait()
+
+	for _, m := range c.Members() {
+		m.Kill()
+	}
+	return c, leader, acknowledged
+}
+
+// verifyAlone starts m with the given binary and arguments, checks it for the acknowledged writes, and stops it.
+func (c *testCluster) verifyAlone(m *cluster.Member, acknowledged *ledger.Ledger, binary string, args ...string) error {
+	c.t.Helper()
+	m.SetBinary(binary)
+	c.SetArgs(args)
+	c.check(m.Restart(c.ctx))
+	defer m.Stop()
+
+	return acknowledged.Verify(c.ctx, c.client(m))
+}
+
+// crashForcedStart kills m as soon as its forced start has logged text. The long election timeout keeps m from
+// campaigning, which would save its commit index.
+func (c *testCluster) crashForcedStart(m *cluster.Member, text string) {
+	c.t.Helper()
+	before := c.countInLog(m, text)
+	c.SetArgs([]string{forceFlag, "--election-timeout=50000"})
+	c.check(m.Start())
+
+	c.await(text, func(context.Context) bool { return c.countInLog(m, text) > before })
+	m.Kill()
+}
+
+func TestForcedLeaderKeepsWritesThatFollowerHasAcknowledged(t *testing.T) {
+	for _, voters := range []int{2, 3, 5} {
+		t.Run(fmt.Sprint(voters, " voters"), func(t *testing.T) {
+			t.Parallel()
+			c, leader, acknowledged := loseMajority(t, voters)
+			dv := leader.Binary()
+			stock := c.build(cluster.Etcd)
+			original, err := fault.CopyDataDir(c.ctx, leader)
+			c.check(err)
+
+			// This is the negative control.
+			if err := c.verifyAlone(leader, acknowledged, stock, forceFlag); !errors.Is(err, ledger.ErrLost) {
+				t.Fatalf("after a forced start of stock etcd, the check returned %v, want lost writes", err)
+			}
+
+			c.check(original.Restore(leader))
+			if err := c.verifyAlone(leader, acknowledged, dv, forceFlag); err != nil {
+				t.Errorf("after a forced start: %v", err)
+			}
+			if err := c.verifyAlone(leader, acknowledged, dv); err != nil {
+				t.Errorf("after a start without the flag: %v", err)
+			}
+
+			c.check(original.Restore(leader))
+			c.crashForcedStart(leader, "forcing restart member")
+			c.crashForcedStart(leader, "starting etcd server")
+			if err := c.verifyAlone(leader, acknowledged, dv, forceFlag); err != nil {
+				t.Errorf("after crashes during the forced start: %v", err)
+			}
+			if err := c.verifyAlone(leader, acknowledged, stock); err != nil {
+				t.Errorf("after a start of stock etcd: %v", err)
+			}
+		})
+	}
+}
+
+// A candidate is the result of the commands in recovery.md for one survivor.
+type candidate struct {
+	Term     uint64 `json:"last-term"`
+	Index    uint64 `json:"last-index"`
+	Kept     int    `json:"writes-kept-after-commit-index"`
+	snapshot string
+}
+
+func compareCandidates(a, b candidate) int {
+	return cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index))
+}
+
+// recoveryScript returns the commands in recovery.md, with free ports in place of the page's.
+func (c *testCluster) recoveryScript() string {
+	c.t.Helper()
+	page, err := os.ReadFile("../../../docs/operators/recovery.md")
+	c.check(err)
+	_, script, _ := strings.Cut(string(page), "```sh\n")
+	script, _, _ = strings.Cut(script, "```")
+
+	for _, documented := range []string{":23790", ":23800"} {
+		port, err := cluster.FreePort()
+		c.check(err)
+		script = strings.ReplaceAll(script, documented, fmt.Sprint(":", port))
+	}
+	return script
+}
+
+// snapshotCopy runs the commands in recovery.md for the stopped member m.
+func (c *testCluster) snapshotCopy(m *cluster.Member) candidate {
+	c.t.Helper()
+	path := []string{filepath.Dir(m.Binary()), filepath.Dir(c.build(cluster.Etcdctl)), os.Getenv("PATH")}
+
+	cmd := exec.CommandContext(c.ctx, "sh", "-ec", c.recoveryScript())
+	cmd.Dir = c.t.TempDir()
+	cmd.Env = []string{"PATH=" + strings.Join(path, ":"), "DATA_DIR=" + m.DataDir()}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.WaitDelay = time.Second
+
+	output, err := cmd.CombinedOutput()
+	if err != nil && cmd.Process != nil {
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // The copy may still be running.
+	}
+	if err != nil {
+		c.t.Fatalf("the commands failed for %s: %v\n%s", m.Name, err, output)
+	}
+
+	result := candidate{snapshot: filepath.Join(cmd.Dir, "backup.db")}
+	lines := strings.Split(strings.TrimSpace(string(output)), "\n")
+	c.check(json.Unmarshal([]byte(lines[len(lines)-1]), &result))
+	return result
+}
+
+// verifyRestored restores a snapshot in a new cluster, and checks that for the acknowledged writes.
+func verifyRestored(t *testing.T, snapshot string, acknowledged *ledger.Ledger) error {
+	t.Helper()
+	c := start(t, cluster.Config{Size: 1})
+	m := c.Members()[0]
+
+	c.check(fault.OpenSnapshot(c.Cluster, snapshot).Restore(m))
+	return c.verifyAlone(m, acknowledged, m.Binary())
+}
+
+func TestDocumentedSnapshotOfSurvivingLeaderHasAllAcknowledgedWrites(t *testing.T) {
+	t.Parallel()
+	c, leader, acknowledged := loseMajority(t, size)
+
+	chosen := c.snapshotCopy(leader)
+	if chosen.Kept == 0 {
+		t.Error("the copy reports no writes after its commit index")
+	}
+	c.check(verifyRestored(t, chosen.snapshot, acknowledged))
+}
+
+func TestDocumentedChoicePrefersSuccessorToDeposedLeaderWithLongerLog(t *testing.T) {
+	t.Parallel()
+	c := startEmulated(t, 0)
+	deposed, followers := c.roles()
+	atDeposed := c.client(deposed)
+	status, err := deposed.Status(c.ctx)
+	c.check(err)
+	c.check(errorOf(atDeposed.Put(c.ctx, "key", "")))
+
+	c.isolate(deposed, true)
+	ctx, cancel := context.WithTimeout(c.ctx, abandonAfter)
+	defer cancel()
+	var writes sync.WaitGroup
+	for range 100 {
+		writes.Go(func() { _, _ = atDeposed.Put(ctx, "key", "never committed") })
+	}
+	writes.Wait()
+
+	c.awaitSuccessor(followers[0], status.Header.MemberId)
+	acknowledged := ledger.New("ledger/")
+	c.check(errorOf(acknowledged.Put(c.ctx, c.client(followers[0]), "ledger/key", 1)))
+	deposed.Kill()
+	followers[1].Kill()
+	followers[0].Kill()
+
+	stale := c.snapshotCopy(deposed)
+	current := c.snapshotCopy(followers[0])
+	if stale.Index <= current.Index {
+		t.Skipf("the leader was deposed before it appended the writes: its copy is %+v, and the other is %+v", stale, current)
+	}
+
+	chosen := slices.MaxFunc([]candidate{stale, current}, compareCandidates)
+	c.check(verifyRestored(t, chosen.snapshot, acknowledged))
+}
