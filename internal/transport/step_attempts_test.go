@@ -117,22 +117,3 @@ func TestFinishedAttemptsAreBoundedWithoutReady(t *testing.T) {
 		}
 	})
 }
-
-func TestDropIsNotReportedWhileItsRetryWouldBeDroppedToo(t *testing.T) {
-	peertest.Virtual(t, func(t *testing.T) {
-		tr, forward := leaderWithQueue(t)
-		tr.raft = funcRaft{process: func(*raftpb.Message) {}}
-		transferring := true
-		tr.cfg.DropsProposals = func() bool { return transferring }
-
-		forward(attemptOf(joinTerm, "a"))
-		if n := droppedAfterReadys(tr); n != 0 {
-			t.Errorf("%d drops were reported during the transfer, want 0", n)
-		}
-
-		transferring = false
-		if n := droppedAfterReadys(tr); n != 1 {
-			t.Errorf("%d drops were reported after the transfer, want 1", n)
-		}
-	})
-}

@@ -34,8 +34,7 @@ const (
 // A leaderNode is the raft node of a leader that appends nothing.
 type leaderNode struct {
 	raft.Node
-	transferee uint64
-	proposals  chan *raftpb.Message
+	proposals chan *raftpb.Message
 }
 
 func (n *leaderNode) Status() (s raft.Status) {
@@ -43,7 +42,6 @@ func (n *leaderNode) Status() (s raft.Status) {
 	s.Lead = 1
 	s.RaftState = raft.StateLeader
 	s.HardState = &raftpb.HardState{Term: new(uint64(leaderTerm))}
-	s.LeadTransferee = n.transferee
 	return s
 }
 
@@ -57,8 +55,6 @@ func (n *leaderNode) Step(_ context.Context, m *raftpb.Message) error {
 	}
 	return nil
 }
-
-func (n *leaderNode) TransferLeadership(_ context.Context, _, to uint64) { n.transferee = to }
 
 // A runningServer is the only voter of its cluster. Its transport runs, and it applies nothing.
 type runningServer struct {
@@ -153,18 +149,6 @@ func TestDroppedWriteIsRetriedUntilItsClientGivesUp(t *testing.T) {
 		if got := len(s.inner.proposals); got != 2 {
 			t.Errorf("the write was proposed %d times, want 2", got)
 		}
-	})
-}
-
-func TestTransportLearnsOfTransfer(t *testing.T) {
-	withRunningServer(t, func(t *testing.T, s *runningServer, m *Member) {
-		s.node.TransferLeadership(t.Context(), 1, 2)
-		if drops := m.transport.Config.DropsProposals; drops == nil || !drops() {
-			t.Error("the transport does not know that proposals are dropped")
-		}
-
-		s.node.TransferLeadership(t.Context(), 1, raft.None)
-		time.Sleep(time.Second) // The transfer ends at its next check.
 	})
 }
 

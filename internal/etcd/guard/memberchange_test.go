@@ -73,10 +73,7 @@ func newTestLeader(t *testing.T, size uint64, guarded bool, down ...uint64) *tes
 		PreVote:         true,
 		Logger:          &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
 	}, peers)
-	t.Cleanup(func() {
-		l.node.Stop()
-		time.Sleep(transferPollInterval) // A transfer ends at its next check.
-	})
+	t.Cleanup(l.node.Stop)
 	if guarded {
 		l.guard = &Node{Node: l.node}
 		l.node = l.guard

@@ -81,7 +81,7 @@ func (n *pacedNode) Step(ctx context.Context, m *raftpb.Message) error {
 
 	// Only small entries share a proposal.
 	size := len(m.Entries[0].GetData())
-	own := !isForwarded(m)
+	own := m.GetFrom() == m.GetTo()
 	return n.pace(ctx, size, own, func() error { return n.Node.Step(ctx, m) })
 }
 
@@ -92,8 +92,7 @@ func (n *pacedNode) pace(ctx context.Context, size int, own bool, propose func()
 		return propose()
 	}
 
-	// ownTurn includes the call of propose, or a burst would gather there while raft has no leader. The shared
-	// turn does not, or the peers' proposals would wait for as long as a transfer holds one of this member's.
+	// ownTurn includes the call of propose, or a burst would gather there while raft has no leader.
 	if own {
 		if !n.ownTurn.take(ctx) {
 			return nil
