@@ -80,7 +80,8 @@ func (pr *proposer) submitBatch(calls []*proposeCall) {
 			s.frames = frames
 			switch {
 			case !bound:
-				// Proposal.Unbound can block, so it needs a goroutine of its own, as a retry has.
+				// Proposal.Unbound can block, so it needs a goroutine of its own, as a retry has. Its error then
+				// surfaces only as the caller's timeout.
 				pr.addLost([]engine.LostAttempt{{Tag: p, Reason: engine.RetryNotSent}})
 			case m != nil:
 				own = append(own, m)

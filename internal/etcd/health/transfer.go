@@ -32,7 +32,8 @@ func (s *Supervisor) transfer(ctx context.Context) {
 		return
 	}
 
-	// Another transfer was requested by an operator or a shutdown, and this one would replace it.
+	// Another transfer was requested by an operator or a shutdown, and this one would replace it. Raft does not
+	// know of a request that still waits for its successor, so such a request is replaced.
 	raftStatus := s.cfg.RaftStatus()
 	if raftStatus.LeadTransferee != 0 {
 		return
