@@ -75,7 +75,8 @@ func TestForcedClusterKeepsOnlyWritesThatLeaderCanHaveOffered(t *testing.T) {
 		}
 
 		fields := logs.All()[0].ContextMap()
-		if fields["last-term"] != c.wantTerm || fields["last-index"] != want || fields["writes-kept-after-commit-index"] != int64(c.wantKept) {
+		kept := fields["writes-kept-after-commit-index"]
+		if fields["last-term"] != c.wantTerm || fields["last-index"] != want || kept != int64(c.wantKept) {
 			t.Errorf("%s: logged %v, want term %d, index %d and %d writes", name, fields, c.wantTerm, want, c.wantKept)
 		}
 	}

@@ -209,7 +209,9 @@ func TestDocumentedSnapshotOfSurvivingLeaderHasAllAcknowledgedWrites(t *testing.
 
 func TestDocumentedChoicePrefersSuccessorToDeposedLeaderWithLongerLog(t *testing.T) {
 	t.Parallel()
-	c := startEmulated(t, 0)
+
+	// The isolated leader accepts writes for an election timeout.
+	c := startEmulated(t, 0, "--election-timeout=5000", "--dv-suspect-after=300ms")
 	deposed, followers := c.roles()
 	atDeposed := c.client(deposed)
 	status, err := deposed.Status(c.ctx)
@@ -235,7 +237,7 @@ func TestDocumentedChoicePrefersSuccessorToDeposedLeaderWithLongerLog(t *testing
 	stale := c.snapshotCopy(deposed)
 	current := c.snapshotCopy(followers[0])
 	if stale.Index <= current.Index {
-		t.Skipf("the leader was deposed before it appended the writes: its copy is %+v, and the other is %+v", stale, current)
+		t.Fatalf("the leader was deposed before it appended the writes: its copy is %+v, and the other is %+v", stale, current)
 	}
 
 	chosen := slices.MaxFunc([]candidate{stale, current}, compareCandidates)
