@@ -101,7 +101,6 @@ type hooks struct {
 
 	// direct reports whether a starting member runs without ordered delivery despite Config.Ordered.
 	direct      func(m *member) bool
-	batchDelay  time.Duration    // how long a leader's own attempts wait to enter raft together
 	beforeFault func(c *cluster) // called just before RunLab starts its timeline
 	noSynthetic bool             // only raft's messages are sent in the order
 	size        int              // entry size in bytes

@@ -127,28 +127,3 @@ func TestRetriedPutsSucceedAcrossLeaderChanges(t *testing.T) {
 		t.Errorf("%d puts timed out with retries and %d without, want none and some", with, without)
 	}
 }
-
-// A batch can reach raft many Readys after its attempts began, and after their term has ended.
-func TestBatchedAttemptsAreCommittedAtMostOnce(t *testing.T) {
-	delays := []time.Duration{5 * time.Millisecond, 50 * time.Millisecond, 500 * time.Millisecond}
-
-	retries := 0
-	for seed := range sweep.Size[uint64](3, 60) {
-		cfg := Config{Seed: seed, Options: Options{Retries: true, Elections: election.On}}
-		cfg.hooks.schedule = repeated(time.Second, "pause-leader", "transfer", "split")
-		cfg.hooks.batchDelay = delays[int(seed)%len(delays)]
-
-		report, err := Run(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if report.Failed() {
-			t.Errorf("seed %d: %v", seed, report.Failures)
-		}
-		retries += report.Retries + report.DropRetries
-	}
-
-	if retries == 0 {
-		t.Error("no attempt was retried")
-	}
-}

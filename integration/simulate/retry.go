@@ -40,47 +40,10 @@ func (n *node) attempt(p *proposal) bool {
 	}
 
 	if own != nil {
-		n.stepOwn(own)
+		n.step(own)
 	}
 	n.transmit(frames)
 	return true
-}
-
-// stepOwn passes this leader's attempt to raft, at once or with a batch.
-func (n *node) stepOwn(m *raftpb.Message) {
-	delay := n.c.cfg.hooks.batchDelay
-	if delay == 0 {
-		n.step(m)
-		return
-	}
-
-	if len(n.batch) > 0 && n.batch[0].GetTerm() != m.GetTerm() {
-		n.stepBatch()
-	}
-	n.batch = append(n.batch, m)
-	n.sim.After(delay, func() {
-		n.stepBatch()
-		n.settle()
-	})
-}
-
-// stepBatch passes the waiting attempts to raft as one proposal, as a busy transport does.
-func (n *node) stepBatch() {
-	if len(n.batch) == 0 {
-		return
-	}
-
-	first := n.batch[0]
-	joined := &raftpb.Message{Type: first.Type, From: first.From, To: first.To, Term: first.Term}
-	for _, m := range n.batch {
-		joined.Entries = append(joined.Entries, m.Entries[0])
-	}
-	_ = n.rn.Step(joined)
-
-	for _, m := range n.batch {
-		n.features.Retries.Stepped(m)
-	}
-	n.batch = nil
 }
 
 // offerAttempt passes a proposal that a peer forwarded for one specific term to raft. As in the

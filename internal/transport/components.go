@@ -147,7 +147,6 @@ func (t *Transport) assemble() {
 	}
 	t.proposer = proposer{env: e, driver: driver, stepper: &t.stepper, sender: &t.sender, wake: newSignal()}
 	t.proposer.queue = proposalQueue{slots: make(chan struct{}, maxWaitingCalls), wake: newSignal()}
-	t.proposer.batch.calls = make(chan *proposeCall, maxQueuedCalls)
 	t.reads = quorumReads{env: e, driver: driver}
 	t.confirmer = confirmer{env: e, driver: driver}
 	t.monitor = monitor{env: e, peers: peers, driver: driver, requests: &t.requests}
@@ -177,8 +176,6 @@ func (t *Transport) startWorkers() {
 	t.wg.Go(t.proposer.run)
 	if t.cfg.OrderProposals {
 		t.wg.Go(t.proposer.runQueue)
-	} else {
-		t.wg.Go(t.proposer.runBatches)
 	}
 }
 

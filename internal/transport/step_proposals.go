@@ -54,14 +54,11 @@ func (st *stepper) stepQueued(p *peer, m *raftpb.Message) {
 
 // canJoin reports whether a and b are attempts of one member and term to append one small, ordinary entry.
 func canJoin(a, b *raftpb.Message) bool {
-	isSmall := func(m *raftpb.Message) bool { return len(m.Entries) == 1 && isJoinable(m.Entries[0]) }
+	isSmall := func(m *raftpb.Message) bool {
+		return len(m.Entries) == 1 && len(m.Entries[0].GetData()) <= maxJoinableBytes && !IsConfChange(m)
+	}
 	sameHeader := a.GetFrom() == b.GetFrom() && a.GetTerm() == b.GetTerm()
 	return engine.IsAttempt(a) && sameHeader && isSmall(a) && isSmall(b)
-}
-
-// isJoinable reports whether e may share a proposal with other entries.
-func isJoinable(e *raftpb.Entry) bool {
-	return e.GetType() == raftpb.EntryNormal && len(e.GetData()) <= maxJoinableBytes
 }
 
 // stepJoined is like stepOne, for a single proposal or for attempts that canJoin accepts. It overwrites batch.

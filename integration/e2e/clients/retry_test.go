@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -208,67 +207,6 @@ func TestLeadershipTransferSucceedsDuringBurst(t *testing.T) {
 		return errorOf(atLeader.MoveLeader(ctx, successor.Header.MemberId))
 	})
 	c.writeDuringTransfer(leader, atLeader, atFollower)
-}
-
-// With this many writers, members submit their proposals in batches.
-func TestManyWritersWriteExactlyOnceThroughChangesOfLeader(t *testing.T) {
-	const writersPerMember = 200
-	c := start(t, cluster.Config{})
-	c.awaitFastElections()
-
-	var acknowledged, failed atomic.Int64
-	var done atomic.Bool
-	var writers sync.WaitGroup
-	for _, m := range c.Members() {
-		cli := c.connected(m)
-		for i := range writersPerMember {
-			writers.Go(func() {
-				for n := 0; !done.Load(); n++ {
-					if _, err := cli.Put(c.ctx, fmt.Sprint("k/", m.Name, "/", i, "/", n), ""); err != nil {
-						failed.Add(1)
-					} else {
-						acknowledged.Add(1)
-					}
-				}
-			})
-		}
-	}
-	stop := sync.OnceFunc(func() {
-		done.Store(true)
-		writers.Wait()
-	})
-	defer stop()
-
-	awaitWrites := func() {
-		want := acknowledged.Load() + 2*size*writersPerMember
-		c.await("further writes", func(context.Context) bool { return acknowledged.Load() > want })
-	}
-
-	// A transfer makes raft drop attempts, and a pause ends their term.
-	awaitWrites()
-	_, followers := c.roles()
-	c.await("the transfer", func(context.Context) bool { return c.MoveLeader(c.ctx, followers[0]) == nil })
-	awaitWrites()
-
-	leader, followers := c.roles()
-	status, err := leader.Status(c.ctx)
-	c.check(err)
-	c.check(leader.Pause())
-	c.awaitSuccessor(followers[0], status.Header.MemberId)
-	c.check(leader.Resume())
-	awaitWrites()
-	stop()
-
-	cli := c.connected(leader)
-	written, err := cli.Get(c.ctx, "k/", clientv3.WithPrefix(), clientv3.WithCountOnly())
-	c.check(err)
-	if written.Count < acknowledged.Load() {
-		t.Errorf("%d keys exist, but %d writes were acknowledged", written.Count, acknowledged.Load())
-	}
-	if writes := written.Header.Revision - 1; writes != written.Count {
-		t.Errorf("%d writes were applied to %d keys, want one to each", writes, written.Count)
-	}
-	t.Logf("%d writes were acknowledged, and %d failed", acknowledged.Load(), failed.Load())
 }
 
 // TestWritesSucceedWhileLeaderIsRemoved shrinks a cluster to one member by removing the leader.

@@ -214,9 +214,6 @@ func (r *Retries) propose(entry *raftpb.Entry, deadline time.Duration, tag any) 
 	return m, true
 }
 
-// Open returns the number of this member's attempts whose outcome is not known yet.
-func (r *Retries) Open() int { return len(r.open) }
-
 // forget stops tracking the open attempt with the given ID, if there is one.
 func (r *Retries) forget(id uint64) {
 	r.openBytes -= r.open[id].size

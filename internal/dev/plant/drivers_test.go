@@ -458,20 +458,6 @@ var driverBugs = []driverBug{
 		test: "TestAbandonedProposalArrivesNeitherThroughRelayNorAfterCut",
 	},
 	{
-		name: "an abandoned write is submitted with its batch",
-		file: "internal/transport/propose_batch.go",
-		old:  "if p.ctx.Err() != nil {",
-		new:  "if false {",
-		test: "TestAbandonedProposalIsLeftOutOfItsBatch",
-	},
-	{
-		name: "a write that cannot be bound is lost in its batch",
-		file: "internal/transport/propose_batch.go",
-		old:  "case !bound:",
-		new:  "case !bound && false:",
-		test: "TestBatchedProposalThatCannotBeBoundGoesThroughRaftOnce",
-	},
-	{
 		name: "a replaced transfer begins",
 		file: "internal/etcd/guard/transfer.go",
 		old:  "!replaced &&",
