@@ -24,7 +24,7 @@ var everything = scope{
 	{
 		// These tables share their results with the README's.
 		name:  "summary",
-		steps: []string{"latency", "failover", "failover-tuned", "cost", "cost-tuned", "quiet-tuned"},
+		steps: []string{"latency", "failover", "failover-distant", "failover-tuned", "cost", "cost-tuned", "quiet-tuned"},
 		pages: map[string][]string{
 			"README.md":     {"summary"},
 			performancePage: {"machine", "latency", "failover", "tuned", "cost"},

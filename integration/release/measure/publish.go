@@ -34,7 +34,6 @@ var templateFiles embed.FS
 var functions = template.FuncMap{
 	"whole":    whole,
 	"tenths":   func(x float64) string { return fmt.Sprintf("%.1f", x) },
-	"seconds":  func(ms float64) float64 { return ms / 1000 },
 	"costRows": clusterbench.CostRows,
 	"bars":     bars,
 }

@@ -84,13 +84,24 @@ func (c comparison) Interval(metric string) (string, error) {
 	return fmt.Sprintf("%.2f (%.2f–%.2f)", ratio.Median, ratio.Lo, ratio.Hi), nil
 }
 
-// Median returns the median ratio of a metric.
-func (c comparison) Median(metric string) (float64, error) {
-	ratio, ok := c.Ratio[metric]
-	if !ok {
-		return 0, fmt.Errorf("%s has no ratio of %s", c.Name, metric)
+// MedianRange formats the lowest and the highest median ratio of a metric among the comparisons of a step.
+func (r results) MedianRange(step, metric string) (string, error) {
+	all, err := r.All(step)
+	if err != nil {
+		return "", err
 	}
-	return ratio.Median, nil
+
+	var medians []float64
+	for _, c := range all {
+		ratio, ok := c.Ratio[metric]
+		if !ok {
+			return "", fmt.Errorf("%s has no ratio of %s", c.Name, metric)
+		}
+		medians = append(medians, ratio.Median)
+	}
+
+	bounds := []string{fmt.Sprintf("%.2f", slices.Min(medians)), fmt.Sprintf("%.2f", slices.Max(medians))}
+	return strings.Join(slices.Compact(bounds), " to "), nil
 }
 
 // Sync formats the delay of the emulated disk.

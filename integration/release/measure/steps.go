@@ -40,8 +40,11 @@ type step struct {
 // steps must take at most 30 minutes on two cores. Steps that share a table are adjacent, because the speed of a
 // machine drifts. The benchmarks cost and latency always use TLS.
 var steps = []step{
-	{name: "latency", args: "bench latency"},
+	// Other work on the machine's host changes the latency of a whole turn. Many short turns put the two systems
+	// closer together in time, and keep a few disturbed turns out of the interval.
+	{name: "latency", args: "bench latency --turns=10 --duration=1s"},
 	{name: "failover", args: "bench failover --peer-tls --members=3 --trials=5 --fault=cut,kill,stop"},
+	{name: "failover-distant", args: "bench failover --peer-tls --members=3 --trials=5 --fault=stop --rtt=70ms"},
 	{
 		name:     "failover-tuned",
 		args:     "bench failover --peer-tls --members=3 --trials=5 --fault=kill,stop",
