@@ -29,5 +29,5 @@
 // # Adding a benchmark
 //
 // Start from preset_disk.go for a steady load, or from preset_partition.go for a fault. Add its
-// goals to goals.go, its command to raftdv-lab, and its metrics to docs/operators/performance.md.
+// goals to goals.go, its command to raftdv-lab, and its metrics to benchJSONHelp there.
 package clusterbench

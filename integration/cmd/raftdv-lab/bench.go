@@ -29,7 +29,9 @@ and failover measure a cluster of yours instead, and compare shows two such resu
 
 Results are ratios with confidence intervals. An interval that contains 1 means that no
 difference was detected. The confidence is at least 95% with six or more pairs, and is
-printed otherwise. See docs/operators/performance.md for the method and its limits.`,
+printed otherwise. See docs/operators/performance.md for the method and its limits.
+
+` + benchJSONHelp,
 		Args: cobra.NoArgs, // Without this, an unknown subcommand would print the help and succeed.
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -187,7 +189,7 @@ type benchOutput struct {
 func (o *benchOutput) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.BoolVar(&o.asJSON, "json", false,
-		"print a JSON object as each comparison finishes (see docs/operators/performance.md for the fields)")
+		"print a JSON object as each comparison finishes (see raftdv-lab bench --help for the fields)")
 	f.StringVar(&o.svg, "svg", "", "directory for plots of the ratios and their intervals, one SVG file per metric")
 	f.StringVar(&o.csv, "csv", "", "CSV file to write, with one line per measurement of a system")
 }

@@ -226,11 +226,8 @@ type brokenWriter struct{}
 
 func (brokenWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 
-// undocumentedFields returns the JSON fields and metrics of the benchmarks that the JSON section of
-// text does not mention.
+// undocumentedFields returns the JSON fields and metrics of the benchmarks that text does not mention.
 func undocumentedFields(text string) (faults []string) {
-	_, section, _ := strings.Cut(text, "\n## JSON\n")
-	section, _, _ = strings.Cut(section, "\n## ")
 	var names []string
 	for _, f := range slices.Concat(reflect.VisibleFields(reflect.TypeFor[measure.Result]()),
 		reflect.VisibleFields(reflect.TypeFor[measure.Interval]())) {
@@ -245,7 +242,7 @@ func undocumentedFields(text string) (faults []string) {
 		names = append(names, m.Name)
 	}
 	for _, name := range names {
-		if !strings.Contains(section, "`"+name+"`") {
+		if !strings.Contains(text, `"`+name+`"`) {
 			faults = append(faults, name)
 		}
 	}
@@ -253,16 +250,12 @@ func undocumentedFields(text string) (faults []string) {
 }
 
 func TestBenchJSONFieldsAreDocumented(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/operators/performance.md")
-	if err != nil {
-		t.Fatal(err)
+	if faults := undocumentedFields(benchJSONHelp); faults != nil {
+		t.Errorf("the help does not document %v", faults)
 	}
-	if faults := undocumentedFields(string(text)); faults != nil {
-		t.Errorf("docs/operators/performance.md does not document %v", faults)
-	}
-	less := strings.NewReplacer("`fabrics`", "`paths`", "`deaf_polls`", "`polls`").Replace(string(text))
+	less := strings.NewReplacer(`"fabrics"`, `"paths"`, `"deaf_polls"`, `"polls"`).Replace(benchJSONHelp)
 	if got := undocumentedFields(less); !slices.Equal(got, []string{"fabrics", "deaf_polls"}) {
-		t.Errorf("after removing two fields from the page, undocumentedFields() = %v, want those two", got)
+		t.Errorf("after removing two fields from the help, undocumentedFields() = %v, want those two", got)
 	}
 }
 

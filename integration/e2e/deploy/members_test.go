@@ -153,7 +153,7 @@ func switchMember(t *testing.T, m member, restart func()) {
 	const setMember = "MEMBER=${ETCDCTL_ENDPOINTS:-127.0.0.1:2379}; unset ETCDCTL_ENDPOINTS; "
 
 	m.run(t, setMember+documented(t, switchingPage, ">members.before"))
-	m.run(t, replace(t, documented(t, restartsPage, "--ok-to-stop="), "etcd2", m.name))
+	m.run(t, replace(t, documented(t, switchingPage, "--ok-to-stop="), "NAME", m.name))
 	restart()
 	m.await(t, "raftdv status")
 	m.run(t, setMember+documented(t, switchingPage, "diff members.before"))

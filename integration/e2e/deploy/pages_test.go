@@ -16,7 +16,6 @@ const (
 	kubernetesPage = "docs/operators/kubernetes.md"
 	messagesPage   = "docs/operators/messages.md"
 	networkPage    = "docs/operators/network.md"
-	restartsPage   = "docs/operators/restarts.md"
 	sidecarPage    = "docs/operators/sidecar.md"
 	switchingPage  = "docs/operators/switching.md"
 )

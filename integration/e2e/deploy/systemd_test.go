@@ -48,7 +48,7 @@ func restartAs(t *testing.T, m member, program string) {
 	m.host.Run(t, `
 		sed -i 's|^ExecStart=.* --name|ExecStart=`+program+` --name|' /etc/systemd/system/etcd.service
 		systemctl daemon-reload`)
-	m.host.Run(t, documented(t, installPage, "systemctl restart etcd"))
+	m.host.Run(t, documented(t, switchingPage, "systemctl restart etcd"))
 }
 
 func makeInstall(t *testing.T, h *hosts.Host) {
@@ -63,7 +63,7 @@ func TestExistingUnitSwitchesToEtcdDVAndBack(t *testing.T) {
 
 	for _, m := range leaderLast(t, members) {
 		makeInstall(t, m.host)
-		switchMember(t, m, func() { restartAs(t, m, documented(t, installPage, "/usr/local/bin/etcd-dv")) })
+		switchMember(t, m, func() { restartAs(t, m, documented(t, switchingPage, "/usr/local/bin/etcd-dv")) })
 	}
 	awaitRoute(t, members, "udp")
 	put(t, members, "between")

@@ -100,7 +100,7 @@ func TestDocsStateTheCellsTheMarginsAndTheException(t *testing.T) {
 		described = append(described, m.margin())
 	}
 
-	pages := map[string][]string{"research/jepsen.md": described, "operators/member-changes.md": {heldChange}}
+	pages := map[string][]string{"research/jepsen.md": described, "operators/maintenance.md": {heldChange}}
 	for page, wants := range pages {
 		text, err := os.ReadFile(filepath.Join("../../testdata/docs", page))
 		if err != nil {

@@ -85,7 +85,7 @@ func (o *Outcome) writeDetails(out io.Writer) {
 	}
 
 	if o.Verdict == Exception {
-		fmt.Fprintf(out, "  documented in docs/operators/member-changes.md: %q\n", heldChange)
+		fmt.Fprintf(out, "  documented in docs/operators/maintenance.md: %q\n", heldChange)
 	}
 	fmt.Fprintf(out, "  logs and figures: %s\n  to repeat: %s\n", o.Dir, o.Command)
 }

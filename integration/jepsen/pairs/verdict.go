@@ -21,7 +21,7 @@ const (
 	Undecided Verdict = "undecided"
 	// OK means that etcd-dv was safe and stayed within all margins.
 	OK Verdict = "ok"
-	// Exception means that the only difference is one that docs/operators/member-changes.md lists.
+	// Exception means that the only difference is one that docs/operators/maintenance.md lists.
 	Exception Verdict = "exception"
 	// Inconclusive means that a fault had no effect, or that a checker could not decide.
 	Inconclusive Verdict = "UNKNOWN"
@@ -70,7 +70,7 @@ func (m measure) margin() string {
 // A Round is one run of each system in the same cell.
 type Round struct{ DV, Stock *Result }
 
-// heldChange quotes the only exception in docs/operators/member-changes.md that a verdict allows for.
+// heldChange quotes the only exception in docs/operators/maintenance.md that a verdict allows for.
 const heldChange = "Any member change waits, and may time out, while the leader cannot apply the previous one."
 
 // excepted reports whether heldChange explains why the measure m was exceeded.

@@ -88,6 +88,7 @@ var sizes = []size{
 	{of: "raftdv-lab demo --binary=/usr/local/bin/etcd-dv-verbs", add: "--binary=bin/etcd-dv --stock=", exit: 1},
 	{of: "raftdv-lab demo --stay", add: "--load=1s --stock=", until: "stays up until"},
 	{of: "raftdv status --watch", add: clientFlags, until: "voters working"},
+	{of: "raftdv status --ok-to-stop=NAME", add: clientFlags + " --ok-to-stop=m1"},
 	{of: "raftdv status --ok-to-stop=etcd2", add: clientFlags + " --ok-to-stop=m1"},
 	{of: "raftdv status", add: clientFlags},
 	{of: "raftdv dashboard", add: clientFlags + " --listen=127.0.0.1:0", until: "until Ctrl-C"},

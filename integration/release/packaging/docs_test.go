@@ -91,14 +91,13 @@ func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 	pages := []string{
 		"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/operators/flags.md",
 		"docs/operators/features.md", "docs/operators/install.md",
-		"docs/operators/switching.md", "docs/operators/restarts.md", "docs/operators/network.md",
-		"docs/operators/failover.md", "docs/operators/retries.md", "docs/operators/member-changes.md",
-		"docs/operators/latency.md", "docs/operators/leases.md", "docs/operators/ordered-delivery.md",
+		"docs/operators/switching.md", "docs/operators/maintenance.md", "docs/operators/network.md",
+		"docs/operators/failover.md", "docs/operators/clients.md", "docs/operators/ordered-delivery.md",
 		"docs/operators/rollback.md", "docs/operators/monitoring.md", "docs/operators/capacity.md",
 		"docs/operators/disks.md", "docs/operators/rdma.md", "docs/contributing/architecture.md",
 		"docs/limits.md", "docs/operators/performance.md", "docs/research/simulator.md",
 		"docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/research/jepsen.md",
-		"docs/operators/grafana.md", "docs/operators/runbook.md", "docs/README.md", "docs/tutorials/swap.md",
+		"docs/operators/runbook.md", "docs/README.md", "docs/tutorials/swap.md",
 		"docs/operators/messages.md", "docs/operators/recovery.md",
 		"docs/tutorials/watch.md",
 	}

@@ -30,5 +30,5 @@
 //     guarantees them to be equal, and report no others.
 //
 // A suspicion is not evidence, because an honest member can be suspected. See
-// docs/operators/audit.md for the limits and docs/design/integrity.md for the rationale.
+// docs/design/integrity.md for the limits and the rationale.
 package audit

@@ -22,8 +22,8 @@ const (
 
 The labels ` + "`local`, `peer`, `member` and `nominee`" + ` hold member IDs, and ` + "`local`" + ` is the member
 that reports. To find the name of the member with a given ID, look at the labels of ` + "`raftdv_health_impaired`" + `.
-etcd-dv also exports all of etcd's own metrics. See [Prometheus and Grafana](grafana.md) for scraping, alerts and
-dashboards.
+etcd-dv also exports all of etcd's own metrics. See [Prometheus and Grafana](monitoring.md#prometheus-and-grafana) for
+scraping, alerts and dashboards.
 `
 	headingPrefix = "\n## "
 	tableHeader   = "| Metric | Type | Labels | Meaning |\n| --- | --- | --- | --- |\n"

@@ -1,5 +1,5 @@
 // Package dashboard serves a read-only web page that shows the live state of a cluster. See
-// docs/operators/dashboard.md.
+// docs/operators/monitoring.md.
 //
 // A survey.Collector judges the cluster in each polling round. The model, which does no I/O and does not
 // read the clock, keeps the history of those assessments and of the members' events. It produces a [View],
