@@ -1,41 +1,39 @@
 package barrier_test
 
 import (
+	"go/doc/comment"
+	"go/parser"
+	"go/token"
 	"os"
-	"regexp"
 	"strings"
 	"testing"
 )
 
-var goBlock = regexp.MustCompile("(?s)```go\n(.*?)```")
-
 // The code of the example runs in TestProcessesKeepInStepAcrossRunsAndACrash.
-func TestDocumentsShowTheCodeOfTheExample(t *testing.T) {
-	read := func(path string) string {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(text)
+func TestPackageCommentShowsTheCodeOfTheExample(t *testing.T) {
+	example, err := os.ReadFile("example_test.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	file, err := parser.ParseFile(token.NewFileSet(), "doc.go", nil, parser.ParseComments)
+	if err != nil {
+		t.Fatal(err)
 	}
 	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
 
-	example := words(read("example_test.go"))
 	found := false
-	for _, page := range []string{"../README.md", "../docs/library/barrier.md"} {
-		for _, match := range goBlock.FindAllStringSubmatch(read(page), -1) {
-			code := match[1]
-			if !strings.Contains(code, "barrier.Open") {
-				continue
-			}
+	for _, block := range new(comment.Parser).Parse(file.Doc.Text()).Content {
+		code, ok := block.(*comment.Code)
+		if !ok || !strings.Contains(code.Text, "barrier.Open") {
+			continue
+		}
 
-			found = true
-			if !strings.Contains(example, words(code)) {
-				t.Errorf("%s shows code that is not in example_test.go:\n%s", page, code)
-			}
+		found = true
+		if !strings.Contains(words(string(example)), words(code.Text)) {
+			t.Errorf("doc.go shows code that is not in example_test.go:\n%s", code.Text)
 		}
 	}
 	if !found {
-		t.Error("no page shows the example")
+		t.Error("doc.go does not show the example")
 	}
 }

@@ -13,6 +13,9 @@
 // These ports leave connections and keys to their caller. Most programs use package mesh instead,
 // which authenticates the peers, sets up the fabrics, and combines them into one port.
 //
+// A frame has a prefix per destination, and a body that all destinations share. In a row, each feature has its
+// own section.
+//
 // # What a port guarantees
 //
 // The identifiers in parentheses are used by the tests and in docs/protocol.md.

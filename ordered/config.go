@@ -42,7 +42,8 @@ type Config struct {
 
 	// Snapshot and Restore enable state transfer. They must be set on all members or on none, and all
 	// processes must start with equal states. A member that returns to the group
-	// receives the messages and views that it has missed, if another member's history still has them.
+	// receives the messages and views that it has missed, if another member's history still has them,
+	// and if it has delivered nothing that the group has not.
 	// Otherwise it gets a call of Restore, and then every message and view that follows the snapshot.
 	// Receive calls both functions, and the group continues while they run.
 	//

@@ -81,6 +81,13 @@ var ErrRemoved = errors.New("this member has been removed from the group")
 // ErrDiverged is returned by Receive if the member cannot follow the other members without discarding what it
 // has committed. They have founded another group, or one of them was restored from a backup. The member's log
 // is unchanged, and may be the only copy of some messages. See [Recover].
+//
+// To accept the others' history and discard this member's, start it on an empty directory. A durable member
+// that has missed 65,536 or more views cannot catch up from a snapshot, and also stops with ErrDiverged.
+//
+// A durable member records on disk up to which position its log is committed, but waits up to 250ms to do so.
+// After a restart, it checks that the group still has the messages up to the recorded position. If the others
+// have lost only messages after that position, the member does not notice, and reports no ErrDiverged.
 var ErrDiverged = errors.New("this member's history is not that of the group")
 
 // diverged returns an error that wraps ErrDiverged.

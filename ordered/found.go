@@ -35,9 +35,16 @@ func Found(cfg Config) error {
 // Messages that the member had not received are lost, even if they were acknowledged, and their indexes are
 // used again.
 //
-// Choose the member that reaches the highest Event.Index when it is opened, which needs no majority. Then stop all
-// members, because Recover cannot tell whether the old group still works. Afterwards, open this member, start the
-// others on directories that were emptied after that stop, and add them with [Group.AddVoter].
+//  1. Stop all members, because Recover cannot tell whether the old group still works, and make a copy of the
+//     remaining directories.
+//  2. Open each member from whose log the group might continue, one at a time, and call Receive in a loop. Even
+//     without a majority, it replays the part of the log that the member has recorded as committed. No event
+//     marks the end, so close the member once Receive keeps blocking. Choose the member that has returned the
+//     highest Event.Index. A member records a commit up to 250ms late, so if the members crashed, one with the
+//     same or a slightly lower index may hold messages that the chosen member lacks.
+//  3. Call Recover with the chosen member's Config, and open that member.
+//  4. Start the other members on directories that were emptied after step 1, and add them with
+//     [Group.AddVoter].
 //
 // Recover fails with ErrDir if the directory has no log, and otherwise like [Open]. It can be repeated.
 func Recover(cfg Config) error {

@@ -79,6 +79,14 @@ func (g *Group) ID() fabric.MemberID { return g.cfg.ID }
 //
 // WaitDelivered keeps waiting while the member is in no view. It fails with ErrMissed, ErrClosed or
 // the context's error.
+//
+// The call waits only for the local Receive, which may have returned later messages too. For snapshots that are
+// identical at all members, include only the messages whose Event.Timestamp is at most t.
+//
+// By default, a message's timestamp can be 300ms later than the time at which it was sent, because idle members
+// promise not to use the timestamps of the next 300ms. To wait for a specific message, pass its
+// Event.Timestamp, and not a reading of the clock. After all members have restarted, timestamps can be up to a
+// minute ahead of the clocks, so even a t up to a minute after the restart can give ErrMissed.
 func (g *Group) WaitDelivered(ctx context.Context, t fabric.Timestamp) error {
 	return g.events.waitPassed(ctx, t)
 }

@@ -14,11 +14,26 @@ const maxKeyName = 1024
 
 // A Key identifies a set of messages, such as one batch or one time window, whose consumers need to
 // know when they have all of it. Producers add messages with Group.Produce and finish with
-// Group.Seal. See Alvaro, Conway, Hellerstein and Maier, "Blazes", ICDE 2014.
+// Group.Seal, which promises that they will send no more. These keyed messages have no position in the
+// order. See Alvaro, Conway, Hellerstein and Maier, "Blazes", ICDE 2014.
 // Keys and seals are experimental.
 //
 // All producers must use equal values in all fields, apart from the order of the lists. Keys that
 // differ in any field are unrelated, and each of them waits for the seals of all its producers.
+//
+//	key := ordered.Key{Name: "batch 7", View: view, Producers: []fabric.MemberID{1, 2}}
+//	err := g.Produce(ctx, key, body) // any number of times, on members 1 and 2
+//	err = g.Seal(ctx, key)           // once, on members 1 and 2
+//
+// A failing producer's seal may reach some consumers and not others, so one consumer can find the batch
+// complete while another does not; see Event.Missing. If the consumers must stay identical, they must not apply
+// an incomplete batch. The program must then send the whole batch again, including the failed producer's part,
+// under a key with the new view's number. Consumers that have applied the first batch must ignore the
+// repetition.
+//
+// A producer can have 65,536 unsealed keys; see [ErrKey]. A consumer also tracks at most 65,536 incomplete keys
+// that it first saw from the same producer. At a further key, the consumer stops reading that producer's keyed
+// messages until the other producers' seals complete one of those keys.
 type Key struct {
 	// Name is chosen by the application. It has at most 1024 bytes.
 	Name string

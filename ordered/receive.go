@@ -33,6 +33,9 @@ var errConcurrentReceive = errors.New("ordered: concurrent calls of Receive; " +
 // After Close, Receive returns the remaining events up to the first one that was kept on disk, and
 // then ErrClosed. If Restore fails, or if the disk fails so that events would be missing, the group
 // closes itself, and Receive returns an error that wraps both ErrClosed and the cause.
+//
+// To stay in the view while Config.MaxEvents events wait, the application must receive at least about two
+// events per StallAfter, or with more than four sending members, one event for every two senders.
 func (g *Group) Receive(ctx context.Context) (Event, error) {
 	if g.cfg.Snapshot != nil || g.cfg.Answer != nil {
 		if !g.receiving.CompareAndSwap(false, true) {

@@ -27,6 +27,14 @@ import (
 // to call Receive, on other goroutines. It fails with ErrNotRunning if the new member is silent for five times
 // StallAfter, with ErrOtherURL, with another ErrRefused if the member does not fit the group, and with ErrConflict.
 // After ErrClosed or the context's error the change may still happen, and the call can be repeated.
+//
+// If a durable group pauses until the new member has the state, RemoveVoter at another member ends the pause,
+// but only while both the new member and the member that added it are still running. It cannot do so once the
+// latter has restarted. If a new member that the majority needs is lost for good, so is the majority; see
+// [Recover].
+//
+// After a canceled AddVoter for the same ID, the members may prefer the URL of that call to the one in their
+// Network.Peers. To add the member at another URL, pass the new URL.
 func (g *Group) AddVoter(ctx context.Context, id fabric.MemberID, url string) error {
 	return g.changeVoters(ctx, &change{member: id, add: true, url: url})
 }

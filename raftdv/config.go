@@ -102,8 +102,8 @@ type Config struct {
 	Registerer prometheus.Registerer
 }
 
-// MinSuspectAfter is the minimum value of Config.SuspectAfter.
-const MinSuspectAfter = 50 * time.Millisecond
+// MinSuspectAfter is the minimum value of Config.SuspectAfter, which is 50ms.
+const MinSuspectAfter time.Duration = transport.MinSuspectAfter
 
 const (
 	defaultTickInterval      = 100 * time.Millisecond

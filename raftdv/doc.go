@@ -91,6 +91,29 @@
 // dialer and TLS configuration. Without mutual TLS, anyone who can reach a member's URL can
 // act as a member.
 //
+// # Monitoring
+//
+// To export metrics, set Config.Registerer to a Prometheus registry. To let the command "raftdv status" inspect
+// the node, serve status.DebugHandler(node.State) over HTTP at /debug/dv. Package
+// [github.com/raftdv/dv/raftdv/admin] serves the same state over gRPC.
+//
+// # Limits
+//
+// docs/library/README.md has the limits of all packages, which apply too, and compares a Node's speed with
+// rafthttp's.
+//
+//   - With one proposal in flight, the 99th percentile of latency is higher with a Node on the udp fabric than
+//     with plain raft on rafthttp.
+//   - Config.Audit enables the audit, which detects Byzantine members. Only etcd-dv can refuse unsigned
+//     entries, drop forwarded proposals that would crash members, and compare the members' data. See
+//     docs/operators/audit.md.
+//   - When the leader's uncommitted entries reach MaxUncommittedEntriesSize, proposals made at a follower can
+//     be lost without an error, as with plain raft.
+//   - If a follower's proposal is lost on its way to the leader, the leader keeps that follower's proposals in
+//     order by holding back each later one for up to 5s after its arrival, while the follower resends the lost
+//     one. After that time, or once it holds 65,536 proposals or 1 GiB from that follower, the leader proceeds
+//     without the lost one, and discards it if it still arrives.
+//
 // # Related packages
 //
 // Package [github.com/raftdv/dv/raftdv/grpcconn] carries the connections over a program's existing

@@ -338,6 +338,9 @@ func (n *Node) Done() <-chan struct{} { return n.done }
 // returns the reason: [ErrRemoved], a [*RollbackError], an I/O error, or a description of the
 // duty that the program has neglected. A failure is also written to Config.Network.Logger, or to
 // slog.Default if there is none, and is returned by Propose, ProposeConfChange and ReadIndex.
+//
+// A Node fails, for example, if its network listener or its storage fails, or if Advance is called twice for
+// one Ready.
 func (n *Node) Err() error { return context.Cause(n.ctx) }
 
 // Tick does nothing, because the node ticks itself every Config.TickInterval.

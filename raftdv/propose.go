@@ -81,6 +81,9 @@ func (n *Node) Propose(ctx context.Context, data []byte) error {
 // ProposeConfChange returns an error if cc adds a member whose URL is unknown, unless Config.Fallback is
 // set, or if it reuses the ID of a removed member. If raft adds such an ID nevertheless, as in a log that
 // plain raft wrote, the ID is an ordinary member again.
+//
+// A change may have to wait, for example until an earlier change is applied. Proposals that are made after the
+// waiting change can then be committed before it.
 func (n *Node) ProposeConfChange(ctx context.Context, cc raftpb.ConfChangeI) error {
 	typ, data, err := raftpb.MarshalConfChange(cc)
 	if err != nil {

@@ -4,6 +4,9 @@
 // Package mesh imports this package, and declares [Config], [Identity] and [PeerState] again so that its
 // documentation shows their fields. It converts between the two declarations, so the compiler keeps them equal.
 //
+// A gate blocks the udp, shm and verbs links to a peer while either of the two members' control streams to the
+// other is down.
+//
 // # Running the router without a Port
 //
 // A Port consists of [Links], which connects, and a [reach.Router], which decides. A program whose

@@ -10,6 +10,14 @@
 // the proposals and reads that were in flight. The program does not call Tick, Step or Campaign, and
 // does not send messages.
 //
+// Start from the sharded key-value server in raftdv/multiraft/examples/shards. A host starts without groups:
+//
+//	host, err := multiraft.Start(multiraft.Config{
+//		ID:      id,
+//		Network: mesh.Config{Peers: urls}, // such as 1: "http://10.0.0.1:7101"
+//		Dir:     filepath.Join(dataDir, "multiraft"),
+//	})
+//
 // # The program's duties
 //
 //  1. Receive every batch from [Host.Ready]. Write the Snapshot, Entries and HardState of each Ready,
@@ -30,6 +38,18 @@
 //  9. Take a snapshot when Ready.SnapshotNeeded is set, unless the storage always returns a current one.
 //
 // Unlike a raftdv.Node, the host does not check that duties 1 and 3 are done.
+//
+// # Differences from a Node
+//
+// Requests and errors work as for a [github.com/raftdv/dv/raftdv.Node], with these exceptions:
+//
+//   - ErrBusy is returned at 4,096 pending reads in one group, instead of 65,536.
+//   - Propose returns ErrBusy at 4,096 pending proposals in one group, where a Node waits.
+//   - With DisableProposalForwarding and no leader, Propose returns raft.ErrProposalDropped, where a Node
+//     waits.
+//   - One host's proposals commit in the order of its calls even when the leader changes.
+//   - If a storage fails, only that group's replica stops.
+//   - The Ready channel is closed when the host stops.
 //
 // # What a Ready reports
 //
@@ -59,6 +79,9 @@
 // A handover delays the group's requests by about five batches, and they are retried as after any change
 // of leader. A group with DisableProposalForwarding refuses proposals meanwhile. Leaders do not move
 // merely for balance while a batch takes more than 200ms.
+//
+// Before stopping a host, a program can move leadership away by calling [Host.TransferLeadership] for each
+// group that the host leads.
 //
 // # Creating groups and moving replicas
 //
@@ -90,12 +113,18 @@
 // and an invalid configuration change. The replica's last Ready has the reason in Err, and calls for
 // the group return that error until [Host.RemoveGroup]. The other hosts treat the replica as failed.
 //
-// After [ErrLostEntries], never add the replica from the same storage again, not even after a restart.
-// Only the leader that received the lost acknowledgements can detect the loss, and without it the
-// replica would vote. Remove the replica from the group, and add an empty one. After other errors,
-// repair the cause and call RemoveGroup and AddGroup.
+// After [ErrLostEntries], never add the replica from the same storage again, not even after a restart. Only the
+// leader that received the lost acknowledgements can detect the loss. Once that leader is gone, the replica
+// would vote, and could help to elect a leader that lacks committed entries. Remove the replica from the group,
+// and add an empty one as a learner.
+//
+// After other errors, repair the cause and call RemoveGroup and AddGroup. If the cause is a configuration
+// change that raft cannot apply, the program must skip that entry on every host, instead of passing it to
+// ApplyConfChange again.
 //
 // # Limits
+//
+// The limits of all packages, in docs/library/README.md, apply too.
 //
 //   - An entry holds at most 16 MiB. The entries of other groups wait while a link carries it.
 //   - A snapshot in raftpb.Snapshot.Data holds at most 1 GiB. A host receives at most four snapshots at
@@ -104,5 +133,16 @@
 //     other communicate through other hosts, provided that there are at most 32 hosts. A host that
 //     gets more than 31 peers uses only direct connections until it restarts.
 //   - CheckQuorum and lease-based reads depend on ticks, and are refused.
-//   - Early commit, auditing and the detection of rolled-back disks are not available.
+//   - Early commit, quorum reads, auditing and the detection of rolled-back disks are not available.
+//   - MaxUncommittedEntriesSize does not bound the proposals that a host keeps in memory for retries.
+//   - Busy groups are no faster than with plain raft, and may be slower.
+//   - If the program applies one group's entries slowly, all groups of the host wait for the next batch.
+//   - Each step of an election waits for the program to handle a batch of Readys, so an election takes about
+//     eight times as long as the program needs for one batch. See also Config.StallAfter.
+//   - After AddGroup, a replica helps to start no election until it has heard from a leader or from every
+//     voter, or a second has passed. This gives an existing leader time to detect that the replica has lost
+//     entries. The replica can still vote in an election that the others start without it.
+//   - With Config.BalanceLeaders, the hosts' shares can be uneven with only a few dozen groups. A host measures
+//     its disk only by the batches that the program syncs, so it does not notice when an idle host's disk slows
+//     down or recovers.
 package multiraft

@@ -76,7 +76,6 @@ var sizes = []size{
 	{of: "go run ./ordered/examples/subgroups demo"},
 	{of: "go run -C integration ./grafana", add: "--out=$other/dashboards"},
 	{of: "go test -race", by: "make test"},
-	{of: "go test ./ordered -run ExampleGroup_Query", by: "make test"},
 	{of: "go test ./fabric/sim -run TestDocumentationMatchesModels", by: "make test"},
 
 	{of: "raftdv doctor --require=verbs", add: "--require=stream"},

@@ -17,7 +17,7 @@ const (
 	endMarker    = "<!-- /measure -->"
 
 	performancePage = "docs/operators/performance.md"
-	libraryPage     = "docs/library/raft.md"
+	libraryPage     = "docs/library/README.md"
 
 	failoverPlot = "docs/images/failover.svg"
 	roundsPlot   = "docs/images/rounds.svg"

@@ -100,7 +100,8 @@ func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 		"docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/research/jepsen.md",
 		"docs/operators/grafana.md", "docs/operators/runbook.md", "docs/README.md", "docs/tutorials/swap.md",
 		"docs/operators/messages.md", "docs/operators/recovery.md",
-		"docs/tutorials/watch.md",
+		"docs/tutorials/watch.md", "docs/glossary.md", "docs/library/README.md", "docs/library/node.md",
+		"ordered/examples/subgroups/README.md",
 	}
 	for _, page := range pages {
 		faults, err := CheckPage(filepath.Join(root, page), string(makefile), serviceLinkVar)

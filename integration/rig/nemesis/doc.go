@@ -1,5 +1,6 @@
 // Package nemesis is the catalog of the faults that the laboratory injects into real clusters. The
-// benchmarks, the Jepsen tests and the pair tests all select their faults from it by name.
+// benchmarks, the Jepsen tests and the pair tests all select their faults from it by name. A nemesis is
+// what injects faults in a Jepsen test.
 //
 // A [Fault] is an action and a target, such as "pause leader". To use one, a caller
 //

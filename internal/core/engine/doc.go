@@ -8,6 +8,9 @@
 // event queue. The engine is built on election.Arbiter, endpoint.Endpoint, reach.Router and the row
 // encoding of package wire.
 //
+// A driver gives the engine the clock, the timers and the network. A proposal's attempt is one try to commit
+// it, bound to one term; see [Retries].
+//
 // # Structure
 //
 // The package has three layers, and calls go only downwards:

@@ -3,4 +3,6 @@
 //
 // A bug is a list of textual edits. The go command's -overlay flag applies them to one build, so
 // the product needs no switch for the bug and the working tree does not change.
+//
+// A test that plants a bug is a negative control.
 package plant

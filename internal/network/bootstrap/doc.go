@@ -26,6 +26,9 @@
 // The last request is needed because a dialed first, when it had no token from b yet. A hello also
 // lists the member's protocol, wire versions, features and fabrics.
 //
+// A token is a secret that a member sends to a peer's URL. The peer authenticates itself with a proof that it
+// has the token. Neither is related to the tokens of etcd's clients.
+//
 // A member also keeps one idle connection to each peer's URL, and upgrades that first when a control
 // stream ends; see standby.go. [Peer.TryDial] tells whether a new connection would still succeed.
 //

@@ -14,6 +14,7 @@ import (
 // LinkConfig holds the timers of the link table.
 type LinkConfig struct {
 	// SuspectAfter is the shortest silence after which a peer is suspected. The default is 60ms.
+	// etcd-dv and package mesh override it with the constant [SuspectAfter].
 	SuspectAfter time.Duration
 	// Heartbeat is the longest interval between two rows shortly after a sign of a failure. A link
 	// counts as down when no row has arrived for about one and a half of the peer's intervals.

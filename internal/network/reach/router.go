@@ -11,6 +11,9 @@ import (
 
 // SuspectAfter is the shortest silence after which a member suspects that a peer has failed.
 // Failover should take at most 60 ms, so this leaves 10 ms for the election and the first write.
+//
+// This is the only definition of the threshold of etcd-dv and raftdv.Node. In both, engine.Timers sets it in
+// place of the defaults of 60ms in LinkConfig, election.Config, viewchange.DetectorConfig and endpoint.Config.
 const SuspectAfter = 50 * time.Millisecond
 
 const (

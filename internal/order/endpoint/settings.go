@@ -54,6 +54,7 @@ func (c Config) withDefaults() Config {
 	c.Settings = c.Settings.withDefaults()
 
 	// The order matters, because some defaults derive from earlier settings.
+	// etcd-dv and raftdv.Node override the 60ms with reach.SuspectAfter.
 	c.Detector.SuspectAfter = cmp.Or(c.Detector.SuspectAfter, 60*time.Millisecond)
 	c.Detector.MaxSuspectAfter = cmp.Or(c.Detector.MaxSuspectAfter, max(time.Second, c.Detector.SuspectAfter))
 	c.Heartbeat = cmp.Or(c.Heartbeat, min(10*time.Millisecond, c.Detector.SuspectAfter/3))

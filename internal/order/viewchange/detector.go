@@ -15,6 +15,7 @@ import (
 type DetectorConfig struct {
 	// SuspectAfter is the minimum time without a heartbeat after which a member is suspected. The
 	// timeout grows when heartbeats are observed to be late. The default is 60ms.
+	// etcd-dv and raftdv.Node override it with reach.SuspectAfter.
 	SuspectAfter time.Duration
 	// MaxSuspectAfter is the upper limit of the adaptive timeout. It is also the timeout for
 	// members that announce no heartbeat interval or have never been heard from. The default is 1s

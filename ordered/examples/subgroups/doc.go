@@ -4,7 +4,7 @@
 //
 //	go run ./ordered/examples/subgroups demo
 //
-// See docs/library/subgroups.md for the other commands and for the limits.
+// See README.md in this directory for the other commands and for the limits.
 //
 // # Reading the code
 //
