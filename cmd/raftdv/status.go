@@ -51,50 +51,22 @@ entries, the time that its disk takes to sync, and what is wrong with it. A line
 features of etcd-dv follows, and then each problem with advice. The members may run
 etcd-dv, stock etcd, or a mixture.
 
-One endpoint is enough, because status also asks the other members at their advertised
-client URLs. After the first answer, it waits for the rest for a fifth of the timeout. It
-then lists etcd's alarms twice through each voter. That changes no key, but passes
-through raft's log as a write does. Each such request has three fifths of the timeout.
-
 The exit status is 0 if the cluster is healthy, 3 if it is degraded, 4 if it is
 unavailable, 1 if status could not find out, and 64 if the command line is wrong.
+With --ok-to-stop, it is 0 if the other voters include a majority that works and is
+directly connected, and otherwise 1. What status cannot establish counts as no, and the
+answer may miss a fault of the last ten seconds. With --wait, a stock member notices only
+cuts of five seconds, and the command may outlast --wait.
 
-With --json, status prints one object. Its first field is "verdict": healthy, degraded,
-unavailable or unknown. With --ok-to-stop, "ok_to_stop" follows as true or false, and
-"refusal" explains a no. Then come the cluster's "members" and "problems", and last the
-response of each of the "endpoints".
+One endpoint is enough. After the first answer, status waits for the other members for a
+fifth of the timeout. Sidecars and programs that use the library get no verdict: status
+prints their details, and fails if any of them does not respond.
 
-With --ok-to-stop, the exit status is 0 if the other voters include a majority that works
-and is directly connected, and otherwise 1. What status cannot establish counts as no.
-The answer holds for one member at a time, and may miss a fault of the last ten seconds.
-It is also no for a connected member that may not return, because new connections fail.
-Members notice that within 40 seconds. With --wait, they check it after the question.
-A link does not count if it loses 20 % of its packets at random. A stock member measures
-no loss, and its links as a follower with other followers are only known to carry small
-packets.
+With --watch, status needs client URLs of etcd-dv, and reconnects if a member fails. It
+prints changes of health, routes, links, elections and the order, each with its time on
+the member's clock.
 
-With --wait, the same majority must work for ten seconds, without a restart or a failed
-link. Stock members notice only cuts of five seconds. The ten seconds may begin at any time
-within --wait, so a yes takes at least ten seconds, and the command may outlast --wait.
-
-With --details, status also prints the transport state of the member at each endpoint:
-its fabrics and its election state and, for each peer, the route, how long the peer has
-been active, the suspicion timeout, round-trip time, queue length, losses, and why a
-preferred fabric is not in use.
-
-An endpoint is one of a member's --listen-client-urls or --listen-metrics-urls. If etcd
-authentication is enabled or clients use TLS, pass a client URL and the same credentials
-as to etcdctl. For a stock member with --listen-client-http-urls, pass that URL too.
-
-An endpoint can also be the --listen-metrics address of "raftdv sidecar". Status then
-prints the state of the sidecar, which does not support --watch. Sidecars and programs that
-use the library do not report health. If no endpoint does, status prints their details
-without a verdict, and fails if any of them does not respond.
-
-With --watch, status needs client URLs of etcd-dv. It prints events until interrupted:
-changes of health and of routes, links going up or down, peers becoming active or
-inactive, suspicions, elections and, with ordered delivery, views, episodes of bypassing
-and digest mismatches. It reconnects to members that become unreachable.`,
+See docs/operators/monitoring.md for the output, and restarts.md for --ok-to-stop.`,
 		Example: "  raftdv status --ok-to-stop=etcd2 --wait=2m",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/raftdv/dv/internal/base/chans"
+	"github.com/raftdv/dv/internal/transport/netstatus"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
@@ -60,5 +61,7 @@ func (t *Transport) LastEvent() uint64 {
 // the last 1024 events are retained; missed is the number of requested events that have been
 // discarded. The channel is closed when the next event occurs.
 func (t *Transport) EventsAfter(number uint64) (events []status.Event, missed uint64, changed <-chan struct{}) {
-	return t.events.after(number)
+	events, missed, changed = t.events.after(number)
+	netstatus.FollowSteps(&events)
+	return events, missed, changed
 }

@@ -53,6 +53,7 @@ func (t *Transport) State() status.Member {
 	describeSuspicions(s.Peers, &detected)
 	s.DataCheck, _ = t.dataCheck.describe()
 	s.Audit, _ = t.audit.Status()
+	netstatus.SetNow(&s)
 	return s
 }
 

@@ -180,5 +180,6 @@ func (h *Host) State() status.Member {
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
 		s.Peers = append(s.Peers, netstatus.Peer(id, peers[id], port.Fabrics()))
 	}
+	netstatus.SetNow(&s)
 	return s
 }

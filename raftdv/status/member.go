@@ -13,6 +13,12 @@ type Member struct {
 	// Incarnation increases with every start of the member.
 	Incarnation uint64    `json:"incarnation"`
 	Started     time.Time `json:"started"`
+	// Now is when the member described itself. The age of any other time in the description is its distance
+	// from Now, whatever the reader's clock shows.
+	Now time.Time `json:"now,omitzero"`
+	// Skew is zero in a member's own response. The raftdv command converts all times to its own clock, and sets
+	// Skew to the milliseconds that it has subtracted from them.
+	Skew float64 `json:"skew_ms,omitempty"`
 	// WireMin and WireMax bound the supported versions of the wire protocol.
 	WireMin int `json:"wire_min"`
 	WireMax int `json:"wire_max"`

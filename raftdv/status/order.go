@@ -91,8 +91,8 @@ var bypassExplanations = map[string]string{
 	"catch-up":     "a follower is catching up",
 	"mixed":        "a voter does not use ordered delivery",
 	"no-view":      "this member belongs to no view",
-	"view-changes": "a view change is taking too long; check the members' disks and links",
-	"stalled":      "the members do not confirm ordered messages in time; check their links",
+	"view-changes": "a view change is taking too long; check the members' disks, links and clocks",
+	"stalled":      "the members do not confirm ordered messages in time; check their links and clocks",
 	"window":       "too many ordered messages are in flight; check the members' links",
 	"too-large":    "a message is too large for a frame",
 }

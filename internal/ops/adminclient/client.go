@@ -269,8 +269,8 @@ func (c *Client) AdminStatus(ctx context.Context, endpoint string) (members []st
 	return []status.Member{m}, r.GetLastEvent(), nil
 }
 
-// DebugStatus returns the states that the endpoint serves at status.DebugPath, with their times in UTC.
-// checkConnections has the same meaning as in adminpb.StateRequest.
+// DebugStatus returns the states that the endpoint serves at status.DebugPath, with their times converted as
+// by DecodeState. checkConnections has the same meaning as in adminpb.StateRequest.
 func (c *Client) DebugStatus(ctx context.Context, endpoint string, checkConnections bool) ([]status.Member, error) {
 	path := status.DebugPath
 	if checkConnections {
@@ -281,7 +281,17 @@ func (c *Client) DebugStatus(ctx context.Context, endpoint string, checkConnecti
 	if err != nil {
 		return nil, err
 	}
-	return decode[[]status.Member]("transport state", string(page))
+
+	received := time.Now()
+	members, err := decode[[]status.Member]("transport state", string(page))
+	if err != nil {
+		return nil, err
+	}
+
+	for i := range members {
+		toLocalClock(&members[i], received)
+	}
+	return members, nil
 }
 
 // Get sends an HTTP GET request for path, which may have a query, and returns the response body. It returns

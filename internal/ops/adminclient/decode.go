@@ -3,21 +3,32 @@ package adminclient
 import (
 	"encoding/json"
 	"fmt"
-	"reflect"
 	"time"
 
+	"github.com/raftdv/dv/internal/base/timing"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 	"github.com/raftdv/dv/raftdv/status"
 )
 
-// DecodeState returns the state in a response of the admin API. Its times are in UTC, so that those
-// of members in different time zones can be compared as text.
+// maxDelay is how old a state may appear on arrival before its times are converted. The times of a member
+// whose clock agrees with this machine's are thus the same in every response.
+const maxDelay = 100 * time.Millisecond
+
+// DecodeState returns the state in a response of the admin API that has just arrived. Its times are on this
+// machine's clock and in UTC, so they can be compared with the current time and with those of other members.
 func DecodeState(r *adminpb.StateResponse) (status.Member, error) {
-	return decode[status.Member]("transport state", r.GetMemberJson())
+	received := time.Now()
+	m, err := decode[status.Member]("transport state", r.GetMemberJson())
+	if err != nil {
+		return status.Member{}, err
+	}
+
+	toLocalClock(&m, received)
+	return m, nil
 }
 
-// DecodeEvent returns the event in a response of the admin API, with its times in UTC. It returns nil
-// if the response carries something else.
+// DecodeEvent returns the event in a response of the admin API, with its times on the member's clock and
+// in UTC. It returns nil if the response carries something else.
 func DecodeEvent(r *adminpb.WatchResponse) (*status.Event, error) {
 	if r.GetEventJson() == "" {
 		return nil, nil
@@ -37,28 +48,26 @@ func decode[T any](what, text string) (T, error) {
 		return zero, fmt.Errorf("decode %s: %w: use the same raftdv version as the member", what, err)
 	}
 
-	toUTC(reflect.ValueOf(&value).Elem())
+	timing.ReplaceAll(&value, time.Time.UTC)
 	return value, nil
 }
 
-// toUTC converts every time that is reachable from v through pointers, slices and exported fields.
-func toUTC(v reflect.Value) {
-	if !v.CanSet() {
+// toLocalClock converts the times in a state that was received at the given time from the member's clock to
+// this machine's, so that each has the age that it had at the member.
+func toLocalClock(m *status.Member, received time.Time) {
+	if m.Now.IsZero() {
 		return
 	}
 
-	switch {
-	case v.Type() == reflect.TypeFor[time.Time]():
-		v.Set(reflect.ValueOf(v.Interface().(time.Time).UTC()))
-	case v.Kind() == reflect.Pointer:
-		toUTC(v.Elem())
-	case v.Kind() == reflect.Slice:
-		for i := range v.Len() {
-			toUTC(v.Index(i))
-		}
-	case v.Kind() == reflect.Struct:
-		for _, field := range v.Fields() {
-			toUTC(field)
-		}
+	remote := m.Now
+	local := received.UTC()
+	if delay := local.Sub(remote); 0 <= delay && delay < maxDelay {
+		local = remote
 	}
+
+	timing.ReplaceAll(m, func(t time.Time) time.Time {
+		age := max(0, remote.Sub(t))
+		return local.Add(-age)
+	})
+	m.Skew = float64(remote.Sub(local)) / float64(time.Millisecond)
 }

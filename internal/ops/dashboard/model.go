@@ -40,6 +40,8 @@ type memberHistory struct {
 	spans  []span
 	server string  // the kind of server that last answered
 	writes *writes // its counters at sampledAt, or nil
+	// skew is how far its clock was ahead of the dashboard's when it last answered.
+	skew time.Duration
 }
 
 // A span records the role that a member had from a point in time until the next span.
@@ -123,6 +125,7 @@ func (m *model) updateMembers(before *survey.Assessment, at time.Time) {
 		}
 		if x.State != nil {
 			h.server = "etcd-dv"
+			h.skew = time.Duration(x.State.Skew * float64(time.Millisecond))
 		} else if x.IsStock() {
 			h.server = "stock etcd"
 		}
@@ -195,13 +198,9 @@ func (m *model) addSample(at time.Time) {
 // event processes an event from one member, and reports whether a poll would show a change. w tracks the
 // elections that this member has seen.
 func (m *model) event(w *electionTracker, e *status.Event) (changed bool) {
-	report := func(kind survey.Kind) {
-		m.addInstantNote(kind, e.Time, m.text(e.Member.String()+" reports: "+e.String()))
-	}
-
 	// Most episodes of bypassing are too short for a poll to see them.
 	if e.Bypass != nil {
-		report(survey.KindOrder)
+		m.addEventNote(survey.KindOrder, e)
 	}
 	if e.Election == nil {
 		return e.Link == nil
@@ -209,10 +208,20 @@ func (m *model) event(w *electionTracker, e *status.Event) (changed bool) {
 
 	switch e.Election.Kind {
 	case election.EventFalseSuspicion.String(), election.EventDisruptive.String(), election.EventGaveUp.String():
-		report(kindSuspicion)
+		m.addEventNote(kindSuspicion, e)
 	}
 	if a := w.observe(e); a != nil {
+		a.At = m.localTime(e).UnixMilli()
 		m.recordElection(a)
 	}
 	return e.Election.Kind == election.EventElected.String()
+}
+
+// localTime returns the time of an event on the dashboard's clock.
+func (m *model) localTime(e *status.Event) time.Time {
+	h := m.members[e.Member]
+	if h == nil {
+		return e.Time
+	}
+	return e.Time.Add(-h.skew)
 }

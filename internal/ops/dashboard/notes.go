@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/ops/survey"
+	"github.com/raftdv/dv/raftdv/status"
 )
 
 // minNoteDuration is the duration below which a problem is not kept in the history. Short ones are normal,
@@ -18,6 +19,7 @@ const kindSuspicion survey.Kind = "suspicion"
 // A note describes a current or past problem or event.
 type note struct {
 	title    string      // identifies an ongoing problem even if its text changes
+	reported time.Time   // identifies a member's event, by its time on that member's clock
 	Kind     survey.Kind `json:"kind"`
 	Text     string      `json:"text"`
 	Critical bool        `json:"critical"`
@@ -27,13 +29,23 @@ type note struct {
 	To   int64 `json:"to"`
 }
 
-// addInstantNote records an instantaneous event unless it is already recorded.
+// addInstantNote records something instantaneous that a poll has shown.
 func (m *model) addInstantNote(kind survey.Kind, at time.Time, text string) {
-	n := note{Kind: kind, Text: text, From: at.UnixMilli(), To: at.UnixMilli()}
-	if !slices.ContainsFunc(m.notes, func(o *note) bool { return *o == n }) {
-		m.notes = append(m.notes, &n)
-		m.trimNotes()
+	m.notes = append(m.notes, &note{Kind: kind, Text: text, From: at.UnixMilli(), To: at.UnixMilli()})
+	m.trimNotes()
+}
+
+// addEventNote records a member's event unless it is already recorded.
+func (m *model) addEventNote(kind survey.Kind, e *status.Event) {
+	text := m.text(e.Member.String() + " reports: " + e.String())
+	isSame := func(n *note) bool { return n.Text == text && n.reported.Equal(e.Time) }
+	if slices.ContainsFunc(m.notes, isSame) {
+		return
 	}
+
+	at := m.localTime(e).UnixMilli()
+	m.notes = append(m.notes, &note{reported: e.Time, Kind: kind, Text: text, From: at, To: at})
+	m.trimNotes()
 }
 
 // trimNotes drops the oldest finished notes until at most maxNotes remain.

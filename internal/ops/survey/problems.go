@@ -307,7 +307,8 @@ func (a *Assessment) reportOrder() {
 			notice(m.Label()+" sends messages outside the order", status.ExplainBypass(o.Bypassing))
 		}
 		if m.Running && slices.Contains(newest.Outside, m.Member) {
-			notice(m.Label()+" is not in the view", "messages to it travel outside the order")
+			notice(m.Label()+" is not in the view",
+				"messages to it travel outside the order; if this lasts, check its disk, links and clock")
 		}
 	}
 }
