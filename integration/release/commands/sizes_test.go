@@ -59,6 +59,7 @@ var sizes = []size{
 	{of: "make test-long PKG=./ordered", by: "make test-long PKG=./ordered"},
 	{of: "make test-long PKG=./internal/core/election", by: "make test-long PKG=./internal/core/election"},
 	{of: "make test-long PKG=./integration/simulate", by: "make test-long PKG=./integration/simulate"},
+	{of: "make test-long PKG=./integration/e2e/machines", by: "make test-long"},
 	{of: "make test-long PKG=./integration/e2e/powerloss", by: "make test-long"},
 	{of: "make test-long PKG=./integration/e2e/signals", by: "make test-long"},
 	{of: "make test-long", by: "make test-long"},

@@ -26,6 +26,12 @@
 // link lossy. Each host's device has two queues for taprio, and the other end of its veth pair is
 // portI. Package netns works in the guest too.
 //
+// # Separate machines
+//
+// Simulated hosts share a kernel and its clocks. For machines that share nothing, call [Run] once for
+// each, with a [Server] in its Config. The guests are connected by a [Switch], and each has a disk
+// that outlasts it.
+//
 // # Packages
 //
 // The machine is built from Debian 12 packages, which are downloaded from apt's configured mirrors

@@ -32,6 +32,8 @@ var libraryDirs = []string{"lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu"}
 var modules = []string{
 	"virtio_pci", "virtio_console", "veth", "bridge", "crc32_generic", "rdma_rxe", "rdma_ucm", "sch_prio", "sch_netem",
 	"sch_taprio", "sch_tbf", "cls_u32", "8021q",
+	// A Server needs these. ext4 uses crc32c, but does not declare it as a dependency.
+	"virtio_net", "virtio_blk", "crc32c_generic", "ext4",
 }
 
 // extractModules moves the required kernel modules to a separate directory, with file names that

@@ -96,11 +96,19 @@ func loadModules() error {
 	return err
 }
 
-// run creates the hosts, runs the program and returns its exit status.
+// setUpDevices prepares the devices of a Server, or else creates the simulated hosts.
+func (j job) setUpDevices() error {
+	if j.Address != "" {
+		return setUpServer(j.Address)
+	}
+	return makeHosts(j.Hosts)
+}
+
+// run sets up the devices, runs the program and returns its exit status.
 func (j job) run(stdout, stderr *os.File) (int, error) {
 	os.Setenv("PATH", "/bin")
 	os.Setenv("HOME", "/tmp")
-	if err := errors.Join(busybox(), makeHosts(j.Hosts)); err != nil {
+	if err := errors.Join(busybox(), j.setUpDevices()); err != nil {
 		return 0, err
 	}
 	cmd := exec.Command(j.Args[0], j.Args[1:]...)

@@ -18,7 +18,7 @@ import (
 
 // packages lists the Debian packages that the machine is built from. apt adds their dependencies.
 var packages = []string{
-	"qemu-system-x86", "linux-image-amd64", "xz-utils",
+	"qemu-system-x86", "linux-image-amd64", "xz-utils", "e2fsprogs",
 	"busybox-static", "dash", "util-linux", "iproute2", "ibverbs-utils", "ibverbs-providers", "librdmacm1", "libibverbs-dev",
 }
 
@@ -149,18 +149,18 @@ func (m machine) extractKernel(ctx context.Context) error {
 	if err := os.WriteFile(packed, b[begin:end], 0o644); err != nil {
 		return err
 	}
-	_, err = output(m.command(ctx, "xz", "--decompress", packed))
+	_, err = output(m.command(ctx, "usr/bin/xz", "--decompress", packed))
 	return err
 }
 
-// command returns a command that runs a binary from the packages with their own loader and
-// libraries, because the host's may be incompatible.
+// command returns a command that runs the binary at the path name in the packages. It uses their own
+// loader and libraries, because the host's may be incompatible.
 func (m machine) command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	libraries := make([]string, len(libraryDirs))
 	for i, dir := range libraryDirs {
 		libraries[i] = m.path("root/" + dir)
 	}
-	loader := []string{"--library-path", strings.Join(libraries, ":"), m.path("root/usr/bin/" + name)}
+	loader := []string{"--library-path", strings.Join(libraries, ":"), m.path("root/" + name)}
 	cmd := exec.CommandContext(ctx, m.path("root/lib/x86_64-linux-gnu/ld-linux-x86-64.so.2"), append(loader, args...)...)
 	cmd.Env = append(os.Environ(), "QEMU_MODULE_DIR="+m.path("root/usr/lib/x86_64-linux-gnu/qemu"))
 	return cmd

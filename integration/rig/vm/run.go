@@ -51,6 +51,9 @@ type Config struct {
 	// per instruction. Timings then do not depend on the host's load, and are reproducible except for
 	// randomness in the program and the kernel.
 	Counted bool
+	// Server, if set, gives the guest a disk and a network that it shares with other guests. The guest
+	// then has no simulated hosts.
+	Server *Server
 	// Stdout and Stderr receive the program's output. If they are nil, it is discarded.
 	Stdout, Stderr io.Writer
 }
@@ -68,6 +71,9 @@ func (c *Config) complete() error {
 	}
 	if c.Counted && c.CPUs > 1 {
 		errs = append(errs, errors.New("Config.CPUs must be 1 if the guest's clock is derived from the instruction count (Config.Counted)"))
+	}
+	if c.Server != nil {
+		errs = append(errs, c.Server.validate())
 	}
 	if c.Counted {
 		c.CPUs = 1
@@ -97,6 +103,8 @@ type job struct {
 	Env   []string
 	Hosts int
 	Out   bool // whether to send the contents of /out back
+	// Address is the guest's address on its Switch. It is empty unless the guest is a Server.
+	Address string
 }
 
 // A result is the outcome of a job.
@@ -162,6 +170,9 @@ func (m machine) writeImage(name string, c Config) error {
 	}
 	to := newImage(f)
 	j := job{Args: append([]string{c.Program}, c.Args...), Env: c.Env, Hosts: c.Hosts, Out: c.Out != ""}
+	if c.Server != nil {
+		j.Address = c.Server.Address()
+	}
 	errs := []error{m.addFiles(to), to.copy("init", self), m.addLibraries(to, self)}
 	if c.Program != Self && strings.Contains(c.Program, "/") {
 		j.Args[0] = "./" + filepath.Base(c.Program)
@@ -191,7 +202,11 @@ func (m machine) boot(ctx context.Context, dir string, c Config) error {
 		args = append(args, "-chardev", fmt.Sprintf("file,id=port%d,append=on,path=%s", i+1, file),
 			"-device", fmt.Sprintf("virtserialport,nr=%d,chardev=port%[1]d", i+1))
 	}
-	cmd := m.command(ctx, "qemu-system-x86_64", args...)
+	if c.Server != nil {
+		// These devices come last, because the guest expects its ports on the first virtio device.
+		args = append(args, c.Server.options()...)
+	}
+	cmd := m.command(ctx, "usr/bin/qemu-system-x86_64", args...)
 	// QEMU reopens these by path, which works for pipes. Wrapping the writers makes os/exec use
 	// pipes even for files.
 	cmd.Stdout, cmd.Stderr = struct{ io.Writer }{orDiscard(c.Stdout)}, struct{ io.Writer }{orDiscard(c.Stderr)}
