@@ -55,8 +55,8 @@ The exit status is 0 if the cluster is healthy, 3 if it is degraded, 4 if it is
 unavailable, 1 if status could not find out, and 64 if the command line is wrong.
 With --ok-to-stop, it is 0 if the other voters include a majority that works and is
 directly connected, and otherwise 1. What status cannot establish counts as no, and the
-answer may miss a fault of the last ten seconds. With --wait, a stock member notices only
-cuts of five seconds, and the command may outlast --wait.
+answer may miss a fault of the last ten seconds. It holds for one member at a time. With
+--wait, a stock member notices only cuts of five seconds, and the command may outlast --wait.
 
 One endpoint is enough. After the first answer, status waits for the other members for a
 fifth of the timeout. Sidecars and programs that use the library get no verdict: status

@@ -34,8 +34,8 @@ func replaceAll(v reflect.Value, f func(time.Time) time.Time) {
 			replaceAll(v.Index(i), f)
 		}
 	case v.Kind() == reflect.Struct:
-		for i := range v.NumField() {
-			replaceAll(v.Field(i), f)
+		for _, field := range v.Fields() {
+			replaceAll(field, f)
 		}
 	}
 }
