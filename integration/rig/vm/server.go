@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -137,9 +138,9 @@ func readResult(replies *json.Decoder) error {
 func (s *Server) options() []string {
 	clock := time.Now().Add(s.ClockOffset).UTC()
 	shared := fmt.Sprintf("socket,id=shared,udp=%s,localaddr=%s", s.Switch.conn.LocalAddr(), s.Switch.socket(s.Number))
-	forwarded := "user,id=forwarded,restrict=on,ipv6=off"
+	forwarded := []string{"user,id=forwarded,restrict=on,ipv6=off"}
 	for from, to := range s.Forward {
-		forwarded += fmt.Sprintf(",hostfwd=tcp:127.0.0.1:%d-:%d", from, to)
+		forwarded = append(forwarded, fmt.Sprintf("hostfwd=tcp:127.0.0.1:%d-:%d", from, to))
 	}
 
 	return []string{
@@ -147,7 +148,7 @@ func (s *Server) options() []string {
 		"-qmp", "unix:" + s.monitor() + ",server=on,wait=off",
 		"-netdev", shared,
 		"-device", "virtio-net-pci,netdev=shared,romfile=,mac=" + mac(s.Number),
-		"-netdev", forwarded,
+		"-netdev", strings.Join(forwarded, ","),
 		"-device", "virtio-net-pci,netdev=forwarded,romfile=",
 		// The host stays on when the guest loses power, so it need not flush the file.
 		"-drive", "if=none,id=disk,format=raw,cache=unsafe,file=" + s.disk(),
