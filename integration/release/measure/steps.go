@@ -37,7 +37,7 @@ type step struct {
 	plot []string
 }
 
-// steps must take at most 30 minutes on two cores. Steps that share a table are adjacent, because the speed of a
+// steps must take at most 40 minutes on two cores. Steps that share a table are adjacent, because the speed of a
 // machine drifts. The benchmarks cost and latency always use TLS.
 var steps = []step{
 	// Other work on the machine's host changes the latency of a whole turn. Many short turns put the two systems
