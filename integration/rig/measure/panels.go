@@ -19,6 +19,9 @@ const (
 	panelColumns = 3
 	lineHeight   = 18
 	seriesOffset = 5 // horizontal distance between the points of two series, which keeps equal values visible
+
+	// panelTitleWidth leaves room for the bold letters of a title, which are a fifth wider than wrap assumes.
+	panelTitleWidth = (panelWidth - panelLeft) * 5 / 6
 )
 
 // A Grid is a plot of several panels that share their horizontal axis and their legend.
@@ -63,7 +66,7 @@ func (g *Grid) SVG() []byte {
 
 	titleLines := 0
 	for _, p := range g.Panels {
-		titleLines = max(titleLines, len(wrap(p.Title, panelWidth-panelLeft)))
+		titleLines = max(titleLines, len(wrap(p.Title, panelTitleWidth)))
 	}
 	above := (titleLines + 1) * lineHeight
 	rowHeight := above + panelHeight + g.tickHeight() + 2*lineHeight
@@ -108,7 +111,7 @@ func (g *Grid) drawLegend(b *strings.Builder, width int) (bottom int) {
 func (g *Grid) drawPanel(b *strings.Builder, p *Panel) {
 	const right = panelWidth - panelRight
 
-	title := wrap(p.Title, panelWidth-panelLeft)
+	title := wrap(p.Title, panelTitleWidth)
 	for i, line := range title {
 		fmt.Fprintf(b, `<text x="%d" y="%d" font-weight="600">%s</text>`,
 			panelLeft, (i-len(title))*lineHeight+6, html.EscapeString(line))

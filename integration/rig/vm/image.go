@@ -66,7 +66,7 @@ func (m *image) link(name, to string) error {
 	return m.add(name, symlink|0o777, int64(len(to)), strings.NewReader(to))
 }
 
-// copy adds a file or directory tree from the host.
+// copy adds a file or directory tree from the host. It follows symbolic links.
 func (m *image) copy(name, from string) error {
 	return filepath.WalkDir(from, func(p string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
@@ -85,7 +85,13 @@ func (m *image) copy(name, from string) error {
 		if err != nil {
 			return err
 		}
-		return m.add(path.Join(name, filepath.ToSlash(rel)), regular|int64(info.Mode().Perm()), info.Size(), f)
+
+		to := path.Join(name, filepath.ToSlash(rel))
+		if info.IsDir() {
+			// WalkDir enters a link to a directory only if its name ends with a separator.
+			return m.copy(to, p+string(filepath.Separator))
+		}
+		return m.add(to, regular|int64(info.Mode().Perm()), info.Size(), f)
 	})
 }
 

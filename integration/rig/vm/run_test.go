@@ -60,3 +60,28 @@ func TestImageWritesValidCPIOArchive(t *testing.T) {
 		t.Errorf("got  %s\nwant %s", s, want)
 	}
 }
+
+func TestImageFollowsLinkToDirectory(t *testing.T) {
+	target := t.TempDir()
+	if err := os.WriteFile(filepath.Join(target, "page"), []byte("text"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	if err := os.Symlink(target, filepath.Join(dir, "docs")); err != nil {
+		t.Fatal(err)
+	}
+
+	var archive bytes.Buffer
+	m := newImage(&archive)
+	if err := m.copy("testdata", dir); err != nil {
+		t.Fatal(err)
+	}
+	if err := m.close(); err != nil {
+		t.Fatal(err)
+	}
+
+	const want = "testdata/docs/page"
+	if !strings.Contains(archive.String(), want) {
+		t.Errorf("the archive lacks %s", want)
+	}
+}
