@@ -102,8 +102,13 @@ func (l *labLoad) write(m *member, isProbe bool) {
 }
 
 func (l *labLoad) propose(n *node, put *call) {
+	size := l.t.Size
+	if put.isProbe {
+		size = min(size, timeline.MaxProbeSize)
+	}
+
 	cmd := command{number: put.number, key: put.key}
-	if !n.propose(put, cmd.encode(l.t.Size)) {
+	if !n.propose(put, cmd.encode(size)) {
 		put.over = true
 		put.rejected = true
 		put.measured.Failed()

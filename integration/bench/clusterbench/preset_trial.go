@@ -153,13 +153,14 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 
 func (c TrialConfig) measure(ctx context.Context, s *system) (TrialResult, error) {
 	// The first writes connect the clients, and leave something to read back even if all others fail.
-	var puts []load.Op
+	var puts, probes []load.Op
 	for _, m := range s.cluster.Members() {
 		put := load.Insert(s.clients[m], s.ledger)
 		if err := put.Do(ctx, requestTimeout).Err; err != nil {
 			return TrialResult{}, fmt.Errorf("write through %s before the warm-up: %w", m.Name, err)
 		}
 		puts = append(puts, put)
+		probes = append(probes, load.InsertSized(s.clients[m], s.ledger, min(c.Size, timeline.MaxProbeSize)))
 	}
 	load.Sleep(ctx, minUptime-c.WarmUp-time.Since(s.readyAt))
 
@@ -169,7 +170,7 @@ func (c TrialConfig) measure(ctx context.Context, s *system) (TrialResult, error
 		defer nemesis.ShapeLinks(s.env.emulated, netns.Shape{Delay: shape.Delay}, c.Distances)
 	}
 
-	clients := newTrialLoad(c, puts)
+	clients := newTrialLoad(c, puts, probes)
 	stop := inBackground(ctx, clients.run)
 	defer stop()
 	load.Sleep(ctx, c.WarmUp)

@@ -48,16 +48,16 @@ type trialLoad struct {
 	latencies  timeline.Latencies
 }
 
-// newTrialLoad returns a load for a cluster, given a function that writes through each member.
-func newTrialLoad(cfg TrialConfig, puts []load.Op) *trialLoad {
+// newTrialLoad returns a load for a cluster, given the functions that write and probe through each member.
+func newTrialLoad(cfg TrialConfig, puts, probes []load.Op) *trialLoad {
 	if cfg.Members == 1 {
 		cfg.RTT = 0 // The writes of a single member cross no link.
 	}
 
 	l := &trialLoad{cfg: cfg, wake: make(chan struct{}, 1), firstFault: timeline.Never}
-	for _, put := range puts {
+	for member, put := range puts {
 		l.writers = append(l.writers, trialClient{put: put})
-		l.probers = append(l.probers, trialClient{put: put, isProbe: true})
+		l.probers = append(l.probers, trialClient{put: probes[member], isProbe: true})
 	}
 	return l
 }

@@ -71,7 +71,8 @@ func TestTrialMeasuresOutageHoweverManyWritesHang(t *testing.T) {
 				return 1, nil
 			}
 
-			l := newTrialLoad(TrialConfig{Members: 2, RTT: rtt, Rate: tc.rate}, []load.Op{hang, serve})
+			members := []load.Op{hang, serve}
+			l := newTrialLoad(TrialConfig{Members: 2, RTT: rtt, Rate: tc.rate}, members, members)
 			l.observe(nemesis.Event{Stage: nemesis.Started, Term: 1})
 			stop := inBackground(t.Context(), l.run)
 			l.observe(nemesis.Event{Stage: nemesis.Applied})
@@ -102,7 +103,8 @@ func TestTrialCountsFailedWritesUnlessTheirMemberIsStopped(t *testing.T) {
 			}
 			injection := &timeline.Injection{Step: timeline.Step{Fault: fault}, Members: []int{0}}
 
-			l := newTrialLoad(TrialConfig{Members: 3, Rate: 200}, []load.Op{refuse, serve, serve})
+			members := []load.Op{refuse, serve, serve}
+			l := newTrialLoad(TrialConfig{Members: 3, Rate: 200}, members, members)
 			l.observe(nemesis.Event{Stage: nemesis.Started, Term: 1})
 			l.observe(nemesis.Event{Stage: nemesis.Beginning, Injection: injection})
 			stop := inBackground(t.Context(), l.run)

@@ -53,7 +53,12 @@ func (l *Ledger) Prefix() string { return l.prefix }
 // Put writes number to key, and records the write if it is acknowledged. On an error, the response
 // is nil and nothing is recorded.
 func (l *Ledger) Put(ctx context.Context, kv clientv3.KV, key string, number uint64) (*clientv3.PutResponse, error) {
-	resp, err := kv.Put(ctx, key, pad(value(key, number), l.ValueSize))
+	return l.PutSized(ctx, kv, key, number, l.ValueSize)
+}
+
+// PutSized is like Put, but size replaces ValueSize.
+func (l *Ledger) PutSized(ctx context.Context, kv clientv3.KV, key string, number uint64, size int) (*clientv3.PutResponse, error) {
+	resp, err := kv.Put(ctx, key, pad(value(key, number), size))
 	if err != nil {
 		return nil, err
 	}

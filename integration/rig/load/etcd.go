@@ -59,6 +59,17 @@ func Insert(kv clientv3.KV, l *ledger.Ledger) Op {
 	}
 }
 
+// InsertSized is like Insert, but size replaces the ledger's ValueSize.
+func InsertSized(kv clientv3.KV, l *ledger.Ledger, size int) Op {
+	return func(ctx context.Context) (uint64, error) {
+		resp, err := l.PutSized(ctx, kv, NewKey(), 1, size)
+		if err != nil {
+			return 0, err
+		}
+		return resp.Header.GetRaftTerm(), nil
+	}
+}
+
 // Get returns a client that reads key linearizably.
 func Get(kv clientv3.KV, key string) Op {
 	return func(ctx context.Context) (uint64, error) {

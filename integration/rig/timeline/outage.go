@@ -9,6 +9,10 @@ const (
 	// Tolerance is how much longer than its round trips a write may take in a healthy cluster.
 	Tolerance = 25 * time.Millisecond
 
+	// MaxProbeSize is the largest size of a probe in bytes. An outage causes hundreds of probes. If they were as
+	// large as the workload's writes, the cluster would need longer for them than for its recovery.
+	MaxProbeSize = 64
+
 	// A probe is repeated after the time since the latest disturbance divided by probeDivisor, within
 	// these bounds. The end of a failover is thus found to within 5 ms or 5 %, while a cluster that stays
 	// slow, as under packet loss, is not flooded with probes.
