@@ -164,6 +164,11 @@ func (m *Member) getsNoSignatures(peer *Member) bool {
 	return p != nil && len(p.Features) > 0 && !slices.Contains(p.Features, "signs-entries")
 }
 
+// refuses reports whether m does not talk to peer because that offers only rafthttp.
+func (m *Member) refuses(peer *Member) bool {
+	return m.State != nil && m.State.RequireFabric && peer.IsStock()
+}
+
 func linkName(x, y *Member) string {
 	return fmt.Sprintf("the link between %s and %s", x.Label(), y.Label())
 }
@@ -189,6 +194,13 @@ func (a *Assessment) linkProblem(x, y *Member) *Problem {
 		return nil
 
 	case Cut:
+		if y.refuses(x) {
+			x, y = y, x
+		}
+		if x.refuses(y) {
+			p.Detail = fmt.Sprintf("%s runs with --dv-mode=require, and does not talk to stock etcd", x.Label())
+			p.Advice = fmt.Sprintf("Restart %s with --dv-mode=auto, or run etcd-dv on %s.", x.Label(), y.Label())
+		}
 		if x.Member == a.Leader || y.Member == a.Leader {
 			p.Advice += " Meanwhile, 'etcdctl move-leader' to a member that reaches both lets both work."
 		}
