@@ -53,8 +53,8 @@
 //  2. Before calling Advance, add the Entries and the Snapshot to raft.Config.Storage. Call Advance
 //     once for each Ready. An early or extra call is detected. Without a call, no further Ready arrives.
 //  3. Pass every committed configuration change to [Node.ApplyConfChange], in log order. To reject
-//     a change, pass one whose NodeId is 0. This is checked. Entries may be applied after Advance,
-//     on another goroutine.
+//     a change, pass one whose NodeId is 0. A wrong call is detected at once, and a missing one after
+//     Config.ConfChangeTimeout. Entries may be applied after Advance, on another goroutine.
 //  4. Store the ConfState that ApplyConfChange returns with every snapshot, and with the applied
 //     index if raft.Config.Applied is used. An outdated ConfState is refused at the next start.
 //  5. Serve a linearizable read only after calling [Node.ReadIndex] and applying the log up to the

@@ -208,7 +208,7 @@ func (n *Node) openStorage(c *raft.Config, peers []raft.Peer) (position, error) 
 		return position{}, fmt.Errorf("raft.Config.Storage is empty, "+
 			"but Config.Dir %s shows that this member had a log, and a member that forgets its log can undo commits: "+
 			"restore the log, or remove the member and add one with a new ID; "+
-			"to start a new cluster, save the directories of all members by moving them away", n.cfg.Dir)
+			"to start a new cluster, move the directories of all members away", n.cfg.Dir)
 	}
 	return pos, nil
 }

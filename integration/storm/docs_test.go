@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/integration/rig/timeline"
 	"github.com/raftdv/dv/integration/simulate"
 	"github.com/raftdv/dv/internal/dev/golden"
+	"github.com/raftdv/dv/internal/dev/sweep"
 )
 
 const docFile = "../testdata/docs/research/scenarios.md"
@@ -106,4 +107,36 @@ func TestDocsListsMatchCode(t *testing.T) {
 		text = head + begin + want + end + tail
 	}
 	golden.Write(t, docFile, text)
+}
+
+// The tutorial's scenarios have no expectations of their own, because its readers copy and change them.
+func TestTutorialScenariosHaveTheDescribedResults(t *testing.T) {
+	for name, expect := range map[string]string{
+		"crashing-leader": `
+  - unavailable.p50 > 1s where transport = stock and suspect_after = 50ms
+  - unavailable.p50 < 400ms where transport = dv and suspect_after = 50ms
+  - unavailable.p50 <= 0.5 * baseline where suspect_after = 400ms
+`,
+		"pausing-leader": `
+  - elections.mean = 1 where transport = dv and suspect_after = 50ms
+  - elections.max = 0 where suspect_after = 100ms
+  - unavailable.p50 < 230ms where transport = dv and suspect_after = 100ms
+  - unavailable.p50 <= baseline where suspect_after = 400ms
+`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			text, err := ReadScenario(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			s := mustParse(t, string(text)+"expect:"+expect)
+			s.Seeds = sweep.Size(2, s.Seeds)
+			sum := summarize(t, s, t.TempDir(), Selection{}, s.Simulate)
+			if !sum.Holds() || !sum.Sound() {
+				t.Error("the results differ from those in docs/tutorials/experiment.md")
+				sum.Write(t.Output())
+			}
+		})
+	}
 }

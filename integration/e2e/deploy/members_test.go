@@ -149,8 +149,7 @@ func leaderLast(t *testing.T, members []member) []member {
 // restart must return only when the member's old process has ended.
 func switchMember(t *testing.T, m member, restart func()) {
 	t.Helper()
-	// etcdctl rejects a flag whose variable is also set.
-	const setMember = "MEMBER=${ETCDCTL_ENDPOINTS:-127.0.0.1:2379}; unset ETCDCTL_ENDPOINTS; "
+	const setMember = "MEMBER=${ETCDCTL_ENDPOINTS:-127.0.0.1:2379}; "
 
 	m.run(t, setMember+documented(t, switchingPage, ">members.before"))
 	m.run(t, replace(t, documented(t, switchingPage, "--ok-to-stop="), "NAME", m.name))

@@ -44,7 +44,8 @@ func TestDocumentedCheckAfterSwitchDetectsNewCluster(t *testing.T) {
 	run := func(command string, m *cluster.Member) error {
 		cmd := exec.CommandContext(t.Context(), "sh", "-c", command)
 		cmd.Dir = dir
-		cmd.Env = append(os.Environ(), "PATH="+path, "MEMBER="+m.ClientURL)
+		// The page has the reader export the endpoints, which the commands must neither use nor conflict with.
+		cmd.Env = append(os.Environ(), "PATH="+path, "MEMBER="+m.ClientURL, "ETCDCTL_ENDPOINTS=127.0.0.1:1")
 		out, err := cmd.CombinedOutput()
 		t.Logf("%s\n%s", command, out)
 		return err
