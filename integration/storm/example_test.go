@@ -80,7 +80,9 @@ func TestLinkModelsDifferInLatencyWithOrderedDelivery(t *testing.T) {
 			continue
 		}
 
-		latency := sum.values(side, i, "latency").Stat("p50")
+		// The median write of a trial may wait only for the leader's disk, which all links share. The mean covers
+		// the other trials too.
+		latency := sum.values(side, i, "latency").Stat("mean")
 		if other := seen[latency]; other != nil {
 			t.Errorf("%v and %v have the same latency of %v ms", c, other, latency)
 		}
