@@ -28,11 +28,14 @@ const (
 type priorityMeter struct {
 	marked   atomic.Int64
 	unmarked atomic.Int64
+	// demoted counts those unmarked bytes whose connection has sent marked ones before.
+	demoted atomic.Int64
 }
 
 type meteredConn struct {
 	net.Conn
-	meter *priorityMeter
+	meter     *priorityMeter
+	wasMarked atomic.Bool
 }
 
 func (c *meteredConn) Write(b []byte) (int, error) {
@@ -50,9 +53,14 @@ func (c *meteredConn) Write(b []byte) (int, error) {
 	}
 
 	if priority == testPriority {
+		c.wasMarked.Store(true)
 		c.meter.marked.Add(int64(len(b)))
-	} else {
-		c.meter.unmarked.Add(int64(len(b)))
+		return c.Conn.Write(b)
+	}
+
+	c.meter.unmarked.Add(int64(len(b)))
+	if c.wasMarked.Load() {
+		c.meter.demoted.Add(int64(len(b)))
 	}
 	return c.Conn.Write(b)
 }
@@ -165,6 +173,19 @@ func TestOnlyBulkLaneLacksPriority(t *testing.T) {
 		last := len(state.Fabrics) - 1
 		return state.Fabrics[last] == FabricBulk && state.Links[last].Up
 	})
+}
+
+// Linux would keep a connection that has just sent with the priority in the transmit queue of that priority.
+func TestBulkFramesFollowNoDataWithPriority(t *testing.T) {
+	c := newMeteredCluster(t, false, testPriority, testPriority)
+	poll.Until(t, "a bulk frame travels without the priority", func() bool {
+		_, unmarked := c.probe(t, fabric.LaneBulk)
+		return unmarked > 0
+	})
+
+	if n := c.demoted.Load(); n >= probeBytes {
+		t.Errorf("%d bytes without the priority followed data with it on the same connection", n)
+	}
 }
 
 func TestBulkLaneUsesControlStreamIfPeerHasNoPriority(t *testing.T) {

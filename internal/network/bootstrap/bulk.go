@@ -98,10 +98,14 @@ func (p *Peer) serveBulk(w http.ResponseWriter, r *http.Request, theirs *hello) 
 	if bad != nil {
 		return bad
 	}
+
+	// The answer must already lack the priority. Linux chooses a new transmit queue for a TCP socket only when none
+	// of its packets waits in the present one. A snapshot that followed a marked answer could therefore stay in the
+	// queue of the priority, and delay all of raft's messages.
+	p.l.setPriority(conn, 0)
 	if !p.l.answerUpgrade(conn, rw, r, nil) {
 		return nil
 	}
-	p.l.setPriority(conn, 0)
 
 	bulk := &controlStream{conn: conn, theirs: control.theirs, encrypted: tlsState(conn) != nil}
 	early := buffered(rw.Reader)
