@@ -101,6 +101,9 @@ func (n *Network) build(ctx context.Context, queue Queue) (err error) {
 
 // switchScript returns the commands that create the switch and the links to all hosts. The bridge
 // connects VLAN devices, because those derive a packet's priority from its tag.
+//
+// The switch's ports have one transmit queue. A packet keeps its socket across namespaces, so a port with two would
+// store its own choice of a queue in the sender's TCP socket, and the sender's card would then use that queue.
 func (n *Network) switchScript(queue Queue) string {
 	s := n.Schedule
 	links := []string{"link add switch up type bridge"}
@@ -108,7 +111,7 @@ func (n *Network) switchScript(queue Queue) string {
 	for i := range n.hosts {
 		port := Port(i)
 		links = append(links,
-			fmt.Sprintf("link add %s up numtxqueues 2 type veth peer name %s address %s numtxqueues 2 netns %s",
+			fmt.Sprintf("link add %s up numtxqueues 1 type veth peer name %s address %s numtxqueues 2 netns %s",
 				port, s.Device, hardwareAddress(i), n.Path(i)),
 			fmt.Sprintf("link add link %s name %[1]s.%d up master switch type vlan id %[2]d "+
 				"ingress-qos-map %[3]d:%[3]d egress-qos-map %[3]d:%[3]d", port, s.VLAN, s.Priority))
