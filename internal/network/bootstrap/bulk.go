@@ -99,9 +99,9 @@ func (p *Peer) serveBulk(w http.ResponseWriter, r *http.Request, theirs *hello) 
 		return bad
 	}
 
-	// The answer must already lack the priority. Linux chooses a new transmit queue for a TCP socket only when none
-	// of its packets waits in the present one. A snapshot that followed a marked answer could therefore stay in the
-	// queue of the priority, and delay all of raft's messages.
+	// The answer must already lack the priority. Linux keeps a TCP socket in its transmit queue while data of that
+	// socket waits there. A snapshot that followed a marked answer could therefore stay in the queue of the
+	// priority, and delay all of raft's messages.
 	p.l.setPriority(conn, 0)
 	if !p.l.answerUpgrade(conn, rw, r, nil) {
 		return nil
