@@ -374,8 +374,8 @@ func TestFirstProblemSaysWhatToDo(t *testing.T) {
 	deafPair := []pair{{2, 3}, {3, 2}}
 
 	for want, s := range map[string]scene{
-		"Restart m2 with --dv-mode=auto":           {stock: []int{3}, deaf: deafPair, edit: require},
-		"Restart m3 with --dv-mode=auto":           {stock: []int{2}, deaf: deafPair, edit: require},
+		"--dv-mode=auto on m3":                     {stock: []int{3}, deaf: deafPair, edit: require},
+		"--dv-mode=auto on m2":                     {stock: []int{2}, deaf: deafPair, edit: require},
 		"Check the routes and the firewall":        {deaf: deafPair, edit: require},
 		"Start m2 and m3; at least 1 must return":  {dead: []int{2, 3}},
 		"started without a quorum":                 {dead: everyone},

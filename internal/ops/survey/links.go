@@ -198,8 +198,10 @@ func (a *Assessment) linkProblem(x, y *Member) *Problem {
 			x, y = y, x
 		}
 		if x.refuses(y) {
-			p.Detail = fmt.Sprintf("%s runs with --dv-mode=require, and does not talk to stock etcd", x.Label())
-			p.Advice = fmt.Sprintf("Restart %s with --dv-mode=auto, or run etcd-dv on %s.", x.Label(), y.Label())
+			p.Detail = fmt.Sprintf("%s runs with --dv-mode=require, and %s uses only rafthttp", x.Label(), y.Label())
+			p.Advice = fmt.Sprintf("Run etcd-dv with --dv-mode=auto on %s. To switch it back, first give that mode to %s.",
+				y.Label(), x.Label())
+			return p
 		}
 		if x.Member == a.Leader || y.Member == a.Leader {
 			p.Advice += " Meanwhile, 'etcdctl move-leader' to a member that reaches both lets both work."
