@@ -247,7 +247,7 @@ func (r *healthReporter) describeMember(member *health.Member) status.MemberHeal
 	case last.Cause:
 		m.Since = last.Since
 	default:
-		m.Since = time.Now().UTC()
+		m.Since = time.Now()
 	}
 	return m
 }

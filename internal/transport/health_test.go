@@ -35,3 +35,17 @@ func TestPacketsThroughARelayDoNotHideLoss(t *testing.T) {
 		t.Errorf("the links are %+v, want %+v", got, want)
 	}
 }
+
+// netstatus.SetNow can correct a time for a step of the wall clock only if that time has a monotonic reading.
+func TestStartOfImpairmentKeepsMonotonicReading(t *testing.T) {
+	member := health.Member{ID: 2, Measured: true}
+	member.Symptoms = health.DiskHung
+
+	var reporter healthReporter
+	since := reporter.describeMember(&member).Since
+
+	// Round(0) removes the monotonic reading, which Equal would ignore.
+	if since == since.Round(0) {
+		t.Errorf("the impairment began at %v, without a monotonic reading", since)
+	}
+}
