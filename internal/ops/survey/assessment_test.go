@@ -366,17 +366,19 @@ func TestFirstProblemSaysWhatToDo(t *testing.T) {
 		}
 	}
 
-	require := func(_ int, a *Answer) {
-		for i := range a.States {
-			a.States[i].RequireFabric = true
+	requireFabric := func(member int) func(int, *Answer) {
+		return func(i int, a *Answer) {
+			if i == member {
+				a.States[0].RequireFabric = true
+			}
 		}
 	}
 	deafPair := []pair{{2, 3}, {3, 2}}
 
 	for want, s := range map[string]scene{
-		"--dv-mode=auto on m3":                     {stock: []int{3}, deaf: deafPair, edit: require},
-		"--dv-mode=auto on m2":                     {stock: []int{2}, deaf: deafPair, edit: require},
-		"Check the routes and the firewall":        {deaf: deafPair, edit: require},
+		"Restart m2 with --dv-mode=auto once":      {stock: []int{3}, deaf: deafPair, edit: requireFabric(2)},
+		"Restart m3 with --dv-mode=auto once":      {stock: []int{2}, deaf: deafPair, edit: requireFabric(3)},
+		"Check the routes and the firewall":        {deaf: deafPair, edit: requireFabric(2)},
 		"Start m2 and m3; at least 1 must return":  {dead: []int{2, 3}},
 		"started without a quorum":                 {dead: everyone},
 		"relayed through m3":                       {relayed: []pair{{1, 2}}},

@@ -199,8 +199,8 @@ func (a *Assessment) linkProblem(x, y *Member) *Problem {
 		}
 		if x.refuses(y) {
 			p.Detail = fmt.Sprintf("%s runs with --dv-mode=require, and %s uses only rafthttp", x.Label(), y.Label())
-			p.Advice = fmt.Sprintf("Run etcd-dv with --dv-mode=auto on %s. To switch it back, first give that mode to %s.",
-				y.Label(), x.Label())
+			p.Advice = fmt.Sprintf("Restart %s with --dv-mode=auto once 'raftdv status --ok-to-stop' allows it. "+
+				"If it does not, ask the same about %s, and run etcd-dv with that mode there.", x.Label(), y.Label())
 			return p
 		}
 		if x.Member == a.Leader || y.Member == a.Leader {
