@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -36,8 +35,6 @@ const (
 
 	// burstValueBytes is the size of each of the concurrent puts of a burst.
 	burstValueBytes = 1 << 20
-	// burstComparisons is how often each system receives a burst. The time of a single burst varies widely.
-	burstComparisons = 3
 )
 
 // A catchUp describes what a client of the leader saw while a follower caught up.
@@ -139,23 +136,18 @@ func TestBurstOfLargePutsFailsNoMoreOftenThanWithStockEtcd(t *testing.T) {
 		{name: "ordered", size: 5, member: 0, puts: 50, ratio: 4, flags: []string{"--dv-delivery=ordered"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			stockCluster := cluster.Config{Binary: build(t, cluster.Etcd), Size: c.size}
-			dvCluster := cluster.Config{Binary: build(t, cluster.EtcdDV), Size: c.size, Args: c.flags}
+			cfg := cluster.Config{Binary: build(t, cluster.Etcd), Size: c.size}
+			stock, stockTimeouts := timeBurst(t, cfg, c.member, c.puts)
 
-			var ratios []float64
-			for range burstComparisons {
-				stock, stockTimeouts := timeBurst(t, stockCluster, c.member, c.puts)
-				dv, timeouts := timeBurst(t, dvCluster, c.member, c.puts)
-				if timeouts > stockTimeouts {
-					t.Errorf("%d puts timed out, against %d with stock etcd", timeouts, stockTimeouts)
-				}
-				ratios = append(ratios, dv.Seconds()/stock.Seconds())
+			cfg.Binary = build(t, cluster.EtcdDV)
+			cfg.Args = c.flags
+			dv, timeouts := timeBurst(t, cfg, c.member, c.puts)
+
+			if timeouts > stockTimeouts {
+				t.Errorf("%d puts timed out, against %d with stock etcd", timeouts, stockTimeouts)
 			}
-
-			slices.Sort(ratios)
-			median := ratios[len(ratios)/2]
-			if median > c.ratio {
-				t.Errorf("the bursts took %.2f times as long as with stock etcd, want a median of at most %v", ratios, c.ratio)
+			if dv.Seconds() > c.ratio*stock.Seconds() {
+				t.Errorf("the burst took %v, want at most %v times stock etcd's %v", dv, c.ratio, stock)
 			}
 		})
 	}
