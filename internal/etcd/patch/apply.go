@@ -67,7 +67,7 @@ func patchTree(dir, version string, hooks []hook) error {
 	if faults != nil {
 		return fmt.Errorf(`cannot patch %s@%s, because it differs from the server that the hooks were written for:
   %s
-Build with a supported version (go get %[1]s@v3.7.5), or adapt internal/etcd/patch/hooks.go to this one`,
+Build with a supported version (go get %[1]s@v3.7.5), or adapt internal/etcd/patch/hooks*.go to this one`,
 			serverModule, version, strings.Join(faults, "\n  "))
 	}
 

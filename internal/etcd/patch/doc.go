@@ -7,7 +7,7 @@
 //
 // # Hooks
 //
-// hooks.go lists every change, with its purpose and the flag that disables it. Each hook is located
+// The files hooks*.go list every change, with its purpose and the flag that disables it. Each hook is located
 // in the syntax tree, and Generate refuses a server in which it does not find exactly the expected
 // places. Code that needs the server's unexported names is in ordinary Go files below _overlay,
 // which are added to the copy. They reach all other code through package raftdv/etcdhook. [WriteDiff]

@@ -1,0 +1,185 @@
+package patch
+
+// raftHooks connect the transport to the raft loop, and to the requests that pass through raft.
+var raftHooks = []hook{
+	{
+		name: "transport",
+		purpose: "The server passes its rafthttp transport to etcdhook.New and uses the transport that New " +
+			"returns.",
+		flag: modeOff,
+		pkg:  "etcdserver",
+		in:   "NewServer",
+		edit: wrapLiteral{typ: "rafthttp.Transport", call: "etcdhook.New(srv, %s)"},
+	},
+	{
+		name:    "transport-assertions",
+		purpose: "CutPeer and MendPeer, which etcd's tests use, accept either transport.",
+		flag:    modeOff,
+		pkg:     "etcdserver",
+		places:  2,
+		edit:    widenAssertion{typ: "*rafthttp.Transport", to: "etcdhook.Transport"},
+	},
+	{
+		name:    "member-field",
+		purpose: "The raft loop and the server share the state that raftdv adds to them.",
+		flag:    modeOff,
+		pkg:     "etcdserver",
+		in:      "raftNode",
+		edit:    addField{field: "dv etcdhook.Member"},
+	},
+	{
+		name: "propose",
+		purpose: "A request on which etcd would panic is refused. Any other is bound to a term and retried if it is " +
+			"lost, and a member that has just started or resumed first waits until it knows the leader.",
+		flag: retryOff + " (the refusal and the wait remain)",
+		pkg:  "etcdserver",
+		in:   "EtcdServer.processInternalRaftRequestOnce",
+		edit: redirect{call: "s.r.Propose", to: "dvRequest{server: s, decoded: r}.propose"},
+	},
+	{
+		name: "failed-proposal",
+		purpose: "A request that is canceled or times out before it is applied counts as a failure in " +
+			"etcd_server_request_duration_seconds. etcd counts only the errors of Propose, which no longer waits " +
+			"for a leader.",
+		flag: modeOff,
+		pkg:  "etcdserver",
+		in:   "EtcdServer.processInternalRaftRequestOnce",
+		edit: insertBefore{call: "s.parseProposeCtxErr", stmt: "err = cctx.Err()"},
+	},
+	{
+		name: "propose-member-change",
+		purpose: "A member change on which etcd would panic is refused. A lost change of the voters fails at once, " +
+			"and any other lost member change is retried.",
+		flag: retryOff + " (the refusal remains)",
+		pkg:  "etcdserver",
+		in:   "EtcdServer.configure",
+		edit: redirect{call: "s.r.ProposeConfChange", to: "s.dvProposeConfChange"},
+	},
+	{
+		name:    "publish",
+		purpose: "A member that starts during a change of leader does not wait for a timeout before it serves.",
+		flag:    retryOff,
+		pkg:     "etcdserver",
+		in:      "EtcdServer.publishV3",
+		edit:    redirect{call: "s.raftRequest", to: "s.dvPublish"},
+	},
+	{
+		name:    "vacancy",
+		purpose: "The raft loop records when the leader was lost.",
+		flag:    modeOff,
+		pkg:     "etcdserver",
+		in:      "raftNode.start",
+		edit:    insertBefore{call: "rh.updateLead", stmt: "r.dv.NoteLeader(rh.getLead(), rd.SoftState.Lead)"},
+	},
+	{
+		name: "apply-ahead",
+		purpose: "Writes that are committed and stored are applied while the raft loop syncs later entries. No " +
+			"snapshot is taken until raft has delivered them too.",
+		flag: "--dv-disable=apply-ahead",
+		pkg:  "etcdserver",
+		in:   "EtcdServer.applyAll",
+		edit: insertAfter{call: "s.applyWait.Trigger", stmt: "if s.dvApplyAhead(ep, apply) {\nreturn\n}"},
+	},
+	{
+		name:    "force-new-cluster",
+		purpose: "A forced new cluster keeps the writes that followers may have committed early.",
+		flag:    "--dv-disable=early-commit",
+		pkg:     "etcdserver",
+		in:      "bootstrapWALFromSnapshot",
+		edit: insertBefore{
+			call: "bwal.CommitedEntries",
+			stmt: "bwal.st.Commit = new(etcdhook.ForcedCommit(bwal.lg, bwal.snapshot, bwal.ents, bwal.st.GetCommit()))",
+		},
+	},
+	{
+		name:    "limit-inflight",
+		purpose: "Raft sends a follower no more entries at a time than the transport can queue.",
+		flag:    modeOff,
+		pkg:     "etcdserver",
+		in:      "bootstrappedRaft.newRaftNode",
+		edit:    insertBeforeIf{cond: "len(b.peers) == 0", stmt: "etcdhook.LimitInflight(b.config)"},
+	},
+	{
+		name:    "connect-node",
+		purpose: "The raft node guards member changes, and the writes to the WAL are timed.",
+		flag:    modeOff,
+		pkg:     "etcdserver",
+		in:      "NewServer",
+		edit:    insertBefore{call: "tr.Start", stmt: "srv.dvConnectNode()"},
+	},
+	{
+		name: "member-changes",
+		purpose: "The raft node learns of a committed member change before any follower does. Until the change is " +
+			"applied, the node accepts no other, and does not campaign if another follows in its log.",
+		flag: modeOff,
+		pkg:  "etcdserver",
+		in:   "raftNode.start",
+		edit: insertBefore{call: "updateCommittedIndex", stmt: "r.dv.BeginReady(&rd)"},
+	},
+	{
+		name: "reads",
+		purpose: "A member asks a majority for the index of a linearizable read, a leader waits for entries that " +
+			"were committed early, and a read survives a change of leader.",
+		flag:   "--dv-disable=quorum-reads,early-commit,retry",
+		pkg:    "etcdserver",
+		places: 7,
+		edit:   redirect{call: "s.read.LinearizableReadNotify", to: "s.dvReadNotify"},
+	},
+	{
+		name:    "downgrade-reads",
+		purpose: "The handler for downgrade queries reads in the same way as the rest of the server.",
+		flag:    "--dv-disable=quorum-reads,early-commit,retry",
+		pkg:     "etcdserver",
+		in:      "downgradeEnabledHandler.ServeHTTP",
+		edit:    redirect{call: "h.server.read.LinearizableReadNotify", to: "h.server.dvReadNotify"},
+	},
+	{
+		name: "peer-requests",
+		purpose: "Requests to other members take the route of raft's messages, and end when the server stops. A " +
+			"request for the leader also ends when the leader changes.",
+		flag: modeOff,
+		pkg:  "etcdserver",
+		in:   "NewServer",
+		edit: insertAfter{call: "tr.Start", stmt: "srv.peerRt = srv.r.dv.PeerRoundTripper(srv.peerRt)"},
+	},
+	{
+		name:    "peer-handler-method",
+		purpose: "The peer handler can reach the hooks of its server.",
+		flag:    modeOff,
+		pkg:     "etcdserver",
+		in:      "ServerPeerV2",
+		edit:    addMethod{signature: "DVMember() *etcdhook.Member"},
+	},
+	{
+		name:    "peer-handler",
+		purpose: "The peer handler also serves the HTTP requests that arrive over the raftdv transport.",
+		flag:    modeOff,
+		pkg:     "etcdserver/api/etcdhttp",
+		in:      "NewPeerHandler",
+		edit:    redirect{call: "newPeerHandler", to: "dvPeers{server: s}.newHandler"},
+	},
+	{
+		name:    "wait-leader",
+		purpose: "A request that waits for an election is forwarded as soon as there is a leader.",
+		flag:    modeOff,
+		pkg:     "etcdserver",
+		places:  3,
+		edit:    redirect{call: "s.waitLeader", to: "s.dvWaitLeader"},
+	},
+	{
+		name:    "forwarded-promotion",
+		purpose: "A forwarded promotion that was interrupted is retried only if it was not committed.",
+		flag:    modeOff,
+		pkg:     "etcdserver",
+		in:      "EtcdServer.PromoteMember",
+		edit:    redirect{call: "promoteMemberHTTP", to: "s.dvForwardPromotion"},
+	},
+	{
+		name:    "revision-reads",
+		purpose: "The reads of the revision index bypass etcd's read loop, so that no client waits for them.",
+		flag:    "--dv-revision-index=off",
+		pkg:     "etcdserver",
+		in:      "raftNode.start",
+		edit:    insertBeforeIf{cond: "len(rd.ReadStates) != 0", stmt: "r.dv.TakeRevisionReads(&rd)"},
+	},
+}

@@ -1,0 +1,114 @@
+package patch
+
+// servingHooks change the listeners and gRPC servers for clients, and how they shut down.
+var servingHooks = []hook{
+	{
+		name:    "require-leader",
+		purpose: "A request that requires a leader waits for an election that has just begun.",
+		flag:    retryOff,
+		pkg:     "etcdserver/api/v3rpc",
+		in:      "newUnaryInterceptor",
+		edit:    redirect{call: "s.Leader", to: "s.DVRequiredLeader"},
+	},
+	{
+		name:    "require-leader-stream",
+		purpose: "A new stream that requires a leader waits for an election that has just begun.",
+		flag:    retryOff,
+		pkg:     "etcdserver/api/v3rpc",
+		in:      "newStreamInterceptor",
+		edit:    redirect{call: "s.Leader", to: "s.DVRequiredLeader"},
+	},
+	{
+		name:    "token",
+		purpose: "A member that is slightly behind waits for a login, and does not refuse its token.",
+		flag:    modeOff,
+		pkg:     "etcdserver",
+		in:      "NewServer",
+		edit:    redirect{call: "auth.NewTokenProvider", to: "dvNewTokenProvider"},
+	},
+	{
+		name: "maintenance",
+		purpose: "A backup or hash from the leader covers the writes that followers have acknowledged early, and a " +
+			"member announces a defragmentation before it begins.",
+		flag: modeOff,
+		pkg:  "etcdserver/api/v3rpc",
+		in:   "NewMaintenanceServer",
+		edit: wrapResult{with: "dvMaintenanceServer{MaintenanceServer: %s, member: s.DVMember()}"},
+	},
+	{
+		name: "shutdown",
+		purpose: "A member that shuts down first transfers leadership, then stops all listeners concurrently and " +
+			"terminates long-lived streams.",
+		flag: modeOff,
+		pkg:  "embed",
+		in:   "Etcd.Close",
+		edit: insertAfter{call: "e.closeOnce.Do", stmt: "e.dvStopClients()"},
+	},
+	{
+		name: "client-calls",
+		purpose: "The client gRPC servers track the calls that a shutdown must finish or terminate, and send the " +
+			"clients of an impaired member elsewhere. They limit password hashing, and give a refused request " +
+			"its status code.",
+		flag: modeOff,
+		pkg:  "etcdserver/api/v3rpc",
+		in:   "Server",
+		edit: insertBefore{
+			call: "grpc.ChainUnaryInterceptor",
+			stmt: "opts = append(opts, s.DVMember().CallOptions()...)",
+		},
+	},
+	{
+		name: "shutdown-transfer",
+		purpose: "A leader that shuts down prefers a healthy successor. It waits neither for one that has exited, " +
+			"nor a second time.",
+		flag: modeOff,
+		pkg:  "etcdserver",
+		in:   "EtcdServer.Stop",
+		edit: redirect{call: "s.TryTransferLeadershipOnShutdown", to: "s.DVHandOver"},
+	},
+	{
+		name:    "client-listener",
+		purpose: "A silent client does not keep a member from exiting, and a leader notices a burst as it arrives.",
+		flag:    modeOff,
+		pkg:     "embed",
+		in:      "serveCtx.serve",
+		edit:    insertBefore{call: "cmux.New", stmt: "sctx.l = s.DVMember().ClientListener(sctx.l)"},
+	},
+	{
+		name: "shutdown-peers",
+		purpose: "A member that has stopped does not wait a second for connections on which a peer has sent no " +
+			"request.",
+		flag: modeOff,
+		pkg:  "embed",
+		in:   "Etcd.Close",
+		edit: redirect{call: "e.Peers[i].close", to: "e.Peers[i].dvClose"},
+	},
+	{
+		name:    "grpc-tuning",
+		purpose: "The gRPC servers for clients use fixed flow-control windows.",
+		flag:    "--dv-disable=grpc-tuning",
+		pkg:     "etcdserver/api/v3rpc",
+		in:      "Server",
+		edit: insertBefore{
+			call: "grpc.NewServer",
+			stmt: "opts = append(opts, s.DVMember().TuningOptions(s.Cfg.MaxRequestBytesWithOverhead())...)",
+		},
+	},
+	{
+		name: "debug-handler",
+		purpose: "Every listener that serves the health endpoints also serves /dv/serving, and /debug/dv to callers " +
+			"that may list the members.",
+		flag:   modeOff,
+		pkg:    "embed",
+		places: 2,
+		edit:   redirect{call: "etcdhttp.HandleHealth", to: "e.dvHandleHealth"},
+	},
+	{
+		name:    "admin-service",
+		purpose: "The gRPC server for clients also serves the admin API.",
+		flag:    modeOff,
+		pkg:     "etcdserver/api/v3rpc",
+		in:      "Server",
+		edit:    insertAfter{call: "serverMetrics.InitializeMetrics", stmt: "s.DVMember().HandleServices(grpcServer)"},
+	},
+}

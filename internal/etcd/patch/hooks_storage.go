@@ -1,0 +1,62 @@
+package patch
+
+// storageHooks change how the WAL and the database are written.
+var storageHooks = []hook{
+	{
+		name: "apply-snapshot",
+		purpose: "A member that applies a snapshot moves its auth store to the new database before it closes the " +
+			"old one, in which a permission check would otherwise panic. When it has finished, it advances its " +
+			"applied index and term, or it would refuse writes and seem stalled until the next entry.",
+		flag: modeOff,
+		pkg:  "etcdserver",
+		in:   "EtcdServer.applySnapshot",
+		edit: insertAfter{
+			call: "newbe.SetTxPostLockInsideApplyHook",
+			stmt: "if s.authStore != nil {\ns.authStore.Recover(schema.NewAuthBackend(lg, newbe))\n}\n" +
+				"defer s.setAppliedIndex(toApply.snapshot.Metadata.GetIndex())\n" +
+				"defer s.setTerm(toApply.snapshot.Metadata.GetTerm())",
+		},
+	},
+	{
+		name:    "zero-fill-field",
+		purpose: "The storage holds the state of filling the WAL with zeros.",
+		flag:    "--dv-disable=wal-zero-fill",
+		pkg:     "storage",
+		in:      "storage",
+		edit:    addField{field: "dvFiller etcdhook.WALFiller"},
+	},
+	{
+		name:    "zero-fill-encoder-field",
+		purpose: "The WAL's encoder records whether it has been offered to the filler.",
+		flag:    "--dv-disable=wal-zero-fill",
+		pkg:     "storage/wal",
+		in:      "encoder",
+		edit:    addField{field: "dvWrapped bool"},
+	},
+	{
+		name: "zero-fill",
+		purpose: "The last segment of the WAL is filled with zeros ahead of its records, so that a sync need not " +
+			"commit the file system's journal.",
+		flag: "--dv-disable=wal-zero-fill",
+		pkg:  "storage",
+		in:   "storage.Save",
+		edit: redirect{call: "st.w.Save", to: "st.dvSave"},
+	},
+	{
+		name:    "zero-fill-close",
+		purpose: "The filling ends before the WAL is closed.",
+		flag:    "--dv-disable=wal-zero-fill",
+		pkg:     "storage",
+		in:      "storage.Close",
+		edit:    insertBefore{call: "st.w.Close", stmt: "st.dvFiller.Stop()"},
+	},
+	{
+		name: "zero-fill-reopen",
+		purpose: "The filling ends before the WAL is reopened, because the new WAL truncates and appends to the " +
+			"same segment.",
+		flag: "--dv-disable=wal-zero-fill",
+		pkg:  "storage",
+		in:   "storage.MinimalEtcdVersion",
+		edit: insertBefore{call: "st.w.Reopen", stmt: "st.dvFiller.Stop()"},
+	},
+}
