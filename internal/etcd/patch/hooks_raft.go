@@ -81,6 +81,15 @@ var raftHooks = []hook{
 		edit: insertAfter{call: "s.applyWait.Trigger", stmt: "if s.dvApplyAhead(ep, apply) {\nreturn\n}"},
 	},
 	{
+		name: "replaced-entries",
+		purpose: "A member that starts does not take a deposed leader's replaced entries for the log that follows " +
+			"its snapshot.",
+		flag: modeOff,
+		pkg:  "etcdserver",
+		in:   "openWALFromSnapshot",
+		edit: redirect{call: "w.ReadAll", to: "w.DVReadAll"},
+	},
+	{
 		name:    "force-new-cluster",
 		purpose: "A forced new cluster keeps the writes that followers may have committed early.",
 		flag:    "--dv-disable=early-commit",
