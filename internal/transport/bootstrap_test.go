@@ -158,8 +158,9 @@ func TestFeatureBitsAreStable(t *testing.T) {
 	want := []string{
 		"row-acks", "snapshots", "elections", "relays", "authenticated-posts", "proposals", "quorum-reads", "rollback",
 		"early-commit", "confirmations", "requests", "attempts", "ordered", "strict-audit", "audit", "signs-entries",
+		"early-answers",
 	}
-	if got := describeFeatures(allFeatures); allFeatures != 0xffff || !slices.Equal(got, want) {
+	if got := describeFeatures(allFeatures); allFeatures != 0x1ffff || !slices.Equal(got, want) {
 		t.Errorf("features are %b, named %v, want %v", allFeatures, got, want)
 	}
 }

@@ -55,6 +55,7 @@ type components struct {
 	membership membership        // membership.go: follows raft's configuration
 	writeDelay writeDelay        // catchup.go: delays writes after a start or a stall
 	proposer   proposer          // propose.go: retries lost proposals
+	answers    heldAnswers       // answers.go: delays the answers to writes until the leader has committed them
 	reads      quorumReads       // read.go: linearizable reads that ask a majority instead of the leader
 	confirmer  confirmer         // confirm.go: leader confirmation
 	monitor    monitor           // activity.go: does the periodic work

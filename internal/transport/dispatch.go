@@ -15,6 +15,7 @@ func (t *Transport) dispatch(out engine.Output) {
 	replace(t.files.viewState, out.Save)
 	replace(t.files.peerPositions, out.PeerPositions)
 	t.reads.answer(out.Read)
+	t.answers.update(out.Unannounced) // This must come before raft learns of an early commit.
 	if out.ProbeDisk {
 		chans.Signal(t.files.probes)
 	}

@@ -34,6 +34,7 @@ func (c Config) EngineOptions() engine.Options {
 		Drain:             c.Health != nil && c.Health.Refuses,
 		QuorumReads:       c.QuorumReads,
 		EarlyCommit:       c.EarlyCommit,
+		EarlyAnswers:      c.EarlyAnswers,
 		Confirm:           c.ConfirmLeader,
 		Audit:             c.Audit,
 		Strict:            c.StrictAudit,

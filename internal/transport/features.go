@@ -49,6 +49,9 @@ const (
 	// featureSignsEntries means that the member has a certified key, and signs its entries for the peers
 	// that announce featureStrict.
 	featureSignsEntries
+	// featureEarlyAnswers means that the member acknowledges the writes that it commits early without waiting for
+	// a leader that announces this too, and allows its own followers to do so.
+	featureEarlyAnswers
 
 	// allFeatures is the set of features that this version supports.
 	allFeatures uint64 = 1<<iota - 1
@@ -58,6 +61,7 @@ const (
 var featureNames = []string{
 	"row-acks", "snapshots", "elections", "relays", "authenticated-posts", "proposals", "quorum-reads", "rollback",
 	"early-commit", "confirmations", "requests", "attempts", "ordered", "strict-audit", "audit", "signs-entries",
+	"early-answers",
 }
 
 // describeFeatures returns the names of the features in f. Unknown bits are appended as one hexadecimal
@@ -85,6 +89,7 @@ func featureFields(f *engine.Features) map[uint64]*bool {
 		featureProposals:     &f.Proposals,
 		featureQuorumReads:   &f.QuorumReads,
 		featureEarlyCommit:   &f.EarlyCommit,
+		featureEarlyAnswers:  &f.EarlyAnswers,
 		featureConfirmations: &f.Confirms,
 		featureAttempts:      &f.Attempts,
 		featureRollback:      &f.Rollback,

@@ -16,9 +16,10 @@ func (m *Member) connectAhead(n raft.Node) raft.Node {
 	}
 
 	m.ahead = ahead.New(n, ahead.Config{
-		Log:   m.server.DVLog(),
-		Limit: m.transport.AheadLimit,
-		Check: m.failAltered,
+		Log:      m.server.DVLog(),
+		Limit:    m.transport.AheadLimit,
+		Check:    m.failAltered,
+		Announce: m.transport.Committed,
 	})
 	return m.ahead
 }

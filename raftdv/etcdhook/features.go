@@ -18,7 +18,7 @@ const (
 	// QuorumReads lets a member serve linearizable reads by asking a majority instead of the leader's raft.
 	QuorumReads Feature = "quorum-reads"
 	// EarlyCommit lets a follower commit writes of keys that a majority has stored, without waiting for the
-	// leader's announcement. It takes effect only while all voters use it.
+	// leader's announcement, so that reads and watches see them sooner. It takes effect only while all voters use it.
 	EarlyCommit Feature = "early-commit"
 	// ApplyAhead lets a member apply committed writes of keys while it syncs later entries. It takes effect
 	// only together with EarlyCommit.
@@ -64,6 +64,7 @@ func (s Settings) engineOptions() engine.Options {
 
 	o.Elections, _ = transport.ParseElectionMode(string(s.Elections)) // Validate has checked the name.
 	o.Ordered = s.Delivery == transport.DeliveryOrdered.String()
+	o.EarlyAnswers = o.EarlyCommit && s.EarlyAnswers == SwitchOn
 	o.Drain = s.Drain == SwitchOn
 	o.Audit = s.Audit != SwitchOff
 	o.Strict = s.Audit == AuditStrict

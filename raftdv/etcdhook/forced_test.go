@@ -40,6 +40,12 @@ func logAfter(index uint64, kinds string) (log []*raftpb.Entry) {
 	return log
 }
 
+// appliedEntry implements Database.
+type appliedEntry struct{ index, term uint64 }
+
+func (e appliedEntry) ConsistentIndex() uint64 { return e.index }
+func (e appliedEntry) DVTerm() uint64          { return e.term }
+
 func TestForcedClusterKeepsOnlyWritesThatLeaderCanHaveOffered(t *testing.T) {
 	const snapshotIndex = 10
 	snapshot := &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(snapshotIndex)), Term: new(uint64(1))}}
@@ -48,18 +54,22 @@ func TestForcedClusterKeepsOnlyWritesThatLeaderCanHaveOffered(t *testing.T) {
 		committed   string
 		uncommitted string
 		disable     []Feature
+		db          appliedEntry
 		wantKept    int
 		wantTerm    uint64
 	}{
-		"an empty log":         {wantTerm: 1},
-		"a committed log":      {committed: "pnp", wantTerm: 3},
-		"writes":               {committed: "rn", uncommitted: "pdt", wantKept: 3, wantTerm: 3},
-		"after a snapshot":     {uncommitted: "p", wantKept: 1, wantTerm: 2},
-		"a revocation":         {committed: "p", uncommitted: "prp", wantKept: 1, wantTerm: 2},
-		"a member change":      {uncommitted: "mp", wantTerm: 1},
-		"an unfinished term":   {uncommitted: "pnp", wantKept: 1, wantTerm: 2},
-		"large writes":         {committed: "PP", uncommitted: "PPp", wantKept: 1, wantTerm: 2},
-		"without early commit": {committed: "p", uncommitted: "p", disable: []Feature{EarlyCommit}, wantTerm: 2},
+		"an empty log":              {wantTerm: 1},
+		"a committed log":           {committed: "pnp", wantTerm: 3},
+		"writes":                    {committed: "rn", uncommitted: "pdt", wantKept: 3, wantTerm: 3},
+		"after a snapshot":          {uncommitted: "p", wantKept: 1, wantTerm: 2},
+		"a revocation":              {committed: "p", uncommitted: "prp", wantKept: 1, wantTerm: 2},
+		"a member change":           {uncommitted: "mp", wantTerm: 1},
+		"an unfinished term":        {uncommitted: "pnp", wantKept: 1, wantTerm: 2},
+		"large writes":              {committed: "PP", uncommitted: "PPp", wantKept: 1, wantTerm: 2},
+		"a matching database":       {committed: "p", uncommitted: "p", db: appliedEntry{11, 2}, wantKept: 1, wantTerm: 2},
+		"a database without a term": {committed: "p", uncommitted: "p", db: appliedEntry{11, 0}, wantKept: 1, wantTerm: 2},
+		"a later leader's database": {committed: "p", uncommitted: "p", db: appliedEntry{11, 3}, wantTerm: 3},
+		"without early commit":      {committed: "p", uncommitted: "p", disable: []Feature{EarlyCommit}, wantTerm: 2},
 	} {
 		reset(t)
 		if err := Configure(Settings{Disable: c.disable}); err != nil {
@@ -70,7 +80,7 @@ func TestForcedClusterKeepsOnlyWritesThatLeaderCanHaveOffered(t *testing.T) {
 		commit := snapshotIndex + uint64(len(c.committed))
 
 		want := commit + uint64(c.wantKept)
-		if got := ForcedCommit(zap.New(core), snapshot, log, commit); got != want {
+		if got := ForcedCommit(zap.New(core), snapshot, log, commit, c.db); got != want {
 			t.Errorf("%s: ForcedCommit() = %d, want %d", name, got, want)
 		}
 

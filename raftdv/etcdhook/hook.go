@@ -114,6 +114,7 @@ func newTransport(s Settings, server Server, stock *rafthttp.Transport) *compat.
 		Log:              server.DVLog(),
 		QuorumReads:      o.QuorumReads,
 		EarlyCommit:      o.EarlyCommit,
+		EarlyAnswers:     o.EarlyAnswers,
 		MayCommitEarly:   peek.WritesKeys,
 		ConfirmLeader:    o.Confirm, // for leases.Lessor
 		HoldsConfChanges: true,      // in guard.Node

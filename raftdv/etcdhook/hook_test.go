@@ -179,7 +179,7 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 		SuspectAfter: 200 * time.Millisecond, LogDir: "d/member/wal",
 		Elections: election.Observe, CheckQuorum: true, PreVote: true, ElectionTimeout: 1500 * time.Millisecond,
 		RequireFabric: true, IncarnationFile: "d/member/dv-incarnation",
-		EarlyCommit: true, ConfirmLeader: true, Audit: true, EvidenceDir: "d/member/dv-evidence",
+		EarlyCommit: true, EarlyAnswers: true, ConfirmLeader: true, Audit: true, EvidenceDir: "d/member/dv-evidence",
 		HoldsConfChanges: true, IgnoreRollbacks: true, Registerer: prometheus.DefaultRegisterer,
 
 		ViewFile: "d/member/dv-view", Delivery: transport.DeliveryOrdered,

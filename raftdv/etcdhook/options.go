@@ -146,6 +146,15 @@ var options = []option{
 		set: func(s *Settings, v string) error { return setString(&s.Delivery, v) },
 	},
 	{
+		name: "early-answers",
+		arg:  "on|off",
+		def:  string(defaults.EarlyAnswers),
+		help: "on: a follower acknowledges a write a round trip sooner, before the leader knows that it is " +
+			"committed, so recovering from a lone leader needs a special procedure; it must be set on all voters. " +
+			"off: a write is acknowledged once the leader has committed it, as in stock etcd.",
+		set: func(s *Settings, v string) error { return setString(&s.EarlyAnswers, v) },
+	},
+	{
 		name: "revision-index",
 		arg:  "on|off",
 		def:  string(defaults.RevisionIndex),

@@ -29,6 +29,7 @@ var allSettings = Settings{
 	Priority:       3,
 	SuspectAfter:   200 * time.Millisecond,
 	RevisionIndex:  SwitchOn,
+	EarlyAnswers:   SwitchOn,
 }
 
 var allSettingsByName = map[string]string{
@@ -47,6 +48,7 @@ var allSettingsByName = map[string]string{
 	"priority":        "3",
 	"suspect-after":   "200ms",
 	"revision-index":  "on",
+	"early-answers":   "on",
 }
 
 // A field without an option could not be set by users, and the other tests would not notice.
@@ -132,6 +134,7 @@ func TestFromConfigFileReadsDVSection(t *testing.T) {
 name: m1
 dv:
   revision-index: on
+  early-answers: on
   mode: require
   disable: [relays, retry, quorum-reads, leader-transfer, rollback-detection]
   fabrics: [stream, shm, verbs, udp]

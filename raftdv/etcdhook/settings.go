@@ -102,6 +102,10 @@ type Settings struct {
 	// Delivery is "direct" or "ordered", which delivers appends, vote requests and leadership
 	// transfers in one global order. The default is "direct".
 	Delivery string
+	// EarlyAnswers lets a follower acknowledge a write as soon as it has committed it by [EarlyCommit], if the
+	// leader has this setting too. That saves a round trip, but if the leader alone survives, its database can
+	// lack acknowledged writes. The default is off.
+	EarlyAnswers Switch
 	// RevisionIndex makes the member keep an index from time to revision. The default is off.
 	RevisionIndex Switch
 	// Drain makes an impaired member send clientv3 to another member. It is experimental, and off by default.
@@ -164,6 +168,7 @@ func (s Settings) withDefaults() Settings {
 	// What the transport adds to raft.
 	protocol := engine.Defaults()
 	s.Elections = cmp.Or(s.Elections, Elections(protocol.Elections.String()))
+	s.EarlyAnswers = cmp.Or(s.EarlyAnswers, switchOf(protocol.EarlyAnswers))
 	s.Drain = cmp.Or(s.Drain, switchOf(protocol.Drain))
 	s.Audit = cmp.Or(s.Audit, switchOf(protocol.Audit))
 
@@ -188,6 +193,7 @@ func (s Settings) Validate() error {
 		s.validRDMA(),
 		oneOf("dv-elections", s.Elections, ElectionsOff, ElectionsObserve, ElectionsOn),
 		oneOf("dv-delivery", s.Delivery, transport.DeliveryDirect.String(), transport.DeliveryOrdered.String()),
+		s.validEarlyAnswers(),
 		oneOf("dv-revision-index", s.RevisionIndex, SwitchOn, SwitchOff),
 		oneOf("dv-drain", s.Drain, SwitchOn, SwitchOff),
 		oneOf("dv-audit", s.Audit, SwitchOn, AuditStrict, SwitchOff),
@@ -200,6 +206,13 @@ func (s Settings) Validate() error {
 // leader has signed. Every voter then needs etcd-dv, the audit and a peer certificate of its own.
 // The strict audit is experimental.
 const AuditStrict Switch = "strict"
+
+func (s Settings) validEarlyAnswers() error {
+	if s.EarlyAnswers == SwitchOn && !s.Uses(EarlyCommit) {
+		return errors.New("dv-early-answers is on while dv-disable lists early-commit, which it needs: drop one of them")
+	}
+	return oneOf("dv-early-answers", s.EarlyAnswers, SwitchOn, SwitchOff)
+}
 
 func (s Settings) validSuspectAfter() error {
 	if s.SuspectAfter != 0 && s.SuspectAfter < transport.MinSuspectAfter {

@@ -69,8 +69,8 @@ var sidecarGoals = map[any]float64{Kill: 0.1, Stop: 0.1, Stall: 0.7}
 // latencyGoals holds the upper bounds on the median ratios to stock etcd, by the name of the comparison. Only
 // the default load has these names.
 var latencyGoals = map[string]measure.Numbers{
-	nearZones: {writeMedian: 0.75, eventMedian: 0.75, readMedian: 0.45, writeTail: 1, writeCPU: 1.1},
-	farZones:  {writeMedian: 0.70, eventMedian: 0.70, readMedian: 0.35, writeTail: 1, writeCPU: 1.1},
+	nearZones: {writeMedian: 0.85, eventMedian: 0.75, readMedian: 0.35, writeTail: 1, writeCPU: 1.1},
+	farZones:  {writeMedian: 0.85, eventMedian: 0.70, readMedian: 0.35, writeTail: 1, writeCPU: 1.1},
 }
 
 // minDiskRate bounds the median ratio of the puts per second of the load clients-32, with the disk and the

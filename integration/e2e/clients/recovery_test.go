@@ -25,7 +25,8 @@ import (
 )
 
 const (
-	forceFlag = "--force-new-cluster"
+	forceFlag        = "--force-new-cluster"
+	earlyAnswersFlag = "--dv-early-answers=on"
 	// abandonAfter is when the clients of these tests give up a write that can no longer be committed.
 	abandonAfter = 2 * time.Second
 )
@@ -38,13 +39,13 @@ func (c *testCluster) build(p cluster.Program) string {
 }
 
 // loseMajority starts a cluster, and cuts the links to its leader while a follower's client writes. The follower
-// acknowledges the last writes, and the leader never learns that they are committed. All members are then killed.
-func loseMajority(t *testing.T, voters int) (c *testCluster, leader *cluster.Member, acknowledged *ledger.Ledger) {
+// commits the last writes early, and the leader never learns that they are committed. The followers are then killed.
+func loseMajority(t *testing.T, voters int, flags ...string) (c *testCluster, leader *cluster.Member, acknowledged *ledger.Ledger) {
 	t.Helper()
 	const roundTrip = 200 * time.Millisecond
 
 	// The followers must not elect another leader, whose writes the old one could not have.
-	args := []string{"--dv-elections=off", "--election-timeout=5000"}
+	args := append([]string{"--dv-elections=off", "--election-timeout=5000"}, flags...)
 	c = startEmulatedWith(t, roundTrip, cluster.Config{Size: voters, Args: args})
 	leader, followers := c.roles()
 	atFollower := c.client(followers[0])
@@ -68,7 +69,7 @@ func loseMajority(t *testing.T, voters int) (c *testCluster, leader *cluster.Mem
 	c.net.Set(netns.Shape{Loss: 100}, inbound...)
 	writes.Wait()
 
-	for _, m := range c.Members() {
+	for _, m := range followers {
 		m.Kill()
 	}
 	return c, leader, acknowledged
@@ -97,11 +98,43 @@ func (c *testCluster) crashForcedStart(m *cluster.Member, text string) {
 	m.Kill()
 }
 
-func TestForcedLeaderKeepsWritesThatFollowerHasAcknowledged(t *testing.T) {
-	for _, voters := range []int{2, 3, 5} {
+func TestSurvivingLeaderHasAllAcknowledgedWrites(t *testing.T) {
+	for _, voters := range []int{3, 5} {
 		t.Run(fmt.Sprint(voters, " voters"), func(t *testing.T) {
 			t.Parallel()
 			c, leader, acknowledged := loseMajority(t, voters)
+
+			snapshot, err := fault.SaveSnapshot(c.ctx, c.Cluster, leader)
+			c.check(err)
+			defer snapshot.Remove()
+			if err := verifyRestored(t, snapshot.Path, acknowledged); err != nil {
+				t.Errorf("in its snapshot: %v", err)
+			}
+
+			leader.Stop()
+			if err := c.verifyAlone(leader, acknowledged, c.build(cluster.Etcd), forceFlag); err != nil {
+				t.Errorf("after a forced start of stock etcd: %v", err)
+			}
+		})
+	}
+}
+
+func TestSnapshotFailsInsteadOfOmittingEarlyAnswers(t *testing.T) {
+	t.Parallel()
+	c, leader, _ := loseMajority(t, size, earlyAnswersFlag)
+
+	_, err := fault.SaveSnapshot(c.ctx, c.Cluster, leader)
+	if err == nil || !strings.Contains(err.Error(), "could lack acknowledged writes") {
+		t.Errorf("saving a snapshot returned %v, want a refusal", err)
+	}
+}
+
+func TestForcedLeaderKeepsWritesThatFollowerHasAnsweredEarly(t *testing.T) {
+	for _, voters := range []int{2, 3, 5} {
+		t.Run(fmt.Sprint(voters, " voters"), func(t *testing.T) {
+			t.Parallel()
+			c, leader, acknowledged := loseMajority(t, voters, earlyAnswersFlag)
+			leader.Kill()
 			dv := leader.Binary()
 			stock := c.build(cluster.Etcd)
 			original, err := fault.CopyDataDir(c.ctx, leader)
@@ -133,7 +166,7 @@ func TestForcedLeaderKeepsWritesThatFollowerHasAcknowledged(t *testing.T) {
 	}
 }
 
-// A candidate is the result of the commands in recovery.md for one survivor.
+// A candidate is the result of the commands in early-answers.md for one survivor.
 type candidate struct {
 	Term     uint64 `json:"last-term"`
 	Index    uint64 `json:"last-index"`
@@ -145,10 +178,10 @@ func compareCandidates(a, b candidate) int {
 	return cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index))
 }
 
-// recoveryScript returns the commands in recovery.md, with free ports in place of the page's.
+// recoveryScript returns the commands in early-answers.md, with free ports in place of the page's.
 func (c *testCluster) recoveryScript() string {
 	c.t.Helper()
-	page, err := os.ReadFile("../../../docs/operators/recovery.md")
+	page, err := os.ReadFile("../../../docs/operators/early-answers.md")
 	c.check(err)
 	_, script, _ := strings.Cut(string(page), "```sh\n")
 	script, _, _ = strings.Cut(script, "```")
@@ -161,7 +194,7 @@ func (c *testCluster) recoveryScript() string {
 	return script
 }
 
-// snapshotCopy runs the commands in recovery.md for the stopped member m.
+// snapshotCopy runs the commands in early-answers.md for the stopped member m.
 func (c *testCluster) snapshotCopy(m *cluster.Member) candidate {
 	c.t.Helper()
 	path := []string{filepath.Dir(m.Binary()), filepath.Dir(c.build(cluster.Etcdctl)), os.Getenv("PATH")}
@@ -198,7 +231,8 @@ func verifyRestored(t *testing.T, snapshot string, acknowledged *ledger.Ledger) 
 
 func TestDocumentedSnapshotOfSurvivingLeaderHasAllAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
-	c, leader, acknowledged := loseMajority(t, size)
+	c, leader, acknowledged := loseMajority(t, size, earlyAnswersFlag)
+	leader.Kill()
 
 	chosen := c.snapshotCopy(leader)
 	if chosen.Kept == 0 {
@@ -207,12 +241,14 @@ func TestDocumentedSnapshotOfSurvivingLeaderHasAllAcknowledgedWrites(t *testing.
 	c.check(verifyRestored(t, chosen.snapshot, acknowledged))
 }
 
-func TestDocumentedChoicePrefersSuccessorToDeposedLeaderWithLongerLog(t *testing.T) {
-	t.Parallel()
+// deposeWithLongLog starts a cluster, and isolates its leader, which appends many puts of "key" that are never
+// committed. It returns when the followers have elected a successor.
+func deposeWithLongLog(t *testing.T, flags ...string) (c *testCluster, deposed *cluster.Member, followers []*cluster.Member) {
+	t.Helper()
 
 	// The isolated leader accepts writes for an election timeout.
-	c := startEmulated(t, 0, "--election-timeout=5000", "--dv-suspect-after=300ms")
-	deposed, followers := c.roles()
+	c = startEmulated(t, 0, append([]string{"--election-timeout=5000", "--dv-suspect-after=300ms"}, flags...)...)
+	deposed, followers = c.roles()
 	atDeposed := c.client(deposed)
 	status, err := deposed.Status(c.ctx)
 	c.check(err)
@@ -228,6 +264,41 @@ func TestDocumentedChoicePrefersSuccessorToDeposedLeaderWithLongerLog(t *testing
 	writes.Wait()
 
 	c.awaitSuccessor(followers[0], status.Header.MemberId)
+	return c, deposed, followers
+}
+
+func TestForcedStartIgnoresEntriesThatWereReplacedBeforeSnapshot(t *testing.T) {
+	t.Parallel()
+	c, deposed, followers := deposeWithLongLog(t, "--snapshot-count=1")
+	c.isolate(deposed, false)
+
+	// The member saves a snapshot after every second entry, and one must be at the end of its log.
+	c.await("a snapshot of the whole log", func(ctx context.Context) bool {
+		if errorOf(c.client(followers[0]).Put(ctx, "key", "acknowledged")) != nil || errorOf(c.client(deposed).Get(ctx, "key")) != nil {
+			return false
+		}
+		status, err := deposed.Status(ctx)
+		return err == nil && c.countInLog(deposed, fmt.Sprintf(`"saved snapshot to disk","snapshot-index":%d}`, status.RaftIndex)) > 0
+	})
+	for _, m := range c.Members() {
+		m.Kill()
+	}
+
+	c.SetArgs([]string{forceFlag})
+	c.check(deposed.Restart(c.ctx))
+	response, err := c.client(deposed).Get(c.ctx, "key")
+	c.check(err)
+	if got := string(response.Kvs[0].Value); got != "acknowledged" {
+		t.Errorf("after the forced start, the value is %q, want the acknowledged one", got)
+	}
+	if c.countInLog(deposed, "a later leader has replaced them") == 0 {
+		t.Error("the WAL had no replaced entries after the snapshot")
+	}
+}
+
+func TestDocumentedChoicePrefersSuccessorToDeposedLeaderWithLongerLog(t *testing.T) {
+	t.Parallel()
+	c, deposed, followers := deposeWithLongLog(t)
 	acknowledged := ledger.New("ledger/")
 	c.check(errorOf(acknowledged.Put(c.ctx, c.client(followers[0]), "ledger/key", 1)))
 	deposed.Kill()

@@ -38,7 +38,7 @@ var everything = scope{
 	},
 	{
 		name:  "features",
-		steps: []string{"udp", "quorum-reads", "early-commit"},
+		steps: []string{"udp", "quorum-reads", "early-commit", "early-answers"},
 		pages: map[string][]string{performancePage: {"features"}},
 	},
 	{

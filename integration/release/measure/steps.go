@@ -64,6 +64,7 @@ var steps = []step{
 	},
 	{name: "quorum-reads", args: distantMembers, baseline: "--dv-disable=quorum-reads"},
 	{name: "early-commit", args: distantMembers, baseline: "--dv-disable=early-commit"},
+	{name: "early-answers", args: distantMembers + " --dv-flags=--dv-early-answers=on"},
 	{
 		name: "ordered",
 		args: "bench delivery --peer-tls --members=3 --network=close --pairs=3 --trials=3 --duration=500ms",

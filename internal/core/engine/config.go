@@ -51,6 +51,8 @@ type Config struct {
 	// (early_commit.go). The caller must call Stored and Configured, and must delay responses that
 	// have to be current until the index that Reads.Floor returns is applied.
 	EarlyCommit bool
+	// EarlyAnswers leaves early commits out of Output.Unannounced if the leader has this setting too.
+	EarlyAnswers bool
 	// MayCommitEarly, if not nil, reports whether followers may commit an entry before the leader does. The
 	// leader offers neither an entry for which it is false, nor any later one, until it has committed that entry.
 	MayCommitEarly func(*raftpb.Entry) bool
@@ -105,6 +107,8 @@ type Features struct {
 	QuorumReads bool
 	// EarlyCommit means that the peer has enabled Config.EarlyCommit.
 	EarlyCommit bool
+	// EarlyAnswers means that the peer has enabled Config.EarlyAnswers.
+	EarlyAnswers bool
 	// Confirms means that the peer has enabled Config.Confirm.
 	Confirms bool
 	// Attempts means that the peer accepts attempts (write_retry.go).

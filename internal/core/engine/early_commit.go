@@ -12,21 +12,26 @@ import (
 // earlyCommit lets a follower determine from its peers' rows that a majority has stored an entry of
 // the leader's term, half a round trip before the leader could announce the commit.
 //
-// A client may then know of a write that the leader does not yet consider committed. The leader
+// A client may then read a write that the leader does not yet consider committed. The leader
 // therefore remembers the highest index that it has allowed followers to commit early, called the
-// floor, and delays linearizable responses until the floor is committed.
+// floor, and delays linearizable responses until the floor is committed. The write itself is
+// acknowledged only when the leader has announced its commit (announcements.go).
 //
 // See docs/design/requests.md for the rules and their rationale.
 type earlyCommit struct {
 	*env
-	log *positions
+	log     *positions
+	retries *Retries
 
 	// commit is the highest commit index that raft knows or is about to be given.
 	//
 	// Invariant: commit never decreases, so raft is notified of each early commit once.
 	commit uint64
 
+	unannounced Unannounced
+
 	// The state of a leader.
+	reported    uint64 // the highest index that was passed to Engine.Committed
 	followers   followers
 	inFlight    []inFlightEntry   // uncommitted entries, oldest first
 	remoteReads []remoteRead      // read index requests of peers that raft has not answered yet
@@ -50,6 +55,8 @@ type remoteRead struct {
 type inFlightEntry struct {
 	index uint64
 	size  int
+	// proposer is the member whose client waits for the entry, or 0 if that is unknown.
+	proposer fabric.MemberID
 	// leaderFirst means that the leader must be the first to commit the entry. See Config.MayCommitEarly.
 	leaderFirst bool
 }
@@ -93,7 +100,9 @@ func (y *earlyCommit) stored(entries []*raftpb.Entry, newTerm bool) {
 			continue
 		}
 
-		y.inFlight = append(y.inFlight, newInFlightEntry(entry, y.cfg.MayCommitEarly))
+		inFlight := newInFlightEntry(entry, y.cfg.MayCommitEarly)
+		inFlight.proposer = y.retries.proposerOf(entry)
+		y.inFlight = append(y.inFlight, inFlight)
 	}
 }
 
@@ -137,7 +146,7 @@ func countOffered(uncommitted []inFlightEntry) int {
 }
 
 // MaxOffer returns the longest prefix of a log's uncommitted entries that a leader can have offered for early
-// commit. Followers may have acknowledged those entries to their clients, even if the leader has never learned that
+// commit. Followers may have shown those entries to their clients, even if the leader has never learned that
 // they are committed. mayCommitEarly is as in Config.
 func MaxOffer(uncommitted []*raftpb.Entry, mayCommitEarly func(*raftpb.Entry) bool) []*raftpb.Entry {
 	entries := make([]inFlightEntry, len(uncommitted))
@@ -156,6 +165,7 @@ func (y *earlyCommit) sent(msgs []*raftpb.Message) {
 	for _, m := range msgs {
 		if isFromLeader(m) {
 			y.commit = max(y.commit, m.GetCommit())
+			y.announced(m.GetCommit())
 		}
 	}
 	y.dropCommitted(y.commit)
@@ -280,6 +290,7 @@ func (y *earlyCommit) toRaft(m *raftpb.Message) {
 			y.leaderCommits++
 		}
 		y.commit = max(y.commit, m.GetCommit())
+		y.announced(m.GetCommit())
 	}
 }
 
@@ -340,6 +351,7 @@ func (y *earlyCommit) maybeCommit() {
 
 	y.commit = index
 	y.earlyCommits++
+	y.committedEarly(leader, index)
 	y.out.toRaft(m)
 }
 

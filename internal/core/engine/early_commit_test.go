@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"log"
@@ -41,7 +42,8 @@ type earlyNode struct {
 	reads        []ReadIndex
 	states       []raft.ReadState
 	earlyCommits []uint64 // indexes that were committed early
-	dropsRows    bool     // rows to this member are dropped
+	unannounced  Unannounced
+	dropsRows    bool // rows to this member are dropped
 }
 
 func newEarlyCluster(t *testing.T, size int) *earlyCluster {
@@ -126,6 +128,7 @@ func (c *earlyCluster) start(id uint64, empty bool) *earlyNode {
 // take processes the output of a member's engine.
 func (c *earlyCluster) take(n *earlyNode) {
 	out := n.Take()
+	n.unannounced = cmp.Or(out.Unannounced, n.unannounced)
 	for _, m := range out.Raft {
 		n.earlyCommits = append(n.earlyCommits, m.GetCommit())
 		_ = n.rn.Step(m.Message)

@@ -71,7 +71,7 @@ func New(cfg Config, now endpoint.Instant) (*Engine, error) {
 		rows:       &rows{env: env, writer: wire.NewRowWriter(cfg.Self)},
 		flow:       &flow{env: env},
 		positions:  positions,
-		early:      &earlyCommit{env: env, log: positions, followers: followers{env: env}},
+		early:      &earlyCommit{env: env, log: positions, retries: retries, followers: followers{env: env}},
 		leaders:    &leaders{env: env},
 		signer:     &entrySigner{env: env},
 		verifier:   &entryVerifier{env: env},

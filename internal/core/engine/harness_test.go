@@ -200,7 +200,7 @@ func TestEveryOutputFieldMakesIdleFalse(t *testing.T) {
 		case reflect.Pointer:
 			f.Set(reflect.New(f.Type().Elem()))
 		default:
-			f.Set(reflect.ValueOf(ReadIndex{Question: 1}))
+			f.Field(0).SetUint(1)
 		}
 		if e.Idle() {
 			t.Errorf("Idle() = true although Output.%s is set", reflect.TypeFor[Output]().Field(i).Name)

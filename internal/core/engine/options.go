@@ -29,6 +29,7 @@ type Options struct {
 	RollbackDetection bool
 	QuorumReads       bool
 	EarlyCommit       bool
+	EarlyAnswers      bool
 	Confirm           bool
 	Audit             bool
 	Strict            bool
@@ -85,6 +86,7 @@ func (o Options) Config(p Process) Config {
 		RollbackDetection: o.RollbackDetection,
 		QuorumReads:       o.QuorumReads,
 		EarlyCommit:       o.EarlyCommit,
+		EarlyAnswers:      o.EarlyAnswers,
 		Confirm:           o.Confirm,
 		Audit:             o.Audit,
 		Strict:            o.Strict,
@@ -135,6 +137,7 @@ func (o Options) Features(certified bool) Features {
 		Proposals:    true,
 		QuorumReads:  o.QuorumReads,
 		EarlyCommit:  o.EarlyCommit,
+		EarlyAnswers: o.EarlyAnswers,
 		Confirms:     o.Confirm,
 		Attempts:     o.Retries,
 		Rollback:     o.RollbackDetection,

@@ -39,6 +39,9 @@ type Output struct {
 	Raft []ToRaft
 	// Read is a majority's answer for quorum reads, or zero if there is none.
 	Read ReadIndex
+	// Unannounced is the new range of the entries that must not be acknowledged yet, or zero if it has not changed.
+	// It must take effect before the messages in Raft are passed on.
+	Unannounced Unannounced
 	// Confirm is set when the result of Confirmer.Confirm may have changed.
 	Confirm bool
 	// Lost lists the attempts that will certainly never be committed and can therefore be retried,
@@ -72,7 +75,7 @@ type Output struct {
 func (o *Output) empty() bool {
 	forDisk := o.Save != nil || o.PeerPositions != nil || o.ProbeDisk
 	forAuditor := o.Audit != nil
-	forRequests := o.Read.Question != 0 || o.Confirm
+	forRequests := o.Read.Question != 0 || o.Unannounced != Unannounced{} || o.Confirm
 	forStatus := o.DataCheckFindings || o.HealthChanged
 	if forDisk || forAuditor || forRequests || forStatus {
 		return false

@@ -277,12 +277,14 @@ func (l *positions) allCommitEarly() bool {
 }
 
 // appendSection appends the section to a row unless the row would exceed limit. question is this
-// member's newest question, and committable is the index that it offers for early commit.
-func (l *positions) appendSection(dst []byte, limit int, question, committable uint64) (_ []byte, fits bool) {
+// member's newest question, committable is the index that it offers for early commit, and committed
+// is its commit index as the leader.
+func (l *positions) appendSection(dst []byte, limit int, question, committable, committed uint64) (_ []byte, fits bool) {
 	s := &l.own
 	*s = wire.EarlyCommitSection{ClientWaiting: l.ownClientWaiting(), ReadSeq: question, PeerReads: s.PeerReads[:0]}
 	if l.isCurrent() {
 		s.Disk = l.disk
+		s.Committed = committed
 		if l.allCommitEarly() {
 			s.Committable = committable
 		}

@@ -311,6 +311,18 @@ func (r *Retries) watchID(id uint64, from fabric.MemberID, m *raftpb.Message) {
 	r.stepping[m] = w
 }
 
+// proposerOf returns the member that has proposed an entry of the present Ready, or 0 if the entry is no attempt.
+// It must be called before Ready.
+func (r *Retries) proposerOf(entry *raftpb.Entry) fabric.MemberID {
+	if len(r.watched) == 0 {
+		return 0
+	}
+	if w := r.watched[r.cfg.ProposalID(entry)]; w != nil {
+		return w.from
+	}
+	return 0
+}
+
 // Stepped records that raft's Step has returned for the attempt m, with or without an error. It does
 // not read m, which raft owns by then.
 func (r *Retries) Stepped(m *raftpb.Message) {

@@ -12,7 +12,7 @@ import (
 // reads (see docs/design/requests.md). A member publishes it while any member has
 // waiting clients.
 //
-// Version 1 of sectionid.EarlyCommit has this layout:
+// Version 2 of sectionid.EarlyCommit has this layout:
 //
 //	offset  size  field                allowed changes
 //	     0     4  flags                any; bit 0 is ClientWaiting
@@ -24,9 +24,10 @@ import (
 //	    40     8  Committable          increases within Disk.Term
 //	    48     8  ReadSeq              increases
 //	    56   24n  PeerReads            any; each is Member, Incarnation, Seq
+//	56+24n     8  Committed            any
 //
-// A zero Disk means that the member reports nothing about its log. Later versions may append fields
-// after PeerReads.
+// A zero Disk means that the member reports nothing about its log. Version 1 ends before Committed, and
+// later versions may append fields after it.
 type EarlyCommitSection struct {
 	// ClientWaiting is true if a client waits for a read at this member, or for an entry that this member has
 	// sent as the leader, or did so a moment ago.
@@ -36,6 +37,8 @@ type EarlyCommitSection struct {
 	// the leader's commit message, once it knows that a majority has stored the entry. It is
 	// meaningful only if the member that publishes it is the leader of Disk.Term.
 	Committable uint64
+	// Committed is the lower of Disk.Index and the member's commit index if it is the leader, and otherwise zero.
+	Committed uint64
 	// ReadSeq is the number of this member's latest question for a quorum read, or zero.
 	ReadSeq uint64
 	// PeerReads lists the latest question of each peer that this member had seen when it built the row.
@@ -60,9 +63,11 @@ type ReadRequest struct {
 }
 
 const (
-	earlyVersion       = 1
+	earlyVersion       = 2
+	earlyFirstVersion  = 1
 	earlyFixedLen      = 56
 	readRequestLen     = 24
+	committedLen       = 8
 	earlyClientWaiting = 1
 )
 
@@ -74,7 +79,7 @@ func (s *EarlyCommitSection) AppendSection(dst []byte) []byte {
 		flags = earlyClientWaiting
 	}
 
-	value := make([]byte, 0, earlyFixedLen+4*readRequestLen)
+	value := make([]byte, 0, earlyFixedLen+4*readRequestLen+committedLen)
 	value = le.AppendUint32(value, flags)
 	value = le.AppendUint32(value, uint32(len(s.PeerReads)))
 	for _, v := range [...]uint64{s.Disk.Term, s.Disk.First, s.Disk.Index, s.Disk.LastConfChange} {
@@ -88,6 +93,7 @@ func (s *EarlyCommitSection) AppendSection(dst []byte) []byte {
 			value = le.AppendUint64(value, v)
 		}
 	}
+	value = le.AppendUint64(value, s.Committed)
 	return appendSection(dst, sectionid.EarlyCommit, earlyVersion, value)
 }
 
@@ -98,7 +104,7 @@ func (s *EarlyCommitSection) Parse(sections []byte) (ok bool, err error) {
 	if !ok {
 		return false, nil
 	}
-	if err := checkFixedPart(&section, "peer's early commit state", earlyVersion, earlyFixedLen); err != nil {
+	if err := checkFixedPart(&section, "peer's early commit state", earlyFirstVersion, earlyFixedLen); err != nil {
 		return false, err
 	}
 
@@ -107,7 +113,11 @@ func (s *EarlyCommitSection) Parse(sections []byte) (ok bool, err error) {
 	flags := le.Uint32(b)
 	questions := uint64(le.Uint32(b[4:]))
 	end := earlyFixedLen + questions*readRequestLen
-	if !wellFormed(&section, earlyVersion, end, flags&^earlyClientWaiting) {
+	length := end
+	if section.Version > earlyFirstVersion {
+		length += committedLen
+	}
+	if !wellFormed(&section, earlyVersion, length, flags&^earlyClientWaiting) {
 		return false, fmt.Errorf(
 			"peer's early commit state is malformed: version %d with %d bytes, flags %#x and %d read requests",
 			section.Version, len(b), flags, questions)
@@ -120,17 +130,22 @@ func (s *EarlyCommitSection) Parse(sections []byte) (ok bool, err error) {
 		LastConfChange: le.Uint64(b[32:]),
 	}
 	committable := le.Uint64(b[40:])
+	var committed uint64
+	if length > end {
+		committed = le.Uint64(b[end:])
+	}
 	lacksTerm := disk.Term == 0 && disk != DiskLog{}
-	if lacksTerm || disk.First > disk.Index || committable > disk.Index {
+	if lacksTerm || disk.First > disk.Index || max(committable, committed) > disk.Index {
 		return false, fmt.Errorf(
-			"peer's early commit state is inconsistent: its log is %+v, and it allows commits up to index %d",
-			disk, committable)
+			"peer's early commit state is inconsistent: its log is %+v, it allows commits up to index %d, "+
+				"and has committed index %d", disk, committable, committed)
 	}
 
 	*s = EarlyCommitSection{
 		ClientWaiting: flags&earlyClientWaiting != 0,
 		Disk:          disk,
 		Committable:   committable,
+		Committed:     committed,
 		ReadSeq:       le.Uint64(b[48:]),
 		PeerReads:     s.PeerReads[:0],
 	}

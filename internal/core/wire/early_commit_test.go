@@ -15,6 +15,7 @@ func TestEarlyCommitEncodingMatchesGoldenBytes(t *testing.T) {
 		ClientWaiting: true,
 		Disk:          DiskLog{Term: 2, First: 3, Index: 4, LastConfChange: 1},
 		Committable:   4,
+		Committed:     3,
 		ReadSeq:       5,
 		PeerReads:     []ReadRequest{{0xa1, 6, 7}},
 	}
@@ -24,7 +25,7 @@ func TestEarlyCommitEncodingMatchesGoldenBytes(t *testing.T) {
 		}
 		return all
 	}
-	want := append([]byte{4, 0, 1, 0, 80, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0}, b(2, 3, 4, 1, 4, 5, 0xa1, 6, 7)...)
+	want := append([]byte{4, 0, 2, 0, 88, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0}, b(2, 3, 4, 1, 4, 5, 0xa1, 6, 7, 3)...)
 	got := s.AppendSection(nil)
 	if !bytes.Equal(got, want) {
 		t.Errorf("section is %x, want %x", got, want)
@@ -32,6 +33,12 @@ func TestEarlyCommitEncodingMatchesGoldenBytes(t *testing.T) {
 	var read EarlyCommitSection
 	if ok, err := read.Parse(got); !ok || err != nil || !reflect.DeepEqual(read, s) {
 		t.Errorf("Parse() produced %+v and returned %v, %v; want the original section", read, ok, err)
+	}
+
+	first := append([]byte{4, 0, 1, 0, 80, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0}, b(2, 3, 4, 1, 4, 5, 0xa1, 6, 7)...)
+	s.Committed = 0
+	if ok, err := read.Parse(first); !ok || err != nil || !reflect.DeepEqual(read, s) {
+		t.Errorf("Parse() of version 1 produced %+v and returned %v, %v; want %+v", read, ok, err, s)
 	}
 }
 
@@ -57,6 +64,8 @@ func TestEarlyCommitParserRejectsMalformedInput(t *testing.T) {
 		"first index above last index":            set(16, 9),
 		"log position without a term":             set(8, 0),
 		"committable index above last index":      set(40, 9),
+		"commit index above last index":           set(80, 9),
+		"no commit index":                         func(b []byte) []byte { return b[:80] },
 	} {
 		if ok, err := parse(earlyVersion, change); ok || err == nil {
 			t.Errorf("%s: Parse accepted the section, want an error", what)

@@ -29,7 +29,7 @@ var layers = []layer{
 	{name: "transport", dirs: []string{"internal/transport", "raftdv/status"}, testsUpTo: "etcd"},
 	{name: "raftdv", dirs: []string{"raftdv"}, testsUpTo: "etcd"},
 	{name: "etcd", dirs: []string{"internal/etcd"}},
-	{name: "etcdhook", dirs: []string{"raftdv/etcdhook"}},
+	{name: "etcdhook", dirs: []string{"raftdv/etcdhook", "internal/etcd/patch/waltest"}},
 	{name: "ops", dirs: []string{"internal/ops"}},
 	{name: "integration", dirs: []string{"integration"}},
 	{name: "cmd", dirs: []string{

@@ -25,6 +25,9 @@ type Config struct {
 	// Check is called with the entries that are about to be applied ahead. It never runs while the raft loop
 	// is between BeginReady and passing that Ready to the apply loop.
 	Check func([]*raftpb.Entry)
+	// Announce is called at the leader with the index up to which it is about to apply entries ahead. Raft has
+	// committed those entries, but will tell the followers only with a later Ready.
+	Announce func(index uint64)
 }
 
 // A Loop is the server's apply loop. Its methods are called only from ApplyUntil.
@@ -143,51 +146,53 @@ func (n *Node) isAhead(loop Loop) bool {
 }
 
 func (n *Node) applyCommitted(loop Loop) {
-	entries := n.committedAfter(loop.Applied())
-	if len(entries) == 0 {
+	entries, leads := n.committedAfter(loop.Applied())
+	if len(entries) == 0 || !n.take(entries, loop) {
 		return
 	}
 
-	if n.take(entries, loop) {
-		loop.Apply(entries)
-		appliedAhead.Add(float64(len(entries)))
+	if leads {
+		n.cfg.Announce(lastIndex(entries))
 	}
+	loop.Apply(entries)
+	appliedAhead.Add(float64(len(entries)))
 }
 
-// committedAfter returns the writes that follow applied, and are both committed and on this member's disk.
-func (n *Node) committedAfter(applied uint64) []*raftpb.Entry {
+// committedAfter returns the writes that follow applied, and are both committed and on this member's disk. leads
+// is true if raft has committed them as the leader.
+func (n *Node) committedAfter(applied uint64) (entries []*raftpb.Entry, leads bool) {
 	stored, err := n.cfg.Log.LastIndex()
 	if err != nil || min(stored, n.hint.Load()) <= applied {
-		return nil
+		return nil, false
 	}
 
 	end := min(stored, n.cfg.Limit())
 	if end <= applied {
-		return nil
+		return nil, false
 	}
 
 	status := n.Status()
 	end = min(end, status.GetCommit())
 	if end <= applied {
-		return nil
+		return nil, false
 	}
 
 	// The disk may still hold entries that raft has replaced in memory. An entry of the current term is in the
 	// current leader's log, as is everything before it, and that log has all committed entries. This check comes
 	// first, because Entries would panic if the raft loop truncated the log below end.
 	if term, err := n.cfg.Log.Term(end); err != nil || term != status.GetTerm() {
-		return nil
+		return nil, false
 	}
 
 	// An error means that a snapshot has replaced the log meanwhile.
-	entries, err := n.cfg.Log.Entries(applied+1, end+1, maxBatchBytes)
+	entries, err = n.cfg.Log.Entries(applied+1, end+1, maxBatchBytes)
 	if err != nil {
-		return nil
+		return nil, false
 	}
 	if other := slices.IndexFunc(entries, isNoWrite); other >= 0 {
-		return entries[:other]
+		entries = entries[:other]
 	}
-	return entries
+	return entries, status.RaftState == raft.StateLeader
 }
 
 // take prepares the server for applying entries. It returns false if the raft loop has begun a later Ready, whose

@@ -27,6 +27,7 @@ type server struct {
 	log       *raft.MemoryStorage
 
 	raftCommit  uint64
+	leads       bool
 	limit       uint64
 	snapshotDue bool
 	// inStatus, if not nil, is called once, while the node asks raft for its status.
@@ -35,6 +36,7 @@ type server struct {
 	applied     uint64
 	committed   uint64
 	checked     []uint64
+	announced   []uint64
 	statusCalls int
 
 	saved   chan struct{}
@@ -57,6 +59,7 @@ func withServer(t *testing.T, entries []*raftpb.Entry, test func(*server)) {
 					s.checked = append(s.checked, e.GetIndex())
 				}
 			},
+			Announce: func(index uint64) { s.announced = append(s.announced, index) },
 		})
 		test(s)
 	})
@@ -82,6 +85,9 @@ func (s *server) Status() (status raft.Status) {
 	}
 
 	status.HardState = hardState(s.raftCommit)
+	if s.leads {
+		status.RaftState = raft.StateLeader
+	}
 	return status
 }
 
@@ -176,6 +182,22 @@ func TestEntriesAreAppliedOnceTheyAreCommittedAndStored(t *testing.T) {
 		s.wantApplied(3)
 		s.endSync()
 	})
+}
+
+func TestOnlyLeaderAnnouncesWhatIsCommittedAndStored(t *testing.T) {
+	for leads, want := range map[bool][]uint64{true: {2, 3}, false: nil} {
+		withServer(t, puts(1, 3, currentTerm), func(s *server) {
+			s.leads = leads
+			s.beginSync()
+			s.commit(2)
+			s.commit(5)
+			s.endSync()
+
+			if !slices.Equal(s.announced, want) {
+				t.Errorf("leads = %v: announced %v, want %v", leads, s.announced, want)
+			}
+		})
+	}
 }
 
 func TestAckAppliesNothingThatRaftHasNotCommitted(t *testing.T) {

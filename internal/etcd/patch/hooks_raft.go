@@ -81,6 +81,15 @@ var raftHooks = []hook{
 		edit: insertAfter{call: "s.applyWait.Trigger", stmt: "if s.dvApplyAhead(ep, apply) {\nreturn\n}"},
 	},
 	{
+		name:    "answer",
+		purpose: "A write that was committed early is answered only when the leader has committed it too.",
+		flag:    "--dv-disable=early-commit",
+		pkg:     "etcdserver",
+		in:      "EtcdServer.applyEntryNormal",
+		places:  2,
+		edit:    redirect{call: "s.w.Trigger", to: "dvAnswer{server: s, index: e.GetIndex()}.trigger"},
+	},
+	{
 		name: "replaced-entries",
 		purpose: "A member that starts does not take a deposed leader's replaced entries for the log that follows " +
 			"its snapshot.",
@@ -97,8 +106,16 @@ var raftHooks = []hook{
 		in:      "bootstrapWALFromSnapshot",
 		edit: insertBefore{
 			call: "bwal.CommitedEntries",
-			stmt: "bwal.st.Commit = new(etcdhook.ForcedCommit(bwal.lg, bwal.snapshot, bwal.ents, bwal.st.GetCommit()))",
+			stmt: "bwal.st.Commit = new(etcdhook.ForcedCommit(bwal.lg, bwal.snapshot, bwal.ents, bwal.st.GetCommit(), ci))",
 		},
+	},
+	{
+		name:    "consistent-term-method",
+		purpose: "A forced new cluster can tell whether the WAL has the entry that the database has applied last.",
+		flag:    "--dv-disable=early-commit",
+		pkg:     "etcdserver/cindex",
+		in:      "ConsistentIndexer",
+		edit:    addMethod{signature: "DVTerm() uint64"},
 	},
 	{
 		name:    "limit-inflight",

@@ -15,6 +15,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/pkg/v3/pbutil"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -43,6 +44,8 @@ type history struct {
 
 	// faults lists the starts that would have gone wrong, by the kind of the member's last snapshot.
 	faults map[string][]string
+	// crashes counts the starts with a database that conflicts with the WAL.
+	crashes int
 }
 
 func newHistory(t *testing.T, seed uint64, read reader) *history {
@@ -83,7 +86,11 @@ func (h *history) run(steps int) {
 			h.takeSnapshot(m)
 		case n < 20:
 			// A leader that is cut off gets more writes than its successor, so that its log is longer.
-			for range 1 + 6*boolToInt(m.BasicStatus().ID == h.isolated) {
+			writes := 1
+			if m.BasicStatus().ID == h.isolated {
+				writes = 7
+			}
+			for range writes {
 				_ = m.Propose(put) // Raft drops it if there is no leader.
 			}
 		case n < 35:
@@ -96,13 +103,6 @@ func (h *history) run(steps int) {
 			h.handleReadys(m)
 		}
 	}
-}
-
-func boolToInt(b bool) int {
-	if b {
-		return 1
-	}
-	return 0
 }
 
 // depose cuts off a random member, and lets another campaign.
@@ -135,6 +135,9 @@ func (h *history) handleReadys(m *member) {
 			m.disk.check(m.storage.ApplySnapshot(rd.Snapshot))
 		}
 
+		if !received && len(rd.CommittedEntries) > 0 {
+			h.checkCrashBeforeSave(m, rd.CommittedEntries[len(rd.CommittedEntries)-1])
+		}
 		m.disk.save(rd.HardState, rd.Entries)
 		m.disk.check(m.storage.Append(rd.Entries))
 		h.inFlight = append(h.inFlight, rd.Messages...)
@@ -173,10 +176,7 @@ func (h *history) checkStart(m *member, kind string) {
 		m.disk.check(err)
 	}
 
-	core, logs := observer.New(zap.InfoLevel)
-	snapshot := &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: start.Index, Term: start.Term}}
-	kept := etcdhook.ForcedCommit(zap.New(core), snapshot, got, hard.GetCommit())
-	loggedTerm := logs.All()[0].ContextMap()["last-term"]
+	kept, loggedTerm := force(start, got, hard.GetCommit(), database{index: start.GetIndex(), term: start.GetTerm()})
 	keptTerm, err := m.storage.Term(kept)
 
 	if describe(got) != describe(want) || err != nil || loggedTerm != keptTerm {
@@ -186,9 +186,40 @@ func (h *history) checkStart(m *member, kind string) {
 	}
 }
 
+// checkCrashBeforeSave forces a start of m as if its database had applied a Ready that its WAL lacks.
+func (h *history) checkCrashBeforeSave(m *member, applied *raftpb.Entry) {
+	term, err := m.storage.Term(applied.GetIndex())
+	if err != nil || term == applied.GetTerm() {
+		return // etcd refuses to force a database that is ahead of the WAL's end, and the other case is ordinary.
+	}
+	h.crashes++
+
+	start, _, entries := m.disk.read(h.read)
+	db := database{index: applied.GetIndex(), term: applied.GetTerm()}
+	if kept, loggedTerm := force(start, entries, db.index, db); kept != db.index || loggedTerm != db.term {
+		h.t.Errorf("the database is at %d/%d and the WAL has %s, but a forced start keeps the log up to %d/%d",
+			db.index, db.term, describe(entries), kept, loggedTerm)
+	}
+}
+
+// A database implements etcdhook.Database.
+type database struct{ index, term uint64 }
+
+func (d database) ConsistentIndex() uint64 { return d.index }
+func (d database) DVTerm() uint64          { return d.term }
+
+// force returns the index up to which a forced start keeps the log, and the term that it logs.
+func force(start *walpb.Snapshot, entries []*raftpb.Entry, commit uint64, db database) (index uint64, term any) {
+	core, logs := observer.New(zap.InfoLevel)
+	snapshot := &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: start.Index, Term: start.Term}}
+	index = etcdhook.ForcedCommit(zap.New(core), snapshot, entries, commit, db)
+	return index, logs.All()[0].ContextMap()["last-term"]
+}
+
 const historySteps = 1000
 
 func TestStartFindsRaftsLogAfterDeposedLeadersAndSnapshots(t *testing.T) {
+	crashes := 0
 	for seed := range sweep.Size[uint64](20, 500) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			h := newHistory(t, seed, patched)
@@ -197,7 +228,12 @@ func TestStartFindsRaftsLogAfterDeposedLeadersAndSnapshots(t *testing.T) {
 			for kind, faults := range h.faults {
 				t.Errorf("%s snapshot: %s", kind, faults[0])
 			}
+			crashes += h.crashes
 		})
+	}
+
+	if crashes == 0 {
+		t.Error("no history had a database that conflicts with its WAL")
 	}
 }
 

@@ -42,6 +42,7 @@ func TestOnlyEntriesThatFollowTheSnapshotAreRead(t *testing.T) {
 		"a received snapshot":               {"1/1 2/1 3/1 4/1 s2/2 c2", "[]"},
 		"a received one of an earlier term": {"1/1 2/3 3/3 4/3 s2/2 c2", "[]"},
 		"a received one that is continued":  {"1/1 2/1 3/1 4/1 s2/2 c2 3/2", "[3/2]"},
+		"a received one, saved again":       {"1/1 2/1 3/1 s2/2 c2 3/2 s2/2", "[3/2]"},
 		"a received one beyond the log":     {"1/1 s5/2 c5 6/2", "[6/2]"},
 
 		// A snapshot counts only once the commit index has reached it.

@@ -42,7 +42,7 @@ type dvTailDecoder struct {
 	Decoder
 	start *walpb.Snapshot
 
-	// conflicts is true if the latest entry with the snapshot's index has another term than the snapshot.
+	// conflicts is true if raft's log has an entry of another term at the snapshot's index.
 	conflicts bool
 	// replaced is true if the log has ended at or before the snapshot since the last entry after it was written.
 	replaced bool
@@ -67,6 +67,12 @@ func (d *dvTailDecoder) Decode(rec *walpb.Record) error {
 		pbutil.MustUnmarshalMessage(&snapshot, rec.Data)
 		if snapshot.GetIndex() == d.start.GetIndex() && d.conflicts {
 			d.replaced = true
+		}
+
+	case StateType:
+		// From here on, raft's log has the snapshot's term at its index.
+		if MustUnmarshalState(rec.Data).GetCommit() >= d.start.GetIndex() {
+			d.conflicts = false
 		}
 	}
 	return nil
