@@ -166,6 +166,29 @@ func TestForcedLeaderKeepsWritesThatFollowerHasAnsweredEarly(t *testing.T) {
 	}
 }
 
+func TestMemberDoesNotForceAgainAfterClusterHasGrown(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Config{Size: 1})
+	m := c.Members()[0]
+	m.Stop()
+	c.SetArgs([]string{forceFlag})
+	c.check(m.Restart(c.ctx))
+	c.check(errorOf(c.client(m).MemberAddAsLearner(c.ctx, []string{"http://127.0.0.1:1"})))
+	m.Stop()
+
+	if err := m.Restart(c.ctx); err == nil || c.countInLog(m, "would split the cluster") == 0 {
+		t.Fatalf("the second forced start returned %v, want a refusal", err)
+	}
+
+	c.SetArgs(nil)
+	c.check(m.Restart(c.ctx))
+	list, err := c.client(m).MemberList(c.ctx)
+	c.check(err)
+	if len(list.Members) != 2 {
+		t.Errorf("the members are %v, want the added one too", list.Members)
+	}
+}
+
 // A candidate is the result of the commands in early-answers.md for one survivor.
 type candidate struct {
 	Term     uint64 `json:"last-term"`
@@ -178,19 +201,13 @@ func compareCandidates(a, b candidate) int {
 	return cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index))
 }
 
-// recoveryScript returns the commands in early-answers.md, with free ports in place of the page's.
+// recoveryScript returns the commands in early-answers.md.
 func (c *testCluster) recoveryScript() string {
 	c.t.Helper()
 	page, err := os.ReadFile("../../../docs/operators/early-answers.md")
 	c.check(err)
 	_, script, _ := strings.Cut(string(page), "```sh\n")
 	script, _, _ = strings.Cut(script, "```")
-
-	for _, documented := range []string{":23790", ":23800"} {
-		port, err := cluster.FreePort()
-		c.check(err)
-		script = strings.ReplaceAll(script, documented, fmt.Sprint(":", port))
-	}
 	return script
 }
 

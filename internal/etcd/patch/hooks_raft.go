@@ -99,6 +99,15 @@ var raftHooks = []hook{
 		edit: redirect{call: "w.ReadAll", to: "w.DVReadAll"},
 	},
 	{
+		name: "prepare-wal",
+		purpose: "A member that starts applies all member changes in its log but the last before it campaigns. It " +
+			"does not start if --force-new-cluster was left set while members were added.",
+		flag: modeOff,
+		pkg:  "etcdserver",
+		in:   "bootstrapWALFromSnapshot",
+		edit: insertBeforeIf{cond: "cfg.ForceNewCluster", stmt: "if err := bwal.dvPrepare(cfg); err != nil {\nreturn nil, err\n}"},
+	},
+	{
 		name:    "force-new-cluster",
 		purpose: "A forced new cluster keeps the writes that followers may have committed early.",
 		flag:    "--dv-disable=early-commit",
