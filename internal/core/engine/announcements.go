@@ -57,7 +57,9 @@ func (y *earlyCommit) announcement() uint64 {
 	if !y.log.isLeader() {
 		return 0
 	}
-	return min(max(y.commit, y.reported), y.log.disk.Index)
+
+	// y.commit does not serve, because raft may have ignored the early commit that raised it.
+	return min(y.reported, y.log.disk.Index)
 }
 
 // Committed records that raft, as the leader, has committed the entries up to index. Raft announces that itself
@@ -66,7 +68,7 @@ func (y *earlyCommit) announcement() uint64 {
 func (e *Engine) Committed(now endpoint.Instant, index uint64) {
 	e.begin(now)
 	y := e.early
-	known := max(y.commit, y.reported)
+	known := y.reported
 	y.reported = max(y.reported, index)
 
 	var told fabric.MemberID

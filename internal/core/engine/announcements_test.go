@@ -102,6 +102,20 @@ func TestLeadersRowReleasesAnswerWithoutReady(t *testing.T) {
 	}
 }
 
+// Raft ignores an early commit if it has entered a later term, of which the engine learns only after a sync.
+func TestLeaderAnnouncesNoEarlyCommitThatRaftHasIgnored(t *testing.T) {
+	c := newEarlyCluster(t, 3)
+	leader := c.lead(1, all)
+	c.run(all)
+
+	c.put(leader, "x")
+	c.work(leader)
+	leader.Engine.early.commit = leader.applied + 1
+	if got := leader.Engine.early.announcement(); got != leader.applied {
+		t.Errorf("the leader announces index %d, want %d", got, leader.applied)
+	}
+}
+
 func TestEarlyAnswersNeedFollowerAndLeader(t *testing.T) {
 	for _, tc := range []struct{ follower, leader, held bool }{
 		{follower: true, leader: true},

@@ -18,8 +18,8 @@
 //   - The Engine connects the features. inputs.go shows how each input passes through them, and
 //     engine.go passes the results of one on to the others.
 //   - Each feature is a type that owns its state, including its state for each peer. The fields of
-//     Engine list them. A feature refers neither to the engine nor to another feature, except that
-//     early commit and quorum reads are both built on positions.go.
+//     Engine list them. A feature never refers to the engine, and only to those other features that New
+//     passes to it.
 //   - env.go holds what the features share: the time, the peers, the [Output] and the [Outbox].
 //
 // # Duties of the caller
@@ -36,7 +36,8 @@
 //  6. With Config.QuorumReads or Config.EarlyCommit, call Stored after a Ready is on disk and
 //     before its responses are sent. Call Configured when a configuration is applied, and also
 //     periodically. Serve all linearizable reads through Reads.Begin and Reads.Step, and delay every
-//     other response that must be current until Reads.Floor is applied.
+//     other response that must be current until Reads.Floor is applied. To acknowledge only what a
+//     leader has committed, delay the answers to the writes in Output.Unannounced.
 //  7. Pass the messages in Output.Raft to raft before any others. While messages from a peer are
 //     queued for raft, call Pending for that peer before every other input.
 //  8. With Config.Audit, call Audit.Load at the start, and also Stored, Audit.Committed and

@@ -31,7 +31,7 @@ type earlyCommit struct {
 	unannounced Unannounced
 
 	// The state of a leader.
-	reported    uint64 // the highest index that was passed to Engine.Committed
+	reported    uint64 // the highest commit index that this member's raft has had as the leader
 	followers   followers
 	inFlight    []inFlightEntry   // uncommitted entries, oldest first
 	remoteReads []remoteRead      // read index requests of peers that raft has not answered yet
@@ -165,6 +165,7 @@ func (y *earlyCommit) sent(msgs []*raftpb.Message) {
 	for _, m := range msgs {
 		if isFromLeader(m) {
 			y.commit = max(y.commit, m.GetCommit())
+			y.reported = max(y.reported, m.GetCommit())
 			y.announced(m.GetCommit())
 		}
 	}
@@ -197,9 +198,9 @@ func (y *earlyCommit) outgoing(m *raftpb.Message) *raftpb.Message {
 // raiseToFloor returns the read index response m with an index that covers early commits, or nil if
 // the response must wait.
 func (y *earlyCommit) raiseToFloor(m *raftpb.Message) *raftpb.Message {
-	// Suppose that m2 commits entry 8 early and answers its client, while its ack is still on the way to
+	// Suppose that m2 commits entry 8 early and shows it to a client, while its ack is still on the way to
 	// this leader. The client then reads through m3. Raft confirms its leadership with m3 and returns
-	// its commit index, 7, so the read would miss the client's own write (invariant C4).
+	// its commit index, 7, so the read would miss what the client has seen (invariant C4).
 	floor := y.takeFloor(m)
 	if m.GetTerm() != y.log.floor.term || m.GetIndex() >= floor {
 		return m

@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,32 +11,48 @@ import (
 	"github.com/raftdv/dv/internal/dev/bubble"
 )
 
+const snapshotIndex = 100
+
+func leaderWithUnappliedLearner(t *testing.T, guarded bool) *testLeader {
+	l := newTestLeader(t, 3, guarded)
+	l.stalled = true
+	l.propose(raftpb.ConfChangeAddLearnerNode, 4)
+	l.run(time.Second)
+	return l
+}
+
+// receiveSnapshot steps the snapshot of a later leader, in which there is no learner.
+func (l *testLeader) receiveSnapshot() error {
+	term := l.node.Status().GetTerm() + 1
+	voters := &raftpb.ConfState{Voters: []uint64{1, 2, 3}}
+	return l.node.Step(l.t.Context(), &raftpb.Message{
+		Type:     raftpb.MsgSnap.Enum(),
+		From:     new(uint64(2)),
+		To:       new(uint64(1)),
+		Term:     &term,
+		Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(snapshotIndex)), Term: &term, ConfState: voters}},
+	})
+}
+
+func TestSnapshotIsRefusedAfterAnElectionTimeout(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		l := leaderWithUnappliedLearner(t, true)
+
+		began := time.Now()
+		err := l.receiveSnapshot()
+		if took := time.Since(began); !errors.Is(err, errChangeUnapplied) || took != testElectionTicks*testTick {
+			t.Errorf("the snapshot returned %v after %v, want a refusal after an election timeout", err, took)
+		}
+	})
+}
+
 func TestOlderMemberChangeDoesNotAlterMembersOfSnapshot(t *testing.T) {
 	// Raft's plain node is the negative control.
 	for guarded, wantMembers := range map[bool]int{true: 3, false: 4} {
 		bubble.Test(t, func(t *testing.T) {
-			l := newTestLeader(t, 3, guarded)
-			l.stalled = true
-			l.propose(raftpb.ConfChangeAddLearnerNode, 4)
-			l.run(time.Second)
-
-			// A later leader has removed member 4 again.
-			term := l.node.Status().GetTerm() + 1
-			metadata := &raftpb.SnapshotMetadata{
-				Index:     new(uint64(100)),
-				Term:      &term,
-				ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}},
-			}
+			l := leaderWithUnappliedLearner(t, guarded)
 			stepped := make(chan error, 1)
-			go func() {
-				stepped <- l.node.Step(t.Context(), &raftpb.Message{
-					Type:     raftpb.MsgSnap.Enum(),
-					From:     new(uint64(2)),
-					To:       new(uint64(1)),
-					Term:     &term,
-					Snapshot: &raftpb.Snapshot{Metadata: metadata},
-				})
-			}()
+			go func() { stepped <- l.receiveSnapshot() }()
 			synctest.Wait()
 
 			l.stalled = false
@@ -44,7 +61,7 @@ func TestOlderMemberChangeDoesNotAlterMembersOfSnapshot(t *testing.T) {
 
 			status := l.node.Status()
 			members := len(status.Config.Voters.IDs()) + len(status.Config.Learners)
-			if status.GetCommit() != metadata.GetIndex() || members != wantMembers {
+			if status.GetCommit() != snapshotIndex || members != wantMembers {
 				t.Errorf("guarded = %v: raft is at index %d with %v, want the snapshot's index and %d members",
 					guarded, status.GetCommit(), status.Config, wantMembers)
 			}
