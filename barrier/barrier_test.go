@@ -65,7 +65,7 @@ func (c *cluster) config(id fabric.MemberID) barrier.Config {
 		c.t.Fatal(err)
 	}
 
-	network := mesh.Config{Peers: maps.Clone(c.peers), Listener: listener, Dial: c.network.Dial}
+	network := mesh.Config{ClusterID: 1, Peers: maps.Clone(c.peers), Listener: listener, Dial: c.network.Dial}
 	return barrier.Config{ID: id, Network: network}
 }
 
@@ -432,6 +432,7 @@ func TestOpenExplainsInvalidSettings(t *testing.T) {
 
 	for want, cfg := range map[string]barrier.Config{
 		"ID must be set":             {Network: network},
+		"ClusterID is 0":             {ID: 1, Network: network},
 		"no URL for this party":      {ID: 2, Network: network},
 		"invalid URL":                {ID: 1, Network: mesh.Config{Peers: map[fabric.MemberID]string{1: "host"}}},
 		"RequireAndVerifyClientCert": {ID: 1, Network: oneSided},

@@ -15,12 +15,13 @@ import (
 // MaxParties is the largest number of parties. Each takes 8 bytes in the row of every other.
 const MaxParties = 64
 
-// Config configures one party. Most programs set ID and Network.Peers, and nothing else.
+// Config configures one party. Most programs set ID, Network.Peers and Network.ClusterID, and nothing else.
 type Config struct {
 	// ID identifies the local party. It is required.
 	ID fabric.MemberID
 	// Network connects the parties over udp, TCP, shared memory or RDMA. Its Peers are the parties, including
 	// this one, and must have the same IDs everywhere. If TLS is set, it must authenticate both ends.
+	// Its ClusterID identifies the run, and is required.
 	// Every party sends each arrival to every other, so the traffic grows with the square of their number.
 	Network mesh.Config
 
@@ -56,6 +57,8 @@ func (c *Config) checkNetwork() (errs faults.List) {
 	errs.AddIf(len(c.Parties) > 0, "Parties is only for Attach: list the parties in Network.Peers")
 	_, listed := c.Network.Peers[c.ID]
 	errs.Require(listed, "Network.Peers has no URL for this party (ID %v): add one", c.ID)
+	errs.AddIf(c.Network.ClusterID == 0, "Network.ClusterID is 0, so the processes of a former run could pass "+
+		"the phases of this one early: give all parties a nonzero number that is new for each run")
 
 	err := errors.Join(c.Network.Validate(), network.CheckMutualTLS(network.Config(c.Network)))
 	errs.AddIf(err != nil, "Network: %w", err)

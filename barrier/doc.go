@@ -42,7 +42,8 @@
 // # Repeated runs
 //
 // Give every run of a job a new Network.ClusterID, such as the scheduler's number for the job, and keep it when
-// a single party restarts. The following rules are for runs that share a ClusterID.
+// a single party restarts. Open refuses the ID 0, unless Config.Attach replaces the network. The following rules
+// are for runs that share a ClusterID.
 //
 // A party may start the next run of the program on the same address as soon as its Close has returned
 // nil. No process of the earlier run then counts for it. A process that starts after all parties have

@@ -62,7 +62,7 @@ func TestCutThatExistsAtStartIsMasked(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			network := mesh.Config{Peers: maps.Clone(c.peers), Listener: listener, Dial: dial}
+			network := mesh.Config{ClusterID: 1, Peers: maps.Clone(c.peers), Listener: listener, Dial: dial}
 			all = append(all, c.openWith(barrier.Config{ID: id, Network: network}))
 		}
 		c.pass(1, all...)

@@ -82,7 +82,9 @@ func (p *party) connect() error {
 	if err != nil {
 		return err
 	}
-	network := mesh.Config{Peers: p.setup.Peers, Listener: listener}
+
+	// Every run listens on new ports, so one number serves them all.
+	network := mesh.Config{ClusterID: 1, Peers: p.setup.Peers, Listener: listener}
 	p.barrier, err = barrier.Open(barrier.Config{ID: p.setup.ID, Network: network})
 	if err != nil {
 		return err
