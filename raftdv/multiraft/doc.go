@@ -113,10 +113,11 @@
 // and an invalid configuration change. The replica's last Ready has the reason in Err, and calls for
 // the group return that error until [Host.RemoveGroup]. The other hosts treat the replica as failed.
 //
-// After [ErrLostEntries], never add the replica from the same storage again, not even after a restart. Only the
-// leader that received the lost acknowledgements can detect the loss. Once that leader is gone, the replica
-// would vote, and could help to elect a leader that lacks committed entries. Remove the replica from the group,
-// and add an empty one as a learner.
+// After [ErrLostEntries], remove the replica from the group, and add an empty one as a learner. The old one could
+// help to elect a leader that lacks committed entries, so the host records the loss in the file dv-lost-entries in
+// Config.Dir, and stops the replica again whenever it is added with too short a log. An empty replica does not
+// vote until it has caught up, also across restarts. To create the whole group anew, give it a new ID, or delete
+// its entry from that file while the host is stopped.
 //
 // After other errors, repair the cause and call RemoveGroup and AddGroup. If the cause is a configuration
 // change that raft cannot apply, the program must skip that entry on every host, instead of passing it to
@@ -133,6 +134,8 @@
 //     other communicate through other hosts, provided that there are at most 32 hosts. A host that
 //     gets more than 31 peers uses only direct connections until it restarts.
 //   - CheckQuorum and lease-based reads depend on ticks, and are refused.
+//   - Like a Node, a host drops messages with a term that no group can have reached.
+//   - Only the leader that received the lost acknowledgements can detect that a replica has lost entries.
 //   - Early commit, quorum reads, auditing and the detection of rolled-back disks are not available.
 //   - MaxUncommittedEntriesSize does not bound the proposals that a host keeps in memory for retries.
 //   - Busy groups are no faster than with plain raft, and may be slower.
@@ -141,7 +144,8 @@
 //     eight times as long as the program needs for one batch. See also Config.StallAfter.
 //   - After AddGroup, a replica helps to start no election until it has heard from a leader or from every
 //     voter, or a second has passed. This gives an existing leader time to detect that the replica has lost
-//     entries. The replica can still vote in an election that the others start without it.
+//     entries. The replica votes meanwhile only for a candidate that a majority without it has endorsed, or to which
+//     a leader hands over. Neither lacks a committed entry.
 //   - With Config.BalanceLeaders, the hosts' shares can be uneven with only a few dozen groups. A host measures
 //     its disk only by the batches that the program syncs, so it does not notice when an idle host's disk slows
 //     down or recovers.

@@ -132,6 +132,7 @@ type Host struct {
 	network   hostNetwork
 	collector *collector // nil unless it is registered
 	inbox     inbox
+	losses    losses
 	readyC    chan []Ready
 	calls     sync.Pool     // of *call; not global, because a channel cannot leave its synctest bubble
 	loads     sync.Map      // from GroupID to *load; written by the loop
@@ -147,10 +148,11 @@ type Host struct {
 	// The loop's goroutine (loop.go) owns these fields.
 	core      *core.Core
 	snapshots snapshots
-	slowDisk  bool       // as last logged
-	final     core.Stats // may be read once done is closed
+	slowDisk  bool           // as last logged
+	saving    sync.WaitGroup // counts the goroutine that saves losses before it delivers their batch
+	final     core.Stats     // may be read once done is closed
 
-	// batchMu guards outstanding, and is held while the loop sends on readyC.
+	// batchMu guards outstanding, and is held while a batch is sent on readyC.
 	batchMu     sync.Mutex
 	outstanding bool // a batch has been sent on readyC and not advanced
 
@@ -158,7 +160,7 @@ type Host struct {
 }
 
 // Start starts a host without groups. It does not wait for the other hosts. It fails if cfg is
-// invalid, if Dir is in use, if the host cannot listen, or if its metrics cannot be
+// invalid, if Dir is in use or unreadable, if the host cannot listen, or if its metrics cannot be
 // registered. Network.Listener is closed in that case.
 func Start(cfg Config) (*Host, error) {
 	self := slog.String("local-member-id", cfg.ID.String())
@@ -256,6 +258,9 @@ func (h *Host) open() error {
 		return err
 	}
 	h.lock = lock
+	if err := h.losses.load(h.cfg.Dir); err != nil {
+		return err
+	}
 
 	file := filepath.Join(h.cfg.Dir, datadir.IncarnationFile)
 	h.self = mesh.Identity{
@@ -271,7 +276,9 @@ func (h *Host) open() error {
 	}
 
 	// Opening the mesh may wait for DNS. That time must not count as silence of the peers.
-	h.core, err = core.New(h.cfg.core(h.self.Incarnation), h.now())
+	coreConfig := h.cfg.core(h.self.Incarnation)
+	coreConfig.ClockOrigin = time.Duration(h.started.UnixNano())
+	h.core, err = core.New(coreConfig, h.now())
 	if err != nil {
 		h.inbox.close()
 		h.network.close()
@@ -328,7 +335,8 @@ func (h *Host) RemovePeer(id fabric.MemberID) {
 // The host sets ID, HeartbeatTick, PreVote and StepDownOnRemoval, and limits MaxSizePerMsg to
 // 200 KiB. It returns an error for CheckQuorum, ReadOnlyLeaseBased and AsyncStorageWrites, and
 // ErrGroupExists if the replica was added and not removed since. For DisableProposalForwarding, see
-// [Host.Propose].
+// [Host.Propose]. A replica that has stopped with ErrLostEntries stops again at once, unless cfg.Storage is empty
+// or has the lost entries.
 //
 // Raft's log lines go to cfg.Logger. If that is nil, they go to Config.Network.Logger, or to slog.Default
 // if there is none. Each line begins with the group's ID. All groups together write at most 200 lines of
@@ -341,17 +349,35 @@ func (h *Host) AddGroup(id GroupID, cfg *raft.Config) error {
 	rc := *cfg
 	rc.Logger = h.raftLogs.WrapGroup(cfg.Logger, uint64(id))
 
-	return h.do(func(c *core.Core, now time.Duration) error {
+	lossChanged := false
+	err := h.do(func(c *core.Core, now time.Duration) error {
 		if err := c.AddGroup(now, core.ID(id), rc); err != nil {
 			return err
 		}
 
+		loss := c.RecallLoss(core.ID(id), h.losses.get(id))
+		lossChanged = h.losses.set(id, loss)
+		stopped := loss.Index != 0 && !loss.Replaced
+
 		// Without forwarding, the core may refuse any proposal.
-		if !rc.DisableProposalForwarding {
+		if !rc.DisableProposalForwarding && !stopped {
 			h.loads.Store(id, new(load))
 		}
 		return nil
 	})
+
+	if lossChanged {
+		h.saveLosses()
+	}
+	return err
+}
+
+// saveLosses writes the list of losses to the disk. It must not run on the loop's goroutine while the host is running.
+func (h *Host) saveLosses() {
+	if err := h.losses.save(); err != nil {
+		h.failureLog.Error("failed to save which replicas have lost entries: "+
+			"after a restart, do not add a replica that has stopped for that reason", slog.Any("error", err))
+	}
 }
 
 // RemoveGroup stops a replica and abandons its requests. It does not change the group's
@@ -360,13 +386,21 @@ func (h *Host) AddGroup(id GroupID, cfg *raft.Config) error {
 // group. If that has a streamed snapshot, the program must install or delete it.
 func (h *Host) RemoveGroup(id GroupID) error {
 	awaitSnapshots := func() {}
+	lossChanged := false
 	err := h.do(func(c *core.Core, now time.Duration) error {
+		if c.HasMadeUp(core.ID(id), h.losses.get(id)) {
+			lossChanged = h.losses.set(id, core.Loss{})
+		}
+
 		h.loads.Delete(id)
 		awaitSnapshots = h.snapshots.cancel(id)
 		return c.RemoveGroup(now, core.ID(id))
 	})
 
 	awaitSnapshots()
+	if lossChanged {
+		h.saveLosses()
+	}
 	return err
 }
 

@@ -39,7 +39,7 @@ func (h *Host) do(f func(c *core.Core, now time.Duration) error) error {
 
 // clockOrigin returns the start of the core's clock, which is a multiple of the heartbeat interval on
 // the wall clock. The heartbeats of hosts with synchronized clocks thus coincide, which saves CPU
-// time. Nothing else depends on the wall clock.
+// time. Only the ceiling of terms also depends on the wall clock.
 func clockOrigin(heartbeat time.Duration) time.Time {
 	now := time.Now()
 	phase := now.Sub(now.Truncate(heartbeat))
@@ -144,6 +144,7 @@ func (h *Host) emit(now time.Duration) {
 // deliver passes the core's Readys to the program, as one batch.
 func (h *Host) deliver(rds []core.Ready) {
 	batch := make([]Ready, len(rds))
+	lossChanged := false
 	for i := range rds {
 		rd := &rds[i]
 		batch[i] = Ready{
@@ -158,8 +159,24 @@ func (h *Host) deliver(rds []core.Ready) {
 			h.failureLog.Error("stopped a replica", slog.Any("error", rd.Err))
 			h.loads.Delete(batch[i].Group) // Propose then waits for the core's error.
 		}
+		if rd.Loss.Index != 0 && h.losses.set(batch[i].Group, rd.Loss) {
+			lossChanged = true
+		}
 	}
 
+	if !lossChanged {
+		h.sendBatch(batch)
+		return
+	}
+
+	// The program may exit as soon as it sees the error. The loop goes on sending heartbeats meanwhile.
+	h.saving.Go(func() {
+		h.saveLosses()
+		h.sendBatch(batch)
+	})
+}
+
+func (h *Host) sendBatch(batch []Ready) {
 	h.batchMu.Lock()
 	defer h.batchMu.Unlock()
 	h.outstanding = true
@@ -169,6 +186,10 @@ func (h *Host) deliver(rds []core.Ready) {
 // finish withdraws a batch that the program has not received, and closes the Ready channel.
 func (h *Host) finish() {
 	h.final = h.core.Stats()
+
+	h.saving.Wait()
+	h.saveLosses() // An earlier attempt may have failed.
+	h.losses.close()
 
 	h.batchMu.Lock()
 	defer h.batchMu.Unlock()

@@ -20,7 +20,7 @@ func TestTermCeilingGrowsWithTime(t *testing.T) {
 			return e.Receive(e.now(), from, newMessage(raftpb.MsgVote, uint64(from), 1, term, nil))
 		}
 
-		ceiling := max(startTerm, baseTermCeiling) + uint64(e.at.Microseconds())
+		ceiling := max(startTerm, 1<<40) + uint64(e.at.Microseconds())
 		if !passes(2, ceiling) {
 			t.Errorf("the term %d at the ceiling was dropped", ceiling)
 		}

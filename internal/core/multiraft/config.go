@@ -37,6 +37,8 @@ type Config struct {
 	// BalanceLeaders makes the host hand over leadership to spread it evenly, and to leave a slow disk.
 	// Only a host with this setting receives such leadership.
 	BalanceLeaders bool
+	// ClockOrigin is the time since 1970 at which the core's clock reads zero. It sets the ceiling of terms.
+	ClockOrigin time.Duration
 }
 
 // DefaultHeartbeat is the default of Config.Heartbeat.

@@ -23,6 +23,8 @@ type Ready struct {
 	raft.Ready
 	// Err, if not nil, is why the replica has stopped. The raft.Ready is empty then.
 	Err error
+	// Loss is set if Err wraps ErrLostEntries.
+	Loss Loss
 	// Removed means that a committed configuration excludes this host (removal.go).
 	Removed bool
 	// SnapshotNeeded means that a follower would refuse the storage's snapshot, and would accept one

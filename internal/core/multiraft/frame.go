@@ -408,6 +408,9 @@ func (c *Core) receiveRecord(g *group, p *peer, kind byte, payload []byte) error
 		if !ok {
 			return errMalformed
 		}
+		if err := c.checkStatusTerms(g, &s); err != nil {
+			return err
+		}
 		c.guard(g, func() { c.receiveStatus(g, p.id, s) })
 
 	case kindProposal:

@@ -23,6 +23,7 @@ type group struct {
 	slot    int          // the index in Core.groups
 
 	startingUntil time.Duration // see startTicks
+	startTerm     uint64        // the stored term when the replica was added
 	unforwarded   bool          // raft.Config.DisableProposalForwarding is set
 	unobserved    uint64        // the entries that proposeHere has appended since raft's last Ready
 
@@ -78,6 +79,7 @@ type group struct {
 	dirty   bool          // the group is in Core.dirty or Core.batch
 	removed bool          // the replica was removed or has stopped
 	err     error         // why the replica has stopped, or nil
+	loss    Loss          // set if err wraps ErrLostEntries
 }
 
 // A follower is what a leader knows, in its current term, about a replica beyond raft's progress.
@@ -140,6 +142,7 @@ func (g *group) load(storage raft.Storage, applied uint64) error {
 	g.term = hs.GetTerm()
 	g.vote = fabric.MemberID(hs.GetVote())
 	g.voteTerm = hs.GetTerm()
+	g.startTerm = hs.GetTerm()
 
 	first, firstErr := storage.FirstIndex()
 	last, lastErr := storage.LastIndex()
@@ -231,6 +234,9 @@ func (c *Core) step(g *group, from fabric.MemberID, m *raftpb.Message) error {
 		Term: m.GetTerm(),
 	}
 	if err := errors.Join(wire.CheckHeader(&h, from, c.cfg.Self), wire.CheckMessage(m, from)); err != nil {
+		return err
+	}
+	if err := c.checkTerm(g, h.Term); err != nil {
 		return err
 	}
 

@@ -23,6 +23,7 @@ func (g *group) checkHeartbeat(m *raftpb.Message) error {
 		return nil
 	}
 	if !g.abstains() {
+		g.loss = Loss{Index: m.GetCommit()}
 		return fmt.Errorf("the log ends at index %d, but host %v has an acknowledgement of index %d: %w",
 			g.lastIndex, fabric.MemberID(m.GetFrom()), m.GetCommit(), ErrLostEntries)
 	}
@@ -30,6 +31,40 @@ func (g *group) checkHeartbeat(m *raftpb.Message) error {
 	g.forgottenIndex = max(g.forgottenIndex, m.GetCommit())
 	m.Commit = nil // Raft would panic.
 	return nil
+}
+
+// A Loss says that this host's replica of a group has lost entries. The host must save it, and pass it to
+// RecallLoss whenever the group is added again. The zero value means that nothing was lost.
+type Loss struct {
+	// Index is a committed entry that the replica had acknowledged.
+	Index uint64
+	// Replaced means that an empty replica has since taken the place of that one.
+	Replaced bool
+}
+
+// RecallLoss tells a replica that has just been added of a loss, and returns the loss to save from now on. If the
+// replica's log is still too short, the replica stops, unless it has started empty. It then abstains until it
+// has caught up.
+func (c *Core) RecallLoss(id ID, loss Loss) Loss {
+	g := c.byID[id]
+	switch {
+	case c.HasMadeUp(id, loss):
+		return Loss{}
+	case g.lastIndex == 0 || loss.Replaced:
+		g.forgottenIndex = loss.Index
+		return Loss{Index: loss.Index, Replaced: true}
+	}
+
+	g.loss = loss
+	c.stop(g, fmt.Errorf("the log ends at index %d, but this host is known to have acknowledged index %d: %w",
+		g.lastIndex, loss.Index, ErrLostEntries))
+	return loss
+}
+
+// HasMadeUp reports whether a replica runs, and its log again reaches the entry that was lost.
+func (c *Core) HasMadeUp(id ID, loss Loss) bool {
+	g := c.byID[id]
+	return g != nil && g.lastIndex >= loss.Index
 }
 
 // abstains reports whether the replica takes no part in elections, because it may lack entries that a

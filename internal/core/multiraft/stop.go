@@ -44,7 +44,7 @@ func (c *Core) stop(g *group, reason error) {
 // reportStopped adds a Ready to the batch for each replica that has stopped since the last batch.
 func (c *Core) reportStopped(batch []Ready) []Ready {
 	for _, g := range c.unreported {
-		batch = append(batch, Ready{Group: g.id, Err: g.err})
+		batch = append(batch, Ready{Group: g.id, Err: g.err, Loss: g.loss})
 		c.batch = append(c.batch, stored{group: g})
 	}
 	c.unreported = nil

@@ -266,3 +266,28 @@ func TestForwardedTransferDoesNotStopAFollower(t *testing.T) {
 		t.Errorf("the replica has stopped: %v", err)
 	}
 }
+
+func TestRecalledLossStopsOnlyTheReplicaThatLacksTheEntry(t *testing.T) {
+	for name, tc := range map[string]struct {
+		store          *raft.MemoryStorage
+		loss, want     Loss
+		stops, abstain bool
+	}{
+		"no loss":       {store: newStore()},
+		"old log":       {store: newStore(), loss: Loss{Index: 5}, want: Loss{Index: 5}, stops: true},
+		"repaired log":  {store: storeAt(5, 1, 2, 3), loss: Loss{Index: 5}},
+		"empty replica": {store: raft.NewMemoryStorage(), loss: Loss{Index: 5}, want: Loss{Index: 5, Replaced: true}, abstain: true},
+		"replica that is catching up": {
+			store: storeAt(4, 1, 2, 3), loss: Loss{Index: 5, Replaced: true}, want: Loss{Index: 5, Replaced: true}, abstain: true,
+		},
+	} {
+		c := newCluster(t, 0)
+		c.add(1, 1, tc.store)
+		g := c.hosts[1].byID[1]
+
+		got := c.hosts[1].RecallLoss(1, tc.loss)
+		if got != tc.want || errors.Is(g.err, ErrLostEntries) != tc.stops || g.abstains() != tc.abstain {
+			t.Errorf("%s: got the loss %+v, the error %v and abstains() = %v", name, got, g.err, g.abstains())
+		}
+	}
+}
