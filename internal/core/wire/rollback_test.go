@@ -92,12 +92,62 @@ func TestDiskRollbackStateParserRejectsMalformedInput(t *testing.T) {
 	}
 	later := fabric.AppendSection(nil, fabric.Section{
 		ID:      sectionid.Rollback,
-		Version: rollbackVersion + 1,
+		Version: configurationVersion + 1,
 		Value:   append(bytes.Clone(value), 1),
 	})
 	if ok, err := new(RollbackSection).Parse(later); !ok || err != nil {
 		t.Errorf("Parse rejected a later version: %v", err)
 	}
+}
+
+func TestConfigurationFollowsTheAnswersIfItFits(t *testing.T) {
+	s := RollbackSection{
+		Answers:       []RollbackAnswer{{Member: 1, FenceTerm: 4}},
+		Configuration: Configuration{Applied: 7, Voters: []fabric.MemberID{1, 2}},
+	}
+	row := s.AppendSection(nil, fabric.MaxRowSections, 0)
+	want := []byte{7, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0}
+	if !bytes.Equal(row[s.MinLen():], want) {
+		t.Errorf("the answers are followed by %x, want %x", row[s.MinLen():], want)
+	}
+
+	var read RollbackSection
+	if ok, err := read.Parse(row); !ok || err != nil || !reflect.DeepEqual(read, s) {
+		t.Errorf("Parse() produced %+v and returned %v, %v; want the original section", read, ok, err)
+	}
+
+	section, _ := fabric.FindSection(row, sectionid.Rollback)
+	if !wellFormed(&section, rollbackVersion, rollbackFixedLen+answerLen, rollbackConfiguration) {
+		t.Error("a reader of version 1 refuses the section")
+	}
+	for section.Value = section.Value[:len(section.Value)-1]; len(section.Value) > 0; {
+		if ok, _ := read.Parse(fabric.AppendSection(nil, section)); ok {
+			t.Errorf("Parse accepted the first %d bytes", len(section.Value))
+		}
+		section.Value = section.Value[:len(section.Value)-1]
+	}
+
+	ok, err := read.Parse(s.AppendSection(nil, len(row)-1, 0))
+	if !ok || err != nil || len(read.Answers) != 1 || read.Configuration.Applied != 0 {
+		t.Errorf("with too little room, Parse() produced %+v and returned %v, %v; want only the answer", read, ok, err)
+	}
+}
+
+func FuzzConfigurationSurvivesEncoding(f *testing.F) {
+	s := RollbackSection{Configuration: Configuration{Applied: 7, Voters: []fabric.MemberID{1, 2}}}
+	f.Add(s.AppendSection(nil, fabric.MaxRowSections, 0)[fabric.SectionHeaderLen:])
+	f.Fuzz(func(t *testing.T, value []byte) {
+		section := fabric.Section{ID: sectionid.Rollback, Version: configurationVersion, Value: value}
+		var first, second RollbackSection
+		if ok, _ := first.Parse(fabric.AppendSection(nil, section)); !ok || first.Configuration.Applied == 0 {
+			return
+		}
+
+		_, err := second.Parse(first.AppendSection(nil, 2*len(value)+answerLen, 0))
+		if err != nil || !reflect.DeepEqual(first, second) {
+			t.Fatalf("%+v was read back as %+v, with the error %v", first, second, err)
+		}
+	})
 }
 
 // Every input that Parse accepts must re-encode to the same bytes.
