@@ -173,7 +173,7 @@ func (e *Engine) distribute(out election.Output) {
 
 	// The sender may have been barred, a rollback detected or another leader followed while a message was held.
 	for _, m := range out.Release {
-		if e.peers.isBarred(sender(m)) {
+		if e.peers.isBarred(sender(m)) || e.Rollback.withholds(m) {
 			e.out.discard(m)
 			continue
 		}
@@ -284,6 +284,12 @@ func (e *Engine) updateRollback() {
 	e.Rollback.maybeReportRecovered()
 	e.updateAbstention()
 	e.Rollback.maybeReportFatal()
+
+	for _, m := range e.Rollback.takeReleased() {
+		if pass := e.receive(sender(m), m); pass {
+			e.out.toRaft(m)
+		}
+	}
 }
 
 // updateAbstention tells the arbiter when this member's reason to stay out of elections has changed.

@@ -17,12 +17,13 @@ import (
 // A disk is rolled back when a backup is restored or writes are lost. Other members then rely on
 // acks and votes that the member has forgotten. Each member therefore remembers the log position of
 // its peers, and a starting member queries them. An answer that shows a rollback is reported, even if
-// it arrives after the query has ended. The member then stays out of fast elections until raft has
-// brought it up to date. Raft's messages pass as usual, except for a heartbeat that would make raft
-// panic, which stops the member.
+// it arrives after the query has ended. Until raft has brought it up to date, the member then stays out
+// of fast elections, and supports only a candidate whose log is as good as that of every voter. A
+// heartbeat that would make raft panic stops the member.
 //
-// This file holds the query. rollback_messages.go follows raft's messages, and rollback_peers.go
-// answers the peers. See docs/design/integrity.md for the rules and their rationale.
+// This file holds the query. rollback_messages.go follows raft's messages, rollback_votes.go withholds
+// votes, rollback_recovery.go decides for how long, and rollback_peers.go answers the peers. See
+// docs/design/integrity.md and docs/design/elections.md for the rules and their rationale.
 type Rollback struct {
 	*env
 	enabled bool // beginQuery has started the detection
@@ -37,10 +38,13 @@ type Rollback struct {
 
 	// voters lists the other voters of the applied configuration.
 	voters []fabric.MemberID
+	// applied is that configuration as this member tells it to a rolled-back peer.
+	applied wire.Configuration
 
 	query   startupQuery
 	loss    loss
 	leaders knownLeaders
+	held    []heldVote
 
 	abstentionChanged bool          // the result of takeAbstention may differ from the last one
 	repeatAt          time.Duration // when the row is next sent while inDoubt is true
@@ -52,6 +56,7 @@ type Rollback struct {
 
 	// The positions of current and former peers.
 	histories perPeer[peerHistory]
+	inherited savedLoss     // the rollback from which the previous process had not recovered
 	nextSave  time.Duration // when they are next saved, or 0 if no save is pending
 	lastSave  time.Duration
 
@@ -90,13 +95,29 @@ type loss struct {
 	// announceUntil is the time until which this member announces its rollback after it has caught
 	// up, for peers that have not learned of it yet.
 	announceUntil time.Duration
+	// reportWithheldAt is the earliest time for the next RollbackWithheld.
+	reportWithheldAt time.Duration
 }
 
 // knownLeaders holds what raft's messages have shown this process about leaders and their logs.
 type knownLeaders struct {
-	latestTerm uint64      // highest term that is known to have a leader
-	accepted   leaderIndex // highest entry that this member has acknowledged to a leader
-	vouched    leaderIndex // commit index in the last heartbeat of a stock leader
+	latestTerm   uint64          // highest term that is known to have a leader
+	latest       fabric.MemberID // the leader of that term
+	latestCommit uint64          // the highest commit index that it has sent
+	accepted     leaderIndex     // highest entry that this member has acknowledged to a leader
+	vouched      leaderIndex     // commit index in the last heartbeat of a stock leader
+}
+
+// note records a message of a leader.
+func (k *knownLeaders) note(m *raftpb.Message) {
+	if m.GetTerm() > k.latestTerm {
+		k.latestTerm = m.GetTerm()
+		k.latest = sender(m)
+		k.latestCommit = 0
+	}
+	if m.GetTerm() == k.latestTerm {
+		k.latestCommit = max(k.latestCommit, m.GetCommit())
+	}
 }
 
 // answer is a peer's part in this member's startup query.
@@ -104,6 +125,13 @@ type answer struct {
 	absent   bool // no process answers at the peer's URL
 	given    bool
 	position wire.LogPosition // of the peer when it first answered
+
+	refuses      bool // the peer's process does not know this member; see noteRefusal
+	firstRefusal time.Duration
+
+	log           voterLog
+	configuration wire.Configuration // the last that the peer has told, if any
+	awaitedUntil  time.Duration      // until when votes wait for the answer, or 0; see awaitAnswer
 }
 
 const (
@@ -140,13 +168,16 @@ func (r *Rollback) beginQuery(start wire.LogPosition) {
 	r.query.beganAt = r.now
 	r.query.open = true
 	r.abstentionChanged = true
+
+	// The peers that know of an earlier rollback may be down now. See peerHistory.checkStart.
+	if l := r.inherited; l.fenceTerm != 0 && start.LastTerm <= l.fenceTerm {
+		r.loss.fenceTerm = l.fenceTerm
+		r.markRolledBack(l.previous)
+	}
 }
 
 // takeAbstention returns why this member must stay out of the arbiter's elections, or "" if it need
-// not.
-//
-// Raft's own elections continue. Their timer gives an existing leader the time to stop a rolled-back
-// member before it votes, and a fast election would not.
+// not. An endorsement promises a vote, which this member may have to withhold.
 func (r *Rollback) takeAbstention() string {
 	r.abstentionChanged = false
 
@@ -165,6 +196,13 @@ func (r *Rollback) setMembers(m *election.Members) {
 	}
 }
 
+func (r *Rollback) configured(m *election.Members) {
+	if r.enabled && len(m.Voters) > 0 {
+		r.applied.Applied = m.Applied
+		r.applied.Voters = append(append(r.applied.Voters[:0], m.Voters...), m.Outgoing...)
+	}
+}
+
 // otherVoters returns the voters other than this member, or nil if the configuration is not known
 // yet.
 func (r *Rollback) otherVoters() []fabric.MemberID {
@@ -173,7 +211,10 @@ func (r *Rollback) otherVoters() []fabric.MemberID {
 	}
 
 	// Without an arbiter setMembers is never called, so assume that every peer votes.
-	var ids []fabric.MemberID
+	return r.peerIDs()
+}
+
+func (r *Rollback) peerIDs() (ids []fabric.MemberID) {
 	for _, p := range r.peers.all {
 		ids = append(ids, p.id)
 	}
@@ -185,14 +226,27 @@ func (r *Rollback) removePeer(id fabric.MemberID) { r.query.answers.remove(id) }
 
 func (r *Rollback) forgetPeer(id fabric.MemberID) { r.histories.remove(id) }
 
+// setAbsent records whether p is down. Either way, a process that did not know this member has ended or learned.
 func (r *Rollback) setAbsent(p *peer, absent bool) {
-	r.query.answers.of(p.id).absent = absent
+	a := r.query.answers.of(p.id)
+	a.absent = absent
+	a.refuses = false
+	a.firstRefusal = 0
+}
+
+// noteRefusal records that p does not know this member. That counts once it has lasted an election timeout, because
+// a peer that is starting may not have added its peers yet.
+func (r *Rollback) noteRefusal(p *peer) {
+	a := r.query.answers.of(p.id)
+	a.firstRefusal = cmp.Or(a.firstRefusal, r.now)
+	a.refuses = r.now >= a.firstRefusal+r.cfg.RaftTimeout
 }
 
 func (r *Rollback) routeChanged(p *peer) {
 	// Either member may have just started and be waiting to learn whether its disk was rolled back.
 	if r.enabled {
 		r.outbox.sendRow(p)
+		r.awaitAnswer(p)
 	}
 }
 
@@ -202,7 +256,7 @@ func isStock(p *peer) bool { return p.featuresKnown && !p.features.Rollback }
 
 // owesAnswer reports whether p has not answered the query although it may be able to.
 func (r *Rollback) owesAnswer(p *peer) bool {
-	return !r.query.answers.of(p.id).given && !isStock(p)
+	return !r.query.answers.of(p.id).given && !r.cannotAnswer(p.id)
 }
 
 // allAnswered reports whether every other voter has answered the query, cannot answer, or is down.
@@ -218,26 +272,59 @@ func (r *Rollback) allAnswered() bool {
 }
 
 // takeAnswer looks in a peer's section for its answer about this member's earlier incarnations. Only
-// the first answer counts.
+// the first answer counts, but later sections can show a shorter log or a newer configuration.
 func (r *Rollback) takeAnswer(p *peer, s *wire.RollbackSection) {
 	state := r.query.answers.of(p.id)
+	if c := &s.Configuration; c.Applied != 0 {
+		state.configuration.Applied = c.Applied
+		state.configuration.Voters = append(state.configuration.Voters[:0], c.Voters...)
+	}
+	if state.given {
+		state.log.show(s.Position)
+		return
+	}
+
 	i := slices.IndexFunc(s.Answers, func(a wire.RollbackAnswer) bool {
 		return a.Member == r.cfg.Self && a.Incarnation == r.cfg.Incarnation
 	})
-	if i < 0 || state.given {
+	if i < 0 {
 		return
 	}
 
 	a := &s.Answers[i]
 	state.given = true
 	state.position = s.Position
-	r.loss.fenceTerm = max(r.loss.fenceTerm, s.Position.Term, a.Previous.Term, a.FenceTerm)
+	state.log = voterLog{shown: true, lowest: s.Position}
+	r.raiseFence(max(s.Position.Term, a.Previous.Term, a.FenceTerm))
 
-	// A nonzero FenceTerm means that the peer considers this member's disk rolled back. Ignore that
-	// if the member has since stored an entry of a later term, and so has recovered.
-	if a.FenceTerm != 0 && (r.query.open || r.position.LastTerm <= a.FenceTerm) {
+	// A nonzero FenceTerm means that the peer considers this member's disk rolled back.
+	if a.FenceTerm != 0 && !r.hasOutgrown(a) {
 		r.loss.witness = cmp.Or(r.loss.witness, p.id)
 		r.markRolledBack(a.Previous)
+	}
+}
+
+// hasOutgrown reports whether this member has already recovered from the rollback that a late answer shows.
+func (r *Rollback) hasOutgrown(a *wire.RollbackAnswer) bool {
+	if r.query.open {
+		return false
+	}
+
+	recovered := r.loss.detected && !r.loss.pending
+	if recovered && r.position.LastTerm >= a.Previous.Term && !r.position.Before(a.Previous) {
+		return true
+	}
+	return r.position.LastTerm > a.FenceTerm
+}
+
+func (r *Rollback) raiseFence(term uint64) {
+	if term <= r.loss.fenceTerm {
+		return
+	}
+
+	r.loss.fenceTerm = term
+	if r.loss.pending {
+		r.saveNow()
 	}
 }
 
@@ -249,6 +336,7 @@ func (r *Rollback) markRolledBack(had wire.LogPosition) {
 		return
 	}
 	r.loss.pending = true
+	r.saveNow()
 
 	// During the query, further answers may show that even more was lost.
 	if !r.query.open {
@@ -287,26 +375,16 @@ func (r *Rollback) maybeEndQuery() (ended bool) {
 }
 
 func (r *Rollback) maybeReportRecovered() {
-	if !r.isBehind() || !r.hasCaughtUp() {
+	if !r.isBehind() || r.fatal.term != 0 || !r.hasCaughtUp() {
 		return
 	}
 
 	r.loss.pending = false
+	r.saveNow()
 	r.abstentionChanged = true
 	r.loss.announceUntil = r.now + announceTimeouts*r.cfg.RaftTimeout
 	r.outbox.broadcast = true
 	r.emit(RollbackEvent{Kind: RollbackRecovered, Member: r.cfg.Self, Took: r.now - r.query.beganAt})
-}
-
-// hasCaughtUp reports whether raft has replaced what a rolled-back member had lost.
-func (r *Rollback) hasCaughtUp() bool {
-	// An entry of a leader that was elected after the restart follows all that was committed before.
-	if r.position.LastTerm > r.loss.fenceTerm {
-		return true
-	}
-
-	// The term need not change, so it is also enough that the log has reached its previous position.
-	return r.startPosition.Before(r.position) && !r.position.Before(r.loss.previous)
 }
 
 // maybeReportFatal reports a heartbeat that would have made raft panic.
@@ -359,6 +437,9 @@ func (r *Rollback) deadline() time.Duration {
 	if r.inDoubt() {
 		due = min(due, r.repeatAt)
 	}
+	for _, h := range r.held {
+		due = min(due, h.until, max(r.waitEnd(), r.now))
+	}
 	return due
 }
 
@@ -384,7 +465,7 @@ func (r *Rollback) prepareSection() (reserve int) {
 
 	s := &r.own
 	*s = wire.RollbackSection{
-		Querying: r.query.open,
+		Querying: r.inDoubt(), // The answers to a rolled-back member keep it informed of the voters' logs.
 		Start:    r.startPosition,
 		Position: r.position,
 		Answers:  s.Answers[:0],
@@ -411,6 +492,9 @@ func (r *Rollback) prepareSection() (reserve int) {
 				Previous:    h.past,
 				FenceTerm:   h.fenceTerm,
 			})
+			if h.fenceTerm != 0 {
+				s.Configuration = r.applied
+			}
 		}
 	}
 

@@ -21,7 +21,7 @@ func (r *Rollback) sent(msgs []*raftpb.Message) {
 			continue
 
 		case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
-			r.leaders.latestTerm = max(r.leaders.latestTerm, m.GetTerm())
+			r.leaders.note(m)
 
 		case raftpb.MsgAppResp:
 			switch at := ackedIndex(m); {
@@ -44,7 +44,7 @@ func (r *Rollback) incoming(m *raftpb.Message) (fatal bool) {
 	}
 
 	r.observeStockLeader(m) // This needs the value of r.leaders.latestTerm from before m.
-	r.leaders.latestTerm = max(r.leaders.latestTerm, m.GetTerm())
+	r.leaders.note(m)
 	if m.GetType() != raftpb.MsgHeartbeat {
 		return false
 	}
@@ -76,7 +76,7 @@ func (r *Rollback) observeStockLeader(m *raftpb.Message) {
 		answer.given = true
 		electedAfterRestart := r.leaders.latestTerm != 0 && r.leaders.latestTerm < m.GetTerm()
 		if !electedAfterRestart {
-			r.loss.fenceTerm = max(r.loss.fenceTerm, m.GetTerm())
+			r.raiseFence(m.GetTerm())
 		}
 	}
 

@@ -163,7 +163,10 @@ func (r *Rollback) row(p *peer, row *fabric.Row) (updated bool, err error) {
 
 	h.position = s.Position
 	h.section = *s
-	h.section.Answers = nil // The next row overwrites the array.
+
+	// The next row overwrites the arrays.
+	h.section.Answers = nil
+	h.section.Configuration.Voters = nil
 	return true, nil
 }
 
@@ -176,7 +179,7 @@ func (r *Rollback) checkPeer(p *peer, start wire.LogPosition) {
 	}
 
 	// Save at once, because no other member may know that the peer's disk was rolled back.
-	r.nextSave = r.now + 1
+	r.saveNow()
 
 	// The peer may exit before it announces the rollback itself.
 	r.reportPeer(p, h.past, start)

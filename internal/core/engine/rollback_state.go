@@ -20,9 +20,11 @@ type RollbackEvent struct {
 	// back. They are set for RollbackDetected and RollbackFatal.
 	Previous wire.LogPosition
 	Current  wire.LogPosition
-	// Other is the leader for RollbackFatal. If this member has detected its own rollback, Other is the
-	// peer that said so, or 0.
+	// Other is the leader for RollbackFatal, and the candidate for RollbackWithheld. If this member has
+	// detected its own rollback, Other is the peer that said so, or 0.
 	Other fabric.MemberID
+	// WaitsFor is the result of Rollback.WaitsFor. It is set for RollbackWithheld.
+	WaitsFor []fabric.MemberID
 	// Took is how long Member needed to catch up. It is set for RollbackRecovered.
 	Took time.Duration
 }
@@ -41,6 +43,9 @@ const (
 	// the member. Either its disk was rolled back, or the leader is faulty. The event does not occur
 	// if a rollback is ruled out.
 	RollbackFatal
+	// RollbackWithheld means that this member, which has not recovered, has refused its support to a
+	// candidate. The event is repeated at intervals while that goes on.
+	RollbackWithheld
 )
 
 // Detected reports whether this process is known to have started from a rolled-back disk.
@@ -49,6 +54,16 @@ func (r *Rollback) Detected() bool { return r.loss.detected }
 // saveEvery is the minimum interval between saves of the peer positions, except when a disk
 // rollback is detected.
 const saveEvery = 10 * time.Second
+
+// saveNow makes the next call of advance save the positions.
+func (r *Rollback) saveNow() { r.nextSave = r.now + 1 }
+
+// A savedLoss is a rollback of this member from which it has not recovered. It is saved as a history with the
+// member's own ID.
+type savedLoss struct {
+	previous  wire.LogPosition
+	fenceTerm uint64 // 0 if there is no such rollback
+}
 
 var (
 	errPositions = errors.New("the saved log positions of peers are corrupt: wrong format or checksum")
@@ -69,31 +84,36 @@ func (h *peerHistory) savedFields() []*uint64 {
 	}
 }
 
+func (h *peerHistory) appendRecord(b []byte, id fabric.MemberID) []byte {
+	b = binary.LittleEndian.AppendUint64(b, uint64(id))
+	for _, field := range h.savedFields() {
+		b = binary.LittleEndian.AppendUint64(b, *field)
+	}
+	return b
+}
+
 // PeerPositions encodes the log positions of all known peers for stable storage. It returns nil if
 // there is nothing to save. The encoding consists of positionsMagic, one record of historyLen bytes
-// per peer, and a checksum.
+// per peer, one for this member until it has recovered from a rollback, and a checksum.
 func (r *Rollback) PeerPositions() []byte {
-	var ids []fabric.MemberID
-	for _, p := range r.peers.all {
-		ids = append(ids, p.id)
-	}
-	ids = append(ids, r.peers.former...)
-	if !r.enabled || len(ids) == 0 {
+	ids := append(r.peerIDs(), r.peers.former...)
+	if !r.enabled || (len(ids) == 0 && !r.loss.detected) {
 		return nil
 	}
 
 	b := []byte(positionsMagic)
 	for _, id := range ids {
-		b = binary.LittleEndian.AppendUint64(b, uint64(id))
-		for _, field := range r.histories.of(id).savedFields() {
-			b = binary.LittleEndian.AppendUint64(b, *field)
-		}
+		b = r.histories.of(id).appendRecord(b, id)
+	}
+	if r.loss.pending {
+		own := peerHistory{past: r.loss.previous, fenceTerm: max(r.loss.fenceTerm, r.loss.previous.Term)}
+		b = own.appendRecord(b, r.cfg.Self)
 	}
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
 // RestorePeerPositions loads the result of PeerPositions from an earlier process. It must be called
-// before peers are added.
+// before Engine.Position, and before peers are added.
 func (r *Rollback) RestorePeerPositions(saved []byte) error {
 	end := len(saved) - crc32.Size
 	if end < 0 || binary.LittleEndian.Uint32(saved[end:]) != crc32.Checksum(saved[:end], castagnoli) {
@@ -106,11 +126,18 @@ func (r *Rollback) RestorePeerPositions(saved []byte) error {
 
 	for record := range slices.Chunk(records, historyLen) {
 		id := fabric.MemberID(binary.LittleEndian.Uint64(record))
-		for i, field := range r.histories.of(id).savedFields() {
+		var h peerHistory
+		for i, field := range h.savedFields() {
 			*field = binary.LittleEndian.Uint64(record[8*(i+1):])
 		}
 
+		if id == r.cfg.Self {
+			r.inherited = savedLoss{previous: h.past, fenceTerm: h.fenceTerm}
+			continue
+		}
+
 		// The member counts as a removed peer until it is added.
+		*r.histories.of(id) = h
 		r.peers.former = append(r.peers.former, id)
 	}
 	return nil

@@ -401,30 +401,17 @@ func commitUpTo(term, commit uint64) *raftpb.Message {
 	return newMessage(raftpb.MsgHeartbeat, 1, 3, term, func(m *raftpb.Message) { m.Commit = &commit })
 }
 
-func TestDiskRollbackDetectionWithholdsNoMessages(t *testing.T) {
-	p := newDetectingEngine(t, after)
-	check := func(when, abstains string) {
-		t.Helper()
-		if p.send(accept(1, 5, 38)) == nil || p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil)) == nil || !p.admit(vote(1, 7, 5, 139)) {
-			t.Errorf("%s, a message was withheld", when)
+func TestDiskRollbackDetectionWithholdsNoOutgoingMessages(t *testing.T) {
+	for abstains, p := range map[string]*testEngine{
+		"rollback check": newDetectingEngine(t, after),
+		"rolled back":    newRolledBackEngine(t),
+	} {
+		if p.send(accept(1, 5, 38)) == nil || p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil)) == nil {
+			t.Errorf("%s: a message was withheld", abstains)
 		}
-		// The member leaves elections to raft's timers.
 		if why := p.Arbiter().State().Abstains; why != abstains {
-			t.Errorf("%s, the member abstains from fast elections for the reason %q, want %q", when, why, abstains)
+			t.Errorf("the member abstains from fast elections for the reason %q, want %q", why, abstains)
 		}
-	}
-	check("before any peer has answered", "rollback check")
-
-	p = newDetectingEngine(t, after)
-	p.receiveAnswer(1, before, before)
-	p.pass(electionTimeout)
-	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackDetected}) || !p.Rollback.Detected() {
-		t.Errorf("got events %v, want RollbackDetected", got)
-	}
-	check("after the disk rollback was reported", "rolled back")
-	p.Stored(p.now(), nil, []*raftpb.Entry{{Term: new(uint64(5)), Index: new(uint64(139))}})
-	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackRecovered}) {
-		t.Errorf("got events %v after the log reached its previous position, want RollbackRecovered", got)
 	}
 }
 
