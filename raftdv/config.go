@@ -86,6 +86,9 @@ type Config struct {
 	// DisableRollbackDetection turns off the detection of members that restart with less state than they
 	// had acknowledged, for example after a restore from backup. By default such a member is reported in
 	// the log, the state and the metrics, and its Node fails with a *RollbackError where raft would panic.
+	// Until it has caught up, it votes only for a candidate whose log is as good as that of every voter, so it
+	// waits for the voters that are down. If one is lost for good, set this field until that voter is removed,
+	// which gives up the entries that only it had.
 	DisableRollbackDetection bool
 	// Audit makes members sign their votes and log contents, and expose any member that sends
 	// conflicting statements to different peers.

@@ -251,9 +251,12 @@ func rollbackText(s *status.Member, now time.Time) (lines []string) {
 			text += fmt.Sprintf(" (%d disk rollbacks so far)", r.Count)
 		}
 
-		if r.Recovered {
+		switch {
+		case r.Recovered:
 			text += "; recovered"
-		} else {
+		case len(r.WaitsFor) > 0:
+			text += fmt.Sprintf("; it %s. %s", r.Waiting(), r.Advice())
+		default:
 			text += "; not yet recovered: if this persists, check that member's log"
 		}
 		lines = append(lines, text)

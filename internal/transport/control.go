@@ -101,6 +101,9 @@ func (h *controlHandler) Failed(err error, notRunning bool) {
 	if notRunning {
 		h.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Absent(now, p.member) })
 	}
+	if stranger {
+		h.driver.input(func(e *engine.Engine, now endpoint.Instant) { e.Unknown(now, p.member) })
+	}
 
 	p.deactivate(err)
 	if errors.Is(err, network.ErrNoMesh) {

@@ -28,7 +28,7 @@ import (
 //	IncarnationFile    dv-incarnation    package datadir      at every start
 //	ViewFile           dv-view           readViewState        once, with DeliveryOrdered only
 //	                                     writeViewState       before a view vote is published
-//	PeerPositionsFile  dv-peers          writePeerPositions   after peers advance, and in Stop
+//	PeerPositionsFile  dv-peers          writePeerPositions   after peers advance, at a rollback, and in Stop
 //	EvidenceDir        dv-evidence/      package auditor      for members' keys, and for evidence
 //	(package etcdhook) dv-unverified     package datacheck    when the database does not match the log
 //	(package etcdhook) dv-revisions      package revindex     after the revision changes, and at shutdown

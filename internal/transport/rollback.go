@@ -41,6 +41,7 @@ var rollbackKinds = map[engine.RollbackEventKind]struct {
 }{
 	engine.RollbackDetected:  {"detected", slog.LevelWarn},
 	engine.RollbackRecovered: {"recovered", slog.LevelInfo},
+	engine.RollbackWithheld:  {"withheld", slog.LevelWarn},
 }
 
 // A rollbackTracker records and reports the disk rollbacks that the engine detects.
@@ -110,6 +111,10 @@ func (rb *rollbackTracker) fatal(err error) {
 
 // rollbackText describes an event other than engine.RollbackFatal.
 func rollbackText(v *engine.RollbackEvent) string {
+	if v.Kind == engine.RollbackWithheld {
+		r := status.Rollback{Member: v.Member, WaitsFor: v.WaitsFor}
+		return fmt.Sprintf("member %s was rolled back, and %s. %s", v.Member, r.Waiting(), r.Advice())
+	}
 	if v.Kind == engine.RollbackRecovered {
 		if v.Took == 0 {
 			return fmt.Sprintf("member %s had already recovered when this member learned of its disk rollback", v.Member)
@@ -139,6 +144,9 @@ func (rb *rollbackTracker) states() (all []status.Rollback) {
 	for _, id := range ids {
 		r := rb.byMember[id]
 		r.Member = id
+		if id == rb.self() {
+			r.WaitsFor = rb.driver.engine.Rollback.WaitsFor()
+		}
 		all = append(all, r)
 	}
 	return all

@@ -169,6 +169,12 @@ func TestDiskRollbackEventsUpdateState(t *testing.T) {
 			"member 2 was rolled back from term 7 to term 6",
 			false,
 		},
+		{
+			engine.RollbackEvent{Kind: engine.RollbackWithheld, WaitsFor: []fabric.MemberID{1, 3}},
+			"member 2 was rolled back, and withholds its vote until a candidate is known to have all entries of " +
+				"member 1 and member 3. " + (&status.Rollback{WaitsFor: []fabric.MemberID{1}}).Advice(),
+			false,
+		},
 	} {
 		c.event.Member = 2
 		if got := rollbackText(&c.event); got != c.text {

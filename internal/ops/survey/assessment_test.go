@@ -538,3 +538,21 @@ func TestDisruptiveMemberIsNamedOnceAndIsNotTakenForLeader(t *testing.T) {
 		t.Errorf("the assessment is\n%s\nwant\n%s", got, want)
 	}
 }
+
+func TestMemberThatWithholdsItsVoteNamesTheVoterAndTheRemedy(t *testing.T) {
+	s := scene{edit: editStates(func(m *status.Member) {
+		m.Rollbacks = []status.Rollback{{Member: idOf(3)}}
+		if m.Member == idOf(3) {
+			m.Rollbacks[0].WaitsFor = []fabric.MemberID{idOf(1)}
+		}
+	})}
+
+	problems := s.assess().Problems
+	for _, p := range problems {
+		namesVoter := strings.HasSuffix(p.Detail, "all entries of member m1")
+		if p.Title == "m3 waits for other voters" && namesVoter && strings.Contains(p.Advice, "--dv-disable") {
+			return
+		}
+	}
+	t.Errorf("got %+v, want a finding that m3 waits for m1, with advice", problems)
+}

@@ -114,6 +114,12 @@ func (a *Assessment) dataFindings(s *status.Member, damageIsShared bool) (all []
 			p.Advice = "If it does not recover, check its log."
 		}
 		add(r.Member, "was rolled back", p)
+
+		if len(r.WaitsFor) > 0 {
+			p.Detail = "it " + r.Waiting()
+			p.Advice = r.Advice()
+			add(r.Member, "waits for other voters", p)
+		}
 	}
 	return all
 }
