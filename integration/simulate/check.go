@@ -36,24 +36,25 @@ const (
 
 // checks holds the invariant checkers of a run and forwards events to them.
 type checks struct {
-	c            *cluster
-	ledger       ledger // frame order, delivery reports and queue limits (F1 to F3)
-	rows         emittedAcks
-	leaders      leaderCheck
-	logs         logCheck
-	commits      commitCheck
-	votes        voteCheck
-	rounds       rounds
-	givenUp      givenUp
-	elections    electionCheck    // bound on the rounds of an election (E1)
-	holds        heldCheck        // bound on how long messages are held (E3)
-	endorsements endorsementCheck // each member supports one candidate per election attempt (E4)
-	orders       orderCheck       // totally ordered delivery and membership views (B1 to V2)
-	early        earlyCheck       // early commit and quorum reads (C1 to Q1)
-	confirms     confirmCheck     // no stale leader is confirmed (L1)
-	once         onceCheck        // no put is committed twice (X1)
-	disks        diskCheck        // detection of disk rollbacks (H1 and H4)
-	queue        int              // queue limit of the ports, in bytes
+	c             *cluster
+	ledger        ledger // frame order, delivery reports and queue limits (F1 to F3)
+	rows          emittedAcks
+	leaders       leaderCheck
+	logs          logCheck
+	commits       commitCheck
+	votes         voteCheck
+	rounds        rounds
+	givenUp       givenUp
+	elections     electionCheck     // bound on the rounds of an election (E1)
+	holds         heldCheck         // bound on how long messages are held (E3)
+	endorsements  endorsementCheck  // each member supports one candidate per election attempt (E4)
+	orders        orderCheck        // totally ordered delivery and membership views (B1 to V2)
+	early         earlyCheck        // early commit and quorum reads (C1 to Q1)
+	confirms      confirmCheck      // no stale leader is confirmed (L1)
+	once          onceCheck         // no put is committed twice (X1)
+	disks         diskCheck         // detection of disk rollbacks (H1 and H4)
+	rollbackVotes rollbackVoteCheck // votes of rolled-back members (H11)
+	queue         int               // queue limit of the ports, in bytes
 }
 
 func (k *checks) init(c *cluster) {
@@ -77,6 +78,7 @@ func (k *checks) init(c *cluster) {
 	k.endorsements.seen = map[attempt]endorsement{}
 	k.orders.init(c)
 	k.disks.c = c
+	k.rollbackVotes.c = c
 	k.once = onceCheck{}
 	k.early.heard = map[*node]time.Duration{}
 
@@ -95,6 +97,7 @@ func (k *checks) started(n *node) {
 // role records that a member's raft role changed.
 func (k *checks) role(n *node) {
 	if n.leads {
+		k.rollbackVotes.elected(n)
 		k.leaders.leads(n)
 		k.rounds.elected(n)
 		k.elections.elected(n)
@@ -131,6 +134,7 @@ func (k *checks) emitted(n *node, m *raftpb.Message) {
 func (k *checks) sent(n *node, m *raftpb.Message) {
 	k.votes.sent(n, m)
 	k.disks.sent(n, m)
+	k.rollbackVotes.sent(n, m)
 }
 
 // published records that a member published its row.
@@ -173,6 +177,7 @@ func (k *checks) read(n *node, r *read) { k.early.read(n, r) }
 func (k *checks) look() {
 	k.ledger.look()
 	k.holds.look(k.c)
+	k.rollbackVotes.look()
 }
 
 // end runs the final checks, after the cluster has become idle.

@@ -16,14 +16,14 @@ const (
 	checkH4        = "H4"
 )
 
-// needDurableVotes lists the checks that can be the first to fail after a member has voted or
-// acknowledged against what it has forgotten.
-var needDurableVotes = []string{checkLeader, checkComplete, checkMachine}
+// needDurableTerms lists the checks that can be the first to fail after a member has acknowledged
+// entries in a term that it had left before its rollback.
+var needDurableTerms = []string{checkComplete, checkMachine}
 
 // diskCheck checks the invariants for members whose disks were rolled back.
 type diskCheck struct {
 	c *cluster
-	// contradicted is true once a member has sent a vote or an ack that its lost state would have prevented.
+	// contradicted is true once a member has sent an ack that its lost state would have prevented.
 	contradicted bool
 }
 
@@ -80,34 +80,16 @@ func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 	}
 }
 
-// contradicts reports whether m is a vote or an ack that raft would not send with the disk lost.
+// contradicts reports whether m is an ack for a deposed leader, which raft would not send with the disk lost.
 func (k *diskCheck) contradicts(m *raftpb.Message, lost *disk) bool {
-	if m.GetReject() {
-		return false
-	}
-
-	had := lost.position()
-	var candidate uint64
-	switch m.GetType() {
-	case raftpb.MsgAppResp:
-		return m.GetTerm() < had.Term
-	case raftpb.MsgVote:
-		candidate = m.GetFrom()
-	case raftpb.MsgVoteResp:
-		candidate = m.GetTo()
-	default:
-		return false
-	}
-
-	candidateLog := k.c.member(fabric.MemberID(candidate)).disk.position()
-	return m.GetTerm() <= had.Term || candidateLog.Before(had)
+	return m.GetType() == raftpb.MsgAppResp && !m.GetReject() && m.GetTerm() < lost.position().Term
 }
 
 // excuse reports whether a lost disk explains the failure of check. Raft guarantees nothing from then on,
 // so the run ends.
 func (k *diskCheck) excuse(check string) bool {
 	r := &k.c.report
-	if r.UnsafeRollbacks == 0 && k.contradicted && slices.Contains(needDurableVotes, check) {
+	if r.UnsafeRollbacks == 0 && k.contradicted && slices.Contains(needDurableTerms, check) {
 		k.c.trace("the run ends, because a rollback has broken %q", check)
 		r.UnsafeRollbacks++
 	}

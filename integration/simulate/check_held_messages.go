@@ -1,6 +1,10 @@
 package simulate
 
-import "time"
+import (
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
 
 // This file checks that the arbiter delays an incoming raft message for no longer
 // than an election timeout (invariant E3). By then the message must
@@ -15,6 +19,12 @@ type heldCheck struct{ limit time.Duration }
 // may fire a nanosecond late for each change of the clock rate.
 func (k *heldCheck) overdue(n *node, h *heldMessage) bool {
 	deadline := max(h.since, n.m.upClock) + k.limit
+
+	// A vote may wait for the query of rollback detection before it reaches the arbiter.
+	isVote := h.m.GetType() == raftpb.MsgVote || h.m.GetType() == raftpb.MsgVoteResp
+	if isVote && n.options.RollbackDetection {
+		deadline += k.limit
+	}
 	return k.limit > 0 && n.m.clock() > deadline+time.Microsecond
 }
 

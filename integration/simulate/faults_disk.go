@@ -41,6 +41,7 @@ var rollbackKinds = []kind{
 	rollbackKind("old-disk", (*member).anyCopy),
 	rollbackKind("empty-disk", func(*member, *injection) disk { return disk{} }),
 	rollbackKind("lost-writes", (*member).lateCopy),
+	{name: "forgotten-writes", members: minRollbackVoters, start: forgottenWrites},
 }
 
 // A diskChoice returns the disk with which a member restarts.
@@ -121,6 +122,7 @@ type rollback struct {
 	reportedBy map[*member]bool
 	stoppedBy  *member // the leader whose heartbeat made the member exit, or nil
 	caughtUp   bool
+	committed  position // the last committed entry that the member had
 }
 
 // rollBack crashes a member and later restarts it with the disk that choose returns.
@@ -156,18 +158,24 @@ func (s *injection) restartRolledBack(m *member, choose diskChoice) {
 
 	old := choose(m, s)
 	if witnesses := c.witnesses(m, old.position()); possible && len(witnesses) > 0 {
-		c.trace("%s is rolled back from %v to %v", m.id, m.disk.position(), old.position())
-		c.report.Rollbacks++
-		c.faultsPausedUntil = c.net.Now() + detectionTime
-
-		m.restoreDisk(&old)
-		m.rollback = &rollback{witnesses: witnesses, reportedBy: map[*member]bool{}}
-		c.checks.votes.rolledBack(m)
-		c.checks.disks.rolledBack(m)
+		s.rollBackTo(m, &old, witnesses)
 	}
 
 	c.report.Restarts++
 	m.start()
+}
+
+// rollBackTo gives m, which is about to start, the disk old.
+func (s *injection) rollBackTo(m *member, old *disk, witnesses []*node) {
+	c := s.c
+	c.trace("%s is rolled back from %v to %v", m.id, m.disk.position(), old.position())
+	c.report.Rollbacks++
+	c.faultsPausedUntil = max(c.faultsPausedUntil, c.net.Now()+detectionTime)
+
+	m.rollback = &rollback{witnesses: witnesses, reportedBy: map[*member]bool{}, committed: c.lastCommittedOn(&m.disk)}
+	m.restoreDisk(old)
+	c.checks.votes.rolledBack(m)
+	c.checks.disks.rolledBack(m)
 }
 
 // restoreDisk replaces the contents of the member's disk with those of old.

@@ -73,7 +73,7 @@ func TestInvariantsHoldAndInjectedBugsAreCaught(t *testing.T) {
 	caught := map[string]int{}
 	planted := map[string]int{}
 	allPlants := slices.Concat(plants, orderPlants, earlyPlants, confirmPlants, retryPlants,
-		diskPlants, auditPlants, healthPlants)
+		diskPlants, rollbackVotePlants, auditPlants, healthPlants)
 	for _, p := range allPlants {
 		t.Run("planted/"+p.check+"/"+p.name, func(t *testing.T) {
 			id, _, _ := strings.Cut(p.check, ":")

@@ -34,7 +34,7 @@ var invariants = []string{
 	"E1", "E2", "E3", "E4",
 	"B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2",
 	"C1", "C2", "C3", "C4", "Q1", "L1", "X1",
-	"H1", "H4", "I1", "A2", "health", "raft", "linearizable",
+	"H1", "H4", "H11", "I1", "A2", "health", "raft", "linearizable",
 }
 
 func of(check, id string) bool { return check == id || strings.HasPrefix(check, id+":") }
@@ -76,7 +76,7 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		return fmt.Sprintf("%d views installed", all.Views), true
 	case "C1", "C2", "C3", "C4":
 		return fmt.Sprintf("%d commits known early", all.EarlyCommits), true
-	case "H1", "H4":
+	case "H1", "H4", "H11":
 		return fmt.Sprintf("%d disk rollbacks", all.Rollbacks), true
 	case "L1":
 		return fmt.Sprintf("%d confirmations", all.Confirmations), true

@@ -79,16 +79,65 @@ func (u uncheckedHeartbeats) Receive(now endpoint.Instant, from fabric.MemberID,
 	return m.GetType() == raftpb.MsgHeartbeat || u.memberEngine.Receive(now, from, m)
 }
 
-func TestRollbackExcusesOnlyWhatAForgottenVoteBreaks(t *testing.T) {
+// rollbackVotePlants are injected bugs in the withholding of votes.
+var rollbackVotePlants = []plant{
+	votePlant(checkNotTooEarly, "a rolled-back member votes as usual", func(_ *node, e memberEngine) memberEngine {
+		return uncheckedVotes{memberEngine: e}
+	}),
+	votePlant(checkNotWithheld, "members vote for nobody after a rollback", func(n *node, e memberEngine) memberEngine {
+		return withheldVotes{memberEngine: e, c: n.c}
+	}),
+	votePlant(checkNotWithheld, "an intact member believes that it was rolled back", func(n *node, e memberEngine) memberEngine {
+		n.c.cfg.hooks.mute = map[string]bool{checkBlameless: true, checkH4: true}
+		if n.m.rollback != nil {
+			return e
+		}
+		return understatedStart{memberEngine: e}
+	}),
+}
+
+func votePlant(check, name string, wrap func(*node, memberEngine) memberEngine) plant {
+	return plant{check: check, name: name, members: 3, put: func(cfg *Config) {
+		onRollbacks(wrap)(cfg)
+		onlyForgottenWrites(cfg)
+	}}
+}
+
+// uncheckedVotes is an engine that passes every request for a vote or pre-vote to raft.
+type uncheckedVotes struct{ memberEngine }
+
+func (u uncheckedVotes) Receive(now endpoint.Instant, from fabric.MemberID, m *raftpb.Message) bool {
+	isRequest := m.GetType() == raftpb.MsgPreVote || m.GetType() == raftpb.MsgVote
+	return isRequest || u.memberEngine.Receive(now, from, m)
+}
+
+// withheldVotes is an engine that turns every request for a vote into one that raft rejects, once a member has
+// been rolled back.
+type withheldVotes struct {
+	memberEngine
+	c *cluster
+}
+
+func (w withheldVotes) Receive(now endpoint.Instant, from fabric.MemberID, m *raftpb.Message) bool {
+	if m.GetType() == raftpb.MsgVote && w.c.report.Rollbacks > 0 {
+		m.LogTerm = nil
+	}
+	return w.memberEngine.Receive(now, from, m)
+}
+
+func TestRollbackExcusesOnlyWhatAnAckForADeposedLeaderBreaks(t *testing.T) {
 	const lostTerm = 4
 	for name, tc := range map[string]struct {
-		voteTerm uint64
-		check    string
-		excused  bool
+		sent    *raftpb.Message
+		check   string
+		excused bool
 	}{
-		"two leaders after a vote in a lost term": {voteTerm: lostTerm, check: checkLeader, excused: true},
-		"two leaders after a vote in a new term":  {voteTerm: lostTerm + 1, check: checkLeader},
-		"blame after a vote in a lost term":       {voteTerm: lostTerm, check: checkBlameless},
+		"a lost entry after an ack in an earlier term": {
+			sent: message(raftpb.MsgAppResp, 1, 2, lostTerm-1), check: checkComplete, excused: true,
+		},
+		"a lost entry after an ack in the lost term": {sent: message(raftpb.MsgAppResp, 1, 2, lostTerm), check: checkComplete},
+		"a lost entry after a vote in the lost term": {sent: message(raftpb.MsgVoteResp, 1, 2, lostTerm), check: checkComplete},
+		"blame after an ack in an earlier term":      {sent: message(raftpb.MsgAppResp, 1, 2, lostTerm-1), check: checkBlameless},
 	} {
 		c, err := newCluster(Config{Members: 3})
 		if err != nil {
@@ -97,7 +146,7 @@ func TestRollbackExcusesOnlyWhatAForgottenVoteBreaks(t *testing.T) {
 		m := c.member(1)
 		m.lost = []disk{{hard: hard(lostTerm, 1)}}
 
-		c.checks.disks.sent(m.node, message(raftpb.MsgVoteResp, 1, 2, tc.voteTerm))
+		c.checks.disks.sent(m.node, tc.sent)
 		c.fail(tc.check, "planted")
 		if c.report.Failed() == tc.excused {
 			t.Errorf("%s: got the failures %v, want excused = %v", name, c.report.Failures, tc.excused)

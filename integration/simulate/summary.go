@@ -80,6 +80,7 @@ func (s *Summary) add(r *Report) {
 	z.Rollbacks += r.Rollbacks
 	z.Recovered += r.Recovered
 	z.RollbackExits += r.RollbackExits
+	z.ForgottenWrites += r.ForgottenWrites
 	z.UnsafeRollbacks += r.UnsafeRollbacks
 
 	z.EarlyCommits += r.EarlyCommits
