@@ -2,6 +2,7 @@ package jepsen
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,20 +16,29 @@ import (
 // restoredLine matches what a member logs when it starts from a restored snapshot, and captures its ID.
 var restoredLine = regexp.MustCompile(`the database was restored from a backup.*"local-member-id":"([0-9a-f]+)"`)
 
+// rolledBackLine matches the report that a member was rolled back or withholds its vote for that reason, and
+// captures that member's ID.
+var rolledBackLine = regexp.MustCompile(`member ([0-9a-f]+) was rolled back`)
+
 // checkFindings verifies that no member of the test in dir has reported a faulty member. No nemesis
-// damages data or lies, but a member that is restored from a snapshot does diverge.
-func checkFindings(dir string) workload.Result {
+// damages data or lies, but a member that is restored from a snapshot does diverge. Only such a member
+// is rolled back, and one for each fault in the schedule that restores a directory.
+func checkFindings(dir string, schedule []Fault) workload.Result {
 	c := workload.Result{Checker: "findings"}
 	logs, _ := filepath.Glob(filepath.Join(dir, "*", logFile)) // The pattern is valid.
 
 	var restored []string
 	findings := make([][]string, len(logs))
+	rolledBack := map[string]bool{}
 	for i, path := range logs {
 		log, err := os.ReadFile(path)
 		if err != nil {
 			c.MarkUnknown("a log cannot be read: %v", err)
 		}
 		findings[i] = cluster.Findings(log)
+		for _, match := range rolledBackLine.FindAllSubmatch(log, -1) {
+			rolledBack[string(match[1])] = true
+		}
 		for _, match := range restoredLine.FindAllSubmatch(log, -1) {
 			restored = append(restored, string(match[1]))
 		}
@@ -43,6 +53,24 @@ func checkFindings(dir string) workload.Result {
 		}
 	}
 
+	// A member that takes itself for rolled back withholds its vote.
+	for _, id := range restored {
+		delete(rolledBack, id)
+	}
+	if want := countRestoredDirectories(schedule); len(rolledBack) > want {
+		c.AddAnomaly("false-rollback", nil, "the members %v were reported as rolled back, but %d directories were restored",
+			slices.Sorted(maps.Keys(rolledBack)), want)
+	}
+
 	c.Note = fmt.Sprintf("%d logs", len(logs))
 	return c
+}
+
+func countRestoredDirectories(schedule []Fault) (n int) {
+	for _, f := range schedule {
+		if f.Name() == "restore directory" {
+			n++
+		}
+	}
+	return n
 }

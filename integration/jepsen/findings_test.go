@@ -3,6 +3,7 @@ package jepsen
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/raftdv/dv/integration/jepsen/workload"
@@ -19,6 +20,11 @@ func TestReportOfFaultyMemberFailsTheTest(t *testing.T) {
 		restored + "DIVERGED: member a1b2":  false,
 		restored + "DIVERGED: member c3d4":  true,
 		restored + "EXPOSED: member a1b2 …": true,
+
+		"member a1b2 was rolled back from term 3 to term 2":              true,
+		"it is still checking whether its disk was rolled back":          false,
+		restored + "member a1b2 was rolled back, and withholds its vote": false,
+		restored + "member c3d4 was rolled back, and withholds its vote": true,
 	} {
 		dir := t.TempDir()
 		if err := os.Mkdir(filepath.Join(dir, "m1"), 0o755); err != nil {
@@ -28,8 +34,15 @@ func TestReportOfFaultyMemberFailsTheTest(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if got := checkFindings(dir); (got.Verdict == workload.Invalid) != wantInvalid {
+		if got := checkFindings(dir, nil); (got.Verdict == workload.Invalid) != wantInvalid {
 			t.Errorf("the log %q has the verdict %v", log, got.Verdict)
+		}
+
+		// A restored directory explains the rollback of one member, and nothing else.
+		wantInvalid = wantInvalid && !strings.Contains(log, "rolled back")
+		schedule := []Fault{{Nemesis: "restore", Target: "directory"}}
+		if got := checkFindings(dir, schedule); (got.Verdict == workload.Invalid) != wantInvalid {
+			t.Errorf("after a restored directory, the log %q has the verdict %v", log, got.Verdict)
 		}
 	}
 }

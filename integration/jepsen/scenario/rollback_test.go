@@ -63,6 +63,102 @@ func TestRolledBackFollowerOfNewLeaderIsReportedAndCatchesUp(t *testing.T) {
 	}
 }
 
+// forgetWrite lets the leader and a acknowledge the key "kept" while b is down. It then kills both, and starts b,
+// and a from an old copy of its directory. It returns when a has withheld its vote twice, once after a restart.
+func (s *restoreCluster) forgetWrite() {
+	s.Helper()
+	s.a.Stop()
+	backup, err := fault.CopyDataDir(s.ctx, s.a)
+	s.must(err, s.a.Restart(s.ctx), write(s.ctx, s.a, 20))
+
+	// A new connection brings b the position of a, which b saves when it stops.
+	s.b.Stop()
+	s.must(s.b.Restart(s.ctx))
+	s.requireAgreement(s.b, s.a, s.leader)
+	s.b.Stop()
+
+	cli, err := s.leader.Client()
+	s.must(err)
+	_, err = cli.Put(s.ctx, "kept", "yes")
+	s.must(err, cli.Close())
+
+	s.leader.Kill()
+	s.restore(s.a, backup)
+	s.start(s.b)
+	for range 2 {
+		s.a.Kill()
+		s.start(s.a)
+		s.awaitLog(s.a, fmt.Sprintf("withholds its vote until a candidate is known to have all entries of member %x.",
+			s.ids[s.leader]))
+	}
+	if s.logged(s.a, "became leader") || s.logged(s.b, "became leader") {
+		s.Fatal("a member that lacks an acknowledged write was elected")
+	}
+}
+
+func TestAcknowledgedWriteSurvivesTheRollbackOfOneOfItsTwoHolders(t *testing.T) {
+	s := newRestoreCluster(t)
+	s.forgetWrite()
+	s.start(s.leader)
+	s.requireAgreement(s.b, s.a, s.leader)
+
+	cli, err := s.b.Client()
+	s.must(err)
+	r, err := cli.Get(s.ctx, "kept")
+	s.must(err, cli.Close())
+	if r.Count != 1 {
+		t.Error("the acknowledged write has vanished")
+	}
+	s.awaitLog(s.a, "after its disk rollback")
+}
+
+// This follows the advice of the rolled-back member.
+func TestClusterGoesOnAfterTheLossOfTheAwaitedVoter(t *testing.T) {
+	s := newRestoreCluster(t)
+	s.forgetWrite()
+
+	s.a.Kill()
+	s.c.SetArgs([]string{"--dv-disable=rollback-detection"})
+	s.start(s.a)
+	s.must(s.a.WaitReady(s.ctx), s.b.WaitReady(s.ctx))
+
+	cli, err := s.b.Client()
+	s.must(err)
+	defer cli.Close()
+	poll.NoError(t, "the lost voter is removed", func() error {
+		_, err := cli.MemberRemove(s.ctx, s.ids[s.leader])
+		return err
+	})
+
+	s.a.Stop()
+	s.c.SetArgs(nil)
+	s.start(s.a)
+	s.requireAgreement(s.a, s.b)
+}
+
+func TestClusterStartsAfterAllMembersWereRolledBackDifferently(t *testing.T) {
+	s := newRestoreCluster(t)
+	backups := map[*cluster.Member]*fault.Backup{}
+	for _, m := range s.c.Members() {
+		m.Stop()
+		backup, err := fault.CopyDataDir(s.ctx, m)
+		s.must(err, m.Restart(s.ctx))
+		backups[m] = backup
+		s.requireAgreement(s.c.Members()...)
+	}
+
+	for _, m := range s.c.Members() {
+		m.Kill()
+	}
+	for m, backup := range backups {
+		s.restore(m, backup)
+	}
+	s.start(s.c.Members()...)
+
+	s.requireAgreement(s.c.Members()...)
+	s.awaitLog(s.c.Members()[0], "was rolled back from")
+}
+
 func TestCloneOfRunningMemberLogsAddressOfOriginal(t *testing.T) {
 	s := newRestoreCluster(t)
 	s.a.Stop()
