@@ -256,8 +256,8 @@ func TestMemberRestoredFromBackupExitsWhenPeersRunStockEtcd(t *testing.T) {
 }
 
 // Two of three virtual machines are rolled back to snapshots of different ages, and the third host
-// is lost.
-func TestRolledBackMajorityServes(t *testing.T) {
+// is down. It may be the only one with the last writes.
+func TestRolledBackMajorityServesWhenTheThirdVoterReturns(t *testing.T) {
 	s := newRestoreCluster(t)
 	s.a.Stop()
 	older, err := fault.CopyDataDir(s.ctx, s.a)
@@ -267,6 +267,8 @@ func TestRolledBackMajorityServes(t *testing.T) {
 	s.leader.Kill()
 	s.must(older.Restore(s.a))
 	s.start(s.a, s.b)
+	s.awaitLog(s.a, "withholds its vote")
+	s.start(s.leader)
 	s.requireAgreement(s.a, s.b)
 	s.must(checkRollbackReported(s.ctx, s.a, s.a), checkRollbackReported(s.ctx, s.a, s.b))
 }
