@@ -67,6 +67,9 @@ func TestDiskRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 				Current:  status.LogPosition{Term: 2, LastTerm: 2, LastIndex: 38},
 				Count:    1,
 			}
+			if n.id == 2 {
+				wantRollback.WaitsFor = []fabric.MemberID{1}
+			}
 			if diff := cmp.Diff(wantRollback, r, cmpopts.IgnoreFields(r, "Time")); diff != "" {
 				t.Errorf("member %s reports another rollback (-want +got):\n%s", n.id, diff)
 			}

@@ -159,6 +159,31 @@ func TestClusterStartsAfterAllMembersWereRolledBackDifferently(t *testing.T) {
 	s.awaitLog(s.c.Members()[0], "was rolled back from")
 }
 
+// Only the member that was not rolled back knows of the removal, and it needs the vote of one of the others.
+func TestRolledBackMembersDoNotWaitForAVoterThatWasRemovedSince(t *testing.T) {
+	s := newRestoreCluster(t)
+	fourth, err := s.c.Add(s.ctx)
+	s.must(err)
+
+	backups := map[*cluster.Member]*fault.Backup{}
+	for _, m := range []*cluster.Member{s.a, s.b} {
+		s.must(write(s.ctx, m, 1))
+		m.Stop()
+		backups[m], err = fault.CopyDataDir(s.ctx, m)
+		s.must(err, m.Restart(s.ctx))
+	}
+	s.must(s.c.Remove(s.ctx, fourth), s.c.MoveLeader(s.ctx, s.leader), write(s.ctx, s.a, 20), write(s.ctx, s.b, 20))
+
+	for m, backup := range backups {
+		s.restore(m, backup)
+	}
+	s.leader.Stop()
+	s.start(s.leader, s.a, s.b)
+
+	s.requireAgreement(s.leader, s.a, s.b)
+	s.must(checkRollbackReported(s.ctx, s.a, s.a), checkRollbackReported(s.ctx, s.b, s.b))
+}
+
 func TestCloneOfRunningMemberLogsAddressOfOriginal(t *testing.T) {
 	s := newRestoreCluster(t)
 	s.a.Stop()

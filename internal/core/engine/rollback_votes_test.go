@@ -337,7 +337,7 @@ func TestOldEntryAboveTheFenceTermIsNoRecovery(t *testing.T) {
 
 func TestLyingPeerCannotKeepAMemberFromRecovering(t *testing.T) {
 	for name, event := range map[string]func(p *testEngine){
-		"the liar is removed": func(p *testEngine) { p.elect(1, 3) },
+		"that peer is removed": func(p *testEngine) { p.elect(1, 3) },
 		"the leader commits a new entry": func(p *testEngine) {
 			p.delivers(commitUpTo(5, 139))
 			p.storeUpTo(5, 140)

@@ -150,7 +150,8 @@ func (a *Assessment) reportSilence() {
 		Severity: Outage,
 		Title:    "no member answers",
 		Advice: "Check the endpoints and credentials, and that the members run. A member that has started " +
-			"without a quorum does not answer until a majority of the voters runs: start the others too.",
+			"without a quorum does not answer until a majority of the voters runs: start the others too. " +
+			"If a majority runs, look in their logs for a rolled-back member that withholds its vote.",
 		Runbook: status.RunbookURL + "#lost-quorum",
 	}
 
