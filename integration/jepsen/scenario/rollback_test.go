@@ -97,10 +97,17 @@ func (s *restoreCluster) forgetWrite() {
 }
 
 func TestAcknowledgedWriteSurvivesTheRollbackOfOneOfItsTwoHolders(t *testing.T) {
+	t.Run("etcd-dv", func(t *testing.T) { testSurvivingHolder(t, build(t, cluster.EtcdDV)) })
+	t.Run("stock", func(t *testing.T) { testSurvivingHolder(t, build(t, cluster.Etcd)) })
+}
+
+// testSurvivingHolder starts the only member that still has the write with the given binary.
+func testSurvivingHolder(t *testing.T, binary string) {
 	s := newRestoreCluster(t)
 	s.forgetWrite()
+	s.leader.SetBinary(binary)
 	s.start(s.leader)
-	s.requireAgreement(s.b, s.a, s.leader)
+	s.requireAgreement(s.b, s.a)
 
 	cli, err := s.b.Client()
 	s.must(err)

@@ -128,6 +128,7 @@ type answer struct {
 
 	refuses      bool // the peer's process does not know this member; see noteRefusal
 	firstRefusal time.Duration
+	campaignsBy  time.Duration // when a stock peer has had the time to show its log, or 0
 
 	log           voterLog
 	configuration wire.Configuration // the last that the peer has told, if any
@@ -232,6 +233,13 @@ func (r *Rollback) setAbsent(p *peer, absent bool) {
 	a.absent = absent
 	a.refuses = false
 	a.firstRefusal = 0
+
+	switch {
+	case !isStock(p):
+		a.campaignsBy = 0
+	case !absent && a.campaignsBy == 0:
+		a.campaignsBy = r.now + campaignsWithin*r.cfg.RaftTimeout
+	}
 }
 
 // noteRefusal records that p does not know this member. That counts once it has lasted an election timeout, because

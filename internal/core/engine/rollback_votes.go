@@ -27,6 +27,9 @@ const (
 	maxHeldVotes = 64
 	// withheldEvery is the minimum interval between two RollbackWithheld events, in election timeouts.
 	withheldEvery = 30
+	// campaignsWithin is the time within which a running voter without a leader campaigns, and so shows its log, in
+	// election timeouts. Raft's timer fires within two.
+	campaignsWithin = 3
 )
 
 // A voterLog is the least that a voter has shown to have since this process started.
@@ -214,7 +217,7 @@ func (r *Rollback) maySupport(c candidacy) bool {
 	objects := func(id fabric.MemberID) bool {
 		log := r.logOf(id)
 		if !log.shown {
-			return !r.cannotAnswer(id)
+			return !r.isExempt(id)
 		}
 
 		// In a term that the voter has reached, it may have had a vote that this member has forgotten.
@@ -237,7 +240,7 @@ func (r *Rollback) WaitsFor() []fabric.MemberID {
 	for _, id := range r.newestVoters() {
 		switch log := r.logOf(id); {
 		case !log.shown:
-			if !r.cannotAnswer(id) {
+			if !r.isExempt(id) {
 				silent = append(silent, id)
 			}
 		case best.Before(log.lowest):
@@ -278,6 +281,11 @@ func (r *Rollback) logOf(id fabric.MemberID) voterLog {
 		return voterLog{}
 	}
 	return r.query.answers.of(id).log
+}
+
+// isExempt reports whether a voter that has not shown its log is no longer waited for.
+func (r *Rollback) isExempt(id fabric.MemberID) bool {
+	return r.cannotAnswer(id) && r.now >= r.query.answers.of(id).campaignsBy
 }
 
 // cannotAnswer reports whether a member is known to run, but to be unable to answer the query.

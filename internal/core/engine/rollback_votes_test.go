@@ -122,7 +122,14 @@ func TestVotersThatCannotAnswerAreNotAwaited(t *testing.T) {
 		change func(p *testEngine)
 		exempt bool
 	}{
-		"stock":   {exempt: true, change: func(p *testEngine) { p.Handshake(p.now(), 1, 0, Features{}) }},
+		"stock, and about to campaign": {change: func(p *testEngine) {
+			p.Handshake(p.now(), 1, 0, Features{})
+			p.pass(2 * electionTimeout)
+		}},
+		"stock, and silent": {exempt: true, change: func(p *testEngine) {
+			p.Handshake(p.now(), 1, 0, Features{})
+			p.pass(campaignsWithin * electionTimeout)
+		}},
 		"removed": {exempt: true, change: func(p *testEngine) { p.elect(2, 3) }},
 		"removed in the configuration of a peer": {exempt: true, change: func(p *testEngine) {
 			p.receiveConfiguration(2, 100, 2, 3)
@@ -193,7 +200,7 @@ func TestVoterWithoutRowsShowsItsLogByCampaigning(t *testing.T) {
 	if !p.delivers(request(raftpb.MsgPreVote, 1, 6, latest)) {
 		t.Error("the member does not support the stock voter")
 	}
-	if p.supports(2, before) {
+	if p.pass(campaignsWithin * electionTimeout); p.supports(2, before) {
 		t.Error("the member supports a candidate that is known to lack entries of the stock voter")
 	}
 }
