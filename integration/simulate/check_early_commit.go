@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
@@ -14,6 +15,7 @@ const (
 	checkC2 = "C2"
 	checkC3 = "C3"
 	checkC4 = "C4"
+	checkC7 = "C7"
 	checkQ1 = "Q1"
 )
 
@@ -21,6 +23,22 @@ const (
 type earlyCheck struct {
 	heard map[*node]time.Duration // local time at which raft last received a message from a leader
 	acked uint64                  // highest index of an acknowledged put
+
+	byLeader uint64 // highest commit index that any raft has had as the leader
+}
+
+// observe must be called whenever the commit index of n's raft may have risen.
+func (k *earlyCheck) observe(n *node) {
+	if status := n.rn.BasicStatus(); status.RaftState == raft.StateLeader {
+		k.byLeader = max(k.byLeader, status.GetCommit())
+	}
+}
+
+// mayAcknowledge checks an entry whose answer n's engine does not hold back.
+func (k *earlyCheck) mayAcknowledge(n *node, index uint64) {
+	if index > k.byLeader {
+		n.c.fail(checkC7, "%s would acknowledge index %d, but leaders have committed only index %d", n.m.id, index, k.byLeader)
+	}
 }
 
 // isEarly reports whether m is a heartbeat that a follower's engine generated locally to advance

@@ -33,7 +33,7 @@ var invariants = []string{
 	"F1", "F2", "F3", "R1",
 	"E1", "E2", "E3", "E4",
 	"B1", "B2", "O1", "O2", "O3", "O6", "O7", "O8", "O9", "V1", "V2",
-	"C1", "C2", "C3", "C4", "Q1", "L1", "X1",
+	"C1", "C2", "C3", "C4", "C7", "Q1", "L1", "X1",
 	"H1", "H4", "H11", "I1", "A2", "health", "raft", "linearizable",
 }
 
@@ -74,7 +74,7 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		return fmt.Sprintf("%d endorsements", all.Endorsements), true
 	case "B1", "V1", "V2":
 		return fmt.Sprintf("%d views installed", all.Views), true
-	case "C1", "C2", "C3", "C4":
+	case "C1", "C2", "C3", "C4", "C7":
 		return fmt.Sprintf("%d commits known early", all.EarlyCommits), true
 	case "H1", "H4", "H11":
 		return fmt.Sprintf("%d disk rollbacks", all.Rollbacks), true

@@ -59,6 +59,12 @@ var earlyPlants = []plant{
 		put:     onEarly(onEngine(func(_ *node, e memberEngine) memberEngine { return unmarked{memberEngine: e} })),
 	},
 	{
+		check:   checkC7,
+		name:    "early commits are acknowledged at once",
+		members: 3,
+		put:     onEarly(onEngine(func(_ *node, e memberEngine) memberEngine { return unheld{memberEngine: e} })),
+	},
+	{
 		check:   checkC4,
 		name:    "reads at the leader ignore early commits",
 		members: 3,
@@ -214,4 +220,13 @@ func (d unreachableReadIndex) ReadStep(now endpoint.Instant, r *engine.Read, app
 	s := d.memberEngine.ReadStep(now, r, applied)
 	s.AskRaft = s.AskRaft && r.Question == 0
 	return s
+}
+
+// unheld holds no answer back.
+type unheld struct{ memberEngine }
+
+func (u unheld) Take() engine.Output {
+	out := u.memberEngine.Take()
+	out.Unannounced = engine.Unannounced{}
+	return out
 }
