@@ -138,6 +138,11 @@ func (r *Rollback) row(p *peer, row *fabric.Row) (updated bool, err error) {
 		r.checkPeer(p, s.Start)
 	}
 
+	// A peer can recover in the term of its fence, and would then count as rolled back at each restart in that term.
+	if recovered := s.RolledBack && s.FenceTerm == 0; recovered {
+		h.pastFenceTerm = 0
+	}
+
 	// Repeat the answer, in case it was lost, but not for every row. Two querying members would
 	// otherwise answer each other at network speed.
 	repeatDue := r.now >= h.answerAt+r.cfg.RaftTimeout/(2*repeatsPerTimeout)

@@ -256,6 +256,29 @@ func TestDiskStillCountsAsRolledBackAfterSecondRestart(t *testing.T) {
 	}
 }
 
+func TestRecoveryEndsRollbackThatHasLastedSeveralRestarts(t *testing.T) {
+	recovered := wire.LogPosition{Term: 6, LastTerm: 6, LastIndex: 140}
+	p := newDetectingEngine(t, recovered)
+
+	// Each section belongs to a new process.
+	for i, s := range []wire.RollbackSection{
+		{Position: before},
+		{Position: after, RolledBack: true, FenceTerm: 6, Previous: before, Start: after},
+		{Position: recovered, RolledBack: true, Previous: before, Start: after},
+		{Position: recovered, Start: recovered, Querying: true},
+	} {
+		sections := s.AppendSection(wire.NewRowWriter(1).AppendSection(nil), fabric.MaxRowSections, 0)
+		row := &fabric.Row{Owner: 1, Incarnation: uint64(i + 1), Version: 1, Sections: sections}
+		if _, err := p.Row(p.now(), row, udp, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if got := p.Rollback.histories.of(1).fenceTerm; got != 0 {
+		t.Errorf("after an ordinary restart, the fence term is %d, want 0", got)
+	}
+}
+
 // The commit index of a heartbeat must be lowered to the prefix that the log is known to share with
 // the leader's.
 func TestHeartbeatCommitIsLimitedToSharedLog(t *testing.T) {
