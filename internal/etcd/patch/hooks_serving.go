@@ -36,6 +36,22 @@ var servingHooks = []hook{
 		edit: wrapResult{with: "dvMaintenanceServer{MaintenanceServer: %s, member: s.DVMember()}"},
 	},
 	{
+		name:    "lock",
+		purpose: "A canceled Lock does not release the lock that a later call with the same lease has acquired.",
+		flag:    modeOff,
+		pkg:     "etcdserver/api/v3lock",
+		in:      "NewLockServer",
+		edit:    wrapResult{with: "etcdhook.LockServer(%s, c)"},
+	},
+	{
+		name:    "campaign",
+		purpose: "A canceled Campaign does not end the leadership that a later call with the same lease has won.",
+		flag:    modeOff,
+		pkg:     "etcdserver/api/v3election",
+		in:      "NewElectionServer",
+		edit:    wrapResult{with: "etcdhook.ElectionServer(%s, c)"},
+	},
+	{
 		name: "shutdown",
 		purpose: "A member that shuts down first transfers leadership, then stops all listeners concurrently and " +
 			"terminates long-lived streams.",
