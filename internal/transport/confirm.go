@@ -85,6 +85,17 @@ func (c *confirmer) confirm(ctx context.Context, fresh bool) error {
 	}
 }
 
+// IsLeaderConfirmed is like ConfirmLeader with fresh set to false, but returns false instead of waiting or failing.
+func (t *Transport) IsLeaderConfirmed() (confirmed bool) {
+	t.driver.request(func(e *engine.Engine, now endpoint.Instant) {
+		confirmed = e.Confirmer.Confirm(now, now.Mono, false) == engine.Confirmed
+		if confirmed {
+			t.confirmer.counts.Immediate++
+		}
+	})
+	return confirmed
+}
+
 // CanConfirmLeader reports whether ConfirmLeader is available; see ErrCannotConfirm.
 func (t *Transport) CanConfirmLeader() bool {
 	t.driver.lockForRequest()

@@ -58,3 +58,19 @@ func TestFenceReturnsOnlyWhenTheOldLeaderIsNoLongerConfirmed(t *testing.T) {
 		}
 	})
 }
+
+func TestLeaderIsConfirmedOnlyWhileTheAssurancesLast(t *testing.T) {
+	peertest.Virtual(t, func(t *testing.T) {
+		leader, followers := startConfirmed(t)
+		if !leader.dv.IsLeaderConfirmed() || followers[0].dv.IsLeaderConfirmed() {
+			t.Error("IsLeaderConfirmed() is false at the leader, or true at a follower")
+		}
+
+		leader.dv.Pause()
+		followers[0].dv.Fence(leader.status().GetTerm() + 1)
+		followers[1].dv.Fence(leader.status().GetTerm() + 1)
+		if leader.dv.IsLeaderConfirmed() {
+			t.Error("IsLeaderConfirmed() = true after a majority has passed the fence")
+		}
+	})
+}
