@@ -20,7 +20,8 @@ import (
 // promotePrefix is the path to which etcd forwards the promotion of a learner.
 const promotePrefix = "/members/promote/"
 
-// Server is the part of etcd's server that is needed to forward requests to the leader.
+// Server is the part of etcd's server that is needed to forward requests to the leader. Leader and LeaderChanged
+// may be those of a [Tracker].
 type Server interface {
 	Cluster() api.Cluster
 	Leader() types.ID
@@ -133,12 +134,18 @@ func untilClosed(parent context.Context, done <-chan struct{}, cause error) (con
 }
 
 // WaitLeader returns the leader as soon as one is elected. wait is etcd's own implementation, which
-// polls only once per election timeout.
+// polls only once per election timeout, and knows only the leader that the raft loop has published.
 func WaitLeader(
 	ctx context.Context, s Server, wait func(context.Context) (*membership.Member, error),
 ) (*membership.Member, error) {
 	for {
-		attempt, cancel := untilLeaderChanges(ctx, s)
+		// The channel is taken before the leader is read, so that no election falls between them.
+		changed := s.LeaderChanged()
+		if leader := s.Cluster().Member(s.Leader()); leader != nil && len(leader.PeerURLs) > 0 {
+			return leader, nil
+		}
+
+		attempt, cancel := untilClosed(ctx, changed, servererrors.ErrLeaderChanged)
 		leader, err := wait(attempt)
 		cancel()
 
