@@ -21,6 +21,7 @@ import (
 	"github.com/raftdv/dv/internal/etcd/ahead"
 	"github.com/raftdv/dv/internal/etcd/compat"
 	"github.com/raftdv/dv/internal/etcd/datacheck"
+	"github.com/raftdv/dv/internal/etcd/forward"
 	"github.com/raftdv/dv/internal/etcd/guard"
 	"github.com/raftdv/dv/internal/etcd/health"
 	"github.com/raftdv/dv/internal/etcd/inherit"
@@ -69,6 +70,7 @@ type Server interface {
 	DVDatabaseLocked() bool
 	DVHoldDatabase() (release func())
 	DVFailRequest(id uint64, typ raftpb.EntryType, err error)
+	DVMayRenew() bool
 	DVPermitRenewal(context.Context, lease.LeaseID) error
 	DVPeerClient() *http.Client
 	DVPeerHashKV(ctx context.Context, client *http.Client, url string, revision int64) (*pb.HashKVResponse, error)
@@ -98,6 +100,8 @@ type Member struct {
 	ahead *ahead.Node       // nil if applying ahead is off
 	peers http.RoundTripper // carries HTTP requests to other members
 
+	tracker *forward.Tracker // knows the leader to which requests are forwarded
+
 	lessor         leases.Lessor
 	inheritance    *inherit.Lessor // nil if lease inheritance is off
 	proposed       proposal.Ledger
@@ -122,7 +126,8 @@ func (m *Member) init(server Server, s Settings, stock *rafthttp.Transport) {
 	m.configureHealth()
 
 	// The lessor was wrapped earlier, because etcd's store needs it before there is a transport.
-	m.lessor.Connect(m.transport)
+	m.tracker = forward.NewTracker(m.cfg.ElectionTimeout(), m.transport.CanConfirmLeader)
+	m.lessor.Connect(m.transport, m.tracker)
 	m.configureInheritance()
 }
 
