@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/etcd/forward"
 	"github.com/raftdv/dv/internal/etcd/guard"
 	"github.com/raftdv/dv/internal/etcd/inherit"
 	"github.com/raftdv/dv/internal/etcd/leases"
@@ -128,11 +129,18 @@ type KeepAliveStream interface {
 // would otherwise not move to another member. The renewals of other clients wait as long as in stock etcd.
 func (m *Member) BatchRenewals(stream pb.Lease_LeaseKeepAliveServer) KeepAliveStream {
 	var r leases.Renewer = renewer{Server: m.server, member: m}
-	if !redirect.IsClientv3(stream.Context()) {
-		cfg := m.server.Config()
-		r = leases.PatientRenewer{Renewer: r, Timeout: cfg.ReqTimeout()}
+	isClientv3 := redirect.IsClientv3(stream.Context())
+	if !isClientv3 {
+		r = leases.PatientRenewer{Renewer: r, Timeout: m.cfg.ReqTimeout()}
 	}
-	return leases.NewKeepAliveStream(stream, r)
+
+	// clientv3's KeepAlive matches responses to requests by their IDs, and always requires a leader. A program can
+	// also open a stream of its own on clientv3's connection.
+	order := leases.RequestOrder
+	if isClientv3 && forward.RequiresLeader(stream.Context()) {
+		order = leases.AnyOrder
+	}
+	return leases.NewKeepAliveStream(stream, r, order, m.cfg.ReqTimeout())
 }
 
 // A renewer implements leases.Renewer.
@@ -145,7 +153,8 @@ func (r renewer) RenewBatch(ctx context.Context, ids []lease.LeaseID) ([]int64, 
 	batch := leases.Batch{
 		IDs:        ids,
 		Permit:     r.DVPermitRenewal,
-		LeaderURLs: r.member.peerURLs(r.Leader()),
+		MayRenew:   r.DVMayRenew,
+		LeaderURLs: r.member.peerURLs(r.member.tracker.Leader()),
 		Peers:      r.member.peers,
 	}
 	return r.member.lessor.RenewBatch(ctx, batch)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"net/http"
 
+	"google.golang.org/grpc"
+
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 
@@ -13,8 +15,27 @@ import (
 // PeerRoundTripper returns the round tripper that the server uses in place of direct for HTTP
 // requests to other members. The requests take the same route as raft's messages.
 func (m *Member) PeerRoundTripper(direct http.RoundTripper) http.RoundTripper {
-	m.peers = forward.RoundTripper(m.server, m.transport.RoundTripper(direct))
+	m.peers = forward.RoundTripper(m.forwarder(), m.transport.RoundTripper(direct))
 	return m.peers
+}
+
+// A forwarder is the server with the leader that a forward.Tracker knows.
+type forwarder struct {
+	Server
+	tracker *forward.Tracker
+}
+
+func (m *Member) forwarder() forwarder { return forwarder{Server: m.server, tracker: m.tracker} }
+
+func (f forwarder) Leader() types.ID               { return f.tracker.Leader() }
+func (f forwarder) LeaderChanged() <-chan struct{} { return f.tracker.LeaderChanged() }
+
+// StreamInterceptor returns the interceptor that a gRPC server must use in place of stock, which is etcd's own. It
+// keeps a keep-alive stream that requires a leader open for as long as its renewals can be forwarded.
+func (m *Member) StreamInterceptor(stock grpc.StreamServerInterceptor) grpc.StreamServerInterceptor {
+	gate := forward.NewKeepAliveGate(m.tracker, func() { m.vacancy.Leader(m.forwarder(), m.transport) })
+	m.server.GoAttach(func() { gate.Run(m.server.StoppingNotify()) })
+	return gate.Intercept(stock)
 }
 
 // HandlePeerRequests makes h, the handler of the peer listeners, also serve the HTTP requests that
@@ -31,6 +52,9 @@ func (m *Member) HandlePeerRequests(h http.Handler) {
 func WaitLeader(
 	ctx context.Context, s Server, wait func(context.Context) (*membership.Member, error),
 ) (*membership.Member, error) {
+	if m := s.DVMember(); !m.isZero() {
+		return forward.WaitLeader(ctx, m.forwarder(), wait)
+	}
 	return forward.WaitLeader(ctx, s, wait)
 }
 

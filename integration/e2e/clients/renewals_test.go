@@ -94,12 +94,12 @@ func TestEachRenewalOfStreamNeedsPermission(t *testing.T) {
 
 // startForDefragmentation starts a cluster, and returns a function that begins a defragmentation of a
 // member. The defragmentation lasts until the end of the test.
-func startForDefragmentation(t *testing.T) (*testCluster, func(*cluster.Member)) {
+func startForDefragmentation(t *testing.T, args ...string) (*testCluster, func(*cluster.Member)) {
 	testenv.Require(t, testenv.Kernel(5, 8))
 	disks := make([]fault.SyncGate, size)
 	c := start(t, cluster.Config{
 		// Without periodic commits, only the defragmentation syncs the database.
-		Args: []string{"--backend-batch-interval=1h"},
+		Args: append([]string{"--backend-batch-interval=1h"}, args...),
 		Placement: func(i int, dir string) (cluster.Placement, error) {
 			return placeBehind(&disks[i])(i, dir)
 		},

@@ -170,7 +170,7 @@ func (l *Lessor) serveExpiries(w http.ResponseWriter, r *http.Request) {
 // awaitSuccessor returns the saved expiries once this member follows another leader. A refusal of q waits only
 // for the demotion.
 //
-// A member with a slow disk can step down long before it learns who leads, and the renewals of its clients wait
+// A member with a slow disk can step down long before it learns who leads, and the renewals of its clients may wait
 // until then. The successor credits that time to the leases only if the response waits too.
 func (l *Lessor) awaitSuccessor(ctx context.Context, q query) (*savedExpiries, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeouts*l.cfg.ElectionTimeout)

@@ -122,7 +122,7 @@ func (l *Lessor) adopt(in *inheritance, expiries map[lease.LeaseID]time.Time, in
 		now := time.Now()
 		credited := inherited.Add(now.Sub(interrupted) + margin)
 
-		// A follower with a slow disk forwards no renewals until it has learned of this leader.
+		// A client whose stream has ended with the previous leader needs time to open another.
 		if earliest := now.Add(l.cfg.ElectionTimeout); credited.Before(earliest) {
 			credited = earliest
 		}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"time"
 
 	etcderrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
@@ -34,6 +35,13 @@ const (
 	// batchMethod is the HTTP method of a batch that is forwarded to etcd's path for renewals. Stock
 	// etcd answers it with status 405.
 	batchMethod = http.MethodPut
+	// waitingHeader is set in a forwarded batch whose sender understands mustWait. The response to any other ends
+	// before the first renewal that must wait.
+	waitingHeader = "X-Dv-Waiting"
+
+	// mustWait stands in a batch's results for a renewal that cannot be answered until the leader has applied a
+	// grant or a revocation of its lease.
+	mustWait int64 = -1
 )
 
 // errNoBatches means that renewals must be served one at a time for now, for example because the
@@ -45,6 +53,8 @@ type Batch struct {
 	IDs []lease.LeaseID
 	// Permit is etcd's check that the client may renew a lease.
 	Permit func(context.Context, lease.LeaseID) error
+	// MayRenew is the server's own check that it still leads, for clusters without confirmations.
+	MayRenew func() bool
 	// LeaderURLs holds the peer URLs of the leader, if there is one. Peers carries requests to them.
 	LeaderURLs []string
 	Peers      http.RoundTripper
@@ -52,16 +62,15 @@ type Batch struct {
 
 // RenewBatch makes one attempt to renew the leases of b, at this member if it leads and otherwise at
 // the leader. It returns the TTLs of a prefix of the leases, in seconds, with 0 for a lease that does
-// not exist.
+// not exist, and -1 for a renewal that must be repeated because it would have to wait for the apply loop.
 //
-// The prefix ends before the first renewal that is not permitted or would have to wait. It is empty if
-// the attempt failed. The caller must then renew the first lease in etcd's own way. RenewBatch returns
-// an error if it has already waited for as long as etcd would, or if batches are unavailable.
+// The prefix ends at the latest before the first renewal that is not permitted. It is empty if the attempt
+// failed. The caller must then renew the first lease in etcd's own way. RenewBatch returns an error if it has
+// already waited for as long as etcd would, or if batches are unavailable.
 func (l *Lessor) RenewBatch(ctx context.Context, b Batch) ([]int64, error) {
-	// Without confirmations, each renewal at the leader needs etcd's own leadership check.
-	leads := l.leads()
-	if leads && !l.Confirms() {
-		return nil, errNoBatches
+	leads := l.leads() && !l.isReplaced()
+	if leads && !b.MayRenew() {
+		return nil, lease.ErrNotPrimary
 	}
 
 	// If too many renewals are in progress, the stream renews one lease and then tries again.
@@ -112,7 +121,7 @@ func (l *Lessor) renewAsLeader(ctx context.Context, ids []lease.LeaseID) ([]int6
 // renewConfirmed renews a prefix of the leases under one confirmation.
 func (l *Lessor) renewConfirmed(ctx context.Context, ids []lease.LeaseID) ([]int64, error) {
 	for range maxBatchAttempts {
-		err := l.awaitLeadership(ctx, false)
+		err := l.awaitLeadershipToRenew(ctx)
 		if errors.Is(err, lease.ErrNotPrimary) {
 			return nil, nil
 		}
@@ -132,8 +141,7 @@ func (l *Lessor) renewConfirmed(ctx context.Context, ids []lease.LeaseID) ([]int
 	return nil, nil
 }
 
-// renewPrefix renews leases until the deadline, or until it comes to one whose renewal would have to
-// wait for a grant or a revocation.
+// renewPrefix renews leases until the deadline, without waiting for any grant or revocation.
 func (l *Lessor) renewPrefix(ids []lease.LeaseID, deadline time.Time) []int64 {
 	ttls := make([]int64, 0, len(ids))
 	for _, id := range ids {
@@ -147,12 +155,15 @@ func (l *Lessor) renewPrefix(ids []lease.LeaseID, deadline time.Time) []int64 {
 			continue
 		}
 		if change.index > l.server.AppliedIndex() {
-			// The grant or revocation has to be applied first.
-			break
+			// The grant or revocation has to be applied first. It may fail, so the lease must not expire meanwhile.
+			l.extend(id)
+			ttls = append(ttls, mustWait)
+			continue
 		}
 		if found := l.Lookup(id); found != nil && found.Remaining() <= 0 {
 			// etcd's Renew would block until the expired lease has been revoked.
-			break
+			ttls = append(ttls, mustWait)
+			continue
 		}
 
 		ttl, err := l.Lessor.Renew(id)
@@ -188,6 +199,7 @@ func (b Batch) forwardTo(ctx context.Context, url string) ([]int64, error) {
 		return nil, err
 	}
 
+	request.Header.Set(waitingHeader, "true")
 	response, err := b.Peers.RoundTrip(request)
 	if err != nil {
 		return nil, err
@@ -224,6 +236,10 @@ func (l *Lessor) serveBatch(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
+	}
+
+	if i := slices.Index(ttls, mustWait); i >= 0 && r.Header.Get(waitingHeader) == "" {
+		ttls = ttls[:i]
 	}
 	_, _ = w.Write(encodeBatch(ttls)) // The sender retries if the response is lost.
 }

@@ -76,6 +76,7 @@ func fourLeases(forbidden lease.LeaseID, leader http.Handler) Batch {
 			}
 			return nil
 		},
+		MayRenew:   func() bool { return true },
 		LeaderURLs: []string{"http://leader"},
 		Peers:      handlerTransport{leader},
 	}
@@ -91,8 +92,8 @@ func TestBatchAcknowledgesOnlyRenewalsThatNeedNotWait(t *testing.T) {
 		"all leases are live":  {want: []int64{1, 2, 3, 4}},
 		"unrelated entries":    {log: requests{put, revoke(9)}, want: []int64{1, 2, 3, 4}},
 		"missing lease":        {missing: 2, want: []int64{1, 0, 3, 4}},
-		"unapplied revocation": {log: requests{revoke(3)}, want: []int64{1, 2}},
-		"unapplied grant":      {log: requests{grant(2)}, missing: 2, want: []int64{1}},
+		"unapplied revocation": {log: requests{revoke(3)}, want: []int64{1, 2, mustWait, 4}},
+		"unapplied grant":      {log: requests{grant(2)}, missing: 2, want: []int64{1, mustWait, 3, 4}},
 		"forbidden lease":      {forbidden: 4, want: []int64{1, 2, 3}},
 		"slow renewal":         {slow: 2, want: []int64{1, 2}},
 		"no majority":          {cutOff: true},
@@ -174,7 +175,7 @@ func TestLeaderThatIsBehindReportsRevocationEarlyOnlyIfItIsCertain(t *testing.T)
 			}
 
 			wantErr := lease.ErrNotPrimary
-			want := []int64{1}
+			want := []int64{1, mustWait, 3, 4}
 			if tc.gone {
 				wantErr = lease.ErrLeaseNotFound
 				want = []int64{1, 0, 3, 4}
@@ -198,12 +199,47 @@ func TestLeaderThatIsBehindReportsRevocationEarlyOnlyIfItIsCertain(t *testing.T)
 	}
 }
 
-func TestBatchesAreUnavailableWithStockLeaderOrWithoutConfirmations(t *testing.T) {
-	stock := leasehttp.NewHandler(&lease.FakeLessor{}, nil)
-	for _, member := range []*fakeLeader{{deposed: true}, {mixed: true}} {
-		if _, err := member.lessor().RenewBatch(t.Context(), fourLeases(0, stock)); !errors.Is(err, errNoBatches) {
-			t.Errorf("RenewBatch() = %v, want errNoBatches", err)
+// An earlier version of etcd-dv would pass mustWait on to its client, which would take the lease for expired.
+func TestBatchEndsBeforeWaitingRenewalUnlessSenderUnderstandsThat(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		inner := new(recordingLessor)
+		leader := wrap(new(Lessor), inner, &fakeLeader{stuck: true})
+		store(t, leader, 1, requests{revoke(3)})
+		withoutHeader := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			r.Header.Del(waitingHeader)
+			leader.Handler(leader, nil).ServeHTTP(w, r)
+		})
+
+		ttls, err := (&fakeLeader{deposed: true}).lessor().RenewBatch(t.Context(), fourLeases(0, withoutHeader))
+		if want := []int64{1, 2}; !slices.Equal(ttls, want) || err != nil {
+			t.Errorf("RenewBatch() = %v, %v, want %v", ttls, err, want)
 		}
+		for _, id := range []lease.LeaseID{3, 4} {
+			if _, extended := inner.renewedAt.Load(id); !extended {
+				t.Errorf("lease %d was not extended", id)
+			}
+		}
+	})
+}
+
+func TestBatchesAreUnavailableWithStockLeader(t *testing.T) {
+	stock := leasehttp.NewHandler(&lease.FakeLessor{}, nil)
+	_, err := (&fakeLeader{deposed: true}).lessor().RenewBatch(t.Context(), fourLeases(0, stock))
+	if !errors.Is(err, errNoBatches) {
+		t.Errorf("RenewBatch() = %v, want errNoBatches", err)
+	}
+}
+
+func TestBatchWithoutConfirmationsNeedsServersOwnCheck(t *testing.T) {
+	leader := wrap(new(Lessor), &recordingLessor{}, &fakeLeader{mixed: true})
+	batch := fourLeases(0, nil)
+	if ttls, err := leader.RenewBatch(t.Context(), batch); len(ttls) != len(batch.IDs) {
+		t.Errorf("RenewBatch() = %v, %v, want all results", ttls, err)
+	}
+
+	batch.MayRenew = func() bool { return false }
+	if ttls, err := leader.RenewBatch(t.Context(), batch); len(ttls) > 0 || !errors.Is(err, lease.ErrNotPrimary) {
+		t.Errorf("RenewBatch() = %v, %v after a failed check, want ErrNotPrimary", ttls, err)
 	}
 }
 

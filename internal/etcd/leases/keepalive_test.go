@@ -84,14 +84,14 @@ func TestKeepAliveStreamAnswersInOrderWithFewWaits(t *testing.T) {
 		server           countingRenewer
 		batches, singles int64
 	}{
-		"one lease":         {leases: 1, singles: 1},
-		"many leases":       {leases: 1000, batches: 1},
-		"more than a batch": {leases: 2*maxBatchLeases + 2, batches: 3},
-		"a lease must wait": {leases: 1000, server: countingRenewer{blocked: 500}, batches: 3, singles: 1},
-		"stock leader":      {leases: 1000, server: countingRenewer{err: errNoBatches}, batches: 1, singles: 1000},
+		"one lease":          {leases: 1, singles: 1},
+		"many leases":        {leases: 1000, batches: 1},
+		"more than a batch":  {leases: 2*maxBatchLeases + 2, batches: 3},
+		"a batch ends early": {leases: 1000, server: countingRenewer{blocked: 500}, batches: 3, singles: 1},
+		"stock leader":       {leases: 1000, server: countingRenewer{err: errNoBatches}, batches: 1, singles: 1000},
 	} {
 		bubble.Test(t, func(t *testing.T) {
-			stream := NewKeepAliveStream(&renewingClient{ctx: t.Context(), total: tc.leases}, &tc.server)
+			stream := NewKeepAliveStream(&renewingClient{ctx: t.Context(), total: tc.leases}, &tc.server, RequestOrder, time.Hour)
 			synctest.Wait()
 
 			for i := range tc.leases {
@@ -110,7 +110,7 @@ func TestKeepAliveStreamAnswersInOrderWithFewWaits(t *testing.T) {
 func TestKeepAliveStreamReadsAheadByAtMostOneBatch(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		client := &renewingClient{ctx: t.Context(), total: 10 * maxBatchLeases}
-		NewKeepAliveStream(client, &countingRenewer{})
+		NewKeepAliveStream(client, &countingRenewer{}, RequestOrder, time.Hour)
 		synctest.Wait()
 
 		if got := client.read.Load(); got != maxBatchLeases {
@@ -122,7 +122,7 @@ func TestKeepAliveStreamReadsAheadByAtMostOneBatch(t *testing.T) {
 func TestKeepAliveStreamRepeatsRenewalsThatClientWasSlowToRead(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var server countingRenewer
-		stream := NewKeepAliveStream(&renewingClient{ctx: t.Context(), total: 10}, &server)
+		stream := NewKeepAliveStream(&renewingClient{ctx: t.Context(), total: 10}, &server, RequestOrder, time.Hour)
 		synctest.Wait()
 
 		serveRenewal(t, stream, 1)

@@ -68,8 +68,14 @@ type Server interface {
 type Transport interface {
 	Floor() uint64
 	CanConfirmLeader() bool
+	IsLeaderConfirmed() bool
 	ConfirmLeader(ctx context.Context, fresh bool) error
 	Fence(term uint64)
+}
+
+// A Tracker knows the leader even while the raft loop, which publishes it, waits for the disk.
+type Tracker interface {
+	Leader() types.ID
 }
 
 // Lessor wraps the lessor of the patched server so that a leader never returns stale information
@@ -87,6 +93,7 @@ type Lessor struct {
 	lease.Lessor
 	server          Server
 	transport       Transport       // nil until Connect
+	tracker         Tracker         // nil until Connect
 	inheritance     *inherit.Lessor // nil without Inherit
 	electionTimeout time.Duration
 	requestTimeout  time.Duration
@@ -110,7 +117,10 @@ func (l *Lessor) Wrap(lessor lease.Lessor, s Server) lease.Lessor {
 }
 
 // Connect gives l the server's transport, which etcd creates after its lessor. It must follow Wrap.
-func (l *Lessor) Connect(t Transport) { l.transport = t }
+func (l *Lessor) Connect(t Transport, tracker Tracker) {
+	l.transport = t
+	l.tracker = tracker
+}
 
 // Appending is called by the raft loop before it writes or sends entries. If the entries include a
 // lease grant, a revocation or a configuration change, Appending blocks until the leadership
@@ -199,7 +209,9 @@ func (l *Lessor) confirm(ctx context.Context, timeout time.Duration, fresh bool)
 // awaitLeadership returns nil when this member is confirmed as the leader. Its errors are those of
 // confirm. It also returns lease.ErrNotPrimary if entries of earlier terms are not applied yet.
 func (l *Lessor) awaitLeadership(ctx context.Context, fresh bool) error {
-	if l.Confirms() {
+	// A leader that renews leases is nearly always confirmed already, and then needs no timer or goroutine.
+	confirmed := !fresh && l.transport != nil && l.leads() && l.transport.IsLeaderConfirmed()
+	if !confirmed && l.Confirms() {
 		if err := l.confirm(ctx, l.electionTimeout, fresh); err != nil {
 			return err
 		}
@@ -212,12 +224,36 @@ func (l *Lessor) awaitLeadership(ctx context.Context, fresh bool) error {
 	return nil
 }
 
+// awaitLeadershipToRenew is awaitLeadership for renewals. A deposed leader whose raft loop waits for the disk still
+// takes itself for the leader, and must forward them nevertheless.
+func (l *Lessor) awaitLeadershipToRenew(ctx context.Context) error {
+	if l.isReplaced() {
+		return lease.ErrNotPrimary
+	}
+
+	err := l.awaitLeadership(ctx, false)
+	if err != nil && l.isReplaced() {
+		return lease.ErrNotPrimary
+	}
+	return err
+}
+
+// isReplaced reports whether another member is known to lead, which the raft loop may not have published yet.
+func (l *Lessor) isReplaced() bool {
+	if l.tracker == nil {
+		return false
+	}
+
+	leader := l.tracker.Leader()
+	return leader != l.server.MemberID() && leader != types.ID(raft.None)
+}
+
 // awaitRenewal returns nil when this member may renew a lease as the leader.
 //
 // Of the entries of its own term, it waits only for the grants and revocations of that lease. Leases
 // therefore survive a slow disk or a defragmentation of the leader.
 func (l *Lessor) awaitRenewal(id lease.LeaseID) error {
-	if err := l.awaitLeadership(context.Background(), false); err != nil {
+	if err := l.awaitLeadershipToRenew(context.Background()); err != nil {
 		return err
 	}
 

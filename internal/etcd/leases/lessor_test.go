@@ -2,6 +2,7 @@ package leases
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -41,6 +42,8 @@ type fakeLeader struct {
 	awaited        uint64
 
 	mixed, cutOff bool          // mixed: a voter runs stock etcd; cutOff: no majority responds
+	assured       bool          // whether a confirmation is there already
+	successor     types.ID      // a leader that the raft loop has not published yet
 	changed       chan struct{} // closed when the leader changes
 	fresh         bool          // the value of the "fresh" argument in the last call of ConfirmLeader
 	fenced        uint64        // the term that was last passed to the Fence method
@@ -59,6 +62,10 @@ func (s *fakeLeader) Alarms() []*pb.AlarmMember            { return s.alarms }
 func (s *fakeLeader) DVDatabaseLocked() bool               { return s.defragments }
 func (s *fakeLeader) Fence(term uint64)                    { s.fenced = term }
 func (s *fakeLeader) LeaderChangedNotify() <-chan struct{} { return s.changed }
+
+func (s *fakeLeader) IsLeaderConfirmed() bool { return s.assured }
+
+func (s *fakeLeader) Leader() types.ID { return cmp.Or(s.successor, types.ID(s.Lead())) }
 
 func (s *fakeLeader) Config() config.ServerConfig {
 	return config.ServerConfig{TickMs: 100, ElectionTicks: 10}
@@ -98,12 +105,13 @@ func (s *fakeLeader) Lead() uint64 {
 type connectedServer interface {
 	Server
 	Transport
+	Tracker
 }
 
 // wrap initializes l as a server with the raftdv transport does.
 func wrap(l *Lessor, inner lease.Lessor, s connectedServer) *Lessor {
 	l.Wrap(inner, s)
-	l.Connect(s)
+	l.Connect(s, s)
 	return l
 }
 

@@ -26,7 +26,7 @@ var leaseHooks = []hook{
 		flag: modeOff,
 		pkg:  "etcdserver",
 		in:   "EtcdServer.LeaseRenew",
-		edit: redirect{call: "s.ensureLeadership", to: "s.dvMayRenew"},
+		edit: redirect{call: "s.ensureLeadership", to: "s.DVMayRenew"},
 	},
 	{
 		name:    "lease-revision-method",
@@ -47,11 +47,20 @@ var leaseHooks = []hook{
 	{
 		name: "lease-batches",
 		purpose: "The renewals of a stream are served in batches, so that a wait is not multiplied by the number " +
-			"of leases.",
+			"of leases, and one renewal does not hold up the others.",
 		flag: modeOff,
 		pkg:  "etcdserver/api/v3rpc",
 		in:   "NewLeaseServer",
 		edit: wrapResult{with: "dvLeaseServer{LeaseServer: %s, member: s.DVMember()}"},
+	},
+	{
+		name: "lease-streams",
+		purpose: "A keep-alive stream that requires a leader stays open while the member syncs a new term, as long " +
+			"as a leader is heard.",
+		flag: modeOff,
+		pkg:  "etcdserver/api/v3rpc",
+		in:   "Server",
+		edit: redirect{call: "newStreamInterceptor", to: "dvNewStreamInterceptor"},
 	},
 	{
 		name:    "lease-time-to-live",

@@ -7,10 +7,10 @@ import (
 	"go.etcd.io/etcd/server/v3/lease"
 )
 
-// dvMayRenew reports whether this member may renew a lease as the leader. It skips etcd's own
+// DVMayRenew reports whether this member may renew a lease as the leader. It skips etcd's own
 // leadership check, which may wait for the disk, if the lessor will have a majority confirm the
 // leadership anyway.
-func (s *EtcdServer) dvMayRenew() bool {
+func (s *EtcdServer) DVMayRenew() bool {
 	return s.r.dv.ConfirmsRenewals() || s.ensureLeadership()
 }
 

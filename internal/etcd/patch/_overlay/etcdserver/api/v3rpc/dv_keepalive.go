@@ -3,12 +3,20 @@ package v3rpc
 import (
 	"context"
 
+	"google.golang.org/grpc"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/lease"
 
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
+
+// dvNewStreamInterceptor is newStreamInterceptor, except that the member decides whether a keep-alive stream has
+// a leader.
+func dvNewStreamInterceptor(s *etcdserver.EtcdServer) grpc.StreamServerInterceptor {
+	return s.DVMember().StreamInterceptor(newStreamInterceptor(s))
+}
 
 // A dvLeaseServer is etcd's lease service with renewals in batches.
 type dvLeaseServer struct {
