@@ -20,6 +20,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 
 	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/internal/dev/poll"
@@ -270,6 +272,14 @@ func (c *testCluster) requests(m *cluster.Member, lease clientv3.LeaseID) map[st
 		},
 		"a batch of renewals": func(ctx context.Context) error {
 			return renewInBatch(ctx, cli, lease)
+		},
+		"a lock": func(ctx context.Context) error {
+			request := &v3lockpb.LockRequest{Name: []byte("lock"), Lease: int64(lease)}
+			return errorOf(v3lockpb.NewLockClient(cli.ActiveConnection()).Lock(ctx, request))
+		},
+		"a campaign": func(ctx context.Context) error {
+			request := &v3electionpb.CampaignRequest{Name: []byte("election"), Lease: int64(lease)}
+			return errorOf(v3electionpb.NewElectionClient(cli.ActiveConnection()).Campaign(ctx, request))
 		},
 		"a lease's time to live": func(ctx context.Context) error {
 			return errorOf(cli.TimeToLive(ctx, lease))

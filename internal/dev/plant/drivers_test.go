@@ -387,6 +387,27 @@ var driverBugs = []driverBug{
 		test: "TestBatchAcknowledgesOnlyRenewalsThatNeedNotWait",
 	},
 	{
+		name: "an earlier version is told that a renewal must wait",
+		file: "internal/etcd/leases/batch.go",
+		old:  "ttls = ttls[:i]",
+		new:  "",
+		test: "TestBatchEndsBeforeWaitingRenewalUnlessSenderUnderstandsThat",
+	},
+	{
+		name: "renewals go to a deposed leader that needs no confirmation",
+		file: "internal/etcd/forward/tracker.go",
+		old:  "return t.confirms()",
+		new:  "return true",
+		test: "TestTrackerKnowsLeaderBeforeRaftLoopPublishesIt",
+	},
+	{
+		name: "a Lock succeeds although a canceled call may still delete its key",
+		file: "internal/etcd/claim/claim.go",
+		old:  "own.GetModRevision() == c.written.Revision",
+		new:  "own != nil",
+		test: "TestCanceledCallDoesNotReleaseAnother",
+	},
+	{
 		name: "a configuration change is not fenced",
 		file: "internal/etcd/leases/changes.go",
 		old:  "EntryNormal {\n\t\t\tfenced = e.GetTerm()\n",
