@@ -56,7 +56,7 @@ raftdv_audit_conflicts_total.`,
 		},
 	}
 
-	adminclient.AddFlags(cmd.Flags(), &cfg, "client or metrics URLs of the members to query")
+	adminclient.AddFlags(cmd.Flags(), &cfg, "client URLs of the members to query")
 	cmd.AddCommand(newVerifyCmd())
 	return cmd
 }

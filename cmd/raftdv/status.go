@@ -82,7 +82,7 @@ See docs/operators/monitoring.md for the output, and maintenance.md for --ok-to-
 	}
 
 	f := cmd.Flags()
-	adminclient.AddFlags(f, &cfg.Config, "client or metrics URLs of the members to query")
+	adminclient.AddFlags(f, &cfg.Config, "client URLs of the members to query")
 	f.BoolVar(&cfg.details, "details", false, "also print the transport state of the member at each endpoint")
 	adminclient.AddFormatFlags(cmd, &cfg.json, "print the verdict, its grounds and the endpoints' states as JSON")
 	f.BoolVar(&cfg.watch, "watch", false, "keep running and print events; with --json, print one object per line")

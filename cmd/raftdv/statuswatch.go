@@ -23,7 +23,7 @@ import (
 // watchRetryInterval is the delay before reconnecting to an unreachable member.
 const watchRetryInterval = time.Second
 
-// errMetricsURL ends the watch of an endpoint that neither speaks gRPC nor admits the user over HTTP.
+// errMetricsURL ends the watch of an endpoint that neither speaks gRPC nor gives the user its state over HTTP.
 var errMetricsURL = errors.New(hintClientURL)
 
 const hintClientURL = "note that --watch needs one of --listen-client-urls, not a metrics URL"
@@ -143,7 +143,7 @@ func (w *watcher) explainUnavailable(ctx context.Context, endpoint string, callE
 	// A refusal alone is not permanent. The request has no token, so a client URL refuses it too
 	// while the login fails for lack of a leader.
 	refused := errors.Is(err, adminclient.ErrUnauthorized) || errors.Is(err, adminclient.ErrForbidden)
-	if refused && answeredInHTTP1(callErr) {
+	if (refused || errors.Is(err, adminclient.ErrNotFound)) && answeredInHTTP1(callErr) {
 		return fmt.Errorf("%w; %w", err, errMetricsURL)
 	}
 	return err

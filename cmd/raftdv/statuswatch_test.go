@@ -252,7 +252,7 @@ func TestStatusWatchFailsOnMetricsURLThatRefusesIt(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	defer cancel()
 
-	for _, code := range []int{http.StatusUnauthorized, http.StatusForbidden} {
+	for _, code := range []int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound} {
 		cfg := statusConfig{watch: true}
 		cfg.Endpoints = []string{serve(t, refuseWith(code)).URL}
 		if err := runStatus(ctx, cfg, io.Discard); !errors.Is(err, errMetricsURL) {

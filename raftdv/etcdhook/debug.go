@@ -25,10 +25,9 @@ var (
 	errNeedsUser = errors.New("authentication is on, only users may read this: send a valid token or client certificate")
 )
 
-// HandleDebug registers the debug page on mux. The patched server calls it for every listener that
-// serves metrics. The page shows the members' addresses, so it requires the same credentials as
-// etcd's member list. HandleDebug also registers the check for load balancers, which is as public as
-// etcd's own.
+// HandleDebug registers the debug page on mux, and calls [Member.HandleServing]. The patched server calls it only for
+// the client listeners. The page shows the members' addresses, so it must be no easier to reach than etcd's member
+// list, and it requires the same credentials.
 //
 // The admin API must not be served here. These listeners often need no credentials, and gRPC buffers a
 // request without limit if it arrives through an HTTP handler.
@@ -40,6 +39,12 @@ func (m *Member) HandleDebug(mux *http.ServeMux) {
 		needsTLS:         slices.ContainsFunc(m.server.Config().ClientURLs, usesTLS),
 	}
 	mux.Handle(status.DebugPath, limit.Handler(page, limit.RequestTimeout))
+	m.HandleServing(mux)
+}
+
+// HandleServing registers the check for load balancers on mux. It is as public as etcd's own, so the patched server
+// also calls it for the metrics listeners.
+func (m *Member) HandleServing(mux *http.ServeMux) {
 	mux.Handle(health.ServingPath, limit.Handler(m.supervisor, limit.RequestTimeout))
 }
 
@@ -50,8 +55,7 @@ type debugPage struct {
 	server           Server
 	state            http.Handler
 	checkConnections func()
-	// needsTLS keeps a plain metrics listener from bypassing the check of client certificates. A
-	// metrics listener with TLS makes the same check as the client listeners.
+	// needsTLS keeps a plain listener from bypassing the check of client certificates.
 	needsTLS bool
 }
 

@@ -70,7 +70,7 @@ func TestDebugPageRequiresTheCredentialsOfAClient(t *testing.T) {
 	}{
 		"open cluster":          {clients: plain, listener: plain, want: 200},
 		"TLS":                   {clients: secure, listener: secure, want: 200},
-		"plain metrics port":    {clients: secure, listener: plain, want: 403},
+		"plain listener":        {clients: secure, listener: plain, want: 403},
 		"anonymous":             {clients: plain, listener: plain, auth: true, want: 401},
 		"wrong token":           {clients: plain, listener: plain, auth: true, token: "wrong.6", want: 401},
 		"token from the future": {clients: plain, listener: plain, auth: true, token: "valid.7", want: 401},

@@ -111,13 +111,20 @@ var servingHooks = []hook{
 		},
 	},
 	{
-		name: "debug-handler",
-		purpose: "Every listener that serves the health endpoints also serves /dv/serving, and /debug/dv to callers " +
-			"that may list the members.",
-		flag:   modeOff,
-		pkg:    "embed",
-		places: 2,
-		edit:   redirect{call: "etcdhttp.HandleHealth", to: "e.dvHandleHealth"},
+		name:    "debug-handler",
+		purpose: "The client listeners also serve /dv/serving, and /debug/dv to callers that may list the members.",
+		flag:    modeOff,
+		pkg:     "embed",
+		in:      "Etcd.serveClients",
+		edit:    insertAfter{call: "etcdhttp.HandleHealth", stmt: "e.Server.DVMember().HandleDebug(mux)"},
+	},
+	{
+		name:    "serving-handler",
+		purpose: "The metrics listeners also serve /dv/serving.",
+		flag:    modeOff,
+		pkg:     "embed",
+		in:      "Etcd.serveMetrics",
+		edit:    insertAfter{call: "etcdhttp.HandleHealth", stmt: "e.Server.DVMember().HandleServing(metricsMux)"},
 	},
 	{
 		name:    "admin-service",
