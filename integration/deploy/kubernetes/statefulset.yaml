@@ -63,9 +63,8 @@ spec:
     metadata:
       labels: {app: etcd-dv}
     spec:
-      # Kubernetes derives variables such as ETCD_CLIENT_PORT from Service names.
-      # etcd warns about unknown ETCD_* variables, and etcd-dv rejects unknown
-      # ETCD_DV_* variables.
+      # Kubernetes derives variables such as ETCD_CLIENT_PORT from Service names,
+      # and etcd warns about unknown ETCD_* variables.
       enableServiceLinks: false
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30
