@@ -51,12 +51,12 @@ func settings(cl commandLine) (etcdhook.Settings, error) {
 }
 
 // takeEnviron reads the ETCD_DV_* variables and unsets them, because etcd warns about every ETCD_*
-// variable that it does not know.
+// variable that it does not know. Those of a Kubernetes Service are left to that warning.
 func takeEnviron() (s etcdhook.Settings, variables []string, err error) {
 	s, err = etcdhook.FromEnviron()
 	for _, kv := range os.Environ() {
 		name, _, _ := strings.Cut(kv, "=")
-		if strings.HasPrefix(name, environ.Prefix) {
+		if strings.HasPrefix(name, environ.Prefix) && !environ.IsForService(name) {
 			variables = append(variables, name)
 			os.Unsetenv(name)
 		}

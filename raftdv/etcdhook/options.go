@@ -5,7 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -253,35 +252,22 @@ func Usage() string {
 }
 
 // FromEnviron reads the ETCD_DV_* variables. The error lists every variable
-// that is unknown or cannot be parsed.
+// that is unknown or cannot be parsed, except those that Kubernetes sets for a Service.
 func FromEnviron() (Settings, error) {
 	var s Settings
 	var errs []error
 	for _, kv := range os.Environ() {
 		// As in etcd, an empty variable counts as unset.
 		name, value, _ := strings.Cut(kv, "=")
-		if !strings.HasPrefix(name, environ.Prefix) || value == "" {
+		if !strings.HasPrefix(name, environ.Prefix) || value == "" || environ.IsForService(name) {
 			continue
 		}
 
 		if err := s.setBy(option.env, name, value); err != nil {
-			errs = append(errs, explainService(name, err))
+			errs = append(errs, err)
 		}
 	}
 	return s, errors.Join(errs...)
-}
-
-// serviceVariable matches the environment variables that Kubernetes injects for a Service whose
-// name begins with etcd-dv.
-var serviceVariable = regexp.MustCompile("^" + environ.Prefix + `(\w+_)?(SERVICE_HOST|SERVICE_PORT|PORT)(_\w+)?$`)
-
-// explainService adds a hint to err if the variable appears to have been injected by Kubernetes.
-func explainService(name string, err error) error {
-	if !serviceVariable.MatchString(name) {
-		return err
-	}
-	return fmt.Errorf("%w; Kubernetes sets this variable for a Service whose name begins with etcd-dv: "+
-		"set enableServiceLinks: false in the pod", err)
 }
 
 // setBy looks up the option with the given name and sets its value. The function key maps an option

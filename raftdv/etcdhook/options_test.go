@@ -218,18 +218,22 @@ func FuzzFromConfigFile(f *testing.F) {
 	})
 }
 
-// Users do not set the variables that Kubernetes injects for a Service, so the error must explain
-// their origin.
-func TestKubernetesServiceVariablesAreExplained(t *testing.T) {
-	for name, want := range map[string]bool{
+// Users do not set the variables that Kubernetes injects for a Service.
+func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
+	for _, o := range options {
+		if environ.IsForService(o.env()) {
+			t.Errorf("%s would be ignored", o.env())
+		}
+	}
+
+	for name, ignored := range map[string]bool{
 		"ETCD_DV_PORT": true, "ETCD_DV_SERVICE_HOST": true, "ETCD_DV_SERVICE_PORT_CLIENT": true, "ETCD_DV_PORT_2379_TCP_ADDR": true,
 		"ETCD_DV_PEERS_SERVICE_HOST": true, "ETCD_DV_MODUS": false, "ETCD_DV_PORTAL": false,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv(name, "x")
-			_, err := FromEnviron()
-			if err == nil || strings.Contains(err.Error(), "enableServiceLinks: false") != want {
-				t.Errorf("got %v", err)
+			if _, err := FromEnviron(); (err == nil) != ignored {
+				t.Errorf("FromEnviron() = %v, want ignored = %v", err, ignored)
 			}
 		})
 	}
