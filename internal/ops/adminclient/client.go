@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -53,11 +52,12 @@ var (
 // ErrNotFound is returned when an endpoint responds with HTTP 404, as stock etcd does when asked
 // for its transport state.
 var ErrNotFound = errors.New("transport state not found: the server is stock etcd or runs with --dv-mode=off, " +
-	"or the URL is not one of its --listen-client-urls or --listen-metrics-urls")
+	"or the URL is not one of its --listen-client-urls")
 
 // Config selects endpoints and credentials. Its fields correspond to the flags of etcdctl.
 type Config struct {
-	// Endpoints lists http, https or unix URLs, or host:port pairs. At least one is required.
+	// Endpoints lists http, https or unix URLs, or host:port pairs. At least one is required. A user and
+	// password in a URL are sent with its HTTP requests, for a proxy. They do not log in to etcd.
 	Endpoints []string
 	// Timeout bounds each request to an endpoint. The default is DefaultTimeout.
 	Timeout time.Duration
@@ -75,10 +75,11 @@ type Config struct {
 
 // A Client queries the state of cluster members. It is safe for concurrent use.
 type Client struct {
-	// Config has its defaults applied, and every endpoint in it has a scheme.
+	// Config has its defaults applied, and every endpoint in it has a scheme, and neither a user nor a password.
 	Config
-	tls  *tls.Config
-	http *http.Client
+	urlUsers map[string]*url.Userinfo // what was removed from the endpoints
+	tls      *tls.Config
+	http     *http.Client
 }
 
 // New validates cfg and loads its certificates. It does not connect to any endpoint. The caller
@@ -103,13 +104,8 @@ func New(cfg Config) (*Client, error) {
 
 	c := &Client{Config: cfg, tls: tlsConfig}
 	c.Timeout = cmp.Or(cfg.Timeout, DefaultTimeout) + cfg.DialTimeout
-	c.Endpoints = nil // The caller's slice must not change.
-	for _, e := range cfg.Endpoints {
-		e = withScheme(e, cfg)
-		if scheme, _, _ := strings.Cut(e, ":"); !slices.Contains([]string{"http", "https", "unix"}, scheme) {
-			return nil, fmt.Errorf("invalid endpoint %s: use http://, https://, unix:// or host:port", e)
-		}
-		c.Endpoints = append(c.Endpoints, e)
+	if err := c.setEndpoints(cfg); err != nil {
+		return nil, err
 	}
 
 	c.http = &http.Client{
@@ -170,18 +166,6 @@ func (c *Client) dial(ctx context.Context, network, address string) (net.Conn, e
 		address = string(path)
 	}
 	return (&net.Dialer{Timeout: c.DialTimeout}).DialContext(ctx, network, address)
-}
-
-// withScheme adds a scheme to an endpoint that has none: https if any TLS option is set, otherwise
-// http.
-func withScheme(endpoint string, cfg Config) string {
-	switch {
-	case strings.Contains(endpoint, "://"):
-		return endpoint
-	case cfg.hasTLSFiles() || cfg.SkipVerify:
-		return "https://" + endpoint
-	}
-	return "http://" + endpoint
 }
 
 // States returns the state of the member at an endpoint, in a list as status.DebugPath has it.
@@ -290,6 +274,7 @@ func (c *Client) DebugStatus(ctx context.Context, endpoint string, checkConnecti
 
 	for i := range members {
 		toLocalClock(&members[i], received)
+		removeUsers(&members[i])
 	}
 	return members, nil
 }
@@ -301,6 +286,7 @@ func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error)
 	if err != nil {
 		return nil, err
 	}
+	u.User = c.urlUsers[endpoint]
 	path, u.RawQuery, _ = strings.Cut(path, "?")
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.JoinPath(path).String(), nil)
 	if err != nil {

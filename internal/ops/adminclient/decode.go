@@ -24,6 +24,7 @@ func DecodeState(r *adminpb.StateResponse) (status.Member, error) {
 	}
 
 	toLocalClock(&m, received)
+	removeUsers(&m)
 	return m, nil
 }
 
@@ -50,6 +51,24 @@ func decode[T any](what, text string) (T, error) {
 
 	timing.ReplaceAll(&value, time.Time.UTC)
 	return value, nil
+}
+
+// removeUsers removes the users and passwords from the URLs that members advertise.
+func removeUsers(m *status.Member) {
+	remove := func(urls []string) {
+		for i, u := range urls {
+			urls[i] = WithoutUser(u)
+		}
+	}
+
+	for _, p := range m.Peers {
+		remove(p.URLs)
+	}
+	if m.Health != nil {
+		for _, other := range m.Health.Members {
+			remove(other.ClientURLs)
+		}
+	}
 }
 
 // toLocalClock converts the times in a state that was received at the given time from the member's clock to

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"regexp"
 	"strings"
 	"syscall"
 
@@ -24,6 +25,10 @@ const (
 	ExitInterrupted = 130 // SIGINT
 	exitBrokenPipe  = 141 // SIGPIPE
 )
+
+// urlPassword matches a URL up to the end of its password, even if that is not escaped properly. Its group precedes the
+// password.
+var urlPassword = regexp.MustCompile(`(://[^:/\s]*:)\S*@`)
 
 // An ExitError is an error that selects the exit code of the process.
 type ExitError struct {
@@ -114,8 +119,11 @@ func Main(root *cobra.Command) {
 		err = Usage(err)
 	}
 
-	// An error can quote what a server has sent.
-	stderr := printable.Writer{To: os.Stderr}
+	report := func(prefix string) {
+		// An error can quote what a server has sent, or a wrong argument.
+		text := urlPassword.ReplaceAllString(err.Error(), "${1}xxxxx@")
+		fmt.Fprintf(printable.Writer{To: os.Stderr}, "%s: %s%s\n", root.Name(), prefix, text)
+	}
 
 	var exit ExitError
 	switch {
@@ -123,13 +131,13 @@ func Main(root *cobra.Command) {
 		os.Exit(exitBrokenPipe)
 	case err == nil:
 	case errors.As(err, &exit):
-		fmt.Fprintf(stderr, "%s: %v\n", root.Name(), err)
+		report("")
 		os.Exit(exit.Code)
 	case interrupted:
-		fmt.Fprintf(stderr, "%s: interrupted: %v\n", root.Name(), err)
+		report("interrupted: ")
 		os.Exit(ExitInterrupted)
 	default:
-		fmt.Fprintf(stderr, "%s: %v\n", root.Name(), err)
+		report("")
 		os.Exit(1)
 	}
 }

@@ -265,8 +265,10 @@ func (s Settings) url(names ...string) (*url.URL, error) {
 	for text := range strings.SplitSeq(list, ",") {
 		u, err := url.Parse(strings.TrimSpace(text))
 		if err != nil {
-			return nil, fmt.Errorf("etcd's %s: %w", strings.Join(names, " or "), err)
+			// The error would quote the URL, which may contain a password.
+			return nil, fmt.Errorf("--endpoint, or etcd's %s, has an invalid URL", strings.Join(names, " or "))
 		}
+		u.User = nil // etcd ignores it, and the URL is logged.
 
 		ip := net.ParseIP(u.Hostname())
 		if ip.IsUnspecified() {

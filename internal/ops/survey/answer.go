@@ -79,10 +79,15 @@ func (a *Answer) state() *status.Member {
 // roster returns the IDs, names, client URLs and kinds of the members that the endpoint knows.
 func (a *Answer) roster() (members []status.MemberHealth) {
 	add := func(id fabric.MemberID, name string, urls []string, learner bool) {
+		var shown []string
+		for _, url := range urls[:min(len(urls), maxURLs)] {
+			shown = append(shown, adminclient.WithoutUser(url))
+		}
+
 		members = append(members, status.MemberHealth{
 			Member:     id,
 			Name:       Clip(name, MaxName),
-			ClientURLs: urls[:min(len(urls), maxURLs)],
+			ClientURLs: shown,
 			Learner:    learner,
 		})
 	}
@@ -190,7 +195,7 @@ func (c *Collector) ask(ctx context.Context, endpoint string, found func([]statu
 	return Answer{Endpoint: endpoint, Err: stateErr}
 }
 
-// askState falls back to HTTP, which learners and metrics URLs serve, and whose errors say more.
+// askState falls back to HTTP, which learners and --listen-client-http-urls serve, and whose errors say more.
 func (c *Collector) askState(ctx context.Context, conn *grpc.ClientConn, endpoint string) ([]status.Member, error) {
 	request := &adminpb.StateRequest{CheckConnections: c.CheckConnections}
 	response, err := adminpb.NewAdminClient(conn).State(ctx, request)
