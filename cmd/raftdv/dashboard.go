@@ -20,8 +20,9 @@ the leader, routes and broken links, elections, commit latency, and suspected me
 It runs until interrupted. One endpoint is enough if the other members are reachable
 at their advertised client URLs.
 
-The page has no authentication. Anyone who can reach --listen sees the cluster state
-that the --cert or --user credentials give access to. Keys and values are never read.`,
+With --cert, --user or a Unix socket, the printed URL contains a random token, without which
+the page is refused. Otherwise anyone who can reach --listen sees the cluster's state. The
+page has no TLS. Keys and values are never read.`,
 		Example: `  raftdv dashboard --endpoints=https://10.0.0.11:2379 --cacert=ca.crt --cert=client.crt --key=client.key`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -32,9 +33,12 @@ that the --cert or --user credentials give access to. Keys and values are never 
 			defer d.Close()
 
 			if d.Public() {
+				lacks := "TLS or authentication"
+				if d.HasToken() {
+					lacks = "TLS"
+				}
 				fmt.Fprintf(cmd.ErrOrStderr(),
-					"raftdv: warning: the dashboard on %s is reachable from other hosts without TLS or authentication\n",
-					cfg.Listen)
+					"raftdv: warning: the dashboard on %s is reachable from other hosts without %s\n", cfg.Listen, lacks)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "Serving the dashboard at %s until Ctrl-C.\n", d.URL())
 
@@ -49,5 +53,7 @@ that the --cert or --user credentials give access to. Keys and values are never 
 		"host:port to serve the dashboard on; port 0 picks a free port")
 	f.StringSliceVar(&cfg.Hosts, "allow-host", nil,
 		"host names to accept in requests, in addition to localhost and IP addresses")
+	f.StringVar(&cfg.TokenFile, "token-file", "",
+		"keep the URL's token in this file, which is created if necessary, instead of choosing one at each start")
 	return cmd
 }

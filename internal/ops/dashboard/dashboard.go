@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// DefaultListen is a loopback address because the page has no authentication.
+	// DefaultListen is a loopback address because the page has no TLS.
 	DefaultListen = "127.0.0.1:8379"
 
 	// PollInterval is the time between two polling rounds. After a change of leader, route, health or peer
@@ -43,6 +43,9 @@ type Config struct {
 	// Hosts lists additional names that are accepted in the Host header. IP addresses, localhost
 	// and the host of Listen are always accepted.
 	Hosts []string
+	// TokenFile names a file with the token that requests must present. It is created if it does not exist. If
+	// TokenFile is empty, a random token is required if Client has credentials, and otherwise none.
+	TokenFile string
 }
 
 // A Dashboard polls a cluster and serves a web page that shows its state.
@@ -51,6 +54,7 @@ type Dashboard struct {
 	collector *survey.Collector
 	address   *net.TCPAddr
 	hosts     []string
+	token     string // empty if none is required
 	server    *http.Server
 	stop      context.CancelFunc
 	running   sync.WaitGroup
@@ -70,6 +74,11 @@ func Start(cfg Config) (*Dashboard, error) {
 		return nil, err
 	}
 
+	token, err := chooseToken(cfg.TokenFile, client.HasCredentials())
+	if err != nil {
+		return nil, err
+	}
+
 	cfg.Listen = cmp.Or(cfg.Listen, DefaultListen)
 	l, err := net.Listen("tcp", cfg.Listen)
 	if err != nil {
@@ -82,6 +91,7 @@ func Start(cfg Config) (*Dashboard, error) {
 		client:    client,
 		address:   l.Addr().(*net.TCPAddr),
 		hosts:     append([]string{"localhost", host}, cfg.Hosts...),
+		token:     token,
 		stop:      stop,
 		collector: survey.NewCollector(client),
 		pollNow:   make(chan struct{}, 1),
@@ -105,13 +115,22 @@ func (d *Dashboard) Close() {
 	d.client.Close()
 }
 
-// URL returns the address of the page for a browser on this machine.
+// URL returns the address of the page for a browser on this machine. It contains the token, if one is required, and
+// ends with a slash.
 func (d *Dashboard) URL() string {
+	host := d.address.String()
 	if d.address.IP.IsUnspecified() {
-		return fmt.Sprintf("http://localhost:%d/", d.address.Port)
+		host = fmt.Sprint("localhost:", d.address.Port)
 	}
-	return "http://" + d.address.String() + "/"
+
+	if d.HasToken() {
+		return "http://" + host + "/" + d.token + "/"
+	}
+	return "http://" + host + "/"
 }
+
+// HasToken reports whether only those who know the URL can open the page.
+func (d *Dashboard) HasToken() bool { return d.token != "" }
 
 // Public reports whether other machines can open the page.
 func (d *Dashboard) Public() bool { return !d.address.IP.IsLoopback() }

@@ -26,11 +26,17 @@ func (d *Dashboard) handler() http.Handler {
 	mux.Handle("GET /", http.FileServerFS(files))
 	mux.HandleFunc("GET /view", d.serveView)
 
+	var routes http.Handler = mux
+	if d.HasToken() {
+		routes = requireToken(d.token, mux)
+	}
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", contentSecurityPolicy)
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("X-Content-Type-Options", "nosniff")
+		h.Set("Referrer-Policy", "no-referrer")
 		h.Set("Cache-Control", "no-store")
 
 		if !d.allowsHost((&url.URL{Host: r.Host}).Hostname()) {
@@ -38,7 +44,7 @@ func (d *Dashboard) handler() http.Handler {
 				http.StatusMisdirectedRequest)
 			return
 		}
-		mux.ServeHTTP(w, r)
+		routes.ServeHTTP(w, r)
 	})
 }
 

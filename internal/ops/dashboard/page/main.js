@@ -14,7 +14,7 @@ const colors = {good: "#12a150", warn: "#e39a00", bad: "#e5484d", idle: "#8b93a1
 
 // The user's selections: the time window in seconds, a member ID, an election's term, and the pointer's position in the timeline.
 const ui = {window: 60, member: null, election: null, pointer: null}
-let view, fetched, lost = false
+let view, fetched, lost = false, refused = false
 
 function draw() {
   const {level, headline} = lost || !view ? {level: "idle", headline: lost ? "Not connected" : "Connecting"} : cards.verdict(view)
@@ -26,7 +26,8 @@ function draw() {
   document.body.classList.toggle("empty", !view?.members.length)
   show("live", lost ? `✕ offline${view ? ` for ${age(Date.now() - fetched)}` : ""}` : "● live")
   show("lost", lost && html("p", null, html("b", null, "Lost the connection to the dashboard server. "),
-    view && `The page shows the cluster as it was at ${clock(view.now)}. `, "Is raftdv still running? Retrying."))
+    view && `The page shows the cluster as it was at ${clock(view.now)}. `,
+    refused ? "It has a new token. Open the URL that it printed." : "Is raftdv still running? Retrying."))
   if (!view) return
   if (!view.members.some(m => m.id == ui.member)) ui.member = null
   show("cluster", view.cluster && `cluster ${view.cluster}`)
@@ -38,14 +39,16 @@ function draw() {
 }
 
 async function poll() {
+  let response
   try {
-    const response = await fetch(`view?window=${ui.window}s`, {signal: AbortSignal.timeout(fetchTimeout)})
+    response = await fetch(`view?window=${ui.window}s`, {signal: AbortSignal.timeout(fetchTimeout)})
     view = await response.json()
     fetched = Date.now()
     lost = false
   } catch {
     lost = true
   }
+  refused = response?.status == 403
   setTimeout(poll, pollInterval)
   draw()
 }
