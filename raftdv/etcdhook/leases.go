@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"sync"
 
 	"go.uber.org/zap"
 
@@ -65,7 +66,22 @@ func (m *Member) Appending(entries []*raftpb.Entry) { m.lessor.Appending(entries
 
 // ConfirmsRenewals reports whether the lessor has a majority confirm the leader before a renewal. If
 // not, the server must run etcd's own leadership check.
-func (m *Member) ConfirmsRenewals() bool { return m.lessor.Confirms() }
+func (m *Member) ConfirmsRenewals() bool { return m.lessor.ChecksLeadership() }
+
+// TakeLeaseProbes removes the responses to the lessor's own reads from rd. The raft loop calls it before etcd sees
+// the read states.
+func (m *Member) TakeLeaseProbes(rd *raft.Ready) { m.lessor.TakeProbes(rd) }
+
+// PermitRenewal checks that the client that ctx identifies may renew a lease. The server holds database exclusively
+// while it defragments. stock is etcd's own implementation, which waits for that.
+func (m *Member) PermitRenewal(
+	ctx context.Context, id lease.LeaseID, database *sync.RWMutex, stock func(context.Context, lease.LeaseID) error,
+) error {
+	if m.isZero() {
+		return stock(ctx, id)
+	}
+	return m.lessor.PermitRenewal(ctx, id, database)
+}
 
 // MayCheckpoint reports whether this member is confirmed as the leader, and may thus propose a lease
 // checkpoint.
@@ -153,7 +169,6 @@ func (r renewer) RenewBatch(ctx context.Context, ids []lease.LeaseID) ([]int64, 
 	batch := leases.Batch{
 		IDs:        ids,
 		Permit:     r.DVPermitRenewal,
-		MayRenew:   r.DVMayRenew,
 		LeaderURLs: r.member.peerURLs(r.member.tracker.Leader()),
 		Peers:      r.member.peers,
 	}

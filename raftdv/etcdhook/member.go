@@ -70,7 +70,6 @@ type Server interface {
 	DVDatabaseLocked() bool
 	DVHoldDatabase() (release func())
 	DVFailRequest(id uint64, typ raftpb.EntryType, err error)
-	DVMayRenew() bool
 	DVPermitRenewal(context.Context, lease.LeaseID) error
 	DVPeerClient() *http.Client
 	DVPeerHashKV(ctx context.Context, client *http.Client, url string, revision int64) (*pb.HashKVResponse, error)

@@ -32,6 +32,7 @@ func TestRenewedLeasesDoNotExpireWhenDiskIsSlow(t *testing.T) {
 	testenv.Require(t, testenv.Kernel(5, 8))
 	for name, cfg := range map[string]cluster.Config{
 		"three members": {},
+		"a stock voter": {},
 		"one member":    {Size: 1},
 		"mode off":      {Size: 1, Args: []string{"--dv-mode=off"}},
 	} {
@@ -40,7 +41,10 @@ func TestRenewedLeasesDoNotExpireWhenDiskIsSlow(t *testing.T) {
 			var disks fault.SyncGate
 			cfg.Placement = placeBehind(&disks)
 			c := start(t, cfg)
-			leader, _ := c.roles()
+			leader, followers := c.roles()
+			if name == "a stock voter" {
+				c.switchOff(followers[0], leader)
+			}
 			cli := c.client(leader)
 			for i := range leases {
 				lease, err := cli.Grant(c.ctx, ttl)
@@ -185,4 +189,44 @@ func (c *testCluster) awaitExpiry(cli *clientv3.Client, id clientv3.LeaseID) {
 		r, err := cli.TimeToLive(ctx, id)
 		return err == nil && r.GrantedTTL == 0
 	})
+}
+
+// switchOff restarts a follower as stock etcd, and makes sure that leader still leads.
+func (c *testCluster) switchOff(follower, leader *cluster.Member) {
+	c.t.Helper()
+	c.SetArgs([]string{"--dv-mode=off"})
+	follower.Stop()
+	c.check(follower.Restart(c.ctx))
+	c.check(c.MoveLeader(c.ctx, leader))
+}
+
+// Stock etcd renews the lease, because its raft loop has ticked since the pause.
+func TestDeposedLeaderBesideAStockVoterAcknowledgesNoRenewal(t *testing.T) {
+	t.Parallel()
+	c := startEmulated(t, 0)
+	leader, followers := c.roles()
+	c.switchOff(followers[0], leader)
+
+	leaderID := c.idOf(leader)
+	cli := c.connected(leader)
+	lease := c.grant(cli)
+	renewals := c.openKeepAlive(cli)
+	renewals.renew(lease)
+
+	c.check(leader.Pause())
+	c.isolate(leader, true)
+	c.awaitSuccessor(followers[0], leaderID)
+	other := c.client(followers[0])
+	c.check(errorOf(other.Revoke(c.ctx, lease)))
+
+	// The old leader may answer for an election timeout after its last probe. Another lease outlasts that.
+	abandoned, err := other.Grant(c.ctx, 2)
+	c.check(err)
+	c.awaitExpiry(other, abandoned.ID)
+
+	c.check(leader.Resume())
+	renewals.request(lease)
+	if response, err := renewals.stream.Recv(); err == nil {
+		t.Errorf("the deposed leader answered %v, want an error", response)
+	}
 }

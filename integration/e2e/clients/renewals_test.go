@@ -163,3 +163,42 @@ func TestDefragmentingMemberIsNotElected(t *testing.T) {
 		t.Errorf("the new leader is %x, which is being defragmented", status.Leader)
 	}
 }
+
+func TestLeasesAreRenewedWithAuthenticationWhileLeaderDefragments(t *testing.T) {
+	t.Parallel()
+	testenv.Require(t, testenv.Kernel(5, 8))
+	var disk fault.SyncGate
+	c := start(t, cluster.Config{
+		Size:      1,
+		Args:      []string{"--bcrypt-cost=4", "--backend-batch-interval=1h"},
+		Placement: placeBehind(&disk),
+	})
+	t.Cleanup(disk.Resume)
+
+	admin := c.client(c.Members()...)
+	lease := c.grant(admin)
+	c.check(errorOf(admin.Put(c.ctx, "lock", "", clientv3.WithLease(lease))))
+	c.check(errorOf(admin.RoleAdd(c.ctx, "locker")))
+	c.check(errorOf(admin.RoleGrantPermission(c.ctx, "locker", "lock", "", clientv3.PermissionType(clientv3.PermWrite))))
+	c.check(errorOf(admin.UserAdd(c.ctx, "user", "password")))
+	c.check(errorOf(admin.UserGrantRole(c.ctx, "user", "locker")))
+	c.check(errorOf(admin.UserAdd(c.ctx, "operator", "password")))
+	c.check(errorOf(admin.UserGrantRole(c.ctx, "operator", "root")))
+	c.enableAuth(admin)
+
+	login := func(name string) *clientv3.Client {
+		cli, err := clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Username: name, Password: "password"})
+		c.check(err)
+		t.Cleanup(func() { cli.Close() })
+		return cli
+	}
+	renewals := c.openKeepAlive(login("user"))
+	renewals.renew(lease)
+
+	operator := login("operator")
+	disk.StallDefragmentation()
+	go func() { _, _ = operator.Defragment(c.ctx, c.Endpoints()[0]) }()
+	c.await("the defragmentation", func(context.Context) bool { return disk.Delayed() == nil })
+
+	renewals.renew(lease)
+}

@@ -53,8 +53,6 @@ type Batch struct {
 	IDs []lease.LeaseID
 	// Permit is etcd's check that the client may renew a lease.
 	Permit func(context.Context, lease.LeaseID) error
-	// MayRenew is the server's own check that it still leads, for clusters without confirmations.
-	MayRenew func() bool
 	// LeaderURLs holds the peer URLs of the leader, if there is one. Peers carries requests to them.
 	LeaderURLs []string
 	Peers      http.RoundTripper
@@ -68,11 +66,6 @@ type Batch struct {
 // failed. The caller must then renew the first lease in etcd's own way. RenewBatch returns an error if it has
 // already waited for as long as etcd would, or if batches are unavailable.
 func (l *Lessor) RenewBatch(ctx context.Context, b Batch) ([]int64, error) {
-	leads := l.leads() && !l.isReplaced()
-	if leads && !b.MayRenew() {
-		return nil, lease.ErrNotPrimary
-	}
-
 	// If too many renewals are in progress, the stream renews one lease and then tries again.
 	if !l.batched.TryAcquire(int64(len(b.IDs))) {
 		return nil, nil
@@ -83,7 +76,7 @@ func (l *Lessor) RenewBatch(ctx context.Context, b Batch) ([]int64, error) {
 	if len(b.IDs) == 0 {
 		return nil, nil
 	}
-	if leads {
+	if l.leads() && !l.isReplaced() {
 		return l.renewAsLeader(ctx, b.IDs)
 	}
 

@@ -76,7 +76,6 @@ func fourLeases(forbidden lease.LeaseID, leader http.Handler) Batch {
 			}
 			return nil
 		},
-		MayRenew:   func() bool { return true },
 		LeaderURLs: []string{"http://leader"},
 		Peers:      handlerTransport{leader},
 	}
@@ -227,19 +226,6 @@ func TestBatchesAreUnavailableWithStockLeader(t *testing.T) {
 	_, err := (&fakeLeader{deposed: true}).lessor().RenewBatch(t.Context(), fourLeases(0, stock))
 	if !errors.Is(err, errNoBatches) {
 		t.Errorf("RenewBatch() = %v, want errNoBatches", err)
-	}
-}
-
-func TestBatchWithoutConfirmationsNeedsServersOwnCheck(t *testing.T) {
-	leader := wrap(new(Lessor), &recordingLessor{}, &fakeLeader{mixed: true})
-	batch := fourLeases(0, nil)
-	if ttls, err := leader.RenewBatch(t.Context(), batch); len(ttls) != len(batch.IDs) {
-		t.Errorf("RenewBatch() = %v, %v, want all results", ttls, err)
-	}
-
-	batch.MayRenew = func() bool { return false }
-	if ttls, err := leader.RenewBatch(t.Context(), batch); len(ttls) > 0 || !errors.Is(err, lease.ErrNotPrimary) {
-		t.Errorf("RenewBatch() = %v, %v after a failed check, want ErrNotPrimary", ttls, err)
 	}
 }
 

@@ -98,6 +98,8 @@ type Lessor struct {
 	electionTimeout time.Duration
 	requestTimeout  time.Duration
 	changes         leaseChanges
+	contact         contact
+	permissions     permissions
 	batched         *semaphore.Weighted // counts the renewals in the batches that are being served
 
 	mu       sync.Mutex    // guards promoted
@@ -152,8 +154,11 @@ func (l *Lessor) Checkpoint(id lease.LeaseID, remainingTTL int64) error {
 	return l.Lessor.Checkpoint(id, remainingTTL)
 }
 
-// Confirms reports whether Renew itself verifies leadership with a majority. If not, the server
+// ChecksLeadership reports whether Renew itself verifies leadership with a majority. If not, the server
 // must run etcd's own leadership check.
+func (l *Lessor) ChecksLeadership() bool { return l.transport != nil }
+
+// Confirms reports whether all voters take part in confirming leaders.
 func (l *Lessor) Confirms() bool {
 	return l.transport != nil && l.transport.CanConfirmLeader()
 }
@@ -209,16 +214,23 @@ func (l *Lessor) confirm(ctx context.Context, timeout time.Duration, fresh bool)
 // awaitLeadership returns nil when this member is confirmed as the leader. Its errors are those of
 // confirm. It also returns lease.ErrNotPrimary if entries of earlier terms are not applied yet.
 func (l *Lessor) awaitLeadership(ctx context.Context, fresh bool) error {
-	// A leader that renews leases is nearly always confirmed already, and then needs no timer or goroutine.
-	confirmed := !fresh && l.transport != nil && l.leads() && l.transport.IsLeaderConfirmed()
-	if !confirmed && l.Confirms() {
-		if err := l.confirm(ctx, l.electionTimeout, fresh); err != nil {
-			return err
-		}
+	var err error
+	switch {
+	case l.transport == nil:
+		return nil
+	case !fresh && l.leads() && l.transport.IsLeaderConfirmed():
+		// A leader that renews leases is nearly always confirmed already, and then needs no timer or goroutine.
+	case l.Confirms():
+		err = l.confirm(ctx, l.electionTimeout, fresh)
+	default:
+		err = l.awaitContact(ctx)
+	}
+	if err != nil {
+		return err
 	}
 
 	// The changes of earlier terms may be untracked, so they must all have been applied.
-	if l.transport != nil && l.server.AppliedIndex() < l.changes.firstOfTerm() {
+	if l.server.AppliedIndex() < l.changes.firstOfTerm() {
 		return lease.ErrNotPrimary
 	}
 	return nil

@@ -112,6 +112,10 @@ type connectedServer interface {
 func wrap(l *Lessor, inner lease.Lessor, s connectedServer) *Lessor {
 	l.Wrap(inner, s)
 	l.Connect(s, s)
+	l.ConnectNode(func(_ context.Context, request []byte) error {
+		answerProbe(l, request)
+		return nil
+	})
 	return l
 }
 
@@ -339,7 +343,7 @@ func TestLeaseExpiryButNotRenewalUsesLinearizableReadIfVoterRunsStockEtcd(t *tes
 		s := &fakeLeader{mixed: true, cutOff: true}
 		l := s.lessor()
 		if _, err := l.Renew(1); err != nil || s.reads.Load() != 0 || l.Confirms() {
-			t.Errorf("renewal: %v after %d reads, want it left to etcd's own check", err, s.reads.Load())
+			t.Errorf("renewal: %v after %d reads, want only a probe", err, s.reads.Load())
 		}
 		if l.MayExpire(t.Context(), 1) == nil {
 			t.Error("MayExpire() = nil without a majority, want an error")

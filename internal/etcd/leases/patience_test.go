@@ -45,7 +45,7 @@ func (r *recoveringLeader) LeaseRenew(_ context.Context, id lease.LeaseID) (int6
 
 func (r *recoveringLeader) RenewBatch(ctx context.Context, ids []lease.LeaseID) ([]int64, error) {
 	permit := func(context.Context, lease.LeaseID) error { return nil }
-	return r.lessor.RenewBatch(ctx, Batch{IDs: ids, Permit: permit, MayRenew: func() bool { return true }})
+	return r.lessor.RenewBatch(ctx, Batch{IDs: ids, Permit: permit})
 }
 
 func TestPatientRenewalWaitsForMajorityAsLongAsStockEtcd(t *testing.T) {

@@ -7,10 +7,10 @@ import (
 	"go.etcd.io/etcd/server/v3/lease"
 )
 
-// DVMayRenew reports whether this member may renew a lease as the leader. It skips etcd's own
+// dvMayRenew reports whether this member may renew a lease as the leader. It skips etcd's own
 // leadership check, which may wait for the disk, if the lessor will have a majority confirm the
 // leadership anyway.
-func (s *EtcdServer) DVMayRenew() bool {
+func (s *EtcdServer) dvMayRenew() bool {
 	return s.r.dv.ConfirmsRenewals() || s.ensureLeadership()
 }
 
@@ -35,9 +35,9 @@ func (s *EtcdServer) dvLeaseTimeToLive(
 	return s.r.dv.TimeToLive(ctx, r, s.leaseTimeToLive)
 }
 
-// DVPermitRenewal checks that the client that ctx identifies may renew a lease.
+// DVPermitRenewal checks that the client that ctx identifies may renew a lease, even during a defragmentation.
 func (s *EtcdServer) DVPermitRenewal(ctx context.Context, id lease.LeaseID) error {
-	return s.checkLeaseRenew(ctx, id)
+	return s.r.dv.PermitRenewal(ctx, id, &s.bemu, s.checkLeaseRenew)
 }
 
 // DVRevision returns the current revision, even during a defragmentation.
