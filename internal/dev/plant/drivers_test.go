@@ -408,6 +408,13 @@ var driverBugs = []driverBug{
 		test: "TestCanceledCallDoesNotReleaseAnother",
 	},
 	{
+		name: "a probe counts from its answer",
+		file: "internal/etcd/leases/contact.go",
+		old:  "c.answered = probed",
+		new:  "c.answered = time.Now()",
+		test: "TestLeaderWithoutConfirmationsRenewsOnlyWithinAnElectionTimeoutOfAProbe",
+	},
+	{
 		name: "a configuration change is not fenced",
 		file: "internal/etcd/leases/changes.go",
 		old:  "EntryNormal {\n\t\t\tfenced = e.GetTerm()\n",
