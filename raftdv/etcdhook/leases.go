@@ -124,8 +124,8 @@ func (m *Member) LeaseHandler(lessor lease.Lessor, applied func() <-chan struct{
 // may have committed early. The server calls it before it takes a snapshot or a hash for a client.
 func (m *Member) AwaitFloor(ctx context.Context) {
 	if !m.lessor.AwaitFloor(ctx) && ctx.Err() == nil {
-		m.cfg.Logger.Warn("a snapshot or hash may lack writes that a follower has acknowledged, because this member " +
-			"could not commit and apply them in time; if another member answers, ask that one")
+		m.cfg.Logger.Warn("a snapshot or hash may lack writes that a client has read at a follower, because this " +
+			"member could not commit and apply them in time; if another member answers, ask that one")
 	}
 }
 

@@ -33,6 +33,10 @@ func (f forwarder) LeaderChanged() <-chan struct{} { return f.tracker.LeaderChan
 // StreamInterceptor returns the interceptor that a gRPC server must use in place of stock, which is etcd's own. It
 // keeps a keep-alive stream that requires a leader open for as long as its renewals can be forwarded.
 func (m *Member) StreamInterceptor(stock grpc.StreamServerInterceptor) grpc.StreamServerInterceptor {
+	if m.isZero() {
+		return stock
+	}
+
 	gate := forward.NewKeepAliveGate(m.tracker, func() { m.vacancy.Leader(m.forwarder(), m.transport) })
 	m.server.GoAttach(func() { gate.Run(m.server.StoppingNotify()) })
 	return gate.Intercept(stock)

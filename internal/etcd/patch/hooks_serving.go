@@ -28,8 +28,8 @@ var servingHooks = []hook{
 	},
 	{
 		name: "maintenance",
-		purpose: "A backup or hash from the leader covers the writes that followers have acknowledged early, and a " +
-			"member announces a defragmentation before it begins.",
+		purpose: "A backup or hash from the leader covers the writes that followers have committed early, and " +
+			"with early answers a backup fails if it cannot. A member announces a defragmentation before it begins.",
 		flag: modeOff,
 		pkg:  "etcdserver/api/v3rpc",
 		in:   "NewMaintenanceServer",
