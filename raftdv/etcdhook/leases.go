@@ -165,6 +165,12 @@ type renewer struct {
 	member *Member
 }
 
+// PrefersBatches is true at the leader. A batch does not wait for the apply loop there, and so saves the goroutine on
+// which etcd's own renewal would have to run. Only etcd's own is traced.
+func (r renewer) PrefersBatches() bool {
+	return r.Leader() == r.MemberID() && !r.member.cfg.EnableDistributedTracing
+}
+
 func (r renewer) RenewBatch(ctx context.Context, ids []lease.LeaseID) ([]int64, error) {
 	batch := leases.Batch{
 		IDs:        ids,

@@ -40,6 +40,8 @@ type Renewer interface {
 	LeaseRenew(context.Context, lease.LeaseID) (int64, error)
 	// RenewBatch renews a prefix of the leases; see [Lessor.RenewBatch].
 	RenewBatch(context.Context, []lease.LeaseID) ([]int64, error)
+	// PrefersBatches reports whether even a single renewal should first be tried as a batch.
+	PrefersBatches() bool
 	// DVRevision returns the current revision, even during a defragmentation.
 	DVRevision() int64
 }
@@ -235,8 +237,14 @@ func (s *KeepAliveStream) gather() {
 
 // renew returns the results of at least the first request in s.ids, or its error.
 func (s *KeepAliveStream) renew() ([]int64, error) {
-	if ttls, err := s.renewBatch(s.Context()); len(ttls) > 0 || err != nil {
-		return ttls, err
+	if !s.isAlone() || s.server.PrefersBatches() {
+		ttls, err := s.renewBatch(s.Context())
+
+		// etcd waits for the apply loop without polling, which is better while that holds up nothing else.
+		leftToEtcd := len(ttls) == 0 || (s.isAlone() && ttls[0] == mustWait)
+		if err != nil || !leftToEtcd {
+			return ttls, err
+		}
 	}
 
 	// etcd itself handles whatever a batch leaves out, with its own waits, retries and errors.
@@ -246,10 +254,12 @@ func (s *KeepAliveStream) renew() ([]int64, error) {
 	return s.renewFirst()
 }
 
-// renewBatch returns the results of a prefix of s.ids, which is empty if a batch is of no use.
+// isAlone reports whether the current request is the only one, and is not known to have to wait.
+func (s *KeepAliveStream) isAlone() bool { return len(s.ids) == 1 && len(s.waiting) == 0 }
+
+// renewBatch returns the results of a prefix of s.ids, which is empty if the batch has failed.
 func (s *KeepAliveStream) renewBatch(ctx context.Context) ([]int64, error) {
-	// A single request gains nothing from a batch, unless it may be one that must wait.
-	if s.unbatched || (len(s.ids) == 1 && len(s.waiting) == 0) {
+	if s.unbatched {
 		return nil, nil
 	}
 
@@ -281,6 +291,9 @@ func (s *KeepAliveStream) renewFirst() ([]int64, error) {
 
 	for chans.AwaitUnless(done, time.After(maxHoldUp)) {
 		s.gather()
+		if s.isAlone() {
+			continue
+		}
 
 		// If the batch fails, etcd's renewal chooses the error.
 		if results, _ := s.renewBatch(ctx); len(results) > 0 {

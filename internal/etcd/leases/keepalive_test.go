@@ -36,10 +36,13 @@ func (c *renewingClient) Recv() (*pb.LeaseKeepAliveRequest, error) {
 type countingRenewer struct {
 	blocked          lease.LeaseID // a batch ends before this lease
 	err              error         // the error of every batch
+	leads            bool
 	batches, singles int64
 }
 
 func (r *countingRenewer) DVRevision() int64 { return r.batches + r.singles }
+
+func (r *countingRenewer) PrefersBatches() bool { return r.leads }
 
 func (r *countingRenewer) LeaseRenew(_ context.Context, id lease.LeaseID) (int64, error) {
 	r.singles++
@@ -85,6 +88,7 @@ func TestKeepAliveStreamAnswersInOrderWithFewWaits(t *testing.T) {
 		batches, singles int64
 	}{
 		"one lease":          {leases: 1, singles: 1},
+		"one at the leader":  {leases: 1, server: countingRenewer{leads: true}, batches: 1},
 		"many leases":        {leases: 1000, batches: 1},
 		"more than a batch":  {leases: 2*maxBatchLeases + 2, batches: 3},
 		"a batch ends early": {leases: 1000, server: countingRenewer{blocked: 500}, batches: 3, singles: 1},

@@ -43,6 +43,8 @@ func (r *recoveringLeader) LeaseRenew(_ context.Context, id lease.LeaseID) (int6
 	return r.lessor.Renew(id)
 }
 
+func (*recoveringLeader) PrefersBatches() bool { return false }
+
 func (r *recoveringLeader) RenewBatch(ctx context.Context, ids []lease.LeaseID) ([]int64, error) {
 	permit := func(context.Context, lease.LeaseID) error { return nil }
 	return r.lessor.RenewBatch(ctx, Batch{IDs: ids, Permit: permit})

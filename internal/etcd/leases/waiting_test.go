@@ -30,6 +30,8 @@ type stalledRenewer struct {
 
 func (*stalledRenewer) DVRevision() int64 { return 1 }
 
+func (r *stalledRenewer) PrefersBatches() bool { return !r.stock }
+
 func (r *stalledRenewer) LeaseRenew(ctx context.Context, id lease.LeaseID) (int64, error) {
 	if id > 0 {
 		return r.result(id), nil
