@@ -18,6 +18,14 @@ var storageHooks = []hook{
 		},
 	},
 	{
+		name:    "recreated-key",
+		purpose: "A compaction keeps the value of a key that the compacted revision has deleted and created again.",
+		flag:    modeOff,
+		pkg:     "storage/mvcc",
+		in:      "treeIndex.Compact",
+		edit:    insertBeforeIf{cond: "keyi.isEmpty()", stmt: "keyi.dvKeepRecreated(rev, available)", local: true},
+	},
+	{
 		name:    "zero-fill-field",
 		purpose: "The storage holds the state of filling the WAL with zeros.",
 		flag:    "--dv-disable=wal-zero-fill",

@@ -15,8 +15,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// writeRandomly makes one transaction, which may read its own changes and change a key twice. It never
-// writes a key that it has deleted, which etcd's API rejects and its compaction would lose.
+// writeRandomly makes one transaction, which may read its own changes and change a key twice.
 func writeRandomly(s *testStore, random *rand.Rand) {
 	key := func() []byte { return fmt.Appendf(nil, "key%02d", random.IntN(40)) }
 	txn := s.Write(noTrace())
@@ -26,10 +25,8 @@ func writeRandomly(s *testStore, random *rand.Rand) {
 		switch random.IntN(8) {
 		case 0:
 			txn.DeleteRange(key(), key())
-			return
 		case 1:
 			txn.DeleteRange(key(), nil)
-			return
 		case 2:
 			_, err := txn.Range(s.tb.Context(), key(), allKeys, mvcc.RangeOptions{Limit: random.Int64N(5)})
 			s.must(err)

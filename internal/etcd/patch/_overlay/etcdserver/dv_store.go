@@ -20,7 +20,7 @@ func (s *EtcdServer) dvNewStore(
 	lg *zap.Logger, b backend.Backend, le lease.Lessor, cfg mvcc.StoreConfig,
 ) mvcc.WatchableKV {
 	if !etcdhook.Current().Uses(etcdhook.DataCheck) {
-		return mvcc.New(lg, b, le, cfg)
+		return mvcc.DVNewUnchecked(lg, b, le, cfg)
 	}
 
 	store := mvcc.DVNew(lg, b, le, cfg, s.r.dv.Restored)

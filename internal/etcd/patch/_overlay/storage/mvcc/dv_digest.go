@@ -14,9 +14,6 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 )
 
-// dvEnabled guards the hooks in this package, which cannot import package etcdhook. Only DVNew sets it.
-var dvEnabled atomic.Bool
-
 // dvRevisionWeight is what each revision adds to the digest. It is odd, so that no two revisions
 // add the same.
 const dvRevisionWeight = 0x9e3779b97f4a7c15
@@ -43,6 +40,7 @@ func DVNew(
 	lg *zap.Logger, b backend.Backend, le lease.Lessor, cfg StoreConfig, restored func(backend.Backend),
 ) *DVStore {
 	dvEnabled.Store(true)
+	dvHashing.Store(true)
 	s := &DVStore{
 		watchableStore: newWatchableStore(lg, b, le, cfg),
 		restored:       restored,
@@ -101,7 +99,7 @@ func (s *DVStore) recomputeDigest() {
 // rebuilds the index.
 func (ki *keyIndex) dvRestoreHash(record revKeyValue) {
 	ki.dvHash = 0
-	if !isTombstone(record.key) {
+	if dvHashing.Load() && !isTombstone(record.key) {
 		ki.dvHash = dvHashRecord(record.kv)
 	}
 }
