@@ -18,6 +18,8 @@ import (
 type DataCheckSource interface {
 	// Local returns the current digests and damage. It is called a few times a second.
 	Local() datacheck.Local
+	// Judged receives the verdict on each result of Local.
+	Judged(datacheck.Verdict)
 	// Describe fills in the fields that only the program knows.
 	Describe(*status.DataCheck)
 }
@@ -35,11 +37,21 @@ func (t *Transport) DataCheckCompared(peer fabric.MemberID, r datacheck.Relation
 	t.driver.input(func(e *engine.Engine, _ endpoint.Instant) { e.DataCheck.Compared(peer, r) })
 }
 
+// UpdateDataCheck judges the state machine at once. It requires Config.DataCheck.
+func (t *Transport) UpdateDataCheck() {
+	t.driver.input(func(_ *engine.Engine, now endpoint.Instant) { t.driver.updateDataCheck(now) })
+}
+
 // checkData passes the state of the program's data to the engine if that is due. The caller must hold mu.
 func (d *driver) checkData(now endpoint.Instant) {
 	if d.engine.DataCheck.Due(now) {
-		d.engine.DataCheck.Update(now, d.cfg.DataCheck.Local())
+		d.updateDataCheck(now)
 	}
+}
+
+func (d *driver) updateDataCheck(now endpoint.Instant) {
+	d.engine.DataCheck.Update(now, d.cfg.DataCheck.Local())
+	d.cfg.DataCheck.Judged(d.engine.DataCheck.Verdict())
 }
 
 // A dataCheckReporter reports the findings about the members' data.
@@ -107,6 +119,10 @@ func describeFinding(f datacheck.Finding) status.DataCheckFinding {
 	case datacheck.Diverged:
 		d.Fault = status.DataDiverged
 		d.Text = fmt.Sprintf("member %s differs from a majority of the voters at index %d", f.Member, f.Index)
+
+	case datacheck.Unfit:
+		d.Fault = status.DataUnfit
+		d.Text = fmt.Sprintf("member %s serves no data, because a majority of the voters has contradicted it", f.Member)
 
 	case datacheck.Disputed:
 		difference := "has other keys or values"

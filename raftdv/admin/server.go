@@ -39,7 +39,7 @@ type Authorizer struct {
 	// Read authorizes State, Watch, Trace and Revisions. It returns the caller's user name, or "" if
 	// authentication is disabled. If Read is nil, all callers may read.
 	Read func(context.Context) (user string, err error)
-	// Write authorizes SetElections and Scrub. If Write is nil, all changes are denied.
+	// Write authorizes SetElections, Scrub and Overrule. If Write is nil, all changes are denied.
 	Write func(context.Context) error
 }
 
@@ -54,6 +54,7 @@ type Server struct {
 	mu        sync.Mutex // guards the fields below
 	revisions func() *adminpb.RevisionIndex
 	scrub     ScrubFunc
+	overrule  OverruleFunc
 }
 
 // NewServer returns a Server for m.

@@ -2,9 +2,11 @@ package etcdhook
 
 import (
 	"context"
+	"path/filepath"
 
 	"go.uber.org/zap"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
@@ -12,15 +14,39 @@ import (
 	"github.com/raftdv/dv/internal/etcd/redirect"
 )
 
+// findingsFile exists in the member's directory while the member is damaged, unfit or overruled.
+const findingsFile = "dv-unfit"
+
 // Store lists what the hooks need of the patched server's *mvcc.DVStore. The methods are documented in
 // internal/etcd/patch/_overlay/storage/mvcc.
 type Store interface {
 	Digest() uint64
-	Damage() (records int, revision int64)
+	Revisions() (current, compacted int64)
+	KeptRecreated() bool
+
+	Damaged() bool
+	Damage() []DamagedRecord
+	DamageFound() <-chan struct{}
+	Remember([]DamagedRecord)
+
 	Keys(revision int64) int
 	Scrub(from []byte, revision int64, maxRecords, maxBytes int) (next []byte, records, bytes int)
 	Recheck(number int)
+	Reread(main, sub int64) uint64
+
 	Serve(read func(mvcc.KV)) (intact bool)
+	WriteReadDamage() bool
+	DamagedEvent(events []*mvccpb.Event) (revision int64)
+	HistoryHasDamage(key, end []byte, from int64) bool
+}
+
+// A DamagedRecord holds the revision and key of a damaged record, its hash as it was written, and its hash as it
+// was found. The type has no name, so that the patched store can declare it too.
+type DamagedRecord = struct {
+	Main, Sub int64
+	Key       string
+	Want      uint64
+	Found     uint64
 }
 
 // SetStore enables the data check. The server calls it before [New], unless the check is off.
@@ -37,10 +63,14 @@ func (m *Member) configureDataCheck() {
 		Server:    m.server,
 		Store:     m.store,
 		Transport: m.transport,
-		Start:     m.startRules(),
+
+		FindingsFile: filepath.Join(m.cfg.MemberDir(), findingsFile),
+		Forced:       m.cfg.ForceNewCluster,
+		Start:        m.startRules(),
 	})
 	m.transport.Config.DataCheck = m.dataCheck
 	m.admin.SetScrub(m.dataCheck.Scrub)
+	m.admin.SetOverrule(m.dataCheck.Overrule)
 }
 
 // RunDataCheck watches over the member's database until ctx is done. It exits the process if the
@@ -63,6 +93,20 @@ func (m *Member) AwaitDatabase() bool {
 func (m *Member) Applied(index uint64) {
 	if m.dataCheck != nil {
 		m.dataCheck.Applied(index)
+	}
+}
+
+// ComparedDamage is called if the entry that the server is applying depends on a damaged record.
+func (m *Member) ComparedDamage() {
+	if m.dataCheck != nil {
+		m.dataCheck.ComparedDamage()
+	}
+}
+
+// Restoring is called before a snapshot replaces the contents of the store.
+func (m *Member) Restoring() {
+	if m.dataCheck != nil {
+		m.dataCheck.Restoring()
 	}
 }
 

@@ -30,7 +30,8 @@ func (m *Member) configureHealth() {
 		Drain:           m.drain,
 	}
 	if m.dataCheck != nil {
-		cfg.Damaged = m.dataCheck.Damaged
+		cfg.Damaged = m.dataCheck.Unsound
+		cfg.Unfit = m.dataCheck.Unfit
 	}
 
 	m.supervisor = health.New(cfg)

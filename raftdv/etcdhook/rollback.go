@@ -35,14 +35,13 @@ func (m *Member) configureRollback() {
 }
 
 // startRules returns the settings by which the data check detects a database that does not belong to the
-// log, or nil if it must only report differences.
+// log, or nil if no member must wait for the comparison or exit.
 func (m *Member) startRules() *datacheck.StartConfig {
 	if !m.settings.Uses(RollbackDetection) {
 		return nil
 	}
 	return &datacheck.StartConfig{
 		SuspectFile: filepath.Join(m.cfg.MemberDir(), unverifiedFile),
-		Forced:      m.cfg.ForceNewCluster,
 		Diverged:    m.exitDiverged,
 	}
 }

@@ -18,6 +18,11 @@ type DataCheck struct {
 	Unchecked []fabric.MemberID `json:"unchecked,omitempty"`
 	// ScrubPasses counts how often this process has reread all its live keys.
 	ScrubPasses uint64 `json:"scrub_passes"`
+	// Overruled lists the faults that do not make this member unfit at present, whatever its peers say. The
+	// operator has overruled them, or the member has kept a key that its peers may have lost in a compaction.
+	Overruled []DataCheckFault `json:"overruled,omitempty"`
+	// WithheldSnapshots counts how often this process has refused a snapshot to a peer that needs one.
+	WithheldSnapshots uint64 `json:"withheld_snapshots,omitempty"`
 	// Findings lists what is wrong now.
 	Findings []DataCheckFinding `json:"findings,omitempty"`
 }
@@ -33,6 +38,9 @@ const (
 	// DataDisputed means that the member differs from the reporting one, and no majority decides between
 	// the two.
 	DataDisputed DataCheckFault = "disputed"
+	// DataUnfit means that the member serves no data and sends no snapshot, because it has diverged, or
+	// because a majority has an intact copy of a record that is damaged at the member. It still votes.
+	DataUnfit DataCheckFault = "unfit"
 )
 
 // A DataCheckFinding says what is wrong with the keys of a member.
@@ -50,12 +58,14 @@ type DataCheckFinding struct {
 
 // String describes the finding and what to do about it.
 func (f *DataCheckFinding) String() string {
-	const advice = ". Save every member's data with 'etcdctl snapshot save' and compare it with 'raftdv diff'"
+	const advice = ". Save every member's data and compare it with 'raftdv diff'"
 	switch {
 	case f.Ended:
 		return "no longer true: " + f.Text
 	case f.Fault == DataDamaged:
 		return "DAMAGED: " + f.Text + ". " + strings.TrimSuffix(DamagedData.Advice(), ".")
+	case f.Fault == DataUnfit:
+		return "UNFIT: " + f.Text + advice + ". Then replace the member, or run 'raftdv overrule' if its data is right"
 	}
 	return "DIVERGED: " + f.Text + advice + " before you replace any member, because even a majority may be wrong"
 }

@@ -159,7 +159,8 @@ const (
 	Defragmenting Cause = "defragmenting"
 	// DiskHung means that a write to the member's log does not return.
 	DiskHung Cause = "disk hung"
-	// DamagedData means that a record of the member has failed the member's own check.
+	// DamagedData means that a record of the member has failed the member's own check, or that the member
+	// is unfit (see [DataUnfit]).
 	DamagedData Cause = "damaged data"
 	// StarvedOfCPU means that the member often cannot run when it wants to.
 	StarvedOfCPU Cause = "starved of CPU"
@@ -198,7 +199,7 @@ func (c Cause) Advice() string {
 	case DiskHung:
 		return "Check the volume that holds the member's data, and the kernel log of its host."
 	case DamagedData:
-		return "Do not restart the member. Check all members with 'raftdv scrub': " +
+		return "Check all members with 'raftdv scrub': " +
 			"if they have the same damage, replacing them repairs nothing."
 	case StarvedOfCPU:
 		return "Raise the member's CPU limit, or move other work off its host."

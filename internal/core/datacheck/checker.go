@@ -16,8 +16,22 @@ const disputeDelay = time.Second
 // Local is the state of this member's data.
 type Local struct {
 	History History
-	Damage  Damage
+	// Damaged holds the records that have failed their check, in the order in which they were found.
+	Damaged []Record
 	Suspect bool
+
+	// Resumed is the standing that the member's previous process has left. Only the first Update reads it.
+	Resumed   Standing
+	Overruled Overruled
+	// Answers holds the results of rereading the records in Verdict.Questions.
+	Answers Answers
+	// Replaced is the index of the last snapshot that has replaced the data in this process, or zero.
+	Replaced uint64
+	// Doubted is an index at which the member waits for a comparison, or zero.
+	Doubted uint64
+	// Revision is the store's revision at History.Index or later, and Compacted that of its last compaction.
+	Revision  int64
+	Compacted int64
 
 	// Logged is an applied index up to which the stored log holds only committed entries.
 	Logged uint64
@@ -49,6 +63,7 @@ type Checker struct {
 	members []*member // sorted by ID; includes self
 	voters  int
 
+	fitness  fitness
 	encoded  []byte // this member's section; empty before the first Update
 	findings []Finding
 	urgent   bool // see Urgent
@@ -92,6 +107,8 @@ func (c *Checker) member(id fabric.MemberID) *member {
 	}
 	return nil
 }
+
+func (c *Checker) quorum() int { return c.voters/2 + 1 }
 
 // SetMembers sets the members that are compared, and forgets all others.
 func (c *Checker) SetMembers(voters, learners []fabric.MemberID) {
@@ -167,22 +184,38 @@ func (c *Checker) Compared(id fabric.MemberID, r Relation) {
 // Update takes the state of this member's data, and reports whether the findings have changed. The
 // caller must call it before the first row, and then a few times a second.
 func (c *Checker) Update(now time.Duration, local Local) (changed bool) {
-	s := section{history: local.History, damage: local.Damage, suspect: local.Suspect}
+	if first := len(c.encoded) == 0; first {
+		c.fitness.Standing = local.Resumed
+	}
+	c.fitness.replacedAt = local.Replaced
+
+	s := section{
+		history:        local.History,
+		damage:         summarize(local.Damaged),
+		suspect:        local.Suspect,
+		unfit:          c.fitness.Unfit(),
+		outvoted:       c.fitness.OutvotedAt != 0,
+		overruled:      local.Overruled.Divergence,
+		keepsRecreated: true,
+		answers:        local.Answers,
+	}
 	if local.Request != nil {
 		s.logged = local.Logged
 		s.request = local.Request(local.Logged)
 		s.otherLog = c.compareLogs(local)
 	}
 	c.takeSection(c.self, s)
-	c.encoded = s.append(c.encoded[:0])
 
 	// An idle cluster has no new samples, but its voters and suspects may have changed.
 	c.compareAt(s.history.Index)
 
+	c.judgeFitness(now, &local)
+	c.encoded = c.self.section.append(c.encoded[:0])
+
 	findings := c.find(now)
 	changed = !slices.Equal(findings, c.findings)
 	c.findings = findings
-	c.urgent = false
+	c.urgent = c.fitness.verdict.Compared < local.Doubted
 	return changed
 }
 
@@ -193,7 +226,8 @@ func (c *Checker) Urgent() bool { return c.urgent }
 func (c *Checker) Section() []byte { return c.encoded }
 
 func (c *Checker) takeSection(m *member, s section) {
-	if s.damage != m.section.damage {
+	old := &m.section
+	if s.damage != old.damage || s.unfit != old.unfit || s.question != old.question || s.answers != old.answers {
 		c.urgent = true
 	}
 	m.section = s
@@ -228,15 +262,22 @@ func (c *Checker) compareLogs(local Local) (other fabric.MemberID) {
 
 // A group counts the voters that have the same digest at one index.
 type group struct {
-	digest   uint64
-	voters   int
-	suspects int // how many of the voters are suspect
+	digest uint64
+	voters int
+	// witnesses counts those that have not been outvoted before, and suspects those of them that are suspect.
+	// Otherwise a member that has received a wrong snapshot would join its sender against the right member.
+	witnesses int
+	suspects  int
 }
 
 // compareAt draws the conclusions from the known digests at one index.
 func (c *Checker) compareAt(index uint64) {
 	groups, missing := c.groupVoters(index)
 	own := c.self.samples.at(index)
+	clears := func(g group) bool { return g.digest == own && (g.witnesses >= c.quorum() || g.voters == c.voters) }
+	if slices.ContainsFunc(groups, clears) {
+		c.fitness.noteAgreement(index)
+	}
 
 	for _, m := range c.members {
 		digest := m.samples.at(index)
@@ -272,6 +313,10 @@ func (c *Checker) groupVoters(index uint64) (groups []group, missing int) {
 			groups = append(groups, group{digest: digest})
 		}
 		groups[i].voters++
+		if m.section.outvoted {
+			continue
+		}
+		groups[i].witnesses++
 		if m.section.suspect {
 			groups[i].suspects++
 		}
@@ -290,7 +335,7 @@ func (c *Checker) judge(m *member, own sample, groups []group, missing int) {
 
 		// Members that were restored from one backup and then applied the same log agree with each other,
 		// and are all wrong. They count only against another suspect.
-		votes := g.voters
+		votes := g.witnesses
 		if !m.section.suspect {
 			votes -= g.suspects
 		}
@@ -298,9 +343,12 @@ func (c *Checker) judge(m *member, own sample, groups []group, missing int) {
 	}
 
 	before := m.divergedAt
-	switch quorum := c.voters/2 + 1; {
+	switch quorum := c.quorum(); {
 	case opponents >= quorum:
 		m.divergedAt = cmp.Or(m.divergedAt, own.index)
+		if m == c.self && opponents >= minWitnesses && !c.sharesOverruledData(0) {
+			c.fitness.noteOutvoted(own.index)
+		}
 	case opponents+missing < quorum:
 		m.divergedAt = 0
 	default:

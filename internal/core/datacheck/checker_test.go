@@ -30,6 +30,9 @@ type testMember struct {
 	lag   time.Duration // how long after its commit the member applies an entry
 	down  bool
 	phase int
+
+	silent  bool // the member rereads no record
+	earlier bool // the member runs a version that loses recreated keys
 }
 
 type testCluster struct {
@@ -98,7 +101,14 @@ func (c *testCluster) run(d time.Duration) {
 
 func (c *testCluster) publish(m *testMember) {
 	m.Update(time.Duration(c.steps)*step, m.local)
+	m.obey()
+
 	row := &fabric.Row{Owner: m.id, Incarnation: m.incarnation, Sections: m.Section()}
+	if m.earlier {
+		s := m.self.section
+		s.keepsRecreated = false
+		row.Sections = s.append(nil)
+	}
 	for _, peer := range c.members {
 		if peer.down {
 			continue
@@ -110,7 +120,7 @@ func (c *testCluster) publish(m *testMember) {
 }
 
 func (m *testMember) found() string {
-	names := map[Kind]string{Damaged: "damaged", Diverged: "diverged", Disputed: "disputed"}
+	names := map[Kind]string{Damaged: "damaged", Diverged: "diverged", Disputed: "disputed", Unfit: "unfit"}
 	var all []string
 	for _, f := range m.Findings() {
 		all = append(all, fmt.Sprint(names[f.Kind], " ", uint64(f.Member)))
@@ -154,7 +164,7 @@ func TestDivergedMemberIsNamedWithinTwoSecondsAtAnyRate(t *testing.T) {
 
 				c.member(faulty).fault = 1
 				c.run(2 * time.Second)
-				c.hold(time.Second, fmt.Sprint("diverged ", faulty))
+				c.hold(time.Second, fmt.Sprintf("diverged %d, unfit %[1]d", faulty))
 
 				c.member(faulty).fault = 0
 				c.run(2 * time.Second)
@@ -172,7 +182,7 @@ func TestMemberThatLagsFarBehindIsCompared(t *testing.T) {
 
 	c.member(3).fault = 1
 	c.run(5 * time.Second)
-	c.expect("diverged 3")
+	c.expect("diverged 3, unfit 3")
 }
 
 // This checks I1 and I2.
@@ -222,9 +232,10 @@ func TestNobodyIsBlamedWithoutAgreeingMajority(t *testing.T) {
 	c.rate = 100
 	c.member(1).fault = 1
 	c.run(2 * time.Second)
-	c.expect("diverged 1")
+	c.expect("diverged 1, unfit 1")
 
 	// The learner agrees with member 3, but has no vote.
+	c.member(1).local.Overruled.Divergence = true
 	c.member(2).fault = 2
 	c.run(3 * time.Second)
 	c.expectEach("disputed 2, disputed 3, disputed 4", "disputed 1, disputed 3, disputed 4",
@@ -240,7 +251,7 @@ func TestDifferenceIsReportedWhileThirdMemberIsDown(t *testing.T) {
 
 	c.restart(c.member(3))
 	c.run(time.Second)
-	c.expect("diverged 1")
+	c.expect("diverged 1, unfit 1")
 }
 
 func TestFindingLastsUntilMemberIsRemoved(t *testing.T) {
@@ -251,12 +262,12 @@ func TestFindingLastsUntilMemberIsRemoved(t *testing.T) {
 	c.run(2 * time.Second)
 
 	faulty.down = true
-	c.hold(2*time.Second, "diverged 1")
+	c.hold(2*time.Second, "diverged 1, unfit 1")
 
 	c.restart(faulty)
 	for range 200 {
 		c.run(step)
-		if got := c.member(2).found(); got != "diverged 1" {
+		if got := c.member(2).found(); got != "diverged 1, unfit 1" {
 			t.Fatalf("after the restart, member 2 finds %q", got)
 		}
 	}
@@ -280,14 +291,14 @@ func TestSuspectsDoNotOutvoteEstablishedMember(t *testing.T) {
 
 	c.member(1).local.Suspect = true
 	c.run(time.Second)
-	c.expect("diverged 1")
+	c.expect("diverged 1, unfit 1")
 }
 
 func TestDamageIsKnownToAllUntilItEnds(t *testing.T) {
 	c := newCluster(t, 3, 0)
 	damaged := c.member(2)
 	for _, end := range []func(){
-		func() { damaged.local.Damage = Damage{} },
+		func() { damaged.local.Damaged = nil },
 		func() {
 			// The member now runs without the check.
 			damaged.down = true
@@ -296,7 +307,7 @@ func TestDamageIsKnownToAllUntilItEnds(t *testing.T) {
 			}
 		},
 	} {
-		damaged.local.Damage = Damage{Records: 1, Revision: 7}
+		damaged.local.Damaged = []Record{{Main: 7}}
 		c.run(time.Second)
 		c.expect("damaged 2")
 
@@ -339,12 +350,22 @@ func TestSectionRoundTrip(t *testing.T) {
 	want := section{damage: Damage{Records: 2, Revision: 3}, suspect: true, logged: 4, request: 5, otherLog: 6}
 	want.history.Add(1<<14, 7)
 
-	encoded := want.append(nil)
-	raw, _ := fabric.FindSection(encoded, sectionid.DataCheck)
-	if got, err := parseSection(append(raw.Value, 0)); got != want || err != nil || len(encoded) != SectionLen {
-		t.Errorf("got %+v and error %v from %d bytes, want %+v", got, err, len(encoded), want)
+	short := want.append(nil)
+	raw, _ := fabric.FindSection(short, sectionid.DataCheck)
+	if got, err := parseSection(append(raw.Value, 0)); got != want || err != nil || len(raw.Value) != valueLen {
+		t.Errorf("got %+v and error %v from %d bytes, want %+v", got, err, len(raw.Value), want)
 	}
 	if _, err := parseSection(raw.Value[1:]); !errors.Is(err, fabric.ErrMalformed) {
 		t.Errorf("a short section has the error %v", err)
+	}
+
+	want.question = Revision{Main: 8, Sub: 9}
+	want.answers = Answers{10, 11, 12, 13}
+	for _, flag := range want.flags() {
+		*flag = !*flag
+		raw, _ = fabric.FindSection(want.append(nil), sectionid.DataCheck)
+		if got, err := parseSection(raw.Value); got != want || err != nil {
+			t.Errorf("got %+v and error %v, want %+v", got, err, want)
+		}
 	}
 }

@@ -14,6 +14,7 @@ const (
 	Damaged Kind = iota + 1
 	Diverged
 	Disputed
+	Unfit
 )
 
 // A Finding says what is wrong with the data of a member. It lasts for as long as it is true.
@@ -39,6 +40,9 @@ func (c *Checker) find(now time.Duration) (findings []Finding) {
 		}
 		if m.divergedAt != 0 {
 			findings = append(findings, Finding{Kind: Diverged, Member: m.id, Index: m.divergedAt})
+		}
+		if m.section.unfit {
+			findings = append(findings, Finding{Kind: Unfit, Member: m.id})
 		}
 
 		decided := m.divergedAt != 0 || c.self.divergedAt != 0
@@ -81,10 +85,11 @@ type Peer struct {
 	Suspect  bool
 	Damaged  bool
 	Diverged bool
+	Unfit    bool
 }
 
 // Doubtful reports whether anything is known against the peer's data.
-func (p *Peer) Doubtful() bool { return p.Damaged || p.Diverged || p.Suspect }
+func (p *Peer) Doubtful() bool { return p.Damaged || p.Diverged || p.Suspect || p.Unfit }
 
 // State is what a Checker knows of all members.
 type State struct {
@@ -112,6 +117,7 @@ func (c *Checker) State() State {
 			Suspect:   m.section.suspect,
 			Damaged:   m.section.damage.Records > 0,
 			Diverged:  m.divergedAt != 0,
+			Unfit:     m.section.unfit,
 		}
 		if c.hasOtherLog(m) {
 			p.Log = Different

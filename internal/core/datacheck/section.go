@@ -11,10 +11,8 @@ import (
 const (
 	sectionVersion = 1
 	valueLen       = 48 + 8*levels
-	// SectionLen is the number of bytes that the section adds to a row.
-	SectionLen = fabric.SectionHeaderLen + valueLen
-
-	flagSuspect = 1 << 0
+	// rereadLen is the length of the fields that follow only while a record is being reread.
+	rereadLen = 16 + 8*MaxRereads
 )
 
 // Damage describes the records of a member that have failed their check.
@@ -29,6 +27,12 @@ type section struct {
 	history History
 	damage  Damage
 	suspect bool
+	// unfit, outvoted and overruled describe the member's Standing, and whether its divergence is overruled.
+	unfit     bool
+	outvoted  bool
+	overruled bool
+	// keepsRecreated is false for earlier versions, whose compactions lose a recreated key.
+	keepsRecreated bool
 
 	// request is the ID of the last request at or before the committed index logged, or zero. It tells
 	// logs apart even if their members never reach the same index.
@@ -37,12 +41,23 @@ type section struct {
 	// otherLog is a peer that has committed another request, or zero. Only the member that is ahead can
 	// find that out.
 	otherLog fabric.MemberID
+
+	// question is the damaged record that the peers should reread, or zero.
+	question Revision
+	answers  Answers
+}
+
+// flags lists the Boolean fields in the order of their bits.
+func (s *section) flags() [5]*bool {
+	return [...]*bool{&s.suspect, &s.unfit, &s.outvoted, &s.overruled, &s.keepsRecreated}
 }
 
 func (s *section) append(dst []byte) []byte {
 	var flags uint32
-	if s.suspect {
-		flags |= flagSuspect
+	for bit, set := range s.flags() {
+		if *set {
+			flags |= 1 << bit
+		}
 	}
 
 	le := binary.LittleEndian
@@ -57,6 +72,14 @@ func (s *section) append(dst []byte) []byte {
 	for _, digest := range s.history.digests {
 		value = le.AppendUint64(value, digest)
 	}
+
+	if s.question != (Revision{}) || s.answers != (Answers{}) {
+		value = le.AppendUint64(value, uint64(s.question.Main))
+		value = le.AppendUint64(value, uint64(s.question.Sub))
+		for _, hash := range s.answers {
+			value = le.AppendUint64(value, hash)
+		}
+	}
 	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.DataCheck, Version: sectionVersion, Value: value})
 }
 
@@ -69,15 +92,24 @@ func parseSection(value []byte) (section, error) {
 
 	le := binary.LittleEndian
 	s := section{
-		suspect:  le.Uint32(value)&flagSuspect != 0,
 		damage:   Damage{Records: le.Uint32(value[4:]), Revision: int64(le.Uint64(value[8:]))},
 		logged:   le.Uint64(value[16:]),
 		request:  le.Uint64(value[24:]),
 		otherLog: fabric.MemberID(le.Uint64(value[32:])),
 		history:  History{Index: le.Uint64(value[40:])},
 	}
+	for bit, set := range s.flags() {
+		*set = le.Uint32(value)&(1<<bit) != 0
+	}
 	for level := range levels {
 		s.history.digests[level] = le.Uint64(value[48+8*level:])
+	}
+
+	if rest := value[valueLen:]; len(rest) >= rereadLen {
+		s.question = Revision{Main: int64(le.Uint64(rest)), Sub: int64(le.Uint64(rest[8:]))}
+		for i := range s.answers {
+			s.answers[i] = le.Uint64(rest[16+8*i:])
+		}
 	}
 	return s, nil
 }

@@ -55,6 +55,9 @@ func (d *DataCheck) Update(now endpoint.Instant, local datacheck.Local) {
 // Findings returns what is wrong with the members' data. The caller must not modify the result.
 func (d *DataCheck) Findings() []datacheck.Finding { return d.checker.Findings() }
 
+// Verdict returns what this member must do about its data, as of the last Update.
+func (d *DataCheck) Verdict() datacheck.Verdict { return d.checker.Verdict() }
+
 // State returns the results of the comparisons.
 func (d *DataCheck) State() datacheck.State { return d.checker.State() }
 
@@ -86,7 +89,7 @@ func (d *DataCheck) row(p *peer, row *fabric.Row) error {
 
 // appendSection appends the digests to a row unless the row would exceed limit.
 func (d *DataCheck) appendSection(dst []byte, limit int) []byte {
-	if len(dst)+datacheck.SectionLen > limit {
+	if len(dst)+len(d.checker.Section()) > limit {
 		return dst
 	}
 	return append(dst, d.checker.Section()...)

@@ -32,7 +32,8 @@ type Local struct {
 	Locked bool
 	// Defragmenting is set from the request for a defragmentation until its end.
 	Defragmenting bool
-	Damaged       bool
+	// Damaged is set while a record fails its check, or the member is unfit.
+	Damaged bool
 	// Stopping is set once the member has begun to shut down.
 	Stopping bool
 
@@ -108,6 +109,9 @@ func (m *Monitor) Update(now time.Duration, local *Local) Output {
 
 	previous := m.own
 	m.own = m.examine(local)
+	if m.own.Symptoms.Has(DamagedData) && !previous.Symptoms.Has(DamagedData) {
+		m.backoff = backoff{} // Followers get no snapshot while this member leads.
+	}
 	m.section = m.own.append(m.section[:0])
 	m.tooSlowToLead.update(m.clock.now, m.own.Impaired.Has(DiskSlow), m.scaled(transferAfter), 0)
 

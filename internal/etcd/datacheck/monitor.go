@@ -20,6 +20,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/core/datacheck"
 	"github.com/raftdv/dv/internal/etcd/peek"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
@@ -48,10 +49,16 @@ type Server interface {
 // Store is the part of the patched store that a Monitor uses.
 type Store interface {
 	Digest() uint64
-	Damage() (records int, revision int64)
+	Revisions() (current, compacted int64)
+	KeptRecreated() bool
+	Damaged() bool
+	Damage() []datacheck.Record
+	DamageFound() <-chan struct{}
+	Remember([]datacheck.Record)
 	Keys(revision int64) int
 	Scrub(from []byte, revision int64, maxRecords, maxBytes int) (next []byte, records, bytes int)
 	Recheck(number int)
+	Reread(main, sub int64) uint64
 }
 
 // Transport is the part of the peer transport that a Monitor uses.
@@ -60,6 +67,7 @@ type Transport interface {
 	DataCheckCompared(fabric.MemberID, datacheck.Relation)
 	RespondingSince(types.ID) time.Time
 	RolledBack() bool
+	UpdateDataCheck()
 }
 
 // Config holds the settings of a Monitor.
@@ -68,17 +76,32 @@ type Config struct {
 	Server    Server
 	Store     Store
 	Transport Transport
-	// Start holds the rules for a member that starts. If it is nil, differences are only reported.
+	// FindingsFile is the path of the file that exists while the member is damaged, unfit or overruled.
+	FindingsFile string
+	// Forced is true for a member that starts with --force-new-cluster, whose database is the
+	// cluster's by definition.
+	Forced bool
+	// Start holds the rules for a member that starts. If it is nil, no member waits for them or exits.
 	Start *StartConfig
 }
 
 // A Monitor watches over the data of one member. Its methods are safe for concurrent use.
 type Monitor struct {
+	*Fitness
 	cfg   Config
 	start *verifier // nil without Config.Start
 
-	mu      sync.Mutex // guards history
-	history datacheck.History
+	mu       sync.Mutex // guards history and replaced
+	history  datacheck.History
+	replaced uint64 // the index of the last snapshot that was applied
+
+	// withheld counts the snapshots that PermitSnapshot has refused, and withholding is set after a refusal.
+	withheld    atomic.Uint64
+	withholding atomic.Bool
+	// sent is set by each snapshot that is permitted, and cleared when a peer differs.
+	sent atomic.Bool
+	// firstIndex is the lowest index at which a comparison covers the database that this process has opened.
+	firstIndex uint64
 	// committed is the highest commit index that was passed to Stored.
 	committed atomic.Uint64
 
@@ -87,12 +110,15 @@ type Monitor struct {
 
 // New returns the monitor of a server that has opened its database and has not started yet.
 func New(cfg Config) *Monitor {
-	m := &Monitor{cfg: cfg, scrubber: scrubber{server: cfg.Server, store: cfg.Store}}
+	m := &Monitor{Fitness: newFitness(cfg), cfg: cfg, scrubber: scrubber{server: cfg.Server, store: cfg.Store}}
+	m.scrubber.urged = make(chan struct{}, 1)
 	hard, _, _ := cfg.Server.DVLog().InitialState() // The log is in memory and returns no errors.
 	m.committed.Store(hard.GetCommit())
 
 	var index, term uint64
 	cfg.Server.DVWithBackend(func(b backend.Backend) { index, term = schema.ReadConsistentIndex(b.ReadTx()) })
+
+	m.firstIndex = max(index, 1)
 
 	// No leader is ever elected in term 1, so a database at term 1 has never applied a request. Any data
 	// in it was restored from a backup. It is not compared yet, because a snapshot may replace it.
@@ -121,14 +147,38 @@ func (m *Monitor) Run(ctx context.Context) {
 	if m.start != nil {
 		wg.Go(func() { m.start.run(ctx) })
 	}
+	wg.Go(func() { m.keepFile(ctx) })
+	wg.Go(func() { m.answerPeers(ctx) })
 	m.scrubber.run(ctx)
 }
 
 // Ready must be called once, when the server has caught up and is about to serve clients. It blocks
 // until the server may do so, and returns false if the server stops first.
 func (m *Monitor) Ready() bool {
-	return m.start == nil || m.start.awaitVerdict(m.Local().History.Index)
+	if m.start != nil && !m.start.awaitVerdict(m.applied()) {
+		return false
+	}
+
+	// The members have normally compared their data while this one was catching up.
+	if !m.doubt.running() {
+		m.doubt.begin(m.firstIndex)
+	}
+	m.cfg.Transport.UpdateDataCheck()
+	return true
 }
+
+func (m *Monitor) applied() uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.history.Index
+}
+
+// ComparedDamage must be called if the entry that is being applied depends on a damaged record, before its changes
+// are visible.
+func (m *Monitor) ComparedDamage() { m.doubt.begin(m.applied() + 1) }
+
+// Restoring must be called before a snapshot replaces the contents of the store.
+func (m *Monitor) Restoring() { m.doubt.begin(unknownIndex) }
 
 // Applied must be called after each entry, before the next one is applied.
 func (m *Monitor) Applied(index uint64) {
@@ -144,10 +194,12 @@ func (m *Monitor) Restored(b backend.Backend) {
 	var history datacheck.History
 	index, _ := schema.ReadConsistentIndex(b.ReadTx())
 	history.Add(index, m.cfg.Store.Digest())
+	m.doubt.begin(max(index, 1))
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.history = history
+	m.replaced = index
 }
 
 // Stored records the commit index of a Ready, after its entries were added to the log. etcd may apply
@@ -163,31 +215,64 @@ func (m *Monitor) Scrub(ctx context.Context, report func(*adminpb.ScrubResponse)
 	return m.scrubber.scrubNow(ctx, report)
 }
 
-// Damaged reports whether a record of this member is known to fail its check.
-func (m *Monitor) Damaged() bool {
-	records, _ := m.cfg.Store.Damage()
-	return records > 0
+// PermitSnapshot reports whether the member may send its database to a peer that needs it.
+func (m *Monitor) PermitSnapshot(to fabric.MemberID) bool {
+	if m.doubt.running() || (m.start != nil && m.start.awaitsVerdict()) {
+		return false
+	}
+
+	withholds := m.WithholdsSnapshots()
+	if withholds {
+		m.withheld.Add(1)
+	} else {
+		m.sent.Store(true)
+	}
+
+	// Raft asks again after every heartbeat.
+	if before := m.withholding.Swap(withholds); withholds && !before {
+		m.cfg.Logger.Warn("this member is damaged or unfit, and withholds the snapshot that a peer needs; "+
+			"start a sound member that can lead, or run 'raftdv overrule' to spread this member's data",
+			zap.Stringer("remote-peer-id", to))
+	}
+	return !withholds
 }
 
 // Local implements transport.DataCheckSource.
 func (m *Monitor) Local() datacheck.Local {
 	m.mu.Lock()
 	history := m.history
+	replaced := m.replaced
 	m.mu.Unlock()
 
-	records, revision := m.cfg.Store.Damage()
-	return datacheck.Local{
-		History: history,
-		Damage:  datacheck.Damage{Records: uint32(records), Revision: revision},
-		Suspect: m.start != nil && m.start.suspect.Load(),
-		Logged:  min(history.Index, m.committed.Load()),
-		Request: m.lastRequest,
+	local := datacheck.Local{
+		History:  history,
+		Damaged:  m.cfg.Store.Damage(),
+		Suspect:  m.start != nil && m.start.suspect.Load(),
+		Replaced: replaced,
+		Logged:   min(history.Index, m.committed.Load()),
+		Request:  m.lastRequest,
+	}
+	local.Revision, local.Compacted = m.cfg.Store.Revisions()
+	m.describe(&local)
+	return local
+}
+
+// Judged implements transport.DataCheckSource.
+func (m *Monitor) Judged(v datacheck.Verdict) {
+	m.judged(v)
+
+	// The receiver of a snapshot may differ because of damage that this member has not read yet. A restart
+	// would make that damage undetectable.
+	if v.PeerDiffers && m.sent.Swap(false) {
+		chans.Signal(m.scrubber.urged)
 	}
 }
 
 // Describe implements transport.DataCheckSource.
 func (m *Monitor) Describe(d *status.DataCheck) {
 	d.ScrubPasses = m.scrubber.passes.Load()
+	d.Overruled = m.overruledFaults()
+	d.WithheldSnapshots = m.withheld.Load()
 }
 
 // lastRequest returns the ID of the last request in the log at or before index, or 0 if it finds none.

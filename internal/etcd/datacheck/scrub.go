@@ -58,6 +58,7 @@ type scrubber struct {
 	server Server
 	store  Store
 	passes atomic.Uint64
+	urged  chan struct{} // signaled to make a fast pass
 
 	// A requested pass runs in the goroutine of its call, which can outlive the store.
 	reading sync.RWMutex // guards stopped, and is held for reading during a step
@@ -69,6 +70,11 @@ type scrubber struct {
 func (s *scrubber) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { s.scrubRoutinely(ctx) })
+	wg.Go(func() {
+		for chans.Await(ctx, s.urged) {
+			_ = s.scrubNow(ctx, func(*adminpb.ScrubResponse) error { return nil }) // It fails only if ctx is done.
+		}
+	})
 	for round := 0; chans.Await(ctx, time.After(recheckInterval)); round++ {
 		if !s.server.DVDatabaseLocked() {
 			s.store.Recheck(round)
@@ -98,7 +104,7 @@ func (s *scrubber) scrubRoutinely(ctx context.Context) {
 func (s *scrubber) scrubNow(ctx context.Context, report func(*adminpb.ScrubResponse) error) error {
 	fast := pace{stepRecords: maxStepRecords, bytesPerSecond: requestedRate}
 	return s.pass(ctx, s.server.DVRevision(), fast, func(checked int) error {
-		damaged, _ := s.store.Damage()
+		damaged := len(s.store.Damage())
 		return report(&adminpb.ScrubResponse{Checked: uint64(checked), Damaged: uint64(damaged)})
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/raftdv/dv/internal/core/datacheck"
 	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
@@ -27,8 +28,10 @@ type fakeDatabase struct {
 func (f *fakeDatabase) DVDatabaseLocked() bool { return f.locked }
 func (f *fakeDatabase) DVRevision() int64      { return 7 }
 func (f *fakeDatabase) Keys(int64) int         { return f.keys }
-func (f *fakeDatabase) Damage() (int, int64)   { return 1, 7 }
+func (f *fakeDatabase) Damaged() bool          { return true }
 func (f *fakeDatabase) Recheck(int)            {}
+
+func (f *fakeDatabase) Damage() []datacheck.Record { return make([]datacheck.Record, 1) }
 
 func (f *fakeDatabase) Scrub(from []byte, _ int64, maxRecords, maxBytes int) (next []byte, records, bytes int) {
 	key, _ := strconv.Atoi(string(from))

@@ -29,8 +29,7 @@ const (
 	witnessTime = 2 * time.Second
 	// absenceTime is how long a voter must have been unreachable before its objection no longer counts.
 	absenceTime = 5 * time.Second
-	// maxClientDelay limits how long the clients of a member whose database has probably diverged wait
-	// for a verdict.
+	// maxClientDelay limits how long the clients of a suspect wait for a verdict.
 	maxClientDelay = 10 * time.Second
 )
 
@@ -39,9 +38,6 @@ type StartConfig struct {
 	// SuspectFile is the path of a marker file that exists while the database is suspect, so that this
 	// survives a restart. The file is empty unless the database has diverged.
 	SuspectFile string
-	// Forced is true for a member that starts with --force-new-cluster, whose database is the
-	// cluster's by definition.
-	Forced bool
 	// Diverged is called if this member was restored or rolled back, and a majority of the voters agrees
 	// on other data. It must stop the member.
 	Diverged func()
@@ -56,6 +52,7 @@ type verifier struct {
 	// divergedBefore is true if an earlier process exited because the database had diverged.
 	divergedBefore bool
 	suspect        atomic.Bool
+	began          time.Time
 
 	ready         chan struct{} // closed by awaitVerdict, after it has set the next three fields
 	readyAt       time.Time
@@ -64,7 +61,6 @@ type verifier struct {
 	verified      chan struct{}
 
 	// The remaining fields are owned by run.
-	began      time.Time
 	replayedAt time.Time // when the member had replayed its own log, or zero
 	hashes     map[fabric.MemberID]*hashSchedule
 	seenAt     map[fabric.MemberID]time.Time // when each voter was last reachable
@@ -75,6 +71,7 @@ func newVerifier(cfg Config, restored bool, replayTo uint64) *verifier {
 	v := &verifier{
 		cfg:      cfg,
 		replayTo: replayTo,
+		began:    time.Now(),
 		ready:    make(chan struct{}),
 		verified: make(chan struct{}),
 		hashes:   map[fabric.MemberID]*hashSchedule{},
@@ -95,8 +92,7 @@ func (v *verifier) awaitVerdict(index uint64) bool {
 	v.readyRevision = v.cfg.Server.DVRevision()
 	close(v.ready)
 
-	probablyDiverged := v.divergedBefore || (v.suspect.Load() && v.cfg.Transport.RolledBack())
-	if !probablyDiverged {
+	if !v.suspect.Load() {
 		return true
 	}
 
@@ -109,6 +105,12 @@ func (v *verifier) awaitVerdict(index uint64) bool {
 	return true
 }
 
+// awaitsVerdict reports whether the database is suspect, and its peers must still wait for a snapshot. The time
+// counts from the start, because the member may need those peers to become ready.
+func (v *verifier) awaitsVerdict() bool {
+	return v.suspect.Load() && time.Since(v.began) < maxClientDelay
+}
+
 // readyFor reports whether the member caught up at least d ago.
 func (v *verifier) readyFor(d time.Duration) bool {
 	return chans.IsClosed(v.ready) && time.Since(v.readyAt) >= d
@@ -116,8 +118,7 @@ func (v *verifier) readyFor(d time.Duration) bool {
 
 // run applies the rules until the database is verified, the member must exit, or ctx is done.
 func (v *verifier) run(ctx context.Context) {
-	v.began = time.Now()
-	if v.cfg.Start.Forced {
+	if v.cfg.Forced {
 		v.accept()
 		return
 	}
@@ -250,7 +251,7 @@ func (v *verifier) markSuspect(reason string) {
 
 func (v *verifier) accept() {
 	// The digest of a damaged database is that of the records as they were written.
-	if damaged, _ := v.cfg.Store.Damage(); damaged == 0 {
+	if !v.cfg.Store.Damaged() {
 		v.cfg.Logger.Info("verified that the database belongs to the cluster's log",
 			zap.Duration("took", time.Since(v.began)))
 	}

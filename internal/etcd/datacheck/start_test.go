@@ -111,18 +111,29 @@ func TestMemberExitsOnlyIfRestoredOrRolledBackAndOutvoted(t *testing.T) {
 	}
 }
 
-func TestClientsWaitOnlyAtMemberThatHasDivergedBefore(t *testing.T) {
-	for content, want := range map[string]time.Duration{"": 0, "diverged": maxClientDelay} {
+func TestClientsWaitOnlyAtSuspect(t *testing.T) {
+	for name, tc := range map[string]struct {
+		marker   []byte
+		restored bool
+		want     time.Duration
+	}{
+		"ordinary":        {},
+		"restored":        {restored: true, want: maxClientDelay},
+		"restored before": {marker: []byte{}, want: maxClientDelay},
+		"diverged before": {marker: []byte("diverged"), want: maxClientDelay},
+	} {
 		marker := filepath.Join(t.TempDir(), "marker")
-		if err := os.WriteFile(marker, []byte(content), 0o600); err != nil {
-			t.Fatal(err)
+		if tc.marker != nil {
+			if err := os.WriteFile(marker, tc.marker, 0o600); err != nil {
+				t.Fatal(err)
+			}
 		}
 
 		bubble.Test(t, func(t *testing.T) {
 			began := time.Now()
-			new(startingMember).verifier(marker, false, 0).awaitVerdict(0)
-			if waited := time.Since(began); waited != want {
-				t.Errorf("with the marker %q, clients wait for %v, want %v", content, waited, want)
+			new(startingMember).verifier(marker, tc.restored, 0).awaitVerdict(0)
+			if waited := time.Since(began); waited != tc.want {
+				t.Errorf("%s: clients wait for %v, want %v", name, waited, tc.want)
 			}
 		})
 	}

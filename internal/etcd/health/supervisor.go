@@ -51,8 +51,10 @@ type Config struct {
 	RaftStatus func() raft.Status
 	// RaftStep passes a message to that node.
 	RaftStep func(context.Context, *raftpb.Message) error
-	// Damaged reports, without blocking, whether a record has failed its check. It may be nil.
+	// Damaged reports, without blocking, whether a record has failed its check or the member is unfit, and Unfit
+	// whether it serves no data. Both may be nil.
 	Damaged func() bool
+	Unfit   func() bool
 	// ElectionTimeout is raft's, which also limits a transfer of leadership.
 	ElectionTimeout time.Duration
 	// Drain refuses clients while the member drains. It is nil unless draining is on.
@@ -140,13 +142,16 @@ func (s *Supervisor) Run(ctx context.Context) {
 // ServingPath is the path of the check for load balancers.
 const ServingPath = "/dv/serving"
 
-// ServeHTTP answers the check for load balancers. The check fails while the member drains, whether or not
-// the member also refuses clients.
+// ServeHTTP answers the check for load balancers. The check fails while the member is unfit, and while it
+// drains, whether or not it then also refuses clients.
 func (s *Supervisor) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
 
 	switch j := s.judgment.Load(); {
+	case s.cfg.Unfit != nil && s.cfg.Unfit():
+		w.WriteHeader(http.StatusServiceUnavailable)
+		fmt.Fprintln(w, "unfit: a majority has contradicted this member's data")
 	case j.Draining:
 		w.WriteHeader(http.StatusServiceUnavailable)
 		fmt.Fprintf(w, "draining: %s\n", j.Cause)

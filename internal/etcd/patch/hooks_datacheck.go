@@ -44,6 +44,22 @@ var dataCheckHooks = []hook{
 		edit:    insertBeforeIf{cond: "ok", stmt: "ki.dvRestoreHash(rkv)", local: true},
 	},
 	{
+		name:    "store-watch-field",
+		purpose: "The goroutine that serves lagging watchers can reach the hashes.",
+		flag:    dataOff,
+		pkg:     "storage/mvcc",
+		in:      "watchableStore",
+		edit:    addField{field: "dvChecked *DVStore"},
+	},
+	{
+		name:    "store-watch",
+		purpose: "The records that lagging watchers get from the database are checked.",
+		flag:    dataOff,
+		pkg:     "storage/mvcc",
+		in:      "watchableStore.syncWatchers",
+		edit:    insertBefore{call: "newWatcherBatch", stmt: "s.dvChecked.checkEvents(evs, curRev)", local: true},
+	},
+	{
 		name:    "applied",
 		purpose: "The digest of the keys is recorded after each entry.",
 		flag:    dataOff,
@@ -70,6 +86,63 @@ var dataCheckHooks = []hook{
 		edit:    redirect{call: "txn.Txn", to: "s.dvReadOnlyTxn"},
 	},
 	{
+		name:    "checked-watch",
+		purpose: "A watch ends instead of sending a damaged record, and its stream when the member becomes unfit.",
+		flag:    dataOff,
+		pkg:     "etcdserver/api/v3rpc",
+		in:      "NewWatchServer",
+		edit:    wrapResult{with: "dvWatchServer{WatchServer: %s, member: s.DVMember()}"},
+	},
+	{
+		name:    "checked-result",
+		purpose: "A write that has read a damaged record, or was applied by an unfit member, returns an error.",
+		flag:    dataOff,
+		pkg:     "etcdserver",
+		in:      "EtcdServer.applyEntryNormal",
+		edit:    insertAfter{call: "apply.Apply", stmt: "s.dvCheckResult(ar)"},
+	},
+	{
+		name:    "unfit-write",
+		purpose: "An unfit member refuses to write keys, also for an embedding program.",
+		flag:    dataOff,
+		pkg:     "etcdserver",
+		in:      "EtcdServer.processInternalRaftRequestOnce",
+		edit: insertBefore{
+			call: "exceedsRequestLimit",
+			stmt: "if err := s.r.dv.PermitWrite(ctx, r); err != nil {\nreturn nil, err\n}",
+		},
+	},
+	{
+		name:    "unfit-lease-keys",
+		purpose: "An unfit member does not list the keys of a lease.",
+		flag:    dataOff,
+		pkg:     "etcdserver",
+		in:      "EtcdServer.LeaseTimeToLive",
+		edit: insertBefore{
+			call: "s.leaseTimeToLive",
+			stmt: "if r.Keys {\nif err := s.r.dv.PermitRead(ctx); err != nil {\nreturn nil, err\n}\n}",
+		},
+	},
+	{
+		name:    "withhold-snapshot",
+		purpose: "A damaged or unfit member sends its peers no snapshot.",
+		flag:    dataOff,
+		pkg:     "etcdserver",
+		in:      "EtcdServer.applyAll",
+		edit:    insertBefore{call: "s.createMergedSnapshotMessage", stmt: "if s.dvRefuseSnapshot(m) {\nreturn\n}"},
+	},
+	{
+		name:    "abort-snapshot",
+		purpose: "A snapshot fails if its sender turns out to be damaged or unfit before the end.",
+		flag:    dataOff,
+		pkg:     "etcdserver",
+		in:      "EtcdServer.applyAll",
+		edit: insertBefore{
+			call: "s.sendMergedSnap",
+			stmt: "merged.ReadCloser = s.r.dv.CheckPeerSnapshot(merged.ReadCloser)",
+		},
+	},
+	{
 		name: "workers",
 		purpose: "A member moves leadership and clients away if it is impaired, scrubs its database, and keeps an " +
 			"index from time to revision. It exits if it was restored and a majority agrees on other data.",
@@ -80,7 +153,7 @@ var dataCheckHooks = []hook{
 	},
 	{
 		name: "await-database",
-		purpose: "A member whose database has probably diverged serves no client " +
+		purpose: "A member whose database was restored, or has diverged at an earlier start, serves no client " +
 			"until its database has been compared with its peers'.",
 		flag: "--dv-disable=rollback-detection",
 		pkg:  "etcdserver",

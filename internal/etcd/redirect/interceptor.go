@@ -10,12 +10,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
-
-// ErrDamagedRecord is the result of a read-only request that has touched a damaged record.
-var ErrDamagedRecord = errors.New(
-	"raftdv: a record that this request reads is damaged at this member: use another member")
 
 // errUnconfirmed ends a stream of clientv3's renewals at a leader that reaches no majority. Its message must
 // not be one of etcd's, because KeepAliveOnce returns those to its caller instead of trying another member.
@@ -28,6 +25,8 @@ type Interceptor struct {
 	Shutdown *Shutdown
 	// Drain is nil unless draining is on.
 	Drain *Drain
+	// Fitness is nil if the data check is off.
+	Fitness Fitness
 	// Store returns the member's key-value store.
 	Store func() mvcc.WatchableKV
 }
@@ -39,31 +38,43 @@ type Interceptor struct {
 func (i Interceptor) Unary(
 	ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 ) (any, error) {
+	if i.Fitness != nil && i.Fitness.Unfit() {
+		if err := refuseUnfit(ctx, req); err != nil {
+			return nil, err
+		}
+	}
 	if i.Drain != nil {
 		handler = i.Drain.wrap(handler)
 	}
 
 	// A call that waits for a lock may never finish, so a shutdown must not wait for it.
 	if lock, ok := req.(lockRequest); ok && kindOf(req) == wait {
+		if i.Fitness != nil {
+			handler = endWhenUnfit(i.Fitness, handler)
+		}
 		return i.Shutdown.serveLock(ctx, lock, handler, i.Store)
 	}
 
 	requests := i.Shutdown.begin()
 	defer requests.Done()
 	resp, err := handler(ctx, req)
-	return resp, redirectIfDamaged(info.FullMethod, err)
+	return resp, redirectIfWrongData(ctx, info.FullMethod, err)
 }
 
 // Stream is a grpc.StreamServerInterceptor.
 func (i Interceptor) Stream(
 	srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
 ) error {
+	if i.Fitness != nil && info.FullMethod == v3electionpb.Election_Observe_FullMethodName {
+		handler = endStreamWhenUnfit(i.Fitness, handler)
+	}
+
 	switch streamKinds[info.FullMethod] {
 	case resumable:
 		serve := func(srv any, ss grpc.ServerStream) error { return i.Drain.serveStream(srv, ss, handler) }
 		return redirectIfUnconfirmed(info.FullMethod, i.Shutdown.serveStream(srv, ss, info, serve))
 	case finite:
-		return redirectIfDamaged(info.FullMethod, handler(srv, ss))
+		return redirectIfWrongData(ss.Context(), info.FullMethod, handler(srv, ss))
 	}
 	return i.Shutdown.serveStream(srv, ss, info, handler)
 }
@@ -74,19 +85,4 @@ func redirectIfUnconfirmed(method string, err error) error {
 		return errUnconfirmed
 	}
 	return err
-}
-
-// redirectIfDamaged replaces ErrDamagedRecord, of which etcd keeps only the message.
-func redirectIfDamaged(method string, err error) error {
-	if err == nil || status.Convert(err).Message() != ErrDamagedRecord.Error() {
-		return err
-	}
-
-	switch method {
-	case pb.KV_Range_FullMethodName, pb.KV_RangeStream_FullMethodName:
-		return status.Error(codes.Unavailable, ErrDamagedRecord.Error())
-	case pb.KV_Txn_FullMethodName:
-		return errTryElsewhere
-	}
-	return err // Other calls may have written before they read.
 }

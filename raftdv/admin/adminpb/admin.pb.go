@@ -713,7 +713,7 @@ type ScrubResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of records that this pass has read so far.
 	Checked uint64 `protobuf:"varint,1,opt,name=checked,proto3" json:"checked,omitempty"`
-	// The number of records that the member knows to be damaged. It remembers at most 64.
+	// The number of records that the member knows to be damaged. It remembers at most 1,024.
 	Damaged       uint64 `protobuf:"varint,2,opt,name=damaged,proto3" json:"damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -763,6 +763,87 @@ func (x *ScrubResponse) GetDamaged() uint64 {
 	return 0
 }
 
+type OverruleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OverruleRequest) Reset() {
+	*x = OverruleRequest{}
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OverruleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OverruleRequest) ProtoMessage() {}
+
+func (x *OverruleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OverruleRequest.ProtoReflect.Descriptor instead.
+func (*OverruleRequest) Descriptor() ([]byte, []int) {
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{14}
+}
+
+type OverruleResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The faults that are now overruled: "damaged", "diverged" or both.
+	Faults        []string `protobuf:"bytes,1,rep,name=faults,proto3" json:"faults,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OverruleResponse) Reset() {
+	*x = OverruleResponse{}
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OverruleResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OverruleResponse) ProtoMessage() {}
+
+func (x *OverruleResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OverruleResponse.ProtoReflect.Descriptor instead.
+func (*OverruleResponse) Descriptor() ([]byte, []int) {
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *OverruleResponse) GetFaults() []string {
+	if x != nil {
+		return x.Faults
+	}
+	return nil
+}
+
 var File_raftdv_admin_adminpb_admin_proto protoreflect.FileDescriptor
 
 const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
@@ -808,14 +889,18 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\fScrubRequest\"C\n" +
 	"\rScrubResponse\x12\x18\n" +
 	"\achecked\x18\x01 \x01(\x04R\achecked\x12\x18\n" +
-	"\adamaged\x18\x02 \x01(\x04R\adamaged2\x96\x03\n" +
+	"\adamaged\x18\x02 \x01(\x04R\adamaged\"\x11\n" +
+	"\x0fOverruleRequest\"*\n" +
+	"\x10OverruleResponse\x12\x16\n" +
+	"\x06faults\x18\x01 \x03(\tR\x06faults2\xdb\x03\n" +
 	"\x05Admin\x12:\n" +
 	"\x05State\x12\x17.raftdv.v1.StateRequest\x1a\x18.raftdv.v1.StateResponse\x12<\n" +
 	"\x05Watch\x12\x17.raftdv.v1.WatchRequest\x1a\x18.raftdv.v1.WatchResponse0\x01\x12O\n" +
 	"\fSetElections\x12\x1e.raftdv.v1.SetElectionsRequest\x1a\x1f.raftdv.v1.SetElectionsResponse\x12F\n" +
 	"\tRevisions\x12\x1b.raftdv.v1.RevisionsRequest\x1a\x1c.raftdv.v1.RevisionsResponse\x12<\n" +
 	"\x05Trace\x12\x17.raftdv.v1.TraceRequest\x1a\x18.raftdv.v1.TraceResponse0\x01\x12<\n" +
-	"\x05Scrub\x12\x17.raftdv.v1.ScrubRequest\x1a\x18.raftdv.v1.ScrubResponse0\x01B+Z)github.com/raftdv/dv/raftdv/admin/adminpbb\x06proto3"
+	"\x05Scrub\x12\x17.raftdv.v1.ScrubRequest\x1a\x18.raftdv.v1.ScrubResponse0\x01\x12C\n" +
+	"\bOverrule\x12\x1a.raftdv.v1.OverruleRequest\x1a\x1b.raftdv.v1.OverruleResponseB+Z)github.com/raftdv/dv/raftdv/admin/adminpbb\x06proto3"
 
 var (
 	file_raftdv_admin_adminpb_admin_proto_rawDescOnce sync.Once
@@ -829,7 +914,7 @@ func file_raftdv_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescData
 }
 
-var file_raftdv_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_raftdv_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_raftdv_admin_adminpb_admin_proto_goTypes = []any{
 	(*StateRequest)(nil),         // 0: raftdv.v1.StateRequest
 	(*StateResponse)(nil),        // 1: raftdv.v1.StateResponse
@@ -845,6 +930,8 @@ var file_raftdv_admin_adminpb_admin_proto_goTypes = []any{
 	(*RevisionEntry)(nil),        // 11: raftdv.v1.RevisionEntry
 	(*ScrubRequest)(nil),         // 12: raftdv.v1.ScrubRequest
 	(*ScrubResponse)(nil),        // 13: raftdv.v1.ScrubResponse
+	(*OverruleRequest)(nil),      // 14: raftdv.v1.OverruleRequest
+	(*OverruleResponse)(nil),     // 15: raftdv.v1.OverruleResponse
 }
 var file_raftdv_admin_adminpb_admin_proto_depIdxs = []int32{
 	10, // 0: raftdv.v1.RevisionsResponse.index:type_name -> raftdv.v1.RevisionIndex
@@ -855,14 +942,16 @@ var file_raftdv_admin_adminpb_admin_proto_depIdxs = []int32{
 	8,  // 5: raftdv.v1.Admin.Revisions:input_type -> raftdv.v1.RevisionsRequest
 	6,  // 6: raftdv.v1.Admin.Trace:input_type -> raftdv.v1.TraceRequest
 	12, // 7: raftdv.v1.Admin.Scrub:input_type -> raftdv.v1.ScrubRequest
-	1,  // 8: raftdv.v1.Admin.State:output_type -> raftdv.v1.StateResponse
-	5,  // 9: raftdv.v1.Admin.Watch:output_type -> raftdv.v1.WatchResponse
-	3,  // 10: raftdv.v1.Admin.SetElections:output_type -> raftdv.v1.SetElectionsResponse
-	9,  // 11: raftdv.v1.Admin.Revisions:output_type -> raftdv.v1.RevisionsResponse
-	7,  // 12: raftdv.v1.Admin.Trace:output_type -> raftdv.v1.TraceResponse
-	13, // 13: raftdv.v1.Admin.Scrub:output_type -> raftdv.v1.ScrubResponse
-	8,  // [8:14] is the sub-list for method output_type
-	2,  // [2:8] is the sub-list for method input_type
+	14, // 8: raftdv.v1.Admin.Overrule:input_type -> raftdv.v1.OverruleRequest
+	1,  // 9: raftdv.v1.Admin.State:output_type -> raftdv.v1.StateResponse
+	5,  // 10: raftdv.v1.Admin.Watch:output_type -> raftdv.v1.WatchResponse
+	3,  // 11: raftdv.v1.Admin.SetElections:output_type -> raftdv.v1.SetElectionsResponse
+	9,  // 12: raftdv.v1.Admin.Revisions:output_type -> raftdv.v1.RevisionsResponse
+	7,  // 13: raftdv.v1.Admin.Trace:output_type -> raftdv.v1.TraceResponse
+	13, // 14: raftdv.v1.Admin.Scrub:output_type -> raftdv.v1.ScrubResponse
+	15, // 15: raftdv.v1.Admin.Overrule:output_type -> raftdv.v1.OverruleResponse
+	9,  // [9:16] is the sub-list for method output_type
+	2,  // [2:9] is the sub-list for method input_type
 	2,  // [2:2] is the sub-list for extension type_name
 	2,  // [2:2] is the sub-list for extension extendee
 	0,  // [0:2] is the sub-list for field type_name
@@ -883,7 +972,7 @@ func file_raftdv_admin_adminpb_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftdv_admin_adminpb_admin_proto_rawDesc), len(file_raftdv_admin_adminpb_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

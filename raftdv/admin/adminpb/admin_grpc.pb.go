@@ -33,6 +33,7 @@ const (
 	Admin_Revisions_FullMethodName    = "/raftdv.v1.Admin/Revisions"
 	Admin_Trace_FullMethodName        = "/raftdv.v1.Admin/Trace"
 	Admin_Scrub_FullMethodName        = "/raftdv.v1.Admin/Scrub"
+	Admin_Overrule_FullMethodName     = "/raftdv.v1.Admin/Overrule"
 )
 
 // AdminClient is the client API for Admin service.
@@ -69,6 +70,10 @@ type AdminClient interface {
 	// authorized like SetElections. It fails with RESOURCE_EXHAUSTED while another such call runs, and with
 	// FAILED_PRECONDITION if the member has no data check.
 	Scrub(ctx context.Context, in *ScrubRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScrubResponse], error)
+	// Overrule makes an unfit or damaged member serve clients and send snapshots, until the present findings
+	// end. It is authorized like SetElections. It fails with FAILED_PRECONDITION if the member has no such
+	// finding or no data check, or cannot store the decision.
+	Overrule(ctx context.Context, in *OverruleRequest, opts ...grpc.CallOption) (*OverruleResponse, error)
 }
 
 type adminClient struct {
@@ -166,6 +171,16 @@ func (c *adminClient) Scrub(ctx context.Context, in *ScrubRequest, opts ...grpc.
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Admin_ScrubClient = grpc.ServerStreamingClient[ScrubResponse]
 
+func (c *adminClient) Overrule(ctx context.Context, in *OverruleRequest, opts ...grpc.CallOption) (*OverruleResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(OverruleResponse)
+	err := c.cc.Invoke(ctx, Admin_Overrule_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AdminServer is the server API for Admin service.
 // All implementations must embed UnimplementedAdminServer
 // for forward compatibility.
@@ -200,6 +215,10 @@ type AdminServer interface {
 	// authorized like SetElections. It fails with RESOURCE_EXHAUSTED while another such call runs, and with
 	// FAILED_PRECONDITION if the member has no data check.
 	Scrub(*ScrubRequest, grpc.ServerStreamingServer[ScrubResponse]) error
+	// Overrule makes an unfit or damaged member serve clients and send snapshots, until the present findings
+	// end. It is authorized like SetElections. It fails with FAILED_PRECONDITION if the member has no such
+	// finding or no data check, or cannot store the decision.
+	Overrule(context.Context, *OverruleRequest) (*OverruleResponse, error)
 	mustEmbedUnimplementedAdminServer()
 }
 
@@ -227,6 +246,9 @@ func (UnimplementedAdminServer) Trace(*TraceRequest, grpc.ServerStreamingServer[
 }
 func (UnimplementedAdminServer) Scrub(*ScrubRequest, grpc.ServerStreamingServer[ScrubResponse]) error {
 	return status.Error(codes.Unimplemented, "method Scrub not implemented")
+}
+func (UnimplementedAdminServer) Overrule(context.Context, *OverruleRequest) (*OverruleResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Overrule not implemented")
 }
 func (UnimplementedAdminServer) mustEmbedUnimplementedAdminServer() {}
 func (UnimplementedAdminServer) testEmbeddedByValue()               {}
@@ -336,6 +358,24 @@ func _Admin_Scrub_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Admin_ScrubServer = grpc.ServerStreamingServer[ScrubResponse]
 
+func _Admin_Overrule_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OverruleRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).Overrule(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_Overrule_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).Overrule(ctx, req.(*OverruleRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Admin_ServiceDesc is the grpc.ServiceDesc for Admin service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -354,6 +394,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Revisions",
 			Handler:    _Admin_Revisions_Handler,
+		},
+		{
+			MethodName: "Overrule",
+			Handler:    _Admin_Overrule_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -24,19 +24,13 @@ const valueBytes = 256
 func TestHashAddsAtMostSixteenBytesToEachKey(t *testing.T) {
 	const stockBytes = 64 // one of the sizes that Go allocates, and the next is 80
 
-	// The index type is unexported, so it is found from the type of a damaged record.
-	keyIndex := reflect.TypeFor[mvcc.DVStore]()
-	for _, name := range []string{"damage", "records", "key"} {
-		field, ok := keyIndex.FieldByName(name)
-		if !ok {
-			t.Fatalf("%v has no field %s", keyIndex, name)
-		}
-		keyIndex = field.Type
-		if keyIndex.Kind() != reflect.Struct {
-			keyIndex = keyIndex.Elem()
-		}
+	// The index type is unexported, so it is found from a field of the store.
+	probe, ok := reflect.TypeFor[mvcc.DVStore]().FieldByName("probe")
+	if !ok {
+		t.Fatal("the store has no field probe")
 	}
 
+	keyIndex := probe.Type
 	if keyIndex.Name() != "keyIndex" || keyIndex.Size() > stockBytes+16 {
 		t.Errorf("%v has %d bytes, want a keyIndex of at most %d", keyIndex, keyIndex.Size(), stockBytes+16)
 	}

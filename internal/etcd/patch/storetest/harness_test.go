@@ -36,6 +36,7 @@ type testStore struct {
 	path     string
 	backend  backend.Backend
 	restores int
+	doubts   int
 }
 
 func newStore(tb testing.TB) *testStore {
@@ -47,9 +48,12 @@ func newStore(tb testing.TB) *testStore {
 
 func (s *testStore) open() {
 	s.backend = openBackend(s.path)
-	restored := func(backend.Backend) { s.restores++ }
-	s.DVStore = mvcc.DVNew(zap.NewNop(), s.backend, &lease.FakeLessor{}, mvcc.StoreConfig{}, restored)
+	s.DVStore = mvcc.DVNew(zap.NewNop(), s.backend, &lease.FakeLessor{}, mvcc.StoreConfig{}, s)
 }
+
+func (s *testStore) Restoring()               {}
+func (s *testStore) Restored(backend.Backend) { s.restores++ }
+func (s *testStore) ComparedDamage()          { s.doubts++ }
 
 func (s *testStore) close() {
 	s.must(s.Close())
@@ -118,7 +122,7 @@ func (s *testStore) scrubUpTo(revision int64) (checked int) {
 
 func (s *testStore) expectDamage(want int) {
 	s.tb.Helper()
-	if got, _ := s.Damage(); got != want {
+	if got := len(s.Damage()); got != want {
 		s.tb.Fatalf("%d records are damaged, want %d", got, want)
 	}
 }

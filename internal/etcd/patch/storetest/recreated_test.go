@@ -50,3 +50,27 @@ func TestCompactionKeepsKeyThatItsRevisionHasRecreated(t *testing.T) {
 		}
 	}
 }
+
+func TestStoreTellsWhenItKeepsKeyThatEtcdLoses(t *testing.T) {
+	s := newStore(t)
+	s.put("key", "old")
+	s.recreate("key", "new")
+	s.put("other", "")
+	s.compact()
+	if s.KeptRecreated() {
+		t.Error("a compaction at a later revision counts")
+	}
+
+	s.recreate("key", "newer")
+	s.restart()
+	s.compact()
+	if !s.KeptRecreated() || s.KeptRecreated() {
+		t.Error("the compaction does not count exactly once")
+	}
+
+	// The receiver of a snapshot finds the same.
+	s.restart()
+	if !s.KeptRecreated() {
+		t.Error("the compacted database does not count")
+	}
+}

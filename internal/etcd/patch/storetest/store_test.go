@@ -146,8 +146,8 @@ func TestOnlyRequestsThatReadDamagedRecordFail(t *testing.T) {
 			}
 		}
 	}
-	if records, revision := s.Damage(); records != 1 || revision != 4 {
-		t.Errorf("got %d damaged records from revision %d, want 1 at revision 4", records, revision)
+	if records := s.Damage(); len(records) != 1 || records[0].Main != damagedAt {
+		t.Errorf("got the damaged records %+v, want one at revision %d", records, damagedAt)
 	}
 }
 
@@ -165,6 +165,14 @@ func TestOtherReadsNoteDamageAndReturnWhatEtcdWould(t *testing.T) {
 				t.Errorf("%s transaction: got %v and error %v", name, r, err)
 			}
 			s.expectDamage(1)
+			if !s.WriteReadDamage() || s.WriteReadDamage() {
+				t.Errorf("%s transaction: the damage is not reported exactly once", name)
+			}
+		}
+
+		// Only a comparison can lead to other changes than at the other members.
+		if (s.doubts > 0) != (name == "read") {
+			t.Errorf("%s transaction: the data is doubted %d times", name, s.doubts)
 		}
 	}
 }
@@ -220,6 +228,8 @@ func TestDamageEndsWithTheRecord(t *testing.T) {
 			s.expectDamage(1)
 
 			repair(s)
+			s.put("later", "")
+			s.compact()
 			s.Recheck(0)
 			s.scrub()
 			s.expectDamage(0)

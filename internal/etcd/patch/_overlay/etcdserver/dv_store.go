@@ -23,7 +23,7 @@ func (s *EtcdServer) dvNewStore(
 		return mvcc.DVNewUnchecked(lg, b, le, cfg)
 	}
 
-	store := mvcc.DVNew(lg, b, le, cfg, s.r.dv.Restored)
+	store := mvcc.DVNew(lg, b, le, cfg, &s.r.dv)
 	s.r.dv.SetStore(store)
 	return store
 }
@@ -32,12 +32,18 @@ func (s *EtcdServer) dvNewStore(
 func (s *EtcdServer) dvRange(
 	ctx context.Context, lg *zap.Logger, kv mvcc.KV, r *pb.RangeRequest, withTotalCount bool,
 ) (resp *pb.RangeResponse, trace *traceutil.Trace, err error) {
+	// The health endpoints read the empty key, which no record has and etcd's API rejects. They must succeed
+	// even at an unfit member, because a restart would repair nothing and cost a vote.
+	if len(r.Key) == 0 && len(r.RangeEnd) == 0 {
+		return txn.Range(ctx, lg, kv, r, withTotalCount)
+	}
+
 	damage := s.r.dv.ServeRead(ctx, kv, r.Serializable, func(kv mvcc.KV) error {
 		resp, trace, err = txn.Range(ctx, lg, kv, r, withTotalCount)
 		return err
 	})
-	if damage != nil {
-		return nil, trace, damage
+	if refusal := s.dvRefuseRead(ctx, damage); refusal != nil {
+		return nil, trace, refusal
 	}
 	return resp, trace, err
 }
@@ -51,8 +57,17 @@ func (s *EtcdServer) dvReadOnlyTxn(
 		resp, trace, err = txn.Txn(ctx, lg, r, sharedBuffer, kv, le, skipRanges)
 		return err
 	})
-	if damage != nil {
-		return nil, trace, damage
+	if refusal := s.dvRefuseRead(ctx, damage); refusal != nil {
+		return nil, trace, refusal
 	}
 	return resp, trace, err
+}
+
+// dvRefuseRead returns the error that must replace the result of a read, or nil. It follows the read, so that it
+// also covers a snapshot or a write that has come just before.
+func (s *EtcdServer) dvRefuseRead(ctx context.Context, damage error) error {
+	if damage != nil {
+		return damage
+	}
+	return s.r.dv.PermitRead(ctx)
 }

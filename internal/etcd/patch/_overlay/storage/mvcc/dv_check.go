@@ -1,20 +1,17 @@
 package mvcc
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"slices"
-	"sync"
 
-	"go.uber.org/zap"
-
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/pkg/v3/traceutil"
 )
 
+// A store keeps at most dvMaxBuffers buffers of dvMaxBufferLen expectations, which is 2 MiB.
 const (
-	// dvMaxDamaged bounds the number of damaged records that a store remembers. Further ones still fail
-	// their checks.
-	dvMaxDamaged = 64
-	// A store keeps at most dvMaxBuffers buffers of dvMaxBufferLen expectations, which is 2 MiB.
 	dvMaxBuffers   = 4
 	dvMaxBufferLen = 32 << 10
 )
@@ -57,61 +54,29 @@ type dvRecord struct {
 	revision Revision
 }
 
-// dvDamage holds the records that have failed their check.
-type dvDamage struct {
-	mu      sync.RWMutex // guards records; no other lock is acquired while it is held
-	records []dvRecord
-}
-
-// add remembers a record, and reports whether it was unknown and there was room for it.
-func (d *dvDamage) add(r dvRecord) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if len(d.records) >= dvMaxDamaged || slices.Contains(d.records, r) {
-		return false
-	}
-	d.records = append(d.records, r)
-	return true
-}
-
-func (d *dvDamage) remove(r dvRecord) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.records = slices.DeleteFunc(d.records, func(known dvRecord) bool { return known == r })
-}
-
-func (d *dvDamage) clear() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.records = nil
-}
-
-func (d *dvDamage) list() []dvRecord {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	return slices.Clone(d.records)
-}
-
-// Damage returns the number of records that are known to be damaged, and the revision of the one that
-// was found first. It does not wait for the database.
-func (s *DVStore) Damage() (records int, revision int64) {
-	damaged := s.damage.list()
-	if len(damaged) == 0 {
-		return 0, 0
-	}
-	return len(damaged), damaged[0].revision.Main
-}
-
-func (s *DVStore) noteDamage(r dvRecord) {
-	if added := s.damage.add(r); added {
-		s.lg.Warn("a record in the database differs from the one that was written",
-			zap.ByteString("key", r.key.key), zap.Int64("revision", r.revision.Main))
-	}
-}
-
-// Read implements KV.
+// Read implements KV. etcd uses it for the comparisons of a transaction that writes.
 func (s *DVStore) Read(mode ReadTxMode, trace *traceutil.Trace) TxnRead {
 	return &dvTxnRead{TxnRead: s.watchableStore.Read(mode, trace), store: s}
+}
+
+// Range implements KV, and fails if it touches a damaged record. A watch then omits the previous value of a key,
+// as after a compaction. The result is valid even so, because etcd's compaction reads its revision regardless.
+func (s *DVStore) Range(ctx context.Context, key, end []byte, ro RangeOptions) (*RangeResult, error) {
+	view := &dvRequestView{DVStore: s}
+	tr := view.Read(ConcurrentReadTxMode, traceutil.TODO())
+	defer tr.End()
+
+	result, err := tr.Range(ctx, key, end, ro)
+	if view.failed {
+		return &RangeResult{Rev: tr.Rev()}, errors.New("mvcc: a record in the range is damaged")
+	}
+	return result, err
+}
+
+// WriteReadDamage reports whether a write has read a damaged record since the last call. The result of that
+// write must then reach no client.
+func (s *DVStore) WriteReadDamage() bool {
+	return s.writeReadDamage.Load() && s.writeReadDamage.Swap(false)
 }
 
 // Serve calls read with a view of the store for one read-only request of a client. It returns false
@@ -142,12 +107,14 @@ type dvTxnRead struct {
 }
 
 func (tr *dvTxnRead) Range(ctx context.Context, key, end []byte, ro RangeOptions) (*RangeResult, error) {
+	revision := dvRangeRevision(ro, tr.Rev())
 	buffer := tr.store.buffers.take()
 	expected := tr.store.expect(buffer, key, end, ro, tr.Rev(), tr.Rev())
 	defer tr.store.buffers.put(expected)
 
 	// A record that is known to be damaged is not read again, because etcd exits if it cannot decode it.
-	if tr.request != nil && tr.store.anyDamaged(expected) {
+	known := tr.store.anyDamaged(expected, revision) || tr.store.anyLost(key, end, revision)
+	if known && tr.request != nil {
 		tr.request.failed = true
 		return &RangeResult{Rev: tr.Rev()}, nil
 	}
@@ -156,25 +123,58 @@ func (tr *dvTxnRead) Range(ctx context.Context, key, end []byte, ro RangeOptions
 	if err != nil {
 		return result, err
 	}
-	if intact := tr.store.check(result, expected); !intact && tr.request != nil {
+
+	switch intact := tr.store.check(result, expected, revision) && !known; {
+	case intact:
+	case tr.request != nil:
 		tr.request.failed = true
+	default:
+		// The write may take another branch than at the other members.
+		tr.store.writeReadDamage.Store(true)
+		tr.store.observer.ComparedDamage()
 	}
 	return result, nil
 }
 
+// Range returns even a damaged record, as etcd's own does. An error would make etcd panic.
 func (tw *dvTxnWrite) Range(ctx context.Context, key, end []byte, ro RangeOptions) (*RangeResult, error) {
 	// The transaction sees its own changes, which have no hashes yet.
 	current := tw.Rev()
 	if len(tw.Changes()) > 0 {
 		current++
 	}
+	revision := dvRangeRevision(ro, current)
 	expected := tw.store.expect(nil, key, end, ro, current, tw.Rev())
 
 	result, err := tw.TxnWrite.Range(ctx, key, end, ro)
-	if err == nil {
-		tw.store.check(result, expected)
+	if err != nil {
+		return result, err
 	}
-	return result, err
+
+	known := tw.store.anyDamaged(expected, revision) || tw.store.anyLost(key, end, revision)
+	if intact := tw.store.check(result, expected, revision); !intact || known {
+		tw.store.writeReadDamage.Store(true)
+		if end == nil && len(result.KVs) == 1 {
+			tw.damagedReads = append(tw.damagedReads, &mvccpb.KeyValue{Key: key, Value: result.KVs[0].Value})
+		}
+	}
+	return result, nil
+}
+
+// copiesDamage reports whether a change repeats a damaged value that the transaction has read, as a put with
+// ignore_value does.
+func (tw *dvTxnWrite) copiesDamage(change *mvccpb.KeyValue) bool {
+	return slices.ContainsFunc(tw.damagedReads, func(read *mvccpb.KeyValue) bool {
+		return bytes.Equal(read.Key, change.Key) && bytes.Equal(read.Value, change.Value)
+	})
+}
+
+// dvRangeRevision returns the revision that a range reads, in a transaction that reads current by default.
+func dvRangeRevision(ro RangeOptions, current int64) int64 {
+	if ro.Rev <= 0 {
+		return current
+	}
+	return ro.Rev
 }
 
 // expect appends an expectation for each record that a range will read, in order. current is the
@@ -183,10 +183,7 @@ func (tw *dvTxnWrite) Range(ctx context.Context, key, end []byte, ro RangeOption
 func (s *DVStore) expect(
 	expected []dvExpectation, key, end []byte, ro RangeOptions, current, hashed int64,
 ) []dvExpectation {
-	revision := ro.Rev
-	if revision <= 0 {
-		revision = current
-	}
+	revision := dvRangeRevision(ro, current)
 	indexOnly := ro.CountOnly || ro.FastKeysOnly
 	if indexOnly || revision > current || revision < s.compactMainRev {
 		return expected
@@ -214,39 +211,56 @@ func (s *DVStore) expect(
 	return expected
 }
 
-func (s *DVStore) anyDamaged(expected []dvExpectation) bool {
-	return slices.ContainsFunc(s.damage.list(), func(r dvRecord) bool {
-		return slices.Contains(expected, r.dvExpectation)
+// anyDamaged reports whether a range at the revision reads a record that is known to be damaged.
+func (s *DVStore) anyDamaged(expected []dvExpectation, revision int64) bool {
+	if len(expected) == 0 {
+		return false
+	}
+
+	damaged := s.damage.list()
+	if len(damaged) == dvMaxDamaged {
+		return true
+	}
+
+	// The range reads every key between these two that exists at the revision.
+	first := expected[0].key
+	last := expected[len(expected)-1].key
+	return slices.ContainsFunc(damaged, func(r dvDamaged) bool {
+		return !r.lost && !r.key.Less(first) && !last.Less(r.key) && s.recordAt(r.key, revision) == r.revision
 	})
 }
 
-// check compares the records of a range with their expectations, and notes those that fail. Records
-// are matched by position, because their keys may be damaged too.
-func (s *DVStore) check(result *RangeResult, expected []dvExpectation) (intact bool) {
+// check compares the records of a range at the revision with their expectations, and notes those that fail.
+// Records are matched by position, because their keys may be damaged too.
+func (s *DVStore) check(result *RangeResult, expected []dvExpectation, revision int64) (intact bool) {
 	if len(result.KVs) != len(expected) {
 		return true // The range has read only the index.
 	}
 
 	intact = true
 	for i, e := range expected {
-		if e.hash == 0 || e.hash == dvHashRecord(result.KVs[i]) {
+		if e.hash == 0 {
 			continue
 		}
-
-		intact = false
-		if latest := s.latestRecord(e.key); latest.hash == e.hash {
-			s.noteDamage(latest)
+		if found := dvHashRecord(result.KVs[i]); found != e.hash {
+			intact = false
+			s.noteDamage(dvDamaged{key: e.key, revision: s.recordAt(e.key, revision), want: e.hash, found: found})
 		}
 	}
 	return intact
 }
 
-// latestRecord returns what the index holds for a key now.
-func (s *DVStore) latestRecord(ki *keyIndex) dvRecord {
+// recordAt returns the revision of the record that a key has at the given one, or zero if it has none.
+func (s *DVStore) recordAt(ki *keyIndex, revision int64) Revision {
 	index := s.kvindex.dvTree()
 	index.RLock()
 	defer index.RUnlock()
-	return ki.dvLatest()
+	if ki.isEmpty() {
+		return Revision{}
+	}
+
+	modified, _, _, _ := ki.get(s.lg, revision)
+	return modified
 }
 
 // dvLatest returns the key's latest record. The caller must hold the lock of the index.

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -51,19 +52,42 @@ func (s *DVStore) Scrub(from []byte, revision int64, maxRecords, maxBytes int) (
 			return r.key.key, records, bytes
 		}
 
-		size, intact := dvReadRecord(tx, r)
 		records++
-		bytes += size
-		if !intact {
-			s.noteDamage(r)
-		}
+		bytes += s.checkRecord(tx, r)
 	}
 	return next, records, bytes
 }
 
-// Recheck forgets the damaged records that have been overwritten or deleted. It also reads the one with
-// the given number again, counting modulo their number, and forgets it if it is intact. That happens
-// if the damage was in a cache.
+// checkRecord reads a key's latest record, notes it if it is damaged, and returns its size.
+func (s *DVStore) checkRecord(tx backend.ReadTx, r dvRecord) (size int) {
+	stored := dvReadRecord(tx, r.revision)
+	if stored.hash != r.hash {
+		s.noteDamage(dvDamaged{key: r.key, revision: r.revision, want: r.hash, found: stored.hash})
+	}
+	return stored.size
+}
+
+// Reread returns the hash of the record that the database holds at a revision, or zero if it holds none that
+// can be decoded. It also checks the record if that is its key's latest.
+func (s *DVStore) Reread(main, sub int64) uint64 {
+	tx, _ := s.beginScrub()
+	defer s.endScrub(tx)
+
+	revision := Revision{Main: main, Sub: sub}
+	stored := dvReadRecord(tx, revision)
+	if stored.hash == 0 {
+		return 0
+	}
+
+	if latest, _ := s.recordsFrom(stored.key, main, 1); len(latest) == 1 && latest[0].revision == revision {
+		s.checkRecord(tx, latest[0])
+	}
+	return stored.hash
+}
+
+// Recheck forgets the damaged records that a compaction has removed. Until then even an overwritten one is
+// part of the history and of snapshots. Recheck also reads the one with the given number again, counting modulo
+// their number, and forgets it if it is intact. That happens if the damage was in a cache.
 func (s *DVStore) Recheck(number int) {
 	damaged := s.damage.list()
 	if len(damaged) == 0 {
@@ -73,14 +97,29 @@ func (s *DVStore) Recheck(number int) {
 	tx, _ := s.beginScrub()
 	defer s.endScrub(tx)
 	for i, r := range damaged {
-		repaired := s.latestRecord(r.key) != r
-		if !repaired && i == number%len(damaged) {
-			_, repaired = dvReadRecord(tx, r)
+		// A compaction removes a record first from the index, and then from the database.
+		compacted := !s.isIndexed(r)
+		if !compacted && i != number%len(damaged) {
+			continue
 		}
-		if repaired {
+
+		stored := dvReadRecord(tx, r.revision)
+		intact := r.want != 0 && stored.hash == r.want
+		if intact || (compacted && stored.absent) {
 			s.damage.remove(r)
 		}
 	}
+}
+
+func (s *DVStore) isIndexed(r dvDamaged) bool {
+	if r.lost {
+		return !s.isReplaced(r, s.compacted.Load())
+	}
+
+	index := s.kvindex.dvTree()
+	index.RLock()
+	defer index.RUnlock()
+	return slices.ContainsFunc(r.key.generations, func(g generation) bool { return slices.Contains(g.revs, r.revision) })
 }
 
 // beginScrub opens a transaction in the same way as Read, and returns its revision.
@@ -122,23 +161,34 @@ func (s *DVStore) recordsFrom(key []byte, revision int64, limit int) (records []
 	return records, next
 }
 
-// dvReadRecord reads a record and checks it. Unlike a range, it survives a record that is missing or
-// cannot be decoded, and a page that is corrupt or unreadable. Stock etcd would keep running as long
-// as no client asks for that record.
-func dvReadRecord(tx backend.ReadTx, r dvRecord) (size int, intact bool) {
+// A dvStored describes what the database holds at a revision.
+type dvStored struct {
+	absent bool
+	size   int
+	// These fields are zero unless the record can be decoded.
+	key  []byte
+	hash uint64
+}
+
+// dvReadRecord reads a record. Unlike a range, it survives a record that is missing or cannot be decoded,
+// and a page that is corrupt or unreadable. Stock etcd would keep running as long as no client asks for
+// that record.
+func dvReadRecord(tx backend.ReadTx, revision Revision) (stored dvStored) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if recover() != nil {
-			intact = false
+			stored = dvStored{}
 		}
 	}()
 
-	_, values := tx.UnsafeRange(schema.Key, RevToBytes(r.revision, NewRevBytes()), nil, 0)
+	_, values := tx.UnsafeRange(schema.Key, RevToBytes(revision, NewRevBytes()), nil, 0)
 	if len(values) != 1 {
-		return 0, false
+		return dvStored{absent: true}
 	}
 
 	var kv mvccpb.KeyValue
-	err := proto.Unmarshal(values[0], &kv)
-	return len(values[0]), err == nil && dvHashRecord(&kv) == r.hash
+	if err := proto.Unmarshal(values[0], &kv); err != nil {
+		return dvStored{size: len(values[0])}
+	}
+	return dvStored{size: len(values[0]), key: kv.Key, hash: dvHashRecord(&kv)}
 }

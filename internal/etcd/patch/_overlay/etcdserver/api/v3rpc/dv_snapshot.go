@@ -9,7 +9,7 @@ import (
 )
 
 // A dvMaintenanceServer is etcd's maintenance service with backups and hashes that include early commits,
-// and with defragmentations that are announced first.
+// and with defragmentations that are announced first. It passes on no data that is known to be wrong.
 type dvMaintenanceServer struct {
 	pb.MaintenanceServer
 	member *etcdhook.Member
@@ -18,7 +18,16 @@ type dvMaintenanceServer struct {
 // Snapshot waits before etcd checks the client's permission, as a linearizable read does.
 func (ms dvMaintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
 	ms.member.AwaitFloor(stream.Context())
-	return ms.MaintenanceServer.Snapshot(r, stream)
+	return ms.member.ServeBackup(stream, func(checked pb.Maintenance_SnapshotServer) error {
+		return ms.MaintenanceServer.Snapshot(r, checked)
+	})
+}
+
+func (ms dvMaintenanceServer) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
+	if err := ms.member.PermitSuccessor(ctx, r.TargetID); err != nil {
+		return nil, err
+	}
+	return ms.MaintenanceServer.MoveLeader(ctx, r)
 }
 
 func (ms dvMaintenanceServer) Hash(ctx context.Context, r *pb.HashRequest) (*pb.HashResponse, error) {

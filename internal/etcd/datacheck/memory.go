@@ -1,0 +1,159 @@
+package datacheck
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"github.com/raftdv/dv/internal/base/durable"
+	"github.com/raftdv/dv/internal/core/datacheck"
+)
+
+const memoryVersion = 1
+
+// A memory is what a member must know about its data after a restart, which computes all hashes anew.
+type memory struct {
+	Version int `json:"version"`
+
+	OutvotedAt          uint64          `json:"outvoted_at,omitempty"`
+	DamageConfirmed     bool            `json:"damage_confirmed,omitempty"`
+	DivergenceOverruled bool            `json:"divergence_overruled,omitempty"`
+	DamageOverruled     bool            `json:"damage_overruled,omitempty"`
+	Damaged             []damagedRecord `json:"damaged,omitempty"`
+}
+
+// A damagedRecord is the stored form of a datacheck.Record.
+type damagedRecord struct {
+	Main  int64  `json:"revision"`
+	Sub   int64  `json:"sub_revision"`
+	Key   []byte `json:"key"`
+	Want  uint64 `json:"written_hash"`
+	Found uint64 `json:"found_hash"`
+}
+
+func newMemory(s datacheck.Standing, o datacheck.Overruled, damaged []datacheck.Record) memory {
+	m := memory{
+		Version:             memoryVersion,
+		OutvotedAt:          s.OutvotedAt,
+		DamageConfirmed:     s.DamageConfirmed,
+		DivergenceOverruled: o.Divergence,
+		DamageOverruled:     o.Damage,
+	}
+	for _, r := range damaged {
+		m.Damaged = append(m.Damaged, damagedRecord{r.Main, r.Sub, []byte(r.Key), r.Want, r.Found})
+	}
+	return m
+}
+
+func (m *memory) standing() datacheck.Standing {
+	return datacheck.Standing{OutvotedAt: m.OutvotedAt, DamageConfirmed: m.DamageConfirmed}
+}
+
+func (m *memory) overruled() datacheck.Overruled {
+	return datacheck.Overruled{Divergence: m.DivergenceOverruled, Damage: m.DamageOverruled}
+}
+
+func (m *memory) damaged() (records []datacheck.Record) {
+	for _, r := range m.Damaged {
+		records = append(records, datacheck.Record{Main: r.Main, Sub: r.Sub, Key: string(r.Key), Want: r.Want, Found: r.Found})
+	}
+	return records
+}
+
+// encode returns the content of the file, or nil if there is nothing to remember.
+func (m *memory) encode() []byte {
+	if !m.standing().Unfit() && m.overruled() == (datacheck.Overruled{}) && len(m.Damaged) == 0 {
+		return nil
+	}
+	content, _ := json.Marshal(m) // All fields can be encoded.
+	return append(content, '\n')
+}
+
+var errLaterVersion = errors.New("a later version of etcd-dv has written the file")
+
+// A memoryFile stores a memory. The file of a sound member does not exist.
+type memoryFile struct {
+	path string
+
+	mu      sync.Mutex // guards the fields below, and is held during a write
+	content []byte     // nil if the file does not exist
+	foreign bool       // the file has a later format, and must stay as it is
+}
+
+// load reads the file. A member whose file is unusable starts without findings, and makes them anew.
+func (f *memoryFile) load(lg *zap.Logger) memory {
+	content, err := os.ReadFile(f.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return memory{}
+	}
+
+	var m memory
+	if err == nil {
+		f.content = content
+		m, err = decodeMemory(content)
+	}
+	if err != nil {
+		f.foreign = errors.Is(err, errLaterVersion)
+		lg.Warn("ignoring the data check's earlier findings; "+
+			"check with 'raftdv status' that this member's data equals its peers'",
+			zap.String("path", f.path), zap.Error(err))
+		return memory{}
+	}
+	return m
+}
+
+func decodeMemory(content []byte) (m memory, err error) {
+	// A later format may give the other fields new types.
+	var header struct {
+		Version int `json:"version"`
+	}
+	switch err := json.Unmarshal(content, &header); {
+	case err != nil:
+		return m, err
+	case header.Version > memoryVersion:
+		return m, fmt.Errorf("%w: its format is %d", errLaterVersion, header.Version)
+	case header.Version < memoryVersion:
+		return m, errors.New("the file has no format version")
+	}
+	return m, json.Unmarshal(content, &m)
+}
+
+// save brings the file up to date. It calls current once earlier calls have finished, so the newest result wins.
+func (f *memoryFile) save(current func() memory) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	m := current()
+	content := m.encode()
+
+	var err error
+	switch {
+	case bytes.Equal(content, f.content) || (f.foreign && content == nil):
+		return nil
+	case f.foreign:
+		return fmt.Errorf("%w: delete %s unless you return to that version", errLaterVersion, f.path)
+	case content == nil:
+		if err = durable.Remove(f.path); errors.Is(err, fs.ErrNotExist) {
+			err = nil
+		}
+	default:
+		err = durable.Write(f.path, content)
+	}
+
+	if err == nil {
+		f.content = content
+	}
+	return err
+}
+
+func (f *memoryFile) exists() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.content != nil
+}

@@ -1,0 +1,65 @@
+package mvcc
+
+import "slices"
+
+// Remember takes the result of Damage in an earlier process, and must precede all writes. It ignores the
+// records that the database no longer holds as they were found.
+func (s *DVStore) Remember(records []DVDamaged) {
+	tx, _ := s.beginScrub()
+	defer s.endScrub(tx)
+
+	for _, r := range records {
+		damaged := dvDamaged{revision: Revision{Main: r.Main, Sub: r.Sub}, want: r.Want, found: r.Found}
+		stored := dvReadRecord(tx, damaged.revision)
+		if stored.hash != r.Found {
+			continue
+		}
+
+		// The index was rebuilt from the damaged bytes. It has the record under another key, or not at all.
+		if stored.absent || string(stored.key) != r.Key {
+			lost := damaged
+			lost.key = &keyIndex{key: []byte(r.Key)}
+			lost.lost = true
+			s.noteDamage(lost)
+			damaged.want = 0
+		}
+
+		if damaged.key = s.restoreHash(stored.key, damaged); damaged.key != nil {
+			s.noteDamage(damaged)
+		}
+	}
+}
+
+// restoreHash returns the index's entry for a damaged record, or nil. If the record is the key's latest, the
+// entry gets its right hash back, so that a restart does not turn damage into a difference from the peers.
+func (s *DVStore) restoreHash(key []byte, r dvDamaged) *keyIndex {
+	index := s.kvindex.dvTree()
+	index.Lock()
+	defer index.Unlock()
+
+	ki := index.keyIndex(&keyIndex{key: key})
+	if ki != nil && ki.modified == r.revision && r.want != 0 {
+		s.digest.Add(r.want - ki.dvHash)
+		ki.dvHash = r.want
+	}
+	return ki
+}
+
+// anyLost reports whether a range at the revision should have a record that the index lacks. It would show the
+// key's previous record instead, or none.
+func (s *DVStore) anyLost(key, end []byte, revision int64) bool {
+	return slices.ContainsFunc(s.damage.list(), func(r dvDamaged) bool {
+		return r.lost && r.isIn(key, end) && revision >= r.revision.Main && !s.isReplaced(r, revision)
+	})
+}
+
+// isReplaced reports whether the key of a lost record has had its last write after that record, and no later
+// than the revision.
+func (s *DVStore) isReplaced(r dvDamaged, revision int64) bool {
+	index := s.kvindex.dvTree()
+	index.RLock()
+	defer index.RUnlock()
+
+	ki := index.keyIndex(r.key)
+	return ki != nil && ki.modified.Main > r.revision.Main && ki.modified.Main <= revision
+}
