@@ -45,7 +45,8 @@ func TestFeaturesPageListsEveryFeatureWithItsDefault(t *testing.T) {
 // An emptyStore stands for the store that the patched server passes to SetStore.
 type emptyStore struct{ Store }
 
-func (emptyStore) Digest() uint64 { return 0 }
+func (emptyStore) Digest() uint64           { return 0 }
+func (emptyStore) Remember([]DamagedRecord) {}
 
 // optionsInEffect returns the options that the engine of a member with the given flags receives.
 func optionsInEffect(t *testing.T, flags ...string) engine.Options {
