@@ -21,7 +21,7 @@ import (
 )
 
 // This file contains the transport's disk I/O. The table lists every file that a member writes
-// besides raft's log and snapshots. etcd-dv puts the first six in the data directory's member/, and
+// besides raft's log and snapshots. etcd-dv puts the first seven in the data directory's member/, and
 // Open puts the first four in its directory under the same names.
 //
 //	Setting            Name in etcd-dv   Written by           When
@@ -31,6 +31,7 @@ import (
 //	PeerPositionsFile  dv-peers          writePeerPositions   after peers advance, at a rollback, and in Stop
 //	EvidenceDir        dv-evidence/      package auditor      for members' keys, and for evidence
 //	(package etcdhook) dv-unverified     package datacheck    when the database does not match the log
+//	(package etcdhook) dv-unfit          package datacheck    while the member is damaged, unfit or overruled
 //	(package etcdhook) dv-revisions      package revindex     after the revision changes, and at shutdown
 //	LogDir             wal/dv-probe.tmp  runProbes            by each disk probe; removed at a stop
 //
