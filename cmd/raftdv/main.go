@@ -30,6 +30,7 @@ func newRootCmd() *cobra.Command {
 		newEvidenceCmd(),
 		newScrubCmd(),
 		newDiffCmd(),
+		newOverruleCmd(),
 		newRevisionCmd(),
 		newSidecarCmd(),
 		newDoctorCmd(doctor.Run),

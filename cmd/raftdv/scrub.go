@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/raftdv/status"
 )
 
-var errWrongData = errors.New("the member's data may be wrong: do not restart it, and follow docs/operators/data-check.md")
+var errWrongData = errors.New("the member's data may be wrong: follow docs/operators/data-check.md")
 
 func newScrubCmd() *cobra.Command {
 	var cfg adminclient.Config

@@ -22,7 +22,14 @@ func dataCheckText(s *status.Member, now time.Time) (lines []string) {
 		summary += "; no digests from " + joinIDs(d.Unchecked)
 	}
 	summary += "; scrubbed " + countOf(d.ScrubPasses, "time")
+	if d.WithheldSnapshots > 0 {
+		summary += "; withheld a snapshot " + countOf(d.WithheldSnapshots, "time")
+	}
 	lines = append(lines, summary)
+
+	for _, fault := range d.Overruled {
+		lines = append(lines, fmt.Sprintf("overruled: this member serves clients even if it is %s", fault))
+	}
 
 	for i := range d.Findings {
 		f := &d.Findings[i]

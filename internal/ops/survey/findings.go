@@ -97,7 +97,7 @@ func (a *Assessment) dataFindings(s *status.Member, damageIsShared bool) (all []
 	for _, f := range dataCheckFindings(s) {
 		if f.Fault != status.DataDamaged || !damageIsShared {
 			p := Problem{Severity: Critical, Detail: f.String(), Time: f.Since}
-			add(f.Member, fmt.Sprintf("has %s data", f.Fault), p)
+			add(f.Member, faultPredicate(f.Fault), p)
 		}
 	}
 
@@ -122,6 +122,13 @@ func (a *Assessment) dataFindings(s *status.Member, damageIsShared bool) (all []
 		}
 	}
 	return all
+}
+
+func faultPredicate(fault status.DataCheckFault) string {
+	if fault == status.DataUnfit {
+		return "is unfit and serves no data"
+	}
+	return fmt.Sprintf("has %s data", fault)
 }
 
 func dataCheckFindings(s *status.Member) []status.DataCheckFinding {
@@ -160,7 +167,7 @@ func (a *Assessment) sharedDamage() *Problem {
 		Severity: Critical,
 		Title:    fmt.Sprintf("%s have the same damaged record, at revision %d", list(damaged), first.Revision),
 		Advice: "A bug in etcd is the likely cause. Check all members with 'raftdv scrub'. " +
-			"If all have it, a new member would copy it: keep the members, do not restart them, and see the runbook.",
+			"If all have it, a new member would copy it: keep the members, and see the runbook.",
 		Runbook: status.DamagedData.Runbook(),
 		Time:    first.Since,
 	}
