@@ -37,6 +37,13 @@ var otherAlerts = []alert{
 		description: "member {{ $labels.member }} is suspected, with the verdict {{ $labels.verdict }}.",
 	},
 	{
+		name: "raftdvMemberUnfit", severity: "critical", lasts: "1m",
+		expr:    `max by (IDENTITY, member) (raftdv_data_check_unfit) == 1`,
+		summary: "A member serves no data, because a majority has contradicted it.",
+		description: "member {{ $labels.member }} is unfit, and clients that know no other member have no service. " +
+			"Compare the members' data, and then replace it, or run 'raftdv overrule' if its data is right.",
+	},
+	{
 		name: "raftdvMemberDiverged", severity: "critical", lasts: "1m",
 		expr:        `max by (IDENTITY, member) (raftdv_data_check_wrong{fault="diverged"}) == 1`,
 		summary:     "A member has other keys than the majority.",

@@ -123,7 +123,7 @@ var faults = map[string]struct {
 		w.must(followers[0].Start())
 		return w
 	}},
-	"a bit flips in a database": {want: []string{"raftdvMemberDamagedData"}, do: func(t *testing.T) *watched {
+	"a bit flips in a database": {want: []string{"raftdvMemberDamagedData", "raftdvMemberUnfit"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
 		_, followers := w.roles()
 		w.must(fault.DamageRecord(t.Context(), followers[0], "account", "balance=1000"))
@@ -139,7 +139,8 @@ var faults = map[string]struct {
 		want: []string{"raftdvMemberDiverged"},
 		do: func(t *testing.T) *watched {
 			w := restoreSnapshots(t, 2)
-			w.ignored = append(w.ignored, "raftdvMemberUnreachable") // The member exits.
+			// The member exits, and may first tell its peers that it is unfit.
+			w.ignored = append(w.ignored, "raftdvMemberUnreachable", "raftdvMemberUnfit", "raftdvMemberDamagedData")
 			return w
 		},
 	},
@@ -197,7 +198,9 @@ var faults = map[string]struct {
 	}},
 	"a leader sends two logs and signs one": {want: []string{"raftdvAuditMismatch"}, do: func(t *testing.T) *watched {
 		w := startAttack(t, "two-logs-one-claim")
-		w.ignored = append(w.ignored, "raftdvMembersConflict", "raftdvMemberDiverged") // The fork is noticed too.
+		// The fork is noticed too.
+		w.ignored = append(w.ignored,
+			"raftdvMembersConflict", "raftdvMemberDiverged", "raftdvMemberUnfit", "raftdvMemberDamagedData")
 		return w
 	}},
 	"a leader sends a false commit index": {want: []string{"raftdvMemberMisbehaves"}, do: func(t *testing.T) *watched {

@@ -170,6 +170,7 @@ func findings() []finding {
 	// A member with other keys exits, so these come before the cause "unreachable".
 	all := []finding{
 		{state{"exposed", "red"}, `raftdv_audit_exposed{CLUSTER} == 1`},
+		{state{"unfit", "red"}, `raftdv_data_check_unfit{CLUSTER} == 1`},
 		{state{"diverged", "red"}, `raftdv_data_check_wrong{CLUSTER, fault="diverged"} == 1`},
 		{state{"disk rolled back", "red"}, `raftdv_disk_unrecovered{CLUSTER} == 1`},
 	}

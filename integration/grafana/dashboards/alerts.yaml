@@ -52,7 +52,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): damaged data. Do not restart the member. Check all members with ''raftdv scrub'': if they have the same damage, replacing them repairs nothing.'
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.name }} ({{ $labels.member }}): damaged data. Check all members with ''raftdv scrub'': if they have the same damage, replacing them repairs nothing.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#damaged-data
           summary: 'A member is not healthy: damaged data.'
       - alert: raftdvMemberStarvedOfCPU
@@ -129,6 +129,15 @@ groups:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} is suspected, with the verdict {{ $labels.verdict }}.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmembermisbehaves
           summary: Messages of a member were refused, because they break the protocol.
+      - alert: raftdvMemberUnfit
+        expr: max by (job, member) (raftdv_data_check_unfit) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} is unfit, and clients that know no other member have no service. Compare the members'' data, and then replace it, or run ''raftdv overrule'' if its data is right.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/operators/runbook.md#raftdvmemberunfit
+          summary: A member serves no data, because a majority has contradicted it.
       - alert: raftdvMemberDiverged
         expr: max by (job, member) (raftdv_data_check_wrong{fault="diverged"}) == 1
         for: 1m
