@@ -47,7 +47,8 @@ func checkFindings(dir string, schedule []Fault) workload.Result {
 	for i, path := range logs {
 		for _, line := range findings[i] {
 			ofRestored := slices.ContainsFunc(restored, func(id string) bool { return strings.Contains(line, id) })
-			if expected := ofRestored && strings.Contains(line, "DIVERGED"); !expected {
+			diverges := strings.Contains(line, "DIVERGED") || strings.Contains(line, "UNFIT")
+			if expected := ofRestored && diverges; !expected {
 				c.AddAnomaly("false-alarm", nil, "%s logged: %s", filepath.Base(filepath.Dir(path)), line)
 			}
 		}

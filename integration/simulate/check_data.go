@@ -3,7 +3,7 @@ package simulate
 import "github.com/raftdv/dv/internal/core/datacheck"
 
 // This file runs the data check on the members' registers. All members are honest, so it must find
-// nothing (invariant I1).
+// nothing (invariant I1), and in particular no member unfit (invariant I5).
 
 const checkI1 = "I1"
 

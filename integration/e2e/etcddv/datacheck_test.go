@@ -118,7 +118,8 @@ func (c *testCluster) readThroughAll() {
 
 func (c *testCluster) failIfRefused(err error) {
 	c.t.Helper()
-	if text := fmt.Sprint(err); strings.Contains(text, "damaged") || strings.Contains(text, "no connection available") {
+	mentioned := func(refusal string) bool { return strings.Contains(fmt.Sprint(err), refusal) }
+	if slices.ContainsFunc([]string{"damaged", "unfit", "no connection available"}, mentioned) {
 		c.t.Fatalf("the client has not tried another member: %v", err)
 	}
 }
@@ -153,50 +154,14 @@ func (c *testCluster) expectScrub(m *cluster.Member, wantCode int, want string) 
 	}
 }
 
-func TestDamagedLeaderIsNamedYieldsAndServesNoWrongValue(t *testing.T) {
-	c := startChecked(t)
-	leader, followers := c.roles()
-	c.damage(leader)
-
-	// No client has read the record, so a scrub must find it.
-	c.expectScrub(followers[0], 0, "checked, 0 damaged")
-	c.expectScrub(leader, 3, "checked, 1 damaged")
-	c.awaitFindings(leader, status.DataDamaged)
-	poll.Until(t, "another member leads", func() bool { now, _ := c.roles(); return now != leader })
-	c.awaitHTTP(leader, "/readyz", http.StatusOK)
-
-	direct := c.client(leader)
-	c.repeat("the damaged member fails the read", func(ctx context.Context) error {
-		resp, err := direct.Get(ctx, damagedKey)
-		if !strings.Contains(fmt.Sprint(err), "is damaged at this member") {
-			return fmt.Errorf("got %v and error %v", resp, err)
-		}
-		return nil
-	})
-	c.readThroughAll()
-
-	// A watch that asks for the damaged record still gets its event.
-	events := direct.Watch(t.Context(), damagedKey, clientv3.WithPrevKV(), clientv3.WithCreatedNotify())
-	<-events
-	healthy := c.client(followers...)
-	c.repeat("the key is overwritten", func(ctx context.Context) error {
-		_, err := healthy.Put(ctx, damagedKey, "new")
-		return err
-	})
-	if resp := <-events; len(resp.Events) == 0 || resp.Events[0].PrevKv == nil {
-		t.Errorf("got %+v, want an event with the previous value", resp)
-	}
-
-	c.awaitFindings(leader)
-	c.awaitEqual(c.Members()...)
-}
-
-func TestDamagedMemberDrainsWhileMajorityServes(t *testing.T) {
+func TestDamagedMemberThatStaysFitDrainsWhileMajorityServes(t *testing.T) {
 	c := startChecked(t, "--dv-drain=on")
 	_, followers := c.roles()
 	victim := followers[0]
 	c.damage(victim)
 	c.expectScrub(victim, 3, "checked, 1 damaged")
+	c.awaitFindings(victim, status.DataDamaged, status.DataUnfit)
+	c.overrule(victim)
 
 	c.awaitHTTP(victim, "/dv/serving", http.StatusServiceUnavailable)
 	c.awaitHTTP(victim, "/livez", http.StatusOK)
@@ -218,26 +183,6 @@ func TestDamagedMemberDrainsWhileMajorityServes(t *testing.T) {
 	followers[1].Kill()
 	c.awaitHTTP(victim, "/dv/serving", http.StatusOK)
 	c.write(1, victim)
-}
-
-func TestDamageFromBeforeTheStartShowsAsDivergence(t *testing.T) {
-	c := startChecked(t)
-	_, followers := c.roles()
-	victim := followers[0]
-	c.damage(victim)
-
-	victim.Stop()
-	c.check(os.Truncate(victim.LogPath(), 0))
-	c.check(victim.Restart(t.Context()))
-	c.awaitFindings(victim, status.DataDiverged)
-	c.expectScrub(victim, 3, "differs from a majority")
-
-	c.write(1, victim)
-	log, err := os.ReadFile(victim.LogPath())
-	c.check(err)
-	if strings.Contains(string(log), "verified that the database") {
-		t.Error("the member has logged that its database is verified")
-	}
 }
 
 // runbook returns the commands of the procedure in the documentation.
@@ -280,7 +225,7 @@ func TestRunbookReplacesMemberThatHasSkippedWrite(t *testing.T) {
 		_, err := cli.Txn(ctx).If(isIntact).Then(clientv3.OpPut("lock", "taken")).Commit()
 		return err
 	})
-	c.awaitFindings(victim, status.DataDamaged, status.DataDiverged)
+	c.awaitFindings(victim, status.DataDamaged, status.DataDiverged, status.DataUnfit)
 
 	tools := []string{filepath.Dir(binary(t, cluster.Etcdctl)), filepath.Dir(binary(t, cluster.Tool)), os.Getenv("PATH")}
 	env := append(os.Environ(),
@@ -295,7 +240,7 @@ func TestRunbookReplacesMemberThatHasSkippedWrite(t *testing.T) {
 
 	var transcript strings.Builder
 	for _, command := range runbook(t) {
-		if strings.HasPrefix(command, "mv ") {
+		if strings.HasPrefix(command, "cp ") {
 			victim.Stop()
 		}
 
@@ -315,7 +260,7 @@ func TestRunbookReplacesMemberThatHasSkippedWrite(t *testing.T) {
 	}
 
 	for _, want := range []string{
-		"DAMAGED: member", `key "account"`, fault.Flipped(intactValue), `key "lock"`, "missing", "2 keys with differences",
+		"DAMAGED: member", "UNFIT: member", `key "account"`, fault.Flipped(intactValue), `key "lock"`, "missing", "2 keys with differences",
 	} {
 		if !strings.Contains(transcript.String(), want) {
 			t.Errorf("the output lacks %q:\n%s", want, &transcript)

@@ -13,7 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/integration/rig/cluster"
 	"github.com/raftdv/dv/integration/rig/fault"
+	"github.com/raftdv/dv/internal/dev/poll"
 	"github.com/raftdv/dv/internal/dev/testenv"
 )
 
@@ -62,23 +64,36 @@ func TestPowerCutLosesWritesWithoutFsync(t *testing.T) {
 	}
 }
 
-func TestCorruptDatabaseIsDetected(t *testing.T) {
-	s := newSite(t)
+// corrupt changes a value in the database of the first member, and starts that member again.
+func (s *site) corrupt(t *testing.T) *cluster.Member {
 	m := s.Members()[0]
 	cli, err := m.Client()
 	must(t, err)
 	defer cli.Close()
 	_, err = cli.Put(t.Context(), "key", "original value")
-	must(t, errors.Join(err, s.checkHashes(t.Context())))
+	must(t, errors.Join(err, s.checkHashes(t.Context()), s.checkNoFindings()))
 	m.Stop()
 	db := filepath.Join(m.DataDir(), "member", "snap", "db")
 	data, err := os.ReadFile(db)
 	must(t, err)
 	must(t, os.WriteFile(db, bytes.ReplaceAll(data, []byte("original value"), []byte("modified value")), 0o600))
-	must(t, m.Restart(t.Context()))
+	must(t, m.Start())
+	return m
+}
+
+func TestCorruptDatabaseIsDetected(t *testing.T) {
+	// With the data check, the member would serve no request.
+	s := newSite(t, "--dv-disable=data-check")
+	must(t, s.corrupt(t).WaitReady(t.Context()))
 	if err := s.checkHashes(t.Context()); !errors.Is(err, errHashes) {
 		t.Errorf("got %v, want %v", err, errHashes)
 	}
+}
+
+func TestUnfitMemberIsDetected(t *testing.T) {
+	s := newSite(t)
+	s.corrupt(t)
+	poll.Until(t, "the check fails", func() bool { return errors.Is(s.checkNoFindings(), errFinding) })
 }
 
 func TestReportedRollbackIsDetected(t *testing.T) {

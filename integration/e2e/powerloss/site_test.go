@@ -38,6 +38,7 @@ const (
 
 var (
 	errHashes   = errors.New("the members' hashes differ")
+	errFinding  = errors.New("a member was reported as faulty")
 	errRollback = errors.New("a disk rollback was reported")
 )
 
@@ -270,7 +271,7 @@ func (s *site) restart(ctx context.Context, binary string, flags []string, order
 			return err
 		}
 	}
-	return errors.Join(s.checkData(ctx), s.checkHashes(ctx), s.checkNoRollback())
+	return errors.Join(s.checkData(ctx), s.checkHashes(ctx), s.checkNoRollback(), s.checkNoFindings())
 }
 
 // each calls f with a client of each member in turn, until it returns an error.
@@ -316,6 +317,20 @@ func (s *site) checkHashes(ctx context.Context) error {
 		return fmt.Errorf("%w: %q", errHashes, hashes)
 	}
 	return err
+}
+
+// checkNoFindings fails if a member has ever been reported, for example as unfit.
+func (s *site) checkNoFindings() error {
+	for _, m := range s.Members() {
+		text, err := os.ReadFile(m.LogPath())
+		if err != nil {
+			return err
+		}
+		if findings := cluster.Findings(text); len(findings) > 0 {
+			return fmt.Errorf("%w by %s: %s", errFinding, m.Name, findings[0])
+		}
+	}
+	return nil
 }
 
 // checkNoRollback searches the logs, which unlike the metrics outlast a process.

@@ -226,7 +226,7 @@ func TestMemberRestoredFromAnotherSnapshotExits(t *testing.T) {
 	s.restore(s.a, newer)
 	s.restore(s.b, newer)
 	s.start(s.leader, s.a, s.b)
-	s.requireExit(s.leader, logDiverged)
+	s.requireExitBeforeServing(s.leader, logDiverged)
 	s.requireAgreement(s.a, s.b)
 }
 
@@ -283,7 +283,7 @@ func TestMemberStartsWithDamagedTransportFiles(t *testing.T) {
 	} {
 		s.Log(name)
 		s.a.Stop()
-		for _, file := range []string{"dv-incarnation", "dv-view", "dv-peers", "dv-evidence", "dv-unverified", "dv-revisions"} {
+		for _, file := range []string{"dv-incarnation", "dv-view", "dv-peers", "dv-evidence", "dv-unverified", "dv-unfit", "dv-revisions"} {
 			file = filepath.Join(s.a.DataDir(), "member", file)
 			s.must(os.RemoveAll(file), os.RemoveAll(file+".tmp"), damage(file))
 		}

@@ -123,6 +123,7 @@ var sizes = []size{
 	{of: "raftdv trace", by: "make test-e2e"},    // integration/e2e/etcddv runs it on a cluster with ordered delivery
 	{of: "raftdv diff", by: "make test-e2e"},     // integration/e2e/etcddv runs it on databases that differ
 	{of: "raftdv scrub", by: "make test-e2e"},    // integration/e2e/etcddv runs it on a damaged member
+	{of: "raftdv overrule", by: "make test-e2e"}, // integration/e2e/etcddv runs it on an unfit member
 	{of: "raftdv elections", add: clientFlags},
 	// an earlier raftdv-lab sim command writes this file
 	{of: "raftdv-lab sim --summary", add: "--results=sim.jsonl"},

@@ -6,7 +6,7 @@ import (
 )
 
 // findingWords are the words with which etcd-dv reports a faulty member.
-var findingWords = []string{"DAMAGED", "DIVERGED", "EXPOSED", "suspicion ("}
+var findingWords = []string{"DAMAGED", "DIVERGED", "UNFIT", "EXPOSED", "suspicion ("}
 
 // Findings returns the lines of a log in which etcd-dv reports wrong data, a fork or a Byzantine member.
 // A cluster of honest members with sound disks logs none.
