@@ -123,13 +123,15 @@ func (s *suite) program(pkg string) string {
 	return name + ".test"
 }
 
-// disabledFeatures lists the tests that rely on a read failing or waiting while the leader is unreachable,
-// and for each the features of etcd-dv that would serve the read. Those are off during the test.
+// disabledFeatures lists the tests that rely on a read failing or waiting while the leader is unreachable, or on
+// its returning wrong data, and for each the features of etcd-dv that prevent that. Those are off during the test.
 var disabledFeatures = map[string]string{
 	// This test demands the error "leader changed".
 	"TestDropReadUnderNetworkPartition": "retry,quorum-reads",
 	// This test takes a successful read as proof that a new leader has been elected.
 	"TestWaitLeader_MemberStop": "quorum-reads",
+	// This test reads from the member that it has corrupted.
+	"TestV3CorruptAlarm": "data-check",
 }
 
 // A test is the unit of execution. Each runs in its own process and has its own stored results.
