@@ -393,6 +393,18 @@ func TestFirstProblemSaysWhatToDo(t *testing.T) {
 	}
 }
 
+func TestUnfitMemberHasOneProblemThatSaysWhatToDo(t *testing.T) {
+	s := scene{causes: map[int]status.Cause{1: status.DamagedData}, edit: func(_ int, a *Answer) {
+		f := status.DataCheckFinding{Member: idOf(1), Fault: status.DataUnfit}
+		a.States[0].DataCheck = &status.DataCheck{Findings: []status.DataCheckFinding{f}}
+	}}
+
+	problems := s.assess().Problems
+	if len(problems) != 1 || !strings.Contains(problems[0].Text(), "raftdv overrule") || problems[0].Runbook == "" {
+		t.Errorf("the problems are %+v", problems)
+	}
+}
+
 func TestLagIsMeasuredAgainstTheOtherMembers(t *testing.T) {
 	for name, s := range map[string]scene{
 		"the leader answers":      {hidden: []int{3}, stuck: []int{3}},

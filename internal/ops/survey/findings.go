@@ -97,6 +97,9 @@ func (a *Assessment) dataFindings(s *status.Member, damageIsShared bool) (all []
 	for _, f := range dataCheckFindings(s) {
 		if f.Fault != status.DataDamaged || !damageIsShared {
 			p := Problem{Severity: Critical, Detail: f.String(), Time: f.Since}
+			if f.Fault == status.DataUnfit {
+				p.Runbook = status.RunbookURL + "#raftdvmemberunfit"
+			}
 			add(f.Member, faultPredicate(f.Fault), p)
 		}
 	}
@@ -122,6 +125,14 @@ func (a *Assessment) dataFindings(s *status.Member, damageIsShared bool) (all []
 		}
 	}
 	return all
+}
+
+// isUnfit reports whether a member is known to be unfit. That finding says more than its cause.
+func (a *Assessment) isUnfit(id fabric.MemberID) bool {
+	says := func(f status.DataCheckFinding) bool { return f.Member == id && f.Fault == status.DataUnfit }
+	return slices.ContainsFunc(a.Members, func(m *Member) bool {
+		return slices.ContainsFunc(dataCheckFindings(m.State), says)
+	})
 }
 
 func faultPredicate(fault status.DataCheckFault) string {

@@ -96,9 +96,9 @@ func (a *Assessment) findProblems() {
 	shared := a.sharedDamage()
 	a.report(shared)
 	for _, m := range a.Members {
-		sharesDamage := shared != nil && m.Cause == status.DamagedData
+		hasFinding := m.Cause == status.DamagedData && (shared != nil || a.isUnfit(m.Member))
 		blamesLink := slices.ContainsFunc(inContact, func(p *Member) bool { return a.blamesLink(m, p) })
-		if !sharesDamage && !blamesLink {
+		if !hasFinding && !blamesLink {
 			a.report(memberProblem(m))
 		}
 	}
