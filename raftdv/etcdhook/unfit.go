@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 
+	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -129,6 +130,20 @@ func (s checkedSnapshot) Read(p []byte) (int, error) {
 		return 0, errSnapshotAborted
 	}
 	return s.ReadCloser.Read(p)
+}
+
+// InitialCheck runs etcd's check of the hashes at a start, and returns the error with which the server must exit.
+// That check fails at every member, sound or not, for as long as one of them has wrong data. If the data check
+// already keeps that data from clients, an exit would only cost a vote.
+func (m *Member) InitialCheck(check func() error) error {
+	err := check()
+	if err == nil || m.dataCheck == nil || !m.dataCheck.ExplainsDifference() {
+		return err
+	}
+
+	m.cfg.Logger.Warn("starting although etcd's initial corruption check has failed, because the data check has "+
+		"already found a member whose data differs; see 'raftdv status'", zap.Error(err))
+	return nil
 }
 
 // PermitSuccessor returns an error if the client of ctx asks to transfer leadership to an unfit member, which

@@ -23,7 +23,7 @@ func isUnfit(s status.Member) bool {
 	})
 }
 
-// A probe that failed would make the kubelet restart the member again and again, which costs its vote.
+// The member would lose its vote if a probe failed, or if etcd's initial corruption check made it exit.
 func TestKubeletKeepsRestartedUnfitMemberRunning(t *testing.T) {
 	t.Parallel()
 	n := bootNodes(t, 3)
@@ -37,17 +37,17 @@ func TestKubeletKeepsRestartedUnfitMemberRunning(t *testing.T) {
 	unfit := members[0]
 	unfit.await(t, "etcdctl put account balance=1000")
 
-	// A bit flips while the member is down.
+	// A bit flips, and a scrub finds that.
 	const database = "/var/lib/etcd/member/snap/db"
 	unfit.await(t, "grep -q balance=1000 "+database)
-	unfit.run(t, "mv "+etcdManifest+" /etc/stopped")
-	unfit.await(t, "! pidof etcd etcd-dv")
-	unfit.run(t, "LC_ALL=C sed -i s/balance=1000/balance=1008/ "+database+" && mv /etc/stopped "+etcdManifest)
+	unfit.await(t, `for at in $(grep -abo balance=1000 `+database+` | cut -d: -f1); do
+		printf balance=1008 | dd of=`+database+` bs=1 seek=$at conv=notrunc
+	done; (raftdv scrub || true) | grep '1 damaged'`)
 	unfit.awaitState(t, "is unfit", isUnfit)
-	unfit.await(t, "test -s /var/lib/etcd/member/dv-unfit")
+	unfit.await(t, "grep damage_confirmed /var/lib/etcd/member/dv-unfit")
 
-	// It crashes while one of the peers that have outvoted it is down.
-	members[2].run(t, "mv "+etcdManifest+" /etc/stopped")
+	// It crashes while one of the peers that have confirmed the damage is down. Each host has its own process IDs.
+	members[2].run(t, "systemctl stop kubelet && kill $(pidof etcd etcd-dv)")
 	members[2].await(t, "! pidof etcd etcd-dv")
 	startTime := metricOf("process_start_time_seconds")
 	crashed := unfit.run(t, startTime)

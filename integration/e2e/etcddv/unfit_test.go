@@ -322,6 +322,27 @@ func TestSnapshotOfSoundLeaderRepairsUnfitMember(t *testing.T) {
 	c.awaitEqual(c.Members()...)
 }
 
+// kubeadm enables this check, which fails at any member that starts while the hashes differ.
+func TestInitialCorruptionCheckStopsNoMemberBecauseOneIsUnfit(t *testing.T) {
+	c := startChecked(t, "--feature-gates=InitialCorruptCheck=true")
+	victim, sound := c.Members()[0], c.Members()[1]
+	c.damage(victim)
+	c.expectScrub(victim, 3, "checked, 1 damaged")
+	c.awaitFindings(victim, status.DataDamaged, status.DataUnfit)
+
+	victim.Stop()
+	c.restartUnfit(victim)
+	c.expectUnfit(victim)
+	sound.Stop()
+	c.check(sound.Restart(t.Context()))
+
+	for _, m := range []*cluster.Member{victim, sound} {
+		if !strings.Contains(c.log(m), "found data inconsistency with peers") {
+			t.Errorf("%s has not logged etcd's finding", m.Name)
+		}
+	}
+}
+
 func TestOperatorOverrulesMajorityThatSharesWrongData(t *testing.T) {
 	c := startChecked(t)
 	right, wrong := c.Members()[0], c.Members()[1:]

@@ -86,6 +86,8 @@ type Peer struct {
 	Damaged  bool
 	Diverged bool
 	Unfit    bool
+	// Overruled is set if the peer serves clients even if it has diverged.
+	Overruled bool
 }
 
 // Doubtful reports whether anything is known against the peer's data.
@@ -118,6 +120,7 @@ func (c *Checker) State() State {
 			Damaged:   m.section.damage.Records > 0,
 			Diverged:  m.divergedAt != 0,
 			Unfit:     m.section.unfit,
+			Overruled: m.section.overruled,
 		}
 		if c.hasOtherLog(m) {
 			p.Log = Different

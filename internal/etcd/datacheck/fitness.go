@@ -27,6 +27,8 @@ type Fitness struct {
 	store  Store
 	file   memoryFile
 	doubt  doubt
+	// resumed is set if the previous process has left any finding.
+	resumed bool
 
 	// unfit repeats standing.Unfit for the path of every request.
 	unfit   atomic.Bool
@@ -58,6 +60,7 @@ func newFitness(cfg Config) *Fitness {
 	remembered := f.file.load(f.lg)
 	f.store.Remember(remembered.damaged())
 	f.overruled = remembered.overruled()
+	f.resumed = remembered.encode() != nil
 	switch standing := remembered.standing(); {
 	case !cfg.Forced:
 		f.setStanding(standing)

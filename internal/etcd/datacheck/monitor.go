@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -165,6 +166,18 @@ func (m *Monitor) Ready() bool {
 	}
 	m.cfg.Transport.UpdateDataCheck()
 	return true
+}
+
+// ExplainsDifference reports whether this member or a peer was already known to have other records than the rest
+// when this member started. It waits for the peers' rows, for at most a second.
+func (m *Monitor) ExplainsDifference() bool {
+	known := func(p datacheck.Peer) bool { return p.Unfit || p.Damaged || p.Overruled }
+	for began := time.Now(); time.Since(began) < maxDoubt; time.Sleep(startInterval) {
+		if m.resumed || slices.ContainsFunc(m.cfg.Transport.DataCheckState().Peers, known) {
+			return true
+		}
+	}
+	return false
 }
 
 func (m *Monitor) applied() uint64 {

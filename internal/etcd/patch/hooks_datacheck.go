@@ -143,6 +143,15 @@ var dataCheckHooks = []hook{
 		},
 	},
 	{
+		name: "initial-check",
+		purpose: "etcd's optional check at a start, which kubeadm enables, stops no member for a difference that the " +
+			"data check had already found.",
+		flag: dataOff,
+		pkg:  "embed",
+		in:   "StartEtcd",
+		edit: redirect{call: "e.Server.CorruptionChecker().InitialCheck", to: "e.dvInitialCheck"},
+	},
+	{
 		name: "workers",
 		purpose: "A member moves leadership and clients away if it is impaired, scrubs its database, and keeps an " +
 			"index from time to revision. It exits if it was restored and a majority agrees on other data.",
