@@ -17,7 +17,9 @@ type dvMaintenanceServer struct {
 
 // Snapshot waits before etcd checks the client's permission, as a linearizable read does.
 func (ms dvMaintenanceServer) Snapshot(r *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
-	ms.member.AwaitFloor(stream.Context())
+	if err := ms.member.AwaitBackup(stream.Context()); err != nil {
+		return err
+	}
 	return ms.member.ServeBackup(stream, func(checked pb.Maintenance_SnapshotServer) error {
 		return ms.MaintenanceServer.Snapshot(r, checked)
 	})
