@@ -91,6 +91,10 @@ type Tracker interface {
 // etcd's unit tests, it adds no checks.
 type Lessor struct {
 	lease.Lessor
+	// PermitKeys, if not nil, returns an error if this member must not tell another member the keys of a lease. It
+	// must be set before Handler is called.
+	PermitKeys func(context.Context) error
+
 	server          Server
 	transport       Transport       // nil until Connect
 	tracker         Tracker         // nil until Connect
@@ -463,7 +467,7 @@ func (l *Lessor) Handler(lessor lease.Lessor, applied func() <-chan struct{}) ht
 
 			var req leasepb.LeaseInternalRequest
 			if proto.Unmarshal(body.Bytes(), &req) == nil && req.LeaseTimeToLiveRequest != nil {
-				if err := l.awaitTimeToLive(r.Context(), req.LeaseTimeToLiveRequest); err != nil {
+				if err := l.admitForwarded(r.Context(), req.LeaseTimeToLiveRequest); err != nil {
 					http.Error(w, err.Error(), http.StatusServiceUnavailable)
 					return
 				}
@@ -474,6 +478,14 @@ func (l *Lessor) Handler(lessor lease.Lessor, applied func() <-chan struct{}) ht
 
 		waiting.ServeHTTP(w, r)
 	})
+}
+
+// admitForwarded returns nil when this member may answer a LeaseTimeToLive request that another has forwarded.
+func (l *Lessor) admitForwarded(ctx context.Context, r *pb.LeaseTimeToLiveRequest) error {
+	if err := l.awaitTimeToLive(ctx, r); err != nil || !r.Keys || l.PermitKeys == nil {
+		return err
+	}
+	return l.PermitKeys(ctx)
 }
 
 // AwaitFloor waits for at most one second until the server has applied every entry that followers

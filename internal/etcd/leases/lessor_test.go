@@ -180,6 +180,21 @@ func post(h http.Handler, path string, request proto.Message) int {
 	return w.Code
 }
 
+func TestLeaderThatMustServeNoDataListsNoKeysForFollower(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		l := new(fakeLeader).lessor()
+		l.PermitKeys = func(context.Context) error { return nil }
+		if got := forward(l); got == http.StatusServiceUnavailable {
+			t.Errorf("status = %d at a sound leader", got)
+		}
+
+		l.PermitKeys = func(context.Context) error { return errors.New("unfit") }
+		if got := forward(l); got != http.StatusServiceUnavailable {
+			t.Errorf("status = %d at an unfit leader, want a refusal", got)
+		}
+	})
+}
+
 func TestForwardedRenewalWaitsOnlyForItsLease(t *testing.T) {
 	for name, tc := range map[string]struct {
 		log  requests
