@@ -37,12 +37,13 @@ func TestKubeletKeepsRestartedUnfitMemberRunning(t *testing.T) {
 	unfit := members[0]
 	unfit.await(t, "etcdctl put account balance=1000")
 
-	// A bit flips, and a scrub finds that.
+	// A bit flips, and a scrub finds that. Later writes first push the record out of etcd's buffers.
 	const database = "/var/lib/etcd/member/snap/db"
-	unfit.await(t, "grep -q balance=1000 "+database)
+	unfit.await(t, "for i in $(seq 8); do etcdctl put padding $(printf %02048d $i); done; etcdctl put padding last-one")
+	unfit.await(t, "grep -q last-one "+database)
 	unfit.await(t, `for at in $(grep -abo balance=1000 `+database+` | cut -d: -f1); do
 		printf balance=1008 | dd of=`+database+` bs=1 seek=$at conv=notrunc
-	done; (raftdv scrub || true) | grep '1 damaged'`)
+	done; (raftdv scrub || true) | tee /dev/stderr | grep '1 damaged'`)
 	unfit.awaitState(t, "is unfit", isUnfit)
 	unfit.await(t, "grep damage_confirmed /var/lib/etcd/member/dv-unfit")
 
