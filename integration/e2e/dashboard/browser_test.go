@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/url"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -65,7 +66,8 @@ func startWriter(t *testing.T, c *cluster.Cluster) {
 func TestBrowserShowsLeaderFailure(t *testing.T) {
 	p := tab{browser.Start(t)}
 	c := newCluster(t, cluster.Config{TLS: true})
-	d := start(t, dashboard.Config{Client: firstEndpoint(c)})
+	cfg := dashboard.Config{Client: firstEndpoint(c), TokenFile: filepath.Join(t.TempDir(), "token")}
+	d := start(t, cfg)
 	startWriter(t, c)
 	old := must(c.Leader(t.Context()))(t)
 	p.Navigate(d.URL())
@@ -109,10 +111,19 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 	d.Close()
 	p.waitForText("#lost", "Lost the connection")
 	p.Wait(`document.title.startsWith("Not connected")`)
-	start(t, dashboard.Config{Client: firstEndpoint(c), Listen: must(url.Parse(d.URL()))(t).Host})
+	cfg.Listen = must(url.Parse(d.URL()))(t).Host
+	d = start(t, cfg)
 	p.waitForCount("#lost p", 0)
 	// The new dashboard learns of the election from the members.
 	p.waitForText("#elections", old.Name+" → "+next.Name)
+
+	// The client certificate makes the dashboard choose a token of its own.
+	d.Close()
+	cfg.TokenFile = ""
+	d = start(t, cfg)
+	p.waitForText("#lost", "It has a new token")
+	p.Navigate(d.URL())
+	p.waitForText(".pill", "Healthy")
 }
 
 func TestBrowserSaysWhomToStartAfterLossOfQuorum(t *testing.T) {
