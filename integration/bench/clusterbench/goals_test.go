@@ -35,7 +35,7 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 	}
 	// latency returns a result that is exactly at the goals of nearZones, except for one metric.
 	latency := func(name, baseline, metric string, median float64) measure.Result {
-		medians := n{writeMedian: 0.75, eventMedian: 0.75, readMedian: 0.45, writeTail: 1, writeCPU: 1.1}
+		medians := n{writeMedian: 0.85, eventMedian: 0.75, readMedian: 0.35, writeTail: 1, writeCPU: 1.1}
 		medians[metric] = median
 
 		r := measure.Result{
@@ -95,13 +95,13 @@ func TestCheckReportsMissedPerformanceGoals(t *testing.T) {
 		},
 		"partition":        {partition(57), ""},
 		"partition, worse": {partition(50), "reach_percent is 50"},
-		"zones":            {latency(nearZones, Stock, writeMedian, 0.75), ""},
-		"slow writes":      {latency(nearZones, Stock, writeMedian, 0.76), "want at most 0.75"},
+		"zones":            {latency(nearZones, Stock, writeMedian, 0.85), ""},
+		"slow writes":      {latency(nearZones, Stock, writeMedian, 0.86), "want at most 0.85"},
 		"slow events":      {latency(nearZones, Stock, eventMedian, 0.76), "event_p50_ms is 0.76"},
-		"slow reads":       {latency(nearZones, Stock, readMedian, 0.46), "want at most 0.45"},
+		"slow reads":       {latency(nearZones, Stock, readMedian, 0.36), "want at most 0.35"},
 		"long tail":        {latency(nearZones, Stock, writeTail, 1.01), "write_p99_ms is 1.01"},
 		"costly writes":    {latency(nearZones, Stock, writeCPU, 1.11), "want at most 1.1"},
-		"far zones":        {latency(farZones, Stock, writeMedian, 0.7), "want at most 0.35"},
+		"far zones":        {latency(farZones, Stock, writeMedian, 0.85), "want at most 0.7"},
 		"five members":     {latency(fiveMembers, Stock, writeMedian, 1), ""},
 		"five, slower":     {latency(fiveMembers, Stock, writeMedian, 1.04), "want at most 1"},
 		"own baseline":     {latency(nearZones, DV, writeMedian, 1.02), ""},

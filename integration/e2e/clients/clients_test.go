@@ -174,7 +174,11 @@ func (c *testCluster) awaitSuccessor(follower *cluster.Member, old uint64) {
 // round trip, a client that switched to it could get an invalid-token or future-revision error.
 func TestFollowersApplyAWriteAtTheSameTime(t *testing.T) {
 	const roundTrip, writes = 200 * time.Millisecond, 7
-	for name, args := range map[string][]string{"default": nil, "without early commit": {"--dv-disable=early-commit"}} {
+	for name, args := range map[string][]string{
+		"default":              nil,
+		"early answers":        {earlyAnswersFlag},
+		"without early commit": {"--dv-disable=early-commit"},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := startEmulated(t, roundTrip, args...)
@@ -195,9 +199,9 @@ func TestFollowersApplyAWriteAtTheSameTime(t *testing.T) {
 			if slices.Sort(lag); lag[writes/2] > roundTrip/2 {
 				t.Errorf("the write became visible at the other follower only after %v, want a median under half a round trip", lag)
 			}
-			if early := slices.Min(took) < 2*roundTrip; early != (args == nil) {
+			if early := slices.Min(took) < 2*roundTrip; early != slices.Contains(args, earlyAnswersFlag) {
 				t.Errorf(
-					"writes took %v with a round-trip time of %v; want less than two round trips if and only if early commit is on",
+					"writes took %v with a round-trip time of %v; want less than two round trips if and only if early answers are on",
 					took,
 					roundTrip,
 				)
