@@ -7,6 +7,10 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
+// dvMaxEventLookups bounds the events whose keys are looked up at a time. A write that waits for the lock of the
+// index makes all ranges wait too.
+const dvMaxEventLookups = 256
+
 // DamagedEvent returns the revision of an event that is a damaged record, or zero if there is none.
 func (s *DVStore) DamagedEvent(events []*mvccpb.Event) (revision int64) {
 	damaged := s.damage.list()
@@ -64,20 +68,34 @@ func (s *DVStore) checkEvents(events []*mvccpb.Event, current int64) {
 	}
 }
 
-// doubtEvents returns the latest records that their events do not match.
+// doubtEvents returns the latest records that their events do not match. It hashes them without a lock.
 func (s *DVStore) doubtEvents(events []*mvccpb.Event, current int64) (doubted []dvRecord) {
+	var latest []dvRecord
+	for chunk := range slices.Chunk(events, dvMaxEventLookups) {
+		latest = s.appendLatest(latest[:0], chunk, current)
+		for i, r := range latest {
+			if r.hash != 0 && r.hash != dvHashRecord(chunk[i].Kv) {
+				doubted = append(doubted, r)
+			}
+		}
+	}
+	return doubted
+}
+
+// appendLatest appends for each event the latest record of its key, or zero if the key has changed since.
+func (s *DVStore) appendLatest(records []dvRecord, events []*mvccpb.Event, current int64) []dvRecord {
 	index := s.kvindex.dvTree()
 	index.RLock()
 	defer index.RUnlock()
 
 	probe := new(keyIndex)
 	for _, e := range events {
+		var r dvRecord
 		probe.key = e.Kv.Key
-		ki := index.keyIndex(probe)
-		isLatest := ki != nil && ki.dvHash != 0 && ki.modified.Main <= min(e.Kv.ModRevision, current)
-		if isLatest && ki.dvHash != dvHashRecord(e.Kv) {
-			doubted = append(doubted, ki.dvLatest())
+		if ki := index.keyIndex(probe); ki != nil && ki.modified.Main <= min(e.Kv.ModRevision, current) {
+			r = ki.dvLatest()
 		}
+		records = append(records, r)
 	}
-	return doubted
+	return records
 }
