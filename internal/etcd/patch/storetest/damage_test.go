@@ -137,6 +137,39 @@ func TestRecordThatTheIndexLosesAtRestartIsNotServedAsAbsent(t *testing.T) {
 	}
 }
 
+func TestOverwritingAndCompactingEndsTheLossOfRecord(t *testing.T) {
+	const revision = "\x00\x00\x00\x00\x00\x00\x00\x02_"
+	for name, afterRepair := range map[string]func(*testStore){
+		"rewritten after the compaction": func(s *testStore) {
+			s.compact()
+			s.put("bank", "newer")
+		},
+		"deleted before the compaction": func(s *testStore) {
+			s.DeleteRange([]byte("bank"), nil)
+			s.put("other", "")
+			s.compact()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newStore(t)
+			s.put("bank", "balance=1000")
+			s.put("other", "")
+			s.replace(revision, strings.Replace(revision, "\x02", "\x00", 1))
+			s.scrub()
+			s.restart()
+
+			s.compact()
+			s.Recheck(0)
+			s.expectDamage(1)
+
+			s.put("bank", "new")
+			afterRepair(s)
+			s.Recheck(0)
+			s.expectDamage(0)
+		})
+	}
+}
+
 func TestStoreWithTooMuchDamageServesNoRecord(t *testing.T) {
 	s := newStore(t)
 	s.put("intact", "")

@@ -30,6 +30,8 @@ type dvDamaged struct {
 	found    uint64 // the hash of what the database holds, or zero if that cannot be decoded
 	// lost is set if a restart has rebuilt the index without the record. key is then not part of the index.
 	lost bool
+	// replacedAt is set for a lost record. It holds the revision of the key's next write, once that is known.
+	replacedAt *atomic.Int64
 }
 
 // isIn reports whether the record's key is in a range, which is given as for Range.

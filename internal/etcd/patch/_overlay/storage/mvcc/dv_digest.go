@@ -90,6 +90,10 @@ func (s *DVStore) Revisions() (current, compacted int64) {
 
 // Compact implements KV.
 func (s *DVStore) Compact(trace *traceutil.Trace, revision int64) (<-chan struct{}, error) {
+	for _, r := range s.damage.list() {
+		s.noteReplacement(r)
+	}
+
 	done, err := s.watchableStore.Compact(trace, revision)
 	if err == nil {
 		s.compacted.Store(revision)

@@ -1,6 +1,9 @@
 package mvcc
 
-import "slices"
+import (
+	"slices"
+	"sync/atomic"
+)
 
 // Remember takes the result of Damage in an earlier process, and must precede all writes. It ignores the
 // records that the database no longer holds as they were found.
@@ -20,6 +23,7 @@ func (s *DVStore) Remember(records []DVDamaged) {
 			lost := damaged
 			lost.key = &keyIndex{key: []byte(r.Key)}
 			lost.lost = true
+			lost.replacedAt = new(atomic.Int64)
 			s.noteDamage(lost)
 			damaged.want = 0
 		}
@@ -53,13 +57,33 @@ func (s *DVStore) anyLost(key, end []byte, revision int64) bool {
 	})
 }
 
-// isReplaced reports whether the key of a lost record has had its last write after that record, and no later
-// than the revision.
+// isReplaced reports whether the key of a lost record has been written after that record, and no later than the
+// revision.
 func (s *DVStore) isReplaced(r dvDamaged, revision int64) bool {
+	s.noteReplacement(r)
+	at := r.replacedAt.Load()
+	return at != 0 && at <= revision
+}
+
+// noteReplacement looks in the index for the write that has followed a lost record. It must precede each
+// compaction, which can remove that write, or the whole key.
+func (s *DVStore) noteReplacement(r dvDamaged) {
+	if !r.lost || r.replacedAt.Load() != 0 {
+		return
+	}
+
 	index := s.kvindex.dvTree()
 	index.RLock()
 	defer index.RUnlock()
-
 	ki := index.keyIndex(r.key)
-	return ki != nil && ki.modified.Main > r.revision.Main && ki.modified.Main <= revision
+	if ki == nil {
+		return
+	}
+
+	for _, g := range ki.generations {
+		if i := slices.IndexFunc(g.revs, func(w Revision) bool { return w.GreaterThan(r.revision) }); i >= 0 {
+			r.replacedAt.CompareAndSwap(0, g.revs[i].Main)
+			return
+		}
+	}
 }
