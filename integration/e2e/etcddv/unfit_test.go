@@ -274,6 +274,46 @@ func TestDamageThatAllShareMakesNoMemberUnfit(t *testing.T) {
 	c.expectNeverUnfit(members...)
 }
 
+func TestReceiverOfSharedDamageStaysFitAndWithholdsTheRecord(t *testing.T) {
+	for name, thirdIsDown := range map[string]bool{"all up": false, "third voter down": true} {
+		t.Run(name, func(t *testing.T) {
+			c := startChecked(t, shortLog...)
+			sender, third, receiver := c.Members()[0], c.Members()[1], c.Members()[2]
+			c.put(sender, "intact", "value")
+			receiver.Stop()
+			c.put(sender, damagedKey, intactValue)
+			c.write(writesForSnapshot, sender)
+			for _, m := range []*cluster.Member{sender, third} {
+				c.repeat(m.Name+" commits its database", func(ctx context.Context) error {
+					_, err := fault.SaveSnapshot(ctx, c.Cluster, m)
+					return err
+				})
+				c.check(fault.FlipBit(t.Context(), m, intactValue))
+			}
+			c.expectScrub(sender, 3, "checked, 1 damaged")
+			poll.Until(t, "both are damaged", func() bool { return len(c.state(sender).DataCheck.Findings) == 2 })
+			if thirdIsDown {
+				third.Kill()
+			}
+
+			direct := c.client(receiver)
+			for range 2 {
+				c.check(receiver.Restart(t.Context()))
+				c.expectError("a read of the record", "is damaged", func(ctx context.Context) error {
+					_, err := direct.Get(ctx, damagedKey)
+					return err
+				})
+				c.expectValue(receiver, "intact", "value")
+				c.expectNeverUnfit(sender, receiver)
+				receiver.Stop()
+			}
+			if !strings.Contains(c.log(receiver), `"applied snapshot"`) {
+				t.Error("the member has received no snapshot")
+			}
+		})
+	}
+}
+
 func TestDivergedMemberServesNoDataFromItsStart(t *testing.T) {
 	c := startChecked(t)
 	_, followers := c.roles()

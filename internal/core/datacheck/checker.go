@@ -64,6 +64,7 @@ type Checker struct {
 	voters  int
 
 	fitness  fitness
+	offer    ownOffer
 	encoded  []byte // this member's section; empty before the first Update
 	findings []Finding
 	urgent   bool // see Urgent
@@ -89,6 +90,8 @@ type member struct {
 	log        Relation
 	divergedAt uint64 // the index at which a majority first disagreed, or zero
 
+	heard heardOffers
+
 	disputed      bool
 	disputedSince time.Duration
 }
@@ -109,6 +112,17 @@ func (c *Checker) member(id fabric.MemberID) *member {
 }
 
 func (c *Checker) quorum() int { return c.voters/2 + 1 }
+
+// isMajority reports whether a condition holds for a majority of the voters, and for at least minWitnesses.
+func (c *Checker) isMajority(holds func(*member) bool) bool {
+	n := 0
+	for _, m := range c.members {
+		if m.voter && holds(m) {
+			n++
+		}
+	}
+	return n >= max(c.quorum(), minWitnesses)
+}
 
 // SetMembers sets the members that are compared, and forgets all others.
 func (c *Checker) SetMembers(voters, learners []fabric.MemberID) {
@@ -140,6 +154,7 @@ func (c *Checker) Row(row *fabric.Row) error {
 		m.incarnation = row.Incarnation
 		m.samples = samples{}
 		m.section.history = History{}
+		clear(m.section.receipts[:])
 		m.comparedAt = 0
 		m.judgedAt = 0
 	}
@@ -229,6 +244,9 @@ func (c *Checker) takeSection(m *member, s section) {
 	old := &m.section
 	if s.damage != old.damage || s.unfit != old.unfit || s.question != old.question || s.answers != old.answers {
 		c.urgent = true
+	}
+	if m != c.self && s.offer != old.offer {
+		m.heard.take(s.offer)
 	}
 	m.section = s
 
@@ -346,7 +364,7 @@ func (c *Checker) judge(m *member, own sample, groups []group, missing int) {
 	switch quorum := c.quorum(); {
 	case opponents >= quorum:
 		m.divergedAt = cmp.Or(m.divergedAt, own.index)
-		if m == c.self && opponents >= minWitnesses && !c.sharesOverruledData(0) {
+		if m == c.self && opponents >= minWitnesses && !c.sharesOverruledData(0) && !c.damageExplainsDifference() {
 			c.fitness.noteOutvoted(own.index)
 		}
 	case opponents+missing < quorum:

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/raftdv/dv/fabric"
 )
 
 const (
@@ -81,6 +83,11 @@ type Verdict struct {
 	Compared uint64
 	// DamageShared is set if a majority of the voters has the member's damage, so that no snapshot would be better.
 	DamageShared bool
+	// Warned lists the peers that know all of that damage, and so would not serve it after a snapshot.
+	Warned []fabric.MemberID
+	// Offered holds the damaged records that a peer's snapshot may contain. The member must check them before it
+	// serves such a snapshot, even after a restart.
+	Offered []Record
 	// PeerDiffers is set if some peer has other data than this member.
 	PeerDiffers bool
 	// Settled holds those of Local.Overruled that are no longer needed, and that the member must now clear.
@@ -143,6 +150,14 @@ func (c *Checker) judgeFitness(now time.Duration, local *Local) {
 		},
 	}
 
+	var own offer
+	if f.verdict.DamageShared {
+		own = newOffer(local.Damaged)
+	}
+	c.self.section.offer = c.offer.publish(now, own)
+	f.verdict.Warned = c.warnedPeers()
+	f.verdict.Offered = c.hearOffers(local.History.Index)
+
 	if f.Unfit() || c.self.judgedAt >= local.Doubted || !c.canBeOutvoted() {
 		f.verdict.Compared = local.Doubted
 	}
@@ -180,6 +195,13 @@ func (c *Checker) sharesOverruledData(index uint64) bool {
 	return slices.ContainsFunc(c.members, func(m *member) bool {
 		return m != c.self && m.voter && m.section.overruled && m.data == Equal && m.comparedAt >= index
 	})
+}
+
+// damageExplainsDifference reports whether a majority of the voters is damaged. A record that is missing or has a
+// damaged key leaves the digest of each of them once it restarts or receives a snapshot, so their digests prove
+// nothing. Earlier versions do not count, because their snapshots come without an offer.
+func (c *Checker) damageExplainsDifference() bool {
+	return c.isMajority(func(m *member) bool { return m.section.damage.Records > 0 && m.section.keepsRecreated })
 }
 
 // judgeDamage decides whether the damage of this member is its own.

@@ -172,6 +172,40 @@ func TestSharedDamageMakesNoMemberUnfit(t *testing.T) {
 	}
 }
 
+// This checks I5. A missing record leaves the digest of a member that restarts or receives a snapshot.
+func TestDifferenceThatSharedDamageCausesMakesNoMemberUnfit(t *testing.T) {
+	for _, differing := range []int{1, 3} {
+		c := newCluster(t, 3, 0)
+		c.rate = 100
+		c.member(1).damage(7)
+		c.member(2).damage(7)
+		c.run(time.Second)
+
+		c.member(differing).fault = 1
+		c.expectUnfit()
+	}
+}
+
+func TestOneDamagedVoterStillHelpsToOutvote(t *testing.T) {
+	c := newCluster(t, 3, 0)
+	c.rate = 100
+	c.member(1).damage(7)
+	c.member(3).fault = 1
+	c.expectUnfit(3)
+}
+
+// Member 3 may have got the damage in a snapshot, or have been damaged while it was stopped for its upgrade.
+func TestEarlierVersionsOutvoteEvenIfTheyAreDamaged(t *testing.T) {
+	c := newCluster(t, 3, 0)
+	for _, m := range c.members[:2] {
+		m.earlier = true
+		m.damage(7)
+	}
+	c.member(3).fault = 1
+	c.rate = 100
+	c.expectUnfit(3)
+}
+
 func TestDamageLeavesMajorityFit(t *testing.T) {
 	c := newCluster(t, 5, 0)
 	for i, m := range c.members {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/base/chans"
 	"github.com/raftdv/dv/internal/core/datacheck"
 	"github.com/raftdv/dv/internal/etcd/redirect"
@@ -40,9 +42,12 @@ type Fitness struct {
 	overruled datacheck.Overruled
 	questions datacheck.Questions
 	answers   datacheck.Answers
-	shared    bool // see datacheck.Verdict.DamageShared
 	whileFit  context.Context
 	endFit    context.CancelFunc
+	// These fields repeat those of the last datacheck.Verdict.
+	shared  bool
+	warned  []fabric.MemberID
+	offered []datacheck.Record
 }
 
 // newFitness resumes the findings of the member's previous process, and passes its damage to the store.
@@ -101,8 +106,24 @@ func (f *Fitness) Unsound() bool { return f.Unfit() || f.store.Damaged() }
 func (f *Fitness) WithholdsBackups() bool { return f.withholds(false) }
 
 // WithholdsSnapshots is like WithholdsBackups for peers. They do get damage that a majority shares, because they
-// could otherwise never catch up. The receiver then differs from that majority, and becomes unfit.
+// could otherwise never catch up.
 func (f *Fitness) WithholdsSnapshots() bool { return f.withholds(true) }
+
+// withholdsFrom is like WithholdsSnapshots for one peer, which gets shared damage only if it knows the records.
+func (f *Fitness) withholdsFrom(peer fabric.MemberID) bool {
+	f.mu.Lock()
+	warned := slices.Contains(f.warned, peer)
+	f.mu.Unlock()
+	return f.withholds(warned)
+}
+
+// inheritDamage tells the store of the damage that its new snapshot may have brought. It must precede all writes.
+func (f *Fitness) inheritDamage() {
+	f.mu.Lock()
+	offered := f.offered
+	f.mu.Unlock()
+	f.store.Remember(offered)
+}
 
 func (f *Fitness) withholds(sendsShared bool) bool {
 	if !f.Unsound() {
@@ -195,7 +216,12 @@ func (f *Fitness) judged(v datacheck.Verdict) {
 
 	f.setStanding(v.Standing)
 	f.shared = v.DamageShared
+	f.warned = v.Warned
 	f.doubt.compared(v.Compared)
+	if !slices.Equal(v.Offered, f.offered) {
+		f.offered = v.Offered
+		chans.Signal(f.changed)
+	}
 	if v.Settled != (datacheck.Overruled{}) {
 		f.overruled.Divergence = f.overruled.Divergence && !v.Settled.Divergence
 		f.overruled.Damage = f.overruled.Damage && !v.Settled.Damage
@@ -210,7 +236,7 @@ func (f *Fitness) judged(v datacheck.Verdict) {
 func (f *Fitness) memory() memory {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return newMemory(f.standing, f.overruled, f.store.Damage())
+	return newMemory(f.standing, f.overruled, f.store.Damage(), f.offered)
 }
 
 // keepFile saves each change until ctx is done, and then once more.

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/core/datacheck"
 	"github.com/raftdv/dv/internal/dev/bubble"
 	"github.com/raftdv/dv/internal/etcd/redirect"
@@ -112,6 +113,23 @@ func TestOnlyPeersGetSharedDamage(t *testing.T) {
 			t.Errorf("with shared %v, it withholds backups %v and snapshots %v",
 				shared, p.WithholdsBackups(), p.WithholdsSnapshots())
 		}
+	}
+}
+
+func TestSharedDamageGoesOnlyToWarnedPeers(t *testing.T) {
+	p := firstProcess(t)
+	p.store.damage = damagedAtFour
+	p.judged(datacheck.Verdict{DamageShared: true, Warned: []fabric.MemberID{2}})
+	if p.withholdsFrom(2) || !p.withholdsFrom(3) {
+		t.Errorf("it withholds from the warned peer %v, and from the other %v", p.withholdsFrom(2), p.withholdsFrom(3))
+	}
+}
+
+func TestRestartDuringSnapshotKeepsTheOfferedDamage(t *testing.T) {
+	p := firstProcess(t)
+	p.judged(datacheck.Verdict{Offered: damagedAtFour})
+	if p = p.restart(); !slices.Equal(p.store.damage, damagedAtFour) {
+		t.Errorf("the store was told of %+v", p.store.damage)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"sync"
 
 	"go.uber.org/zap"
@@ -26,6 +27,8 @@ type memory struct {
 	DivergenceOverruled bool            `json:"divergence_overruled,omitempty"`
 	DamageOverruled     bool            `json:"damage_overruled,omitempty"`
 	Damaged             []damagedRecord `json:"damaged,omitempty"`
+	// Offered repeats datacheck.Verdict.Offered, because a restart can complete the installation of a snapshot.
+	Offered []damagedRecord `json:"offered,omitempty"`
 }
 
 // A damagedRecord is the stored form of a datacheck.Record.
@@ -37,18 +40,23 @@ type damagedRecord struct {
 	Found uint64 `json:"found_hash"`
 }
 
-func newMemory(s datacheck.Standing, o datacheck.Overruled, damaged []datacheck.Record) memory {
-	m := memory{
+func newMemory(s datacheck.Standing, o datacheck.Overruled, damaged, offered []datacheck.Record) memory {
+	return memory{
 		Version:             memoryVersion,
 		OutvotedAt:          s.OutvotedAt,
 		DamageConfirmed:     s.DamageConfirmed,
 		DivergenceOverruled: o.Divergence,
 		DamageOverruled:     o.Damage,
+		Damaged:             storedRecords(damaged),
+		Offered:             storedRecords(offered),
 	}
-	for _, r := range damaged {
-		m.Damaged = append(m.Damaged, damagedRecord{r.Main, r.Sub, []byte(r.Key), r.Want, r.Found})
+}
+
+func storedRecords(records []datacheck.Record) (stored []damagedRecord) {
+	for _, r := range records {
+		stored = append(stored, damagedRecord{r.Main, r.Sub, []byte(r.Key), r.Want, r.Found})
 	}
-	return m
+	return stored
 }
 
 func (m *memory) standing() datacheck.Standing {
@@ -59,8 +67,9 @@ func (m *memory) overruled() datacheck.Overruled {
 	return datacheck.Overruled{Divergence: m.DivergenceOverruled, Damage: m.DamageOverruled}
 }
 
+// damaged returns the records that the database may hold in their damaged form.
 func (m *memory) damaged() (records []datacheck.Record) {
-	for _, r := range m.Damaged {
+	for _, r := range slices.Concat(m.Damaged, m.Offered) {
 		records = append(records, datacheck.Record{Main: r.Main, Sub: r.Sub, Key: string(r.Key), Want: r.Want, Found: r.Found})
 	}
 	return records
@@ -68,7 +77,7 @@ func (m *memory) damaged() (records []datacheck.Record) {
 
 // encode returns the content of the file, or nil if there is nothing to remember.
 func (m *memory) encode() []byte {
-	if !m.standing().Unfit() && m.overruled() == (datacheck.Overruled{}) && len(m.Damaged) == 0 {
+	if !m.standing().Unfit() && m.overruled() == (datacheck.Overruled{}) && len(m.Damaged)+len(m.Offered) == 0 {
 		return nil
 	}
 	content, _ := json.Marshal(m) // All fields can be encoded.

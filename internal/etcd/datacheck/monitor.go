@@ -204,6 +204,8 @@ func (m *Monitor) Applied(index uint64) {
 
 // Restored must be called when a snapshot with the backend b has replaced the contents of the store.
 func (m *Monitor) Restored(b backend.Backend) {
+	m.inheritDamage() // This corrects the digest.
+
 	var history datacheck.History
 	index, _ := schema.ReadConsistentIndex(b.ReadTx())
 	history.Add(index, m.cfg.Store.Digest())
@@ -234,7 +236,7 @@ func (m *Monitor) PermitSnapshot(to fabric.MemberID) bool {
 		return false
 	}
 
-	withholds := m.WithholdsSnapshots()
+	withholds := m.withholdsFrom(to)
 	if withholds {
 		m.withheld.Add(1)
 	} else {

@@ -5,8 +5,9 @@ import (
 	"sync/atomic"
 )
 
-// Remember takes the result of Damage in an earlier process, and must precede all writes. It ignores the
-// records that the database no longer holds as they were found.
+// Remember takes the result of Damage in an earlier process, or at the sender of a snapshot. It must precede all
+// writes to the database that was opened or restored, and ignores the records that this does not hold as they were
+// found.
 func (s *DVStore) Remember(records []DVDamaged) {
 	tx, _ := s.beginScrub()
 	defer s.endScrub(tx)

@@ -1,0 +1,111 @@
+package datacheck
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// sharingCluster returns a cluster of three in which members 1 and 2 have the same damage, and member 3 is down.
+func sharingCluster(t *testing.T, key string) (c *testCluster, sender, receiver *testMember) {
+	c = newCluster(t, 3, 0)
+	c.member(3).down = true
+	for _, m := range c.members[:2] {
+		m.damage(7)
+		m.damage(9)
+		m.local.Damaged[1].Key = key
+	}
+	c.run(time.Second)
+	return c, c.member(1), c.member(3)
+}
+
+func (m *testMember) hasWarned(peer *testMember) bool {
+	return slices.Contains(m.Verdict().Warned, peer.id)
+}
+
+func TestPeerIsWarnedOnceItKnowsAllSharedDamage(t *testing.T) {
+	c, sender, receiver := sharingCluster(t, strings.Repeat("long key", 40))
+	if sender.hasWarned(receiver) {
+		t.Error("a member that is down counts as warned")
+	}
+
+	c.member(2).down = true
+	c.restart(receiver)
+	c.run(3 * time.Second)
+	if got := receiver.Verdict().Offered; !sender.hasWarned(receiver) || !slices.Equal(got, sender.local.Damaged) {
+		t.Errorf("warned %v, with the records %+v", sender.hasWarned(receiver), got)
+	}
+}
+
+func TestNoPeerIsWarnedOfDamageThatExceedsAnOffer(t *testing.T) {
+	c, sender, receiver := sharingCluster(t, strings.Repeat("k", maxOfferLen))
+	c.restart(receiver)
+	c.run(time.Minute)
+	if sender.hasWarned(receiver) {
+		t.Error("the peer counts as warned")
+	}
+}
+
+func TestWithdrawnOfferLastsWhileItsSnapshotMayArrive(t *testing.T) {
+	c, sender, receiver := sharingCluster(t, "key")
+	c.rate = 100
+	receiver.lag = time.Hour
+	c.restart(receiver)
+	c.run(time.Second)
+
+	sender.local.Damaged = nil
+	c.member(2).local.Damaged = nil
+	c.run(time.Second)
+	if got := receiver.Verdict().Offered; len(got) != 2 {
+		t.Errorf("the lagging member knows the records %+v", got)
+	}
+
+	receiver.lag = 0
+	c.run(time.Second)
+	if got := receiver.Verdict().Offered; len(got) != 0 {
+		t.Errorf("the member has caught up, and still knows the records %+v", got)
+	}
+}
+
+// This checks I5. The offered hash would change the digest of a snapshot's receiver.
+func TestOfferOfOnePeerIsIgnoredBesideSoundOnes(t *testing.T) {
+	c := newCluster(t, 3, 0)
+	c.run(time.Second)
+	c.member(1).down = true
+
+	lie := section{damage: Damage{Records: 1, Revision: 7}}
+	lie.offer = new(ownOffer).publish(0, newOffer([]Record{{Main: 7, Want: 1, Found: 2}}))
+	if err := c.member(3).Row(&fabric.Row{Owner: 1, Incarnation: 1, Sections: lie.append(nil)}); err != nil {
+		t.Fatal(err)
+	}
+	c.run(time.Second)
+	if got := c.member(3).Verdict().Offered; len(got) != 0 {
+		t.Errorf("the member believes in %+v", got)
+	}
+}
+
+// A section that does not fit is left out, with its digests. The row of a busy cluster of five has about 390 bytes
+// left, and each further member takes 40.
+func TestSectionWithOfferFitsRowOfSevenMembers(t *testing.T) {
+	_, sender, _ := sharingCluster(t, strings.Repeat("k", maxOfferLen/2))
+	if n := len(sender.Section()); n > 300 {
+		t.Errorf("the section has %d bytes", n)
+	}
+}
+
+func FuzzOffer(f *testing.F) {
+	f.Add(string(newOffer([]Record{{Main: 7, Sub: 1, Key: "key", Want: 2, Found: 3}, {Main: 9}})), uint16(71), uint16(64))
+	f.Fuzz(func(t *testing.T, encoded string, length, offset uint16) {
+		p := part{receipt: offer(encoded).receipt(), length: length, offset: offset}
+		copy(p.bytes[:], encoded)
+		new(heardOffers).take(p)
+
+		records, ok := offer(encoded).records()
+		if ok && len(encoded) <= maxOfferLen && newOffer(records) != offer(encoded) {
+			t.Errorf("%q does not encode %+v", encoded, records)
+		}
+	})
+}
