@@ -86,23 +86,32 @@ func (t *trial) takeStep(ctx context.Context) error {
 }
 
 // awaitForgery returns as soon as the victim has applied two forged writes, so that the client has been told
-// of the first.
+// of the first, or has become unfit, after which it sends no event.
 func (t *trial) awaitForgery(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 
 	forged := 0
-	for response := range t.clients[t.victim].Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(1)) {
-		for _, event := range response.Events {
-			if string(event.Kv.Value) == byzantine.Forged {
-				forged++
+	responses := t.clients[t.victim].Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(1))
+	for tick := time.Tick(pollInterval); forged < 2; {
+		select {
+		case response, ok := <-responses:
+			if !ok {
+				return errors.New("the victim has applied no forged write")
+			}
+			for _, event := range response.Events {
+				if string(event.Kv.Value) == byzantine.Forged {
+					forged++
+				}
+			}
+
+		case <-tick:
+			if t.isUnfit(ctx, t.victim) {
+				return nil
 			}
 		}
-		if forged >= 2 {
-			return nil
-		}
 	}
-	return errors.New("the victim has applied no forged write")
+	return nil
 }
 
 // postAs sends the victim an entry under the given ID, before the first write.

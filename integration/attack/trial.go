@@ -386,9 +386,10 @@ func (t *trial) collect(ctx context.Context, m *cluster.Member) error {
 			t.evidence = cmp.Or(r.File, t.evidence)
 		}
 
-		// Before a majority has compared its keys, a difference is only a dispute.
+		// Before a majority has compared its keys, a difference is only a dispute. Being unfit is the consequence
+		// of another finding, and readBack counts it as harm.
 		for _, d := range s.DataCheck.Findings {
-			if d.Fault != status.DataDisputed {
+			if d.Fault != status.DataDisputed && d.Fault != status.DataUnfit {
 				t.Add(&audit.Finding{Member: d.Member, Verdict: audit.Verdict(d.Fault)}, attackerID, d.Since.Sub(t.began))
 			}
 		}
@@ -428,7 +429,21 @@ func (t *trial) readLogs() error {
 	return nil
 }
 
-// readBack checks whether an honest member lacks an acknowledged write, or stores another value for it.
+// isUnfit reports whether a member says that it serves no data.
+func (t *trial) isUnfit(ctx context.Context, member int) bool {
+	if t.stock {
+		return false
+	}
+
+	states, _ := t.cluster.Members()[member].States(ctx) // A member that does not answer has said nothing.
+	return slices.ContainsFunc(states, func(s status.Member) bool {
+		return slices.ContainsFunc(s.DataCheck.Findings, func(f status.DataCheckFinding) bool {
+			return f.Member == s.Member && f.Fault == status.DataUnfit
+		})
+	})
+}
+
+// readBack checks whether an honest member lacks an acknowledged write, stores another value for it, or is unfit.
 func (t *trial) readBack(ctx context.Context, acked []string) error {
 	for i, m := range t.cluster.Members() {
 		if i == attacker || m.Pid() == 0 {
@@ -438,6 +453,11 @@ func (t *trial) readBack(ctx context.Context, acked []string) error {
 		values, isCurrent, err := t.read(ctx, i)
 		if m.Pid() == 0 {
 			t.noteCrash(m)
+			continue
+		}
+		if err != nil && t.isUnfit(ctx, i) {
+			t.Changed = true
+			t.Harm = "a member has other data than the majority, and serves none"
 			continue
 		}
 		if err != nil {
