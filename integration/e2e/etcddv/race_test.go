@@ -250,6 +250,46 @@ func renewInBatch(ctx context.Context, cli *clientv3.Client, lease clientv3.Leas
 	return nil
 }
 
+// watchFromThePast waits for an event that the member must read from its database, with its previous value.
+func watchFromThePast(ctx context.Context, cli *clientv3.Client) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	put, err := cli.Put(ctx, "history", "")
+	if err != nil {
+		return err
+	}
+	response := <-cli.Watch(ctx, "history", clientv3.WithRev(put.Header.Revision), clientv3.WithPrevKV())
+	return errors.Join(response.Err(), ctx.Err())
+}
+
+// waitForLock makes a call of Lock wait for another holder, and then releases that one.
+func waitForLock(ctx context.Context, cli *clientv3.Client) error {
+	holder, errHolder := cli.Grant(ctx, longTTL)
+	waiter, errWaiter := cli.Grant(ctx, longTTL)
+	if err := errors.Join(errHolder, errWaiter); err != nil {
+		return err
+	}
+
+	name := fmt.Sprintf("queue %x", holder.ID)
+	lock := func(lease clientv3.LeaseID) error {
+		request := &v3lockpb.LockRequest{Name: []byte(name), Lease: int64(lease)}
+		return errorOf(v3lockpb.NewLockClient(cli.ActiveConnection()).Lock(ctx, request))
+	}
+	if err := lock(holder.ID); err != nil {
+		return err
+	}
+
+	// The waiter has joined the queue once it has written its key.
+	queued := cli.Watch(ctx, fmt.Sprintf("%s/%x", name, waiter.ID), clientv3.WithCreatedNotify())
+	<-queued
+	locked := make(chan error, 1)
+	go func() { locked <- lock(waiter.ID) }()
+	<-queued
+
+	return errors.Join(errorOf(cli.Revoke(ctx, holder.ID)), <-locked, errorOf(cli.Revoke(ctx, waiter.ID)))
+}
+
 // requests returns the kinds of requests of the load on m, by name.
 func (c *testCluster) requests(m *cluster.Member, lease clientv3.LeaseID) map[string]func(context.Context) error {
 	cli := c.client(m)
@@ -267,6 +307,9 @@ func (c *testCluster) requests(m *cluster.Member, lease clientv3.LeaseID) map[st
 			response := <-cli.Watch(ctx, c.ledger.Prefix(), clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 			return errors.Join(response.Err(), ctx.Err())
 		},
+		"a lagging watch": func(ctx context.Context) error {
+			return watchFromThePast(ctx, cli)
+		},
 		"a renewal": func(ctx context.Context) error {
 			return errorOf(cli.KeepAliveOnce(ctx, lease))
 		},
@@ -280,6 +323,9 @@ func (c *testCluster) requests(m *cluster.Member, lease clientv3.LeaseID) map[st
 		"a campaign": func(ctx context.Context) error {
 			request := &v3electionpb.CampaignRequest{Name: []byte("election"), Lease: int64(lease)}
 			return errorOf(v3electionpb.NewElectionClient(cli.ActiveConnection()).Campaign(ctx, request))
+		},
+		"a lock that waits": func(ctx context.Context) error {
+			return waitForLock(ctx, cli)
 		},
 		"a lease's time to live": func(ctx context.Context) error {
 			return errorOf(cli.TimeToLive(ctx, lease))
