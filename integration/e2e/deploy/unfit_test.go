@@ -37,7 +37,8 @@ func TestKubeletKeepsRestartedUnfitMemberRunning(t *testing.T) {
 	unfit := members[0]
 	unfit.await(t, "etcdctl put account balance=1000")
 
-	// A bit flips, and a scrub finds that. Later writes first push the record out of etcd's buffers.
+	// A bit flips, and a scrub finds that. Later writes first make the bucket too large for bbolt to store inline.
+	// A read copies an inline bucket if it is unaligned, and an idle member keeps that intact copy until its next commit.
 	const database = "/var/lib/etcd/member/snap/db"
 	unfit.await(t, "for i in $(seq 8); do etcdctl put padding $(printf %02048d $i); done; etcdctl put padding last-one")
 	unfit.await(t, "grep -q last-one "+database)
