@@ -17,7 +17,7 @@ const messagesPage = root + "/docs/operators/messages.md"
 
 var messageDirs = []string{
 	"raftdv", "fabric", "cmd", "internal/network", "internal/transport", "internal/base/durable",
-	"internal/etcd/compat", "internal/etcd/datacheck",
+	"internal/etcd/compat", "internal/etcd/datacheck", "internal/etcd/redirect",
 	"internal/ops/adminclient", "internal/ops/doctor",
 }
 
@@ -98,7 +98,7 @@ func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 		"docs/limits.md", "docs/operators/performance.md", "docs/research/simulator.md",
 		"docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/research/jepsen.md",
 		"docs/operators/runbook.md", "docs/README.md", "docs/tutorials/swap.md",
-		"docs/operators/messages.md", "docs/operators/recovery.md",
+		"docs/operators/messages.md", "docs/operators/recovery.md", "docs/operators/early-answers.md",
 		"docs/tutorials/watch.md", "docs/glossary.md", "docs/library/README.md", "docs/library/node.md",
 		"ordered/examples/subgroups/README.md",
 	}

@@ -64,7 +64,7 @@ type Checker struct {
 	voters  int
 
 	fitness  fitness
-	offer    ownOffer
+	notice   ownNotice
 	encoded  []byte // this member's section; empty before the first Update
 	findings []Finding
 	urgent   bool // see Urgent
@@ -90,7 +90,7 @@ type member struct {
 	log        Relation
 	divergedAt uint64 // the index at which a majority first disagreed, or zero
 
-	heard heardOffers
+	heard heardNotices
 
 	disputed      bool
 	disputedSince time.Duration
@@ -245,8 +245,8 @@ func (c *Checker) takeSection(m *member, s section) {
 	if s.damage != old.damage || s.unfit != old.unfit || s.question != old.question || s.answers != old.answers {
 		c.urgent = true
 	}
-	if m != c.self && s.offer != old.offer {
-		m.heard.take(s.offer)
+	if m != c.self && s.notice != old.notice {
+		m.heard.take(s.notice)
 	}
 	m.section = s
 

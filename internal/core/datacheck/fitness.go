@@ -85,9 +85,9 @@ type Verdict struct {
 	DamageShared bool
 	// Warned lists the peers that know all of that damage, and so would not serve it after a snapshot.
 	Warned []fabric.MemberID
-	// Offered holds the damaged records that a peer's snapshot may contain. The member must check them before it
+	// Listed holds the damaged records that a peer's snapshot may contain. The member must check them before it
 	// serves such a snapshot, even after a restart.
-	Offered []Record
+	Listed []Record
 	// PeerDiffers is set if some peer has other data than this member.
 	PeerDiffers bool
 	// Settled holds those of Local.Overruled that are no longer needed, and that the member must now clear.
@@ -150,13 +150,13 @@ func (c *Checker) judgeFitness(now time.Duration, local *Local) {
 		},
 	}
 
-	var own offer
+	var own notice
 	if f.verdict.DamageShared {
-		own = newOffer(local.Damaged)
+		own = newNotice(local.Damaged)
 	}
-	c.self.section.offer = c.offer.publish(now, own)
+	c.self.section.notice = c.notice.publish(now, own)
 	f.verdict.Warned = c.warnedPeers()
-	f.verdict.Offered = c.hearOffers(local.History.Index)
+	f.verdict.Listed = c.hearNotices(local.History.Index)
 
 	if f.Unfit() || c.self.judgedAt >= local.Doubted || !c.canBeOutvoted() {
 		f.verdict.Compared = local.Doubted
@@ -199,7 +199,7 @@ func (c *Checker) sharesOverruledData(index uint64) bool {
 
 // damageExplainsDifference reports whether a majority of the voters is damaged. A record that is missing or has a
 // damaged key leaves the digest of each of them once it restarts or receives a snapshot, so their digests prove
-// nothing. Earlier versions do not count, because their snapshots come without an offer.
+// nothing. Earlier versions do not count, because their snapshots come without a notice.
 func (c *Checker) damageExplainsDifference() bool {
 	return c.isMajority(func(m *member) bool { return m.section.damage.Records > 0 && m.section.keepsRecreated })
 }

@@ -13,8 +13,8 @@ const (
 	valueLen       = 48 + 8*levels
 	// rereadLen is the length of the fields that follow only while a record is being reread.
 	rereadLen = 16 + 8*MaxRereads
-	// offersLen is the length of the fields that follow those only while some member makes an offer.
-	offersLen = 8*maxReceipts + 12 + partLen
+	// noticesLen is the length of the fields that follow those only while some member makes a notice.
+	noticesLen = 8*maxReceipts + 12 + partLen
 )
 
 // Damage describes the records of a member that have failed their check.
@@ -48,9 +48,9 @@ type section struct {
 	question Revision
 	answers  Answers
 
-	// receipts acknowledges the offers of peers. Unused elements are zero.
+	// receipts acknowledges the notices of peers. Unused elements are zero.
 	receipts [maxReceipts]uint64
-	offer    part
+	notice   part
 }
 
 // flags lists the Boolean fields in the order of their bits.
@@ -79,22 +79,22 @@ func (s *section) append(dst []byte) []byte {
 		value = le.AppendUint64(value, digest)
 	}
 
-	hasOffers := s.offer != (part{}) || s.receipts != [maxReceipts]uint64{}
-	if hasOffers || s.question != (Revision{}) || s.answers != (Answers{}) {
+	hasNotices := s.notice != (part{}) || s.receipts != [maxReceipts]uint64{}
+	if hasNotices || s.question != (Revision{}) || s.answers != (Answers{}) {
 		value = le.AppendUint64(value, uint64(s.question.Main))
 		value = le.AppendUint64(value, uint64(s.question.Sub))
 		for _, hash := range s.answers {
 			value = le.AppendUint64(value, hash)
 		}
 	}
-	if hasOffers {
+	if hasNotices {
 		for _, receipt := range s.receipts {
 			value = le.AppendUint64(value, receipt)
 		}
-		value = le.AppendUint64(value, s.offer.receipt)
-		value = le.AppendUint16(value, s.offer.length)
-		value = le.AppendUint16(value, s.offer.offset)
-		value = append(value, s.offer.bytes[:]...)
+		value = le.AppendUint64(value, s.notice.receipt)
+		value = le.AppendUint16(value, s.notice.length)
+		value = le.AppendUint16(value, s.notice.offset)
+		value = append(value, s.notice.bytes[:]...)
 	}
 	return fabric.AppendSection(dst, fabric.Section{ID: sectionid.DataCheck, Version: sectionVersion, Value: value})
 }
@@ -127,20 +127,20 @@ func parseSection(value []byte) (section, error) {
 			s.answers[i] = le.Uint64(rest[16+8*i:])
 		}
 	}
-	if len(value) >= valueLen+rereadLen+offersLen {
-		s.parseOffers(value[valueLen+rereadLen:])
+	if len(value) >= valueLen+rereadLen+noticesLen {
+		s.parseNotices(value[valueLen+rereadLen:])
 	}
 	return s, nil
 }
 
-// parseOffers decodes the receipts and the part of an offer.
-func (s *section) parseOffers(b []byte) {
+// parseNotices decodes the receipts and the part of a notice.
+func (s *section) parseNotices(b []byte) {
 	le := binary.LittleEndian
 	for i := range s.receipts {
 		s.receipts[i] = le.Uint64(b[8*i:])
 	}
 
 	b = b[8*maxReceipts:]
-	s.offer = part{receipt: le.Uint64(b), length: le.Uint16(b[8:]), offset: le.Uint16(b[10:])}
-	copy(s.offer.bytes[:], b[12:])
+	s.notice = part{receipt: le.Uint64(b), length: le.Uint16(b[8:]), offset: le.Uint16(b[10:])}
+	copy(s.notice.bytes[:], b[12:])
 }

@@ -45,9 +45,9 @@ type Fitness struct {
 	whileFit  context.Context
 	endFit    context.CancelFunc
 	// These fields repeat those of the last datacheck.Verdict.
-	shared  bool
-	warned  []fabric.MemberID
-	offered []datacheck.Record
+	shared bool
+	warned []fabric.MemberID
+	listed []datacheck.Record
 }
 
 // newFitness resumes the findings of the member's previous process, and passes its damage to the store.
@@ -120,9 +120,9 @@ func (f *Fitness) withholdsFrom(peer fabric.MemberID) bool {
 // inheritDamage tells the store of the damage that its new snapshot may have brought. It must precede all writes.
 func (f *Fitness) inheritDamage() {
 	f.mu.Lock()
-	offered := f.offered
+	listed := f.listed
 	f.mu.Unlock()
-	f.store.Remember(offered)
+	f.store.Remember(listed)
 }
 
 func (f *Fitness) withholds(sendsShared bool) bool {
@@ -218,8 +218,8 @@ func (f *Fitness) judged(v datacheck.Verdict) {
 	f.shared = v.DamageShared
 	f.warned = v.Warned
 	f.doubt.compared(v.Compared)
-	if !slices.Equal(v.Offered, f.offered) {
-		f.offered = v.Offered
+	if !slices.Equal(v.Listed, f.listed) {
+		f.listed = v.Listed
 		chans.Signal(f.changed)
 	}
 	if v.Settled != (datacheck.Overruled{}) {
@@ -236,7 +236,7 @@ func (f *Fitness) judged(v datacheck.Verdict) {
 func (f *Fitness) memory() memory {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return newMemory(f.standing, f.overruled, f.store.Damage(), f.offered)
+	return newMemory(f.standing, f.overruled, f.store.Damage(), f.listed)
 }
 
 // keepFile saves each change until ctx is done, and then once more.

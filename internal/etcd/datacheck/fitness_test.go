@@ -125,9 +125,9 @@ func TestSharedDamageGoesOnlyToWarnedPeers(t *testing.T) {
 	}
 }
 
-func TestRestartDuringSnapshotKeepsTheOfferedDamage(t *testing.T) {
+func TestRestartDuringSnapshotKeepsTheListedDamage(t *testing.T) {
 	p := firstProcess(t)
-	p.judged(datacheck.Verdict{Offered: damagedAtFour})
+	p.judged(datacheck.Verdict{Listed: damagedAtFour})
 	if p = p.restart(); !slices.Equal(p.store.damage, damagedAtFour) {
 		t.Errorf("the store was told of %+v", p.store.damage)
 	}

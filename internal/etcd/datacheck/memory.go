@@ -27,8 +27,8 @@ type memory struct {
 	DivergenceOverruled bool            `json:"divergence_overruled,omitempty"`
 	DamageOverruled     bool            `json:"damage_overruled,omitempty"`
 	Damaged             []damagedRecord `json:"damaged,omitempty"`
-	// Offered repeats datacheck.Verdict.Offered, because a restart can complete the installation of a snapshot.
-	Offered []damagedRecord `json:"offered,omitempty"`
+	// Listed repeats datacheck.Verdict.Listed, because a restart can complete the installation of a snapshot.
+	Listed []damagedRecord `json:"listed,omitempty"`
 }
 
 // A damagedRecord is the stored form of a datacheck.Record.
@@ -40,7 +40,7 @@ type damagedRecord struct {
 	Found uint64 `json:"found_hash"`
 }
 
-func newMemory(s datacheck.Standing, o datacheck.Overruled, damaged, offered []datacheck.Record) memory {
+func newMemory(s datacheck.Standing, o datacheck.Overruled, damaged, listed []datacheck.Record) memory {
 	return memory{
 		Version:             memoryVersion,
 		OutvotedAt:          s.OutvotedAt,
@@ -48,7 +48,7 @@ func newMemory(s datacheck.Standing, o datacheck.Overruled, damaged, offered []d
 		DivergenceOverruled: o.Divergence,
 		DamageOverruled:     o.Damage,
 		Damaged:             storedRecords(damaged),
-		Offered:             storedRecords(offered),
+		Listed:              storedRecords(listed),
 	}
 }
 
@@ -69,7 +69,7 @@ func (m *memory) overruled() datacheck.Overruled {
 
 // damaged returns the records that the database may hold in their damaged form.
 func (m *memory) damaged() (records []datacheck.Record) {
-	for _, r := range slices.Concat(m.Damaged, m.Offered) {
+	for _, r := range slices.Concat(m.Damaged, m.Listed) {
 		records = append(records, datacheck.Record{Main: r.Main, Sub: r.Sub, Key: string(r.Key), Want: r.Want, Found: r.Found})
 	}
 	return records
@@ -77,7 +77,7 @@ func (m *memory) damaged() (records []datacheck.Record) {
 
 // encode returns the content of the file, or nil if there is nothing to remember.
 func (m *memory) encode() []byte {
-	if !m.standing().Unfit() && m.overruled() == (datacheck.Overruled{}) && len(m.Damaged)+len(m.Offered) == 0 {
+	if !m.standing().Unfit() && m.overruled() == (datacheck.Overruled{}) && len(m.Damaged)+len(m.Listed) == 0 {
 		return nil
 	}
 	content, _ := json.Marshal(m) // All fields can be encoded.

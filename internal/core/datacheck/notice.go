@@ -10,31 +10,31 @@ import (
 )
 
 // A member whose damage a majority shares must still send snapshots, but their receivers compute their hashes from
-// the damaged bytes. So the member lists its damaged records in its row, which is called its offer, and sends a
-// snapshot only to a peer that has acknowledged that offer.
+// the damaged bytes. So the member lists its damaged records in its row, which is called its notice, and sends a
+// snapshot only to a peer that has acknowledged that notice.
 
 const (
-	// maxOfferLen bounds the encoding of an offer. A member with more damage makes none.
-	maxOfferLen = 4 << 10
-	// A row has room for only partLen bytes of an offer. Each part stays for partInterval, in which at least one row
+	// maxNoticeLen bounds the encoding of a notice. A member with more damage makes none.
+	maxNoticeLen = 4 << 10
+	// A row has room for only partLen bytes of a notice. Each part stays for partInterval, in which at least one row
 	// goes to every peer.
 	partLen      = 64
 	partInterval = 250 * time.Millisecond
-	// offerHeaderLen is the length of the fields that precede each record's key.
-	offerHeaderLen = 34
-	// maxReceipts bounds the number of different offers that a member acknowledges at a time.
+	// noticeHeaderLen is the length of the fields that precede each record's key.
+	noticeHeaderLen = 34
+	// maxReceipts bounds the number of different notices that a member acknowledges at a time.
 	maxReceipts = 4
 )
 
-// An offer is the encoding of a member's damaged records.
-type offer string
+// A notice is the encoding of a member's damaged records.
+type notice string
 
-// newOffer returns the empty offer if the records do not fit.
-func newOffer(damaged []Record) offer {
+// newNotice returns the empty notice if the records do not fit.
+func newNotice(damaged []Record) notice {
 	le := binary.LittleEndian
 	var b []byte
 	for _, r := range damaged {
-		if len(b)+offerHeaderLen+len(r.Key) > maxOfferLen {
+		if len(b)+noticeHeaderLen+len(r.Key) > maxNoticeLen {
 			return ""
 		}
 
@@ -45,15 +45,15 @@ func newOffer(damaged []Record) offer {
 		b = le.AppendUint16(b, uint16(len(r.Key)))
 		b = append(b, r.Key...)
 	}
-	return offer(b)
+	return notice(b)
 }
 
-// records decodes an offer, and reports whether it is well formed.
-func (o offer) records() (records []Record, ok bool) {
+// records decodes a notice, and reports whether it is well formed.
+func (o notice) records() (records []Record, ok bool) {
 	le := binary.LittleEndian
 	b := []byte(o)
-	for len(b) >= offerHeaderLen {
-		end := offerHeaderLen + int(le.Uint16(b[32:]))
+	for len(b) >= noticeHeaderLen {
+		end := noticeHeaderLen + int(le.Uint16(b[32:]))
 		if end > len(b) {
 			break
 		}
@@ -63,37 +63,37 @@ func (o offer) records() (records []Record, ok bool) {
 			Sub:   int64(le.Uint64(b[8:])),
 			Want:  le.Uint64(b[16:]),
 			Found: le.Uint64(b[24:]),
-			Key:   string(b[offerHeaderLen:end]),
+			Key:   string(b[noticeHeaderLen:end]),
 		})
 		b = b[end:]
 	}
 	return records, len(b) == 0
 }
 
-// receipt returns the number that acknowledges the offer, which is never zero.
-func (o offer) receipt() uint64 {
+// receipt returns the number that acknowledges the notice, which is never zero.
+func (o notice) receipt() uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(o))
 	return max(h.Sum64(), 1)
 }
 
-// A part is the piece of an offer that one row holds. It is zero if there is no offer.
+// A part is the piece of a notice that one row holds. It is zero if there is no notice.
 type part struct {
-	// receipt and length are those of the whole offer.
+	// receipt and length are those of the whole notice.
 	receipt uint64
 	length  uint16
 	offset  uint16
 	bytes   [partLen]byte
 }
 
-// ownOffer publishes the parts of this member's offer in turn.
-type ownOffer struct {
+// ownNotice publishes the parts of this member's notice in turn.
+type ownNotice struct {
 	part  part
 	since time.Duration
 }
 
-// publish returns the part of the offer that is due.
-func (p *ownOffer) publish(now time.Duration, o offer) part {
+// publish returns the part of the notice that is due.
+func (p *ownNotice) publish(now time.Duration, o notice) part {
 	offset := 0
 	switch {
 	case o == "":
@@ -112,22 +112,22 @@ func (p *ownOffer) publish(now time.Duration, o offer) part {
 	return p.part
 }
 
-// heardOffers holds the offers of one peer that a snapshot may need.
-type heardOffers struct {
-	// assembled is the last offer that has arrived in full, and buffer collects the parts of the next.
-	assembled offer
+// heardNotices holds the notices of one peer that a snapshot may need.
+type heardNotices struct {
+	// assembled is the last notice that has arrived in full, and buffer collects the parts of the next.
+	assembled notice
 	buffer    []byte
 
 	// current is assembled if that is credible.
-	current offer
+	current notice
 	// former preceded current. A snapshot that it covers may be under way until this member has applied formerUntil.
-	former      offer
+	former      notice
 	formerUntil uint64
 }
 
-// take adds a part to the peer's offer. A malformed offer is never assembled, and so gets no receipt.
-func (h *heardOffers) take(p part) {
-	if p.offset >= p.length || p.length > maxOfferLen {
+// take adds a part to the peer's notice. A malformed notice is never assembled, and so gets no receipt.
+func (h *heardNotices) take(p part) {
+	if p.offset >= p.length || p.length > maxNoticeLen {
 		h.assembled = ""
 		h.buffer = nil
 		return
@@ -137,21 +137,21 @@ func (h *heardOffers) take(p part) {
 		h.buffer = make([]byte, p.length)
 	}
 	copy(h.buffer[p.offset:], p.bytes[:])
-	if o := offer(h.buffer); o.receipt() == p.receipt {
+	if o := notice(h.buffer); o.receipt() == p.receipt {
 		if _, ok := o.records(); ok {
 			h.assembled = o
 		}
 	}
 }
 
-// hearOffers acknowledges the peers' offers, and returns their records. applied is this member's index.
-func (c *Checker) hearOffers(applied uint64) (offered []Record) {
+// hearNotices acknowledges the peers' notices, and returns their records. applied is this member's index.
+func (c *Checker) hearNotices(applied uint64) (listed []Record) {
 	// One peer must not be able to declare a record of a sound majority damaged.
 	credible := c.isMajority(func(m *member) bool { return m.section.damage.Records > 0 || !m.publishes })
 
 	receipts := c.self.section.receipts[:0]
 	for _, m := range c.members {
-		var now offer
+		var now notice
 		if m != c.self && m.voter && credible {
 			now = m.heard.assembled
 		}
@@ -171,17 +171,17 @@ func (c *Checker) hearOffers(applied uint64) (offered []Record) {
 		}
 		records, _ := (h.current + h.former).records() // take has checked them.
 		for _, r := range records {
-			if !slices.Contains(offered, r) {
-				offered = append(offered, r)
+			if !slices.Contains(listed, r) {
+				listed = append(listed, r)
 			}
 		}
 	}
-	return offered
+	return listed
 }
 
-// warnedPeers returns the peers that have acknowledged this member's offer.
+// warnedPeers returns the peers that have acknowledged this member's notice.
 func (c *Checker) warnedPeers() (warned []fabric.MemberID) {
-	own := c.self.section.offer.receipt
+	own := c.self.section.notice.receipt
 	for _, m := range c.members {
 		if own != 0 && m != c.self && slices.Contains(m.section.receipts[:], own) {
 			warned = append(warned, m.id)

@@ -35,13 +35,13 @@ func TestPeerIsWarnedOnceItKnowsAllSharedDamage(t *testing.T) {
 	c.member(2).down = true
 	c.restart(receiver)
 	c.run(3 * time.Second)
-	if got := receiver.Verdict().Offered; !sender.hasWarned(receiver) || !slices.Equal(got, sender.local.Damaged) {
+	if got := receiver.Verdict().Listed; !sender.hasWarned(receiver) || !slices.Equal(got, sender.local.Damaged) {
 		t.Errorf("warned %v, with the records %+v", sender.hasWarned(receiver), got)
 	}
 }
 
-func TestNoPeerIsWarnedOfDamageThatExceedsAnOffer(t *testing.T) {
-	c, sender, receiver := sharingCluster(t, strings.Repeat("k", maxOfferLen))
+func TestNoPeerIsWarnedOfDamageThatExceedsAnNotice(t *testing.T) {
+	c, sender, receiver := sharingCluster(t, strings.Repeat("k", maxNoticeLen))
 	c.restart(receiver)
 	c.run(time.Minute)
 	if sender.hasWarned(receiver) {
@@ -49,7 +49,7 @@ func TestNoPeerIsWarnedOfDamageThatExceedsAnOffer(t *testing.T) {
 	}
 }
 
-func TestWithdrawnOfferLastsWhileItsSnapshotMayArrive(t *testing.T) {
+func TestWithdrawnNoticeLastsWhileItsSnapshotMayArrive(t *testing.T) {
 	c, sender, receiver := sharingCluster(t, "key")
 	c.rate = 100
 	receiver.lag = time.Hour
@@ -59,52 +59,52 @@ func TestWithdrawnOfferLastsWhileItsSnapshotMayArrive(t *testing.T) {
 	sender.local.Damaged = nil
 	c.member(2).local.Damaged = nil
 	c.run(time.Second)
-	if got := receiver.Verdict().Offered; len(got) != 2 {
+	if got := receiver.Verdict().Listed; len(got) != 2 {
 		t.Errorf("the lagging member knows the records %+v", got)
 	}
 
 	receiver.lag = 0
 	c.run(time.Second)
-	if got := receiver.Verdict().Offered; len(got) != 0 {
+	if got := receiver.Verdict().Listed; len(got) != 0 {
 		t.Errorf("the member has caught up, and still knows the records %+v", got)
 	}
 }
 
-// This checks I5. The offered hash would change the digest of a snapshot's receiver.
-func TestOfferOfOnePeerIsIgnoredBesideSoundOnes(t *testing.T) {
+// This checks I5. The listed hash would change the digest of a snapshot's receiver.
+func TestNoticeOfOnePeerIsIgnoredBesideSoundOnes(t *testing.T) {
 	c := newCluster(t, 3, 0)
 	c.run(time.Second)
 	c.member(1).down = true
 
 	lie := section{damage: Damage{Records: 1, Revision: 7}}
-	lie.offer = new(ownOffer).publish(0, newOffer([]Record{{Main: 7, Want: 1, Found: 2}}))
+	lie.notice = new(ownNotice).publish(0, newNotice([]Record{{Main: 7, Want: 1, Found: 2}}))
 	if err := c.member(3).Row(&fabric.Row{Owner: 1, Incarnation: 1, Sections: lie.append(nil)}); err != nil {
 		t.Fatal(err)
 	}
 	c.run(time.Second)
-	if got := c.member(3).Verdict().Offered; len(got) != 0 {
+	if got := c.member(3).Verdict().Listed; len(got) != 0 {
 		t.Errorf("the member believes in %+v", got)
 	}
 }
 
 // A section that does not fit is left out, with its digests. The row of a busy cluster of five has about 390 bytes
 // left, and each further member takes 40.
-func TestSectionWithOfferFitsRowOfSevenMembers(t *testing.T) {
-	_, sender, _ := sharingCluster(t, strings.Repeat("k", maxOfferLen/2))
+func TestSectionWithNoticeFitsRowOfSevenMembers(t *testing.T) {
+	_, sender, _ := sharingCluster(t, strings.Repeat("k", maxNoticeLen/2))
 	if n := len(sender.Section()); n > 300 {
 		t.Errorf("the section has %d bytes", n)
 	}
 }
 
-func FuzzOffer(f *testing.F) {
-	f.Add(string(newOffer([]Record{{Main: 7, Sub: 1, Key: "key", Want: 2, Found: 3}, {Main: 9}})), uint16(71), uint16(64))
+func FuzzNotice(f *testing.F) {
+	f.Add(string(newNotice([]Record{{Main: 7, Sub: 1, Key: "key", Want: 2, Found: 3}, {Main: 9}})), uint16(71), uint16(64))
 	f.Fuzz(func(t *testing.T, encoded string, length, offset uint16) {
-		p := part{receipt: offer(encoded).receipt(), length: length, offset: offset}
+		p := part{receipt: notice(encoded).receipt(), length: length, offset: offset}
 		copy(p.bytes[:], encoded)
-		new(heardOffers).take(p)
+		new(heardNotices).take(p)
 
-		records, ok := offer(encoded).records()
-		if ok && len(encoded) <= maxOfferLen && newOffer(records) != offer(encoded) {
+		records, ok := notice(encoded).records()
+		if ok && len(encoded) <= maxNoticeLen && newNotice(records) != notice(encoded) {
 			t.Errorf("%q does not encode %+v", encoded, records)
 		}
 	})
