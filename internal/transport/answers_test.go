@@ -34,6 +34,22 @@ func TestAnswersWaitOnlyWhileTheirEntriesAreUnannounced(t *testing.T) {
 	want(1, 2, 3, 4, 5, 6)
 }
 
+func TestAnswerWaitsForTheEnginesOutput(t *testing.T) {
+	var tr Transport
+	answered := false
+
+	tr.dispatch(engine.Output{Unannounced: engine.Unannounced{Through: 1}})
+	tr.Answer(1, func() { answered = true })
+	if answered {
+		t.Fatal("the answer was given before the announcement")
+	}
+
+	tr.dispatch(engine.Output{Unannounced: engine.Unannounced{After: 1, Through: 1}})
+	if !answered {
+		t.Error("the answer was not given after the announcement")
+	}
+}
+
 func TestExcessAnswerIsNeverGiven(t *testing.T) {
 	const last = maxHeldAnswers + 1
 	var h heldAnswers

@@ -57,6 +57,20 @@ var driverBugs = []driverBug{
 		test: "TestReadIgnoresTheAnswerToAnEarlierQuestion",
 	},
 	{
+		name: "an early commit is acknowledged at once",
+		file: "internal/transport/dispatch.go",
+		old:  "t.answers.update(out.Unannounced)",
+		new:  "",
+		test: "TestAnswerWaitsForTheEnginesOutput",
+	},
+	{
+		name: "a follower announces a commit",
+		file: "internal/etcd/ahead/node.go",
+		old:  "status.RaftState == raft.StateLeader",
+		new:  "true",
+		test: "TestOnlyLeaderAnnouncesWhatIsCommittedAndStored",
+	},
+	{
 		name: "a replaced entry is applied ahead",
 		file: "internal/etcd/ahead/node.go",
 		old:  "err != nil || term != status.GetTerm() {",
