@@ -156,12 +156,7 @@ func (k *checks) committed(n *node, entries []*raftpb.Entry) {
 }
 
 // applied records that a put was applied to the state machine.
-func (k *checks) applied(n *node, index uint64) {
-	k.commits.applied(n, index)
-	if !n.unannounced.Contains(index) {
-		k.early.mayAcknowledge(n, index)
-	}
-}
+func (k *checks) applied(n *node, index uint64) { k.commits.applied(n, index) }
 
 // restored records that a snapshot replaced the state machine.
 func (k *checks) restored(n *node, s *raftpb.Snapshot) {
@@ -170,7 +165,10 @@ func (k *checks) restored(n *node, s *raftpb.Snapshot) {
 
 // answered records that a put is about to be acknowledged to its client. That happens as soon as it is applied, which
 // is when a watcher would learn of it, and thus demands the most of reads.
-func (k *checks) answered(c *call, index uint64) {
+func (k *checks) answered(n *node, c *call, index uint64) {
+	if !n.unannounced.Contains(index) {
+		k.early.mayAcknowledge(n, index)
+	}
 	if !c.over {
 		k.early.acked = max(k.early.acked, index)
 	}
